@@ -11,10 +11,10 @@ import (
 )
 
 func TestSummary(t *testing.T) {
-	good := result{"lint", time.Second, nil}
-	bad := result{"unit", time.Second, errors.New("broken")}
-	away := result{"vuln", 0, cannotRun{"no such host", true}}
-	absent := result{"kernel", 0, cannotRun{reason: "this needs root"}}
+	good := result{"lint", time.Second, nil, ""}
+	bad := result{"unit", time.Second, errors.New("broken"), ""}
+	away := result{"vuln", 0, cannotRun{"no such host", true}, ""}
+	absent := result{"kernel", 0, cannotRun{reason: "this needs root"}, ""}
 	tests := []struct {
 		name    string
 		ci      string
@@ -44,6 +44,31 @@ func TestSummary(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestFailuresAreRepeated: the summary has the lines of a test that failed, and none of those that ran beside it.
+func TestFailuresAreRepeated(t *testing.T) {
+	const printed = `=== RUN   TestOne
+    one_test.go:1: first
+=== CONT  TestOther
+    other_test.go:1: well
+=== NAME  TestOne/part
+    one_test.go:2: wrong
+--- PASS: TestOther (1s)
+--- FAIL: TestOne (2s)
+`
+	r := runner{out: io.Discard}.stage(t.Context(), stage{name: "cluster", run: func(_ context.Context, r runner) error {
+		for _, b := range []byte(printed) {
+			_, _ = r.out.Write([]byte{b})
+		}
+		return errors.New("exit status 1")
+	}})
+	var out bytes.Buffer
+	err := summarize(&out, []result{r})
+	const want = "\nWhat failed in cluster:\n--- FAIL: TestOne (2s)\n    one_test.go:1: first\n    one_test.go:2: wrong\n\nSTAGE"
+	if err == nil || !strings.HasPrefix(out.String(), want) {
+		t.Errorf("got %v after\n%s\nwant an error after\n%s", err, &out, want)
 	}
 }
 

@@ -46,6 +46,8 @@ type result struct {
 	name string
 	took time.Duration
 	err  error
+	// failures are the last lines of its tests that failed.
+	failures string
 }
 
 func check(ctx context.Context, out io.Writer, wanted []string) error {
@@ -88,6 +90,11 @@ func repositoryRoot() (string, error) {
 
 // summarize prints the table of stages and says what failed.
 func summarize(out io.Writer, results []result) error {
+	for _, r := range results {
+		if r.err != nil && r.failures != "" {
+			fmt.Fprintf(out, "\nWhat failed in %s:\n%s", r.name, r.failures)
+		}
+	}
 	var failed, absent []string
 	fmt.Fprintf(out, "\n%-10s %-10s %8s\n", "STAGE", "RESULT", "TIME")
 	for _, r := range results {

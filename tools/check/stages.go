@@ -70,15 +70,15 @@ func (r runner) stages(ctx context.Context, all []stage) []result {
 
 func (r runner) stage(ctx context.Context, s stage) result {
 	if ctx.Err() != nil {
-		return result{s.name, 0, ctx.Err()}
+		return result{name: s.name, err: ctx.Err()}
 	}
 	fmt.Fprintf(r.out, "\n=== %s: %s\n", s.name, s.what)
-	began := time.Now()
-	err := s.run(ctx, r)
+	began, failed := time.Now(), newFailures()
+	err := s.run(ctx, runner{root: r.root, out: io.MultiWriter(r.out, failed)})
 	if err != nil {
 		fmt.Fprintf(r.out, "--- %s: %v\n", s.name, err)
 	}
-	return result{s.name, time.Since(began), err}
+	return result{s.name, time.Since(began), err, failed.report.String()}
 }
 
 // runner runs commands in the repository.

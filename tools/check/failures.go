@@ -1,0 +1,44 @@
+package main
+
+import "strings"
+
+// lastLines is how many lines of a test that failed are repeated.
+const lastLines = 100
+
+// failures reads what `go test -v` prints, and keeps the last lines of each test that failed: in the output they stand among those of
+// tests that ran at the same time, thousands of lines before its end.
+type failures struct {
+	rest    string // of a line that has not ended yet
+	current string // the test whose lines come now, or whose subtest's
+	lines   map[string][]string
+	report  strings.Builder
+}
+
+func newFailures() *failures { return &failures{lines: map[string][]string{}} }
+
+func (f *failures) Write(p []byte) (int, error) {
+	text := f.rest + string(p)
+	whole := strings.LastIndexByte(text, '\n') + 1
+	f.rest = text[whole:]
+	for line := range strings.Lines(text[:whole]) {
+		f.read(line)
+	}
+	return len(p), nil
+}
+
+func (f *failures) read(line string) {
+	words := strings.Fields(line)
+	switch {
+	case strings.HasPrefix(line, "=== ") && len(words) > 2:
+		f.current, _, _ = strings.Cut(words[2], "/")
+	case strings.HasPrefix(line, "--- ") && len(words) > 2:
+		if words[1] == "FAIL:" {
+			f.report.WriteString(line + strings.Join(f.lines[words[2]], ""))
+		}
+		delete(f.lines, words[2])
+		f.current = ""
+	case strings.HasPrefix(line, "    ") && f.current != "":
+		all := append(f.lines[f.current], line)
+		f.lines[f.current] = all[max(0, len(all)-lastLines):]
+	}
+}
