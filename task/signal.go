@@ -1,6 +1,9 @@
 package task
 
-import "sync"
+import (
+	"slices"
+	"sync"
+)
 
 // Signal says that something has changed, but not what: who receives it looks. Several changes may be received as one, and
 // the last is always received. The zero Signal is ready to use, by several goroutines at once.
@@ -20,8 +23,8 @@ func (s *Signal) Notify() {
 	}
 }
 
-// Subscribe returns a channel of its own, which receives after every Notify, and at once if there was one before. It lasts as
-// long as the Signal: subscribe before a loop, not in it.
+// Subscribe returns a channel of its own, which receives after every Notify, and at once if there was one before. It lasts
+// until Unsubscribe: subscribe before a loop, not in it.
 func (s *Signal) Subscribe() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -31,6 +34,13 @@ func (s *Signal) Subscribe() <-chan struct{} {
 	}
 	s.subscribers = append(s.subscribers, c)
 	return c
+}
+
+// Unsubscribe forgets a channel that Subscribe returned. A subscriber that ends before the Signal does must call it.
+func (s *Signal) Unsubscribe(c <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.subscribers = slices.DeleteFunc(s.subscribers, func(have chan struct{}) bool { return have == c })
 }
 
 func notify(c chan<- struct{}) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -361,4 +362,23 @@ func TestSamplesAreSaid(t *testing.T) {
 			t.Errorf("%d records say that %d are missing, and the count says %d: %d are", said, missed, o.Sampled(), samples)
 		}
 	})
+}
+
+// TestReadersLeaveNothing: an agent is asked for records as long as it lives.
+func TestReadersLeaveNothing(t *testing.T) {
+	const readers, eachAtMost = 50_000, 20 // bytes; a channel has a hundred
+	o, _ := start(t, shop())
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	before := heap()
+	for range readers {
+		lines(t, o, flow.Query{})
+	}
+	if each := (heap() - before) / readers; each > eachAtMost {
+		t.Errorf("each reader leaves %d bytes behind", each)
+	}
 }

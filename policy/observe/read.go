@@ -25,6 +25,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 		return o.able()
 	}
 	changed := o.changed.Subscribe()
+	defer o.changed.Unsubscribe(changed)
 	places := o.places(q, matches)
 	some := o.next(places, matches)
 	if q.Last > 0 {
