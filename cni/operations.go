@@ -72,6 +72,26 @@ type Deps struct {
 	Ready func(context.Context) error
 	// MTU returns the MTU of new attachments.
 	MTU func() int
+	// Passed, if there is one, is called after each step of an Add that went well.
+	Passed func(Step)
+}
+
+// Step is a part of Add.
+type Step string
+
+// The steps, in their order.
+const (
+	StepAllocate Step = "allocate" // addresses, and their record on disk
+	StepLink     Step = "link"     // the veth, and its host side
+	StepPolicy   Step = "policy"   // what the API server has not answered meanwhile, and the pod's rules
+	StepSandbox  Step = "sandbox"  // the pod's side, until it carries packets
+	StepCommit   Step = "commit"   // the complete record on disk
+)
+
+func (d Deps) pass(s Step) {
+	if d.Passed != nil {
+		d.Passed(s)
+	}
 }
 
 // ErrUnavailable marks errors that pass with time: they become "try again later".
@@ -107,6 +127,7 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	if err != nil {
 		return nil, fmt.Errorf("allocate addresses for %s: %w", r.Key, err)
 	}
+	d.pass(StepAllocate)
 	if err := attach(ctx, d, a, open); err != nil {
 		// The caller may have given up; what was begun must still be undone.
 		undo := detach(context.WithoutCancel(ctx), d, a)
@@ -116,12 +137,22 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 }
 
 func attach(ctx context.Context, d Deps, a Attachment, open func(Attachment) error) error {
-	if err := d.Links.Create(ctx, a, func() error { return open(a) }); err != nil {
+	err := d.Links.Create(ctx, a, func() error {
+		d.pass(StepLink)
+		if err := open(a); err != nil {
+			return err
+		}
+		d.pass(StepPolicy)
+		return nil
+	})
+	if err != nil {
 		return fmt.Errorf("create and open link of %s: %w", a.Key, err)
 	}
+	d.pass(StepSandbox)
 	if err := d.Records.Commit(a.Key); err != nil {
 		return fmt.Errorf("record %s: %w", a.Key, err)
 	}
+	d.pass(StepCommit)
 	return nil
 }
 

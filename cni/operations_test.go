@@ -199,10 +199,12 @@ func request(container string) Request {
 
 func TestAddDoesStepsInOrder(t *testing.T) {
 	w := newWorld()
-	if _, err := Add(t.Context(), w.deps(), request("a")); err != nil {
+	d := w.deps()
+	d.Passed = func(s Step) { w.calls = append(w.calls, "passed "+string(s)) }
+	if _, err := Add(t.Context(), d, request("a")); err != nil {
 		t.Fatal(err)
 	}
-	want := []string{"allocate", "create", "open", "address", "commit"}
+	want := []string{"allocate", "passed allocate", "create", "passed link", "open", "passed policy", "address", "passed sandbox", "commit", "passed commit"}
 	if diff := cmp.Diff(want, w.calls); diff != "" {
 		t.Error(diff)
 	}

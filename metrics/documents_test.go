@@ -32,7 +32,7 @@ func served(t *testing.T) map[string][]string {
 	text := scrape(t, full())
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) `).FindAllStringSubmatch(text, -1) {
 		labels := map[string]bool{}
-		for _, series := range regexp.MustCompile(`(?m)^`+m[1]+`(?:_bucket)?\{(.*)\} `).FindAllStringSubmatch(text, -1) {
+		for _, series := range regexp.MustCompile(`(?m)^`+m[1]+`(?:_bucket|_sum)?\{(.*)\} `).FindAllStringSubmatch(text, -1) {
 			for _, label := range regexp.MustCompile(`(\w+)="`).FindAllStringSubmatch(series[1], -1) {
 				labels[label[1]] = label[1] != "le"
 			}

@@ -1,6 +1,6 @@
 // Package metrics shows Prometheus what an agent knows of its node, and the kubelet whether the agent lives and is ready.
 //
-// Input: what Options ask at a scrape; and how long things took, as they end (Applied, Operated). Output: the metrics that
+// Input: what Options ask at a scrape; and how long things took, as they end (Applied, Operated, Stepped). Output: the metrics that
 // docs/metrics.md lists, over HTTP, in a registry of their own.
 //
 // Invariants:
@@ -55,6 +55,7 @@ type Metrics struct {
 	applied   prometheus.Histogram
 	unapplied prometheus.Counter
 	operated  *prometheus.HistogramVec
+	stepped   *prometheus.SummaryVec
 }
 
 // New makes the metrics of an agent. What the kernel's rules counted before is not counted.
@@ -72,9 +73,12 @@ func New(o Options) *Metrics {
 			Name: "kith_cni_operation_duration_seconds", Help: "Time that the container runtime's operations took.",
 			Buckets: []float64{.01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60},
 		}, []string{"operation", "result"}),
+		stepped: prometheus.NewSummaryVec(prometheus.SummaryOpts{
+			Name: "kith_cni_add_step_duration_seconds", Help: "Time that each step of an ADD took.",
+		}, []string{"step"}),
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(m.applied, m.unapplied, m.operated, m.collector,
+	registry.MustRegister(m.applied, m.unapplied, m.operated, m.stepped, m.collector,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	// That somebody reads half an answer is no warning: pods could fill the log. Compressing costs more than the few bytes are worth.
 	m.handler = promhttp.HandlerFor(registry, promhttp.HandlerOpts{
@@ -119,6 +123,11 @@ type page struct{ io.Writer }
 
 func (page) Header() http.Header { return http.Header{} }
 func (page) WriteHeader(int)     {}
+
+// Stepped takes how long a step of an ADD took.
+func (m *Metrics) Stepped(s cni.Step, took time.Duration) {
+	m.stepped.WithLabelValues(string(s)).Observe(took.Seconds())
+}
 
 // Operated takes how long a CNI operation took, and its error.
 func (m *Metrics) Operated(c cni.Command, took time.Duration, err error) {

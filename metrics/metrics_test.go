@@ -88,6 +88,7 @@ func full() *Metrics {
 		ruleset.Counted{Chain: "somebody's", Packets: 6}))
 	m.Applied(20*time.Millisecond, nil)
 	m.Applied(time.Hour, errors.New("refused"))
+	m.Stepped(cni.StepPolicy, 20*time.Millisecond)
 	m.Operated(cni.CommandAdd, 70*time.Millisecond, nil)
 	m.Operated(cni.CommandAdd, 3*time.Second, errors.New("no address"))
 	return m

@@ -89,7 +89,7 @@ func (a *agent) serve(ctx context.Context) error {
 	}
 	s := server.New(server.Options{
 		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log,
-		Ended: a.repairer.Ended, Done: a.metrics.Operated,
+		Ended: a.repairer.Ended, Done: a.metrics.Operated, Stepped: a.metrics.Stepped,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
 	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.passages()))

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"time"
 
 	"github.com/containernetworking/cni/pkg/types"
 
@@ -40,7 +41,14 @@ func (s *Server) add(ctx context.Context, r cni.Request) (any, error) {
 			return nil, err
 		}
 	}
-	return cni.Add(ctx, s.Deps, r)
+	deps, last := s.Deps, time.Now()
+	if s.Stepped != nil {
+		deps.Passed = func(step cni.Step) {
+			s.Stepped(step, time.Since(last))
+			last = time.Now()
+		}
+	}
+	return cni.Add(ctx, deps, r)
 }
 
 func (s *Server) del(ctx context.Context, r cni.Request) (any, error) {

@@ -56,6 +56,8 @@ type Options struct {
 	Ended func()
 	// Done, if there is one, is called after each operation with the time it took, and its error.
 	Done func(cni.Command, time.Duration, error)
+	// Stepped, if there is one, is called after each step of an ADD with the time it took.
+	Stepped func(cni.Step, time.Duration)
 }
 
 // Server serves the operations.

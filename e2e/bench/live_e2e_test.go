@@ -35,8 +35,8 @@ const (
 // A TCP connection that was cut goes on when it may, after its sender's retransmission timeout: that time is the
 // sender's, and only UDP tells when the way was open.
 func BenchmarkPolicyToLive(b *testing.B) {
-	l := &live{B: b, Cluster: openCluster(b), ends: map[netip.Addr]*window.End{}}
-	l.prepare()
+	l := newLive(b)
+	l.connect()
 	for b.Loop() {
 		var cut, open []time.Duration
 		for range liveChanges {
@@ -68,8 +68,10 @@ type live struct {
 	ends map[netip.Addr]*window.End
 }
 
-func (l *live) prepare() {
-	l.Helper()
+// newLive makes three pods, and the policies.
+func newLive(b *testing.B) *live {
+	b.Helper()
+	l := &live{B: b, Cluster: openCluster(b), ends: map[netip.Addr]*window.End{}}
 	ctx := l.Context()
 	config, err := clientcmd.BuildConfigFromFlags("", l.Kubeconfig())
 	must(l.B, "read kubeconfig", err)
@@ -93,8 +95,15 @@ func (l *live) prepare() {
 		_, err := l.client.NetworkingV1().NetworkPolicies(liveSpace).Create(ctx, livePolicy(i), metav1.CreateOptions{})
 		must(l.B, "make policy", err)
 	}
+	l.end("remote")
+	return l
+}
+
+// connect opens the connections.
+func (l *live) connect() {
+	l.Helper()
 	receiver := l.end("receiver")
-	l.lab = window.Start(ctx, time.Millisecond)
+	l.lab = window.Start(l.Context(), time.Millisecond)
 	for _, name := range []string{"local", "remote"} {
 		f, err := l.lab.Flow(l.end(name), receiver)
 		must(l.B, "start flow", err)

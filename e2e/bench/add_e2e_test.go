@@ -1,0 +1,47 @@
+//go:build e2e
+
+package bench
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"testing"
+)
+
+// BenchmarkAdd is where the time of an ADD goes, step by step, as the agent's metrics have it. Pods start one after the other, in a
+// namespace with 1,000 policies.
+func BenchmarkAdd(b *testing.B) {
+	const pods = 20
+	l := newLive(b)
+	node := l.Members[1].Name
+	before, started := l.addSteps(node), 0
+	for b.Loop() {
+		for range pods {
+			started++
+			name := fmt.Sprintf("new%d", started)
+			must(b, "make pod", l.Apply(b.Context(), livePod(name, node)))
+			l.end(name)
+		}
+	}
+	for step, seconds := range l.addSteps(node) {
+		b.ReportMetric(1000*(seconds-before[step])/float64(started), step+"_ms")
+	}
+	b.ReportMetric(0, "ns/op")
+}
+
+// addSteps returns how many seconds all ADDs of a node have spent in each step.
+func (l *live) addSteps(node string) map[string]float64 {
+	l.Helper()
+	text, err := l.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
+	must(l.B, "ask for metrics", err)
+	sums := map[string]float64{}
+	for _, m := range regexp.MustCompile(`kith_cni_add_step_duration_seconds_sum\{step="(\w+)"\} (\S+)`).FindAllStringSubmatch(text, -1) {
+		sums[m[1]], err = strconv.ParseFloat(m[2], 64)
+		must(l.B, "read "+m[0], err)
+	}
+	if len(sums) == 0 {
+		l.Fatalf("the agent of %s reports no steps", node)
+	}
+	return sums
+}
