@@ -11,7 +11,7 @@ func inConnections() []mutant {
 		},
 		{
 			name: "a pod's connections outlive it, in the kernel", file: keeper, tags: inKernel,
-			right: "err := l.table.DeleteOf(addresses)", wrong: "err := l.table.DeleteOf(nil)",
+			right: "l.deletions.delete(l.table, addresses)", wrong: "l.deletions.delete(l.table, nil)",
 			pkg: agent, test: "TestNextPodInheritsNothing/IPv4", says: "goes on with what the one before had open",
 		},
 		{
@@ -21,7 +21,7 @@ func inConnections() []mutant {
 		},
 		{
 			name: "all that an address has ends, and that of others", file: "policy/conntrack/kernel/table.go", tags: inKernel,
-			right: "if is == h.Address && len(names)", wrong: "if (is == h.Address || true) && len(names)",
+			right: "(gone[c.Opener] || gone[c.Answerer]) && ", wrong: "",
 			pkg: "./policy/conntrack/kernel", test: "TestOnlyTheirConnectionsEnd",
 		},
 		{

@@ -90,31 +90,39 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 	return deleted, nil
 }
 
-// mostOfAddress bounds how many connections of an address are deleted between two dumps.
-const mostOfAddress = 1 << 14
+const (
+	// mostAtOnce bounds how many connections are deleted between two dumps.
+	mostAtOnce = 1 << 14
+	// perWalk is how many connections the kernel hands over in the time that it takes to walk through all buckets of its table, as it does
+	// for each dump, however little that asks for.
+	perWalk = 4096
+)
 
 // DeleteOf deletes all connections that one of the addresses opened or answers. They are gone when it returns without an
 // error, as long as no packet makes new ones.
 func (t Table) DeleteOf(addresses []netip.Addr) error {
+	gone := map[netip.Addr]bool{}
 	for _, a := range addresses {
-		for _, side := range []conntrack.Side{conntrack.Opens, conntrack.Answers} {
-			if err := t.deleteOf(conntrack.Holder{Address: a.Unmap(), Side: side}); err != nil {
-				return err
-			}
+		gone[a.Unmap()] = true
+	}
+	requests := narrowest(gone)
+	if count, _, err := t.Fill(); err == nil && count < (len(requests)-1)*perWalk {
+		requests = []*nl.NetlinkRequest{everything()}
+	}
+	for _, req := range requests {
+		if err := t.deleteOf(gone, req); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (t Table) deleteOf(h conntrack.Holder) error {
+// deleteOf deletes the connections of the addresses among those that the kernel answers to a request.
+func (t Table) deleteOf(gone map[netip.Addr]bool, req *nl.NetlinkRequest) error {
 	for {
 		var names []conntrack.Name
-		err := dump(of(h), func(c conntrack.Connection, name func() conntrack.Name) {
-			is := c.Opener
-			if h.Side == conntrack.Answers {
-				is = c.Answerer
-			}
-			if is == h.Address && len(names) < mostOfAddress {
+		err := dump(req, func(c conntrack.Connection, name func() conntrack.Name) {
+			if (gone[c.Opener] || gone[c.Answerer]) && len(names) < mostAtOnce {
 				names = append(names, name())
 			}
 		})
@@ -125,7 +133,7 @@ func (t Table) deleteOf(h conntrack.Holder) error {
 		if err != nil {
 			return err
 		}
-		if len(names) < mostOfAddress || deleted == 0 {
+		if len(names) < mostAtOnce || deleted == 0 {
 			return nil
 		}
 	}
@@ -181,13 +189,26 @@ const (
 	filterSource    = 1  // CTA_FILTER_F_CTA_IP_SRC
 )
 
-// of asks for the connections of which an address is the source, in the original direction or the reply's. The kernel may
-// answer with more: before 5.8 it does not know the filter; and for IPv6 it takes the filter for its opposite (Linux 6.18,
-// ctnetlink_filter_match_tuple), so that is not used there.
-func of(h conntrack.Holder) *nl.NetlinkRequest {
-	if h.Address.Is6() {
-		return request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET6)
+// narrowest returns the requests that are answered with the connections of the addresses, and with the fewest others. For IPv6 the kernel
+// takes a filter for its opposite (Linux 6.18, ctnetlink_filter_match_tuple), so that is not used there.
+func narrowest(addresses map[netip.Addr]bool) (all []*nl.NetlinkRequest) {
+	ipv6 := false
+	for a := range addresses {
+		if a.Is6() {
+			ipv6 = true
+			continue
+		}
+		all = append(all, of(conntrack.Holder{Address: a, Side: conntrack.Opens}), of(conntrack.Holder{Address: a, Side: conntrack.Answers}))
 	}
+	if ipv6 {
+		all = append(all, request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET6))
+	}
+	return all
+}
+
+// of asks for the connections of which an IPv4 address is the source, in the original direction or the reply's. The kernel may
+// answer with more: before 5.8 it does not know the filter.
+func of(h conntrack.Holder) *nl.NetlinkRequest {
 	tuple, flags := nl.CTA_TUPLE_ORIG, attrFilterOrig
 	if h.Side == conntrack.Answers {
 		tuple, flags = nl.CTA_TUPLE_REPLY, attrFilterReply

@@ -68,15 +68,20 @@ func openers(t testing.TB, table Table) map[string]int {
 
 // TestOnlyTheirConnectionsEnd: all that an address opened or answers, of either family, and nobody else's.
 func TestOnlyTheirConnectionsEnd(t *testing.T) {
+	t.Run("a small table is read whole", func(t *testing.T) { onlyTheirsEnd(t, 300) })
+	t.Run("a large one by filters, and in parts", func(t *testing.T) { onlyTheirsEnd(t, max(4*perWalk, mostAtOnce)+1) })
+}
+
+func onlyTheirsEnd(t *testing.T, many int) {
 	isolate(t)
 	table := New("/proc/sys")
 	for _, c := range []struct {
 		from, to string
 		count    int
-	}{{"10.1.0.5", "10.1.0.6", 300}, {"10.1.0.6", "10.1.0.7", 30}, {"10.1.0.7", "10.1.0.5", 3}, {"fd00::5", "fd00::6", 40}, {"fd00::6", "fd00::7", 4}} {
+	}{{"10.1.0.5", "10.1.0.6", many}, {"10.1.0.6", "10.1.0.7", 30}, {"10.1.0.7", "10.1.0.5", 3}, {"fd00::5", "fd00::6", 40}, {"fd00::6", "fd00::7", 4}} {
 		track(t, c.from, c.to, c.count)
 	}
-	if count, capacity, err := table.Fill(); err != nil || count != 377 || capacity < count {
+	if count, capacity, err := table.Fill(); err != nil || count != many+77 || capacity < count {
 		t.Errorf("%d of %d, %v", count, capacity, err)
 	}
 	if err := table.DeleteOf([]netip.Addr{netip.MustParseAddr("10.1.0.5"), netip.MustParseAddr("fd00::5"), netip.MustParseAddr("10.1.0.99")}); err != nil {

@@ -55,6 +55,7 @@ type Limiter struct {
 	attachments func() []cni.Attachment
 	canReset    func() error // asks the kernel once
 	absent      sync.Once
+	deletions   deletions
 
 	watch    conntrack.Watch
 	capacity int
@@ -107,7 +108,7 @@ func (l *Limiter) SetNetwork(n compile.Network) {
 // ones. A kernel that does not show its connections stops no DEL: there the next pod at an address may go on with what the kernel
 // still has.
 func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
-	err := l.table.DeleteOf(addresses)
+	err := l.deletions.delete(l.table, addresses)
 	if errors.Is(err, conntrack.ErrAbsent) {
 		l.absent.Do(func() {
 			l.log.Warn("connections of pods that are gone are not ended: load the kernel module nf_conntrack_netlink", "error", err)
