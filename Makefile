@@ -37,8 +37,9 @@ bench: go root ## the benchmarks, in the kernel too (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./cmd/kith-agent
 	@go -C e2e test -run '^$$' -bench '$(BENCH)' -tags e2e -timeout 60m ./bench/...
 
-bench-peers: go root ## Kith beside kube-network-policies, kube-router and no agent, as a table: a quarter of an hour (RUNS=5)
+bench-peers: go root ## Kith beside kube-network-policies, kube-router and no agent, as a table: 20 minutes (RUNS=5)
 	@go -C e2e run ./cmd/peers -runs $(RUNS)
+	@go test -vet=off -run '^$$' -bench '^BenchmarkPublished' ./policy/compile
 
 curves: go root ## what grows with policies, pods and nodes, and how much: docs/performance.md
 	@go -C tools run ./curves

@@ -12,20 +12,27 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// worked is the processor time so far of the processes that carry packets: this one, whose threads send and receive, the kernel's
-// threads for what interrupts leave over, and a contender's agent. Most of what the kernel does
-// with a packet between two pods of a node it does in the sender's thread.
-func (l *Lab) worked(c *contender) (time.Duration, error) {
+// cost returns the processor time of each unit of a load, in ns: that of this process, whose threads send and receive, of the kernel's
+// threads for what interrupts leave over, and of a contender's agent. Most of what the kernel does with a packet between two pods of a
+// node it does in the sender's thread.
+func (l *Lab) cost(c *contender, load func() (units int, err error)) (float64, error) {
+	others := func() (time.Duration, error) {
+		kernel, errKernel := kernelThreads()
+		agent, err := l.agent(c)
+		return kernel + agent, errors.Join(errKernel, err)
+	}
+	before, errBefore := others()
+	began := ownTime() // to find the others takes milliseconds
+	units, err := load()
+	own := ownTime() - began
+	after, errAfter := others()
+	return float64(own+after-before) / float64(units), errors.Join(errBefore, err, errAfter)
+}
+
+func ownTime() time.Duration {
 	var own unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &own); err != nil {
-		return 0, err
-	}
-	kernel, err := kernelThreads()
-	if err != nil {
-		return 0, err
-	}
-	agent, err := l.agent(c)
-	return time.Duration(own.Nano()) + kernel + agent, err
+	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &own) // every Linux has this clock
+	return time.Duration(own.Nano())
 }
 
 func kernelThreads() (time.Duration, error) {

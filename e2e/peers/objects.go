@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -118,7 +119,7 @@ func (l *Lab) makePods(ctx context.Context) error {
 		if err := window.Spy(ctx, window.Site{Node: c.node, Root: root, Family: unix.AF_INET}, found); err != nil {
 			return err
 		}
-		for _, role := range []string{client, server, free, open} {
+		for _, role := range staying() {
 			if err := l.create(ctx, role+"-"+c.key, role, c.node); err != nil {
 				return err
 			}
@@ -146,15 +147,25 @@ func (l *Lab) makePods(ctx context.Context) error {
 // end is a pod of a role on a contender's node.
 func (l *Lab) end(role string, c *contender) *window.End { return l.ends[role+"-"+c.key] }
 
-// remove deletes a role's pods, and returns when they are gone.
-func (l *Lab) remove(ctx context.Context, role string) error {
+// staying are the roles of which each node has a pod all the time.
+func staying() []string { return []string{client, server, free, open} }
+
+// remove deletes the targets, and returns when their node has taken their networks down: the API forgets them seconds before.
+func (l *Lab) remove(ctx context.Context, c *contender) error {
+	root, err := l.Root(c.node)
+	if err != nil {
+		return err
+	}
 	now := int64(0)
-	selector := metav1.ListOptions{LabelSelector: "role=" + role}
+	selector := metav1.ListOptions{LabelSelector: "role=" + target}
 	pods := l.client.CoreV1().Pods(space)
 	if err := pods.DeleteCollection(ctx, metav1.DeleteOptions{GracePeriodSeconds: &now}, selector); err != nil {
 		return err
 	}
-	return l.until(ctx, selector, func(all []corev1.Pod) bool { return len(all) == 0 })
+	return l.until(ctx, selector, func(all []corev1.Pod) bool {
+		networks, err := filepath.Glob(filepath.Join(root, "run/netns/cni-*"))
+		return err == nil && len(all) == 0 && len(networks) <= len(staying())
+	})
 }
 
 // until asks for pods until they are as they should be.

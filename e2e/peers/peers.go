@@ -4,7 +4,7 @@
 // measured, with its range.
 //
 // All of them are in one quick cluster, each on a node of its own, so that a run measures one after the other within a few
-// minutes, on the same kernel. An agent works only while it is its turn; meanwhile the others are stopped. Where Kith does not
+// minutes, on the same kernel. While policies and pods change under one agent, the others are stopped. Where Kith does not
 // bring the pods' interfaces, the reference plugin ptp does: a veth for each pod and no bridge, as with Kith. "No agent" is that
 // plugin alone.
 //

@@ -119,3 +119,21 @@ func TestMetric(t *testing.T) {
 		t.Errorf("read %v where there is none", f)
 	}
 }
+
+// TestByTurns: contenders alternate, each gets its median, and one that fails keeps no other from its number.
+func TestByTurns(t *testing.T) {
+	well, broken := &measured{contender: &contender{key: "a"}, values: values{}}, &measured{contender: &contender{key: "b"}, values: values{}}
+	order := ""
+	traffic{rowEcho, func(c *contender) (float64, error) {
+		if order += c.key; order == "abab" {
+			return 0, errors.New("no answer")
+		}
+		return float64(turns - strings.Count(order, c.key)), nil
+	}}.byTurns([]*measured{well, broken})
+	if want := "abab" + strings.Repeat("a", turns-2); order != want {
+		t.Errorf("turns are %s, want %s", order, want)
+	}
+	if well.err != nil || well.values[rowEcho] != turns/2 || broken.err == nil || len(broken.values) > 0 {
+		t.Errorf("got %v, %v and %v, %v", well.values, well.err, broken.values, broken.err)
+	}
+}

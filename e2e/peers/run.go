@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -17,15 +18,10 @@ import (
 
 // How long a run measures each thing, and how often at most.
 const (
-	streamFor  = 2 * time.Second
-	echoFor    = 2 * time.Second
-	connectFor = time.Second
-	idleFor    = 4 * time.Second
 	changesFor = 6 * time.Second
 	changes    = 50
 	starts     = 4
 	churned    = 20
-	tunnelEach = 2                // runs: one is of ten pairs of rounds, and so half a minute
 	seen       = time.Minute      // how long a change may take to be seen at all
 	never      = 10 * time.Second // what passes for that long is not cut
 )
@@ -34,72 +30,76 @@ const (
 // end after the limit.
 func (l *Lab) Run(ctx context.Context, runs int, limit time.Duration) (*Table, error) {
 	t := newTable(l.contenders, runs)
-	for _, c := range l.contenders {
-		if err := l.signal(c, unix.SIGSTOP); err != nil {
-			return nil, err
-		}
-	}
-	defer func() {
-		for _, c := range l.contenders {
-			_ = l.signal(c, unix.SIGCONT)
-		}
-	}()
+	defer func() { _ = l.signal(unix.SIGCONT, l.contenders...) }()
 	began := time.Now()
 	for run := range runs {
 		if done := time.Since(began); run > 0 && done+done/time.Duration(run) > limit {
 			break
 		}
-		for i := range l.contenders {
-			c := l.contenders[(run+i)%len(l.contenders)]
-			if c.failed != nil {
-				continue
-			}
-			turn := time.Now()
-			v, err := l.turn(ctx, c)
-			if c.key == "kith" && run%tunnelEach == 0 {
-				err = errors.Join(err, l.tunnel(ctx, v))
+		first := run % len(l.contenders)
+		order := slices.DeleteFunc(slices.Concat(l.contenders[first:], l.contenders[:first]), func(c *contender) bool { return c.failed != nil })
+		l.builder.Say("run %d of %d: all at rest, then their traffic by turns", run+1, runs)
+		all, err := l.together(ctx, order)
+		if err != nil {
+			return nil, err
+		}
+		for _, m := range all {
+			l.builder.Say("run %d of %d: policies and pods change under %s", run+1, runs, m.name)
+			err := errors.Join(m.err, l.alone(ctx, m.contender, m.values))
+			if m.key == "kith" {
+				err = errors.Join(err, l.tunnel(ctx, m.values))
 			}
 			if ctx.Err() != nil {
 				return nil, ctx.Err()
 			}
 			if err != nil {
-				l.builder.Say("%s: %v", c.name, err)
-				t.note(run, c, err)
+				l.builder.Say("%s: %v", m.name, err)
+				t.note(run, m.contender, err)
 			}
-			t.add(run, c, v)
-			l.builder.Say("run %d of %d: %s in %.0f s", run+1, runs, c.name, time.Since(turn).Seconds())
+			t.add(run, m.contender, m.values)
 		}
 	}
 	return t, nil
 }
 
-// signal stops and continues a contender's agents.
-func (l *Lab) signal(c *contender, s unix.Signal) error {
-	if c.program == "" || c.failed != nil {
-		return nil
+// signal stops and continues contenders' agents.
+func (l *Lab) signal(s unix.Signal, to ...*contender) (err error) {
+	for _, c := range to {
+		if c.program != "" && c.failed == nil {
+			err = errors.Join(err, l.Signal(c.node, c.program, s))
+		}
 	}
-	return l.Signal(c.node, c.program, s)
+	return err
 }
 
-// turn measures one contender. What was measured before something failed counts.
-func (l *Lab) turn(ctx context.Context, c *contender) (values, error) {
-	v := values{}
+// alone measures how a contender follows changes, while the other agents are stopped: they would follow them, too. What was measured
+// before something failed counts.
+func (l *Lab) alone(ctx context.Context, c *contender, v values) error {
 	if c.program == "" {
-		return v, errors.Join(l.traffic(c, v), l.starts(ctx, c, v))
+		return l.starts(ctx, c, v)
 	}
-	if err := l.signal(c, unix.SIGCONT); err != nil {
-		return v, err
+	if err := l.signal(unix.SIGCONT, c); err != nil {
+		return err
 	}
-	defer func() { _ = l.signal(c, unix.SIGSTOP) }()
-	steps := []func(context.Context, *contender, values) error{
-		l.awake, l.idle, func(_ context.Context, c *contender, v values) error { return l.traffic(c, v) },
-		l.changes, l.starts, l.churn,
+	defer func() { _ = l.signal(unix.SIGSTOP, c) }()
+	failed := []error{l.awake(ctx, c), l.calm(c)}
+	for _, step := range []func(context.Context, *contender, values) error{l.changes, l.starts, l.churn} {
+		failed = append(failed, step(ctx, c, v), l.forget(c), l.calm(c))
 	}
-	var failed []error
-	for _, step := range steps {
-		failed = append(failed, step(ctx, c, v), l.calm(c))
+	return errors.Join(failed...)
+}
+
+// forget deletes the connections that were measured on a contender's node. All nodes share one table in this kernel, and what is
+// measured next would pay for theirs.
+func (l *Lab) forget(c *contender) error {
+	for _, role := range []string{client, free} {
+		// It prints each, and ends with 1 if there was none.
+		script := fmt.Sprintf("conntrack -D -s %s >/dev/null || test $? = 1", l.end(role, c).Address)
+		if _, err := l.ExecRun(c.node, "sh", "-c", script); err != nil {
+			return err
+		}
 	}
-	return v, errors.Join(failed...)
+	return nil
 }
 
 // calm waits until an agent has nothing to do.
@@ -123,7 +123,10 @@ func (l *Lab) calm(c *contender) error {
 }
 
 // awake returns when an agent that was stopped follows what changes.
-func (l *Lab) awake(ctx context.Context, c *contender, _ values) error {
+func (l *Lab) awake(ctx context.Context, c *contender) error {
+	if c.program == "" {
+		return nil
+	}
 	k, err := knock(l.end(free, c), l.end(open, c), knockPort, manyPorts, 5*time.Millisecond)
 	if err != nil {
 		return err
@@ -139,65 +142,6 @@ func (l *Lab) awake(ctx context.Context, c *contender, _ values) error {
 	}
 	if _, opened := k.opens(at, seen); !closed || !opened {
 		return fmt.Errorf("a policy is not followed after %s", seen)
-	}
-	return nil
-}
-
-func (l *Lab) idle(_ context.Context, c *contender, v values) error {
-	before, err := l.agent(c)
-	if err != nil {
-		return err
-	}
-	time.Sleep(idleFor)
-	after, err := l.agent(c)
-	v[rowIdle] = 100 * (after - before).Seconds() / idleFor.Seconds()
-	return err
-}
-
-// traffic measures connections between pods of one node.
-func (l *Lab) traffic(c *contender, v values) error {
-	from, to := l.end(client, c), l.end(server, c)
-	if err := l.costs(c, v, from, to); err != nil {
-		return err
-	}
-	one, err := connect(from, to, 1, connectFor)
-	if err != nil {
-		return err
-	}
-	v[rowConnect] = micro(window.SpreadOf(one).P50)
-	if one, err = connect(l.end(free, c), l.end(open, c), 1, connectFor); err != nil {
-		return err
-	}
-	v[rowConnectFree] = micro(window.SpreadOf(one).P50)
-	began := time.Now()
-	all, err := connect(from, to, dialers, connectFor)
-	v[rowConnections] = float64(len(all)) / time.Since(began).Seconds()
-	return err
-}
-
-// costs measures processor time.
-func (l *Lab) costs(c *contender, v values, from, to *window.End) error {
-	for _, of := range []struct {
-		row  row
-		unit time.Duration
-		load func() (int, error)
-	}{
-		{rowStream, time.Nanosecond, func() (int, error) { return stream(from, to, streamFor) }}, // ns/B is s/GB
-		{rowEcho, time.Microsecond, func() (int, error) { return echo(from, to, echoFor) }},
-	} {
-		before, err := l.worked(c)
-		if err != nil {
-			return err
-		}
-		n, err := of.load()
-		if err != nil {
-			return err
-		}
-		after, err := l.worked(c)
-		if err != nil {
-			return err
-		}
-		v[of.row] = float64(after-before) / float64(of.unit) / float64(n)
 	}
 	return nil
 }
@@ -304,7 +248,7 @@ func (l *Lab) churn(ctx context.Context, c *contender, v values) error {
 		}
 		return len(all) == churned
 	}
-	err = errors.Join(l.until(ctx, metav1.ListOptions{LabelSelector: "role=" + target}, running), l.remove(ctx, target), l.calm(c))
+	err = errors.Join(l.until(ctx, metav1.ListOptions{LabelSelector: "role=" + target}, running), l.remove(ctx, c), l.calm(c))
 	if err != nil {
 		return err
 	}

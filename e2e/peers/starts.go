@@ -36,7 +36,7 @@ func (l *Lab) starts(ctx context.Context, c *contender, v values) error {
 		case e := <-born:
 			took, wrong, err := l.start(c, e)
 			if err := errors.Join(err, e.Close()); err != nil {
-				return errors.Join(err, l.remove(ctx, target))
+				return errors.Join(err, l.remove(ctx, c))
 			}
 			first, most = append(first, took), max(most, wrong)
 		case <-time.After(patience):
@@ -47,7 +47,7 @@ func (l *Lab) starts(ctx context.Context, c *contender, v values) error {
 	if c.program != "" {
 		v[rowWrong] = float64(most)
 	}
-	return l.remove(ctx, target)
+	return l.remove(ctx, c)
 }
 
 // start returns how long a new pod's first allowed datagram took, and how many denied ones it received.

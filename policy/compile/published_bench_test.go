@@ -79,3 +79,34 @@ func (p published) kind(b *testing.B, in *Input, namespace string, k int) {
 		}
 	}
 }
+
+// BenchmarkPublishedUpdates has the shape in which Calico measures its sets (felix/labelindex): a pod of another node comes, and each of
+// many selectors in use takes it. It has the labels of other pods, or labels of its own.
+func BenchmarkPublishedUpdates(b *testing.B) {
+	for _, selectors := range []int{10, 100, 1000, 10_000} {
+		in := published{namespaces: 1, kinds: 1, replicas: 1}.input(b)
+		for i := range selectors {
+			peer := policy.Peer{OwnNamespace: true, Pods: selector(b, fmt.Sprintf("app-0=scale-0,!without-%d", i))}
+			in.Policies = append(in.Policies, policy.Policy{Namespace: "ns0", Name: fmt.Sprintf("np-%d", i), Subject: selector(b, "*"),
+				Ingress: isolate(policy.Rule{Peers: []policy.Peer{peer}, AllPorts: true})})
+		}
+		c := CompilerOf(in)
+		c.Commit()
+		for _, kind := range []struct {
+			name   string
+			labels map[string]string
+		}{{"known", in.Pods[0].Labels}, {"new", map[string]string{"app-0": "scale-0", "version": "2"}}} {
+			b.Run(fmt.Sprintf("%d selectors, %s labels", selectors, kind.name), func(b *testing.B) {
+				pod := identity.Pod{Namespace: "ns0", Name: "new", Labels: kind.labels, Addresses: []netip.Addr{netip.MustParseAddr("11.1.0.1")}}
+				for b.Loop() {
+					if c.PutPod(pod); c.Commit().Empty() {
+						b.Fatal("no selector takes the pod")
+					}
+					c.DeletePod(pod.Key())
+					c.Commit()
+				}
+				b.ReportMetric(float64(b.Elapsed().Microseconds())/float64(2*b.N), "µs/update")
+			})
+		}
+	}
+}

@@ -21,7 +21,7 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	runs := flag.Int("runs", 5, "how often all are measured")
-	limit := flag.Duration("for", 13*time.Minute, "no further run begins that would end later")
+	limit := flag.Duration("for", 40*time.Minute, "no further run begins that would end later")
 	without := flag.String("without", "", "agents that are not measured: kith-agent,netpol,kube-router")
 	flag.Parse()
 	if err := run(ctx, *runs, *limit, strings.Split(*without, ",")); err != nil {
