@@ -2,6 +2,7 @@ package identity
 
 import (
 	"encoding/binary"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -42,6 +43,17 @@ func (l Labels) Lookup(key string) (string, bool) {
 		return "", false
 	}
 	return l[n].value.Value(), true
+}
+
+// All returns each key with its value.
+func (l Labels) All() iter.Seq2[string, string] {
+	return func(yield func(string, string) bool) {
+		for _, one := range l {
+			if !yield(one.key.Value(), one.value.Value()) {
+				return
+			}
+		}
+	}
 }
 
 // Map is the labels as a map of their own.

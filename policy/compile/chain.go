@@ -95,9 +95,8 @@ func (c *Compiler) holding(t policy.Tier, d policy.Direction, subject *identity.
 		namespace = subject.Namespace()
 	}
 	var out []policy.Policy
-	for name := range c.policiesIn[namespace] {
-		p := c.policies[name]
-		if p.Tier == t && p.In(d) != nil && p.Term.Covers(at) && p.Selects(subject.Namespace(), subject.NamespaceLabels(), subject.Labels()) {
+	for p := range c.policiesOf(namespace, subject) {
+		if p.Tier == t && p.In(d) != nil && p.Term.Covers(at) {
 			out = append(out, p)
 		}
 	}

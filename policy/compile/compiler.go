@@ -17,8 +17,9 @@ type Compiler struct {
 	table       *identity.Table
 	policies    map[policy.Name]policy.Policy
 	policiesIn  map[string]map[policy.Name]struct{} // by namespace
-	attachments map[string]*attached                // by interface
-	claims      map[netip.Addr][]string             // the interfaces that claim an address, sorted: the first has it
+	subjects    subjectIndex
+	attachments map[string]*attached    // by interface
+	claims      map[netip.Addr][]string // the interfaces that claim an address, sorted: the first has it
 	network     Network
 	limits      limits
 	proved      proved
@@ -58,7 +59,7 @@ type dirt struct {
 func NewCompiler() *Compiler {
 	c := &Compiler{
 		table: identity.NewTable(), policies: map[policy.Name]policy.Policy{}, policiesIn: map[string]map[policy.Name]struct{}{},
-		attachments: map[string]*attached{}, claims: map[netip.Addr][]string{},
+		subjects: subjectIndex{}, attachments: map[string]*attached{}, claims: map[netip.Addr][]string{},
 		peers: newPeerIndex(), chains: map[string]*chain{}, chainsOf: map[policy.Name][]*chain{},
 		byAddress: map[*chain]struct{}{}, names: map[*identity.Identity]*naming{}, domains: map[policy.Domain]int{},
 		lists: map[string]*list{}, hash: hash128, audits: newAudits(),
@@ -117,6 +118,10 @@ func (c *Compiler) enforce(p policy.Policy) {
 	c.audits.drop(p.Key())
 	c.terms.put(p)
 	c.dirty.note(p.Key(), c.policies)
+	if was, ok := c.policies[p.Key()]; ok {
+		c.subjects.delete(was)
+	}
+	c.subjects.put(p)
 	c.policies[p.Key()] = p
 	if c.policiesIn[p.Namespace] == nil {
 		c.policiesIn[p.Namespace] = map[policy.Name]struct{}{}
@@ -130,7 +135,8 @@ func (c *Compiler) DeletePolicy(n policy.Name) {
 	if _, had := c.terms.of[n]; had {
 		c.terms.delete(n)
 	}
-	if _, ok := c.policies[n]; ok {
+	if was, ok := c.policies[n]; ok {
+		c.subjects.delete(was)
 		c.dirty.note(n, c.policies)
 		delete(c.policies, n)
 		delete(c.policiesIn[n.Namespace], n)

@@ -21,10 +21,9 @@ func (c *Compiler) Part(between ...netip.Addr) policy.Cluster {
 		part.Pods = append(part.Pods, p)
 		part.Namespaces = append(part.Namespaces, identity.Namespace{Name: p.Namespace, Labels: id.NamespaceLabels().Map()})
 		for _, namespace := range []string{p.Namespace, ""} {
-			for name := range c.policiesIn[namespace] {
-				_, has := taken[name]
-				if q := c.policies[name]; !has && q.Selects(id.Namespace(), id.NamespaceLabels(), id.Labels()) {
-					taken[name] = struct{}{}
+			for q := range c.policiesOf(namespace, id) {
+				if _, has := taken[q.Key()]; !has {
+					taken[q.Key()] = struct{}{}
 					if !q.Term.Covers(c.terms.now) {
 						part.Audited = append(part.Audited, q)
 						continue

@@ -96,11 +96,9 @@ func (c *Compiler) switchovers(subject *identity.Identity) []time.Time {
 	var all []time.Time
 	for _, namespace := range []string{"", subject.Namespace()} {
 		var next time.Time
-		for name := range c.policiesIn[namespace] {
-			p := c.policies[name]
+		for p := range c.policiesOf(namespace, subject) {
 			for _, end := range p.Term.Ends() {
-				sooner := end.After(c.terms.now) && (next.IsZero() || end.Before(next))
-				if sooner && p.Selects(subject.Namespace(), subject.NamespaceLabels(), subject.Labels()) {
+				if end.After(c.terms.now) && (next.IsZero() || end.Before(next)) {
 					next = end
 				}
 			}
