@@ -45,13 +45,7 @@ func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)
 		return fmt.Errorf("hear of new connections: %w", err)
 	}
 	defer s.close()
-	over := make(chan struct{})
-	stop := context.AfterFunc(ctx, func() { defer close(over); s.wake() })
-	defer func() {
-		if !stop() {
-			<-over // the descriptor is still in use
-		}
-	}()
+	defer context.AfterFunc(ctx, s.waiter.interrupt)()
 	var all []flow.Event
 	for next := everything; ; next = wanted(all) {
 		var missed uint64
@@ -91,19 +85,20 @@ func wanted(all []flow.Event) kinds {
 
 // events is a socket that gets them. The runtime does not know it: it would be woken for each.
 type events struct {
-	socket, woken int
-	hears         kinds
-	last          time.Time // when they were read
-	buffer        []byte
+	socket int
+	waiter *waiter
+	hears  kinds
+	last   time.Time // when they were read
+	buffer []byte
 }
 
 func openEvents() (*events, error) {
-	s := &events{socket: -1, woken: -1, hears: everything, buffer: make([]byte, longest)}
+	s := &events{hears: everything, buffer: make([]byte, longest)}
 	var err error
 	if s.socket, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER); err != nil {
 		return nil, err
 	}
-	if s.woken, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err == nil {
+	if s.waiter, err = newWaiter(s.socket); err == nil {
 		err = unix.SetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventBuffer)
 	}
 	if err == nil {
@@ -118,13 +113,10 @@ func openEvents() (*events, error) {
 
 func (s *events) close() {
 	_ = unix.Close(s.socket)
-	if s.woken >= 0 {
-		_ = unix.Close(s.woken)
+	if s.waiter != nil {
+		s.waiter.close()
 	}
 }
-
-// wake has wait return.
-func (s *events) wake() { _, _ = unix.Write(s.woken, binary.NativeEndian.AppendUint64(nil, 1)) }
 
 // gather adds to a list what comes while events wait in the socket, and returns how often something was missed. Before a sample it rests.
 func (s *events) gather(ctx context.Context, next kinds, all []flow.Event) (_ []flow.Event, missed uint64, err error) {
@@ -138,7 +130,7 @@ func (s *events) gather(ctx context.Context, next kinds, all []flow.Event) (_ []
 		err = s.hear(next)
 	}
 	if err == nil && next == everything {
-		err = s.wait()
+		err = s.waiter.wait()
 	}
 	if err != nil {
 		return nil, 0, err
@@ -174,16 +166,6 @@ func pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
-	}
-}
-
-// wait returns when there is an event.
-func (s *events) wait() error {
-	for {
-		_, err := unix.Poll([]unix.PollFd{{Fd: int32(s.socket), Events: unix.POLLIN}, {Fd: int32(s.woken), Events: unix.POLLIN}}, -1)
-		if !errors.Is(err, unix.EINTR) {
-			return err
-		}
 	}
 }
 
