@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -60,6 +61,33 @@ func UnpackAll(ctx context.Context, dir string, names ...string) error {
 	}
 	args := []string{"install", "-y", "-qq", "--no-install-recommends", "--download-only"}
 	return unpack(ctx, dir, append(args, names...)...)
+}
+
+// UnpackRelease lays packages of another release of Debian out in dir, with all that they depend on, the C library too. They come from
+// this machine's mirror of Debian; its own lists of packages stay as they are.
+func UnpackRelease(ctx context.Context, dir, release string, names ...string) error {
+	out, err := exec.CommandContext(ctx, "apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian").Output()
+	mirrors := strings.Fields(string(out))
+	if err != nil || len(mirrors) == 0 {
+		return errors.Join(fmt.Errorf("find packages of %s: apt's lists name no mirror of Debian: run apt-get update", release), err)
+	}
+	state, err := os.MkdirTemp("", "kith-apt-")
+	if err != nil {
+		return fmt.Errorf("find packages of %s: %w", release, err)
+	}
+	defer os.RemoveAll(state)
+	sources, installed, lists := filepath.Join(state, "sources.list"), filepath.Join(state, "status"), filepath.Join(state, "lists")
+	source := fmt.Appendf(nil, "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] %s %s main\n", mirrors[0], release)
+	err = errors.Join(os.WriteFile(sources, source, 0o644), os.WriteFile(installed, nil, 0o644), os.MkdirAll(filepath.Join(lists, "partial"), 0o700))
+	if err != nil {
+		return fmt.Errorf("find packages of %s: %w", release, err)
+	}
+	apart := []string{"-qq", "-o", "Dir::Etc::SourceList=" + sources, "-o", "Dir::Etc::SourceParts=-", "-o", "Dir::State::Lists=" + lists,
+		"-o", "Dir::State::status=" + installed, "-o", "Dir::Cache=" + state}
+	if err := apt(ctx, "", append(apart, "update")...); err != nil {
+		return err
+	}
+	return unpack(ctx, dir, slices.Concat(apart, []string{"install", "-y", "--no-install-recommends", "--download-only"}, names)...)
 }
 
 // unpack runs an apt-get command that downloads packages, and unpacks what came.

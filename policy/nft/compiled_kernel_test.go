@@ -27,6 +27,7 @@ func (l *lab) input(c policy.Cluster) compile.Input {
 func printed(t testing.TB, ns netns.NsHandle) string {
 	t.Helper()
 	shown := nftTool(t, ns, "", "--stateless", "list", "ruleset")
+	runTool(t, "nft", ns, "", "list", "ruleset") // the machine's own prints it in any case
 	again := kithtest.NewNamespace(t)
 	nftTool(t, again, shown, "-f", "-")
 	if diff := cmp.Diff(shown, nftTool(t, again, "", "--stateless", "list", "ruleset")); diff != "" {

@@ -16,13 +16,22 @@ import (
 )
 
 // nftTool runs the nft tool in a namespace. Where a machine is to do without it, the environment says so:
-// KITH_NFT=absent.
+// KITH_NFT=absent. It may also name another than the machine's: new kernels refuse what nft 1.0.6 makes of our printed rules.
 func nftTool(t testing.TB, ns netns.NsHandle, stdin string, args ...string) string {
 	t.Helper()
 	if os.Getenv("KITH_NFT") == "absent" {
 		t.Skip("NOT CHECKED here: what needs the nft tool, which this machine is to do without")
 	}
-	path, err := exec.LookPath("nft")
+	program := os.Getenv("KITH_NFT")
+	if program == "" {
+		program = "nft"
+	}
+	return runTool(t, program, ns, stdin, args...)
+}
+
+func runTool(t testing.TB, program string, ns netns.NsHandle, stdin string, args ...string) string {
+	t.Helper()
+	path, err := exec.LookPath(program)
 	must(t, "find the nft tool (apt-get install nftables)", err)
 	var out, errs bytes.Buffer
 	kithtest.Inside(t, ns, func() {
@@ -42,6 +51,7 @@ func TestToolPrintsAndLoadsTheTable(t *testing.T) {
 	want := everything()
 	converge(t, table, want)
 	printed := nftTool(t, ns, "", "--stateless", "list", "ruleset")
+	runTool(t, "nft", ns, "", "list", "ruleset") // the machine's own prints it in any case
 	nftTool(t, other, printed, "-f", "-")
 	if diff := cmp.Diff(printed, nftTool(t, other, "", "--stateless", "list", "ruleset")); diff != "" {
 		t.Errorf("the print loads to another print:\n%s", diff)

@@ -247,10 +247,14 @@ func kernel(ctx context.Context, r runner) error {
 			return err
 		}
 	}
+	loader, err := r.nftLoader(ctx)
+	if err != nil {
+		return err
+	}
 	// Without -p 1 packages would compete for the two things a machine has once: time and conntrack.
 	// Without -v nobody would read what this kernel cannot show, and is left to the stage guest.
 	args := append(test("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "20m"), packages...)
-	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT="}})
+	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader}})
 }
 
 // kernelPackages are those with tests that need the kernel.

@@ -17,14 +17,18 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	unpack := flag.String("unpack", "", "`folder` in which the packages are laid out")
+	release := flag.String("release", "", "with -unpack: the `name` of the release of Debian that they are of, if it is not this machine's")
 	flag.Parse()
-	if err := run(ctx, *unpack, flag.Args()); err != nil {
+	if err := run(ctx, *unpack, *release, flag.Args()); err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(1)
 	}
 }
 
-func run(ctx context.Context, folder string, names []string) error {
+func run(ctx context.Context, folder, release string, names []string) error {
+	if folder != "" && release != "" {
+		return debian.UnpackRelease(ctx, folder, release, names...)
+	}
 	if folder != "" {
 		return debian.UnpackAll(ctx, folder, names...)
 	}
