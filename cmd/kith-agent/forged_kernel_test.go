@@ -18,6 +18,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 	"github.com/kithnet/kith/overlay/path"
@@ -227,8 +228,8 @@ func TestForgedSizesCutNoTunnel(t *testing.T) {
 			whole := []ruleset.Proof{{Address: other, Size: tunnelUnderlayMTU}}
 			proved := func() bool { p.look(0); p.look(1); return slices.Equal(p.told, whole) }
 			p.until("packets that fill the cable are proved to arrive", proved)
-			if full := p.fullPacket(); family == 0 && full[6]&0x40 == 0 {
-				t.Errorf("routers may cut a probe: % x", full[:20])
+			if full := p.fullPacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.RulesSetDF(t)) {
+				t.Errorf("routers may cut a probe, and DF could have been set or it bears no mark: % x", full[:20])
 			}
 			before := p.pieces()
 			for n, size := range []int{1499, 1300, 1280, 576} {

@@ -7,7 +7,7 @@
 // Invariants:
 //   - It listens on mesh addresses only, and answers nodes that it knows only, with a packet no larger than theirs.
 //   - A probe is sent at its size or not at all. One that is to stay whole bears ECT(1), which WireGuard copies to its own packet;
-//     rules of this node forbid cutting those.
+//     rules of this node forbid cutting those, and rules of the other drop what was cut.
 //
 // Out of scope: when to probe whom, and what an answer or its absence means.
 package probe

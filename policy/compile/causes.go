@@ -21,6 +21,7 @@ const (
 	NotHere       Cause = "not-here"        // it came out of the mesh, and is for no pod of this node
 	MeshPort      Cause = "mesh-port"       // it is for a port where only nodes hear each other
 	ICMPError     Cause = "icmp-error"      // an ICMP error that is not from an end of its connection, or is not true
+	CutProbe      Cause = "cut-probe"       // another node's probe of a size, which a router has cut in pieces
 	NoConnection  Cause = "no-connection"   // it belongs to no connection that policies could judge
 	Limited       Cause = "limited"         // it opens a connection beyond its pod's limit
 	OtherCause    Cause = "other"           // somebody else's rule in the table
@@ -29,7 +30,7 @@ const (
 // Causes returns all causes.
 func Causes() []Cause {
 	return []Cause{
-		LeavesInClear, ComesInClear, Untranslated, Spoofed, LinkLocal, NotOpen, NotHere, MeshPort, ICMPError, NoConnection, Limited, OtherCause,
+		LeavesInClear, ComesInClear, Untranslated, Spoofed, LinkLocal, NotOpen, NotHere, MeshPort, ICMPError, CutProbe, NoConnection, Limited, OtherCause,
 	}
 }
 
@@ -38,7 +39,7 @@ var causeOfChain = map[string]Cause{
 	"prerouting": ComesInClear, fromPod: Spoofed, fromMesh: NotHere, "postrouting": LeavesInClear, toPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, byIPVSHere: NotOpen,
 	podErrors: ICMPError, meshErrors: ICMPError, outerErrors: ICMPError, errorKinds: ICMPError, unknownErrors: ICMPError,
-	farPorts: MeshPort, ownPorts: MeshPort, meshOnly: MeshPort,
+	farPorts: MeshPort, ownPorts: MeshPort, meshOnly: MeshPort, pieces: CutProbe,
 	unjudged: NoConnection, closed: NoConnection, lost: NoConnection, lostOwn: NoConnection,
 }
 

@@ -13,6 +13,16 @@ type proved struct {
 	made  map[netip.Addr]uint16
 }
 
+const pieces = "pieces"
+
+// piecesChain drops probes that a router has cut, as it may where the sender's kernel lets no rule set DF. An answer would prove a size
+// that does not fit the way, and the sender would drop the true errors about its own packets from then on.
+func piecesChain() ruleset.Chain {
+	return base(pieces, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityPieces}, []ruleset.Rule{
+		drop(ruleset.NotWhole{}, isIn(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
+	})
+}
+
 // SetProved makes what is proved exactly this. Errors that say less of these addresses end before the kernel believes them,
 // which would cut the tunnel's packets for ten minutes; all others it learns from as it always does. Of two proofs of one
 // address the smaller one counts.

@@ -34,6 +34,7 @@ const (
 
 // Where the base chains stand: the guards before connection tracking and after NAT.
 const (
+	priorityPieces    = -450 // before the kernel joins fragments, at -400
 	priorityRaw       = -300
 	priorityFilter    = 0
 	priorityIngress   = 1
@@ -46,7 +47,7 @@ func (w *desired) static() {
 	for _, s := range ruleset.FixedSets() {
 		w.putSet(s)
 	}
-	for _, c := range slices.Concat(guardChains(), policyChains(), errorChains(), ipvsChains(), portChains(), limitChains(), forgottenChains(Network{}), []ruleset.Chain{untrackedChain(), natChain(nil)}) {
+	for _, c := range slices.Concat(guardChains(), policyChains(), errorChains(), ipvsChains(), portChains(), limitChains(), forgottenChains(Network{}), []ruleset.Chain{untrackedChain(), piecesChain(), natChain(nil)}) {
 		w.putChain(c)
 	}
 	w.put(ruleset.SetLoopback, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("127.0.0.0/8")).part()), ruleset.Value{})

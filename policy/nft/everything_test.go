@@ -136,7 +136,7 @@ func chainsOfEverything(r ruleset.Ruleset) {
 		e{ruleset.Protocol{Number: 1}, ruleset.Lookup{Fields: f{ruleset.Priority, ruleset.ConnProtocol, ruleset.ServerPort}, Set: "in_1_port"}, goTo},
 		e{ruleset.Protocol{Number: 58}, ruleset.Lookup{Fields: f{ruleset.ServerPort, ruleset.ConnProtocol}, Set: "ports_1"}, goTo},
 		e{ruleset.Protocol{Number: 1}, ruleset.VerdictMap{Fields: f{ruleset.ServerPort, ruleset.ConnProtocol}, Map: "ways_1"}},
-		e{ruleset.Lookup{Fields: f{ruleset.L4Proto, ruleset.SourcePort}, Set: "tunnels"}, ruleset.KeepWhole{}}, e{ruleset.Counter{}})
+		e{ruleset.Lookup{Fields: f{ruleset.L4Proto, ruleset.SourcePort}, Set: "tunnels"}, ruleset.KeepWhole{}}, e{ruleset.NotWhole{}, ruleset.Counter{}}, e{ruleset.Counter{}})
 	putChain(r, "input", &ruleset.Hook{Type: "filter", Name: "input", Priority: -5},
 		e{ruleset.FragmentationNeeded{}, ruleset.VerdictMap{Fields: f{ruleset.QuotedDestination}, Map: "proved4"}},
 		e{ruleset.ICMPType{Protocol: 58, Type: 2}, ruleset.VerdictMap{Fields: f{ruleset.QuotedDestination6}, Map: "proved6"}},

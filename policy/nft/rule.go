@@ -117,7 +117,7 @@ func (w *ruleWriter) expr(e ruleset.Expr) error {
 		return w.icmp(e)
 	case ruleset.Arrived:
 		w.add(&expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}, mask(native32(ruleset.ArrivedBit)), compare(ruleset.Equal, native32(ruleset.ArrivedBit)))
-	case ruleset.FragmentationNeeded, ruleset.Claims, ruleset.KeepWhole:
+	case ruleset.FragmentationNeeded, ruleset.Claims, ruleset.KeepWhole, ruleset.NotWhole:
 		w.tooBig(e)
 	case ruleset.Before:
 		w.before(e)

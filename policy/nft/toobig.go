@@ -15,6 +15,7 @@ const (
 	fragmentationNeeded = "\x03\x04"     // type and code
 	ecnBits, ect1       = "\x03", "\x01" // of the second byte of an IPv4 header
 	dontFragment        = "\x40\x00"     // flags and offset of an IPv4 header
+	firstFragment       = "\x20\x00"     // likewise
 	offsetOfECN         = 1
 	offsetOfFlags       = 6
 	offsetOfChecksum    = 10
@@ -32,11 +33,14 @@ func (w *ruleWriter) tooBig(e ruleset.Expr) {
 			size = append([]byte{0, 0}, size...)
 		}
 		w.add(load, &expr.Cmp{Op: expr.CmpOpLt, Register: firstRegister, Data: size})
+	case ruleset.NotWhole:
+		w.needFamily(unix.NFPROTO_IPV4)
+		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfFlags, Len: 2, DestRegister: firstRegister}, compare(ruleset.Equal, firstFragment))
+		w.markedWhole()
 	case ruleset.KeepWhole:
 		w.needFamily(unix.NFPROTO_IPV4)
+		w.markedWhole()
 		w.add(
-			&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfECN, Len: 1, DestRegister: firstRegister},
-			mask(ecnBits), compare(ruleset.Equal, ect1),
 			&expr.Immediate{Register: firstRegister, Data: []byte(dontFragment)},
 			&expr.Payload{
 				OperationType: expr.PayloadWrite, SourceRegister: firstRegister, Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfFlags,
@@ -44,6 +48,11 @@ func (w *ruleWriter) tooBig(e ruleset.Expr) {
 			},
 		)
 	}
+}
+
+// markedWhole matches an IPv4 packet that is to stay whole.
+func (w *ruleWriter) markedWhole() {
+	w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfECN, Len: 1, DestRegister: firstRegister}, mask(ecnBits), compare(ruleset.Equal, ect1))
 }
 
 // claimed loads the size that an error says to fit.
@@ -72,6 +81,10 @@ func (r *ruleReader) tooBig() (ruleset.Expr, bool) {
 	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == offsetOfECN {
 		r.take(5)
 		return ruleset.KeepWhole{}, true
+	}
+	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == offsetOfFlags {
+		r.take(5)
+		return ruleset.NotWhole{}, true
 	}
 	return nil, false
 }

@@ -221,7 +221,7 @@ func TestMarkedPacketsStayWhole(t *testing.T) {
 		port, ecn int
 		whole     bool
 	}{
-		"a probe": {51821, 1, true}, "of the tunnel": {51821, 0, false}, "of the tunnel, ECT(0)": {51821, 2, false},
+		"a probe": {51821, 1, kithtest.RulesSetDF(t)}, "of the tunnel": {51821, 0, false}, "of the tunnel, ECT(0)": {51821, 2, false},
 		"of the tunnel, congestion": {51821, 3, false}, "another's": {5555, 1, false},
 	} {
 		word := newWord()
@@ -232,6 +232,40 @@ func TestMarkedPacketsStayWhole(t *testing.T) {
 		if header := frame[14:34]; header[6]&0x40 != 0 != c.whole || ^sum(header) != 0 {
 			t.Errorf("%s: whole %v wanted, the header is % x", name, c.whole, header)
 		}
+	}
+}
+
+// TestCutProbesDoNotArrive: WireGuard gets no marked packet that came in pieces, and all others as before.
+func TestCutProbesDoNotArrive(t *testing.T) {
+	s := newSizes(t, 0)
+	const fits, isCut = 1000, 3000
+	for name, c := range map[string]struct {
+		port      uint16
+		ecn, size int
+		arrives   bool
+	}{
+		"a probe in pieces": {51821, 1, isCut, false}, "a whole probe": {51821, 1, fits, true}, "the tunnel's in pieces": {51821, 0, isCut, true},
+		"ECT(0) in pieces": {51821, 2, isCut, true}, "congestion in pieces": {51821, 3, isCut, true}, "another's in pieces": {5555, 1, isCut, true},
+	} {
+		to := netip.AddrPortFrom(ownNode[0], c.port)
+		receiver := s.socket(s.router.end, unix.SOCK_DGRAM|unix.SOCK_NONBLOCK, to)
+		sender := s.socket(s.outside.end, unix.SOCK_DGRAM, netip.AddrPortFrom(s.outside.addresses[0], 0))
+		must(t, "allow cutting", unix.SetsockoptInt(sender, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_DONT))
+		must(t, "mark", unix.SetsockoptInt(sender, unix.IPPROTO_IP, unix.IP_TOS, c.ecn))
+		got := map[int]bool{}
+		for _, size := range []int{c.size, 1} {
+			must(t, "send", unix.Sendto(sender, make([]byte, size), 0, addressOf(to)))
+		}
+		s.until(name+": what should arrive does, and a small packet behind it", func() bool {
+			n, _ := unix.Read(receiver, make([]byte, isCut))
+			got[n] = true
+			return got[1] && (got[c.size] || !c.arrives)
+		})
+		if got[c.size] && !c.arrives {
+			t.Errorf("%s arrives", name)
+		}
+		unix.Close(sender)
+		unix.Close(receiver)
 	}
 }
 

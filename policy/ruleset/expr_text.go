@@ -62,6 +62,7 @@ func (e Claims) String() string {
 }
 
 func (KeepWhole) String() string { return "ip ecn ect1 ip frag-off set 16384" }
+func (NotWhole) String() string  { return "ip frag-off 8192 ip ecn ect1" }
 
 func (e Lookup) String() string { return joinFields(e.Fields) + " " + e.Op.String() + "@" + e.Set }
 

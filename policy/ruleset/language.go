@@ -161,7 +161,10 @@ type (
 		Size     uint16
 	}
 	// KeepWhole forbids routers to cut an IPv4 packet of this node in pieces, if it bears the mark for that: ECT(1).
+	// Since Linux 7.2 it changes nothing: rules may not write these flags (nft_nh_write_ok_ip4).
 	KeepWhole struct{}
+	// NotWhole matches the first piece of an IPv4 packet that bears that mark, and was cut all the same.
+	NotWhole struct{}
 	// Lookup matches when the concatenation of Fields is (or is not) in a set.
 	Lookup struct {
 		Fields []Field
@@ -305,4 +308,5 @@ func (Verdict) expr()         {}
 
 func (FragmentationNeeded) expr() {}
 func (Claims) expr()              {}
+func (NotWhole) expr()            {}
 func (KeepWhole) expr()           {}

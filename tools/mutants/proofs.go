@@ -25,9 +25,14 @@ func inProofs() []mutant {
 			pkg: "./policy/compile", test: "TestProvedIsTheLast",
 		},
 		{
-			name: "routers cut probes of the kernel's WireGuard", file: frame, tags: inKernel,
+			name: "routers cut probes of the kernel's WireGuard", file: frame,
 			right: "\t\t\trule(isIn(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),\n", wrong: "",
-			pkg: nft, test: "TestMarkedPacketsStayWhole", says: "a probe: whole true wanted",
+			pkg: "./policy/compile", test: "TestCompileGolden", says: "frag-off set", // not every kernel shows it
+		},
+		{
+			name: "a probe that came in pieces proves its size", file: "policy/compile/proved.go", tags: inKernel,
+			right: "Priority: priorityPieces", wrong: "Priority: priorityRaw",
+			pkg: nft, test: "TestCutProbesDoNotArrive", says: "a probe in pieces arrives",
 		},
 	}
 }

@@ -232,8 +232,8 @@ func (w *walker) act(e ruleset.Expr) (bool, error) {
 		return true, nil
 	case ruleset.Counter, ruleset.SetArrived, ruleset.Report:
 		return true, nil
-	case ruleset.KeepWhole:
-		return false, nil // it changes nothing that a rule looks at
+	case ruleset.KeepWhole, ruleset.NotWhole:
+		return false, nil // packets are whole here, and bear no mark
 	case ruleset.Masquerade:
 		w.result.Masquerade = true
 		w.packet.Source = w.packet.Address
