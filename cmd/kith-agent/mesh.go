@@ -142,7 +142,7 @@ func (a *agent) newSelf() (*engine.Self, error) {
 		return nil, err
 	}
 	return &engine.Self{
-		Log: a.log, Name: a.node, Port: a.cfg.WireGuard.Port, Nodes: a.known, Interfaces: wireguard.Interfaces{}, OwnInterfaces: ourInterfaces,
+		Log: a.log, Name: a.node, Port: a.cfg.WireGuard.Port, Nodes: a.known, Interfaces: a.device.Interfaces(), OwnInterfaces: ourInterfaces,
 		Claim:   engine.NewOwnClaim(a.log, a.node, a.folder, a.signer, a.keys.Prover),
 		Choice:  overlay.Choice{Family: family, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches},
 		Targets: func() ([]netip.Addr, error) { return reached(u.Reaches, a.bounds.Servers()) },

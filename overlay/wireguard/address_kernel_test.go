@@ -10,6 +10,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
+	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/wireguard"
 )
@@ -46,6 +47,31 @@ func TestInterfaces(t *testing.T) {
 			t.Errorf("to nowhere from %v", got)
 		}
 	})
+}
+
+// TestInterfacesFollowTheKernel: the list that a device keeps gets an address that comes, and loses it with its interface.
+func TestInterfacesFollowTheKernel(t *testing.T) {
+	l := newLab(t, 1500)
+	n := l.addNode(overlay.IPv4)
+	here := n.dev.Interfaces()
+	for _, step := range []struct {
+		change func() error
+		listed bool
+	}{
+		{func() error { return nil }, false},
+		{func() error { return giveAddress("eth9", "10.50.0.2/24") }, true},
+		{func() error { return netlink.LinkDel(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "eth9"}}) }, false},
+	} {
+		var err error
+		if n.do(func() { err = step.change() }); err != nil {
+			t.Fatal(err)
+		}
+		kithtest.Eventually(t, "the list is as the kernel has it", func() bool {
+			var all []overlay.Placed
+			n.do(func() { all, err = here.Addresses() })
+			return err == nil && slices.Contains(all, overlay.Placed{Interface: "eth9", Addr: netip.MustParseAddr("10.50.0.2")}) == step.listed
+		})
+	}
 }
 
 // giveAddress gives an interface an address, and makes it first if it is not there.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
+	"sync"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -13,13 +15,35 @@ import (
 )
 
 // Interfaces says what addresses this node has.
-type Interfaces struct{}
+type Interfaces struct {
+	watch *watch // nil: the kernel is asked each time
+
+	mu    sync.Mutex
+	last  []overlay.Placed
+	heard uint64 // of the watch, before last was read
+}
+
+// Interfaces returns some that list all of the node's, one for each pod, only after the kernel has reported a change. They need Run.
+func (d *Device) Interfaces() *Interfaces { return &Interfaces{watch: d.watch} }
 
 // ipvsInterface is where kube-proxy puts the addresses of all Services in its IPVS mode: they are no node's.
 const ipvsInterface = "kube-ipvs0"
 
 // Addresses returns those of this node's interfaces, with the interfaces' names. IPv6's temporary addresses come last.
-func (Interfaces) Addresses() ([]overlay.Placed, error) {
+func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
+	if i.watch == nil {
+		return listAddresses()
+	}
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if heard := i.watch.heard.Load(); i.last == nil || heard != i.heard {
+		i.heard = heard
+		i.last, err = listAddresses()
+	}
+	return slices.Clone(i.last), err
+}
+
+func listAddresses() ([]overlay.Placed, error) {
 	all, err := uninterrupted(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return nil, fmt.Errorf("list own addresses: %w", err)
@@ -48,7 +72,7 @@ func (Interfaces) Addresses() ([]overlay.Placed, error) {
 }
 
 // SourceTo returns the address that packets to another bear. It sends nothing.
-func (Interfaces) SourceTo(ip netip.Addr) (netip.Addr, error) {
+func (*Interfaces) SourceTo(ip netip.Addr) (netip.Addr, error) {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, 9)))
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("find own address: %w", err)

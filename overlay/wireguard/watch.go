@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"sync/atomic"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -30,6 +31,7 @@ type watch struct {
 	lanes   [claim.Lanes]*lane
 	socket  *os.File
 	changed chan struct{}
+	heard   atomic.Uint64 // grows with messages about any interface, and when some were lost
 }
 
 func newWatch(lanes [claim.Lanes]*lane) (*watch, error) {
@@ -70,6 +72,7 @@ func (w *watch) run(ctx context.Context) error {
 	buf := make([]byte, 1<<16)
 	for {
 		n, err := w.socket.Read(buf)
+		w.heard.Add(1)
 		switch {
 		case errors.Is(err, unix.ENOBUFS):
 			// Messages were lost; any of them may have been ours.
