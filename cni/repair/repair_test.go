@@ -139,6 +139,12 @@ func wornPod() cni.Attachment {
 	return a
 }
 
+// letPass returns after some time, when the Repairer has also done what is due at its very end.
+func letPass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
 // keepingUp runs a Repairer over the node within a bubble of its own time.
 func keepingUp(t *testing.T, test func(t *testing.T, u *Repairer, w *worn, a cni.Attachment)) {
 	t.Helper()
@@ -149,7 +155,7 @@ func keepingUp(t *testing.T, test func(t *testing.T, u *Repairer, w *worn, a cni
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
 		go func() { done <- u.Run(ctx, w, w.hold) }()
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		test(t, u, w, a)
 		cancel()
 		if err := <-done; err != nil {
@@ -162,12 +168,12 @@ func TestRepairPutsRight(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		passes := func() int { return of(w, func() int { return w.passes }) }
 		before := passes()
-		time.Sleep(time.Hour)
+		letPass(time.Hour)
 		if n := passes() - before; n != 0 {
 			t.Errorf("%d readings without an event", n)
 		}
 		w.wear(a)
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		if w.times() != 1 || of(w, func() bool { return !w.sides[a.HostInterface].Up }) {
 			t.Errorf("put right %d times within a second", w.times())
 		}
@@ -182,7 +188,7 @@ func TestRepairForwards(t *testing.T) {
 		off := func(ipv6 bool) bool { return of(w, func() bool { return w.off[ipv6] }) }
 		w.do(func() { w.off[false], w.off[true] = true, true })
 		w.changed.Notify()
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		if off(false) {
 			t.Error("the node does not forward IPv4")
 		}
@@ -194,7 +200,7 @@ func TestRepairForwards(t *testing.T) {
 		}
 		w.do(func() { w.off[true] = true })
 		w.changed.Notify()
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		if off(true) {
 			t.Error("the node does not forward IPv6")
 		}
@@ -206,7 +212,7 @@ func TestRepairRevivesNobody(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		w.do(func() { w.ends = true })
 		w.wear(a)
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		if of(w, func() bool { return w.ends }) || w.times() > 0 {
 			t.Errorf("restored after its DEL %d times", w.times())
 		}
@@ -218,13 +224,13 @@ func TestRepairWaitsForOperations(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		w.do(func() { w.busy = true })
 		w.wear(a)
-		time.Sleep(time.Minute)
+		letPass(time.Minute)
 		if w.times() > 0 {
 			t.Error("restored while an operation ran")
 		}
 		w.do(func() { w.busy = false })
 		u.Ended()
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		if w.times() != 1 {
 			t.Error("not restored after the operation")
 		}
@@ -236,7 +242,7 @@ func TestRepairDoesNotFight(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		for range 600 {
 			w.wear(a)
-			time.Sleep(time.Second)
+			letPass(time.Second)
 		}
 		if n := w.times(); n < often || n > 40 {
 			t.Errorf("put right %d times in ten minutes", n)
@@ -244,7 +250,7 @@ func TestRepairDoesNotFight(t *testing.T) {
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "pod ns/a ("+a.HostInterface+"): something on this node changes it again and again") {
 			t.Errorf("problems: %q", p)
 		}
-		time.Sleep(rememberedFor + longestRest + time.Second)
+		letPass(rememberedFor + longestRest + time.Second)
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("problems long after: %q", p)
 		}
@@ -256,18 +262,18 @@ func TestRepairSaysWhatItCannot(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		w.do(func() { w.err = errors.New("read-only file system") })
 		w.wear(a)
-		time.Sleep(time.Minute)
+		letPass(time.Minute)
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "the interface is down, and cannot be put right: read-only file system") {
 			t.Errorf("problems: %q", p)
 		}
 		w.do(func() { w.err = nil })
-		time.Sleep(time.Minute) // it is tried again without an event
+		letPass(time.Minute) // it is tried again without an event
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "again and again") {
 			t.Errorf("problems after: %q", p)
 		}
 		w.do(func() { delete(w.records, a.Key) })
 		u.Ended()
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("problems of a pod that is gone: %q", p)
 		}
@@ -280,7 +286,7 @@ func TestRepairMissesAnInterface(t *testing.T) {
 		for _, ended := range []bool{true, false} {
 			w.do(func() { w.ended = ended; delete(w.sides, a.HostInterface) })
 			w.changed.Notify()
-			time.Sleep(time.Second)
+			letPass(time.Second)
 			p := u.Problems()
 			if said := len(p) == 1 && strings.Contains(p[0], "removed its interface"); said == ended {
 				t.Errorf("sandbox ended %v: problems: %q", ended, p)
@@ -288,7 +294,7 @@ func TestRepairMissesAnInterface(t *testing.T) {
 		}
 		w.do(func() { delete(w.records, a.Key) })
 		u.Ended()
-		time.Sleep(time.Second)
+		letPass(time.Second)
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("problems of a pod that is gone: %q", p)
 		}
