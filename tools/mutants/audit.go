@@ -20,7 +20,7 @@ func inAudit() []mutant {
 		},
 		{
 			name: "a policy lapses only where an agent knows of it", file: "policy/compile/term.go",
-			right: "sooner := end.After(c.terms.now) &&", wrong: "sooner := false &&",
+			right: "if len(c.terms.of) == 0 {\n\t\treturn nil\n\t}\n\tvar all []time.Time", wrong: "if true {\n\t\treturn nil\n\t}\n\tvar all []time.Time",
 			pkg: "./policy/enforce", test: "TestPolicyLapsesWithoutAPI", says: "connections pass: false",
 		},
 		{
