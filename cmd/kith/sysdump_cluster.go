@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/agentapi"
@@ -68,6 +69,9 @@ func (k *cluster) dumpLog(ctx context.Context, a *archive, g agent, o corev1.Pod
 		name += "-previous"
 	}
 	text, err := k.core.Pods(k.namespace).GetLogs(g.pod.Name, &o).DoRaw(ctx)
+	if o.Previous && apierrors.IsBadRequest(err) {
+		return // there is none: the kubelet has removed that container, as it does with init containers after a reboot
+	}
 	if err != nil {
 		a.miss(g.node+": "+name, err)
 		return

@@ -149,6 +149,19 @@ func TestSysdumpTellsNoSecret(t *testing.T) {
 	}
 }
 
+// TestSysdumpOfARemovedContainer: a log that the kubelet no longer has is not missed; one that is refused is.
+func TestSysdumpOfARemovedContainer(t *testing.T) {
+	answers := secretive()
+	delete(answers, "/api/v1/namespaces/kith-system/pods/kith-a/log")
+	for status, missed := range map[int]bool{http.StatusBadRequest: false, http.StatusForbidden: true} {
+		file := filepath.Join(t.TempDir(), "out.tar.gz")
+		run(t, "sysdump", "--file", file, "--kubeconfig", apiServer(t, status, answers))
+		if missing := unpack(t, file)["missing.txt"]; strings.Contains(missing, "log-agent-previous:") != missed || !strings.Contains(missing, "log-agent:") {
+			t.Errorf("with status %d, missing is:\n%s", status, missing)
+		}
+	}
+}
+
 // TestSysdumpOfOneNode asks the agent alone, and writes nothing where there is nobody to ask.
 func TestSysdumpOfOneNode(t *testing.T) {
 	record := flow.Record{Time: time.Unix(1, 0), Node: "n1", Verdict: flow.Denied, Protocol: "TCP"}
