@@ -57,6 +57,9 @@ func TestFailuresAreRepeated(t *testing.T) {
     one_test.go:2: wrong
 --- PASS: TestOther (1s)
 --- FAIL: TestOne (2s)
+    after
+FAIL
+    not its own
 `
 	r := runner{out: io.Discard}.stage(t.Context(), stage{name: "cluster", run: func(_ context.Context, r runner) error {
 		for _, b := range []byte(printed) {
@@ -66,7 +69,7 @@ func TestFailuresAreRepeated(t *testing.T) {
 	}})
 	var out bytes.Buffer
 	err := summarize(&out, []result{r})
-	const want = "\nWhat failed in cluster:\n--- FAIL: TestOne (2s)\n    one_test.go:1: first\n    one_test.go:2: wrong\n\nSTAGE"
+	const want = "\nWhat failed in cluster:\n--- FAIL: TestOne (2s)\n    one_test.go:1: first\n    one_test.go:2: wrong\n    after\n\nSTAGE"
 	if err == nil || !strings.HasPrefix(out.String(), want) {
 		t.Errorf("got %v after\n%s\nwant an error after\n%s", err, &out, want)
 	}

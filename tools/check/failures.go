@@ -5,11 +5,12 @@ import "strings"
 // lastLines is how many lines of a test that failed are repeated.
 const lastLines = 100
 
-// failures reads what `go test -v` prints, and keeps the last lines of each test that failed: in the output they stand among those of
+// failures reads what `go test` prints, and keeps the last lines of each test that failed: in the output they stand among those of
 // tests that ran at the same time, thousands of lines before its end.
 type failures struct {
 	rest    string // of a line that has not ended yet
 	current string // the test whose lines come now, or whose subtest's
+	follow  int    // how many more lines are kept of the test that has just failed: without -v they come after its result
 	lines   map[string][]string
 	report  strings.Builder
 }
@@ -28,16 +29,24 @@ func (f *failures) Write(p []byte) (int, error) {
 
 func (f *failures) read(line string) {
 	words := strings.Fields(line)
+	indented := strings.HasPrefix(line, "    ")
+	if !indented {
+		f.follow = 0
+	}
 	switch {
+	case f.follow > 0:
+		f.follow--
+		f.report.WriteString(line)
 	case strings.HasPrefix(line, "=== ") && len(words) > 2:
 		f.current, _, _ = strings.Cut(words[2], "/")
 	case strings.HasPrefix(line, "--- ") && len(words) > 2:
 		if words[1] == "FAIL:" {
 			f.report.WriteString(line + strings.Join(f.lines[words[2]], ""))
+			f.follow = lastLines
 		}
 		delete(f.lines, words[2])
 		f.current = ""
-	case strings.HasPrefix(line, "    ") && f.current != "":
+	case indented && f.current != "":
 		all := append(f.lines[f.current], line)
 		f.lines[f.current] = all[max(0, len(all)-lastLines):]
 	}
