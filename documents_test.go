@@ -212,9 +212,10 @@ func TestPorts(t *testing.T) {
 		used = append(used, strconv.Itoa(int(port)))
 	}
 	mention := regexp.MustCompile(`(?i:\b(?:tcp|udp|ports?)\b[^\d.|;]{0,24}|ufw allow )(\d{4,5}(?:/TCP)?)(?:(?:\s+and\s+|[:-])(\d{4,5}))?`)
+	date := regexp.MustCompile(`\d{4}-\d\d-\d\dT`)
 	var found int
 	for page, text := range pages(t) {
-		for _, m := range mention.FindAllStringSubmatch(text, -1) {
+		for _, m := range mention.FindAllStringSubmatch(date.ReplaceAllString(text, ""), -1) {
 			found++
 			if !slices.Contains(used, m[1]) || m[2] != "" && !slices.Contains(used, m[2]) {
 				t.Errorf("%s names a port that Kith does not use by default: %q", page, m[0])
