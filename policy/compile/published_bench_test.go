@@ -3,6 +3,7 @@ package compile
 import (
 	"fmt"
 	"net/netip"
+	"runtime"
 	"testing"
 
 	"github.com/kithnet/kith/identity"
@@ -36,6 +37,7 @@ func BenchmarkPublished(b *testing.B) {
 			}
 			b.ReportMetric(b.Elapsed().Seconds()/float64(b.N), "s/compile")
 			b.ReportMetric((float64(heap())-float64(before))/1e6, "MB")
+			runtime.KeepAlive(in) // it was counted before
 			if c.Counts().Identities == 0 {
 				b.Error("there are no identities")
 			}
