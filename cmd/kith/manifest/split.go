@@ -65,6 +65,9 @@ func (c chunk) parse() parsed {
 			return p
 		}
 		if err != nil {
+			if node := parseJSON(c.text); node != nil {
+				return parsed{chunk: c, documents: []*yaml.Node{node}}
+			}
 			p.err = err
 			return p
 		}

@@ -1,0 +1,60 @@
+package manifest
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// parseJSON returns the tree of a text in JSON, or nil if it is none. Not all JSON is YAML, whose keys end after 1,024 characters
+// (YAML 1.2, 7.4.2) and whose strings have no raw DEL (5.1). The API server writes both, where an object has them.
+func parseJSON(text []byte) *yaml.Node {
+	if !json.Valid(text) { // which also bounds the depth
+		return nil
+	}
+	p := jsonParser{Decoder: json.NewDecoder(bytes.NewReader(text)), text: text, line: 1}
+	p.UseNumber()
+	return p.value()
+}
+
+// jsonParser reads valid JSON.
+type jsonParser struct {
+	*json.Decoder
+	text    []byte
+	line    int
+	counted int64 // the offset up to which lines are counted
+}
+
+func (p *jsonParser) token() json.Token {
+	token, _ := p.Token() // the text is valid
+	p.line += bytes.Count(p.text[p.counted:p.InputOffset()], []byte("\n"))
+	p.counted = p.InputOffset()
+	return token
+}
+
+func (p *jsonParser) value() *yaml.Node {
+	token := p.token()
+	node := &yaml.Node{Kind: yaml.ScalarNode, Tag: "!!null", Value: "null", Line: p.line}
+	switch t := token.(type) {
+	case string:
+		node.Tag, node.Value, node.Style = "!!str", t, yaml.DoubleQuotedStyle
+	case bool:
+		node.Tag, node.Value = "!!bool", fmt.Sprint(t)
+	case json.Number:
+		if node.Tag, node.Value = "!!int", t.String(); strings.ContainsAny(node.Value, ".eE") {
+			node.Tag = "!!float"
+		}
+	case json.Delim:
+		if node.Kind, node.Tag, node.Value, node.Style = yaml.SequenceNode, "!!seq", "", yaml.FlowStyle; t == '{' {
+			node.Kind, node.Tag = yaml.MappingNode, "!!map"
+		}
+		for p.More() {
+			node.Content = append(node.Content, p.value())
+		}
+		p.token()
+	}
+	return node
+}
