@@ -21,9 +21,7 @@ func (c console) listFlows(ctx context.Context, f *flowsFlags, k *cluster, agent
 	if ctx.Err() != nil {
 		return nil
 	}
-	if f.query.Last > 0 {
-		all = all[max(0, len(all)-f.query.Last):]
-	}
+	all = f.query.Newest(all)
 	for _, r := range all {
 		if err := f.print(c.out, r); err != nil {
 			return err

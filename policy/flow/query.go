@@ -17,6 +17,25 @@ type Query struct {
 	Filter
 }
 
+// Newest returns what Last asks for of records that are in the order of their times. Those that say what is missing match every
+// filter, and so take no place of the others: as many of them again are kept.
+func (q Query) Newest(all []Record) []Record {
+	if q.Last == 0 {
+		return all
+	}
+	var out []Record
+	for i, records, losses := len(all)-1, 0, 0; i >= 0 && records < q.Last; i-- {
+		if all[i].Lost == 0 {
+			records++
+		} else if losses++; losses > q.Last {
+			continue
+		}
+		out = append(out, all[i])
+	}
+	slices.Reverse(out)
+	return out
+}
+
 // Filter chooses records: those that match each of its fields that is not empty. Texts may have a * for any text.
 type Filter struct {
 	Verdict   Verdict  `json:"verdict,omitempty"`

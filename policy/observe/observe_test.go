@@ -364,6 +364,23 @@ func TestSamplesAreSaid(t *testing.T) {
 	})
 }
 
+// TestLossesHideNoRecord: on a busy node, the newest records that match are older than many lines that say what is missing.
+func TestLossesHideNoRecord(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, k := start(t, shop())
+		k.denies(denial(flow.Ingress, "192.0.2.1:1000", "192.0.2.2:81"))
+		for range 10 {
+			time.Sleep(flow.Window)
+			o.takeEvents(nil, 1)
+		}
+		time.Sleep(2 * flow.Window)
+		got := strings.Split(lines(t, o, flow.Query{Last: 2, Filter: flow.Filter{Port: 81}}), "\n")
+		if len(got) != 3 || !strings.Contains(got[0], "192.0.2.1") {
+			t.Errorf("want the record and the last two losses, got %q", got)
+		}
+	})
+}
+
 // TestReadersLeaveNothing: an agent is asked for records as long as it lives.
 func TestReadersLeaveNothing(t *testing.T) {
 	const readers, eachAtMost = 50_000, 20 // bytes; a channel has a hundred

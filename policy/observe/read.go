@@ -27,10 +27,7 @@ func (o *Observer) Read(ctx context.Context, q flow.Query, send func([]flow.Reco
 	changed := o.changed.Subscribe()
 	defer o.changed.Unsubscribe(changed)
 	places := o.places(q, matches)
-	some := o.next(places, matches)
-	if q.Last > 0 {
-		some = some[max(0, len(some)-q.Last):]
-	}
+	some := q.Newest(o.next(places, matches))
 	for {
 		if err := send(some); err != nil || !q.Follow {
 			return err
