@@ -91,6 +91,8 @@ func (s *situations) stage(ctx context.Context) {
 	kubectl(ctx, t, "-n", "why-other", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	kubectl(ctx, t, "-n", "why", "wait", "--for=condition=Ready", "pod", "-l", "app notin (sick, lost, done),!former", "--timeout=600s")
 	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/done", "--timeout=600s")
+	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.phase}=Running", "pod/sick", "--timeout=600s")
+	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=ErrImageNeverPull", "pod/lost", "--timeout=600s")
 	kubectl(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/why-first", "clusternetworkpolicy/why-second", "clusternetworkpolicy/why-base",
 		"clusternetworkpolicy/why-roamer", "--timeout=600s")
 	s.locate(ctx)
@@ -334,7 +336,7 @@ func (s *situations) explained(one situation) {
 		first, err = s.asked(one)
 	}
 	if err != nil {
-		s.Errorf("%s: %s → %s: %v", one.staged, one.from, one.to, err)
+		s.Cleanup(func() { s.Errorf("%s: %s → %s: %v", one.staged, one.from, one.to, err) }) // below the lines of those that pass
 		return
 	}
 	s.Logf("%4d ms  %-45s %s", time.Since(began).Milliseconds(), one.staged, first)

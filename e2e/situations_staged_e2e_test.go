@@ -50,6 +50,12 @@ apiVersion: v1
 kind: Pod
 metadata: {name: former, namespace: why, labels: {app: shut, former: ""}}
 spec: {schedulingGates: [{name: kith.example/never}], containers: [{name: c, image: none}]}
+---
+# It waits for a node, and the API server lists it in JSON that is no YAML. Neither may keep kith from reading the cluster.
+apiVersion: v1
+kind: Pod
+metadata: {name: waiting, namespace: why, labels: {app: lost}, annotations: {odd: "\x7f {{ .Values.odd }}"}}
+spec: {schedulingGates: [{name: kith.example/never}], containers: [{name: c, image: none}]}
 `
 }
 
@@ -226,6 +232,7 @@ func placeSituations() []situation {
 		{staged: "nobody listens", from: "front", to: "back:8099", code: 1, at: "to", says: "does not listen on 8099/TCP"},
 		{staged: "no such pod", from: "front", to: "bakc:8080", code: 2, says: "pod why/bakc: not found"},
 		{staged: "a pod that does not start", from: "front", to: "lost:8080", code: 1, at: "to", says: "ErrImageNeverPull"},
+		{staged: "a pod without a node", from: "front", to: "waiting:8080", code: 1, at: "to", says: "why/waiting has no node"},
 		{staged: "a pod that has ended", from: "front", to: "done:8080", code: 1, at: "to", says: "why/done has ended"},
 		{staged: "an address that no pod has", from: "front", to: "FREE:8080", code: 1, at: "to", says: "no pod has the address FREE"},
 		{staged: "an address that an ended pod had, too", from: "front", to: "REUSED:8080", says: "why/back (REUSED) listens on 8080/TCP"},

@@ -115,7 +115,7 @@ func (f *objectFlags) source(ctx context.Context) (manifest.Source, error) {
 		if err != nil {
 			return source, err
 		}
-		source = manifest.Source{Paths: []string{"-"}, Stdin: objects, StdinName: "the cluster"}
+		source = manifest.Live(objects)
 	}
 	var err error
 	if source.Namespace, err = f.namespace(); err != nil {

@@ -123,10 +123,7 @@ func (f *diffFlags) version(ctx context.Context, name string) (found manifest.Ma
 		}
 		defer at.remove()
 	}
-	source := manifest.Source{Paths: append(slices.Clone(f.files), at.path), Stdin: bytes.NewReader(f.shared)}
-	if f.live {
-		source.StdinName = "the cluster"
-	}
+	source := manifest.Source{Paths: append(slices.Clone(f.files), at.path), Stdin: bytes.NewReader(f.shared), Live: f.live}
 	source.Namespace = cmp.Or(f.cluster.overrides.Context.Namespace, "default")
 	if err = checkNamespace(source.Namespace); err != nil {
 		return found, nil, err

@@ -43,7 +43,7 @@ func (s *shown) remembered(ctx context.Context) (policy.Cluster, []flow.Record, 
 	if err != nil {
 		return policy.Cluster{}, nil, nil, err
 	}
-	found, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: objects, StdinName: "the cluster"})
+	found, err := manifest.Read(manifest.Live(objects))
 	if err != nil {
 		return policy.Cluster{}, nil, nil, err
 	}

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/netip"
 	"os"
@@ -154,6 +155,47 @@ func TestWhyOfACluster(t *testing.T) {
 		if code != tt.code || !strings.Contains(stdout+stderr, tt.want) {
 			t.Errorf("%s: code %d, lacks %q\n%s%s", tt.args, code, tt.want, stdout, stderr)
 		}
+	}
+}
+
+// TestNobodyKeepsOthersFromAsking: whatever an API server takes from a tenant or a kubelet, the commands that read a cluster answer.
+func TestNobodyKeepsOthersFromAsking(t *testing.T) {
+	const policiesPath = "/apis/networking.k8s.io/v1/networkpolicies"
+	var peers strings.Builder
+	for i := range 40 {
+		fmt.Fprintf(&peers, "{namespaceSelector: {matchExpressions: [{key: k%d, operator: DoesNotExist}]}}, ", i)
+	}
+	large := "spec: {podSelector: {}, ingress: [{from: [" + peers.String() + "]}]}"
+	for _, tt := range []struct{ name, path, object, why, note string }{
+		{name: "a pod without a node", path: podsPath, object: "metadata: {name: x, namespace: den}"},
+		{name: "a template in a pod", path: podsPath, object: `metadata: {name: x, namespace: den, annotations: {a: '{{ template "a" }}'}}, spec: {nodeName: node-1}`},
+		{name: "a node's address", path: nodesPath, object: "metadata: {name: x}, status: {addresses: [{type: ExternalIP, address: none}]}", note: "Node x (status.addresses[0]"},
+		{
+			name: "what older API servers take", path: policiesPath, note: "NetworkPolicy den/x (spec.ingress[0].from[0].ipBlock.cidr",
+			object: "metadata: {name: x, namespace: den}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 192.0.2.1/24}}]}]}",
+		},
+		{name: "a refused policy", path: policiesPath, object: "metadata: {name: x, namespace: den}, " + large, note: "NetworkPolicy den/x (spec.ingress[0]: "},
+		{name: "one that would allow it", path: policiesPath, object: "metadata: {name: x, namespace: shop}, " + large, why: "shop/x is not enforced as it is written: spec.ingress[0]: "},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			var object any
+			if err := yaml.Unmarshal([]byte("{"+tt.object+"}"), &object); err != nil {
+				t.Fatal(err)
+			}
+			all := lists(t)
+			list := all[tt.path].(map[string]any)
+			list["items"] = append(list["items"].([]any), object)
+			kubeconfig := apiServer(t, http.StatusNotFound, all)
+			for args, want := range map[string]string{
+				"why den/thief shop/api-0:8080":                                 tt.why,
+				"policy check --from den/thief --to shop/api-0 --port 8080/TCP": tt.note,
+			} {
+				code, stdout, stderr := run(t, append(strings.Fields(args), "--kubeconfig", kubeconfig)...)
+				if !strings.Contains(stdout, "no rule allows it") || !strings.Contains(stdout+stderr, want) || tt.why == "" && strings.Contains(stdout, "as it is written") {
+					t.Errorf("%s: code %d, want a denial and %q\n%s%s", args, code, want, stdout, stderr)
+				}
+			}
+		})
 	}
 }
 

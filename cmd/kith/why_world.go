@@ -44,11 +44,11 @@ func (k *cluster) everything(ctx context.Context) (lists, more map[string][]byte
 
 // worldOf reads the lists on which policies depend, and those of Services and EndpointSlices.
 func worldOf(lists, more map[string][]byte) (w why.World, err error) {
-	found, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: joined(lists), StdinName: "the cluster"})
+	found, err := manifest.Read(manifest.Live(joined(lists)))
 	if err != nil {
 		return w, err
 	}
-	w.Cluster = found.Cluster
+	w.Cluster, w.Refused = found.Cluster, found.Refused
 	var nodes corev1.NodeList
 	var pods corev1.PodList
 	var services corev1.ServiceList

@@ -16,6 +16,7 @@ type course struct {
 	via      *access
 	sender   string // the node from which it goes to the destination's
 	world    policy.Cluster
+	refused  map[policy.Name]string // of the World
 	policy.Verdict
 	heard policy.Domain // by which the sender's kernel knows the destination, as hear found
 }
@@ -151,6 +152,7 @@ func (w World) choose(j Journey, all []course) Journey {
 	if j.course == nil {
 		j.course = &all[0]
 	}
+	j.course.refused = w.Refused
 	if len(all) > 1 {
 		j.others = fmt.Sprintf("one of %s ways, of which the policies stop %d", of, stopped)
 	}

@@ -159,7 +159,7 @@ func (c *course) station(kind Kind, h heard) Station {
 	if kind == Ingress {
 		d, f, node, direction = c.Ingress, c.in, c.to.node, policy.Ingress
 	}
-	s := Station{Kind: kind, Node: node, Verdict: Passes, Says: d.Reason, Policy: c.decision(d, f, direction), Notes: c.terms(f, d)}
+	s := Station{Kind: kind, Node: node, Verdict: Passes, Says: d.Reason, Policy: c.decision(d, f, direction), Notes: c.caveats(f, d)}
 	switch {
 	case !d.Allowed:
 		s.Verdict = Stops

@@ -29,6 +29,8 @@ type World struct {
 	ServiceCIDRs []netip.Prefix
 	// Unfit is what the API server has against nodes, by their names: that one does not answer, or has too little of something.
 	Unfit map[string]string
+	// Refused is what the agents refuse of policies. Cluster has these as they are enforced.
+	Refused map[policy.Name]string
 }
 
 // Pod is a pod as far as policies do not look at it.

@@ -19,6 +19,11 @@ func inFiles() []mutant {
 			pkg: "./cmd/kith/manifest", test: "TestAllMistakes",
 		},
 		{
+			name: "a tenant's policy keeps everybody from reading the cluster", file: "cmd/kith/manifest/live.go",
+			right: `!ok || m.Object == ""`, wrong: `!ok || m.Object != ""`,
+			pkg: "./cmd/kith", test: "TestNobodyKeepsOthersFromAsking",
+		},
+		{
 			name: "a list of CNI 1.1.0 alone", file: "cni/conflist/conflist.go",
 			right: "oldestVersion = \"1.0.0\"", wrong: "oldestVersion = \"1.1.0\"",
 			pkg: "./cni/conflist", test: "TestRenderGolden",

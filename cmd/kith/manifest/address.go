@@ -34,6 +34,9 @@ func (r *reader) addAddresses(podCIDRs []netip.Prefix) int {
 		if p.several {
 			p.twin = a.each(cidrs, nodes)
 		}
+		if len(p.Addresses) == 0 && p.live {
+			continue
+		}
 		if len(p.Addresses) == 0 {
 			r.mistakes = append(r.mistakes, fmt.Errorf("give pod %s an address: none is left in %v", p.Key(), cidrs))
 			return added

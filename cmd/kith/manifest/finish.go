@@ -28,7 +28,9 @@ func (r *reader) finish(podCIDRs []netip.Prefix) Manifests {
 	notes.list("enforced all the time, as their enforce-from or enforce-until cannot be used", r.unknownTimes)
 	notes.list("enforced, as their "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)
 	notes.count("pods without status.podIP, given addresses (--pod-cidr) that an ipBlock may see otherwise in the cluster", r.addAddresses(podCIDRs))
-	found := Manifests{Sources: r.sources}
+	notes.count("pods that wait for an address, left out", r.dropWaiting())
+	notes.list("faults in the cluster's objects", r.tolerated)
+	found := Manifests{Sources: r.sources, Refused: r.refused}
 	finished := r.ends(&found)
 	notes.count("pods that have ended, left out", finished)
 	for _, late := range r.late {

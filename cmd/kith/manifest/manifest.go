@@ -38,6 +38,9 @@ type Source struct {
 	Stdin io.Reader
 	// StdinName is what messages call Stdin; standard input, if it is empty.
 	StdinName string
+	// Live says that Stdin is what an API server has listed. What is wrong in an object there is a note and no error, and a
+	// policy means what the agents make of it.
+	Live bool
 	// Namespace is that of objects that name none; default, if it is empty.
 	Namespace string
 	// PodCIDRs are where pods without an address get one from, where no node says better; one of a family.
@@ -56,6 +59,8 @@ type Manifests struct {
 	Services []Service
 	// Sources are the manifests of the policies, where they were to be kept.
 	Sources map[policy.Name][]byte
+	// Refused is the first thing that agents refuse of each policy that they do not take whole.
+	Refused map[policy.Name]string
 	// Notes say what was passed over and what was filled in.
 	Notes []string
 }
@@ -81,6 +86,7 @@ func Read(s Source) (Manifests, error) {
 type file struct {
 	name  string
 	found bool
+	live  bool
 }
 
 // list is all files to read: each once, and those of a folder by name.
@@ -141,6 +147,10 @@ func isManifest(name string) bool {
 }
 
 func (r *reader) file(f file, s Source) error {
+	if f.name == "-" && s.Live {
+		defer r.tolerate(len(r.mistakes))
+		return r.documents(file{name: "the cluster", live: true}, s.Stdin)
+	}
 	if f.name == "-" {
 		return r.documents(file{name: cmp.Or(s.StdinName, "standard input")}, s.Stdin)
 	}
@@ -163,7 +173,7 @@ func (r *reader) documents(f file, stream io.Reader) error {
 	}
 	for p := range parse(bytes.TrimPrefix(data, []byte(byteOrderMark))) {
 		for _, node := range p.documents {
-			at := place{file: f.name, found: f.found && p.preset == (metav1.TypeMeta{}), node: node, before: p.line}
+			at := place{file: f.name, found: f.found && p.preset == (metav1.TypeMeta{}), live: f.live, node: node, before: p.line}
 			if bytes.Contains(p.text, []byte("<<")) {
 				r.merge(at)
 			}

@@ -284,7 +284,7 @@ func TestFiles(t *testing.T) {
 	for i := range files {
 		files[i].name = strings.TrimPrefix(files[i].name, dir+"/")
 	}
-	if want := []file{{"a.yaml", true}, {"b/c.json", false}, {"b/d.yml", true}, {"README.md", false}, {"-", false}}; err != nil || !slices.Equal(files, want) {
+	if want := []file{{name: "a.yaml", found: true}, {name: "b/c.json"}, {name: "b/d.yml", found: true}, {name: "README.md"}, {name: "-"}}; err != nil || !slices.Equal(files, want) {
 		t.Errorf("%v, %v, want %v", files, err, want)
 	}
 	for _, paths := range [][]string{{dir + "/nothing"}, {dir + "/.git/none"}, {t.TempDir()}} {

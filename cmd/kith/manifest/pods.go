@@ -14,6 +14,7 @@ import (
 // pod is a pod with what the model does not say of it.
 type pod struct {
 	identity.Pod
+	live     bool // in a cluster
 	node     string
 	host     bool         // on its node's network
 	hostIPs  []netip.Addr // if host: its node's addresses as the pod knows them
@@ -50,6 +51,7 @@ func (r *reader) pod(at place) {
 	if p.host {
 		p.hostIPs = addresses
 	}
+	p.live = at.live
 	r.pods = append(r.pods, p)
 }
 

@@ -69,6 +69,9 @@ func (r *reader) policy(at place, p policy.Policy, problems []policykube.Problem
 	for _, problem := range fresh {
 		r.fail(at, problem.Field, problem.Message+"; "+problem.Fix)
 	}
+	if len(fresh) > 0 {
+		r.refused[p.Key()] = fresh[0].Field + ": " + fresh[0].Message + "; " + fresh[0].Fix
+	}
 	r.cluster.Policies = append(r.cluster.Policies, p)
 	if text, err := yaml.Marshal(at.node); err == nil && r.keep {
 		r.sources[p.Key()] = text

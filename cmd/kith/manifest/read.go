@@ -26,6 +26,7 @@ import (
 type place struct {
 	file   string
 	found  bool // in a folder
+	live   bool // in a cluster
 	node   *yaml.Node
 	before int    // how many lines are before those that the node counts
 	name   string // kind and name, once they are known
@@ -54,6 +55,8 @@ type reader struct {
 
 	unknownModes []string // whose
 	unknownTimes []string
+	tolerated    []string // mistakes in a cluster's objects
+	refused      map[policy.Name]string
 	keep         bool // the policies' own manifests
 	sources      map[policy.Name][]byte
 }
@@ -61,7 +64,7 @@ type reader struct {
 func newReader(namespace string) *reader {
 	return &reader{
 		home: namespace, fields: map[reflect.Type]map[string][]int{}, seed: maphash.MakeSeed(), seen: map[string]seenObject{}, scaled: map[string]bool{},
-		passedOver: map[string]int{}, newer: map[string]string{},
+		passedOver: map[string]int{}, newer: map[string]string{}, refused: map[policy.Name]string{},
 	}
 }
 
@@ -143,7 +146,7 @@ func (r *reader) list(at place, items *yaml.Node, preset metav1.TypeMeta) {
 		return
 	}
 	for _, item := range items.Content {
-		r.object(place{file: at.file, node: item, before: at.before}, preset)
+		r.object(place{file: at.file, live: at.live, node: item, before: at.before}, preset)
 	}
 }
 
@@ -158,7 +161,7 @@ func text(node *yaml.Node, field string) string {
 // kind reads an object of a kind that decides, and passes over the others.
 func (r *reader) kind(at place, t metav1.TypeMeta) {
 	group, version, _ := strings.Cut(t.APIVersion, "/")
-	if decides(t, group) && isTemplate(at.node) {
+	if !at.live && decides(t, group) && isTemplate(at.node) {
 		r.fail(at, "", templateProblem)
 		return
 	}
@@ -220,7 +223,7 @@ func (r *reader) take(at *place, kind string, to metav1.Object, open ...string) 
 	}
 	d.decode(at.node, to)
 	again := r.metadata(*at, kind, to, before)
-	return !again && len(r.mistakes) == before
+	return !again && (at.live || len(r.mistakes) == before)
 }
 
 // withoutIndex makes spec.containers[].image of spec.containers[3].image.

@@ -7,8 +7,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// terms are sentences about those of the policies that decide an end that do so for a time only.
-func (c *course) terms(f policy.Flow, d policy.Decision) (notes []string) {
+// caveats are sentences about the policies that decide an end, where these are enforced for a time only, or not as they are written.
+func (c *course) caveats(f policy.Flow, d policy.Decision) (notes []string) {
 	subject := f.Destination
 	if d.Direction == policy.Egress {
 		subject = f.Source
@@ -17,6 +17,9 @@ func (c *course) terms(f policy.Flow, d policy.Decision) (notes []string) {
 	for _, p := range c.world.Policies {
 		if !p.Term.Until.IsZero() && slices.Contains(names, p.Key()) {
 			notes = append(notes, p.Key().String()+" is enforced until "+p.Term.Until.Format(time.RFC3339))
+		}
+		if why := c.refused[p.Key()]; why != "" && slices.Contains(names, p.Key()) {
+			notes = append(notes, p.Key().String()+" is not enforced as it is written: "+why)
 		}
 	}
 	return notes
