@@ -215,6 +215,7 @@ func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	elsewhere.askSlowly()
 	flood := func() {
 		elsewhere.node.do(func() {
 			for i := range 2048 {
@@ -223,20 +224,36 @@ func TestKeptNeighboursSurviveAFlood(t *testing.T) {
 		})
 	}
 	s.until("the table is full", func() bool { flood(); return elsewhere.count() >= 1000 })
-	flood() // once more: what it waits for holds its places for three seconds
+	flood() // once more, for the places that the kernel has cleared meanwhile
 	for i := range kept {
 		s.send(others[i])
 		s.send(kept[i])
 	}
 	found := func(addr netip.Addr) bool { return s.entry(addr).HardwareAddr.String() == s.mac().String() }
 	for _, addr := range kept {
-		s.until(addr.String()+" is found", func() bool { return found(addr) })
+		s.until(addr.String()+" is found", func() bool { s.send(addr); return found(addr) })
 	}
 	if missing := slices.DeleteFunc(others, found); len(missing) == 0 {
 		t.Error("all that are not kept are found, too: nothing was tested")
 	} else {
 		t.Logf("of %d that are not kept, %d are not found", some, len(missing))
 	}
+}
+
+// askSlowly has neighbours that do not answer hold their places until the test ends, instead of for three seconds.
+func (s *street) askSlowly() {
+	s.node.do(func() {
+		if err := setting("ipv4/neigh/eth0/retrans_time_ms", "600000"); err != nil {
+			s.Error(err)
+		}
+	})
+	s.Cleanup(func() { // a namespace ends later than its test, and the next test needs the places
+		s.node.do(func() {
+			if err := netlink.LinkDel(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "eth0"}}); err != nil {
+				s.Error(err)
+			}
+		})
+	})
 }
 
 // count is how many neighbours the node's kernel knows.

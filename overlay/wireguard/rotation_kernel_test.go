@@ -25,6 +25,9 @@ import (
 const (
 	rotations        = 20
 	rotationPatience = 4 * time.Minute
+	// hold is far shorter than an agent's, and pause is the least time between two turns.
+	hold  = 4 * pause
+	pause = 50 * time.Millisecond
 )
 
 // packetsASecond of each stream. The kernel's WireGuard runs in an emulated machine, which carries 2,000 on a good day
@@ -53,6 +56,9 @@ type turner struct {
 	signing    ed25519.PrivateKey
 	inbox      [][]byte
 	due        bool
+	// now moves by a pause in each turn. A rotation begins its hold again after a turn that took longer than that, and by the real
+	// clock every turn does on a starved machine.
+	now time.Time
 }
 
 func newTurner(n *node) *turner {
@@ -62,7 +68,7 @@ func newTurner(n *node) *turner {
 	}
 	sign := func(message []byte) claim.Signature { return claim.Signature(ed25519.Sign(private, message)) }
 	return &turner{
-		node: n, rotation: rotation.New(200 * time.Millisecond), signing: private,
+		node: n, rotation: rotation.New(hold), signing: private, now: time.Now(),
 		agreements: preshared.New(preshared.Self{Name: n.api.Name, UID: n.api.Name, Sign: sign, Willing: true}, nil),
 	}
 }
@@ -84,7 +90,8 @@ func (t *turner) turn(all []*turner) {
 		shook[p.Key] = p.LastHandshake
 	}
 	keys, generation := t.keys.Public()
-	in := rotation.Input{Now: time.Now(), Generation: generation, Due: t.due}
+	t.now = t.now.Add(pause)
+	in := rotation.Input{Now: t.now, Generation: generation, Due: t.due}
 	secrets := map[string][claim.Lanes]overlay.Preshared{}
 	for _, other := range all {
 		if other == t {
@@ -167,7 +174,7 @@ func (t *turner) agree(o *turner, party preshared.Other) {
 // settle lets all turn until each sends on the lane of a generation, with a preshared key.
 func settleIn(tb testing.TB, all []*turner, generation uint32) {
 	tb.Helper()
-	for end := time.Now().Add(rotationPatience); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+	for end := time.Now().Add(rotationPatience); time.Now().Before(end); time.Sleep(pause) {
 		done := true
 		for _, t := range all {
 			t.turn(all)
