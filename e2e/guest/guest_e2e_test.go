@@ -46,16 +46,28 @@ func TestForgedSizesGuest(t *testing.T) {
 
 // run boots again, twice at most, if the emulator was at fault: one of two processors ran into an instruction that the
 // kernel, on the other, was about to patch. A real processor does not see the breakpoint that stands there meanwhile. The
-// guest's process 1 keeps the kernel from patching what tests meet most often (holdHooks).
+// guest's process 1 keeps the kernel from patching what tests meet most often (holdHooks, holdWireGuard).
 func run(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error) {
 	t.Helper()
 	for try := 1; ; try++ {
 		var console bytes.Buffer
 		code, err := guest.Run(t.Context(), kernel, job, io.MultiWriter(t.Output(), &console))
 		if err == nil || try == 3 || !strings.Contains(console.String(), "Oops: int3") {
+			repeatFailures(t, console.String())
 			return code, err
 		}
 		t.Logf("THE EMULATOR FAILED, all is run once more: %v", err)
+	}
+}
+
+// repeatFailures logs the last lines of each test that failed in the guest: there they stand before thousands of others.
+func repeatFailures(t *testing.T, console string) {
+	t.Helper()
+	lines := strings.Split(console, "\n")
+	for i, line := range lines {
+		if strings.HasPrefix(line, "--- FAIL: ") {
+			t.Logf("in the guest:\n%s", strings.Join(lines[max(0, i-10):i+1], "\n"))
+		}
 	}
 }
 

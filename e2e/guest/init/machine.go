@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/google/nftables"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/e2e/guest/job"
@@ -109,6 +110,21 @@ func holdHooks() error {
 	})
 	if err := conn.Flush(); err != nil {
 		return fmt.Errorf("hold packet hooks: %w", err)
+	}
+	return nil
+}
+
+// holdWireGuard keeps a WireGuard socket open, for the same reason: with the first and the last one the kernel patches the
+// allocation of every packet (memalloc_socks_key, net/core/sock.c) and the receipt of UDP (udp_encap_needed_key).
+func holdWireGuard() error {
+	device := &netlink.Wireguard{LinkAttrs: netlink.NewLinkAttrs()}
+	device.Name = "guest"
+	err := netlink.LinkAdd(device)
+	if err == nil {
+		err = netlink.LinkSetUp(device)
+	}
+	if err != nil {
+		return fmt.Errorf("hold a WireGuard socket: %w", err)
 	}
 	return nil
 }

@@ -33,7 +33,7 @@ func main() {
 
 func run() (int, error) {
 	started := time.Now()
-	for _, step := range []func() error{mountAll, rawConsole, loadModules, loopbackUp, holdHooks} {
+	for _, step := range []func() error{mountAll, rawConsole, loadModules, loopbackUp, holdHooks, holdWireGuard} {
 		if err := step(); err != nil {
 			return 0, err
 		}
