@@ -135,3 +135,13 @@ func TestKernelPackages(t *testing.T) {
 		t.Errorf("got %q, %v", packages, err)
 	}
 }
+
+// TestTableNamesFailedTests: of a long output, people are often shown the end alone.
+func TestTableNamesFailedTests(t *testing.T) {
+	var out strings.Builder
+	const said = "--- FAIL: TestGuest (9s)\n    --- FAIL: TestInside (1s)\n    in the guest:\n        --- FAIL: TestInside (1s)\n"
+	err := summarize(&out, []result{{name: "guest", err: errors.New("exit status 1"), failures: said}})
+	if want := "0s\n           TestGuest (9s)\n           TestInside (1s)\n"; err == nil || !strings.HasSuffix(out.String(), want) {
+		t.Errorf("%v:\n%s", err, &out)
+	}
+}

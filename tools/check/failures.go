@@ -1,6 +1,9 @@
 package main
 
-import "strings"
+import (
+	"slices"
+	"strings"
+)
 
 // lastLines is how many lines of a test that failed are repeated.
 const lastLines = 100
@@ -50,4 +53,14 @@ func (f *failures) read(line string) {
 		all := append(f.lines[f.current], line)
 		f.lines[f.current] = all[max(0, len(all)-lastLines):]
 	}
+}
+
+// failedTests returns the tests that a report names as failed, with their times: also subtests, and tests in a guest.
+func failedTests(report string) (names []string) {
+	for line := range strings.Lines(report) {
+		if name, failed := strings.CutPrefix(strings.TrimSpace(line), "--- FAIL: "); failed && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
 }

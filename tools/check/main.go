@@ -113,6 +113,11 @@ func summarize(out io.Writer, results []result) error {
 		if cannot.reason != "" {
 			fmt.Fprintf(out, "%10s %s\n", "", cannot.reason)
 		}
+		if r.err != nil {
+			for _, name := range failedTests(r.failures) {
+				fmt.Fprintf(out, "%10s %s\n", "", name)
+			}
+		}
 	}
 	switch {
 	case len(failed) > 0:
