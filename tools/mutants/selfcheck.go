@@ -15,7 +15,7 @@ func inSelfCheck() []mutant {
 			pkg: pkg, test: "TestPacketsAgainstRules", says: "something was written between",
 		},
 		{
-			name: "what others did to the table is put right without a word", file: "policy/enforce/others.go",
+			name: "what others did to the table is put right without a word", file: "policy/enforce/foreign_changes.go",
 			right: "if !suspected || t.Empty() {", wrong: "if true || suspected {",
 			pkg: "./policy/enforce", test: "TestWhatOthersDidIsSaid",
 		},
