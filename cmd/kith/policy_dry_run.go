@@ -90,6 +90,11 @@ func (c console) versions(ctx context.Context, f *dryRunFlags, k *cluster) (befo
 	if err != nil {
 		return before, after, err
 	}
+	for _, p := range found.Cluster.Policies {
+		if why := found.Refused[p.Key()]; why != "" {
+			fmt.Fprintf(c.err, "note: %s is not enforced as it is written: %s\n", p.Key(), why)
+		}
+	}
 	before, after = found.Cluster, found.Cluster.AllEnforced()
 	for _, name := range f.deleted {
 		n := slices.IndexFunc(after.Policies, func(p policy.Policy) bool { return p.Key().String() == name })
