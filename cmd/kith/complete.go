@@ -105,10 +105,23 @@ func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, begun string
 	})
 }
 
+// completeEnd completes an end of a connection: where -n names a namespace, its pods need none.
+func (f *clusterFlags) completeEnd(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	namespace := f.overrides.Context.Namespace
+	if namespace == "" || strings.Contains(begun, "/") {
+		return f.completePods(cmd, args, begun)
+	}
+	all, directive := f.completePods(cmd, args, namespace+"/")
+	for i := range all {
+		all[i] = strings.TrimPrefix(all[i], namespace+"/")
+	}
+	return all, directive
+}
+
 // completeTwoPods completes both ends of a connection.
 func (f *clusterFlags) completeTwoPods(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.completePods(cmd, args, begun)
+	return f.completeEnd(cmd, args, begun)
 }

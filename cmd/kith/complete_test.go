@@ -15,6 +15,8 @@ func TestCompletion(t *testing.T) {
 		{"policy matrix -n ", "den\nshop\n:4\n"},
 		{"policy matrix -o ", "table\nlist\njson\nyaml\n:4\n"},
 		{"why ", "den/\nshop/\n:6\n"},
+		{"why -n shop ", "api\n:4\n"},
+		{"why -n den thief shop/", "shop/api\n:4\n"},
 		{"why den/thief shop/", "shop/api\n:4\n"},
 		{"why den/thief shop/api ", ":4\n"},
 		{"mesh accept ", "n-1\n:4\n"},

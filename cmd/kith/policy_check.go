@@ -38,8 +38,8 @@ func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 	cmd.Flags().StringVar(&f.from, "from", "", "The source: a `pod` like NS/POD, or an address")
 	cmd.Flags().StringVar(&f.to, "to", "", "The destination: a `pod` like NS/POD, or an address")
 	cmd.Flags().Var(&f.ports, "port", "The destination's `port`, like 80/TCP")
-	suggest(cmd, "from", cluster.completePods)
-	suggest(cmd, "to", cluster.completePods)
+	suggest(cmd, "from", cluster.completeEnd)
+	suggest(cmd, "to", cluster.completeEnd)
 	return cmd
 }
 
