@@ -177,7 +177,7 @@ func Default() Config {
 		Probe:      Probe{Port: 7947},
 		Announce:   Announce{Port: 7948},
 		Health:     Health{Port: 7949},
-		Policy:     Policy{MaxElements: 65536, Offload: true},
+		Policy:     Policy{MaxElements: 65536},
 		Flows:      Flows{Record: RecordAll, MemoryMiB: 16},
 		Masquerade: true,
 		CNI:        CNI{BinDir: "/opt/cni/bin", ConfDir: "/etc/cni/net.d"},

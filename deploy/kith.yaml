@@ -3068,7 +3068,7 @@ data:
       #nameServers: []
       # Packets of open connections between pods skip all rules of the node, which costs less, until Kith's rules change: true, false.
       # Where the kernel has no flowtables, each packet is judged.
-      #offload: true
+      #offload: false
 
     # What pods take of the node's table of connections, which they share. Whatever is here, those who hold most are limited when
     # it is 80 % full.
@@ -3137,7 +3137,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Agents read their configuration when they start: another one starts them again.
-        checksum/config: 9959da78846ebd28ea0cd06dd561b591f709b64b95c477fbaaa465748eb06277
+        checksum/config: 7695f4c5da22cc0a74c824c73eeff062845426a98f942047ec722023f8c4494d
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.

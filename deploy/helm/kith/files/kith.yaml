@@ -70,7 +70,7 @@
   #nameServers: []
   # Packets of open connections between pods skip all rules of the node, which costs less, until Kith's rules change: true, false.
   # Where the kernel has no flowtables, each packet is judged.
-  #offload: true
+  #offload: false
 
 # What pods take of the node's table of connections, which they share. Whatever is here, those who hold most are limited when
 # it is 80 % full.
