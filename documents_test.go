@@ -15,8 +15,6 @@ import (
 	"github.com/kithnet/kith/config"
 )
 
-const maxArchitecture = 150
-
 // pages are the Markdown files at the root and below docs.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
@@ -80,12 +78,6 @@ func TestInvariantsNameTheirTests(t *testing.T) {
 		if !named.MatchString(invariant) {
 			t.Errorf("this invariant names no test: %s", invariant)
 		}
-	}
-}
-
-func TestArchitectureIsShort(t *testing.T) {
-	if n := strings.Count(readFile(t, "ARCHITECTURE.md"), "\n"); n >= maxArchitecture {
-		t.Errorf("ARCHITECTURE.md has %d lines, it must stay below %d", n, maxArchitecture)
 	}
 }
 

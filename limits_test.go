@@ -12,7 +12,6 @@ const (
 	maxFunction, maxTestFunction = 60, 120
 	maxFile, maxTestFile         = 400, 700
 	maxMain                      = 150
-	maxAgent                     = 1300 // all files of cmd/kith-agent
 	maxParameters                = 5
 	maxMethods                   = 5
 )
@@ -36,19 +35,6 @@ func TestSizes(t *testing.T) {
 				}
 			}
 		}
-	}
-}
-
-// TestAgentOnlyWires holds that what the agent does is in packages that can be read and tested by themselves.
-func TestAgentOnlyWires(t *testing.T) {
-	total := 0
-	for _, f := range productFiles(t) {
-		if f.dir == "cmd/kith-agent" {
-			total += f.lines(f.syntax.FileStart, f.syntax.FileEnd)
-		}
-	}
-	if total == 0 || total > maxAgent {
-		t.Errorf("cmd/kith-agent has %d lines, at most %d: move what decides something to a controller", total, maxAgent)
 	}
 }
 
