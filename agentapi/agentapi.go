@@ -36,6 +36,8 @@ type Report struct {
 	// Problems do not make the node unready, but somebody should look: a policy that could not be translated, a
 	// record that did not verify.
 	Problems []string `json:"problems,omitempty"`
+	// Diagnostics are the same problems in structured form. Older agents send only Problems.
+	Diagnostics []Problem `json:"diagnostics,omitempty"`
 
 	Claim  Claim  `json:"claim"`
 	Gossip Gossip `json:"gossip"`

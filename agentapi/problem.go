@@ -1,0 +1,46 @@
+package agentapi
+
+import "strings"
+
+// Code identifies a kind of problem. Codes are stable and CamelCase: they are also Event reasons, metric labels and headings of the
+// troubleshooting page. Each is a constant in a file problem_*.go of this package.
+type Code string
+
+// Severity is how much a problem affects workloads.
+type Severity string
+
+const (
+	// SeverityError means that pods cannot start or cannot reach a Ready node. It makes kith status exit 1.
+	SeverityError Severity = "error"
+	// SeverityWarning is every other problem.
+	SeverityWarning Severity = "warning"
+)
+
+// Problem is something that an agent observed and that needs an operator's attention. Agents that observe the same cluster-wide
+// problem report equal values, so that a client can print it once.
+type Problem struct {
+	Code     Code     `json:"code"`
+	Severity Severity `json:"severity"`
+	// Object is a lower-case kind and a name: "node n2", "pod shop/web-0", "file /etc/cni/net.d/05-other.conflist".
+	// It is empty if the problem concerns the reporting node, or if Detail names the object.
+	Object string `json:"object,omitempty"`
+	// Detail is what was observed, as a clause without a final period.
+	Detail string `json:"detail"`
+	// Effect and Remedy are complete sentences: the consequence for workloads, and what the operator should do.
+	Effect string `json:"effect,omitempty"`
+	Remedy string `json:"remedy,omitempty"`
+}
+
+// String returns the problem as it appears in Report.Problems: "object: detail. Effect. Remedy."
+func (p Problem) String() string {
+	text := p.Detail
+	if p.Object != "" {
+		text = p.Object + ": " + text
+	}
+	for _, sentence := range []string{p.Effect, p.Remedy} {
+		if sentence != "" {
+			text = strings.TrimSuffix(text, ".") + ". " + sentence
+		}
+	}
+	return text
+}
