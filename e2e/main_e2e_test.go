@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -17,12 +18,14 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/node"
 )
 
 // shared is the cluster of all tests of this package, set once before the first.
 var shared struct {
 	*cluster.Cluster
 	builder *artifacts.Builder
+	sysctls map[string]string // of the host, before the cluster started
 	turns   [fills]sync.Mutex // each held by a test that runs beside the conformance suite
 }
 
@@ -73,6 +76,9 @@ func testMain(m *testing.M) (int, error) {
 	if shared.builder, err = artifacts.New(os.Stderr); err != nil {
 		return 1, err
 	}
+	if shared.sysctls, err = node.ReadKubeletSysctls(); err != nil {
+		return 1, err
+	}
 	dir := filepath.Join(shared.builder.Cache, "run")
 	if name := os.Getenv("KITH_E2E_CLUSTER"); name != "" {
 		if shared.Cluster, err = cluster.Open(dir, name, os.Stderr); err != nil {
@@ -107,7 +113,7 @@ func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	spec := cluster.Spec{Name: "e2e", Nodes: 3, CNI: cluster.Kith, Stack: cluster.Stack(os.Getenv("KITH_E2E_STACK")),
+	spec := cluster.Spec{Name: cmp.Or(os.Getenv("KITH_E2E_NAME"), "e2e"), Nodes: 3, CNI: cluster.Kith, Stack: cluster.Stack(os.Getenv("KITH_E2E_STACK")),
 		Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY")), Owner: cluster.Self()}
 	if spec.Stack == "" {
 		spec.Stack = cluster.IPv4

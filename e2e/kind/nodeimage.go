@@ -15,10 +15,11 @@ import (
 	"syscall"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/node"
 )
 
 // nodeLayout changes when what nodeImage makes of the same parts changes.
-const nodeLayout = "2"
+const nodeLayout = "3"
 
 const imageName = "kith/node"
 
@@ -97,7 +98,7 @@ func makeNode(ctx context.Context, n nodeTree) error {
 	if _, err := run(exec.CommandContext(ctx, "cp", "-al", n.base, n.dir)); err != nil {
 		return err
 	}
-	for _, step := range []func(context.Context) error{n.programs, n.configure, n.preload} {
+	for _, step := range []func(context.Context) error{n.programs, n.configure, n.protectHost, n.preload} {
 		if err := step(ctx); err != nil {
 			return err
 		}
@@ -151,6 +152,17 @@ func (n nodeTree) configure(ctx context.Context) error {
 		return err
 	}
 	return n.write("etc/containerd/cri-base.json", hooked)
+}
+
+// protectHost keeps the kubelet and systemd-sysctl of a privileged node from changing the host's sysctls.
+func (n nodeTree) protectHost(context.Context) error {
+	unit := "[Service]\n"
+	for _, path := range node.KubeletSysctls() {
+		unit += fmt.Sprintf("ExecStartPre=/bin/sh -c 'test -e %[2]s || { cat %[1]s >%[2]s && mount --bind %[2]s %[1]s; }'\n",
+			path, "/run/sysctl-"+filepath.Base(path))
+	}
+	return errors.Join(n.write("etc/systemd/system/kubelet.service.d/20-host-sysctls.conf", []byte(unit)),
+		os.RemoveAll(filepath.Join(n.dir, "usr/lib/sysctl.d")))
 }
 
 // containerdConfig changes kind's containerd configuration for machines without CAP_SYS_RESOURCE, and names

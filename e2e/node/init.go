@@ -29,7 +29,7 @@ func Init(c Config) error {
 	if err := os.WriteFile("/etc/hosts", []byte(hosts), 0o644); err != nil {
 		return err
 	}
-	if err := setSysctls(); err != nil {
+	if err := errors.Join(setSysctls(), maskKubeletSysctls()); err != nil {
 		return err
 	}
 	for name, value := range map[string]string{

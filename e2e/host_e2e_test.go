@@ -1,0 +1,28 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"maps"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/node"
+)
+
+// TestHostSysctlsAreUnchanged also checks the mounts, because a host that already has the kubelet's values shows no change.
+func TestHostSysctlsAreUnchanged(t *testing.T) {
+	now, err := node.ReadKubeletSysctls()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !maps.Equal(now, shared.sysctls) {
+		t.Errorf("the host's sysctls changed from %q to %q", shared.sysctls, now)
+	}
+	for path := range now {
+		out, err := shared.ExecRun(shared.Members[0].Name, "stat", "--file-system", "--format=%T", path)
+		if err != nil || strings.TrimSpace(out) != "tmpfs" {
+			t.Errorf("%s in a node is on %q (%v), want tmpfs", path, out, err)
+		}
+	}
+}
