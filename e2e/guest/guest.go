@@ -5,9 +5,9 @@
 // code. The guest is emulated (no virtualisation needed), so timings inside mean nothing and cryptography is 25
 // to 50 times slower: tests there assert behaviour and allow ten times their usual time.
 //
-// Invariants: nothing is installed from the kernel's package, it is unpacked into the cache; the guest has no
-// network and no disk; a guest that outlives its time, or its caller's context, is ended. Out of scope: amd64
-// hosts only, programs that need shared libraries.
+// Invariants: nothing is installed from the kernel's package, it is unpacked into the cache; a Job's guest has no
+// network and no disk (a System has both); a guest that outlives its time, or its caller's context, is ended. Out of scope: amd64
+// hosts only.
 package guest
 
 import (

@@ -17,7 +17,7 @@ import (
 )
 
 // layout changes when what a cached kernel folder holds changes.
-const layout = "1"
+const layout = "2"
 
 // Kernel is a kernel ready to boot: files in the cache.
 type Kernel struct {
@@ -27,12 +27,16 @@ type Kernel struct {
 	source string
 }
 
-// Fetch brings Debian's newest cloud kernel into the builder's cache, or finds it there, and installs the emulator.
+// KernelEnv names the environment variable that selects a kernel series, such as 6.12. The default is the kernel of the
+// host's Debian release: 6.1 on Debian 12.
+const KernelEnv = "KITH_GUEST_KERNEL"
+
+// Fetch downloads Debian's cloud kernel into the builder's cache, unless it is there, and installs the emulator.
 func Fetch(ctx context.Context, b *artifacts.Builder) (Kernel, error) {
-	if err := b.EnsurePackages(ctx, "qemu-system-x86", "xz-utils"); err != nil {
+	if err := b.EnsurePackages(ctx, "qemu-system-x86", "xz-utils", "kmod", "e2fsprogs", "netbase"); err != nil {
 		return Kernel{}, err
 	}
-	name, err := debian.Newest(ctx, "linux-image-6.12-cloud-amd64", "linux-image-cloud-amd64")
+	name, err := kernelPackage(ctx, os.Getenv(KernelEnv))
 	if err != nil {
 		return Kernel{}, err
 	}
@@ -46,6 +50,17 @@ func Fetch(ctx context.Context, b *artifacts.Builder) (Kernel, error) {
 	}
 	return kernel, nil
 }
+
+func kernelPackage(ctx context.Context, series string) (string, error) {
+	name, err := debian.Newest(ctx, "linux-image-cloud-amd64")
+	if err != nil || series == "" || strings.HasPrefix(name, "linux-image-"+series+".") {
+		return name, err
+	}
+	return debian.Newest(ctx, "linux-image-"+series+"-cloud-amd64")
+}
+
+// moduleTree is the kernel's /lib/modules, for a guest that loads modules on demand.
+func (k Kernel) moduleTree() string { return filepath.Join(k.dir, "lib", "modules") }
 
 func (k Kernel) image() string   { return filepath.Join(k.dir, "vmlinuz") }
 func (k Kernel) modules() string { return filepath.Join(k.dir, "modules.cpio") }
@@ -117,6 +132,15 @@ func packModules(ctx context.Context, tree, release string, ready Kernel) error 
 	}
 	w.File(job.ModuleOrder, 0o644, []byte(order.String()))
 	if err := w.Close(); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(ready.moduleTree(), 0o755); err != nil {
+		return err
+	}
+	if err := os.Rename(root, filepath.Join(ready.moduleTree(), release)); err != nil {
+		return err
+	}
+	if err := command(ctx, "depmod", "-b", ready.dir, release); err != nil {
 		return err
 	}
 	return os.WriteFile(ready.modules(), archive.Bytes(), 0o644)

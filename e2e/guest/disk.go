@@ -1,0 +1,147 @@
+package guest
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"github.com/kithnet/kith/e2e/guest/cpio"
+	"github.com/kithnet/kith/e2e/image"
+)
+
+// System describes a guest with a root disk and one network interface. Unlike a Job, it can run a container runtime,
+// which cannot pivot away from an initramfs.
+type System struct {
+	Dir      string   // receives the disk and the initramfs; must be on the same file system as Trees
+	Script   string   // run by sh as PID 1, after /proc, /sys, /dev, /run and the cgroups are mounted
+	Programs []string // of the host; copied to /usr/sbin with their shared libraries
+	Trees    []string // directories of the host; copied to the same paths
+	Tap      string   // the host's end of eth0
+}
+
+// prelude precedes a System's script. All other modules are loaded on demand, as on any machine.
+const prelude = `#!/usr/sbin/dash -e
+export PATH=/usr/sbin:/bin
+/bin/busybox --install -s /bin
+mkdir -p /proc /sys /run /tmp /var /sbin
+ln -s /usr/sbin/modprobe /sbin; ln -s /run /var
+mount -t proc proc /proc; mount -t sysfs sys /sys; mount -t devtmpfs dev /dev; mount -t tmpfs run /run
+mount -t cgroup2 cgroup2 /sys/fs/cgroup
+tr -d - </proc/sys/kernel/random/uuid >/etc/machine-id
+echo root:x:0:0::/:/bin/sh >/etc/passwd; echo root:x:0: >/etc/group
+modprobe -a virtio_net overlay nf_conntrack
+while sleep 10; do sync; done &
+`
+
+func (s System) disk() string { return filepath.Join(s.Dir, "disk") }
+
+// Prepare writes the disk and returns the command line that boots it. The console is the command's standard output.
+func (s System) Prepare(ctx context.Context, kernel Kernel) ([]string, error) {
+	initramfs := filepath.Join(s.Dir, "initramfs")
+	if err := s.writeDisk(ctx, kernel); err != nil {
+		return nil, fmt.Errorf("write the guest's disk: %w", err)
+	}
+	if err := writeDiskLoader(ctx, kernel, initramfs); err != nil {
+		return nil, fmt.Errorf("write the guest's initramfs: %w", err)
+	}
+	// With a second CPU, the emulator sometimes executes kernel text while it is being patched, and the guest panics.
+	return []string{"qemu-system-x86_64", "-accel", "tcg,tb-size=1024", "-cpu", "qemu64", "-M", "q35", "-smp", "1", "-m", "3072",
+		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio",
+		"-kernel", kernel.image(), "-initrd", initramfs, "-drive", "file=" + s.disk() + ",format=raw,if=virtio,cache=unsafe",
+		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + s.Tap, "-device", "virtio-net-pci,netdev=lan,romfile=",
+		"-append", "console=ttyS0 quiet panic=-1 mitigations=off audit=0 apparmor=0 nokaslr norandmaps init_on_alloc=0 " +
+			"tsc=nowatchdog no_timer_check cryptomgr.notests",
+	}, nil
+}
+
+// CopyOut copies a directory from the guest's disk into a directory of the host. The last ten seconds may be missing.
+func (s System) CopyOut(ctx context.Context, from, to string) error {
+	return command(ctx, "debugfs", "-c", "-R", fmt.Sprintf("rdump %q %q", from, to), s.disk())
+}
+
+func (s System) writeDisk(ctx context.Context, kernel Kernel) error {
+	tree := filepath.Join(s.Dir, "tree")
+	defer os.RemoveAll(tree)
+	files, err := s.files(ctx)
+	if err != nil {
+		return err
+	}
+	for to, from := range files {
+		if err := command(ctx, "install", "-D", from, filepath.Join(tree, to)); err != nil {
+			return err
+		}
+	}
+	for _, dir := range s.Trees {
+		if err := command(ctx, "cp", "-al", "--parents", dir, tree); err != nil {
+			return err
+		}
+	}
+	err = errors.Join(command(ctx, "cp", "-al", kernel.moduleTree(), filepath.Join(tree, "lib")),
+		os.Mkdir(filepath.Join(tree, "dev"), 0o755), os.WriteFile(filepath.Join(tree, "init"), []byte(prelude+s.Script), 0o755))
+	if err != nil {
+		return err
+	}
+	return command(ctx, "mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-d", tree, s.disk(), "6G")
+}
+
+// files maps paths in the guest to their sources on the host.
+func (s System) files(ctx context.Context) (map[string]string, error) {
+	files := map[string]string{"/bin/busybox": "/bin/busybox", "/etc/protocols": "/etc/protocols"}
+	for _, name := range append([]string{"dash", "modprobe", "mount", "umount", "ip"}, s.Programs...) {
+		path, err := exec.LookPath(name)
+		if err != nil {
+			return nil, err
+		}
+		closure, err := image.Closure(ctx, path)
+		if err != nil {
+			return nil, err
+		}
+		files["/usr/sbin/"+filepath.Base(path)] = path
+		for _, library := range closure[1:] {
+			files[library.Path] = library.Source
+		}
+	}
+	return files, nil
+}
+
+// writeDiskLoader writes an initramfs that mounts the disk and switches to it.
+func writeDiskLoader(ctx context.Context, kernel Kernel, path string) error {
+	releases, err := filepath.Glob(filepath.Join(kernel.moduleTree(), "*"))
+	if err != nil || len(releases) != 1 {
+		return fmt.Errorf("%s has %d kernel releases, want one", kernel.moduleTree(), len(releases))
+	}
+	set, err := openModules(releases[0])
+	if err != nil {
+		return err
+	}
+	modules, err := set.resolve(ctx, []string{"virtio_pci", "virtio_blk", "ext4"})
+	if err != nil {
+		return err
+	}
+	var archive bytes.Buffer
+	w := cpio.NewWriter(&archive)
+	w.Dir("dev")
+	w.Dir("new")
+	script := "#!/busybox sh\n"
+	for _, m := range modules {
+		w.File("/"+m.name+".ko", 0o644, m.data)
+		script += "/busybox insmod /" + m.name + ".ko\n"
+	}
+	script += "/busybox mount -t devtmpfs dev /dev\n/busybox mount -t ext4 -o noinit_itable /dev/vda /new\nexec /busybox switch_root /new /init\n"
+	w.File("/init", 0o755, []byte(script))
+	if err := errors.Join(addTree(w, "/busybox", "/bin/busybox"), w.Close()); err != nil {
+		return err
+	}
+	return os.WriteFile(path, archive.Bytes(), 0o644)
+}
+
+func command(ctx context.Context, name string, args ...string) error {
+	if out, err := exec.CommandContext(ctx, name, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", name, err, bytes.TrimSpace(out))
+	}
+	return nil
+}
