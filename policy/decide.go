@@ -68,7 +68,7 @@ func Decide(c Cluster, f Flow) Verdict {
 // ownAddress: "A Pod connecting to its own Pod IP is not subject to CNP. A Pod connecting to a Service IP that the service
 // proxy load-balances back to the same Pod is subject to ClusterNetworkPolicy."
 func ownAddress() Verdict {
-	const reason = "what a pod sends to its own address never leaves it: no policy applies"
+	const reason = "traffic from a pod to its own IP stays inside the pod: no policy applies"
 	return Verdict{
 		Allowed: true,
 		Egress:  (&Decision{Direction: Egress}).allow(reason),
@@ -134,7 +134,7 @@ func (c Cluster) rules(d Decision, t Tier, e end, f Flow) Decision {
 			}
 			if !matches {
 				if c.maybe(rule, e, f) {
-					d.Reason += describe(p, n, rule, e.direction) + " accepts only what its domain names were said to be, "
+					d.Reason += describe(p, n, rule, e.direction) + " accepts only IPs that its domain names resolved to, "
 				}
 				continue
 			}

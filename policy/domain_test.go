@@ -38,7 +38,7 @@ func TestDecideDomains(t *testing.T) {
 	answer := func(pod, name, address string) policy.Answer {
 		return policy.Answer{Pod: identity.PodKey{Namespace: "coffee", Name: pod}, Name: policy.Domain(name), Address: addr(address)}
 	}
-	const accepts, maybe = "Admin egress rule 0 of a accepts it", "Admin egress rule 0 of a accepts only what its domain names were said to be, Admin egress rule 1 of a denies it"
+	const accepts, maybe = "Admin egress rule 0 of a accepts it", "Admin egress rule 0 of a accepts only IPs that its domain names resolved to, Admin egress rule 1 of a denies it"
 	for name, tt := range map[string]struct {
 		told   policy.Answer
 		port   uint16

@@ -43,9 +43,9 @@ func (t Term) Ends() (ends []time.Time) {
 func (t Term) Says(now time.Time) string {
 	switch {
 	case t.Lapsed(now):
-		return "lapsed at " + t.Until.Format(time.RFC3339)
+		return "expired at " + t.Until.Format(time.RFC3339)
 	case !t.Covers(now):
-		return "enforced from " + t.From.Format(time.RFC3339) + " on"
+		return "enforced from " + t.From.Format(time.RFC3339)
 	case !t.Until.IsZero():
 		return "enforced until " + t.Until.Format(time.RFC3339)
 	}

@@ -2,7 +2,7 @@
 //
 // Input: Records, one for each end that decides: egress on the sender's node, ingress on the receiver's. Output: a Ring that
 // keeps the newest within a number of bytes, those that a Query asks for, and sentences about them. A Record's JSON form stays
-// compatible: fields are added, never renamed or given another meaning (docs/see.md has them).
+// compatible: fields are added, never renamed or given another meaning (docs/operations/flows.md has them).
 //
 // Invariants: a Ring never holds more bytes than it may; equal records within Window are one with a count; who reads slower than
 // records come learns how many are missing.

@@ -72,9 +72,9 @@ func Conditions(objects []Object, digests map[string]string, now time.Time) []St
 		case o.Audited:
 			want[1] = notEnforced("Audit", "in audit mode")
 		case o.Term.Lapsed(now):
-			want[1] = notEnforced("Lapsed", "lapsed at "+at)
+			want[1] = notEnforced("Lapsed", "expired at "+at)
 		case !o.Term.Covers(now):
-			want[1] = notEnforced("Audit", "enforced from "+o.Term.From.Format(time.RFC3339)+" on")
+			want[1] = notEnforced("Audit", "enforced from "+o.Term.From.Format(time.RFC3339))
 		case !o.Term.Until.IsZero():
 			want[1].Message += ", until " + at
 		}

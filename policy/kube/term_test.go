@@ -61,7 +61,7 @@ func TestLapsesAreSaid(t *testing.T) {
 		t.Error(said)
 	}
 	o := Object{Name: "a", UID: "1", Generation: 2, Term: policy.Term{Until: now.Add(time.Minute)}}
-	for after, want := range map[time.Duration]string{0: "enforced on 1 of 1 nodes, until ", time.Minute: "lapsed at "} {
+	for after, want := range map[time.Duration]string{0: "enforced on 1 of 1 nodes, until ", time.Minute: "expired at "} {
 		c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, now.Add(after))[0].Conditions[1]
 		if !strings.HasPrefix(c.Message, want) || (c.Status == metav1.ConditionTrue) != (after == 0) {
 			t.Errorf("after %v: %+v", after, c)
