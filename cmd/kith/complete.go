@@ -9,10 +9,12 @@ import (
 	"github.com/spf13/cobra"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// suggest has a flag's values completed. It panics for a flag that the command does not have.
-func suggest(cmd *cobra.Command, flag string, values cobra.CompletionFunc) {
+// completeFlag has a flag's values completed. It panics for a flag that the command does not have.
+func completeFlag(cmd *cobra.Command, flag string, values cobra.CompletionFunc) {
 	if err := cmd.RegisterFlagCompletionFunc(flag, values); err != nil {
 		panic(err)
 	}
@@ -29,18 +31,18 @@ func (f *clusterFlags) completeNames(cmd *cobra.Command) {
 			return names(config), cobra.ShellCompDirectiveNoFileComp
 		}
 	}
-	suggest(cmd, "context", from(func(c *clientcmdapi.Config) []string { return slices.Sorted(maps.Keys(c.Contexts)) }))
-	suggest(cmd, "cluster", from(func(c *clientcmdapi.Config) []string { return slices.Sorted(maps.Keys(c.Clusters)) }))
-	suggest(cmd, "user", from(func(c *clientcmdapi.Config) []string { return slices.Sorted(maps.Keys(c.AuthInfos)) }))
+	completeFlag(cmd, "context", from(func(c *clientcmdapi.Config) []string { return slices.Sorted(maps.Keys(c.Contexts)) }))
+	completeFlag(cmd, "cluster", from(func(c *clientcmdapi.Config) []string { return slices.Sorted(maps.Keys(c.Clusters)) }))
+	completeFlag(cmd, "user", from(func(c *clientcmdapi.Config) []string { return slices.Sorted(maps.Keys(c.AuthInfos)) }))
 }
 
 // complete returns what the cluster has names for.
-func (f *clusterFlags) complete(cmd *cobra.Command, names func(context.Context, *cluster) ([]string, error)) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (f *clusterFlags) complete(cmd *cobra.Command, names func(context.Context, *cluster.Client) ([]string, error)) ([]cobra.Completion, cobra.ShellCompDirective) {
 	k, err := f.connect()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
-	ctx, cancel := within(cmd.Context(), k.timeout)
+	ctx, cancel := cluster.WithTimeout(cmd.Context(), k.Timeout)
 	defer cancel()
 	found, err := names(ctx, k)
 	if err != nil {
@@ -53,8 +55,8 @@ func (f *clusterFlags) completeNodes(cmd *cobra.Command, args []string, _ string
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.complete(cmd, func(ctx context.Context, k *cluster) ([]string, error) {
-		list, err := k.core.Nodes().List(ctx, metav1.ListOptions{})
+	return f.complete(cmd, func(ctx context.Context, k *cluster.Client) ([]string, error) {
+		list, err := k.API.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return nil, err
 		}
@@ -70,8 +72,8 @@ func (f *clusterFlags) completeNamespaces(cmd *cobra.Command, _ []string, _ stri
 	return f.complete(cmd, namespaces)
 }
 
-func namespaces(ctx context.Context, k *cluster) ([]string, error) {
-	list, err := k.core.Namespaces().List(ctx, metav1.ListOptions{})
+func namespaces(ctx context.Context, k *cluster.Client) ([]string, error) {
+	list, err := k.API.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +94,8 @@ func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, begun string
 		}
 		return all, directive | cobra.ShellCompDirectiveNoSpace
 	}
-	return f.complete(cmd, func(ctx context.Context, k *cluster) ([]string, error) {
-		list, err := k.core.Pods(namespace).List(ctx, metav1.ListOptions{})
+	return f.complete(cmd, func(ctx context.Context, k *cluster.Client) ([]string, error) {
+		list, err := k.API.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
 		if err != nil {
 			return nil, err
 		}

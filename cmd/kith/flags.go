@@ -1,9 +1,7 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
-	"io"
 	"os"
 	"slices"
 	"strings"
@@ -11,7 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 	"k8s.io/client-go/tools/clientcmd"
-	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
 // clusterFlags say which cluster is asked, and as whom. They are kubectl's, by name and meaning.
@@ -47,7 +47,7 @@ func (f *clusterFlags) addNamespace(cmd *cobra.Command) {
 	namespace := clientcmd.RecommendedContextOverrideFlags("").Namespace
 	namespace.Description = "The namespace of pods that are named without one, and of a cluster's matrix; with -f, that of objects that name none"
 	clientcmd.BindContextFlags(&f.overrides.Context, cmd.PersistentFlags(), clientcmd.ContextOverrideFlags{Namespace: namespace})
-	suggest(cmd, namespace.LongName, f.completeNamespaces)
+	completeFlag(cmd, namespace.LongName, f.completeNamespaces)
 }
 
 func (f *clusterFlags) config() clientcmd.ClientConfig {
@@ -92,53 +92,69 @@ func (f *nodeFlags) alone(cluster *clusterFlags) bool {
 	return err == nil
 }
 
-// format is the flag -o. Its first form is what a command prints without it.
-type format struct {
-	chosen string
-	known  []string
+// formatFlag is the flag -o. Its first form is what a command prints without it.
+type formatFlag struct {
+	output.Format
+	known []string
 }
 
-func (f *format) add(cmd *cobra.Command, known ...string) {
-	f.chosen, f.known = known[0], known
+func (f *formatFlag) add(cmd *cobra.Command, known ...string) {
+	f.Format, f.known = output.Format(known[0]), known
 	cmd.Flags().VarP(f, "output", "o", "The output's `format`: "+f.choices())
-	suggest(cmd, "output", cobra.FixedCompletions(known, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "output", cobra.FixedCompletions(known, cobra.ShellCompDirectiveNoFileComp))
 }
 
-func (f *format) choices() string {
+func (f *formatFlag) choices() string {
 	last := len(f.known) - 1
 	return strings.Join(f.known[:last], ", ") + " or " + f.known[last]
 }
 
-func (f *format) String() string { return f.chosen }
+func (f *formatFlag) String() string { return string(f.Format) }
 
 // Type is the value's name in a list of flags.
-func (f *format) Type() string { return "format" }
+func (f *formatFlag) Type() string { return "format" }
 
 // Set chooses a form.
-func (f *format) Set(s string) error {
+func (f *formatFlag) Set(s string) error {
 	if !slices.Contains(f.known, s) {
 		return fmt.Errorf("write %s", f.choices())
 	}
-	f.chosen = s
+	f.Format = output.Format(s)
 	return nil
 }
 
-// structured reports whether the output is for programs.
-func (f *format) structured() bool { return f.chosen == "json" || f.chosen == "yaml" }
-
-// write writes a value for programs.
-func (f *format) write(w io.Writer, v any) error {
-	text, err := json.MarshalIndent(v, "", "  ")
-	if f.chosen == "yaml" {
-		text, err = yaml.Marshal(v)
-	} else {
-		text = append(text, '\n')
+// namespace returns the namespace from -n or the kubeconfig.
+func (f *clusterFlags) namespace() (string, error) {
+	namespace, _, err := f.config().Namespace()
+	if err != nil {
+		return "", noCluster(err)
 	}
-	if err == nil {
-		_, err = w.Write(text)
+	return namespace, checkNamespace(namespace)
+}
+
+// connect makes the client of the cluster that the flags name.
+func (f *clusterFlags) connect() (*cluster.Client, error) {
+	timeout, err := f.timeout()
+	if err != nil {
+		return nil, err
+	}
+	config, err := f.config().ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
+		return nil, fmt.Errorf("no kubeconfig in %s names a cluster: give one with --kubeconfig FILE or $KUBECONFIG",
+			strings.Join(f.rules.Precedence, ", "))
 	}
 	if err != nil {
-		return fmt.Errorf("write %s: %w", f.chosen, err)
+		return nil, noCluster(err)
 	}
-	return nil
+	config.UserAgent = "kith/" + version
+	k, err := cluster.New(config, timeout)
+	if err != nil {
+		return nil, noCluster(err)
+	}
+	return k, nil
+}
+
+// noCluster returns the error of a kubeconfig that cannot be used, with how to choose another.
+func noCluster(err error) error {
+	return fmt.Errorf("read kubeconfig: %w: choose a cluster with --kubeconfig, --context or $KUBECONFIG", err)
 }

@@ -2,20 +2,15 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"slices"
 	"strconv"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/kithnet/kith/cmd/kith/internal/flows"
 	"github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/flow/stream"
 )
 
 // flowsFlags choose what `kith flows` shows, and how.
@@ -27,7 +22,7 @@ type flowsFlags struct {
 	since   time.Duration
 	denied  bool
 	asked   string
-	output  format
+	output  formatFlag
 	totals  *flow.Totals // nil: records are shown one by one
 }
 
@@ -87,10 +82,10 @@ func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	flags.BoolVar(&q.Not, "not", false, "Leave out what these match together: --namespace, --pod, --workload, --from, --to, --port, --protocol, --policy")
 	flags.StringSliceVar(&f.nodes, "node", nil, "Ask only this `node`; may be given again")
 	f.node.add(cmd)
-	suggest(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
-	suggest(cmd, "namespace", f.cluster.completeNamespaces)
-	suggest(cmd, "pod", f.cluster.completePods)
-	suggest(cmd, "node", func(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	completeFlag(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
+	completeFlag(cmd, "namespace", f.cluster.completeNamespaces)
+	completeFlag(cmd, "pod", f.cluster.completePods)
+	completeFlag(cmd, "node", func(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		return f.cluster.completeNodes(cmd, nil, begun)
 	})
 }
@@ -115,7 +110,7 @@ func (p *portNumber) Set(text string) error {
 
 // usualLast is how many records are shown where no flag says it.
 func (f *flowsFlags) usualLast() int {
-	if f.since > 0 || f.query.Follow || f.output.chosen == "json" { // a file that lacks some would mislead who reads it
+	if f.since > 0 || f.query.Follow || f.output.Format == "json" { // a file that lacks some would mislead who reads it
 		return 0
 	}
 	return usualLast
@@ -145,7 +140,7 @@ func (f *flowsFlags) check() error {
 
 func (c console) flows(ctx context.Context, f *flowsFlags) error {
 	if f.asked != "" {
-		return c.answerFlows(ctx, f)
+		return flows.Relay(ctx, f.node.socket, f.asked, c.in, c.out)
 	}
 	if err := f.check(); err != nil {
 		return err
@@ -154,8 +149,9 @@ func (c console) flows(ctx context.Context, f *flowsFlags) error {
 		fmt.Fprintf(c.err, "No kubeconfig here: these are the records of this node alone.\n")
 		f.node.local = true
 	}
+	v := flows.View{Query: f.query, Nodes: f.nodes, Format: f.output.Format, Totals: f.totals, Out: c.out, Err: c.err}
 	if f.node.local {
-		err := stream.Read(ctx, f.node.socket, f.query, func(r flow.Record) error { return f.print(c.out, r) })
+		err := v.Local(ctx, f.node.socket)
 		if err != nil && ctx.Err() == nil {
 			return exit{exitNotReady, err}
 		}
@@ -165,102 +161,9 @@ func (c console) flows(ctx context.Context, f *flowsFlags) error {
 	if err != nil {
 		return err
 	}
-	agents, err := k.agents(ctx)
-	if err != nil {
-		return err
+	complete, err := v.Cluster(ctx, k)
+	if err == nil && !complete {
+		return exit{code: exitNotReady}
 	}
-	if agents, err = f.choose(agents); err != nil {
-		return err
-	}
-	if f.query.Follow {
-		return c.followFlows(ctx, f, k, agents)
-	}
-	return c.listFlows(ctx, f, k, agents)
-}
-
-// choose returns the agents of the nodes that are asked.
-func (f *flowsFlags) choose(all []agent) ([]agent, error) {
-	if len(f.nodes) == 0 {
-		return all, nil
-	}
-	var chosen []agent
-	for _, name := range f.nodes {
-		matches, before := flow.Glob(name), len(chosen)
-		for _, a := range all {
-			if matches(a.node) {
-				chosen = append(chosen, a)
-			}
-		}
-		if len(chosen) == before {
-			return nil, fmt.Errorf("there is no node %s with an agent", name)
-		}
-	}
-	slices.SortFunc(chosen, func(a, b agent) int { return strings.Compare(a.node, b.node) })
-	return slices.CompactFunc(chosen, func(a, b agent) bool { return a.node == b.node }), nil
-}
-
-func (f *flowsFlags) print(w io.Writer, r flow.Record) error {
-	if f.totals != nil {
-		f.totals.Add(r)
-		return nil
-	}
-	var err error
-	switch f.output.chosen {
-	case "json":
-		err = json.NewEncoder(w).Encode(r)
-	case "wide":
-		_, err = fmt.Fprintln(w, r.Wide())
-	default:
-		_, err = fmt.Fprintln(w, r)
-	}
-	if err != nil {
-		return fmt.Errorf("write record: %w", err)
-	}
-	return nil
-}
-
-// beat is how often a node that is asked shows that it is there.
-const beat = 3 * time.Second
-
-// answerFlows answers another kith, which runs this one in an agent's container: records as JSON, an empty line now and then. It ends
-// when standard input does, since nothing else says that the other one has gone.
-func (c console) answerFlows(ctx context.Context, f *flowsFlags) error {
-	var q flow.Query
-	d := json.NewDecoder(strings.NewReader(f.asked))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&q); err != nil {
-		return fmt.Errorf("--asked: %w", err)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	if c.in != nil {
-		go func() {
-			defer cancel()
-			_, _ = io.Copy(io.Discard, c.in)
-		}()
-	}
-	var mu sync.Mutex // held while a line is written
-	var beats sync.WaitGroup
-	beats.Go(func() {
-		for ctx.Err() == nil {
-			mu.Lock()
-			_, _ = fmt.Fprintln(c.out)
-			mu.Unlock()
-			select {
-			case <-ctx.Done():
-			case <-time.After(beat):
-			}
-		}
-	})
-	err := stream.Read(ctx, f.node.socket, q, func(r flow.Record) error {
-		mu.Lock()
-		defer mu.Unlock()
-		return json.NewEncoder(c.out).Encode(r)
-	})
-	if ctx.Err() != nil {
-		err = nil // nobody is left to hear of it
-	}
-	cancel()
-	beats.Wait()
 	return err
 }

@@ -9,7 +9,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -146,55 +145,6 @@ func apiNode(name string) *corev1.Node {
 	return n
 }
 
-// TestMerger: records of several nodes are in order, unless one comes later than patience allows.
-func TestMerger(t *testing.T) {
-	var m merger
-	var got []string
-	now := time.Now()
-	show := func(at time.Duration) {
-		for _, r := range m.ready(now.Add(at)) {
-			got = append(got, r.Node)
-		}
-	}
-	m.take(deniedAt(3, "third"), now)
-	m.take(deniedAt(1, "first"), now.Add(patience/2))
-	m.take(deniedAt(4, "fourth"), now.Add(patience/2))
-	show(patience / 2)
-	m.take(deniedAt(2, "second"), now.Add(patience-1))
-	show(patience)
-	if strings.Join(got, " ") != "first second third" {
-		t.Errorf("after a while: %v", got)
-	}
-	show(2 * patience)
-	if strings.Join(got, " ") != "first second third fourth" {
-		t.Errorf("at the end: %v", got)
-	}
-}
-
-// TestSilence: a node that says nothing is given up, but not while we do not read what it says.
-func TestSilence(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		ctx, cancel := context.WithCancelCause(t.Context())
-		from, to := io.Pipe()
-		w := newWatched(to, time.Second, cancel)
-		go func() { _, _ = w.Write([]byte("x")) }()
-		time.Sleep(time.Hour)
-		if ctx.Err() != nil {
-			t.Errorf("given up while we were slow: %v", context.Cause(ctx))
-		}
-		_, _ = from.Read(make([]byte, 1))
-		time.Sleep(beat)
-		if ctx.Err() != nil {
-			t.Errorf("given up too early: %v", context.Cause(ctx))
-		}
-		time.Sleep(time.Second)
-		synctest.Wait()
-		if cause := context.Cause(ctx); cause == nil || cause.Error() != "no answer in 4s" {
-			t.Errorf("cause: %v", cause)
-		}
-	})
-}
-
 // TestFlowsTop: who is denied most comes first, and the pods of a workload are one.
 func TestFlowsTop(t *testing.T) {
 	var all []flow.Record
@@ -221,25 +171,5 @@ func TestFlowsTop(t *testing.T) {
 	}
 	if _, stdout, _ := run(t, "flows", "top", "--local", "--socket", socket, "-o", "json", "--policy", "nothing"); stdout != "[]\n" {
 		t.Errorf("nothing in JSON: %q", stdout)
-	}
-}
-
-// TestHeardOnce: what a node heard of another is shown where the other does not say it itself.
-func TestHeardOnce(t *testing.T) {
-	own, heard := deniedAt(1, "n2"), deniedAt(1, "n2")
-	heard.Heard = true
-	if text := heard.String(); !strings.HasSuffix(text, "allows it, says n2") {
-		t.Error(text)
-	}
-	one, both := []agent{{node: "n1"}}, []agent{{node: "n1"}, {node: "n2"}}
-	for _, tt := range []struct {
-		record flow.Record
-		asked  []agent
-		failed []error
-		want   bool
-	}{{own, both, nil, false}, {heard, both, nil, true}, {heard, both, []error{nil, nil}, true}, {heard, both, []error{nil, io.EOF}, false}, {heard, one, nil, false}} {
-		if got := repeats(tt.record, tt.asked, tt.failed); got != tt.want {
-			t.Errorf("heard %t, of %d nodes, %v: repeats %t", tt.record.Heard, len(tt.asked), tt.failed, got)
-		}
 	}
 }

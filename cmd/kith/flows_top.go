@@ -2,13 +2,11 @@ package main
 
 import (
 	"cmp"
-	"encoding/json"
 	"fmt"
-	"text/tabwriter"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/kithnet/kith/cmd/kith/internal/flows"
 	"github.com/kithnet/kith/policy/flow"
 )
 
@@ -34,7 +32,7 @@ func (c console) topCommand(cluster *clusterFlags) *cobra.Command {
 				f.query.Verdict = cmp.Or(f.query.Verdict, flow.Denied)
 			}
 			err := c.flows(cmd.Context(), &f)
-			if printed := c.printTop(f.totals, most, f.output.chosen); printed != nil {
+			if printed := flows.PrintTop(c.out, c.err, f.totals, most, f.output.Format); printed != nil {
 				return printed
 			}
 			return err
@@ -44,25 +42,4 @@ func (c console) topCommand(cluster *clusterFlags) *cobra.Command {
 	f.addFilter(cmd)
 	f.output.add(cmd, "table", "json")
 	return cmd
-}
-
-func (c console) printTop(t *flow.Totals, most int, format string) error {
-	all := t.Most(most)
-	if format == "json" {
-		return json.NewEncoder(c.out).Encode(all)
-	}
-	if len(all) > 0 {
-		w := tabwriter.NewWriter(c.out, 0, 0, 2, ' ', 0)
-		row(w, "COUNT", "FROM", "TO", "PROTOCOL", "LAST", "DECISION")
-		for _, sum := range all {
-			row(w, sum.Count, sum.Source, sum.Destination, sum.Protocol, sum.Last.Local().Format(time.Stamp), sum.Decision)
-		}
-		if err := w.Flush(); err != nil {
-			return fmt.Errorf("write sums: %w", err)
-		}
-	}
-	if t.Lost > 0 {
-		fmt.Fprintf(c.err, "%d records are missing: kith flows says why.\n", t.Lost)
-	}
-	return nil
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"net"
 	"net/http"
@@ -12,11 +11,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/kithtest"
@@ -31,65 +31,9 @@ func report(node string) agentapi.Report {
 		Apply: agentapi.Apply{Duration: 1234567, Writes: 10, Transactions: 2}}
 }
 
-func TestTable(t *testing.T) {
-	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
-	good, bad, fresh := report("node-1"), report("node-2"), report("node-3")
-	good.Apply.At = now.Add(-90 * time.Second)
-	good.Peers = []agentapi.Peer{
-		{Node: "node-2", Endpoint: netip.MustParseAddrPort("192.0.2.2:51820"), PresharedKey: "agreed", LastHandshake: now.Add(-40 * time.Second), RxBytes: 1 << 20, TxBytes: 1500},
-		{Node: "node-3", Endpoint: netip.MustParseAddrPort("[2001:db8::3]:51820"), Lane: 1, PresharedKey: "pending", RxBytes: 0, TxBytes: 148},
-		{Node: "node-4"}}
-	good.Members = append(good.Members, agentapi.Member{Node: "node-2", State: agentapi.Dead})
-	good.Members = append(good.Members, agentapi.Member{Node: "node-3", State: agentapi.Alive})
-	good.Ways = []agentapi.Way{{Node: "node-2", Loss: 1, SilentSince: now.Add(-time.Hour)},
-		{Node: "node-3", Loss: 1, SilentSince: now.Add(-35 * time.Second), PeerRemade: now.Add(-20 * time.Second)}}
-	good.Keys = agentapi.Keys{Generation: 7, Settled: 6, WaitsFor: []string{"node-3", "node-4"}}
-	bad.Ready, bad.Reasons = false, []string{"the policies are not listed yet", "the device kith0 is missing"}
-	bad.Apply.Error = "add chain in_1: no buffer space available"
-	bad.Device.Kind = "userspace"
-	fresh.Device, fresh.Keys = agentapi.Device{}, agentapi.Keys{}
-	fresh.Audit.Terms = []agentapi.Term{{Policy: "shop/closed", Until: now.Add(time.Minute)}}
-	bad.Audit.Terms = []agentapi.Term{{Policy: "shop/closed", Until: now.Add(time.Minute)}, {Policy: "shop/open", From: now.Add(time.Hour)}}
-	bad.Audit.Clock = now.Add(time.Minute)
-	fresh.Problems = []string{"policy ns/p: ingress[0].ports[1].endPort: is below port"}
-	many := report("node-1")
-	many.Peers = make([]agentapi.Peer, maxPeerLines+1)
-	tests := map[string][]nodeStatus{
-		"ready": {{Node: "node-1", Report: ptr(report("node-1"))}},
-		"trouble": {{Node: "node-1", Report: &good}, {Node: "node-2", Report: &bad}, {Node: "node-3", Report: &fresh},
-			{Node: "node-4", Pod: "kith-x", Error: "exec in pod kith-x: no answer in 10s"}},
-		"many":  {{Node: "node-1", Report: &many}},
-		"empty": {},
-	}
-	for name, nodes := range tests {
-		t.Run(name, func(t *testing.T) {
-			var out bytes.Buffer
-			printStatus(&out, newClusterStatus(nodes), now)
-			golden(t, "testdata/"+name+".txt", out.Bytes())
-		})
-	}
-}
-
-func ptr[T any](v T) *T { return &v }
-
 func golden(t *testing.T, path string, got []byte) {
 	t.Helper()
 	kithtest.Golden(t, path, string(got))
-}
-
-func TestWords(t *testing.T) {
-	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
-	for want, d := range map[string]time.Duration{"now": 0, "1s ago": time.Second, "119s ago": 119 * time.Second,
-		"2m ago": 2 * time.Minute, "119m ago": 119 * time.Minute, "2h ago": 2 * time.Hour, "2d ago": 50 * time.Hour} {
-		if got := since(now.Add(-d), now); got != want {
-			t.Errorf("since %s: %q, want %q", d, got, want)
-		}
-	}
-	for want, n := range map[string]int64{"0 B": 0, "1023 B": 1023, "1.0 KiB": 1024, "1.5 MiB": 3 << 19, "8.0 EiB": 1<<63 - 1} {
-		if got := size(n); got != want {
-			t.Errorf("size %d: %q, want %q", n, got, want)
-		}
-	}
 }
 
 // run runs the command with no kubeconfig but the one in args.
@@ -215,40 +159,6 @@ func pod(name, node string, created int64, state corev1.ContainerState) corev1.P
 
 var running = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
 
-func TestMatch(t *testing.T) {
-	leaving := pod("leaving", "n2", 9, running)
-	leaving.DeletionTimestamp = ptr(metav1.Now())
-	pods := []corev1.Pod{pod("old", "n1", 1, running), pod("new", "n1", 2, running), leaving, pod("b", "n2", 1, running),
-		pod("elsewhere", "n4", 1, running), pod("pending", "", 1, running)}
-	var got []string
-	for _, a := range match([]string{"n3", "n2", "n1"}, pods) {
-		name := "none"
-		if a.pod != nil {
-			name = a.pod.Name
-		}
-		got = append(got, a.node+"="+name)
-	}
-	if want := "n1=new n2=b n3=none n4=elsewhere"; strings.Join(got, " ") != want {
-		t.Errorf("got %s, want %s", got, want)
-	}
-}
-
-func TestWhyNotRunning(t *testing.T) {
-	waiting := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}
-	behind := pod("p", "n", 1, corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "PodInitializing"}})
-	behind.Status.Phase = corev1.PodPending
-	broken := behind
-	broken.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "install-cni", State: waiting}}
-	ended := pod("p", "n", 1, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 3}})
-	for want, p := range map[string]corev1.Pod{"": pod("p", "n", 1, running),
-		"container agent waits: ImagePullBackOff": pod("p", "n", 1, waiting), "is Pending": behind,
-		"container install-cni waits: ImagePullBackOff": broken, "container agent ended with code 3": ended} {
-		if got := whyNotRunning(&p); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
-	}
-}
-
 // TestCluster: what a cluster says whose nodes do not answer, each for another reason.
 func TestCluster(t *testing.T) {
 	waiting := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}
@@ -321,18 +231,59 @@ func TestAgentsInAnotherNamespace(t *testing.T) {
 	}
 }
 
-func TestAskStopsAtTheTimeLimit(t *testing.T) {
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	k := &cluster{timeout: time.Second}
-	if n := k.ask(ctx, agent{node: "n"}); n.ready() || n.Error == "" {
-		t.Errorf("got %+v", n)
-	}
-}
-
 func TestNoKubeconfigSaysWhichAreMissing(t *testing.T) {
 	code, _, stderr := run(t, "status")
 	if code != exitUsage || !strings.Contains(stderr, "/absent names a cluster: give one with --kubeconfig FILE or $KUBECONFIG") {
 		t.Errorf("code %d\n%s", code, stderr)
 	}
+}
+
+// shop is a cluster's API server with two namespaces, a pod in each, and a policy that closes one of them.
+func shop(t *testing.T) (kubeconfig string) {
+	t.Helper()
+	space := func(name string) corev1.Namespace { return corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}} }
+	in := func(namespace, name, address string) corev1.Pod {
+		return corev1.Pod{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: name}, Status: corev1.PodStatus{PodIP: address}}
+	}
+	list := func(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
+	pods := []corev1.Pod{in("den", "thief", "10.244.1.2"), in("shop", "api", "10.244.1.3")}
+	return apiServer(t, http.StatusNotFound, map[string]any{
+		"/api/v1/namespaces":           corev1.NamespaceList{TypeMeta: list("NamespaceList"), Items: []corev1.Namespace{space("den"), space("shop")}},
+		"/api/v1/nodes":                corev1.NodeList{TypeMeta: list("NodeList"), Items: []corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "n-1"}}}},
+		"/api/v1/pods":                 corev1.PodList{TypeMeta: list("PodList"), Items: pods},
+		"/api/v1/namespaces/shop/pods": corev1.PodList{TypeMeta: list("PodList"), Items: pods[1:]},
+		"/apis/networking.k8s.io/v1/networkpolicies": networkingv1.NetworkPolicyList{
+			TypeMeta: metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicyList"},
+			Items:    []networkingv1.NetworkPolicy{{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "closed"}}},
+		},
+	})
+}
+
+// lists is the cluster of testdata/why as an API server lists it, by path.
+func lists(t *testing.T) map[string]any {
+	t.Helper()
+	text, err := os.ReadFile("testdata/why/cluster.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all struct{ Items []map[string]any }
+	if err := yaml.Unmarshal(text, &all); err != nil {
+		t.Fatal(err)
+	}
+	paths := map[string]string{
+		"Namespace": "/api/v1/namespaces", "Node": "/api/v1/nodes", "Pod": "/api/v1/pods", "Service": "/api/v1/services", "EndpointSlice": "/apis/discovery.k8s.io/v1/endpointslices",
+		"ServiceCIDR":   "/apis/networking.k8s.io/v1/servicecidrs",
+		"NetworkPolicy": "/apis/networking.k8s.io/v1/networkpolicies",
+	}
+	out := map[string]any{}
+	for _, o := range all.Items {
+		kind := o["kind"].(string)
+		list, ok := out[paths[kind]].(map[string]any)
+		if !ok {
+			list = map[string]any{"apiVersion": o["apiVersion"], "kind": kind + "List", "items": []any{}}
+			out[paths[kind]] = list
+		}
+		list["items"] = append(list["items"].([]any), o)
+	}
+	return out
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
@@ -41,7 +42,7 @@ func main() {
 	defer stop()
 	// The API's libraries log to standard error that a connection ended, also where it is us who end it: a command returns its errors.
 	utilruntime.ErrorHandlers = nil
-	c := console{name: programName(os.Args[0]), out: &plainText{to: os.Stdout}, err: &plainText{to: os.Stderr}, in: os.Stdin}
+	c := console{name: programName(os.Args[0]), out: output.Plain(os.Stdout), err: output.Plain(os.Stderr), in: os.Stdin}
 	os.Exit(c.run(ctx, os.Args[1:]))
 }
 

@@ -2,20 +2,20 @@ package main
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
 
 	"github.com/spf13/cobra"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/agentapi/client"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/keys"
 )
 
 // meshRotateCommand is `kith mesh rotate`.
 func (c console) meshRotateCommand(f *clusterFlags) *cobra.Command {
 	var node nodeFlags
-	var output format
+	var output formatFlag
 	cmd := &cobra.Command{
 		Use:   "rotate",
 		Short: "Give every node new WireGuard keys, without loss",
@@ -30,8 +30,8 @@ func (c console) meshRotateCommand(f *clusterFlags) *cobra.Command {
 			switch {
 			case err != nil:
 				return exit{exitNotReady, err}
-			case output.structured():
-				return output.write(c.out, wanted)
+			case output.Structured():
+				return output.Write(c.out, wanted)
 			}
 			_, err = fmt.Fprintf(c.out, "The mesh goes to generation %d of its keys; %s status shows how far each node is.\n", wanted.Generation, c.name)
 			return err
@@ -49,7 +49,7 @@ func rotate(ctx context.Context, f *clusterFlags, node nodeFlags) (agentapi.Rota
 		if err != nil {
 			return agentapi.Rotation{}, err
 		}
-		ctx, cancel := within(ctx, timeout)
+		ctx, cancel := cluster.WithTimeout(ctx, timeout)
 		defer cancel()
 		return client.Rotate(ctx, node.socket)
 	}
@@ -57,29 +57,5 @@ func rotate(ctx context.Context, f *clusterFlags, node nodeFlags) (agentapi.Rota
 	if err != nil {
 		return agentapi.Rotation{}, err
 	}
-	return k.rotate(ctx)
-}
-
-// rotate asks the first agent that answers.
-func (k *cluster) rotate(ctx context.Context) (agentapi.Rotation, error) {
-	var wanted agentapi.Rotation
-	agents, err := k.agents(ctx)
-	if err != nil {
-		return wanted, err
-	}
-	err = errors.New("no agent runs")
-	for _, a := range agents {
-		if a.pod == nil || whyNotRunning(a.pod) != "" {
-			continue
-		}
-		var out []byte
-		if out, err = k.exec(ctx, a.pod.Name, []string{"/kith", "mesh", "rotate", "--local", "-o", "json"}); err == nil {
-			err = json.Unmarshal(out, &wanted)
-		}
-		if err == nil {
-			return wanted, nil
-		}
-		err = fmt.Errorf("exec in pod %s: %w", a.pod.Name, err)
-	}
-	return wanted, err
+	return keys.RotateMesh(ctx, k)
 }

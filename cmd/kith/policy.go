@@ -7,14 +7,12 @@ import (
 	"io"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/kithnet/kith/cmd/kith/manifest"
-	"github.com/kithnet/kith/policy/matrix"
 )
 
 // policyCommand is `kith policy`.
@@ -35,7 +33,7 @@ type objectFlags struct {
 	cluster  *clusterFlags
 	files    []string
 	podCIDRs string
-	output   format
+	output   formatFlag
 }
 
 // usualPodCIDRs are those of kubeadm's and kind's examples.
@@ -96,11 +94,7 @@ func (f *objectFlags) namespace() (string, error) {
 	if !f.live() {
 		return cmp.Or(f.cluster.overrides.Context.Namespace, "default"), nil
 	}
-	namespace, _, err := f.cluster.config().Namespace()
-	if err != nil {
-		return "", noCluster(err)
-	}
-	return namespace, nil
+	return f.cluster.namespace()
 }
 
 // source is the files, or else the cluster's objects.
@@ -111,11 +105,11 @@ func (f *objectFlags) source(ctx context.Context) (manifest.Source, error) {
 		if err != nil {
 			return source, fmt.Errorf("%w, or name manifests with -f", err)
 		}
-		objects, err := k.objects(ctx)
+		objects, err := k.Snapshot(ctx)
 		if err != nil {
 			return source, err
 		}
-		source = manifest.Live(objects)
+		source = manifest.Live(objects.Manifests())
 	}
 	var err error
 	if source.Namespace, err = f.namespace(); err != nil {
@@ -127,34 +121,6 @@ func (f *objectFlags) source(ctx context.Context) (manifest.Source, error) {
 func checkNamespace(name string) error {
 	if problems := validation.IsDNS1123Label(name); len(problems) > 0 {
 		return fmt.Errorf("-n %s: %s", name, problems[0])
-	}
-	return nil
-}
-
-// portList is a flag of ports, separated by commas.
-type portList []matrix.Port
-
-func (l *portList) String() string {
-	words := make([]string, len(*l))
-	for i, p := range *l {
-		words[i] = p.String()
-	}
-	return strings.Join(words, ", ")
-}
-
-// Type is the value's name in a list of flags.
-func (l *portList) Type() string { return "ports" }
-
-// Set adds ports.
-func (l *portList) Set(s string) error {
-	for _, word := range strings.Split(s, ",") {
-		p, err := matrix.ParsePort(word)
-		if err != nil {
-			return err
-		}
-		if !slices.Contains(*l, p) {
-			*l = append(*l, p)
-		}
 	}
 	return nil
 }

@@ -1,20 +1,17 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 
-	"github.com/kithnet/kith/cmd/kith/manifest"
-	"github.com/kithnet/kith/policy/diff"
+	"github.com/kithnet/kith/cmd/kith/internal/impact"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
 // diffFlags say what is compared, and what both versions share.
@@ -56,31 +53,23 @@ func (c console) diff(ctx context.Context, f *diffFlags, args []string) error {
 	if err := c.readShared(ctx, f); err != nil {
 		return err
 	}
-	var versions [2]manifest.Manifests
-	var notes [2][]string
-	for i, name := range args {
-		var err error
-		if versions[i], notes[i], err = f.version(ctx, name); err != nil {
-			return err
-		}
-	}
-	c.printNotes(args, notes)
-	if len(versions[0].Ends)+len(versions[1].Ends) == 0 {
-		return errors.New("there is no pod, and no workload that makes one: name the workloads that both versions share with -f, " +
-			"or take the cluster's pods with --live")
-	}
-	shown := changeReport{result: diff.Between(versions[0].Cluster, versions[1].Cluster)}
-	if f.flows != "" {
-		records, err := readFlows(f.flows)
-		if err != nil {
-			return err
-		}
-		shown.uses = shown.result.Uses(diff.Judge(versions[0].Cluster, versions[1].Cluster, records))
-	}
-	if err := buffered(c.out, func(w io.Writer) error { return shown.print(w, &f.output) }); err != nil {
+	o := impact.DiffOptions{Old: args[0], New: args[1], Files: f.files, Stdin: f.shared, Live: f.live, Flows: f.flows}
+	o.Namespace = cmp.Or(f.cluster.overrides.Context.Namespace, "default")
+	err := checkNamespace(o.Namespace)
+	if err != nil {
 		return err
 	}
-	if len(shown.result.Lines) > 0 {
+	if o.PodCIDRs, err = f.ranges(); err != nil {
+		return err
+	}
+	shown, err := impact.Diff(ctx, o, c.err)
+	if err != nil {
+		return err
+	}
+	if err := output.Buffered(c.out, func(w io.Writer) error { return shown.Print(w, f.output.Format) }); err != nil {
+		return err
+	}
+	if len(shown.Result.Lines) > 0 {
 		return exit{code: exitDifferent}
 	}
 	return nil
@@ -97,13 +86,13 @@ func (c console) readShared(ctx context.Context, f *diffFlags) error {
 		if err != nil {
 			return err
 		}
-		lists, err := k.lists(ctx)
+		snapshot, err := k.Snapshot(ctx)
 		if err != nil {
 			return err
 		}
-		maps.DeleteFunc(lists, func(path string, _ []byte) bool { return strings.HasSuffix(path, "networkpolicies") })
+		snapshot.NetworkPolicies, snapshot.ClusterNetworkPolicies = nil, nil
 		f.files = append(f.files, "-")
-		f.shared, err = io.ReadAll(joined(lists))
+		f.shared, err = io.ReadAll(snapshot.Manifests())
 		return err
 	case stdin && c.in != nil:
 		var err error
@@ -112,44 +101,4 @@ func (c console) readShared(ctx context.Context, f *diffFlags) error {
 		}
 	}
 	return nil
-}
-
-// version reads what is shared and one of the two versions, and returns what there is to note.
-func (f *diffFlags) version(ctx context.Context, name string) (found manifest.Manifests, notes []string, err error) {
-	at := revision{name: name, path: name}
-	if isRevision(name) {
-		if at, err = checkOut(ctx, name); err != nil {
-			return found, nil, err
-		}
-		defer at.remove()
-	}
-	source := manifest.Source{Paths: append(slices.Clone(f.files), at.path), Stdin: bytes.NewReader(f.shared), Live: f.live}
-	source.Namespace = cmp.Or(f.cluster.overrides.Context.Namespace, "default")
-	if err = checkNamespace(source.Namespace); err != nil {
-		return found, nil, err
-	}
-	if source.PodCIDRs, err = f.ranges(); err != nil {
-		return found, nil, err
-	}
-	if found, err = manifest.Read(source); err != nil {
-		return found, nil, inRevision{err, at}
-	}
-	for _, note := range found.Notes {
-		notes = append(notes, at.named(note))
-	}
-	return found, notes, nil
-}
-
-// printNotes prints what there is to note of both versions once, and else of which.
-func (c console) printNotes(names []string, notes [2][]string) {
-	for i, some := range notes {
-		for _, note := range some {
-			switch both := slices.Contains(notes[1-i], note); {
-			case both && i == 0:
-				fmt.Fprintln(c.err, "note: "+note)
-			case !both:
-				fmt.Fprintf(c.err, "note: %s: %s\n", names[i], note)
-			}
-		}
-	}
 }

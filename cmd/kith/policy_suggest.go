@@ -1,17 +1,16 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/suggest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/least"
@@ -66,7 +65,7 @@ func (f *policySuggestFlags) take(args []string) error {
 	switch {
 	case len(args) == 0:
 		return errors.New("name namespaces or workloads, like shop or shop/web")
-	case !f.live() && f.flows == "":
+	case !f.live() && f.File == "":
 		return errors.New("-f without --flows: manifests do not say who connects to whom")
 	}
 	for _, text := range args {
@@ -103,69 +102,27 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	if err != nil {
 		return err
 	}
-	result, text, err := suggested(least.Question{
+	result, text, err := suggest.Generate(least.Question{
 		Cluster: found.Cluster, Records: records, Targets: f.targets, Directions: f.directions(), Rare: f.rare, ByAddress: f.addresses,
-	}, f.output.chosen)
+	}, f.output.Format)
 	if err != nil {
 		return err
 	}
-	explain(c.err, result)
+	suggest.Explain(c.err, "", result)
 	if _, err := c.out.Write(text); err != nil {
 		return fmt.Errorf("write policies: %w", err)
 	}
 	return nil
 }
 
-// suggested returns what is suggested, and its text, of which the specification has said that it allows what it must.
-func suggested(q least.Question, format string) (least.Result, []byte, error) {
-	result, err := least.Suggest(q)
-	if err != nil {
-		return result, nil, err
-	}
-	text, err := printed(result.Policies, format)
-	if err != nil || len(result.Policies) == 0 {
-		return result, text, err
-	}
-	again, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "the suggestion"})
-	if err != nil {
-		return result, nil, fmt.Errorf("read what would be suggested: %w", err)
-	}
-	return result, text, result.Check(again.Cluster.Policies)
-}
-
-// recordsFor returns the connections that count. Without those of some node, policies would deny what its pods do.
+// recordsFor returns the connections that count.
 func (f *policySuggestFlags) recordsFor(ctx context.Context) ([]flow.Record, error) {
-	var k *cluster
-	if f.flows == "" {
+	var k *cluster.Client
+	if f.File == "" {
 		var err error
 		if k, err = f.cluster.connect(); err != nil {
 			return nil, err
 		}
 	}
-	records, missing, err := f.records(ctx, k)
-	if err == nil && len(missing) > 0 {
-		err = fmt.Errorf("%s: what its pods do would be denied, and nothing is suggested", strings.Join(missing, "; "))
-	}
-	return records, err
-}
-
-// explain says what the policies were made of, and what they leave out.
-func explain(to io.Writer, r least.Result) {
-	for _, note := range r.Notes {
-		fmt.Fprintln(to, "note: "+note)
-	}
-	if len(r.Left) > 0 {
-		fmt.Fprintln(to, "Seen, and left out:")
-	}
-	for _, l := range r.Left {
-		fmt.Fprintln(to, "  "+l.String())
-	}
-	switch {
-	case r.Seen == 0:
-		fmt.Fprintln(to, "No connection was seen that policies could be made of.")
-	case len(r.Policies) == 0:
-		fmt.Fprintln(to, "The policies of now allow all that was seen, and no more is to be denied: nothing is suggested.")
-	default:
-		fmt.Fprintf(to, "Policies: %d, made of the connections since %s: %d\n", len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen)
-	}
+	return suggest.CompleteRecords(ctx, k, f.FlowSource)
 }

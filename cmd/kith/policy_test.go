@@ -71,7 +71,7 @@ func TestExpectWhatWasWritten(t *testing.T) {
 		for _, format := range []string{"list", "json"} {
 			_, stdout, _ := run(t, "policy", "matrix", "-f", manifest, "--ports", "80,8080,53/UDP", "-o", format)
 			if format == "json" {
-				var cells []cell
+				var cells []map[string]any
 				if err := json.Unmarshal([]byte(stdout), &cells); err != nil {
 					t.Fatal(err)
 				}
@@ -93,25 +93,6 @@ func TestExamples(t *testing.T) {
 	code, stdout, stderr := run(t, "policy", "matrix", "-f", "../../examples/policies.yaml", "../../examples/pods.yaml", "--expect", "../../examples/expected.txt")
 	if code != exitReady {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
-	}
-}
-
-func TestExpectationMistakes(t *testing.T) {
-	for text, want := range map[string]string{
-		"a b 80/TCP\n":                     `t:1: "a b 80/TCP" is not FROM TO PORT allow|deny`,
-		"\n# c\na b 80 maybe\n":            `t:3: "maybe" is not allow or deny`,
-		"a b 80/XCP deny\n":                `t:1: read port "80/XCP"`,
-		`[{"from":"a","to":"b","port":1}]`: `t: cell a b 1/: "" is not allow or deny`,
-		"[{]":                              "t:1: invalid character",
-		"\ufeffa b 80/TCP\n":               `t:1: "a b 80/TCP" is not FROM`,
-		"\ufeff[{\"verdict\": \"x\"}]":     `t: cell`,
-		`[{"port":"80"}]`:                  "t:1: port: a string cannot stand here",
-		"[7]":                              "t:1: is a number, want cells",
-		"80/TCP\nfrom \\ to  a\n":          `t:1: "80/TCP" is not`,
-	} {
-		if _, err := parseExpectation("t", []byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", text, err, want)
-		}
 	}
 }
 

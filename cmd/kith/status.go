@@ -10,35 +10,13 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/agentapi/client"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/internal/status"
 )
 
-// clusterStatus is the status of all nodes: what `kith status -o json` prints.
-type clusterStatus struct {
-	// Ready is true if every node is.
-	Ready bool         `json:"ready"`
-	Nodes []nodeStatus `json:"nodes"`
-}
-
-// nodeStatus has either the node's report or the reason why there is none.
-type nodeStatus struct {
-	Node   string           `json:"node"`
-	Pod    string           `json:"pod,omitempty"`
-	Error  string           `json:"error,omitempty"`
-	Report *agentapi.Report `json:"report,omitempty"`
-}
-
-func (n nodeStatus) ready() bool { return n.Report != nil && n.Report.Ready }
-
-func newClusterStatus(nodes []nodeStatus) clusterStatus {
-	all := clusterStatus{Ready: len(nodes) > 0, Nodes: nodes}
-	for _, n := range nodes {
-		all.Ready = all.Ready && n.ready()
-	}
-	return all
-}
-
-// end is how a command ends that has shown the status.
-func (s clusterStatus) end() error {
+// statusExit is how a command ends that has shown the status.
+func statusExit(s status.Cluster) error {
 	if s.Ready {
 		return nil
 	}
@@ -50,7 +28,7 @@ type statusFlags struct {
 	cluster *clusterFlags
 	node    nodeFlags
 	matrix  bool
-	output  format
+	output  formatFlag
 }
 
 // statusCommand is `kith status`.
@@ -86,11 +64,11 @@ func (c console) status(ctx context.Context, f *statusFlags) error {
 	if err != nil {
 		return err
 	}
-	nodes, err := k.status(ctx)
+	nodes, err := k.Status(ctx)
 	if err != nil {
 		return err
 	}
-	return c.show(f, newClusterStatus(nodes))
+	return c.show(f, status.New(nodes))
 }
 
 // localStatus shows one node; for programs it is the agent's own report.
@@ -99,41 +77,41 @@ func (c console) localStatus(ctx context.Context, f *statusFlags) error {
 	if err != nil {
 		return exit{exitNotReady, err}
 	}
-	all := newClusterStatus([]nodeStatus{{Node: report.Node, Report: &report}})
-	if !f.output.structured() || f.matrix {
+	all := status.New([]cluster.NodeStatus{{Node: report.Node, Report: &report}})
+	if !f.output.Structured() || f.matrix {
 		return c.show(f, all)
 	}
-	if err := f.output.write(c.out, report); err != nil {
+	if err := f.output.Write(c.out, report); err != nil {
 		return err
 	}
-	return all.end()
+	return statusExit(all)
 }
 
 // report asks the agent of this node.
-func (f nodeFlags) report(ctx context.Context, cluster *clusterFlags) (agentapi.Report, error) {
-	timeout, err := cluster.timeout()
+func (f nodeFlags) report(ctx context.Context, kube *clusterFlags) (agentapi.Report, error) {
+	timeout, err := kube.timeout()
 	if err != nil {
 		return agentapi.Report{}, err
 	}
-	ctx, cancel := within(ctx, timeout)
+	ctx, cancel := cluster.WithTimeout(ctx, timeout)
 	defer cancel()
 	return client.Status(ctx, f.socket)
 }
 
-func (c console) show(f *statusFlags, all clusterStatus) error {
+func (c console) show(f *statusFlags, all status.Cluster) error {
 	var err error
 	switch {
-	case f.matrix && f.output.structured():
-		err = f.output.write(c.out, pairs(all.Nodes))
+	case f.matrix && f.output.Structured():
+		err = f.output.Write(c.out, status.Pairs(all.Nodes))
 	case f.matrix:
-		err = buffered(c.out, func(w io.Writer) error { printMatrix(w, all.Nodes, time.Now()); return nil })
-	case f.output.structured():
-		err = f.output.write(c.out, all)
+		err = output.Buffered(c.out, func(w io.Writer) error { status.PrintMatrix(w, all.Nodes, time.Now()); return nil })
+	case f.output.Structured():
+		err = f.output.Write(c.out, all)
 	default:
-		err = buffered(c.out, func(w io.Writer) error { printStatus(w, all, time.Now()); return nil })
+		err = output.Buffered(c.out, func(w io.Writer) error { status.Print(w, all, time.Now()); return nil })
 	}
 	if err != nil {
 		return err
 	}
-	return all.end()
+	return statusExit(all)
 }

@@ -95,7 +95,7 @@ func secretive() map[string]any {
 		"/api/v1/namespaces":         listOf("v1", "Namespace", map[string]any{"metadata": map[string]any{"name": "shop", "annotations": map[string]any{"x": hush}}}),
 		"/api/v1/nodes": listOf("v1", "Node", guarded("n1", nil), guarded("n2", map[string]any{"spec": map[string]any{"providerID": hush,
 			"podCIDR": "10.1.2.0/24"}})),
-		podsPath: listOf("v1", "Pod", agent, guarded("web", map[string]any{"spec": spec, "status": map[string]any{"phase": "Running", "podIP": "10.1.1.5",
+		"/api/v1/pods": listOf("v1", "Pod", agent, guarded("web", map[string]any{"spec": spec, "status": map[string]any{"phase": "Running", "podIP": "10.1.1.5",
 			"containerStatuses": []any{map[string]any{"state": map[string]any{"terminated": map[string]any{"message": hush}}}}}})),
 		"/apis/networking.k8s.io/v1/networkpolicies": listOf("networking.k8s.io/v1", "NetworkPolicy",
 			guarded("closed", map[string]any{"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": "web"}}}})),
@@ -196,16 +196,5 @@ func TestSysdumpOfOneNode(t *testing.T) {
 	code, _, stderr = run(t, "sysdump", "--kubeconfig", apiServer(t, http.StatusServiceUnavailable, nil), "--file", none)
 	if _, err := os.Stat(none); code != exitNotReady || err == nil || !strings.Contains(stderr, "nobody answers: on a node, kith sysdump --local") {
 		t.Errorf("code %d, %v\n%s", code, err, stderr)
-	}
-}
-
-// TestPlainFile: no node says where a file of an unpacked archive lands.
-func TestPlainFile(t *testing.T) {
-	for name, want := range map[string]bool{
-		"table.nft": true, "conntrack-2.txt": true, "": false, "../../.bashrc": false, ".profile": false, "a/b": false, "a\x1b": false, "..": false,
-	} {
-		if got := plainFile(name); got != want {
-			t.Errorf("%q: %t", name, got)
-		}
 	}
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"strconv"
 
 	"github.com/spf13/cobra"
 
+	"github.com/kithnet/kith/cmd/kith/internal/uibackend"
 	"github.com/kithnet/kith/cmd/kith/ui"
 )
 
@@ -35,7 +37,7 @@ func (c console) ui(ctx context.Context, f *clusterFlags, port uint16) error {
 	if err != nil {
 		return err
 	}
-	if _, err := k.agents(ctx); err != nil {
+	if _, err := k.Agents(ctx); err != nil {
 		return err // before a browser asks
 	}
 	raw, err := f.config().RawConfig()
@@ -54,7 +56,7 @@ func (c console) ui(ctx context.Context, f *clusterFlags, port uint16) error {
 	if err != nil {
 		return fmt.Errorf("serve the page: %w", err)
 	}
-	server := ui.New(&shown{cluster: k, name: name, namespace: namespace})
+	server := ui.New(&uibackend.Backend{Client: k, Name: name, DefaultNamespace: namespace, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(usualPodCIDRs)}})
 	fmt.Fprintf(c.out, "%s\n", server.URL(l.Addr()))
 	fmt.Fprintln(c.err, "Open this address in a browser. Ctrl-C ends it.")
 	return server.Serve(ctx, l)

@@ -4,31 +4,13 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"encoding/json"
 	"io"
 	"net/http"
 	"strings"
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
-
-	"github.com/kithnet/kith/cmd/kith/manifest"
 )
-
-// TestPoliciesInWords: each kind of peer, port and action in a sentence.
-func TestPoliciesInWords(t *testing.T) {
-	found, err := manifest.Read(manifest.Source{Paths: []string{"testdata/ui/policies.yaml"}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out bytes.Buffer
-	lines := json.NewEncoder(&out)
-	lines.SetIndent("", "  ")
-	if err := lines.Encode(policiesInWords(found.Cluster)); err != nil {
-		t.Fatal(err)
-	}
-	golden(t, "testdata/ui/policies.golden", out.Bytes())
-}
 
 // TestUI: the command prints the page's address, the page gets what the other commands would print, and Ctrl-C ends it.
 func TestUI(t *testing.T) {

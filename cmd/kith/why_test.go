@@ -14,39 +14,12 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/trace"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
 	"github.com/kithnet/kith/policy/why"
 )
-
-// lists is the cluster of testdata/why as an API server lists it, by path.
-func lists(t *testing.T) map[string]any {
-	t.Helper()
-	text, err := os.ReadFile("testdata/why/cluster.yaml")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var all struct{ Items []map[string]any }
-	if err := yaml.Unmarshal(text, &all); err != nil {
-		t.Fatal(err)
-	}
-	paths := map[string]string{
-		"Namespace": "/api/v1/namespaces", "Node": "/api/v1/nodes", "Pod": podsPath, "Service": servicesPath, "EndpointSlice": slicesPath,
-		"ServiceCIDR":   rangesPath,
-		"NetworkPolicy": "/apis/networking.k8s.io/v1/networkpolicies",
-	}
-	out := map[string]any{}
-	for _, o := range all.Items {
-		kind := o["kind"].(string)
-		list, ok := out[paths[kind]].(map[string]any)
-		if !ok {
-			list = map[string]any{"apiVersion": o["apiVersion"], "kind": kind + "List", "items": []any{}}
-			out[paths[kind]] = list
-		}
-		list["items"] = append(list["items"].([]any), o)
-	}
-	return out
-}
 
 // TestWhy: what a person reads, by what the agents answered. docs/see.md shows some of it.
 func TestWhy(t *testing.T) {
@@ -59,11 +32,12 @@ func TestWhy(t *testing.T) {
 		}
 		texts[path] = text
 	}
-	more := map[string][]byte{servicesPath: texts[servicesPath], slicesPath: texts[slicesPath], rangesPath: texts[rangesPath]}
-	delete(texts, servicesPath)
-	delete(texts, slicesPath)
-	delete(texts, rangesPath)
-	world, err := worldOf(texts, more)
+	snapshot := cluster.Snapshot{
+		Namespaces: texts["/api/v1/namespaces"], Nodes: texts["/api/v1/nodes"], Pods: texts["/api/v1/pods"],
+		NetworkPolicies: texts["/apis/networking.k8s.io/v1/networkpolicies"], Services: texts["/api/v1/services"],
+		EndpointSlices: texts["/apis/discovery.k8s.io/v1/endpointslices"], ServiceCIDRs: texts["/apis/networking.k8s.io/v1/servicecidrs"],
+	}
+	world, err := trace.World(snapshot)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,12 +46,12 @@ func TestWhy(t *testing.T) {
 	first.Device.MTU = 1420
 	first.Ways = []agentapi.Way{{Node: "node-2", RoundTrip: 310 * time.Microsecond, MTU: 1420}}
 	passes := why.Answer{Report: &first, Passage: &agentapi.Passage{Passes: true}}
-	listens := why.Answer{Report: ptr(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: ptr(true)}}
-	deaf := why.Answer{Report: ptr(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: ptr(false)}}
-	drops := why.Answer{Report: ptr(report("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: ptr(true)}}
+	listens := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(true)}}
+	deaf := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(false)}}
+	drops := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true)}}
 	away := why.Answer{Error: "exec in pod kith-x: no answer in 10s"}
 	drops.Report.Peers = []agentapi.Peer{{Node: "node-1", LastHandshake: now}}
-	silent, fenced := report("node-1"), agentapi.Passage{Passes: true, Listening: ptr(true)}
+	silent, fenced := report("node-1"), agentapi.Passage{Passes: true, Listening: new(true)}
 	silent.Peers, silent.Ways = first.Peers, []agentapi.Way{{Node: "node-2", SilentSince: now.Add(-25 * time.Second)}}
 	fenced.Obstacles = []string{"chain FWD of nftables' table inet fence drops what is forwarded, and so pods' packets: accept there what comes from interfaces kith* and what goes to them"}
 	page, err := os.ReadFile("../../docs/see.md")
@@ -115,13 +89,13 @@ func TestWhy(t *testing.T) {
 		}
 		var out bytes.Buffer
 		out.WriteString("$ kith why -n shop " + tt.args + "\n")
-		printWhy(&out, j.Arrive(tt.answers, now))
+		trace.Print(&out, j.Arrive(tt.answers, now))
 		if strings.HasSuffix(tt.args, "--suggest") {
-			all, err := allowing(texts, more, j)
+			all, err := trace.Allowing(snapshot, j)
 			if err != nil {
 				t.Error(err)
 			}
-			if err := printSuggestions(&out, all); err != nil {
+			if err := trace.PrintSuggestions(&out, all); err != nil {
 				t.Error(err)
 			}
 		}
@@ -167,9 +141,9 @@ func TestNobodyKeepsOthersFromAsking(t *testing.T) {
 	}
 	large := "spec: {podSelector: {}, ingress: [{from: [" + peers.String() + "]}]}"
 	for _, tt := range []struct{ name, path, object, why, note string }{
-		{name: "a pod without a node", path: podsPath, object: "metadata: {name: x, namespace: den}"},
-		{name: "a template in a pod", path: podsPath, object: `metadata: {name: x, namespace: den, annotations: {a: '{{ template "a" }}'}}, spec: {nodeName: node-1}`},
-		{name: "a node's address", path: nodesPath, object: "metadata: {name: x}, status: {addresses: [{type: ExternalIP, address: none}]}", note: "Node x (status.addresses[0]"},
+		{name: "a pod without a node", path: "/api/v1/pods", object: "metadata: {name: x, namespace: den}"},
+		{name: "a template in a pod", path: "/api/v1/pods", object: `metadata: {name: x, namespace: den, annotations: {a: '{{ template "a" }}'}}, spec: {nodeName: node-1}`},
+		{name: "a node's address", path: "/api/v1/nodes", object: "metadata: {name: x}, status: {addresses: [{type: ExternalIP, address: none}]}", note: "Node x (status.addresses[0]"},
 		{
 			name: "what older API servers take", path: policiesPath, note: "NetworkPolicy den/x (spec.ingress[0].from[0].ipBlock.cidr",
 			object: "metadata: {name: x, namespace: den}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 192.0.2.1/24}}]}]}",

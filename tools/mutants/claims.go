@@ -104,9 +104,9 @@ func inSigningKeys() []mutant {
 			pkg: "./overlay/engine", test: "TestPresharedKeysGoByTheHeldKey",
 		},
 		{
-			name: "a new gossip key takes accepted signing keys away", file: "cmd/kith/gossip_rotate.go",
+			name: "a new gossip key takes accepted signing keys away", file: "cmd/kith/internal/keys/gossip.go",
 			right: "if secret.Data == nil {", wrong: "if true {",
-			pkg: "./cmd/kith", test: "TestRotationKeepsAcceptedKeys",
+			pkg: "./cmd/kith/internal/keys", test: "TestRotationKeepsAcceptedKeys",
 		},
 	}
 }

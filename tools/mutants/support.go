@@ -2,7 +2,7 @@ package main
 
 // inSupport tell too much, too often, or too early.
 func inSupport() []mutant {
-	const nodes, command = "overlay/kube/usable.go", "cmd/kith/sysdump_cluster.go"
+	const nodes, command = "overlay/kube/usable.go", "cmd/kith/internal/sysdump/objects.go"
 	return []mutant{
 		{
 			name: "pods come before policies", file: nodes,

@@ -1,0 +1,305 @@
+// Package cluster is the CLI's client for the API server and the agents.
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/tools/remotecommand"
+	"k8s.io/streaming/pkg/httpstream"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+)
+
+// Where the manifests put the agents. With Helm they can be in any namespace, under the same label.
+const (
+	usualNamespace = "kith-system"
+	DaemonSet      = "kith"
+	AgentContainer = "agent"
+	agentsLabel    = "app.kubernetes.io/name=kith"
+)
+
+// Concurrency bounds the nodes that are asked at the same time.
+const Concurrency = 32
+
+// Client accesses the API server and, through pods/exec, the agents.
+type Client struct {
+	config  *rest.Config
+	API     kubernetes.Interface
+	dynamic dynamic.Interface
+	Timeout time.Duration
+	// Namespace is where the agents are: found by locate.
+	Namespace string
+}
+
+// New returns a client whose requests time out after timeout (0 for no limit).
+func New(config *rest.Config, timeout time.Duration) (*Client, error) {
+	config = rest.CopyConfig(config)
+	config.QPS = -1 // the CLI sends few requests, and the API server applies its own flow control
+	typed, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return nil, err
+	}
+	untyped, err := dynamic.NewForConfig(config)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{config: config, API: typed, dynamic: untyped, Timeout: timeout, Namespace: usualNamespace}, nil
+}
+
+// WithTimeout bounds a context by a time, of which 0 is none.
+func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout == 0 {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, timeout)
+}
+
+// Status asks every agent. A node that does not answer is in the result with the reason.
+func (k *Client) Status(ctx context.Context) ([]NodeStatus, error) {
+	agents, err := k.Agents(ctx)
+	if err != nil {
+		return nil, err
+	}
+	nodes := make([]NodeStatus, len(agents))
+	var group errgroup.Group
+	group.SetLimit(Concurrency)
+	for i, a := range agents {
+		group.Go(func() error {
+			nodes[i] = k.AgentStatus(ctx, a)
+			return nil
+		})
+	}
+	return nodes, group.Wait()
+}
+
+// Agent is a node and the agent's pod there, if there is one.
+type Agent struct {
+	Node string
+	Pod  *corev1.Pod
+}
+
+// Agents lists the nodes that should have an agent, sorted by name.
+func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
+	ctx, cancel := WithTimeout(ctx, k.Timeout)
+	defer cancel()
+	set, err := k.Locate(ctx)
+	if err != nil {
+		return nil, err
+	}
+	selector := metav1.FormatLabelSelector(set.Spec.Selector)
+	pods, err := k.API.CoreV1().Pods(k.Namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
+	if err != nil {
+		return nil, fmt.Errorf("list pods of DaemonSet %s/%s: %w", k.Namespace, DaemonSet, err)
+	}
+	nodes, err := k.nodes(ctx, set)
+	if err != nil {
+		return nil, err
+	}
+	return match(nodes, pods.Items), nil
+}
+
+// Locate finds the agents' DaemonSet, and with it their namespace.
+func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
+	set, err := k.API.AppsV1().DaemonSets(k.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
+	if err == nil {
+		return set, nil
+	}
+	if !apierrors.IsNotFound(err) {
+		return nil, fmt.Errorf("get DaemonSet %s/%s: %w", k.Namespace, DaemonSet, err)
+	}
+	all, err := k.API.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{LabelSelector: agentsLabel, FieldSelector: "metadata.name=" + DaemonSet})
+	if err != nil {
+		return nil, fmt.Errorf("there is no DaemonSet %s/%s; list DaemonSets of all namespaces: %w", k.Namespace, DaemonSet, err)
+	}
+	switch len(all.Items) {
+	case 0:
+		return nil, fmt.Errorf("there is no DaemonSet %s: Kith is not installed in this cluster", DaemonSet)
+	case 1:
+		k.Namespace = all.Items[0].Namespace
+		return &all.Items[0], nil
+	}
+	return nil, fmt.Errorf("there are DaemonSets %s in the namespaces %s and %s: remove one, a cluster has one Kith",
+		DaemonSet, all.Items[0].Namespace, all.Items[1].Namespace)
+}
+
+// nodes are the names of the nodes that the DaemonSet wants; none if this user may not list nodes.
+func (k *Client) nodes(ctx context.Context, set *appsv1.DaemonSet) ([]string, error) {
+	selector := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: set.Spec.Template.Spec.NodeSelector})
+	if len(set.Spec.Template.Spec.NodeSelector) == 0 {
+		selector = ""
+	}
+	list, err := k.API.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: selector})
+	if apierrors.IsForbidden(err) {
+		return nil, nil
+	} else if err != nil {
+		return nil, fmt.Errorf("list nodes: %w", err)
+	}
+	names := make([]string, len(list.Items))
+	for i, node := range list.Items {
+		names[i] = node.Name
+	}
+	return names, nil
+}
+
+// match finds each node's agent: the youngest pod there, one that is being deleted last.
+func match(nodes []string, pods []corev1.Pod) []Agent {
+	byNode := map[string]*corev1.Pod{}
+	for _, name := range nodes {
+		byNode[name] = nil
+	}
+	for i := range pods {
+		pod := &pods[i]
+		if node := pod.Spec.NodeName; node != "" && better(pod, byNode[node]) {
+			byNode[node] = pod
+		}
+	}
+	agents := make([]Agent, 0, len(byNode))
+	for _, name := range slices.Sorted(maps.Keys(byNode)) {
+		agents = append(agents, Agent{Node: name, Pod: byNode[name]})
+	}
+	return agents
+}
+
+func better(pod, than *corev1.Pod) bool {
+	if than == nil {
+		return true
+	}
+	if (pod.DeletionTimestamp == nil) != (than.DeletionTimestamp == nil) {
+		return pod.DeletionTimestamp == nil
+	}
+	return pod.CreationTimestamp.After(than.CreationTimestamp.Time)
+}
+
+// AgentStatus runs `kith status --local` in the agent's container.
+func (k *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus {
+	n, report := NodeStatus{Node: a.Node}, agentapi.Report{}
+	if a.Pod != nil {
+		n.Pod = a.Pod.Name
+	}
+	if err := k.RunOnAgent(ctx, a, &report, "status", "--local", "-o", "json"); err != nil {
+		n.Error = err.Error()
+		return n
+	}
+	n.Report = &report
+	return n
+}
+
+// RunOnAgent runs this program in an agent's container, and reads the JSON that it writes.
+func (k *Client) RunOnAgent(ctx context.Context, a Agent, answer any, args ...string) error {
+	if reason := k.absent(a); reason != "" {
+		return errors.New(reason)
+	}
+	ctx, cancel := WithTimeout(ctx, k.Timeout)
+	defer cancel()
+	out, err := k.Exec(ctx, a.Pod.Name, append([]string{"/kith"}, args...))
+	unread := json.Unmarshal(out, answer)
+	switch {
+	case unread == nil:
+		return nil // whatever the exit code says
+	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // ours, or the connection's own
+		err = fmt.Errorf("no answer in %s", k.Timeout)
+	case err == nil:
+		err = fmt.Errorf("read the answer: %w", unread)
+	}
+	return fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
+}
+
+// absent says why there is nobody to ask on a node; empty if there is.
+func (k *Client) absent(a Agent) string {
+	if a.Pod == nil {
+		return fmt.Sprintf("there is no pod of DaemonSet %s/%s on this node", k.Namespace, DaemonSet)
+	}
+	if reason := NotRunningReason(a.Pod); reason != "" {
+		return fmt.Sprintf("pod %s: %s", a.Pod.Name, reason)
+	}
+	return ""
+}
+
+// NotRunningReason says why the agent's container cannot be asked; empty if it can.
+func NotRunningReason(pod *corev1.Pod) string {
+	all := slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
+	for _, c := range all {
+		if c.Name == AgentContainer && c.State.Running != nil {
+			return ""
+		}
+		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
+			return fmt.Sprintf("container %s waits: %s", c.Name, w.Reason)
+		}
+		if t := c.State.Terminated; t != nil && t.ExitCode != 0 {
+			return fmt.Sprintf("container %s ended with code %d", c.Name, t.ExitCode)
+		}
+	}
+	return fmt.Sprintf("is %s", pod.Status.Phase)
+}
+
+// Exec runs a command in an agent's container and returns its output.
+func (k *Client) Exec(ctx context.Context, pod string, command []string) ([]byte, error) {
+	var stdout bytes.Buffer
+	err := k.stream(ctx, pod, command, nil, &stdout)
+	return stdout.Bytes(), err
+}
+
+// stream runs a command in an agent's container; the error has what it wrote to stderr.
+func (k *Client) stream(ctx context.Context, pod string, command []string, stdin io.Reader, stdout io.Writer) error {
+	return k.StreamIn(ctx, ContainerKey{k.Namespace, pod, AgentContainer}, command, stdin, stdout)
+}
+
+// ContainerKey names a container of any pod.
+type ContainerKey struct{ Namespace, Pod, Container string }
+
+// StreamIn runs a command in a container of any pod.
+func (k *Client) StreamIn(ctx context.Context, at ContainerKey, command []string, stdin io.Reader, stdout io.Writer) error {
+	url := k.API.CoreV1().RESTClient().Post().Resource("pods").Namespace(at.Namespace).Name(at.Pod).SubResource("exec").
+		VersionedParams(&corev1.PodExecOptions{Container: at.Container, Command: command, Stdin: stdin != nil, Stdout: true, Stderr: true},
+			scheme.ParameterCodec).URL()
+	spdy, err := remotecommand.NewSPDYExecutor(k.config, "POST", url)
+	if err != nil {
+		return err
+	}
+	websocket, err := remotecommand.NewWebSocketExecutor(k.config, "GET", url.String())
+	if err != nil {
+		return err
+	}
+	executor, err := remotecommand.NewFallbackExecutor(websocket, spdy, func(err error) bool {
+		return httpstream.IsUpgradeFailure(err) || httpstream.IsHTTPSProxyError(err)
+	})
+	if err != nil {
+		return err
+	}
+	var stderr bytes.Buffer
+	err = executor.StreamWithContext(ctx, remotecommand.StreamOptions{Stdin: stdin, Stdout: stdout, Stderr: &stderr})
+	if line := output.FirstLine(stderr.Bytes()); err != nil && line != "" {
+		err = errors.New(line)
+	}
+	return err
+}
+
+// NodeStatus has either the node's report or the reason why there is none.
+type NodeStatus struct {
+	Node   string           `json:"node"`
+	Pod    string           `json:"pod,omitempty"`
+	Error  string           `json:"error,omitempty"`
+	Report *agentapi.Report `json:"report,omitempty"`
+}
+
+// Ready reports whether the agent responded and is ready.
+func (n NodeStatus) Ready() bool { return n.Report != nil && n.Report.Ready }

@@ -1,0 +1,58 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/stream"
+)
+
+// FlowSource selects recorded flows: those in a file or, without one, those that the agents retain.
+type FlowSource struct {
+	File  string
+	Since time.Duration // 0 for no limit
+}
+
+// Records returns the flows and a message for each node that did not respond. With a file, k may be nil.
+func (f FlowSource) Records(ctx context.Context, k *Client) (all []flow.Record, missing []string, err error) {
+	var since time.Time
+	if f.Since > 0 {
+		since = time.Now().Add(-f.Since)
+	}
+	if f.File != "" {
+		all, err = ReadFlows(f.File)
+		return slices.DeleteFunc(all, func(r flow.Record) bool { return r.Time.Before(since) }), nil, err
+	}
+	agents, err := k.Agents(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	all, failed := k.AllRecords(ctx, agents, flow.Query{Since: since})
+	for i, err := range failed {
+		if err != nil {
+			missing = append(missing, fmt.Sprintf("%s does not answer: %v", agents[i].Node, err))
+		}
+	}
+	return all, missing, ctx.Err()
+}
+
+// ReadFlows reads records that `kith flows -o json` wrote.
+func ReadFlows(name string) (all []flow.Record, err error) {
+	file, err := os.Open(name)
+	if err != nil {
+		return nil, fmt.Errorf("read flows: %w", err)
+	}
+	defer func() { _ = file.Close() }()
+	err = stream.Lines(file, func(r flow.Record) error {
+		all = append(all, r)
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	return all, nil
+}

@@ -1,0 +1,108 @@
+// Package conntest runs the checks of package connectivity on a cluster and prints their results, for `kith test`.
+package conntest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"os"
+	"os/signal"
+	"syscall"
+
+	appsv1 "k8s.io/api/apps/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/cmd/kith/connectivity"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/trace"
+)
+
+// Run runs the checks with the agents' image and then removes the test namespace.
+func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Report, error) {
+	o, err := testOptions(ctx, k, o)
+	if err != nil {
+		return connectivity.Report{}, err
+	}
+	return runAndRemove(ctx, connectivity.Cluster{
+		Core: k.API.CoreV1(), Networking: k.API.NetworkingV1(),
+		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return testAgents(ctx, k) },
+		Why:    func(ctx context.Context, from, to string) string { return trace.ExplainFailure(ctx, k, from, to) },
+		Ask: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
+			at := cluster.ContainerKey{Namespace: namespace, Pod: pod, Container: connectivity.Container}
+			return k.StreamIn(ctx, at, []string{"/kith-echo", "ask"}, requests, replies)
+		},
+	}, o)
+}
+
+// runAndRemove tests, and removes what it has made, whatever happens. The signal that ended the test does not end that; the next one does.
+func runAndRemove(ctx context.Context, cluster connectivity.Cluster, o connectivity.Options) (report connectivity.Report, err error) {
+	test, err := connectivity.Prepare(ctx, cluster, o)
+	if test != nil {
+		defer func() {
+			o.Say("removing the pods")
+			ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM)
+			defer stop()
+			if left := test.Remove(ctx); left != nil {
+				o.Say(left.Error()) // which is no reason to keep the results
+			}
+		}()
+	}
+	if err == nil {
+		report, err = test.Run(ctx)
+	}
+	if ctx.Err() != nil {
+		err = errors.New("interrupted")
+	}
+	return report, err
+}
+
+// testOptions reads from the agents' DaemonSet which image there is on each node.
+func testOptions(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
+	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
+	defer cancel()
+	set, err := k.Locate(limited)
+	if err != nil {
+		return o, err
+	}
+	o.Image, o.PullNamespace = agentImage(set), k.Namespace
+	for _, secret := range set.Spec.Template.Spec.ImagePullSecrets {
+		o.PullSecrets = append(o.PullSecrets, secret.Name)
+	}
+	if len(o.Outside) == 0 {
+		o.Outside, err = apiServers(limited, k)
+	}
+	return o, err
+}
+
+func agentImage(set *appsv1.DaemonSet) string {
+	for _, c := range set.Spec.Template.Spec.Containers {
+		if c.Name == cluster.AgentContainer {
+			return c.Image
+		}
+	}
+	return ""
+}
+
+// apiServers are the addresses at which the API server says that it is.
+func apiServers(ctx context.Context, k *cluster.Client) ([]string, error) {
+	slice, err := k.API.DiscoveryV1().EndpointSlices("default").Get(ctx, "kubernetes", metav1.GetOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("get EndpointSlice default/kubernetes: %w", err)
+	}
+	var all []string
+	for _, b := range trace.Backends(*slice) {
+		all = append(all, netip.AddrPortFrom(b.Address, b.Number).String())
+	}
+	return all[:min(1, len(all))], nil
+}
+
+func testAgents(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, error) {
+	nodes, err := k.Status(ctx)
+	var all []connectivity.Agent
+	for _, n := range nodes {
+		all = append(all, connectivity.Agent{Node: n.Node, Error: n.Error, Report: n.Report})
+	}
+	return all, err
+}

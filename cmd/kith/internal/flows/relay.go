@@ -1,0 +1,58 @@
+package flows
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/flow/stream"
+)
+
+// Relay answers another kith, which runs this one in an agent's container: records as JSON, an empty line now and then. It ends
+// when standard input does, since nothing else says that the other one has gone.
+func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Writer) error {
+	var q flow.Query
+	d := json.NewDecoder(strings.NewReader(query))
+	d.DisallowUnknownFields()
+	if err := d.Decode(&q); err != nil {
+		return fmt.Errorf("--asked: %w", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if in != nil {
+		go func() {
+			defer cancel()
+			_, _ = io.Copy(io.Discard, in)
+		}()
+	}
+	var mu sync.Mutex // held while a line is written
+	var beats sync.WaitGroup
+	beats.Go(func() {
+		for ctx.Err() == nil {
+			mu.Lock()
+			_, _ = fmt.Fprintln(out)
+			mu.Unlock()
+			select {
+			case <-ctx.Done():
+			case <-time.After(cluster.Heartbeat):
+			}
+		}
+	})
+	err := stream.Read(ctx, socket, q, func(r flow.Record) error {
+		mu.Lock()
+		defer mu.Unlock()
+		return json.NewEncoder(out).Encode(r)
+	})
+	if ctx.Err() != nil {
+		err = nil // nobody is left to hear of it
+	}
+	cancel()
+	beats.Wait()
+	return err
+}

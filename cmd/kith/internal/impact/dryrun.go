@@ -1,0 +1,221 @@
+package impact
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/diff"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// Proposal is a change to the cluster's policies.
+type Proposal struct {
+	Apply  manifest.Source // no paths: nothing is applied
+	Delete []string        // NS/NAME, or the name of a ClusterNetworkPolicy
+}
+
+// DryRun evaluates a policy change against recorded flows. Report.Notes contains warnings for both the CLI and the UI.
+func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.FlowSource) (Report, error) {
+	snapshot, err := k.Snapshot(ctx)
+	if err != nil {
+		return Report{}, err
+	}
+	live := manifest.Live(snapshot.Manifests())
+	live.PodCIDRs = p.Apply.PodCIDRs
+	found, err := manifest.Read(live)
+	if err != nil {
+		return Report{}, err
+	}
+	after, notes, err := p.applyTo(found)
+	if err != nil {
+		return Report{}, err
+	}
+	records, missing, err := flows.Records(ctx, k)
+	if err != nil {
+		return Report{}, err
+	}
+	r := evaluate(found.Cluster, after, records)
+	r.Missing, r.Notes = append(missing, r.Missing...), notes
+	return r, nil
+}
+
+// applyTo returns the cluster after the change, and warnings about it.
+func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes []string, err error) {
+	for _, existing := range found.Cluster.Policies {
+		if reason := found.Refused[existing.Key()]; reason != "" {
+			notes = append(notes, fmt.Sprintf("%s is not enforced as it is written: %s", existing.Key(), reason))
+		}
+	}
+	after = found.Cluster.AllEnforced()
+	for _, name := range p.Delete {
+		n := slices.IndexFunc(after.Policies, func(p policy.Policy) bool { return p.Key().String() == name })
+		if n < 0 {
+			return after, nil, fmt.Errorf("--delete %s: the cluster has no such policy: write NS/NAME, or the name of a ClusterNetworkPolicy", name)
+		}
+		after.Policies = slices.Delete(after.Policies, n, n+1)
+	}
+	if len(p.Apply.Paths) == 0 {
+		return after.SetAside(time.Now()), notes, nil
+	}
+	applied, err := manifest.Read(p.Apply)
+	if err != nil {
+		return after, nil, err
+	}
+	if len(applied.Ends)+len(applied.Hosts) > 0 {
+		notes = append(notes, "only the policies of the files count: pods, namespaces and nodes are the cluster's")
+	}
+	after = applyPolicies(after, applied.Cluster)
+	return after, append(notes, auditNotes(after)...), nil
+}
+
+// applyPolicies returns a cluster after kubectl apply. Whether a policy is in audit mode, the cluster's own Namespace says, too.
+func applyPolicies(to, some policy.Cluster) policy.Cluster {
+	to = to.AllEnforced()
+	for _, p := range some.AllEnforced().Policies {
+		to.Policies = slices.DeleteFunc(to.Policies, func(q policy.Policy) bool { return q.Key() == p.Key() })
+		to.Policies = append(to.Policies, p)
+	}
+	return to.SetAside(time.Now())
+}
+
+// auditNotes name the policies that decide nothing.
+func auditNotes(c policy.Cluster) (notes []string) {
+	for _, p := range c.Audited {
+		if says := p.Term.Says(time.Now()); says != "" {
+			notes = append(notes, p.Key().String()+": "+says+": now it decides nothing")
+			continue
+		}
+		notes = append(notes, p.Key().String()+" is in audit mode, and decides nothing")
+	}
+	return notes
+}
+
+// Report is what a change would do.
+type Report struct {
+	Seen    uint64       `json:"seen"` // connections
+	Since   *time.Time   `json:"since,omitempty"`
+	Denied  []Connection `json:"denied"`  // that would be
+	Allowed []Connection `json:"allowed"` // that would be, and are not now
+	Changes []Change     `json:"changes"` // all, used or not
+	Unsure  []Connection `json:"unsure,omitempty"`
+	Missing []string     `json:"missing,omitempty"` // why nobody knows all connections
+	Notes   []string     `json:"notes,omitempty"`   // warnings about the policies
+}
+
+// Connection is all between two workloads at one port that are treated alike.
+type Connection struct {
+	From     string        `json:"from"`
+	To       string        `json:"to"`
+	Port     uint16        `json:"port,omitempty"`
+	Protocol string        `json:"protocol"`
+	Count    uint64        `json:"count"`
+	Last     time.Time     `json:"last"`
+	Causes   []changeCause `json:"causes,omitempty"`
+	Doubt    string        `json:"doubt,omitempty"`
+}
+
+func evaluate(before, after policy.Cluster, records []flow.Record) Report {
+	r := Report{Denied: []Connection{}, Allowed: []Connection{}}
+	for _, x := range records {
+		if x.Lost > 0 {
+			r.Missing = append(r.Missing, fmt.Sprintf("%s: %d records are missing: %s", x.Node, x.Lost, x.Cause))
+		} else if r.Since == nil {
+			r.Since = &x.Time
+		}
+	}
+	seen := diff.Judge(before, after, records)
+	for _, s := range seen {
+		r.Seen += s.Count
+		switch {
+		case s.Past:
+		case s.Doubt != "":
+			r.Unsure = add(r.Unsure, s)
+		case s.Before && !s.After:
+			r.Denied = add(r.Denied, s)
+		case !s.Before && s.After:
+			r.Allowed = add(r.Allowed, s)
+		}
+	}
+	result := diff.Between(before, after)
+	used := slices.DeleteFunc(seen, func(s *diff.Seen) bool { return s.Past || s.Doubt == "" && s.Before == s.After })
+	r.Changes = DiffReport{result, result.Uses(used)}.changes()
+	return r
+}
+
+// add adds a connection to those of the same workloads and port.
+func add(all []Connection, s *diff.Seen) []Connection {
+	c := Connection{
+		From: output.PartyName(s.Source), To: output.PartyName(s.Destination), Port: s.Destination.Port, Protocol: s.Protocol,
+		Count: s.Count, Last: s.Last, Causes: causes(s.Turns), Doubt: s.Doubt,
+	}
+	for i, known := range all {
+		if known.From == c.From && known.To == c.To && known.Port == c.Port && known.Protocol == c.Protocol && known.Doubt == c.Doubt && slices.Equal(known.Causes, c.Causes) {
+			all[i].Count += c.Count
+			return all // the newest came first
+		}
+	}
+	return append(all, c)
+}
+
+// Print writes the report as text, without its notes.
+func (r Report) Print(w io.Writer) {
+	for _, some := range []struct {
+		title string
+		all   []Connection
+	}{{"Would be denied:", r.Denied}, {"Would be allowed:", r.Allowed}, {"Nobody can tell what becomes of these:", r.Unsure}} {
+		if len(some.all) == 0 {
+			continue
+		}
+		fmt.Fprintln(w, some.title)
+		for _, c := range some.all {
+			fmt.Fprintln(w, "  "+c.String())
+			for _, line := range c.Details() {
+				fmt.Fprintln(w, "      "+line)
+			}
+		}
+		fmt.Fprintln(w)
+	}
+	if len(r.Changes) > 0 {
+		fmt.Fprintln(w, "All that would change, used or not:")
+		printChanges(w, r.Changes)
+	}
+	fmt.Fprintln(w, r.Summary())
+	for _, text := range r.Missing {
+		fmt.Fprintln(w, "Not all connections are known: "+text)
+	}
+}
+
+// Summary counts the affected connections.
+func (r Report) Summary() string {
+	if r.Seen == 0 {
+		return "No connection is known: nobody can tell what is used."
+	}
+	return fmt.Sprintf("Connections since %s: %d. Of those, pairs that would be denied: %d, and allowed: %d",
+		r.Since.UTC().Format(time.RFC3339), r.Seen, len(r.Denied), len(r.Allowed))
+}
+
+func (c Connection) String() string {
+	port := c.Protocol
+	if c.Port != 0 {
+		port = fmt.Sprintf("%d/%s", c.Port, c.Protocol)
+	}
+	return fmt.Sprintf("%s → %s %s: %s, last at %s", c.From, c.To, port, times(c.Count), c.Last.UTC().Format(time.RFC3339))
+}
+
+// Details explains the verdict, one line per cause.
+func (c Connection) Details() (lines []string) {
+	for _, cause := range c.Causes {
+		lines = append(lines, cause.String())
+	}
+	if c.Doubt != "" {
+		lines = append(lines, c.Doubt)
+	}
+	return lines
+}

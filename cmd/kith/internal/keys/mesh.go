@@ -1,0 +1,84 @@
+package keys
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+)
+
+// acceptedPrefix begins the names of the Secret's entries by which agents accept a node's new signing key.
+const acceptedPrefix = "node."
+
+// Accept returns the key that the node's agent has, after it is in the Secret.
+func Accept(ctx context.Context, k *cluster.Client, name string) (string, error) {
+	agents, err := k.Agents(ctx)
+	if err != nil {
+		return "", err
+	}
+	i := slices.IndexFunc(agents, func(a cluster.Agent) bool { return a.Node == name })
+	if i < 0 {
+		return "", fmt.Errorf("there is no node %s", name)
+	}
+	node, err := k.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+	if err != nil {
+		return "", fmt.Errorf("get node %s: %w", name, err)
+	}
+	key, patch, err := acceptance(node, k.AgentStatus(ctx, agents[i]))
+	if err != nil {
+		return "", err
+	}
+	if _, err := k.API.CoreV1().Secrets(k.Namespace).Patch(ctx, gossipSecret, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+		return "", fmt.Errorf("change secret %s/%s: %w", k.Namespace, gossipSecret, err)
+	}
+	return key, nil
+}
+
+// acceptance is the change of the Secret that lets a node have the key that its own agent reports, whatever its Node
+// object names.
+func acceptance(node *corev1.Node, n cluster.NodeStatus) (key string, patch []byte, err error) {
+	if n.Report == nil {
+		return "", nil, fmt.Errorf("%s does not answer: %s", n.Node, n.Error)
+	}
+	key = n.Report.Claim.SigningKey
+	if raw, err := base64.StdEncoding.DecodeString(key); n.Report.Node != node.Name || err != nil || len(raw) != 32 {
+		return "", nil, fmt.Errorf("%s does not say what its signing key is", node.Name)
+	}
+	patch, err = json.Marshal(map[string]any{"stringData": map[string]string{
+		acceptedPrefix + node.Name: string(node.UID) + " " + key,
+	}})
+	return key, patch, err
+}
+
+// RotateMesh asks the first agent that answers.
+func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, error) {
+	var wanted agentapi.Rotation
+	agents, err := k.Agents(ctx)
+	if err != nil {
+		return wanted, err
+	}
+	err = errors.New("no agent runs")
+	for _, a := range agents {
+		if a.Pod == nil || cluster.NotRunningReason(a.Pod) != "" {
+			continue
+		}
+		var out []byte
+		if out, err = k.Exec(ctx, a.Pod.Name, []string{"/kith", "mesh", "rotate", "--local", "-o", "json"}); err == nil {
+			err = json.Unmarshal(out, &wanted)
+		}
+		if err == nil {
+			return wanted, nil
+		}
+		err = fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
+	}
+	return wanted, err
+}

@@ -1,0 +1,121 @@
+package reach
+
+import (
+	"fmt"
+	"io"
+	"net/netip"
+	"strings"
+
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/matrix"
+)
+
+// Pair is a source and a destination, each a pod or an IP address.
+type Pair struct {
+	From, To string
+	Ports    Ports
+	// Namespace applies to pod names without one.
+	Namespace string
+}
+
+// Check prints the verdict and the deciding rules for each port of a pair.
+func (c Printer) Check(found manifest.Manifests, f Pair) error {
+	cells, err := f.cells(found)
+	if err != nil {
+		return err
+	}
+	return output.Buffered(c.Out, func(w io.Writer) error {
+		for i, cell := range cells {
+			if i > 0 && c.Format == "yaml" {
+				fmt.Fprintln(w, "---")
+			}
+			if err := printCheck(w, c.Format, cell); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+func (f Pair) cells(found manifest.Manifests) ([]matrix.Cell, error) {
+	m := matrix.New(found.Cluster)
+	from, err := oneEnd(f.From, f.Namespace, found)
+	if err != nil {
+		return nil, fmt.Errorf("--from %w", err)
+	}
+	to, err := oneEnd(f.To, f.Namespace, found)
+	if err != nil {
+		return nil, fmt.Errorf("--to %w", err)
+	}
+	var cells []matrix.Cell
+	for _, p := range f.Ports {
+		for _, cell := range m.Between(&from, &to, p) {
+			cells = append(cells, cell)
+			if other, differs := m.Hairpin(cell); differs {
+				cells = append(cells, other)
+			}
+		}
+	}
+	if len(cells) == 0 {
+		return nil, fmt.Errorf("%s and %s have no address family in common", from.Name, to.Name)
+	}
+	return cells, nil
+}
+
+// oneEnd is the pod of a name, in a namespace if it names none, or with an address, or the address.
+func oneEnd(text, namespace string, found manifest.Manifests) (matrix.End, error) {
+	if a, err := netip.ParseAddr(text); err == nil {
+		return endAt(a.Unmap(), found)
+	}
+	if !strings.Contains(text, "/") {
+		text = namespace + "/" + text
+	}
+	for _, e := range found.Ends {
+		if e.Name == text {
+			return e, nil
+		}
+	}
+	return host(text, found)
+}
+
+func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
+	if format.Structured() {
+		return format.Write(w, newCell(cell))
+	}
+	v, port := cell.Verdict(), matrix.Port{Protocol: cell.Flow.Protocol, Number: cell.Flow.Port}
+	fmt.Fprintf(w, "%s: %s → %s %s", output.Verdict(cell.Allowed), shownEnd(*cell.From, cell.Flow.Source), shownEnd(*cell.To, cell.Flow.Destination), port)
+	if cell.Family != "" {
+		fmt.Fprintf(w, " over %s", cell.Family)
+	}
+	if cell.Flow.Hairpin {
+		fmt.Fprint(w, " by a Service that leads back to it")
+	}
+	fmt.Fprintln(w)
+	printDecision(w, v.Egress)
+	printDecision(w, v.Ingress)
+	return nil
+}
+
+// shownEnd is a pod's name with the address that was used.
+func shownEnd(e matrix.End, a netip.Addr) string {
+	if e.Name == a.String() {
+		return e.Name
+	}
+	return fmt.Sprintf("%s (%s)", e.Name, a)
+}
+
+func printDecision(w io.Writer, d policy.Decision) {
+	fmt.Fprintf(w, "  %-8s %-6s", d.Direction, output.Verdict(d.Allowed))
+	if d.Tier != "" {
+		fmt.Fprintf(w, " tier %s", d.Tier)
+		if d.Policy != (policy.Name{}) {
+			fmt.Fprintf(w, ", policy %s, rule %d", d.Policy, d.Rule)
+		}
+		fmt.Fprintf(w, "\n%18s", "")
+	} else {
+		fmt.Fprint(w, " ")
+	}
+	fmt.Fprintln(w, d.Reason)
+}

@@ -1,0 +1,151 @@
+// Package reach evaluates which pods can reach each other, for `kith policy matrix` and `check`.
+package reach
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/matrix"
+)
+
+// Query selects the cells of a matrix.
+type Query struct {
+	From, To Selectors
+	Ports    Ports
+	// Namespace restricts both ends if no selector is given; empty for all namespaces.
+	Namespace string
+	// Expect is a file of expected verdicts.
+	Expect string
+}
+
+// Printer evaluates queries and prints their results.
+type Printer struct {
+	Out, Notes io.Writer
+	Format     output.Format
+}
+
+// question is what a matrix is asked for.
+type question struct {
+	matrix   *matrix.Matrix
+	from, to []matrix.End
+	ports    []matrix.Port
+}
+
+func (q question) cells() iter.Seq[matrix.Cell] { return q.matrix.Cells(q.from, q.to, q.ports) }
+
+// Matrix prints the matrix or, with an expectation, the cells that differ from it.
+func (c Printer) Matrix(found manifest.Manifests, f Query) (different bool, err error) {
+	var expected *expectation
+	if f.Expect != "" {
+		if expected, err = readExpectation(f.Expect); err != nil {
+			return false, err
+		}
+	}
+	q, err := c.question(found, &f, expected)
+	if alone := policiesAlone(0); errors.As(err, &alone) {
+		fmt.Fprintln(c.Notes, "note:", alone)
+		return false, c.nothing()
+	}
+	switch {
+	case err != nil:
+		return false, err
+	case expected == nil:
+		return false, c.printMatrix(q)
+	}
+	return c.compare(f, q, expected)
+}
+
+// nobody is why a matrix of manifests without pods cannot be made. Policies alone are read and have no mistake then,
+// which is what a person who gives nothing else may want to know.
+func (f *Query) nobody(found manifest.Manifests, expected *expectation) error {
+	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
+	if policies == 0 || expected != nil || len(f.From)+len(f.To) > 0 {
+		return errors.New("the manifests have no pod, and no workload that makes one: nobody can be asked about")
+	}
+	return policiesAlone(policies)
+}
+
+// policiesAlone is how many policies there are, and nothing that they hold for.
+type policiesAlone int
+
+func (n policiesAlone) Error() string {
+	return fmt.Sprintf("no pod, and no workload that makes one, is here: nobody is asked about; policies read, without a mistake: %d", int(n))
+}
+
+// question resolves the selectors and ports of a query.
+func (c Printer) question(found manifest.Manifests, f *Query, expected *expectation) (q question, err error) {
+	if len(found.Ends) == 0 {
+		return question{}, f.nobody(found, expected)
+	}
+	if err := f.scope(found); err != nil {
+		return question{}, err
+	}
+	q = question{matrix: matrix.New(found.Cluster), ports: f.Ports}
+	if q.from, err = f.From.ends(found); err != nil {
+		return q, fmt.Errorf("--from %w", err)
+	}
+	if q.to, err = f.To.ends(found); err != nil {
+		return q, fmt.Errorf("--to %w", err)
+	}
+	if len(q.ports) == 0 {
+		q.ports = c.defaultPorts(found.Cluster, expected)
+	}
+	return q, nil
+}
+
+// scope has a matrix of a cluster ask about the pods of one namespace, as kubectl does, unless the flags say otherwise.
+func (f *Query) scope(found manifest.Manifests) error {
+	namespace := f.Namespace
+	if namespace == "" || len(f.From)+len(f.To) > 0 {
+		return nil
+	}
+	if !slices.ContainsFunc(found.Ends, func(e matrix.End) bool { return e.Namespace == namespace }) {
+		return fmt.Errorf("namespace %s has no pod: choose another with -n, or all with -A", namespace)
+	}
+	f.From, f.To = Selectors{namespace}, Selectors{namespace}
+	return nil
+}
+
+// defaultPorts are those of the expectation, or else those that policies name.
+func (c Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Ports {
+	if expected != nil && len(expected.ports) > 0 {
+		return expected.ports
+	}
+	ports := Ports(matrix.Ports(cluster))
+	if len(ports) == 0 {
+		ports = Ports{{Protocol: identity.TCP, Number: 80}}
+	}
+	fmt.Fprintf(c.Notes, "note: ports %s; --ports chooses others\n", &ports)
+	return ports
+}
+
+// nothing prints a matrix without a cell.
+func (c Printer) nothing() error {
+	if c.Format.Structured() {
+		return writeCells(c.Out, c.Format, func(func(cell) bool) {})
+	}
+	return nil
+}
+
+func (c Printer) printMatrix(q question) error {
+	switch {
+	case c.Format.Structured():
+		return writeCells(c.Out, c.Format, func(yield func(cell) bool) {
+			for each := range q.cells() {
+				if !yield(newCell(each)) {
+					return
+				}
+			}
+		})
+	case c.Format == "list":
+		return writeList(c.Out, q.cells())
+	}
+	return output.Buffered(c.Out, func(w io.Writer) error { return printGrids(w, q, output.Width()) })
+}

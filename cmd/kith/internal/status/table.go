@@ -1,0 +1,205 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+)
+
+// maxPeerLines bounds the table of peers, which grows with the square of the number of nodes.
+const maxPeerLines = 100
+
+// Print writes the human form of a status.
+func Print(w io.Writer, all Cluster, now time.Time) {
+	printNodes(w, all.Nodes, now)
+	printPeers(w, all.Nodes, now)
+	printTerms(w, all.Nodes, now)
+	printTrouble(w, all.Nodes, now)
+}
+
+func printNodes(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	output.Row(t, "NODE", "READY", "DEVICE", "MTU", "KEYS", "MEMBERS", "PEERS", "IDENTITIES", "POLICIES", "SUBJECTS", "PODS", "LAST APPLY", "VERSION")
+	for _, n := range nodes {
+		r := n.Report
+		if r == nil {
+			output.Row(t, n.Node, "?", "-", "-", "-", "-", "-", "-", "-", "-", "-", "-", "-")
+			continue
+		}
+		output.Row(t, n.Node, yesNo(n), device(r.Device), r.Device.MTU, keys(r.Keys), members(r.Members), peers(r.Peers),
+			r.Identities, policies(r), r.Subjects, r.Attachments, apply(r.Apply, now), r.Version)
+	}
+	_ = t.Flush()
+}
+
+// policies is how many there are, and how many of them are in audit mode.
+func policies(r *agentapi.Report) string {
+	if r.Audit.Policies == 0 {
+		return strconv.Itoa(r.Policies)
+	}
+	return fmt.Sprintf("%d (%d audited)", r.Policies, r.Audit.Policies)
+}
+
+func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
+	lines := 0
+	for _, n := range nodes {
+		if n.Report != nil {
+			lines += len(n.Report.Peers)
+		}
+	}
+	switch {
+	case lines == 0:
+		return
+	case lines > maxPeerLines:
+		fmt.Fprintf(w, "\n%d tunnels are not listed here: see -o json, or --local on a node.\n", lines)
+		return
+	}
+	fmt.Fprintln(w)
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	output.Row(t, "FROM", "TO", "ENDPOINT", "LANE", "PRESHARED KEY", "LAST HANDSHAKE", "RECEIVED", "SENT")
+	for _, n := range nodes {
+		if n.Report == nil {
+			continue
+		}
+		for _, p := range n.Report.Peers {
+			output.Row(t, n.Node, p.Node, endpoint(p), p.Lane, cmp.Or(p.PresharedKey, "unknown"), since(p.LastHandshake, now), size(p.RxBytes), size(p.TxBytes))
+		}
+	}
+	_ = t.Flush()
+}
+
+func printTrouble(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
+	if lines := Problems(nodes, now); len(lines) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(lines, "\n"))
+	}
+}
+
+// Problems are the lines that say what is wrong on nodes.
+func Problems(nodes []cluster.NodeStatus, now time.Time) (lines []string) {
+	for _, n := range nodes {
+		if n.Report == nil {
+			lines = append(lines, fmt.Sprintf("%s does not answer: %s", n.Node, n.Error))
+			continue
+		}
+		for _, reason := range n.Report.Reasons {
+			lines = append(lines, fmt.Sprintf("%s is not ready: %s", n.Node, reason))
+		}
+		if n.Report.Apply.Error != "" {
+			lines = append(lines, fmt.Sprintf("%s could not apply its rules: %s", n.Node, n.Report.Apply.Error))
+		}
+		if waits := n.Report.Keys.WaitsFor; len(waits) > 0 {
+			lines = append(lines, fmt.Sprintf("%s waits with new keys for %s", n.Node, strings.Join(waits, ", ")))
+		}
+		for _, m := range n.Report.Members {
+			if m.State != agentapi.Alive {
+				lines = append(lines, fmt.Sprintf("%s sees member %s as %s", n.Node, m.Node, m.State))
+			}
+		}
+		lines = append(lines, silences(*n.Report, now)...)
+		for _, problem := range n.Report.Problems {
+			lines = append(lines, fmt.Sprintf("%s: %s", n.Node, problem))
+		}
+	}
+	return lines
+}
+
+func yesNo(n cluster.NodeStatus) string {
+	if n.Ready() {
+		return "yes"
+	}
+	return "no"
+}
+
+func device(d agentapi.Device) string {
+	if d.Kind == "" {
+		return "none"
+	}
+	return fmt.Sprintf("%s (%s)", d.Name, d.Kind)
+}
+
+// keys is the generation of a node's keys and, while it changes, the one that all traffic of the node is in.
+func keys(k agentapi.Keys) string {
+	switch {
+	case k.Generation == 0:
+		return "none"
+	case k.Settled < k.Generation:
+		return fmt.Sprintf("%d, settled %d", k.Generation, k.Settled)
+	}
+	return fmt.Sprint(k.Generation)
+}
+
+// members is how many of all are alive.
+func members(all []agentapi.Member) string {
+	alive := 0
+	for _, m := range all {
+		if m.State == agentapi.Alive {
+			alive++
+		}
+	}
+	return fmt.Sprintf("%d/%d", alive, len(all))
+}
+
+// peers is how many of all had a handshake; its age says little, as an idle tunnel makes none.
+func peers(all []agentapi.Peer) string {
+	met := 0
+	for _, p := range all {
+		if !p.LastHandshake.IsZero() {
+			met++
+		}
+	}
+	return fmt.Sprintf("%d/%d", met, len(all))
+}
+
+func endpoint(p agentapi.Peer) string {
+	if !p.Endpoint.IsValid() {
+		return "unknown"
+	}
+	return p.Endpoint.String()
+}
+
+func apply(a agentapi.Apply, now time.Time) string {
+	switch {
+	case a.Error != "":
+		return "failed"
+	case a.At.IsZero():
+		return "nothing yet"
+	}
+	return fmt.Sprintf("%s, took %s", since(a.At, now), a.Duration.Round(10*time.Microsecond))
+}
+
+func since(t, now time.Time) string {
+	d := now.Sub(t)
+	switch {
+	case t.IsZero():
+		return "never"
+	case d < time.Second:
+		return "now"
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%ds ago", int(d.Seconds()))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%dm ago", int(d.Minutes()))
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%dh ago", int(d.Hours()))
+	}
+	return fmt.Sprintf("%dd ago", int(d.Hours())/24)
+}
+
+func size(bytes int64) string {
+	const unit = 1024
+	if bytes < unit {
+		return fmt.Sprintf("%d B", bytes)
+	}
+	value, units := float64(bytes)/unit, "KMGTPE"
+	for value >= unit && len(units) > 1 {
+		value, units = value/unit, units[1:]
+	}
+	return fmt.Sprintf("%.1f %ciB", value, units[0])
+}

@@ -1,0 +1,202 @@
+package suggest
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/least"
+)
+
+// printed returns policies as kubectl apply reads them.
+func printed(all []least.Policy, format output.Format) ([]byte, error) {
+	objects := []any{}
+	for _, p := range all {
+		if p.Tier == policy.NetworkPolicy {
+			objects = append(objects, objectOf(p.Policy))
+		} else {
+			objects = append(objects, clusterObjectOf(p.Policy))
+		}
+	}
+	if format == "json" {
+		list := struct {
+			metav1.TypeMeta
+			Items []any `json:"items"`
+		}{metav1.TypeMeta{Kind: "List", APIVersion: "v1"}, objects}
+		text, err := json.MarshalIndent(list, "", "  ")
+		return append(text, '\n'), err
+	}
+	var out bytes.Buffer
+	documents := yaml.NewEncoder(&out)
+	documents.SetIndent(2)
+	documents.CompactSeqIndent()
+	for i, o := range objects {
+		n, err := written(o, all[i])
+		if err != nil {
+			return nil, err
+		}
+		if err := documents.Encode(n); err != nil {
+			return nil, fmt.Errorf("write policy: %w", err)
+		}
+	}
+	return out.Bytes(), nil
+}
+
+// written returns a policy in the order in which people write its fields, with comments.
+func written(o any, p least.Policy) (*yaml.Node, error) {
+	text, err := json.Marshal(o)
+	if err != nil {
+		return nil, fmt.Errorf("write policy: %w", err)
+	}
+	var document yaml.Node
+	if err := yaml.Unmarshal(text, &document); err != nil { // JSON is YAML
+		return nil, fmt.Errorf("write policy: %w", err)
+	}
+	root := document.Content[0]
+	tidy(root)
+	root.HeadComment = p.For
+	for _, direction := range []policy.Direction{policy.Ingress, policy.Egress} {
+		rules := p.In(direction)
+		if rules == nil {
+			continue
+		}
+		if direction == policy.Egress && p.Beside != "" {
+			root.HeadComment += "\nWhat it asks for by domain names is in the ClusterNetworkPolicy " + p.Beside + "."
+		} else if len(*rules) == 0 {
+			root.HeadComment += map[policy.Direction]string{
+				policy.Ingress: "\nIt receives nothing that needs a rule.", policy.Egress: "\nIt sends nothing that needs a rule.",
+			}[direction]
+		}
+		for i, item := range field(field(root, "spec"), direction.String()).Content {
+			item.HeadComment = (*rules)[i].Name
+		}
+	}
+	return root, nil
+}
+
+// tidy gives a node and all below it the style and order of a person.
+func tidy(n *yaml.Node) {
+	n.Style = 0
+	if n.Kind == yaml.MappingNode {
+		order := []string{
+			"apiVersion", "kind", "metadata", "spec", "name", "namespace", "tier", "priority", "subject", "podSelector", "policyTypes", "action", "ingress", "egress", "from", "to", "ports", "protocols",
+			"port", "endPort", "protocol", "key", "operator",
+		}
+		type entry struct{ key, value *yaml.Node }
+		var entries []entry
+		for i := 0; i+1 < len(n.Content); i += 2 {
+			entries = append(entries, entry{n.Content[i], n.Content[i+1]})
+		}
+		slices.SortStableFunc(entries, func(a, b entry) int {
+			return cmp.Compare(slices.Index(order, a.key.Value), slices.Index(order, b.key.Value))
+		})
+		n.Content = nil
+		for _, e := range entries {
+			n.Content = append(n.Content, e.key, e.value)
+		}
+	}
+	for _, below := range n.Content {
+		tidy(below)
+	}
+}
+
+// field returns the value of a key, or an empty node.
+func field(n *yaml.Node, key string) *yaml.Node {
+	for i := 0; i+1 < len(n.Content); i += 2 {
+		if n.Content[i].Value == key {
+			return n.Content[i+1]
+		}
+	}
+	return &yaml.Node{}
+}
+
+// objectOf returns the API's form of a NetworkPolicy.
+func objectOf(p policy.Policy) networkingv1.NetworkPolicy {
+	o := networkingv1.NetworkPolicy{
+		TypeMeta:   metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
+		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
+		Spec:       networkingv1.NetworkPolicySpec{PodSelector: *selectorOf(p.Subject)},
+	}
+	if p.Ingress != nil {
+		o.Spec.PolicyTypes = append(o.Spec.PolicyTypes, networkingv1.PolicyTypeIngress)
+		for _, r := range *p.Ingress {
+			o.Spec.Ingress = append(o.Spec.Ingress, networkingv1.NetworkPolicyIngressRule{From: peersOf(r), Ports: portsOf(r)})
+		}
+	}
+	if p.Egress != nil {
+		o.Spec.PolicyTypes = append(o.Spec.PolicyTypes, networkingv1.PolicyTypeEgress)
+		for _, r := range *p.Egress {
+			o.Spec.Egress = append(o.Spec.Egress, networkingv1.NetworkPolicyEgressRule{To: peersOf(r), Ports: portsOf(r)})
+		}
+	}
+	return o
+}
+
+func peersOf(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
+	for _, p := range r.Peers {
+		var peer networkingv1.NetworkPolicyPeer
+		switch {
+		case p.Block != nil:
+			peer.IPBlock = &networkingv1.IPBlock{CIDR: p.Block.CIDR.String()}
+			for _, e := range p.Block.Except {
+				peer.IPBlock.Except = append(peer.IPBlock.Except, e.String())
+			}
+		case p.OwnNamespace:
+			peer.PodSelector = selectorOf(p.Pods)
+		default:
+			peer.NamespaceSelector, peer.PodSelector = selectorOf(p.Namespaces), selectorOf(p.Pods)
+			if p.Pods.Empty() {
+				peer.PodSelector = nil // all, as without one
+			}
+		}
+		all = append(all, peer)
+	}
+	return all
+}
+
+func portsOf(r policy.Rule) (all []networkingv1.NetworkPolicyPort) {
+	for _, p := range r.Ports {
+		protocol, port := corev1.Protocol(p.Protocol.String()), intstr.FromInt32(int32(p.First))
+		if p.Name != "" {
+			port = intstr.FromString(p.Name)
+		}
+		one := networkingv1.NetworkPolicyPort{Protocol: &protocol, Port: &port}
+		if p.Last != p.First {
+			last := int32(p.Last)
+			one.EndPort = &last
+		}
+		all = append(all, one)
+	}
+	return all
+}
+
+// selectorOf returns the API's form of a selector.
+func selectorOf(s labels.Selector) *metav1.LabelSelector {
+	var out metav1.LabelSelector
+	requirements, _ := s.Requirements()
+	for _, r := range requirements {
+		switch r.Operator() {
+		case selection.Exists:
+			out.MatchExpressions = append(out.MatchExpressions, metav1.LabelSelectorRequirement{Key: r.Key(), Operator: metav1.LabelSelectorOpExists})
+		case selection.DoesNotExist:
+			out.MatchExpressions = append(out.MatchExpressions, metav1.LabelSelectorRequirement{Key: r.Key(), Operator: metav1.LabelSelectorOpDoesNotExist})
+		default: // it equals its only value
+			for _, value := range r.ValuesUnsorted() {
+				metav1.AddLabelToSelector(&out, r.Key(), value)
+			}
+		}
+	}
+	return &out
+}

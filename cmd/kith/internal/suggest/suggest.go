@@ -1,0 +1,64 @@
+// Package suggest generates least-privilege policies and renders them as manifests.
+package suggest
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/least"
+)
+
+// Generate returns what is suggested, and its text, of which the specification has said that it allows what it must.
+func Generate(q least.Question, format output.Format) (least.Result, []byte, error) {
+	result, err := least.Suggest(q)
+	if err != nil {
+		return result, nil, err
+	}
+	text, err := printed(result.Policies, format)
+	if err != nil || len(result.Policies) == 0 {
+		return result, text, err
+	}
+	again, err := manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "the suggestion"})
+	if err != nil {
+		return result, nil, fmt.Errorf("read what would be suggested: %w", err)
+	}
+	return result, text, result.Check(again.Cluster.Policies)
+}
+
+// CompleteRecords loads flows and fails if a node does not respond, because the policies would deny that node's traffic.
+func CompleteRecords(ctx context.Context, k *cluster.Client, source cluster.FlowSource) ([]flow.Record, error) {
+	records, missing, err := source.Records(ctx, k)
+	if err == nil && len(missing) > 0 {
+		err = fmt.Errorf("%s: what its pods do would be denied, and nothing is suggested", strings.Join(missing, "; "))
+	}
+	return records, err
+}
+
+// Explain says what the policies were made of, and what they leave out.
+func Explain(to io.Writer, prefix string, r least.Result) {
+	for _, note := range r.Notes {
+		fmt.Fprintln(to, prefix+"note: "+note)
+	}
+	if len(r.Left) > 0 {
+		fmt.Fprintln(to, prefix+"Seen, and left out:")
+	}
+	for _, l := range r.Left {
+		fmt.Fprintln(to, prefix+"  "+l.String())
+	}
+	switch {
+	case r.Seen == 0:
+		fmt.Fprintln(to, prefix+"No connection was seen that policies could be made of.")
+	case len(r.Policies) == 0:
+		fmt.Fprintln(to, prefix+"The policies of now allow all that was seen, and no more is to be denied: nothing is suggested.")
+	default:
+		fmt.Fprintf(to, "%sPolicies: %d, made of the connections since %s: %d\n", prefix, len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen)
+	}
+}

@@ -1,0 +1,197 @@
+package sysdump
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// readme is the first file of an archive.
+const readme = `This is what "kith sysdump" found in a cluster. All files are text.
+
+missing.txt         what could not be had, and why
+status.txt          what "kith status" prints, status-matrix.txt what it prints with --matrix, and status.json all of it
+versions.txt        of this program and of the agents
+nodes/NODE/         what one node holds:
+  log-*.txt           its agent's containers; -previous is from before the last restart
+  table.txt           the rules that enforce policies, as nft text, and what they have counted
+  peers.txt           WireGuard's peers, without a key that is secret
+  links.txt, routes.txt, neighbours.txt, settings.txt, counters.txt, system.txt
+  firewalls.txt       which other tables and chains there are, without their rules
+  pods.json           the pods' interfaces and addresses
+  flows.json          the newest connections that were recorded: who spoke to whom
+  metrics.txt, goroutines.txt
+cluster/            objects that decide who reaches whom, with a few of their fields: "kith policy matrix -f cluster/" reads them
+kith/               Kith's own objects: configuration, DaemonSet, pods, Events, admission policies
+
+Private keys, preshared keys, gossip keys and Secrets were not asked for. Of objects there are no environment, no volumes, and no
+annotations but Kith's. What is here, and you may not want to show: names, labels and addresses of pods, nodes and Services, who
+connects to whom, policies with their networks and domain names, and what Kith's containers logged. Everything may be deleted
+or changed before you send it: pack it again with tar.
+`
+
+// Archive is the file that is written, by several goroutines at once.
+type Archive struct {
+	folder  string
+	version string // of the CLI
+	now     time.Time
+	say     io.Writer
+
+	mu      sync.Mutex
+	file    *os.File
+	zip     *gzip.Writer
+	tar     *tar.Writer
+	files   int
+	missing []string
+	broken  error
+}
+
+// Create creates an archive, by default kith-sysdump-TIME.tar.gz. Missing items are reported to say.
+func Create(path, version string, say io.Writer) (*Archive, error) {
+	now := time.Now()
+	folder := "kith-sysdump-" + now.Format("20060102-150405")
+	path, err := filepath.Abs(cmp.Or(path, folder+".tar.gz"))
+	if err != nil {
+		return nil, err
+	}
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
+	if err != nil {
+		return nil, err
+	}
+	zip := gzip.NewWriter(file)
+	a := &Archive{folder: folder, version: version, now: now, say: say, file: file, zip: zip, tar: tar.NewWriter(zip)}
+	a.put("README.txt", []byte(readme))
+	return a, nil
+}
+
+// Path returns the absolute path of the archive.
+func (a *Archive) Path() string { return a.file.Name() }
+
+// add writes a file.
+func (a *Archive) add(name string, text []byte) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.files++
+	a.put(name, text)
+}
+
+func (a *Archive) put(name string, text []byte) {
+	if a.broken != nil {
+		return
+	}
+	a.broken = a.tar.WriteHeader(&tar.Header{Name: a.folder + "/" + name, Mode: 0o644, Size: int64(len(text)), ModTime: a.now})
+	if a.broken == nil {
+		_, a.broken = a.tar.Write(text)
+	}
+}
+
+// miss says that something is not there.
+func (a *Archive) miss(what string, err error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	line := fmt.Sprintf("%s: %v", what, err)
+	a.missing = append(a.missing, line)
+	fmt.Fprintln(a.say, "missing:", line)
+}
+
+// Close completes the file. One that is of no use, or that could not be written, is removed.
+func (a *Archive) Close(ctx context.Context) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	text := "Nothing is missing.\n"
+	if len(a.missing) > 0 {
+		text = strings.Join(a.missing, "\n") + "\n"
+	}
+	a.put("missing.txt", []byte(text))
+	err := errors.Join(a.broken, a.tar.Close(), a.zip.Close(), a.file.Close())
+	switch {
+	case ctx.Err() != nil:
+		err = errors.New("ended before all was there")
+	case err != nil:
+		err = fmt.Errorf("write %s: %w", a.file.Name(), err)
+	case a.files == 0:
+		err = errors.New("nobody answers: on a node, kith sysdump --local asks the agent there")
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(a.file.Name()))
+	}
+	return nil
+}
+
+// status adds what `kith status` and `kith version` show.
+func (a *Archive) status(nodes []cluster.NodeStatus) {
+	if len(nodes) == 0 {
+		return
+	}
+	all := status.New(nodes)
+	v := status.Versions{Client: a.version, Agents: status.VersionsOf(nodes)}
+	for name, print := range map[string]func(io.Writer) error{
+		"status.txt":        func(w io.Writer) error { status.Print(w, all, a.now); return nil },
+		"status-matrix.txt": func(w io.Writer) error { status.PrintMatrix(w, nodes, a.now); return nil },
+		"status.json":       func(w io.Writer) error { return output.JSON.Write(w, all) },
+		"versions.txt":      v.Print,
+	} {
+		var text bytes.Buffer
+		if err := print(&text); err != nil {
+			a.miss(name, err)
+		}
+		a.add(name, text.Bytes())
+	}
+}
+
+// inventory adds what a node holds.
+func (a *Archive) inventory(node string, all agentapi.Inventory, err error) {
+	if err != nil {
+		a.miss(node+": what its kernel holds", err)
+	}
+	for _, p := range all.Parts {
+		if !plainFile(p.File) {
+			a.miss(node, fmt.Errorf("a file that it calls %q is left out", p.File))
+			continue
+		}
+		if p.Missing != "" {
+			a.miss(node+": "+p.File, errors.New(p.Missing))
+		}
+		if p.Text != "" {
+			a.add("nodes/"+node+"/"+p.File, []byte(p.Text))
+		}
+	}
+}
+
+// plainFile reports whether a name leads nowhere else when the archive is unpacked: a node that was taken over may say any.
+func plainFile(name string) bool {
+	odd := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.' }
+	return name != "" && name[0] != '.' && !strings.ContainsFunc(name, odd)
+}
+
+// mostFlows is how many of a node's records an archive has.
+const mostFlows = 5000
+
+// flows adds the records that a node has.
+func (a *Archive) flows(node string, read func(func(flow.Record) error) error) {
+	var text bytes.Buffer
+	e := json.NewEncoder(&text)
+	if err := read(func(r flow.Record) error { return e.Encode(r) }); err != nil {
+		a.miss(node+": connections", err)
+	}
+	if text.Len() > 0 {
+		a.add("nodes/"+node+"/flows.json", text.Bytes())
+	}
+}

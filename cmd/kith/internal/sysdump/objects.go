@@ -1,0 +1,151 @@
+package sysdump
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// listed is a kind of objects, and which of their fields are of use. No other field is written: there may be secrets in it.
+type listed struct {
+	file, path string
+	fields     []string
+	// names are those that are wanted, as flow.Glob has them; empty: all.
+	names string
+}
+
+func resources(k *cluster.Client) []listed {
+	own := "/namespaces/" + k.Namespace
+	container := []string{"name", "image", "command", "args", "ports", "resources", "securityContext", "volumeMounts"}
+	template := []string{"spec.updateStrategy", "spec.template.spec.nodeSelector", "spec.template.spec.affinity", "spec.template.spec.tolerations",
+		"spec.template.spec.hostNetwork", "spec.template.spec.priorityClassName", "status"}
+	for _, field := range container {
+		template = append(template, "spec.template.spec.containers."+field, "spec.template.spec.initContainers."+field)
+	}
+	return []listed{
+		{file: "cluster/namespaces", path: "/api/v1/namespaces", fields: []string{"status.phase"}},
+		{file: "cluster/nodes", path: "/api/v1/nodes", fields: []string{"spec.podCIDR", "spec.podCIDRs", "spec.taints", "spec.unschedulable",
+			"status.addresses", "status.conditions", "status.nodeInfo", "status.capacity"}},
+		{file: "cluster/pods", path: cluster.PodsPath, fields: []string{"spec.nodeName", "spec.hostNetwork", "spec.containers.name", "spec.containers.ports",
+			"spec.initContainers.name", "spec.initContainers.ports", "spec.initContainers.restartPolicy", "status.phase", "status.reason", "status.podIP", "status.podIPs", "status.hostIP",
+			"status.startTime", "status.conditions.type", "status.conditions.status", "status.conditions.reason"}},
+		{file: "cluster/networkpolicies", path: "/apis/networking.k8s.io/v1/networkpolicies", fields: []string{"spec"}},
+		{file: "cluster/services", path: cluster.ServicesPath, fields: []string{"spec.type", "spec.clusterIP", "spec.clusterIPs", "spec.ports", "spec.selector",
+			"spec.externalIPs", "spec.externalName", "spec.ipFamilies", "spec.internalTrafficPolicy", "spec.externalTrafficPolicy",
+			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
+		{file: "cluster/endpointslices", path: cluster.SlicesPath, fields: []string{"addressType", "endpoints", "ports"}},
+		{file: "kith/configmap", path: "/api/v1" + own + "/configmaps", fields: []string{"data"}, names: "kith"},
+		{file: "kith/daemonset", path: "/apis/apps/v1" + own + "/daemonsets", fields: template, names: cluster.DaemonSet},
+		{file: "kith/pods", path: "/api/v1" + own + "/pods", fields: []string{"spec.nodeName", "status"}, names: "kith-*"},
+		{file: "kith/events", path: "/api/v1" + own + "/events", fields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
+		{file: "kith/admissionpolicies", path: "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies", fields: []string{"spec", "status"}, names: "kith-*"},
+		{file: "kith/admissionpolicybindings", path: "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings", fields: []string{"spec"}, names: "kith-*"},
+	}
+}
+
+// dumpObjects adds what of the API's objects decides what Kith does.
+func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
+	all := resources(k)
+	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
+	defer cancel()
+	if path, err := k.ClusterPoliciesPath(limited); err != nil {
+		a.miss("cluster/clusternetworkpolicies", err)
+	} else if path != "" {
+		all = append(all, listed{file: "cluster/clusternetworkpolicies", path: path, fields: []string{"spec", "status"}})
+	}
+	var group errgroup.Group
+	for _, l := range all {
+		group.Go(func() error {
+			ctx, cancel := cluster.WithTimeout(ctx, k.Timeout)
+			defer cancel()
+			text, err := k.Get(ctx, l.path)
+			if err == nil {
+				text, err = l.reduce(text)
+			}
+			if err != nil {
+				a.miss(l.file, err)
+				return nil
+			}
+			a.add(l.file+".yaml", text)
+			return nil
+		})
+	}
+	_ = group.Wait() // nobody returns an error
+}
+
+// reduce leaves of a list in JSON what may be shown, as YAML.
+func (l listed) reduce(text []byte) ([]byte, error) {
+	var list struct {
+		APIVersion string           `json:"apiVersion"`
+		Kind       string           `json:"kind"`
+		Items      []map[string]any `json:"items"`
+	}
+	if err := json.Unmarshal(text, &list); err != nil {
+		return nil, fmt.Errorf("read the API server's answer: %w", err)
+	}
+	wanted := tree{}
+	for _, field := range append([]string{"metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels", "metadata.generation",
+		"metadata.creationTimestamp", "metadata.deletionTimestamp", "metadata.ownerReferences", "metadata.annotations"}, l.fields...) {
+		wanted.add(strings.Split(field, "."))
+	}
+	items, matches := []any{}, flow.Glob(cmp.Or(l.names, "*"))
+	for _, item := range list.Items {
+		metadata, _ := item["metadata"].(map[string]any)
+		if name, _ := metadata["name"].(string); !matches(name) {
+			continue
+		}
+		if notes, ok := metadata["annotations"].(map[string]any); ok {
+			for name := range notes {
+				if !strings.HasPrefix(name, "kith.network/") {
+					delete(notes, name)
+				}
+			}
+		}
+		items = append(items, wanted.prune(item))
+	}
+	return yaml.Marshal(map[string]any{"apiVersion": list.APIVersion, "kind": list.Kind, "items": items})
+}
+
+// tree has fields by name, each with those below it; one without any stands for all that it has.
+type tree map[string]tree
+
+func (t tree) add(path []string) {
+	if len(path) == 0 {
+		return
+	}
+	if t[path[0]] == nil {
+		t[path[0]] = tree{}
+	}
+	t[path[0]].add(path[1:])
+}
+
+// prune leaves of a value the fields of the tree.
+func (t tree) prune(value any) any {
+	if len(t) == 0 {
+		return value
+	}
+	switch value := value.(type) {
+	case []any:
+		for i := range value {
+			value[i] = t.prune(value[i])
+		}
+		return value
+	case map[string]any:
+		out := map[string]any{}
+		for name, below := range t {
+			if v, ok := value[name]; ok {
+				out[name] = below.prune(v)
+			}
+		}
+		return out
+	}
+	return nil // the tree wants something below it
+}

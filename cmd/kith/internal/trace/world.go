@@ -1,0 +1,217 @@
+package trace
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	networkingv1 "k8s.io/api/networking/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// World reads the lists on which policies depend, and those of Services and EndpointSlices.
+func World(s cluster.Snapshot) (w why.World, err error) {
+	found, err := manifest.Read(manifest.Live(s.Manifests()))
+	if err != nil {
+		return w, err
+	}
+	w.Cluster, w.Refused = found.Cluster, found.Refused
+	var nodes corev1.NodeList
+	var pods corev1.PodList
+	var services corev1.ServiceList
+	var endpoints discoveryv1.EndpointSliceList
+	ranges := networkingv1.ServiceCIDRList{}
+	for _, list := range []struct {
+		text []byte
+		into any
+	}{{s.Nodes, &nodes}, {s.Pods, &pods}, {s.Services, &services}, {s.EndpointSlices, &endpoints}} {
+		if err := json.Unmarshal(list.text, list.into); err != nil && list.text != nil {
+			return w, fmt.Errorf("read the API server's answer: %w", err)
+		}
+	}
+	_ = json.Unmarshal(s.ServiceCIDRs, &ranges) // absent where nobody says
+	for _, r := range ranges.Items {
+		for _, text := range r.Spec.CIDRs {
+			if cidr, err := netip.ParsePrefix(text); err == nil {
+				w.ServiceCIDRs = append(w.ServiceCIDRs, cidr)
+			}
+		}
+	}
+	w.Unfit = map[string]string{}
+	for i := range nodes.Items {
+		w.Unfit[nodes.Items[i].Name] = unfit(&nodes.Items[i])
+	}
+	waiting := map[identity.PodKey]bool{}
+	for i := range pods.Items {
+		p := podOf(&pods.Items[i])
+		w.Pods = append(w.Pods, p)
+		waiting[p.PodKey] = len(p.Addresses) == 0
+	}
+	// What manifests lack is filled in; a cluster lacks nothing: a pod without an address has none.
+	w.Cluster.Pods = slices.DeleteFunc(w.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
+	for i := range services.Items {
+		w.Services = append(w.Services, serviceOf(&services.Items[i], endpoints.Items))
+	}
+	return w, nil
+}
+
+// unfit is what a node's conditions say against it. All but Ready are there for what must not be.
+func unfit(o *corev1.Node) string {
+	var all []string
+	for _, c := range o.Status.Conditions {
+		if (c.Status == corev1.ConditionTrue) != (c.Type == corev1.NodeReady) {
+			all = append(all, fmt.Sprintf("%s is %s, %s", c.Type, c.Status, cmp.Or(strings.TrimSuffix(c.Message, "."), c.Reason)))
+		}
+	}
+	return strings.Join(all, "; ")
+}
+
+func podOf(o *corev1.Pod) why.Pod {
+	p := why.Pod{
+		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Labels: o.Labels,
+		Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork, Trouble: trouble(o), Unready: unready(o),
+	}
+	if owner := metav1.GetControllerOf(o); owner != nil {
+		p.OwnerKind, p.OwnerName = owner.Kind, owner.Name
+	}
+	for _, ip := range o.Status.PodIPs {
+		p.Addresses = addAddress(p.Addresses, ip.IP)
+	}
+	if len(p.Addresses) == 0 {
+		p.Addresses = addAddress(nil, o.Status.PodIP)
+	}
+	for _, c := range o.Status.Conditions {
+		p.Ready = p.Ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	}
+	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
+		for _, port := range c.Ports {
+			p.Ports = append(p.Ports, identity.NamedPort{Name: port.Name, Protocol: protocolOf(port.Protocol), Number: uint16(port.ContainerPort)})
+		}
+	}
+	return p
+}
+
+// trouble says why a pod cannot be reached; empty if it has an address and has not ended.
+func trouble(o *corev1.Pod) string {
+	switch {
+	case o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed:
+		return fmt.Sprintf("has ended: %s", cmp.Or(o.Status.Reason, string(o.Status.Phase)))
+	case o.Status.PodIP != "" || len(o.Status.PodIPs) > 0:
+		return ""
+	}
+	for _, c := range o.Status.Conditions {
+		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
+			return "has no node: " + cmp.Or(c.Message, c.Reason)
+		}
+	}
+	return "has no address: " + cmp.Or(unready(o), "it is "+cmp.Or(string(o.Status.Phase), "not started"))
+}
+
+// unready says which container of a pod does not run, and why; empty if the pod does not tell.
+func unready(o *corev1.Pod) string {
+	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
+		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
+			return fmt.Sprintf("its container %s waits: %s", c.Name, w.Reason)
+		}
+		if t := c.State.Terminated; t != nil && t.ExitCode != 0 {
+			return fmt.Sprintf("its container %s has ended with code %d", c.Name, t.ExitCode)
+		}
+	}
+	return ""
+}
+
+// addAddress adds what is an address; a Service without one has None.
+func addAddress(all []netip.Addr, text string) []netip.Addr {
+	a, err := netip.ParseAddr(text)
+	if err != nil || slices.Contains(all, a.Unmap()) {
+		return all
+	}
+	return append(all, a.Unmap())
+}
+
+func protocolOf(p corev1.Protocol) identity.Protocol {
+	switch p {
+	case corev1.ProtocolUDP:
+		return identity.UDP
+	case corev1.ProtocolSCTP:
+		return identity.SCTP
+	}
+	return identity.TCP
+}
+
+func serviceOf(o *corev1.Service, endpoints []discoveryv1.EndpointSlice) why.Service {
+	s := why.Service{
+		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Selector: o.Spec.Selector,
+		Headless:      o.Spec.ClusterIP == corev1.ClusterIPNone,
+		NearOnly:      o.Spec.InternalTrafficPolicy != nil && *o.Spec.InternalTrafficPolicy == corev1.ServiceInternalTrafficPolicyLocal,
+		OuterNearOnly: o.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
+	}
+	if o.Spec.Type == corev1.ServiceTypeExternalName {
+		s.External = o.Spec.ExternalName
+	}
+	for _, ip := range append([]string{o.Spec.ClusterIP}, o.Spec.ClusterIPs...) {
+		s.Addresses = addAddress(s.Addresses, ip)
+	}
+	for _, ip := range o.Spec.ExternalIPs {
+		s.Outer = addAddress(s.Outer, ip)
+	}
+	for _, ingress := range o.Status.LoadBalancer.Ingress {
+		s.Outer = addAddress(s.Outer, ingress.IP)
+	}
+	for _, p := range o.Spec.Ports {
+		port := why.ServicePort{
+			Name: p.Name, Protocol: protocolOf(p.Protocol), Number: uint16(p.Port), Target: p.TargetPort.String(), Node: uint16(p.NodePort),
+		}
+		if port.Target == "0" || port.Target == "" {
+			port.Target = fmt.Sprint(p.Port)
+		}
+		s.Ports = append(s.Ports, port)
+	}
+	for _, e := range endpoints {
+		if e.Namespace == o.Namespace && e.Labels[discoveryv1.LabelServiceName] == o.Name {
+			s.Backends = append(s.Backends, Backends(e)...)
+		}
+	}
+	return s
+}
+
+// Backends returns one backend for each endpoint and port of an EndpointSlice.
+func Backends(slice discoveryv1.EndpointSlice) []why.Backend {
+	var all []why.Backend
+	for _, e := range slice.Endpoints {
+		for _, port := range slice.Ports {
+			for _, address := range addAddress(nil, first(e.Addresses)) {
+				all = append(all, why.Backend{
+					Port: deref(port.Name), Address: address, Number: uint16(deref(port.Port)), Node: deref(e.NodeName),
+					Ready: e.Conditions.Ready == nil || *e.Conditions.Ready,
+				})
+			}
+		}
+	}
+	return all
+}
+
+// first is the address that counts: "consumers should only use the first".
+func first(addresses []string) string {
+	if len(addresses) == 0 {
+		return ""
+	}
+	return addresses[0]
+}
+
+func deref[T any](p *T) (v T) {
+	if p != nil {
+		v = *p
+	}
+	return v
+}

@@ -1,0 +1,123 @@
+package trial
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+)
+
+// trialPlan is when policies on trial lapse. The nodes' clocks decide; decide and lapse are by this machine's.
+type trialPlan struct {
+	until  time.Time // by the nodes' clocks
+	decide time.Time // until then, somebody may keep them
+	lapse  time.Time // when they lapse on the first node
+	notes  []string
+}
+
+// tolerable is by how much clocks may differ before anybody hears of it.
+const tolerable = 5 * time.Second
+
+// planTrial takes what each node's clock was ahead by.
+func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Duration) (trialPlan, error) {
+	names := make([]string, 0, len(ahead))
+	for name := range ahead {
+		names = append(names, name)
+	}
+	slices.SortFunc(names, func(a, b string) int { return cmp.Or(cmp.Compare(ahead[a], ahead[b]), strings.Compare(a, b)) })
+	usual, last, first := ahead[names[len(names)/2]], names[0], names[len(names)-1]
+	p := trialPlan{until: now.Add(usual + confirm).Truncate(time.Second)}
+	p.lapse = p.until.Add(-ahead[first])
+	p.decide = p.lapse.Add(-min(max(confirm/5, 5*time.Second), 30*time.Second))
+	apart := ahead[first] - ahead[last]
+	if p.decide.Sub(now) < confirm/2 {
+		return p, fmt.Errorf("the clock of %s is ahead of that of %s by %s, which leaves no time: set it right, or write a longer --confirm", first, last, apart.Round(time.Second))
+	}
+	if apart > tolerable {
+		p.notes = append(p.notes, fmt.Sprintf("the nodes' clocks differ: policies lapse on %s %s before they do on %s", first, apart.Round(time.Second), last))
+	}
+	return p, nil
+}
+
+// planFor asks all nodes what time it is. One that does not answer, or does not know of policies that lapse, must not get any.
+func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (trialPlan, error) {
+	begin := time.Now()
+	nodes, err := k.Status(ctx)
+	if err != nil {
+		return trialPlan{}, err
+	}
+	ahead := map[string]time.Duration{}
+	for _, n := range nodes {
+		switch {
+		case n.Report == nil:
+			return trialPlan{}, fmt.Errorf("%s does not answer, and nobody could say what policies do there: %s", n.Node, n.Error)
+		case n.Report.Audit.Clock.IsZero():
+			return trialPlan{}, fmt.Errorf("the agent of %s is of an older release, and would not let policies lapse: update it, or use kubectl apply", n.Node)
+		}
+		ahead[n.Node] = n.Report.Audit.Clock.Sub(begin)
+		if took := time.Since(begin); ahead[n.Node] > 0 {
+			ahead[n.Node] = max(0, ahead[n.Node]-took) // its answer took a part of that
+		}
+	}
+	if len(ahead) == 0 {
+		return trialPlan{}, errors.New("no node has an agent")
+	}
+	return planTrial(time.Now(), confirm, ahead)
+}
+
+// judgement is what decides whether policies are kept: what is seen, and what a person answers.
+type judgement struct {
+	plan    trialPlan
+	ready   readiness // as it was before
+	signs   <-chan string
+	answers <-chan bool // closed if nobody can answer
+	quiet   bool        // without an answer, keep them if there was no sign
+	say     func(string)
+}
+
+// wait shows signs of trouble until somebody answers or it is time to decide.
+func (j judgement) wait(ctx context.Context) (keep bool, signs int) {
+	end := time.NewTimer(time.Until(j.plan.decide))
+	defer end.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return false, signs
+		case text := <-j.signs:
+			signs++
+			j.say(text)
+		case yes, answered := <-j.answers:
+			if answered {
+				return yes, signs
+			}
+			j.answers = nil
+		case <-end.C:
+			return j.quiet && signs == 0, signs
+		}
+	}
+}
+
+// readAnswer reads a person's answer.
+func readAnswer(in io.Reader) <-chan bool {
+	said := make(chan bool, 1)
+	if in == nil {
+		close(said)
+		return said
+	}
+	go func() {
+		defer close(said)
+		line, err := bufio.NewReader(in).ReadString('\n')
+		if err != nil && strings.TrimSpace(line) == "" {
+			return // nobody is there
+		}
+		said <- slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(line)))
+	}()
+	return said
+}

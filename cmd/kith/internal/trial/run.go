@@ -1,0 +1,117 @@
+// Package trial applies policies that expire unless they are confirmed, for `kith policy apply`.
+package trial
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+)
+
+// Options configure a trial.
+type Options struct {
+	Source   manifest.Source
+	Duration time.Duration
+	// KeepIfQuiet confirms the policies without a prompt if no problem was observed.
+	KeepIfQuiet bool
+	In          io.Reader // the user's confirmation; may be nil
+	Out, Err    io.Writer
+}
+
+// Outcome is the state in which a trial leaves the cluster.
+type Outcome int
+
+// The outcomes of a trial.
+const (
+	Unchanged   Outcome = iota // nothing was applied
+	Unconfirmed                // policies were applied, and expire on at least one node
+	Confirmed                  // the policies are permanent on all nodes
+)
+
+// Run applies policies with an expiry time, reports their effects, and makes them permanent if they are confirmed.
+func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
+	objects, err := o.toTry()
+	if err != nil {
+		return Unchanged, err
+	}
+	plan, err := planFor(ctx, k, o.Duration)
+	if err != nil {
+		return Unchanged, err
+	}
+	t := &trial{Client: k, until: plan.until, objects: objects, out: o.Out}
+	ready := readReadiness(ctx, k, t.places())
+	if ready.err != nil {
+		return Unchanged, ready.err
+	}
+	for _, note := range plan.notes {
+		fmt.Fprintln(o.Err, "note: "+note)
+	}
+	err = t.begin(ctx)
+	switch {
+	case len(t.names()) == 0:
+		return Unchanged, err
+	case err != nil:
+		return Unconfirmed, err
+	}
+	return o.judge(ctx, t, judgement{plan: plan, ready: ready})
+}
+
+// judge shows what becomes of the cluster, and keeps the policies if somebody says so.
+func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, error) {
+	watching, stop := context.WithCancel(ctx)
+	defer stop()
+	j.signs, j.quiet, j.say = t.watch(watching, j.ready), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
+	if !o.KeepIfQuiet { // else standard input is a script's
+		j.answers = readAnswer(o.In)
+		fmt.Fprintf(o.Err, "Keep them? Answer y before %s, or they lapse at %s. [y/N]\n", clock(j.plan.decide), clock(j.plan.lapse))
+	}
+	keep, signs := j.wait(ctx)
+	if !keep {
+		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies are enforced until %s, and then end by themselves.\n", signs, clock(j.plan.lapse))
+		return Unconfirmed, nil
+	}
+	unaware := t.unaware(ctx)
+	if err := t.keep(ctx); err != nil {
+		return Unconfirmed, fmt.Errorf("not all is kept: %w: what is not lapses at %s", err, clock(j.plan.lapse))
+	}
+	late := append(t.heard(ctx, j.plan.lapse), unaware...)
+	if len(late) > 0 {
+		return Unconfirmed, fmt.Errorf("kept, but these nodes did not hear of it in time, and do not enforce the new policies until they do: %s", strings.Join(late, ", "))
+	}
+	fmt.Fprintln(o.Out, "Kept, on all nodes.")
+	return Confirmed, nil
+}
+
+// clock is a time of today as the person's own clock shows it.
+func clock(at time.Time) string { return at.Local().Format("15:04:05") }
+
+// toTry reads the policies of the files.
+func (o Options) toTry() ([]*tried, error) {
+	o.Source.Keep = true
+	found, err := manifest.Read(o.Source)
+	if err != nil {
+		return nil, err
+	}
+	if others := len(found.Ends) + len(found.Hosts); others > 0 {
+		fmt.Fprintln(o.Err, "note: only the policies of the files are applied")
+	}
+	var all []*tried
+	for name, text := range found.Sources {
+		o, err := newTried(name, text)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, o)
+	}
+	if len(all) == 0 {
+		return nil, errors.New("there is no policy in the files")
+	}
+	slices.SortFunc(all, func(a, b *tried) int { return strings.Compare(a.key.String(), b.key.String()) })
+	return all, nil
+}

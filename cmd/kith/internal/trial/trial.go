@@ -1,0 +1,324 @@
+package trial
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"reflect"
+	"slices"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// lastApplied is where kubectl apply looks for what it applied last: it takes away what is there and not in a manifest any more.
+const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
+
+const (
+	// Suffix ends the name under which the new version of a policy is tried.
+	Suffix = "-trial"
+	// trialKey is an annotation on what a trial has made, or lets wait. Who has a time without it has it from somebody else.
+	trialKey = "kith.network/trial"
+)
+
+// trial is policies that lapse unless they are kept.
+type trial struct {
+	*cluster.Client
+	until   time.Time // by the nodes' clocks
+	objects []*tried
+	out     io.Writer
+}
+
+// tried is one of them.
+type tried struct {
+	key      policy.Name
+	manifest unstructured.Unstructured
+	path     string      // of all of its kind, in its namespace
+	as       policy.Name // under which it is tried; none: it changes nothing
+	spec     any         // of the object with the policy's own name, during the trial
+	freed    bool        // from its namespace's audit mode, by an annotation that the manifest does not have
+}
+
+func newTried(key policy.Name, text []byte) (*tried, error) {
+	o := &tried{key: key}
+	if err := yaml.Unmarshal(text, &o.manifest.Object); err != nil {
+		return nil, fmt.Errorf("read policy %s: %w", key, err)
+	}
+	delete(o.manifest.Object, "status")
+	o.path = "/apis/" + o.manifest.GetAPIVersion() + "/clusternetworkpolicies"
+	if key.Namespace != "" {
+		o.manifest.SetAPIVersion("networking.k8s.io/v1") // which a list may say for it
+		o.manifest.SetKind("NetworkPolicy")
+		o.manifest.SetNamespace(key.Namespace)
+		o.path = "/apis/networking.k8s.io/v1/namespaces/" + key.Namespace + "/networkpolicies"
+	}
+	if policy.Audits(o.manifest.GetAnnotations()[identity.ModeKey]) {
+		return nil, fmt.Errorf("policy %s is in audit mode: to enforce it, take %s out of its manifest", key, identity.ModeKey)
+	}
+	for _, own := range []string{policy.FromKey, policy.UntilKey} {
+		if o.manifest.GetAnnotations()[own] != "" {
+			return nil, fmt.Errorf("policy %s has a time of its own: take %s out of its manifest, or use kubectl apply", key, own)
+		}
+	}
+	return o, nil
+}
+
+// applied returns a copy that bears itself, as kubectl apply leaves an object. So kubectl apply enforces for good what has lapsed, and does
+// not put back into audit mode what was freed of it.
+func (o *tried) applied(u unstructured.Unstructured) (*unstructured.Unstructured, error) {
+	out := annotated(u, lastApplied, "")
+	recorded := out
+	if o.freed {
+		recorded = annotated(*out, identity.ModeKey, "")
+	}
+	text, err := json.Marshal(recorded.Object)
+	if err != nil {
+		return nil, fmt.Errorf("write policy %s: %w", u.GetName(), err)
+	}
+	return annotated(*out, lastApplied, string(text)+"\n"), nil
+}
+
+// names are those of the policies that are tried, as records have them.
+func (t *trial) names() (all []string) {
+	for _, o := range t.objects {
+		if o.as != (policy.Name{}) {
+			all = append(all, o.as.String())
+		}
+	}
+	return all
+}
+
+// begin applies all, each for the same time.
+func (t *trial) begin(ctx context.Context) error {
+	for _, o := range t.objects {
+		err := t.leaveAudit(ctx, o)
+		if err == nil {
+			err = t.try(ctx, o)
+		}
+		switch {
+		case err != nil && len(t.names()) > 0:
+			return fmt.Errorf("apply policy %s: %w; the policies above lapse at %s by the nodes' clocks", o.key, err, t.until.Format(time.RFC3339))
+		case err != nil:
+			return fmt.Errorf("apply policy %s: %w", o.key, err)
+		}
+	}
+	return nil
+}
+
+// leaveAudit has a policy say itself that it is enforced, where its Namespace puts all into audit mode.
+func (t *trial) leaveAudit(ctx context.Context, o *tried) error {
+	if o.key.Namespace == "" {
+		return nil
+	}
+	n, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: "/api/v1/namespaces/" + o.key.Namespace})
+	if apierrors.IsNotFound(err) {
+		return nil // to make the policy fails, and says so
+	}
+	if err == nil && policy.Audits(n.GetAnnotations()[identity.ModeKey]) {
+		o.freed = o.manifest.GetAnnotations()[identity.ModeKey] == ""
+		o.manifest = *annotated(o.manifest, identity.ModeKey, "enforce")
+		fmt.Fprintf(t.out, "%s gets %s=enforce: its namespace is in audit mode\n", o.key, identity.ModeKey)
+	}
+	return err
+}
+
+// idle reports whether a policy that is there is in audit mode: by itself, or by its Namespace where the new one says that it is not.
+func (o *tried) idle(old *unstructured.Unstructured) bool {
+	mode := old.GetAnnotations()[identity.ModeKey]
+	return policy.Audits(mode) || mode == "" && o.manifest.GetAnnotations()[identity.ModeKey] != ""
+}
+
+// try applies a policy for a time. One that is there waits meanwhile: its own time begins again when that of the new version ends.
+func (t *trial) try(ctx context.Context, o *tried) error {
+	path, until := o.path+"/"+o.key.Name, t.until.Format(time.RFC3339)
+	old, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: path})
+	if apierrors.IsNotFound(err) {
+		return t.alone(ctx, o, "created")
+	}
+	if err != nil {
+		return err
+	}
+	next := old.DeepCopy()
+	next.Object["spec"] = o.manifest.Object["spec"]
+	if next, err = t.Send(ctx, cluster.Request{Verb: "PUT", Path: path, Body: next, Dry: true}); err != nil {
+		return err
+	}
+	switch a := old.GetAnnotations(); {
+	case a[trialKey] == "" && a[policy.FromKey]+a[policy.UntilKey] != "":
+		return errors.New("it has a time of its own, which a trial would end: take the annotation away, or use kubectl apply")
+	case a[policy.UntilKey] != "":
+		return t.alone(ctx, o, "replaced (nobody had kept the version before)")
+	}
+	if !o.idle(old) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
+		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
+		return nil
+	}
+	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + Suffix}
+	copied := annotated(o.manifest, policy.UntilKey, until)
+	copied.SetName(as.Name)
+	other, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: o.path + "/" + as.Name})
+	if err == nil && other.GetAnnotations()[trialKey] == "" {
+		return fmt.Errorf("the new version would be tried as %s, and there is such a policy: give that another name", as)
+	}
+	if err == nil || apierrors.IsNotFound(err) {
+		err = t.putApplied(ctx, o, *copied)
+	}
+	if err != nil {
+		return err
+	}
+	o.as, o.spec = as, old.Object["spec"]
+	err = t.Edit(ctx, path, func(u *unstructured.Unstructured) error {
+		*u = *annotated(*annotated(*u, policy.FromKey, until), trialKey, "waits")
+		return o.unchanged(u)
+	})
+	if err == nil {
+		fmt.Fprintf(t.out, "%s is tried until %s; %s waits, and comes back then\n", as, until, o.key)
+	}
+	return err
+}
+
+// alone applies a policy of which there is no older version.
+func (t *trial) alone(ctx context.Context, o *tried, how string) error {
+	until := t.until.Format(time.RFC3339)
+	if err := t.putApplied(ctx, o, *annotated(o.manifest, policy.UntilKey, until)); err != nil {
+		return err
+	}
+	made, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: o.path + "/" + o.key.Name})
+	if err != nil {
+		return err
+	}
+	o.as, o.spec = o.key, made.Object["spec"]
+	fmt.Fprintf(t.out, "%s %s, enforced until %s\n", o.key, how, until)
+	return nil
+}
+
+// unchanged returns an error if somebody else has changed the policy since the trial began.
+func (o *tried) unchanged(now *unstructured.Unstructured) error {
+	if !reflect.DeepEqual(now.Object["spec"], o.spec) {
+		return errors.New("somebody has changed it meanwhile")
+	}
+	return nil
+}
+
+func (t *trial) putApplied(ctx context.Context, o *tried, u unstructured.Unstructured) error {
+	whole, err := o.applied(*annotated(u, trialKey, "lapses"))
+	if err != nil {
+		return err
+	}
+	return t.Put(ctx, o.path, whole)
+}
+
+// keep has all enforced for good.
+func (t *trial) keep(ctx context.Context) error {
+	for _, o := range t.objects {
+		if o.as == (policy.Name{}) {
+			continue
+		}
+		kept, err := o.applied(o.manifest)
+		if err != nil {
+			return err
+		}
+		err = t.Edit(ctx, o.path+"/"+o.key.Name, func(u *unstructured.Unstructured) error {
+			if err := o.unchanged(u); err != nil {
+				return err
+			}
+			for _, key := range []string{policy.FromKey, policy.UntilKey, trialKey, identity.ModeKey} {
+				*u = *annotated(*u, key, "")
+			}
+			u.Object["spec"] = kept.Object["spec"]
+			u.SetLabels(merged(u.GetLabels(), kept.GetLabels()))
+			u.SetAnnotations(merged(u.GetAnnotations(), kept.GetAnnotations()))
+			return nil
+		})
+		if err == nil && o.as != o.key {
+			if _, err = t.Send(ctx, cluster.Request{Verb: "DELETE", Path: o.path + "/" + o.as.Name}); apierrors.IsNotFound(err) {
+				err = nil
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("keep policy %s: %w", o.key, err)
+		}
+		fmt.Fprintf(t.out, "%s kept\n", o.key)
+	}
+	return nil
+}
+
+// unaware returns the nodes that do not know of the trial, and so enforce none of it.
+func (t *trial) unaware(ctx context.Context) (names []string) {
+	nodes, err := t.Status(ctx)
+	if err != nil {
+		return []string{err.Error()}
+	}
+	for _, n := range nodes {
+		if n.Report == nil || slices.ContainsFunc(t.names(), func(name string) bool { return !onTrial(n.Report.Audit.Terms, []string{name}) }) {
+			names = append(names, n.Node)
+		}
+	}
+	return names
+}
+
+// heard waits until all nodes have heard that the policies are kept, and returns those that had not when their time was over.
+func (t *trial) heard(ctx context.Context, end time.Time) (late []string) {
+	concerned := t.names()
+	for _, o := range t.objects {
+		concerned = append(concerned, o.key.String())
+	}
+	keeps := map[string]bool{}
+	for {
+		nodes, err := t.Status(ctx)
+		late = nil
+		if err != nil {
+			late = []string{err.Error()}
+		}
+		for _, n := range nodes {
+			if n.Report != nil && n.Report.Audit.Clock.Before(t.until) && !onTrial(n.Report.Audit.Terms, concerned) {
+				keeps[n.Node] = true
+			}
+			if !keeps[n.Node] {
+				late = append(late, n.Node)
+			}
+		}
+		if len(late) == 0 || ctx.Err() != nil || !time.Now().Before(end) {
+			return late
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+// onTrial reports whether a node takes one of the policies for one with a term.
+func onTrial(terms []agentapi.Term, names []string) bool {
+	return slices.ContainsFunc(terms, func(term agentapi.Term) bool { return slices.Contains(names, term.Policy) })
+}
+
+func merged(old, with map[string]string) map[string]string {
+	out := map[string]string{}
+	for _, m := range []map[string]string{old, with} {
+		for k, v := range m {
+			out[k] = v
+		}
+	}
+	return out
+}
+
+// annotated returns a copy with an annotation, or without it if it is to be empty.
+func annotated(u unstructured.Unstructured, key, value string) *unstructured.Unstructured {
+	out := u.DeepCopy()
+	all := merged(out.GetAnnotations(), map[string]string{key: value})
+	if value == "" {
+		delete(all, key)
+	}
+	out.SetAnnotations(all)
+	return out
+}

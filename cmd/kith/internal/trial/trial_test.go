@@ -1,0 +1,305 @@
+package trial
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/client-go/rest"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// TestPlanTrial: the first node to lapse is how long somebody may keep policies, whatever this machine's clock says.
+func TestPlanTrial(t *testing.T) {
+	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
+	for _, tt := range []struct {
+		ahead                string // of n1, n2, n3
+		confirm              time.Duration
+		until, decide, lapse time.Duration // after now
+		says                 string
+	}{
+		{"0s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, ""},
+		{"0s 0s 30s", 5 * time.Minute, 5 * time.Minute, 240 * time.Second, 270 * time.Second, "lapse on n3 30s before they do on n1"},
+		{"-30s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, "lapse on n3 30s before they do on n1"},
+		{"1h 1h 1h", 20 * time.Second, time.Hour + 20*time.Second, 15 * time.Second, 20 * time.Second, ""},
+		{"0s 0s 4m", 5 * time.Minute, 5 * time.Minute, 30 * time.Second, time.Minute, "the clock of n3 is ahead of that of n1 by 4m0s"},
+	} {
+		ahead := map[string]time.Duration{}
+		for i, text := range strings.Fields(tt.ahead) {
+			ahead[fmt.Sprint("n", i+1)], _ = time.ParseDuration(text)
+		}
+		p, err := planTrial(now, tt.confirm, ahead)
+		says := strings.Join(p.notes, "\n")
+		if err != nil {
+			says = err.Error()
+		}
+		if p.until.Sub(now) != tt.until || p.decide.Sub(now) != tt.decide || p.lapse.Sub(now) != tt.lapse || !strings.Contains(says, tt.says) || tt.says == "" && says != "" {
+			t.Errorf("%s: until %v, decide %v, lapse %v, %q", tt.ahead, p.until.Sub(now), p.decide.Sub(now), p.lapse.Sub(now), says)
+		}
+	}
+}
+
+// TestJudgement: who keeps policies on trial, and when.
+func TestJudgement(t *testing.T) {
+	for _, tt := range []struct {
+		name   string
+		answer string // after a minute
+		signs  int
+		quiet  bool
+		keep   bool
+		after  time.Duration
+	}{
+		{"yes", "y\n", 0, false, true, time.Minute}, {"no", "\n", 0, true, false, time.Minute}, {"yes, though", "yes\n", 2, true, true, time.Minute},
+		{"nobody", "", 0, false, false, 4 * time.Minute}, {"quiet", "", 0, true, true, 4 * time.Minute}, {"not quiet", "", 1, true, false, 4 * time.Minute},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			begin, signs, answers := time.Now(), make(chan string), make(chan bool, 1)
+			go func() {
+				for range tt.signs {
+					signs <- "denied"
+				}
+				time.Sleep(time.Minute)
+				if yes, said := <-readAnswer(strings.NewReader(tt.answer)); said {
+					answers <- yes
+				}
+				close(answers)
+			}()
+			j := judgement{plan: trialPlan{decide: begin.Add(4 * time.Minute)}, signs: signs, answers: answers, quiet: tt.quiet, say: func(string) {}}
+			keep, seen := j.wait(t.Context())
+			if keep != tt.keep || seen != tt.signs || time.Since(begin) != tt.after {
+				t.Errorf("%s: kept %t, %d signs, after %v", tt.name, keep, seen, time.Since(begin))
+			}
+		})
+	}
+}
+
+// objects is an API server that keeps what it is given.
+type objects map[string]*unstructured.Unstructured
+
+func (all objects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Content-Type", "application/json")
+	refuse := func(code int, reason metav1.StatusReason) {
+		w.WriteHeader(code)
+		_ = json.NewEncoder(w).Encode(metav1.Status{TypeMeta: metav1.TypeMeta{APIVersion: "v1", Kind: "Status"}, Status: "Failure", Code: int32(code), Reason: reason, Message: "the server says " + string(reason)})
+	}
+	u := &unstructured.Unstructured{}
+	_ = json.NewDecoder(r.Body).Decode(&u.Object)
+	at := r.URL.Path
+	if r.Method == http.MethodPost {
+		at = path.Join(at, u.GetName())
+	}
+	_, there := all[at]
+	switch {
+	case r.Method == http.MethodPost && there:
+		refuse(http.StatusConflict, metav1.StatusReasonAlreadyExists)
+		return
+	case r.Method != http.MethodPost && !there:
+		refuse(http.StatusNotFound, metav1.StatusReasonNotFound)
+		return
+	case r.Method == http.MethodDelete:
+		delete(all, at)
+	case r.Method == http.MethodGet:
+		u = all[at]
+	case r.URL.Query().Get("dryRun") == "":
+		all[at] = u
+	}
+	_ = json.NewEncoder(w).Encode(u.Object)
+}
+
+// TestTrialOfPolicies: a new policy lapses; of one that exists the new version lapses, and the old one comes back by itself. What is kept is
+// as if it had been applied.
+func TestTrialOfPolicies(t *testing.T) {
+	api := objects{}
+	server := httptest.NewServer(api)
+	defer server.Close()
+	k, err := cluster.New(&rest.Config{Host: server.URL}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	until := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
+	begin := func(manifests ...string) (*trial, string) {
+		var out strings.Builder
+		tr := &trial{Client: k, until: until, out: &out}
+		for _, text := range manifests {
+			name, spec, _ := strings.Cut(text, " ")
+			o, err := newTried(policy.Name{Namespace: "shop", Name: name}, fmt.Appendf(nil, "metadata: {name: %s, labels: {v: x}}\nspec: {podSelector: {matchLabels: {app: %s}}}", name, spec))
+			if err != nil {
+				t.Fatal(err)
+			}
+			tr.objects = append(tr.objects, o)
+		}
+		if err := tr.begin(context.Background()); err != nil {
+			t.Fatal(err)
+		}
+		return tr, out.String()
+	}
+	is := func(when string, want ...string) {
+		t.Helper()
+		for _, text := range want {
+			name, rest, _ := strings.Cut(text, " ")
+			u := api["/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"+name]
+			if u == nil {
+				t.Fatalf("%s: %s is missing", when, name)
+			}
+			app, _, _ := unstructured.NestedString(u.Object, "spec", "podSelector", "matchLabels", "app")
+			a := u.GetAnnotations()
+			if got := strings.TrimSpace(fmt.Sprint(app, " from=", a[policy.FromKey], " until=", a[policy.UntilKey])); got != rest {
+				t.Errorf("%s: %s is %q, want %q", when, name, got, rest)
+			}
+		}
+		if len(api) != len(want) {
+			t.Errorf("%s: %d policies, want %d", when, len(api), len(want))
+		}
+	}
+	at := "2026-03-04T05:06:07Z"
+	begin("api one")
+	is("tried", "api one from= until="+at)
+	tr, _ := begin("api two")
+	is("replaced", "api two from= until="+at)
+	if err := tr.keep(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	is("kept", "api two from= until=")
+	if tr, said := begin("api two"); len(tr.names()) > 0 || said != "shop/api unchanged\n" {
+		t.Errorf("again: %s", said)
+	}
+	begin("api three")
+	tr, said := begin("api four")
+	is("tried beside", "api two from="+at+" until=", "api-trial four from= until="+at)
+	if names := tr.names(); len(names) != 1 || names[0] != "shop/api-trial" || !strings.Contains(said, "shop/api waits") {
+		t.Errorf("%v, %s", names, said)
+	}
+	if err := tr.keep(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	is("kept instead", "api four from= until=")
+	policies := "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
+	api[policies+"api"].SetAnnotations(merged(api[policies+"api"].GetAnnotations(), map[string]string{identity.ModeKey: "audit"}))
+	tr, _ = begin("api four")
+	is("out of audit mode", "api four from="+at+" until=", "api-trial four from= until="+at)
+	if !strings.Contains(api[policies+"api-trial"].GetAnnotations()[lastApplied], at) {
+		t.Error("kubectl apply would leave a lapsed policy lapsed")
+	}
+	if err := tr.keep(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	is("kept, and enforced", "api four from= until=")
+	for _, u := range api {
+		a := u.GetAnnotations()
+		if !strings.Contains(a[lastApplied], `"app":"four"`) || strings.Contains(a[lastApplied], at) || a[identity.ModeKey] != "" {
+			t.Errorf("kubectl apply would take something else for what was applied last, or the policy is in audit mode: %v", a)
+		}
+	}
+	api["/api/v1/namespaces/shop"] = &unstructured.Unstructured{Object: map[string]any{"metadata": map[string]any{"annotations": map[string]any{identity.ModeKey: "audit"}}}}
+	tr, _ = begin("api four")
+	delete(api, "/api/v1/namespaces/shop")
+	if err := tr.keep(context.Background()); err != nil {
+		t.Fatal(err)
+	}
+	is("kept in a namespace in audit mode", "api four from= until=")
+	if mode := api[policies+"api"].GetAnnotations()[identity.ModeKey]; mode != "enforce" {
+		t.Errorf("in a namespace in audit mode, the kept policy says %q", mode)
+	}
+	if strings.Contains(api[policies+"api"].GetAnnotations()[lastApplied], identity.ModeKey) {
+		t.Error("kubectl apply would put the kept policy back into audit mode")
+	}
+}
+
+// TestTrialTakesNothingFromOthers: a trial neither ends nor replaces what somebody else has set, and does not say that it kept what is gone.
+func TestTrialTakesNothingFromOthers(t *testing.T) {
+	const at = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
+	object := func(name, app, key, value string) *unstructured.Unstructured {
+		u := &unstructured.Unstructured{Object: map[string]any{"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": app}}}}}
+		u.SetName(name)
+		return annotated(*u, key, value)
+	}
+	for _, tt := range []struct {
+		name      string
+		there     []*unstructured.Unstructured
+		meanwhile func(objects)
+		begins    string // the error
+		ends      string
+	}{
+		{name: "a time of its own", there: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, begins: "a time of its own"},
+		{name: "another's name", there: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, begins: "shop/api-trial, and there is such a policy"},
+		{name: "deleted", meanwhile: func(api objects) { delete(api, at+"api") }, ends: "the server says NotFound"},
+		{name: "changed", meanwhile: func(api objects) { api[at+"api"] = object("api", "third", "", "") }, ends: "changed it meanwhile"},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			api := objects{}
+			for _, u := range tt.there {
+				api[at+u.GetName()] = u
+			}
+			server := httptest.NewServer(api)
+			defer server.Close()
+			k, err := cluster.New(&rest.Config{Host: server.URL}, 0)
+			if err != nil {
+				t.Fatal(err)
+			}
+			o, err := newTried(policy.Name{Namespace: "shop", Name: "api"}, []byte("metadata: {name: api}\nspec: {podSelector: {matchLabels: {app: new}}}"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			tr := &trial{Client: k, until: time.Unix(1_800_000_000, 0), out: io.Discard, objects: []*tried{o}}
+			if err := tr.begin(t.Context()); !fails(err, tt.begins) {
+				t.Errorf("begins with %v, want %q", err, tt.begins)
+			}
+			if tt.begins != "" {
+				for _, u := range tt.there {
+					if now := api[at+u.GetName()]; now != u {
+						t.Errorf("%s is %v now", u.GetName(), now)
+					}
+				}
+				return
+			}
+			tt.meanwhile(api)
+			if err := tr.keep(t.Context()); !fails(err, tt.ends) {
+				t.Errorf("ends with %v, want %q", err, tt.ends)
+			}
+		})
+	}
+	if _, err := newTried(policy.Name{Name: "api"}, []byte("metadata: {name: api, annotations: {"+policy.FromKey+": x}}")); !fails(err, policy.FromKey) {
+		t.Errorf("a manifest with a time of its own: %v", err)
+	}
+}
+
+// TestDenies: what a trial is blamed for, also where its new version only allows less, and another policy isolates.
+func TestDenies(t *testing.T) {
+	names := []string{"shop/api-trial"}
+	for _, tt := range []struct {
+		name string
+		r    flow.Record
+		want bool
+	}{
+		{"isolated by it", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny", "shop/api-trial"}}}, true},
+		{"by another", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}}, false},
+		{"which the old version would allow", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/api"}}}, true},
+		{"which another in audit mode would allow", flow.Record{Why: &flow.Why{}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/web"}}}, false},
+	} {
+		if got := denies(tt.r, names); got != tt.want {
+			t.Errorf("%s: %t", tt.name, got)
+		}
+	}
+}
+
+// fails says whether an error has a text, or is none if that is empty.
+func fails(err error, text string) bool {
+	if text == "" {
+		return err == nil
+	}
+	return err != nil && strings.Contains(err.Error(), text)
+}

@@ -1,0 +1,154 @@
+// Package uibackend supplies the web UI with data, using the same functions as the commands.
+package uibackend
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/cmd/kith/internal/trace"
+	"github.com/kithnet/kith/cmd/kith/ui"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// Backend implements ui.Cluster and ui.Rehearser.
+type Backend struct {
+	*cluster.Client
+	Name             string
+	DefaultNamespace string         // of what is named without one
+	PodCIDRs         []netip.Prefix // for pods in manifests that have no IP
+}
+
+// Inventory lists pods and policies.
+func (s *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
+	snapshot, err := s.Snapshot(ctx)
+	if err != nil {
+		return ui.Inventory{}, err
+	}
+	world, err := trace.World(snapshot)
+	if err != nil {
+		return ui.Inventory{}, err
+	}
+	return inventory(s.Name, world), nil
+}
+
+func inventory(name string, world why.World) ui.Inventory {
+	out := ui.Inventory{Cluster: name, Pods: []ui.Pod{}, Policies: policiesInWords(world.Cluster)}
+	for _, p := range world.Pods {
+		pod := ui.Pod{
+			Namespace: p.Namespace, Name: p.Name, Workload: flow.Workload(p.Name, p.Labels), Node: p.Node, Trouble: p.Trouble, Ready: p.Ready,
+		}
+		if len(p.Addresses) > 0 {
+			pod.Address = p.Addresses[0].String()
+		}
+		if !p.HostNetwork { // to policies it is its node
+			out.Pods = append(out.Pods, pod)
+		}
+	}
+	return out
+}
+
+// Mesh asks every agent.
+func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
+	nodes, err := s.Status(ctx)
+	if err != nil {
+		return ui.Mesh{}, err
+	}
+	out := ui.Mesh{Nodes: []ui.Node{}, Trouble: status.Problems(nodes, time.Now())}
+	for _, n := range nodes {
+		out.Nodes = append(out.Nodes, ui.Node{Node: n.Node, Error: n.Error, Report: n.Report})
+	}
+	return out, nil
+}
+
+// mostDenied bounds what one node is asked for what a policy has denied.
+const mostDenied = 1000
+
+// Denied is `kith flows --denied --policy NAME --since` midnight.
+func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
+	now := time.Now()
+	q := flow.Query{
+		Since: time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location()), Last: mostDenied,
+		Filter: flow.Filter{Verdict: flow.Denied, Policy: policy},
+	}
+	agents, err := s.Agents(ctx)
+	if err != nil {
+		return ui.Denials{}, err
+	}
+	all, failed := s.AllRecords(ctx, agents, q)
+	out := ui.Denials{Records: []flow.Record{}, Silent: []string{}}
+	for _, r := range all {
+		// A name without a namespace is also asked for in all of them.
+		if r.Why != nil && (r.Policy == policy || slices.Contains(r.IsolatedBy, policy)) {
+			out.Records = append(out.Records, r)
+		}
+	}
+	for i, err := range failed {
+		if err != nil {
+			out.Silent = append(out.Silent, fmt.Sprintf("%s does not answer: %v", agents[i].Node, err))
+		}
+	}
+	return out, nil
+}
+
+const (
+	// beginning is how many records of before the page begins with, from each node.
+	beginning = 500
+	// lookForNodes is how often other nodes than those that are followed are looked for.
+	lookForNodes = time.Minute
+)
+
+// Follow is `kith flows --follow`, of the nodes that there are at any time.
+func (s *Backend) Follow(ctx context.Context, take func(flow.Record), say func(string)) error {
+	q := flow.Query{Follow: true, Last: beginning}
+	by := cluster.Follower{Warn: say, Take: func(r flow.Record) error {
+		q.Last, q.Since = 0, r.Time.Add(1)
+		take(r)
+		return nil
+	}}
+	for before := ""; ctx.Err() == nil; {
+		agents, err := s.Agents(ctx)
+		if err != nil {
+			if text := err.Error(); text != before && ctx.Err() == nil {
+				say(text)
+				before = text
+			}
+			sleep(ctx, cluster.RetryInterval)
+			continue
+		}
+		before = ""
+		round, end := context.WithCancel(ctx)
+		go func() {
+			defer end()
+			s.awaitOthers(round, agents)
+		}()
+		_ = s.Client.Follow(round, agents, q, by) // take never fails
+		end()
+	}
+	return nil
+}
+
+// awaitOthers returns when the cluster has other nodes than these, or ctx ends.
+func (s *Backend) awaitOthers(ctx context.Context, than []cluster.Agent) {
+	for sleep(ctx, lookForNodes) {
+		now, err := s.Agents(ctx)
+		if err == nil && !slices.EqualFunc(now, than, func(a, b cluster.Agent) bool { return a.Node == b.Node }) {
+			return
+		}
+	}
+}
+
+// sleep reports whether the time has gone by before ctx ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

@@ -1,0 +1,94 @@
+package uibackend
+
+import (
+	"context"
+	"strings"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/impact"
+	"github.com/kithnet/kith/cmd/kith/internal/suggest"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/cmd/kith/ui"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/least"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// Rehearse is `kith policy dry-run -f -`.
+func (s *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal, error) {
+	source := manifest.Source{
+		Paths: []string{"-"}, Stdin: strings.NewReader(manifests), StdinName: "policies", Namespace: s.DefaultNamespace, PodCIDRs: s.PodCIDRs,
+	}
+	r, err := impact.DryRun(ctx, s.Client, impact.Proposal{Apply: source}, cluster.FlowSource{})
+	if err != nil {
+		return ui.Rehearsal{}, err
+	}
+	return rehearsalInWords(r), nil
+}
+
+// Suggest is `kith policy suggest NS/WORKLOAD`, for the end that decides. What else there is to say is in comments above the policies.
+func (s *Backend) Suggest(ctx context.Context, workload string, end flow.End) (string, error) {
+	snapshot, err := s.Snapshot(ctx)
+	if err != nil {
+		return "", err
+	}
+	found, err := manifest.Read(manifest.Live(snapshot.Manifests()))
+	if err != nil {
+		return "", err
+	}
+	records, err := suggest.CompleteRecords(ctx, s.Client, cluster.FlowSource{})
+	if err != nil {
+		return "", err
+	}
+	q := least.Question{Cluster: found.Cluster, Records: records, Directions: []policy.Direction{policy.Ingress}, Targets: make([]least.Target, 1)}
+	q.Targets[0].Namespace, q.Targets[0].Workload, _ = strings.Cut(workload, "/")
+	if end == flow.Egress {
+		q.Directions[0] = policy.Egress
+	}
+	result, text, err := suggest.Generate(q, "yaml")
+	if err != nil {
+		return "", err
+	}
+	var out strings.Builder
+	suggest.Explain(&out, "# ", result)
+	return out.String() + string(text), nil
+}
+
+func rehearsalInWords(r impact.Report) ui.Rehearsal {
+	out := ui.Rehearsal{Says: r.Summary(), Parts: []ui.Part{}, Notes: r.Notes}
+	add := func(title string, lines []ui.Line) {
+		if len(lines) > 0 {
+			out.Parts = append(out.Parts, ui.Part{Title: title, Lines: lines})
+		}
+	}
+	add("Would be denied", connectionsInWords(why.Stops, r.Denied))
+	add("Would be allowed", connectionsInWords(why.Passes, r.Allowed))
+	add("Nobody can tell what becomes of these", connectionsInWords(why.Unclear, r.Unsure))
+	var changes []ui.Line
+	for _, c := range r.Changes {
+		line := ui.Line{Verdict: why.Stops, Says: strings.Join(c.Subjects, ", ") + " " + c.Peer() + ": " + c.Ports}
+		if c.Sign() == "+" {
+			line.Verdict = why.Passes
+		}
+		if used := c.Usage(); used != "" {
+			line.Says += " (" + used + ")"
+		}
+		for _, cause := range c.Causes {
+			line.Below = append(line.Below, cause.String())
+		}
+		changes = append(changes, line)
+	}
+	add("All that would change, used or not", changes)
+	for _, text := range r.Missing {
+		out.Notes = append(out.Notes, "Not all connections are known: "+text)
+	}
+	return out
+}
+
+func connectionsInWords(v why.Verdict, all []impact.Connection) (lines []ui.Line) {
+	for _, c := range all {
+		lines = append(lines, ui.Line{Verdict: v, Says: c.String(), Below: c.Details()})
+	}
+	return lines
+}

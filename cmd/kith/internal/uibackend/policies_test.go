@@ -1,0 +1,25 @@
+package uibackend
+
+import (
+	"bytes"
+	"encoding/json"
+	"testing"
+
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/kithtest"
+)
+
+// TestPoliciesInWords: each kind of peer, port and action in a sentence.
+func TestPoliciesInWords(t *testing.T) {
+	found, err := manifest.Read(manifest.Source{Paths: []string{"testdata/policies.yaml"}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var out bytes.Buffer
+	lines := json.NewEncoder(&out)
+	lines.SetIndent("", "  ")
+	if err := lines.Encode(policiesInWords(found.Cluster)); err != nil {
+		t.Fatal(err)
+	}
+	kithtest.Golden(t, "testdata/policies.golden", out.String())
+}

@@ -1,0 +1,56 @@
+package uibackend
+
+import (
+	"context"
+	"fmt"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/cmd/kith/internal/trace"
+	"github.com/kithnet/kith/cmd/kith/ui"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// Why is `kith why --suggest`.
+func (s *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
+	q, err := trace.Parse(from, to, s.DefaultNamespace)
+	if err != nil {
+		return ui.Way{}, err
+	}
+	r, err := trace.Run(ctx, s.Client, q)
+	if err != nil {
+		return ui.Way{}, err
+	}
+	out := wayInWords(r.Result)
+	if r.Verdict != why.Stops {
+		return out, nil
+	}
+	if err := r.Suggest(); err != nil {
+		out.Notes = append(out.Notes, fmt.Sprintf("nothing to suggest: %v", err))
+	}
+	for _, p := range r.Suggested {
+		text, err := yaml.Marshal(p)
+		if err != nil {
+			return ui.Way{}, fmt.Errorf("write policy: %w", err)
+		}
+		out.Suggested += "---\n" + string(text)
+	}
+	return out, nil
+}
+
+func wayInWords(r why.Result) ui.Way {
+	out := ui.Way{From: r.From, To: r.To, Verdict: r.Verdict, Says: trace.Outcome(r), Stations: []ui.Station{}}
+	if r.Others != "" {
+		out.Notes = append(out.Notes, "This is "+r.Others+".")
+	}
+	for _, record := range r.Seen {
+		out.Seen = append(out.Seen, record.String())
+	}
+	for _, s := range r.Stations {
+		out.Stations = append(out.Stations, ui.Station{Kind: s.Kind, Line: ui.Line{Verdict: s.Verdict, Says: trace.Summary(s), Below: trace.Details(s)}})
+		if s.Kernel != nil && s.Kernel.Differs {
+			out.Notes = append(out.Notes, trace.Alarm(s))
+		}
+	}
+	return out
+}
