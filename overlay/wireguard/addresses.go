@@ -11,12 +11,13 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/overlay"
 )
 
 // Interfaces says what addresses this node has.
 type Interfaces struct {
-	watch *watch // nil: the kernel is asked each time
+	watch *linkwatch.Watcher // nil: the kernel is asked each time
 
 	mu    sync.Mutex
 	last  []overlay.Placed
@@ -36,7 +37,7 @@ func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if heard := i.watch.heard.Load(); i.last == nil || heard != i.heard {
+	if heard := i.watch.Revision(); i.last == nil || heard != i.heard {
 		i.heard = heard
 		i.last, err = listAddresses()
 	}

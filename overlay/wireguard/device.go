@@ -34,6 +34,7 @@ import (
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
 
+	"github.com/kithnet/kith/internal/linkwatch"
 	"github.com/kithnet/kith/overlay/claim"
 )
 
@@ -95,7 +96,7 @@ type Options struct {
 type Device struct {
 	kernel
 	lanes [claim.Lanes]*lane
-	watch *watch
+	watch *linkwatch.Watcher
 }
 
 // kernel is what all lanes share.
@@ -138,7 +139,7 @@ func Open(o Options) (*Device, error) {
 		d.links.Close()
 		return nil, fmt.Errorf("open WireGuard control: %w", err)
 	}
-	if d.watch, err = newWatch(d.lanes); err != nil {
+	if d.watch, err = openWatch(); err != nil {
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, nil
@@ -156,17 +157,17 @@ func (d *Device) Kind() Mode { return d.mode }
 
 // Changed receives after somebody, this process included, changed a device, its
 // addresses or routes. It is for one consumer.
-func (d *Device) Changed() <-chan struct{} { return d.watch.changed }
+func (d *Device) Changed() <-chan struct{} { return d.watch.Changed() }
 
 // Run watches the kernel until ctx ends.
-func (d *Device) Run(ctx context.Context) error { return d.watch.run(ctx) }
+func (d *Device) Run(ctx context.Context) error { return d.watch.Run(ctx, d.affectedBy) }
 
 // Close gives back sockets. The devices stay as they are.
 func (d *Device) Close() error {
 	d.links.Close()
 	err := d.client.Close()
 	if d.watch != nil {
-		err = errors.Join(err, d.watch.close())
+		err = errors.Join(err, d.watch.Close())
 	}
 	return err
 }

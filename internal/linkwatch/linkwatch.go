@@ -1,0 +1,89 @@
+// Package linkwatch receives the kernel's rtnetlink notifications about links, addresses, routes, rules and neighbors.
+//
+// Input: multicast groups and a filter. Output: a signal that the caller should read the kernel's state again.
+//
+// Invariants:
+//   - A notification that was lost or cannot be parsed counts as relevant.
+//   - A Watcher belongs to the network namespace it was opened in.
+//
+// Out of scope: reading or changing that state.
+package linkwatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"sync/atomic"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// Watcher is a subscription to rtnetlink multicast groups.
+type Watcher struct {
+	socket   *os.File
+	changed  chan struct{}
+	revision atomic.Uint64
+}
+
+// Open subscribes to groups (unix.RTNLGRP_*, up to 32). The kernel queues notifications until Run reads them.
+func Open(groups ...uint) (*Watcher, error) {
+	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, fmt.Errorf("open rtnetlink socket: %w", err)
+	}
+	var mask uint32
+	for _, group := range groups {
+		mask |= 1 << (group - 1)
+	}
+	if err := unix.Bind(fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: mask}); err != nil {
+		unix.Close(fd)
+		return nil, fmt.Errorf("subscribe to rtnetlink notifications: %w", err)
+	}
+	return &Watcher{socket: os.NewFile(uintptr(fd), "rtnetlink"), changed: make(chan struct{}, 1)}, nil
+}
+
+// Changed receives after one or more relevant notifications. It is for one consumer.
+func (w *Watcher) Changed() <-chan struct{} { return w.changed }
+
+// Revision increases with every notification, relevant or not.
+func (w *Watcher) Revision() uint64 { return w.revision.Load() }
+
+// Close closes the socket, unless Run already has.
+func (w *Watcher) Close() error {
+	if err := w.socket.Close(); !errors.Is(err, os.ErrClosed) {
+		return err
+	}
+	return nil
+}
+
+// Run reads notifications until ctx ends, which closes the socket. A Message is valid only during the call to relevant.
+func (w *Watcher) Run(ctx context.Context, relevant func(Message) bool) error {
+	stop := context.AfterFunc(ctx, func() { w.socket.Close() })
+	defer stop()
+	buf := make([]byte, 1<<16)
+	for {
+		n, err := w.socket.Read(buf)
+		w.revision.Add(1)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case errors.Is(err, unix.ENOBUFS): // notifications were lost
+		case err != nil:
+			return fmt.Errorf("read rtnetlink notifications: %w", err)
+		case !anyRelevant(buf[:n], relevant):
+			continue
+		}
+		select {
+		case w.changed <- struct{}{}:
+		default:
+		}
+	}
+}
+
+func anyRelevant(datagram []byte, relevant func(Message) bool) bool {
+	messages, err := syscall.ParseNetlinkMessage(datagram)
+	return err != nil || slices.ContainsFunc(messages, func(m syscall.NetlinkMessage) bool { return relevant(Message(m)) })
+}

@@ -1,0 +1,68 @@
+package linkwatch
+
+import (
+	"encoding/binary"
+	"syscall"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// AllLinks is the Index of an RTM_NEWNETCONF notification about the sysctls under conf/all.
+const AllLinks = -1
+
+// These are from linux/netconf.h, which package unix does not cover.
+const (
+	sizeofNetconfMsg = 4
+	netconfIfindex   = 1
+)
+
+// Message is one notification. Its methods return zero values for anything that it does not contain.
+type Message syscall.NetlinkMessage
+
+// Attribute returns the value of a top-level attribute, such as unix.IFLA_ADDRESS of a link.
+func (m Message) Attribute(kind uint16) []byte {
+	attributes, err := netlink.NewAttributeDecoder(m.Data[min(m.headerSize(), len(m.Data)):])
+	for err == nil && attributes.Next() {
+		if attributes.Type() == kind {
+			return attributes.Bytes()
+		}
+	}
+	return nil
+}
+
+func (m Message) headerSize() int {
+	switch m.Header.Type {
+	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
+		return unix.SizeofIfInfomsg
+	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
+		return unix.SizeofIfAddrmsg
+	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
+		return unix.SizeofNdMsg
+	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
+		return unix.SizeofRtMsg
+	case unix.RTM_NEWNETCONF:
+		return sizeofNetconfMsg
+	}
+	return len(m.Data)
+}
+
+// Index returns the index of the link that a link, address, neighbor, route or netconf notification refers to.
+func (m Message) Index() int {
+	var value []byte
+	switch m.Header.Type {
+	case unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_NEWADDR, unix.RTM_DELADDR, unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
+		value = m.Data[min(4, len(m.Data)):]
+	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
+		value = m.Attribute(unix.RTA_OIF)
+	case unix.RTM_NEWNETCONF:
+		value = m.Attribute(netconfIfindex)
+	}
+	if len(value) < 4 {
+		return 0
+	}
+	return int(int32(binary.NativeEndian.Uint32(value)))
+}
+
+// LinkName returns the name in a link notification.
+func (m Message) LinkName() string { return unix.ByteSliceToString(m.Attribute(unix.IFLA_IFNAME)) }
