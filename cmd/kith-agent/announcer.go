@@ -9,34 +9,42 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// followEvery is how often it is looked at which hints are over, and tried again to announce where that failed.
-const followEvery = 5 * time.Second
+const (
+	// followEvery is the interval at which expired hints are dropped and a failed Follow is retried.
+	followEvery = 5 * time.Second
+	// startupEvery replaces it until the existing pods are announced.
+	startupEvery = time.Second
+)
 
-// keepAnnouncer tells the announcer who the other nodes are, and once which addresses an agent before this one may not have
-// announced.
+// keepAnnouncer keeps the announcer's list of nodes current. Once after startup it announces the existing pods, because the
+// previous agent may have exited before it could.
 func (a *agent) keepAnnouncer(ctx context.Context) error {
-	failed, pause := "", time.Second // as long as this agent cannot say yet what one before it may not have
 	changed := a.meshChanged.Subscribe()
-	for follow := true; ; {
+	follow, announced, failed := true, false, ""
+	for {
 		state := a.mesh.Get().engine.State()
 		if follow { // it lists all interfaces of the node
 			if err := a.announcer.Follow(state.Mesh.Lanes[0].Addresses, others(state.Mesh)); err == nil {
 				failed = ""
 			} else if err.Error() != failed {
 				failed = err.Error()
-				a.log.Warn("new pods' addresses are not exchanged with other nodes", "error", err)
+				a.log.Warn("failed to exchange the IPs of new pods with other nodes", "error", err)
 			}
 		}
-		if pause < followEvery && state.Up && a.enforcer.Completed() {
-			pause = followEvery
+		if !announced && state.Up && a.enforcer.Completed() {
 			a.enforcer.AnnounceAgain(ctx, a.announcer)
+			announced = true
+		}
+		interval := followEvery
+		if !announced {
+			interval = startupEvery
 		}
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
 			follow = true
-		case <-task.Beat(pause):
+		case <-task.Beat(interval):
 			follow = failed != ""
 			a.input.DropHints(time.Now())
 		}
