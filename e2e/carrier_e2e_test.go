@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -47,19 +48,21 @@ func TestWireGuardKill(t *testing.T) {
 	t.Logf("%d kills on each node, a new process after %s at most, %d packets in clear", carrierKills, longest.Round(time.Millisecond), report.Leaks)
 }
 
-// killCarrier kills the process that carries the devices, waits for the next, and says how long that took.
+// killCarrier kills the active and the standby process, waits until both are replaced, and returns how long that took.
 func killCarrier(t *testing.T, node string) time.Duration {
 	t.Helper()
-	old := carrier(t, node)
-	if old == 0 {
+	old := carriers(t, node)
+	if len(old) == 0 {
 		t.Fatalf("no wireguard-go on %s", node)
 	}
 	began := time.Now()
-	if err := unix.Kill(old, unix.SIGKILL); err != nil {
-		t.Fatal(err)
+	for _, pid := range old {
+		if err := unix.Kill(pid, unix.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
 	}
 	for end := began.Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if now := carrier(t, node); now != 0 && now != old {
+		if len(slices.DeleteFunc(carriers(t, node), func(pid int) bool { return slices.Contains(old, pid) })) >= len(old) {
 			return time.Since(began)
 		}
 	}
@@ -67,19 +70,17 @@ func killCarrier(t *testing.T, node string) time.Duration {
 	return 0
 }
 
-// carrier is the process under the supervisor.
-func carrier(t *testing.T, node string) int {
+// carriers returns the processes under the supervisors.
+func carriers(t *testing.T, node string) []int {
 	t.Helper()
 	pids, err := shared.Processes(node, "kith-wireguard")
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, pid := range pids {
-		if text, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid)); err == nil && strings.Contains(string(text), "\x00-carry\x00") {
-			return pid
-		}
-	}
-	return 0
+	return slices.DeleteFunc(pids, func(pid int) bool {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		return err != nil || !strings.Contains(string(text), "\x00-carry\x00")
+	})
 }
 
 // carrierRestarts is how often the kubelets have started wireguard-go's container again.

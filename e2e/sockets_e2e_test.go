@@ -29,6 +29,7 @@ func TestSocketsListenWhereTheyMust(t *testing.T) {
 			"tcp " + gossip, "udp " + gossip, "tcp 127.0.0.1:7949",
 			"udp 0.0.0.0:51820", "udp 0.0.0.0:51821", "udp [::]:51820", "udp [::]:51821",
 			"unix /run/kith/agent.sock", "unix /var/run/wireguard/kith0.sock", "unix /var/run/wireguard/kith1.sock",
+			"unix /var/run/wireguard/handover/kith0.sock", "unix /var/run/wireguard/handover/kith1.sock",
 		}
 		for _, text := range strings.Fields(kubectl(t.Context(), t, "get", "node", n.Name, "-o", "jsonpath={.spec.podCIDRs[*]}")) {
 			cidr, err := netip.ParsePrefix(text)

@@ -270,6 +270,8 @@ func (n *node) startProcess() {
 		stop(process)
 		for _, name := range n.devices {
 			os.Remove(filepath.Join("/var/run/wireguard", name+".sock"))
+			os.Remove(filepath.Join("/var/run/wireguard/handover", name+".sock"))
+			os.Remove(filepath.Join("/var/run/wireguard/handover", name+".lock"))
 		}
 	})
 }

@@ -9,13 +9,15 @@
 //     packets into it are dropped meanwhile, and the next process takes it over.
 //   - The control socket listens before the device gets its carrier, so who sees the
 //     carrier can configure.
+//   - Of several processes on a node, one serves a device and the others stand by. One that
+//     is terminated hands its keys and peers over, so the tunnel needs no agent meanwhile.
 //   - A device deleted by hand is recreated.
 //   - Why a device is not served is in the file NAME.problem beside its control socket,
 //     for the agent, which has no other way to know.
 //   - What ICMP says of sizes neither cuts nor stops the tunnel's packets.
 //
-// Out of scope: configuration of any kind; keys and peers are forgotten with the
-// process.
+// Out of scope: deciding the configuration. Keys and peers are never written to disk,
+// and are lost in a crash or when there is no standby.
 package userspace
 
 import (
@@ -50,12 +52,20 @@ func Run(ctx context.Context, names []string, log *slog.Logger) {
 
 // keep serves one device until ctx ends.
 func keep(ctx context.Context, name string, log *slog.Logger) {
+	failures := &repeats{seen: make(map[string]*repeat)}
 	for {
-		err := serve(ctx, name, log)
+		held, config, err := acquire(ctx, name, log)
+		if err == nil {
+			config, err = serve(ctx, name, config, log)
+			held.release(config)
+		}
 		if ctx.Err() != nil {
 			return
 		}
-		log.Warn("starting over", "device", name, "error", errors.Join(err, tell(problemPath(name), err)))
+		err = errors.Join(err, tell(problemPath(name), err))
+		if count, now := failures.note(err.Error(), time.Now()); now {
+			log.Warn("failed to serve the device; retrying", "device", name, "error", err, hiddenField, count)
+		}
 		if errors.Is(err, errDeviceGone) {
 			continue
 		}
@@ -77,22 +87,28 @@ func tell(path string, problem error) error {
 	return os.WriteFile(path, []byte(problem.Error()), 0o600)
 }
 
-// serve carries one TUN device for as long as it exists.
-func serve(ctx context.Context, name string, log *slog.Logger) error {
+// serve carries one TUN device for as long as it exists, starting with the inherited configuration. When ctx ends it
+// returns the configuration to hand over.
+func serve(ctx context.Context, name, inherited string, log *slog.Logger) (string, error) {
 	control, err := listen(controlPath(name))
 	if err != nil {
-		return fmt.Errorf("make control socket of %s: %w", name, err)
+		return "", fmt.Errorf("create control socket of %s: %w", name, err)
 	}
 	tun, err := openTUN(name)
 	if err != nil {
-		return errors.Join(fmt.Errorf("open TUN device %s: %w", name, err), control.Close())
+		return "", errors.Join(fmt.Errorf("open TUN device %s: %w", name, err), control.Close())
 	}
 	dev := device.NewDevice(tun, conn.NewDefaultBind(), logger(name, log))
 	defer dev.Close()
-	if err := os.Remove(problemPath(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		log.Warn("cannot take back what was wrong", "error", err)
+	if inherited != "" {
+		if err := restore(dev, inherited); err != nil {
+			log.Warn("failed to apply the configuration of the previous process; waiting for the agent", "device", name, "error", err)
+		}
 	}
-	log.Info("serving", "device", name)
+	if err := os.Remove(problemPath(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		log.Warn("failed to remove the stale problem file", "error", err)
+	}
+	log.Info("serving the device", "device", name, "handover", inherited != "")
 	ctx, cancel := context.WithCancel(ctx)
 	failed := make(chan error, 1)
 	var accepting sync.WaitGroup
@@ -102,10 +118,12 @@ func serve(ctx context.Context, name string, log *slog.Logger) error {
 	defer cancel()
 	select {
 	case <-ctx.Done():
-		return nil
 	case <-dev.Wait():
-		return errDeviceGone
+		return "", errDeviceGone
 	case err := <-failed:
-		return fmt.Errorf("control socket of %s: %w", name, err)
+		if err != nil {
+			return "", fmt.Errorf("control socket of %s: %w", name, err)
+		}
 	}
+	return export(dev)
 }

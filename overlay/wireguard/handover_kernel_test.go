@@ -1,0 +1,100 @@
+//go:build kernel
+
+package wireguard_test
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/wireguard"
+)
+
+// handOver starts a standby on the node, sends the active process a signal, and returns when that has exited.
+func (n *node) handOver(signal syscall.Signal) (signaled time.Time) {
+	tb, active := n.lab.tb, n.process
+	tb.Helper()
+	n.startProcess()
+	for end := time.Now().Add(patience); !n.hasStandby(); time.Sleep(10 * time.Millisecond) {
+		if time.Now().After(end) {
+			tb.Fatal("the standby did not connect")
+		}
+	}
+	signaled = time.Now()
+	if err := active.Process.Signal(signal); err != nil {
+		tb.Fatal(err)
+	}
+	active.Wait()
+	return signaled
+}
+
+// hasStandby reports whether the handover socket of each device has an accepted connection.
+func (n *node) hasStandby() bool {
+	var table []byte
+	n.do(func() { table, _ = os.ReadFile("/proc/thread-self/net/unix") })
+	accepted := 0
+	for line := range strings.Lines(string(table)) {
+		if f := strings.Fields(line); len(f) == 8 && f[5] == "03" && f[6] != "0" && strings.Contains(f[7], "/handover/") {
+			accepted++
+		}
+	}
+	return accepted == len(n.devices)
+}
+
+func handoverLab(tb testing.TB) (a, b *node) {
+	l := newLab(tb, 1500)
+	l.only(wireguard.Userspace)
+	a, b = l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
+	path := overlay.Path{Preshared: [2]overlay.Preshared{{1}, {2}}}
+	a.paths[b.api.Name], b.paths[a.api.Name] = path, path
+	b.echo()
+	l.reconcile()
+	mustReach(tb, a, podAddr(b.api.PodCIDRs[0]))
+	return a, b
+}
+
+// TestStandbyTakesOver checks that the tunnel survives the termination of its process while no agent runs, and that the agent can
+// configure the standby after a crash.
+func TestStandbyTakesOver(t *testing.T) {
+	a, b := handoverLab(t)
+	for range 2 {
+		time.Sleep(100 * time.Millisecond) // WireGuard ignores a handshake that follows another within 20 ms.
+		b.handOver(syscall.SIGTERM)
+		mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
+		b.await()
+		if plan := b.plan(); !plan.Empty() {
+			t.Fatalf("the handover lost configuration:\n%s", plan)
+		}
+	}
+	b.handOver(syscall.SIGKILL)
+	b.reconcile()
+	mustReach(t, a, podAddr(b.api.PodCIDRs[0]))
+}
+
+// BenchmarkHandover measures the time from SIGTERM to the first round trip through the standby.
+func BenchmarkHandover(b *testing.B) {
+	client, server := handoverLab(b)
+	var gaps []time.Duration
+	for b.Loop() {
+		time.Sleep(100 * time.Millisecond)
+		conn, err := client.dial(podAddr(server.api.PodCIDRs[0]))
+		if err != nil {
+			b.Fatal(err)
+		}
+		signaled := server.handOver(syscall.SIGTERM)
+		for !once(conn, 5*time.Millisecond) {
+			if time.Since(signaled) > patience {
+				b.Fatal("the standby does not carry traffic")
+			}
+		}
+		gaps = append(gaps, time.Since(signaled))
+		conn.Close()
+	}
+	slices.Sort(gaps)
+	b.ReportMetric(float64(gaps[len(gaps)/2].Milliseconds()), "median-ms")
+	b.ReportMetric(float64(gaps[len(gaps)-1].Milliseconds()), "max-ms")
+}

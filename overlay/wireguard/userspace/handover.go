@@ -1,0 +1,144 @@
+package userspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+	"golang.zx2c4.com/wireguard/device"
+)
+
+const (
+	// handoverDir is a subdirectory because WireGuard's tools treat every socket in controlDir as a device.
+	handoverDir = controlDir + "/handover"
+	// electionPause covers the moment between another process taking the lock and listening on its socket.
+	electionPause = 20 * time.Millisecond
+	// sendTimeout keeps a stalled standby from delaying the exit of the active process.
+	sendTimeout = 2 * time.Second
+	// endOfConfig is the empty line that ends a UAPI message. A configuration without it was truncated.
+	endOfConfig = "\n\n"
+)
+
+// lease is the exclusive right to serve one device. Standby processes connect to its socket and block. When the lease ends they
+// receive the device's configuration in WireGuard's UAPI text format, or only EOF if the holder crashed. Processes of different
+// Kith versions share this protocol during an upgrade.
+type lease struct {
+	lock      *os.File
+	listener  *net.UnixListener
+	accepting sync.WaitGroup
+	standbys  []net.Conn
+}
+
+// acquire waits until no other process serves the device. It also returns the configuration that the last one handed over, if any.
+func acquire(ctx context.Context, name string, log *slog.Logger) (*lease, string, error) {
+	if err := os.MkdirAll(handoverDir, 0o700); err != nil {
+		return nil, "", err
+	}
+	socket := filepath.Join(handoverDir, name+".sock")
+	lock, err := os.OpenFile(filepath.Join(handoverDir, name+".lock"), os.O_CREATE|os.O_RDWR, 0o600)
+	if err != nil {
+		return nil, "", err
+	}
+	config, err := standBy(ctx, lock, socket, log.With("device", name))
+	l := &lease{lock: lock}
+	if err == nil {
+		l.listener, err = listen(socket)
+	}
+	if err != nil {
+		return nil, "", errors.Join(err, lock.Close())
+	}
+	l.accepting.Go(func() {
+		for c, err := l.listener.Accept(); err == nil; c, err = l.listener.Accept() {
+			l.standbys = append(l.standbys, c)
+		}
+	})
+	return l, config, nil
+}
+
+// standBy returns when it has taken the lock.
+func standBy(ctx context.Context, lock *os.File, socket string, log *slog.Logger) (config string, err error) {
+	for ctx.Err() == nil {
+		if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); !errors.Is(err, unix.EWOULDBLOCK) {
+			return config, err
+		}
+		active, err := net.Dial("unix", socket)
+		if err != nil {
+			time.Sleep(electionPause)
+			continue
+		}
+		log.Info("standing by: another kith-wireguard process serves the device")
+		config = receive(ctx, active)
+	}
+	return "", ctx.Err()
+}
+
+func receive(ctx context.Context, active net.Conn) string {
+	defer active.Close()
+	defer context.AfterFunc(ctx, func() { active.Close() })()
+	text, err := io.ReadAll(active)
+	if err != nil || !strings.HasSuffix(string(text), endOfConfig) {
+		return ""
+	}
+	return string(text)
+}
+
+// release ends the lease and sends config to the standbys. The device must be closed already.
+func (l *lease) release(config string) {
+	l.listener.Close()
+	l.accepting.Wait()
+	l.lock.Close()
+	var sending sync.WaitGroup
+	for _, c := range l.standbys {
+		sending.Go(func() {
+			defer c.Close()
+			// The write fails if the standby has exited since it connected.
+			_ = c.SetWriteDeadline(time.Now().Add(sendTimeout))
+			_, _ = io.WriteString(c, config)
+		})
+	}
+	sending.Wait()
+}
+
+// export returns the configuration of a device, including its private key, without the read-only statistics.
+func export(dev *device.Device) (string, error) {
+	state, err := dev.IpcGet()
+	if err != nil {
+		return "", fmt.Errorf("export configuration: %w", err)
+	}
+	var config strings.Builder
+	for line := range strings.Lines(state) {
+		switch key, _, _ := strings.Cut(line, "="); key {
+		case "last_handshake_time_sec", "last_handshake_time_nsec", "tx_bytes", "rx_bytes":
+		default:
+			config.WriteString(line)
+		}
+	}
+	return config.String() + "\n", nil
+}
+
+// restore applies an exported configuration and starts a handshake with every peer. Sessions are not handed over, and a peer
+// would otherwise keep sending on its old one for at least 15 seconds.
+func restore(dev *device.Device, config string) error {
+	if err := errors.Join(dev.IpcSet(config), dev.Up()); err != nil {
+		return err
+	}
+	for line := range strings.Lines(config) {
+		var key device.NoisePublicKey
+		if text, ok := strings.CutPrefix(line, "public_key="); !ok || key.FromHex(strings.TrimSpace(text)) != nil {
+			continue
+		}
+		if peer := dev.LookupPeer(key); peer != nil {
+			peer.SendKeepalive()
+		}
+	}
+	return nil
+}
