@@ -5,6 +5,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"path/filepath"
 	"runtime"
 
@@ -35,13 +36,14 @@ func add(args *skel.CmdArgs) error {
 		return err
 	}
 	ctx := context.Background()
-	result, err := agent(conf).Add(ctx, call(cni.CommandAdd, args))
+	result, err := attach(ctx, agent(conf), call(cni.CommandAdd, args))
 	if err != nil {
 		return err
 	}
 	result, err = addDelegates(ctx, conf, result)
 	if err != nil {
-		return undo(err, agent(conf).Del(ctx, call(cni.CommandDel, args)))
+		c := call(cni.CommandDel, args)
+		return undo(err, errors.Join(agent(conf).Del(ctx, c), unmountNetns(c)))
 	}
 	return types.PrintResult(result, conf.CNIVersion)
 }
@@ -57,6 +59,9 @@ func del(args *skel.CmdArgs) error {
 	if err := agent(conf).Del(ctx, call(cni.CommandDel, args)); err != nil {
 		return err
 	}
+	if err := unmountNetns(call(cni.CommandDel, args)); err != nil {
+		return err
+	}
 	if conf.PrevResult == nil {
 		// ADD never ended well, and said why: what could not be done then has not to be undone now.
 		return nil
@@ -70,7 +75,11 @@ func check(args *skel.CmdArgs) error {
 		return err
 	}
 	ctx := context.Background()
-	if err := agent(conf).Check(ctx, call(cni.CommandCheck, args)); err != nil {
+	c := call(cni.CommandCheck, args)
+	if isMounted(c) {
+		c.Netns = mountPoint(c)
+	}
+	if err := agent(conf).Check(ctx, c); err != nil {
 		return err
 	}
 	return checkDelegates(ctx, conf, conf.PrevResult)
@@ -84,10 +93,15 @@ func gc(args *skel.CmdArgs) error {
 	return agent(conf).GC(context.Background(), call(cni.CommandGC, args))
 }
 
+// status depends on the agent only until the node has served. containerd 2 turns a failure into a NotReady Node, which evicts pods
+// whose network works without the agent.
 func status(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {
 		return err
+	}
+	if servedSinceBoot() {
+		return nil
 	}
 	return agent(conf).Status(context.Background(), call(cni.CommandStatus, args))
 }

@@ -77,7 +77,12 @@ func newNode(t *testing.T, version string) *node {
 
 func (n *node) start(t *testing.T) {
 	t.Helper()
-	n.agent = exec.Command("/proc/self/exe")
+	n.startCommand(t, exec.Command("/proc/self/exe"))
+}
+
+func (n *node) startCommand(t *testing.T, agent *exec.Cmd) {
+	t.Helper()
+	n.agent = agent
 	n.agent.Env = append(os.Environ(), agentEnv+"="+n.dir)
 	n.agent.Stderr = os.Stderr
 	n.agent.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

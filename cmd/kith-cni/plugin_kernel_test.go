@@ -133,8 +133,8 @@ func TestDelWhileTheAgentIsAway(t *testing.T) {
 	if _, err := n.runtime.AddNetworkList(t.Context(), n.list, runtimeConf("bbb", kithtest.Sandbox(t))); codeOf(t, err) != types.ErrTryAgainLater {
 		t.Errorf("ADD: %v", err)
 	}
-	if got := codeOf(t, n.runtime.GetStatusNetworkList(t.Context(), n.list)); got != types.ErrPluginNotAvailable {
-		t.Errorf("STATUS: code %d", got)
+	if got := codeOf(t, n.runtime.GetStatusNetworkList(t.Context(), n.list)); got != 0 {
+		t.Errorf("STATUS of a node that has served: code %d", got)
 	}
 	n.start(t)
 	if left := n.left(t); left != "" {

@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/containernetworking/cni/pkg/types"
+	types100 "github.com/containernetworking/cni/pkg/types/100"
+	"github.com/containernetworking/plugins/pkg/ns"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/client"
+)
+
+// netnsDir is the only directory of network namespaces that the agent's container shares with the node. The plugin passes any other
+// namespace as a bind mount there. Unlike a file descriptor, a mount survives an agent restart and works with older agents.
+const netnsDir = "/run/netns"
+
+// attach requests the attachment under a namespace path that the agent can open.
+func attach(ctx context.Context, agent client.Agent, c cni.Call) (*types100.Result, error) {
+	// cri-dockerd passes /proc/PID/ns/net. In the agent's PID namespace that may be another process, so it is never sent.
+	if !strings.HasPrefix(c.Netns, "/proc/") {
+		result, err := agent.Add(ctx, c)
+		if err == nil || cni.ToError(err).Code != types.ErrInvalidNetNS || ns.IsNSorErr(c.Netns) != nil {
+			return result, err
+		}
+	}
+	if isMounted(c) {
+		return nil, types.NewError(types.ErrInvalidEnvironmentVariables, "CNI_CONTAINERID, CNI_IFNAME: already attached", mountPoint(c))
+	}
+	if err := mountNetns(c); err != nil {
+		return nil, undo(types.NewError(types.ErrInvalidNetNS, "CNI_NETNS: cannot pass it to the agent", err.Error()), unmountNetns(c))
+	}
+	c.Netns = mountPoint(c)
+	result, err := agent.Add(ctx, c)
+	if err != nil {
+		return nil, undo(err, unmountNetns(c))
+	}
+	return result, nil
+}
+
+func mountPoint(c cni.Call) string {
+	return filepath.Join(netnsDir, cni.Key{ContainerID: c.ContainerID, IfName: c.IfName}.HostInterface())
+}
+
+func isMounted(c cni.Call) bool { return ns.IsNSorErr(mountPoint(c)) == nil }
+
+func mountNetns(c cni.Call) error {
+	if err := ns.IsNSorErr(c.Netns); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(netnsDir, 0o755); err != nil {
+		return err
+	}
+	if err := os.WriteFile(mountPoint(c), nil, 0o600); err != nil {
+		return err
+	}
+	if err := unix.Mount(c.Netns, mountPoint(c), "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("bind-mount %s at %s: %w", c.Netns, mountPoint(c), err)
+	}
+	return nil
+}
+
+// unmountNetns succeeds if there is no mount.
+func unmountNetns(c cni.Call) error {
+	if _, err := os.Lstat(mountPoint(c)); err != nil {
+		return nil
+	}
+	if err := unix.Unmount(mountPoint(c), unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("unmount %s: %w", mountPoint(c), err)
+	}
+	// A later `ip netns add` mounts over the directory and can leave the file busy. That must not block the pod's deletion.
+	if err := os.Remove(mountPoint(c)); err != nil && !errors.Is(err, unix.EBUSY) {
+		return err
+	}
+	return nil
+}

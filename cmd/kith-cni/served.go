@@ -1,0 +1,46 @@
+package main
+
+import (
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// Every release creates these kernel objects under the same names.
+const (
+	meshDevice  = "kith0"
+	policyTable = "kith"
+)
+
+// servedSinceBoot reports whether an agent has made this node usable since it booted: a pod is attached, or both the mesh and the
+// policy table are configured. Unlike a marker file, kernel state cannot outlive a reboot, and agents of older releases leave it too.
+func servedSinceBoot() bool {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return false
+	}
+	if slices.ContainsFunc(interfaces, func(i net.Interface) bool { return strings.HasPrefix(i.Name, cni.HostPrefix) }) {
+		return true
+	}
+	return slices.ContainsFunc(interfaces, hasMeshAddress) && hasPolicyTable()
+}
+
+func hasMeshAddress(i net.Interface) bool {
+	if i.Name != meshDevice {
+		return false
+	}
+	addresses, err := i.Addrs()
+	return err == nil && slices.ContainsFunc(addresses, func(a net.Addr) bool {
+		prefix, ok := a.(*net.IPNet)
+		return ok && prefix.IP.IsGlobalUnicast()
+	})
+}
+
+func hasPolicyTable() bool {
+	_, err := new(nftables.Conn).ListTableOfFamily(policyTable, nftables.TableFamilyINet)
+	return err == nil
+}
