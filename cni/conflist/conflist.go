@@ -142,6 +142,9 @@ func InstallAll(dir string) error {
 // the runtime looks for.
 func replace(path string, data []byte, mode os.FileMode) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".new-*")
+	if errors.Is(err, os.ErrPermission) {
+		return fmt.Errorf("%w: if root does not own the directory, the container needs the capability DAC_OVERRIDE", err)
+	}
 	if err != nil {
 		return err
 	}

@@ -23,7 +23,7 @@ func checksum(data []byte) uint32 {
 }
 
 func encode(e entry) ([]byte, error) {
-	body, err := json.Marshal(e)
+	body, err := json.Marshal(e.stored())
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", e.Op, err)
 	}
@@ -38,11 +38,11 @@ func decode(line []byte) (entry, error) {
 	if err != nil || uint32(sum) != checksum(line[9:]) {
 		return entry{}, errChecksum
 	}
-	var e entry
+	var e entryV1
 	if err := json.Unmarshal(line[9:], &e); err != nil {
 		return entry{}, fmt.Errorf("decode: %w", err)
 	}
-	return e, nil
+	return e.entry(), nil
 }
 
 // parse returns what a journal says.

@@ -19,12 +19,12 @@ const (
 
 // entry is one line of the journal.
 type entry struct {
-	Op         string          `json:"op"`
-	Version    int             `json:"version,omitempty"`
-	Attachment *cni.Attachment `json:"attachment,omitempty"`
-	Key        *cni.Key        `json:"key,omitempty"`
+	Op         string
+	Version    int
+	Attachment *cni.Attachment
+	Key        *cni.Key
 	// Addresses are free ones, the longest free first.
-	Addresses []netip.Addr `json:"addresses,omitempty"`
+	Addresses []netip.Addr
 }
 
 // state is what the journal says: every entry is checked, then applied.

@@ -29,6 +29,12 @@ const (
 	suffix   = ".json"
 )
 
+// recordV1 is the content of a file. The plugin that writes it and the agent that reads it may be of different releases.
+type recordV1 struct {
+	ContainerID string `json:"containerID"`
+	IfName      string `json:"ifname"`
+}
+
 // Folder is a folder of pending DELs. It need not exist yet.
 type Folder string
 
@@ -47,7 +53,7 @@ func (f Folder) Put(k cni.Key) error {
 	if len(names) >= maxFiles {
 		return fmt.Errorf("record pending DEL of %s: %d are waiting already", k, len(names))
 	}
-	data, err := json.Marshal(k)
+	data, err := json.Marshal(recordV1(k))
 	if err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
@@ -119,10 +125,11 @@ func (f Folder) read(name string) (cni.Key, error) {
 	if err != nil {
 		return cni.Key{}, err
 	}
-	var k cni.Key
-	if err := json.Unmarshal(data, &k); err != nil {
+	var stored recordV1
+	if err := json.Unmarshal(data, &stored); err != nil {
 		return cni.Key{}, err
 	}
+	k := cni.Key(stored)
 	if err := k.Validate(); err != nil {
 		return cni.Key{}, err
 	}
@@ -152,6 +159,6 @@ func (f Folder) names() ([]string, error) {
 func (f Folder) path(k cni.Key) string { return filepath.Join(string(f), fileName(k)) }
 
 func fileName(k cni.Key) string {
-	sum := sha256.Sum256([]byte(k.String()))
+	sum := sha256.Sum256([]byte(k.ContainerID + "/" + k.IfName))
 	return hex.EncodeToString(sum[:]) + suffix
 }

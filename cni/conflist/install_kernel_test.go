@@ -1,0 +1,51 @@
+//go:build kernel
+
+package conflist
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// withCapabilities calls do as root with only the capabilities in the mask, as in a container.
+func withCapabilities(mask uint32, do func() error) error {
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread() // never unlocked: the thread exits with the goroutine
+		data := [2]unix.CapUserData{{Effective: mask, Permitted: mask}}
+		err := unix.Capset(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &data[0])
+		if err == nil {
+			err = do()
+		}
+		done <- err
+	}()
+	return <-done
+}
+
+// Kubespray gives the CNI directories and their files to the user kube.
+func TestDirectoryOfAnotherUser(t *testing.T) {
+	dir, binary := t.TempDir(), filepath.Join(t.TempDir(), "plugin")
+	installed := filepath.Join(dir, "kith-cni")
+	if err := errors.Join(os.WriteFile(binary, []byte("new"), 0o755), os.WriteFile(installed, []byte("old"), 0o755),
+		os.Chown(installed, 999, 0), os.Chown(dir, 999, 0), os.Chmod(dir, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	install := func() error { return errors.Join(Install(binary, dir, "kith-cni"), Write(dir, cni.DefaultSocket)) }
+	if err := withCapabilities(0, install); err == nil || !strings.Contains(err.Error(), "DAC_OVERRIDE") {
+		t.Errorf("without capabilities: %v", err)
+	}
+	if err := withCapabilities(1<<unix.CAP_DAC_OVERRIDE, install); err != nil {
+		t.Errorf("with DAC_OVERRIDE: %v", err)
+	}
+	if got, err := os.ReadFile(installed); string(got) != "new" {
+		t.Errorf("installed %q: %v", got, err)
+	}
+}

@@ -1,0 +1,64 @@
+package ipam
+
+import (
+	"net/netip"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// The types in this file are version 1 of the journal. They are separate from those of package cni so that a change there cannot
+// change the file. A new field must be optional in both directions, because older agents drop it when they compact the journal.
+
+type entryV1 struct {
+	Op         string        `json:"op"`
+	Version    int           `json:"version,omitempty"`
+	Attachment *attachmentV1 `json:"attachment,omitempty"`
+	Key        *keyV1        `json:"key,omitempty"`
+	Addresses  []netip.Addr  `json:"addresses,omitempty"`
+}
+
+type keyV1 struct {
+	ContainerID string `json:"containerID"`
+	IfName      string `json:"ifname"`
+}
+
+type podV1 struct {
+	Namespace string `json:"namespace"`
+	Name      string `json:"name"`
+	UID       string `json:"uid,omitempty"`
+}
+
+type attachmentV1 struct {
+	keyV1
+	Network       string       `json:"network"`
+	Netns         string       `json:"netns"`
+	Pod           podV1        `json:"pod"`
+	HostInterface string       `json:"hostInterface"`
+	HostMAC       cni.MAC      `json:"hostMAC"`
+	PodMAC        cni.MAC      `json:"podMAC"`
+	MTU           int          `json:"mtu"`
+	Addresses     []netip.Addr `json:"addresses"`
+	Complete      bool         `json:"complete,omitempty"`
+}
+
+func (e entry) stored() entryV1 {
+	s := entryV1{Op: e.Op, Version: e.Version, Key: (*keyV1)(e.Key), Addresses: e.Addresses}
+	if a := e.Attachment; a != nil {
+		s.Attachment = &attachmentV1{
+			keyV1: keyV1(a.Key), Network: a.Network, Netns: a.Netns, Pod: podV1(a.Pod), HostInterface: a.HostInterface,
+			HostMAC: a.HostMAC, PodMAC: a.PodMAC, MTU: a.MTU, Addresses: a.Addresses, Complete: a.Complete,
+		}
+	}
+	return s
+}
+
+func (s entryV1) entry() entry {
+	e := entry{Op: s.Op, Version: s.Version, Key: (*cni.Key)(s.Key), Addresses: s.Addresses}
+	if a := s.Attachment; a != nil {
+		e.Attachment = &cni.Attachment{
+			Key: cni.Key(a.keyV1), Network: a.Network, Netns: a.Netns, Pod: cni.Pod(a.Pod), HostInterface: a.HostInterface,
+			HostMAC: a.HostMAC, PodMAC: a.PodMAC, MTU: a.MTU, Addresses: a.Addresses, Complete: a.Complete,
+		}
+	}
+	return e
+}

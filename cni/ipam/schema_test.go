@@ -1,0 +1,70 @@
+package ipam
+
+import (
+	"errors"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"testing"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// writeHistory produces every kind of journal entry. Each directory of testdata/released has the journal that these calls wrote
+// at that commit. Never regenerate those files.
+func writeHistory(t *testing.T, dir string) {
+	t.Helper()
+	key := func(id string) cni.Key { return cni.Key{ContainerID: id, IfName: "eth0"} }
+	for _, ids := range [][]string{{"a", "b", "c"}, {"d", "e", "f"}} {
+		s, err := Open(dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = s.SetCIDRs([]netip.Prefix{netip.MustParsePrefix("10.1.0.0/24"), netip.MustParsePrefix("fd00::/64")})
+		for _, id := range ids {
+			_, failed := s.Allocate(cni.NewAttachment(cni.Request{
+				Key: key(id), Netns: "/run/netns/" + id, Pod: cni.Pod{Namespace: "shop", Name: id, UID: "uid-" + id}, Config: cni.NetConf{Name: "kith"},
+			}, 1420))
+			err = errors.Join(err, failed)
+		}
+		if err := errors.Join(err, s.Commit(key(ids[0])), s.Release(key(ids[1])), s.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+func TestReleasedJournals(t *testing.T) {
+	dir := t.TempDir()
+	writeHistory(t, dir)
+	written, err := os.ReadFile(filepath.Join(dir, fileName))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for release, network := range map[string]string{"4c741f4": "", "81b3b15": "kith", "75ce8d8": "kith"} {
+		data, err := os.ReadFile(filepath.Join("testdata/released", release, fileName))
+		if err != nil {
+			t.Fatal(err)
+		}
+		st, err := parse(data)
+		if err != nil {
+			t.Fatalf("%s: %v", release, err)
+		}
+		addresses := func(last string) []netip.Addr {
+			return []netip.Addr{netip.MustParseAddr("10.1.0." + last), netip.MustParseAddr("fd00::" + last)}
+		}
+		want := map[cni.Key]cni.Attachment{}
+		for id, last := range map[string]string{"a": "2", "c": "4", "d": "5", "f": "7"} {
+			a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: id, IfName: "eth0"}, Netns: "/run/netns/" + id}, 1420)
+			a.Pod = cni.Pod{Namespace: "shop", Name: id, UID: "uid-" + id}
+			a.Network, a.Addresses, a.Complete = network, addresses(last), id == "a" || id == "d"
+			want[a.Key] = a
+		}
+		if !reflect.DeepEqual(st.records, want) || !reflect.DeepEqual(st.freed.order, append(addresses("3"), addresses("6")...)) {
+			t.Errorf("%s: read %+v and free addresses %v, want %+v", release, st.records, st.freed.order, want)
+		}
+		if release == "75ce8d8" && string(written) != string(data) {
+			t.Errorf("a rollback to %s needs\n%s\nbut this build writes\n%s", release, data, written)
+		}
+	}
+}

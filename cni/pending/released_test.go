@@ -1,0 +1,26 @@
+package pending
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// Commits 4c741f4, 81b3b15 and 75ce8d8 all wrote the file in testdata/v1. Never regenerate it.
+func TestReleasedFormat(t *testing.T) {
+	key, released, current := cni.Key{ContainerID: "abc", IfName: "eth0"}, Folder("testdata/v1"), Folder(t.TempDir())
+	if got, err := released.List(); err != nil || !slices.Equal(got, []cni.Key{key}) {
+		t.Errorf("read %v: %v", got, err)
+	}
+	if err := current.Put(key); err != nil {
+		t.Fatal(err)
+	}
+	want, errWant := os.ReadFile(released.path(key))
+	got, errGot := os.ReadFile(current.path(key))
+	if err := errors.Join(errWant, errGot); err != nil || string(got) != string(want) {
+		t.Errorf("wrote %s, but released agents expect %s: %v", got, want, err)
+	}
+}
