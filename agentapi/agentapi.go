@@ -97,6 +97,9 @@ type Gossip struct {
 	Undecryptable uint64 `json:"undecryptable"`
 	// Dropped is what was dropped before anybody read it.
 	Dropped []Dropped `json:"dropped,omitempty"`
+	// Strangers and Unheard repeat Undecryptable and Dropped under the names of the first release.
+	Strangers uint64    `json:"strangers"`
+	Unheard   []Dropped `json:"unheard,omitempty"`
 }
 
 // Dropped are packets, streams and messages from one node's address; Node is empty for what is not of one node.

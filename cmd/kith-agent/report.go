@@ -122,6 +122,7 @@ func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
 	r.Device.MTU = state.Mesh.Lanes[0].MTU
 	r.Gossip.Undecryptable = m.gossip.Undecryptable()
 	r.Gossip.Dropped = dropped(a.known.List(), m.gossip.Dropped())
+	r.Gossip.Strangers, r.Gossip.Unheard = r.Gossip.Undecryptable, r.Gossip.Dropped
 	for _, u := range r.Gossip.Dropped {
 		if u.Node != "" {
 			r.Problems = append(r.Problems, fmt.Sprintf("%d packets or streams of %s dropped unread: %s", u.Count, u.Node, u.Cause))
