@@ -1,0 +1,61 @@
+package main
+
+import (
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+// tree writes a small product in which every public name contains word.
+func tree(t *testing.T, word string) string {
+	t.Helper()
+	files := fstest.MapFS{}
+	for name, text := range map[string]string{
+		"go.mod":                              "module example.com/m\ngo 1.26\n",
+		"api/api.go":                          "package api\nfunc F@() {}\ntype T struct{ A int `json:\"@\"` }\nvar _, _ = \"kith.network/@\", \"/v1/@\"",
+		"internal/free/free.go":               "package free\nfunc F@() {}",
+		"metrics/metrics.go":                  "package metrics\nvar _ = \"kith_@\"",
+		"config/config.go":                    "package config\nvar _ = \"policy.@\"",
+		"deploy/helm/kith/values.schema.json": `{"properties": {"image": {"properties": {"@": {}}}}}`,
+	} {
+		files[name] = &fstest.MapFile{Data: []byte(strings.ReplaceAll(text, "@", word))}
+	}
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, files); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestRenamesAreReported(t *testing.T) {
+	for word, want := range map[string][]string{
+		"old": nil,
+		"new": {"./api.Fold: removed", "JSON field old of example.com/m/api.T: removed", "annotation kith.network/old: removed",
+			"configuration key policy.old: removed", "metric kith_old: removed", "route /v1/old: removed", "Helm value image.old: removed"},
+	} {
+		release, checkout := tree(t, "old"), tree(t, word)
+		got, err := goChanges(release, checkout)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, list := range []lister{sourceNames, helmValues} {
+			gone, err := removed(list, release, checkout)
+			if err != nil {
+				t.Fatal(err)
+			}
+			got = append(got, gone...)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("old to %s: got %q, want %q", word, got, want)
+		}
+	}
+}
+
+func TestFlagsOfHelp(t *testing.T) {
+	got := flags("Use --prose.\nFlags:\n  -o, --output string   Format\n      --local   Here\n  -config file\n")
+	if want := []string{"-o", "--output", "--local", "-config"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

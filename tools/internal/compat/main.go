@@ -1,0 +1,94 @@
+// Command compat compares the checkout's public interface with that of a release, and fails if something was removed or
+// changed incompatibly: exported Go names, commands, flags, JSON fields, agent routes, configuration keys, Helm values,
+// annotations and metrics.
+//
+//	go run ./internal/compat [REVISION]
+//
+// It needs the release in the git history. Behavior and stored data are covered by the upgrade and fixture tests.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const latestRelease = "75ce8d8"
+
+func main() {
+	revision := latestRelease
+	if len(os.Args) > 1 {
+		revision = os.Args[1]
+	}
+	if err := run("..", revision); err != nil {
+		fmt.Fprintln(os.Stderr, "compat:", err)
+		os.Exit(1)
+	}
+}
+
+func run(root, revision string) error {
+	release, err := os.MkdirTemp("", "kith-release-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(release)
+	archive := filepath.Join(release, "source.tar")
+	if _, err := output(root, "git", "archive", "-o", archive, revision); err != nil {
+		return fmt.Errorf("read release %s (in a shallow clone, run git fetch --unshallow): %w", revision, err)
+	}
+	if _, err := output(release, "tar", "-xf", archive); err != nil {
+		return err
+	}
+	breaks, err := goChanges(release, root)
+	errs := []error{err}
+	for _, list := range []lister{sourceNames, helmValues, commandLines} {
+		gone, err := removed(list, release, root)
+		breaks, errs = append(breaks, gone...), append(errs, err)
+	}
+	if len(breaks) > 0 {
+		errs = append(errs, fmt.Errorf("%d incompatible changes since %s; keep the old name beside the new one:\n%s",
+			len(breaks), revision, strings.Join(breaks, "\n")))
+	}
+	return errors.Join(errs...)
+}
+
+// lister returns public names of the source tree in dir, each prefixed with its kind.
+type lister func(dir string) ([]string, error)
+
+func removed(list lister, release, checkout string) ([]string, error) {
+	before, err := list(release)
+	if err != nil {
+		return nil, err
+	}
+	if len(before) == 0 {
+		return nil, errors.New("found no names to compare in the release")
+	}
+	after, err := list(checkout)
+	if err != nil {
+		return nil, err
+	}
+	slices.Sort(before)
+	before = slices.Compact(before)
+	var gone []string
+	for _, name := range before {
+		if !slices.Contains(after, name) {
+			gone = append(gone, name+": removed")
+		}
+	}
+	fmt.Printf("compared %d names, from %q to %q\n", len(before), before[0], before[len(before)-1])
+	return gone, nil
+}
+
+func output(dir, program string, args ...string) (string, error) {
+	cmd := exec.Command(program, args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		return string(out), fmt.Errorf("%s %s: %w\n%s", program, strings.Join(args, " "), err, out)
+	}
+	return string(out), nil
+}

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"encoding/json"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// literalKinds recognize public names among the string literals of the files below a directory.
+var literalKinds = []struct {
+	kind, below string
+	pattern     *regexp.Regexp
+}{
+	{"metric", "metrics/", regexp.MustCompile(`^kith_\w+$`)},
+	{"configuration key", "config/", regexp.MustCompile(`^[a-z]+\.[a-zA-Z]+$`)},
+	{"annotation", "", regexp.MustCompile(`^[a-z.]*kith\.network/[\w-]+$`)},
+	{"route", "", regexp.MustCompile(`^((GET|POST) /|/v1/)[\w/]+$`)},
+}
+
+// sourceNames lists the names that apidiff cannot see. The CLI's JSON fields are compared by name only, because their
+// types are private and may move; the CLI's golden files pin the structure.
+func sourceNames(dir string) ([]string, error) {
+	var names []string
+	err := fs.WalkDir(os.DirFS(dir), ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && slices.Contains([]string{".git", "build", "e2e", "tools", "testdata"}, entry.Name()):
+			return fs.SkipDir
+		case !strings.HasSuffix(name, ".go") || strings.HasSuffix(name, "_test.go"):
+			return nil
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), filepath.Join(dir, name), nil, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		for node := range ast.Preorder(file) {
+			if literal, ok := node.(*ast.BasicLit); ok && literal.Kind == token.STRING {
+				text, _ := strconv.Unquote(literal.Value)
+				names = append(names, literalNames(name, text)...)
+			}
+		}
+		return nil
+	})
+	return names, err
+}
+
+func literalNames(file, text string) []string {
+	var names []string
+	if field := jsonName(text); field != "" && strings.HasPrefix(file, "cmd/kith/") {
+		names = append(names, "JSON field "+field+" of the CLI")
+	}
+	for _, k := range literalKinds {
+		if strings.HasPrefix(file, k.below) && k.pattern.MatchString(text) {
+			names = append(names, k.kind+" "+text)
+		}
+	}
+	return names
+}
+
+// schema is the part of a JSON schema that names values.
+type schema struct{ Properties map[string]schema }
+
+func (s schema) paths(prefix string) []string {
+	var all []string
+	for name, child := range s.Properties {
+		all = append(append(all, prefix+name), child.paths(prefix+name+".")...)
+	}
+	return all
+}
+
+// helmValues lists the chart's values. Those below config are the agent's configuration keys.
+func helmValues(dir string) ([]string, error) {
+	content, err := os.ReadFile(filepath.Join(dir, "deploy", "helm", "kith", "values.schema.json"))
+	if err != nil {
+		return nil, err
+	}
+	var s schema
+	if err := json.Unmarshal(content, &s); err != nil {
+		return nil, err
+	}
+	return s.paths("Helm value "), nil
+}
