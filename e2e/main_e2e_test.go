@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -113,7 +114,11 @@ func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	spec := cluster.Spec{Name: cmp.Or(os.Getenv("KITH_E2E_NAME"), "e2e"), Nodes: 3, CNI: cluster.Kith, Stack: cluster.Stack(os.Getenv("KITH_E2E_STACK")),
+	nodes, err := strconv.Atoi(cmp.Or(os.Getenv("KITH_E2E_NODES"), "3"))
+	if err != nil {
+		return nil, fmt.Errorf("KITH_E2E_NODES: %w", err)
+	}
+	spec := cluster.Spec{Name: cmp.Or(os.Getenv("KITH_E2E_NAME"), "e2e"), Nodes: nodes, CNI: cluster.Kith, Stack: cluster.Stack(os.Getenv("KITH_E2E_STACK")),
 		Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY")), Owner: cluster.Self()}
 	if spec.Stack == "" {
 		spec.Stack = cluster.IPv4
@@ -123,6 +128,14 @@ func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {
 		return c, err
 	}
 	return c, c.Install(ctx, archive, filepath.Join(filepath.Dir(shared.builder.Module), "deploy", "kith.yaml"))
+}
+
+// soak returns long if KITH_SOAK is set, as in make test-full, and short otherwise.
+func soak[T any](short, long T) T {
+	if os.Getenv("KITH_SOAK") != "" {
+		return long
+	}
+	return short
 }
 
 // waitNamespacesEnd waits for namespaces that something deleted and did not wait for: the pods in them change the rules of
@@ -169,6 +182,8 @@ func dumpLogs() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+	saved := filepath.Join(filepath.Dir(shared.builder.Module), "build", "logs", shared.Name+"-nodes")
+	fmt.Fprintf(os.Stderr, "--- the nodes' logs are in %s (%v)\n", saved, shared.SaveLogs(ctx, saved))
 	for _, args := range [][]string{
 		{"get", "nodes,pods", "-A", "-o", "wide"},
 		{"-n", "kith-system", "describe", "pods"},

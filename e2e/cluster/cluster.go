@@ -37,6 +37,7 @@ const (
 	None CNI = "none" // nobody: the reference plugins lie in /opt/cni/bin, unused
 
 	IPv4     Stack = "ipv4"
+	IPv6     Stack = "ipv6"
 	Dual     Stack = "dual"      // nodes, pods and services have both families, IPv4 first
 	DualIPv6 Stack = "dual-ipv6" // the same, but a node's first address is the IPv6 one
 
@@ -158,8 +159,8 @@ func (s Spec) check() error {
 	if s.CNI != Kith && s.CNI != None {
 		return fmt.Errorf("CNI %q: want %s or %s", s.CNI, Kith, None)
 	}
-	if s.Stack != IPv4 && s.Stack != Dual && s.Stack != DualIPv6 {
-		return fmt.Errorf("stack %q: want %s, %s or %s", s.Stack, IPv4, Dual, DualIPv6)
+	if s.Stack != IPv4 && s.Stack != IPv6 && s.Stack != Dual && s.Stack != DualIPv6 {
+		return fmt.Errorf("stack %q: want %s, %s, %s or %s", s.Stack, IPv4, IPv6, Dual, DualIPv6)
 	}
 	return s.Proxy.check()
 }
@@ -207,8 +208,11 @@ func (c *Cluster) serviceCIDRs() []netip.Prefix {
 }
 
 func (c *Cluster) families(v4, v6 netip.Prefix) []netip.Prefix {
-	if c.Stack == IPv4 {
+	switch c.Stack {
+	case IPv4:
 		return []netip.Prefix{v4}
+	case IPv6:
+		return []netip.Prefix{v6}
 	}
 	return []netip.Prefix{v4, v6}
 }

@@ -147,6 +147,10 @@ func (c *Cluster) controlPlane() []node.Service {
 			"--bind-address=127.0.0.1", "--leader-elect=false"}
 	}
 	services := "--service-cluster-ip-range=" + join(c.serviceCIDRs())
+	nodeMask := "--node-cidr-mask-size-ipv4=26"
+	if c.Stack == IPv6 {
+		nodeMask = "--node-cidr-mask-size-ipv6=64"
+	}
 	return []node.Service{
 		{Name: "etcd", Args: []string{"etcd", "--data-dir=/var/lib/etcd", "--unsafe-no-fsync",
 			"--listen-client-urls=http://127.0.0.1:2379", "--advertise-client-urls=http://127.0.0.1:2379", "--listen-peer-urls=http://127.0.0.1:2380"}},
@@ -163,7 +167,7 @@ func (c *Cluster) controlPlane() []node.Service {
 			"--requestheader-username-headers=X-Remote-User",
 			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged=true"}},
 		{Name: "kube-controller-manager", Args: append([]string{"kube-controller-manager", services,
-			"--allocate-node-cidrs=true", "--cluster-cidr=" + join(c.PodCIDRs()), "--node-cidr-mask-size-ipv4=26", "--use-service-account-credentials=true",
+			"--allocate-node-cidrs=true", "--cluster-cidr=" + join(c.PodCIDRs()), nodeMask, "--use-service-account-credentials=true",
 			"--root-ca-file=" + pki("ca.crt"), "--service-account-private-key-file=" + pki("sa.key"),
 			"--cluster-signing-cert-file=" + pki("ca.crt"), "--cluster-signing-key-file=" + pki("ca.key")}, asClient("controller-manager")...)},
 		{Name: "kube-scheduler", Args: append([]string{"kube-scheduler"}, asClient("scheduler")...)},

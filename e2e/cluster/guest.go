@@ -67,7 +67,7 @@ func (c *Cluster) guestSystem(n Node) guest.System {
 	script = append(script,
 		// At its default weight the kubelet starves the pods on an emulated CPU.
 		fmt.Sprintf("(until echo 40 >/sys/fs/cgroup/%s/system.slice/cpu.weight; do sleep 5; done 2>/dev/null) &", n.Name),
-		fmt.Sprintf("%q start %q\n", c.Set.Bin("node"), filepath.Join(c.NodeDir(n.Name), "node.json")))
+		shellQuote(c.Set.Bin("node"))+" start "+shellQuote(filepath.Join(c.NodeDir(n.Name), "node.json")))
 	return guest.System{
 		Dir: filepath.Join(c.dir, "guests", n.Name), Script: strings.Join(script, "\n"), Tap: n.Name,
 		Programs: []string{"nft", "conntrack", c.Set.Bin("runc")}, Trees: []string{c.Set.Bin(), c.NodeDir(n.Name)},

@@ -23,10 +23,13 @@ func (c *Cluster) rootLink() string      { return c.Name + "-root" }
 
 const bridgeName = "lan"
 
+func subnets(index int) (v4, v6 netip.Prefix) {
+	return netip.MustParsePrefix(fmt.Sprintf("10.89.%d.0/24", index)), netip.MustParsePrefix(fmt.Sprintf("fd00:89:0:%x::/64", index))
+}
+
 // underlay returns the prefixes of the node network, the first family first.
 func (c *Cluster) underlay() []netip.Prefix {
-	v4 := netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 89, byte(c.Index), 0}), 24)
-	v6 := netip.MustParsePrefix(fmt.Sprintf("fd00:89:0:%x::/64", c.Index))
+	v4, v6 := subnets(c.Index)
 	if c.Stack == DualIPv6 {
 		return []netip.Prefix{v6, v4}
 	}
@@ -56,7 +59,15 @@ const (
 func (c *Cluster) OutsideAddresses() []netip.Addr { return c.addresses(outsideHost) }
 
 func (c *Cluster) makeNetwork(ctx context.Context) error {
-	var err error
+	// A subnet counts as taken only once its route exists, so clusters that start together take turns.
+	lock, err := os.Open(filepath.Dir(c.dir))
+	if err != nil {
+		return err
+	}
+	defer lock.Close()
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
+		return fmt.Errorf("lock %s: %w", lock.Name(), err)
+	}
 	if c.Index, err = freeIndex(); err != nil {
 		return err
 	}
@@ -88,18 +99,19 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 
 // freeIndex picks the first reserved subnet of which this machine knows no route.
 func freeIndex() (int, error) {
-	routes, err := netlink.RouteList(nil, netlink.FAMILY_V4)
+	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return 0, fmt.Errorf("list routes: %w", err)
 	}
 	for i := range 256 {
+		v4, v6 := subnets(i)
 		taken := false
 		for _, r := range routes {
 			ones := 0
 			if r.Dst != nil {
 				ones, _ = r.Dst.Mask.Size()
 			}
-			taken = taken || (ones > 0 && r.Dst.Contains(net.IPv4(10, 89, byte(i), 0)))
+			taken = taken || ones > 0 && (r.Dst.Contains(v4.Addr().AsSlice()) || r.Dst.String() == v6.String())
 		}
 		if !taken {
 			return i, nil

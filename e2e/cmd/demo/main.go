@@ -57,7 +57,7 @@ func run(ctx context.Context) error {
 	if !keep() {
 		spec.Owner = cluster.Self()
 	}
-	fmt.Printf("\nA cluster of %d nodes comes up without a pod network; then: kubectl apply -f deploy/kith.yaml\n", spec.Nodes)
+	fmt.Printf("\nStarting a cluster of %d nodes without a CNI plugin, then running: kubectl apply -f deploy/kith.yaml\n", spec.Nodes)
 	c, err := cluster.Up(ctx, dir, spec, set, os.Stdout)
 	if err == nil {
 		err = onCluster(ctx, c, builder, func() error {
@@ -67,7 +67,7 @@ func run(ctx context.Context) error {
 	if c == nil {
 		return err
 	}
-	return errors.Join(err, end(c))
+	return errors.Join(err, end(c, cli(builder)))
 }
 
 // onCluster captures from before Kith is installed until the last step.
@@ -83,7 +83,7 @@ func onCluster(ctx context.Context, c *cluster.Cluster, builder *artifacts.Build
 	if err != nil {
 		return err
 	}
-	return errors.Join(cells(wrong), prove(capture), status(ctx, c, filepath.Join(filepath.Dir(builder.Module), "build", "image", "kith")))
+	return errors.Join(cells(wrong), prove(capture), status(ctx, c, cli(builder)))
 }
 
 func show(ctx context.Context, c *cluster.Cluster) (wrong int, err error) {
@@ -108,12 +108,12 @@ func prove(capture *cluster.Capture) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("\nWhat crossed the links between the nodes, from before Kith was installed until now:\n\n%s", seen)
+	fmt.Printf("\nPackets on the underlay since before Kith was installed:\n\n%s", seen)
 	switch {
 	case seen.Leaks > 0:
-		return fmt.Errorf("%d packets bore a pod's address in the outer header", seen.Leaks)
+		return fmt.Errorf("%d packets had a pod IP in the outer header", seen.Leaks)
 	case seen.MissedAt > 0:
-		return fmt.Errorf("%d packets with a pod's address were not looked at for lack of buffer", seen.MissedAt)
+		return fmt.Errorf("%d packets with a pod IP were not inspected because the capture buffer was full", seen.MissedAt)
 	case seen.Classes[cluster.WireGuardClass] == 0:
 		return errors.New("no WireGuard packet was seen")
 	}
@@ -132,12 +132,17 @@ func status(ctx context.Context, c *cluster.Cluster, kith string) error {
 }
 
 // end takes the cluster down, or tells how to use it and how to do that later.
-func end(c *cluster.Cluster) error {
-	if keep() {
-		fmt.Printf("\nThe cluster is up:\n  export KUBECONFIG=%s PATH=%s:$PATH\nIt goes with: make cluster-down\n", c.Kubeconfig(), c.Set.Bin())
-		return nil
+func end(c *cluster.Cluster, kith string) error {
+	if !keep() {
+		return c.Down()
 	}
-	return c.Down()
+	export, err := c.Export(kith)
+	fmt.Printf("\nThe cluster is running:\n  %s\nRemove it with: make cluster-down\n", export)
+	return err
+}
+
+func cli(b *artifacts.Builder) string {
+	return filepath.Join(filepath.Dir(b.Module), "build", "image", "kith")
 }
 
 func keep() bool { return os.Getenv("KEEP") == "1" }

@@ -88,8 +88,9 @@ func (l lab) up(ctx context.Context) error {
 			return err
 		}
 	}
-	fmt.Printf("export KUBECONFIG=%s PATH=%s:$PATH\n", c.Kubeconfig(), c.Set.Bin())
-	return nil
+	export, err := c.Export(filepath.Join(filepath.Dir(l.builder.Module), "build", "image", "kith"))
+	fmt.Println(export)
+	return err
 }
 
 // artifacts builds the artifacts named and prints their paths, or all that a cluster needs.

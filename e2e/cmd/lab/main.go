@@ -56,7 +56,7 @@ func run(ctx context.Context, args []string) error {
 	flags.StringVar(&l.spec.Name, "name", "lab", "name of the cluster")
 	flags.IntVar(&l.spec.Nodes, "nodes", 3, "number of nodes")
 	cni := flags.String("cni", string(cluster.None), "kith or none")
-	stack := flags.String("stack", string(cluster.IPv4), "ipv4, dual or dual-ipv6")
+	stack := flags.String("stack", string(cluster.IPv4), "ipv4, ipv6, dual or dual-ipv6")
 	proxy := flags.String("proxy", string(cluster.NFTables), "kube-proxy's mode: nftables or iptables")
 	flags.DurationVar(&l.capture, "for", 0, "how long to capture; 0: until interrupted")
 	if err := flags.Parse(args); err != nil {
