@@ -17,7 +17,7 @@ import (
 // wanted are the modules a guest starts with; what they depend on comes by itself. A name that is built into
 // the kernel is fine, one the kernel does not know is an error.
 var wanted = []string{
-	"crc32c_generic", "wireguard", "tun", "veth", "dummy", "bridge", "vxlan", "sctp", "sch_netem",
+	"crc32c_generic", "wireguard", "tun", "veth", "dummy", "bridge", "vxlan", "sctp", "sch_netem", "ifb", "sch_ingress", "cls_u32", "act_mirred",
 	"nf_tables", "nf_conntrack", "nf_conntrack_netlink", "nft_ct", "nft_nat", "nft_masq", "nft_redir", "nft_chain_nat",
 	"nf_flow_table_inet", "nft_flow_offload", "nft_reject_inet", "nft_fib_inet", "nft_limit", "nft_log", "nfnetlink_log", "nft_numgen", "ip_vs", "ip_vs_rr",
 }
