@@ -196,6 +196,14 @@ func (c *Cluster) kube(ctx context.Context, args []string) *exec.Cmd {
 	return exec.CommandContext(ctx, c.kubectl, append([]string{"--kubeconfig", c.Kubeconfig()}, args...)...)
 }
 
+// Shell runs a bash script in dir, with kind and kubectl pointed at the cluster. It stops at the first command that fails.
+func (c *Cluster) Shell(ctx context.Context, dir, script string) (string, error) {
+	const programs = `kind() { "$KIND" "$@"; }; kubectl() { "$KUBECTL" "$@"; }` + "\n"
+	cmd := c.engine.command(ctx, "bash", "-exc", programs+script)
+	cmd.Dir, cmd.Env = dir, append(cmd.Env, "KIND="+c.kind, "KUBECTL="+c.kubectl, "KUBECONFIG="+c.Kubeconfig())
+	return run(cmd)
+}
+
 // Install loads the image of Kith and applies its manifest, then waits until every node enforces and DNS answers.
 func (c *Cluster) Install(ctx context.Context, archive, manifest string) error {
 	if err := c.Load(ctx, archive); err != nil {

@@ -16,7 +16,7 @@ import (
 
 const name = "kith-e2e"
 
-// TestKind installs Kith on a dual-stack kind cluster, as a person would, and checks what a cluster owes its pods.
+// TestKind installs Kith on a dual-stack kind cluster, with the README's commands, and checks what a cluster owes its pods.
 func TestKind(t *testing.T) {
 	if os.Geteuid() != 0 {
 		t.Fatal("this test makes namespaces and mounts: run it as root")
@@ -47,9 +47,7 @@ func TestKind(t *testing.T) {
 			explain(t, cluster)
 		}
 	})
-	if err := cluster.Install(ctx, image, filepath.Join(deploy, "kith.yaml")); err != nil {
-		t.Fatal(err)
-	}
+	quickStart(t, cluster, filepath.Dir(builder.Module))
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
 }
 

@@ -1,0 +1,53 @@
+//go:build e2e
+
+package kind_test
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/kind"
+)
+
+// quickStart runs the README's quick start on a cluster that exists already, and asserts the results that its comments promise.
+func quickStart(t *testing.T, cluster *kind.Cluster, root string) {
+	readme, err := os.ReadFile(filepath.Join(root, "README.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(readme), "\n## Quick start\n")
+	section, _, _ = strings.Cut(section, "\n## ")
+	doneByHarness := regexp.MustCompile(`^(git clone|kind create|kind delete|sudo |make test)`)
+	var script strings.Builder
+	promises := 0
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(section, -1) {
+		for line := range strings.Lines(block[1]) {
+			command, comment, _ := strings.Cut(strings.TrimSpace(line), " # ")
+			text, prints := strings.CutPrefix(comment, `prints "`)
+			switch {
+			case doneByHarness.MatchString(command):
+			case prints:
+				promises++
+				fmt.Fprintf(&script, "test \"$(%s)\" = \"%s\n", command, text)
+			case comment == "times out":
+				promises++
+				// 143 is the SIGTERM of timeout; a crash or a refused connection gives another code.
+				fmt.Fprintf(&script, "code=0; %s || code=$?; test $code = 143\n", command)
+			default:
+				fmt.Fprintln(&script, strings.ReplaceAll(command, "--name kith", "--name "+cluster.Name))
+			}
+		}
+	}
+	if promises < 2 {
+		t.Fatalf("the README's quick start has %d expected results, want an allowed and a denied request", promises)
+	}
+	out, err := cluster.Shell(t.Context(), root, script.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Log(out)
+}
