@@ -9,71 +9,80 @@ NAME  ?= lab
 STAGES ?=
 BENCH ?= .
 RUNS ?= 5
+BIN ?= bin
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo development)
+
+# sudo resets PATH, which hides a Go installed from go.dev. Before GNU Make 4.4, $(shell) does not see exported variables.
+GO_DIR ?= /usr/local/go/bin
+export PATH := $(if $(SUDO_USER),$(GO_DIR):$(PATH),$(PATH):$(GO_DIR))
+GOENV := PATH="$(PATH)" go env
 
 # One set of flags, that of the image's programs: the Go client compiles each package once for all targets. Programs are
 # stripped, and tests need no debugger: without DWARF the compiler has a fifth less to do.
 export CGO_ENABLED := 0
-export GOFLAGS := $(strip $(shell go env GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false)
+export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false)
 
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy $(PROXY)
 
-.PHONY: help demo test lint bench bench-peers curves cluster-up cluster-down kind kind-down conformance image image-index generate build go root
+.PHONY: help demo test test-full lint bench bench-peers curves cluster-up cluster-down kind kind-down conformance image image-index generate build go root
 
-help: ## this list
+help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
 
-demo: go root ## a three-node cluster comes up, and policies decide who talks to whom (KEEP=1 leaves it up)
+demo: go root ## Start a three-node cluster and demonstrate policies (KEEP=1 keeps the cluster)
 	@go -C e2e run ./cmd/demo
 
-test: go ## everything; some of them: make test STAGES="lint vuln unit install page mutants kernel guest cluster kind"
+test: go ## Run the tests that CI runs, or some stages (STAGES="lint unit")
 	@go -C tools run ./check $(STAGES)
 
-lint: go ## gofmt, vet, staticcheck, govulncheck
+test-full: go ## Also run soak tests, mutants, ClusterNetworkPolicy conformance and version matrices (STAGES="soak")
+	@go -C tools run ./check -full $(STAGES)
+
+lint: go ## Run gofmt, vet, staticcheck and govulncheck
 	@go -C tools run ./check lint vuln
 
-bench: go root ## the benchmarks, in the kernel too (BENCH=regexp)
+bench: go root ## Run the benchmarks (BENCH=regexp)
 	@go test -run '^$$' -bench '$(BENCH)' -benchmem ./identity/... ./overlay/... ./policy/... ./cni/...
 	@go test -run '^$$' -bench '$(BENCH)' -tags kernel -p 1 ./overlay/wireguard/... ./policy/nft/... ./cmd/kith-agent
 	@go -C e2e test -run '^$$' -bench '$(BENCH)' -tags e2e -timeout 60m ./bench/...
 
-bench-peers: go root ## Kith beside kube-network-policies, kube-router and no agent, as a table: 20 minutes (RUNS=5)
+bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and no agent; takes 20 minutes (RUNS=5)
 	@go -C e2e run ./cmd/peers -runs $(RUNS)
 	@go test -vet=off -run '^$$' -bench '^BenchmarkPublished' ./policy/compile
 
-curves: go root ## what grows with policies, pods and nodes, and how much: docs/performance.md
+curves: go root ## Measure scaling with policies, pods and nodes, and update docs/performance.md
 	@go -C tools run ./curves
 
-cluster-up: go root ## a cluster in namespaces of this machine (NODES=3 CNI=kith|none STACK=ipv4|dual PROXY=nftables|iptables NAME=lab)
+cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables NAME=lab)
 	@$(LAB) up
 
-cluster-down: go root ## takes it down
+cluster-down: go root ## Delete that cluster
 	@$(LAB) down
 
-kind: go root ## a kind cluster with Kith
+kind: go root ## Create a kind cluster with Kith
 	@go -C e2e run ./cmd/kind up
 
-kind-down: go root ## takes it down
+kind-down: go root ## Delete the kind cluster
 	@go -C e2e run ./cmd/kind down
 
-conformance: go root ## upstream's tests of ClusterNetworkPolicy, and its report: build/conformance.yaml
+conformance: go root ## Run the ClusterNetworkPolicy conformance suite and write build/conformance.yaml
 	@mkdir -p build
 	@KITH_CONFORMANCE_REPORT=$(CURDIR)/build/conformance.yaml VERSION=$(VERSION) go -C e2e test -tags e2e -count=1 -v -timeout 40m -run '^TestClusterNetworkPolicyUpstream$$' .
 
-image: go ## build/kith-image.tar, for this machine's architecture, without a container engine
+image: go ## Build build/kith-image.tar for this machine's architecture, without a container engine
 	@go -C e2e run ./cmd/image
 
-image-index: go ## build/kith-image-index.tar, for amd64 and arm64, to be pushed to a registry
+image-index: go ## Build build/kith-image-index.tar for amd64 and arm64, to push to a registry
 	@go -C e2e run ./cmd/image -index
 
-build: go ## the programs, in bin/
-	@go build -ldflags '-s -w -X main.version=$(VERSION)' -o bin/ ./cmd/...
+build: go ## Build the programs into bin/ (only the CLI on systems other than Linux)
+	@go build -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ $(if $(filter linux,$(shell $(GOENV) GOOS)),./cmd/...,./cmd/kith)
 
-generate: go ## deploy/kith.yaml and deploy/monitoring from the chart
+generate: go ## Regenerate the manifests and the reference pages
 	@go -C deploy/test test -count=1 -run IsTheChart . -update
 
 go:
-	@command -v go >/dev/null || { echo "Kith needs Go 1.26 or newer in the PATH: https://go.dev/dl/" >&2; exit 1; }
+	@command -v go >/dev/null || { echo "Kith needs Go 1.26 or newer in the PATH: https://go.dev/dl/ (under sudo, pass GO_DIR=DIRECTORY)" >&2; exit 1; }
 
 root:
-	@test "$$(id -u)" = 0 || { echo "This target makes network namespaces: run it as root." >&2; exit 1; }
+	@test "$$(id -u)" = 0 || { echo "This target creates network namespaces: run it as root." >&2; exit 1; }

@@ -25,12 +25,15 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
+var (
+	windowStarts = soak(48, 240)
+	windowKills  = soak(6, 50)
+	windowFlips  = soak(10, 50)
+	windowReuses = soak(10, 50)
+)
+
 const (
-	windowStarts    = 240
 	windowBatch     = 24
-	windowKills     = 50
-	windowFlips     = 50
-	windowReuses    = 50
 	windowCuts      = 2
 	windowRest      = 300 * time.Millisecond
 	windowNamespace = "window"

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"io"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -61,7 +63,8 @@ func TestFailuresAreRepeated(t *testing.T) {
 FAIL
     not its own
 `
-	r := runner{out: io.Discard}.stage(t.Context(), stage{name: "cluster", run: func(_ context.Context, r runner) error {
+	root := t.TempDir()
+	r := runner{root: root, out: io.Discard}.stage(t.Context(), stage{name: "cluster", run: func(_ context.Context, r runner) error {
 		for _, b := range []byte(printed) {
 			_, _ = r.out.Write([]byte{b})
 		}
@@ -69,8 +72,11 @@ FAIL
 	}})
 	var out bytes.Buffer
 	err := summarize(&out, []result{r})
-	const want = "\nWhat failed in cluster:\n--- FAIL: TestOne (2s)\n    one_test.go:1: first\n    one_test.go:2: wrong\n    after\n\nSTAGE"
-	if err == nil || !strings.HasPrefix(out.String(), want) {
+	if log, err := os.ReadFile(filepath.Join(root, logPath("cluster"))); !strings.Contains(string(log), printed) {
+		t.Errorf("the log is incomplete (%v):\n%s", err, log)
+	}
+	const want = "\nWhat failed in cluster (build/logs/cluster.log):\n--- FAIL: TestOne (2s)\n    one_test.go:1: first\n    one_test.go:2: wrong\n    after\n"
+	if err == nil || !strings.HasSuffix(out.String(), want) {
 		t.Errorf("got %v after\n%s\nwant an error after\n%s", err, &out, want)
 	}
 }
@@ -96,20 +102,19 @@ func TestMargin(t *testing.T) {
 	}
 }
 
-// TestPhases: what runs beside others has ended before one that is alone.
+// TestPhases: the queues of a round run concurrently, and end before the next round.
 func TestPhases(t *testing.T) {
 	began, guest := make(chan bool), false
 	run := func(do func()) func(context.Context, runner) error {
 		return func(context.Context, runner) error { do(); return nil }
 	}
-	results := runner{out: io.Discard}.stages(t.Context(), []stage{
-		{"guest", "", run(func() { began <- true; guest = true }), beside},
-		{"kernel", "", run(func() { <-began }), inTurn},
-		{"cluster", "", run(func() {
+	results := runner{root: t.TempDir(), out: io.Discard}.rounds(t.Context(), []round{
+		{{{"guest", "", run(func() { began <- true; guest = true })}}, {{"kernel", "", run(func() { <-began })}}},
+		{{{"cluster", "", run(func() {
 			if !guest {
-				t.Error("the cluster is not alone")
+				t.Error("the second round began before the first had ended")
 			}
-		}), alone},
+		})}}},
 	})
 	for i, name := range []string{"guest", "kernel", "cluster"} {
 		if results[i].name != name || results[i].err != nil {
@@ -120,8 +125,28 @@ func TestPhases(t *testing.T) {
 
 func TestUnknownStage(t *testing.T) {
 	err := check(context.Background(), &bytes.Buffer{}, []string{"untit"})
-	if !strings.Contains(message(err), `there is no stage "untit": lint, vuln, unit,`) {
+	if !strings.Contains(message(err), `there is no stage "untit": lint, vuln,`) {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestChoose(t *testing.T) {
+	for args, want := range map[string]string{
+		"": strings.Join(names(standard()), " "), "-full": strings.Join(append(names(standard()), names(extended())...), " "),
+		"soak lint": "lint soak", "-full mutants": "mutants",
+	} {
+		rounds, err := choose(strings.Fields(args))
+		if got := strings.Join(names(rounds), " "); err != nil || got != want {
+			t.Errorf("%q: got %q (%v), want %q", args, got, err, want)
+		}
+	}
+}
+
+func TestFailureWithoutATestIsRepeated(t *testing.T) {
+	const line = "main.go:3:2: undefined: x\n"
+	f := newFailures()
+	if _, _ = io.WriteString(f, line); f.String() != line {
+		t.Errorf("got %q, want %q", f, line)
 	}
 }
 
@@ -141,7 +166,7 @@ func TestTableNamesFailedTests(t *testing.T) {
 	var out strings.Builder
 	const said = "--- FAIL: TestGuest (9s)\n    --- FAIL: TestInside (1s)\n    in the guest:\n        --- FAIL: TestInside (1s)\n"
 	err := summarize(&out, []result{{name: "guest", err: errors.New("exit status 1"), failures: said}})
-	if want := "0s\n           TestGuest (9s)\n           TestInside (1s)\n"; err == nil || !strings.HasSuffix(out.String(), want) {
+	if want := "0s\n           TestGuest (9s)\n           TestInside (1s)\n"; err == nil || !strings.Contains(out.String(), want) {
 		t.Errorf("%v:\n%s", err, &out)
 	}
 }

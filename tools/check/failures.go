@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 )
@@ -15,6 +16,7 @@ type failures struct {
 	current string // the test whose lines come now, or whose subtest's
 	follow  int    // how many more lines are kept of the test that has just failed: without -v they come after its result
 	lines   map[string][]string
+	tail    []string // the last lines of all
 	report  strings.Builder
 }
 
@@ -31,6 +33,7 @@ func (f *failures) Write(p []byte) (int, error) {
 }
 
 func (f *failures) read(line string) {
+	f.tail = append(f.tail[max(0, len(f.tail)-lastLines):], line)
 	words := strings.Fields(line)
 	indented := strings.HasPrefix(line, "    ")
 	if !indented {
@@ -54,6 +57,9 @@ func (f *failures) read(line string) {
 		f.lines[f.current] = all[max(0, len(all)-lastLines):]
 	}
 }
+
+// String returns the lines of the failed tests. A compiler, a linter or a timeout names none: then it returns the last lines.
+func (f *failures) String() string { return cmp.Or(f.report.String(), strings.Join(f.tail, "")) }
 
 // failedTests returns the tests that a report names as failed, with their times: also subtests, and tests in a guest.
 func failedTests(report string) (names []string) {

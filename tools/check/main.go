@@ -1,11 +1,11 @@
-// Command check is behind `make test` and `make lint`: it runs the stages of the project's tests, from the quick ones
-// to those that bring clusters up, and says at the end how long each took.
+// Command check implements make test, make test-full and make lint.
 //
-//	go run ./check [STAGE...]      all stages if none is named
+//	go run ./check [-full] [STAGE...]
 //
-// A stage that cannot run on this machine says why. With CI=true that is a failure, else the other stages decide. Only
-// the stage that asks a service on the Internet may be left out there too, and it says so.
-// Every stage runs, also after one that failed. One runs beside others: its lines have a margin.
+// Without names it runs the stages of make test, and with -full all stages. Every stage runs, also after a failure, and
+// writes its output to build/logs/STAGE.log. The output ends with a table of results and the failed assertions.
+//
+// A stage that cannot run on this machine reports why. With CI=true that is a failure, unless the stage needs the internet.
 package main
 
 import (
@@ -16,7 +16,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -55,21 +54,14 @@ func check(ctx context.Context, out io.Writer, wanted []string) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range wanted {
-		if !slices.ContainsFunc(stages(), func(s stage) bool { return s.name == name }) {
-			return fmt.Errorf("there is no stage %q: %s", name, names())
-		}
+	rounds, err := choose(wanted)
+	if err != nil {
+		return err
 	}
-	chosen := slices.DeleteFunc(stages(), func(s stage) bool { return len(wanted) > 0 && !slices.Contains(wanted, s.name) })
-	return summarize(out, runner{root: root, out: out}.stages(ctx, chosen))
-}
-
-func names() string {
-	var all []string
-	for _, s := range stages() {
-		all = append(all, s.name)
-	}
-	return strings.Join(all, ", ")
+	began := time.Now()
+	results := runner{root: root, out: out}.rounds(ctx, rounds)
+	fmt.Fprintf(out, "\nFinished in %s. The full logs are in %s.\n", time.Since(began).Round(time.Second), logDir)
+	return summarize(out, results)
 }
 
 // repositoryRoot is the folder above this module's.
@@ -90,13 +82,8 @@ func repositoryRoot() (string, error) {
 
 // summarize prints the table of stages and says what failed.
 func summarize(out io.Writer, results []result) error {
-	for _, r := range results {
-		if r.err != nil && r.failures != "" {
-			fmt.Fprintf(out, "\nWhat failed in %s:\n%s", r.name, r.failures)
-		}
-	}
 	var failed, absent []string
-	fmt.Fprintf(out, "\n%-10s %-10s %8s\n", "STAGE", "RESULT", "TIME")
+	fmt.Fprintf(out, "\n%-13s %-10s %8s\n", "STAGE", "RESULT", "TIME")
 	for _, r := range results {
 		var cannot cannotRun
 		word := "passed"
@@ -109,7 +96,7 @@ func summarize(out io.Writer, results []result) error {
 		case r.err != nil:
 			word, failed = "FAILED", append(failed, r.name)
 		}
-		fmt.Fprintf(out, "%-10s %-10s %8s\n", r.name, word, r.took.Round(100*time.Millisecond))
+		fmt.Fprintf(out, "%-13s %-10s %8s\n", r.name, word, r.took.Round(100*time.Millisecond))
 		if cannot.reason != "" {
 			fmt.Fprintf(out, "%10s %s\n", "", cannot.reason)
 		}
@@ -117,6 +104,11 @@ func summarize(out io.Writer, results []result) error {
 			for _, name := range failedTests(r.failures) {
 				fmt.Fprintf(out, "%10s %s\n", "", name)
 			}
+		}
+	}
+	for _, r := range results {
+		if r.err != nil && r.failures != "" {
+			fmt.Fprintf(out, "\nWhat failed in %s (%s):\n%s", r.name, logPath(r.name), r.failures)
 		}
 	}
 	switch {

@@ -15,37 +15,45 @@ const (
 	protocolInRanges = "table inet try { set s { type inet_service . inet_proto; flags interval; }; chain c { th dport . meta l4proto @s; }; }"
 	// newerRelease is a release of Debian whose nft does without the swap.
 	newerRelease = "trixie"
+	// oldestRelease has nft 0.9.8, which must keep working on a node that has Kith's table.
+	oldestRelease = "bullseye"
 )
 
 // nftLoader returns an nft that can load Kith's table into this kernel: the machine's, or a newer one that is only unpacked.
 func (r runner) nftLoader(ctx context.Context) (string, error) {
-	loads := func(program string) bool {
-		return exec.CommandContext(ctx, "unshare", "--net", program, protocolInRanges).Run() == nil
-	}
-	if loads("nft") {
+	if exec.CommandContext(ctx, "unshare", "--net", "nft", protocolInRanges).Run() == nil {
 		return "nft", nil
 	}
+	fmt.Fprintf(r.out, "This kernel rejects rules from this machine's nft: tests load printed tables with that of Debian %s.\n", newerRelease)
+	return r.unpackNft(ctx, newerRelease)
+}
+
+// unpackNft unpacks the nft of another Debian release into the cache, and returns the path of a script that runs it.
+func (r runner) unpackNft(ctx context.Context, release string) (string, error) {
 	home, err := os.UserHomeDir()
 	if err != nil {
 		return "", err
 	}
-	folder := filepath.Join(cmp.Or(os.Getenv("KITH_CACHE"), filepath.Join(home, ".cache", "kith")), "nft-"+newerRelease)
+	folder := filepath.Join(cmp.Or(os.Getenv("KITH_CACHE"), filepath.Join(home, ".cache", "kith")), "nft-"+release)
 	program := filepath.Join(folder, "nft")
-	fmt.Fprintf(r.out, "This kernel refuses what this machine's nft writes: tests that load printed tables use %s.\n", program)
-	if loads(program) {
+	if _, err := os.Stat(program); err == nil {
 		return program, nil
 	}
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return "", err
 	}
-	unpack := command{dir: "e2e", args: []string{"go", "run", "./cmd/packages", "-unpack", folder, "-release", newerRelease, "nftables"}}
+	unpack := command{dir: "e2e", args: []string{"go", "run", "./cmd/packages", "-unpack", folder, "-release", release, "nftables"}}
 	if err := r.run(ctx, unpack); err != nil {
-		return "", cannotRun{reason: "this kernel needs a newer nft, and none came; install one: " + err.Error()}
+		return "", cannotRun{reason: "cannot download nftables of Debian " + release + ": " + err.Error()}
 	}
 	const script = `#!/bin/sh
-for linker in "${0%/*}"/usr/lib/*/ld-linux*; do
-	exec "$linker" --library-path "${linker%/*}" "${0%/*}/usr/sbin/nft" "$@"
+root=${0%/*}
+for linker in "$root"/usr/lib/*/ld-linux* "$root"/lib/*/ld-linux*; do
+	test -e "$linker" || continue
+	libraries=${linker%/*}
+	exec "$linker" --library-path "$libraries:$root/usr/lib/${libraries##*/}" "$root/usr/sbin/nft" "$@"
 done
+exit 127
 `
 	return program, os.WriteFile(program, []byte(script), 0o755)
 }

@@ -4,118 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
-
-// stage is one part of the tests.
-type stage struct {
-	name, what string
-	run        func(context.Context, runner) error
-	when       phase
-}
-
-// phase is when a stage runs.
-type phase int
-
-const (
-	inTurn phase = iota // after the one before
-	beside              // while those after it run, up to the next that is alone: it keeps one processor busy at most
-	alone               // when all before it have ended: what a busy machine does late is a failure there
-)
-
-func stages() []stage {
-	return []stage{
-		{"lint", "gofmt, vet, staticcheck", lint, inTurn},
-		{"vuln", "known vulnerabilities in what Kith calls", vulnerabilities, inTurn},
-		{"unit", "everything that needs no root, with the race detector", unit, inTurn},
-		{"install", "the chart, the manifest and the kustomization make the same objects; alerts fire when they should", install, inTurn},
-		{"page", "what kith ui shows and how much work that is, in Debian's chromium", browserPage, inTurn},
-		{"guest", "nftables and the kernel's WireGuard, in an emulated machine", guest, beside},
-		{"mutants", "each known mistake, put into the code, is caught by its test; some of them in the kernel only", mutants, inTurn},
-		{"kernel", "nftables, WireGuard by wireguard-go, pods' interfaces, in fresh network namespaces", kernel, inTurn},
-		{"cluster", "a cluster in namespaces: upstream's policy tests, no open window, outages, the basics, agents killed", cluster, alone},
-		{"kind", "a kind cluster, dual stack", kind, alone},
-	}
-}
-
-// stages runs stages in their order, and returns what became of them.
-func (r runner) stages(ctx context.Context, all []stage) []result {
-	results := make([]result, len(all))
-	var others sync.WaitGroup
-	for i, s := range all {
-		if s.when == alone {
-			others.Wait()
-		}
-		if s.when == beside && i+1 < len(all) {
-			others.Go(func() {
-				marked := &margin{to: r.out, text: "  | "}
-				defer marked.end()
-				results[i] = runner{root: r.root, out: marked}.stage(ctx, s)
-			})
-			continue
-		}
-		results[i] = r.stage(ctx, s)
-	}
-	others.Wait()
-	return results
-}
-
-func (r runner) stage(ctx context.Context, s stage) result {
-	if ctx.Err() != nil {
-		return result{name: s.name, err: ctx.Err()}
-	}
-	fmt.Fprintf(r.out, "\n=== %s: %s\n", s.name, s.what)
-	began, failed := time.Now(), newFailures()
-	err := s.run(ctx, runner{root: r.root, out: io.MultiWriter(r.out, failed)})
-	if err != nil {
-		fmt.Fprintf(r.out, "--- %s: %v\n", s.name, err)
-	}
-	return result{s.name, time.Since(began), err, failed.report.String()}
-}
-
-// runner runs commands in the repository.
-type runner struct {
-	root string
-	out  io.Writer
-}
-
-// command is one program to run; dir is relative to the root.
-type command struct {
-	dir  string
-	env  []string
-	args []string
-}
-
-func (r runner) run(ctx context.Context, c command) error {
-	fmt.Fprintf(r.out, "$ %s\n", strings.Join(append(slices.Clone(c.env), c.args...), " "))
-	cmd := exec.CommandContext(ctx, c.args[0], c.args[1:]...)
-	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(r.root, c.dir), r.out, r.out
-	cmd.Env = append(os.Environ(), c.env...)
-	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	// Tests that brought a cluster up take it down when they are interrupted.
-	cmd.WaitDelay = 2 * time.Minute
-	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s: %w", strings.Join(c.args, " "), err)
-	}
-	return nil
-}
-
-// all runs every command, also after one that failed.
-func (r runner) all(ctx context.Context, commands ...command) error {
-	var errs []error
-	for _, c := range commands {
-		errs = append(errs, r.run(ctx, c))
-	}
-	return errors.Join(errs...)
-}
 
 func lint(ctx context.Context, r runner) error {
 	commands := []command{
@@ -251,16 +147,20 @@ func kernel(ctx context.Context, r runner) error {
 	if err != nil {
 		return err
 	}
+	oldest, err := r.unpackNft(ctx, oldestRelease)
+	if err != nil {
+		return err
+	}
 	// Without -p 1 packages would compete for the two things a machine has once: time and conntrack.
 	// Without -v nobody would read what this kernel cannot show, and is left to the stage guest.
 	args := append(test("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "20m"), packages...)
-	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader}})
+	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader, "KITH_OLD_NFT=" + oldest}})
 }
 
 // kernelPackages are those with tests that need the kernel.
 func kernelPackages(root string) ([]string, error) {
 	var all []string
-	for _, pattern := range []string{"*/*_kernel_test.go", "*/*/*_kernel_test.go", "*/*/*/*_kernel_test.go"} {
+	for _, pattern := range []string{"*/*_kernel_test.go", "*/*/*_kernel_test.go", "*/*/*/*_kernel_test.go", "*/*/*/*/*_kernel_test.go"} {
 		files, err := filepath.Glob(filepath.Join(root, pattern))
 		if err != nil {
 			return nil, err
@@ -289,21 +189,27 @@ func needRoot() error {
 	return nil
 }
 
-func guest(ctx context.Context, r runner) error { return endToEnd(ctx, r, "./guest/...", "30m") }
-
-// cluster takes half an hour, and up to another one where it has to compile Kubernetes first.
-func cluster(ctx context.Context, r runner) error {
-	if err := endToEnd(ctx, r, "./olderruntime", "10m"); err != nil {
-		return err
+// endToEnd returns a stage that runs tests of the e2e module; env is a space-separated list of variables.
+// The time limit allows for compiling Kubernetes first.
+func endToEnd(env string, args ...string) func(context.Context, runner) error {
+	return func(ctx context.Context, r runner) error {
+		if err := needRoot(); err != nil {
+			return err
+		}
+		return r.run(ctx, command{dir: "e2e", env: strings.Fields(env), args: append(test("-tags", "e2e", "-count=1", "-v", "-timeout", "80m"), args...)})
 	}
-	return endToEnd(ctx, r, ".", "120m")
 }
 
-func kind(ctx context.Context, r runner) error { return endToEnd(ctx, r, "./kind/...", "40m") }
+func compat(ctx context.Context, r runner) error {
+	return r.run(ctx, command{dir: "tools", args: []string{"go", "run", "./internal/compat"}})
+}
 
-func endToEnd(ctx context.Context, r runner, pkg, limit string) error {
-	if err := needRoot(); err != nil {
+// portable builds the CLI as make build does on other systems.
+func portable(ctx context.Context, r runner) error {
+	dir, err := os.MkdirTemp("", "kith-build-")
+	if err != nil {
 		return err
 	}
-	return r.run(ctx, command{dir: "e2e", args: test("-tags", "e2e", "-count=1", "-v", "-timeout", limit, pkg)})
+	defer func() { _ = os.RemoveAll(dir) }()
+	return r.run(ctx, command{env: []string{"GOOS=darwin", "GOARCH=arm64"}, args: []string{"make", "build", "BIN=" + dir}})
 }

@@ -1,0 +1,24 @@
+package kith_test
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestMakeFindsGoUnderSudo runs make with the PATH that sudo leaves, for macOS, where only the CLI compiles.
+func TestMakeFindsGoUnderSudo(t *testing.T) {
+	program, err := exec.LookPath("go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.Command("make", "-f", "Makefile", "-f", "-", "probe", "GO_DIR="+filepath.Dir(program))
+	cmd.Stdin = strings.NewReader("probe: go\n\t@go version\n\t@$(MAKE) -n build\n")
+	cmd.Env = append(os.Environ(), "PATH=/usr/bin:/bin", "SUDO_USER=user", "GOOS=darwin")
+	out, err := cmd.CombinedOutput()
+	if err != nil || !strings.Contains(string(out), "go version") || !strings.Contains(string(out), " ./cmd/kith\n") {
+		t.Errorf("make: %v\n%s", err, out)
+	}
+}

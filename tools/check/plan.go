@@ -1,0 +1,97 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// stage is a part of the tests that can run by itself.
+type stage struct {
+	name, what string
+	run        func(context.Context, runner) error
+}
+
+// queue is a list of stages that run in order.
+type queue []stage
+
+// round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores fit a second queue beside them.
+type round []queue
+
+// standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.
+func standard() []round {
+	return []round{{
+		queue{
+			{"lint", "gofmt, vet and staticcheck", lint},
+			{"vuln", "known vulnerabilities in dependencies", vulnerabilities},
+			{"compat", "the public interface of the latest release is intact", compat},
+			{"unit", "unit tests, with the race detector", unit},
+			{"install", "the chart, the manifests and the alerts", install},
+			{"page", "kith ui in Chromium", browserPage},
+			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", kernel},
+			{"guest", "kernel tests on Debian's kernel, in QEMU", endToEnd("", "./guest/...")},
+		},
+		queue{
+			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$", ".")},
+		},
+	}, {
+		queue{
+			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyUpstream$", ".")},
+			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
+		},
+		queue{
+			{"runtime", "the CNI plugin under an older containerd", endToEnd("", "./olderruntime")},
+			{"upgrade", "an upgrade from a release, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
+			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasics$", ".")},
+			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
+		},
+	}}
+}
+
+// extended is what make test-full runs after the standard plan.
+func extended() []round {
+	return []round{{
+		queue{
+			{"mutants", "the tests catch each known fault when it is injected", mutants},
+			{"macos", "make build for macOS", portable},
+			{"guest-6.12", "kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
+			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
+		},
+		queue{
+			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyUpstream$", ".")},
+			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", endToEnd("KITH_UPGRADES=all", "./internal/upgrade")},
+			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1", "-run", "^Test(NoOpenWindow|RotationUnderLoad)$", ".")},
+		},
+	}}
+}
+
+// choose returns the plan for a command line.
+func choose(args []string) ([]round, error) {
+	if len(args) == 0 {
+		return standard(), nil
+	}
+	if args[0] == "-full" {
+		args = args[1:]
+	}
+	all := append(standard(), extended()...)
+	for _, name := range args {
+		if !slices.Contains(names(all), name) {
+			return nil, fmt.Errorf("there is no stage %q: %s", name, strings.Join(names(all), ", "))
+		}
+	}
+	for _, queues := range all {
+		for i := range queues {
+			queues[i] = slices.DeleteFunc(queues[i], func(s stage) bool { return len(args) > 0 && !slices.Contains(args, s.name) })
+		}
+	}
+	return all, nil
+}
+
+func names(rounds []round) []string {
+	var all []string
+	for _, s := range slices.Concat(slices.Concat(rounds...)...) {
+		all = append(all, s.name)
+	}
+	return all
+}
