@@ -4,7 +4,7 @@
 // Usage:
 //
 //	kith-agent [-config FILE] [-proc-sys FOLDER]   run (the DaemonSet's main container)
-//	kith-agent install-cni [-config FILE]          copy the CNI plugins to the node (its init container)
+//	kith-agent install-cni [-config FILE] [-wait]  copy the CNI plugins to the node (its init container)
 //	kith-agent version
 package main
 
@@ -40,7 +40,8 @@ func command(ctx context.Context, args []string) error {
 	}
 	flags := flag.NewFlagSet("kith-agent "+name, flag.ContinueOnError)
 	file := flags.String("config", config.DefaultPath, "configuration `file`")
-	procSys := flags.String("proc-sys", "/proc/sys", "`folder` in which the node's sysctls can be written")
+	procSys := flags.String("proc-sys", "/proc/sys", "`directory` where the node's /proc/sys is mounted writable")
+	wait := flags.Bool("wait", false, "install-cni only: keep running after the installation until terminated")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -63,7 +64,11 @@ func command(ctx context.Context, args []string) error {
 		log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: cfg.LogLevel}))
 		return run(ctx, log, cfg, *procSys)
 	case "install-cni":
-		return conflist.InstallAll(cfg.CNI.BinDir)
+		if err := conflist.InstallAll(cfg.CNI.BinDir); err != nil || !*wait {
+			return err
+		}
+		<-ctx.Done()
+		return nil
 	}
-	return fmt.Errorf("unknown command %q: there are install-cni and version; none runs the agent", name)
+	return fmt.Errorf("unknown command %q: use install-cni or version, or omit the command to run the agent", name)
 }
