@@ -1,13 +1,11 @@
 package main
 
 import (
-	"context"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -37,14 +35,12 @@ func (f *clusterFlags) completeNames(cmd *cobra.Command) {
 }
 
 // complete returns what the cluster has names for.
-func (f *clusterFlags) complete(cmd *cobra.Command, names func(context.Context, *cluster.Client) ([]string, error)) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (f *clusterFlags) complete(cmd *cobra.Command, r cluster.Resource) ([]cobra.Completion, cobra.ShellCompDirective) {
 	k, err := f.connect()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
-	ctx, cancel := cluster.WithTimeout(cmd.Context(), k.Timeout)
-	defer cancel()
-	found, err := names(ctx, k)
+	found, err := k.Names(cmd.Context(), r)
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
 	}
@@ -55,56 +51,28 @@ func (f *clusterFlags) completeNodes(cmd *cobra.Command, args []string, _ string
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.complete(cmd, func(ctx context.Context, k *cluster.Client) ([]string, error) {
-		list, err := k.API.CoreV1().Nodes().List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return nil, err
-		}
-		var names []string
-		for _, node := range list.Items {
-			names = append(names, node.Name)
-		}
-		return names, nil
-	})
+	return f.complete(cmd, cluster.Nodes)
 }
 
 func (f *clusterFlags) completeNamespaces(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return f.complete(cmd, namespaces)
-}
-
-func namespaces(ctx context.Context, k *cluster.Client) ([]string, error) {
-	list, err := k.API.CoreV1().Namespaces().List(ctx, metav1.ListOptions{})
-	if err != nil {
-		return nil, err
-	}
-	var names []string
-	for _, namespace := range list.Items {
-		names = append(names, namespace.Name)
-	}
-	return names, nil
+	return f.complete(cmd, cluster.Namespaces)
 }
 
 // completePods completes NS/POD: first the namespace, then the pod.
 func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	namespace, _, inside := strings.Cut(begun, "/")
 	if !inside {
-		all, directive := f.complete(cmd, namespaces)
+		all, directive := f.complete(cmd, cluster.Namespaces)
 		for i := range all {
 			all[i] += "/"
 		}
 		return all, directive | cobra.ShellCompDirectiveNoSpace
 	}
-	return f.complete(cmd, func(ctx context.Context, k *cluster.Client) ([]string, error) {
-		list, err := k.API.CoreV1().Pods(namespace).List(ctx, metav1.ListOptions{})
-		if err != nil {
-			return nil, err
-		}
-		var names []string
-		for _, pod := range list.Items {
-			names = append(names, namespace+"/"+pod.Name)
-		}
-		return names, nil
-	})
+	all, directive := f.complete(cmd, cluster.Pods.In(namespace))
+	for i := range all {
+		all[i] = namespace + "/" + all[i]
+	}
+	return all, directive
 }
 
 // completeEnd completes an end of a connection: where -n names a namespace, its pods need none.

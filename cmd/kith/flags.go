@@ -127,7 +127,7 @@ func (f *formatFlag) Set(s string) error {
 func (f *clusterFlags) namespace() (string, error) {
 	namespace, _, err := f.config().Namespace()
 	if err != nil {
-		return "", noCluster(err)
+		return "", f.configError(err)
 	}
 	return namespace, checkNamespace(namespace)
 }
@@ -139,12 +139,8 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 		return nil, err
 	}
 	config, err := f.config().ClientConfig()
-	if clientcmd.IsEmptyConfig(err) {
-		return nil, fmt.Errorf("no kubeconfig in %s names a cluster: give one with --kubeconfig FILE or $KUBECONFIG",
-			strings.Join(f.rules.Precedence, ", "))
-	}
 	if err != nil {
-		return nil, noCluster(err)
+		return nil, f.configError(err)
 	}
 	config.UserAgent = "kith/" + version
 	k, err := cluster.New(config, timeout)
@@ -157,4 +153,13 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 // noCluster returns the error of a kubeconfig that cannot be used, with how to choose another.
 func noCluster(err error) error {
 	return fmt.Errorf("read kubeconfig: %w: choose a cluster with --kubeconfig, --context or $KUBECONFIG", err)
+}
+
+// configError explains why the kubeconfig cannot be used.
+func (f *clusterFlags) configError(err error) error {
+	if clientcmd.IsEmptyConfig(err) {
+		return fmt.Errorf("no kubeconfig in %s names a cluster: give one with --kubeconfig FILE or $KUBECONFIG",
+			strings.Join(f.rules.Precedence, ", "))
+	}
+	return noCluster(err)
 }

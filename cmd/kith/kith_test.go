@@ -178,7 +178,7 @@ func TestCluster(t *testing.T) {
 		}
 	}
 	clear(answers)
-	if code, _, stderr := run(t, "status", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "get DaemonSet kith-system/kith") {
+	if code, _, stderr := run(t, "status", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "missing RBAC permission: get daemonsets.apps in namespace kith-system") {
 		t.Errorf("without Kith: code %d, %s", code, stderr)
 	}
 }

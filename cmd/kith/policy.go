@@ -58,9 +58,9 @@ func (f *objectFlags) moreFiles(_ *cobra.Command, args []string) error {
 // live reports whether the cluster's own objects decide.
 func (f *objectFlags) live() bool { return len(f.files) == 0 }
 
-// read reads the objects, and tells the notes.
-func (f *objectFlags) read(ctx context.Context, notes io.Writer) (manifest.Manifests, error) {
-	source, err := f.source(ctx)
+// read reads the objects, and tells the notes. A user who may not read the whole cluster gets the fallback namespaces.
+func (f *objectFlags) read(ctx context.Context, notes io.Writer, fallback ...string) (manifest.Manifests, error) {
+	source, err := f.source(ctx, notes, fallback)
 	if err != nil {
 		return manifest.Manifests{}, err
 	}
@@ -94,20 +94,27 @@ func (f *objectFlags) namespace() (string, error) {
 	if !f.live() {
 		return cmp.Or(f.cluster.overrides.Context.Namespace, "default"), nil
 	}
-	return f.cluster.namespace()
+	namespace, err := f.cluster.namespace()
+	if err != nil && !f.cluster.named() {
+		return "", fmt.Errorf("%w, or name manifests with -f", err)
+	}
+	return namespace, err
 }
 
 // source is the files, or else the cluster's objects.
-func (f *objectFlags) source(ctx context.Context) (manifest.Source, error) {
+func (f *objectFlags) source(ctx context.Context, notes io.Writer, fallback []string) (manifest.Source, error) {
 	source := manifest.Source{Paths: f.files, Stdin: os.Stdin}
 	if f.live() {
 		k, err := f.cluster.connect()
 		if err != nil {
 			return source, fmt.Errorf("%w, or name manifests with -f", err)
 		}
-		objects, err := k.Snapshot(ctx)
+		objects, err := k.Snapshot(ctx, fallback...)
 		if err != nil {
 			return source, err
+		}
+		for _, text := range objects.Unchecked {
+			fmt.Fprintln(notes, "warning: not checked: "+text)
 		}
 		source = manifest.Live(objects.Manifests())
 	}

@@ -43,11 +43,12 @@ func (c console) check(ctx context.Context, f checkFlags) error {
 	case len(f.Ports) == 0:
 		return errors.New("name the port with --port, like 80/TCP")
 	}
-	found, err := f.read(ctx, c.err)
-	if err != nil {
+	var err error
+	if f.Namespace, err = f.namespace(); err != nil {
 		return err
 	}
-	if f.Namespace, err = f.namespace(); err != nil {
+	found, err := f.read(ctx, c.err, f.Namespaces()...)
+	if err != nil {
 		return err
 	}
 	return reach.Printer{Out: c.out, Notes: c.err, Format: f.output.Format}.Check(found, f.Pair)

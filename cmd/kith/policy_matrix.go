@@ -47,10 +47,13 @@ func (c console) matrix(ctx context.Context, f *matrixFlags) error {
 	if f.Expect != "" && f.output.Format == "list" {
 		return errors.New("--expect prints what differs: write -o table, json or yaml")
 	}
-	found, err := f.read(ctx, c.err)
-	if err == nil && f.live() && !f.everywhere {
-		f.Namespace, err = f.namespace()
+	if f.live() && !f.everywhere {
+		var err error
+		if f.Namespace, err = f.namespace(); err != nil {
+			return err
+		}
 	}
+	found, err := f.read(ctx, c.err, f.Namespaces()...)
 	if err != nil {
 		return err
 	}

@@ -122,7 +122,7 @@ func TestSysdumpTellsNoSecret(t *testing.T) {
 		"nodes/n1/log-agent.txt": "node enforces", "nodes/n1/log-agent-previous.txt": "node enforces",
 		"cluster/pods.yaml": "podIP: 10.1.1.5", "cluster/nodes.yaml": "podCIDR: 10.1.2.0/24", "cluster/networkpolicies.yaml": "podSelector:",
 		"kith/configmap.yaml": "masquerade: true", "kith/daemonset.yaml": "--config=/etc/kith/kith.yaml",
-		"missing.txt": "cluster/services: get /api/v1/services",
+		"missing.txt": "cluster/services: missing RBAC permission: list services",
 	} {
 		if text, ok := all[name]; !ok || !strings.Contains(text, want) {
 			t.Errorf("%s lacks %q:\n%s", name, want, text)

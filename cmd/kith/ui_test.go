@@ -69,7 +69,7 @@ func TestUI(t *testing.T) {
 	if got := <-code; got != exitReady {
 		t.Errorf("code %d: %s", got, &said)
 	}
-	if code, _, stderr := run(t, "ui", "--kubeconfig", apiServer(t, http.StatusNotFound, nil)); code != exitUsage || !strings.Contains(stderr, "get DaemonSet") && !strings.Contains(stderr, "list DaemonSets") {
+	if code, _, stderr := run(t, "ui", "--kubeconfig", apiServer(t, http.StatusNotFound, nil)); code != exitUsage || !strings.Contains(stderr, "DaemonSet kith-system/kith not found") {
 		t.Errorf("without Kith: code %d, %s", code, stderr)
 	}
 }

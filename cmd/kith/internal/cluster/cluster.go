@@ -46,13 +46,14 @@ type Client struct {
 	API     kubernetes.Interface
 	dynamic dynamic.Interface
 	Timeout time.Duration
-	// Namespace is where the agents are: found by locate.
+	// Namespace is where the agents are: found by Locate.
 	Namespace string
 }
 
 // New returns a client whose requests time out after timeout (0 for no limit).
 func New(config *rest.Config, timeout time.Duration) (*Client, error) {
 	config = rest.CopyConfig(config)
+	config.Timeout = timeout
 	config.QPS = -1 // the CLI sends few requests, and the API server applies its own flow control
 	typed, err := kubernetes.NewForConfig(config)
 	if err != nil {
@@ -99,22 +100,21 @@ type Agent struct {
 
 // Agents lists the nodes that should have an agent, sorted by name.
 func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
-	ctx, cancel := WithTimeout(ctx, k.Timeout)
-	defer cancel()
 	set, err := k.Locate(ctx)
 	if err != nil {
 		return nil, err
 	}
 	selector := metav1.FormatLabelSelector(set.Spec.Selector)
-	pods, err := k.API.CoreV1().Pods(k.Namespace).List(ctx, metav1.ListOptions{LabelSelector: selector})
+	var pods []corev1.Pod
+	err = eachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selector, func(p *corev1.Pod) error { pods = append(pods, *p); return nil })
 	if err != nil {
-		return nil, fmt.Errorf("list pods of DaemonSet %s/%s: %w", k.Namespace, DaemonSet, err)
+		return nil, fmt.Errorf("find the agents: %w", RequestError("list", Pods.In(k.Namespace), err))
 	}
 	nodes, err := k.nodes(ctx, set)
 	if err != nil {
 		return nil, err
 	}
-	return match(nodes, pods.Items), nil
+	return match(nodes, pods), nil
 }
 
 // Locate finds the agents' DaemonSet, and with it their namespace.
@@ -124,11 +124,11 @@ func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 		return set, nil
 	}
 	if !apierrors.IsNotFound(err) {
-		return nil, fmt.Errorf("get DaemonSet %s/%s: %w", k.Namespace, DaemonSet, err)
+		return nil, fmt.Errorf("find the agents: %w", RequestError("get", DaemonSets.In(k.Namespace), err))
 	}
 	all, err := k.API.AppsV1().DaemonSets("").List(ctx, metav1.ListOptions{LabelSelector: agentsLabel, FieldSelector: "metadata.name=" + DaemonSet})
 	if err != nil {
-		return nil, fmt.Errorf("there is no DaemonSet %s/%s; list DaemonSets of all namespaces: %w", k.Namespace, DaemonSet, err)
+		return nil, fmt.Errorf("DaemonSet %s/%s not found: %w", k.Namespace, DaemonSet, RequestError("list", DaemonSets, err))
 	}
 	switch len(all.Items) {
 	case 0:
@@ -147,17 +147,12 @@ func (k *Client) nodes(ctx context.Context, set *appsv1.DaemonSet) ([]string, er
 	if len(set.Spec.Template.Spec.NodeSelector) == 0 {
 		selector = ""
 	}
-	list, err := k.API.CoreV1().Nodes().List(ctx, metav1.ListOptions{LabelSelector: selector})
+	var names []string
+	err := eachItem(ctx, k.API.CoreV1().Nodes().List, selector, func(n *corev1.Node) error { names = append(names, n.Name); return nil })
 	if apierrors.IsForbidden(err) {
 		return nil, nil
-	} else if err != nil {
-		return nil, fmt.Errorf("list nodes: %w", err)
 	}
-	names := make([]string, len(list.Items))
-	for i, node := range list.Items {
-		names[i] = node.Name
-	}
-	return names, nil
+	return names, RequestError("list", Nodes, err)
 }
 
 // match finds each node's agent: the youngest pod there, one that is being deleted last.

@@ -1,67 +1,160 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 
-	"golang.org/x/sync/errgroup"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+	"k8s.io/client-go/dynamic"
+	"k8s.io/client-go/tools/pager"
 )
 
-// clusterPolicies is the API group of ClusterNetworkPolicy.
-const clusterPolicies = "/apis/policy.networking.k8s.io"
+// Resource is a collection of API objects. An empty namespace selects all namespaces.
+type Resource struct {
+	schema.GroupVersionResource
+	Namespace string
+}
 
-// Where the API server lists all pods and nodes.
-const (
-	PodsPath  = "/api/v1/pods"
-	NodesPath = "/api/v1/nodes"
+// The resources that several commands read.
+var (
+	Namespaces      = NewResource("", "namespaces")
+	Nodes           = NewResource("", "nodes")
+	Pods            = NewResource("", "pods")
+	Services        = NewResource("", "services")
+	DaemonSets      = NewResource("apps", "daemonsets")
+	EndpointSlices  = NewResource("discovery.k8s.io", "endpointslices")
+	NetworkPolicies = NewResource("networking.k8s.io", "networkpolicies")
+	ServiceCIDRs    = NewResource("networking.k8s.io", "servicecidrs")
 )
 
-// ClusterPoliciesPath is where the API server lists ClusterNetworkPolicies; empty if the cluster has no such policies.
-func (k *Client) ClusterPoliciesPath(ctx context.Context) (string, error) {
+// NewResource returns version v1 of a resource.
+func NewResource(group, name string) Resource {
+	return Resource{GroupVersionResource: schema.GroupVersionResource{Group: group, Version: "v1", Resource: name}}
+}
+
+// ClusterNetworkPolicies returns one version of that resource.
+func ClusterNetworkPolicies(version string) Resource {
+	r := NewResource("policy.networking.k8s.io", "clusternetworkpolicies")
+	r.Version = version
+	return r
+}
+
+// In restricts a resource to a namespace.
+func (r Resource) In(namespace string) Resource {
+	r.Namespace = namespace
+	return r
+}
+
+// String names the resource as kubectl auth can-i does.
+func (r Resource) String() string {
+	if r.Namespace == "" {
+		return r.GroupResource().String()
+	}
+	return r.GroupResource().String() + " in namespace " + r.Namespace
+}
+
+// Dynamic returns the client for a resource. Its requests are subject to the timeout.
+func (k *Client) Dynamic(r Resource) dynamic.ResourceInterface {
+	return k.dynamic.Resource(r.GroupVersionResource).Namespace(r.Namespace)
+}
+
+// ServedClusterPolicies returns the preferred version of ClusterNetworkPolicy, if its CRD is installed.
+func (k *Client) ServedClusterPolicies(ctx context.Context) (r Resource, served bool, err error) {
+	r = ClusterNetworkPolicies("")
+	// The discovery client's own methods cannot be canceled, and fail if an unrelated aggregated API is unavailable.
 	var group metav1.APIGroup
-	text, err := k.Get(ctx, clusterPolicies)
+	err = k.API.Discovery().RESTClient().Get().AbsPath("/apis", r.Group).Do(ctx).Into(&group)
+	if err != nil && !apierrors.IsNotFound(err) {
+		return r, false, fmt.Errorf("discover API group %s: %w", r.Group, err)
+	}
+	for _, v := range group.Versions { // in order of preference; some may serve only other kinds of the group
+		r.Version = v.Version
+		var list metav1.APIResourceList
+		if err := k.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); err != nil {
+			return r, false, fmt.Errorf("discover API %s: %w", v.GroupVersion, err)
+		}
+		if slices.ContainsFunc(list.APIResources, func(a metav1.APIResource) bool { return a.Name == r.Resource }) {
+			return r, true, nil
+		}
+	}
+	return r, false, nil
+}
+
+// eachItem lists in pages and calls visit for each object.
+func eachItem[L, T runtime.Object](ctx context.Context, list func(context.Context, metav1.ListOptions) (L, error), selector string, visit func(T) error) error {
+	pages := pager.New(func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return list(ctx, o) })
+	return pages.EachListItem(ctx, metav1.ListOptions{LabelSelector: selector}, func(o runtime.Object) error { return visit(o.(T)) })
+}
+
+// Each calls visit for each object of a resource.
+func (k *Client) Each(ctx context.Context, r Resource, visit func(*unstructured.Unstructured) error) error {
+	return RequestError("list", r, eachItem(ctx, k.Dynamic(r).List, "", visit))
+}
+
+// Names lists the names of a resource's objects.
+func (k *Client) Names(ctx context.Context, r Resource) (names []string, err error) {
+	err = k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+		names = append(names, u.GetName())
+		return nil
+	})
+	return names, err
+}
+
+// List returns the objects of some resources as one JSON list.
+func (k *Client) List(ctx context.Context, resources ...Resource) ([]byte, error) {
+	var list jsonList
+	for _, r := range resources {
+		if err := k.Each(ctx, r, list.add); err != nil {
+			return nil, err
+		}
+	}
+	return list.bytes(), nil
+}
+
+// jsonList collects objects as text, which takes far less memory than their unstructured form.
+type jsonList [][]byte
+
+func (l *jsonList) add(u *unstructured.Unstructured) error {
+	u.SetManagedFields(nil)
+	text, err := json.Marshal(u.Object)
+	*l = append(*l, text)
+	return err
+}
+
+func (l jsonList) bytes() []byte {
+	return slices.Concat([]byte(`{"apiVersion":"v1","kind":"List","items":[`), bytes.Join(l, []byte(",")), []byte("]}"))
+}
+
+// RequestError describes a failed read request; for a denied one it names the missing permission. It returns nil if err is nil.
+func RequestError(verb string, r Resource, err error) error {
 	switch {
-	case apierrors.IsNotFound(err):
-		return "", nil
-	case err != nil:
-		return "", err
-	case json.Unmarshal(text, &group) != nil || group.PreferredVersion.GroupVersion == "":
-		return "", fmt.Errorf("get %s: the answer is no API group", clusterPolicies)
+	case err == nil:
+		return nil
+	case apierrors.IsForbidden(err):
+		return &permissionError{verb, r, err}
 	}
-	return "/apis/" + group.PreferredVersion.GroupVersion + "/clusternetworkpolicies", nil
+	return fmt.Errorf("%s %s: %w", verb, r, err)
 }
 
-// Each gets what is at some paths, at the same time.
-func (k *Client) Each(ctx context.Context, paths ...string) (map[string][]byte, error) {
-	texts := make([][]byte, len(paths))
-	group, ctx := errgroup.WithContext(ctx)
-	for i, path := range paths {
-		group.Go(func() (err error) { texts[i], err = k.Get(ctx, path); return err })
-	}
-	if err := group.Wait(); err != nil {
-		return nil, err
-	}
-	all := map[string][]byte{}
-	for i, path := range paths {
-		all[path] = texts[i]
-	}
-	return all, nil
+type permissionError struct {
+	verb     string
+	resource Resource
+	cause    error
 }
 
-func (k *Client) Get(ctx context.Context, path string) ([]byte, error) {
-	text, err := k.API.CoreV1().RESTClient().Get().AbsPath(path).SetHeader("Accept", "application/json").DoRaw(ctx)
-	if err != nil {
-		return nil, fmt.Errorf("get %s: %w", path, err)
+func (e *permissionError) Error() string {
+	text := fmt.Sprintf("missing RBAC permission: %s %s", e.verb, e.resource)
+	if e.resource.Namespace == "" {
+		text += " at the cluster scope"
 	}
-	return text, nil
+	return text
 }
 
-// Where the API server lists what leads to pods.
-const (
-	ServicesPath = "/api/v1/services"
-	SlicesPath   = "/apis/discovery.k8s.io/v1/endpointslices"
-	rangesPath   = "/apis/networking.k8s.io/v1/servicecidrs"
-)
+func (e *permissionError) Unwrap() error { return e.cause }

@@ -3,7 +3,14 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"errors"
+	"fmt"
 	"io"
+	"slices"
+	"sync"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // Snapshot contains the cluster's objects, each resource as a JSON list. A list that was not read is nil.
@@ -11,6 +18,8 @@ type Snapshot struct {
 	Namespaces, Nodes, Pods                 []byte
 	NetworkPolicies, ClusterNetworkPolicies []byte
 	Services, EndpointSlices, ServiceCIDRs  []byte
+	// Unchecked describes what the user may not read, each entry with the missing permission.
+	Unchecked []string
 }
 
 // Manifests returns the objects on which policies depend, as input for manifest.Live.
@@ -19,31 +28,94 @@ func (s Snapshot) Manifests() io.Reader {
 }
 
 // Snapshot reads the objects on which policies depend.
-func (k *Client) Snapshot(ctx context.Context) (Snapshot, error) {
-	ctx, cancel := WithTimeout(ctx, k.Timeout)
-	defer cancel()
-	paths := []string{"/api/v1/namespaces", NodesPath, PodsPath, "/apis/networking.k8s.io/v1/networkpolicies"}
-	path, err := k.ClusterPoliciesPath(ctx)
-	if err != nil {
-		return Snapshot{}, err
-	}
-	if path != "" {
-		paths = append(paths, path)
-	}
-	l, err := k.Each(ctx, paths...)
-	return Snapshot{Namespaces: l[paths[0]], Nodes: l[paths[1]], Pods: l[paths[2]], NetworkPolicies: l[paths[3]], ClusterNetworkPolicies: l[path]}, err
+//
+// Without fallback namespaces, any denied request is an error. With them, the user only needs to read the pods and
+// NetworkPolicies of those namespaces, and Unchecked describes what is missing.
+func (k *Client) Snapshot(ctx context.Context, fallback ...string) (Snapshot, error) {
+	var s Snapshot
+	err := k.read(ctx, &s, fallback)
+	return s, err
 }
 
-// SnapshotWithServices also reads Services, EndpointSlices and ServiceCIDRs.
-func (k *Client) SnapshotWithServices(ctx context.Context) (Snapshot, error) {
-	s, err := k.Snapshot(ctx)
-	if err != nil {
-		return s, err
+// SnapshotWithServices is like Snapshot, and also reads Services, EndpointSlices and ServiceCIDRs.
+func (k *Client) SnapshotWithServices(ctx context.Context, fallback ...string) (Snapshot, error) {
+	var s Snapshot
+	err := k.read(ctx, &s, fallback,
+		part{Services, &s.Services, "Services in other namespaces", k.listIn},
+		part{EndpointSlices, &s.EndpointSlices, "EndpointSlices in other namespaces", k.listIn})
+	if err == nil {
+		s.ServiceCIDRs, _ = k.List(ctx, ServiceCIDRs) // optional: older API servers have none
 	}
-	ctx, cancel := WithTimeout(ctx, k.Timeout)
-	defer cancel()
-	l, err := k.Each(ctx, ServicesPath, SlicesPath)
-	s.Services, s.EndpointSlices = l[ServicesPath], l[SlicesPath]
-	s.ServiceCIDRs, _ = k.Get(ctx, rangesPath) // optional: older API servers have none
 	return s, err
+}
+
+// part is one list of a snapshot.
+type part struct {
+	resource Resource
+	into     *[]byte
+	// unchecked is what remains unknown if the cluster-wide list is denied. narrow then reads the rest, if there is any.
+	unchecked string
+	narrow    func(context.Context, Resource, []string) ([]byte, error)
+}
+
+func (k *Client) read(ctx context.Context, s *Snapshot, fallback []string, more ...part) error {
+	fallback = slices.Compact(slices.Sorted(slices.Values(fallback)))
+	parts := append([]part{
+		{Pods, &s.Pods, "pods in other namespaces, whose IPs are treated as external", k.listIn},
+		{NetworkPolicies, &s.NetworkPolicies, "NetworkPolicies in other namespaces", k.listIn},
+		{Namespaces, &s.Namespaces, "labels of other namespaces", k.getNamespaces},
+		{Nodes, &s.Nodes, "node IPs, labels and conditions", nil},
+	}, more...)
+	r, served, err := k.ServedClusterPolicies(ctx)
+	if err != nil {
+		return err
+	}
+	if served {
+		parts = slices.Insert(parts, 0, part{r, &s.ClusterNetworkPolicies, "ClusterNetworkPolicies, which can override any verdict", nil})
+	}
+	notes, errs := make([]string, len(parts)), make([]error, len(parts))
+	var group sync.WaitGroup
+	for i, p := range parts {
+		group.Go(func() {
+			*p.into, errs[i] = k.List(ctx, p.resource)
+			if !apierrors.IsForbidden(errs[i]) || len(fallback) == 0 {
+				return
+			}
+			notes[i], errs[i] = fmt.Sprintf("%s (%v)", p.unchecked, errs[i]), nil
+			if p.narrow != nil {
+				*p.into, errs[i] = p.narrow(ctx, p.resource, fallback)
+			}
+		})
+	}
+	group.Wait()
+	s.Unchecked = slices.DeleteFunc(notes, func(note string) bool { return note == "" })
+	for _, err := range errs {
+		if err != nil && !apierrors.IsForbidden(err) {
+			return err
+		}
+	}
+	return errors.Join(errs...) // all missing permissions at once
+}
+
+func (k *Client) listIn(ctx context.Context, r Resource, namespaces []string) ([]byte, error) {
+	var all []Resource
+	for _, namespace := range namespaces {
+		all = append(all, r.In(namespace))
+	}
+	return k.List(ctx, all...)
+}
+
+// getNamespaces reads Namespaces by name, which the roles view, edit and admin allow for their own namespace.
+func (k *Client) getNamespaces(ctx context.Context, r Resource, names []string) ([]byte, error) {
+	var list jsonList
+	for _, name := range names {
+		u, err := k.Dynamic(r).Get(ctx, name, metav1.GetOptions{})
+		if err == nil {
+			err = list.add(u)
+		}
+		if err != nil && !apierrors.IsNotFound(err) {
+			return nil, RequestError("get", r.In(name), err)
+		}
+	}
+	return list.bytes(), nil
 }

@@ -119,3 +119,15 @@ func printDecision(w io.Writer, d policy.Decision) {
 	}
 	fmt.Fprintln(w, d.Reason)
 }
+
+// Namespaces returns the namespaces of the pair's pods.
+func (f Pair) Namespaces() (all []string) {
+	for _, text := range []string{f.From, f.To} {
+		if namespace, _, named := strings.Cut(text, "/"); named {
+			all = append(all, namespace)
+		} else if _, err := netip.ParseAddr(text); err != nil {
+			all = append(all, f.Namespace)
+		}
+	}
+	return all
+}

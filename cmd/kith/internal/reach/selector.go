@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
 
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/manifest"
@@ -168,4 +169,18 @@ func (l *Ports) Set(s string) error {
 		}
 	}
 	return nil
+}
+
+// Namespaces returns the namespaces that a user must be able to read for the query; none if it needs all of them.
+func (f *Query) Namespaces() (all []string) {
+	for _, text := range slices.Concat(f.From, f.To) {
+		namespace, _, _ := strings.Cut(text, "/")
+		if len(validation.IsDNS1123Label(namespace)) == 0 {
+			all = append(all, namespace)
+		}
+	}
+	if len(all) == 0 && f.Namespace != "" {
+		return []string{f.Namespace}
+	}
+	return all
 }

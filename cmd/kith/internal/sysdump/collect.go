@@ -125,7 +125,7 @@ func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agent
 		return // there is none: the kubelet has removed that container, as it does with init containers after a reboot
 	}
 	if err != nil {
-		a.miss(g.Node+": "+name, err)
+		a.miss(g.Node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))
 		return
 	}
 	a.add("nodes/"+g.Node+"/"+name+".txt", text)

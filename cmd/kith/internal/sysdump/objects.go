@@ -16,14 +16,15 @@ import (
 
 // listed is a kind of objects, and which of their fields are of use. No other field is written: there may be secrets in it.
 type listed struct {
-	file, path string
-	fields     []string
+	file     string
+	resource cluster.Resource
+	fields   []string
 	// names are those that are wanted, as flow.Glob has them; empty: all.
 	names string
 }
 
 func resources(k *cluster.Client) []listed {
-	own := "/namespaces/" + k.Namespace
+	const admission = "admissionregistration.k8s.io"
 	container := []string{"name", "image", "command", "args", "ports", "resources", "securityContext", "volumeMounts"}
 	template := []string{"spec.updateStrategy", "spec.template.spec.nodeSelector", "spec.template.spec.affinity", "spec.template.spec.tolerations",
 		"spec.template.spec.hostNetwork", "spec.template.spec.priorityClassName", "status"}
@@ -31,42 +32,38 @@ func resources(k *cluster.Client) []listed {
 		template = append(template, "spec.template.spec.containers."+field, "spec.template.spec.initContainers."+field)
 	}
 	return []listed{
-		{file: "cluster/namespaces", path: "/api/v1/namespaces", fields: []string{"status.phase"}},
-		{file: "cluster/nodes", path: "/api/v1/nodes", fields: []string{"spec.podCIDR", "spec.podCIDRs", "spec.taints", "spec.unschedulable",
+		{file: "cluster/namespaces", resource: cluster.Namespaces, fields: []string{"status.phase"}},
+		{file: "cluster/nodes", resource: cluster.Nodes, fields: []string{"spec.podCIDR", "spec.podCIDRs", "spec.taints", "spec.unschedulable",
 			"status.addresses", "status.conditions", "status.nodeInfo", "status.capacity"}},
-		{file: "cluster/pods", path: cluster.PodsPath, fields: []string{"spec.nodeName", "spec.hostNetwork", "spec.containers.name", "spec.containers.ports",
+		{file: "cluster/pods", resource: cluster.Pods, fields: []string{"spec.nodeName", "spec.hostNetwork", "spec.containers.name", "spec.containers.ports",
 			"spec.initContainers.name", "spec.initContainers.ports", "spec.initContainers.restartPolicy", "status.phase", "status.reason", "status.podIP", "status.podIPs", "status.hostIP",
 			"status.startTime", "status.conditions.type", "status.conditions.status", "status.conditions.reason"}},
-		{file: "cluster/networkpolicies", path: "/apis/networking.k8s.io/v1/networkpolicies", fields: []string{"spec"}},
-		{file: "cluster/services", path: cluster.ServicesPath, fields: []string{"spec.type", "spec.clusterIP", "spec.clusterIPs", "spec.ports", "spec.selector",
+		{file: "cluster/networkpolicies", resource: cluster.NetworkPolicies, fields: []string{"spec"}},
+		{file: "cluster/services", resource: cluster.Services, fields: []string{"spec.type", "spec.clusterIP", "spec.clusterIPs", "spec.ports", "spec.selector",
 			"spec.externalIPs", "spec.externalName", "spec.ipFamilies", "spec.internalTrafficPolicy", "spec.externalTrafficPolicy",
 			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
-		{file: "cluster/endpointslices", path: cluster.SlicesPath, fields: []string{"addressType", "endpoints", "ports"}},
-		{file: "kith/configmap", path: "/api/v1" + own + "/configmaps", fields: []string{"data"}, names: "kith"},
-		{file: "kith/daemonset", path: "/apis/apps/v1" + own + "/daemonsets", fields: template, names: cluster.DaemonSet},
-		{file: "kith/pods", path: "/api/v1" + own + "/pods", fields: []string{"spec.nodeName", "status"}, names: "kith-*"},
-		{file: "kith/events", path: "/api/v1" + own + "/events", fields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
-		{file: "kith/admissionpolicies", path: "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicies", fields: []string{"spec", "status"}, names: "kith-*"},
-		{file: "kith/admissionpolicybindings", path: "/apis/admissionregistration.k8s.io/v1/validatingadmissionpolicybindings", fields: []string{"spec"}, names: "kith-*"},
+		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, fields: []string{"addressType", "endpoints", "ports"}},
+		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), fields: []string{"data"}, names: "kith"},
+		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), fields: template, names: cluster.DaemonSet},
+		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), fields: []string{"spec.nodeName", "status"}, names: "kith-*"},
+		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), fields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
+		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), fields: []string{"spec", "status"}, names: "kith-*"},
+		{file: "kith/admissionpolicybindings", resource: cluster.NewResource(admission, "validatingadmissionpolicybindings"), fields: []string{"spec"}, names: "kith-*"},
 	}
 }
 
 // dumpObjects adds what of the API's objects decides what Kith does.
 func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 	all := resources(k)
-	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
-	defer cancel()
-	if path, err := k.ClusterPoliciesPath(limited); err != nil {
+	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
 		a.miss("cluster/clusternetworkpolicies", err)
-	} else if path != "" {
-		all = append(all, listed{file: "cluster/clusternetworkpolicies", path: path, fields: []string{"spec", "status"}})
+	} else if served {
+		all = append(all, listed{file: "cluster/clusternetworkpolicies", resource: r, fields: []string{"spec", "status"}})
 	}
 	var group errgroup.Group
 	for _, l := range all {
 		group.Go(func() error {
-			ctx, cancel := cluster.WithTimeout(ctx, k.Timeout)
-			defer cancel()
-			text, err := k.Get(ctx, l.path)
+			text, err := k.List(ctx, l.resource)
 			if err == nil {
 				text, err = l.reduce(text)
 			}
@@ -92,7 +89,7 @@ func (l listed) reduce(text []byte) ([]byte, error) {
 		return nil, fmt.Errorf("read the API server's answer: %w", err)
 	}
 	wanted := tree{}
-	for _, field := range append([]string{"metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels", "metadata.generation",
+	for _, field := range append([]string{"apiVersion", "kind", "metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels", "metadata.generation",
 		"metadata.creationTimestamp", "metadata.deletionTimestamp", "metadata.ownerReferences", "metadata.annotations"}, l.fields...) {
 		wanted.add(strings.Split(field, "."))
 	}

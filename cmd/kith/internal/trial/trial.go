@@ -11,6 +11,7 @@ import (
 	"time"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
 
@@ -42,7 +43,7 @@ type trial struct {
 type tried struct {
 	key      policy.Name
 	manifest unstructured.Unstructured
-	path     string      // of all of its kind, in its namespace
+	resource cluster.Resource
 	as       policy.Name // under which it is tried; none: it changes nothing
 	spec     any         // of the object with the policy's own name, during the trial
 	freed    bool        // from its namespace's audit mode, by an annotation that the manifest does not have
@@ -54,12 +55,12 @@ func newTried(key policy.Name, text []byte) (*tried, error) {
 		return nil, fmt.Errorf("read policy %s: %w", key, err)
 	}
 	delete(o.manifest.Object, "status")
-	o.path = "/apis/" + o.manifest.GetAPIVersion() + "/clusternetworkpolicies"
+	o.resource = cluster.ClusterNetworkPolicies(o.manifest.GroupVersionKind().Version)
 	if key.Namespace != "" {
 		o.manifest.SetAPIVersion("networking.k8s.io/v1") // which a list may say for it
 		o.manifest.SetKind("NetworkPolicy")
 		o.manifest.SetNamespace(key.Namespace)
-		o.path = "/apis/networking.k8s.io/v1/namespaces/" + key.Namespace + "/networkpolicies"
+		o.resource = cluster.NetworkPolicies.In(key.Namespace)
 	}
 	if policy.Audits(o.manifest.GetAnnotations()[identity.ModeKey]) {
 		return nil, fmt.Errorf("policy %s is in audit mode: to enforce it, take %s out of its manifest", key, identity.ModeKey)
@@ -119,7 +120,7 @@ func (t *trial) leaveAudit(ctx context.Context, o *tried) error {
 	if o.key.Namespace == "" {
 		return nil
 	}
-	n, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: "/api/v1/namespaces/" + o.key.Namespace})
+	n, err := t.Dynamic(cluster.Namespaces).Get(ctx, o.key.Namespace, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil // to make the policy fails, and says so
 	}
@@ -139,8 +140,8 @@ func (o *tried) idle(old *unstructured.Unstructured) bool {
 
 // try applies a policy for a time. One that is there waits meanwhile: its own time begins again when that of the new version ends.
 func (t *trial) try(ctx context.Context, o *tried) error {
-	path, until := o.path+"/"+o.key.Name, t.until.Format(time.RFC3339)
-	old, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: path})
+	policies, until := t.Dynamic(o.resource), t.until.Format(time.RFC3339)
+	old, err := policies.Get(ctx, o.key.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return t.alone(ctx, o, "created")
 	}
@@ -149,7 +150,7 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 	}
 	next := old.DeepCopy()
 	next.Object["spec"] = o.manifest.Object["spec"]
-	if next, err = t.Send(ctx, cluster.Request{Verb: "PUT", Path: path, Body: next, Dry: true}); err != nil {
+	if next, err = policies.Update(ctx, next, metav1.UpdateOptions{DryRun: []string{metav1.DryRunAll}}); err != nil {
 		return err
 	}
 	switch a := old.GetAnnotations(); {
@@ -165,7 +166,7 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + Suffix}
 	copied := annotated(o.manifest, policy.UntilKey, until)
 	copied.SetName(as.Name)
-	other, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: o.path + "/" + as.Name})
+	other, err := policies.Get(ctx, as.Name, metav1.GetOptions{})
 	if err == nil && other.GetAnnotations()[trialKey] == "" {
 		return fmt.Errorf("the new version would be tried as %s, and there is such a policy: give that another name", as)
 	}
@@ -176,7 +177,7 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 		return err
 	}
 	o.as, o.spec = as, old.Object["spec"]
-	err = t.Edit(ctx, path, func(u *unstructured.Unstructured) error {
+	err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
 		*u = *annotated(*annotated(*u, policy.FromKey, until), trialKey, "waits")
 		return o.unchanged(u)
 	})
@@ -192,7 +193,7 @@ func (t *trial) alone(ctx context.Context, o *tried, how string) error {
 	if err := t.putApplied(ctx, o, *annotated(o.manifest, policy.UntilKey, until)); err != nil {
 		return err
 	}
-	made, err := t.Send(ctx, cluster.Request{Verb: "GET", Path: o.path + "/" + o.key.Name})
+	made, err := t.Dynamic(o.resource).Get(ctx, o.key.Name, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
@@ -214,7 +215,7 @@ func (t *trial) putApplied(ctx context.Context, o *tried, u unstructured.Unstruc
 	if err != nil {
 		return err
 	}
-	return t.Put(ctx, o.path, whole)
+	return t.Put(ctx, o.resource, whole)
 }
 
 // keep has all enforced for good.
@@ -227,7 +228,7 @@ func (t *trial) keep(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		err = t.Edit(ctx, o.path+"/"+o.key.Name, func(u *unstructured.Unstructured) error {
+		err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
 			if err := o.unchanged(u); err != nil {
 				return err
 			}
@@ -240,7 +241,7 @@ func (t *trial) keep(ctx context.Context) error {
 			return nil
 		})
 		if err == nil && o.as != o.key {
-			if _, err = t.Send(ctx, cluster.Request{Verb: "DELETE", Path: o.path + "/" + o.as.Name}); apierrors.IsNotFound(err) {
+			if err = t.Dynamic(o.resource).Delete(ctx, o.as.Name, metav1.DeleteOptions{}); apierrors.IsNotFound(err) {
 				err = nil
 			}
 		}

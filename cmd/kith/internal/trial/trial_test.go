@@ -204,7 +204,7 @@ func TestTrialOfPolicies(t *testing.T) {
 			t.Errorf("kubectl apply would take something else for what was applied last, or the policy is in audit mode: %v", a)
 		}
 	}
-	api["/api/v1/namespaces/shop"] = &unstructured.Unstructured{Object: map[string]any{"metadata": map[string]any{"annotations": map[string]any{identity.ModeKey: "audit"}}}}
+	api["/api/v1/namespaces/shop"] = &unstructured.Unstructured{Object: map[string]any{"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"annotations": map[string]any{identity.ModeKey: "audit"}}}}
 	tr, _ = begin("api four")
 	delete(api, "/api/v1/namespaces/shop")
 	if err := tr.keep(context.Background()); err != nil {
@@ -225,6 +225,8 @@ func TestTrialTakesNothingFromOthers(t *testing.T) {
 	object := func(name, app, key, value string) *unstructured.Unstructured {
 		u := &unstructured.Unstructured{Object: map[string]any{"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": app}}}}}
 		u.SetName(name)
+		u.SetAPIVersion("networking.k8s.io/v1")
+		u.SetKind("NetworkPolicy")
 		return annotated(*u, key, value)
 	}
 	for _, tt := range []struct {

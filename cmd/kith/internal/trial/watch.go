@@ -2,13 +2,15 @@ package trial
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
+	"path"
 	"slices"
+	"strings"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
@@ -25,59 +27,38 @@ type readiness struct {
 }
 
 // places are the lists of the pods that the policies may be for or about: those of their namespaces, or all.
-func (t *trial) places() []string {
-	all := map[string]bool{cluster.NodesPath: true}
+func (t *trial) places() []cluster.Resource {
+	all := []cluster.Resource{cluster.Nodes}
 	for _, o := range t.objects {
 		if o.key.Namespace == "" {
-			return []string{cluster.NodesPath, cluster.PodsPath}
+			return []cluster.Resource{cluster.Nodes, cluster.Pods}
 		}
-		all["/api/v1/namespaces/"+o.key.Namespace+"/pods"] = true
+		if pods := cluster.Pods.In(o.key.Namespace); !slices.Contains(all, pods) {
+			all = append(all, pods)
+		}
 	}
-	return slices.Sorted(maps.Keys(all))
+	return all
 }
 
-func readReadiness(ctx context.Context, k *cluster.Client, places []string) readiness {
-	ctx, cancel := cluster.WithTimeout(ctx, k.Timeout)
-	defer cancel()
-	texts, err := k.Each(ctx, places...)
-	if err != nil {
-		return readiness{err: err}
-	}
-	r := readiness{ready: map[string]bool{}}
-	for path, text := range texts {
-		if path == cluster.NodesPath {
-			r.take(text, "node ", string(corev1.NodeReady))
-			continue
-		}
-		r.take(text, "pod ", string(corev1.PodReady))
-	}
-	return r
-}
-
-// take reads a list of nodes or pods, which say in the same way whether they are ready.
-func (r *readiness) take(text []byte, kind, condition string) {
-	var list struct {
-		Items []struct {
-			Metadata struct{ Namespace, Name string }
-			Status   struct {
-				Conditions []struct{ Type, Status string }
+// readReadiness reads the Ready condition, which has the same form for nodes and pods.
+func readReadiness(ctx context.Context, k *cluster.Client, places []cluster.Resource) readiness {
+	ready := map[string]bool{}
+	for _, place := range places {
+		err := k.Each(ctx, place, func(u *unstructured.Unstructured) error {
+			name := strings.ToLower(u.GetKind()) + " " + path.Join(u.GetNamespace(), u.GetName())
+			conditions, _, err := unstructured.NestedSlice(u.Object, "status", "conditions")
+			for _, c := range conditions {
+				if c, _ := c.(map[string]any); c["type"] == string(corev1.PodReady) {
+					ready[name] = c["status"] == string(corev1.ConditionTrue)
+				}
 			}
+			return err
+		})
+		if err != nil {
+			return readiness{err: err}
 		}
 	}
-	if r.err = json.Unmarshal(text, &list); r.err != nil {
-		r.err = fmt.Errorf("read a list of the API server: %w", r.err)
-	}
-	for _, o := range list.Items {
-		name := kind + o.Metadata.Name
-		if o.Metadata.Namespace != "" {
-			name = kind + o.Metadata.Namespace + "/" + o.Metadata.Name
-		}
-		for _, c := range o.Status.Conditions {
-			if c.Type == condition {
-				r.ready[name] = c.Status == string(corev1.ConditionTrue)
-			}
-		}
-	}
+	return readiness{ready: ready}
 }
 
 // worse says what was ready before, and is there and not ready now, or that the API server does not answer.
