@@ -5,43 +5,46 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/util/intstr"
+	"k8s.io/apimachinery/pkg/labels"
 
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/least"
 	"github.com/kithnet/kith/policy/why"
 )
 
 // ForConnection returns the NetworkPolicy that allows one end of a connection.
 func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
-	peer, name := networkingv1.NetworkPolicyPeer{}, s.Peer.Name
+	name := s.Peer.Name
+	peer := policy.Peer{
+		Pods: labels.SelectorFromSet(s.PeerLabels), OwnNamespace: s.Peer.Namespace == s.Pod.Namespace,
+		Namespaces: labels.SelectorFromSet(labels.Set{corev1.LabelMetadataName: s.Peer.Namespace}),
+	}
 	if s.Block.IsValid() {
-		peer.IPBlock = &networkingv1.IPBlock{CIDR: s.Block.String()}
 		name = strings.Trim(strings.ReplaceAll(s.Block.Addr().String(), ":", "-"), "-")
-	} else {
-		peer.PodSelector = &metav1.LabelSelector{MatchLabels: s.PeerLabels}
-		if s.Peer.Namespace != s.Pod.Namespace {
-			peer.NamespaceSelector = &metav1.LabelSelector{MatchLabels: map[string]string{corev1.LabelMetadataName: s.Peer.Namespace}}
-		}
+		peer = policy.Peer{Block: &policy.Block{CIDR: s.Block}}
 	}
-	var ports []networkingv1.NetworkPolicyPort
+	rule := policy.Rule{Peers: []policy.Peer{peer}, AllPorts: s.Port == 0}
 	if s.Port > 0 {
-		protocol, port := corev1.Protocol(s.Protocol.String()), intstr.FromInt32(int32(s.Port))
-		ports = []networkingv1.NetworkPolicyPort{{Protocol: &protocol, Port: &port}}
+		rule.Ports = []policy.Port{{Protocol: s.Protocol, First: s.Port, Last: s.Port}}
 	}
-	p := networkingv1.NetworkPolicy{
-		TypeMeta:   metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
-		ObjectMeta: metav1.ObjectMeta{Namespace: s.Pod.Namespace},
-		Spec:       networkingv1.NetworkPolicySpec{PodSelector: metav1.LabelSelector{MatchLabels: s.Labels}},
-	}
+	p := policy.Policy{Namespace: s.Pod.Namespace, Subject: labels.SelectorFromSet(s.Labels)}
 	if s.Direction == policy.Egress {
-		p.Name = s.Pod.Name + "-to-" + name
-		p.Spec.PolicyTypes = []networkingv1.PolicyType{networkingv1.PolicyTypeEgress}
-		p.Spec.Egress = []networkingv1.NetworkPolicyEgressRule{{To: []networkingv1.NetworkPolicyPeer{peer}, Ports: ports}}
-		return p
+		p.Name, p.Egress = s.Pod.Name+"-to-"+name, &policy.Rules{rule}
+	} else {
+		p.Name, p.Ingress = s.Pod.Name+"-from-"+name, &policy.Rules{rule}
 	}
-	p.Name = s.Pod.Name + "-from-" + name
-	p.Spec.PolicyTypes = []networkingv1.PolicyType{networkingv1.PolicyTypeIngress}
-	p.Spec.Ingress = []networkingv1.NetworkPolicyIngressRule{{From: []networkingv1.NetworkPolicyPeer{peer}, Ports: ports}}
-	return p
+	return objectOf(p)
+}
+
+// YAML renders NetworkPolicies as documents that each begin with a separator.
+func YAML(policies []networkingv1.NetworkPolicy) (string, error) {
+	var out strings.Builder
+	for _, p := range policies {
+		text, err := documents([]any{p}, []least.Policy{{}})
+		if err != nil {
+			return "", err
+		}
+		out.WriteString("---\n" + string(text))
+	}
+	return out.String(), nil
 }

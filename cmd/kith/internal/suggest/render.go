@@ -38,16 +38,21 @@ func printed(all []least.Policy, format output.Format) ([]byte, error) {
 		text, err := json.MarshalIndent(list, "", "  ")
 		return append(text, '\n'), err
 	}
+	return documents(objects, all)
+}
+
+// documents renders API objects as YAML, with the comments of the corresponding policies.
+func documents(objects []any, all []least.Policy) ([]byte, error) {
 	var out bytes.Buffer
-	documents := yaml.NewEncoder(&out)
-	documents.SetIndent(2)
-	documents.CompactSeqIndent()
+	encoder := yaml.NewEncoder(&out)
+	encoder.SetIndent(2)
+	encoder.CompactSeqIndent()
 	for i, o := range objects {
 		n, err := written(o, all[i])
 		if err != nil {
 			return nil, err
 		}
-		if err := documents.Encode(n); err != nil {
+		if err := encoder.Encode(n); err != nil {
 			return nil, fmt.Errorf("write policy: %w", err)
 		}
 	}
@@ -89,6 +94,9 @@ func written(o any, p least.Policy) (*yaml.Node, error) {
 // tidy gives a node and all below it the style and order of a person.
 func tidy(n *yaml.Node) {
 	n.Style = 0
+	if n.Tag == "!!str" {
+		_ = n.Encode(n.Value) // quotes what kubectl would read as a boolean, such as "yes"; a string always encodes
+	}
 	if n.Kind == yaml.MappingNode {
 		order := []string{
 			"apiVersion", "kind", "metadata", "spec", "name", "namespace", "tier", "priority", "subject", "podSelector", "policyTypes", "action", "ingress", "egress", "from", "to", "ports", "protocols",

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
-	"sigs.k8s.io/yaml"
 
+	"github.com/kithnet/kith/cmd/kith/internal/suggest"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/why"
 )
@@ -128,13 +128,7 @@ func PrintSuggestions(w io.Writer, all []networkingv1.NetworkPolicy) error {
 	if len(all) == 0 {
 		return nil
 	}
-	fmt.Fprintln(w, "\nThis would allow it:")
-	for _, p := range all {
-		text, err := yaml.Marshal(p)
-		if err != nil {
-			return fmt.Errorf("write policy: %w", err)
-		}
-		fmt.Fprintf(w, "\n---\n%s", text)
-	}
-	return nil
+	text, err := suggest.YAML(all)
+	fmt.Fprint(w, "\nThis would allow it:\n\n", text)
+	return err
 }

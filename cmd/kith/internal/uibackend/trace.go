@@ -4,8 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"sigs.k8s.io/yaml"
-
+	"github.com/kithnet/kith/cmd/kith/internal/suggest"
 	"github.com/kithnet/kith/cmd/kith/internal/trace"
 	"github.com/kithnet/kith/cmd/kith/ui"
 	"github.com/kithnet/kith/policy/why"
@@ -28,14 +27,8 @@ func (s *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
 	if err := r.Suggest(); err != nil {
 		out.Notes = append(out.Notes, fmt.Sprintf("nothing to suggest: %v", err))
 	}
-	for _, p := range r.Suggested {
-		text, err := yaml.Marshal(p)
-		if err != nil {
-			return ui.Way{}, fmt.Errorf("write policy: %w", err)
-		}
-		out.Suggested += "---\n" + string(text)
-	}
-	return out, nil
+	out.Suggested, err = suggest.YAML(r.Suggested)
+	return out, err
 }
 
 func wayInWords(r why.Result) ui.Way {
