@@ -117,7 +117,7 @@ func (f *formatFlag) Type() string { return "format" }
 // Set chooses a form.
 func (f *formatFlag) Set(s string) error {
 	if !slices.Contains(f.known, s) {
-		return fmt.Errorf("write %s", f.choices())
+		return fmt.Errorf("must be %s", f.choices())
 	}
 	f.Format = output.Format(s)
 	return nil
@@ -158,7 +158,7 @@ func noCluster(err error) error {
 // configError explains why the kubeconfig cannot be used.
 func (f *clusterFlags) configError(err error) error {
 	if clientcmd.IsEmptyConfig(err) {
-		return fmt.Errorf("no kubeconfig in %s names a cluster: give one with --kubeconfig FILE or $KUBECONFIG",
+		return fmt.Errorf("no cluster is configured in %s: set --kubeconfig FILE or $KUBECONFIG",
 			strings.Join(f.rules.Precedence, ", "))
 	}
 	return noCluster(err)

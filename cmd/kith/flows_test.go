@@ -68,7 +68,7 @@ func TestLocalFlows(t *testing.T) {
 		{"--local --from a/b/c", 2, "", "select a/b/c: write a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network"},
 		{"--local --last -3", 2, "", "the newest -3 records: write a number from 0"},
 		{"--local --since -5m", 2, "", "--since -5m0s: write how long ago, without a sign, such as 10m"},
-		{"--local -o table", 2, "", "write compact, wide or json"},
+		{"--local -o table", 2, "", "must be compact, wide or json"},
 	} {
 		code, stdout, stderr := run(t, append([]string{"flows", "--socket", socket}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(stdout, tt.stdout) || !strings.Contains(stderr, tt.stderr) {

@@ -118,12 +118,12 @@ func TestUsage(t *testing.T) {
 	}{
 		{"", "Usage:", 2},
 		{"mesh", "Usage:", 2},
-		{"statsu", `kith: there is no command "statsu": did you mean status?`, 2},
-		{"xyz", `kith: there is no command "xyz": kith --help lists them`, 2},
-		{"statsu --matrix", `there is no command "statsu"`, 2},
-		{"mesh rotat", `kith mesh: there is no command "rotat": did you mean rotate?`, 2},
+		{"statsu", `kith: unknown command "statsu": did you mean status?`, 2},
+		{"xyz", `kith: unknown command "xyz": kith --help lists them`, 2},
+		{"statsu --matrix", `unknown command "statsu"`, 2},
+		{"mesh rotat", `kith mesh: unknown command "rotat": did you mean rotate?`, 2},
 		{"status now", `kith status: takes no arguments, got ["now"]`, 2},
-		{"status -o xml", "write table, json or yaml", 2},
+		{"status -o xml", "must be table, json or yaml", 2},
 		{"status --request-timeout soon", "--request-timeout soon: write a time like 10s", 2},
 		{"status -local", "there is no flag -local: write --local", 2},
 		{"status --nothing", "unknown flag: --nothing: kith status --help lists the flags", 2},
@@ -233,7 +233,7 @@ func TestAgentsInAnotherNamespace(t *testing.T) {
 
 func TestNoKubeconfigSaysWhichAreMissing(t *testing.T) {
 	code, _, stderr := run(t, "status")
-	if code != exitUsage || !strings.Contains(stderr, "/absent names a cluster: give one with --kubeconfig FILE or $KUBECONFIG") {
+	if code != exitUsage || !strings.Contains(stderr, "/absent: set --kubeconfig FILE or $KUBECONFIG") {
 		t.Errorf("code %d\n%s", code, stderr)
 	}
 }

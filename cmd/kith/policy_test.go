@@ -120,8 +120,8 @@ func TestPolicyUsage(t *testing.T) {
 		code         int
 	}{
 		{"", "Usage:", 2},
-		{"matrices", `there is no command "matrices"`, 2},
-		{"matrix", "names a cluster: give one with --kubeconfig FILE or $KUBECONFIG, or name manifests with -f", 2},
+		{"matrices", `unknown command "matrices"`, 2},
+		{"matrix", "set --kubeconfig FILE or $KUBECONFIG, or name manifests with -f", 2},
 		{"matrix shop.yaml", `name manifests with -f, got ["shop.yaml"]`, 2},
 		{"matrix -f /nowhere", "no such file", 2},
 		{"matrix -f ../../examples/policies.yaml", "nobody is asked about; policies read, without a mistake: ", 0},
@@ -131,7 +131,7 @@ func TestPolicyUsage(t *testing.T) {
 		{"matrix -f testdata/offline/dual.yaml --from 10.0.0.1 --to default/six --expect testdata/offline/expected.txt", "there is no cell to compare", 2},
 		{"matrix -f testdata/offline/dual.yaml --from 10.0.0.1 --to default/six -o json --expect testdata/offline/expected.txt", "there is no cell to compare", 2},
 		{"matrix -f testdata/offline/shop.yaml --from shop,,den", "has an empty part", 2},
-		{"matrix -f testdata/offline/shop.yaml -o xml", "write table, list, json or yaml", 2},
+		{"matrix -f testdata/offline/shop.yaml -o xml", "must be table, list, json or yaml", 2},
 		{"matrix -f testdata/offline/shop.yaml --ports 80/ICMP", "its protocol is TCP, UDP or SCTP", 2},
 		{"matrix -f testdata/offline/shop.yaml --pod-cidr x", "--pod-cidr x", 2},
 		{"matrix -f testdata/offline/shop.yaml -n a.b", "-n a.b", 2},

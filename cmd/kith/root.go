@@ -52,9 +52,9 @@ func group(g *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 			return nil
 		}
 		if near := g.SuggestionsFor(args[0]); len(near) > 0 {
-			return fmt.Errorf("there is no command %q: did you mean %s?", args[0], strings.Join(near, " or "))
+			return fmt.Errorf("unknown command %q: did you mean %s?", args[0], strings.Join(near, " or "))
 		}
-		return fmt.Errorf("there is no command %q: %s --help lists them", args[0], g.CommandPath())
+		return fmt.Errorf("unknown command %q: %s --help lists them", args[0], g.CommandPath())
 	}
 	g.RunE = func(g *cobra.Command, _ []string) error {
 		g.SetOut(g.ErrOrStderr())

@@ -10,7 +10,7 @@ func TestTestUsage(t *testing.T) {
 		"--only pods,podz":          "--only podz: there are the checks pods, mtu,",
 		"--patience 0s":             "--patience 0s: write a time like 10s",
 		"--outside example.com":     "--outside example.com: write HOST:PORT",
-		"-o yaml":                   "write table, json or junit",
+		"-o yaml":                   "must be table, json or junit",
 		"--kubeconfig /nowhere all": "takes no arguments",
 	} {
 		if code, _, stderr := run(t, append([]string{"test"}, strings.Fields(args)...)...); code != exitUsage || !strings.Contains(stderr, want) {
