@@ -26,7 +26,7 @@ import (
 )
 
 var (
-	windowStarts = soak(48, 240)
+	windowStarts = soak(72, 240)
 	windowKills  = soak(6, 50)
 	windowFlips  = soak(10, 50)
 	windowReuses = soak(10, 50)
@@ -389,7 +389,8 @@ func (w *windows) start(ctx context.Context, n int) started {
 	w.Helper()
 	node := func(i int) string { return shared.Members[i%len(shared.Members)].Name }
 	found := w.ends.watch()
-	pod := w.create(ctx, windowNamespace, "target", node(n))
+	// A short run uses one node, so that its addresses are reused all the same.
+	pod := w.create(ctx, windowNamespace, "target", node(soak(1, n)))
 	select {
 	case e := <-found:
 		s := started{pod: pod.Name, end: e, probes: w.around(e, node(n+n/len(shared.Members)))}
