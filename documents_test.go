@@ -15,6 +15,12 @@ import (
 	"github.com/kithnet/kith/config"
 )
 
+// fenced matches a fenced code block, and captures its language and content.
+var fenced = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$")
+
+// link matches a relative link, and captures its path and anchor.
+var link = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)]*))?\)`)
+
 // pages are the Markdown files at the root and below docs.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
@@ -91,14 +97,13 @@ func TestTraces(t *testing.T) {
 			}
 		}
 	}
-	step := regexp.MustCompile(`^      (\S+\.go: \w+)  +\S`)
-	traces := strings.Split(strings.TrimSpace(section(t, "ARCHITECTURE.md", "Four traces")), "\n\n")[1:]
+	step := regexp.MustCompile(`^(\S+\.go: \w+)  +\S`)
+	traces := regexp.MustCompile("(?s)### (.*?)\n\n```text\n(.*?)\n```").FindAllStringSubmatch(section(t, "ARCHITECTURE.md", "Code walkthroughs"), -1)
 	if len(traces) != 4 {
 		t.Errorf("%d traces found", len(traces))
 	}
 	for _, trace := range traces {
-		title, steps, _ := strings.Cut(trace, "\n")
-		lines := strings.Split(steps, "\n")
+		title, lines := trace[1]+":", strings.Split(trace[2], "\n")
 		if len(lines) > 10 {
 			t.Errorf("%s has %d lines, at most 10", title, len(lines))
 		}
@@ -148,7 +153,6 @@ func TestDependenciesAreExplained(t *testing.T) {
 
 // TestLinks: the files and headings inside the repository that pages link to exist.
 func TestLinks(t *testing.T) {
-	link := regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)]*))?\)`)
 	all := pages(t)
 	for page, text := range all {
 		for _, m := range link.FindAllStringSubmatch(text, -1) {
@@ -170,10 +174,48 @@ func anchors(text string) map[string]bool {
 	heading := regexp.MustCompile(`(?m)^#+ +(.*)$`)
 	punctuation := regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 	names := map[string]bool{}
-	for _, m := range heading.FindAllStringSubmatch(text, -1) {
+	for _, m := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(text, ""), -1) {
 		names[strings.ReplaceAll(strings.ToLower(punctuation.ReplaceAllString(m[1], "")), " ", "-")] = true
 	}
 	return names
+}
+
+// code returns a page's fenced blocks and inline code, each starting on a new line.
+func code(text string) string {
+	var all []string
+	for _, m := range fenced.FindAllStringSubmatch(text, -1) {
+		all = append(all, m[2])
+	}
+	for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(fenced.ReplaceAllString(text, ""), -1) {
+		all = append(all, m[1])
+	}
+	return strings.Join(all, "\n")
+}
+
+// TestPagesAreReachable: a reader can get from the README to every page.
+func TestPagesAreReachable(t *testing.T) {
+	unread := pages(t)
+	for queue := []string{"README.md"}; len(queue) > 0; queue = queue[1:] {
+		for _, m := range link.FindAllStringSubmatch(unread[queue[0]], -1) {
+			queue = append(queue, filepath.Join(filepath.Dir(queue[0]), m[1]))
+		}
+		delete(unread, queue[0])
+	}
+	for page := range unread {
+		t.Errorf("no links lead from the README to %s", page)
+	}
+}
+
+// TestDocumentedFiles: the source files, manifests and examples that pages refer to exist.
+func TestDocumentedFiles(t *testing.T) {
+	file := regexp.MustCompile(`(?m)(?:^| )((?:cmd|cni|deploy|docs|e2e|examples|identity|overlay|policy|tools)/[\w/.-]+\.(?:go|yaml|json|md|txt))\b`)
+	for page, text := range pages(t) {
+		for _, m := range file.FindAllStringSubmatch(code(text), -1) {
+			if _, err := os.Stat(m[1]); err != nil {
+				t.Errorf("%s: %v", page, err)
+			}
+		}
+	}
 }
 
 // TestMakeTargets: every `make x` that the pages speak of is a target.
@@ -185,9 +227,9 @@ func TestMakeTargets(t *testing.T) {
 			targets[name] = true
 		}
 	}
-	command := regexp.MustCompile("(?m)(?:`|^    )(?:sudo )?(?:[A-Z]+=[^ `]* )*make ([a-z-]+)")
+	command := regexp.MustCompile(`(?m)(?:^ *|[$&;:] )(?:sudo )?(?:\w+=\S* )*make ([a-z][a-z-]*)`)
 	for page, text := range pages(t) {
-		for _, m := range command.FindAllStringSubmatch(text, -1) {
+		for _, m := range command.FindAllStringSubmatch(code(text), -1) {
 			if !targets[m[1]] {
 				t.Errorf("%s: make %s is no target", page, m[1])
 			}
@@ -203,10 +245,16 @@ func TestPorts(t *testing.T) {
 	for _, port := range []uint16{d.WireGuard.Port, d.WireGuard.Port + 1, d.Gossip.Port, d.Probe.Port, d.Announce.Port, d.Health.Port} {
 		used = append(used, strconv.Itoa(int(port)))
 	}
-	mention := regexp.MustCompile(`(?i:\b(?:tcp|udp|ports?)\b[^\d.|;]{0,24}|ufw allow )(\d{4,5}(?:/TCP)?)(?:(?:\s+and\s+|[:-])(\d{4,5}))?`)
+	mention := regexp.MustCompile(`(?i:\b(?:tcp|udp|ports?|portrange)\b[^\d.|;]{0,24}|ufw allow )(\d{4,5}(?:/TCP)?)(?:(?:\s+and\s+|[:-])(\d{4,5}))?`)
 	date := regexp.MustCompile(`\d{4}-\d\d-\d\dT`)
+	examples := map[string][]string{
+		"docs/install/upgrade.md":         {"7946"},  // the former gossip port
+		"docs/install/talos.md":           {"51830"}, // avoids KubeSpan
+		"docs/reference/configuration.md": {"7951"},  // metrics.address
+	}
 	var found int
 	for page, text := range pages(t) {
+		used := slices.Concat(used, examples[page])
 		for _, m := range mention.FindAllStringSubmatch(date.ReplaceAllString(text, ""), -1) {
 			found++
 			if !slices.Contains(used, m[1]) || m[2] != "" && !slices.Contains(used, m[2]) {
@@ -241,29 +289,57 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// TestCausesAreExplained holds that docs/trust.md explains each cause for which a claim or what came by gossip is not taken.
+// TestCausesAreExplained: every cause of a rejected claim or of dropped gossip is documented.
 func TestCausesAreExplained(t *testing.T) {
-	text, found := readFile(t, "docs/trust.md"), 0
+	text := readFile(t, "docs/reference/gossip.md")
+	for _, cause := range slices.Concat(constants(t, "overlay/claim", "Cause"), constants(t, "overlay/gossip", "Cause")) {
+		if !strings.Contains(text, "`"+cause+"`") {
+			t.Errorf("docs/reference/gossip.md does not explain %q", cause)
+		}
+	}
+}
+
+// TestProblemCodesAreExplained: the troubleshooting page has a row for every agentapi.Code, and for nothing else.
+func TestProblemCodesAreExplained(t *testing.T) {
+	const page = "docs/operations/troubleshooting.md"
+	text, codes := section(t, page, "Problem codes"), constants(t, "agentapi", "Code")
+	for _, code := range codes {
+		if !strings.Contains(text, "\n| `"+code+"` |") {
+			t.Errorf("%s does not explain %s", page, code)
+		}
+	}
+	for _, m := range regexp.MustCompile("(?m)^\\| `(\\w+)` ").FindAllStringSubmatch(text, -1) {
+		if !slices.Contains(codes, m[1]) {
+			t.Errorf("%s explains %s, which is not an agentapi.Code", page, m[1])
+		}
+	}
+}
+
+// constants returns the values of a package's string constants of the named type.
+func constants(t *testing.T, dir, typeName string) []string {
+	t.Helper()
+	var values []string
 	for _, f := range productFiles(t) {
-		if f.dir != "overlay/claim" && f.dir != "overlay/gossip" {
+		if f.dir != dir {
 			continue
 		}
-		ast.Inspect(f.syntax, func(n ast.Node) bool {
+		for n := range ast.Preorder(f.syntax) {
 			spec, ok := n.(*ast.ValueSpec)
-			if !ok || len(spec.Values) != 1 {
-				return true
+			if !ok {
+				continue
 			}
-			if typ, ok := spec.Type.(*ast.Ident); !ok || typ.Name != "Cause" {
-				return true
+			if typ, ok := spec.Type.(*ast.Ident); !ok || typ.Name != typeName {
+				continue
 			}
-			found++
-			if cause, err := strconv.Unquote(spec.Values[0].(*ast.BasicLit).Value); err != nil || !strings.Contains(text, "`"+cause+"`") {
-				t.Errorf("docs/trust.md does not explain %q", cause)
+			for _, value := range spec.Values {
+				if literal, ok := value.(*ast.BasicLit); ok {
+					values = append(values, strings.Trim(literal.Value, "\"`"))
+				}
 			}
-			return true
-		})
+		}
 	}
-	if found < 20 {
-		t.Errorf("only %d causes found", found)
+	if len(values) == 0 {
+		t.Fatalf("%s has no constants of type %s", dir, typeName)
 	}
+	return values
 }

@@ -28,28 +28,28 @@ type picture struct {
 func pictures() []picture {
 	const compile, nft, mesh = "policy/compile", "policy/nft", "overlay/wireguard"
 	return []picture{
-		{"performance-packet.svg", "A packet, and a new connection", "µs", []curve{
-			{"a packet, among policies of its pod", nft, "kernel", "Policies", "µs/packet"},
-			{"a packet, among pods", nft, "kernel", "Pods", "µs/packet"},
-			{"a new connection, among policies of its pod", nft, "kernel", "Policies", "µs/connection"},
-			{"a new connection, among pods", nft, "kernel", "Pods", "µs/connection"},
+		{"performance-packet.svg", "Packet and connection cost", "µs", []curve{
+			{"Packet, by policies per pod", nft, "kernel", "Policies", "µs/packet"},
+			{"Packet, by pods in the cluster", nft, "kernel", "Pods", "µs/packet"},
+			{"New connection, by policies per pod", nft, "kernel", "Policies", "µs/connection"},
+			{"New connection, by pods in the cluster", nft, "kernel", "Pods", "µs/connection"},
 		}},
-		{"performance-start.svg", "A pod starts: its rules", "µs", []curve{
-			{"a pod's rules, among its policies", nft, "kernel", "Policies", "µs/start"},
-			{"a pod's rules, among pods of the cluster", nft, "kernel", "Pods", "µs/start"},
+		{"performance-start.svg", "Rule setup for a new pod", "µs", []curve{
+			{"Pod rule setup, by policies per pod", nft, "kernel", "Policies", "µs/start"},
+			{"Pod rule setup, by pods in the cluster", nft, "kernel", "Pods", "µs/start"},
 		}},
-		{"performance-change.svg", "A change: the agent's work", "ms", []curve{
-			{"a policy changes, among policies of its namespace", compile, "", "PoliciesOfANamespace", "ms/change"},
-			{"a policy changes, among policies of the same pod", compile, "", "PoliciesOfAPod", "ms/change"},
-			{"a pod gets new labels, among identities", compile, "", "Identities", "ms/change"},
-			{"a namespace gets new labels, among namespaces", compile, "", "Namespaces", "ms/change"},
-			{"a pod starts, among pods of its node", compile, "", "PodsOfANode", "ms/change"},
-			{"a node comes or goes, among nodes", compile, "", "Nodes", "ms/change"},
-			{"a WireGuard peer comes or goes, among peers", mesh, "kernel", "AddPeer", "apply-µs/op"},
+		{"performance-change.svg", "Agent time per change", "ms", []curve{
+			{"Policy update, by policies per namespace", compile, "", "PoliciesOfANamespace", "ms/change"},
+			{"Policy update, by policies per pod", compile, "", "PoliciesOfAPod", "ms/change"},
+			{"Pod label change, by identities", compile, "", "Identities", "ms/change"},
+			{"Namespace label change, by namespaces sharing 10,000 pods", compile, "", "Namespaces", "ms/change"},
+			{"Pod start, by pods per node", compile, "", "PodsOfANode", "ms/change"},
+			{"Node join or removal, by nodes", compile, "", "Nodes", "ms/change"},
+			{"WireGuard peer update, by peers", mesh, "kernel", "AddPeer", "apply-µs/op"},
 		}},
-		{"performance-memory.svg", "Memory of what the agent computes with", "MB", []curve{
-			{"memory, by identities", compile, "", "Identities", "MB"},
-			{"memory, by nodes", compile, "", "Nodes", "MB"},
+		{"performance-memory.svg", "Policy compiler memory", "MB", []curve{
+			{"Memory, by identities", compile, "", "Identities", "MB"},
+			{"Memory, by nodes", compile, "", "Nodes", "MB"},
 		}},
 	}
 }
@@ -98,8 +98,8 @@ func steepness(all map[int]float64) (float64, bool) {
 	return math.Pow(all[last]/all[first], 1/decades), true
 }
 
-// page is the text of docs/performance.md. It ends with more.
-func page(found results, more, when string) string {
+// scaling returns the table of all curves, or nothing if there are no results.
+func scaling(found results) string {
 	columns := map[int]bool{}
 	for _, p := range pictures() {
 		for _, c := range p.curves {
@@ -110,14 +110,11 @@ func page(found results, more, when string) string {
 			}
 		}
 	}
+	if len(columns) == 0 {
+		return ""
+	}
 	sizes := slices.Sorted(maps.Keys(columns))
 	var b strings.Builder
-	fmt.Fprintf(&b, `# What grows, and how much
-
-Each line is one benchmark, run among ever more of something. "× 10" is how much more it takes when there are ten times as many:
-1 is no more, 10 would be in proportion. Measured %s; `+"`make curves`"+` measures again, and writes this page.
-
-`, when)
 	b.WriteString("| |")
 	for _, size := range sizes {
 		fmt.Fprintf(&b, " %s |", thousands(size))
@@ -140,11 +137,7 @@ Each line is one benchmark, run among ever more of something. "× 10" is how muc
 			b.WriteString(" |\n")
 		}
 	}
-	b.WriteString("\n" + more)
-	for _, p := range pictures() {
-		fmt.Fprintf(&b, "## %s\n\n![%s, against how many there are](pictures/%s)\n\n", p.title, p.title, p.file)
-	}
-	return strings.TrimSuffix(b.String(), "\n")
+	return b.String()
 }
 
 func thousands(n int) string {

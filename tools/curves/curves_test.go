@@ -4,6 +4,7 @@ import (
 	"encoding/xml"
 	"errors"
 	"io"
+	"os"
 	"strings"
 	"testing"
 )
@@ -26,11 +27,25 @@ PASS
 `
 
 func TestPage(t *testing.T) {
-	text := page(read(printed), ways(printed), "today")
+	page, err := os.ReadFile("../../docs/performance.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if same, err := update(string(page), "PASS"); err != nil || same != string(page) {
+		t.Errorf("output without results changed the page: %v", err)
+	}
+	if _, err := update("# Performance", printed); err == nil {
+		t.Error("a page without markers was accepted")
+	}
+	text, err := update(string(page), "cpu: Example\nkernel: Linux 6.1\n"+printed)
+	if err != nil {
+		t.Fatal(err)
+	}
 	for _, want := range []string{
-		"| | 10 | 1,000 | 100,000 | × 10 |", "| a packet, among policies of its pod, µs | 2.5 | 2.6 | | 1.0 |",
-		"| memory, by identities, MB | | 10 | 1000 | 10.0 |", "among peers, ms | 0.50 |", "Measured today",
-		"| here | pods that no policy isolates | 1.16 | 1.18 | 1.23 |", "| Debian's kernel, emulated | the same, their connections offloaded | 0.56 | 0.78 | 1.50 |",
+		"| | 10 | 1,000 | 100,000 | × 10 |", "| Packet, by policies per pod, µs | 2.5 | 2.6 | | 1.0 |",
+		"| Memory, by identities, MB | | 10 | 1000 | 10.0 |", "by peers, ms | 0.50 |",
+		"CPU: Example. Cores: not recorded. Kernel: Linux 6.1.", "## Large policies",
+		"| Host | Without policies | 1.16 | 1.18 | 1.23 |", "| Debian kernel in QEMU | With policies and `policy.offload` | 0.56 | 0.78 | 1.50 |",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page lacks %q:\n%s", want, text)

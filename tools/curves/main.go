@@ -1,5 +1,5 @@
-// Command curves runs the benchmarks that measure the same thing among ever more policies, pods, identities or nodes, and writes
-// docs/performance.md with a table and pictures of them.
+// Command curves runs the benchmarks that measure the same thing among ever more policies, pods, identities or nodes, and updates
+// their tables and charts in docs/performance.md.
 //
 //	go run ./curves [FILE...]      reads what go test -bench printed into files, and runs nothing
 package main
@@ -32,7 +32,7 @@ func run(ctx context.Context, files []string) error {
 	dir, err := os.Getwd()
 	for err == nil && !exists(filepath.Join(dir, "ARCHITECTURE.md")) {
 		if dir == filepath.Dir(dir) {
-			return fmt.Errorf("this is no checkout of Kith")
+			return fmt.Errorf("run this command inside the Kith repository")
 		}
 		dir = filepath.Dir(dir)
 	}
@@ -52,7 +52,7 @@ func run(ctx context.Context, files []string) error {
 			return err
 		}
 	}
-	return write(filepath.Join(dir, "docs"), string(text), fmt.Sprintf("%s, on a machine with %d cores", time.Now().Format("2006-01-02"), runtime.NumCPU()))
+	return write(filepath.Join(dir, "docs"), string(text))
 }
 
 func exists(path string) bool {
@@ -72,7 +72,12 @@ func measure(ctx context.Context, root string) ([]byte, error) {
 			names[c.folder], tags[c.folder] = append(names[c.folder], c.benchmark), c.tags
 		}
 	}
+	kernel, err := os.ReadFile("/proc/sys/kernel/osrelease")
+	if err != nil {
+		return nil, err
+	}
 	var out bytes.Buffer
+	fmt.Fprintf(io.MultiWriter(&out, os.Stdout), "date: %s\ncores: %d\nkernel: Linux %s", time.Now().Format(time.DateOnly), runtime.NumCPU(), kernel)
 	for _, folder := range order {
 		cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-tags", tags[folder], "-benchtime", "300ms", "-timeout", "30m",
 			"-bench", "^Benchmark("+strings.Join(names[folder], "|")+")$", "./"+folder)
@@ -82,18 +87,28 @@ func measure(ctx context.Context, root string) ([]byte, error) {
 		}
 	}
 	if err := measureWay(ctx, root, &out); err != nil {
-		fmt.Fprintln(os.Stderr, "curves: the page goes without what Kith adds between two pods:", err)
+		fmt.Fprintln(os.Stderr, "curves: datapath overhead benchmark failed:", err)
 	}
 	return out.Bytes(), nil
 }
 
-// write makes the page and its pictures.
-func write(docs, text, when string) error {
-	found := read(text)
-	for _, p := range pictures() {
-		if err := os.WriteFile(filepath.Join(docs, "pictures", p.file), []byte(p.draw(found)), 0o644); err != nil {
-			return err
+// write updates the page and its charts from benchmark output.
+func write(docs, text string) error {
+	name := filepath.Join(docs, "performance.md")
+	old, err := os.ReadFile(name)
+	if err != nil {
+		return err
+	}
+	page, err := update(string(old), text)
+	if err != nil {
+		return fmt.Errorf("update %s: %w", name, err)
+	}
+	if found := read(text); len(found) > 0 {
+		for _, p := range pictures() {
+			if err := os.WriteFile(filepath.Join(docs, "pictures", p.file), []byte(p.draw(found)), 0o644); err != nil {
+				return err
+			}
 		}
 	}
-	return os.WriteFile(filepath.Join(docs, "performance.md"), []byte(page(found, ways(text), when)), 0o644)
+	return os.WriteFile(name, []byte(page), 0o644)
 }

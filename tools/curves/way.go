@@ -14,14 +14,14 @@ import (
 
 // roads are the ways between two pods that BenchmarkWay compares with a node without Kith.
 var roads = [...]struct{ name, text string }{
-	{"free", "pods that no policy isolates"},
-	{"isolated", "pods that policies isolate"},
-	{"offloaded", "the same, their connections offloaded"},
+	{"free", "Without policies"},
+	{"isolated", "With policies"},
+	{"offloaded", "With policies and `policy.offload`"},
 }
 
 // crossings are what BenchmarkWay has cross them.
 var crossings = [...]struct{ name, text string }{
-	{"echo", "a packet and its answer"}, {"stream", "a stream"}, {"connect", "a new connection"},
+	{"echo", "UDP round trip"}, {"stream", "TCP stream"}, {"connect", "New connection"},
 }
 
 // inGuest begins what the emulated machine prints.
@@ -33,9 +33,9 @@ var ratio = regexp.MustCompile(`([\d.]+) (\w+-\w+)-ratio`)
 func ways(text string) string {
 	var b strings.Builder
 	for section := range strings.SplitSeq(text, "=== ") {
-		machine := "here"
+		machine := "Host"
 		if strings.HasPrefix(section, inGuest) {
-			machine = "Debian's kernel, emulated"
+			machine = "Debian kernel in QEMU"
 		}
 		found := map[string]string{}
 		for _, m := range ratio.FindAllStringSubmatch(section, -1) {
@@ -56,12 +56,11 @@ func ways(text string) string {
 	if b.Len() == 0 {
 		return ""
 	}
-	head, line := "| | × of a node without Kith |", "| --- | --- |"
+	head, line := "| Machine | Pods |", "| --- | --- |"
 	for _, c := range crossings {
 		head, line = head+" "+c.text+" |", line+" ---: |"
 	}
-	return "## What Kith adds between two pods of a node\n\nProcessor time, compared turn by turn in one run (`make bench BENCH=Way`). Connections are offloaded where the kernel has " +
-		"[flowtables](firewalls.md#open-connections); an emulated machine with Debian's kernel has them.\n\n" + head + "\n" + line + "\n" + b.String() + "\n"
+	return head + "\n" + line + "\n" + b.String()
 }
 
 // measureWay runs BenchmarkWay on this machine's kernel, and then on Debian's, which has flowtables.

@@ -1,0 +1,34 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+)
+
+// update replaces each marked table of the page for which the benchmark output has results, and keeps all other text.
+func update(page, output string) (string, error) {
+	source := fmt.Sprintf("Measured with `make curves`. Date: %s. CPU: %s. Cores: %s. Kernel: %s.\n\n",
+		header(output, "date"), header(output, "cpu"), header(output, "cores"), header(output, "kernel"))
+	for name, table := range map[string]string{"overhead": ways(output), "scaling": scaling(read(output))} {
+		begin, end := "<!-- begin "+name+" -->\n", "<!-- end "+name+" -->"
+		before, rest, _ := strings.Cut(page, begin)
+		_, after, found := strings.Cut(rest, end)
+		if !found {
+			return "", fmt.Errorf("missing markers %q and %q", begin, end)
+		}
+		if table != "" {
+			page = before + begin + source + table + end + after
+		}
+	}
+	return page, nil
+}
+
+// header returns the value of the first "key: value" line. The output may come from another machine, so nothing is assumed.
+func header(output, key string) string {
+	for line := range strings.Lines(output) {
+		if value, ok := strings.CutPrefix(line, key+": "); ok {
+			return strings.TrimSpace(value)
+		}
+	}
+	return "not recorded"
+}
