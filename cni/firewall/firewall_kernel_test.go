@@ -197,7 +197,7 @@ func TestForwardIsKeptOpen(t *testing.T) {
 // TestOpenFirewallsAreLeftAlone: where nothing closes, or all is there, nothing is written.
 func TestOpenFirewallsAreLeftAlone(t *testing.T) {
 	l := newLab(t)
-	generation := func() string { return l.run("iptables-save; ip6tables-save; nft list ruleset") }
+	generation := func() string { return l.run("(iptables-save; ip6tables-save) | grep -v '^#'; nft list ruleset") }
 	l.run("iptables -A FORWARD -s 192.0.2.1 -j DROP; ip6tables -P FORWARD ACCEPT")
 	k := l.open()
 	for _, commands := range []string{"true", docker} {
