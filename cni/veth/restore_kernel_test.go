@@ -9,13 +9,13 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/linkwatch"
 )
 
 // hang bounds what must happen, however busy the machine is.
@@ -112,9 +112,9 @@ func TestWhatOthersChangeIsPutRight(t *testing.T) {
 		{neigh, "ip neigh del 10.1.0.2 dev HOST", "the permanent neighbour 10.1.0.2 is missing"},
 		{neigh, "ip neigh flush dev HOST nud permanent", "the permanent neighbour fd00::2 is missing"},
 		{neigh, "ip neigh replace fd00::2 dev HOST lladdr 02:00:00:00:00:09 nud permanent", "the neighbour fd00::2 has hardware address 02:00:00:00:00:09"},
-		{groupIPv4Netconf, "sysctl -qw net.ipv4.conf.HOST.rp_filter=1", "rp_filter is 1, not 0"},
-		{groupIPv4Netconf, "sysctl -qw net.ipv4.conf.HOST.forwarding=0", "forwarding is 0, not 1"},
-		{groupIPv6Netconf, "sysctl -qw net.ipv6.conf.HOST.forwarding=0", "forwarding is 0, not 1"},
+		{unix.RTNLGRP_IPV4_NETCONF, "sysctl -qw net.ipv4.conf.HOST.rp_filter=1", "rp_filter is 1, not 0"},
+		{unix.RTNLGRP_IPV4_NETCONF, "sysctl -qw net.ipv4.conf.HOST.forwarding=0", "forwarding is 0, not 1"},
+		{unix.RTNLGRP_IPV6_NETCONF, "sysctl -qw net.ipv6.conf.HOST.forwarding=0", "forwarding is 0, not 1"},
 		{route6, "sysctl -qw net.ipv6.conf.HOST.disable_ipv6=1", "disable_ipv6 is 1, not 0"},
 	} {
 		t.Run(tt.command, func(t *testing.T) {
@@ -152,7 +152,7 @@ func TestForwardingIsWatched(t *testing.T) {
 	for _, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		t.Run(name, func(t *testing.T) {
 			l := node(t)
-			w := watching(t, l, groupIPv4Netconf, groupIPv6Netconf)
+			w := watching(t, l, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
 			run(t, "sysctl", "-qw", name+"=0")
 			select {
 			case <-w.watch.Changed():
@@ -232,35 +232,27 @@ func TestPodsMakeNoWork(t *testing.T) {
 	create(t, l, a)
 	w := watching(t, l)
 	w.damages(a)
-	socket, err := subscribe(groups())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer socket.Close()
-	if err := socket.SetReadDeadline(time.Now().Add(hang)); err != nil {
-		t.Fatal(err)
-	}
-	buf := make([]byte, 1<<16)
 	for _, to := range []string{"down", "up", "down", "up"} {
+		events, err := linkwatch.Open(groups()...)
+		if err != nil {
+			t.Fatal(err)
+		}
 		within(t, a.Netns, "ip", "link", "set", "eth0", to)
-		for seen := false; !seen; {
-			n, err := socket.Read(buf)
-			if err != nil {
-				t.Fatalf("%s: %v", to, err)
+		ctx, cancel := context.WithTimeout(t.Context(), hang)
+		seen := false
+		err = events.Run(ctx, func(m linkwatch.Message) bool {
+			if w.watch.about(m) {
+				t.Errorf("%s: a message of type %d has all read", to, m.Header.Type)
 			}
-			messages, err := syscall.ParseNetlinkMessage(buf[:n])
-			if err != nil {
-				t.Fatal(err)
+			if m.Header.Type == unix.RTM_NEWLINK && (binary.NativeEndian.Uint32(m.Data[8:])&unix.IFF_LOWER_UP != 0) == (to == "up") {
+				seen = true
+				time.AfterFunc(50*time.Millisecond, cancel) // notifications about neighbors follow
 			}
-			for _, m := range messages {
-				if w.watch.about(m) {
-					t.Errorf("%s: a message of type %d has all read", to, m.Header.Type)
-				}
-				const lowerUp = 1 << 16 // IFF_LOWER_UP
-				if m.Header.Type == unix.RTM_NEWLINK {
-					seen = (binary.NativeEndian.Uint32(m.Data[8:])&lowerUp != 0) == (to == "up")
-				}
-			}
+			return false
+		})
+		cancel()
+		if err != nil || !seen {
+			t.Fatalf("%s: no link notification: %v", to, err)
 		}
 	}
 }

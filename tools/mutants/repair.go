@@ -43,7 +43,7 @@ func inUndone() []mutant {
 	return []mutant{
 		{
 			name: "a neighbour that goes is not noticed", file: kernel, tags: inKernel,
-			right: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn w.has(index(m.Data, 4)) && ofOnePod(m.Data)", wrong: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn false",
+			right: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn w.has(m.Index()) && ofOnePod(m)", wrong: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn false",
 			pkg: veth, test: "TestWhatOthersChangeIsPutRight/ip_neigh_del_10.1.0.2_dev_HOST", waits: true, says: "nothing is signalled",
 		},
 		{
@@ -58,7 +58,7 @@ func inUndone() []mutant {
 		},
 		{
 			name: "a node that forwards no more is not noticed", file: kernel, tags: inKernel,
-			right: "groupIPv4Netconf, groupIPv6Netconf,\n", wrong: "groupIPv6Netconf,\n",
+			right: "unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,\n", wrong: "unix.RTNLGRP_IPV6_NETCONF,\n",
 			pkg: veth, test: "TestForwardingIsWatched", waits: true, says: "nothing is signalled",
 		},
 		{
