@@ -2,7 +2,7 @@
 // network configuration list that names them.
 //
 // Invariants: a file is replaced in one step or not at all; one that is right already is not touched;
-// nothing of others is removed or replaced.
+// other programs' files, and their plugins in Kith's list, are kept.
 //
 // Out of scope: when to do so. The list makes the runtime call the node ready, so it is to be written
 // only when the agent can serve.
@@ -21,6 +21,8 @@ import (
 
 // FileName sorts before what other providers use: the runtime takes the first.
 const FileName = "05-kith.conflist"
+
+const pluginType = "kith-cni"
 
 // The versions of the specification that the list speaks. A runtime of before 1.1.0 (containerd 1.x, CRI-O up to 1.30,
 // cri-dockerd) reads the first alone, and refuses results of any that it does not know. One that knows cniVersions takes
@@ -49,7 +51,7 @@ type plugin struct {
 // Render returns the list for an agent at this socket. It has one plugin, which asks others for the pods that want
 // them: a plugin of the list is asked for every pod, and where one fails at DEL, those before it are not asked.
 func Render(socket string) ([]byte, error) {
-	kith := plugin{Type: "kith-cni", Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
+	kith := plugin{Type: pluginType, Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
 	if socket != cni.DefaultSocket {
 		kith.Socket = socket
 	}
@@ -66,23 +68,33 @@ func Render(socket string) ([]byte, error) {
 	return append(data, '\n'), nil
 }
 
-// Write writes the list into the runtime's folder.
+// Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there are kept.
 func Write(dir, socket string) error {
-	data, err := Render(socket)
-	if err != nil {
-		return err
-	}
+	_, _, err := update(dir, socket, nil)
+	return err
+}
+
+// update is Write with a list to start from if the file is missing or damaged. It returns the file's content.
+func update(dir, socket string, fallback []byte) (data []byte, changed bool, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("make network configuration folder: %w", err)
+		return nil, false, fmt.Errorf("create CNI configuration directory: %w", err)
 	}
 	path := filepath.Join(dir, FileName)
-	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
-		return nil
+	old, err := readFile(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, false, fmt.Errorf("read CNI configuration: %w", err)
+	}
+	base := old
+	if decode(old) == nil {
+		base = fallback
+	}
+	if data, err = merge(base, socket); err != nil || bytes.Equal(old, data) {
+		return data, false, err
 	}
 	if err := replace(path, data, 0o644); err != nil {
-		return fmt.Errorf("write network configuration: %w", err)
+		return nil, false, fmt.Errorf("write CNI configuration: %w", err)
 	}
-	return nil
+	return data, true, nil
 }
 
 // Install copies a plugin's binary into the runtime's folder under a name, in place of an older one.

@@ -1,0 +1,128 @@
+package conflist
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+const (
+	// settle lets another writer finish, and limits the rate of a conflict with a program that keeps removing the file.
+	settle = 200 * time.Millisecond
+	// retry applies after an error, and while inotify is unavailable.
+	retry = 5 * time.Second
+)
+
+// Keeper keeps Kith's entry in the runtime's directory, and reports files that take precedence over it.
+type Keeper struct {
+	Log         *slog.Logger
+	Dir, Socket string
+
+	last     []byte // the last valid list, which has the chained plugins if the file is lost
+	mu       sync.Mutex
+	problems []agentapi.Problem
+}
+
+// Run writes the list and reconciles it after each change of the directory, until ctx ends.
+func (k *Keeper) Run(ctx context.Context) error {
+	for warned := false; ctx.Err() == nil; {
+		err := k.watch(ctx)
+		if err == nil || ctx.Err() != nil {
+			continue
+		}
+		// Busy nodes often exhaust fs.inotify.max_user_instances.
+		if !warned {
+			k.Log.Warn("cannot watch the CNI configuration directory; polling it instead", "directory", k.Dir, "error", err)
+			warned = true
+		}
+		k.reconcile()
+		sleep(ctx, retry)
+	}
+	return nil
+}
+
+// watch reconciles once and waits for the next change. Watching anew each time also follows a directory that was recreated.
+func (k *Keeper) watch(ctx context.Context) error {
+	if err := os.MkdirAll(k.Dir, 0o755); err != nil {
+		return err
+	}
+	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+	if err != nil {
+		return fmt.Errorf("create inotify instance: %w", err)
+	}
+	events := os.NewFile(uintptr(fd), "inotify")
+	defer func() { _ = events.Close() }()
+	if _, err := unix.InotifyAddWatch(fd, k.Dir, unix.IN_CREATE|unix.IN_CLOSE_WRITE|unix.IN_DELETE|unix.IN_MOVE|unix.IN_MOVE_SELF); err != nil {
+		return fmt.Errorf("add inotify watch: %w", err)
+	}
+	defer context.AfterFunc(ctx, func() { _ = events.Close() })()
+	if !k.reconcile() {
+		sleep(ctx, retry)
+		return nil
+	}
+	_, err = events.Read(make([]byte, 4096))
+	sleep(ctx, settle)
+	return err
+}
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+func (k *Keeper) reconcile() (ok bool) {
+	list, changed, errWrite := update(k.Dir, k.Socket, k.last)
+	if errWrite == nil {
+		k.last = list
+	}
+	own := filepath.Join(k.Dir, FileName)
+	if changed {
+		k.Log.Info("wrote CNI configuration", "file", own)
+	}
+	paths, errList := shadowing(k.Dir)
+	var problems []agentapi.Problem
+	for _, path := range paths {
+		problems = append(problems, agentapi.Problem{
+			Code: agentapi.CodeCNIConfigShadowed, Severity: agentapi.SeverityError, Object: "file " + path,
+			Detail: "sorts before " + FileName + " and does not delegate to Kith",
+			Effect: "The container runtime uses it instead, so new pods fail to start or start without Kith.",
+			Remedy: "Uninstall the other CNI plugin and remove the file from the node.",
+		})
+	}
+	err := errors.Join(errWrite, errList)
+	if err != nil {
+		problems = append(problems, agentapi.Problem{
+			Code: agentapi.CodeCNIConfigNotWritten, Severity: agentapi.SeverityError, Object: "file " + own, Detail: err.Error(),
+			Effect: "New pods may fail to start.",
+			Remedy: "Check the file and cni.confDir. If the directory was deleted, restart Kith's pod on this node.",
+		})
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, p := range problems {
+		if !slices.Contains(k.problems, p) {
+			k.Log.Error("CNI configuration is not in effect", "code", p.Code, "problem", p.String())
+		}
+	}
+	k.problems = problems
+	return err == nil
+}
+
+// Diagnostics returns the problems that the last reconciliation found.
+func (k *Keeper) Diagnostics() []agentapi.Problem {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.Clone(k.problems)
+}

@@ -1,0 +1,152 @@
+package conflist
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/containernetworking/cni/libcni"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/kithtest"
+)
+
+const withMesh = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"plugins":[{"type":"kith-cni"},{"type":"mesh","id":9007199254740993}]}`
+
+// mergeCases maps an existing file to the version and the plugins that a runtime must find afterwards.
+var mergeCases = map[string]string{
+	``:                        "1.1.0 kith-cni",
+	`{"plugins":[null,3,{}]}`: "1.1.0 kith-cni",
+	`{"cniVersion":"0.4.0","plugins":[{"type":"kith-cni"}]}`: "1.1.0 kith-cni",
+	withMesh:            "1.0.0 kith-cni mesh",
+	"\ufeff" + withMesh: "1.0.0 kith-cni mesh",
+	`{"cniVersion":"0.4.0","plugins":[{"type":"old"}]}`:                                                                     "0.4.0 kith-cni old",
+	`{"plugins":[{"type":"a"},{"type":"kith-cni"},{"type":"b"}]}`:                                                           "1.0.0 a kith-cni b",
+	`{"cniVersion":"1.1.0","plugins":[{"type":"kith-cni"},{"type":"kith-portmap"},{"type":"kith-bandwidth"},{"type":"b"}]}`: "1.0.0 kith-cni b",
+}
+
+func summary(data []byte) string {
+	list, err := libcni.NetworkConfFromBytes(data)
+	if err != nil {
+		return err.Error()
+	}
+	text := list.CNIVersion
+	for _, p := range list.Plugins {
+		text += " " + p.Network.Type
+	}
+	return text
+}
+
+func put(t *testing.T, path, text string) {
+	t.Helper()
+	if err := os.WriteFile(path+".new", []byte(text), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Rename(path+".new", path); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestMerge(t *testing.T) {
+	for existing, want := range mergeCases {
+		got, err := merge([]byte(existing), cni.DefaultSocket)
+		if err != nil || summary(got) != want || existing == withMesh && !bytes.Contains(got, []byte("9007199254740993")) {
+			t.Errorf("%s became %s, want %s: %v", existing, got, want, err)
+		}
+	}
+}
+
+// Any input becomes a list that calls Kith and is not rewritten again, even after another program has reformatted it.
+func FuzzMerge(f *testing.F) {
+	for existing := range mergeCases {
+		f.Add([]byte(existing))
+	}
+	f.Fuzz(func(t *testing.T, existing []byte) {
+		merged, err := merge(existing, cni.DefaultSocket)
+		if err != nil && strings.Contains(err.Error(), "limit") {
+			return
+		}
+		var compact bytes.Buffer
+		if err != nil || json.Compact(&compact, merged) != nil || !callsKith(plugins(decode(merged))) {
+			t.Fatalf("got %s: %v", merged, err)
+		}
+		if again, err := merge(compact.Bytes(), cni.DefaultSocket); err != nil || !bytes.Equal(again, compact.Bytes()) {
+			t.Errorf("%s was rewritten as %s: %v", &compact, again, err)
+		}
+	})
+}
+
+func TestUnreadableListIsReported(t *testing.T) {
+	large, fifo := t.TempDir(), t.TempDir()
+	put(t, filepath.Join(large, FileName), strings.Repeat(" ", maxSize+1))
+	if err := syscall.Mkfifo(filepath.Join(fifo, FileName), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for dir, want := range map[string]string{large: "limit of 1 MiB", fifo: "not a regular file"} {
+		k := Keeper{Log: slog.New(slog.DiscardHandler), Dir: dir, Socket: cni.DefaultSocket}
+		k.reconcile()
+		if p := k.Diagnostics(); len(p) != 1 || p[0].Code != agentapi.CodeCNIConfigNotWritten || !strings.Contains(p[0].Detail, want) {
+			t.Errorf("got %v, want %q", p, want)
+		}
+	}
+}
+
+func TestShadowing(t *testing.T) {
+	for _, c := range []struct {
+		name, text string
+		want       int
+	}{
+		{"05-cilium.conflist", `{"plugins":[{"type":"cilium-cni"}]}`, 1},
+		{"00-broken.json", `{`, 1},
+		{"05-cilium.conflist.bak", `{}`, 0},
+		{"10-flannel.conflist", `{}`, 0},
+		{"00-multus.conf", `{"type":"multus","delegates":[` + withMesh + `]}`, 0},
+		{"00-multus.conf", `{"type":"multus","delegates":[{"type":"calico"}]}`, 1},
+		{"00-multus.conf", `{"type":"multus-shim","clusterNetwork":"/host/etc/cni/net.d/05-kith.conflist"}`, 0},
+		{"00-multus.conf", `{"type":"multus-shim","clusterNetwork":"/host/etc/cni/net.d/10-calico.conflist"}`, 1},
+		{"00-multus.conf", `{"type":"multus","clusterNetwork":"kith"}`, 0},
+	} {
+		dir := t.TempDir()
+		put(t, filepath.Join(dir, c.name), c.text)
+		if got, err := shadowing(dir); err != nil || len(got) != c.want {
+			t.Errorf("%s %s: got %v, want %d files: %v", c.name, c.text, got, c.want, err)
+		}
+	}
+}
+
+func TestKeeper(t *testing.T) {
+	k := &Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: cni.DefaultSocket}
+	done := make(chan error)
+	go func() { done <- k.Run(t.Context()) }()
+	t.Cleanup(func() { <-done })
+	own, other := filepath.Join(k.Dir, FileName), filepath.Join(k.Dir, "05-cilium.conflist")
+	await := func(what, want string) {
+		t.Helper()
+		kithtest.Eventually(t, what, func() bool { data, _ := os.ReadFile(own); return summary(data) == want })
+	}
+	remove := func(path string) {
+		if err := os.Remove(path); err != nil {
+			t.Fatal(err)
+		}
+	}
+	await("the list is written", "1.1.0 kith-cni")
+	put(t, own, withMesh)
+	await("the version is lowered", "1.0.0 kith-cni mesh")
+	remove(own)
+	await("the deleted list is restored", "1.0.0 kith-cni mesh")
+	put(t, own, "{")
+	await("the damaged list is restored", "1.0.0 kith-cni mesh")
+	put(t, own, `{"plugins":[{"type":"kith-cni"}]}`)
+	await("a removed plugin stays removed", "1.1.0 kith-cni")
+	put(t, other, "{}")
+	kithtest.Eventually(t, "the other file is reported", func() bool { return strings.Contains(fmt.Sprint(k.Diagnostics()), other) })
+	remove(other)
+	kithtest.Eventually(t, "the problem clears", func() bool { return len(k.Diagnostics()) == 0 })
+}

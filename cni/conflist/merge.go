@@ -1,0 +1,106 @@
+package conflist
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"syscall"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// maxSize limits a network configuration file. Real ones have a few kilobytes.
+const maxSize = 1 << 20
+
+// object is a decoded JSON object. Other programs' fields pass through it unchanged.
+type object = map[string]any
+
+func readFile(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO must not block
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	info, err := f.Stat()
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("%s is not a regular file", path)
+	case info.Size() > maxSize:
+		return nil, fmt.Errorf("%s exceeds the limit of 1 MiB", path)
+	}
+	return io.ReadAll(io.LimitReader(f, maxSize))
+}
+
+// decode returns nil unless data starts with a JSON object.
+func decode(data []byte) object {
+	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(data, []byte("\ufeff"))))
+	decoder.UseNumber()
+	var o object
+	if decoder.Decode(&o) != nil {
+		return nil
+	}
+	return o
+}
+
+// merge returns the existing list with Kith's entry and settings replaced. It returns existing itself if only the formatting would
+// change, so that Kith and another installer do not trigger each other's watches forever.
+func merge(existing []byte, socket string) ([]byte, error) {
+	rendered, err := Render(socket)
+	if err != nil {
+		return nil, err
+	}
+	old, ours, merged := decode(existing), decode(rendered), object{}
+	maps.Copy(merged, old)
+	maps.Copy(merged, ours)
+	chain := replaceEntry(plugins(old), plugins(ours)[0])
+	merged["plugins"] = chain
+	if len(chain) > 1 {
+		// A runtime picks the newest of cniVersions without consulting the plugins, and many of them do not support 1.1.0.
+		delete(merged, "cniVersions")
+		if version := old["cniVersion"]; version == "0.3.1" || version == "0.4.0" {
+			merged["cniVersion"] = version
+		}
+	}
+	switch {
+	case reflect.DeepEqual(merged, old) && json.Valid(existing):
+		return existing, nil
+	case reflect.DeepEqual(merged, ours):
+		return rendered, nil
+	}
+	data, err := json.MarshalIndent(merged, "", "  ")
+	if err == nil && len(data) >= maxSize {
+		err = errors.New("the updated list would exceed the limit of 1 MiB")
+	}
+	return append(data, '\n'), err
+}
+
+func plugins(list object) []any {
+	all, _ := list["plugins"].([]any)
+	return all
+}
+
+// replaceEntry puts Kith's entry where the old one was, or first. It drops the delegates that the first release listed separately,
+// and entries without a type, for which a runtime rejects the whole list.
+func replaceEntry(chain []any, ours any) []any {
+	var others []any
+	position := 0
+	for _, entry := range chain {
+		fields, _ := entry.(object)
+		switch kind, _ := fields["type"].(string); kind {
+		case pluginType:
+			position = len(others)
+		case "", cni.Portmap, cni.Bandwidth:
+		default:
+			others = append(others, entry)
+		}
+	}
+	return slices.Insert(others, position, ours)
+}
