@@ -68,6 +68,8 @@ type Deps struct {
 	Links       Links
 	Gate        Gate
 	Connections Connections
+	// ReservedPorts are refused as host ports.
+	ReservedPorts ReservedPorts
 	// Ready returns why the agent could not serve an ADD now, or nil.
 	Ready func(context.Context) error
 	// MTU returns the MTU of new attachments.
@@ -113,6 +115,9 @@ func isTransient(err error) bool {
 func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	if err := d.Ready(ctx); err != nil {
 		return nil, types.NewError(types.ErrTryAgainLater, "the node is not ready", err.Error())
+	}
+	if err := d.ReservedPorts.check(r.Config); err != nil {
+		return nil, err
 	}
 	if old, ok := d.Records.Get(r.Key); ok {
 		if old.Complete {

@@ -23,6 +23,7 @@ var (
 	wireguardInfo = desc("kith_wireguard_info", "Who encrypts: the kernel, or wireguard-go in userspace.", "implementation")
 	ready         = desc("kith_ready", "1 if the node enforces every policy it knows and can start pods.")
 	problems      = desc("kith_problems", "Problems that kith status lists.")
+	diagnostics   = desc("kith_diagnostics", "Problems that kith status lists, by code and severity.", "code", "severity")
 
 	members    = desc("kith_members", "Nodes as gossip sees them, this one included.", "state")
 	peers      = desc("kith_peers", "Other nodes in the mesh, by how this one stands with their preshared keys.", "preshared_key")
@@ -110,6 +111,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	}
 	s := sink(to)
 	s.node(c.last)
+	s.diagnostics(c.last.report.Diagnostics)
 	s.mesh(c.last.report)
 	s.rejected(c.last.report.Refused)
 	s.gossip(c.last.report.Gossip)
@@ -158,6 +160,16 @@ func (s sink) put(d *prometheus.Desc, t prometheus.ValueType, value float64, lab
 		m = prometheus.NewInvalidMetric(d, err)
 	}
 	s <- m
+}
+
+func (s sink) diagnostics(all []agentapi.Problem) {
+	counts := map[[2]string]float64{}
+	for _, p := range all {
+		counts[[2]string{string(p.Code), string(p.Severity)}]++
+	}
+	for labels, n := range counts {
+		s.gauge(diagnostics, n, labels[:]...)
+	}
 }
 
 // rejected are sums by cause: of which node a claim said to be is not for labels.

@@ -28,6 +28,10 @@ func node() agentapi.Report {
 	at := time.UnixMilli(1_700_000_000_500)
 	return agentapi.Report{
 		Node: "n1", Version: "v1.2.3", Ready: true, Problems: []string{"a", "b"},
+		Diagnostics: []agentapi.Problem{
+			{Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Detail: "a"},
+			{Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Detail: "b"},
+		},
 		Gossip: agentapi.Gossip{Undecryptable: 4, Dropped: []agentapi.Dropped{
 			{Node: "n2", Cause: "too-many", Count: 2}, {Cause: "too-many", Count: 3}, {Cause: "socket-full", Count: 1},
 		}},

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
+	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/repair"
 	"github.com/kithnet/kith/cni/veth"
@@ -27,6 +28,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/identity/announce"
 	identitykube "github.com/kithnet/kith/identity/kube"
+	localpodkube "github.com/kithnet/kith/internal/localpod/kube"
 	"github.com/kithnet/kith/metrics"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/disk"
@@ -70,6 +72,8 @@ type agent struct {
 	device     *wireguard.Device
 	links      *veth.Links
 	repairer   *repair.Repairer
+	conflist   *conflist.Keeper
+	pods       localPods
 	store      *ipam.Store
 	table      *nft.Table
 	nodes      *overlaykube.Nodes
@@ -112,6 +116,9 @@ func run(ctx context.Context, log *slog.Logger, cfg config.Config, procSys strin
 		"check the kernel":        a.checker.Run,
 		"watch nodes":             a.nodes.Run,
 		"watch identities":        a.identities.Run,
+		"watch local pods":        a.pods.watch.Run,
+		"check local pods":        a.checkPods,
+		"answer ARP and NDP":      a.answerForGateway,
 		"watch policies":          a.policies.Run,
 		"watch cluster policies":  a.over.Run,
 		"watch name servers":      a.servers.Run,
@@ -203,6 +210,7 @@ func (a *agent) openNode(procSys string) error {
 	if a.store, err = ipam.Open(filepath.Join(a.cfg.StateDir, "ipam")); err != nil {
 		return err
 	}
+	a.conflist = &conflist.Keeper{Log: a.log, Dir: a.cfg.CNI.ConfDir, Socket: a.cfg.Socket()}
 	a.repairer = repair.New(a.log, a.links, a.store)
 	if a.table, err = nft.Open(); err != nil {
 		return err
@@ -252,6 +260,15 @@ func (a *agent) openCluster() error {
 	}
 	a.secret = overlaykube.NewGossipKeys(a.log, a.client, namespace(), cached.GossipKeys, a.claims.Accept)
 	a.cache = &engine.Cache{Log: a.log, Store: a.folder, Nodes: a.known, Claims: a.claims, GossipKeys: a.secret}
+	return a.openWatches(names, resources)
+}
+
+// openWatches prepares the watches of pods, namespaces, policies and DNS servers.
+func (a *agent) openWatches(names metadata.Interface, resources dynamic.Interface) (err error) {
+	if a.pods.watch, err = localpodkube.New(a.client, a.node, a.pods.changed.Notify); err != nil {
+		return err
+	}
+	a.store.Skip(a.pods.watch.AddressesOfOthers)
 	a.identities = identitykube.New(a.client, identitykube.Sink{
 		Pods:       func(c identity.PodChange) { a.input.Pods(c) }, // the input is made after its sources
 		Namespaces: func(c identity.NamespaceChange) { a.input.Namespaces(c) },
@@ -339,6 +356,7 @@ func (a *agent) handOnNodes() {
 			a.log.Error("node does not forward", "error", err)
 		}
 	}
+	a.pods.changed.Notify()
 	a.cache.Touch()
 }
 

@@ -67,7 +67,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r := agentapi.Report{
 		Node: a.node, Version: version, Started: a.started, Reasons: a.notReady(),
 		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
-		Apply: e.Apply, Problems: a.problems.List(), SelfCheck: a.checker.State(),
+		Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.checker.State(),
 	}
 	r.Ready, r.SelfCheck.Undone, r.Audit.Policies = len(r.Reasons) == 0, e.Undone.Count, e.Counts.Audited
 	r.Audit.Denied, r.Audit.Allowed = a.flows.Audited()
@@ -79,11 +79,9 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.Problems = append(r.Problems, a.input.Problems()...)
 	r.Problems = append(r.Problems, a.connections.Problems()...)
 	r.Problems = append(r.Problems, a.names.Problems()...)
-	r.Problems = append(r.Problems, a.firewalls.Problems()...)
 	r.Problems = append(r.Problems, a.flows.Problems()...)
 	r.Problems = append(r.Problems, a.checker.Problems()...)
 	r.Problems = append(r.Problems, a.enforcer.Problems()...)
-	r.Problems = append(r.Problems, a.repairer.Problems()...)
 	a.reportTrust(&r)
 	public, _ := a.keys.Public()
 	r.Device = agentapi.Device{
@@ -91,6 +89,9 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	}
 	if m := a.mesh.Get(); m != nil {
 		a.reportMesh(ctx, &r, m)
+	}
+	for _, p := range r.Diagnostics {
+		r.Problems = append(r.Problems, p.String())
 	}
 	return r
 }

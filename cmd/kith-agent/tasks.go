@@ -12,7 +12,6 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/cni/pending"
 	"github.com/kithnet/kith/cni/server"
 	"github.com/kithnet/kith/policy/compile"
@@ -38,7 +37,7 @@ func (a *agent) gather(ctx context.Context) error {
 		return nil
 	}
 	a.handOnNodes()
-	if !cache.WaitForCacheSync(ctx.Done(), a.identities.HasSynced, a.policies.HasSynced, a.over.HasSynced) {
+	if !cache.WaitForCacheSync(ctx.Done(), a.identities.HasSynced, a.policies.HasSynced, a.over.HasSynced, a.pods.watch.HasSynced) {
 		return nil
 	}
 	return a.input.Complete(ctx)
@@ -66,7 +65,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 func (a *agent) serve(ctx context.Context) error {
 	deps := cni.Deps{
 		Addresses: a.store, Records: a.store, Links: a.links, Gate: enforce.NewGate(a.input, a.announcer, a.identities, a.policies, a.over), MTU: a.mtu,
-		Connections: a.connections,
+		Connections: a.connections, ReservedPorts: reservedPorts(a.cfg),
 		Ready: func(context.Context) error {
 			if reasons := a.notReady(); len(reasons) > 0 {
 				return fmt.Errorf("%w: %s", cni.ErrUnavailable, strings.Join(reasons, "; "))
@@ -89,7 +88,7 @@ func (a *agent) serve(ctx context.Context) error {
 	}
 	s := server.New(server.Options{
 		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log,
-		Ended: a.repairer.Ended, Done: a.metrics.Operated, Stepped: a.metrics.Stepped,
+		Ended: func() { a.repairer.Ended(); a.pods.changed.Notify() }, Done: a.metrics.Operated, Stepped: a.metrics.Stepped,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
 	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.passages()))
@@ -120,7 +119,7 @@ func (a *agent) mtu() int {
 	return 0
 }
 
-// writeCNIConfig writes the CNI configuration, by which the node becomes Ready, when this node can serve.
+// writeCNIConfig writes the CNI configuration, by which the node becomes Ready, when this node can serve, and then keeps it.
 func (a *agent) writeCNIConfig(ctx context.Context) error {
 	changed := a.readyChanged.Subscribe()
 	for {
@@ -132,10 +131,7 @@ func (a *agent) writeCNIConfig(ctx context.Context) error {
 		if len(a.notReady()) > 0 {
 			continue
 		}
-		if err := conflist.Write(a.cfg.CNI.ConfDir, a.cfg.Socket()); err != nil {
-			return fmt.Errorf("write CNI configuration: %w", err)
-		}
 		a.log.Info("node enforces and serves pods", "after", time.Since(a.started).Round(time.Millisecond))
-		return nil
+		return a.conflist.Run(ctx)
 	}
 }

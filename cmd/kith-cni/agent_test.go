@@ -81,8 +81,9 @@ func serveAgent(dir string) error {
 	}
 	deps := cni.Deps{
 		Addresses: store, Records: store, Links: links, Gate: folderGate(gate), Connections: connections{},
-		Ready: func(context.Context) error { return nil },
-		MTU:   func() int { return 1420 },
+		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}},
+		Ready:         func(context.Context) error { return nil },
+		MTU:           func() int { return 1420 },
 	}
 	l, err := server.Listen(filepath.Join(dir, "run", "agent.sock"))
 	if err != nil {

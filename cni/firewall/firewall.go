@@ -26,6 +26,9 @@ import (
 	"github.com/google/nftables/userdata"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/task"
 )
 
 const (
@@ -46,7 +49,8 @@ type Keeper struct {
 	mu        sync.Mutex
 	networks  []netip.Prefix
 	stale     bool // they are other than when we last looked
-	obstacles []string
+	obstacles []agentapi.Problem
+	changed   task.Signal
 }
 
 // Open hears what changes from now on. Namespace is an open file of a network namespace, 0 for the process's own; prefix is that of
@@ -78,11 +82,17 @@ func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 }
 
 // Problems are the chains that close and that we cannot open.
-func (k *Keeper) Problems() []string {
+func (k *Keeper) Problems() []string { return agentapi.Strings(k.Diagnostics()) }
+
+// Diagnostics returns an error for each chain that drops all pod traffic, and a warning for each rule that drops some.
+func (k *Keeper) Diagnostics() []agentapi.Problem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return slices.Clone(k.obstacles)
 }
+
+// Changed returns a channel that receives while Run runs, after another program may have changed its chains or rules.
+func (k *Keeper) Changed() <-chan struct{} { return k.changed.Subscribe() }
 
 // Run keeps the chains until ctx ends. say is called when what it found is other than before.
 func (k *Keeper) Run(ctx context.Context, say func(changed []string, err error)) error {
@@ -91,6 +101,7 @@ func (k *Keeper) Run(ctx context.Context, say func(changed []string, err error))
 	defer k.events.Close()
 	before := ""
 	for {
+		k.changed.Notify()
 		err := k.Keep()
 		now := strings.Join(k.Problems(), "\n") + fmt.Sprint(err)
 		if now != before {
@@ -147,7 +158,7 @@ func (k *Keeper) Keep() error {
 	if err != nil {
 		return fmt.Errorf("list chains: %w", err)
 	}
-	var obstacles []string
+	var obstacles []agentapi.Problem
 	var failed error
 	for _, c := range chains {
 		if !forwards(c) {
@@ -158,12 +169,14 @@ func (k *Keeper) Keep() error {
 			obstacle, err = k.open(c, chains)
 		}
 		rules, errRules := k.single(c)
-		obstacles, err = append(obstacles, rules...), errors.Join(err, errRules)
-		if err != nil {
+		for _, rule := range rules {
+			obstacles = append(obstacles, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityWarning, Detail: rule})
+		}
+		if err := errors.Join(err, errRules); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("chain %s of table %s %s: %w", c.Name, familyName(c.Table.Family), c.Table.Name, err))
 		}
 		if obstacle != "" {
-			obstacles = append(obstacles, obstacle)
+			obstacles = append(obstacles, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, Detail: obstacle})
 		}
 	}
 	k.mu.Lock()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math"
 	"net/netip"
+	"slices"
 	"strings"
 )
 
@@ -57,14 +58,14 @@ func (r addressRange) holds(addr netip.Addr) bool {
 	return !broadcast
 }
 
-// next returns the address to use next.
-func (f *family) next(st *state) (netip.Addr, bool) {
-	freed, waiting := f.oldestFreed(st)
+// next returns the address to use next, other than those to skip.
+func (f *family) next(st *state, skip []netip.Addr) (netip.Addr, bool) {
+	freed, waiting := f.oldestFreed(st, skip)
 	if waiting > maxFreed {
 		return freed, true
 	}
 	for i := range f.ranges {
-		if addr, ok := f.ranges[i].neverUsed(st); ok {
+		if addr, ok := f.ranges[i].neverUsed(st, skip); ok {
 			return addr, true
 		}
 	}
@@ -72,9 +73,9 @@ func (f *family) next(st *state) (netip.Addr, bool) {
 }
 
 // oldestFreed returns the address freed longest ago, and how many wait.
-func (f *family) oldestFreed(st *state) (oldest netip.Addr, waiting int) {
+func (f *family) oldestFreed(st *state, skip []netip.Addr) (oldest netip.Addr, waiting int) {
 	for _, addr := range st.freed.order {
-		if !f.holds(addr) {
+		if !f.holds(addr) || slices.Contains(skip, addr) {
 			continue
 		}
 		if waiting == 0 {
@@ -94,12 +95,15 @@ func (f *family) holds(addr netip.Addr) bool {
 	return false
 }
 
-func (r *addressRange) neverUsed(st *state) (netip.Addr, bool) {
-	for r.holds(r.cursor) {
-		if !st.seen(r.cursor) {
-			return r.cursor, true
-		}
+func (r *addressRange) neverUsed(st *state, skip []netip.Addr) (netip.Addr, bool) {
+	for r.holds(r.cursor) && st.seen(r.cursor) {
 		r.cursor = r.cursor.Next()
+	}
+	// The cursor stays before skipped addresses, which become free without a Release.
+	for addr := r.cursor; r.holds(addr); addr = addr.Next() {
+		if !st.seen(addr) && !slices.Contains(skip, addr) {
+			return addr, true
+		}
 	}
 	return netip.Addr{}, false
 }

@@ -42,6 +42,7 @@ type Store struct {
 	// stale says that the file may not hold what state does, and must be rewritten first.
 	stale bool
 	lines int
+	skip  func(cni.Pod) []netip.Addr
 }
 
 // disk is where a store's lines are; what it has accepted survives a crash.
@@ -95,11 +96,19 @@ func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
 	return nil
 }
 
+// Skip sets a function that returns addresses which a pod must not get even if no attachment has them, such as those of pods that
+// another CNI plugin started. The function must not call the store.
+func (s *Store) Skip(addresses func(cni.Pod) []netip.Addr) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.skip = addresses
+}
+
 // Allocate gives the attachment an address of each family and records it.
 func (s *Store) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	addrs, err := s.choose()
+	addrs, err := s.choose(a.Pod)
 	if err != nil {
 		return cni.Attachment{}, err
 	}
@@ -111,13 +120,16 @@ func (s *Store) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	return a, nil
 }
 
-func (s *Store) choose() ([]netip.Addr, error) {
-	var addrs []netip.Addr
+func (s *Store) choose(pod cni.Pod) ([]netip.Addr, error) {
+	var addrs, skip []netip.Addr
+	if s.skip != nil {
+		skip = s.skip(pod)
+	}
 	for _, f := range []*family{&s.v4, &s.v6} {
 		if len(f.ranges) == 0 {
 			continue
 		}
-		addr, ok := f.next(s.state)
+		addr, ok := f.next(s.state, skip)
 		if !ok {
 			return nil, fmt.Errorf("%s: %w", f.usage(s.state), cni.ErrExhausted)
 		}
@@ -133,7 +145,7 @@ func (s *Store) choose() ([]netip.Addr, error) {
 func (s *Store) Available() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, err := s.choose()
+	_, err := s.choose(cni.Pod{})
 	return err
 }
 

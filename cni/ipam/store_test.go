@@ -152,7 +152,7 @@ func TestHugeCIDRInBoundedMemory(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 3 * maxFreed {
-		addr, ok := f.next(st)
+		addr, ok := f.next(st, nil)
 		if !ok {
 			t.Fatal("exhausted")
 		}
@@ -407,4 +407,26 @@ func TestJournalStaysSmall(t *testing.T) {
 	if got := allocate(t, openMemory(t, disk, "10.1.0.0/28"), "x"); got != "10.1.0.6" {
 		t.Errorf("after 1200 turns through 13 addresses: %s", got)
 	}
+}
+
+func TestSkippedAddresses(t *testing.T) {
+	s := open(t, t.TempDir(), "10.1.0.0/29")
+	allocate(t, s, "freed")
+	release(t, s, "freed")
+	skip := kithtest.Addrs("10.1.0.2", "10.1.0.3", "10.1.0.5")
+	s.Skip(func(cni.Pod) []netip.Addr { return skip })
+	expect := func(addresses ...string) {
+		t.Helper()
+		for _, want := range addresses {
+			if got := allocate(t, s, want); !strings.Contains(got, want) {
+				t.Errorf("got %s, want %s", got, want)
+			}
+		}
+		if err := s.Available(); !errors.Is(err, cni.ErrExhausted) {
+			t.Errorf("after %s: %v", addresses, err)
+		}
+	}
+	expect("10.1.0.4", "10.1.0.6")
+	skip = nil
+	expect("10.1.0.3", "10.1.0.5", "10.1.0.2")
 }

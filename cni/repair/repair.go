@@ -24,6 +24,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/task"
 )
@@ -223,7 +224,7 @@ func (r *Repairer) miss(name string, a cni.Attachment) {
 	}
 	r.seen[name] = undone{
 		attachment: a.Key, last: time.Now(),
-		problem: name + ": somebody on this node removed its interface: delete the pod, so that it is made with a new one",
+		problem: "another process removed its interface",
 	}
 }
 
@@ -244,7 +245,7 @@ func (r *Repairer) note(name string, of cni.Key, what string, err error) (again 
 	n := r.seen[name]
 	n.attachment, n.times, n.last, n.problem = of, n.times+1, time.Now(), ""
 	if err != nil {
-		n.problem = fmt.Sprintf("%s: %s, and cannot be put right: %v", name, what, err)
+		n.problem = fmt.Sprintf("%s, and the repair failed: %v", what, err)
 	}
 	r.seen[name] = n
 	r.log.Warn("somebody on this node changed what pods need", "of", name, "what", what, "put right", err == nil, "error", err)
@@ -285,22 +286,37 @@ func (r *Repairer) forget(damages []cni.Damage) {
 	}
 }
 
-// Problems are what is not as pods need it, or does not stay so, sorted.
-func (r *Repairer) Problems() []string {
+// Diagnostics returns what is not as pods need it, or does not stay so, sorted.
+func (r *Repairer) Diagnostics() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var out []string
+	var out []agentapi.Problem
 	for _, name := range slices.Sorted(maps.Keys(r.seen)) {
 		switch n := r.seen[name]; {
 		case n.problem != "":
-			out = append(out, n.problem)
+			p := agentapi.Problem{
+				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: name, Detail: n.problem,
+				Effect: "The pod may have no network.", Remedy: "Delete the pod so that it is recreated.",
+			}
+			if n.attachment == (cni.Key{}) {
+				p.Object, p.Effect, p.Remedy = "sysctl "+name, "The node does not forward pod traffic.", "Set it to 1 on the node."
+			}
+			out = append(out, p)
 		case n.times > often && time.Since(n.last) < rememberedFor:
-			out = append(out, fmt.Sprintf("%s: something on this node changes it again and again (%d times): see the agent's log for what, "+
-				"and leave interfaces kith* to Kith (systemd-networkd: ManageForeignRoutes=no; NetworkManager: unmanaged-devices; sysctl files)", name, n.times))
+			out = append(out, agentapi.Problem{
+				Code: agentapi.CodePodNetworkContended, Severity: agentapi.SeverityWarning, Object: name,
+				Detail: fmt.Sprintf("another process keeps changing its network configuration (%d times)", n.times),
+				Effect: "Pod traffic is interrupted until each repair.",
+				Remedy: "See the agent's log for the change, and exclude the kith* interfaces from other network managers " +
+					"(systemd-networkd: ManageForeignRoutes=no; NetworkManager: unmanaged-devices; sysctl files).",
+			})
 		}
 	}
 	return out
 }
+
+// Problems returns Diagnostics as text.
+func (r *Repairer) Problems() []string { return agentapi.Strings(r.Diagnostics()) }
 
 func nameOf(a cni.Attachment) string {
 	return fmt.Sprintf("pod %s/%s (%s)", a.Pod.Namespace, a.Pod.Name, a.HostInterface)

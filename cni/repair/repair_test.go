@@ -247,7 +247,7 @@ func TestRepairDoesNotFight(t *testing.T) {
 		if n := w.times(); n < often || n > 40 {
 			t.Errorf("put right %d times in ten minutes", n)
 		}
-		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "pod ns/a ("+a.HostInterface+"): something on this node changes it again and again") {
+		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "pod ns/a ("+a.HostInterface+"): another process keeps changing") {
 			t.Errorf("problems: %q", p)
 		}
 		letPass(rememberedFor + longestRest + time.Second)
@@ -263,12 +263,12 @@ func TestRepairSaysWhatItCannot(t *testing.T) {
 		w.do(func() { w.err = errors.New("read-only file system") })
 		w.wear(a)
 		letPass(time.Minute)
-		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "the interface is down, and cannot be put right: read-only file system") {
+		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "the interface is down, and the repair failed: read-only file system") {
 			t.Errorf("problems: %q", p)
 		}
 		w.do(func() { w.err = nil })
 		letPass(time.Minute) // it is tried again without an event
-		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "again and again") {
+		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "keeps changing") {
 			t.Errorf("problems after: %q", p)
 		}
 		w.do(func() { delete(w.records, a.Key) })

@@ -1,0 +1,64 @@
+package cni
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/containernetworking/cni/pkg/types"
+)
+
+// HostPort is a port of the node that is forwarded to a pod.
+type HostPort struct {
+	// Protocol is tcp, udp or sctp.
+	Protocol string
+	// HostIP is zero for all of the node's addresses.
+	HostIP              netip.Addr
+	Port, ContainerPort uint16
+}
+
+// String returns the node's port and the protocol: 8080/TCP.
+func (p HostPort) String() string { return fmt.Sprintf("%d/%s", p.Port, strings.ToUpper(p.Protocol)) }
+
+// ReservedPort is a port of the node on which Kith listens.
+type ReservedPort struct {
+	Protocol string
+	Port     uint16
+	// Setting is the configuration key that moves it.
+	Setting string
+}
+
+// ReservedPorts are the ports that pods may not use as host ports. Their NAT rules would capture Kith's own traffic.
+type ReservedPorts []ReservedPort
+
+// Setting returns the configuration key that reserves a host port, or "" if pods may use it.
+func (all ReservedPorts) Setting(p HostPort) string {
+	for _, r := range all {
+		if r.Port == p.Port && strings.EqualFold(r.Protocol, p.Protocol) {
+			return r.Setting
+		}
+	}
+	return ""
+}
+
+// check returns an error if the configuration maps a reserved port.
+func (all ReservedPorts) check(conf NetConf) error {
+	for _, d := range conf.Delegates {
+		var mappings []struct {
+			HostPort uint16
+			Protocol string
+		}
+		if json.Unmarshal(d.Runtime["portMappings"], &mappings) != nil {
+			continue // another delegate, or mappings that portmap will reject
+		}
+		for _, m := range mappings {
+			port := HostPort{Protocol: m.Protocol, Port: m.HostPort}
+			if setting := all.Setting(port); setting != "" {
+				return types.NewError(types.ErrInvalidNetworkConfig, fmt.Sprintf("hostPort %s is used by Kith", port),
+					"use another hostPort, or change "+setting+" in Kith's configuration")
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,45 @@
+package events
+
+import (
+	"fmt"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// Summary turns a node's problems into one Event per code. The zero value is ready to use.
+type Summary struct {
+	notes map[subject]string
+}
+
+type subject struct {
+	code   agentapi.Code
+	object string
+}
+
+// OnNode returns an Event for the first problem of each code. Its note stays the same for as long as that problem lasts, because
+// details contain counters and a Writer treats a different note as a new Event.
+func (s *Summary) OnNode(node string, problems []agentapi.Problem) []Event {
+	counts := map[agentapi.Code]int{}
+	var firsts []agentapi.Problem
+	for _, p := range problems {
+		if counts[p.Code]++; counts[p.Code] == 1 {
+			firsts = append(firsts, p)
+		}
+	}
+	var all []Event
+	notes := map[subject]string{}
+	for _, p := range firsts {
+		key := subject{p.Code, p.Object}
+		note, known := s.notes[key]
+		if !known {
+			note = p.String()
+			if more := counts[p.Code] - 1; more > 0 {
+				note += fmt.Sprintf(" (kith status lists %d more.)", more)
+			}
+		}
+		notes[key] = note
+		all = append(all, OnNode(node, string(p.Code), note))
+	}
+	s.notes = notes
+	return all
+}

@@ -1,0 +1,117 @@
+// Package gateway answers ARP requests and IPv6 neighbor solicitations for the pods' gateway.
+//
+// A pod never sends them, because it has a permanent neighbor entry. A virtual machine that is bridged to the pod's interface does.
+// The kernel cannot answer without also letting pods fill the node's neighbor table, so the agent does.
+//
+// Input: the node's attachments. Output: replies on their interfaces.
+//
+// Invariants: nothing is learned from a request; only the gateway is advertised, and only to the attachment's MAC address; each
+// interface has its own sockets and rate limit, so one pod cannot delay another's replies.
+//
+// Out of scope: DHCP, router advertisements, and source validation, which the policy table applies to a VM as to a pod.
+package gateway
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// interval is the minimum time between two requests that one socket handles.
+const interval = 20 * time.Millisecond
+
+// Responder works in the network namespace of the calling thread. The zero value is ready to use.
+type Responder struct{ sockets map[endpoint]*os.File }
+
+type endpoint struct {
+	device string
+	pod    netip.Addr
+}
+
+// Sync starts answering on the interfaces of these attachments, and stops on all others.
+func (r *Responder) Sync(attachments []cni.Attachment) error {
+	old := r.sockets
+	r.sockets = map[endpoint]*os.File{}
+	var failed error
+	for _, a := range attachments {
+		for _, addr := range a.Addresses {
+			e := endpoint{a.HostInterface, addr}
+			if socket, open := old[e]; open {
+				r.sockets[e] = socket
+				delete(old, e)
+			} else if a.Complete {
+				failed = errors.Join(failed, r.start(e, a.PodMAC))
+			}
+		}
+	}
+	closeAll(old)
+	return failed
+}
+
+// Close stops answering.
+func (r *Responder) Close() {
+	closeAll(r.sockets)
+	r.sockets = nil
+}
+
+// closeAll does not wait: closing a packet socket takes an RCU grace period, which adds up to seconds on a full node.
+func closeAll(sockets map[endpoint]*os.File) {
+	for _, socket := range sockets {
+		go func() { _ = socket.Close() }()
+	}
+}
+
+func (r *Responder) start(e endpoint, to cni.MAC) error {
+	link, err := netlink.LinkByName(e.device)
+	if errors.As(err, &netlink.LinkNotFoundError{}) {
+		return nil // the sandbox has ended
+	}
+	if err != nil {
+		return fmt.Errorf("look up %s: %w", e.device, err)
+	}
+	p := protocolOf(e.pod)
+	socket, err := listen(link.Attrs().Index, p)
+	if err != nil {
+		return fmt.Errorf("open packet socket on %s: %w", e.device, err)
+	}
+	r.sockets[e] = socket
+	go serve(socket, p, to)
+	return nil
+}
+
+func listen(index int, p protocol) (*os.File, error) {
+	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	filter := p.filter()
+	if err := errors.Join(
+		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, 4096),
+		unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
+		unix.Bind(fd, &unix.SockaddrLinklayer{Ifindex: index, Protocol: binary.NativeEndian.Uint16(p.etherType)}),
+	); err != nil {
+		return nil, errors.Join(err, unix.Close(fd))
+	}
+	return os.NewFile(uintptr(fd), "packet socket"), nil
+}
+
+// serve runs until the socket is closed. Other errors are transient: the interface is down, or its queue is full.
+func serve(socket *os.File, p protocol, to cni.MAC) {
+	for frame := make([]byte, snapLength); ; time.Sleep(interval) {
+		n, err := socket.Read(frame)
+		if errors.Is(err, os.ErrClosed) {
+			return
+		}
+		if reply := p.reply(frame[:n], to); reply != nil {
+			_, _ = socket.Write(reply)
+		}
+	}
+}

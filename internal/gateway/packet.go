@@ -1,0 +1,98 @@
+package gateway
+
+import (
+	"bytes"
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+)
+
+const (
+	ethernetHeader = 14
+	snapLength     = 128
+
+	arpRequest, arpReply        = 1, 2
+	solicitation, advertisement = 135, 136
+	// routerSolicitedOverride are the flags of the advertisement (RFC 4861, section 4.4).
+	routerSolicitedOverride = 0xe0
+)
+
+// protocol is ARP or neighbor discovery.
+type protocol struct {
+	etherType []byte
+	// request is what a request for the gateway contains. The last field ends the part that answer may read.
+	request []field
+	answer  func(request []byte) []byte
+}
+
+// field is a value at an offset after the Ethernet header.
+type field struct {
+	offset int
+	value  []byte
+}
+
+func protocolOf(pod netip.Addr) protocol {
+	gateway, mac := cni.Gateway(pod).AsSlice(), cni.HostMAC()
+	if pod.Is4() {
+		header := func(operation byte) []byte { return []byte{0, 1, 8, 0, 6, 4, 0, operation} }
+		return protocol{
+			etherType: []byte{0x08, 0x06},
+			request:   []field{{0, header(arpRequest)}, {24, gateway}},
+			answer: func(request []byte) []byte {
+				sender := request[8:18] // its MAC and IP addresses
+				return slices.Concat(header(arpReply), mac[:], gateway, sender)
+			},
+		}
+	}
+	return protocol{
+		etherType: []byte{0x86, 0xdd},
+		request:   []field{{6, []byte{unix.IPPROTO_ICMPV6, 255}}, {40, []byte{solicitation, 0}}, {48, gateway}},
+		answer: func(request []byte) []byte {
+			sender := request[8:24]
+			message := slices.Concat([]byte{advertisement, 0, 0, 0, routerSolicitedOverride, 0, 0, 0}, gateway, []byte{2, 1}, mac[:])
+			size := byte(len(message))
+			binary.BigEndian.PutUint16(message[2:], checksum(slices.Concat(gateway, sender, []byte{0, size, 0, unix.IPPROTO_ICMPV6}, message)))
+			return slices.Concat([]byte{0x60, 0, 0, 0, 0, size, unix.IPPROTO_ICMPV6, 255}, gateway, sender, message)
+		},
+	}
+}
+
+// reply returns the frame that answers a request, or nil for any other frame.
+func (p protocol) reply(frame []byte, to cni.MAC) []byte {
+	for _, f := range p.request {
+		if !bytes.HasPrefix(frame[min(ethernetHeader+f.offset, len(frame)):], f.value) {
+			return nil
+		}
+	}
+	from := cni.HostMAC()
+	return slices.Concat(to[:], from[:], p.etherType, p.answer(frame[ethernetHeader:]))
+}
+
+// filter returns a socket filter that keeps everything but requests in the kernel.
+func (p protocol) filter() []unix.SockFilter {
+	var program []unix.SockFilter
+	for _, f := range p.request {
+		for i := 0; i < len(f.value); i += 2 {
+			program = append(program,
+				unix.SockFilter{Code: unix.BPF_LD | unix.BPF_H | unix.BPF_ABS, K: uint32(ethernetHeader + f.offset + i)},
+				unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ, K: uint32(binary.BigEndian.Uint16(f.value[i:])), Jt: 1},
+				unix.SockFilter{Code: unix.BPF_RET},
+			)
+		}
+	}
+	return append(program, unix.SockFilter{Code: unix.BPF_RET, K: snapLength})
+}
+
+// checksum is the Internet checksum of an even number of bytes.
+func checksum(data []byte) uint16 {
+	var sum uint32
+	for word := range slices.Chunk(data, 2) {
+		sum += uint32(binary.BigEndian.Uint16(word))
+		sum = sum&0xffff + sum>>16
+	}
+	return ^uint16(sum)
+}

@@ -1,0 +1,102 @@
+// Package hostport restores host ports whose NAT rules were deleted, for example by `nft flush ruleset`.
+//
+// The portmap plugin writes those rules once, during ADD, with tools of the node that the agent cannot run. Input: the host ports that
+// must be forwarded. Output: equivalent rules in the table inet kith_hostports for those that portmap's tables lack.
+//
+// Invariants: the table exists only while it is needed; its chains run after portmap's, so a new pod's rules take precedence; nothing
+// is written if nothing differs; portmap's tables are only read.
+//
+// Out of scope: rules in iptables-legacy, which nftables can neither read nor flush.
+package hostport
+
+import (
+	"crypto/sha512"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/userdata"
+	"github.com/mdlayher/netlink"
+
+	"github.com/kithnet/kith/internal/localpod"
+)
+
+const (
+	tableName = "kith_hostports"
+	// batch is how many host ports one transaction adds. The kernel echoes every rule, and the replies must fit the socket's buffer.
+	batch = 16
+)
+
+// Restorer works in the network namespace of the calling thread. The zero value is ready to use.
+type Restorer struct {
+	// usesNftables records evidence that portmap writes to nftables on this node, even if iptables-legacy is loaded too.
+	usesNftables bool
+}
+
+// Sync updates the table. If it had to write rules, it returns the number of host ports in the table.
+func (r *Restorer) Sync(forwards []localpod.Forward) (restored int, err error) {
+	conn, err := nftables.New(nftables.AsLasting(), nftables.WithSockOptions(func(c *netlink.Conn) error { return c.SetReadBuffer(1 << 20) }))
+	if err != nil {
+		return 0, fmt.Errorf("open nftables: %w", err)
+	}
+	defer func() { err = errors.Join(err, conn.CloseLasting()) }()
+	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
+	rules := reader{conn: conn, cache: map[chainKey][]string{}}
+	current := rules.comments(chainKey{table.Family, table.Name, "prerouting"})
+	lost := slices.DeleteFunc(slices.Clone(forwards), rules.inPortmap)
+	if rules.err != nil {
+		return 0, fmt.Errorf("read the NAT rules of host ports: %w", rules.err)
+	}
+	r.usesNftables = r.usesNftables || len(current) > 0 || len(lost) < len(forwards)
+	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.Forward) bool { return text == comment(f) })
+	if unchanged || !r.usesNftables && hasLegacyNAT() {
+		return 0, nil
+	}
+	if err := replace(conn, table, lost); err != nil {
+		return 0, fmt.Errorf("write table inet %s: %w", tableName, err)
+	}
+	return len(lost), deleteUntranslated(lost)
+}
+
+func hasLegacyNAT() bool {
+	names, err := os.ReadFile("/proc/thread-self/net/ip_tables_names")
+	return err == nil && slices.Contains(strings.Fields(string(names)), "nat")
+}
+
+type chainKey struct {
+	family       nftables.TableFamily
+	table, chain string
+}
+
+// reader reads each chain at most once, and collects its errors.
+type reader struct {
+	conn  *nftables.Conn
+	cache map[chainKey][]string
+	err   error
+}
+
+// comments returns a possibly empty comment for each rule of a chain. A missing chain has no rules.
+func (r *reader) comments(k chainKey) []string {
+	all, known := r.cache[k]
+	if known {
+		return all
+	}
+	rules, err := r.conn.GetRules(&nftables.Table{Family: k.family, Name: k.table}, &nftables.Chain{Name: k.chain})
+	r.err = errors.Join(r.err, err)
+	for _, rule := range rules {
+		text, _ := userdata.GetString(rule.UserData, userdata.TypeComment)
+		all = append(all, text)
+	}
+	r.cache[k] = all
+	return all
+}
+
+// inPortmap reports whether either backend of portmap has rules for the container.
+func (r *reader) inPortmap(f localpod.Forward) bool {
+	chain := fmt.Sprintf("CNI-DN-%x", sha512.Sum512([]byte(f.Network+f.ContainerID)))[:28]
+	return len(r.comments(chainKey{family(f), "nat", chain})) > 0 ||
+		slices.Contains(r.comments(chainKey{family(f), "cni_hostport", "hostports"}), f.ContainerID)
+}

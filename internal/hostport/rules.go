@@ -1,0 +1,115 @@
+package hostport
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/google/nftables/userdata"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/localpod"
+)
+
+// replace recreates the table with rules for the forwards, or deletes it if there are none.
+func replace(conn *nftables.Conn, table *nftables.Table, forwards []localpod.Forward) error {
+	conn.DelTable(conn.AddTable(table))
+	if len(forwards) == 0 {
+		return conn.Flush()
+	}
+	conn.AddTable(table)
+	chain := func(name string, hook *nftables.ChainHook, after *nftables.ChainPriority) *nftables.Chain {
+		return conn.AddChain(&nftables.Chain{
+			Table: table, Name: name, Type: nftables.ChainTypeNAT, Hooknum: hook, Priority: nftables.ChainPriorityRef(*after + 1),
+		})
+	}
+	prerouting := chain("prerouting", nftables.ChainHookPrerouting, nftables.ChainPriorityNATDest)
+	output := chain("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
+	postrouting := chain("postrouting", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
+	masqueraded := map[netip.Addr]bool{}
+	for part := range slices.Chunk(forwards, batch) {
+		for _, f := range part {
+			note := userdata.AppendString(nil, userdata.TypeComment, comment(f))
+			conn.AddRule(&nftables.Rule{Table: table, Chain: prerouting, Exprs: dnat(f), UserData: note})
+			conn.AddRule(&nftables.Rule{Table: table, Chain: output, Exprs: dnat(f)})
+			if masqueraded[f.PodIP] {
+				continue
+			}
+			masqueraded[f.PodIP] = true
+			// The pod would not send replies to its own address or to localhost back through the node.
+			conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masquerade(f, f.PodIP)})
+			if f.PodIP.Is4() {
+				conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masquerade(f, netip.AddrFrom4([4]byte{127, 0, 0, 1}))})
+			}
+		}
+		if err := conn.Flush(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// comment contains everything that determines a forward's rules.
+func comment(f localpod.Forward) string {
+	text := fmt.Sprintf("%s to %s", f.HostPort, netip.AddrPortFrom(f.PodIP, f.ContainerPort))
+	if f.HostIP.IsValid() {
+		return f.HostIP.String() + " " + text
+	}
+	return text
+}
+
+func family(f localpod.Forward) nftables.TableFamily {
+	if f.PodIP.Is4() {
+		return nftables.TableFamilyIPv4
+	}
+	return nftables.TableFamilyIPv6
+}
+
+func protocol(f localpod.Forward) byte {
+	return map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "sctp": unix.IPPROTO_SCTP}[f.Protocol]
+}
+
+func dnat(f localpod.Forward) []expr.Any {
+	match := slices.Concat(
+		equals(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(family(f))),
+		equals(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, protocol(f)),
+		equals(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, binary.BigEndian.AppendUint16(nil, f.Port)...),
+		equals(&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)...),
+	)
+	if f.HostIP.IsValid() && !f.HostIP.IsUnspecified() {
+		match = append(match, address(destination, f.HostIP)...)
+	}
+	return append(match,
+		&expr.Immediate{Register: 1, Data: f.PodIP.AsSlice()},
+		&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, f.ContainerPort)},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family(f)), RegAddrMin: 1, RegProtoMin: 2},
+	)
+}
+
+func masquerade(f localpod.Forward, from netip.Addr) []expr.Any {
+	return slices.Concat(
+		equals(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(family(f))),
+		address(source, from), address(destination, f.PodIP), []expr.Any{&expr.Masq{}},
+	)
+}
+
+// The addresses of an IP header, in order.
+const (
+	source = iota
+	destination
+)
+
+func address(which uint32, addr netip.Addr) []expr.Any {
+	start, size := uint32(12), uint32(4)
+	if addr.Is6() {
+		start, size = 8, 16
+	}
+	return equals(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: start + which*size, Len: size}, addr.AsSlice()...)
+}
+
+func equals(load expr.Any, value ...byte) []expr.Any {
+	return []expr.Any{load, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: value}}
+}

@@ -1,0 +1,128 @@
+// Package kube watches the pods that are bound to one node.
+//
+// Input: the API server. Output: localpod.Pod values, with details that the cluster-wide watch of package identity drops to save memory.
+//
+// Invariant: only the fields that a localpod.Pod needs are cached.
+//
+// Out of scope: whether a pod's status is true.
+package kube
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	informers "k8s.io/client-go/informers/core/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/cache"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/localpod"
+)
+
+const multusDefaultNetwork = "v1.multus-cni.io/default-network"
+
+// Watch watches the pods of a node. It is safe for concurrent use.
+type Watch struct{ informer cache.SharedIndexInformer }
+
+// entry replaces a Pod in the informer's cache.
+type entry struct {
+	metav1.PartialObjectMetadata
+	pod *localpod.Pod // nil on the host network, and once the pod has finished
+}
+
+// New prepares a watch that calls changed after each change.
+func New(client kubernetes.Interface, node string, changed func()) (*Watch, error) {
+	informer := informers.NewFilteredPodInformer(client, metav1.NamespaceAll, 0, nil, func(o *metav1.ListOptions) {
+		o.FieldSelector = fields.OneTermEqualSelector("spec.nodeName", node).String()
+	})
+	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
+		AddFunc: func(any) { changed() }, UpdateFunc: func(_, _ any) { changed() }, DeleteFunc: func(any) { changed() },
+	})
+	if err := errors.Join(err, informer.SetTransform(transform)); err != nil {
+		return nil, fmt.Errorf("watch pods of node %s: %w", node, err)
+	}
+	return &Watch{informer}, nil
+}
+
+// Run watches until ctx ends.
+func (w *Watch) Run(ctx context.Context) error {
+	w.informer.RunWithContext(ctx)
+	return nil
+}
+
+// HasSynced reports whether the initial list has arrived.
+func (w *Watch) HasSynced() bool { return w.informer.HasSynced() }
+
+// List returns the pods, sorted by namespace and name.
+func (w *Watch) List() []localpod.Pod {
+	var all []localpod.Pod
+	for _, object := range w.informer.GetStore().List() {
+		if e, ok := object.(*entry); ok && e.pod != nil {
+			all = append(all, *e.pod)
+		}
+	}
+	slices.SortFunc(all, func(a, b localpod.Pod) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Name, b.Name))
+	})
+	return all
+}
+
+// AddressesOfOthers returns the addresses in the status of all pods but one.
+func (w *Watch) AddressesOfOthers(except cni.Pod) []netip.Addr {
+	var all []netip.Addr
+	for _, p := range w.List() {
+		if p.Namespace != except.Namespace || p.Name != except.Name {
+			all = append(all, p.Addresses...)
+		}
+	}
+	return all
+}
+
+func transform(object any) (any, error) {
+	p, ok := object.(*corev1.Pod)
+	if !ok {
+		return object, nil
+	}
+	e := &entry{pod: convert(p)}
+	e.Namespace, e.Name, e.ResourceVersion = p.Namespace, p.Name, p.ResourceVersion
+	return e, nil
+}
+
+func convert(p *corev1.Pod) *localpod.Pod {
+	if p.Spec.HostNetwork || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
+		return nil
+	}
+	noSandbox := slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReadyToStartContainers && c.Status == corev1.ConditionFalse
+	})
+	pod := &localpod.Pod{
+		Namespace: p.Namespace, Name: p.Name,
+		NeedsAttachment: p.DeletionTimestamp == nil && !noSandbox && p.Annotations[multusDefaultNetwork] == "",
+	}
+	for _, ip := range p.Status.PodIPs {
+		if addr, err := netip.ParseAddr(ip.IP); err == nil {
+			pod.Addresses = append(pod.Addresses, addr.Unmap())
+		}
+	}
+	// Like the kubelet, this ignores the ports of init containers.
+	for _, c := range p.Spec.Containers {
+		for _, port := range c.Ports {
+			hostIP, err := netip.ParseAddr(port.HostIP)
+			if port.HostPort > 0 && (err == nil || port.HostIP == "") {
+				pod.HostPorts = append(pod.HostPorts, cni.HostPort{
+					Protocol: strings.ToLower(string(port.Protocol)), HostIP: hostIP.Unmap().WithZone(""),
+					Port: uint16(port.HostPort), ContainerPort: uint16(port.ContainerPort),
+				})
+			}
+		}
+	}
+	return pod
+}

@@ -1,0 +1,148 @@
+// Package localpod compares the pods that the API server has on a node with the node's attachments. It is pure.
+//
+// Input: a Node. Output: the problems of its pods, and the host ports that must be forwarded.
+//
+// Invariant: a missing attachment is reported only after a grace period, because a pod's status lags behind its sandbox.
+//
+// Out of scope: watching pods (localpod/kube), and the state of an attachment's interface (cni/repair).
+package localpod
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+)
+
+const (
+	grace    = 10 * time.Second
+	recreate = "Delete the pod so that it is recreated, or drain the node."
+)
+
+// Pod is a pod of this node that uses the pod network and has not finished.
+type Pod struct {
+	Namespace, Name string
+	Addresses       []netip.Addr
+	HostPorts       []cni.HostPort
+	// NeedsAttachment is false for a pod that is terminating, has no sandbox, or selects another default network with Multus.
+	NeedsAttachment bool
+}
+
+// Node is what the agent knows about its node at one moment.
+type Node struct {
+	Pods        []Pod
+	Attachments []cni.Attachment
+	// CIDRs are the node's pod CIDRs, or empty while they are unknown.
+	CIDRs    []netip.Prefix
+	Reserved cni.ReservedPorts
+}
+
+// attachment returns the attachment that has an address from the pod's status.
+func (n Node) attachment(p Pod) (cni.Attachment, bool) {
+	inStatus := func(addr netip.Addr) bool { return slices.Contains(p.Addresses, addr) }
+	for _, a := range n.Attachments {
+		if a.Pod.Namespace == p.Namespace && a.Pod.Name == p.Name && slices.ContainsFunc(a.Addresses, inStatus) {
+			return a, true
+		}
+	}
+	return cni.Attachment{}, false
+}
+
+// Forward is one host port of an attachment, in one address family.
+type Forward struct {
+	cni.HostPort
+	Network, ContainerID string
+	PodIP                netip.Addr
+}
+
+// Forwards returns the host ports of the pods whose ADD has finished, except those that Kith reserves.
+func (n Node) Forwards() []Forward {
+	var all []Forward
+	for _, p := range n.Pods {
+		a, attached := n.attachment(p)
+		if !attached {
+			continue
+		}
+		for _, port := range p.HostPorts {
+			for _, addr := range a.Addresses {
+				if n.Reserved.Setting(port) == "" && (!port.HostIP.IsValid() || port.HostIP.Is4() == addr.Is4()) {
+					all = append(all, Forward{HostPort: port, Network: a.Network, ContainerID: a.ContainerID, PodIP: addr})
+				}
+			}
+		}
+	}
+	return all
+}
+
+// Checker finds the problems of a node's pods. The zero value is ready to use.
+type Checker struct {
+	missingSince map[string]time.Time
+}
+
+// Check returns the current problems, and when the next grace period ends, which is zero if there is none.
+func (c *Checker) Check(n Node, now time.Time) (problems []agentapi.Problem, next time.Time) {
+	missing := map[string]time.Time{}
+	for _, p := range n.Pods {
+		problems = append(problems, n.reservedPorts(p)...)
+		if _, attached := n.attachment(p); attached || !p.NeedsAttachment || len(p.Addresses) == 0 {
+			continue
+		}
+		name := object(p.Namespace, p.Name)
+		since, known := c.missingSince[name]
+		if !known {
+			since = now
+		}
+		missing[name] = since
+		if due := since.Add(grace); !now.Before(due) {
+			problems = append(problems, agentapi.Problem{
+				Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Object: name,
+				Detail: fmt.Sprintf("has the IP %s but no Kith interface, usually because another CNI plugin started it", p.Addresses[0]),
+				Effect: "It cannot reach other pods, and network policies do not apply to it.", Remedy: recreate,
+			})
+		} else if next.IsZero() || due.Before(next) {
+			next = due
+		}
+	}
+	c.missingSince = missing
+	return append(problems, n.outsideCIDRs()...), next
+}
+
+func (n Node) reservedPorts(p Pod) []agentapi.Problem {
+	var all []agentapi.Problem
+	for _, port := range p.HostPorts {
+		if setting := n.Reserved.Setting(port); setting != "" {
+			// A warning: one tenant's manifest must not fail the status of the cluster.
+			all = append(all, agentapi.Problem{
+				Code: agentapi.CodeHostPortReserved, Severity: agentapi.SeverityWarning, Object: object(p.Namespace, p.Name),
+				Detail: fmt.Sprintf("hostPort %s is used by Kith", port), Effect: "Kith refuses to set up a new sandbox for this pod.",
+				Remedy: "Use another hostPort, or change " + setting + " in Kith's configuration.",
+			})
+		}
+	}
+	return all
+}
+
+func (n Node) outsideCIDRs() []agentapi.Problem {
+	if len(n.CIDRs) == 0 {
+		return nil
+	}
+	outside := func(addr netip.Addr) bool {
+		return !slices.ContainsFunc(n.CIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })
+	}
+	var all []agentapi.Problem
+	for _, a := range n.Attachments {
+		if i := slices.IndexFunc(a.Addresses, outside); i >= 0 {
+			all = append(all, agentapi.Problem{
+				Code: agentapi.CodePodOutsideCIDR, Severity: agentapi.SeverityError, Object: object(a.Pod.Namespace, a.Pod.Name),
+				Detail: fmt.Sprintf("its IP %s is outside the node's current pod CIDRs %v", a.Addresses[i], n.CIDRs),
+				Effect: "Other nodes cannot reach it, even if it is Ready.", Remedy: recreate,
+			})
+		}
+	}
+	return all
+}
+
+func object(namespace, name string) string { return "pod " + namespace + "/" + name }
