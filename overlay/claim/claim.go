@@ -151,3 +151,16 @@ func (s SignedClaim) Verify(node, uid string, key SigningKey) (Claim, error) {
 	}
 	return c, nil
 }
+
+// MadeFor reports whether a WireGuard key of the claim was proven for this name and UID. Unlike Verify it needs no signing key,
+// and so it does not authenticate the claim.
+func (s SignedClaim) MadeFor(node, uid string) bool {
+	c := s.claim
+	c.Node, c.UID = node, uid
+	for lane, key := range c.Keys {
+		if !key.IsZero() && key.provenBy(c.possession(lane), s.proofs[lane]) {
+			return true
+		}
+	}
+	return false
+}

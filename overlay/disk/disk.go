@@ -33,7 +33,7 @@ type Folder string
 // ErrRefused is the error of a file that is there and cannot be used.
 var ErrRefused = errors.New("refused")
 
-// The version grows whenever what is written changes its meaning.
+// schema.go defines what the files of this version contain.
 const (
 	version   = 1
 	ownFile   = "claim"
@@ -42,21 +42,27 @@ const (
 
 // LoadOwn returns this node's last claim; none yet is no error.
 func (f Folder) LoadOwn() (claim.Own, error) {
-	var own claim.Own
-	return own, f.load(ownFile, &own)
+	var r claimRecord
+	if err := f.load(ownFile, &r); err != nil {
+		return claim.Own{}, err
+	}
+	return claim.Own(r), nil
 }
 
 // SaveOwn keeps this node's claim. It is called before anybody hears of the claim, so that an epoch is never used twice.
-func (f Folder) SaveOwn(own claim.Own) error { return f.save(ownFile, own) }
+func (f Folder) SaveOwn(own claim.Own) error { return f.save(ownFile, claimRecord(own)) }
 
 // LoadCache returns what was cached of the mesh; nothing yet is no error.
 func (f Folder) LoadCache() (overlay.Cache, error) {
-	var c overlay.Cache
-	return c, f.load(cacheFile, &c)
+	var r meshRecord
+	if err := f.load(cacheFile, &r); err != nil {
+		return overlay.Cache{}, err
+	}
+	return r.cache(), nil
 }
 
 // SaveCache keeps what there is to know of the mesh without the API server.
-func (f Folder) SaveCache(c overlay.Cache) error { return f.save(cacheFile, c) }
+func (f Folder) SaveCache(c overlay.Cache) error { return f.save(cacheFile, newMeshRecord(c)) }
 
 func header(name string, body []byte) []byte {
 	return fmt.Appendf(nil, "kith %s %d %x\n", name, version, sha256.Sum256(body))

@@ -4,22 +4,14 @@ import (
 	"slices"
 
 	"github.com/kithnet/kith/overlay"
-	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/preshared"
 )
-
-// secret is a preshared key as it is written: overlay.Preshared never shows itself.
-type secret struct {
-	Own, Other claim.Key
-	Key        []byte
-	Number     uint64
-}
 
 const secretsFile = "preshared"
 
 // LoadSecrets returns the preshared keys that were agreed on; none yet is no error.
 func (f Folder) LoadSecrets() ([]preshared.Secret, error) {
-	var all []secret
+	var all []presharedRecord
 	err := f.load(secretsFile, &all)
 	var out []preshared.Secret
 	for _, s := range all {
@@ -32,9 +24,9 @@ func (f Folder) LoadSecrets() ([]preshared.Secret, error) {
 
 // SaveSecrets keeps the preshared keys.
 func (f Folder) SaveSecrets(all []preshared.Secret) error {
-	out := make([]secret, 0, len(all))
+	out := make([]presharedRecord, 0, len(all))
 	for _, s := range all {
-		out = append(out, secret{Own: s.Own, Other: s.Other, Key: slices.Clone(s.Key[:]), Number: s.Number})
+		out = append(out, presharedRecord{Own: s.Own, Other: s.Other, Key: slices.Clone(s.Key[:]), Number: s.Number})
 	}
 	return f.save(secretsFile, out)
 }

@@ -1,0 +1,144 @@
+package disk_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/disk"
+	"github.com/kithnet/kith/overlay/preshared"
+	"github.com/kithnet/kith/overlay/wireguard"
+)
+
+const firstRelease, rollbackRelease = "81b3b15", "75ce8d8"
+
+// state is the decoded content of a state directory.
+type state struct {
+	keys    *wireguard.Keyring
+	signer  disk.Signer
+	own     claim.Own
+	cache   overlay.Cache
+	secrets []preshared.Secret
+}
+
+func fixture(t *testing.T, release string) disk.Folder {
+	t.Helper()
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", release))); err != nil {
+		t.Fatal(err)
+	}
+	return disk.Folder(dir)
+}
+
+func load(t *testing.T, f disk.Folder) (s state) {
+	t.Helper()
+	var errs [5]error
+	s.keys, errs[0] = wireguard.LoadKeys(f.File(wireguard.KeyFile))
+	s.signer, errs[1] = f.LoadSigner()
+	s.own, errs[2] = f.LoadOwn()
+	s.cache, errs[3] = f.LoadCache()
+	s.secrets, errs[4] = f.LoadSecrets()
+	if err := errors.Join(errs[:]...); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// TestReleasedStateRestoresTheMesh rebuilds the mesh from the files of each release, as an agent does without the API server.
+func TestReleasedStateRestoresTheMesh(t *testing.T) {
+	for _, release := range []string{firstRelease, rollbackRelease} {
+		t.Run(release, func(t *testing.T) {
+			s := load(t, fixture(t, release))
+			public, generation := s.keys.Public()
+			signed, err := claim.Parse(s.own.Sealed)
+			if err != nil {
+				t.Fatal(err)
+			}
+			own, err := signed.Verify("n1", s.own.UID, s.signer.Public())
+			if err != nil || own.Keys != public || own.Generation != generation || own.Settled != 2 || own.Epoch != 1700000000 {
+				t.Errorf("own claim: %+v, %v", own, err)
+			}
+			claims := claim.NewStore(7950)
+			claims.SetNodes(overlay.Claimants(s.cache.Nodes))
+			nodes := overlay.Grant(overlay.Bounds{Self: "n1"}, overlay.Reached(s.cache.Nodes, claims), s.cache.Nodes).Nodes
+			mesh, problems := overlay.Compute(overlay.Local{Name: "n1", Keys: public, UnderlayMTU: 1500}, nodes, claims.Claims(), nil)
+			if len(problems) > 0 || len(mesh.Routes) != 2 || len(mesh.Lanes[0].Peers) != 1 {
+				t.Fatalf("routes %v, problems %v", mesh.Routes, problems)
+			}
+			peer := mesh.Lanes[0].Peers[0]
+			const want = "192.0.2.2:51820 [10.244.2.0/24 fd00:244:0:2::/64] [203.0.113.2] map[zone:a] 2"
+			if got := fmt.Sprint(peer.Endpoint, peer.AllowedIPs, nodes[1].Stated, nodes[1].Labels, len(s.cache.GossipKeys)); got != want {
+				t.Errorf("got %s, want %s", got, want)
+			}
+			secret := preshared.Secret{
+				Pair: preshared.Pair{Own: public[0], Other: peer.Key}, Key: overlay.Preshared(bytes.Repeat([]byte{7}, 32)), Number: 5,
+			}
+			if !slices.Equal(s.secrets, []preshared.Secret{secret}) {
+				t.Errorf("preshared keys: %v", s.secrets)
+			}
+		})
+	}
+}
+
+// TestStateSurvivesARollback checks that this build signs and writes exactly the bytes that the last release did.
+func TestStateSurvivesARollback(t *testing.T) {
+	f := fixture(t, rollbackRelease)
+	s := load(t, f)
+	claims := claim.NewStore(7950)
+	claims.SetNodes(overlay.Claimants(s.cache.Nodes))
+	own := claims.Claims()[0]
+	sealed, err := claim.Sign(own, s.signer.Sign, [claim.Lanes]claim.Signer{s.keys.Prover(own.Keys[0]), s.keys.Prover(own.Keys[1])})
+	err = errors.Join(err, os.RemoveAll(string(f)),
+		f.SaveOwn(claim.Own{UID: own.UID, Sealed: sealed}), f.SaveCache(s.cache), f.SaveSecrets(s.secrets), s.keys.Label(own.Generation))
+	if err != nil {
+		t.Fatal(err)
+	}
+	released := fixture(t, rollbackRelease)
+	for _, name := range []string{"claim", "mesh", "preshared", wireguard.KeyFile} {
+		want, _ := released.File(name).Read()
+		if got, err := f.File(name).Read(); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s (%v):\n%s\nwant:\n%s", name, err, got, want)
+		}
+	}
+}
+
+// TestOnlyClonedStateIsDiscarded checks that keys are replaced only on proof that they belong to another node.
+func TestOnlyClonedStateIsDiscarded(t *testing.T) {
+	intact := func(disk.Folder) error { return nil }
+	without := func(name string) func(disk.Folder) error {
+		return func(f disk.Folder) error { return os.Remove(f.File(name).String()) }
+	}
+	for name, c := range map[string]struct {
+		node   string
+		damage func(disk.Folder) error
+		cloned bool
+	}{
+		"same node":           {"n1", intact, false},
+		"lost signing key":    {"n1", without("signing.key"), false},
+		"lost claim":          {"n1", without("claim"), false},
+		"corrupt claim":       {"n1", func(f disk.Folder) error { return f.File("claim").Write([]byte("x")) }, false},
+		"clone":               {"n3", intact, true},
+		"interrupted discard": {"n3", without("signing.key"), true},
+	} {
+		for _, release := range []string{firstRelease, rollbackRelease} {
+			f := fixture(t, release)
+			if err := c.damage(f); err != nil {
+				t.Fatal(err)
+			}
+			want, _ := os.ReadDir(string(f))
+			if c.cloned {
+				want = nil
+			}
+			cloned, err := f.DiscardIfCloned(c.node, wireguard.KeyFile)
+			if left, _ := os.ReadDir(string(f)); err != nil || cloned != c.cloned || len(left) != len(want) {
+				t.Errorf("%s, %s: cloned %t, error %v, files left: %v", name, release, cloned, err, left)
+			}
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package disk
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// These records are version 1 of the JSON files. They contain no domain types, so that a change to one cannot change a file.
+// A release refuses any other version, so after a rollback it could not use a file with a higher one: add only optional fields,
+// and never change the meaning of an existing one. testdata holds the files of every release.
+type (
+	claimRecord struct {
+		UID    string `json:"UID"`
+		Sealed []byte `json:"Sealed"`
+	}
+	presharedRecord struct {
+		Own    [32]byte `json:"Own"`
+		Other  [32]byte `json:"Other"`
+		Key    []byte   `json:"Key"`
+		Number uint64   `json:"Number"`
+	}
+	meshRecord struct {
+		Nodes      []nodeRecord `json:"Nodes"`
+		GossipKeys [][]byte     `json:"GossipKeys"`
+	}
+	nodeRecord struct {
+		Name        string            `json:"Name"`
+		UID         string            `json:"UID"`
+		Created     time.Time         `json:"Created"`
+		Requested   []netip.Prefix    `json:"Requested"`
+		PodCIDRs    []netip.Prefix    `json:"PodCIDRs"`
+		InternalIPs []netip.Addr      `json:"InternalIPs"`
+		ExternalIPs []netip.Addr      `json:"ExternalIPs"`
+		Reached     []netip.Addr      `json:"Reached"`
+		Own         []netip.Addr      `json:"Own"`
+		Addresses   []netip.Addr      `json:"Addresses"`
+		Stated      []netip.Addr      `json:"Stated"`
+		Labels      map[string]string `json:"Labels"`
+		SigningKey  string            `json:"SigningKey"`
+		Claim       string            `json:"Claim"`
+		KeyHeld     bool              `json:"KeyHeld"`
+	}
+)
+
+// newMeshRecord converts nodes by type conversion, which stops compiling when overlay.Node changes. Whoever changes it must then
+// decide what is stored and how older files are read.
+func newMeshRecord(c overlay.Cache) meshRecord {
+	r := meshRecord{GossipKeys: c.GossipKeys}
+	for _, n := range c.Nodes {
+		r.Nodes = append(r.Nodes, nodeRecord(n))
+	}
+	return r
+}
+
+// cache reads both layouts of version 1. The first has no Requested, and its PodCIDRs are the Node's unchecked spec.podCIDRs, which
+// must still pass overlay.Grant. In the second, PodCIDRs are the granted subset of Requested.
+func (r meshRecord) cache() overlay.Cache {
+	c := overlay.Cache{GossipKeys: r.GossipKeys}
+	for _, n := range r.Nodes {
+		if n.Requested == nil {
+			n.Requested, n.PodCIDRs = n.PodCIDRs, nil
+		}
+		c.Nodes = append(c.Nodes, overlay.Node(n))
+	}
+	return c
+}
