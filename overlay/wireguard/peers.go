@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"net"
 	"net/netip"
 	"slices"
@@ -75,7 +74,7 @@ func drop(cidrs []netip.Prefix) ([]wgtypes.PeerConfig, error) {
 // setPeers configures all peers at once, or one by one if something in them is
 // refused, so that one bad peer does not keep the others out.
 func (l *lane) setPeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
-	err := l.configure(ctx, wgtypes.Config{Peers: peers})
+	err := l.configurePeers(ctx, peers)
 	if err == nil {
 		l.remember(peers)
 		return nil
@@ -92,6 +91,22 @@ func (l *lane) setPeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
 		l.remember(peers[i : i+1])
 	}
 	return failed
+}
+
+// configurePeers applies the entries in order, and never names a peer twice in one call. When wgctrl splits a large call into
+// netlink messages, it drops the endpoint, keepalive and preshared key from all but a peer's first entry.
+func (l *lane) configurePeers(ctx context.Context, peers []wgtypes.PeerConfig) error {
+	for len(peers) > 0 {
+		n := 0
+		for seen := map[wgtypes.Key]bool{}; n < len(peers) && !seen[peers[n].PublicKey]; n++ {
+			seen[peers[n].PublicKey] = true
+		}
+		if err := l.configure(ctx, wgtypes.Config{Peers: peers[:n]}); err != nil {
+			return err
+		}
+		peers = peers[n:]
+	}
+	return nil
 }
 
 func (l *lane) remember(peers []wgtypes.PeerConfig) {
@@ -147,7 +162,10 @@ func (d *Device) Print(ctx context.Context, w io.Writer) error {
 
 func (l *lane) peers(ctx context.Context) ([]wgtypes.Peer, error) {
 	dev, err := l.control(ctx)
-	if unserved(err) || errors.Is(err, fs.ErrNotExist) {
+	if unserved(err) && l.mode == Kernel {
+		return nil, nil // the agent has yet to create the device
+	}
+	if unserved(err) {
 		return nil, ErrAbsent
 	}
 	if err != nil {
