@@ -17,7 +17,7 @@ import (
 
 // Apply takes the steps of a plan in order. Without its device a lane's other steps
 // are left out; any other step that fails holds up none. The error names every step
-// that failed.
+// that failed, but a missing kernel feature or wireguard-go process only once.
 func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 	var failed error
 	absent := make(map[*lane]bool)
@@ -42,7 +42,7 @@ func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 		if err == nil {
 			continue
 		}
-		failed = errors.Join(failed, fmt.Errorf("%s: %w", step, err))
+		failed = d.addFailure(failed, step, err)
 		if _, fatal := step.(overlay.CreateDevice); fatal {
 			absent[l] = true
 		}
@@ -105,6 +105,9 @@ func (d *Device) take(ctx context.Context, step overlay.Step) error {
 	link, present, err := l.link()
 	if err != nil {
 		return err
+	}
+	if !present && l.mode == Kernel {
+		return fmt.Errorf("device %s does not exist", l.name)
 	}
 	if !present {
 		return fmt.Errorf("device %s: %w", l.name, absent(controlDir, l.name))

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/tun"
 )
@@ -51,10 +52,12 @@ func openTUN(name string) (tun.Device, error) {
 func explain(err error) error {
 	switch {
 	case errors.Is(err, unix.EPERM), errors.Is(err, unix.EACCES):
-		return fmt.Errorf("%w: the container runtime keeps this container from it, as crun and runc 1.2.0 to 1.2.3 do: use another runc, "+
-			"load the kernel's module wireguard, which needs no TUN, and start this pod again, or set userspaceWireGuard.privileged of the chart", err)
+		return fmt.Errorf("%w: the container runtime denies access to TUN, as crun and runc 1.2.0 to 1.2.3 do: use another runc version, "+
+			"set the Helm value userspaceWireGuard.privileged, or load the kernel module wireguard, which needs no TUN, and restart this pod "+
+			"(a node in a user namespace needs /dev/net/tun from its host)", err)
 	case errors.Is(err, unix.EROFS), errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENODEV), errors.Is(err, unix.ENXIO):
-		return fmt.Errorf("%w: the node has no TUN: load the kernel's module tun, or its module wireguard, which needs no TUN, and start this pod again", err)
+		return fmt.Errorf("%w: the node has no TUN support: load the kernel module tun (CONFIG_TUN) "+
+			"or wireguard (CONFIG_WIREGUARD), which needs no TUN, and restart this pod", err)
 	}
 	return err
 }
@@ -86,19 +89,14 @@ func claim(fd int, name string) error {
 	return nil
 }
 
+// setQueue uses netlink, because the ioctl SIOCSIFTXQLEN is refused in a user namespace.
 func setQueue(name string) error {
-	req, err := unix.NewIfreq(name)
-	if err != nil {
-		return err
+	link, err := netlink.LinkByName(name)
+	if err == nil {
+		err = netlink.LinkSetTxQLen(link, queueLength)
 	}
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	req.SetUint32(queueLength)
-	if err := unix.IoctlIfreq(fd, unix.SIOCSIFTXQLEN, req); err != nil {
-		return fmt.Errorf("set length of its queue: %w", err)
+		return fmt.Errorf("set transmit queue length: %w", err)
 	}
 	return nil
 }

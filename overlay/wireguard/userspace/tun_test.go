@@ -14,8 +14,8 @@ import (
 // TestRefusedTUNSaysWhatToDo: what keeps the process from TUN is named with a fix, and written where the agent reads it.
 func TestRefusedTUNSaysWhatToDo(t *testing.T) {
 	for cause, want := range map[error]string{
-		unix.EPERM: "runc 1.2.0 to 1.2.3", unix.EACCES: "set userspaceWireGuard.privileged", unix.EROFS: "load the kernel's module tun",
-		unix.ENODEV: "load the kernel's module tun", unix.EBUSY: "resource busy",
+		unix.EPERM: "runc 1.2.0 to 1.2.3", unix.EACCES: "userspaceWireGuard.privileged", unix.EROFS: "CONFIG_TUN",
+		unix.ENODEV: "CONFIG_TUN", unix.EBUSY: "resource busy",
 	} {
 		err := explain(fmt.Errorf("open %s: %w", tunNode, cause))
 		if !errors.Is(err, cause) || !strings.Contains(err.Error(), want) {

@@ -1,0 +1,74 @@
+//go:build kernel
+
+package wireguard_test
+
+import (
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/wireguard"
+)
+
+func (n *node) mustFailOnce(option string) {
+	plan := n.plan()
+	n.do(func() {
+		if err := n.dev.Apply(n.lab.tb.Context(), plan); err == nil || !strings.Contains(err.Error(), option) || strings.Contains(err.Error(), "\n") {
+			n.lab.tb.Errorf("want one error that names %s, got: %v", option, err)
+		}
+	})
+}
+
+func TestMissingWireGuardNamesTheOption(t *testing.T) {
+	l := newLab(t, 1500)
+	l.bridge.do(func() { l.mode, _ = wireguard.Probe() })
+	if l.mode == wireguard.Kernel {
+		t.Skip("NOT CHECKED here: this kernel has WireGuard")
+	}
+	l.mode = wireguard.Kernel
+	l.addNode(overlay.IPv4).mustFailOnce("CONFIG_WIREGUARD")
+}
+
+func TestDisabledIPv6NamesTheOption(t *testing.T) {
+	l := newLab(t, 1500)
+	n, _ := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
+	n.await()
+	n.do(func() {
+		if err := setting("ipv6/conf/all/disable_ipv6", "1"); err != nil {
+			t.Error(err)
+		}
+	})
+	n.mustFailOnce("CONFIG_IPV6")
+}
+
+// TestKernelModeHasNoPeersAtStart guards against a warning about wireguard-go on nodes that do not use it.
+func TestKernelModeHasNoPeersAtStart(t *testing.T) {
+	l := newLab(t, 1500)
+	l.mode = wireguard.Kernel
+	if peers, err := l.addNode(overlay.IPv4).dev.Peers(t.Context()); len(peers) > 0 || err != nil {
+		t.Errorf("before the devices exist: %v, %v", peers, err)
+	}
+}
+
+// TestMeshInAUserNamespace runs itself without capabilities in the initial user namespace, as on rootless kind or LXC.
+func TestMeshInAUserNamespace(t *testing.T) {
+	const inside = "KITH_TEST_USERNS"
+	if os.Getenv(inside) != "" {
+		l := newLab(t, 1500)
+		l.addNode(overlay.IPv4).echo()
+		l.addNode(overlay.IPv4).echo()
+		l.reconcile()
+		l.mustReachAll()
+		return
+	}
+	root := []syscall.SysProcIDMap{{Size: 1}}
+	c := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^"+t.Name()+"$")
+	c.Env = append(os.Environ(), inside+"=1")
+	c.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, UidMappings: root, GidMappings: root}
+	if out, err := c.CombinedOutput(); err != nil {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
