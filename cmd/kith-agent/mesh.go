@@ -134,6 +134,15 @@ func (a *agent) local() (overlay.Local, netip.Addr, error) {
 	}, address, nil
 }
 
+// discardClonedState makes a node that was cloned from another node's disk generate its own keys. It runs before any are loaded.
+func (a *agent) discardClonedState() error {
+	cloned, err := a.folder.DiscardIfCloned(a.node, wireguard.KeyFile)
+	if cloned {
+		a.log.Warn("the state directory belongs to a node with another name (cloned disk or renamed node); generating new keys", "directory", a.folder)
+	}
+	return err
+}
+
 // newSelf returns this node as the configuration places it in the underlay.
 func (a *agent) newSelf() (*engine.Self, error) {
 	u := a.cfg.Underlay
@@ -143,9 +152,10 @@ func (a *agent) newSelf() (*engine.Self, error) {
 	}
 	return &engine.Self{
 		Log: a.log, Name: a.node, Port: a.cfg.WireGuard.Port, Nodes: a.known, Interfaces: a.device.Interfaces(), OwnInterfaces: ourInterfaces,
-		Claim:   engine.NewOwnClaim(a.log, a.node, a.folder, a.signer, a.keys.Prover),
-		Choice:  overlay.Choice{Family: family, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches},
-		Targets: func() ([]netip.Addr, error) { return reached(u.Reaches, a.bounds.Servers()) },
+		Claim:      engine.NewOwnClaim(a.log, a.node, a.folder, a.signer, a.keys.Prover),
+		Choice:     overlay.Choice{Family: family, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches},
+		Targets:    func() ([]netip.Addr, error) { return reached(u.Reaches, a.bounds.Servers()) },
+		APIServers: a.bounds.Servers,
 	}, nil
 }
 

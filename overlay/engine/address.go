@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Address returns where this node has its place in the mesh: the address that the configuration chooses, or else its InternalIP.
-// Where there is none, Obstacle says why.
+// Address returns where this node has its place in the mesh: the address that the configuration chooses, or else its InternalIP,
+// or else the address that reaches the API server. Where there is none, Obstacle says why.
 func (s *Self) Address() (netip.Addr, error) {
 	address, err := s.address()
 	s.SetObstacle(err)
@@ -19,10 +19,35 @@ func (s *Self) Address() (netip.Addr, error) {
 
 func (s *Self) address() (netip.Addr, error) {
 	self, _ := s.Node()
-	if s.Choice.Interface == "" && len(s.Choice.CIDRs) == 0 && s.Choice.Reaches == "" {
-		return s.internal(self)
+	switch {
+	case s.Choice.Interface != "" || len(s.Choice.CIDRs) > 0 || s.Choice.Reaches != "":
+		return s.chosen(self)
+	case len(self.InternalIPs) == 0 && s.APIServers != nil:
+		return s.fallback()
 	}
-	return s.chosen(self)
+	return s.internal(self)
+}
+
+// fallback returns the address of a Node without an InternalIP. An external cloud provider sets one only after its controller has
+// run, which may need the pod network. The address that is already claimed comes first, so that a node does not move when its
+// status is cleared or the API server is unavailable. Peers take the address from the signed claim, as with underlay.reaches, and
+// overlay.Grant refuses it if it belongs to another node.
+func (s *Self) fallback() (netip.Addr, error) {
+	here, err := s.Interfaces.Addresses()
+	if err != nil {
+		return netip.Addr{}, err
+	}
+	servers := s.APIServers()
+	for _, addr := range slices.Concat(s.claimed(), sources(servers, s.Interfaces.SourceTo)) {
+		assigned := slices.ContainsFunc(here, func(p overlay.Placed) bool {
+			return p.Addr == addr && !strings.HasPrefix(p.Interface, s.OwnInterfaces)
+		})
+		if assigned && addr.IsGlobalUnicast() && (s.Choice.Family == overlay.Auto || s.Choice.Family == overlay.FamilyOf(addr)) {
+			return addr, nil
+		}
+	}
+	return netip.Addr{}, fmt.Errorf("node %s has no InternalIP, and no address of family %s with a route to the API server (known endpoints: %v): "+
+		"set the kubelet's --node-ip, or underlay.interface in Kith's configuration", s.Name, s.Choice.Family, servers)
 }
 
 // chosen returns the address that fits what the configuration says of the underlay. Of several it is the InternalIP, or that

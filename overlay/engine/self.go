@@ -47,6 +47,8 @@ type Self struct {
 	// Choice is what the configuration says of this node's address. Targets returns the addresses that Choice.Reaches stands for.
 	Choice  overlay.Choice
 	Targets func() ([]netip.Addr, error)
+	// APIServers returns the API server's addresses, for a Node without an InternalIP. It may be nil.
+	APIServers func() []netip.Addr
 	// OwnInterfaces is how the names of Kith's own interfaces begin: no address there is the underlay's.
 	OwnInterfaces string
 

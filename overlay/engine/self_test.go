@@ -174,3 +174,26 @@ func TestPublishingSurvivesAnError(t *testing.T) {
 		cancel()
 	})
 }
+
+// TestNodeWithoutInternalIP covers a Node that an external cloud provider has not initialized yet.
+func TestNodeWithoutInternalIP(t *testing.T) {
+	unclaimed := fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1"}
+	for name, c := range map[string]struct {
+		interfaces   fakeInterfaces
+		family       overlay.Family
+		server, want string
+	}{
+		"reaches the API server":    {unclaimed, overlay.Auto, "10.50.0.9", "10.50.0.2"},
+		"keeps its claimed address": {twoNetworks(), overlay.Auto, "192.0.2.9", "10.50.0.1"},
+		"no route":                  {unclaimed, overlay.Auto, "203.0.113.9", "--node-ip"},
+		"wrong family":              {unclaimed, overlay.IPv6, "10.50.0.9", "--node-ip"},
+		"route through the mesh":    {fakeInterfaces{"10.50.0.2": "kith0"}, overlay.Auto, "10.50.0.9", "--node-ip"},
+	} {
+		s := selfOf(t, overlay.Choice{Family: c.family}, c.interfaces)
+		s.Nodes.cached = []overlay.Node{{Name: "n1"}}
+		s.APIServers = func() []netip.Addr { return kithtest.Addrs(c.server) }
+		if got, err := s.Address(); !strings.Contains(got.String()+s.Obstacle(), c.want) {
+			t.Errorf("%s: got %v, %v, want %s", name, got, err, c.want)
+		}
+	}
+}
