@@ -79,6 +79,10 @@ type Path struct {
 	Loss      float64       // share of the last small probes
 	Silent    time.Time     // since when nothing comes back; zero: it answers
 	Remade    time.Time     // when Remake last named the node; zero: never
+	// Responsive is when the current series of responses without a lost probe began; zero: the last probe was lost.
+	Responsive time.Time
+	// Unreachable means that the node has been alive in gossip, but unresponsive, for longer than a restart explains.
+	Unreachable bool
 }
 
 // Table follows all nodes. It is for one goroutine.
@@ -161,6 +165,12 @@ func (t *Table) Remake(now time.Time) []string {
 		}
 	}
 	return out
+}
+
+// Stalled reports whether the reason to recreate a node's peer still applies.
+func (t *Table) Stalled(node string) bool {
+	w := t.ways[node]
+	return w != nil && !w.silent.IsZero() && w.idle() > 0
 }
 
 // Paths returns what is known, by name.

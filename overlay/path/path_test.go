@@ -252,6 +252,7 @@ func TestPeerIsRemadeSoon(t *testing.T) {
 	w.carries["n"] = 0
 	begin := w.now
 	for len(w.table.Remake(w.now)) == 0 {
+		w.follow()
 		if w.run(time.Second); w.now.Sub(begin) > 20*time.Second {
 			t.Fatal("not remade after 20 seconds of silence")
 		}

@@ -40,6 +40,11 @@ type way struct {
 	moved     time.Time // when bytes were last seen to have come
 	remade    time.Time
 	proved    shot // the largest that came back whole
+
+	sampled    time.Time // when the target was last updated
+	unchanged  int       // updates since moved
+	revived    time.Time // when gossip last began to report the node alive
+	responsive time.Time
 }
 
 func newWay(config *Config, start time.Time) *way {
@@ -47,8 +52,13 @@ func newWay(config *Config, start time.Time) *way {
 }
 
 func (w *way) follow(now time.Time, target Target) {
+	w.sampled = now
+	w.unchanged++
 	if target.Received != w.target.Received {
-		w.moved = now
+		w.moved, w.unchanged = now, 0
+	}
+	if !w.target.Alive {
+		w.revived = now
 	}
 	w.target = target
 	w.sizer.bound(now, target.Limit)
@@ -88,6 +98,7 @@ func (w *way) expire(now time.Time) {
 
 func (w *way) miss(now time.Time, s shot) {
 	w.note(lost)
+	w.responsive = time.Time{}
 	if w.missed == 0 || s.at.Before(w.asked) {
 		w.asked = s.at
 	}
@@ -117,6 +128,9 @@ func (w *way) answer(now time.Time, number uint64) {
 		w.sizer.doubt(now)
 	}
 	w.missed, w.silent = 0, time.Time{}
+	if w.responsive.IsZero() {
+		w.responsive = now
+	}
 	if s.size > 0 {
 		w.sizer.answer(now, s.size)
 		w.prove(s)
@@ -161,9 +175,31 @@ func (w *way) wake() time.Time {
 	return wake
 }
 
+// idle returns for how long the peer's receive counter was observed not to change. Time without a reading does not count, and
+// neither does a single reading: an agent that is starved of CPU time may have taken it long before it was delivered.
+func (w *way) idle() time.Duration {
+	if w.unchanged < 2 {
+		return 0
+	}
+	return w.sampled.Sub(w.moved)
+}
+
+// unreachable waits longer while data still arrives from the peer, because then only its agent may be slow.
+func (w *way) unreachable() bool {
+	if !w.target.Alive || w.silent.IsZero() {
+		return false
+	}
+	patience, silence := w.config.Patience, min(w.sampled.Sub(w.silent), w.sampled.Sub(w.revived))
+	return silence >= patience && w.idle() >= 2*patience || silence >= 6*patience
+}
+
 func (w *way) remake(now time.Time) bool {
 	patience := w.config.Patience
-	if w.silent.IsZero() || now.Sub(w.silent) < patience || now.Sub(w.moved) < patience {
+	if w.silent.IsZero() || now.Sub(w.silent) < patience {
+		return false
+	}
+	// Timeout is the tolerance for readings that are not exactly periodic.
+	if w.idle() < patience-w.config.Timeout || now.Sub(w.sampled) > w.config.Interval {
 		return false
 	}
 	if !w.target.Alive || !w.remade.Before(w.silent) {
@@ -175,6 +211,7 @@ func (w *way) remake(now time.Time) bool {
 
 func (w *way) path(name string) Path {
 	p := Path{Node: name, MTU: w.sizer.mtu, RoundTrip: w.roundTrip, Silent: w.silent, Remade: w.remade}
+	p.Responsive, p.Unreachable = w.responsive, w.unreachable()
 	// What is larger than what probes find now is proved no more.
 	if w.proved.size <= p.MTU {
 		p.Proved, p.ProvedAt = w.proved.size, w.proved.at

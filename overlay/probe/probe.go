@@ -182,7 +182,8 @@ func (p *Prober) Paths() []path.Path {
 func (p *Prober) Remake() []string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	stuck := p.stuck
+	// The tunnel may have recovered while the caller was busy.
+	stuck := slices.DeleteFunc(p.stuck, func(node string) bool { return !p.table.Stalled(node) })
 	p.stuck = nil
 	return stuck
 }
