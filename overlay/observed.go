@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"fmt"
 	"net/netip"
 	"time"
 
@@ -36,4 +37,31 @@ type ClusterAddresses struct {
 	Pods     []netip.Prefix // kubeadm's podSubnet
 	Services []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
 	Servers  []netip.Addr   // where the Service default/kubernetes leads
+}
+
+// DialFailure is a series of failed connections to a gossip port, from the start of the first to the end of the last.
+type DialFailure struct{ First, Last time.Time }
+
+// MainTable is the routing table that contains Kith's routes.
+const MainTable = 254
+
+// RouteConflict is a route or routing rule of other software that the kernel prefers to Kith's routes.
+type RouteConflict struct {
+	Rule  int // priority of the rule; -1 if it is unknown
+	Table int
+	Route string         // as `ip route` prints it; empty if the rule itself rejects the packets
+	CIDRs []netip.Prefix // the pod CIDRs that it covers, entirely or in part
+}
+
+// String names the route, its table and the rule.
+func (c RouteConflict) String() string {
+	switch {
+	case c.Route == "":
+		return fmt.Sprintf("ip rule %d", c.Rule)
+	case c.Table == MainTable:
+		return fmt.Sprintf("route %q in table main", c.Route)
+	case c.Rule < 0:
+		return fmt.Sprintf("route %q in table %d", c.Route, c.Table)
+	}
+	return fmt.Sprintf("route %q in table %d (ip rule %d)", c.Route, c.Table, c.Rule)
 }

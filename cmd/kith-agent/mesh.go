@@ -30,6 +30,7 @@ type mesh struct {
 	prober *probe.Prober
 	engine *engine.Engine
 	lanes  *engine.Lanes
+	routes *engine.RouteMonitor
 }
 
 const (
@@ -77,7 +78,7 @@ func (a *agent) keepMesh(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []task.Func{
-		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, a.announcer.Run, a.keepAnnouncer,
+		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, a.announcer.Run, a.keepAnnouncer, m.checkRoutes,
 		func(ctx context.Context) error { return a.self.Follow(ctx, address, members, a.secret) },
 		func(ctx context.Context) error {
 			return engine.KeepNeighbours(ctx, a.log, &wireguard.Neighbours{}, a.bounds, a.known)
@@ -99,7 +100,20 @@ func (a *agent) newMesh(local overlay.Local, members *gossip.Gossip) *mesh {
 		Log: a.log, Local: local, GossipPort: a.cfg.Gossip.Port, Nodes: a.known, Members: members, Claims: a.claims, Device: a.device,
 		Paths: m.prober, Lanes: m.lanes, Guard: a.guard, Changed: func() { a.readyChanged.Notify(); a.meshChanged.Notify() },
 	}
+	m.routes = &engine.RouteMonitor{Log: a.log, State: m.engine.State, StateChanged: a.meshChanged.Subscribe()}
 	return m
+}
+
+// checkRoutes watches for routes and rules that override the mesh's, until ctx ends.
+func (m *mesh) checkRoutes(ctx context.Context) error {
+	check, err := wireguard.OpenRouteCheck(ourInterfaces)
+	if err != nil {
+		return err
+	}
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return check.Run(ctx) })
+	g.Go(func() error { return m.routes.Run(ctx, check) })
+	return errors.Join(g.Wait(), check.Close())
 }
 
 // join starts gossip, again and again until it can: who else has its port may let it go, a full disk may get room, and pods go on

@@ -172,7 +172,7 @@ func TestSigningKeysOutliveARestart(t *testing.T) {
 			t.Errorf("%s: claims %+v", when, claims)
 		}
 		said := strings.Join(a.Claims.Problems(), "\n")
-		if !strings.Contains(said, "kubectl kith mesh accept n2;") || !strings.Contains(said, thief.node.SigningKey) {
+		if !strings.Contains(said, "kubectl kith mesh accept n2`") || !strings.Contains(said, thief.node.SigningKey) {
 			t.Errorf("%s: problems %s", when, said)
 		}
 		odd := forged[1]

@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync"
 	"time"
@@ -108,20 +107,9 @@ func (c *Claims) Problems() []string {
 	defer c.mu.Unlock()
 	var out []string
 	for _, change := range c.store.KeyChanges() {
-		out = append(out, changeProblem(change))
+		out = append(out, changeProblem(change).String())
 	}
 	return out
-}
-
-// changeProblem names a node and the command that accepts its new key. What is not the form of a key is not repeated:
-// somebody may copy it into a shell.
-func changeProblem(c claim.KeyChange) string {
-	const holds = "node %s: the signing key on its Node is not the one that it was heard by, %s, which goes on to hold: "
-	if c.Key == (claim.SigningKey{}) {
-		return fmt.Sprintf(holds+"annotation %s bears no key; the node's agent writes it again", c.Node, c.Held, claim.SigningKeyAnnotation)
-	}
-	return fmt.Sprintf(holds+"if the node has lost /var/lib/kith, accept %s by: kubectl kith mesh accept %s; if not, somebody else has written it",
-		c.Node, c.Held, c.Key, c.Node)
 }
 
 // Published returns the nodes with the claims that hold.

@@ -104,6 +104,7 @@ type Gossip struct {
 	record  *delegate
 	outbox  *outbox
 	lines   *logWriter
+	dials   *dials
 	log     *slog.Logger
 }
 
@@ -114,7 +115,7 @@ func Start(config Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)
 	}
-	g := &Gossip{config: config, keys: keys, log: config.Log}
+	g := &Gossip{config: config, keys: keys, log: config.Log, dials: &dials{failed: map[netip.Addr]overlay.DialFailure{}}}
 	g.roster = newRoster(config.Name, config.Verifier, func(c Cause) { g.limiter.count(c) })
 	g.limiter = newLimiter(g.roster.knows, config.Log)
 	g.lines = &logWriter{log: config.Log, now: time.Now, lost: g.limiter.count}
@@ -133,6 +134,7 @@ func (g *Gossip) open() error {
 	if err != nil {
 		return err
 	}
+	t.dials = g.dials
 	c := g.listConfig()
 	c.Transport = t
 	if g.config.wrap != nil {

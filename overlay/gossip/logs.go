@@ -53,7 +53,8 @@ func cut(text string) string { return text[:min(len(text), maxLine)] }
 
 // fromStranger knows the lines about what does not decrypt.
 func fromStranger(text string) bool {
-	return strings.HasPrefix(text, "Decrypt packet failed") || strings.HasPrefix(text, "failed to receive")
+	return strings.HasPrefix(text, "Decrypt packet failed") ||
+		strings.HasPrefix(text, "failed to receive") && strings.Contains(text, errStranger.Error())
 }
 
 // unreadable knows the lines about what decrypts and is no message, or one that never gets to the verifier.
@@ -104,6 +105,9 @@ func splitLine(line string) (slog.Level, string) {
 		return slog.LevelInfo, line
 	}
 	text = strings.TrimPrefix(text, "memberlist: ")
+	if strings.HasPrefix(text, "failed to receive") { // a stream that timed out or was reset
+		return slog.LevelInfo, text
+	}
 	switch tag[1:] {
 	case "ERR", "ERROR":
 		return slog.LevelWarn, text

@@ -33,7 +33,7 @@ func TestStrangersDoNotFloodTheLog(t *testing.T) {
 	w := &logWriter{lost: func(c Cause) { lost[c]++ }, log: slog.New(slog.NewTextHandler(&out, nil)), now: func() time.Time { return now }}
 	for i := range 10_000 {
 		fmt.Fprintf(w, "[ERR] memberlist: Decrypt packet failed: no installed keys could decrypt the message from=192.0.2.%d\n", i%250)
-		fmt.Fprintf(w, "[ERR] memberlist: failed to receive: encryption is configured but remote state is not encrypted from=192.0.2.1\n")
+		fmt.Fprintf(w, "[ERR] memberlist: failed to receive: %v from=192.0.2.1\n", errStranger)
 		fmt.Fprintf(w, "[WARN] memberlist: ignoring alive message for 'x': refused\n")
 		fmt.Fprintf(w, "[WARN] memberlist: handler queue full, dropping message (4) from=192.0.2.1\n")
 		fmt.Fprintf(w, "[ERR] memberlist: Failed to decode alive message: x from=192.0.2.1\n")

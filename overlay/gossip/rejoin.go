@@ -34,7 +34,7 @@ func (g *Gossip) rejoin(ctx context.Context) error {
 		case <-task.Beat(pause):
 		case <-g.roster.seeded:
 		}
-		g.round(ctx, draw(g.roster.lost()))
+		g.round(ctx, draw(append(g.roster.lost(), g.undialable()...)))
 		before := alive
 		if alive = g.roster.alive(); alive > before {
 			hasty = hastyRounds

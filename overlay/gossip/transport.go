@@ -23,6 +23,7 @@ import (
 type transport struct {
 	bind    netip.AddrPort
 	limiter *limiter
+	dials   *dials
 	udp     *net.UDPConn
 	tcp     *net.TCPListener
 	packets chan *memberlist.Packet
@@ -196,8 +197,14 @@ func (t *transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 
 // DialTimeout implements memberlist.Transport. The others know this member by the address it is bound to.
 func (t *transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return nil, err
+	}
 	d := net.Dialer{Timeout: timeout, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(t.bind.Addr(), 0))}
+	began := time.Now()
 	c, err := d.Dial("tcp", addr)
+	t.dials.record(to.Addr().Unmap(), began, err)
 	if err != nil {
 		return nil, err
 	}

@@ -18,7 +18,7 @@ func TestTUNThatCannotBeHad(t *testing.T) {
 		node  bool
 		want  string
 	}{
-		"refused": {unix.MS_NODEV, true, "open /dev/net/tun: permission denied: the container runtime keeps this container from it"},
+		"refused": {unix.MS_NODEV, true, "open /dev/net/tun: permission denied: the container runtime denies access to TUN"},
 		"absent":  {unix.MS_RDONLY, false, "make /dev/net/tun: read-only file system: the node has no TUN"},
 	} {
 		failed := make(chan error, 1)

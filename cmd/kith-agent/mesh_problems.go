@@ -1,0 +1,63 @@
+package main
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+)
+
+// meshDiagnostics returns the problems of the mesh and of the trust between its nodes. It does no I/O.
+func (a *agent) meshDiagnostics() []agentapi.Problem {
+	out := a.claims.Diagnostics()
+	grants := a.known.Grants()
+	for _, p := range grants.Problems {
+		out = append(out, engine.Diagnose(p))
+	}
+	if detail := a.secret.Problem(); detail != "" {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning, Detail: detail,
+			Effect: "Agents ignore the invalid entry, and a node without a gossip key cannot join.", Remedy: "Correct the Secret.",
+		})
+	}
+	for _, detail := range a.admission.Problems() { // each includes its effect and remedy
+		out = append(out, agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, Detail: detail})
+	}
+	if m := a.mesh.Get(); m != nil {
+		out = append(out, a.memberDiagnostics(m, grants.Nodes)...)
+	}
+	return out
+}
+
+// memberDiagnostics returns the problems that a node can have only after it has joined.
+func (a *agent) memberDiagnostics(m *mesh, nodes []overlay.Node) []agentapi.Problem {
+	state, paths := m.engine.State(), m.prober.Paths()
+	out := slices.Concat(m.routes.Diagnostics(), engine.UnreachablePeers(paths, a.cfg.WireGuard.Port),
+		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), a.cfg.Gossip.Port))
+	for _, p := range state.Problems {
+		out = append(out, engine.Diagnose(p))
+	}
+	if state.Up && state.Error != "" {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: state.Error,
+			Effect: "Existing tunnels keep working, but keys do not rotate.", Remedy: "Check that the state directory is writable and has free space.",
+		})
+	}
+	if detail := a.self.Obstacle(); detail != "" {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeUnderlayAddressLost, Severity: agentapi.SeverityWarning, Detail: detail,
+			Effect: "The node keeps advertising its previous address.", Remedy: "Check the node's interfaces.",
+		})
+	}
+	for _, d := range dropped(nodes, m.gossip.Dropped()) {
+		if d.Node != "" {
+			out = append(out, agentapi.Problem{
+				Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning, Object: "node " + d.Node,
+				Detail: "gossip from its address exceeded a limit and was dropped: " + d.Cause,
+				Effect: "Updates from it may be delayed.", Remedy: "Check which process on that node sends to the gossip port.",
+			})
+		}
+	}
+	return out
+}

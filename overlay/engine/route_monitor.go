@@ -1,0 +1,129 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"reflect"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/overlay"
+)
+
+// RouteChecker finds routes and routing rules that take precedence over those of a mesh.
+type RouteChecker interface {
+	Conflicts(overlay.Mesh) ([]overlay.RouteConflict, error)
+	// Changed receives when there may be a new conflict.
+	Changed() <-chan struct{}
+}
+
+// RouteMonitor reports route conflicts. It does not repair them, because the routes and rules belong to other software. Its
+// exported fields are set before Run.
+type RouteMonitor struct {
+	Log   *slog.Logger
+	State func() State
+	// StateChanged receives when State may return something else.
+	StateChanged <-chan struct{}
+
+	mu       sync.Mutex
+	problems []agentapi.Problem
+}
+
+const (
+	// routePause batches changes, and gives the Engine time to restore its own routes.
+	routePause = time.Second
+	// recheckEvery applies only while there is a problem: IPv4 routes that vanish with their device cause no notification.
+	recheckEvery = 3 * time.Second
+)
+
+// Diagnostics returns the result of the last check.
+func (m *RouteMonitor) Diagnostics() []agentapi.Problem {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.Clone(m.problems)
+}
+
+// Run checks after each change of the kernel's or the mesh's routes, until ctx ends.
+func (m *RouteMonitor) Run(ctx context.Context, routes RouteChecker) error {
+	var checked overlay.Mesh
+	due := time.After(routePause)
+	for {
+		changed := false
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-routes.Changed():
+			changed = true
+		case <-m.StateChanged:
+			changed = !reflect.DeepEqual(checked, m.routing())
+		case <-due:
+			checked, due = m.routing(), nil
+			if m.check(routes, checked) {
+				due = time.After(recheckEvery)
+			}
+		}
+		if changed && due == nil {
+			due = time.After(routePause)
+		}
+	}
+}
+
+// routing returns the routes of the mesh, or none while they are not in the kernel.
+func (m *RouteMonitor) routing() overlay.Mesh {
+	if s := m.State(); s.Up {
+		return overlay.Mesh{Routes: s.Mesh.Routes, Unreachable: s.Mesh.Unreachable}
+	}
+	return overlay.Mesh{}
+}
+
+// check updates the diagnostics and reports whether there are any.
+func (m *RouteMonitor) check(routes RouteChecker, mesh overlay.Mesh) bool {
+	var problems []agentapi.Problem
+	conflicts, err := routes.Conflicts(mesh)
+	if err != nil {
+		problems = append(problems, agentapi.Problem{
+			Code: agentapi.CodeRouteCheckFailed, Severity: agentapi.SeverityWarning, Detail: err.Error(),
+			Effect: "Routes that override Kith's are not detected.", Remedy: "Run `ip route get POD_IP` on the node to check.",
+		})
+	}
+	for _, c := range conflicts {
+		problems = append(problems, conflictProblem(c))
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range problems {
+		if !slices.Contains(m.problems, p) {
+			m.Log.Warn("routing problem", "code", p.Code, "problem", p.String())
+		}
+	}
+	m.problems = problems
+	return len(problems) > 0
+}
+
+func conflictProblem(c overlay.RouteConflict) agentapi.Problem {
+	p := agentapi.Problem{
+		Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError,
+		Detail: fmt.Sprintf("%s overrides Kith's routes for pod CIDR %s", c, c.CIDRs[0]),
+		Effect: "Traffic on this node does not reach the pod IPs that it covers.",
+		Remedy: "Delete the route, or the interface or address that it belongs to.",
+	}
+	if more := len(c.CIDRs) - 1; more > 0 {
+		p.Detail += fmt.Sprintf(" and %d more", more)
+	}
+	if c.Table != overlay.MainTable && c.Rule > 0 {
+		p.Remedy = fmt.Sprintf("Exclude the cluster's pod range in the software that added the rule, or run `%s rule add to POD_RANGE lookup main priority %d`.",
+			ipCommand(c.CIDRs[0]), c.Rule-1)
+	}
+	return p
+}
+
+func ipCommand(cidr netip.Prefix) string {
+	if cidr.Addr().Is6() {
+		return "ip -6"
+	}
+	return "ip"
+}

@@ -1,0 +1,53 @@
+package gossip
+
+import (
+	"maps"
+	"net/netip"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// dials records the addresses to which the last TCP connection failed. Membership does not reveal those: indirect probes and
+// inbound connections keep a member alive whose port is blocked.
+type dials struct {
+	mu     sync.Mutex
+	failed map[netip.Addr]overlay.DialFailure
+}
+
+func (d *dials) record(to netip.Addr, began time.Time, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil {
+		delete(d.failed, to)
+		return
+	}
+	if earlier, ok := d.failed[to]; ok {
+		began = earlier.First
+	}
+	d.failed[to] = overlay.DialFailure{First: began, Last: time.Now()}
+}
+
+// DialFailures returns the addresses of nodes to which the last TCP connection failed. Run retries them until one succeeds.
+func (g *Gossip) DialFailures() map[netip.Addr]overlay.DialFailure {
+	g.dials.mu.Lock()
+	defer g.dials.mu.Unlock()
+	maps.DeleteFunc(g.dials.failed, func(addr netip.Addr, _ overlay.DialFailure) bool { return !g.roster.knows(addr) })
+	return maps.Clone(g.dials.failed)
+}
+
+// undialable returns the live members among DialFailures, in the form of roster.lost.
+func (g *Gossip) undialable() [][]netip.AddrPort {
+	failures := g.DialFailures()
+	if len(failures) == 0 {
+		return nil
+	}
+	var out [][]netip.AddrPort
+	for _, m := range g.Members() {
+		if _, failed := failures[m.Address.Addr()]; failed && m.Alive {
+			out = append(out, []netip.AddrPort{m.Address})
+		}
+	}
+	return out
+}

@@ -1,0 +1,37 @@
+package gossip
+
+import (
+	"io"
+	"net"
+	"net/netip"
+	"testing"
+
+	"github.com/kithnet/kith/kithtest"
+)
+
+func TestDialFailuresEndWithASuccess(t *testing.T) {
+	t.Parallel()
+	c := newClique(t, 90)
+	b := c.start("b", 2)
+	kithtest.Eventually(t, "the closed port is recorded", func() bool {
+		f := b.DialFailures()[netip.MustParseAddr(c.addr(1))]
+		return f.Last.Sub(f.First) > b.config.Intervals.Rejoin
+	})
+	c.start("a", 1)
+	kithtest.Eventually(t, "the record is cleared", func() bool { return len(b.DialFailures()) == 0 })
+}
+
+// TestSlowMemberIsNotUnauthenticated lets a stream time out. That is no evidence about the sender's key.
+func TestSlowMemberIsNotUnauthenticated(t *testing.T) {
+	t.Parallel()
+	a := newClique(t, 91).start("a", 1)
+	conn, err := net.Dial("tcp", a.Gossip.Addr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	io.Copy(io.Discard, conn)
+	if n := a.Undecryptable(); n != 0 {
+		t.Errorf("%d streams counted as undecryptable", n)
+	}
+}

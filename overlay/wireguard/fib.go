@@ -1,0 +1,161 @@
+package wireguard
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// fib is a snapshot of one IP family's routing rules, and of its routes that overlap pod CIDRs. It selects the addresses to look
+// up, and supplies what the kernel's response omits: the rule, and the route behind an error.
+type fib struct {
+	src      netip.Addr
+	rules    []netlink.Rule // by priority
+	routes   []netlink.Route
+	prefixes []netip.Prefix // destinations of the rules, and of routes that are not the mesh's
+}
+
+// match is a route and the priority of the rule that selected its table. The route is zero if the rule itself rejects the packet.
+type match struct {
+	rule  int
+	route netlink.Route
+}
+
+func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, error) {
+	f, family := fib{src: src}, netlink.FAMILY_V4
+	if src.Is6() {
+		family = netlink.FAMILY_V6
+	}
+	var err error
+	f.rules, err = uninterrupted(func() ([]netlink.Rule, error) { return links.RuleList(family) })
+	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT) { // a kernel without policy routing
+		f.rules = []netlink.Rule{{Table: unix.RT_TABLE_MAIN, Goto: -1, SuppressPrefixlen: -1}}
+	} else if err != nil {
+		return f, fmt.Errorf("list routing rules: %w", err)
+	}
+	f.routes, err = uninterrupted(func() (routes []netlink.Route, err error) {
+		err = links.RouteListFilteredIter(family, &netlink.Route{}, netlink.RT_FILTER_TABLE, func(r netlink.Route) bool {
+			if r.Dst != nil && (r.Protocol == protocol || slices.ContainsFunc(cidrs, prefix(*r.Dst).Overlaps)) {
+				routes = append(routes, r)
+			}
+			return true
+		})
+		return routes, err
+	})
+	if err != nil {
+		return f, fmt.Errorf("list routes: %w", err)
+	}
+	for _, r := range f.routes {
+		if r.Protocol != protocol {
+			f.prefixes = append(f.prefixes, prefix(*r.Dst))
+		}
+	}
+	for _, r := range f.rules {
+		if r.Dst != nil {
+			f.prefixes = append(f.prefixes, prefix(*r.Dst).Masked())
+		}
+	}
+	return f, nil
+}
+
+// samples returns a possible pod IP in cidr, and one in each narrower prefix that has a route or a rule.
+func (f fib) samples(cidr netip.Prefix) []netip.Addr {
+	first := overlay.MeshAddress(cidr).Next()
+	if !cidr.Contains(first) {
+		return nil
+	}
+	out := []netip.Addr{first}
+	for _, p := range f.prefixes {
+		if cidr.Contains(p.Addr()) && first.Less(p.Addr()) {
+			out = append(out, overlay.MeshAddress(p))
+		}
+	}
+	return out
+}
+
+// overrides reports whether the match keeps packets from the pods in cidr.
+func (m match) overrides(cidr netip.Prefix, local []netip.Prefix) bool {
+	r := m.route
+	switch {
+	case r.Protocol == protocol, r.Type == unix.RTN_BROADCAST, r.Type == unix.RTN_ANYCAST:
+		return false
+	case slices.Contains(local, cidr):
+		// In the main table a local pod's host route is always the longest match.
+		return r.Table != unix.RT_TABLE_MAIN && r.Type != unix.RTN_LOCAL
+	}
+	// A wider route of the main table matches only until the mesh's own is restored.
+	return r.Table != unix.RT_TABLE_MAIN || prefix(*r.Dst).Bits() >= cidr.Bits()
+}
+
+// rulesFor returns the rules that the kernel evaluates for dst, in order.
+func (f fib) rulesFor(dst netip.Addr) []netlink.Rule {
+	contains := func(n *net.IPNet, addr netip.Addr) bool { return n == nil || prefix(*n).Contains(addr) }
+	var out []netlink.Rule
+	next := 0
+	for _, r := range f.rules {
+		selects := contains(r.Src, f.src) && contains(r.Dst, dst) && r.Mark == 0 && r.Tos == 0 && r.Sport == nil && r.Dport == nil &&
+			r.OifName == "" && (r.IifName == "" || r.IifName == "lo") && (r.UIDRange == nil || r.UIDRange.Start == 0)
+		switch {
+		case r.Priority < next, selects == r.Invert:
+		case r.Goto >= 0:
+			next = r.Goto
+		default:
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// ruleFor returns the priority of the rule that looks dst up in a table, or -1.
+func (f fib) ruleFor(table int, dst netip.Addr) int {
+	for _, r := range f.rulesFor(dst) {
+		if r.Table == table {
+			return r.Priority
+		}
+	}
+	return -1
+}
+
+// rejection returns the route or rule that made the kernel's lookup of dst fail with errno.
+func (f fib) rejection(dst netip.Addr, errno unix.Errno) (match, bool) {
+	var tableless *match
+	for _, rule := range f.rulesFor(dst) {
+		// The netlink package does not report a rule's action. One without a table may reject, but never with EHOSTUNREACH.
+		if rule.Table == unix.RT_TABLE_UNSPEC && errno != unix.EHOSTUNREACH {
+			tableless = &match{rule: rule.Priority}
+		}
+		route, bits := f.longest(rule.Table, dst)
+		if rejectKind(route) != "" && (route.Type == unix.RTN_UNREACHABLE) == (errno == unix.EHOSTUNREACH) {
+			return match{rule.Priority, route}, true
+		}
+		if bits > rule.SuppressPrefixlen && route.Type != unix.RTN_THROW {
+			break
+		}
+	}
+	if tableless == nil {
+		return match{}, false
+	}
+	return *tableless, true
+}
+
+// longest returns the most specific route to dst in a table and its prefix length, which is -1 if there is none.
+func (f fib) longest(table int, dst netip.Addr) (best netlink.Route, bits int) {
+	bits = -1
+	for _, r := range f.routes {
+		if p := prefix(*r.Dst); r.Table == table && p.Contains(dst) && (p.Bits() > bits || p.Bits() == bits && r.Priority < best.Priority) {
+			best, bits = r, p.Bits()
+		}
+	}
+	return best, bits
+}
+
+func rejectKind(r netlink.Route) string {
+	return map[int]string{unix.RTN_BLACKHOLE: "blackhole", unix.RTN_UNREACHABLE: "unreachable", unix.RTN_PROHIBIT: "prohibit"}[r.Type]
+}

@@ -1,0 +1,169 @@
+package wireguard
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/linkwatch"
+	"github.com/kithnet/kith/overlay"
+)
+
+// maxConflicts limits the conflicts that are reported per IP family. Another CNI plugin may have left a route for every node.
+const maxConflicts = 10
+
+// RouteCheck has the kernel look up pod IPs, to find routes and rules that take precedence over Kith's. The lookups are those of
+// an unmarked packet from the node's mesh address, so rules that select by mark, input interface or port are not detected.
+type RouteCheck struct {
+	links         *netlink.Handle
+	watch         *linkwatch.Watcher
+	ownInterfaces string
+	cidrs         atomic.Pointer[[]netip.Prefix] // of the last check
+}
+
+// OpenRouteCheck binds to the current network namespace. ownInterfaces is the name prefix of Kith's interfaces.
+func OpenRouteCheck(ownInterfaces string) (*RouteCheck, error) {
+	links, err := netlink.NewHandle(unix.NETLINK_ROUTE)
+	if err != nil {
+		return nil, fmt.Errorf("open rtnetlink: %w", err)
+	}
+	watch, err := linkwatch.Open(unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE)
+	if err != nil {
+		links.Close()
+		return nil, err
+	}
+	return &RouteCheck{links: links, watch: watch, ownInterfaces: ownInterfaces}, nil
+}
+
+// Run watches routes and rules until ctx ends.
+func (c *RouteCheck) Run(ctx context.Context) error { return c.watch.Run(ctx, c.mayConflict) }
+
+// Changed receives when there may be a new conflict with the mesh that was last checked. It is for one consumer.
+func (c *RouteCheck) Changed() <-chan struct{} { return c.watch.Changed() }
+
+// Close closes the sockets.
+func (c *RouteCheck) Close() error {
+	c.links.Close()
+	return c.watch.Close()
+}
+
+// mayConflict filters out unrelated routes and those of starting and stopping pods, because a check lists all routes.
+func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
+	cidrs := c.cidrs.Load()
+	if m.Header.Type == unix.RTM_NEWRULE || m.Header.Type == unix.RTM_DELRULE || cidrs == nil || len(m.Data) < unix.SizeofRtMsg {
+		return true
+	}
+	bits, table := int(m.Data[1]), m.Data[4]
+	dst, _ := netip.AddrFromSlice(m.Attribute(unix.RTA_DST))
+	switch {
+	case ownRoute(m), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
+		return false
+	case table != unix.RT_TABLE_MAIN:
+		return true // including deletions: a throw route may have exempted the pods
+	}
+	return m.Header.Type == unix.RTM_NEWROUTE && !strings.HasPrefix(c.linkName(m.Index()), c.ownInterfaces)
+}
+
+func (c *RouteCheck) linkName(index int) string {
+	link, err := c.links.LinkByIndex(index)
+	if err != nil {
+		return ""
+	}
+	return link.Attrs().Name
+}
+
+// Conflicts checks the remote and local pod CIDRs of a mesh that has been applied.
+func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
+	cidrs := slices.Clone(mesh.Unreachable)
+	for _, r := range mesh.Routes {
+		cidrs = append(cidrs, r.CIDR)
+	}
+	c.cidrs.Store(&cidrs)
+	var out []overlay.RouteConflict
+	for _, src := range overlay.MeshAddresses(mesh.Unreachable) {
+		ofFamily := slices.DeleteFunc(slices.Clone(cidrs), func(p netip.Prefix) bool { return p.Addr().Is4() != src.Is4() })
+		f, err := readFIB(c.links, src, ofFamily)
+		if err != nil {
+			return out, err
+		}
+		conflicts, err := c.conflictsIn(f, ofFamily, mesh.Unreachable)
+		if out = append(out, conflicts...); err != nil {
+			return out, err
+		}
+	}
+	return out, nil
+}
+
+func (c *RouteCheck) conflictsIn(f fib, cidrs, local []netip.Prefix) ([]overlay.RouteConflict, error) {
+	var out []overlay.RouteConflict
+	for _, cidr := range cidrs {
+		for _, dst := range f.samples(cidr) {
+			hit, found, err := c.lookup(f, dst)
+			if err != nil {
+				return out, err
+			}
+			if found && hit.overrides(cidr, local) {
+				out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.describe(hit.route)}, cidr)
+			}
+		}
+	}
+	return out, nil
+}
+
+func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr netip.Prefix) []overlay.RouteConflict {
+	i := slices.IndexFunc(all, func(have overlay.RouteConflict) bool { return have.String() == c.String() })
+	switch {
+	case i >= 0:
+		all[i].CIDRs = slices.Compact(append(all[i].CIDRs, cidr))
+	case len(all) < maxConflicts:
+		c.CIDRs = []netip.Prefix{cidr}
+		all = append(all, c)
+	}
+	return all
+}
+
+// lookup returns the route that the kernel selects for dst, and the rule that leads to it.
+func (c *RouteCheck) lookup(f fib, dst netip.Addr) (match, bool, error) {
+	routes, err := c.links.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), FIBMatch: true})
+	var errno unix.Errno
+	switch {
+	case errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EINVAL, unix.EACCES, unix.EHOSTUNREACH, unix.ENETUNREACH}, errno):
+		hit, found := f.rejection(dst, errno)
+		return hit, found, nil
+	case err != nil:
+		return match{}, false, fmt.Errorf("look up the route to %s: %w", dst, err)
+	case len(routes) == 0:
+		return match{}, false, nil
+	}
+	return match{f.ruleFor(routes[0].Table, dst), routes[0]}, true, nil
+}
+
+// describe formats a route like `ip route`.
+func (c *RouteCheck) describe(r netlink.Route) string {
+	if r.Dst == nil {
+		return ""
+	}
+	text := r.Dst.String()
+	if kind := rejectKind(r); kind != "" {
+		return kind + " " + text
+	}
+	if r.Type == unix.RTN_LOCAL {
+		text = "local " + text
+	}
+	for _, hop := range append(r.MultiPath, &netlink.NexthopInfo{LinkIndex: r.LinkIndex, Gw: r.Gw}) {
+		if hop.Gw != nil {
+			text += " via " + hop.Gw.String()
+		}
+		if name := c.linkName(hop.LinkIndex); name != "" {
+			text += " dev " + name
+		}
+	}
+	return text
+}

@@ -1,0 +1,148 @@
+//go:build kernel
+
+package wireguard_test
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/wireguard"
+)
+
+// routingChange is something that other software does on a node.
+type routingChange func(vpn netlink.Link) error
+
+func foreignRoute(kind int, cidr string, table int) routingChange {
+	return func(vpn netlink.Link) error {
+		r := &netlink.Route{Type: kind, Table: table, Priority: 10}
+		_, r.Dst, _ = net.ParseCIDR(cidr)
+		if kind == unix.RTN_UNICAST {
+			r.LinkIndex = vpn.Attrs().Index
+		}
+		return netlink.RouteAdd(r)
+	}
+}
+
+func foreignRule(priority, table int, edit func(*netlink.Rule)) routingChange {
+	return func(netlink.Link) error {
+		r := netlink.NewRule()
+		r.Priority, r.Table = priority, table
+		edit(r)
+		return netlink.RuleAdd(r)
+	}
+}
+
+// TestRouteConflicts checks that a conflict is signaled and named exactly when it cuts pods off.
+func TestRouteConflicts(t *testing.T) {
+	const main, unicast, both = unix.RT_TABLE_MAIN, unix.RTN_UNICAST, " [10.244.1.0/24 10.244.2.0/24]"
+	_, pods, _ := net.ParseCIDR("10.244.0.0/16")
+	vpnRule, vpnRoute := foreignRule(5270, 52, func(*netlink.Rule) {}), foreignRoute(unicast, "10.0.0.0/8", 52)
+	fullTunnel := []routingChange{foreignRoute(unicast, "0.0.0.0/0", 51820), foreignRule(32765, 51820, func(r *netlink.Rule) { r.Mark, r.Invert = 1, true })}
+	for name, c := range map[string]struct {
+		changes []routingChange
+		pod     string // that is cut off
+		want    string
+	}{
+		"VPN table":   {[]routingChange{vpnRule, vpnRoute}, "10.244.2.2", `route "10.0.0.0/8 dev vpn0" in table 52 (ip rule 5270)` + both},
+		"full tunnel": {fullTunnel, "10.244.2.2", `route "0.0.0.0/0 dev vpn0" in table 51820 (ip rule 32765)` + both},
+		"rule by source": {[]routingChange{vpnRoute, foreignRule(9, 52, func(r *netlink.Rule) { r.Src = pods })},
+			"10.244.2.2", `route "10.0.0.0/8 dev vpn0" in table 52 (ip rule 9)` + both},
+		"kill switch": {[]routingChange{vpnRule, foreignRoute(unix.RTN_UNREACHABLE, "10.0.0.0/8", 52)},
+			"10.244.2.2", `route "unreachable 10.0.0.0/8" in table 52 (ip rule 5270)` + both},
+		"rejecting rule": {[]routingChange{foreignRule(7, 0, func(r *netlink.Rule) { r.Dst, r.Type = pods, unix.FR_ACT_PROHIBIT })},
+			"10.244.2.2", "ip rule 7" + both},
+		"narrower route": {[]routingChange{foreignRoute(unicast, "10.244.2.128/26", main)},
+			"10.244.2.130", `route "10.244.2.128/26 dev vpn0" in table main [10.244.2.0/24]`},
+		"narrower blackhole": {[]routingChange{foreignRoute(unix.RTN_BLACKHOLE, "10.244.2.128/26", main)},
+			"10.244.2.130", `route "blackhole 10.244.2.128/26" in table main [10.244.2.0/24]`},
+		"IPv6 lower metric": {[]routingChange{foreignRoute(unicast, "fd00:244:0:2::/64", main)},
+			"fd00:244:0:2::2", `route "fd00:244:0:2::/64 dev vpn0" in table main [fd00:244:0:2::/64]`},
+		"IPv6 VPN table": {[]routingChange{foreignRoute(unicast, "fd00::/8", 52), foreignRule(5270, 52, func(r *netlink.Rule) { r.Family = unix.AF_INET6 })},
+			"fd00:244:0:2::2", `route "fd00::/8 dev vpn0" in table 52 (ip rule 5270) [fd00:244:0:1::/64 fd00:244:0:2::/64]`},
+		"wg-quick":         {changes: append(fullTunnel, foreignRule(32764, main, func(r *netlink.Rule) { r.SuppressPrefixlen = 0 }))},
+		"suggested remedy": {changes: []routingChange{vpnRule, vpnRoute, foreignRule(5269, main, func(r *netlink.Rule) { r.Dst = pods })}},
+		"harmless routes": {changes: []routingChange{vpnRule, vpnRoute, foreignRoute(unix.RTN_THROW, "10.244.0.0/16", 52),
+			foreignRoute(unicast, "10.0.0.0/8", main), foreignRoute(unicast, "10.244.2.0/24", main), foreignRoute(unix.RTN_BLACKHOLE, "10.244.1.64/26", main)}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, check := routeLab(t, cmp.Or(c.pod, "10.244.2.2"))
+			n.do(func() {
+				vpn, _ := netlink.LinkByName("vpn0")
+				for _, change := range c.changes {
+					if err := change(vpn); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+			select {
+			case <-check.Changed():
+			case <-time.After(patience):
+				t.Error("no signal")
+			}
+			if got := conflictsOf(n, check); got != c.want {
+				t.Errorf("got  %s\nwant %s", got, c.want)
+			}
+			if c.want == "" {
+				mustReach(t, n, netip.MustParseAddr("10.244.2.2"))
+			} else if n.asks(netip.MustParseAddr(c.pod)) {
+				t.Errorf("%s is still reachable", c.pod)
+			}
+		})
+	}
+}
+
+// routeLab returns a node that has a device vpn0, no pods and no conflicts, and that reaches a pod on another node.
+func routeLab(t *testing.T, pod string) (*node, *wireguard.RouteCheck) {
+	l := newLab(t, 1500)
+	a, b := l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
+	b.do(func() { addAddr(t, "lo", netip.MustParsePrefix("10.244.2.130/32")) })
+	b.answer(netip.MustParseAddr(pod))
+	l.reconcile()
+	var check *wireguard.RouteCheck
+	var err error
+	a.do(func() {
+		for _, cidr := range a.api.PodCIDRs {
+			removeAddr(t, "lo", podAddr(cidr))
+		}
+		if err = netlink.LinkAdd(&netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "vpn0", Flags: net.FlagUp}}); err == nil {
+			check, err = wireguard.OpenRouteCheck("kt")
+		}
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	mustReach(t, a, netip.MustParseAddr(pod))
+	if got := conflictsOf(a, check); got != "" {
+		t.Errorf("on a healthy node: %s", got)
+	}
+	done := make(chan error)
+	go func() { done <- check.Run(t.Context()) }()
+	t.Cleanup(func() {
+		if err := errors.Join(<-done, check.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+	return a, check
+}
+
+func conflictsOf(n *node, check *wireguard.RouteCheck) string {
+	conflicts, err := check.Conflicts(n.want())
+	if err != nil {
+		n.lab.tb.Fatal(err)
+	}
+	var lines []string
+	for _, c := range conflicts {
+		lines = append(lines, fmt.Sprint(c, c.CIDRs))
+	}
+	return strings.Join(lines, "\n")
+}
