@@ -117,50 +117,50 @@ func TestMistakesAreRefusedWithTheirLine(t *testing.T) {
 		want       []string
 	}{
 		{"unknown key", "masquerade: true\nmaskerade: true\n",
-			[]string{"kith.yaml:2: maskerade: is not a key that Kith knows: here it knows announce, cni, connections, flows, gossip, health, holdSigningKeys, logLevel, masquerade, metrics, nonMasqueradeCIDRs, podCIDRs, policy, probe, runDir, stateDir, underlay, wireguard"}},
+			[]string{"kith.yaml:2: maskerade: unknown key: valid keys are announce, cni, connections, flows, gossip, health, holdSigningKeys, logLevel, masquerade, metrics, nonMasqueradeCIDRs, podCIDRs, policy, probe, runDir, stateDir, underlay, wireguard"}},
 		{"unknown key in a section", "wireguard:\n  prot: 1\n",
-			[]string{"kith.yaml:2: wireguard.prot: is not a key that Kith knows: here it knows implementation, port"}},
-		{"key of another section", "wireguard:\n  port: 1\nport: 2\n", []string{"kith.yaml:3: port: is not a key"}},
-		{"dotted key", "wireguard.port: 3\n", []string{"kith.yaml:1: wireguard.port: is not a key"}},
-		{"twice", "runDir: /a\n\nrunDir: /b\n", []string{"kith.yaml:3: runDir: is given already in line 1: keep one"}},
+			[]string{"kith.yaml:2: wireguard.prot: unknown key: valid keys are implementation, port"}},
+		{"key of another section", "wireguard:\n  port: 1\nport: 2\n", []string{"kith.yaml:3: port: unknown key"}},
+		{"dotted key", "wireguard.port: 3\n", []string{"kith.yaml:1: wireguard.port: unknown key"}},
+		{"twice", "runDir: /a\n\nrunDir: /b\n", []string{"kith.yaml:3: runDir: is already set on line 1: keep one"}},
 		{"every mistake at once", "logLevel: loud\nwireguard:\n  port: 0\ngossip:\n  port: http\n", []string{
-			`kith.yaml:1: logLevel: "loud" is not valid: write one of debug, info, warn, error`,
-			`kith.yaml:3: wireguard.port: "0" is not valid: write a port from 1 to 65534; the next one is used, too`,
+			`kith.yaml:1: logLevel: "loud" is not valid: use one of debug, info, warn, error`,
+			`kith.yaml:3: wireguard.port: "0" is not valid: use a port from 1 to 65534; the next port is also used`,
 			`kith.yaml:5: gossip.port: "http" is not valid`}},
 		{"port too large", "gossip:\n  port: 65536\n", []string{`kith.yaml:2: gossip.port: "65536"`}},
-		{"bound too small", "policy: {maxElements: 8191}", []string{`kith.yaml:1: policy.maxElements: "8191" is not valid: write a number from 8192 to 1048576`}},
-		{"rate too small", "connections: {newPerSecond: 0}", []string{`kith.yaml:1: connections.newPerSecond: "0" is not valid: write off, or a number from 10 to 1000000`}},
-		{"too little memory", "flows: {memoryMiB: 3}", []string{`kith.yaml:1: flows.memoryMiB: "3" is not valid: write off, or a number from 8 to 1024`}},
-		{"a name for a name server", "policy: {nameServers: [dns.example]}", []string{`kith.yaml:1: policy.nameServers: "dns.example" is not valid: write a list of addresses such as [192.0.2.53, 2001:db8::53]`}},
+		{"bound too small", "policy: {maxElements: 8191}", []string{`kith.yaml:1: policy.maxElements: "8191" is not valid: use a number from 8192 to 1048576`}},
+		{"rate too small", "connections: {newPerSecond: 0}", []string{`kith.yaml:1: connections.newPerSecond: "0" is not valid: use off, or a number from 10 to 1000000`}},
+		{"too little memory", "flows: {memoryMiB: 3}", []string{`kith.yaml:1: flows.memoryMiB: "3" is not valid: use off, or a number from 8 to 1024`}},
+		{"a name for a name server", "policy: {nameServers: [dns.example]}", []string{`kith.yaml:1: policy.nameServers: "dns.example" is not valid: use a list of addresses such as [192.0.2.53, 2001:db8::53]`}},
 		{"one name server", "policy: {nameServers: 192.0.2.53}", []string{"kith.yaml:1: policy.nameServers: is the single value"}},
 		{"same port", "gossip:\n  port: 51820\n", []string{"kith.yaml:2: gossip.port: is the same as wireguard.port: both use UDP"}},
 		{"same port for probes", "probe: {port: 7950}", []string{"kith.yaml:1: probe.port: is the same as gossip.port: both use UDP"}},
 		{"same port for probes and WireGuard", "wireguard: {port: 7947}", []string{"kith.yaml:1: wireguard.port: is the same as probe.port"}},
 		{"same port for announcements", "announce: {port: 7947}", []string{"kith.yaml:1: announce.port: is the same as probe.port: both use UDP"}},
 		{"same port the other way", "\nwireguard: {port: 7950}", []string{"kith.yaml:2: wireguard.port: is the same as gossip.port"}},
-		{"a port without an address", "metrics: {address: 7951}", []string{`kith.yaml:1: metrics.address: "7951" is not valid: write off, or an address and a port, such as 0.0.0.0:7951`}},
+		{"a port without an address", "metrics: {address: 7951}", []string{`kith.yaml:1: metrics.address: "7951" is not valid: use off, or an address and a port, such as 0.0.0.0:7951`}},
 		{"metrics at the port for probes", "metrics: {address: '0.0.0.0:7949'}", []string{"kith.yaml:1: metrics.address: is the same as health.port: both use TCP"}},
 		{"same folder", "stateDir: /run/kith", []string{"kith.yaml:1: stateDir: is the same as runDir"}},
 		{"same CNI folder", "cni: {binDir: /etc/cni/net.d}", []string{"kith.yaml:1: cni.binDir: is the same as cni.confDir"}},
-		{"boolean", "masquerade: yes\n", []string{`kith.yaml:1: masquerade: "yes" is not valid: write true or false`}},
-		{"mtu too small", "underlay:\n  mtu: 1280\n", []string{`kith.yaml:2: underlay.mtu: "1280" is not valid: write auto, or a number from 1360`}},
-		{"family", "underlay:\n  family: inet\n", []string{"write one of auto, ipv4, ipv6"}},
-		{"an expression that is none", "underlay: {interface: 'eth['}", []string{`kith.yaml:1: underlay.interface: "eth[" is not valid: write auto, the name of an interface, or a regular expression`}},
-		{"a name to reach", "underlay: {reaches: gateway}", []string{`kith.yaml:1: underlay.reaches: "gateway" is not valid: write auto, api-server, or an address`}},
+		{"boolean", "masquerade: yes\n", []string{`kith.yaml:1: masquerade: "yes" is not valid: use true or false`}},
+		{"mtu too small", "underlay:\n  mtu: 1280\n", []string{`kith.yaml:2: underlay.mtu: "1280" is not valid: use auto, or a number from 1360`}},
+		{"family", "underlay:\n  family: inet\n", []string{"use one of auto, ipv4, ipv6"}},
+		{"an expression that is none", "underlay: {interface: 'eth['}", []string{`kith.yaml:1: underlay.interface: "eth[" is not valid: use auto, the name of an interface, or a regular expression`}},
+		{"a name to reach", "underlay: {reaches: gateway}", []string{`kith.yaml:1: underlay.reaches: "gateway" is not valid: use auto, api-server, or an address`}},
 		{"a network without a length", "underlay: {cidrs: [10.50.0.0]}", []string{`kith.yaml:1: underlay.cidrs: "10.50.0.0" is not valid`}},
 		{"our own interface", "underlay: {interface: kith0}", []string{"underlay.interface"}},
-		{"CIDR", "nonMasqueradeCIDRs:\n- 10.0.0.0/8\n- 10.0.0.0\n", []string{`kith.yaml:3: nonMasqueradeCIDRs: "10.0.0.0" is not valid: write a list of CIDRs`}},
-		{"CIDR bits", "nonMasqueradeCIDRs:\n- 10.1.0.0/8\n", []string{"kith.yaml:2: nonMasqueradeCIDRs: 10.1.0.0/8 has bits beyond its length: write 10.0.0.0/8"}},
-		{"no list", "nonMasqueradeCIDRs: 10.0.0.0/8\n", []string{`is the single value "10.0.0.0/8": write a list`}},
+		{"CIDR", "nonMasqueradeCIDRs:\n- 10.0.0.0/8\n- 10.0.0.0\n", []string{`kith.yaml:3: nonMasqueradeCIDRs: "10.0.0.0" is not valid: use a list of CIDRs`}},
+		{"CIDR bits", "nonMasqueradeCIDRs:\n- 10.1.0.0/8\n", []string{"kith.yaml:2: nonMasqueradeCIDRs: 10.1.0.0/8 has host bits set: use 10.0.0.0/8"}},
+		{"no list", "nonMasqueradeCIDRs: 10.0.0.0/8\n", []string{`is the single value "10.0.0.0/8": use a list`}},
 		{"relative folder", "stateDir: var/lib/kith", []string{"kith.yaml:1: stateDir"}},
 		{"unclean folder", "cni:\n  binDir: /opt/../bin\n", []string{"kith.yaml:2: cni.binDir"}},
 		{"run folder too long", "runDir: /" + strings.Repeat("a", 90), []string{"at most 80 bytes"}},
 		{"no value", "logLevel:\n", []string{"kith.yaml:1: logLevel: has no value"}},
-		{"list for a value", "logLevel: [info]\n", []string{"kith.yaml:1: logLevel: is a list: write one of"}},
-		{"value for a section", "wireguard: 51820\n", []string{`kith.yaml:1: wireguard: is the single value "51820": write keys here: implementation, port`}},
-		{"list for the file", "- a\n", []string{"kith.yaml:1: is a list: write keys here: announce, cni, connections, flows, gossip"}},
+		{"list for a value", "logLevel: [info]\n", []string{"kith.yaml:1: logLevel: is a list: use one of"}},
+		{"value for a section", "wireguard: 51820\n", []string{`kith.yaml:1: wireguard: is the single value "51820": use a mapping with the keys implementation, port`}},
+		{"list for the file", "- a\n", []string{"kith.yaml:1: is a list: use a mapping with the keys announce, cni, connections, flows, gossip"}},
 		{"alias", "stateDir: &d /a\nrunDir: *d\n", []string{"kith.yaml:1: stateDir: uses an anchor", "kith.yaml:2: runDir: uses an anchor or alias"}},
-		{"not YAML", "logLevel: info\n\tmasquerade: true\n", []string{"kith.yaml:2: ", "this is not YAML"}},
+		{"not YAML", "logLevel: info\n\tmasquerade: true\n", []string{"kith.yaml:2: ", "invalid YAML"}},
 		{"two documents", "logLevel: info\n---\nlogLevel: info\n", []string{"kith.yaml:2: a second document begins here"}},
 		{"too large", strings.Repeat("#", maxSize+1), []string{"kith.yaml:1: the file has 65537 bytes"}},
 	}
@@ -190,6 +190,39 @@ func TestLoad(t *testing.T) {
 	got, err := Load(path)
 	if err != nil || got.Gossip.Port != 1 {
 		t.Errorf("got %+v, %v", got, err)
+	}
+}
+
+func TestBooleanSpellings(t *testing.T) {
+	for text, want := range map[string]bool{"true": true, "True": true, "TRUE": true, "false": false, "False": false, "FALSE": false} {
+		got, err := Parse("kith.yaml", []byte("masquerade: "+text))
+		if err != nil || got.Masquerade != want {
+			t.Errorf("%s: got %t, %v", text, got.Masquerade, err)
+		}
+	}
+}
+
+func TestLoadRejectsLargeFilesUnread(t *testing.T) {
+	sparse := filepath.Join(t.TempDir(), "big.yaml")
+	if err := errors.Join(os.WriteFile(sparse, nil, 0o600), os.Truncate(sparse, 4<<30)); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]string{
+		sparse:      "big.yaml:1: the file has 4294967296 bytes: the limit is 65536 bytes",
+		"/dev/zero": "zero:1: the file has more than 65536 bytes: the limit is 65536 bytes",
+	} {
+		if _, err := Load(path); err == nil || err.Error() != want {
+			t.Errorf("got %v, want %s", err, want)
+		}
+	}
+}
+
+// TestReleasedKeys: testdata has every key of each release, with its default in that release.
+func TestReleasedKeys(t *testing.T) {
+	for _, release := range []string{"81b3b15", "75ce8d8"} {
+		if _, err := Load("testdata/" + release + ".yaml"); err != nil {
+			t.Error(err)
+		}
 	}
 }
 

@@ -18,7 +18,7 @@ func HeapLimit(container string) (int64, error) {
 	}
 	limit, err := strconv.ParseInt(container, 10, 64)
 	if err != nil || limit < 0 {
-		return 0, fmt.Errorf("%s is %q: want a number of bytes, as limits.memory of the container is by a resourceFieldRef", MemoryVariable, container)
+		return 0, fmt.Errorf("%s is %q: want a number of bytes; set it with a resourceFieldRef to limits.memory", MemoryVariable, container)
 	}
 	return limit / 4 * 3, nil
 }

@@ -41,20 +41,36 @@ func (e *Error) Error() string {
 	return b.String()
 }
 
-// Load reads and parses the file at path.
+// Load reads and parses the file at path. A file larger than 64 KiB is rejected before it is read.
 func Load(path string) (Config, error) {
-	data, err := os.ReadFile(path)
+	f, err := os.Open(path)
 	if err != nil {
 		return Config{}, fmt.Errorf("read configuration: %w", err)
 	}
-	return Parse(filepath.Base(path), data)
+	defer f.Close()
+	name := filepath.Base(path)
+	if info, err := f.Stat(); err == nil && info.Size() > maxSize {
+		return Config{}, tooLarge(name, strconv.FormatInt(info.Size(), 10))
+	}
+	// Pipes and devices report no size.
+	data, err := io.ReadAll(io.LimitReader(f, maxSize+1))
+	if err != nil {
+		return Config{}, fmt.Errorf("read configuration: %w", err)
+	}
+	if len(data) > maxSize {
+		return Config{}, tooLarge(name, "more than "+strconv.Itoa(maxSize))
+	}
+	return Parse(name, data)
+}
+
+func tooLarge(file, size string) error {
+	return &Error{File: file, Line: 1, Problem: "the file has " + size + " bytes", Fix: fmt.Sprintf("the limit is %d bytes", maxSize)}
 }
 
 // Parse reads a configuration. The error joins an *Error for every mistake; file is the name they bear.
 func Parse(file string, data []byte) (Config, error) {
 	if len(data) > maxSize {
-		return Config{}, &Error{File: file, Line: 1, Problem: fmt.Sprintf("the file has %d bytes", len(data)),
-			Fix: fmt.Sprintf("it may have at most %d", maxSize)}
+		return Config{}, tooLarge(file, strconv.Itoa(len(data)))
 	}
 	root, err := document(file, data)
 	if err != nil {
@@ -83,7 +99,7 @@ func document(file string, data []byte) (*yaml.Node, error) {
 	}
 	if err := dec.Decode(&second); err == nil {
 		return nil, &Error{File: file, Line: max(second.Line, 1), Problem: "a second document begins here",
-			Fix: "the file holds one; remove the line ---"}
+			Fix: "only one YAML document is allowed; remove the --- line"}
 	} else if !errors.Is(err, io.EOF) {
 		return nil, syntaxError(file, err)
 	}
@@ -97,7 +113,7 @@ func document(file string, data []byte) (*yaml.Node, error) {
 // syntaxError brings the YAML library's error ("yaml: line 3: …") into our form.
 func syntaxError(file string, err error) error {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
-	e := &Error{File: file, Line: 1, Problem: text, Fix: "this is not YAML; check indentation, colons and quotes"}
+	e := &Error{File: file, Line: 1, Problem: text, Fix: "invalid YAML; check indentation, colons and quotes"}
 	m := regexp.MustCompile(`^line (\d+): (.*)`).FindStringSubmatch(text)
 	if m == nil {
 		return e
@@ -127,18 +143,18 @@ func (p *parser) fail(line int, key, problem, fix string) {
 // mapping reads the keys of one section; name is its dotted name, empty for the root.
 func (p *parser) mapping(name string, node *yaml.Node) {
 	if node.Kind != yaml.MappingNode {
-		p.fail(node.Line, name, "is "+kind(node), "write keys here: "+strings.Join(p.keysOf(name), ", "))
+		p.fail(node.Line, name, "is "+kind(node), "use a mapping with the keys "+strings.Join(p.keysOf(name), ", "))
 		return
 	}
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key, value := node.Content[i], node.Content[i+1]
 		full := strings.TrimPrefix(name+"."+key.Value, ".")
 		if key.Kind != yaml.ScalarNode || !slices.Contains(p.keysOf(name), key.Value) {
-			p.fail(key.Line, full, "is not a key that Kith knows", "here it knows "+strings.Join(p.keysOf(name), ", "))
+			p.fail(key.Line, full, "unknown key", "valid keys are "+strings.Join(p.keysOf(name), ", "))
 			continue
 		}
 		if first, ok := p.lines[full]; ok {
-			p.fail(key.Line, full, fmt.Sprintf("is given already in line %d", first), "keep one of the two")
+			p.fail(key.Line, full, fmt.Sprintf("is already set on line %d", first), "keep one of the two")
 			continue
 		}
 		p.lines[full] = key.Line
@@ -151,13 +167,13 @@ func (p *parser) value(name string, node *yaml.Node) {
 	read, isValue := p.values[name]
 	switch {
 	case node.Kind == yaml.AliasNode || node.Anchor != "":
-		p.fail(node.Line, name, "uses an anchor or alias", "write the value out")
+		p.fail(node.Line, name, "uses an anchor or alias", "use a literal value")
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null" && node.Value == "" && !isValue:
 		// A section with all its keys commented out.
 	case !isValue:
 		p.mapping(name, node)
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
-		p.fail(node.Line, name, "has no value", "write one, or remove the line for the default")
+		p.fail(node.Line, name, "has no value", "set a value, or remove the line to use the default")
 	default:
 		if problem := read(node); problem != nil {
 			p.fail(problem.line, name, problem.text, problem.fix)
@@ -188,10 +204,10 @@ func (p *parser) checkTogether() {
 	c := p.config
 	p.checkPorts()
 	if c.StateDir == c.RunDir {
-		p.failPair("runDir", "stateDir", "one is lost at reboot, the other must not be: give them different folders")
+		p.failPair("runDir", "stateDir", "stateDir must survive a reboot and runDir must not: use different directories")
 	}
 	if c.CNI.BinDir == c.CNI.ConfDir {
-		p.failPair("cni.confDir", "cni.binDir", "give them different folders")
+		p.failPair("cni.confDir", "cni.binDir", "use different directories")
 	}
 }
 
@@ -199,7 +215,7 @@ func (p *parser) checkPorts() {
 	c := p.config
 	for key, port := range map[string]uint16{"health.port": c.Health.Port, "gossip.port": c.Gossip.Port} {
 		if c.Metrics.Address.Port() == port {
-			p.failPair("metrics.address", key, "both use TCP: give them different ports")
+			p.failPair("metrics.address", key, "both use TCP: choose different ports")
 		}
 	}
 	ports := []struct {
@@ -209,7 +225,7 @@ func (p *parser) checkPorts() {
 	for i, before := range ports {
 		for _, other := range ports[i+1:] {
 			if before.port == other.port {
-				p.failPair(other.key, before.key, "both use UDP: give them different ports")
+				p.failPair(other.key, before.key, "both use UDP: choose different ports")
 			}
 		}
 	}

@@ -88,7 +88,7 @@ func choice[T ~string](to *T, all ...T) reader {
 	for i, v := range all {
 		names[i] = string(v)
 	}
-	return scalar(to, "write one of "+strings.Join(names, ", "), func(s string) (T, bool) {
+	return scalar(to, "use one of "+strings.Join(names, ", "), func(s string) (T, bool) {
 		return T(s), slices.Contains(all, T(s))
 	})
 }
@@ -97,20 +97,21 @@ func logLevel(to *slog.Level) reader {
 	levels := map[string]slog.Level{
 		"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
 	}
-	return scalar(to, "write one of debug, info, warn, error", func(s string) (slog.Level, bool) {
+	return scalar(to, "use one of debug, info, warn, error", func(s string) (slog.Level, bool) {
 		level, ok := levels[s]
 		return level, ok
 	})
 }
 
 func boolean(to *bool) reader {
-	return scalar(to, "write true or false", func(s string) (bool, bool) {
-		return s == "true", s == "true" || s == "false"
+	return scalar(to, "use true or false", func(s string) (bool, bool) {
+		isTrue := slices.Contains([]string{"true", "True", "TRUE"}, s)
+		return isTrue, isTrue || slices.Contains([]string{"false", "False", "FALSE"}, s)
 	})
 }
 
 func port(to *uint16) reader {
-	return scalar(to, "write a port from 1 to 65535", func(s string) (uint16, bool) {
+	return scalar(to, "use a port from 1 to 65535", func(s string) (uint16, bool) {
 		n, err := strconv.ParseUint(s, 10, 16)
 		return uint16(n), err == nil && n > 0
 	})
@@ -118,7 +119,7 @@ func port(to *uint16) reader {
 
 // listenAddress is an address of each node, most often the one that stands for all of them.
 func listenAddress(to *netip.AddrPort) reader {
-	return scalar(to, "write off, or an address and a port, such as 0.0.0.0:7951", func(s string) (netip.AddrPort, bool) {
+	return scalar(to, "use off, or an address and a port, such as 0.0.0.0:7951", func(s string) (netip.AddrPort, bool) {
 		if s == "off" {
 			return netip.AddrPort{}, true
 		}
@@ -134,7 +135,7 @@ const (
 )
 
 func maxElements(to *int) reader {
-	return scalar(to, fmt.Sprintf("write a number from %d to %d", minElements, maxOfBound), func(s string) (int, bool) {
+	return scalar(to, fmt.Sprintf("use a number from %d to %d", minElements, maxOfBound), func(s string) (int, bool) {
 		n, err := strconv.Atoi(s)
 		return n, err == nil && minElements <= n && n <= maxOfBound
 	})
@@ -147,7 +148,7 @@ const (
 )
 
 func newPerSecond(to *uint32) reader {
-	fix := fmt.Sprintf("write off, or a number from %d to %d", minNewPerSecond, maxNewPerSecond)
+	fix := fmt.Sprintf("use off, or a number from %d to %d", minNewPerSecond, maxNewPerSecond)
 	return scalar(to, fix, func(s string) (uint32, bool) {
 		if s == "off" {
 			return 0, true
@@ -165,7 +166,7 @@ const (
 )
 
 func memoryMiB(to *int) reader {
-	return scalar(to, fmt.Sprintf("write off, or a number from %d to %d", minMemoryMiB, maxMemoryMiB), func(s string) (int, bool) {
+	return scalar(to, fmt.Sprintf("use off, or a number from %d to %d", minMemoryMiB, maxMemoryMiB), func(s string) (int, bool) {
 		if s == "off" {
 			return 0, true
 		}
@@ -175,7 +176,7 @@ func memoryMiB(to *int) reader {
 }
 
 func lanePort(to *uint16) reader {
-	return scalar(to, "write a port from 1 to 65534; the next one is used, too", func(s string) (uint16, bool) {
+	return scalar(to, "use a port from 1 to 65534; the next port is also used", func(s string) (uint16, bool) {
 		n, err := strconv.ParseUint(s, 10, 16)
 		return uint16(n), err == nil && n > 0 && n < 65535
 	})
@@ -185,7 +186,7 @@ func lanePort(to *uint16) reader {
 const minRotation = 10 * time.Minute
 
 func rotation(to *time.Duration) reader {
-	return scalar(to, "write off, or a time from 10m, such as 168h", func(s string) (time.Duration, bool) {
+	return scalar(to, "use off, or a duration of at least 10m, such as 168h", func(s string) (time.Duration, bool) {
 		if s == "off" {
 			return 0, true
 		}
@@ -195,7 +196,7 @@ func rotation(to *time.Duration) reader {
 }
 
 func mtu(to *int) reader {
-	fix := fmt.Sprintf("write auto, or a number from %d (an IPv6 packet inside the tunnel) to %d", minMTU, maxMTU)
+	fix := fmt.Sprintf("use auto, or a number from %d (the minimum for IPv6 inside the tunnel) to %d", minMTU, maxMTU)
 	return scalar(to, fix, func(s string) (int, bool) {
 		if s == "auto" {
 			return 0, true
@@ -206,7 +207,7 @@ func mtu(to *int) reader {
 }
 
 func interfaceName(to *string) reader {
-	return scalar(to, "write auto, the name of an interface, or a regular expression for the whole name, such as eth1|ens.*", func(s string) (string, bool) {
+	return scalar(to, "use auto, the name of an interface, or a regular expression for the whole name, such as eth1|ens.*", func(s string) (string, bool) {
 		if s == "auto" {
 			return "", true
 		}
@@ -216,7 +217,7 @@ func interfaceName(to *string) reader {
 }
 
 func reaches(to *string) reader {
-	return scalar(to, "write auto, api-server, or an address such as 192.0.2.1", func(s string) (string, bool) {
+	return scalar(to, "use auto, api-server, or an address such as 192.0.2.1", func(s string) (string, bool) {
 		if s == "auto" {
 			return "", true
 		}
@@ -226,13 +227,13 @@ func reaches(to *string) reader {
 }
 
 func folder(to *string) reader {
-	return scalar(to, "write an absolute path without .. or a slash at its end", func(s string) (string, bool) {
+	return scalar(to, "use an absolute path without .. or a trailing slash", func(s string) (string, bool) {
 		return s, validFolder(s)
 	})
 }
 
 func runFolder(to *string) reader {
-	fix := fmt.Sprintf("write an absolute path of at most %d bytes without .. or a slash at its end", maxRunDir)
+	fix := fmt.Sprintf("use an absolute path of at most %d bytes without .. or a trailing slash", maxRunDir)
 	return scalar(to, fix, func(s string) (string, bool) {
 		return s, validFolder(s) && len(s) <= maxRunDir
 	})
@@ -244,7 +245,7 @@ func validFolder(s string) bool {
 
 // prefixes reads a list of CIDRs; their order does not matter, so they are kept sorted and once each.
 func prefixes(to *[]netip.Prefix) reader {
-	const fix = "write a list of CIDRs such as [192.0.2.0/24, 2001:db8::/32]"
+	const fix = "use a list of CIDRs such as [192.0.2.0/24, 2001:db8::/32]"
 	return func(node *yaml.Node) *problem {
 		if node.Kind != yaml.SequenceNode {
 			return &problem{node.Line, "is " + kind(node), fix}
@@ -256,7 +257,7 @@ func prefixes(to *[]netip.Prefix) reader {
 				return problem
 			}
 			if p != p.Masked() {
-				return &problem{item.Line, fmt.Sprintf("%s has bits beyond its length", p), "write " + p.Masked().String()}
+				return &problem{item.Line, fmt.Sprintf("%s has host bits set", p), "use " + p.Masked().String()}
 			}
 			list = append(list, p)
 		}
@@ -273,7 +274,7 @@ func parsePrefix(s string) (netip.Prefix, bool) {
 
 // addresses reads a list of addresses, kept sorted and once each.
 func addresses(to *[]netip.Addr) reader {
-	const fix = "write a list of addresses such as [192.0.2.53, 2001:db8::53]"
+	const fix = "use a list of addresses such as [192.0.2.53, 2001:db8::53]"
 	return func(node *yaml.Node) *problem {
 		if node.Kind != yaml.SequenceNode {
 			return &problem{node.Line, "is " + kind(node), fix}
