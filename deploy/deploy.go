@@ -18,8 +18,8 @@ var admissionPolicies string
 func AdmissionPolicies(namespace string) string {
 	var b strings.Builder
 	for line := range strings.Lines(admissionPolicies) {
-		if !strings.HasPrefix(strings.TrimSpace(line), "{{- include ") {
-			b.WriteString(strings.ReplaceAll(line, "{{ $.Release.Namespace }}", namespace))
+		if !strings.HasPrefix(strings.TrimSpace(line), "{{- ") {
+			b.WriteString(strings.ReplaceAll(line, "{{ $namespace }}", namespace))
 		}
 	}
 	return b.String()

@@ -1,10 +1,12 @@
 # Everything Kith needs in a cluster: kubectl apply -f kith.yaml
-# Made from the chart helm/kith with its default values by `make generate`; edit the chart.
+# To uninstall, use uninstall.yaml, which keeps your policies and the namespace.
+# Generated from the chart helm/kith by `make generate`. Do not edit.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
   annotations:
     helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
     api-approved.kubernetes.io: https://github.com/kubernetes-sigs/network-policy-api/pull/347
     policy.networking.k8s.io/bundle-version: v0.3.0
     policy.networking.k8s.io/channel: experimental
@@ -393,9 +395,7 @@ spec:
                                 (for example, "10.0.0.0/8" or "fd00::/8").
                               maxLength: 43
                               type: string
-                              x-kubernetes-validations:
-                              - message: Invalid CIDR format provided
-                                rule: isCIDR(self) && cidr(self) == cidr(self).masked()
+                              format: cidr
                             maxItems: 25
                             minItems: 1
                             type: array
@@ -1632,9 +1632,7 @@ spec:
                                 (for example, "10.0.0.0/8" or "fd00::/8").
                               maxLength: 43
                               type: string
-                              x-kubernetes-validations:
-                              - message: Invalid CIDR format provided
-                                rule: isCIDR(self) && cidr(self) == cidr(self).masked()
+                              format: cidr
                             maxItems: 25
                             minItems: 1
                             type: array
@@ -2505,6 +2503,71 @@ status:
   conditions: null
   storedVersions: null
 ---
+# Protects the CRD from tools that do not inspect the cluster first, such as kubectl and Argo CD. It follows the CRD so that
+# it still exists when `kubectl delete -f` reaches the CRD.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: kith-crd
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+  annotations:
+    argocd.argoproj.io/sync-wave: "-1"
+spec:
+  failurePolicy: Fail
+  matchConstraints:
+    resourceRules:
+      - apiGroups: [apiextensions.k8s.io]
+        apiVersions: [v1]
+        operations: [UPDATE, DELETE]
+        resources: [customresourcedefinitions]
+  matchConditions:
+    - name: is-cluster-network-policy
+      expression: oldObject.metadata.name == 'clusternetworkpolicies.policy.networking.k8s.io'
+  variables:
+    # Major, minor and patch version; empty if the CRD has no version annotation.
+    - name: after
+      expression: >-
+        object.metadata.?annotations[?'policy.networking.k8s.io/bundle-version'].orValue('').findAll('[0-9]{1,9}', 3).map(n, int(n))
+    - name: before
+      expression: >-
+        oldObject.metadata.?annotations[?'policy.networking.k8s.io/bundle-version'].orValue('').findAll('[0-9]{1,9}', 3).map(n, int(n))
+  validations:
+    - expression: request.operation != 'DELETE'
+      message: >-
+        the CRD was kept, because deleting it deletes every ClusterNetworkPolicy and allows the traffic that they deny.
+        To delete the policies, repeat the request after Kith is uninstalled and its pods are gone
+      reason: Forbidden
+    - expression: >-
+        request.operation != 'UPDATE' || size(variables.before) < 3 || size(variables.after) < 3
+        || !([0, 1, 2].exists(i, variables.after[i] < variables.before[i]
+        && [0, 1].all(j, j >= i || variables.after[j] == variables.before[j])))
+      message: >-
+        the cluster has a newer ClusterNetworkPolicy CRD, and a downgrade can drop fields from policies. Set the Helm value
+        clusterNetworkPolicies.install=false, or remove the CRD from the manifest. To downgrade anyway, delete the
+        ValidatingAdmissionPolicyBinding kith-crd
+      reason: Forbidden
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: kith-crd
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+  annotations:
+    argocd.argoproj.io/sync-wave: "-1"
+spec:
+  policyName: kith-crd
+  validationActions: [Deny]
+---
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -2512,11 +2575,14 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
-    # The agent configures the node's network: host network, host paths, NET_ADMIN.
+    # The agent needs hostNetwork, hostPath volumes and NET_ADMIN.
     pod-security.kubernetes.io/enforce: privileged
+  annotations:
+    helm.sh/resource-policy: keep
+    argocd.argoproj.io/sync-options: Prune=false,Delete=false
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -2526,7 +2592,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 automountServiceAccountToken: false
@@ -2538,7 +2604,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -2549,31 +2615,31 @@ rules:
     resources: [networkpolicies]
     verbs: [list, watch]
   - apiGroups: [networking.k8s.io]
-    # The Services' ranges: no node's pods get an address there.
+    # No pod CIDR may overlap a Service CIDR.
     resources: [servicecidrs]
     verbs: [list]
   - apiGroups: [policy.networking.k8s.io]
     resources: [clusternetworkpolicies]
     verbs: [list, watch]
   - apiGroups: [policy.networking.k8s.io]
-    # Conditions: what is accepted, and on how many nodes it is enforced. The policies themselves stay out of reach.
+    # Agents report status conditions. They cannot change a policy's spec.
     resources: [clusternetworkpolicies/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [nodes]
     # The admission policy kith-node narrows patch to the agent's own Node, and there to annotations kith.network/* and to
-    # taking away the taint kith.network/agent-not-ready.
+    # removing the taint kith.network/agent-not-ready.
     verbs: [get, list, watch, patch]
   - apiGroups: [""]
     resources: [nodes/status]
     # The same policy narrows this to NetworkUnavailable=False.
     verbs: [patch]
   - apiGroups: [events.k8s.io]
-    # What a person must act on: an Event is in the namespace of what it is about. None is changed or read.
+    # An Event is created in the namespace of the affected object.
     resources: [events]
     verbs: [create]
   - apiGroups: [admissionregistration.k8s.io]
-    # Is what holds others to what is theirs still there, and as it was installed?
+    # Agents report admission policies that are missing or have been weakened.
     resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
     resourceNames: [kith-node, kith-annotations, kith-pod-cidrs, kith-secret]
     verbs: [get]
@@ -2585,7 +2651,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2605,7 +2671,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -2615,7 +2681,7 @@ rules:
     verbs: [get, list, watch]
   - apiGroups: [""]
     resources: [secrets]
-    # RBAC cannot narrow create by name: the admission policy kith-secret does.
+    # RBAC cannot restrict create by name. The admission policy kith-secret does.
     verbs: [create]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -2626,7 +2692,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2646,17 +2712,17 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
   - apiGroups: [""]
-    # Where kubeadm made the cluster: the pods' and the Services' ranges.
+    # The pod and Service CIDRs of a kubeadm cluster.
     resources: [configmaps]
     resourceNames: [kubeadm-config]
     verbs: [get]
   - apiGroups: [""]
-    # Where the cluster's names are served: from there nodes learn what domain names in policies stand for.
+    # The cluster DNS servers, whose responses are trusted for domain names in policies.
     resources: [services]
     verbs: [list, watch]
   - apiGroups: [discovery.k8s.io]
@@ -2671,7 +2737,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2691,12 +2757,12 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
   - apiGroups: [discovery.k8s.io]
-    # Where the API server is: no node's pods get an address that it has.
+    # The API server's addresses, which no pod CIDR may contain.
     resources: [endpointslices]
     resourceNames: [kubernetes]
     verbs: [get]
@@ -2709,7 +2775,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2721,10 +2787,35 @@ subjects:
     name: kith
     namespace: kith-system
 ---
-# An agent publishes its signing key and its claim as annotations of its own Node: the token's node claim must name the
-# Node. All trust in the mesh begins here: without this policy, a node that is taken over can give another node a signing
-# key of its own, and so claim that node's place. Of the rest of its Node an agent changes only what keeps pods away until
-# it enforces: it takes one taint away, and says that the network is there.
+# Read-only access for users and CI jobs that evaluate policies with the CLI. It exposes the pod specs of all namespaces, so it
+# is neither bound nor aggregated by default.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kith-policy-reader
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+rules:
+  - apiGroups: [""]
+    resources: [namespaces, nodes, pods, services]
+    verbs: [get, list]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [get, list]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies, servicecidrs]
+    verbs: [get, list]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies]
+    verbs: [get, list]
+---
+# An agent publishes its signing key and claim as annotations of the Node that its token names. This is the mesh's root of
+# trust: without this policy, a compromised node could replace another node's signing key and act as that node. An agent may
+# also remove its Node's startup taint and set NetworkUnavailable to False.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -2732,7 +2823,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2778,7 +2869,7 @@ spec:
       expression: "'conditions' in variables.newStatus ? variables.newStatus.conditions : dyn([])"
   validations:
     - expression: request.operation == 'UPDATE' && (!has(request.subResource) || request.subResource in ['', 'status'])
-      message: Kith agents only patch Nodes that exist
+      message: a Kith agent may only patch Nodes that exist
       reason: Forbidden
     - expression: size(variables.claim) == 1 && variables.claim[0] == request.name
       message: a Kith agent may only patch the Node that it runs on
@@ -2795,25 +2886,25 @@ spec:
         && (!has(object.metadata.finalizers) || object.metadata.finalizers == oldObject.metadata.finalizers)
         && has(object.metadata.ownerReferences) == has(oldObject.metadata.ownerReferences)
         && (!has(object.metadata.ownerReferences) || object.metadata.ownerReferences == oldObject.metadata.ownerReferences)
-      message: a Kith agent may change nothing of a Node but annotations, one taint and one condition
+      message: a Kith agent may only change a Node's annotations, startup taint and NetworkUnavailable condition
       reason: Forbidden
     - expression: >-
         variables.newSpec.all(k, k == 'taints' || (k in variables.oldSpec && variables.oldSpec[k] == variables.newSpec[k]))
         && variables.oldSpec.all(k, k == 'taints' || k in variables.newSpec)
         && variables.newStatus.all(k, k == 'conditions' || (k in variables.oldStatus && variables.oldStatus[k] == variables.newStatus[k]))
         && variables.oldStatus.all(k, k == 'conditions' || k in variables.newStatus)
-      message: a Kith agent may change nothing of a Node but annotations, one taint and one condition
+      message: a Kith agent may only change a Node's annotations, startup taint and NetworkUnavailable condition
       reason: Forbidden
     - expression: >-
         variables.newTaints == variables.oldTaints
         || variables.newTaints == variables.oldTaints.filter(t, t.key != 'kith.network/agent-not-ready')
-      message: a Kith agent may only take away the taint kith.network/agent-not-ready
+      message: a Kith agent may only remove the taint kith.network/agent-not-ready
       reason: Forbidden
     - expression: >-
         variables.newConditions == variables.oldConditions
         || (variables.newConditions.filter(c, c.type != 'NetworkUnavailable') == variables.oldConditions.filter(c, c.type != 'NetworkUnavailable')
         && variables.newConditions.filter(c, c.type == 'NetworkUnavailable').map(c, c.status) == ['False'])
-      message: a Kith agent may only set the condition NetworkUnavailable, to False
+      message: a Kith agent may only set the condition NetworkUnavailable to False
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -2823,16 +2914,15 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
   policyName: kith-node
   validationActions: [Deny]
 ---
-# Only a node's agent may write what the node says of itself, though others may change Nodes: kubelets,
-# node-feature-discovery, autoscalers and their like have tokens on many nodes. Who must, as to remove a key, asks as
-# a member of the group kith:break-glass:
+# Only a node's agent may write its Kith annotations, although kubelets, node-feature-discovery and autoscalers can also update
+# Nodes. An administrator who must change them, for example to remove a key, uses the group kith:break-glass:
 #   kubectl --as=$USER --as-group=system:masters --as-group=kith:break-glass annotate node ...
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -2841,7 +2931,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2853,7 +2943,7 @@ spec:
         operations: [CREATE, UPDATE]
         resources: [nodes, nodes/*]
   matchConditions:
-    # The policy kith-node judges the agents.
+    # The policy kith-node covers the agents.
     - name: is-not-kith
       expression: request.userInfo.username != 'system:serviceaccount:kith-system:kith'
     - name: breaks-no-glass
@@ -2868,7 +2958,7 @@ spec:
         variables.newAnnotations.all(k, !k.startsWith('kith.network/')
         || (k in variables.oldAnnotations && variables.oldAnnotations[k] == variables.newAnnotations[k]))
         && variables.oldAnnotations.all(k, !k.startsWith('kith.network/') || k in variables.newAnnotations)
-      message: annotations kith.network/* of a Node are its own Kith agent's, or the group kith:break-glass's, to change
+      message: a Node's annotations kith.network/* may only be changed by its own Kith agent or the group kith:break-glass
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -2878,15 +2968,14 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
   policyName: kith-annotations
   validationActions: [Deny]
 ---
-# Pod CIDRs are allocated by the controller manager. A kubelet may make its own Node, and nothing else keeps it from
-# asking for any CIDR.
+# The controller manager allocates pod CIDRs. Without this policy, a kubelet could register its Node with any CIDR.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -2894,7 +2983,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2927,15 +3016,14 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
   policyName: kith-pod-cidrs
   validationActions: [Deny]
 ---
-# The first agent makes the gossip key. Without this it could make Secrets of any name and type, service account
-# tokens included.
+# The first agent creates the gossip key. Without this policy, it could create any Secret, including service account tokens.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -2943,7 +3031,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2962,11 +3050,11 @@ spec:
         request.operation == 'CREATE' && object.metadata.namespace == 'kith-system'
         && has(object.metadata.name) && object.metadata.name == 'kith-gossip'
         && (!has(object.type) || object.type == 'Opaque')
-      message: Kith agents only make the Secret kith-gossip
+      message: a Kith agent may only create the Secret kith-gossip
       reason: Forbidden
-    # What else is in the Secret says which signing keys an administrator accepts.
+    # The Secret's other entries are signing keys that an administrator has accepted.
     - expression: has(object.data) && object.data.all(k, k == 'key')
-      message: Kith agents only make the gossip key
+      message: a Kith agent may only create the gossip key
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -2976,7 +3064,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2991,123 +3079,128 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 data:
   kith.yaml: |
-    # Configuration of Kith's agents. Every key is listed here with its default; remove the # in front of those you
-    # change. A key or value that Kith does not know is refused at start, with its line. Agents read the file when they
-    # start: kubectl -n kith-system rollout restart daemonset/kith
+    # Kith agent configuration. Every key is listed with its default. To change one, remove the # before it and before its section.
+    # An unknown key or invalid value stops the agent with an error that names the line. Agents read this file only at startup:
+    # kubectl -n kith-system rollout restart daemonset/kith
 
-    # How much the agents log: debug, info, warn, error.
+    # Log level: `debug`, `info`, `warn` or `error`.
     #logLevel: info
 
-    # The network between the nodes that carries the encrypted packets. A node has one address there: its InternalIP, unless
-    # interface, cidrs or reaches choose another. All that are given must fit; where no address of a node does, its agent waits and
-    # says so, and what the node had of the mesh stays.
+    # The node network that carries the encrypted packets. Each node uses its InternalIP, unless `interface`, `cidrs` or `reaches`
+    # selects another address. The address must match all keys that are set. If none matches, the agent reports the problem and
+    # waits, and the node's existing tunnels keep working.
     #underlay:
-      # IP version of the encrypted packets: auto (that of the node's first InternalIP), ipv4, ipv6.
+      # IP family of the encrypted packets: `auto` (that of the node's first InternalIP), `ipv4` or `ipv6`.
       #family: auto
-      # The interface of the address: auto, a name, or a regular expression for the whole name, such as eth1|ens.*
+      # Interface that has the address: `auto`, a name, or a regular expression that matches the whole name, such as `eth1|ens.*`.
       #interface: auto
-      # Networks of which one has the address, such as [10.50.0.0/16].
+      # Use an address in one of these CIDRs, such as `[10.50.0.0/16]`.
       #cidrs: []
-      # The address from which the node sends to another: auto, api-server, or an address, such as a gateway's.
+      # Use the source address of the route to this destination: `auto`, `api-server`, or an IP address such as a gateway's.
       #reaches: auto
-      # Size of its packets: auto (the interface's), or 1360 to 65535. Pods get 60 bytes less, over IPv6 80 bytes less.
+      # MTU of the node network: `auto` (the interface's MTU), or 1360 to 65535. The pod MTU is 60 bytes less, or 80 over IPv6.
       #mtu: auto
 
+    # The encrypted tunnels between nodes.
     #wireguard:
-      # UDP port, open between all nodes, and so is the next one: each of the mesh's two devices has its own.
+      # UDP port of the first WireGuard device. The second device uses the next port. Both must be open between all nodes.
       #port: 51820
-      # Who encrypts: auto (the kernel where it can, else wireguard-go), kernel, userspace.
+      # WireGuard implementation: `auto` (the kernel's if available, otherwise wireguard-go), `kernel` or `userspace`.
       #implementation: auto
-      # How often the keys change, without loss: a time from 10m, or off (then only by hand: kith mesh rotate).
+      # Key rotation interval: at least `10m`, or `off` to rotate only with `kith mesh rotate`. Rotation drops no packets.
       #rotation: 168h
-      # A secret of each two nodes beside WireGuard's keys, against quantum computers to come: true, false.
+      # Negotiate a post-quantum preshared key (ML-KEM-768) for each pair of nodes.
       #presharedKeys: true
 
+    # The membership protocol by which agents detect unresponsive nodes.
     #gossip:
-      # TCP and UDP port, open between all nodes.
+      # TCP and UDP port. It must be open between all nodes.
       #port: 7950
 
-    # Nodes probe each other through the tunnel: does it carry packets, and how large?
+    # Agents probe each other through the tunnel to check connectivity and discover the path MTU.
     #probe:
-      # UDP port on the nodes' own addresses inside the mesh. It need not be open between the nodes themselves.
+      # UDP port inside the tunnel. It does not need to be open on the node network.
       #port: 7947
 
-    # Nodes tell each other through the tunnel what address a new pod has, before the API does.
+    # Agents announce a new pod's IP to each other before it appears in the API.
     #announce:
-      # UDP port on the nodes' own addresses inside the mesh. It need not be open between the nodes themselves.
+      # UDP port inside the tunnel. It does not need to be open on the node network.
       #port: 7948
 
-    # The kubelet asks whether the agent is ready and alive.
+    # The endpoint for the kubelet's readiness and liveness probes.
     #health:
-      # TCP port on the loopback address. The DaemonSet's probes name it, too.
+      # TCP port on the loopback address. Without Helm, also change the port of the DaemonSet's probes.
       #port: 7949
 
-    # Prometheus' metrics (docs/metrics.md), which the agent serves at health.port to processes of its own node.
+    # Prometheus metrics (docs/metrics.md). Processes on the node can always read them at `health.port`.
     #metrics:
-      # Where others may read them, too: off, or an address and a port, such as 0.0.0.0:7951 for all addresses of each node. Whoever
-      # reaches it can read them, pods, too, unless a policy forbids it.
+      # Additional listen address: `off`, or an IP and port such as `0.0.0.0:7951`. There is no authentication, so pods can also
+      # read the metrics unless a policy denies it.
       #address: off
-      # Go's profiles of the agent, at health.port: true, false.
+      # Serve the agent's Go pprof profiles at `health.port`.
       #pprof: false
 
-    # What policies may cost.
+    # Policy enforcement.
     #policy:
-      # How many elements one policy may come to, 8192 to 1048576. A network counts 1, and 1 for each except; a port 1; a domain
-      # name and what selects pods or nodes 64, or 2048 where it selects without a label's value; the same selectors count once.
-      # A rule with which it would be more closes: one that accepts allows nothing, one that denies or passes on denies all. The
-      # agents' log, kith status and the policy's conditions say so.
+      # Maximum size of one policy in elements, 8192 to 1048576. Each CIDR, `except` entry and port counts as 1. A domain name or a
+      # pod or node selector counts as 64, or 2048 if it selects without a label value. Identical selectors count once. A rule that
+      # exceeds the limit fails closed: an allow rule allows nothing, and a Deny or Pass rule denies everything. The agent's log,
+      # `kith status` and the policy's conditions report this.
       #maxElements: 65536
-      # Name servers whose answers teach nodes what domain names stand for (domainNames), besides the cluster's own (Services in
-      # kube-system with the label k8s-app=kube-dns, and what is behind them), each node's, and 169.254.0.0/16. Pods with a
-      # dnsConfig of their own may need it: the names that they ask elsewhere stay closed, and the agents' log says so.
+      # Additional DNS servers whose responses are trusted for `domainNames` rules. Kith always trusts the cluster DNS (Services in
+      # kube-system labeled `k8s-app=kube-dns`, and their endpoints), the node's DNS servers and 169.254.0.0/16. Pods with a custom
+      # `dnsConfig` may need this: names resolved by other servers stay blocked, which the agent logs.
       #nameServers: []
-      # Packets of open connections between pods skip all rules of the node, which costs less, until Kith's rules change: true, false.
-      # Where the kernel has no flowtables, each packet is judged.
+      # Offload established pod-to-pod connections to an nftables flowtable, which bypasses all of the node's rules until Kith's
+      # rules change. Not recommended: it can drop TCP resets and expire idle connections early. It has no effect on kernels
+      # without flowtables.
       #offload: false
 
-    # What pods take of the node's table of connections, which they share. Whatever is here, those who hold most are limited when
-    # it is 80 % full.
+    # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
+    # limited when the table is 80% full.
     #connections:
-      # How many connections one pod may open in a second, and as many at once: off (any number), or 10 to 1000000. What is beyond
-      # is dropped: programs try again, and wait for it.
+      # Maximum rate and burst of new connections per pod: `off`, or 10 to 1000000 per second. Excess packets are dropped, so
+      # clients wait and retry.
       #newPerSecond: off
 
-    # What policies do, for kith flows.
+    # Flow records for `kith flows`.
     #flows:
-      # What is recorded: all (connections that begin, and packets that are denied), denied.
+      # What to record: `all` (new connections and denied packets) or `denied`.
       #record: all
-      # How much memory an agent may use for its records, in MiB: 8 to 1024, or off (nothing is recorded). The newest stay.
+      # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
       #memoryMiB: 16
 
-    # The ranges that the pod CIDRs of all nodes lie in: a Node that asks for another gets none. Without any, kubeadm's podSubnet
-    # where kubeadm's configuration is there. What is somebody else's (nodes' addresses, Services, link-local) no Node ever gets.
+    # CIDRs that contain the pod CIDRs of all nodes. A Node's pod CIDR outside them is rejected. If empty, kubeadm's `podSubnet` is
+    # used when available. Pod CIDRs that overlap node, Service or link-local addresses are always rejected.
     #podCIDRs: []
 
-    # The signing key by which a node was heard holds as long as its Node object lives: another needs an administrator's word
-    # (kith mesh accept NODE). false where nodes lose stateDir (below) and keep their Node, as with images that are rewritten at
-    # each upgrade: then who may write a Node's annotations speaks for that node.
+    # Pin each node's signing key for the lifetime of its Node object. A new key then requires `kith mesh accept NODE`. Set this to
+    # `false` if nodes lose `stateDir` but keep their Node, for example when upgrades reimage them. Anyone who can write a Node's
+    # annotations can then act as that node.
     #holdSigningKeys: true
 
-    # Pod traffic that leaves the cluster gets the node's address; false where the network routes pod addresses itself.
+    # Masquerade (SNAT) pod traffic that leaves the cluster to the node's IP. Set this to `false` if your network routes pod IPs.
     #masquerade: true
-    # Destinations outside the cluster that see the pods' own addresses. Nodes may lie in them: a pod that goes to another node is
-    # masqueraded always, since nodes hear pods by the mesh alone.
+    # External destinations that are not masqueraded and see pod IPs. These CIDRs may include nodes: traffic to another node's IP
+    # is always masqueraded, because nodes accept pod source IPs only from the tunnel.
     #nonMasqueradeCIDRs: []
 
-    # Where the container runtime looks for plugins and network configurations. These folders and the two below are
-    # mounted from the node: the chart mounts what its values name; else change the DaemonSet's volumes and mounts, too.
+    # The container runtime's CNI directories. Like `stateDir` and `runDir`, they are mounted from the host. Without Helm, also
+    # change the DaemonSet's volumes and mounts.
     #cni:
+      # Directory of the CNI plugin binaries.
       #binDir: /opt/cni/bin
+      # Directory of the CNI network configuration.
       #confDir: /etc/cni/net.d
 
-    # Keys and addresses, kept over restarts.
+    # Host directory for keys and IP allocations. It must persist across reboots.
     #stateDir: /var/lib/kith
-    # The agent's socket; may be lost at reboot.
+    # Host directory for the agent's socket. It may be cleared at reboot.
     #runDir: /run/kith
 ---
 apiVersion: apps/v1
@@ -3118,7 +3211,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: v0.1.0
+    app.kubernetes.io/version: "v0.2.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3134,10 +3227,11 @@ spec:
       labels:
         app.kubernetes.io/name: kith
         app.kubernetes.io/instance: kith
+        app.kubernetes.io/version: "v0.2.0"
       annotations:
         kubectl.kubernetes.io/default-container: agent
-        # Agents read their configuration when they start: another one starts them again.
-        checksum/config: 7695f4c5da22cc0a74c824c73eeff062845426a98f942047ec722023f8c4494d
+        # Restarts the pods when the configuration changes.
+        checksum/config: 6e2802e245c2ba71c711bb99a3abca0243e6579d044dfb4ccda1a9adbb11ed0c
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.
@@ -3154,15 +3248,15 @@ spec:
       securityContext:
         runAsUser: 0
         runAsGroup: 0
-        # Where SELinux is enforced, a container may otherwise touch nothing of the node; elsewhere this means nothing.
+        # Allows access to host paths where SELinux is enforcing.
         seLinuxOptions:
           type: spc_t
         seccompProfile:
           type: RuntimeDefault
       initContainers:
-        # Copies the plugins into the node's folder; each file is replaced as a whole.
+        # Copies the CNI plugins to the host, replacing each file atomically.
         - name: install-cni
-          image: docker.io/kithnet/kith:v0.1.0
+          image: docker.io/kithnet/kith:v0.2.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--config=/etc/kith/kith.yaml]
@@ -3171,6 +3265,8 @@ spec:
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
+              # Root may not own the directory, for example with Kubespray.
+              add: [DAC_OVERRIDE]
           resources:
             requests: {cpu: 10m, memory: 16Mi}
           volumeMounts:
@@ -3178,7 +3274,7 @@ spec:
             - {name: cni-bin, mountPath: "/opt/cni/bin" }
       containers:
         - name: agent
-          image: docker.io/kithnet/kith:v0.1.0
+          image: docker.io/kithnet/kith:v0.2.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent]
           args: [--config=/etc/kith/kith.yaml, --proc-sys=/host/proc/sys]
@@ -3196,14 +3292,14 @@ spec:
             capabilities:
               drop: [ALL]
               # NET_ADMIN: nftables, WireGuard, addresses and routes. SYS_ADMIN: entering a pod's network namespace.
-              # NET_RAW: handing a pod an answer of its name server, once what it says is known here.
-              add: [NET_ADMIN, NET_RAW, SYS_ADMIN]
+              # NET_RAW: delivering delayed DNS responses. DAC_OVERRIDE: writing to a CNI directory that root does not own.
+              add: [DAC_OVERRIDE, NET_ADMIN, NET_RAW, SYS_ADMIN]
           # Ready means: this node enforces every policy it knows and can start pods.
           readinessProbe:
             httpGet: {host: 127.0.0.1, port: 7949, path: /readyz}
             periodSeconds: 5
             timeoutSeconds: 5
-          # Alive means: the agent answers, ready or not. What is in the kernel works on while the agent is away.
+          # Checks only that the agent responds. Kernel rules and routes keep working while it restarts.
           livenessProbe:
             httpGet: {host: 127.0.0.1, port: 7949, path: /livez}
             initialDelaySeconds: 30
@@ -3230,7 +3326,7 @@ spec:
             - {name: sysctl, mountPath: /host/proc/sys/net}
         # A process of its own, so that a restart of the agent does not cut the tunnel.
         - name: wireguard
-          image: docker.io/kithnet/kith:v0.1.0
+          image: docker.io/kithnet/kith:v0.2.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]
@@ -3253,7 +3349,7 @@ spec:
           volumeMounts:
             - {name: config, mountPath: /etc/kith, readOnly: true}
             - {name: wireguard, mountPath: /var/run/wireguard}
-            # The folder, which a node without TUN has not, either: there the pod starts, too.
+            # Mounts the directory, not the device, so that the pod also starts on nodes without TUN.
             - {name: tun, mountPath: /dev/net, readOnly: true}
       volumes:
         - name: config

@@ -35,16 +35,16 @@ func TestAgentRights(t *testing.T) {
 		{"a token of no node", unbound, annotate(own, "kith.network/test", `"1"`), "the Node that it runs on"},
 		{"another's annotation", config, annotate(own, "example.com/test", `"1"`), "annotations kith.network/*"},
 		{"another's annotation away", config, annotate(own, "node.alpha.kubernetes.io/ttl", "null"), "annotations kith.network/*"},
-		{"label", config, merge(own, `{"labels":{"test":"1"}}`), "nothing of a Node but annotations"},
-		{"finalizer", config, merge(own, `{"finalizers":["example.com/test"]}`), "nothing of a Node but annotations"},
-		{"spec", config, []string{"patch", "node", own, "--type", "merge", "-p", `{"spec":{"unschedulable":true}}`}, "nothing of a Node but annotations"},
-		{"a taint", config, []string{"taint", "node", own, "example.com/test=1:PreferNoSchedule"}, "only take away the taint"},
+		{"label", config, merge(own, `{"labels":{"test":"1"}}`), "only change a Node's annotations"},
+		{"finalizer", config, merge(own, `{"finalizers":["example.com/test"]}`), "only change a Node's annotations"},
+		{"spec", config, []string{"patch", "node", own, "--type", "merge", "-p", `{"spec":{"unschedulable":true}}`}, "only change a Node's annotations"},
+		{"a taint", config, []string{"taint", "node", own, "example.com/test=1:PreferNoSchedule"}, "only remove the taint"},
 		{"delete", config, []string{"delete", "node", other, "--dry-run=server"}, "forbidden"},
 		{"the gossip key", config, []string{"-n", "kith-system", "get", "secret", "kith-gossip", "-o", "name"}, ""},
 		{"another secret", config, []string{"-n", "kith-system", "get", "secret", "other"}, "forbidden"},
 		{"all secrets", config, []string{"-n", "kith-system", "get", "secrets"}, "forbidden"},
-		{"make another secret", config, []string{"-n", "kith-system", "create", "secret", "generic", "other"}, "only make the Secret kith-gossip"},
-		{"a gossip key with another's signing key", config, []string{"-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x", "--from-literal=node.x=y"}, "only make the gossip key"},
+		{"make another secret", config, []string{"-n", "kith-system", "create", "secret", "generic", "other"}, "only create the Secret kith-gossip"},
+		{"a gossip key with another's signing key", config, []string{"-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x", "--from-literal=node.x=y"}, "only create the gossip key"},
 		{"the gossip key again", config, []string{"-n", "kith-system", "create", "secret", "generic", "kith-gossip", "--from-literal=key=x"}, "already exists"},
 		{"a secret elsewhere", config, []string{"-n", "default", "create", "secret", "generic", "kith-gossip"}, "forbidden"},
 		{"pods", config, []string{"get", "pods", "-A", "-o", "name"}, ""},
@@ -65,7 +65,7 @@ func TestAgentRights(t *testing.T) {
 		`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "",
 		`"conditions":[{"type":"NetworkUnavailable","status":"True"}]`:  "condition NetworkUnavailable, to False",
 		`"conditions":[{"type":"Ready","status":"False"}]`:              "condition NetworkUnavailable, to False",
-		`"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]`:     "nothing of a Node but annotations",
+		`"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]`:     "only change a Node's annotations",
 	})
 	tryStatus(ctx, t, config, other, map[string]string{`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "the Node that it runs on"})
 }
@@ -120,7 +120,7 @@ func TestNodesAnnotationsAreTheirAgents(t *testing.T) {
 		}
 		return path
 	}
-	const agents, claim = "its own Kith agent's", `{"annotations":{"kith.network/claim":"x"}}`
+	const agents, claim = "its own Kith agent", `{"annotations":{"kith.network/claim":"x"}}`
 	const breaks = "--as-group=kith:break-glass"
 	tryRights(ctx, t, []right{
 		{"an administrator", admin, merge(other, claim), agents},

@@ -12,15 +12,29 @@ import (
 	"k8s.io/client-go/dynamic/fake"
 )
 
-// installed is a cluster that has definitions.
+// installed serves the chart's lookups.
 type installed struct{ dynamic.Interface }
 
-func (i installed) GetClientFor(string, string) (dynamic.NamespaceableResourceInterface, bool, error) {
-	return i.Resource(schema.GroupVersionResource{Group: "apiextensions.k8s.io", Version: "v1", Resource: "customresourcedefinitions"}), false, nil
+func (i installed) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
+	version, err := schema.ParseGroupVersion(apiVersion)
+	return i.Resource(version.WithResource(strings.ToLower(kind) + "s")), kind == "DaemonSet", err
+}
+
+// TestDefinitionFollowsKubernetes: upstream's CIDR validation is replaced only where the API server cannot compile it.
+func TestDefinitionFollowsKubernetes(t *testing.T) {
+	for version, upstream := range map[string]bool{"v1.30.14-eks-1": false, "v1.31.0-gke.1": true, "v1.36.3+k3s1": true} {
+		chart, all := render(t, homeNamespace, nil)
+		all["Capabilities"] = capabilities(version)
+		text := rendered(t, chart, all)
+		if strings.Contains(text, "isCIDR") != upstream || strings.Contains(text, "format: cidr") == upstream {
+			t.Errorf("%s: want upstream's validation: %t", version, upstream)
+		}
+	}
 }
 
 // TestDefinitionIsUpgraded and never downgraded, by Helm: one that is newer stays, and so does one that others installed.
 func TestDefinitionIsUpgraded(t *testing.T) {
+	lists := map[schema.GroupVersionResource]string{{Version: "v1", Resource: "pods"}: "PodList"}
 	const name = "clusternetworkpolicies.policy.networking.k8s.io"
 	for _, tt := range []struct {
 		title, release, version string
@@ -37,11 +51,12 @@ func TestDefinitionIsUpgraded(t *testing.T) {
 		{title: "ours, of no version", release: "kith", want: true},
 		{title: "none, and unwanted", values: map[string]any{"clusterNetworkPolicies": map[string]any{"install": false}}},
 	} {
-		client := fake.NewSimpleDynamicClient(runtime.NewScheme())
+		client := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
 		if tt.release != "" || tt.version != "" {
 			notes := map[string]string{}
 			if tt.release != "" {
 				notes["meta.helm.sh/release-name"] = tt.release
+				notes["meta.helm.sh/release-namespace"] = homeNamespace
 			}
 			if tt.version != "" {
 				notes["policy.networking.k8s.io/bundle-version"] = tt.version
@@ -49,7 +64,7 @@ func TestDefinitionIsUpgraded(t *testing.T) {
 			d := &unstructured.Unstructured{Object: map[string]any{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}}
 			d.SetName(name)
 			d.SetAnnotations(notes)
-			client = fake.NewSimpleDynamicClient(runtime.NewScheme(), d)
+			client = fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists, d)
 		}
 		chart, all := render(t, homeNamespace, tt.values)
 		files, err := engine.RenderWithClientProvider(chart, all, installed{client})
@@ -57,10 +72,10 @@ func TestDefinitionIsUpgraded(t *testing.T) {
 			t.Fatalf("%s %s: %v", tt.title, tt.version, err)
 		}
 		text := files["kith/templates/definition.yaml"]
-		if got := strings.Contains(text, name); got != tt.want {
+		if got := strings.Contains(text, "name: "+name); got != tt.want {
 			t.Errorf("%s %s %s: rendered %t, want %t", tt.title, tt.release, tt.version, got, tt.want)
 		}
-		if tt.want && !strings.Contains(text, "helm.sh/resource-policy: keep") {
+		if tt.want && !strings.Contains(text, "helm.sh/resource-policy: keep\n    argocd.argoproj.io/sync-options: Prune=false,Delete=false") {
 			t.Errorf("%s: it goes with the release, and all policies with it", tt.title)
 		}
 	}

@@ -193,8 +193,10 @@ func TestBothHelms(t *testing.T) {
 		t.Fatal(err)
 	}
 	options := common4.ReleaseOptions{Name: "kith", Namespace: "network", Revision: 1, IsInstall: true}
+	oldest := common4.DefaultCapabilities.Copy()
+	oldest.KubeVersion = common4.KubeVersion{Version: oldestKubernetes}
 	for _, values := range []map[string]any{nil, k3s(), {"mirrorPodNamespaces": []any{"kube-system"}}} {
-		all, err := util4.ToRenderValues(chart, values, options, common4.DefaultCapabilities)
+		all, err := util4.ToRenderValues(chart, values, options, oldest)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -267,7 +269,7 @@ func TestInstallPages(t *testing.T) {
 	}
 	blocks := 0
 	for _, page := range pages {
-		for _, block := range regexp.MustCompile(`(?m)^    config:\n(?:     .*\n)+`).FindAllString(read(t, page), -1) {
+		for _, block := range regexp.MustCompile(`(?m)^ *config:\n(?: +[^\x60 \n].*\n)+`).FindAllString(read(t, page), -1) {
 			blocks++
 			var values map[string]any
 			if err := yaml.Unmarshal([]byte(block), &values); err != nil {

@@ -7,14 +7,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"helm.sh/helm/v3/pkg/engine"
 )
 
 const (
 	monitoring       = "../monitoring/monitoring.yaml"
-	monitoringHeader = "# PodMonitor and alerts for Prometheus' operator, and a dashboard for Grafana: docs/metrics.md says how to use them.\n" +
-		"# Made from the chart helm/kith by `make generate`; edit the chart.\n"
+	monitoringHeader = "# PodMonitor and alerts for the Prometheus Operator, and a Grafana dashboard. See docs/metrics.md.\n" +
+		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 )
 
 // monitored are values by which a cluster is monitored.
@@ -28,14 +27,7 @@ func monitored(address string) map[string]any {
 // TestMonitoringIsTheChart: kubectl and kustomize install the same monitoring as Helm.
 func TestMonitoringIsTheChart(t *testing.T) {
 	want := monitoringHeader + join(release(t, homeNamespace, monitored("0.0.0.0:7951")), "monitoring.yaml")
-	if *update {
-		if err := os.WriteFile(monitoring, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if diff := cmp.Diff(want, read(t, monitoring)); diff != "" {
-		t.Errorf("%s differs from the chart, run make generate (-chart +file):\n%s", monitoring, diff)
-	}
+	generated(t, monitoring, want)
 	if n := len(objects(t, want)); n != 3 {
 		t.Errorf("%d objects, want 3", n)
 	}

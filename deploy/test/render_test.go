@@ -24,18 +24,22 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 )
 
-var update = flag.Bool("update", false, "write deploy/kith.yaml and deploy/monitoring from the chart")
+var update = flag.Bool("update", false, "write the manifests and reference pages from the chart")
 
 const (
 	manifest = "../kith.yaml"
 	header   = "# Everything Kith needs in a cluster: kubectl apply -f kith.yaml\n" +
-		"# Made from the chart helm/kith with its default values by `make generate`; edit the chart.\n"
+		"# To uninstall, use uninstall.yaml, which keeps your policies and the namespace.\n" +
+		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 	// homeNamespace is where the manifest puts Kith.
 	homeNamespace = "kith-system"
+	// oldestKubernetes is the version that the manifest is rendered for, so that it installs on every supported one.
+	oldestKubernetes = "v1.30.0"
 )
 
 // templates in the order in which they are applied.
-var templates = [...]string{"definition.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "daemonset.yaml", "monitoring.yaml"}
+var templates = [...]string{"definition.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "daemonset.yaml", "monitoring.yaml",
+	"pre-upgrade.yaml"}
 
 // release renders the chart as a release named kith in a namespace, by file.
 func release(t *testing.T, namespace string, values map[string]any) map[string]string {
@@ -73,7 +77,7 @@ func join(files map[string]string, names ...string) string {
 	var parts []string
 	for _, name := range names {
 		if text := strings.TrimSpace(files[path.Join("kith/templates", name)]); text != "" {
-			parts = append(parts, text+"\n")
+			parts = append(parts, strings.TrimPrefix(text, "---\n")+"\n")
 		}
 	}
 	return regexp.MustCompile(`(?m)^ +(helm\.sh/chart|app\.kubernetes\.io/managed-by): .*\n`).ReplaceAllString(strings.Join(parts, "---\n"), "")
@@ -87,11 +91,30 @@ func render(t *testing.T, namespace string, values map[string]any) (*chart.Chart
 		t.Fatal(err)
 	}
 	options := chartutil.ReleaseOptions{Name: "kith", Namespace: namespace, Revision: 1, IsInstall: true}
-	all, err := chartutil.ToRenderValues(loaded, values, options, chartutil.DefaultCapabilities)
+	all, err := chartutil.ToRenderValues(loaded, values, options, capabilities(oldestKubernetes))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return loaded, all
+}
+
+func capabilities(version string) *chartutil.Capabilities {
+	c := chartutil.DefaultCapabilities.Copy()
+	c.KubeVersion = chartutil.KubeVersion{Version: version}
+	return c
+}
+
+// generated checks that a generated file is current, or writes it with -update.
+func generated(t *testing.T, name, want string) {
+	t.Helper()
+	if *update {
+		if err := os.WriteFile(name, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if diff := cmp.Diff(want, read(t, name)); diff != "" {
+		t.Errorf("%s is out of date, run make generate (-want +file):\n%s", name, diff)
+	}
 }
 
 // kustomize builds the kustomization in the folder.
@@ -128,6 +151,9 @@ func objects(t *testing.T, text string) map[string]any {
 		if err := errors.Join(node.Decode(&o), node.Decode(&whole)); err != nil {
 			t.Fatal(err)
 		}
+		if whole == nil {
+			continue
+		}
 		id := fmt.Sprintf("%s %s/%s", o.Kind, o.Metadata.Namespace, o.Metadata.Name)
 		if _, twice := all[id]; twice {
 			t.Errorf("%s is there twice", id)
@@ -147,16 +173,8 @@ func read(t *testing.T, name string) string {
 
 // TestManifestIsTheChart: kubectl apply -f, kustomize and Helm install the same objects.
 func TestManifestIsTheChart(t *testing.T) {
-	want := header + helm(t, nil)
-	if *update {
-		if err := os.WriteFile(manifest, []byte(want), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
+	generated(t, manifest, header+helm(t, nil))
 	got := read(t, manifest)
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Errorf("kith.yaml differs from the chart, run make generate (-chart +file):\n%s", diff)
-	}
 	if diff := cmp.Diff(objects(t, got), objects(t, kustomize(t, ".."))); diff != "" {
 		t.Errorf("kustomize (-file +kustomize):\n%s", diff)
 	}
@@ -230,7 +248,8 @@ func TestChartRefusesUnknownValues(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, text := range []string{"imge: {}", "image: {repo: x}", "image: {pullPolicy: sometimes}", "image: {digest: latest}",
-		"image: {digest: sha256:0f}", "config: 3", "resources: {agnt: {}}", "mirrorPodNamespaces: ['a\"] || true']", "mirrorPodNamespaces: kube-system"} {
+		"image: {digest: sha256:0f}", "config: 3", "config: {gossip: {port: http}}", "config: {flows: {memoryMiB: true}}",
+		"imagePullSecrets: [{nme: a}]", "resources: {agnt: {}}", "mirrorPodNamespaces: ['a\"] || true']", "mirrorPodNamespaces: kube-system"} {
 		values := map[string]any{}
 		if err := yaml.Unmarshal([]byte(text), &values); err != nil {
 			t.Fatal(err)
@@ -326,7 +345,7 @@ func TestLeastPrivilege(t *testing.T) {
 	for _, m := range regexp.MustCompile(`add: \[(.*)\]`).FindAllStringSubmatch(text, -1) {
 		added = append(added, m[1])
 	}
-	if want := []string{"NET_ADMIN, NET_RAW, SYS_ADMIN", "NET_ADMIN"}; !slices.Equal(added, want) {
+	if want := []string{"DAC_OVERRIDE", "DAC_OVERRIDE, NET_ADMIN, NET_RAW, SYS_ADMIN", "NET_ADMIN"}; !slices.Equal(added, want) {
 		t.Errorf("capabilities %q, want %q", added, want)
 	}
 	var written []string

@@ -28,8 +28,8 @@ const notReady = "kith.network/agent-not-ready"
 func TestAgentsChangeOfTheirNode(t *testing.T) {
 	const (
 		spec, status = "", "status"
-		nothing      = "nothing of a Node but annotations, one taint and one condition"
-		taint        = "only take away the taint"
+		nothing      = "only change a Node's annotations, startup taint"
+		taint        = "only remove the taint"
 		condition    = "only set the condition NetworkUnavailable"
 	)
 	set := func(kind corev1.NodeConditionType, to corev1.ConditionStatus) func(*corev1.Node) {

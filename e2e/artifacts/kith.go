@@ -2,62 +2,142 @@ package artifacts
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path"
 	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
 
 	"github.com/kithnet/kith/e2e/image"
 )
 
-// KithVersion is the version under which the checkout's image is made.
-const KithVersion = "v0.1.0"
+// KithVersion is the chart's appVersion. A build's tag is this version followed by a hash of its sources.
+const KithVersion = "v0.2.0"
 
-// KithImage is the name under which clusters know the checkout's image.
-const KithImage = "docker.io/kithnet/kith:" + KithVersion
+// KithRepository is the image's name without a tag.
+const KithRepository = "docker.io/kithnet/kith"
 
-// Kith builds the checkout's static programs and their image for this machine's architecture,
-// build/kith-image.tar, and returns its path. The Go client's own cache decides what has to be
-// compiled again.
+// KithImage is the image that deploy/kith.yaml names. It is an alias in the archive that is imported directly into nodes,
+// where each import moves it. The archive for registries omits it, because nodes would keep the build that they pulled first.
+const KithImage = KithRepository + ":" + KithVersion
+
+// Kith builds the checkout's image for this machine's architecture, build/kith-image.tar, and returns its path. Beside it,
+// kith.yaml, pre-upgrade.yaml and values.yaml name the build's tag.
 func (b *Builder) Kith(ctx context.Context) (string, error) {
-	b.Say("building the image of Kith")
-	img, err := b.kithImage(ctx, runtime.GOARCH)
+	b.Say("building the Kith image")
+	root := filepath.Dir(b.Module)
+	unlock, err := b.lockBuild(root)
 	if err != nil {
 		return "", err
 	}
-	img.Names = []string{KithImage}
-	archive := filepath.Join(filepath.Dir(b.Module), "build", "kith-image.tar")
+	defer unlock()
+	tag, err := buildTag(ctx, root)
+	if err != nil {
+		return "", err
+	}
+	img, err := kithImage(ctx, root, tag, runtime.GOARCH)
+	if err != nil {
+		return "", err
+	}
+	img.Names = []string{KithRepository + ":" + tag, KithImage}
+	archive := filepath.Join(root, "build", "kith-image.tar")
 	if err := image.Write(archive, img); err != nil {
 		return "", err
 	}
-	b.Say("%s is %s", KithImage, archive)
-	return archive, nil
+	b.Say("wrote %s:%s to %s", KithRepository, tag, archive)
+	return archive, pinManifests(root, tag)
 }
 
-// KithIndex builds the same image for amd64 and arm64, in one index, build/kith-image-index.tar, and
-// returns its path.
+// KithIndex is like Kith, but builds one index for amd64 and arm64, build/kith-image-index.tar.
 func (b *Builder) KithIndex(ctx context.Context) (string, error) {
+	root := filepath.Dir(b.Module)
+	unlock, err := b.lockBuild(root)
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	tag, err := buildTag(ctx, root)
+	if err != nil {
+		return "", err
+	}
 	images := map[string]image.Image{}
 	for _, architecture := range []string{"amd64", "arm64"} {
-		b.Say("building the image of Kith for %s", architecture)
-		img, err := b.kithImage(ctx, architecture)
+		b.Say("building the Kith image for %s", architecture)
+		if images[architecture], err = kithImage(ctx, root, tag, architecture); err != nil {
+			return "", err
+		}
+	}
+	archive := filepath.Join(root, "build", "kith-image-index.tar")
+	if err := image.WriteIndex(archive, KithRepository+":"+tag, images); err != nil {
+		return "", err
+	}
+	b.Say("wrote %s:%s to %s", KithRepository, tag, archive)
+	return archive, pinManifests(root, tag)
+}
+
+// lockBuild serializes writers of the build directory. Readers need no lock: archives and manifests are replaced atomically,
+// and go build does not rewrite a program that is up to date.
+func (b *Builder) lockBuild(root string) (func(), error) {
+	local := *b
+	local.Cache = filepath.Join(root, "build")
+	if err := os.MkdirAll(local.Cache, 0o755); err != nil {
+		return nil, err
+	}
+	return local.lock()
+}
+
+// buildTag hashes the Go version, go.mod and the programs' source files. Unlike a commit ID, it also covers uncommitted changes.
+func buildTag(ctx context.Context, root string) (string, error) {
+	format := "{{if and .Module .Module.Main}}"
+	for _, field := range []string{"GoFiles", "IgnoredGoFiles", "EmbedFiles"} {
+		format += "{{range ." + field + "}}{{slice $.Dir (len $.Module.Dir)}}/{{.}}\n{{end}}"
+	}
+	list, err := run(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux"}, "go", "list", "-deps", "-f", format+"{{end}}", "./cmd/...")
+	if err != nil {
+		return "", fmt.Errorf("list the image's sources: %w", err)
+	}
+	sum := sha256.New()
+	fmt.Fprintln(sum, runtime.Version())
+	for _, name := range slices.Sorted(strings.SplitSeq(list+"go.mod", "\n")) {
+		if strings.HasSuffix(name, "_test.go") {
+			continue
+		}
+		content, err := os.ReadFile(filepath.Join(root, name))
 		if err != nil {
 			return "", err
 		}
-		images[architecture] = img
+		fmt.Fprintf(sum, "%s %d %s", name, len(content), content)
 	}
-	archive := filepath.Join(filepath.Dir(b.Module), "build", "kith-image-index.tar")
-	if err := image.WriteIndex(archive, KithImage, images); err != nil {
-		return "", err
-	}
-	b.Say("%s is %s", KithImage, archive)
-	return archive, nil
+	return fmt.Sprintf("%s-%x", KithVersion, sum.Sum(nil)[:6]), nil
 }
 
-// kithImage builds the programs for an architecture, and returns the image of them, still without a name.
-func (b *Builder) kithImage(ctx context.Context, architecture string) (image.Image, error) {
-	root := filepath.Dir(b.Module)
+// pinManifests writes manifests and Helm values that name the tag to the build directory.
+func pinManifests(root, tag string) error {
+	for _, name := range []string{"kith.yaml", "pre-upgrade.yaml"} {
+		manifest, err := os.ReadFile(filepath.Join(root, "deploy", name))
+		if err != nil {
+			return err
+		}
+		pinned := strings.ReplaceAll(string(manifest), KithImage, KithRepository+":"+tag)
+		if err := replaceFile(filepath.Join(root, "build", name), pinned); err != nil {
+			return err
+		}
+	}
+	return replaceFile(filepath.Join(root, "build", "values.yaml"), "image:\n  tag: "+tag+"\n")
+}
+
+func replaceFile(name, text string) error {
+	if err := os.WriteFile(name+".tmp", []byte(text), 0o644); err != nil {
+		return err
+	}
+	return os.Rename(name+".tmp", name)
+}
+
+// kithImage builds the programs of the source tree at root, and returns their image, still without a name.
+func kithImage(ctx context.Context, root, version, architecture string) (image.Image, error) {
 	bin := filepath.Join(root, "build", "image")
 	if architecture != runtime.GOARCH {
 		bin = filepath.Join(bin, architecture)
@@ -66,9 +146,17 @@ func (b *Builder) kithImage(ctx context.Context, architecture string) (image.Ima
 		return image.Image{}, err
 	}
 	const plugins = "github.com/containernetworking/plugins/plugins/"
-	packages := []string{"./cmd/kith-agent", "./cmd/kith-cni", "./cmd/kith", "./cmd/kith-echo", "./cmd/kith-wireguard",
-		plugins + "meta/portmap", plugins + "meta/bandwidth", plugins + "main/loopback"}
-	build := []string{"go", "build", "-trimpath", "-ldflags", "-s -w -X main.version=" + KithVersion, "-o", bin}
+	packages := []string{plugins + "meta/portmap", plugins + "meta/bandwidth", plugins + "main/loopback"}
+	commands, err := os.ReadDir(filepath.Join(root, "cmd"))
+	if err != nil {
+		return image.Image{}, err
+	}
+	for _, command := range commands {
+		if command.IsDir() && strings.HasPrefix(command.Name(), "kith") {
+			packages = append(packages, "./cmd/"+command.Name())
+		}
+	}
+	build := []string{"go", "build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=" + version, "-o", bin}
 	if _, err := run(ctx, root, []string{"CGO_ENABLED=0", "GOOS=linux", "GOARCH=" + architecture}, append(build, packages...)...); err != nil {
 		return image.Image{}, fmt.Errorf("build the programs for %s: %w", architecture, err)
 	}

@@ -1,6 +1,6 @@
-# Another registry, another port and debug logs: kubectl apply -k examples/install
-# values.yaml beside this file says the same to Helm. Agents read their configuration when they start: after a change
-# kubectl -n kith-system rollout restart daemonset/kith. Helm does that by itself.
+# A custom registry, WireGuard port and log level: kubectl apply -k examples/install
+# Set newTag to the tag that `make image-index` printed. values.yaml is the Helm equivalent. Unlike Helm, kustomize does not
+# restart the agents when the configuration changes: kubectl -n kith-system rollout restart daemonset/kith
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
@@ -8,7 +8,7 @@ resources:
 images:
   - name: docker.io/kithnet/kith
     newName: registry.example.com/kithnet/kith
-    newTag: v0.1.0
+    newTag: v0.2.0
 patches:
   - patch: |
       apiVersion: v1

@@ -1,4 +1,4 @@
-# helm install kith deploy/helm/kith -n kith-system --create-namespace -f examples/install/values.yaml
+# helm install kith deploy/helm/kith -n kith-system --create-namespace -f build/values.yaml -f examples/install/values.yaml
 image:
   repository: registry.example.com/kithnet/kith
 config:

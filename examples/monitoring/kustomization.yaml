@@ -1,5 +1,5 @@
-# Kith with metrics for Prometheus' operator, its alerts, and a dashboard for Grafana: kubectl apply -k examples/monitoring
-# values.yaml beside this file says the same to Helm. docs/metrics.md explains both.
+# Kith with metrics for the Prometheus Operator, its alerts, and a dashboard for Grafana: kubectl apply -k examples/monitoring
+# values.yaml is the Helm equivalent. docs/metrics.md explains both.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

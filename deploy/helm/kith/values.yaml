@@ -1,58 +1,68 @@
-# The manifest deploy/kith.yaml is this chart with these values and createNamespace, in the namespace kith-system;
-# `make test` compares the two.
+# `make generate` builds docs/reference/helm.md from this file, and deploy/kith.yaml from the chart with these values.
 
-# Whether the chart makes its namespace, with the label that lets its pods in where Pod Security is enforced. Helm makes it
-# before the chart does: helm install kith deploy/helm/kith -n kith-system --create-namespace. This is for helm template.
+# Create the agents' namespace, with the Pod Security label that allows privileged pods. Use this with `helm template` or
+# Argo CD; with `helm install`, use `--create-namespace`. Upgrading or uninstalling never deletes the namespace.
 createNamespace: false
 
+# Namespace of the agents. If empty, the release's namespace is used, except that a release whose agents already run in
+# `kith-system` keeps them there. Argo CD and `helm template` cannot detect that case, so set this value and `createNamespace`.
+# Do not use it to move running agents.
+namespaceOverride: ""
+
 image:
+  # Image name, without a tag.
   repository: docker.io/kithnet/kith
-  # Empty: the chart's appVersion.
+  # Image tag. If empty, the chart's `appVersion` is used. `make image` and `make image-index` write the tag of your build to
+  # `build/values.yaml`.
   tag: ""
-  # sha256:… of the image; it is then named by that alone, whatever the tag says: a tag can be moved, a digest cannot.
+  # Image digest (`sha256:…`). If set, it pins the image's content and the tag is ignored.
   digest: ""
+  # `Always`, `IfNotPresent` or `Never`.
   pullPolicy: IfNotPresent
 
-# Keys of the agent's configuration that differ from the defaults. They are listed, with their defaults, in
-# files/kith.yaml. The agent refuses to start on a key or value it does not know, and says which.
-# Example: {wireguard: {port: 51821}, logLevel: debug}
-# cni.binDir and cni.confDir are the container runtime's folders, mounted from the node: docs/install says which they are.
+# Secrets in the agents' namespace with credentials for a private registry. Example: `[{name: registry-login}]`.
+imagePullSecrets: []
+
+# Agent configuration keys that differ from the defaults in `files/kith.yaml`. Unknown keys are rejected, and a change restarts
+# the agents. The chart mounts the host directories named here. Example: `{wireguard: {port: 51821}, logLevel: debug}`.
 config: {}
 
-# The namespaces in which kubelets may make pods, which they do for static pods. Empty: in all. List every namespace that has
-# static pods: those of others then have no pod in the API, though they run. Example: [kube-system]
+# Namespaces in which kubelets may create mirror pods. If empty, all are allowed. List every namespace that has static pods:
+# static pods in other namespaces still run, but do not appear in the API. Example: `[kube-system]`.
 mirrorPodNamespaces: []
 
-# The definition of ClusterNetworkPolicy, of the experimental channel, which has domain names. It is upgraded with the chart.
-# One that is newer, or that somebody else has installed, stays; "false" never installs it.
 clusterNetworkPolicies:
+  # Install and upgrade the ClusterNetworkPolicy CRD (experimental channel, which supports domain names), and the admission
+  # policy `kith-crd`, which rejects its deletion or downgrade. Helm leaves a CRD alone that is newer or was installed by other
+  # software. Argo CD cannot detect such a CRD, so set this to `false` if you have one.
   install: true
 
-# For clusters with Prometheus' operator and Grafana; docs/metrics.md has more. podMonitor needs config.metrics.address, such as
-# 0.0.0.0:7951. The labels are those by which the operator finds a PodMonitor and rules. Example: {release: kube-prometheus-stack}
 monitoring:
+  # Create a PodMonitor for the Prometheus Operator. Requires `config.metrics.address`, for example `0.0.0.0:7951`.
   podMonitor: false
+  # Create a PrometheusRule with the alerts described in docs/metrics.md.
   rules: false
+  # Create a ConfigMap with a Grafana dashboard.
   dashboard: false
+  # Labels by which the Prometheus Operator selects the PodMonitor and the rules. Example: `{release: kube-prometheus-stack}`.
   labels: {}
 
-# How many nodes may update at the same time.
+# Number or percentage of agents that a rolling update replaces at the same time.
 maxUnavailable: 10%
 
-# wireguard-go, which works only where the kernel has no WireGuard, opens /dev/net/tun. crun, and runc 1.2.0 to 1.2.3, refuse
-# that to containers that are not privileged, and kith status says so. Newer runc and a kernel with WireGuard need no privilege.
 userspaceWireGuard:
+  # Run the wireguard-go container as privileged. This is needed only if the kernel lacks WireGuard and the runtime is crun or
+  # runc 1.2.0 to 1.2.3, which deny other containers access to `/dev/net/tun`. `kith status` reports that case.
   privileged: false
 
 resources:
-  # It has 30 MiB with 1,000 pods, 230 MiB more with 100,000 of identities of their own, and as much as docs/limits.md says
-  # for what tenants write. Garbage is collected all the time from three quarters of the limit on (GOMEMLIMIT changes that);
-  # what the kernel keeps of its rules counts, too.
+  # Resources of the agent; see docs/performance.md for its memory use. The Go heap is limited to 75% of the memory limit
+  # (`GOMEMLIMIT` overrides this), because kernel memory for the agent's rules also counts toward the limit.
   agent:
     requests: {cpu: 50m, memory: 64Mi}
     limits: {memory: 2Gi}
-  # Works only where the kernel has no WireGuard; else it sleeps. It has 10 MiB with no peer, 13 MiB with 100, and had
-  # 72 MiB while 100 sent at once; its heap is held below 256 MiB (GOMEMLIMIT changes that).
+  # Resources of wireguard-go, which is idle if the kernel has WireGuard. It uses about 10 MiB without peers, 13 MiB with 100
+  # idle peers and 72 MiB with 100 active ones. Its heap is limited to 256 MiB (`GOMEMLIMIT` overrides this).
   wireguard:
     requests: {cpu: 50m, memory: 32Mi}
     limits: {memory: 512Mi}

@@ -1,113 +1,118 @@
-# Configuration of Kith's agents. Every key is listed here with its default; remove the # in front of those you
-# change. A key or value that Kith does not know is refused at start, with its line. Agents read the file when they
-# start: kubectl -n kith-system rollout restart daemonset/kith
+# Kith agent configuration. Every key is listed with its default. To change one, remove the # before it and before its section.
+# An unknown key or invalid value stops the agent with an error that names the line. Agents read this file only at startup:
+# kubectl -n kith-system rollout restart daemonset/kith
 
-# How much the agents log: debug, info, warn, error.
+# Log level: `debug`, `info`, `warn` or `error`.
 #logLevel: info
 
-# The network between the nodes that carries the encrypted packets. A node has one address there: its InternalIP, unless
-# interface, cidrs or reaches choose another. All that are given must fit; where no address of a node does, its agent waits and
-# says so, and what the node had of the mesh stays.
+# The node network that carries the encrypted packets. Each node uses its InternalIP, unless `interface`, `cidrs` or `reaches`
+# selects another address. The address must match all keys that are set. If none matches, the agent reports the problem and
+# waits, and the node's existing tunnels keep working.
 #underlay:
-  # IP version of the encrypted packets: auto (that of the node's first InternalIP), ipv4, ipv6.
+  # IP family of the encrypted packets: `auto` (that of the node's first InternalIP), `ipv4` or `ipv6`.
   #family: auto
-  # The interface of the address: auto, a name, or a regular expression for the whole name, such as eth1|ens.*
+  # Interface that has the address: `auto`, a name, or a regular expression that matches the whole name, such as `eth1|ens.*`.
   #interface: auto
-  # Networks of which one has the address, such as [10.50.0.0/16].
+  # Use an address in one of these CIDRs, such as `[10.50.0.0/16]`.
   #cidrs: []
-  # The address from which the node sends to another: auto, api-server, or an address, such as a gateway's.
+  # Use the source address of the route to this destination: `auto`, `api-server`, or an IP address such as a gateway's.
   #reaches: auto
-  # Size of its packets: auto (the interface's), or 1360 to 65535. Pods get 60 bytes less, over IPv6 80 bytes less.
+  # MTU of the node network: `auto` (the interface's MTU), or 1360 to 65535. The pod MTU is 60 bytes less, or 80 over IPv6.
   #mtu: auto
 
+# The encrypted tunnels between nodes.
 #wireguard:
-  # UDP port, open between all nodes, and so is the next one: each of the mesh's two devices has its own.
+  # UDP port of the first WireGuard device. The second device uses the next port. Both must be open between all nodes.
   #port: 51820
-  # Who encrypts: auto (the kernel where it can, else wireguard-go), kernel, userspace.
+  # WireGuard implementation: `auto` (the kernel's if available, otherwise wireguard-go), `kernel` or `userspace`.
   #implementation: auto
-  # How often the keys change, without loss: a time from 10m, or off (then only by hand: kith mesh rotate).
+  # Key rotation interval: at least `10m`, or `off` to rotate only with `kith mesh rotate`. Rotation drops no packets.
   #rotation: 168h
-  # A secret of each two nodes beside WireGuard's keys, against quantum computers to come: true, false.
+  # Negotiate a post-quantum preshared key (ML-KEM-768) for each pair of nodes.
   #presharedKeys: true
 
+# The membership protocol by which agents detect unresponsive nodes.
 #gossip:
-  # TCP and UDP port, open between all nodes.
+  # TCP and UDP port. It must be open between all nodes.
   #port: 7950
 
-# Nodes probe each other through the tunnel: does it carry packets, and how large?
+# Agents probe each other through the tunnel to check connectivity and discover the path MTU.
 #probe:
-  # UDP port on the nodes' own addresses inside the mesh. It need not be open between the nodes themselves.
+  # UDP port inside the tunnel. It does not need to be open on the node network.
   #port: 7947
 
-# Nodes tell each other through the tunnel what address a new pod has, before the API does.
+# Agents announce a new pod's IP to each other before it appears in the API.
 #announce:
-  # UDP port on the nodes' own addresses inside the mesh. It need not be open between the nodes themselves.
+  # UDP port inside the tunnel. It does not need to be open on the node network.
   #port: 7948
 
-# The kubelet asks whether the agent is ready and alive.
+# The endpoint for the kubelet's readiness and liveness probes.
 #health:
-  # TCP port on the loopback address. The DaemonSet's probes name it, too.
+  # TCP port on the loopback address. Without Helm, also change the port of the DaemonSet's probes.
   #port: 7949
 
-# Prometheus' metrics (docs/metrics.md), which the agent serves at health.port to processes of its own node.
+# Prometheus metrics (docs/metrics.md). Processes on the node can always read them at `health.port`.
 #metrics:
-  # Where others may read them, too: off, or an address and a port, such as 0.0.0.0:7951 for all addresses of each node. Whoever
-  # reaches it can read them, pods, too, unless a policy forbids it.
+  # Additional listen address: `off`, or an IP and port such as `0.0.0.0:7951`. There is no authentication, so pods can also
+  # read the metrics unless a policy denies it.
   #address: off
-  # Go's profiles of the agent, at health.port: true, false.
+  # Serve the agent's Go pprof profiles at `health.port`.
   #pprof: false
 
-# What policies may cost.
+# Policy enforcement.
 #policy:
-  # How many elements one policy may come to, 8192 to 1048576. A network counts 1, and 1 for each except; a port 1; a domain
-  # name and what selects pods or nodes 64, or 2048 where it selects without a label's value; the same selectors count once.
-  # A rule with which it would be more closes: one that accepts allows nothing, one that denies or passes on denies all. The
-  # agents' log, kith status and the policy's conditions say so.
+  # Maximum size of one policy in elements, 8192 to 1048576. Each CIDR, `except` entry and port counts as 1. A domain name or a
+  # pod or node selector counts as 64, or 2048 if it selects without a label value. Identical selectors count once. A rule that
+  # exceeds the limit fails closed: an allow rule allows nothing, and a Deny or Pass rule denies everything. The agent's log,
+  # `kith status` and the policy's conditions report this.
   #maxElements: 65536
-  # Name servers whose answers teach nodes what domain names stand for (domainNames), besides the cluster's own (Services in
-  # kube-system with the label k8s-app=kube-dns, and what is behind them), each node's, and 169.254.0.0/16. Pods with a
-  # dnsConfig of their own may need it: the names that they ask elsewhere stay closed, and the agents' log says so.
+  # Additional DNS servers whose responses are trusted for `domainNames` rules. Kith always trusts the cluster DNS (Services in
+  # kube-system labeled `k8s-app=kube-dns`, and their endpoints), the node's DNS servers and 169.254.0.0/16. Pods with a custom
+  # `dnsConfig` may need this: names resolved by other servers stay blocked, which the agent logs.
   #nameServers: []
-  # Packets of open connections between pods skip all rules of the node, which costs less, until Kith's rules change: true, false.
-  # Where the kernel has no flowtables, each packet is judged.
+  # Offload established pod-to-pod connections to an nftables flowtable, which bypasses all of the node's rules until Kith's
+  # rules change. Not recommended: it can drop TCP resets and expire idle connections early. It has no effect on kernels
+  # without flowtables.
   #offload: false
 
-# What pods take of the node's table of connections, which they share. Whatever is here, those who hold most are limited when
-# it is 80 % full.
+# Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
+# limited when the table is 80% full.
 #connections:
-  # How many connections one pod may open in a second, and as many at once: off (any number), or 10 to 1000000. What is beyond
-  # is dropped: programs try again, and wait for it.
+  # Maximum rate and burst of new connections per pod: `off`, or 10 to 1000000 per second. Excess packets are dropped, so
+  # clients wait and retry.
   #newPerSecond: off
 
-# What policies do, for kith flows.
+# Flow records for `kith flows`.
 #flows:
-  # What is recorded: all (connections that begin, and packets that are denied), denied.
+  # What to record: `all` (new connections and denied packets) or `denied`.
   #record: all
-  # How much memory an agent may use for its records, in MiB: 8 to 1024, or off (nothing is recorded). The newest stay.
+  # Memory for each agent's records in MiB: 8 to 1024, or `off` to disable recording. The oldest records are dropped first.
   #memoryMiB: 16
 
-# The ranges that the pod CIDRs of all nodes lie in: a Node that asks for another gets none. Without any, kubeadm's podSubnet
-# where kubeadm's configuration is there. What is somebody else's (nodes' addresses, Services, link-local) no Node ever gets.
+# CIDRs that contain the pod CIDRs of all nodes. A Node's pod CIDR outside them is rejected. If empty, kubeadm's `podSubnet` is
+# used when available. Pod CIDRs that overlap node, Service or link-local addresses are always rejected.
 #podCIDRs: []
 
-# The signing key by which a node was heard holds as long as its Node object lives: another needs an administrator's word
-# (kith mesh accept NODE). false where nodes lose stateDir (below) and keep their Node, as with images that are rewritten at
-# each upgrade: then who may write a Node's annotations speaks for that node.
+# Pin each node's signing key for the lifetime of its Node object. A new key then requires `kith mesh accept NODE`. Set this to
+# `false` if nodes lose `stateDir` but keep their Node, for example when upgrades reimage them. Anyone who can write a Node's
+# annotations can then act as that node.
 #holdSigningKeys: true
 
-# Pod traffic that leaves the cluster gets the node's address; false where the network routes pod addresses itself.
+# Masquerade (SNAT) pod traffic that leaves the cluster to the node's IP. Set this to `false` if your network routes pod IPs.
 #masquerade: true
-# Destinations outside the cluster that see the pods' own addresses. Nodes may lie in them: a pod that goes to another node is
-# masqueraded always, since nodes hear pods by the mesh alone.
+# External destinations that are not masqueraded and see pod IPs. These CIDRs may include nodes: traffic to another node's IP
+# is always masqueraded, because nodes accept pod source IPs only from the tunnel.
 #nonMasqueradeCIDRs: []
 
-# Where the container runtime looks for plugins and network configurations. These folders and the two below are
-# mounted from the node: the chart mounts what its values name; else change the DaemonSet's volumes and mounts, too.
+# The container runtime's CNI directories. Like `stateDir` and `runDir`, they are mounted from the host. Without Helm, also
+# change the DaemonSet's volumes and mounts.
 #cni:
+  # Directory of the CNI plugin binaries.
   #binDir: /opt/cni/bin
+  # Directory of the CNI network configuration.
   #confDir: /etc/cni/net.d
 
-# Keys and addresses, kept over restarts.
+# Host directory for keys and IP allocations. It must persist across reboots.
 #stateDir: /var/lib/kith
-# The agent's socket; may be lost at reboot.
+# Host directory for the agent's socket. It may be cleared at reboot.
 #runDir: /run/kith

@@ -1,7 +1,7 @@
-# An agent publishes its signing key and its claim as annotations of its own Node: the token's node claim must name the
-# Node. All trust in the mesh begins here: without this policy, a node that is taken over can give another node a signing
-# key of its own, and so claim that node's place. Of the rest of its Node an agent changes only what keeps pods away until
-# it enforces: it takes one taint away, and says that the network is there.
+{{- $namespace := include "kith.namespace" . -}}
+# An agent publishes its signing key and claim as annotations of the Node that its token names. This is the mesh's root of
+# trust: without this policy, a compromised node could replace another node's signing key and act as that node. An agent may
+# also remove its Node's startup taint and set NetworkUnavailable to False.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -18,7 +18,7 @@ spec:
         resources: [nodes, nodes/*]
   matchConditions:
     - name: is-kith
-      expression: request.userInfo.username == 'system:serviceaccount:{{ $.Release.Namespace }}:kith'
+      expression: request.userInfo.username == 'system:serviceaccount:{{ $namespace }}:kith'
   variables:
     - name: claim
       expression: >-
@@ -51,7 +51,7 @@ spec:
       expression: "'conditions' in variables.newStatus ? variables.newStatus.conditions : dyn([])"
   validations:
     - expression: request.operation == 'UPDATE' && (!has(request.subResource) || request.subResource in ['', 'status'])
-      message: Kith agents only patch Nodes that exist
+      message: a Kith agent may only patch Nodes that exist
       reason: Forbidden
     - expression: size(variables.claim) == 1 && variables.claim[0] == request.name
       message: a Kith agent may only patch the Node that it runs on
@@ -68,25 +68,25 @@ spec:
         && (!has(object.metadata.finalizers) || object.metadata.finalizers == oldObject.metadata.finalizers)
         && has(object.metadata.ownerReferences) == has(oldObject.metadata.ownerReferences)
         && (!has(object.metadata.ownerReferences) || object.metadata.ownerReferences == oldObject.metadata.ownerReferences)
-      message: a Kith agent may change nothing of a Node but annotations, one taint and one condition
+      message: a Kith agent may only change a Node's annotations, startup taint and NetworkUnavailable condition
       reason: Forbidden
     - expression: >-
         variables.newSpec.all(k, k == 'taints' || (k in variables.oldSpec && variables.oldSpec[k] == variables.newSpec[k]))
         && variables.oldSpec.all(k, k == 'taints' || k in variables.newSpec)
         && variables.newStatus.all(k, k == 'conditions' || (k in variables.oldStatus && variables.oldStatus[k] == variables.newStatus[k]))
         && variables.oldStatus.all(k, k == 'conditions' || k in variables.newStatus)
-      message: a Kith agent may change nothing of a Node but annotations, one taint and one condition
+      message: a Kith agent may only change a Node's annotations, startup taint and NetworkUnavailable condition
       reason: Forbidden
     - expression: >-
         variables.newTaints == variables.oldTaints
         || variables.newTaints == variables.oldTaints.filter(t, t.key != 'kith.network/agent-not-ready')
-      message: a Kith agent may only take away the taint kith.network/agent-not-ready
+      message: a Kith agent may only remove the taint kith.network/agent-not-ready
       reason: Forbidden
     - expression: >-
         variables.newConditions == variables.oldConditions
         || (variables.newConditions.filter(c, c.type != 'NetworkUnavailable') == variables.oldConditions.filter(c, c.type != 'NetworkUnavailable')
         && variables.newConditions.filter(c, c.type == 'NetworkUnavailable').map(c, c.status) == ['False'])
-      message: a Kith agent may only set the condition NetworkUnavailable, to False
+      message: a Kith agent may only set the condition NetworkUnavailable to False
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -99,9 +99,8 @@ spec:
   policyName: kith-node
   validationActions: [Deny]
 ---
-# Only a node's agent may write what the node says of itself, though others may change Nodes: kubelets,
-# node-feature-discovery, autoscalers and their like have tokens on many nodes. Who must, as to remove a key, asks as
-# a member of the group kith:break-glass:
+# Only a node's agent may write its Kith annotations, although kubelets, node-feature-discovery and autoscalers can also update
+# Nodes. An administrator who must change them, for example to remove a key, uses the group kith:break-glass:
 #   kubectl --as=$USER --as-group=system:masters --as-group=kith:break-glass annotate node ...
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -118,9 +117,9 @@ spec:
         operations: [CREATE, UPDATE]
         resources: [nodes, nodes/*]
   matchConditions:
-    # The policy kith-node judges the agents.
+    # The policy kith-node covers the agents.
     - name: is-not-kith
-      expression: request.userInfo.username != 'system:serviceaccount:{{ $.Release.Namespace }}:kith'
+      expression: request.userInfo.username != 'system:serviceaccount:{{ $namespace }}:kith'
     - name: breaks-no-glass
       expression: "!has(request.userInfo.groups) || !('kith:break-glass' in request.userInfo.groups)"
   variables:
@@ -133,7 +132,7 @@ spec:
         variables.newAnnotations.all(k, !k.startsWith('kith.network/')
         || (k in variables.oldAnnotations && variables.oldAnnotations[k] == variables.newAnnotations[k]))
         && variables.oldAnnotations.all(k, !k.startsWith('kith.network/') || k in variables.newAnnotations)
-      message: annotations kith.network/* of a Node are its own Kith agent's, or the group kith:break-glass's, to change
+      message: a Node's annotations kith.network/* may only be changed by its own Kith agent or the group kith:break-glass
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -146,8 +145,7 @@ spec:
   policyName: kith-annotations
   validationActions: [Deny]
 ---
-# Pod CIDRs are allocated by the controller manager. A kubelet may make its own Node, and nothing else keeps it from
-# asking for any CIDR.
+# The controller manager allocates pod CIDRs. Without this policy, a kubelet could register its Node with any CIDR.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -187,8 +185,7 @@ spec:
   policyName: kith-pod-cidrs
   validationActions: [Deny]
 ---
-# The first agent makes the gossip key. Without this it could make Secrets of any name and type, service account
-# tokens included.
+# The first agent creates the gossip key. Without this policy, it could create any Secret, including service account tokens.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -205,17 +202,17 @@ spec:
         resources: [secrets]
   matchConditions:
     - name: is-kith
-      expression: request.userInfo.username == 'system:serviceaccount:{{ $.Release.Namespace }}:kith'
+      expression: request.userInfo.username == 'system:serviceaccount:{{ $namespace }}:kith'
   validations:
     - expression: >-
-        request.operation == 'CREATE' && object.metadata.namespace == '{{ $.Release.Namespace }}'
+        request.operation == 'CREATE' && object.metadata.namespace == '{{ $namespace }}'
         && has(object.metadata.name) && object.metadata.name == 'kith-gossip'
         && (!has(object.type) || object.type == 'Opaque')
-      message: Kith agents only make the Secret kith-gossip
+      message: a Kith agent may only create the Secret kith-gossip
       reason: Forbidden
-    # What else is in the Secret says which signing keys an administrator accepts.
+    # The Secret's other entries are signing keys that an administrator has accepted.
     - expression: has(object.data) && object.data.all(k, k == 'key')
-      message: Kith agents only make the gossip key
+      message: a Kith agent may only create the gossip key
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

@@ -1,8 +1,9 @@
+{{- $namespace := include "kith.namespace" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: kith
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     {{- include "kith.labels" $ | nindent 4 }}
 data:

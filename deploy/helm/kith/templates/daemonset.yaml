@@ -1,12 +1,10 @@
-{{- $image := printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
-{{- with .Values.image.digest }}
-{{- $image = printf "%s@%s" $.Values.image.repository . }}
-{{- end }}
+{{- $namespace := include "kith.namespace" . -}}
+{{- $healthPort := (.Values.config.health).port | default 7949 }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: kith
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     {{- include "kith.labels" $ | nindent 4 }}
 spec:
@@ -22,51 +20,19 @@ spec:
       labels:
         app.kubernetes.io/name: kith
         app.kubernetes.io/instance: {{ .Release.Name }}
+        app.kubernetes.io/version: {{ include "kith.labelValue" .Chart.AppVersion }}
       annotations:
         kubectl.kubernetes.io/default-container: agent
-        # Agents read their configuration when they start: another one starts them again.
+        # Restarts the pods when the configuration changes.
         checksum/config: {{ include "kith.config" . | sha256sum }}
     spec:
-      serviceAccountName: kith
-      # Only the agent gets a token, see its mounts.
-      automountServiceAccountToken: false
-      hostNetwork: true
-      dnsPolicy: Default
-      enableServiceLinks: false
-      priorityClassName: system-node-critical
-      terminationGracePeriodSeconds: 5
-      nodeSelector:
-        kubernetes.io/os: linux
-      tolerations:
-        - operator: Exists
-      securityContext:
-        runAsUser: 0
-        runAsGroup: 0
-        # Where SELinux is enforced, a container may otherwise touch nothing of the node; elsewhere this means nothing.
-        seLinuxOptions:
-          type: spc_t
-        seccompProfile:
-          type: RuntimeDefault
+      {{- include "kith.podSettings" . | nindent 6 }}
       initContainers:
-        # Copies the plugins into the node's folder; each file is replaced as a whole.
-        - name: install-cni
-          image: {{ $image }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [/kith-agent, install-cni]
-          args: [--config=/etc/kith/kith.yaml]
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          resources:
-            requests: {cpu: 10m, memory: 16Mi}
-          volumeMounts:
-            - {name: config, mountPath: /etc/kith, readOnly: true}
-            - {name: cni-bin, mountPath: {{ include "kith.binDir" . | quote }} }
+        # Copies the CNI plugins to the host, replacing each file atomically.
+        {{- include "kith.installContainer" . | nindent 8 }}
       containers:
         - name: agent
-          image: {{ $image }}
+          image: {{ include "kith.image" . }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/kith-agent]
           args: [--config=/etc/kith/kith.yaml, --proc-sys=/host/proc/sys]
@@ -84,20 +50,20 @@ spec:
             capabilities:
               drop: [ALL]
               # NET_ADMIN: nftables, WireGuard, addresses and routes. SYS_ADMIN: entering a pod's network namespace.
-              # NET_RAW: handing a pod an answer of its name server, once what it says is known here.
-              add: [NET_ADMIN, NET_RAW, SYS_ADMIN]
+              # NET_RAW: delivering delayed DNS responses. DAC_OVERRIDE: writing to a CNI directory that root does not own.
+              add: [DAC_OVERRIDE, NET_ADMIN, NET_RAW, SYS_ADMIN]
           {{- with include "kith.metricsPort" . }}
           ports:
             - {name: metrics, containerPort: {{ . }}}
           {{- end }}
           # Ready means: this node enforces every policy it knows and can start pods.
           readinessProbe:
-            httpGet: {host: 127.0.0.1, port: {{ dig "health" "port" 7949 .Values.config }}, path: /readyz}
+            httpGet: {host: 127.0.0.1, port: {{ $healthPort }}, path: /readyz}
             periodSeconds: 5
             timeoutSeconds: 5
-          # Alive means: the agent answers, ready or not. What is in the kernel works on while the agent is away.
+          # Checks only that the agent responds. Kernel rules and routes keep working while it restarts.
           livenessProbe:
-            httpGet: {host: 127.0.0.1, port: {{ dig "health" "port" 7949 .Values.config }}, path: /livez}
+            httpGet: {host: 127.0.0.1, port: {{ $healthPort }}, path: /livez}
             initialDelaySeconds: 30
             periodSeconds: 20
             timeoutSeconds: 10
@@ -117,32 +83,7 @@ spec:
             # /proc/sys is read-only in a container; this is its part that belongs to a network namespace.
             - {name: sysctl, mountPath: /host/proc/sys/net}
         # A process of its own, so that a restart of the agent does not cut the tunnel.
-        - name: wireguard
-          image: {{ $image }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
-          command: [/kith-wireguard]
-          args: [--config=/etc/kith/kith.yaml]
-          env:
-            - name: KITH_MEMORY_LIMIT
-              valueFrom:
-                resourceFieldRef: {containerName: wireguard, resource: limits.memory}
-          securityContext:
-            {{- if .Values.userspaceWireGuard.privileged }}
-            privileged: true
-            {{- else }}
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-              add: [NET_ADMIN]
-            {{- end }}
-          resources:
-            {{- toYaml .Values.resources.wireguard | nindent 12 }}
-          volumeMounts:
-            - {name: config, mountPath: /etc/kith, readOnly: true}
-            - {name: wireguard, mountPath: /var/run/wireguard}
-            # The folder, which a node without TUN has not, either: there the pod starts, too.
-            - {name: tun, mountPath: /dev/net, readOnly: true}
+        {{- include "kith.wireguardContainer" . | nindent 8 }}
       volumes:
         - name: config
           configMap:

@@ -1,6 +1,5 @@
 {{- with .Values.mirrorPodNamespaces }}
-# A kubelet may make a pod for each of its static pods, in any namespace and with any labels. Here these are the namespaces
-# that have any.
+# A kubelet can create mirror pods in any namespace and with any labels. This policy restricts the namespaces.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
@@ -20,7 +19,7 @@ spec:
       expression: has(request.userInfo.groups) && 'system:nodes' in request.userInfo.groups
   validations:
     - expression: request.namespace in {{ toJson . }}
-      message: kubelets make pods in the namespaces of mirrorPodNamespaces alone
+      message: a kubelet may only create mirror pods in the namespaces listed in Kith's Helm value mirrorPodNamespaces
       reason: Forbidden
 ---
 apiVersion: admissionregistration.k8s.io/v1

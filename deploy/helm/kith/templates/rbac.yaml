@@ -1,8 +1,9 @@
+{{- $namespace := include "kith.namespace" . -}}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: kith
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ $namespace }}
   labels:
     {{- include "kith.labels" $ | nindent 4 }}
 automountServiceAccountToken: false
@@ -21,31 +22,31 @@ rules:
     resources: [networkpolicies]
     verbs: [list, watch]
   - apiGroups: [networking.k8s.io]
-    # The Services' ranges: no node's pods get an address there.
+    # No pod CIDR may overlap a Service CIDR.
     resources: [servicecidrs]
     verbs: [list]
   - apiGroups: [policy.networking.k8s.io]
     resources: [clusternetworkpolicies]
     verbs: [list, watch]
   - apiGroups: [policy.networking.k8s.io]
-    # Conditions: what is accepted, and on how many nodes it is enforced. The policies themselves stay out of reach.
+    # Agents report status conditions. They cannot change a policy's spec.
     resources: [clusternetworkpolicies/status]
     verbs: [patch]
   - apiGroups: [""]
     resources: [nodes]
     # The admission policy kith-node narrows patch to the agent's own Node, and there to annotations kith.network/* and to
-    # taking away the taint kith.network/agent-not-ready.
+    # removing the taint kith.network/agent-not-ready.
     verbs: [get, list, watch, patch]
   - apiGroups: [""]
     resources: [nodes/status]
     # The same policy narrows this to NetworkUnavailable=False.
     verbs: [patch]
   - apiGroups: [events.k8s.io]
-    # What a person must act on: an Event is in the namespace of what it is about. None is changed or read.
+    # An Event is created in the namespace of the affected object.
     resources: [events]
     verbs: [create]
   - apiGroups: [admissionregistration.k8s.io]
-    # Is what holds others to what is theirs still there, and as it was installed?
+    # Agents report admission policies that are missing or have been weakened.
     resources: [validatingadmissionpolicies, validatingadmissionpolicybindings]
     resourceNames: [kith-node, kith-annotations, kith-pod-cidrs, kith-secret]
     verbs: [get]
@@ -63,97 +64,55 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: kith
-    namespace: {{ $.Release.Namespace }}
+    namespace: {{ $namespace }}
+{{- /* One Role per namespace: the agents' namespace may be one of the other two. */}}
+{{- range uniq (list $namespace "kube-system" "default") }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: kith
-  namespace: {{ $.Release.Namespace }}
+  namespace: {{ . }}
   labels:
     {{- include "kith.labels" $ | nindent 4 }}
 rules:
+  {{- if eq . $namespace }}
   - apiGroups: [""]
     resources: [secrets]
     resourceNames: [kith-gossip]
     verbs: [get, list, watch]
   - apiGroups: [""]
     resources: [secrets]
-    # RBAC cannot narrow create by name: the admission policy kith-secret does.
+    # RBAC cannot restrict create by name. The admission policy kith-secret does.
     verbs: [create]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: kith
-  namespace: {{ $.Release.Namespace }}
-  labels:
-    {{- include "kith.labels" $ | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: kith
-subjects:
-  - kind: ServiceAccount
-    name: kith
-    namespace: {{ $.Release.Namespace }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: kith
-  namespace: kube-system
-  labels:
-    {{- include "kith.labels" $ | nindent 4 }}
-rules:
+  {{- end }}
+  {{- if eq . "kube-system" }}
   - apiGroups: [""]
-    # Where kubeadm made the cluster: the pods' and the Services' ranges.
+    # The pod and Service CIDRs of a kubeadm cluster.
     resources: [configmaps]
     resourceNames: [kubeadm-config]
     verbs: [get]
   - apiGroups: [""]
-    # Where the cluster's names are served: from there nodes learn what domain names in policies stand for.
+    # The cluster DNS servers, whose responses are trusted for domain names in policies.
     resources: [services]
     verbs: [list, watch]
   - apiGroups: [discovery.k8s.io]
     resources: [endpointslices]
     verbs: [list, watch]
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: RoleBinding
-metadata:
-  name: kith
-  namespace: kube-system
-  labels:
-    {{- include "kith.labels" $ | nindent 4 }}
-roleRef:
-  apiGroup: rbac.authorization.k8s.io
-  kind: Role
-  name: kith
-subjects:
-  - kind: ServiceAccount
-    name: kith
-    namespace: {{ $.Release.Namespace }}
----
-apiVersion: rbac.authorization.k8s.io/v1
-kind: Role
-metadata:
-  name: kith
-  namespace: default
-  labels:
-    {{- include "kith.labels" $ | nindent 4 }}
-rules:
+  {{- end }}
+  {{- if eq . "default" }}
   - apiGroups: [discovery.k8s.io]
-    # Where the API server is: no node's pods get an address that it has.
+    # The API server's addresses, which no pod CIDR may contain.
     resources: [endpointslices]
     resourceNames: [kubernetes]
     verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: kith
-  namespace: default
+  namespace: {{ . }}
   labels:
     {{- include "kith.labels" $ | nindent 4 }}
 roleRef:
@@ -163,4 +122,27 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: kith
-    namespace: {{ $.Release.Namespace }}
+    namespace: {{ $namespace }}
+{{- end }}
+---
+# Read-only access for users and CI jobs that evaluate policies with the CLI. It exposes the pod specs of all namespaces, so it
+# is neither bound nor aggregated by default.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: kith-policy-reader
+  labels:
+    {{- include "kith.labels" $ | nindent 4 }}
+rules:
+  - apiGroups: [""]
+    resources: [namespaces, nodes, pods, services]
+    verbs: [get, list]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [get, list]
+  - apiGroups: [networking.k8s.io]
+    resources: [networkpolicies, servicecidrs]
+    verbs: [get, list]
+  - apiGroups: [policy.networking.k8s.io]
+    resources: [clusternetworkpolicies]
+    verbs: [get, list]

@@ -1,0 +1,77 @@
+{{- /* Parts that several pods share. */ -}}
+
+{{- define "kith.podSettings" -}}
+serviceAccountName: kith
+# Only the agent gets a token, see its mounts.
+automountServiceAccountToken: false
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+hostNetwork: true
+dnsPolicy: Default
+enableServiceLinks: false
+priorityClassName: system-node-critical
+terminationGracePeriodSeconds: 5
+nodeSelector:
+  kubernetes.io/os: linux
+tolerations:
+  - operator: Exists
+securityContext:
+  runAsUser: 0
+  runAsGroup: 0
+  # Allows access to host paths where SELinux is enforcing.
+  seLinuxOptions:
+    type: spc_t
+  seccompProfile:
+    type: RuntimeDefault
+{{- end }}
+
+{{- define "kith.installContainer" -}}
+- name: install-cni
+  image: {{ include "kith.image" . }}
+  imagePullPolicy: {{ .Values.image.pullPolicy }}
+  command: [/kith-agent, install-cni]
+  args: [--config=/etc/kith/kith.yaml]
+  securityContext:
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities:
+      drop: [ALL]
+      # Root may not own the directory, for example with Kubespray.
+      add: [DAC_OVERRIDE]
+  resources:
+    requests: {cpu: 10m, memory: 16Mi}
+  volumeMounts:
+    - {name: config, mountPath: /etc/kith, readOnly: true}
+    - {name: cni-bin, mountPath: {{ include "kith.binDir" . | quote }} }
+{{- end }}
+
+{{- define "kith.wireguardContainer" -}}
+- name: wireguard
+  image: {{ include "kith.image" . }}
+  imagePullPolicy: {{ .Values.image.pullPolicy }}
+  command: [/kith-wireguard]
+  args: [--config=/etc/kith/kith.yaml]
+  env:
+    - name: KITH_MEMORY_LIMIT
+      valueFrom:
+        resourceFieldRef: {containerName: wireguard, resource: limits.memory}
+  securityContext:
+    {{- if (.Values.userspaceWireGuard).privileged }}
+    privileged: true
+    {{- else }}
+    allowPrivilegeEscalation: false
+    readOnlyRootFilesystem: true
+    capabilities:
+      drop: [ALL]
+      add: [NET_ADMIN]
+    {{- end }}
+  resources:
+    {{- toYaml .Values.resources.wireguard | nindent 4 }}
+  volumeMounts:
+    - {name: config, mountPath: /etc/kith, readOnly: true}
+    - {name: wireguard, mountPath: /var/run/wireguard}
+    # Mounts the directory, not the device, so that the pod also starts on nodes without TUN.
+    - {name: tun, mountPath: /dev/net, readOnly: true}
+{{- end }}

@@ -1,0 +1,128 @@
+package deploytest
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"helm.sh/helm/v3/pkg/chart"
+	"helm.sh/helm/v3/pkg/chartutil"
+	"helm.sh/helm/v3/pkg/engine"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/util/validation"
+)
+
+// parseValues parses YAML 1.1, as helm -f does.
+func parseValues(t *testing.T, text string) map[string]any {
+	t.Helper()
+	values, err := chartutil.ReadValues([]byte(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return values
+}
+
+func rendered(t *testing.T, c *chart.Chart, values chartutil.Values) string {
+	t.Helper()
+	files, err := engine.Render(c, values)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return join(files, templates[:]...)
+}
+
+// TestReusedValues: with --reuse-values, an earlier release's values.yaml replaces the chart's.
+func TestReusedValues(t *testing.T) {
+	for _, commit := range []string{"81b3b15", "75ce8d8"} {
+		c, defaults := render(t, homeNamespace, nil)
+		want := slices.Sorted(maps.Keys(objects(t, rendered(t, c, defaults))))
+		c.Values = parseValues(t, read(t, "testdata/values-"+commit+".yaml"))
+		config := read(t, "../../config/testdata/"+commit+".yaml")
+		quoted := regexp.MustCompile(`(?m): ([^\[\n]+)$`).ReplaceAllString(config, `: "$1"`)
+		for _, text := range []string{"", config, quoted} {
+			values := map[string]any{"config": parseValues(t, text), "maxUnavailable": "1", "monitoring": map[string]any{"rules": false}}
+			all, err := chartutil.ToRenderValues(c, values, chartutil.ReleaseOptions{Name: "kith", Namespace: homeNamespace, IsUpgrade: true}, nil)
+			if err != nil {
+				t.Fatalf("%s: %v", commit, err)
+			}
+			if diff := cmp.Diff(want, slices.Sorted(maps.Keys(objects(t, rendered(t, c, all))))); diff != "" {
+				t.Errorf("%s (-defaults +reused):\n%s", commit, diff)
+			}
+		}
+	}
+}
+
+// TestUnquotedOff: Helm parses off as false, which the agent would reject.
+func TestUnquotedOff(t *testing.T) {
+	text := helm(t, parseValues(t, `config: {masquerade: off, wireguard: {rotation: off}, metrics: {address: off},
+  connections: {newPerSecond: off}, flows: {memoryMiB: off}}`))
+	for _, want := range []string{`masquerade: false`, `rotation: "off"`, `address: "off"`, `newPerSecond: "off"`, `memoryMiB: "off"`} {
+		if !strings.Contains(text, " "+want+"\n") {
+			t.Errorf("the configuration lacks %s", want)
+		}
+	}
+}
+
+func TestImagePullSecrets(t *testing.T) {
+	text := helm(t, parseValues(t, "imagePullSecrets: [{name: login}]"))
+	if got, want := strings.Count(text, "\n      imagePullSecrets:\n        - name: login\n"), strings.Count(text, "kind: DaemonSet"); got != want {
+		t.Errorf("%d of %d DaemonSets have the Secret", got, want)
+	}
+}
+
+// TestVersionWithRevision: Flux appends the source revision to the chart's version.
+func TestVersionWithRevision(t *testing.T) {
+	c, all := render(t, homeNamespace, nil)
+	c.Metadata.Version += "+" + strings.Repeat("a.", 40) + "1"
+	files, err := engine.Render(c, all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := unstructured.Unstructured{Object: parseValues(t, files["kith/templates/configmap.yaml"])}
+	label := o.GetLabels()["helm.sh/chart"]
+	if problems := validation.IsValidLabelValue(label); len(problems) > 0 || !strings.Contains(label, "_a.") {
+		t.Errorf("label %q: %v", label, problems)
+	}
+}
+
+func TestNamespaceOverride(t *testing.T) {
+	files := release(t, "default", map[string]any{"namespaceOverride": homeNamespace, "createNamespace": true})
+	if diff := cmp.Diff(helm(t, nil), join(files, templates[:]...)); diff != "" {
+		t.Errorf("(-release in kith-system +override):\n%s", diff)
+	}
+}
+
+// TestUninstallIsTheChart: uninstall.yaml names every object that helm uninstall deletes, starting with the DaemonSets.
+func TestUninstallIsTheChart(t *testing.T) {
+	const header = "# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found\n" +
+		"# Keeps the ClusterNetworkPolicy CRD, all policies, the namespace and the gossip key. See docs/install/upgrade.md.\n" +
+		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
+	var documents []string
+	for _, text := range slices.Backward(strings.Split(helm(t, nil), "\n---\n")) {
+		o := unstructured.Unstructured{Object: parseValues(t, text)}
+		if o.GetAnnotations()["helm.sh/resource-policy"] == "keep" {
+			continue
+		}
+		document := fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata:\n  name: %s\n", o.GetAPIVersion(), o.GetKind(), o.GetName())
+		if o.GetNamespace() != "" {
+			document += "  namespace: " + o.GetNamespace() + "\n"
+		}
+		documents = append(documents, document)
+	}
+	generated(t, "../uninstall.yaml", header+strings.Join(documents, "---\n"))
+}
+
+// TestPreUpgradeIsTheChart: pre-upgrade.yaml installs the plugin as the chart does.
+func TestPreUpgradeIsTheChart(t *testing.T) {
+	c, all := render(t, homeNamespace, nil)
+	c.Templates = append(c.Templates, &chart.File{Name: "templates/manual.yaml", Data: []byte(read(t, "testdata/pre-upgrade.tpl"))})
+	files, err := engine.Render(c, all)
+	if err != nil {
+		t.Fatal(err)
+	}
+	generated(t, "../pre-upgrade.yaml", join(files, "manual.yaml"))
+}

@@ -1,0 +1,93 @@
+package deploytest
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"go.yaml.in/yaml/v3"
+)
+
+const configurationIntro = `# Agent configuration
+
+<!-- Generated from deploy/helm/kith/files/kith.yaml by "make generate". Do not edit. -->
+
+Agents read ~kith.yaml~ from the ConfigMap ~kith~ at startup. With Helm, set these keys under the [value](helm.md) ~config~;
+an upgrade then restarts the agents. With the manifest, edit the ConfigMap and restart them:
+
+~~~sh
+kubectl -n kith-system edit configmap kith
+kubectl -n kith-system rollout restart daemonset/kith
+~~~
+
+Applying a manifest again overwrites such edits. To keep them, use a [kustomize overlay](../../examples/install).
+
+The file is one YAML document of at most 64 KiB, without anchors or aliases. A dot in the tables below stands for nesting.
+An unknown key or invalid value stops the agent with an error that names the line:
+
+~~~text
+kith.yaml:12: gossip.port: "http" is not valid: use a port from 1 to 65535
+~~~
+`
+
+const helmIntro = `# Helm values
+
+<!-- Generated from deploy/helm/kith/values.yaml by "make generate". Do not edit. -->
+
+The chart supports Helm 3 and Helm 4, installs into any namespace, and rejects unknown values.
+[Agent configuration](configuration.md) lists the keys under ~config~.
+
+~~~sh
+helm install kith deploy/helm/kith -n kith-system --create-namespace -f values.yaml
+~~~
+`
+
+// TestReferenceIsTheChart: the reference pages are current, and every key has a description.
+func TestReferenceIsTheChart(t *testing.T) {
+	config := regexp.MustCompile(`(?m)^( *)#([a-zA-Z])`).ReplaceAllString(read(t, "../helm/kith/files/kith.yaml"), "$1$2")
+	generated(t, "../../docs/reference/configuration.md", referencePage(t, configurationIntro, config))
+	generated(t, "../../docs/reference/helm.md", referencePage(t, helmIntro, read(t, "../helm/kith/values.yaml")))
+}
+
+// referencePage renders commented YAML as one table per section. In the introduction, ~ stands for a backtick.
+func referencePage(t *testing.T, intro, source string) string {
+	t.Helper()
+	const table = "| Key | Default | Description |\n| --- | --- | --- |\n"
+	var document yaml.Node
+	if err := yaml.Unmarshal([]byte(source), &document); err != nil {
+		t.Fatal(err)
+	}
+	var general, sections strings.Builder
+	for pairs := document.Content[0].Content; len(pairs) > 0; pairs = pairs[2:] {
+		key, value := pairs[0], pairs[1]
+		if value.Kind != yaml.MappingNode || len(value.Content) == 0 {
+			general.WriteString(referenceRow(t, "", key, value))
+			continue
+		}
+		fmt.Fprintf(&sections, "\n## %s\n\n%s", strings.TrimSpace(key.Value+"\n\n"+description(key)), table)
+		for nested := value.Content; len(nested) > 0; nested = nested[2:] {
+			sections.WriteString(referenceRow(t, key.Value+".", nested[0], nested[1]))
+		}
+	}
+	return strings.ReplaceAll(intro, "~", "`") + "\n## Top-level keys\n\n" + table + general.String() + sections.String()
+}
+
+func referenceRow(t *testing.T, prefix string, key, value *yaml.Node) string {
+	t.Helper()
+	if description(key) == "" {
+		t.Errorf("%s%s has no comment", prefix, key.Value)
+	}
+	value.Style |= yaml.FlowStyle
+	text, err := yaml.Marshal(value)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return fmt.Sprintf("| `%s%s` | `%s` | %s |\n", prefix, key.Value, strings.TrimSpace(string(text)), strings.ReplaceAll(description(key), "|", `\|`))
+}
+
+// description returns a key's comment as one line of Markdown.
+func description(key *yaml.Node) string {
+	text := strings.ReplaceAll(strings.TrimPrefix(key.HeadComment, "# "), "\n# ", " ")
+	return regexp.MustCompile(`docs/(\S+\.md)`).ReplaceAllString(text, "[$1](../$1)")
+}

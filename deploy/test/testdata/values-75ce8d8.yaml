@@ -1,0 +1,25 @@
+createNamespace: false
+image:
+  repository: docker.io/kithnet/kith
+  tag: ""
+  digest: ""
+  pullPolicy: IfNotPresent
+config: {}
+mirrorPodNamespaces: []
+clusterNetworkPolicies:
+  install: true
+monitoring:
+  podMonitor: false
+  rules: false
+  dashboard: false
+  labels: {}
+maxUnavailable: 10%
+userspaceWireGuard:
+  privileged: false
+resources:
+  agent:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 2Gi}
+  wireguard:
+    requests: {cpu: 50m, memory: 32Mi}
+    limits: {memory: 512Mi}

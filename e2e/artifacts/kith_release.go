@@ -1,0 +1,69 @@
+package artifacts
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+
+	"github.com/kithnet/kith/e2e/image"
+)
+
+// Release is an earlier release of Kith.
+type Release struct {
+	Commit string
+	// Version is the image tag in its manifest and chart.
+	Version string
+	// Modules is the commit whose go.mod and go.sum it is built with.
+	Modules string
+}
+
+// Releases returns the releases from which upgrades are supported, oldest first.
+func Releases() []Release {
+	return []Release{
+		// Of the modules that it uses, only golang.org/x/oauth2 has another version in its own go.mod. That difference
+		// would compile all of client-go again.
+		{Commit: "81b3b15", Version: "v0.1.0", Modules: "75ce8d8"},
+		{Commit: "75ce8d8", Version: "v0.1.0", Modules: "75ce8d8"},
+	}
+}
+
+// Export writes paths of a commit, or all of its files, to a directory.
+func (b *Builder) Export(ctx context.Context, commit, dir string, paths ...string) error {
+	archive := filepath.Join(dir, "export.tar")
+	defer os.Remove(archive)
+	if _, err := run(ctx, filepath.Dir(b.Module), nil, append([]string{"git", "archive", "-o", archive, commit}, paths...)...); err != nil {
+		return fmt.Errorf("export commit %s, which needs the full Git history (git fetch --unshallow): %w", commit, err)
+	}
+	_, err := run(ctx, dir, nil, "tar", "-xf", archive)
+	return err
+}
+
+// ReleaseImage returns the path of a release's image archive, building it from the Git history if it is not cached.
+func (b *Builder) ReleaseImage(ctx context.Context, r Release) (string, error) {
+	unlock, err := b.lock()
+	if err != nil {
+		return "", err
+	}
+	defer unlock()
+	return b.cached("kith-"+r.Commit+".tar", hash(r.Commit, r.Version, r.Modules), func(out string) error {
+		root, err := os.MkdirTemp("", "kith-release-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(root)
+		if err := b.Export(ctx, r.Commit, root); err != nil {
+			return err
+		}
+		if err := b.Export(ctx, r.Modules, root, "go.mod", "go.sum"); err != nil {
+			return err
+		}
+		img, err := kithImage(ctx, root, r.Version, runtime.GOARCH)
+		if err != nil {
+			return err
+		}
+		img.Names = []string{KithRepository + ":" + r.Version}
+		return image.Write(out, img)
+	})
+}
