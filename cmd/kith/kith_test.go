@@ -125,7 +125,6 @@ func TestUsage(t *testing.T) {
 		{"status now", `kith status: takes no arguments, got ["now"]`, 2},
 		{"status -o xml", "must be table, json or yaml", 2},
 		{"status --request-timeout soon", "--request-timeout soon: write a time like 10s", 2},
-		{"status -local", "there is no flag -local: write --local", 2},
 		{"status --nothing", "unknown flag: --nothing: kith status --help lists the flags", 2},
 		{"status --kubeconfig /nowhere", "choose a cluster with --kubeconfig", 2},
 		{"mesh accept", "kith mesh accept: name one node, got []", 2},

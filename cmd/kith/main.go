@@ -58,7 +58,7 @@ func programName(arg0 string) string {
 // run runs a command and returns its exit code.
 func (c console) run(ctx context.Context, args []string) int {
 	root := c.root()
-	root.SetArgs(append([]string{}, args...)) // nil would stand for the process's own
+	root.SetArgs(legacyArgs(root, args))
 	cmd, err := root.ExecuteContextC(ctx)
 	return c.end(cmd, err)
 }

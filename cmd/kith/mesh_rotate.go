@@ -33,11 +33,16 @@ func (c console) meshRotateCommand(f *clusterFlags) *cobra.Command {
 			case output.Structured():
 				return output.Write(c.out, wanted)
 			}
-			_, err = fmt.Fprintf(c.out, "The mesh goes to generation %d of its keys; %s status shows how far each node is.\n", wanted.Generation, c.name)
+			text := "Rotating WireGuard keys to generation %d"
+			if node.local {
+				text = keys.RotationReply
+			}
+			_, err = fmt.Fprintf(c.out, text+". Run '%s status' to follow the progress.\n", wanted.Generation, c.name)
 			return err
 		},
 	}
 	node.add(cmd)
+	f.addLegacyTimeout(cmd)
 	output.add(cmd, "text", "json", "yaml")
 	return cmd
 }

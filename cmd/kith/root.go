@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // root is the program with all its commands.
@@ -39,6 +40,7 @@ func (c console) root() *cobra.Command {
 	root.SetUsageFunc(usage)
 	root.SetFlagErrorFunc(flagError)
 	f.add(root)
+	addLegacyVersion(root)
 	return root
 }
 
@@ -117,14 +119,10 @@ func usage(cmd *cobra.Command) error {
 	return err
 }
 
-// flagError names the fix of a flag that does not exist.
+// flagError points to the help if a flag does not exist.
 func flagError(cmd *cobra.Command, err error) error {
-	var flag interface{ GetSpecifiedShortnames() string }
-	switch {
-	case !errors.As(err, &flag):
-		return err
-	case cmd.Flags().Lookup(flag.GetSpecifiedShortnames()) != nil:
-		return fmt.Errorf("there is no flag -%[1]s: write --%[1]s", flag.GetSpecifiedShortnames())
+	if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown {
+		return fmt.Errorf("%w: %s --help lists the flags", err, cmd.CommandPath())
 	}
-	return fmt.Errorf("%w: %s --help lists the flags", err, cmd.CommandPath())
+	return err
 }

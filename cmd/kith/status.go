@@ -48,6 +48,7 @@ func (c console) statusCommand(cluster *clusterFlags) *cobra.Command {
 	}
 	cmd.Flags().BoolVar(&f.matrix, "matrix", false, "Show how each node reaches each other one: gossip, handshake, round trip, loss, path MTU")
 	f.node.add(cmd)
+	cluster.addLegacyTimeout(cmd)
 	f.output.add(cmd, "table", "json", "yaml")
 	return cmd
 }

@@ -51,6 +51,9 @@ func agentVersions(ctx context.Context, f *clusterFlags, node nodeFlags) ([]stat
 		return []status.AgentVersion{{Node: report.Node, Version: report.Version}}, nil
 	}
 	k, err := f.connect()
+	if err != nil && !f.named() {
+		return nil, nil // without a kubeconfig there is only the client version
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -41,7 +41,7 @@ func TestRotateAsksTheAgent(t *testing.T) {
 	if err := json.Unmarshal([]byte(stdout), &got); err != nil || code != exitReady || got.Generation != 7 {
 		t.Errorf("code %d, %v\n%s%s", code, err, stdout, stderr)
 	}
-	if _, stdout, _ := run(t, "mesh", "rotate", "--socket", socket); !strings.Contains(stdout, "goes to generation 7 of its keys; kith status") {
+	if _, stdout, _ := run(t, "mesh", "rotate", "--socket", socket); !strings.Contains(stdout, "to generation 7. Run 'kith status'") {
 		t.Error(stdout)
 	}
 }

@@ -59,6 +59,10 @@ func acceptance(node *corev1.Node, n cluster.NodeStatus) (key string, patch []by
 	return key, patch, err
 }
 
+// RotationReply begins the output of `kith mesh rotate --local` and must not change. The first release has no JSON form of
+// that command, so this is the only reply that the clients and agents of all releases share.
+const RotationReply = "The mesh goes to generation %d"
+
 // RotateMesh asks the first agent that answers.
 func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, error) {
 	var wanted agentapi.Rotation
@@ -72,8 +76,8 @@ func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, erro
 			continue
 		}
 		var out []byte
-		if out, err = k.Exec(ctx, a.Pod.Name, []string{"/kith", "mesh", "rotate", "--local", "-o", "json"}); err == nil {
-			err = json.Unmarshal(out, &wanted)
+		if out, err = k.Exec(ctx, a.Pod.Name, []string{"/kith", "mesh", "rotate", "--local"}); err == nil {
+			_, err = fmt.Sscanf(string(out), RotationReply, &wanted.Generation)
 		}
 		if err == nil {
 			return wanted, nil
