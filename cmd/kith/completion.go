@@ -26,9 +26,10 @@ func (c console) completionCommand() *cobra.Command {
 
 		DisableFlagsInUseLine: true,
 
-		Short: "Print what completes commands, flags and names in a shell",
-		Long: "Print the script by which a shell completes commands, flags, and the names of a cluster's nodes, namespaces and pods.\n" +
-			"That for kubectl is a program in the PATH, kubectl_complete-kith; with it, kubectl's own completion knows `kubectl kith`.",
+		Short: "Generate a shell completion script",
+		Long: `Generate a script that completes commands, flags, and the names of nodes, namespaces and pods.
+
+To complete "kubectl kith", install the kubectl script in your PATH as kubectl_complete-kith.`,
 		Example: "  source <(kith completion bash)\n" +
 			"  kith completion zsh > \"${fpath[1]}/_kith\"\n" +
 			"  kith completion fish > ~/.config/fish/completions/kith.fish\n" +
@@ -36,7 +37,7 @@ func (c console) completionCommand() *cobra.Command {
 		ValidArgs: []string{"bash", "zsh", "fish", "powershell", "kubectl"},
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 || scripts[args[0]] == nil {
-				return fmt.Errorf("name bash, zsh, fish, powershell or kubectl, got %q", args)
+				return fmt.Errorf("expected bash, zsh, fish, powershell or kubectl, got %q", args)
 			}
 			return nil
 		},

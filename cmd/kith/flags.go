@@ -29,7 +29,7 @@ func (f *clusterFlags) add(cmd *cobra.Command) {
 	flags, usual := cmd.PersistentFlags(), clientcmd.RecommendedConfigOverrideFlags("")
 	flags.StringVar(&f.rules.ExplicitPath, clientcmd.RecommendedConfigPathFlag, "", "The kubeconfig `file` to use, instead of $KUBECONFIG or ~/.kube/config")
 	usual.Timeout.Default = "10s"
-	usual.Timeout.Description = "How long a request to the API server, or to a node's agent, may take; 0 is without a limit"
+	usual.Timeout.Description = "Timeout for each request to the API server or an agent (0 for no limit)"
 	clientcmd.BindOverrideFlags(&f.overrides, flags, clientcmd.ConfigOverrideFlags{
 		AuthOverrideFlags: clientcmd.AuthOverrideFlags{
 			Token: usual.AuthOverrideFlags.Token, Impersonate: usual.AuthOverrideFlags.Impersonate, ImpersonateGroups: usual.AuthOverrideFlags.ImpersonateGroups,
@@ -45,7 +45,7 @@ func (f *clusterFlags) add(cmd *cobra.Command) {
 // addNamespace adds -n to a command and to all below it.
 func (f *clusterFlags) addNamespace(cmd *cobra.Command) {
 	namespace := clientcmd.RecommendedContextOverrideFlags("").Namespace
-	namespace.Description = "The namespace of pods that are named without one, and of a cluster's matrix; with -f, that of objects that name none"
+	namespace.Description = "Default namespace for pod names, for the matrix of a cluster, and for objects in manifests"
 	clientcmd.BindContextFlags(&f.overrides.Context, cmd.PersistentFlags(), clientcmd.ContextOverrideFlags{Namespace: namespace})
 	completeFlag(cmd, namespace.LongName, f.completeNamespaces)
 }
@@ -58,7 +58,7 @@ func (f *clusterFlags) config() clientcmd.ClientConfig {
 func (f *clusterFlags) timeout() (time.Duration, error) {
 	timeout, err := clientcmd.ParseTimeout(f.overrides.Timeout)
 	if err != nil || timeout < 0 {
-		return 0, fmt.Errorf("--%s %s: write a time like 10s, or 0 for none", clientcmd.FlagTimeout, f.overrides.Timeout)
+		return 0, fmt.Errorf("--%s %s: must be a duration such as 10s, or 0 for no limit", clientcmd.FlagTimeout, f.overrides.Timeout)
 	}
 	return timeout, nil
 }
@@ -79,8 +79,8 @@ type nodeFlags struct {
 }
 
 func (f *nodeFlags) add(cmd *cobra.Command) {
-	cmd.Flags().BoolVar(&f.local, "local", false, "Ask only the agent of this node, by its socket")
-	cmd.Flags().StringVar(&f.socket, "socket", "/run/kith/agent.sock", "The agent's socket, a `file`")
+	cmd.Flags().BoolVar(&f.local, "local", false, "Query only the agent on this node, through its socket")
+	cmd.Flags().StringVar(&f.socket, "socket", "/run/kith/agent.sock", "The `path` of the agent's socket")
 }
 
 // alone reports whether there is only this node to ask: inside the agent's container, and on a node without a kubeconfig.
@@ -100,7 +100,7 @@ type formatFlag struct {
 
 func (f *formatFlag) add(cmd *cobra.Command, known ...string) {
 	f.Format, f.known = output.Format(known[0]), known
-	cmd.Flags().VarP(f, "output", "o", "The output's `format`: "+f.choices())
+	cmd.Flags().VarP(f, "output", "o", "Output `format`: "+f.choices())
 	completeFlag(cmd, "output", cobra.FixedCompletions(known, cobra.ShellCompDirectiveNoFileComp))
 }
 
@@ -162,4 +162,9 @@ func (f *clusterFlags) configError(err error) error {
 			strings.Join(f.rules.Precedence, ", "))
 	}
 	return noCluster(err)
+}
+
+// addAlias gives a flag a second name.
+func addAlias(cmd *cobra.Command, alias, name string) {
+	cmd.Flags().Var(cmd.Flags().Lookup(name).Value, alias, "Alias of --"+name)
 }

@@ -34,14 +34,16 @@ func (c console) flowsCommand(cluster *clusterFlags) *cobra.Command {
 	f := flowsFlags{cluster: cluster}
 	cmd := &cobra.Command{
 		Use:   "flows",
-		Short: "Show who connects to whom, what is denied, and by which policy",
-		Long: "Show who connects to whom, what is denied, and by which policy: the newest records of all nodes, in the order of their times.\n" +
-			fmt.Sprintf("The exit code is %d if a node does not answer.\n\n", exitNotReady) +
-			"SELECTOR is a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network. A * stands for any text in names.",
+		Short: "Show allowed and denied connections",
+		Long: `Show the most recent flow records of all nodes in chronological order, with the policy that allowed or denied
+each connection. The exit code is 1 if an agent does not respond.
+
+A selector is a namespace, NS/NAME, LABELS, NS/LABELS, an IP address or a CIDR. Names may contain the wildcard
+*.`,
 		Example: c.examples(
-			"flows --denied -n shop              # what was denied to and from the pods of a namespace",
-			"flows --follow --to data/app=db     # as it happens",
-			"flows --audit --since 1h            # what policies in audit mode would have done otherwise",
+			"flows --denied -n shop              # denied flows to and from a namespace",
+			"flows --follow --to data/app=db     # stream new flows",
+			"flows --audit --since 1h            # verdicts that policies in audit mode would change",
 			"flows --since 10m --policy shop/default-deny --output json",
 		),
 		Args: noArguments,
@@ -54,8 +56,8 @@ func (c console) flowsCommand(cluster *clusterFlags) *cobra.Command {
 		},
 	}
 	flags, q := cmd.Flags(), &f.query
-	flags.BoolVar(&q.Follow, "follow", false, "Go on with new records, until Ctrl-C")
-	flags.IntVar(&q.Last, "last", usualLast, "Only the newest `number` of records; 0 is all, as with --since or -o json alone. --follow alone shows none of before")
+	flags.BoolVar(&q.Follow, "follow", false, "Stream new records until interrupted; shows no earlier records without --last or --since")
+	flags.IntVar(&q.Last, "last", usualLast, "Maximum `number` of recent records to show (0 for no limit, the default with --since or -o json)")
 	flags.StringVar(&f.asked, "asked", "", "")
 	_ = flags.MarkHidden("asked") // an error is that there is no such flag
 	f.addFilter(cmd)
@@ -67,20 +69,20 @@ func (c console) flowsCommand(cluster *clusterFlags) *cobra.Command {
 // addFilter adds the flags that choose records.
 func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	flags, q := cmd.Flags(), &f.query
-	flags.DurationVar(&f.since, "since", 0, "Only records of this `time` until now, such as 10m")
-	flags.StringVar((*string)(&q.Verdict), "verdict", "", "Only this `verdict`: allowed or denied")
-	flags.BoolVar(&f.denied, "denied", false, "Only what was denied: the same as --verdict denied")
-	flags.BoolVar(&q.Audit, "audit", false, "Only what would be decided otherwise if the policies in audit mode were enforced")
-	flags.StringVarP(&q.Namespace, "namespace", "n", "", "Only from or to pods of this `namespace`")
-	flags.StringVar(&q.Pod, "pod", "", "Only from or to this `pod`: NAME or NS/NAME")
-	flags.StringVar(&q.Workload, "workload", "", "Only from or to pods of this `workload`: NAME or KIND/NAME, such as Deployment/web")
-	flags.StringArrayVar(&q.From, "from", nil, "Only from what this `selector` selects; may be given again")
-	flags.StringArrayVar(&q.To, "to", nil, "Only to what this `selector` selects; may be given again")
-	flags.Var((*portNumber)(&q.Port), "port", "Only to this `port`, of a pod or of a Service")
-	flags.StringVar(&q.Protocol, "protocol", "", "Only this `protocol`: TCP, UDP, SCTP, ICMP, ICMPv6 or a number")
-	flags.StringVar(&q.Policy, "policy", "", "Only by this `policy`: NAME or NS/NAME")
-	flags.BoolVar(&q.Not, "not", false, "Leave out what these match together: --namespace, --pod, --workload, --from, --to, --port, --protocol, --policy")
-	flags.StringSliceVar(&f.nodes, "node", nil, "Ask only this `node`; may be given again")
+	flags.DurationVar(&f.since, "since", 0, "Show only records newer than this `duration`, such as 10m")
+	flags.StringVar((*string)(&q.Verdict), "verdict", "", "Filter by `verdict`: allowed or denied")
+	flags.BoolVar(&f.denied, "denied", false, "Show only denied flows (same as --verdict denied)")
+	flags.BoolVar(&q.Audit, "audit", false, "Show only flows whose verdict would change if the policies in audit mode were enforced")
+	flags.StringVarP(&q.Namespace, "namespace", "n", "", "Filter by source or destination `namespace`")
+	flags.StringVar(&q.Pod, "pod", "", "Filter by source or destination `pod`: NAME or NS/NAME")
+	flags.StringVar(&q.Workload, "workload", "", "Filter by source or destination `workload`: NAME or KIND/NAME, such as Deployment/web")
+	flags.StringArrayVar(&q.From, "from", nil, "Filter by source `selector` (repeatable)")
+	flags.StringArrayVar(&q.To, "to", nil, "Filter by destination `selector` (repeatable)")
+	flags.Var((*portNumber)(&q.Port), "port", "Filter by the destination `port` of the pod or Service")
+	flags.StringVar(&q.Protocol, "protocol", "", "Filter by `protocol`: TCP, UDP, SCTP, ICMP, ICMPv6 or a number")
+	flags.StringVar(&q.Policy, "policy", "", "Filter by `policy`: NAME or NS/NAME")
+	flags.BoolVar(&q.Not, "not", false, "Invert the combined filter of --namespace, --pod, --workload, --from, --to, --port, --protocol and --policy")
+	flags.StringSliceVar(&f.nodes, "node", nil, "Query only this `node` (repeatable)")
 	f.node.add(cmd)
 	completeFlag(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "namespace", f.cluster.completeNamespaces)
@@ -102,7 +104,7 @@ func (p *portNumber) Type() string { return "port" }
 func (p *portNumber) Set(text string) error {
 	n, err := strconv.ParseUint(text, 10, 16)
 	if err != nil || n == 0 {
-		return errors.New("write a number from 1 to 65535; --protocol has the protocol")
+		return errors.New("must be a number from 1 to 65535; use --protocol for the protocol")
 	}
 	*p = portNumber(n)
 	return nil
@@ -129,10 +131,10 @@ func (f *flowsFlags) complete() {
 // check refuses what nothing can match.
 func (f *flowsFlags) check() error {
 	if v := f.query.Verdict; v != "" && v != flow.Allowed && v != flow.Denied {
-		return fmt.Errorf("--verdict %s: write %s or %s", v, flow.Allowed, flow.Denied)
+		return fmt.Errorf("--verdict %s: must be %s or %s", v, flow.Allowed, flow.Denied)
 	}
 	if f.since < 0 {
-		return fmt.Errorf("--since %s: write how long ago, without a sign, such as 10m", f.since)
+		return fmt.Errorf("--since %s: must be a positive duration such as 10m", f.since)
 	}
 	_, err := f.query.Matcher()
 	return err
@@ -146,7 +148,7 @@ func (c console) flows(ctx context.Context, f *flowsFlags) error {
 		return err
 	}
 	if !f.node.local && f.node.alone(f.cluster) {
-		fmt.Fprintf(c.err, "No kubeconfig here: these are the records of this node alone.\n")
+		fmt.Fprintf(c.err, "No kubeconfig found: showing the flows of this node only.\n")
 		f.node.local = true
 	}
 	v := flows.View{Query: f.query, Nodes: f.nodes, Format: f.output.Format, Totals: f.totals, Out: c.out, Err: c.err}

@@ -54,7 +54,7 @@ func TestLocalFlows(t *testing.T) {
 		code           int
 		stdout, stderr string
 	}{
-		{"", 0, "shop/web → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it\n", "No kubeconfig here"},
+		{"", 0, "shop/web → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it\n", "No kubeconfig found"},
 		{"--local", 0, "n1: 3 records of what was denied are missing: c\n", ""},
 		{"--local --denied -n shop --from shop --to data/db-* --port 5432 --protocol tcp --policy default-deny --pod web", 0, "→", ""},
 		{"--local -o json", 0, `"isolatedBy":["data/default-deny"],"count":1}` + "\n", ""},
@@ -62,12 +62,12 @@ func TestLocalFlows(t *testing.T) {
 		{`--asked {"last":5}`, 0, "\n{", ""},
 		{`--asked {"newer":5}`, 2, "", "unknown field"},
 		{"--local --from a/b=,,", 2, "", "select a/b=,,"},
-		{"--local --verdict dropped", 2, "", "--verdict dropped: write allowed or denied"},
-		{"--local --port http", 2, "", "write a number from 1 to 65535"},
+		{"--local --verdict dropped", 2, "", "--verdict dropped: must be allowed or denied"},
+		{"--local --port http", 2, "", "must be a number from 1 to 65535"},
 		{"--local --protocol tpc", 2, "", "protocol tpc: write TCP, UDP, SCTP, ICMP, ICMPv6 or a number up to 255"},
 		{"--local --from a/b/c", 2, "", "select a/b/c: write a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network"},
 		{"--local --last -3", 2, "", "the newest -3 records: write a number from 0"},
-		{"--local --since -5m", 2, "", "--since -5m0s: write how long ago, without a sign, such as 10m"},
+		{"--local --since -5m", 2, "", "--since -5m0s: must be a positive duration such as 10m"},
 		{"--local -o table", 2, "", "must be compact, wide or json"},
 	} {
 		code, stdout, stderr := run(t, append([]string{"flows", "--socket", socket}, strings.Fields(tt.args)...)...)
@@ -126,7 +126,7 @@ func TestFlowsNameSilentNodes(t *testing.T) {
 		"/api/v1/nodes":                                        corev1.NodeList{Items: []corev1.Node{*apiNode("n1"), *apiNode("n3")}},
 	})
 	code, _, stderr := run(t, "flows", "--kubeconfig", kubeconfig)
-	for _, want := range []string{"n1 does not answer: exec in pod kith-a: ", "n3 does not answer: there is no pod of DaemonSet kith-system/kith on this node"} {
+	for _, want := range []string{"n1 is not responding: exec in pod kith-a: ", "n3 is not responding: there is no pod of DaemonSet kith-system/kith on this node"} {
 		if code != exitNotReady || !strings.Contains(stderr, want) {
 			t.Errorf("code %d, lacks %q:\n%s", code, want, stderr)
 		}

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -18,13 +17,13 @@ func (c console) topCommand(cluster *clusterFlags) *cobra.Command {
 	f, most := flowsFlags{cluster: cluster, totals: &flow.Totals{}}, 0
 	cmd := &cobra.Command{
 		Use:   "top",
-		Short: "Show who is denied most, to whom, and by which policy",
-		Long: "Show who is denied most, to whom, and by which policy, over all that the nodes remember. The pods of a workload are summed up.\n" +
-			fmt.Sprintf("The exit code is %d if a node does not answer.", exitNotReady),
+		Short: "Show the most frequently denied connections",
+		Long: `Count the flow records that the agents retain, grouped by source workload, destination workload, port and
+policy. By default, only denied flows are counted. The exit code is 1 if an agent does not respond.`,
 		Example: c.examples(
-			"flows top --since 1h              # of the last hour",
+			"flows top --since 1h              # denials in the last hour",
 			"flows top --to data --verdict allowed",
-			"flows top --audit                 # whom the policies in audit mode would hit",
+			"flows top --audit                 # flows affected by policies in audit mode",
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -38,7 +37,8 @@ func (c console) topCommand(cluster *clusterFlags) *cobra.Command {
 			return err
 		},
 	}
-	cmd.Flags().IntVar(&most, "most", usualTop, "Only the largest `number` of sums; 0 is all")
+	cmd.Flags().IntVar(&most, "limit", usualTop, "Maximum `number` of rows to show (0 for no limit)")
+	addAlias(cmd, "most", "limit")
 	f.addFilter(cmd)
 	f.output.add(cmd, "table", "json")
 	return cmd

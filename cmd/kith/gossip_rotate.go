@@ -14,10 +14,10 @@ func (c console) gossipRotateCommand(f *clusterFlags) *cobra.Command {
 	var limit time.Duration
 	cmd := &cobra.Command{
 		Use:   "rotate",
-		Short: "Give gossip a new key, with no member lost",
-		Long: "Give gossip a new key: one that every node accepts before anybody sends with it. No member is lost. Cut off, run it\n" +
-			"again: it goes on.",
-		Example: c.examples("gossip rotate", "gossip rotate --timeout 30m    # a node may be away that long"),
+		Short: "Rotate the gossip encryption key",
+		Long: `Rotate the gossip encryption key without losing members. Every node accepts the new key before any node
+encrypts with it. If the command is interrupted, run it again to resume.`,
+		Example: c.examples("gossip rotate", "gossip rotate --timeout 30m    # wait longer for unavailable nodes"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			k, err := f.connect()
@@ -32,6 +32,6 @@ func (c console) gossipRotateCommand(f *clusterFlags) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().DurationVar(&limit, "timeout", 5*time.Minute, "How long to wait for all nodes; 0 is without a limit")
+	cmd.Flags().DurationVar(&limit, "timeout", 5*time.Minute, "Maximum time to wait for all nodes (0 for no limit)")
 	return cmd
 }

@@ -96,7 +96,7 @@ func TestLocal(t *testing.T) {
 		{"matrix in JSON", "--local --matrix -o json --socket " + ready, 0, "[]", ""},
 		{"JSON", "--local -o json --socket " + ready, 0, `"node": "n1"`, ""},
 		{"YAML", "--local -o yaml --socket " + ready, 0, "node: n1\n", ""},
-		{"no kubeconfig", "--socket " + ready, 0, "kith0 (kernel)", "No kubeconfig here"},
+		{"no kubeconfig", "--socket " + ready, 0, "kith0 (kernel)", "No kubeconfig found"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -124,16 +124,16 @@ func TestUsage(t *testing.T) {
 		{"mesh rotat", `kith mesh: unknown command "rotat": did you mean rotate?`, 2},
 		{"status now", `kith status: takes no arguments, got ["now"]`, 2},
 		{"status -o xml", "must be table, json or yaml", 2},
-		{"status --request-timeout soon", "--request-timeout soon: write a time like 10s", 2},
+		{"status --request-timeout soon", "--request-timeout soon: must be a duration such as 10s", 2},
 		{"status --nothing", "unknown flag: --nothing: kith status --help lists the flags", 2},
 		{"status --kubeconfig /nowhere", "choose a cluster with --kubeconfig", 2},
-		{"mesh accept", "kith mesh accept: name one node, got []", 2},
+		{"mesh accept", "kith mesh accept: expected one node name, got []", 2},
 		{"mesh accept n1 --kubeconfig /nowhere", "read kubeconfig", 1},
 		{"gossip rotate --kubeconfig /nowhere", "read kubeconfig", 1},
-		{"policy apply", "name the policies to apply with -f", 2},
-		{"policy apply -f x --confirm 1s", "--confirm 1s: write at least 20s", 2},
-		{"policy apply -f -", "nobody can answer: add --yes-if-quiet", 2},
-		{"completion ksh", "name bash, zsh, fish, powershell or kubectl", 2},
+		{"policy apply", "specify the policies to apply with -f", 2},
+		{"policy apply -f x --confirm 1s", "--confirm 1s: must be at least 20s", 2},
+		{"policy apply -f -", "prompt needs: add --yes-if-quiet", 2},
+		{"completion ksh", "expected bash, zsh, fish, powershell or kubectl", 2},
 	}
 	for _, tt := range tests {
 		code, _, stderr := run(t, strings.Fields(tt.args)...)
@@ -170,8 +170,8 @@ func TestCluster(t *testing.T) {
 	}
 	kubeconfig := apiServer(t, http.StatusForbidden, answers)
 	code, stdout, stderr := run(t, "status", "--kubeconfig", kubeconfig)
-	for _, want := range []string{"n1 does not answer: exec in pod kith-a: ", "n2 does not answer: pod kith-b: container agent waits: CrashLoopBackOff",
-		"n3 does not answer: there is no pod of DaemonSet kith-system/kith on this node"} {
+	for _, want := range []string{"n1 is not responding: exec in pod kith-a: ", "n2 is not responding: pod kith-b: container agent is waiting: CrashLoopBackOff",
+		"n3 is not responding: there is no pod of DaemonSet kith-system/kith on this node"} {
 		if code != exitNotReady || !strings.Contains(stdout, want) {
 			t.Errorf("code %d, lacks %q:\n%s%s", code, want, stdout, stderr)
 		}

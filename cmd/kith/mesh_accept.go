@@ -12,13 +12,13 @@ import (
 func (c console) meshAcceptCommand(f *clusterFlags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "accept NODE",
-		Short: "Accept the new signing key of a node that has lost its own",
-		Long: "Ask a node's own agent for its signing key, and let all nodes take it in place of the one that they know: for a node\n" +
-			"that has lost /var/lib/kith and goes on under its Node object.",
+		Short: "Trust a node's new signing key",
+		Long: `Read a node's signing key from its agent, and make all nodes trust it instead of the pinned key. Use this when
+a node has lost /var/lib/kith but kept its Node object.`,
 		Example: c.examples("mesh accept node-2"),
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return fmt.Errorf("name one node, got %q", args)
+				return fmt.Errorf("expected one node name, got %q", args)
 			}
 			return nil
 		},
@@ -32,7 +32,7 @@ func (c console) meshAcceptCommand(f *clusterFlags) *cobra.Command {
 			if err != nil {
 				return exit{exitNotReady, err}
 			}
-			_, err = fmt.Fprintf(c.out, "All nodes take %s for the signing key of %s now.\n", key, args[0])
+			_, err = fmt.Fprintf(c.out, "Accepted %s as the signing key of node %s.\n", key, args[0])
 			return err
 		},
 	}

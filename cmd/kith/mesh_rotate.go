@@ -18,11 +18,12 @@ func (c console) meshRotateCommand(f *clusterFlags) *cobra.Command {
 	var output formatFlag
 	cmd := &cobra.Command{
 		Use:   "rotate",
-		Short: "Give every node new WireGuard keys, without loss",
-		Long:  "Give every node new WireGuard keys, one lane at a time: traffic moves to new keys once they have shaken hands.",
+		Short: "Rotate the WireGuard keys of all nodes",
+		Long: `Rotate the WireGuard keys of all nodes without packet loss. Each node has two WireGuard devices (lanes) and
+replaces the key of one at a time. Traffic moves to a new key after its handshake has completed.`,
 		Example: c.examples(
 			"mesh rotate",
-			"status    # how far each node is",
+			"status    # follow the progress",
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {

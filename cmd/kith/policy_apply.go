@@ -29,20 +29,25 @@ func (c console) policyApplyCommand(cluster *clusterFlags) *cobra.Command {
 	f := applyFlags{objectFlags: objectFlags{cluster: cluster, podCIDRs: usualPodCIDRs}}
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE|DIR…",
-		Short: "Apply policies for some minutes, and keep them only if you say so",
-		Long: "Enforce policies for some minutes, and show what they deny and which pods and nodes stop being ready. Unless you answer that you keep\n" +
-			"them, each node stops enforcing them at that time, even if it cannot reach the API server.\n\n" +
-			"Of a policy that exists, the new version is tried as NAME" + trial.Suffix + ". The old one is not enforced meanwhile, and comes back.\n" +
-			fmt.Sprintf("The exit code is 0 if all is kept on all nodes, %d if not, and %d if nothing was applied.", exitDifferent, exitUsage),
+		Short: "Apply policies with automatic rollback unless confirmed",
+		Long: `Enforce policies for a limited time, and show the connections that they deny and the pods and nodes that
+become unready. Unless you confirm the policies, each node stops enforcing them when the time expires, even if
+it cannot reach the API server.
+
+The new version of an existing policy is created as NAME-trial. The old version is suspended during the trial
+and is enforced again if the trial expires.
+
+The exit code is 0 if the policies are confirmed on all nodes, 1 if they are not, and 2 if an error prevented
+applying them.`,
 		Example: c.examples(
-			"policy apply -f policies/                                # asks, for 5 minutes",
-			"policy apply -f policies/ --confirm 2m --yes-if-quiet    # as a script does",
+			"policy apply -f policies/                                # prompt; roll back after 5 minutes",
+			"policy apply -f policies/ --confirm 2m --yes-if-quiet    # non-interactive",
 		),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.policyApply(cmd.Context(), &f) },
 	}
-	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, "A manifest `file`, a folder with all below it, or - for standard input; may be given again")
-	cmd.Flags().DurationVar(&f.confirm, "confirm", 5*time.Minute, "The `time` for which the policies are enforced if nobody keeps them")
-	cmd.Flags().BoolVar(&f.quiet, "yes-if-quiet", false, "Keep them at the end of that time if nothing was denied, and all that was ready still is")
+	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, "Manifest `file`, directory (read recursively), or - for standard input (repeatable)")
+	cmd.Flags().DurationVar(&f.confirm, "confirm", 5*time.Minute, "The `duration` after which unconfirmed policies expire")
+	cmd.Flags().BoolVar(&f.quiet, "yes-if-quiet", false, "Confirm automatically before expiry if the policies denied nothing and no pod or node became unready")
 	cmd.Args = f.moreFiles
 	return cmd
 }
@@ -50,11 +55,11 @@ func (c console) policyApplyCommand(cluster *clusterFlags) *cobra.Command {
 func (c console) policyApply(ctx context.Context, f *applyFlags) error {
 	switch {
 	case f.live():
-		return errors.New("name the policies to apply with -f")
+		return errors.New("specify the policies to apply with -f")
 	case f.confirm < shortestTrial:
-		return fmt.Errorf("--confirm %s: write at least %s; kubectl apply does without", f.confirm, shortestTrial)
+		return fmt.Errorf("--confirm %s: must be at least %s; use kubectl apply to skip the confirmation", f.confirm, shortestTrial)
 	case slices.Contains(f.files, "-") && !f.quiet:
-		return errors.New("-f - takes standard input, and nobody can answer: add --yes-if-quiet, or name a file")
+		return errors.New("-f - uses standard input, which the confirmation prompt needs: add --yes-if-quiet, or specify a file")
 	}
 	k, err := f.cluster.connect()
 	if err != nil {

@@ -15,11 +15,11 @@ func (c console) root() *cobra.Command {
 	root := group(&cobra.Command{
 		Use:         "kith",
 		Annotations: map[string]string{cobra.CommandDisplayNameAnnotation: c.name},
-		Short:       "Show what Kith does in a cluster",
+		Short:       "Inspect, test and troubleshoot the Kith pod network",
 		Example: c.examples(
-			"status                        # whether every node is ready, and if not, why",
-			"why shop/web svc/api:80       # what a connection meets on its way, and what stops it",
-			"policy matrix -f policies/    # who reaches whom, before the policies are applied",
+			"status                        # check the health of all nodes",
+			"why shop/web svc/api:80       # find out what blocks a connection",
+			"policy matrix -f policies/    # evaluate policies before applying them",
 		),
 	},
 		c.statusCommand(f),
@@ -28,8 +28,8 @@ func (c console) root() *cobra.Command {
 		c.flowsCommand(f),
 		c.uiCommand(f),
 		c.policyCommand(f),
-		group(&cobra.Command{Use: "mesh", Short: "Change the keys of the mesh"}, c.meshRotateCommand(f), c.meshAcceptCommand(f)),
-		group(&cobra.Command{Use: "gossip", Short: "Change the key of the talk between the nodes"}, c.gossipRotateCommand(f)),
+		group(&cobra.Command{Use: "mesh", Short: "Manage the WireGuard and signing keys"}, c.meshRotateCommand(f), c.meshAcceptCommand(f)),
+		group(&cobra.Command{Use: "gossip", Short: "Manage the gossip encryption key"}, c.gossipRotateCommand(f)),
 		c.sysdumpCommand(f),
 		c.versionCommand(f),
 		c.completionCommand(),
@@ -113,7 +113,7 @@ func usage(cmd *cobra.Command) error {
 		fmt.Fprintf(&b, "\nFlags:\n%s", cmd.LocalFlags().FlagUsagesWrapped(helpWidth))
 	}
 	if does && !cmd.DisableFlagsInUseLine {
-		fmt.Fprintf(&b, "\nCluster flags:\n%s", cmd.InheritedFlags().FlagUsagesWrapped(helpWidth))
+		fmt.Fprintf(&b, "\nGlobal flags:\n%s", cmd.InheritedFlags().FlagUsagesWrapped(helpWidth))
 	}
 	_, err := fmt.Fprint(cmd.OutOrStderr(), b.String())
 	return err

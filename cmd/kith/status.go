@@ -36,17 +36,21 @@ func (c console) statusCommand(cluster *clusterFlags) *cobra.Command {
 	f := statusFlags{cluster: cluster}
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show the mesh and the policies of every node",
-		Long:  fmt.Sprintf("Show the mesh and the policies of every node, and what is wrong. The exit code is %d if a node is not ready.", exitNotReady),
+		Short: "Show the health of every node and of the mesh",
+		Long: `Show the state of the agent, the WireGuard tunnels and the policies on every node, followed by any problems.
+
+The exit code is 1 if there is a problem of severity error: an agent is not ready, pods cannot start, a node
+cannot reach another one, or the gossip port is blocked. It is 2 if the agents cannot be listed. With --local,
+-o json and -o yaml print the agent's raw report, and the exit code reflects only its readiness.`,
 		Example: c.examples(
 			"status",
-			"status --matrix         # how each node reaches each other one",
-			"status --output json    # all that the agents know",
+			"status --matrix         # latency, loss and path MTU between nodes",
+			"status --output json    # the agents' full reports",
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.status(cmd.Context(), &f) },
 	}
-	cmd.Flags().BoolVar(&f.matrix, "matrix", false, "Show how each node reaches each other one: gossip, handshake, round trip, loss, path MTU")
+	cmd.Flags().BoolVar(&f.matrix, "matrix", false, "Show gossip state, handshake, latency, packet loss and path MTU for each pair of nodes")
 	f.node.add(cmd)
 	cluster.addLegacyTimeout(cmd)
 	f.output.add(cmd, "table", "json", "yaml")
@@ -55,7 +59,7 @@ func (c console) statusCommand(cluster *clusterFlags) *cobra.Command {
 
 func (c console) status(ctx context.Context, f *statusFlags) error {
 	if !f.node.local && f.node.alone(f.cluster) {
-		fmt.Fprintf(c.err, "No kubeconfig here: this is the status of this node alone.\n\n")
+		fmt.Fprintf(c.err, "No kubeconfig found: showing the status of this node only.\n\n")
 		f.node.local = true
 	}
 	if f.node.local {

@@ -23,20 +23,22 @@ func (c console) sysdumpCommand(cluster *clusterFlags) *cobra.Command {
 	f := sysdumpFlags{cluster: cluster}
 	cmd := &cobra.Command{
 		Use:   "sysdump",
-		Short: "Write all that a bug report needs into one file",
-		Long: "Write all that a bug report needs into one tar.gz of text files: status, logs, what the kernels hold, connections, and the objects\n" +
-			"on which policies depend. It has no key and no Secret, nor pods' environment and volumes; its README.txt says what to read before\n" +
-			"you send it. What cannot be had is named, and the rest is written. The last line is the file's name.",
+		Short: "Collect diagnostics for a bug report",
+		Long: `Write a tar.gz archive of text files with the status, logs, kernel state and flow records of every node, and
+the objects on which policies depend. It contains no private keys, Secrets, environment variables or volumes.
+Read its README.txt before you share it.
+
+Items that cannot be collected are reported and skipped. The last line of output is the archive's path.`,
 		Example: c.examples(
 			"sysdump",
 			"sysdump --file /tmp/kith.tar.gz",
-			"sysdump --local    # on a node, without the API server: this node alone",
+			"sysdump --local    # this node only, without the API server",
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.sysdump(cmd.Context(), &f) },
 	}
 	f.node.add(cmd)
-	cmd.Flags().StringVarP(&f.file, "file", "f", "", "The `file` to write, which must not exist; by default kith-sysdump-TIME.tar.gz here")
+	cmd.Flags().StringVarP(&f.file, "file", "f", "", "Output `file`, which must not exist (default kith-sysdump-TIME.tar.gz)")
 	cmd.Flags().BoolVar(&f.asked, "asked", false, "")
 	_ = cmd.Flags().MarkHidden("asked") // an error is that there is no such flag
 	return cmd
@@ -66,7 +68,7 @@ func (c console) sysdump(ctx context.Context, f *sysdumpFlags) error {
 	if err := a.Close(ctx); err != nil {
 		return exit{exitNotReady, err}
 	}
-	fmt.Fprintf(c.err, "Read README.txt in it before you send it: it has names and addresses of your cluster.\n")
+	fmt.Fprintf(c.err, "The archive contains names and IP addresses from your cluster. Read its README.txt before you share it.\n")
 	_, err = fmt.Fprintln(c.out, a.Path())
 	return err
 }

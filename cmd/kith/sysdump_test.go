@@ -118,7 +118,7 @@ func TestSysdumpTellsNoSecret(t *testing.T) {
 		}
 	}
 	for name, want := range map[string]string{
-		"README.txt": "missing.txt", "status.txt": "n2 does not answer", "versions.txt": "kith", "status.json": `"node": "n1"`, "status-matrix.txt": "",
+		"README.txt": "missing.txt", "status.txt": "n2 is not responding", "versions.txt": "kith", "status.json": `"node": "n1"`, "status-matrix.txt": "",
 		"nodes/n1/log-agent.txt": "node enforces", "nodes/n1/log-agent-previous.txt": "node enforces",
 		"cluster/pods.yaml": "podIP: 10.1.1.5", "cluster/nodes.yaml": "podCIDR: 10.1.2.0/24", "cluster/networkpolicies.yaml": "podSelector:",
 		"kith/configmap.yaml": "masquerade: true", "kith/daemonset.yaml": "--config=/etc/kith/kith.yaml",
@@ -128,7 +128,7 @@ func TestSysdumpTellsNoSecret(t *testing.T) {
 			t.Errorf("%s lacks %q:\n%s", name, want, text)
 		}
 	}
-	for _, want := range []string{"n1: its agent does not answer: exec in pod kith-a", "n2: its agent does not answer: there is no pod of DaemonSet"} {
+	for _, want := range []string{"n1: agent is not responding: exec in pod kith-a", "n2: agent is not responding: there is no pod of DaemonSet"} {
 		if !strings.Contains(all["missing.txt"], want) || !strings.Contains(stderr, want) {
 			t.Errorf("nobody says %q:\n%s", want, stderr)
 		}
@@ -194,7 +194,7 @@ func TestSysdumpOfOneNode(t *testing.T) {
 	}
 	none := filepath.Join(t.TempDir(), "none.tar.gz")
 	code, _, stderr = run(t, "sysdump", "--kubeconfig", apiServer(t, http.StatusServiceUnavailable, nil), "--file", none)
-	if _, err := os.Stat(none); code != exitNotReady || err == nil || !strings.Contains(stderr, "nobody answers: on a node, kith sysdump --local") {
+	if _, err := os.Stat(none); code != exitNotReady || err == nil || !strings.Contains(stderr, "nothing could be collected: on a node, kith sysdump --local") {
 		t.Errorf("code %d, %v\n%s", code, err, stderr)
 	}
 }

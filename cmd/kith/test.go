@@ -28,10 +28,12 @@ func (c console) testCommand(cluster *clusterFlags) *cobra.Command {
 	f := testFlags{cluster: cluster}
 	cmd := &cobra.Command{
 		Use:   "test",
-		Short: "Have small pods on each node reach each other in every way, and say which ways fail",
-		Long: "Have small pods on each node reach each other in every way: pods, Services, ports of nodes, names, outside, with and without a policy.\n" +
-			"They run the image that the cluster's agents run, in a namespace of their own, which is removed at the end, also after Ctrl-C.\n" +
-			"The exit code is 0 if all checks pass, 1 if one fails, and 2 if nothing could be tested.",
+		Short: "Run connectivity tests between pods on all nodes",
+		Long: `Start test pods on each node, and check connectivity to pods, Services, NodePorts, host ports, DNS and
+external hosts, with and without a NetworkPolicy. The pods use the agents' image and run in a temporary
+namespace, which is deleted afterwards, even after Ctrl-C.
+
+The exit code is 0 if all checks pass, 1 if a check fails, and 2 if the tests could not run.`,
 		Example: c.examples(
 			"test",
 			"test --node worker-1,worker-2 --only pods,mtu",
@@ -44,12 +46,13 @@ func (c console) testCommand(cluster *clusterFlags) *cobra.Command {
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.nodes, "node", nil, "Test only these `nodes`")
 	flags.StringSliceVar(&f.only, "only", nil, "Run only these `checks`: "+strings.Join(connectivity.Names(), ", "))
-	flags.StringSliceVar(&f.outside, "outside", nil, "What pods are to reach outside, as `HOST:PORT`; without it, the API server")
-	flags.DurationVar(&f.patience, "patience", 10*time.Second, "How long a check tries before it fails")
+	flags.StringSliceVar(&f.outside, "outside", nil, "External `HOST:PORT` that pods must be able to reach (default: the API server)")
+	flags.DurationVar(&f.patience, "timeout", 10*time.Second, "How long each check retries before it fails")
 	completeFlag(cmd, "only", cobra.FixedCompletions(connectivity.Names(), cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "node", cluster.completeNodes)
 	completeFlag(cmd, "outside", cobra.NoFileCompletions)
-	completeFlag(cmd, "patience", cobra.NoFileCompletions)
+	completeFlag(cmd, "timeout", cobra.NoFileCompletions)
+	addAlias(cmd, "patience", "timeout")
 	f.output.add(cmd, "table", "json", "junit")
 	return cmd
 }
@@ -57,16 +60,16 @@ func (c console) testCommand(cluster *clusterFlags) *cobra.Command {
 func (f *testFlags) check() error {
 	for _, name := range f.only {
 		if !slices.Contains(connectivity.Names(), name) {
-			return fmt.Errorf("--only %s: there are the checks %s", name, strings.Join(connectivity.Names(), ", "))
+			return fmt.Errorf("--only %s: must be one of %s", name, strings.Join(connectivity.Names(), ", "))
 		}
 	}
 	for _, host := range f.outside {
 		if _, _, err := net.SplitHostPort(host); err != nil {
-			return fmt.Errorf("--outside %s: write HOST:PORT", host)
+			return fmt.Errorf("--outside %s: must be HOST:PORT", host)
 		}
 	}
 	if f.patience <= 0 {
-		return fmt.Errorf("--patience %s: write a time like 10s", f.patience)
+		return fmt.Errorf("--timeout %s: must be a positive duration such as 10s", f.patience)
 	}
 	return nil
 }

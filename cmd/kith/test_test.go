@@ -7,9 +7,9 @@ import (
 
 func TestTestUsage(t *testing.T) {
 	for args, want := range map[string]string{
-		"--only pods,podz":          "--only podz: there are the checks pods, mtu,",
-		"--patience 0s":             "--patience 0s: write a time like 10s",
-		"--outside example.com":     "--outside example.com: write HOST:PORT",
+		"--only pods,podz":          "--only podz: must be one of pods, mtu,",
+		"--patience 0s":             "--timeout 0s: must be a positive duration",
+		"--outside example.com":     "--outside example.com: must be HOST:PORT",
 		"-o yaml":                   "must be table, json or junit",
 		"--kubeconfig /nowhere all": "takes no arguments",
 	} {

@@ -18,17 +18,17 @@ func (c console) uiCommand(cluster *clusterFlags) *cobra.Command {
 	var port uint16
 	cmd := &cobra.Command{
 		Use:   "ui",
-		Short: "Show the cluster in a browser: who talks to whom, what is denied, the mesh, the policies",
-		Long: "Show the cluster in a browser: who talks to whom, what is denied, the mesh, the policies. The page is at 127.0.0.1 until Ctrl-C, asks\n" +
-			"the cluster what the other commands ask, with your rights, and changes nothing. Who has its whole address can read it.",
+		Short: "Serve a web UI for flows, policies and the mesh",
+		Long: `Serve a read-only web UI on 127.0.0.1 until interrupted. It accesses the cluster with your credentials. The
+printed URL contains an access token: anyone on this machine who has the URL can view the UI.`,
 		Example: c.examples(
-			"ui                # prints the address to open",
-			"ui --port 8080    # as of another machine: ssh -L 8080:127.0.0.1:8080 MACHINE",
+			"ui                # prints the URL to open",
+			"ui --port 8080    # for remote access: ssh -L 8080:127.0.0.1:8080 MACHINE",
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.ui(cmd.Context(), cluster, port) },
 	}
-	cmd.Flags().Uint16Var(&port, "port", 0, "The `port` at 127.0.0.1; 0 is any that is free")
+	cmd.Flags().Uint16Var(&port, "port", 0, "Local `port` to listen on (0 for any free port)")
 	return cmd
 }
 
@@ -54,10 +54,10 @@ func (c console) ui(ctx context.Context, f *clusterFlags, port uint16) error {
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(int(port))))
 	if err != nil {
-		return fmt.Errorf("serve the page: %w", err)
+		return fmt.Errorf("start the web UI: %w", err)
 	}
 	server := ui.New(&uibackend.Backend{Client: k, Name: name, DefaultNamespace: namespace, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(usualPodCIDRs)}})
 	fmt.Fprintf(c.out, "%s\n", server.URL(l.Addr()))
-	fmt.Fprintln(c.err, "Open this address in a browser. Ctrl-C ends it.")
+	fmt.Fprintln(c.err, "Open this URL in a browser. Press Ctrl-C to stop.")
 	return server.Serve(ctx, l)
 }

@@ -34,10 +34,10 @@ func TestUI(t *testing.T) {
 	for path, want := range map[string][]string{
 		"":          {"<title>Kith</title>"},
 		"inventory": {`"cluster":"c"`, `"name":"web-5d9f-x7","node":"node-1","address":"10.244.1.5","ready":true`, `"name":"shop/api-from-web"`, `"subjects":["shop/api-0"]`},
-		"mesh":      {"node-1 does not answer: there is no pod of DaemonSet kith-system/kith on this node"},
+		"mesh":      {"node-1 is not responding: there is no pod of DaemonSet kith-system/kith on this node"},
 		"why?from=den/thief&to=shop/api-0:8080/TCP": {`"verdict":"stops"`, "does not get through", "the nearest is rule 0 of shop/api-from-web:", "name: api-0-from-thief"},
 		"why?from=shop/nobody&to=shop/api-0":        {"pod shop/nobody: not found"},
-		"denied?policy=shop/api-from-web":           {`"records":[]`, "node-2 does not answer"},
+		"denied?policy=shop/api-from-web":           {`"records":[]`, "node-2 is not responding"},
 	} {
 		answer, err := http.Get(strings.TrimSpace(url) + path)
 		if err != nil {

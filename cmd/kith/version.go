@@ -16,10 +16,11 @@ func (c console) versionCommand(f *clusterFlags) *cobra.Command {
 	var output formatFlag
 	var alone bool
 	cmd := &cobra.Command{
-		Use:     "version",
-		Short:   "Show the versions of this program and of the agents",
-		Long:    fmt.Sprintf("Show the versions of this program and of the agents. The exit code is %d if an agent does not answer.", exitNotReady),
-		Example: c.examples("version", "version --client    # without asking a cluster"),
+		Use:   "version",
+		Short: "Show the client and agent versions",
+		Long: `Show the version of this client and, if a cluster is configured, of the agents. The exit code is 1 if an agent
+does not respond.`,
+		Example: c.examples("version", "version --client    # do not contact the cluster"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v := status.Versions{Client: version}
@@ -31,12 +32,12 @@ func (c console) versionCommand(f *clusterFlags) *cobra.Command {
 				return writeErr
 			}
 			if err != nil {
-				return exit{exitNotReady, fmt.Errorf("ask the agents: %w", err)}
+				return exit{exitNotReady, fmt.Errorf("query the agents: %w", err)}
 			}
 			return versionExit(v)
 		},
 	}
-	cmd.Flags().BoolVar(&alone, "client", false, "Show only this program's version")
+	cmd.Flags().BoolVar(&alone, "client", false, "Show only the client version")
 	node.add(cmd)
 	output.add(cmd, "table", "json", "yaml")
 	return cmd

@@ -97,11 +97,11 @@ func (w Way) Wrong(r echo.Reply) string {
 	case r.Error != "":
 		return r.Error
 	case w.Question.Kind == echo.Deny && !r.Silent:
-		return fmt.Sprintf("%s still answers after %s", r.Server, w.Question.Within)
+		return fmt.Sprintf("%s is still reachable after %s", r.Server, w.Question.Within)
 	case len(w.Servers) > 0 && !slices.Contains(w.Servers, r.Server):
-		return fmt.Sprintf("%q answers, not %s", r.Server, strings.Join(w.Servers, " or "))
+		return fmt.Sprintf("got a response from %q, expected %s", r.Server, strings.Join(w.Servers, " or "))
 	case len(w.Source) > 0 && (err != nil || !slices.Contains(w.Source, source.Addr())):
-		return fmt.Sprintf("the pod is seen as %s, not by its own address", r.Saw)
+		return fmt.Sprintf("the source address was translated to %s", r.Saw)
 	}
 	return ""
 }
@@ -118,8 +118,8 @@ const (
 // Checks returns what the pods are to ask before there is a policy.
 func Checks(p Place) []Check {
 	return append(p.missing(),
-		p.podToPod(Pods, "pod → pod by TCP", echo.Question{Network: "tcp"}),
-		p.podToPod(Pods, "pod → pod by UDP", echo.Question{Network: "udp"}),
+		p.podToPod(Pods, "pod → pod over TCP", echo.Question{Network: "tcp"}),
+		p.podToPod(Pods, "pod → pod over UDP", echo.Question{Network: "udp"}),
 		p.podToPod(MTU, "pod → pod, large packets", echo.Question{Network: "tcp", Bytes: full}),
 		p.toService(),
 		p.toItself(),
@@ -134,11 +134,11 @@ func Checks(p Place) []Check {
 func (p Place) missing() []Check {
 	var all []Check
 	if len(p.Nodes) == 1 {
-		all = append(all, Check{Name: Pods, Title: "pod → pod of another node", NotRun: "there is one node"})
+		all = append(all, Check{Name: Pods, Title: "pod → pod on another node", NotRun: "only one node"})
 	}
 	for family, like := range map[string]netip.Addr{"IPv4": netip.IPv4Unspecified(), "IPv6": netip.IPv6Unspecified()} {
 		if !hasFamily(p.Nodes[0].Open.Addresses, like) {
-			all = append(all, Check{Name: Pods, Title: "pod → pod by " + family, NotRun: "pods have no addresses of " + family})
+			all = append(all, Check{Name: Pods, Title: "pod → pod over " + family, NotRun: "pods have no " + family + " addresses"})
 		}
 	}
 	return all
@@ -195,7 +195,7 @@ func (p Place) openPods() []string {
 
 // toService: the pods that ask are not behind the Service: that is another check.
 func (p Place) toService() Check {
-	c := Check{Name: ClusterIP, Title: "pod → ClusterIP, by TCP and UDP"}
+	c := Check{Name: ClusterIP, Title: "pod → ClusterIP over TCP and UDP"}
 	for _, n := range p.Nodes {
 		for _, a := range p.Service {
 			for _, network := range []string{"tcp", "udp"} {
@@ -249,7 +249,7 @@ func (p Place) toNodes(name, title string, port int) Check {
 }
 
 func (p Place) byName() Check {
-	c := Check{Name: DNS, Title: "pod → name of a Service"}
+	c := Check{Name: DNS, Title: "pod → Service by DNS name"}
 	for _, n := range p.Nodes {
 		c.Ways = append(c.Ways, Way{
 			From: n.Name, To: "Service " + serviceName, Target: fmt.Sprintf("svc/%s:%d", serviceName, servicePort), Pod: n.Closed.Name,
@@ -260,9 +260,9 @@ func (p Place) byName() Check {
 }
 
 func (p Place) toOutside() Check {
-	c := Check{Name: Outside, Title: "pod → outside, " + strings.Join(p.Outside, ", ")}
+	c := Check{Name: Outside, Title: "pod → external, " + strings.Join(p.Outside, ", ")}
 	if len(p.Outside) == 0 {
-		return Check{Name: Outside, Title: "pod → outside", NotRun: "no host outside is known: name one with --outside HOST:PORT"}
+		return Check{Name: Outside, Title: "pod → external", NotRun: "no external host is known: specify one with --outside HOST:PORT"}
 	}
 	for _, n := range p.Nodes {
 		for _, host := range p.Outside {

@@ -71,9 +71,9 @@ func TestWrong(t *testing.T) {
 	}{
 		{w, echo.Reply{Server: "a", Saw: "10.0.0.1:5"}, ""},
 		{w, echo.Reply{Error: "no answer"}, "no answer"},
-		{w, echo.Reply{Server: "c", Saw: "10.0.0.1:5"}, `"c" answers, not a or b`},
-		{w, echo.Reply{Server: "b", Saw: "10.0.0.2:5"}, "the pod is seen as 10.0.0.2:5, not by its own address"},
-		{denied, echo.Reply{Server: "a"}, "a still answers after 1s"},
+		{w, echo.Reply{Server: "c", Saw: "10.0.0.1:5"}, `got a response from "c", expected a or b`},
+		{w, echo.Reply{Server: "b", Saw: "10.0.0.2:5"}, "the source address was translated to 10.0.0.2:5"},
+		{denied, echo.Reply{Server: "a"}, "a is still reachable after 1s"},
 		{denied, echo.Reply{Silent: true}, ""},
 	} {
 		if got := tt.way.Wrong(tt.reply); got != tt.want {
@@ -90,7 +90,7 @@ func TestFates(t *testing.T) {
 	for _, r := range somewhere(1, "10.0.0.").fates(opened, now, 2) {
 		got = append(got, r.Error)
 	}
-	want := []string{"", "is still open 10s after the policy", "", "is cut, though the policy allows it", "did not open before there was a policy: no answer"}
+	want := []string{"", "is still open 10s after the policy was created", "", "was cut although the policy allows it", "failed to connect before the policy was created: no answer"}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -117,13 +117,13 @@ func TestTunnelled(t *testing.T) {
 		want  Outcome
 		says  string
 	}{
-		{"good", []string{"n1", "n2"}, []Agent{agent("n1", 5, 1100), agent("n2", 0, 1100)}, Passed, "2 of 2 nodes count it, packets of up to 1400 bytes []"},
-		{"one node", []string{"n1"}, []Agent{agent("n1", 5, 100)}, NotRun, "there is one node: nothing leaves it []"},
+		{"good", []string{"n1", "n2"}, []Agent{agent("n1", 5, 1100), agent("n2", 0, 1100)}, Passed, "verified on 2 of 2 nodes, MTU 1400 []"},
+		{"one node", []string{"n1"}, []Agent{agent("n1", 5, 100)}, NotRun, "only one node, so there is no traffic between nodes []"},
 		{"beside", []string{"n1", "n2"}, []Agent{agent("n1", 8, 1100), agent("n2", 0, 1100)}, Failed, "3 packets dropped: leaves-in-clear"},
 		{"too little", []string{"n1", "n2"}, []Agent{agent("n1", 5, 1099), agent("n2", 0, 1100)}, Failed, "only 999 of 1000 bytes went through the tunnel"},
 		{"new keys", []string{"n1", "n2"}, []Agent{rekeyed, agent("n2", 0, 1100)}, Passed, "2 of 2"},
 		{"an agent is silent", []string{"n1", "n2"}, []Agent{{Node: "n1", Error: "no"}, agent("n2", 0, 1100)}, Passed, "1 of 2"},
-		{"old agents", []string{"n1", "n2"}, []Agent{old}, NotRun, "older than this program"},
+		{"old agents", []string{"n1", "n2"}, []Agent{old}, NotRun, "older than this client"},
 	} {
 		r := tunnelled(before, tt.after, tt.nodes, 1000)
 		if says := fmt.Sprintf("%s %v", r.Says, r.Failures); r.Outcome != tt.want || !strings.Contains(says, tt.says) {

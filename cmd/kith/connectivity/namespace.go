@@ -41,7 +41,7 @@ func (c Cluster) makeNamespace(ctx context.Context) (*corev1.Namespace, error) {
 	defer cancel()
 	made, err := c.Core.Namespaces().Create(whole, n, metav1.CreateOptions{})
 	if err != nil {
-		return nil, fmt.Errorf("make namespace %s: %w", n.Name, err)
+		return nil, fmt.Errorf("create namespace %s: %w", n.Name, err)
 	}
 	return made, nil
 }
@@ -94,7 +94,7 @@ func lastSign(n corev1.Namespace) time.Time {
 func (c Cluster) delete(ctx context.Context, name string, uid types.UID) error {
 	err := c.Core.Namespaces().Delete(ctx, name, metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &uid}})
 	if err != nil && !apierrors.IsNotFound(err) {
-		return fmt.Errorf("remove namespace %s: %w", name, err)
+		return fmt.Errorf("delete namespace %s: %w", name, err)
 	}
 	return nil
 }
@@ -117,7 +117,7 @@ func (t *Test) Remove(ctx context.Context) error {
 		})
 	}
 	if err != nil {
-		return fmt.Errorf("pods may be left: kubectl delete namespace %s removes them: %w", name, err)
+		return fmt.Errorf("test pods may remain (run kubectl delete namespace %s): %w", name, err)
 	}
 	return nil
 }

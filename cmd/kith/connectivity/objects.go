@@ -102,7 +102,7 @@ func (p Place) settled(now map[string]*corev1.Pod) bool {
 // obstacle says why a pod cannot be asked; empty if it can.
 func obstacle(pod *corev1.Pod) string {
 	if pod == nil {
-		return "the pod is not there"
+		return "the pod does not exist"
 	}
 	for _, c := range pod.Status.Conditions {
 		if c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue && len(pod.Status.PodIPs) > 0 {
@@ -114,7 +114,7 @@ func obstacle(pod *corev1.Pod) string {
 	}
 	for _, c := range pod.Status.ContainerStatuses {
 		if w := c.State.Waiting; w != nil {
-			return fmt.Sprintf("the pod waits: %s", cmp.Or(w.Message, w.Reason))
+			return fmt.Sprintf("the pod is waiting: %s", cmp.Or(w.Message, w.Reason))
 		}
 	}
 	return fmt.Sprintf("the pod is %s", cmp.Or(string(pod.Status.Phase), "not started"))

@@ -38,12 +38,12 @@ func Prepare(ctx context.Context, c Cluster, o Options) (*Test, error) {
 	go c.keepAlive(signs, own.Name)
 	removed, err := c.removeForgotten(ctx, own)
 	if len(removed) > 0 {
-		o.Say("removed what an earlier test has left: " + strings.Join(removed, ", "))
+		o.Say("deleted namespaces left by an earlier test: " + strings.Join(removed, ", "))
 	}
 	if err != nil {
 		return t, err
 	}
-	o.Say(fmt.Sprintf("%s start in namespace %s", count(2*len(nodes), "pod"), own.Name))
+	o.Say(fmt.Sprintf("starting %s in namespace %s", count(2*len(nodes), "pod"), own.Name))
 	if err := t.makeObjects(ctx); err != nil {
 		return t, err
 	}
@@ -69,7 +69,7 @@ func (c Cluster) nodes(ctx context.Context, chosen []string, agents []Agent) (no
 		}
 		reason := closed(n)
 		if reason == "" && len(chosen) == 0 && len(nodes) == mostNodes {
-			reason = fmt.Sprintf("a test has at most %d nodes that --node does not name", mostNodes)
+			reason = fmt.Sprintf("at most %d nodes are tested unless --node selects them", mostNodes)
 		}
 		if reason != "" {
 			left = append(left, Failure{From: n.Name, Seen: reason})
@@ -78,7 +78,7 @@ func (c Cluster) nodes(ctx context.Context, chosen []string, agents []Agent) (no
 		nodes = append(nodes, Node{Name: n.Name, Addresses: internal(n)})
 	}
 	if len(nodes) == 0 {
-		return nil, nil, fmt.Errorf("no node takes pods: %v", left)
+		return nil, nil, fmt.Errorf("no node is schedulable: %v", left)
 	}
 	return nodes, left, nil
 }
@@ -125,7 +125,7 @@ func (t *Test) makeObjects(ctx context.Context) error {
 		}
 	}
 	if _, err := core.ServiceAccounts(namespace).Create(ctx, account(), metav1.CreateOptions{}); err != nil {
-		return fmt.Errorf("make a ServiceAccount: %w", err)
+		return fmt.Errorf("create a ServiceAccount: %w", err)
 	}
 	for _, s := range []struct {
 		service   *corev1.Service
@@ -133,7 +133,7 @@ func (t *Test) makeObjects(ctx context.Context) error {
 	}{{anyService(), &t.place.Service}, {nearService(), &t.place.Near}} {
 		made, err := core.Services(namespace).Create(ctx, s.service, metav1.CreateOptions{})
 		if err != nil {
-			return fmt.Errorf("make Service %s: %w", s.service.Name, err)
+			return fmt.Errorf("create Service %s: %w", s.service.Name, err)
 		}
 		*s.addresses = parse(made.Spec.ClusterIPs)
 		if port := int(made.Spec.Ports[0].NodePort); port != 0 {
@@ -145,7 +145,7 @@ func (t *Test) makeObjects(ctx context.Context) error {
 		n.Open.Name, n.Closed.Name = fmt.Sprintf("%s-%d", openSide, i+1), fmt.Sprintf("%s-%d", closedSide, i+1)
 		for _, pod := range []*corev1.Pod{t.pod(n.Name, n.Open.Name, openSide), t.pod(n.Name, n.Closed.Name, closedSide)} {
 			if _, err := core.Pods(namespace).Create(ctx, pod, metav1.CreateOptions{}); err != nil {
-				return fmt.Errorf("make pod %s for node %s: %w", pod.Name, n.Name, err)
+				return fmt.Errorf("create pod %s for node %s: %w", pod.Name, n.Name, err)
 			}
 		}
 	}
@@ -194,7 +194,7 @@ func (t *Test) awaitPods(ctx context.Context, left []Failure) error {
 	}
 	if len(t.place.Nodes) == 0 {
 		first := r.Failures[0]
-		return fmt.Errorf("no pod of the test has started: %s: %s", first.From, first.Seen)
+		return fmt.Errorf("no test pod started: %s: %s", first.From, first.Seen)
 	}
 	return nil
 }

@@ -54,9 +54,9 @@ func sends(from, to Node) (asks, answers Pod)    { return from.Closed, to.Open }
 // UnderPolicy returns what the pods are to ask while closedPolicy holds.
 func UnderPolicy(p Place) []Check {
 	return []Check{
-		{Name: Policy, Title: "policy denies what a pod receives", Ways: p.ring(echo.Port, echo.Deny, receives)},
-		{Name: Policy, Title: "policy denies what a pod sends", Ways: p.ring(echo.Port, echo.Deny, sends)},
-		{Name: Policy, Title: "policy allows what it names", Ways: slices.Concat(p.ring(echo.OtherPort, echo.Ask, receives), p.ring(echo.OtherPort, echo.Ask, sends))},
+		{Name: Policy, Title: "policy denies ingress", Ways: p.ring(echo.Port, echo.Deny, receives)},
+		{Name: Policy, Title: "policy denies egress", Ways: p.ring(echo.Port, echo.Deny, sends)},
+		{Name: Policy, Title: "policy allows matching traffic", Ways: slices.Concat(p.ring(echo.OtherPort, echo.Ask, receives), p.ring(echo.OtherPort, echo.Ask, sends))},
 	}
 }
 
@@ -66,7 +66,7 @@ func Held(p Place) (cut, left Check) {
 		return slices.Concat(p.ring(port, echo.Hold, receives), p.ring(port, echo.Hold, sends))
 	}
 	return Check{Name: Policy, Title: "policy cuts open connections", Ways: both(echo.Port)},
-		Check{Name: Policy, Title: "policy leaves open what it allows", Ways: both(echo.OtherPort)}
+		Check{Name: Policy, Title: "policy keeps allowed connections open", Ways: both(echo.OtherPort)}
 }
 
 // underPolicy opens connections, makes the policy, and looks at what becomes of these and of new ones.
@@ -83,7 +83,7 @@ func (t *Test) underPolicy(ctx context.Context) error {
 	defer end()
 	opened := h.until(ctx, 2*t.place.Patience, func(_ int, r echo.Reply) bool { return !r.Silent || r.Error != "" })
 	if _, err := t.cluster.Networking.NetworkPolicies(t.place.Namespace).Create(ctx, closedPolicy(), metav1.CreateOptions{}); err != nil {
-		return fmt.Errorf("make a NetworkPolicy: %w", err)
+		return fmt.Errorf("create a NetworkPolicy: %w", err)
 	}
 	t.run(ctx, UnderPolicy(t.place))
 	n := len(cut.Ways)
@@ -101,11 +101,11 @@ func (p Place) fates(opened, now []echo.Reply, cut int) []echo.Reply {
 	for i := range now {
 		switch {
 		case opened[i].Silent:
-			all[i].Error = "did not open before there was a policy: " + opened[i].Error
+			all[i].Error = "failed to connect before the policy was created: " + opened[i].Error
 		case i < cut && !now[i].Silent:
-			all[i].Error = fmt.Sprintf("is still open %s after the policy", p.Patience)
+			all[i].Error = fmt.Sprintf("is still open %s after the policy was created", p.Patience)
 		case i >= cut && now[i].Silent:
-			all[i].Error = "is cut, though the policy allows it"
+			all[i].Error = "was cut although the policy allows it"
 		}
 	}
 	return all

@@ -78,7 +78,7 @@ func next(check string) string {
 
 // judge compares replies with what a check wants, and returns the first way that fails.
 func judge(c Check, replies []echo.Reply) (r Result, first Way) {
-	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: count(len(c.Ways), "way"), ways: len(c.Ways)}
+	r = Result{Check: c.Name, Title: c.Title, Outcome: Passed, Says: count(len(c.Ways), "connection"), ways: len(c.Ways)}
 	if len(c.Ways) == 0 {
 		r.Outcome, r.Says = NotRun, c.NotRun
 		return r, first
@@ -95,7 +95,7 @@ func judge(c Check, replies []echo.Reply) (r Result, first Way) {
 	}
 	if len(r.Failures) > 0 {
 		r.Outcome, r.Next = Failed, next(c.Name)
-		r.Says = fmt.Sprintf("%d of %s fail", len(r.Failures), count(len(c.Ways), "way"))
+		r.Says = fmt.Sprintf("%d of %s failed", len(r.Failures), count(len(c.Ways), "connection"))
 	}
 	return r, first
 }

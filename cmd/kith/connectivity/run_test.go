@@ -172,15 +172,15 @@ func outcomes(r Report) string {
 	return strings.Join(all, "\n")
 }
 
-const usual = "pods on the other nodes: not run\npod → pod by IPv6: not run\npod → outside: not run\nthroughput of one connection: measured"
+const usual = "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → external: not run\nthroughput of one connection: measured"
 
 func TestRun(t *testing.T) {
 	for _, tt := range []struct{ name, broken, sick, want string }{
 		{"good", "", "", usual},
-		{"a Service", ClusterIP, "", strings.Replace(usual, "pod → outside", "pod → ClusterIP, by TCP and UDP: failed\npod → outside", 1)},
-		{"the pods", Pods, "", "pods on the other nodes: not run\npod → pod by IPv6: not run\npod → pod by TCP: failed\npod → pod by UDP: failed\nall other checks: not run"},
-		{"a node", "", "n2", "pods start on each node: failed\npods on the other nodes: not run\npod → pod of another node: not run\npod → pod by IPv6: not run\n" +
-			"pod → outside: not run\nbetween nodes, pods' packets are encrypted: not run\nthroughput of one connection: measured"},
+		{"a Service", ClusterIP, "", strings.Replace(usual, "pod → external", "pod → ClusterIP over TCP and UDP: failed\npod → external", 1)},
+		{"the pods", Pods, "", "pods on the other nodes: not run\npod → pod over IPv6: not run\npod → pod over TCP: failed\npod → pod over UDP: failed\nall other checks: not run"},
+		{"a node", "", "n2", "pods start on each node: failed\npods on the other nodes: not run\npod → pod on another node: not run\npod → pod over IPv6: not run\n" +
+			"pod → external: not run\npod traffic between nodes is encrypted: not run\nthroughput of one connection: measured"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
@@ -210,7 +210,7 @@ func TestForgotten(t *testing.T) {
 	if got := w.namespaces(t); !slices.Equal(got, []string{"kith-test-alive", "kith-test-else"}) {
 		t.Errorf("left: %v", got)
 	}
-	if !slices.Contains(w.said, "removed what an earlier test has left: kith-test-dead") {
+	if !slices.Contains(w.said, "deleted namespaces left by an earlier test: kith-test-dead") {
 		t.Errorf("said %q", w.said)
 	}
 }

@@ -96,7 +96,7 @@ func (t *Test) runAll(ctx context.Context) error {
 	}
 	t.run(ctx, first)
 	if t.nothingPasses() {
-		t.done(Result{Check: Pods, Title: "all other checks", Outcome: NotRun, Says: "no pod reaches another"})
+		t.done(Result{Check: Pods, Title: "all other checks", Outcome: NotRun, Says: "no pod-to-pod connectivity"})
 		return nil
 	}
 	t.run(ctx, others)
@@ -202,7 +202,7 @@ func (t *Test) ask(ctx context.Context, ways []Way, heard func(way int, r echo.R
 			err := t.askIn(ctx, pod, questions, hear)
 			for i := range own {
 				if !answered[i] {
-					hear(echo.Reply{Question: i, Silent: true, Error: fmt.Sprintf("pod %s was not asked: %v", pod, err)})
+					hear(echo.Reply{Question: i, Silent: true, Error: fmt.Sprintf("exec in pod %s failed: %v", pod, err)})
 				}
 			}
 		})
@@ -241,7 +241,7 @@ func (t *Test) askIn(ctx context.Context, pod string, questions []echo.Question,
 			return err
 		}
 		if r.Question < 0 || r.Question >= len(questions) {
-			return errors.New("it answers what nobody asked")
+			return errors.New("unexpected reply from the test pod")
 		}
 		heard(r)
 	}

@@ -32,9 +32,9 @@ func clearCauses() []string { return []string{"leaves-in-clear", "comes-in-clear
 // tunnelled compares what the agents said before and after pods of each two nodes have sent each other so many bytes: these must have gone
 // through the tunnel, and no packet may have tried to go beside it.
 func tunnelled(before, after []Agent, nodes []string, sent int64) Result {
-	r := Result{Check: Tunnel, Title: "between nodes, pods' packets are encrypted", Outcome: Passed}
+	r := Result{Check: Tunnel, Title: "pod traffic between nodes is encrypted", Outcome: Passed}
 	if len(nodes) < 2 {
-		r.Outcome, r.Says = NotRun, "there is one node: nothing leaves it"
+		r.Outcome, r.Says = NotRun, "only one node, so there is no traffic between nodes"
 		return r
 	}
 	known, mtu := 0, 0
@@ -52,12 +52,12 @@ func tunnelled(before, after []Agent, nodes []string, sent int64) Result {
 			}
 		}
 	}
-	r.Says = fmt.Sprintf("%d of %s count it, packets of up to %d bytes", known, count(len(nodes), "node"), mtu)
+	r.Says = fmt.Sprintf("verified on %d of %s, MTU %d", known, count(len(nodes), "node"), mtu)
 	switch {
 	case len(r.Failures) > 0:
 		r.Outcome, r.Next = Failed, next(Tunnel)
 	case known == 0:
-		r.Outcome, r.Says = NotRun, "no agent says what it has dropped: it does not answer, or is older than this program"
+		r.Outcome, r.Says = NotRun, "no agent reported drop counters: the agents are not responding, or are older than this client"
 	}
 	return r
 }

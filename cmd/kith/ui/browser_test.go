@@ -155,7 +155,7 @@ func (b *browser) call(method string, params, result any) {
 	select {
 	case m = <-answer:
 	case <-time.After(patience):
-		b.t.Fatalf("%s: no answer in %s", method, patience)
+		b.t.Fatalf("%s: timed out after %s", method, patience)
 	}
 	if m.Error != nil {
 		b.t.Fatalf("%s: %s", method, m.Error.Message)

@@ -76,7 +76,7 @@ func (s *Server) Handler() http.Handler {
 		}
 		token, _, slash := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
 		if subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) != 1 || !slash {
-			http.Error(w, "write the whole address that kith ui has printed, with all that is behind the port", http.StatusForbidden)
+			http.Error(w, "missing or invalid access token: open the full URL that kith ui printed", http.StatusForbidden)
 			return
 		}
 		http.StripPrefix("/"+token, mux).ServeHTTP(w, r)
@@ -91,13 +91,13 @@ func refusal(r *http.Request) string {
 	}
 	// A name of somebody else can be made to lead here; the browser then tells us that name.
 	if host != "127.0.0.1" && host != "localhost" {
-		return "this page is only at 127.0.0.1"
+		return "the UI is served only on 127.0.0.1"
 	}
 	if origin := r.Header.Get("Origin"); origin != "" && origin != "http://"+r.Host {
-		return "another page asks for this one"
+		return "cross-origin requests are not allowed"
 	}
 	if site := r.Header.Get("Sec-Fetch-Site"); site != "" && site != "same-origin" && site != "none" {
-		return "another page leads here: copy the address instead"
+		return "links from other sites are not allowed: paste the URL into the address bar"
 	}
 	return ""
 }
@@ -124,7 +124,7 @@ func asset(w http.ResponseWriter, r *http.Request) {
 	}
 	text, err := fs.ReadFile(page, path.Join("page", name))
 	if err != nil {
-		http.Error(w, "there is no such file", http.StatusNotFound)
+		http.Error(w, "file not found", http.StatusNotFound)
 		return
 	}
 	w.Header().Set("Content-Type", typeOf(name))
@@ -162,7 +162,7 @@ func (s *Server) events(w http.ResponseWriter, r *http.Request) {
 		some, next, missed, more := s.log.after(place)
 		if missed > 0 && known {
 			some = append([]entry{{Record: flow.Record{
-				Time: time.Now(), Lost: missed, Cause: "this browser was away, or reads more slowly than they come",
+				Time: time.Now(), Lost: missed, Cause: "the browser was disconnected or could not keep up",
 			}}}, some...)
 		}
 		known, place = true, next

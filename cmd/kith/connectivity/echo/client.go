@@ -31,7 +31,7 @@ const (
 func Client(ctx context.Context, in io.Reader, out io.Writer) error {
 	var questions []Question
 	if err := json.NewDecoder(in).Decode(&questions); err != nil {
-		return fmt.Errorf("read the questions: %w", err)
+		return fmt.Errorf("read the requests: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, longest)
 	defer cancel()
@@ -112,7 +112,7 @@ func (q Question) explain(err error) string {
 	case errors.As(err, &name):
 		return name.Error()
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded):
-		return fmt.Sprintf("no answer in %s", q.Within)
+		return fmt.Sprintf("timed out after %s", q.Within)
 	case errors.As(err, &op):
 		return op.Err.Error()
 	}
@@ -179,7 +179,7 @@ func (q Question) line(conn net.Conn) (string, error) {
 			return string(b[:n-1]), nil
 		}
 	}
-	return "", errors.New("the answer is not that of a server of this test")
+	return "", errors.New("the response did not come from a test server")
 }
 
 // untilSilent tries until nobody answers.
@@ -233,7 +233,7 @@ func (q Question) hold(ctx context.Context, say func(Reply)) {
 			_, _ = conn.Write([]byte{1}) // the reader hears of the connection's end
 		case _, open := <-heard:
 			if !open {
-				say(Reply{Silent: true, Error: "the connection has ended"})
+				say(Reply{Silent: true, Error: "the connection was closed"})
 				return
 			}
 			if silent {

@@ -132,12 +132,12 @@ func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 	}
 	switch len(all.Items) {
 	case 0:
-		return nil, fmt.Errorf("there is no DaemonSet %s: Kith is not installed in this cluster", DaemonSet)
+		return nil, fmt.Errorf("found no DaemonSet %s: Kith is not installed in this cluster", DaemonSet)
 	case 1:
 		k.Namespace = all.Items[0].Namespace
 		return &all.Items[0], nil
 	}
-	return nil, fmt.Errorf("there are DaemonSets %s in the namespaces %s and %s: remove one, a cluster has one Kith",
+	return nil, fmt.Errorf("found DaemonSet %s in the namespaces %s and %s: remove one, because Kith can be installed only once",
 		DaemonSet, all.Items[0].Namespace, all.Items[1].Namespace)
 }
 
@@ -211,9 +211,9 @@ func (k *Client) RunOnAgent(ctx context.Context, a Agent, answer any, args ...st
 	case unread == nil:
 		return nil // whatever the exit code says
 	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // ours, or the connection's own
-		err = fmt.Errorf("no answer in %s", k.Timeout)
+		err = fmt.Errorf("timed out after %s", k.Timeout)
 	case err == nil:
-		err = fmt.Errorf("read the answer: %w", unread)
+		err = fmt.Errorf("decode the response: %w", unread)
 	}
 	return fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
 }
@@ -237,10 +237,10 @@ func NotRunningReason(pod *corev1.Pod) string {
 			return ""
 		}
 		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
-			return fmt.Sprintf("container %s waits: %s", c.Name, w.Reason)
+			return fmt.Sprintf("container %s is waiting: %s", c.Name, w.Reason)
 		}
 		if t := c.State.Terminated; t != nil && t.ExitCode != 0 {
-			return fmt.Sprintf("container %s ended with code %d", c.Name, t.ExitCode)
+			return fmt.Sprintf("container %s exited with code %d", c.Name, t.ExitCode)
 		}
 	}
 	return fmt.Sprintf("is %s", pod.Status.Phase)

@@ -46,8 +46,8 @@ func TestWhyNotRunning(t *testing.T) {
 	broken.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "install-cni", State: waiting}}
 	ended := pod("p", "n", 1, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 3}})
 	for want, p := range map[string]corev1.Pod{"": pod("p", "n", 1, running),
-		"container agent waits: ImagePullBackOff": pod("p", "n", 1, waiting), "is Pending": behind,
-		"container install-cni waits: ImagePullBackOff": broken, "container agent ended with code 3": ended} {
+		"container agent is waiting: ImagePullBackOff": pod("p", "n", 1, waiting), "is Pending": behind,
+		"container install-cni is waiting: ImagePullBackOff": broken, "container agent exited with code 3": ended} {
 		if got := NotRunningReason(&p); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}

@@ -100,9 +100,9 @@ func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, came cha
 				return ctx.Err()
 			}
 		})
-		text := fmt.Sprintf("%s does not answer, and is asked again every %s: %v", a.Node, RetryInterval, err)
+		text := fmt.Sprintf("%s is not responding, retrying every %s: %v", a.Node, RetryInterval, err)
 		if err == nil {
-			text = fmt.Sprintf("%s has ended its answer, and is asked again: its agent may have started again, without the records of before", a.Node)
+			text = fmt.Sprintf("%s closed the flow stream, reconnecting: if its agent restarted, earlier records are lost", a.Node)
 		}
 		if text != before {
 			select {
@@ -169,7 +169,7 @@ func newWatched(w io.Writer, limit time.Duration, cancel context.CancelCauseFunc
 		return watched{Writer: w}
 	}
 	limit += Heartbeat
-	return watched{w, time.AfterFunc(limit, func() { cancel(fmt.Errorf("no answer in %s", limit)) }), limit}
+	return watched{w, time.AfterFunc(limit, func() { cancel(fmt.Errorf("timed out after %s", limit)) }), limit}
 }
 
 func (w watched) Write(b []byte) (int, error) {

@@ -64,7 +64,7 @@ func TestSilence(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
-		if cause := context.Cause(ctx); cause == nil || cause.Error() != "no answer in 4s" {
+		if cause := context.Cause(ctx); cause == nil || cause.Error() != "timed out after 4s" {
 			t.Errorf("cause: %v", cause)
 		}
 	})

@@ -41,7 +41,7 @@ func runAndRemove(ctx context.Context, cluster connectivity.Cluster, o connectiv
 	test, err := connectivity.Prepare(ctx, cluster, o)
 	if test != nil {
 		defer func() {
-			o.Say("removing the pods")
+			o.Say("deleting the test namespace")
 			ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			if left := test.Remove(ctx); left != nil {

@@ -56,12 +56,12 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	complete = true
 	for i, err := range failed {
 		if err != nil {
-			fmt.Fprintf(v.Err, "%s does not answer: %v\n", agents[i].Node, err)
+			fmt.Fprintf(v.Err, "%s is not responding: %v\n", agents[i].Node, err)
 			complete = false
 		}
 	}
 	if len(all) == 0 && complete {
-		fmt.Fprintln(v.Err, "No node has such a record.")
+		fmt.Fprintln(v.Err, "No matching flows found.")
 	}
 	return complete, nil
 }
@@ -120,11 +120,11 @@ func PrintTop(out, notes io.Writer, t *flow.Totals, most int, format output.Form
 			output.Row(w, sum.Count, sum.Source, sum.Destination, sum.Protocol, sum.Last.Local().Format(time.Stamp), sum.Decision)
 		}
 		if err := w.Flush(); err != nil {
-			return fmt.Errorf("write sums: %w", err)
+			return fmt.Errorf("write totals: %w", err)
 		}
 	}
 	if t.Lost > 0 {
-		fmt.Fprintf(notes, "%d records are missing: kith flows says why.\n", t.Lost)
+		fmt.Fprintf(notes, "%d records are missing. Run 'kith flows' to see the cause.\n", t.Lost)
 	}
 	return nil
 }

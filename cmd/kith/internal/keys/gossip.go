@@ -68,10 +68,10 @@ func (r rotation) run(ctx context.Context) error {
 			return err
 		}
 		if next.to == "" {
-			fmt.Fprintln(r.out, "The old key is gone: gossip has a new key on every node.")
+			fmt.Fprintln(r.out, "Gossip key rotated: all nodes use the new key, and the old key is removed.")
 			return nil
 		}
-		fmt.Fprintf(r.out, "Key %s is %s.\n", next.to, next.state())
+		fmt.Fprintf(r.out, "Key %s is now %s.\n", next.to, next.state())
 	}
 }
 
@@ -85,7 +85,7 @@ func freshKey() string {
 func (g gossipRing) next(fresh func() string) (gossipRing, func(keys []string) bool, error) {
 	if g.to == "" {
 		if len(g.keys) != 1 {
-			return g, nil, fmt.Errorf("secret %s has %d keys and no rotation is under way: leave one of them", gossipSecret, len(g.keys))
+			return g, nil, fmt.Errorf("secret %s has %d keys but no rotation is in progress: it must contain exactly one key", gossipSecret, len(g.keys))
 		}
 		key := fresh()
 		return gossipRing{keys: append(slices.Clone(g.keys), key), to: fingerprint(key)}, nil, nil
@@ -93,7 +93,7 @@ func (g gossipRing) next(fresh func() string) (gossipRing, func(keys []string) b
 	at := slices.IndexFunc(g.keys, func(key string) bool { return fingerprint(key) == g.to })
 	switch {
 	case at < 0:
-		return g, nil, fmt.Errorf("secret %s does not hold key %s, which its annotation %s names: remove the annotation", gossipSecret, g.to, rotateTo)
+		return g, nil, fmt.Errorf("secret %s does not contain key %s, which its annotation %s names: remove the annotation", gossipSecret, g.to, rotateTo)
 	case at > 0:
 		keys := slices.Concat(g.keys[at:at+1], g.keys[:at], g.keys[at+1:])
 		return gossipRing{keys: keys, to: g.to}, func(keys []string) bool { return slices.Contains(keys, g.to) }, nil
@@ -103,9 +103,9 @@ func (g gossipRing) next(fresh func() string) (gossipRing, func(keys []string) b
 
 func (g gossipRing) state() string {
 	if len(g.keys) > 0 && fingerprint(g.keys[0]) == g.to {
-		return "sent with"
+		return "the primary key, used for encryption"
 	}
-	return "accepted"
+	return "accepted for decryption"
 }
 
 func fingerprint(key string) string {
@@ -131,11 +131,11 @@ func (r rotation) await(ctx context.Context, want func([]string) bool) error {
 		}
 		slices.Sort(missing)
 		if err == nil {
-			err = fmt.Errorf("not yet on %s", strings.Join(missing, ", "))
+			err = fmt.Errorf("key change still pending on %s", strings.Join(missing, ", "))
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait for every node: %w (run it again to go on)", err)
+			return fmt.Errorf("wait for all nodes: %w (run the command again to resume)", err)
 		case <-time.After(r.pause):
 		}
 	}
@@ -167,7 +167,7 @@ func (k gossipStore) save(ctx context.Context, ring gossipRing) error {
 		_, err = k.API.CoreV1().Secrets(k.Namespace).Update(ctx, secret, metav1.UpdateOptions{})
 	}
 	if err != nil {
-		return fmt.Errorf("change secret %s/%s: %w", k.Namespace, gossipSecret, err)
+		return fmt.Errorf("update secret %s/%s: %w", k.Namespace, gossipSecret, err)
 	}
 	return nil
 }
@@ -195,7 +195,7 @@ func (k gossipStore) keys(ctx context.Context) (map[string][]string, error) {
 	out := map[string][]string{}
 	for _, n := range nodes {
 		if n.Report == nil {
-			return nil, fmt.Errorf("%s does not answer: %s", n.Node, n.Error)
+			return nil, fmt.Errorf("%s is not responding: %s", n.Node, n.Error)
 		}
 		out[n.Node] = n.Report.Gossip.Keys
 	}

@@ -27,7 +27,7 @@ func Accept(ctx context.Context, k *cluster.Client, name string) (string, error)
 	}
 	i := slices.IndexFunc(agents, func(a cluster.Agent) bool { return a.Node == name })
 	if i < 0 {
-		return "", fmt.Errorf("there is no node %s", name)
+		return "", fmt.Errorf("node %s not found", name)
 	}
 	node, err := k.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
@@ -38,7 +38,7 @@ func Accept(ctx context.Context, k *cluster.Client, name string) (string, error)
 		return "", err
 	}
 	if _, err := k.API.CoreV1().Secrets(k.Namespace).Patch(ctx, gossipSecret, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-		return "", fmt.Errorf("change secret %s/%s: %w", k.Namespace, gossipSecret, err)
+		return "", fmt.Errorf("update secret %s/%s: %w", k.Namespace, gossipSecret, err)
 	}
 	return key, nil
 }
@@ -47,11 +47,11 @@ func Accept(ctx context.Context, k *cluster.Client, name string) (string, error)
 // object names.
 func acceptance(node *corev1.Node, n cluster.NodeStatus) (key string, patch []byte, err error) {
 	if n.Report == nil {
-		return "", nil, fmt.Errorf("%s does not answer: %s", n.Node, n.Error)
+		return "", nil, fmt.Errorf("%s is not responding: %s", n.Node, n.Error)
 	}
 	key = n.Report.Claim.SigningKey
 	if raw, err := base64.StdEncoding.DecodeString(key); n.Report.Node != node.Name || err != nil || len(raw) != 32 {
-		return "", nil, fmt.Errorf("%s does not say what its signing key is", node.Name)
+		return "", nil, fmt.Errorf("the agent on %s did not report a valid signing key", node.Name)
 	}
 	patch, err = json.Marshal(map[string]any{"stringData": map[string]string{
 		acceptedPrefix + node.Name: string(node.UID) + " " + key,
@@ -70,7 +70,7 @@ func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, erro
 	if err != nil {
 		return wanted, err
 	}
-	err = errors.New("no agent runs")
+	err = errors.New("no agent is running")
 	for _, a := range agents {
 		if a.Pod == nil || cluster.NotRunningReason(a.Pod) != "" {
 			continue

@@ -75,7 +75,7 @@ func PrintMatrix(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	shown := all
 	if len(all) > maxPeerLines {
 		shown = slices.DeleteFunc(slices.Clone(all), pair.good)
-		fmt.Fprintf(w, "%d of %d pairs are good and not listed here: see -o json, or --local on a node.\n\n", len(all)-len(shown), len(all))
+		fmt.Fprintf(w, "%d of %d pairs are healthy and not listed: use -o json, or --local on a node.\n\n", len(all)-len(shown), len(all))
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	output.Row(t, "FROM", "TO", "GOSSIP", "LAST HANDSHAKE", "ROUND TRIP", "LOSS", "PATH MTU")
@@ -85,7 +85,7 @@ func PrintMatrix(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	_ = t.Flush()
 	for _, n := range nodes {
 		if n.Report == nil {
-			fmt.Fprintf(w, "\n%s does not answer: %s\n", n.Node, n.Error)
+			fmt.Fprintf(w, "\n%s is not responding: %s\n", n.Node, n.Error)
 		}
 	}
 }
@@ -95,7 +95,7 @@ func (p pair) roundTrip(now time.Time) string {
 	case p.Probes == nil:
 		return "-"
 	case !p.Probes.SilentSince.IsZero():
-		return "silent for " + lasting(p.Probes.SilentSince, now)
+		return "no response for " + lasting(p.Probes.SilentSince, now)
 	case p.Probes.RoundTrip == 0:
 		return "-"
 	}

@@ -38,7 +38,7 @@ func TestMatrix(t *testing.T) {
 	}
 	many.Ways[7].Loss = 0.5
 	for name, nodes := range map[string][]cluster.NodeStatus{
-		"matrix":       {{Node: "node-1", Report: &one}, {Node: "node-2", Report: &two}, {Node: "node-3", Error: "no answer in 10s"}},
+		"matrix":       {{Node: "node-1", Report: &one}, {Node: "node-2", Report: &two}, {Node: "node-3", Error: "timed out after 10s"}},
 		"matrix-large": {{Node: "node-1", Report: &many}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -75,7 +75,7 @@ func TestTable(t *testing.T) {
 	tests := map[string][]cluster.NodeStatus{
 		"ready": {{Node: "node-1", Report: new(report("node-1"))}},
 		"trouble": {{Node: "node-1", Report: &good}, {Node: "node-2", Report: &bad}, {Node: "node-3", Report: &fresh},
-			{Node: "node-4", Pod: "kith-x", Error: "exec in pod kith-x: no answer in 10s"}},
+			{Node: "node-4", Pod: "kith-x", Error: "exec in pod kith-x: timed out after 10s"}},
 		"many":  {{Node: "node-1", Report: &many}},
 		"empty": {},
 	}

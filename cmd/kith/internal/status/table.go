@@ -59,7 +59,7 @@ func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	case lines == 0:
 		return
 	case lines > maxPeerLines:
-		fmt.Fprintf(w, "\n%d tunnels are not listed here: see -o json, or --local on a node.\n", lines)
+		fmt.Fprintf(w, "\n%d tunnels are not listed: use -o json, or --local on a node.\n", lines)
 		return
 	}
 	fmt.Fprintln(w)
@@ -86,7 +86,7 @@ func printTrouble(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 func Problems(nodes []cluster.NodeStatus, now time.Time) (lines []string) {
 	for _, n := range nodes {
 		if n.Report == nil {
-			lines = append(lines, fmt.Sprintf("%s does not answer: %s", n.Node, n.Error))
+			lines = append(lines, fmt.Sprintf("%s is not responding: %s", n.Node, n.Error))
 			continue
 		}
 		for _, reason := range n.Report.Reasons {
@@ -170,7 +170,7 @@ func apply(a agentapi.Apply, now time.Time) string {
 	case a.Error != "":
 		return "failed"
 	case a.At.IsZero():
-		return "nothing yet"
+		return "never"
 	}
 	return fmt.Sprintf("%s, took %s", since(a.At, now), a.Duration.Round(10*time.Microsecond))
 }

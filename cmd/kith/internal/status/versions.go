@@ -65,7 +65,7 @@ func (v Versions) Print(w io.Writer) error {
 	var silent strings.Builder
 	for _, a := range v.Agents {
 		if a.Error != "" {
-			fmt.Fprintf(&silent, "\n%s does not answer: %s", a.Node, a.Error)
+			fmt.Fprintf(&silent, "\n%s is not responding: %s", a.Node, a.Error)
 		}
 	}
 	if silent.Len() > 0 {

@@ -24,27 +24,28 @@ import (
 )
 
 // readme is the first file of an archive.
-const readme = `This is what "kith sysdump" found in a cluster. All files are text.
+const readme = `This archive was created by "kith sysdump". All files are text.
 
-missing.txt         what could not be had, and why
-status.txt          what "kith status" prints, status-matrix.txt what it prints with --matrix, and status.json all of it
-versions.txt        of this program and of the agents
-nodes/NODE/         what one node holds:
-  log-*.txt           its agent's containers; -previous is from before the last restart
-  table.txt           the rules that enforce policies, as nft text, and what they have counted
-  peers.txt           WireGuard's peers, without a key that is secret
+missing.txt         items that could not be collected, with the reason
+status.txt          output of "kith status"; see also status-matrix.txt (--matrix) and status.json
+versions.txt        client and agent versions
+nodes/NODE/         the state of one node:
+  log-*.txt           logs of the agent pod's containers; -previous is from before the last restart
+  table.txt           Kith's nftables rules and their counters
+  peers.txt           WireGuard peers, without private or preshared keys
   links.txt, routes.txt, neighbours.txt, settings.txt, counters.txt, system.txt
-  firewalls.txt       which other tables and chains there are, without their rules
-  pods.json           the pods' interfaces and addresses
-  flows.json          the newest connections that were recorded: who spoke to whom
+  firewalls.txt       other firewalls' tables and chains, without their rules
+  pods.json           pod interfaces and IP addresses
+  flows.json          the most recent flow records
   metrics.txt, goroutines.txt
-cluster/            objects that decide who reaches whom, with a few of their fields: "kith policy matrix -f cluster/" reads them
+cluster/            selected fields of the objects on which policies depend; "kith policy matrix -f cluster/" reads them
 kith/               Kith's own objects: configuration, DaemonSet, pods, Events, admission policies
 
-Private keys, preshared keys, gossip keys and Secrets were not asked for. Of objects there are no environment, no volumes, and no
-annotations but Kith's. What is here, and you may not want to show: names, labels and addresses of pods, nodes and Services, who
-connects to whom, policies with their networks and domain names, and what Kith's containers logged. Everything may be deleted
-or changed before you send it: pack it again with tar.
+Not collected: private keys, preshared keys, gossip keys, Secrets, environment variables, volumes, and annotations other
+than Kith's.
+
+Review before sharing: the names, labels and IP addresses of pods, nodes and Services; flow records; policies, including their
+CIDRs and domain names; and the logs of Kith's containers. You can edit or delete any file and repack the archive with tar.
 `
 
 // Archive is the file that is written, by several goroutines at once.
@@ -123,11 +124,11 @@ func (a *Archive) Close(ctx context.Context) error {
 	err := errors.Join(a.broken, a.tar.Close(), a.zip.Close(), a.file.Close())
 	switch {
 	case ctx.Err() != nil:
-		err = errors.New("ended before all was there")
+		err = errors.New("interrupted before the archive was complete")
 	case err != nil:
 		err = fmt.Errorf("write %s: %w", a.file.Name(), err)
 	case a.files == 0:
-		err = errors.New("nobody answers: on a node, kith sysdump --local asks the agent there")
+		err = errors.New("nothing could be collected: on a node, kith sysdump --local works without the API server")
 	}
 	if err != nil {
 		return errors.Join(err, os.Remove(a.file.Name()))
@@ -159,11 +160,11 @@ func (a *Archive) status(nodes []cluster.NodeStatus) {
 // inventory adds what a node holds.
 func (a *Archive) inventory(node string, all agentapi.Inventory, err error) {
 	if err != nil {
-		a.miss(node+": what its kernel holds", err)
+		a.miss(node+": kernel state", err)
 	}
 	for _, p := range all.Parts {
 		if !plainFile(p.File) {
-			a.miss(node, fmt.Errorf("a file that it calls %q is left out", p.File))
+			a.miss(node, fmt.Errorf("skipped a file with the unsafe name %q", p.File))
 			continue
 		}
 		if p.Missing != "" {
@@ -189,7 +190,7 @@ func (a *Archive) flows(node string, read func(func(flow.Record) error) error) {
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)
 	if err := read(func(r flow.Record) error { return e.Encode(r) }); err != nil {
-		a.miss(node+": connections", err)
+		a.miss(node+": flow records", err)
 	}
 	if text.Len() > 0 {
 		a.add("nodes/"+node+"/flows.json", text.Bytes())

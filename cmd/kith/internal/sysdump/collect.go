@@ -47,7 +47,7 @@ func CollectLocal(ctx context.Context, socket string, timeout time.Duration, a *
 func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 	agents, err := k.Agents(ctx)
 	if err != nil {
-		a.miss("nodes: status, logs and what the kernels hold", err)
+		a.miss("nodes: status, logs and kernel state", err)
 	}
 	var group errgroup.Group
 	group.Go(func() error { dumpObjects(ctx, k, a); return nil })
@@ -66,7 +66,7 @@ func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 		return err
 	})
 	if err := group.Wait(); err != nil {
-		a.miss("the rest", err)
+		a.miss("remaining items", err)
 	}
 }
 
@@ -106,7 +106,7 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 		}
 	}
 	if err := group.Wait(); err != nil {
-		a.miss(g.Node+": its agent does not answer", err)
+		a.miss(g.Node+": agent is not responding", err)
 	}
 	return status
 }

@@ -86,7 +86,7 @@ func (l listed) reduce(text []byte) ([]byte, error) {
 		Items      []map[string]any `json:"items"`
 	}
 	if err := json.Unmarshal(text, &list); err != nil {
-		return nil, fmt.Errorf("read the API server's answer: %w", err)
+		return nil, fmt.Errorf("decode the API response: %w", err)
 	}
 	wanted := tree{}
 	for _, field := range append([]string{"apiVersion", "kind", "metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels", "metadata.generation",

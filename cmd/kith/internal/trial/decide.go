@@ -18,7 +18,7 @@ import (
 type trialPlan struct {
 	until  time.Time // by the nodes' clocks
 	decide time.Time // until then, somebody may keep them
-	lapse  time.Time // when they lapse on the first node
+	lapse  time.Time // when they expire on the first node
 	notes  []string
 }
 
@@ -38,10 +38,10 @@ func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Durat
 	p.decide = p.lapse.Add(-min(max(confirm/5, 5*time.Second), 30*time.Second))
 	apart := ahead[first] - ahead[last]
 	if p.decide.Sub(now) < confirm/2 {
-		return p, fmt.Errorf("the clock of %s is ahead of that of %s by %s, which leaves no time: set it right, or write a longer --confirm", first, last, apart.Round(time.Second))
+		return p, fmt.Errorf("the clock of %s is ahead of that of %s by %s, which leaves no time to confirm: synchronize the clocks, or increase --confirm", first, last, apart.Round(time.Second))
 	}
 	if apart > tolerable {
-		p.notes = append(p.notes, fmt.Sprintf("the nodes' clocks differ: policies lapse on %s %s before they do on %s", first, apart.Round(time.Second), last))
+		p.notes = append(p.notes, fmt.Sprintf("the nodes' clocks differ: policies expire on %s %s before they do on %s", first, apart.Round(time.Second), last))
 	}
 	return p, nil
 }
@@ -57,9 +57,9 @@ func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (tri
 	for _, n := range nodes {
 		switch {
 		case n.Report == nil:
-			return trialPlan{}, fmt.Errorf("%s does not answer, and nobody could say what policies do there: %s", n.Node, n.Error)
+			return trialPlan{}, fmt.Errorf("%s is not responding, so the effect of the policies there cannot be observed: %s", n.Node, n.Error)
 		case n.Report.Audit.Clock.IsZero():
-			return trialPlan{}, fmt.Errorf("the agent of %s is of an older release, and would not let policies lapse: update it, or use kubectl apply", n.Node)
+			return trialPlan{}, fmt.Errorf("the agent on %s is too old to support policy expiry: upgrade it, or use kubectl apply", n.Node)
 		}
 		ahead[n.Node] = n.Report.Audit.Clock.Sub(begin)
 		if took := time.Since(begin); ahead[n.Node] > 0 {

@@ -69,22 +69,22 @@ func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, err
 	j.signs, j.quiet, j.say = t.watch(watching, j.ready), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
 	if !o.KeepIfQuiet { // else standard input is a script's
 		j.answers = readAnswer(o.In)
-		fmt.Fprintf(o.Err, "Keep them? Answer y before %s, or they lapse at %s. [y/N]\n", clock(j.plan.decide), clock(j.plan.lapse))
+		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", clock(j.plan.decide), clock(j.plan.lapse))
 	}
 	keep, signs := j.wait(ctx)
 	if !keep {
-		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies are enforced until %s, and then end by themselves.\n", signs, clock(j.plan.lapse))
+		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", signs, clock(j.plan.lapse))
 		return Unconfirmed, nil
 	}
 	unaware := t.unaware(ctx)
 	if err := t.keep(ctx); err != nil {
-		return Unconfirmed, fmt.Errorf("not all is kept: %w: what is not lapses at %s", err, clock(j.plan.lapse))
+		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s", err, clock(j.plan.lapse))
 	}
 	late := append(t.heard(ctx, j.plan.lapse), unaware...)
 	if len(late) > 0 {
-		return Unconfirmed, fmt.Errorf("kept, but these nodes did not hear of it in time, and do not enforce the new policies until they do: %s", strings.Join(late, ", "))
+		return Unconfirmed, fmt.Errorf("policies kept, but these nodes did not receive the confirmation in time and will not enforce them until they do: %s", strings.Join(late, ", "))
 	}
-	fmt.Fprintln(o.Out, "Kept, on all nodes.")
+	fmt.Fprintln(o.Out, "Policies kept on all nodes.")
 	return Confirmed, nil
 }
 
@@ -99,7 +99,7 @@ func (o Options) toTry() ([]*tried, error) {
 		return nil, err
 	}
 	if others := len(found.Ends) + len(found.Hosts); others > 0 {
-		fmt.Fprintln(o.Err, "note: only the policies of the files are applied")
+		fmt.Fprintln(o.Err, "note: only policies are applied; other objects in the files are ignored")
 	}
 	var all []*tried
 	for name, text := range found.Sources {
@@ -110,7 +110,7 @@ func (o Options) toTry() ([]*tried, error) {
 		all = append(all, o)
 	}
 	if len(all) == 0 {
-		return nil, errors.New("there is no policy in the files")
+		return nil, errors.New("the files contain no policies")
 	}
 	slices.SortFunc(all, func(a, b *tried) int { return strings.Compare(a.key.String(), b.key.String()) })
 	return all, nil

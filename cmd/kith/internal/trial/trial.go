@@ -63,11 +63,11 @@ func newTried(key policy.Name, text []byte) (*tried, error) {
 		o.resource = cluster.NetworkPolicies.In(key.Namespace)
 	}
 	if policy.Audits(o.manifest.GetAnnotations()[identity.ModeKey]) {
-		return nil, fmt.Errorf("policy %s is in audit mode: to enforce it, take %s out of its manifest", key, identity.ModeKey)
+		return nil, fmt.Errorf("policy %s is in audit mode: to enforce it, remove the annotation %s from its manifest", key, identity.ModeKey)
 	}
 	for _, own := range []string{policy.FromKey, policy.UntilKey} {
 		if o.manifest.GetAnnotations()[own] != "" {
-			return nil, fmt.Errorf("policy %s has a time of its own: take %s out of its manifest, or use kubectl apply", key, own)
+			return nil, fmt.Errorf("policy %s has its own enforcement period: remove the annotation %s from its manifest, or use kubectl apply", key, own)
 		}
 	}
 	return o, nil
@@ -107,7 +107,7 @@ func (t *trial) begin(ctx context.Context) error {
 		}
 		switch {
 		case err != nil && len(t.names()) > 0:
-			return fmt.Errorf("apply policy %s: %w; the policies above lapse at %s by the nodes' clocks", o.key, err, t.until.Format(time.RFC3339))
+			return fmt.Errorf("apply policy %s: %w; the policies above expire at %s by the nodes' clocks", o.key, err, t.until.Format(time.RFC3339))
 		case err != nil:
 			return fmt.Errorf("apply policy %s: %w", o.key, err)
 		}
@@ -155,9 +155,9 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 	}
 	switch a := old.GetAnnotations(); {
 	case a[trialKey] == "" && a[policy.FromKey]+a[policy.UntilKey] != "":
-		return errors.New("it has a time of its own, which a trial would end: take the annotation away, or use kubectl apply")
+		return errors.New("it has its own enforcement period, which a trial would overwrite: remove the enforce-from and enforce-until annotations, or use kubectl apply")
 	case a[policy.UntilKey] != "":
-		return t.alone(ctx, o, "replaced (nobody had kept the version before)")
+		return t.alone(ctx, o, "replaced (the previous version was not confirmed)")
 	}
 	if !o.idle(old) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
@@ -168,7 +168,7 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 	copied.SetName(as.Name)
 	other, err := policies.Get(ctx, as.Name, metav1.GetOptions{})
 	if err == nil && other.GetAnnotations()[trialKey] == "" {
-		return fmt.Errorf("the new version would be tried as %s, and there is such a policy: give that another name", as)
+		return fmt.Errorf("the trial needs the name %s, which another policy uses: rename that policy", as)
 	}
 	if err == nil || apierrors.IsNotFound(err) {
 		err = t.putApplied(ctx, o, *copied)
@@ -182,7 +182,7 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 		return o.unchanged(u)
 	})
 	if err == nil {
-		fmt.Fprintf(t.out, "%s is tried until %s; %s waits, and comes back then\n", as, until, o.key)
+		fmt.Fprintf(t.out, "%s is enforced until %s; %s is suspended until then\n", as, until, o.key)
 	}
 	return err
 }
@@ -205,7 +205,7 @@ func (t *trial) alone(ctx context.Context, o *tried, how string) error {
 // unchanged returns an error if somebody else has changed the policy since the trial began.
 func (o *tried) unchanged(now *unstructured.Unstructured) error {
 	if !reflect.DeepEqual(now.Object["spec"], o.spec) {
-		return errors.New("somebody has changed it meanwhile")
+		return errors.New("it was modified during the trial")
 	}
 	return nil
 }

@@ -33,8 +33,8 @@ func TestPlanTrial(t *testing.T) {
 		says                 string
 	}{
 		{"0s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, ""},
-		{"0s 0s 30s", 5 * time.Minute, 5 * time.Minute, 240 * time.Second, 270 * time.Second, "lapse on n3 30s before they do on n1"},
-		{"-30s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, "lapse on n3 30s before they do on n1"},
+		{"0s 0s 30s", 5 * time.Minute, 5 * time.Minute, 240 * time.Second, 270 * time.Second, "expire on n3 30s before they do on n1"},
+		{"-30s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, "expire on n3 30s before they do on n1"},
 		{"1h 1h 1h", 20 * time.Second, time.Hour + 20*time.Second, 15 * time.Second, 20 * time.Second, ""},
 		{"0s 0s 4m", 5 * time.Minute, 5 * time.Minute, 30 * time.Second, time.Minute, "the clock of n3 is ahead of that of n1 by 4m0s"},
 	} {
@@ -180,7 +180,7 @@ func TestTrialOfPolicies(t *testing.T) {
 	begin("api three")
 	tr, said := begin("api four")
 	is("tried beside", "api two from="+at+" until=", "api-trial four from= until="+at)
-	if names := tr.names(); len(names) != 1 || names[0] != "shop/api-trial" || !strings.Contains(said, "shop/api waits") {
+	if names := tr.names(); len(names) != 1 || names[0] != "shop/api-trial" || !strings.Contains(said, "shop/api is suspended") {
 		t.Errorf("%v, %s", names, said)
 	}
 	if err := tr.keep(context.Background()); err != nil {
@@ -236,10 +236,10 @@ func TestTrialTakesNothingFromOthers(t *testing.T) {
 		begins    string // the error
 		ends      string
 	}{
-		{name: "a time of its own", there: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, begins: "a time of its own"},
-		{name: "another's name", there: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, begins: "shop/api-trial, and there is such a policy"},
+		{name: "its own enforcement period", there: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, begins: "its own enforcement period"},
+		{name: "another's name", there: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, begins: "shop/api-trial, which another policy uses"},
 		{name: "deleted", meanwhile: func(api objects) { delete(api, at+"api") }, ends: "the server says NotFound"},
-		{name: "changed", meanwhile: func(api objects) { api[at+"api"] = object("api", "third", "", "") }, ends: "changed it meanwhile"},
+		{name: "changed", meanwhile: func(api objects) { api[at+"api"] = object("api", "third", "", "") }, ends: "modified during the trial"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			api := objects{}
@@ -275,7 +275,7 @@ func TestTrialTakesNothingFromOthers(t *testing.T) {
 		})
 	}
 	if _, err := newTried(policy.Name{Name: "api"}, []byte("metadata: {name: api, annotations: {"+policy.FromKey+": x}}")); !fails(err, policy.FromKey) {
-		t.Errorf("a manifest with a time of its own: %v", err)
+		t.Errorf("a manifest with its own enforcement period: %v", err)
 	}
 }
 

@@ -64,11 +64,11 @@ func readReadiness(ctx context.Context, k *cluster.Client, places []cluster.Reso
 // worse says what was ready before, and is there and not ready now, or that the API server does not answer.
 func (r readiness) worse(than readiness) (signs []string) {
 	if r.err != nil {
-		return []string{fmt.Sprintf("the API server does not answer: %v", r.err)}
+		return []string{fmt.Sprintf("the API server is not responding: %v", r.err)}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.ready)) {
 		if !r.ready[name] && than.ready[name] {
-			signs = append(signs, name+" is not ready any more")
+			signs = append(signs, name+" is no longer ready")
 		}
 	}
 	return signs
@@ -108,7 +108,7 @@ func (t *trial) watch(ctx context.Context, before readiness) <-chan string {
 func (t *trial) watchDenied(ctx context.Context, tell func(string)) {
 	agents, err := t.Agents(ctx)
 	if err != nil {
-		tell(fmt.Sprintf("nobody can say what is denied: %v", err))
+		tell(fmt.Sprintf("cannot observe denied flows: %v", err))
 		return
 	}
 	known, names := map[string]bool{}, t.names()

@@ -90,7 +90,7 @@ func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error)
 	}
 	for i, err := range failed {
 		if err != nil {
-			out.Silent = append(out.Silent, fmt.Sprintf("%s does not answer: %v", agents[i].Node, err))
+			out.Silent = append(out.Silent, fmt.Sprintf("%s is not responding: %v", agents[i].Node, err))
 		}
 	}
 	return out, nil

@@ -43,14 +43,14 @@ func rulesInWords(p policy.Policy, d policy.Direction) []string {
 	}
 	out := []string{}
 	for _, r := range *rules {
-		who := "anybody"
+		who := "all peers"
 		if !r.AllPeers {
 			who = anyOf(r.Peers, func(peer policy.Peer) string { return peerInWords(p, peer) })
 		}
 		if !r.AllPorts {
 			who += ", port " + anyOf(r.Ports, portInWords)
 		}
-		text := map[policy.Action]string{policy.Accept: "allows ", policy.Deny: "denies ", policy.Pass: "leaves to later policies: "}[r.Action] + who
+		text := map[policy.Action]string{policy.Accept: "allows ", policy.Deny: "denies ", policy.Pass: "passes to the next tier: "}[r.Action] + who
 		if r.Name != "" {
 			text = r.Name + ": " + text
 		}
@@ -64,7 +64,7 @@ func anyOf[T any](all []T, word func(T) string) string {
 	for _, v := range all {
 		words = append(words, word(v))
 	}
-	return cmp.Or(strings.Join(words, " or "), "nobody")
+	return cmp.Or(strings.Join(words, " or "), "nothing")
 }
 
 func portInWords(p policy.Port) string {
@@ -94,7 +94,7 @@ func peerInWords(p policy.Policy, peer policy.Peer) string {
 	}
 	in := "in any namespace"
 	if peer.Namespaces == nil {
-		return "nobody"
+		return "nothing"
 	} else if name, one := peer.Namespaces.RequiresExactMatch("kubernetes.io/metadata.name"); one {
 		in = "in " + name
 	} else if !peer.Namespaces.Empty() {

@@ -6,7 +6,7 @@ import { Model, filter } from "./model.js";
 import { ClusterMap, move } from "./map.js";
 import { Denied, Flows, Mesh, Policies, Try } from "./lists.js";
 
-const tabs = [["map", "Map"], ["denied", "Denied"], ["flows", "Flows"], ["mesh", "Mesh"], ["policies", "Policies"], ["try", "Try"]];
+const tabs = [["map", "Map"], ["denied", "Denied"], ["flows", "Flows"], ["mesh", "Mesh"], ["policies", "Policies"], ["try", "Dry run"]];
 const model = new Model();
 const state = { tab: tabs.some(([id]) => id === location.hash.slice(1)) ? location.hash.slice(1) : "map", filter: "", connected: false, paused: null, mesh: null, manifests: "", error: "" };
 
@@ -30,7 +30,7 @@ function draw() {
 // ask gets a list from this machine's kith. An error is what it says.
 async function ask(path, parameters = {}, body) {
   const answer = await fetch(`${path}?${new URLSearchParams(parameters)}`, body === undefined ? {} : { method: "POST", body }).catch(() => null);
-  if (!answer) throw new Error("kith ui has ended: start it again");
+  if (!answer) throw new Error("Cannot reach kith ui. Start it again.");
   if (!answer.ok) throw new Error((await answer.text()).trim());
   return answer.json();
 }
@@ -157,7 +157,7 @@ function Page() {
   const View = { map: ClusterMap, denied: Denied, flows: Flows, mesh: Mesh, policies: Policies, try: Try }[state.tab];
   return html`
     <header>
-      <h1><img src="icon.svg" alt="" width="20" height="20" />Kith<small title="The cluster, as your kubeconfig names it">${model.cluster}</small></h1>
+      <h1><img src="icon.svg" alt="" width="20" height="20" />Kith<small title="kubeconfig context">${model.cluster}</small></h1>
       <nav role="tablist" aria-label="Views">
         ${offered().map(([id, name], i) => html`<button key=${id} role="tab" aria-selected=${state.tab === id} aria-controls="view" aria-keyshortcuts=${i + 1} onClick=${() => act.tab(id)}>
           ${name}${id === "denied" && denied.length > 0 && html`<b class="count">${denied.length}</b>`}</button>`)}
@@ -166,8 +166,8 @@ function Page() {
         value=${state.filter} onInput=${(e) => act.filter(e.target.value)} />
       <${Traffic} traffic=${model.traffic} />
       <span class="live ${state.connected ? "on" : ""}" role="status">${state.connected ? "live" : "not connected"}</span>
-      <button class="plain" aria-label="Dark or light" title="Dark or light (t)" onClick=${act.theme}>◐</button>
-      <button class="plain" aria-label="Keys" title="Keys (?)" onClick=${() => document.querySelector("#help").showModal()}>?</button>
+      <button class="plain" aria-label="Toggle dark mode" title="Toggle dark mode (t)" onClick=${act.theme}>◐</button>
+      <button class="plain" aria-label="Keyboard shortcuts" title="Keyboard shortcuts (?)" onClick=${() => document.querySelector("#help").showModal()}>?</button>
     </header>
     ${state.error && html`<p class="error" role="alert">${state.error}</p>`}
     <main id="view" role="tabpanel" aria-label=${tabs.find(([id]) => id === state.tab)[1]} class=${state.tab}><${View} ...${shown} /></main>
@@ -190,7 +190,7 @@ function Traffic({ traffic }) {
 
 // Details are those of a workload: its pods, who talks to it, and which policies hold for it.
 function Details({ model, act, item, matches }) {
-  if (!item) return html`<p>This is no longer there.</p>`;
+  if (!item) return html`<p>This workload no longer exists.</p>`;
   const all = model.connections(matches).reverse();
   const names = new Set(item.pods.map((p) => `${p.namespace}/${p.name}`));
   const policies = model.policies.filter((p) => !p.audit && p.subjects.some((s) => names.has(s)));
@@ -198,20 +198,20 @@ function Details({ model, act, item, matches }) {
   return html`
     <h2>${item.name}</h2>
     <p class="muted">${item.kind && `${item.kind} in `}${item.group}</p>
-    ${side("Asks", all.filter((c) => c.edge.from === item.key))}
-    ${side("Is asked by", all.filter((c) => c.edge.to === item.key))}
+    ${side("Outgoing connections", all.filter((c) => c.edge.from === item.key))}
+    ${side("Incoming connections", all.filter((c) => c.edge.to === item.key))}
     ${item.pods.length > 0 && html`<h3>Pods</h3><table><tbody>${item.pods.map((p) => html`<tr key=${p.name}>
       <td>${p.ready ? html`<span class="good" title="ready">✓</span>` : html`<span class="bad" title="not ready">✗</span>`}</td>
       <td>${p.name}<small>${p.trouble || p.address}</small></td><td>${p.node}</td></tr>`)}</tbody></table>`}
-    ${item.pod && html`<h3>Policies that hold for it</h3>
-      ${policies.length ? html`<ul class="plain">${policies.map((p) => html`<li key=${p.name}><button class="link" onClick=${() => act.policy(p.name)}>${p.name}</button></li>`)}</ul>` : html`<p>None: everybody reaches it, and it reaches everybody.</p>`}`}`;
+    ${item.pod && html`<h3>Policies that select it</h3>
+      ${policies.length ? html`<ul class="plain">${policies.map((p) => html`<li key=${p.name}><button class="link" onClick=${() => act.policy(p.name)}>${p.name}</button></li>`)}</ul>` : html`<p>None. Its ingress and egress are not restricted.</p>`}`}`;
 }
 
 function Help() {
-  const keys = [["1, 2, 3 …", "a view"], ["/", "filter"], ["← ↑ → ↓", "on the map: the next workload"], ["Enter", "open what is chosen"], ["Esc", "close, then clear the filter"], ["p", "hold the list of flows, or go on"], ["t", "dark or light"]];
-  return html`<dialog id="help" aria-label="Keys"><h2>Keys</h2><dl>${keys.map(([key, does]) => html`<dt>${key}</dt><dd>${does}</dd>`)}</dl>
-    <h2>Filter</h2><p>Each word must be in a connection: a namespace, pod, workload, address, policy, <code>allowed</code> or <code>denied</code>.
-    <code>from:</code>, <code>to:</code>, <code>port:</code>, <code>policy:</code> and <code>node:</code> look at one part, and <code>-</code> before a word leaves out what has it.</p>
+  const keys = [["1, 2, 3 …", "switch view"], ["/", "filter"], ["← ↑ → ↓", "move between workloads on the map"], ["Enter", "open the selection"], ["Esc", "close, then clear the filter"], ["p", "pause or resume the flow list"], ["t", "toggle dark mode"]];
+  return html`<dialog id="help" aria-label="Keyboard shortcuts"><h2>Keyboard shortcuts</h2><dl>${keys.map(([key, does]) => html`<dt>${key}</dt><dd>${does}</dd>`)}</dl>
+    <h2>Filter</h2><p>A connection must match every word: a namespace, pod, workload, address, policy, <code>allowed</code> or <code>denied</code>.
+    <code>from:</code>, <code>to:</code>, <code>port:</code>, <code>policy:</code> and <code>node:</code> match a single field, and a leading <code>-</code> excludes matches.</p>
     <form method="dialog"><button>Close</button></form></dialog>`;
 }
 

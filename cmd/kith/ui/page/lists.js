@@ -7,40 +7,40 @@ const mostRows = 300;
 
 // Denied is what is denied now: a line for each port of each pair of workloads.
 export function Denied({ denied, act, model, matches, state }) {
-  if (!state.connected && !model.seen) return html`<p class="empty" role="status">The nodes are asked …</p>`;
+  if (!state.connected && !model.seen) return html`<p class="empty" role="status">Querying the agents …</p>`;
   const audited = model.connections((r) => matches(r)).filter(auditOf).reverse();
-  if (!denied.length && !audited.length) return html`<p class="empty">Nothing is denied, as far as the nodes remember and the filter shows.</p>`;
+  if (!denied.length && !audited.length) return html`<p class="empty">No recorded denials match the filter.</p>`;
   return html`${denied.length > 0 && html`<${Now} denied=${denied} act=${act} />`}${audited.length > 0 && html`<${Audited} ports=${audited} act=${act} suggests=${model.rehearses} />`}`;
 }
 
 // Audited is what would change if policies in audit mode were enforced, and the way to policies that keep it as it is.
 function Audited({ ports, act, suggests }) {
   const subject = (r) => r[r.end === "egress" ? "source" : "destination"];
-  return html`<h2>What policies in audit mode would change</h2><table class="list audited"><thead><tr><th>Last</th><th>From</th><th>To</th><th>Port</th><th>Would be</th><th><span class="hidden">More</span></th></tr></thead>
+  return html`<h2>Verdicts that policies in audit mode would change</h2><table class="list audited"><thead><tr><th>Last seen</th><th>From</th><th>To</th><th>Port</th><th>Would be</th><th><span class="hidden">More</span></th></tr></thead>
     <tbody>${ports.slice(0, mostRows).map((port) => {
       const r = auditOf(port), of = subject(r), workload = `${of.namespace}/${of.workload || `Pod/${of.pod}`}`;
       return html`<tr key=${port.edge.id + port.name}><td>${ago(r.at)}</td><td>${nameOf(r.source)}</td><td>${nameOf(r.destination)}</td><td>${port.name}</td>
         <td><${Sign} of=${r.audit.verdict === "denied" ? "audited" : "allowed"} /> ${auditInWords(r).replace("audit: would be ", "")}</td>
-        <td>${suggests && r.audit.verdict === "denied" && html`<button title="The least policies that allow what it was seen to do" onClick=${() => act.suggest(workload, r.end)}>Suggest a policy for ${workload.split("/").pop()}</button>`}</td></tr>`;
+        <td>${suggests && r.audit.verdict === "denied" && html`<button title="Generate least-privilege policies from the recorded flows" onClick=${() => act.suggest(workload, r.end)}>Suggest a policy for ${workload.split("/").pop()}</button>`}</td></tr>`;
     })}</tbody></table>`;
 }
 
 function Now({ denied, act }) {
-  return html`<table class="list"><thead><tr><th>Last</th><th>From</th><th>To</th><th>Port</th><th>Times</th><th>Denied</th><th><span class="hidden">More</span></th></tr></thead>
+  return html`<table class="list"><thead><tr><th>Last seen</th><th>From</th><th>To</th><th>Port</th><th>Count</th><th>Denied</th><th><span class="hidden">More</span></th></tr></thead>
     <tbody>${denied.slice(0, mostRows).map(({ edge, name, record: r, counts }) => html`<tr key=${edge.id + name}>
       <td>${ago(r.at)}</td><td>${nameOf(r.source)}</td><td>${nameOf(r.destination)}</td><td>${name}</td><td class="number">${counts.denied}</td>
       <td><${Sign} of="denied" /> at ${r.end}: ${decidedBy(r)}</td>
-      <td><button onClick=${() => act.why(targets(r))}>Why, and what would allow it</button></td></tr>`)}</tbody></table>`;
+      <td><button onClick=${() => act.why(targets(r))}>Explain and suggest a policy</button></td></tr>`)}</tbody></table>`;
 }
 
 // Flows are the records as they come, the newest first.
 export function Flows({ model, state, act, matches }) {
   const rows = [], from = state.paused || model.records;
   for (let i = from.length - 1; i >= 0 && rows.length < mostRows; i--) if (matches(from[i])) rows.push(from[i]);
-  return html`<p class="tools"><button aria-pressed=${!!state.paused} aria-keyshortcuts="p" onClick=${act.hold}>${state.paused ? "Go on" : "Hold"}</button>
+  return html`<p class="tools"><button aria-pressed=${!!state.paused} aria-keyshortcuts="p" onClick=${act.hold}>${state.paused ? "Resume" : "Pause"}</button>
       <button aria-pressed=${state.filter.includes("denied")} onClick=${() => act.filter(state.filter.includes("denied") ? state.filter.replace("denied", "").trim() : `denied ${state.filter}`)}>Only denied</button></p>
-    ${!rows.length && html`<p class="empty">There is no such record yet.</p>`}
-    <table class="list"><thead><tr><th>Time</th><th>From</th><th>To</th><th>Port</th><th>Verdict</th><th>Times</th></tr></thead>
+    ${!rows.length && html`<p class="empty">No matching flows yet.</p>`}
+    <table class="list"><thead><tr><th>Time</th><th>From</th><th>To</th><th>Port</th><th>Verdict</th><th>Count</th></tr></thead>
     <tbody>${rows.map((r) => (r.lost || r.says ? html`<tr key=${r.id} class="note"><td>${clock(r.at)}</td><td colspan="5">${r.says || `${r.node || ""} ${r.lost} records are missing: ${r.cause}`}</td></tr>`
       : html`<tr key=${r.id}><td>${clock(r.at)}</td><td>${nameOf(r.source)}</td><td>${nameOf(r.destination)}</td><td>${r.destination.port || ""} ${r.protocol}</td>
         <td><button class="link" title="Why?" onClick=${() => act.why(targets(r))}><${Sign} of=${r.verdict} /> ${r.verdict} at ${r.end}</button> ${decidedBy(r)}${r.audit && html`<small>${auditInWords(r)}</small>`}</td><td class="number">${r.count > 1 ? r.count : ""}</td></tr>`))}</tbody></table>`;
@@ -50,14 +50,14 @@ const never = (at) => !at || at.startsWith("0001");
 const since = (at) => (never(at) ? "never" : ago(Date.parse(at)));
 
 export function Mesh({ state }) {
-  if (!state.mesh) return html`<p class="empty" role="status">The nodes are asked …</p>`;
+  if (!state.mesh) return html`<p class="empty" role="status">Querying the agents …</p>`;
   const { nodes, trouble } = state.mesh, reports = nodes.filter((n) => n.report);
-  return html`${trouble?.length ? html`<ul class="trouble">${trouble.map((t) => html`<li key=${t}>${t}</li>`)}</ul>` : html`<p class="fine"><${Sign} of="passes" /> All nodes are ready, and reach each other.</p>`}
-    <table class="list"><thead><tr><th>Node</th><th>Device</th><th>MTU</th><th>Keys</th><th>Age</th><th>Next</th><th>Pods</th><th>Policies</th><th>Version</th></tr></thead>
+  return html`${trouble?.length ? html`<ul class="trouble">${trouble.map((t) => html`<li key=${t}>${t}</li>`)}</ul>` : html`<p class="fine"><${Sign} of="passes" /> All agents are ready and report no problems.</p>`}
+    <table class="list"><thead><tr><th>Node</th><th>Device</th><th>MTU</th><th>Key generation</th><th>Last rotation</th><th>Next rotation</th><th>Pods</th><th>Policies</th><th>Version</th></tr></thead>
     <tbody>${nodes.map(({ node, report: r, error }) => html`<tr key=${node}><th scope="row"><${Sign} of=${r?.ready ? "passes" : r ? "stops" : "unclear"} /> ${node}</th>
       ${r ? html`<td>${r.device.name} (${r.device.kind})</td><td>${r.device.mtu}</td><td>${r.keys.generation}${r.keys.settled < r.keys.generation && `, settled ${r.keys.settled}`}</td>
-        <td>${since(r.keys.rotated)}</td><td>${never(r.keys.next) ? "when asked for" : r.keys.next.slice(0, 10)}</td><td>${r.attachments}</td><td>${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
-    <h2>From each node to each other</h2><p class="muted">Round trip, then the lane (0 or 1), and what is not as usual: loss, a smaller MTU, silence.</p>
+        <td>${since(r.keys.rotated)}</td><td>${never(r.keys.next) ? "manual" : r.keys.next.slice(0, 10)}</td><td>${r.attachments}</td><td>${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
+    <h2>Node-to-node connectivity</h2><p class="muted">Round-trip time, active lane (0 or 1), and any packet loss or reduced path MTU.</p>
     <div class="wide"><table class="matrix"><thead><tr><th>from \\ to</th>${nodes.map((n) => html`<th key=${n.node} scope="col">${n.node}</th>`)}</tr></thead>
     <tbody>${reports.map(({ node, report }) => html`<tr key=${node}><th scope="row">${node}</th>${nodes.map((to) => html`<${Way} key=${to.node} report=${report} to=${to.node} />`)}</tr>`)}</tbody></table></div>`;
 }
@@ -68,53 +68,53 @@ function Way({ report, to }) {
   const way = report.ways?.find((w) => w.node === to), peer = report.peers?.find((p) => p.node === to);
   if (!peer) return html`<td class="bad">✗ no tunnel</td>`;
   const title = `lane ${peer.lane}, handshake ${since(peer.lastHandshake)}, preshared key ${peer.presharedKey || "unknown"}, MTU ${way?.mtu || "not known yet"}`;
-  if (way?.silentSince) return html`<td class="bad" title=${title}>✗ silent, ${since(way.silentSince)}</td>`;
+  if (way?.silentSince) return html`<td class="bad" title=${title}>✗ last response ${since(way.silentSince)}</td>`;
   const ms = way?.roundTripNanoseconds / 1e6, odd = [way?.loss > 0 && `▲ loss ${Math.round(100 * way.loss)}%`, way?.mtu > 0 && way.mtu < report.device.mtu && `▲ MTU ${way.mtu}`].filter(Boolean);
-  return html`<td class=${odd.length ? "odd" : "good"} title=${title}>${ms ? `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms` : "no answer yet"}<small>lane ${peer.lane}</small>${odd.map((o) => html`<small>${o}</small>`)}</td>`;
+  return html`<td class=${odd.length ? "odd" : "good"} title=${title}>${ms ? `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms` : "no response yet"}<small>lane ${peer.lane}</small>${odd.map((o) => html`<small>${o}</small>`)}</td>`;
 }
 
 export function Policies({ model, state, act }) {
   const words = state.filter.toLowerCase(), all = model.policies.filter((p) => p.name.toLowerCase().includes(words)), open = state.policy;
   const chosen = open && model.policies.find((p) => p.name === open.name);
-  if (!model.policies.length) return html`<p class="empty">There is no policy: everybody reaches everybody.</p>`;
+  if (!model.policies.length) return html`<p class="empty">The cluster has no policies, so all traffic is allowed.</p>`;
   return html`<div class="two"><ul class="plain policies">${all.map((p) => html`<li key=${p.name}><button class="row" aria-pressed=${p === chosen} onClick=${() => act.policy(p.name)}>
       <span>${p.name}<small>${p.tier}${p.audit && ", in audit mode"}, ${p.subjects.length} ${p.subjects.length === 1 ? "pod" : "pods"}</small></span></button></li>`)}</ul>
-    ${chosen ? html`<article><h2>${chosen.name}</h2><p class="muted">${chosen.tier}${chosen.audit && ", in audit mode: it decides nothing"}</p>
-      <${Rules} title="What its pods receive" rules=${chosen.ingress} tier=${chosen.tier} /><${Rules} title="What its pods send" rules=${chosen.egress} tier=${chosen.tier} />
+    ${chosen ? html`<article><h2>${chosen.name}</h2><p class="muted">${chosen.tier}${chosen.audit && ", in audit mode (not enforced)"}</p>
+      <${Rules} title="Ingress rules" rules=${chosen.ingress} tier=${chosen.tier} /><${Rules} title="Egress rules" rules=${chosen.egress} tier=${chosen.tier} />
       <h3>Denied today</h3><${Today} ...${open} act=${act} />
-      <h3>It holds for ${chosen.subjects.length} ${chosen.subjects.length === 1 ? "pod" : "pods"}</h3><ul class="names">${chosen.subjects.slice(0, mostRows).map((s) => html`<li key=${s}>${s}</li>`)}</ul></article>`
-    : html`<p class="empty">Choose a policy: whom it holds for, what it allows, what it denied today.</p>`}</div>`;
+      <h3>Selects ${chosen.subjects.length} ${chosen.subjects.length === 1 ? "pod" : "pods"}</h3><ul class="names">${chosen.subjects.slice(0, mostRows).map((s) => html`<li key=${s}>${s}</li>`)}</ul></article>`
+    : html`<p class="empty">Select a policy to see its rules, its pods and today's denials.</p>`}</div>`;
 }
 
 function Rules({ title, rules, tier }) {
   if (!rules) return null;
   return html`<h3>${title}</h3>${rules.length > 0 && html`<ol class="rules" start="0">${rules.map((r, i) => html`<li key=${i}>${r}</li>`)}</ol>`}
-    <p class="muted">${tier === "NetworkPolicy" ? "Nothing else, unless another policy allows it." : "The next policies decide on all else."}</p>`;
+    <p class="muted">${tier === "NetworkPolicy" ? "Other traffic is denied unless another policy allows it." : "Other traffic is evaluated by the next policies."}</p>`;
 }
 
 // Today is what a policy has denied since midnight, equal ones as one.
 function Today({ denials, error, act }) {
   if (error) return html`<p class="error">${error}</p>`;
-  if (!denials) return html`<p class="muted" role="status">The nodes are asked …</p>`;
+  if (!denials) return html`<p class="muted" role="status">Querying the agents …</p>`;
   const groups = new Map();
   for (const r of denials.records) {
     const key = `${nameOf(r.source)} → ${nameOf(r.destination)} ${r.destination.port || ""} ${r.protocol}`, g = groups.get(key) || { key, times: 0 };
     groups.set(key, { ...g, record: r, times: g.times + r.count });
   }
   return html`${denials.silent.map((s) => html`<p class="error">${s}</p>`)}
-    ${!groups.size && html`<p>Nothing, as far as the nodes remember.</p>`}
+    ${!groups.size && html`<p>No recorded denials.</p>`}
     <ul class="plain">${[...groups.values()].reverse().slice(0, mostRows).map((g) => html`<li key=${g.key}><button class="row" title="Why?" onClick=${() => act.why(targets(g.record))}>
-      <${Sign} of="denied" /><span>${g.key}<small>${g.times} times, the last at ${clock(Date.parse(g.record.time))}</small></span></button></li>`)}</ul>`;
+      <${Sign} of="denied" /><span>${g.key}<small>${g.times} times, last at ${clock(Date.parse(g.record.time))}</small></span></button></li>`)}</ul>`;
 }
 
 // Try says what policies would do, before anybody applies them.
 export function Try({ state, act }) {
   const { result, error } = state.rehearsal || {}, go = () => act.rehearse(state.manifests);
-  return html`<div class="two even"><div><h2><label for="manifests">Policies, as kubectl apply would take them</label></h2>
+  return html`<div class="two even"><div><h2><label for="manifests">Policy manifests (YAML or JSON)</label></h2>
       <textarea id="manifests" spellcheck="false" value=${state.manifests} onInput=${(e) => act.write(e.target.value)} onKeyDown=${(e) => e.key === "Enter" && e.ctrlKey && go()}></textarea>
-      <p class="tools"><button disabled=${!state.manifests.trim()} aria-keyshortcuts="Control+Enter" onClick=${go}>What would they do?</button><span class="muted">Nothing is applied.</span></p></div>
+      <p class="tools"><button disabled=${!state.manifests.trim()} aria-keyshortcuts="Control+Enter" onClick=${go}>Evaluate</button><span class="muted">Nothing is applied.</span></p></div>
     <div>${error && html`<p class="error" role="alert">${error}</p>`}
-      ${!result && !error && html`<p class="muted" role="status">${state.rehearsal ? "The nodes are asked …" : "Here is then what would happen to the connections that the nodes remember."}</p>`}
+      ${!result && !error && html`<p class="muted" role="status">${state.rehearsal ? "Querying the agents …" : "Enter policies to see their effect on the recorded flows."}</p>`}
       ${result && html`<p class="verdict" role="status">${result.says}</p>${result.parts.map((p) => html`<section key=${p.title}><h3>${p.title}</h3>
         <ul class="plain">${p.lines.map((l, i) => html`<li key=${i} class="line-of-text"><${Sign} of=${l.verdict} /><span>${l.says}${l.below?.map((b) => html`<small>${b}</small>`)}</span></li>`)}</ul></section>`)}
         ${result.notes?.map((n) => html`<p class="note">${n}</p>`)}`}</div></div>`;

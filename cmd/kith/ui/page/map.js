@@ -61,7 +61,7 @@ export function ClusterMap({ model, state, act, matches }) {
           picked=${state.picked === key} near=${touched.has(key) || key === focus} tab=${key === first} act=${act} />`;
       })}
     </div>
-    ${!model.items.size && html`<p class="empty">The cluster is asked …</p>`}</div>
+    ${!model.items.size && html`<p class="empty">Loading the cluster …</p>`}</div>
     <${Legend} model=${model} />`;
 }
 
@@ -97,7 +97,7 @@ function Lines({ at, edges, all, focus, act }) {
       const mark = along(points, record.end === "egress" ? 0.07 : 0.93);
       return html`<g key=${e.id} class="line ${verdict} ${now - e.last < 3000 ? "fresh" : ""}"><path d=${d} marker-end="url(#${verdict})" />
         ${verdict === "denied" && html`<path class="mark" d="M${mark[0] - 4} ${mark[1] - 4}l8 8m0-8l-8 8" />`}
-        <path class="touch" d=${d} onClick=${() => act.why(targets(record))}><title>${`${nameOf(record.source)} → ${nameOf(record.destination)} ${name}: ${verdict === "audited" ? "allowed, and would be denied" : verdict}. Why?`}</title></path></g>`;
+        <path class="touch" d=${d} onClick=${() => act.why(targets(record))}><title>${`${nameOf(record.source)} → ${nameOf(record.destination)} ${name}: ${verdict === "audited" ? "allowed, but denied in audit mode" : verdict}. Why?`}</title></path></g>`;
     })}</svg>`;
 }
 
@@ -125,6 +125,6 @@ class Item extends Component {
 }
 
 function Legend({ model }) {
-  return html`<p class="legend"><span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied, at the end that did it</span>${[...model.edges.values()].some((e) => [...e.ports.values()].some((p) => verdictOf(p) === "audited")) && html`<span class="audited">┅▶ allowed, and a policy in audit mode would deny it</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
+  return html`<p class="legend"><span class="allowed">━▶ allowed</span><span class="denied">╍✗ denied (✗ marks the denying side)</span>${[...model.edges.values()].some((e) => [...e.ports.values()].some((p) => verdictOf(p) === "audited")) && html`<span class="audited">┅▶ allowed, but a policy in audit mode would deny it</span>`}${model.lost > 0 && html`<span>${model.lost} records are missing</span>`}
     ${model.said && Date.now() - model.said.at < 60_000 && html`<span>${model.said.says}</span>`}</p>`;
 }

@@ -4,7 +4,7 @@ const mostRecords = 5000, mostEdges = 5000, mostAddresses = 10;
 const strip = { buckets: 60, width: 5000 }; // five minutes
 
 // The groups that are no namespaces, whose names have no space.
-export const callers = "from outside", outside = "outside the cluster", nodes = "the nodes";
+export const callers = "external clients", outside = "external servers", nodes = "cluster nodes";
 
 export class Model {
   cluster = "";

@@ -32,14 +32,14 @@ export function Connection({ c, act }) {
 export function Why({ question, way, error, rehearse }) {
   return html`<h2>${question.from} → ${question.to}</h2>
     ${error && html`<p class="error" role="alert">${error}</p>`}
-    ${!way && !error && html`<p class="muted" role="status">The nodes on the way are asked …</p>`}
-    ${way && html`<p class="verdict ${way.verdict}" role="status"><${Sign} of=${way.verdict} /> It ${way.says}.</p>
+    ${!way && !error && html`<p class="muted" role="status">Querying the agents on the path …</p>`}
+    ${way && html`<p class="verdict ${way.verdict}" role="status"><${Sign} of=${way.verdict} /> The connection ${way.says}.</p>
       <ol class="way">${way.stations.map((s, i) => html`<li key=${i} class=${s.verdict}><${Sign} of=${s.verdict} /><h3>${s.kind}</h3><p>${s.says}</p>
         ${s.below && html`<pre>${s.below.join("\n")}</pre>`}</li>`)}</ol>
       ${way.notes?.map((n) => html`<p class="note">${n}</p>`)}
-      ${way.seen && html`<h3>What the nodes have recorded of it</h3><pre>${way.seen.join("\n")}</pre>`}
-      ${way.suggested && html`<h3>This would allow it</h3><${Copied} text=${way.suggested} />
-        ${rehearse && html`<p><button onClick=${() => rehearse(way.suggested)}>What else would it change?</button></p>`}`}`}`;
+      ${way.seen && html`<h3>Recorded flows</h3><pre>${way.seen.join("\n")}</pre>`}
+      ${way.suggested && html`<h3>Suggested policies</h3><${Copied} text=${way.suggested} />
+        ${rehearse && html`<p><button onClick=${() => rehearse(way.suggested)}>Dry-run these policies</button></p>`}`}`}`;
 }
 
 // Copied is a text with a button that copies it.
