@@ -58,7 +58,9 @@ func BenchmarkDiff(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			var r Result
 			for b.Loop() {
-				r = Between(before, after)
+				if r = Compare(before, after); r.TooComplex {
+					b.Fatal("too complex")
+				}
 			}
 			var m runtime.MemStats
 			runtime.ReadMemStats(&m)

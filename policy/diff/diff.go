@@ -5,11 +5,14 @@
 // flow is in a line exactly if policy.Decide says of it one thing before and another after. No port is tried out: between the
 // ports that rules name, and for pods, nodes and networks that no policy tells apart, one answer of Decide stands for all.
 //
+// Compare also evaluates the selectors themselves. If it reports no change of policies, no set of pods sees one.
+//
 // Out of scope: what policies mean (policy); addresses of the nodes' pod CIDRs that no pod has; pods that have a node's address;
 // what name servers answered to pods, since domain names are ends themselves.
 package diff
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
@@ -40,6 +43,7 @@ type End struct {
 	inside  []*End             // these
 	within  *End               // the network around it
 	quiet   bool               // no policy names the network
+	added   bool               // a pod that exists only after the change; its earlier looks are placeholders
 	looks   [versions][2]int32 // by version and family; none: there is no such address
 	homes   [versions][2]int32 // the node on which the pod runs
 	kind    int32              // its kind
@@ -88,6 +92,9 @@ type Result struct {
 	// Gone and Fresh are the pods and nodes that are there only before, and only after: no flow of theirs is compared.
 	Gone, Fresh []string
 	Ends        []*End // all that were compared
+	// Selectors are the changes that Lines do not show. TooComplex reports that they could not be computed. Only Compare sets these.
+	Selectors  []SelectorLine
+	TooComplex bool
 }
 
 const versions = 2
@@ -95,13 +102,35 @@ const versions = 2
 // none is no address, or no node.
 const none = -1
 
-// Between compares two clusters.
+// Between compares two clusters, for the pods and nodes that are in both.
 func Between(before, after policy.Cluster) Result {
-	d := differ{interned: newInterned(), deltas: map[[4]int32][]*item{}, turned: map[[4]int32]*item{}, items: map[string]*item{}, lines: map[lineKey][]int32{}}
+	d := newDiffer(before, after)
+	d.pods()
+	return d.run()
+}
+
+// Compare is Between for two versions of manifests, which may describe only part of a cluster. It also reports what is allowed
+// for new workloads, and what changes for pods that are in neither version.
+func Compare(before, after policy.Cluster) Result {
+	d := newDiffer(before, after)
+	d.addWorkloads(d.pods())
+	r := d.run()
+	lines, complete := bySelector([versions]policy.Cluster{before, after})
+	r.Selectors = slices.DeleteFunc(lines, func(s SelectorLine) bool { return slices.ContainsFunc(r.Lines, s.repeats) })
+	r.TooComplex = !complete
+	return r
+}
+
+func newDiffer(before, after policy.Cluster) *differ {
+	d := &differ{interned: newInterned(), deltas: map[[4]int32][]*item{}, turned: map[[4]int32]*item{}, items: map[string]*item{}, lines: map[lineKey][]int32{}}
 	for v, c := range [versions]policy.Cluster{before, after} {
 		d.worlds[v] = newWorld(c, d.interned)
 	}
-	d.pods()
+	return d
+}
+
+func (d *differ) run() Result {
+	slices.SortFunc(d.ends, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
 	d.nodes()
 	d.networks()
 	d.domains()
@@ -112,7 +141,7 @@ func Between(before, after policy.Cluster) Result {
 		}
 		d.itself(a)
 	}
-	return Result{d.result(), sorted(d.gone), sorted(d.fresh), d.ends}
+	return Result{Lines: d.result(), Gone: sorted(d.gone), Fresh: sorted(d.fresh), Ends: d.ends}
 }
 
 func sorted(names []string) []string {
@@ -143,8 +172,8 @@ func (d *differ) only(v int, name string) {
 	}
 }
 
-// pods makes an End of each pod that has an address in both versions.
-func (d *differ) pods() {
+// pods makes an End of each pod that has an address in both versions, and returns the pods that have one only after the change.
+func (d *differ) pods() (added []*End) {
 	d.homes = map[string]int32{}
 	for _, w := range d.worlds {
 		for _, n := range w.cluster.Nodes {
@@ -177,9 +206,30 @@ func (d *differ) pods() {
 	for key, e := range all[1] {
 		if old := all[0][key]; old == nil || !common(old.looks[0], e.looks[1]) {
 			d.only(1, "pod "+e.Name)
+			added = append(added, e)
 		}
 	}
-	slices.SortFunc(d.ends, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
+	return added
+}
+
+// addWorkloads makes an End of each added pod that is not just another replica of an existing workload.
+func (d *differ) addWorkloads(added []*End) {
+	template := func(p *identity.Pod) string {
+		return fmt.Sprint(workloadOf(&End{Name: p.Key().String(), Labels: p.Labels}), identity.WorkloadLabels(p.Labels), p.Ports)
+	}
+	existing := map[string]bool{}
+	for _, p := range d.worlds[0].owners {
+		existing[template(p)] = true
+	}
+	d.fresh = nil
+	for _, e := range added {
+		if existing[template(e.pods[1])] {
+			d.only(1, "pod "+e.Name)
+			continue
+		}
+		e.added, e.looks[0], e.homes[0] = true, e.looks[1], e.homes[1]
+		d.ends = append(d.ends, e)
+	}
 }
 
 func noAddress() [versions][2]int32 { return [versions][2]int32{{none, none}, {none, none}} }

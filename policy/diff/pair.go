@@ -28,7 +28,7 @@ func (d *differ) makeKinds() {
 				unhoused[v][f] = e.homes[v][f] == none
 			}
 		}
-		key := fmt.Sprint(e.Sort, e.looks, unhoused)
+		key := fmt.Sprint(e.Sort, e.added, e.looks, unhoused)
 		k := known[key]
 		if k == nil {
 			k = &kind{id: int32(len(d.kinds)), looks: e.looks, homes: [2]map[[versions]int32]bool{{}, {}}}
@@ -106,15 +106,19 @@ func (d *differ) changes(a, b *kind, f int, place Place) []*item {
 	if !a.has(f) || !b.has(f) {
 		return nil
 	}
-	of := [4]int32{open, open, open, open}
+	var of [4]int32
 	for v, w := range d.worlds {
 		from, to := a.looks[v][f], b.looks[v][f]
-		if a.sort() == Pod {
-			of[2*v+int(policy.Egress)] = w.row(from, policy.Egress, a.relation(v, f, place))[to]
+		profile := func(k *kind, direction policy.Direction, subject, other int32) int32 {
+			switch {
+			case k.sort() != Pod:
+				return open
+			case v == 0 && (a.ends[0].added || b.ends[0].added):
+				return absent
+			}
+			return w.row(subject, direction, k.relation(v, f, place))[other]
 		}
-		if b.sort() == Pod {
-			of[2*v+int(policy.Ingress)] = w.row(to, policy.Ingress, b.relation(v, f, place))[from]
-		}
+		of[2*v+int(policy.Egress)], of[2*v+int(policy.Ingress)] = profile(a, policy.Egress, from, to), profile(b, policy.Ingress, to, from)
 	}
 	return d.compare(of)
 }
@@ -131,7 +135,7 @@ func (k *kind) relation(v, f int, place Place) relation {
 
 // itself finds what changes where a pod reaches itself through a Service.
 func (d *differ) itself(k *kind) {
-	if k.sort() != Pod {
+	if k.sort() != Pod || k.ends[0].added {
 		return
 	}
 	var found [2][]*item

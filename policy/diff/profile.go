@@ -43,11 +43,15 @@ type Cause struct {
 	Rule    int
 	// IsolatedBy are the NetworkPolicies that isolate the pod where none of their rules allows the flow, with commas.
 	IsolatedBy string
+	// Absent reports that one of the two pods is not in this version.
+	Absent bool
 }
 
 // String says it in words.
 func (c Cause) String() string {
 	switch {
+	case c.Absent:
+		return "the new workload did not exist"
 	case c.IsolatedBy != "":
 		return "no rule of " + c.IsolatedBy + " allows it"
 	case c.Policy == (policy.Name{}):
@@ -75,11 +79,15 @@ type interned struct {
 func newInterned() *interned {
 	n := &interned{causeIDs: map[Cause]int32{}, known: map[string]int32{}}
 	n.profile([]piece{{0, n.cause(Cause{Allowed: true})}})
+	n.profile([]piece{{0, n.cause(Cause{Absent: true})}})
 	return n
 }
 
 // open is the number of the profile of an end that is no pod: no policy decides there.
 const open = 0
+
+// absent is the number of the profile of a connection whose source or destination does not exist yet.
+const absent = 1
 
 func (n *interned) cause(c Cause) int32 {
 	id, known := n.causeIDs[c]

@@ -89,6 +89,9 @@ func words(s labels.Selector) string {
 	if s == nil {
 		return "-;"
 	}
+	if _, selectable := s.Requirements(); !selectable {
+		return "-;"
+	}
 	return "{" + s.String() + "};"
 }
 

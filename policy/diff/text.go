@@ -1,8 +1,10 @@
 package diff
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -62,10 +64,16 @@ func (r Result) Names() Names {
 func workloadOf(e *End) string {
 	namespace, name, _ := strings.Cut(e.Name, "/")
 	name, _, _ = strings.Cut(name, " ") // manifests name the second pod of a workload like the first, and a word more
-	if _, workload, ok := strings.Cut(flow.Workload(name, e.Labels), "/"); ok {
-		name = workload
-	}
-	return namespace + "/" + name
+	return namespace + "/" + cmp.Or(withoutKind(flow.Workload(name, e.Labels)), name)
+}
+
+// scheduledJob matches a Job of a CronJob, whose name ends in the scheduled time.
+var scheduledJob = regexp.MustCompile(`^(Job/.*)-\d{8,}$`)
+
+// withoutKind returns the name in kind/name. All Jobs of a CronJob have the CronJob's name.
+func withoutKind(workload string) string {
+	_, name, _ := strings.Cut(scheduledJob.ReplaceAllString(workload, "$1"), "/")
+	return name
 }
 
 // Of returns the names of a line's subjects, and of the other ends.
@@ -111,6 +119,10 @@ func (n Names) names(groups []Group) []string {
 	}
 	out = append(append(out, n.podNames(chosen)...), domains...)
 	slices.SortFunc(networks, func(a, b *End) int { return a.network.Addr().Compare(b.network.Addr()) })
+	return append(out, blockNames(networks)...)
+}
+
+func blockNames(networks []*End) (out []string) {
 	for _, b := range Blocks(networks) {
 		text := b.CIDR.String()
 		for i, e := range b.Except {

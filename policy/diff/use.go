@@ -3,7 +3,6 @@ package diff
 import (
 	"cmp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/kithnet/kith/identity"
@@ -62,6 +61,6 @@ func (r Result) end(p flow.Party, ends map[string]*End) *End {
 	if podOf(p) == "" {
 		return cmp.Or(ends[p.Address.String()], r.Outside(p.Address))
 	}
-	_, workload, _ := strings.Cut(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)), "/")
+	workload := withoutKind(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)))
 	return cmp.Or(ends[podOf(p)], ends[p.Namespace+"/"+workload])
 }

@@ -1,0 +1,168 @@
+package diff
+
+import (
+	"cmp"
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// bySelector compares the decisions of each direction for all pods that could exist. It reports false if that exceeds maxSteps.
+func bySelector(clusters [versions]policy.Cluster) (lines []SelectorLine, complete bool) {
+	s := newSpace(clusters)
+	scope := s.and(s.affected(clusters), s.possible())
+	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+		var outcomes [versions][]outcome
+		for v, c := range clusters {
+			e := evaluation{space: s, version: v, direction: d, undecided: scope}
+			outcomes[v] = e.run(c.Policies)
+		}
+		lines = append(lines, s.lines(d, s.reversed(outcomes[0], outcomes[1]), s.reversed(outcomes[1], outcomes[0]))...)
+	}
+	if s.exhausted() {
+		return nil, false
+	}
+	slices.SortStableFunc(lines, func(a, b SelectorLine) int { return cmp.Compare(a.Subject, b.Subject) })
+	return lines, true
+}
+
+// affected returns the subjects whose decisions can differ: those of modified policies, or all if namespace labels differ.
+func (s *space) affected(clusters [versions]policy.Cluster) region {
+	if !slices.EqualFunc(clusters[0].Namespaces, clusters[1].Namespaces, func(a, b identity.Namespace) bool {
+		return a.Name == b.Name && maps.Equal(a.Labels, b.Labels)
+	}) {
+		return everywhere
+	}
+	out := nowhere
+	for v, c := range clusters {
+		others := map[policy.Name]policy.Policy{}
+		for _, p := range clusters[1-v].Policies {
+			others[p.Key()] = p
+		}
+		for _, p := range c.Policies {
+			if !reflect.DeepEqual(p, others[p.Key()]) {
+				out = s.or(out, s.subjects(p, v))
+			}
+		}
+	}
+	return out
+}
+
+// outcome is the connections that one cause decides.
+type outcome struct {
+	cause     Cause
+	region    region
+	namespace string // of all its subjects, if a NetworkPolicy decides
+}
+
+// evaluation is policy.Decide for one direction of all connections at once.
+type evaluation struct {
+	*space
+	version   int
+	direction policy.Direction
+	undecided region
+	outcomes  []outcome
+}
+
+func (e *evaluation) run(all []policy.Policy) []outcome {
+	tiers := map[policy.Tier][]policy.Policy{}
+	for _, p := range slices.SortedFunc(slices.Values(all), policy.Policy.Compare) {
+		if p.In(e.direction) != nil && e.and(e.subjects(p, e.version), e.undecided) != nowhere {
+			tiers[p.Tier] = append(tiers[p.Tier], p)
+		}
+	}
+	if e.direction == policy.Ingress {
+		e.take(e.where(peerType, single(localNode), single(linkLocal)))
+	}
+	e.rules(tiers[policy.Admin])
+	isolating := tiers[policy.NetworkPolicy]
+	for _, p := range isolating {
+		exempt := e.and(e.subjects(p, e.version), e.where(peerType, span{samePod, peerTypes}))
+		e.decide(exempt, Cause{Allowed: true, Tier: p.Tier.String()}, p.Namespace)
+	}
+	e.rules(isolating)
+	// Attributing isolation to the broadest policy first gives the fewest lines.
+	slices.SortStableFunc(isolating, func(a, b policy.Policy) int { return cmp.Compare(len(words(a.Subject)), len(words(b.Subject))) })
+	for _, p := range isolating {
+		e.decide(e.subjects(p, e.version), Cause{Tier: p.Tier.String(), IsolatedBy: p.Key().String()}, p.Namespace)
+	}
+	e.rules(tiers[policy.Baseline])
+	e.decide(everywhere, Cause{Allowed: true}, "")
+	return e.outcomes
+}
+
+// rules evaluates the policies of one tier.
+func (e *evaluation) rules(tier []policy.Policy) {
+	passed := nowhere
+	for _, p := range tier {
+		subjects := e.subjects(p, e.version)
+		for n, rule := range *p.In(e.direction) {
+			cause := Cause{Allowed: rule.Action == policy.Accept, Tier: p.Tier.String(), Policy: p.Key(), Rule: n}
+			ports := e.ports(rule, e.direction)
+			for _, peer := range e.peers(p, rule, e.version) {
+				for _, port := range ports {
+					if matched := e.and(subjects, e.and(peer, port)); rule.Action == policy.Pass {
+						passed = e.or(passed, e.take(matched))
+					} else {
+						e.decide(matched, cause, p.Namespace)
+					}
+				}
+			}
+		}
+	}
+	e.undecided = e.or(e.undecided, passed)
+}
+
+// take removes a region from the undecided connections and returns what it removed.
+func (e *evaluation) take(r region) region {
+	taken := e.and(e.undecided, r)
+	e.undecided = e.minus(e.undecided, r)
+	return taken
+}
+
+func (e *evaluation) decide(r region, c Cause, namespace string) {
+	if taken := e.take(r); taken != nowhere {
+		e.outcomes = append(e.outcomes, outcome{c, taken, namespace})
+	}
+}
+
+// reversed returns the parts of outcomes for which the other version has the opposite verdict.
+func (s *space) reversed(outcomes, others []outcome) (out []outcome) {
+	denied := nowhere
+	for _, o := range others {
+		if !o.cause.Allowed {
+			denied = s.or(denied, o.region)
+		}
+	}
+	for _, o := range outcomes {
+		if o.cause.Allowed {
+			o.region = s.and(o.region, denied)
+		} else {
+			o.region = s.minus(o.region, denied)
+		}
+		if o.region != nowhere {
+			out = append(out, o)
+		}
+	}
+	return out
+}
+
+// lines returns one line for each pair of outcomes that overlap.
+func (s *space) lines(d policy.Direction, before, after []outcome) (out []SelectorLine) {
+	for _, a := range before {
+		for _, b := range after {
+			if a.cause.Allowed == b.cause.Allowed || a.namespace != b.namespace && a.namespace != "" && b.namespace != "" {
+				continue
+			}
+			if r := s.and(a.region, b.region); s.exhausted() {
+				return nil
+			} else if r != nowhere {
+				out = append(out, s.describe(r, Turn{d, a.cause, b.cause}))
+			}
+		}
+	}
+	return out
+}

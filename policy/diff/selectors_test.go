@@ -1,0 +1,159 @@
+package diff
+
+import (
+	"cmp"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/random"
+)
+
+// edited returns policies after one small edit, which often has no effect.
+func edited(r *rand.Rand, before []policy.Policy) []policy.Policy {
+	after := slices.Clone(before)
+	i := r.IntN(len(after))
+	p := &after[i]
+	direction := &p.Ingress
+	if p.Ingress == nil || p.Egress != nil && r.IntN(2) == 0 {
+		direction = &p.Egress
+	}
+	rules := slices.Clone(**direction)
+	*direction = &rules
+	switch n, edit := r.IntN(max(1, len(rules))), r.IntN(8); {
+	case edit == 0:
+		p.Subject = before[r.IntN(len(before))].Subject
+	case edit == 1 && p.Tier != policy.NetworkPolicy:
+		p.Tier = policy.Admin + policy.Baseline - p.Tier
+	case edit == 2 || len(rules) == 0:
+		return slices.Delete(after, i, i+1)
+	case edit == 3:
+		slices.Reverse(rules)
+	case edit == 4 && len(rules[n].Peers) > 0:
+		rules[n].Peers = rules[n].Peers[1:]
+	case edit == 5 && len(rules[n].Ports) > 0:
+		rules[n].Ports = rules[n].Ports[1:]
+	case edit == 6 && p.Tier != policy.NetworkPolicy && !rules[n].NamesDomains():
+		rules[n].Action = (rules[n].Action + 1) % 3
+	default:
+		rules = slices.Delete(rules, n, n+1)
+	}
+	return after
+}
+
+// TestSelectorsCoverAllPods compares policies without any pods, then evaluates connections of generated pods with policy.Decide.
+// Every decision that changes must have a line with its rules and port. In particular, none changes if there is no line.
+func TestSelectorsCoverAllPods(t *testing.T) {
+	seeds, err := strconv.Atoi(cmp.Or(os.Getenv("KITH_CHANGES"), "250"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var unchanged, changes int
+	for seed := range seeds {
+		r := random.New(uint64(seed))
+		before := random.Cluster(r).Policies
+		if len(before) == 0 {
+			continue
+		}
+		after := edited(r, before)
+		result := Compare(policy.Cluster{Policies: before}, policy.Cluster{Policies: after})
+		if result.TooComplex {
+			t.Fatalf("seed %d: too complex", seed)
+		}
+		if len(result.Selectors) == 0 {
+			unchanged++
+		}
+		for range 15 {
+			old := random.Cluster(r)
+			later := old
+			old.Policies, later.Policies = before, after
+			for range 30 {
+				f := random.Flow(r, old)
+				a, b := policy.Decide(old, f), policy.Decide(later, f)
+				for _, d := range [][2]policy.Decision{{a.Ingress, b.Ingress}, {a.Egress, b.Egress}} {
+					if d[0].Allowed == d[1].Allowed || !identified(old, f) {
+						continue
+					}
+					changes++
+					if !slices.ContainsFunc(result.Selectors, func(l SelectorLine) bool { return explains(l, d, f) }) {
+						t.Fatalf("seed %d: no line for %+v: %+v\n%s\nafter:\n%s", seed, f, d, random.Describe(old), random.Describe(later))
+					}
+				}
+			}
+		}
+	}
+	t.Logf("%d edits without effect; %d changed decisions", unchanged, changes)
+	if unchanged < seeds/10 || changes < seeds/2 {
+		t.Error("too few cases")
+	}
+}
+
+func explains(l SelectorLine, d [2]policy.Decision, f policy.Flow) bool {
+	same := func(c Cause, d policy.Decision) bool {
+		return c.Allowed == d.Allowed && c.Policy == d.Policy && c.Rule == d.Rule
+	}
+	return l.Direction == d[0].Direction && same(l.Old, d[0]) && same(l.New, d[1]) && Line{Ports: l.Ports}.Has(f.Protocol, f.Port)
+}
+
+// identified reports whether each address of a flow that is in a pod CIDR belongs to a pod or a node.
+func identified(c policy.Cluster, f policy.Flow) bool {
+	owners := newWorld(policy.Cluster{Pods: c.Pods}, nil).owners
+	for _, n := range c.Nodes {
+		for _, cidr := range n.PodCIDRs {
+			if cidr.Contains(f.Source) && owners[f.Source] == nil && !slices.Contains(n.Mesh, f.Source) ||
+				cidr.Contains(f.Destination) && owners[f.Destination] == nil && !slices.Contains(n.Mesh, f.Destination) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// TestRefactoringIsNoChange renames policies and splits their rules by peer.
+func TestRefactoringIsNoChange(t *testing.T) {
+	split := func(rules *policy.Rules) *policy.Rules {
+		if rules == nil {
+			return nil
+		}
+		var out policy.Rules
+		for _, rule := range *rules {
+			first, second := rule, rule
+			first.Peers, second.Peers = rule.Peers[len(rule.Peers)/2:], rule.Peers[:len(rule.Peers)/2]
+			out = append(out, first, second)
+		}
+		return &out
+	}
+	for seed := range uint64(40) {
+		before, after := policy.Cluster{Policies: random.Cluster(random.New(seed)).Policies}, policy.Cluster{}
+		for _, p := range before.Policies {
+			p.Name, p.Ingress, p.Egress = "new-"+p.Name, split(p.Ingress), split(p.Egress)
+			after.Policies = append(after.Policies, p)
+		}
+		if r := Compare(before, after); len(r.Selectors) > 0 || r.TooComplex {
+			t.Fatalf("seed %d: %+v", seed, r.Selectors)
+		}
+	}
+}
+
+// TestTooComplex: policies that distinguish 2^40 kinds of pods end the comparison, and do not pass as unchanged.
+func TestTooComplex(t *testing.T) {
+	var c policy.Cluster
+	for i := range 40 {
+		member := labels.SelectorFromSet(labels.Set{fmt.Sprint("group", i): "member"})
+		c.Policies = append(c.Policies, policy.Policy{
+			Namespace: "a", Name: fmt.Sprint(i), Subject: member, Ingress: &policy.Rules{{AllPorts: true, Peers: []policy.Peer{{OwnNamespace: true, Pods: member}}}},
+		})
+	}
+	if !Compare(policy.Cluster{}, c).TooComplex {
+		t.Error("the limit was not reported")
+	}
+	if Compare(c, c).TooComplex {
+		t.Error("identical policies need no comparison")
+	}
+}
