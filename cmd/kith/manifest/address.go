@@ -3,23 +3,30 @@ package manifest
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
 
 // addAddresses gives pods without an address one for each family: of their node's pod CIDRs, or else of podCIDRs where
 // they belong to no node. It says how many there were.
-func (r *reader) addAddresses(podCIDRs []netip.Prefix) int {
+// A pod keeps the address that it has in the other version, and gets none that something else has there.
+func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
 	a := addresses{taken: map[netip.Addr]bool{}, next: map[netip.Prefix]netip.Addr{}}
 	byNode := map[string][]netip.Prefix{}
 	for _, n := range r.cluster.Nodes {
 		byNode[n.Name] = n.PodCIDRs
-		a.take(n.All())
 	}
-	for _, p := range r.pods {
-		a.take(p.Addresses)
-		a.take(p.hostIPs)
+	a.takeAll(r)
+	counterparts := map[identity.PodKey]pod{}
+	for _, p := range other.pods {
+		if !slices.ContainsFunc(slices.Concat(p.Addresses, p.twin), func(address netip.Addr) bool { return a.taken[address] }) {
+			counterparts[p.Key()] = p
+		}
 	}
+	a.takeAll(other)
+	allNodes := slices.Concat(r.cluster.Nodes, other.cluster.Nodes)
 	added := 0
 	for i := range r.pods {
 		p := &r.pods[i]
@@ -28,11 +35,15 @@ func (r *reader) addAddresses(podCIDRs []netip.Prefix) int {
 		}
 		cidrs, nodes := byNode[p.node], []policy.Node(nil)
 		if len(cidrs) == 0 {
-			cidrs, nodes = podCIDRs, r.cluster.Nodes
+			cidrs, nodes = podCIDRs, allNodes
 		}
-		p.Addresses = a.each(cidrs, nodes)
+		same := counterparts[p.Key()]
+		if same.node != p.node && len(byNode[p.node]) > 0 {
+			same = pod{} // it moved to a node with another pod CIDR
+		}
+		p.Addresses = a.each(same.Addresses, cidrs, nodes)
 		if p.several {
-			p.twin = a.each(cidrs, nodes)
+			p.twin = a.each(same.twin, cidrs, nodes)
 		}
 		if len(p.Addresses) == 0 && p.live {
 			continue
@@ -58,8 +69,20 @@ func (a *addresses) take(all []netip.Addr) {
 	}
 }
 
-// each gives an address of each range that has any left.
-func (a *addresses) each(cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
+func (a *addresses) takeAll(r *reader) {
+	for _, n := range r.cluster.Nodes {
+		a.take(n.All())
+	}
+	for _, p := range r.pods {
+		a.take(slices.Concat(p.Addresses, p.hostIPs, p.twin))
+	}
+}
+
+// each returns the known addresses, or else an address of each range that has any left.
+func (a *addresses) each(known []netip.Addr, cidrs []netip.Prefix, nodes []policy.Node) []netip.Addr {
+	if len(known) > 0 {
+		return known
+	}
 	var out []netip.Addr
 	for _, cidr := range cidrs {
 		if address, ok := a.free(cidr, nodes); ok {

@@ -13,9 +13,10 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// finish fills in what the manifests lack, and makes the ends of all pods.
-func (r *reader) finish(podCIDRs []netip.Prefix) Manifests {
-	var notes notes
+// finish fills in what the manifests lack, and makes the ends of all pods. other is the version to compare with, or empty.
+func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
+	notes := r.omissions()
+	notes.list("empty input", r.emptyFiles)
 	if r.home == "default" && r.otherNamespaces() {
 		notes.count("objects without metadata.namespace, taken as in namespace default (-n)", r.unnamed)
 	}
@@ -27,10 +28,10 @@ func (r *reader) finish(podCIDRs []netip.Prefix) Manifests {
 	notes.list("policies in audit mode, which decide nothing", policyNames(r.cluster.Audited, now))
 	notes.list("enforced all the time, as their enforce-from or enforce-until cannot be used", r.unknownTimes)
 	notes.list("enforced, as their "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)
-	notes.count("pods without status.podIP, given addresses (--pod-cidr) that an ipBlock may see otherwise in the cluster", r.addAddresses(podCIDRs))
+	notes.count("pods without status.podIP, given addresses (--pod-cidr) that an ipBlock may see otherwise in the cluster", r.addAddresses(podCIDRs, other))
 	notes.count("pods that wait for an address, left out", r.dropWaiting())
 	notes.list("faults in the cluster's objects", r.tolerated)
-	found := Manifests{Sources: r.sources, Refused: r.refused}
+	found := Manifests{Sources: r.sources, Refused: r.refused, Omissions: r.omissions()}
 	finished := r.ends(&found)
 	notes.count("pods that have ended, left out", finished)
 	for _, late := range r.late {
@@ -76,7 +77,9 @@ func policyNames(all []policy.Policy, now time.Time) (names []string) {
 
 type notes []string
 
-func (n *notes) add(format string, args ...any) { *n = append(*n, fmt.Sprintf(format, args...)) }
+func (n *notes) add(format string, args ...any) {
+	*n = append(*n, oneLine(fmt.Sprintf(format, args...)))
+}
 
 func (n *notes) count(what string, number int) {
 	if number > 0 {
@@ -136,7 +139,7 @@ func (r *reader) ends(to *Manifests) (finished int) {
 	}
 	owner := r.owners()
 	for _, p := range r.pods {
-		p.Addresses = slices.DeleteFunc(p.Addresses, func(a netip.Addr) bool { return owner[a].Key() != p.Key() })
+		p.Addresses = slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool { return owner[a].Key() != p.Key() })
 		end := matrix.End{Name: p.Key().String(), Namespace: p.Namespace, Labels: p.Labels, Addresses: p.Addresses, Twin: p.twin}
 		switch {
 		case p.finished:

@@ -4,6 +4,8 @@ import (
 	"io"
 	"slices"
 	"strings"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
 // Live returns the source of what an API server has listed.
@@ -29,3 +31,12 @@ func (r *reader) dropWaiting() int {
 	r.pods = slices.DeleteFunc(r.pods, func(p pod) bool { return p.live && len(p.Addresses) == 0 && !p.host && !p.finished })
 	return all - len(r.pods)
 }
+
+// listed reads what an API server has listed.
+func (r *reader) listed(data []byte) {
+	defer r.tolerate(len(r.mistakes))
+	r.documents(file{name: "the cluster", live: true}, data)
+}
+
+// isStored reports whether an object was exported from an API server, which therefore accepted it.
+func isStored(o metav1.Object) bool { return o.GetUID() != "" && o.GetResourceVersion() != "" }

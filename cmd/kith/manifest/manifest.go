@@ -28,6 +28,7 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/matrix"
 )
@@ -41,6 +42,8 @@ type Source struct {
 	// Live says that Stdin is what an API server has listed. What is wrong in an object there is a note and no error, and a
 	// policy means what the agents make of it.
 	Live bool
+	// Listed holds more objects that an API server has listed. It leaves Stdin free for manifests.
+	Listed []byte
 	// Namespace is that of objects that name none; default, if it is empty.
 	Namespace string
 	// PodCIDRs are where pods without an address get one from, where no node says better; one of a family.
@@ -63,6 +66,8 @@ type Manifests struct {
 	Refused map[policy.Name]string
 	// Notes say what was passed over and what was filled in.
 	Notes []string
+	// Omissions are the Notes about input that may affect connections and was not evaluated.
+	Omissions []string
 }
 
 // Read reads all manifests of a source. The error joins a *Mistake for everything that is wrong in them.
@@ -71,15 +76,81 @@ func Read(s Source) (Manifests, error) {
 	if err != nil {
 		return Manifests{}, err
 	}
-	r := newReader(cmp.Or(s.Namespace, "default"))
-	r.keep, r.sources = s.Keep, map[policy.Name][]byte{}
-	for _, f := range files {
-		if err := r.file(f, s); err != nil {
-			return Manifests{}, err
+	if len(files) == 0 {
+		return Manifests{}, fmt.Errorf("read manifests: no .yaml, .yml or .json file in %s", strings.Join(s.Paths, ", "))
+	}
+	r, err := load(s, files, streams{})
+	if err != nil {
+		return Manifests{}, err
+	}
+	out := r.finish(s.PodCIDRs, &reader{})
+	return out, errors.Join(r.mistakes...)
+}
+
+// ReadVersions reads two versions of a cluster: the shared source with one more path each. A version may be an empty
+// directory. Pipes are read only once, and a pod without status.podIP has the same address in both versions.
+func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) {
+	var readers [2]*reader
+	once := streams{}
+	for v, path := range paths {
+		files, err := list(append(slices.Clone(shared.Paths), path))
+		if err != nil {
+			return out, err
+		}
+		if readers[v], err = load(shared, files, once); err != nil {
+			return out, err
 		}
 	}
-	out := r.finish(s.PodCIDRs)
-	return out, errors.Join(r.mistakes...)
+	for v, r := range readers {
+		if out[v] = r.finish(shared.PodCIDRs, readers[1-v]); len(r.mistakes) > 0 {
+			return out, errors.Join(r.mistakes...)
+		}
+	}
+	return out, nil
+}
+
+func load(s Source, files []file, once streams) (*reader, error) {
+	r := newReader(cmp.Or(s.Namespace, "default"))
+	r.keep, r.sources = s.Keep, map[policy.Name][]byte{}
+	r.listed(s.Listed)
+	for _, f := range files {
+		data, err := once.read(f.name, s)
+		switch {
+		case err != nil:
+			return nil, fmt.Errorf("read manifests: %w", err)
+		case f.name == "-" && s.Live:
+			r.listed(data)
+		case f.name == "-":
+			r.file(file{name: s.stdinName()}, data)
+		default:
+			r.file(f, data)
+		}
+	}
+	return r, nil
+}
+
+func (s Source) stdinName() string { return cmp.Or(s.StdinName, "standard input") }
+
+// streams keeps the contents of standard input and of pipes, which cannot be read twice.
+type streams map[string][]byte
+
+func (known streams) read(name string, s Source) (data []byte, err error) {
+	if data, ok := known[name]; ok {
+		return data, nil
+	}
+	switch {
+	case name == "-" && s.Stdin == nil:
+	case name == "-" && s.Live:
+		data, err = io.ReadAll(s.Stdin)
+	case name == "-":
+		data, err = input.Read(s.stdinName(), s.Stdin, input.MaxManifests)
+	default:
+		data, err = input.ReadFile(name, input.MaxManifests)
+	}
+	if info, failed := os.Stat(name); name == "-" || failed != nil || !info.Mode().IsRegular() {
+		known[name] = data
+	}
+	return data, err
 }
 
 // file is one to read. In one that was found in a folder there may be what is no manifest.
@@ -136,9 +207,6 @@ func list(paths []string) ([]file, error) {
 	if len(refused) > 0 {
 		return nil, errors.Join(refused...)
 	}
-	if len(files) == 0 {
-		return nil, fmt.Errorf("read manifests: no .yaml, .yml or .json file in %s", strings.Join(paths, ", "))
-	}
 	return files, nil
 }
 
@@ -146,32 +214,25 @@ func isManifest(name string) bool {
 	return !strings.HasPrefix(name, ".") && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(name))
 }
 
-func (r *reader) file(f file, s Source) error {
-	if f.name == "-" && s.Live {
-		defer r.tolerate(len(r.mistakes))
-		return r.documents(file{name: "the cluster", live: true}, s.Stdin)
+// file reads a file. A broken one that was found in a directory is skipped, unless it may contain objects that affect policy.
+func (r *reader) file(f file, data []byte) {
+	if !f.found && len(bytes.TrimSpace(data)) == 0 {
+		r.emptyFiles = append(r.emptyFiles, f.name)
 	}
-	if f.name == "-" {
-		return r.documents(file{name: cmp.Or(s.StdinName, "standard input")}, s.Stdin)
+	mistakes, objects := len(r.mistakes), len(r.seen)
+	r.documents(f, data)
+	if f.found && len(r.mistakes) > mistakes && len(r.seen) == objects && !mayAffectPolicy(data) {
+		r.mistakes = r.mistakes[:mistakes]
+		r.unreadFiles = append(r.unreadFiles, f.name)
 	}
-	stream, err := os.Open(f.name)
-	if err != nil {
-		return fmt.Errorf("read manifests: %w", err)
-	}
-	defer func() { _ = stream.Close() }()
-	return r.documents(f, stream)
 }
 
-// byteOrderMark stands before the text that some editors write.
-const byteOrderMark = "\ufeff"
-
-// documents reads a stream. Only a stream that cannot be read is an error; mistakes in it are gathered.
-func (r *reader) documents(f file, stream io.Reader) error {
-	data, err := io.ReadAll(stream)
-	if err != nil {
-		return fmt.Errorf("read manifests: %s: %w", f.name, err)
-	}
-	for p := range parse(bytes.TrimPrefix(data, []byte(byteOrderMark))) {
+// documents reads all documents of a file and gathers their mistakes.
+func (r *reader) documents(f file, data []byte) {
+	for p := range parse(data) {
+		if p.tooLarge != nil {
+			r.failLine(place{file: f.name, before: p.line}, 1, "", p.tooLarge.Error()+"; split it with ---")
+		}
 		for _, node := range p.documents {
 			at := place{file: f.name, found: f.found && p.preset == (metav1.TypeMeta{}), live: f.live, node: node, before: p.line}
 			if bytes.Contains(p.text, []byte("<<")) {
@@ -187,5 +248,4 @@ func (r *reader) documents(f file, stream io.Reader) error {
 			r.mistakes = append(r.mistakes, m)
 		}
 	}
-	return nil
 }

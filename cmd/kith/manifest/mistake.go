@@ -27,8 +27,11 @@ func (m *Mistake) Error() string {
 			b.WriteString(part + ": ")
 		}
 	}
-	return b.String() + m.Problem
+	return oneLine(b.String() + m.Problem)
 }
+
+// oneLine keeps names from a manifest from starting a line of output.
+func oneLine(text string) string { return strings.NewReplacer("\n", `\n`, "\r", `\r`).Replace(text) }
 
 // syntaxMistake brings the YAML library's error ("yaml: line 3: …") into our form.
 func syntaxMistake(file string, err error) *Mistake {

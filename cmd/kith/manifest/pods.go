@@ -14,20 +14,21 @@ import (
 // pod is a pod with what the model does not say of it.
 type pod struct {
 	identity.Pod
-	live     bool // in a cluster
-	node     string
-	host     bool         // on its node's network
-	hostIPs  []netip.Addr // if host: its node's addresses as the pod knows them
-	finished bool
-	owner    *metav1.OwnerReference // the controller that made it
-	several  bool                   // it stands for more than one
-	twin     []netip.Addr           // if several: the addresses of another
+	live       bool // in a cluster
+	node       string
+	host       bool         // on its node's network
+	hostIPs    []netip.Addr // if host: its node's addresses as the pod knows them
+	finished   bool
+	owner      *metav1.OwnerReference // the controller that made it
+	several    bool                   // it stands for more than one
+	twin       []netip.Addr           // if several: the addresses of another
+	twinLabels map[string]string
 }
 
 // another is a second pod of a workload. No pod can have its name.
 func (p pod) another() identity.Pod {
 	p.Pod.Name += " (another)"
-	p.Pod.Addresses = p.twin
+	p.Pod.Addresses, p.Pod.Labels = p.twin, p.twinLabels
 	return p.Pod
 }
 

@@ -23,6 +23,9 @@ func (r *reader) networkPolicy(at place) {
 	if !r.take(&at, "NetworkPolicy", &o, "status") && len(r.mistakes) == before {
 		return
 	}
+	if isStored(&o) {
+		defer r.tolerate(len(r.mistakes))
+	}
 	p, problems := policykube.Translate(&o)
 	r.policy(at, p, problems, before)
 	r.strict(at, &o)
@@ -39,6 +42,9 @@ func (r *reader) clusterNetworkPolicy(at place) {
 		if spec == nil || !has(spec, field) {
 			r.fail(at, "spec."+field, "is missing")
 		}
+	}
+	if isStored(&o) {
+		defer r.tolerate(len(r.mistakes))
 	}
 	p, problems := policykube.TranslateCluster(&o)
 	r.policy(at, p, problems, before)

@@ -53,6 +53,8 @@ type reader struct {
 	passedOver map[string]int    // kinds
 	newer      map[string]string // fields that are not known, by kind → where first
 
+	foreign, unreadWorkloads, unreadFiles, emptyFiles []string
+
 	unknownModes []string // whose
 	unknownTimes []string
 	tolerated    []string // mistakes in a cluster's objects
@@ -176,6 +178,10 @@ func (r *reader) kind(at place, t metav1.TypeMeta) {
 		r.networkPolicy(at)
 	case group == policykube.ClusterGroup && slices.Contains(policykube.ClusterVersions(), version) && t.Kind == "ClusterNetworkPolicy":
 		r.clusterNetworkPolicy(at)
+	case isForeignPolicy(group, t.Kind):
+		r.foreign = append(r.foreign, at.located(t.APIVersion+" "+t.Kind))
+	case strings.HasPrefix(t.Kind, "ENC["):
+		r.fail(at, "", "is encrypted with SOPS: decrypt it first")
 	case group == "kustomize.config.k8s.io":
 		r.mistakes = append(r.mistakes, kustomizationMistake(at.file))
 	case isPolicy(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(otherNetworking(), t.Kind):
@@ -188,7 +194,7 @@ func (r *reader) kind(at place, t metav1.TypeMeta) {
 	case isWorkload(t):
 		r.workload(at, t.Kind)
 	default:
-		r.passedOver[t.Kind]++
+		r.otherKind(at, t.Kind)
 	}
 }
 

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 )
 
 // What has to be rendered is refused: read as it lies there, a patch would be an object, and objects would bear other
@@ -28,11 +30,11 @@ func isChart(dir string) bool {
 }
 
 func kustomizationMistake(file string) *Mistake {
-	return &Mistake{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s | kith policy … -f -", filepath.Dir(file))}
+	return &Mistake{File: file, Line: 1, Problem: fmt.Sprintf("is a kustomization, which must be rendered first: kubectl kustomize %s | kith policy … -f -", input.Quote(filepath.Dir(file)))}
 }
 
 func chartMistake(dir string) *Mistake {
-	return &Mistake{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s | kith policy … -f -", dir)}
+	return &Mistake{File: filepath.Join(dir, "Chart.yaml"), Line: 1, Problem: fmt.Sprintf("is a Helm chart, which must be rendered first: helm template %s | kith policy … -f -", input.Quote(dir))}
 }
 
 const templateProblem = "is a template: render it first, with helm template CHART | kith policy … -f -"
@@ -53,7 +55,13 @@ func isTemplate(node *yaml.Node) bool {
 			if node.Content[i].Kind == yaml.MappingNode && node.Content[i].Style == yaml.FlowStyle {
 				return true
 			}
+			// Rendered manifests pass templates to other programs in these fields.
+			freeText := slices.Contains([]string{"annotations", "args", "command", "env", "status"}, node.Content[i].Value)
+			if !freeText && slices.ContainsFunc(node.Content[i:i+2], isTemplate) {
+				return true
+			}
 		}
+		return false
 	}
 	return slices.ContainsFunc(node.Content, isTemplate)
 }

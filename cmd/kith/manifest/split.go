@@ -12,6 +12,8 @@ import (
 
 	"go.yaml.in/yaml/v3"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 )
 
 // chunk is a piece of a file that can be parsed alone: a document, or an object of a long list. A cluster's pods in
@@ -27,6 +29,7 @@ type parsed struct {
 	chunk
 	documents []*yaml.Node
 	err       error
+	tooLarge  error
 }
 
 // parse parses the chunks of a file at once and gives them in order.
@@ -56,7 +59,10 @@ func parse(data []byte) iter.Seq[parsed] {
 }
 
 func (c chunk) parse() parsed {
-	p := parsed{chunk: c}
+	p := parsed{chunk: c, tooLarge: input.MaxDocument.Check("the document", int64(len(c.text)))}
+	if p.tooLarge != nil {
+		return p
+	}
 	dec := yaml.NewDecoder(bytes.NewReader(c.text))
 	for {
 		var doc yaml.Node

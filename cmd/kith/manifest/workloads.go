@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -18,6 +19,7 @@ type workload struct {
 	kind     string
 	owner    *metav1.OwnerReference
 	template pod
+	labels   [2]map[string]string // of its first two pods
 	pods     int32
 	ended    bool
 }
@@ -27,13 +29,17 @@ type workloadObject struct {
 	metav1.TypeMeta   `json:",inline"`
 	metav1.ObjectMeta `json:"metadata"`
 	Spec              struct {
-		Replicas    *int32                 `json:"replicas"`
-		Parallelism *int32                 `json:"parallelism"`
-		Template    corev1.PodTemplateSpec `json:"template"`
-		JobTemplate struct {
+		Replicas       *int32                     `json:"replicas"`
+		Ordinals       appsv1.StatefulSetOrdinals `json:"ordinals"`
+		ManualSelector bool                       `json:"manualSelector"`
+		Parallelism    *int32                     `json:"parallelism"`
+		CompletionMode string                     `json:"completionMode"`
+		Template       corev1.PodTemplateSpec     `json:"template"`
+		JobTemplate    struct {
 			Spec struct {
-				Parallelism *int32                 `json:"parallelism"`
-				Template    corev1.PodTemplateSpec `json:"template"`
+				Parallelism    *int32                 `json:"parallelism"`
+				CompletionMode string                 `json:"completionMode"`
+				Template       corev1.PodTemplateSpec `json:"template"`
 			} `json:"spec"`
 		} `json:"jobTemplate"`
 	} `json:"spec"`
@@ -76,7 +82,7 @@ func (r *reader) workload(at place, kind string) {
 		return
 	}
 	p.Namespace, p.Name = o.Namespace, o.Name
-	w.template = p
+	w.template, w.labels = p, [2]map[string]string{o.podLabels(kind, p.Labels, 0), o.podLabels(kind, p.Labels, 1)}
 	r.workloads = append(r.workloads, w)
 }
 
@@ -138,6 +144,7 @@ func (r *reader) standIns() notes {
 // standIn is a pod of the workload's name, or if that is taken of its name and kind.
 func (w workload) standIn(names map[identity.PodKey]bool) pod {
 	p := w.template
+	p.Labels, p.twinLabels = w.labels[0], w.labels[1]
 	withKind := p.Name + "-" + strings.ToLower(w.kind)
 	for i := 1; names[p.Key()]; i++ {
 		if p.Name = withKind; i > 1 {
@@ -200,7 +207,7 @@ func (w workload) made(p pod) bool {
 // owns tells whether a pod's maker is the workload, or what a Deployment or CronJob made for it: that has its name and a
 // word behind.
 func (w workload) owns(maker metav1.OwnerReference) bool {
-	between := map[string]string{"Deployment": "ReplicaSet", "CronJob": "Job"}[w.kind]
+	between := map[string]string{"Deployment": "ReplicaSet", "Rollout": "ReplicaSet", "DeploymentConfig": "ReplicationController", "CronJob": "Job"}[w.kind]
 	if between == "" {
 		return maker.Kind == w.kind && maker.Name == w.template.Name
 	}

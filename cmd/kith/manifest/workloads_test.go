@@ -91,7 +91,7 @@ func TestGeneratedName(t *testing.T) {
 	other := strings.Replace(job, "app: m", "app: a", 1)
 	for _, text := range []string{job + "\n---\n" + other, other + "\n---\n" + job} {
 		found := mustRead(t, text)
-		if got := fmt.Sprintf("%s %v %s %v", found.Ends[0].Name, found.Ends[0].Labels, found.Ends[1].Name, found.Ends[1].Labels); got != "a/migrate map[app:a] a/migrate-job map[app:m]" {
+		if got := fmt.Sprintf("%s %v %s %v", found.Ends[0].Name, found.Ends[0].Labels["app"], found.Ends[1].Name, found.Ends[1].Labels["app"]); got != "a/migrate a a/migrate-job m" {
 			t.Errorf("ends %s", got)
 		}
 	}

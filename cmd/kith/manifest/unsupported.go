@@ -1,0 +1,74 @@
+package manifest
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// isForeignPolicy reports whether a type is a policy of another network plugin. Kith's own kinds in an unknown group are
+// probably typing errors, so they do not count.
+func isForeignPolicy(group, kind string) bool {
+	if isPolicy(kind) {
+		return slices.Contains([]string{"projectcalico.org", "crd.projectcalico.org", "crd.antrea.io", "networking.k8s.aws"}, group)
+	}
+	return !strings.HasSuffix(group, "networking.k8s.io") && (strings.HasSuffix(kind, "NetworkPolicy") || kind == "EgressFirewall")
+}
+
+// located names an object with its file and line.
+func (at place) located(kind string) string {
+	return fmt.Sprintf("%s (%s:%d)", nameOf(at.node, kind), at.file, at.before+at.node.Line)
+}
+
+// otherKind reads a custom resource as a workload if it has a pod template where a Deployment does.
+func (r *reader) otherKind(at place, kind string) {
+	switch since := len(r.mistakes); {
+	case below(at.node, "spec", "template", "spec", "containers") != nil:
+		if r.workload(at, kind); len(r.mistakes) > since { // its schema is not a Deployment's after all
+			r.mistakes = r.mistakes[:since]
+			r.unreadWorkloads = append(r.unreadWorkloads, at.located(kind))
+		}
+	case below(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
+		r.unreadWorkloads = append(r.unreadWorkloads, at.located(kind))
+	default:
+		r.passedOver[kind]++
+	}
+}
+
+// below returns the value at a path of keys, or nil.
+func below(node *yaml.Node, path ...string) *yaml.Node {
+	for _, key := range path {
+		if _, node = child(node, key); node == nil {
+			return nil
+		}
+	}
+	return node
+}
+
+func hasContainers(node *yaml.Node) bool {
+	return below(node, "containers", "[0]", "name") != nil || slices.ContainsFunc(node.Content, hasContainers)
+}
+
+// These find objects in text that cannot be parsed. Helm values also have keys such as kind and podSelector, but no apiVersion.
+var (
+	policyText = regexp.MustCompile(`kind\W+\w*(?i:NetworkPolic)|(networking|kustomize\.config)\.k8s\.io/v`)
+	objectText = regexp.MustCompile(`apiVersion`)
+	podText    = regexp.MustCompile(`kind\W+(Pod|Namespace|Node|Deployment|\w+Set|(Cron)?Job|ReplicationController|\w*List)\b|\b(apps|batch)/v1|containers|podSelector`)
+)
+
+// mayAffectPolicy reports whether a file may contain a policy, a workload, a Namespace or a Node.
+func mayAffectPolicy(data []byte) bool {
+	return policyText.Match(data) || objectText.Match(data) && podText.Match(data)
+}
+
+// omissions lists the input that may affect connections and was not evaluated.
+func (r *reader) omissions() (out notes) {
+	sorted := func(names []string) []string { return slices.Sorted(slices.Values(names)) }
+	out.list("policies of another network plugin, which Kith does not enforce", sorted(r.foreign))
+	out.list("custom workloads whose pods are missing from the result (add the pods to the input)", sorted(r.unreadWorkloads))
+	out.list("skipped files that are encrypted or are not valid YAML or JSON", sorted(r.unreadFiles))
+	return out
+}
