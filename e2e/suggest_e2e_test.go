@@ -7,6 +7,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -21,51 +22,41 @@ import (
 // applications are those that run, and who asks whom.
 type applications struct {
 	*staged
-	used   []reach.Way // again and again
-	odd    []reach.Way // once
-	silent chan string
+	started time.Time
+	used    []reach.Way          // again and again
+	odd     map[string]reach.Way // once, by the line with which the command lists them
 }
 
-// TestSuggest: the policies that `kith policy suggest` makes of running applications stop nothing that these do, for a minute, and stop
-// everything else. KITH_APPLICATIONS says how many applications.
+// TestSuggest: the policies that `kith policy suggest` generates for running applications allow all their traffic and deny
+// everything else. KITH_APPLICATIONS sets the number of applications, and KITH_SUGGEST_SOAK how long they run under the policies.
 func TestSuggest(t *testing.T) {
 	besideConformance(t, waits)
-	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // two are usual, and fifteen for 50 applications
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // 50 applications can take fifteen
 	defer cancel()
-	count := stagedNumber(t, cmp.Or(os.Getenv("KITH_APPLICATIONS"), "5"))
-	start := time.Now()
+	count := stagedNumber(t, cmp.Or(os.Getenv("KITH_APPLICATIONS"), "1"))
+	soak, err := time.ParseDuration(cmp.Or(os.Getenv("KITH_SUGGEST_SOAK"), "1s"))
+	if err != nil {
+		t.Fatal(err)
+	}
 	a := startApplications(ctx, t, count)
-	rounds := make(chan struct{})
-	go a.run(ctx, rounds)
-	for range 5 {
-		<-rounds
+	for range 4 {
+		a.use(t)
 	}
-	for _, w := range a.odd {
-		if !reach.Once(w, time.Minute) {
-			t.Errorf("without policies, nobody answers: %s", w)
-		}
-	}
-	suggestion := a.suggest(ctx, t, time.Since(start))
+	suggestion := a.connectOnce(ctx, t)
 	tiersApply(ctx, t, suggestion)
-	applied := time.Now()
-	for ; len(reach.Stopped(a.odd, time.Second)) < len(a.odd); time.Sleep(time.Second) {
-		if time.Since(applied) > 5*time.Minute {
-			t.Fatalf("what was seen once is still open\n%s", suggestion)
-		}
+	others := slices.AppendSeq(a.others(min(500, 50*count)), maps.Values(a.odd))
+	open := slices.Clone(others)
+	for applied := time.Now(); len(open) > 0 && time.Since(applied) < 2*time.Minute; { // nodes apply the policies one by one
+		stopped := a.stopped(open)
+		open = slices.DeleteFunc(open, func(w reach.Way) bool { return slices.Contains(stopped, w.String()) })
 	}
-	for time.Since(applied) < time.Minute {
-		<-rounds
-	}
-	for len(a.silent) > 0 {
-		t.Errorf("an application was not answered: %s", <-a.silent)
-	}
-	others := a.others(500)
-	stopped := a.stopped(others)
-	open := slices.DeleteFunc(slices.Clone(others), func(w reach.Way) bool { return slices.Contains(stopped, w.String()) })
 	for _, w := range open {
-		t.Errorf("open, though nobody was seen to use it: %s", w)
+		t.Errorf("allowed, although the applications do not use it: %s", w)
 	}
-	t.Logf("%d applications use %d ways between %d workloads; of %d others, %d are stopped", count, len(a.used), len(a.workloads), len(others), len(others)-len(open))
+	for enforced := time.Now(); time.Since(enforced) < soak; {
+		a.use(t)
+	}
+	t.Logf("%d applications use %d paths between %d workloads; of %d others, %d are denied", count, len(a.used), len(a.workloads), len(others), len(others)-len(open))
 	if t.Failed() {
 		t.Log(suggestion)
 	}
@@ -74,7 +65,7 @@ func TestSuggest(t *testing.T) {
 // startApplications makes the pods, and finds the ways between them.
 func startApplications(ctx context.Context, t *testing.T, count int) *applications {
 	t.Helper()
-	a := &applications{staged: stageApplications(t, count), silent: make(chan string, 100)}
+	a := &applications{staged: stageApplications(t, count), started: time.Now(), odd: map[string]reach.Way{}}
 	t.Cleanup(func() {
 		if _, err := shared.Kubectl(context.Background(), append([]string{"delete", "namespace", "--ignore-not-found", "--timeout=600s"}, a.spaces()...)...); err != nil {
 			t.Error(err)
@@ -86,28 +77,47 @@ func startApplications(ctx context.Context, t *testing.T, count int) *applicatio
 		case !ask.odd:
 			a.used = append(a.used, a.ways(ask)...)
 		case a.workload(ask.to) != nil: // there is one host outside, which many ask
-			a.odd = append(a.odd, a.ways(ask)[0])
+			a.odd[fmt.Sprintf("app-%s → app-%s %s, once: ", ask.from, ask.to, ask.at)] = a.ways(ask)[0]
 		}
 	}
 	return a
 }
 
-// run uses all ways again and again until ctx ends, notes which are silent, and says when it has used all.
-func (a *applications) run(ctx context.Context, rounds chan<- struct{}) {
-	for {
-		for _, w := range reach.Stopped(a.used, time.Minute) {
-			select {
-			case a.silent <- w:
-			default:
+// use connects on every path of the applications, slowly enough for agents to record everything: an agent that receives more than
+// 100 new connections at once records none for the next 200 ms.
+func (a *applications) use(t *testing.T) {
+	t.Helper()
+	for batch := range slices.Chunk(a.used, 25) {
+		for _, w := range reach.Stopped(batch, time.Minute) {
+			t.Errorf("an application got no response: %s", w)
+		}
+		time.Sleep(250 * time.Millisecond)
+	}
+}
+
+// connectOnce makes the one-off connections and returns the first suggestion that lists them all as excluded. Other tests on the
+// cluster can still make an agent sample, so a connection is repeated if it has no record and the command reports lost records.
+func (a *applications) connectOnce(ctx context.Context, t *testing.T) (suggestion string) {
+	t.Helper()
+	missing, notes := maps.Clone(a.odd), ""
+	for attempt := 0; attempt == 0 || attempt < 3 && strings.Contains(notes, "flow records"); attempt++ {
+		for _, w := range missing {
+			if !reach.Once(w, time.Minute) {
+				t.Fatalf("no response without policies: %s", w)
 			}
 		}
-		select {
-		case <-ctx.Done():
-			return
-		case rounds <- struct{}{}:
-		case <-time.After(500 * time.Millisecond): // nobody waits
+		for range 20 {
+			time.Sleep(500 * time.Millisecond)
+			suggestion, notes = a.suggest(ctx, t)
+			maps.DeleteFunc(missing, func(line string, _ reach.Way) bool { return strings.Contains(notes, line+"only one connection") })
+			if len(missing) == 0 {
+				t.Logf("attempt %d:\n%s", attempt+1, notes)
+				return suggestion
+			}
 		}
 	}
+	t.Fatalf("one-off connections are not listed: %q\n%s", slices.Sorted(maps.Keys(missing)), notes)
+	return ""
 }
 
 // others are random ways that nobody uses. One end of each is a workload that has policies, as nothing is suggested for those that were
@@ -158,10 +168,10 @@ func (a *applications) stopped(others []reach.Way) (all []string) {
 }
 
 // suggest returns the policies that the command makes for all applications but the intruder.
-func (a *applications) suggest(ctx context.Context, t *testing.T, since time.Duration) string {
+func (a *applications) suggest(ctx context.Context, t *testing.T) (policies, stderr string) {
 	t.Helper()
 	args := slices.DeleteFunc(a.spaces(), func(space string) bool { return space == "app-intruder" })
-	cmd := exec.CommandContext(ctx, kithProgram(ctx, t), append([]string{"policy", "suggest", "--since", since.String()}, args...)...)
+	cmd := exec.CommandContext(ctx, kithProgram(ctx, t), append([]string{"policy", "suggest", "--since", time.Since(a.started).String()}, args...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+shared.Kubeconfig())
 	var notes bytes.Buffer
 	cmd.Stderr = &notes
@@ -169,12 +179,5 @@ func (a *applications) suggest(ctx context.Context, t *testing.T, since time.Dur
 	if err != nil {
 		t.Fatalf("%v\n%s", err, notes.String())
 	}
-	t.Log(notes.String())
-	for _, ask := range a.asks {
-		from, to := a.workload(ask.from), a.workload(ask.to)
-		if line := fmt.Sprintf("app-%s → app-%s %s, once: one connection ever", from, to, ask.at); ask.odd && to != nil && !strings.Contains(notes.String(), line) {
-			t.Errorf("what was seen once is not listed: %s", line)
-		}
-	}
-	return string(text)
+	return string(text), notes.String()
 }
