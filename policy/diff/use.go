@@ -3,6 +3,7 @@ package diff
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kithnet/kith/identity"
@@ -24,28 +25,22 @@ func (r Result) Uses(seen []*Seen) []Use {
 			bySubject[s] = append(bySubject[s], i)
 		}
 	}
-	ends := map[string]*End{}
-	for _, e := range slices.Backward(r.Ends) {
-		switch e.Sort {
-		case Pod:
-			ends[e.Name], ends[workloadOf(e)] = e, cmp.Or(ends[workloadOf(e)], e)
-		case Node:
-			ends[e.Address.String()] = e
-		}
-	}
+	ends := r.byName()
 	for _, s := range seen {
 		from, to, number := r.end(s.Source, ends), r.end(s.Destination, ends), protocolNumber(s.Protocol)
 		if from == nil || to == nil || number < 0 {
 			continue
 		}
 		f := Flow{from, to, identity.Protocol(number), s.Destination.Port, familyName(family(s.Destination.Address))}
+		named := f
+		named.To = cmp.Or(domainEnd(s.Destination.Domain, ends), to)
 		var about []int
 		for _, e := range []*End{from, to} {
 			about = append(about, bySubject[e.kind]...)
 		}
 		slices.Sort(about)
 		for _, i := range slices.Compact(about) {
-			if r.Lines[i].Holds(f) {
+			if r.Lines[i].Holds(f) || r.Lines[i].Holds(named) {
 				out[i].Count += s.Count
 				if s.Last.After(out[i].Last) {
 					out[i].Last = s.Last
@@ -63,4 +58,46 @@ func (r Result) end(p flow.Party, ends map[string]*End) *End {
 	}
 	workload := withoutKind(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)))
 	return cmp.Or(ends[podOf(p)], ends[p.Namespace+"/"+workload])
+}
+
+func (r Result) byName() map[string]*End {
+	ends := map[string]*End{}
+	for _, e := range slices.Backward(r.Ends) {
+		switch e.Sort {
+		case Pod:
+			ends[e.Name], ends[workloadOf(e)] = e, cmp.Or(ends[workloadOf(e)], e)
+		case Node:
+			ends[e.Address.String()] = e
+		case Domain:
+			ends["dns:"+e.Name] = e
+		}
+	}
+	return ends
+}
+
+// domainEnd returns the most specific End that matches a domain name, or nil.
+func domainEnd(name string, ends map[string]*End) *End {
+	e := ends["dns:"+name]
+	for e == nil && name != "" {
+		_, name, _ = strings.Cut(name, ".")
+		e = ends["dns:*."+name]
+	}
+	return e
+}
+
+// Unmatched counts the connections in the compared namespaces that Uses ignores, because one of their pods is not known.
+func (r Result) Unmatched(seen []*Seen) (count uint64) {
+	ends, namespaces := r.byName(), map[string]bool{}
+	for _, e := range r.Ends {
+		if e.Sort == Pod {
+			namespaces[e.pods[1].Namespace] = true
+		}
+	}
+	for _, s := range seen {
+		unknown := r.end(s.Source, ends) == nil || r.end(s.Destination, ends) == nil
+		if unknown && (namespaces[namespaceOf(s.Source)] || namespaces[namespaceOf(s.Destination)]) {
+			count += s.Count
+		}
+	}
+	return count
 }
