@@ -19,9 +19,9 @@ import (
 func (c console) policyCommand(f *clusterFlags) *cobra.Command {
 	cmd := group(&cobra.Command{
 		Use:   "policy",
-		Short: "Say who reaches whom, by manifests or in a cluster",
-		Long: "Say who reaches whom, and why not, and what a change of policies does. matrix and check read the manifests that -f names, and ask no\n" +
-			"cluster then; without -f, they read the cluster that your kubeconfig names.",
+		Short: "Evaluate, test and roll out network policies",
+		Long: "Evaluate network policies and preview changes to them. With -f, matrix and check read manifests and do not contact a\n" +
+			"cluster. Without -f, they read the cluster of the current kubeconfig context.",
 	}, c.policyMatrixCommand(f), c.policyCheckCommand(f), c.policyDiffCommand(f), c.policyDryRunCommand(f), c.policyApplyCommand(f))
 	f.addNamespace(cmd)
 	cmd.AddCommand(c.policySuggestCommand(f))
@@ -40,17 +40,14 @@ type objectFlags struct {
 const usualPodCIDRs = "10.244.0.0/16"
 
 func (f *objectFlags) add(cmd *cobra.Command, outputs ...string) {
-	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, "A manifest `file`, a folder with all below it, or - for standard input; may be given again")
-	cmd.Flags().StringVar(&f.podCIDRs, "pod-cidr", usualPodCIDRs, "Where pods without an address get one from: a `range`, or one for each family")
+	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, "Manifest `file`, directory (read recursively), or - for standard input; repeatable; at most 256 MiB per file")
+	cmd.Flags().StringVar(&f.podCIDRs, "pod-cidr", usualPodCIDRs, "`CIDR` for the placeholder IPs of pods without status.podIP; one per IP family, comma-separated")
 	f.output.add(cmd, outputs...)
 	cmd.Args = f.moreFiles
 }
 
 // moreFiles takes what stands between the flags for more files, as after -f policies/*.yaml.
 func (f *objectFlags) moreFiles(_ *cobra.Command, args []string) error {
-	if len(f.files) == 0 && len(args) > 0 {
-		return fmt.Errorf("name manifests with -f, got %q", args)
-	}
 	f.files = append(f.files, args...)
 	return nil
 }

@@ -19,8 +19,8 @@ func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 	f := checkFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
 		Use:   "check --from POD|ADDRESS --to POD|ADDRESS --port PORT",
-		Short: "Say whether one flow is allowed, and why",
-		Long:  "Say whether one flow is allowed, and why: which policy and which rule decided, at both ends. The exit code is 0 also if it is\ndenied.",
+		Short: "Check whether policies allow a connection",
+		Long:  "Check whether policies allow a connection, and show the deciding policy and rule for egress and ingress.\nThe exit code is 0 even if the connection is denied.",
 		Example: c.examples(
 			"policy check -n shop --from web --to api --port 8080/TCP    # in the cluster",
 			"policy check -f policies/ -f pods.yaml --from shop/web --to 203.0.113.7 --port 443",
@@ -28,9 +28,9 @@ func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.check(cmd.Context(), f) },
 	}
 	f.add(cmd, "table", "json", "yaml")
-	cmd.Flags().StringVar(&f.From, "from", "", "The source: a `pod` like NS/POD, or an address")
-	cmd.Flags().StringVar(&f.To, "to", "", "The destination: a `pod` like NS/POD, or an address")
-	cmd.Flags().Var(&f.Ports, "port", "The destination's `port`, like 80/TCP")
+	cmd.Flags().StringVar(&f.From, "from", "", "Source `pod` (NS/POD) or IP")
+	cmd.Flags().StringVar(&f.To, "to", "", "Destination `pod` (NS/POD) or IP")
+	cmd.Flags().Var(&f.Ports, "port", "Destination `port`, such as 80/TCP")
 	completeFlag(cmd, "from", cluster.completeEnd)
 	completeFlag(cmd, "to", cluster.completeEnd)
 	return cmd
@@ -39,9 +39,9 @@ func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 func (c console) check(ctx context.Context, f checkFlags) error {
 	switch {
 	case f.From == "" || f.To == "":
-		return errors.New("name both ends with --from and --to")
+		return errors.New("--from and --to are required")
 	case len(f.Ports) == 0:
-		return errors.New("name the port with --port, like 80/TCP")
+		return errors.New("--port is required, for example 80/TCP")
 	}
 	var err error
 	if f.Namespace, err = f.namespace(); err != nil {

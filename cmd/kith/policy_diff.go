@@ -12,14 +12,14 @@ import (
 
 	"github.com/kithnet/kith/cmd/kith/internal/impact"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
 // diffFlags say what is compared, and what both versions share.
 type diffFlags struct {
 	objectFlags
-	live   bool
-	flows  string
-	shared []byte // standard input, or the cluster's objects
+	live  bool
+	flows string
 }
 
 // policyDiffCommand is `kith policy diff`.
@@ -27,10 +27,11 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 	f := diffFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
 		Use:   "diff OLD NEW",
-		Short: "Show which connections a change of policies opens and closes",
-		Long: "Show every source, destination and port that a change of policies opens or closes, and by which rules. OLD and NEW are files,\n" +
-			"folders, or what git has: REV:PATH. No cluster is asked, unless --live says so.\n" +
-			fmt.Sprintf("The exit code is 0 if nothing changes, %d if something does, and %d if a manifest is wrong.", exitDifferent, exitUsage),
+		Short: "Show which connections a policy change allows and denies",
+		Long: "Show every source, destination and port whose verdict changes, and the rules responsible. Pods that are not in the input\n" +
+			"are described by their selectors. OLD and NEW are files, directories, git paths (REV:PATH), or - for standard input.\n" +
+			"The cluster is contacted only with --live. Each file and each git path may have up to 256 MiB.\n" +
+			fmt.Sprintf("The exit code is 0 if no change is found, %d if one is, and %d if the input is invalid or too complex.", exitDifferent, exitUsage),
 		Example: c.examples(
 			"policy diff main:deploy deploy                               # a branch, with its workloads",
 			"policy diff main:policies policies -f workloads/ -o markdown # for a pull request",
@@ -39,27 +40,23 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error { return c.diff(cmd.Context(), &f, args) },
 	}
 	f.add(cmd, "text", "markdown", "json", "yaml")
-	cmd.Flags().Lookup("filename").Usage = "Manifests that both versions share, such as workloads: a `file`, a folder or -; may be given again"
-	cmd.Flags().BoolVar(&f.live, "live", false, "Both versions have the pods, namespaces and nodes of the cluster that your kubeconfig names")
-	cmd.Flags().StringVar(&f.flows, "flows", "", "Add what each line carried: a `file` that kith flows -o json wrote")
+	cmd.Flags().Lookup("filename").Usage = "Manifests that both versions share, such as workloads: a `file`, a directory or -; repeatable"
+	cmd.Flags().BoolVar(&f.live, "live", false, "Add the cluster's pods, namespaces and nodes to both versions")
+	cmd.Flags().StringVar(&f.flows, "flows", "", "Count the affected connections in a `file` written by kith flows -o json (at most 512 MiB)")
 	cmd.Args = cobra.ArbitraryArgs
 	return cmd
 }
 
 func (c console) diff(ctx context.Context, f *diffFlags, args []string) error {
 	if len(args) != 2 {
-		return fmt.Errorf("name two versions, OLD and NEW, got %q", args)
+		return fmt.Errorf("specify two versions, OLD and NEW, got %q", args)
 	}
-	if err := c.readShared(ctx, f); err != nil {
-		return err
+	o := impact.DiffOptions{Old: args[0], New: args[1], Flows: f.flows}
+	if o.Old == "-" && o.New == "-" || slices.Contains(args, "-") && slices.Contains(f.files, "-") {
+		return errors.New("only one of OLD, NEW and -f can be standard input")
 	}
-	o := impact.DiffOptions{Old: args[0], New: args[1], Files: f.files, Stdin: f.shared, Live: f.live, Flows: f.flows}
-	o.Namespace = cmp.Or(f.cluster.overrides.Context.Namespace, "default")
-	err := checkNamespace(o.Namespace)
-	if err != nil {
-		return err
-	}
-	if o.PodCIDRs, err = f.ranges(); err != nil {
+	var err error
+	if o.Shared, err = c.sharedSource(ctx, f); err != nil {
 		return err
 	}
 	shown, err := impact.Diff(ctx, o, c.err)
@@ -69,36 +66,33 @@ func (c console) diff(ctx context.Context, f *diffFlags, args []string) error {
 	if err := output.Buffered(c.out, func(w io.Writer) error { return shown.Print(w, f.output.Format) }); err != nil {
 		return err
 	}
-	if len(shown.Result.Lines) > 0 {
+	switch {
+	case shown.Changed():
 		return exit{code: exitDifferent}
+	case shown.Inconclusive():
+		return exit{code: exitUsage}
 	}
 	return nil
 }
 
-// readShared reads once what both versions read: standard input, or the cluster's objects but for its policies.
-func (c console) readShared(ctx context.Context, f *diffFlags) error {
-	stdin := slices.Contains(f.files, "-")
-	switch {
-	case f.live && stdin:
-		return errors.New("--live and -f - cannot be together: write the manifests to a file")
-	case f.live:
-		k, err := f.cluster.connect()
-		if err != nil {
-			return err
-		}
-		snapshot, err := k.Snapshot(ctx)
-		if err != nil {
-			return err
-		}
-		snapshot.NetworkPolicies, snapshot.ClusterNetworkPolicies = nil, nil
-		f.files = append(f.files, "-")
-		f.shared, err = io.ReadAll(snapshot.Manifests())
-		return err
-	case stdin && c.in != nil:
-		var err error
-		if f.shared, err = io.ReadAll(c.in); err != nil {
-			return fmt.Errorf("read standard input: %w", err)
-		}
+// sharedSource returns what both versions contain: the files of -f and, with --live, the cluster's objects except its policies.
+func (c console) sharedSource(ctx context.Context, f *diffFlags) (s manifest.Source, err error) {
+	s = manifest.Source{Paths: f.files, Stdin: c.in, Namespace: cmp.Or(f.cluster.overrides.Context.Namespace, "default")}
+	if err := checkNamespace(s.Namespace); err != nil {
+		return s, err
 	}
-	return nil
+	if s.PodCIDRs, err = f.ranges(); err != nil || !f.live {
+		return s, err
+	}
+	k, err := f.cluster.connect()
+	if err != nil {
+		return s, err
+	}
+	snapshot, err := k.Snapshot(ctx)
+	if err != nil {
+		return s, err
+	}
+	snapshot.NetworkPolicies, snapshot.ClusterNetworkPolicies = nil, nil
+	s.Listed, err = io.ReadAll(snapshot.Manifests())
+	return s, err
 }

@@ -91,7 +91,8 @@ func TestPolicyDiffOfRevisions(t *testing.T) {
 			{"main:deploy main:deploy", "Nothing changes.", exitReady},
 			{"main:deploy/pods.yaml main:deploy", "Nothing changes.", exitReady},
 			{"wrong:deploy " + folder, "wrong:deploy/inner/wrong.yaml:4: ", exitUsage},
-			{"main:nothing " + folder, "read main:nothing: git: path 'nothing' does not exist in 'main'", exitUsage},
+			{"main:nothing " + folder, "note: main:nothing: the path does not exist in this revision", exitDifferent},
+			{"main:nothing wrong:./nothing", "neither main:nothing nor wrong:./nothing exists", exitUsage},
 			{"nobody:deploy " + folder, "read nobody:deploy: git: ", exitUsage},
 		} {
 			code, stdout, stderr := run(t, append([]string{"policy", "diff"}, strings.Fields(tt.args)...)...)
@@ -101,7 +102,7 @@ func TestPolicyDiffOfRevisions(t *testing.T) {
 		}
 	}
 	t.Setenv("PATH", "")
-	if code, _, stderr := run(t, "policy", "diff", "main:deploy", "main:deploy"); code != exitUsage || !strings.Contains(stderr, "there is no git in the PATH") {
+	if code, _, stderr := run(t, "policy", "diff", "main:deploy", "main:deploy"); code != exitUsage || !strings.Contains(stderr, "git was not found in PATH") {
 		t.Errorf("without git: code %d, %s", code, stderr)
 	}
 }
@@ -162,10 +163,10 @@ func TestDryRun(t *testing.T) {
 	}{
 		{"-f " + file, seenBy(t), exitDifferent, []string{"Would be denied:\n  shop/api → den/thief 8080/TCP: 2 times, last at 2026-03-04T05:06:07Z\n      egress: no rule of shop/no-way-out allows it; before: no policy denies it\n", "Connections since 2026-03-04T05:06:07Z: 4."}},
 		{"--delete shop/closed", seenBy(t), exitDifferent, []string{"Would be allowed:\n  den/thief → shop/api 80/TCP: 2 times", "ingress: no policy denies it; before: no rule of shop/closed allows it"}},
-		{"--delete shop/closed --since 1h", seenBy(t), exitUsage, []string{"+ from all pods, 0.0.0.0/0: all ports (nobody used it)", "No connection is known: nobody can tell what is used."}},
+		{"--delete shop/closed --since 1h", seenBy(t), exitUsage, []string{"+ from all pods, 0.0.0.0/0: all ports (usage unknown)", "No connections were recorded, so usage is unknown."}},
 		{"--delete shop/open", seenBy(t), exitUsage, []string{"--delete shop/open: the cluster has no such policy"}},
 		{"--delete shop/closed -o json", seenBy(t, lost), exitDifferent, []string{`"from": "den/thief"`, `"n-1: 3 records are missing: too much at once"`}},
-		{"", seenBy(t), exitUsage, []string{"name the policies to try with -f"}},
+		{"", seenBy(t), exitUsage, []string{"specify policies to apply with -f"}},
 	} {
 		args := append([]string{"policy", "dry-run", "--kubeconfig", kubeconfig, "--flows", tt.flows}, strings.Fields(tt.args)...)
 		code, stdout, stderr := run(t, args...)
@@ -192,7 +193,7 @@ func TestDryRunNamesSilentNodes(t *testing.T) {
 		"/api/v1/namespaces/kith-system/pods":                  corev1.PodList{},
 	})
 	code, stdout, stderr := run(t, "policy", "dry-run", "--kubeconfig", kubeconfig, "--delete", "shop/closed")
-	if code != exitUsage || !strings.Contains(stdout, "Not all connections are known: n1 does not answer: there is no pod of DaemonSet") {
+	if code != exitUsage || !strings.Contains(stdout, "Flow records are incomplete: n1 is not responding: there is no pod of DaemonSet") {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
 }
@@ -210,7 +211,7 @@ func TestPolicyDiffLive(t *testing.T) {
 	if code, stdout, stderr := run(t, "policy", "diff", "none.yaml", closed, "--live", "--kubeconfig", kubeconfig); code != exitDifferent || !strings.Contains(stdout, want) {
 		t.Errorf("--live: code %d\n%s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := run(t, "policy", "diff", "none.yaml", closed, "--live", "-f", "-", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "cannot be together") {
+	if code, _, stderr := run(t, "policy", "diff", "none.yaml", closed, "--live", "-f", "-", "--kubeconfig", kubeconfig); code != exitDifferent {
 		t.Errorf("--live -f -: code %d\n%s", code, stderr)
 	}
 	var out, errors strings.Builder

@@ -26,26 +26,26 @@ func (c console) policyDryRunCommand(cluster *clusterFlags) *cobra.Command {
 	f := dryRunFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
 		Use:   "dry-run -f FILE|DIR… [--delete POLICY…]",
-		Short: "Show what policies would do to the connections that the cluster has seen",
-		Long: "Show what would happen to the connections that the nodes remember if policies were applied or deleted: which would be denied,\n" +
-			"which denied ones would pass, and what else would change though nobody used it. Nothing is applied.\n" +
-			fmt.Sprintf("The exit code is 0 if nothing changes that was used, %d if something does, and %d if nobody can tell.", exitDifferent, exitUsage),
+		Short: "Evaluate a policy change against recorded connections",
+		Long: "Evaluate applying or deleting policies against the connections that the agents recorded. Shows which would be denied,\n" +
+			"which denied ones would be allowed, and changes that affect no recorded connection. Nothing is applied.\n" +
+			fmt.Sprintf("The exit code is 0 if no recorded connection is affected, %d if one is, and %d if the result is unknown.", exitDifferent, exitUsage),
 		Example: c.examples(
 			"policy dry-run -f policies/                        # as kubectl apply -f policies/ would do",
 			"policy dry-run --delete shop/allow-all --since 24h",
-			"policy dry-run -f policies/ --flows week.json      # which kith flows --last 0 -o json wrote",
+			"policy dry-run -f policies/ --flows week.json      # written by kith flows --last 0 -o json",
 		),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.dryRun(cmd.Context(), &f) },
 	}
 	f.objectFlags.add(cmd, "text", "json", "yaml")
 	f.seenFlags.add(cmd)
-	cmd.Flags().StringArrayVar(&f.deleted, "delete", nil, "Without this `policy`: NS/NAME, or the name of a ClusterNetworkPolicy; may be given again")
+	cmd.Flags().StringArrayVar(&f.deleted, "delete", nil, "Simulate deleting this `policy`: NS/NAME, or the name of a ClusterNetworkPolicy; repeatable")
 	return cmd
 }
 
 func (c console) dryRun(ctx context.Context, f *dryRunFlags) error {
 	if len(f.files)+len(f.deleted) == 0 {
-		return errors.New("name the policies to try with -f, or those to try without with --delete")
+		return errors.New("specify policies to apply with -f, or policies to delete with --delete")
 	}
 	if err := f.check(); err != nil {
 		return err

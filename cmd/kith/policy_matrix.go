@@ -21,8 +21,8 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 	f := matrixFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
 		Use:   "matrix",
-		Short: "Show who reaches whom, and why not",
-		Long: fmt.Sprintf("Show who reaches whom, and why not. With --expect, the exit code is %d if a cell differs, and %d if a manifest is wrong.",
+		Short: "Show which pods can connect to each other",
+		Long: fmt.Sprintf("Show which pods can connect to each other, and which policies deny the other connections.\nWith --expect, the exit code is %d if a verdict differs, and %d if a manifest is invalid.",
 			exitDifferent, exitUsage),
 		Example: c.examples(
 			"policy matrix -n shop                                # in the cluster",
@@ -32,12 +32,12 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.matrix(cmd.Context(), &f) },
 	}
 	f.add(cmd, "table", "list", "json", "yaml")
-	cmd.Flags().BoolVarP(&f.everywhere, "all-namespaces", "A", false, "Ask about the pods of all namespaces, as with -f")
+	cmd.Flags().BoolVarP(&f.everywhere, "all-namespaces", "A", false, "Include the pods of all namespaces (the default with -f)")
 	cmd.Flags().Var(&f.From, "from", "Sources, "+selectorHelp)
 	cmd.Flags().Var(&f.To, "to", "Destinations, "+selectorHelp)
-	cmd.Flags().Var(&f.Ports, "ports", "The destinations' `ports`, like 80/TCP,53/UDP; default those that the policies name")
-	cmd.Flags().StringVar(&f.Expect, "expect", "", "Compare with a `file` that -o list or -o json wrote, or a person: lines FROM TO PORT allow|deny, "+
-		"in which * stands for any text; the last line that matches a cell counts")
+	cmd.Flags().Var(&f.Ports, "ports", "Destination `ports`, such as 80/TCP,53/UDP (default: the ports in the policies)")
+	cmd.Flags().StringVar(&f.Expect, "expect", "", "Compare with a `file` of at most 32 MiB: the output of -o list or -o json, or lines FROM TO PORT allow|deny, "+
+		"where * is a wildcard and the last matching line applies")
 	completeFlag(cmd, "from", cluster.completePods)
 	completeFlag(cmd, "to", cluster.completePods)
 	return cmd
@@ -45,7 +45,7 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 
 func (c console) matrix(ctx context.Context, f *matrixFlags) error {
 	if f.Expect != "" && f.output.Format == "list" {
-		return errors.New("--expect prints what differs: write -o table, json or yaml")
+		return errors.New("--expect does not support -o list: use -o table, json or yaml")
 	}
 	if f.live() && !f.everywhere {
 		var err error
@@ -64,4 +64,4 @@ func (c console) matrix(ctx context.Context, f *matrixFlags) error {
 	return err
 }
 
-const selectorHelp = "`pods`: NS, NS/NAME (* stands for any text), LABELS, NS/LABELS, or an address; may be given again, or with commas"
+const selectorHelp = "`pods`: NS, NS/NAME (* is a wildcard), LABELS, NS/LABELS, or an IP; repeatable or comma-separated"

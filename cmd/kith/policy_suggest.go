@@ -30,10 +30,10 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	f := policySuggestFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
 		Use:   "suggest NS[/WORKLOAD]...",
-		Short: "Make the least policies that allow what was seen, and deny the rest",
-		Long: "Make the least policies that allow the connections that nodes recorded, and deny the rest, as kubectl apply reads them. Nothing is\n" +
-			"applied. What was seen once, or looks odd, is left out and listed on standard error.\n" +
-			fmt.Sprintf("The exit code is %d if a node does not answer: then nothing is suggested.", exitUsage),
+		Short: "Generate least-privilege policies from recorded connections",
+		Long: "Print least-privilege policies for kubectl apply that allow the recorded connections and deny all others. Nothing is\n" +
+			"applied. One-off and suspicious connections are excluded and listed on standard error.\n" +
+			fmt.Sprintf("The exit code is %d and nothing is generated if an agent does not respond.", exitUsage),
 		Example: c.examples(
 			"policy suggest shop                                   # all workloads of a namespace",
 			"policy suggest shop/web shop/api --since 24h --ingress",
@@ -50,10 +50,10 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	f.seenFlags.add(cmd)
 	cmd.Args = nil // what stands between the flags are workloads, not files
 	cmd.ValidArgsFunction = cluster.completeNamespaces
-	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Only policies for what the workloads receive")
-	cmd.Flags().BoolVar(&f.egress, "egress", false, "Only policies for what the workloads send")
-	cmd.Flags().BoolVar(&f.addresses, "addresses", false, "Write addresses where domain names are known: these need a ClusterNetworkPolicy, and the right to apply one")
-	cmd.Flags().BoolVar(&f.rare, "rare", false, "Allow also what was seen only once")
+	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Generate only ingress rules")
+	cmd.Flags().BoolVar(&f.egress, "egress", false, "Generate only egress rules")
+	cmd.Flags().BoolVar(&f.addresses, "addresses", false, "Use IPs instead of domain names, which require permission to create a ClusterNetworkPolicy")
+	cmd.Flags().BoolVar(&f.rare, "rare", false, "Also allow connections that were recorded only once")
 	return cmd
 }
 
@@ -64,9 +64,9 @@ func (f *policySuggestFlags) take(args []string) error {
 	}
 	switch {
 	case len(args) == 0:
-		return errors.New("name namespaces or workloads, like shop or shop/web")
+		return errors.New("specify namespaces or workloads, such as shop or shop/web")
 	case !f.live() && f.File == "":
-		return errors.New("-f without --flows: manifests do not say who connects to whom")
+		return errors.New("-f without --flows: manifests contain no traffic to generate policies from")
 	}
 	for _, text := range args {
 		namespace, workload, _ := strings.Cut(text, "/")

@@ -59,7 +59,7 @@ func TestPolicySuggest(t *testing.T) {
 
 func TestPolicySuggestMistakes(t *testing.T) {
 	for args, want := range map[string]string{
-		"":                 "name namespaces or workloads, like shop or shop/web",
+		"":                 "specify namespaces or workloads, such as shop or shop/web",
 		"shop/":            `"shop/": write NS or NS/WORKLOAD`,
 		"shop --since -1m": "--since -1m0s: write how long ago",
 		"shop -f x.yaml":   "-f without --flows",

@@ -132,7 +132,7 @@ func TestPolicyUsage(t *testing.T) {
 		{"matrix -f testdata/offline/dual.yaml --from 10.0.0.1 --to default/six -o json --expect testdata/offline/expected.txt", "there is no cell to compare", 2},
 		{"matrix -f testdata/offline/shop.yaml --from shop,,den", "has an empty part", 2},
 		{"matrix -f testdata/offline/shop.yaml -o xml", "must be table, list, json or yaml", 2},
-		{"matrix -f testdata/offline/shop.yaml --ports 80/ICMP", "its protocol is TCP, UDP or SCTP", 2},
+		{"matrix -f testdata/offline/shop.yaml --ports 80/ICMP", "the protocol must be TCP, UDP or SCTP", 2},
 		{"matrix -f testdata/offline/shop.yaml --pod-cidr x", "--pod-cidr x", 2},
 		{"matrix -f testdata/offline/shop.yaml -n a.b", "-n a.b", 2},
 		{"matrix -f testdata/offline/shop.yaml --expect /nowhere", "read expectation", 2},

@@ -133,7 +133,7 @@ func (s *Seen) judge(courts [versions]*court) {
 	first := fitting[0]
 	for _, a := range fitting[1:] {
 		if a.before.Allowed != first.before.Allowed || a.after.Allowed != first.after.Allowed {
-			s.Doubt = "the record does not say which domain name the pod asked for, or what the port was called"
+			s.Doubt = "the flow record lacks the domain name that the pod resolved or the name of the port"
 			return
 		}
 	}
@@ -165,7 +165,7 @@ func (s *Seen) doubt(courts [versions]*court) string {
 	for _, p := range []flow.Party{s.Source, s.Destination} {
 		inside := slices.ContainsFunc(courts[0].near(p.Address), func(n policy.Node) bool { return !slices.Contains(n.All(), p.Address) })
 		if p.Who == nil && inside && !s.untouched(courts) {
-			return "nobody knows which pod had " + p.Address.String()
+			return "no pod is known to have had the IP " + p.Address.String()
 		}
 	}
 	return ""

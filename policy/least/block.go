@@ -33,7 +33,7 @@ func (w *world) blockPeers(alike []*need) (peers []policy.Peer, wider []string) 
 				all = netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 			}
 			peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: all, Except: w.podRange(family)}})
-			wider = append(wider, fmt.Sprintf("%d addresses were seen: %s stands for all", len(family), all))
+			wider = append(wider, fmt.Sprintf("%d addresses were seen: %s covers them", len(family), all))
 			continue
 		}
 		for _, b := range blocks {

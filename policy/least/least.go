@@ -109,7 +109,7 @@ func Suggest(q Question) (Result, error) {
 		r.Policies = append(r.Policies, p)
 	}
 	if slices.ContainsFunc(r.Policies, func(p Policy) bool { return p.Beside != "" }) {
-		r.note("apply the ClusterNetworkPolicies first, and the others when the pods have asked for their names again: what a name stands for is learned from then on")
+		r.note("apply the ClusterNetworkPolicies first, and the NetworkPolicies after the pods have resolved the domain names again: agents only learn IPs from later DNS responses")
 	}
 	slices.SortFunc(r.Policies, func(a, b Policy) int { return strings.Compare(a.Key().String(), b.Key().String()) })
 	var all []policy.Policy
@@ -139,7 +139,7 @@ func (r Result) Check(added []policy.Policy) error {
 func (r *Result) missing(records []flow.Record, subjects []*workload) {
 	for _, x := range records {
 		if x.Lost > 0 && x.Verdict != flow.Denied {
-			r.note("%s lacks %d records: %s; the policies may deny what these had", x.Node, x.Lost, x.Cause)
+			r.note("%s lost %d flow records: %s; the policies may deny connections that were not recorded", x.Node, x.Lost, x.Cause)
 		} else if r.Since.IsZero() || x.Time.Before(r.Since) {
 			r.Since = x.Time
 		}
@@ -151,7 +151,7 @@ func (r *Result) missing(records []flow.Record, subjects []*workload) {
 		}
 	}
 	if len(older) > 0 {
-		r.note("older than the first record, and perhaps with open connections that have none: %s", list(older))
+		r.note("workloads that started before the first record and may have unrecorded open connections: %s", list(older))
 	}
 }
 
@@ -202,17 +202,17 @@ func (r *Result) policy(s *workload, directions []policy.Direction) (Policy, boo
 	concerned := slices.ContainsFunc(r.kept, func(t *traffic) bool { return t.from.workload == s || t.to.workload == s })
 	switch {
 	case !concerned:
-		r.note("nothing was seen of %s: no policy is suggested for it", s)
+		r.note("no traffic was recorded for %s: no policy is suggested for it", s)
 		return p, false
 	case s.selector == nil:
-		r.note("%s has no label by which a policy could select it: give it one, such as app", s)
+		r.note("%s has no label that a policy could select: add one, such as app", s)
 		return p, false
 	}
 	for _, d := range directions {
 		isolating := r.world.isolating(s, d)
 		rules := r.rules(s, d)
 		if len(isolating) > 0 {
-			r.note("%s is isolated for %s already, by %s: what that allows stays allowed", s, d, strings.Join(isolating, ", "))
+			r.note("%s is isolated for %s already, by %s: traffic allowed there remains allowed", s, d, strings.Join(isolating, ", "))
 			if len(rules) == 0 {
 				continue
 			}

@@ -46,10 +46,10 @@ func TestWhatIsLeftOut(t *testing.T) {
 		scan += fmt.Sprintf("den/thief > shop/db:%d 2\n", 5430+port)
 	}
 	for _, tt := range []struct{ name, more, want string }{
-		{"once", "shop/db > 192.0.2.7:443 1", "left out: shop/db → 192.0.2.7 443/TCP, once: one connection ever"},
-		{"scan", scan, "left out: den/thief → shop/db at many ports, 24 times: this looks like a scan"},
+		{"once", "shop/db > 192.0.2.7:443 1", "left out: shop/db → 192.0.2.7 443/TCP, once: only one connection was recorded"},
+		{"scan", scan, "left out: den/thief → shop/db at many ports, 24 times: this looks like a port scan"},
 		{"ping", "shop/db > shop/web:0/ICMP 50", "left out: shop/db → shop/web ICMP, 50 times: only a rule for all ports would allow ICMP"},
-		{"nobody", "den Pod/x 1\nden/x > shop/db:5432 50", "left out: den/x → shop/db 5432/TCP, 50 times: den/x has no label by which a policy could select it"},
+		{"nobody", "den Pod/x 1\nden/x > shop/db:5432 50", "left out: den/x → shop/db 5432/TCP, 50 times: den/x has no label that a policy could select"},
 		{"gone", "10.244.2.99 > shop/db:5432 50", "left out: outside the cluster → shop/db 5432/TCP, 50 times: no pod is known to have had the address 10.244.2.99"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -87,12 +87,12 @@ func TestDenied(t *testing.T) {
 			s.records[i].Ending = &flow.Ending{}
 		}
 	}
-	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "40 times: nobody answered") {
+	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "40 times: the destination did not respond") {
 		t.Error(r.text())
 	}
 	s = newStage(t, two)
 	s.Policies = []policy.Policy{{Namespace: "shop", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}}}
-	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "policies deny it now: shop/db-") || len(r.Policies) > 0 {
+	if r := s.suggest(t, Target{Namespace: "shop"}); !strings.Contains(r.text(), "current policies deny it: shop/db-") || len(r.Policies) > 0 {
 		t.Error(r.text())
 	}
 }
@@ -136,7 +136,7 @@ func TestOneRuleForMany(t *testing.T) {
 		ports += fmt.Sprintf("shop/web > shop/db:%d 30\n", 7000+2*n)
 	}
 	for _, tt := range []struct{ name, more, want, says string }{
-		{"clients", clients, "0.0.0.0/0 except [10.244.0.0/22]", "outside the cluster; 40 addresses were seen: 0.0.0.0/0 stands for all"},
+		{"clients", clients, "0.0.0.0/0 except [10.244.0.0/22]", "outside the cluster; 40 addresses were seen: 0.0.0.0/0 covers them"},
 		{"ports", ports, "{TCP 7000 7020 }", "11 ports were seen from 7000 to 7020"},
 		{"network", "shop/db > 192.0.2.1:443 9\nshop/db > 192.0.2.2:443 9\nshop/db > 192.0.2.3:443 9", "192.0.2.0/30 except []", "3 addresses of 192.0.2.0/30 were seen"},
 		{"namespace", "den Job/a 1 app=a\nden Job/b 1 app=b\nden Job/c 1 app=c\nden/a > shop/db:80 9\nden/b > shop/db:80 9\nden/c > shop/db:80 9", "pods {} of namespaces {kubernetes.io/metadata.name=den}", "all pods of den"},
@@ -159,7 +159,7 @@ func TestPodsThatAreGone(t *testing.T) {
 		p.Created = s.now.Add(-time.Hour)
 	}
 	r := s.suggest(t, Target{Namespace: "shop"})
-	if !strings.Contains(r.text(), "pods {app=api} here; all ports false, ports [{TCP 0 0 http}]") || !strings.Contains(r.text(), "older than the first record, and perhaps with open connections that have none: shop/api, shop/web") {
+	if !strings.Contains(r.text(), "pods {app=api} here; all ports false, ports [{TCP 0 0 http}]") || !strings.Contains(r.text(), "workloads that started before the first record and may have unrecorded open connections: shop/api, shop/web") {
 		t.Error(r.text())
 	}
 }
@@ -180,7 +180,7 @@ func TestWhatOnceIsEnoughFor(t *testing.T) {
 	r := s.suggest(t, Target{Namespace: "shop"})
 	for _, want := range []string{
 		"pods {batch.kubernetes.io/job-name=migrate} here", "pods {k8s-app=kube-dns}", "Accept 192.168.0.2/32",
-		"nothing was seen of shop/idle",
+		"no traffic was recorded for shop/idle",
 	} {
 		if !strings.Contains(r.text(), want) {
 			t.Errorf("lacks %q", want)
@@ -199,7 +199,7 @@ func TestWhatOnceIsEnoughFor(t *testing.T) {
 func TestMistakes(t *testing.T) {
 	s := newStage(t, two)
 	for target, want := range map[Target]string{
-		{"shop", "wep"}: "shop/wep: there is no such workload; shop has web, db", {"den", ""}: "den: no pod is there, or was seen there",
+		{"shop", "wep"}: "shop/wep: there is no such workload; shop has web, db", {"den", ""}: "den: the namespace has no current or recorded pods",
 	} {
 		if _, err := Suggest(Question{Cluster: s.Cluster, Records: s.records, Targets: []Target{target}}); err == nil || err.Error() != want {
 			t.Errorf("%v, want %s", err, want)

@@ -53,7 +53,7 @@ func (r *Result) byName(s *workload) (Policy, bool) {
 	if len(rules) == 0 {
 		return Policy{}, false
 	}
-	return Policy{For: s.describe() + ", by the names that it asked for", Policy: policy.Policy{
+	return Policy{For: s.describe() + ", for the domain names that it resolved", Policy: policy.Policy{
 		Tier: policy.Admin, Priority: lastPriority, Namespaces: labels.SelectorFromSet(labels.Set{identity.NameLabel: s.namespace}),
 		Subject: s.selector, Egress: &rules,
 	}}, true

@@ -19,7 +19,7 @@ const (
 )
 
 // scan is why a scan is left out.
-const scan = "this looks like a scan"
+const scan = "this looks like a port scan"
 
 // impossible says why no policy that only adds to those of now allows what was seen; empty if one does.
 func (w *world) impossible(t *traffic) string {
@@ -33,7 +33,7 @@ func (w *world) impossible(t *traffic) string {
 	}
 	for _, p := range []party{t.from, t.to} {
 		if p.workload != nil && p.selector == nil {
-			return p.name() + " has no label by which a policy could select it"
+			return p.name() + " has no label that a policy could select"
 		}
 	}
 	if protocolOf(t.protocol) == 0 {
@@ -50,7 +50,7 @@ func (w *world) impossible(t *traffic) string {
 		return !v.Allowed
 	})
 	if len(t.samples) == 0 {
-		return "policies deny it now: " + slices.Min(denied)
+		return "current policies deny it: " + slices.Min(denied)
 	}
 	return ""
 }
@@ -99,7 +99,7 @@ func (p party) outside() bool { return p.workload == nil && p.node == "" }
 func (h habits) odd(t *traffic) string {
 	switch {
 	case t.not && !t.answered && protocolOf(t.protocol) != identity.UDP: // by UDP some only send
-		return "nobody answered"
+		return "the destination did not respond"
 	case t.tried() && h.ports[way{from: t.from, to: t.to}] >= manyPorts:
 		return scan
 	}
@@ -111,5 +111,5 @@ func (h habits) rare(t *traffic) string {
 	if h.like[t.like()] > 1 || t.lasted >= brief || t.dns() || t.from.workload != nil && t.from.isJob() {
 		return ""
 	}
-	return "one connection ever"
+	return "only one connection was recorded"
 }

@@ -163,7 +163,7 @@ func (r *Result) rule(s *workload, d policy.Direction, alike []*need) policy.Rul
 		words = append(words, "DNS")
 		if d == policy.Ingress {
 			rule.Peers = []policy.Peer{{Namespaces: labels.Everything(), Pods: labels.Everything()}}
-			rule.Name = "DNS, which every pod may ask"
+			rule.Name = "cluster DNS"
 			return rule
 		}
 	case nodes:

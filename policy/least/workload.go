@@ -39,7 +39,7 @@ func (w *workload) shortName() string {
 func (w *workload) describe() string {
 	all := strings.Join(w.names, ", ")
 	if len(w.names) > 1 {
-		all += ": no stable label tells them apart"
+		all += ": no stable label distinguishes them"
 	}
 	return all
 }
@@ -235,7 +235,7 @@ func (w *world) targets(wanted []Target) ([]*workload, error) {
 		}
 		switch {
 		case len(here) == 0:
-			return nil, fmt.Errorf("%s: no pod is there, or was seen there", t.Namespace)
+			return nil, fmt.Errorf("%s: the namespace has no current or recorded pods", t.Namespace)
 		case len(all) == before:
 			return nil, fmt.Errorf("%s: there is no such workload; %s has %s", t, t.Namespace, strings.Join(here, ", "))
 		}

@@ -32,7 +32,7 @@ func ParsePort(s string) (Port, error) {
 	p := Port{Protocol: identity.TCP}
 	n, err := strconv.ParseUint(number, 10, 16)
 	if err != nil || n == 0 {
-		return Port{}, fmt.Errorf("read port %q: write a number from 1 to 65535 and a protocol, like 80/TCP", s)
+		return Port{}, fmt.Errorf("read port %q: use a number from 1 to 65535 and a protocol, such as 80/TCP", s)
 	}
 	p.Number = uint16(n)
 	if !given {
@@ -44,7 +44,7 @@ func ParsePort(s string) (Port, error) {
 			return p, nil
 		}
 	}
-	return Port{}, fmt.Errorf("read port %q: its protocol is TCP, UDP or SCTP", s)
+	return Port{}, fmt.Errorf("read port %q: the protocol must be TCP, UDP or SCTP", s)
 }
 
 // Ports are those that the cluster's policies name, in order: of a range the first, for a name the numbers that pods

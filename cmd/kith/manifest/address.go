@@ -49,7 +49,7 @@ func (r *reader) addAddresses(podCIDRs []netip.Prefix, other *reader) int {
 			continue
 		}
 		if len(p.Addresses) == 0 {
-			r.mistakes = append(r.mistakes, fmt.Errorf("give pod %s an address: none is left in %v", p.Key(), cidrs))
+			r.mistakes = append(r.mistakes, fmt.Errorf("assign an IP to pod %s: no free address in %v", p.Key(), cidrs))
 			return added
 		}
 		added++

@@ -9,8 +9,8 @@ import (
 
 // The notes on ipBlocks that have the cluster's own addresses in them.
 const (
-	podBlocks  = "policies whose ingress lets in pods by an ipBlock: any pod with such an address, whatever its labels (a podSelector or namespaceSelector chooses pods)"
-	nodeBlocks = "policies whose ingress lets in nodes by an ipBlock, and with a node all who come by its port of a Service (externalTrafficPolicy: Local keeps the clients' own addresses)"
+	podBlocks  = "policies whose ingress ipBlock allows any pod with a matching IP, regardless of labels (use podSelector or namespaceSelector for pods)"
+	nodeBlocks = "policies whose ingress ipBlock allows nodes, and therefore all NodePort clients (externalTrafficPolicy: Local preserves client IPs)"
 )
 
 // ownBlocks returns the policies that let in pods by an ipBlock, and those that let in nodes by one. A block of all addresses

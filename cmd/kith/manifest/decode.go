@@ -44,7 +44,7 @@ func (d *decoder) value(field string, node *yaml.Node, to reflect.Value) {
 	}
 	if d.inside > 0 {
 		if d.aliased++; d.aliased == maxAliased {
-			d.fail(node.Line, field, "the aliases stand for too much: write the values out")
+			d.fail(node.Line, field, "YAML aliases expand to too many values: inline them")
 		}
 		if d.aliased >= maxAliased {
 			return
@@ -104,7 +104,7 @@ func wanted(to json.Unmarshaler) string {
 
 func (d *decoder) object(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.MappingNode {
-		d.fail(node.Line, field, "is "+shown(node)+", want fields")
+		d.fail(node.Line, field, "is "+shown(node)+", want a mapping")
 		return
 	}
 	known := d.fieldsOf(to.Type())
@@ -116,14 +116,14 @@ func (d *decoder) object(field string, node *yaml.Node, to reflect.Value) {
 		case d.isOpen(field):
 			d.unknown(key.Line, full)
 		default:
-			d.fail(key.Line, full, "there is no such field; "+suggestion(keyOf(key), known))
+			d.fail(key.Line, full, "unknown field; "+suggestion(keyOf(key), known))
 		}
 	})
 }
 
 func (d *decoder) mapping(field string, node *yaml.Node, to reflect.Value) {
 	if node.Kind != yaml.MappingNode {
-		d.fail(node.Line, field, "is "+shown(node)+", want names with values")
+		d.fail(node.Line, field, "is "+shown(node)+", want a mapping")
 		return
 	}
 	if to.Type().Key().Kind() != reflect.String {
@@ -172,7 +172,7 @@ func (d *decoder) scalar(field string, node *yaml.Node, to reflect.Value) {
 			to.SetString(node.Value)
 			return
 		}
-		d.fail(node.Line, field, "is "+shown(node)+", want text: write it in quotes")
+		d.fail(node.Line, field, "is "+shown(node)+", want a string: quote it")
 	case reflect.Bool:
 		if tag == "!!bool" {
 			to.SetBool(truth(node.Value))
@@ -185,7 +185,7 @@ func (d *decoder) scalar(field string, node *yaml.Node, to reflect.Value) {
 			to.SetInt(n)
 			return
 		}
-		d.fail(node.Line, field, "is "+shown(node)+", want a whole number")
+		d.fail(node.Line, field, "is "+shown(node)+", want an integer")
 	case reflect.Float32, reflect.Float64:
 		var n float64
 		if node.Decode(&n) == nil {
@@ -225,7 +225,7 @@ func shown(node *yaml.Node) string {
 	case node.Kind == yaml.SequenceNode:
 		return "a list"
 	case tagOf(node) == "!!bool":
-		return node.Value + ", which YAML takes for true or false"
+		return node.Value + ", which YAML parses as a boolean"
 	case tagOf(node) == "!!int" || tagOf(node) == "!!float":
 		return "the number " + node.Value
 	}
@@ -269,5 +269,5 @@ func suggestion(key string, known map[string][]int) string {
 			return "did you mean " + name + "?"
 		}
 	}
-	return "here are " + strings.Join(names, ", ")
+	return "valid fields: " + strings.Join(names, ", ")
 }

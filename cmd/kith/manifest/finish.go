@@ -18,34 +18,34 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 	notes := r.omissions()
 	notes.list("empty input", r.emptyFiles)
 	if r.home == "default" && r.otherNamespaces() {
-		notes.count("objects without metadata.namespace, taken as in namespace default (-n)", r.unnamed)
+		notes.count("objects without metadata.namespace, assigned to namespace default (change with -n)", r.unnamed)
 	}
 	notes = append(notes, r.standIns()...)
 	r.sort()
-	notes.list("namespaces that are not here, taken without labels but their name", r.addNamespaces())
+	notes.list("namespaces without a manifest, assumed to have only their name label", r.addNamespaces())
 	now := time.Now()
 	r.cluster = r.cluster.SetAside(now)
-	notes.list("policies in audit mode, which decide nothing", policyNames(r.cluster.Audited, now))
-	notes.list("enforced all the time, as their enforce-from or enforce-until cannot be used", r.unknownTimes)
-	notes.list("enforced, as their "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)
-	notes.count("pods without status.podIP, given addresses (--pod-cidr) that an ipBlock may see otherwise in the cluster", r.addAddresses(podCIDRs, other))
-	notes.count("pods that wait for an address, left out", r.dropWaiting())
-	notes.list("faults in the cluster's objects", r.tolerated)
+	notes.list("policies in audit mode (not enforced)", policyNames(r.cluster.Audited, now))
+	notes.list("policies that are always enforced because enforce-from or enforce-until is invalid", r.unknownTimes)
+	notes.list("enforced because "+identity.ModeKey+" is neither audit nor enforce", r.unknownModes)
+	notes.count("pods without status.podIP, given placeholder IPs from --pod-cidr (ipBlock results may differ in the cluster)", r.addAddresses(podCIDRs, other))
+	notes.count("skipped pods that have no IP yet", r.dropWaiting())
+	notes.list("invalid objects stored in the cluster", r.tolerated)
 	found := Manifests{Sources: r.sources, Refused: r.refused, Omissions: r.omissions()}
 	finished := r.ends(&found)
-	notes.count("pods that have ended, left out", finished)
+	notes.count("skipped terminated pods", finished)
 	for _, late := range r.late {
-		notes.add("pod %s is left out: its address is that of a newer pod", late)
+		notes.add("pod %s is skipped because a newer pod has its IP", late)
 	}
-	notes.count("pods on their node's network, left out of a matrix that does not name them", len(found.Hosts))
+	notes.count("hostNetwork pods, shown in a matrix only when selected by name", len(found.Hosts))
 	nobody, nowhere := r.idle()
-	notes.list("policies whose namespace neither a Namespace nor a pod here has", nowhere)
-	notes.list("policies that select no pod here", nobody)
+	notes.list("policies whose namespace has no Namespace object or pod in the input", nowhere)
+	notes.list("policies that select no pod in the input", nobody)
 	slices.Sort(r.others)
-	notes.list("passed over in folders, as they are no manifests (no kind or no apiVersion)", r.others)
-	notes.count("objects that are here more than once, the same to the letter, taken once", r.again)
-	notes.list("rules of a direction that their policy's policyTypes leave out, without effect", r.idleRules)
-	notes.list("policies of one tier and priority that act differently on a pod here: the API leaves open which is asked first, Kith asks by name", r.contradictions())
+	notes.list("skipped documents without kind or apiVersion", r.others)
+	notes.count("ignored identical duplicates of objects", r.again)
+	notes.list("rules that have no effect because policyTypes omits their direction", r.idleRules)
+	notes.list("policies with the same tier and priority but different actions for a pod (the API leaves their order undefined; Kith sorts by name)", r.contradictions())
 	pods, nodes := r.ownBlocks(podCIDRs)
 	notes.list(podBlocks, pods)
 	notes.list(nodeBlocks, nodes)
@@ -54,10 +54,10 @@ func (r *reader) finish(podCIDRs []netip.Prefix, other *reader) Manifests {
 		kinds = append(kinds, fmt.Sprintf("%s %d", kind, r.passedOver[kind]))
 	}
 	if len(kinds) > 0 {
-		notes.add("passed over, as no policy looks at them: %s", strings.Join(kinds, ", "))
+		notes.add("ignored kinds that do not affect network policy: %s", strings.Join(kinds, ", "))
 	}
 	for _, field := range slices.Sorted(maps.Keys(r.newer)) {
-		notes.add("%s: there is no field %s in the API that this program knows", r.newer[field], field)
+		notes.add("%s: ignored unknown field %s", r.newer[field], field)
 	}
 	found.Services = r.behind(slices.Concat(found.Ends, found.Hosts))
 	found.Cluster, found.Notes = r.cluster, notes

@@ -46,14 +46,14 @@ func limitsOf(definition, version string) (*limits, error) {
 		} `yaml:"spec"`
 	}
 	if err := yaml.Unmarshal([]byte(definition), &d); err != nil {
-		return nil, fmt.Errorf("read definition: %w", err)
+		return nil, fmt.Errorf("read CRD: %w", err)
 	}
 	for _, v := range d.Spec.Versions {
 		if spec := v.Schema.Object.Properties["spec"]; v.Name == version && spec != nil {
 			return spec, nil
 		}
 	}
-	return nil, fmt.Errorf("read definition: it has no %s with a spec", version)
+	return nil, fmt.Errorf("read CRD: it has no %s with a spec", version)
 }
 
 // clusterLimits are those of a ClusterNetworkPolicy's spec, read when the first is met.
@@ -108,7 +108,7 @@ func (l *limits) check(field string, node *yaml.Node, fail func(field, problem s
 		for i, entry := range node.Content {
 			at := fmt.Sprintf("%s[%d]", field, i)
 			if value := follow(entry).Value; l.ListType == "set" && seen[value] {
-				fail(at, fmt.Sprintf("%q is in the list already", value))
+				fail(at, fmt.Sprintf("%q is a duplicate entry", value))
 			} else {
 				seen[value] = true
 			}
@@ -126,7 +126,7 @@ func (l *limits) checkObject(field string, node *yaml.Node, fail func(field, pro
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		name, value := keyOf(follow(node.Content[i])), follow(node.Content[i+1])
 		if given[name] = value; value.Tag == "!!null" && l.Properties[name] != nil {
-			fail(field+"."+name, "is null, which the API refuses: leave the field out, or give it a value")
+			fail(field+"."+name, "is null, which the API server rejects: omit the field or set a value")
 		}
 	}
 	switch n := len(given); {

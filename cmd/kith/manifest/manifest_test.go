@@ -51,30 +51,30 @@ func TestMistakes(t *testing.T) {
 		{"namespace", pod + "metadata:\n  name: a\n  namespace: b.c\n", ":5: Pod b.c/a: metadata.namespace: "},
 		{"label's key", pod + "metadata:\n  name: a\n  labels:\n    ok: fine\n    a/b/c: d\n", `:7: Pod a: metadata.labels: a/b/c="d": a valid label key`},
 		{"label's value", pod + "metadata:\n  name: a\n  labels:\n    app: a-\n", `:6: Pod a: metadata.labels: app="a-": a valid label`},
-		{"label that is a number", pod + "metadata:\n  name: a\n  labels:\n    app: 1\n", ":6: Pod a: metadata.labels.app: is the number 1, want text: write it in quotes"},
-		{"label that is yes", pod + "metadata:\n  name: a\n  labels:\n    app: yes\n", ":6: Pod a: metadata.labels.app: is yes, which YAML takes for true or false, want text: write it in quotes"},
+		{"label that is a number", pod + "metadata:\n  name: a\n  labels:\n    app: 1\n", ":6: Pod a: metadata.labels.app: is the number 1, want a string: quote it"},
+		{"label that is yes", pod + "metadata:\n  name: a\n  labels:\n    app: yes\n", ":6: Pod a: metadata.labels.app: is yes, which YAML parses as a boolean, want a string: quote it"},
 		{"address", pod + "metadata: {name: a}\nstatus:\n  podIP: 10.0.0.256\n", `:5: Pod a: status.podIP: "10.0.0.256" is not an address`},
 		{"second address", pod + "metadata: {name: a}\nstatus:\n  podIPs:\n  - ip: 10.0.0.2\n  - ip: x\n", `:7: Pod a: status.podIPs[1].ip: "x" is not an address`},
 		{"wrong type", pod + "metadata: {name: a}\nspec:\n  hostNetwork: 1\n", ":5: Pod a: spec.hostNetwork: is the number 1, want true or false"},
-		{"list for mapping", pod + "metadata: {name: a}\nspec: []\n", ":4: Pod a: spec: is a list, want fields"},
+		{"list for mapping", pod + "metadata: {name: a}\nspec: []\n", ":4: Pod a: spec: is a list, want a mapping"},
 		{"mapping for list", pod + "metadata: {name: a}\nspec:\n  containers: {}\n", ":5: Pod a: spec.containers: is a mapping, want a list"},
-		{"number", pod + "metadata: {name: a}\nspec:\n  containers:\n  - ports:\n    - containerPort: 99999999999\n", ":7: Pod a: spec.containers[0].ports[0].containerPort: is the number 99999999999, want a whole number"},
-		{"twice", pod + "metadata: {name: a}\n---\n" + pod + "metadata: {name: a, labels: {b: c}}\n", ":5: Pod a: is given already at standard input:1"},
-		{"twice, once by default", "{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: default}}\n---\n" + pod + "metadata: {name: a}\n", ":3: Pod a: is given already at standard input:1"},
-		{"twice in no namespace", "{apiVersion: v1, kind: Node, metadata: {name: a}}\n---\n{apiVersion: v1, kind: Node, metadata: {name: a, namespace: b}}\n", ":3: Node b/a: is given already at standard input:1"},
-		{"key twice", np + "spec:\n  podSelector: {}\n  podSelector: {}\n", ":6: NetworkPolicy m/p: spec.podSelector: is given already in line 5"},
-		{"node's range", "apiVersion: v1\nkind: Node\nmetadata: {name: a}\nspec:\n  podCIDRs:\n  - 10.0.0.0\n", `:6: Node a: spec.podCIDRs[0]: "10.0.0.0" is not an address range`},
+		{"number", pod + "metadata: {name: a}\nspec:\n  containers:\n  - ports:\n    - containerPort: 99999999999\n", ":7: Pod a: spec.containers[0].ports[0].containerPort: is the number 99999999999, want an integer"},
+		{"twice", pod + "metadata: {name: a}\n---\n" + pod + "metadata: {name: a, labels: {b: c}}\n", ":5: Pod a: is already defined at standard input:1"},
+		{"twice, once by default", "{apiVersion: v1, kind: Pod, metadata: {name: a, namespace: default}}\n---\n" + pod + "metadata: {name: a}\n", ":3: Pod a: is already defined at standard input:1"},
+		{"twice in no namespace", "{apiVersion: v1, kind: Node, metadata: {name: a}}\n---\n{apiVersion: v1, kind: Node, metadata: {name: a, namespace: b}}\n", ":3: Node b/a: is already defined at standard input:1"},
+		{"key twice", np + "spec:\n  podSelector: {}\n  podSelector: {}\n", ":6: NetworkPolicy m/p: spec.podSelector: is already defined on line 5"},
+		{"node's range", "apiVersion: v1\nkind: Node\nmetadata: {name: a}\nspec:\n  podCIDRs:\n  - 10.0.0.0\n", `:6: Node a: spec.podCIDRs[0]: "10.0.0.0" is not a CIDR`},
 		{"node's address", "apiVersion: v1\nkind: Node\nmetadata: {name: a}\nstatus:\n  addresses:\n  - {type: Hostname, address: a}\n  - {type: ExternalIP, address: a}\n", `:7: Node a: status.addresses[1].address: "a" is not an address`},
-		{"unknown field", np + "spec:\n  podselector: {}\n", ":5: NetworkPolicy m/p: spec.podselector: there is no such field; did you mean podSelector?"},
-		{"unknown field deep", np + "spec:\n  ingress:\n  - from:\n    - podSelectors: {}\n", ":7: NetworkPolicy m/p: spec.ingress[0].from[0].podSelectors: there is no such field; here are ipBlock, namespaceSelector, podSelector"},
-		{"unknown field of metadata", np + "spec: {}\nstatus: {any: 1}\nmeta: {}\n", ":6: NetworkPolicy m/p: meta: there is no such field"},
-		{"policy's version", "apiVersion: networking.k8s.io/v1beta1\nkind: NetworkPolicy\n", ":1: NetworkPolicy: apiVersion: networking.k8s.io/v1beta1 NetworkPolicy is not a policy that Kith knows"},
-		{"old admin policy", "kind: AdminNetworkPolicy\napiVersion: policy.networking.k8s.io/v1alpha1\n", ":2: AdminNetworkPolicy: apiVersion: policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy is not a policy that Kith knows"},
+		{"unknown field", np + "spec:\n  podselector: {}\n", ":5: NetworkPolicy m/p: spec.podselector: unknown field; did you mean podSelector?"},
+		{"unknown field deep", np + "spec:\n  ingress:\n  - from:\n    - podSelectors: {}\n", ":7: NetworkPolicy m/p: spec.ingress[0].from[0].podSelectors: unknown field; valid fields: ipBlock, namespaceSelector, podSelector"},
+		{"unknown field of metadata", np + "spec: {}\nstatus: {any: 1}\nmeta: {}\n", ":6: NetworkPolicy m/p: meta: unknown field"},
+		{"policy's version", "apiVersion: networking.k8s.io/v1beta1\nkind: NetworkPolicy\n", ":1: NetworkPolicy: apiVersion: networking.k8s.io/v1beta1 NetworkPolicy is not a supported policy type"},
+		{"old admin policy", "kind: AdminNetworkPolicy\napiVersion: policy.networking.k8s.io/v1alpha1\n", ":2: AdminNetworkPolicy: apiVersion: policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy is not a supported policy type"},
 		{"CIDR", np + "spec:\n  egress:\n  - to:\n    - ipBlock:\n        cidr: 10.0.0.0/33\n", `:8: NetworkPolicy m/p: spec.egress[0].to[0].ipBlock.cidr: "10.0.0.0/33" is not an address range`},
 		{"except", np + "spec:\n  egress:\n  - to:\n    - ipBlock:\n        cidr: 10.0.0.0/8\n        except:\n        - 10.1.0.0/16\n        - 11.0.0.0/16\n", ":11: NetworkPolicy m/p: spec.egress[0].to[0].ipBlock.except[1]: 11.0.0.0/16 does not lie in 10.0.0.0/8"},
 		{"selector", np + "spec:\n  podSelector:\n    matchExpressions: [{key: a, operator: Like}]\n", `:6: NetworkPolicy m/p: spec.podSelector.matchExpressions[0]: "Like" is not a valid label selector operator`},
 		{"policy type", np + "spec:\n  policyTypes:\n  - Ingress\n  - Egres\n", `:7: NetworkPolicy m/p: spec.policyTypes[1]: "Egres" is not a policy type`},
-		{"port", np + "spec:\n  ingress:\n  - ports:\n    - port: true\n", ":7: NetworkPolicy m/p: spec.ingress[0].ports[0].port: is true, which YAML takes for true or false, want a number, or a name in quotes"},
+		{"port", np + "spec:\n  ingress:\n  - ports:\n    - port: true\n", ":7: NetworkPolicy m/p: spec.ingress[0].ports[0].port: is true, which YAML parses as a boolean, want a number, or a name in quotes"},
 		{"endPort", np + "spec:\n  ingress:\n  - ports:\n    - {port: 9, endPort: 8}\n", ":7: NetworkPolicy m/p: spec.ingress[0].ports[0].endPort: 8 is below port 9"},
 		{"missing in a cluster's", "apiVersion: policy.networking.k8s.io/v1beta1\nkind: ClusterNetworkPolicy\nmetadata: {name: p}\nspec:\n  tier: Admin\n  subject: {namespaces: {}}\n", ":4: ClusterNetworkPolicy p: spec.priority: is missing"},
 		{"action", cnp + "  subject: {namespaces: {}}\n  ingress:\n  - action: Allow\n    from: [{namespaces: {}}]\n", `:9: ClusterNetworkPolicy p: spec.ingress[0].action: "Allow" is not an action`},
@@ -86,21 +86,21 @@ func TestMistakes(t *testing.T) {
 		{"rule's name", cnp + "  subject: {namespaces: {}}\n  ingress:\n  - action: Deny\n    name: " + strings.Repeat("é", 101) + "\n    from: [{namespaces: {}}]\n", ":10: ClusterNetworkPolicy p: spec.ingress[0].name: has 101 characters, at most 100"},
 		{"no protocol", cnp + "  subject: {namespaces: {}}\n  ingress:\n  - action: Deny\n    from: [{namespaces: {}}]\n    protocols: []\n", ":11: ClusterNetworkPolicy p: spec.ingress[0].protocols: has 0 entries, at least 1"},
 		{"no selector of pods", cnp + "  subject:\n    pods: {namespaceSelector: {}}\n", ":8: ClusterNetworkPolicy p: spec.subject.pods.podSelector: is missing"},
-		{"a network twice", cnp + "  subject: {namespaces: {}}\n  egress:\n  - action: Deny\n    to:\n    - networks: [10.0.0.0/8, 10.0.0.0/8]\n", `:11: ClusterNetworkPolicy p: spec.egress[0].to[0].networks[1]: "10.0.0.0/8" is in the list already`},
+		{"a network twice", cnp + "  subject: {namespaces: {}}\n  egress:\n  - action: Deny\n    to:\n    - networks: [10.0.0.0/8, 10.0.0.0/8]\n", `:11: ClusterNetworkPolicy p: spec.egress[0].to[0].networks[1]: "10.0.0.0/8" is a duplicate entry`},
 		{"in a list", "apiVersion: v1\nkind: List\nitems:\n- kind: Pod\n  apiVersion: v1\n  metadata: {name: a}\n  status: {podIP: x}\n", `:7: Pod a: status.podIP: "x" is not an address`},
 		{"in a typed list", "apiVersion: v1\nkind: PodList\nitems:\n- metadata: {name: a}\n  status: {podIP: x}\n", `:5: Pod a: status.podIP: "x" is not an address`},
-		{"in a list of JSON", "{\n \"items\": [\n {\"metadata\": {\"name\": \"a\"}},\n\n {\n\"metadata\":\n{\"name\": 7}}],\n \"kind\": \"PodList\", \"apiVersion\": \"v1\"}", ":7: Pod: metadata.name: is the number 7, want text"},
-		{"in a list in the second document", "a: b\n---\napiVersion: v1\n# c\nitems:\n# d\n- metadata: {name: a}\n- metadata:\n    name: 7\nkind: PodList\n", ":9: Pod: metadata.name: is the number 7, want text"},
+		{"in a list of JSON", "{\n \"items\": [\n {\"metadata\": {\"name\": \"a\"}},\n\n {\n\"metadata\":\n{\"name\": 7}}],\n \"kind\": \"PodList\", \"apiVersion\": \"v1\"}", ":7: Pod: metadata.name: is the number 7, want a string"},
+		{"in a list in the second document", "a: b\n---\napiVersion: v1\n# c\nitems:\n# d\n- metadata: {name: a}\n- metadata:\n    name: 7\nkind: PodList\n", ":9: Pod: metadata.name: is the number 7, want a string"},
 		{"no YAML in a list", "apiVersion: v1\nitems:\n- metadata: {name: a}\n- metadata:\n    name: [\nkind: PodList\n", ":5: not YAML"},
-		{"a list of no list", "apiVersion: v1\nkind: List\nitems: {}\n", ":3: items: is a mapping, want a list written out"},
+		{"a list of no list", "apiVersion: v1\nkind: List\nitems: {}\n", ":3: items: is a mapping, want a list (not an alias)"},
 		{"an item of no object", "apiVersion: v1\nkind: List\nitems:\n- x\n", `:4: is "x", want an object`},
-		{"in JSON", "{\n\"apiVersion\": \"v1\",\n\"kind\": \"Pod\",\n\"metadata\": {\"name\": 7}}", ":4: Pod: metadata.name: is the number 7, want text"},
+		{"in JSON", "{\n\"apiVersion\": \"v1\",\n\"kind\": \"Pod\",\n\"metadata\": {\"name\": 7}}", ":4: Pod: metadata.name: is the number 7, want a string"},
 		{"in the second document", "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\n---\n---\n# nothing\n---\napiVersion: v1\nkind: Pod\n", ":8: Pod: metadata.name: is missing"},
-		{"merge", "x: &x {name: a}\napiVersion: v1\nkind: Pod\nmetadata:\n  <<: *x\n", ":1: Pod a: x: there is no such field"},
+		{"merge", "x: &x {name: a}\napiVersion: v1\nkind: Pod\nmetadata:\n  <<: *x\n", ":1: Pod a: x: unknown field"},
 		{"merge of no mapping", pod + "metadata:\n  <<: x\n  name: a\n", `:4: merges "x", want a mapping`},
 		{"merge of no mappings", pod + "metadata:\n  <<: [{name: a}, [x]]\n", ":4: merges a list, want a mapping"},
 		{"merge into itself", pod + "metadata: &m\n  name: a\n  <<: *m\n", ":3: is merged into itself"},
-		{"mistake that is merged", pod + "metadata: {name: a, labels: {<<: {app: 1}}}\n", ":3: Pod a: metadata.labels.app: is the number 1, want text"},
+		{"mistake that is merged", pod + "metadata: {name: a, labels: {<<: {app: 1}}}\n", ":3: Pod a: metadata.labels.app: is the number 1, want a string"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestMistakes(t *testing.T) {
 func TestAliases(t *testing.T) {
 	text := "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - &c\n    env: &e [" + strings.Repeat("{name: x},", 1000) + "]\n"
 	text += strings.Repeat("  - *c\n", 1000)
-	if _, err := read(text); err == nil || strings.Count(err.Error(), "the aliases stand for too much") != 1 {
+	if _, err := read(text); err == nil || strings.Count(err.Error(), "YAML aliases expand to too many values") != 1 {
 		t.Errorf("error %v", err)
 	}
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata:\n  name: a\n  labels: &l {app: b}\n---\napiVersion: v1\nkind: Pod\nmetadata: &m\n  name: c\n  annotations: &x {d: e}\n  labels: *x\n")
@@ -224,15 +224,15 @@ func TestRead(t *testing.T) {
 		t.Errorf("policies (-want +got):\n%s", diff)
 	}
 	notes := []string{
-		"objects without metadata.namespace, taken as in namespace default (-n): 1",
-		"workloads none of whose pods is here, each taken as one pod of its name: 2",
-		"workloads left out, as their pods are here: 1",
-		"workloads left out, as they have ended or want no pod: 1",
-		"namespaces that are not here, taken without labels but their name: default",
-		"pods without status.podIP, given addresses (--pod-cidr) that an ipBlock may see otherwise in the cluster: 4",
-		"pods that have ended, left out: 1",
-		"pods on their node's network, left out of a matrix that does not name them: 2",
-		"passed over, as no policy looks at them: Service 1",
+		"objects without metadata.namespace, assigned to namespace default (change with -n): 1",
+		"workloads without pods in the input, each represented by one pod: 2",
+		"workloads represented by their pods in the input: 1",
+		"skipped workloads that have finished or have zero replicas: 1",
+		"namespaces without a manifest, assumed to have only their name label: default",
+		"pods without status.podIP, given placeholder IPs from --pod-cidr (ipBlock results may differ in the cluster): 4",
+		"skipped terminated pods: 1",
+		"hostNetwork pods, shown in a matrix only when selected by name: 2",
+		"ignored kinds that do not affect network policy: Service 1",
 	}
 	if diff := cmp.Diff(notes, found.Notes); diff != "" {
 		t.Errorf("notes (-want +got):\n%s", diff)
@@ -316,7 +316,7 @@ func TestFolders(t *testing.T) {
 		for i := range others {
 			others[i] = filepath.Join(path, filepath.Base(others[i]))
 		}
-		if want := "passed over in folders, as they are no manifests (no kind or no apiVersion): " + strings.Join(others, ", "); len(found.Ends) != 1 || !slices.Contains(found.Notes, want) {
+		if want := "skipped documents without kind or apiVersion: " + strings.Join(others, ", "); len(found.Ends) != 1 || !slices.Contains(found.Notes, want) {
 			t.Errorf("%s: ends %v, notes %q, want %q", path, found.Ends, found.Notes, want)
 		}
 	}
@@ -339,7 +339,7 @@ func TestNoAddressLeft(t *testing.T) {
 		text += fmt.Sprintf("---\n{apiVersion: v1, kind: Pod, metadata: {name: p%d}}\n", i)
 	}
 	source := Source{Paths: []string{"-"}, Stdin: strings.NewReader(text), PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/30")}}
-	if _, err := Read(source); err == nil || !strings.Contains(err.Error(), "give pod default/p3 an address: none is left in [10.0.0.0/30]") {
+	if _, err := Read(source); err == nil || !strings.Contains(err.Error(), "assign an IP to pod default/p3: no free address in [10.0.0.0/30]") {
 		t.Errorf("error %v", err)
 	}
 }
@@ -351,7 +351,7 @@ func TestAddressesOfTwoPods(t *testing.T) {
 ---
 {apiVersion: v1, kind: Pod, metadata: {name: old, creationTimestamp: "2026-01-01T00:00:00Z"}, status: {podIP: 10.0.0.1}}
 `)
-	if len(found.Ends) != 1 || found.Ends[0].Name != "default/new" || !slices.Contains(found.Notes, "pod default/old is left out: its address is that of a newer pod") {
+	if len(found.Ends) != 1 || found.Ends[0].Name != "default/new" || !slices.Contains(found.Notes, "pod default/old is skipped because a newer pod has its IP") {
 		t.Errorf("ends %v, notes %q", found.Ends, found.Notes)
 	}
 }
@@ -391,7 +391,7 @@ func TestChunks(t *testing.T) {
 // TestNewerFields: what a newer API server may add to pods and nodes is no mistake.
 func TestNewerFields(t *testing.T) {
 	found := mustRead(t, "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - {name: a}\n  - {name: b, novelty: 1}\n")
-	if want := "standard input:7: there is no field Pod spec.containers[].novelty in the API that this program knows"; !slices.Contains(found.Notes, want) {
+	if want := "standard input:7: ignored unknown field Pod spec.containers[].novelty"; !slices.Contains(found.Notes, want) {
 		t.Errorf("notes %q, want %q", found.Notes, want)
 	}
 }
@@ -455,7 +455,7 @@ func BenchmarkRead(b *testing.B) {
 // name another namespace.
 func TestNamespace(t *testing.T) {
 	const here, elsewhere = "{apiVersion: v1, kind: Pod, metadata: {name: a}}\n---\n", "{apiVersion: v1, kind: Pod, metadata: {name: b, namespace: m}}\n"
-	const note = "objects without metadata.namespace, taken as in namespace default (-n): 1"
+	const note = "objects without metadata.namespace, assigned to namespace default (change with -n): 1"
 	for _, tt := range []struct {
 		text, namespace, pod string
 		told                 bool
@@ -481,7 +481,7 @@ func TestAuditedPoliciesDecideNothing(t *testing.T) {
 	}
 	found := mustRead(t, fmt.Sprintf("{apiVersion: v1, kind: Namespace, metadata: {name: b, "+mode+"}}\n---\n{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a}}\n", "audit")+
 		policy("a", "holds", "")+policy("a", "tried", fmt.Sprintf(mode, "audit"))+policy("a", "typo", fmt.Sprintf(mode, "audti"))+policy("b", "tried", ""))
-	for _, want := range []string{"policies in audit mode, which decide nothing: a/tried, b/tried", "enforced, as their kith.network/mode is neither audit nor enforce: a/typo"} {
+	for _, want := range []string{"policies in audit mode (not enforced): a/tried, b/tried", "enforced because kith.network/mode is neither audit nor enforce: a/typo"} {
 		if !slices.Contains(found.Notes, want) {
 			t.Errorf("notes %q lack %q", found.Notes, want)
 		}
@@ -500,7 +500,7 @@ func TestIdlePolicies(t *testing.T) {
 		"{apiVersion: v1, kind: Pod, metadata: {name: h, namespace: z, labels: {app: h}}, spec: {hostNetwork: true}}\n"+
 		policy("z", "holds", "app: a")+policy("z", "none", "app: b")+policy("z", "node", "app: h")+policy("m", "empty", "")+policy("o", "nowhere", "app: a")+
 		"---\n{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: c}, spec: {tier: Admin, priority: 1, subject: {namespaces: {matchLabels: {a: b}}}}}\n")
-	for _, want := range []string{"policies whose namespace neither a Namespace nor a pod here has: o/nowhere", "policies that select no pod here: c, m/empty, z/node, z/none"} {
+	for _, want := range []string{"policies whose namespace has no Namespace object or pod in the input: o/nowhere", "policies that select no pod in the input: c, m/empty, z/node, z/none"} {
 		if !slices.Contains(found.Notes, want) {
 			t.Errorf("notes %q lack %q", found.Notes, want)
 		}

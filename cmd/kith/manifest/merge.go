@@ -94,7 +94,7 @@ func (m *merger) missing(given map[string]bool, other *yaml.Node) []*yaml.Node {
 		}
 		given[name] = true
 		if m.added++; m.added == maxAliased {
-			m.fail(other.Line, "the merged mappings stand for too much: write them out")
+			m.fail(other.Line, "YAML merge keys expand to too many values: inline them")
 		}
 		if m.added >= maxAliased {
 			return nil

@@ -45,7 +45,7 @@ func TestMergesAreBounded(t *testing.T) {
 	for i := range 2000 {
 		fmt.Fprintf(&text, "  k%d: &k%d {<<: [*k%d, *k%d], a%d: 1}\n", i+1, i+1, i, i, i+1)
 	}
-	if _, err := read(text.String()); err == nil || !strings.Contains(err.Error(), "the merged mappings stand for too much") {
+	if _, err := read(text.String()); err == nil || !strings.Contains(err.Error(), "expand to too many values") {
 		t.Errorf("error %v", err)
 	}
 }

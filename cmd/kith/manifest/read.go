@@ -88,7 +88,7 @@ func (r *reader) document(at place, preset metav1.TypeMeta) {
 // object reads an object. preset is what its list says of its type, if it does not say so itself.
 func (r *reader) object(at place, preset metav1.TypeMeta) {
 	if at.node.Kind == yaml.AliasNode {
-		r.fail(at, "", "is an alias: write the object out")
+		r.fail(at, "", "is a YAML alias: replace it with the object")
 		return
 	}
 	if at.node.Kind != yaml.MappingNode {
@@ -144,7 +144,7 @@ func (r *reader) noManifest(at place, field, problem string) {
 
 func (r *reader) list(at place, items *yaml.Node, preset metav1.TypeMeta) {
 	if items.Kind != yaml.SequenceNode && items.Tag != "!!null" {
-		r.fail(at, "items", "is "+shown(items)+", want a list written out")
+		r.fail(at, "items", "is "+shown(items)+", want a list (not an alias)")
 		return
 	}
 	for _, item := range items.Content {
@@ -186,7 +186,7 @@ func (r *reader) kind(at place, t metav1.TypeMeta) {
 		r.mistakes = append(r.mistakes, kustomizationMistake(at.file))
 	case isPolicy(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(otherNetworking(), t.Kind):
 		at.name = t.Kind
-		r.fail(at, "apiVersion", fmt.Sprintf("%s %s is not a policy that Kith knows: %s", t.APIVersion, t.Kind, knownPolicies))
+		r.fail(at, "apiVersion", fmt.Sprintf("%s %s is not a supported policy type: %s", t.APIVersion, t.Kind, knownPolicies))
 	case t.APIVersion == "v1" && t.Kind == "Service":
 		r.service(at)
 	case group == "autoscaling" && t.Kind == "HorizontalPodAutoscaler":
@@ -210,7 +210,7 @@ func decides(t metav1.TypeMeta, group string) bool {
 		t.APIVersion == "v1" && slices.Contains([]string{"Namespace", "Pod", "Node"}, t.Kind)
 }
 
-const knownPolicies = "it knows networking.k8s.io/v1 NetworkPolicy and policy.networking.k8s.io/v1beta1 or v1alpha2 ClusterNetworkPolicy"
+const knownPolicies = "Kith supports networking.k8s.io/v1 NetworkPolicy and policy.networking.k8s.io/v1beta1 or v1alpha2 ClusterNetworkPolicy"
 
 // take decodes an object strictly, except below the fields in open, and says whether it can be used. One that was there
 // before, the same to the letter, cannot, and is no mistake.
@@ -274,7 +274,7 @@ func (r *reader) metadata(at place, kind string, o metav1.Object, since int) (ag
 		r.again++
 		return true
 	default:
-		r.fail(at, "", "is given already at "+first.where)
+		r.fail(at, "", "is already defined at "+first.where)
 	}
 	return false
 }
@@ -361,7 +361,7 @@ func (r *reader) node(at place) {
 
 func (r *reader) prefix(at place, field, s string) {
 	if _, err := netip.ParsePrefix(s); err != nil {
-		r.fail(at, field, fmt.Sprintf("%q is not an address range: write one like 10.244.1.0/24", s))
+		r.fail(at, field, fmt.Sprintf("%q is not a CIDR: use the form 10.244.1.0/24", s))
 	}
 }
 

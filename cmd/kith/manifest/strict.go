@@ -42,7 +42,7 @@ func (r *reader) strictPeers(at place, field string, peers []networkingv1.Networ
 		for j, e := range p.IPBlock.Except {
 			field := fmt.Sprintf("%s.except[%d]", field, j)
 			if except := r.strictPrefix(at, field, e); except.IsValid() && except == whole {
-				r.fail(at, field, fmt.Sprintf("%s is the whole of cidr: name a part of it, or leave the ipBlock out", e))
+				r.fail(at, field, fmt.Sprintf("%s covers the entire cidr: use a subnet of it, or remove the ipBlock", e))
 			}
 		}
 	}
@@ -52,7 +52,7 @@ func (r *reader) strictPeers(at place, field string, peers []networkingv1.Networ
 func (r *reader) strictPrefix(at place, field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err == nil && p != p.Masked() {
-		r.fail(at, field, fmt.Sprintf("%s would be all of %s: write that, or %s for the one address", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
+		r.fail(at, field, fmt.Sprintf("%s has host bits set and would match all of %s: use that, or %s for a single IP", s, p.Masked(), netip.PrefixFrom(p.Addr(), p.Addr().BitLen())))
 	}
 	return p.Masked()
 }

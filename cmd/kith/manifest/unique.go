@@ -49,7 +49,7 @@ func (r *reader) uniqueBelow(at place, up *way, node, except *yaml.Node) {
 		name := keyOf(key)
 		if first, twice := lines[name]; twice && key.Kind == yaml.ScalarNode {
 			full := &way{up: up, key: name}
-			r.failLine(at, key.Line, full.String(), fmt.Sprintf("is given already in line %d%s", at.before+first, forgotten(up.String(), name)))
+			r.failLine(at, key.Line, full.String(), fmt.Sprintf("is already defined on line %d%s", at.before+first, forgotten(up.String(), name)))
 			continue
 		}
 		lines[name] = key.Line

@@ -26,20 +26,20 @@ func (at place) located(kind string) string {
 // otherKind reads a custom resource as a workload if it has a pod template where a Deployment does.
 func (r *reader) otherKind(at place, kind string) {
 	switch since := len(r.mistakes); {
-	case below(at.node, "spec", "template", "spec", "containers") != nil:
+	case valueAt(at.node, "spec", "template", "spec", "containers") != nil:
 		if r.workload(at, kind); len(r.mistakes) > since { // its schema is not a Deployment's after all
 			r.mistakes = r.mistakes[:since]
 			r.unreadWorkloads = append(r.unreadWorkloads, at.located(kind))
 		}
-	case below(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
+	case valueAt(at.node, "spec", "workloadRef") != nil || hasContainers(at.node):
 		r.unreadWorkloads = append(r.unreadWorkloads, at.located(kind))
 	default:
 		r.passedOver[kind]++
 	}
 }
 
-// below returns the value at a path of keys, or nil.
-func below(node *yaml.Node, path ...string) *yaml.Node {
+// valueAt returns the value at a path of keys, or nil.
+func valueAt(node *yaml.Node, path ...string) *yaml.Node {
 	for _, key := range path {
 		if _, node = child(node, key); node == nil {
 			return nil
@@ -49,7 +49,7 @@ func below(node *yaml.Node, path ...string) *yaml.Node {
 }
 
 func hasContainers(node *yaml.Node) bool {
-	return below(node, "containers", "[0]", "name") != nil || slices.ContainsFunc(node.Content, hasContainers)
+	return valueAt(node, "containers", "[0]", "name") != nil || slices.ContainsFunc(node.Content, hasContainers)
 }
 
 // These find objects in text that cannot be parsed. Helm values also have keys such as kind and podSelector, but no apiVersion.

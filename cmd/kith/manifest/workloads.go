@@ -134,10 +134,10 @@ func (r *reader) standIns() notes {
 		r.pods = append(r.pods, w.standIn(names))
 	}
 	var out notes
-	out.count("workloads none of whose pods is here, each taken as one pod of its name", alone)
-	out.count("workloads of several pods, none of which is here, each asked about as one of its pods, and to itself as two", several)
-	out.count("workloads left out, as their pods are here", there)
-	out.count("workloads left out, as they have ended or want no pod", none)
+	out.count("workloads without pods in the input, each represented by one pod", alone)
+	out.count("replicated workloads without pods in the input, each represented by one pod (two for traffic between replicas)", several)
+	out.count("workloads represented by their pods in the input", there)
+	out.count("skipped workloads that have finished or have zero replicas", none)
 	return out
 }
 

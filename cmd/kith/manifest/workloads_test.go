@@ -54,7 +54,7 @@ func TestWorkloadsDoNotVanish(t *testing.T) {
 	pod := func(labels, owner, phase string) string {
 		return fmt.Sprintf("{apiVersion: v1, kind: Pod, metadata: {name: p, namespace: a, labels: {%s}, ownerReferences: [%s]}, status: {phase: %s}}", labels, owner, phase)
 	}
-	const there, none = "workloads left out, as their pods are here: 1", "workloads left out, as they have ended or want no pod: 1"
+	const there, none = "workloads represented by their pods in the input: 1", "skipped workloads that have finished or have zero replicas: 1"
 	for _, tt := range []struct{ name, workload, more, ends, note string }{
 		{"its pod", web, pod("app: web, pod-template-hash: 5f", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p]", there},
 		{"its pod, with more labels", web, pod("app: web, mesh: x", "{kind: ReplicaSet, name: web-5f, controller: true}", "Running"), "[a/p]", there},
@@ -63,7 +63,7 @@ func TestWorkloadsDoNotVanish(t *testing.T) {
 		{"another kind's pod", web, pod("app: web", "{kind: Job, name: web-5f, controller: true}", "Running"), "[a/p a/web]", ""},
 		{"like its pod", web, pod("app: web, pod-template-hash: 5f", "", "Running"), "[a/p]", there},
 		{"not like its pod", web, pod("app: web, role: db", "", "Running"), "[a/p a/web]", ""},
-		{"failed", web, pod("app: web", "", "Failed"), "[a/web]", "pods that have ended, left out: 1"},
+		{"failed", web, pod("app: web", "", "Failed"), "[a/web]", "skipped terminated pods: 1"},
 		{"its set", web, set, "[a/web]", ""},
 		{"a set alone", set, "", "[a/web-5f]", ""},
 		{"a Job", fmt.Sprintf(job, "Suspended"), "", "[a/once]", ""},

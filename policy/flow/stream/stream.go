@@ -74,12 +74,12 @@ func Read(ctx context.Context, socket string, q flow.Query, do func(flow.Record)
 	}
 	answer, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {
-		return fmt.Errorf("the agent on this node does not answer: %w", err)
+		return fmt.Errorf("cannot reach the agent on this node: %w", err)
 	}
 	defer func() { _ = answer.Body.Close() }()
 	if answer.StatusCode != http.StatusOK {
 		line, _ := io.ReadAll(io.LimitReader(answer.Body, 1<<10))
-		return fmt.Errorf("the agent on this node refuses: %s: %s", answer.Status, strings.TrimSpace(string(line)))
+		return fmt.Errorf("the agent on this node rejected the request: %s: %s", answer.Status, strings.TrimSpace(string(line)))
 	}
 	return Lines(answer.Body, do)
 }

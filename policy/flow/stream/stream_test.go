@@ -62,7 +62,7 @@ func TestRefusals(t *testing.T) {
 	if err := Read(t.Context(), serve(t, newer), flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), `unknown field "later"`) {
 		t.Errorf("a word of a later version: %v", err)
 	}
-	if err := Read(t.Context(), "/nowhere", flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), "does not answer") {
+	if err := Read(t.Context(), "/nowhere", flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), "cannot reach") {
 		t.Errorf("nobody there: %v", err)
 	}
 }

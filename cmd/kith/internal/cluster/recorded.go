@@ -3,12 +3,11 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/policy/flow"
-	"github.com/kithnet/kith/policy/flow/stream"
 )
 
 // FlowSource selects recorded flows: those in a file or, without one, those that the agents retain.
@@ -24,7 +23,7 @@ func (f FlowSource) Records(ctx context.Context, k *Client) (all []flow.Record, 
 		since = time.Now().Add(-f.Since)
 	}
 	if f.File != "" {
-		all, err = ReadFlows(f.File)
+		all, err = input.Flows(f.File)
 		return slices.DeleteFunc(all, func(r flow.Record) bool { return r.Time.Before(since) }), nil, err
 	}
 	agents, err := k.Agents(ctx)
@@ -34,25 +33,8 @@ func (f FlowSource) Records(ctx context.Context, k *Client) (all []flow.Record, 
 	all, failed := k.AllRecords(ctx, agents, flow.Query{Since: since})
 	for i, err := range failed {
 		if err != nil {
-			missing = append(missing, fmt.Sprintf("%s does not answer: %v", agents[i].Node, err))
+			missing = append(missing, fmt.Sprintf("%s is not responding: %v", agents[i].Node, err))
 		}
 	}
 	return all, missing, ctx.Err()
-}
-
-// ReadFlows reads records that `kith flows -o json` wrote.
-func ReadFlows(name string) (all []flow.Record, err error) {
-	file, err := os.Open(name)
-	if err != nil {
-		return nil, fmt.Errorf("read flows: %w", err)
-	}
-	defer func() { _ = file.Close() }()
-	err = stream.Lines(file, func(r flow.Record) error {
-		all = append(all, r)
-		return nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", name, err)
-	}
-	return all, nil
 }

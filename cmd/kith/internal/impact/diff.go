@@ -2,76 +2,105 @@
 package impact
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net/netip"
 	"slices"
 
-	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/policy/diff"
+	"github.com/kithnet/kith/policy/flow"
 )
 
 // DiffOptions name two versions of a set of policies, and the objects that both share.
 type DiffOptions struct {
-	Old, New  string   // a file, a directory or REV:PATH
-	Files     []string // shared manifests; - is Stdin
-	Stdin     []byte
-	Live      bool // Stdin was listed by an API server
-	Namespace string
-	PodCIDRs  []netip.Prefix
-	Flows     string // a file of recorded flows; optional
+	Old, New string // a file, a directory, REV:PATH, or - for Shared.Stdin
+	Shared   manifest.Source
+	Flows    string // a file of recorded flows; optional
 }
 
 // Diff compares the two versions. It writes notes about the manifests to w.
 func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
-	names := []string{o.Old, o.New}
-	var versions [2]manifest.Manifests
-	var notes [2][]string
-	for i, name := range names {
-		var err error
-		if versions[i], notes[i], err = o.version(ctx, name); err != nil {
-			return DiffReport{}, err
-		}
+	versions, err := o.read(ctx)
+	if err != nil {
+		return DiffReport{}, err
 	}
-	printNotes(w, names, notes)
-	if len(versions[0].Ends)+len(versions[1].Ends) == 0 {
-		return DiffReport{}, errors.New("there is no pod, and no workload that makes one: name the workloads that both versions share with -f, " +
-			"or take the cluster's pods with --live")
+	before, after := versions[0], versions[1]
+	printNotes(w, []string{o.Old, o.New}, [2][]string{before.Notes, after.Notes})
+	if isEmpty(before) && isEmpty(after) {
+		return DiffReport{}, fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
 	}
-	shown := DiffReport{Result: diff.Between(versions[0].Cluster, versions[1].Cluster)}
-	if o.Flows != "" {
-		records, err := cluster.ReadFlows(o.Flows)
-		if err != nil {
-			return DiffReport{}, err
-		}
-		shown.uses = shown.Result.Uses(diff.Judge(versions[0].Cluster, versions[1].Cluster, records))
+	r := DiffReport{result: diff.Compare(before.Cluster, after.Cluster), hostNetwork: hostNetworkChanges(before, after)}
+	r.omissions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(before.Omissions, after.Omissions))))
+	if r.result.TooComplex {
+		r.omissions = append(r.omissions, "pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
 	}
-	return shown, nil
+	if o.Flows == "" {
+		return r, nil
+	}
+	records, err := input.Flows(o.Flows)
+	if err != nil {
+		return DiffReport{}, err
+	}
+	seen := diff.Judge(before.Cluster, after.Cluster, records)
+	r.uses, r.missing = r.result.Uses(seen), losses(records)
+	if len(seen) == 0 {
+		r.missing = append(r.missing, o.Flows+" contains no connections")
+	}
+	if n := r.result.Unmatched(seen); n > 0 {
+		r.missing = append(r.missing, fmt.Sprintf("connections of pods that are not in the input were not counted: %d", n))
+	}
+	return r, nil
 }
 
-// version reads what is shared and one of the two versions, and returns what there is to note.
-func (o DiffOptions) version(ctx context.Context, name string) (found manifest.Manifests, notes []string, err error) {
-	at := revision{name: name, path: name}
-	if isRevision(name) {
-		if at, err = checkOut(ctx, name); err != nil {
-			return found, nil, err
+func isEmpty(m manifest.Manifests) bool {
+	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited) == 0
+}
+
+// losses describes the gaps that the agents reported in their records.
+func losses(records []flow.Record) (out []string) {
+	for _, r := range records {
+		if r.Lost == 0 {
+			continue
 		}
-		defer at.remove()
+		text := fmt.Sprintf("%s: %d records are missing", r.Node, r.Lost)
+		if r.Cause != "" {
+			text += ": " + r.Cause
+		}
+		out = append(out, text)
 	}
-	source := manifest.Source{
-		Paths: append(slices.Clone(o.Files), at.path), Stdin: bytes.NewReader(o.Stdin), Live: o.Live, Namespace: o.Namespace, PodCIDRs: o.PodCIDRs,
+	return out
+}
+
+func (o DiffOptions) read(ctx context.Context) (versions [2]manifest.Manifests, err error) {
+	var at [2]revision
+	for v, name := range []string{o.Old, o.New} {
+		if at[v] = (revision{name: name, path: name}); !isRevision(name) {
+			continue
+		}
+		if at[v], err = checkOut(ctx, name); err != nil {
+			return versions, err
+		}
+		defer at[v].remove()
 	}
-	if found, err = manifest.Read(source); err != nil {
-		return found, nil, inRevision{err, at}
+	if at[0].absent && at[1].absent {
+		return versions, fmt.Errorf("neither %s nor %s exists", o.Old, o.New)
 	}
-	for _, note := range found.Notes {
-		notes = append(notes, at.named(note))
+	if versions, err = manifest.ReadVersions(o.Shared, [2]string{at[0].path, at[1].path}); err != nil {
+		return versions, inRevision{inRevision{err, at[0]}, at[1]}
 	}
-	return found, notes, nil
+	for v, m := range versions {
+		for _, texts := range [][]string{m.Notes, m.Omissions} {
+			for i := range texts {
+				texts[i] = at[v].named(texts[i])
+			}
+		}
+		if at[v].absent {
+			versions[v].Notes = append(m.Notes, "the path does not exist in this revision and is treated as empty")
+		}
+	}
+	return versions, nil
 }
 
 // printNotes prints what there is to note of both versions once, and else of which.

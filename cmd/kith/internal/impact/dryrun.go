@@ -41,8 +41,8 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	if err != nil {
 		return Report{}, err
 	}
-	r := evaluate(found.Cluster, after, records)
-	r.Missing, r.Notes = append(missing, r.Missing...), notes
+	r := evaluate(found.Cluster, after, records, missing)
+	r.Notes = notes
 	return r, nil
 }
 
@@ -69,8 +69,9 @@ func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes
 		return after, nil, err
 	}
 	if len(applied.Ends)+len(applied.Hosts) > 0 {
-		notes = append(notes, "only the policies of the files count: pods, namespaces and nodes are the cluster's")
+		notes = append(notes, "only policies are read from the files; pods, namespaces and nodes come from the cluster")
 	}
+	notes = append(notes, applied.Omissions...)
 	after = applyPolicies(after, applied.Cluster)
 	return after, append(notes, auditNotes(after)...), nil
 }
@@ -89,10 +90,10 @@ func applyPolicies(to, some policy.Cluster) policy.Cluster {
 func auditNotes(c policy.Cluster) (notes []string) {
 	for _, p := range c.Audited {
 		if says := p.Term.Says(time.Now()); says != "" {
-			notes = append(notes, p.Key().String()+": "+says+": now it decides nothing")
+			notes = append(notes, p.Key().String()+": "+says+": not currently enforced")
 			continue
 		}
-		notes = append(notes, p.Key().String()+" is in audit mode, and decides nothing")
+		notes = append(notes, p.Key().String()+" is in audit mode and is not enforced")
 	}
 	return notes
 }
@@ -121,12 +122,10 @@ type Connection struct {
 	Doubt    string        `json:"doubt,omitempty"`
 }
 
-func evaluate(before, after policy.Cluster, records []flow.Record) Report {
-	r := Report{Denied: []Connection{}, Allowed: []Connection{}}
+func evaluate(before, after policy.Cluster, records []flow.Record, missing []string) Report {
+	r := Report{Denied: []Connection{}, Allowed: []Connection{}, Missing: append(missing, losses(records)...)}
 	for _, x := range records {
-		if x.Lost > 0 {
-			r.Missing = append(r.Missing, fmt.Sprintf("%s: %d records are missing: %s", x.Node, x.Lost, x.Cause))
-		} else if r.Since == nil {
+		if x.Lost == 0 && r.Since == nil {
 			r.Since = &x.Time
 		}
 	}
@@ -145,7 +144,10 @@ func evaluate(before, after policy.Cluster, records []flow.Record) Report {
 	}
 	result := diff.Between(before, after)
 	used := slices.DeleteFunc(seen, func(s *diff.Seen) bool { return s.Past || s.Doubt == "" && s.Before == s.After })
-	r.Changes = DiffReport{result, result.Uses(used)}.changes()
+	r.Changes = DiffReport{result: result, uses: result.Uses(used)}.changes()
+	for i := range r.Changes {
+		r.Changes[i].Incomplete = r.Seen == 0 || len(r.Missing) > 0
+	}
 	return r
 }
 
@@ -169,7 +171,7 @@ func (r Report) Print(w io.Writer) {
 	for _, some := range []struct {
 		title string
 		all   []Connection
-	}{{"Would be denied:", r.Denied}, {"Would be allowed:", r.Allowed}, {"Nobody can tell what becomes of these:", r.Unsure}} {
+	}{{"Would be denied:", r.Denied}, {"Would be allowed:", r.Allowed}, {"Effect unknown:", r.Unsure}} {
 		if len(some.all) == 0 {
 			continue
 		}
@@ -183,19 +185,19 @@ func (r Report) Print(w io.Writer) {
 		fmt.Fprintln(w)
 	}
 	if len(r.Changes) > 0 {
-		fmt.Fprintln(w, "All that would change, used or not:")
+		fmt.Fprintln(w, "All changes, including those without recorded traffic:")
 		printChanges(w, r.Changes)
 	}
 	fmt.Fprintln(w, r.Summary())
 	for _, text := range r.Missing {
-		fmt.Fprintln(w, "Not all connections are known: "+text)
+		fmt.Fprintln(w, "Flow records are incomplete: "+text)
 	}
 }
 
 // Summary counts the affected connections.
 func (r Report) Summary() string {
 	if r.Seen == 0 {
-		return "No connection is known: nobody can tell what is used."
+		return "No connections were recorded, so usage is unknown."
 	}
 	return fmt.Sprintf("Connections since %s: %d. Of those, pairs that would be denied: %d, and allowed: %d",
 		r.Since.UTC().Format(time.RFC3339), r.Seen, len(r.Denied), len(r.Allowed))

@@ -14,8 +14,11 @@ import (
 
 // DiffReport is what a change of policies changes, for people and programs.
 type DiffReport struct {
-	Result diff.Result
-	uses   []diff.Use // what each line carried; nil: nobody knows
+	result      diff.Result
+	hostNetwork []Change
+	omissions   []string   // input that was not compared
+	missing     []string   // why uses may be too low
+	uses        []diff.Use // what each line carried; nil: nobody knows
 }
 
 // Change is a line of it.
@@ -31,6 +34,14 @@ type Change struct {
 	Causes    []changeCause `json:"causes"`
 	Count     *uint64       `json:"count,omitempty"` // connections, where flows are known
 	Last      *time.Time    `json:"last,omitempty"`
+	// Incomplete reports that flow records are missing, so that Count is only a lower limit.
+	Incomplete bool `json:"incomplete,omitempty"`
+	// BySelector reports that Subjects and Others are selectors, and that only the policies of Direction were evaluated.
+	BySelector bool `json:"bySelector,omitempty"`
+	// PortNames limit Ranges to the container ports with these names.
+	PortNames []string `json:"portNames,omitempty"`
+	// Partial reports that other rules decide some of the connections described.
+	Partial bool `json:"partial,omitempty"`
 }
 
 // portRange is ports of a protocol, or all that have none.
@@ -48,31 +59,60 @@ type changeCause struct {
 
 func (c changeCause) String() string { return c.Direction + ": " + c.Now + "; before: " + c.Before }
 
+// Changed reports whether any connection is affected.
+func (r DiffReport) Changed() bool {
+	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetwork) > 0
+}
+
+// Inconclusive reports whether the comparison of selectors exceeded its limit.
+func (r DiffReport) Inconclusive() bool { return r.result.TooComplex }
+
 func (r DiffReport) changes() []Change {
-	names := r.Result.Names()
+	names := r.result.Names()
 	out := []Change{}
-	for i, l := range r.Result.Lines {
+	for i, l := range r.result.Lines {
 		subjects, others := names.Of(l)
-		c := Change{
-			Now: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Others: others,
-			Place: placeName(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: causes(l.Turns),
-		}
-		for _, p := range l.Ports {
-			protocol := p.Protocol.String()
-			if p.Protocol == 0 {
-				protocol = "others"
-			}
-			c.Ranges = append(c.Ranges, portRange{protocol, p.First, p.Last})
-		}
+		c := newChange(l, subjects, others)
 		if r.uses != nil {
-			c.Count = &r.uses[i].Count
+			c.Count, c.Incomplete = &r.uses[i].Count, len(r.missing) > 0
 		}
 		if r.uses != nil && !r.uses[i].Last.IsZero() {
 			c.Last = &r.uses[i].Last
 		}
 		out = append(out, c)
 	}
+	out = append(out, r.hostNetwork...)
+	for _, s := range r.result.Selectors {
+		c := newChange(diff.Line{Allowed: s.New.Allowed, Direction: s.Direction, Ports: s.Ports, Turns: []diff.Turn{s.Turn}}, []string{s.Subject}, s.Peers)
+		c.BySelector, c.PortNames, c.Partial = true, s.PortNames, s.Partial
+		if len(s.PortNames) > 0 {
+			c.Ports = fmt.Sprintf("the port named %s (%s)", strings.Join(s.PortNames, " and "), strings.TrimPrefix(c.Ports, "all "))
+		}
+		out = append(out, c)
+	}
 	return out
+}
+
+func newChange(l diff.Line, subjects, others []string) Change {
+	c := Change{
+		Now: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Others: others,
+		Place: placeName(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: causes(l.Turns),
+	}
+	for _, p := range l.Ports {
+		protocol := p.Protocol.String()
+		if p.Protocol == 0 {
+			protocol = "others"
+		}
+		c.Ranges = append(c.Ranges, portRange{protocol, p.First, p.Last})
+	}
+	return c
+}
+
+func (c Change) portText() string {
+	if c.Partial {
+		return c.Ports + ", except where other rules apply"
+	}
+	return c.Ports
 }
 
 func causes(turns []diff.Turn) (out []changeCause) {
@@ -112,8 +152,10 @@ func (c Change) Usage() string {
 	switch {
 	case c.Count == nil:
 		return ""
+	case *c.Count == 0 && c.Incomplete:
+		return "usage unknown"
 	case *c.Count == 0:
-		return "nobody used it"
+		return "no recorded use"
 	}
 	return fmt.Sprintf("used %s, last at %s", times(*c.Count), c.Last.UTC().Format(time.RFC3339))
 }
@@ -134,35 +176,51 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 			Changes []Change `json:"changes"`
 			Gone    []string `json:"gone,omitempty"`
 			New     []string `json:"new,omitempty"`
-		}{all, r.Result.Gone, r.Result.Fresh})
+			Omitted []string `json:"omitted,omitempty"`
+			Missing []string `json:"missing,omitempty"`
+		}{all, r.result.Gone, r.result.Fresh, r.omissions, r.missing})
 	case format == "markdown":
-		printMarkdown(w, all)
+		r.printMarkdown(w, all)
 	default:
 		printChanges(w, all)
-		fmt.Fprintln(w, summary(all))
+		fmt.Fprintln(w, r.summary(all))
 	}
-	for _, some := range []struct {
-		when  string
-		names []string
-	}{{"before", r.Result.Gone}, {"after", r.Result.Fresh}} {
-		if len(some.names) > 0 {
-			fmt.Fprintf(w, "\nNot compared, as there only %s the change: %s\n", some.when, output.Abbreviate(some.names))
-		}
+	if len(r.result.Selectors) > 0 {
+		fmt.Fprintln(w, "\nChanges listed by selector also apply to pods that are not in the input. The peer's own policies may still deny the traffic.")
+	}
+	for _, text := range r.notCompared() {
+		fmt.Fprintln(w, "\nNot compared: "+text)
+	}
+	if len(r.missing) > 0 {
+		fmt.Fprintln(w, "\nFlow records are incomplete: "+output.Abbreviate(r.missing))
 	}
 	return nil
 }
 
-func summary(all []Change) string {
+func (r DiffReport) notCompared() (out []string) {
+	if len(r.result.Gone) > 0 {
+		out = append(out, "removed from the pod network: "+output.Abbreviate(r.result.Gone))
+	}
+	if len(r.result.Fresh) > 0 {
+		out = append(out, "new nodes and replicas: "+output.Abbreviate(r.result.Fresh))
+	}
+	return append(out, r.omissions...)
+}
+
+func (r DiffReport) summary(all []Change) string {
 	opens := 0
 	for _, c := range all {
 		if c.Now == output.Verdict(true).String() {
 			opens++
 		}
 	}
-	if len(all) == 0 {
+	switch {
+	case len(all) == 0 && len(r.notCompared()) > 0:
+		return "No changes found, but some input was not compared."
+	case len(all) == 0:
 		return "Nothing changes."
 	}
-	return fmt.Sprintf("Lines that open something (+): %d, that close something (-): %d", opens, len(all)-opens)
+	return fmt.Sprintf("Changes that allow traffic (+): %d, that deny traffic (-): %d", opens, len(all)-opens)
 }
 
 // Sign is + for a change that allows traffic and - for one that denies it.
@@ -181,7 +239,7 @@ func printChanges(w io.Writer, all []Change) {
 			fmt.Fprintln(w, subjects)
 			before = subjects
 		}
-		fmt.Fprintf(w, "  %s %s: %s", c.Sign(), c.Peer(), c.Ports)
+		fmt.Fprintf(w, "  %s %s: %s", c.Sign(), c.Peer(), c.portText())
 		if used := c.Usage(); used != "" {
 			fmt.Fprintf(w, " (%s)", used)
 		}
@@ -196,8 +254,8 @@ func printChanges(w io.Writer, all []Change) {
 }
 
 // printMarkdown prints a table for a pull request.
-func printMarkdown(w io.Writer, all []Change) {
-	fmt.Fprintf(w, "**Who reaches whom.** %s\n", summary(all))
+func (r DiffReport) printMarkdown(w io.Writer, all []Change) {
+	fmt.Fprintf(w, "**Network policy changes.** %s\n", r.summary(all))
 	if len(all) == 0 {
 		return
 	}
@@ -212,9 +270,9 @@ func printMarkdown(w io.Writer, all []Change) {
 		for _, cause := range c.Causes {
 			now, before = append(now, cause.Now), append(before, cause.Before)
 		}
-		cells := []string{"`" + c.Sign() + "`", strings.Join(c.Subjects, ", "), c.Peer(), c.Ports, strings.Join(now, "; "), strings.Join(before, "; ")}
+		cells := []string{"`" + c.Sign() + "`", strings.Join(c.Subjects, ", "), c.Peer(), c.portText(), strings.Join(now, "; "), strings.Join(before, "; ")}
 		if used {
-			cells = append(cells, cmp.Or(c.Usage(), "-"))
+			cells = append(cells, cmp.Or(c.Usage(), "usage unknown"))
 		}
 		fmt.Fprintf(w, "| %s |\n", strings.ReplaceAll(strings.Join(cells, " | "), "*", `\*`))
 	}

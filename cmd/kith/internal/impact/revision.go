@@ -2,6 +2,7 @@ package impact
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,16 +10,19 @@ import (
 	"os/exec"
 	"path"
 	"path/filepath"
+	"strconv"
 	"strings"
 
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
 // revision is a file or a folder as git has it, REV:PATH, written to a folder of its own.
 type revision struct {
-	name string // as the person wrote it
-	path string // where it is now
-	dir  string // to remove afterwards
+	name   string // as the person wrote it
+	path   string // where it is now
+	dir    string // to remove afterwards
+	absent bool   // the revision does not have the path
 }
 
 // isRevision says whether text names something in git: a file whose name has a colon goes first.
@@ -32,10 +36,10 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 	name = strings.TrimSuffix(name, "/")
 	r.name = name
 	if strings.HasPrefix(name, "-") {
-		return r, fmt.Errorf("read %s: no revision begins with a hyphen", name)
+		return r, fmt.Errorf("read %s: a revision cannot begin with a hyphen", name)
 	}
 	kind, err := git(ctx, nil, "cat-file", "-t", name)
-	if err != nil {
+	if r.absent = err != nil && lacksPath(ctx, name); err != nil && !r.absent {
 		return r, fmt.Errorf("read %s: %w", name, err)
 	}
 	if r.dir, err = os.MkdirTemp("", "kith-diff-"); err != nil {
@@ -46,8 +50,11 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 			r.remove()
 		}
 	}()
+	if r.path = r.dir; r.absent {
+		return r, nil
+	}
 	if strings.TrimSpace(string(kind)) == "blob" {
-		text, err := git(ctx, nil, "cat-file", "blob", name)
+		text, err := readBlob(ctx, name)
 		if err != nil {
 			return r, fmt.Errorf("read %s: %w", name, err)
 		}
@@ -55,29 +62,57 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 		r.path = filepath.Join(r.dir, path.Base(file))
 		return r, os.WriteFile(r.path, text, 0o600)
 	}
-	r.path = r.dir
 	if err := r.writeTree(ctx); err != nil {
 		return r, fmt.Errorf("read %s: %w", name, err)
 	}
 	return r, nil
 }
 
+// lacksPath reports whether REV of REV:PATH exists and does not contain PATH.
+func lacksPath(ctx context.Context, name string) bool {
+	rev, file, _ := strings.Cut(name, ":")
+	args := []string{"ls-tree"}
+	if !strings.HasPrefix(file, "./") && !strings.HasPrefix(file, "../") {
+		args = append(args, "--full-tree")
+	}
+	entries, err := git(ctx, nil, append(args, rev, "--", file)...)
+	return err == nil && len(entries) == 0
+}
+
+func readBlob(ctx context.Context, name string) ([]byte, error) {
+	text, err := git(ctx, nil, "cat-file", "-s", name)
+	if err != nil {
+		return nil, err
+	}
+	size, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
+	if err = cmp.Or(err, input.MaxManifests.Check("the file", size)); err != nil {
+		return nil, err
+	}
+	return git(ctx, nil, "cat-file", "blob", name)
+}
+
 // writeTree writes the manifests of a folder. Git's own export would leave out what .gitattributes say.
 func (r revision) writeTree(ctx context.Context) error {
-	list, err := git(ctx, nil, "ls-tree", "-r", "-z", "--full-tree", r.name)
+	list, err := git(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
 	if err != nil {
 		return err
 	}
 	var names []string
+	var total int64
 	var objects bytes.Buffer
 	for entry := range strings.SplitSeq(string(list), "\x00") {
-		about, name, _ := strings.Cut(entry, "\t") // mode, type and object, then the name
+		about, name, _ := strings.Cut(entry, "\t") // mode, type, object and size, then the name
 		fields := strings.Fields(about)
-		if len(fields) != 3 || fields[1] != "blob" || !isManifestName(name) {
+		if len(fields) != 4 || fields[1] != "blob" || !isManifestName(name) {
 			continue
 		}
 		if fields[0] == "120000" {
-			return fmt.Errorf("%s is a symbolic link: name what it leads to", name)
+			return fmt.Errorf("%s is a symbolic link: specify its target instead", name)
+		}
+		size, err := strconv.ParseInt(fields[3], 10, 64)
+		total += size
+		if err = cmp.Or(err, input.MaxManifests.Check(name, size), input.MaxManifests.Check("the directory", total)); err != nil {
+			return err
 		}
 		names = append(names, name)
 		fmt.Fprintln(&objects, fields[2])
@@ -91,7 +126,7 @@ func (r revision) writeTree(ctx context.Context) error {
 		var size int
 		head, rest, _ := bytes.Cut(text, []byte("\n"))
 		if _, err := fmt.Sscan(string(head), &object, &kind, &size); err != nil || size >= len(rest) || !filepath.IsLocal(name) {
-			return fmt.Errorf("%s: git's answer is cut short", name)
+			return fmt.Errorf("%s: the output of git is truncated", name)
 		}
 		file := filepath.Join(r.dir, filepath.FromSlash(name))
 		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
@@ -121,7 +156,7 @@ func git(ctx context.Context, stdin []byte, args ...string) ([]byte, error) {
 	err := cmd.Run()
 	switch line := output.FirstLine(stderr.Bytes()); {
 	case errors.Is(err, exec.ErrNotFound):
-		return nil, errors.New("there is no git in the PATH")
+		return nil, errors.New("git was not found in PATH")
 	case err != nil && line != "":
 		return nil, errors.New("git: " + strings.TrimPrefix(line, "fatal: "))
 	case err != nil:

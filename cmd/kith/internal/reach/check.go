@@ -90,7 +90,7 @@ func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
 		fmt.Fprintf(w, " over %s", cell.Family)
 	}
 	if cell.Flow.Hairpin {
-		fmt.Fprint(w, " by a Service that leads back to it")
+		fmt.Fprint(w, " through a Service (hairpin)")
 	}
 	fmt.Fprintln(w)
 	printDecision(w, v.Egress)

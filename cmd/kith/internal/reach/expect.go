@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"os"
 	"slices"
 	"strings"
 
+	"github.com/kithnet/kith/cmd/kith/internal/input"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/policy/matrix"
 )
@@ -33,7 +33,7 @@ type expectedLine struct {
 }
 
 func readExpectation(file string) (*expectation, error) {
-	data, err := os.ReadFile(file)
+	data, err := input.ReadFile(file, input.MaxExpectations)
 	if err != nil {
 		return nil, fmt.Errorf("read expectation: %w", err)
 	}
@@ -41,7 +41,6 @@ func readExpectation(file string) (*expectation, error) {
 }
 
 func parseExpectation(file string, data []byte) (*expectation, error) {
-	data = bytes.TrimPrefix(data, []byte("\ufeff")) // which some editors write first
 	e := &expectation{file: file, exact: map[[4]string]int{}}
 	parse := e.parseLines
 	if begin := bytes.TrimSpace(data); len(begin) > 0 && (begin[0] == '[' || begin[0] == '{') {
@@ -120,11 +119,14 @@ func cellMistake(err error) string {
 	if wrong.Field == "" {
 		return fmt.Sprintf("is a %s, want cells as -o json writes them", wrong.Value)
 	}
-	return fmt.Sprintf("%s: a %s cannot stand here", wrong.Field, wrong.Value)
+	return fmt.Sprintf("%s: a %s is not valid here", wrong.Field, wrong.Value)
 }
 
 func (e *expectation) add(number int, where [4]string, verdict string) error {
 	l := expectedLine{number: number, text: strings.TrimSuffix(strings.Join(where[:], " "), " *"), verdict: verdict}
+	if len(strings.Fields(strings.Join(where[:3], " "))) != 3 {
+		return fmt.Errorf("%s: from, to and port are required and cannot contain spaces", e.at(l))
+	}
 	if verdict != "allow" && verdict != "deny" {
 		return fmt.Errorf("%s: %q is not allow or deny", e.at(l), verdict)
 	}

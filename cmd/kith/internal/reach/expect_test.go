@@ -14,7 +14,7 @@ func TestExpectationMistakes(t *testing.T) {
 		"[{]":                              "t:1: invalid character",
 		"\ufeffa b 80/TCP\n":               `t:1: "a b 80/TCP" is not FROM`,
 		"\ufeff[{\"verdict\": \"x\"}]":     `t: cell`,
-		`[{"port":"80"}]`:                  "t:1: port: a string cannot stand here",
+		`[{"port":"80"}]`:                  "t:1: port: a string is not valid here",
 		"[7]":                              "t:1: is a number, want cells",
 		"80/TCP\nfrom \\ to  a\n":          `t:1: "80/TCP" is not`,
 	} {

@@ -31,7 +31,7 @@ func newGrid(q question, width int) grid {
 func printGrids(w io.Writer, q question, width int) error {
 	g := newGrid(q, width)
 	if size := len(g.from) * len(g.to) * len(q.ports); size > maxGrid {
-		return fmt.Errorf("a table of %d cells: choose pods with --from and --to, or write -o list or json", size)
+		return fmt.Errorf("a table of %d cells is too large: select pods with --from and --to, or use -o list or json", size)
 	}
 	reasons := newReasons()
 	var titles []string
@@ -115,15 +115,37 @@ func (g grid) print(w io.Writer, body [][]string) {
 			fmt.Fprintf(w, "%4d  %s\n", i+1, heads[i])
 			heads[i] = strconv.Itoa(i + 1)
 		}
+		// Long row names are shortened before the columns are split into several tables.
+		first = min(first, max(g.width-len("  "+strings.Join(heads, "  ")), g.width/2, len(corner)))
 	}
+	names := g.rowNames(w, first)
 	for begin := 0; begin < len(heads); {
 		end := fit(heads, begin, g.width-first)
 		printRow(w, first, corner, heads[begin:end], heads[begin:end])
-		for i, row := range g.from {
-			printRow(w, first, title(row), heads[begin:end], body[i][begin:end])
+		for i := range g.from {
+			printRow(w, first, names[i], heads[begin:end], body[i][begin:end])
 		}
 		begin = end
 	}
+}
+
+// rowNames returns names of at most a width. A shortened name starts with a number, under which the legend has the full name.
+func (g grid) rowNames(w io.Writer, width int) (names []string) {
+	last := len(g.to)
+	for _, row := range g.from {
+		name := title(row)
+		if len(name) > width {
+			number := 1 + slices.IndexFunc(g.to, func(column matrix.Group) bool { return title(column) == name })
+			if number == 0 {
+				last++
+				number = last
+				fmt.Fprintf(w, "%4d  %s\n", number, name)
+			}
+			name = fmt.Sprintf("%.*s…", width-1, fmt.Sprintf("[%d] %s", number, name))
+		}
+		names = append(names, name)
+	}
+	return names
 }
 
 // title is a group's name, with how many it has.

@@ -67,7 +67,7 @@ func (c Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 func (f *Query) nobody(found manifest.Manifests, expected *expectation) error {
 	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
 	if policies == 0 || expected != nil || len(f.From)+len(f.To) > 0 {
-		return errors.New("the manifests have no pod, and no workload that makes one: nobody can be asked about")
+		return errors.New("the manifests contain no pods or workloads to evaluate")
 	}
 	return policiesAlone(policies)
 }
@@ -76,7 +76,7 @@ func (f *Query) nobody(found manifest.Manifests, expected *expectation) error {
 type policiesAlone int
 
 func (n policiesAlone) Error() string {
-	return fmt.Sprintf("no pod, and no workload that makes one, is here: nobody is asked about; policies read, without a mistake: %d", int(n))
+	return fmt.Sprintf("the input contains no pods or workloads, so the matrix is empty; valid policies: %d", int(n))
 }
 
 // question resolves the selectors and ports of a query.
@@ -122,7 +122,7 @@ func (c Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Por
 	if len(ports) == 0 {
 		ports = Ports{{Protocol: identity.TCP, Number: 80}}
 	}
-	fmt.Fprintf(c.Notes, "note: ports %s; --ports chooses others\n", &ports)
+	fmt.Fprintf(c.Notes, "note: ports %s; use --ports to select others\n", &ports)
 	return ports
 }
 

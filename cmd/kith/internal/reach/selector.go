@@ -86,7 +86,7 @@ func selectEnds(text string, found manifest.Manifests) ([]matrix.End, error) {
 func host(name string, found manifest.Manifests) (matrix.End, error) {
 	for _, e := range found.Hosts {
 		if e.Name == name && len(e.Addresses) == 0 {
-			return e, fmt.Errorf("%s: is on the network of its node, whose address is not known", name)
+			return e, fmt.Errorf("%s: uses hostNetwork, and its node's IP is unknown", name)
 		} else if e.Name == name {
 			return e, nil
 		}
@@ -105,9 +105,9 @@ func endAt(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
 	}
 	for _, s := range found.Services {
 		if slices.Contains(s.Addresses, a) && len(s.Pods) == 0 {
-			return matrix.End{}, fmt.Errorf("%s: is Service %s's, whose pods are not in the manifests: policies look at pods", a, s.Name)
+			return matrix.End{}, fmt.Errorf("%s: belongs to Service %s; policies apply to its backend pods, which are not in the manifests", a, s.Name)
 		} else if slices.Contains(s.Addresses, a) {
-			return matrix.End{}, fmt.Errorf("%s: is Service %s's; policies look at the pods behind it, and their own ports: ask about %s", a, s.Name, output.Abbreviate(s.Pods))
+			return matrix.End{}, fmt.Errorf("%s: belongs to Service %s; policies apply to its backend pods and target ports: use %s", a, s.Name, output.Abbreviate(s.Pods))
 		}
 	}
 	return matrix.End{Name: a.String(), Addresses: []netip.Addr{a}}, nil

@@ -78,10 +78,10 @@ func written(o any, p least.Policy) (*yaml.Node, error) {
 			continue
 		}
 		if direction == policy.Egress && p.Beside != "" {
-			root.HeadComment += "\nWhat it asks for by domain names is in the ClusterNetworkPolicy " + p.Beside + "."
+			root.HeadComment += "\nIts egress to domain names is allowed by the ClusterNetworkPolicy " + p.Beside + "."
 		} else if len(*rules) == 0 {
 			root.HeadComment += map[policy.Direction]string{
-				policy.Ingress: "\nIt receives nothing that needs a rule.", policy.Egress: "\nIt sends nothing that needs a rule.",
+				policy.Ingress: "\nNo recorded ingress traffic needs a rule.", policy.Egress: "\nNo recorded egress traffic needs a rule.",
 			}[direction]
 		}
 		for i, item := range field(field(root, "spec"), direction.String()).Content {
@@ -94,6 +94,10 @@ func written(o any, p least.Policy) (*yaml.Node, error) {
 // tidy gives a node and all below it the style and order of a person.
 func tidy(n *yaml.Node) {
 	n.Style = 0
+	if n.Tag == "!!str" {
+		// Encoding the string itself quotes what YAML 1.1, which kubectl reads, takes for a boolean or a number.
+		_ = n.Encode(n.Value)
+	}
 	if n.Tag == "!!str" {
 		_ = n.Encode(n.Value) // quotes what kubectl would read as a boolean, such as "yes"; a string always encodes
 	}

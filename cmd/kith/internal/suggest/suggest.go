@@ -37,7 +37,7 @@ func Generate(q least.Question, format output.Format) (least.Result, []byte, err
 func CompleteRecords(ctx context.Context, k *cluster.Client, source cluster.FlowSource) ([]flow.Record, error) {
 	records, missing, err := source.Records(ctx, k)
 	if err == nil && len(missing) > 0 {
-		err = fmt.Errorf("%s: what its pods do would be denied, and nothing is suggested", strings.Join(missing, "; "))
+		err = fmt.Errorf("%s: no policies were generated, because they would deny the traffic of that node's pods", strings.Join(missing, "; "))
 	}
 	return records, err
 }
@@ -48,17 +48,17 @@ func Explain(to io.Writer, prefix string, r least.Result) {
 		fmt.Fprintln(to, prefix+"note: "+note)
 	}
 	if len(r.Left) > 0 {
-		fmt.Fprintln(to, prefix+"Seen, and left out:")
+		fmt.Fprintln(to, prefix+"Recorded but not allowed:")
 	}
 	for _, l := range r.Left {
 		fmt.Fprintln(to, prefix+"  "+l.String())
 	}
 	switch {
 	case r.Seen == 0:
-		fmt.Fprintln(to, prefix+"No connection was seen that policies could be made of.")
+		fmt.Fprintln(to, prefix+"No recorded connections are suitable for generating policies.")
 	case len(r.Policies) == 0:
-		fmt.Fprintln(to, prefix+"The policies of now allow all that was seen, and no more is to be denied: nothing is suggested.")
+		fmt.Fprintln(to, prefix+"No new policies are needed: the current ones isolate the workloads and allow their recorded connections.")
 	default:
-		fmt.Fprintf(to, "%sPolicies: %d, made of the connections since %s: %d\n", prefix, len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen)
+		fmt.Fprintf(to, "%sPolicies: %d, generated from connections since %s: %d\n", prefix, len(r.Policies), r.Since.UTC().Format(time.RFC3339), r.Seen)
 	}
 }

@@ -64,7 +64,7 @@ func rehearsalInWords(r impact.Report) ui.Rehearsal {
 	}
 	add("Would be denied", connectionsInWords(why.Stops, r.Denied))
 	add("Would be allowed", connectionsInWords(why.Passes, r.Allowed))
-	add("Nobody can tell what becomes of these", connectionsInWords(why.Unclear, r.Unsure))
+	add("Effect unknown", connectionsInWords(why.Unclear, r.Unsure))
 	var changes []ui.Line
 	for _, c := range r.Changes {
 		line := ui.Line{Verdict: why.Stops, Says: strings.Join(c.Subjects, ", ") + " " + c.Peer() + ": " + c.Ports}
@@ -79,9 +79,9 @@ func rehearsalInWords(r impact.Report) ui.Rehearsal {
 		}
 		changes = append(changes, line)
 	}
-	add("All that would change, used or not", changes)
+	add("All changes, including those without recorded traffic", changes)
 	for _, text := range r.Missing {
-		out.Notes = append(out.Notes, "Not all connections are known: "+text)
+		out.Notes = append(out.Notes, "Flow records are incomplete: "+text)
 	}
 	return out
 }
