@@ -13,13 +13,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestPolicySuggest: what a person reads, and what kubectl and this program read of it. docs/try.md shows some of it.
+// TestPolicySuggest: what a person reads, and what kubectl and this program read of it. docs/policy/suggest.md shows some of it.
 func TestPolicySuggest(t *testing.T) {
 	dir, err := filepath.Abs("testdata/suggest")
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile("../../docs/try.md")
+	page, err := os.ReadFile("../../docs/policy/suggest.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func TestPolicySuggest(t *testing.T) {
 			continue
 		}
 		if shown := "    " + strings.ReplaceAll(strings.TrimSpace(stdout), "\n", "\n    "); tt.name == "web" && !strings.Contains(string(page), shown) {
-			t.Errorf("docs/try.md does not show this as it is:\n%s", shown)
+			t.Errorf("docs/policy/suggest.md does not show this as it is:\n%s", shown)
 		}
 		to := "shop/db-0"
 		if tt.name == "web" {
@@ -61,7 +61,7 @@ func TestPolicySuggestMistakes(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                 "specify namespaces or workloads, such as shop or shop/web",
 		"shop/":            `"shop/": write NS or NS/WORKLOAD`,
-		"shop --since -1m": "--since -1m0s: write how long ago",
+		"shop --since -1m": "--since -1m0s: use a positive duration",
 		"shop -f x.yaml":   "-f without --flows",
 		"shop --flows nowhere -f testdata/suggest/cluster.yaml": "read flows: open nowhere",
 	} {
@@ -81,7 +81,7 @@ func TestPolicySuggestOfACluster(t *testing.T) {
 	}
 	kubeconfig := apiServer(t, http.StatusNotFound, answers)
 	code, stdout, stderr := run(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig)
-	if code != exitUsage || stdout != "" || !strings.Contains(stderr, "node-1 does not answer: ") || !strings.Contains(stderr, "nothing is suggested") {
+	if code != exitUsage || stdout != "" || !strings.Contains(stderr, "node-1 is not responding: ") || !strings.Contains(stderr, "nothing is suggested") {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
 	code, stdout, stderr = run(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig, "--flows", "testdata/suggest/flows.json")

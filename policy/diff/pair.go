@@ -45,6 +45,10 @@ func (d *differ) makeKinds() {
 
 func (k *kind) sort() Sort { return k.ends[0].Sort }
 
+func (k *kind) isLinkLocal() bool {
+	return k.sort() == Network && roleOf(k.ends[0].network.Addr()) == 1
+}
+
 // has says whether the kind has addresses of a family in both versions.
 func (k *kind) has(f int) bool { return k.looks[0][f] != none && k.looks[1][f] != none }
 
@@ -53,6 +57,9 @@ func (k *kind) has(f int) bool { return k.looks[0][f] != none && k.looks[1][f] !
 func (d *differ) between(a, b *kind) {
 	if a.sort() != Pod && b.sort() != Pod || a.sort() == Domain {
 		return
+	}
+	if a.ends[0].added && b.isLinkLocal() || b.ends[0].added && a.isLinkLocal() {
+		return // these are the pod's own node, which would be listed for every new workload
 	}
 	if a.sort() != Node && b.sort() != Node {
 		d.note(a, b, Apart, [2][]*item{d.changes(a, b, 0, Apart), d.changes(a, b, 1, Apart)})

@@ -18,6 +18,7 @@ type SelectorLine struct {
 
 	subject, peer podFilter
 	external      []*End // the networks or domain names among the peers
+	byPortName    bool   // the ports differ from pod to pod
 }
 
 // podFilter selects pods of one namespace by label values. The zero value stands for any broader selection.
@@ -46,7 +47,7 @@ func (s SelectorLine) repeats(l Line) bool {
 	if t := l.Turns[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subject.matches) {
 		return false
 	}
-	if len(s.PortNames) == 0 && !slices.Equal(l.Ports, s.Ports) {
+	if !s.byPortName && !slices.Equal(l.Ports, s.Ports) {
 		return false
 	}
 	if s.external == nil {
@@ -69,8 +70,12 @@ func (s *space) describe(r region, t Turn) SelectorLine {
 	if ordinary := s.and(r, s.where(peerType, span{0, samePod})); ordinary != nowhere {
 		r = ordinary
 	}
-	d := description{s, s.bounds(r, map[region]map[variable]values{}), s.possible()}
+	parts := map[region]map[variable]values{}
+	d := description{s, s.bounds(r, parts), s.possible()}
 	l := SelectorLine{Turn: t}
+	for part := range parts {
+		l.byPortName = l.byPortName || s.branches[part].variable.group() == portNames
+	}
 	l.Subject, l.subject = d.podText(subjectNamespace, subjectLabels)
 	d.addPeers(&l)
 	for _, ports := range d.show(portNumber) {
