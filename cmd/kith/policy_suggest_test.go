@@ -40,7 +40,7 @@ func TestPolicySuggest(t *testing.T) {
 		if tt.name == "nothing" || strings.HasPrefix(tt.args, "shop/backup") || code != 0 {
 			continue
 		}
-		if shown := "    " + strings.ReplaceAll(strings.TrimSpace(stdout), "\n", "\n    "); tt.name == "web" && !strings.Contains(string(page), shown) {
+		if shown := strings.TrimSpace(stdout); tt.name == "web" && !strings.Contains(string(page), shown) {
 			t.Errorf("docs/policy/suggest.md does not show this as it is:\n%s", shown)
 		}
 		to := "shop/db-0"
@@ -71,7 +71,7 @@ func TestPolicySuggestMistakes(t *testing.T) {
 	}
 }
 
-// TestPolicySuggestOfACluster: the cluster's objects count, and without the records of a node nothing is suggested.
+// TestPolicySuggestOfACluster: the cluster's objects count, and without the records of a node no policies were generated.
 func TestPolicySuggestOfACluster(t *testing.T) {
 	answers := lists(t)
 	answers["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}
@@ -81,7 +81,7 @@ func TestPolicySuggestOfACluster(t *testing.T) {
 	}
 	kubeconfig := apiServer(t, http.StatusNotFound, answers)
 	code, stdout, stderr := run(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig)
-	if code != exitUsage || stdout != "" || !strings.Contains(stderr, "node-1 is not responding: ") || !strings.Contains(stderr, "nothing is suggested") {
+	if code != exitUsage || stdout != "" || !strings.Contains(stderr, "node-1 is not responding: ") || !strings.Contains(stderr, "no policies were generated") {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
 	code, stdout, stderr = run(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig, "--flows", "testdata/suggest/flows.json")
