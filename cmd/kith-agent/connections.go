@@ -2,8 +2,11 @@ package main
 
 import (
 	"context"
+	"net/netip"
+	"sync"
 
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/nft"
 )
 
@@ -16,7 +19,25 @@ func (a *agent) watchConnections(ctx context.Context) error {
 			a.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
 		}
 	}
+	var cleanup sync.WaitGroup
+	defer cleanup.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	cleanup.Go(func() { a.reclaimMeshPorts(ctx) })
 	return a.connections.Run(ctx)
+}
+
+// reclaimMeshPorts deletes the conntrack entries with which a DNAT rule captured mesh traffic before the table reserved its ports.
+// Peers keep sending, so these entries would never expire.
+func (a *agent) reclaimMeshPorts(ctx context.Context) {
+	var reserved func(uint8, netip.AddrPort) bool
+	written := func(c *compile.Compiler) bool { reserved = c.Reserved(); return true }
+	if a.enforcer.Await(ctx, func(*compile.Compiler) {}, written) != nil {
+		return // the agent is stopping
+	}
+	if err := kernel.New("/proc/sys").DeleteRedirected(reserved); err != nil {
+		a.log.Warn("failed to delete conntrack entries that redirect mesh traffic", "error", err)
+	}
 }
 
 // connectionRules has the enforcer hold the limits of those who hold too many connections.

@@ -1,7 +1,11 @@
 package compile
 
 import (
+	"net/netip"
+	"slices"
+
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -24,6 +28,31 @@ func portChains() []ruleset.Chain {
 			{Exprs: []ruleset.Expr{isIn(ruleset.SetMeshes6, ruleset.IP6Source), ruleset.Verdict{Kind: ruleset.Return}}},
 			reply, drop(),
 		}),
+	}
+}
+
+// reservedPortChains keep other tables' DNAT rules, such as those of a hostPort or of a Service's external IP, from capturing
+// packets for the mesh's ports on a node's address. An accept would not stop a later NAT chain, but a NAT binding does.
+//
+// The source is not checked: a new node may send before this one knows it, and its conntrack entry would stay captured.
+func reservedPortChains() []ruleset.Chain {
+	reserved := isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)
+	rules := []ruleset.Rule{
+		rule(isIn(ruleset.SetNodes4, ruleset.IPDestination), reserved, ruleset.KeepDestination{Field: ruleset.IPDestination}),
+		rule(isIn(ruleset.SetNodes6, ruleset.IP6Destination), reserved, ruleset.KeepDestination{Field: ruleset.IP6Destination}),
+	}
+	return []ruleset.Chain{
+		base("reserved_prerouting", ruleset.Hook{Type: "nat", Name: "prerouting", Priority: priorityReserved}, rules),
+		base("reserved_output", ruleset.Hook{Type: "nat", Name: "output", Priority: priorityReserved}, rules),
+	}
+}
+
+// Reserved returns a function that reports whether the current ruleset exempts a destination from DNAT. Any goroutine may call it.
+func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) bool {
+	ports, nodes := c.network.Ports.keys(), c.network.Nodes
+	return func(protocol uint8, to netip.AddrPort) bool {
+		return slices.Contains(ports, ruleset.ExactKey(ruleset.ProtocolPart(protocol), ruleset.PortPart(to.Port(), to.Port()))) &&
+			slices.ContainsFunc(nodes, func(n policy.Node) bool { return slices.Contains(n.All(), to.Addr()) })
 	}
 }
 

@@ -3,6 +3,7 @@ package compile
 import (
 	"maps"
 	"net/netip"
+	"slices"
 
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -10,7 +11,7 @@ import (
 // proved is what is proved, and what of it is in the ruleset.
 type proved struct {
 	sizes map[netip.Addr]uint16
-	made  map[netip.Addr]uint16
+	made  []string // the names of the sets, which are also those of their chains
 }
 
 const pieces = "pieces"
@@ -37,28 +38,37 @@ func (c *Compiler) SetProved(all []ruleset.Proof) {
 	c.proved.sizes = sizes
 }
 
-// recomputeProved makes the chains and elements those of what is proved. All addresses with one size share a chain.
+// recomputeProved makes the chains and sets those of what is proved. All addresses with one size share a chain and a set.
 func (c *Compiler) recomputeProved() {
 	if !c.dirty.proved {
 		return
 	}
-	chains := map[string]struct{}{}
+	groups := map[string][]netip.Addr{}
 	for addr, size := range c.proved.sizes {
 		name := ruleset.Proof{Address: addr, Size: size}.Chain()
-		if _, made := chains[name]; !made && c.want.ruleset.Chains[name] == nil {
-			protocol := byFamily[uint8](addr, 1, 58)
-			c.want.putChain(regular(name, []ruleset.Rule{drop(ruleset.Claims{Protocol: protocol, Size: size})}))
-		}
-		chains[name] = struct{}{}
-		c.want.put(byFamily(addr, ruleset.MapProved4, ruleset.MapProved6), ruleset.ExactKey(ruleset.AddrPart(addr)), ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: name}})
+		groups[name] = append(groups[name], addr)
 	}
-	for addr, size := range c.proved.made {
-		if _, still := c.proved.sizes[addr]; !still {
-			c.want.delete(byFamily(addr, ruleset.MapProved4, ruleset.MapProved6), ruleset.ExactKey(ruleset.AddrPart(addr)))
-		}
-		if _, still := chains[ruleset.Proof{Address: addr, Size: size}.Chain()]; !still {
-			c.want.deleteChain(ruleset.Proof{Address: addr, Size: size}.Chain())
+	for _, name := range c.proved.made {
+		if groups[name] == nil {
+			c.want.deleteChain(name)
+			c.want.deleteSet(name)
 		}
 	}
-	c.proved.made = c.proved.sizes
+	c.proved.made = slices.Sorted(maps.Keys(groups))
+	dispatch := map[string][]ruleset.Rule{ruleset.MapProved4: nil, ruleset.MapProved6: nil}
+	for _, name := range c.proved.made {
+		var keys []ruleset.Key
+		for _, addr := range groups[name] {
+			keys = append(keys, ruleset.ExactKey(ruleset.AddrPart(addr)))
+		}
+		c.want.putSet(ruleset.SpecOf(name))
+		c.want.fill(name, keys)
+		first := groups[name][0]
+		c.want.putChain(regular(name, []ruleset.Rule{drop(ruleset.Claims{Protocol: byFamily[uint8](first, 1, 58), Size: c.proved.sizes[first]})}))
+		from := byFamily(first, ruleset.MapProved4, ruleset.MapProved6)
+		dispatch[from] = append(dispatch[from], to(name, isIn(name, byFamily(first, ruleset.QuotedDestination, ruleset.QuotedDestination6))))
+	}
+	for name, rules := range dispatch {
+		c.want.putChain(regular(name, rules))
+	}
 }

@@ -3,6 +3,7 @@ package compile
 import (
 	"math/rand/v2"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,8 +48,19 @@ func TestSmallerProofCounts(t *testing.T) {
 		c := CompilerOf(coffee())
 		c.SetProved(all)
 		text := c.Ruleset().String()
-		if !strings.Contains(text, "0xac120003 : jump proved4_1400") || strings.Contains(text, "1500") {
+		if !slices.Equal(c.Ruleset().Proofs(), []ruleset.Proof{{Address: shared, Size: 1400}}) || strings.Contains(text, "1500") {
 			t.Errorf("%v:\n%s", all, text)
 		}
+	}
+}
+
+// TestProofsOfAnEarlierRelease: an upgrade keeps the sizes in the verdict map that earlier releases wrote.
+func TestProofsOfAnEarlierRelease(t *testing.T) {
+	want := ruleset.Proof{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
+	found := ruleset.Ruleset{Sets: map[string]*ruleset.Set{"proved4": {Elements: map[ruleset.Key]ruleset.Value{
+		ruleset.ExactKey(ruleset.AddrPart(want.Address)): {Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved4_1400"}},
+	}}}}
+	if got := found.Proofs(); !slices.Equal(got, []ruleset.Proof{want}) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

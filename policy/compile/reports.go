@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// How many packets each chain that denies reports in a second: a flood costs who listens no more than that, and hides nothing
-// that other policies deny.
+// How many packets each chain that denies reports in a second, in each direction: a flood costs who listens no more than that,
+// and hides nothing that other policies deny.
 const (
 	reportRate  = 100
 	reportBurst = 200
@@ -20,7 +20,14 @@ func (ch *chain) deny(by []policy.Name) []ruleset.Rule {
 	if !ch.reports {
 		return []ruleset.Rule{dropFor(by)}
 	}
-	return []ruleset.Rule{rule(ruleset.Report{Note: ch.direction.String(), PerSecond: reportRate, Burst: reportBurst}), dropFor(by)}
+	report := func(when ruleset.Expr, suffix string) ruleset.Rule {
+		return rule(when, ruleset.Report{Note: ch.direction.String() + suffix, PerSecond: reportRate, Burst: reportBurst})
+	}
+	rules := []ruleset.Rule{report(ruleset.Direction{Of: ruleset.Original}, ""), report(ruleset.Direction{Of: ruleset.Reply}, ruleset.ReplyNote)}
+	if ch.meetsNode() {
+		rules = append(rules, report(ruleset.State{States: ruleset.StateUntracked}, ""))
+	}
+	return append(rules, dropFor(by))
 }
 
 // denied makes the chain to which the chain's next content sends what it denies, if that is reported: a limit ends its rule, and

@@ -32,14 +32,17 @@ const (
 	icmp6Redirect              = 137
 )
 
-// Where the base chains stand: the guards before connection tracking and after NAT.
+// Where the base chains stand: the guards before connection tracking and after NAT. A chain that gets another priority needs
+// another name, or an upgrade replaces the whole table and loses the addresses learned from DNS.
 const (
-	priorityPieces    = -450 // before the kernel joins fragments, at -400
-	priorityRaw       = -300
-	priorityFilter    = 0
-	priorityIngress   = 1
-	prioritySourceNAT = 99 // before others' 100: of equals, who registered first is first
-	priorityLast      = 150
+	priorityPieces     = -450 // before the kernel joins fragments, at -400
+	priorityRaw        = -300
+	priorityReserved   = -190 // before others' DNAT at -100; NAT chains must come after conntrack, at -200
+	priorityFilter     = 0
+	priorityIngress    = 1
+	prioritySourceNAT  = 99  // before others' 100: of equals, who registered first is first
+	priorityMasquerade = 140 // after administrators' SNAT rules: iptables has them at 100, firewalld at 110
+	priorityLast       = 150
 )
 
 // static makes the sets and chains that every ruleset has.
@@ -47,7 +50,10 @@ func (w *desired) static() {
 	for _, s := range ruleset.FixedSets() {
 		w.putSet(s)
 	}
-	for _, c := range slices.Concat(guardChains(), policyChains(), errorChains(), ipvsChains(), portChains(), limitChains(), forgottenChains(Network{}), []ruleset.Chain{untrackedChain(), piecesChain(), natChain(nil)}) {
+	for _, c := range slices.Concat(
+		guardChains(), policyChains(), errorChains(), ipvsChains(), portChains(), reservedPortChains(), limitChains(), forgottenChains(Network{}),
+		[]ruleset.Chain{untrackedChain(), piecesChain(), regular(ruleset.MapProved4, nil), regular(ruleset.MapProved6, nil), natChain(nil), masqueradeChain()},
+	) {
 		w.putChain(c)
 	}
 	w.put(ruleset.SetLoopback, ruleset.IntervalKey(prefixRange(netip.MustParsePrefix("127.0.0.0/8")).part()), ruleset.Value{})
@@ -206,8 +212,8 @@ func inputChain() ruleset.Chain {
 	veths := VethPrefix + "*"
 	return base("input", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityFilter}, slices.Concat([]ruleset.Rule{
 		rule(ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}, ruleset.SetArrived{}),
-		rule(ruleset.FragmentationNeeded{}, ruleset.VerdictMap{Fields: []ruleset.Field{ruleset.QuotedDestination}, Map: ruleset.MapProved4}),
-		rule(ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}, ruleset.VerdictMap{Fields: []ruleset.Field{ruleset.QuotedDestination6}, Map: ruleset.MapProved6}),
+		call(ruleset.MapProved4, ruleset.FragmentationNeeded{}),
+		call(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),
 		call(ownPorts, in(veths), isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 		call(ownPorts, ruleset.Translated{}, isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 	}, onMesh(func(device string) ruleset.Rule {
@@ -219,8 +225,8 @@ func inputChain() ruleset.Chain {
 	}))
 }
 
-// natChain hides what leaves the cluster behind the node's address, and what the node sends into the mesh behind its
-// mesh addresses. A pod keeps its own into the mesh, also by a node port that kube-proxy would masquerade: an accept here
+// natChain hides what the node sends into the mesh behind its mesh addresses.
+// A pod keeps its own into the mesh, also by a node port that kube-proxy would masquerade: an accept here
 // stops no later chain, but a source that is bound does. The mesh addresses are written out: a masqueraded connection would end when its packets change to another device
 // of the mesh.
 func natChain(mesh []netip.Addr) ruleset.Chain {
@@ -239,8 +245,14 @@ func natChain(mesh []netip.Addr) ruleset.Chain {
 			return rule(append([]ruleset.Expr{out(device)}, keep.Exprs...)...)
 		})...)
 	}
+	return base("mesh_nat", ruleset.Hook{Type: "nat", Name: "postrouting", Priority: prioritySourceNAT}, rules)
+}
+
+// masqueradeChain hides what leaves the cluster behind the node's address, unless another table has translated its source.
+func masqueradeChain() ruleset.Chain {
+	rules := []ruleset.Rule{accept(out(VethPrefix + "*")), accept(out("lo"))}
 	rules = append(rules, onMesh(func(device string) ruleset.Rule { return accept(out(device)) })...)
-	return base("source_nat", ruleset.Hook{Type: "nat", Name: "postrouting", Priority: prioritySourceNAT}, append(rules,
+	return base("egress_nat", ruleset.Hook{Type: "nat", Name: "postrouting", Priority: priorityMasquerade}, append(rules,
 		// Other nodes hear pods by the mesh alone, and so this node in their place, though pods may show themselves there.
 		rule(isIn(ruleset.SetOwn4, ruleset.IPSource), isIn(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),
 		rule(isIn(ruleset.SetOwn6, ruleset.IP6Source), isIn(ruleset.SetNodes6, ruleset.IP6Destination), ruleset.Masquerade{}),

@@ -40,6 +40,10 @@ type Connection struct {
 	Answered bool
 	// Rest is the time until the kernel forgets it if nothing more is heard.
 	Rest time.Duration
+	// Offloaded means that a flowtable forwards its packets. It was active within the flowtable's timeout, and Rest is meaningless.
+	Offloaded bool
+	// RedirectedFrom is the original destination if DNAT changed it.
+	RedirectedFrom netip.AddrPort
 }
 
 // Class are the connections that the kernel keeps for the same time after their last packet.

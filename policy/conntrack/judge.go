@@ -59,7 +59,9 @@ func NewCensus(a Addresses) *Census {
 // Count counts a connection.
 func (c *Census) Count(x Connection) {
 	c.total++
-	c.longest[x.Class] = max(c.longest[x.Class], x.Rest)
+	if !x.Offloaded {
+		c.longest[x.Class] = max(c.longest[x.Class], x.Rest)
+	}
 	h, ok := c.addresses.Holder(x)
 	if !ok {
 		return

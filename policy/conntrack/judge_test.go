@@ -277,3 +277,28 @@ func TestPerSecond(t *testing.T) {
 		}
 	}
 }
+
+// TestOffloadedConnectionsAreActive: the kernel reports no timeout for an offloaded connection, or one of a day.
+func TestOffloadedConnectionsAreActive(t *testing.T) {
+	udp := Class{Protocol: 17, Answered: true}
+	all := map[string]Connection{
+		"offloaded":           {Class: udp, Offloaded: true},
+		"offloaded for a day": {Class: udp, Offloaded: true, Rest: 24 * time.Hour},
+		"active UDP":          {Class: udp, Rest: 2 * time.Minute},
+		"active TCP":          {Class: open, Rest: time.Hour},
+		"idle TCP":            {Class: open, Rest: time.Hour - time.Minute},
+	}
+	census := NewCensus(home())
+	for name, c := range all {
+		c.Opener, c.Answerer, c.Answered = pod(0), pod(1), true
+		all[name] = c
+		census.Count(c)
+	}
+	s := Select[string](census, Judgement{End: map[Holder]int{opener(0): 1}})
+	for name, c := range all {
+		s.Offer(c, func() string { return name })
+	}
+	if got := s.Picked(); len(got) != 1 || got[0] != "idle TCP" {
+		t.Errorf("evicted %q, want the idle connection", got)
+	}
+}

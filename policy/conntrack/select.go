@@ -34,6 +34,9 @@ func (s *Selection[T]) Offer(c Connection, name func() T) {
 		return
 	}
 	rank := rank{c.ends(), s.census.longest[c.Class] - c.Rest}
+	if c.Offloaded {
+		rank.silent = 0
+	}
 	if len(r.all) < r.most {
 		heap.Push(r, ranked[T]{rank, name()})
 		return

@@ -42,6 +42,14 @@ type Options struct {
 	Names   Names
 	// Offload has open connections between these pods' interfaces pass the rules by, until the next write.
 	Offload func(interfaces []string) error
+	// Unsupported are the optional expressions that the kernel refuses. The table does without their rules.
+	Unsupported []ruleset.Expr
+}
+
+func (o Options) newCompiler() *compile.Compiler {
+	c := compile.NewCompiler()
+	c.Omit(o.Unsupported)
+	return c
 }
 
 // update is one thing that happened: it changes the compiler's input. Who waits for it to be in the kernel gives
@@ -97,7 +105,7 @@ const batch = 4096
 func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	return &Enforcer{
 		log: log, table: t, options: o, begun: make(chan struct{}), complete: make(chan struct{}), updates: make(chan update, batch),
-		asked: make(chan func(*compile.Compiler)), compiler: compile.NewCompiler(),
+		asked: make(chan func(*compile.Compiler)), compiler: o.newCompiler(),
 	}
 }
 
@@ -150,6 +158,9 @@ func (e *Enforcer) Enforcement() Enforcement {
 
 // Run keeps the table until ctx ends. An error is one that a new start may mend.
 func (e *Enforcer) Run(ctx context.Context) error {
+	for _, omitted := range e.options.Unsupported {
+		e.log.Info("the kernel refuses an optional nftables rule, as it may in a user namespace; continuing without it", "rule", omitted.String())
+	}
 	foreign, woken := e.table.Watch(ctx), e.woken.Subscribe()
 	if err := e.begin(ctx); err != nil {
 		return err
@@ -205,7 +216,7 @@ func (e *Enforcer) begin(ctx context.Context) error {
 		e.keepProofs(have.Proofs())
 		return nil
 	}
-	e.found = compile.NewCompiler().Ruleset()
+	e.found = e.options.newCompiler().Ruleset()
 	if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {
 		return fmt.Errorf("write closed table: %w", err)
 	}

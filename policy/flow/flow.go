@@ -115,6 +115,12 @@ type Connection struct {
 	Service             netip.AddrPort // that the source asked, where that is not Destination
 }
 
+// ViaService reports whether a connection that a node observed went through a Service. Not every kernel names the Service of a denied
+// packet, but a pod's packet to itself reaches the node in no other way.
+func (c Connection) ViaService() bool {
+	return c.Service.IsValid() || c.Source.Addr() == c.Destination.Addr()
+}
+
 // Name is the protocol's.
 func (c Connection) Name() string {
 	switch c.Protocol {

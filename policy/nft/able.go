@@ -12,7 +12,7 @@ import (
 // CanLimit returns why this kernel has no rules with limits, or nil.
 func CanLimit() error {
 	if err := try(&expr.Limit{Type: expr.LimitTypePkts, Rate: 1, Unit: expr.LimitTimeSecond, Burst: 1, Over: true}); err != nil {
-		return fmt.Errorf("try a rule with a limit (kernel module nft_limit): %w", err)
+		return fmt.Errorf("nftables rate limits are unavailable (kernel option CONFIG_NFT_LIMIT, module nft_limit): %w", err)
 	}
 	return nil
 }
@@ -20,15 +20,18 @@ func CanLimit() error {
 // CanReset returns why this kernel has no rules that answer with a TCP reset, or nil.
 func CanReset() error {
 	if err := try(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}); err != nil {
-		return fmt.Errorf("try a rule that rejects (kernel module nft_reject_inet): %w", err)
+		return fmt.Errorf("nftables reject rules are unavailable (kernel option CONFIG_NFT_REJECT_INET, module nft_reject_inet): %w", err)
 	}
 	return nil
 }
 
 // CanReport returns why this kernel has no rules that report packets, or nil.
 func CanReport() error {
+	if err := CanLimit(); err != nil {
+		return err // every rule that reports has a limit
+	}
 	if err := try(report("probe")); err != nil {
-		return fmt.Errorf("try a rule that reports packets (kernel modules nft_log, nfnetlink_log): %w", err)
+		return fmt.Errorf("packet logging is unavailable (kernel options CONFIG_NFT_LOG and CONFIG_NETFILTER_NETLINK_LOG, modules nft_log and nfnetlink_log): %w", err)
 	}
 	return nil
 }
@@ -41,11 +44,7 @@ func try(e expr.Any) error {
 		return err
 	}
 	defer s.conn.Close()
-	return s.judge(func(conn *nftables.Conn) {
-		table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "kith_probe"})
-		chain := conn.AddChain(&nftables.Chain{Name: "probe", Table: table})
-		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: []expr.Any{e}})
-	})
+	return s.probe(ruleProbe(nftables.Chain{Name: "probe"}, e))
 }
 
 // judge has the kernel judge a transaction and take it back, so that nobody hears of it: at its end stands the deletion of a
@@ -60,7 +59,7 @@ func (s *socket) judge(write func(*nftables.Conn)) error {
 	var f *failure
 	switch err := conn.Flush(); {
 	case !errors.As(err, &f):
-		return fmt.Errorf("judge a transaction: it was not taken back: %w", err)
+		return fmt.Errorf("probe nftables: the test transaction was not rolled back: %w", err)
 	case f.cause != nil:
 		return f.cause
 	case f.refused[0].index < len(f.batch)-2:

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"golang.org/x/sys/unix"
+	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 // attribute is one netlink attribute; data is a part of the message that it was read from.
@@ -16,14 +16,8 @@ type attribute struct {
 // attributes reads a sequence of netlink attributes. What is cut short is left out.
 func attributes(b []byte) []attribute {
 	var out []attribute
-	for len(b) >= unix.SizeofNlAttr {
-		n := int(binary.NativeEndian.Uint16(b))
-		if n < unix.SizeofNlAttr || n > len(b) {
-			break
-		}
-		typ := binary.NativeEndian.Uint16(b[2:]) &^ (unix.NLA_F_NESTED | unix.NLA_F_NET_BYTEORDER)
-		out = append(out, attribute{typ, b[unix.SizeofNlAttr:n]})
-		b = b[min(len(b), (n+3)&^3):]
+	for a := range nfnetlink.Attributes(b) {
+		out = append(out, attribute{a.Type, a.Value})
 	}
 	return out
 }

@@ -181,7 +181,7 @@ func (t *Table) oversize(f *failure) error {
 			by = " (" + rule.Comment + ")"
 		}
 	}
-	return fmt.Errorf("chain %s%s has %d rules, more than the kernel takes at once: let its policies name fewer domains: %w", most, by, rules[most], f.cause)
+	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: %w", most, by, rules[most], f.cause)
 }
 
 // subject says what a message does, and to what: it returns a rule whole, and of elements the one at an offset.

@@ -56,8 +56,8 @@ func setsOfEverything(r ruleset.Ruleset) {
 	for _, s := range []ruleset.SetSpec{pairs4, pairs6} {
 		r.Sets[s.Name] = &ruleset.Set{SetSpec: s, Elements: map[ruleset.Key]ruleset.Value{}}
 	}
-	putSet(r, "proved4", set{key: types{ruleset.TypeQuoted4}, data: ruleset.TypeVerdict}, exact(ip("10.9.0.2")), ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved4_1500"}})
-	putSet(r, "proved6", set{key: types{ruleset.TypeQuoted6}, data: ruleset.TypeVerdict}, exact(ip("fd00::2")), ruleset.Value{Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved6_1400"}})
+	putSet(r, "proved4_1500", set{key: types{ruleset.TypeQuoted4}}, exact(ip("10.9.0.2")), ruleset.Value{})
+	putSet(r, "proved6_1400", set{key: types{ruleset.TypeQuoted6}}, exact(ip("fd00::2")), ruleset.Value{})
 	putSet(r, "tunnels", set{key: types{proto, port}}, exact("\x11", "\xca\x6c"), ruleset.Value{})
 	putSet(r, "in_1_empty", set{key: types{class, proto, port}, interval: true}, ruleset.Key{}, ruleset.Value{})
 	delete(r.Sets["in_1_empty"].Elements, ruleset.Key{})
@@ -138,9 +138,11 @@ func chainsOfEverything(r ruleset.Ruleset) {
 		e{ruleset.Protocol{Number: 1}, ruleset.VerdictMap{Fields: f{ruleset.ServerPort, ruleset.ConnProtocol}, Map: "ways_1"}},
 		e{ruleset.Lookup{Fields: f{ruleset.L4Proto, ruleset.SourcePort}, Set: "tunnels"}, ruleset.KeepWhole{}}, e{ruleset.NotWhole{}, ruleset.Counter{}}, e{ruleset.Counter{}})
 	putChain(r, "input", &ruleset.Hook{Type: "filter", Name: "input", Priority: -5},
-		e{ruleset.FragmentationNeeded{}, ruleset.VerdictMap{Fields: f{ruleset.QuotedDestination}, Map: "proved4"}},
-		e{ruleset.ICMPType{Protocol: 58, Type: 2}, ruleset.VerdictMap{Fields: f{ruleset.QuotedDestination6}, Map: "proved6"}},
+		e{ruleset.FragmentationNeeded{}, ruleset.Lookup{Fields: f{ruleset.QuotedDestination}, Set: "proved4_1500"}, ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved4_1500"}},
+		e{ruleset.ICMPType{Protocol: 58, Type: 2}, ruleset.Lookup{Fields: f{ruleset.QuotedDestination6}, Set: "proved6_1400"}, ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved6_1400"}},
 		e{ruleset.Counter{}, accept})
+	putChain(r, "reserved", &ruleset.Hook{Type: "nat", Name: "prerouting", Priority: -190},
+		e{ruleset.KeepDestination{Field: ruleset.IPDestination}}, e{ruleset.KeepDestination{Field: ruleset.IP6Destination}})
 	putChain(r, "nat", &ruleset.Hook{Type: "nat", Name: "postrouting", Priority: 100},
 		e{ruleset.Lookup{Fields: f{ruleset.IPDestination}, Op: ruleset.NotEqual, Set: "cluster4"}, ruleset.Masquerade{}},
 		e{ruleset.Lookup{Fields: f{ruleset.IPSource}, Op: ruleset.NotEqual, Set: "subjects4"}, ruleset.SourceNAT{To: netip.MustParseAddr("10.244.1.1")}},

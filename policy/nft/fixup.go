@@ -20,7 +20,7 @@ import (
 // The byte order of a map's data, without which the nft tool prints it the wrong way round: the order of its keys
 // stands in, which for addresses says nothing.
 //
-// Where in a packet the bytes of a map's keys are, without which the nft tool does not load what it has printed: a comment
+// Where in a packet the bytes of a set's keys are, without which the nft tool does not load what it has printed: a comment
 // stands in.
 
 const (

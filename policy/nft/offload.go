@@ -26,8 +26,8 @@ const (
 	// offloadAfter is how many packets of a connection are judged until it is offloaded, on average: to offload one costs as much
 	// as ten packets, and most connections are short.
 	offloadAfter = 16
-	// maxDevices is what the kernel takes in one message (NFT_NETDEVICE_MAX).
-	maxDevices = 256
+	// maxDevices is what the kernel takes in one message: one fewer than NFT_NETDEVICE_MAX.
+	maxDevices = 255
 )
 
 // CanOffload returns why this kernel has no flowtables, or nil.
@@ -40,7 +40,7 @@ func CanOffload() error {
 	var made error
 	judged := s.judge(func(conn *nftables.Conn) { made = addOffload(conn, nil, offloadAfter) })
 	if err := errors.Join(made, judged); err != nil {
-		return fmt.Errorf("try a flowtable (kernel modules nf_flow_table_inet, nft_flow_offload, nft_fib_inet, nft_numgen): %w", err)
+		return fmt.Errorf("flowtables are unavailable (kernel options CONFIG_NF_FLOW_TABLE_INET, CONFIG_NFT_FLOW_OFFLOAD, CONFIG_NFT_FIB_INET, CONFIG_NFT_NUMGEN): %w", err)
 	}
 	return nil
 }

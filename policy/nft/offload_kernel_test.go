@@ -3,6 +3,7 @@
 package nft
 
 import (
+	"fmt"
 	"net/netip"
 	"os"
 	"testing"
@@ -13,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 )
@@ -178,4 +180,20 @@ func TestOffloadedService(t *testing.T) {
 		l.under(isolates("pod0", policy.Egress))
 		carry("then", false)
 	})
+}
+
+// TestOffloadManyDevices: the kernel refuses a message with 256 devices.
+func TestOffloadManyDevices(t *testing.T) {
+	if !canOffload(t) {
+		t.Skip("NOT CHECKED here, but in the stage guest: this kernel has no flowtables")
+	}
+	ns := kithtest.NewNamespace(t)
+	var devices []string
+	kithtest.Inside(t, ns, func() {
+		for i := range 256 {
+			devices = append(devices, fmt.Sprintf("d%d", i))
+			must(t, "add a device", netlink.LinkAdd(&netlink.Dummy{LinkAttrs: netlink.LinkAttrs{Name: devices[i]}}))
+		}
+	})
+	must(t, "offload", openTable(t, ns).Offload(devices))
 }

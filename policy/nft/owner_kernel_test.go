@@ -6,6 +6,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"os"
 	"os/exec"
 	"sync"
 	"testing"
@@ -32,7 +34,20 @@ func tryTool(t testing.TB, l *lab, commands string) {
 	})
 }
 
-// mustOwn makes sure that the kernel has tables with owners: all that this project is tested on have.
+// needOwnedTables skips a test on kernels without NFT_TABLE_F_PERSIST. It goes by the version, so that a broken probe fails the test.
+func needOwnedTables(t *testing.T) {
+	t.Helper()
+	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
+	must(t, "read the kernel's version", err)
+	var major, minor int
+	_, err = fmt.Sscanf(string(release), "%d.%d", &major, &minor)
+	must(t, "parse the kernel's version", err)
+	if major < 6 || major == 6 && minor < 9 {
+		t.Skipf("NOT CHECKED here: persistent owned tables require Linux 6.9, and this is %d.%d", major, minor)
+	}
+}
+
+// mustOwn makes sure that the table has this process as its owner.
 func mustOwn(t testing.TB, table *Table) {
 	t.Helper()
 	mustRead(t, table)
@@ -43,6 +58,7 @@ func mustOwn(t testing.TB, table *Table) {
 
 // TestNobodyOpensTheTable: while we live, nothing that others do to all tables, or to ours, lets a denied packet through.
 func TestNobodyOpensTheTable(t *testing.T) {
+	needOwnedTables(t)
 	nftTool(t, kithtest.NewNamespace(t), "", "--version")
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -89,6 +105,7 @@ func TestNobodyOpensTheTable(t *testing.T) {
 
 // TestTableOfAnotherProcess is left alone, with an error that says so, until that process ends.
 func TestTableOfAnotherProcess(t *testing.T) {
+	needOwnedTables(t)
 	ns := kithtest.NewNamespace(t)
 	first, second := openTable(t, ns), openTable(t, ns)
 	converge(t, first, everything())
@@ -108,6 +125,7 @@ func TestTableOfAnotherProcess(t *testing.T) {
 // TestTableWithoutOwner: a table of a process or a kernel that has no owners is written as it is, and belongs to its writer
 // once he has recreated it.
 func TestTableWithoutOwner(t *testing.T) {
+	needOwnedTables(t)
 	ns := kithtest.NewNamespace(t)
 	before, table := openTable(t, ns, shared()), openTable(t, ns)
 	converge(t, before, everything())

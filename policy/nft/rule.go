@@ -172,11 +172,11 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 	case ruleset.Masquerade:
 		w.add(&expr.Masq{FullyRandom: true})
 	case ruleset.SourceNAT:
-		w.add(&expr.Immediate{Register: firstRegister, Data: e.To.AsSlice()}, sourceNAT(familyOfAddr(e.To)))
+		w.add(&expr.Immediate{Register: firstRegister, Data: e.To.AsSlice()}, translate(expr.NATTypeSourceNAT, familyOfAddr(e.To)))
 	case ruleset.KeepSource:
-		family := familyOf(e.Field)
-		w.needFamily(family)
-		w.add(load(e.Field, firstRegister), sourceNAT(family))
+		w.bind(expr.NATTypeSourceNAT, e.Field)
+	case ruleset.KeepDestination:
+		w.bind(expr.NATTypeDestNAT, e.Field)
 	case ruleset.Verdict:
 		w.add(kernelVerdict(e))
 	default:
@@ -303,9 +303,15 @@ func swap(register uint32) expr.Any {
 	return &expr.Byteorder{SourceRegister: register, DestRegister: register, Op: expr.ByteorderHton, Len: 4, Size: 4}
 }
 
-// sourceNAT rewrites the source to the address in the first register.
-func sourceNAT(family byte) expr.Any {
-	return &expr.NAT{Type: expr.NATTypeSourceNAT, Family: uint32(family), RegAddrMin: firstRegister, RegAddrMax: firstRegister}
+// bind translates an address of the packet to itself.
+func (w *ruleWriter) bind(kind expr.NATType, f ruleset.Field) {
+	w.needFamily(familyOf(f))
+	w.add(load(f, firstRegister), translate(kind, familyOf(f)))
+}
+
+// translate rewrites the source or the destination to the address in the first register.
+func translate(kind expr.NATType, family byte) expr.Any {
+	return &expr.NAT{Type: kind, Family: uint32(family), RegAddrMin: firstRegister, RegAddrMax: firstRegister}
 }
 
 func familyOfAddr(a netip.Addr) byte {

@@ -224,9 +224,11 @@ func (r *ruleReader) lookup() ruleset.Expr {
 	fields := r.fields()
 	in, ok := r.at(0).(*expr.Lookup)
 	update, updates := r.at(0).(*expr.Dynset)
-	_, nat := r.at(0).(*expr.NAT)
+	translation, nat := r.at(0).(*expr.NAT)
 	r.take(1)
 	switch {
+	case nat && len(fields) == 1 && translation.Type == expr.NATTypeDestNAT:
+		return ruleset.KeepDestination{Field: fields[0]}
 	case nat && len(fields) == 1:
 		return ruleset.KeepSource{Field: fields[0]}
 	case updates && len(fields) > 0:

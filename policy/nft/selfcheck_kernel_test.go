@@ -34,12 +34,13 @@ type audited struct {
 	*lab
 	enforcer *enforce.Enforcer
 	checker  *selfcheck.Checker
+	observer *observe.Observer
 }
 
 func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited {
 	l := newLab(t, opts...)
 	l.serve()
-	a := audited{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, enforce.Options{})}
+	a := audited{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, enforce.Options{Unsupported: l.table.Unsupported()})}
 	node := passage.Node{
 		Network: l.network,
 		Pods: func() (all []passage.Pod) {
@@ -60,7 +61,7 @@ func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited 
 		Log: slog.New(slog.DiscardHandler), Node: "own", Ask: a.enforcer.Ask, Written: a.enforcer.Written, Pass: node.Pass, Compare: a.enforcer.Compare,
 	})
 	o := observe.New(observe.Options{
-		Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 1 << 20, Able: func() error { return nil }, Ask: a.enforcer.Ask, Differs: a.checker.Take,
+		Log: slog.New(slog.DiscardHandler), Node: "own", Memory: 16 << 20, Able: func() error { return nil }, Ask: a.enforcer.Ask, Differs: a.checker.Take,
 		Denied: func(ctx context.Context, take func([]flows.Sight, uint64)) (err error) {
 			kithtest.Inside(t, l.router.ns, func() { err = hear.Denied(ctx, ruleset.LogGroup, take) })
 			return err
@@ -70,6 +71,7 @@ func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited 
 			return err
 		},
 	})
+	a.observer = o
 	o.SetNetwork(l.network())
 	ctx, cancel := context.WithCancel(t.Context())
 	g, ctx := errgroup.WithContext(ctx)
@@ -97,6 +99,17 @@ func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited 
 	a.enforcer.Complete()
 	must(t, "write", a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }))
 	return a
+}
+
+// records returns what was recorded so far, as text.
+func (a audited) records() (all []string) {
+	must(a, "read records", a.observer.Read(a.Context(), flows.Query{}, func(some []flows.Record) error {
+		for _, r := range some {
+			all = append(all, r.String())
+		}
+		return nil
+	}))
+	return all
 }
 
 // says waits until a problem is named.

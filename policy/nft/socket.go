@@ -35,6 +35,9 @@ type socket struct {
 
 func dial(ns int) (*socket, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: ns})
+	if errors.Is(err, unix.EPROTONOSUPPORT) {
+		return nil, lacks("CONFIG_NETFILTER_NETLINK (module nfnetlink)", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("open netfilter socket: %w", err)
 	}
@@ -61,6 +64,15 @@ func (s *socket) setUp() error {
 	}
 	s.port = address.(*unix.SockaddrNetlink).Pid
 	return nil
+}
+
+// batchLimit returns the largest batch to attempt. A batch must fit the send buffer, which net.core.wmem_max caps in a user
+// namespace. Half of the buffer is a margin, because the sizes of messages are estimates.
+func (s *socket) batchLimit() (int, error) {
+	var size int
+	var err error
+	cerr := s.raw.Control(func(fd uintptr) { size, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_SNDBUF) })
+	return size / 2, errors.Join(cerr, err)
 }
 
 // send numbers the messages and sends them as one. It does without the methods of conn, which start a goroutine each

@@ -49,7 +49,8 @@ func InNamespace(fd int) Option { return func(o *options) { o.namespace = fd } }
 // BatchLimit sets after how many bytes of messages, about, a transaction is cut into several batches.
 func BatchLimit(bytes int) Option { return func(o *options) { o.limit = bytes } }
 
-// Open connects to the kernel. Changes that others make from now on are what Watch tells.
+// Open connects to the kernel. Changes that others make from now on are what Watch tells. If the kernel lacks a required
+// feature, the error names its configuration option.
 func Open(opts ...Option) (*Table, error) {
 	o := options{limit: defaultBatch}
 	for _, opt := range opts {
@@ -68,6 +69,12 @@ func (t *Table) open(o options) (err error) {
 			return err
 		}
 	}
+	if err := t.reader.require(requirements()); err != nil {
+		return err
+	}
+	if err := t.fitBatches(); err != nil {
+		return err
+	}
 	if err := listen(t.events, t.socket.port); err != nil {
 		return fmt.Errorf("listen for changes of tables: %w", err)
 	}
@@ -79,6 +86,16 @@ func (t *Table) open(o options) (err error) {
 	t.writer = &SetWriter{socket: t.socket, table: t.kernel}
 	t.writer.conn, err = encoder(t.socket)
 	return errors.Join(err, t.encode())
+}
+
+// fitBatches lowers the size of batches to what the socket can send.
+func (t *Table) fitBatches() error {
+	limit, err := t.socket.batchLimit()
+	if err != nil {
+		return fmt.Errorf("read the size of the netfilter socket's send buffer: %w", err)
+	}
+	t.limit = min(t.limit, limit)
+	return nil
 }
 
 // SetWriter returns who puts into the table's sets what pods are answered. It works beside the Table, until that is closed.

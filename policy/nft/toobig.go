@@ -92,13 +92,13 @@ func (r *ruleReader) tooBig() (ruleset.Expr, bool) {
 // The nft tool shows a set of bytes only if it is said where in a packet they are: "typeof @th,192,32".
 const (
 	typeInteger    = 4 // in the nft tool's count of types
-	sizeOfTypeOf   = 50
+	sizeOfTypeOf   = 40
 	payloadExpr    = 7 // in the nft tool's count of expressions
-	verdictExpr    = 1
 	transportLayer = 3
 )
 
-// typeOfKey is the user data that says so of a map of verdicts, by the length of its keys in bytes.
+// typeOfKey is the user data that says so of a set, by the length of its keys in bytes. It never describes a map's data:
+// nft 0.9.8 crashes on "typeof … : verdict" in any table.
 func typeOfKey(length uint32) []byte {
 	offset := uint32(24 * 8)
 	if length == 16 {
@@ -109,9 +109,7 @@ func typeOfKey(length uint32) []byte {
 		payload = appendNumber(payload, userdata.Type(i), v)
 	}
 	key := userdata.Append(appendNumber(nil, 0, payloadExpr), 1, payload)
-	data := userdata.Append(appendNumber(nil, 0, verdictExpr), 1, nil)
-	out := userdata.Append(nil, userdata.NFTNL_UDATA_SET_KEY_TYPEOF, key)
-	return userdata.Append(out, userdata.NFTNL_UDATA_SET_DATA_TYPEOF, data)
+	return userdata.Append(nil, userdata.NFTNL_UDATA_SET_KEY_TYPEOF, key)
 }
 
 // appendNumber appends a number in the machine's order.

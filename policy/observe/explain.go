@@ -58,7 +58,7 @@ func (e explainer) record(did flow.Verdict, d flow.Sight, part policy.Cluster) f
 	}
 	asked := policy.Flow{
 		Source: d.Source.Addr(), Destination: d.Destination.Addr(), Protocol: identity.Protocol(d.Protocol), Port: d.Destination.Port(),
-		Hairpin: d.Service.IsValid(),
+		Hairpin: d.ViaService(),
 	}
 	v := policy.Decide(part, asked)
 	subject, decided := d.Destination.Addr(), v.Ingress

@@ -103,6 +103,13 @@ func (e KeepSource) String() string {
 	return "snat ip to " + e.Field.String()
 }
 
+func (e KeepDestination) String() string {
+	if e.Field == IP6Destination {
+		return "dnat ip6 to ip6 daddr"
+	}
+	return "dnat ip to " + e.Field.String()
+}
+
 func (e SourceNAT) String() string {
 	if e.To.Is6() {
 		return "snat ip6 to " + e.To.String()

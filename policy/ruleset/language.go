@@ -51,6 +51,10 @@ const ArrivedBit = 1 << 24
 // LogGroup is the number under which the kernel reports denied packets (nflog).
 const LogGroup = 7955
 
+// ReplyNote ends the note of a Report about a packet in its connection's reply direction. A kernel without
+// CONFIG_NETFILTER_NETLINK_GLUE_CT sends no conntrack entry with a report, and a reply would look like a connection to the client.
+const ReplyNote = " reply"
+
 // Field is a value that a rule loads from a packet, its metadata or its connection.
 type Field uint8
 
@@ -208,6 +212,8 @@ type (
 	Masquerade struct{}
 	// KeepSource binds the source to itself, a field of the packet (nat chains only): no later chain rewrites it.
 	KeepSource struct{ Field Field }
+	// KeepDestination is KeepSource for the destination.
+	KeepDestination struct{ Field Field }
 	// SourceNAT rewrites the source to an address of the packet's family (nat chains only). Unlike what is masqueraded,
 	// the connection goes on when its packets leave by another interface.
 	SourceNAT struct{ To netip.Addr }
@@ -303,6 +309,7 @@ func (Before) expr()          {}
 func (Counter) expr()         {}
 func (Masquerade) expr()      {}
 func (KeepSource) expr()      {}
+func (KeepDestination) expr() {}
 func (SourceNAT) expr()       {}
 func (Verdict) expr()         {}
 

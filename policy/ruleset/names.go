@@ -73,8 +73,9 @@ const (
 	MapAnswers6 = "answers6"
 )
 
-// The maps that send ICMP errors that a packet was too large to the chain of what is proved, by the address that the packet
-// was for. An address in a quoted packet is bytes to nft, without a type of its own.
+// The chains that send ICMP errors that a packet was too large to the chain of what is proved, by the address that the packet
+// was for. Each size has a set of addresses, named like its chain (Proof.Chain). Earlier releases had verdict maps of these
+// names, but an address in a quoted packet needs a "typeof" key, and nft 0.9.8 crashes on a verdict map that has one.
 const (
 	MapProved4 = "proved4"
 	MapProved6 = "proved6"
@@ -124,8 +125,6 @@ func FixedSets() []SetSpec {
 		{Name: SetOpened, Key: []Type{TypeIfName}},
 		{Name: SetMeshPorts, Key: []Type{TypeInetProto, TypeInetService}},
 		{Name: SetTunnels, Key: []Type{TypeInetProto, TypeInetService}},
-		{Name: MapProved4, Key: []Type{TypeQuoted4}, Data: TypeVerdict},
-		{Name: MapProved6, Key: []Type{TypeQuoted6}, Data: TypeVerdict},
 		{Name: SetLoopback, Key: []Type{TypeIPv4Addr}, Interval: true},
 		{Name: SetLinkLocal, Key: []Type{TypeIPv6Addr}, Interval: true},
 	}
@@ -166,6 +165,9 @@ func SpecOf(name string) SetSpec {
 		return spec
 	}
 	if spec, ok := listSpec(name); ok {
+		return spec
+	}
+	if spec, ok := proofSpec(name); ok {
 		return spec
 	}
 	if n := strings.LastIndexByte(name, '_'); n > 0 {

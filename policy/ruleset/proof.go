@@ -1,6 +1,7 @@
 package ruleset
 
 import (
+	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -17,14 +18,14 @@ type Proof struct {
 // Proofs are what a ruleset holds for proved, as one that was read does.
 func (r Ruleset) Proofs() []Proof {
 	var out []Proof
-	for name, prefix := range map[string]string{MapProved4: MapProved4 + "_", MapProved6: MapProved6 + "_"} {
-		set := r.Sets[name]
-		if set == nil {
+	for name, set := range r.Sets {
+		if _, ok := proofSpec(name); !ok {
 			continue
 		}
 		for key, value := range set.Elements {
 			addr, ok := netip.AddrFromSlice([]byte(key.Low))
-			size, err := strconv.ParseUint(strings.TrimPrefix(value.Verdict.Chain, prefix), 10, 16)
+			_, digits, _ := strings.Cut(cmp.Or(value.Verdict.Chain, name), "_")
+			size, err := strconv.ParseUint(digits, 10, 16)
 			if ok && err == nil {
 				out = append(out, Proof{addr, uint16(size)})
 			}
@@ -40,4 +41,22 @@ func (p Proof) Chain() string {
 		return fmt.Sprintf("%s_%d", MapProved4, p.Size)
 	}
 	return fmt.Sprintf("%s_%d", MapProved6, p.Size)
+}
+
+// proofSpec returns the specification of the set of one size, or of the verdict map that earlier releases had instead.
+func proofSpec(name string) (SetSpec, bool) {
+	s := SetSpec{Name: name}
+	kind, _, sized := strings.Cut(name, "_")
+	switch kind {
+	case MapProved4:
+		s.Key = []Type{TypeQuoted4}
+	case MapProved6:
+		s.Key = []Type{TypeQuoted6}
+	default:
+		return SetSpec{}, false
+	}
+	if !sized {
+		s.Data = TypeVerdict
+	}
+	return s, true
 }

@@ -98,7 +98,7 @@ func New(o Options) *Checker { return &Checker{Options: o} }
 // at: what goes wrong for long comes again.
 func (c *Checker) Take(s flow.Sight, r flow.Record) {
 	d := doubt{Record: r, at: end{s.End, policy.Flow{
-		Source: s.Source.Addr(), Destination: s.Destination.Addr(), Protocol: identity.Protocol(s.Protocol), Port: s.Destination.Port(), Hairpin: s.Service.IsValid(),
+		Source: s.Source.Addr(), Destination: s.Destination.Addr(), Protocol: identity.Protocol(s.Protocol), Port: s.Destination.Port(), Hairpin: s.ViaService(),
 	}}}
 	c.mu.Lock()
 	defer c.mu.Unlock()

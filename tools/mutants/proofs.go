@@ -6,12 +6,12 @@ func inProofs() []mutant {
 	return []mutant{
 		{
 			name: "the kernel hears of IPv4 sizes below what is proved", file: frame, tags: inKernel,
-			right: "\t\trule(ruleset.FragmentationNeeded{}, ruleset.VerdictMap{Fields: []ruleset.Field{ruleset.QuotedDestination}, Map: ruleset.MapProved4}),\n", wrong: "",
+			right: "\t\tcall(ruleset.MapProved4, ruleset.FragmentationNeeded{}),\n", wrong: "",
 			pkg: nft, test: "TestForgedSizesAreNotBelieved/IPv4", says: "1500 bytes are proved: of",
 		},
 		{
 			name: "the kernel hears of IPv6 sizes below what is proved", file: frame, tags: inKernel,
-			right: "\t\trule(ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}, ruleset.VerdictMap{Fields: []ruleset.Field{ruleset.QuotedDestination6}, Map: ruleset.MapProved6}),\n", wrong: "",
+			right: "\t\tcall(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),\n", wrong: "",
 			pkg: nft, test: "TestForgedSizesAreNotBelieved/IPv6", says: "1500 bytes are proved: of",
 		},
 		{
@@ -21,7 +21,7 @@ func inProofs() []mutant {
 		},
 		{
 			name: "what is proved no more keeps errors away", file: "policy/compile/proved.go",
-			right: "\t\t\tc.want.delete(byFamily(addr, ruleset.MapProved4, ruleset.MapProved6), ruleset.ExactKey(ruleset.AddrPart(addr)))\n", wrong: "",
+			right: "\t\t\tc.want.deleteSet(name)\n", wrong: "",
 			pkg: "./policy/compile", test: "TestProvedIsTheLast",
 		},
 		{

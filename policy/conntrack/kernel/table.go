@@ -110,19 +110,26 @@ func (t Table) DeleteOf(addresses []netip.Addr) error {
 		requests = []*nl.NetlinkRequest{everything()}
 	}
 	for _, req := range requests {
-		if err := t.deleteOf(gone, req); err != nil {
+		if err := t.deleteMatching(req, func(c conntrack.Connection) bool { return gone[c.Opener] || gone[c.Answerer] }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// deleteOf deletes the connections of the addresses among those that the kernel answers to a request.
-func (t Table) deleteOf(gone map[netip.Addr]bool, req *nl.NetlinkRequest) error {
+// DeleteRedirected deletes the connections that DNAT has diverted from a destination for which reserved returns true.
+func (t Table) DeleteRedirected(reserved func(protocol uint8, destination netip.AddrPort) bool) error {
+	return t.deleteMatching(everything(), func(c conntrack.Connection) bool {
+		return c.RedirectedFrom.IsValid() && reserved(c.Class.Protocol, c.RedirectedFrom)
+	})
+}
+
+// deleteMatching deletes the matching connections among those that the kernel answers to a request.
+func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Connection) bool) error {
 	for {
 		var names []conntrack.Name
 		err := dump(req, func(c conntrack.Connection, name func() conntrack.Name) {
-			if (gone[c.Opener] || gone[c.Answerer]) && len(names) < mostAtOnce {
+			if matches(c) && len(names) < mostAtOnce {
 				names = append(names, name())
 			}
 		})

@@ -60,7 +60,7 @@ func newTable() (*table, error) {
 		err = t.create()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("make table %s: %w", tableName, errors.Join(err, conn.Close()))
+		return nil, fmt.Errorf("create nftables table %s (requires Linux 5.12, CONFIG_NFT_LOG and CONFIG_NFT_LIMIT): %w", tableName, errors.Join(err, conn.Close()))
 	}
 	return t, nil
 }

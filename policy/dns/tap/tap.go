@@ -29,6 +29,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/policy/dns"
+	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 const (
@@ -83,10 +84,10 @@ func (t *Tap) Close() error {
 	}
 	if t.held != nil {
 		t.letGo()
-		err = errors.Join(err, t.held.close())
+		err = errors.Join(err, t.held.Close())
 	}
 	if t.others != nil {
-		err = errors.Join(err, t.others.close())
+		err = errors.Join(err, t.others.Close())
 	}
 	if t.back != nil {
 		err = errors.Join(err, t.back.close())
@@ -99,9 +100,8 @@ func (t *Tap) letGo() {
 	for _, w := range t.queue.overdue(time.Now().Add(patience)) {
 		t.send(w.answer)
 	}
-	buffer := make([]byte, longestCopy)
 	for {
-		answers, err := t.held.read(context.Background(), buffer, time.Time{})
+		answers, err := t.held.read(context.Background(), time.Now())
 		if err != nil {
 			return
 		}
@@ -123,8 +123,6 @@ func (t *Tap) Listen(a dns.Audience) error {
 // Run hears until ctx ends.
 func (t *Tap) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
-	stop := context.AfterFunc(ctx, func() { t.held.wake(); t.others.wake() })
-	defer stop()
 	g.Go(func() error { return t.readHeld(ctx) })
 	g.Go(func() error { return t.readOthers(ctx) })
 	g.Go(func() error { t.work(ctx); return nil })
@@ -138,12 +136,12 @@ func (t *Tap) Run(ctx context.Context) error {
 // readHeld reads what was taken out of the way, and proves that it does. The proof is given when nothing is left in the
 // socket, so that what comes before the next one is bounded, and finds room.
 func (t *Tap) readHeld(ctx context.Context) error {
-	buffer, next := make([]byte, longestCopy), time.Now()
+	next := time.Now()
 	for ctx.Err() == nil {
-		answers, err := t.held.read(ctx, buffer, next)
+		answers, err := t.held.read(ctx, next)
 		switch {
 		case ctx.Err() != nil:
-		case errors.Is(err, errDrained):
+		case errors.Is(err, nfnetlink.ErrDrained):
 			next = time.Now().Add(proveEvery)
 			if err := t.table.prove(); err != nil {
 				return fmt.Errorf("go on hearing: %w", err)
@@ -160,10 +158,9 @@ func (t *Tap) readHeld(ctx context.Context) error {
 
 // readOthers reads copies of what is on its way.
 func (t *Tap) readOthers(ctx context.Context) error {
-	buffer := make([]byte, longestCopy)
 	for ctx.Err() == nil {
-		answers, err := t.others.read(ctx, buffer, time.Now().Add(proveEvery))
-		if err != nil && !errors.Is(err, errDrained) && !errors.Is(err, unix.ENOBUFS) {
+		answers, err := t.others.read(ctx, time.Now().Add(proveEvery))
+		if err != nil && !errors.Is(err, nfnetlink.ErrDrained) && !errors.Is(err, unix.ENOBUFS) {
 			return err
 		}
 		for i, a := range answers {

@@ -10,15 +10,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 // What the kernel sends of connections (linux/netfilter/nfnetlink_conntrack.h).
 const (
-	groupBegins, groupEnds          = 1, 3
-	eventBegins, eventEnds          = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 | 2
-	attrStatus, attrThere, attrBack = 3, 9, 10
-	counterPackets, counterBytes    = 1, 2
-	statusAnswered                  = 1 << 1
+	groupBegins, groupEnds = 1, 3
+	eventBegins, eventEnds = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 | 2
 )
 
 const (
@@ -42,7 +40,7 @@ const (
 func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
 	s, err := openEvents()
 	if err != nil {
-		return fmt.Errorf("hear of new connections: %w", err)
+		return fmt.Errorf("receive conntrack events: %w", err)
 	}
 	defer s.close()
 	defer context.AfterFunc(ctx, s.waiter.interrupt)()
@@ -54,7 +52,7 @@ func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)
 			return nil
 		}
 		if err != nil {
-			return fmt.Errorf("hear of new connections: %w", err)
+			return fmt.Errorf("receive conntrack events: %w", err)
 		}
 		take(all, missed)
 	}
@@ -100,6 +98,9 @@ func openEvents() (*events, error) {
 	}
 	if s.waiter, err = newWaiter(s.socket); err == nil {
 		err = unix.SetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventBuffer)
+	}
+	if errors.Is(err, unix.EPERM) { // in a user namespace, where net.core.rmem_max is the limit
+		err = unix.SetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBuffer)
 	}
 	if err == nil {
 		err = unix.Bind(s.socket, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: uint32(everything)})
@@ -200,43 +201,13 @@ func (s *events) read(all []flow.Event) (_ []flow.Event, missed uint64, err erro
 // event reads what the kernel says of one connection.
 func event(typ uint16, data []byte) (flow.Event, bool) {
 	over := typ == eventEnds
-	if !over && typ != eventBegins || len(data) < sizeofNfgenmsg {
+	if !over && typ != eventBegins || len(data) < nfnetlink.HeaderLen {
 		return flow.Event{}, false
 	}
-	var opened, answered ends
-	each(data[sizeofNfgenmsg:], func(typ uint16, b []byte) {
-		switch typ {
-		case ofOpener:
-			opened = ofTuple(b)
-		case ofAnswerer:
-			answered = ofTuple(b)
-		}
-	})
-	e := flow.Event{Connection: between(opened, answered)}
+	entry := nfnetlink.ParseEntry(data[nfnetlink.HeaderLen:])
+	e := flow.Event{Connection: connection(entry)}
 	if over {
-		e.Ending = ending(data[sizeofNfgenmsg:])
+		e.Ending = &flow.Ending{Answered: entry.SeenReply, Packets: entry.Packets, Bytes: entry.Bytes}
 	}
-	return e, opened.valid() && answered.valid()
-}
-
-// ending reads what became of a connection.
-func ending(attributes []byte) *flow.Ending {
-	var end flow.Ending
-	each(attributes, func(typ uint16, b []byte) {
-		switch typ {
-		case attrStatus:
-			end.Answered = len(b) == 4 && binary.BigEndian.Uint32(b)&statusAnswered != 0
-		case attrThere, attrBack:
-			each(b, func(counter uint16, n []byte) {
-				switch {
-				case len(n) != 8:
-				case counter == counterPackets:
-					end.Packets += binary.BigEndian.Uint64(n)
-				case counter == counterBytes:
-					end.Bytes += binary.BigEndian.Uint64(n)
-				}
-			})
-		}
-	})
-	return &end
+	return e, entry.Valid()
 }

@@ -12,112 +12,54 @@ package hear
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"time"
 
-	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/policy/flow"
-)
-
-// What x/sys does not have of the kernel's header (linux/netfilter/nfnetlink_log.h).
-const (
-	logPacket, logConfig                                           = 0, 1
-	configCommand, configMode, configTime, configMany, configFlags = 1, 2, 4, 5, 6
-	commandBind, copyPacket                                        = 1, 2
-	flagSequence, flagConnection                                   = 1, 4
-	subsystem                                                      = netlink.HeaderType(unix.NFNL_SUBSYS_ULOG << 8)
-	sizeofNfgenmsg                                                 = 4
+	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
 const (
-	// copied is how much of a packet comes with a report: an IP header with its options, and ports.
-	copied = 96
-	// The kernel collects so many reports, or for so long in hundredths of a second, before it wakes us.
-	together, collects = 32, 10
+	// copied is how much of a packet comes with a report: up to the ports that an ICMP error quotes, with options in both IP headers.
+	copied = 60 + 8 + 60 + 4
+	// The kernel collects so many reports before it wakes us.
+	together = 32
 	// buffer has room for some thousand reports.
 	buffer = 1 << 20
 )
 
 // Denied hands on what is denied, and how many reports were lost since the last call, until ctx ends or hearing fails.
 func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost uint64)) error {
-	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: buffer, CopyBytes: copied, Batch: together, Conntrack: true})
 	if err != nil {
-		return fmt.Errorf("open socket for denied packets: %w", err)
+		return fmt.Errorf("receive denied packets: %w", err)
 	}
-	defer func() { _ = conn.Close() }()
-	if err = conn.SetReadBuffer(buffer); err == nil {
-		err = bind(conn, group)
-	}
-	if err != nil {
-		return fmt.Errorf("hear of denied packets under number %d (another program may): %w", group, err)
-	}
-	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(0, 1)) })()
+	defer func() { _ = log.Close() }()
 	var count sequence
 	for {
-		messages, err := conn.Receive()
+		packets, err := log.Read(ctx, time.Time{})
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, unix.ENOBUFS):
 			continue // the next report says how many there were
 		case err != nil:
-			return fmt.Errorf("hear of denied packets: %w", err)
+			return fmt.Errorf("receive denied packets: %w", err)
 		}
 		var all []flow.Sight
 		var lost uint64
-		for _, m := range messages {
-			if m.Header.Type != subsystem|logPacket || len(m.Data) < sizeofNfgenmsg {
-				continue
-			}
-			r, ok := parse(m.Data[sizeofNfgenmsg:])
-			lost += count.missing(r.sequence)
-			if ok {
-				r.At = time.Now()
-				all = append(all, r.Sight)
+		for _, p := range packets {
+			lost += count.missing(p.Sequence)
+			if s, ok := sight(p); ok {
+				s.At = time.Now()
+				all = append(all, s)
 			}
 		}
 		take(all, lost)
 	}
-}
-
-// bind asks for the beginning of packets, with the connection that each belongs to where the kernel can say so.
-func bind(c *netlink.Conn, group uint16) error {
-	number := func(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
-	for _, a := range []netlink.Attribute{
-		{Type: configCommand, Data: []byte{commandBind}},
-		{Type: configMode, Data: append(number(copied), copyPacket, 0)},
-		{Type: configTime, Data: number(collects)},
-		{Type: configMany, Data: number(together)},
-	} {
-		if err := configure(c, group, a); err != nil {
-			return err
-		}
-	}
-	with := func(flags byte) error {
-		return configure(c, group, netlink.Attribute{Type: configFlags, Data: []byte{0, flags}})
-	}
-	err := with(flagSequence | flagConnection)
-	if errors.Is(err, unix.EAGAIN) { // the kernel has loaded the module for it
-		err = with(flagSequence | flagConnection)
-	}
-	if errors.Is(err, unix.EOPNOTSUPP) {
-		err = with(flagSequence)
-	}
-	return err
-}
-
-func configure(c *netlink.Conn, group uint16, a netlink.Attribute) error {
-	data, err := netlink.MarshalAttributes([]netlink.Attribute{a})
-	if err != nil {
-		return err
-	}
-	header := netlink.Header{Type: subsystem | logConfig, Flags: netlink.Request | netlink.Acknowledge}
-	_, err = c.Execute(netlink.Message{Header: header, Data: append([]byte{unix.AF_UNSPEC, 0, byte(group >> 8), byte(group)}, data...)})
-	return err
 }
 
 // sequence is the number that the next report should have.

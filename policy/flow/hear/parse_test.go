@@ -8,9 +8,21 @@ import (
 	"github.com/mdlayher/netlink"
 
 	"github.com/kithnet/kith/policy/flow"
+	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
-const nested = 1 << 15
+// Attribute types of NFLOG and conntrack messages.
+const (
+	nested                                                = 1 << 15
+	attrPayload, attrPrefix, attrSequence, attrConnection = 9, 10, 12, 18
+	ofOpener, ofAnswerer, attrStatus, attrThere, attrBack = 1, 2, 3, 9, 10
+	tupleAddresses, tupleProtocol                         = 1, 2
+	source4, source6                                      = 1, 3
+	protocolNumber, sourcePort, destinationPort           = 1, 2, 3
+	counterPackets, counterBytes                          = 1, 2
+)
+
+func parse(b []byte) (flow.Sight, bool) { return sight(nfnetlink.ParsePacket(b)) }
 
 func attributes(all ...netlink.Attribute) []byte {
 	b, err := netlink.MarshalAttributes(all)
@@ -43,6 +55,11 @@ func packet4() []byte {
 	return []byte{0x45, 0, 0, 60, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 5, 10, 0, 0, 9, 1, 2, 0, 80}
 }
 
+// unreachable4 is an ICMP error from 10.0.0.1 about packet4.
+func unreachable4() []byte {
+	return append([]byte{0x45, 0, 0, 56, 0, 0, 0, 0, 64, 1, 0, 0, 10, 0, 0, 1, 10, 0, 0, 5, 3, 1, 0, 0, 0, 0, 0, 0}, packet4()...)
+}
+
 func reportOf(more ...netlink.Attribute) []byte {
 	return attributes(append([]netlink.Attribute{
 		{Type: attrPrefix, Data: []byte("ingress\x00")}, {Type: attrSequence, Data: []byte{0, 0, 1, 0}}, {Type: attrPayload, Data: packet4()},
@@ -51,6 +68,7 @@ func reportOf(more ...netlink.Attribute) []byte {
 
 func TestParse(t *testing.T) {
 	port := netip.MustParseAddrPort
+	reply := netlink.Attribute{Type: attrPrefix, Data: []byte("ingress reply\x00")}
 	for name, tt := range map[string]struct {
 		message []byte
 		want    flow.Sight
@@ -58,8 +76,14 @@ func TestParse(t *testing.T) {
 		"without a connection": {reportOf(), flow.Sight{
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
+		"a reply, without a connection": {reportOf(reply), flow.Sight{
+			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.9:80"), Destination: port("10.0.0.5:258")},
+		}},
+		"a router's ICMP error, without a connection": {reportOf(reply, netlink.Attribute{Type: attrPayload, Data: unreachable4()}), flow.Sight{
+			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
+		}},
 		"an answer, through a Service": {
-			reportOf(netlink.Attribute{Type: attrConnection | nested, Data: attributes(
+			reportOf(reply, netlink.Attribute{Type: attrConnection | nested, Data: attributes(
 				tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"),
 			)}),
 			flow.Sight{End: flow.Ingress, Connection: flow.Connection{
@@ -67,13 +91,13 @@ func TestParse(t *testing.T) {
 			}},
 		},
 		"IPv6, without a Service": {
-			reportOf(netlink.Attribute{Type: attrConnection | nested, Data: attributes(
+			reportOf(reply, netlink.Attribute{Type: attrConnection | nested, Data: attributes(
 				tuple(ofOpener, "[fd00::1]:4000", "[fd00::2]:443"), tuple(ofAnswerer, "[fd00::2]:443", "[fd00::1]:4000"),
 			)}),
 			flow.Sight{End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("[fd00::1]:4000"), Destination: port("[fd00::2]:443")}},
 		},
 	} {
-		if got, ok := parse(tt.message); !ok || got.Sight != tt.want || got.sequence != 256 {
+		if got, ok := parse(tt.message); !ok || got != tt.want || nfnetlink.ParsePacket(tt.message).Sequence != 256 {
 			t.Errorf("%s: %t, %+v, want %+v", name, ok, got, tt.want)
 		}
 	}
@@ -155,10 +179,11 @@ func FuzzEvent(f *testing.F) {
 // FuzzPacket: whatever a tenant sends is read or skipped.
 func FuzzPacket(f *testing.F) {
 	f.Add(packet4())
+	f.Add(unreachable4())
 	f.Add(append([]byte{0x60, 0, 0, 0, 0, 4, 17, 64}, make([]byte, 36)...))
 	f.Add([]byte{0x4f, 0, 0, 60, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 5, 10, 0, 0, 9, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if e := ofPacket(b); e.source.IsValid() != e.destination.IsValid() {
+		if e := tupleOf(b); e.Source.IsValid() != e.Destination.IsValid() {
 			t.Errorf("one end alone: %+v", e)
 		}
 	})

@@ -230,7 +230,7 @@ func (w *walker) act(e ruleset.Expr) (bool, error) {
 	case ruleset.PriorityUnknown:
 		w.priority = identity.Unknown
 		return true, nil
-	case ruleset.Counter, ruleset.SetArrived, ruleset.Report:
+	case ruleset.Counter, ruleset.SetArrived, ruleset.Report, ruleset.KeepDestination:
 		return true, nil
 	case ruleset.KeepWhole, ruleset.NotWhole:
 		return false, nil // packets are whole here, and bear no mark

@@ -1,0 +1,23 @@
+package compile
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Omit removes the rules that use an optional expression which the kernel refuses. The optional expressions are
+// ruleset.KeepWhole and ruleset.ClampMSS: they change headers and decide nothing. All others are ignored.
+func (c *Compiler) Omit(unsupported []ruleset.Expr) {
+	refused := func(e ruleset.Expr) bool {
+		switch e.(type) {
+		case ruleset.KeepWhole, ruleset.ClampMSS:
+			return slices.Contains(unsupported, e)
+		}
+		return false
+	}
+	for _, chain := range slices.Concat(policyChains(), ipvsChains()) {
+		chain.Rules = slices.DeleteFunc(chain.Rules, func(r ruleset.Rule) bool { return slices.ContainsFunc(r.Exprs, refused) })
+		c.want.putChain(chain)
+	}
+}

@@ -1,0 +1,81 @@
+package nfnetlink
+
+import (
+	"net/netip"
+	"time"
+
+	"github.com/vishvananda/netlink/nl"
+)
+
+// Status bits of a conntrack entry (linux/netfilter/nf_conntrack_common.h).
+const (
+	statusSeenReply = 1 << 1
+	statusOffload   = 1 << 14
+)
+
+// Tuple is one direction of a connection. A protocol without ports has port 0.
+type Tuple struct {
+	Protocol            uint8
+	Source, Destination netip.AddrPort
+}
+
+// Valid reports whether both addresses are known.
+func (t Tuple) Valid() bool { return t.Source.IsValid() && t.Destination.IsValid() }
+
+// Reverse returns the opposite direction, without NAT.
+func (t Tuple) Reverse() Tuple { return Tuple{t.Protocol, t.Destination, t.Source} }
+
+// Entry is a conntrack entry. A field that the kernel did not send is zero.
+type Entry struct {
+	Original, Reply Tuple
+	SeenReply       bool
+	Offloaded       bool // to a flowtable
+	TCPState        uint8
+	Timeout         time.Duration
+	Packets, Bytes  uint64 // in both directions
+}
+
+// Valid reports whether both directions are known.
+func (e Entry) Valid() bool { return e.Original.Valid() && e.Reply.Valid() }
+
+// ParseEntry decodes the attributes of a conntrack entry in a dump, an event or an NFLOG message.
+func ParseEntry(attributes []byte) Entry {
+	var e Entry
+	for a := range Attributes(attributes) {
+		switch a.Type {
+		case nl.CTA_TUPLE_ORIG:
+			e.Original = parseTuple(a.Value)
+		case nl.CTA_TUPLE_REPLY:
+			e.Reply = parseTuple(a.Value)
+		case nl.CTA_STATUS:
+			status := number(a.Value)
+			e.SeenReply, e.Offloaded = status&statusSeenReply != 0, status&statusOffload != 0
+		case nl.CTA_TIMEOUT:
+			e.Timeout = time.Duration(number(a.Value)) * time.Second
+		case nl.CTA_PROTOINFO:
+			e.TCPState = uint8(number(find(find(a.Value, nl.CTA_PROTOINFO_TCP), nl.CTA_PROTOINFO_TCP_STATE)))
+		case nl.CTA_COUNTERS_ORIG, nl.CTA_COUNTERS_REPLY:
+			e.Packets += number(find(a.Value, nl.CTA_COUNTERS_PACKETS))
+			e.Bytes += number(find(a.Value, nl.CTA_COUNTERS_BYTES))
+		}
+	}
+	return e
+}
+
+func parseTuple(b []byte) Tuple {
+	var source, destination netip.Addr
+	for a := range Attributes(find(b, nl.CTA_TUPLE_IP)) {
+		switch a.Type {
+		case nl.CTA_IP_V4_SRC, nl.CTA_IP_V6_SRC:
+			source, _ = netip.AddrFromSlice(a.Value)
+		case nl.CTA_IP_V4_DST, nl.CTA_IP_V6_DST:
+			destination, _ = netip.AddrFromSlice(a.Value)
+		}
+	}
+	transport := find(b, nl.CTA_TUPLE_PROTO)
+	return Tuple{
+		Protocol:    uint8(number(find(transport, nl.CTA_PROTO_NUM))),
+		Source:      netip.AddrPortFrom(source, uint16(number(find(transport, nl.CTA_PROTO_SRC_PORT)))),
+		Destination: netip.AddrPortFrom(destination, uint16(number(find(transport, nl.CTA_PROTO_DST_PORT)))),
+	}
+}

@@ -1,0 +1,183 @@
+package nfnetlink
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// Constants of linux/netfilter/nfnetlink_log.h.
+const (
+	logPacket, logConfig                                                   = unix.NFNL_SUBSYS_ULOG << 8, unix.NFNL_SUBSYS_ULOG<<8 | 1
+	configCommand, configMode, configTimeout, configThreshold, configFlags = 1, 2, 4, 5, 6
+	commandBind, copyPacket                                                = 1, 2
+	flagSequence, flagConntrack                                            = 1, 4
+	attrOutInterface, attrPayload, attrPrefix, attrSequence, attrConntrack = 5, 9, 10, 12, 18
+)
+
+const (
+	// batchTimeout is how long the kernel waits for a batch to fill, in hundredths of a second.
+	batchTimeout = 10
+	// maxDatagram fits the largest packet with its attributes.
+	maxDatagram = 1<<16 + 4<<10
+)
+
+// ErrDrained means that the socket is empty, and that the deadline has passed or the context has ended.
+var ErrDrained = errors.New("nothing is left to read")
+
+// LogOptions configure a subscription to an NFLOG group.
+type LogOptions struct {
+	Group     uint16
+	Buffer    int    // the socket's receive buffer; net.core.rmem_max caps it in a user namespace
+	CopyBytes uint32 // of each packet
+	Batch     uint32 // how many packets the kernel collects, for at most 100 ms
+	Conntrack bool   // request each packet's entry, if the kernel has CONFIG_NETFILTER_NETLINK_GLUE_CT
+}
+
+// Log receives the packets of one NFLOG group. One goroutine may read at a time.
+type Log struct {
+	conn   *netlink.Conn
+	raw    syscall.RawConn
+	buffer []byte
+}
+
+// Packet is a logged packet.
+type Packet struct {
+	Payload      []byte // from the IP header on; valid until the next Read
+	Prefix       string
+	OutInterface int
+	Sequence     uint32
+	Entry        Entry
+}
+
+// OpenLog subscribes to a group in the calling thread's network namespace.
+func OpenLog(o LogOptions) (*Log, error) {
+	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
+	if err != nil {
+		return nil, fmt.Errorf("open NFLOG socket: %w", err)
+	}
+	l := &Log{conn: conn, buffer: make([]byte, maxDatagram)}
+	if l.raw, err = conn.SyscallConn(); err == nil {
+		err = errors.Join(conn.SetReadBuffer(o.Buffer), l.bind(o))
+	}
+	if err != nil {
+		return nil, fmt.Errorf("bind NFLOG group %d (requires CONFIG_NETFILTER_NETLINK_LOG, and no other program may use the group): %w",
+			o.Group, errors.Join(err, conn.Close()))
+	}
+	return l, nil
+}
+
+// bind sends the whole configuration in one request, so that no packet is logged with only a part of it.
+func (l *Log) bind(o LogOptions) error {
+	if !o.Conntrack {
+		return l.configure(o, flagSequence)
+	}
+	err := l.configure(o, flagSequence|flagConntrack)
+	if errors.Is(err, unix.EAGAIN) { // the kernel has just loaded the module
+		err = l.configure(o, flagSequence|flagConntrack)
+	}
+	if errors.Is(err, unix.EOPNOTSUPP) {
+		err = l.configure(o, flagSequence)
+	}
+	return err
+}
+
+func (l *Log) configure(o LogOptions, flags byte) error {
+	data, err := netlink.MarshalAttributes([]netlink.Attribute{
+		{Type: configCommand, Data: []byte{commandBind}},
+		{Type: configMode, Data: append(binary.BigEndian.AppendUint32(nil, o.CopyBytes), copyPacket, 0)},
+		{Type: configTimeout, Data: binary.BigEndian.AppendUint32(nil, batchTimeout)},
+		{Type: configThreshold, Data: binary.BigEndian.AppendUint32(nil, o.Batch)},
+		{Type: configFlags, Data: []byte{0, flags}},
+	})
+	if err != nil {
+		return err
+	}
+	_, err = l.conn.Execute(netlink.Message{
+		Header: netlink.Header{Type: logConfig, Flags: netlink.Request | netlink.Acknowledge},
+		Data:   append(binary.BigEndian.AppendUint16([]byte{unix.AF_UNSPEC, 0}, o.Group), data...),
+	})
+	return err
+}
+
+// Close ends the subscription.
+func (l *Log) Close() error { return l.conn.Close() }
+
+// Read returns the packets of the next datagram. It waits until the deadline, if that is not zero, or until ctx ends. After that
+// it still returns what is queued, and then ErrDrained. The error unix.ENOBUFS means that packets were lost; reading can continue.
+func (l *Log) Read(ctx context.Context, deadline time.Time) ([]Packet, error) {
+	var n int
+	var failed error
+	receive := func(fd uintptr) bool {
+		n, _, failed = unix.Recvfrom(int(fd), l.buffer, unix.MSG_DONTWAIT)
+		return !errors.Is(failed, unix.EAGAIN)
+	}
+	for {
+		err := l.raw.Control(func(fd uintptr) { receive(fd) })
+		if err == nil && errors.Is(failed, unix.EAGAIN) {
+			err = l.wait(ctx, deadline, receive)
+		}
+		switch {
+		case errors.Is(err, os.ErrDeadlineExceeded), err == nil && errors.Is(failed, unix.EINTR):
+			continue
+		case err != nil:
+			return nil, err
+		case failed != nil:
+			return nil, failed
+		}
+		return parseDatagram(l.buffer[:n]), nil
+	}
+}
+
+// wait calls receive whenever the socket is readable, until it succeeds.
+func (l *Log) wait(ctx context.Context, deadline time.Time, receive func(uintptr) bool) error {
+	if ctx.Err() != nil || !deadline.IsZero() && !time.Now().Before(deadline) {
+		return ErrDrained
+	}
+	if err := l.conn.SetReadDeadline(deadline); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = l.conn.SetReadDeadline(time.Unix(0, 1)) })()
+	return l.raw.Read(receive)
+}
+
+func parseDatagram(b []byte) (packets []Packet) {
+	messages, err := syscall.ParseNetlinkMessage(b)
+	if err != nil {
+		return nil
+	}
+	for _, m := range messages {
+		if m.Header.Type == logPacket && len(m.Data) >= HeaderLen {
+			packets = append(packets, ParsePacket(m.Data[HeaderLen:]))
+		}
+	}
+	return packets
+}
+
+// ParsePacket decodes the attributes of an NFLOG message.
+func ParsePacket(attributes []byte) Packet {
+	var p Packet
+	for a := range Attributes(attributes) {
+		switch a.Type {
+		case attrPayload:
+			p.Payload = a.Value
+		case attrPrefix:
+			p.Prefix = string(bytes.TrimRight(a.Value, "\x00"))
+		case attrOutInterface:
+			p.OutInterface = int(number(a.Value))
+		case attrSequence:
+			p.Sequence = uint32(number(a.Value))
+		case attrConntrack:
+			p.Entry = ParseEntry(a.Value)
+		}
+	}
+	return p
+}

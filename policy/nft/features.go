@@ -1,0 +1,98 @@
+package nft
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// A probe adds objects to a table that is never committed.
+type probe func(*nftables.Conn, *nftables.Table) error
+
+// requirement is a kernel feature without which the table cannot be loaded.
+type requirement struct {
+	name  string // what an operator must provide
+	probe probe
+}
+
+func requirements() []requirement {
+	plain := nftables.Chain{Name: "plain"}
+	nat := nftables.Chain{Name: "nat", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource}
+	return []requirement{
+		{"CONFIG_NFT_CT (modules nf_conntrack, nft_ct)", ruleProbe(plain, &expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister})},
+		{"CONFIG_NFT_COUNTER (module nft_counter)", ruleProbe(plain, &expr.Counter{})},
+		{"CONFIG_NFT_NAT (modules nft_nat, nft_chain_nat)", ruleProbe(nat, load(ruleset.IPSource, firstRegister), translate(expr.NATTypeSourceNAT, unix.NFPROTO_IPV4))},
+		{"CONFIG_NFT_MASQ (module nft_masq)", ruleProbe(plain, &expr.Masq{})},
+		{"sets of concatenated ranges (Linux 5.6 or newer)", func(conn *nftables.Conn, table *nftables.Table) error {
+			set, err := kernelSet(table, ruleset.SpecOf(ruleset.SetHome4))
+			if err != nil {
+				return err
+			}
+			return conn.AddSet(set, nil)
+		}},
+	}
+}
+
+func ruleProbe(chain nftables.Chain, exprs ...expr.Any) probe {
+	return func(conn *nftables.Conn, table *nftables.Table) error {
+		chain.Table = table
+		conn.AddRule(&nftables.Rule{Table: table, Chain: conn.AddChain(&chain), Exprs: exprs})
+		return nil
+	}
+}
+
+// probe returns why the kernel refuses a table with the objects of all probes, or nil.
+func (s *socket) probe(all ...probe) error {
+	var encoding error
+	refused := s.judge(func(conn *nftables.Conn) {
+		table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "kith_probe"})
+		for _, p := range all {
+			encoding = errors.Join(encoding, p(conn, table))
+		}
+	})
+	return errors.Join(encoding, refused)
+}
+
+// require returns one error that names every requirement the kernel does not meet, or nil.
+func (s *socket) require(all []requirement) error {
+	switch err := s.probe(); {
+	case errors.Is(err, unix.EPERM):
+		return fmt.Errorf("nftables requires the capability NET_ADMIN in the node's network namespace: %w", err)
+	case err != nil:
+		return lacks("CONFIG_NF_TABLES or CONFIG_NF_TABLES_INET (module nf_tables)", err)
+	}
+	var missing []string
+	var cause error
+	for _, r := range all {
+		if err := s.probe(r.probe); err != nil {
+			missing, cause = append(missing, r.name), err
+		}
+	}
+	if cause != nil {
+		return lacks(strings.Join(missing, ", "), cause)
+	}
+	return nil
+}
+
+func lacks(features string, cause error) error {
+	return fmt.Errorf("the kernel lacks %s; load the modules on the host, or use a kernel that has these features: %w", features, cause)
+}
+
+// Unsupported returns the optional expressions that the kernel refuses. Recent kernels do not let rules change packet headers
+// in a user namespace (rootless kind, LXC).
+func (t *Table) Unsupported() []ruleset.Expr {
+	var refused []ruleset.Expr
+	for _, e := range []ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}} {
+		exprs, err := exprsOf(ruleset.Rule{Exprs: []ruleset.Expr{e}}, nil)
+		if err != nil || t.reader.probe(ruleProbe(nftables.Chain{Name: "optional"}, exprs...)) != nil {
+			refused = append(refused, e)
+		}
+	}
+	return refused
+}

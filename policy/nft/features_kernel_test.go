@@ -1,0 +1,80 @@
+//go:build kernel
+
+package nft
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// TestUserNamespace: in rootless kind or LXC, the kernel refuses forced socket buffers and perhaps rules that change headers.
+// Policies are enforced and flows are recorded all the same.
+func TestUserNamespace(t *testing.T) {
+	const inside = "KITH_IN_USER_NAMESPACE"
+	if os.Getenv(inside) == "" {
+		if refused := openTable(t, kithtest.NewNamespace(t)).Unsupported(); len(refused) > 0 {
+			t.Errorf("unsupported outside a user namespace: %v", refused)
+		}
+		root := []syscall.SysProcIDMap{{Size: 1}}
+		cmd := exec.CommandContext(t.Context(), "/proc/self/exe", "-test.run=^TestUserNamespace$", "-test.v")
+		cmd.Env = append(os.Environ(), inside+"=1")
+		cmd.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWUSER | syscall.CLONE_NEWNET, UidMappings: root, GidMappings: root}
+		out, err := cmd.CombinedOutput()
+		t.Logf("%s", out)
+		must(t, "run in a user namespace", err)
+		return
+	}
+	a := newAudited(t, []policy.Policy{isolates("pod0", policy.Ingress)})
+	t.Logf("unsupported: %v; batches of %d bytes", openTable(t, kithtest.NewNamespace(t)).Unsupported(), a.table.limit)
+	a.says(a.records, "odd/pod3 → odd/pod1:80 TCP  allowed", func() { a.passes(a.between(a.pods[3].end, a.pods[1].end, 0, identity.TCP, 80), late) })
+	a.deniedRecord(func() {
+		if a.passes(a.between(a.pods[3].end, a.pods[0].end, 0, identity.TCP, 80), soon) {
+			t.Fatal("the policy is not enforced")
+		}
+	})
+	table := openTable(t, kithtest.NewNamespace(t))
+	const commonWmemMax = 212992 // this host's net.core.wmem_max may be larger
+	if table.limit > commonWmemMax {
+		must(t, "shrink the send buffer", table.socket.conn.SetWriteBuffer(commonWmemMax))
+		must(t, "fit batches", table.fitBatches())
+	}
+	large, _ := elements(20000)
+	for _, want := range []ruleset.Ruleset{large, manyRules()} {
+		converge(t, table, want)
+		sameRuleset(t, table, want)
+	}
+}
+
+// manyRules is more than a small send buffer takes of a rule whose size is underestimated.
+func manyRules() ruleset.Ruleset {
+	r := ruleset.Ruleset{Sets: compile.NewCompiler().Ruleset().Sets, Chains: map[string]*ruleset.Chain{}}
+	lookup := ruleset.Lookup{Fields: []ruleset.Field{ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource}, Set: ruleset.SetPods4}
+	for i := range 150 {
+		putChain(r, fmt.Sprintf("c%d", i), nil, slices.Repeat([]e{{lookup}}, 10)...)
+	}
+	return r
+}
+
+// TestMissingFeaturesAreNamed: one error names all that the kernel refuses, and nothing else. The kernel answers a lookup in a
+// missing set as it does an expression whose module is missing, with ENOENT.
+func TestMissingFeaturesAreNamed(t *testing.T) {
+	refused := ruleProbe(nftables.Chain{Name: "plain"}, &expr.Lookup{SourceRegister: firstRegister, SetName: "missing"})
+	err := openTable(t, kithtest.NewNamespace(t)).reader.require(append(requirements(), requirement{"CONFIG_A", refused}, requirement{"CONFIG_B", refused}))
+	if err == nil || !strings.HasPrefix(err.Error(), "the kernel lacks CONFIG_A, CONFIG_B; ") {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,76 @@
+//go:build kernel
+
+package nft
+
+import (
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/dns/tap"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// loaded returns the ruleset in a file of nft's syntax.
+func loaded(t *testing.T, file string) ruleset.Ruleset {
+	t.Helper()
+	ns := kithtest.NewNamespace(t)
+	nftTool(t, ns, "", "-f", file)
+	return mustRead(t, openTable(t, ns, shared()))
+}
+
+// TestTablesOfReleases: an upgrade from each release is one atomic transaction that keeps the table, with its filter hooks and the
+// addresses learned from DNS. A rollback keeps the table, too.
+func TestTablesOfReleases(t *testing.T) {
+	current := loaded(t, "../compile/testdata/domains.nft")
+	for _, release := range []string{"81b3b15", "75ce8d8"} {
+		t.Run(release, func(t *testing.T) {
+			ns := kithtest.NewNamespace(t)
+			nftTool(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))
+			table := openTable(t, ns)
+			if ruleset.Diff(current, mustRead(t, table)).Replace {
+				t.Error("a rollback replaces the table")
+			}
+			before := generation(t, table)
+			if converge(t, table, current).Replace {
+				t.Error("the upgrade replaces the table")
+			}
+			if n := generation(t, table) - before; n != 1 {
+				t.Errorf("the upgrade took %d transactions", n)
+			}
+			sameRuleset(t, table, current)
+		})
+	}
+}
+
+// TestOldNftTool: nft 0.9.8 (Debian 11) parses the sets of all tables for every command, so Kith's must not crash it.
+func TestOldNftTool(t *testing.T) {
+	old := os.Getenv("KITH_OLD_NFT")
+	if old == "" {
+		t.Skip("NOT CHECKED here: set KITH_OLD_NFT to the path of nft 0.9.8")
+	}
+	ns := kithtest.NewNamespace(t)
+	kithtest.Inside(t, ns, func() {
+		dnsTable, err := tap.Open(slog.New(slog.DiscardHandler), nil, nil)
+		must(t, "create the DNS table", err)
+		t.Cleanup(func() { dnsTable.Close() })
+	})
+	proved := compile.NewCompiler()
+	proved.SetProved([]ruleset.Proof{{Address: remoteNode[0], Size: 1500}, {Address: remoteNode[1], Size: 1400}})
+	all := []ruleset.Ruleset{proved.Ruleset(), everything()}
+	for _, name := range []string{"domains", "tiers", "ranges", "blocks", "named-port"} {
+		all = append(all, loaded(t, "../compile/testdata/"+name+".nft"))
+	}
+	table := openTable(t, ns)
+	for _, want := range all {
+		converge(t, table, want)
+		runTool(t, old, ns, "add table ip host\nadd chain ip host c\nadd rule ip host c tcp dport 22 accept\n", "-f", "-")
+		if out := runTool(t, old, ns, "", "list", "ruleset"); !strings.Contains(out, "table inet kith {") || !strings.Contains(out, "tcp dport 22") {
+			t.Fatalf("incomplete listing:\n%s", out)
+		}
+	}
+}
