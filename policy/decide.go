@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strconv"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/labels"
@@ -190,7 +191,10 @@ func describe(p Policy, n int, r Rule, d Direction) string {
 	if p.Tier != NetworkPolicy {
 		s = p.Tier.String() + " " + s
 	}
-	if r.Name != "" {
+	switch {
+	case strings.ContainsFunc(r.Name, func(c rune) bool { return !strconv.IsPrint(c) }):
+		s += fmt.Sprintf(" (%q)", r.Name) // a newline would forge a line of output
+	case r.Name != "":
 		s += fmt.Sprintf(" (%s)", r.Name)
 	}
 	return s

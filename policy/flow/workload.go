@@ -18,7 +18,7 @@ func Workload(pod string, labels map[string]string) string {
 	_, revised := labels[labelDaemonSet]
 	switch {
 	case labels[labelStatefulSet] != "":
-		return "StatefulSet/" + withoutEnd(pod)
+		return "StatefulSet/" + withoutEnd(labels[labelStatefulSet])
 	case labels[labelJob] != "":
 		return "Job/" + labels[labelJob]
 	case replicated:

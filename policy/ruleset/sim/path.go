@@ -276,7 +276,7 @@ func (h hop) take(p *Packet) (string, error) {
 		if hook == "postrouting" && at.Out == underlay && at.Conn.Direction == ruleset.Reply {
 			at.Source = h.underlay // who came from outside came to a port of the node, and is answered from there
 		}
-		r, err := through(h.node.table, hook, at)
+		r, err := HookIn(h.node.table, hook, at)
 		if err != nil {
 			return "", fmt.Errorf("%s: %w", h.node.Name, err)
 		}

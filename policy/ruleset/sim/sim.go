@@ -68,10 +68,11 @@ type Result struct {
 
 // Hook takes a packet through all base chains of a hook, in the order of their priorities.
 func Hook(r ruleset.Ruleset, hook string, p Packet) (Result, error) {
-	return through(Whole(r), hook, p)
+	return HookIn(Whole(r), hook, p)
 }
 
-func through(t Table, hook string, p Packet) (Result, error) {
+// HookIn is Hook for a table that is read on demand.
+func HookIn(t Table, hook string, p Packet) (Result, error) {
 	bases := slices.DeleteFunc(t.Bases(), func(c ruleset.ChainSpec) bool { return c.Hook.Name != hook })
 	slices.SortFunc(bases, func(a, b ruleset.ChainSpec) int {
 		return cmp.Or(cmp.Compare(a.Hook.Priority, b.Hook.Priority), strings.Compare(a.Name, b.Name))
