@@ -290,13 +290,13 @@ func TestHeldAnswersGoOn(t *testing.T) {
 		_, err := c.Write(query(t))
 		must(t, err)
 		for tap.queue.take() == nil { // it was taken out of the way, and waits
-			answers, err := tap.held.read(t.Context(), make([]byte, longestCopy), time.Now().Add(time.Minute))
+			answers, err := tap.held.read(t.Context(), time.Now().Add(time.Minute))
 			must(t, err)
 			tap.take(answers)
 		}
 		_, err = c.Write(query(t))
 		must(t, err)
-		answers, err := tap.held.read(t.Context(), make([]byte, longestCopy), time.Now().Add(time.Minute))
+		answers, err := tap.held.read(t.Context(), time.Now().Add(time.Minute))
 		must(t, err)
 		tap.take(answers)
 		must(t, tap.Close())
