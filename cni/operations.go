@@ -177,7 +177,7 @@ func detach(ctx context.Context, d Deps, a Attachment) error {
 	}
 	if len(a.Addresses) > 0 {
 		if err := d.Connections.End(ctx, a.Addresses); err != nil {
-			return fmt.Errorf("end connections of %s: %w", a.Key, err)
+			return fmt.Errorf("delete conntrack entries of %s: %w", a.Key, err)
 		}
 	}
 	if err := d.Addresses.Release(a.Key); err != nil {

@@ -76,7 +76,7 @@ func Check(ctx context.Context, d Deps, r Request) error {
 		return fmt.Errorf("check %s: %w", r.Key, err)
 	}
 	if len(wrong) > 0 {
-		return types.NewError(CodeMismatch, "attachment is not as it was made", strings.Join(wrong, "; "))
+		return types.NewError(CodeMismatch, "attachment has changed since ADD", strings.Join(wrong, "; "))
 	}
 	return nil
 }
@@ -95,7 +95,7 @@ func missingIn(prev *types100.Result, a Attachment) []string {
 		return []string{fmt.Sprintf("prevResult has no interface %s in %s", a.IfName, a.Netns)}
 	}
 	if mac := prev.Interfaces[pod].Mac; mac != "" && mac != a.PodMAC.String() {
-		wrong = append(wrong, fmt.Sprintf("prevResult says hardware address %s, the attachment's is %s", mac, a.PodMAC))
+		wrong = append(wrong, fmt.Sprintf("prevResult has hardware address %s, the attachment's is %s", mac, a.PodMAC))
 	}
 	for _, addr := range a.Addresses {
 		if !hasAddress(prev, pod, addr) {

@@ -39,7 +39,7 @@ func TestNodeWithoutToolsInACluster(t *testing.T) {
 	port := strings.Replace(attacksPod(toollessNamespace, "port", node), "args: [netexec,", "ports: [{containerPort: 8080, hostPort: 18099}], args: [netexec,", 1)
 	tiersApply(ctx, t, attacksPod(toollessNamespace, "plain", node)+port)
 	kubectl(ctx, t, "-n", toollessNamespace, "wait", "--for=condition=Ready", "pod/plain", "--timeout=600s")
-	for _, want := range []string{"cannot make the pod's host ports", "install nftables or iptables on the node, or remove hostPort from the pod"} {
+	for _, want := range []string{"cannot set up the pod's host ports", "install nftables or iptables on the node, or remove hostPort from the pod"} {
 		awaitEvent(ctx, t, "port", want)
 	}
 	kubectl(ctx, t, "-n", toollessNamespace, "delete", "pod", "port", "plain", "--timeout=600s")

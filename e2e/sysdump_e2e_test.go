@@ -36,7 +36,7 @@ func TestSysdump(t *testing.T) {
 	for _, n := range shared.Members {
 		for file, want := range map[string]string{
 			"table.txt": "table inet kith {", "peers.txt": "lane 1 peer ", "links.txt": " kith0: ", "routes.txt": "dev kith", "metrics.txt": "kith_",
-			"firewalls.txt": "table inet kith\n  chain ", "settings.txt": "net.ipv4.ip_forward = 1", "log-agent.txt": "node enforces and serves pods",
+			"firewalls.txt": "table inet kith\n  chain ", "settings.txt": "net.ipv4.ip_forward = 1", "log-agent.txt": "node is ready",
 			"pods.json": "[", "system.txt": "Linux version", "neighbours.txt": "neighbours", "counters.txt": "Tcp:", "goroutines.txt": "goroutine profile",
 		} {
 			if text := all["nodes/"+n.Name+"/"+file]; !strings.Contains(text, want) {

@@ -88,7 +88,7 @@ func (w Writer) look(ctx context.Context, m *memory, now time.Time, may func() b
 		e := due[i]
 		due = slices.Delete(due, i, i+1)
 		if err := w.write(ctx, e, now); err != nil {
-			w.Log.Debug("event not written", "about", e.Object.Name, "reason", e.Reason, "error", err)
+			w.Log.Debug("failed to create Event", "about", e.Object.Name, "reason", e.Reason, "error", err)
 			if refused := apierrors.APIStatus(nil); !errors.As(err, &refused) {
 				return // the server is away
 			}

@@ -59,7 +59,7 @@ func Handler(log *slog.Logger, more ...Source) http.Handler {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		if err := json.NewEncoder(w).Encode(collect(r.Context(), all)); err != nil {
-			log.Debug("inventory not sent", "error", err)
+			log.Debug("failed to send the inventory response", "error", err)
 		}
 	})
 }
@@ -82,14 +82,14 @@ func (s Source) part(ctx context.Context, size int) agentapi.Part {
 	part := agentapi.Part{File: s.File, Text: text.String()}
 	switch {
 	case errors.Is(err, errFull) || text.cut:
-		part.Missing = fmt.Sprintf("all behind the first %d KiB", size>>10)
+		part.Missing = fmt.Sprintf("everything after the first %d KiB", size>>10)
 	case err != nil:
 		part.Missing = err.Error()
 	}
 	return part
 }
 
-var errFull = errors.New("this part has as much as it may have")
+var errFull = errors.New("size limit of this part reached")
 
 // bounded takes text up to a size.
 type bounded struct {

@@ -33,11 +33,11 @@ func TestPartsAreBounded(t *testing.T) {
 	total := 0
 	for i, want := range []agentapi.Part{
 		{File: "good", Text: "all\n"}, {File: "failed", Text: "half", Missing: "broken"},
-		{File: "large", Text: much[:partSize], Missing: "all behind the first 4096 KiB"},
-		{File: "careless", Text: much[:partSize], Missing: "all behind the first 4096 KiB"},
+		{File: "large", Text: much[:partSize], Missing: "everything after the first 4096 KiB"},
+		{File: "careless", Text: much[:partSize], Missing: "everything after the first 4096 KiB"},
 		{File: "json", Text: "[\n  1\n]\n"},
-		{File: "large again", Text: much[:partSize-16], Missing: "all behind the first 4095 KiB"},
-		{File: "too late", Missing: "all behind the first 0 KiB"},
+		{File: "large again", Text: much[:partSize-16], Missing: "everything after the first 4095 KiB"},
+		{File: "too late", Missing: "everything after the first 0 KiB"},
 	} {
 		if got[i] != want {
 			t.Errorf("%s: %d bytes, missing %q; want %d, %q", got[i].File, len(got[i].Text), got[i].Missing, len(want.Text), want.Missing)

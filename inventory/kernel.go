@@ -63,7 +63,7 @@ func firewalls(_ context.Context, w io.Writer) error {
 	for _, table := range slices.Sorted(maps.Keys(tables)) {
 		fmt.Fprintf(w, "%s\n%s  %d other chains\n", table, strings.Join(tables[table], ""), others[table])
 	}
-	fmt.Fprintln(w, "\nTables of the older iptables:")
+	fmt.Fprintln(w, "\niptables-legacy tables:")
 	return files("/proc/net/ip_tables_names", "/proc/net/ip6_tables_names")(nil, w)
 }
 
@@ -132,7 +132,7 @@ func system(_ context.Context, w io.Writer) error {
 	} else if err != nil {
 		return err
 	}
-	fmt.Fprintln(w, "== /proc/modules, those for networks")
+	fmt.Fprintln(w, "== /proc/modules, network modules only")
 	for line := range strings.Lines(string(modules)) {
 		name, _, _ := strings.Cut(line, " ")
 		if slices.ContainsFunc([]string{"nf", "ip", "xt_", "wireguard", "tun", "veth", "br", "overlay", "sch_", "act_", "cls_", "vxlan"},
@@ -149,7 +149,7 @@ func files(names ...string) func(context.Context, io.Writer) error {
 		for _, name := range names {
 			text, err := os.ReadFile(name)
 			if errors.Is(err, fs.ErrNotExist) {
-				text = []byte("is not there\n")
+				text = []byte("does not exist\n")
 			} else if err != nil {
 				text = []byte(err.Error() + "\n")
 			}

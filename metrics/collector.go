@@ -20,43 +20,43 @@ import (
 // What a scrape makes of the values that it reads.
 var (
 	buildInfo     = desc("kith_build_info", "Version of the agent, and of Go.", "version", "go_version")
-	wireguardInfo = desc("kith_wireguard_info", "Who encrypts: the kernel, or wireguard-go in userspace.", "implementation")
+	wireguardInfo = desc("kith_wireguard_info", "WireGuard implementation in use: kernel or userspace (wireguard-go).", "implementation")
 	ready         = desc("kith_ready", "1 if the node enforces every policy it knows and can start pods.")
 	problems      = desc("kith_problems", "Problems that kith status lists.")
 	diagnostics   = desc("kith_diagnostics", "Problems that kith status lists, by code and severity.", "code", "severity")
 
-	members    = desc("kith_members", "Nodes as gossip sees them, this one included.", "state")
-	peers      = desc("kith_peers", "Other nodes in the mesh, by how this one stands with their preshared keys.", "preshared_key")
-	silent     = desc("kith_peers_silent", "Other nodes from which no probe is answered.")
+	members    = desc("kith_members", "Gossip members by state, including this node.", "state")
+	peers      = desc("kith_peers", "WireGuard peers by state of the preshared key.", "preshared_key")
+	silent     = desc("kith_peers_silent", "Peers that do not respond to tunnel probes.")
 	handshake  = desc("kith_peer_last_handshake_timestamp_seconds", "Time of the last handshake with another node.", "peer")
-	received   = desc("kith_peer_received_bytes_total", "Bytes from another node, since the lane got its keys.", "peer", "lane")
-	sent       = desc("kith_peer_sent_bytes_total", "Bytes to another node, since the lane got its keys.", "peer", "lane")
-	roundTrip  = desc("kith_peer_round_trip_seconds", "Round trip through the tunnel to another node.", "peer")
-	loss       = desc("kith_peer_loss_ratio", "Share of the last probes that another node did not answer.", "peer")
-	mtu        = desc("kith_peer_mtu_bytes", "Largest packet that arrives at another node.", "peer")
+	received   = desc("kith_peer_received_bytes_total", "Bytes received from a peer since the lane's last key rotation.", "peer", "lane")
+	sent       = desc("kith_peer_sent_bytes_total", "Bytes sent to a peer since the lane's last key rotation.", "peer", "lane")
+	roundTrip  = desc("kith_peer_round_trip_seconds", "Round-trip latency to a peer through the tunnel.", "peer")
+	loss       = desc("kith_peer_loss_ratio", "Fraction of recent probes to a peer that were lost.", "peer")
+	mtu        = desc("kith_peer_mtu_bytes", "Confirmed path MTU to a peer.", "peer")
 	generation = desc("kith_keys_generation", "Generation of the node's WireGuard keys.")
-	settled    = desc("kith_keys_settled_generation", "Generation of keys by which the node sends to all living nodes.")
+	settled    = desc("kith_keys_settled_generation", "Key generation that the node uses to send to all alive peers.")
 
-	rejected      = desc("kith_claims_rejected_total", "Claims of nodes that were not believed.", "cause")
-	undecryptable = desc("kith_gossip_undecryptable_total", "Gossip packets and streams that bore none of the cluster's keys.")
-	gossipDropped = desc("kith_gossip_dropped_total", "Gossip that was dropped before anybody read it.", "cause")
+	rejected      = desc("kith_claims_rejected_total", "Node claims that were rejected.", "cause")
+	undecryptable = desc("kith_gossip_undecryptable_total", "Gossip packets and streams that no gossip key could decrypt.")
+	gossipDropped = desc("kith_gossip_dropped_total", "Gossip packets, streams and messages dropped before processing.", "cause")
 
 	identities  = desc("kith_identities", "Identities of all pods in the cluster.")
 	policies    = desc("kith_policies", "Policies that the agent knows.")
-	audited     = desc("kith_policies_audited", "Those of the policies that decide nothing now: in audit mode, or outside their time.")
+	audited     = desc("kith_policies_audited", "Policies that are not enforced now: in audit mode, or outside their enforcement period.")
 	subjects    = desc("kith_subjects", "Pods of the node that a policy selects.")
 	attachments = desc("kith_attachments", "Interfaces of the node's pods.")
-	elements    = desc("kith_table_elements", "Elements in the sets of the kernel's table.")
+	elements    = desc("kith_table_elements", "Set and map elements in Kith's nftables table.")
 
-	audits        = desc("kith_policy_audits_total", "Connections and denied packets with which policies in audit mode would have done something else.", "verdict")
-	sampled       = desc("kith_flows_sampled_total", "Times that connections began without a flow record, because there were too many to hear of each.")
-	disagreements = desc("kith_policy_disagreements_total", "Connections with which the kernel did something else than the policies say.")
-	undone        = desc("kith_policy_table_undone_total", "Times that somebody else had changed the table of policies, and the agent put it right.")
+	audits        = desc("kith_policy_audits_total", "Connections and denied packets whose verdict would change if audit-mode policies were enforced.", "verdict")
+	sampled       = desc("kith_flows_sampled_total", "Times that flow records were skipped because the connection rate was too high.")
+	disagreements = desc("kith_policy_disagreements_total", "Connections for which the kernel's verdict differed from the policies.")
+	undone        = desc("kith_policy_table_undone_total", "Times that the agent repaired its nftables table after another process changed it.")
 
-	used             = desc("kith_pod_addresses_used", "Addresses that pods of the node have.", "family")
-	free             = desc("kith_pod_addresses_free", "Addresses that the node has left for pods.", "family")
-	connections      = desc("kith_conntrack_entries", "Connections that the node's kernel tracks.")
-	connectionsLimit = desc("kith_conntrack_entries_limit", "Connections that the node's kernel can track.")
+	used             = desc("kith_pod_addresses_used", "Pod IPs allocated on the node.", "family")
+	free             = desc("kith_pod_addresses_free", "Unallocated pod IPs on the node.", "family")
+	connections      = desc("kith_conntrack_entries", "Entries in the node's conntrack table.")
+	connectionsLimit = desc("kith_conntrack_entries_limit", "Capacity of the node's conntrack table.")
 )
 
 func desc(name, help string, labels ...string) *prometheus.Desc {
@@ -94,7 +94,7 @@ type collector struct {
 func newCollector(o Options) *collector {
 	c := &collector{options: o, drops: newDrops()}
 	if _, err := o.Drops(); err != nil {
-		o.Log.Warn("packets dropped before the agent started count as dropped since", "error", err)
+		o.Log.Warn("failed to read the initial drop counters; metrics will include drops from before the agent started", "error", err)
 	}
 	return c
 }
@@ -128,7 +128,7 @@ func (c *collector) read() values {
 	v := values{report: c.options.Report(ctx), addresses: c.options.Addresses()}
 	var err error
 	if v.connections, v.capacity, err = c.options.Connections(); err != nil && !errors.Is(err, conntrack.ErrAbsent) {
-		c.options.Log.Warn("metrics lack the table of connections", "error", err)
+		c.options.Log.Warn("failed to read conntrack usage for metrics", "error", err)
 	}
 	c.count()
 	return v
@@ -138,7 +138,7 @@ func (c *collector) read() values {
 func (c *collector) count() {
 	counted, err := c.options.Drops()
 	if err != nil {
-		c.options.Log.Warn("metrics lack packets that were dropped", "error", err)
+		c.options.Log.Warn("failed to read drop counters for metrics", "error", err)
 	}
 	c.drops.add(counted)
 }

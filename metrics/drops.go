@@ -7,7 +7,7 @@ import (
 )
 
 var (
-	guardDropped  = desc("kith_guard_dropped_packets_total", "Packets that were dropped whatever the policies are.", "cause")
+	guardDropped  = desc("kith_guard_dropped_packets_total", "Packets dropped by built-in rules, such as anti-spoofing, regardless of policy.", "cause")
 	policyDropped = desc("kith_policy_dropped_packets_total", "Packets that policies denied.", "tier", "direction")
 )
 

@@ -63,18 +63,18 @@ func New(o Options) *Metrics {
 	m := &Metrics{
 		options: o, collector: newCollector(o),
 		applied: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "kith_apply_duration_seconds", Help: "Time that a change of the kernel's rules took.",
+			Name: "kith_apply_duration_seconds", Help: "Duration of nftables updates.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}),
 		unapplied: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "kith_apply_errors_total", Help: "Changes of the kernel's rules that failed. The agent tries again.",
+			Name: "kith_apply_errors_total", Help: "Failed nftables updates. The agent retries them.",
 		}),
 		operated: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "kith_cni_operation_duration_seconds", Help: "Time that the container runtime's operations took.",
+			Name: "kith_cni_operation_duration_seconds", Help: "Duration of CNI operations.",
 			Buckets: []float64{.01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60},
 		}, []string{"operation", "result"}),
 		stepped: prometheus.NewSummaryVec(prometheus.SummaryOpts{
-			Name: "kith_cni_add_step_duration_seconds", Help: "Time that each step of an ADD took.",
+			Name: "kith_cni_add_step_duration_seconds", Help: "Duration of each step of CNI ADD.",
 		}, []string{"step"}),
 	}
 	registry := prometheus.NewRegistry()

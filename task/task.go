@@ -54,7 +54,7 @@ func Retry[T any](ctx context.Context, log *slog.Logger, what string, try func()
 			return value, nil
 		}
 		pause := pauses.Next()
-		log.Warn("not there yet", "what", what, "retry", pause, "error", err)
+		log.Warn("resource is unavailable; retrying", "resource", what, "retry", pause, "error", err)
 		select {
 		case <-ctx.Done():
 			return value, ctx.Err()

@@ -75,7 +75,7 @@ func TestRetry(t *testing.T) {
 		if took, want := time.Since(began), 127*50*time.Millisecond+10*time.Second; took != want {
 			t.Errorf("took %s, want %s", took, want)
 		}
-		if n := strings.Count(log.String(), "what=port"); n != 9 {
+		if n := strings.Count(log.String(), "resource=port"); n != 9 {
 			t.Errorf("%d failures in the log, want 9:\n%s", n, &log)
 		}
 	})

@@ -106,40 +106,40 @@ func run(ctx context.Context, log *slog.Logger, cfg config.Config, procSys strin
 		return err
 	}
 	defer a.close()
-	log.Info("agent starts", "node", a.node, "version", version, "device", a.device.Kind())
+	log.Info("agent starting", "node", a.node, "version", version, "device", a.device.Kind())
 	a.resume()
 	return task.Run(ctx, map[string]task.Func{"enforce policy": a.enforcer.Run}, map[string]task.Func{
-		"learn names":             a.names.Run,
-		"watch connections":       a.watchConnections,
-		"keep firewalls open":     a.keepFirewalls,
-		"record flows":            a.flows.Run,
-		"check the kernel":        a.checker.Run,
-		"watch nodes":             a.nodes.Run,
-		"watch identities":        a.identities.Run,
-		"watch local pods":        a.pods.watch.Run,
-		"check local pods":        a.checkPods,
-		"answer ARP and NDP":      a.answerForGateway,
-		"watch policies":          a.policies.Run,
-		"watch cluster policies":  a.over.Run,
-		"watch name servers":      a.servers.Run,
-		"watch device":            a.device.Run,
-		"watch gossip key":        a.secret.Run,
-		"publish claim":           func(ctx context.Context) error { return a.self.Publish(ctx, a.nodes) },
-		"cache mesh":              a.cache.Run,
-		"check admission":         a.admission.Run,
-		"learn bounds":            a.learnBounds,
-		"gather input":            a.gather,
-		"follow nodes":            a.followNodes,
-		"order changes":           a.input.Run,
-		"keep mesh":               a.keepMesh,
-		"serve":                   a.serve,
-		"answer probes":           func(ctx context.Context) error { return a.metrics.ServeLocal(ctx, cfg.Health.Port, a.notReady) },
-		"serve metrics":           func(ctx context.Context) error { return a.metrics.Serve(ctx, cfg.Metrics.Address) },
-		"write CNI configuration": a.writeCNIConfig,
-		"publish enforced":        a.publishEnforced,
-		"write conditions":        a.writeConditions,
-		"write events":            events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.troubles}.Run,
-		"let pods come": func(ctx context.Context) error {
+		"track DNS names":          a.names.Run,
+		"limit conntrack usage":    a.watchConnections,
+		"keep firewalls open":      a.keepFirewalls,
+		"record flows":             a.flows.Run,
+		"check the kernel":         a.checker.Run,
+		"watch nodes":              a.nodes.Run,
+		"watch identities":         a.identities.Run,
+		"watch local pods":         a.pods.watch.Run,
+		"check local pods":         a.checkPods,
+		"answer ARP and NDP":       a.answerForGateway,
+		"watch policies":           a.policies.Run,
+		"watch cluster policies":   a.over.Run,
+		"watch DNS servers":        a.servers.Run,
+		"watch device":             a.device.Run,
+		"watch gossip key":         a.secret.Run,
+		"publish claim":            func(ctx context.Context) error { return a.self.Publish(ctx, a.nodes) },
+		"cache mesh":               a.cache.Run,
+		"check admission":          a.admission.Run,
+		"discover reserved ranges": a.learnBounds,
+		"gather input":             a.gather,
+		"follow nodes":             a.followNodes,
+		"order changes":            a.input.Run,
+		"keep mesh":                a.keepMesh,
+		"serve":                    a.serve,
+		"answer probes":            func(ctx context.Context) error { return a.metrics.ServeLocal(ctx, cfg.Health.Port, a.notReady) },
+		"serve metrics":            func(ctx context.Context) error { return a.metrics.Serve(ctx, cfg.Metrics.Address) },
+		"write CNI configuration":  a.writeCNIConfig,
+		"publish enforced":         a.publishEnforced,
+		"write conditions":         a.writeConditions,
+		"write events":             events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.troubles}.Run,
+		"mark node available": func(ctx context.Context) error {
 			return a.nodes.KeepUsable(ctx, a.notReady, a.readyChanged.Subscribe())
 		},
 	})
@@ -182,14 +182,14 @@ func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, erro
 func (a *agent) openNode(procSys string) error {
 	err := os.MkdirAll(a.cfg.StateDir, 0o700)
 	if err != nil {
-		return fmt.Errorf("make state folder: %w", err)
+		return fmt.Errorf("create state directory: %w", err)
 	}
 	// The kubelet may have made it, open to all.
 	if err := os.Chmod(a.cfg.StateDir, 0o700); err != nil {
-		return fmt.Errorf("close state folder to others: %w", err)
+		return fmt.Errorf("restrict permissions of the state directory: %w", err)
 	}
 	if err := a.folder.Sweep(); err != nil {
-		a.log.Warn("files that a crash left unfinished stay: keys are in them", "error", err)
+		a.log.Warn("cannot remove temporary files left by a crash; they may contain private keys", "error", err)
 	}
 	if a.keys, err = wireguard.LoadKeys(a.folder.File(wireguard.KeyFile)); err != nil {
 		return err
@@ -232,16 +232,16 @@ func (a *agent) openCluster() error {
 	rc.UserAgent = "kith-agent/" + version
 	resources, err := dynamic.NewForConfig(rc)
 	if err != nil {
-		return fmt.Errorf("make API client for cluster network policies: %w", err)
+		return fmt.Errorf("create API client for ClusterNetworkPolicies: %w", err)
 	}
 	// Protocol buffers cost a fraction of JSON's garbage: a list of all pods is what the agent's memory peaks at.
 	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeProtobuf, runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON
 	if a.client, err = kubernetes.NewForConfig(rc); err != nil {
-		return fmt.Errorf("make API client: %w", err)
+		return fmt.Errorf("create API client: %w", err)
 	}
 	names, err := metadata.NewForConfig(rc)
 	if err != nil {
-		return fmt.Errorf("make API client for names: %w", err)
+		return fmt.Errorf("create API metadata client: %w", err)
 	}
 	if a.nodes, err = overlaykube.New(a.client, a.node, a.log); err != nil {
 		return err
@@ -287,17 +287,17 @@ func (a *agent) openWatches(names metadata.Interface, resources dynamic.Interfac
 func (a *agent) close() {
 	if a.device != nil {
 		if err := a.device.Close(); err != nil {
-			a.log.Warn("device not closed", "error", err)
+			a.log.Warn("failed to close the WireGuard devices", "error", err)
 		}
 	}
 	if a.table != nil {
 		if err := a.table.Close(); err != nil {
-			a.log.Warn("table not closed", "error", err)
+			a.log.Warn("failed to close the nftables connection", "error", err)
 		}
 	}
 	if a.store != nil {
 		if err := a.store.Close(); err != nil {
-			a.log.Warn("address store not closed", "error", err)
+			a.log.Warn("failed to close the IPAM journal", "error", err)
 		}
 	}
 }
@@ -305,7 +305,7 @@ func (a *agent) close() {
 func (a *agent) policyChanged(c policykube.Change) {
 	c = c.Bounded(a.cfg.Policy.MaxElements)
 	for _, p := range a.problems.Replace(c) {
-		a.log.Warn("policy has a problem: its pods stay isolated and the part at fault allows nothing", "error", p)
+		a.log.Warn("invalid policy: its pods stay isolated, and the invalid part allows no traffic", "error", p)
 	}
 	a.enforcer.Put(c.Name, func(r *compile.Compiler) {
 		a.applied.Take(c)
@@ -330,7 +330,7 @@ func (a *agent) handOnNodes() {
 	defer a.nodesMu.Unlock()
 	nodes := a.known.List()
 	for _, p := range a.known.News() {
-		a.log.Warn("node is refused what it asks for", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
+		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := network(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
 	n.Resets, n.Reports = a.connections.CanReset(), a.flows.Reports()
@@ -350,10 +350,10 @@ func (a *agent) handOnNodes() {
 			continue
 		}
 		if err := a.store.SetCIDRs(node.PodCIDRs); err != nil {
-			a.log.Error("pod CIDRs not taken", "error", err)
+			a.log.Error("IPAM rejected the node's pod CIDRs", "error", err)
 		}
 		if err := a.repairer.Forward(node.PodCIDRs); err != nil {
-			a.log.Error("node does not forward", "error", err)
+			a.log.Error("failed to enable IP forwarding", "error", err)
 		}
 	}
 	a.pods.changed.Notify()

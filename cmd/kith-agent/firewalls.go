@@ -47,11 +47,11 @@ func (a *agent) keepFirewalls(ctx context.Context) error {
 	return a.firewalls.keeper.Run(ctx, func(problems []string, err error) {
 		switch {
 		case err != nil:
-			a.log.Warn("other firewalls of this node are not known", "error", err)
+			a.log.Warn("failed to inspect the node's other firewalls", "error", err)
 		case len(problems) > 0:
-			a.log.Warn("another firewall of this node drops pods' packets", "problems", problems)
+			a.log.Warn("another firewall on this node drops pod traffic", "problems", problems)
 		default:
-			a.log.Info("no other firewall of this node drops pods' packets")
+			a.log.Info("no other firewall on this node drops pod traffic")
 		}
 	})
 }

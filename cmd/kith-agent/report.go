@@ -27,16 +27,16 @@ import (
 func (a *agent) notReady() []string {
 	var reasons []string
 	if e := a.enforcer.Enforcement(); !e.Enforcing {
-		reason := "policy is not in the kernel: waits for the API server's lists of nodes, namespaces, pods and policies"
+		reason := "policies are not loaded: waiting for the API server to list nodes, namespaces, pods and policies"
 		if e.Apply.Error != "" {
-			reason = "policy is not in the kernel: " + e.Apply.Error
+			reason = "policies are not loaded: " + e.Apply.Error
 		}
 		reasons = append(reasons, reason)
 	}
 	if m := a.mesh.Get(); m == nil {
-		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.self.Obstacle(), "waits for this node's address and the gossip key"))
+		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.self.Obstacle(), "waiting for this node's address and the gossip key"))
 	} else if s := m.engine.State(); !s.Up {
-		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.refusedCIDR(), "waits for this node's pod CIDR (does the controller manager allocate node CIDRs?)"))
+		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.refusedCIDR(), "waiting for this node's pod CIDR (check that kube-controller-manager runs with --allocate-node-cidrs)"))
 	}
 	return reasons
 }
@@ -57,7 +57,7 @@ func (a *agent) statusHandler() http.Handler {
 		report := a.report(r.Context())
 		report.Guard = a.metrics.Guard()
 		if err := json.NewEncoder(w).Encode(report); err != nil {
-			a.log.Debug("status not sent", "error", err)
+			a.log.Debug("failed to send the status response", "error", err)
 		}
 	})
 }
@@ -166,7 +166,7 @@ func (a *agent) rotateHandler() http.Handler {
 		}
 		w.Header().Set("Content-Type", "application/json")
 		if err := json.NewEncoder(w).Encode(agentapi.Rotation{Generation: m.lanes.Rotate()}); err != nil {
-			a.log.Debug("answer not sent", "error", err)
+			a.log.Debug("failed to send the key rotation response", "error", err)
 		}
 	})
 }

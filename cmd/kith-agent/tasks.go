@@ -75,16 +75,16 @@ func (a *agent) serve(ctx context.Context) error {
 	}
 	orphans, err := cni.Reconcile(ctx, deps)
 	if err != nil {
-		a.log.Error("attachments are not compared with the kernel: what is gone is kept until its DEL, GC, or the next start", "error", err)
+		a.log.Error("failed to reconcile attachments with the kernel; stale ones remain until CNI DEL, GC or the next agent start", "error", err)
 	}
 	for _, gone := range orphans.Released {
-		a.log.Info("attachment gone while the agent was away", "attachment", gone.Key, "pod", gone.Pod.Namespace+"/"+gone.Pod.Name)
+		a.log.Info("released an attachment whose sandbox ended while the agent was not running", "attachment", gone.Key, "pod", gone.Pod.Namespace+"/"+gone.Pod.Name)
 	}
 	for _, name := range orphans.Unknown {
-		a.log.Warn("veth without a record: left for the runtime's GC", "interface", name)
+		a.log.Warn("veth has no IPAM record; leaving it for the runtime's CNI GC", "interface", name)
 	}
 	if err := a.links.IgnoreARP(ctx); err != nil {
-		a.log.Error("pods attached by an older agent can fill the node's table of neighbours by ARP", "error", err)
+		a.log.Error("failed to set arp_ignore; pods attached by an older agent can fill the node's neighbor table", "error", err)
 	}
 	s := server.New(server.Options{
 		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log,
@@ -131,7 +131,7 @@ func (a *agent) writeCNIConfig(ctx context.Context) error {
 		if len(a.notReady()) > 0 {
 			continue
 		}
-		a.log.Info("node enforces and serves pods", "after", time.Since(a.started).Round(time.Millisecond))
+		a.log.Info("node is ready: policies are enforced and pods can start", "after", time.Since(a.started).Round(time.Millisecond))
 		return a.conflist.Run(ctx)
 	}
 }

@@ -76,12 +76,12 @@ func undo(err, undone error) error {
 		return err
 	}
 	spec := cni.ToError(err)
-	return types.NewError(spec.Code, spec.Msg, fmt.Sprintf("%s; then to undo it: %v", spec.Details, undone))
+	return types.NewError(spec.Code, spec.Msg, fmt.Sprintf("%s; cleanup also failed: %v", spec.Details, undone))
 }
 
 // What is done with a delegate's part.
 const (
-	making   = "make"
+	making   = "set up"
 	checking = "check"
 	removing = "remove"
 )
@@ -105,14 +105,14 @@ func explain(doing string, d cni.Delegate, err error) error {
 
 func remedy(d cni.Delegate) string {
 	if _, err := invoke.FindInPath(d.Name, filepath.SplitList(os.Getenv("CNI_PATH"))); err != nil {
-		return "start Kith's pod on this node again, which installs " + d.Name
+		return "restart Kith's pod on this node, which installs " + d.Name
 	}
 	if d.Name == cni.Bandwidth {
 		return "the kernel needs ifb, sch_tbf, sch_ingress and act_mirred: load these modules on the node"
 	}
 	for _, tool := range []string{"iptables", "nft"} {
 		if _, err := exec.LookPath(tool); err == nil {
-			return "look why " + tool + " does not work on the node"
+			return "check why " + tool + " does not work on the node"
 		}
 	}
 	return fmt.Sprintf("neither nft nor iptables is in the container runtime's PATH (%s): install nftables or iptables on the node", os.Getenv("PATH"))

@@ -54,7 +54,7 @@ func TestNodeWithoutTools(t *testing.T) {
 		t.Errorf("ADD of a pod without host ports: %v", err)
 	}
 	_, err := n.runtime.AddNetworkList(t.Context(), n.list, ports)
-	if err == nil || !strings.Contains(err.Error(), "cannot make the pod's host ports (kith-portmap)") ||
+	if err == nil || !strings.Contains(err.Error(), "cannot set up the pod's host ports (kith-portmap)") ||
 		!strings.Contains(err.Error(), "neither nft nor iptables is in the container runtime's PATH ("+none+"): install nftables or iptables") {
 		t.Errorf("ADD of a pod with a host port: %v", err)
 	}

@@ -118,7 +118,7 @@ func (a Agent) call(ctx context.Context, c cni.Call, limit time.Duration) ([]byt
 	url := "http://kith/cni/" + strings.ToLower(string(c.Command))
 	req, err := http.NewRequestWithContext(ctx, http.MethodPost, url, bytes.NewReader(body))
 	if err != nil {
-		return nil, fmt.Errorf("make request: %w", err)
+		return nil, fmt.Errorf("create request: %w", err)
 	}
 	transport := &http.Transport{DialContext: a.dial, DisableKeepAlives: true}
 	resp, err := transport.RoundTrip(req)

@@ -100,7 +100,7 @@ func update(dir, socket string, fallback []byte) (data []byte, changed bool, err
 // Install copies a plugin's binary into the runtime's folder under a name, in place of an older one.
 func Install(binary, dir, name string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return fmt.Errorf("make plugin folder: %w", err)
+		return fmt.Errorf("create CNI plugin directory: %w", err)
 	}
 	data, err := os.ReadFile(binary)
 	if err != nil {

@@ -62,10 +62,10 @@ func Open(namespace int, prefix string) (*Keeper, error) {
 	}
 	events, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: namespace})
 	if err != nil {
-		return nil, fmt.Errorf("hear of other firewalls: %w", err)
+		return nil, fmt.Errorf("subscribe to nftables notifications: %w", err)
 	}
 	if err := errors.Join(events.SetReadBuffer(1<<20), events.JoinGroup(unix.NFNLGRP_NFTABLES)); err != nil {
-		return nil, errors.Join(fmt.Errorf("hear of other firewalls: %w", err), events.Close())
+		return nil, errors.Join(fmt.Errorf("subscribe to nftables notifications: %w", err), events.Close())
 	}
 	return &Keeper{prefix: prefix, conn: conn, events: events}, nil
 }
@@ -218,7 +218,7 @@ func (k *Keeper) insert(c *nftables.Chain, rules []*nftables.Rule) error {
 		k.conn.InsertRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: exprs, UserData: userdata.AppendString(nil, userdata.TypeComment, note)})
 	}
 	if err := k.conn.Flush(); err != nil {
-		return fmt.Errorf("accept pods' packets: %w", err)
+		return fmt.Errorf("insert rules that accept pod traffic: %w", err)
 	}
 	return nil
 }
@@ -246,7 +246,7 @@ func (k *Keeper) known(t *nftables.Table, all []*nftables.Chain) (bool, error) {
 func (k *Keeper) describe(c *nftables.Chain) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	fix := fmt.Sprintf("accept there what comes from interfaces %s* and what goes to them", k.prefix)
+	fix := fmt.Sprintf("add rules to that chain that accept traffic from and to the interfaces %s*", k.prefix)
 	if c.Table.Name == "firewalld" {
 		var sources []string
 		for _, n := range k.networks {
@@ -254,7 +254,7 @@ func (k *Keeper) describe(c *nftables.Chain) string {
 		}
 		fix = fmt.Sprintf("run on the node: firewall-cmd --permanent --zone=trusted %s && firewall-cmd --reload", strings.Join(sources, " "))
 	}
-	return fmt.Sprintf("chain %s of nftables' table %s %s drops what is forwarded, and so pods' packets: %s", c.Name, familyName(c.Table.Family), c.Table.Name, fix)
+	return fmt.Sprintf("chain %s of nftables table %s %s drops forwarded packets, including pod traffic: %s", c.Name, familyName(c.Table.Family), c.Table.Name, fix)
 }
 
 func familyName(f nftables.TableFamily) string {

@@ -227,7 +227,7 @@ X`)
 	k := l.open()
 	k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 	must(t, k.Keep())
-	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "filter_FORWARD of nftables' table inet firewalld") || !strings.Contains(all[0], "--add-source=10.244.0.0/16") {
+	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "filter_FORWARD of nftables table inet firewalld") || !strings.Contains(all[0], "--add-source=10.244.0.0/16") {
 		t.Errorf("problems %q", all)
 	}
 	l.run("nft add rule inet firewalld filter_FORWARD_ZONES ip saddr 10.244.0.0/16 accept")
@@ -237,7 +237,7 @@ X`)
 	}
 	l.run("nft add table inet mine; nft 'add chain inet mine f { type filter hook forward priority 0; policy drop; }'")
 	must(t, k.Keep())
-	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "chain f of nftables' table inet mine") {
+	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "chain f of nftables table inet mine") {
 		t.Errorf("problems %q", all)
 	}
 }

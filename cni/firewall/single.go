@@ -274,7 +274,7 @@ func (s *search) say(c *nftables.Chain, rule *nftables.Rule, words []string) {
 	}
 	in := fmt.Sprintf("%s %s %s", familyName(c.Table.Family), c.Table.Name, c.Name)
 	s.found = append(s.found, fmt.Sprintf(
-		"another firewall drops packets of pods that policies may allow (%s), by the rule with handle %d: see nft -a list chain %s",
+		"another firewall drops pod traffic that policies may allow (%s), in the rule with handle %d: see nft -a list chain %s",
 		strings.Join(words, ", "), rule.Handle, in,
 	))
 }

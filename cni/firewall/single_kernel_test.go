@@ -17,7 +17,7 @@ func TestSingleRulesAreNamed(t *testing.T) {
 		return "nft -f - <<X\ntable inet mine {\nset ports { type inet_service; elements = { 25 }; }\nchain more { }\nchain f { type filter hook forward priority 0; " + rules + "; }\n}\nX"
 	}
 	for _, tt := range []struct{ name, commands, want string }{
-		{"to a pod", mine("ip daddr 10.244.1.6 drop"), "(to 10.244.1.6), by the rule with handle 4: see nft -a list chain inet mine f"},
+		{"to a pod", mine("ip daddr 10.244.1.6 drop"), "(to 10.244.1.6), in the rule with handle 4: see nft -a list chain inet mine f"},
 		{"from a network", mine("ip saddr 10.244.1.0/25 tcp dport 80 counter reject"), "(from 10.244.1.0/25, TCP, port 80)"},
 		{"IPv6", mine("ip6 daddr fd00:244::/64 drop"), "(to fd00:244::/64)"},
 		{"a port", mine("ct state established,related accept; udp dport 53 drop"), "(UDP, port 53)"},

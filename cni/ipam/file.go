@@ -26,7 +26,7 @@ type file struct {
 
 func openFile(dir string) (*file, []byte, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, nil, fmt.Errorf("make folder: %w", err)
+		return nil, nil, fmt.Errorf("create directory: %w", err)
 	}
 	lock, err := os.OpenFile(filepath.Join(dir, lockName), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {

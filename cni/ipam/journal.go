@@ -16,7 +16,7 @@ import (
 
 const formatVersion = 1
 
-var errChecksum = errors.New("checksum does not fit")
+var errChecksum = errors.New("checksum mismatch")
 
 func checksum(data []byte) uint32 {
 	return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))

@@ -73,17 +73,17 @@ func (st *state) checkPut(a *cni.Attachment) error {
 		return fmt.Errorf("put without a valid attachment")
 	}
 	if _, ok := st.records[a.Key]; ok {
-		return fmt.Errorf("put of %s: there is one already", a.Key)
+		return fmt.Errorf("put of %s: the attachment already exists", a.Key)
 	}
 	if other, ok := st.links[a.HostInterface]; ok {
-		return fmt.Errorf("put of %s: interface %s is that of %s", a.Key, a.HostInterface, other)
+		return fmt.Errorf("put of %s: interface %s belongs to %s", a.Key, a.HostInterface, other)
 	}
 	for i, addr := range a.Addresses {
 		if other, ok := st.used[addr]; ok {
 			return fmt.Errorf("put of %s: address %s is in use by %s", a.Key, addr, other)
 		}
 		if !addr.IsValid() || slices.Contains(a.Addresses[:i], addr) {
-			return fmt.Errorf("put of %s: address %s is invalid or twice there", a.Key, addr)
+			return fmt.Errorf("put of %s: address %s is invalid or duplicated", a.Key, addr)
 		}
 	}
 	return nil
@@ -94,7 +94,7 @@ func (st *state) checkFree(addr netip.Addr) error {
 		return fmt.Errorf("free address %s is in use by %s", addr, other)
 	}
 	if !addr.IsValid() || st.freed.waiting[addr] {
-		return fmt.Errorf("free address %s is invalid or twice there", addr)
+		return fmt.Errorf("free address %s is invalid or duplicated", addr)
 	}
 	return nil
 }

@@ -88,7 +88,7 @@ func (f Folder) Has(k cni.Key) bool {
 // Remove forgets a pending DEL. It succeeds if there is none.
 func (f Folder) Remove(k cni.Key) error {
 	if err := os.Remove(f.path(k)); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("forget pending DEL of %s: %w", k, err)
+		return fmt.Errorf("remove pending DEL of %s: %w", k, err)
 	}
 	return nil
 }
@@ -134,7 +134,7 @@ func (f Folder) read(name string) (cni.Key, error) {
 		return cni.Key{}, err
 	}
 	if fileName(k) != name {
-		return cni.Key{}, fmt.Errorf("the name is not that of %s", k)
+		return cni.Key{}, fmt.Errorf("the file name does not match %s", k)
 	}
 	return k, nil
 }

@@ -153,7 +153,7 @@ func (r *Repairer) pass(ctx context.Context, sides SidesReader) (again time.Time
 	has, err := sides.Read(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
-			r.log.Error("pods' interfaces are not compared with what they must be", "error", err)
+			r.log.Error("failed to read the state of pod interfaces", "error", err)
 		}
 		later(time.Now().Add(longestRest))
 		return again
@@ -220,7 +220,7 @@ func (r *Repairer) miss(name string, a cni.Attachment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.seen[name].problem == "" {
-		r.log.Warn("a pod's interface was removed: the pod reaches nobody until it is deleted", "what", name)
+		r.log.Warn("pod interface was removed; the pod has no network until it is recreated", "object", name)
 	}
 	r.seen[name] = undone{
 		attachment: a.Key, last: time.Now(),
@@ -248,7 +248,7 @@ func (r *Repairer) note(name string, of cni.Key, what string, err error) (again 
 		n.problem = fmt.Sprintf("%s, and the repair failed: %v", what, err)
 	}
 	r.seen[name] = n
-	r.log.Warn("somebody on this node changed what pods need", "of", name, "what", what, "put right", err == nil, "error", err)
+	r.log.Warn("another process changed the pod network configuration", "object", name, "change", what, "repaired", err == nil, "error", err)
 	if again = n.last.Add(pause); err != nil {
 		again = n.last.Add(time.Second)
 	}

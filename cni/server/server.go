@@ -106,10 +106,10 @@ func (s *Server) TryHold(k cni.Key) (release func(), free bool) {
 func Listen(path string) (net.Listener, error) {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make socket folder: %w", err)
+		return nil, fmt.Errorf("create socket directory: %w", err)
 	}
 	if err := os.Chmod(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("close socket folder to others: %w", err)
+		return nil, fmt.Errorf("restrict permissions of the socket directory: %w", err)
 	}
 	conn, err := net.DialTimeout("unix", path, time.Second)
 	if err == nil {
@@ -117,7 +117,7 @@ func Listen(path string) (net.Listener, error) {
 	}
 	if errors.Is(err, syscall.ECONNREFUSED) {
 		if err := os.Remove(path); err != nil {
-			return nil, fmt.Errorf("remove dead socket: %w", err)
+			return nil, fmt.Errorf("remove stale socket: %w", err)
 		}
 	}
 	l, err := net.Listen("unix", path)
@@ -125,7 +125,7 @@ func Listen(path string) (net.Listener, error) {
 		return nil, fmt.Errorf("listen on %s: %w", path, err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
-		return nil, errors.Join(fmt.Errorf("close socket to others: %w", err), l.Close())
+		return nil, errors.Join(fmt.Errorf("restrict permissions of the socket: %w", err), l.Close())
 	}
 	return l, nil
 }
@@ -168,7 +168,7 @@ func shutDown(srv *http.Server) error {
 func (s *Server) drain(ctx context.Context) {
 	keys, err := s.Pending.List()
 	if err != nil {
-		s.Log.Error("pending DELs", "error", err)
+		s.Log.Error("failed to list pending DELs", "error", err)
 	}
 	for _, k := range keys {
 		err := s.finish(ctx, k)

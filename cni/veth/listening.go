@@ -37,7 +37,7 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 	defer func() { _ = sandbox.Close() }()
 	conn, err := netlink.Dial(unix.NETLINK_SOCK_DIAG, &netlink.Config{NetNS: int(sandbox.Fd())})
 	if err != nil {
-		return false, fmt.Errorf("ask for sockets in %s: %w", a.Netns, err)
+		return false, fmt.Errorf("open sock_diag in %s: %w", a.Netns, err)
 	}
 	defer func() { _ = conn.Close() }()
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {

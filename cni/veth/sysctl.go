@@ -109,13 +109,13 @@ func (l *Links) ForwardIPv6() error {
 func (s sysctls) get(path string) (string, error) {
 	fd, err := unix.Open(filepath.Join(s.root, "net", path), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		return "", fmt.Errorf("read setting %s: %w", path, err)
+		return "", fmt.Errorf("read sysctl %s: %w", path, err)
 	}
 	defer func() { _ = unix.Close(fd) }()
 	data := make([]byte, 64)
 	n, err := unix.Read(fd, data)
 	if err != nil {
-		return "", fmt.Errorf("read setting %s: %w", path, err)
+		return "", fmt.Errorf("read sysctl %s: %w", path, err)
 	}
 	return strings.TrimSpace(string(data[:n])), nil
 }
@@ -128,7 +128,7 @@ func (s sysctls) set(settings []setting) error {
 		}
 		path := filepath.Join(s.root, "net", want.path)
 		if err := os.WriteFile(path, []byte(want.value), 0o644); err != nil {
-			return fmt.Errorf("write setting: %w", err)
+			return fmt.Errorf("write sysctl: %w", err)
 		}
 	}
 	return nil

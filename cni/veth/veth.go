@@ -86,7 +86,7 @@ func await(ctx context.Context, ready func() (bool, error)) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("wait until it carries packets: %w", ctx.Err())
+			return fmt.Errorf("wait for the interface to come up: %w", ctx.Err())
 		case <-time.After(time.Millisecond):
 		}
 	}
@@ -101,7 +101,7 @@ func usable(a cni.Attachment) (bool, error) {
 	for _, addr := range a.Addresses {
 		routes, err := netlink.RouteGet(addr.AsSlice())
 		if err != nil {
-			return false, fmt.Errorf("look up the way to %s: %w", addr, err)
+			return false, fmt.Errorf("look up the route to %s: %w", addr, err)
 		}
 		if len(routes) == 0 || routes[0].Type != unix.RTN_LOCAL {
 			return false, nil
