@@ -24,6 +24,4 @@ const (
 	CodeFirewallDropsPodTraffic Code = "FirewallDropsPodTraffic"
 	// CodePolicyRefused is a policy that is invalid or exceeds a limit.
 	CodePolicyRefused Code = "PolicyRefused"
-	// CodePeersUnreadable is a failure to read the peers of the WireGuard devices.
-	CodePeersUnreadable Code = "PeersUnreadable"
 )

@@ -94,6 +94,7 @@ type agent struct {
 	firewalls   firewalls
 	flows       *observe.Observer
 	checker     *selfcheck.Checker
+	summary     events.Summary
 
 	nodesMu      sync.Mutex  // held while nodes are handed on: the newest are the last
 	readyChanged task.Signal // this node may have become ready
@@ -138,7 +139,7 @@ func run(ctx context.Context, log *slog.Logger, cfg config.Config, procSys strin
 		"write CNI configuration":  a.writeCNIConfig,
 		"publish enforced":         a.publishEnforced,
 		"write conditions":         a.writeConditions,
-		"write events":             events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.troubles}.Run,
+		"write events":             events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.currentEvents}.Run,
 		"mark node available": func(ctx context.Context) error {
 			return a.nodes.KeepUsable(ctx, a.notReady, a.readyChanged.Subscribe())
 		},
@@ -190,6 +191,9 @@ func (a *agent) openNode(procSys string) error {
 	}
 	if err := a.folder.Sweep(); err != nil {
 		a.log.Warn("cannot remove temporary files left by a crash; they may contain private keys", "error", err)
+	}
+	if err := a.discardClonedState(); err != nil {
+		return err
 	}
 	if a.keys, err = wireguard.LoadKeys(a.folder.File(wireguard.KeyFile)); err != nil {
 		return err

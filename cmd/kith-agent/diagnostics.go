@@ -3,14 +3,18 @@ package main
 import (
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/events"
+	"github.com/kithnet/kith/policy"
 )
 
 // diagnostics returns every current problem. Status, metrics and Events all derive from it.
 func (a *agent) diagnostics() []agentapi.Problem {
-	all := slices.Concat(a.conflist.Diagnostics(), a.pods.diagnostics(), a.repairer.Diagnostics(), a.firewalls.keeper.Diagnostics())
+	all := slices.Concat(a.conflist.Diagnostics(), a.pods.diagnostics(), a.repairer.Diagnostics(), a.firewalls.keeper.Diagnostics(),
+		a.meshDiagnostics())
 	if err := a.store.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, agentapi.Problem{
 			Code: agentapi.CodeNoFreeAddress, Severity: agentapi.SeverityError, Detail: err.Error(),
@@ -21,4 +25,28 @@ func (a *agent) diagnostics() []agentapi.Problem {
 		all = append(all, agentapi.Problem{Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning, Detail: text})
 	}
 	return all
+}
+
+// currentEvents returns an Event for each problem code. Only the first member of the mesh reports what all agents observe.
+func (a *agent) currentEvents() []events.Event {
+	m := a.mesh.Get()
+	leads := m != nil && first(a.node, m.gossip.Members())
+	all := a.summary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
+		return p.Code == agentapi.CodePolicyRefused || !leads && clusterWide(p) // a policy's Event is on the policy
+	}))
+	for _, d := range a.checker.State().Kept {
+		all = append(all, events.OnNode(a.node, "KernelDisagrees", "The kernel has "+d.Kernel+" "+d.Source+" → "+d.Destination+" against the policies: see kith status"))
+	}
+	if leads {
+		a.problems.Each(func(of policy.Name, uid, reason, text string) {
+			all = append(all, events.OnPolicy(of.Namespace, of.Name, uid, reason, text))
+		})
+	}
+	return all
+}
+
+// clusterWide reports whether every agent observes a problem. An error about another node may affect only one pair of nodes.
+func clusterWide(p agentapi.Problem) bool {
+	return p.Code == agentapi.CodeAdmissionPolicyIneffective ||
+		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
-	"fmt"
 	"net/http"
 	"net/netip"
 	"slices"
@@ -13,12 +11,10 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
-	"github.com/kithnet/kith/events"
 	"github.com/kithnet/kith/inventory"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/engine"
 	"github.com/kithnet/kith/overlay/gossip"
-	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/nft"
 )
@@ -73,9 +69,6 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.Audit.Denied, r.Audit.Allowed = a.flows.Audited()
 	r.Audit.Terms, r.Audit.Clock = e.Terms, time.Now()
 	r.Sampled = a.flows.Sampled()
-	for _, p := range a.known.Grants().Problems {
-		r.Problems = append(r.Problems, p.String())
-	}
 	r.Problems = append(r.Problems, a.input.Problems()...)
 	r.Problems = append(r.Problems, a.connections.Problems()...)
 	r.Problems = append(r.Problems, a.names.Problems()...)
@@ -102,20 +95,12 @@ func (a *agent) reportTrust(r *agentapi.Report) {
 	r.Claim = agentapi.Claim{SigningKey: a.self.Claim.SigningKey().String(), Epoch: said.Epoch}
 	for _, refused := range a.claims.Rejected() {
 		r.Refused = append(r.Refused, agentapi.Refused{Node: refused.Node, Cause: string(refused.Cause), Count: refused.Count})
-		if !refused.Cause.Stale() {
-			r.Problems = append(r.Problems, fmt.Sprintf("%d claims of %s refused: %s", refused.Count, cmp.Or(refused.Node, "unknown nodes"), refused.Cause))
-		}
 	}
-	r.Problems = append(r.Problems, a.claims.Problems()...)
 	if keys, err := a.secret.Keys(); err == nil {
 		for _, key := range keys {
 			r.Gossip.Keys = append(r.Gossip.Keys, agentapi.Fingerprint(key))
 		}
 	}
-	if problem := a.secret.Problem(); problem != "" {
-		r.Problems = append(r.Problems, problem)
-	}
-	r.Problems = append(r.Problems, a.admission.Problems()...)
 }
 
 func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
@@ -124,25 +109,10 @@ func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
 	r.Gossip.Undecryptable = m.gossip.Undecryptable()
 	r.Gossip.Dropped = dropped(a.known.List(), m.gossip.Dropped())
 	r.Gossip.Strangers, r.Gossip.Unheard = r.Gossip.Undecryptable, r.Gossip.Dropped
-	for _, u := range r.Gossip.Dropped {
-		if u.Node != "" {
-			r.Problems = append(r.Problems, fmt.Sprintf("%d packets or streams of %s dropped unread: %s", u.Count, u.Node, u.Cause))
-		}
-	}
-	if state.Up && state.Error != "" {
-		r.Problems = append(r.Problems, state.Error)
-	}
-	for _, p := range state.Problems {
-		r.Problems = append(r.Problems, p.String())
-	}
-	if o := a.self.Obstacle(); o != "" {
-		r.Problems = append(r.Problems, "this node stays where it was in the mesh: "+o)
-	}
-	slices.Sort(r.Problems)
 	r.Members = engine.Members(a.known.List(), m.gossip.Members())
 	statuses, err := a.device.Peers(ctx)
 	if err != nil {
-		r.Problems = append(r.Problems, err.Error())
+		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: err.Error()})
 	}
 	lanes := m.lanes.Status()
 	r.Keys = agentapi.Keys{
@@ -179,32 +149,6 @@ func (a *agent) inventoryHandler() http.Handler {
 		inventory.JSON("pods.json", func(context.Context) ([]cni.Attachment, error) { return a.store.List(), nil }),
 		inventory.Source{File: "metrics.txt", Write: a.metrics.Print},
 	)
-}
-
-// troubles are what a person must act on now: each becomes an Event. A line for each that is about this node.
-func (a *agent) troubles() []events.Event {
-	all := []events.Event{events.OnNode(a.node, "GossipKeyWanted", a.secret.Problem())}
-	if err := a.store.Available(); errors.Is(err, cni.ErrExhausted) {
-		all = append(all, events.OnNode(a.node, "NoFreeAddress", "No more pods start here: "+err.Error()))
-	}
-	for _, d := range a.checker.State().Kept {
-		if time.Since(d.Last) < time.Hour {
-			all = append(all, events.OnNode(a.node, "KernelDisagrees", fmt.Sprintf("The kernel has %s %s → %s %s at %s, and the policies say something else: "+
-				"kith status names the rule and the reason", d.Kernel, d.Source, d.Destination, d.Protocol, d.End)))
-		}
-	}
-	m := a.mesh.Get()
-	if m == nil {
-		return all
-	}
-	members := m.gossip.Members()
-	all = append(all, events.OnNode(a.node, "PeersSilent", engine.Silent(m.prober.Paths(), members, time.Now())))
-	if first(a.node, members) { // all nodes know of policies
-		a.problems.Each(func(of policy.Name, uid, reason, text string) {
-			all = append(all, events.OnPolicy(of.Namespace, of.Name, uid, reason, text))
-		})
-	}
-	return all
 }
 
 // dropped names the nodes whose addresses something was dropped from.
