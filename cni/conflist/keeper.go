@@ -83,11 +83,12 @@ func sleep(ctx context.Context, d time.Duration) {
 }
 
 func (k *Keeper) reconcile() (ok bool) {
+	own := filepath.Join(k.Dir, FileName)
+	k.saveIfInvalid(own)
 	list, changed, errWrite := update(k.Dir, k.Socket, k.last)
 	if errWrite == nil {
 		k.last = list
 	}
-	own := filepath.Join(k.Dir, FileName)
 	if changed {
 		k.Log.Info("wrote CNI configuration", "file", own)
 	}
@@ -118,6 +119,16 @@ func (k *Keeper) reconcile() (ok bool) {
 	}
 	k.problems = problems
 	return err == nil
+}
+
+// saveIfInvalid keeps a copy of a list that is about to be replaced. Leaving it in place would make the Node NotReady.
+func (k *Keeper) saveIfInvalid(path string) {
+	data, err := readFile(path)
+	if err != nil || len(data) == 0 || decode(data) != nil {
+		return
+	}
+	k.Log.Warn("CNI configuration is not a JSON object and will be replaced; check the copy for chained plugins to add again",
+		"file", path, "copy", path+".invalid", "error", replace(path+".invalid", data, 0o600))
 }
 
 // Diagnostics returns the problems that the last reconciliation found.

@@ -143,6 +143,9 @@ func TestKeeper(t *testing.T) {
 	await("the deleted list is restored", "1.0.0 kith-cni mesh")
 	put(t, own, "{")
 	await("the damaged list is restored", "1.0.0 kith-cni mesh")
+	if saved, err := os.ReadFile(own + ".invalid"); string(saved) != "{" {
+		t.Errorf("the copy of the damaged list has %q: %v", saved, err)
+	}
 	put(t, own, `{"plugins":[{"type":"kith-cni"}]}`)
 	await("a removed plugin stays removed", "1.1.0 kith-cni")
 	put(t, other, "{}")
