@@ -21,6 +21,7 @@ type flowsFlags struct {
 	query   flow.Query
 	since   time.Duration
 	denied  bool
+	tests   bool
 	asked   string
 	output  formatFlag
 	totals  *flow.Totals // nil: records are shown one by one
@@ -83,6 +84,7 @@ func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	flags.StringVar(&q.Policy, "policy", "", "Filter by `policy`: NAME or NS/NAME")
 	flags.BoolVar(&q.Not, "not", false, "Invert the combined filter of --namespace, --pod, --workload, --from, --to, --port, --protocol and --policy")
 	flags.StringSliceVar(&f.nodes, "node", nil, "Query only this `node` (repeatable)")
+	addIncludeTests(cmd, &f.tests)
 	f.node.add(cmd)
 	completeFlag(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "namespace", f.cluster.completeNamespaces)
@@ -90,6 +92,10 @@ func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	completeFlag(cmd, "node", func(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 		return f.cluster.completeNodes(cmd, nil, begun)
 	})
+}
+
+func addIncludeTests(cmd *cobra.Command, value *bool) {
+	cmd.Flags().BoolVar(value, "include-tests", false, "Also show the flows of deleted 'kith test' namespaces")
 }
 
 // portNumber is a flag of one port.
@@ -151,7 +157,7 @@ func (c console) flows(ctx context.Context, f *flowsFlags) error {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the flows of this node only.\n")
 		f.node.local = true
 	}
-	v := flows.View{Query: f.query, Nodes: f.nodes, Format: f.output.Format, Totals: f.totals, Out: c.out, Err: c.err}
+	v := flows.View{Query: f.query, Nodes: f.nodes, Format: f.output.Format, IncludeTests: f.tests, Totals: f.totals, Out: c.out, Err: c.err}
 	if f.node.local {
 		err := v.Local(ctx, f.node.socket)
 		if err != nil && ctx.Err() == nil {

@@ -79,6 +79,9 @@ func TestLocal(t *testing.T) {
 	unready := report("n2")
 	unready.Ready, unready.Reasons = false, []string{"waits for policies"}
 	ready, waiting := agentSocket(t, serve(report("n1"))), agentSocket(t, serve(unready))
+	conflict := report("n3")
+	conflict.Diagnostics = []agentapi.Problem{{Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError, Detail: "a route"}}
+	faulty := agentSocket(t, serve(conflict))
 	broken := agentSocket(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })
 	silent := agentSocket(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	tests := []struct {
@@ -91,7 +94,9 @@ func TestLocal(t *testing.T) {
 		{"broken", "--local --socket " + broken, 1, "", "418 I'm a teapot: oh\n"},
 		{"silent", "--local --request-timeout 50ms --socket " + silent, 1, "", "deadline exceeded"},
 		{"table", "--local --socket " + ready, 0, "kith0 (kernel)", ""},
-		{"table of a node not ready", "--local --socket " + waiting, 1, "n2 is not ready: waits for policies", ""},
+		{"table of a node not ready", "--local --socket " + waiting, 1, "not ready: waits for policies\n  Seen on: n2", ""},
+		{"ready with an error", "--local --socket " + faulty, 1, "error RouteConflict: a route", ""},
+		{"raw report with an error", "--local -o json --socket " + faulty, 0, "RouteConflict", ""},
 		{"matrix", "--local --matrix --socket " + ready, 0, "FROM", ""},
 		{"matrix in JSON", "--local --matrix -o json --socket " + ready, 0, "[]", ""},
 		{"JSON", "--local -o json --socket " + ready, 0, `"node": "n1"`, ""},

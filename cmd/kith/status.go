@@ -17,7 +17,7 @@ import (
 
 // statusExit is how a command ends that has shown the status.
 func statusExit(s status.Cluster) error {
-	if s.Ready {
+	if s.Healthy {
 		return nil
 	}
 	return exit{code: exitNotReady}
@@ -73,7 +73,7 @@ func (c console) status(ctx context.Context, f *statusFlags) error {
 	if err != nil {
 		return err
 	}
-	return c.show(f, status.New(nodes))
+	return c.show(f, status.New(nodes, time.Now()))
 }
 
 // localStatus shows one node; for programs it is the agent's own report.
@@ -82,14 +82,14 @@ func (c console) localStatus(ctx context.Context, f *statusFlags) error {
 	if err != nil {
 		return exit{exitNotReady, err}
 	}
-	all := status.New([]cluster.NodeStatus{{Node: report.Node, Report: &report}})
+	all := status.New([]cluster.NodeStatus{{Node: report.Node, Report: &report}}, time.Now())
 	if !f.output.Structured() || f.matrix {
 		return c.show(f, all)
 	}
-	if err := f.output.Write(c.out, report); err != nil {
+	if err := f.output.Write(c.out, report); err != nil || report.Ready {
 		return err
 	}
-	return statusExit(all)
+	return exit{code: exitNotReady}
 }
 
 // report asks the agent of this node.
@@ -109,7 +109,7 @@ func (c console) show(f *statusFlags, all status.Cluster) error {
 	case f.matrix && f.output.Structured():
 		err = f.output.Write(c.out, status.Pairs(all.Nodes))
 	case f.matrix:
-		err = output.Buffered(c.out, func(w io.Writer) error { status.PrintMatrix(w, all.Nodes, time.Now()); return nil })
+		err = output.Buffered(c.out, func(w io.Writer) error { status.PrintMatrix(w, all, time.Now()); return nil })
 	case f.output.Structured():
 		err = f.output.Write(c.out, all)
 	default:

@@ -16,6 +16,7 @@ import (
 // uiCommand is `kith ui`.
 func (c console) uiCommand(cluster *clusterFlags) *cobra.Command {
 	var port uint16
+	var backend uibackend.Backend
 	cmd := &cobra.Command{
 		Use:   "ui",
 		Short: "Serve a web UI for flows, policies and the mesh",
@@ -26,13 +27,14 @@ printed URL contains an access token: anyone on this machine who has the URL can
 			"ui --port 8080    # for remote access: ssh -L 8080:127.0.0.1:8080 MACHINE",
 		),
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.ui(cmd.Context(), cluster, port) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.ui(cmd.Context(), cluster, port, &backend) },
 	}
 	cmd.Flags().Uint16Var(&port, "port", 0, "Local `port` to listen on (0 for any free port)")
+	addIncludeTests(cmd, &backend.IncludeTests)
 	return cmd
 }
 
-func (c console) ui(ctx context.Context, f *clusterFlags, port uint16) error {
+func (c console) ui(ctx context.Context, f *clusterFlags, port uint16, backend *uibackend.Backend) error {
 	k, err := f.connect()
 	if err != nil {
 		return err
@@ -56,7 +58,9 @@ func (c console) ui(ctx context.Context, f *clusterFlags, port uint16) error {
 	if err != nil {
 		return fmt.Errorf("start the web UI: %w", err)
 	}
-	server := ui.New(&uibackend.Backend{Client: k, Name: name, DefaultNamespace: namespace, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(usualPodCIDRs)}})
+	backend.Client, backend.Name, backend.DefaultNamespace = k, name, namespace
+	backend.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(usualPodCIDRs)}
+	server := ui.New(backend)
 	fmt.Fprintf(c.out, "%s\n", server.URL(l.Addr()))
 	fmt.Fprintln(c.err, "Open this URL in a browser. Press Ctrl-C to stop.")
 	return server.Serve(ctx, l)

@@ -73,7 +73,7 @@ func next(check string) string {
 	case DNS:
 		return "kubectl -n kube-system get pods,endpointslices -l k8s-app=kube-dns -o wide"
 	}
-	return "kith flows --denied"
+	return "kith flows --denied --include-tests"
 }
 
 // judge compares replies with what a check wants, and returns the first way that fails.

@@ -40,7 +40,10 @@ func (c *town) Follow(ctx context.Context, take func(flow.Record), _ func(string
 
 func (c *town) Mesh(context.Context) (Mesh, error) {
 	now, names := time.Now(), []string{"node-1", "node-2", "node-3"}
-	m := Mesh{Trouble: []string{"node-3: the way to node-1 loses 4% of all packets"}}
+	m := Mesh{Problems: []Problem{{Nodes: names[:2], Problem: agentapi.Problem{
+		Code: "KeyRotationWaiting", Severity: agentapi.SeverityWarning, Object: "node node-3", Detail: "WireGuard key rotation is waiting for it",
+		Effect: "The current keys stay in use.", Remedy: "If this persists, check its agent and its gossip port.",
+	}}}}
 	for i, name := range names {
 		r := agentapi.Report{
 			Node: name, Version: "v0.1.0", Ready: true, Device: agentapi.Device{Name: "kith0", Kind: "kernel", MTU: 1420},
@@ -91,6 +94,11 @@ metadata:
   name: postgres-0-from-search
   namespace: data
 spec:
+  podSelector:
+    matchLabels:
+      app: postgres
+  policyTypes:
+  - Ingress
   ingress:
   - from:
     - namespaceSelector:
@@ -102,11 +110,6 @@ spec:
     ports:
     - port: 5432
       protocol: TCP
-  podSelector:
-    matchLabels:
-      app: postgres
-  policyTypes:
-  - Ingress
 `,
 	}, nil
 }
@@ -163,7 +166,7 @@ func deny(r flow.Record, w flow.Why) flow.Record {
 
 // shop is a small company's cluster.
 func shop() *town {
-	c := &town{live: make(chan flow.Record), all: Inventory{Cluster: "production"}}
+	c := &town{live: make(chan flow.Record), all: Inventory{Cluster: "production", HiddenWhenEmpty: "^kith-test-"}}
 	outside := func(a string) flow.Party { return flow.Party{Address: netip.MustParseAddr(a)} }
 	ingress := c.add("ingress", "DaemonSet/envoy", 3)
 	web, api, cart := c.add("shop", "Deployment/web", 4), c.add("shop", "Deployment/api", 3), c.add("shop", "Deployment/cart", 2)
@@ -189,6 +192,8 @@ func shop() *town {
 		c.before[i].Time = time.Now().Add(time.Duration(i-len(c.before)) * 9 * time.Second)
 		c.before[i].Count = uint64(1 + i*i%17)
 	}
+	deleted := flow.Party{Who: &flow.Who{Namespace: "kith-test-b2c4d", Pod: "open-1"}} // must appear in no view
+	c.before = append(c.before, deny(connect(deleted, dns, 53), isolated("kith-test-b2c4d/closed")))
 	c.all.Policies = []Policy{
 		{Name: "no-metadata", Tier: "Admin", Subjects: c.pods(""), Egress: []string{"allows pods app=agent in kube-system", "denies 169.254.169.254/32"}},
 		{Name: "data/postgres", Tier: "NetworkPolicy", Subjects: c.pods("data/postgres"), Ingress: []string{

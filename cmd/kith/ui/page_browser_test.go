@@ -116,6 +116,7 @@ func keyboard(t *testing.T, b *browser) {
 	b.await(`document.querySelector("main.flows tbody tr").textContent.includes("8081")`)
 	b.press("4")
 	b.await(`document.querySelectorAll(".matrix td.odd").length === 1 && document.querySelector(".trouble")`)
+	expect("the problem names its nodes", `document.querySelector(".trouble").textContent.includes("Seen on node-1, node-2.")`, "true")
 	keep(t, "mesh-light", b.picture())
 	b.press("5")
 	b.await(`document.querySelectorAll(".policies button").length === 3`)
@@ -127,6 +128,14 @@ func keyboard(t *testing.T, b *browser) {
 	b.eval(`[...document.querySelectorAll("aside button")].at(-1).click()`)
 	b.await(`document.querySelectorAll("main.try section li").length === 3 && document.querySelector("#manifests").value.includes("postgres-0-from-search")`)
 	keep(t, "try-light", b.picture())
+	expect("a test namespace disappears with its pods", `import("./model.js").then(({ Model }) => {
+		const m = new Model(), end = { namespace: "test", pod: "a" }, sizes = () => [m.items.size, m.edges.size, m.records.length].join("");
+		m.inventory({ pods: [{ namespace: "test", name: "a" }], hiddenWhenEmpty: "^test$" });
+		m.take([{ source: end, destination: end, verdict: "denied" }]);
+		const during = sizes();
+		m.inventory({ pods: [], hiddenWhenEmpty: "^test$" });
+		return during + " " + sizes();
+	})`, "111 000")
 	expect("controls without a name", `[...document.querySelectorAll("button, input")].filter((e) => !(e.ariaLabel || e.textContent.trim())).length`, "0")
 	b.good()
 }

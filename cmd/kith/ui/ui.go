@@ -48,6 +48,8 @@ type Inventory struct {
 	Cluster  string   `json:"cluster"` // its name in the kubeconfig
 	Pods     []Pod    `json:"pods"`
 	Policies []Policy `json:"policies"`
+	// HiddenWhenEmpty is a regular expression for namespaces whose flows are shown only while they have pods.
+	HiddenWhenEmpty string `json:"hiddenWhenEmpty,omitempty"`
 }
 
 // Pod is a pod with the workload that records name.
@@ -79,6 +81,14 @@ type Mesh struct {
 	Nodes []Node `json:"nodes"`
 	// Trouble is what `kith status` says of them.
 	Trouble []string `json:"trouble"`
+	// Problems is Trouble in structured form.
+	Problems []Problem `json:"problems,omitempty"`
+}
+
+// Problem is a problem with all nodes that observe it.
+type Problem struct {
+	agentapi.Problem
+	Nodes []string `json:"nodes"`
 }
 
 // Node has either the node's report, or the reason why there is none.

@@ -22,6 +22,8 @@ type View struct {
 	Query  flow.Query
 	Nodes  []string // names or patterns; empty for all
 	Format output.Format
+	// IncludeTests also shows the flows of deleted `kith test` namespaces.
+	IncludeTests bool
 	// Totals, if not nil, receives the records instead of Out.
 	Totals   *flow.Totals
 	Out, Err io.Writer
@@ -41,10 +43,25 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	if agents, err = v.choose(agents); err != nil {
 		return false, err
 	}
+	hidden := v.hidden(ctx, k)
 	if v.Query.Follow {
-		return true, k.Follow(ctx, agents, v.Query, cluster.Follower{Take: v.print, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
+		take := func(r flow.Record) error {
+			if hidden(r) {
+				return nil
+			}
+			return v.print(r)
+		}
+		return true, k.Follow(ctx, agents, v.Query, cluster.Follower{Take: take, Warn: func(text string) { fmt.Fprintln(v.Err, text) }})
 	}
 	all, failed := k.AllRecords(ctx, agents, v.Query)
+	if slices.ContainsFunc(all, hidden) {
+		if q := v.Query; q.Last > 0 { // hidden records may have displaced others
+			q.Last = 0
+			all, failed = k.AllRecords(ctx, agents, q)
+		}
+		all = slices.DeleteFunc(all, hidden)
+		fmt.Fprintln(v.Err, "note: flows of deleted 'kith test' namespaces are hidden; --include-tests shows them")
+	}
 	if ctx.Err() != nil {
 		return true, nil
 	}

@@ -70,8 +70,8 @@ func (p pair) good() bool {
 }
 
 // PrintMatrix writes a line for each pair. Of a large cluster only those that are not good are listed.
-func PrintMatrix(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
-	all := Pairs(nodes)
+func PrintMatrix(w io.Writer, c Cluster, now time.Time) {
+	all := Pairs(c.Nodes)
 	shown := all
 	if len(all) > maxPeerLines {
 		shown = slices.DeleteFunc(slices.Clone(all), pair.good)
@@ -83,11 +83,7 @@ func PrintMatrix(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 		output.Row(t, p.From, p.To, p.Gossip, since(p.LastHandshake, now), p.roundTrip(now), p.loss(), p.mtu())
 	}
 	_ = t.Flush()
-	for _, n := range nodes {
-		if n.Report == nil {
-			fmt.Fprintf(w, "\n%s is not responding: %s\n", n.Node, n.Error)
-		}
-	}
+	printProblems(w, c.Problems)
 }
 
 func (p pair) roundTrip(now time.Time) string {
@@ -117,21 +113,4 @@ func (p pair) mtu() string {
 		return "-"
 	}
 	return fmt.Sprint(p.Probes.MTU)
-}
-
-// silences tells of the nodes that gossip calls alive and that answer nothing through the tunnel.
-func silences(r agentapi.Report, now time.Time) []string {
-	var lines []string
-	for _, p := range pairsFrom(r) {
-		if p.Gossip != agentapi.Alive || p.Probes == nil || p.Probes.SilentSince.IsZero() {
-			continue
-		}
-		line := fmt.Sprintf("%s has had no answer from %s through the tunnel for %s, and gossip calls it alive", r.Node, p.To, lasting(p.Probes.SilentSince, now))
-		if p.Probes.PeerRemade.After(p.Probes.SilentSince) {
-			line += fmt.Sprintf("; its peer was recreated %s", since(p.Probes.PeerRemade, now))
-		}
-		lines = append(lines, line)
-	}
-	slices.Sort(lines)
-	return lines
 }

@@ -43,7 +43,7 @@ func TestMatrix(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
-			PrintMatrix(&out, nodes, now)
+			PrintMatrix(&out, New(nodes, now), now)
 			kithtest.Golden(t, "testdata/"+name+".txt", out.String())
 		})
 	}
@@ -82,7 +82,7 @@ func TestTable(t *testing.T) {
 	for name, nodes := range tests {
 		t.Run(name, func(t *testing.T) {
 			var out bytes.Buffer
-			Print(&out, New(nodes), now)
+			Print(&out, New(nodes, now), now)
 			kithtest.Golden(t, "testdata/"+name+".txt", out.String())
 		})
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io"
 	"strconv"
-	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -22,7 +21,7 @@ func Print(w io.Writer, all Cluster, now time.Time) {
 	printNodes(w, all.Nodes, now)
 	printPeers(w, all.Nodes, now)
 	printTerms(w, all.Nodes, now)
-	printTrouble(w, all.Nodes, now)
+	printProblems(w, all.Problems)
 }
 
 func printNodes(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
@@ -74,41 +73,6 @@ func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 		}
 	}
 	_ = t.Flush()
-}
-
-func printTrouble(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
-	if lines := Problems(nodes, now); len(lines) > 0 {
-		fmt.Fprintf(w, "\n%s\n", strings.Join(lines, "\n"))
-	}
-}
-
-// Problems are the lines that say what is wrong on nodes.
-func Problems(nodes []cluster.NodeStatus, now time.Time) (lines []string) {
-	for _, n := range nodes {
-		if n.Report == nil {
-			lines = append(lines, fmt.Sprintf("%s is not responding: %s", n.Node, n.Error))
-			continue
-		}
-		for _, reason := range n.Report.Reasons {
-			lines = append(lines, fmt.Sprintf("%s is not ready: %s", n.Node, reason))
-		}
-		if n.Report.Apply.Error != "" {
-			lines = append(lines, fmt.Sprintf("%s could not apply its rules: %s", n.Node, n.Report.Apply.Error))
-		}
-		if waits := n.Report.Keys.WaitsFor; len(waits) > 0 {
-			lines = append(lines, fmt.Sprintf("%s waits with new keys for %s", n.Node, strings.Join(waits, ", ")))
-		}
-		for _, m := range n.Report.Members {
-			if m.State != agentapi.Alive {
-				lines = append(lines, fmt.Sprintf("%s sees member %s as %s", n.Node, m.Node, m.State))
-			}
-		}
-		lines = append(lines, silences(*n.Report, now)...)
-		for _, problem := range n.Report.Problems {
-			lines = append(lines, fmt.Sprintf("%s: %s", n.Node, problem))
-		}
-	}
-	return lines
 }
 
 func yesNo(n cluster.NodeStatus) string {

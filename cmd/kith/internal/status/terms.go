@@ -20,10 +20,7 @@ func printTerms(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 			continue
 		}
 		answers++
-		at := n.Report.Audit.Clock
-		if at.IsZero() {
-			at = now
-		}
+		at := clock(n.Report, now)
 		for _, t := range n.Report.Audit.Terms {
 			if says := (policy.Term{From: t.From, Until: t.Until}).Says(at); says != "" {
 				line := t.Policy + ": " + says

@@ -141,11 +141,11 @@ func (a *Archive) status(nodes []cluster.NodeStatus) {
 	if len(nodes) == 0 {
 		return
 	}
-	all := status.New(nodes)
+	all := status.New(nodes, a.now)
 	v := status.Versions{Client: a.version, Agents: status.VersionsOf(nodes)}
 	for name, print := range map[string]func(io.Writer) error{
 		"status.txt":        func(w io.Writer) error { status.Print(w, all, a.now); return nil },
-		"status-matrix.txt": func(w io.Writer) error { status.PrintMatrix(w, nodes, a.now); return nil },
+		"status-matrix.txt": func(w io.Writer) error { status.PrintMatrix(w, all, a.now); return nil },
 		"status.json":       func(w io.Writer) error { return output.JSON.Write(w, all) },
 		"versions.txt":      v.Print,
 	} {

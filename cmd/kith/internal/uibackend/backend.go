@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/flows"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 	"github.com/kithnet/kith/cmd/kith/internal/trace"
 	"github.com/kithnet/kith/cmd/kith/ui"
@@ -22,6 +24,7 @@ type Backend struct {
 	Name             string
 	DefaultNamespace string         // of what is named without one
 	PodCIDRs         []netip.Prefix // for pods in manifests that have no IP
+	IncludeTests     bool           // also show the flows of deleted `kith test` namespaces
 }
 
 // Inventory lists pods and policies.
@@ -34,7 +37,11 @@ func (s *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 	if err != nil {
 		return ui.Inventory{}, err
 	}
-	return inventory(s.Name, world), nil
+	out := inventory(s.Name, world)
+	if !s.IncludeTests {
+		out.HiddenWhenEmpty = flows.TestNamespaces
+	}
+	return out, nil
 }
 
 func inventory(name string, world why.World) ui.Inventory {
@@ -59,7 +66,11 @@ func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 	if err != nil {
 		return ui.Mesh{}, err
 	}
-	out := ui.Mesh{Nodes: []ui.Node{}, Trouble: status.Problems(nodes, time.Now())}
+	out := ui.Mesh{Nodes: []ui.Node{}}
+	for _, p := range status.New(nodes, time.Now()).Problems {
+		out.Problems = append(out.Problems, ui.Problem(p))
+		out.Trouble = append(out.Trouble, fmt.Sprintf("%s: %s", output.Abbreviate(p.Nodes), p))
+	}
 	for _, n := range nodes {
 		out.Nodes = append(out.Nodes, ui.Node{Node: n.Node, Error: n.Error, Report: n.Report})
 	}

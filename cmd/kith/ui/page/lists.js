@@ -51,8 +51,8 @@ const since = (at) => (never(at) ? "never" : ago(Date.parse(at)));
 
 export function Mesh({ state }) {
   if (!state.mesh) return html`<p class="empty" role="status">Querying the agents …</p>`;
-  const { nodes, trouble } = state.mesh, reports = nodes.filter((n) => n.report);
-  return html`${trouble?.length ? html`<ul class="trouble">${trouble.map((t) => html`<li key=${t}>${t}</li>`)}</ul>` : html`<p class="fine"><${Sign} of="passes" /> All agents are ready and report no problems.</p>`}
+  const { nodes, trouble, problems = (trouble || []).map((detail) => ({ detail })) } = state.mesh, reports = nodes.filter((n) => n.report);
+  return html`${problems.length ? html`<ul class="plain trouble">${problems.map((p) => html`<${Problem} ...${p} />`)}</ul>` : html`<p class="fine"><${Sign} of="passes" /> All agents are ready and report no problems.</p>`}
     <table class="list"><thead><tr><th>Node</th><th>Device</th><th>MTU</th><th>Key generation</th><th>Last rotation</th><th>Next rotation</th><th>Pods</th><th>Policies</th><th>Version</th></tr></thead>
     <tbody>${nodes.map(({ node, report: r, error }) => html`<tr key=${node}><th scope="row"><${Sign} of=${r?.ready ? "passes" : r ? "stops" : "unclear"} /> ${node}</th>
       ${r ? html`<td>${r.device.name} (${r.device.kind})</td><td>${r.device.mtu}</td><td>${r.keys.generation}${r.keys.settled < r.keys.generation && `, settled ${r.keys.settled}`}</td>
@@ -60,6 +60,12 @@ export function Mesh({ state }) {
     <h2>Node-to-node connectivity</h2><p class="muted">Round-trip time, active lane (0 or 1), and any packet loss or reduced path MTU.</p>
     <div class="wide"><table class="matrix"><thead><tr><th>from \\ to</th>${nodes.map((n) => html`<th key=${n.node} scope="col">${n.node}</th>`)}</tr></thead>
     <tbody>${reports.map(({ node, report }) => html`<tr key=${node}><th scope="row">${node}</th>${nodes.map((to) => html`<${Way} key=${to.node} report=${report} to=${to.node} />`)}</tr>`)}</tbody></table></div>`;
+}
+
+function Problem({ severity, code, object, detail, effect, remedy, nodes = [] }) {
+  const seen = nodes.length > 12 ? `${nodes.length} nodes` : nodes.join(", ");
+  return html`<li>${code && html`<b class=${severity === "error" ? "bad" : ""}>${severity} ${code}: </b>`}${object && `${object}: `}${detail}
+    <small>${[seen && `Seen on ${seen}.`, effect, remedy].filter(Boolean).join(" ")}</small></li>`;
 }
 
 // Way is how a node reaches another.

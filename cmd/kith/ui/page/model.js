@@ -19,19 +19,28 @@ export class Model {
   seen = 0;
   traffic = []; // {at, allowed, denied}, the newest last
   unknown = false; // a record has named a pod that the inventory lacks
+  hides = () => false; // whether a namespace belonged to a finished kith test
 
   // inventory takes the lists anew. What only records know stays.
-  inventory({ cluster, pods, policies, rehearses }) {
+  inventory({ cluster, pods, policies, rehearses, hiddenWhenEmpty }) {
     this.rehearses = rehearses;
     this.cluster = cluster;
     this.policies = policies;
     this.pods = new Map(pods.map((p) => [`${p.namespace}/${p.name}`, p]));
+    const temporary = (namespace) => !!hiddenWhenEmpty && !!namespace?.match(hiddenWhenEmpty), running = new Set(pods.map((p) => p.namespace).filter(temporary));
+    this.hides = (namespace) => temporary(namespace) && !running.has(namespace);
+    this.records = this.records.filter((r) => this.shows(r));
+    for (const edge of this.edges.values()) if ([edge.from, edge.to].some((key) => this.hides(key.split("|")[0]))) this.forget(edge);
     for (const item of this.items.values()) item.pods = [];
     for (const p of pods) this.item(ofPod(p)).pods.push(p);
     for (const [key, item] of this.items) {
       if (item.pod && !item.pods.length && !item.active) this.items.delete(key);
     }
-    this.unknown = false;
+    this.unknown = running.size > 0; // reload until the test has finished
+  }
+
+  shows(r) {
+    return !this.hides(r.source?.namespace) && !this.hides(r.destination?.namespace);
   }
 
   item(end) {
@@ -56,6 +65,10 @@ export class Model {
 
   take(entries) {
     for (const r of entries) {
+      if (!this.shows(r)) {
+        this.unknown = true; // the namespace may be newer than the inventory
+        continue;
+      }
       r.at = Date.parse(r.time);
       r.id = this.seen++;
       if (r.lost) this.lost += r.lost;

@@ -1,0 +1,41 @@
+package flows
+
+import (
+	"context"
+	"regexp"
+	"slices"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/policy/flow"
+)
+
+// TestNamespaces is a regular expression for the names of the namespaces that `kith test` creates.
+const TestNamespaces = `^kith-test-[a-z0-9]{5}$`
+
+var testNamespace = regexp.MustCompile(TestNamespaces)
+
+// hidden returns a predicate for the records of deleted `kith test` namespaces, unless the view requests them.
+// A namespace that exists, or that the user may not get, is never hidden.
+func (v View) hidden(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
+	q := v.Query
+	filters := strings.Join(slices.Concat(q.From, q.To, []string{q.Namespace, q.Pod, q.Policy}), " ")
+	if v.IncludeTests || strings.Contains(filters, "kith-test") {
+		return func(flow.Record) bool { return false }
+	}
+	cache := map[string]bool{}
+	deleted := func(p flow.Party) bool {
+		if p.Who == nil || !testNamespace.MatchString(p.Namespace) {
+			return false
+		}
+		if _, known := cache[p.Namespace]; !known {
+			n, err := k.API.CoreV1().Namespaces().Get(ctx, p.Namespace, metav1.GetOptions{})
+			cache[p.Namespace] = apierrors.IsNotFound(err) || err == nil && n.DeletionTimestamp != nil
+		}
+		return cache[p.Namespace]
+	}
+	return func(r flow.Record) bool { return deleted(r.Source) || deleted(r.Destination) }
+}

@@ -1,0 +1,160 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+)
+
+// Codes of the problems that the CLI derives from the agents' reports, or from their absence.
+const (
+	codeAgentUnavailable   agentapi.Code = "AgentUnavailable"
+	codeAgentNotReady      agentapi.Code = "AgentNotReady"
+	codeRulesNotApplied    agentapi.Code = "RulesNotApplied"
+	codeTunnelMissing      agentapi.Code = "TunnelMissing"
+	codeGossipMemberDown   agentapi.Code = "GossipMemberDown"
+	codeKeyRotationWaiting agentapi.Code = "KeyRotationWaiting"
+	codeUnclassified       agentapi.Code = "Unclassified" // plain text from an older agent
+)
+
+const (
+	// joinTime is how long a new agent may take to join gossip and set up its tunnels.
+	joinTime = 30 * time.Second
+	// silenceTime is how long probes may go unanswered, for example while an agent restarts.
+	silenceTime = 10 * time.Second
+)
+
+// Problem is a problem with all nodes that observe it.
+type Problem struct {
+	agentapi.Problem
+	Nodes []string `json:"nodes"`
+}
+
+// problems returns each distinct problem once, errors first.
+func problems(nodes []cluster.NodeStatus, now time.Time) []Problem {
+	joined := map[string]bool{}
+	for _, n := range nodes {
+		if n.Ready() && clock(n.Report, now).Sub(n.Report.Started) >= joinTime {
+			joined[n.Node] = true
+		}
+	}
+	observers := map[agentapi.Problem][]string{}
+	for _, n := range nodes {
+		for _, p := range append(agentProblems(n), peerProblems(n.Report, joined, now)...) {
+			observers[p] = append(observers[p], n.Node)
+		}
+	}
+	all := []Problem{}
+	for p, names := range observers {
+		all = append(all, Problem{p, slices.Compact(names)})
+	}
+	slices.SortFunc(all, func(a, b Problem) int {
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Code, b.Code), cmp.Compare(a.String(), b.String()))
+	})
+	return all
+}
+
+// clock returns the time on a node, to which the times in its report refer. Older agents do not report it.
+func clock(r *agentapi.Report, now time.Time) time.Time {
+	if r.Audit.Clock.IsZero() {
+		return now
+	}
+	return r.Audit.Clock
+}
+
+func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
+	r := n.Report
+	if r == nil {
+		return []agentapi.Problem{{
+			Code: codeAgentUnavailable, Severity: agentapi.SeverityError, Detail: n.Node + " is not responding: " + n.Error,
+			Effect: "The state of the node is unknown. If its agent is down, pods cannot start there.",
+			Remedy: "Check the node and its agent pod, and that you have permission to create pods/exec.",
+		}}
+	}
+	all := slices.Clone(r.Diagnostics)
+	if len(all) == 0 {
+		for _, text := range r.Problems {
+			all = append(all, agentapi.Problem{Code: codeUnclassified, Severity: agentapi.SeverityWarning, Detail: text})
+		}
+	}
+	if !r.Ready {
+		all = append(all, agentapi.Problem{
+			Code: codeAgentNotReady, Severity: agentapi.SeverityError, Detail: "the agent is not ready: " + strings.Join(r.Reasons, "; "),
+			Effect: "New pods may be unable to start on the node.", Remedy: "If this persists, check the agent's log.",
+		})
+	}
+	if r.Apply.Error != "" {
+		all = append(all, agentapi.Problem{
+			Code: codeRulesNotApplied, Severity: agentapi.SeverityError, Detail: "the last nftables update failed: " + r.Apply.Error,
+			Effect: "Policy changes and new pods wait until an update succeeds.", Remedy: "Check the agent's log and the kernel log.",
+		})
+	}
+	for _, node := range r.Keys.WaitsFor {
+		all = append(all, agentapi.Problem{
+			Code: codeKeyRotationWaiting, Severity: agentapi.SeverityWarning, Object: "node " + node, Detail: "WireGuard key rotation is waiting for it",
+			Effect: "The current keys stay in use.", Remedy: "If this persists, check its agent and its gossip port.",
+		})
+	}
+	return all
+}
+
+// peerProblems compares a node's view of its peers with their own reports, which also works for agents that send no
+// diagnostics. It skips the peers for which the agent has already reported an error.
+func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (all []agentapi.Problem) {
+	if r == nil {
+		return nil
+	}
+	explained, hasTunnel := map[string]bool{}, map[string]bool{}
+	for _, d := range r.Diagnostics {
+		explained[d.Object] = explained[d.Object] || d.Severity == agentapi.SeverityError
+	}
+	for _, peer := range r.Peers {
+		hasTunnel[peer.Node] = true
+	}
+	for _, path := range pairsFrom(*r) {
+		p := agentapi.Problem{Severity: agentapi.SeverityError, Object: "node " + path.To, Effect: "Its pods are unreachable from the reporting node."}
+		bothUp := joined[r.Node] && joined[path.To]
+		silent := path.Probes != nil && !path.Probes.SilentSince.IsZero()
+		switch {
+		case explained[p.Object]:
+			continue
+		case bothUp && !hasTunnel[path.To]:
+			p.Code, p.Detail = codeTunnelMissing, "its agent is ready, but there is no WireGuard tunnel to it"
+			p.Remedy = "Resolve the other problems reported for that node."
+		case silent && clock(r, now).Sub(path.Probes.SilentSince) >= silenceTime && (bothUp || path.Gossip == agentapi.Alive):
+			p.Code, p.Detail = agentapi.CodePeersSilent, "its agent is running, but does not respond through the WireGuard tunnel"
+			p.Remedy = "Check that firewalls allow both WireGuard ports (by default UDP 51820 and 51821) between the nodes."
+		case path.Gossip != agentapi.Alive:
+			p.Code, p.Detail = codeGossipMemberDown, "its gossip state is "+string(path.Gossip)
+			p.Effect = "It receives no gossip, which can delay key rotation."
+			p.Remedy = "Check that its agent is running, and that firewalls allow the gossip port (by default TCP and UDP 7950)."
+			if !bothUp || path.Gossip == agentapi.Suspect {
+				p.Severity = agentapi.SeverityWarning
+			}
+		default:
+			continue
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+func printProblems(w io.Writer, all []Problem) {
+	for _, p := range all {
+		fmt.Fprintf(w, "\n%s %s: %s\n", p.Severity, p.Code, agentapi.Problem{Object: p.Object, Detail: p.Detail})
+		fmt.Fprintf(w, "  Seen on: %s\n", output.Abbreviate(p.Nodes))
+		if p.Effect != "" {
+			fmt.Fprintf(w, "  Effect:  %s\n", p.Effect)
+		}
+		if p.Remedy != "" {
+			fmt.Fprintf(w, "  Remedy:  %s\n", p.Remedy)
+		}
+	}
+}
