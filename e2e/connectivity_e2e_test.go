@@ -103,6 +103,12 @@ func TestBrokenConnectivity(t *testing.T) {
 			t.Errorf("%s is broken: code %d, %v, want 1 and %q of %s: %s", b.name, codes[i], failed[i], b.says, b.check, said)
 		}
 	}
+	// The test namespaces are deleted, so their flows appear only on request.
+	for args, want := range map[string]bool{"flows --denied": false, "flows top": false, "flows --denied --last 0 --include-tests": true} {
+		if code, out := runCLI(t, program, args); code != 0 || strings.Contains(out, "kith-test-") != want {
+			t.Errorf("kith %s: code %d, want test flows: %t\n%s", args, code, want, out)
+		}
+	}
 }
 
 // mend puts something right when the test is over.

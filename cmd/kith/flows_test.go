@@ -80,7 +80,7 @@ func TestLocalFlows(t *testing.T) {
 			t.Errorf("%s shows %s", args, stdout)
 		}
 	}
-	if code, _, stderr := run(t, "flows", "--local", "--socket", "/nowhere"); code != exitNotReady || !strings.Contains(stderr, "does not answer") {
+	if code, _, stderr := run(t, "flows", "--local", "--socket", "/nowhere"); code != exitNotReady || !strings.Contains(stderr, "cannot reach the agent") {
 		t.Errorf("nobody there: code %d, %s", code, stderr)
 	}
 }

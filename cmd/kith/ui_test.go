@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"context"
+	"encoding/json"
 	"io"
 	"net/http"
 	"strings"
@@ -17,6 +18,10 @@ func TestUI(t *testing.T) {
 	answers := lists(t)
 	answers["/apis/apps/v1/namespaces/kith-system/daemonsets/kith"] = map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}}
 	answers["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}
+	// The UI's dry run must warn about a rejected policy, as the command does.
+	policies := answers["/apis/networking.k8s.io/v1/networkpolicies"].(map[string]any)
+	policies["items"] = append(policies["items"].([]any), json.RawMessage(
+		`{"metadata": {"namespace": "den", "name": "rejected"}, "spec": {"ingress": [{"ports": [{"port": 9, "endPort": 1}]}]}}`))
 	kubeconfig := apiServer(t, http.StatusNotFound, answers)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -52,8 +57,9 @@ func TestUI(t *testing.T) {
 		}
 	}
 	for body, want := range map[string]string{
-		"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {namespace: shop, name: api-from-web}\nspec: {podSelector: {}}": `"title":"All that would change, used or not","lines":[{"verdict":"stops","says":"shop/api-0 from shop/web`,
+		"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {namespace: shop, name: api-from-web}\nspec: {podSelector: {}}": `"title":"All changes, including those without recorded traffic","lines":[{"verdict":"stops","says":"shop/api-0 from shop/web`,
 		"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: A}":                                                      "policies:",
+		"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: a}\nspec: {podSelector: {}}":                             `"notes":["den/rejected is not enforced`,
 	} {
 		answer, err := http.Post(strings.TrimSpace(url)+"rehearse", "text/plain", strings.NewReader(body))
 		if err != nil {

@@ -50,7 +50,7 @@ func (s *suite) connected(ctx context.Context, t *testing.T, results int, args .
 		t.Errorf("code %d, %v: %+v", code, err, found)
 	}
 	for _, r := range found.Results {
-		if r.Outcome == "failed" || r.Outcome == "not run" && (len(s.services["web"]) > 1 || r.Title != "pod → pod by IPv6") {
+		if r.Outcome == "failed" || r.Outcome == "not run" && (len(s.services["web"]) > 1 || r.Title != "pod → pod over IPv6") {
 			t.Errorf("%+v", r)
 		}
 	}

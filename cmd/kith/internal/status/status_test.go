@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"net/netip"
+	"slices"
 	"testing"
 	"time"
 
@@ -71,7 +72,8 @@ func TestTable(t *testing.T) {
 	bad.Audit.Clock = now.Add(time.Minute)
 	fresh.Problems = []string{"policy ns/p: ingress[0].ports[1].endPort: is below port"}
 	many := report("node-1")
-	many.Peers = make([]agentapi.Peer, maxPeerLines+1)
+	many.Peers = slices.Repeat([]agentapi.Peer{{Node: "node-2"}}, maxPeerLines+1)
+	many.Members = append(many.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive})
 	tests := map[string][]cluster.NodeStatus{
 		"ready": {{Node: "node-1", Report: new(report("node-1"))}},
 		"trouble": {{Node: "node-1", Report: &good}, {Node: "node-2", Report: &bad}, {Node: "node-3", Report: &fresh},

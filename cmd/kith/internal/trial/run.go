@@ -98,6 +98,9 @@ func (o Options) toTry() ([]*tried, error) {
 	if err != nil {
 		return nil, err
 	}
+	for _, omission := range found.Omissions {
+		fmt.Fprintln(o.Err, "warning: not applied: "+omission)
+	}
 	if others := len(found.Ends) + len(found.Hosts); others > 0 {
 		fmt.Fprintln(o.Err, "note: only policies are applied; other objects in the files are ignored")
 	}

@@ -1,0 +1,68 @@
+package cluster
+
+import (
+	"bytes"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"k8s.io/client-go/rest"
+)
+
+// restricted returns a client that may read only the namespace shop. Each list has two pages.
+func restricted(t *testing.T) *Client {
+	t.Helper()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		const group, page = "/apis/policy.networking.k8s.io", `{"apiVersion":"v1","kind":"PodList","metadata":{"continue":%q},"items":[{"metadata":{"name":%q}}]}`
+		switch path := r.URL.Path; {
+		case path == group:
+			fmt.Fprint(w, `{"versions":[{"groupVersion":"policy.networking.k8s.io/v2","version":"v2"},{"groupVersion":"policy.networking.k8s.io/v1","version":"v1"}]}`)
+		case path == group+"/v2":
+			fmt.Fprint(w, `{"resources":[{"name":"others"}]}`)
+		case path == group+"/v1":
+			fmt.Fprint(w, `{"resources":[{"name":"clusternetworkpolicies"}]}`)
+		case path == "/api/v1/namespaces/shop":
+			fmt.Fprint(w, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"shop"}}`)
+		case !strings.Contains(path, "/namespaces/shop/"):
+			http.Error(w, "denied", http.StatusForbidden)
+		case r.FormValue("limit") == "":
+			http.Error(w, "unpaged list", http.StatusBadRequest)
+		case r.FormValue("continue") == "":
+			fmt.Fprintf(w, page, "next", "first")
+		default:
+			fmt.Fprintf(w, page, "", "second")
+		}
+	}))
+	t.Cleanup(server.Close)
+	k, err := New(&rest.Config{Host: server.URL}, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
+}
+
+func TestSnapshotFallsBackToNamespaces(t *testing.T) {
+	s, err := restricted(t).Snapshot(t.Context(), "shop", "shop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if pods := string(s.Pods); strings.Count(pods, "first") != 1 || strings.Count(pods, "second") != 1 || !bytes.Contains(s.Namespaces, []byte("shop")) {
+		t.Errorf("pods %s, namespaces %s", pods, s.Namespaces)
+	}
+	for _, resource := range []string{"clusternetworkpolicies", "networkpolicies", "nodes", "namespaces", "pods"} {
+		if !strings.Contains(strings.Join(s.Unchecked, "\n"), "missing RBAC permission: list "+resource) {
+			t.Errorf("%s is not among %q", resource, s.Unchecked)
+		}
+	}
+}
+
+func TestSnapshotNamesMissingPermissions(t *testing.T) {
+	for fallback, want := range map[string]string{"": "list nodes at the cluster scope", "shop den": "list pods in namespace den"} {
+		if _, err := restricted(t).Snapshot(t.Context(), strings.Fields(fallback)...); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("fallback %q: got %v, want %q", fallback, err, want)
+		}
+	}
+}
