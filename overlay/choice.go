@@ -40,7 +40,7 @@ func (c Choice) Pick(here []Placed, preferred []netip.Addr) (netip.Addr, error) 
 		}
 	}
 	if len(fit) == 0 {
-		return netip.Addr{}, fmt.Errorf("no address of this node fits %s: it has %s: change what Kith's configuration says, or give the node such an address",
+		return netip.Addr{}, fmt.Errorf("no address of this node matches %s: it has %s: change Kith's configuration, or assign the node a matching address",
 			c, describe(here))
 	}
 	for _, addr := range preferred {
@@ -71,7 +71,7 @@ func (c Choice) String() string {
 		parts = append(parts, fmt.Sprint("underlay.cidrs ", c.CIDRs))
 	}
 	if c.Reaches != "" {
-		parts = append(parts, fmt.Sprintf("underlay.reaches %s (to which it sends from %v)", c.Reaches, c.Sources))
+		parts = append(parts, fmt.Sprintf("underlay.reaches %s (source addresses %v)", c.Reaches, c.Sources))
 	}
 	return strings.Join(parts, " and ")
 }
@@ -90,7 +90,7 @@ func describe(here []Placed) string {
 		names[i] = fmt.Sprintf("%s (%s)", name, strings.Join(at[name], ", "))
 	}
 	if len(names) == 0 {
-		return "none that others can reach"
+		return "no routable address"
 	}
 	return strings.Join(names, ", ")
 }

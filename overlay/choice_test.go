@@ -62,13 +62,13 @@ func TestPickSaysWhatThereIs(t *testing.T) {
 	here := placed(t, "lo 127.0.0.1", "eth0 192.0.2.11", "eth1 10.50.0.11", "eth1 fd00:50::11")
 	choice := Choice{Family: IPv4, Interface: "eth9", CIDRs: kithtest.Prefixes("10.80.0.0/16"), Reaches: "192.0.2.1", Sources: kithtest.Addrs("192.0.2.11")}
 	_, err := choice.Pick(here, nil)
-	const want = "no address of this node fits underlay.family ipv4 and underlay.interface eth9 and underlay.cidrs [10.80.0.0/16] " +
-		"and underlay.reaches 192.0.2.1 (to which it sends from [192.0.2.11]): it has eth0 (192.0.2.11), eth1 (10.50.0.11, fd00:50::11): " +
-		"change what Kith's configuration says, or give the node such an address"
+	const want = "no address of this node matches underlay.family ipv4 and underlay.interface eth9 and underlay.cidrs [10.80.0.0/16] " +
+		"and underlay.reaches 192.0.2.1 (source addresses [192.0.2.11]): it has eth0 (192.0.2.11), eth1 (10.50.0.11, fd00:50::11): " +
+		"change Kith's configuration, or assign the node a matching address"
 	if err == nil || err.Error() != want {
 		t.Errorf("%v\nwant %s", err, want)
 	}
-	if _, err = (Choice{Interface: "eth9"}).Pick(here[:1], nil); err == nil || !strings.Contains(err.Error(), "it has none that others can reach") {
+	if _, err = (Choice{Interface: "eth9"}).Pick(here[:1], nil); err == nil || !strings.Contains(err.Error(), "it has no routable address") {
 		t.Errorf("without any address: %v", err)
 	}
 	if _, err = (Choice{Interface: "eth["}).Pick(here, nil); err == nil {

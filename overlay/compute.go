@@ -92,11 +92,11 @@ func (c *computation) addSelf() {
 	}
 	self, ok := c.self()
 	if !ok {
-		c.problems.add(OwnNodeMissing, c.local.Name, "this node's own Node object is not there")
+		c.problems.add(OwnNodeMissing, c.local.Name, "this node's Node object does not exist")
 		return
 	}
 	if c.claims[self.Name].Keys != c.local.Keys {
-		c.problems.add(OwnKeyDiffers, self.Name, "this node's published claim is not its own yet")
+		c.problems.add(OwnKeyDiffers, self.Name, "the published claim does not contain this node's current keys")
 	}
 	own := self.PodCIDRs
 	if len(own) == 0 {
@@ -137,7 +137,7 @@ func (c *computation) addRemote(n *Node) {
 	}
 	endpoint, ok := c.endpoint(n, addresses)
 	if !ok {
-		c.problems.add(NoEndpoint, n.Name, "no address to reach it at: it must speak first")
+		c.problems.add(NoEndpoint, n.Name, "no usable WireGuard endpoint")
 	}
 	for lane, key := range keys {
 		if key.IsZero() {
@@ -181,16 +181,16 @@ func (c *computation) addRoute(cidr netip.Prefix, lane int) {
 func (c *computation) peerKeys(n *Node) ([claim.Lanes]claim.Key, bool) {
 	claimed, ok := c.claims[n.Name]
 	if !ok {
-		c.problems.add(ClaimMissing, n.Name, "no claim that verifies yet: it has no place in the mesh")
+		c.problems.add(ClaimMissing, n.Name, "no valid claim yet, so it is not part of the mesh")
 		return [claim.Lanes]claim.Key{}, false
 	}
 	for _, key := range claimed.Keys {
 		if slices.Contains(c.local.Keys[:], key) {
-			c.problems.add(KeyTaken, n.Name, "key %s refused: it is this node's own", key)
+			c.problems.add(KeyTaken, n.Name, "key %s refused: the reporting node uses the same key", key)
 			return [claim.Lanes]claim.Key{}, false
 		}
 		if holder, taken := c.keys[key]; taken {
-			c.problems.add(KeyTaken, n.Name, "key %s refused: node %s holds it", key, holder)
+			c.problems.add(KeyTaken, n.Name, "key %s refused: node %s uses the same key", key, holder)
 			return [claim.Lanes]claim.Key{}, false
 		}
 	}

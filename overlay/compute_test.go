@@ -140,13 +140,13 @@ func TestRefusedEndpoints(t *testing.T) {
 		{"in a pod CIDR", "10.244.3.9:51820", "it is in pod CIDR 10.244.3.0/24 of node c"},
 		{"in its own", "[fd00:244:0:2::9]:51820", "it is in pod CIDR fd00:244:0:2::/64 of node b"},
 		{"in this node's", "10.244.1.9:51820", "it is in pod CIDR 10.244.1.0/24 of node a"},
-		{"loopback", "127.0.0.2:51820", "no other node can have it"},
-		{"loopback, IPv6", "[::1]:51820", "no other node can have it"},
-		{"multicast", "224.0.0.1:51820", "no other node can have it"},
-		{"broadcast", "255.255.255.255:51820", "no other node can have it"},
-		{"unspecified", "[::]:51820", "no other node can have it"},
-		{"no port", "172.18.0.2:0", "there are no ports for all lanes"},
-		{"no port for the other lane", "172.18.0.2:65535", "there are no ports for all lanes"},
+		{"loopback", "127.0.0.2:51820", "it is not a routable unicast address"},
+		{"loopback, IPv6", "[::1]:51820", "it is not a routable unicast address"},
+		{"multicast", "224.0.0.1:51820", "it is not a routable unicast address"},
+		{"broadcast", "255.255.255.255:51820", "it is not a routable unicast address"},
+		{"unspecified", "[::]:51820", "it is not a routable unicast address"},
+		{"no port", "172.18.0.2:0", "the port is zero or too high for both lanes"},
+		{"no port for the other lane", "172.18.0.2:65535", "the port is zero or too high for both lanes"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			all, refused := claims(cluster()), Problem{EndpointRefused, "b", "endpoint " + test.claimed + " refused: " + test.why}
@@ -155,7 +155,7 @@ func TestRefusedEndpoints(t *testing.T) {
 				want      netip.AddrPort
 				problems  []Problem
 			}{
-				{kithtest.AddrPorts(test.claimed), netip.AddrPort{}, []Problem{refused, {NoEndpoint, "b", "no address to reach it at: it must speak first"}}},
+				{kithtest.AddrPorts(test.claimed), netip.AddrPort{}, []Problem{refused, {NoEndpoint, "b", "no usable WireGuard endpoint"}}},
 				{kithtest.AddrPorts(test.claimed, "9.9.9.9:65534"), netip.MustParseAddrPort("9.9.9.9:65534"), []Problem{refused}},
 			} {
 				all[1].Endpoints = of.endpoints
@@ -198,21 +198,21 @@ func TestComputeProblems(t *testing.T) {
 		peers  []string
 	}{
 		{"own node missing", func(n []Node, _ []claim.Claim) []Node { return n[1:] },
-			[]Problem{{OwnNodeMissing, "a", "this node's own Node object is not there"}}, []string{"b", "c"}},
+			[]Problem{{OwnNodeMissing, "a", "this node's Node object does not exist"}}, []string{"b", "c"}},
 		{"own claim not published", func(n []Node, c []claim.Claim) []Node { c[0] = claim.Claim{}; return n },
-			[]Problem{{OwnKeyDiffers, "a", "this node's published claim is not its own yet"}}, []string{"b", "c"}},
+			[]Problem{{OwnKeyDiffers, "a", "the published claim does not contain this node's current keys"}}, []string{"b", "c"}},
 		{"no pod CIDR", func(n []Node, _ []claim.Claim) []Node { n[0].PodCIDRs = nil; return n },
 			[]Problem{{NoPodCIDR, "a", "no pod CIDR yet"}}, []string{"b", "c"}},
 		{"no claim yet", func(n []Node, c []claim.Claim) []Node { c[1] = claim.Claim{}; return n },
-			[]Problem{{ClaimMissing, "b", "no claim that verifies yet: it has no place in the mesh"}}, []string{"c"}},
+			[]Problem{{ClaimMissing, "b", "no valid claim yet, so it is not part of the mesh"}}, []string{"c"}},
 		{"no address", func(n []Node, _ []claim.Claim) []Node { n[1].InternalIPs = nil; return n },
-			[]Problem{{NoEndpoint, "b", "no address to reach it at: it must speak first"}}, []string{"b", "c"}},
+			[]Problem{{NoEndpoint, "b", "no usable WireGuard endpoint"}}, []string{"b", "c"}},
 		{"key of another", func(n []Node, c []claim.Claim) []Node { c[2].Keys = c[1].Keys; return n },
-			[]Problem{{KeyTaken, "c", "key " + key('b').String() + " refused: node b holds it"}}, []string{"b"}},
+			[]Problem{{KeyTaken, "c", "key " + key('b').String() + " refused: node b uses the same key"}}, []string{"b"}},
 		{"this node's key", func(n []Node, c []claim.Claim) []Node { c[2].Keys = c[0].Keys; return n },
-			[]Problem{{KeyTaken, "c", "key " + key('a').String() + " refused: it is this node's own"}}, []string{"b"}},
+			[]Problem{{KeyTaken, "c", "key " + key('a').String() + " refused: the reporting node uses the same key"}}, []string{"b"}},
 		{"address in this node's CIDR, no other", func(n []Node, _ []claim.Claim) []Node { n[2].InternalIPs = kithtest.Addrs("10.244.1.1"); return n },
-			[]Problem{{NoEndpoint, "c", "no address to reach it at: it must speak first"}}, []string{"b", "c"}},
+			[]Problem{{NoEndpoint, "c", "no usable WireGuard endpoint"}}, []string{"b", "c"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			all := claims(cluster())

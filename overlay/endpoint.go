@@ -23,7 +23,7 @@ func (c *computation) unfit(addr netip.Addr) string {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {
-		return "no other node can have it"
+		return "it is not a routable unicast address"
 	}
 	return ""
 }
@@ -51,7 +51,7 @@ func (c *computation) fit(n *Node, claimed []netip.AddrPort) []netip.AddrPort {
 		ep = netip.AddrPortFrom(ep.Addr().Unmap(), ep.Port())
 		why := c.unfit(ep.Addr())
 		if ep.Port() == 0 || ep.Port() > maxPort {
-			why = "there are no ports for all lanes"
+			why = "the port is zero or too high for both lanes"
 		}
 		if why != "" {
 			c.problems.add(EndpointRefused, n.Name, "endpoint %s refused: %s", ep, why)

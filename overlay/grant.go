@@ -41,7 +41,7 @@ const (
 
 // What a person does about a refusal.
 const (
-	fixNode  = "delete the Node, so that it registers again and gets a free one"
+	fixNode  = "delete the Node, so that it registers again and is allocated a free CIDR"
 	fixRange = "choose a pod range outside of it (kubeadm: podSubnet) and let the node register again"
 )
 
@@ -145,7 +145,7 @@ func (g *granting) grant(i int, cidr netip.Prefix, elder int) {
 		return
 	}
 	if holder, taken := g.granted.holder(cidr); taken {
-		refuse(CIDRTaken, fmt.Sprintf("node %s holds %s", holder.node, holder.cidr), fixNode)
+		refuse(CIDRTaken, fmt.Sprintf("node %s already has %s", holder.node, holder.cidr), fixNode)
 		return
 	}
 	for _, known := range g.inside(cidr) {
@@ -192,10 +192,10 @@ func (b Bounds) refusal(cidr netip.Prefix) (why, fix string) {
 	}
 	inside := func(p netip.Prefix) bool { return p.Bits() <= cidr.Bits() && p.Contains(cidr.Addr()) }
 	if len(b.Within) > 0 && !slices.ContainsFunc(b.Within, inside) {
-		return fmt.Sprintf("it is outside of the pods' ranges %s", b.Within), "delete the Node, or add the range to podCIDRs of Kith's configuration"
+		return fmt.Sprintf("it is outside the cluster's pod ranges %s", b.Within), "delete the Node, or add the range to podCIDRs of Kith's configuration"
 	}
 	if i := slices.IndexFunc(b.Services, cidr.Overlaps); i >= 0 {
-		return fmt.Sprintf("%s is the Services' range", b.Services[i]), fixRange
+		return fmt.Sprintf("%s is the Service CIDR", b.Services[i]), fixRange
 	}
 	for _, r := range b.Reserved {
 		if cidr.Overlaps(r.Range) {
@@ -263,7 +263,7 @@ func (g *granting) anothers(i int, addr netip.Addr) string {
 	case owner.node == i:
 		return ""
 	case owner.word == byClaim:
-		return "others reach node " + g.nodes[owner.node].Name + " by it"
+		return "it is the WireGuard endpoint of node " + g.nodes[owner.node].Name
 	}
 	return "it is the InternalIP of node " + g.nodes[owner.node].Name
 }
@@ -286,10 +286,10 @@ func (g *granting) unfit(addr netip.Addr) string {
 		return fmt.Sprintf("it is in pod CIDR %s of node %s", holder.cidr, holder.node)
 	}
 	if !addr.IsGlobalUnicast() && !addr.IsLinkLocalUnicast() {
-		return "no other node can have it"
+		return "it is not a routable unicast address"
 	}
 	if i := slices.IndexFunc(g.bounds.Services, func(p netip.Prefix) bool { return p.Contains(addr) }); i >= 0 {
-		return fmt.Sprintf("%s is the Services' range", g.bounds.Services[i])
+		return fmt.Sprintf("%s is the Service CIDR", g.bounds.Services[i])
 	}
 	return ""
 }

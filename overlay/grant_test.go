@@ -103,9 +103,9 @@ func TestCIDRsRefused(t *testing.T) {
 		"fe80::/64":             "fe80::/10 are link-local; " + fixNode,
 		"239.0.0.0/24":          "224.0.0.0/3 are multicast or reserved; " + fixNode,
 		"::ffff:10.244.9.0/120": "::ffff:0.0.0.0/96 are IPv4 in IPv6; " + fixNode,
-		"8.8.8.0/24":            "it is outside of the pods' ranges [10.244.0.0/16 fd00:244::/48 172.16.0.0/12]; delete the Node, or add the range to podCIDRs of Kith's configuration",
-		"10.244.2.128/25":       "node b holds 10.244.2.0/24; " + fixNode,
-		"10.244.0.0/16":         "node a holds 10.244.1.0/24; " + fixNode,
+		"8.8.8.0/24":            "it is outside the cluster's pod ranges [10.244.0.0/16 fd00:244::/48 172.16.0.0/12]; delete the Node, or add the range to podCIDRs of Kith's configuration",
+		"10.244.2.128/25":       "node b already has 10.244.2.0/24; " + fixNode,
+		"10.244.0.0/16":         "node a already has 10.244.1.0/24; " + fixNode,
 		"172.18.0.0/16":         "it covers address 172.18.0.1 of node a; " + fixRange,
 		"172.18.0.3/32":         "it covers address 172.18.0.3 of node c; " + fixRange,
 		"172.20.0.0/24":         "it covers 172.20.0.1, this node's gateway; " + fixRange,
@@ -209,7 +209,7 @@ func TestClaimedAddressIsItsNodes(t *testing.T) {
 		change(&out[3])
 		return out
 	}
-	const refused = "node address 10.50.0.2 refused: others reach node b by it"
+	const refused = "node address 10.50.0.2 refused: it is the WireGuard endpoint of node b"
 	for name, test := range map[string]struct {
 		change func(*Node)
 		want   string
@@ -252,8 +252,8 @@ func TestAddressesRefused(t *testing.T) {
 	want := []Problem{
 		{AddressRefused, "b", "node address 172.18.0.3 refused: it is the InternalIP of node c"},
 		{AddressRefused, "c", "node address 10.244.2.5 refused: it is in pod CIDR 10.244.2.0/24 of node b"},
-		{AddressRefused, "c", "node address 10.96.0.1 refused: 10.96.0.0/12 is the Services' range"},
-		{AddressRefused, "c", "node address 127.0.0.1 refused: no other node can have it"},
+		{AddressRefused, "c", "node address 10.96.0.1 refused: 10.96.0.0/12 is the Service CIDR"},
+		{AddressRefused, "c", "node address 127.0.0.1 refused: it is not a routable unicast address"},
 		{AddressRefused, "c", "node address 172.18.0.2 refused: it is the InternalIP of node b"},
 		{AddressRefused, "c", "node address fd00:244:0:2::5 refused: it is in pod CIDR fd00:244:0:2::/64 of node b"},
 	}

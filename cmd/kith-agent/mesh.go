@@ -119,10 +119,10 @@ func (m *mesh) checkRoutes(ctx context.Context) error {
 // join starts gossip, again and again until it can: who else has its port may let it go, a full disk may get room, and pods go on
 // meanwhile by what the kernel has. Status says what is in the way.
 func (a *agent) join(ctx context.Context, start func() (*gossip.Gossip, error)) (*gossip.Gossip, error) {
-	return task.Retry(ctx, a.log, "place in the mesh", func() (*gossip.Gossip, error) {
+	return task.Retry(ctx, a.log, "mesh membership", func() (*gossip.Gossip, error) {
 		g, err := start()
 		if errors.Is(err, unix.EADDRINUSE) {
-			err = fmt.Errorf("%w: another process of this node has the port: \"ss -lntup\" says which; gossip.port sets another, for all nodes", err)
+			err = fmt.Errorf("%w: another process on this node uses the port: find it with \"ss -lntup\", or change gossip.port on all nodes", err)
 		}
 		a.self.SetObstacle(err)
 		return g, err
@@ -180,8 +180,8 @@ func reached(target string, servers []netip.Addr) ([]netip.Addr, error) {
 		addr, err := netip.ParseAddr(target)
 		return []netip.Addr{addr}, err
 	case len(servers) == 0:
-		return nil, errors.New("underlay.reaches api-server: the API server has not said its addresses (EndpointSlice default/kubernetes): " +
-			"if that stays so, write one of them in its place")
+		return nil, errors.New("underlay.reaches api-server: the API server's addresses are not known yet (EndpointSlice default/kubernetes): " +
+			"if this persists, set underlay.reaches to one of them")
 	}
 	return servers, nil
 }
@@ -192,7 +192,7 @@ func (a *agent) guard(ctx context.Context) {
 	limited, cancel := context.WithTimeout(ctx, guardLimit)
 	defer cancel()
 	if err := a.input.Written(limited); err != nil && ctx.Err() == nil {
-		a.log.Warn("mesh changes before the rules know its nodes", "error", err)
+		a.log.Warn("updating the mesh before nftables has rules for its nodes", "error", err)
 	}
 }
 

@@ -25,10 +25,10 @@ import (
 const memoryLimit = 256 << 20
 
 func main() {
-	devices := flag.String("devices", "kith0,kith1", "names of the mesh's devices")
-	file := flag.String("config", "", "the agent's configuration `file`, which says who carries WireGuard")
-	mode := flag.String("wireguard", os.Getenv("KITH_WIREGUARD"), "auto, kernel or userspace; overrides the file")
-	carry := flag.Bool("carry", false, "carry the devices in this process, supervised by another")
+	devices := flag.String("devices", "kith0,kith1", "comma-separated names of the WireGuard devices")
+	file := flag.String("config", "", "the agent's configuration `file`, which selects the WireGuard implementation")
+	mode := flag.String("wireguard", os.Getenv("KITH_WIREGUARD"), "WireGuard implementation: auto, kernel or userspace (overrides the file)")
+	carry := flag.Bool("carry", false, "serve the devices in this process (set by the supervisor)")
 	verbose := flag.Bool("verbose", false, "log every handshake")
 	flag.Parse()
 	level := slog.LevelInfo
@@ -40,7 +40,7 @@ func main() {
 	defer stop()
 	err := run(ctx, options{strings.Split(*devices, ","), *mode, *file, *carry}, log)
 	if err != nil {
-		log.Error("cannot carry the mesh's devices", "error", err)
+		log.Error("failed to serve the WireGuard devices", "error", err)
 		os.Exit(1)
 	}
 }
@@ -68,7 +68,7 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 		return err
 	}
 	if mode == wireguard.Kernel {
-		log.Info("the kernel carries WireGuard: idle", "devices", o.devices)
+		log.Info("using kernel WireGuard; this process stays idle", "devices", o.devices)
 		<-ctx.Done()
 		return nil
 	}
@@ -100,7 +100,7 @@ func implementation(word, file string) (wireguard.Mode, error) {
 	mode, err := wireguard.ParseMode(word)
 	if err == nil && mode == wireguard.Auto {
 		if mode, err = wireguard.Probe(); err != nil {
-			err = fmt.Errorf("choose who carries WireGuard: %w", err)
+			err = fmt.Errorf("select the WireGuard implementation: %w", err)
 		}
 	}
 	return mode, err

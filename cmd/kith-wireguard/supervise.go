@@ -34,7 +34,7 @@ func supervise(ctx context.Context, carrier func(context.Context) *exec.Cmd, log
 			return
 		}
 		lived := time.Since(began)
-		log.Warn("wireguard-go has ended and is started again", "lived", lived.Round(time.Millisecond), "end", err)
+		log.Warn("wireguard-go exited; restarting it", "lived", lived.Round(time.Millisecond), "end", err)
 		if lived >= steady {
 			continue
 		}

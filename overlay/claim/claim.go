@@ -68,8 +68,8 @@ type Signer func(message []byte) Signature
 var (
 	ErrVersion    = errors.New("unknown version")
 	ErrMalformed  = errors.New("malformed")
-	ErrSignature  = errors.New("not signed by the key that the Node object names")
-	ErrPossession = errors.New("bears a WireGuard key without proof that the node holds its private half")
+	ErrSignature  = errors.New("not signed by the Node's signing key")
+	ErrPossession = errors.New("contains a WireGuard key without proof of possession")
 )
 
 // ParseSigningKey reads a key in standard base64.

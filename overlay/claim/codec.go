@@ -33,7 +33,7 @@ func (c Claim) appendBody(b []byte) ([]byte, error) {
 	b = append(b, byte(len(c.Endpoints)))
 	for _, ep := range c.Endpoints {
 		if !ep.Addr().IsValid() || ep.Addr().Zone() != "" {
-			return nil, fmt.Errorf("endpoint %s has no plain address", ep)
+			return nil, fmt.Errorf("endpoint %s has an invalid or zoned address", ep)
 		}
 		b = appendEndpoint(b, ep)
 	}

@@ -67,7 +67,7 @@ func newRejection(node string, cause Cause, format string, args ...any) Rejectio
 }
 
 func oldEpoch(node string, got, have uint64) Rejection {
-	return newRejection(node, OldEpoch, "epoch %d, and %d is known", got, have)
+	return newRejection(node, OldEpoch, "epoch %d is older than the current epoch %d", got, have)
 }
 
 // rejectionOf turns an error of the codec or of Verify into a rejection.

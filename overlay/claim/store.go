@@ -160,12 +160,12 @@ func (s *Store) release(name string) error {
 // node's claim, and the member may be where it is said to be.
 func (s *Store) Verify(h Heard, now time.Time) error {
 	if len(h.Name) > maxHeard || len(h.Record) > maxHeard {
-		return s.reject("", Malformed, "longer than any")
+		return s.reject("", Malformed, "the name or record exceeds the size limit")
 	}
 	a := s.accounts[h.Name]
 	if a == nil || a.key == (SigningKey{}) {
 		s.held.put(h.Name, h.Record)
-		return s.reject(h.Name, UnknownNode, "the API server has not shown its signing key yet")
+		return s.reject(h.Name, UnknownNode, "its signing key has not been received from the API server yet")
 	}
 	if !bytes.Equal(h.Record, a.record) {
 		if err := s.verifyNew(h, a, now); err != nil {
@@ -173,7 +173,7 @@ func (s *Store) Verify(h Heard, now time.Time) error {
 		}
 	}
 	if !s.at(a.claim, h.Address) {
-		return s.reject(h.Name, WrongAddress, "said to be at %s, which its claim does not name", h.Address)
+		return s.reject(h.Name, WrongAddress, "advertised at %s, which is not an endpoint of its claim", h.Address)
 	}
 	if !a.pinned && !s.follows {
 		a.pinned = true
@@ -191,7 +191,7 @@ func (s *Store) verifyNew(h Heard, a *account, now time.Time) error {
 		return oldEpoch(h.Name, signed.Epoch(), a.claim.Epoch)
 	}
 	if !a.budget.Take(now) || !s.budget.Take(now) {
-		return newRejection(h.Name, TooMany, "more records than there is time to verify")
+		return newRejection(h.Name, TooMany, "verification rate limit exceeded")
 	}
 	return a.accept(h.Name, signed)
 }

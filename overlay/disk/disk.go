@@ -74,7 +74,7 @@ func (f Folder) save(name string, v any) error {
 		err = f.File(name).Write(append(header(name, body), body...))
 	}
 	if err != nil {
-		return fmt.Errorf("keep %s: %w", name, err)
+		return fmt.Errorf("save state file %s: %w", name, err)
 	}
 	return nil
 }
@@ -93,7 +93,7 @@ func (f Folder) load(name string, v any) error {
 		return fmt.Errorf("%s %w: it does not begin with %q", file, ErrRefused, want)
 	}
 	if !bytes.Equal(append(first, '\n'), header(name, body)) {
-		return fmt.Errorf("%s %w: its checksum is wrong: it was cut or changed", file, ErrRefused)
+		return fmt.Errorf("%s %w: checksum mismatch: the file was truncated or modified", file, ErrRefused)
 	}
 	if err := json.Unmarshal(body, v); err != nil {
 		return fmt.Errorf("%s %w: %v", file, ErrRefused, err)

@@ -40,7 +40,7 @@ func (f File) Read() ([]byte, error) {
 		return nil, err
 	}
 	if err := os.Chmod(string(f), 0o600); err != nil {
-		return nil, fmt.Errorf("close to others: %w", err)
+		return nil, fmt.Errorf("restrict file permissions: %w", err)
 	}
 	return data, nil
 }

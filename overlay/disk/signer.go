@@ -55,7 +55,7 @@ func (f Folder) LoadSigner() (Signer, error) {
 	seed, err := base64.StdEncoding.Strict().DecodeString(strings.TrimSpace(string(text)))
 	if err != nil || len(seed) != ed25519.SeedSize || [ed25519.SeedSize]byte(seed) == [ed25519.SeedSize]byte{} {
 		// The cause would quote the file.
-		return Signer{}, fmt.Errorf("read signing key: %s does not hold %d bytes in base64", file, ed25519.SeedSize)
+		return Signer{}, fmt.Errorf("read signing key: %s must contain %d base64-encoded bytes", file, ed25519.SeedSize)
 	}
 	return Signer{seed: [ed25519.SeedSize]byte(seed)}, nil
 }

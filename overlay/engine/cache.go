@@ -23,7 +23,7 @@ type CacheStore interface {
 func LoadCache(log *slog.Logger, store CacheStore, claims *Claims) overlay.Cache {
 	cache, err := store.LoadCache()
 	if err != nil {
-		log.Warn("cached mesh is not used: this node waits for the API server", "error", err)
+		log.Warn("ignoring the mesh cache; waiting for the API server", "error", err)
 		return overlay.Cache{}
 	}
 	claims.SetNodes(cache.Nodes)
@@ -68,7 +68,7 @@ func (c *Cache) Run(ctx context.Context) error {
 			last, logged = now, ""
 		} else if err.Error() != logged {
 			logged = err.Error()
-			c.Log.Error("mesh not cached", "error", err)
+			c.Log.Error("failed to write the mesh cache", "error", err)
 		}
 		select {
 		case <-ctx.Done():

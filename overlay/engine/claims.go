@@ -58,7 +58,7 @@ func (c *Claims) Verify(h claim.Heard) error {
 
 // Conflict counts a member that is alive at one address and heard of at another.
 func (c *Claims) Conflict(name string) {
-	r := claim.Rejection{Node: name, Cause: claim.AddressConflict, Detail: "it gossips at two addresses: it has moved, or two nodes go by its name"}
+	r := claim.Rejection{Node: name, Cause: claim.AddressConflict, Detail: "it gossips from two addresses: its address changed, or two nodes have the same name"}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.store.Reject(r)

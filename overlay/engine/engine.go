@@ -148,7 +148,7 @@ func (e *Engine) observe(ctx context.Context, o *Observation) (paths map[string]
 	}
 	e.Local.Keys, paths, unkept = e.Lanes.Step(ctx, *o)
 	if unkept != nil {
-		unkept = fmt.Errorf("decide on lanes: %w", unkept)
+		unkept = fmt.Errorf("select lanes: %w", unkept)
 	}
 	return paths, unkept, nil
 }
@@ -163,7 +163,7 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, problems []
 	plan := overlay.Diff(have, want.Within(e.Paths.MTUs(), have.Routes))
 	stuck := e.Paths.Remake()
 	for _, node := range stuck {
-		e.Log.Warn("nothing comes back from a node that gossip calls alive: its peer is recreated", "node", node)
+		e.Log.Warn("recreating the WireGuard peer of a node that is alive in gossip but unresponsive in the tunnel", "node", node)
 	}
 	e.remake = append(e.remake, stuck...)
 	for _, node := range e.remake {
@@ -174,9 +174,9 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, problems []
 		return nil
 	}
 	e.Guard(ctx)
-	e.Log.Debug("mesh changes", "plan", plan.String())
+	e.Log.Debug("applying mesh changes", "plan", plan.String())
 	if err := e.Device.Apply(ctx, plan); err != nil {
-		return fmt.Errorf("change mesh device: %w", err)
+		return fmt.Errorf("configure mesh device: %w", err)
 	}
 	e.remake = nil
 	return nil
@@ -233,7 +233,7 @@ func (e *Engine) publish(now State, err error) {
 	if err != nil {
 		now.Error = err.Error()
 		if now.Error != e.state.Error {
-			e.Log.Error("mesh not as wanted", "error", err)
+			e.Log.Error("failed to reconcile the mesh", "error", err)
 		}
 	}
 	e.state = now

@@ -102,7 +102,7 @@ func TestMeshGoesOnWithAnErrorOfLanes(t *testing.T) {
 	if len(f.plans) != 3 || !strings.Contains(f.plans[0], "peer") {
 		t.Errorf("plans %q", f.plans)
 	}
-	if told := strings.Count(log.String(), "mesh not as wanted"); told != 1 {
+	if told := strings.Count(log.String(), "failed to reconcile the mesh"); told != 1 {
 		t.Errorf("logged %d times:\n%s", told, log.String())
 	}
 	f.unkept = nil

@@ -169,7 +169,7 @@ func (l *Lanes) Step(ctx context.Context, seen Observation) ([claim.Lanes]claim.
 func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.Path, bool, error) {
 	statuses, err := l.peers.Peers(ctx)
 	if err != nil {
-		l.log.Debug("handshakes not read", "error", err)
+		l.log.Debug("failed to read WireGuard handshakes", "error", err)
 	}
 	seen.shook = make(map[claim.Key]time.Time, len(statuses))
 	for _, s := range statuses {
@@ -251,12 +251,12 @@ func (l *Lanes) next(generation uint32) time.Time {
 func (l *Lanes) act(in rotation.Input, d rotation.Decision) error {
 	switch d.Action {
 	case rotation.Relabel:
-		l.log.Info("keys take part in a later generation", "from", in.Generation, "to", d.Generation)
+		l.log.Info("advancing the key generation to match other nodes", "from", in.Generation, "to", d.Generation)
 		if err := l.keys.Label(d.Generation); err != nil {
 			return err
 		}
 	case rotation.Renew:
-		l.log.Info("idle lane gets new keys", "generation", in.Generation+1)
+		l.log.Info("rotating the key of the idle lane", "generation", in.Generation+1)
 		if err := l.keys.Renew(); err != nil {
 			return err
 		}
@@ -276,7 +276,7 @@ func (l *Lanes) publish(in rotation.Input, d rotation.Decision, others []other) 
 	defer l.mu.Unlock()
 	state.Next = l.next(generation)
 	if len(d.HeldBy) > 0 && !slices.Equal(d.HeldBy, l.status.HeldBy) {
-		l.log.Info("new keys wait for nodes", "generation", in.Generation+1, "nodes", d.HeldBy)
+		l.log.Info("key rotation is waiting for nodes", "generation", in.Generation+1, "nodes", d.HeldBy)
 	}
 	l.status = state
 }

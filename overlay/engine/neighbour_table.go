@@ -28,7 +28,7 @@ func KeepNeighbours(ctx context.Context, log *slog.Logger, table NeighbourTable,
 			logged = ""
 		} else if err.Error() != logged {
 			logged = err.Error()
-			log.Warn("pods can take places of other nodes and gateways in the table of neighbours", "error", err)
+			log.Warn("failed to pin the neighbor entries of nodes and gateways; pod traffic can evict them", "error", err)
 		}
 		select {
 		case <-ctx.Done():

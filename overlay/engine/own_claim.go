@@ -46,7 +46,7 @@ func NewOwnClaim(log *slog.Logger, node string, store OwnStore, signer Signer, p
 		node: node, store: store, signer: signer, prove: prove, now: time.Now,
 	}
 	if err := o.resume(); err != nil {
-		log.Warn("this node's last claim is not used: a new one takes its place", "error", err)
+		log.Warn("ignoring the stored claim; signing a new one", "error", err)
 	}
 	return o
 }

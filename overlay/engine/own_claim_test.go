@@ -164,7 +164,7 @@ func TestRejectionsAreCounted(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, moved := s.Current()
-	if err := n.Verify(claim.Heard{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.9:7946"), Record: moved}); err != nil && !strings.Contains(err.Error(), "more records") {
+	if err := n.Verify(claim.Heard{Name: "n1", Address: netip.MustParseAddrPort("192.0.2.9:7946"), Record: moved}); err != nil && !strings.Contains(err.Error(), "rate limit") {
 		t.Errorf("the truth after the lies: %v", err)
 	}
 }

@@ -61,7 +61,7 @@ func (t *PathTracker) Run(ctx context.Context) error {
 			logged = ""
 		} else if ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
-			t.Log.Warn("ways to other nodes cannot be probed", "error", err)
+			t.Log.Warn("failed to probe the paths to other nodes", "error", err)
 		}
 		rested := time.After(trackPause)
 		select {
@@ -92,7 +92,7 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	}
 	doubted, err := seen.doubts(t.Rules.Contradictions)
 	if err != nil {
-		t.Log.Debug("what is said against proofs is not known: their probes take their time", "error", err)
+		t.Log.Debug("failed to read ICMP drop counters; path MTU changes may be detected late", "error", err)
 	}
 	all := targets(mesh, peers, t.Members(), t.Carrier)
 	err = t.Prober.Follow(mesh.Lanes[0].Addresses, doubt(all, peers, mesh, doubted))

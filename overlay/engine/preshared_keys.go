@@ -54,7 +54,7 @@ const (
 func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, messenger Messenger) *presharedKeys {
 	kept, err := store.LoadSecrets()
 	if err != nil {
-		log.Warn("kept preshared keys are not used: others are agreed on", "error", err)
+		log.Warn("ignoring the stored preshared keys; negotiating new ones", "error", err)
 	}
 	k := &presharedKeys{log: log, self: self.Name, messenger: messenger, store: store, agreements: preshared.New(self, kept)}
 	k.use(kept)
@@ -92,7 +92,7 @@ func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) e
 		for lane := range claim.Lanes {
 			pair := preshared.Pair{Own: o.party.Own[lane], Other: o.party.Keys[lane]}
 			if k.doubts(o, lane) && since(doubted, k.doubted, pair, now) >= doubtAfter {
-				k.log.Warn("no handshake with the preshared key: another is agreed on", "node", o.Name, "lane", lane)
+				k.log.Warn("no handshake with the preshared key; negotiating a new one", "node", o.Name, "lane", lane)
 				k.agreements.Drop(o.party, lane)
 			}
 			if !k.lacks(o, lane) {
@@ -130,7 +130,7 @@ func (k *presharedKeys) take(messages [][]byte, parties map[string]preshared.Oth
 			}
 		}
 		if err != nil {
-			k.log.Debug("message about a preshared key refused", "from", from, "reason", err)
+			k.log.Debug("rejected a preshared key message", "from", from, "reason", err)
 		}
 	}
 }

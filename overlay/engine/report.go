@@ -84,8 +84,8 @@ func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
 	if n := len(names) - mostNamed; n > 0 {
 		names, more = names[:mostNamed], fmt.Sprintf(" and %d more", n)
 	}
-	return fmt.Sprintf("Pods here and on %s%s do not reach each other: the nodes live, and nothing comes back through the tunnel. "+
-		"Do firewalls between them let WireGuard's UDP ports through?", strings.Join(names, ", "), more)
+	return fmt.Sprintf("Pods here and on %s%s do not reach each other: the nodes are alive, but do not respond through the tunnel. "+
+		"Check that firewalls between them allow WireGuard's UDP ports.", strings.Join(names, ", "), more)
 }
 
 // mostNamed is how many nodes a sentence names.

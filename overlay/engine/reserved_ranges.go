@@ -57,7 +57,7 @@ func (b *Bounds) Servers() []netip.Addr {
 func (b *Bounds) refresh() {
 	here, err := b.reserved()
 	if err != nil {
-		b.log.Warn("not all is known that this node must reach: a pod CIDR that covers it is not refused", "error", err)
+		b.log.Warn("failed to read the node's gateways or DNS servers; a pod CIDR that covers them will not be refused", "error", err)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -107,7 +107,7 @@ func (s *Self) Publish(ctx context.Context, to Publisher) error {
 		p, ok, err := s.publication()
 		if err != nil && err.Error() != logged {
 			logged = err.Error()
-			s.Log.Error("own Node is not kept up to date", "error", err)
+			s.Log.Error("failed to update this node's annotations", "error", err)
 		}
 		if err != nil || !ok {
 			continue
@@ -142,8 +142,8 @@ func (s *Self) publication() (p overlay.Publication, ok bool, err error) {
 	self.Reached = s.claimed()
 	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: self.Found(here)}
 	if before := self.SigningKey; before != "" && before != p.SigningKey.String() {
-		s.Log.Warn("own Node bears another signing key than this node has: it is written again; if this node has lost its own, "+
-			"nodes that know it wait for: kubectl kith mesh accept "+s.Name, "found", before, "own", p.SigningKey)
+		s.Log.Warn("restoring the signing key annotation, which differs from this node's key; if the node lost its previous key, "+
+			"run: kubectl kith mesh accept "+s.Name, "found", before, "own", p.SigningKey)
 	}
 	return p, true, nil
 }
@@ -169,18 +169,18 @@ func (s *Self) Follow(ctx context.Context, address netip.Addr, members Gossiper,
 				err = members.SetKeys(all)
 			}
 			if err != nil {
-				s.Log.Error("gossip keys not changed", "error", err)
+				s.Log.Error("failed to update the gossip keys", "error", err)
 			}
 		case <-task.Beat(lookEvery):
 			now, err := s.Address()
 			switch {
 			case err == nil && now != address:
-				return fmt.Errorf("this node has moved from %s to %s", address, now)
+				return fmt.Errorf("the node's address changed from %s to %s; restarting to use it", address, now)
 			case err == nil:
 				logged = ""
 			case err.Error() != logged:
 				logged = err.Error()
-				s.Log.Warn("this node stays where it was in the mesh", "address", address, "error", err)
+				s.Log.Warn("failed to determine the node's address; keeping the previous one", "address", address, "error", err)
 			}
 		}
 	}

@@ -97,7 +97,7 @@ func TestWrongChoiceIsSaid(t *testing.T) {
 		if address, err := s.Address(); err == nil {
 			t.Errorf("%s: this node is at %s", key, address)
 		}
-		if said := s.Obstacle(); !strings.Contains(said, key) || !strings.Contains(said, "change what Kith's configuration says") {
+		if said := s.Obstacle(); !strings.Contains(said, key) || !strings.Contains(said, "change Kith's configuration") {
 			t.Errorf("%s: status says %s", key, said)
 		}
 	}

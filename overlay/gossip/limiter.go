@@ -146,7 +146,7 @@ func (l *limiter) drop(s *source, from netip.Addr, cause Cause) {
 	s.dropped[cause]++
 	if now := l.now(); now.Sub(s.logged) >= floodEvery {
 		s.logged = now
-		l.log.Warn("gossip dropped unread", "from", from, "cause", cause, "count", s.dropped[cause])
+		l.log.Warn("dropped gossip that exceeds a limit", "from", from, "cause", cause, "count", s.dropped[cause])
 	}
 }
 

@@ -75,7 +75,7 @@ func (w *logWriter) stranger(text string) {
 	w.strangers++
 	if now := w.now(); now.Sub(w.logged) >= strangersEvery {
 		w.logged = now
-		w.log.Warn("gossip from somebody without the cluster's key", "count", w.strangers, "last", cut(text))
+		w.log.Warn("received gossip that is not encrypted with the cluster's key", "count", w.strangers, "last", cut(text))
 	}
 }
 

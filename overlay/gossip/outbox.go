@@ -88,7 +88,7 @@ func (g *Gossip) send(p outgoing) {
 		to = &memberlist.Node{Name: p.to, Addr: addr.Addr().AsSlice(), Port: addr.Port()}
 	}
 	if err := g.list.SendReliable(to, p.message); err != nil {
-		g.log.Debug("message not sent", slog.String("member", p.to), slog.Any("error", err))
+		g.log.Debug("failed to send a gossip message", slog.String("member", p.to), slog.Any("error", err))
 	}
 }
 

@@ -75,7 +75,7 @@ func (g *Gossip) round(ctx context.Context, addrs []netip.AddrPort) {
 
 func (g *Gossip) attempt(addr netip.AddrPort) {
 	if _, err := g.list.Join([]string{addr.String()}); err != nil {
-		g.log.Debug("lost member does not answer", "address", addr, "error", err)
+		g.log.Debug("failed to rejoin a gossip member", "address", addr, "error", err)
 		return
 	}
 	g.log.Info("joined gossip", "address", addr)

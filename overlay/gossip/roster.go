@@ -51,8 +51,8 @@ func newRoster(self string, verifier Verifier, refuse func(Cause)) *roster {
 const maxName = 253
 
 var (
-	errTooLong  = errors.New("longer than members say it")
-	errProtocol = errors.New("of another protocol")
+	errTooLong  = errors.New("name or metadata exceeds the size limit")
+	errProtocol = errors.New("incompatible protocol version")
 )
 
 // NotifyAlive refuses a member whose record the verifier refuses. What others say of

@@ -12,9 +12,9 @@ import (
 const streamHead = 5
 
 var (
-	errStreamSize = errors.New("more in one stream than it may hold")
-	errStranger   = errors.New("it bears none of the cluster's keys")
-	errUnreadable = errors.New("no message as members send it")
+	errStreamSize = errors.New("stream exceeds the size limit")
+	errStranger   = errors.New("not encrypted with any of the cluster's keys")
+	errUnreadable = errors.New("malformed gossip message")
 )
 
 // stream is a conversation with another member, or with who says so. memberlist is given the other's message when it

@@ -81,7 +81,7 @@ func prepare(fd int) error {
 		}
 	}
 	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RXQ_OVFL, 1); err != nil {
-		return fmt.Errorf("have dropped packets counted: %w", err)
+		return fmt.Errorf("enable the socket's drop counter: %w", err)
 	}
 	return nil
 }

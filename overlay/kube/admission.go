@@ -29,7 +29,7 @@ type AdmissionCheck struct {
 
 const (
 	admissionEvery = time.Hour
-	unguarded      = "the API server does not hold agents to their own Node: any node can speak for any other. " +
+	unguarded      = "the API server does not restrict agents to their own Node: any node can impersonate any other. " +
 		"It needs the ValidatingAdmissionPolicy kith-node of Kith's manifest, and Kubernetes 1.30 or newer"
 	// A dry run changes nothing; were it to, nobody would read this.
 	admissionPatch = `{"metadata":{"annotations":{"kith.network/admission-check":"1"}}}`
@@ -73,7 +73,7 @@ func (c *AdmissionCheck) repeat(ctx context.Context, check func(context.Context)
 		wait := admissionEvery
 		if err := check(ctx); err != nil {
 			wait = task.LastPause
-			c.nodes.log.Debug("admission policies not checked", "error", err)
+			c.nodes.log.Debug("failed to check the admission policies", "error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -98,7 +98,7 @@ func (c *AdmissionCheck) compare(ctx context.Context) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(weak) > 0 && !slices.Equal(weak, c.weak) {
-		c.nodes.log.Error("the cluster is not safe", "problems", weak)
+		c.nodes.log.Error("admission policies are missing or weakened", "problems", weak)
 	}
 	c.weak = weak
 	return nil
@@ -117,7 +117,7 @@ func (c *AdmissionCheck) annotateAnother(ctx context.Context) error {
 	switch {
 	case err == nil:
 		problem = unguarded
-		c.nodes.log.Error("the mesh is not safe", "problem", problem)
+		c.nodes.log.Error("admission control lets agents modify other Nodes", "problem", problem)
 	case !apierrors.IsForbidden(err):
 		return fmt.Errorf("try to annotate node %s: %w", nodes[i].Name, err)
 	}

@@ -23,10 +23,10 @@ type admission struct {
 // risk is what can be done without a policy.
 func (a admission) risk() string {
 	return map[string]string{
-		"kith-node":        "an agent can speak for any other node",
-		"kith-annotations": "who may patch Nodes can speak for any node",
-		"kith-pod-cidrs":   "a kubelet can ask for any pod CIDR",
-		"kith-secret":      "an agent can make Secrets of any name",
+		"kith-node":        "an agent can impersonate any other node",
+		"kith-annotations": "any user who can patch Nodes can impersonate any node",
+		"kith-pod-cidrs":   "a kubelet can request any pod CIDR",
+		"kith-secret":      "an agent can create Secrets with any name",
 	}[a.policy.Name]
 }
 
@@ -77,11 +77,11 @@ func (a admission) problem(ctx context.Context, client kubernetes.Interface) (st
 	case apierrors.IsNotFound(err):
 		return fmt.Sprintf("admission policy %s or its binding is missing: %s: %s", name, a.risk(), admissionFix), nil
 	case apierrors.IsForbidden(err):
-		return fmt.Sprintf("admission policy %s may not be looked at: without it, %s: %s", name, a.risk(), admissionFix), nil
+		return fmt.Sprintf("admission policy %s cannot be read with the agent's RBAC permissions: without it, %s: %s", name, a.risk(), admissionFix), nil
 	case err != nil:
 		return "", fmt.Errorf("get admission policy %s: %w", name, err)
 	case len(weak) > 0:
-		return fmt.Sprintf("admission policy %s is not as this version of Kith ships it (%s): %s: %s",
+		return fmt.Sprintf("admission policy %s differs from the one in this version of Kith (%s): %s: %s",
 			name, strings.Join(weak, ", "), a.risk(), admissionFix), nil
 	}
 	return "", nil

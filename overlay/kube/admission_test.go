@@ -53,7 +53,7 @@ func TestMissingAdmissionPolicyIsTold(t *testing.T) {
 	}{{forbidden, false}, {nil, true}, {errors.New("away"), true}, {forbidden, false}, {errors.New("away"), false}} {
 		answer = step.answer
 		err := c.annotateAnother(t.Context())
-		if told := strings.Contains(strings.Join(c.Problems(), ""), "any node can speak for any other"); told != step.told {
+		if told := strings.Contains(strings.Join(c.Problems(), ""), "any node can impersonate any other"); told != step.told {
 			t.Errorf("answer %v: a problem is %t, want %t (%v)", step.answer, told, step.told, err)
 		}
 	}

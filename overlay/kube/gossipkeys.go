@@ -111,7 +111,7 @@ func (g *GossipKeys) create(ctx context.Context) error {
 	}
 	_, err := g.client.CoreV1().Secrets(g.namespace).Create(ctx, secret, metav1.CreateOptions{})
 	if err != nil && !apierrors.IsAlreadyExists(err) {
-		return fmt.Errorf("make secret %s/%s: %w", g.namespace, gossipSecret, err)
+		return fmt.Errorf("create secret %s/%s: %w", g.namespace, gossipSecret, err)
 	}
 	return nil
 }
@@ -129,7 +129,7 @@ func (g *GossipKeys) read(object any) {
 	g.problem = ""
 	if both := errors.Join(err, unread); both != nil {
 		g.problem = both.Error()
-		g.log.Error("secret has a mistake: what it concerns is not taken", "error", both)
+		g.log.Error("ignoring invalid entries of the gossip Secret", "error", both)
 	}
 	if err != nil {
 		return
@@ -154,7 +154,7 @@ func parseGossipKeys(secret *corev1.Secret) ([][]byte, error) {
 		keys = append(keys, key)
 	}
 	if len(lines) == 0 || len(lines) > maxGossipKeys {
-		return nil, fmt.Errorf("secret %s/%s: each line of %q must be the base64 of %d random bytes (head -c %d /dev/urandom | base64); 1 to %d lines, the first is sent with",
+		return nil, fmt.Errorf("secret %s/%s: each line of %q must be the base64 of %d random bytes (head -c %d /dev/urandom | base64); 1 to %d lines, of which the first is used for encryption",
 			secret.Namespace, secret.Name, gossipSecretKey, gossipKeyLength, gossipKeyLength, maxGossipKeys)
 	}
 	return keys, nil

@@ -47,7 +47,7 @@ func (n *Nodes) annotate(ctx context.Context, want map[string]string) error {
 		if err == nil {
 			return nil
 		}
-		n.log.Warn("own node not annotated yet", "node", n.self, "retry", delay, "error", err)
+		n.log.Warn("failed to annotate the Node; retrying", "node", n.self, "retry", delay, "error", err)
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("annotate node %s: %w", n.self, ctx.Err())

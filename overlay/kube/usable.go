@@ -35,7 +35,7 @@ func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed
 			delay, said = firstRetry, ""
 		} else {
 			if ctx.Err() == nil && err.Error() != said {
-				n.log.Warn("own node does not say yet that pods may come: tried again until it does", "node", n.self, "error", err)
+				n.log.Warn("failed to mark the Node's network as available; retrying", "node", n.self, "error", err)
 			}
 			delay, said = min(2*delay, lastRetry), err.Error()
 		}
@@ -91,9 +91,9 @@ func (n *Nodes) makeUsable(ctx context.Context) error {
 		{"op": "replace", "path": "/spec/taints", "value": slices.DeleteFunc(slices.Clone(node.Spec.Taints), isNotReady)},
 	}
 	if err := n.change(ctx, types.JSONPatchType, patch); err != nil {
-		return fmt.Errorf("take taint %s from node %s: %w", NotReadyTaint, n.self, err)
+		return fmt.Errorf("remove taint %s from node %s: %w", NotReadyTaint, n.self, err)
 	}
-	n.log.Info("pods may come: the node's taint is away", "node", n.self, "taint", NotReadyTaint)
+	n.log.Info("removed the startup taint; pods can be scheduled", "node", n.self, "taint", NotReadyTaint)
 	return nil
 }
 

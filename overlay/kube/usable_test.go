@@ -108,7 +108,7 @@ func TestTaintsOfOthersStay(t *testing.T) {
 	old := waiting()
 	old.Spec.Taints = old.Spec.Taints[:1]
 	client.PrependReactor("get", "nodes", func(ktesting.Action) (bool, runtime.Object, error) { return true, old, nil })
-	if err := n.makeUsable(t.Context()); err == nil || !strings.Contains(err.Error(), "take taint "+NotReadyTaint) {
+	if err := n.makeUsable(t.Context()); err == nil || !strings.Contains(err.Error(), "remove taint "+NotReadyTaint) {
 		t.Errorf("a list of taints that is over was written: %v", err)
 	}
 }

@@ -19,7 +19,7 @@
 //     are, however late or often its request comes.
 //   - Secrets do not show themselves.
 //
-// Out of scope: how messages travel, when to ask, the disk, the clock. docs/keys.md
+// Out of scope: how messages travel, when to ask, the disk, the clock. docs/concepts/encryption.md
 // says what this promises and what not.
 package preshared
 
@@ -65,12 +65,12 @@ type Secret struct {
 
 // Why a message is refused. None of them changes a secret.
 var (
-	ErrStranger  = errors.New("names a node that is not known, or not this one")
-	ErrSignature = errors.New("not signed by the node that it names")
-	ErrKeys      = errors.New("for keys that the lane does not have")
-	ErrReplay    = errors.New("older than one that was answered")
-	ErrBusy      = errors.New("for a lane that is in use, or asked about from here")
-	ErrUnasked   = errors.New("answers no request")
+	ErrStranger  = errors.New("unknown sender or wrong recipient")
+	ErrSignature = errors.New("not signed by its sender")
+	ErrKeys      = errors.New("does not match the lane's keys")
+	ErrReplay    = errors.New("replays an earlier request")
+	ErrBusy      = errors.New("the lane is in use or has a pending request")
+	ErrUnasked   = errors.New("unsolicited response")
 )
 
 // Agreements are those of one node with all others. It is not safe for concurrent use.
@@ -176,7 +176,7 @@ func (a *Agreements) Ask(o Other, lane int, now time.Time) ([]byte, error) {
 	}
 	key, err := mlkem.GenerateKey768()
 	if err != nil {
-		return nil, fmt.Errorf("ask %s for a preshared key: %w", o.Name, err)
+		return nil, fmt.Errorf("request a preshared key from %s: %w", o.Name, err)
 	}
 	number := max(uint64(now.UnixNano()), a.secrets[pair].Number+1)
 	m := a.message(request, o, lane, number, key.EncapsulationKey().Bytes())

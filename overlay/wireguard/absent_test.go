@@ -16,7 +16,7 @@ func TestAbsentDeviceSaysWhy(t *testing.T) {
 		t.Errorf("nothing is written: %v", err)
 	}
 	for text, want := range map[string]string{
-		"open /dev/net/tun: operation not permitted\nuse another runc": `It says: "open /dev/net/tun: operation not permitted\nuse another runc"`,
+		"open /dev/net/tun: operation not permitted\nuse another runc": `It reports: "open /dev/net/tun: operation not permitted\nuse another runc"`,
 		strings.Repeat("x", 2*maxProblem):                              strings.Repeat("x", maxProblem) + `"`,
 	} {
 		if err := os.WriteFile(filepath.Join(dir, "kith0.problem"), []byte(text), 0o600); err != nil {

@@ -47,11 +47,11 @@ func (i *Interfaces) Addresses() (_ []overlay.Placed, err error) {
 func listAddresses() ([]overlay.Placed, error) {
 	all, err := uninterrupted(func() ([]netlink.Addr, error) { return netlink.AddrList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
-		return nil, fmt.Errorf("list own addresses: %w", err)
+		return nil, fmt.Errorf("list local addresses: %w", err)
 	}
 	links, err := uninterrupted(netlink.LinkList)
 	if err != nil {
-		return nil, fmt.Errorf("list own interfaces: %w", err)
+		return nil, fmt.Errorf("list local interfaces: %w", err)
 	}
 	names := make(map[int]string, len(links))
 	for _, link := range links {
@@ -76,11 +76,11 @@ func listAddresses() ([]overlay.Placed, error) {
 func (*Interfaces) SourceTo(ip netip.Addr) (netip.Addr, error) {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, 9)))
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("find own address: %w", err)
+		return netip.Addr{}, fmt.Errorf("find the source address: %w", err)
 	}
 	local, ok := conn.LocalAddr().(*net.UDPAddr)
 	if err := conn.Close(); err != nil || !ok {
-		return netip.Addr{}, errors.Join(errors.New("find own address"), err)
+		return netip.Addr{}, errors.Join(errors.New("find the source address"), err)
 	}
 	return local.AddrPort().Addr().Unmap(), nil
 }

@@ -144,7 +144,7 @@ func (l *lane) create(ctx context.Context) error {
 	}
 	if present && !l.ours(link) {
 		if !isKernel(link) && !isTUN(link) {
-			return fmt.Errorf("device %s is a %s that is not ours", l.name, link.Type())
+			return fmt.Errorf("device %s has type %s and does not belong to Kith: rename or delete it", l.name, link.Type())
 		}
 		if err := l.links.LinkDel(link); err != nil {
 			return fmt.Errorf("remove leftover %s device: %w", link.Type(), err)

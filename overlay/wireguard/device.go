@@ -58,7 +58,7 @@ func absent(dir, name string) error {
 	if err != nil || len(text) == 0 {
 		return ErrAbsent
 	}
-	return fmt.Errorf("%w It says: %q", ErrAbsent, text)
+	return fmt.Errorf("%w It reports: %q", ErrAbsent, text)
 }
 
 // Mode says who carries WireGuard.
@@ -196,6 +196,6 @@ func (l *lane) within(ctx context.Context, call func() error) error {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return fmt.Errorf("device %s does not answer: %w", l.name, ctx.Err())
+		return fmt.Errorf("device %s does not respond: %w", l.name, ctx.Err())
 	}
 }

@@ -25,7 +25,7 @@ type PrivateKey struct{ seed wgtypes.Key }
 func NewPrivateKey() (PrivateKey, error) {
 	seed, err := wgtypes.GenerateKey()
 	if err != nil {
-		return PrivateKey{}, fmt.Errorf("make WireGuard key: %w", err)
+		return PrivateKey{}, fmt.Errorf("generate WireGuard key: %w", err)
 	}
 	return PrivateKey{seed: seed}, nil
 }
@@ -132,7 +132,7 @@ func (k *Keyring) Label(generation uint32) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if generation%claim.Lanes != k.generation%claim.Lanes {
-		return fmt.Errorf("label keys of generation %d as %d: other lanes", k.generation, generation)
+		return fmt.Errorf("label keys of generation %d as %d: the generations use different lanes", k.generation, generation)
 	}
 	return k.replace(generation, k.keys)
 }
@@ -173,7 +173,7 @@ func LoadKeys(store Store) (*Keyring, error) {
 	}
 	if !k.parse(string(text)) {
 		// The cause would quote the file.
-		return nil, fmt.Errorf("read WireGuard keys: %s does not hold a generation and two keys of 32 bytes in base64", store)
+		return nil, fmt.Errorf("read WireGuard keys: %s must contain a generation and two base64-encoded 32-byte keys", store)
 	}
 	return k, nil
 }

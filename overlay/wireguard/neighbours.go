@@ -102,7 +102,7 @@ func nextHops(reached []netip.Addr) (map[neighbour]struct{}, error) {
 func neighbours() (map[neighbour]netlink.Neigh, error) {
 	all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
 	if err != nil {
-		return nil, fmt.Errorf("list neighbours: %w", err)
+		return nil, fmt.Errorf("list neighbor entries: %w", err)
 	}
 	out := make(map[neighbour]netlink.Neigh, len(all))
 	for _, n := range all {
@@ -141,7 +141,7 @@ func set(hop neighbour, now netlink.Neigh, flags int) error {
 		n.State, n.HardwareAddr = netlink.NUD_STALE, now.HardwareAddr
 	}
 	if err := netlink.NeighSet(n); err != nil {
-		return fmt.Errorf("keep neighbour %s: %w", hop.addr, err)
+		return fmt.Errorf("pin neighbor entry %s: %w", hop.addr, err)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func Reserved() ([]overlay.Reserved, error) {
 	gateways, err := Gateways()
 	add("this node's gateway", gateways...)
 	servers, unread := NameServers()
-	add("this node's name server", servers...)
+	add("this node's DNS server", servers...)
 	if addr, err := netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")); err == nil {
 		add("the API server", addr.Unmap())
 	}
@@ -36,7 +36,7 @@ func Reserved() ([]overlay.Reserved, error) {
 func NameServers() ([]netip.Addr, error) {
 	text, err := os.ReadFile(resolvConf)
 	if err != nil {
-		return nil, fmt.Errorf("find name servers: %w", err)
+		return nil, fmt.Errorf("read DNS servers: %w", err)
 	}
 	return nameServers(string(text)), nil
 }

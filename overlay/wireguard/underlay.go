@@ -18,12 +18,12 @@ import (
 func UnderlayMTU(addr netip.Addr) (int, error) {
 	links, err := net.Interfaces()
 	if err != nil {
-		return 0, fmt.Errorf("find link of %s: %w", addr, err)
+		return 0, fmt.Errorf("find the interface of %s: %w", addr, err)
 	}
 	for _, link := range links {
 		addrs, err := link.Addrs()
 		if err != nil {
-			return 0, fmt.Errorf("find link of %s: %w", addr, err)
+			return 0, fmt.Errorf("find the interface of %s: %w", addr, err)
 		}
 		for _, a := range addrs {
 			if n, ok := a.(*net.IPNet); ok && prefix(*n).Addr() == addr.Unmap() {
@@ -31,7 +31,7 @@ func UnderlayMTU(addr netip.Addr) (int, error) {
 			}
 		}
 	}
-	return 0, fmt.Errorf("find link of %s: no link has it", addr)
+	return 0, fmt.Errorf("find the interface of %s: the address is not assigned", addr)
 }
 
 // leastMTU is what every link of IPv6 carries. What is said to be less is not believed.
@@ -80,7 +80,7 @@ func routeMTU(endpoint netip.AddrPort, known map[int]*net.Interface) (int, error
 		}
 	}
 	if mtu == 0 {
-		return 0, fmt.Errorf("find route to %s: it has no link", endpoint)
+		return 0, fmt.Errorf("find route to %s: it has no output interface", endpoint)
 	}
 	return mtu, nil
 }
@@ -114,12 +114,12 @@ func linkMTU(index int, addr netip.Addr, known map[int]*net.Interface) int {
 func pathMTU(endpoint netip.AddrPort) (int, error) {
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(endpoint))
 	if err != nil {
-		return 0, fmt.Errorf("find way to %s: %w", endpoint, err)
+		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
 	}
 	defer conn.Close()
 	raw, err := conn.SyscallConn()
 	if err != nil {
-		return 0, fmt.Errorf("find way to %s: %w", endpoint, err)
+		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
 	}
 	level, option := unix.IPPROTO_IP, unix.IP_MTU
 	if endpoint.Addr().Is6() {
@@ -128,10 +128,10 @@ func pathMTU(endpoint netip.AddrPort) (int, error) {
 	var mtu int
 	var failed error
 	if err := raw.Control(func(fd uintptr) { mtu, failed = unix.GetsockoptInt(int(fd), level, option) }); err != nil {
-		return 0, fmt.Errorf("find way to %s: %w", endpoint, err)
+		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
 	}
 	if failed != nil {
-		return 0, fmt.Errorf("read MTU of way to %s: %w", endpoint, failed)
+		return 0, fmt.Errorf("read path MTU to %s: %w", endpoint, failed)
 	}
 	return mtu, nil
 }

@@ -49,7 +49,7 @@ func listen(path string) (*net.UnixListener, error) {
 func removeStale(path string) error {
 	c, err := net.Dial("unix", path)
 	if err == nil {
-		return errors.Join(fmt.Errorf("%s: another process answers on it", path), c.Close())
+		return errors.Join(fmt.Errorf("%s: another process is listening on it", path), c.Close())
 	}
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

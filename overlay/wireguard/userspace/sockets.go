@@ -24,7 +24,7 @@ func keepWhole(ctx context.Context, log *slog.Logger) {
 	for {
 		if err := sendWhole(); err != nil {
 			if count, now := failures.note(err.Error(), time.Now()); now {
-				log.Warn("anybody can shrink the tunnel's packets by ICMP", "error", err, hiddenField, count)
+				log.Warn("failed to protect the tunnel's path MTU from forged ICMP errors", "error", err, hiddenField, count)
 			}
 		}
 		select {
@@ -66,7 +66,7 @@ func sendWholeOn(fd int) error {
 		level, option, probe = unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE
 	}
 	if err := unix.SetsockoptInt(fd, level, option, probe); err != nil {
-		return fmt.Errorf("keep socket from cutting packets: %w", err)
+		return fmt.Errorf("disable fragmentation on socket: %w", err)
 	}
 	return nil
 }
