@@ -2,7 +2,10 @@ package kube
 
 import (
 	"encoding/base64"
+	"encoding/json"
+	"errors"
 	"log/slog"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -118,5 +121,22 @@ func TestGossipKeyRefused(t *testing.T) {
 	keys, err := parseGossipKeys(secretWith(keyLine("a") + "\n" + keyLine("b")))
 	if err != nil || !slices.EqualFunc(keys, []string{"a", "b"}, func(k []byte, l string) bool { return string(k) == strings.Repeat(l, gossipKeyLength) }) {
 		t.Errorf("keys %q (%v)", keys, err)
+	}
+}
+
+// TestReleasedGossipSecrets reads Secrets that the code of each release created. Their keys protect nothing.
+func TestReleasedGossipSecrets(t *testing.T) {
+	for release, acceptances := range map[string]int{"81b3b15": 0, "75ce8d8": 1} {
+		text, err := os.ReadFile("testdata/gossip-" + release + ".json")
+		var secret corev1.Secret
+		if err := errors.Join(err, json.Unmarshal(text, &secret)); err != nil {
+			t.Fatal(err)
+		}
+		var accepted map[string]claim.Acceptance
+		g := NewGossipKeys(slog.New(slog.DiscardHandler), nil, secret.Namespace, nil, func(all map[string]claim.Acceptance) { accepted = all })
+		g.read(&secret)
+		if keysOf(g) != string(secret.Data["key"]) || len(accepted) != acceptances || g.Problem() != "" {
+			t.Errorf("%s: keys %q, accepted %v, problem %q", release, keysOf(g), accepted, g.Problem())
+		}
 	}
 }
