@@ -56,6 +56,9 @@ type Config struct {
 	Intervals Intervals
 	Log       *slog.Logger
 
+	// Deprecated: Use Verifier.
+	Judge Judge
+
 	// wrap puts something between memberlist and the sockets, for tests.
 	wrap func(memberlist.NodeAwareTransport) memberlist.NodeAwareTransport
 }
@@ -111,6 +114,9 @@ type Gossip struct {
 // Start binds the gossip port and begins to answer. Run looks for others.
 func Start(config Config) (*Gossip, error) {
 	config.Intervals = config.Intervals.orDefaults()
+	if config.Verifier == nil {
+		config.Verifier = judgeVerifier{config.Judge}
+	}
 	keys, err := newKeys(config.Keys)
 	if err != nil {
 		return nil, fmt.Errorf("start gossip: %w", err)

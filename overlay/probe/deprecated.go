@@ -1,0 +1,6 @@
+package probe
+
+import "github.com/kithnet/kith/overlay/path"
+
+// Deprecated: Use path.Destination.
+type Target = path.Destination
