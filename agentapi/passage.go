@@ -18,14 +18,28 @@ type Flow struct {
 	Protocol uint8 `json:"protocol"`
 	// Port is the destination's; zero for protocols without ports.
 	Port uint16 `json:"port"`
+	// Via is the Service address, NodePort or hostPort that this node is expected to translate to Destination and Port, if any.
+	Via netip.AddrPort `json:"via,omitzero"`
+}
+
+// Dialed returns the destination before this node translates it.
+func (f Flow) Dialed() netip.AddrPort {
+	if f.Via.IsValid() {
+		return f.Via
+	}
+	return netip.AddrPortFrom(f.Destination, f.Port)
 }
 
 // Query returns the flow as ParseFlow reads it.
 func (f Flow) Query() url.Values {
-	return url.Values{
+	q := url.Values{
 		"source": {f.Source.String()}, "destination": {f.Destination.String()},
 		"protocol": {strconv.Itoa(int(f.Protocol))}, "port": {strconv.Itoa(int(f.Port))},
 	}
+	if f.Via.IsValid() {
+		q.Set("via", f.Via.String())
+	}
+	return q
 }
 
 // ParseFlow reads a query.
@@ -44,6 +58,9 @@ func ParseFlow(q url.Values) (f Flow, err error) {
 	if err != nil {
 		return Flow{}, fmt.Errorf("port: %w", err)
 	}
+	if err := f.Via.UnmarshalText([]byte(q.Get("via"))); err != nil {
+		return Flow{}, fmt.Errorf("via: %w", err)
+	}
 	f.Protocol, f.Port = uint8(protocol), uint16(port)
 	return f, nil
 }
@@ -61,4 +78,42 @@ type Passage struct {
 	// Listening says whether a process waits for it in the destination's pod, or on the node's own network if that is the
 	// destination. It is absent if the destination is not on this node, and where nobody can say.
 	Listening *bool `json:"listening,omitempty"`
+	// Checks are what the agent verified for this flow in addition to Kith's policy rules, in path order. They supersede Obstacles,
+	// which may not affect this flow. Older agents send none.
+	Checks []Check `json:"checks,omitempty"`
+	// SourcePod and DestinationPod are the pods (NAMESPACE/NAME) that are attached to this node with the flow's addresses.
+	SourcePod      string `json:"sourcePod,omitempty"`
+	DestinationPod string `json:"destinationPod,omitempty"`
 }
+
+// Check is one finding about a flow's path through a node.
+type Check struct {
+	Kind   CheckKind   `json:"kind"`
+	Result CheckResult `json:"result"`
+	Detail string      `json:"detail"`
+}
+
+// CheckKind is the part of the node that a Check is about.
+type CheckKind string
+
+// The kinds of checks. CheckSource and CheckDestination cover a pod's interface and network namespace.
+const (
+	CheckSource      CheckKind = "source"
+	CheckNAT         CheckKind = "nat"
+	CheckRoute       CheckKind = "route"
+	CheckFirewall    CheckKind = "firewall"
+	CheckConntrack   CheckKind = "conntrack"
+	CheckTunnel      CheckKind = "tunnel"
+	CheckDestination CheckKind = "destination"
+)
+
+// CheckResult is the outcome of a Check.
+type CheckResult string
+
+// The results of a check. CheckDiverted means that the flow leaves the expected path, so findings about that path may not apply.
+const (
+	CheckPassed   CheckResult = "passed"
+	CheckFailed   CheckResult = "failed"
+	CheckUnknown  CheckResult = "unknown"
+	CheckDiverted CheckResult = "diverted"
+)

@@ -8,10 +8,11 @@ import (
 
 func TestFlowsAreReadAsWritten(t *testing.T) {
 	f := Flow{Source: netip.MustParseAddr("10.244.1.5"), Destination: netip.MustParseAddr("fd00::1"), Protocol: 132, Port: 65535}
+	f.Via = netip.MustParseAddrPort("[fd00::2]:80")
 	if got, err := ParseFlow(f.Query()); err != nil || got != f {
 		t.Errorf("%v, %v", got, err)
 	}
-	for key, wrong := range map[string]string{"source": "x", "destination": "", "protocol": "256", "port": "65536"} {
+	for key, wrong := range map[string]string{"source": "x", "destination": "", "protocol": "256", "port": "65536", "via": "10.96.0.1"} {
 		q := f.Query()
 		q.Set(key, wrong)
 		if _, err := ParseFlow(q); err == nil {

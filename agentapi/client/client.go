@@ -35,6 +35,13 @@ func Passage(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Pass
 	return passage, err
 }
 
+// Probe makes the agent attempt a real connection from the network namespace of the flow's source.
+func Probe(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Probe, error) {
+	var probe agentapi.Probe
+	err := call(ctx, socket, http.MethodPost, agentapi.ProbePath+"?"+f.Query().Encode(), &probe)
+	return probe, err
+}
+
 // Inventory returns what the node holds.
 func Inventory(ctx context.Context, socket string) (agentapi.Inventory, error) {
 	var inventory agentapi.Inventory
@@ -56,7 +63,7 @@ func call(ctx context.Context, socket, method, path string, answer any) error {
 		return fmt.Errorf("the agent on this node does not answer: %w", err)
 	}
 	if err := json.Unmarshal(body, answer); err != nil {
-		return fmt.Errorf("read the agent's answer to %s %s: %w", method, path, err)
+		return fmt.Errorf("decode the agent's response to %s %s: %w", method, path, err)
 	}
 	return nil
 }
@@ -77,7 +84,7 @@ func request(ctx context.Context, socket, method, path string) ([]byte, error) {
 	defer func() { _ = resp.Body.Close() }()
 	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
 	if err != nil {
-		return nil, fmt.Errorf("read answer: %w", err)
+		return nil, fmt.Errorf("read response: %w", err)
 	}
 	if resp.StatusCode != http.StatusOK {
 		line, _, _ := strings.Cut(strings.TrimSpace(string(body)), "\n")

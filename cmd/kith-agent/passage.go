@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/nft"
@@ -13,7 +14,7 @@ import (
 // passages takes flows through this node.
 func (a *agent) passages() passage.Node {
 	return passage.Node{
-		Network: func() compile.Network { return network(a.node, a.known.List(), a.cfg.NonMasqueradeCIDRs) },
+		Network: a.currentNetwork,
 		Pods: func() (all []passage.Pod) {
 			for _, at := range a.store.List() {
 				all = append(all, passage.Pod{Attachment: at, Seen: enforce.Attachment(at)})
@@ -24,8 +25,21 @@ func (a *agent) passages() passage.Node {
 		Firewalls: a.firewalls.Problems,
 		Full:      a.connections.Full,
 		Listening: a.links.Listening,
+		Inspect:   a.inspector().Inspect,
 		Log:       a.log,
 	}
+}
+
+// inspector verifies and probes flows on this node.
+func (a *agent) inspector() inspect.Node {
+	return inspect.Node{Network: a.currentNetwork, Attachments: a.store.List, CheckLink: a.links.Check, ConntrackFull: a.connections.Full}
+}
+
+func (a *agent) currentNetwork() compile.Network {
+	if !a.cfg.Masquerade {
+		return network(a.node, a.known.List(), everywhere())
+	}
+	return network(a.node, a.known.List(), a.cfg.NonMasqueradeCIDRs)
 }
 
 // look opens the kernel's table for one question.

@@ -2,13 +2,15 @@
 //
 // Input: a flow, from anybody who may open the agent's socket; the table that the kernel has; the pods attached here, and the
 // sockets of these and of the node. Output: an agentapi.Passage. Invariants: nothing is changed, and no lock of those who write the table is taken; one
-// question is answered at a time, few wait, and the others are refused with a reason.
+// request reads the table at a time, few wait, and the others are refused with a reason.
 //
 // Out of scope: what the policies say of the flow (policy), and what other nodes do with it.
 package passage
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -41,7 +43,9 @@ type Node struct {
 	// Listening reports whether a socket in a pod waits for what is sent to an address and port; without a pod, on the node's own
 	// network.
 	Listening func(cni.Attachment, uint8, netip.AddrPort) (bool, error)
-	Log       *slog.Logger
+	// Inspect, if set, completes a passage with checks of the node's interfaces, routes, NAT rules and other firewalls.
+	Inspect func(context.Context, agentapi.Flow, *agentapi.Passage)
+	Log     *slog.Logger
 }
 
 // mostWaiting is how many questions may be there at a time, the one that is being answered included.
@@ -52,6 +56,9 @@ func Handler(n Node) http.Handler {
 	waiting, one := make(chan struct{}, mostWaiting), make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		f, err := agentapi.ParseFlow(r.URL.Query())
+		if err == nil && (f.Source.Is4() != f.Destination.Is4() || f.Source.Is4() != f.Dialed().Addr().Is4()) {
+			err = errors.New("all addresses must be of the same IP family")
+		}
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
@@ -60,23 +67,28 @@ func Handler(n Node) http.Handler {
 		case waiting <- struct{}{}:
 			defer func() { <-waiting }()
 		default:
-			http.Error(w, fmt.Sprintf("%d others ask already: try again", mostWaiting), http.StatusTooManyRequests)
+			http.Error(w, fmt.Sprintf("%d requests are already in progress: try again", mostWaiting), http.StatusTooManyRequests)
 			return
 		}
 		select {
 		case one <- struct{}{}:
-			defer func() { <-one }()
 		case <-r.Context().Done():
 			return
 		}
-		p, err := n.passage(f)
+		p, err := func() (agentapi.Passage, error) {
+			defer func() { <-one }() // Inspect may wait for another node
+			return n.passage(f)
+		}()
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}
+		if n.Inspect != nil {
+			n.Inspect(r.Context(), f, &p)
+		}
 		w.Header().Set("Content-Type", "application/json")
 		if err := json.NewEncoder(w).Encode(p); err != nil {
-			n.Log.Debug("answer not sent", "error", err)
+			n.Log.Debug("failed to send response", "error", err)
 		}
 	})
 }
@@ -94,6 +106,13 @@ func (n Node) passage(f agentapi.Flow) (agentapi.Passage, error) {
 	if !n.has(f.Source) && !n.has(f.Destination) {
 		p.Obstacles = append(p.Obstacles, n.Firewalls()...)
 	}
+	if to != nil && !f.Via.IsValid() && n.external(f.Source) {
+		check, err := n.checkDirect(f)
+		if err != nil {
+			return p, err
+		}
+		p.Checks = append(p.Checks, check)
+	}
 	waits := cni.Attachment{}
 	if to != nil {
 		waits = to.Attachment
@@ -103,7 +122,7 @@ func (n Node) passage(f agentapi.Flow) (agentapi.Passage, error) {
 	}
 	listening, err := n.Listening(waits, f.Protocol, netip.AddrPortFrom(f.Destination, f.Port))
 	if err != nil {
-		n.Log.Debug("sockets of a pod not known", "error", err)
+		n.Log.Debug("failed to list listening sockets", "error", err)
 		return p, nil
 	}
 	p.Listening = &listening
@@ -138,7 +157,7 @@ func (n Node) Pass(flows []policy.Flow) ([]agentapi.Passage, error) {
 		return nil
 	})
 	if err != nil {
-		return nil, fmt.Errorf("take the flow through this node's rules: %w", err)
+		return nil, fmt.Errorf("evaluate the flow against this node's nftables rules: %w", err)
 	}
 	return out, nil
 }

@@ -1,0 +1,25 @@
+package agentapi
+
+import "time"
+
+// ProbePath is where a POST makes the agent attempt the Flow in the query. The response is a Probe.
+const ProbePath = "/v1/probe"
+
+// ProbeTimeout limits one connection attempt. It allows for two retransmissions of a TCP SYN.
+const ProbeTimeout = 4 * time.Second
+
+// Probe is the result of a real connection attempt.
+type Probe struct {
+	Outcome ProbeOutcome `json:"outcome"`
+	Detail  string       `json:"detail"`
+}
+
+// ProbeOutcome classifies a Probe.
+type ProbeOutcome string
+
+// The outcomes of a probe. It is inconclusive if it could not be sent, or if a UDP datagram got no response.
+const (
+	ProbeConnected    ProbeOutcome = "connected"
+	ProbeFailed       ProbeOutcome = "failed"
+	ProbeInconclusive ProbeOutcome = "inconclusive"
+)

@@ -1,0 +1,182 @@
+// Package inspect verifies a flow's path on this node for kith why.
+//
+// Input: a flow, the cluster's nodes, and the pods attached here. Output: the checks of an agentapi.Passage, from the node's and
+// the pods' network namespaces; and on request an agentapi.Probe, the result of a real connection attempt.
+//
+// Invariants: a check passes only if it was read from the kernel or observed. Inspect sends nothing but ICMP echo requests to the
+// next node. A probe starts only from this node or one of its pods, is subject to their policies, and is limited in time.
+//
+// Out of scope: Kith's policy rules (policy/passage), and combining the findings of several nodes (policy/why).
+package inspect
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// Node is the agent's view of its node.
+type Node struct {
+	Network     func() compile.Network
+	Attachments func() []cni.Attachment
+	// CheckLink returns how a pod's interface differs from what CNI ADD created.
+	CheckLink func(context.Context, cni.Attachment) error
+	// ConntrackFull describes the conntrack table if it is full.
+	ConntrackFull func() []string
+}
+
+// location is where an address is, as seen from this node.
+type location int
+
+const (
+	external      location = iota
+	localPod               // attached by Kith
+	localNode              // one of this node's addresses
+	unattached             // in this node's pod CIDR, without an attachment
+	remoteNode             // another node's address outside the tunnel
+	remotePodCIDR          // reached through the tunnel
+)
+
+type endpoint struct {
+	location
+	address netip.Addr
+	node    policy.Node
+	pod     cni.Attachment
+}
+
+func (n Node) locate(network compile.Network, a netip.Addr) endpoint {
+	for _, pod := range n.Attachments() {
+		if slices.Contains(pod.Addresses, a) {
+			return endpoint{location: localPod, address: a, pod: pod}
+		}
+	}
+	for _, node := range network.Nodes {
+		e := endpoint{address: a, node: node}
+		switch own, inCIDR := slices.Contains(node.All(), a), contains(node.PodCIDRs, a); {
+		case own && node.Name == network.Node:
+			e.location = localNode
+		case inCIDR && node.Name == network.Node:
+			e.location = unattached
+		case inCIDR:
+			e.location = remotePodCIDR
+		case own:
+			e.location = remoteNode
+		default:
+			continue
+		}
+		return e
+	}
+	return endpoint{address: a}
+}
+
+func (e endpoint) side() netwalk.Side {
+	switch e.location {
+	case localPod:
+		return netwalk.Side{Interfaces: []string{e.pod.HostInterface}}
+	case remotePodCIDR:
+		return netwalk.Side{Interfaces: compile.Devices[:]}
+	}
+	return netwalk.Side{Local: e.location == localNode}
+}
+
+func (e endpoint) podName() string {
+	if e.location != localPod {
+		return ""
+	}
+	return e.pod.Pod.Namespace + "/" + e.pod.Pod.Name
+}
+
+// Inspect adds this node's checks to a passage.
+func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
+	network := n.Network()
+	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
+	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
+	from = arriving(from, n.locate(network, f.Dialed().Addr()))
+	c := netwalk.Connection{
+		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
+		Client: from.side(), Server: to.side(), Masquerade: masquerades(network, from, to),
+	}
+	if from.location != localPod || f.Source != c.Dialed.Addr() { // otherwise it stays inside the pod
+		if from.location == localPod {
+			p.Checks = append(p.Checks, n.checkClient(ctx, from.pod, c))
+		}
+		p.Checks = append(p.Checks, n.checkNode(from, to, c)...)
+		p.Checks = append(p.Checks, checkPeers(ctx, network, from, to)...)
+	}
+	if to.location == localPod {
+		check := n.checkServer(ctx, to.pod, c)
+		if p.Checks = append(p.Checks, check); check.Result == agentapi.CheckDiverted {
+			p.Listening = nil
+		}
+	}
+}
+
+// arriving returns the source after its own node's SNAT: a node uses its mesh address in the tunnel, and pods use their node's
+// address outside of it.
+func arriving(from, dialed endpoint) endpoint {
+	tunnelled := dialed.location == localPod || contains(dialed.node.PodCIDRs, dialed.address)
+	switch {
+	case from.location == remoteNode && tunnelled:
+		from.location, from.address = remotePodCIDR, sameFamily(from.node.Mesh, from.address)
+	case from.location == remotePodCIDR && !tunnelled:
+		from.location, from.address = remoteNode, sameFamily(from.node.Addresses, from.address)
+	}
+	return from
+}
+
+func masquerades(network compile.Network, from, to endpoint) bool {
+	if from.location != localPod {
+		return to.location == remotePodCIDR
+	}
+	return to.location == remoteNode || to.location == external && !contains(network.NoMasquerade, to.address)
+}
+
+func (n Node) checkNode(from, to endpoint, c netwalk.Connection) []agentapi.Check {
+	const detail = "Kith has attached no pod with the IP %s, and drops its traffic"
+	switch {
+	case from.location == unattached && to.location == unattached:
+		return []agentapi.Check{check(agentapi.CheckSource, agentapi.CheckDiverted, "Kith has attached neither pod; another CNI plugin may connect them")}
+	case from.location == unattached:
+		return []agentapi.Check{check(agentapi.CheckSource, agentapi.CheckFailed, detail, from.address)}
+	case to.location == unattached:
+		return []agentapi.Check{check(agentapi.CheckDestination, agentapi.CheckFailed, detail, to.address)}
+	}
+	all := netwalk.Walk(c)
+	for _, full := range n.ConntrackFull() {
+		all = append(all, check(agentapi.CheckConntrack, agentapi.CheckFailed, "%s", full))
+	}
+	return all
+}
+
+func check(kind agentapi.CheckKind, result agentapi.CheckResult, format string, args ...any) agentapi.Check {
+	return agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprintf(format, args...)}
+}
+
+// obstacle returns the first check that did not pass.
+func obstacle(all []agentapi.Check) (agentapi.Check, bool) {
+	for _, c := range all {
+		if c.Result != agentapi.CheckPassed {
+			return c, true
+		}
+	}
+	return agentapi.Check{}, false
+}
+
+func contains(prefixes []netip.Prefix, a netip.Addr) bool {
+	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
+}
+
+// sameFamily returns the first address of like's family, or like itself.
+func sameFamily(all []netip.Addr, like netip.Addr) netip.Addr {
+	if i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
+		return all[i]
+	}
+	return like
+}

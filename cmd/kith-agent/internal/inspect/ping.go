@@ -1,0 +1,54 @@
+package inspect
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"time"
+
+	"golang.org/x/net/icmp"
+	"golang.org/x/net/ipv4"
+	"golang.org/x/net/ipv6"
+)
+
+const pingInterval = 250 * time.Millisecond
+
+// ping sends echo requests from the calling thread's network namespace until one gets a reply or ctx ends.
+func ping(ctx context.Context, to netip.Addr) error {
+	token := make([]byte, 16)
+	_, _ = rand.Read(token) // it never fails
+	message := icmp.Message{Type: ipv4.ICMPTypeEcho, Body: &icmp.Echo{ID: int(binary.BigEndian.Uint16(token)), Data: token}}
+	network, replyType := "ip4:1", byte(ipv4.ICMPTypeEchoReply)
+	if to.Is6() {
+		network, message.Type, replyType = "ip6:58", ipv6.ICMPTypeEchoRequest, byte(ipv6.ICMPTypeEchoReply)
+	}
+	request, err := message.Marshal(nil)
+	if err != nil {
+		return err
+	}
+	conn, err := net.DialIP(network, nil, &net.IPAddr{IP: to.AsSlice()})
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	reply := make([]byte, 128)
+	for ctx.Err() == nil {
+		if _, err = conn.Write(request); err == nil {
+			err = conn.SetReadDeadline(time.Now().Add(pingInterval))
+		}
+		for n := 0; err == nil; {
+			if n, _, err = conn.ReadFrom(reply); err == nil && reply[0] == replyType && bytes.HasSuffix(reply[:n], token) {
+				return nil
+			}
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) {
+			return err
+		}
+	}
+	return ctx.Err()
+}

@@ -1,0 +1,83 @@
+package inspect
+
+import (
+	"context"
+	"slices"
+
+	"github.com/containernetworking/plugins/pkg/ns"
+	"github.com/vishvananda/netlink"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/cni"
+)
+
+func towardsNode(pod cni.Attachment) netwalk.Side {
+	return netwalk.Side{Interfaces: []string{pod.IfName}, Multihomed: true}
+}
+
+// checkClient follows a connection through the network namespace of the pod that opens it.
+func (n Node) checkClient(ctx context.Context, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
+	return n.checkPod(ctx, agentapi.CheckSource, pod, netwalk.Connection{
+		Protocol: c.Protocol, Source: c.Source, Dialed: c.Dialed, Target: c.Dialed, Client: netwalk.Side{Local: true}, Server: towardsNode(pod),
+	})
+}
+
+// checkServer follows a connection through the network namespace of the pod that receives it.
+func (n Node) checkServer(ctx context.Context, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
+	inside := netwalk.Connection{
+		Protocol: c.Protocol, Source: c.Source, Dialed: c.Target, Target: c.Target, Client: towardsNode(pod), Server: netwalk.Side{Local: true},
+	}
+	switch c.Source {
+	case c.Dialed.Addr():
+		if c.Dialed == c.Target {
+			inside.Client = netwalk.Side{Local: true}
+		}
+	case c.Target.Addr(): // hairpin traffic is masqueraded
+		inside.Source = sameFamily(self(n.Network()).Addresses, c.Source)
+	}
+	return n.checkPod(ctx, agentapi.CheckDestination, pod, inside)
+}
+
+func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
+	var checks []agentapi.Check
+	err := ns.WithNetNSPath(pod.Netns, func(ns.NetNS) error {
+		if reason := foreignStack(pod); reason != "" {
+			checks = append(checks, check(kind, agentapi.CheckDiverted, "%s", reason))
+		} else {
+			checks = netwalk.Walk(c)
+		}
+		return nil
+	})
+	if err != nil {
+		return check(kind, agentapi.CheckUnknown, "cannot enter the pod's network namespace: %v", err)
+	}
+	if found, ok := obstacle(checks); ok {
+		return check(kind, found.Result, "inside pod %s/%s, %s", pod.Pod.Namespace, pod.Pod.Name, found.Detail)
+	}
+	if err := n.CheckLink(ctx, pod); err != nil {
+		return check(kind, agentapi.CheckUnknown, "the pod's interface was modified: %v", err)
+	}
+	return check(kind, agentapi.CheckPassed, "the pod's interface, routes and firewall")
+}
+
+// foreignStack explains why the pod's traffic may not be handled by the kernel's network stack in the calling thread's namespace, as
+// with KubeVirt, Kata Containers and gVisor. It returns "" for an ordinary pod.
+func foreignStack(pod cni.Attachment) string {
+	link, err := netlink.LinkByName(pod.IfName)
+	if err != nil || link.Attrs().OperState == netlink.OperDown {
+		return "" // the route lookup reports it
+	}
+	links, _ := netlink.LinkList()
+	if link.Attrs().MasterIndex != 0 || slices.ContainsFunc(links, func(l netlink.Link) bool {
+		device, ok := l.(*netlink.Tuntap)
+		return ok && device.Mode == netlink.TUNTAP_MODE_TAP
+	}) {
+		return "a bridge or TAP device suggests a virtual machine, which Kith cannot inspect"
+	}
+	addresses, err := netlink.AddrList(link, netlink.FAMILY_ALL)
+	if err == nil && !slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IP.IsGlobalUnicast() }) {
+		return pod.IfName + " has no IP address: it was removed, or a sandboxed runtime took it over"
+	}
+	return ""
+}

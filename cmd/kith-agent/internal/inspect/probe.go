@@ -1,0 +1,135 @@
+package inspect
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/containernetworking/plugins/pkg/ns"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// maxProbes limits concurrent probes, each of which occupies a thread.
+const maxProbes = 8
+
+// ProbeHandler serves agentapi.ProbePath. It logs every probe, because the connection appears to come from the pod.
+func (n Node) ProbeHandler(log *slog.Logger) http.Handler {
+	slots := make(chan struct{}, maxProbes)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f, err := agentapi.ParseFlow(r.URL.Query())
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+		default:
+			http.Error(w, fmt.Sprintf("%d probes are already in progress: try again", maxProbes), http.StatusTooManyRequests)
+			return
+		}
+		ctx, cancel := context.WithTimeout(r.Context(), agentapi.ProbeTimeout)
+		defer cancel()
+		result := n.probe(ctx, f)
+		log.Info("connection probe", "source", f.Source, "destination", f.Dialed(), "protocol", f.Protocol, "outcome", result.Outcome)
+		w.Header().Set("Content-Type", "application/json")
+		if err := json.NewEncoder(w).Encode(result); err != nil {
+			log.Debug("failed to send response", "error", err)
+		}
+	})
+}
+
+func inconclusive(format string, args ...any) agentapi.Probe {
+	return agentapi.Probe{Outcome: agentapi.ProbeInconclusive, Detail: fmt.Sprintf(format, args...)}
+}
+
+func (n Node) probe(ctx context.Context, f agentapi.Flow) (result agentapi.Probe) {
+	from, to := n.locate(n.Network(), f.Source), f.Dialed()
+	switch {
+	case !to.Addr().IsGlobalUnicast() && !to.Addr().IsLinkLocalUnicast():
+		return inconclusive("%s is a loopback, multicast, broadcast or unspecified address", to.Addr())
+	case from.location == localNode:
+		return attempt(ctx, f.Protocol, to)
+	case from.location != localPod:
+		return inconclusive("%s belongs neither to this node nor to a pod that Kith has attached here", f.Source)
+	}
+	err := ns.WithNetNSPath(from.pod.Netns, func(ns.NetNS) error {
+		if reason := foreignStack(from.pod); reason != "" {
+			return errors.New(reason)
+		}
+		result = attempt(ctx, f.Protocol, to)
+		return nil
+	})
+	if err != nil {
+		return inconclusive("cannot use the pod's network namespace: %v", err)
+	}
+	return result
+}
+
+// attempt connects from the calling thread's network namespace.
+func attempt(ctx context.Context, protocol uint8, to netip.AddrPort) agentapi.Probe {
+	var err error
+	began := time.Now()
+	switch protocol {
+	case unix.IPPROTO_TCP:
+		err = connectTCP(ctx, to)
+	case unix.IPPROTO_UDP:
+		err = exchangeUDP(ctx, to)
+	case unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6:
+		err = ping(ctx, to.Addr())
+	default:
+		return inconclusive("only TCP, UDP and ICMP can be probed")
+	}
+	// Other errors, such as running out of file descriptors, are the agent's own.
+	refusals := []unix.Errno{unix.ECONNREFUSED, unix.ECONNRESET, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EPERM, unix.EINVAL}
+	switch errno, _ := errors.AsType[unix.Errno](err); {
+	case err == nil:
+		return agentapi.Probe{Outcome: agentapi.ProbeConnected, Detail: fmt.Sprint("response after ", time.Since(began).Round(10*time.Microsecond))}
+	case os.IsTimeout(err) && protocol == unix.IPPROTO_UDP:
+		return inconclusive("no response within %s, but most UDP servers ignore an invalid request", agentapi.ProbeTimeout)
+	case os.IsTimeout(err):
+		return agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: fmt.Sprint("no response within ", agentapi.ProbeTimeout)}
+	case slices.Contains(refusals, errno):
+		return agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: errno.Error()}
+	}
+	return inconclusive("%v", err)
+}
+
+// connectTCP completes a handshake and sends no data.
+func connectTCP(ctx context.Context, to netip.AddrPort) error {
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", to.String()) // a literal address is dialed on this thread
+	if err != nil {
+		return err
+	}
+	return conn.Close()
+}
+
+// exchangeUDP sends one datagram and waits for any response: an empty DNS query to port 53, and otherwise a newline.
+func exchangeUDP(ctx context.Context, to netip.AddrPort) error {
+	const dnsPort, dnsHeaderSize = 53, 12
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))
+	if err != nil {
+		return err
+	}
+	defer func() { _ = conn.Close() }()
+	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Now()) })()
+	payload := []byte("\n")
+	if to.Port() == dnsPort {
+		payload = make([]byte, dnsHeaderSize) // a server responds with FORMERR, without contacting its upstream
+	}
+	if _, err := conn.Write(payload); err != nil {
+		return err
+	}
+	_, err = conn.Read(make([]byte, 1))
+	return err
+}

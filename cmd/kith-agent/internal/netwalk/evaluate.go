@@ -1,0 +1,272 @@
+package netwalk
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// Netfilter's verdict codes. Those of nftables (unix.NFT_JUMP and so on) are negative.
+const (
+	codeDrop   = 0
+	codeAccept = 1
+)
+
+type verdict struct {
+	code  int32
+	chain string         // of a jump or goto
+	dnat  netip.AddrPort // the new destination, if the rule translates it
+	rule  rule
+}
+
+// runBase evaluates a base chain, and returns a finding unless it accepts the packet.
+func (w *walk) runBase(c baseChain) (verdict, error) {
+	v, err := w.run(c, c.object)
+	switch {
+	case err != nil:
+		return v, err
+	case v.code == codeDrop:
+		return v, found(agentapi.CheckFirewall, agentapi.CheckFailed, "%s blocks %s (see `nft -a list chain %s`)", v.rule, w.packet.phase, v.rule.chain)
+	case v.code == unix.NFT_RETURN && c.drops:
+		return v, found(agentapi.CheckFirewall, agentapi.CheckFailed, "nftables chain %s has policy drop, and no rule accepts %s", c, w.packet.phase)
+	}
+	return v, nil
+}
+
+// run evaluates a chain up to accept, drop or return. The kernel refuses rulesets with loops.
+func (w *walk) run(base baseChain, chain object) (verdict, error) {
+	rules, err := w.kernel.chains.get(chain, w.kernel.readRules)
+	if err != nil {
+		return verdict{}, err
+	}
+	for _, r := range rules {
+		if w.options.steps++; w.options.steps > maxSteps {
+			return verdict{}, fmt.Errorf("the nftables ruleset needs more than %d rule evaluations", maxSteps)
+		}
+		e := evaluation{walk: w, base: base, verdict: verdict{code: unix.NFT_CONTINUE, rule: r}}
+		v, err := e.result()
+		switch {
+		case err != nil:
+			return v, err
+		case v.code == unix.NFT_CONTINUE || v.code == unix.NFT_BREAK:
+		case v.code == unix.NFT_GOTO:
+			return w.run(base, chain.sibling(v.chain))
+		case v.code == unix.NFT_JUMP:
+			if v, err := w.run(base, chain.sibling(v.chain)); err != nil || v.code != unix.NFT_RETURN {
+				return v, err
+			}
+		default:
+			return v, nil
+		}
+	}
+	return verdict{code: unix.NFT_RETURN}, nil
+}
+
+// evaluation is the state of one rule.
+type evaluation struct {
+	*walk
+	base      baseChain
+	registers registers
+	uncertain bool // a condition so far could not be evaluated
+	verdict   verdict
+	err       error
+}
+
+func (e *evaluation) result() (verdict, error) {
+	for _, x := range e.verdict.rule.expressions {
+		if e.step(x); e.err != nil || e.verdict.code != unix.NFT_CONTINUE {
+			break
+		}
+	}
+	return e.verdict, e.err
+}
+
+func (e *evaluation) step(x expression) {
+	switch x.name {
+	case "counter", "log", "last", "dup", "flow_offload":
+	case "limit", "quota", "connlimit", "dynset", "objref":
+		e.uncertain = true
+	case "exthdr", "rt", "socket", "hash", "osf", "xfrm", "tunnel", "byteorder", "inner":
+		e.registers = registers{}
+	case "meta":
+		e.meta(x)
+	case "payload":
+		e.payload(x)
+	case "ct":
+		e.conntrack(x)
+	case "fib":
+		e.fib(x)
+	case "numgen":
+		e.numgen(x)
+	case "immediate":
+		e.assign(x.number(unix.NFTA_IMMEDIATE_DREG), x.nested(unix.NFTA_IMMEDIATE_DATA))
+	case "bitwise":
+		e.bitwise(x)
+	case "cmp":
+		e.compare(x)
+	case "range":
+		e.inRange(x)
+	case "lookup":
+		e.search(x)
+	case "reject":
+		e.decide(codeDrop)
+	case "notrack":
+		e.notrack()
+	case "nat":
+		e.nat(x)
+	case "redir", "tproxy":
+		e.redirect()
+	case "match":
+		e.match(x.text(unix.NFTA_MATCH_NAME), x.number(unix.NFTA_MATCH_REV), x.bytes(unix.NFTA_MATCH_INFO))
+	case "target":
+		e.target(x.text(unix.NFTA_TARGET_NAME), x.number(unix.NFTA_TARGET_REV), x.bytes(unix.NFTA_TARGET_INFO))
+	default:
+		e.unsupported(x.name)
+	}
+}
+
+// mismatch ends a rule whose condition is false.
+func (e *evaluation) mismatch() { e.verdict.code = unix.NFT_BREAK }
+
+// applies reports whether a statement takes effect. Uncertain conditions branch only here, so rules that just log or count do not.
+func (e *evaluation) applies() bool {
+	if e.uncertain && e.options.choose(2) == 1 {
+		e.mismatch()
+		return false
+	}
+	e.uncertain = false
+	return true
+}
+
+func (e *evaluation) decide(code int32) {
+	if e.applies() {
+		e.verdict.code = code
+	}
+}
+
+func (e *evaluation) unsupported(what string) {
+	e.err = found(agentapi.CheckFirewall, agentapi.CheckUnknown, "%s uses %s, which Kith cannot evaluate", e.verdict.rule, what)
+}
+
+func (e *evaluation) redirect() {
+	e.err = found(agentapi.CheckNAT, agentapi.CheckDiverted, "%s redirects the connection to a local proxy", e.verdict.rule)
+}
+
+func (e *evaluation) notrack() {
+	if e.base.beforeConntrack() && e.applies() {
+		e.packet.untracked = true
+	}
+}
+
+// assign stores a constant or a map's value, either of which may be a verdict.
+func (e *evaluation) assign(register uint32, data attributes) {
+	if register != unix.NFT_REG_VERDICT {
+		value := data.bytes(unix.NFTA_DATA_VALUE)
+		e.registers.store(register, value)
+		return
+	}
+	v := data.nested(unix.NFTA_DATA_VERDICT)
+	code := int32(v.number(unix.NFTA_VERDICT_CODE))
+	if code > codeAccept {
+		e.unsupported("queue")
+		return
+	}
+	e.verdict.chain = v.text(unix.NFTA_VERDICT_CHAIN)
+	e.decide(code)
+}
+
+// numgen tries every value of a load balancer's choice. Larger ranges are probabilities, and remain unknown.
+func (e *evaluation) numgen(x expression) {
+	const maxEndpoints = 5000
+	var value []byte
+	if n := x.number(unix.NFTA_NG_MODULUS); n <= maxEndpoints {
+		value = native32(e.options.choose(n) + x.number(unix.NFTA_NG_OFFSET))
+	}
+	e.registers.store(x.number(unix.NFTA_NG_DREG), value)
+}
+
+func (e *evaluation) bitwise(x expression) {
+	mask, xor := x.value(unix.NFTA_BITWISE_MASK), x.value(unix.NFTA_BITWISE_XOR) // shifts have neither, and yield an unknown value
+	value := e.registers.load(x.number(unix.NFTA_BITWISE_SREG), min(len(mask), len(xor)))
+	for i := range value {
+		value[i] = value[i]&mask[i] ^ xor[i]
+	}
+	e.registers.store(x.number(unix.NFTA_BITWISE_DREG), value)
+}
+
+func (e *evaluation) compare(x expression) {
+	constant := x.value(unix.NFTA_CMP_DATA)
+	value := e.registers.load(x.number(unix.NFTA_CMP_SREG), len(constant))
+	order := bytes.Compare(value, constant)
+	holds := [...]bool{
+		unix.NFT_CMP_EQ: order == 0, unix.NFT_CMP_NEQ: order != 0, unix.NFT_CMP_LT: order < 0,
+		unix.NFT_CMP_LTE: order <= 0, unix.NFT_CMP_GT: order > 0, unix.NFT_CMP_GTE: order >= 0,
+	}
+	if op := x.number(unix.NFTA_CMP_OP); value == nil || op >= uint32(len(holds)) {
+		e.uncertain = true
+	} else if !holds[op] {
+		e.mismatch()
+	}
+}
+
+func (e *evaluation) inRange(x expression) {
+	from, to := x.value(unix.NFTA_RANGE_FROM_DATA), x.value(unix.NFTA_RANGE_TO_DATA)
+	value := e.registers.load(x.number(unix.NFTA_RANGE_SREG), len(from))
+	inside := bytes.Compare(from, value) <= 0 && bytes.Compare(value, to) <= 0
+	if value == nil {
+		e.uncertain = true
+	} else if inside != (x.number(unix.NFTA_RANGE_OP) == unix.NFT_RANGE_EQ) {
+		e.mismatch()
+	}
+}
+
+func (e *evaluation) search(x expression) {
+	set, isMap := e.base.sibling(x.text(unix.NFTA_LOOKUP_SET)), x.has(unix.NFTA_LOOKUP_DREG)
+	size, err := e.kernel.keySizes.get(set, e.kernel.readKeySize)
+	var element attributes
+	key := e.registers.load(x.number(unix.NFTA_LOOKUP_SREG), int(size))
+	if key != nil {
+		element, err = e.kernel.elements.get(elementKey{set, string(key)}, e.kernel.readElement)
+	}
+	switch inverted := x.number(unix.NFTA_LOOKUP_FLAGS)&unix.NFT_LOOKUP_F_INV != 0; {
+	case err != nil:
+		e.err = err
+	case key == nil && isMap:
+		e.unsupported("a map with an unpredictable key")
+	case key == nil:
+		e.uncertain = true
+	case (element != nil) == inverted:
+		e.mismatch()
+	case isMap:
+		e.assign(x.number(unix.NFTA_LOOKUP_DREG), element.nested(unix.NFTA_SET_ELEM_DATA))
+	}
+}
+
+func (e *evaluation) nat(x expression) {
+	if family := x.number(unix.NFTA_NAT_FAMILY); family != uint32(e.kernel.family) && family != unix.NFPROTO_INET {
+		return
+	}
+	address, port := e.packet.destination.Addr().AsSlice(), big16(e.packet.destination.Port())
+	if x.has(unix.NFTA_NAT_REG_ADDR_MIN) {
+		address = e.registers.load(x.number(unix.NFTA_NAT_REG_ADDR_MIN), len(address))
+	}
+	if x.has(unix.NFTA_NAT_REG_PROTO_MIN) {
+		port = e.registers.load(x.number(unix.NFTA_NAT_REG_PROTO_MIN), len(port))
+	}
+	e.dnat(address, port)
+}
+
+func (e *evaluation) dnat(address, port []byte) {
+	to, known := netip.AddrFromSlice(address)
+	if !known || port == nil {
+		e.unsupported("DNAT to an unpredictable address")
+		return
+	}
+	e.verdict.dnat = netip.AddrPortFrom(to, binary.BigEndian.Uint16(port))
+	e.decide(codeAccept)
+}

@@ -1,0 +1,181 @@
+package netwalk
+
+import (
+	"encoding/binary"
+
+	"golang.org/x/sys/unix"
+)
+
+// Conntrack's state and status bits.
+const (
+	stateInvalid     = 1 << 0
+	stateEstablished = 1 << 1
+	stateNew         = 1 << 3
+	stateUntracked   = 1 << 6
+
+	statusSeenReply = 1 << 1
+	statusConfirmed = 1 << 3
+	statusSNAT      = 1 << 4
+	statusDNAT      = 1 << 5
+)
+
+func (e *evaluation) meta(x expression) {
+	switch key := x.number(unix.NFTA_META_KEY); {
+	case x.has(unix.NFTA_META_DREG):
+		e.registers.store(x.number(unix.NFTA_META_DREG), e.metaValue(key))
+	case key == unix.NFT_META_MARK:
+		e.setMark(&e.packet.mark, e.registers.load(x.number(unix.NFTA_META_SREG), wordSize))
+	}
+}
+
+func (e *evaluation) setMark(mark *uint32, value cStruct) {
+	if value == nil {
+		e.unsupported("an unpredictable mark")
+	} else if e.applies() {
+		*mark = value.u32(0)
+	}
+}
+
+func (e *evaluation) metaValue(key uint32) []byte {
+	switch p := e.packet; key {
+	case unix.NFT_META_LEN:
+		return native32(typicalLength)
+	case unix.NFT_META_PROTOCOL:
+		if e.kernel.family == unix.AF_INET6 {
+			return big16(unix.ETH_P_IPV6)
+		}
+		return big16(unix.ETH_P_IP)
+	case unix.NFT_META_NFPROTO:
+		return []byte{e.kernel.family}
+	case unix.NFT_META_L4PROTO:
+		return []byte{e.Protocol}
+	case unix.NFT_META_MARK:
+		return native32(p.mark)
+	case unix.NFT_META_IIF:
+		return native32(p.in.index)
+	case unix.NFT_META_OIF:
+		return native32(p.out.index)
+	case unix.NFT_META_IIFNAME:
+		return padded([]byte(p.in.name), unix.IFNAMSIZ)
+	case unix.NFT_META_OIFNAME:
+		return padded([]byte(p.out.name), unix.IFNAMSIZ)
+	case unix.NFT_META_IIFTYPE:
+		return binary.NativeEndian.AppendUint16(nil, p.in.hardware)
+	case unix.NFT_META_PKTTYPE:
+		return []byte{unix.PACKET_HOST}
+	}
+	return nil
+}
+
+func (e *evaluation) payload(x expression) {
+	if !x.has(unix.NFTA_PAYLOAD_DREG) {
+		e.unsupported("packet rewriting")
+		return
+	}
+	var header, value []byte
+	switch x.number(unix.NFTA_PAYLOAD_BASE) {
+	case unix.NFT_PAYLOAD_NETWORK_HEADER:
+		header = e.packet.networkHeader(e.Protocol)
+	case unix.NFT_PAYLOAD_TRANSPORT_HEADER:
+		header = e.packet.transportHeader(e.Protocol)
+	}
+	if offset, size := int(x.number(unix.NFTA_PAYLOAD_OFFSET)), int(x.number(unix.NFTA_PAYLOAD_LEN)); offset+size <= len(header) {
+		value = header[offset : offset+size]
+	}
+	e.registers.store(x.number(unix.NFTA_PAYLOAD_DREG), value)
+}
+
+func (e *evaluation) state() uint32 {
+	switch {
+	case e.packet.untracked:
+		return stateUntracked
+	case e.base.beforeConntrack() && !e.packet.looped:
+		return stateInvalid
+	case e.packet.phase == request:
+		return stateNew
+	}
+	return stateEstablished
+}
+
+func (e *evaluation) tracked() bool { return e.state()&(stateNew|stateEstablished) != 0 }
+
+func (e *evaluation) status() (bits uint32) {
+	if e.packet.phase != request {
+		bits |= statusSeenReply | statusConfirmed
+	}
+	if e.original.source != e.reply.destination {
+		bits |= statusSNAT
+	}
+	if e.original.destination != e.reply.source {
+		bits |= statusDNAT
+	}
+	return bits
+}
+
+func (e *evaluation) conntrack(x expression) {
+	switch key, loads := x.number(unix.NFTA_CT_KEY), x.has(unix.NFTA_CT_DREG); {
+	case loads && key != unix.NFT_CT_STATE && !e.tracked():
+		e.mismatch()
+	case loads && cStruct(x.bytes(unix.NFTA_CT_DIRECTION)).u8(0) == 0:
+		e.registers.store(x.number(unix.NFTA_CT_DREG), e.conntrackValue(key, e.original))
+	case loads:
+		e.registers.store(x.number(unix.NFTA_CT_DREG), e.conntrackValue(key, e.reply))
+	case key == unix.NFT_CT_MARK && e.tracked():
+		e.setMark(&e.connMark, e.registers.load(x.number(unix.NFTA_CT_SREG), wordSize))
+	case key == unix.NFT_CT_ZONE:
+		e.unsupported("a conntrack zone")
+	}
+}
+
+func (e *evaluation) conntrackValue(key uint32, t tuple) []byte {
+	source, destination := uint32(unix.NFT_CT_SRC_IP), uint32(unix.NFT_CT_DST_IP)
+	if e.kernel.family == unix.AF_INET6 {
+		source, destination = unix.NFT_CT_SRC_IP6, unix.NFT_CT_DST_IP6
+	}
+	switch key {
+	case unix.NFT_CT_STATE:
+		return native32(e.state())
+	case unix.NFT_CT_STATUS:
+		return native32(e.status())
+	case unix.NFT_CT_DIRECTION:
+		if e.packet.phase == response {
+			return []byte{1}
+		}
+		return []byte{0}
+	case unix.NFT_CT_MARK:
+		return native32(e.connMark)
+	case unix.NFT_CT_L3PROTOCOL:
+		return []byte{e.kernel.family}
+	case unix.NFT_CT_PROTOCOL:
+		return []byte{e.Protocol}
+	case unix.NFT_CT_SRC, source:
+		return t.source.Addr().AsSlice()
+	case unix.NFT_CT_DST, destination:
+		return t.destination.Addr().AsSlice()
+	case unix.NFT_CT_PROTO_SRC:
+		return big16(t.source.Port())
+	case unix.NFT_CT_PROTO_DST:
+		return big16(t.destination.Port())
+	}
+	return nil
+}
+
+// fib evaluates address types, and reverse path checks that succeed.
+func (e *evaluation) fib(x expression) {
+	flags, address := x.number(unix.NFTA_FIB_FLAGS), e.packet.destination.Addr()
+	if flags&unix.NFTA_FIB_F_SADDR != 0 {
+		address = e.packet.source.Addr()
+	}
+	var value []byte
+	r, err := e.kernel.routeTo(address)
+	switch result := x.number(unix.NFTA_FIB_RESULT); {
+	case result == unix.NFT_FIB_RESULT_ADDRTYPE && flags&(unix.NFTA_FIB_F_IIF|unix.NFTA_FIB_F_OIF) == 0:
+		value = native32(uint32(e.kernel.addressType(address)))
+	case result != unix.NFT_FIB_RESULT_OIF || err != nil || r.link != e.packet.in || flags&unix.NFTA_FIB_F_OIF != 0:
+	case flags&unix.NFTA_FIB_F_PRESENT != 0:
+		value = []byte{1}
+	default:
+		value = native32(r.link.index)
+	}
+	e.registers.store(x.number(unix.NFTA_FIB_DREG), value)
+}

@@ -1,0 +1,137 @@
+package netwalk
+
+import (
+	"encoding/binary"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// kernel reads one network namespace for one address family. It caches what it reads, so that repeated walks see the same state.
+type kernel struct {
+	family             uint8 // AF_INET or AF_INET6, which equal NFPROTO_IPV4 and NFPROTO_IPV6
+	netfilter, routing *netlink.Conn
+
+	hooks    map[uint32][]baseChain // sorted by priority
+	legacy   map[uint32]string      // an iptables-legacy table with rules at the hook
+	chains   cache[object, []rule]
+	keySizes cache[object, uint32]
+	elements cache[elementKey, attributes]
+	routes   cache[lookup, route]
+}
+
+func openKernel(like netip.Addr) (k *kernel, err error) {
+	k = &kernel{family: unix.AF_INET}
+	if like.Is6() {
+		k.family = unix.AF_INET6
+	}
+	if k.legacy, err = legacyHooks(k.family); err != nil {
+		return nil, fmt.Errorf("read iptables-legacy tables: %w", err)
+	}
+	if k.routing, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
+		return nil, fmt.Errorf("open routing socket: %w", err)
+	}
+	if k.netfilter, err = netlink.Dial(unix.NETLINK_NETFILTER, nil); err != nil {
+		_ = k.routing.Close()
+		return nil, fmt.Errorf("open netfilter socket: %w", err)
+	}
+	if err := k.readHooks(); err != nil {
+		k.close()
+		return nil, fmt.Errorf("list nftables chains: %w", err)
+	}
+	return k, nil
+}
+
+func (k *kernel) close() {
+	_ = k.netfilter.Close()
+	_ = k.routing.Close()
+}
+
+// cache retains the results of successful reads.
+type cache[K comparable, V any] map[K]V
+
+func (c *cache[K, V]) get(key K, read func(K) (V, error)) (V, error) {
+	if v, ok := (*c)[key]; ok {
+		return v, nil
+	}
+	v, err := read(key)
+	if err != nil {
+		return v, err
+	}
+	if *c == nil {
+		*c = cache[K, V]{}
+	}
+	(*c)[key] = v
+	return v, nil
+}
+
+// message is a netlink response: the fixed header of its subsystem, and attributes.
+type message struct {
+	header []byte
+	attributes
+}
+
+// execute sends a request whose responses have a fixed header of the same size as its own.
+func execute(conn *netlink.Conn, h netlink.Header, header []byte, encode func(*netlink.AttributeEncoder)) ([]message, error) {
+	encoder := netlink.NewAttributeEncoder()
+	encode(encoder)
+	body, err := encoder.Encode()
+	if err != nil {
+		return nil, err
+	}
+	h.Flags |= netlink.Request
+	responses, err := conn.Execute(netlink.Message{Header: h, Data: slices.Concat(header, body)})
+	if err != nil {
+		return nil, err
+	}
+	var all []message
+	for _, r := range responses {
+		if len(r.Data) >= len(header) {
+			all = append(all, message{r.Data[:len(header)], decode(r.Data[len(header):])})
+		}
+	}
+	if len(all) == 0 && h.Flags&netlink.Dump == 0 {
+		return nil, unix.ENODATA
+	}
+	return all, nil
+}
+
+// attributes are decoded netlink attributes. Missing ones read as zero.
+type attributes []netlink.Attribute
+
+func decode(b []byte) attributes {
+	all, _ := netlink.UnmarshalAttributes(b) // the kernel's messages are well-formed
+	return all
+}
+
+func (a attributes) bytes(kind uint16) []byte {
+	for _, one := range a {
+		if one.Type&^(netlink.Nested|netlink.NetByteOrder) == kind {
+			return one.Data
+		}
+	}
+	return nil
+}
+
+func (a attributes) has(kind uint16) bool          { return a.bytes(kind) != nil }
+func (a attributes) nested(kind uint16) attributes { return decode(a.bytes(kind)) }
+func (a attributes) text(kind uint16) string       { return unix.ByteSliceToString(a.bytes(kind)) }
+
+// number reads an nftables integer, which is big-endian.
+func (a attributes) number(kind uint16) uint32 {
+	return binary.BigEndian.Uint32(padded(a.bytes(kind), 4))
+}
+
+// value reads an nftables constant.
+func (a attributes) value(kind uint16) []byte { return a.nested(kind).bytes(unix.NFTA_DATA_VALUE) }
+
+// cStruct is a C structure in native byte order. Fields beyond its end read as zero.
+type cStruct []byte
+
+func (s cStruct) field(offset, size int) []byte { return padded(s[min(offset, len(s)):], size) }
+func (s cStruct) u8(offset int) uint8           { return s.field(offset, 1)[0] }
+func (s cStruct) u16(offset int) uint16         { return binary.NativeEndian.Uint16(s.field(offset, 2)) }
+func (s cStruct) u32(offset int) uint32         { return binary.NativeEndian.Uint32(s.field(offset, 4)) }

@@ -1,0 +1,79 @@
+package netwalk
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"strings"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// The socket options of ip_tables and ip6_tables, and offsets in struct ipt_getinfo and struct ipt_get_entries.
+const (
+	legacyGetInfo    = 64
+	legacyGetEntries = 65
+
+	legacyNameSize = 32
+	infoHooks      = 32
+	infoFirstRules = 36
+	infoPolicies   = 56
+	infoTableSize  = 80
+	infoSize       = 84
+	entriesStart   = 40
+
+	legacyAccept = -codeAccept - 1
+)
+
+// legacyHooks returns, for each hook, an iptables-legacy table that has rules or a drop policy there. Empty tables are common,
+// because listing a table creates it.
+func legacyHooks(family uint8) (map[uint32]string, error) {
+	// A policy is a struct ipt_entry or ip6t_entry, a struct xt_entry_target, and the verdict.
+	file, level, verdictOffset := "ip_tables_names", unix.SOL_IP, 112+32
+	if family == unix.AF_INET6 {
+		file, level, verdictOffset = "ip6_tables_names", unix.SOL_IPV6, 168+32
+	}
+	names, err := os.ReadFile("/proc/thread-self/net/" + file)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if len(names) == 0 {
+		return nil, err
+	}
+	fd, err := unix.Socket(int(family), unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = unix.Close(fd) }()
+	used := map[uint32]string{}
+	for name := range strings.FieldsSeq(string(names)) {
+		info := cStruct(padded([]byte(name), infoSize))
+		if err := getsockopt(fd, level, legacyGetInfo, info); err != nil {
+			return nil, fmt.Errorf("table %s: %w", name, err)
+		}
+		entries := cStruct(padded([]byte(name), entriesStart+int(info.u32(infoTableSize))))
+		copy(entries[legacyNameSize:], info[infoTableSize:])
+		if err := getsockopt(fd, level, legacyGetEntries, entries); err != nil {
+			return nil, fmt.Errorf("table %s: %w", name, err)
+		}
+		for hook := range unix.NF_INET_NUMHOOKS {
+			first, policy := info.u32(infoFirstRules+4*hook), info.u32(infoPolicies+4*hook)
+			if info.u32(infoHooks)&(1<<hook) != 0 && (first != policy || int32(entries.u32(entriesStart+int(policy)+verdictOffset)) != legacyAccept) {
+				used[uint32(hook)] = name
+			}
+		}
+	}
+	return used, nil
+}
+
+// getsockopt passes a buffer in both directions, which none of the wrappers in x/sys does.
+func getsockopt(fd, level, option int, buffer []byte) error {
+	size := uint32(len(buffer))
+	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option),
+		uintptr(unsafe.Pointer(&buffer[0])), uintptr(unsafe.Pointer(&size)), 0)
+	if errno != 0 {
+		return errno
+	}
+	return nil
+}

@@ -1,0 +1,133 @@
+// Package netwalk predicts what one network namespace does with a new connection, without sending a packet.
+//
+// Input: a Connection, and the namespace's interfaces, route lookups and nftables rules (including those of iptables-nft), read
+// over netlink. Output: checks that name the route taken, or the rule or route that stops the connection.
+//
+// Invariants: nothing in the kernel changes. A condition that cannot be evaluated is tried both ways, and the result is unknown
+// unless all alternatives agree. The work for one connection is bounded by maxSteps.
+//
+// Out of scope: Kith's own tables (policy/ruleset/sim), tc and eBPF programs, and IPsec. IPVS and iptables-legacy rules are
+// detected but not evaluated.
+package netwalk
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// Connection is a connection as one network namespace is expected to handle it.
+type Connection struct {
+	Protocol uint8
+	Source   netip.Addr
+	// Dialed is the destination before DNAT, and Target the one after it.
+	Dialed, Target netip.AddrPort
+	// Masquerade reports that the source is translated to the address of the outgoing interface.
+	Masquerade     bool
+	Client, Server Side
+}
+
+// Side is where one end of a connection is. The zero value is wherever the routing tables lead.
+type Side struct {
+	// Local is set for a socket in this namespace.
+	Local bool
+	// Interfaces are those through which the end can be reached.
+	Interfaces []string
+	// Multihomed reports that other interfaces may lead there too, on a path that the caller knows nothing about.
+	Multihomed bool
+}
+
+// maxSteps limits the rules that are evaluated for one connection, over all alternatives.
+const maxSteps = 1_000_000
+
+// Walk follows the handshake of a connection through the network namespace of the calling thread.
+func Walk(c Connection) []agentapi.Check {
+	k, err := openKernel(c.Source)
+	if err != nil {
+		return []agentapi.Check{checkOf(err)}
+	}
+	defer k.close()
+	var (
+		options  alternatives
+		passed   []agentapi.Check
+		stopped  []agentapi.Check
+		balanced error
+	)
+	for more := true; more; more = options.next() {
+		w := walk{Connection: c, kernel: k, options: &options}
+		switch err := w.handshake(); {
+		case options.steps > maxSteps:
+			return []agentapi.Check{checkOf(err)}
+		case err == nil:
+			passed = w.checks()
+		case w.otherEndpoint:
+			balanced = err
+		default:
+			stopped = append(stopped, checkOf(err))
+		}
+	}
+	switch {
+	case len(stopped) == 0 && passed == nil:
+		return []agentapi.Check{checkOf(balanced)}
+	case len(stopped) == 0:
+		return passed
+	}
+	if i := slices.IndexFunc(stopped, func(c agentapi.Check) bool { return c.Result != agentapi.CheckFailed }); i >= 0 {
+		return stopped[i : i+1]
+	}
+	if passed != nil {
+		stopped[0].Result = agentapi.CheckUnknown
+		stopped[0].Detail = "depending on a condition that Kith cannot evaluate, " + stopped[0].Detail
+	}
+	return stopped[:1]
+}
+
+// finding is an error that ends a walk with a result.
+type finding agentapi.Check
+
+func (f finding) Error() string { return f.Detail }
+
+func found(kind agentapi.CheckKind, result agentapi.CheckResult, format string, args ...any) error {
+	return finding{Kind: kind, Result: result, Detail: fmt.Sprintf(format, args...)}
+}
+
+func checkOf(err error) agentapi.Check {
+	if f, ok := errors.AsType[finding](err); ok {
+		return agentapi.Check(f)
+	}
+	return agentapi.Check{Kind: agentapi.CheckFirewall, Result: agentapi.CheckUnknown, Detail: "routes and firewalls were not checked: " + err.Error()}
+}
+
+// alternatives enumerates the choices of repeated walks depth first: each walk replays the previous one up to its last open choice.
+type alternatives struct {
+	choices  []choice
+	position int
+	steps    int
+}
+
+type choice struct{ taken, of uint32 }
+
+// choose returns this walk's choice among n.
+func (a *alternatives) choose(n uint32) uint32 {
+	if a.position == len(a.choices) {
+		a.choices = append(a.choices, choice{of: n})
+	}
+	a.position++
+	return a.choices[a.position-1].taken
+}
+
+// next prepares the next walk, and reports whether there is one.
+func (a *alternatives) next() bool {
+	a.position = 0
+	for i, c := range slices.Backward(a.choices) {
+		if c.taken+1 < c.of {
+			a.choices[i].taken++
+			a.choices = a.choices[:i+1]
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,192 @@
+//go:build kernel
+
+package netwalk
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/kithtest"
+)
+
+func shell(t *testing.T, ns netns.NsHandle, script string) {
+	t.Helper()
+	kithtest.Inside(t, ns, func() {
+		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v: %s", script, err, out)
+		}
+	})
+}
+
+// topology connects a client (10.0.1.2) and a server (10.0.2.2) to a router's interfaces r1 and r2. All listen on port 80.
+func topology(t *testing.T) (client, router netns.NsHandle) {
+	client, router = kithtest.NewNamespace(t), kithtest.NewNamespace(t)
+	server := kithtest.NewNamespace(t)
+	const sysctls = "cd /proc/sys/net; echo 0 >ipv6/conf/default/accept_dad; echo 0 >ipv4/conf/all/rp_filter; echo 0 >ipv4/conf/default/rp_filter\n"
+	for i, host := range []netns.NsHandle{client, server} {
+		shell(t, router, sysctls+fmt.Sprintf(`echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding; ip -b - <<END
+link set lo up
+link add r%[1]d up type veth peer name eth0 netns /proc/%[2]d/fd/%[3]d
+address add 10.0.%[1]d.1/24 dev r%[1]d
+address add fd00:%[1]d::1/64 dev r%[1]d nodad
+END`, i+1, os.Getpid(), int(host)))
+		shell(t, host, fmt.Sprintf(`ip -b - <<END
+link set eth0 up
+address add 10.0.%[1]d.2/24 dev eth0
+address add fd00:%[1]d::2/64 dev eth0 nodad
+route add default via 10.0.%[1]d.1
+route add default via fd00:%[1]d::1
+END`, i+1))
+	}
+	for _, ns := range []netns.NsHandle{router, server} {
+		kithtest.Inside(t, ns, func() {
+			l, err := net.Listen("tcp", ":80")
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = l.Close() })
+		})
+	}
+	return client, router
+}
+
+func chain(kind, hook string, priority int, rules string) string {
+	return fmt.Sprintf("nft 'table inet other { chain %[2]s_%[1]s { type %[1]s hook %[2]s priority %[3]d; %[4]s; }; }'\n", kind, hook, priority, rules)
+}
+
+func forward(rules string) string { return chain("filter", "forward", 0, rules) }
+
+type walkCase struct {
+	name, setup    string
+	dialed, target string // the server's port 80 by default
+	fromRouter     bool
+	want           agentapi.CheckResult
+	detail         string
+}
+
+func walkCases() []walkCase {
+	const (
+		passed, failed, unknown, diverted = agentapi.CheckPassed, agentapi.CheckFailed, agentapi.CheckUnknown, agentapi.CheckDiverted
+
+		service, router, server6 = "10.96.0.1:81", "10.0.1.1:80", "[fd00:2::2]:80"
+		vpn                      = "ip link add vpn0 up type bridge; ip rule add pref 5270 table 52; ip route add table 52 dev vpn0 "
+		toServer                 = "tcp dport 81 dnat ip to 10.0.2.2:80"
+	)
+	dnat := chain("nat", "prerouting", -100, toServer)
+	return []walkCase{
+		{name: "no rules", want: passed, detail: "route (dev r2) and return route (dev r1)"},
+		{name: "VPN table", setup: vpn + "10.0.2.0/24", want: failed, detail: "dev vpn0 table 52 by ip rule 5270 instead of r2"},
+		{name: "VPN takes replies", setup: vpn + "10.0.1.0/24", want: failed, detail: "instead of r1"},
+		{name: "blackhole", setup: "ip route add blackhole 10.0.2.2", want: failed, detail: "blackhole"},
+		{name: "rule by port", setup: "ip rule add ipproto tcp dport 80 prohibit", want: failed, detail: "prohibit"},
+		{name: "rule by mark", setup: chain("filter", "prerouting", -150, "meta mark set 7") + "ip rule add fwmark 7 prohibit", want: failed, detail: "mark 0x7"},
+		{name: "no forwarding", setup: "echo 0 >/proc/sys/net/ipv4/conf/r2/forwarding", want: failed, detail: "r2/forwarding is 0"},
+		{name: "no IPv6 forwarding", setup: "echo 0 >/proc/sys/net/ipv6/conf/all/forwarding", target: server6, want: failed, detail: "forwarding is 0"},
+		{name: "interface down", setup: "ip link set r1 down", want: failed, detail: "r1 is down"},
+		{name: "drop policy", setup: forward("policy drop"), want: failed, detail: "inet other forward_filter has policy drop"},
+		{name: "dormant table", setup: forward("drop") + "nft 'add table inet other { flags dormant; }'", want: passed},
+		{name: "stateless", setup: forward("policy drop; tcp dport 80 accept"), want: failed, detail: "the reply"},
+		{name: "stateful", setup: forward(`policy drop; ct state vmap { established: accept, invalid: drop }; iifname "r*" tcp dport { 22, 80 } accept`), want: passed},
+		{name: "near misses", setup: forward("tcp dport { 70-79, 81-90 } drop; udp dport 80 drop; ip saddr != 10.0.0.0/22 drop; meta length > 1300 drop"), want: passed},
+		{name: "interval", setup: forward("tcp dport { 1-9, 70-80 } reject"), want: failed, detail: "nft -a list chain inet other forward_filter"},
+		{name: "concatenation", setup: forward("ip daddr . tcp dport { 10.0.2.0/24 . 70-90 } drop"), want: failed},
+		{name: "catch-all", setup: forward("tcp dport vmap { 22: accept, *: drop }"), want: failed},
+		{name: "IPv6 drop", setup: forward("ip6 daddr fd00:2::/64 tcp dport != 1-79 drop"), target: server6, want: failed},
+		{name: "IPv6 reverse path", setup: chain("filter", "prerouting", 0, "ip protocol tcp drop; tcp dport 80 fib saddr . iif oif missing drop"), target: server6, want: passed},
+		{name: "netdev", setup: "nft 'table netdev n { chain c { type filter hook ingress device r2 priority 0; tcp sport 80 drop; }; }'", want: failed, detail: "the reply"},
+		{name: "rate limit", setup: forward("limit rate over 5/second drop"), want: unknown, detail: "cannot evaluate"},
+		{name: "harmless limit", setup: forward("limit rate 5/second counter; limit rate 5/second accept"), want: passed},
+		{name: "input", setup: chain("filter", "input", 0, "tcp dport 80 drop"), target: router, want: failed},
+		{name: "not forwarded", setup: forward("drop"), target: router, want: passed, detail: "route (local)"},
+		{name: "loopback", setup: chain("filter", "input", 0, "policy drop; iif lo accept"), fromRouter: true, target: router, want: passed},
+		{name: "output", setup: chain("filter", "output", 0, "oifname r2 drop"), fromRouter: true, want: failed},
+		{name: "DNAT", setup: dnat + forward("policy drop; tcp dport 81 drop; ct status dnat ct original ip daddr 10.96.0.1 accept"), dialed: service, want: passed, detail: "DNAT from"},
+		{name: "local DNAT", setup: chain("nat", "output", -100, "fib daddr type local "+toServer), fromRouter: true, dialed: "10.0.1.1:81", want: passed},
+		{name: "before DNAT", setup: dnat + chain("filter", "prerouting", -300, "tcp dport 81 drop"), dialed: service, want: failed},
+		{name: "missing DNAT", dialed: service, want: failed, detail: "no NAT rule"},
+		{name: "unexpected DNAT", setup: dnat, target: "10.0.2.2:81", want: diverted},
+		{name: "load balancer", setup: chain("nat", "prerouting", -100, "dnat ip to numgen random mod 2 map { 0: 10.0.2.1, 1: 10.0.2.2 }"), dialed: "10.96.0.1:80", want: passed},
+		{name: "iptables DNAT", setup: `iptables-nft -t nat -N PORTS
+iptables-nft -t nat -A PREROUTING -m addrtype --dst-type LOCAL -p tcp -m multiport --dports 1:5,81 -m comment --comment x -j PORTS
+iptables-nft -t nat -A PORTS -j MARK --or-mark 0x4000
+iptables-nft -t nat -A PORTS -p tcp -m statistic --mode random --probability 0.5 -j DNAT --to 10.0.2.1:80
+iptables-nft -t nat -A PORTS -p tcp -j DNAT --to 10.0.2.2:80
+iptables-nft -A FORWARD -m conntrack ! --ctstate DNAT -j DROP
+iptables-nft -A FORWARD -m conntrack --ctstate NEW -m mark ! --mark 0x4000/0x4000 -j DROP`, dialed: "10.0.1.1:81", want: passed},
+		{name: "iptables reject", setup: "iptables-nft -A FORWARD -p tcp --syn --dport 80 -m state --state NEW -j REJECT", want: failed, detail: "ip filter FORWARD"},
+		{name: "proxy", setup: "iptables-nft -t nat -A PREROUTING -p tcp -j REDIRECT --to-ports 15001", want: diverted},
+		{name: "queue", setup: "iptables-nft -A FORWARD -j NFQUEUE", want: unknown, detail: "NFQUEUE"},
+	}
+}
+
+// TestWalkAgreesWithKernel compares each prediction for a router with a real TCP connection.
+func TestWalkAgreesWithKernel(t *testing.T) {
+	for _, tt := range walkCases() {
+		t.Run(tt.name, tt.run)
+	}
+}
+
+// TestLegacyTables: iptables-legacy makes the result unknown only if it has a rule or a drop policy on the path.
+func TestLegacyTables(t *testing.T) {
+	if _, err := os.Stat("/proc/net/ip_tables_names"); err != nil {
+		t.Skip("this kernel has no ip_tables")
+	}
+	for _, tt := range []walkCase{
+		{name: "other hook", setup: "iptables-legacy -w -A INPUT -j DROP", want: agentapi.CheckPassed},
+		{name: "other hook, IPv6", setup: "ip6tables-legacy -w -A INPUT -p tcp -j DROP", target: "[fd00:2::2]:80", want: agentapi.CheckPassed},
+		{name: "rule", setup: "iptables-legacy -w -A FORWARD -j DROP", want: agentapi.CheckUnknown, detail: "rules in table filter"},
+		{name: "policy", setup: "iptables-legacy -w -P FORWARD DROP", want: agentapi.CheckUnknown, detail: "rules in table filter"},
+	} {
+		t.Run(tt.name, tt.run)
+	}
+}
+
+func (tt walkCase) run(t *testing.T) {
+	t.Parallel()
+	client, router := topology(t)
+	shell(t, router, tt.setup)
+	target := cmp.Or(tt.target, "10.0.2.2:80")
+	c := Connection{
+		Protocol: unix.IPPROTO_TCP, Source: netip.MustParseAddr("10.0.1.2"),
+		Dialed: netip.MustParseAddrPort(cmp.Or(tt.dialed, target)), Target: netip.MustParseAddrPort(target),
+		Client: Side{Interfaces: []string{"r1"}}, Server: Side{Interfaces: []string{"r2"}},
+	}
+	if c.Target.Addr().Is6() {
+		c.Source = netip.MustParseAddr("fd00:1::2")
+	}
+	if strings.HasPrefix(target, "10.0.1.1") {
+		c.Server = Side{Local: true}
+	}
+	if tt.fromRouter {
+		c.Client, client = Side{Local: true}, router
+	}
+	var checks []agentapi.Check
+	kithtest.Inside(t, router, func() { checks = Walk(c) })
+	if checks[len(checks)-1].Result != tt.want || !strings.Contains(fmt.Sprint(checks), tt.detail) {
+		t.Errorf("got %v, want %s with %q", checks, tt.want, tt.detail)
+	}
+	timeout, definite := map[agentapi.CheckResult]time.Duration{agentapi.CheckPassed: 20 * time.Second, agentapi.CheckFailed: 150 * time.Millisecond}[tt.want]
+	if !definite {
+		return
+	}
+	kithtest.Inside(t, client, func() {
+		conn, err := net.DialTimeout("tcp", c.Dialed.String(), timeout)
+		if (err == nil) != (tt.want == agentapi.CheckPassed) {
+			t.Errorf("predicted %s, but the connection returned %v", tt.want, err)
+		}
+		if err == nil {
+			_ = conn.Close()
+		}
+	})
+}

@@ -1,0 +1,196 @@
+package netwalk
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// link is a network interface. The zero value is none.
+type link struct {
+	index    uint32
+	name     string
+	hardware uint16 // ARPHRD_*
+	up       bool   // including the carrier
+}
+
+// lookup is everything that routing rules can select a packet by.
+type lookup struct {
+	tuple
+	protocol uint8
+	in       link
+	mark     uint32
+}
+
+// String returns the command that repeats the lookup.
+func (l lookup) String() string {
+	text := "ip route get " + l.destination.Addr().String()
+	if l.source.IsValid() {
+		text += " from " + l.source.Addr().String()
+	}
+	if l.in.name != "" {
+		text += " iif " + l.in.name
+	}
+	if l.mark != 0 {
+		text += fmt.Sprintf(" mark %#x", l.mark)
+	}
+	return text
+}
+
+// route is the result of a lookup.
+type route struct {
+	kind   uint8 // RTN_*
+	link   link
+	source netip.Addr // the preferred one
+	table  string     // empty for the main table
+}
+
+func (r route) local() bool { return r.kind == unix.RTN_LOCAL }
+
+func (r route) String() string {
+	if r.local() {
+		return "local"
+	}
+	return strings.TrimSpace("dev " + r.link.name + " " + r.table)
+}
+
+func (k *kernel) routeTo(a netip.Addr) (route, error) {
+	return k.route(lookup{tuple: tuple{destination: netip.AddrPortFrom(a, 0)}})
+}
+
+// addressType classifies an address as the fib expression and the addrtype match do.
+func (k *kernel) addressType(a netip.Addr) uint8 {
+	if r, err := k.routeTo(a); err == nil {
+		return r.kind
+	}
+	return unix.RTN_UNICAST
+}
+
+func (k *kernel) route(l lookup) (route, error) { return k.routes.get(l, k.readRoute) }
+
+// readRoute builds the request itself because vishvananda/netlink cannot pass the protocol and ports.
+func (k *kernel) readRoute(l lookup) (route, error) {
+	const offsetType = 7 // in struct rtmsg
+	header := padded([]byte{k.family, byte(l.destination.Addr().BitLen()), byte(l.source.Addr().BitLen())}, offsetType+1)
+	header = append(header, native32(unix.RTM_F_LOOKUP_TABLE)...)
+	responses, err := execute(k.routing, netlink.Header{Type: unix.RTM_GETROUTE}, header, l.encode)
+	if err != nil {
+		return route{}, k.unroutable(l, err)
+	}
+	m := responses[0]
+	r := route{kind: m.header[offsetType]}
+	if k.family == unix.AF_INET6 && !r.local() && k.forwardingDisabled(l.in) != "" {
+		return route{}, k.unroutable(l, unix.EHOSTUNREACH) // an IPv6 lookup ignores the setting
+	}
+	r.source, _ = netip.AddrFromSlice(m.bytes(unix.RTA_PREFSRC))
+	if table := cStruct(m.bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.local() {
+		r.table = k.describeTable(table)
+	}
+	r.link, err = k.readLink(cStruct(m.bytes(unix.RTA_OIF)).u32(0), func(*netlink.AttributeEncoder) {})
+	return r, err
+}
+
+func (l lookup) encode(e *netlink.AttributeEncoder) {
+	e.Bytes(unix.RTA_DST, l.destination.Addr().AsSlice())
+	e.Uint32(unix.RTA_MARK, l.mark)
+	if l.source.IsValid() {
+		e.Bytes(unix.RTA_SRC, l.source.Addr().AsSlice())
+	}
+	if l.in.index != 0 {
+		e.Uint32(unix.RTA_IIF, l.in.index)
+	}
+	switch l.protocol {
+	case unix.IPPROTO_TCP, unix.IPPROTO_UDP:
+		e.Uint8(unix.RTA_IP_PROTO, l.protocol)
+		e.Bytes(unix.RTA_SPORT, big16(l.source.Port()))
+		e.Bytes(unix.RTA_DPORT, big16(l.destination.Port()))
+	case unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6:
+		e.Uint8(unix.RTA_IP_PROTO, l.protocol)
+	}
+}
+
+// unroutable explains a lookup that the kernel refused.
+func (k *kernel) unroutable(l lookup, err error) error {
+	errno, _ := errors.AsType[unix.Errno](err)
+	reason := map[unix.Errno]string{
+		unix.ENETUNREACH:  "there is no route",
+		unix.EHOSTUNREACH: "an unreachable route matches",
+		unix.EACCES:       "a prohibit route or rule matches",
+		unix.EINVAL:       "a blackhole route or rule matches, or the source fails reverse path filtering",
+		unix.EXDEV:        "the source fails reverse path filtering (rp_filter)",
+	}[errno]
+	if reason == "" {
+		return fmt.Errorf("%s: %w", l, err)
+	}
+	if setting := k.forwardingDisabled(l.in); errno == unix.EHOSTUNREACH && setting != "" {
+		reason = "sysctl " + setting + " is 0"
+	}
+	return found(agentapi.CheckRoute, agentapi.CheckFailed, "packets to %s cannot be routed: %s (see `%s`)", l.destination.Addr(), reason, l)
+}
+
+// forwardingDisabled returns the sysctl that prevents forwarding from an interface, if there is one.
+func (k *kernel) forwardingDisabled(in link) string {
+	if in.name == "" {
+		return ""
+	}
+	setting := "net/ipv4/conf/" + in.name + "/forwarding"
+	if k.family == unix.AF_INET6 {
+		setting = "net/ipv6/conf/all/forwarding"
+	}
+	if value, err := os.ReadFile("/proc/sys/" + setting); err != nil || string(value) != "0\n" {
+		return ""
+	}
+	return setting
+}
+
+// describeTable names a routing table and the rules that refer to it.
+func (k *kernel) describeTable(table uint32) string {
+	text := fmt.Sprint("table ", table)
+	dump := netlink.Header{Type: unix.RTM_GETRULE, Flags: netlink.Dump}
+	rules, _ := execute(k.routing, dump, padded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {}) // the table alone is enough
+	var priorities []string
+	for _, r := range rules {
+		if cStruct(r.bytes(unix.FRA_TABLE)).u32(0) == table {
+			priorities = append(priorities, fmt.Sprint(cStruct(r.bytes(unix.FRA_PRIORITY)).u32(0)))
+		}
+	}
+	if len(priorities) == 1 {
+		text += " by ip rule " + priorities[0]
+	}
+	return text
+}
+
+func (k *kernel) linkByName(name string) (link, error) {
+	l, err := k.readLink(0, func(e *netlink.AttributeEncoder) { e.String(unix.IFLA_IFNAME, name) })
+	if errors.Is(err, unix.ENODEV) {
+		return l, found(agentapi.CheckRoute, agentapi.CheckFailed, "interface %s does not exist", name)
+	}
+	return l, err
+}
+
+func (k *kernel) readLink(index uint32, encode func(*netlink.AttributeEncoder)) (link, error) {
+	const offsetType, offsetIndex, offsetFlags = 2, 4, 8 // in struct ifinfomsg
+	header := make([]byte, unix.SizeofIfInfomsg)
+	copy(header[offsetIndex:], native32(index))
+	responses, err := execute(k.routing, netlink.Header{Type: unix.RTM_GETLINK}, header, encode)
+	if err != nil {
+		return link{}, fmt.Errorf("read interface: %w", err)
+	}
+	info := cStruct(responses[0].header)
+	return link{
+		index: info.u32(offsetIndex), name: responses[0].text(unix.IFLA_IFNAME),
+		hardware: info.u16(offsetType), up: info.u32(offsetFlags)&unix.IFF_LOWER_UP != 0,
+	}, nil
+}
+
+func (k *kernel) usesIPVS() bool {
+	_, err := k.linkByName("kube-ipvs0")
+	return err == nil
+}

@@ -1,0 +1,203 @@
+package netwalk
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mdlayher/netlink"
+	"golang.org/x/sys/unix"
+)
+
+// The per-device hooks, numbered after those of the IP layer.
+const (
+	hookIngress = 5 // NF_INET_INGRESS
+	hookEgress  = 6
+)
+
+// Constants of nf_tables.h that x/sys lacks.
+const (
+	attrHookDevices = 4
+	elementCatchAll = 2
+)
+
+// object names a chain or a set.
+type object struct {
+	family      uint8
+	table, name string
+}
+
+func (o object) sibling(name string) object { return object{o.family, o.table, name} }
+
+// String returns the name as nft takes it.
+func (o object) String() string {
+	families := map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_NETDEV: "netdev"}
+	return families[o.family] + " " + o.table + " " + o.name
+}
+
+type baseChain struct {
+	object
+	hook       uint32
+	priority   int32
+	nat, drops bool
+	devices    []string
+}
+
+func (c baseChain) compare(priority int32) int { return cmp.Compare(c.priority, priority) }
+
+// sees reports whether a packet at the chain's hook enters it.
+func (c baseChain) sees(p packet) bool {
+	switch c.hook {
+	case hookIngress:
+		return slices.Contains(c.devices, p.in.name)
+	case hookEgress:
+		return slices.Contains(c.devices, p.out.name)
+	}
+	return true
+}
+
+func (c baseChain) beforeConntrack() bool {
+	return c.hook == hookIngress || c.priority < priorityConntrack && (c.hook == unix.NF_INET_PRE_ROUTING || c.hook == unix.NF_INET_LOCAL_OUT)
+}
+
+// rule keeps all its expressions. google/nftables omits those that it does not know, which would change the rule's meaning.
+type rule struct {
+	chain       object
+	handle      uint64
+	expressions []expression
+}
+
+func (r rule) String() string {
+	return fmt.Sprintf("the rule with handle %d in nftables chain %s", r.handle, r.chain)
+}
+
+type expression struct {
+	name string
+	attributes
+}
+
+func (k *kernel) nftables(kind netlink.HeaderType, flags netlink.HeaderFlags, family uint8, encode func(*netlink.AttributeEncoder)) ([]message, error) {
+	h := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: flags}
+	return execute(k.netfilter, h, []byte{family, unix.NFNETLINK_V0, 0, 0}, encode)
+}
+
+// readHooks finds the base chains of all active tables except Kith's.
+func (k *kernel) readHooks() error {
+	everything := func(*netlink.AttributeEncoder) {}
+	tables, err := k.nftables(unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
+	if err != nil {
+		return err
+	}
+	active := map[object]bool{}
+	for _, m := range tables {
+		t := object{family: m.header[0], table: m.text(unix.NFTA_TABLE_NAME)}
+		ours := t.family == unix.NFPROTO_INET && (t.table == "kith" || strings.HasPrefix(t.table, "kith_"))
+		applies := t.family == k.family || t.family == unix.NFPROTO_INET || t.family == unix.NFPROTO_NETDEV
+		active[t] = applies && !ours && m.number(unix.NFTA_TABLE_FLAGS)&unix.NFT_TABLE_F_DORMANT == 0
+	}
+	chains, err := k.nftables(unix.NFT_MSG_GETCHAIN, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
+	if err != nil {
+		return err
+	}
+	k.hooks = map[uint32][]baseChain{}
+	for _, m := range chains {
+		if t := (object{family: m.header[0], table: m.text(unix.NFTA_CHAIN_TABLE)}); active[t] && m.has(unix.NFTA_CHAIN_HOOK) {
+			c := baseChainOf(t, m.attributes)
+			at, _ := slices.BinarySearchFunc(k.hooks[c.hook], c.priority, baseChain.compare)
+			k.hooks[c.hook] = slices.Insert(k.hooks[c.hook], at, c) // like the kernel: before older chains of equal priority
+		}
+	}
+	return nil
+}
+
+func baseChainOf(table object, a attributes) baseChain {
+	hook := a.nested(unix.NFTA_CHAIN_HOOK)
+	c := baseChain{
+		object: table.sibling(a.text(unix.NFTA_CHAIN_NAME)), nat: a.text(unix.NFTA_CHAIN_TYPE) == "nat", drops: a.number(unix.NFTA_CHAIN_POLICY) == codeDrop,
+		hook: hook.number(unix.NFTA_HOOK_HOOKNUM), priority: int32(hook.number(unix.NFTA_HOOK_PRIORITY)),
+	}
+	if c.family == unix.NFPROTO_NETDEV {
+		c.hook += hookIngress
+	}
+	for _, device := range hook.nested(attrHookDevices) {
+		c.devices = append(c.devices, unix.ByteSliceToString(device.Data))
+	}
+	return c
+}
+
+func (k *kernel) readRules(chain object) ([]rule, error) {
+	messages, err := k.nftables(unix.NFT_MSG_GETRULE, netlink.Dump, chain.family, func(e *netlink.AttributeEncoder) {
+		e.String(unix.NFTA_RULE_TABLE, chain.table)
+		e.String(unix.NFTA_RULE_CHAIN, chain.name)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list nftables chain %s: %w", chain, err)
+	}
+	rules := make([]rule, len(messages))
+	for i, m := range messages {
+		rules[i] = rule{chain: chain, handle: binary.BigEndian.Uint64(padded(m.bytes(unix.NFTA_RULE_HANDLE), 8))}
+		for _, item := range m.nested(unix.NFTA_RULE_EXPRESSIONS) {
+			e := decode(item.Data)
+			rules[i].expressions = append(rules[i].expressions, expression{e.text(unix.NFTA_EXPR_NAME), e.nested(unix.NFTA_EXPR_DATA)})
+		}
+	}
+	return rules, nil
+}
+
+func (k *kernel) readKeySize(set object) (uint32, error) {
+	messages, err := k.nftables(unix.NFT_MSG_GETSET, 0, set.family, func(e *netlink.AttributeEncoder) {
+		e.String(unix.NFTA_SET_TABLE, set.table)
+		e.String(unix.NFTA_SET_NAME, set.name)
+	})
+	if err != nil {
+		return 0, fmt.Errorf("read nftables set %s: %w", set, err)
+	}
+	return messages[0].number(unix.NFTA_SET_KEY_LEN), nil
+}
+
+type elementKey struct {
+	set object
+	key string
+}
+
+// readElement lets the kernel search a set, whatever its size and type. It returns nil if no element matches.
+func (k *kernel) readElement(at elementKey) (attributes, error) {
+	element, err := k.getElement(at.set, func(e *netlink.AttributeEncoder) error {
+		e.Nested(unix.NFTA_SET_ELEM_KEY, func(e *netlink.AttributeEncoder) error {
+			e.Bytes(unix.NFTA_DATA_VALUE, []byte(at.key))
+			return nil
+		})
+		return nil
+	})
+	if errors.Is(err, unix.ENOENT) {
+		element, err = k.getElement(at.set, func(e *netlink.AttributeEncoder) error {
+			e.Bytes(unix.NFTA_SET_ELEM_FLAGS, big32(elementCatchAll))
+			return nil
+		})
+		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // older kernels have no catch-all elements
+			return nil, nil
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("search nftables set %s: %w", at.set, err)
+	}
+	return element, nil
+}
+
+func (k *kernel) getElement(set object, element func(*netlink.AttributeEncoder) error) (attributes, error) {
+	messages, err := k.nftables(unix.NFT_MSG_GETSETELEM, 0, set.family, func(e *netlink.AttributeEncoder) {
+		e.String(unix.NFTA_SET_ELEM_LIST_TABLE, set.table)
+		e.String(unix.NFTA_SET_ELEM_LIST_SET, set.name)
+		e.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, func(e *netlink.AttributeEncoder) error {
+			e.Nested(unix.NFTA_LIST_ELEM, element)
+			return nil
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return messages[0].nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS).nested(unix.NFTA_LIST_ELEM), nil
+}

@@ -1,0 +1,45 @@
+package passage
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+	"github.com/kithnet/kith/policy/ruleset/sim"
+)
+
+// external reports whether an address belongs to no node, pod CIDR or local pod.
+func (n Node) external(a netip.Addr) bool {
+	return podAt(n.Pods(), a) == nil && !slices.ContainsFunc(n.Network().Nodes, func(node policy.Node) bool {
+		return slices.Contains(node.All(), a) || slices.ContainsFunc(node.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
+	})
+}
+
+// checkDirect evaluates a packet that an external host addresses to a pod IP. Pass assumes instead that it arrives at a node's port.
+func (n Node) checkDirect(f agentapi.Flow) (agentapi.Check, error) {
+	packet := sim.Packet{
+		In: "underlay", Source: f.Source, Destination: f.Destination, Protocol: f.Protocol,
+		Conn: sim.Conn{State: ruleset.StateNew, Direction: ruleset.Original, Original: f.Source, Reply: f.Destination},
+	}
+	var result sim.Result
+	err := n.Look(func(t sim.Table) (err error) {
+		result, err = sim.HookIn(t, "prerouting", packet)
+		return err
+	})
+	switch {
+	case err != nil:
+		return agentapi.Check{}, fmt.Errorf("evaluate this node's prerouting rules: %w", err)
+	case result.Dropped:
+		return agentapi.Check{
+			Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed,
+			Detail: "Kith drops traffic from outside the cluster to pod IPs: use a Service or a hostPort, or add the source to nonMasqueradeCIDRs",
+		}, nil
+	}
+	return agentapi.Check{
+		Kind: agentapi.CheckRoute, Result: agentapi.CheckUnknown,
+		Detail: fmt.Sprintf("Kith cannot verify that the network of %s routes %s to this node", f.Source, f.Destination),
+	}, nil
+}
