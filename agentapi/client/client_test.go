@@ -47,7 +47,7 @@ func TestAnswers(t *testing.T) {
 		{t.Context(), "/nowhere", "the agent on this node does not answer: "},
 		{canceled, socket, "context canceled"},
 		{t.Context(), listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })), "418 I'm a teapot: oh"},
-		{t.Context(), listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) })), "read the agent's answer to GET /v1/status: "},
+		{t.Context(), listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) })), "decode the agent's response to GET /v1/status: "},
 	} {
 		if _, err := Status(tt.ctx, tt.socket); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v, want %s", err, tt.want)

@@ -91,7 +91,7 @@ func (e *evaluation) step(x expression) {
 	case "counter", "log", "last", "dup", "flow_offload":
 	case "limit", "quota", "connlimit", "dynset", "objref":
 		e.uncertain = true
-	case "exthdr", "rt", "socket", "hash", "osf", "xfrm", "tunnel", "byteorder", "inner":
+	case "exthdr", "rt", "socket", "hash", "osf", "xfrm", "tunnel", "inner":
 		e.registers = registers{}
 	case "meta":
 		e.meta(x)
@@ -107,6 +107,8 @@ func (e *evaluation) step(x expression) {
 		e.assign(x.number(unix.NFTA_IMMEDIATE_DREG), x.nested(unix.NFTA_IMMEDIATE_DATA))
 	case "bitwise":
 		e.bitwise(x)
+	case "byteorder":
+		e.byteOrder(x)
 	case "cmp":
 		e.compare(x)
 	case "range":
@@ -166,8 +168,7 @@ func (e *evaluation) notrack() {
 // assign stores a constant or a map's value, either of which may be a verdict.
 func (e *evaluation) assign(register uint32, data attributes) {
 	if register != unix.NFT_REG_VERDICT {
-		value := data.bytes(unix.NFTA_DATA_VALUE)
-		e.registers.store(register, value)
+		e.registers.store(register, data.bytes(unix.NFTA_DATA_VALUE))
 		return
 	}
 	v := data.nested(unix.NFTA_DATA_VERDICT)
@@ -197,6 +198,16 @@ func (e *evaluation) bitwise(x expression) {
 		value[i] = value[i]&mask[i] ^ xor[i]
 	}
 	e.registers.store(x.number(unix.NFTA_BITWISE_DREG), value)
+}
+
+// byteOrder converts one 32-bit value, as for an ordered comparison of a length or mark.
+func (e *evaluation) byteOrder(x expression) {
+	var converted []byte
+	value := e.registers.load(x.number(unix.NFTA_BYTEORDER_SREG), int(x.number(unix.NFTA_BYTEORDER_LEN)))
+	if len(value) == wordSize && x.number(unix.NFTA_BYTEORDER_SIZE) == wordSize {
+		converted = big32(cStruct(value).u32(0))
+	}
+	e.registers.store(x.number(unix.NFTA_BYTEORDER_DREG), converted)
 }
 
 func (e *evaluation) compare(x expression) {
