@@ -40,15 +40,15 @@ func TestHarmedNodes(t *testing.T) {
 	nothing := func() error { return nil }
 	for _, h := range []harm{
 		{rules("add table inet strange; add chain inet strange closed { type filter hook forward priority 10; policy drop; }"), rules("delete table inet strange"),
-			situation{staged: "foreign firewall", code: 1, at: "ingress", says: "chain closed of nftables' table inet strange drops what is forwarded"}},
+			situation{staged: "foreign firewall", code: 1, at: "ingress", says: "chain inet strange closed has policy drop"}},
 		{signal(unix.SIGSTOP), signal(unix.SIGCONT),
-			situation{staged: "agent down", code: 2, at: "ingress", says: "may get through: what the kernel of FAR does is not known: exec in pod kith-"}},
+			situation{staged: "agent down", code: 2, at: "ingress", says: "could not be verified: node FAR was not checked: "}},
 		{func() error { return shared.FillConnections(s.far) }, func() error { return shared.ForgetConnections(s.far) },
-			situation{staged: "table of connections full", code: 2, at: "ingress", lost: true, says: "a full table of connections keeps it from that"}},
+			situation{staged: "table of connections full", code: 2, at: "ingress", lost: true, says: "its conntrack table may be full"}},
 		{nothing, rules("delete table inet hole"),
-			situation{staged: "black hole", says: "something between the nodes drops larger packets"}},
+			situation{staged: "black hole", says: "the network between the nodes drops larger packets"}},
 		{func() error { return shared.Cut(s.far) }, func() error { return shared.Heal(s.far) },
-			situation{staged: "node down", code: 1, at: "tunnel", says: "NEAR has heard nothing from FAR for"}},
+			situation{staged: "node down", code: 1, at: "tunnel", says: "NEAR has had no response from FAR through the tunnel for"}},
 		// Nodes that hear each other again also look which sizes arrive.
 		{nothing, nothing, situation{staged: "all is right again", says: "listens on 8080/TCP", unsaid: "drops larger packets"}},
 	} {

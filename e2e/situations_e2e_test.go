@@ -208,6 +208,11 @@ func (s *situations) connects(one situation) {
 // connect opens a connection from an address of the cluster, or of the outside host, and has an answer where the protocol has no
 // connections.
 func (s *situations) connect(from, to, port string, limit time.Duration) error {
+	return s.within(from, func() error { return dial(to, port, limit) })
+}
+
+// within runs a function in the network namespace of the pod or node with an address, or else in that of the outside host.
+func (s *situations) within(from string, do func() error) error {
 	file := "/run/netns/" + shared.Name + "-out"
 	if a, err := netip.ParseAddr(from); err == nil && s.inside[a] != "" {
 		file = s.inside[a]
@@ -227,7 +232,7 @@ func (s *situations) connect(from, to, port string, limit time.Duration) error {
 		runtime.LockOSThread() // the thread ends with the goroutine
 		err := netns.Set(ns)
 		if err == nil {
-			err = dial(to, port, limit)
+			err = do()
 		}
 		done <- err
 	}()
@@ -348,7 +353,7 @@ func (s *situations) asked(one situation) (first string, err error) {
 	first, rest, _ := strings.Cut(out, "\n")
 	at := ""
 	for _, sign := range []string{"✗", "?"} {
-		if _, line, found := strings.Cut(rest, "\n  "+sign+" "); found && at == "" {
+		if _, line, found := strings.Cut(rest, "\n  "+sign+" "); found && at == "" && code != 0 { // an external end is never verified
 			at = strings.Fields(line)[0]
 		}
 	}

@@ -79,7 +79,7 @@ func (c Cluster) differences(p Policy, r Rule, e end, f Flow) []string {
 		return out
 	}
 	if len(r.Peers) == 0 {
-		return append(out, "the rule names nobody")
+		return append(out, "the rule has no peers")
 	}
 	var nearest []string
 	for _, peer := range r.Peers {
@@ -95,7 +95,7 @@ const few = 4
 
 func portDiffers(ports []Port, e end, f Flow) string {
 	if len(ports) == 0 {
-		return "the rule has no port"
+		return "the rule has no ports"
 	}
 	var words []string
 	for _, p := range ports[:min(few, len(ports))] {
@@ -106,9 +106,9 @@ func portDiffers(ports []Port, e end, f Flow) string {
 	}
 	asked := fmt.Sprintf("the port is %d/%s", f.Port, f.Protocol)
 	if f.Port == 0 {
-		asked = "it goes to no port"
+		asked = "the protocol has no ports"
 	}
-	return fmt.Sprintf("%s, the rule has %s", asked, strings.Join(words, ", "))
+	return fmt.Sprintf("%s, but the rule allows %s", asked, strings.Join(words, ", "))
 }
 
 // describe is a port as a rule has it, with what its name stands for at the destination.
@@ -120,12 +120,12 @@ func (p Port) describe(e end) string {
 			dst = e.other
 		}
 		if dst == nil {
-			return fmt.Sprintf("%s/%s, a name that only pods' ports have", p.Name, p.Protocol)
+			return fmt.Sprintf("%s/%s, a named port, which applies only to pods", p.Name, p.Protocol)
 		}
 		if n := identity.PortNumbers(dst.Ports, p.Protocol, p.Name); len(n) > 0 {
 			return fmt.Sprintf("%s/%s, which is %d in %s", p.Name, p.Protocol, n[0], dst.Key())
 		}
-		return fmt.Sprintf("%s/%s, a name that no port of %s has", p.Name, p.Protocol, dst.Key())
+		return fmt.Sprintf("%s/%s, a named port that %s does not declare", p.Name, p.Protocol, dst.Key())
 	case p.First == p.Last:
 		return fmt.Sprintf("%d/%s", p.First, p.Protocol)
 	}
@@ -136,7 +136,7 @@ func (p Port) describe(e end) string {
 func (c Cluster) peerDiffers(p Policy, by Action, peer Peer, e end) []string {
 	switch {
 	case len(peer.Domains) > 0:
-		return []string{fmt.Sprintf("no name server answered %s that %s has the address %s", e.subject.Key(), peer.Domains[0], e.otherAddr)}
+		return []string{fmt.Sprintf("%s has not resolved %s to %s", e.subject.Key(), peer.Domains[0], e.otherAddr)}
 	case peer.Block != nil:
 		a := c.behind(e.otherAddr, by)
 		if peer.Block.CIDR.Contains(a.Unmap()) {
@@ -144,15 +144,15 @@ func (c Cluster) peerDiffers(p Policy, by Action, peer Peer, e end) []string {
 		}
 		return []string{fmt.Sprintf("%s is not in %s", a, peer.Block.CIDR)}
 	case peer.Nodes != nil:
-		return []string{fmt.Sprintf("%s is no address of a node that the rule selects", e.otherAddr)}
+		return []string{fmt.Sprintf("%s does not belong to a node that the rule selects", e.otherAddr)}
 	case e.other == nil && c.unknown(e):
-		return []string{fmt.Sprintf("no pod is known to have %s, and the rule selects pods", e.otherAddr)}
+		return []string{fmt.Sprintf("%s belongs to no known pod, and the rule selects pods", e.otherAddr)}
 	case e.other == nil:
 		return []string{fmt.Sprintf("%s is not a pod, and the rule selects pods", c.named(e.otherAddr))}
 	}
 	var out []string
 	if peer.OwnNamespace && e.other.Namespace != p.Namespace {
-		out = append(out, fmt.Sprintf("the namespace is %s, the rule has its own, %s", e.other.Namespace, p.Namespace))
+		out = append(out, fmt.Sprintf("the namespace is %s, but the rule selects only the policy's namespace, %s", e.other.Namespace, p.Namespace))
 	} else if ns, _ := c.namespace(e.other.Namespace); !peer.OwnNamespace {
 		out = labelsDiffer(peer.Namespaces, ns.LabelSet(), "namespace "+ns.Name)
 	}
@@ -187,7 +187,7 @@ func labelsDiffer(s labels.Selector, have labels.Labels, of string) []string {
 		if have.Has(r.Key()) {
 			has = fmt.Sprintf("label %s of %s is %q", r.Key(), of, have.Get(r.Key()))
 		}
-		out = append(out, has+", the rule wants "+wanted(r))
+		out = append(out, has+", but the rule requires "+wanted(r))
 	}
 	return out
 }
@@ -200,11 +200,11 @@ func wanted(r labels.Requirement) string {
 	slices.Sort(values)
 	switch all := strings.Join(values, " or "); r.Operator() {
 	case selection.Exists:
-		return "one"
+		return "it"
 	case selection.DoesNotExist:
-		return "none"
+		return "it to be absent"
 	case selection.NotIn, selection.NotEquals:
-		return "any but " + all
+		return "any value except " + all
 	default:
 		return all
 	}

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/netip"
 
 	"github.com/spf13/cobra"
 
+	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 	"github.com/kithnet/kith/cmd/kith/internal/trace"
@@ -25,6 +27,8 @@ type whyFlags struct {
 	node    nodeFlags
 	output  formatFlag
 	suggest bool
+	probe   bool
+	via     netip.AddrPort
 }
 
 // whyCommand is `kith why`.
@@ -32,19 +36,28 @@ func (c console) whyCommand(cluster *clusterFlags) *cobra.Command {
 	f := whyFlags{cluster: cluster}
 	cmd := &cobra.Command{
 		Use:   "why SRC DST[:PORT[/PROTOCOL]]",
-		Short: "Follow one connection through the cluster, and say what stops it",
-		Long: "Follow one connection through the cluster, and say what stops it: Service, policies, what the kernels of both nodes hold, tunnel,\n" +
-			"pod. Both ends are NS/POD, deploy/NAME (or another workload), svc/NAME, node/NAME, an address or a domain name. The port is a\n" +
-			"number, a name, or icmp. The exit code is 0 if the connection gets through, 1 if something stops it, and 2 if nobody can tell.",
+		Short: "Trace a connection through the cluster and show what blocks it",
+		Long: `Trace a connection through the cluster and show what blocks it. Kith evaluates the Service and the policies, and the agents
+on the path check interfaces, routes, NAT rules, firewalls, the tunnel and the listening socket. Each step is marked
+✓ (verified), ✗ (blocks the connection) or ? (could not be verified, with the reason).
+
+SRC and DST are NS/POD, deploy/NAME (or another workload), svc/NAME, node/NAME, an IP address or a domain name.
+PORT is a number, a port name or icmp.
+
+With --probe, the source's agent also attempts a real connection from the source's network namespace: a TCP handshake,
+one UDP datagram or a ping, for at most 4 seconds. A conclusive outcome replaces the predicted verdict.
+
+The exit code is 0 if the connection gets through, 1 if it is blocked, and 2 if the result is unknown.`,
 		Example: c.examples(
 			"why shop/web shop/api:8080",
 			"why -n shop deploy/web svc/api:http",
-			"why shop/web example.com:443 --suggest    # and what would allow it",
+			"why shop/web example.com:443 --suggest    # also print a policy that allows it",
+			"why shop/web shop/api:8080 --probe        # also attempt a real connection",
 			"why 203.0.113.7 node/worker-1:30080",
 		),
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 {
-				return fmt.Errorf("name both ends, like shop/web shop/api:8080, got %q", args)
+				return fmt.Errorf("specify a source and a destination, such as shop/web shop/api:8080; got %q", args)
 			}
 			return nil
 		},
@@ -52,9 +65,11 @@ func (c console) whyCommand(cluster *clusterFlags) *cobra.Command {
 		ValidArgsFunction: cluster.completeTwoPods,
 	}
 	cluster.addNamespace(cmd)
-	cmd.PersistentFlags().Lookup("namespace").Usage = "The namespace of what is named without one"
+	cmd.PersistentFlags().Lookup("namespace").Usage = "Namespace for names that do not include one"
 	f.node.add(cmd)
-	cmd.Flags().BoolVar(&f.suggest, "suggest", false, "Print the smallest policies that would allow what policies deny")
+	cmd.Flags().BoolVar(&f.suggest, "suggest", false, "Print least-privilege NetworkPolicies that would allow a denied connection")
+	cmd.Flags().BoolVar(&f.probe, "probe", false, "Attempt a real connection from the source and compare it with the prediction")
+	cmd.Flags().TextVar(&f.via, "via", netip.AddrPort{}, "With --local, the Service, NodePort or hostPort `IP:PORT` that this node translates to DST")
 	f.output.add(cmd, "text", "json", "yaml")
 	return cmd
 }
@@ -74,6 +89,9 @@ func (c console) why(ctx context.Context, f *whyFlags, args []string) error {
 	if f.node.local {
 		return c.localWhy(ctx, f, q)
 	}
+	if f.via.IsValid() {
+		return errors.New("--via requires --local")
+	}
 	k, err := f.cluster.connect()
 	if err != nil {
 		return err
@@ -82,19 +100,25 @@ func (c console) why(ctx context.Context, f *whyFlags, args []string) error {
 	if err != nil {
 		return err
 	}
+	if f.probe {
+		shown.Attempt(ctx)
+	}
 	if f.suggest {
 		if err := shown.Suggest(); err != nil {
 			fmt.Fprintf(c.err, "nothing to suggest: %v\n", err)
 		}
 	}
-	return c.showWhy(f.output.Format, shown)
+	return c.showWhy(f, shown, shown.Verdict, func(w io.Writer) error {
+		trace.Print(w, shown.Result)
+		return trace.PrintSuggestions(w, shown.Suggested)
+	})
 }
 
 // localWhy asks the agent of this node what its kernel does with a flow between two addresses.
 func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) error {
 	flow, ok := q.Flow()
 	if !ok {
-		return errors.New("--local: name two addresses and the port's number, like 10.244.1.2 10.244.2.3:80/TCP")
+		return errors.New("--local requires two IP addresses and a port number, such as 10.244.1.2 10.244.2.3:80/TCP")
 	}
 	timeout, err := f.cluster.timeout()
 	if err != nil {
@@ -102,37 +126,37 @@ func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) erro
 	}
 	ctx, cancel := cluster.WithTimeout(ctx, timeout)
 	defer cancel()
-	said, err := trace.Local(ctx, f.node.socket, flow)
+	flow.Via = f.via
+	if f.probe {
+		p, err := client.Probe(ctx, f.node.socket, flow)
+		if err != nil {
+			return err
+		}
+		return c.showWhy(f, p, trace.ProbeVerdict(p), func(w io.Writer) error {
+			_, err := fmt.Fprintf(w, "%s: %s\n", p.Outcome, p.Detail)
+			return err
+		})
+	}
+	report, err := trace.Local(ctx, f.node.socket, flow)
 	if err != nil {
 		return err
 	}
-	if f.output.Structured() {
-		err = f.output.Write(c.out, said)
-	} else {
-		err = output.Buffered(c.out, func(w io.Writer) error { trace.PrintLocal(w, said); return nil })
-	}
-	if err == nil && !said.Passes {
-		err = exit{code: exitStopped}
-	}
-	return err
+	return c.showWhy(f, report, report.Verdict(), func(w io.Writer) error { trace.PrintLocal(w, report); return nil })
 }
 
-func (c console) showWhy(format output.Format, r trace.Report) error {
-	var err error
-	if format.Structured() {
-		err = format.Write(c.out, r)
+// showWhy prints a result in the requested format, and returns the exit code for its verdict.
+func (c console) showWhy(f *whyFlags, result any, v why.Verdict, text func(io.Writer) error) (err error) {
+	if f.output.Structured() {
+		err = f.output.Write(c.out, result)
 	} else {
-		err = output.Buffered(c.out, func(w io.Writer) error {
-			trace.Print(w, r.Result)
-			return trace.PrintSuggestions(w, r.Suggested)
-		})
+		err = output.Buffered(c.out, text)
 	}
 	switch {
 	case err != nil:
 		return err
-	case r.Verdict == why.Stops:
+	case v == why.Stops:
 		return exit{code: exitStopped}
-	case r.Verdict == why.Unclear:
+	case v == why.Unclear:
 		return exit{code: exitUnclear}
 	}
 	return nil

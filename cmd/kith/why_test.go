@@ -21,7 +21,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// TestWhy: what a person reads, by what the agents answered. docs/see.md shows some of it.
+// TestWhy: what a person reads, by what the agents answered. docs/operations/connectivity.md shows some of it.
 func TestWhy(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	texts := map[string][]byte{}
@@ -45,16 +45,28 @@ func TestWhy(t *testing.T) {
 	first.Peers = []agentapi.Peer{{Node: "node-2", LastHandshake: now.Add(-40 * time.Second)}}
 	first.Device.MTU = 1420
 	first.Ways = []agentapi.Way{{Node: "node-2", RoundTrip: 310 * time.Microsecond, MTU: 1420}}
-	passes := why.Answer{Report: &first, Passage: &agentapi.Passage{Passes: true}}
-	listens := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(true)}}
-	deaf := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(false)}}
-	drops := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true)}}
-	away := why.Answer{Error: "exec in pod kith-x: no answer in 10s"}
+	passed := func(kind agentapi.CheckKind, detail string) agentapi.Check {
+		return agentapi.Check{Kind: kind, Result: agentapi.CheckPassed, Detail: detail}
+	}
+	const inPod = "the pod's interface, routes and firewall"
+	sends := []agentapi.Check{
+		passed(agentapi.CheckSource, inPod), passed(agentapi.CheckRoute, "route (dev kith0) and return route (dev kith-3f9a61c07e)"),
+		passed(agentapi.CheckFirewall, "other firewalls"), passed(agentapi.CheckTunnel, "node-2 responds to a ping through the tunnel"),
+	}
+	receives := []agentapi.Check{
+		passed(agentapi.CheckRoute, "route (dev kith-b2047d5e18) and return route (dev kith0)"), sends[2], passed(agentapi.CheckDestination, inPod),
+	}
+	passes := why.Answer{Report: &first, Passage: &agentapi.Passage{Passes: true, Checks: sends}}
+	listens := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(true), Checks: receives}}
+	deaf := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(false), Checks: receives}}
+	drops := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true), Checks: receives}}
+	unanswered := agentapi.Passage{Passes: true, Checks: append(sends[:3:3], agentapi.Check{Kind: agentapi.CheckTunnel, Result: agentapi.CheckFailed, Detail: "node-2 does not respond to a ping through the tunnel"})}
+	away := why.Answer{Error: "exec in pod kith-x: no response within 14s"}
 	drops.Report.Peers = []agentapi.Peer{{Node: "node-1", LastHandshake: now}}
 	silent, fenced := report("node-1"), agentapi.Passage{Passes: true, Listening: new(true)}
 	silent.Peers, silent.Ways = first.Peers, []agentapi.Way{{Node: "node-2", SilentSince: now.Add(-25 * time.Second)}}
-	fenced.Obstacles = []string{"chain FWD of nftables' table inet fence drops what is forwarded, and so pods' packets: accept there what comes from interfaces kith* and what goes to them"}
-	page, err := os.ReadFile("../../docs/see.md")
+	fenced.Checks = []agentapi.Check{{Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed, Detail: "nftables chain inet fence FWD has policy drop, and no rule accepts the connection"}, receives[2]}
+	page, err := os.ReadFile("../../docs/operations/connectivity.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,13 +81,14 @@ func TestWhy(t *testing.T) {
 		{"deaf", "deploy/web svc/api:admin", []why.Answer{passes, deaf}, whole},
 		{"differs", "den/thief svc/api:80", []why.Answer{passes, listens}, 0},
 		{"port", "deploy/web api-0:443", []why.Answer{passes, drops}, 2},
-		{"nodeport", "203.0.113.7 node/node-1:30080", []why.Answer{drops}, 2},
+		{"nodeport", "203.0.113.7 node/node-1:30080", []why.Answer{passes, drops}, 2},
 		{"pending", "deploy/web svc/late", nil, 2},
 		{"nobody", "deploy/web 10.244.2.99:80", []why.Answer{passes, listens}, 2},
 		{"outside", "deploy/web 198.51.100.9:443", []why.Answer{passes}, 0},
 		{"gone", "deploy/web 10.96.0.99:80", []why.Answer{passes}, 0},
 		{"firewall", "deploy/web svc/api:80", []why.Answer{passes, {Report: listens.Report, Passage: &fenced}}, 2},
-		{"down", "deploy/web svc/api:80", []why.Answer{{Report: &silent, Passage: passes.Passage}, away}, 2},
+		{"down", "deploy/web svc/api:80", []why.Answer{{Report: &silent, Passage: &unanswered}, away}, 2},
+		{"probe", "deploy/web api-0:8080 --probe", []why.Answer{passes, listens}, 0},
 		{"silent", "deploy/web svc/api:80", []why.Answer{passes, away}, 2},
 	} {
 		args := strings.Fields(tt.args)
@@ -89,7 +102,11 @@ func TestWhy(t *testing.T) {
 		}
 		var out bytes.Buffer
 		out.WriteString("$ kith why -n shop " + tt.args + "\n")
-		trace.Print(&out, j.Arrive(tt.answers, now))
+		result := j.Arrive(completed(world, j, tt.answers), now)
+		if strings.HasSuffix(tt.args, "--probe") {
+			result = j.Probed(result, agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: "no response within 4s"})
+		}
+		trace.Print(&out, result)
 		if strings.HasSuffix(tt.args, "--suggest") {
 			all, err := trace.Allowing(snapshot, j)
 			if err != nil {
@@ -101,10 +118,33 @@ func TestWhy(t *testing.T) {
 		}
 		golden(t, "testdata/why/"+tt.name+".golden", out.Bytes())
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-		if shown := "    " + strings.Join(lines[:min(tt.documented, len(lines))], "\n    "); tt.documented > 0 && !strings.Contains(string(page), strings.ReplaceAll(shown, "\n    \n", "\n\n")) {
-			t.Errorf("docs/see.md does not show this as it is:\n%s", shown)
+		if shown := strings.Join(lines[:min(tt.documented, len(lines))], "\n"); !strings.Contains(string(page), shown) {
+			t.Errorf("docs/operations/connectivity.md does not show this as it is:\n%s", shown)
 		}
 	}
+}
+
+// completed adds to the answers what depends on the flow: the attached pods and the DNAT.
+func completed(w why.World, j why.Journey, answers []why.Answer) []why.Answer {
+	pods := map[netip.Addr]string{}
+	for _, p := range w.Pods {
+		for _, a := range p.Addresses {
+			pods[a] = p.String()
+		}
+	}
+	for i, ask := range j.Asks() {
+		if answers[i].Passage == nil {
+			continue
+		}
+		p, f := *answers[i].Passage, ask.Flow
+		p.SourcePod, p.DestinationPod = pods[f.Source], pods[f.Destination]
+		if f.Via.IsValid() {
+			detail := fmt.Sprintf("DNAT from %s to %s:%d", f.Via, f.Destination, f.Port)
+			p.Checks = append([]agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckPassed, Detail: detail}}, p.Checks...)
+		}
+		answers[i].Passage = &p
+	}
+	return answers
 }
 
 // TestWhyOfACluster: from the API server's answers to the exit code, where the agents do not answer.
@@ -121,9 +161,11 @@ func TestWhyOfACluster(t *testing.T) {
 		{"den/thief shop/api-0:8080 --suggest", "  ingress:\n  - from:\n    - namespaceSelector:\n        matchLabels:\n          kubernetes.io/metadata.name: den\n", exitStopped},
 		{"den/thief shop/api-0:8080 --suggest -o json", `"suggested": [`, exitStopped},
 		{"shop/nobody shop/api-0", "kith why: pod shop/nobody: not found", exitUsage},
-		{"shop/api-0", "name both ends, like shop/web shop/api:8080", exitUsage},
-		{"shop/api-0 x/", `read "x/": write NS/POD`, exitUsage},
-		{"--local shop/a shop/b:80", "--local: name two addresses", exitUsage},
+		{"shop/api-0", "a source and a destination, such as shop/web shop/api:8080", exitUsage},
+		{"shop/api-0 x/", `invalid endpoint "x/": use NS/POD`, exitUsage},
+		{"--local shop/a shop/b:80", "--local requires two IP addresses", exitUsage},
+		{"--via 10.96.0.1:80 shop/a shop/b:80", "--via requires --local", exitUsage},
+		{"203.0.113.7 node/node-1:30080 --probe", "? probe    not sent: the source is outside the cluster", exitStopped},
 	} {
 		code, stdout, stderr := run(t, append([]string{"why", "--kubeconfig", kubeconfig}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(stdout+stderr, tt.want) {
@@ -149,7 +191,7 @@ func TestNobodyKeepsOthersFromAsking(t *testing.T) {
 			object: "metadata: {name: x, namespace: den}, spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 192.0.2.1/24}}]}]}",
 		},
 		{name: "a refused policy", path: policiesPath, object: "metadata: {name: x, namespace: den}, " + large, note: "NetworkPolicy den/x (spec.ingress[0]: "},
-		{name: "one that would allow it", path: policiesPath, object: "metadata: {name: x, namespace: shop}, " + large, why: "shop/x is not enforced as it is written: spec.ingress[0]: "},
+		{name: "one that would allow it", path: policiesPath, object: "metadata: {name: x, namespace: shop}, " + large, why: "shop/x is not enforced as written: spec.ingress[0]: "},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var object any
@@ -165,7 +207,7 @@ func TestNobodyKeepsOthersFromAsking(t *testing.T) {
 				"policy check --from den/thief --to shop/api-0 --port 8080/TCP": tt.note,
 			} {
 				code, stdout, stderr := run(t, append(strings.Fields(args), "--kubeconfig", kubeconfig)...)
-				if !strings.Contains(stdout, "no rule allows it") || !strings.Contains(stdout+stderr, want) || tt.why == "" && strings.Contains(stdout, "as it is written") {
+				if !strings.Contains(stdout, "no rule allows it") || !strings.Contains(stdout+stderr, want) || tt.why == "" && strings.Contains(stdout, "as written") {
 					t.Errorf("%s: code %d, want a denial and %q\n%s%s", args, code, want, stdout, stderr)
 				}
 			}
@@ -203,8 +245,8 @@ func TestWhyLocal(t *testing.T) {
 		args, want string
 		code       int
 	}{
-		{"10.244.1.2 10.244.2.3:80", "the kernel of this node lets it through", 0},
-		{"10.244.1.2 10.244.2.3:81/UDP", "the kernel of this node drops it: a rule", exitStopped},
+		{"10.244.1.2 10.244.2.3:80", "on this node accepts it", 0},
+		{"10.244.1.2 10.244.2.3:81/UDP", "on this node drops it: a rule", exitStopped},
 		{"10.244.1.2 10.244.2.3:81/UDP", "\nanother firewall drops\n", exitStopped},
 		{"10.244.1.2 10.244.2.3:81/UDP", "17 of 10.244.1.1 to 10.244.2.3  denied at egress", exitStopped},
 		{"fd00::1 [fd00::2]:icmp -o json", `"passes": false`, exitStopped},

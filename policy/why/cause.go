@@ -1,6 +1,7 @@
 package why
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -8,20 +9,15 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// decisive is the station at which a connection ends, or else the first of which nobody knows enough, and why in one sentence.
-func decisive(all []Station) (at Kind, cause string) {
-	for _, v := range []Verdict{Stops, Unclear} {
-		for _, s := range all {
-			if s.Verdict != v {
-				continue
-			}
-			if s.cause == "" {
-				return s.Kind, s.Says
-			}
-			return s.Kind, s.cause
-		}
+// decisive returns the overall verdict with its station and cause: the first that stops the connection, or else is unclear.
+func decisive(all []Station) (v Verdict, at Kind, cause string) {
+	if i := slices.IndexFunc(all, func(s Station) bool { return s.Verdict == Stops }); i >= 0 {
+		return Stops, all[i].Kind, cmp.Or(all[i].cause, all[i].Says)
 	}
-	return "", ""
+	if i := slices.IndexFunc(all, func(s Station) bool { return s.Verdict == Unclear && s.cause != "" }); i >= 0 {
+		return Unclear, all[i].Kind, all[i].cause
+	}
+	return Passes, "", ""
 }
 
 // mostSeen bounds the records that are shown.
@@ -61,7 +57,7 @@ func (c *course) problems(r *agentapi.Report, k *Kernel) []string {
 	}
 	return slices.DeleteFunc(all, func(problem string) bool {
 		return !slices.ContainsFunc([]*Pod{c.from.pod, c.to.pod}, func(p *Pod) bool {
-			return p != nil && slices.Contains(strings.Fields(problem), p.String())
+			return p != nil && slices.Contains(strings.FieldsFunc(problem, func(r rune) bool { return strings.ContainsRune(" ,:;", r) }), p.String())
 		})
 	})
 }

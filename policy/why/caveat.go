@@ -19,7 +19,7 @@ func (c *course) caveats(f policy.Flow, d policy.Decision) (notes []string) {
 			notes = append(notes, p.Key().String()+" is enforced until "+p.Term.Until.Format(time.RFC3339))
 		}
 		if why := c.refused[p.Key()]; why != "" && slices.Contains(names, p.Key()) {
-			notes = append(notes, p.Key().String()+" is not enforced as it is written: "+why)
+			notes = append(notes, p.Key().String()+" is not enforced as written: "+why)
 		}
 	}
 	return notes

@@ -2,6 +2,7 @@ package why
 
 import (
 	"fmt"
+	"net/netip"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
@@ -14,7 +15,9 @@ type course struct {
 	from, to place
 	out, in  policy.Flow
 	via      *access
-	sender   string // the node from which it goes to the destination's
+	sender   string         // the node from which it goes to the destination's
+	dialed   netip.AddrPort // what the client connects to
+	entry    string         // the node that translates dialed to the destination, if any
 	world    policy.Cluster
 	refused  map[policy.Name]string // of the World
 	policy.Verdict
@@ -23,11 +26,14 @@ type course struct {
 
 // Journey is the way that is shown, as far as it can be known without the nodes' agents.
 type Journey struct {
-	question Question
-	course   *course // nil: it ends before anything is sent
-	end      []Station
-	others   string
-	unfit    map[string]string // of the World
+	question     Question
+	course       *course // nil: it ends before anything is sent
+	end          []Station
+	others       string
+	unfit        map[string]string // of the World
+	gaps         Gaps
+	alternatives []course // from the same source to other pods
+	attempt      *Ask     // the probe of a journey without a course
 }
 
 // most bounds the ways that the policies are asked about: many pods to many.
@@ -38,10 +44,10 @@ func (w World) Plan(q Question) (Journey, error) {
 	q.From, q.To = w.named(q.From), w.named(q.To)
 	for _, t := range []Target{q.From, q.To} {
 		if t.Address.IsLoopback() {
-			return Journey{}, fmt.Errorf("%s is everybody's own: what is sent there leaves no pod and no node", t.Address)
+			return Journey{}, fmt.Errorf("%s is a loopback address: traffic to it never leaves the pod or node", t.Address)
 		}
 	}
-	j := Journey{question: q, unfit: w.Unfit}
+	j := Journey{question: q, unfit: w.Unfit, gaps: w.Gaps}
 	from, trouble, err := w.places(q.From)
 	if err != nil {
 		return j, err
@@ -55,9 +61,10 @@ func (w World) Plan(q Question) (Journey, error) {
 	}
 	switch {
 	case len(all) == 0:
+		j.attempt = w.serviceAttempt(q, from)
 		return j.stopped(kind, trouble), nil
 	case all[0].from.node == "" && all[0].to.node == "":
-		return j, fmt.Errorf("%s and %s are both outside of the cluster", all[0].from, all[0].to)
+		return j, fmt.Errorf("%s and %s are both outside the cluster", all[0].from, all[0].to)
 	}
 	return w.choose(j, all), nil
 }
@@ -67,6 +74,9 @@ func (w World) ways(q Question, from []place) (all []course, kind Kind, trouble 
 	if len(q.To.Resolved) > 0 {
 		return w.straight(q, from)
 	}
+	if all := w.toHostPort(q, from); len(all) > 0 {
+		return all, Balancing, "", nil
+	}
 	a, trouble, err := w.access(q.To, q.Port)
 	switch {
 	case err != nil:
@@ -74,7 +84,7 @@ func (w World) ways(q Question, from []place) (all []course, kind Kind, trouble 
 	case a == nil:
 		return w.straight(q, from)
 	case trouble == "" && a.entrance == byOuter && from[0].node == "" && !a.OuterNearOnly:
-		return nil, Balancing, "", fmt.Errorf("the load balancer of Service %s chooses a node, and pods see that node's address: ask about a port of a node, like node/NAME:%d", a.Service, a.port.Node)
+		return nil, Balancing, "", fmt.Errorf("the load balancer of Service %s chooses a node, and pods see that node's address: trace a NodePort instead, such as node/NAME:%d", a.Service, a.port.Node)
 	case trouble == "":
 		for _, f := range from {
 			some, why := w.through(*a, f)
@@ -107,10 +117,10 @@ func (w World) straight(q Question, from []place) (all []course, kind Kind, trou
 				continue
 			}
 			flow := policy.Flow{Source: f.address, Destination: t.address, Protocol: port.Protocol, Port: port.Number}
-			all = append(all, course{from: f, to: t, out: flow, in: flow, sender: f.node})
+			all = append(all, course{from: f, to: t, out: flow, in: flow, sender: f.node, dialed: netip.AddrPortFrom(t.address, port.Number)})
 		}
 	}
-	return all, Destination, "both ends have no address family in common", nil
+	return all, Destination, "the source and destination have no IP family in common", nil
 }
 
 // at is the port's number and protocol at a place: the only one that the pod there declares, if none is named.
@@ -122,13 +132,13 @@ func (p Port) at(t place) (Port, error) {
 		p.Protocol = max(p.Protocol, identity.TCP)
 		return p, nil
 	case t.pod == nil:
-		return p, fmt.Errorf("name the port of %s by its number, like %s:443/TCP", t.address, t.address)
+		return p, fmt.Errorf("specify a port number for %s, such as %s:443/TCP", t.address, t.address)
 	case p.Name == "" && len(t.pod.Ports) == 1:
 		return Port{Number: t.pod.Ports[0].Number, Protocol: t.pod.Ports[0].Protocol}, nil
 	}
 	number, protocol, found := declared(*t.pod, p.Name, p.Protocol)
 	if !found || p.Name == "" {
-		return p, fmt.Errorf("name a port of %s: it declares %s", t.pod, portsOf(*t.pod))
+		return p, fmt.Errorf("specify a port of %s: it declares %s", t.pod, portsOf(*t.pod))
 	}
 	return Port{Number: number, Protocol: protocol}, nil
 }
@@ -141,6 +151,7 @@ func (w World) choose(j Journey, all []course) Journey {
 	}
 	for i := range all {
 		c := &all[i]
+		c.refused = w.Refused
 		c.decide(w.Cluster, j.question.To)
 		if c.Allowed {
 			continue
@@ -152,11 +163,25 @@ func (w World) choose(j Journey, all []course) Journey {
 	if j.course == nil {
 		j.course = &all[0]
 	}
-	j.course.refused = w.Refused
+	for _, c := range all {
+		if c.from.address == j.course.from.address && c.to.address != j.course.to.address && c.to.node != "" {
+			j.alternatives = append(j.alternatives, c)
+		}
+	}
 	if len(all) > 1 {
-		j.others = fmt.Sprintf("one of %s ways, of which the policies stop %d", of, stopped)
+		j.others = fmt.Sprintf("one of %s paths, of which the policies deny %d", of, stopped)
 	}
 	return j
+}
+
+// Alternatives returns the journeys from the same source to the other pods that the destination stands for.
+func (j Journey) Alternatives() []Journey {
+	all := make([]Journey, len(j.alternatives))
+	for i := range all {
+		all[i] = j
+		all[i].course = &j.alternatives[i]
+	}
+	return all
 }
 
 // decide asks for both ends. A domain name is taken to be known: the pod asks for it before it sends anything.
@@ -193,20 +218,37 @@ type Answer struct {
 	Flows []flow.Record
 }
 
-// Asks are the questions that the journey has for agents: none, or those of one node or two.
+// Asks are the questions that the journey has for agents: one for each node on the path, in order.
 func (j Journey) Asks() []Ask {
 	c := j.course
 	if c == nil {
 		return nil
 	}
 	var all []Ask
+	ask := func(node string, f policy.Flow) {
+		a := Ask{node, asked(f)}
+		if node == c.entry {
+			a.Flow.Via = c.dialed
+		}
+		all = append(all, a)
+	}
 	if c.from.node != "" {
-		all = append(all, Ask{c.from.node, asked(c.out)})
+		ask(c.from.node, c.out)
+	}
+	if c.relayed() {
+		f := c.in
+		f.Source = c.from.address
+		ask(c.entry, f)
 	}
 	if c.to.node != "" && (c.to.node != c.from.node || c.in != c.out) {
-		all = append(all, Ask{c.to.node, asked(c.in)})
+		ask(c.to.node, c.in)
 	}
 	return all
+}
+
+// relayed reports whether a node without either end forwards the connection from its NodePort.
+func (c *course) relayed() bool {
+	return c.entry != "" && c.entry != c.from.node && c.entry != c.to.node
 }
 
 func asked(f policy.Flow) agentapi.Flow {

@@ -21,6 +21,7 @@ const (
 	byPods                     // a headless Service's name, which stands for its pods
 	byNodePort                 // a port of a node
 	byOuter                    // an address for others
+	byHostPort                 // a port of a node that belongs to a pod, without a Service
 )
 
 // access is a connection's way into a Service.
@@ -111,7 +112,7 @@ func (w World) access(t Target, asked Port) (a *access, trouble string, err erro
 		return w.nodePort(t, asked), "", nil
 	}
 	if asked.Protocol == icmp && a.entrance != byPods {
-		return a, "takes its own ports alone: nobody answers a ping there", nil
+		return a, "forwards only its own ports and does not respond to ping", nil
 	}
 	trouble, err = a.choose(asked)
 	return a, trouble, err
@@ -135,7 +136,7 @@ func (a *access) choose(asked Port) (trouble string, err error) {
 		}
 	}
 	if !asked.given() {
-		return "", fmt.Errorf("name a port of Service %s: %s", a.Service, strings.Join(all, ", "))
+		return "", fmt.Errorf("specify a port of Service %s: %s", a.Service, strings.Join(all, ", "))
 	}
 	return fmt.Sprintf("has no port %s: it has %s", asked, strings.Join(all, ", ")), nil
 }
@@ -160,7 +161,7 @@ func (w World) nodePort(t Target, asked Port) *access {
 // through is every way from a place through a Service. Trouble says why there is none.
 func (w World) through(a access, from place) (all []course, trouble string) {
 	if from.node == "" && a.entrance == byAddress {
-		return nil, "has this address inside of the cluster alone"
+		return nil, "has a ClusterIP, which is reachable only from inside the cluster"
 	}
 	entry := from.node // the node that puts a backend in the Service's place
 	if a.entrance == byNodePort {
@@ -186,9 +187,9 @@ func (w World) through(a access, from place) (all []course, trouble string) {
 	case len(all) > 0:
 		return all, ""
 	case family > 0:
-		return nil, fmt.Sprintf("leads only to pods of the node that is asked, and none of its pods is on %s", entry)
+		return nil, fmt.Sprintf("has the traffic policy Local, and none of its pods is on %s", entry)
 	case there > 0:
-		return nil, "has no backend of the same address family"
+		return nil, "has no endpoint of the source's IP family"
 	}
 	return nil, w.empty(a)
 }
@@ -203,36 +204,81 @@ func (w World) lead(a access, from place, b Backend, entry string) course {
 			f.Port = a.port.Number
 		}
 	}
-	c := course{from: from, to: w.at(b.Address), out: f, in: f, sender: from.node, via: &a}
-	if a.entrance == byNodePort && from.node != entry {
-		c.sender = entry
-		if from.node != "" {
-			c.out.Destination, c.out.Port, c.out.Hairpin = w.nodeAddress(entry, from.address), a.port.Node, false
-			c.in.Source, c.in.Hairpin = w.nodeAddress(from.node, from.address), false
-		}
+	c := course{from: from, to: w.at(b.Address), out: f, in: f, sender: from.node, via: &a, dialed: netip.AddrPortFrom(b.Address, f.Port)}
+	if a.entrance == byPods {
+		return c
 	}
-	if (a.entrance == byNodePort || a.entrance == byOuter) && !a.OuterNearOnly && entry != "" && b.Node != entry {
-		c.in.Source, c.in.Hairpin = w.nodeAddress(entry, from.address), false
+	c.dialed, c.entry = w.frontend(a, from.address), cmp.Or(entry, c.to.node)
+	if from.node == c.entry {
+		return c // Kith keeps a pod's source address in the tunnel, although kube-proxy asks to masquerade it
+	}
+	c.sender = c.entry
+	if from.node != "" {
+		c.out.Destination, c.out.Port, c.out.Hairpin = c.dialed.Addr(), c.dialed.Port(), false
+		c.in.Source, c.in.Hairpin = w.nodeAddress(from.node, from.address), false
+	}
+	if c.to.node != c.entry {
+		c.in.Source = w.nodeAddress(c.entry, from.address)
 	}
 	return c
+}
+
+// frontend is the address and port that a client connects to.
+func (w World) frontend(a access, client netip.Addr) netip.AddrPort {
+	if a.node != "" {
+		return netip.AddrPortFrom(cmp.Or(a.address, w.nodeAddress(a.node, client)), a.port.Node)
+	}
+	for _, address := range a.Addresses {
+		if address.Is4() == client.Is4() {
+			a.address = cmp.Or(a.address, address)
+		}
+	}
+	return netip.AddrPortFrom(a.address, a.port.Number)
+}
+
+// toHostPort returns the paths to the pod that has the destination as a hostPort, if there is one.
+func (w World) toHostPort(q Question, from []place) (all []course) {
+	node := w.at(q.To.Address)
+	if q.To.Kind == kindNode {
+		node = place{node: q.To.Name}
+	}
+	if node.pod != nil || node.free != "" {
+		return nil
+	}
+	pods, _ := placesOf(w.Pods)
+	for _, to := range pods {
+		for _, p := range to.pod.HostPorts {
+			if to.node != node.node || to.pod.HostNetwork || p.Number != q.Port.Number || p.Protocol != max(q.Port.Protocol, identity.TCP) {
+				continue
+			}
+			a := access{entrance: byHostPort, node: to.node, address: q.To.Address, port: ServicePort{Protocol: p.Protocol, Node: p.Number}}
+			for _, f := range from {
+				dialed := w.frontend(a, f.address).Addr()
+				if f.address.Is4() == to.address.Is4() && dialed.Is4() == to.address.Is4() && cmp.Or(p.Address, dialed) == dialed {
+					all = append(all, w.lead(a, f, Backend{Address: to.address, Number: p.Target}, to.node))
+				}
+			}
+		}
+	}
+	return all
 }
 
 // empty says why nothing is behind a Service's port.
 func (w World) empty(a access) string {
 	if len(a.Selector) == 0 {
-		return "has no endpoint that is ready, and selects no pods: somebody else must write its EndpointSlices"
+		return "has no ready endpoint and no selector: its EndpointSlices must be managed separately"
 	}
 	selected := w.behind(a.Service)
 	if len(selected) == 0 {
-		return fmt.Sprintf("has no endpoint: no pod of %s has the labels %s", a.Namespace, labels.Set(a.Selector))
+		return fmt.Sprintf("has no endpoint: no pod in namespace %s has the labels %s", a.Namespace, labels.Set(a.Selector))
 	}
 	for _, p := range selected {
 		_, _, found := declared(p, a.port.Target, a.port.Protocol)
 		switch {
 		case p.Trouble != "":
-			return fmt.Sprintf("has no endpoint that is ready: %s %s", p, p.Trouble)
+			return fmt.Sprintf("has no ready endpoint: %s %s", p, p.Trouble)
 		case !p.Ready:
-			return fmt.Sprintf("has no endpoint that is ready: %s %s", p, cmp.Or(p.Unready, "runs and is not ready"))
+			return fmt.Sprintf("has no ready endpoint: %s %s", p, cmp.Or(p.Unready, "is running but not ready"))
 		case !found:
 			return fmt.Sprintf("has no endpoint: its targetPort is %s, and %s declares %s", a.port.Target, p, portsOf(p))
 		}
@@ -260,7 +306,7 @@ func portsOf(p Pod) string {
 		all = append(all, ServicePort{Name: port.Name, Protocol: port.Protocol, Number: port.Number}.String())
 	}
 	if len(all) == 0 {
-		return "no port"
+		return "no ports"
 	}
 	return strings.Join(all, ", ")
 }

@@ -39,13 +39,15 @@ func (j Journey) Suggest() ([]Suggestion, error) {
 		case end.Decision.Allowed:
 			continue
 		case end.Tier != policy.NetworkPolicy.String():
-			return nil, fmt.Errorf("%s policy %s denies it, and no NetworkPolicy allows that: change its rule %d", end.Tier, end.Policy, end.Rule)
+			return nil, fmt.Errorf("%s policy %s denies it, which a NetworkPolicy cannot override: change its rule %d", end.Tier, end.Policy, end.Rule)
+		case c.from.hidden() || c.to.hidden():
+			return nil, errors.New("the labels of the pod in the other namespace could not be read")
 		case end.pod == nil:
-			return nil, errors.New("no pod is known to have the address for which policies deny it: try again")
+			return nil, errors.New("the denied IP address belongs to no known pod: try again")
 		}
 		s := Suggestion{Direction: end.Direction, Pod: end.pod.PodKey, Labels: identity.WorkloadLabels(end.pod.Labels), Protocol: end.Flow.Protocol, Port: end.Port}
 		if len(s.Labels) == 0 {
-			return nil, fmt.Errorf("%s has no labels by which a policy could select it alone: give it one", end.pod)
+			return nil, fmt.Errorf("%s has no labels that a policy could select: add one", end.pod)
 		}
 		other := end.Source
 		if end.Direction == policy.Egress {

@@ -62,7 +62,7 @@ func ParseTarget(text, namespace string) (Target, error) {
 	words := strings.Split(text, "/")
 	for _, word := range words {
 		if word == "" {
-			return t, fmt.Errorf("read %q: write NS/POD, deploy/NAME, svc/NAME, an address or a domain name", text)
+			return t, fmt.Errorf("invalid endpoint %q: use NS/POD, deploy/NAME, svc/NAME, an IP address or a domain name", text)
 		}
 	}
 	switch {
@@ -79,7 +79,7 @@ func ParseTarget(text, namespace string) (Target, error) {
 	case len(words) == 3 && kinds(words[1]) != "":
 		t.Namespace, t.Kind, t.Name = words[0], kinds(words[1]), words[2]
 	default:
-		return t, fmt.Errorf("read %q: a kind is pod, svc, deploy, sts, ds, rs, job, cronjob or node", text)
+		return t, fmt.Errorf("invalid endpoint %q: the kind must be pod, svc, deploy, sts, ds, rs, job, cronjob or node", text)
 	}
 	return t, nil
 }
@@ -139,7 +139,7 @@ func parsePort(text string) (Port, error) {
 	p := Port{Name: number}
 	if n, err := strconv.ParseUint(number, 10, 64); err == nil {
 		if n == 0 || n > 65535 {
-			return Port{}, fmt.Errorf("read port %q: the numbers are 1 to 65535", text)
+			return Port{}, fmt.Errorf("invalid port %q: must be between 1 and 65535", text)
 		}
 		p.Name, p.Number = "", uint16(n)
 	}
@@ -149,7 +149,7 @@ func parsePort(text string) (Port, error) {
 		}
 	}
 	if number == "" || given && p.Protocol == 0 {
-		return Port{}, fmt.Errorf("read port %q: write a number or a name, with TCP, UDP or SCTP behind it, like 80/TCP; or icmp", text)
+		return Port{}, fmt.Errorf("invalid port %q: use a number or a name, optionally followed by /TCP, /UDP or /SCTP; or use icmp", text)
 	}
 	return p, nil
 }

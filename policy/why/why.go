@@ -3,8 +3,8 @@
 // Input: a World, that is what the API server knows as values; two Targets and a Port, as a person names them; and what the agents
 // of the nodes on the way answered. Output: first a Journey, with the questions that it has for agents, then a Result: a Station
 // for each place that the connection comes to, with a verdict and its reasons. Invariants: what the policies say of each end is
-// what policy.Decide says; of several pods or backends the first that the policies stop is shown, if there is one; what nobody
-// answered is Unclear and never taken for good.
+// what policy.Decide says; of several pods or backends the first that the policies stop is shown, if there is one; a station
+// passes only if an agent verified it on the node, and is Unclear with the reason otherwise.
 //
 // Out of scope: asking the API server, agents and name servers, and how a Result is shown (cmd/kith).
 package why
@@ -31,6 +31,8 @@ type World struct {
 	Unfit map[string]string
 	// Refused is what the agents refuse of policies. Cluster has these as they are enforced.
 	Refused map[policy.Name]string
+	// Gaps is what the user may not read.
+	Gaps Gaps
 }
 
 // Pod is a pod as far as policies do not look at it.
@@ -48,7 +50,17 @@ type Pod struct {
 	// Unready says which of its containers does not run, and why; empty: all do, or nobody knows.
 	Unready string
 	// Ports are all that it declares, also those without a name.
-	Ports []identity.NamedPort
+	Ports     []identity.NamedPort
+	HostPorts []HostPort
+	hidden    bool // a placeholder for pods that the user may not read
+}
+
+// HostPort is a port of a pod's node that is forwarded to the pod.
+type HostPort struct {
+	// Address is the hostIP; the zero value stands for all addresses of the node.
+	Address        netip.Addr
+	Protocol       identity.Protocol
+	Number, Target uint16
 }
 
 // Service is a Service with what is behind it.
@@ -111,7 +123,9 @@ type place struct {
 func (p place) String() string {
 	switch {
 	case p.free != "":
-		return fmt.Sprintf("%s, which no %s has", p.address, p.free)
+		return fmt.Sprintf("%s, which belongs to no %s", p.address, p.free)
+	case p.hidden():
+		return p.pod.String()
 	case p.pod != nil:
 		return fmt.Sprintf("%s (%s)", p.pod, p.address)
 	case p.node != "":
@@ -179,7 +193,7 @@ func (w World) places(t Target) (all []place, trouble string, err error) {
 		}
 		all, trouble = placesOf(w.behind(s))
 		if len(all) == 0 && trouble == "" {
-			trouble = fmt.Sprintf("no pod is behind Service %s", s)
+			trouble = fmt.Sprintf("Service %s selects no pods", s)
 		}
 		return all, trouble, nil
 	case t.Kind == kindNode:
@@ -224,7 +238,7 @@ func (w World) nobody(t Target) error {
 		}
 		return fmt.Errorf("a pod of %s %s/%s: %w", t.Kind, t.Namespace, t.Name, ErrNobody)
 	case len(near) > 0:
-		return fmt.Errorf("%s: %w: is it %s?", what, ErrNobody, strings.Join(near[:min(3, len(near))], " or "))
+		return fmt.Errorf("%s: %w: did you mean %s?", what, ErrNobody, strings.Join(near[:min(3, len(near))], " or "))
 	default:
 		return fmt.Errorf("%s: %w", what, ErrNobody)
 	}

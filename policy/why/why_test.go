@@ -98,9 +98,18 @@ func good(j Journey) []Answer {
 		report := agentapi.Report{Node: a.Node}
 		for _, other := range []string{"n-1", "n-2"} {
 			report.Peers = append(report.Peers, agentapi.Peer{Node: other})
+			report.Ways = append(report.Ways, agentapi.Way{Node: other, RoundTrip: time.Millisecond})
 		}
-		listens, passes := true, j.course.Egress.Allowed && len(j.Asks()) > 1 && i == 0 || j.course.Ingress.Allowed && i == len(j.Asks())-1 && (i == 1 || j.course.Allowed)
-		all = append(all, Answer{Report: &report, Passage: &agentapi.Passage{Passes: passes, Listening: &listens}})
+		c := j.course
+		p := agentapi.Passage{Passes: true, Listening: new(true), SourcePod: fmt.Sprint(c.from.pod), DestinationPod: fmt.Sprint(c.to.pod)}
+		if i == 0 && !c.Egress.Allowed || i == len(j.Asks())-1 && !c.Ingress.Allowed {
+			p.Passes = false
+		}
+		all = append(all, Answer{Report: &report, Passage: &p})
+		all[i].add(agentapi.CheckRoute, agentapi.CheckPassed)
+		if a.Flow.Via.IsValid() {
+			all[i].add(agentapi.CheckNAT, agentapi.CheckPassed)
+		}
 	}
 	return all
 }
@@ -128,41 +137,42 @@ func TestSituations(t *testing.T) {
 		says     string
 	}{
 		{"deploy/web", "api-0:8080", Passes, "to n-2 passes: shop/api-0 (10.244.2.7) listens on 8080/TCP"},
-		{"web-5d9-x", "sts/api:http", Passes, "one of 2 ways, of which the policies stop 0"},
-		{"den/thief-0", "svc/api", Stops, "one of 2 ways, of which the policies stop 2"},
-		{"den/thief-0", "api-0:8080", Stops, `label app of pod den/thief-0 is "thief", the rule wants "web"`},
-		{"deploy/web", "api-0:9090", Stops, "the port is 9090/TCP, the rule has 8080/TCP"},
-		{"deploy/web", "api-0:icmp", Stops, "it goes to no port, the rule has 8080/TCP"},
+		{"web-5d9-x", "sts/api:http", Passes, "one of 2 paths, of which the policies deny 0"},
+		{"den/thief-0", "svc/api", Stops, "one of 2 paths, of which the policies deny 2"},
+		{"den/thief-0", "api-0:8080", Stops, `label app of pod den/thief-0 is "thief", but the rule requires "web"`},
+		{"deploy/web", "api-0:9090", Stops, "the port is 9090/TCP, but the rule allows 8080/TCP"},
+		{"deploy/web", "api-0:icmp", Stops, "the protocol has no ports, but the rule allows 8080/TCP"},
 		{"deploy/web", "den/thief-0:icmp", Passes, "to n-1 passes: den/thief-0 (10.244.1.9)"},
 		{"deploy/web", "10.96.0.1:80", Passes, "shop/api port 80/TCP (http) → shop/api-0 (10.244.2.7) port 8080/TCP"},
-		{"deploy/web", "api.shop.svc.cluster.local:80", Passes, "service  passes: shop/api port 80/TCP"},
-		{"deploy/web", "api.shop:80", Passes, "service  passes: shop/api port 80/TCP"},
+		{"deploy/web", "api.shop.svc.cluster.local:80", Passes, "service n-1 passes: shop/api port 80/TCP"},
+		{"deploy/web", "api.shop:80", Passes, "service n-1 passes: shop/api port 80/TCP"},
 		{"deploy/web", "svc/api:81", Stops, "Service shop/api has no port 81/TCP: it has 80/TCP (http)"},
-		{"deploy/web", "svc/api:icmp", Stops, "nobody answers a ping there"},
-		{"deploy/web", "heads:http", Passes, "its name stands for shop/api-0 (10.244.2.7)"},
-		{"deploy/web", "heads:80", Stops, "port 80 is taken as the pod's own: no targetPort counts here, which is http"},
-		{"deploy/web", "svc/lone", Stops, "no pod of shop has the labels app=none"},
+		{"deploy/web", "svc/api:icmp", Stops, "does not respond to ping"},
+		{"deploy/web", "heads:http", Passes, "its name resolves to shop/api-0 (10.244.2.7)"},
+		{"deploy/web", "heads:80", Stops, "does not apply its targetPort, http"},
+		{"deploy/web", "svc/lone", Stops, "no pod in namespace shop has the labels app=none"},
 		{"deploy/web", "svc/ended", Stops, "shop/done-0 has ended: Succeeded"},
 		{"deploy/web", "svc/typo", Stops, "its targetPort is htp, and shop/api-0 declares 8080/TCP (http), 9090/TCP"},
 		{"deploy/web", "svc/near", Stops, "none of its pods is on n-1"},
-		{"deploy/web", "svc/ext:443", Passes, "203.0.113.80 is outside of the cluster"},
+		{"deploy/web", "svc/ext:443", Passes, "203.0.113.80 is outside the cluster"},
 		{"shy-0", "example.com:443", Passes, "egress n-1 passes: egress rule 0 of shop/example-only allows it"},
-		{"shy-0", "203.0.113.80:443", Stops, "no name server answered shop/shy-0 that example.com has the address 203.0.113.80"},
-		{"203.0.113.7", "node/n-1:30080", Stops, "the pod sees it come from 192.0.2.1, a node's address"},
-		{"den/thief-0", "192.0.2.2:30080", Stops, "port 30080 of node n-2 → shop/api port 80/TCP (http) → "},
+		{"shy-0", "203.0.113.80:443", Stops, "shop/shy-0 has not resolved example.com to 203.0.113.80"},
+		{"203.0.113.7", "node/n-1:30080", Stops, "policies see the node IP 192.0.2.1"},
+		{"den/thief-0", "192.0.2.2:30080", Stops, "NodePort 30080 of node n-2 → shop/api port 80/TCP (http) → "},
 		{"203.0.113.7", "node/n-2:30081", Stops, "203.0.113.7 is not a pod, and the rule selects pods"},
 		{"203.0.113.7", "node/n-1:30081", Stops, "none of its pods is on n-1"},
-		{"203.0.113.7", "10.96.0.1:80", Stops, "has this address inside of the cluster alone"},
-		{"deploy/web", "198.51.100.1:80", Stops, "the pod sees it come from 192.0.2.1"},
-		{"deploy/web", "host-0:80", Passes, "shop/host-0 (192.0.2.2) listens on 80/TCP; it has its node's own network: no policy holds for it"},
+		{"203.0.113.7", "10.96.0.1:80", Stops, "reachable only from inside the cluster"},
+		{"deploy/web", "198.51.100.1:80", Passes, "shop/web-only allows it"},
+		{"deploy/web", "node/n-1:30080", Passes, "shop/web-only allows it"},
+		{"deploy/web", "host-0:80", Passes, "shop/host-0 (192.0.2.2) listens on 80/TCP; the pod uses hostNetwork"},
 		{"deploy/web", "node/n-2:10250", Passes, "to n-2 passes: node n-2 (192.0.2.2) listens on 10250/TCP"},
-		{"deploy/web", "10.244.2.99:80", Stops, "to n-2 stops: 10.244.2.99, which no pod has"},
+		{"deploy/web", "10.244.2.99:80", Stops, "to n-2 stops: 10.244.2.99, which belongs to no pod"},
 		{"deploy/web", "10.96.0.99:80", Stops, "to: no Service has the address 10.96.0.99"},
 		{"api-0", "api-0:8080", Passes, "what a pod sends to its own address never leaves it"},
 		{"deploy/web", "done-0:80", Stops, "to  stops: shop/done-0 has ended: Succeeded"},
 		{"done-0", "api-0:8080", Stops, "from  stops: shop/done-0 has ended"},
 		{"svc/api", "deploy/web", Passes, "from n-2 passes: shop/api-0"},
-		{"deploy/web", "[fd00::1]:80", Stops, "no address family in common"},
+		{"deploy/web", "[fd00::1]:80", Stops, "no IP family in common"},
 	} {
 		j, err := ask(t, shop(), tt.from, tt.to)
 		if err != nil {
@@ -179,22 +189,22 @@ func TestSituations(t *testing.T) {
 // TestMistakes: questions that name nothing, or too much, are refused with what there is.
 func TestMistakes(t *testing.T) {
 	for _, tt := range []struct{ from, to, want string }{
-		{"web", "api-0:80", "pod shop/web: not found: is it shop/web-5d9-x?"},
+		{"web", "api-0:80", "pod shop/web: not found: did you mean shop/web-5d9-x?"},
 		{"deploy/api", "api-0:80", "a pod of Deployment shop/api: not found"},
 		{"den/deploy/web", "api-0:80", "a pod of Deployment den/web: not found: is it in namespace shop?"},
 		{"deploy/web", "den/svc/api:80", "service den/api: not found: is it in namespace shop?"},
-		{"deploy/web", "127.0.0.1:80", "127.0.0.1 is everybody's own"},
-		{"deploy/web", "api-0", "name a port of shop/api-0: it declares 8080/TCP (http), 9090/TCP"},
-		{"deploy/web", "api-0:htp", "name a port of shop/api-0"},
+		{"deploy/web", "127.0.0.1:80", "127.0.0.1 is a loopback address"},
+		{"deploy/web", "api-0", "specify a port of shop/api-0: it declares 8080/TCP (http), 9090/TCP"},
+		{"deploy/web", "api-0:htp", "specify a port of shop/api-0"},
 		{"deploy/web", "svc/none:80", "service shop/none: not found"},
 		{"deploy/web", "node/n-3:80", "node n-3: not found"},
-		{"deploy/web", "203.0.113.7", "name the port of 203.0.113.7 by its number"},
-		{"203.0.113.7", "198.51.100.1:80", "ask about a port of a node, like node/NAME:30080"},
-		{"203.0.113.7", "203.0.113.8:80", "203.0.113.7 and 203.0.113.8 are both outside of the cluster"},
-		{"deploy/web", "api-0:0", "the numbers are 1 to 65535"},
-		{"deploy/web", "api-0:80/XTP", "write a number or a name"},
-		{"a/b/c", "api-0:80", `read "a/b/c": a kind is pod, svc`},
-		{"", "api-0:80", `read "": write NS/POD`},
+		{"deploy/web", "203.0.113.7", "specify a port number for 203.0.113.7"},
+		{"203.0.113.7", "198.51.100.1:80", "a NodePort instead, such as node/NAME:30080"},
+		{"203.0.113.7", "203.0.113.8:80", "203.0.113.7 and 203.0.113.8 are both outside the cluster"},
+		{"deploy/web", "api-0:0", "between 1 and 65535"},
+		{"deploy/web", "api-0:80/XTP", "use a number or a name"},
+		{"a/b/c", "api-0:80", `"a/b/c": the kind must be pod, svc`},
+		{"", "api-0:80", `"": use NS/POD`},
 	} {
 		if _, err := ask(t, shop(), tt.from, tt.to); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%q → %q: %v, want %q", tt.from, tt.to, err, tt.want)
@@ -227,29 +237,29 @@ func TestAgents(t *testing.T) {
 		verdict        Verdict
 		says           string
 	}{
-		{"no agent", "deploy/web", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Unclear, "what the kernel of n-2 does is not known: there is no pod"},
+		{"no agent", "deploy/web", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Unclear, "node n-2 was not checked: there is no pod"},
 		{"no agent, denied", "den/thief-0", "api-0:http", func(a []Answer) { a[1] = Answer{Error: "there is no pod"} }, Stops, "there is no pod"},
-		{"no agents", "deploy/web", "api-0:http", func(a []Answer) { a[0], a[1] = Answer{}, Answer{} }, Unclear, "neither agent answers"},
+		{"no agents", "deploy/web", "api-0:http", func(a []Answer) { a[0], a[1] = Answer{}, Answer{} }, Unclear, "no status from either agent"},
 		{"kernel drops", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage = &agentapi.Passage{DroppedBy: "x"} }, Stops, "DIFFERS"},
-		{"kernel lets through", "den/thief-0", "api-0:http", func(a []Answer) { a[1].Passage.Passes = true }, Stops, "DIFFERS"},
-		{"one node", "den/thief-0", "api-1:http", func(a []Answer) { a[0].Passage.Passes = true }, Stops, "DIFFERS"},
-		{"not yet asked", "shy-0", "example.com:443", func(a []Answer) { a[0].Passage.Passes = false }, Passes, "the kernel opens 203.0.113.80 when a name server has answered shop/shy-0 so"},
+		{"kernel lets through", "den/thief-0", "api-0:http", func(a []Answer) { a[1].Passage.Passes = true }, Unclear, "DIFFERS"},
+		{"one node", "den/thief-0", "api-1:http", func(a []Answer) { a[0].Passage.Passes = true }, Unclear, "DIFFERS"},
+		{"not yet asked", "shy-0", "example.com:443", func(a []Answer) { a[0].Passage.Passes = false }, Passes, "the kernel will allow 203.0.113.80 once shop/shy-0 has received it"},
 		{"deaf", "deploy/web", "api-0:http", func(a []Answer) { *a[1].Passage.Listening = false }, Stops, "does not listen on 8080/TCP"},
-		{"named", "shy-0", "203.0.113.80:443", func(a []Answer) { a[0].Passage.Passes = true }, Passes, "a name server has answered shop/shy-0 that example.com has the address 203.0.113.80"},
-		{"firewall", "deploy/web", "api-0:http", func(a []Answer) { a[1].Passage.Obstacles = []string{"chain x drops"} }, Stops, "at ingress: n-2: chain x drops"},
+		{"named", "shy-0", "203.0.113.80:443", func(a []Answer) { a[0].Passage.Passes = true }, Passes, "shop/shy-0 has resolved example.com to 203.0.113.80"},
+		{"firewall", "deploy/web", "api-0:http", func(a []Answer) { a[1].add(agentapi.CheckFirewall, agentapi.CheckFailed) }, Stops, "at ingress: n-2: firewall failed"},
 		{"limited", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Problems = []string{"pod shop/web-5d9-x opened 9", "pod shop/web-5d9-xy is other"}
-		}, Passes, "for egress; pod shop/web-5d9-x opened 9\n"},
+		}, Passes, "; pod shop/web-5d9-x opened 9\n"},
 		{"waits for lists", "deploy/web", "api-0:http", func(a []Answer) { a[0].Passage.Passes, a[0].Report.Reasons = false, []string{"waits for lists"} }, Stops, "for egress; waits for lists"},
 		{"dead node", "deploy/web", "api-0:http", func(a []Answer) {
 			a[1] = Answer{Error: "no answer in 10s"}
-		}, Unclear, "no answer in 10s; the API server says of the node: Ready is Unknown, Kubelet stopped posting node status\n"},
+		}, Unclear, "no answer in 10s; Node conditions: Ready is Unknown, Kubelet stopped posting node status\n"},
 		{"black hole", "deploy/web", "api-0:http", func(a []Answer) {
-			a[0].Report.Ways, a[0].Report.Device.MTU = []agentapi.Way{{Node: "n-2", MTU: 1296}}, 1440
-		}, Passes, "MTU 1296; something between the nodes drops larger packets, which the devices allow up to 1440"},
+			a[0].Report.Ways, a[0].Report.Device.MTU = []agentapi.Way{{Node: "n-2", MTU: 1296, RoundTrip: 1}}, 1440
+		}, Passes, "MTU 1296; the path MTU is below the interface MTU of 1440"},
 		{"silent", "deploy/web", "api-0:http", func(a []Answer) {
 			a[0].Report.Ways = []agentapi.Way{{Node: "n-2", SilentSince: now.Add(-time.Minute)}}
-		}, Stops, "without an answer for 1m0s"},
+		}, Unclear, "no probe response for 1m0s"},
 		{"no tunnel", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report.Peers = nil }, Stops, "n-1 has no tunnel to n-2"},
 		{"seen from there", "deploy/web", "api-0:http", func(a []Answer) { a[0].Report = nil }, Passes, "n-2 → n-1 on lane 0"},
 	} {
@@ -277,13 +287,13 @@ func TestCause(t *testing.T) {
 		change         func([]Answer)
 	}{
 		{"deploy/web", "api-0:http", ": ", nil},
-		{"deploy/web", "api-0:9090", "ingress: shop/api-0 is isolated for ingress by shop/web-only and no rule allows it: the port is 9090/TCP, the rule has 8080/TCP", nil},
-		{"shy-0", "api-0:9090", "egress: shop/shy-0 is isolated for egress by shop/example-only and no rule allows it: no name server answered shop/shy-0 that example.com has the address 10.244.2.7", nil},
-		{"deploy/web", "svc/lone", "service: Service shop/lone has no endpoint: no pod of shop has the labels app=none", nil},
+		{"deploy/web", "api-0:9090", "ingress: shop/api-0 is isolated for ingress by shop/web-only and no rule allows it: the port is 9090/TCP, but the rule allows 8080/TCP", nil},
+		{"shy-0", "api-0:9090", "egress: shop/shy-0 is isolated for egress by shop/example-only and no rule allows it: shop/shy-0 has not resolved example.com to 10.244.2.7", nil},
+		{"deploy/web", "svc/lone", "service: Service shop/lone has no endpoint: no pod in namespace shop has the labels app=none", nil},
 		{"deploy/web", "10.244.2.99:80", "to: no pod has the address 10.244.2.99", nil},
 		{"deploy/web", "api-0:http", "to: shop/api-0 (10.244.2.7) does not listen on 8080/TCP: its container c waits: CrashLoopBackOff", func(a []Answer) { *a[1].Passage.Listening = false }},
-		{"deploy/web", "api-0:http", "egress: the kernel of n-1 drops what the policies allow", func(a []Answer) { a[0].Passage.Passes = false }},
-		{"deploy/web", "api-0:http", "ingress: what the kernel of n-2 does is not known: away", func(a []Answer) { a[1] = Answer{Error: "away"} }},
+		{"deploy/web", "api-0:http", "egress: the kernel of n-1 drops traffic that the policies allow", func(a []Answer) { a[0].Passage.Passes = false }},
+		{"deploy/web", "api-0:http", "ingress: node n-2 was not checked: away", func(a []Answer) { a[1] = Answer{Error: "away"} }},
 	} {
 		j, err := ask(t, w, tt.from, tt.to)
 		if err != nil {
@@ -345,7 +355,7 @@ func TestSuggest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := j.Suggest(); err == nil || !strings.Contains(err.Error(), "Admin policy never denies it, and no NetworkPolicy allows that") {
+	if _, err := j.Suggest(); err == nil || !strings.Contains(err.Error(), "Admin policy never denies it, which a NetworkPolicy cannot override") {
 		t.Error(err)
 	}
 	if j.AllowedIn(w.Cluster) || !j.AllowedIn(shop().Cluster) {

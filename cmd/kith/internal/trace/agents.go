@@ -3,56 +3,95 @@ package trace
 import (
 	"context"
 	"fmt"
-
-	"golang.org/x/sync/errgroup"
+	"slices"
+	"strings"
+	"sync"
+	"time"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/flow"
 	"github.com/kithnet/kith/policy/flow/stream"
 	"github.com/kithnet/kith/policy/why"
 )
 
-// askAgents asks the agents. One that does not answer is there with the reason.
-func askAgents(ctx context.Context, k *cluster.Client, asks []why.Ask) []why.Answer {
-	answers := make([]why.Answer, len(asks))
-	if len(asks) == 0 {
-		return answers
-	}
-	agents, err := k.Agents(ctx)
-	if err != nil {
-		for i := range answers {
-			answers[i].Error = err.Error()
-		}
-		return answers
-	}
-	var group errgroup.Group
-	for i, ask := range asks {
-		a := cluster.Agent{Node: ask.Node}
-		for _, known := range agents {
-			if known.Node == ask.Node {
-				a = known
-			}
-		}
-		group.Go(func() error { answers[i] = askAgent(ctx, k, a, ask.Flow); return nil })
-	}
-	_ = group.Wait() // no answer is an answer, too
-	return answers
+// agents queries the agents of a cluster, which it lists once.
+type agents struct {
+	client *cluster.Client
+	list   func() ([]cluster.Agent, error)
 }
 
-// askAgent is what one agent says of its node and of a flow.
-func askAgent(ctx context.Context, k *cluster.Client, a cluster.Agent, f agentapi.Flow) why.Answer {
-	port := fmt.Sprintf("%d/%s", f.Port, protocolName(f.Protocol))
-	if f.Port == 0 {
-		port = "icmp"
+func newAgents(ctx context.Context, k *cluster.Client) agents {
+	return agents{k, sync.OnceValues(func() ([]cluster.Agent, error) { return k.Agents(ctx) })}
+}
+
+// run executes `kith why --local` on a node.
+func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...string) error {
+	all, err := a.list()
+	if err != nil {
+		return err
 	}
-	var said LocalReport
-	err := k.RunOnAgent(ctx, a, &said, "why", "--local", "-o", "json", f.Source.String(), "["+f.Destination.String()+"]:"+port)
+	agent := cluster.Agent{Node: ask.Node}
+	if i := slices.IndexFunc(all, func(known cluster.Agent) bool { return known.Node == ask.Node }); i >= 0 {
+		agent = all[i]
+	}
+	f, port := ask.Flow, "icmp"
+	if f.Port != 0 {
+		port = fmt.Sprintf("%d/%s", f.Port, identity.Protocol(f.Protocol))
+	}
+	patient := *a.client
+	if patient.Timeout > 0 {
+		patient.Timeout += agentapi.ProbeTimeout // the agent may wait for the network
+	}
+	args := []string{"why", "--local", "-o", "json", f.Source.String(), "[" + f.Destination.String() + "]:" + port}
+	return patient.RunOnAgent(ctx, agent, response, append(args, flags...)...)
+}
+
+// tooOld reports whether the kith in an agent's container rejected a flag.
+func tooOld(err error) bool { return err != nil && strings.Contains(err.Error(), "unknown flag") }
+
+// follow queries all agents on a path. One that does not respond is in the result with the reason.
+func (a agents) follow(ctx context.Context, j why.Journey) why.Result {
+	asks := j.Asks()
+	answers := make([]why.Answer, len(asks))
+	var group sync.WaitGroup
+	for i, ask := range asks {
+		group.Go(func() { answers[i] = a.query(ctx, ask) })
+	}
+	group.Wait()
+	return j.Arrive(answers, time.Now())
+}
+
+func (a agents) query(ctx context.Context, ask why.Ask) why.Answer {
+	var flags []string
+	if ask.Flow.Via.IsValid() {
+		flags = []string{"--via", ask.Flow.Via.String()}
+	}
+	var report LocalReport
+	err := a.run(ctx, ask, &report, flags...)
+	if tooOld(err) {
+		err = a.run(ctx, ask, &report)
+	}
 	if err != nil {
 		return why.Answer{Error: err.Error()}
 	}
-	return why.Answer{Report: said.Report, Passage: &said.Passage, Flows: said.Flows}
+	return why.Answer{Report: report.Report, Passage: &report.Passage, Flows: report.Flows}
+}
+
+func (a agents) probe(ctx context.Context, j why.Journey) (result agentapi.Probe) {
+	ask, err := j.ProbeRequest()
+	if err == nil {
+		err = a.run(ctx, ask, &result, "--probe")
+	}
+	if tooOld(err) {
+		err = fmt.Errorf("the agent on %s is too old for --probe; upgrade Kith", ask.Node)
+	}
+	if err != nil {
+		return agentapi.Probe{Outcome: agentapi.ProbeInconclusive, Detail: err.Error()}
+	}
+	return result
 }
 
 // LocalReport is what `kith why --local -o json` prints: what the kernel does, what the agent reports of its node, and the last records
@@ -61,6 +100,41 @@ type LocalReport struct {
 	agentapi.Passage
 	Report *agentapi.Report `json:"report,omitempty"`
 	Flows  []flow.Record    `json:"flows,omitempty"`
+}
+
+// Verdict is what this node alone does with the flow.
+func (r LocalReport) Verdict() why.Verdict {
+	v := why.Passes
+	for _, c := range r.Checks {
+		if v != why.Stops && c.Result != agentapi.CheckPassed {
+			v = checkVerdict(c)
+		}
+	}
+	if !r.Passes {
+		return why.Stops
+	}
+	return v
+}
+
+func checkVerdict(c agentapi.Check) why.Verdict {
+	switch c.Result {
+	case agentapi.CheckPassed:
+		return why.Passes
+	case agentapi.CheckFailed:
+		return why.Stops
+	}
+	return why.Unclear
+}
+
+// ProbeVerdict is what a probe proves.
+func ProbeVerdict(p agentapi.Probe) why.Verdict {
+	switch p.Outcome {
+	case agentapi.ProbeConnected:
+		return why.Passes
+	case agentapi.ProbeFailed:
+		return why.Stops
+	}
+	return why.Unclear
 }
 
 // lastOfNode is how many records a node is asked for.

@@ -7,12 +7,11 @@ import (
 
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/suggest"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/why"
 )
-
-func protocolName(p uint8) string { return identity.Protocol(p).String() }
 
 // sign is a verdict in one letter.
 func sign(v why.Verdict) string {
@@ -40,23 +39,34 @@ func Print(w io.Writer, r why.Result) {
 			fmt.Fprintf(w, "%13s%s\n", "", line)
 		}
 	}
+	if r.Probe != nil {
+		printProbe(w, *r.Probe)
+	}
 	if r.Others != "" {
 		fmt.Fprintf(w, "\nThis is %s.\n", r.Others)
 	}
 	if len(r.Seen) > 0 {
-		fmt.Fprintln(w, "\nWhat the nodes have recorded of it:")
+		fmt.Fprintln(w, "\nRecent flow records:")
 	}
 	for _, record := range r.Seen {
 		fmt.Fprintf(w, "  %s\n", record)
+	}
+	if len(r.Unchecked) > 0 {
+		fmt.Fprintf(w, "\nNot checked:\n  %s\n", strings.Join(r.Unchecked, "\n  "))
 	}
 }
 
 // Outcome is what becomes of the connection.
 func Outcome(r why.Result) string {
-	end := map[why.Verdict]string{why.Passes: "gets through", why.Stops: "does not get through", why.Unclear: "may get through"}
-	ends := end[r.Verdict]
-	if last := r.Stations[len(r.Stations)-1]; r.Verdict == why.Passes && last.Kind == why.Destination && last.Node == "" {
+	ends := verdictText(r.Verdict)
+	last := r.Stations[len(r.Stations)-1]
+	switch {
+	case r.Probe != nil && r.Probe.Outcome == agentapi.ProbeConnected:
+		ends += ": a real connection succeeded"
+	case r.Verdict == why.Passes && last.Kind == why.Destination && last.Node == "":
 		ends = "leaves the cluster"
+	case r.Verdict == why.Unclear && allowedByPolicies(r):
+		return ends + ": the policies allow it, but " + r.Cause
 	}
 	if r.Cause != "" {
 		ends += ": " + r.Cause
@@ -81,14 +91,14 @@ func Details(s why.Station) []string {
 		if n.Name != "" {
 			rule += fmt.Sprintf(" (%s)", n.Name)
 		}
-		lines = append(lines, "the nearest is "+rule+":")
+		lines = append(lines, "the closest match is "+rule+":")
 		for _, d := range n.Differs {
 			lines = append(lines, "  "+d)
 		}
 	}
 	lines = append(lines, s.Notes...)
 	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) { // else it waits for a name server's answer, as a note says
-		lines = append(lines, "the kernel "+does(s.Kernel.DroppedBy))
+		lines = append(lines, "Kith's nftables table "+does(s.Kernel.DroppedBy))
 	}
 	return lines
 }
@@ -96,7 +106,7 @@ func Details(s why.Station) []string {
 // does says what a kernel does with a connection, of which a rule may drop the packets.
 func does(droppedBy string) string {
 	if droppedBy == "" {
-		return "lets it through"
+		return "accepts it"
 	}
 	return "drops it: " + droppedBy
 }
@@ -104,19 +114,22 @@ func does(droppedBy string) string {
 // Alarm says that a node's kernel does not do what the policies say.
 func Alarm(s why.Station) string {
 	if s.Kernel.Passes {
-		return fmt.Sprintf("THE KERNEL OF %s LETS THROUGH WHAT THE POLICIES DENY. `kith status` says what the node waits for.", strings.ToUpper(s.Node))
+		return fmt.Sprintf("The kernel of %s allows traffic that the policies deny. Run `kith status` to check the node.", s.Node)
 	}
-	return fmt.Sprintf("THE KERNEL OF %s DROPS WHAT THE POLICIES ALLOW. `kith status` says what the node waits for.", strings.ToUpper(s.Node))
+	return fmt.Sprintf("The kernel of %s drops traffic that the policies allow. Run `kith status` to check the node.", s.Node)
 }
 
 // PrintLocal says what this node's kernel does.
 func PrintLocal(w io.Writer, said LocalReport) {
-	fmt.Fprintf(w, "the kernel of this node %s\n", does(said.DroppedBy))
+	fmt.Fprintf(w, "Kith's nftables table on this node %s\n", does(said.DroppedBy))
+	for _, c := range said.Checks {
+		fmt.Fprintf(w, "%s %-11s %s\n", sign(checkVerdict(c)), c.Kind, c.Detail)
+	}
 	for _, o := range said.Obstacles {
 		fmt.Fprintln(w, o)
 	}
 	if said.Listening != nil && !*said.Listening {
-		fmt.Fprintln(w, "nothing listens there")
+		fmt.Fprintln(w, "no process listens on the port")
 	}
 	for _, r := range said.Flows {
 		fmt.Fprintln(w, r)
@@ -131,4 +144,39 @@ func PrintSuggestions(w io.Writer, all []networkingv1.NetworkPolicy) error {
 	text, err := suggest.YAML(all)
 	fmt.Fprint(w, "\nThis would allow it:\n\n", text)
 	return err
+}
+
+func verdictText(v why.Verdict) string {
+	return map[why.Verdict]string{why.Passes: "gets through", why.Stops: "does not get through", why.Unclear: "could not be verified"}[v]
+}
+
+// allowedByPolicies reports whether the policies of both ends allow a connection whose nodes could not be checked.
+func allowedByPolicies(r why.Result) bool {
+	allowed := 0
+	for _, s := range r.Stations {
+		if s.Policy != nil && s.Policy.Allowed && s.Kernel == nil {
+			allowed++
+		}
+	}
+	return allowed == 2 && (r.At == why.Egress || r.At == why.Ingress)
+}
+
+// printProbe shows a real connection attempt, and where it contradicts the prediction.
+func printProbe(w io.Writer, p why.Probe) {
+	attempt := "not sent"
+	if f := p.Flow; f.Source.IsValid() {
+		attempt = fmt.Sprintf("%s → %s %s", f.Source, f.Destination, why.Port{Number: f.Port, Protocol: identity.Protocol(f.Protocol)})
+	}
+	fmt.Fprintf(w, "\n  %s %-8s %s: %s\n", sign(ProbeVerdict(p.Probe)), why.Probing, attempt, p.Detail)
+	switch {
+	case p.Differs && p.Predicted == why.Stops:
+		fmt.Fprintf(w, "%13sthis differs from the prediction at %q: %s\n", "", p.PredictedAt, p.PredictedCause)
+	case p.Differs:
+		fmt.Fprintf(w, "%13sthis differs from the prediction; check what Kith cannot see: the network outside the nodes,\n", "")
+		fmt.Fprintf(w, "%13stc and eBPF programs, and the server itself\n", "")
+	case p.Predicted == why.Unclear && p.Outcome == agentapi.ProbeFailed:
+		fmt.Fprintf(w, "%13sthe likely cause is at %q: %s\n", "", p.PredictedAt, p.PredictedCause)
+	case p.Predicted == ProbeVerdict(p.Probe) && p.Predicted != why.Unclear:
+		fmt.Fprintf(w, "%13sthis matches the prediction\n", "")
+	}
 }

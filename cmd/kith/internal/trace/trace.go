@@ -5,11 +5,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
-	"time"
 
+	"golang.org/x/sync/errgroup"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -30,10 +29,7 @@ func ExplainFailure(ctx context.Context, k *cluster.Client, from, to string) str
 	}
 	for _, s := range r.Stations {
 		if s.Verdict == why.Stops {
-			if s.Kernel != nil && s.Policy != nil && s.Policy.Allowed {
-				s.Says = "the kernel " + does(s.Kernel.DroppedBy)
-			}
-			return strings.TrimPrefix(s.Node+": "+s.Says, ": ")
+			return strings.TrimPrefix(s.Node+": "+strings.TrimPrefix(r.Cause, s.Node+": "), ": ")
 		}
 	}
 	return ""
@@ -50,23 +46,45 @@ func Parse(from, to, namespace string) (q why.Question, err error) {
 
 // Run plans the path of a connection from the cluster's objects and queries the agents along it.
 func Run(ctx context.Context, k *cluster.Client, q why.Question) (r Report, err error) {
-	if r.snapshot, err = k.SnapshotWithServices(ctx); err != nil {
+	if r.snapshot, r.journey, err = plan(ctx, k, q); err != nil {
 		return r, err
 	}
-	world, err := World(r.snapshot)
-	if err != nil {
-		return r, err
+	r.agents = newAgents(ctx, k)
+	if r.Result = r.agents.follow(ctx, r.journey); r.Verdict == why.Passes {
+		r.followAlternatives(ctx)
 	}
-	for _, t := range []*why.Target{&q.From, &q.To} {
-		if err := resolve(ctx, world, t); err != nil {
-			return r, err
+	return r, nil
+}
+
+// maxPaths limits the pods of a Service or workload whose paths are checked on the nodes.
+const maxPaths = 8
+
+// followAlternatives checks the paths to the destination's other pods, and reports the worst.
+func (r *Report) followAlternatives(ctx context.Context) {
+	others := r.journey.Alternatives()
+	results := make([]why.Result, min(len(others), maxPaths-1))
+	var group errgroup.Group
+	group.SetLimit(2) // an agent accepts few requests at a time
+	for i := range results {
+		group.Go(func() error { results[i] = r.agents.follow(ctx, others[i]); return nil })
+	}
+	_ = group.Wait() // failures are in the results
+	verified := 1
+	for i, result := range results {
+		if result.Verdict == why.Passes {
+			verified++
+		} else if r.Verdict != why.Stops {
+			r.Result, r.journey = result, others[i]
 		}
 	}
-	if r.journey, err = world.Plan(q); err != nil {
-		return r, err
+	if r.Others != "" {
+		r.Others += fmt.Sprintf("; %d checked on the nodes, %d verified", len(results)+1, verified)
 	}
-	r.Result = r.journey.Arrive(askAgents(ctx, k, r.journey.Asks()), time.Now())
-	return r, nil
+}
+
+// Attempt makes a real connection from the source, and adds the outcome to the report.
+func (r *Report) Attempt(ctx context.Context) {
+	r.Result = r.journey.Probed(r.Result, r.agents.probe(ctx, r.journey))
 }
 
 // Report is what `kith why -o json` prints.
@@ -76,29 +94,13 @@ type Report struct {
 
 	snapshot cluster.Snapshot
 	journey  why.Journey
+	agents   agents
 }
 
 // Suggest fills in Suggested with the policies that would allow the connection.
 func (r *Report) Suggest() (err error) {
 	r.Suggested, err = Allowing(r.snapshot, r.journey)
 	return err
-}
-
-// resolve asks this machine's name server, if a target is a domain name.
-func resolve(ctx context.Context, world why.World, t *why.Target) error {
-	name, ask := world.Domain(*t)
-	if !ask {
-		return nil
-	}
-	found, err := new(net.Resolver).LookupNetIP(ctx, "ip", name)
-	if err != nil {
-		return fmt.Errorf("there is no pod and no Service %s, and no domain: %w", t.Name, err)
-	}
-	t.Name = name
-	for _, a := range found {
-		t.Resolved = append(t.Resolved, a.Unmap())
-	}
-	return nil
 }
 
 // Allowing returns the policies that would allow a connection. They are read like those of the cluster, and the specification
@@ -113,14 +115,14 @@ func Allowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.NetworkPolic
 		p := suggest.ForConnection(s)
 		text, err := json.Marshal(p)
 		if err != nil {
-			return nil, fmt.Errorf("write policy: %w", err)
+			return nil, fmt.Errorf("encode policy: %w", err)
 		}
 		with.NetworkPolicies = slices.Concat(with.NetworkPolicies, []byte("\n"), text)
 		all = append(all, p)
 	}
 	world, err := World(with)
 	if err != nil {
-		return nil, fmt.Errorf("read what would be suggested: %w", err)
+		return nil, fmt.Errorf("validate the suggested policies: %w", err)
 	}
 	if !j.AllowedIn(world.Cluster) {
 		return nil, fmt.Errorf("no NetworkPolicy was found that allows this connection")

@@ -16,6 +16,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/manifest"
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/why"
 )
 
@@ -36,7 +37,7 @@ func World(s cluster.Snapshot) (w why.World, err error) {
 		into any
 	}{{s.Nodes, &nodes}, {s.Pods, &pods}, {s.Services, &services}, {s.EndpointSlices, &endpoints}} {
 		if err := json.Unmarshal(list.text, list.into); err != nil && list.text != nil {
-			return w, fmt.Errorf("read the API server's answer: %w", err)
+			return w, fmt.Errorf("decode the API server's response: %w", err)
 		}
 	}
 	_ = json.Unmarshal(s.ServiceCIDRs, &ranges) // absent where nobody says
@@ -46,6 +47,12 @@ func World(s cluster.Snapshot) (w why.World, err error) {
 				w.ServiceCIDRs = append(w.ServiceCIDRs, cidr)
 			}
 		}
+	}
+	w.Gaps = why.Gaps{Unchecked: s.Unchecked, Addresses: slices.ContainsFunc(s.Unchecked, func(text string) bool {
+		return !strings.Contains(text, "NetworkPolicies")
+	})}
+	if s.Nodes == nil {
+		w.Cluster.Nodes = nodesOf(pods.Items)
 	}
 	w.Unfit = map[string]string{}
 	for i := range nodes.Items {
@@ -63,6 +70,29 @@ func World(s cluster.Snapshot) (w why.World, err error) {
 		w.Services = append(w.Services, serviceOf(&services.Items[i], endpoints.Items))
 	}
 	return w, nil
+}
+
+// nodesOf returns what pods reveal about their nodes, for a user who may not list Nodes.
+func nodesOf(pods []corev1.Pod) (nodes []policy.Node) {
+	for _, o := range pods {
+		p := podOf(&o)
+		if p.Trouble != "" {
+			continue
+		}
+		i := slices.IndexFunc(nodes, func(n policy.Node) bool { return n.Name == p.Node })
+		if i < 0 {
+			i, nodes = len(nodes), append(nodes, policy.Node{Name: p.Node})
+		}
+		for _, ip := range o.Status.HostIPs {
+			nodes[i].Addresses = addAddress(nodes[i].Addresses, ip.IP)
+		}
+		for _, a := range p.Addresses {
+			if !p.HostNetwork {
+				nodes[i].PodCIDRs = append(nodes[i].PodCIDRs, netip.PrefixFrom(a, a.BitLen()))
+			}
+		}
+	}
+	return nodes
 }
 
 // unfit is what a node's conditions say against it. All but Ready are there for what must not be.
@@ -96,7 +126,18 @@ func podOf(o *corev1.Pod) why.Pod {
 	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
 		for _, port := range c.Ports {
 			p.Ports = append(p.Ports, identity.NamedPort{Name: port.Name, Protocol: protocolOf(port.Protocol), Number: uint16(port.ContainerPort)})
+			if port.HostPort != 0 {
+				p.HostPorts = append(p.HostPorts, hostPortOf(port))
+			}
 		}
+	}
+	return p
+}
+
+func hostPortOf(port corev1.ContainerPort) why.HostPort {
+	p := why.HostPort{Protocol: protocolOf(port.Protocol), Number: uint16(port.HostPort), Target: uint16(port.ContainerPort)}
+	if a, err := netip.ParseAddr(port.HostIP); err == nil && !a.IsUnspecified() {
+		p.Address = a.Unmap()
 	}
 	return p
 }
@@ -105,26 +146,26 @@ func podOf(o *corev1.Pod) why.Pod {
 func trouble(o *corev1.Pod) string {
 	switch {
 	case o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed:
-		return fmt.Sprintf("has ended: %s", cmp.Or(o.Status.Reason, string(o.Status.Phase)))
+		return fmt.Sprintf("has terminated: %s", cmp.Or(o.Status.Reason, string(o.Status.Phase)))
 	case o.Status.PodIP != "" || len(o.Status.PodIPs) > 0:
 		return ""
 	}
 	for _, c := range o.Status.Conditions {
 		if c.Type == corev1.PodScheduled && c.Status == corev1.ConditionFalse {
-			return "has no node: " + cmp.Or(c.Message, c.Reason)
+			return "is not scheduled: " + cmp.Or(c.Message, c.Reason)
 		}
 	}
-	return "has no address: " + cmp.Or(unready(o), "it is "+cmp.Or(string(o.Status.Phase), "not started"))
+	return "has no IP address: " + cmp.Or(unready(o), "it is "+cmp.Or(string(o.Status.Phase), "not started"))
 }
 
 // unready says which container of a pod does not run, and why; empty if the pod does not tell.
 func unready(o *corev1.Pod) string {
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
 		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
-			return fmt.Sprintf("its container %s waits: %s", c.Name, w.Reason)
+			return fmt.Sprintf("its container %s is waiting: %s", c.Name, w.Reason)
 		}
 		if t := c.State.Terminated; t != nil && t.ExitCode != 0 {
-			return fmt.Sprintf("its container %s has ended with code %d", c.Name, t.ExitCode)
+			return fmt.Sprintf("its container %s exited with code %d", c.Name, t.ExitCode)
 		}
 	}
 	return ""

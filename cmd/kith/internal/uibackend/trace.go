@@ -36,6 +36,9 @@ func wayInWords(r why.Result) ui.Way {
 	if r.Others != "" {
 		out.Notes = append(out.Notes, "This is "+r.Others+".")
 	}
+	for _, text := range r.Unchecked {
+		out.Notes = append(out.Notes, "Not checked: "+text+".")
+	}
 	for _, record := range r.Seen {
 		out.Seen = append(out.Seen, record.String())
 	}

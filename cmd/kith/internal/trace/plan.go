@@ -1,0 +1,109 @@
+package trace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// plan finds the path of a connection. It reads only the objects that the connection depends on. If that is denied or a name does
+// not exist, it reads all that the user may list, to answer from that or to suggest a similar name.
+func plan(ctx context.Context, k *cluster.Client, q why.Question) (cluster.Snapshot, why.Journey, error) {
+	s, j, err := planSelected(ctx, k, q)
+	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) || errors.Is(err, why.ErrNobody) {
+		return planPermitted(ctx, k, q)
+	}
+	return s, j, err
+}
+
+func planSelected(ctx context.Context, k *cluster.Client, q why.Question) (s cluster.Snapshot, j why.Journey, err error) {
+	selected, err := newSelection(ctx, k)
+	if err != nil {
+		return s, j, err
+	}
+	if err := selected.addTarget(ctx, &q.From, why.Port{}); err != nil {
+		return s, j, err
+	}
+	if err := selected.addTarget(ctx, &q.To, q.Port); err != nil {
+		return s, j, err
+	}
+	if s, err = selected.snapshot(ctx); err != nil {
+		return s, j, err
+	}
+	world, err := World(s)
+	if err == nil {
+		j, err = world.Plan(q)
+	}
+	return s, j, err
+}
+
+func planPermitted(ctx context.Context, k *cluster.Client, q why.Question) (s cluster.Snapshot, j why.Journey, err error) {
+	s, unreadable, err := readPermitted(ctx, k, &q)
+	if err != nil {
+		return s, j, err
+	}
+	world, err := World(s)
+	if err != nil {
+		return s, j, err
+	}
+	if unreadable != nil {
+		world, *unreadable = world.WithUnreadable(*unreadable)
+	}
+	if err = errors.Join(resolve(ctx, world, &q.From), resolve(ctx, world, &q.To)); err == nil {
+		j, err = world.Plan(q)
+	}
+	if errors.Is(err, why.ErrNobody) && len(s.Unchecked) > 0 {
+		err = fmt.Errorf("%w\nNot checked:\n  %s", err, strings.Join(s.Unchecked, "\n  "))
+	}
+	return s, j, err
+}
+
+// readPermitted reads the namespaces of both ends, or else that of one. It then also returns the other end.
+func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (cluster.Snapshot, *why.Target, error) {
+	ends := slices.DeleteFunc([]*why.Target{&q.From, &q.To}, func(t *why.Target) bool { return t.Address.IsValid() || t.Kind == "Node" })
+	if len(ends) == 0 {
+		ends = append(ends, &q.From) // it has the default namespace
+	}
+	s, denied := k.SnapshotWithServices(ctx, ends[0].Namespace, ends[len(ends)-1].Namespace)
+	if !apierrors.IsForbidden(denied) || ends[0].Namespace == ends[len(ends)-1].Namespace {
+		return s, nil, denied
+	}
+	for i, other := range ends {
+		domain := other.Kind == "" && strings.Contains(other.Name, ".")
+		if other == &q.To && !domain && (other.Kind == "Service" || q.Port.Name != "" || q.Port == why.Port{}) {
+			continue // the pod's port is unknown too
+		}
+		s, err := k.SnapshotWithServices(ctx, ends[1-i].Namespace)
+		if err == nil && domain {
+			return s, nil, nil
+		} else if err == nil {
+			return s, other, nil
+		}
+	}
+	return s, nil, denied
+}
+
+// resolve asks this machine's name server, if a target is a domain name.
+func resolve(ctx context.Context, world why.World, t *why.Target) error {
+	name, ask := world.Domain(*t)
+	if !ask {
+		return nil
+	}
+	found, err := new(net.Resolver).LookupNetIP(ctx, "ip", name)
+	if err != nil {
+		return fmt.Errorf("%s is not a pod, a Service or a resolvable domain name: %w", t.Name, err)
+	}
+	t.Name = name
+	for _, a := range found {
+		t.Resolved = append(t.Resolved, a.Unmap())
+	}
+	return nil
+}

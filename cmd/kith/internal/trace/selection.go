@@ -1,0 +1,265 @@
+package trace
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/tools/pager"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/policy/why"
+)
+
+// selection collects the objects that one connection depends on: its pods with their namespaces and policies, its Service, and
+// the nodes. It never lists all pods.
+type selection struct {
+	client    *cluster.Client
+	nodes     []corev1.Node
+	pods      map[string]corev1.Pod // all by NAMESPACE/NAME
+	services  map[string]corev1.Service
+	endpoints []discoveryv1.EndpointSlice
+}
+
+func newSelection(ctx context.Context, k *cluster.Client) (*selection, error) {
+	s := &selection{client: k, pods: map[string]corev1.Pod{}, services: map[string]corev1.Service{}}
+	return s, each(ctx, k, cluster.Nodes, metav1.ListOptions{}, func(n corev1.Node) error {
+		n.ManagedFields, n.Status.Images = nil, nil
+		s.nodes = append(s.nodes, n)
+		return nil
+	})
+}
+
+// each visits the objects that match a selector.
+func each[T any](ctx context.Context, k *cluster.Client, r cluster.Resource, selector metav1.ListOptions, visit func(T) error) error {
+	pages := pager.New(func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+		list, err := k.Dynamic(r).List(ctx, o)
+		return list, cluster.RequestError("list", r, err)
+	})
+	return pages.EachListItem(ctx, selector, func(o runtime.Object) error {
+		var typed T
+		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.(runtime.Unstructured).UnstructuredContent(), &typed); err != nil {
+			return err
+		}
+		return visit(typed)
+	})
+}
+
+func byField(field, value string) metav1.ListOptions {
+	return metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(field, value).String()}
+}
+
+func byName(name string) metav1.ListOptions { return byField("metadata.name", name) }
+
+func byLabels(set labels.Set) metav1.ListOptions {
+	return metav1.ListOptions{LabelSelector: set.String()}
+}
+
+// addTarget reads whatever a target may name, and resolves it if it is a domain name.
+func (s *selection) addTarget(ctx context.Context, t *why.Target, port why.Port) (err error) {
+	switch {
+	case t.Address.IsValid():
+		return s.addAddress(ctx, t.Address, port)
+	case t.Kind == "Node":
+		return s.addNodePort(ctx, t.Name, port)
+	case t.Kind == "Pod":
+		return s.addPods(ctx, t.Namespace, byName(t.Name), nil)
+	case t.Kind == "Service":
+		err = s.addServices(ctx, t.Namespace, byName(t.Name), nil)
+	case t.Kind != "":
+		return s.addWorkload(ctx, *t)
+	default:
+		err = cmp.Or(s.addPods(ctx, t.Namespace, byName(t.Name), nil), s.addServices(ctx, t.Namespace, byName(t.Name), nil))
+		if parts := strings.Split(t.Name, "."); err == nil && len(parts) == 2 {
+			err = s.addServices(ctx, parts[1], byName(parts[0]), nil)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if err := resolve(ctx, s.names(), t); err != nil {
+		return err
+	}
+	for _, a := range t.Resolved {
+		err = cmp.Or(err, s.addPodAt(ctx, a))
+	}
+	return err
+}
+
+// names returns enough of a world to tell pods and Services from domain names.
+func (s *selection) names() (w why.World) {
+	for _, o := range s.pods {
+		w.Pods = append(w.Pods, podOf(&o))
+	}
+	for _, o := range s.services {
+		w.Services = append(w.Services, serviceOf(&o, nil))
+	}
+	return w
+}
+
+// addPods adds the pods that match a selector and, unless it is nil, a filter.
+func (s *selection) addPods(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) error {
+	return each(ctx, s.client, cluster.Pods.In(namespace), selector, func(o corev1.Pod) error {
+		if p := podOf(&o); keep == nil || keep(p) {
+			o.ManagedFields = nil
+			s.pods[p.String()] = o
+		}
+		return nil
+	})
+}
+
+// addWorkload adds the pods whose owner's name begins with the workload's, narrowed by its selector if it has one and may be read.
+func (s *selection) addWorkload(ctx context.Context, t why.Target) error {
+	type workload struct {
+		Spec struct {
+			Selector metav1.LabelSelector `json:"selector"`
+		} `json:"spec"`
+	}
+	r := cluster.NewResource("apps", strings.ToLower(t.Kind)+"s").In(t.Namespace)
+	if strings.HasSuffix(t.Kind, "Job") {
+		r.Group = "batch"
+	}
+	var selector labels.Set
+	_ = each(ctx, s.client, r, byName(t.Name), func(w workload) error { selector = w.Spec.Selector.MatchLabels; return nil })
+	return s.addPods(ctx, t.Namespace, byLabels(selector), func(p why.Pod) bool { return strings.HasPrefix(p.OwnerName, t.Name) })
+}
+
+// addServices adds Services with their EndpointSlices and pods.
+func (s *selection) addServices(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Service) bool) error {
+	return each(ctx, s.client, cluster.Services.In(namespace), selector, func(o corev1.Service) error {
+		service := serviceOf(&o, nil)
+		if _, added := s.services[service.String()]; added || keep != nil && !keep(service) {
+			return nil
+		}
+		s.services[service.String()] = o
+		if len(o.Spec.Selector) > 0 {
+			if err := s.addPods(ctx, o.Namespace, byLabels(o.Spec.Selector), nil); err != nil {
+				return err
+			}
+		}
+		owned := byLabels(labels.Set{discoveryv1.LabelServiceName: o.Name})
+		return each(ctx, s.client, cluster.EndpointSlices.In(o.Namespace), owned, func(slice discoveryv1.EndpointSlice) error {
+			s.endpoints = append(s.endpoints, slice)
+			for _, b := range Backends(slice) {
+				if err := s.addPodAt(ctx, b.Address); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	})
+}
+
+func (s *selection) addAddress(ctx context.Context, a netip.Addr, port why.Port) error {
+	if node := s.nodeWith(a); node != "" {
+		return cmp.Or(s.addNodePort(ctx, node, port), s.addServiceAt(ctx, a))
+	}
+	if err := s.addPodAt(ctx, a); err != nil || s.hasPodAt(a) {
+		return err
+	}
+	return s.addServiceAt(ctx, a)
+}
+
+func (s *selection) addServiceAt(ctx context.Context, a netip.Addr) error {
+	return s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
+		return slices.Contains(o.Addresses, a) || slices.Contains(o.Outer, a)
+	})
+}
+
+// addNodePort adds the pod or Service that has a port of a node.
+func (s *selection) addNodePort(ctx context.Context, node string, port why.Port) error {
+	if port.Number == 0 {
+		return nil
+	}
+	return cmp.Or(
+		s.addPods(ctx, "", byField("spec.nodeName", node), func(p why.Pod) bool {
+			return slices.ContainsFunc(p.HostPorts, func(h why.HostPort) bool { return h.Number == port.Number })
+		}),
+		s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
+			return slices.ContainsFunc(o.Ports, func(p why.ServicePort) bool { return p.Node == port.Number })
+		}))
+}
+
+// addPodAt adds the pods with an IP. It searches by node where it can, because status.podIP has only a pod's first IP.
+func (s *selection) addPodAt(ctx context.Context, a netip.Addr) error {
+	if s.hasPodAt(a) || s.nodeWith(a) != "" {
+		return nil
+	}
+	selector := byField("status.podIP", a.String())
+	for _, n := range s.nodes {
+		for _, text := range n.Spec.PodCIDRs {
+			if cidr, err := netip.ParsePrefix(text); err == nil && cidr.Contains(a) {
+				selector = byField("spec.nodeName", n.Name)
+			}
+		}
+	}
+	return s.addPods(ctx, "", selector, func(p why.Pod) bool { return slices.Contains(p.Addresses, a) })
+}
+
+func (s *selection) hasPodAt(a netip.Addr) bool {
+	ip := corev1.PodIP{IP: a.String()}
+	for key := range s.pods {
+		if slices.Contains(s.pods[key].Status.PodIPs, ip) && trouble(new(s.pods[key])) == "" {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *selection) nodeWith(a netip.Addr) string {
+	for _, n := range s.nodes {
+		if slices.ContainsFunc(n.Status.Addresses, func(own corev1.NodeAddress) bool { return own.Address == a.String() }) {
+			return n.Name
+		}
+	}
+	return ""
+}
+
+// snapshot completes the selection with the namespaces and policies of its pods.
+func (s *selection) snapshot(ctx context.Context) (out cluster.Snapshot, err error) {
+	var namespaces []corev1.Namespace
+	var policies []cluster.Resource
+	pods := sortedValues(s.pods)
+	for _, p := range pods {
+		if r := cluster.NetworkPolicies.In(p.Namespace); !slices.Contains(policies, r) {
+			policies = append(policies, r)
+			add := func(n corev1.Namespace) error { namespaces = append(namespaces, n); return nil }
+			if err := each(ctx, s.client, cluster.Namespaces, byName(p.Namespace), add); err != nil {
+				return out, err
+			}
+		}
+	}
+	if out.NetworkPolicies, err = s.client.List(ctx, policies...); err != nil {
+		return out, err
+	}
+	r, served, err := s.client.ServedClusterPolicies(ctx)
+	if served {
+		out.ClusterNetworkPolicies, err = s.client.List(ctx, r)
+	}
+	out.ServiceCIDRs, _ = s.client.List(ctx, cluster.ServiceCIDRs) // optional: older API servers have none
+	return out, errors.Join(err, encodeList(&out.Nodes, s.nodes), encodeList(&out.Namespaces, namespaces), encodeList(&out.Pods, pods),
+		encodeList(&out.Services, sortedValues(s.services)), encodeList(&out.EndpointSlices, s.endpoints))
+}
+
+func sortedValues[T any](m map[string]T) (all []T) {
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		all = append(all, m[key])
+	}
+	return all
+}
+
+func encodeList[T any](into *[]byte, items []T) (err error) {
+	*into, err = json.Marshal(map[string]any{"apiVersion": "v1", "kind": "List", "items": append([]T{}, items...)})
+	return err
+}

@@ -1,0 +1,56 @@
+package why
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// Gaps describes a World that was read with limited permissions.
+type Gaps struct {
+	// Unchecked is what could not be read, each entry with the missing permission.
+	Unchecked []string
+	// Addresses reports that pods, Services or nodes are missing, so that an unknown IP need not be external.
+	Addresses bool
+}
+
+// mayOwn reports whether an object that is missing from the World may have the address. Public addresses count as external.
+func (g Gaps) mayOwn(p place) bool {
+	shared := netip.MustParsePrefix("100.64.0.0/10")
+	return g.Addresses && p.pod == nil && (p.node != "" || p.free != "" || p.address.IsPrivate() || shared.Contains(p.address))
+}
+
+// WithUnreadable adds a placeholder for a pod or workload in a namespace that the user may not read, so that the policies of the
+// other end can still be evaluated. It returns the target that names the placeholder.
+func (w World) WithUnreadable(t Target) (World, Target) {
+	dummies := []netip.Addr{netip.MustParseAddr("192.0.0.8"), netip.MustParseAddr("100::1")}
+	w.Pods = append(slices.Clip(w.Pods), Pod{PodKey: identity.PodKey{Namespace: t.Namespace, Name: t.Name}, Addresses: dummies, hidden: true})
+	t.Kind = kindPod
+	return w, t
+}
+
+func (p place) hidden() bool { return p.pod != nil && p.pod.hidden }
+
+// dependsOnHiddenPeer reports whether a decision could change with the labels, ports or IP of a placeholder.
+func (c *course) dependsOnHiddenPeer(d policy.Decision, f policy.Flow) bool {
+	if !c.from.hidden() && !c.to.hidden() {
+		return false
+	}
+	outsider := func(p policy.Peer) bool { return !p.OwnNamespace }
+	port := func(p policy.Port) bool {
+		return p.Protocol == f.Protocol && (p.Name != "" || p.First <= f.Port && f.Port <= p.Last)
+	}
+	for _, tier := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
+		for _, p := range policy.Isolating(c.world, f, d.Direction, tier) {
+			for _, r := range *p.In(d.Direction) {
+				mayMatch := r.AllPorts || slices.ContainsFunc(r.Ports, port)
+				if mayMatch && (slices.ContainsFunc(r.Peers, outsider) || r.AllPeers && !d.Allowed) {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}

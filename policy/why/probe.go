@@ -1,0 +1,84 @@
+package why
+
+import (
+	"cmp"
+	"errors"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/identity"
+)
+
+// Probing is the value of Result.At when a real connection failed although no station stops it.
+const Probing Kind = "probe"
+
+// Probe is a real connection attempt, compared with the prediction.
+type Probe struct {
+	agentapi.Probe
+	// Flow is what was attempted, if anything.
+	Flow agentapi.Flow `json:"flow,omitzero"`
+	// Predicted, PredictedAt and PredictedCause are the result's Verdict, At and Cause without the probe.
+	Predicted      Verdict `json:"predicted"`
+	PredictedAt    Kind    `json:"predictedAt,omitempty"`
+	PredictedCause string  `json:"predictedCause,omitempty"`
+	// Differs reports that the outcome contradicts the prediction.
+	Differs bool `json:"differs"`
+}
+
+// ProbeRequest returns the connection that the source's agent should attempt, or why there is none.
+func (j Journey) ProbeRequest() (Ask, error) {
+	switch c := j.course; {
+	case j.attempt != nil:
+		return *j.attempt, nil
+	case c == nil || c.from.hidden() || c.to.hidden():
+		return Ask{}, errors.New("the source or destination has no known IP address")
+	case c.from.node == "":
+		return Ask{}, errors.New("the source is outside the cluster")
+	default:
+		return attempt(c.from, c.out.Protocol, c.dialed), nil
+	}
+}
+
+func attempt(from place, protocol identity.Protocol, to netip.AddrPort) Ask {
+	return Ask{from.node, agentapi.Flow{Source: from.address, Destination: to.Addr(), Protocol: uint8(protocol), Port: to.Port()}}
+}
+
+// serviceAttempt returns the probe for a Service that is not expected to forward the connection.
+func (w World) serviceAttempt(q Question, from []place) *Ask {
+	a, _, err := w.access(q.To, q.Port)
+	if a == nil || err != nil {
+		return nil
+	}
+	a.port.Number = cmp.Or(a.port.Number, q.Port.Number)
+	for _, f := range from {
+		if to := w.frontend(*a, f.address); f.node != "" && to.IsValid() && to.Addr().Is4() == f.address.Is4() {
+			return new(attempt(f, cmp.Or(a.port.Protocol, q.Port.Protocol, identity.TCP), to))
+		}
+	}
+	return nil
+}
+
+// Probed adds the outcome of ProbeRequest to the journey's result. A conclusive outcome replaces the predicted verdict.
+func (j Journey) Probed(r Result, outcome agentapi.Probe) Result {
+	request, _ := j.ProbeRequest()
+	p := &Probe{Probe: outcome, Flow: request.Flow, Predicted: r.Verdict, PredictedAt: r.At, PredictedCause: r.Cause}
+	r.Probe = p
+	unresolved := slices.ContainsFunc(r.Stations, func(s Station) bool { return s.Kernel != nil && !s.Kernel.Passes }) && j.course.byNameAlone()
+	switch {
+	case p.Outcome == agentapi.ProbeConnected && r.Verdict == Stops && len(j.alternatives) > 0 && j.course.entry != "":
+		p.Outcome = agentapi.ProbeInconclusive
+		p.Detail += ", but possibly from another endpoint of the Service"
+	case p.Outcome == agentapi.ProbeConnected:
+		p.Differs = r.Verdict == Stops
+		r.Verdict, r.At, r.Cause = Passes, "", ""
+	case p.Outcome != agentapi.ProbeFailed || r.Verdict == Stops:
+	case unresolved:
+		p.Outcome = agentapi.ProbeInconclusive
+		p.Detail += ", but the policy requires a DNS lookup first, which a probe does not make"
+	default:
+		p.Differs = r.Verdict == Passes
+		r.Verdict, r.At, r.Cause = Stops, Probing, "a real connection failed: "+p.Detail
+	}
+	return r
+}

@@ -1,0 +1,107 @@
+package why
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/policy"
+)
+
+// tunnelled reports whether the connection goes through the mesh: nodes reach each other's own addresses without it.
+func (c *course) tunnelled() bool {
+	meshAddress := slices.ContainsFunc(c.world.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, c.to.address) })
+	return c.sender != "" && c.to.node != "" && c.sender != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
+}
+
+// tunnel is the station between two nodes, as the first sees it, or else the second.
+//
+// It has two sources. The agents' periodic probes lag by seconds, and also fail when only the other agent is down. The sender's
+// ping is current, but may be lost. The tunnel is therefore down only if both fail.
+func (c *course) tunnel(h heard) Station {
+	from, to := c.sender, c.to.node
+	s := Station{Kind: Tunnel, Node: from, Verdict: Passes}
+	ping := h.ping(from)
+	if ping.Result != "" {
+		s.Checks = []agentapi.Check{ping}
+	}
+	r := h.of(from).Report
+	if r == nil {
+		from, to, r = to, from, h.last().Report
+	}
+	if r == nil {
+		s.Says = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
+		s.doubt(s.Says)
+		return s
+	}
+	probes, configured := s.describeTunnel(r, from+" → "+to, to, h.now)
+	silent := !probes.SilentSince.IsZero()
+	silence := fmt.Sprintf("%s has had no response from %s through the tunnel for %s%s", from, to, h.now.Sub(probes.SilentSince).Round(time.Second), h.against(to))
+	switch {
+	case ping.Result == agentapi.CheckPassed:
+		s.note("verified: %s", ping.Detail)
+		return s
+	case !configured:
+		s.stop(fmt.Sprintf("%s has no tunnel to %s", from, to))
+	case silent && ping.Result == agentapi.CheckFailed:
+		s.stop(silence)
+	case silent:
+		s.doubt(silence)
+	case ping.Result == agentapi.CheckFailed:
+		s.doubt(ping.Detail)
+	case probes.RoundTrip == 0:
+		s.doubt(s.note("%s has not probed the tunnel to %s yet", from, to))
+	}
+	if ping.Detail != "" {
+		s.note("%s", ping.Detail)
+	}
+	for _, problem := range r.Diagnostics {
+		if problem.Object == "node "+to {
+			s.note("%s", problem)
+		}
+	}
+	return s
+}
+
+// ping returns the result of the sender's ping through the tunnel. A failure counts only if the receiver does not block pings.
+func (h heard) ping(sender string) (result agentapi.Check) {
+	for _, c := range slices.Concat(h.of(sender).checks(agentapi.CheckTunnel), h.last().checks(agentapi.CheckTunnel)) {
+		if result.Result != agentapi.CheckPassed {
+			result = c
+		}
+	}
+	return result
+}
+
+// describeTunnel summarizes what a node reports about a peer.
+func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.Time) (w agentapi.Way, configured bool) {
+	i := slices.IndexFunc(r.Peers, func(p agentapi.Peer) bool { return p.Node == peer })
+	if i < 0 {
+		s.Says = hop + ": the agent reports no WireGuard peer"
+		return w, false
+	}
+	s.Says = fmt.Sprintf("%s on lane %d, %s", hop, r.Peers[i].Lane, handshake(r.Peers[i].LastHandshake, now))
+	if i = slices.IndexFunc(r.Ways, func(w agentapi.Way) bool { return w.Node == peer }); i < 0 {
+		return w, true
+	}
+	if w = r.Ways[i]; !w.SilentSince.IsZero() {
+		s.Says += fmt.Sprintf(", no probe response for %s", now.Sub(w.SilentSince).Round(time.Second))
+		return w, true
+	}
+	s.Says += fmt.Sprintf(", round trip %s, loss %.0f%%", w.RoundTrip.Round(10*time.Microsecond), 100*w.Loss)
+	if w.MTU > 0 {
+		s.Says += fmt.Sprintf(", MTU %d", w.MTU)
+	}
+	if w.MTU > 0 && w.MTU < r.Device.MTU {
+		s.note("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets", r.Device.MTU)
+	}
+	return w, true
+}
+
+func handshake(at, now time.Time) string {
+	if at.IsZero() {
+		return "no handshake yet"
+	}
+	return fmt.Sprintf("last handshake %s ago", now.Sub(at).Round(time.Second))
+}
