@@ -157,7 +157,7 @@ func TestWhyOfACluster(t *testing.T) {
 		{"den/thief shop/api-0:8080", "✗ ingress  node-2: shop/api-0 is isolated for ingress by shop/api-from-web", exitStopped},
 		{"den/thief shop/api-0:8080 -o json", `"verdict": "stops"`, exitStopped},
 		{"-n shop deploy/web 10.96.0.99:80", "no Service has the address 10.96.0.99", exitStopped},
-		{"-n shop deploy/web svc/api:80", "what the kernel of node-2 does is not known: DaemonSet kith-system/kith not found", exitUnclear},
+		{"-n shop deploy/web svc/api:80", "the policies allow it, but node node-1 was not checked: ", exitUnclear},
 		{"den/thief shop/api-0:8080 --suggest", "  ingress:\n  - from:\n    - namespaceSelector:\n        matchLabels:\n          kubernetes.io/metadata.name: den\n", exitStopped},
 		{"den/thief shop/api-0:8080 --suggest -o json", `"suggested": [`, exitStopped},
 		{"shop/nobody shop/api-0", "kith why: pod shop/nobody: not found", exitUsage},

@@ -151,3 +151,15 @@ func TestPassageRefuses(t *testing.T) {
 		}
 	}
 }
+
+// TestExternalHostToPodIP: the prerouting rules drop it unless it was sent to a port of the node.
+func TestExternalHostToPodIP(t *testing.T) {
+	f := agentapi.Flow{Source: netip.MustParseAddr("203.0.113.7"), Destination: netip.MustParseAddr("10.244.1.3"), Protocol: 6, Port: 80}
+	if _, body := ask(Handler(node()), f.Query().Encode()); !strings.Contains(body, `"result":"failed"`) {
+		t.Errorf("to the pod IP: %s", body)
+	}
+	f.Via = netip.MustParseAddrPort("192.0.2.1:30080")
+	if _, body := ask(Handler(node()), f.Query().Encode()); !strings.Contains(body, `"passes":true`) || strings.Contains(body, "checks") {
+		t.Errorf("to a NodePort: %s", body)
+	}
+}

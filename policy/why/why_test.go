@@ -168,7 +168,7 @@ func TestSituations(t *testing.T) {
 		{"deploy/web", "node/n-2:10250", Passes, "to n-2 passes: node n-2 (192.0.2.2) listens on 10250/TCP"},
 		{"deploy/web", "10.244.2.99:80", Stops, "to n-2 stops: 10.244.2.99, which belongs to no pod"},
 		{"deploy/web", "10.96.0.99:80", Stops, "to: no Service has the address 10.96.0.99"},
-		{"api-0", "api-0:8080", Passes, "what a pod sends to its own address never leaves it"},
+		{"api-0", "api-0:8080", Passes, "stays inside the pod"},
 		{"deploy/web", "done-0:80", Stops, "to  stops: shop/done-0 has ended: Succeeded"},
 		{"done-0", "api-0:8080", Stops, "from  stops: shop/done-0 has ended"},
 		{"svc/api", "deploy/web", Passes, "from n-2 passes: shop/api-0"},

@@ -1,0 +1,315 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// The pods a and b run on one node, c and d on another. Each has a hostPort and a NodePort Service, numbered from these ports.
+const (
+	whyPods      = "abcd"
+	whyHostPorts = 18190
+	whyNodePorts = 30990
+	whyHostOwn   = "18180" // a process on every node listens here
+)
+
+// whyPolicies are specs of one NetworkPolicy, or of one ClusterNetworkPolicy if they have a tier.
+func whyPolicies() []string {
+	const namespace = "{matchLabels: {kubernetes.io/metadata.name: why}}"
+	return []string{
+		"{podSelector: {matchLabels: {app: none}}}",
+		"{podSelector: {matchExpressions: [{key: app, operator: In, values: [a, c]}]}, policyTypes: [Ingress]}",
+		"{podSelector: {}, ingress: [{from: [{podSelector: {}}]}]}",
+		"{podSelector: {}, ingress: [{from: [{ipBlock: {cidr: NEAR_IP/32}}, {ipBlock: {cidr: OUTSIDE/32}}]}, {ports: [{protocol: UDP}]}]}",
+		"{podSelector: {}, policyTypes: [Egress], egress: [{to: [{podSelector: {}}], ports: [{port: 8080}]}]}",
+		"{tier: Admin, priority: 5, subject: {namespaces: " + namespace + "}, egress: [{action: Deny, to: [{nodes: {}}]}]}",
+		"{tier: Baseline, priority: 5, subject: {namespaces: " + namespace + "}, ingress: [{action: Deny, from: [{namespaces: " + namespace + "}]}]}",
+	}
+}
+
+// whyFault is a pair of shell commands for the network namespace of a victim pod or of its node. POD is the victim's IP, and PEER
+// that of a pod on the other node.
+type whyFault struct {
+	name, inject, repair string
+	inPod                bool
+	slow                 bool // agents need seconds to confirm it, and the tunnel to recover
+}
+
+func whyFaults() []whyFault {
+	firewall := func(name, hook, rules string) whyFault {
+		return whyFault{name: name, inject: "nft 'table inet fault { chain c { type filter hook " + hook + "; " + rules + "; }; }'", repair: "nft delete table inet fault"}
+	}
+	ip := func(name, object, spec string) whyFault {
+		return whyFault{name: name, inject: "ip " + object + " add " + spec, repair: "ip " + object + " del " + spec}
+	}
+	const eachNATTable = `for t in kube-proxy nat cni_hostport; do if nft list tables | grep -qx "table ip $t"; then nft "add table ip $t %s"; fi; done`
+	inPod, tunnel := firewall("firewall in the pod", "input priority 0", "tcp dport 8080 drop"), firewall("tunnel blocked", "input priority -5", "udp dport 51820-51821 drop")
+	inPod.inPod, tunnel.slow = true, true
+	return []whyFault{
+		firewall("one port blocked", "forward priority 10", "ip daddr POD tcp dport { 22, 8080 } drop"),
+		{name: "NAT rules lost", inject: fmt.Sprintf(eachNATTable, "{ flags dormant; }"), repair: fmt.Sprintf(eachNATTable, "")},
+		{
+			name:   "VPN routing table",
+			inject: "ip link add vpn0 up type bridge; ip route add POD dev vpn0 table 52; ip route add PEER dev vpn0 table 52; ip rule add pref 1 table 52",
+			repair: "ip rule del pref 1 table 52; ip link del vpn0",
+		},
+		{name: "none"},
+		firewall("forward policy drop", "forward priority 10", "policy drop"),
+		firewall("unrelated firewall rules", "forward priority -10", "tcp dport 25 drop; ip daddr POD udp dport 8080 drop"),
+		firewall("replies dropped", "postrouting priority 0", "ip saddr POD ct direction reply drop"),
+		firewall("host firewall", "input priority 0", "th dport { 18180-18199, 30990-30999 } reject"),
+		firewall("ports blocked before DNAT", "prerouting priority -250", "th dport { 80, 18190-18199, 30990-30999 } drop"),
+		{name: "iptables rule", inject: "iptables-nft -t mangle -I FORWARD -s POD -m conntrack --ctstate NEW -j DROP", repair: "iptables-nft -t mangle -D FORWARD 1"},
+		ip("leftover route", "route", "blackhole PEER"),
+		ip("routing rule", "rule", "pref 1 from POD prohibit"),
+		{name: "pod without routes", inPod: true, inject: "ip rule add pref 1 unreachable", repair: "ip rule del pref 1"},
+		inPod,
+		tunnel,
+	}
+}
+
+// whyCase is one connection: its ends as kith why takes them, and the kind of its destination.
+type whyCase struct{ kind, from, to, port string }
+
+// whyResult is what the tests read of kith why's JSON.
+type whyResult struct {
+	Verdict, Cause string
+	Probe          struct {
+		Outcome, Predicted string
+		Differs            bool
+	}
+	text string
+}
+
+// whyTrial compares kith why with real connections.
+type whyTrial struct {
+	*situations
+	random *rand.Rand
+	mu     sync.Mutex
+	counts map[string]int // by verdict, and by kind and verdict
+}
+
+// TestWhyAgreesWithConnections draws sources, destinations, policies and faults. kith why must never contradict a real connection,
+// and may be unsure about 5 % of them. KITH_WHY_CASES sets their number (200 for a full run), and KITH_WHY_SEED the seed.
+func TestWhyAgreesWithConnections(t *testing.T) {
+	number := func(name, otherwise string) int {
+		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), otherwise))
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		return n
+	}
+	cases, seed := number("KITH_WHY_CASES", "36"), number("KITH_WHY_SEED", "1")
+	w := whyTrial{situations: newSituations(t.Context(), t, kithProgram(t.Context(), t)), random: rand.New(rand.NewPCG(uint64(seed), 0)), counts: map[string]int{}}
+	w.deploy()
+	w.probes()
+	faults, policies := whyFaults(), whyPolicies()
+	w.random.Shuffle(len(policies), func(i, j int) { policies[i], policies[j] = policies[j], policies[i] })
+	total := 0
+	for round := 0; total < cases; round++ {
+		total += w.round(policies[round%len(policies)], faults[round%len(faults)])
+	}
+	t.Logf("seed %d, %d cases: %v", seed, total, w.counts)
+	if w.counts["unclear"]*20 > total || min(w.counts["passes"], w.counts["stops"])*10 < total {
+		t.Error("want at most 5 % unclear, and at least 10 % of each other verdict")
+	}
+}
+
+func (w *whyTrial) nodeOf(pod int) string { return []string{w.near, w.far}[pod/2] }
+
+func (w *whyTrial) deploy() {
+	ctx, manifests := w.Context(), ""
+	for i, name := range strings.Split(whyPods, "") {
+		ports := fmt.Sprintf("ports: [{containerPort: 8080, hostPort: %[1]d}, {containerPort: 8081, hostPort: %[1]d, protocol: UDP}], args:", whyHostPorts+i)
+		manifests += strings.Replace(attacksPod("why", name, w.nodeOf(i)), "args:", ports, 1) + fmt.Sprintf(`---
+apiVersion: v1
+kind: Service
+metadata: {name: %[1]s, namespace: why}
+spec:
+  type: NodePort
+  externalTrafficPolicy: %[3]s
+  selector: {app: %[1]s}
+  ports: [{name: t, port: 80, targetPort: 8080, nodePort: %[2]d}, {name: u, protocol: UDP, port: 80, targetPort: 8081, nodePort: %[2]d}]
+`, name, whyNodePorts+i, []string{"Cluster", "Local"}[i/3])
+	}
+	tiersApply(ctx, w.T, manifests)
+	kubectl(ctx, w.T, "-n", "why", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
+	w.locate(ctx)
+	for _, m := range shared.Members {
+		var l net.Listener
+		if err := w.within(m.Addresses[0].String(), func() (err error) { l, err = net.Listen("tcp4", ":"+whyHostOwn); return err }); err != nil {
+			w.Fatal(err)
+		}
+		w.Cleanup(func() { _ = l.Close() })
+	}
+	for i, name := range strings.Split(whyPods, "") { // so that it is Kith that stops the outside host, not a missing route
+		route := w.addresses[name] + " via " + w.addresses["node/"+w.nodeOf(i)]
+		w.shell(w.outside(), "ip route add "+route)
+		w.Cleanup(func() { w.shell(w.outside(), "ip route del "+route) })
+		for _, m := range shared.Members {
+			w.connects(situation{staged: "the Service is programmed", from: "node/" + m.Name, to: "svc/" + name + ":80"})
+		}
+	}
+}
+
+func (w *whyTrial) outside() string { return shared.OutsideAddresses()[0].String() }
+
+func (w *whyTrial) address(name string) string { return cmp.Or(w.addresses[name], name) }
+
+func (w *whyTrial) shell(where, script string) {
+	var out []byte
+	if err := w.within(w.address(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+		w.Errorf("in %s: %s: %v: %s", where, script, err, out)
+	}
+}
+
+// probes tests --probe, including a failure that no node can predict: the outside host does not listen on the port.
+func (w *whyTrial) probes() {
+	for c, want := range map[whyCase]string{
+		{from: "a", to: "svc/c", port: "80"}:            "passes {connected passes false}",
+		{from: "node/" + w.near, to: "c", port: "icmp"}: "passes {connected passes false}",
+		{from: "a", to: "c", port: "9/UDP"}:             "stops {failed stops false}",
+		{from: "a", to: w.outside(), port: "9"}:         "stops {failed passes true}",
+
+		{from: "a", to: "kube-system/svc/kube-dns", port: "53/UDP"}: "passes {connected passes false}",
+	} {
+		if r := w.why(c, "--probe"); fmt.Sprint(r.Verdict, " ", r.Probe) != want {
+			w.Errorf("%v --probe: want %s\n%s", c, want, r.text)
+		}
+	}
+}
+
+// round compares two connections of each kind under one policy and one fault, and returns their number.
+func (w *whyTrial) round(spec string, f whyFault) int {
+	began, victim := time.Now(), w.random.IntN(len(whyPods))
+	pod, peer := whyPods[victim:][:1], whyPods[victim^2:][:1]
+	fill := strings.NewReplacer("POD", w.addresses[pod], "PEER", w.addresses[peer], "NEAR_IP", w.addresses["node/"+w.near], "OUTSIDE", w.outside()).Replace
+	where := "node/" + w.nodeOf(victim)
+	if f.inPod {
+		where = pod
+	}
+	w.shell(where, fill(f.inject))
+	defer func() {
+		if w.shell(where, fill(f.repair)); f.slow {
+			w.awaitTunnels(pod, "passes")
+		}
+	}()
+	if f.slow {
+		w.awaitTunnels(pod, "stops")
+	}
+	defer w.enforce(fill(spec))()
+	drawn := map[whyCase]bool{}
+	for i, kind := range []string{"pod", "ClusterIP", "NodePort", "hostPort", "node", "external"} {
+		for len(drawn) < 2*(i+1) {
+			drawn[w.draw(kind, victim)] = true
+		}
+	}
+	var group sync.WaitGroup
+	slots := make(chan struct{}, 3)
+	for c := range drawn {
+		group.Go(func() { w.compare(c, slots) })
+	}
+	group.Wait()
+	w.Logf("%s: fault %q around pod %s, policy %s", time.Since(began).Round(time.Millisecond), f.name, pod, spec)
+	return len(drawn)
+}
+
+// awaitTunnels waits for a verdict about the tunnels to a pod's node, in both directions where there are pods.
+func (w *whyTrial) awaitTunnels(pod, verdict string) {
+	for _, c := range []whyCase{{from: "a", to: "c"}, {from: "c", to: "a"}, {from: "node/" + shared.Members[0].Name, to: pod}} {
+		c.port = "8080"
+		for began := time.Now(); w.why(c).Verdict != verdict; {
+			if time.Since(began) > time.Minute {
+				w.Fatalf("%v: want %s\n%s", c, verdict, w.why(c).text)
+			}
+		}
+	}
+}
+
+func (w *whyTrial) enforce(spec string) (remove func()) {
+	kind, version := "NetworkPolicy", "networking.k8s.io/v1"
+	if strings.Contains(spec, "tier:") {
+		kind, version = "ClusterNetworkPolicy", "policy.networking.k8s.io/v1alpha2"
+	}
+	tiersApply(w.Context(), w.T, fmt.Sprintf("apiVersion: %s\nkind: %s\nmetadata: {name: why-drawn, namespace: why}\nspec: %s\n", version, kind, spec))
+	return func() { kubectl(context.Background(), w.T, "-n", "why", "delete", kind, "why-drawn", "--wait=false") }
+}
+
+// draw chooses a connection, and prefers the fault's victim for its ends.
+func (w *whyTrial) draw(kind string, victim int) whyCase {
+	pick := func(all ...string) string { return all[w.random.IntN(len(all))] }
+	pod := func() int { return []int{0, 1, 2, 3, victim, victim}[w.random.IntN(6)] }
+	node := func() string { return "node/" + pick(shared.Members[0].Name, w.near, w.far) }
+	from, to, protocol := whyPods[pod():][:1], pod(), pick("", "", "/UDP")
+	c := whyCase{kind: kind, from: pick(from, from, from, from, node(), w.outside()), to: whyPods[to:][:1]}
+	switch kind {
+	case "pod":
+		c.port = pick("8080", "8080", "8080", "8081/UDP", "icmp", "8099")
+	case "ClusterIP":
+		c.to, c.port = "svc/"+c.to, "80"+protocol
+	case "NodePort":
+		c.to, c.port = node(), strconv.Itoa(whyNodePorts+to)+protocol
+	case "hostPort":
+		c.to, c.port = "node/"+w.nodeOf(to), strconv.Itoa(whyHostPorts+to)+protocol
+	case "node":
+		c.to, c.port = node(), pick(whyHostOwn, whyHostOwn, "icmp", "18181")
+	case "external":
+		c.from, c.to, c.port = pick(from, from, from, node()), w.outside(), "8080"
+	}
+	return c
+}
+
+// compare runs kith why between two real connections. It starts over only if those two differ: then a policy took effect or a fault
+// was repaired meanwhile, and there is no single truth.
+func (w *whyTrial) compare(c whyCase, slots chan struct{}) {
+	connects := func(limit time.Duration) bool {
+		return w.connect(w.address(c.from), w.address(c.to), c.port, limit) == nil
+	}
+	const short, long = 1200 * time.Millisecond, 10 * time.Second
+	before := connects(short)
+	for range 4 {
+		slots <- struct{}{}
+		r := w.why(c)
+		<-slots
+		after := connects(short) || r.Verdict == "passes" && connects(long)
+		if after != before {
+			w.Logf("%v changed to %v during the comparison", c, after)
+			before = after
+			continue
+		}
+		switch {
+		case r.Verdict == "unclear":
+			w.Logf("%v is unclear (connects: %v): %s", c, after, r.Cause)
+		case (r.Verdict == "passes") != after:
+			w.Errorf("%v connects: %v, but kith why reports:\n%s", c, after, r.text)
+		}
+		w.mu.Lock()
+		w.counts[r.Verdict]++
+		w.counts[c.kind+" "+r.Verdict]++
+		w.mu.Unlock()
+		return
+	}
+	w.Errorf("%v: the real connection does not settle", c)
+}
+
+func (w *whyTrial) why(c whyCase, flags ...string) (r whyResult) {
+	code, out := w.kith(w.Context(), append([]string{"why", "-n", "why", "-o", "json", c.from, c.to + ":" + c.port}, flags...)...)
+	if err := json.Unmarshal([]byte(out), &r); err != nil || code != map[string]int{"stops": 1, "unclear": 2}[r.Verdict] {
+		w.Errorf("%v: exit code %d, %v\n%s", c, code, err, out)
+	}
+	r.text = strings.Join(strings.Fields(out), " ")
+	return r
+}
