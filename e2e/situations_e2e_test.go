@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -96,6 +97,8 @@ func (s *situations) stage(ctx context.Context) {
 	kubectl(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/why-first", "clusternetworkpolicy/why-second", "clusternetworkpolicy/why-base",
 		"clusternetworkpolicy/why-roamer", "--timeout=600s")
 	s.locate(ctx)
+	s.confineServices(ctx)
+	s.addRoute(s.outside(), s.addresses["back"]+" via "+s.addresses["node/"+s.far])
 	s.places = strings.NewReplacer(append(s.pairs, "REUSED", s.addresses["back"])...)
 	kubectl(ctx, t, "-n", "why", "patch", "pod", "former", "--subresource=status", "--type=merge", "-p",
 		s.places.Replace(`{"status": {"phase": "Succeeded", "podIP": "REUSED", "podIPs": [{"ip": "REUSED"}]}}`))
@@ -380,4 +383,30 @@ func (s *situations) kith(ctx context.Context, args ...string) (code int, out st
 		s.Error(err)
 	}
 	return cmd.ProcessState.ExitCode(), string(text)
+}
+
+func (s *situations) outside() string { return shared.OutsideAddresses()[0].String() }
+
+func (s *situations) address(name string) string { return cmp.Or(s.addresses[name], name) }
+
+func (s *situations) shell(where, script string) {
+	var out []byte
+	if err := s.within(s.address(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+		s.Errorf("in %s: %s: %v: %s", where, script, err, out)
+	}
+}
+
+// addRoute adds a route to a node or the outside host for the duration of the test.
+func (s *situations) addRoute(where, route string) {
+	s.shell(where, "ip route add "+route)
+	s.Cleanup(func() { s.shell(where, "ip route del "+route) })
+}
+
+// confineServices keeps packets for ClusterIPs that no rule translates away from the default gateway, which is the test machine.
+func (s *situations) confineServices(ctx context.Context) {
+	cidr := kubectl(ctx, s.T, "get", "servicecidr", "kubernetes", "-o", "jsonpath={.spec.cidrs[0]}")
+	s.addRoute(s.outside(), "unreachable "+cidr+" metric 77")
+	for _, m := range shared.Members {
+		s.addRoute("node/"+m.Name, cidr+" via "+s.outside()+" metric 77")
+	}
 }

@@ -10,7 +10,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
-	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -148,6 +147,7 @@ spec:
 	tiersApply(ctx, w.T, manifests)
 	kubectl(ctx, w.T, "-n", "why", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	w.locate(ctx)
+	w.confineServices(ctx)
 	for _, m := range shared.Members {
 		var l net.Listener
 		if err := w.within(m.Addresses[0].String(), func() (err error) { l, err = net.Listen("tcp4", ":"+whyHostOwn); return err }); err != nil {
@@ -156,23 +156,10 @@ spec:
 		w.Cleanup(func() { _ = l.Close() })
 	}
 	for i, name := range strings.Split(whyPods, "") { // so that it is Kith that stops the outside host, not a missing route
-		route := w.addresses[name] + " via " + w.addresses["node/"+w.nodeOf(i)]
-		w.shell(w.outside(), "ip route add "+route)
-		w.Cleanup(func() { w.shell(w.outside(), "ip route del "+route) })
+		w.addRoute(w.outside(), w.addresses[name]+" via "+w.addresses["node/"+w.nodeOf(i)])
 		for _, m := range shared.Members {
 			w.connects(situation{staged: "the Service is programmed", from: "node/" + m.Name, to: "svc/" + name + ":80"})
 		}
-	}
-}
-
-func (w *whyTrial) outside() string { return shared.OutsideAddresses()[0].String() }
-
-func (w *whyTrial) address(name string) string { return cmp.Or(w.addresses[name], name) }
-
-func (w *whyTrial) shell(where, script string) {
-	var out []byte
-	if err := w.within(w.address(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
-		w.Errorf("in %s: %s: %v: %s", where, script, err, out)
 	}
 }
 

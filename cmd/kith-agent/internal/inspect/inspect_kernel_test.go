@@ -82,7 +82,7 @@ func TestInspectPod(t *testing.T) {
 
 // TestProbe: the pod's own firewall drops replies from port 82, which shows that probes start in its namespace.
 func TestProbe(t *testing.T) {
-	const script = "nft 'table inet t { chain c { type filter hook input priority 0; ct original proto-dst 82 drop; }; }'"
+	const script = "nft 'table inet t { chain c { type filter hook input priority 0; tcp sport 82 drop; icmp type destination-unreachable @th,240,16 82 drop; }; }'"
 	inNode(t, script, func(n Node) {
 		l, err := net.Listen("tcp", ":80")
 		if err != nil {

@@ -6,7 +6,7 @@
 // Invariants: nothing in the kernel changes. A condition that cannot be evaluated is tried both ways, and the result is unknown
 // unless all alternatives agree. The work for one connection is bounded by maxSteps.
 //
-// Out of scope: Kith's own tables (policy/ruleset/sim), tc and eBPF programs, and IPsec. IPVS and iptables-legacy rules are
+// Out of scope: Kith's policy tables (policy/ruleset/sim), tc and eBPF programs, and IPsec. IPVS and iptables-legacy rules are
 // detected but not evaluated.
 package netwalk
 

@@ -84,7 +84,7 @@ func (k *kernel) nftables(kind netlink.HeaderType, flags netlink.HeaderFlags, fa
 	return execute(k.netfilter, h, []byte{family, unix.NFNETLINK_V0, 0, 0}, encode)
 }
 
-// readHooks finds the base chains of all active tables except Kith's.
+// readHooks finds the base chains of all active tables. Of Kith's own, it includes only the one for hostPorts.
 func (k *kernel) readHooks() error {
 	everything := func(*netlink.AttributeEncoder) {}
 	tables, err := k.nftables(unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
@@ -94,7 +94,7 @@ func (k *kernel) readHooks() error {
 	active := map[object]bool{}
 	for _, m := range tables {
 		t := object{family: m.header[0], table: m.text(unix.NFTA_TABLE_NAME)}
-		ours := t.family == unix.NFPROTO_INET && (t.table == "kith" || strings.HasPrefix(t.table, "kith_"))
+		ours := t.family == unix.NFPROTO_INET && (t.table == "kith" || strings.HasPrefix(t.table, "kith_")) && t.table != "kith_hostports"
 		applies := t.family == k.family || t.family == unix.NFPROTO_INET || t.family == unix.NFPROTO_NETDEV
 		active[t] = applies && !ours && m.number(unix.NFTA_TABLE_FLAGS)&unix.NFT_TABLE_F_DORMANT == 0
 	}
