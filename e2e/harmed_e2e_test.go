@@ -4,6 +4,7 @@ package e2e
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -44,7 +45,7 @@ func TestHarmedNodes(t *testing.T) {
 		{signal(unix.SIGSTOP), signal(unix.SIGCONT),
 			situation{staged: "agent down", code: 2, at: "ingress", says: "could not be verified: node FAR was not checked: "}},
 		{func() error { return shared.FillConnections(s.far) }, func() error { return shared.ForgetConnections(s.far) },
-			situation{staged: "table of connections full", code: 2, at: "ingress", lost: true, says: "its conntrack table may be full"}},
+			situation{staged: "table of connections full", code: 2, at: "tunnel", lost: true, says: "its conntrack table may be full"}},
 		{nothing, rules("delete table inet hole"),
 			situation{staged: "black hole", says: "the network between the nodes drops larger packets"}},
 		{func() error { return shared.Cut(s.far) }, func() error { return shared.Heal(s.far) },
@@ -69,7 +70,9 @@ func (s *situations) harmed(t *testing.T, h harm) {
 			t.Error(err)
 		}
 	})
-	in.connects(h.situation)
+	var connecting sync.WaitGroup // both mostly wait for timeouts
+	connecting.Go(func() { in.connects(h.situation) })
+	defer connecting.Wait()
 	for began := time.Now(); ; {
 		first, err := in.asked(h.situation)
 		if err == nil {

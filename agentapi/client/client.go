@@ -60,7 +60,7 @@ func Rotate(ctx context.Context, socket string) (agentapi.Rotation, error) {
 func call(ctx context.Context, socket, method, path string, answer any) error {
 	body, err := request(ctx, socket, method, path)
 	if err != nil {
-		return fmt.Errorf("the agent on this node does not answer: %w", err)
+		return fmt.Errorf("request to the agent on this node failed: %w", err)
 	}
 	if err := json.Unmarshal(body, answer); err != nil {
 		return fmt.Errorf("decode the agent's response to %s %s: %w", method, path, err)

@@ -44,7 +44,7 @@ func TestAnswers(t *testing.T) {
 		ctx          context.Context
 		socket, want string
 	}{
-		{t.Context(), "/nowhere", "the agent on this node does not answer: "},
+		{t.Context(), "/nowhere", "request to the agent on this node failed: "},
 		{canceled, socket, "context canceled"},
 		{t.Context(), listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })), "418 I'm a teapot: oh"},
 		{t.Context(), listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) })), "decode the agent's response to GET /v1/status: "},

@@ -42,8 +42,8 @@ func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...str
 		port = fmt.Sprintf("%d/%s", f.Port, identity.Protocol(f.Protocol))
 	}
 	patient := *a.client
-	if patient.Timeout > 0 {
-		patient.Timeout += agentapi.ProbeTimeout // the agent may wait for the network
+	if patient.Timeout > 0 && slices.Contains(flags, "--probe") {
+		patient.Timeout += agentapi.ProbeTimeout
 	}
 	args := []string{"why", "--local", "-o", "json", f.Source.String(), "[" + f.Destination.String() + "]:" + port}
 	return patient.RunOnAgent(ctx, agent, response, append(args, flags...)...)
