@@ -3,12 +3,14 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -31,6 +33,9 @@ spec: {podSelector: {matchLabels: {app: back}}, policyTypes: [Ingress]}
 // TestSelfCheck: an element that is wrong, a chain that is gone and another firewall's rule are named in kith status. The first two are
 // done by the agent's own socket, as a mistake of the agent would be: nobody hears of them, and only what pods' packets do shows them.
 func TestSelfCheck(t *testing.T) {
+	if _, err := tableOwner(shared.Members[1].Name); errors.Is(err, errNoOwner) {
+		t.Skip("NOT CHECKED here:", err)
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
 	t.Cleanup(func() {
@@ -63,13 +68,13 @@ func TestSelfCheck(t *testing.T) {
 	}{
 		{"a wrong element", func() error {
 			return asAgent(node, tableMessage(unix.NFT_MSG_DELSETELEM, "ingress4", elements))
-		}, []string{"the kernel let selfcheck/front → selfcheck/back:8080 TCP through at ingress, and the policies deny it", "of map ingress4 was deleted"}},
+		}, []string{"the kernel allowed selfcheck/front → selfcheck/back:8080 TCP at ingress, but the policies deny it", "of map ingress4 was deleted"}},
 		{"a deleted chain", func() error {
 			return asAgent(node, tableMessage(unix.NFT_MSG_DELRULE, "forward_ingress"), tableMessage(unix.NFT_MSG_DELCHAIN, "forward_ingress"))
 		}, []string{"chain forward_ingress was deleted"}},
 		{"a foreign rule", func() error {
 			return inNode(node, "nft", "add table inet mine; add chain inet mine f { type filter hook forward priority 0; }; add rule inet mine f ip daddr "+address+" drop")
-		}, []string{"another firewall drops packets of pods that policies may allow (to " + address + ")", "nft -a list chain inet mine f"}},
+		}, []string{"another firewall drops pod traffic that policies may allow (to " + address + ")", "nft -a list chain inet mine f"}},
 	} {
 		if err := harm.do(); err != nil {
 			t.Fatalf("%s: %v", harm.name, err)
@@ -100,6 +105,9 @@ func TestSelfCheck(t *testing.T) {
 	}
 	if connects() {
 		t.Error("the pod is open after all was put right")
+	}
+	if logged, err := loggedDisagreements(ctx); !slices.ContainsFunc(logged, tampered) {
+		t.Errorf("the check for unexpected disagreements would miss this one: found %q, error %v", logged, err)
 	}
 }
 
@@ -179,6 +187,8 @@ func asAgent(node string, messages ...[]byte) error {
 	return fmt.Errorf("no socket of the agent has the port %d", owner)
 }
 
+var errNoOwner = errors.New("the table has no owner, which requires Linux 6.9")
+
 // tableOwner is the netlink port of the socket that owns a node's table.
 func tableOwner(node string) (uint32, error) {
 	ns, err := netns.GetFromName(node)
@@ -206,5 +216,5 @@ func tableOwner(node string) (uint32, error) {
 			return binary.BigEndian.Uint32(a.Value), nil
 		}
 	}
-	return 0, fmt.Errorf("the table has no owner: this test needs Linux 6.9: %w", err)
+	return 0, cmp.Or(err, errNoOwner)
 }

@@ -3,8 +3,10 @@ package main
 import (
 	"context"
 	"net/netip"
+	"slices"
 	"sync"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 	"github.com/kithnet/kith/policy/nft"
@@ -14,7 +16,7 @@ import (
 func (a *agent) watchConnections(ctx context.Context) error {
 	if rate := a.cfg.Connections.NewPerSecond; rate > 0 {
 		if err := nft.CanLimit(); err != nil {
-			a.log.Error("connections.newPerSecond is not kept", "error", err)
+			a.log.Error("cannot enforce connections.newPerSecond", "error", err)
 		} else {
 			a.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
 		}
@@ -55,8 +57,15 @@ func (a *agent) offload() func([]string) error {
 		return nil
 	}
 	if err := nft.CanOffload(); err != nil {
-		a.log.Info("each packet is judged: open connections do not pass the rules by", "error", err)
+		a.log.Info("policy.offload is unavailable; every packet is evaluated", "error", err)
 		return nil
 	}
 	return func(pods []string) error { return a.table.Offload(append(pods, compile.Devices[:]...)) }
+}
+
+// policyDiagnostics returns the problems of policy enforcement, conntrack and flow recording.
+func (a *agent) policyDiagnostics() []agentapi.Problem {
+	return slices.Concat(
+		a.input.Diagnostics(), a.connections.Diagnostics(), a.names.Diagnostics(), a.flows.Diagnostics(), a.checker.Diagnostics(), a.enforcer.Diagnostics(),
+	)
 }

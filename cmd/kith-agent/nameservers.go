@@ -9,7 +9,7 @@ import (
 func (a *agent) nameServersChanged() {
 	here, err := wireguard.NameServers()
 	if err != nil {
-		a.log.Warn("the node's name servers not found: names are not learned from them", "error", err)
+		a.log.Warn("failed to find the node's DNS servers; FQDN policies ignore their responses", "error", err)
 	}
 	cluster, known := a.servers.Addresses()
 	a.names.SetServers(fqdn.Servers{

@@ -167,6 +167,6 @@ func (a *Announcer) enqueue(p identity.Pin, addresses []netip.Addr) error {
 	case a.queue <- saying{packet, now, times()}:
 		return nil
 	default:
-		return errors.New("too many wait")
+		return errors.New("the announcement queue is full")
 	}
 }

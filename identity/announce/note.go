@@ -15,7 +15,7 @@ const maxNote = maxLength - len(noteMagic)
 // Tell sends a note to the node that has a pod's address, once. Nobody learns whether it arrives.
 func (a *Announcer) Tell(pod netip.Addr, note []byte) error {
 	if len(note) > maxNote {
-		return errors.New("too long a note")
+		return errors.New("the message is too long")
 	}
 	a.mu.Lock()
 	sockets, nodes := a.sockets, a.nodes
@@ -26,7 +26,7 @@ func (a *Announcer) Tell(pod netip.Addr, note []byte) error {
 	}
 	s, to, ok := way(sockets, nodes[i])
 	if !ok {
-		return errors.New("no way to the node")
+		return errors.New("no route to the node")
 	}
 	s.send(append([]byte(noteMagic), note...), netip.AddrPortFrom(to, a.port))
 	return nil

@@ -18,7 +18,7 @@ const (
 	maxLength    = headLength + 3*(1+maxText) + maxAddresses*(1+16)
 )
 
-var errNotHint = errors.New("not a hint")
+var errNotHint = errors.New("not a pod IP announcement")
 
 // encode writes what a node says: whose addresses, and in which order it said so.
 func encode(h identity.Hint) ([]byte, error) {
@@ -46,11 +46,11 @@ func parse(b []byte) (identity.Hint, error) {
 		return identity.Hint{}, errNotHint
 	}
 	if b[4] != version {
-		return identity.Hint{}, fmt.Errorf("hint of version %d", b[4])
+		return identity.Hint{}, fmt.Errorf("unsupported announcement version %d", b[4])
 	}
 	count := int(b[5])
 	if count == 0 || count > maxAddresses {
-		return identity.Hint{}, fmt.Errorf("hint of %d addresses", count)
+		return identity.Hint{}, fmt.Errorf("invalid number of addresses in announcement: %d", count)
 	}
 	h := identity.Hint{Sequence: binary.BigEndian.Uint64(b[6:])}
 	parts, err := split(b[headLength:], 3+count)
@@ -61,7 +61,7 @@ func parse(b []byte) (identity.Hint, error) {
 	for _, part := range parts[3:] {
 		a, ok := netip.AddrFromSlice(part)
 		if !ok || a.Is4In6() {
-			return identity.Hint{}, fmt.Errorf("hint of address %x", part)
+			return identity.Hint{}, fmt.Errorf("invalid address in announcement: %x", part)
 		}
 		h.Addresses = append(h.Addresses, a)
 	}
@@ -73,13 +73,13 @@ func split(b []byte, count int) ([][]byte, error) {
 	parts := make([][]byte, 0, count)
 	for range count {
 		if len(b) == 0 || len(b) <= int(b[0]) {
-			return nil, errors.New("hint is cut")
+			return nil, errors.New("announcement is truncated")
 		}
 		parts = append(parts, b[1:1+int(b[0])])
 		b = b[1+int(b[0]):]
 	}
 	if len(b) > 0 {
-		return nil, errors.New("hint is too long")
+		return nil, errors.New("announcement is too long")
 	}
 	return parts, nil
 }

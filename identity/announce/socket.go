@@ -28,7 +28,7 @@ func listen(address netip.AddrPort) (*socket, error) {
 	}}
 	conn, err := config.ListenPacket(context.Background(), "udp", address.String())
 	if err != nil {
-		return nil, fmt.Errorf("listen for hints on %s: %w", address, err)
+		return nil, fmt.Errorf("listen for pod IP announcements on %s: %w", address, err)
 	}
 	return &socket{conn: conn.(*net.UDPConn), address: address.Addr()}, nil
 }
@@ -52,7 +52,7 @@ func (s *socket) only(devices []int) error {
 		err = ipv4.NewPacketConn(s.conn).SetBPF(raw)
 	}
 	if err != nil {
-		return fmt.Errorf("hear on %s by the mesh only: %w", s.address, err)
+		return fmt.Errorf("restrict socket %s to the mesh's interfaces: %w", s.address, err)
 	}
 	return nil
 }

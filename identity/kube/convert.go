@@ -14,7 +14,7 @@ import (
 func Pod(obj any) (identity.Pod, error) {
 	p, ok := obj.(*corev1.Pod)
 	if !ok {
-		return identity.Pod{}, fmt.Errorf("take pod: got a %T", obj)
+		return identity.Pod{}, fmt.Errorf("convert pod: unexpected type %T", obj)
 	}
 	return identity.Pod{
 		Namespace: p.Namespace, Name: p.Name, UID: uid(p), Created: p.CreationTimestamp.Time,
@@ -26,7 +26,7 @@ func Pod(obj any) (identity.Pod, error) {
 func Namespace(obj any) (identity.Namespace, error) {
 	n, ok := obj.(*corev1.Namespace)
 	if !ok {
-		return identity.Namespace{}, fmt.Errorf("take namespace: got a %T", obj)
+		return identity.Namespace{}, fmt.Errorf("convert namespace: unexpected type %T", obj)
 	}
 	return identity.Namespace{Name: n.Name, Labels: n.Labels, Mode: n.Annotations[identity.ModeKey], Ends: n.DeletionTimestamp != nil}, nil
 }

@@ -79,7 +79,7 @@ func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	g.Go(func() error {
 		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, named(k.Name))
 		if err != nil {
-			return fmt.Errorf("ask for pod %s/%s: %w", k.Namespace, k.Name, err)
+			return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
 		}
 		for i := range list.Items {
 			err = errors.Join(err, w.pods.given.wait(ctx, list.Items[i].ResourceVersion))
@@ -106,7 +106,7 @@ func (w *Watch) CatchUpNamespaces(ctx context.Context) error {
 func (w *Watch) catchUpNamespaces(ctx context.Context, which metav1.ListOptions) error {
 	list, err := w.client.CoreV1().Namespaces().List(ctx, which)
 	if err != nil {
-		return fmt.Errorf("ask for namespaces: %w", err)
+		return fmt.Errorf("list namespaces: %w", err)
 	}
 	for i := range list.Items {
 		err = errors.Join(err, w.namespaces.given.wait(ctx, list.Items[i].ResourceVersion))

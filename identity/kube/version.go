@@ -38,7 +38,7 @@ func (p *deliveredVersion) wait(ctx context.Context, version string) error {
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return fmt.Errorf("wait for version %s of the API, the watch is at %s: %w", version, have, context.Cause(ctx))
+			return fmt.Errorf("wait for resource version %s (the watch is at %s): %w", version, have, context.Cause(ctx))
 		}
 	}
 }

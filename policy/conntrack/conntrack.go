@@ -23,7 +23,7 @@ import (
 )
 
 // ErrAbsent says that this kernel tracks no connections (yet), or does not show them.
-var ErrAbsent = errors.New("this kernel does not show tracked connections")
+var ErrAbsent = errors.New("the conntrack table is not readable (kernel option CONFIG_NF_CT_NETLINK)")
 
 // Name is what the kernel's table knows a connection by. Only package kernel makes names, and reads them.
 type Name struct {

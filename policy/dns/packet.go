@@ -11,7 +11,7 @@ const (
 	udpHeader = 8
 )
 
-var errPacket = errors.New("not a whole packet of UDP or TCP")
+var errPacket = errors.New("not a complete UDP or TCP packet")
 
 // segment is an IP packet's parts.
 type segment struct {

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"sync"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -52,19 +53,27 @@ func (s *screen) nodes(nodes []policy.Node, r *compile.Compiler) {
 const maxDoubts = 8
 
 // Problems returns which pods' addresses do not count.
-func (s *screen) Problems() []string {
+func (s *screen) Problems() []agentapi.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var out []string
+	var out []agentapi.Problem
 	for i, p := range s.screen.Doubted() {
 		if i == maxDoubts {
-			return append(out, "more pods state addresses that are not of their nodes")
+			return append(out, agentapi.Problem{
+				Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning,
+				Detail: "more pods list IPs outside their nodes' pod CIDRs",
+			})
 		}
-		where := "is on no node"
+		where := "it is not scheduled to a node"
 		if p.Node != "" {
-			where = "is on node " + p.Node + ", whose pod CIDRs have not all of them"
+			where = "not all of them are in the pod CIDRs of node " + p.Node
 		}
-		out = append(out, fmt.Sprintf("pod %s states the addresses %v and %s: these are not believed; see who writes its status", p.Key(), p.Addresses, where))
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning, Object: fmt.Sprintf("pod %s", p.Key()),
+			Detail: fmt.Sprintf("its status lists the IPs %v, but %s", p.Addresses, where),
+			Effect: "Policies do not attribute those IPs to the pod.",
+			Remedy: "Recreate the pod if it predates Kith or its node's pod CIDR. Otherwise, check who writes its status.",
+		})
 	}
 	return out
 }

@@ -50,7 +50,7 @@ func (g announcingGate) Close(ctx context.Context, a cni.Attachment) error {
 		return nil
 	}
 	if err := g.announcer.Withdraw(a.Addresses); err != nil {
-		g.log.Warn("free addresses are not announced to other nodes", "addresses", a.Addresses, "error", err)
+		g.log.Warn("failed to announce released pod IPs to other nodes", "addresses", a.Addresses, "error", err)
 	}
 	return nil
 }
@@ -61,7 +61,7 @@ func announce(log *slog.Logger, to Announcer, a compile.Attachment) {
 		return
 	}
 	if err := to.Announce(identity.Pin{Pod: a.Pod, UID: a.UID}, a.Addresses); err != nil {
-		log.Warn("other nodes hear of a pod's addresses by the API only", "pod", a.Pod, "error", err)
+		log.Warn("failed to announce a pod's IPs; other nodes will learn them from the API server", "pod", a.Pod, "error", err)
 	}
 }
 

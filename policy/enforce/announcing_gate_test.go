@@ -24,7 +24,7 @@ func (f *fakeAnnouncer) Announce(p identity.Pin, addresses []netip.Addr) error {
 
 func (f *fakeAnnouncer) Withdraw(addresses []netip.Addr) error {
 	f.said = append(f.said, fmt.Sprint("nobody has ", addresses))
-	return errors.New("too many wait")
+	return errors.New("the announcement queue is full")
 }
 
 // TestOthersHearOfAnAttachment: when it opens, and when it is closed. Neither fails when the announcement does.

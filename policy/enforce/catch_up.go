@@ -200,9 +200,9 @@ func (o *order) say(changes int, err error) {
 	o.mu.Unlock()
 	switch {
 	case err != nil && before == "":
-		o.log.Warn("changes of labels take effect before it is certain which policies were made before them", "changes", changes, "after", orderLimit, "error", err)
+		o.log.Warn("applying label changes without confirmation that earlier policies have arrived", "changes", changes, "after", orderLimit, "error", err)
 	case err == nil && before != "":
-		o.log.Info("changes of labels wait for earlier policies again")
+		o.log.Info("label changes are ordered after earlier policies again")
 	}
 }
 
@@ -214,7 +214,7 @@ func (o *order) complete(ctx context.Context) error {
 	_, err := task.Retry(ctx, o.log, "all policies", func() (struct{}, error) {
 		err := o.sources.catchUp(ctx)
 		if errors.Is(err, policy.ErrBehind) && ctx.Err() == nil {
-			o.log.Warn("policy is written before it is certain that it is complete", "after", startLimit, "error", err)
+			o.log.Warn("applying policies without confirmation that the watches are up to date", "after", startLimit, "error", err)
 			err = nil
 		}
 		return struct{}{}, err

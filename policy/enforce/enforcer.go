@@ -181,7 +181,7 @@ func (e *Enforcer) Run(ctx context.Context) error {
 			e.take(update{change: func(*compile.Compiler) {}})
 		case _, open := <-foreign:
 			if !open && ctx.Err() == nil {
-				return errors.New("the kernel's notices about the table ended")
+				return errors.New("the nftables event subscription ended")
 			}
 			e.suspect()
 		case <-e.offloading.begin:
@@ -218,7 +218,7 @@ func (e *Enforcer) begin(ctx context.Context) error {
 	}
 	e.found = e.options.newCompiler().Ruleset()
 	if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {
-		return fmt.Errorf("write closed table: %w", err)
+		return fmt.Errorf("write initial deny-all table: %w", err)
 	}
 	return nil
 }
@@ -259,7 +259,7 @@ func (e *Enforcer) hold(ctx context.Context) error {
 		return nil
 	}
 	if err := e.table.Apply(ctx, transaction); err != nil {
-		return fmt.Errorf("write table as it was found: %w", err)
+		return fmt.Errorf("restore the table found at startup: %w", err)
 	}
 	return nil
 }
@@ -304,7 +304,7 @@ func (e *Enforcer) write(ctx context.Context) error {
 		err = e.table.Apply(ctx, transaction)
 	}
 	if err != nil && !errors.Is(err, context.Canceled) {
-		e.log.Error("ruleset not applied", "error", err)
+		e.log.Error("failed to apply the nftables ruleset", "error", err)
 	}
 	e.unknown = err != nil
 	e.record(transaction, begin, err)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/ruleset"
 )
@@ -61,20 +62,26 @@ func (e *Enforcer) undo(have ruleset.Ruleset, t, own ruleset.Transaction) {
 	e.current.Undone = Undone{before.Count + 1, now, what}
 	e.mu.Unlock()
 	if now.Sub(before.Last) >= quiet {
-		e.log.Warn("somebody else changed the table of policies, which is put right", "table", "inet "+ruleset.Table, "what", what)
+		e.log.Warn("another process modified the policy table; repairing it", "table", "inet "+ruleset.Table, "what", what)
 	}
 }
 
-// Problems says for an hour that somebody else changed the table.
-func (e *Enforcer) Problems() []string {
+// Problems returns Diagnostics as text.
+func (e *Enforcer) Problems() []string { return agentapi.ProblemTexts(e.Diagnostics()) }
+
+// Diagnostics reports for an hour that another process changed the table.
+func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	u := e.Enforcement().Undone
 	if u.Count == 0 || time.Since(u.Last) > remembered {
 		return nil
 	}
-	return []string{fmt.Sprintf(
-		"somebody changed nftables' table inet %s on this node, %s, last at %s: %s; the agent has put it right: find out which program or person writes there",
-		ruleset.Table, times(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What,
-	)}
+	return []agentapi.Problem{{
+		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning,
+		Detail: fmt.Sprintf("another process modified the nftables table inet %s %s, last at %s: %s",
+			ruleset.Table, times(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
+		Effect: "Policies may not have been enforced until the agent repaired the table.",
+		Remedy: "Find out which program or user modifies nftables on this node.",
+	}}
 }
 
 func times(n uint64) string {

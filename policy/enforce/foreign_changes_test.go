@@ -34,7 +34,7 @@ func TestWhatOthersDidIsSaid(t *testing.T) {
 		}
 		synctest.Wait()
 		harm(func(r ruleset.Ruleset) { delete(r.Chains, "forward_ingress") })
-		says("before the input is complete", "once, last at 00:00:00 UTC: chain forward_ingress was deleted;")
+		says("before the input is complete", "once, last at 00:00:00 UTC: chain forward_ingress was deleted.")
 		time.Sleep(remembered + time.Second)
 		e.Update(putInput)
 		e.Update(putPod)
@@ -43,7 +43,7 @@ func TestWhatOthersDidIsSaid(t *testing.T) {
 		e.Update(func(c *compile.Compiler) { c.PutAttachment(Attachment(testAttachment)) })
 		says("after its own writes", "")
 		harm(func(r ruleset.Ruleset) { clear(r.Sets[ruleset.SetPods4].Elements) })
-		says("after an element went", "2 times, last at 01:00:01 UTC: element \"kith-0123456789\" . 02:00:00:00:00:01 . 10.244.1.5 of set pods4 was deleted;")
+		says("after an element went", "2 times, last at 01:00:01 UTC: element \"kith-0123456789\" . 02:00:00:00:00:01 . 10.244.1.5 of set pods4 was deleted.")
 		e.Update(func(*compile.Compiler) {
 			table.mu.Lock()
 			defer table.mu.Unlock()
@@ -53,7 +53,7 @@ func TestWhatOthersDidIsSaid(t *testing.T) {
 		if !e.Compare(t.Context()) || e.Compare(t.Context()) {
 			t.Error("a comparison does not say whether something was wrong")
 		}
-		says("after a comparison", "3 times, last at 01:00:01 UTC: the whole table was deleted or switched off;")
+		says("after a comparison", "3 times, last at 01:00:01 UTC: the whole table was deleted or switched off.")
 		if got := table.have.String(); got != compiled().String() {
 			t.Errorf("the table stays\n%s", got)
 		}

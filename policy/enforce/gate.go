@@ -38,7 +38,7 @@ func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error
 	go func() { asked <- g.catchUp(ctx, pod) }()
 	return func(a cni.Attachment) error {
 		if err := <-asked; err != nil {
-			return fmt.Errorf("policy of pod %s is not known for certain (%w): %w", pod, cni.ErrUnavailable, err)
+			return fmt.Errorf("cannot confirm the policies of pod %s with the API server (%w): %w", pod, cni.ErrUnavailable, err)
 		}
 		return g.open(ctx, a)
 	}
@@ -57,17 +57,17 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	})
 	switch {
 	case err != nil && held.Load():
-		return fmt.Errorf("labels of pod %s, or of its namespace, wait for policies made before them (%w): %w", pod, cni.ErrUnavailable, err)
+		return fmt.Errorf("the labels of pod %s or its namespace are waiting for earlier policies to arrive (%w): %w", pod, cni.ErrUnavailable, err)
 	case err != nil && claimed.Load():
-		return fmt.Errorf("an address of pod %s, of %v, is another pod's in the API (%w): %w", pod, a.Addresses, cni.ErrUnavailable, err)
+		return fmt.Errorf("an IP of pod %s (%v) still belongs to another pod in the API server (%w): %w", pod, a.Addresses, cni.ErrUnavailable, err)
 	case err != nil:
-		return fmt.Errorf("the rules for pod %s are not in the kernel in time (%w): %w", pod, cni.ErrUnavailable, err)
+		return fmt.Errorf("timed out applying the nftables rules of pod %s (%w): %w", pod, cni.ErrUnavailable, err)
 	}
 	err = g.enforcer.Await(ctx,
 		func(c *compile.Compiler) { c.PutAttachment(Attachment(a)) },
 		func(c *compile.Compiler) bool { return c.Opened(a.HostInterface) })
 	if err != nil {
-		return fmt.Errorf("pod %s/%s is not known to the agent, or its policy not in the kernel, in time (%w): %w",
+		return fmt.Errorf("timed out waiting for the agent to see pod %s/%s and apply its policies (%w): %w",
 			a.Pod.Namespace, a.Pod.Name, cni.ErrUnavailable, err)
 	}
 	return nil

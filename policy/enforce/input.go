@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -88,8 +89,10 @@ func (in *Input) Hint(h identity.Hint) { in.hints.take(h) }
 // DropHints forgets the hints whose time is over.
 func (in *Input) DropHints(now time.Time) { in.hints.forget(now) }
 
-// Problems are what somebody should look at, as sentences: addresses that do not count, labels that took effect before all was
-// known, and modes that nobody knows.
-func (in *Input) Problems() []string {
+// Problems returns Diagnostics as text.
+func (in *Input) Problems() []string { return agentapi.ProblemTexts(in.Diagnostics()) }
+
+// Diagnostics reports untrusted pod IPs, label changes whose order is unconfirmed, and invalid policy modes.
+func (in *Input) Diagnostics() []agentapi.Problem {
 	return slices.Concat(in.screen.Problems(), in.order.Problems(), in.modes.Problems())
 }

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -247,11 +248,16 @@ func (o *order) releasePod(p identity.Pod, r *compile.Compiler) {
 }
 
 // Problems returns that something took effect before all was known, if it did.
-func (o *order) Problems() []string {
+func (o *order) Problems() []agentapi.Problem {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.doubt == "" {
 		return nil
 	}
-	return []string{fmt.Sprintf("changes of labels took effect after %v, before it was certain which policies were made before them: %s", orderLimit, o.doubt)}
+	return []agentapi.Problem{{
+		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning,
+		Detail: fmt.Sprintf("label changes were applied after %v without confirmation that earlier policies had arrived: %s", orderLimit, o.doubt),
+		Effect: "A relabeled pod may briefly be allowed traffic that a new policy denies.",
+		Remedy: "Check the API server's health and this node's connection to it.",
+	}}
 }

@@ -2,9 +2,11 @@ package enforce
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 )
@@ -32,14 +34,17 @@ func (m *namespaceModes) take(c identity.NamespaceChange) {
 	}
 }
 
-// Problems returns a sentence for each, sorted.
-func (m *namespaceModes) Problems() (out []string) {
+// Problems returns a problem for each, sorted.
+func (m *namespaceModes) Problems() (out []agentapi.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for name, mode := range m.unknown {
-		out = append(out, fmt.Sprintf("namespace %s: annotation %s: %q is not a mode: its policies are enforced; write audit or enforce, or take it away",
-			name, identity.ModeKey, mode))
+	for _, name := range slices.Sorted(maps.Keys(m.unknown)) {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodePolicyModeInvalid, Severity: agentapi.SeverityWarning, Object: "namespace " + name,
+			Detail: fmt.Sprintf("annotation %s: %q is not a mode", identity.ModeKey, m.unknown[name]),
+			Effect: "The namespace's policies are enforced.",
+			Remedy: "Use audit or enforce, or remove the annotation.",
+		})
 	}
-	slices.Sort(out)
 	return out
 }

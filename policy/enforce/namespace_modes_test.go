@@ -9,6 +9,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/labels"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
@@ -20,12 +21,12 @@ func TestUnknownModesAreNamed(t *testing.T) {
 	take := func(want string, c identity.NamespaceChange) {
 		t.Helper()
 		m.take(c)
-		if got := strings.Join(m.Problems(), "\n"); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(agentapi.ProblemTexts(m.Problems()), "\n"); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("problems %q, want %q", got, want)
 		}
 	}
 	wrong := identity.Namespace{Name: "shop", Mode: "audti"}
-	take(`namespace shop: annotation kith.network/mode: "audti" is not a mode: its policies are enforced`, identity.NamespaceChange{Put: []identity.Namespace{wrong}})
+	take(`namespace shop: annotation kith.network/mode: "audti" is not a mode. The namespace's policies are enforced`, identity.NamespaceChange{Put: []identity.Namespace{wrong}})
 	take("", identity.NamespaceChange{Put: []identity.Namespace{{Name: "shop", Mode: "audit"}}})
 	take("shop", identity.NamespaceChange{All: true, Put: []identity.Namespace{wrong, {Name: "other"}}})
 	take("", identity.NamespaceChange{Delete: []string{"shop"}})

@@ -52,7 +52,7 @@ func (e *Enforcer) offload() {
 	}
 	if o.failed != err.Error() {
 		o.failed = err.Error()
-		e.log.Info("open connections cannot be offloaded now, so each packet is judged", "error", err)
+		e.log.Info("failed to offload connections; every packet is evaluated", "error", err)
 	}
 	o.begin = time.After(offloadAgain)
 }

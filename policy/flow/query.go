@@ -57,14 +57,14 @@ type Matcher func(*Record) bool
 // Matcher makes the matcher of a query, or says what of it cannot be understood.
 func (q Query) Matcher() (Matcher, error) {
 	if q.Last < 0 {
-		return nil, fmt.Errorf("the newest %d records: write a number from 0", q.Last)
+		return nil, fmt.Errorf("invalid number of records %d: use 0 or more", q.Last)
 	}
 	all, err := q.Filter.matchers()
 	switch {
 	case err != nil:
 		return nil, err
 	case q.Not && len(all) == 0:
-		return nil, errors.New("--not leaves out what other flags match: name a namespace, a pod or another end, a port, a protocol or a policy")
+		return nil, errors.New("--not requires a filter to invert: specify a namespace, pod, source, destination, port, protocol or policy")
 	}
 	return func(r *Record) bool {
 		switch {

@@ -15,7 +15,7 @@ const Clock = "15:04:05.000"
 func (r Record) String() string {
 	at := r.Time.Local().Format(Clock)
 	if r.Lost > 0 {
-		return fmt.Sprintf("%s  %s: %d records of what was %s are missing: %s", at, r.Node, r.Lost, r.Verdict, r.Cause)
+		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, r.Verdict, r.Cause)
 	}
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s  %s → %s %s  %s", at, r.Source, r.Destination.withPort(), r.Protocol, r.decision())
@@ -26,10 +26,10 @@ func (r Record) String() string {
 		b.WriteString(", not answered")
 	}
 	if r.Specified != "" {
-		fmt.Fprintf(&b, ", %s by the policies of now", r.Specified)
+		fmt.Fprintf(&b, ", %s by the current policies", r.Specified)
 	}
 	if r.Heard {
-		fmt.Fprintf(&b, ", says %s", r.Node)
+		fmt.Fprintf(&b, ", reported by %s", r.Node)
 	}
 	return b.String()
 }

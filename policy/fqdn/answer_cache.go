@@ -122,6 +122,6 @@ func (s *podAnswers) complain(log *slog.Logger, pod netip.Addr, now time.Time) {
 	if s.refused == 0 || now.Sub(s.logged) < complainEvery {
 		return
 	}
-	log.Warn("pod gets too many answers: addresses are not learned", "pod", pod, "addresses", s.refused)
+	log.Warn("pod exceeds the limit of IPs learned from DNS; further IPs are not allowed", "pod", pod, "addresses", s.refused)
 	s.refused, s.logged = 0, now
 }

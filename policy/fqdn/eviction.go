@@ -55,7 +55,7 @@ func (t *Tracker) takeBack(from *podAnswers, set string, n int) {
 	})
 	all = all[:min(n, len(all))]
 	if err := t.sets.Forget(all); err != nil {
-		t.log.Error("a pod's answers stay in the kernel until their time is over", "set", set, "error", err)
+		t.log.Error("failed to remove a pod's DNS-learned IPs; they remain allowed until they expire", "set", set, "error", err)
 	}
 	for _, e := range all {
 		from.drop(e)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/dns"
 )
 
@@ -45,7 +46,7 @@ func (p *unheardAnswers) note(u dns.Unheard) {
 		return
 	}
 	p.at[u] = now
-	p.log.Warn(problemOf(u))
+	p.log.Warn("DNS response not inspected", "problem", problemOf(u).String())
 }
 
 func (p *unheardAnswers) forget(now time.Time) {
@@ -53,7 +54,7 @@ func (p *unheardAnswers) forget(now time.Time) {
 }
 
 // problems are what somebody should look at, sorted.
-func (p *unheardAnswers) problems() []string {
+func (p *unheardAnswers) problems() []agentapi.Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.forget(time.Now())
@@ -65,16 +66,26 @@ func (p *unheardAnswers) problems() []string {
 		}
 		return 0
 	})
-	var out []string
+	var out []agentapi.Problem
 	for _, u := range all {
 		out = append(out, problemOf(u))
 	}
 	return out
 }
 
-func problemOf(u dns.Unheard) string {
+func problemOf(u dns.Unheard) agentapi.Problem {
 	if u.Busy {
-		return fmt.Sprintf("pod %s gets more answers of name servers than are heard: not all names are learned that it asks for", u.Pod)
+		return agentapi.Problem{
+			Code: agentapi.CodeDNSRateExceeded, Severity: agentapi.SeverityWarning,
+			Detail: fmt.Sprintf("pod %s receives DNS responses faster than the agent inspects them", u.Pod),
+			Effect: "FQDN policies may not allow all IPs that the pod resolves.",
+			Remedy: "Reduce the pod's DNS query rate, for example by caching responses.",
+		}
 	}
-	return fmt.Sprintf("names are not learned from the name server %s, which pod %s asks: if pods are to use it, add it to policy.nameServers", u.Server, u.Pod)
+	return agentapi.Problem{
+		Code: agentapi.CodeDNSServerUntrusted, Severity: agentapi.SeverityWarning,
+		Detail: fmt.Sprintf("pod %s uses the untrusted DNS server %s", u.Pod, u.Server),
+		Effect: "FQDN policies do not allow the IPs that this server returns.",
+		Remedy: "If pods should use this server, add it to policy.nameServers.",
+	}
 }

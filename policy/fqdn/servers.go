@@ -42,8 +42,8 @@ func (s Servers) audience() dns.Audience {
 
 func logServers(log *slog.Logger, heard dns.Audience) {
 	if heard.AnyServer {
-		log.Warn("no Service with the label k8s-app=kube-dns in kube-system: names are learned from whatever server pods ask; list yours as policy.nameServers")
+		log.Warn("no Service with the label k8s-app=kube-dns in kube-system: FQDN policies trust every DNS server; list yours in policy.nameServers")
 		return
 	}
-	log.Info("names are learned from these name servers, and from 169.254.0.0/16", "servers", heard.Servers)
+	log.Info("FQDN policies trust these DNS servers and 169.254.0.0/16", "servers", heard.Servers)
 }

@@ -71,10 +71,14 @@ func TestWhatPassesIsTold(t *testing.T) {
 			p.note(u)
 		}
 		want := []string{
-			"names are not learned from the name server 192.0.2.53, which pod 10.244.1.5 asks: if pods are to use it, add it to policy.nameServers",
-			"pod 10.244.1.5 gets more answers of name servers than are heard: not all names are learned that it asks for",
+			"DNSRateExceeded: pod 10.244.1.5 receives DNS responses faster than the agent inspects them",
+			"DNSServerUntrusted: pod 10.244.1.5 uses the untrusted DNS server 192.0.2.53",
 		}
-		if got := p.problems(); !slices.Equal(slices.Sorted(slices.Values(got)), want) || logged != 2 {
+		var got []string
+		for _, problem := range p.problems() {
+			got = append(got, string(problem.Code)+": "+problem.Detail)
+		}
+		if !slices.Equal(slices.Sorted(slices.Values(got)), want) || logged != 2 {
 			t.Errorf("%d lines logged, problems %q", logged, got)
 		}
 		for i := range 1000 {

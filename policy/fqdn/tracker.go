@@ -21,6 +21,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/dns"
 	"github.com/kithnet/kith/policy/ruleset"
@@ -100,7 +101,7 @@ func (t *Tracker) retune() {
 		t.stop()
 	default:
 		if err := t.tune(t.dnsTap); err != nil {
-			t.log.Error("domain names not learned for all pods: DNS tap is opened again", "error", err)
+			t.log.Error("failed to update the DNS tap, reopening it", "error", err)
 			t.stop()
 			t.asked.Notify()
 		}
@@ -120,7 +121,7 @@ func (t *Tracker) forget(pod string) {
 		return
 	}
 	if err := t.sets.Forget(slices.Collect(maps.Keys(known.all))); err != nil {
-		t.log.Error("a pod's answers stay in the kernel until their time is over", "interface", pod, "error", err)
+		t.log.Error("failed to remove a pod's DNS-learned IPs; they remain allowed until they expire", "interface", pod, "error", err)
 	}
 	for e := range known.all {
 		known.drop(e)
@@ -216,7 +217,7 @@ func (t *Tracker) hear(ctx context.Context, pod netip.Addr, told []dns.Telling) 
 	}
 	known.complain(t.log, pod, now)
 	if err := t.write(ctx, known, fresh); err != nil {
-		t.log.Error("domain names not learned", "pod", pod, "error", err)
+		t.log.Error("failed to add DNS-learned IPs to nftables", "pod", pod, "error", err)
 	}
 }
 
@@ -230,7 +231,7 @@ func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 	t.mu.Unlock()
 	for pod, listener := range byPod {
 		if err := t.restoreOne(ctx, listener, lost); err != nil {
-			t.log.Error("domain names not learned again", "interface", pod, "error", err)
+			t.log.Error("failed to restore DNS-learned IPs in nftables", "interface", pod, "error", err)
 		}
 	}
 }
@@ -262,5 +263,8 @@ func (t *Tracker) write(ctx context.Context, known *podAnswers, fresh map[rulese
 	return nil
 }
 
-// Problems are the name servers whose answers lately passed unheard, and the pods that get too many, as sentences.
-func (t *Tracker) Problems() []string { return t.unheard.problems() }
+// Problems returns Diagnostics as text.
+func (t *Tracker) Problems() []string { return agentapi.ProblemTexts(t.Diagnostics()) }
+
+// Diagnostics reports recently used DNS servers that are not trusted, and pods that receive too many responses.
+func (t *Tracker) Diagnostics() []agentapi.Problem { return t.unheard.problems() }

@@ -15,13 +15,13 @@ func Bound(p policy.Policy, limit int) (policy.Policy, []Problem) {
 	}
 	first := closed[0]
 	r := (*p.In(first.Direction))[first.Rule]
-	message := fmt.Sprintf("this rule counts %d elements, with which the policy has more than the %d that one may have: it %s", first.Elements, limit, closes(r))
+	message := fmt.Sprintf("this rule needs %d elements, which takes the policy over the limit of %d: it %s", first.Elements, limit, closes(r))
 	if more := len(closed) - 1; more > 0 {
-		message += fmt.Sprintf(", and so do %d rules behind it", more)
+		message += fmt.Sprintf(", and so do %d later rules", more)
 	}
 	return bounded, []Problem{{
 		p.Key(), fmt.Sprintf("spec.%s[%d]", first.Direction, first.Rule), message,
-		"make several policies of it, or raise policy.maxElements in Kith's configuration",
+		"split it into several policies, or raise policy.maxElements in Kith's configuration",
 	}}
 }
 

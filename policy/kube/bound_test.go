@@ -34,7 +34,7 @@ func TestBoundIsTold(t *testing.T) {
 	if len(c.Problems) != 1 {
 		t.Fatalf("problems: %v", c.Problems)
 	}
-	for _, part := range []string{"cluster network policy large", "spec.egress[1]", "3 elements", "more than the 2", "denies all", "1 rules behind", "policy.maxElements"} {
+	for _, part := range []string{"cluster network policy large", "spec.egress[1]", "3 elements", "over the limit of 2", "denies all", "1 later rules", "policy.maxElements"} {
 		if !strings.Contains(c.Problems[0].Error(), part) {
 			t.Errorf("%q is not in %q", part, c.Problems[0])
 		}

@@ -90,7 +90,7 @@ func (w *ClusterWatch) put(obj any) {
 		p, problems = before.policy, unread
 		p.Mode, p.Term = mode, term
 		for i := range problems {
-			problems[i].Message += ": what the whole policy meant before stays"
+			problems[i].Message += ": the previous version of the policy remains in effect"
 		}
 	}
 	w.sink(Change{Name: p.Key(), UID: string(u.GetUID()), Put: &p, Problems: problems, Object: &Object{
@@ -113,7 +113,7 @@ func (w *ClusterWatch) Run(ctx context.Context) error {
 			w.absent.Store(true)
 			wait = askForKind + rand.N(askForKind)
 		} else if ctx.Err() == nil {
-			w.log.Warn("cluster network policies not listed", "error", err)
+			w.log.Warn("failed to list ClusterNetworkPolicies", "error", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -140,7 +140,7 @@ func (w *ClusterWatch) CatchUpAll(ctx context.Context) error {
 			return inventories{}, nil
 		}
 		if err != nil {
-			return inventories{}, fmt.Errorf("ask for cluster network policies: %w", err)
+			return inventories{}, fmt.Errorf("list ClusterNetworkPolicies: %w", err)
 		}
 		select {
 		case w.appeared <- struct{}{}:

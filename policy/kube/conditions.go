@@ -89,7 +89,7 @@ func Conditions(objects []Object, digests map[string]string, now time.Time) []St
 func notEnforced(reason, why string) metav1.Condition {
 	return metav1.Condition{
 		Type: ConditionEnforced, Status: metav1.ConditionFalse, Reason: reason,
-		Message: why + ": it decides nothing, and kith flows --audit shows what it would decide",
+		Message: why + ": it is not enforced, and kith flows --audit shows what it would decide",
 	}
 }
 
@@ -109,7 +109,7 @@ func (o Object) settle(want []metav1.Condition, now time.Time) (news bool) {
 
 func acceptance(problems []Problem) metav1.Condition {
 	if len(problems) == 0 {
-		return metav1.Condition{Type: ConditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "every part is understood"}
+		return metav1.Condition{Type: ConditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "the policy is valid"}
 	}
 	var message strings.Builder
 	for i, p := range problems {

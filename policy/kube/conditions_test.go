@@ -30,7 +30,7 @@ func before(c metav1.Condition) metav1.Condition {
 // TestConditions holds that an object's status says what is wrong with it and how many kernels have it, that a time
 // changes with its status alone, and that what is said already is not written again.
 func TestConditions(t *testing.T) {
-	accepted := condition("Accepted", "True", "Accepted", "every part is understood")
+	accepted := condition("Accepted", "True", "Accepted", "the policy is valid")
 	enforced := condition("Enforced", "True", "Enforced", "enforced on 2 of 2 nodes")
 	waiting := condition("Enforced", "False", "Waiting", "enforced on 1 of 2 nodes")
 	stale := before(accepted)

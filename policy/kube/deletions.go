@@ -167,7 +167,7 @@ func (d *deferredDeletes) decided(ctx context.Context, namespace string) error {
 	one := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, namespace).String()}
 	list, err := spaces.List(ctx, one)
 	if err != nil {
-		return fmt.Errorf("ask whether namespace %s ends: %w", namespace, err)
+		return fmt.Errorf("check whether namespace %s is terminating: %w", namespace, err)
 	}
 	if !slices.ContainsFunc(list.Items, func(n corev1.Namespace) bool { return n.Name == namespace && n.DeletionTimestamp != nil }) {
 		return nil
@@ -176,7 +176,7 @@ func (d *deferredDeletes) decided(ctx context.Context, namespace string) error {
 	one.ResourceVersion = list.ResourceVersion
 	events, err := spaces.Watch(ctx, one)
 	if err != nil {
-		return fmt.Errorf("watch namespace %s end: %w", namespace, err)
+		return fmt.Errorf("wait for deletion of namespace %s: %w", namespace, err)
 	}
 	defer events.Stop()
 	for {
@@ -185,7 +185,7 @@ func (d *deferredDeletes) decided(ctx context.Context, namespace string) error {
 			return ctx.Err()
 		case e, open := <-events.ResultChan():
 			if !open {
-				return fmt.Errorf("watch namespace %s end: the watch ended first", namespace)
+				return fmt.Errorf("wait for deletion of namespace %s: the watch ended first", namespace)
 			}
 			if n, ok := e.Object.(*corev1.Namespace); ok && n.Name == namespace && e.Type == watch.Deleted {
 				return nil

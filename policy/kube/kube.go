@@ -125,7 +125,7 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 func (w *Watch) take(ctx context.Context, namespace string) (inventories, error) {
 	list, err := w.names.Namespace(namespace).List(ctx, metav1.ListOptions{})
 	if err != nil {
-		return inventories{}, fmt.Errorf("ask for policies of namespace %q: %w", namespace, err)
+		return inventories{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
 	}
 	now := inventories{spaces: map[string]inventory{}, version: list.ResourceVersion}
 	for i := range list.Items {

@@ -86,7 +86,7 @@ func (p *Problems) Each(do func(o policy.Name, uid, reason, text string)) {
 	now, lapses := time.Now(), p.lapses()
 	for _, n := range slices.SortedFunc(maps.Keys(lapses), func(a, b policy.Name) int { return cmp.Compare(a.String(), b.String()) }) {
 		if at := lapses[n].until; !now.Before(at) {
-			do(n, lapses[n].uid, Lapsed, fmt.Sprintf("It lapsed at %s and decides nothing: take away its annotation %s to enforce it, or delete it",
+			do(n, lapses[n].uid, Lapsed, fmt.Sprintf("The policy expired at %s and is not enforced: remove its annotation %s to enforce it, or delete it",
 				at.Format(time.RFC3339), policy.UntilKey))
 		}
 	}

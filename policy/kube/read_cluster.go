@@ -36,7 +36,7 @@ func readObject(u *unstructured.Unstructured) (p policy.Policy, unread, problems
 type reading struct{ translation }
 
 func (r *reading) unread(field string, err error) {
-	r.problem(field, "write it as the definition has it that is installed with Kith", "it has not the form that is known here: %v", err)
+	r.problem(field, "use the schema of the CRD that is installed with Kith", "the field does not match the supported schema: %v", err)
 }
 
 func (r *reading) spec(v any) policyv1alpha2.ClusterNetworkPolicySpec {

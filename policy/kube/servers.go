@@ -47,7 +47,7 @@ func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, 
 			UpdateFunc: func(any, any) { n.changed() },
 			DeleteFunc: func(any) { n.changed() },
 		}); err != nil {
-			return nil, fmt.Errorf("watch name servers: %w", err)
+			return nil, fmt.Errorf("watch DNS Services: %w", err)
 		}
 	}
 	return n, nil

@@ -144,7 +144,7 @@ func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{})
 			continue
 		}
 		if wait == settled {
-			w.log.Warn("conditions not written yet", "error", err)
+			w.log.Warn("failed to update ClusterNetworkPolicy conditions; retrying", "error", err)
 		}
 		wait = min(2*wait, lastWait)
 	}

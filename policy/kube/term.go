@@ -46,7 +46,7 @@ func (t *translation) term(annotations map[string]string) policy.Term {
 		if !ok {
 			understood = false
 			text = strings.ToValidUTF8(text[:min(len(text), longestTime)], "")
-			t.problem("metadata.annotations."+key, "write one as 2026-01-31T16:00:00Z, or take it away", "%q is not a time: the policy is enforced all the time", text)
+			t.problem("metadata.annotations."+key, "use a time such as 2026-01-31T16:00:00Z, or remove the annotation", "%q is not a time: the policy is enforced all the time", text)
 		}
 		return at
 	}
@@ -55,7 +55,7 @@ func (t *translation) term(annotations map[string]string) policy.Term {
 		return policy.Term{}
 	}
 	if !term.Until.IsZero() && !term.From.Before(term.Until) {
-		t.problem("metadata.annotations."+policy.UntilKey, "write a later time, or take it away", "the policy's time ends before it begins: the policy is enforced all the time")
+		t.problem("metadata.annotations."+policy.UntilKey, "use a later time, or remove the annotation", "the end time is not after the start time: the policy is enforced all the time")
 		return policy.Term{}
 	}
 	return term

@@ -57,7 +57,7 @@ func TestLapsesAreSaid(t *testing.T) {
 	}
 	said := ""
 	p.Each(func(of policy.Name, uid, reason, text string) { said += of.Name + uid + reason + " " + text })
-	if !strings.HasPrefix(said, "over1PolicyLapsed It lapsed at ") || strings.Contains(said, "not-yet") {
+	if !strings.HasPrefix(said, "over1PolicyLapsed The policy expired at ") || strings.Contains(said, "not-yet") {
 		t.Error(said)
 	}
 	o := Object{Name: "a", UID: "1", Generation: 2, Term: policy.Term{Until: now.Add(time.Minute)}}

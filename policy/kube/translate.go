@@ -73,7 +73,7 @@ func (t *translation) mode(annotations map[string]string) policy.Mode {
 	}
 	m, known := policy.ParseMode(text)
 	if !known {
-		t.problem(ModeField, "write audit or enforce, or take it away", "%q is not a mode: the policy is enforced", text)
+		t.problem(ModeField, "use audit or enforce, or remove the annotation", "%q is not a mode: the policy is enforced", text)
 	}
 	return m
 }
@@ -83,8 +83,8 @@ func (t *translation) count(direction string, rules int) int {
 	if rules <= policy.MaxRules {
 		return rules
 	}
-	t.problem(fmt.Sprintf("spec.%s[%d]", direction, policy.MaxRules), "make several policies of it",
-		"a direction of a policy has at most %d rules: this one and those behind it allow nothing", policy.MaxRules)
+	t.problem(fmt.Sprintf("spec.%s[%d]", direction, policy.MaxRules), "split it into several policies",
+		"a policy may have at most %d rules per direction: this rule and later ones allow nothing", policy.MaxRules)
 	return policy.MaxRules
 }
 
@@ -157,7 +157,7 @@ func (t *translation) rule(field, peers string, from []networkingv1.NetworkPolic
 func (t *translation) peer(field string, p networkingv1.NetworkPolicyPeer) policy.Peer {
 	switch {
 	case p.IPBlock != nil && (p.PodSelector != nil || p.NamespaceSelector != nil):
-		t.problem(field, "make two entries of it", "ipBlock and a selector stand in one entry")
+		t.problem(field, "split it into two entries", "one entry has both an ipBlock and a selector")
 		return policy.Peer{}
 	case p.IPBlock != nil:
 		return policy.Peer{Block: t.block(field+".ipBlock", *p.IPBlock)}
@@ -207,7 +207,7 @@ func (t *translation) block(field string, b networkingv1.IPBlock) *policy.Block 
 		field := fmt.Sprintf("%s.except[%d]", field, i)
 		except := t.prefix(field, e)
 		if except.IsValid() && out.CIDR.IsValid() && !(out.CIDR.Bits() <= except.Bits() && out.CIDR.Contains(except.Addr())) {
-			t.problem(field, "name a part of "+b.CIDR, "%s does not lie in %s", e, b.CIDR)
+			t.problem(field, "use a subnet of "+b.CIDR, "%s is not within %s", e, b.CIDR)
 		}
 		out.Except = append(out.Except, except)
 	}
@@ -238,7 +238,7 @@ func (t *translation) port(field string, p networkingv1.NetworkPolicyPort) polic
 	case p.Port.Type == intstr.String && p.Port.StrVal == "":
 		t.problem(field+".port", "give a port's name or number", "the name is empty")
 	case p.Port.Type == intstr.String && len(validation.IsValidPortName(p.Port.StrVal)) > 0:
-		t.problem(field+".port", "give a number, or a name", "%q is no port's name: %s", p.Port.StrVal, validation.IsValidPortName(p.Port.StrVal)[0])
+		t.problem(field+".port", "give a number, or a name", "%q is not a valid port name: %s", p.Port.StrVal, validation.IsValidPortName(p.Port.StrVal)[0])
 	case p.Port.Type == intstr.String:
 		out.Name = p.Port.StrVal
 	default:

@@ -88,7 +88,7 @@ func (t *translation) clusterSubject(s policyv1alpha2.ClusterNetworkPolicySubjec
 	case s.Pods != nil:
 		namespaces, pods = t.namespacedPod("spec.subject.pods", s.Pods)
 	default:
-		t.problem("spec.subject", "set namespaces or pods", "the subject is empty, or selects in a way that is not known here")
+		t.problem("spec.subject", "set namespaces or pods", "the subject is empty, or uses an unsupported field")
 	}
 	if len(t.problems) > before {
 		return labels.Everything(), labels.Everything()
@@ -119,7 +119,7 @@ func (t *translation) clusterRule(field, peers string, r clusterRule) policy.Rul
 	before := len(t.problems)
 	rule := policy.Rule{Name: r.name, Action: t.action(field+".action", r.action), AllPorts: len(r.protocols) == 0}
 	if len(r.peers) == 0 {
-		t.problem(field+"."+peers, "name who is meant", "the list is empty")
+		t.problem(field+"."+peers, "add at least one peer", "the list is empty")
 	}
 	for i, p := range r.peers {
 		rule.Peers = append(rule.Peers, t.clusterPeer(fmt.Sprintf("%s.%s[%d]", field, peers, i), p)...)
@@ -127,12 +127,12 @@ func (t *translation) clusterRule(field, peers string, r clusterRule) policy.Rul
 	for i, p := range r.protocols {
 		field := fmt.Sprintf("%s.protocols[%d]", field, i)
 		if p.DestinationNamedPort != "" && !podsOnly(rule.Peers) {
-			t.problem(field+".destinationNamedPort", "make two rules of it", "networks, nodes and domain names have no named ports")
+			t.problem(field+".destinationNamedPort", "split it into two rules", "networks, nodes and domain names have no named ports")
 		}
 		rule.Ports = append(rule.Ports, t.clusterProtocol(field, p)...)
 	}
 	if len(t.problems) == before && rule.Action != policy.Accept && rule.NamesDomains() {
-		t.problem(field+".action", "use Accept, and deny the rest in a rule behind it", "domain names are only for rules that accept")
+		t.problem(field+".action", "use Accept, and deny the rest in a later rule", "domain names are only for rules that accept")
 	}
 	switch {
 	case len(t.problems) == before:
@@ -176,9 +176,9 @@ func (t *translation) clusterPeer(field string, p policyv1alpha2.ClusterNetworkP
 	}
 	switch {
 	case set == 0:
-		t.problem(field, "set one field", "the entry is empty, or selects in a way that is not known here")
+		t.problem(field, "set one field", "the entry is empty, or uses an unsupported field")
 	case set > 1:
-		t.problem(field, "make several entries of it", "several fields stand in one entry")
+		t.problem(field, "split it into several entries", "one entry sets several fields")
 	case p.Namespaces != nil:
 		return []policy.Peer{{Namespaces: t.peerSelector(field+".namespaces", p.Namespaces), Pods: labels.Everything()}}
 	case p.Pods != nil:

@@ -125,7 +125,7 @@ func (l *deliveredVersions) catchUp(ctx context.Context, take func(context.Conte
 		}
 		object, err := l.await(ctx, now, patience)
 		if err != nil {
-			return fmt.Errorf("%w: it has not brought %s as new as the API server has it: %w", policy.ErrBehind, object, err)
+			return fmt.Errorf("%w: it has not delivered the current version of %s: %w", policy.ErrBehind, object, err)
 		}
 		if object == "" {
 			return nil

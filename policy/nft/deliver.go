@@ -89,10 +89,10 @@ func (s *socket) refusals(first uint32, last int) ([]refusal, error) {
 	for answered := false; ; {
 		b, err := s.receive()
 		if err != nil {
-			return nil, fmt.Errorf("read the kernel's answer: %w", err)
+			return nil, fmt.Errorf("read the kernel's response: %w", err)
 		}
 		if b == nil && !answered {
-			return nil, errors.New("the kernel gave no answer")
+			return nil, errors.New("no response from the kernel")
 		}
 		if b == nil {
 			return refused, nil

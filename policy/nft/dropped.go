@@ -30,7 +30,7 @@ func Dropped(chains []string, opts ...Option) (map[string]uint64, error) {
 		}
 		rules, err := conn.GetRules(table, &nftables.Chain{Name: name})
 		if err != nil && !errors.Is(err, unix.ENOENT) {
-			return nil, fmt.Errorf("count what chain %s has dropped: %w", name, err)
+			return nil, fmt.Errorf("read the drop counters of chain %s: %w", name, err)
 		}
 		out[name] = 0
 		for _, r := range rules {

@@ -60,7 +60,7 @@ func (r *Reader) generation() (uint32, error) {
 			return number(a.data), nil
 		}
 	}
-	return 0, errors.New("read generation of nftables: the kernel names none")
+	return 0, errors.New("read generation of nftables: the response has no generation ID")
 }
 
 // View is the table as it is looked at: chains and sets by name are known, and rules and elements are asked for one by one. So
@@ -78,7 +78,7 @@ func (r *Reader) view() (*View, error) {
 		return v, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("look at table %s: %w", ruleset.Table, err)
+		return nil, fmt.Errorf("inspect table %s: %w", ruleset.Table, err)
 	}
 	for _, a := range attributes(tables[0]) {
 		if a.typ == unix.NFTA_TABLE_FLAGS && number(a.data)&flagDormant != 0 {
@@ -122,7 +122,7 @@ func (v *View) Rules(chain string) ([]ruleset.Rule, error) {
 			continue
 		}
 		if len(rule.Exprs) == 0 && rule.Comment == foreign {
-			return nil, fmt.Errorf("rule %d of chain %s is none of Kith's", len(out), chain)
+			return nil, fmt.Errorf("rule %d of chain %s was not written by this version of Kith", len(out), chain)
 		}
 		out = append(out, rule)
 	}

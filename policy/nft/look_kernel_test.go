@@ -88,7 +88,7 @@ func TestLooksKnowTheirRules(t *testing.T) {
 	converge(t, table, compile.Compile(compile.Input{}))
 	nftTool(t, ns, "", "insert", "rule", "inet", "kith", "forward_egress", "ip", "ttl", "7", "drop")
 	err := reader.Look(func(v *View) error { _, err := v.Rules("forward_egress"); return err })
-	if err == nil || !strings.Contains(err.Error(), "rule 0 of chain forward_egress is none of Kith's") {
+	if err == nil || !strings.Contains(err.Error(), "rule 0 of chain forward_egress was not written by this version of Kith") {
 		t.Error(err)
 	}
 }

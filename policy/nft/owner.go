@@ -28,7 +28,7 @@ const (
 )
 
 // ErrOwned is that the table belongs to another process.
-var ErrOwned = errors.New("the table belongs to another process, such as an agent of this node that has not ended: end it")
+var ErrOwned = errors.New("the table is owned by another process, such as a previous agent that is still running: stop that process")
 
 // ownership is which flags a socket gives its table.
 type ownership struct {
@@ -105,7 +105,7 @@ func (t *Table) take(shown []byte) error {
 	}
 	t.replace = flags&flagDormant != 0
 	if owner != 0 && owner != t.socket.port {
-		return fmt.Errorf("%w (its netlink port, most often its number, is %d)", ErrOwned, owner)
+		return fmt.Errorf("%w (its netlink port, usually its PID, is %d)", ErrOwned, owner)
 	}
 	if !t.socket.found(flags & flagsOfOwn) {
 		return nil

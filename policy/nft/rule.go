@@ -180,7 +180,7 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 	case ruleset.Verdict:
 		w.add(kernelVerdict(e))
 	default:
-		return fmt.Errorf("the kernel edge does not know %T", e)
+		return fmt.Errorf("unsupported expression %T", e)
 	}
 	return nil
 }

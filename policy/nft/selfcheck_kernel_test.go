@@ -139,7 +139,7 @@ func TestWrongElementIsNoticed(t *testing.T) {
 		if !a.passes(f, late) {
 			t.Fatal("the wrong element does not open the pod")
 		}
-		a.says(a.checker.Problems, "the kernel let odd/pod3 → even/pod0:80 TCP through at ingress, and the policies deny it", func() { a.passes(f, soon) })
+		a.says(a.checker.Problems, "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.passes(f, soon) })
 		a.says(a.enforcer.Problems, "of map "+set.Name+" was deleted", func() {})
 		a.until("the pod is closed again", func() bool { return !a.passes(f, soon) })
 	})

@@ -146,7 +146,7 @@ func (s *socket) drain() error {
 	}
 }
 
-var errInterrupted = errors.New("other transactions interrupted the listing again and again")
+var errInterrupted = errors.New("concurrent nftables transactions repeatedly interrupted the dump")
 
 // dump lists what the kernel has of one kind, narrowed down by attributes.
 func (s *socket) dump(typ uint16, narrow ...netlink.Attribute) ([][]byte, error) {

@@ -76,11 +76,11 @@ func (t *Table) open(o options) (err error) {
 		return err
 	}
 	if err := listen(t.events, t.socket.port); err != nil {
-		return fmt.Errorf("listen for changes of tables: %w", err)
+		return fmt.Errorf("subscribe to nftables events: %w", err)
 	}
 	if !o.shared {
 		if err := t.socket.canOwn(); err != nil {
-			return fmt.Errorf("try a table that has an owner: %w", err)
+			return fmt.Errorf("probe support for owned tables: %w", err)
 		}
 	}
 	t.writer = &SetWriter{socket: t.socket, table: t.kernel}

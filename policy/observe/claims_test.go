@@ -40,7 +40,7 @@ func TestSendersNodeHearsOfIt(t *testing.T) {
 		k.denies(denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"), denial(flow.Egress, "10.244.2.7:4000", "192.0.2.9:443"), denial(flow.Ingress, "192.0.2.9:1", "10.244.2.7:80"))
 		time.Sleep(time.Second)
 		synctest.Wait()
-		want := "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it, says two"
+		want := "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it, reported by two"
 		if got := lines(t, one, flow.Query{}); got != want || said != 1 {
 			t.Errorf("said %d times, heard\n%s\nwant\n%s", said, got, want)
 		}

@@ -15,6 +15,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -22,6 +23,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/flow"
@@ -40,10 +42,10 @@ const (
 
 // Why records can be missing.
 const (
-	tooMany   = "there was more than the node explains"
-	unheard   = "the kernel reported faster than the agent listened"
-	uncounted = "at least so many; connections began so fast that only a sample of them is recorded"
-	tooSlow   = "they came faster than they were read"
+	tooMany   = "the node's limit of records per second was exceeded"
+	unheard   = "the agent's NFLOG buffer overflowed"
+	uncounted = "this is a lower bound; the connection rate was so high that only a sample is recorded"
+	tooSlow   = "the client read them too slowly"
 )
 
 // Options are an Observer's surroundings.
@@ -120,21 +122,33 @@ func (o *Observer) SetNetwork(n compile.Network) {
 // Reports says whether rules are to report what they deny.
 func (o *Observer) Reports() bool { return o.Memory > 0 && o.able() == nil }
 
-// Problems says why something is not recorded that should be.
-func (o *Observer) Problems() []string {
+// Problems returns Diagnostics as text.
+func (o *Observer) Problems() []string { return agentapi.ProblemTexts(o.Diagnostics()) }
+
+// Diagnostics reports why something is not recorded that should be.
+func (o *Observer) Diagnostics() []agentapi.Problem {
 	if o.Memory == 0 {
 		return nil
 	}
 	if err := o.able(); err != nil {
-		return []string{"kith flows has no records of this node: " + err.Error()}
+		return []agentapi.Problem{{
+			Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,
+			Detail: err.Error(),
+			Effect: "`kith flows` has no records of this node.",
+			Remedy: "Load the module on the host, or use a kernel that has it, and restart the agent.",
+		}}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var out []string
-	for what, problem := range o.problems {
-		out = append(out, "kith flows has no records of this node's "+what+": "+problem)
+	var out []agentapi.Problem
+	for _, what := range slices.Sorted(maps.Keys(o.problems)) {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeFlowRecordingFailed, Severity: agentapi.SeverityWarning,
+			Detail: o.problems[what],
+			Effect: "`kith flows` has no records of this node's " + what + ".",
+			Remedy: "The agent keeps retrying. If this persists, check the node's kernel modules and other users of NFLOG.",
+		})
 	}
-	slices.Sort(out)
 	return out
 }
 
@@ -157,7 +171,7 @@ func (o *Observer) Sampled() uint64 {
 func (o *Observer) Run(ctx context.Context) error {
 	if !o.Reports() {
 		if o.Memory > 0 {
-			o.Log.Warn("what policies do is not recorded: kith flows has nothing of this node", "error", o.able())
+			o.Log.Warn("flow recording is unavailable; kith flows has no records of this node", "error", o.able())
 		}
 		return nil
 	}
@@ -189,10 +203,10 @@ func (o *Observer) hear(ctx context.Context, what string, listen func(heard func
 			return
 		}
 		if err == nil {
-			err = errors.New("the kernel has ended its reports")
+			err = errors.New("the kernel's event stream ended")
 		}
 		o.setProblem(what, err)
-		o.Log.Warn("the kernel's reports are not heard, and tried again", "of", what, "error", err)
+		o.Log.Warn("failed to receive flow events from the kernel; retrying", "of", what, "error", err)
 		select {
 		case <-ctx.Done():
 		case <-time.After(pauses.Next()):

@@ -114,7 +114,7 @@ func TestWhichPolicyDeniedThis(t *testing.T) {
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it
 data/db-0 → 192.0.2.9:443 TCP  denied at egress by no-outside
 node one → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it
-data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the policies of now
+data/db-0 → shop/web-6f9c7-abcde:80 TCP  denied at egress, allowed by the current policies
 192.0.2.9 → 10.244.2.99:80 TCP  denied at ingress`
 		if got := lines(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
@@ -176,7 +176,7 @@ func TestFloodIsBounded(t *testing.T) {
 		k <- func(take func([]flow.Sight, uint64)) { take(nil, 7) }
 		time.Sleep(time.Second)
 		got := strings.Split(lines(t, o, flow.Query{}), "\n")
-		if len(got) != mostDenied+2 || !strings.HasPrefix(got[mostDenied], fmt.Sprintf("two: %d records of what was denied are missing: there was more", 9*mostDenied)) || !strings.HasPrefix(got[mostDenied+1], "two: 7 records of what was denied are missing: the kernel") {
+		if len(got) != mostDenied+2 || !strings.HasPrefix(got[mostDenied], fmt.Sprintf("two: %d records of denied traffic are missing: the node's limit", 9*mostDenied)) || !strings.HasPrefix(got[mostDenied+1], "two: 7 records of denied traffic are missing: the agent") {
 			t.Errorf("%d records, the last %q", len(got), got[len(got)-2:])
 		}
 		for i := range 5 * mostDenied {
@@ -281,7 +281,7 @@ data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, not answered`
 			}
 			return nil
 		})
-		if text := strings.Join(wide, "\n"); !strings.Contains(text, "; for 1m0s; 9 packets, 900 bytes; ingress rule 0 of data/db; ") || !strings.Contains(text, "1 records of what was allowed are missing") {
+		if text := strings.Join(wide, "\n"); !strings.Contains(text, "; for 1m0s; 9 packets, 900 bytes; ingress rule 0 of data/db; ") || !strings.Contains(text, "1 records of allowed traffic are missing") {
 			t.Error(text)
 		}
 		if got := lines(t, o, flow.Query{Filter: flow.Filter{Verdict: flow.Denied}}); got != "" {
@@ -296,7 +296,7 @@ func TestCannotHear(t *testing.T) {
 		o, k := start(t, shop())
 		k <- nil
 		synctest.Wait()
-		if got := o.Problems(); len(got) != 1 || !strings.HasSuffix(got[0], "the socket broke") {
+		if got := o.Diagnostics(); len(got) != 1 || got[0].Code != "FlowRecordingFailed" || got[0].Detail != "the socket broke" {
 			t.Errorf("problems: %q", got)
 		}
 		k.denies(denial(flow.Ingress, "10.244.1.5:4000", "10.244.2.7:5432"))

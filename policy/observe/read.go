@@ -10,7 +10,7 @@ import (
 )
 
 // errOff is what a reader gets where nothing is recorded.
-var errOff = errors.New("this node records nothing: see flows in its configuration")
+var errOff = errors.New("flow recording is disabled on this node: see flows in the agent's configuration")
 
 // Read hands on the records that a query asks for, in the order of their times, until there are no more or, with Follow, until ctx
 // ends.

@@ -12,7 +12,7 @@ func (t Transaction) Undone(have Ruleset, own Transaction) []string {
 	case len(have.Chains) == 0:
 		return []string{"the whole table was deleted or switched off"}
 	case t.Replace:
-		return []string{"chains or sets were made again as something else"}
+		return []string{"chains or sets were recreated with a different type"}
 	}
 	var out []string
 	say := func(object, format string, args ...any) {
@@ -81,7 +81,7 @@ func (t Transaction) undoneElements(own Transaction, fresh map[string]bool) []st
 	}
 	for _, e := range t.DeleteElements {
 		if added[place{e.Set, e.Key}] {
-			say(e, "was put in the place of another")
+			say(e, "replaced another")
 			continue
 		}
 		say(e, "was added")

@@ -24,7 +24,7 @@ func (c *Checker) keep(d doubt, part policy.Cluster, found agentapi.Disagreement
 	if !c.remember(&found) {
 		return
 	}
-	c.Log.Error("the kernel does something else than the policies say", "source", found.Source, "destination", found.Destination,
+	c.Log.Error("the kernel's verdict differs from the policies", "source", found.Source, "destination", found.Destination,
 		"protocol", found.Protocol, "end", found.End, "kernel", found.Kernel, "specified", found.Specified, "rule", found.Rule,
 		"reason", found.Reason, "inputs", found.Inputs)
 }
@@ -70,42 +70,49 @@ func (c *Checker) State() agentapi.SelfCheck {
 	return agentapi.SelfCheck{Disagreements: c.total, Kept: slices.Clone(c.kept)}
 }
 
-// Problems says for an hour what disagreed.
-func (c *Checker) Problems() []string {
-	var out []string
+// Problems returns Diagnostics as text.
+func (c *Checker) Problems() []string { return agentapi.ProblemTexts(c.Diagnostics()) }
+
+// Diagnostics reports for an hour what disagreed.
+func (c *Checker) Diagnostics() []agentapi.Problem {
+	var out []agentapi.Problem
 	for _, k := range c.State().Kept {
 		if time.Since(k.Last) <= remembered {
-			out = append(out, sentence(k))
+			out = append(out, problemOf(k))
 		}
 	}
 	return out
 }
 
-func sentence(k agentapi.Disagreement) string {
-	did, says := "let", "deny"
+func problemOf(k agentapi.Disagreement) agentapi.Problem {
+	specified := "deny"
 	if k.Kernel == string(flow.Denied) {
-		did, says = "did not let", "allow"
+		specified = "allow"
 	}
-	s := fmt.Sprintf("the kernel %s %s → %s %s through at %s, and the policies %s it: %s", did, k.Source, k.Destination, k.Protocol, k.End, says, k.Reason)
+	detail := fmt.Sprintf("the kernel %s %s → %s %s at %s, but the policies %s it: %s", k.Kernel, k.Source, k.Destination, k.Protocol, k.End, specified, k.Reason)
 	if k.Rule != "" {
-		s += "; the kernel's rule is " + k.Rule
+		detail += "; the kernel's rule is " + k.Rule
 	}
 	const clock = "15:04:05 MST"
+	detail += "; "
 	if k.Count > 1 {
-		s += fmt.Sprintf("; %d times from %s on,", k.Count, k.First.UTC().Format(clock))
-	} else {
-		s += ";"
+		detail += fmt.Sprintf("%d times since %s, ", k.Count, k.First.UTC().Format(clock))
 	}
-	s += " last at " + k.Last.UTC().Format(clock)
-	port := ""
-	if k.Protocol != "TCP" {
-		port = "/" + k.Protocol
+	p := agentapi.Problem{
+		Code: agentapi.CodeKernelDisagrees, Severity: agentapi.SeverityWarning,
+		Detail: detail + "last at " + k.Last.UTC().Format(clock),
+		Effect: "The installed rules match the policies, so the agent cannot repair this.",
+		Remedy: "Report it as a bug, with the output of `kith status -o json`.",
 	}
 	if k.RulesAgree {
-		return s + "; the kernel's rules say what the policies say, so this is a bug: please report it with the output of kith status -o json"
+		return p
 	}
-	return s + fmt.Sprintf(
-		"; the agent has compared its whole table and put it right: kith why %s %s%s shows what holds now. If nobody changed the table, this is a bug: "+
-			"please report it with the output of kith status -o json", k.Source, k.Destination, port,
-	)
+	target := k.Destination
+	if k.Protocol != "TCP" {
+		target += "/" + k.Protocol
+	}
+	p.Effect = "The policies were not enforced as written until the agent reconciled its table."
+	p.Remedy = fmt.Sprintf("Run `kith why %s %s` for the current verdict. If no other process modified the table, "+
+		"report a bug with the output of `kith status -o json`.", k.Source, target)
+	return p
 }

@@ -149,7 +149,7 @@ func (c *Checker) look(ctx context.Context) {
 	}
 	does, err := c.Pass(flows)
 	if err != nil {
-		c.Log.Warn("the kernel's rules are not compared with the policies", "error", err)
+		c.Log.Warn("self-check failed to read the kernel's rules", "error", err)
 	} else if c.Ask(ctx, func(*compile.Compiler) { after, still = c.Written() }) != nil {
 		return
 	}

@@ -229,7 +229,7 @@ func TestWhatIsSaid(t *testing.T) {
 		}
 		harm(isolated("a", "db", policy.Ingress), ruleset.MapIngress4)
 		harm(isolated("a", "db", policy.Ingress), ruleset.MapIngress4)
-		says(t, w, "the kernel let shop/web → shop/db:80 TCP through at ingress, and the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times from 00:00:02 UTC on, last at ", "kith why shop/web shop/db:80 shows")
+		says(t, w, "the kernel allowed shop/web → shop/db:80 TCP at ingress, but the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times since 00:00:02 UTC, last at ", "kith why shop/web shop/db:80` for")
 		kept := w.State().Kept[0]
 		if inputs := strings.Join(kept.Inputs, "\n"); !strings.Contains(inputs, "NetworkPolicy shop/a") || !strings.Contains(inputs, "pod shop/web [10.244.1.2], labels map[app:web]") {
 			t.Errorf("inputs\n%s", inputs)
@@ -238,7 +238,7 @@ func TestWhatIsSaid(t *testing.T) {
 		synctest.Wait()
 		says(t, w)
 		harm(isolated("a", "db", policy.Ingress, policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: labels.Everything()}}, AllPorts: true}), ruleset.MapIdentity4)
-		says(t, w, "the kernel did not let shop/web → shop/db:80 TCP through at ingress, and the policies allow it: ingress rule 0 of shop/a; the kernel's rule is n-1 forward in_")
+		says(t, w, "the kernel denied shop/web → shop/db:80 TCP at ingress, but the policies allow it: ingress rule 0 of shop/a; the kernel's rule is n-1 forward in_")
 		for range 300 {
 			w.explain(w.packet())
 			time.Sleep(12 * time.Second)
@@ -298,7 +298,7 @@ func TestPacketsAgainstRules(t *testing.T) {
 		w.doubt(wrong)
 		time.Sleep(2 * settle)
 		synctest.Wait()
-		says(t, w, "did not let shop/web → shop/db:80 TCP through at ingress, and the policies allow it: no policy isolates shop/db for ingress", "the kernel's rules say what the policies say")
+		says(t, w, "denied shop/web → shop/db:80 TCP at ingress, but the policies allow it: no policy isolates shop/db for ingress", "The installed rules match the policies")
 	})
 }
 

@@ -46,10 +46,10 @@ func (t Table) Fill() (count, capacity int, err error) {
 			return 0, 0, conntrack.ErrAbsent
 		}
 		if err != nil {
-			return 0, 0, fmt.Errorf("read fill of connection table: %w", err)
+			return 0, 0, fmt.Errorf("read conntrack table usage: %w", err)
 		}
 		if *f.to, err = strconv.Atoi(strings.TrimSpace(string(text))); err != nil {
-			return 0, 0, fmt.Errorf("read fill of connection table: %w", err)
+			return 0, 0, fmt.Errorf("read conntrack table usage: %w", err)
 		}
 	}
 	return count, capacity, nil
@@ -67,7 +67,7 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 	}
 	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER)
 	if err != nil {
-		return 0, fmt.Errorf("open socket for connections: %w", err)
+		return 0, fmt.Errorf("open conntrack socket: %w", err)
 	}
 	defer socket.Close()
 	shared := map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
@@ -85,7 +85,7 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 		}
 	}
 	if failed > 0 {
-		return deleted, fmt.Errorf("delete %d of %d connections: %w", failed, len(names), last)
+		return deleted, fmt.Errorf("delete %d of %d conntrack entries: %w", failed, len(names), last)
 	}
 	return deleted, nil
 }
@@ -156,9 +156,9 @@ func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack
 	})
 	switch {
 	case errors.Is(err, unix.EINVAL), errors.Is(err, unix.EPROTONOSUPPORT), errors.Is(err, unix.EOPNOTSUPP):
-		return fmt.Errorf("list connections: %w (%w)", conntrack.ErrAbsent, err)
+		return fmt.Errorf("list conntrack entries: %w (%w)", conntrack.ErrAbsent, err)
 	case err != nil && !errors.Is(err, netlink.ErrDumpInterrupted):
-		return fmt.Errorf("list connections: %w", err)
+		return fmt.Errorf("list conntrack entries: %w", err)
 	}
 	return nil
 }
@@ -167,7 +167,7 @@ func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack
 func (Table) Own() ([]netip.Addr, error) {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
-		return nil, fmt.Errorf("list own addresses: %w", err)
+		return nil, fmt.Errorf("list the node's addresses: %w", err)
 	}
 	var out []netip.Addr
 	for _, a := range all {

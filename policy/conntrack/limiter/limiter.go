@@ -19,6 +19,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack"
@@ -64,7 +65,7 @@ type Limiter struct {
 
 	mu       sync.Mutex
 	network  compile.Network
-	problems []string
+	problems []agentapi.Problem
 	gone     []netip.Addr // addresses whose pods ended since the last step
 }
 
@@ -92,7 +93,7 @@ func (l *Limiter) logError(err error) {
 		text = err.Error()
 	}
 	if text != "" && text != l.logged {
-		l.log.Error("nobody keeps room in the table of connections", "error", err)
+		l.log.Error("conntrack limiter failed", "error", err)
 	}
 	l.logged = text
 }
@@ -111,7 +112,7 @@ func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 	err := l.deletions.delete(l.table, addresses)
 	if errors.Is(err, conntrack.ErrAbsent) {
 		l.absent.Do(func() {
-			l.log.Warn("connections of pods that are gone are not ended: load the kernel module nf_conntrack_netlink", "error", err)
+			l.log.Warn("cannot delete the conntrack entries of deleted pods; load the kernel module nf_conntrack_netlink", "error", err)
 		})
 		return nil
 	}
@@ -138,7 +139,7 @@ func (l *Limiter) Step(now time.Time) error {
 	case conntrack.Look:
 		return l.look(now)
 	case conntrack.Release:
-		l.log.Info("table of connections has room again: nobody is limited", "connections", count, "capacity", capacity)
+		l.log.Info("conntrack table usage is back to normal; rate limits removed", "connections", count, "capacity", capacity)
 		l.watch = l.watch.Released()
 		l.rules.SetLimits(nil)
 	case conntrack.Rest:
@@ -191,7 +192,7 @@ func (l *Limiter) look(now time.Time) error {
 		return err
 	}
 	ended, err := l.table.Delete(picked.Picked())
-	l.log.Warn("table of connections was nearly full: connections of those who hold most are ended", "connections", ended,
+	l.log.Warn("conntrack table was nearly full; evicted entries of the pods with the most connections", "connections", ended,
 		"of", l.names(j.End))
 	return err
 }

@@ -109,7 +109,7 @@ func TestKeepsRoom(t *testing.T) {
 	for range 10 {
 		mustKeep(t, k.Step(now.Add(time.Hour)))
 	}
-	if m.walks != walks || strings.Count(log.String(), "pod takes too much") != 1 {
+	if m.walks != walks || strings.Count(log.String(), "pod exceeds its share") != 1 {
 		t.Errorf("%d walks more, log:\n%s", m.walks-walks, log)
 	}
 	m.all = m.all[:500]
@@ -167,7 +167,7 @@ func TestServerPays(t *testing.T) {
 	if len(rules.limited) != 1 || rules.limited[0].Side != compile.Answers || m.deleted != 200 {
 		t.Errorf("limited %v, %d deleted", rules.limited, m.deleted)
 	}
-	if all := k.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "the pod at 10.244.2.6, of another node, answers 900") {
+	if all := k.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod 10.244.2.6 on another node serves 900") {
 		t.Errorf("problems %q", all)
 	}
 }
@@ -196,7 +196,7 @@ func TestFull(t *testing.T) {
 		t.Errorf("with room for one more: %q", full)
 	}
 	m.all = append(m.all, conntrack.Connection{})
-	if full := k.Full(); len(full) != 1 || !strings.Contains(full[0], "it has 1000 of 1000, and new connections are dropped") {
+	if full := k.Full(); len(full) != 1 || !strings.Contains(full[0], "it has 1000 of 1000 entries, and new connections are dropped") {
 		t.Errorf("without room: %q", full)
 	}
 	m.err = errors.New("injected")

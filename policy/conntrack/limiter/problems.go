@@ -5,19 +5,23 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
 // mostNamed bounds how many pods are named at once.
 const mostNamed = 8
 
-// Problems returns who is limited, that the table is nearly full, and what the kernel lacks.
-func (l *Limiter) Problems() []string {
+// Problems returns Diagnostics as text.
+func (l *Limiter) Problems() []string { return agentapi.ProblemTexts(l.Diagnostics()) }
+
+// Diagnostics returns who is limited, that the table is nearly full, and what the kernel lacks.
+func (l *Limiter) Diagnostics() []agentapi.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := slices.Clone(l.problems)
 	if err := l.canReset(); err != nil {
-		all = append(all, fmt.Sprintf("TCP connections that the node's table of connections lost hang, and do not end: %v", err))
+		all = append(all, missingFeature(err, "TCP connections that lose their conntrack entry hang instead of being reset."))
 	}
 	return all
 }
@@ -28,11 +32,11 @@ func (l *Limiter) Full() []string {
 	if err != nil || count < capacity {
 		return nil
 	}
-	return []string{fmt.Sprintf("the node's table of connections is full: it has %d of %d, and new connections are dropped: raise "+
+	return []string{fmt.Sprintf("the node's conntrack table is full: it has %d of %d entries, and new connections are dropped: raise "+
 		"net.netfilter.nf_conntrack_max on the node", count, capacity)}
 }
 
-func (l *Limiter) setProblems(problems []string) {
+func (l *Limiter) setProblems(problems []agentapi.Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.problems = problems
@@ -40,28 +44,38 @@ func (l *Limiter) setProblems(problems []string) {
 
 // report sets the problems, and logs who was not limited before.
 func (l *Limiter) report(j conntrack.Judgement) {
-	var problems []string
+	var problems []agentapi.Problem
 	rate := conntrack.PerSecond(l.capacity, len(j.Limited))
 	for i, x := range j.Limited {
-		text := fmt.Sprintf("%s %s %d of the %d connections that this node can track: its new ones are limited to %d in a second until it "+
-			"holds less, and what was silent longest ends. If it needs them, raise net.netfilter.nf_conntrack_max on the node",
-			l.podAt(x.Address), verbOf(x.Side), x.Held, l.capacity, rate)
+		p := agentapi.Problem{
+			Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
+			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", l.podAt(x.Address), verbOf(x.Side), x.Held, l.capacity),
+			Effect: fmt.Sprintf("Until it has fewer, its new connections are limited to %d per second, and its longest-idle ones are evicted.", rate),
+			Remedy: "If the pod needs them, raise net.netfilter.nf_conntrack_max on the node.",
+		}
 		if !slices.ContainsFunc(l.watch.Limited, func(before conntrack.Excess) bool { return before.Holder == x.Holder }) {
-			l.log.Warn("pod takes too much of the table of connections", "problem", text)
+			l.log.Warn("pod exceeds its share of the conntrack table", "problem", p.String())
 		}
 		if i < mostNamed {
-			problems = append(problems, text)
+			problems = append(problems, p)
 		}
 	}
 	if more := len(j.Limited) - mostNamed; more > 0 {
-		problems = append(problems, fmt.Sprintf("%d more pods hold too many connections", more))
+		problems = append(problems, agentapi.Problem{
+			Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
+			Detail: fmt.Sprintf("%d more pods exceed their share of the conntrack table", more),
+		})
 	}
 	if l.unable != nil {
-		problems = append(problems, fmt.Sprintf("new connections are not limited: %v", l.unable))
+		problems = append(problems, missingFeature(l.unable, "New connections are not rate-limited."))
 	}
 	if len(j.Limited) == 0 {
-		problems = append(problems, fmt.Sprintf("more than %d %% of the %d connections that this node can track are there, and no pod holds too "+
-			"many for long: raise net.netfilter.nf_conntrack_max on the node before it is full", conntrack.HighWater, l.capacity))
+		problems = append(problems, agentapi.Problem{
+			Code: agentapi.CodeConntrackNearlyFull, Severity: agentapi.SeverityWarning,
+			Detail: fmt.Sprintf("more than %d%% of the conntrack table's %d entries are in use, and no pod exceeds its share for long", conntrack.HighWater, l.capacity),
+			Effect: "When the table is full, the kernel drops new connections.",
+			Remedy: "Before that happens, raise net.netfilter.nf_conntrack_max on the node.",
+		})
 	}
 	l.setProblems(problems)
 }
@@ -85,12 +99,21 @@ func (l *Limiter) podAt(addr netip.Addr) string {
 			return fmt.Sprintf("pod %s/%s (%s)", at.Pod.Namespace, at.Pod.Name, addr)
 		}
 	}
-	return fmt.Sprintf("the pod at %s, of another node,", addr)
+	return fmt.Sprintf("pod %s on another node", addr)
 }
 
 func verbOf(s conntrack.Side) string {
 	if s == conntrack.Answers {
-		return "answers"
+		return "serves"
 	}
 	return "opened"
+}
+
+func missingFeature(err error, effect string) agentapi.Problem {
+	return agentapi.Problem{
+		Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,
+		Detail: err.Error(),
+		Effect: effect,
+		Remedy: "Load the module on the host, or use a kernel that has it, and restart the agent.",
+	}
 }

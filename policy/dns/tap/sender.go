@@ -29,7 +29,7 @@ type place struct {
 }
 
 // errGone is that nobody waits for an answer any more.
-var errGone = errors.New("the pod is gone: it is no neighbour")
+var errGone = errors.New("the pod no longer has a neighbor entry")
 
 func newSender() (*sender, error) {
 	links, err := netlink.NewHandle(unix.NETLINK_ROUTE)
@@ -62,7 +62,7 @@ func (s *sender) send(a answer) error {
 	}
 	copy(address.Addr[:], mac)
 	if err := unix.Sendto(s.socket, a.packet, 0, address); err != nil {
-		return fmt.Errorf("send %d bytes by link %d: %w", len(a.packet), a.link, err)
+		return fmt.Errorf("send %d bytes on interface %d: %w", len(a.packet), a.link, err)
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (s *sender) neighbour(at place) (net.HardwareAddr, error) {
 	}
 	all, err := s.links.NeighList(at.link, family)
 	if err != nil {
-		return nil, fmt.Errorf("list neighbours of link %d: %w", at.link, err)
+		return nil, fmt.Errorf("list neighbors of interface %d: %w", at.link, err)
 	}
 	for _, n := range all {
 		if have, ok := netip.AddrFromSlice(n.IP); ok && have.Unmap() == at.pod && len(n.HardwareAddr) == 6 {

@@ -56,7 +56,7 @@ type Tap struct {
 func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, error) {
 	t := &Tap{log: log, hear: hear, unheard: unheard, patience: patience, queue: newQueue()}
 	if err := t.open(); err != nil {
-		return nil, fmt.Errorf("hear name servers: %w", errors.Join(err, t.Close()))
+		return nil, fmt.Errorf("inspect DNS responses: %w", errors.Join(err, t.Close()))
 	}
 	return t, nil
 }
@@ -115,7 +115,7 @@ func (t *Tap) letGo() {
 func (t *Tap) Listen(a dns.Audience) error {
 	t.back.forget()
 	if err := t.table.listen(a); err != nil {
-		return fmt.Errorf("hear %d name servers for %d addresses: %w", len(a.Servers), len(a.Pods), err)
+		return fmt.Errorf("inspect responses of %d DNS servers to %d pod IPs: %w", len(a.Servers), len(a.Pods), err)
 	}
 	return nil
 }
@@ -128,7 +128,7 @@ func (t *Tap) Run(ctx context.Context) error {
 	g.Go(func() error { t.work(ctx); return nil })
 	g.Go(func() error { t.hurry(ctx); return nil })
 	if err := g.Wait(); err != nil {
-		return fmt.Errorf("hear name servers: %w", err)
+		return fmt.Errorf("inspect DNS responses: %w", err)
 	}
 	return nil
 }
@@ -144,10 +144,10 @@ func (t *Tap) readHeld(ctx context.Context) error {
 		case errors.Is(err, nfnetlink.ErrDrained):
 			next = time.Now().Add(proveEvery)
 			if err := t.table.prove(); err != nil {
-				return fmt.Errorf("go on hearing: %w", err)
+				return fmt.Errorf("renew the DNS tap's heartbeat: %w", err)
 			}
 		case errors.Is(err, unix.ENOBUFS):
-			t.log.Warn("answers of name servers are lost, more than were to be held: pods must ask again")
+			t.log.Warn("DNS responses were dropped because the NFLOG buffer overflowed; pods must retry")
 		case err != nil:
 			return err
 		}
@@ -213,7 +213,7 @@ func (t *Tap) tell(ctx context.Context, a answer) {
 		}
 	}
 	if err != nil {
-		t.log.Debug("answer of a name server not understood", "pod", pod, "error", err)
+		t.log.Debug("failed to parse a DNS response", "pod", pod, "error", err)
 	}
 }
 
@@ -236,8 +236,8 @@ func (t *Tap) hurry(ctx context.Context) {
 func (t *Tap) send(a answer) {
 	switch err := t.back.send(a); {
 	case errors.Is(err, errGone):
-		t.log.Debug("answer of a name server comes too late", "pod", a.pod, "error", err)
+		t.log.Debug("DNS response arrived after its pod was deleted", "pod", a.pod, "error", err)
 	case err != nil:
-		t.log.Warn("answer of a name server lost", "pod", a.pod, "error", err)
+		t.log.Warn("failed to forward a DNS response", "pod", a.pod, "error", err)
 	}
 }

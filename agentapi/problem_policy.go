@@ -1,0 +1,36 @@
+package agentapi
+
+// Problems of policy enforcement, flow recording and conntrack.
+const (
+	// CodeKernelDisagrees means that the kernel's verdict on a connection differed from the policies within the last hour.
+	CodeKernelDisagrees Code = "KernelDisagrees"
+	// CodePolicyTableModified means that another process changed the table inet kith within the last hour.
+	CodePolicyTableModified Code = "PolicyTableModified"
+	// CodePodIPUntrusted means that a pod's status lists an IP outside its node's pod CIDRs.
+	CodePodIPUntrusted Code = "PodIPUntrusted"
+	// CodePolicyOrderUnconfirmed means that label changes were applied before the agent could confirm that it had all earlier policies.
+	CodePolicyOrderUnconfirmed Code = "PolicyOrderUnconfirmed"
+	// CodePolicyModeInvalid means that a Namespace's policy mode is neither audit nor enforce.
+	CodePolicyModeInvalid Code = "PolicyModeInvalid"
+	// CodeConntrackPodLimited means that a pod exceeds its share of a nearly full conntrack table.
+	CodeConntrackPodLimited Code = "ConntrackPodLimited"
+	// CodeConntrackNearlyFull means that the conntrack table is nearly full and no single pod is responsible.
+	CodeConntrackNearlyFull Code = "ConntrackNearlyFull"
+	// CodeKernelFeatureMissing means that the agent runs without an optional kernel feature.
+	CodeKernelFeatureMissing Code = "KernelFeatureMissing"
+	// CodeDNSServerUntrusted means that a pod with an FQDN policy uses a DNS server whose responses the agent ignores.
+	CodeDNSServerUntrusted Code = "DNSServerUntrusted"
+	// CodeDNSRateExceeded means that a pod receives DNS responses faster than the agent inspects them.
+	CodeDNSRateExceeded Code = "DNSRateExceeded"
+	// CodeFlowRecordingFailed means that the agent does not receive NFLOG or conntrack events.
+	CodeFlowRecordingFailed Code = "FlowRecordingFailed"
+)
+
+// ProblemTexts returns the String of each problem.
+func ProblemTexts(problems []Problem) []string {
+	var texts []string
+	for _, p := range problems {
+		texts = append(texts, p.String())
+	}
+	return texts
+}
