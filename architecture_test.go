@@ -215,7 +215,7 @@ func TestEdgesKnowOnlyTheirCore(t *testing.T) {
 }
 
 func TestHouseIsDrawn(t *testing.T) {
-	drawing := section(t, "ARCHITECTURE.md", "The house")
+	drawing := section(t, "ARCHITECTURE.md", "Packages")
 	seen := map[string]bool{}
 	for _, f := range productFiles(t) {
 		seen[f.dir] = true

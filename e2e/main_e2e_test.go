@@ -85,7 +85,7 @@ func testMain(m *testing.M) (int, error) {
 		if shared.Cluster, err = cluster.Open(dir, name, os.Stderr); err != nil {
 			return 1, err
 		}
-		return m.Run(), nil
+		return runTests(ctx, m), nil
 	}
 	shared.Cluster, err = bringUp(ctx, dir)
 	defer takeDown()
@@ -98,11 +98,21 @@ func testMain(m *testing.M) (int, error) {
 		os.Exit(130)
 	})
 	defer interrupted()
-	code := m.Run()
+	code := runTests(ctx, m)
 	if code != 0 {
 		dumpLogs()
 	}
 	return code, nil
+}
+
+// runTests also fails if, during any test, an agent reported that the kernel disagrees with the policies.
+func runTests(ctx context.Context, m *testing.M) int {
+	code := m.Run()
+	if err := unexpectedDisagreements(ctx); err != nil {
+		fmt.Printf("--- FAIL: TestMain\n    %s\n", strings.ReplaceAll(err.Error(), "\n", "\n    "))
+		return 1
+	}
+	return code
 }
 
 func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {

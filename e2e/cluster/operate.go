@@ -76,7 +76,7 @@ func poll(ctx context.Context, limit time.Duration, try func(context.Context) er
 }
 
 func (c *Cluster) waitAPI(ctx context.Context) error {
-	return poll(ctx, 2*time.Minute, func(ctx context.Context) error {
+	return poll(ctx, 5*time.Minute, func(ctx context.Context) error {
 		if !c.Members[0].Process.alive() {
 			return fmt.Errorf("%s: %w, see %s", c.Members[0].Name, errNotRunning, c.NodeDir(c.Members[0].Name))
 		}
@@ -90,11 +90,11 @@ func (c *Cluster) applyAddons(ctx context.Context) error {
 	if err := c.render(&b, "addons.yaml"); err != nil {
 		return err
 	}
-	return poll(ctx, 30*time.Second, func(ctx context.Context) error { return c.Apply(ctx, b.String()) })
+	return poll(ctx, 2*time.Minute, func(ctx context.Context) error { return c.Apply(ctx, b.String()) })
 }
 
 func (c *Cluster) waitRegistered(ctx context.Context) error {
-	return poll(ctx, 2*time.Minute, func(ctx context.Context) error {
+	return poll(ctx, 5*time.Minute, func(ctx context.Context) error {
 		out, err := c.Kubectl(ctx, "get", "nodes", "-o", "name")
 		if err != nil {
 			return err
