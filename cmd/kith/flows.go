@@ -39,8 +39,8 @@ func (c console) flowsCommand(cluster *clusterFlags) *cobra.Command {
 		Long: `Show the most recent flow records of all nodes in chronological order, with the policy that allowed or denied
 each connection. The exit code is 1 if an agent does not respond.
 
-A selector is a namespace, NS/NAME, LABELS, NS/LABELS, an IP address or a CIDR. Names may contain the wildcard
-*.`,
+A selector is a namespace, NS/NAME, LABELS, NS/LABELS, an IP address or a CIDR.
+Names may contain the wildcard *.`,
 		Example: c.examples(
 			"flows --denied -n shop              # denied flows to and from a namespace",
 			"flows --follow --to data/app=db     # stream new flows",

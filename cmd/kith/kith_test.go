@@ -181,6 +181,10 @@ func TestCluster(t *testing.T) {
 			t.Errorf("code %d, lacks %q:\n%s%s", code, want, stdout, stderr)
 		}
 	}
+	delete(answers, "/api/v1/nodes")
+	if _, _, stderr := run(t, "status", "--kubeconfig", kubeconfig); !strings.Contains(stderr, "missing RBAC permission: list nodes") {
+		t.Errorf("without permission to list nodes: %s", stderr)
+	}
 	clear(answers)
 	if code, _, stderr := run(t, "status", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "missing RBAC permission: get daemonsets.apps in namespace kith-system") {
 		t.Errorf("without Kith: code %d, %s", code, stderr)

@@ -69,6 +69,7 @@ func (c console) status(ctx context.Context, f *statusFlags) error {
 	if err != nil {
 		return err
 	}
+	k.Warn = func(text string) { fmt.Fprintln(c.err, "warning: "+text) }
 	nodes, err := k.Status(ctx)
 	if err != nil {
 		return err

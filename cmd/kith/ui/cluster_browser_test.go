@@ -80,10 +80,10 @@ func (c *town) Why(_ context.Context, from, to string) (Way, error) {
 		From: from, To: to, Verdict: why.Stops, Says: "does not get through",
 		Stations: []Station{
 			{Kind: why.Source, Line: Line{Verdict: why.Passes, Says: from + " (10.244.1.9)"}},
-			{Kind: why.Egress, Line: Line{Verdict: why.Passes, Says: "node-1: no policy isolates " + from + " for egress", Below: []string{"the kernel lets it through"}}},
+			{Kind: why.Egress, Line: Line{Verdict: why.Passes, Says: "node-1: no policy isolates " + from + " for egress", Below: []string{"Kith's nftables table accepts it"}}},
 			{Kind: why.Tunnel, Line: Line{Verdict: why.Passes, Says: "node-1 → node-2 on lane 1, last handshake 40s ago, round trip 310µs, loss 0%, MTU 1420"}},
 			{Kind: why.Ingress, Line: Line{Verdict: why.Stops, Says: "node-2: " + pod + " is isolated for ingress by data/postgres and no rule allows it", Below: []string{
-				"the nearest is rule 0 of data/postgres:", "  label app of pod " + from + ` is "search", the rule wants "api" or "cart"`, "the kernel drops it",
+				"the closest match is rule 0 of data/postgres:", "  label app of pod " + from + ` is "search", but the rule requires "api" or "cart"`, "Kith's nftables table drops it",
 			}}},
 			{Kind: why.Destination, Line: Line{Verdict: why.Passes, Says: pod + " (10.244.2.7) listens on 5432/TCP"}},
 		},
@@ -122,7 +122,7 @@ func (c *town) Rehearse(_ context.Context, manifests string) (Rehearsal, error) 
 	if !strings.Contains(manifests, "kind: NetworkPolicy") {
 		return Rehearsal{}, errors.New("standard input:1: kind: write NetworkPolicy or ClusterNetworkPolicy")
 	}
-	return Rehearsal{Says: "Of 2,148 connections since 09:14, pairs that would be denied: 2, and allowed: 1", Parts: []Part{
+	return Rehearsal{Says: "Connections since 09:14: 2148. Of those, pairs that would be denied: 2, and allowed: 1", Parts: []Part{
 		{Title: "Would be denied", Lines: []Line{
 			{Verdict: why.Stops, Says: "monitoring/prometheus → data/postgres 9187/TCP: 412 times, last at 11:58:03", Below: []string{"ingress: no rule of data/postgres allows it; before: ingress rule 1 of data/postgres"}},
 			{Verdict: why.Stops, Says: "shop/cart → data/postgres 5432/TCP: 96 times, last at 11:57:49", Below: []string{"ingress: no rule of data/postgres allows it; before: ingress rule 0 of data/postgres"}},

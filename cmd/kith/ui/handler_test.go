@@ -114,7 +114,7 @@ func TestRehearse(t *testing.T) {
 		r.Header.Set("Origin", strings.TrimSuffix(origin, "/"))
 		w := httptest.NewRecorder()
 		s.Handler().ServeHTTP(w, r)
-		want := map[string]string{"kind: NetworkPolicy": `{"says":"kind: NetworkPolicy"`, "": "another page asks"}[body]
+		want := map[string]string{"kind: NetworkPolicy": `{"says":"kind: NetworkPolicy"`, "": "cross-origin requests"}[body]
 		if want == "" {
 			want = "too large"
 		}

@@ -48,6 +48,8 @@ type Client struct {
 	Timeout time.Duration
 	// Namespace is where the agents are: found by Locate.
 	Namespace string
+	// Warn, if not nil, is called when a denied request makes the list of agents incomplete.
+	Warn func(string)
 }
 
 // New returns a client whose requests time out after timeout (0 for no limit).
@@ -150,6 +152,9 @@ func (k *Client) nodes(ctx context.Context, set *appsv1.DaemonSet) ([]string, er
 	var names []string
 	err := eachItem(ctx, k.API.CoreV1().Nodes().List, selector, func(n *corev1.Node) error { names = append(names, n.Name); return nil })
 	if apierrors.IsForbidden(err) {
+		if k.Warn != nil {
+			k.Warn(fmt.Sprintf("not checked: nodes without an agent pod (%v)", RequestError("list", Nodes, err)))
+		}
 		return nil, nil
 	}
 	return names, RequestError("list", Nodes, err)
