@@ -55,7 +55,7 @@ func TestLocalFlows(t *testing.T) {
 		stdout, stderr string
 	}{
 		{"", 0, "shop/web → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny allows it\n", "No kubeconfig found"},
-		{"--local", 0, "n1: 3 records of what was denied are missing: c\n", ""},
+		{"--local", 0, "n1: 3 records of denied traffic are missing: c\n", ""},
 		{"--local --denied -n shop --from shop --to data/db-* --port 5432 --protocol tcp --policy default-deny --pod web", 0, "→", ""},
 		{"--local -o json", 0, `"isolatedBy":["data/default-deny"],"count":1}` + "\n", ""},
 		{"--local -o wide", 0, "; recorded by n1\n", ""},
@@ -66,7 +66,7 @@ func TestLocalFlows(t *testing.T) {
 		{"--local --port http", 2, "", "must be a number from 1 to 65535"},
 		{"--local --protocol tpc", 2, "", "protocol tpc: write TCP, UDP, SCTP, ICMP, ICMPv6 or a number up to 255"},
 		{"--local --from a/b/c", 2, "", "select a/b/c: write a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network"},
-		{"--local --last -3", 2, "", "the newest -3 records: write a number from 0"},
+		{"--local --last -3", 2, "", "invalid number of records -3"},
 		{"--local --since -5m", 2, "", "--since -5m0s: must be a positive duration such as 10m"},
 		{"--local -o table", 2, "", "must be compact, wide or json"},
 	} {

@@ -90,7 +90,7 @@ func TestLocal(t *testing.T) {
 		code           int
 		stdout, stderr string
 	}{
-		{"dead", "--local --socket /nowhere", 1, "", "the agent on this node does not answer: "},
+		{"dead", "--local --socket /nowhere", 1, "", "request to the agent on this node failed: "},
 		{"broken", "--local --socket " + broken, 1, "", "418 I'm a teapot: oh\n"},
 		{"silent", "--local --request-timeout 50ms --socket " + silent, 1, "", "deadline exceeded"},
 		{"table", "--local --socket " + ready, 0, "kith0 (kernel)", ""},

@@ -119,7 +119,7 @@ func TestSysdumpTellsNoSecret(t *testing.T) {
 	}
 	for name, want := range map[string]string{
 		"README.txt": "missing.txt", "status.txt": "n2 is not responding", "versions.txt": "kith", "status.json": `"node": "n1"`, "status-matrix.txt": "",
-		"nodes/n1/log-agent.txt": "node enforces", "nodes/n1/log-agent-previous.txt": "node enforces",
+		"nodes/n1/log-agent.txt": "node enforces", "nodes/n1/log-agent-previous.txt": "node enforces", "nodes/n1/log-wireguard-standby.txt": "node enforces",
 		"cluster/pods.yaml": "podIP: 10.1.1.5", "cluster/nodes.yaml": "podCIDR: 10.1.2.0/24", "cluster/networkpolicies.yaml": "podSelector:",
 		"kith/configmap.yaml": "masquerade: true", "kith/daemonset.yaml": "--config=/etc/kith/kith.yaml",
 		"missing.txt": "cluster/services: missing RBAC permission: list services",

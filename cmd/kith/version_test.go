@@ -18,7 +18,7 @@ func TestVersions(t *testing.T) {
 		{"--client", "PROGRAM  VERSION      NODES\nkith     development  -\n", 0},
 		{"--socket " + socket, "agent    v1.2.3       n1\n", 0},
 		{"--socket " + socket + " -o yaml", "agents:\n- node: n1\n  version: v1.2.3\nclient: development\n", 0},
-		{"--local --socket /nowhere", "kith version: query the agents: the agent on this node does not answer", 1},
+		{"--local --socket /nowhere", "kith version: query the agents: request to the agent on this node failed", 1},
 	} {
 		code, stdout, stderr := run(t, append([]string{"version"}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(stdout+stderr, tt.want) {

@@ -107,16 +107,21 @@ func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
 		return nil, err
 	}
 	selector := metav1.FormatLabelSelector(set.Spec.Selector)
-	var pods []corev1.Pod
-	err = eachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selector, func(p *corev1.Pod) error { pods = append(pods, *p); return nil })
+	pods, err := k.OwnPods(ctx, selector)
 	if err != nil {
-		return nil, fmt.Errorf("find the agents: %w", RequestError("list", Pods.In(k.Namespace), err))
+		return nil, fmt.Errorf("find the agents: %w", err)
 	}
 	nodes, err := k.nodes(ctx, set)
 	if err != nil {
 		return nil, err
 	}
 	return match(nodes, pods), nil
+}
+
+// OwnPods lists the pods in Kith's namespace that match a label selector.
+func (k *Client) OwnPods(ctx context.Context, selector string) (pods []corev1.Pod, err error) {
+	err = eachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selector, func(p *corev1.Pod) error { pods = append(pods, *p); return nil })
+	return pods, RequestError("list", Pods.In(k.Namespace), err)
 }
 
 // Locate finds the agents' DaemonSet, and with it their namespace.

@@ -74,7 +74,7 @@ func TestSilence(t *testing.T) {
 func TestHeardOnce(t *testing.T) {
 	own, heard := deniedAt(1, "n2"), deniedAt(1, "n2")
 	heard.Heard = true
-	if text := heard.String(); !strings.HasSuffix(text, "allows it, says n2") {
+	if text := heard.String(); !strings.HasSuffix(text, "allows it, reported by n2") {
 		t.Error(text)
 	}
 	one, both := []Agent{{Node: "n1"}}, []Agent{{Node: "n1"}, {Node: "n2"}}

@@ -19,11 +19,11 @@ func restricted(t *testing.T) *Client {
 		const group, page = "/apis/policy.networking.k8s.io", `{"apiVersion":"v1","kind":"PodList","metadata":{"continue":%q},"items":[{"metadata":{"name":%q}}]}`
 		switch path := r.URL.Path; {
 		case path == group:
-			fmt.Fprint(w, `{"versions":[{"groupVersion":"policy.networking.k8s.io/v2","version":"v2"},{"groupVersion":"policy.networking.k8s.io/v1","version":"v1"}]}`)
+			fmt.Fprint(w, `{"kind":"APIGroup","apiVersion":"v1","versions":[{"groupVersion":"policy.networking.k8s.io/v2","version":"v2"},{"groupVersion":"policy.networking.k8s.io/v1","version":"v1"}]}`)
 		case path == group+"/v2":
-			fmt.Fprint(w, `{"resources":[{"name":"others"}]}`)
+			fmt.Fprint(w, `{"kind":"APIResourceList","apiVersion":"v1","resources":[{"name":"others"}]}`)
 		case path == group+"/v1":
-			fmt.Fprint(w, `{"resources":[{"name":"clusternetworkpolicies"}]}`)
+			fmt.Fprint(w, `{"kind":"APIResourceList","apiVersion":"v1","resources":[{"name":"clusternetworkpolicies"}]}`)
 		case path == "/api/v1/namespaces/shop":
 			fmt.Fprint(w, `{"apiVersion":"v1","kind":"Namespace","metadata":{"name":"shop"}}`)
 		case !strings.Contains(path, "/namespaces/shop/"):

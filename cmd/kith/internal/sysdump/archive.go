@@ -30,7 +30,7 @@ missing.txt         items that could not be collected, with the reason
 status.txt          output of "kith status"; see also status-matrix.txt (--matrix) and status.json
 versions.txt        client and agent versions
 nodes/NODE/         the state of one node:
-  log-*.txt           logs of the agent pod's containers; -previous is from before the last restart
+  log-*.txt           container logs; -previous is from before the last restart, -standby from the DaemonSet kith-wireguard
   table.txt           Kith's nftables rules and their counters
   peers.txt           WireGuard peers, without private or preshared keys
   links.txt, routes.txt, neighbours.txt, settings.txt, counters.txt, system.txt

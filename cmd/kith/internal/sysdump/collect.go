@@ -51,6 +51,7 @@ func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 	}
 	var group errgroup.Group
 	group.Go(func() error { dumpObjects(ctx, k, a); return nil })
+	group.Go(func() error { dumpStandbyLogs(ctx, k, a); return nil })
 	group.Go(func() error {
 		nodes := make([]cluster.NodeStatus, len(agents))
 		var each errgroup.Group
@@ -94,12 +95,12 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 	})
 	if g.Pod != nil {
 		for _, c := range slices.Concat(g.Pod.Spec.InitContainers, g.Pod.Spec.Containers) {
-			group.Go(func() error { dumpLog(ctx, k, a, g, corev1.PodLogOptions{Container: c.Name}); return nil })
+			group.Go(func() error { dumpLog(ctx, k, a, containerLog{pod: g.Pod, container: c.Name}); return nil })
 		}
 		for _, c := range slices.Concat(g.Pod.Status.InitContainerStatuses, g.Pod.Status.ContainerStatuses) {
 			if c.RestartCount > 0 {
 				group.Go(func() error {
-					dumpLog(ctx, k, a, g, corev1.PodLogOptions{Container: c.Name, Previous: true})
+					dumpLog(ctx, k, a, containerLog{pod: g.Pod, container: c.Name, previous: true})
 					return nil
 				})
 			}
@@ -111,22 +112,47 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 	return status
 }
 
-func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agent, o corev1.PodLogOptions) {
-	ctx, cancel := cluster.WithTimeout(ctx, k.Timeout)
-	defer cancel()
-	lines := int64(mostLines)
-	o.TailLines = &lines
-	name := "log-" + o.Container
+// standby is the name and label of the optional DaemonSet that runs wireguard-go across agent rollouts.
+const standby = "kith-wireguard"
+
+func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
+	pods, err := k.OwnPods(ctx, "app.kubernetes.io/name="+standby)
+	if err != nil {
+		a.miss("logs of DaemonSet "+standby, err)
+	}
+	var group errgroup.Group
+	group.SetLimit(cluster.Concurrency)
+	for _, pod := range pods {
+		if pod.Status.Phase == corev1.PodRunning {
+			group.Go(func() error {
+				dumpLog(ctx, k, a, containerLog{pod: &pod, container: "wireguard", suffix: "-standby"})
+				return nil
+			})
+		}
+	}
+	_ = group.Wait() // no function returns an error
+}
+
+// containerLog names a log. suffix distinguishes the files of containers with the same name.
+type containerLog struct {
+	pod               *corev1.Pod
+	container, suffix string
+	previous          bool
+}
+
+func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, l containerLog) {
+	o := corev1.PodLogOptions{Container: l.container, Previous: l.previous, TailLines: new(int64(mostLines))}
+	node, name := l.pod.Spec.NodeName, "log-"+l.container+l.suffix
 	if o.Previous {
 		name += "-previous"
 	}
-	text, err := k.API.CoreV1().Pods(k.Namespace).GetLogs(g.Pod.Name, &o).DoRaw(ctx)
+	text, err := k.API.CoreV1().Pods(k.Namespace).GetLogs(l.pod.Name, &o).DoRaw(ctx)
 	if o.Previous && apierrors.IsBadRequest(err) {
 		return // there is none: the kubelet has removed that container, as it does with init containers after a reboot
 	}
 	if err != nil {
-		a.miss(g.Node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))
+		a.miss(node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))
 		return
 	}
-	a.add("nodes/"+g.Node+"/"+name+".txt", text)
+	a.add("nodes/"+node+"/"+name+".txt", text)
 }

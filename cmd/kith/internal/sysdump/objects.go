@@ -45,6 +45,7 @@ func resources(k *cluster.Client) []listed {
 		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, fields: []string{"addressType", "endpoints", "ports"}},
 		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), fields: []string{"data"}, names: "kith"},
 		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), fields: template, names: cluster.DaemonSet},
+		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), fields: template, names: standby},
 		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), fields: []string{"spec.nodeName", "status"}, names: "kith-*"},
 		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), fields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
 		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), fields: []string{"spec", "status"}, names: "kith-*"},
