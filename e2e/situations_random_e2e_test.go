@@ -111,7 +111,7 @@ func TestWhyAgreesWithConnections(t *testing.T) {
 		}
 		return n
 	}
-	cases, seed := number("KITH_WHY_CASES", "36"), number("KITH_WHY_SEED", "1")
+	cases, seed := number("KITH_WHY_CASES", soak("36", "200")), number("KITH_WHY_SEED", "1")
 	w := whyTrial{situations: newSituations(t.Context(), t, kithProgram(t.Context(), t)), random: rand.New(rand.NewPCG(uint64(seed), 0)), counts: map[string]int{}}
 	w.deploy()
 	w.probes()
