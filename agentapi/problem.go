@@ -44,12 +44,3 @@ func (p Problem) String() string {
 	}
 	return text
 }
-
-// Strings returns the text of each problem.
-func Strings(problems []Problem) []string {
-	var all []string
-	for _, p := range problems {
-		all = append(all, p.String())
-	}
-	return all
-}

@@ -76,7 +76,7 @@ func withSilentAgent(ctx context.Context, t *testing.T, program, node string) st
 		}
 	}()
 	all := sysdump(ctx, t, program, "--request-timeout=10s")
-	if !strings.Contains(all["missing.txt"], node+": its agent does not answer: ") || all["nodes/"+node+"/table.txt"] != "" {
+	if !strings.Contains(all["missing.txt"], node+": agent is not responding: ") || all["nodes/"+node+"/table.txt"] != "" {
 		t.Errorf("nobody says that %s is silent:\n%s", node, all["missing.txt"])
 	}
 	if all["nodes/"+shared.Members[0].Name+"/table.txt"] == "" || all["nodes/"+node+"/log-agent.txt"] == "" {

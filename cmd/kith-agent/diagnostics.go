@@ -2,8 +2,10 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
@@ -14,7 +16,7 @@ import (
 // diagnostics returns every current problem. Status, metrics and Events all derive from it.
 func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.conflist.Diagnostics(), a.pods.diagnostics(), a.repairer.Diagnostics(), a.firewalls.keeper.Diagnostics(),
-		a.meshDiagnostics())
+		a.meshDiagnostics(), a.policyDiagnostics())
 	if err := a.store.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, agentapi.Problem{
 			Code: agentapi.CodeNoFreeAddress, Severity: agentapi.SeverityError, Detail: err.Error(),
@@ -32,10 +34,15 @@ func (a *agent) currentEvents() []events.Event {
 	m := a.mesh.Get()
 	leads := m != nil && first(a.node, m.gossip.Members())
 	all := a.summary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
-		return p.Code == agentapi.CodePolicyRefused || !leads && clusterWide(p) // a policy's Event is on the policy
+		// Each policy and each disagreement gets its own Event below.
+		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || !leads && clusterWide(p)
 	}))
 	for _, d := range a.checker.State().Kept {
-		all = append(all, events.OnNode(a.node, "KernelDisagrees", "The kernel has "+d.Kernel+" "+d.Source+" → "+d.Destination+" against the policies: see kith status"))
+		if time.Since(d.Last) < time.Hour {
+			all = append(all, events.OnNode(a.node, string(agentapi.CodeKernelDisagrees), fmt.Sprintf(
+				"The kernel %s %s → %s %s at %s, contrary to the policies. Run kith status for the rule and the reason.",
+				d.Kernel, d.Source, d.Destination, d.Protocol, d.End)))
+		}
 	}
 	if leads {
 		a.problems.Each(func(of policy.Name, uid, reason, text string) {
@@ -47,6 +54,6 @@ func (a *agent) currentEvents() []events.Event {
 
 // clusterWide reports whether every agent observes a problem. An error about another node may affect only one pair of nodes.
 func clusterWide(p agentapi.Problem) bool {
-	return p.Code == agentapi.CodeAdmissionPolicyIneffective ||
+	return p.Code == agentapi.CodeAdmissionPolicyIneffective || p.Code == agentapi.CodePodIPUntrusted || p.Code == agentapi.CodePolicyModeInvalid ||
 		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")
 }

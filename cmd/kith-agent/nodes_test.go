@@ -224,7 +224,7 @@ func TestStatusOfAnothersAddress(t *testing.T) {
 				}
 			})
 			problems := a.input.Problems()
-			if len(problems) != 3 || !strings.HasPrefix(problems[0], "pod a/liar states the addresses [10.244.2.5] and is on node n1") {
+			if len(problems) != 3 || !strings.HasPrefix(problems[0], "pod a/liar: its status lists the IPs [10.244.2.5], but not all of them are in the pod CIDRs of node n1") {
 				t.Errorf("problems %q", problems)
 			}
 		})

@@ -69,12 +69,6 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.Audit.Denied, r.Audit.Allowed = a.flows.Audited()
 	r.Audit.Terms, r.Audit.Clock = e.Terms, time.Now()
 	r.Sampled = a.flows.Sampled()
-	r.Problems = append(r.Problems, a.input.Problems()...)
-	r.Problems = append(r.Problems, a.connections.Problems()...)
-	r.Problems = append(r.Problems, a.names.Problems()...)
-	r.Problems = append(r.Problems, a.flows.Problems()...)
-	r.Problems = append(r.Problems, a.checker.Problems()...)
-	r.Problems = append(r.Problems, a.enforcer.Problems()...)
 	a.reportTrust(&r)
 	public, _ := a.keys.Public()
 	r.Device = agentapi.Device{
@@ -83,9 +77,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	if m := a.mesh.Get(); m != nil {
 		a.reportMesh(ctx, &r, m)
 	}
-	for _, p := range r.Diagnostics {
-		r.Problems = append(r.Problems, p.String())
-	}
+	r.Problems = agentapi.ProblemTexts(r.Diagnostics)
 	return r
 }
 

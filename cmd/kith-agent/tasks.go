@@ -92,6 +92,7 @@ func (a *agent) serve(ctx context.Context) error {
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
 	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.passages()))
+	s.Handle("POST "+agentapi.ProbePath, a.inspector().ProbeHandler(a.log))
 	s.Handle("GET "+agentapi.InventoryPath, a.inventoryHandler())
 	s.Handle("POST "+agentapi.RotatePath, a.rotateHandler())
 	s.Handle("GET "+stream.Path, stream.Handler(a.flows.Read))

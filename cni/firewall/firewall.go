@@ -82,7 +82,7 @@ func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 }
 
 // Problems are the chains that close and that we cannot open.
-func (k *Keeper) Problems() []string { return agentapi.Strings(k.Diagnostics()) }
+func (k *Keeper) Problems() []string { return agentapi.ProblemTexts(k.Diagnostics()) }
 
 // Diagnostics returns an error for each chain that drops all pod traffic, and a warning for each rule that drops some.
 func (k *Keeper) Diagnostics() []agentapi.Problem {

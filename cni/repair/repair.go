@@ -316,7 +316,7 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 }
 
 // Problems returns Diagnostics as text.
-func (r *Repairer) Problems() []string { return agentapi.Strings(r.Diagnostics()) }
+func (r *Repairer) Problems() []string { return agentapi.ProblemTexts(r.Diagnostics()) }
 
 func nameOf(a cni.Attachment) string {
 	return fmt.Sprintf("pod %s/%s (%s)", a.Pod.Namespace, a.Pod.Name, a.HostInterface)
