@@ -49,8 +49,12 @@ func (s *suite) connected(ctx context.Context, t *testing.T, results int, args .
 	if code != 0 || err != nil || len(found.Nodes) != len(s.nodes) || len(found.Results) < results {
 		t.Errorf("code %d, %v: %+v", code, err, found)
 	}
+	absent := "pod → pod over IPv6"
+	if s.single.addresses[0].Is6() {
+		absent = "pod → pod over IPv4"
+	}
 	for _, r := range found.Results {
-		if r.Outcome == "failed" || r.Outcome == "not run" && (len(s.services["web"]) > 1 || r.Title != "pod → pod over IPv6") {
+		if r.Outcome == "failed" || r.Outcome == "not run" && (len(s.services["web"]) > 1 || r.Title != absent) {
 			t.Errorf("%+v", r)
 		}
 	}
