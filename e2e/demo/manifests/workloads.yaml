@@ -6,10 +6,14 @@ items:
   - apiVersion: v1
     kind: Namespace
     metadata: {name: shop}
+  # The default ServiceAccount of a new namespace may not exist yet when the pods are created.
+  - {apiVersion: v1, kind: ServiceAccount, metadata: {name: demo, namespace: shop}}
+  - {apiVersion: v1, kind: ServiceAccount, metadata: {name: demo, namespace: default}}
   - apiVersion: v1
     kind: Pod
     metadata: {name: api, namespace: shop, labels: {app: payment-processor, role: api}}
     spec: &server
+      serviceAccountName: demo
       terminationGracePeriodSeconds: 0
       topologySpreadConstraints:
         - {maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: {}}
