@@ -24,7 +24,7 @@ func (c console) policyCommand(f *clusterFlags) *cobra.Command {
 			"cluster. Without -f, they read the cluster of the current kubeconfig context.",
 	}, c.policyMatrixCommand(f), c.policyCheckCommand(f), c.policyDiffCommand(f), c.policyDryRunCommand(f), c.policyApplyCommand(f))
 	f.addNamespace(cmd)
-	cmd.AddCommand(c.policySuggestCommand(f))
+	cmd.AddCommand(c.policySuggestCommand(f), c.policyConvertCommand(f))
 	return cmd
 }
 
@@ -39,8 +39,10 @@ type objectFlags struct {
 // usualPodCIDRs are those of kubeadm's and kind's examples.
 const usualPodCIDRs = "10.244.0.0/16"
 
+const filenameHelp = "Manifest `file`, directory (read recursively), or - for standard input; repeatable; at most 256 MiB per file"
+
 func (f *objectFlags) add(cmd *cobra.Command, outputs ...string) {
-	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, "Manifest `file`, directory (read recursively), or - for standard input; repeatable; at most 256 MiB per file")
+	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, filenameHelp)
 	cmd.Flags().StringVar(&f.podCIDRs, "pod-cidr", usualPodCIDRs, "`CIDR` for the placeholder IPs of pods without status.podIP; one per IP family, comma-separated")
 	f.output.add(cmd, outputs...)
 	cmd.Args = f.moreFiles

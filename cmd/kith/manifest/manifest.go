@@ -50,6 +50,8 @@ type Source struct {
 	PodCIDRs []netip.Prefix
 	// Keep has the policies' own manifests kept.
 	Keep bool
+	// Intercept, if set, is called with every object. Those for which it returns true are not read.
+	Intercept func(Object) bool
 }
 
 // Manifests are what was read.
@@ -112,6 +114,7 @@ func ReadVersions(shared Source, paths [2]string) (out [2]Manifests, err error) 
 func load(s Source, files []file, once streams) (*reader, error) {
 	r := newReader(cmp.Or(s.Namespace, "default"))
 	r.keep, r.sources = s.Keep, map[policy.Name][]byte{}
+	r.intercept = s.Intercept
 	r.listed(s.Listed)
 	for _, f := range files {
 		data, err := once.read(f.name, s)

@@ -60,6 +60,7 @@ type reader struct {
 	tolerated    []string // mistakes in a cluster's objects
 	refused      map[policy.Name]string
 	keep         bool // the policies' own manifests
+	intercept    func(Object) bool
 	sources      map[policy.Name][]byte
 }
 
@@ -168,6 +169,9 @@ func (r *reader) kind(at place, t metav1.TypeMeta) {
 		return
 	}
 	switch {
+	case strings.HasPrefix(t.Kind, "ENC["):
+		r.fail(at, "", "is encrypted with SOPS: decrypt it first")
+	case r.intercept != nil && r.intercept(Object{t, at.file, at.before, at.node}):
 	case t.APIVersion == "v1" && t.Kind == "Namespace":
 		r.namespace(at)
 	case t.APIVersion == "v1" && t.Kind == "Pod":
@@ -180,8 +184,6 @@ func (r *reader) kind(at place, t metav1.TypeMeta) {
 		r.clusterNetworkPolicy(at)
 	case isForeignPolicy(group, t.Kind):
 		r.foreign = append(r.foreign, at.located(t.APIVersion+" "+t.Kind))
-	case strings.HasPrefix(t.Kind, "ENC["):
-		r.fail(at, "", "is encrypted with SOPS: decrypt it first")
 	case group == "kustomize.config.k8s.io":
 		r.mistakes = append(r.mistakes, kustomizationMistake(at.file))
 	case isPolicy(t.Kind) || group == "policy.networking.k8s.io" || group == "networking.k8s.io" && !slices.Contains(otherNetworking(), t.Kind):

@@ -7,7 +7,19 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
+
+// Object is a parsed object of any type.
+type Object struct {
+	metav1.TypeMeta
+	File       string
+	LineOffset int // what to add to the lines of Node
+	Node       *yaml.Node
+}
+
+// IsForeignPolicy reports whether the object is a policy of another network plugin.
+func (o Object) IsForeignPolicy() bool { return isForeignPolicy(o.GroupVersionKind().Group, o.Kind) }
 
 // isForeignPolicy reports whether a type is a policy of another network plugin. Kith's own kinds in an unknown group are
 // probably typing errors, so they do not count.

@@ -9,31 +9,58 @@ import (
 // fields are those of an API object.
 type fields = map[string]any
 
-// clusterObjectOf returns the API's form of a ClusterNetworkPolicy that accepts connections to domain names: what is suggested has no other.
+// clusterObjectOf returns the API's form of a ClusterNetworkPolicy. Its rules must list their peers, and blocks must have no exceptions.
 func clusterObjectOf(p policy.Policy) fields {
-	var egress []fields
-	for _, r := range *p.Egress {
-		var names []string
+	spec := fields{"tier": p.Tier.String(), "priority": p.Priority, "subject": clusterPeer(policy.Peer{Namespaces: p.Namespaces, Pods: p.Subject})}
+	if p.Ingress != nil {
+		spec["ingress"] = clusterRules(*p.Ingress, "from")
+	}
+	if p.Egress != nil {
+		spec["egress"] = clusterRules(*p.Egress, "to")
+	}
+	return fields{"apiVersion": "policy.networking.k8s.io/v1beta1", "kind": "ClusterNetworkPolicy", "metadata": fields{"name": p.Name}, "spec": spec}
+}
+
+func clusterRules(rules policy.Rules, peerKey string) (out []fields) {
+	for _, r := range rules {
+		var peers, protocols []fields
 		for _, peer := range r.Peers {
-			for _, d := range peer.Domains {
-				names = append(names, string(d))
-			}
+			peers = append(peers, clusterPeer(peer))
 		}
-		var protocols []fields
 		for _, port := range r.Ports {
-			where := fields{"number": port.First}
-			if port.Last != port.First {
-				where = fields{"range": fields{"start": port.First, "end": port.Last}}
-			}
-			protocols = append(protocols, fields{strings.ToLower(port.Protocol.String()): fields{"destinationPort": where}})
+			protocols = append(protocols, clusterProtocol(port))
 		}
-		egress = append(egress, fields{"action": r.Action.String(), "to": []fields{{"domainNames": names}}, "protocols": protocols})
+		rule := fields{"action": r.Action.String(), peerKey: peers}
+		if !r.AllPorts {
+			rule["protocols"] = protocols
+		}
+		if r.Name != "" {
+			rule["name"] = r.Name
+		}
+		out = append(out, rule)
 	}
-	return fields{
-		"apiVersion": "policy.networking.k8s.io/v1beta1", "kind": "ClusterNetworkPolicy", "metadata": fields{"name": p.Name},
-		"spec": fields{
-			"tier": p.Tier.String(), "priority": p.Priority, "egress": egress,
-			"subject": fields{"pods": fields{"namespaceSelector": selectorOf(p.Namespaces), "podSelector": selectorOf(p.Subject)}},
-		},
+	return out
+}
+
+func clusterPeer(p policy.Peer) fields {
+	switch {
+	case len(p.Domains) > 0:
+		return fields{"domainNames": p.Domains}
+	case p.Block != nil:
+		return fields{"networks": []string{p.Block.CIDR.String()}}
+	case p.Nodes != nil:
+		return fields{"nodes": selectorOf(p.Nodes)}
 	}
+	return fields{"pods": fields{"namespaceSelector": selectorOf(p.Namespaces), "podSelector": selectorOf(p.Pods)}}
+}
+
+func clusterProtocol(port policy.Port) fields {
+	if port.Name != "" {
+		return fields{"destinationNamedPort": port.Name}
+	}
+	where := fields{"number": port.First}
+	if port.Last != port.First {
+		where = fields{"range": fields{"start": port.First, "end": port.Last}}
+	}
+	return fields{strings.ToLower(port.Protocol.String()): fields{"destinationPort": where}}
 }

@@ -24,11 +24,7 @@ import (
 func printed(all []least.Policy, format output.Format) ([]byte, error) {
 	objects := []any{}
 	for _, p := range all {
-		if p.Tier == policy.NetworkPolicy {
-			objects = append(objects, objectOf(p.Policy))
-		} else {
-			objects = append(objects, clusterObjectOf(p.Policy))
-		}
+		objects = append(objects, apiObject(p.Policy))
 	}
 	if format == "json" {
 		list := struct {
@@ -39,6 +35,22 @@ func printed(all []least.Policy, format output.Format) ([]byte, error) {
 		return append(text, '\n'), err
 	}
 	return documents(objects, all)
+}
+
+func apiObject(p policy.Policy) any {
+	if p.Tier == policy.NetworkPolicy {
+		return objectOf(p)
+	}
+	return clusterObjectOf(p)
+}
+
+// Manifests renders policies as YAML, each below the same comment.
+func Manifests(all []policy.Policy, comment string) ([]byte, error) {
+	var objects []any
+	for _, p := range all {
+		objects = append(objects, apiObject(p))
+	}
+	return documents(objects, slices.Repeat([]least.Policy{{For: comment}}, len(all)))
 }
 
 // documents renders API objects as YAML, with the comments of the corresponding policies.
@@ -199,16 +211,21 @@ func selectorOf(s labels.Selector) *metav1.LabelSelector {
 	var out metav1.LabelSelector
 	requirements, _ := s.Requirements()
 	for _, r := range requirements {
+		e := metav1.LabelSelectorRequirement{Key: r.Key(), Operator: metav1.LabelSelectorOpIn, Values: r.ValuesUnsorted()}
 		switch r.Operator() {
 		case selection.Exists:
-			out.MatchExpressions = append(out.MatchExpressions, metav1.LabelSelectorRequirement{Key: r.Key(), Operator: metav1.LabelSelectorOpExists})
+			e.Operator = metav1.LabelSelectorOpExists
 		case selection.DoesNotExist:
-			out.MatchExpressions = append(out.MatchExpressions, metav1.LabelSelectorRequirement{Key: r.Key(), Operator: metav1.LabelSelectorOpDoesNotExist})
-		default: // it equals its only value
-			for _, value := range r.ValuesUnsorted() {
-				metav1.AddLabelToSelector(&out, r.Key(), value)
+			e.Operator = metav1.LabelSelectorOpDoesNotExist
+		case selection.NotIn, selection.NotEquals:
+			e.Operator = metav1.LabelSelectorOpNotIn
+		default:
+			if value, taken := out.MatchLabels[e.Key]; len(e.Values) == 1 && (!taken || value == e.Values[0]) {
+				metav1.AddLabelToSelector(&out, e.Key, e.Values[0])
+				continue
 			}
 		}
+		out.MatchExpressions = append(out.MatchExpressions, e)
 	}
 	return &out
 }

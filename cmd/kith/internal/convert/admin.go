@@ -1,0 +1,80 @@
+package convert
+
+import (
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// readAdmin reads an AdminNetworkPolicy or a BaselineAdminNetworkPolicy.
+func readAdmin(root field) {
+	s, spec := root.source, root.only("apiVersion", "kind", "metadata", "spec", "status").get("spec")
+	actions := map[string]policy.Action{"Allow": policy.Accept, "Deny": policy.Deny}
+	if s.object.Kind == "AdminNetworkPolicy" {
+		spec.only("priority", "subject", "ingress", "egress")
+		s.order, actions["Pass"] = float64(valueOr(spec.get("priority").required(), int32(0))), policy.Pass
+	} else {
+		spec.only("subject", "ingress", "egress")
+		s.tier, s.order = policy.Baseline, lastPriority
+	}
+	subject := adminPods(spec.get("subject").choice("namespaces", "pods"))
+	for _, d := range directions() {
+		part := section{at: spec, subject: subject, direction: d}
+		for _, f := range spec.get(d.String()).items() {
+			action, known := actions[f.only("name", "action", peerKey(d), "ports").get("action").text()]
+			if !known {
+				f.get("action").reject("unknown action")
+			}
+			r := rule{policy.Rule{Name: f.get("name").text(), Action: action, AllPorts: !f.get("ports").present()}, f}
+			for _, peer := range f.get(peerKey(d)).items() {
+				r.Peers = append(r.Peers, adminPeers(peer)...)
+			}
+			for _, port := range f.get("ports").items() {
+				r.Ports = append(r.Ports, adminPort(port))
+			}
+			if !r.effective() {
+				f.reject("the lists of peers and ports must not be empty")
+			}
+			part.rules = append(part.rules, r)
+		}
+		s.sections = append(s.sections, part)
+	}
+}
+
+func adminPods(key string, f field) pods {
+	if key == "namespaces" {
+		return pods{f.selector(f.terms()), allPods().labels}
+	}
+	f.only("namespaceSelector", "podSelector")
+	return pods{f.selector(f.get("namespaceSelector").required().terms()), f.selector(f.get("podSelector").required().terms())}
+}
+
+func adminPeers(peer field) (out []policy.Peer) {
+	switch key, f := peer.choice("namespaces", "pods", "nodes", "networks", "domainNames"); key {
+	case "namespaces", "pods":
+		return []policy.Peer{adminPods(key, f).peer()}
+	case "nodes":
+		return []policy.Peer{{Nodes: f.selector(f.terms())}}
+	case "networks":
+		return blocks(networks(f.items()...), nil)
+	case "domainNames":
+		for _, name := range f.texts() {
+			out = append(out, policy.Peer{Domains: []policy.Domain{policy.MakeDomain(name)}})
+		}
+	}
+	return out
+}
+
+func adminPort(port field) policy.Port {
+	key, f := port.choice("portNumber", "portRange", "namedPort")
+	if key == "namedPort" {
+		return policy.Port{Protocol: identity.TCP, Name: f.text()} // a ClusterNetworkPolicy has only the name
+	}
+	protocol, first, last := identity.TCP, "port", "port"
+	if key == "portRange" {
+		first, last = "start", "end"
+	}
+	if f.only("protocol", first, last).get("protocol").present() {
+		protocol = f.get("protocol").protocol()
+	}
+	return f.port(protocol, f.get(first).text(), f.get(last).text())
+}

@@ -1,0 +1,221 @@
+package convert
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// readCilium reads a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy. Their deny rules take precedence over all allow rules.
+func (o Options) readCilium(root field) {
+	s, specs := root.source, root.only("apiVersion", "kind", "metadata", "spec", "specs", "status").get("specs").items()
+	if root.get("spec").present() || len(specs) == 0 {
+		specs = append(specs, root.get("spec"))
+	}
+	for _, spec := range specs {
+		spec.only("endpointSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels")
+		at := spec.get("endpointSelector").required()
+		subject := ciliumPods(at)
+		if s.namespace != "" && !subject.includes(s.namespace) {
+			at.reject("a namespaced policy must select its own namespace")
+		}
+		for _, d := range directions() {
+			part := section{at: at, subject: subject.within(s.namespace), direction: d}
+			for _, f := range spec.get(d.String() + "Deny").items() {
+				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Deny))
+			}
+			for _, f := range spec.get(d.String()).items() {
+				f.omitted = new(bool)
+				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Accept))
+			}
+			isolates := spec.get("enableDefaultDeny").only("ingress", "egress").get(d.String())
+			if part.isolates = valueOr(isolates, len(part.rules) > 0); part.isolates && len(part.rules) == 0 {
+				isolates.report(Narrower, "denies all traffic of this direction, although Cilium may ignore it without rules")
+			}
+			part.rules = slices.DeleteFunc(part.rules, func(r rule) bool { return !r.effective() })
+			s.sections = append(s.sections, part)
+		}
+	}
+}
+
+// specialLabel matches the labels that only Cilium sets, and the pod labels that it leaves out of identities by default.
+var specialLabel = regexp.MustCompile(`:|^(io\.cilium\.|io\.kubernetes|kubernetes\.io|k8s\.io|annotation|etcd_node|pod-template-|controller-(uid|revision-hash))|` +
+	`(beta|statefulset|apps|topology)\.kubernetes\.io|^batch\.kubernetes\.io/(controller-uid|job-completion-index)`)
+
+func ciliumPods(f field) pods {
+	var namespace, pod []term
+	for _, t := range f.terms() {
+		t.key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
+		switch key, ofNamespace := strings.CutPrefix(t.key, "io.cilium.k8s.namespace.labels."); {
+		case ofNamespace:
+			namespace = append(namespace, term{key, t.operator, t.values})
+		case key == "io.kubernetes.pod.namespace":
+			namespace = append(namespace, term{identity.NameLabel, t.operator, t.values})
+		case specialLabel.MatchString(key):
+			f.unsupported(fmt.Sprintf("Cilium does not treat %q as an ordinary pod label", key))
+		default:
+			pod = append(pod, t)
+		}
+	}
+	return pods{f.selector(namespace), f.selector(pod)}
+}
+
+func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) rule {
+	r, known, selectors := rule{policy.Rule{Action: action}, f}, []string{"toPorts", "icmps"}, 0
+	kinds := []string{"Endpoints", "CIDR", "CIDRSet", "Entities", "Nodes", "Groups"}
+	if d == policy.Egress {
+		kinds = append(kinds, "Services", "FQDNs")
+	}
+	for _, kind := range kinds {
+		known = append(known, peerKey(d)+kind)
+		list := f.get(peerKey(d) + kind)
+		if !list.present() {
+			continue
+		}
+		if selectors++; selectors > 1 {
+			list.unsupported("a rule can have only one kind of peer")
+		} else if len(list.items()) == 0 {
+			list.unsupported("the meaning of an empty list depends on the Cilium version")
+		}
+		for _, item := range list.items() {
+			if item = item.alternative(); kind == "Entities" && item.text() == "all" {
+				r.AllPeers = true
+			} else if peers := o.ciliumPeers(kind, item); item.kept() {
+				r.Peers = append(r.Peers, peers...)
+			}
+		}
+	}
+	f.only(known...).lacks("icmps")
+	r.AllPorts = len(f.get("toPorts").items()) == 0
+	for _, item := range f.get("toPorts").items() {
+		r.Ports = append(r.Ports, ciliumPorts(item.alternative())...)
+	}
+	// A rule with only ports matches all peers, but an empty rule matches nothing.
+	if r.AllPeers || selectors == 0 && !r.AllPorts {
+		r.AllPeers, r.Peers = true, nil
+	}
+	return r
+}
+
+func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
+	switch kind {
+	case "Endpoints":
+		p := ciliumPods(f)
+		if p.namespaces.Empty() {
+			p = p.within(f.source.namespace)
+		}
+		return []policy.Peer{p.peer()}
+	case "CIDR":
+		return o.outside(f, networks(f), nil)
+	case "CIDRSet":
+		if f.only("cidr", "except", "cidrGroupRef", "cidrGroupSelector").lacks("cidrGroupRef", "cidrGroupSelector"); !f.kept() {
+			return nil
+		}
+		return o.outside(f, networks(f.get("cidr")), networks(f.get("except").items()...))
+	case "Entities":
+		return o.entity(f)
+	case "FQDNs":
+		return o.domain(f)
+	}
+	f.unsupported("has no equivalent")
+	return nil
+}
+
+// outside returns the parts of networks that are outside the cluster.
+func (o Options) outside(f field, cidrs, except []netip.Prefix) []policy.Peer {
+	if len(o.Pods) == 0 || len(o.Nodes) == 0 {
+		f.unsupported("needs --pod-cidr and --node-cidr, because an ipBlock also matches pods and nodes")
+	}
+	return blocks(cidrs, slices.Concat(except, o.Pods, o.Nodes))
+}
+
+func (o Options) entity(f field) []policy.Peer {
+	given := func(cidrs []netip.Prefix, flag string) []policy.Peer {
+		if len(cidrs) == 0 {
+			f.alternative().unsupported("needs " + flag)
+		} else if strings.Contains(f.path, "fromEntities") {
+			f.report(Exact, "warning: NodePort and LoadBalancer clients can also arrive from a node's IP (SNAT)")
+		}
+		return blocks(cidrs, o.Pods)
+	}
+	switch name := f.text(); {
+	case name == "world":
+		return o.outside(f, allNetworks(), nil)
+	case name == "world-ipv4":
+		return o.outside(f, allNetworks()[:1], nil)
+	case name == "world-ipv6":
+		return o.outside(f, allNetworks()[1:], nil)
+	case name == "kube-apiserver":
+		return given(o.APIServers, "--api-server")
+	case name == "cluster":
+		return slices.Concat(given(o.Nodes, "--node-cidr"), given(o.APIServers, "--api-server"), []policy.Peer{allPods().peer()})
+	case name == "remote-node":
+		if f.omitted == nil {
+			f.report(Narrower, "also denies the pod's own node")
+		}
+		return given(o.Nodes, "--node-cidr")
+	case name == "host" && f.omitted != nil: // a NetworkPolicy always allows it
+		if f.source.namespace == "" && strings.Contains(f.path, "toEntities") {
+			f.report(Narrower, "a cluster-wide default deny also applies to the pod's own node")
+		}
+	default:
+		f.unsupported(fmt.Sprintf("the entity %q has no equivalent", name))
+	}
+	return nil
+}
+
+func (o Options) domain(selector field) []policy.Peer {
+	key, f := selector.choice("matchName", "matchPattern")
+	name, subdomains := strings.CutPrefix(f.text(), "**.")
+	switch {
+	case strings.Contains(name, "*") || subdomains && key == "matchName":
+		f.unsupported("the only equivalent wildcard is a leading **., which matches subdomains at any depth")
+	case !o.AdminAccept:
+		f.unsupported("domain names need an Admin-tier Accept rule, which overrides NetworkPolicies (permit it with --admin-accept)")
+	default:
+		f.report(Exact, "warning: becomes an Admin-tier Accept rule, which overrides NetworkPolicies and the Baseline tier, even if the name resolves to a cluster IP")
+	}
+	if subdomains {
+		name = "*." + name
+	}
+	return []policy.Peer{{Domains: []policy.Domain{policy.MakeDomain(name)}}}
+}
+
+func ciliumPorts(f field) (out []policy.Port) {
+	proxied := []string{"serverNames", "terminatingTLS", "originatingTLS", "listener"}
+	f.only(append(proxied, "ports", "rules")...).lacks(proxied...)
+	rules := f.get("rules").only("dns", "http", "kafka", "l7", "l7proto")
+	anyName := slices.ContainsFunc(rules.get("dns").items(), func(f field) bool { return f.only("matchName", "matchPattern").get("matchPattern").text() == "*" })
+	if n := len(rules.keys()); n > 1 || n == 1 && !anyName {
+		rules.unsupported("layer 7 rules have no equivalent")
+	}
+	if len(f.get("ports").items()) == 0 {
+		f.unsupported("has no ports")
+	}
+	for _, p := range f.get("ports").items() {
+		protocols := allProtocols()
+		if name := p.only("port", "endPort", "protocol").get("protocol"); name.text() != "" && !strings.EqualFold(name.text(), "ANY") {
+			protocols = []identity.Protocol{name.protocol()}
+		}
+		first := strings.ToLower(cmp.Or(p.get("port").text(), "0"))
+		last := cmp.Or(strings.TrimLeft(p.get("endPort").text(), "0"), first)
+		if first == "0" && last == "0" {
+			if first, last = "1", "65535"; len(protocols) > 1 {
+				p.unsupported("port 0 needs a specific protocol")
+			}
+		}
+		for _, protocol := range protocols {
+			out = append(out, p.port(protocol, first, last))
+		}
+	}
+	if !f.kept() {
+		return nil
+	}
+	return out
+}

@@ -1,0 +1,204 @@
+// Package convert translates Cilium and Calico policies, AdminNetworkPolicy and BaselineAdminNetworkPolicy into NetworkPolicy and
+// ClusterNetworkPolicy.
+//
+// Input: the manifests of all policies of a cluster, and its addresses. Output: manifests, and a Report for each policy.
+//
+// Invariant: access is never widened without a finding or a note. An allow rule without an equivalent is omitted, which makes its
+// policy narrower. A deny rule or a subject without one, or an unknown field, makes the policy not convertible.
+//
+// Out of scope: host policies, layer 7, and non-default enforcement modes of the other plugins.
+package convert
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/cmd/kith/internal/suggest"
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/policy"
+)
+
+// Options are facts about the cluster, and what the conversion may do.
+type Options struct {
+	Pods, Nodes, APIServers []netip.Prefix
+	// AdminAccept permits Admin-tier Accept rules for domain names.
+	AdminAccept bool
+}
+
+// Status is how closely the output matches a policy.
+type Status uint8
+
+// The statuses, from best to worst.
+const (
+	Exact Status = iota
+	Narrower
+	NotConvertible
+)
+
+func (s Status) String() string { return [...]string{"exact", "narrower", "not convertible"}[s] }
+
+// Report is the outcome for one policy.
+type Report struct {
+	Policy   string // file, line, kind and name
+	Status   Status
+	Findings []string // each with file, line and field
+}
+
+// Result is the outcome for all policies.
+type Result struct {
+	Reports   []Report
+	Status    Status // the worst of the reports
+	Notes     []string
+	Manifests []byte // of the convertible policies
+}
+
+// The families of policies. They are also the prefixes of the generated names.
+const (
+	cilium = "cilium"
+	calico = "calico"
+	admin  = "anp"
+)
+
+// source is one policy of the input.
+type source struct {
+	Report
+	object                  manifest.Object
+	family, namespace, name string
+	order                   float64     // Calico's order, or the priority of an AdminNetworkPolicy
+	tier                    policy.Tier // for its ordered rules
+	sections                []section
+	output                  []policy.Policy
+}
+
+// section is the rules of one direction for a set of pods.
+type section struct {
+	at        field
+	subject   pods
+	direction policy.Direction
+	isolates  bool
+	rules     []rule
+}
+
+type rule struct {
+	policy.Rule
+	at field
+}
+
+// Convert reads manifests and converts the policies among them. It ignores other objects.
+func Convert(from manifest.Source, o Options) (Result, error) {
+	var sources []*source
+	ignored := map[string]bool{}
+	from.Intercept = func(object manifest.Object) bool {
+		if s := read(object, cmp.Or(from.Namespace, "default"), o); s != nil {
+			sources = append(sources, s)
+			return true
+		}
+		if strings.HasSuffix(object.Kind, "NetworkPolicy") || object.Kind == "Kustomization" {
+			return false
+		}
+		ignored[printable(object.Kind)] = true
+		return true
+	}
+	native, err := manifest.Read(from)
+	if err != nil {
+		return Result{}, err
+	}
+	if len(sources) == 0 {
+		return Result{}, errors.New("the input contains no Cilium, Calico or AdminNetworkPolicy objects")
+	}
+	slices.SortStableFunc(sources, func(a, b *source) int {
+		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.name, b.name), cmp.Compare(a.namespace, b.namespace))
+	})
+	place(sources, native.Cluster)
+	r := Result{Notes: append(native.Omissions, assumptions(sources)...)}
+	if len(ignored) > 0 {
+		r.Notes = append(r.Notes, "ignored kinds: "+strings.Join(slices.Sorted(maps.Keys(ignored)), ", "))
+	}
+	for _, s := range sources {
+		r.Manifests = append(r.Manifests, s.render()...)
+		r.Reports, r.Status = append(r.Reports, s.Report), max(r.Status, s.Status)
+	}
+	return r, nil
+}
+
+// read returns nil for an object that needs no conversion.
+func read(object manifest.Object, namespace string, o Options) *source {
+	s := &source{object: object, tier: policy.Admin}
+	var parse func(field)
+	switch kind := strings.TrimPrefix(object.APIVersion, "crd.") + " " + object.Kind; kind {
+	case "cilium.io/v2 CiliumNetworkPolicy", "cilium.io/v2 CiliumClusterwideNetworkPolicy":
+		s.family, parse = cilium, o.readCilium
+	case "projectcalico.org/v3 NetworkPolicy", "projectcalico.org/v3 GlobalNetworkPolicy", "projectcalico.org/v1 NetworkPolicy", "projectcalico.org/v1 GlobalNetworkPolicy":
+		s.family, parse = calico, readCalico
+	case "policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy", "policy.networking.k8s.io/v1alpha1 BaselineAdminNetworkPolicy":
+		s.family, parse = admin, readAdmin
+	default:
+		if !object.IsForeignPolicy() && !slices.Contains([]string{"NetworkSet", "GlobalNetworkSet", "HostEndpoint"}, object.Kind) {
+			return nil
+		}
+		parse = func(root field) { root.reject("this type affects policy and has no equivalent") }
+	}
+	root := s.root()
+	s.name = root.get("metadata").get("name").text()
+	if object.Kind == "CiliumNetworkPolicy" || object.Kind == "NetworkPolicy" {
+		s.namespace = cmp.Or(root.get("metadata").get("namespace").text(), namespace)
+	}
+	s.Policy = printable(fmt.Sprintf("%s: %s %s", root.position(), object.Kind, policy.Name{Namespace: s.namespace, Name: s.name}))
+	if err := object.Node.Decode(new(any)); err != nil { // rejects cyclic and excessive aliases
+		root.reject(err.Error())
+	} else {
+		parse(root)
+	}
+	return s
+}
+
+// render returns the output after validating it as `kith policy matrix` would.
+func (s *source) render() []byte {
+	if s.Status == NotConvertible || len(s.output) == 0 {
+		return nil
+	}
+	text, err := suggest.Manifests(s.output, fmt.Sprintf("Converted from %s (%s)", s.Policy, s.Status))
+	if err == nil {
+		_, err = manifest.Read(manifest.Source{Paths: []string{"-"}, Stdin: bytes.NewReader(text), StdinName: "output"})
+	}
+	if err != nil {
+		s.root().reject("the converted policy would be invalid: " + err.Error())
+		return nil
+	}
+	return append([]byte("---\n"), text...)
+}
+
+// assumptions lists the differences that apply to every converted policy of a family.
+func assumptions(sources []*source) (out []string) {
+	has := func(family string) bool {
+		return slices.ContainsFunc(sources, func(s *source) bool { return s.family == family })
+	}
+	if has(cilium) || has(calico) {
+		out = append(out, "the result assumes that the input contains all policies of the cluster, because policies affect each other",
+			"unlike the original policies, a NetworkPolicy never denies traffic between a pod and its own node")
+	}
+	if has(calico) {
+		out = append(out, "Calico selectors are assumed to match only pods; include any NetworkSets and HostEndpoints in the input")
+	}
+	return out
+}
+
+// Explain writes the reports and the notes.
+func (r Result) Explain(w io.Writer) {
+	for _, report := range r.Reports {
+		fmt.Fprintf(w, "%s: %s\n", report.Policy, report.Status)
+		for _, finding := range report.Findings {
+			fmt.Fprintln(w, "  "+finding)
+		}
+	}
+	for _, note := range r.Notes {
+		fmt.Fprintln(w, "note: "+note)
+	}
+}

@@ -1,0 +1,270 @@
+package convert
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/cmd/kith/manifest"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/matrix"
+	"github.com/kithnet/kith/policy/random"
+)
+
+const objects = `
+{apiVersion: v1, kind: List, items: [
+{apiVersion: v1, kind: Namespace, metadata: {name: kube-system, labels: {team: ops}}},
+{apiVersion: v1, kind: Node, metadata: {name: other, labels: {role: edge}}, status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}},
+{apiVersion: v1, kind: Pod, metadata: {name: web, labels: {app: web}}, status: {podIPs: [{ip: 10.244.0.1}, {ip: "fd00::1"}]}},
+{apiVersion: v1, kind: Pod, metadata: {name: db, labels: {app: db}}, spec: {containers: [{ports: [{name: sql, containerPort: 5432}]}]}, status: {podIP: 10.244.0.2}},
+{apiVersion: v1, kind: Pod, metadata: {name: job}, status: {podIP: 10.244.0.3}},
+{apiVersion: v1, kind: Pod, metadata: {name: ops, namespace: kube-system, labels: {app: web}}, status: {podIP: 10.244.0.4}}]}
+`
+
+func address(name string) netip.Addr {
+	return netip.MustParseAddr(map[string]string{
+		"web": "10.244.0.1", "db": "10.244.0.2", "job": "10.244.0.3", "ops": "10.244.0.4", "node": "192.0.2.2", "api": "192.0.2.1",
+		"lan": "10.1.0.1", "net": "203.0.113.1", "web6": "fd00::1", "net6": "2001:db8::1",
+	}[name])
+}
+
+func facts() Options {
+	return Options{Pods: kithtest.Prefixes("10.244.0.0/16", "fd00::/8"), Nodes: kithtest.Prefixes("192.0.2.0/24"), APIServers: kithtest.Prefixes("192.0.2.1/32"), AdminAccept: true}
+}
+
+// document expands lines of a short type and a spec.
+func document(lines string) (all, native string) {
+	for i, line := range strings.Split(lines, "\n") {
+		short, spec, _ := strings.Cut(line, " ")
+		version, kind, _ := strings.Cut(map[string]string{
+			"cnp": "cilium.io/v2 CiliumNetworkPolicy", "ccnp": "cilium.io/v2 CiliumClusterwideNetworkPolicy", "k8s": "networking.k8s.io/v1 NetworkPolicy",
+			"np": "projectcalico.org/v3 NetworkPolicy", "gnp": "projectcalico.org/v3 GlobalNetworkPolicy", "set": "projectcalico.org/v3 NetworkSet", "crd": "crd.projectcalico.org/v1 NetworkPolicy",
+			"anp": "policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy", "banp": "policy.networking.k8s.io/v1alpha1 BaselineAdminNetworkPolicy",
+		}[short], " ")
+		if !strings.HasPrefix(spec, "specs:") {
+			spec = "spec: {" + spec + "}"
+		}
+		text := fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: p%d}, %s}\n", version, kind, i, spec)
+		if all += text; short == "k8s" {
+			native += text
+		}
+	}
+	return all, native
+}
+
+func stdin(text string) manifest.Source {
+	return manifest.Source{Paths: []string{"-"}, Stdin: strings.NewReader(text)}
+}
+
+// converted returns the result, and the test cluster with it applied.
+func converted(t *testing.T, lines string, o Options) (Result, policy.Cluster) {
+	t.Helper()
+	all, native := document(lines)
+	r, err := Convert(stdin(all), o)
+	if err != nil {
+		t.Fatalf("%s: %v", lines, err)
+	}
+	found, err := manifest.Read(stdin(objects + native + string(r.Manifests)))
+	if err != nil {
+		t.Fatalf("%s: %v", lines, err)
+	}
+	for _, p := range found.Cluster.Pods {
+		found.Cluster.Answers = append(found.Cluster.Answers, policy.Answer{Pod: p.Key(), Name: "a.b.example.org", Address: address("net")})
+	}
+	return r, found.Cluster
+}
+
+// decide evaluates FROM>TO or FROM>TO:PORT.
+func decide(t *testing.T, c policy.Cluster, connection string) policy.Verdict {
+	t.Helper()
+	parts := strings.Split(strings.Replace(connection, ">", ":", 1)+":80", ":")
+	port, err := matrix.ParsePort(parts[2])
+	if err != nil {
+		t.Fatal(err)
+	}
+	return policy.Decide(c, policy.Flow{Source: address(parts[0]), Destination: address(parts[1]), Protocol: port.Protocol, Port: port.Number})
+}
+
+const (
+	db         = "cnp endpointSelector: {matchLabels: {app: db}}, "
+	web        = "cnp endpointSelector: {matchLabels: {'k8s:app': web}}, "
+	everyone   = "anp priority: 5, subject: {namespaces: {}}, "
+	calicoDB   = `np selector: app == "db", `
+	calicoWeb  = `np selector: app == "web", `
+	notIsolate = "enableDefaultDeny: {ingress: false, egress: false}, "
+)
+
+// TestVerdicts has the expected verdicts for every supported field. The e2e test TestConvertedPoliciesAreValid sends the golden
+// file to an API server.
+func TestVerdicts(t *testing.T) {
+	var output []string
+	for _, tt := range []struct {
+		policies        string
+		status          Status
+		allowed, denied string
+	}{
+		{db + "description: d, labels: [{key: k}], ingress: [{}]", Exact, "db>web job>web", "web>db net>db"},
+		{db + "ingress: [{fromEndpoints: [{matchLabels: {'any:app': web}}]}]", Exact, "web>db", "ops>db job>db"},
+		{db + "ingress: [{fromEndpoints: [{}]}]", Exact, "job>db", "ops>db net>db"},
+		{db + "ingress: [{fromEndpoints: []}]", Narrower, "", "web>db"},
+		{db + "ingress: [{fromEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system}}]}]", Exact, "ops>db", "web>db"},
+		{db + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.team: ops}}]}]", Exact, "ops>db", "web>db"},
+		{db + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: NotIn, values: [web]}]}]}]", Exact, "job>db", "web>db"},
+		{db + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.policy.serviceaccount: a}}, {matchLabels: {app: web}}]}]", Narrower, "web>db", "job>db"},
+		{db + "ingress: [{toPorts: [{ports: [{port: '80'}, {port: '90', endPort: 92, protocol: UDP}, {port: sql, protocol: TCP}]}]}]", Exact,
+			"net>db web>db:80/SCTP web>db:92/UDP web>db:5432", "web>db:92 web>db:93/UDP"},
+		{db + "ingress: [{toPorts: [{ports: [{port: '0', protocol: UDP}]}]}]", Exact, "web>db:9/UDP", "web>db"},
+		{db + "ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}], rules: {http: [{method: GET}]}}]}]", Narrower, "", "web>db web>db:81"},
+		{db + "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 8}]}]}]", Narrower, "", "web>db"},
+		{db + "ingress: [{fromCIDR: [10.0.0.0/8]}]", Exact, "lan>db", "web>db net>db"},
+		{db + "ingress: [{fromCIDR: [10.244.0.1]}]", Exact, "", "web>db net>db"},
+		{db + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "net>db", "lan>db node>db web>db"},
+		{db + "ingress: [{fromEntities: [cluster]}]", Exact, "ops>db node>db", "net>db"},
+		{db + "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: web}}]}]", Exact, "net>db ops>db", "web>db"},
+		{web + "egress: [{toEndpoints: [{}], toPorts: [{ports: [{port: '53', protocol: ANY}], rules: {dns: [{matchPattern: '*'}]}}]}]", Exact, "web>db:53/UDP", "web>db"},
+		{web + "egress: [{toEntities: [world]}]", Exact, "web>net web6>net6", "web>db web>node"},
+		{web + "egress: [{toEntities: [world-ipv4, kube-apiserver, host]}]", Exact, "web>net web>api", "web6>net6 web>node"},
+		{web + "egress: [{toEntities: [world-ipv6, remote-node]}]", Exact, "web6>net6 web>node", "web>net web>db"},
+		{web + "egress: [{toServices: [{k8sService: {serviceName: a}}]}, {toCIDR: [10.1.0.1]}]", Narrower, "web>lan", "web>db"},
+		{web + "egress: [{toFQDNs: [{matchName: a.b.example.org}]}], egressDeny: [{toPorts: [{ports: [{port: '25'}]}]}]", Exact, "web>net", "web>lan web>net:25"},
+		{web + "egress: [{toFQDNs: [{matchPattern: '**.example.org'}]}]", Exact, "web>net", "web>lan"},
+		{web + "egress: [{toFQDNs: [{matchPattern: '*.example.org'}]}]", Narrower, "", "web>net"},
+		{web + notIsolate + "egressDeny: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>db web>lan web>node", "web>net"},
+		{db + notIsolate + "ingress: [{fromEndpoints: [{}]}]\nk8s podSelector: {}", Exact, "web>db", "ops>db db>web"},
+		{"ccnp endpointSelector: {}, " + notIsolate + "ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]\n" + db + "ingress: [{}]", Narrower, "ops>db job>web", "job>db"},
+		{"ccnp endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {app: db}}]}]\n" + web + "egress: [{toEntities: [world]}]", Narrower, "ops>db web>db web>net", "ops>net web>job"},
+		{"ccnp specs: [{endpointSelector: {matchLabels: {io.kubernetes.pod.namespace: default}}, ingress: [{}]}]", Exact, "web>ops", "net>db"},
+
+		{calicoDB + "tier: default, performanceHints: [AssumeNeededOnEveryNode], preDNAT: false", Exact, "db>web", "web>db"},
+		{calicoDB + "types: [Egress], ingress: [{action: Deny}]", Exact, "web>db", "db>web"},
+		{`crd selector: app == "db"`, Narrower, "web>job", "web>db db>web"},
+		{calicoDB + "ingress: [{action: Log}, {action: Allow, metadata: {}, source: {selector: has(app)}}, {action: Deny}]", Exact, "web>db", "job>db ops>db net>db"},
+		{calicoDB + `ingress: [{action: Allow, source: {namespaceSelector: team == "ops"}}]`, Exact, "ops>db", "web>db"},
+		{calicoDB + `ingress: [{action: Allow, source: {selector: app == "db" && app == "web"}}]`, Exact, "", "web>db"},
+		{calicoDB + "ingress: [{action: Allow, source: {selector: '!all()'}}]", Exact, "", "web>db"},
+		{calicoDB + "ingress: [{action: Allow, protocol: TCP, destination: {ports: [80, '90:92', sql]}}, {action: Allow, protocol: 17}]", Exact,
+			"net>db web>db:91 web>db:5432 web>db:7/UDP", "web>db:93"},
+		{calicoDB + "ingress: [{action: Allow, protocol: ICMP}, {action: Allow, protocol: TCP, source: {ports: [1]}}, {action: Allow, destination: {selector: has(x)}}]", Narrower, "", "web>db"},
+		{calicoWeb + "egress: [{action: Allow, destination: {nets: [10.0.0.0/8], notNets: [10.1.0.0/16]}}]", Exact, "web>db db>web", "web>lan web>net"},
+		{calicoWeb + "egress: [{action: Allow, destination: {notNets: [10.0.0.0/8]}}]", Exact, "web>net", "web>lan web6>net6"},
+		{calicoWeb + "order: 20, egress: [{action: Deny, destination: {nets: [10.0.0.0/8]}}, {action: Allow}]\n" +
+			calicoWeb + "order: 10, egress: [{action: Allow, destination: {selector: has(app)}}]", Exact, "web>db web>net", "web>job web>lan"},
+		{`gnp namespaceSelector: projectcalico.org/name == "default", ingress: [{action: Allow, source: {selector: has(app)}}]`, Exact, "ops>db job>ops", "job>db"},
+		{`gnp selector: projectcalico.org/namespace != "kube-system", types: [Egress]`, Exact, "ops>net", "web>net web>db"},
+
+		{everyone + "ingress: [{name: ops, action: Allow, from: [{namespaces: {matchLabels: {team: ops}}}]}]\nk8s podSelector: {}", Exact, "ops>db", "web>db"},
+		{everyone + "ingress: [{action: Deny, from: [{namespaces: {}}]}]\nanp priority: 1, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: db}}}}, " +
+			"ingress: [{action: Pass, from: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: web}}}}]}]", Exact, "web>db", "job>db web>job"},
+		{everyone + "egress: [{action: Deny, to: [{namespaces: {}}], ports: [{portNumber: {port: 80}}, {portRange: {protocol: UDP, start: 1, end: 9}}, {namedPort: sql}]}]", Exact,
+			"web>db:9", "web>db web>db:9/UDP web>db:5432"},
+		{everyone + "egress: [{action: Allow, to: [{domainNames: ['*.example.org']}, {nodes: {matchLabels: {role: edge}}}]}, " +
+			strings.Repeat("{action: Deny, to: [{networks: [0.0.0.0/0]}]}, ", 25) + "]", Exact, "web>net web>node", "web>lan"},
+		{"banp subject: {namespaces: {}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]\nk8s ingress: [{}]", Exact, "ops>db", "db>ops"},
+	} {
+		r, c := converted(t, tt.policies, facts())
+		if r.Status != tt.status {
+			t.Errorf("%s: want %s, got %v", tt.policies, tt.status, r.Reports)
+		}
+		for want, connections := range map[bool]string{true: tt.allowed, false: tt.denied} {
+			for connection := range strings.FieldsSeq(connections) {
+				if decide(t, c, connection).Allowed != want {
+					t.Errorf("%s: %s: want allowed=%v\n%s", tt.policies, connection, want, r.Manifests)
+				}
+			}
+		}
+		for _, text := range strings.Split(string(r.Manifests), "---\n")[1:] {
+			line, err := yaml.YAMLToJSON([]byte(text))
+			if err != nil {
+				t.Fatal(err)
+			}
+			output = append(output, string(line)+"\n")
+		}
+	}
+	slices.Sort(output)
+	kithtest.Golden(t, "testdata/output.json", strings.Join(slices.Compact(output), ""))
+}
+
+func TestMissingFactsAllowNothing(t *testing.T) {
+	r, c := converted(t, web+"egress: [{toEntities: [world, kube-apiserver]}, {toFQDNs: [{matchName: a.b.example.org}]}]", Options{})
+	if r.Status != Narrower || len(r.Reports[0].Findings) != 3 || decide(t, c, "web>net").Allowed || decide(t, c, "web>api").Allowed {
+		t.Errorf("%v\n%s", r.Reports, r.Manifests)
+	}
+}
+
+func TestNotConvertible(t *testing.T) {
+	for _, tt := range [][2]string{
+		{db + "ingress: [{fromEndpoint: [{}]}]", "standard input:2: spec.ingress[0].fromEndpoint: unknown"},
+		{db + "ingress: [{fromRequires: [{}]}]", "fromRequires"},
+		{db + "ingress: [{authentication: {mode: required}}]", "authentication"},
+		{db + "ingress: {}", "must be a list"},
+		{db + "ingress: &a [*a]", "contains itself"},
+		{db + "ingress: [{toPorts: [{ports: [{port: '70000'}]}]}]", "from 1 to 65535"},
+		{db + "ingressDeny: [{fromEntities: [world]}]", "only from pods"},
+		{db + "egressDeny: [{toServices: [{}]}]", "could allow more traffic"},
+		{"cnp endpointSelector: {matchLabels: {'reserved:init': ''}}, ingress: [{}]", "reserved:init"},
+		{"ccnp nodeSelector: {}", "nodeSelector"},
+		{"gnp selector: all()", "cannot deny external clients"},
+		{"np tier: security", "default tier"},
+		{"np doNotTrack: true", "host endpoint"},
+		{"np selector: app starts with 'a'", "starts with"},
+		{"np ingress: [{action: Pass}]", "only Allow, Deny and Log"},
+		{"np order: 1, ingress: [{action: Deny}]", "only from pods"},
+		{"np egress: [{action: Allow}]\ngnp egress: [{action: Deny}]", "same order"},
+		{"set nets: []", "no equivalent"},
+		{"np order: 1, egress: [{action: Deny}]\n" + everyone + "egress: [{action: Pass, to: [{nodes: {}}]}]", "could bypass"},
+		{"anp priority: 1001, subject: {namespaces: {}}, egress: [{action: Deny, to: [{nodes: {}}]}]", "at most 1000"},
+	} {
+		if r, _ := converted(t, tt[0], facts()); r.Status != NotConvertible || !strings.Contains(fmt.Sprint(r.Reports), tt[1]) {
+			t.Errorf("%s: want %q, got %v", tt[0], tt[1], r.Reports)
+		}
+	}
+}
+
+// TestCalicoOrder compares random ordered policies with a first-match evaluation. The output never allows more, and allows the
+// same if it is reported as exact.
+func TestCalicoOrder(t *testing.T) {
+	subjects := [][2]string{{calicoDB, "db"}, {"np ", "web db job"}, {`np selector: app == "web" || has(app), `, "web db"}, {"gnp selector: has(app), ", "web db ops"}}
+	peers := [][2]string{{"", "web db job ops lan net"}, {"nets: [10.0.0.0/8]", "web db job ops lan"}, {"namespaceSelector: has(team)", "ops"}, {"namespaceSelector: all(), selector: has(app)", "web db ops"}}
+	counts := map[Status]int{}
+	for seed := range uint64(150) {
+		r, d := random.New(seed), directions()[seed%2]
+		var lines []string
+		isolated, decided := map[string]bool{}, map[[2]string]bool{}
+		for _, order := range []int{10, 20, 2000, 3000}[r.IntN(4):] {
+			subject, rules := subjects[r.IntN(len(subjects))], ""
+			for range 1 + r.IntN(2) {
+				peer, action := peers[r.IntN(len(peers))], []string{"Allow", "Deny"}[r.IntN(2)]
+				rules += fmt.Sprintf("{action: %s, %s: {%s}},", action, []string{"source", "destination"}[d], peer[0])
+				for pod := range strings.FieldsSeq(subject[1]) {
+					isolated[pod] = true
+					for other := range strings.FieldsSeq(peer[1]) {
+						if _, done := decided[[2]string{pod, other}]; !done {
+							decided[[2]string{pod, other}] = action == "Allow"
+						}
+					}
+				}
+			}
+			lines = slices.Insert(lines, 0, fmt.Sprintf("%sorder: %d, %s: [%s]", subject[0], order, d, rules))
+		}
+		result, c := converted(t, strings.Join(lines, "\n"), Options{})
+		if counts[result.Status]++; result.Status == NotConvertible {
+			continue
+		}
+		for pod := range strings.FieldsSeq("web db job ops") {
+			for other := range strings.FieldsSeq(strings.Replace(peers[0][1], pod, "", 1)) {
+				got, want := decide(t, c, []string{other + ">" + pod, pod + ">" + other}[d]).Allowed, !isolated[pod] || decided[[2]string{pod, other}]
+				if got != want && (got || result.Status == Exact) {
+					t.Fatalf("seed %d: %s of %s with %s: allowed=%v\n%s\n%s", seed, d, pod, other, got, strings.Join(lines, "\n"), result.Manifests)
+				}
+			}
+		}
+	}
+	if counts[Exact] < 20 || counts[Narrower] < 20 {
+		t.Errorf("too few cases: %v", counts)
+	}
+}

@@ -1,0 +1,167 @@
+package convert
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// field is a value in a policy, which may be absent. Reading it as the wrong type makes the policy not convertible.
+type field struct {
+	source *source
+	node   *yaml.Node
+	path   string
+	line   int
+	// omitted is not nil inside an allow rule, which can be left out without widening access.
+	omitted *bool
+}
+
+func (s *source) root() field { return field{source: s, node: s.object.Node, line: s.object.Node.Line} }
+
+func (f field) position() string {
+	return fmt.Sprintf("%s:%d", f.source.object.File, f.source.object.LineOffset+f.line)
+}
+
+func printable(text string) string {
+	return strings.Map(func(r rune) rune {
+		if !strconv.IsPrint(r) {
+			return ' '
+		}
+		return r
+	}, text)
+}
+
+// maxFindings limits the report of one policy.
+const maxFindings = 100
+
+func (f field) report(status Status, reason string) {
+	s := f.source
+	s.Status = max(s.Status, status)
+	text := printable(f.position() + ": " + strings.TrimPrefix(f.path+": "+reason, ": "))
+	if len(s.Findings) < maxFindings && !slices.Contains(s.Findings, text) {
+		s.Findings = append(s.Findings, text)
+	}
+}
+
+func (f field) reject(reason string) { f.report(NotConvertible, reason) }
+
+// unsupported omits the enclosing part of an allow rule. Anywhere else it rejects the policy.
+func (f field) unsupported(reason string) {
+	if f.omitted == nil {
+		f.reject(reason + "; omitting it could allow more traffic")
+		return
+	}
+	*f.omitted = true
+	f.report(Narrower, reason+"; this traffic is not allowed")
+}
+
+// lacks calls unsupported for each of the keys that is set.
+func (f field) lacks(keys ...string) {
+	for _, key := range keys {
+		if value := f.get(key); value.present() {
+			value.unsupported("has no equivalent")
+		}
+	}
+}
+
+// alternative returns a part of a rule that can be omitted without the rest of the rule.
+func (f field) alternative() field {
+	if f.omitted != nil {
+		f.omitted = new(bool)
+	}
+	return f
+}
+
+func (f field) kept() bool { return f.omitted == nil || !*f.omitted }
+
+func (f field) present() bool { return f.node != nil && f.node.Tag != "!!null" }
+
+func (f field) is(kind yaml.Kind, name string) bool {
+	if f.present() && f.node.Kind != kind {
+		f.reject("must be " + name)
+	}
+	return f.present() && f.node.Kind == kind
+}
+
+func (f field) child(step string, node *yaml.Node, line int) field {
+	if node != nil && node.Kind == yaml.AliasNode {
+		node = node.Alias
+	}
+	f.path, f.node, f.line = strings.TrimPrefix(f.path+step, "."), node, line
+	return f
+}
+
+func (f field) keys() (out []string) {
+	for i := 0; f.is(yaml.MappingNode, "a mapping") && i < len(f.node.Content); i += 2 {
+		out = append(out, f.child("", f.node.Content[i], f.line).text())
+	}
+	return out
+}
+
+func (f field) get(key string) field {
+	if i := slices.Index(f.keys(), key); i >= 0 {
+		return f.child("."+key, f.node.Content[2*i+1], f.node.Content[2*i].Line)
+	}
+	return f.child("."+key, nil, f.line)
+}
+
+// only rejects all keys but the known ones.
+func (f field) only(known ...string) field {
+	for _, key := range f.keys() {
+		if !slices.Contains(known, key) {
+			f.get(key).reject("unknown or unsupported field")
+		}
+	}
+	return f
+}
+
+// choice returns the one key that is set, and its value.
+func (f field) choice(known ...string) (string, field) {
+	keys := f.only(known...).keys()
+	if len(keys) != 1 {
+		f.reject("must have exactly one of " + strings.Join(known, ", "))
+		return "", f
+	}
+	return keys[0], f.get(keys[0]).required()
+}
+
+func (f field) required() field {
+	if !f.present() {
+		f.reject("is required")
+	}
+	return f
+}
+
+func (f field) items() (out []field) {
+	if f.is(yaml.SequenceNode, "a list") {
+		for i, node := range f.node.Content {
+			out = append(out, f.child(fmt.Sprintf("[%d]", i), node, node.Line).required())
+		}
+	}
+	return out
+}
+
+func (f field) text() string {
+	if !f.is(yaml.ScalarNode, "a single value") {
+		return ""
+	}
+	return f.node.Value
+}
+
+func (f field) texts() (out []string) {
+	for _, item := range f.items() {
+		out = append(out, item.text())
+	}
+	return out
+}
+
+// valueOr decodes a field, or returns a default if it is absent.
+func valueOr[T any](f field, value T) T {
+	if f.present() && f.node.Decode(&value) != nil {
+		f.reject(fmt.Sprintf("%q is not valid here", f.node.Value))
+	}
+	return value
+}

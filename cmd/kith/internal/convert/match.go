@@ -1,0 +1,203 @@
+package convert
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// term is one requirement on a label. Its key may still be in the syntax of another plugin.
+type term struct {
+	key      string
+	operator selection.Operator // In, NotIn, Exists or DoesNotExist
+	values   []string
+}
+
+// terms reads a Kubernetes label selector.
+func (f field) terms() (out []term) {
+	equal := f.only("matchLabels", "matchExpressions").get("matchLabels")
+	for _, key := range equal.keys() {
+		out = append(out, term{key, selection.In, []string{equal.get(key).text()}})
+	}
+	operators := map[string]selection.Operator{"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist}
+	for _, e := range f.get("matchExpressions").items() {
+		e.only("key", "operator", "values")
+		out = append(out, term{e.get("key").text(), operators[e.get("operator").text()], e.get("values").texts()})
+	}
+	return out
+}
+
+func (f field) selector(terms []term) labels.Selector {
+	var all []labels.Requirement
+	for _, t := range terms {
+		if r, err := labels.NewRequirement(t.key, t.operator, t.values); err != nil {
+			f.unsupported(fmt.Sprintf("the requirement on %q is not a valid Kubernetes label selector", t.key))
+		} else {
+			all = append(all, *r)
+		}
+	}
+	return labels.NewSelector().Add(all...)
+}
+
+func requirements(s labels.Selector) labels.Requirements {
+	all, _ := s.Requirements()
+	return all
+}
+
+// pods selects pods by their labels and those of their namespace.
+type pods struct{ namespaces, labels labels.Selector }
+
+func allPods() pods { return pods{labels.Everything(), labels.Everything()} }
+
+func (p pods) peer() policy.Peer { return policy.Peer{Namespaces: p.namespaces, Pods: p.labels} }
+
+// within limits the pods to a namespace, unless its name is empty.
+func (p pods) within(namespace string) pods {
+	if namespace != "" {
+		p.namespaces = p.namespaces.Add(requirements(labels.SelectorFromValidatedSet(labels.Set{identity.NameLabel: namespace}))...)
+	}
+	return p
+}
+
+// byName reports whether only the name of a namespace decides if it is selected.
+func (p pods) byName() bool {
+	return !slices.ContainsFunc(requirements(p.namespaces), func(r labels.Requirement) bool { return r.Key() != identity.NameLabel })
+}
+
+// includes reports whether a namespace is selected whatever its labels are.
+func (p pods) includes(namespace string) bool {
+	return p.byName() && p.namespaces.Matches(labels.Set{identity.NameLabel: namespace})
+}
+
+// fixed returns the selected namespaces, if they are a fixed list.
+func (p pods) fixed() ([]string, bool) {
+	for _, r := range requirements(p.namespaces) {
+		if p.byName() && (r.Operator() == selection.In || r.Operator() == selection.Equals) {
+			return slices.DeleteFunc(r.Values().List(), func(name string) bool { return !p.includes(name) }), true
+		}
+	}
+	return nil, false
+}
+
+// mayOverlap reports false only if no pod can be in both sets.
+func (p pods) mayOverlap(q pods) bool {
+	return !excludes(p.namespaces, q.namespaces) && !excludes(p.labels, q.labels)
+}
+
+func excludes(a, b labels.Selector) bool {
+	return slices.ContainsFunc(requirements(b), func(r labels.Requirement) bool {
+		value, known := a.RequiresExactMatch(r.Key())
+		return known && !r.Matches(labels.Set{r.Key(): value})
+	})
+}
+
+// ParseNetwork parses a CIDR or a single IP.
+func ParseNetwork(text string) (netip.Prefix, error) {
+	if a, err := netip.ParseAddr(text); err == nil {
+		return netip.PrefixFrom(a, a.BitLen()), nil
+	}
+	p, err := netip.ParsePrefix(text)
+	if err != nil {
+		return p, fmt.Errorf("%q is not a CIDR or an IP", text)
+	}
+	return p.Masked(), nil
+}
+
+func networks(items ...field) (out []netip.Prefix) {
+	for _, f := range items {
+		if p, err := ParseNetwork(f.text()); err != nil {
+			f.reject(err.Error())
+		} else {
+			out = append(out, p)
+		}
+	}
+	return out
+}
+
+func allNetworks() []netip.Prefix {
+	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
+}
+
+// blocks returns the peers for some networks without others.
+func blocks(cidrs, except []netip.Prefix) (out []policy.Peer) {
+	for _, cidr := range cidrs {
+		holes := slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(cidr) })
+		if !slices.ContainsFunc(holes, func(e netip.Prefix) bool { return e.Bits() <= cidr.Bits() }) {
+			out = append(out, policy.Peer{Block: &policy.Block{CIDR: cidr, Except: holes}})
+		}
+	}
+	return out
+}
+
+// withoutHoles splits blocks until they need no exceptions, which a ClusterNetworkPolicy does not have.
+func withoutHoles(peers []policy.Peer) (out []policy.Peer) {
+	for _, p := range peers {
+		if p.Block == nil || len(p.Block.Except) == 0 {
+			out = append(out, p)
+			continue
+		}
+		lower, bits := p.Block.CIDR.Addr(), p.Block.CIDR.Bits()
+		octets := lower.AsSlice()
+		octets[bits/8] |= 0x80 >> (bits % 8)
+		upper, _ := netip.AddrFromSlice(octets)
+		out = append(out, withoutHoles(blocks([]netip.Prefix{netip.PrefixFrom(lower, bits+1), netip.PrefixFrom(upper, bits+1)}, p.Block.Except))...)
+	}
+	return out
+}
+
+func allProtocols() []identity.Protocol {
+	return []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP}
+}
+
+func (f field) protocol() identity.Protocol {
+	for _, p := range allProtocols() {
+		if strings.EqualFold(f.text(), p.String()) || f.text() == strconv.Itoa(int(p)) {
+			return p
+		}
+	}
+	f.unsupported("only TCP, UDP and SCTP can be selected")
+	return identity.TCP
+}
+
+// port returns a range of ports, or a named port if first and last are the same name.
+func (f field) port(protocol identity.Protocol, first, last string) policy.Port {
+	if first == last && strings.Trim(first, "0123456789") != "" {
+		return policy.Port{Protocol: protocol, Name: first}
+	}
+	low, lowErr := strconv.ParseUint(first, 10, 16)
+	high, highErr := strconv.ParseUint(last, 10, 16)
+	if lowErr != nil || highErr != nil || first[0] == '0' || low > high {
+		f.reject("ports must be from 1 to 65535, in ascending order")
+	}
+	return policy.Port{Protocol: protocol, First: uint16(low), Last: uint16(high)}
+}
+
+func directions() []policy.Direction { return []policy.Direction{policy.Ingress, policy.Egress} }
+
+// peerKey is how Cilium's and Kubernetes' fields name the other end.
+func peerKey(d policy.Direction) string {
+	return [...]string{policy.Ingress: "from", policy.Egress: "to"}[d]
+}
+
+// effective reports whether a rule was kept and matches any traffic.
+func (r rule) effective() bool {
+	return r.at.kept() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
+}
+
+func (r rule) hasNamedPort() bool {
+	return slices.ContainsFunc(r.Ports, func(p policy.Port) bool { return p.Name != "" })
+}
+
+// filter returns the rule with only some of its peers.
+func (r rule) filter(keep func(policy.Peer) bool) rule {
+	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p policy.Peer) bool { return !keep(p) })
+	return r
+}
