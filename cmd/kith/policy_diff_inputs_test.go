@@ -57,7 +57,7 @@ func writeLabFiles(t *testing.T) {
 		"resolved": strings.Replace(record, `"10.244.0.2","port":80,"namespace":"lab","pod":"store"`, `"192.0.2.1","port":80,"domain":"a.example.org"`, 1),
 
 		"repo/apps.yaml": apps, "repo/editor.json": "{\n// a: b\n\"c\": 1\n}", "repo/secret.yaml": "\x00GITCRYPT\x00\xff", "repo/values.yaml": "kind: Deployment\na: 1\na: 2\n",
-		"broken/policy.yaml": deny + "}", "broken/apps.yaml": app("a") + "}", "a&b/kustomization.yaml": "", "huge": "",
+		"broken/policy.yaml": deny + "}", "broken/apps.yaml": app("a") + "}", "a&b/kustomization.yaml": "", "huge": "", "comma": "[\n{},\n]\n",
 	} {
 		if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
 			t.Fatal(err)
@@ -118,6 +118,7 @@ func TestRepositoryInputs(t *testing.T) {
 		{"matrix -f apps long", 0, "  1  2  3\n[1] lab/aaa", ""},
 		{"matrix -f a&b", 2, "kubectl kustomize 'a&b' |", ""},
 		{"check -f apps newline --from lab/front --to lab/store --port 80", 0, "deny:", "\nallow:"},
+		{"matrix -f apps --expect comma", 2, "comma:3: ", ""},
 		{"matrix -f huge", 2, "huge has 1024 MiB, which exceeds the limit of 256 MiB", ""},
 		{"matrix -f apps --expect huge", 2, "huge has 1024 MiB", ""},
 		{"suggest lab -f apps --flows huge", 2, "huge has 1024 MiB", ""},

@@ -86,7 +86,11 @@ func (e *expectation) parseJSON(data []byte) error {
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		number := 1 + bytes.Count(data[:dec.InputOffset()], []byte("\n"))
+		offset := dec.InputOffset()
+		if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+			offset = min(syntax.Offset-1, int64(len(data)))
+		}
+		number := 1 + bytes.Count(data[:max(offset, 0)], []byte("\n"))
 		if err != nil {
 			return fmt.Errorf("%s:%d: %w", e.file, number, err)
 		}

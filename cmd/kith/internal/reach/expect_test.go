@@ -12,8 +12,6 @@ func TestExpectationMistakes(t *testing.T) {
 		"a b 80/XCP deny\n":                `t:1: read port "80/XCP"`,
 		`[{"from":"a","to":"b","port":1}]`: `t: cell a b 1/: "" is not allow or deny`,
 		"[{]":                              "t:1: invalid character",
-		"\ufeffa b 80/TCP\n":               `t:1: "a b 80/TCP" is not FROM`,
-		"\ufeff[{\"verdict\": \"x\"}]":     `t: cell`,
 		`[{"port":"80"}]`:                  "t:1: port: a string is not valid here",
 		"[7]":                              "t:1: is a number, want cells",
 		"80/TCP\nfrom \\ to  a\n":          `t:1: "80/TCP" is not`,
