@@ -28,16 +28,12 @@ type applications struct {
 }
 
 // TestSuggest: the policies that `kith policy suggest` generates for running applications allow all their traffic and deny
-// everything else. KITH_APPLICATIONS sets the number of applications, and KITH_SUGGEST_SOAK how long they run under the policies.
+// everything else. KITH_APPLICATIONS sets the number of applications.
 func TestSuggest(t *testing.T) {
 	besideConformance(t, waits)
 	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // 50 applications can take fifteen
 	defer cancel()
-	count := stagedNumber(t, cmp.Or(os.Getenv("KITH_APPLICATIONS"), "1"))
-	soak, err := time.ParseDuration(cmp.Or(os.Getenv("KITH_SUGGEST_SOAK"), "1s"))
-	if err != nil {
-		t.Fatal(err)
-	}
+	count := stagedNumber(t, cmp.Or(os.Getenv("KITH_APPLICATIONS"), soak("1", "5")))
 	a := startApplications(ctx, t, count)
 	for range 4 {
 		a.use(t)
@@ -53,7 +49,7 @@ func TestSuggest(t *testing.T) {
 	for _, w := range open {
 		t.Errorf("allowed, although the applications do not use it: %s", w)
 	}
-	for enforced := time.Now(); time.Since(enforced) < soak; {
+	for enforced := time.Now(); time.Since(enforced) < soak(time.Second, time.Minute); {
 		a.use(t)
 	}
 	t.Logf("%d applications use %d paths between %d workloads; of %d others, %d are denied", count, len(a.used), len(a.workloads), len(others), len(others)-len(open))

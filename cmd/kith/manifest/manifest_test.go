@@ -71,7 +71,7 @@ func TestMistakes(t *testing.T) {
 		{"policy's version", "apiVersion: networking.k8s.io/v1beta1\nkind: NetworkPolicy\n", ":1: NetworkPolicy: apiVersion: networking.k8s.io/v1beta1 NetworkPolicy is not a supported policy type"},
 		{"old admin policy", "kind: AdminNetworkPolicy\napiVersion: policy.networking.k8s.io/v1alpha1\n", ":2: AdminNetworkPolicy: apiVersion: policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy is not a supported policy type"},
 		{"CIDR", np + "spec:\n  egress:\n  - to:\n    - ipBlock:\n        cidr: 10.0.0.0/33\n", `:8: NetworkPolicy m/p: spec.egress[0].to[0].ipBlock.cidr: "10.0.0.0/33" is not an address range`},
-		{"except", np + "spec:\n  egress:\n  - to:\n    - ipBlock:\n        cidr: 10.0.0.0/8\n        except:\n        - 10.1.0.0/16\n        - 11.0.0.0/16\n", ":11: NetworkPolicy m/p: spec.egress[0].to[0].ipBlock.except[1]: 11.0.0.0/16 does not lie in 10.0.0.0/8"},
+		{"except", np + "spec:\n  egress:\n  - to:\n    - ipBlock:\n        cidr: 10.0.0.0/8\n        except:\n        - 10.1.0.0/16\n        - 11.0.0.0/16\n", ":11: NetworkPolicy m/p: spec.egress[0].to[0].ipBlock.except[1]: 11.0.0.0/16 is not within 10.0.0.0/8"},
 		{"selector", np + "spec:\n  podSelector:\n    matchExpressions: [{key: a, operator: Like}]\n", `:6: NetworkPolicy m/p: spec.podSelector.matchExpressions[0]: "Like" is not a valid label selector operator`},
 		{"policy type", np + "spec:\n  policyTypes:\n  - Ingress\n  - Egres\n", `:7: NetworkPolicy m/p: spec.policyTypes[1]: "Egres" is not a policy type`},
 		{"port", np + "spec:\n  ingress:\n  - ports:\n    - port: true\n", ":7: NetworkPolicy m/p: spec.ingress[0].ports[0].port: is true, which YAML parses as a boolean, want a number, or a name in quotes"},

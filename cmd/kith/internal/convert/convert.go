@@ -146,7 +146,7 @@ func read(object manifest.Object, namespace string, o Options) *source {
 		parse = func(root field) { root.reject("this type affects policy and has no equivalent") }
 	}
 	root := s.root()
-	s.name = root.get("metadata").get("name").text()
+	s.name = root.get("metadata").get("name").required().text()
 	if object.Kind == "CiliumNetworkPolicy" || object.Kind == "NetworkPolicy" {
 		s.namespace = cmp.Or(root.get("metadata").get("namespace").text(), namespace)
 	}
