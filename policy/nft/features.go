@@ -61,6 +61,13 @@ func (s *socket) probe(all ...probe) error {
 
 // require returns one error that names every requirement the kernel does not meet, or nil.
 func (s *socket) require(all []requirement) error {
+	var probes []probe
+	for _, r := range all {
+		probes = append(probes, r.probe)
+	}
+	if s.probe(probes...) == nil { // all at once first: each rollback waits for an RCU grace period
+		return nil
+	}
 	switch err := s.probe(); {
 	case errors.Is(err, unix.EPERM):
 		return fmt.Errorf("nftables requires the capability NET_ADMIN in the node's network namespace: %w", err)
