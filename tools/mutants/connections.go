@@ -21,7 +21,7 @@ func inConnections() []mutant {
 		},
 		{
 			name: "all that an address has ends, and that of others", file: "policy/conntrack/kernel/table.go", tags: inKernel,
-			right: "(gone[c.Opener] || gone[c.Answerer]) && ", wrong: "",
+			right: "gone[c.Opener] || gone[c.Answerer]", wrong: "true",
 			pkg: "./policy/conntrack/kernel", test: "TestOnlyTheirConnectionsEnd",
 		},
 		{

@@ -163,7 +163,7 @@ func inBorders() []mutant {
 		},
 		{
 			name: "a node port launders a pod's address, by the order of registration", file: file, tags: inKernel,
-			right: "prioritySourceNAT = 99", wrong: "prioritySourceNAT = 100",
+			right: "prioritySourceNAT  = 99", wrong: "prioritySourceNAT  = 100",
 			pkg: pkg, test: "TestPodsKeepTheirAddressByANodePort/IPv4", says: "first: a pod is seen as",
 		},
 		{
@@ -184,7 +184,7 @@ func inLives() []mutant {
 	return []mutant{
 		{
 			name: "a node that is open until its agent knows all", file: "policy/enforce/enforcer.go",
-			right: "if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {\n\t\treturn fmt.Errorf(\"write closed", wrong: "if err := ctx.Err(); err != nil && false {\n\t\treturn fmt.Errorf(\"write closed",
+			right: "if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {\n\t\treturn fmt.Errorf(\"write initial", wrong: "if err := ctx.Err(); err != nil && false {\n\t\treturn fmt.Errorf(\"write initial",
 			pkg: enforcing, test: "TestNodeIsClosedFirstAndStaysSo",
 		},
 		{
