@@ -76,7 +76,8 @@ func (s System) writeDisk(ctx context.Context, kernel Kernel) error {
 		}
 	}
 	for _, dir := range s.Trees {
-		if err := command(ctx, "cp", "-al", "--parents", dir, tree); err != nil {
+		to := filepath.Join(tree, dir)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), command(ctx, "cp", "-al", dir, to)); err != nil {
 			return err
 		}
 	}
