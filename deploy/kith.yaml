@@ -3203,6 +3203,92 @@ data:
     # Host directory for the agent's socket. It may be cleared at reboot.
     #runDir: /run/kith
 ---
+# A second wireguard-go process on each node, which takes over the tunnel while the agent's pod is replaced. It is idle if
+# the kernel has WireGuard.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: kith-wireguard
+  namespace: kith-system
+  labels:
+    app.kubernetes.io/name: kith
+    app.kubernetes.io/instance: kith
+    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/component: cni
+    app.kubernetes.io/part-of: kith
+spec:
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: kith-wireguard
+  # The new pod starts before the old one stops, so a node has a process even while both DaemonSets roll.
+  minReadySeconds: 3
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 10%, maxUnavailable: 0}
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: kith-wireguard
+        app.kubernetes.io/instance: kith
+      annotations:
+        checksum/config: 6e2802e245c2ba71c711bb99a3abca0243e6579d044dfb4ccda1a9adbb11ed0c
+    spec:
+      serviceAccountName: kith
+      # Only the agent gets a token, see its mounts.
+      automountServiceAccountToken: false
+      hostNetwork: true
+      dnsPolicy: Default
+      enableServiceLinks: false
+      priorityClassName: system-node-critical
+      terminationGracePeriodSeconds: 5
+      nodeSelector:
+        kubernetes.io/os: linux
+      tolerations:
+        - operator: Exists
+      securityContext:
+        runAsUser: 0
+        runAsGroup: 0
+        # Allows access to host paths where SELinux is enforcing.
+        seLinuxOptions:
+          type: spc_t
+        seccompProfile:
+          type: RuntimeDefault
+      containers:
+        - name: wireguard
+          image: docker.io/kithnet/kith:v0.2.0
+          imagePullPolicy: IfNotPresent
+          command: [/kith-wireguard]
+          args: [--config=/etc/kith/kith.yaml]
+          env:
+            - name: KITH_MEMORY_LIMIT
+              valueFrom:
+                resourceFieldRef: {containerName: wireguard, resource: limits.memory}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+              add: [NET_ADMIN]
+          resources:
+            limits:
+              memory: 512Mi
+            requests:
+              cpu: 50m
+              memory: 32Mi
+          volumeMounts:
+            - {name: config, mountPath: /etc/kith, readOnly: true}
+            - {name: wireguard, mountPath: /var/run/wireguard}
+            # Mounts the directory, not the device, so that the pod also starts on nodes without TUN.
+            - {name: tun, mountPath: /dev/net, readOnly: true}
+      volumes:
+        - name: config
+          configMap:
+            name: kith
+        - name: wireguard
+          hostPath: {path: "/run/kith/wireguard", type: DirectoryOrCreate}
+        - name: tun
+          hostPath: {path: /dev/net, type: DirectoryOrCreate}
+---
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:

@@ -7,6 +7,12 @@ metadata:
   name: kith
   namespace: kith-system
 ---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: kith-wireguard
+  namespace: kith-system
+---
 apiVersion: v1
 kind: ConfigMap
 metadata:

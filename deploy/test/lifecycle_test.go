@@ -89,6 +89,16 @@ func TestVersionWithRevision(t *testing.T) {
 	}
 }
 
+func TestStandbyIsOptional(t *testing.T) {
+	for values, want := range map[string]bool{
+		"": true, "userspaceWireGuard: {standby: false}": false, "config: {wireguard: {implementation: kernel}}": false,
+	} {
+		if _, got := objects(t, helm(t, parseValues(t, values)))["DaemonSet kith-system/kith-wireguard"]; got != want {
+			t.Errorf("%q: rendered %t, want %t", values, got, want)
+		}
+	}
+}
+
 func TestNamespaceOverride(t *testing.T) {
 	files := release(t, "default", map[string]any{"namespaceOverride": homeNamespace, "createNamespace": true})
 	if diff := cmp.Diff(helm(t, nil), join(files, templates[:]...)); diff != "" {

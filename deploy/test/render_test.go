@@ -38,7 +38,7 @@ const (
 )
 
 // templates in the order in which they are applied.
-var templates = [...]string{"definition.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "daemonset.yaml", "monitoring.yaml",
+var templates = [...]string{"definition.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "standby.yaml", "daemonset.yaml", "monitoring.yaml",
 	"pre-upgrade.yaml"}
 
 // release renders the chart as a release named kith in a namespace, by file.
@@ -203,8 +203,10 @@ func compareExample(t *testing.T, folder string) {
 		}
 		data["kith.yaml"] = config
 		// kustomize does not know that the pods depend on the configuration: who changes it starts them again.
-		template := all["DaemonSet kith-system/kith"].(map[string]any)["spec"].(map[string]any)["template"].(map[string]any)
-		delete(template["metadata"].(map[string]any)["annotations"].(map[string]any), "checksum/config")
+		for _, name := range []string{"kith", "kith-wireguard"} {
+			template := all["DaemonSet kith-system/"+name].(map[string]any)["spec"].(map[string]any)["template"].(map[string]any)
+			delete(template["metadata"].(map[string]any)["annotations"].(map[string]any), "checksum/config")
+		}
 	}
 	if diff := cmp.Diff(chart, overlay); diff != "" {
 		t.Errorf("example (-helm +kustomize):\n%s", diff)
@@ -345,7 +347,7 @@ func TestLeastPrivilege(t *testing.T) {
 	for _, m := range regexp.MustCompile(`add: \[(.*)\]`).FindAllStringSubmatch(text, -1) {
 		added = append(added, m[1])
 	}
-	if want := []string{"DAC_OVERRIDE", "DAC_OVERRIDE, NET_ADMIN, NET_RAW, SYS_ADMIN", "NET_ADMIN"}; !slices.Equal(added, want) {
+	if want := []string{"NET_ADMIN", "DAC_OVERRIDE", "DAC_OVERRIDE, NET_ADMIN, NET_RAW, SYS_ADMIN", "NET_ADMIN"}; !slices.Equal(added, want) {
 		t.Errorf("capabilities %q, want %q", added, want)
 	}
 	var written []string

@@ -54,6 +54,9 @@ userspaceWireGuard:
   # Run the wireguard-go container as privileged. This is needed only if the kernel lacks WireGuard and the runtime is crun or
   # runc 1.2.0 to 1.2.3, which deny other containers access to `/dev/net/tun`. `kith status` reports that case.
   privileged: false
+  # Run the DaemonSet `kith-wireguard`, whose wireguard-go process takes over the tunnel while an agent's pod is replaced. Set this
+  # to `false` if all nodes have kernel WireGuard, where it is idle. It is omitted if `config.wireguard.implementation` is `kernel`.
+  standby: true
 
 resources:
   # Resources of the agent; see docs/performance.md for its memory use. The Go heap is limited to 75% of the memory limit
