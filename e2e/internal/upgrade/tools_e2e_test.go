@@ -1,0 +1,163 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+)
+
+// Packages of conda-forge.
+const (
+	helm3            = "kubernetes-helm=3.19.0"
+	helm4            = "kubernetes-helm=4.2.0"
+	oldestKubernetes = "kubernetes-server=1.30.3"
+	oldestKubectl    = "kubernetes-client=1.30.3"
+	etcd             = "etcd=3.4.16"
+)
+
+const (
+	chart   = "deploy/helm/kith"
+	timeout = 3 * time.Minute
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func eventually(t *testing.T, check func() error) {
+	t.Helper()
+	err := check()
+	for end := time.Now().Add(timeout); err != nil && time.Now().Before(end); err = check() {
+		time.Sleep(250 * time.Millisecond)
+	}
+	must(t, err)
+}
+
+func newBuilder(t *testing.T) *artifacts.Builder {
+	t.Helper()
+	builder, err := artifacts.New(os.Stderr)
+	must(t, err)
+	return builder
+}
+
+// conda returns the path of a program from a conda-forge package, which it installs into the artifacts cache once.
+func conda(t *testing.T, spec, program string) string {
+	t.Helper()
+	prefix := filepath.Join(newBuilder(t).Cache, "conda", strings.ReplaceAll(spec, "=", "-"))
+	complete := filepath.Join(prefix, ".complete")
+	if _, err := os.Stat(complete); err != nil {
+		if _, err := exec.LookPath("micromamba"); err != nil {
+			t.Fatalf("this test installs %s from conda-forge: install micromamba and add it to PATH", spec)
+		}
+		must(t, os.RemoveAll(prefix))
+		create := exec.CommandContext(t.Context(), "micromamba", "create", "-y", "-p", prefix, "--override-channels", "-c", "conda-forge", spec)
+		if out, err := create.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", create, err, out)
+		}
+		must(t, os.WriteFile(complete, nil, 0o644))
+	}
+	return filepath.Join(prefix, "bin", program)
+}
+
+// tool is kubectl or Helm, configured for one cluster. It runs in the root of the checkout.
+type tool struct{ path, kubeconfig string }
+
+func (c tool) try(t *testing.T, stdin string, args ...string) (string, error) {
+	t.Helper()
+	root, err := artifacts.RepoRoot()
+	must(t, err)
+	var stderr strings.Builder
+	cmd := exec.CommandContext(t.Context(), c.path, args...)
+	cmd.Dir, cmd.Stdin, cmd.Stderr = root, strings.NewReader(stdin), &stderr
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+c.kubeconfig, "KUBECACHEDIR="+c.kubeconfig+".cache")
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%s: %w\n%s%s", cmd, err, out, &stderr)
+	}
+	return string(out), err
+}
+
+func (c tool) run(t *testing.T, args ...string) string {
+	t.Helper()
+	out, err := c.try(t, "", args...)
+	must(t, err)
+	return out
+}
+
+// rejects returns an error unless the command fails with the message.
+func (c tool) rejects(t *testing.T, message, stdin string, args ...string) error {
+	t.Helper()
+	if _, err := c.try(t, stdin, args...); err == nil || !strings.Contains(err.Error(), message) {
+		return fmt.Errorf("%v: got %v, want an error with %q", args, err, message)
+	}
+	return nil
+}
+
+// apply retries until the API server serves a new CRD and new namespaces have their service accounts.
+func (c tool) apply(t *testing.T, manifest string) {
+	t.Helper()
+	eventually(t, func() error {
+		_, err := c.try(t, manifest, "apply", "-f", "-")
+		return err
+	})
+}
+
+// preserved returns a check that the objects of a manifest have not been deleted, recreated or given another spec.
+func (c tool) preserved(t *testing.T, manifest string) func() {
+	t.Helper()
+	state := func() string {
+		t.Helper()
+		out, err := c.try(t, manifest, "get", "-f", "-", "-o",
+			"custom-columns=NAME:.metadata.name,UID:.metadata.uid,GENERATION:.metadata.generation,DELETED:.metadata.deletionTimestamp")
+		must(t, err)
+		return out
+	}
+	before := state()
+	return func() {
+		t.Helper()
+		if after := state(); after != before {
+			t.Errorf("the user's objects changed from\n%sto\n%s", before, after)
+		}
+	}
+}
+
+// checkUninstalled fails if an object of the manifest remains, other than the CRD and the namespace.
+func (c tool) checkUninstalled(t *testing.T) {
+	t.Helper()
+	const want = "customresourcedefinition.apiextensions.k8s.io/" + crd + "\nnamespace/kith-system\n"
+	if got := c.run(t, "get", "-f", "deploy/kith.yaml", "--ignore-not-found", "-o", "name"); got != want {
+		t.Errorf("uninstalling left\n%swant\n%s", got, want)
+	}
+}
+
+// exportRelease returns a directory with a release's deploy directory.
+func exportRelease(t *testing.T, r artifacts.Release) string {
+	t.Helper()
+	dir := t.TempDir()
+	must(t, newBuilder(t).Export(t.Context(), r.Commit, dir, "deploy"))
+	return dir
+}
+
+// helmInstall installs a release as its README describes, and returns the flag that selects the Helm release's namespace.
+func helmInstall(t *testing.T, helm tool, r artifacts.Release, flags ...string) string {
+	t.Helper()
+	namespace, port := "--namespace=kith-system", "--set=config.wireguard.port=51830"
+	if r == artifacts.Releases()[0] {
+		namespace, port = "--namespace=default", "--set-string=config.wireguard.port=51830"
+	} else {
+		flags = append(flags, "--create-namespace")
+	}
+	helm.run(t, append([]string{"install", "kith", filepath.Join(exportRelease(t, r), chart), namespace, port}, flags...)...)
+	return namespace
+}

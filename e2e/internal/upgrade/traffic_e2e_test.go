@@ -1,0 +1,170 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/window"
+)
+
+// userObjects must survive every step. Only the NetworkPolicy denies unlisted pods, and only the ClusterNetworkPolicy
+// denies banned pods, so losing either policy delivers packets.
+const userObjects = `
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: user-data, namespace: kith-system}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: apps, namespace: default}
+spec:
+  podSelector: {matchLabels: {role: app}}
+  ingress: [{from: [{podSelector: {matchExpressions: [{key: role, operator: In, values: [app, banned]}]}}]}]
+---
+apiVersion: policy.networking.k8s.io/v1alpha2
+kind: ClusterNetworkPolicy
+metadata: {name: banned}
+spec:
+  tier: Admin
+  priority: 10
+  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {role: app}}}}
+  ingress: [{action: Deny, from: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {role: banned}}}}]}]
+`
+
+const (
+	agentNamespace = "---\napiVersion: v1\nkind: Namespace\nmetadata: {name: kith-system}\n"
+	gossipSecret   = "---\napiVersion: v1\nkind: Secret\nmetadata: {name: kith-gossip, namespace: kith-system}\n"
+)
+
+func podManifest(name, role string, node cluster.Node) string {
+	return fmt.Sprintf(`---
+apiVersion: v1
+kind: Pod
+metadata: {name: %s, namespace: default, labels: {role: %s}}
+spec: {nodeName: %s, automountServiceAccountToken: false, containers: [{name: pause, image: %q}]}
+`, name, role, node.Name, artifacts.PauseImage)
+}
+
+// traffic sends a packet every 20 ms on each flow, from sockets in the pods' network namespaces.
+type traffic struct {
+	kubectl          tool
+	lab              *window.Lab
+	ends             sync.Map // pod IP to *window.End
+	udp, tcp, denied []*window.Flow
+}
+
+func newTraffic(t *testing.T, c *cluster.Cluster, kubectl tool) *traffic {
+	t.Helper()
+	tr := &traffic{kubectl: kubectl, lab: window.Start(t.Context(), 20*time.Millisecond)}
+	for _, node := range c.Members {
+		root, err := c.Root(node.Name)
+		must(t, err)
+		site := window.Site{Node: node.Name, Root: root, Family: unix.AF_INET}
+		must(t, window.Spy(t.Context(), site, func(e *window.End) { tr.ends.Store(e.Address.String(), e) }))
+	}
+	t.Cleanup(func() {
+		for _, f := range slices.Concat(tr.udp, tr.tcp, tr.denied) {
+			f.Stop()
+		}
+		for _, e := range tr.ends.Range {
+			must(t, e.(*window.End).Close())
+		}
+	})
+	return tr
+}
+
+// pod waits until a pod runs.
+func (tr *traffic) pod(t *testing.T, name string) (end *window.End) {
+	t.Helper()
+	eventually(t, func() error {
+		ip := tr.kubectl.run(t, "wait", "pod/"+name, "--for=condition=Ready", "--timeout="+timeout.String(), "-o", "jsonpath={.status.podIP}")
+		e, ok := tr.ends.Load(strings.TrimSpace(ip))
+		if !ok {
+			return fmt.Errorf("pod %s: no network namespace has the IP %q", name, ip)
+		}
+		end = e.(*window.End)
+		return nil
+	})
+	return end
+}
+
+// allow starts a UDP flow and a TCP connection that the policies allow.
+func (tr *traffic) allow(t *testing.T, from, to *window.End) {
+	t.Helper()
+	udp, err := tr.lab.Flow(from, to)
+	must(t, err)
+	tr.udp = append(tr.udp, udp)
+	waitDelivered(t, "UDP", udp)
+	tcp, err := tr.lab.Stream(from, to)
+	must(t, err)
+	tr.tcp = append(tr.tcp, tcp)
+}
+
+// deny starts a UDP flow that the policies deny.
+func (tr *traffic) deny(t *testing.T, from, to *window.End) {
+	t.Helper()
+	f, err := tr.lab.Flow(from, to)
+	must(t, err)
+	tr.denied = append(tr.denied, f)
+}
+
+// waitDelivered waits for a packet that is sent after the call. A connection that was reset never delivers one.
+func waitDelivered(t *testing.T, protocol string, flows ...*window.Flow) {
+	t.Helper()
+	now := time.Now()
+	eventually(t, func() error {
+		for _, f := range flows {
+			if !f.Count().LastSent.After(now) {
+				return fmt.Errorf("%s flow %s has stopped: %+v", protocol, f, f.Count())
+			}
+		}
+		return nil
+	})
+}
+
+// during runs a rollout, checks that every connection survives it, and logs the longest gap between two UDP packets.
+// Gaps within a node show how much of that is due to the load on the test machine.
+func (tr *traffic) during(t *testing.T, name string, rollout func()) {
+	t.Helper()
+	start := time.Now()
+	for _, f := range tr.udp {
+		f.Mark(start)
+	}
+	waitDelivered(t, "UDP", tr.udp...)
+	rollout()
+	waitDelivered(t, "UDP", tr.udp...)
+	waitDelivered(t, "TCP", tr.tcp...)
+	var local, remote time.Duration
+	for _, f := range tr.udp {
+		if f.From.Node == f.To.Node {
+			local = max(local, f.Count().Gap)
+		} else {
+			remote = max(remote, f.Count().Gap)
+		}
+	}
+	t.Logf("%s took %.0f s; longest gap: %.2f s between nodes, %.2f s within a node", name, time.Since(start).Seconds(), remote.Seconds(), local.Seconds())
+	tr.checkDenied(t, name)
+}
+
+// checkDenied returns the number of denied packets sent so far, and fails if any of them arrived.
+func (tr *traffic) checkDenied(t *testing.T, step string) (sent int) {
+	t.Helper()
+	for _, f := range tr.denied {
+		count := f.Count()
+		sent += count.Sent
+		if count.Delivered > 0 {
+			t.Errorf("%s: %s delivered %d of %d denied packets, the first at %s", step, f, count.Delivered, count.Sent, count.First)
+		}
+	}
+	return sent
+}

@@ -1,0 +1,242 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/window"
+)
+
+// TestUpgrade installs a release on two nodes, upgrades to the checkout and uninstalls, under allowed and denied traffic.
+// With KITH_UPGRADES=all it does so for every release and installer, and also rolls back to the latest release.
+func TestUpgrade(t *testing.T) {
+	mode := os.Getenv("KITH_UPGRADES")
+	if mode != "" && mode != "all" {
+		t.Fatalf("KITH_UPGRADES=%s: use all, or leave it unset", mode)
+	}
+	if os.Geteuid() != 0 {
+		t.Fatal("this test creates network namespaces and mounts: run it as root")
+	}
+	image, err := newBuilder(t).Kith(t.Context())
+	must(t, err)
+	releases := artifacts.Releases()
+	for i, release := range releases {
+		for _, by := range []struct{ name, helm string }{{"manifest", ""}, {"helm3", helm3}, {"helm4", helm4}} {
+			latest := i == len(releases)-1
+			primary := latest && by.helm == ""
+			if mode == "" && !primary {
+				continue
+			}
+			t.Run(release.Commit+"/"+by.name, func(t *testing.T) {
+				s := newScenario(t, release, image)
+				steps := s.install(t, release, by.helm)
+				s.startWorkloads(t)
+				s.withReadyNodes(t, "upgrade", steps.upgrade)
+				s.startPod(t, "after-upgrade")
+				if primary {
+					s.restart(t)
+				}
+				if mode == "all" && latest {
+					// The old CNI plugin fails STATUS until its agent is ready, so a Node can be NotReady briefly.
+					s.rollout(t, "rollback", steps.rollback)
+					s.startPod(t, "after-rollback")
+				}
+				s.uninstall(t, steps.uninstall)
+			})
+		}
+	}
+}
+
+// scenario is one cluster with its workloads.
+type scenario struct {
+	*cluster.Cluster
+	kubectl        tool
+	traffic        *traffic
+	app, banned    *window.End // both on the first node
+	checkPreserved func()
+}
+
+func newScenario(t *testing.T, release artifacts.Release, image string) *scenario {
+	t.Helper()
+	builder := newBuilder(t)
+	// The demo's set has the fewest images to import.
+	t.Setenv(artifacts.DownloadsEnv, "off")
+	set, err := builder.Cluster(t.Context(), artifacts.Demo)
+	must(t, err)
+	old, err := builder.ReleaseImage(t.Context(), release)
+	must(t, err)
+	spec := cluster.Spec{Name: "upgrade", Nodes: 2, CNI: cluster.Kith, Stack: cluster.IPv4, Owner: cluster.Self()}
+	c, err := cluster.Up(t.Context(), filepath.Join(builder.Cache, "run"), spec, set, t.Output())
+	if c != nil {
+		t.Cleanup(func() {
+			if t.Failed() {
+				logCluster(t, c)
+			}
+			must(t, c.Down())
+		})
+	}
+	must(t, err)
+	s := &scenario{Cluster: c, kubectl: tool{set.Bin("kubectl"), c.Kubeconfig()}}
+	s.kubectl.run(t, "-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
+	must(t, c.Load(t.Context(), old))
+	must(t, c.Load(t.Context(), image))
+	return s
+}
+
+func logCluster(t *testing.T, c *cluster.Cluster) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	for _, command := range []string{
+		"get nodes,pods -A -o wide", "get events -A --field-selector=type=Warning",
+		"-n kith-system logs -l app.kubernetes.io/name --all-containers --prefix --tail=60 --ignore-errors",
+	} {
+		out, err := c.Kubectl(ctx, strings.Fields(command)...)
+		t.Logf("kubectl %s (%v)\n%s", command, err, out)
+	}
+}
+
+// procedures are the commands that docs/install/upgrade.md gives for one installer.
+type procedures struct{ upgrade, rollback, uninstall func() }
+
+// install installs a release with a Helm package, or from its manifest if there is none.
+func (s *scenario) install(t *testing.T, release artifacts.Release, helmPackage string) procedures {
+	t.Helper()
+	if helmPackage != "" {
+		helm := tool{conda(t, helmPackage, "helm"), s.Kubeconfig()}
+		namespace := helmInstall(t, helm, release)
+		return procedures{
+			upgrade: func() {
+				helm.run(t, "upgrade", "kith", chart, namespace, "--reuse-values", "-f", "build/values.yaml", "--timeout="+timeout.String())
+			},
+			rollback:  func() { helm.run(t, "rollback", "kith", namespace) },
+			uninstall: func() { helm.run(t, "uninstall", "kith", namespace) },
+		}
+	}
+	old := filepath.Join(exportRelease(t, release), "deploy", "kith.yaml")
+	s.kubectl.run(t, "apply", "-f", old)
+	return procedures{
+		upgrade: func() {
+			s.kubectl.run(t, "apply", "-f", "build/pre-upgrade.yaml")
+			s.waitRollout(t)
+			s.kubectl.run(t, "delete", "-f", "build/pre-upgrade.yaml")
+			s.kubectl.run(t, "apply", "-f", "build/kith.yaml")
+		},
+		rollback: func() {
+			s.kubectl.run(t, "-n", "kith-system", "delete", "daemonset/kith-wireguard", "--ignore-not-found", "--cascade=foreground")
+			s.kubectl.run(t, "apply", "-f", old)
+		},
+		uninstall: func() { s.kubectl.run(t, "delete", "-f", "deploy/uninstall.yaml", "--ignore-not-found") },
+	}
+}
+
+func (s *scenario) waitRollout(t *testing.T) {
+	t.Helper()
+	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset", "--timeout="+timeout.String())
+}
+
+func (s *scenario) startWorkloads(t *testing.T) {
+	t.Helper()
+	s.kubectl.apply(t, userObjects)
+	s.waitRollout(t)
+	s.kubectl.run(t, "wait", "node", "--all", "--for=condition=Ready", "--timeout="+timeout.String())
+	s.kubectl.run(t, "wait", crd+"/banned", "--for=condition=Enforced", "--timeout="+timeout.String())
+	first, second := s.Members[0], s.Members[1]
+	pods := podManifest("app1", "app", first) + podManifest("app2", "app", second) +
+		podManifest("banned", "banned", first) + podManifest("unlisted", "unlisted", second)
+	s.kubectl.apply(t, pods)
+	s.traffic = newTraffic(t, s.Cluster, s.kubectl)
+	s.app, s.banned = s.traffic.pod(t, "app1"), s.traffic.pod(t, "banned")
+	remote, unlisted := s.traffic.pod(t, "app2"), s.traffic.pod(t, "unlisted")
+	// The flow from banned to unlisted shows that a pod whose packets must not arrive can send at all.
+	for _, pair := range [][2]*window.End{{s.app, remote}, {remote, s.app}, {s.app, s.banned}, {s.banned, unlisted}} {
+		s.traffic.allow(t, pair[0], pair[1])
+	}
+	for _, app := range []*window.End{s.app, remote} {
+		s.traffic.deny(t, s.banned, app)
+		s.traffic.deny(t, unlisted, app)
+	}
+	s.checkPreserved = s.kubectl.preserved(t, userObjects+pods+agentNamespace+gossipSecret)
+}
+
+// startPod checks that the running agents attach a new pod and apply the policies to it.
+func (s *scenario) startPod(t *testing.T, name string) {
+	t.Helper()
+	s.kubectl.apply(t, podManifest(name, "app", s.Members[1]))
+	pod := s.traffic.pod(t, name)
+	s.traffic.deny(t, s.banned, pod)
+	s.traffic.allow(t, pod, s.app)
+}
+
+// rollout runs a command that must replace every agent.
+func (s *scenario) rollout(t *testing.T, name string, command func()) {
+	t.Helper()
+	agents := func() string {
+		return s.kubectl.run(t, "get", "pods", "-A", "-l", "app.kubernetes.io/name=kith", "--no-headers",
+			"-o", "custom-columns=NAME:.metadata.name,IMAGE:.spec.containers[0].image")
+	}
+	before := agents()
+	s.traffic.during(t, name, func() {
+		command()
+		s.waitRollout(t)
+	})
+	after := agents()
+	t.Logf("agents: %s", strings.Fields(after))
+	for agent := range strings.Lines(before) {
+		if strings.Contains(after, agent) {
+			t.Errorf("%s did not replace %s", name, agent)
+		}
+	}
+	s.checkPreserved()
+}
+
+// withReadyNodes runs a rollout during which the Nodes' Ready conditions must not change.
+func (s *scenario) withReadyNodes(t *testing.T, name string, command func()) {
+	t.Helper()
+	transitions := func() string {
+		return s.kubectl.run(t, "get", "nodes", "-o", `jsonpath={.items[*].status.conditions[?(@.type=="Ready")]['status','lastTransitionTime']}`)
+	}
+	before := transitions()
+	s.rollout(t, name, command)
+	if after := transitions(); after != before || strings.Count(after, "True") != len(s.Members) {
+		t.Errorf("%s: a Node became NotReady: the conditions changed from %s to %s", name, before, after)
+	}
+}
+
+// restart rolls from the checkout to itself, while another user owns the CNI directories as with Kubespray.
+func (s *scenario) restart(t *testing.T) {
+	t.Helper()
+	onNodes := func(command string) {
+		for _, node := range s.Members {
+			_, err := s.ExecRun(node.Name, "sh", "-c", command)
+			must(t, err)
+		}
+	}
+	onNodes("chown 1000:1000 /opt/cni/bin /etc/cni/net.d && rm /opt/cni/bin/kith-bandwidth")
+	s.withReadyNodes(t, "restart", func() { s.kubectl.run(t, "-n", "kith-system", "rollout", "restart", "daemonset") })
+	onNodes("test -x /opt/cni/bin/kith-bandwidth && chown 0:0 /opt/cni/bin /etc/cni/net.d")
+}
+
+// uninstall checks that the kernel keeps enforcing the policies. Traffic between nodes stops with wireguard-go.
+func (s *scenario) uninstall(t *testing.T, command func()) {
+	t.Helper()
+	command()
+	eventually(t, func() error {
+		if pods := s.kubectl.run(t, "-n", "kith-system", "get", "pods", "-o", "name"); pods != "" {
+			return fmt.Errorf("pods remain after uninstalling:\n%s", pods)
+		}
+		return nil
+	})
+	s.traffic.allow(t, s.app, s.banned)
+	s.kubectl.checkUninstalled(t)
+	s.checkPreserved()
+	t.Logf("%d denied packets sent", s.traffic.checkDenied(t, "uninstall"))
+}
