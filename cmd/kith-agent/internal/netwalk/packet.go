@@ -57,14 +57,15 @@ func (p packet) networkHeader(protocol uint8) []byte {
 	return slices.Concat(fixed, p.source.Addr().AsSlice(), p.destination.Addr().AsSlice())
 }
 
-// transportHeader returns the beginning of the header, as far as it is predictable. ICMP is an echo request or reply.
+// transportHeader returns the beginning of the header, as far as it is predictable. ICMP is an echo request or reply,
+// with an arbitrary checksum: kube-proxy looks up those bytes as the destination port of any protocol.
 func (p packet) transportHeader(protocol uint8) []byte {
 	ports := slices.Concat(big16(p.source.Port()), big16(p.destination.Port()))
 	switch protocol {
 	case unix.IPPROTO_ICMP:
-		return []byte{[...]byte{request: 8, response: 0}[p.phase], 0}
+		return []byte{[...]byte{request: 8, response: 0}[p.phase], 0, 0xff, 0xff}
 	case unix.IPPROTO_ICMPV6:
-		return []byte{[...]byte{request: 128, response: 129}[p.phase], 0}
+		return []byte{[...]byte{request: 128, response: 129}[p.phase], 0, 0xff, 0xff}
 	case unix.IPPROTO_TCP:
 		return append(ports, 0, 0, 0, 1, 0, 0, 0, 1, 0xa0, p.phase.tcpFlags())
 	}
