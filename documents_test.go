@@ -3,6 +3,7 @@ package kith_test
 import (
 	"bufio"
 	"go/ast"
+	"go/types"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -303,6 +304,7 @@ func TestCausesAreExplained(t *testing.T) {
 func TestProblemCodesAreExplained(t *testing.T) {
 	const page = "docs/operations/troubleshooting.md"
 	text, codes := section(t, page, "Problem codes"), constants(t, "agentapi", "Code")
+	codes = append(codes, constants(t, "cmd/kith/internal/status", "agentapi.Code")...)
 	for _, code := range codes {
 		if !strings.Contains(text, "\n| `"+code+"` |") {
 			t.Errorf("%s does not explain %s", page, code)
@@ -325,10 +327,7 @@ func constants(t *testing.T, dir, typeName string) []string {
 		}
 		for n := range ast.Preorder(f.syntax) {
 			spec, ok := n.(*ast.ValueSpec)
-			if !ok {
-				continue
-			}
-			if typ, ok := spec.Type.(*ast.Ident); !ok || typ.Name != typeName {
+			if !ok || spec.Type == nil || types.ExprString(spec.Type) != typeName {
 				continue
 			}
 			for _, value := range spec.Values {
