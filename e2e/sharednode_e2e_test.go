@@ -1,0 +1,207 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+const kithConflist = "/etc/cni/net.d/05-kith.conflist"
+
+// nodeFixture is a node with a pod named web, which has the host port 18098, and a peer from which to reach it.
+type nodeFixture struct {
+	namespace, node, peer string
+	web                   netip.Addr
+}
+
+func newNodeFixture(t *testing.T, namespace string) nodeFixture {
+	t.Helper()
+	f := nodeFixture{namespace: namespace, node: shared.Members[1].Name, peer: shared.Members[0].Name}
+	tiersApply(t.Context(), t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+namespace+"}\n")
+	t.Cleanup(func() { kubectl(context.Background(), t, "delete", "namespace", namespace, "--timeout=600s") })
+	waitServiceAccounts(t.Context(), t, namespace)
+	f.web = f.start(t, "web", "{containerPort: 8080, hostPort: 18098}")
+	return f
+}
+
+func (f nodeFixture) create(t *testing.T, pod, ports string) {
+	t.Helper()
+	tiersApply(t.Context(), t, strings.Replace(attacksPod(f.namespace, pod, f.node), "args:", "ports: ["+ports+"], args:", 1))
+}
+
+func (f nodeFixture) start(t *testing.T, pod, ports string) netip.Addr {
+	t.Helper()
+	f.create(t, pod, ports)
+	kubectl(t.Context(), t, "-n", f.namespace, "wait", "--for=condition=Ready", "pod/"+pod, "--timeout=180s")
+	return netip.MustParseAddr(kubectl(t.Context(), t, "-n", f.namespace, "get", "pod", pod, "-o", "jsonpath={.status.podIP}"))
+}
+
+func (nodeFixture) await(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	began := time.Now()
+	for ; !holds(); time.Sleep(200 * time.Millisecond) {
+		if time.Since(began) > 2*time.Minute {
+			t.Fatal("timed out: ", what)
+		}
+	}
+	t.Logf("%s after %s", what, time.Since(began).Round(100*time.Millisecond))
+}
+
+func (f nodeFixture) awaitProblem(t *testing.T, text string) {
+	t.Helper()
+	f.await(t, fmt.Sprintf("the agent reports %q", text), func() bool {
+		r, _ := report(f.node)
+		return strings.Contains(strings.Join(r.Problems, "\n"), text)
+	})
+}
+
+func (f nodeFixture) awaitPort(t *testing.T, addr netip.Addr, port string) {
+	t.Helper()
+	f.await(t, "the peer connects to "+net.JoinHostPort(addr.String(), port), func() bool {
+		_, err := shared.ExecRun(f.peer, "timeout", "1", "bash", "-c", ": </dev/tcp/"+addr.String()+"/"+port)
+		return err == nil
+	})
+}
+
+func (f nodeFixture) get(t *testing.T, path string) string {
+	t.Helper()
+	return kubectl(t.Context(), t, "get", "node", f.node, "-o", "jsonpath="+path)
+}
+
+// TestSharedNode stages what other software does to a node. The last case replaces the agent, which clears its record of the others.
+func TestSharedNode(t *testing.T) {
+	f := newNodeFixture(t, "shared-node")
+	t.Run("previous CNI plugin", f.previousPlugin)
+	t.Run("reserved host port", func(t *testing.T) {
+		f.create(t, "vpn", "{containerPort: 51820, hostPort: 51820, protocol: UDP}")
+		f.await(t, "ADD fails and names the setting", func() bool {
+			return strings.Contains(kubectl(t.Context(), t, "-n", f.namespace, "get", "events", "--field-selector=involvedObject.name=vpn"), "wireguard.port")
+		})
+		f.awaitProblem(t, "/vpn: hostPort 51820/UDP")
+	})
+	t.Run("flushed ruleset", func(t *testing.T) {
+		onNode(t, f.node, "nft", "flush", "ruleset")
+		if err := shared.Kill(f.node, "kube-proxy"); err != nil { // it would restore its own rules much later
+			t.Fatal(err)
+		}
+		f.awaitPort(t, shared.Members[1].Addresses[0], "18098")
+		onNode(t, f.node, "nft", "list table inet kith_hostports")
+	})
+	t.Run("bridged VM", f.bridgedVM)
+	t.Run("agent crash loop", f.crashLoop)
+}
+
+// previousPlugin has the reference ptp plugin give a pod the address that Kith would allocate next.
+func (f nodeFixture) previousPlugin(t *testing.T) {
+	const file = "/etc/cni/net.d/01-previous.conflist"
+	if _, err := commandOutput(t.Context(), "cp", shared.Set.CNI()+"/ptp", shared.Set.CNI()+"/host-local", shared.NodeDir(f.node)+"/cni-bin"); err != nil {
+		t.Fatal(err)
+	}
+	cidr := netip.MustParsePrefix(f.get(t, "{.spec.podCIDR}"))
+	used := strings.Fields(kubectl(t.Context(), t, "get", "pods", "-A", "-o", "jsonpath={.items[*].status.podIP}"))
+	next := f.web.Next()
+	for slices.Contains(used, next.String()) || !cidr.Contains(next.Next()) {
+		if next = next.Next(); !cidr.Contains(next) {
+			next = cidr.Addr().Next().Next()
+		}
+	}
+	onNode(t, f.node, "sh", "-c", `echo "$1" >$0.new && mv $0.new $0`, file, fmt.Sprintf(`{"cniVersion":"1.0.0","name":"previous",
+		"plugins":[{"type":"ptp","ipam":{"type":"host-local","subnet":"%s","rangeStart":"%s"}}]}`, cidr, next))
+	t.Cleanup(func() { onNode(t, f.node, "rm", "-f", file) })
+	f.awaitProblem(t, file)
+	old := f.start(t, "old", "")
+	defer kubectl(t.Context(), t, "-n", f.namespace, "delete", "pod", "old", "--timeout=180s")
+	onNode(t, f.node, "rm", file, kithConflist)
+	f.await(t, "Kith's file is restored", func() bool { _, err := shared.ExecRun(f.node, "test", "-s", kithConflist); return err == nil })
+	f.awaitProblem(t, "/old: has the IP "+old.String())
+	f.awaitPort(t, f.start(t, "fresh", ""), "8080")
+	if events := kubectl(t.Context(), t, "-n", f.namespace, "get", "events", "--field-selector=involvedObject.name=fresh"); strings.Contains(events, old.String()) {
+		t.Errorf("the new pod was given the old pod's address first:\n%s", events)
+	}
+}
+
+// bridgedVM moves a pod's MAC and IP addresses behind a bridge, as KubeVirt does. A network namespace stands in for the guest.
+func (f nodeFixture) bridgedVM(t *testing.T) {
+	addr, gateway := f.start(t, "vm", ""), "169.254.1.1"
+	if addr.Is6() {
+		gateway = "fe80::1"
+	}
+	onNode(t, f.node, "sh", "-ec", `
+		for ns in $(ls /run/netns); do ip -n $ns -o addr | grep -qF " $0/" && pod=$ns; done
+		mac=$(ip -n $pod -br link show eth0 | awk '{print $3}')
+		ip netns add guest; ip -n $pod addr flush dev eth0; ip -n $pod link add br0 up type bridge
+		ip -n $pod link set eth0 address 02:00:00:00:00:09 master br0; ip -n $pod link add tap0 up master br0 type veth peer vm0 netns guest
+		ip -n guest link set vm0 address $mac up; ip -n guest addr add $0 dev vm0 nodad
+		ip -n guest route add $1 dev vm0; ip -n guest route add default via $1 dev vm0`, addr.String(), gateway)
+	defer onNode(t, f.node, "ip", "netns", "del", "guest")
+	onNode(t, f.peer, "ping", "-c1", "-w30", addr.String())
+
+	// A counter in the node's input hook shows which source addresses got past Kith's validation.
+	onNode(t, f.node, "nft", "add table inet vm; add chain inet vm in { type filter hook input priority 0; }; add rule inet vm in meta length 777 meta l4proto { 1, 58 } counter")
+	defer onNode(t, f.node, "nft", "delete table inet vm")
+	size := map[bool]string{true: "749", false: "729"}[addr.Is4()]
+	onNode(t, f.node, "nsenter", "--net=/run/netns/guest", "sh", "-c", `ip addr add $0 dev vm0 nodad && { ping -c2 -i0.1 -W0.2 -s$3 -I $0 $2; [ $? = 1 ]; } &&
+		ping -c1 -W30 -s$3 -I $1 $2`, f.web.String(), addr.String(), shared.Members[1].Addresses[0].String(), size)
+	if got := onNode(t, f.node, "nft", "list table inet vm"); !strings.Contains(got, "packets 1 ") {
+		t.Errorf("only the packet with the guest's own address may arrive:\n%s", got)
+	}
+}
+
+// crashLoop keeps the agent from starting for longer than the kubelet needs to poll the runtime (5 s) and update the Node (10 s).
+func (f nodeFixture) crashLoop(t *testing.T) {
+	const conditions = `{.status.conditions[?(@.type=="Ready")]['status','lastTransitionTime']} ` +
+		`{.status.conditions[?(@.type=="NetworkUnavailable")]['status','lastTransitionTime']} {.spec.taints}`
+	const lock = "/var/lib/kith/ipam/lock"
+	before := f.get(t, conditions)
+	if !strings.HasPrefix(before, "True ") || !strings.Contains(before, " False ") {
+		t.Fatalf("the node is not Ready with its network available: %q", before)
+	}
+	onNode(t, f.node, "sh", "-c", "rm $0 && mkdir $0", lock)
+	defer func() {
+		onNode(t, f.node, "rmdir", lock)
+		kubectl(t.Context(), t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+f.node)
+		f.await(t, "the new agent is ready", func() bool { r, _ := report(f.node); return r.Ready })
+		kubectl(t.Context(), t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=180s")
+		f.awaitPort(t, f.web, "8080")
+		if after := f.get(t, conditions); after != before {
+			t.Errorf("Ready, NetworkUnavailable and the taints changed from %q to %q", before, after)
+		}
+	}()
+	if err := shared.Kill(f.node, "kith-agent"); err != nil {
+		t.Fatal(err)
+	}
+	time.Sleep(soak(16*time.Second, time.Minute))
+	if _, err := report(f.node); err == nil {
+		t.Error("the agent is running")
+	}
+	f.awaitPort(t, f.web, "8080")
+}
+
+func TestNodeRegistersWithNewPodCIDR(t *testing.T) {
+	if os.Getenv("KITH_E2E_REREGISTER") == "" {
+		t.Skip("this test cuts off a node's existing pods: run it alone, with KITH_E2E_REREGISTER=1")
+	}
+	f := newNodeFixture(t, "new-cidr")
+	kubectl(t.Context(), t, "delete", "node", f.node)
+	if err := shared.Kill(f.node, "kubelet"); err != nil {
+		t.Fatal(err)
+	}
+	f.await(t, "the Node has another pod CIDR", func() bool {
+		text, _ := shared.Kubectl(t.Context(), "get", "node", f.node, "-o", "jsonpath={.spec.podCIDR}")
+		cidr, err := netip.ParsePrefix(text)
+		return err == nil && !cidr.Contains(f.web)
+	})
+	f.awaitProblem(t, "/web: its IP "+f.web.String()+" is outside")
+	f.awaitPort(t, f.start(t, "fresh", ""), "8080")
+	f.await(t, "the Node has an Event", func() bool {
+		return strings.Contains(kubectl(t.Context(), t, "get", "events", "-A", "--field-selector=reason=PodOutsideCIDR"), f.node)
+	})
+}
