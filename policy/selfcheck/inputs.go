@@ -35,7 +35,11 @@ func inputs(part policy.Cluster) []string {
 	}
 	all := slices.SortedFunc(slices.Values(part.Policies), policy.Policy.Compare)
 	for _, p := range all[:min(len(all), mostInputs)] {
-		say("%s %s, priority %d, of pods %q in %q%s%s", p.Tier, p.Key(), p.Priority, p.Subject, p.Namespaces, rules(p, policy.Ingress), rules(p, policy.Egress))
+		scope := p.Namespace
+		if p.Namespaces != nil {
+			scope = p.Namespaces.String()
+		}
+		say("%s %s, priority %d, of pods %q in %q%s%s", p.Tier, p.Key(), p.Priority, p.Subject, scope, rules(p, policy.Ingress), rules(p, policy.Egress))
 	}
 	return out
 }

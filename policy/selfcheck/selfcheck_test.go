@@ -231,7 +231,7 @@ func TestWhatIsSaid(t *testing.T) {
 		harm(isolated("a", "db", policy.Ingress), ruleset.MapIngress4)
 		says(t, w, "the kernel allowed shop/web → shop/db:80 TCP at ingress, but the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times since 00:00:02 UTC, last at ", "kith why shop/web shop/db:80` for")
 		kept := w.State().Kept[0]
-		if inputs := strings.Join(kept.Inputs, "\n"); !strings.Contains(inputs, "NetworkPolicy shop/a") || !strings.Contains(inputs, "pod shop/web [10.244.1.2], labels map[app:web]") {
+		if inputs := strings.Join(kept.Inputs, "\n"); strings.Contains(inputs, "%!") || !strings.Contains(inputs, "NetworkPolicy shop/a") || !strings.Contains(inputs, "pod shop/web [10.244.1.2], labels map[app:web]") {
 			t.Errorf("inputs\n%s", inputs)
 		}
 		time.Sleep(remembered)
