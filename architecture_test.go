@@ -115,6 +115,7 @@ var house = map[string]rule{
 	"internal/localpod/kube":          {imports: []string{"cni", "internal/localpod"}},
 	"policy/internal/nfnetlink":       {shared: true},
 	"policy/ruleset/walk":             {pure: true, imports: []string{"policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
+	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy"}},
 }
 
 // impure are imports that a pure package may not have; those that end in / stand for all below.
