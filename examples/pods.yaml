@@ -1,5 +1,5 @@
-# Who is asked about: a pod needs no more than a name and labels to be tried against policies. Deployments and the like do
-# as well, and so does what `kubectl get namespaces,pods,nodes -A -o yaml` prints.
+# Pods for kith policy. A name and labels are enough. Deployments and other workloads also work, as does the output of
+# `kubectl get namespaces,pods,nodes -A -o yaml`.
 apiVersion: v1
 kind: Pod
 metadata:

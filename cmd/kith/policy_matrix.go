@@ -33,8 +33,8 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 	}
 	f.add(cmd, "table", "list", "json", "yaml")
 	cmd.Flags().BoolVarP(&f.everywhere, "all-namespaces", "A", false, "Include the pods of all namespaces (the default with -f)")
-	cmd.Flags().Var(&f.From, "from", "Sources, "+selectorHelp)
-	cmd.Flags().Var(&f.To, "to", "Destinations, "+selectorHelp)
+	cmd.Flags().Var(&f.From, "from", "Source "+selectorHelp)
+	cmd.Flags().Var(&f.To, "to", "Destination "+selectorHelp)
 	cmd.Flags().Var(&f.Ports, "ports", "Destination `ports`, such as 80/TCP,53/UDP (default: the ports in the policies)")
 	cmd.Flags().StringVar(&f.Expect, "expect", "", "Compare with a `file` of at most 32 MiB: the output of -o list or -o json, or lines FROM TO PORT allow|deny, "+
 		"where * is a wildcard and the last matching line applies")

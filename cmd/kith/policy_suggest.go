@@ -71,7 +71,7 @@ func (f *policySuggestFlags) take(args []string) error {
 	for _, text := range args {
 		namespace, workload, _ := strings.Cut(text, "/")
 		if namespace == "" || strings.HasSuffix(text, "/") {
-			return fmt.Errorf("%q: write NS or NS/WORKLOAD", text)
+			return fmt.Errorf("%q: use NS or NS/WORKLOAD", text)
 		}
 		f.targets = append(f.targets, least.Target{Namespace: namespace, Workload: workload})
 	}

@@ -92,9 +92,9 @@ func TestText(t *testing.T) {
 		{denied().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny, data/db allows it"},
 		{outside.String(), at + "2001:db8::1 → node two:5432 TCP  denied at ingress: no rule of data/default-deny, data/db allows it ×1234"},
 		{changed.String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress, allowed by the current policies"},
-		{asked.Wide(), at + "shop/web-6f9c7-abcde → 192.0.2.9:443 TCP  denied at egress; 10.244.1.5:40000 (Deployment/web on one) → 192.0.2.9:443 (outside; the pod asked for api.example.com); recorded by two"},
+		{asked.Wide(), at + "shop/web-6f9c7-abcde → 192.0.2.9:443 TCP  denied at egress; 10.244.1.5:40000 (Deployment/web on one) → 192.0.2.9:443 (outside; resolved from api.example.com); recorded by two"},
 		{Record{Time: noon, Node: "two", Verdict: Denied, Lost: 7, Cause: "they came too fast"}.String(), at + "two: 7 records of denied traffic are missing: they came too fast"},
-		{sample().Wide(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; 10.244.1.5:40000 (Deployment/web on one) → 10.244.2.7:5432 (StatefulSet/db on two); asked for 10.96.0.9:5432; ingress rule 0 of data/db; recorded by two"},
+		{sample().Wide(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; 10.244.1.5:40000 (Deployment/web on one) → 10.244.2.7:5432 (StatefulSet/db on two); via 10.96.0.9:5432; ingress rule 0 of data/db; recorded by two"},
 	} {
 		if tt.got != tt.want {
 			t.Errorf("got  %s\nwant %s", tt.got, tt.want)

@@ -82,7 +82,7 @@ func (q Query) Matcher() (Matcher, error) {
 func (f Filter) matchers() (all []Matcher, err error) {
 	protocol, known := protocolOf(f.Protocol)
 	if !known {
-		return nil, fmt.Errorf("protocol %s: write TCP, UDP, SCTP, ICMP, ICMPv6 or a number up to 255", f.Protocol)
+		return nil, fmt.Errorf("protocol %s: use TCP, UDP, SCTP, ICMP, ICMPv6 or a number up to 255", f.Protocol)
 	}
 	add := func(asked bool, m Matcher) {
 		if asked {

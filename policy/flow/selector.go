@@ -37,7 +37,7 @@ func ParseSelector(text string) (Selector, error) {
 		return func(p Party) bool { return within(p) && selector.Matches(labels.Set(p.Labels)) }, nil
 	}
 	if strings.Contains(rest, "/") {
-		return nil, errors.New("write a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network")
+		return nil, errors.New("use a namespace, NS/NAME, LABELS, NS/LABELS, an address or a network")
 	}
 	matches := Glob(text)
 	return func(p Party) bool { return matches(p.pod()) }, nil

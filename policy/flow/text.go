@@ -23,7 +23,7 @@ func (r Record) String() string {
 		fmt.Fprintf(&b, " ×%d", r.Count)
 	}
 	if r.Ending != nil && !r.Answered {
-		b.WriteString(", not answered")
+		b.WriteString(", no reply")
 	}
 	if r.Specified != "" {
 		fmt.Fprintf(&b, ", %s by the current policies", r.Specified)
@@ -41,7 +41,7 @@ func (r Record) Wide() string {
 	}
 	parts := []string{r.String(), r.Source.wide() + " → " + r.Destination.wide()}
 	if r.Service.IsValid() {
-		parts = append(parts, "asked for "+r.Service.String())
+		parts = append(parts, "via "+r.Service.String())
 	}
 	if r.Ending != nil {
 		parts = append(parts, "for "+r.Duration.Round(time.Millisecond).String())
@@ -107,7 +107,7 @@ func (p Party) wide() string {
 	}
 	switch {
 	case p.Who == nil && p.Domain != "":
-		return fmt.Sprintf("%s (outside; the pod asked for %s)", s, p.Domain)
+		return fmt.Sprintf("%s (outside; resolved from %s)", s, p.Domain)
 	case p.Who == nil:
 		return s + " (outside)"
 	case p.Pod == "":

@@ -163,7 +163,7 @@ func (t *Tracker) wanted() bool {
 func (t *Tracker) attend(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	dnsTap, err := task.Retry(ctx, t.log, "name servers' answers", func() (DNSTap, error) { return t.start(cancel) })
+	dnsTap, err := task.Retry(ctx, t.log, "DNS response listener", func() (DNSTap, error) { return t.start(cancel) })
 	if err != nil {
 		return err
 	}

@@ -266,7 +266,7 @@ func TestAllowed(t *testing.T) {
 		events <- []flow.Event{first, short, unanswered, begins("172.18.0.2:4000", "10.244.2.7:80"), begins("10.244.1.5:1", "10.244.1.6:1")}
 		time.Sleep(time.Second)
 		want := `shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db
-data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, not answered`
+data/db-0 → shop/web-6f9c7-abcde:80 TCP  allowed at egress, no reply`
 		if got := lines(t, o, flow.Query{}); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}

@@ -163,7 +163,7 @@ func (l *limits) checkScalar(node *yaml.Node, say func(format string, args ...an
 	case l.MaxLength != nil && length > *l.MaxLength:
 		say("has %d characters, at most %d", length, *l.MaxLength)
 	case len(l.Enum) > 0 && !slices.Contains(l.Enum, node.Value):
-		say("is %q: write %s", node.Value, strings.Join(l.Enum, " or "))
+		say("is %q: use %s", node.Value, strings.Join(l.Enum, " or "))
 	case l.Pattern != "" && !matches(l.Pattern, node.Value):
 		say("is %q, which does not match %s", node.Value, l.Pattern)
 	}

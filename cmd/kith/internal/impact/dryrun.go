@@ -57,7 +57,7 @@ func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes
 	for _, name := range p.Delete {
 		n := slices.IndexFunc(after.Policies, func(p policy.Policy) bool { return p.Key().String() == name })
 		if n < 0 {
-			return after, nil, fmt.Errorf("--delete %s: the cluster has no such policy: write NS/NAME, or the name of a ClusterNetworkPolicy", name)
+			return after, nil, fmt.Errorf("--delete %s: the cluster has no such policy: use NS/NAME, or the name of a ClusterNetworkPolicy", name)
 		}
 		after.Policies = slices.Delete(after.Policies, n, n+1)
 	}
