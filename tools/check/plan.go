@@ -49,19 +49,24 @@ func standard() []round {
 	}}
 }
 
+// soakTests are the cluster tests that run longer, or only, with KITH_SOAK.
+const soakTests = "^Test(NoOpenWindow|RotationUnderLoad|Suggest|WhyAgrees.*|StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
+
 // extended is what make test-full runs after the standard plan.
 func extended() []round {
 	return []round{{
 		queue{
 			{"mutants", "the tests catch each known fault when it is injected", mutants},
 			{"macos", "make build for macOS", portable},
+			{"reregister", "a Node that registers again with another pod CIDR",
+				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},
 			{"guest-6.12", "kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
 			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 		},
 		queue{
 			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyUpstream$", ".")},
 			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", endToEnd("KITH_UPGRADES=all", "./internal/upgrade")},
-			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1", "-run", "^Test(NoOpenWindow|RotationUnderLoad)$", ".")},
+			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTests, ".")},
 		},
 	}}
 }
