@@ -62,6 +62,7 @@ func programs() map[string]program {
 	clamping.joined = []string{"cmd/runc-clamp/clamp.go", "cmd/runc-clamp/inside.go", "cmd/runc-clamp/process.go"}
 	return map[string]program{
 		"kubernetes":              {local: "upstream/kubernetes", pkg: ".", tags: "upstream", ldflags: k8s},
+		"kubectl":                 {local: "upstream/kubernetes", pkg: "k8s.io/kubernetes/cmd/kubectl", ldflags: k8s},
 		"agnhost":                 {local: "upstream/kubernetes", pkg: "k8s.io/kubernetes/test/images/agnhost", ldflags: k8s},
 		"netpol.test":             {local: "upstream/netpol", pkg: ".", tags: "upstream", ldflags: k8s, test: true},
 		"cnp.test":                {local: "upstream/cnp", pkg: ".", tags: "upstream", test: true},
@@ -104,7 +105,8 @@ func (b *Builder) program(ctx context.Context, name string) (string, error) {
 		return b.pause(ctx)
 	}
 	part := name
-	if slices.Contains(KubernetesCommands(), name) {
+	// Tests run kubectl thousands of times, and it starts much faster without the servers' packages.
+	if slices.Contains(KubernetesCommands(), name) && name != "kubectl" {
 		part = "kubernetes"
 	}
 	if (name == "runc-clamp" || name == "runc") && b.released == nil {

@@ -159,6 +159,10 @@ func TestKernelPackages(t *testing.T) {
 	if err != nil || len(packages) == 0 {
 		t.Errorf("got %q, %v", packages, err)
 	}
+	tests, err := kernelTests(root, packages)
+	if err != nil || !strings.Contains(tests, "TestKernelDecidesAsThePolicySays") || strings.Contains(tests, "TestCutOpensNothing") {
+		t.Errorf("want the kernel tests and no unit test: %s (%v)", tests, err)
+	}
 }
 
 // TestTableNamesFailedTests: of a long output, people are often shown the end alone.

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 )
@@ -19,6 +21,10 @@ type queue []stage
 // round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores fit a second queue beside them.
 type round []queue
 
+// guestTests are the kernel tests that need kernel WireGuard, IPVS or flowtables, which the host may lack.
+const guestTests = "^Test(MeshCarriesBothFamilies|NewAgentFindsNothingToDo|KernelModeHasNoPeersAtStart|LargePeerChangesApplyAtOnce|" +
+	"ForgedSizesCutNoTunnel|MarkedPacketsStayWhole|IPVS.*|Offload|ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit)$"
+
 // standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.
 func standard() []round {
 	return []round{{
@@ -30,7 +36,7 @@ func standard() []round {
 			{"install", "the chart, the manifests and the alerts", install},
 			{"page", "kith ui in Chromium", browserPage},
 			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", kernel},
-			{"guest", "kernel tests on Debian's kernel, in QEMU", endToEnd("", "./guest/...")},
+			{"guest", "the main kernel tests on Debian's kernel, in QEMU", endToEnd("KITH_GUEST_RUN="+cmp.Or(os.Getenv("KITH_GUEST_RUN"), guestTests), "./guest/...")},
 		},
 		queue{
 			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$", ".")},
@@ -60,7 +66,8 @@ func extended() []round {
 			{"macos", "make build for macOS", portable},
 			{"reregister", "a Node that registers again with another pod CIDR",
 				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},
-			{"guest-6.12", "kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
+			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
+			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
 			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 		},
 		queue{

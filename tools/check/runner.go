@@ -80,7 +80,7 @@ func (r runner) run(ctx context.Context, c command) error {
 	// Tests that brought a cluster up take it down when they are interrupted.
 	cmd.WaitDelay = 2 * time.Minute
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("%s: %w", strings.Join(c.args, " "), err)
+		return fmt.Errorf("%.200s: %w", strings.Join(c.args, " "), err)
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -151,9 +152,13 @@ func kernel(ctx context.Context, r runner) error {
 	if err != nil {
 		return err
 	}
+	tests, err := kernelTests(r.root, packages)
+	if err != nil {
+		return err
+	}
 	// Without -p 1 packages would compete for the two things a machine has once: time and conntrack.
 	// Without -v nobody would read what this kernel cannot show, and is left to the stage guest.
-	args := append(test("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "20m"), packages...)
+	args := append(test("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "30m", "-run", tests), packages...)
 	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader, "KITH_OLD_NFT=" + oldest}})
 }
 
@@ -180,6 +185,28 @@ func kernelPackages(root string) ([]string, error) {
 		return nil, errors.New("no kernel tests found")
 	}
 	return all, nil
+}
+
+// kernelTests returns a pattern for the packages' kernel tests. The unit stage runs their other tests.
+func kernelTests(root string, packages []string) (string, error) {
+	declaration := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w*)\(`)
+	var names []string
+	for _, dir := range packages {
+		files, err := filepath.Glob(filepath.Join(root, dir, "*_kernel_test.go"))
+		if err != nil {
+			return "", err
+		}
+		for _, file := range files {
+			source, err := os.ReadFile(file)
+			if err != nil {
+				return "", err
+			}
+			for _, m := range declaration.FindAllSubmatch(source, -1) {
+				names = append(names, string(m[1]))
+			}
+		}
+	}
+	return "^(" + strings.Join(names, "|") + ")$", nil
 }
 
 func needRoot() error {
