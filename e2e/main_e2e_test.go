@@ -25,9 +25,10 @@ import (
 // shared is the cluster of all tests of this package, set once before the first.
 var shared struct {
 	*cluster.Cluster
-	builder *artifacts.Builder
-	sysctls map[string]string // of the host, before the cluster started
-	turns   [fills]sync.Mutex // each held by a test that runs beside the conformance suite
+	builder  *artifacts.Builder
+	building sync.Mutex        // held while the CLI is built
+	sysctls  map[string]string // of the host, before the cluster started
+	turns    [fills]sync.Mutex // each held by a test that runs beside the conformance suite
 }
 
 // load is what a test does most of its time.

@@ -112,7 +112,10 @@ func lookUntil(ctx context.Context, t *testing.T, what string, holds func([]node
 // kithProgram builds the person's tool.
 func kithProgram(ctx context.Context, t *testing.T) string {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), "kith")
+	shared.building.Lock()
+	defer shared.building.Unlock()
+	// go build does not link a program again that is up to date.
+	program := filepath.Join(filepath.Dir(shared.builder.Module), "build", "cli", shared.Name, "kith")
 	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", program, "./cmd/kith")
 	build.Dir, build.Env = filepath.Dir(shared.builder.Module), append(os.Environ(), "CGO_ENABLED=0") // as for the image, so that all is compiled
 	if out, err := build.CombinedOutput(); err != nil {
