@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -41,6 +42,7 @@ func TestUpgrade(t *testing.T) {
 				steps := s.install(t, release, by.helm)
 				s.startWorkloads(t)
 				s.withReadyNodes(t, "upgrade", steps.upgrade)
+				s.checkPreUpgrade(t)
 				s.startPod(t, "after-upgrade")
 				if primary {
 					s.restart(t)
@@ -208,6 +210,19 @@ func (s *scenario) withReadyNodes(t *testing.T, name string, command func()) {
 	s.rollout(t, name, command)
 	if after := transitions(); after != before || strings.Count(after, "True") != len(s.Members) {
 		t.Errorf("%s: a Node became NotReady: the conditions changed from %s to %s", name, before, after)
+	}
+}
+
+// checkPreUpgrade checks that the pre-upgrade step ran on every node. Without it, a Node stays Ready only if the kubelet
+// happens not to check the runtime while the agent is replaced.
+func (s *scenario) checkPreUpgrade(t *testing.T) {
+	t.Helper()
+	started := s.kubectl.run(t, "-n", "kith-system", "get", "events", "--field-selector=reason=Started",
+		"-o", "custom-columns=POD:.involvedObject.name,NODE:.source.host")
+	for _, node := range s.Members {
+		if !regexp.MustCompile(`pre-upgrade.* ` + node.Name + `\n`).MatchString(started) {
+			t.Errorf("no pre-upgrade pod ran on %s:\n%s", node.Name, started)
+		}
 	}
 }
 
