@@ -190,9 +190,15 @@ func (c *Cluster) stopNode(n Node) error {
 
 // Down ends the cluster's processes and removes all it made. It goes on after failures.
 func (c *Cluster) Down() error {
-	var failed []error
+	// Once the host's link is gone, requests to the API server follow the host's default route. An interrupted test is still
+	// making them, so the kubeconfig goes first, and the link only after the slow removal of the nodes' files.
+	failed := []error{os.RemoveAll(c.Kubeconfig())}
 	for _, n := range c.Members {
-		failed = append(failed, c.stopNode(n))
+		err := c.stopNode(n)
+		if err == nil {
+			err = os.RemoveAll(c.NodeDir(n.Name))
+		}
+		failed = append(failed, err)
 	}
 	failed = append(failed, c.Host.kill(), removeLink(&netlink.Handle{}, c.rootLink()),
 		removeNetns(c.outsideNetns()), removeNetns(c.underlayNetns()))
