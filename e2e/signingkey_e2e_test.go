@@ -30,7 +30,7 @@ func TestNodeThatLostItsSigningKey(t *testing.T) {
 	kubectl(ctx, t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim)
 	command := "kith mesh accept " + victim
 	lookUntil(ctx, t, "all others name the node and the command", func(all []nodeReport) bool {
-		return naming(all, command) == len(all)-1
+		return othersAwaitAcceptance(all, victim)
 	})
 	for _, r := range allSay(t) {
 		if r.Node != victim && keyOf(r, victim) != keyOf(before[r.Node], victim) {
@@ -67,6 +67,12 @@ func writtenByAnother(ctx context.Context, t *testing.T, node, own string) {
 		return kubectl(ctx, t, "get", "node", node, "-o", `jsonpath={.metadata.annotations.kith\.network/signing-public-key}`) == own &&
 			naming(all, "kith mesh accept") == 0
 	})
+}
+
+// othersAwaitAcceptance ignores the node's own report: a node whose previous key was accepted has pinned it, too.
+func othersAwaitAcceptance(all []nodeReport, node string) bool {
+	others := slices.DeleteFunc(slices.Clone(all), func(r nodeReport) bool { return r.Node == node })
+	return naming(others, "kith mesh accept "+node) == len(others)
 }
 
 // naming counts the nodes with a problem that contains a text.

@@ -21,7 +21,8 @@ import (
 
 // TestSocketsListenWhereTheyMust: the agent and wireguard-go listen nowhere but at the node's own address (gossip), at its
 // mesh address, to which only the tunnel leads (probes, what nodes tell of new pods), on WireGuard's ports, on loopback (the
-// kubelet's probes), and on sockets in folders of root. A packet socket without a protocol only sends.
+// kubelet's probes), and on sockets in folders of root. A packet socket without a protocol only sends; the others are bound to
+// pod interfaces, where the agent answers for the gateway.
 func TestSocketsListenWhereTheyMust(t *testing.T) {
 	for _, n := range shared.Members {
 		gossip := netip.AddrPortFrom(n.Addresses[0], 7950).String()
@@ -45,12 +46,26 @@ func TestSocketsListenWhereTheyMust(t *testing.T) {
 		// A node that has only just come up may not have bound all yet.
 		for end := time.Now().Add(time.Minute); time.Now().Before(end) && !slices.Equal(got, want); time.Sleep(time.Second) {
 			got = slices.Concat(listening(t, n, "kith-agent"), listening(t, n, "kith-wireguard"))
+			got = withoutPodInterfaces(t, n, got)
 			slices.Sort(got)
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%s listens at (-want +got):\n%s", n.Name, diff)
 		}
 	}
+}
+
+// withoutPodInterfaces removes the packet sockets that are bound to a pod's interface.
+func withoutPodInterfaces(t *testing.T, n cluster.Node, listeners []string) []string {
+	t.Helper()
+	links, err := shared.ExecRun(n.Name, "ip", "-o", "link", "show", "type", "veth")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return slices.DeleteFunc(listeners, func(listener string) bool {
+		index, ok := strings.CutPrefix(listener, "packet ")
+		return ok && strings.Contains("\n"+links, "\n"+index+": kith")
+	})
 }
 
 // listening is where the processes of a program on a node listen.
@@ -107,7 +122,7 @@ func listener(protocol string, field []string, own map[string]bool) string {
 		if len(field) < 9 || !own[field[8]] || field[3] == noProtocol {
 			return ""
 		}
-		return "packet"
+		return "packet " + field[4]
 	case len(field) < 10 || !own[field[9]]:
 		return ""
 	case strings.HasPrefix(protocol, "tcp") && field[3] != listens, strings.HasPrefix(protocol, "udp") && field[3] != unconnected:

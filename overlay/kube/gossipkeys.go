@@ -1,6 +1,7 @@
 package kube
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/base64"
@@ -59,7 +60,7 @@ func (g *GossipKeys) Keys() ([][]byte, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if len(g.keys) == 0 {
-		return nil, errors.New("the gossip key is not known yet: " + g.problem)
+		return nil, errors.New("the gossip key is not known yet: " + cmp.Or(g.problem, "waiting for Secret "+gossipSecret))
 	}
 	return slices.Clone(g.keys), nil
 }
