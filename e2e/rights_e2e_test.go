@@ -63,8 +63,8 @@ func TestAgentRights(t *testing.T) {
 	tryRights(ctx, t, tests)
 	tryStatus(ctx, t, config, own, map[string]string{
 		`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "",
-		`"conditions":[{"type":"NetworkUnavailable","status":"True"}]`:  "condition NetworkUnavailable, to False",
-		`"conditions":[{"type":"Ready","status":"False"}]`:              "condition NetworkUnavailable, to False",
+		`"conditions":[{"type":"NetworkUnavailable","status":"True"}]`:  "condition NetworkUnavailable to False",
+		`"conditions":[{"type":"Ready","status":"False"}]`:              "condition NetworkUnavailable to False",
 		`"addresses":[{"type":"InternalIP","address":"192.0.2.1"}]`:     "only change a Node's annotations",
 	})
 	tryStatus(ctx, t, config, other, map[string]string{`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "the Node that it runs on"})
@@ -190,7 +190,7 @@ func TestKubeletsPodsStayInTheirNamespaces(t *testing.T) {
 		}
 	}
 	tryRights(ctx, t, []right{
-		{"a kubelet elsewhere", kubelet, create("default"), "in the namespaces of mirrorPodNamespaces alone"},
+		{"a kubelet elsewhere", kubelet, create("default"), "only create mirror pods in the namespaces"},
 		{"a kubelet there", kubelet, create("kube-system"), ""},
 		{"an administrator", shared.Kubeconfig(), create("default"), ""},
 	})
