@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -35,7 +36,7 @@ func commandLines(dir string) ([]string, error) {
 		for _, flag := range flags(help) {
 			names = append(names, command+" "+flag)
 		}
-		if !strings.Contains(help, "[command]") {
+		if !strings.Contains(help, "\nCommands:\n") {
 			continue
 		}
 		completions, err := output(bin, program, slices.Concat([]string{"__complete"}, words[1:], []string{""})...)
@@ -45,6 +46,9 @@ func commandLines(dir string) ([]string, error) {
 		for _, m := range commandLine.FindAllStringSubmatch(completions, -1) {
 			queue = append(queue, append(slices.Clone(words), m[1]))
 		}
+	}
+	if !slices.Contains(names, "command kith policy matrix -f") {
+		return nil, errors.New("found no flags of nested commands: the layout of the help has changed")
 	}
 	return names, nil
 }
