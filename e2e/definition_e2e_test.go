@@ -49,10 +49,10 @@ func definitionChanges(ctx context.Context, t *testing.T) {
 	for i, step := range []struct {
 		v1alpha2, v1beta1 bool
 		by                string
-	}{{true, false, "v1alpha2"}, {true, true, "v1beta1"}, {false, true, "v1beta1"}, {true, true, "v1alpha2"}} {
+	}{{true, false, "v1alpha2"}, {true, true, "v1beta1"}, {false, true, "v1beta1"}, {true, true, "v1alpha2"}}[:soak(2, 4)] {
 		serve(step.v1alpha2, step.v1beta1)
 		patch := fmt.Sprintf(`{"spec":{"priority":%d}}`, 200+i)
-		for end := time.Now().Add(patience); ; {
+		for end := time.Now().Add(patience); ; time.Sleep(500 * time.Millisecond) {
 			_, err := shared.Kubectl(ctx, "patch", "clusternetworkpolicies."+step.by+".policy.networking.k8s.io", "keep-out", "--type=merge", "-p", patch)
 			if err == nil {
 				break
@@ -76,7 +76,7 @@ func definitionChanges(ctx context.Context, t *testing.T) {
 func enforced(ctx context.Context, t *testing.T, version string) time.Duration {
 	t.Helper()
 	start := time.Now()
-	for {
+	for ; ; time.Sleep(500 * time.Millisecond) {
 		out, err := shared.Kubectl(ctx, "get", "clusternetworkpolicies."+version+".policy.networking.k8s.io", "keep-out", "-o",
 			`jsonpath={.metadata.generation} {.status.conditions[?(@.type=="Enforced")].observedGeneration} {.status.conditions[?(@.type=="Enforced")].status}`)
 		if f := strings.Fields(out); err == nil && len(f) == 3 && f[0] == f[1] && f[2] == "True" {

@@ -38,7 +38,7 @@ const (
 // of all pairs of nodes and a sniffer watches the underlay: nothing that policy denies is delivered, nothing crosses in
 // clear, what is untouched goes on, and everything comes back within bounds.
 func TestOutage(t *testing.T) {
-	length := 30 * time.Second
+	length := soak(12*time.Second, 30*time.Second)
 	if text := os.Getenv("KITH_E2E_OUTAGE"); text != "" {
 		var err error
 		if length, err = time.ParseDuration(text); err != nil {
