@@ -218,9 +218,9 @@ func (w *whyTrial) round(spec string, f whyFault) int {
 func (w *whyTrial) awaitTunnels(pod, verdict string) {
 	for _, c := range []whyCase{{from: "a", to: "c"}, {from: "c", to: "a"}, {from: "node/" + shared.Members[0].Name, to: pod}} {
 		c.port = "8080"
-		for began := time.Now(); w.why(c).Verdict != verdict; {
-			if time.Since(began) > time.Minute {
-				w.Fatalf("%v: want %s\n%s", c, verdict, w.why(c).text)
+		for began, r := time.Now(), w.why(c); r.Verdict != verdict; r = w.why(c) {
+			if r.Verdict == "" || time.Since(began) > time.Minute {
+				w.Fatalf("%v: want %s\n%s", c, verdict, r.text)
 			}
 		}
 	}
