@@ -14,8 +14,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const carrierKills = 6
-
 // TestWireGuardKill kills wireguard-go on every node again and again: it is back each time without the kubelet, whose
 // pauses grow to minutes, the connections of pods go on, and nothing passes the underlay in clear meanwhile.
 func TestWireGuardKill(t *testing.T) {
@@ -28,6 +26,7 @@ func TestWireGuardKill(t *testing.T) {
 		t.Fatal(err)
 	}
 	var longest time.Duration
+	carrierKills := soak(2, 6)
 	for range carrierKills {
 		for _, n := range shared.Members {
 			longest = max(longest, killCarrier(t, n.Name))
