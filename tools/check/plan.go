@@ -37,20 +37,14 @@ func standard() []round {
 			{"page", "kith ui in Chromium", browserPage},
 			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", kernel},
 			{"guest", "the main kernel tests on Debian's kernel, in QEMU", endToEnd("KITH_GUEST_RUN="+cmp.Or(os.Getenv("KITH_GUEST_RUN"), guestTests), "./guest/...")},
+			{"runtime", "the CNI plugin under an older containerd", endToEnd("", "./olderruntime")},
+			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
+			{"upgrade", "an upgrade from a release, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
+			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 		queue{
 			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$", ".")},
-		},
-	}, {
-		queue{
 			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyUpstream$", ".")},
-			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
-		},
-		queue{
-			{"runtime", "the CNI plugin under an older containerd", endToEnd("", "./olderruntime")},
-			{"upgrade", "an upgrade from a release, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
-			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasics$", ".")},
-			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 	}}
 }
@@ -63,12 +57,13 @@ func extended() []round {
 	return []round{{
 		queue{
 			{"mutants", "the tests catch each known fault when it is injected", mutants},
-			{"macos", "make build for macOS", portable},
+			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasics$", ".")},
+			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 			{"reregister", "a Node that registers again with another pod CIDR",
 				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},
+			{"macos", "make build for macOS", portable},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
-			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 		},
 		queue{
 			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyUpstream$", ".")},
