@@ -21,7 +21,7 @@ func TestRefusedPolicyHasAnEvent(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	var peers strings.Builder // each may be any pod of the cluster, and counts for that (docs/limits.md)
+	var peers strings.Builder // each may be any pod of the cluster, and counts for that (docs/reference/limits.md)
 	for i := range 40 {
 		fmt.Fprintf(&peers, "{namespaceSelector: {matchExpressions: [{key: k%d, operator: Exists}]}}, ", i)
 	}
