@@ -32,7 +32,7 @@ func standard() []round {
 			{"lint", "gofmt, vet and staticcheck", lint},
 			{"vuln", "known vulnerabilities in dependencies", vulnerabilities},
 			{"compat", "the public interface of the latest release is intact", compat},
-			{"unit", "unit tests, with the race detector", unit},
+			{"unit", "unit tests, with the race detector for concurrent packages", unit},
 			{"install", "the chart, the manifests and the alerts", install},
 			{"page", "kith ui in Chromium", browserPage},
 			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", kernel},

@@ -70,19 +70,40 @@ func vulnerabilities(ctx context.Context, r runner) error {
 func test(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
 
 func unit(ctx context.Context, r runner) error {
-	race, env := test("-race", "./..."), []string{"CGO_ENABLED=1"}
+	concurrent, sequential, err := r.byConcurrency(ctx)
+	if err != nil {
+		return err
+	}
+	race, env := append(test("-race"), concurrent...), []string{"CGO_ENABLED=1"}
 	if err := r.provide(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
 		if os.Getenv("CI") == "true" {
 			return err
 		}
 		fmt.Fprintf(r.out, "%v: this runs WITHOUT the race detector.\n", err)
-		race, env = test("./..."), nil
+		race, env = test(concurrent...), nil
 	}
 	return r.all(ctx,
+		command{args: test(sequential...)},
 		command{args: race, env: env},
 		command{dir: "tools", args: test("./...")},
 		command{dir: "e2e", args: test("./...")},
 	)
+}
+
+// byConcurrency separates the packages that import context or sync from the rest, whose property tests the race detector
+// only slows down.
+func (r runner) byConcurrency(ctx context.Context) (concurrent, sequential []string, err error) {
+	list := exec.CommandContext(ctx, "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
+	list.Dir, list.Stderr = r.root, r.out
+	out, err := list.Output()
+	for line := range strings.Lines(string(out)) {
+		if name, imports, _ := strings.Cut(line, " "); strings.Contains(imports, "context") || strings.Contains(imports, "sync") {
+			concurrent = append(concurrent, name)
+		} else {
+			sequential = append(sequential, name)
+		}
+	}
+	return concurrent, sequential, err
 }
 
 // provide installs Debian packages unless the program that they are for is there.
