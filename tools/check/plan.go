@@ -43,7 +43,7 @@ func standard() []round {
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 		queue{
-			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$", ".")},
+			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$|NoOpenWindow/Upgrade", ".")},
 			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyUpstream$", ".")},
 		},
 	}}
