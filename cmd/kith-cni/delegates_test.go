@@ -128,7 +128,7 @@ func delegating(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkCo
 	t.Helper()
 	file, bin, socket := filepath.Join(t.TempDir(), "calls"), plugins(t), filepath.Join(t.TempDir(), "agent.sock")
 	t.Setenv(callsEnv, file)
-	// The sandbox is this namespace: nothing is made there.
+	// The sandbox does not exist: nothing is created there.
 	t.Setenv("CNI_NETNS_OVERRIDE", "true")
 	fakeAgent(t, socket)
 	self, err := os.Executable()
@@ -158,7 +158,7 @@ func delegating(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkCo
 
 // wanting is a pod that wants a host port and a limit.
 func wanting(id string) *libcni.RuntimeConf {
-	conf := runtimeConf(id, "/proc/self/ns/net")
+	conf := runtimeConf(id, "/run/netns/unused")
 	conf.CapabilityArgs = map[string]any{
 		"portMappings": []map[string]any{{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}},
 		"bandwidth":    map[string]any{"ingressRate": 1000000, "ingressBurst": 1000000},
@@ -170,7 +170,7 @@ func wanting(id string) *libcni.RuntimeConf {
 // runtime says that it wants none; the others have all of a chain's order.
 func TestDelegatesAreAskedForTheirPods(t *testing.T) {
 	runtime, list, calls := delegating(t)
-	none := runtimeConf("none", "/proc/self/ns/net")
+	none := runtimeConf("none", "/run/netns/unused")
 	none.CapabilityArgs = map[string]any{"portMappings": []any{}, "bandwidth": map[string]any{"ingressRate": 0}}
 	ports := wanting("ports")
 	delete(ports.CapabilityArgs, "bandwidth")
@@ -178,7 +178,7 @@ func TestDelegatesAreAskedForTheirPods(t *testing.T) {
 		conf *libcni.RuntimeConf
 		want string
 	}{
-		{runtimeConf("plain", "/proc/self/ns/net"), "agent ADD; agent CHECK; agent DEL"},
+		{runtimeConf("plain", "/run/netns/unused"), "agent ADD; agent CHECK; agent DEL"},
 		{none, "agent ADD; agent CHECK; agent DEL"},
 		{ports, "agent ADD; kith-portmap ADD after 2 with 1; agent CHECK; kith-portmap CHECK after 3 with 1; " +
 			"kith-portmap DEL after 3 with 1; agent DEL"},
@@ -261,10 +261,11 @@ func TestDelegateEndsWithItsCaller(t *testing.T) {
 	go func() {
 		_, err := runtime.AddNetworkList(ctx, list, wanting("slow"))
 		done <- err
+		_ = l.Close()
 	}()
 	conn, err := l.Accept()
 	if err != nil {
-		t.Fatal(err)
+		t.Fatalf("ADD ended before the delegate ran: %v", <-done)
 	}
 	giveUp()
 	// The delegate's end of the connection closes when it ends, and not before: a minute is for ever.

@@ -82,7 +82,7 @@ func codeOf(t *testing.T, err error) uint {
 func TestAgentAway(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
 	runtime := libcni.NewCNIConfigWithCacheDir([]string{plugins(t)}, t.TempDir(), nil)
-	ctx, list, conf := context.Background(), config(t, "1.1.0", socket), runtimeConf("abc", "/proc/self/ns/net")
+	ctx, list, conf := context.Background(), config(t, "1.1.0", socket), runtimeConf("abc", "/run/netns/unused")
 	steps := []struct {
 		name string
 		do   func() error
