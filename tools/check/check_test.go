@@ -81,6 +81,23 @@ FAIL
 	}
 }
 
+// TestAssertionSurvivesLongOutput: neither progress lines before an assertion nor a dump after it displace it.
+func TestAssertionSurvivesLongOutput(t *testing.T) {
+	const assertion = "    one_test.go:2: exit status 1\n        the cause\n"
+	output := strings.Repeat("    one_test.go:1: progress\n", 500) + assertion +
+		strings.Repeat("    one_test.go:3: diagnostics\n"+strings.Repeat("        state\n", 500), 3)
+	for name, printed := range map[string]string{
+		"with -v":    "=== RUN   TestOne\n" + output + "--- FAIL: TestOne (2s)\n" + strings.Repeat("    --- PASS: TestOne/part (0s)\n", 100),
+		"without -v": "--- FAIL: TestOne (2s)\n" + output,
+	} {
+		f := newFailures()
+		_, _ = io.WriteString(f, printed+"FAIL\n")
+		if got := f.String(); !strings.Contains(got, assertion) || strings.Count(got, "\n") > 150 {
+			t.Errorf("%s: want the assertion in at most 150 lines:\n%s", name, got)
+		}
+	}
+}
+
 func message(err error) string {
 	if err == nil {
 		return ""
