@@ -16,6 +16,7 @@ import (
 
 // trialPlan is when policies on trial lapse. The nodes' clocks decide; decide and lapse are by this machine's.
 type trialPlan struct {
+	since  time.Time // by the slowest node's clock, before any policy was applied
 	until  time.Time // by the nodes' clocks
 	decide time.Time // until then, somebody may keep them
 	lapse  time.Time // when they expire on the first node
@@ -53,7 +54,7 @@ func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (tri
 	if err != nil {
 		return trialPlan{}, err
 	}
-	ahead := map[string]time.Duration{}
+	ahead, clocks := map[string]time.Duration{}, []time.Time{}
 	for _, n := range nodes {
 		switch {
 		case n.Report == nil:
@@ -61,6 +62,7 @@ func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (tri
 		case n.Report.Audit.Clock.IsZero():
 			return trialPlan{}, fmt.Errorf("the agent on %s is too old to support policy expiry: upgrade it, or use kubectl apply", n.Node)
 		}
+		clocks = append(clocks, n.Report.Audit.Clock)
 		ahead[n.Node] = n.Report.Audit.Clock.Sub(begin)
 		if took := time.Since(begin); ahead[n.Node] > 0 {
 			ahead[n.Node] = max(0, ahead[n.Node]-took) // its answer took a part of that
@@ -69,7 +71,9 @@ func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (tri
 	if len(ahead) == 0 {
 		return trialPlan{}, errors.New("no node has an agent")
 	}
-	return planTrial(time.Now(), confirm, ahead)
+	plan, err := planTrial(time.Now(), confirm, ahead)
+	plan.since = slices.MinFunc(clocks, time.Time.Compare)
+	return plan, err
 }
 
 // judgement is what decides whether policies are kept: what is seen, and what a person answers.
@@ -79,7 +83,9 @@ type judgement struct {
 	signs   <-chan string
 	answers <-chan bool // closed if nobody can answer
 	quiet   bool        // without an answer, keep them if there was no sign
-	say     func(string)
+	// verify returns the problems that signs may have missed. A stream that is late or stalled is as silent as a quiet cluster.
+	verify func() []string
+	say    func(string)
 }
 
 // wait shows signs of trouble until somebody answers or it is time to decide.
@@ -99,7 +105,14 @@ func (j judgement) wait(ctx context.Context) (keep bool, signs int) {
 			}
 			j.answers = nil
 		case <-end.C:
-			return j.quiet && signs == 0, signs
+			if !j.quiet || signs > 0 {
+				return false, signs
+			}
+			missed := j.verify()
+			for _, text := range missed {
+				j.say(text)
+			}
+			return len(missed) == 0, len(missed)
 		}
 	}
 }

@@ -66,8 +66,10 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
-	j.signs, j.quiet, j.say = t.watch(watching, j.ready), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
-	if !o.KeepIfQuiet { // else standard input is a script's
+	j.signs, j.quiet, j.say = t.watch(watching, j.ready, j.plan.since), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
+	if o.KeepIfQuiet { // standard input is a script's
+		j.verify = t.verifier(watching, j.plan)
+	} else {
 		j.answers = readAnswer(o.In)
 		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", clock(j.plan.decide), clock(j.plan.lapse))
 	}
@@ -76,7 +78,10 @@ func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, err
 		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", signs, clock(j.plan.lapse))
 		return Unconfirmed, nil
 	}
-	unaware := t.unaware(ctx)
+	var unaware []string
+	if !o.KeepIfQuiet { // otherwise verify has checked this
+		unaware = t.unaware(ctx, min(deliveryLimit, time.Until(j.plan.decide)))
+	}
 	if err := t.keep(ctx); err != nil {
 		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s", err, clock(j.plan.lapse))
 	}

@@ -253,8 +253,25 @@ func (t *trial) keep(ctx context.Context) error {
 	return nil
 }
 
-// unaware returns the nodes that do not know of the trial, and so enforce none of it.
-func (t *trial) unaware(ctx context.Context) (names []string) {
+// deliveryLimit is how long a confirmation waits for nodes that have not received the trial's policies yet.
+const deliveryLimit = 5 * time.Second
+
+// unaware returns the nodes that do not know of the trial within a time limit, and so enforce none of it.
+func (t *trial) unaware(ctx context.Context, limit time.Duration) []string {
+	for end := time.Now().Add(limit); ; {
+		names := t.unawareNow(ctx)
+		if len(names) == 0 || !time.Now().Before(end) {
+			return names
+		}
+		select {
+		case <-ctx.Done():
+			return names
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func (t *trial) unawareNow(ctx context.Context) (names []string) {
 	nodes, err := t.Status(ctx)
 	if err != nil {
 		return []string{err.Error()}

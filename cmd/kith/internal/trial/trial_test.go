@@ -79,11 +79,40 @@ func TestJudgement(t *testing.T) {
 				close(answers)
 			}()
 			j := judgement{plan: trialPlan{decide: begin.Add(4 * time.Minute)}, signs: signs, answers: answers, quiet: tt.quiet, say: func(string) {}}
+			j.verify = func() []string { return nil }
 			keep, seen := j.wait(t.Context())
 			if keep != tt.keep || seen != tt.signs || time.Since(begin) != tt.after {
 				t.Errorf("%s: kept %t, %d signs, after %v", tt.name, keep, seen, time.Since(begin))
 			}
 		})
+	}
+}
+
+// TestSilenceIsVerified: streams that reported nothing confirm the policies only if the nodes' records agree.
+func TestSilenceIsVerified(t *testing.T) {
+	policies, agents := []string{"shop/api"}, []cluster.Agent{{Node: "n1"}, {Node: "n2"}}
+	denied := func(by string) flow.Record {
+		return flow.Record{Node: "n1", Verdict: flow.Denied, Protocol: "TCP", Why: &flow.Why{IsolatedBy: []string{by}}}
+	}
+	for _, tt := range []struct {
+		name    string
+		records []flow.Record
+		failed  error  // of n2
+		want    string // in the only problem; empty if the policies are kept
+	}{
+		{name: "no records"},
+		{name: "denied by another policy", records: []flow.Record{denied("shop/web")}},
+		{name: "denied twice", records: []flow.Record{denied("shop/api"), denied("shop/api")}, want: "shop/api"},
+		{name: "lost records", records: []flow.Record{{Node: "n1", Verdict: flow.Denied, Lost: 3}}, want: "n1: 3 records of denied traffic are missing"},
+		{name: "no response", failed: context.DeadlineExceeded, want: "cannot observe denied flows on n2"},
+	} {
+		var printed []string
+		j := judgement{plan: trialPlan{decide: time.Now()}, quiet: true, say: func(text string) { printed = append(printed, text) }}
+		j.verify = func() []string { return recordedProblems(policies, tt.records, agents, []error{nil, tt.failed}) }
+		keep, problems := j.wait(t.Context())
+		if keep != (tt.want == "") || problems != len(printed) || problems > 1 || !strings.Contains(strings.Join(printed, ""), tt.want) {
+			t.Errorf("%s: kept %t after %d problems %q, want %q", tt.name, keep, problems, printed, tt.want)
+		}
 	}
 }
 

@@ -76,7 +76,7 @@ func (r readiness) worse(than readiness) (signs []string) {
 
 // watch returns signs of trouble as they come, each once, until ctx ends: what the policies deny, who is not ready any more, and who does
 // not answer.
-func (t *trial) watch(ctx context.Context, before readiness) <-chan string {
+func (t *trial) watch(ctx context.Context, before readiness, since time.Time) <-chan string {
 	signs := make(chan string)
 	tell := func(text string) {
 		select {
@@ -100,29 +100,81 @@ func (t *trial) watch(ctx context.Context, before readiness) <-chan string {
 			}
 		}
 	}()
-	go t.watchDenied(ctx, tell)
+	go t.watchDenied(ctx, since, tell)
 	return signs
 }
 
-// watchDenied says what the policies deny, once for each two workloads and port.
-func (t *trial) watchDenied(ctx context.Context, tell func(string)) {
+// watchDenied reports what the policies deny. It includes the records from before its streams are open, because the nodes
+// enforce the policies first.
+func (t *trial) watchDenied(ctx context.Context, since time.Time, tell func(string)) {
 	agents, err := t.Agents(ctx)
 	if err != nil {
 		tell(fmt.Sprintf("cannot observe denied flows: %v", err))
 		return
 	}
-	known, names := map[string]bool{}, t.names()
-	_ = t.Follow(ctx, agents, flow.Query{Follow: true, Filter: flow.Filter{Verdict: flow.Denied}}, cluster.Follower{
+	seen := denials{policies: t.names(), known: map[string]bool{}}
+	_ = t.Follow(ctx, agents, flow.Query{Since: since, Follow: true, Filter: flow.Filter{Verdict: flow.Denied}}, cluster.Follower{
 		Warn: tell,
 		Take: func(r flow.Record) error {
-			pair := fmt.Sprint(output.PartyName(r.Source), output.PartyName(r.Destination), r.Destination.Port, r.Protocol)
-			if denies(r, names) && !known[pair] {
-				known[pair] = true
+			if seen.add(r) {
 				tell(r.String())
 			}
 			return nil
 		},
 	})
+}
+
+// verifier returns the check that precedes an automatic confirmation: every node enforced the policies for at least half of the
+// observation time, and returns its complete records of denied flows.
+func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
+	unaware := make(chan []string, 1)
+	go func() { unaware <- t.unaware(ctx, time.Until(plan.decide)/2) }()
+	return func() []string {
+		if nodes := <-unaware; len(nodes) > 0 {
+			return []string{"these nodes did not report the policies in time, so their effect there is unknown: " + strings.Join(nodes, ", ")}
+		}
+		agents, err := t.Agents(ctx)
+		if err != nil {
+			return []string{fmt.Sprintf("cannot observe denied flows: %v", err)}
+		}
+		records, failed := t.AllRecords(ctx, agents, flow.Query{Since: plan.since, Filter: flow.Filter{Verdict: flow.Denied}})
+		return recordedProblems(t.names(), records, agents, failed)
+	}
+}
+
+// recordedProblems returns what the policies denied, and the agents whose records are unavailable.
+func recordedProblems(policies []string, records []flow.Record, agents []cluster.Agent, failed []error) (problems []string) {
+	for i, err := range failed {
+		if err != nil {
+			problems = append(problems, fmt.Sprintf("cannot observe denied flows on %s: %v", agents[i].Node, err))
+		}
+	}
+	seen := denials{policies: policies, known: map[string]bool{}}
+	for _, r := range records {
+		if seen.add(r) {
+			problems = append(problems, r.String())
+		}
+	}
+	return problems
+}
+
+// denials selects the records to report: one for each two workloads and port, and one for each node that lost records.
+type denials struct {
+	policies []string
+	known    map[string]bool
+}
+
+// add reports whether a record is a new problem. A lost record may be a denial by one of the policies.
+func (d denials) add(r flow.Record) bool {
+	key := r.Node
+	if r.Lost == 0 {
+		key = fmt.Sprint(output.PartyName(r.Source), output.PartyName(r.Destination), r.Destination.Port, r.Protocol)
+	}
+	if d.known[key] || r.Lost == 0 && !denies(r, d.policies) {
+		return false
+	}
+	d.known[key] = true
+	return true
 }
 
 // denies reports whether one of the policies denied what a record is of, or the version that waits would allow it.
