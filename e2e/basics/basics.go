@@ -65,7 +65,7 @@ func Services(t *testing.T, c Cluster, kith string) {
 
 // run runs the checks of these names; none: all.
 func (s *suite) run(t *testing.T, only string) {
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Minute)
 	defer cancel()
 	t.Cleanup(func() {
 		if _, err := s.Kubectl(context.Background(), "delete", "namespace", namespace, "--ignore-not-found", "--timeout=600s"); err != nil {
@@ -226,4 +226,4 @@ func url(a netip.Addr, port, path string) string {
 	return "http://" + host + ":" + port + path
 }
 
-const curl = "curl -sS -m 10 "
+const curl = "curl -sS -m 30 "

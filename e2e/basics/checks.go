@@ -122,7 +122,7 @@ func (s *suite) eachPair(ctx context.Context, t *testing.T, ask func(netip.Addr)
 
 func (s *suite) podToPodPing(ctx context.Context, t *testing.T) {
 	s.eachPair(ctx, t,
-		func(a netip.Addr) string { return fmt.Sprintf("ping -c 1 -W 3 %s | grep -c 'bytes from'", a) },
+		func(a netip.Addr) string { return fmt.Sprintf("ping -c 1 -W 30 %s | grep -c 'bytes from'", a) },
 		func(_, _ pod, line string) bool { return strings.TrimSpace(line) == "1" })
 }
 
@@ -143,7 +143,7 @@ func (s *suite) hostPort(ctx context.Context, t *testing.T) {
 func (s *suite) fromOutside(ctx context.Context, t *testing.T, port string, want func(node, got string) bool) {
 	for node, addrs := range s.nodes {
 		for _, a := range addrs {
-			got, err := s.OutsideRun(ctx, "curl", "-sS", "-m", "10", url(a, port, "/hostname"))
+			got, err := s.OutsideRun(ctx, "curl", "-sS", "-m", "30", url(a, port, "/hostname"))
 			if err != nil || !want(node, got) {
 				t.Errorf("outside -> %s port %s: %q, %v", a, port, got, err)
 			}

@@ -23,9 +23,12 @@ type Found struct {
 	}
 }
 
+// RequestTimeout replaces the CLI's default of 10 s, which an exec can exceed when several clusters share two CPUs.
+const RequestTimeout = "--request-timeout=60s"
+
 // KithTest runs `kith test`, and returns its exit code and what it found.
 func KithTest(ctx context.Context, program, kubeconfig string, args ...string) (code int, found Found, err error) {
-	cmd := exec.CommandContext(ctx, program, slices.Concat([]string{"test", "-o", "json"}, args)...)
+	cmd := exec.CommandContext(ctx, program, slices.Concat([]string{"test", "-o", "json", RequestTimeout}, args)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+kubeconfig)
 	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGTERM) }, time.Minute // it removes its pods
 	var stderr strings.Builder
@@ -45,7 +48,7 @@ func (s *suite) kithTestServices(ctx context.Context, t *testing.T) {
 }
 
 func (s *suite) connected(ctx context.Context, t *testing.T, results int, args ...string) {
-	code, found, err := KithTest(ctx, s.kith, s.Kubeconfig(), append(args, "--patience=30s")...)
+	code, found, err := KithTest(ctx, s.kith, s.Kubeconfig(), append(args, "--patience=60s")...)
 	if code != 0 || err != nil || len(found.Nodes) != len(s.nodes) || len(found.Results) < results {
 		t.Errorf("code %d, %v: %+v", code, err, found)
 	}

@@ -113,6 +113,9 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 		return daemon{}, fmt.Errorf("container engine: %w", err)
 	}
 	b.Say("starting a container engine")
+	if err := weighCgroup(); err != nil {
+		return daemon{}, fmt.Errorf("container engine: %w", err)
+	}
 	d, err := launch(tools, filepath.Join(b.Cache, "kind", "docker"), set.Bin("runc-clamp"))
 	if err != nil {
 		return daemon{}, fmt.Errorf("container engine: %w", err)
@@ -121,6 +124,27 @@ func startDaemon(ctx context.Context, b *artifacts.Builder, set artifacts.Set) (
 		return daemon{}, errors.Join(fmt.Errorf("container engine: %w (see %s)", err, logFile), d.stop(context.WithoutCancel(ctx)))
 	}
 	return d, nil
+}
+
+// weighCgroup gives the engine's cgroup the CPU weight of three nodes. Each node of another test cluster has a top-level cgroup
+// with the default weight, so on a busy machine a whole kind cluster would otherwise get as much CPU time as one of them.
+func weighCgroup() error {
+	for _, h := range []struct{ root, marker, file, weight string }{
+		{"/sys/fs/cgroup/cpu", "cpu.shares", "cpu.shares", "3072"},
+		{"/sys/fs/cgroup", "cgroup.controllers", "cpu.weight", "300"},
+	} {
+		if _, err := os.Stat(filepath.Join(h.root, h.marker)); err != nil {
+			continue // the other version of cgroups
+		}
+		dir := filepath.Join(h.root, cgroup)
+		if err := os.MkdirAll(dir, 0o755); err != nil {
+			return err
+		}
+		if _, err := os.Stat(filepath.Join(dir, h.file)); err == nil { // otherwise the CPU controller is not enabled
+			return os.WriteFile(filepath.Join(dir, h.file), []byte(h.weight), 0o644)
+		}
+	}
+	return nil
 }
 
 // clear removes the containers that an engine before this one left in the store when it was killed: their clusters

@@ -94,7 +94,12 @@ timeouts:
 	return []string{
 		"kind: InitConfiguration" + timeouts,
 		"kind: JoinConfiguration" + timeouts,
-		"kind: ClusterConfiguration\netcd: {local: {extraArgs: [{name: unsafe-no-fsync, value: 'true'}]}}\n",
+		// A controller that is too slow to renew its lease exits, and no EndpointSlice is written until it is back.
+		`kind: ClusterConfiguration
+etcd: {local: {extraArgs: [{name: unsafe-no-fsync, value: 'true'}]}}
+controllerManager: {extraArgs: [{name: leader-elect, value: 'false'}]}
+scheduler: {extraArgs: [{name: leader-elect, value: 'false'}]}
+`,
 	}
 }
 

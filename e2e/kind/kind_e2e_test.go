@@ -4,6 +4,8 @@ package kind_test
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
@@ -44,23 +46,25 @@ func TestKind(t *testing.T) {
 	}
 	t.Cleanup(func() {
 		if t.Failed() {
-			explain(t, cluster)
+			explain(t, cluster, filepath.Join(filepath.Dir(builder.Module), "build", "logs", "kind-cluster.log"))
 		}
 	})
 	quickStart(t, cluster, filepath.Dir(builder.Module))
 	basics.Run(t, cluster, filepath.Join(filepath.Dir(image), "image", "kith"))
 }
 
-// explain prints what helps to understand a failure.
-func explain(t *testing.T, cluster *kind.Cluster) {
+// explain writes the cluster's state to a file, so that the test's output ends with the failed assertion.
+func explain(t *testing.T, cluster *kind.Cluster, file string) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
+	var text []byte
 	for _, args := range [][]string{
-		{"get", "nodes,pods", "--all-namespaces", "--output=wide"},
+		{"get", "nodes,pods,events", "--all-namespaces", "--output=wide"},
 		{"-n", "kith-system", "describe", "pods"},
-		{"-n", "kith-system", "logs", "daemonset/kith", "--all-containers", "--all-pods", "--prefix", "--tail=100"},
+		{"-n", "kith-system", "logs", "daemonset/kith", "--all-containers", "--all-pods", "--prefix", "--tail=200"},
 	} {
 		out, err := cluster.Kubectl(ctx, args...)
-		t.Logf("kubectl %v (%v)\n%s", args, err, out)
+		text = fmt.Appendf(text, "kubectl %v (%v)\n%s\n", args, err, out)
 	}
+	t.Logf("the cluster's state is in %s (%v)", file, errors.Join(os.MkdirAll(filepath.Dir(file), 0o755), os.WriteFile(file, text, 0o644)))
 }

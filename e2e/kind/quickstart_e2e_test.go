@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/kind"
 )
 
@@ -37,6 +38,9 @@ func quickStart(t *testing.T, cluster *kind.Cluster, root string) {
 				promises++
 				// 143 is the SIGTERM of timeout; a crash or a refused connection gives another code.
 				fmt.Fprintf(&script, "code=0; %s || code=$?; test $code = 143\n", command)
+			case strings.HasSuffix(command, "kith test"):
+				// Its default limits assume that the cluster does not share two CPUs with another one.
+				fmt.Fprintln(&script, command, "--timeout=60s", basics.RequestTimeout)
 			default:
 				fmt.Fprintln(&script, strings.ReplaceAll(command, "--name kith", "--name "+cluster.Name))
 			}
