@@ -39,7 +39,7 @@ type attackedPod struct {
 // real credentials and takes nothing from others, not the cluster, not another's identity, not the agents' time, and it delivers nothing that policy
 // denies.
 func TestAttacks(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	a := newAttacks(ctx, t)
 	t.Run("MirrorPod", func(t *testing.T) { a.in(t).mirrorPod(ctx) })
@@ -142,9 +142,7 @@ func (a *attacks) kubectl(ctx context.Context, args ...string) string {
 
 // connects says whether a pod reaches the server, at one attempt.
 func (a *attacks) connects(ctx context.Context, from string) bool {
-	_, err := shared.Kubectl(ctx, "-n", attacksNamespace, "exec", from, "--", "/agnhost", "connect",
-		netip.AddrPortFrom(a.pods["server"].address, 8080).String(), "--timeout=2s")
-	return err == nil
+	return podConnects(ctx, a.T, attacksNamespace, from, netip.AddrPortFrom(a.pods["server"].address, 8080).String(), 2*time.Second)
 }
 
 // reaches waits until a pod reaches the server or does not, as wanted.

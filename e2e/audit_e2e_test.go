@@ -22,6 +22,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 
+	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/reach"
 )
 
@@ -40,7 +41,7 @@ type audits struct {
 // they would deny is what they deny as soon as they are enforced, and what the specification says.
 func TestAudit(t *testing.T) {
 	besideConformance(t, waits)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	spaces := []string{"audited-x", "audited-y", "audited-z", "audited-gryffindor", "audited-slytherin", "audited-hufflepuff", "audited-ravenclaw"}
 	t.Cleanup(func() {
@@ -208,7 +209,7 @@ type wouldDeny struct {
 // follow reads records until ctx ends.
 func (w *wouldDeny) follow(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
-	cmd := exec.CommandContext(ctx, program, "flows", "--audit", "--follow", "-o", "json")
+	cmd := exec.CommandContext(ctx, program, "flows", "--audit", "--follow", "-o", "json", basics.RequestTimeout)
 	cmd.Env, cmd.Stderr = append(os.Environ(), "KUBECONFIG="+shared.Kubeconfig()), os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {

@@ -17,7 +17,7 @@ import (
 // TestWireGuardKill kills wireguard-go on every node again and again: it is back each time without the kubelet, whose
 // pauses grow to minutes, the connections of pods go on, and nothing passes the underlay in clear meanwhile.
 func TestWireGuardKill(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	startFlows(ctx, t)
 	containers := carrierRestarts(ctx, t)

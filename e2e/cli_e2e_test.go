@@ -10,12 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
 )
 
 // runCLI runs kith against the shared cluster and returns its exit code and combined output.
 func runCLI(t *testing.T, program, args string) (int, string) {
 	t.Helper()
-	cmd := exec.CommandContext(t.Context(), program, append(strings.Fields(args), "--kubeconfig", shared.Kubeconfig())...)
+	cmd := exec.CommandContext(t.Context(), program, append(strings.Fields(args), basics.RequestTimeout, "--kubeconfig", shared.Kubeconfig())...)
 	out, err := cmd.CombinedOutput()
 	if cmd.ProcessState == nil {
 		t.Fatal(err)

@@ -5,13 +5,20 @@ package e2e
 import (
 	"context"
 	"errors"
-	"fmt"
+	"io"
+	"net"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/reach"
 )
 
 const confirmPolicy = `
@@ -25,38 +32,24 @@ spec: {podSelector: {matchLabels: {app: server}}, policyTypes: [Ingress]}
 // connection that was open before goes on. Once somebody says so, the policy stays.
 func TestConfirmedRollOut(t *testing.T) {
 	besideConformance(t, waits)
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	t.Cleanup(func() {
 		if _, err := shared.Kubectl(context.Background(), "delete", "namespace", "confirm", "--ignore-not-found", "--wait=false"); err != nil {
 			t.Error(err)
 		}
 	})
-	tiersApply(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: confirm}\n")
-	waitServiceAccounts(ctx, t, "confirm")
-	for i, name := range []string{"server", "client"} {
-		tiersApply(ctx, t, fmt.Sprintf(`
-apiVersion: v1
-kind: Pod
-metadata: {name: %[1]s, namespace: confirm, labels: {app: %[1]s}}
-spec:
-  nodeName: %[2]s
-  terminationGracePeriodSeconds: 0
-  containers:
-    - name: server
-      image: registry.k8s.io/e2e-test-images/busybox:1.37.0-1
-      command: [/bin/busybox, nc, -ll, -p, "8080", -e, /bin/cat]
-`, name, shared.Members[i%len(shared.Members)].Name))
-	}
-	kubectl(ctx, t, "-n", "confirm", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
-	server := kubectl(ctx, t, "-n", "confirm", "get", "pod", "server", "-o", "jsonpath={.status.podIP}")
+	known, spaces, port := watchPods(ctx, t), []string{"confirm"}, reach.Port{Number: 8080, Protocol: "TCP"}
+	applyPods(ctx, t, emptySpace("confirm", "{}")+emptyPod("confirm", "server", "{app: server}", 0, "[]")+emptyPod("confirm", "client", "{app: client}", 1, "[]"), spaces)
+	pods := known.serve(ctx, t, spaces, []reach.Port{port})
+	client, server := pods[0], pods[1]
 	file := filepath.Join(t.TempDir(), "closed.yaml")
 	if err := os.WriteFile(file, []byte(confirmPolicy), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	program := kithProgram(ctx, t)
 	apply := func(answer string, args ...string) (code int, said string) {
-		cmd := exec.CommandContext(ctx, program, append([]string{"policy", "apply", "-f", file}, args...)...)
+		cmd := exec.CommandContext(ctx, program, append([]string{"policy", "apply", "-f", file, basics.RequestTimeout}, args...)...)
 		cmd.Env, cmd.Stdin = append(os.Environ(), "KUBECONFIG="+shared.Kubeconfig()), strings.NewReader(answer)
 		out, err := cmd.CombinedOutput()
 		if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
@@ -64,45 +57,76 @@ spec:
 		}
 		return cmd.ProcessState.ExitCode(), string(out)
 	}
-	// What is open before says something when the policy is gone: then the file of that name is there.
-	open := make(chan string, 1)
-	go func() {
-		out, _ := shared.Kubectl(ctx, "-n", "confirm", "exec", "client", "--", "sh", "-c",
-			"(echo before; until [ -e /lapsed ]; do sleep 1; done; echo after; sleep 5) | timeout 200 busybox nc "+server+" 8080")
-		open <- out
-	}()
-	passes := func() bool {
-		out, _ := shared.Kubectl(ctx, "-n", "confirm", "exec", "client", "--", "sh", "-c", "echo passes | timeout 2 busybox nc "+server+" 8080 || true")
-		return strings.Contains(out, "passes")
-	}
-	await := func(want bool, when string) {
+	// The policy allows the opposite direction. If that times out too, the machine is slow and nothing is known to be denied.
+	guarded, control := reach.Way{From: client, To: server, At: port}, reach.Way{From: server, To: client, At: port}
+	await := func(when string, want ...string) {
 		t.Helper()
-		for until := time.Now().Add(time.Minute); passes() != want; {
+		for until := time.Now().Add(2 * time.Minute); ; time.Sleep(20 * time.Millisecond) {
+			stopped := reach.Stopped([]reach.Way{guarded, control}, 3*time.Second)
+			if slices.Equal(stopped, want) {
+				return
+			}
 			if time.Now().After(until) {
-				t.Fatalf("%s: connections pass: %t", when, !want)
+				t.Fatalf("%s: no response on %q, want %q", when, stopped, want)
 			}
 		}
 	}
-	await(true, "without a policy")
-	tried := make(chan struct{})
-	go func() {
-		defer close(tried)
+	await("without a policy")
+	echo := openConnection(t, client, server)
+	echo("before the policy")
+	var trial sync.WaitGroup
+	defer trial.Wait()
+	trial.Go(func() {
 		if code, said := apply("", "--confirm", "25s", "--yes-if-quiet"); code != 1 || !strings.Contains(said, "confirm/client → confirm/server:8080") || !strings.Contains(said, "Not kept.") {
 			t.Errorf("kith policy apply ends with %d:\n%s", code, said)
 		}
-	}()
-	await(false, "on trial")
-	<-tried
-	await(true, "lapsed")
-	kubectl(ctx, t, "-n", "confirm", "exec", "client", "--", "sh", "-c", ": > /lapsed")
-	if out := <-open; !strings.Contains(out, "before") || !strings.Contains(out, "after") {
-		t.Errorf("a connection that was open before the policy says %q after it", out)
-	}
+	})
+	// The client gives up at the first denial, which may precede the command's flow streams.
+	await("on trial", guarded.String())
+	trial.Wait()
+	await("expired")
+	echo("after the policy expired")
 	if code, said := apply("y\n"); code != 0 {
 		t.Errorf("kith policy apply, kept, ends with %d:\n%s", code, said)
 	}
-	await(false, "kept")
+	await("kept", guarded.String())
 	if left := kubectl(ctx, t, "-n", "confirm", "get", "networkpolicy", "closed", "-o", "jsonpath={.metadata.annotations}"); strings.Contains(left, "enforce-") {
 		t.Errorf("the policy that is kept still has %s", left)
+	}
+}
+
+// openConnection connects two pods, and returns a function that sends a text there and back.
+func openConnection(t *testing.T, client, server reach.Pod) (echo func(text string)) {
+	t.Helper()
+	must := func(what string, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatalf("the open connection: %s: %v", what, err)
+		}
+	}
+	address := netip.AddrPortFrom(server.Address, 8081).String()
+	var listener net.Listener
+	var near net.Conn
+	must("listen", server.Inside(func() (err error) {
+		listener, err = (&net.ListenConfig{KeepAlive: -1}).Listen(t.Context(), "tcp", address)
+		return err
+	}))
+	defer listener.Close()
+	must("connect", client.Inside(func() (err error) {
+		near, err = (&net.Dialer{KeepAlive: -1, Timeout: time.Minute}).Dial("tcp", address)
+		return err
+	}))
+	t.Cleanup(func() { _ = near.Close() })
+	far, err := listener.Accept()
+	must("accept", err)
+	t.Cleanup(func() { _ = far.Close() })
+	go func() { _, _ = io.Copy(far, struct{ io.Reader }{far}) }()
+	return func(text string) {
+		t.Helper()
+		must(text, near.SetDeadline(time.Now().Add(time.Minute)))
+		_, err := io.WriteString(near, text)
+		must(text, err)
+		_, err = io.ReadFull(near, make([]byte, len(text)))
+		must(text, err)
 	}
 }

@@ -16,13 +16,15 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
 )
 
 // TestDryRun: of each of the demo's policies, `kith policy dry-run` says before it is applied which of the connections that the
 // nodes have seen it denies, and before it is deleted which pass again.
 func TestDryRun(t *testing.T) {
 	besideConformance(t, works)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	t.Cleanup(func() {
 		for _, args := range [][]string{{"delete", "namespace", "shop"}, {"delete", "pod", "hello", "curl"}, {"delete", "service", "hello"}, {"delete", "networkpolicy", "--all", "-n", "default"}} {
@@ -122,7 +124,7 @@ func connectAll(ctx context.Context, t *testing.T, pods map[string]string) []str
 // dryRun returns the pairs whose connections to port 8080 would be denied, and allowed.
 func dryRun(ctx context.Context, t *testing.T, program string, args ...string) (denied, allowed []string) {
 	t.Helper()
-	cmd := exec.CommandContext(ctx, program, append([]string{"policy", "dry-run", "-o", "json"}, args...)...)
+	cmd := exec.CommandContext(ctx, program, append([]string{"policy", "dry-run", "-o", "json", basics.RequestTimeout}, args...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+shared.Kubeconfig())
 	text, err := cmd.Output()
 	if exit := (*exec.ExitError)(nil); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) {

@@ -13,7 +13,7 @@ import (
 // TestRefusedPolicyHasAnEvent, one from all nodes together, on the policy itself.
 func TestRefusedPolicyHasAnEvent(t *testing.T) {
 	t.Parallel() // it waits, and selects no pod
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	const namespace = "refused"
 	t.Cleanup(func() {

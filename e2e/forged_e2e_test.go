@@ -84,7 +84,7 @@ const flood = 100_000
 // nothing of another node, whatever is tried: another's name, claim, key and address, an old epoch, a bent signature, a
 // flood of records, another's Node object. Each lie is counted by those who heard it.
 func TestNoMemberCanLie(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	liar, pod, victim := agentOfOneNode(ctx, t)
 	listeners := map[string]string{}

@@ -8,11 +8,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
 )
 
 // TestGossipKeyChanges: `kith gossip rotate` gives every node a new key, and no node calls another dead or suspect on the way.
 func TestGossipKeyChanges(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	program := kithProgram(ctx, t)
 	old := gossipKey(t)
@@ -24,7 +26,7 @@ func TestGossipKeyChanges(t *testing.T) {
 	began := time.Now()
 	done := make(chan error, 1)
 	go func() {
-		out, err := exec.CommandContext(ctx, program, "gossip", "rotate", "--kubeconfig", shared.Kubeconfig()).CombinedOutput()
+		out, err := exec.CommandContext(ctx, program, "gossip", "rotate", basics.RequestTimeout, "--kubeconfig", shared.Kubeconfig()).CombinedOutput()
 		t.Logf("after %s: %s", time.Since(began).Round(time.Millisecond), out)
 		done <- err
 	}()

@@ -19,7 +19,7 @@ type harm struct {
 
 // TestHarmedNodes: kith why names the node that is harmed, and how, while a pod there is asked about. All is put right again.
 func TestHarmedNodes(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	s := newSituations(ctx, t, kithProgram(ctx, t))
 	s.patience = "3s"

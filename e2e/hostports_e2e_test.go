@@ -20,7 +20,7 @@ const (
 // TestNodeWithoutToolsInACluster: on a node without nft and iptables a pod starts and ends; one with a host port does not
 // start, its events say what is missing, and nothing of it stays.
 func TestNodeWithoutToolsInACluster(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	node := shared.Members[1].Name
 	tiersApply(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: "+toollessNamespace+"}\n")

@@ -30,7 +30,7 @@ type flowState struct {
 
 // TestAgentKill ends the agent on every node while connections run and denied ones are tried.
 func TestAgentKill(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	startFlows(ctx, t)
 	before := agents(ctx, t)

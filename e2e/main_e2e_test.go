@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -25,11 +26,14 @@ import (
 // shared is the cluster of all tests of this package, set once before the first.
 var shared struct {
 	*cluster.Cluster
-	builder  *artifacts.Builder
-	building sync.Mutex        // held while the CLI is built
-	sysctls  map[string]string // of the host, before the cluster started
-	turns    [fills]sync.Mutex // each held by a test that runs beside the conformance suite
+	builder *artifacts.Builder
+	image   func() (string, error) // builds the image and its programs once
+	sysctls map[string]string      // of the host, before the cluster started
+	turns   [fills]sync.Mutex      // each held by a test that runs beside the conformance suite
 }
+
+// testLimit ends a test that hangs. It is no assertion, so it leaves room for a machine that is busy with other clusters.
+const testLimit = 12 * time.Minute
 
 // load is what a test does most of its time.
 type load int
@@ -81,6 +85,7 @@ func testMain(m *testing.M) (int, error) {
 	if shared.sysctls, err = node.ReadKubeletSysctls(); err != nil {
 		return 1, err
 	}
+	shared.image = sync.OnceValues(func() (string, error) { return shared.builder.Kith(ctx) })
 	dir := filepath.Join(shared.builder.Cache, "run")
 	if name := os.Getenv("KITH_E2E_CLUSTER"); name != "" {
 		if shared.Cluster, err = cluster.Open(dir, name, os.Stderr); err != nil {
@@ -121,7 +126,7 @@ func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	archive, err := shared.builder.Kith(ctx)
+	archive, err := shared.image()
 	if err != nil {
 		return nil, err
 	}
@@ -205,4 +210,31 @@ func dumpLogs() {
 		out, err := shared.Kubectl(ctx, args...)
 		fmt.Fprintf(os.Stderr, "--- kubectl %v (%v)\n%s\n", args, err, out)
 	}
+}
+
+// inPod runs a client in a pod, and reports whether it succeeded. An exec that fails before the client has run shows nothing
+// about the network, so it is repeated, and fails the test if it never works.
+func inPod(ctx context.Context, t *testing.T, namespace, pod string, command ...string) (out string, succeeded bool) {
+	t.Helper()
+	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
+		out, err := shared.Kubectl(ctx, append([]string{"-n", namespace, "exec", pod, "--"}, command...)...)
+		if err == nil || clientFailed.MatchString(err.Error()) {
+			return out, err == nil
+		}
+		if ctx.Err() != nil || time.Now().After(end) {
+			t.Errorf("cannot run a client in pod %s/%s: %v", namespace, pod, err)
+			return out, false
+		}
+		t.Logf("repeating a failed exec: %v", err)
+	}
+}
+
+// clientFailed matches the exit codes below 100. Higher ones mean that the command was not found or was killed.
+var clientFailed = regexp.MustCompile(`command terminated with exit code \d\d?\b`)
+
+// podConnects reports whether a pod opens a TCP connection at one attempt.
+func podConnects(ctx context.Context, t *testing.T, namespace, pod, address string, timeout time.Duration) bool {
+	t.Helper()
+	_, connected := inPod(ctx, t, namespace, pod, "/agnhost", "connect", "--timeout="+timeout.String(), address)
+	return connected
 }

@@ -18,7 +18,7 @@ const masqueradeNamespace = "masquerade"
 // TestNodesAreReachedUnmasqueraded: where pods show their own addresses, everywhere or in a range that has the nodes in it,
 // they still reach other nodes and the API server: other nodes drop pods' addresses that come by the underlay.
 func TestNodesAreReachedUnmasqueraded(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	config := kubectl(ctx, t, "-n", "kith-system", "get", "configmap", "kith", "-o", `jsonpath={.data.kith\.yaml}`)
 	t.Cleanup(func() {

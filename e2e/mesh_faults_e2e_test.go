@@ -16,7 +16,7 @@ import (
 
 // TestMeshFaultsAreReported changes a node as other software would. Each fault must be named, and cleared when it is undone.
 func TestMeshFaultsAreReported(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	node, remote := shared.Members[1].Name, podCIDROf(ctx, t, shared.Members[0].Name)
 	ip := "ip -4"
@@ -60,7 +60,7 @@ func TestMeshFaultsAreReported(t *testing.T) {
 // TestClonedNodeWithoutInternalIP starts an agent as on a new cloud VM: its disk is a copy of another node's, and the cloud
 // controller has not set the Node's addresses yet.
 func TestClonedNodeWithoutInternalIP(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	original, clone := shared.Members[0].Name, shared.Members[1].Name
 	withholdInternalIP(ctx, t, clone)

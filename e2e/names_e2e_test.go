@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/basics"
 )
 
 // namesPods are two servers under names of their own (headless Services), one of them allowed.
@@ -45,7 +46,7 @@ const namesRules = `egress:
 // TestDomainNames: a pod reaches an allowed name at the first attempt, but not its address before a name server has answered
 // the pod with it, nor any other name; and all that again after the agent restarted.
 func TestDomainNames(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	t.Cleanup(func() {
 		for _, args := range [][]string{{"delete", "clusternetworkpolicies", "--all"}, {"delete", "namespace", "tiers", "--timeout=600s"}} {
@@ -63,13 +64,13 @@ func TestDomainNames(t *testing.T) {
 	address := tiersGet(ctx, t, "get", "pod", "server", "-o", "jsonpath={.status.podIP}") + ":8080"
 	const allowed, other = "allowed.tiers.svc.cluster.local.:8080", "other.tiers.svc.cluster.local.:8080"
 	for _, name := range []string{allowed, other} {
-		if !tiersReach(ctx, "client", name, true) {
+		if !tiersReach(ctx, t, "client", name, true) {
 			t.Fatalf("%s is not reached without a policy", name)
 		}
 	}
 	tiersApply(ctx, t, clusterPolicy("names", "Admin", "client", namesRules))
 	tiersGet(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/names", "--timeout=600s")
-	if !tiersReach(ctx, "client", address, false) {
+	if !tiersReach(ctx, t, "client", address, false) {
 		t.Error("the address is reached before a name server answered with it")
 	}
 	// Once, with less time than a lost answer costs, and without a second SYN: its first packet was not lost, however long a
@@ -82,7 +83,7 @@ func TestDomainNames(t *testing.T) {
 		t.Errorf("the allowed name is not reached at the first attempt: %s SYNs were sent again, %s before", now, again)
 	}
 	for to, want := range map[string]bool{address: true, other: false} {
-		if !tiersReach(ctx, "client", to, want) {
+		if !tiersReach(ctx, t, "client", to, want) {
 			t.Errorf("%s is reached: %t", to, !want)
 		}
 	}
@@ -94,7 +95,7 @@ func TestDomainNames(t *testing.T) {
 		}
 	}
 	for to, want := range map[string]bool{allowed: true, other: false} {
-		if !tiersReach(ctx, "client", to, want) {
+		if !tiersReach(ctx, t, "client", to, want) {
 			t.Errorf("after the agent came back, %s is reached: %t", to, !want)
 		}
 	}
@@ -119,7 +120,7 @@ endpoints: [{addresses: [%s]}]
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(time.Second) {
 		// The name server learns of it when it does, and the policy denies it.
 		_, _ = shared.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", "far.tiers.svc.cluster.local.:8080", "--timeout=1s")
-		flows := exec.CommandContext(ctx, program, "flows", "--last", "0", "-n", "tiers", "-o", "json")
+		flows := exec.CommandContext(ctx, program, "flows", "--last", "0", "-n", "tiers", "-o", "json", basics.RequestTimeout)
 		flows.Env = append(os.Environ(), "KUBECONFIG="+shared.Kubeconfig())
 		out, err := flows.Output()
 		if err != nil {

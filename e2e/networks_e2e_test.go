@@ -16,7 +16,7 @@ import (
 // TestMeshOnASecondNetwork: where nodes have two networks, the configuration leads the mesh and gossip over that of which the
 // API knows nothing, and back. A node whose first network is cut off stays in the mesh.
 func TestMeshOnASecondNetwork(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	config := kubectl(ctx, t, "-n", "kith-system", "get", "configmap", "kith", "-o", `jsonpath={.data.kith\.yaml}`)
 	var first []netip.Addr

@@ -76,7 +76,7 @@ func nodeLocalNames(ctx context.Context, t *testing.T) {
 	} {
 		tiersApply(ctx, t, clusterPolicy("cached", "Admin", "cached", step.rules))
 		for name, want := range step.names {
-			if !tiersReach(ctx, "cached", name, want) {
+			if !tiersReach(ctx, t, "cached", name, want) {
 				t.Errorf("%s: %s is reached: %t", step.name, name, !want)
 			}
 		}

@@ -45,7 +45,7 @@ func TestOutage(t *testing.T) {
 			t.Fatalf("KITH_E2E_OUTAGE: %v", err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Minute+3*length)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit+3*length)
 	defer cancel()
 	w := newWindow(ctx, t, outagePeriod)
 	underlay, err := shared.Capture()

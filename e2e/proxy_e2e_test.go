@@ -44,7 +44,7 @@ func TestOtherProxyMode(t *testing.T) {
 	})
 	t.Run("Policies", func(t *testing.T) {
 		t.Parallel()
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 		defer cancel()
 		servicesUnderPolicy(ctx, t)
 	})
@@ -100,8 +100,8 @@ func nodeAddress(t *testing.T, name string) netip.Addr {
 func (a *attacks) seenAs(ctx context.Context, from, to string, must bool) netip.Addr {
 	a.Helper()
 	for end := time.Now().Add(hangs); ; time.Sleep(200 * time.Millisecond) {
-		out, err := shared.Kubectl(ctx, "-n", attacksNamespace, "exec", from, "--", "curl", "-sS", "-m", "3", "http://"+to+"/clientip")
-		if seen, bad := netip.ParseAddrPort(strings.TrimSpace(out)); err == nil && bad == nil {
+		out, answered := inPod(ctx, a.T, attacksNamespace, from, "curl", "-sS", "-m", "3", "http://"+to+"/clientip")
+		if seen, bad := netip.ParseAddrPort(strings.TrimSpace(out)); answered && bad == nil {
 			return seen.Addr()
 		}
 		if !must || time.Now().After(end) {

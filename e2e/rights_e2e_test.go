@@ -22,7 +22,7 @@ import (
 // TestAgentRights: the token of one node's agent can annotate that Node and no other, say that its network is there, change
 // nothing else of it (package admission tries more), and make no Secret but the gossip key.
 func TestAgentRights(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	own, pod, other := agentOfOneNode(ctx, t)
 	config := agentConfig(ctx, t, "--bound-object-kind", "Pod", "--bound-object-name", pod)
@@ -101,7 +101,7 @@ type right struct {
 // TestNodesAnnotationsAreTheirAgents: nobody else who may write Nodes changes what a node says of itself, nor does a kubelet
 // choose its pod CIDRs; what kubelets and administrators otherwise write, they go on writing.
 func TestNodesAnnotationsAreTheirAgents(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	own, _, other := agentOfOneNode(ctx, t)
 	kubelet, err := shared.KubeletConfig(own)
@@ -151,7 +151,7 @@ func TestNodesAnnotationsAreTheirAgents(t *testing.T) {
 // TestKubeletsPodsStayInTheirNamespaces: where mirrorPodNamespaces says so, a kubelet makes pods for its static pods there and
 // nowhere else; everybody else goes on as before.
 func TestKubeletsPodsStayInTheirNamespaces(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	own, _, _ := agentOfOneNode(ctx, t)
 	kubelet, err := shared.KubeletConfig(own)
@@ -280,7 +280,7 @@ func kubectl(ctx context.Context, t *testing.T, args ...string) string {
 // TestPodsWaitForTheAgent: the agent takes away the taint that keeps pods off its node, and what says that the network is away,
 // whenever somebody puts them there.
 func TestPodsWaitForTheAgent(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	node := shared.Members[1].Name
 	away := `{"status":{"conditions":[{"type":"NetworkUnavailable","status":"True","reason":"NoRouteCreated"}]}}`

@@ -95,7 +95,7 @@ func TestRotationUnderLoad(t *testing.T) {
 	if n, err := strconv.Atoi(os.Getenv("KITH_E2E_ROTATIONS")); err == nil {
 		rotations = n
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute+time.Duration(rotations)*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit+time.Duration(rotations)*time.Minute)
 	defer cancel()
 	r := newRotating(ctx, t)
 	r.agreed(ctx, time.Time{}) // a node that was away before may still be at it

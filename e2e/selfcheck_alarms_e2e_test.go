@@ -62,7 +62,7 @@ func TestKithTestRaisesNoAlarm(t *testing.T) {
 	program := kithProgram(t.Context(), t)
 	var busy sync.WaitGroup
 	defer busy.Wait()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Duration(5+runs)*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit+time.Duration(runs)*time.Minute)
 	defer cancel()
 	for range max(1, runtime.NumCPU()/2) {
 		busy.Go(func() {

@@ -36,7 +36,7 @@ func TestSelfCheck(t *testing.T) {
 	if _, err := tableOwner(shared.Members[1].Name); errors.Is(err, errNoOwner) {
 		t.Skip("NOT CHECKED here:", err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	t.Cleanup(func() {
 		if _, err := shared.Kubectl(context.Background(), "delete", "namespace", "selfcheck", "--ignore-not-found", "--timeout=600s"); err != nil {
@@ -50,10 +50,7 @@ func TestSelfCheck(t *testing.T) {
 	kubectl(ctx, t, "-n", "selfcheck", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
 	address := kubectl(ctx, t, "-n", "selfcheck", "get", "pod", "back", "-o", "jsonpath={.status.podIP}")
 	program := kithProgram(ctx, t)
-	connects := func() bool {
-		_, err := shared.Kubectl(ctx, "-n", "selfcheck", "exec", "front", "--", "/agnhost", "connect", "--timeout=1s", address+":8080")
-		return err == nil
-	}
+	connects := func() bool { return podConnects(ctx, t, "selfcheck", "front", address+":8080", time.Second) }
 	if connects() {
 		t.Fatal("the pod is open")
 	}

@@ -4,19 +4,20 @@ package e2e
 
 import (
 	"context"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
 )
 
 // TestNodeThatLostItsSigningKey: a node that goes on under its Node object with another signing key moves nothing, every
 // other node names it with the command that accepts the key, and that command brings it back.
 func TestNodeThatLostItsSigningKey(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 6*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	_, _, victim := agentOfOneNode(ctx, t)
 	before := map[string]nodeReport{}
@@ -37,7 +38,7 @@ func TestNodeThatLostItsSigningKey(t *testing.T) {
 			t.Errorf("%s: the peer of %s has moved to %s", r.Node, victim, keyOf(r, victim))
 		}
 	}
-	out, err := exec.CommandContext(ctx, kithProgram(ctx, t), "mesh", "accept", victim, "--kubeconfig", shared.Kubeconfig()).CombinedOutput()
+	out, err := exec.CommandContext(ctx, kithProgram(ctx, t), "mesh", "accept", victim, basics.RequestTimeout, "--kubeconfig", shared.Kubeconfig()).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -115,17 +116,12 @@ func lookUntil(ctx context.Context, t *testing.T, what string, holds func([]node
 	}
 }
 
-// kithProgram builds the person's tool.
-func kithProgram(ctx context.Context, t *testing.T) string {
+// kithProgram returns the CLI that was built for the image.
+func kithProgram(_ context.Context, t *testing.T) string {
 	t.Helper()
-	shared.building.Lock()
-	defer shared.building.Unlock()
-	// go build does not link a program again that is up to date.
-	program := filepath.Join(filepath.Dir(shared.builder.Module), "build", "cli", shared.Name, "kith")
-	build := exec.CommandContext(ctx, "go", "build", "-trimpath", "-o", program, "./cmd/kith")
-	build.Dir, build.Env = filepath.Dir(shared.builder.Module), append(os.Environ(), "CGO_ENABLED=0") // as for the image, so that all is compiled
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build kith: %v: %s", err, out)
+	archive, err := shared.image()
+	if err != nil {
+		t.Fatal(err)
 	}
-	return program
+	return filepath.Join(filepath.Dir(archive), "image", "kith")
 }

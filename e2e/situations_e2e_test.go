@@ -41,7 +41,7 @@ type situations struct {
 func TestSituations(t *testing.T) {
 	program := kithProgram(t.Context(), t)
 	besideConformance(t, works)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	began := time.Now()
 	s := newSituations(ctx, t, program)
@@ -184,8 +184,10 @@ func (s *situations) connects(one situation) {
 	try := func(limit time.Duration) error { return s.connect(from, address, port, limit) }
 	if strings.HasSuffix(target, ".") {
 		try = func(limit time.Duration) error {
-			_, err := shared.Kubectl(s.Context(), "-n", "why", "exec", one.from, "--", "/agnhost", "connect", "--timeout="+limit.String(), to)
-			return err
+			if !podConnects(s.Context(), s.T, "why", one.from, to, limit) {
+				return errors.New("failed")
+			}
+			return nil
 		}
 	} else if address == "" || port == "" {
 		return // nothing can be sent

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/reach"
 )
 
@@ -167,7 +168,7 @@ func (a *applications) stopped(others []reach.Way) (all []string) {
 func (a *applications) suggest(ctx context.Context, t *testing.T) (policies, stderr string) {
 	t.Helper()
 	args := slices.DeleteFunc(a.spaces(), func(space string) bool { return space == "app-intruder" })
-	cmd := exec.CommandContext(ctx, kithProgram(ctx, t), append([]string{"policy", "suggest", "--since", time.Since(a.started).String()}, args...)...)
+	cmd := exec.CommandContext(ctx, kithProgram(ctx, t), append([]string{"policy", "suggest", basics.RequestTimeout, "--since", time.Since(a.started).String()}, args...)...)
 	cmd.Env = append(os.Environ(), "KUBECONFIG="+shared.Kubeconfig())
 	var notes bytes.Buffer
 	cmd.Stderr = &notes

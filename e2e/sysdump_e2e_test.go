@@ -17,14 +17,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 )
 
 // TestSysdump: the archive has what each node holds and none of the cluster's keys, also while one node's agent does not answer.
 func TestSysdump(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	secrets := secretsOfAll(ctx, t)
 	program := kithProgram(ctx, t)

@@ -68,7 +68,7 @@ spec: {podSelector: {}, policyTypes: [Ingress, Egress], ingress: [{}], egress: [
 
 // TestClusterNetworkPolicy goes through the tiers on a real cluster: who reaches whom follows, and probes go on.
 func TestClusterNetworkPolicy(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	t.Cleanup(func() {
 		for _, args := range [][]string{{"delete", "clusternetworkpolicies", "--all"}, {"delete", "namespace", "tiers", "--timeout=600s"}} {
@@ -108,7 +108,7 @@ func TestClusterNetworkPolicy(t *testing.T) {
 		}
 		for name, way := range ways {
 			want := strings.Contains(step.open, name)
-			if !tiersReach(ctx, way[0], way[1], want) {
+			if !tiersReach(ctx, t, way[0], way[1], want) {
 				t.Errorf("%s: %s reaches %s (%s) is not %t", step.name, way[0], way[1], name, want)
 			}
 		}
@@ -168,10 +168,10 @@ func tiersGet(ctx context.Context, t *testing.T, args ...string) string {
 }
 
 // tiersReach waits until a pod reaches an address or does not, as wanted.
-func tiersReach(ctx context.Context, pod, address string, want bool) bool {
+func tiersReach(ctx context.Context, t *testing.T, pod, address string, want bool) bool {
+	t.Helper()
 	for range 20 {
-		_, err := shared.Kubectl(ctx, "-n", "tiers", "exec", pod, "--", "/agnhost", "connect", address, "--timeout=2s")
-		if (err == nil) == want {
+		if podConnects(ctx, t, "tiers", pod, address, 2*time.Second) == want {
 			return true
 		}
 		time.Sleep(500 * time.Millisecond)

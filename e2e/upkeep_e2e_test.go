@@ -14,7 +14,7 @@ const upkeepNamespace = "undone"
 // TestUndoneOnTheNode: what other programs of a node undo of a pod's interface, of forwarding and of the mesh is put right by
 // event, and a pod that is deleted meanwhile gets nothing back.
 func TestUndoneOnTheNode(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	t.Cleanup(func() {
 		if _, err := shared.Kubectl(context.Background(), "delete", "namespace", upkeepNamespace, "--ignore-not-found", "--timeout=600s"); err != nil {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/cluster"
 	"github.com/kithnet/kith/e2e/guest"
 )
@@ -232,7 +233,7 @@ func (l lab) awaitReport(what string, reached func(report) bool) (r report) {
 
 func (l lab) rotate(before report) {
 	kith := filepath.Join(l.root, "build", "image", "kith")
-	if out, err := exec.CommandContext(l.t.Context(), kith, "mesh", "rotate", "--kubeconfig", l.Kubeconfig()).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(l.t.Context(), kith, "mesh", "rotate", basics.RequestTimeout, "--kubeconfig", l.Kubeconfig()).CombinedOutput(); err != nil {
 		l.t.Fatalf("kith mesh rotate: %v\n%s", err, out)
 	}
 	l.awaitReport("the guest sends with new keys", func(r report) bool { return r.Keys.Settled > before.Keys.Generation })
