@@ -75,7 +75,8 @@ func (r runner) run(ctx context.Context, c command) error {
 	fmt.Fprintf(r.out, "$ %s\n", strings.Join(append(slices.Clone(c.env), c.args...), " "))
 	cmd := exec.CommandContext(ctx, c.args[0], c.args[1:]...)
 	cmd.Dir, cmd.Stdout, cmd.Stderr = filepath.Join(r.root, c.dir), r.out, r.out
-	cmd.Env = append(os.Environ(), c.env...)
+	// Compilers, linters, tests and kubectl use less CPU time if they collect garbage less often.
+	cmd.Env = slices.Concat([]string{"GOGC=400"}, os.Environ(), c.env)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
 	// Tests that brought a cluster up take it down when they are interrupted.
 	cmd.WaitDelay = 2 * time.Minute

@@ -27,8 +27,7 @@ func lint(ctx context.Context, r runner) error {
 		{dir: "deploy/test", args: tool(r, "staticcheck", "./...")},
 	}
 	for i := range commands {
-		// They collect garbage more than they have to: less of it saves a tenth of the processor's time.
-		commands[i].env = []string{"GOGC=400", "GOMEMLIMIT=4GiB"}
+		commands[i].env = []string{"GOMEMLIMIT=4GiB"} // staticcheck's heap is large
 	}
 	return errors.Join(format(ctx, r), r.all(ctx, commands...))
 }
