@@ -12,12 +12,23 @@ func TestModulesHaveOneVersion(t *testing.T) {
 	// Few packages import these.
 	apart := map[string]bool{
 		"github.com/sirupsen/logrus": true, "go.opentelemetry.io/otel": true, "go.opentelemetry.io/otel/trace": true, "sigs.k8s.io/knftables": true,
+		// memberlist needs these, through hashicorp/go-metrics, in newer versions than e2e/go.mod has. Until that follows,
+		// client-go is compiled twice.
+		"github.com/prometheus/client_golang": true, "github.com/prometheus/client_model": true, "github.com/prometheus/common": true,
+		"github.com/prometheus/procfs": true, "go.yaml.in/yaml/v2": true, "golang.org/x/crypto": true, "golang.org/x/net": true, "golang.org/x/text": true,
 	}
 	ours, theirs := requirements(t, "go.mod"), requirements(t, "e2e/go.mod")
 	for module, version := range ours {
 		if other, ok := theirs[module]; ok && other != version && !apart[module] {
 			t.Errorf("%s is %s in go.mod and %s in e2e/go.mod: go get %[1]s@VERSION in the module that is behind", module, version, other)
 		}
+	}
+}
+
+// TestModuleIsInstallable: go install PACKAGE@VERSION refuses a module with these directives.
+func TestModuleIsInstallable(t *testing.T) {
+	if directive := regexp.MustCompile(`(?m)^(exclude|replace)\b.*`).FindString(readFile(t, "go.mod")); directive != "" {
+		t.Errorf("go.mod: remove %q, which breaks go install", directive)
 	}
 }
 
