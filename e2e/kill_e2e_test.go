@@ -55,14 +55,17 @@ func TestAgentKill(t *testing.T) {
 		t.Logf("client %s: %d flows, longest wait for an echo %d ms", pod, s.Open, s.LongestMS)
 	}
 	checkDenied(ctx, t)
-	for node, changes := range stopMonitors() {
-		if len(changes) > 0 {
-			t.Errorf("%s: the rules changed though nothing had to: %d changes, first: %q", node, len(changes), changes[0])
+	after := agents(ctx, t)
+	time.Sleep(time.Second) // for the monitors to print what the agents have counted
+	changes, pathMTU := stopMonitors()
+	for node, a := range after {
+		if len(changes[node]) > 0 {
+			t.Errorf("%s: the rules changed though nothing had to: %d changes, first: %q", node, len(changes[node]), changes[node][0])
 		}
-	}
-	for node, a := range agents(ctx, t) {
-		if a.writes != 0 {
-			t.Errorf("%s: the new agent wrote %d objects that were right already", node, a.writes)
+		if a.writes < 0 || a.writes > len(pathMTU[node]) {
+			t.Errorf("%s: the new agent wrote %d objects, but only these had to change: %q", node, a.writes, pathMTU[node])
+		} else if a.writes > 0 {
+			t.Logf("%s: the new agent wrote %d objects for path MTUs: %q", node, a.writes, pathMTU[node])
 		}
 	}
 	t.Run("Definitions", func(t *testing.T) { definitionChanges(ctx, t) })
@@ -233,10 +236,8 @@ func agents(ctx context.Context, t *testing.T) map[string]agent {
 			t.Fatalf("agent pod: %q", line)
 		}
 		a := agent{restarts: f[2], ready: f[3], writes: -1}
-		status, err := shared.Kubectl(ctx, "-n", "kith-system", "exec", f[1], "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
-		var report struct{ Apply struct{ Writes int } }
-		if err == nil && json.Unmarshal([]byte(status), &report) == nil {
-			a.writes = report.Apply.Writes
+		if r, err := report(f[0]); err == nil {
+			a.writes = r.Apply.Writes
 		}
 		all[f[0]] = a
 	}
@@ -286,8 +287,9 @@ func rulesRest(ctx context.Context, t *testing.T) {
 	}
 }
 
-// monitorRules records every change to Kith's table on nodes until the function it returns is called.
-func monitorRules(t *testing.T, nodes ...cluster.Node) func() map[string][]string {
+// monitorRules records every change to Kith's table on nodes until the function it returns is called. Changes to the confirmed
+// path MTUs are returned separately: they follow the probes, and a new agent replaces its predecessor's after 20 seconds.
+func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU map[string][]string) {
 	t.Helper()
 	type monitor struct {
 		cmd *exec.Cmd
@@ -305,19 +307,22 @@ func monitorRules(t *testing.T, nodes ...cluster.Node) func() map[string][]strin
 		running[n.Name] = m
 	}
 	time.Sleep(time.Second)
-	return func() map[string][]string {
-		changes := map[string][]string{}
+	return func() (changes, pathMTU map[string][]string) {
+		changes, pathMTU = map[string][]string{}, map[string][]string{}
 		for node, m := range running {
 			m.cmd.Process.Kill()
 			m.cmd.Wait()
 			for _, line := range strings.Split(m.out.String(), "\n") {
-				// A new agent takes the table over, which changes no rule; what is proved of sizes goes with a node's silence.
-				if strings.Contains(line+" ", " inet kith ") && !isTakeover(line) && !strings.Contains(line, " proved") {
+				switch {
+				case !strings.Contains(line+" ", " inet kith "), isTakeover(line): // taking the table over changes no rule
+				case strings.Contains(line, " proved"):
+					pathMTU[node] = append(pathMTU[node], line)
+				default:
 					changes[node] = append(changes[node], line)
 				}
 			}
 		}
-		return changes
+		return changes, pathMTU
 	}
 }
 

@@ -240,7 +240,8 @@ func (w *windows) apiLost(ctx context.Context, length time.Duration) {
 	w.must("bring the API server back", shared.ReturnAPI())
 	w.converge(ctx, restarted, cycled)
 	w.wentOn("API away and back", others)
-	for node, changes := range stopMonitors() {
+	changed, _ := stopMonitors()
+	for node, changes := range changed {
 		w.onlyAddressesOf(ctx, cycled, node, changes)
 	}
 	for _, n := range shared.Members[:2] {
@@ -391,11 +392,14 @@ type nodeReport struct {
 	Ready    bool
 	Reasons  []string
 	Problems []string
-	Apply    struct{ At time.Time }
-	Gossip   struct{ Keys []string }
-	Claim    struct{ SigningKey string }
-	Members  []struct{ Node, State string }
-	Peers    []struct {
+	Apply    struct {
+		At     time.Time
+		Writes int
+	}
+	Gossip  struct{ Keys []string }
+	Claim   struct{ SigningKey string }
+	Members []struct{ Node, State string }
+	Peers   []struct {
 		Node, PublicKey, Endpoint string
 		AllowedIPs                []string
 	}
