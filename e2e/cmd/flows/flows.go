@@ -71,7 +71,7 @@ func (s *state) echo(conn net.Conn) error {
 		}
 		wait := time.Since(began).Milliseconds()
 		s.change(func(s *state) { s.Echoes++; s.LongestMS = max(s.LongestMS, wait) })
-		time.Sleep(50 * time.Millisecond)
+		time.Sleep(200 * time.Millisecond)
 	}
 }
 

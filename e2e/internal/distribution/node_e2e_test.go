@@ -199,7 +199,7 @@ func (l lab) awaitFlows(pod, what string, reached func(flowState) bool) {
 func (l lab) awaitEchoes(connections int) {
 	l.t.Helper()
 	before, _ := l.flows("client") // zero until the pod prints its first line
-	l.awaitFlows("client", "traffic flows", func(s flowState) bool { return s.Open == connections && s.Echoes > before.Echoes+40 })
+	l.awaitFlows("client", "traffic flows", func(s flowState) bool { return s.Open == connections && s.Echoes > before.Echoes+20 })
 }
 
 // stalled succeeds if the client's last five reports, one a second, are equal.
