@@ -182,6 +182,12 @@ func waitServiceAccounts(ctx context.Context, t *testing.T, namespaces ...string
 	}
 }
 
+// awaitAgentPods waits until the API server, and so the CLI in the next test, sees every agent as ready.
+func awaitAgentPods(ctx context.Context, t *testing.T) {
+	t.Helper()
+	kubectl(ctx, t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
+}
+
 func takeDown() {
 	if shared.Cluster == nil {
 		return

@@ -106,10 +106,11 @@ func withholdInternalIP(ctx context.Context, t *testing.T, node string) {
 		return err
 	}
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		ctx, cancel := context.WithTimeout(context.Background(), testLimit)
 		defer cancel()
 		kubectl(ctx, t, "delete", "validatingadmissionpolicybinding,validatingadmissionpolicy", "no-internal-ip")
 		lookUntil(ctx, t, "the addresses are restored", func([]nodeReport) bool { return set(addresses) == nil })
+		awaitAgentPods(ctx, t)
 	})
 	tiersApply(ctx, t, fmt.Sprintf(`apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy

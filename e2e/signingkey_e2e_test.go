@@ -38,6 +38,9 @@ func TestNodeThatLostItsSigningKey(t *testing.T) {
 			t.Errorf("%s: the peer of %s has moved to %s", r.Node, victim, keyOf(r, victim))
 		}
 	}
+	// The agent runs before its kubelet has reported that, and the CLI cannot exec into a pod that is Pending.
+	kubectl(ctx, t, "-n", "kith-system", "wait", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim,
+		"--for=jsonpath={.status.phase}=Running", "--timeout=600s")
 	out, err := exec.CommandContext(ctx, kithProgram(ctx, t), "mesh", "accept", victim, basics.RequestTimeout, "--kubeconfig", shared.Kubeconfig()).CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)
@@ -45,6 +48,7 @@ func TestNodeThatLostItsSigningKey(t *testing.T) {
 	lookUntil(ctx, t, "all nodes are whole", func(all []nodeReport) bool {
 		return naming(all, command) == 0 && !slices.ContainsFunc(all, func(r nodeReport) bool { return !r.whole() || !r.Ready })
 	})
+	awaitAgentPods(ctx, t)
 	for _, r := range allSay(t) {
 		if r.Node == victim && (r.Claim.SigningKey == before[victim].Claim.SigningKey || !strings.Contains(string(out), r.Claim.SigningKey)) {
 			t.Errorf("accepted %s, and the node has %s; before it had %s", out, r.Claim.SigningKey, before[victim].Claim.SigningKey)
