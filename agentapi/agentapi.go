@@ -49,6 +49,8 @@ type Report struct {
 	Peers   []Peer   `json:"peers"`
 	Ways    []Way    `json:"ways"`
 	Keys    Keys     `json:"keys"`
+	// EncryptNodes is the agent's setting of that name.
+	EncryptNodes bool `json:"encryptNodes,omitempty"`
 
 	// Identities are those of all pods in the cluster, Subjects the local pods that a policy isolates.
 	Identities int `json:"identities"`
@@ -175,6 +177,13 @@ type Peer struct {
 	TxBytes       int64     `json:"txBytes"`
 	// Lanes is what each lane has carried since it got its keys.
 	Lanes []Traffic `json:"lanes"`
+
+	// Site is the value of the node's site label.
+	Site string `json:"site,omitempty"`
+	// Via is the hub that relays the tunnel; empty if the path is direct.
+	Via string `json:"via,omitempty"`
+	// NodeTrafficEncrypted reports that traffic to all addresses of the node uses the tunnel, except on exempt ports.
+	NodeTrafficEncrypted bool `json:"nodeTrafficEncrypted,omitempty"`
 }
 
 // Traffic is what came in and went out.

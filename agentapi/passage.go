@@ -84,6 +84,8 @@ type Passage struct {
 	// SourcePod and DestinationPod are the pods (NAMESPACE/NAME) that are attached to this node with the flow's addresses.
 	SourcePod      string `json:"sourcePod,omitempty"`
 	DestinationPod string `json:"destinationPod,omitempty"`
+	// Encrypted reports whether the kernel routes the flow into the tunnel. It is absent unless the destination is on another node.
+	Encrypted *bool `json:"encrypted,omitempty"`
 }
 
 // Check is one finding about a flow's path through a node.

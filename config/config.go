@@ -42,7 +42,11 @@ type Config struct {
 	PodCIDRs []netip.Prefix
 	// NonMasqueradeCIDRs are destinations outside the cluster that see the pod's own address.
 	NonMasqueradeCIDRs []netip.Prefix
-	CNI                CNI
+	// EncryptNodes sends traffic to the addresses of nodes in the same site through the mesh.
+	EncryptNodes bool
+	NodeTraffic  NodeTraffic
+	Migration    Migration
+	CNI          CNI
 	// StateDir keeps keys and addresses over restarts of agent and node.
 	StateDir string
 	// RunDir holds the agent's socket; it may be empty after a reboot.
@@ -185,6 +189,8 @@ func Default() Config {
 		RunDir:     "/run/kith",
 
 		HoldSigningKeys: true,
+		// SSH, etcd, the API server and RKE2's supervisor.
+		NodeTraffic: NodeTraffic{ExemptPorts: []uint16{22, 2379, 2380, 6443, 9345}},
 	}
 }
 

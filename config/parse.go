@@ -203,6 +203,7 @@ func (p *parser) keysOf(section string) []string {
 func (p *parser) checkTogether() {
 	c := p.config
 	p.checkPorts()
+	p.checkMigration()
 	if c.StateDir == c.RunDir {
 		p.failPair("runDir", "stateDir", "stateDir must survive a reboot and runDir must not: use different directories")
 	}

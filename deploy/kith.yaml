@@ -3190,6 +3190,28 @@ data:
     # is always masqueraded, because nodes accept pod source IPs only from the tunnel.
     #nonMasqueradeCIDRs: []
 
+    # Also encrypt traffic to the IPs of other nodes: hostNetwork pods, hostPorts, NodePorts and the nodes' own processes. Traffic
+    # between sites is encrypted regardless (docs/concepts/node-encryption.md).
+    #encryptNodes: false
+
+    # Traffic to node IPs, with `encryptNodes` and between sites.
+    #nodeTraffic:
+      # Up to 32 TCP ports that stay outside the tunnel, so that a node can always rejoin. They must carry their own encryption. The
+      # API server's port is always exempt, and so are the kubelet's and the gossip port within a site.
+      #exemptPorts: [22, 2379, 2380, 6443, 9345]
+      # CIDRs that contain the IPs of all nodes. Other addresses that a Node reports are not routed to it. If empty, any address is
+      # accepted except those of the local gateways and DNS servers.
+      #cidrs: []
+      # CIDRs of addresses that nodes serve but do not report, such as a keepalived IP. Replies from them stay outside the tunnel.
+      #virtualIPs: []
+
+    # Coexistence with the previous CNI plugin during a migration (docs/install/migration.md).
+    #migration:
+      # Interfaces that carry that plugin's traffic between nodes, such as `[flannel.1]`.
+      #interfaces: []
+      # Nodes that may still use that plugin. Until a node runs Kith, its pod traffic passes unencrypted on those interfaces.
+      #nodes: []
+
     # The container runtime's CNI directories. Like `stateDir` and `runDir`, they are mounted from the host. Without Helm, also
     # change the DaemonSet's volumes and mounts.
     #cni:
@@ -3231,7 +3253,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: 6e2802e245c2ba71c711bb99a3abca0243e6579d044dfb4ccda1a9adbb11ed0c
+        checksum/config: fe8815c2047af0e23bd3e9d3a9b5294859ddc1cfd395a6fa7244c07aea4322fd
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.
@@ -3317,7 +3339,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: 6e2802e245c2ba71c711bb99a3abca0243e6579d044dfb4ccda1a9adbb11ed0c
+        checksum/config: fe8815c2047af0e23bd3e9d3a9b5294859ddc1cfd395a6fa7244c07aea4322fd
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.

@@ -1,7 +1,6 @@
 package overlay
 
 import (
-	"cmp"
 	"net/netip"
 	"slices"
 	"time"
@@ -19,13 +18,16 @@ func Compute(local Local, nodes []Node, claims []claim.Claim, paths map[string]P
 		}
 	}
 	c.addSelf()
+	c.addRelaySelf()
 	for i := range c.nodes {
 		if c.nodes[i].Name != local.Name {
 			c.addRemote(&c.nodes[i])
 		}
 	}
+	c.addRules()
 	c.mesh.Sort()
-	return c.mesh, c.problems.sorted()
+	c.problems = append(c.problems, c.sites.problems...)
+	return c.mesh, slices.Compact(c.problems.sorted())
 }
 
 // computation holds what Compute knows half-way: who owns which CIDR and key.
@@ -40,6 +42,12 @@ type computation struct {
 	outer    Family
 	mesh     Mesh
 	problems problems
+
+	routing    Routing
+	sites      Sites
+	vouched    []netip.Addr            // this node's
+	advertised string                  // by this node, in NodeTrafficAnnotation
+	claimants  map[netip.Addr][]string // of node addresses; nil if this node accepts no node traffic
 }
 
 func newComputation(local Local, nodes []Node, claims []claim.Claim) *computation {
@@ -49,15 +57,20 @@ func newComputation(local Local, nodes []Node, claims []claim.Claim) *computatio
 		claims: make(map[string]claim.Claim, len(claims)),
 		keys:   make(map[claim.Key]string, len(nodes)),
 	}
-	slices.SortFunc(c.nodes, func(a, b Node) int {
-		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
-	})
+	slices.SortFunc(c.nodes, byAge)
 	for _, claim := range claims {
 		c.claims[claim.Node] = claim
 	}
 	if self, ok := c.self(); ok {
-		c.own = self.Underlay()
+		c.own, c.vouched, c.advertised = self.Underlay(), self.Vouched(), self.NodeTraffic
 	}
+	if local.Routing != nil {
+		c.routing = *local.Routing
+	}
+	if c.routing.AcceptsNodeTraffic(local.Name, nodes) {
+		c.claimants = c.addressClaimants()
+	}
+	c.sites = NewSites(local.Name, nodes)
 	c.outer = c.underlayFamily()
 	return c
 }
@@ -127,9 +140,14 @@ func hasIPv6(cidrs []netip.Prefix) bool {
 // no usable key: without a peer the device refuses the packets, and nothing
 // takes the way out in clear.
 func (c *computation) addRemote(n *Node) {
-	for _, cidr := range n.PodCIDRs {
-		c.addRoute(cidr, c.paths[n.Name].Lane)
+	if c.routing.Migration.Pending(*n) {
+		c.problems.add(NotMigrated, n.Name, "it still uses the previous CNI plugin")
+		return
 	}
+	for _, cidr := range n.PodCIDRs {
+		c.addPodRoute(n, cidr)
+	}
+	allowed := slices.Concat(n.PodCIDRs, c.nodeAddresses(n), c.relayAddresses(n))
 	addresses := c.addresses(n)
 	keys, ok := c.peerKeys(n)
 	if !ok {
@@ -146,8 +164,8 @@ func (c *computation) addRemote(n *Node) {
 		c.mesh.Lanes[lane].Peers = append(c.mesh.Lanes[lane].Peers, Peer{
 			Name:       n.Name,
 			Key:        key,
-			Endpoint:   onLane(endpoint, lane),
-			AllowedIPs: slices.Clone(n.PodCIDRs),
+			Endpoint:   c.laneEndpoint(n.Name, endpoint, lane),
+			AllowedIPs: slices.Clone(allowed),
 			Keepalive:  c.keepalive(n.Name, lane),
 			Preshared:  c.paths[n.Name].Preshared[lane],
 		})
@@ -156,23 +174,46 @@ func (c *computation) addRemote(n *Node) {
 
 // keepalive makes one end alone shake hands over an idle lane, the one that asks for preshared keys and so has them last.
 // Where both do at once, as both do for new keys, wireguard-go may leave one with a session that the other does not know.
+//
+// Between a hub and another site that end is the other node, which may be behind NAT.
 func (c *computation) keepalive(node string, lane int) time.Duration {
-	if lane != c.paths[node].Lane && c.local.Name > node {
+	initiates := c.local.Name < node
+	if own, other := c.isHub(c.local.Name), c.isHub(node); own != other && c.sites.Separates(node) {
+		initiates = other
+	}
+	if lane != c.paths[node].Lane && !initiates {
 		return 0
 	}
 	return c.local.Keepalive
 }
 
-func (c *computation) addRoute(cidr netip.Prefix, lane int) {
-	family := FamilyOf(cidr.Addr())
-	route := Route{CIDR: cidr, Lane: lane, MTU: c.local.routeMTU(c.outer)}
-	for _, addr := range c.mesh.Lanes[lane].Addresses {
-		if FamilyOf(addr) == family {
+func (c *computation) isHub(node string) bool {
+	_, ok := c.sites.Hub(node)
+	return ok
+}
+
+func (c *computation) addPodRoute(n *Node, cidr netip.Prefix) {
+	route := Route{CIDR: cidr}
+	for _, addr := range c.mesh.OwnAddresses() {
+		if addr.Is4() == cidr.Addr().Is4() {
 			route.Src = addr
 		}
 	}
+	if len(c.routing.Migration.Interfaces) > 0 {
+		route.Table = MeshTable
+	}
+	c.addRoute(n, route)
+}
+
+// addRoute completes a route with the lane and the MTU of the path to a node.
+func (c *computation) addRoute(n *Node, route Route) {
+	path := c.paths[n.Name]
+	route.Lane, route.MTU = path.Lane, c.local.routeMTU(c.outer)
+	if IsRelayAddress(path.Endpoints[0].Addr()) || IsRelayAddress(path.Endpoints[1].Addr()) {
+		route.MTU = relayedMTU(route.MTU)
+	}
 	for i := range c.mesh.Lanes {
-		c.mesh.Lanes[i].MTU = max(c.mesh.Lanes[i].MTU, c.local.deviceMTU(c.outer, family))
+		c.mesh.Lanes[i].MTU = max(c.mesh.Lanes[i].MTU, c.local.deviceMTU(c.outer, FamilyOf(route.CIDR.Addr())))
 	}
 	c.mesh.Routes = append(c.mesh.Routes, route)
 }

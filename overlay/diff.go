@@ -10,7 +10,7 @@ import (
 // Diff returns the steps from the mesh that is there to the mesh that is wanted.
 // Closing steps come first and opening the way out in clear comes last: own CIDRs
 // become unreachable and remote ones lead into a device before there are peers;
-// routes outlive their peers.
+// routes outlive their peers. Routing rules are added once their tables are complete, and removed in the opposite order.
 func Diff(have, want Mesh) Plan {
 	d := differ{have: have, want: want}
 	for _, cidr := range missing(want.Unreachable, have.Unreachable) {
@@ -22,9 +22,16 @@ func Diff(have, want Mesh) Plan {
 	for _, route := range missing(want.Routes, have.Routes) {
 		d.add(SetRoute{Route: route})
 	}
+	for _, f := range missing(want.Fallbacks, have.Fallbacks) {
+		d.add(AddFallback{f})
+	}
 	for i := range want.Lanes {
 		d.setPeers(On{i})
 		d.removePeers(On{i})
+	}
+	d.rules()
+	for _, f := range missing(have.Fallbacks, want.Fallbacks) {
+		d.add(RemoveFallback{f})
 	}
 	d.removeRoutes()
 	for i := range want.Lanes {
@@ -129,17 +136,29 @@ func staleAllowed(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	return missing(kept, wanted)
 }
 
+// rules never leaves a lookup of node addresses without its exemptions: WireGuard's own packets would enter the tunnel.
+func (d *differ) rules() {
+	for _, r := range missing(d.want.Rules, d.have.Rules) {
+		d.add(AddRule{r})
+	}
+	stale := missing(d.have.Rules, d.want.Rules)
+	slices.SortStableFunc(stale, func(a, b Rule) int { return b.Table - a.Table })
+	for _, r := range stale {
+		d.add(RemoveRule{r})
+	}
+}
+
 // removeRoutes leaves alone what an earlier step has turned from one kind into the
 // other or moved to another lane.
 func (d *differ) removeRoutes() {
-	wanted := slices.Concat(cidrs(d.want.Routes), d.want.Unreachable)
-	replaced := cidrs(missing(d.want.Routes, d.have.Routes))
+	set := missing(d.want.Routes, d.have.Routes)
 	for _, r := range missing(d.have.Routes, d.want.Routes) {
-		if !slices.Contains(replaced, r.CIDR) && !slices.Contains(d.want.Unreachable, r.CIDR) {
-			d.add(RemoveRoute{On: On{r.Lane}, CIDR: r.CIDR})
+		replaced := slices.ContainsFunc(set, func(s Route) bool { return s.CIDR == r.CIDR && s.Table == r.Table })
+		if !replaced && (r.Table != 0 || !slices.Contains(d.want.Unreachable, r.CIDR)) {
+			d.add(RemoveRoute{On: On{r.Lane}, CIDR: r.CIDR, Table: r.Table})
 		}
 	}
-	for _, cidr := range missing(d.have.Unreachable, wanted) {
+	for _, cidr := range missing(d.have.Unreachable, slices.Concat(mainCIDRs(d.want.Routes), d.want.Unreachable)) {
 		d.add(RemoveUnreachable{CIDR: cidr})
 	}
 }
@@ -170,10 +189,12 @@ func byKey(peers []Peer) map[claim.Key]Peer {
 	return m
 }
 
-func cidrs(routes []Route) []netip.Prefix {
+func mainCIDRs(routes []Route) []netip.Prefix {
 	out := make([]netip.Prefix, 0, len(routes))
 	for _, r := range routes {
-		out = append(out, r.CIDR)
+		if r.Table == 0 {
+			out = append(out, r.CIDR)
+		}
 	}
 	return out
 }

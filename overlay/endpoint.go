@@ -72,6 +72,15 @@ func (c *computation) ofFamily(endpoints []netip.AddrPort) netip.AddrPort {
 	return endpoints[0]
 }
 
+// laneEndpoint prefers the endpoint that was selected for a node in another site to the claimed one. A hub has none for such a
+// node until that node has sent a packet: the claimed address is private to the other site.
+func (c *computation) laneEndpoint(node string, claimed netip.AddrPort, lane int) netip.AddrPort {
+	if selected := c.paths[node].Endpoints[lane]; selected.IsValid() || c.sites.Separates(node) && c.isHub(c.local.Name) {
+		return selected
+	}
+	return onLane(claimed, lane)
+}
+
 // onLane is the endpoint of a lane, given that of lane 0.
 func onLane(endpoint netip.AddrPort, lane int) netip.AddrPort {
 	if !endpoint.IsValid() {

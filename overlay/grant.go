@@ -21,6 +21,9 @@ type Reserved struct {
 	What  string // for people, as in "the gateway"
 }
 
+// APIServer is Reserved.What for the API server's addresses.
+const APIServer = "the API server"
+
 // Reserve keeps one address out of pod CIDRs.
 func Reserve(addr netip.Addr, what string) Reserved {
 	return Reserved{Range: netip.PrefixFrom(addr, addr.BitLen()), What: what}
@@ -115,9 +118,7 @@ func (g *granting) each(visit func(node int, cidr netip.Prefix, held bool)) {
 
 func newGranting(b Bounds, nodes, before []Node) *granting {
 	g := &granting{bounds: b, nodes: slices.Clone(nodes), held: map[claimedCIDR]bool{}}
-	slices.SortFunc(g.nodes, func(a, b Node) int {
-		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name))
-	})
+	slices.SortFunc(g.nodes, byAge)
 	for _, n := range before {
 		for _, cidr := range n.PodCIDRs {
 			g.held[claimedCIDR{n.Name, n.UID, cidr}] = true

@@ -12,8 +12,10 @@
 // route alone. So the keys of a lane that nobody sends on can change without loss.
 //
 // Invariants:
-//   - Allowed IPs and routes come from Node.PodCIDRs alone, which Grant alone fills. A claim gives a peer
+//   - Allowed IPs and routes for pods come from Node.PodCIDRs alone, which Grant alone fills. A claim gives a peer
 //     its keys and endpoints, and nothing of another node.
+//   - A node address is an allowed IP only of the one node that names it, or of the peer that already has it.
+//   - Routes do not depend on liveness, so an unresponsive peer never causes a fallback to cleartext.
 //   - Every address belongs to at most one node: the node created first (then the
 //     smaller name) keeps a contested CIDR or key, the other is refused, as a Problem.
 //   - What a node says of its addresses takes nothing from another: an address
@@ -49,6 +51,7 @@ type Local struct {
 	Underlay    Family
 	UnderlayMTU int
 	Keepalive   time.Duration
+	Routing     *Routing // nil: the defaults
 }
 
 // Node is what the core needs of a Kubernetes Node object. SigningKey and Claim are
@@ -69,6 +72,11 @@ type Node struct {
 	SigningKey  string
 	Claim       string
 	KeyHeld     bool // SigningKey holds against another under the same UID (see claim.Store); no Node object says this
+
+	NodeTraffic  string // NodeTrafficAnnotation
+	Endpoint     string // EndpointAnnotation
+	Hub          string // HubAnnotation
+	NATEndpoints string // NATEndpointsAnnotation
 }
 
 // maxAddresses bounds what one Node costs those who look for it.
@@ -98,6 +106,10 @@ type Member struct {
 type Path struct {
 	Lane      int
 	Preshared [claim.Lanes]Preshared
+	// Endpoints replace those of the claim, for a node in another site.
+	Endpoints [claim.Lanes]netip.AddrPort
+	// Greet writes the endpoint now, which also sends a packet there.
+	Greet [claim.Lanes]bool
 }
 
 // Mesh is the state of the mesh's devices and routes, wanted or read.
@@ -105,6 +117,10 @@ type Mesh struct {
 	Lanes       [claim.Lanes]Lane
 	Routes      []Route        // by CIDR
 	Unreachable []netip.Prefix // this node's own pod CIDRs
+	Fallbacks   []Fallback     // by CIDR
+	Rules       []Rule         // in the order in which they are added
+	// NodeAddresses are the peers' allowed IPs that are node addresses. Only Compute fills it.
+	NodeAddresses []netip.Addr
 }
 
 // Lane is one device. One that was read has no peer names, and no Device if the
@@ -130,13 +146,14 @@ type Peer struct {
 	Preshared  Preshared
 }
 
-// Route sends a remote pod CIDR into a lane. Src is not valid if this node
+// Route sends a remote pod CIDR, node address or relay address into a lane. Src is not valid if this node
 // has no mesh address of that family.
 type Route struct {
-	CIDR netip.Prefix
-	Lane int
-	Src  netip.Addr
-	MTU  int
+	CIDR  netip.Prefix
+	Lane  int
+	Src   netip.Addr
+	MTU   int
+	Table int // zero: the main table
 }
 
 // MeshAddress returns the address that a node takes for itself out of its first
@@ -170,8 +187,9 @@ func MeshAddresses(podCIDRs []netip.Prefix) []netip.Addr {
 func (m *Mesh) Sort() {
 	slices.SortFunc(m.Unreachable, comparePrefix)
 	slices.SortFunc(m.Routes, func(a, b Route) int {
-		return cmp.Or(comparePrefix(a.CIDR, b.CIDR), cmp.Compare(a.Lane, b.Lane))
+		return cmp.Or(comparePrefix(a.CIDR, b.CIDR), cmp.Compare(a.Table, b.Table), cmp.Compare(a.Lane, b.Lane))
 	})
+	slices.SortFunc(m.Fallbacks, func(a, b Fallback) int { return cmp.Or(comparePrefix(a.CIDR, b.CIDR), cmp.Compare(a.Table, b.Table)) })
 	for i := range m.Lanes {
 		m.Lanes[i].sort()
 	}

@@ -23,6 +23,8 @@ type PeerStatus struct {
 type Cache struct {
 	Nodes      []Node
 	GossipKeys [][]byte
+	// ServerPorts are the API server's. They must stay exempt from node encryption while it is unreachable.
+	ServerPorts []uint16
 }
 
 // Publication is what a node says of itself on its Node object.
@@ -30,19 +32,24 @@ type Publication struct {
 	SigningKey claim.SigningKey
 	Claim      []byte       // signed
 	Addresses  []netip.Addr // of the node's status, those on its interfaces
+
+	NodeTraffic  string
+	Hub          string
+	NATEndpoints string
 }
 
 // ClusterAddresses is what the API server says of the cluster's addresses, as far as it says it.
 type ClusterAddresses struct {
-	Pods     []netip.Prefix // kubeadm's podSubnet
-	Services []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
-	Servers  []netip.Addr   // where the Service default/kubernetes leads
+	Pods        []netip.Prefix // kubeadm's podSubnet
+	Services    []netip.Prefix // ServiceCIDRs (Kubernetes 1.33 and newer), and kubeadm's serviceSubnet
+	Servers     []netip.Addr   // where the Service default/kubernetes leads
+	ServerPorts []uint16
 }
 
 // DialFailure is a series of failed connections to a gossip port, from the start of the first to the end of the last.
 type DialFailure struct{ First, Last time.Time }
 
-// MainTable is the routing table that contains Kith's routes.
+// MainTable is the routing table that contains Kith's routes to pods.
 const MainTable = 254
 
 // RouteConflict is a route or routing rule of other software that the kernel prefers to Kith's routes.

@@ -58,7 +58,7 @@ type (
 )
 
 // Steps on addresses and routes. SetRoute takes the place of a route to the same
-// CIDR, whatever its lane.
+// CIDR in the same table, whatever its lane.
 type (
 	AddAddress struct {
 		On
@@ -71,8 +71,13 @@ type (
 	SetRoute    struct{ Route Route }
 	RemoveRoute struct {
 		On
-		CIDR netip.Prefix
+		CIDR  netip.Prefix
+		Table int
 	}
+	AddFallback       struct{ Fallback }
+	RemoveFallback    struct{ Fallback }
+	AddRule           struct{ Rule Rule }
+	RemoveRule        struct{ Rule Rule }
 	AddUnreachable    struct{ CIDR netip.Prefix }
 	RemoveUnreachable struct{ CIDR netip.Prefix }
 )
@@ -114,6 +119,10 @@ func (SetRoute) step()          {}
 func (RemoveRoute) step()       {}
 func (AddUnreachable) step()    {}
 func (RemoveUnreachable) step() {}
+func (AddFallback) step()       {}
+func (RemoveFallback) step()    {}
+func (AddRule) step()           {}
+func (RemoveRule) step()        {}
 func (SetPeer) step()           {}
 func (DropAllowed) step()       {}
 func (RemovePeer) step()        {}
@@ -125,7 +134,9 @@ func (s SetMTU) String() string        { return fmt.Sprintf("%sdevice mtu %d", s
 func (s SetUp) String() string         { return s.On.String() + "device up" }
 func (s AddAddress) String() string    { return s.On.String() + "address add " + s.Addr.String() }
 func (s RemoveAddress) String() string { return s.On.String() + "address remove " + s.Addr.String() }
-func (s RemoveRoute) String() string   { return s.On.String() + "route remove " + s.CIDR.String() }
+func (s RemoveRoute) String() string {
+	return s.On.String() + "route remove " + s.CIDR.String() + inTable(s.Table)
+}
 func (s AddUnreachable) String() string {
 	return "unreachable add " + s.CIDR.String()
 }
@@ -139,7 +150,21 @@ func (s SetRoute) String() string {
 	if s.Route.Src.IsValid() {
 		src = s.Route.Src.String()
 	}
-	return fmt.Sprintf("%sroute set %s src %s mtu %d", On{s.Route.Lane}, s.Route.CIDR, src, s.Route.MTU)
+	return fmt.Sprintf("%sroute set %s src %s mtu %d", On{s.Route.Lane}, s.Route.CIDR, src, s.Route.MTU) + inTable(s.Route.Table)
+}
+
+func (s AddFallback) String() string { return "fallback add " + s.CIDR.String() + inTable(s.Table) }
+func (s RemoveFallback) String() string {
+	return "fallback remove " + s.CIDR.String() + inTable(s.Table)
+}
+func (s AddRule) String() string    { return "rule add " + s.Rule.String() }
+func (s RemoveRule) String() string { return "rule remove " + s.Rule.String() }
+
+func inTable(table int) string {
+	if table == 0 {
+		return ""
+	}
+	return fmt.Sprint(" table ", table)
 }
 
 func (s SetPeer) String() string {

@@ -23,6 +23,14 @@ const (
 	KeyTaken         ProblemKind = "key-taken"
 	NoEndpoint       ProblemKind = "no-endpoint"
 	UnderlayTooSmall ProblemKind = "underlay-too-small"
+
+	NotMigrated        ProblemKind = "not-migrated"
+	NodeTrafficPending ProblemKind = "node-traffic-pending"
+	NodeTrafficRefused ProblemKind = "node-traffic-refused"
+	DuplicateAddress   ProblemKind = "duplicate-address"
+	SitesUnsupported   ProblemKind = "sites-unsupported"
+	HubEndpointInvalid ProblemKind = "hub-endpoint-invalid"
+	NoHub              ProblemKind = "no-hub"
 )
 
 // Problem tells a person what was left out of the mesh, and why. Problems are

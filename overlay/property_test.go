@@ -272,8 +272,8 @@ func (k *kernel) mustHold(t *testing.T, have, want Mesh, plan Plan) {
 			}
 		}
 	}
-	now := slices.Concat(cidrs(k.mesh.Routes), k.mesh.Unreachable)
-	closed := func(m Mesh) []netip.Prefix { return slices.Concat(cidrs(m.Routes), m.Unreachable) }
+	now := slices.Concat(mainCIDRs(k.mesh.Routes), k.mesh.Unreachable)
+	closed := func(m Mesh) []netip.Prefix { return slices.Concat(mainCIDRs(m.Routes), m.Unreachable) }
 	for _, cidr := range both(closed(have), closed(want)) {
 		if !slices.Contains(now, cidr) {
 			t.Fatalf("%s is open on the way of\n%s", cidr, plan)

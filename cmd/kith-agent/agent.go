@@ -257,6 +257,7 @@ func (a *agent) openCluster() error {
 	}
 	cached := engine.LoadCache(a.log, a.folder, a.claims)
 	a.bounds = engine.NewBounds(a.log, a.node, a.cfg.PodCIDRs, wireguard.Reserved)
+	a.bounds.SetCluster(overlay.ClusterAddresses{ServerPorts: cached.ServerPorts})
 	a.known = engine.NewNodes(a.nodes, cached.Nodes, a.bounds.Get, a.claims)
 	if a.self, err = a.newSelf(); err != nil {
 		return err
@@ -265,7 +266,7 @@ func (a *agent) openCluster() error {
 		return err
 	}
 	a.secret = overlaykube.NewGossipKeys(a.log, a.client, namespace(), cached.GossipKeys, a.claims.Accept)
-	a.cache = &engine.Cache{Log: a.log, Store: a.folder, Nodes: a.known, Claims: a.claims, GossipKeys: a.secret}
+	a.cache = &engine.Cache{Log: a.log, Store: a.folder, Nodes: a.known, Claims: a.claims, GossipKeys: a.secret, ServerPorts: a.bounds.ServerPorts}
 	return a.openWatches(names, resources)
 }
 
@@ -339,7 +340,7 @@ func (a *agent) handOnNodes() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
 	n := network(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
-	n.Resets, n.Reports = a.connections.CanReset(), a.flows.Reports()
+	n.Resets, n.Reports, n.Exceptions = a.connections.CanReset(), a.flows.Reports(), a.exceptions(nodes)
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}

@@ -24,7 +24,7 @@ func (a *agent) keepAnnouncer(ctx context.Context) error {
 	for {
 		state := a.mesh.Get().engine.State()
 		if follow { // it lists all interfaces of the node
-			if err := a.announcer.Follow(state.Mesh.Lanes[0].Addresses, others(state.Mesh)); err == nil {
+			if err := a.announcer.Follow(state.Mesh.OwnAddresses(), others(state.Mesh)); err == nil {
 				failed = ""
 			} else if err.Error() != failed {
 				failed = err.Error()
@@ -54,8 +54,9 @@ func (a *agent) keepAnnouncer(ctx context.Context) error {
 // others are the nodes that the mesh device vouches for: it takes their addresses from them alone.
 func others(mesh overlay.Mesh) []announce.Node {
 	var out []announce.Node
+	cidrs := mesh.PodCIDRs()
 	for _, p := range mesh.Lanes[0].Peers {
-		out = append(out, announce.Node{Name: p.Name, Addresses: overlay.MeshAddresses(p.AllowedIPs), CIDRs: p.AllowedIPs})
+		out = append(out, announce.Node{Name: p.Name, Addresses: overlay.MeshAddresses(cidrs[p.Name]), CIDRs: cidrs[p.Name]})
 	}
 	return out
 }

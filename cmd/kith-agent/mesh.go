@@ -70,6 +70,7 @@ func (a *agent) keepMesh(ctx context.Context) error {
 	if err != nil {
 		return task.IgnoreCanceled(ctx, err)
 	}
+	a.awaitServerPorts(ctx)
 	m := a.newMesh(local, members)
 	a.mesh.Set(m)
 	tracker := &engine.PathTracker{
@@ -95,10 +96,12 @@ func (a *agent) newMesh(local overlay.Local, members *gossip.Gossip) *mesh {
 	m.lanes = engine.NewLanes(engine.LanesOptions{
 		Log: a.log, Self: preshared.Self{Name: a.node, UID: self.UID, Sign: a.signer.Sign, Willing: a.cfg.WireGuard.PresharedKeys},
 		Keys: a.keys, Claim: a.self.Claim, Peers: a.device, Messages: members, Secrets: a.folder, Every: a.cfg.WireGuard.Rotation,
+		Port: a.cfg.WireGuard.Port, Probes: m.prober.Paths,
 	})
 	m.engine = &engine.Engine{
 		Log: a.log, Local: local, GossipPort: a.cfg.Gossip.Port, Nodes: a.known, Members: members, Claims: a.claims, Device: a.device,
 		Paths: m.prober, Lanes: m.lanes, Guard: a.guard, Changed: func() { a.readyChanged.Notify(); a.meshChanged.Notify() },
+		Routing: a.routing, NATEndpoints: func() overlay.NATEndpoints { return m.lanes.Status().NATEndpoints }, Advertise: a.nodes.Touch,
 	}
 	m.routes = &engine.RouteMonitor{Log: a.log, State: m.engine.State, StateChanged: a.meshChanged.Subscribe()}
 	return m
@@ -169,7 +172,7 @@ func (a *agent) newSelf() (*engine.Self, error) {
 		Claim:      engine.NewOwnClaim(a.log, a.node, a.folder, a.signer, a.keys.Prover),
 		Choice:     overlay.Choice{Family: family, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches},
 		Targets:    func() ([]netip.Addr, error) { return reached(u.Reaches, a.bounds.Servers()) },
-		APIServers: a.bounds.Servers,
+		APIServers: a.bounds.Servers, Advertisement: a.advertisement,
 	}, nil
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"slices"
+	"time"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/overlay"
@@ -34,7 +35,7 @@ func (a *agent) meshDiagnostics() []agentapi.Problem {
 func (a *agent) memberDiagnostics(m *mesh, nodes []overlay.Node) []agentapi.Problem {
 	state, paths := m.engine.State(), m.prober.Paths()
 	out := slices.Concat(m.routes.Diagnostics(), engine.UnreachablePeers(paths, a.cfg.WireGuard.Port),
-		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), a.cfg.Gossip.Port))
+		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), a.cfg.Gossip.Port), engine.UnreachableHubs(state.Sites, paths, time.Now()))
 	for _, p := range state.Problems {
 		out = append(out, engine.Diagnose(p))
 	}

@@ -36,10 +36,13 @@ func (a *agent) inspector() inspect.Node {
 }
 
 func (a *agent) currentNetwork() compile.Network {
+	nodes := a.known.List()
+	n := network(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
 	if !a.cfg.Masquerade {
-		return network(a.node, a.known.List(), everywhere())
+		n.NoMasquerade = everywhere()
 	}
-	return network(a.node, a.known.List(), a.cfg.NonMasqueradeCIDRs)
+	n.Exceptions = a.exceptions(nodes)
+	return n
 }
 
 // look opens the kernel's table for one question.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/inspect"
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/inventory"
 	"github.com/kithnet/kith/overlay"
@@ -61,7 +62,7 @@ func (a *agent) statusHandler() http.Handler {
 func (a *agent) report(ctx context.Context) agentapi.Report {
 	e := a.enforcer.Enforcement()
 	r := agentapi.Report{
-		Node: a.node, Version: version, Started: a.started, Reasons: a.notReady(),
+		Node: a.node, Version: version, Started: a.started, Reasons: a.notReady(), EncryptNodes: a.cfg.EncryptNodes,
 		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
 		Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.checker.State(),
 	}
@@ -99,9 +100,10 @@ func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
 	state := m.engine.State()
 	r.Device.MTU = state.Mesh.Lanes[0].MTU
 	r.Gossip.Undecryptable = m.gossip.Undecryptable()
-	r.Gossip.Dropped = dropped(a.known.List(), m.gossip.Dropped())
+	nodes := a.known.List()
+	r.Gossip.Dropped = dropped(nodes, m.gossip.Dropped())
 	r.Gossip.Strangers, r.Gossip.Unheard = r.Gossip.Undecryptable, r.Gossip.Dropped
-	r.Members = engine.Members(a.known.List(), m.gossip.Members())
+	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), a.routing().Migration.Pending), m.gossip.Members())
 	statuses, err := a.device.Peers(ctx)
 	if err != nil {
 		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: err.Error()})
@@ -111,6 +113,7 @@ func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
 		Generation: lanes.Generation, Settled: lanes.Settled, Rotated: lanes.Rotated, Next: lanes.Next, WaitsFor: lanes.HeldBy,
 	}
 	r.Peers = engine.Peers(state.Mesh, statuses, lanes.Peers)
+	engine.DescribePaths(r.Peers, nodes, state, inspect.Tunnels)
 	for _, p := range m.prober.Paths() {
 		r.Ways = append(r.Ways, agentapi.Way{
 			Node: p.Node, RoundTrip: p.RoundTrip, Loss: p.Loss, MTU: p.MTU, SilentSince: p.Silent, PeerRemade: p.Remade,

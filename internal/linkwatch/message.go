@@ -39,7 +39,7 @@ func (m Message) headerSize() int {
 		return unix.SizeofIfAddrmsg
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
 		return unix.SizeofNdMsg
-	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE:
+	case unix.RTM_NEWROUTE, unix.RTM_DELROUTE, unix.RTM_NEWRULE, unix.RTM_DELRULE:
 		return unix.SizeofRtMsg
 	case unix.RTM_NEWNETCONF:
 		return sizeofNetconfMsg

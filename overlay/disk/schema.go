@@ -22,8 +22,9 @@ type (
 		Number uint64   `json:"Number"`
 	}
 	meshRecord struct {
-		Nodes      []nodeRecord `json:"Nodes"`
-		GossipKeys [][]byte     `json:"GossipKeys"`
+		Nodes       []nodeRecord `json:"Nodes"`
+		GossipKeys  [][]byte     `json:"GossipKeys"`
+		ServerPorts []uint16     `json:"ServerPorts,omitempty"`
 	}
 	nodeRecord struct {
 		Name        string            `json:"Name"`
@@ -41,13 +42,18 @@ type (
 		SigningKey  string            `json:"SigningKey"`
 		Claim       string            `json:"Claim"`
 		KeyHeld     bool              `json:"KeyHeld"`
+
+		NodeTraffic  string `json:"NodeTraffic,omitempty"`
+		Endpoint     string `json:"Endpoint,omitempty"`
+		Hub          string `json:"Hub,omitempty"`
+		NATEndpoints string `json:"NATEndpoints,omitempty"`
 	}
 )
 
 // newMeshRecord converts nodes by type conversion, which stops compiling when overlay.Node changes. Whoever changes it must then
 // decide what is stored and how older files are read.
 func newMeshRecord(c overlay.Cache) meshRecord {
-	r := meshRecord{GossipKeys: c.GossipKeys}
+	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts}
 	for _, n := range c.Nodes {
 		r.Nodes = append(r.Nodes, nodeRecord(n))
 	}
@@ -57,7 +63,7 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 // cache reads both layouts of version 1. The first has no Requested, and its PodCIDRs are the Node's unchecked spec.podCIDRs, which
 // must still pass overlay.Grant. In the second, PodCIDRs are the granted subset of Requested.
 func (r meshRecord) cache() overlay.Cache {
-	c := overlay.Cache{GossipKeys: r.GossipKeys}
+	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts}
 	for _, n := range r.Nodes {
 		if n.Requested == nil {
 			n.Requested, n.PodCIDRs = n.PodCIDRs, nil

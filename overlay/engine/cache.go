@@ -38,6 +38,8 @@ type Cache struct {
 	Nodes      *Nodes
 	Claims     *Claims
 	GossipKeys GossipKeys
+	// ServerPorts returns those of the API server. It may be nil.
+	ServerPorts func() []uint16
 
 	changed task.Signal
 }
@@ -82,5 +84,9 @@ func (c *Cache) content() (overlay.Cache, bool) {
 	keys, err := c.GossipKeys.Keys()
 	nodes := c.Claims.Published(c.Nodes.List())
 	slices.SortFunc(nodes, func(x, y overlay.Node) int { return cmp.Compare(x.Name, y.Name) })
-	return overlay.Cache{Nodes: nodes, GossipKeys: keys}, err == nil && len(nodes) > 0
+	cache := overlay.Cache{Nodes: nodes, GossipKeys: keys}
+	if c.ServerPorts != nil {
+		cache.ServerPorts = c.ServerPorts()
+	}
+	return cache, err == nil && len(nodes) > 0
 }

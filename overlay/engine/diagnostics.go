@@ -43,6 +43,8 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 	case overlay.UnderlayTooSmall:
 		d.Code = agentapi.CodeUnderlayMTUTooSmall
 		d.Effect, d.Remedy = "Large IPv6 packets between pods may be dropped.", "Increase the MTU of the node network, or correct underlay.mtu."
+	default:
+		return diagnoseNodeTraffic(p, d)
 	}
 	return d
 }

@@ -69,6 +69,12 @@ type Engine struct {
 	Guard func(context.Context)
 	// Changed is called after each attempt.
 	Changed func()
+	// Routing returns the configuration of node traffic and migration. It may be nil.
+	Routing func() overlay.Routing
+	// NATEndpoints returns those that this node observes as a hub, and Advertise is called when State.Advertisement has changed.
+	// Both may be nil.
+	NATEndpoints func() overlay.NATEndpoints
+	Advertise    func()
 
 	remake  []string  // nodes whose peers are still to be recreated
 	differs time.Time // since when the Node object has had another claim of this node than its own; zero: it has not
@@ -86,7 +92,13 @@ type State struct {
 	Up       bool         // and is
 	Error    string       // why it is not, or what else fails, as a disk that keeps no secrets
 	Problems []overlay.Problem
+
+	Sites         overlay.Sites
+	Advertisement Advertisement
 }
+
+// Advertisement is what a node publishes about node traffic, in the form of its annotations.
+type Advertisement struct{ NodeTraffic, NATEndpoints string }
 
 // State returns where the Engine stands since its last attempt.
 func (e *Engine) State() State {
@@ -126,18 +138,36 @@ func (e *Engine) reconcile(ctx context.Context) error {
 	nodes, members := e.Nodes.List(), e.Members.Members()
 	claims := e.Claims.SetNodes(nodes)
 	e.seed(nodes, members)
-	o := Observation{now: time.Now(), nodes: nodes, members: members, claims: claims}
+	o := Observation{now: time.Now(), nodes: nodes, members: members, claims: claims, sites: overlay.NewSites(e.Local.Name, nodes)}
 	paths, unkept, err := e.observe(ctx, &o)
+	if e.Routing != nil {
+		e.Local.Routing = new(e.Routing())
+		e.Local.Routing.Current = o.have
+	}
 	want, problems := overlay.Compute(e.Local, nodes, claims, paths)
 	problems = e.lasting(problems, o.now)
 	if err == nil {
-		err = e.apply(ctx, o.have, want, problems)
+		err = e.apply(ctx, o.have.Roamed(want, paths), want, problems)
 	}
 	up := err == nil && len(want.Lanes[0].Addresses) > 0
 	err = errors.Join(err, unkept)
-	e.publish(State{Mesh: want, Problems: problems, Up: up}, err)
+	before, advertisement := e.State().Advertisement, e.advertisement(nodes)
+	e.publish(State{Mesh: want, Problems: problems, Up: up, Sites: o.sites, Advertisement: advertisement}, err)
 	e.Changed()
+	if advertisement != before && e.Advertise != nil {
+		e.Advertise()
+	}
 	return err
+}
+
+func (e *Engine) advertisement(nodes []overlay.Node) (a Advertisement) {
+	if e.Local.Routing != nil {
+		a.NodeTraffic = e.Local.Routing.NodeTraffic(nodes)
+	}
+	if e.NATEndpoints != nil {
+		a.NATEndpoints = e.NATEndpoints().String()
+	}
+	return a
 }
 
 // observe reads the devices, and asks how to send to each node now. A disk that keeps nothing more does not keep the mesh as

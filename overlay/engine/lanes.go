@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"hash/fnv"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/path"
 	"github.com/kithnet/kith/overlay/preshared"
 	"github.com/kithnet/kith/overlay/rotation"
 	"github.com/kithnet/kith/task"
@@ -45,6 +47,9 @@ type LanesOptions struct {
 	Secrets  SecretStore
 	// Every is the time from one generation of keys to the next; zero: only Rotate begins one.
 	Every time.Duration
+	// Port is WireGuard's for lane 0, and Probes returns the state of the paths. Only pairs in different sites need them.
+	Port   uint16
+	Probes func() []path.Path
 }
 
 // Lanes decides on which lane this node sends to each other node, when its keys change, and which preshared keys go with them.
@@ -58,6 +63,7 @@ type Lanes struct {
 	inbox     *inbox
 	preshared *presharedKeys
 	rotation  *rotation.Rotation
+	sites     sitePaths
 	every     time.Duration
 	again     *time.Timer
 	changed   task.Signal
@@ -73,6 +79,8 @@ type LanesStatus struct {
 	Rotated, Next       time.Time
 	HeldBy              []string
 	Peers               map[string]PeerLanes // by node
+	// NATEndpoints are those of the nodes in other sites, if this node is a hub.
+	NATEndpoints overlay.NATEndpoints
 }
 
 // PeerLanes is how this node stands with another.
@@ -83,12 +91,14 @@ type PeerLanes struct {
 
 // Observation is what one decision rests on.
 type Observation struct {
-	now     time.Time
-	nodes   []overlay.Node
-	members []overlay.Member
-	claims  []claim.Claim
-	have    overlay.Mesh
-	shook   map[claim.Key]time.Time
+	now      time.Time
+	nodes    []overlay.Node
+	members  []overlay.Member
+	claims   []claim.Claim
+	have     overlay.Mesh
+	sites    overlay.Sites
+	statuses []overlay.PeerStatus
+	shook    map[claim.Key]time.Time
 }
 
 const (
@@ -105,7 +115,7 @@ const (
 func NewLanes(o LanesOptions) *Lanes {
 	return &Lanes{
 		log: o.Log, self: o.Self.Name, keys: o.Keys, claim: o.Claim.Update, peers: o.Peers, every: o.Every,
-		rotation: rotation.New(holdKeys), again: time.NewTimer(soon),
+		rotation: rotation.New(holdKeys), again: time.NewTimer(soon), sites: sitePaths{port: o.Port, probes: o.Probes},
 		inbox:     newInbox(o.Self.Name, o.Self.UID, o.Messages),
 		preshared: newPresharedKeys(o.Log, o.Self, o.Secrets, o.Messages),
 	}
@@ -160,7 +170,7 @@ func (l *Lanes) Step(ctx context.Context, seen Observation) ([claim.Lanes]claim.
 	if moving && err == nil {
 		l.again.Reset(soon)
 	} else {
-		l.again.Reset(later)
+		l.again.Reset(cmp.Or(l.sites.next, later))
 	}
 	keys, _ := l.keys.Public()
 	return keys, paths, err
@@ -171,7 +181,7 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	if err != nil {
 		l.log.Debug("failed to read WireGuard handshakes", "error", err)
 	}
-	seen.shook = make(map[claim.Key]time.Time, len(statuses))
+	seen.statuses, seen.shook = statuses, make(map[claim.Key]time.Time, len(statuses))
 	for _, s := range statuses {
 		seen.shook[s.Key] = s.LastHandshake
 	}
@@ -186,7 +196,8 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	l.inbox.know(uid, others)
 	unagreed := l.preshared.step(seen.now, others, l.inbox.take(messagesAtOnce))
 	in := l.input(seen, others)
-	d := l.rotation.Decide(in)
+	crossing := l.sites.step(l.self, seen, others, in)
+	d := l.rotation.Decide(avoiding(in, crossing))
 	unsaid := l.act(in, d)
 	if unsaid != nil {
 		d.Lanes = stay(d.Lanes, others)
@@ -194,7 +205,7 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	l.publish(in, d, others)
 	paths := make(map[string]overlay.Path, len(others))
 	for _, o := range others {
-		paths[o.Name] = overlay.Path{Lane: d.Lanes[o.Name], Preshared: l.preshared.keys(o)}
+		paths[o.Name] = overlay.Path{Lane: d.Lanes[o.Name], Preshared: l.preshared.keys(o), Endpoints: crossing[o.Name].endpoints, Greet: crossing[o.Name].greet}
 	}
 	return paths, d.Moving || l.preshared.open(others) || !l.inbox.empty(), errors.Join(unagreed, unsaid)
 }
@@ -269,6 +280,7 @@ func (l *Lanes) publish(in rotation.Input, d rotation.Decision, others []other) 
 	_, generation := l.keys.Public()
 	state := LanesStatus{Generation: generation, Settled: d.Settled, HeldBy: d.HeldBy, Peers: make(map[string]PeerLanes, len(others))}
 	state.Rotated, _ = l.keys.Rotated()
+	state.NATEndpoints = l.sites.observed
 	for _, o := range others {
 		state.Peers[o.Name] = PeerLanes{Lane: d.Lanes[o.Name], Preshared: l.preshared.states(o)}
 	}
@@ -284,14 +296,15 @@ func (l *Lanes) publish(in rotation.Input, d rotation.Decision, others []other) 
 // other is another node as a decision sees it.
 type other struct {
 	overlay.Node
-	party preshared.Other
-	claim claim.Claim
-	own   uint32 // this node's generation
-	alive bool
-	lane  int // of its routes; -1: it has none
-	have  [claim.Lanes]overlay.Preshared
-	shook [claim.Lanes]time.Time // by the keys and the secret that the lane has
-	fresh [claim.Lanes]bool
+	party  preshared.Other
+	claim  claim.Claim
+	own    uint32 // this node's generation
+	alive  bool
+	remote bool // in another site
+	lane   int  // of its routes; -1: it has none
+	have   [claim.Lanes]overlay.Preshared
+	shook  [claim.Lanes]time.Time // by the keys and the secret that the lane has
+	fresh  [claim.Lanes]bool
 }
 
 // others returns the nodes with a claim. A node with a recent handshake counts as alive, whatever gossip says.
@@ -316,7 +329,7 @@ func (l *Lanes) others(seen Observation) []other {
 		if n.Name == l.self || !claimed {
 			continue
 		}
-		o := other{Node: n, claim: c, own: generation, alive: alive[n.Name], lane: laneOf(n, routes)}
+		o := other{Node: n, claim: c, own: generation, alive: alive[n.Name], remote: seen.sites.Separates(n.Name), lane: laneOf(n, routes)}
 		o.party = preshared.Other{Name: n.Name, UID: n.UID, Own: own, Keys: c.Keys, Signing: c.Signing}
 		for lane, key := range c.Keys {
 			p, ok := peers[lane][key]
@@ -329,6 +342,9 @@ func (l *Lanes) others(seen Observation) []other {
 				o.fresh[lane] = !o.shook[lane].IsZero() && seen.now.Sub(o.shook[lane]) < rotation.RejectAfterTime
 			}
 			o.party.InUse[lane] = o.lane == lane && o.fresh[lane]
+		}
+		if o.remote {
+			o.party.InUse = l.preshared.neededForGossip(o)
 		}
 		o.alive = o.alive || o.fresh[0] || o.fresh[1]
 		out = append(out, o)

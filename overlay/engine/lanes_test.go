@@ -37,12 +37,19 @@ type laneNode struct {
 	full     bool // its disk may fail
 	bad      int  // messages, and those for which there was no room
 	overflow int
+	// If set, intercept takes the messages that the node sends, and delayed postpones handshakes.
+	intercept func(message []byte)
+	delayed   func() bool
 }
 
 func (n *laneNode) BadMessage() { n.bad++ }
 func (n *laneNode) InboxFull()  { n.overflow++ }
 
 func (n *laneNode) Send(to string, message []byte) {
+	if n.intercept != nil {
+		n.intercept(message)
+		return
+	}
 	n.network[to].post = append(n.network[to].post, message)
 }
 func (n *laneNode) Received() <-chan []byte { return n.received }
@@ -118,7 +125,7 @@ func round(t *testing.T, all []*laneNode, now time.Time) {
 		for len(n.received) > 0 {
 			n.inbox.put(<-n.received, now)
 		}
-		v.have = n.have
+		v.have, v.sites = n.have, overlay.NewSites(n.node.Name, v.nodes)
 		keys, paths, err := n.Step(t.Context(), v)
 		if err != nil && !n.full {
 			t.Fatal(err)
@@ -174,7 +181,7 @@ func (n *laneNode) shake(o *laneNode, now time.Time) {
 	for lane := range claim.Lanes {
 		mine, ok := n.peer(o, lane)
 		theirs, known := o.peer(n, lane)
-		if ok && known && mine.Preshared == theirs.Preshared && mine.Keepalive+theirs.Keepalive > 0 {
+		if ok && known && mine.Preshared == theirs.Preshared && mine.Keepalive+theirs.Keepalive > 0 && (n.delayed == nil || !n.delayed()) {
 			n.statuses[mine.Key] = now
 		}
 	}

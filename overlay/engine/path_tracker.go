@@ -95,7 +95,7 @@ func (t *PathTracker) Track(ctx context.Context) error {
 		t.Log.Debug("failed to read ICMP drop counters; path MTU changes may be detected late", "error", err)
 	}
 	all := targets(mesh, peers, t.Members(), t.Carrier)
-	err = t.Prober.Follow(mesh.Lanes[0].Addresses, doubt(all, peers, mesh, doubted))
+	err = t.Prober.Follow(mesh.OwnAddresses(), doubt(all, peers, mesh, doubted))
 	now := time.Now()
 	if proved := seen.still(seen.proofs(mesh, peers, t.Prober.Paths(), now), now); !slices.Equal(proved, seen.proved) {
 		t.Rules.SetProved(proved)
@@ -121,8 +121,9 @@ func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Me
 		alive[m.Name] = m.Alive
 	}
 	var out []path.Destination
+	routes := mesh.PodRoutes()
 	for _, p := range mesh.Lanes[0].Peers {
-		if route, ok := reachable(mesh.Routes, p.AllowedIPs); ok {
+		if route, ok := reachable(routes, p.AllowedIPs); ok {
 			limit, hint := sizes(route.MTU, endpoints[p.Name], carries)
 			out = append(out, path.Destination{Address: overlay.MeshAddress(route.CIDR), Target: path.Target{
 				Name: p.Name, Limit: limit, Hint: hint, Received: received[p.Name], Alive: alive[p.Name],

@@ -142,10 +142,23 @@ func (k *presharedKeys) lacks(o other, lane int) bool {
 	return o.alive && !ends && !o.party.Keys[lane].IsZero() && !k.agreements.Settled(o.party, lane)
 }
 
-// doubts says that a secret is in the device and brings no handshake: the other end may have another.
+// doubts says that a secret is in the device and brings no handshake: the other end may have another. Between sites gossip
+// needs the tunnel, so a node that lost its secrets does not appear alive.
 func (k *presharedKeys) doubts(o other, lane int) bool {
 	key := k.key(o, lane)
-	return o.alive && !key.IsZero() && o.have[lane] == key && !o.fresh[lane]
+	return (o.alive || o.remote) && !key.IsZero() && o.have[lane] == key && !o.fresh[lane]
+}
+
+// neededForGossip returns the lanes to another site whose secret must not change now. The negotiation travels through the tunnel
+// there, and a lane is down from the moment one end installs a secret until the other receives it. So a lane is free only while
+// the routes use the other one and have no reason to leave it.
+func (k *presharedKeys) neededForGossip(o other) (needed [claim.Lanes]bool) {
+	preferred := int(min(o.own, o.claim.Generation) % claim.Lanes)
+	for lane := range needed {
+		carrier := 1 - lane
+		needed[lane] = o.lane != carrier || !o.fresh[carrier] || carrier != preferred && !k.settled(o, carrier)
+	}
+	return needed
 }
 
 func (k *presharedKeys) ask(p preshared.Other, lane int, now time.Time) error {

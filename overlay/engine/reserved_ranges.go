@@ -20,6 +20,8 @@ type Bounds struct {
 	configured []netip.Prefix
 	reserved   func() ([]overlay.Reserved, error)
 
+	read chan struct{} // closed once the API server has responded
+
 	mu      sync.Mutex
 	here    []overlay.Reserved // what this node must reach
 	cluster overlay.ClusterAddresses
@@ -28,7 +30,7 @@ type Bounds struct {
 // NewBounds knows what this node must reach outside of the tunnel, as reserved returns it, and the pods' ranges if some are
 // configured.
 func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.Reserved, error)) *Bounds {
-	b := &Bounds{log: log, node: node, configured: configured, reserved: reserved}
+	b := &Bounds{log: log, node: node, configured: configured, reserved: reserved, read: make(chan struct{})}
 	b.refresh()
 	return b
 }
@@ -42,7 +44,7 @@ func (b *Bounds) Get() overlay.Bounds {
 		out.Within = b.cluster.Pods
 	}
 	for _, addr := range b.cluster.Servers {
-		out.Reserved = append(out.Reserved, overlay.Reserve(addr, "the API server"))
+		out.Reserved = append(out.Reserved, overlay.Reserve(addr, overlay.APIServer))
 	}
 	return out
 }
@@ -52,6 +54,21 @@ func (b *Bounds) Servers() []netip.Addr {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.cluster.Servers
+}
+
+// ServerPorts returns the ports of the API server.
+func (b *Bounds) ServerPorts() []uint16 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.cluster.ServerPorts
+}
+
+// Wait returns once Run has read the cluster's addresses, or ctx has ended.
+func (b *Bounds) Wait(ctx context.Context) {
+	select {
+	case <-b.read:
+	case <-ctx.Done():
+	}
 }
 
 func (b *Bounds) refresh() {
@@ -83,6 +100,7 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 	if err := nodes.WaitSynced(ctx); err != nil {
 		return nil
 	}
+	responded := sync.OnceFunc(func() { close(b.read) })
 	for {
 		cluster, err := task.Retry(ctx, b.log, "cluster's address ranges", func() (overlay.ClusterAddresses, error) { return read(ctx) })
 		if err != nil {
@@ -92,6 +110,7 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 		if b.SetCluster(plausible(cluster, b.node, nodes.List())) {
 			nodes.Touch()
 		}
+		responded()
 		select {
 		case <-ctx.Done():
 			return nil

@@ -75,7 +75,7 @@ func (m *RouteMonitor) Run(ctx context.Context, routes RouteChecker) error {
 // routing returns the routes of the mesh, or none while they are not in the kernel.
 func (m *RouteMonitor) routing() overlay.Mesh {
 	if s := m.State(); s.Up {
-		return overlay.Mesh{Routes: s.Mesh.Routes, Unreachable: s.Mesh.Unreachable}
+		return overlay.Mesh{Routes: s.Mesh.PodRoutes(), Unreachable: s.Mesh.Unreachable}
 	}
 	return overlay.Mesh{}
 }

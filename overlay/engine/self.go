@@ -51,6 +51,9 @@ type Self struct {
 	APIServers func() []netip.Addr
 	// OwnInterfaces is how the names of Kith's own interfaces begin: no address there is the underlay's.
 	OwnInterfaces string
+	// Advertisement returns what the mesh is ready for. Until it knows, the annotations keep their values, so that a restart does not
+	// turn encryption off. It may be nil.
+	Advertisement func() (Advertisement, bool)
 
 	obstacle atomic.Pointer[string]
 }
@@ -141,6 +144,12 @@ func (s *Self) publication() (p overlay.Publication, ok bool, err error) {
 	}
 	self.Reached = s.claimed()
 	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: self.Found(here)}
+	p.NodeTraffic, p.Hub, p.NATEndpoints = self.NodeTraffic, self.Hub, self.NATEndpoints
+	if s.Advertisement != nil {
+		if a, known := s.Advertisement(); known {
+			p.NodeTraffic, p.Hub, p.NATEndpoints = a.NodeTraffic, self.NextHub(s.Port), a.NATEndpoints
+		}
+	}
 	if before := self.SigningKey; before != "" && before != p.SigningKey.String() {
 		s.Log.Warn("restoring the signing key annotation, which differs from this node's key; if the node lost its previous key, "+
 			"run: kubectl kith mesh accept "+s.Name, "found", before, "own", p.SigningKey)

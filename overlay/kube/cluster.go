@@ -55,6 +55,11 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 		}
 	}
 	slices.SortFunc(c.Servers, netip.Addr.Compare)
+	for _, p := range slice.Ports {
+		if p.Port != nil && *p.Port > 0 {
+			c.ServerPorts = append(c.ServerPorts, uint16(*p.Port))
+		}
+	}
 	return c, nil
 }
 

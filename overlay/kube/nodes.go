@@ -10,7 +10,7 @@
 //   - The cache holds of a Node only what the mesh needs.
 //   - Changed fires when a Node changes in a way that the mesh can see, not at
 //     every heartbeat.
-//   - Publish and PublishEnforced write four annotations of this node, KeepUsable one
+//   - Publish and PublishEnforced write annotations of this node, KeepUsable one
 //     condition and the absence of one taint. Nobody writes what is already there.
 //   - The Secret is written once, by the first agent that finds none. The admission
 //     check changes nothing.

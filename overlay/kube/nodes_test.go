@@ -167,7 +167,8 @@ func TestPublishWritesThreeAnnotationsOnce(t *testing.T) {
 	if err := n.Publish(ctx, p); err != nil {
 		t.Fatal(err)
 	}
-	want := []string{`a {"metadata":{"annotations":{"kith.network/addresses":"172.18.0.2,fc00::2","kith.network/claim":"c2VhbGVk","kith.network/signing-public-key":"` + p.SigningKey.String() + `"}}}`}
+	want := []string{`a {"metadata":{"annotations":{"kith.network/addresses":"172.18.0.2,fc00::2","kith.network/claim":"c2VhbGVk",` +
+		`"kith.network/hub":null,"kith.network/nat-endpoints":null,"kith.network/node-traffic":null,"kith.network/signing-public-key":"` + p.SigningKey.String() + `"}}}`}
 	if diff := cmp.Diff(want, patches(client)); diff != "" {
 		t.Error(diff)
 	}

@@ -30,6 +30,10 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 		claim.SigningKeyAnnotation:  p.SigningKey.String(),
 		claim.Annotation:            base64.StdEncoding.EncodeToString(p.Claim),
 		overlay.AddressesAnnotation: overlay.FormatAddresses(p.Addresses),
+
+		overlay.NodeTrafficAnnotation:  p.NodeTraffic,
+		overlay.HubAnnotation:          p.Hub,
+		overlay.NATEndpointsAnnotation: p.NATEndpoints,
 	})
 }
 
@@ -73,7 +77,14 @@ func (n *Nodes) published(want map[string]string) bool {
 	return true
 }
 
-func (n *Nodes) patch(ctx context.Context, annotations map[string]string) error {
+// patch removes the annotations whose value is empty.
+func (n *Nodes) patch(ctx context.Context, want map[string]string) error {
+	annotations := make(map[string]any, len(want))
+	for name, value := range want {
+		if annotations[name] = value; value == "" {
+			annotations[name] = nil
+		}
+	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{"annotations": annotations}})
 	if err != nil {
 		return fmt.Errorf("encode patch: %w", err)

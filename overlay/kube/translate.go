@@ -46,7 +46,10 @@ func only[T any](all []T, wanted func(T) bool) (out []T) {
 
 func ownAnnotations(all map[string]string) map[string]string {
 	out := make(map[string]string, 4)
-	for _, name := range []string{claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, EnforcedAnnotation} {
+	for _, name := range []string{
+		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, EnforcedAnnotation,
+		overlay.NodeTrafficAnnotation, overlay.EndpointAnnotation, overlay.HubAnnotation, overlay.NATEndpointsAnnotation,
+	} {
 		if value, ok := all[name]; ok {
 			out[name] = value
 		}
@@ -74,6 +77,11 @@ func Node(node *corev1.Node) overlay.Node {
 		Labels:     node.Labels,
 		SigningKey: node.Annotations[claim.SigningKeyAnnotation],
 		Claim:      node.Annotations[claim.Annotation],
+
+		NodeTraffic:  node.Annotations[overlay.NodeTrafficAnnotation],
+		Endpoint:     node.Annotations[overlay.EndpointAnnotation],
+		Hub:          node.Annotations[overlay.HubAnnotation],
+		NATEndpoints: node.Annotations[overlay.NATEndpointsAnnotation],
 	}
 	// Who wrote what cannot be read said nothing.
 	out.Own, _ = overlay.ParseAddresses(node.Annotations[overlay.AddressesAnnotation])

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -72,9 +73,13 @@ func listAddresses() ([]overlay.Placed, error) {
 	return append(out, temporary...), nil
 }
 
-// SourceTo returns the address that packets to another bear. It sends nothing.
+// SourceTo returns the address that packets to another bear outside the tunnel. It sends nothing.
 func (*Interfaces) SourceTo(ip netip.Addr) (netip.Addr, error) {
-	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip, 9)))
+	dialer := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+		// A process that may not set a mark cannot have added the rules that it bypasses.
+		return raw.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, overlay.UnderlayMark) })
+	}}
+	conn, err := dialer.Dial("udp", netip.AddrPortFrom(ip, 9).String())
 	if err != nil {
 		return netip.Addr{}, fmt.Errorf("find the source address: %w", err)
 	}

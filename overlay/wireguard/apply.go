@@ -1,6 +1,7 @@
 package wireguard
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,18 +17,20 @@ import (
 )
 
 // Apply takes the steps of a plan in order. Without its device a lane's other steps
-// are left out; any other step that fails holds up none. The error names every step
+// are left out, and so are the rules after one that failed; any other step that fails holds up none. The error names every step
 // that failed, but a missing kernel feature or wireguard-go process only once.
 func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 	var failed error
 	absent := make(map[*lane]bool)
-	batch := batch{}
+	batch, ruleFailed := batch{}, false
 	for _, step := range plan.Steps {
 		if err := ctx.Err(); err != nil {
 			return errors.Join(failed, err)
 		}
 		l := d.lane(step)
-		if absent[l] {
+		_, addsRule := step.(overlay.AddRule)
+		_, removesRule := step.(overlay.RemoveRule)
+		if absent[l] || ruleFailed && (addsRule || removesRule) {
 			continue
 		}
 		config, isPeer, err := peerConfigs(step)
@@ -42,7 +45,7 @@ func (d *Device) Apply(ctx context.Context, plan overlay.Plan) error {
 		if err == nil {
 			continue
 		}
-		failed = d.addFailure(failed, step, err)
+		failed, ruleFailed = d.addFailure(failed, step, err), ruleFailed || addsRule || removesRule
 		if _, fatal := step.(overlay.CreateDevice); fatal {
 			absent[l] = true
 		}
@@ -92,6 +95,14 @@ func (d *Device) take(ctx context.Context, step overlay.Step) error {
 		return d.links.RouteReplace(unreachable(s.CIDR))
 	case overlay.RemoveUnreachable:
 		return gone(d.links.RouteDel(unreachable(s.CIDR)))
+	case overlay.AddFallback:
+		return d.links.RouteReplace(fallback(s.Fallback))
+	case overlay.RemoveFallback:
+		return gone(d.links.RouteDel(fallback(s.Fallback)))
+	case overlay.AddRule:
+		return d.addRule(s.Rule)
+	case overlay.RemoveRule:
+		return gone(d.links.RuleDel(kernelRule(s.Rule)))
 	}
 	l := d.lane(step)
 	switch s := step.(type) {
@@ -130,7 +141,7 @@ func (l *lane) takeOn(link netlink.Link, step overlay.Step) error {
 	case overlay.SetRoute:
 		return l.links.RouteReplace(intoDevice(link, s.Route))
 	case overlay.RemoveRoute:
-		return gone(l.links.RouteDel(intoDevice(link, overlay.Route{CIDR: s.CIDR})))
+		return gone(l.links.RouteDel(intoDevice(link, overlay.Route{CIDR: s.CIDR, Table: s.Table})))
 	}
 	return fmt.Errorf("unknown step %T", step)
 }
@@ -202,7 +213,7 @@ func intoDevice(link netlink.Link, r overlay.Route) *netlink.Route {
 		Dst:       ipNet(r.CIDR),
 		Type:      unix.RTN_UNICAST,
 		Protocol:  protocol,
-		Table:     unix.RT_TABLE_MAIN,
+		Table:     cmp.Or(r.Table, unix.RT_TABLE_MAIN),
 		MTU:       r.MTU,
 	}
 	if r.CIDR.Addr().Is4() {
@@ -216,7 +227,7 @@ func intoDevice(link netlink.Link, r overlay.Route) *netlink.Route {
 
 // gone takes the absence of what should be removed for success.
 func gone(err error) error {
-	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) {
+	if errors.Is(err, unix.ESRCH) || errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EADDRNOTAVAIL) || errors.Is(err, unix.ENODEV) {
 		return nil
 	}
 	return err

@@ -10,7 +10,7 @@
 // Invariants:
 //   - Read after Apply gives the planned Mesh; what Read gives depends on nothing
 //     but the kernel and the endpoints this process has set.
-//   - Only routes that bear this package's routing protocol number are touched.
+//   - Only routes and rules that bear this package's routing protocol number are touched.
 //   - Private keys never appear in errors, logs or formatted text.
 //
 // Out of scope: what the mesh should be, when to apply it, and packet filters.

@@ -1,7 +1,6 @@
 package wireguard
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -35,7 +34,7 @@ func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, 
 	}
 	var err error
 	f.rules, err = uninterrupted(func() ([]netlink.Rule, error) { return links.RuleList(family) })
-	if errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT) { // a kernel without policy routing
+	if lacksPolicyRouting(err) {
 		f.rules = []netlink.Rule{{Table: unix.RT_TABLE_MAIN, Goto: -1, SuppressPrefixlen: -1}}
 	} else if err != nil {
 		return f, fmt.Errorf("list routing rules: %w", err)

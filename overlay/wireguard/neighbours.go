@@ -7,6 +7,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
 )
 
 // Neighbours keeps the kernel's entries for the neighbours by which a node reaches others. The kernel has one table of
@@ -86,7 +88,7 @@ func nextHops(reached []netip.Addr) (map[neighbour]struct{}, error) {
 		}
 	}
 	for _, addr := range reached {
-		routes, err := netlink.RouteGet(addr.AsSlice())
+		routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{Mark: overlay.UnderlayMark})
 		if err != nil {
 			continue // there is no way to it, and so no neighbour
 		}

@@ -25,7 +25,10 @@ const protocol = netlink.RouteProtocol(0x4b)
 func (d *Device) Read(ctx context.Context) (overlay.Mesh, error) {
 	var mesh overlay.Mesh
 	var err error
-	if mesh.Unreachable, err = d.readUnreachable(); err != nil {
+	if mesh.Unreachable, mesh.Fallbacks, err = d.readUnreachable(); err != nil {
+		return overlay.Mesh{}, err
+	}
+	if mesh.Rules, err = d.readRules(); err != nil {
 		return overlay.Mesh{}, err
 	}
 	for i, l := range d.lanes {
@@ -145,21 +148,28 @@ func (l *lane) readLink(into *overlay.Lane, link netlink.Link) ([]overlay.Route,
 	out := make([]overlay.Route, 0, len(routes))
 	for _, r := range routes {
 		src, _ := netip.AddrFromSlice(r.Src)
-		out = append(out, overlay.Route{CIDR: prefix(*r.Dst), Src: src.Unmap(), MTU: r.MTU})
+		route := overlay.Route{CIDR: prefix(*r.Dst), Src: src.Unmap(), MTU: r.MTU}
+		if r.Table != unix.RT_TABLE_MAIN {
+			route.Table = r.Table
+		}
+		out = append(out, route)
 	}
 	return out, nil
 }
 
-func (k *kernel) readUnreachable() ([]netip.Prefix, error) {
+func (k *kernel) readUnreachable() (own []netip.Prefix, fallbacks []overlay.Fallback, err error) {
 	routes, err := k.routes(&netlink.Route{Type: unix.RTN_UNREACHABLE}, 0)
 	if err != nil {
-		return nil, fmt.Errorf("list unreachable routes: %w", err)
+		return nil, nil, fmt.Errorf("list unreachable routes: %w", err)
 	}
-	var out []netip.Prefix
 	for _, r := range routes {
-		out = append(out, prefix(*r.Dst))
+		if r.Table == unix.RT_TABLE_MAIN {
+			own = append(own, prefix(*r.Dst))
+		} else {
+			fallbacks = append(fallbacks, overlay.Fallback{CIDR: prefix(*r.Dst), Table: r.Table})
+		}
 	}
-	return out, nil
+	return own, fallbacks, nil
 }
 
 // uninterrupted lists again while what is listed changes meanwhile, as it does where pods come and go.
@@ -172,10 +182,9 @@ func uninterrupted[T any](list func() (T, error)) (T, error) {
 	}
 }
 
-// routes lists our own routes of one type.
+// routes lists our own routes of one type, in all tables.
 func (k *kernel) routes(filter *netlink.Route, mask uint64) ([]netlink.Route, error) {
 	filter.Protocol = protocol
-	filter.Table = unix.RT_TABLE_MAIN
 	mask |= netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE | netlink.RT_FILTER_TABLE
 	return uninterrupted(func() ([]netlink.Route, error) { return k.links.RouteListFiltered(netlink.FAMILY_ALL, filter, mask) })
 }

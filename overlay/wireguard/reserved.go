@@ -27,7 +27,7 @@ func Reserved() ([]overlay.Reserved, error) {
 	servers, unread := NameServers()
 	add("this node's DNS server", servers...)
 	if addr, err := netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")); err == nil {
-		add("the API server", addr.Unmap())
+		add(overlay.APIServer, addr.Unmap())
 	}
 	return out, errors.Join(err, unread)
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
 )
 
 // UnderlayMTU returns the MTU of the link that bears addr.
@@ -63,7 +65,7 @@ func (d *Device) Carrier(enough int) func(endpoint netip.AddrPort) (limit, said 
 // a say in it.
 func routeMTU(endpoint netip.AddrPort, known map[int]*net.Interface) (int, error) {
 	addr := endpoint.Addr().Unmap()
-	routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
+	routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true, Mark: overlay.UnderlayMark})
 	if err != nil {
 		return 0, fmt.Errorf("find route to %s: %w", endpoint, err)
 	}

@@ -1,6 +1,7 @@
 package wireguard
 
 import (
+	"bytes"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -10,10 +11,11 @@ import (
 
 func openWatch() (*linkwatch.Watcher, error) {
 	return linkwatch.Open(unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR, unix.RTNLGRP_IPV6_IFADDR,
-		unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
+		unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,
+		unix.RTNLGRP_IPV4_RULE, unix.RTNLGRP_IPV6_RULE)
 }
 
-// affectedBy reports whether a notification may be about the devices, their addresses, routes or sysctls.
+// affectedBy reports whether a notification may be about the devices, their addresses, routes, rules or sysctls.
 func (d *Device) affectedBy(m linkwatch.Message) bool {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
@@ -21,6 +23,8 @@ func (d *Device) affectedBy(m linkwatch.Message) bool {
 		return slices.ContainsFunc(d.lanes[:], func(l *lane) bool { return l.name == name })
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
 		return d.hasIndex(m.Index())
+	case unix.RTM_DELRULE:
+		return bytes.Equal(m.Attribute(unix.FRA_PROTOCOL), []byte{byte(protocol)})
 	case unix.RTM_DELROUTE:
 		return ownRoute(m)
 	case unix.RTM_NEWROUTE:

@@ -27,18 +27,19 @@ type Compiler struct {
 	terms       terms
 	shared      map[string]*shared
 
-	peers     peerIndex
-	chains    map[string]*chain
-	chainsOf  map[policy.Name][]*chain
-	byAddress map[*chain]struct{} // chains with named blocks
-	names     map[*identity.Identity]*naming
-	closing   int                   // contents that deny pods, and so what is not known
-	namesAll  bool                  // the kernel knows every identity, not only those that some rule names
-	domains   map[policy.Domain]int // how many contents name each
-	lists     map[string]*list
-	hash      func(string) string // of what names stand for
-	want      *desired
-	dirty     dirt
+	peers          peerIndex
+	chains         map[string]*chain
+	chainsOf       map[policy.Name][]*chain
+	byAddress      map[*chain]struct{} // chains with named blocks
+	names          map[*identity.Identity]*naming
+	closing        int                   // contents that deny pods, and so what is not known
+	namesAll       bool                  // the kernel knows every identity, not only those that some rule names
+	domains        map[policy.Domain]int // how many contents name each
+	lists          map[string]*list
+	exceptionLists []string            // used by the guards
+	hash           func(string) string // of what names stand for
+	want           *desired
+	dirty          dirt
 }
 
 // dirt is what recompute has to look at again.

@@ -36,6 +36,7 @@ type Network struct {
 	Ports        Ports
 	Resets       bool // the kernel can answer with a TCP reset: a connection that it forgot ends, and does not hang
 	Reports      bool // what policies deny is reported
+	Exceptions   Exceptions
 }
 
 // Ports are where the mesh itself listens, on every node. Zero: nowhere.

@@ -39,10 +39,10 @@ func (c *Compiler) recompute() {
 			c.drop(ch)
 		}
 	}
-	c.dropLists()
 	if c.dirty.network {
 		c.fillNetwork()
 	}
+	c.dropLists()
 	c.recomputeAddresses(changes)
 	c.recomputeLimits()
 	c.recomputeProved()

@@ -21,6 +21,7 @@ const (
 	fromPod   = "from_pod"  // what comes out of a veth
 	fromMesh  = "from_mesh" // what comes out of the mesh
 	toPod     = "to_pod"    // what is for a veth that is not open
+	meshNAT   = "mesh_nat"
 )
 
 // The ICMP types that rules name.
@@ -245,7 +246,7 @@ func natChain(mesh []netip.Addr) ruleset.Chain {
 			return rule(append([]ruleset.Expr{out(device)}, keep.Exprs...)...)
 		})...)
 	}
-	return base("mesh_nat", ruleset.Hook{Type: "nat", Name: "postrouting", Priority: prioritySourceNAT}, rules)
+	return base(meshNAT, ruleset.Hook{Type: "nat", Name: "postrouting", Priority: prioritySourceNAT}, rules)
 }
 
 // masqueradeChain hides what leaves the cluster behind the node's address, unless another table has translated its source.
@@ -274,12 +275,12 @@ func (c *Compiler) fillNetwork() {
 			own, mesh = append(own, n.PodCIDRs...), append(mesh, n.Mesh...)
 		}
 	}
-	c.want.putChain(natChain(mesh))
+	c.putGuards(mesh)
 	for _, chain := range forgottenChains(c.network) {
 		c.want.putChain(chain)
 	}
 	c.fillPrefixes(ruleset.SetCluster4, ruleset.SetCluster6, slices.Concat(c.network.Vacated, nodes))
-	home4, home6 := homes(nodes)
+	home4, home6 := homes(c.network.errorSources())
 	c.want.fill(ruleset.SetHome4, home4)
 	c.want.fill(ruleset.SetHome6, home6)
 	c.fillPrefixes(ruleset.SetOwn4, ruleset.SetOwn6, own)

@@ -146,6 +146,7 @@ func chainsOfEverything(r ruleset.Ruleset) {
 	putChain(r, "nat", &ruleset.Hook{Type: "nat", Name: "postrouting", Priority: 100},
 		e{ruleset.Lookup{Fields: f{ruleset.IPDestination}, Op: ruleset.NotEqual, Set: "cluster4"}, ruleset.Masquerade{}},
 		e{ruleset.Lookup{Fields: f{ruleset.IPSource}, Op: ruleset.NotEqual, Set: "subjects4"}, ruleset.SourceNAT{To: netip.MustParseAddr("10.244.1.1")}},
+		e{ruleset.Protocol{Number: 6}, ruleset.Lookup{Fields: f{ruleset.IPSource}, Set: "subjects4"}, ruleset.SourceNAT{To: netip.MustParseAddr("192.0.2.1"), FirstPort: 10251, LastPort: 51819}},
 		e{ruleset.Lookup{Fields: f{ruleset.IPSource}, Set: "subjects4"}, ruleset.KeepSource{Field: ruleset.IPSource}},
 		e{ruleset.Interface{Field: ruleset.OutInterface, Name: "kith0"}, ruleset.KeepSource{Field: ruleset.IP6Source}},
 		e{ruleset.Lookup{Fields: f{ruleset.IP6Source}, Set: "cluster6"}, ruleset.SourceNAT{To: netip.MustParseAddr("fd00:1::1")}})

@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -172,7 +173,7 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 	case ruleset.Masquerade:
 		w.add(&expr.Masq{FullyRandom: true})
 	case ruleset.SourceNAT:
-		w.add(&expr.Immediate{Register: firstRegister, Data: e.To.AsSlice()}, translate(expr.NATTypeSourceNAT, familyOfAddr(e.To)))
+		w.add(sourceNAT(e)...)
 	case ruleset.KeepSource:
 		w.bind(expr.NATTypeSourceNAT, e.Field)
 	case ruleset.KeepDestination:
@@ -310,8 +311,21 @@ func (w *ruleWriter) bind(kind expr.NATType, f ruleset.Field) {
 }
 
 // translate rewrites the source or the destination to the address in the first register.
-func translate(kind expr.NATType, family byte) expr.Any {
+func translate(kind expr.NATType, family byte) *expr.NAT {
 	return &expr.NAT{Type: kind, Family: uint32(family), RegAddrMin: firstRegister, RegAddrMax: firstRegister}
+}
+
+func sourceNAT(e ruleset.SourceNAT) []expr.Any {
+	address := &expr.Immediate{Register: firstRegister, Data: e.To.AsSlice()}
+	nat := translate(expr.NATTypeSourceNAT, familyOfAddr(e.To))
+	if e.FirstPort == 0 {
+		return []expr.Any{address, nat}
+	}
+	nat.RegProtoMin, nat.RegProtoMax, nat.Specified, nat.FullyRandom = unix.NFT_REG_2, unix.NFT_REG_3, true, true
+	return []expr.Any{
+		address, &expr.Immediate{Register: nat.RegProtoMin, Data: binary.BigEndian.AppendUint16(nil, e.FirstPort)},
+		&expr.Immediate{Register: nat.RegProtoMax, Data: binary.BigEndian.AppendUint16(nil, e.LastPort)}, nat,
+	}
 }
 
 func familyOfAddr(a netip.Addr) byte {

@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"encoding/binary"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -129,9 +130,15 @@ func (r *ruleReader) limit(e *expr.Limit) ruleset.Expr {
 
 // immediate reads a constant and what is done with it.
 func (r *ruleReader) immediate(e *expr.Immediate) ruleset.Expr {
+	to, isAddress := netip.AddrFromSlice(e.Data)
+	first, _ := r.at(1).(*expr.Immediate)
+	if last, _ := r.at(2).(*expr.Immediate); first != nil && last != nil && len(first.Data) == 2 && len(last.Data) == 2 {
+		r.take(4)
+		return ruleset.SourceNAT{To: to, FirstPort: binary.BigEndian.Uint16(first.Data), LastPort: binary.BigEndian.Uint16(last.Data)}
+	}
 	_, nat := r.at(1).(*expr.NAT)
 	r.take(2)
-	if to, ok := netip.AddrFromSlice(e.Data); nat && ok {
+	if nat && isAddress {
 		return ruleset.SourceNAT{To: to}
 	}
 	if string(e.Data) == native32(ruleset.Unknown) {

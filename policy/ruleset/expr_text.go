@@ -2,6 +2,7 @@ package ruleset
 
 import (
 	"fmt"
+	"net/netip"
 	"strings"
 )
 
@@ -111,8 +112,12 @@ func (e KeepDestination) String() string {
 }
 
 func (e SourceNAT) String() string {
-	if e.To.Is6() {
-		return "snat ip6 to " + e.To.String()
+	to := e.To.String()
+	if e.FirstPort != 0 {
+		to = fmt.Sprintf("%s-%d fully-random", netip.AddrPortFrom(e.To, e.FirstPort), e.LastPort)
 	}
-	return "snat ip to " + e.To.String()
+	if e.To.Is6() {
+		return "snat ip6 to " + to
+	}
+	return "snat ip to " + to
 }

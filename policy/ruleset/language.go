@@ -216,7 +216,11 @@ type (
 	KeepDestination struct{ Field Field }
 	// SourceNAT rewrites the source to an address of the packet's family (nat chains only). Unlike what is masqueraded,
 	// the connection goes on when its packets leave by another interface.
-	SourceNAT struct{ To netip.Addr }
+	// With a port range, which needs a Protocol before it, the port is a random one from that range.
+	SourceNAT struct {
+		To                  netip.Addr
+		FirstPort, LastPort uint16
+	}
 )
 
 // Equal says that both rewrite to the same address.

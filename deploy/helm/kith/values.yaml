@@ -24,7 +24,7 @@ image:
 imagePullSecrets: []
 
 # Agent configuration keys that differ from the defaults in `files/kith.yaml`. Unknown keys are rejected, and a change restarts
-# the agents. The chart mounts the host directories named here. Example: `{wireguard: {port: 51821}, logLevel: debug}`.
+# the agents. The chart mounts the host directories named here. Example: `{encryptNodes: true, wireguard: {port: 51821}}`.
 config: {}
 
 # Namespaces in which kubelets may create mirror pods. If empty, all are allowed. List every namespace that has static pods:

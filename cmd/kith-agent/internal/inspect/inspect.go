@@ -40,8 +40,9 @@ const (
 	localPod               // attached by Kith
 	localNode              // one of this node's addresses
 	unattached             // in this node's pod CIDR, without an attachment
-	remoteNode             // another node's address outside the tunnel
+	remoteNode             // another node's address
 	remotePodCIDR          // reached through the tunnel
+	notMigrated            // in the pod CIDR of a node that still uses the previous CNI plugin
 )
 
 type endpoint struct {
@@ -49,6 +50,13 @@ type endpoint struct {
 	address netip.Addr
 	node    policy.Node
 	pod     cni.Attachment
+	// interfaces are those through which a remoteNode or notMigrated address is reached, if the main table does not tell.
+	interfaces []string
+}
+
+// tunnelled reports whether the endpoint is reached through the mesh.
+func (e endpoint) tunnelled() bool {
+	return e.location == remotePodCIDR || e.location == remoteNode && len(e.interfaces) > 0
 }
 
 func (n Node) locate(network compile.Network, a netip.Addr) endpoint {
@@ -64,6 +72,8 @@ func (n Node) locate(network compile.Network, a netip.Addr) endpoint {
 			e.location = localNode
 		case inCIDR && node.Name == network.Node:
 			e.location = unattached
+		case inCIDR && slices.Contains(network.Exceptions.PreviousNodes, node.Name):
+			e.location, e.interfaces = notMigrated, network.Exceptions.PreviousInterfaces
 		case inCIDR:
 			e.location = remotePodCIDR
 		case own:
@@ -83,7 +93,7 @@ func (e endpoint) side() netwalk.Side {
 	case remotePodCIDR:
 		return netwalk.Side{Interfaces: compile.Devices[:]}
 	}
-	return netwalk.Side{Local: e.location == localNode}
+	return netwalk.Side{Local: e.location == localNode, Interfaces: e.interfaces}
 }
 
 func (e endpoint) podName() string {
@@ -98,7 +108,8 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	network := n.Network()
 	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
 	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
-	from = arriving(from, n.locate(network, f.Dialed().Addr()))
+	from = arriving(f, from, n.locate(network, f.Dialed().Addr()))
+	to = leaving(f, to, p)
 	c := netwalk.Connection{
 		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
 		Client: from.side(), Server: to.side(), Masquerade: masquerades(network, from, to),
@@ -116,19 +127,6 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 			p.Listening = nil
 		}
 	}
-}
-
-// arriving returns the source after its own node's SNAT: a node uses its mesh address in the tunnel, and pods use their node's
-// address outside of it.
-func arriving(from, dialed endpoint) endpoint {
-	tunnelled := dialed.location == localPod || contains(dialed.node.PodCIDRs, dialed.address)
-	switch {
-	case from.location == remoteNode && tunnelled:
-		from.location, from.address = remotePodCIDR, sameFamily(from.node.Mesh, from.address)
-	case from.location == remotePodCIDR && !tunnelled:
-		from.location, from.address = remoteNode, sameFamily(from.node.Addresses, from.address)
-	}
-	return from
 }
 
 func masquerades(network compile.Network, from, to endpoint) bool {

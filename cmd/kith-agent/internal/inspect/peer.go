@@ -21,16 +21,16 @@ const peerTimeout = 1500 * time.Millisecond
 func checkPeers(ctx context.Context, network compile.Network, from, to endpoint) []agentapi.Check {
 	own, peer := sameFamily(self(network).Mesh, to.address), sameFamily(to.node.Mesh, to.address)
 	switch {
-	case to.location == remotePodCIDR && responds(ctx, peer):
+	case to.tunnelled() && responds(ctx, peer):
 		return []agentapi.Check{check(agentapi.CheckTunnel, agentapi.CheckPassed, "%s responds to a ping through the tunnel", to.node.Name)}
-	case to.location == remotePodCIDR:
+	case to.tunnelled():
 		if blocked := pingBlocked(own, peer, netwalk.Side{Local: true}, to.side()); blocked != nil {
 			return blocked
 		}
 		return []agentapi.Check{check(agentapi.CheckTunnel, agentapi.CheckFailed, "%s does not respond to a ping through the tunnel", to.node.Name)}
 	case to.location == remoteNode && !responds(ctx, to.address) && !responds(ctx, peer):
 		return []agentapi.Check{check(agentapi.CheckRoute, agentapi.CheckUnknown, "%s does not respond to a ping at %s or through the tunnel", to.node.Name, to.address)}
-	case from.location == remotePodCIDR:
+	case from.tunnelled():
 		return pingBlocked(sameFamily(from.node.Mesh, from.address), own, from.side(), netwalk.Side{Local: true})
 	}
 	return nil

@@ -65,6 +65,25 @@ func (k *kernel) routeTo(a netip.Addr) (route, error) {
 	return k.route(lookup{tuple: tuple{destination: netip.AddrPortFrom(a, 0)}})
 }
 
+// Outgoing returns the interface through which this namespace sends a packet of its own from one port to an endpoint.
+func Outgoing(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
+	k := &kernel{family: unix.AF_INET}
+	if to.Addr().Is6() {
+		k.family = unix.AF_INET6
+	}
+	var err error
+	if k.routing, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
+		return "", fmt.Errorf("open routing socket: %w", err)
+	}
+	defer k.routing.Close()
+	r, err := k.routeFromPort(protocol, sourcePort, to)
+	return r.link.name, err
+}
+
+func (k *kernel) routeFromPort(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {
+	return k.route(lookup{tuple: tuple{netip.AddrPortFrom(netip.Addr{}, sourcePort), to}, protocol: protocol})
+}
+
 // addressType classifies an address as the fib expression and the addrtype match do.
 func (k *kernel) addressType(a netip.Addr) uint8 {
 	if r, err := k.routeTo(a); err == nil {

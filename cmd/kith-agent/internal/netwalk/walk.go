@@ -39,7 +39,7 @@ type walk struct {
 func (w *walk) handshake() error {
 	w.original = tuple{netip.AddrPortFrom(w.Source, clientPort), w.Dialed}
 	if w.Client.Local {
-		r, err := w.kernel.route(lookup{tuple: tuple{netip.AddrPortFrom(netip.Addr{}, clientPort), w.Dialed}, protocol: w.Protocol})
+		r, err := w.kernel.routeFromPort(w.Protocol, clientPort, w.Dialed)
 		if err != nil {
 			return err
 		}
@@ -103,7 +103,7 @@ func (w *walk) emit() error {
 
 // receive takes an incoming packet up to the routing decision.
 func (w *walk) receive(from Side) error {
-	back, err := w.kernel.routeTo(w.packet.source.Addr())
+	back, err := w.kernel.routeFromPort(w.Protocol, w.packet.destination.Port(), w.packet.source)
 	switch {
 	case w.packet.phase == response:
 		back, err = w.routes[request], nil

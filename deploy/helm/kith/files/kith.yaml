@@ -104,6 +104,28 @@
 # is always masqueraded, because nodes accept pod source IPs only from the tunnel.
 #nonMasqueradeCIDRs: []
 
+# Also encrypt traffic to the IPs of other nodes: hostNetwork pods, hostPorts, NodePorts and the nodes' own processes. Traffic
+# between sites is encrypted regardless (docs/concepts/node-encryption.md).
+#encryptNodes: false
+
+# Traffic to node IPs, with `encryptNodes` and between sites.
+#nodeTraffic:
+  # Up to 32 TCP ports that stay outside the tunnel, so that a node can always rejoin. They must carry their own encryption. The
+  # API server's port is always exempt, and so are the kubelet's and the gossip port within a site.
+  #exemptPorts: [22, 2379, 2380, 6443, 9345]
+  # CIDRs that contain the IPs of all nodes. Other addresses that a Node reports are not routed to it. If empty, any address is
+  # accepted except those of the local gateways and DNS servers.
+  #cidrs: []
+  # CIDRs of addresses that nodes serve but do not report, such as a keepalived IP. Replies from them stay outside the tunnel.
+  #virtualIPs: []
+
+# Coexistence with the previous CNI plugin during a migration (docs/install/migration.md).
+#migration:
+  # Interfaces that carry that plugin's traffic between nodes, such as `[flannel.1]`.
+  #interfaces: []
+  # Nodes that may still use that plugin. Until a node runs Kith, its pod traffic passes unencrypted on those interfaces.
+  #nodes: []
+
 # The container runtime's CNI directories. Like `stateDir` and `runDir`, they are mounted from the host. Without Helm, also
 # change the DaemonSet's volumes and mounts.
 #cni:

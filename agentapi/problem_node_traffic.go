@@ -1,0 +1,19 @@
+package agentapi
+
+// Problems of node encryption, sites and migration. Those marked as errors have SeverityError; the others are warnings.
+const (
+	// CodeMigrationUnencrypted: a node still uses the previous CNI plugin.
+	CodeMigrationUnencrypted Code = "MigrationUnencrypted"
+	// CodeNodeTrafficUnencrypted: encryptNodes is set, but traffic to a node's address stays outside the tunnel.
+	CodeNodeTrafficUnencrypted Code = "NodeTrafficUnencrypted"
+	// CodeDuplicateNodeAddress: two Nodes have the same address.
+	CodeDuplicateNodeAddress Code = "DuplicateNodeAddress"
+	// CodeSitesUnsupported: the agent of a node in another site is too old for sites, or is still starting.
+	CodeSitesUnsupported Code = "SitesUnsupported"
+	// CodeHubEndpointInvalid: a node's public endpoint cannot be used.
+	CodeHubEndpointInvalid Code = "HubEndpointInvalid"
+	// CodeHubMissing: the cluster has several sites, but no hub.
+	CodeHubMissing Code = "HubMissing"
+	// CodeHubUnreachable: a hub does not respond. It is an error if none does.
+	CodeHubUnreachable Code = "HubUnreachable"
+)

@@ -1,0 +1,57 @@
+package inspect
+
+import (
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith-agent/internal/netwalk"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// unexemptPort stands for any port that node encryption covers.
+const unexemptPort = 50123
+
+// Tunnels reports whether the kernel routes TCP connections to a node's address through the mesh.
+func Tunnels(node netip.Addr) bool {
+	return tunnels(unix.IPPROTO_TCP, unexemptPort, netip.AddrPortFrom(node, unexemptPort))
+}
+
+func tunnels(protocol uint8, sourcePort uint16, to netip.AddrPort) bool {
+	name, err := netwalk.Outgoing(protocol, sourcePort, to)
+	return err == nil && slices.Contains(compile.Devices[:], name)
+}
+
+// arriving returns the source after its own node's SNAT: a node uses its mesh address toward pods, and pods use their node's
+// address toward other nodes.
+func arriving(f agentapi.Flow, from, dialed endpoint) endpoint {
+	toPodCIDR := dialed.location == localPod || contains(dialed.node.PodCIDRs, dialed.address)
+	switch {
+	case from.location == remoteNode && toPodCIDR:
+		from.location, from.address = remotePodCIDR, sameFamily(from.node.Mesh, from.address)
+	case from.location == remotePodCIDR && !toPodCIDR:
+		from.location, from.address = remoteNode, sameFamily(from.node.Addresses, from.address)
+	}
+	if from.location == remoteNode && tunnels(f.Protocol, f.Dialed().Port(), netip.AddrPortFrom(from.address, unexemptPort)) {
+		from.interfaces = compile.Devices[:]
+	}
+	return from
+}
+
+// leaving looks up whether the flow enters the tunnel on its way to another node, and records that in the passage.
+func leaving(f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
+	if to.location != remoteNode && to.location != remotePodCIDR && to.location != notMigrated {
+		return to
+	}
+	name, err := netwalk.Outgoing(f.Protocol, unexemptPort, netip.AddrPortFrom(f.Destination, f.Port))
+	if err != nil {
+		return to // the walk reports it
+	}
+	p.Encrypted = new(slices.Contains(compile.Devices[:], name))
+	if *p.Encrypted && to.location == remoteNode {
+		to.interfaces = compile.Devices[:]
+	}
+	return to
+}

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// serverPortsLimit is how long an agent without a cache waits to learn the API server's port before it routes node traffic.
+const serverPortsLimit = 30 * time.Second
+
+// routing returns the configuration of node traffic and migration. The API server's port is always exempt.
+func (a *agent) routing() overlay.Routing {
+	t := a.cfg.NodeTraffic
+	return overlay.Routing{
+		EncryptNodes: a.cfg.EncryptNodes, ExemptPorts: slices.Concat(t.ExemptPorts, a.bounds.ServerPorts()), GossipPort: a.cfg.Gossip.Port,
+		NodeCIDRs: t.CIDRs, VirtualIPs: t.VirtualIPs, Bounds: a.bounds.Get(),
+		Migration: overlay.Migration{Interfaces: a.cfg.Migration.Interfaces, Nodes: a.cfg.Migration.Nodes},
+	}
+}
+
+// awaitServerPorts keeps a node that lost its state from routing its API traffic into a tunnel that peers do not accept yet.
+func (a *agent) awaitServerPorts(ctx context.Context) {
+	if a.known.HasSynced() && len(a.bounds.ServerPorts()) == 0 && a.routing().AcceptsNodeTraffic(a.node, a.known.List()) {
+		limited, cancel := context.WithTimeout(ctx, serverPortsLimit)
+		defer cancel()
+		a.bounds.Wait(limited)
+	}
+}
+
+// exceptions returns what the guards must admit for the routing of these nodes.
+func (a *agent) exceptions(nodes []overlay.Node) compile.Exceptions {
+	routing := a.routing()
+	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
+	for _, n := range nodes {
+		if n.Name == a.node && routing.AcceptsNodeTraffic(a.node, nodes) {
+			x.NodeAddresses = n.Vouched()
+			x.FirstPort, x.LastPort = routing.SourcePorts(a.cfg.WireGuard.Port)
+		}
+		if n.Name != a.node && routing.Migration.Pending(n) {
+			x.PreviousNodes = append(x.PreviousNodes, n.Name)
+		}
+	}
+	if len(overlay.NewSites(a.node, nodes).Hubs) > 0 {
+		x.Relay = overlay.RelayRange()
+	}
+	return x
+}
+
+// advertisement returns what the mesh advertises, once the devices and nftables accept that traffic.
+func (a *agent) advertisement() (engine.Advertisement, bool) {
+	m := a.mesh.Get()
+	if m == nil || len(a.notReady()) > 0 {
+		return engine.Advertisement{}, false
+	}
+	return m.engine.State().Advertisement, true
+}

@@ -1,0 +1,86 @@
+package engine
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/path"
+)
+
+// diagnoseNodeTraffic is Diagnose for node encryption, sites and migration.
+func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem {
+	const unencrypted = "Traffic to its node IP is not encrypted."
+	switch p.Kind {
+	case overlay.NotMigrated:
+		d.Code = agentapi.CodeMigrationUnencrypted
+		d.Effect, d.Remedy = "Traffic to and from its pods is not encrypted, and Kith enforces no policies there.", "Continue the migration."
+	case overlay.NodeTrafficPending:
+		d.Code, d.Effect = agentapi.CodeNodeTrafficUnencrypted, unencrypted
+		d.Remedy = "Unless a rollout is in progress, upgrade or restart its agent."
+	case overlay.NodeTrafficRefused:
+		d.Code, d.Effect = agentapi.CodeNodeTrafficUnencrypted, "Traffic to that address does not use the tunnel, and may be dropped."
+		d.Remedy = "If the address belongs to the node, add its network to nodeTraffic.cidrs."
+	case overlay.DuplicateAddress:
+		d.Code = agentapi.CodeDuplicateNodeAddress
+		d.Effect = "Traffic to the address reaches only the node that had it first, or neither. Pod traffic is not affected."
+		d.Remedy = "Give every node in every site its own IP, or delete the Node that no longer exists."
+	case overlay.SitesUnsupported:
+		d.Code = agentapi.CodeSitesUnsupported
+		d.Effect, d.Remedy = "It is reached only at its own address, without a relay.", "Unless it is still joining, upgrade its agent."
+	case overlay.HubEndpointInvalid:
+		d.Code, d.Effect = agentapi.CodeHubEndpointInvalid, "The node keeps its last valid endpoint, or is not a hub."
+		d.Remedy = fmt.Sprintf("Set the annotation %s to its public IP address, such as 192.0.2.1 or 192.0.2.1:51820.", overlay.EndpointAnnotation)
+	case overlay.NoHub:
+		d.Code, d.Object, d.Effect = agentapi.CodeHubMissing, "", "Nodes behind NAT cannot reach other sites."
+		d.Remedy = fmt.Sprintf("Run `kubectl annotate node NODE %s=PUBLIC_IP` for a node that all sites can reach.", overlay.EndpointAnnotation)
+	}
+	return d
+}
+
+// hubSilence is how long a hub may be unresponsive, for example while its agent restarts.
+const hubSilence = 10 * time.Second
+
+// UnreachableHubs reports the hubs in other sites that do not respond. Gossip cannot reveal them, because it crosses sites only
+// inside the tunnel.
+func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []agentapi.Problem {
+	var out []agentapi.Problem
+	for _, p := range paths {
+		if hub, ok := sites.Hub(p.Node); ok && sites.Separates(p.Node) && !p.Silent.IsZero() && now.Sub(p.Silent) >= hubSilence {
+			out = append(out, agentapi.Problem{
+				Code: agentapi.CodeHubUnreachable, Severity: agentapi.SeverityWarning, Object: "node " + p.Node,
+				Detail: fmt.Sprintf("the hub does not respond at %s", hub.Endpoint), Effect: "Relayed traffic uses the other hubs.",
+				Remedy: fmt.Sprintf("Check its agent, its annotation %s, and that UDP ports %d and %d reach it.",
+					overlay.EndpointAnnotation, hub.Endpoint.Port(), hub.Endpoint.Port()+1),
+			})
+		}
+	}
+	if len(out) == len(sites.Hubs) {
+		for i := range out {
+			out[i].Severity, out[i].Effect = agentapi.SeverityError, "No hub responds, so other sites are unreachable except on direct paths."
+		}
+	}
+	return out
+}
+
+// DescribePaths adds to each peer its site, its relay, and whether traffic to its node addresses uses the tunnel. tunnels
+// confirms that with the kernel, because rules of other software may precede Kith's.
+func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
+	routed := map[netip.Addr]bool{}
+	for _, r := range state.Mesh.Routes {
+		routed[r.CIDR.Addr()] = r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable
+	}
+	byName := make(map[string]overlay.Node, len(nodes))
+	for _, n := range nodes {
+		byName[n.Name] = n
+	}
+	for i := range peers {
+		p, n := &peers[i], byName[peers[i].Node]
+		addresses := n.Vouched()
+		p.Site, p.Via = n.Labels[overlay.SiteLabel], state.Sites.Via(p.Endpoint)
+		p.NodeTrafficEncrypted = len(addresses) > 0 && !slices.ContainsFunc(addresses, func(a netip.Addr) bool { return !routed[a] || !tunnels(a) })
+	}
+}

@@ -1,0 +1,193 @@
+package engine
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+)
+
+const (
+	// deadAfter exceeds the longest gap between packets of a working tunnel whose remote agent is down: a probe interval plus
+	// WireGuard's passive keepalive.
+	deadAfter = 16 * time.Second
+	// handshakeLimit is how long one lane may lack a handshake while the other has one. It allows for three attempts.
+	handshakeLimit = 15 * time.Second
+	// hubTurn is how long each hub is tried for a peer that responds through none.
+	hubTurn = 8 * time.Second
+
+	// Both ends of a pair try a direct path during the first punchWindow of every punchPeriod, by their own clocks. The pause
+	// exceeds the 30 seconds for which a Linux router keeps the conntrack entry of an unanswered packet.
+	punchPeriod = 45 * time.Second
+	punchWindow = 12 * time.Second
+	// After eagerPunches failures with the same candidates, only every rarePunches-th period is used.
+	eagerPunches = 3
+	rarePunches  = 10
+)
+
+// pairInput is what this node knows about a node in another site.
+type pairInput struct {
+	now time.Time
+	// public is the endpoint of lane 0 if the peer is a hub.
+	public netip.AddrPort
+	// relays lead to the peer through each hub. There are none if either node is a hub.
+	relays []relay
+	// candidates are the peer's NAT endpoints, as a hub observes them.
+	candidates [claim.Lanes]netip.AddrPort
+	lanes      [claim.Lanes]laneInput
+	sending    int  // the lane of the routes; -1: there are none
+	preferred  int  // the lane of the current key generation
+	rotating   bool // keys are about to change
+	silent     bool // probes get no response
+}
+
+type relay struct {
+	endpoint   netip.AddrPort // of lane 0
+	responsive bool           // the hub itself responds to this node
+}
+
+type laneInput struct {
+	endpoint  netip.AddrPort // as the device has it now, after roaming
+	received  int64
+	handshake bool // recent, and with the current keys
+}
+
+// pairState is what selectPath carries from one call to the next.
+type pairState struct {
+	last       [claim.Lanes]laneInput
+	heard      time.Time              // when bytes last arrived
+	handshaken [claim.Lanes]time.Time // when the lane was last seen with a handshake
+	trying     [claim.Lanes]bool      // its direct endpoint is not confirmed yet
+	tried      [claim.Lanes]bool      // in this window
+	attempts   int
+	candidates [claim.Lanes]netip.AddrPort
+}
+
+// pairPath is the result of selectPath.
+type pairPath struct {
+	endpoints [claim.Lanes]netip.AddrPort
+	greet     [claim.Lanes]bool
+	// avoid moves the routes off a lane so that its endpoint can change: on a busy lane, roaming would undo the change.
+	avoid [claim.Lanes]bool
+}
+
+// selectPath chooses the endpoints for a node in another site. It is a pure function.
+//
+// An endpoint that works is never replaced on a lane that carries traffic, whoever set it. The two ends need not agree: when a
+// packet from either arrives on a new path, WireGuard's roaming moves the other end there too.
+func selectPath(s pairState, in pairInput) (pairState, pairPath) {
+	s = s.observe(in)
+	var out pairPath
+	for lane, l := range in.lanes {
+		out.endpoints[lane] = s.endpoint(in, lane)
+		out.greet[lane] = out.endpoints[lane] != l.endpoint
+	}
+	if len(in.relays) > 0 {
+		s, out = s.punch(in, out)
+	}
+	s.last = in.lanes
+	return s, out
+}
+
+func (s pairState) observe(in pairInput) pairState {
+	for lane, l := range in.lanes {
+		arrived := l.received > 0 && l.received != s.last[lane].received
+		if arrived || s.heard.IsZero() {
+			s.heard = in.now
+		}
+		if l.handshake || s.handshaken[lane].IsZero() {
+			s.handshaken[lane] = in.now
+		}
+		// A relayed packet would have moved the endpoint back, so these bytes came directly.
+		if arrived && direct(l.endpoint) && direct(s.last[lane].endpoint) {
+			s.trying[lane] = false
+		}
+	}
+	if in.candidates != s.candidates {
+		s.candidates, s.attempts = in.candidates, 0
+	}
+	return s
+}
+
+func direct(endpoint netip.AddrPort) bool {
+	return endpoint.IsValid() && !overlay.IsRelayAddress(endpoint.Addr())
+}
+
+// endpoint keeps a lane's endpoint unless it has failed.
+func (s pairState) endpoint(in pairInput, lane int) netip.AddrPort {
+	current := in.lanes[lane].endpoint
+	dead := in.silent && in.now.Sub(s.heard) >= deadAfter
+	unproven := !in.lanes[lane].handshake && (!in.lanes[1-lane].handshake || in.now.Sub(s.handshaken[lane]) >= handshakeLimit)
+	if direct(current) && !dead && !unproven {
+		return current
+	}
+	if in.public.IsValid() {
+		return laneOfEndpoint(in.public, lane)
+	}
+	if len(in.relays) == 0 {
+		if direct(current) {
+			return current
+		}
+		return netip.AddrPort{}
+	}
+	usable := in.usableRelays()
+	is := func(r relay) bool { return r.endpoint.Addr() == current.Addr() }
+	switch {
+	case dead:
+		// The peer may be unable to reach a hub that this node reaches.
+		return laneOfEndpoint(usable[int(in.now.Unix()/int64(hubTurn/time.Second))%len(usable)].endpoint, lane)
+	case slices.ContainsFunc(usable, is), !in.silent && !unproven && slices.ContainsFunc(in.relays, is):
+		return current
+	}
+	return laneOfEndpoint(usable[0].endpoint, lane)
+}
+
+// usableRelays returns those whose hub responds, or all if none does.
+func (in pairInput) usableRelays() []relay {
+	responsive := slices.DeleteFunc(slices.Clone(in.relays), func(r relay) bool { return !r.responsive })
+	if len(responsive) == 0 {
+		return in.relays
+	}
+	return responsive
+}
+
+func laneOfEndpoint(first netip.AddrPort, lane int) netip.AddrPort {
+	return netip.AddrPortFrom(first.Addr(), first.Port()+uint16(lane))
+}
+
+func inPunchWindow(now time.Time) bool { return now.Sub(now.Truncate(punchPeriod)) < punchWindow }
+
+// punch tries the candidates on the idle lane. Once that lane is direct, the routes move there and the other lane is tried.
+func (s pairState) punch(in pairInput, out pairPath) (pairState, pairPath) {
+	eager := s.attempts < eagerPunches || in.now.Truncate(rarePunches*punchPeriod).Equal(in.now.Truncate(punchPeriod))
+	open := inPunchWindow(in.now) && eager && !in.rotating && !in.silent && in.sending >= 0 &&
+		in.candidates[0].IsValid() && in.lanes[0].handshake && in.lanes[1].handshake
+	if !open && s.tried != [claim.Lanes]bool{} {
+		s.tried, s.attempts = [claim.Lanes]bool{}, s.attempts+1
+	}
+	confirmed := func(lane int) bool { return direct(out.endpoints[lane]) && !s.trying[lane] }
+	if confirmed(0) && confirmed(1) {
+		s.attempts = 0
+	}
+	for lane := range claim.Lanes {
+		switch {
+		case confirmed(lane):
+		case open && lane != in.sending && (in.sending == in.preferred || confirmed(in.sending)):
+			s.trying[lane], s.tried[lane] = true, true
+			if !direct(out.endpoints[lane]) {
+				out.endpoints[lane] = in.candidates[lane]
+			}
+		case s.trying[lane]:
+			s.trying[lane] = false
+			out.endpoints[lane], out.greet[lane] = laneOfEndpoint(in.usableRelays()[0].endpoint, lane), true
+		}
+		// Each greeting keeps this end's NAT open, and lets the other end confirm the path.
+		out.greet[lane] = out.greet[lane] || s.tried[lane]
+	}
+	for lane := range claim.Lanes {
+		out.avoid[lane] = open && !confirmed(lane) && confirmed(1-lane)
+	}
+	return s, out
+}

@@ -1,0 +1,138 @@
+package engine
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/overlay/rotation"
+)
+
+// Between sites the lanes are inspected periodically, because WireGuard has no event for a roamed endpoint or a received packet.
+const (
+	sitesEvery       = 5 * time.Second
+	silentSitesEvery = time.Second
+)
+
+// sitePaths runs selectPath for each node in another site.
+type sitePaths struct {
+	port   uint16 // WireGuard's, for lane 0
+	probes func() []path.Path
+	pairs  map[string]pairState
+	// observed are the endpoints that this node advertises if it is a hub.
+	observed overlay.NATEndpoints
+	// next is the time until the next step; zero if there is only one site.
+	next time.Duration
+}
+
+// siteView is what all pairs share in one step.
+type siteView struct {
+	overlay.Sites
+	selfIsHub  bool
+	silent     map[string]bool
+	responsive map[string]bool                         // hubs
+	lanes      map[netip.Prefix][claim.Lanes]laneInput // by the peer's pod CIDR, which outlives its keys
+	candidates overlay.NATEndpoints
+}
+
+func (s *sitePaths) step(self string, seen Observation, others []other, keys rotation.Input) map[string]pairPath {
+	before := s.pairs
+	s.pairs, s.observed, s.next = nil, nil, 0
+	if !slices.ContainsFunc(others, func(o other) bool { return o.remote }) {
+		return nil
+	}
+	v := s.view(self, seen, others)
+	paths := map[string]pairPath{}
+	s.pairs, s.observed, s.next = map[string]pairState{}, overlay.NATEndpoints{}, sitesEvery
+	rotating := keys.Due || slices.ContainsFunc(keys.Peers, func(p rotation.Peer) bool { return p.Alive && p.Generation != keys.Generation })
+	for _, o := range others {
+		if !o.remote || len(o.PodCIDRs) == 0 {
+			continue
+		}
+		in := s.input(v, o, seen)
+		in.rotating = rotating
+		s.pairs[o.Name], paths[o.Name] = selectPath(before[o.Name], in)
+		s.next = min(s.next, s.pairs[o.Name].next(in))
+		if at := paths[o.Name].endpoints; v.selfIsHub && !in.public.IsValid() && direct(at[0]) && direct(at[1]) {
+			s.observed[o.Name] = at
+		}
+	}
+	return paths
+}
+
+// avoiding hides the handshakes of the lanes that the routes should leave. The rotation then moves the routes, and does not claim
+// to be settled meanwhile.
+func avoiding(in rotation.Input, paths map[string]pairPath) rotation.Input {
+	for i, p := range in.Peers {
+		for lane, avoid := range paths[p.Name].avoid {
+			if avoid {
+				in.Peers[i].Handshake[lane] = time.Time{}
+			}
+		}
+	}
+	return in
+}
+
+// next returns how long the pair can wait for the next step.
+func (s pairState) next(in pairInput) time.Duration {
+	switch {
+	case s.tried != [claim.Lanes]bool{}:
+		return soon
+	case in.silent:
+		return silentSitesEvery
+	case len(in.relays) > 0:
+		return in.now.Truncate(punchPeriod).Add(punchPeriod).Sub(in.now)
+	}
+	return sitesEvery
+}
+
+func (s *sitePaths) view(self string, seen Observation, others []other) siteView {
+	v := siteView{Sites: seen.sites, silent: map[string]bool{}, responsive: map[string]bool{}, lanes: map[netip.Prefix][claim.Lanes]laneInput{}}
+	_, v.selfIsHub = v.Hub(self)
+	for _, p := range s.probes() {
+		v.silent[p.Node] = !p.Silent.IsZero()
+	}
+	for _, status := range seen.statuses {
+		for _, cidr := range status.AllowedIPs {
+			both := v.lanes[cidr]
+			both[status.Lane] = laneInput{endpoint: status.Endpoint, received: status.ReceivedBytes}
+			v.lanes[cidr] = both
+		}
+	}
+	v.candidates = overlay.NATEndpoints{}
+	for _, o := range slices.Backward(others) { // the oldest hub has the last word
+		if _, isHub := v.Hub(o.Name); !isHub || v.silent[o.Name] || !o.fresh[0] && !o.fresh[1] {
+			continue
+		}
+		v.responsive[o.Name] = true
+		for name, at := range overlay.ParseNATEndpoints(o.NATEndpoints) {
+			v.candidates[name] = at
+		}
+	}
+	return v
+}
+
+func (s *sitePaths) input(v siteView, o other, seen Observation) pairInput {
+	in := pairInput{now: seen.now, lanes: v.lanes[o.PodCIDRs[0]], sending: o.lane, preferred: int(o.own % claim.Lanes), silent: v.silent[o.Name]}
+	for lane := range in.lanes {
+		in.lanes[lane].handshake = o.fresh[lane]
+	}
+	if hub, ok := v.Hub(o.Name); ok {
+		in.public = hub.Endpoint
+		return in
+	}
+	if v.selfIsHub {
+		return in
+	}
+	for _, hub := range v.Hubs {
+		in.relays = append(in.relays, relay{netip.AddrPortFrom(v.RelayAddress(hub, o.Name), s.port), v.responsive[hub.Name]})
+	}
+	if at := v.candidates[o.Name]; inPunchWindow(seen.now) && (overlay.InPodCIDR(at[0].Addr(), seen.nodes) || overlay.InPodCIDR(at[1].Addr(), seen.nodes)) {
+		return in
+	}
+	in.candidates = v.candidates[o.Name]
+	return in
+}

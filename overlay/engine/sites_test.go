@@ -1,0 +1,49 @@
+package engine
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/path"
+)
+
+// connected reports whether the lane of n's routes to o has the same keys at both ends.
+func (n *laneNode) connected(o *laneNode) bool {
+	lane := n.have.Routes[0].Lane
+	mine, ok := n.peer(o, lane)
+	theirs, known := o.peer(n, lane)
+	return ok && known && mine.Preshared == theirs.Preshared
+}
+
+// TestPresharedKeysAcrossSites delivers messages late and only through the tunnel, which the negotiation must never break.
+func TestPresharedKeysAcrossSites(t *testing.T) {
+	for seed := range uint64(30) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		all := laneNetwork(t, true, true)
+		var queued [2][][]byte
+		for i, n := range all {
+			n.node.Labels, n.node.NodeTraffic = map[string]string{overlay.SiteLabel: n.node.Name}, overlay.FromOtherSites
+			n.sites.probes = func() []path.Path { return nil }
+			n.intercept = func(message []byte) { queued[i] = append(queued[i], message) }
+			n.delayed = func() bool { return random.IntN(4) > 0 }
+		}
+		agreed := func(n, o *laneNode) bool {
+			return n.Status().Peers[o.node.Name].Preshared == [claim.Lanes]PresharedState{PresharedAgreed, PresharedAgreed}
+		}
+		now := time.Now()
+		for step := 0; !agreed(all[0], all[1]) || !agreed(all[1], all[0]); step++ {
+			now = now.Add(soon)
+			if round(t, all, now); !all[0].connected(all[1]) || !all[1].connected(all[0]) || step == 1000 {
+				t.Fatalf("seed %d, step %d: the tunnel is broken, or there is no agreement: %+v, %+v", seed, step, all[0].Status(), all[1].Status())
+			}
+			for i := range queued {
+				if random.IntN(3) == 0 {
+					all[1-i].post, queued[i] = queued[i], nil
+				}
+			}
+		}
+	}
+}

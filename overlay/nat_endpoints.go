@@ -1,0 +1,54 @@
+package overlay
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/overlay/claim"
+)
+
+// NATEndpointsAnnotation is where a hub's agent advertises NATEndpoints.
+const NATEndpointsAnnotation = "kith.network/nat-endpoints"
+
+// maxNATEndpoints is the size limit of the annotation in bytes, half of what the API server allows for all annotations.
+const maxNATEndpoints = 128 << 10
+
+// NATEndpoints are the source endpoints that a hub observes for the nodes of other sites, by node name and lane. They are
+// candidates for direct paths. They need no signature, because only the named node can complete a handshake there.
+type NATEndpoints map[string][claim.Lanes]netip.AddrPort
+
+// String returns a line per node with its name and endpoints. Nodes beyond the size limit are omitted, and stay relayed.
+func (e NATEndpoints) String() string {
+	var b strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(e)) {
+		line := fmt.Sprintf("%s %s %s\n", name, e[name][0], e[name][1])
+		if b.Len()+len(line) > maxNATEndpoints {
+			break
+		}
+		b.WriteString(line)
+	}
+	return b.String()
+}
+
+// ParseNATEndpoints reads what String wrote. It skips invalid lines, and all of a text beyond the size limit.
+func ParseNATEndpoints(text string) NATEndpoints {
+	out := NATEndpoints{}
+	if len(text) > maxNATEndpoints {
+		return out
+	}
+	for line := range strings.Lines(text) {
+		fields := strings.Fields(line)
+		if len(fields) != 1+claim.Lanes {
+			continue
+		}
+		first, err0 := ParseEndpoint(fields[1], 0)
+		second, err1 := ParseEndpoint(fields[2], 0)
+		if err0 == nil && err1 == nil {
+			out[fields[0]] = [claim.Lanes]netip.AddrPort{first, second}
+		}
+	}
+	return out
+}

@@ -1,0 +1,214 @@
+package overlay
+
+import (
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/kithtest"
+)
+
+// encrypting is the test cluster once every agent has advertised encryptNodes.
+func encrypting() []Node {
+	nodes := cluster()
+	for i := range nodes {
+		nodes[i].Own, nodes[i].SigningKey, nodes[i].NodeTraffic = nodes[i].InternalIPs, "key", FromAllNodes
+	}
+	return nodes
+}
+
+// threeSites has the hub b, and a and c in sites of their own.
+func threeSites() []Node {
+	nodes := encrypting()
+	for i := range nodes {
+		nodes[i].Labels, nodes[i].NodeTraffic = map[string]string{SiteLabel: nodes[i].Name}, FromOtherSites
+	}
+	nodes[1].Endpoint, nodes[1].Hub = "192.0.2.1", "192.0.2.1:51820"
+	return nodes
+}
+
+func routed(r Routing, nodes []Node, paths map[string]Path) (Mesh, []Problem) {
+	l := local()
+	r.ExemptPorts, r.GossipPort = []uint16{6443}, 7950
+	l.Routing = &r
+	return Compute(l, nodes, claims(nodes), paths)
+}
+
+// treatment describes how a mesh handles an address: the table that routes it, and the peer that may use it.
+func treatment(m Mesh, address string) string {
+	cidr, table, peer := single(netip.MustParseAddr(address)), 0, "nobody"
+	for _, r := range m.Routes {
+		if r.CIDR == cidr && slices.Contains(m.Fallbacks, Fallback{CIDR: cidr, Table: r.Table}) {
+			table += r.Table
+		}
+	}
+	for _, p := range m.Lanes[0].Peers {
+		if slices.Contains(p.AllowedIPs, cidr) {
+			peer = strings.TrimPrefix(peer+"+"+p.Name, "nobody+")
+		}
+	}
+	return fmt.Sprint(table, " ", peer)
+}
+
+func TestNodeAddresses(t *testing.T) {
+	const address = "172.18.0.3" // of c
+	on := Routing{EncryptNodes: true}
+	established, _ := routed(on, encrypting(), nil)
+	dns := Bounds{Reserved: []Reserved{Reserve(netip.MustParseAddr(address), "this node's DNS server")}}
+	steal := func(n []Node) { n[1].Own = append(n[1].Own, n[2].Own...) }
+	for _, tt := range []struct {
+		name    string
+		routing Routing
+		change  func([]Node)
+		want    string
+		problem ProblemKind
+	}{
+		{"both advertise", on, func([]Node) {}, "7952 c", ""},
+		{"accepted before this node advertises", on, func(n []Node) { n[0].NodeTraffic = "" }, "0 c", ""},
+		{"the peer does not advertise", on, func(n []Node) { n[2].NodeTraffic = "" }, "0 c", NodeTrafficPending},
+		{"turned off but still advertised", Routing{}, func([]Node) {}, "7952 c", ""},
+		{"off", Routing{}, func(n []Node) { n[0].NodeTraffic = "" }, "0 nobody", ""},
+		{"only the kubelet names it", on, func(n []Node) { n[2].Own = nil }, "0 nobody", ""},
+		{"an older node claims it", Routing{EncryptNodes: true, Current: established}, steal, "7952 c", DuplicateAddress},
+		{"contested without a holder", on, steal, "7952 nobody", DuplicateAddress},
+		{"claimed before its node has an agent", on, func(n []Node) { steal(n); n[2].Own = nil }, "7952 nobody", DuplicateAddress},
+		{"this node has it too", on, func(n []Node) { n[0].Own = n[2].Own }, "0 nobody", DuplicateAddress},
+		{"a DNS server", Routing{EncryptNodes: true, Bounds: dns}, func([]Node) {}, "0 c", NodeTrafficRefused},
+		{"a DNS server among the nodes", Routing{EncryptNodes: true, Bounds: dns, NodeCIDRs: kithtest.Prefixes("172.18.0.0/24")}, func([]Node) {}, "7952 c", ""},
+		{"outside the range", Routing{EncryptNodes: true, NodeCIDRs: kithtest.Prefixes("172.18.0.0/31", "172.18.0.2/32")}, func([]Node) {}, "0 nobody", NodeTrafficRefused},
+		{"a Service address", Routing{EncryptNodes: true, Bounds: Bounds{Services: kithtest.Prefixes(address + "/32")}}, func([]Node) {}, "0 nobody", ""},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			nodes := encrypting()
+			tt.change(nodes)
+			m, problems := routed(tt.routing, nodes, nil)
+			if got := treatment(m, address); got != tt.want {
+				t.Errorf("table and peer: %s, want %s", got, tt.want)
+			}
+			if len(problems) > 1 || (len(problems) == 1) != (tt.problem != "") || tt.problem != "" && problems[0].Kind != tt.problem {
+				t.Errorf("problems: %v, want %q", problems, tt.problem)
+			}
+		})
+	}
+}
+
+func TestNodeRouteOutlivesItsPeer(t *testing.T) {
+	l, nodes := local(), encrypting()
+	l.Routing = &Routing{EncryptNodes: true}
+	m, _ := Compute(l, nodes, claims(nodes[:2]), nil)
+	if got := treatment(m, "172.18.0.3"); got != "7952 nobody" {
+		t.Errorf("without a claim: %s, want a route into the tunnel and no peer", got)
+	}
+}
+
+func TestSourcePortsAreNotExempt(t *testing.T) {
+	for want, exempt := range map[string][]uint16{"10251-51819": {22, 6443}, "16444-49999": {50001, 16443, 50000, 65535}} {
+		first, last := Routing{ExemptPorts: exempt, GossipPort: 7950}.SourcePorts(51820)
+		if got := fmt.Sprintf("%d-%d", first, last); got != want {
+			t.Errorf("with the exempt ports %v: %s, want %s", exempt, got, want)
+		}
+	}
+}
+
+func TestPlansForSites(t *testing.T) {
+	plain := mesh(t, cluster(), claims(cluster()))
+	nodes := threeSites()
+	sites := NewSites("a", nodes)
+	relayed := netip.AddrPortFrom(sites.RelayAddress(sites.Hubs[0], "c"), 51820)
+	want, problems := routed(Routing{VirtualIPs: kithtest.Prefixes("172.18.0.100/32")}, nodes, map[string]Path{
+		"b": {Endpoints: [2]netip.AddrPort{sites.Hubs[0].Endpoint, onLane(sites.Hubs[0].Endpoint, 1)}},
+		"c": {Endpoints: [2]netip.AddrPort{relayed, onLane(relayed, 1)}},
+	})
+	if len(problems) > 0 || sites.Via(relayed) != "b" {
+		t.Errorf("problems: %v; the relay is %q", problems, sites.Via(relayed))
+	}
+	kithtest.Golden(t, "testdata/sites.txt", Diff(plain, want).String()+"\n"+Diff(want, plain).String())
+	if got := want.PodCIDRs()["b"]; !slices.Equal(got, nodes[1].PodCIDRs) {
+		t.Errorf("the hub's pod CIDRs: %s", got)
+	}
+}
+
+func TestMigration(t *testing.T) {
+	migration := Routing{Migration: Migration{Interfaces: []string{"flannel.1"}, Nodes: []string{"b", "c"}}}
+	nodes := cluster()
+	nodes[1].SigningKey = "key"
+	m, problems := routed(migration, nodes, nil)
+	if len(problems) != 1 || problems[0].Kind != NotMigrated || problems[0].Node != "c" || len(m.Lanes[0].Peers) != 1 {
+		t.Errorf("problems %v and peers %v, want only c not migrated", problems, m.Lanes[0].Peers)
+	}
+	kithtest.Golden(t, "testdata/migration.txt", Diff(Mesh{}, m).String()+"\n"+Diff(m, mesh(t, nodes, claims(nodes))).String())
+
+	migration.Migration.Nodes = []string{"b"}
+	if m, _ = routed(migration, nodes, nil); len(m.Routes) != 4 {
+		t.Errorf("routes %v: a node that is not listed must be routed into the tunnel", m.Routes)
+	}
+}
+
+func TestHubEndpoints(t *testing.T) {
+	for text, want := range map[string]string{
+		"": "", "192.0.2.7": "192.0.2.7:51820", " 192.0.2.7:4000\n": "192.0.2.7:4000", "2001:db8::1": "[2001:db8::1]:51820",
+		"hub.example.com": "last", "192.0.2.300": "last", "127.0.0.1": "last", "192.0.2.7:65535": "last", "192.0.2.7:0": "last", "248.0.0.1": "last",
+	} {
+		if got := (Node{Endpoint: text, Hub: "last"}).NextHub(51820); got != want {
+			t.Errorf("endpoint %q is advertised as %q, want %q", text, got, want)
+		}
+	}
+	for name, tt := range map[string]struct {
+		change func(*Node)
+		hubs   int
+		want   []ProblemKind
+	}{
+		"malformed later":  {func(n *Node) { n.Endpoint = "x" }, 1, []ProblemKind{HubEndpointInvalid}},
+		"in a pod CIDR":    {func(n *Node) { n.Hub = "10.244.3.9:51820" }, 0, []ProblemKind{HubEndpointInvalid, NoHub}},
+		"not yet accepted": {func(n *Node) { n.Hub = "" }, 0, []ProblemKind{NoHub}},
+		"an older agent":   {func(n *Node) { n.NodeTraffic = "" }, 0, []ProblemKind{SitesUnsupported, NoHub}},
+	} {
+		nodes := threeSites()
+		tt.change(&nodes[1])
+		s := NewSites("a", nodes)
+		var got []ProblemKind
+		for _, p := range s.problems {
+			got = append(got, p.Kind)
+		}
+		if diff := cmp.Diff(tt.want, got); diff != "" || len(s.Hubs) != tt.hubs {
+			t.Errorf("%s: %d hubs, want %d; problems (-want +got):\n%s", name, len(s.Hubs), tt.hubs, diff)
+		}
+	}
+}
+
+// TestRelayAddressesAreStable has enough nodes for hash collisions.
+func TestRelayAddressesAreStable(t *testing.T) {
+	nodes := threeSites()
+	for i := range 5000 {
+		nodes = append(nodes, Node{Name: fmt.Sprintf("ip-%x", uint32(i)*2654435761), Created: nodes[len(nodes)-1].Created.Add(1)})
+	}
+	older, all := NewSites("a", nodes[:2500]), NewSites("c", slices.SortedFunc(slices.Values(nodes), func(a, b Node) int { return byAge(b, a) }))
+	seen := map[netip.Addr]bool{}
+	for i, n := range nodes {
+		address := all.RelayAddress(all.Hubs[0], n.Name)
+		if seen[address] || !IsRelayAddress(address) || i < 2500 && address != older.RelayAddress(older.Hubs[0], n.Name) {
+			t.Fatalf("%s has %s, which is taken, out of range, or changed when other nodes joined", n.Name, address)
+		}
+		seen[address] = true
+	}
+}
+
+func FuzzNATEndpoints(f *testing.F) {
+	f.Add("a 192.0.2.1:1 [2001:db8::1]:2\nb 127.0.0.1:1 192.0.2.1:2\nc 192.0.2.1 x\r\n")
+	f.Fuzz(func(t *testing.T, text string) {
+		parsed := ParseNATEndpoints(text)
+		for name, at := range parsed {
+			if !at[0].Addr().IsGlobalUnicast() || IsRelayAddress(at[1].Addr()) || at[0].Port() == 0 {
+				t.Fatalf("%s has the endpoints %s", name, at)
+			}
+		}
+		if again := ParseNATEndpoints(parsed.String()); len(text) < maxNATEndpoints/2 && !maps.Equal(parsed, again) {
+			t.Fatalf("%v became %v", parsed, again)
+		}
+	})
+}

@@ -1,0 +1,217 @@
+package overlay
+
+import (
+	"fmt"
+	"math"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// Kith's routing tables. They are empty, and no rule refers to them, unless a feature needs them.
+const (
+	// MeshTable has the relay addresses, and the pod CIDRs during a migration: other CNI plugins replace routes in the main table.
+	MeshTable = 7950
+	// RemoteSiteTable has the addresses of nodes in other sites.
+	RemoteSiteTable = 7951
+	// LocalSiteTable has the addresses of nodes in this node's site.
+	LocalSiteTable = 7952
+)
+
+// UnderlayMark makes a route lookup skip the tables of node addresses. The agent uses it to look up the path of WireGuard's own
+// packets. No packet carries it.
+const UnderlayMark = 0x4b000000
+
+// The priorities of Kith's routing rules. An exemption jumps to LastRulePriority rather than to the main table, so that the rules
+// of other software still apply to it.
+const (
+	exemptPriority     = 70
+	remoteSitePriority = 71
+	siteExemptPriority = 72
+	localSitePriority  = 73
+	LastRulePriority   = 74
+)
+
+// IP protocol numbers.
+const (
+	protocolICMP   = 1
+	protocolTCP    = 6
+	protocolUDP    = 17
+	protocolICMPv6 = 58
+	protocolSCTP   = 132
+)
+
+// kubeletPort carries TLS. Within a site it stays outside the tunnel, so that kubectl exec reaches a node whose mesh is broken.
+const kubeletPort = 10250
+
+// Routing is what the mesh carries besides pod traffic, and which pod traffic it does not carry yet.
+type Routing struct {
+	// EncryptNodes advertises FromAllNodes. Traffic between sites uses the mesh regardless.
+	EncryptNodes bool
+	// ExemptPorts are the TCP ports of nodes that are always reached outside the tunnel.
+	ExemptPorts []uint16
+	GossipPort  uint16
+	// NodeCIDRs contain the node addresses that may be routed through the mesh; empty: any that is not reserved.
+	NodeCIDRs []netip.Prefix
+	// VirtualIPs are source addresses that belong to no Node, and that peers would therefore reject in the tunnel.
+	VirtualIPs []netip.Prefix
+	Migration  Migration
+
+	Bounds Bounds
+	// Current is the mesh in the kernel. A contested node address stays with the peer that has it there.
+	Current Mesh
+}
+
+// SourcePorts returns the widest range of unprivileged ports that contains no exempt one. A connection whose source port is
+// translated to an exempt port would get its replies outside the tunnel.
+func (r Routing) SourcePorts(wireGuardPort uint16) (first, last uint16) {
+	exempt := slices.Concat(r.ExemptPorts, []uint16{r.GossipPort, kubeletPort, wireGuardPort, wireGuardPort + 1, math.MaxUint16})
+	slices.Sort(exempt)
+	previous := uint16(1023)
+	for _, port := range exempt {
+		if int(port)-int(previous)-2 > int(last)-int(first) {
+			first, last = previous+1, port-1
+		}
+		previous = max(previous, port)
+	}
+	return first, last
+}
+
+// Migration describes the previous CNI plugin while a cluster moves to Kith.
+type Migration struct {
+	Interfaces []string
+	Nodes      []string
+}
+
+// Pending reports whether a node still uses the previous plugin. Only the configuration can allow that, and only an agent or an
+// administrator can change the signing key annotation, so a kubelet cannot turn its node's encryption off.
+func (m Migration) Pending(n Node) bool {
+	return len(m.Interfaces) > 0 && n.SigningKey == "" && slices.Contains(m.Nodes, n.Name)
+}
+
+// Rule is a routing rule. Zero selectors match every packet.
+type Rule struct {
+	Priority int
+	Family   Family
+	Protocol uint8
+	From     netip.Prefix
+	Mark     uint32
+	// SourcePort matches only packets of the node itself. A pod's reply to a connection from the tunnel must return through it.
+	SourcePort      uint16
+	DestinationPort uint16
+	// Table is the table to look up; zero: continue at LastRulePriority.
+	Table int
+}
+
+// String formats the rule like `ip rule`.
+func (r Rule) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "%s %d:", r.Family, r.Priority)
+	if r.From.IsValid() {
+		fmt.Fprintf(&b, " from %s", r.From)
+	}
+	for _, selector := range []struct {
+		format string
+		value  uint32
+	}{{" fwmark %#x", r.Mark}, {" ipproto %d", uint32(r.Protocol)}, {" iif lo sport %d", uint32(r.SourcePort)}, {" dport %d", uint32(r.DestinationPort)}} {
+		if selector.value != 0 {
+			fmt.Fprintf(&b, selector.format, selector.value)
+		}
+	}
+	if r.Table == 0 {
+		return fmt.Sprintf("%s goto %d", &b, LastRulePriority)
+	}
+	return fmt.Sprintf("%s lookup %d", &b, r.Table)
+}
+
+// Fallback is an unreachable route behind a Route. The kernel deletes a device's routes with the device, and the packets must
+// then be dropped instead of following the main table.
+type Fallback struct {
+	CIDR  netip.Prefix
+	Table int
+}
+
+// toPods reports whether the route leads to a pod CIDR.
+func (r Route) toPods() bool {
+	return r.Table == 0 || r.Table == MeshTable && !IsRelayAddress(r.CIDR.Addr())
+}
+
+// PodRoutes returns the routes to other nodes' pod CIDRs.
+func (m Mesh) PodRoutes() []Route {
+	return slices.DeleteFunc(slices.Clone(m.Routes), func(r Route) bool { return !r.toPods() })
+}
+
+// PodCIDRs returns the allowed IPs of each peer of a computed mesh without its node and relay addresses, by node name.
+func (m Mesh) PodCIDRs() map[string][]netip.Prefix {
+	other := map[netip.Prefix]bool{}
+	for _, addr := range m.NodeAddresses {
+		other[single(addr)] = true
+	}
+	out := make(map[string][]netip.Prefix, len(m.Lanes[0].Peers))
+	for _, p := range m.Lanes[0].Peers {
+		out[p.Name] = slices.DeleteFunc(slices.Clone(p.AllowedIPs), func(cidr netip.Prefix) bool { return other[cidr] || IsRelayAddress(cidr.Addr()) })
+	}
+	return out
+}
+
+// OwnAddresses returns this node's mesh addresses.
+func (m Mesh) OwnAddresses() []netip.Addr {
+	return slices.DeleteFunc(slices.Clone(m.Lanes[0].Addresses), IsRelayAddress)
+}
+
+func single(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
+
+// addRules adds the rules for the tables that have routes. They are in the order in which it is safe to add them.
+func (c *computation) addRules() {
+	for _, family := range []Family{IPv4, IPv6} {
+		uses := func(table int) bool {
+			return slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.Table == table && FamilyOf(r.CIDR.Addr()) == family })
+		}
+		nodes := uses(RemoteSiteTable) || uses(LocalSiteTable)
+		if !nodes && !uses(MeshTable) {
+			continue
+		}
+		rules := []Rule{{Priority: LastRulePriority, Table: MeshTable}}
+		if nodes {
+			rules = slices.Concat(rules, c.exemptions(family), nodeLookups(family))
+		}
+		for _, r := range rules {
+			r.Family = family
+			c.mesh.Rules = append(c.mesh.Rules, r)
+		}
+	}
+}
+
+func (c *computation) exemptions(family Family) []Rule {
+	rules := []Rule{{Priority: exemptPriority, Mark: UnderlayMark}}
+	exempt := func(priority int, protocol uint8, ports ...uint16) {
+		for _, port := range slices.Compact(slices.Sorted(slices.Values(ports))) {
+			rules = append(rules, Rule{Priority: priority, Protocol: protocol, DestinationPort: port}, Rule{Priority: priority, Protocol: protocol, SourcePort: port})
+		}
+	}
+	exempt(exemptPriority, protocolUDP, c.local.ListenPort, c.local.ListenPort+1)
+	exempt(exemptPriority, protocolTCP, c.routing.ExemptPorts...)
+	for _, from := range c.unacceptedSources() {
+		if FamilyOf(from.Addr()) == family {
+			rules = append(rules, Rule{Priority: exemptPriority, From: from})
+		}
+	}
+	exempt(siteExemptPriority, protocolUDP, c.routing.GossipPort)
+	exempt(siteExemptPriority, protocolTCP, c.routing.GossipPort, kubeletPort)
+	return rules
+}
+
+// nodeLookups has a rule per protocol. With a single rule for all, strict reverse path filtering would drop ARP requests from
+// other nodes, because the route back to them would lead into the tunnel.
+func nodeLookups(family Family) []Rule {
+	icmp := uint8(protocolICMP)
+	if family == IPv6 {
+		icmp = protocolICMPv6
+	}
+	var rules []Rule
+	for _, protocol := range []uint8{protocolTCP, protocolUDP, protocolSCTP, icmp} {
+		rules = append(rules, Rule{Priority: remoteSitePriority, Protocol: protocol, Table: RemoteSiteTable},
+			Rule{Priority: localSitePriority, Protocol: protocol, Table: LocalSiteTable})
+	}
+	return rules
+}

@@ -1,0 +1,249 @@
+package overlay
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+const (
+	// SiteLabel groups the nodes that reach each other's addresses directly. Nodes without it form one more site.
+	SiteLabel = "kith.network/site"
+	// EndpointAnnotation is where an operator makes a node a hub, by naming its public address.
+	EndpointAnnotation = "mesh.kith.network/endpoint"
+	// HubAnnotation is where a hub's agent advertises the last valid value of its EndpointAnnotation. Other nodes use only this
+	// one, so a typing error does not remove a hub.
+	HubAnnotation = "kith.network/hub"
+)
+
+// MaxHubs limits the hubs of a cluster. Each adds an address and a route to every node.
+const MaxHubs = 16
+
+// A relay address consists of the prefix of RelayRange, a hub's slot and a node's slot.
+const (
+	hubBits  = 6
+	nodeBits = 20
+)
+
+// RelayRange contains the addresses at which nodes reach each other's WireGuard ports through a hub. It is part of the reserved
+// range 240.0.0.0/4, and appears only inside the tunnel.
+func RelayRange() netip.Prefix {
+	return netip.PrefixFrom(netip.AddrFrom4([4]byte{248}), 32-hubBits-nodeBits)
+}
+
+// IsRelayAddress reports whether an address is in RelayRange.
+func IsRelayAddress(addr netip.Addr) bool { return RelayRange().Contains(addr) }
+
+// ParseEndpoint reads an IP address with an optional port, which is that of lane 0.
+func ParseEndpoint(text string, defaultPort uint16) (netip.AddrPort, error) {
+	text = strings.TrimSpace(text)
+	endpoint, err := netip.ParseAddrPort(text)
+	if addr, bare := netip.ParseAddr(text); bare == nil {
+		endpoint, err = netip.AddrPortFrom(addr, defaultPort), nil
+	}
+	addr := endpoint.Addr().Unmap()
+	switch {
+	case err != nil:
+		return netip.AddrPort{}, errors.New("it is not an IP address with an optional port")
+	case !addr.IsGlobalUnicast() || addr.Zone() != "" || IsRelayAddress(addr):
+		return netip.AddrPort{}, errors.New("it is not a routable unicast address")
+	case endpoint.Port() == 0 || endpoint.Port() > maxPort:
+		return netip.AddrPort{}, fmt.Errorf("the port must be from 1 to %d", maxPort)
+	}
+	return netip.AddrPortFrom(addr, endpoint.Port()), nil
+}
+
+// NextHub returns what a node's agent advertises in HubAnnotation.
+func (n Node) NextHub(defaultPort uint16) string {
+	if n.Endpoint == "" {
+		return ""
+	}
+	endpoint, err := ParseEndpoint(n.Endpoint, defaultPort)
+	if err != nil {
+		return n.Hub
+	}
+	return endpoint.String()
+}
+
+// Hub is a node with a public endpoint.
+type Hub struct {
+	Name     string
+	Endpoint netip.AddrPort // of lane 0
+	slot     uint32
+}
+
+// Sites is the division of a cluster into sites, as one node sees it. All nodes compute the same hubs and relay addresses from
+// the same Node objects. The zero value is a cluster with one site.
+type Sites struct {
+	Hubs     []Hub // the oldest first
+	slots    map[string]uint32
+	remote   map[string]bool
+	problems problems
+}
+
+func multiSite(nodes []Node) bool {
+	return slices.ContainsFunc(nodes, func(n Node) bool { return n.Labels[SiteLabel] != nodes[0].Labels[SiteLabel] })
+}
+
+// NewSites takes the nodes as granted. Of two nodes that hash to the same slot the older one keeps it.
+func NewSites(self string, nodes []Node) Sites {
+	own := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == self })
+	if own < 0 || !multiSite(nodes) {
+		return Sites{}
+	}
+	site := nodes[own].Labels[SiteLabel]
+	s := Sites{slots: make(map[string]uint32, len(nodes)), remote: map[string]bool{}}
+	nodeSlots, hubSlots := map[uint32]bool{}, map[uint32]bool{}
+	for _, n := range slices.SortedFunc(slices.Values(nodes), byAge) {
+		s.slots[n.Name] = takeSlot(nodeSlots, n.Name, nodeBits)
+		other := n.Labels[SiteLabel] != site
+		s.remote[n.Name] = other && n.NodeTraffic != "" && nodes[own].NodeTraffic != ""
+		if other && n.NodeTraffic == "" && n.SigningKey != "" {
+			s.problems.add(SitesUnsupported, n.Name, "it is in another site, but its agent does not advertise support for sites")
+		}
+		if endpoint, ok := s.hubEndpoint(n, nodes); ok {
+			s.Hubs = append(s.Hubs, Hub{Name: n.Name, Endpoint: endpoint, slot: takeSlot(hubSlots, n.Name, hubBits)})
+		}
+	}
+	if len(s.Hubs) == 0 {
+		s.problems.add(NoHub, "", "the cluster has several sites, but no hub")
+	}
+	return s
+}
+
+func byAge(a, b Node) int { return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Name, b.Name)) }
+
+func takeSlot(taken map[uint32]bool, name string, bits int) uint32 {
+	h := fnv.New32a()
+	h.Write([]byte(name))
+	mask := uint32(1)<<bits - 1
+	slot := h.Sum32() & mask
+	for taken[slot] {
+		slot = (slot + 1) & mask
+	}
+	taken[slot] = true
+	return slot
+}
+
+func (s *Sites) hubEndpoint(n Node, nodes []Node) (netip.AddrPort, bool) {
+	if _, err := ParseEndpoint(n.Endpoint, 1); n.Endpoint != "" && err != nil {
+		s.problems.add(HubEndpointInvalid, n.Name, "annotation %s is %.64q: %v", EndpointAnnotation, n.Endpoint, err)
+	}
+	endpoint, err := ParseEndpoint(n.Hub, 0)
+	switch {
+	case err != nil || n.NodeTraffic == "":
+	case InPodCIDR(endpoint.Addr(), nodes):
+		s.problems.add(HubEndpointInvalid, n.Name, "endpoint %s is in a pod CIDR", endpoint)
+	case len(s.Hubs) == MaxHubs:
+		s.problems.add(HubEndpointInvalid, n.Name, "its endpoint is ignored because the cluster already has %d hubs", MaxHubs)
+	default:
+		return endpoint, true
+	}
+	return netip.AddrPort{}, false
+}
+
+// InPodCIDR reports whether packets to an address would enter the tunnel as pod traffic.
+func InPodCIDR(addr netip.Addr, nodes []Node) bool {
+	return slices.ContainsFunc(nodes, func(n Node) bool {
+		return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) })
+	})
+}
+
+// Separates reports whether a node is in another site, and both agents advertise support for sites.
+func (s Sites) Separates(node string) bool { return s.remote[node] }
+
+// Hub returns the hub with a name.
+func (s Sites) Hub(name string) (Hub, bool) {
+	i := slices.IndexFunc(s.Hubs, func(h Hub) bool { return h.Name == name })
+	if i < 0 {
+		return Hub{}, false
+	}
+	return s.Hubs[i], true
+}
+
+// RelayAddress is where other nodes reach a node through a hub.
+func (s Sites) RelayAddress(h Hub, node string) netip.Addr { return h.address(s.slots[node]) }
+
+// Via returns the name of the hub that relays packets to an endpoint; empty if the endpoint is direct.
+func (s Sites) Via(endpoint netip.AddrPort) string {
+	for _, h := range s.Hubs {
+		if h.prefix().Contains(endpoint.Addr()) {
+			return h.Name
+		}
+	}
+	return ""
+}
+
+func (h Hub) address(slot uint32) netip.Addr {
+	b := RelayRange().Addr().As4()
+	binary.BigEndian.PutUint32(b[:], binary.BigEndian.Uint32(b[:])|h.slot<<nodeBits|slot)
+	return netip.AddrFrom4(b)
+}
+
+func (h Hub) prefix() netip.Prefix { return netip.PrefixFrom(h.address(0), 32-nodeBits) }
+
+// relayAddresses routes the relay addresses that lie behind a peer, and returns them as its allowed IPs. A hub relays by
+// ordinary IP forwarding between two of its peers, so WireGuard authenticates the sender and the hub sees only the inner tunnel's
+// ciphertext.
+func (c *computation) relayAddresses(n *Node) (allowed []netip.Prefix) {
+	if len(c.mesh.Unreachable) == 0 {
+		return nil
+	}
+	for _, h := range c.sites.Hubs {
+		route := Route{Table: MeshTable, Src: c.sites.RelayAddress(h, c.local.Name)}
+		switch h.Name {
+		case n.Name:
+			route.CIDR = h.prefix()
+		case c.local.Name:
+			route.CIDR = single(c.sites.RelayAddress(h, n.Name))
+		default:
+			continue
+		}
+		c.addRoute(n, route)
+		allowed = append(allowed, route.CIDR)
+	}
+	return allowed
+}
+
+// addRelaySelf gives this node its address at each hub.
+func (c *computation) addRelaySelf() {
+	if len(c.mesh.Unreachable) == 0 || len(c.sites.Hubs) == 0 {
+		return
+	}
+	for _, h := range c.sites.Hubs {
+		for i := range c.mesh.Lanes {
+			c.mesh.Lanes[i].Addresses = append(c.mesh.Lanes[i].Addresses, c.sites.RelayAddress(h, c.local.Name))
+		}
+	}
+	c.mesh.Fallbacks = append(c.mesh.Fallbacks, Fallback{CIDR: RelayRange(), Table: MeshTable})
+}
+
+// relayedMTU is the largest packet that fits a tunnel inside a tunnel. WireGuard's padding is limited only by the device's MTU.
+func relayedMTU(direct int) int {
+	mtu := direct - IPv4.overhead()
+	return max(mtu-mtu%padding, minMTU4)
+}
+
+// Roamed returns the kernel's mesh as Diff must see it between sites. There the endpoints follow NAT and roaming, so an endpoint is
+// written only when Path.Greet asks for it or the peer is new.
+func (m Mesh) Roamed(want Mesh, paths map[string]Path) Mesh {
+	for lane := range m.Lanes {
+		wanted := byKey(want.Lanes[lane].Peers)
+		m.Lanes[lane].Peers = slices.Clone(m.Lanes[lane].Peers)
+		for i := range m.Lanes[lane].Peers {
+			have := &m.Lanes[lane].Peers[i]
+			switch p := wanted[have.Key]; {
+			case paths[p.Name].Greet[lane]:
+				have.Endpoint = netip.AddrPort{}
+			case paths[p.Name].Endpoints[lane].IsValid():
+				have.Endpoint = p.Endpoint
+			}
+		}
+	}
+	return m
+}

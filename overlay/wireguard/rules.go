@@ -1,0 +1,96 @@
+package wireguard
+
+import (
+	"errors"
+	"fmt"
+	"math"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// fallbackMetric is higher than the default metric of both IP families.
+const fallbackMetric = 4096
+
+var errNoPolicyRouting = errors.New("the kernel has no policy routing (CONFIG_IP_MULTIPLE_TABLES, CONFIG_IPV6_MULTIPLE_TABLES), " +
+	"which encryptNodes, sites and migration need")
+
+func fallback(f overlay.Fallback) *netlink.Route {
+	route := unreachable(f.CIDR)
+	route.Table, route.Priority = f.Table, fallbackMetric
+	return route
+}
+
+func kernelFamily(f overlay.Family) int {
+	if f == overlay.IPv6 {
+		return netlink.FAMILY_V6
+	}
+	return netlink.FAMILY_V4
+}
+
+func kernelRule(r overlay.Rule) *netlink.Rule {
+	rule := netlink.NewRule()
+	rule.Family, rule.Priority, rule.Protocol = kernelFamily(r.Family), r.Priority, uint8(protocol)
+	rule.IPProto, rule.Table = int(r.Protocol), r.Table
+	if r.Table == 0 {
+		rule.Goto = overlay.LastRulePriority
+	}
+	if r.From.IsValid() {
+		rule.Src = ipNet(r.From)
+	}
+	if r.Mark != 0 {
+		rule.Mark, rule.Mask = r.Mark, new(uint32(math.MaxUint32))
+	}
+	if r.SourcePort != 0 {
+		rule.IifName, rule.Sport = "lo", netlink.NewRulePortRange(r.SourcePort, r.SourcePort)
+	}
+	if r.DestinationPort != 0 {
+		rule.Dport = netlink.NewRulePortRange(r.DestinationPort, r.DestinationPort)
+	}
+	return rule
+}
+
+func (k *kernel) addRule(r overlay.Rule) error {
+	err := k.links.RuleAdd(kernelRule(r))
+	if lacksPolicyRouting(err) {
+		return errNoPolicyRouting
+	}
+	return err
+}
+
+func lacksPolicyRouting(err error) bool {
+	return errors.Is(err, unix.EOPNOTSUPP) || errors.Is(err, unix.EAFNOSUPPORT)
+}
+
+// readRules lists the routing rules that have Kith's protocol number.
+func (k *kernel) readRules() ([]overlay.Rule, error) {
+	var out []overlay.Rule
+	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
+		rules, err := uninterrupted(func() ([]netlink.Rule, error) { return k.links.RuleList(kernelFamily(family)) })
+		if err != nil && !lacksPolicyRouting(err) {
+			return nil, fmt.Errorf("list routing rules: %w", err)
+		}
+		for _, r := range rules {
+			if r.Protocol == uint8(protocol) {
+				out = append(out, meshRule(family, r))
+			}
+		}
+	}
+	return out, nil
+}
+
+func meshRule(family overlay.Family, r netlink.Rule) overlay.Rule {
+	rule := overlay.Rule{Family: family, Priority: r.Priority, Protocol: uint8(r.IPProto), Mark: r.Mark, Table: r.Table}
+	if r.Src != nil {
+		rule.From = prefix(*r.Src)
+	}
+	if r.Sport != nil {
+		rule.SourcePort = r.Sport.Start
+	}
+	if r.Dport != nil {
+		rule.DestinationPort = r.Dport.Start
+	}
+	return rule
+}

@@ -1,0 +1,145 @@
+//go:build kernel
+
+package wireguard_test
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+)
+
+// siteLab has a hub and two nodes in other sites, which have no route to each other outside the tunnel.
+type siteLab struct {
+	*lab
+	hub, a, b *node
+	sites     overlay.Sites
+}
+
+func newSiteLab(tb testing.TB) siteLab {
+	l := siteLab{lab: newLab(tb, 1500)}
+	l.hub, l.a, l.b = l.addNode(overlay.IPv4), l.addNode(overlay.IPv4), l.addNode(overlay.IPv4)
+	l.hub.api.Hub = netip.AddrPortFrom(l.hub.api.InternalIPs[0], 51820).String()
+	var all []overlay.Node
+	for _, n := range l.nodes {
+		n.api.Labels, n.api.NodeTraffic, n.api.Own = map[string]string{overlay.SiteLabel: n.api.Name}, overlay.FromOtherSites, n.api.InternalIPs
+		all = append(all, n.api)
+	}
+	l.sites = overlay.NewSites(l.hub.api.Name, all)
+	return l
+}
+
+func (l siteLab) relay(lane int) {
+	for from, to := range map[*node]*node{l.a: l.b, l.b: l.a} {
+		address := l.sites.RelayAddress(l.sites.Hubs[0], to.api.Name)
+		from.paths[to.api.Name] = overlay.Path{Lane: lane, Endpoints: [claim.Lanes]netip.AddrPort{netip.AddrPortFrom(address, 51820), netip.AddrPortFrom(address, 51821)}}
+		from.do(func() {
+			if err := netlink.RouteReplace(&netlink.Route{Dst: netlink.NewIPNet(to.api.InternalIPs[0].AsSlice()), Type: unix.RTN_BLACKHOLE}); err != nil {
+				l.tb.Error(err)
+			}
+		})
+	}
+	l.reconcile()
+}
+
+// TestHubRelays sends the inner tunnel on the outer tunnel's device, and on the other one.
+func TestHubRelays(t *testing.T) {
+	l := newSiteLab(t)
+	for lane := range claim.Lanes {
+		l.relay(lane)
+		if lane == 0 {
+			for _, n := range l.nodes {
+				n.echo()
+			}
+		}
+		l.mustReachAll()
+		for _, address := range []netip.Addr{podAddr(l.b.api.PodCIDRs[0]), podAddr(l.b.api.PodCIDRs[1]), l.b.api.InternalIPs[0]} {
+			transfer(t, l.a, l.b, address, 1<<20)
+		}
+	}
+}
+
+// TestNodeRoutesFailClosed deletes what other software may delete.
+func TestNodeRoutesFailClosed(t *testing.T) {
+	l := newSiteLab(t)
+	l.reconcile()
+	l.a.do(func() {
+		rule := netlink.NewRule()
+		rule.Priority = overlay.LastRulePriority
+		if err := netlink.RuleDel(rule); err != nil {
+			t.Error(err)
+		}
+	})
+	if plan := l.a.plan(); len(plan.Steps) != 1 {
+		t.Errorf("after a rule was deleted the plan is:\n%s", plan)
+	}
+	l.reconcile()
+	l.a.do(func() {
+		link, err := netlink.LinkByName(l.a.devices[0])
+		if err == nil {
+			err = netlink.LinkSetDown(link)
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	if _, err := l.a.dial(l.b.api.InternalIPs[0]); err == nil {
+		t.Error("without the tunnel, traffic to a node's address has a route")
+	}
+	for _, n := range l.nodes {
+		n.api.Labels, n.api.NodeTraffic = nil, ""
+	}
+	l.reconcile()
+	conn, err := l.a.dial(l.b.api.InternalIPs[0])
+	if err != nil {
+		t.Fatalf("with a single site, traffic to a node's address has no route: %v", err)
+	}
+	conn.Close()
+}
+
+// plainSpokes configures WireGuard as one would by hand: without Kith's rules, and with the hub forwarding decrypted packets.
+func (l siteLab) plainSpokes() {
+	for _, n := range l.nodes {
+		n.api.Labels, n.api.NodeTraffic = nil, ""
+	}
+	l.reconcile()
+	for from, to := range map[*node]*node{l.a: l.b, l.b: l.a} {
+		from.apply(overlay.Plan{Steps: []overlay.Step{overlay.SetPeer{Key: l.hub.public()[0], Allow: to.api.PodCIDRs}}})
+	}
+}
+
+// BenchmarkSites alternates TCP transfers over four topologies, and reports the median, lowest and highest ratio of Kith's
+// throughput to that of plain WireGuard.
+func BenchmarkSites(b *testing.B) {
+	const size = 256 << 20
+	direct, plainDirect, relayed, plainRelayed := newSiteLab(b), newSiteLab(b), newSiteLab(b), newSiteLab(b)
+	for _, n := range plainDirect.nodes {
+		n.api.Labels, n.api.NodeTraffic = nil, ""
+	}
+	direct.reconcile()
+	plainDirect.reconcile()
+	relayed.relay(0)
+	plainRelayed.plainSpokes()
+	seconds := func(l siteLab, size int) float64 {
+		return transfer(b, l.a, l.b, podAddr(l.b.api.PodCIDRs[0]), size).Seconds()
+	}
+	for _, l := range []siteLab{direct, plainDirect, relayed, plainRelayed} {
+		seconds(l, 1<<20) // handshakes
+	}
+	ratios := map[string][]float64{}
+	for b.Loop() {
+		ratios["direct"] = append(ratios["direct"], seconds(plainDirect, size)/seconds(direct, size))
+		ratios["relayed"] = append(ratios["relayed"], seconds(plainRelayed, size)/seconds(relayed, size))
+	}
+	for name, all := range ratios {
+		slices.Sort(all)
+		b.ReportMetric(all[len(all)/2], name+"/plain")
+		b.ReportMetric(all[0], name+"-min")
+		b.ReportMetric(all[len(all)-1], name+"-max")
+	}
+}

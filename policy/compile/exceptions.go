@@ -1,0 +1,162 @@
+package compile
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Exceptions are the traffic besides that of pods which the guards admit to the mesh, and the pod traffic that they admit outside
+// of it. The zero value adds no rule.
+type Exceptions struct {
+	// NodeAddresses are this node's addresses if it exchanges node traffic through the mesh.
+	NodeAddresses []netip.Addr
+	// FirstPort and LastPort limit the source ports of translated connections to other nodes' addresses.
+	FirstPort, LastPort uint16
+	// Relay contains the addresses of WireGuard packets that hubs forward inside the mesh.
+	Relay netip.Prefix
+	// PreviousInterfaces belong to another CNI plugin, and carry the traffic of the pods on PreviousNodes.
+	PreviousInterfaces []string
+	PreviousNodes      []string
+}
+
+// ipFamily has the fields and fixed sets of one IP family.
+type ipFamily struct {
+	source, destination  ruleset.Field
+	list, cluster, nodes string
+	contains             func(netip.Addr) bool
+}
+
+func ipFamilies() []ipFamily {
+	return []ipFamily{
+		{ruleset.IPSource, ruleset.IPDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4},
+		{ruleset.IP6Source, ruleset.IP6Destination, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6},
+	}
+}
+
+// exceptionRules collects the rules that precede those of each fixed chain, and the lists that they use.
+type exceptionRules struct {
+	compiler *Compiler
+	first    map[string][]ruleset.Rule
+	lists    []string
+}
+
+func (x *exceptionRules) add(chain string, rules ...ruleset.Rule) {
+	x.first[chain] = append(x.first[chain], rules...)
+}
+
+// list returns the name of a set with the prefixes of a family, and whether there are any.
+func (x *exceptionRules) list(f ipFamily, prefixes []netip.Prefix) (string, bool) {
+	var ranges []addrRange
+	for _, p := range prefixes {
+		if f.contains(p.Addr()) {
+			ranges = append(ranges, prefixRange(p))
+		}
+	}
+	if len(ranges) == 0 {
+		return "", false
+	}
+	x.lists = append(x.lists, x.compiler.useList(f.list, rangeKeys(ranges), nil))
+	return x.lists[len(x.lists)-1], true
+}
+
+// putGuards writes the fixed chains that can have exceptions. mesh are this node's mesh addresses.
+func (c *Compiler) putGuards(mesh []netip.Addr) {
+	x := exceptionRules{compiler: c, first: map[string][]ruleset.Rule{}}
+	x.relay()
+	for _, f := range ipFamilies() {
+		x.nodeTraffic(f)
+		x.previousPlugin(f)
+	}
+	for _, chain := range slices.Concat(guardChains(), portChains(), errorChains(), []ruleset.Chain{natChain(mesh)}) {
+		chain.Rules = append(x.first[chain.Name], chain.Rules...)
+		c.want.putChain(chain)
+	}
+	for _, name := range c.exceptionLists {
+		c.leaveList(name)
+	}
+	c.exceptionLists = x.lists
+}
+
+// nodeTraffic admits packets for this node's addresses from the mesh. What it sends to other nodes' addresses has its own address
+// as the source, as outside the tunnel. With the mesh address, a UDP server without a bound address would reply from its own mesh
+// address.
+func (x *exceptionRules) nodeTraffic(f ipFamily) {
+	e := x.compiler.network.Exceptions
+	own, ok := x.list(f, hostPrefixes(e.NodeAddresses))
+	if !ok {
+		return
+	}
+	x.add(fromMesh, accept(isIn(own, f.destination)))
+	x.add(meshOnly, rule(isIn(f.nodes, f.source), ruleset.Verdict{Kind: ruleset.Return})) // gossip between sites
+	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], notIn(f.destination, f.cluster)
+	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
+	for _, device := range Devices {
+		x.add(meshNAT, rule(out(device), isIn(own, f.source), toNode, ruleset.KeepSource{Field: f.source}),
+			rule(out(device), toNode, ruleset.Protocol{Number: 6}, withPort), rule(out(device), toNode, ruleset.Protocol{Number: 17}, withPort),
+			rule(out(device), toNode, ruleset.SourceNAT{To: address}))
+	}
+}
+
+// relay admits only WireGuard packets between relay addresses, and only in the mesh.
+func (x *exceptionRules) relay() {
+	prefix := x.compiler.network.Exceptions.Relay
+	if !prefix.IsValid() {
+		return
+	}
+	set, _ := x.list(ipFamilies()[0], []netip.Prefix{prefix})
+	from, toRelay := isIn(set, ruleset.IPSource), isIn(set, ruleset.IPDestination)
+	for _, device := range Devices {
+		x.add("prerouting", accept(toRelay, in(device), from, isIn(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
+		x.add("postrouting", accept(toRelay, out(device), from, ruleset.Protocol{Number: 17}))
+	}
+	// The node's own ICMP errors about relayed packets arrive on the loopback interface.
+	x.add("prerouting", to(fromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	x.add("postrouting", to(fromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	x.add(meshNAT, accept(toRelay))
+	x.add(meshOnly, rule(from, ruleset.Verdict{Kind: ruleset.Return}))
+}
+
+// previousPlugin admits the traffic of nodes that are not migrated yet on the previous plugin's interfaces.
+func (x *exceptionRules) previousPlugin(f ipFamily) {
+	network := x.compiler.network
+	var pods, nodes []netip.Prefix
+	for _, n := range network.Nodes {
+		if slices.Contains(network.Exceptions.PreviousNodes, n.Name) {
+			pods, nodes = append(pods, n.PodCIDRs...), append(nodes, hostPrefixes(n.Addresses)...)
+		}
+	}
+	destinations, ok := x.list(f, pods)
+	if !ok {
+		return
+	}
+	sources, _ := x.list(f, slices.Concat(pods, nodes))
+	for _, name := range network.Exceptions.PreviousInterfaces {
+		x.add("prerouting", accept(isIn(sources, f.source), in(name)))
+		x.add("postrouting", accept(isIn(destinations, f.destination), out(name)))
+		for _, icmp := range []uint8{1, 58} {
+			x.add(errors, to(meshErrors, ruleset.Protocol{Number: icmp}, isIn(destinations, f.source), in(name)))
+		}
+	}
+}
+
+// errorSources are the ranges within which a sender in the mesh may report ICMP errors for an end of a connection.
+func (n Network) errorSources() []netip.Prefix {
+	var out []netip.Prefix
+	for _, node := range n.Nodes {
+		out = append(out, node.PodCIDRs...)
+		if len(n.Exceptions.NodeAddresses) > 0 {
+			out = append(out, hostPrefixes(node.Addresses)...)
+		}
+	}
+	return out
+}
+
+func hostPrefixes(addresses []netip.Addr) []netip.Prefix {
+	out := make([]netip.Prefix, len(addresses))
+	for i, a := range addresses {
+		out[i] = netip.PrefixFrom(a, a.BitLen())
+	}
+	return out
+}
