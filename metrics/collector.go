@@ -25,17 +25,19 @@ var (
 	problems      = desc("kith_problems", "Problems that kith status lists.")
 	diagnostics   = desc("kith_diagnostics", "Problems that kith status lists, by code and severity.", "code", "severity")
 
-	members    = desc("kith_members", "Gossip members by state, including this node.", "state")
-	peers      = desc("kith_peers", "WireGuard peers by state of the preshared key.", "preshared_key")
-	silent     = desc("kith_peers_silent", "Peers that do not respond to tunnel probes.")
-	handshake  = desc("kith_peer_last_handshake_timestamp_seconds", "Time of the last handshake with another node.", "peer")
-	received   = desc("kith_peer_received_bytes_total", "Bytes received from a peer since the lane's last key rotation.", "peer", "lane")
-	sent       = desc("kith_peer_sent_bytes_total", "Bytes sent to a peer since the lane's last key rotation.", "peer", "lane")
-	roundTrip  = desc("kith_peer_round_trip_seconds", "Round-trip latency to a peer through the tunnel.", "peer")
-	loss       = desc("kith_peer_loss_ratio", "Fraction of recent probes to a peer that were lost.", "peer")
-	mtu        = desc("kith_peer_mtu_bytes", "Confirmed path MTU to a peer.", "peer")
-	generation = desc("kith_keys_generation", "Generation of the node's WireGuard keys.")
-	settled    = desc("kith_keys_settled_generation", "Key generation that the node uses to send to all alive peers.")
+	members     = desc("kith_members", "Gossip members by state, including this node.", "state")
+	peers       = desc("kith_peers", "WireGuard peers by state of the preshared key.", "preshared_key")
+	silent      = desc("kith_peers_silent", "Peers that do not respond to tunnel probes.")
+	relayed     = desc("kith_peers_relayed", "Peers that are reached through a hub.", "hub")
+	nodeTraffic = desc("kith_peers_node_traffic_encrypted", "Peers whose node IPs are routed through the tunnel.")
+	handshake   = desc("kith_peer_last_handshake_timestamp_seconds", "Time of the last handshake with another node.", "peer")
+	received    = desc("kith_peer_received_bytes_total", "Bytes received from a peer since the lane's last key rotation.", "peer", "lane")
+	sent        = desc("kith_peer_sent_bytes_total", "Bytes sent to a peer since the lane's last key rotation.", "peer", "lane")
+	roundTrip   = desc("kith_peer_round_trip_seconds", "Round-trip latency to a peer through the tunnel.", "peer")
+	loss        = desc("kith_peer_loss_ratio", "Fraction of recent probes to a peer that were lost.", "peer")
+	mtu         = desc("kith_peer_mtu_bytes", "Confirmed path MTU to a peer.", "peer")
+	generation  = desc("kith_keys_generation", "Generation of the node's WireGuard keys.")
+	settled     = desc("kith_keys_settled_generation", "Key generation that the node uses to send to all alive peers.")
 
 	rejected      = desc("kith_claims_rejected_total", "Node claims that were rejected.", "cause")
 	undecryptable = desc("kith_gossip_undecryptable_total", "Gossip packets and streams that no gossip key could decrypt.")
@@ -247,6 +249,7 @@ func (s sink) mesh(r agentapi.Report) {
 	for state, n := range keys {
 		s.gauge(peers, float64(n), state)
 	}
+	s.paths(r.Peers)
 	mute := 0
 	for _, w := range r.Ways {
 		if !w.SilentSince.IsZero() {
@@ -256,6 +259,22 @@ func (s sink) mesh(r agentapi.Report) {
 	s.gauge(silent, float64(mute))
 	s.gauge(generation, float64(r.Keys.Generation))
 	s.gauge(settled, float64(r.Keys.Settled))
+}
+
+func (s sink) paths(all []agentapi.Peer) {
+	hubs, encrypted := map[string]int{}, 0
+	for _, p := range all {
+		if p.Via != "" {
+			hubs[p.Via]++
+		}
+		if p.NodeTrafficEncrypted {
+			encrypted++
+		}
+	}
+	for hub, n := range hubs {
+		s.gauge(relayed, float64(n), hub)
+	}
+	s.gauge(nodeTraffic, float64(encrypted))
 }
 
 // peers is about each other node. What is not known yet has no series.

@@ -39,7 +39,7 @@ func node() agentapi.Report {
 		Device:  agentapi.Device{Kind: "kernel"},
 		Members: []agentapi.Member{{Node: "n1", State: agentapi.Alive}, {Node: "n2", State: agentapi.Alive}, {Node: "n3", State: agentapi.Dead}},
 		Peers: []agentapi.Peer{
-			{Node: "n2", PresharedKey: "agreed", LastHandshake: at, Lanes: []agentapi.Traffic{{RxBytes: 10, TxBytes: 20}, {RxBytes: 30, TxBytes: 40}}},
+			{Node: "n2", Via: "n3", NodeTrafficEncrypted: true, PresharedKey: "agreed", LastHandshake: at, Lanes: []agentapi.Traffic{{RxBytes: 10, TxBytes: 20}, {RxBytes: 30, TxBytes: 40}}},
 			{Node: "n3", Lanes: make([]agentapi.Traffic, 2)},
 		},
 		Ways: []agentapi.Way{{Node: "n2", RoundTrip: 1500 * time.Microsecond, MTU: 1420}, {Node: "n3", Loss: 1, SilentSince: at}},

@@ -56,11 +56,11 @@ func TestWhy(t *testing.T) {
 	receives := []agentapi.Check{
 		passed(agentapi.CheckRoute, "route (dev kith-b2047d5e18) and return route (dev kith0)"), sends[2], passed(agentapi.CheckDestination, inPod),
 	}
-	passes := why.Answer{Report: &first, Passage: &agentapi.Passage{Passes: true, Checks: sends}}
+	passes := why.Answer{Report: &first, Passage: &agentapi.Passage{Passes: true, Checks: sends, Encrypted: new(true)}}
 	listens := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(true), Checks: receives}}
 	deaf := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(false), Checks: receives}}
 	drops := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true), Checks: receives}}
-	unanswered := agentapi.Passage{Passes: true, Checks: append(sends[:3:3], agentapi.Check{Kind: agentapi.CheckTunnel, Result: agentapi.CheckFailed, Detail: "node-2 does not respond to a ping through the tunnel"})}
+	unanswered := agentapi.Passage{Passes: true, Encrypted: new(true), Checks: append(sends[:3:3], agentapi.Check{Kind: agentapi.CheckTunnel, Result: agentapi.CheckFailed, Detail: "node-2 does not respond to a ping through the tunnel"})}
 	away := why.Answer{Error: "exec in pod kith-x: no response within 10s"}
 	drops.Report.Peers = []agentapi.Peer{{Node: "node-1", LastHandshake: now}}
 	silent, fenced := report("node-1"), agentapi.Passage{Passes: true, Listening: new(true)}

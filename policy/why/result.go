@@ -41,10 +41,11 @@ type Result struct {
 	Port     uint16  `json:"port,omitempty"`
 	Verdict  Verdict `json:"verdict"`
 	// At and Cause are the station that stops it, and why in one sentence; or what nobody could say. Absent if it passes.
-	At       Kind      `json:"at,omitempty"`
-	Cause    string    `json:"cause,omitempty"`
-	Others   string    `json:"others,omitempty"`
-	Stations []Station `json:"stations"`
+	At         Kind       `json:"at,omitempty"`
+	Cause      string     `json:"cause,omitempty"`
+	Encryption Encryption `json:"encryption,omitempty"`
+	Others     string     `json:"others,omitempty"`
+	Stations   []Station  `json:"stations"`
 	// Seen are the last records that the nodes have of such a connection between the two, as kith flows shows them.
 	Seen []flow.Record `json:"seen,omitempty"`
 	// Unchecked is what the user may not read, each entry with the missing permission.
@@ -110,7 +111,8 @@ func (j Journey) Arrive(answers []Answer, now time.Time) Result {
 		if c.from.node != "" {
 			c = c.hear(answers[0].Passage)
 		}
-		r.Stations = c.stations(heard{asks: j.Asks(), answers: answers, now: now, unfit: j.unfit, gaps: j.gaps})
+		h := heard{asks: j.Asks(), answers: answers, now: now, unfit: j.unfit, gaps: j.gaps}
+		r.Stations, r.Encryption = c.stations(h), c.encryption(h)
 		r.Seen = c.seen(answers)
 	}
 	r.Verdict, r.At, r.Cause = decisive(r.Stations)
@@ -125,7 +127,7 @@ func (c *course) stations(h heard) []Station {
 	if c.from.node != "" {
 		all = append(all, c.station(Egress, h))
 	}
-	if c.tunnelled() {
+	if c.tunnelled() || c.sender == c.from.node && c.encryption(h) == Encrypted {
 		all = append(all, c.tunnel(h))
 	}
 	if c.to.node != "" {

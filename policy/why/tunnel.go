@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// tunnelled reports whether the connection goes through the mesh: nodes reach each other's own addresses without it.
+// tunnelled reports whether the destination is in another node's pod CIDR, which is always reached through the mesh.
 func (c *course) tunnelled() bool {
 	meshAddress := slices.ContainsFunc(c.world.Nodes, func(n policy.Node) bool { return slices.Contains(n.Mesh, c.to.address) })
 	return c.sender != "" && c.to.node != "" && c.sender != c.to.node && (meshAddress || c.to.pod != nil && !c.to.pod.HostNetwork)
@@ -32,6 +32,13 @@ func (c *course) tunnel(h heard) Station {
 	}
 	if r == nil {
 		s.Says = fmt.Sprintf("%s → %s was not checked: no status from either agent", to, from)
+		s.doubt(s.Says)
+		return s
+	}
+	if slices.ContainsFunc(r.Diagnostics, func(p agentapi.Problem) bool {
+		return p.Code == agentapi.CodeMigrationUnencrypted && p.Object == "node "+to
+	}) {
+		s.Says = fmt.Sprintf("%s still uses the previous CNI plugin, whose network was not checked", to)
 		s.doubt(s.Says)
 		return s
 	}
@@ -82,6 +89,10 @@ func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.
 		return w, false
 	}
 	s.Says = fmt.Sprintf("%s on lane %d, %s", hop, r.Peers[i].Lane, handshake(r.Peers[i].LastHandshake, now))
+	relayed := r.Peers[i].Via != ""
+	if relayed {
+		s.Says += ", relayed by " + r.Peers[i].Via
+	}
 	if i = slices.IndexFunc(r.Ways, func(w agentapi.Way) bool { return w.Node == peer }); i < 0 {
 		return w, true
 	}
@@ -93,7 +104,7 @@ func (s *Station) describeTunnel(r *agentapi.Report, hop, peer string, now time.
 	if w.MTU > 0 {
 		s.Says += fmt.Sprintf(", MTU %d", w.MTU)
 	}
-	if w.MTU > 0 && w.MTU < r.Device.MTU {
+	if w.MTU > 0 && w.MTU < r.Device.MTU && !relayed {
 		s.note("the path MTU is below the interface MTU of %d: the network between the nodes drops larger packets", r.Device.MTU)
 	}
 	return w, true

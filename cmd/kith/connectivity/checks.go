@@ -23,19 +23,21 @@ import (
 
 // The names of the checks, as --only takes them.
 const (
-	Agents     = "agents"
-	Start      = "start"
-	Pods       = "pods"
-	MTU        = "mtu"
-	ClusterIP  = "clusterip"
-	Hairpin    = "hairpin"
-	NodePort   = "nodeport"
-	HostPort   = "hostport"
-	DNS        = "dns"
-	Outside    = "outside"
-	Policy     = "policy"
-	Tunnel     = "tunnel"
-	Throughput = "throughput"
+	Agents    = "agents"
+	Start     = "start"
+	Pods      = "pods"
+	MTU       = "mtu"
+	ClusterIP = "clusterip"
+	Hairpin   = "hairpin"
+	NodePort  = "nodeport"
+	HostPort  = "hostport"
+	DNS       = "dns"
+	Outside   = "outside"
+	Policy    = "policy"
+	Tunnel    = "tunnel"
+	// NodeTraffic is reported together with Tunnel, if an agent has encryptNodes set.
+	NodeTraffic = "node-traffic"
+	Throughput  = "throughput"
 )
 
 // Names returns the names of all checks that can be chosen. Agents and Start are always there.

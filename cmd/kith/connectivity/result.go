@@ -64,7 +64,7 @@ func (r Report) Count(o Outcome) int {
 // next is where to look when a check fails.
 func next(check string) string {
 	switch check {
-	case Agents, Start, Policy:
+	case Agents, Start, Policy, NodeTraffic:
 		return "kith status"
 	case Pods, MTU, Tunnel:
 		return "kith status --matrix"

@@ -110,6 +110,9 @@ func (t *Test) runAll(ctx context.Context) error {
 			sent = 0 // which has said so
 		}
 		t.done(tunnelled(t.before, after, t.place.nodeNames(), sent))
+		if r, applies := nodeTraffic(after, t.place.nodeNames()); applies {
+			t.done(r)
+		}
 	}
 	if t.options.wants(Throughput) {
 		t.measure(ctx)

@@ -96,3 +96,25 @@ func notInTunnel(before, after *agentapi.Report, nodes []string, want int64) []F
 	}
 	return all
 }
+
+// nodeTraffic checks that each node's kernel routes the other nodes' IPs into the tunnel. It applies if any agent has
+// encryptNodes set.
+func nodeTraffic(agents []Agent, nodes []string) (r Result, applies bool) {
+	r = Result{Check: NodeTraffic, Title: "traffic to node IPs is encrypted", Outcome: Passed}
+	routes := 0
+	for _, a := range agents {
+		if a.Report == nil || !slices.Contains(nodes, a.Node) {
+			continue
+		}
+		applies = applies || a.Report.EncryptNodes
+		for _, p := range a.Report.Peers {
+			if routes++; !p.NodeTrafficEncrypted {
+				r.Failures = append(r.Failures, Failure{From: a.Node, To: p.Node, Seen: "the route to its IP is outside the tunnel"})
+			}
+		}
+	}
+	if r.Says = "verified the routes to " + count(routes, "peer"); len(r.Failures) > 0 {
+		r.Outcome, r.Next = Failed, next(NodeTraffic)
+	}
+	return r, applies && routes > 0
+}

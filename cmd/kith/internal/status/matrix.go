@@ -23,6 +23,8 @@ type pair struct {
 	LastHandshake time.Time `json:"lastHandshake"`
 	// Probes is what probes through the tunnel say; absent while nobody probes.
 	Probes *agentapi.Way `json:"probes,omitempty"`
+	// Via is the hub that relays the tunnel; absent if the path is direct.
+	Via string `json:"via,omitempty"`
 }
 
 // Pairs has a pair for each two nodes of which the first answers, in order.
@@ -49,6 +51,7 @@ func pairsFrom(r agentapi.Report) []pair {
 		reach(m.Node).Gossip = m.State
 	}
 	for _, p := range r.Peers {
+		reach(p.Node).Via = p.Via
 		if met := &reach(p.Node).LastHandshake; met.Before(p.LastHandshake) {
 			*met = p.LastHandshake
 		}
@@ -78,9 +81,9 @@ func PrintMatrix(w io.Writer, c Cluster, now time.Time) {
 		fmt.Fprintf(w, "%d of %d pairs are healthy and not listed: use -o json, or --local on a node.\n\n", len(all)-len(shown), len(all))
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	output.Row(t, "FROM", "TO", "GOSSIP", "LAST HANDSHAKE", "ROUND TRIP", "LOSS", "PATH MTU")
+	output.Row(t, "FROM", "TO", "GOSSIP", "LAST HANDSHAKE", "ROUND TRIP", "LOSS", "PATH MTU", "PATH")
 	for _, p := range shown {
-		output.Row(t, p.From, p.To, p.Gossip, since(p.LastHandshake, now), p.roundTrip(now), p.loss(), p.mtu())
+		output.Row(t, p.From, p.To, p.Gossip, since(p.LastHandshake, now), p.roundTrip(now), p.loss(), p.mtu(), p.path())
 	}
 	_ = t.Flush()
 	printProblems(w, c.Problems)
@@ -100,6 +103,13 @@ func (p pair) roundTrip(now time.Time) string {
 
 // lasting is how long ago something began.
 func lasting(t, now time.Time) string { return strings.TrimSuffix(since(t, now), " ago") }
+
+func (p pair) path() string {
+	if p.Via == "" && p.LastHandshake.IsZero() {
+		return "-"
+	}
+	return path(p.Via)
+}
 
 func (p pair) loss() string {
 	if p.Probes == nil {

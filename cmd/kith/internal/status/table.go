@@ -20,6 +20,7 @@ const maxPeerLines = 100
 func Print(w io.Writer, all Cluster, now time.Time) {
 	printNodes(w, all.Nodes, now)
 	printPeers(w, all.Nodes, now)
+	printEncryption(w, all.Nodes)
 	printTerms(w, all.Nodes, now)
 	printProblems(w, all.Problems)
 }
@@ -125,6 +126,9 @@ func peers(all []agentapi.Peer) string {
 func endpoint(p agentapi.Peer) string {
 	if !p.Endpoint.IsValid() {
 		return "unknown"
+	}
+	if p.Via != "" {
+		return path(p.Via)
 	}
 	return p.Endpoint.String()
 }

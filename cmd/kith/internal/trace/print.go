@@ -42,6 +42,9 @@ func Print(w io.Writer, r why.Result) {
 	if r.Probe != nil {
 		printProbe(w, *r.Probe)
 	}
+	if r.Encryption != "" {
+		fmt.Fprintf(w, "\n%s\n", encryptionText(r.Encryption))
+	}
 	if r.Others != "" {
 		fmt.Fprintf(w, "\nThis is %s.\n", r.Others)
 	}
@@ -144,6 +147,18 @@ func PrintSuggestions(w io.Writer, all []networkingv1.NetworkPolicy) error {
 	text, err := suggest.YAML(all)
 	fmt.Fprint(w, "\nThis would allow it:\n\n", text)
 	return err
+}
+
+func encryptionText(e why.Encryption) string {
+	switch e {
+	case why.Encrypted:
+		return "Encrypted: yes, with WireGuard between the nodes."
+	case why.Unencrypted:
+		return "Encrypted: no, at least part of the path is outside the tunnel."
+	case why.SameNode:
+		return "Encrypted: no, it does not leave the node."
+	}
+	return "Encrypted: unknown, a sending node did not report its route."
 }
 
 func verdictText(v why.Verdict) string {

@@ -57,7 +57,7 @@ export function Mesh({ state }) {
     <tbody>${nodes.map(({ node, report: r, error }) => html`<tr key=${node}><th scope="row"><${Sign} of=${r?.ready ? "passes" : r ? "stops" : "unclear"} /> ${node}</th>
       ${r ? html`<td>${r.device.name} (${r.device.kind})</td><td>${r.device.mtu}</td><td>${r.keys.generation}${r.keys.settled < r.keys.generation && `, settled ${r.keys.settled}`}</td>
         <td>${since(r.keys.rotated)}</td><td>${never(r.keys.next) ? "manual" : r.keys.next.slice(0, 10)}</td><td>${r.attachments}</td><td>${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
-    <h2>Node-to-node connectivity</h2><p class="muted">Round-trip time, active lane (0 or 1), and any packet loss or reduced path MTU.</p>
+    <h2>Node-to-node connectivity</h2><p class="muted">Round-trip time, active lane (0 or 1), and any relaying hub, packet loss or reduced path MTU.</p>
     <div class="wide"><table class="matrix"><thead><tr><th>from \\ to</th>${nodes.map((n) => html`<th key=${n.node} scope="col">${n.node}</th>`)}</tr></thead>
     <tbody>${reports.map(({ node, report }) => html`<tr key=${node}><th scope="row">${node}</th>${nodes.map((to) => html`<${Way} key=${to.node} report=${report} to=${to.node} />`)}</tr>`)}</tbody></table></div>`;
 }
@@ -75,8 +75,8 @@ function Way({ report, to }) {
   if (!peer) return html`<td class="bad">✗ no tunnel</td>`;
   const title = `lane ${peer.lane}, handshake ${since(peer.lastHandshake)}, preshared key ${peer.presharedKey || "unknown"}, MTU ${way?.mtu || "not known yet"}`;
   if (way?.silentSince) return html`<td class="bad" title=${title}>✗ last response ${since(way.silentSince)}</td>`;
-  const ms = way?.roundTripNanoseconds / 1e6, odd = [way?.loss > 0 && `▲ loss ${Math.round(100 * way.loss)}%`, way?.mtu > 0 && way.mtu < report.device.mtu && `▲ MTU ${way.mtu}`].filter(Boolean);
-  return html`<td class=${odd.length ? "odd" : "good"} title=${title}>${ms ? `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms` : "no response yet"}<small>lane ${peer.lane}</small>${odd.map((o) => html`<small>${o}</small>`)}</td>`;
+  const ms = way?.roundTripNanoseconds / 1e6, odd = [way?.loss > 0 && `▲ loss ${Math.round(100 * way.loss)}%`, way?.mtu > 0 && way.mtu < report.device.mtu && !peer.via && `▲ MTU ${way.mtu}`].filter(Boolean);
+  return html`<td class=${odd.length ? "odd" : "good"} title=${title}>${ms ? `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms` : "no response yet"}<small>lane ${peer.lane}</small>${peer.via && html`<small>via ${peer.via}</small>`}${odd.map((o) => html`<small>${o}</small>`)}</td>`;
 }
 
 export function Policies({ model, state, act }) {

@@ -1,0 +1,48 @@
+package status
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+)
+
+// printEncryption summarizes which traffic between the reporting nodes is encrypted, and which hubs relay it.
+func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
+	tunnels, covered, relayed := 0, 0, map[string]int{}
+	for _, n := range nodes {
+		if n.Report == nil {
+			continue
+		}
+		for _, p := range n.Report.Peers {
+			tunnels++
+			if p.NodeTrafficEncrypted {
+				covered++
+			}
+			if p.Via != "" {
+				relayed[p.Via]++
+			}
+		}
+	}
+	switch {
+	case tunnels == 0:
+		return
+	case covered == 0:
+		fmt.Fprintln(w, "\nThe tunnels encrypt pod traffic. Traffic to node IPs is not encrypted (see encryptNodes).")
+	default:
+		fmt.Fprintf(w, "\nThe tunnels encrypt pod traffic. %d of %d also encrypt traffic to node IPs, except on exempt ports.\n", covered, tunnels)
+	}
+	for _, hub := range slices.Sorted(maps.Keys(relayed)) {
+		fmt.Fprintf(w, "%d of %d tunnels are relayed by %s.\n", relayed[hub], tunnels, hub)
+	}
+}
+
+// path describes a tunnel by the hub that relays it, if any.
+func path(via string) string {
+	if via == "" {
+		return "direct"
+	}
+	return "via " + via
+}

@@ -1,0 +1,32 @@
+package why
+
+// Encryption is whether Kith encrypts a connection on the network.
+type Encryption string
+
+// The values of Encryption. A connection with any hop outside the tunnel is Unencrypted.
+const (
+	Encrypted         Encryption = "encrypted"
+	Unencrypted       Encryption = "unencrypted"
+	SameNode          Encryption = "same-node"
+	EncryptionUnknown Encryption = "unknown"
+)
+
+// encryption combines the route lookups of the nodes that send the connection on.
+func (c *course) encryption(h heard) Encryption {
+	switch {
+	case c.from.node == "" || c.to.node == "":
+		return Unencrypted
+	case c.from.node == c.to.node && (c.entry == "" || c.entry == c.from.node):
+		return SameNode
+	}
+	result := Encrypted
+	for i := range len(h.asks) - 1 {
+		switch p := h.at(i).Passage; {
+		case p == nil || p.Encrypted == nil:
+			result = EncryptionUnknown
+		case !*p.Encrypted:
+			return Unencrypted
+		}
+	}
+	return result
+}
