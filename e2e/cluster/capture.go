@@ -182,7 +182,7 @@ func htons(v uint16) uint16 { return binary.NativeEndian.Uint16(binary.BigEndian
 
 // read hands each packet on until done is closed.
 func (s *socket) read(done <-chan struct{}, handle func([]byte, *unix.SockaddrLinklayer)) {
-	buf := make([]byte, snapLen)
+	buf := make([]byte, wholePacket)
 	for {
 		select {
 		case <-done:

@@ -47,12 +47,13 @@ const (
 
 // Spec is what a person asks for.
 type Spec struct {
-	Name  string
-	Nodes int
-	CNI   CNI
-	Stack Stack
-	Proxy Proxy   // none is NFTables
-	Owner Process // whose end makes the cluster one left behind; none if it is to stay until Down
+	Name     string
+	Nodes    int
+	CNI      CNI
+	Stack    Stack
+	Proxy    Proxy    // none is NFTables
+	Topology Topology // none is Flat
+	Owner    Process  // whose end makes the cluster one left behind; none if it is to stay until Down
 }
 
 // Cluster is a cluster that is up, or part of one. Its exported fields are its recorded state.
@@ -73,6 +74,7 @@ type Node struct {
 	Name      string
 	Addresses []netip.Addr // in the order of the kubelet's --node-ip
 	Process   Process
+	NAT       NAT // of its site's router; none if it is on the underlay itself
 }
 
 // Open finds a cluster that is up. dir is the folder that holds the folders of all clusters.
@@ -119,6 +121,7 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 		{"API server", c.waitAPI},
 		{"add-ons", c.applyAddons},
 		{"nodes registered", c.waitRegistered},
+		{"hubs", c.annotateHubs},
 	} {
 		if err := step.do(ctx); err != nil {
 			return c, fmt.Errorf("%s of cluster %s: %w", step.what, c.Name, err)
@@ -162,7 +165,7 @@ func (s Spec) check() error {
 	if s.Stack != IPv4 && s.Stack != IPv6 && s.Stack != Dual && s.Stack != DualIPv6 {
 		return fmt.Errorf("stack %q: want %s, %s, %s or %s", s.Stack, IPv4, IPv6, Dual, DualIPv6)
 	}
-	return s.Proxy.check()
+	return errors.Join(s.Topology.check(s.Stack), s.Proxy.check())
 }
 
 func (p Proxy) check() error {

@@ -135,6 +135,9 @@ func (c *Cluster) labels(n Node) string {
 	if n.Name == c.Members[0].Name {
 		return "kith.network/e2e=control-plane"
 	}
+	if n.NAT != "" {
+		return "kith.network/e2e=worker,kith.network/site=" + n.Name
+	}
 	return "kith.network/e2e=worker"
 }
 

@@ -72,7 +72,7 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 		return err
 	}
 	for i := range c.Nodes {
-		c.Members = append(c.Members, Node{Name: fmt.Sprintf("%s-n%d", c.Name, i+1), Addresses: c.addresses(firstNode + byte(i))})
+		c.Members = append(c.Members, c.newNode(i))
 	}
 	if err := c.save(); err != nil {
 		return err
@@ -87,7 +87,7 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 		return fmt.Errorf("link of this machine: %w", err)
 	}
 	for _, n := range c.Members {
-		if err := c.attach(n.Name, n.Name, n.Addresses); err != nil {
+		if err := c.attachNode(n); err != nil {
 			return fmt.Errorf("link of node %s: %w", n.Name, err)
 		}
 	}

@@ -157,6 +157,23 @@ func (c *Cluster) Install(ctx context.Context, imageArchive, manifest string) er
 	return c.WaitReady(ctx)
 }
 
+// InstallWithNodeEncryption is Install with encryptNodes turned on in a copy of the manifest.
+func (c *Cluster) InstallWithNodeEncryption(ctx context.Context, imageArchive, manifest string) error {
+	text, err := os.ReadFile(manifest)
+	if err != nil {
+		return err
+	}
+	before, after, found := strings.Cut(string(text), "#encryptNodes: false")
+	if !found {
+		return fmt.Errorf("%s does not list encryptNodes", manifest)
+	}
+	edited := filepath.Join(c.dir, "kith.yaml")
+	if err := os.WriteFile(edited, []byte(before+"encryptNodes: true"+after), 0o644); err != nil {
+		return err
+	}
+	return c.Install(ctx, imageArchive, edited)
+}
+
 // Restart power-cycles a node: all its processes end at once and its network namespace goes with
 // them; disks stay.
 func (c *Cluster) Restart(name string) error {
@@ -167,7 +184,7 @@ func (c *Cluster) Restart(name string) error {
 	if err := c.stopNode(*n); err != nil {
 		return err
 	}
-	if err := c.attach(n.Name, n.Name, n.Addresses); err != nil {
+	if err := c.attachNode(*n); err != nil {
 		return fmt.Errorf("link of node %s: %w", name, err)
 	}
 	return c.startNode(n)
@@ -182,7 +199,7 @@ func (c *Cluster) stopNode(n Node) error {
 		return fmt.Errorf("stop %s: %w", n.Name, err)
 	}
 	// The namespace would take the link with it, but only some time later.
-	if err := errors.Join(c.removePort(n.Name), removeNetns(n.Name)); err != nil {
+	if err := errors.Join(c.removePort(n.Name), removeNetns(n.Name), removeNetns(n.router())); err != nil {
 		return fmt.Errorf("network of %s: %w", n.Name, err)
 	}
 	return nil

@@ -57,11 +57,11 @@ func run(ctx context.Context) error {
 	if !keep() {
 		spec.Owner = cluster.Self()
 	}
-	fmt.Printf("\nStarting a cluster of %d nodes without a CNI plugin, then running: kubectl apply -f deploy/kith.yaml\n", spec.Nodes)
+	fmt.Printf("\nStarting a cluster of %d nodes without a CNI plugin, then applying deploy/kith.yaml with encryptNodes: true\n", spec.Nodes)
 	c, err := cluster.Up(ctx, dir, spec, set, os.Stdout)
 	if err == nil {
 		err = onCluster(ctx, c, builder, func() error {
-			return c.Install(ctx, archive, filepath.Join(filepath.Dir(builder.Module), "deploy", "kith.yaml"))
+			return c.InstallWithNodeEncryption(ctx, archive, filepath.Join(filepath.Dir(builder.Module), "deploy", "kith.yaml"))
 		})
 	}
 	if c == nil {

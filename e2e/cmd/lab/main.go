@@ -18,7 +18,7 @@ import (
 
 const usage = `usage: lab [flags] COMMAND [flags]
 
-  up                     bring the cluster up (-nodes, -cni, -stack, -proxy)
+  up                     bring the cluster up (-nodes, -cni, -stack, -proxy, -topology)
   down                   take it down
   kubeconfig             print the path of its kubeconfig
   kubectl ARGUMENTS      run the matching kubectl against it
@@ -58,6 +58,7 @@ func run(ctx context.Context, args []string) error {
 	cni := flags.String("cni", string(cluster.None), "kith or none")
 	stack := flags.String("stack", string(cluster.IPv4), "ipv4, ipv6, dual or dual-ipv6")
 	proxy := flags.String("proxy", string(cluster.NFTables), "kube-proxy's mode: nftables or iptables")
+	topology := flags.String("topology", string(cluster.Flat), "flat, or nat for hubs and sites behind NAT routers")
 	flags.DurationVar(&l.capture, "for", 0, "how long to capture; 0: until interrupted")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -79,6 +80,7 @@ func run(ctx context.Context, args []string) error {
 		return errors.New("namespaces and mounts need root")
 	}
 	l.spec.CNI, l.spec.Stack, l.spec.Proxy = cluster.CNI(*cni), cluster.Stack(*stack), cluster.Proxy(*proxy)
+	l.spec.Topology = cluster.Topology(*topology)
 	builder, err := artifacts.New(os.Stderr)
 	if err != nil {
 		return err

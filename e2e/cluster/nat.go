@@ -1,0 +1,123 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"path/filepath"
+	"strings"
+)
+
+// Topology is how the nodes are connected.
+type Topology string
+
+// NAT is how a site's router chooses public ports.
+type NAT string
+
+const (
+	Flat Topology = "flat"
+	// Sites makes the underlay the public network. The first and the fourth node are hubs on it. Every other node is a site
+	// behind its own router: the third behind Symmetric NAT, the rest behind PortPreserving NAT.
+	Sites Topology = "nat"
+
+	PortPreserving NAT = "port-preserving"
+	Symmetric      NAT = "symmetric"
+)
+
+// privateRange contains the networks of all sites.
+const privateRange = "192.168.0.0/16"
+
+func (t Topology) check(stack Stack) error {
+	switch {
+	case t != "" && t != Flat && t != Sites:
+		return fmt.Errorf("topology %q: want %s or %s", t, Flat, Sites)
+	case t == Sites && stack != IPv4:
+		return fmt.Errorf("topology %s needs the stack %s", t, IPv4)
+	}
+	return nil
+}
+
+func (c *Cluster) newNode(i int) Node {
+	n := Node{Name: fmt.Sprintf("%s-n%d", c.Name, i+1), Addresses: c.addresses(firstNode + byte(i))}
+	if c.Topology != Sites || i == 0 || i == 3 {
+		return n
+	}
+	n.Addresses, n.NAT = []netip.Addr{netip.AddrFrom4([4]byte{192, 168, firstNode + byte(i), 2})}, PortPreserving
+	if i == 2 {
+		n.NAT = Symmetric
+	}
+	return n
+}
+
+func (n Node) router() string { return n.Name + "-nat" }
+
+// routerHost is the host number of a site's router on the underlay.
+func (n Node) routerHost() byte { return n.Addresses[0].As4()[2] }
+
+// attachNode connects a node to the underlay, directly or through a router. No packet for a private address follows a default
+// route to this machine.
+func (c *Cluster) attachNode(n Node) error {
+	if n.NAT == "" {
+		err := c.attach(n.Name, n.Name, n.Addresses)
+		if err == nil && c.Topology == Sites {
+			err = script(n.Name, "ip route add unreachable "+privateRange)
+		}
+		return err
+	}
+	if err := errors.Join(c.attach(n.router(), n.Name, c.addresses(n.routerHost())), newNetns(n.Name)); err != nil {
+		return err
+	}
+	gateway, flags := n.Addresses[0].Prev(), ""
+	if n.NAT == Symmetric {
+		flags = "fully-random"
+	}
+	return errors.Join(
+		script(n.router(), "ip route del default", "ip link add lan type veth peer name eth0 netns "+n.Name,
+			fmt.Sprintf("ip address add %s/24 dev lan", gateway), "ip link set lan up", "echo 1 >/proc/sys/net/ipv4/ip_forward",
+			`nft 'table ip router {
+				chain out { type nat hook postrouting priority srcnat; oifname eth0 masquerade `+flags+`; }
+				chain in { type filter hook input priority filter; iifname eth0 ct state != established drop; }
+				chain through { type filter hook forward priority filter; iifname eth0 ct state new,invalid drop; }
+			}'`),
+		script(n.Name, fmt.Sprintf("ip address add %s/24 dev eth0", n.Addresses[0]), "ip link set eth0 up", "ip route add default via "+gateway.String()))
+}
+
+// script runs shell commands in a network namespace until one fails.
+func script(namespace string, commands ...string) error {
+	_, err := output(exec.Command("nsenter", "--net="+filepath.Join(netnsDir, namespace), "sh", "-ec", strings.Join(commands, "\n")))
+	return err
+}
+
+func (c *Cluster) annotateHubs(ctx context.Context) error {
+	for _, n := range c.Members {
+		if c.Topology != Sites || n.NAT != "" {
+			continue
+		}
+		if _, err := c.Kubectl(ctx, "annotate", "node", n.Name, "mesh.kith.network/endpoint="+n.Addresses[0].String()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// FlushNAT makes the router of a node's site lose its mappings.
+func (c *Cluster) FlushNAT(node string) error {
+	n, err := c.node(node)
+	if err != nil {
+		return err
+	}
+	return script(n.router(), "conntrack -F")
+}
+
+// RenumberNAT moves the router of a node's site to another public address, which also ends its mappings.
+func (c *Cluster) RenumberNAT(node string) error {
+	n, err := c.node(node)
+	if err != nil {
+		return err
+	}
+	const offset = 120 // beyond the nodes, and short of the outside host for the first 69
+	public := c.prefixes(c.addresses(n.routerHost() + offset))[0]
+	return script(n.router(), "ip -4 address flush dev eth0", fmt.Sprintf("ip address add %s dev eth0", public), "conntrack -F")
+}

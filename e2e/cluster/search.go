@@ -1,0 +1,68 @@
+package cluster
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/net/bpf"
+	"golang.org/x/sys/unix"
+)
+
+// wholePacket is the most that a socket reads of one packet.
+const wholePacket = 1 << 16
+
+// Search reads every packet on every interface of a network namespace, and collects the texts that follow a marker.
+type Search struct {
+	socket  *socket
+	done    chan struct{}
+	reading sync.WaitGroup
+	found   map[string]int
+	packets int
+}
+
+// SearchUnderlay searches the packets between the nodes.
+func (c *Cluster) SearchUnderlay(marker string) (*Search, error) {
+	return search(c.underlayNetns(), marker)
+}
+
+// SearchNode searches the packets on all interfaces of a node, including those of the mesh.
+func (c *Cluster) SearchNode(node, marker string) (*Search, error) { return search(node, marker) }
+
+func search(namespace, marker string) (*Search, error) {
+	s := &Search{done: make(chan struct{}), found: map[string]int{}}
+	err := inNetns(namespace, func() (err error) {
+		s.socket, err = openSocket([]bpf.Instruction{bpf.RetConstant{Val: wholePacket}})
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("capture on %s: %w", namespace, err)
+	}
+	s.reading.Go(func() {
+		s.socket.read(s.done, func(packet []byte, _ *unix.SockaddrLinklayer) {
+			s.packets++
+			if _, rest, found := bytes.Cut(packet, []byte(marker)); found {
+				line, _, _ := bytes.Cut(rest, []byte("\n"))
+				s.found[string(line)]++
+			}
+		})
+	})
+	return s, nil
+}
+
+// Stop returns the number of packets for each line that followed the marker. It fails if it saw no packet, or missed any.
+func (s *Search) Stop() (map[string]int, error) {
+	var err error
+	for queued := 1; queued > 0 && err == nil; queued, err = unix.IoctlGetInt(s.socket.fd, unix.SIOCINQ) {
+		time.Sleep(100 * time.Millisecond)
+	}
+	missed, unread := s.socket.drops()
+	close(s.done)
+	s.reading.Wait()
+	if missed > 0 || s.packets == 0 {
+		err = fmt.Errorf("the capture read %d packets and missed %d", s.packets, missed)
+	}
+	return s.found, errors.Join(err, unread, unix.Close(s.socket.fd))
+}

@@ -1,0 +1,151 @@
+//go:build e2e
+
+package sites
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+// TestSites has two hubs, a site behind port-preserving NAT and one behind symmetric NAT, with encryptNodes on.
+func TestSites(t *testing.T) {
+	l := start(t, cluster.Spec{Name: "sites", Nodes: 4, Stack: cluster.IPv4, Topology: cluster.Sites})
+	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifest()))
+	l.startServers()
+	home, symmetric := l.members[1], l.members[2]
+	hub := l.awaitRelay(home, symmetric)
+	l.withoutCleartext("across sites", func() {})
+
+	search, err := l.SearchNode(hub, marker)
+	l.must(err)
+	toHub := routes(home, l.member(hub))
+	l.awaitRoutes(append(routes(home, symmetric), toHub...))
+	found, err := search.Stop()
+	l.must(err)
+	for _, r := range routes(home, symmetric) {
+		if found[r.name] > 0 {
+			t.Errorf("the hub can read %s", r.name)
+		}
+	}
+	if found[toHub[0].name] == 0 {
+		t.Errorf("the capture on the hub does not show %s, so it proves nothing", toHub[0].name)
+	}
+	l.awaitOutput(fmt.Sprintf("why default/pod-1 default/pod-2:%d", podPort), "gets through", "relayed by ", "Encrypted: yes")
+	l.awaitOutput("status --matrix", "1376", "via ")
+}
+
+func (l *lab) member(name string) *member {
+	for _, m := range l.members {
+		if m.Name == name {
+			return m
+		}
+	}
+	l.t.Fatalf("there is no node %q", name)
+	return nil
+}
+
+// awaitRelay waits for a healthy mesh, and returns the hub between two nodes. kith status runs kubectl exec's API on every node.
+func (l *lab) awaitRelay(a, b *member) (hub string) {
+	l.t.Helper()
+	l.awaitPeers("all pairs are connected", func(from string, to peer) bool {
+		if from == a.Name && to.Node == b.Name {
+			hub = to.Via
+			return hub != "" && encrypted(from, to)
+		}
+		return encrypted(from, to)
+	})
+	return hub
+}
+
+// TestSiteFaults adds a second site behind port-preserving NAT, and breaks the network under open connections.
+func TestSiteFaults(t *testing.T) {
+	l := start(t, cluster.Spec{Name: "faults", Nodes: 5, Stack: cluster.IPv4, Topology: cluster.Sites})
+	l.kubectl("annotate", "nodes", "--all", "mesh.kith.network/endpoint-")
+	l.kubectl("label", "nodes", "--all", "kith.network/site-")
+	l.must(l.Load(t.Context(), l.image))
+	l.kubectl("apply", "-f", l.manifest())
+	l.kubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=10m")
+	l.startServers()
+	l.followGuide()
+	l.awaitRoutes(l.routes())
+	l.configure("encryptNodes: true")
+	home, symmetric, office := l.members[1], l.members[2], l.members[4]
+	direct := func(from string, to peer) bool {
+		return encrypted(from, to) && (to.Via == "" || from == symmetric.Name || to.Node == symmetric.Name)
+	}
+	streams := l.streams()
+	l.awaitPeers("the port-preserving sites have a direct path", direct)
+	l.survive("hole punching", streams)
+	out, err := l.kith("test")
+	if t.Log(out); err != nil || !strings.Contains(out, "traffic to node IPs is encrypted") {
+		t.Errorf("want a passed check of node traffic: %v", err)
+	}
+
+	l.rotate()
+	l.rotate()
+	l.survive("two key rotations", streams)
+	for _, m := range []*member{home, symmetric, office} {
+		l.must(l.FlushNAT(m.Name))
+	}
+	l.survive("the NATs lost their state", streams)
+	l.awaitPeers("the path is direct after the flush", direct)
+	l.must(l.RenumberNAT(home.Name))
+	l.survive("a site's address changed", streams)
+	l.awaitPeers("the path is direct at the new address", direct)
+
+	hub := l.awaitRelay(home, symmetric)
+	l.kubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint=192.0.2.300")
+	l.awaitOutput("status", "HubEndpointInvalid", "relayed by "+hub)
+	l.survive("a malformed endpoint", streams)
+	l.kubectl("annotate", "--overwrite", "node", hub, "mesh.kith.network/endpoint="+l.member(hub).Addresses[0].String())
+	l.duplicateAddress(home)
+	l.survive("a duplicate address", streams)
+
+	hub = l.awaitRelay(home, symmetric)
+	l.must(l.Cut(hub))
+	l.survive("the hub was cut off", without(streams, hub))
+	l.must(l.Heal(hub))
+	if now := l.awaitRelay(home, symmetric); now == hub {
+		t.Errorf("the relay is still %s", hub)
+	}
+	l.survive("the hub returned", streams)
+}
+
+// duplicateAddress registers a second Node with a member's address, and removes it once it is reported.
+func (l *lab) duplicateAddress(m *member) {
+	l.must(l.Apply(l.t.Context(), fmt.Sprintf(`{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "twin"},
+		"status": {"addresses": [{"type": "InternalIP", "address": %q}]}}`, m.Addresses[0])))
+	l.awaitOutput("status", "DuplicateNodeAddress")
+	l.awaitRoutes(routes(l.members[0], m))
+	l.kubectl("delete", "node", "twin")
+}
+
+// followGuide runs the commands of the guide's two setups, with this cluster's names and addresses.
+func (l *lab) followGuide() {
+	guide, err := os.ReadFile(filepath.Join(l.root, "docs", "install", "sites.md"))
+	l.must(err)
+	// The first and the fourth node share the public network, so they stand for one cloud and provide both hubs.
+	name := func(i int) string { return l.Members[i].Name }
+	local := strings.NewReplacer(
+		"cloud-1", name(0), "203.0.113.10", l.Members[0].Addresses[0].String(), "home-1 home-2", name(1),
+		"east-1 east-2", name(0)+" "+name(3), "east-1", name(0), "west-1 west-2", name(2), "west-1", name(3), "198.51.100.20", l.Members[3].Addresses[0].String(),
+		"laptop", name(4))
+	ran := 0
+	for _, line := range regexp.MustCompile(`(?m)^kubectl (label|annotate) .*$`).FindAllString(string(guide), -1) {
+		cmd := exec.CommandContext(l.t.Context(), l.Set.Bin("kubectl"), append(strings.Fields(local.Replace(line))[1:], "--overwrite", "--kubeconfig", l.Kubeconfig())...)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			l.t.Fatalf("%s: %v\n%s", line, err, out)
+		}
+		ran++
+	}
+	if ran < 6 {
+		l.t.Fatalf("found only %d commands in the guide", ran)
+	}
+}

@@ -1,0 +1,362 @@
+//go:build e2e
+
+package sites
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"runtime"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/vishvananda/netns"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+const (
+	marker = "kith-cleartext-marker "
+
+	podPort, nodePort, hostPort = 9000, 9100, 9200
+	// Member i has these NodePorts plus i: to its pod, and to its hostNetwork pod.
+	podNodePorts, hostNodePorts = 30100, 30200
+)
+
+const memberObjects = `
+apiVersion: v1
+kind: Pod
+metadata: {name: pod-%[1]d, namespace: default, labels: {app: pod-%[1]d}}
+spec:
+  nodeName: %[2]s
+  terminationGracePeriodSeconds: 0
+  containers: [{name: idle, image: %[3]q, ports: [{containerPort: %[4]d, hostPort: %[6]d}]}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: host-%[1]d, namespace: default, labels: {app: host-%[1]d}}
+spec:
+  nodeName: %[2]s
+  hostNetwork: true
+  terminationGracePeriodSeconds: 0
+  containers: [{name: idle, image: %[3]q}]
+---
+apiVersion: v1
+kind: Service
+metadata: {name: pod-%[1]d, namespace: default}
+spec: {type: NodePort, ipFamilyPolicy: PreferDualStack, selector: {app: pod-%[1]d}, ports: [{port: %[4]d, nodePort: %[7]d}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: host-%[1]d, namespace: default}
+spec: {type: NodePort, ipFamilyPolicy: PreferDualStack, selector: {app: host-%[1]d}, ports: [{port: %[5]d, nodePort: %[8]d}]}
+---
+`
+
+// member is a node with a pod and a hostNetwork pod, each of which echoes lines.
+type member struct {
+	cluster.Node
+	index                  int
+	podIPs, hostClusterIPs []netip.Addr
+	podNamespace           string
+}
+
+func nodeNamespace(node string) string { return "/run/netns/" + node }
+
+// inNamespace runs f on a thread that ends with it.
+func inNamespace(path string, f func() error) error {
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		ns, err := netns.GetFromPath(path)
+		if err == nil {
+			defer ns.Close()
+			err = netns.Set(ns)
+		}
+		if err == nil {
+			err = f()
+		}
+		done <- err
+	}()
+	return <-done
+}
+
+func (l *lab) startServers() {
+	var objects strings.Builder
+	for i, n := range l.Members {
+		fmt.Fprintf(&objects, memberObjects, i, n.Name, artifacts.PauseImage, podPort, nodePort, hostPort, podNodePorts+i, hostNodePorts+i)
+		l.members = append(l.members, &member{Node: n, index: i})
+	}
+	l.await("the pods are created", func() error { return l.Apply(l.t.Context(), objects.String()) })
+	l.kubectl("wait", "--for=condition=Ready", "pod", "--all", "--timeout=10m")
+	for _, m := range l.members {
+		l.serve(m)
+	}
+}
+
+// serve finds a member's pod, and listens there and on the node.
+func (l *lab) serve(m *member) {
+	m.hostClusterIPs = l.addresses(fmt.Sprint("service/host-", m.index), "{.spec.clusterIPs[*]}")
+	l.await("the pod on "+m.Name+" runs", func() error {
+		m.podIPs = l.addresses(fmt.Sprint("pod/pod-", m.index), "{.status.podIPs[*].ip}")
+		pids, err := l.Processes(m.Name, "pause")
+		for _, pid := range pids {
+			m.podNamespace = fmt.Sprintf("/proc/%d/ns/net", pid)
+			if len(m.podIPs) > 0 && inNamespace(m.podNamespace, func() error { return hasAddress(m.podIPs[0]) }) == nil {
+				return nil
+			}
+		}
+		return errors.Join(fmt.Errorf("no sandbox has one of %s", m.podIPs), err)
+	})
+	l.listen(m.podNamespace, podPort)
+	l.listen(nodeNamespace(m.Name), nodePort)
+}
+
+func (l *lab) addresses(object, path string) (out []netip.Addr) {
+	for _, text := range strings.Fields(l.kubectl("get", object, "-o", "jsonpath="+path)) {
+		out = append(out, netip.MustParseAddr(text))
+	}
+	return out
+}
+
+func hasAddress(a netip.Addr) error {
+	listener, err := net.Listen("tcp", netip.AddrPortFrom(a, 0).String())
+	if err != nil {
+		return err
+	}
+	return listener.Close()
+}
+
+// listen echoes each line over TCP and UDP, followed by a line with the client's address.
+func (l *lab) listen(namespace string, port int) {
+	var streams net.Listener
+	var datagrams net.PacketConn
+	l.must(inNamespace(namespace, func() (err error) {
+		if streams, err = net.Listen("tcp", fmt.Sprint(":", port)); err == nil {
+			datagrams, err = net.ListenPacket("udp", fmt.Sprint(":", port))
+		}
+		return err
+	}))
+	context.AfterFunc(l.t.Context(), func() { _ = errors.Join(streams.Close(), datagrams.Close()) })
+	go func() {
+		for conn, err := streams.Accept(); err == nil; conn, err = streams.Accept() {
+			go func() {
+				defer conn.Close()
+				for lines := bufio.NewScanner(conn); lines.Scan(); {
+					fmt.Fprintf(conn, "%s\n%s\n", lines.Text(), conn.RemoteAddr())
+				}
+			}()
+		}
+	}()
+	go func() {
+		buffer := make([]byte, 1<<16)
+		for n, from, err := datagrams.ReadFrom(buffer); err == nil; n, from, err = datagrams.ReadFrom(buffer) {
+			_, _ = datagrams.WriteTo(fmt.Appendf(nil, "%s%s\n", buffer[:n], from), from)
+		}
+	}()
+}
+
+// route is one kind of connection between two nodes.
+type route struct {
+	name, namespace, network string
+	to                       netip.AddrPort
+	// toNodeIP reports that it crosses the network with a node's IP as its destination.
+	toNodeIP bool
+}
+
+// routes returns every combination of client and server between two members, for each IP family.
+func routes(from, to *member) (all []route) {
+	for client, namespace := range map[string]string{"pod": from.podNamespace, "node": nodeNamespace(from.Name)} {
+		for family, nodeIP := range to.Addresses {
+			add := func(server, network string, address netip.Addr, port int) {
+				all = append(all, route{
+					name:      fmt.Sprintf("%s on %s to %s on %s (%s %s)", client, from.Name, server, to.Name, network, address),
+					namespace: namespace, network: network, to: netip.AddrPortFrom(address, uint16(port)), toNodeIP: server != "pod",
+				})
+			}
+			for _, network := range []string{"tcp", "udp"} {
+				add("pod", network, to.podIPs[family], podPort)
+				add("hostNetwork pod", network, nodeIP, nodePort)
+			}
+			add("hostPort", "tcp", nodeIP, hostPort)
+			add("NodePort", "tcp", nodeIP, podNodePorts+to.index)
+			add("NodePort that leads back", "tcp", nodeIP, hostNodePorts+from.index)
+			add("hostNetwork pod by ClusterIP", "tcp", to.hostClusterIPs[family], nodePort)
+			add("hostNetwork pod by the local NodePort", "tcp", from.Addresses[family], hostNodePorts+to.index)
+		}
+	}
+	return all
+}
+
+func (l *lab) pairs(visit func(from, to *member)) {
+	for _, from := range l.members {
+		for _, to := range l.members {
+			if from != to {
+				visit(from, to)
+			}
+		}
+	}
+}
+
+func (l *lab) routes() (all []route) {
+	l.pairs(func(from, to *member) { all = append(all, routes(from, to)...) })
+	return all
+}
+
+func (r route) dial() (conn net.Conn, err error) {
+	err = inNamespace(r.namespace, func() error {
+		conn, err = net.DialTimeout(r.network, r.to.String(), 5*time.Second)
+		return err
+	})
+	return conn, err
+}
+
+// exchange sends the marker, and returns the source address that the server saw. The message needs several packets.
+func (r route) exchange() (netip.Addr, error) {
+	conn, err := r.dial()
+	if err != nil {
+		return netip.Addr{}, fmt.Errorf("%s: %w", r.name, err)
+	}
+	defer conn.Close()
+	message := marker + r.name + "\n"
+	if r.network == "tcp" {
+		message += strings.Repeat("x", 4000) + "\n"
+	}
+	err = conn.SetDeadline(time.Now().Add(5 * time.Second))
+	if err == nil {
+		_, err = io.WriteString(conn, message)
+	}
+	replies, source := bufio.NewReader(conn), ""
+	for line := range strings.Lines(message) {
+		echo, err1 := replies.ReadString('\n')
+		address, err2 := replies.ReadString('\n')
+		if source = strings.TrimSpace(address); echo != line {
+			return netip.Addr{}, fmt.Errorf("%s: no echo: %w", r.name, errors.Join(err, err1, err2))
+		}
+	}
+	seen, err := netip.ParseAddrPort(source)
+	return seen.Addr().Unmap(), err
+}
+
+// exchangeAll tries all routes at once, and returns those that failed.
+func exchangeAll(all []route) (failed []route, err error) {
+	errs := make([]error, len(all))
+	var running sync.WaitGroup
+	for i, r := range all {
+		running.Go(func() { _, errs[i] = r.exchange() })
+	}
+	running.Wait()
+	for i, r := range all {
+		if errs[i] != nil {
+			failed = append(failed, r)
+		}
+	}
+	return failed, errors.Join(errs...)
+}
+
+// awaitRoutes waits until each route has carried the marker.
+func (l *lab) awaitRoutes(all []route) {
+	l.t.Helper()
+	l.await(fmt.Sprint(len(all), " routes work"), func() (err error) {
+		all, err = exchangeAll(all)
+		return err
+	})
+}
+
+// withoutCleartext sends the marker over all routes while do runs and once more after it, and fails if the underlay shows it.
+func (l *lab) withoutCleartext(during string, do func()) {
+	l.t.Helper()
+	search, err := l.SearchUnderlay(marker)
+	l.must(err)
+	ctx, stop := context.WithCancel(l.t.Context())
+	all := l.routes()
+	var sending sync.WaitGroup
+	sending.Go(func() {
+		for ; ctx.Err() == nil; time.Sleep(time.Second) {
+			_, _ = exchangeAll(all) // a lost message cannot be readable; awaitRoutes requires that each arrives
+		}
+	})
+	do()
+	stop()
+	sending.Wait()
+	l.awaitRoutes(l.routes())
+	if found, err := search.Stop(); err != nil || len(found) > 0 {
+		l.t.Errorf("%s, the underlay carried these routes unencrypted (%v): %v", during, err, found)
+	}
+}
+
+// stream is a TCP connection that exchanges a line every 100 ms.
+type stream struct {
+	name    string
+	mu      sync.Mutex
+	last    time.Time
+	longest time.Duration // pause
+	err     error
+}
+
+// streams opens a connection between the pods of each pair of members, and one between the nodes themselves.
+func (l *lab) streams() (all []*stream) {
+	l.pairs(func(from, to *member) {
+		if from.index < to.index {
+			all = append(all,
+				l.stream(route{name: "pods of " + from.Name + " and " + to.Name, namespace: from.podNamespace, to: netip.AddrPortFrom(to.podIPs[0], podPort)}),
+				l.stream(route{name: "nodes " + from.Name + " and " + to.Name, namespace: nodeNamespace(from.Name), to: netip.AddrPortFrom(to.Addresses[0], nodePort)}))
+		}
+	})
+	return all
+}
+
+func (l *lab) stream(r route) *stream {
+	r.network = "tcp"
+	conn, err := r.dial()
+	l.must(err)
+	context.AfterFunc(l.t.Context(), func() { _ = conn.Close() })
+	s := &stream{name: r.name, last: time.Now()}
+	go func() {
+		for replies := bufio.NewReader(conn); err == nil; time.Sleep(100 * time.Millisecond) {
+			_, err = io.WriteString(conn, marker+r.name+"\n")
+			for range 2 {
+				if err == nil {
+					_, err = replies.ReadString('\n')
+				}
+			}
+			s.mu.Lock()
+			s.longest, s.last, s.err = max(s.longest, time.Since(s.last)), time.Now(), err
+			s.mu.Unlock()
+		}
+	}()
+	return s
+}
+
+// survive waits until every stream has made progress after an event, fails if one broke, and logs the longest pause.
+func (l *lab) survive(event string, all []*stream) {
+	l.t.Helper()
+	since, longest := time.Now().Add(time.Second), time.Duration(0)
+	l.await("the connections resume after "+event, func() error {
+		for _, s := range all {
+			s.mu.Lock()
+			last, err := s.last, s.err
+			longest, s.longest = max(longest, s.longest), 0
+			s.mu.Unlock()
+			if err != nil {
+				l.t.Fatalf("after %s, the connection between the %s broke: %v", event, s.name, err)
+			}
+			if last.Before(since) {
+				return fmt.Errorf("the connection between the %s hangs", s.name)
+			}
+		}
+		return nil
+	})
+	l.t.Logf("%s: the longest pause of %d connections was %s", event, len(all), longest.Round(100*time.Millisecond))
+}
+
+func without(all []*stream, node string) []*stream {
+	return slices.DeleteFunc(slices.Clone(all), func(s *stream) bool { return strings.Contains(s.name, node) })
+}
