@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/basics"
 	"github.com/kithnet/kith/e2e/cluster"
@@ -122,6 +124,7 @@ func start(t *testing.T) lab {
 	l.must(errors.Join(l.Load(ctx, kith), l.Load(ctx, flows)))
 	l.kubectl("cordon", guestNode) // keeps CoreDNS off the emulated CPU
 	l.must(l.MoveToGuest(ctx, guestNode, kernel))
+	l.prioritize(l.Members[1].Process.PID)
 	l.kubectl("apply", "-f", filepath.Join(l.root, "deploy", "kith.yaml"))
 	l.kubectl("-n", "kith-system", "patch", "daemonset/kith", "-p", emulatedCPU)
 	l.kubectl("-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=15m")
@@ -131,6 +134,19 @@ func start(t *testing.T) lab {
 	}
 	builder.Say("Kith is ready on Linux %s", release)
 	return l
+}
+
+// prioritize gives the emulator the CPU weight of three nodes. Its idle kubelet and runtime need a large part of a core, so a
+// guest with a smaller share makes little progress, and uses more CPU time in total.
+func (l lab) prioritize(pid int) {
+	// With autogroups, the nice value of a process counts only within its session.
+	err := os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-5"), 0o644)
+	if errors.Is(err, os.ErrNotExist) {
+		err = nil
+	}
+	if err := errors.Join(err, unix.Setpriority(unix.PRIO_PGRP, pid, -5)); err != nil {
+		l.t.Logf("the guest keeps its priority, and will be slow on a busy machine: %v", err)
+	}
 }
 
 func (l lab) stop() {
