@@ -99,6 +99,13 @@ func (a audits) in(t *testing.T) *audits {
 // all tries the cases one after the other. Their policies have names of their own, by which records are known.
 func (a *audits) all(ctx context.Context, suite string, cases []auditCase) {
 	a.Parallel()
+	if !soak(false, true) { // every third case
+		var some []auditCase
+		for three := range slices.Chunk(cases, 3) {
+			some = append(some, three[0])
+		}
+		cases = some
+	}
 	want := map[string][]string{}
 	for i, c := range cases {
 		id := fmt.Sprintf("%s%02d-", suite, i)

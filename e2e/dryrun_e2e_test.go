@@ -46,10 +46,8 @@ func TestDryRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range files {
-		if filepath.Base(file) == "workloads.yaml" {
-			continue
-		}
+	files = slices.DeleteFunc(files, func(file string) bool { return filepath.Base(file) == "workloads.yaml" })
+	for _, file := range files[:soak(3, len(files))] {
 		denied, _ := dryRun(ctx, t, program, "-f", file)
 		kubectl(ctx, t, "apply", "-f", file)
 		// Nothing says when the nodes have a NetworkPolicy.

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -106,12 +107,15 @@ func TestClusterNetworkPolicy(t *testing.T) {
 		if step.remove != "" {
 			tiersGet(ctx, t, "delete", step.remove)
 		}
+		var tried sync.WaitGroup
 		for name, way := range ways {
-			want := strings.Contains(step.open, name)
-			if !tiersReach(ctx, t, way[0], way[1], want) {
-				t.Errorf("%s: %s reaches %s (%s) is not %t", step.name, way[0], way[1], name, want)
-			}
+			tried.Go(func() {
+				if want := strings.Contains(step.open, name); !tiersReach(ctx, t, way[0], way[1], want) {
+					t.Errorf("%s: %s reaches %s (%s) is not %t", step.name, way[0], way[1], name, want)
+				}
+			})
 		}
+		tried.Wait()
 		if ready := address("server", `conditions[?(@.type=="Ready")].status`); ready != "True" {
 			t.Errorf("%s: the server is not ready: its probes do not pass", step.name)
 		}

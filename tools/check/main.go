@@ -83,7 +83,7 @@ func repositoryRoot() (string, error) {
 // summarize prints the table of stages and says what failed.
 func summarize(out io.Writer, results []result) error {
 	var failed, absent []string
-	fmt.Fprintf(out, "\n%-13s %-10s %8s\n", "STAGE", "RESULT", "TIME")
+	fmt.Fprintf(out, "\n%-15s %-10s %8s\n", "STAGE", "RESULT", "TIME")
 	for _, r := range results {
 		var cannot cannotRun
 		word := "passed"
@@ -96,7 +96,7 @@ func summarize(out io.Writer, results []result) error {
 		case r.err != nil:
 			word, failed = "FAILED", append(failed, r.name)
 		}
-		fmt.Fprintf(out, "%-13s %-10s %8s\n", r.name, word, r.took.Round(100*time.Millisecond))
+		fmt.Fprintf(out, "%-15s %-10s %8s\n", r.name, word, r.took.Round(100*time.Millisecond))
 		if cannot.reason != "" {
 			fmt.Fprintf(out, "%10s %s\n", "", cannot.reason)
 		}

@@ -23,7 +23,7 @@ type round []queue
 
 // guestTests are the kernel tests that need kernel WireGuard, IPVS or flowtables, which the host may lack.
 const guestTests = "^Test(MeshCarriesBothFamilies|NewAgentFindsNothingToDo|KernelModeHasNoPeersAtStart|LargePeerChangesApplyAtOnce|" +
-	"ForgedSizesCutNoTunnel|MarkedPacketsStayWhole|IPVS.*|Offload|ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit)$"
+	"HubRelays|ForgedSizesCutNoTunnel|MarkedPacketsStayWhole|IPVS.*|Offload|ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit)$"
 
 // standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.
 func standard() []round {
@@ -40,6 +40,7 @@ func standard() []round {
 			{"runtime", "the CNI plugin under an older containerd", endToEnd("", "./olderruntime")},
 			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
 			{"upgrade", "an upgrade from a release, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
+			{"sites", "node encryption and relays behind NAT routers", endToEnd("", "-run", "^TestSites$", "./internal/sites")},
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 		queue{
@@ -50,7 +51,8 @@ func standard() []round {
 }
 
 // soakTests are the cluster tests that run longer, or only, with KITH_SOAK.
-const soakTests = "^Test(NoOpenWindow|Outage|AgentKill|WireGuardKill|RotationUnderLoad|Suggest|WhyAgrees.*|StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
+const soakTests = "^Test(NoOpenWindow|Outage|AgentKill|WireGuardKill|RotationUnderLoad|Suggest|Audit|DryRun|WhyAgrees.*|" +
+	"StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
 
 // extended is what make test-full runs after the standard plan.
 func extended() []round {
@@ -61,6 +63,8 @@ func extended() []round {
 			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 			{"reregister", "a Node that registers again with another pod CIDR",
 				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},
+			{"node-encryption", "encrypted node traffic on a dual-stack cluster", endToEnd("", "-run", "^TestNodeEncryption$", "./internal/sites")},
+			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestSiteFaults$", "./internal/sites")},
 			{"macos", "make build for macOS", portable},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
