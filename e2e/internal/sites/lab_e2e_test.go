@@ -188,9 +188,12 @@ func (l *lab) rotate() {
 	before := l.awaitPeers("the mesh is ready for a rotation", encrypted).Nodes[0].Report.Keys.Generation
 	_, err := l.kith("mesh", "rotate")
 	l.must(err)
-	for _, n := range l.awaitPeers("the rotation has ended", encrypted).Nodes {
-		if keys := n.Report.Keys; keys.Generation <= before {
-			l.t.Errorf("%s has the keys %+v, want a generation after %d", n.Node, keys, before)
+	l.await("all nodes send with new keys", func() error {
+		for _, n := range l.awaitPeers("the mesh is healthy", encrypted).Nodes {
+			if keys := n.Report.Keys; keys.Settled <= before {
+				return fmt.Errorf("%s has the keys %+v, want a generation after %d", n.Node, keys, before)
+			}
 		}
-	}
+		return nil
+	})
 }
