@@ -34,6 +34,7 @@ type laneNode struct {
 	sign     claim.Signer
 	folder   disk.Folder
 	stopped  bool // its agent; its kernel goes on
+	silenced bool // gossip does not reach it
 	full     bool // its disk may fail
 	bad      int  // messages, and those for which there was no room
 	overflow int
@@ -116,7 +117,7 @@ func round(t *testing.T, all []*laneNode, now time.Time) {
 	v := Observation{now: now}
 	for _, n := range all {
 		v.nodes, v.claims = append(v.nodes, n.node), append(v.claims, n.claim)
-		v.members = append(v.members, overlay.Member{Name: n.node.Name, Alive: !n.stopped})
+		v.members = append(v.members, overlay.Member{Name: n.node.Name, Alive: !n.stopped && !n.silenced})
 	}
 	for _, n := range all {
 		if n.stopped {

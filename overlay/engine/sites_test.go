@@ -7,7 +7,9 @@ import (
 
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/disk"
 	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/overlay/preshared"
 )
 
 // connected reports whether the lane of n's routes to o has the same keys at both ends.
@@ -18,15 +20,50 @@ func (n *laneNode) connected(o *laneNode) bool {
 	return ok && known && mine.Preshared == theirs.Preshared
 }
 
+func twoSites(t *testing.T) []*laneNode {
+	all := laneNetwork(t, true, true)
+	for _, n := range all {
+		n.node.Labels, n.node.NodeTraffic = map[string]string{overlay.SiteLabel: n.node.Name}, overlay.FromOtherSites
+		n.sites.probes = func() []path.Path { return nil }
+	}
+	return all
+}
+
+// TestLostPresharedKeysAcrossSites leaves no lane, and so no gossip, on which a node could ask for new ones.
+func TestLostPresharedKeysAcrossSites(t *testing.T) {
+	all, now := twoSites(t), time.Now()
+	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	for range 20 { // the second lane
+		now = now.Add(soon)
+		round(t, all, now)
+	}
+	lost := all[1]
+	lost.preshared = newPresharedKeys(lost.log, preshared.Self{Name: "n2", UID: lost.node.UID, Sign: lost.sign, Willing: true}, disk.Folder(t.TempDir()), lost)
+	for _, n := range all {
+		n.silenced, n.intercept = true, func([]byte) {}
+	}
+	began := now
+	for round(t, all, now); !all[0].connected(lost); round(t, all, now) {
+		if now = now.Add(time.Second); now.Sub(began) > 4*time.Minute {
+			t.Fatal("the tunnel stays down")
+		}
+	}
+	if now.Sub(began) < 3*time.Minute {
+		t.Errorf("the keys were discarded after %s, which a short outage could cause", now.Sub(began))
+	}
+	for _, n := range all {
+		n.intercept = nil
+	}
+	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+}
+
 // TestPresharedKeysAcrossSites delivers messages late and only through the tunnel, which the negotiation must never break.
 func TestPresharedKeysAcrossSites(t *testing.T) {
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		all := laneNetwork(t, true, true)
+		all := twoSites(t)
 		var queued [2][][]byte
 		for i, n := range all {
-			n.node.Labels, n.node.NodeTraffic = map[string]string{overlay.SiteLabel: n.node.Name}, overlay.FromOtherSites
-			n.sites.probes = func() []path.Path { return nil }
 			n.intercept = func(message []byte) { queued[i] = append(queued[i], message) }
 			n.delayed = func() bool { return random.IntN(4) > 0 }
 		}
