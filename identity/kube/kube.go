@@ -129,11 +129,15 @@ func (w *Watch) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
+const podsPerPage = 500
+
 // listPods slims every page of a list at once: whole pods take 16 KB each.
 func listPods(client kubernetes.Interface) cache.ListerWatcher {
 	pods := client.CoreV1().Pods(metav1.NamespaceAll)
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			// The API server ignores the limit at the reflector's resource version 0, and a relist sets none.
+			o.ResourceVersion, o.ResourceVersionMatch, o.Limit = "", "", podsPerPage
 			list, err := pods.List(ctx, o)
 			if err != nil {
 				return nil, err

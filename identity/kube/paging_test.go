@@ -1,0 +1,36 @@
+package kube
+
+import (
+	"slices"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/client-go/kubernetes/fake"
+	clienttesting "k8s.io/client-go/testing"
+
+	"github.com/kithnet/kith/identity"
+)
+
+// TestPodsAreListedInPages covers API servers without WatchList.
+func TestPodsAreListedInPages(t *testing.T) {
+	client := fake.NewClientset()
+	var requests []metav1.ListOptions
+	client.PrependReactor("list", "pods", func(action clienttesting.Action) (bool, runtime.Object, error) {
+		o := action.(clienttesting.ListActionImpl).ListOptions
+		requests = append(requests, o)
+		page := &corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: "7"}, Items: []corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Name: "pod" + o.Continue}}}}
+		if o.Continue == "" {
+			page.Continue = "2"
+		}
+		return true, page, nil
+	})
+	pods := 0
+	w := New(client, Sink{Pods: func(c identity.PodChange) { pods += len(c.Put) }, Namespaces: func(identity.NamespaceChange) {}})
+	go func() { _ = w.Run(t.Context()) }()
+	<-w.Synced(t.Context())
+	if want := []metav1.ListOptions{{Limit: podsPerPage}, {Limit: podsPerPage, Continue: "2"}}; !slices.Equal(requests, want) || pods != 2 {
+		t.Errorf("%d pods from the requests %+v, want 2 from %+v", pods, requests, want)
+	}
+}
