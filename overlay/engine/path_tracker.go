@@ -10,6 +10,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/overlay/rotation"
 	"github.com/kithnet/kith/task"
 )
 
@@ -109,8 +110,9 @@ func (t *PathTracker) Track(ctx context.Context) error {
 func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Member, carries Carrier) []path.Destination {
 	names := namesOf(mesh)
 	received := map[string]int64{}
-	endpoints := map[string]netip.AddrPort{}
+	endpoints, session := map[string]netip.AddrPort{}, map[string]bool{}
 	for _, p := range peers {
+		session[names[p.Key]] = session[names[p.Key]] || time.Since(p.LastHandshake) < rotation.RejectAfterTime
 		received[names[p.Key]] += p.ReceivedBytes
 		if p.Endpoint.IsValid() {
 			endpoints[names[p.Key]] = p.Endpoint
@@ -126,7 +128,7 @@ func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Me
 		if route, ok := reachable(routes, p.AllowedIPs); ok {
 			limit, hint := sizes(route.MTU, endpoints[p.Name], carries)
 			out = append(out, path.Destination{Address: overlay.MeshAddress(route.CIDR), Target: path.Target{
-				Name: p.Name, Limit: limit, Hint: hint, Received: received[p.Name], Alive: alive[p.Name],
+				Name: p.Name, Limit: limit, Hint: hint, Received: received[p.Name], Alive: alive[p.Name], NoSession: !session[p.Name],
 			}})
 		}
 	}

@@ -47,7 +47,7 @@ func TestTargets(t *testing.T) {
 	local := testEngine(newFakeSides()).Local
 	mesh, _ := overlay.Compute(local, nodes, fakeClaims{}.SetNodes(nodes[:3]), nil)
 	endpoint := netip.MustParseAddrPort("192.0.2.2:51820")
-	peers := []overlay.PeerStatus{{Key: claim.Key{2}, Endpoint: endpoint, ReceivedBytes: 7}, {Lane: 1, Key: claim.Key{12}, ReceivedBytes: 10}}
+	peers := []overlay.PeerStatus{{Key: claim.Key{2}, Endpoint: endpoint, ReceivedBytes: 7, LastHandshake: time.Now()}, {Lane: 1, Key: claim.Key{12}, ReceivedBytes: 10}}
 	got := targets(mesh, peers, []overlay.Member{{Name: "n2", Alive: true}, {Name: "n3"}}, func(got netip.AddrPort) (int, int, error) {
 		if got != endpoint {
 			t.Errorf("asked for the way to %s", got)
@@ -56,7 +56,7 @@ func TestTargets(t *testing.T) {
 	})
 	want := []path.Destination{
 		{Target: path.Target{Name: "n2", Limit: 1440, Hint: 1232, Received: 17, Alive: true}, Address: kithtest.Addrs("10.244.2.1")[0]},
-		{Target: path.Target{Name: "n3", Limit: 1440}, Address: kithtest.Addrs("fd00:3::1")[0]},
+		{Target: path.Target{Name: "n3", Limit: 1440, NoSession: true}, Address: kithtest.Addrs("fd00:3::1")[0]},
 	}
 	if diff := cmp.Diff(want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 		t.Errorf("targets (-want +got):\n%s", diff)

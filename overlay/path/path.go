@@ -46,12 +46,13 @@ func Defaults() Config {
 
 // Target is a node to follow.
 type Target struct {
-	Name     string
-	Limit    int   // the largest packet that this end lets into the tunnel
-	Hint     int   // the largest that is said to arrive, by whomever; zero: nobody says
-	Doubted  bool  // somebody says since the last time that less arrives than is proved
-	Received int64 // bytes that have come from its peer
-	Alive    bool  // as gossip says
+	Name      string
+	Limit     int   // the largest packet that this end lets into the tunnel
+	Hint      int   // the largest that is said to arrive, by whomever; zero: nobody says
+	Doubted   bool  // somebody says since the last time that less arrives than is proved
+	Received  int64 // bytes that have come from its peer
+	Alive     bool  // as gossip says
+	NoSession bool  // no lane has a handshake that WireGuard would still use
 }
 
 // Destination is a node to follow, and the mesh address that probes to it are sent to.
@@ -137,7 +138,9 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 			t.number++
 			s := shot{size: size, at: now, whole: w.goesWhole(size)}
 			w.sent[t.number] = s
-			probes = append(probes, Probe{Node: name, Number: t.number, Size: size, Whole: s.whole})
+			if !w.withholds(s) {
+				probes = append(probes, Probe{Node: name, Number: t.number, Size: size, Whole: s.whole})
+			}
 		}
 		if wake := w.wake(); wake.Before(next) {
 			next = wake

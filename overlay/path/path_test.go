@@ -319,3 +319,18 @@ func TestWhatWasNotAskedChangesNothing(t *testing.T) {
 		t.Errorf("m is gone, and known is %v", got)
 	}
 }
+
+func TestPeerWithoutSessionIsNotProbed(t *testing.T) {
+	w := newWorld(t, Target{Name: "b", Limit: 1440, NoSession: true})
+	w.carries["b"] = 0
+	w.run(time.Minute)
+	before := w.sent
+	if w.run(time.Hour); w.sent != before || w.path("b").Silent.IsZero() {
+		t.Errorf("%d more probes were sent, and the path is %+v", w.sent-before, w.path("b"))
+	}
+	w.carries["b"], w.targets[0].NoSession = 1440, false
+	w.follow()
+	if w.run(20 * time.Second); !w.path("b").Silent.IsZero() || w.path("b").MTU != 1440 {
+		t.Errorf("after a handshake the path is %+v", w.path("b"))
+	}
+}

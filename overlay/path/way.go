@@ -80,6 +80,13 @@ func (w *way) due(now time.Time) []int {
 	return append([]int{0}, sizes...)
 }
 
+// withholds reports whether a probe counts as lost without being sent. WireGuard queues the packets for a peer without a session,
+// and wireguard-go spends 64 KiB on each. The keepalive goes on requesting a handshake. Small probes continue at first, because
+// the target may be older than a handshake that has just completed.
+func (w *way) withholds(s shot) bool {
+	return w.target.NoSession && !w.silent.IsZero() && (s.size > 0 || s.at.Sub(w.silent) >= 2*w.config.Patience)
+}
+
 func (w *way) expire(now time.Time) {
 	for number, s := range w.sent {
 		age := now.Sub(s.at)

@@ -91,7 +91,7 @@ func (r residence) String() string {
 	return fmt.Sprintf("%d MiB, at most %d MiB", r.now>>20, r.most>>20)
 }
 
-func memory(t *testing.T, n *node) (r residence) {
+func memory(t testing.TB, n *node) (r residence) {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.process.Process.Pid))
 	if err != nil {
