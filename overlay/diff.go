@@ -10,7 +10,7 @@ import (
 // Diff returns the steps from the mesh that is there to the mesh that is wanted.
 // Closing steps come first and opening the way out in clear comes last: own CIDRs
 // become unreachable and remote ones lead into a device before there are peers;
-// routes outlive their peers. Routing rules are added once their tables are complete, and removed in the opposite order.
+// routes outlive their peers. Routing rules come after their tables and before the peers, whose first packet may need them.
 func Diff(have, want Mesh) Plan {
 	d := differ{have: have, want: want}
 	for _, cidr := range missing(want.Unreachable, have.Unreachable) {
@@ -25,11 +25,14 @@ func Diff(have, want Mesh) Plan {
 	for _, f := range missing(want.Fallbacks, have.Fallbacks) {
 		d.add(AddFallback{f})
 	}
+	for _, r := range missing(want.Rules, have.Rules) {
+		d.add(AddRule{r})
+	}
 	for i := range want.Lanes {
 		d.setPeers(On{i})
 		d.removePeers(On{i})
 	}
-	d.rules()
+	d.removeRules()
 	for _, f := range missing(have.Fallbacks, want.Fallbacks) {
 		d.add(RemoveFallback{f})
 	}
@@ -136,11 +139,8 @@ func staleAllowed(have []Peer, want map[claim.Key]Peer) []netip.Prefix {
 	return missing(kept, wanted)
 }
 
-// rules never leaves a lookup of node addresses without its exemptions: WireGuard's own packets would enter the tunnel.
-func (d *differ) rules() {
-	for _, r := range missing(d.want.Rules, d.have.Rules) {
-		d.add(AddRule{r})
-	}
+// removeRules never leaves a lookup of node addresses without its exemptions: WireGuard's own packets would enter the tunnel.
+func (d *differ) removeRules() {
 	stale := missing(d.have.Rules, d.want.Rules)
 	slices.SortStableFunc(stale, func(a, b Rule) int { return b.Table - a.Table })
 	for _, r := range stale {

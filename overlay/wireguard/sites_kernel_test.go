@@ -116,7 +116,7 @@ func (l siteLab) plainSpokes() {
 // BenchmarkSites alternates TCP transfers over four topologies, and reports the median, lowest and highest ratio of Kith's
 // throughput to that of plain WireGuard.
 func BenchmarkSites(b *testing.B) {
-	const size = 256 << 20
+	const size = 64 << 20
 	direct, plainDirect, relayed, plainRelayed := newSiteLab(b), newSiteLab(b), newSiteLab(b), newSiteLab(b)
 	for _, n := range plainDirect.nodes {
 		n.api.Labels, n.api.NodeTraffic = nil, ""
@@ -133,8 +133,11 @@ func BenchmarkSites(b *testing.B) {
 	}
 	ratios := map[string][]float64{}
 	for b.Loop() {
-		ratios["direct"] = append(ratios["direct"], seconds(plainDirect, size)/seconds(direct, size))
-		ratios["relayed"] = append(ratios["relayed"], seconds(plainRelayed, size)/seconds(relayed, size))
+		for name, pair := range map[string][2]siteLab{"direct": {plainDirect, direct}, "relayed": {plainRelayed, relayed}} {
+			plain, kith := seconds(pair[0], size), seconds(pair[1], size)
+			ratios[name] = append(ratios[name], plain/kith)
+			b.ReportMetric(size*8/kith/1e6, name+"-last-Mbit/s")
+		}
 	}
 	for name, all := range ratios {
 		slices.Sort(all)
