@@ -151,6 +151,10 @@ func Gateways() ([]netip.Addr, error) {
 		}
 	}
 	for _, r := range routes {
+		// flannel's VXLAN backend routes a pod CIDR through that CIDR's network address, which is no router of the node network.
+		if r.Dst != nil && r.Dst.IP.Equal(r.Gw) {
+			continue
+		}
 		add(r.Gw)
 		for _, hop := range r.MultiPath {
 			add(hop.Gw)
