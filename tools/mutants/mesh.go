@@ -50,7 +50,7 @@ func inGrants() []mutant {
 			pkg: pkg, test: "TestAddressTakesNoCIDR",
 		},
 		{
-			name: "a newcomer takes what another holds", file: file,
+			name: "a newcomer takes what another holds", file: "overlay/sites.go",
 			right: "a.Created.Compare(b.Created)", wrong: "b.Created.Compare(a.Created)",
 			pkg: pkg, test: "TestOldestKeeps",
 		},
@@ -125,7 +125,7 @@ func inMesh() []mutant {
 		},
 		{
 			name: "no way into the device for a node without a key", file: file,
-			right: "for _, cidr := range n.PodCIDRs {\n\t\tc.addRoute", wrong: "for _, cidr := range n.PodCIDRs {\n\t\tif _, known := c.claims[n.Name]; !known {\n\t\t\tbreak\n\t\t}\n\t\tc.addRoute",
+			right: "for _, cidr := range n.PodCIDRs {\n\t\tc.addPodRoute", wrong: "for _, cidr := range n.PodCIDRs {\n\t\tif _, known := c.claims[n.Name]; !known {\n\t\t\tbreak\n\t\t}\n\t\tc.addPodRoute",
 			pkg: pkg, test: "TestComputeRoutesAwaitTheKey",
 		},
 		{
@@ -135,7 +135,7 @@ func inMesh() []mutant {
 		},
 		{
 			name: "routes of more than fits the underlay", file: file,
-			right: "MTU: c.local.routeMTU(c.outer)}", wrong: "MTU: c.local.UnderlayMTU}",
+			right: "path.Lane, c.local.routeMTU(c.outer)", wrong: "path.Lane, c.local.UnderlayMTU",
 			pkg: pkg, test: "TestComputeMTU",
 		},
 	}
@@ -188,7 +188,7 @@ func inPlan() []mutant {
 		},
 		{
 			name: "a route that changes is removed afterwards", file: diff,
-			right: "!slices.Contains(replaced, r.CIDR) && ", wrong: "len(replaced) >= 0 && ",
+			right: "if !replaced && ", wrong: "if (!replaced || true) && ",
 			pkg: "./overlay", test: "TestPlanLeadsToTheWantedMesh",
 		},
 		{
