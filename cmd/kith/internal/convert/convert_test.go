@@ -126,6 +126,18 @@ func TestVerdicts(t *testing.T) {
 		{db + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "net>db", "lan>db node>db web>db"},
 		{db + "ingress: [{fromEntities: [cluster]}]", Exact, "ops>db node>db", "net>db"},
 		{db + "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: web}}]}]", Exact, "net>db ops>db", "web>db"},
+		{db + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: In, values: [web, x]}]}]}]", Exact, "web>db", "job>db"},
+		{db + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: DoesNotExist}]}]}]", Exact, "job>db", "web>db"},
+		{"cnp endpointSelector: {matchExpressions: [{key: app, operator: Exists}]}, enableDefaultDeny: {ingress: true}, ingress: [{}]", Exact, "web>job", "job>web job>db"},
+		{db + "ingress: [{fromEntities: [world]}]", Exact, "net>db", "web>db node>db"},
+		{db + "ingress: [{fromEntities: [kube-apiserver, host]}]", Exact, "api>db", "node>db web>db"},
+		{db + "ingress: [{fromEntities: [remote-node]}]", Exact, "node>db", "net>db web>db"},
+		{db + "ingress: [{toPorts: [{ports: [{port: '80', protocol: SCTP}]}]}]", Exact, "web>db:80/SCTP", "web>db"},
+		{db + notIsolate + "ingressDeny: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}]}]}]", Exact, "web>db:81 ops>db", "web>db"},
+		{web + "egress: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>net", "web>lan web>db"},
+		{web + "egress: [{toEntities: [cluster]}]", Exact, "web>ops web>node", "web>net"},
+		{web + "egress: [{toEntities: [all]}], egressDeny: [{toEndpoints: [{matchLabels: {app: db}}]}, {toCIDR: [10.1.0.0/16]}, {toEntities: [kube-apiserver]}]", Exact,
+			"web>job web>net web>node", "web>db web>lan web>api"},
 		{web + "egress: [{toEndpoints: [{}], toPorts: [{ports: [{port: '53', protocol: ANY}], rules: {dns: [{matchPattern: '*'}]}}]}]", Exact, "web>db:53/UDP", "web>db"},
 		{web + "egress: [{toEntities: [world]}]", Exact, "web>net web6>net6", "web>db web>node"},
 		{web + "egress: [{toEntities: [world-ipv4, kube-apiserver, host]}]", Exact, "web>net web>api", "web6>net6 web>node"},
@@ -151,6 +163,10 @@ func TestVerdicts(t *testing.T) {
 			"net>db web>db:91 web>db:5432 web>db:7/UDP", "web>db:93"},
 		{calicoDB + "ingress: [{action: Allow, protocol: ICMP}, {action: Allow, protocol: TCP, source: {ports: [1]}}, {action: Allow, destination: {selector: has(x)}}]", Narrower, "", "web>db"},
 		{calicoWeb + "egress: [{action: Allow, destination: {nets: [10.0.0.0/8], notNets: [10.1.0.0/16]}}]", Exact, "web>db db>web", "web>lan web>net"},
+		{calicoDB + "types: [Ingress, Egress], doNotTrack: false, applyOnForward: false, ingress: [{action: Allow, protocol: SCTP, source: {nets: [10.1.0.0/16]}}]", Exact,
+			"lan>db:80/SCTP", "lan>db net>db:80/SCTP db>web"},
+		{calicoDB + "ingress: [{action: Allow, source: {notNets: [10.0.0.0/8]}}]", Exact, "net>db", "lan>db"},
+		{calicoWeb + "egress: [{action: Allow, protocol: UDP, destination: {namespaceSelector: has(team), ports: [53]}}]", Exact, "web>ops:53/UDP", "web>ops:53 web>db:53/UDP"},
 		{calicoWeb + "egress: [{action: Allow, destination: {notNets: [10.0.0.0/8]}}]", Exact, "web>net", "web>lan web6>net6"},
 		{calicoWeb + "order: 20, egress: [{action: Deny, destination: {nets: [10.0.0.0/8]}}, {action: Allow}]\n" +
 			calicoWeb + "order: 10, egress: [{action: Allow, destination: {selector: has(app)}}]", Exact, "web>db web>net", "web>job web>lan"},
@@ -164,6 +180,9 @@ func TestVerdicts(t *testing.T) {
 			"web>db:9", "web>db web>db:9/UDP web>db:5432"},
 		{everyone + "egress: [{action: Allow, to: [{domainNames: ['*.example.org']}, {nodes: {matchLabels: {role: edge}}}]}, " +
 			strings.Repeat("{action: Deny, to: [{networks: [0.0.0.0/0]}]}, ", 25) + "]", Exact, "web>net web>node", "web>lan"},
+		{"banp subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: web}}}}, egress: [" +
+			"{action: Allow, to: [{nodes: {}}, {networks: [10.1.0.0/16]}], ports: [{portNumber: {protocol: TCP, port: 80}}]}, {action: Deny, to: [{networks: [0.0.0.0/0]}]}]", Exact,
+			"web>node web>lan db>net", "web>lan:81 web>net"},
 		{"banp subject: {namespaces: {}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]\nk8s ingress: [{}]", Exact, "ops>db", "db>ops"},
 	} {
 		r, c := converted(t, tt.policies, facts())
