@@ -5,11 +5,13 @@ NODES ?= 3
 CNI   ?= kith
 STACK ?= ipv4
 PROXY ?= nftables
+TOPOLOGY ?= flat
 NAME  ?= lab
 STAGES ?=
 BENCH ?= .
 RUNS ?= 5
 BIN ?= bin
+REGISTRY ?=
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo development)
 
 # sudo resets PATH, which hides a Go installed from go.dev. Before GNU Make 4.4, $(shell) does not see exported variables.
@@ -22,9 +24,9 @@ GOENV := PATH="$(PATH)" go env
 export CGO_ENABLED := 0
 export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false)
 
-LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy $(PROXY)
+LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy $(PROXY) -topology $(TOPOLOGY)
 
-.PHONY: help demo test test-full lint bench bench-peers curves cluster-up cluster-down kind kind-down conformance image image-index generate build go root
+.PHONY: help demo test test-full lint bench bench-peers curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -53,7 +55,7 @@ bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and
 curves: go root ## Measure scaling with policies, pods and nodes, and update docs/performance.md
 	@go -C tools run ./curves
 
-cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables NAME=lab)
+cluster-up: go root ## Start a cluster in network namespaces (NODES=3 CNI=kith|none STACK=ipv4|ipv6|dual PROXY=nftables|iptables TOPOLOGY=flat|nat NAME=lab)
 	@$(LAB) up
 
 cluster-down: go root ## Delete that cluster
@@ -74,6 +76,12 @@ image: go ## Build build/kith-image.tar for this machine's architecture, without
 
 image-index: go ## Build build/kith-image-index.tar for amd64 and arm64, to push to a registry
 	@go -C e2e run ./cmd/image -index
+
+release: go ## Build all release artifacts into build/release (VERSION=v1.2.3 REGISTRY=registry.example.com/team)
+	@go -C e2e run ./cmd/release build -version '$(VERSION)' -registry '$(REGISTRY)'
+
+publish: go ## Push the image and chart of build/release (REGISTRY=registry.example.com/team)
+	@go -C e2e run ./cmd/release publish -registry '$(REGISTRY)'
 
 build: go ## Build the programs into bin/ (only the CLI on systems other than Linux)
 	@go build -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ $(if $(filter linux,$(shell $(GOENV) GOOS)),./cmd/...,./cmd/kith)

@@ -63,19 +63,36 @@ func (b *Builder) KithIndex(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	archive := filepath.Join(root, "build", "kith-image-index.tar")
+	if err := b.writeIndex(ctx, archive, KithRepository, tag); err != nil {
+		return "", err
+	}
+	return archive, pinManifests(root, tag)
+}
+
+// VersionedIndex writes the index of a release, whose programs report the version, to an archive.
+func (b *Builder) VersionedIndex(ctx context.Context, archive, repository, version string) error {
+	unlock, err := b.lockBuild(filepath.Dir(b.Module))
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	return b.writeIndex(ctx, archive, repository, version)
+}
+
+func (b *Builder) writeIndex(ctx context.Context, archive, repository, tag string) (err error) {
 	images := map[string]image.Image{}
 	for _, architecture := range []string{"amd64", "arm64"} {
 		b.Say("building the Kith image for %s", architecture)
-		if images[architecture], err = kithImage(ctx, root, tag, architecture); err != nil {
-			return "", err
+		if images[architecture], err = kithImage(ctx, filepath.Dir(b.Module), tag, architecture); err != nil {
+			return err
 		}
 	}
-	archive := filepath.Join(root, "build", "kith-image-index.tar")
-	if err := image.WriteIndex(archive, KithRepository+":"+tag, images); err != nil {
-		return "", err
+	if err := image.WriteIndex(archive, repository+":"+tag, images); err != nil {
+		return err
 	}
-	b.Say("wrote %s:%s to %s", KithRepository, tag, archive)
-	return archive, pinManifests(root, tag)
+	b.Say("wrote %s:%s to %s", repository, tag, archive)
+	return nil
 }
 
 // lockBuild serializes writers of the build directory. Readers need no lock: archives and manifests are replaced atomically,
