@@ -85,7 +85,7 @@ var house = map[string]rule{
 	"cmd/kith-echo":                   {imports: []string{"cmd/kith/connectivity/echo"}},
 	"cmd/kith/ui":                     {imports: []string{"agentapi", "policy/flow", "policy/why"}},
 	"cmd/kith/manifest":               {imports: []string{"cmd/kith/internal/input", "deploy", "identity", "identity/kube", "overlay", "overlay/kube", "policy", "policy/kube", "policy/matrix"}},
-	"cmd/kith-agent":                  {imports: []string{"agentapi", "cmd/kith-agent/internal/inspect", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
+	"cmd/kith-agent":                  {imports: []string{"agentapi", "cmd/kith-agent/internal/host", "cmd/kith-agent/internal/inspect", "cni/...", "config", "deploy", "events", "identity/...", "internal/...", "inventory", "metrics", "overlay/...", "policy/...", "task"}},
 	"config":                          {},
 	"metrics":                         {imports: []string{"agentapi", "cni", "overlay/claim", "policy", "policy/compile", "policy/conntrack", "policy/ruleset", "task"}},
 	"cmd/kith-cni":                    {imports: []string{"cni", "cni/client", "cni/pending"}},
@@ -115,6 +115,12 @@ var house = map[string]rule{
 	"internal/localpod/kube":          {imports: []string{"cni", "internal/localpod"}},
 	"policy/internal/nfnetlink":       {shared: true},
 	"policy/ruleset/walk":             {pure: true, imports: []string{"policy", "policy/compile", "policy/ruleset", "policy/ruleset/sim"}},
+	"internal/nodetask":               {pure: true},
+	"cmd/kith-agent/internal/host":    {imports: []string{"cni", "cni/conflist", "config", "internal/nodetask", "overlay", "overlay/wireguard", "policy/nft"}},
+	"cmd/kith/internal/nodepod":       {imports: []string{"cmd/kith/connectivity/echo", "cmd/kith/internal/cluster", "internal/nodetask"}},
+	"cmd/kith/internal/preflight":     {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "config", "internal/nodetask", "overlay", "overlay/kube"}},
+	"cmd/kith/internal/install":       {imports: []string{"cmd/kith/internal/cluster", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "config", "deploy", "internal/nodetask"}},
+	"cmd/kith/internal/migrate":       {imports: []string{"agentapi", "cmd/kith/internal/cluster", "cmd/kith/internal/install", "cmd/kith/internal/nodepod", "cmd/kith/internal/output", "cmd/kith/internal/preflight", "cmd/kith/internal/status", "internal/nodetask", "overlay/kube"}},
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy"}},
 }
 

@@ -5,6 +5,7 @@
 //
 //	kith-agent [-config FILE] [-proc-sys FOLDER]   run (the DaemonSet's main container)
 //	kith-agent install-cni [-config FILE] [-wait]  copy the CNI plugins to the node (its init container)
+//	kith-agent node TASK                           run a task of kith preflight, migrate or uninstall
 //	kith-agent version
 package main
 
@@ -17,8 +18,10 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/host"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/nodetask"
 )
 
 // version is set by the linker.
@@ -37,6 +40,9 @@ func command(ctx context.Context, args []string) error {
 	name := ""
 	if len(args) > 0 && args[0] != "" && args[0][0] != '-' {
 		name, args = args[0], args[1:]
+	}
+	if name == "node" && len(args) == 1 {
+		return host.Run(ctx, nodetask.Task(args[0]), reservedPorts)
 	}
 	flags := flag.NewFlagSet("kith-agent "+name, flag.ContinueOnError)
 	file := flags.String("config", config.DefaultPath, "configuration `file`")

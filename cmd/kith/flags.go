@@ -142,7 +142,7 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 	if err != nil {
 		return nil, f.configError(err)
 	}
-	config.UserAgent = "kith/" + version
+	config.UserAgent = "kith/" + clientVersion()
 	k, err := cluster.New(config, timeout)
 	if err != nil {
 		return nil, noCluster(err)

@@ -55,7 +55,7 @@ func addLegacyVersion(root *cobra.Command) {
 		if !*requested {
 			return help(cmd, args)
 		}
-		_, err := fmt.Fprintln(cmd.OutOrStdout(), version)
+		_, err := fmt.Fprintln(cmd.OutOrStdout(), clientVersion())
 		return err
 	}
 }

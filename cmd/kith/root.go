@@ -15,13 +15,17 @@ func (c console) root() *cobra.Command {
 	root := group(&cobra.Command{
 		Use:         "kith",
 		Annotations: map[string]string{cobra.CommandDisplayNameAnnotation: c.name},
-		Short:       "Inspect, test and troubleshoot the Kith pod network",
+		Short:       "Install, inspect, test and troubleshoot the Kith pod network",
 		Example: c.examples(
 			"status                        # check the health of all nodes",
 			"why shop/web svc/api:80       # find out what blocks a connection",
 			"policy matrix -f policies/    # evaluate policies before applying them",
 		),
 	},
+		c.preflightCommand(f),
+		c.installCommand(f),
+		c.migrateCommand(f),
+		c.uninstallCommand(f),
 		c.statusCommand(f),
 		c.testCommand(f),
 		c.whyCommand(f),

@@ -60,7 +60,7 @@ func (c console) sysdump(ctx context.Context, f *sysdumpFlags) error {
 		}
 		collect = func(a *sysdump.Archive) { sysdump.Collect(ctx, k, a) }
 	}
-	a, err := sysdump.Create(f.file, version, c.err)
+	a, err := sysdump.Create(f.file, clientVersion(), c.err)
 	if err != nil {
 		return err
 	}

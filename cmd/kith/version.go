@@ -23,7 +23,7 @@ does not respond.`,
 		Example: c.examples("version", "version --client    # do not contact the cluster"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			v := status.Versions{Client: version}
+			v := status.Versions{Client: clientVersion()}
 			var err error
 			if !alone {
 				v.Agents, err = agentVersions(cmd.Context(), f, node)

@@ -37,6 +37,9 @@ const (
 	agentsLabel    = "app.kubernetes.io/name=kith"
 )
 
+// ErrNotInstalled is the error of Locate for a cluster without Kith.
+var ErrNotInstalled = errors.New("found no DaemonSet " + DaemonSet + ": Kith is not installed in this cluster")
+
 // Concurrency bounds the nodes that are asked at the same time.
 const Concurrency = 32
 
@@ -139,7 +142,7 @@ func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 	}
 	switch len(all.Items) {
 	case 0:
-		return nil, fmt.Errorf("found no DaemonSet %s: Kith is not installed in this cluster", DaemonSet)
+		return nil, ErrNotInstalled
 	case 1:
 		k.Namespace = all.Items[0].Namespace
 		return &all.Items[0], nil

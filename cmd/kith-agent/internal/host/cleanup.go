@@ -1,0 +1,154 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/conflist"
+)
+
+// routeProtocol marks all routes and routing rules of the agent.
+const routeProtocol = 75
+
+// kithLink matches the WireGuard devices and the host sides of the pods' veths.
+var kithLink = regexp.MustCompile(`^kith([01]|-[0-9a-f]{10})$`)
+
+func isKithLink(name string) bool { return kithLink.MatchString(name) }
+
+// cleanup removes Kith from the node. loopback is the content of the plugin that the agent installs if the node has none.
+func (n *node) cleanup(ctx context.Context, loopback []byte) error {
+	if conn, err := net.Dial("unix", n.path(n.cfg.Socket())); err == nil {
+		return errors.Join(errors.New("an agent is still running on this node: delete its pod first"), conn.Close())
+	}
+	// The conflist goes first, so that the runtime starts no more pods with Kith. The table goes after the pods' interfaces, so
+	// that no pod is reachable without its policies.
+	err := errors.Join(
+		removeFiles(n.path(n.cfg.CNI.ConfDir, conflist.FileName)),
+		n.forgetPods(ctx, func(a attachment) bool { return a.NetworkName == kithNetwork }),
+		deleteLinks(func(l netlink.Link) bool { return isKithLink(l.Attrs().Name) }),
+	)
+	if err != nil {
+		return err // a repeated cleanup needs kith-portmap
+	}
+	return errors.Join(
+		deleteRoutingRules(),
+		deleteRoutes(func(r netlink.Route) bool { return r.Protocol == routeProtocol }),
+		unpinNeighbors(), removeKithFirewall(), n.removeKithFiles(loopback),
+	)
+}
+
+func (n *node) removeKithFiles(loopback []byte) error {
+	var paths []string
+	for _, name := range []string{"kith-cni", cni.Portmap, cni.Bandwidth} {
+		paths = append(paths, n.path(n.cfg.CNI.BinDir, name))
+	}
+	if installed, err := os.ReadFile(n.path(n.cfg.CNI.BinDir, "loopback")); err == nil && bytes.Equal(installed, loopback) {
+		paths = append(paths, n.path(n.cfg.CNI.BinDir, "loopback"))
+	}
+	for _, path := range list(n.path("/run/netns"), cni.HostPrefix+"*") {
+		if isKithLink(filepath.Base(path)) {
+			_ = unix.Unmount(path, unix.MNT_DETACH) // if it stays mounted, its removal reports that
+			paths = append(paths, path)
+		}
+	}
+	err := errors.Join(removeFiles(paths...), n.removeDirectory("runDir", n.cfg.RunDir))
+	if n.KeepState {
+		return err
+	}
+	return errors.Join(err, n.removeDirectory("stateDir", n.cfg.StateDir))
+}
+
+// removeDirectory removes only a directory that is named after Kith: the configuration may name one that other software shares.
+func (n *node) removeDirectory(key, dir string) error {
+	if !strings.Contains(filepath.Base(dir), "kith") {
+		n.note("%s %s was kept, because other software may use it: delete Kith's files there by hand", key, dir)
+		return nil
+	}
+	if err := removeFiles(list(n.path(dir), "*")...); err != nil {
+		return err
+	}
+	if err := os.Remove(n.path(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) { // a mount point
+		return err
+	}
+	return nil
+}
+
+// dump repeats a netlink dump that a concurrent change has interrupted.
+func dump[T any](list func() ([]T, error)) ([]T, error) {
+	all, err := list()
+	for i := 0; i < 10 && errors.Is(err, netlink.ErrDumpInterrupted); i++ {
+		all, err = list()
+	}
+	return all, err
+}
+
+// deleteAll deletes the selected objects of a dump. Some go with others, so a missing object is no error.
+func deleteAll[T any](kind string, list func() ([]T, error), selected func(T) bool, del func(T) error) error {
+	all, err := dump(list)
+	if err != nil {
+		return fmt.Errorf("list each %s: %w", kind, err)
+	}
+	var failed error
+	for _, object := range all {
+		if !selected(object) {
+			continue
+		}
+		if err := del(object); err != nil && !errors.Is(err, unix.ENODEV) && !errors.Is(err, unix.ESRCH) && !errors.Is(err, unix.ENOENT) {
+			failed = errors.Join(failed, fmt.Errorf("delete %s %v: %w", kind, object, err))
+		}
+	}
+	return failed
+}
+
+func deleteLinks(selected func(netlink.Link) bool) error {
+	return deleteAll("interface", netlink.LinkList, selected, netlink.LinkDel)
+}
+
+func allRoutes() ([]netlink.Route, error) {
+	return netlink.RouteListFiltered(netlink.FAMILY_ALL, &netlink.Route{Table: unix.RT_TABLE_UNSPEC}, netlink.RT_FILTER_TABLE)
+}
+
+func deleteRoutes(selected func(netlink.Route) bool) error {
+	return deleteAll("route", allRoutes, selected, func(r netlink.Route) error {
+		r.Flags &= unix.RTNH_F_ONLINK // the kernel reports other flags that it does not accept
+		return netlink.RouteDel(&r)
+	})
+}
+
+func deleteRoutingRules() error {
+	rules := func() ([]netlink.Rule, error) { return netlink.RuleList(netlink.FAMILY_ALL) }
+	return deleteAll("routing rule", rules, func(r netlink.Rule) bool { return r.Protocol == routeProtocol }, func(r netlink.Rule) error {
+		// The kernel deletes the first rule that matches these fields, and each such rule is Kith's.
+		key := netlink.NewRule()
+		key.Family, key.Priority, key.Protocol = r.Family, r.Priority, routeProtocol
+		return netlink.RuleDel(key)
+	})
+}
+
+// unpinNeighbors deletes the dynamic entries that are exempt from garbage collection; the kernel resolves them again. EVPN
+// daemons use the same flag, but their entries are static.
+func unpinNeighbors() error {
+	neighbors := func() ([]netlink.Neigh, error) { return netlink.NeighList(0, netlink.FAMILY_ALL) }
+	return deleteAll("neighbor entry", neighbors, func(n netlink.Neigh) bool {
+		isIP := n.Family == unix.AF_INET || n.Family == unix.AF_INET6
+		return isIP && n.Flags&netlink.NTF_EXT_LEARNED != 0 && n.State&(netlink.NUD_NOARP|netlink.NUD_PERMANENT) == 0
+	}, func(n netlink.Neigh) error { return netlink.NeighDel(&n) })
+}
+
+// destination is invalid for a route without one.
+func destination(r netlink.Route) netip.Prefix {
+	p, _ := netip.ParsePrefix(r.Dst.String())
+	return p
+}

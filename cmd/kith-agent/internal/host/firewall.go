@@ -1,0 +1,138 @@
+package host
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/google/nftables"
+	"github.com/google/nftables/expr"
+	"github.com/google/nftables/userdata"
+	"github.com/google/nftables/xt"
+)
+
+// removeKithFirewall deletes Kith's tables, its rules in iptables' FORWARD chain, and portmap's chains if no pod uses them.
+func removeKithFirewall() error {
+	return editTables(func(t *table) {
+		switch {
+		case t.Family == nftables.TableFamilyINet && (t.Name == "kith" || strings.HasPrefix(t.Name, "kith_")):
+			t.conn.DelTable(t.Table)
+		case t.Name == "filter":
+			for _, r := range t.rules("FORWARD") {
+				if strings.HasPrefix(comment(r), "kith: ") {
+					t.fail(t.conn.DelRule(r))
+				}
+			}
+		case t.Name == "cni_hostport":
+			// portmap labels each pod's rules with its container ID.
+			if !slices.ContainsFunc(slices.Concat(t.rules("hostports"), t.rules("hostip_hostports")), func(r *nftables.Rule) bool { return comment(r) != "" }) {
+				t.conn.DelTable(t.Table)
+			}
+		case t.Name == "nat" && len(t.rules("CNI-HOSTPORT-DNAT")) == 0:
+			t.deleteChains("CNI-HOSTPORT-")
+		}
+	})
+}
+
+func removeFlannelFirewall() error {
+	return editTables(func(t *table) {
+		switch t.Name {
+		case "flannel-ipv4", "flannel-ipv6":
+			t.conn.DelTable(t.Table)
+		case "nat", "filter":
+			t.deleteChains("FLANNEL-")
+		}
+	})
+}
+
+// table collects the changes to one nftables table, and the first error.
+type table struct {
+	*nftables.Table
+	conn   *nftables.Conn
+	chains []*nftables.Chain
+	err    error
+}
+
+// editTables applies the changes to each table in one transaction.
+func editTables(edit func(*table)) error {
+	conn, err := nftables.New()
+	if err != nil {
+		return fmt.Errorf("open nftables: %w", err)
+	}
+	tables, err := conn.ListTables()
+	if err != nil {
+		return fmt.Errorf("list nftables tables: %w", err)
+	}
+	chains, err := conn.ListChains()
+	if err != nil {
+		return fmt.Errorf("list nftables chains: %w", err)
+	}
+	for _, found := range tables {
+		t := &table{Table: found, conn: conn}
+		t.chains = slices.DeleteFunc(slices.Clone(chains), func(c *nftables.Chain) bool { return c.Table.Name != t.Name || c.Table.Family != t.Family })
+		if edit(t); t.err == nil {
+			t.err = conn.Flush()
+		}
+		if t.err != nil {
+			return fmt.Errorf("change nftables table %s: %w", t.Name, t.err)
+		}
+	}
+	return nil
+}
+
+func (t *table) fail(err error) {
+	if t.err == nil {
+		t.err = err
+	}
+}
+
+// rules returns no rules for a missing chain.
+func (t *table) rules(chain string) []*nftables.Rule {
+	rules, err := t.conn.GetRules(t.Table, &nftables.Chain{Name: chain})
+	t.fail(err)
+	return rules
+}
+
+// deleteChains deletes the chains with a prefix and the jumps to them. iptables creates its built-in chains on demand, so those
+// that had only such jumps and accept by default go too.
+func (t *table) deleteChains(prefix string) {
+	var doomed []*nftables.Chain
+	for _, c := range t.chains {
+		if strings.HasPrefix(c.Name, prefix) {
+			t.conn.FlushChain(c)
+			doomed = append(doomed, c)
+		}
+		if c.Hooknum == nil {
+			continue
+		}
+		rules, jumps := t.rules(c.Name), 0
+		for _, r := range rules {
+			if slices.ContainsFunc(r.Exprs, func(e expr.Any) bool { v, ok := e.(*expr.Verdict); return ok && strings.HasPrefix(v.Chain, prefix) }) {
+				t.fail(t.conn.DelRule(r))
+				jumps++
+			}
+		}
+		if jumps > 0 && jumps == len(rules) && (c.Policy == nil || *c.Policy == nftables.ChainPolicyAccept) {
+			doomed = append(doomed, c)
+		}
+	}
+	for _, c := range doomed {
+		t.conn.DelChain(&nftables.Chain{Table: t.Table, Name: c.Name})
+	}
+	if len(doomed) > 0 && len(doomed) == len(t.chains) {
+		t.conn.DelTable(t.Table)
+	}
+}
+
+// comment also finds the form that iptables-restore may have rewritten it to.
+func comment(r *nftables.Rule) string {
+	for _, e := range r.Exprs {
+		if match, ok := e.(*expr.Match); ok {
+			if c, ok := match.Info.(*xt.Comment); ok {
+				return string(*c)
+			}
+		}
+	}
+	text, _ := userdata.GetString(r.UserData, userdata.TypeComment)
+	return text
+}

@@ -1,0 +1,130 @@
+// Package host runs the one-time tasks of package nodetask: it inspects a node before Kith is installed, and removes Kith or the
+// previous CNI plugin from it.
+//
+// Invariants: inspection changes nothing that outlasts the process. Removal can be repeated, continues after an error, and leaves
+// the pods of other plugins attached.
+package host
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/nodetask"
+)
+
+// node is the state of one task.
+type node struct {
+	nodetask.Request
+	cfg config.Config
+	// root is the node's root directory.
+	root   string
+	result nodetask.Result
+}
+
+// Run runs a task in a pod that the CLI has created. ports returns the ports that an agent would use.
+func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.ReservedPorts) error {
+	n := &node{root: "/"}
+	if err := json.Unmarshal([]byte(os.Getenv(nodetask.RequestVariable)), &n.Request); err != nil {
+		return fmt.Errorf("read $%s, which kith preflight, kith migrate and kith uninstall set: %w", nodetask.RequestVariable, err)
+	}
+	var err error
+	if n.cfg, err = config.Parse("kith.yaml", []byte(n.Config)); err != nil {
+		return err
+	}
+	out := json.NewEncoder(os.Stdout)
+	if task == nodetask.Probe {
+		return probeAll(ctx, os.Stdin, out)
+	}
+	loopback, err := os.ReadFile("/loopback")
+	if err != nil {
+		return fmt.Errorf("read the image's loopback plugin: %w", err)
+	}
+	message, err := os.OpenFile("/dev/termination-log", os.O_WRONLY, 0)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = message.Close() }()
+	// The node's absolute symbolic links, and the programs that portmap runs, resolve only under its own root.
+	if err := errors.Join(unix.Chroot(nodetask.HostRoot), os.Chdir("/")); err != nil {
+		return fmt.Errorf("enter the node's root directory at %s: %w", nodetask.HostRoot, err)
+	}
+	switch task {
+	case nodetask.Inspect:
+		return n.serve(ctx, ports(n.cfg), out)
+	case nodetask.Cleanup:
+		err = n.cleanup(ctx, loopback)
+	case nodetask.DetachPrevious:
+		err = n.detachPrevious(ctx)
+	case nodetask.RemovePrevious:
+		err = n.removePrevious()
+	default:
+		err = fmt.Errorf("unknown task %q: use a CLI and an image of the same version", task)
+	}
+	if err != nil {
+		return err
+	}
+	return json.NewEncoder(message).Encode(n.result)
+}
+
+func (n *node) path(elements ...string) string {
+	return filepath.Join(append([]string{n.root}, elements...)...)
+}
+
+// note drops repetitions, because a termination message has at most 4 KiB.
+func (n *node) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(n.result.Notes, text) {
+		n.result.Notes = append(n.result.Notes, text)
+	}
+}
+
+// maxFile limits the configuration and cache files that a task reads.
+const maxFile = 1 << 20
+
+func readFile(name string) ([]byte, error) {
+	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0) // opening a FIFO must not block
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	if len(data) > maxFile {
+		return nil, fmt.Errorf("%s exceeds the limit of 1 MiB", name)
+	}
+	return data, err
+}
+
+// list returns the paths of the entries of a directory whose names match a pattern. A missing directory has none.
+func list(dir, pattern string) []string {
+	entries, _ := os.ReadDir(dir)
+	var paths []string
+	for _, e := range entries {
+		if ok, _ := filepath.Match(pattern, e.Name()); ok {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths
+}
+
+func removeFiles(paths ...string) (failed error) {
+	for _, path := range paths {
+		failed = errors.Join(failed, os.RemoveAll(path))
+	}
+	return failed
+}
+
+func text(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}

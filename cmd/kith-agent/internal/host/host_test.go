@@ -1,0 +1,99 @@
+package host
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/config"
+)
+
+func nodeWith(t testing.TB, files map[string]string) *node {
+	t.Helper()
+	n := &node{root: t.TempDir(), cfg: config.Default()}
+	for name, text := range files {
+		if err := os.MkdirAll(filepath.Dir(n.path(name)), 0o755); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(n.path(name), []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return n
+}
+
+func runtimeFiles() map[string]string {
+	return map[string]string{
+		"/etc/containerd/config.toml": "version = 2\n[plugins.\"io.containerd.grpc.v1.cri\".cni]\n  bin_dir = \"/usr/lib/cni/\"\n  # conf_dir = \"/no\"\n",
+		"/v3.toml":                    "imports = ['conf.d/*.toml', '/v3.toml']\n[plugins.'io.containerd.cri.v1.runtime'.cni]\nbin_dir = ''\nbin_dirs = [\n'/a',\n'/b']\n",
+		"/conf.d/1.toml":              "plugins.'io.containerd.cri.v1.runtime'.cni.conf_dir = '/imported'",
+		"/etc/crio/crio.conf.d/10":    "[crio.network]\nnetwork_dir = '/crio/'\nplugin_dirs = ['/usr/libexec/cni']",
+		"/broken.toml":                "[plugins",
+	}
+}
+
+func TestRuntime(t *testing.T) {
+	n := nodeWith(t, runtimeFiles())
+	for commands, want := range map[string]string{
+		"/usr/bin/containerd":                     "[/usr/lib/cni] /etc/cni/net.d",
+		"containerd --config=/v3.toml":            "[/a /b] /imported",
+		"containerd -c /v3.toml;containerd -c /x": "[/opt/cni/bin] /etc/cni/net.d",
+		"crio":                             "[/usr/libexec/cni] /crio",
+		"containerd --config /broken.toml": "[] read /broken.toml",
+		"containerd-shim-runc-v2;dockerd":  "[] found no containerd",
+	} {
+		var processes [][]string
+		for command := range strings.SplitSeq(commands, ";") {
+			processes = append(processes, strings.Fields(command))
+		}
+		r := n.runtime(processes)
+		if got := fmt.Sprint(r.BinDirs, " ", r.ConfDir, r.Error); !strings.HasPrefix(got, want) {
+			t.Errorf("%s: got %s, want %s", commands, got, want)
+		}
+	}
+}
+
+// FuzzRuntime: any file yields either both directories or an error.
+func FuzzRuntime(f *testing.F) {
+	for _, text := range runtimeFiles() {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		text = strings.ReplaceAll(text, "..", "") // stay in the test's directory
+		r := nodeWith(t, map[string]string{"/v3.toml": text}).readRuntime("/v3.toml")
+		if known := len(r.BinDirs) > 0 && r.ConfDir != ""; known == (r.Error != "") {
+			t.Errorf("%+v", r)
+		}
+	})
+}
+
+func TestCNIConfigs(t *testing.T) {
+	const dir = "/etc/cni/net.d/"
+	all, shadowing := nodeWith(t, map[string]string{
+		dir + "00-multus.conf": `{"delegates": [{"type": "kith-cni"}]}`, dir + "05-cilium.conflist": "{}", dir + "05-kith.conflist": "{}",
+		dir + "10-flannel.conflist": "{}", dir + "99-loopback.conf": `{"type": "loopback"}`, dir + "calico-kubeconfig": "",
+	}).cniConfigs()
+	if got := fmt.Sprint(all, shadowing); got != "[05-cilium.conflist 10-flannel.conflist] [05-cilium.conflist]" {
+		t.Error(got)
+	}
+}
+
+func TestCleanupKeepsFilesOfOthers(t *testing.T) {
+	kept := map[string]bool{"/opt/cni/bin/loopback": true, "/opt/cni/bin/portmap": true, "/var/lib/etcd/db": true, "/opt/cni/bin/kith-cni": false, "/run/kith/x": false}
+	files := map[string]string{}
+	for name := range kept {
+		files[name] = "the distribution's"
+	}
+	n := nodeWith(t, files)
+	n.cfg.StateDir = "/var/lib"
+	if err := n.removeKithFiles([]byte("Kith's")); err != nil || len(n.result.Notes) != 1 {
+		t.Errorf("%v, notes %q", err, n.result.Notes)
+	}
+	for name, want := range kept {
+		if _, err := os.Stat(n.path(name)); (err == nil) != want {
+			t.Errorf("%s: want kept=%v: %v", name, want, err)
+		}
+	}
+}

@@ -1,0 +1,168 @@
+package host
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/conflist"
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/wireguard"
+	"github.com/kithnet/kith/policy/nft"
+)
+
+// serve prints the node's facts, and responds to probes until ctx ends.
+func (n *node) serve(ctx context.Context, ports cni.ReservedPorts, out *json.Encoder) error {
+	var f nodetask.Facts
+	n.inspectKernel(&f)
+	if err := n.inspectNetwork(&f); err != nil {
+		return err
+	}
+	processes := n.processes()
+	f.Runtime, f.KubeProxy = n.runtime(processes), runsKubeProxy(processes)
+	f.CNIConfigs, f.Shadowing = n.cniConfigs()
+	f.KithConfig = len(list(n.path(n.cfg.CNI.ConfDir), conflist.FileName)) > 0
+	if !n.HasAgent {
+		f.Listening, f.BusyPorts = listen(ctx, ports)
+	}
+	if err := out.Encode(f); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return nil
+}
+
+func (n *node) inspectKernel(f *nodetask.Facts) {
+	table, err := nft.Open() // probes the required features in transactions that are rolled back
+	if f.NftablesError = text(err); err == nil {
+		_ = table.Close()
+		for _, err := range []error{nft.CanLimit(), nft.CanReport(), nft.CanReset()} {
+			if err != nil && !slices.Contains(f.OptionalErrors, err.Error()) {
+				f.OptionalErrors = append(f.OptionalErrors, err.Error())
+			}
+		}
+	}
+	mode, err := wireguard.Probe()
+	f.KernelWireGuard = err == nil && mode == wireguard.Kernel
+	tun, err := os.OpenFile(n.path("/dev/net/tun"), os.O_RDWR, 0)
+	if f.TUNError = text(err); err == nil {
+		_ = tun.Close()
+	}
+	disabled, err := readFile(n.path("/proc/sys/net/ipv6/conf/all/disable_ipv6"))
+	f.IPv6 = err == nil && strings.TrimSpace(string(disabled)) == "0"
+}
+
+func (n *node) inspectNetwork(f *nodetask.Facts) error {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return fmt.Errorf("list interfaces: %w", err)
+	}
+	names := map[int]string{}
+	var here []overlay.Placed
+	for _, i := range interfaces {
+		if names[i.Index] = i.Name; isKithLink(i.Name) {
+			continue
+		}
+		addresses, _ := i.Addrs() // an interface may be gone already
+		for _, a := range addresses {
+			if p, err := netip.ParsePrefix(a.String()); err == nil {
+				here = append(here, overlay.Placed{Interface: i.Name, Addr: p.Addr()})
+			}
+		}
+	}
+	if f.Underlay, err = n.underlay(here); err == nil {
+		f.MTU, err = wireguard.UnderlayMTU(f.Underlay)
+	}
+	f.UnderlayError = text(err)
+	routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	if err != nil {
+		return fmt.Errorf("list routes: %w", err)
+	}
+	for _, r := range routes {
+		if to := destination(r); to.Bits() > 0 && r.Protocol != routeProtocol && !isKithLink(names[r.LinkIndex]) {
+			f.Routes = append(f.Routes, nodetask.Route{To: to, Interface: names[r.LinkIndex]})
+		}
+	}
+	return nil
+}
+
+// underlay selects the address as the agent does: by the configuration, else the InternalIP, else the route to the API server.
+func (n *node) underlay(here []overlay.Placed) (netip.Addr, error) {
+	u := n.cfg.Underlay
+	choice := overlay.Choice{Family: overlay.Auto, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches}
+	switch u.Family {
+	case config.FamilyIPv4:
+		choice.Family = overlay.FamilyOf(netip.IPv4Unspecified())
+	case config.FamilyIPv6:
+		choice.Family = overlay.FamilyOf(netip.IPv6Unspecified())
+	}
+	if u.Interface == "" && len(u.CIDRs) == 0 && u.Reaches == "" && len(n.InternalIPs) == 0 {
+		choice.Reaches = config.ReachesAPIServer
+	}
+	targets := n.APIServers
+	if addr, err := netip.ParseAddr(choice.Reaches); err == nil {
+		targets = []netip.Addr{addr}
+	}
+	for _, target := range targets {
+		if source, err := new(wireguard.Interfaces).SourceTo(target); err == nil {
+			choice.Sources = append(choice.Sources, source)
+		}
+	}
+	return choice.Pick(here, n.InternalIPs)
+}
+
+// processes returns the command lines of the node's processes.
+func (n *node) processes() (all [][]string) {
+	for _, dir := range list(n.path("/proc"), "[0-9]*") {
+		if line, err := readFile(filepath.Join(dir, "cmdline")); err == nil && len(line) > 0 {
+			all = append(all, strings.Split(strings.TrimRight(string(line), "\x00"), "\x00"))
+		}
+	}
+	return all
+}
+
+// runsKubeProxy also finds a kube-proxy that is built into another program, as in k3s, by its metrics or health port.
+func runsKubeProxy(processes [][]string) bool {
+	if slices.ContainsFunc(processes, func(args []string) bool { return filepath.Base(args[0]) == "kube-proxy" }) {
+		return true
+	}
+	return slices.ContainsFunc([]string{"127.0.0.1:10249", "127.0.0.1:10256"}, func(address string) bool {
+		conn, err := net.DialTimeout("tcp", address, time.Second)
+		if err == nil {
+			_ = conn.Close()
+		}
+		return err == nil
+	})
+}
+
+// cniConfigs returns the files of other plugins, and those of them that sort before Kith's and do not call it, as Multus's may.
+func (n *node) cniConfigs() (all, shadowing []string) {
+	for _, path := range list(n.path(n.cfg.CNI.ConfDir), "*") {
+		name := filepath.Base(path)
+		if name == conflist.FileName || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(name)) {
+			continue
+		}
+		data, _ := readFile(path) // a file that cannot be read still takes precedence
+		var conf struct{ Type string }
+		if _ = json.Unmarshal(data, &conf); conf.Type == "loopback" && name > conflist.FileName || strings.Contains(string(data), "kith") {
+			continue
+		}
+		all = append(all, name)
+		if name < conflist.FileName {
+			shadowing = append(shadowing, name)
+		}
+	}
+	return all, shadowing
+}

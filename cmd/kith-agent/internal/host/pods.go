@@ -1,0 +1,75 @@
+package host
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+
+	"github.com/containernetworking/cni/pkg/invoke"
+	"github.com/containernetworking/plugins/pkg/utils"
+	"github.com/vishvananda/netlink"
+
+	"github.com/kithnet/kith/cni"
+)
+
+const (
+	// kithNetwork is the name in Kith's conflist.
+	kithNetwork = "kith"
+	// cniState is where libcni caches results and host-local records allocations.
+	cniState = "/var/lib/cni"
+)
+
+// attachment is the runtime's record of a CNI ADD, in libcni's cache format.
+type attachment struct {
+	ContainerID, IfName, NetworkName string
+	CapabilityArgs                   struct{ PortMappings []json.RawMessage }
+	Result                           struct {
+		IPs []struct{ Address netip.Prefix }
+	}
+}
+
+// forgetPods removes the host ports and bandwidth limits of the selected attachments. The runtime would not: it sends DEL to
+// whichever plugin is configured at that time.
+func (n *node) forgetPods(ctx context.Context, selected func(attachment) bool) error {
+	var failed error
+	shapers := map[string]bool{}
+	for _, path := range list(n.path(cniState, "results"), "*") {
+		var a attachment
+		if data, err := readFile(path); err != nil || json.Unmarshal(data, &a) != nil || !selected(a) {
+			continue
+		}
+		shapers[utils.MustFormatHashWithPrefix(15, "bwp", a.NetworkName+a.ContainerID)] = true
+		if err := n.deleteHostPorts(ctx, a); err != nil {
+			failed = errors.Join(failed, fmt.Errorf("delete the host ports of container %s: %w", a.ContainerID, err))
+			continue
+		}
+		failed = errors.Join(failed, os.RemoveAll(path))
+	}
+	return errors.Join(failed, deleteLinks(func(l netlink.Link) bool { return shapers[l.Attrs().Name] }))
+}
+
+// deleteHostPorts calls portmap, which knows whether it wrote to nftables or to either kind of iptables.
+func (n *node) deleteHostPorts(ctx context.Context, a attachment) error {
+	if len(a.CapabilityArgs.PortMappings) == 0 {
+		return nil
+	}
+	name, dirs := "portmap", []string{n.path(n.cfg.CNI.BinDir)}
+	if a.NetworkName == kithNetwork {
+		name = cni.Portmap
+	}
+	plugin, err := invoke.FindInPath(name, dirs)
+	if err != nil {
+		n.note("NAT rules of host ports may remain, because %s is not installed: reboot the node", name)
+		return nil
+	}
+	conf, err := json.Marshal(map[string]any{
+		"cniVersion": "1.0.0", "name": a.NetworkName, "type": name, "runtimeConfig": map[string]any{"portMappings": a.CapabilityArgs.PortMappings},
+	})
+	if err != nil {
+		return err
+	}
+	return invoke.ExecPluginWithoutResult(ctx, plugin, conf, &invoke.Args{Command: "DEL", ContainerID: a.ContainerID, IfName: a.IfName, Path: dirs[0]}, nil)
+}

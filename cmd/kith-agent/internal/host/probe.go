@@ -1,0 +1,139 @@
+package host
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/internal/nodetask"
+)
+
+const (
+	// The reply is shorter than the request and is not itself a request, so a responder neither amplifies nor loops.
+	probeRequest = "kith-preflight?"
+	probeReply   = "kith!"
+	// probeLimit is how long a port may stay silent, and probeInterval the time between attempts.
+	probeLimit    = 8 * time.Second
+	probeInterval = 500 * time.Millisecond
+)
+
+// listen binds Kith's ports until ctx ends. It returns the bound ports that must be open between nodes, and the ports in use.
+func listen(ctx context.Context, ports cni.ReservedPorts) (listening, busy []nodetask.Port) {
+	for _, p := range ports {
+		port := nodetask.Port{Protocol: p.Protocol, Number: p.Port, Setting: p.Setting}
+		socket, err := respond(port)
+		switch {
+		case err != nil:
+			busy = append(busy, port)
+		case p.Setting == "wireguard.port" || p.Setting == "gossip.port":
+			listening = append(listening, port)
+			context.AfterFunc(ctx, func() { _ = socket.Close() })
+		default:
+			_ = socket.Close()
+		}
+	}
+	return listening, busy
+}
+
+func respond(p nodetask.Port) (io.Closer, error) {
+	address := ":" + strconv.Itoa(int(p.Number))
+	if p.Protocol == "tcp" {
+		return net.Listen("tcp", address) // the kernel completes handshakes without an accept
+	}
+	conn, err := net.ListenPacket("udp", address)
+	if err != nil {
+		return nil, err
+	}
+	go func() {
+		for buffer := make([]byte, 64); ; {
+			n, from, err := conn.ReadFrom(buffer)
+			if err != nil {
+				return
+			}
+			if bytes.HasPrefix(buffer[:n], []byte(probeRequest)) {
+				_, _ = conn.WriteTo([]byte(probeReply), from) // the prober retries
+			}
+		}
+	}()
+	return conn, nil
+}
+
+func probeAll(ctx context.Context, in io.Reader, out *json.Encoder) error {
+	var peers []nodetask.Peer
+	if err := json.NewDecoder(in).Decode(&peers); err != nil {
+		return fmt.Errorf("read the peers: %w", err)
+	}
+	paths := make([]nodetask.Path, len(peers))
+	var group sync.WaitGroup
+	for i, peer := range peers {
+		group.Go(func() { paths[i] = probe(ctx, peer) })
+	}
+	group.Wait()
+	return out.Encode(paths)
+}
+
+func probe(ctx context.Context, peer nodetask.Peer) nodetask.Path {
+	open := make([]bool, len(peer.Ports))
+	var group sync.WaitGroup
+	for i, port := range peer.Ports {
+		group.Go(func() { open[i] = responds(ctx, peer.Address, port, 0) })
+	}
+	group.Wait()
+	path := nodetask.Path{Node: peer.Node}
+	var udp []nodetask.Port
+	for i, port := range peer.Ports {
+		if !open[i] {
+			path.Blocked = append(path.Blocked, port)
+		} else if port.Protocol == "udp" {
+			udp = append(udp, port)
+		}
+	}
+	if len(udp) > 0 && !responds(ctx, peer.Address, udp[0], peer.MTU) {
+		path.LostMTU = peer.MTU
+	}
+	return path
+}
+
+// responds retries for probeLimit. A UDP request is padded to an IP packet of the given size, and is not fragmented.
+func responds(ctx context.Context, addr netip.Addr, port nodetask.Port, size int) bool {
+	headers, level, option := 28, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER
+	if addr.Is6() {
+		headers, level, option = 48, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER
+	}
+	request := slices.Concat([]byte(probeRequest), make([]byte, max(0, size-headers-len(probeRequest))))
+	dialer := net.Dialer{Timeout: probeLimit, Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE) })
+	}}
+	conn, err := dialer.DialContext(ctx, port.Protocol, netip.AddrPortFrom(addr, port.Number).String())
+	if err != nil {
+		return false
+	}
+	defer func() { _ = conn.Close() }()
+	if port.Protocol == "tcp" {
+		return true
+	}
+	// All attempts share the socket, so that a late reply from a busy node counts.
+	reply := make([]byte, 64)
+	for range probeLimit / probeInterval {
+		next := time.Now().Add(probeInterval)
+		_ = conn.SetDeadline(next)
+		_, _ = conn.Write(request) // a firewall's error is as good as silence
+		if n, err := conn.Read(reply); err == nil && string(reply[:n]) == probeReply {
+			return true
+		}
+		time.Sleep(time.Until(next))
+	}
+	return false
+}

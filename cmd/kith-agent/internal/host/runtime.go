@@ -1,0 +1,120 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/pelletier/go-toml/v2"
+
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/nodetask"
+)
+
+// runtime reads the CNI directories from the configuration of the running containerd or CRI-O.
+func (n *node) runtime(processes [][]string) nodetask.Runtime {
+	var found []nodetask.Runtime
+	for _, args := range processes {
+		switch filepath.Base(args[0]) {
+		case "containerd":
+			found = append(found, n.readRuntime(configFlag(args, "/etc/containerd/config.toml")))
+		case "crio":
+			files := []string{configFlag(args, "/etc/crio/crio.conf")}
+			found = append(found, n.readRuntime(append(files, n.glob("/etc/crio/crio.conf.d/*")...)...))
+		}
+	}
+	// Docker may run a second containerd beside the kubelet's.
+	for _, r := range found {
+		if r.ConfDir == n.cfg.CNI.ConfDir && slices.Contains(r.BinDirs, n.cfg.CNI.BinDir) {
+			return r
+		}
+	}
+	if len(found) == 0 {
+		return nodetask.Runtime{Error: "found no containerd or crio process"}
+	}
+	return found[0]
+}
+
+func configFlag(args []string, fallback string) string {
+	for i, arg := range args {
+		if value, ok := strings.CutPrefix(arg, "--config="); ok {
+			return value
+		}
+		if (arg == "-c" || arg == "--config") && i+1 < len(args) {
+			return args[i+1]
+		}
+	}
+	return fallback
+}
+
+// glob returns paths as the node sees them.
+func (n *node) glob(pattern string) (paths []string) {
+	for _, path := range list(n.path(filepath.Dir(pattern)), filepath.Base(pattern)) {
+		paths = append(paths, filepath.Join(filepath.Dir(pattern), filepath.Base(path)))
+	}
+	return paths
+}
+
+// readRuntime applies the files and their imports in order.
+func (n *node) readRuntime(files ...string) nodetask.Runtime {
+	defaults := config.Default().CNI
+	r := nodetask.Runtime{File: files[0], BinDirs: []string{defaults.BinDir}, ConfDir: defaults.ConfDir}
+	for i := 0; i < len(files); i++ {
+		data, err := readFile(n.path(files[i]))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		var document map[string]any
+		if err == nil {
+			err = toml.Unmarshal(data, &document)
+		}
+		if err != nil {
+			return nodetask.Runtime{Error: fmt.Sprintf("read %s: %v", files[i], err)}
+		}
+		setDirectories(&r, "", document)
+		for _, pattern := range stringList(document["imports"]) {
+			if !filepath.IsAbs(pattern) {
+				pattern = filepath.Join(filepath.Dir(files[i]), pattern)
+			}
+			files = append(files, slices.DeleteFunc(n.glob(pattern), func(f string) bool { return slices.Contains(files, f) })...)
+		}
+	}
+	return r
+}
+
+// setDirectories searches all tables, because their parents differ between the versions of containerd's format.
+func setDirectories(r *nodetask.Runtime, name string, table map[string]any) {
+	for _, key := range slices.Sorted(maps.Keys(table)) {
+		if inner, ok := table[key].(map[string]any); ok {
+			setDirectories(r, key, inner)
+		}
+		dirs := stringList(table[key])
+		if len(dirs) == 0 {
+			continue
+		}
+		switch name + "." + key {
+		case "cni.bin_dir", "cni.bin_dirs", "network.plugin_dirs":
+			r.BinDirs = dirs
+		case "cni.conf_dir", "network.network_dir":
+			r.ConfDir = dirs[0]
+		}
+	}
+}
+
+// stringList returns the non-empty paths in a string or a list.
+func stringList(value any) (paths []string) {
+	values, ok := value.([]any)
+	if !ok {
+		values = []any{value}
+	}
+	for _, v := range values {
+		if s, _ := v.(string); s != "" {
+			paths = append(paths, filepath.Clean(s))
+		}
+	}
+	return paths
+}

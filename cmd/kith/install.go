@@ -1,0 +1,298 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kithnet/kith/cmd/kith/internal/input"
+	"github.com/kithnet/kith/cmd/kith/internal/install"
+	"github.com/kithnet/kith/cmd/kith/internal/preflight"
+)
+
+// setupFlags are shared by the commands that install, check and remove Kith.
+type setupFlags struct {
+	cluster     *clusterFlags
+	image       string
+	pullSecrets []string
+	config      string
+	timeout     time.Duration
+	yes         bool
+}
+
+func (f *setupFlags) addSettings(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVar(&f.image, "image", "", "Kith's `image` (default: the installed one, or that of this CLI's release)")
+	flags.StringSliceVar(&f.pullSecrets, "image-pull-secret", nil, "`Secrets` in kith-system with credentials for the image's registry")
+	flags.StringVar(&f.config, "config", "", "The agent's configuration `file` (default: the installed configuration)")
+	completeFlag(cmd, "image", cobra.NoFileCompletions)
+	completeFlag(cmd, "image-pull-secret", cobra.NoFileCompletions)
+}
+
+func (f *setupFlags) addTimeout(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&f.timeout, "timeout", 5*time.Minute, "How long to wait for each step that starts or stops pods")
+	completeFlag(cmd, "timeout", cobra.NoFileCompletions)
+}
+
+func (f *setupFlags) addYes(cmd *cobra.Command) {
+	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "Do not ask for confirmation")
+}
+
+// setup is a cluster, what it has of Kith, and those settings as the flags change them.
+type setup struct {
+	install.Installer
+	current install.Current
+	wanted  install.Settings
+}
+
+// imageReference is deliberately loose: the runtime has the last word.
+var imageReference = regexp.MustCompile(`^[a-zA-Z0-9\[][\w.:/@\[\]-]*$`)
+
+func (c console) open(ctx context.Context, f *setupFlags) (s setup, err error) {
+	if f.timeout <= 0 {
+		return s, fmt.Errorf("--timeout %s: must be a positive duration such as 5m", f.timeout)
+	}
+	if f.image != "" && (!imageReference.MatchString(f.image) || strings.Contains(f.image, "://")) {
+		return s, fmt.Errorf("--image %q: must be an image reference such as registry.example.com/kith:TAG", f.image)
+	}
+	config, err := f.readConfig()
+	if err != nil {
+		return s, err
+	}
+	s.Out, s.Wait = c.out, f.timeout
+	if s.Client, err = f.cluster.connect(); err != nil {
+		return s, err
+	}
+	if s.current, err = install.Read(ctx, s.Client); err != nil {
+		return s, err
+	}
+	s.wanted = install.Settings{Image: s.current.Image, Config: s.current.Config}
+	s.wanted.Image.Name = cmp.Or(f.image, s.current.Image.Name, releaseImage(), install.ManifestImage())
+	if f.pullSecrets != nil {
+		s.wanted.Image.PullSecrets = f.pullSecrets
+	}
+	if f.config != "" {
+		s.wanted.Config = config
+	}
+	return s, nil
+}
+
+func (f *setupFlags) readConfig() (string, error) {
+	if f.config == "" {
+		return "", nil
+	}
+	text, err := input.ReadFile(f.config, 1<<20)
+	if err != nil {
+		return "", fmt.Errorf("--config: %w", err)
+	}
+	return install.CheckConfig(f.config, text)
+}
+
+// confirm asks on standard input, unless --yes is set.
+func (c console) confirm(ctx context.Context, f *setupFlags) error {
+	if f.yes {
+		return nil
+	}
+	fmt.Fprint(c.out, "Continue? [y/N] ")
+	answers := make(chan string, 1)
+	go func() {
+		line := ""
+		if c.in != nil {
+			line, _ = bufio.NewReader(c.in).ReadString('\n') // the end of the input is a no
+		}
+		answers <- strings.ToLower(strings.TrimSpace(line))
+	}()
+	select {
+	case <-ctx.Done():
+	case answer := <-answers:
+		if answer == "y" || answer == "yes" {
+			return nil
+		}
+	}
+	fmt.Fprintln(c.out)
+	return errors.New("not confirmed, and nothing was changed: answer y, or pass --yes")
+}
+
+// failed gives the error of an operation its exit code.
+func failed(err error) error {
+	if err == nil {
+		return nil
+	}
+	return exit{exitNotReady, err}
+}
+
+func (s setup) preflight(ctx context.Context) (preflight.Report, error) {
+	return preflight.Run(ctx, s.Client, preflight.Options{Image: s.wanted.Image, Config: s.wanted.Config, Timeout: s.Wait})
+}
+
+// preflightCommand is `kith preflight`.
+func (c console) preflightCommand(cluster *clusterFlags) *cobra.Command {
+	f := setupFlags{cluster: cluster}
+	var output formatFlag
+	cmd := &cobra.Command{
+		Use:   "preflight",
+		Short: "Check whether Kith can run in a cluster",
+		Long: `Check the Kubernetes version, pod CIDRs, kube-proxy, kernels, container runtimes, other CNI plugins, ports, MTU
+and policies, and print a remedy for each problem. Kith need not be installed. A pod of Kith's image runs on
+each node's host network, and is deleted afterwards, even after Ctrl-C.
+
+The exit code is 0 if there are at most warnings, 1 if there is an error, and 2 if the checks could not run.`,
+		Example: c.examples("preflight --image registry.example.com/kith:TAG", "preflight --config kith.yaml -o json"),
+		Args:    noArguments,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := c.open(cmd.Context(), &f)
+			if err != nil {
+				return err
+			}
+			fmt.Fprintf(c.err, "Checking the cluster with image %s.\n", s.wanted.Image.Name)
+			report, err := s.preflight(cmd.Context())
+			if err == nil && output.Structured() {
+				err = output.Write(c.out, report)
+			} else if err == nil {
+				report.Print(c.out)
+			}
+			if err == nil && !report.Passed {
+				return exit{code: exitNotReady}
+			}
+			return err
+		},
+	}
+	f.addSettings(cmd)
+	f.addTimeout(cmd)
+	output.add(cmd, "text", "json", "yaml")
+	return cmd
+}
+
+type installFlags struct {
+	setupFlags
+	dryRun, skipPreflight bool
+}
+
+// installCommand is `kith install`.
+func (c console) installCommand(cluster *clusterFlags) *cobra.Command {
+	f := installFlags{setupFlags: setupFlags{cluster: cluster}}
+	cmd := &cobra.Command{
+		Use:   "install",
+		Short: "Install or upgrade Kith",
+		Long: `Run the preflight checks, apply the manifests that are built into this CLI, and wait until all agents are ready.
+Run it again to upgrade, or to change the configuration. It does not change an installation that Helm manages.
+
+The exit code is 1 if the preflight reports an error or the agents do not become ready.`,
+		Example: c.examples(
+			"install --image registry.example.com/kith:TAG",
+			"install --config kith.yaml --dry-run    # print the manifests",
+		),
+		Args: noArguments,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := c.open(cmd.Context(), &f.setupFlags)
+			if err != nil {
+				return err
+			}
+			// A release's CLI upgrades to its own image, unless the cluster pulls from another repository.
+			if release := releaseImage(); f.image == "" && release != "" && install.Repository(release) == install.Repository(s.wanted.Image.Name) {
+				s.wanted.Image.Name = release
+			}
+			return failed(s.install(cmd.Context(), f))
+		},
+	}
+	f.addSettings(cmd)
+	f.addTimeout(cmd)
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "Print the manifests, without running the preflight or changing the cluster")
+	cmd.Flags().BoolVar(&f.skipPreflight, "skip-preflight", false, "Do not run the preflight checks")
+	return cmd
+}
+
+func (s setup) install(ctx context.Context, f installFlags) error {
+	if err := s.current.Unmanaged("use helm upgrade"); err != nil {
+		return err
+	}
+	if s.current.Migrating {
+		return errors.New("a migration is in progress: kith migrate accepts the same settings until kith migrate finish")
+	}
+	if f.dryRun {
+		objects, err := install.Render(s.wanted)
+		if err != nil {
+			return err
+		}
+		return install.Print(s.Out, objects)
+	}
+	if !f.skipPreflight {
+		s.Printf("Checking the cluster with image %s.", s.wanted.Image.Name)
+		report, err := s.preflight(ctx)
+		if err != nil {
+			return err
+		}
+		if report.Print(s.Out); !report.Passed {
+			return errors.New("the preflight failed, and nothing was changed")
+		}
+	}
+	if err := s.Install(ctx, s.current, s.wanted); err != nil {
+		return err
+	}
+	s.Printf("Kith is ready. To verify the pod network, run: kith test")
+	return nil
+}
+
+// uninstallCommand is `kith uninstall`.
+func (c console) uninstallCommand(cluster *clusterFlags) *cobra.Command {
+	f := setupFlags{cluster: cluster}
+	var cleanup bool
+	cmd := &cobra.Command{
+		Use:   "uninstall",
+		Short: "Remove Kith from a cluster",
+		Long: `Delete the agents, after asking for confirmation. Your policies, the ClusterNetworkPolicy CRD and the namespace
+stay. Each node enforces its last rules until it reboots.
+
+With --cleanup, a privileged pod on each node also removes Kith's interfaces, routes, rules and files. Policy
+enforcement then ends, and running pods lose their network. If the agents are already gone, for example after
+helm uninstall, pass the image and the configuration that they used.`,
+		Example: c.examples("uninstall", "uninstall --cleanup --yes"),
+		Args:    noArguments,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := c.open(cmd.Context(), &f)
+			if err != nil {
+				return err
+			}
+			warning, remove := keepWarning, s.Uninstall
+			if cleanup {
+				warning, remove = cleanupWarning, func(ctx context.Context) error { return s.Purge(ctx, s.wanted) }
+			} else if !s.current.Installed {
+				warning = "Kith has no agents in this cluster. This deletes any other objects that are left of its manifests."
+			}
+			if err := s.canUninstall(); err != nil {
+				return failed(err)
+			}
+			s.Printf("%s", warning)
+			if err := c.confirm(cmd.Context(), &f); err != nil {
+				return failed(err)
+			}
+			return failed(remove(cmd.Context()))
+		},
+	}
+	cmd.Flags().BoolVar(&cleanup, "cleanup", false, "Also remove everything that Kith left on the nodes and Node objects")
+	f.addSettings(cmd)
+	f.addTimeout(cmd)
+	f.addYes(cmd)
+	return cmd
+}
+
+const (
+	keepWarning = "This deletes Kith's agents. New pods cannot start, policy changes have no effect, and nodes that use wireguard-go\n" +
+		"lose their tunnels. Each node enforces its last rules until it reboots."
+	cleanupWarning = "This deletes Kith's agents, and its interfaces, routes, firewall rules and keys on every node.\n" +
+		"POLICY ENFORCEMENT ENDS, and all pods that use Kith lose their network until another CNI plugin recreates them."
+)
+
+func (s setup) canUninstall() error {
+	if s.current.Migrating {
+		return errors.New("a migration is in progress: run kith migrate rollback, or kith migrate finish first")
+	}
+	return s.current.Unmanaged("run helm uninstall, and then kith uninstall --cleanup --image " + s.wanted.Image.Name)
+}

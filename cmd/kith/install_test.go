@@ -1,0 +1,47 @@
+package main
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestSetupRejectsBadInput(t *testing.T) {
+	config := filepath.Join(t.TempDir(), "kith.yaml")
+	if err := os.WriteFile(config, []byte("logLevel: info\nwireguard: {port: 0}\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for args, want := range map[string]string{
+		"install --config " + config:                  "kith.yaml:2: wireguard.port",
+		"preflight --config " + filepath.Dir(config):  "is a directory",
+		"migrate --image https://registry.example/ki": "must be an image reference",
+		"uninstall --timeout 0":                       "must be a positive duration",
+		"migrate rolback":                             "takes no arguments",
+		"migrate finish":                              "no cluster is configured",
+	} {
+		if code, _, stderr := run(t, strings.Fields(args)...); code != exitUsage || !strings.Contains(stderr, want) {
+			t.Errorf("%s: code %d, want %q in: %s", args, code, want, stderr)
+		}
+	}
+}
+
+func TestConfirm(t *testing.T) {
+	for answer, want := range map[string]bool{"y\n": true, "Yes\r\n": true, "\n": false, "": false, "yesterday\n": false} {
+		c := console{out: io.Discard, in: strings.NewReader(answer)}
+		if err := c.confirm(t.Context(), &setupFlags{}); (err == nil) != want {
+			t.Errorf("%q: %v", answer, err)
+		}
+	}
+}
+
+func TestOnlyReleasesHaveAnImage(t *testing.T) {
+	for version, want := range map[string]bool{
+		"v0.2.0": true, "v1.0.0-rc.1": true, "v0.2.0-0123456789ab": false, "v0.0.0-20260101000000-0123456789ab": false, "v0.2.0+dirty": false,
+	} {
+		if releaseVersion.MatchString(version) != want {
+			t.Errorf("%s: want %v", version, want)
+		}
+	}
+}

@@ -1,0 +1,133 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	authenticationv1 "k8s.io/api/authentication/v1"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/apimachinery/pkg/util/strategicpatch"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/retry"
+)
+
+// ErrInterrupted is the error of Poll when its context ends.
+var ErrInterrupted = errors.New("interrupted")
+
+type permanentError struct{ error }
+
+// Permanent makes Poll return an error at once. It returns nil if err is nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanentError{err}
+}
+
+// Rejected makes an error permanent if the API server has refused the request, as opposed to being unavailable.
+func Rejected(err error) error {
+	if apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || apierrors.IsNotFound(err) {
+		return Permanent(err)
+	}
+	return err
+}
+
+// Poll calls try until it succeeds, so it also outlasts an API server outage. After the timeout it returns the last error.
+func Poll(ctx context.Context, timeout time.Duration, try func() error) error {
+	for end := time.Now().Add(timeout); ; {
+		err := try()
+		permanent, isPermanent := errors.AsType[permanentError](err)
+		switch {
+		case err == nil:
+			return nil
+		case ctx.Err() != nil:
+			return ErrInterrupted
+		case isPermanent:
+			return permanent.error
+		case time.Now().After(end):
+			return fmt.Errorf("timed out after %s: %w", timeout, err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(500 * time.Millisecond):
+		}
+	}
+}
+
+// AllNodes lists the Nodes by name.
+func (k *Client) AllNodes(ctx context.Context) (nodes []corev1.Node, err error) {
+	err = eachItem(ctx, k.API.CoreV1().Nodes().List, "", func(n *corev1.Node) error { nodes = append(nodes, *n); return nil })
+	slices.SortFunc(nodes, func(a, b corev1.Node) int { return strings.Compare(a.Name, b.Name) })
+	return nodes, RequestError("list", Nodes, err)
+}
+
+// LinuxNodes lists the Nodes that Kith can run on, by name.
+func (k *Client) LinuxNodes(ctx context.Context) ([]corev1.Node, error) {
+	nodes, err := k.AllNodes(ctx)
+	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelOSStable] != "linux" }), err
+}
+
+// EachPod calls visit for each pod that matches a field selector and has not finished.
+func (k *Client) EachPod(ctx context.Context, fields string, visit func(*corev1.Pod)) error {
+	list := func(ctx context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
+		o.FieldSelector = strings.TrimSuffix("status.phase!=Succeeded,status.phase!=Failed,"+fields, ",")
+		return k.API.CoreV1().Pods("").List(ctx, o)
+	}
+	return RequestError("list", Pods, eachItem(ctx, list, "", func(p *corev1.Pod) error { visit(p); return nil }))
+}
+
+// EditNode updates the current version of a Node and retries on conflicts.
+func (k *Client) EditNode(ctx context.Context, name string, change func(*corev1.Node)) error {
+	err := retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		node, err := k.API.CoreV1().Nodes().Get(ctx, name, metav1.GetOptions{})
+		if err != nil {
+			return err
+		}
+		return k.patchNode(ctx, node, change)
+	})
+	if err != nil {
+		return fmt.Errorf("update node %s: %w", name, err)
+	}
+	return nil
+}
+
+// patchNode sends only the changes, because an update would drop the fields of a newer Kubernetes version.
+func (k *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*corev1.Node)) error {
+	changed := node.DeepCopy()
+	change(changed)
+	node.ResourceVersion = "" // puts the version into the patch, as a precondition
+	before, errBefore := json.Marshal(node)
+	after, errAfter := json.Marshal(changed)
+	patch, err := strategicpatch.CreateTwoWayMergePatch(before, after, corev1.Node{})
+	if err := errors.Join(errBefore, errAfter, err); err != nil {
+		return err
+	}
+	_, err = k.API.CoreV1().Nodes().Patch(ctx, node.Name, types.StrategicMergePatchType, patch, metav1.PatchOptions{})
+	return err
+}
+
+// InGroup returns a client that impersonates the current user with one more group.
+func (k *Client) InGroup(ctx context.Context, group string) (*Client, error) {
+	self, err := k.API.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
+	if err != nil {
+		return nil, fmt.Errorf("identify the current user: %w", err)
+	}
+	config := rest.CopyConfig(k.config)
+	config.Impersonate = rest.ImpersonationConfig{UserName: self.Status.UserInfo.Username, Groups: append(self.Status.UserInfo.Groups, group)}
+	return New(config, k.Timeout)
+}
+
+// PodReady reports whether a pod is ready and not being deleted.
+func PodReady(p *corev1.Pod) bool {
+	return p.DeletionTimestamp == nil && slices.ContainsFunc(p.Status.Conditions, func(c corev1.PodCondition) bool {
+		return c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
+	})
+}

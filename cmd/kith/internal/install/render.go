@@ -1,0 +1,228 @@
+// Package install applies and removes Kith's objects, for `kith install`, `uninstall` and `migrate`.
+//
+// The objects are those of the embedded manifest, which is generated from the chart. Render repeats the chart's substitutions for
+// the image and the configuration, and an end-to-end test compares the two.
+package install
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	yamlv3 "go.yaml.in/yaml/v3"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/util/intstr"
+	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/deploy"
+)
+
+const (
+	// Namespace is the only one that the manifest supports.
+	Namespace = "kith-system"
+	// MigratedLabel selects the nodes that run Kith during a migration.
+	MigratedLabel = "kith.network/migrated"
+
+	standby   = "kith-wireguard"
+	configKey = "kith.yaml"
+)
+
+// Settings are what distinguishes one installation from another.
+type Settings struct {
+	Image nodepod.Image
+	// Config is the text of the agent's configuration file, without the section migration.
+	Config string
+	// Migration is nil unless Kith runs beside a previous plugin.
+	Migration *Migration
+}
+
+// Migration is the section of the agent's configuration.
+type Migration struct {
+	Interfaces []string `yaml:"interfaces"`
+	Nodes      []string `yaml:"nodes"`
+}
+
+// splitConfig separates the section migration from the other keys, and drops the comments.
+func splitConfig(text string) (rest string, migration *Migration, err error) {
+	var file struct {
+		Migration *Migration     `yaml:"migration"`
+		Rest      map[string]any `yaml:",inline"`
+	}
+	if err := yamlv3.Unmarshal([]byte(text), &file); err != nil {
+		return "", nil, err
+	}
+	if file.Migration != nil && len(file.Migration.Interfaces) == 0 {
+		file.Migration = nil
+	}
+	rest, err = encode(file.Rest)
+	return rest, file.Migration, err
+}
+
+func encode(keys map[string]any) (string, error) {
+	if len(keys) == 0 {
+		return "", nil
+	}
+	var text strings.Builder
+	encoder := yamlv3.NewEncoder(&text)
+	encoder.SetIndent(2)
+	err := errors.Join(encoder.Encode(keys), encoder.Close())
+	return text.String(), err
+}
+
+// CheckConfig validates a user's configuration file and returns it for Settings.Config.
+func CheckConfig(name string, text []byte) (string, error) {
+	if _, err := config.Parse(name, text); err != nil {
+		return "", err
+	}
+	rest, migration, err := splitConfig(string(text))
+	if err == nil && migration != nil {
+		err = errors.New("remove the section migration, which kith migrate manages")
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", name, err)
+	}
+	return rest, nil
+}
+
+func decode(manifest string) (objects []*unstructured.Unstructured, err error) {
+	decoder := utilyaml.NewYAMLToJSONDecoder(strings.NewReader(manifest))
+	for {
+		u := &unstructured.Unstructured{}
+		if err := decoder.Decode(u); errors.Is(err, io.EOF) {
+			return objects, nil
+		} else if err != nil {
+			return nil, fmt.Errorf("read the embedded manifest: %w", err)
+		}
+		objects = append(objects, u)
+	}
+}
+
+// Render returns the objects in the order in which they are applied.
+func Render(s Settings) ([]*unstructured.Unstructured, error) { return render(deploy.Manifest(), s) }
+
+func render(manifest string, s Settings) ([]*unstructured.Unstructured, error) {
+	text := s.Config
+	if s.Migration != nil {
+		section, err := encode(map[string]any{"migration": s.Migration})
+		if err != nil {
+			return nil, err
+		}
+		text += section
+	}
+	cfg, err := config.Parse(configKey, []byte(text))
+	if err != nil {
+		return nil, err
+	}
+	objects, err := decode(manifest)
+	for _, u := range objects {
+		switch u.GetKind() {
+		case "ConfigMap":
+			reference, _, _ := unstructured.NestedString(u.Object, "data", configKey)
+			file := strings.TrimSuffix(reference+"\n"+text, "\n")
+			_, tooLarge := config.Parse(configKey, []byte(file))
+			err = errors.Join(err, tooLarge, unstructured.SetNestedField(u.Object, file, "data", configKey))
+		case "DaemonSet":
+			err = errors.Join(err, renderDaemonSet(u, s, cfg, text))
+		}
+	}
+	return slices.DeleteFunc(objects, func(u *unstructured.Unstructured) bool {
+		return u.GetName() == standby && cfg.WireGuard.Implementation == config.ImplementationKernel
+	}), err
+}
+
+func renderDaemonSet(u *unstructured.Unstructured, s Settings, cfg config.Config, text string) (err error) {
+	var set appsv1.DaemonSet
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(u.Object, &set); err != nil {
+		return err
+	}
+	const checksum = "checksum/config"
+	if shipped, ok := set.Spec.Template.Annotations[checksum]; ok && text != "" {
+		set.Spec.Template.Annotations[checksum] = fmt.Sprintf("%x", sha256.Sum256([]byte(shipped+text)))
+	}
+	pod := &set.Spec.Template.Spec
+	if s.Migration != nil {
+		maps.Copy(pod.NodeSelector, map[string]string{MigratedLabel: "true"})
+	}
+	for _, name := range s.Image.PullSecrets {
+		pod.ImagePullSecrets = append(pod.ImagePullSecrets, corev1.LocalObjectReference{Name: name})
+	}
+	dirs := map[string]string{"cni-bin": cfg.CNI.BinDir, "cni-conf": cfg.CNI.ConfDir, "state": cfg.StateDir, "run": cfg.RunDir}
+	for _, v := range pod.Volumes {
+		if dir, ok := dirs[v.Name]; ok {
+			v.HostPath.Path = dir
+		} else if v.Name == "wireguard" {
+			v.HostPath.Path = path.Join(cfg.RunDir, "wireguard")
+		}
+	}
+	for _, containers := range [][]corev1.Container{pod.InitContainers, pod.Containers} {
+		for i := range containers {
+			containers[i].Image = s.Image.Name
+			renderContainer(&containers[i], cfg, dirs)
+		}
+	}
+	u.Object, err = runtime.DefaultUnstructuredConverter.ToUnstructured(&set)
+	unstructured.RemoveNestedField(u.Object, "status")
+	return err
+}
+
+func renderContainer(c *corev1.Container, cfg config.Config, dirs map[string]string) {
+	for i, mount := range c.VolumeMounts {
+		if dir, ok := dirs[mount.Name]; ok {
+			c.VolumeMounts[i].MountPath = dir
+		}
+	}
+	if c.Name != cluster.AgentContainer {
+		return
+	}
+	health := intstr.FromInt32(int32(cfg.Health.Port))
+	c.ReadinessProbe.HTTPGet.Port, c.LivenessProbe.HTTPGet.Port = health, health
+	if cfg.Metrics.Address.IsValid() {
+		c.Ports = []corev1.ContainerPort{{Name: "metrics", ContainerPort: int32(cfg.Metrics.Address.Port())}}
+	}
+}
+
+// Print writes the objects as YAML.
+func Print(w io.Writer, objects []*unstructured.Unstructured) error {
+	for _, u := range objects {
+		text, err := yaml.Marshal(u.Object)
+		if err == nil {
+			_, err = fmt.Fprintf(w, "---\n%s", text)
+		}
+		if err != nil {
+			return fmt.Errorf("write %s: %w", describe(u), err)
+		}
+	}
+	return nil
+}
+
+func describe(u *unstructured.Unstructured) string {
+	return u.GetKind() + " " + path.Join(u.GetNamespace(), u.GetName())
+}
+
+// ManifestImage returns the image that the embedded manifest names.
+func ManifestImage() string {
+	_, rest, _ := strings.Cut(deploy.Manifest(), "\n          image: ")
+	image, _, _ := strings.Cut(rest, "\n")
+	return image
+}
+
+// Repository returns an image's name without its tag and digest.
+func Repository(image string) string {
+	name, _, _ := strings.Cut(image, "@")
+	if i := strings.LastIndex(name, ":"); i > strings.LastIndex(name, "/") {
+		return name[:i]
+	}
+	return name
+}

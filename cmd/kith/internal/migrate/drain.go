@@ -1,0 +1,128 @@
+package migrate
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	policyv1 "k8s.io/api/policy/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+)
+
+// pods returns the pods of a node that use the pod network. The others need not move.
+func (m Migrator) pods(ctx context.Context, node string) (pods []*corev1.Pod, err error) {
+	err = m.Retry(ctx, func() error {
+		pods = nil
+		return m.EachPod(ctx, "spec.nodeName="+node, func(p *corev1.Pod) {
+			if !p.Spec.HostNetwork && p.Labels[nodepod.Label] == "" {
+				pods = append(pods, p.DeepCopy())
+			}
+		})
+	})
+	return pods, err
+}
+
+func podName(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
+
+// unmovable returns an error for the pods that an eviction would lose or cannot restart.
+func (m Migrator) unmovable(pods []*corev1.Pod) (failed error) {
+	for _, p := range pods {
+		if _, static := p.Annotations[corev1.MirrorPodAnnotationKey]; static {
+			failed = errors.Join(failed, fmt.Errorf("static pod %s uses the pod network: remove its manifest from node %s until that node is migrated", podName(p), p.Spec.NodeName))
+		} else if metav1.GetControllerOf(p) == nil && p.DeletionTimestamp == nil && !m.Force {
+			failed = errors.Join(failed, fmt.Errorf("no controller would recreate pod %s: delete it, or pass --force", podName(p)))
+		}
+	}
+	return failed
+}
+
+// plan prints what happens to the pods of each node, and asks for confirmation.
+func (m Migrator) plan(ctx context.Context, nodes []corev1.Node) (failed error) {
+	for i, n := range nodes {
+		pods, err := m.pods(ctx, n.Name)
+		if err != nil {
+			return err
+		}
+		failed = errors.Join(failed, m.unmovable(pods))
+		var all, scratch []string
+		for _, p := range pods {
+			all = append(all, podName(p))
+			if slices.ContainsFunc(p.Spec.Volumes, func(v corev1.Volume) bool { return v.EmptyDir != nil }) {
+				scratch = append(scratch, podName(p))
+			}
+		}
+		if len(all) == 0 {
+			all = []string{"no pods"}
+		}
+		m.Printf("  %d. %s: evict %s", i+1, n.Name, output.Abbreviate(all))
+		if len(scratch) > 0 {
+			m.Printf("     These lose their emptyDir data: %s", output.Abbreviate(scratch))
+		}
+	}
+	if len(nodes) == 0 {
+		m.Printf("  none")
+	}
+	if failed != nil {
+		return failed
+	}
+	return m.Confirm()
+}
+
+// drain removes the pods that are on a node now, and waits until they are gone. It ignores their replacements.
+func (m Migrator) drain(ctx context.Context, node string, remove func(context.Context, *corev1.Pod) error) error {
+	pods, err := m.pods(ctx, node)
+	if err := errors.Join(err, m.unmovable(pods)); err != nil {
+		return err
+	}
+	doomed, reported := map[types.UID]bool{}, map[types.UID]bool{}
+	for _, p := range pods {
+		doomed[p.UID] = true
+	}
+	return cluster.Poll(ctx, m.Wait, func() (waiting error) {
+		pods, err := m.pods(ctx, node)
+		if err != nil {
+			return cluster.Permanent(err)
+		}
+		for _, p := range slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !doomed[p.UID] }) {
+			var err error
+			if p.DeletionTimestamp == nil {
+				err = remove(ctx, p)
+			}
+			switch {
+			case err == nil:
+				waiting = cmp.Or(waiting, fmt.Errorf("pod %s is still terminating", podName(p)))
+				continue
+			case apierrors.HasStatusCause(err, policyv1.DisruptionBudgetCause):
+				if err = errors.New("its PodDisruptionBudget allows no eviction"); !reported[p.UID] {
+					m.Printf("  waiting for pod %s: %v", podName(p), err)
+				}
+				reported[p.UID] = true
+			case apierrors.IsForbidden(err) && !apierrors.HasStatusCause(err, corev1.NamespaceTerminatingCause):
+				return cluster.Permanent(err)
+			}
+			waiting = fmt.Errorf("evict pod %s: %w", podName(p), err)
+		}
+		return waiting
+	})
+}
+
+// evict respects PodDisruptionBudgets. It does not let client-go wait for Retry-After, so that other pods are evicted meanwhile.
+func (m Migrator) evict(ctx context.Context, p *corev1.Pod) error {
+	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}, DeleteOptions: metav1.NewPreconditionDeleteOptions(string(p.UID))}
+	return m.API.PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(p.Namespace).Resource("pods").Name(p.Name).SubResource("eviction").
+		MaxRetries(0).Body(eviction).Do(ctx).Error()
+}
+
+// delete is for pods that have already lost their network, which a PodDisruptionBudget would only keep unavailable.
+func (m Migrator) delete(ctx context.Context, p *corev1.Pod) error {
+	return m.API.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, *metav1.NewPreconditionDeleteOptions(string(p.UID)))
+}

@@ -1,0 +1,249 @@
+// Package migrate moves a running cluster from another CNI plugin to Kith and back, one node at a time.
+//
+// The previous plugin runs on all nodes until the end. Kith runs on the nodes with install.MigratedLabel, with the same pod CIDRs.
+//
+// Invariants: all state is in the cluster. A node has Taint from before its first change until it is verified, and every step can
+// be repeated, so running a command again resumes it, and either direction can take over from the other.
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/install"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/cmd/kith/internal/preflight"
+	"github.com/kithnet/kith/internal/nodetask"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+)
+
+// Taint keeps pods off the node that is being changed. Unlike a cordon, it cannot be confused with an administrator's.
+const Taint = "kith.network/migrating"
+
+// Migrator runs the commands.
+type Migrator struct {
+	install.Installer
+	Current install.Current
+	// Only restricts the nodes to change, and sets their order.
+	Only []string
+	// Force evicts pods that no controller recreates, and rolls back to a plugin whose DaemonSet is unknown.
+	Force bool
+	// SkipConnectivity omits the test pods, for clusters whose policies deny their traffic.
+	SkipConnectivity bool
+	// Confirm is called after the plan is printed and before the first change.
+	Confirm func() error
+}
+
+func labeled(n corev1.Node) bool { return n.Labels[install.MigratedLabel] != "" }
+
+func tainted(n corev1.Node) bool {
+	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == Taint })
+}
+
+func migrated(n corev1.Node) bool { return labeled(n) && !tainted(n) }
+
+func untouched(n corev1.Node) bool { return !labeled(n) && !tainted(n) }
+
+func names(nodes []corev1.Node) (all []string) {
+	for _, n := range nodes {
+		all = append(all, n.Name)
+	}
+	return all
+}
+
+// pending returns the nodes that are not done. An interrupted node comes first, and control plane nodes last.
+func pending(nodes []corev1.Node, only []string, done func(corev1.Node) bool) ([]corev1.Node, error) {
+	for _, name := range only {
+		if !slices.Contains(names(nodes), name) {
+			return nil, fmt.Errorf("--node %s: there is no such Linux node", name)
+		}
+	}
+	rank := func(n corev1.Node) int {
+		_, controlPlane := n.Labels["node-role.kubernetes.io/control-plane"]
+		switch {
+		case tainted(n):
+			return -1
+		case len(only) > 0:
+			return slices.Index(only, n.Name)
+		case controlPlane:
+			return 1
+		}
+		return 0
+	}
+	todo := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool {
+		return done(n) || len(only) > 0 && !slices.Contains(only, n.Name) && !tainted(n)
+	})
+	slices.SortStableFunc(todo, func(a, b corev1.Node) int { return rank(a) - rank(b) })
+	return todo, nil
+}
+
+// Migrate starts or resumes a migration.
+func (m Migrator) Migrate(ctx context.Context, s install.Settings) error {
+	if m.Current.Installed && (!m.Current.Migrating || m.Current.Migration == nil) {
+		return errors.New("no migration is in progress, and Kith is already installed: to complete an interrupted kith migrate finish, run that again")
+	}
+	nodes, err := m.LinuxNodes(ctx)
+	if err != nil {
+		return err
+	}
+	todo, err := pending(nodes, m.Only, migrated)
+	if err != nil {
+		return err
+	}
+	if s.Migration, err = m.section(ctx, s, nodes); err != nil {
+		return err
+	}
+	m.Printf("Plan: run Kith beside the previous plugin, which keeps %s, and move these nodes to Kith:", output.Abbreviate(s.Migration.Interfaces))
+	if err := m.plan(ctx, todo); err != nil {
+		return err
+	}
+	if err := m.Install(ctx, m.Current, s); err != nil {
+		return err
+	}
+	for i, n := range todo {
+		m.Printf("Node %s (%d of %d):", n.Name, i+1, len(todo))
+		if err := m.toKith(ctx, s, n); err != nil {
+			return fmt.Errorf("node %s: %w\nrun kith migrate to resume, or kith migrate rollback to go back", n.Name, err)
+		}
+	}
+	return m.printRemaining(ctx)
+}
+
+// section returns the agents' configuration. It runs the preflight only at the start: later, the nodes are in transition.
+func (m Migrator) section(ctx context.Context, s install.Settings, nodes []corev1.Node) (*install.Migration, error) {
+	if m.Current.Installed {
+		return &install.Migration{Interfaces: m.Current.Migration.Interfaces, Nodes: names(nodes)}, nil
+	}
+	if i := slices.IndexFunc(nodes, labeled); i >= 0 {
+		return nil, fmt.Errorf("node %s has the label %s of an earlier migration: run kith uninstall --cleanup first", nodes[i].Name, install.MigratedLabel)
+	}
+	report, err := preflight.Run(ctx, m.Client, preflight.Options{Image: s.Image, Config: s.Config, Timeout: m.Wait})
+	if err != nil {
+		return nil, err
+	}
+	report = report.Without(preflight.CodeMigrationRequired)
+	switch report.Print(m.Out); {
+	case !report.Passed:
+		return nil, errors.New("the preflight failed, and nothing was changed")
+	case report.Previous == nil:
+		return nil, errors.New("no other CNI plugin provides the pod network: run kith install")
+	case report.Previous.Name != preflight.Flannel:
+		m.Printf("warning: migration is tested only from flannel, and this cluster uses %s.", report.Previous.Name)
+	}
+	return &install.Migration{Interfaces: report.Previous.Interfaces, Nodes: names(nodes)}, nil
+}
+
+func (m Migrator) printRemaining(ctx context.Context) error {
+	nodes, err := m.LinuxNodes(ctx)
+	if err != nil {
+		return err
+	}
+	if rest := slices.DeleteFunc(nodes, migrated); len(rest) > 0 {
+		m.Printf("These nodes use the previous plugin, without encryption or Kith's policies: %s.", output.Abbreviate(names(rest)))
+	} else {
+		m.Printf("All nodes use Kith. To complete the migration, delete the previous plugin's DaemonSet and run: kith migrate finish")
+	}
+	return nil
+}
+
+// Rollback returns nodes to the previous plugin, and uninstalls Kith once no node uses it.
+func (m Migrator) Rollback(ctx context.Context) error {
+	if !m.Current.Migrating || m.Current.Migration == nil {
+		return errors.New("no migration is in progress: after kith migrate finish, going back needs a planned outage")
+	}
+	nodes, err := m.LinuxNodes(ctx)
+	if err != nil {
+		return err
+	}
+	todo, err := pending(nodes, m.Only, untouched)
+	if err != nil {
+		return err
+	}
+	daemons, err := preflight.Daemons(ctx, m.Client)
+	if err != nil {
+		return err
+	}
+	if len(daemons) == 0 && !m.Force {
+		return errors.New("found no DaemonSet of the previous plugin: install it again, or pass --force if it runs under an unknown name")
+	}
+	// Only this group may remove the annotations that make the other agents route a node through the mesh.
+	admin, err := m.InGroup(ctx, "kith:break-glass")
+	if err == nil {
+		_, err = admin.AllNodes(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("a rollback must impersonate your user with the group kith:break-glass: %w", err)
+	}
+	m.Printf("Plan: return these nodes to the previous plugin, which must still be running. Kith stops encrypting their traffic and enforcing policies there.")
+	if err := m.plan(ctx, todo); err != nil {
+		return err
+	}
+	for i, n := range todo {
+		m.Printf("Node %s (%d of %d):", n.Name, i+1, len(todo))
+		if err := m.toPrevious(ctx, admin, n); err != nil {
+			return fmt.Errorf("node %s: %w\nrun kith migrate rollback to resume", n.Name, err)
+		}
+	}
+	if len(m.Only) > 0 {
+		return m.printRemaining(ctx)
+	}
+	return m.Purge(ctx, m.Current.Settings)
+}
+
+// Finish removes what is left of the previous plugin, and makes Kith an ordinary installation.
+func (m Migrator) Finish(ctx context.Context) error {
+	nodes, err := m.LinuxNodes(ctx)
+	if err != nil {
+		return err
+	}
+	if err := m.canFinish(ctx, nodes); err != nil {
+		return err
+	}
+	m.Printf("Plan: remove the previous plugin's routes, interfaces and configuration from %d nodes, and restart the agents. A rollback is then no longer possible.", len(nodes))
+	if err := m.Confirm(); err != nil {
+		return err
+	}
+	var request nodetask.Request
+	for i := range nodes {
+		request.PodCIDRs = append(request.PodCIDRs, overlaykube.Node(&nodes[i]).Requested...)
+	}
+	s := m.Current.Settings
+	s.Migration = nil
+	// The old routes go first, because the restarted agents move their own to the main table.
+	if err := m.RunOnNodes(ctx, s, nodetask.RemovePrevious, request, nodes...); err != nil {
+		return err
+	}
+	if err := m.Install(ctx, m.Current, s); err != nil {
+		return err
+	}
+	for _, n := range nodes {
+		if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
+			return err
+		}
+	}
+	m.Printf("The migration is complete.")
+	return nil
+}
+
+func (m Migrator) canFinish(ctx context.Context, nodes []corev1.Node) error {
+	if !m.Current.Installed {
+		return cluster.ErrNotInstalled
+	}
+	if !m.Current.Migrating && !slices.ContainsFunc(nodes, labeled) {
+		return errors.New("no migration is in progress")
+	}
+	if rest := slices.DeleteFunc(slices.Clone(nodes), migrated); m.Current.Migrating && len(rest) > 0 {
+		return fmt.Errorf("these nodes are not migrated yet: %s: run kith migrate", output.Abbreviate(names(rest)))
+	}
+	daemons, err := preflight.Daemons(ctx, m.Client)
+	if err == nil && len(daemons) > 0 {
+		d := daemons[0]
+		err = fmt.Errorf("%s is still installed: uninstall it, for example with kubectl -n %s delete daemonset %s --cascade=foreground", d.Plugin, d.Namespace, d.Name)
+	}
+	return err
+}

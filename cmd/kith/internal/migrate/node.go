@@ -1,0 +1,168 @@
+package migrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/install"
+	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
+	"github.com/kithnet/kith/cmd/kith/internal/status"
+	"github.com/kithnet/kith/internal/nodetask"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+)
+
+// step is one repeatable change to a node.
+type step struct {
+	description string
+	run         func() error
+}
+
+// change drains a node, runs the steps and verifies the result. The taint stays if anything fails.
+func (m Migrator) change(ctx context.Context, s install.Settings, node string, steps ...step) error {
+	untaint := func(n *corev1.Node) {
+		n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == Taint })
+	}
+	drain := step{"evicting its pods", func() error {
+		err := m.editNode(ctx, node, func(n *corev1.Node) {
+			untaint(n)
+			n.Spec.Taints = append(n.Spec.Taints, corev1.Taint{Key: Taint, Effect: corev1.TaintEffectNoSchedule})
+		})
+		if err != nil {
+			return err
+		}
+		return m.drain(ctx, node, m.evict)
+	}}
+	if steps = slices.Insert(steps, 0, drain); !m.SkipConnectivity {
+		steps = append(steps, step{"checking connections to and from other nodes", func() error { return m.connect(ctx, s, node) }})
+	}
+	for _, step := range steps {
+		m.Printf("  %s", step.description)
+		if err := step.run(); err != nil {
+			return err
+		}
+	}
+	if err := m.editNode(ctx, node, untaint); err != nil {
+		return err
+	}
+	m.Printf("  done")
+	return nil
+}
+
+func (m Migrator) toKith(ctx context.Context, s install.Settings, n corev1.Node) error {
+	detach := func() error {
+		return m.RunOnNodes(ctx, s, nodetask.DetachPrevious, nodetask.Request{PodCIDRs: overlaykube.Node(&n).Requested}, n)
+	}
+	return m.change(ctx, s, n.Name,
+		step{"removing the previous plugin's pod interfaces", detach},
+		step{"starting the agent", func() error {
+			if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { n.Labels[install.MigratedLabel] = "true" }); err != nil {
+				return err
+			}
+			if err := cluster.Poll(ctx, m.Wait, func() error { return m.agentReady(ctx, n.Name) }); err != nil {
+				return err
+			}
+			// Pods that tolerate the taint have come back, and the previous plugin may have attached them.
+			pods, err := m.pods(ctx, n.Name)
+			if err != nil || len(pods) == 0 {
+				return err
+			}
+			if err := m.drain(ctx, n.Name, m.delete); err != nil {
+				return err
+			}
+			return detach()
+		}},
+		step{"checking the mesh", func() error { return cluster.Poll(ctx, m.Wait, func() error { return m.meshHealthy(ctx, n.Name) }) }},
+	)
+}
+
+func (m Migrator) toPrevious(ctx context.Context, admin *cluster.Client, n corev1.Node) error {
+	s := m.Current.Settings
+	return m.change(ctx, s, n.Name,
+		step{"stopping the agent", func() error {
+			if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
+				return err
+			}
+			if err := m.WaitGone(ctx, n.Name, install.DaemonSets()...); err != nil {
+				return err
+			}
+			return m.Retry(ctx, func() error { return install.ForgetNode(ctx, admin, n.Name) })
+		}},
+		step{"removing Kith from the node", func() error {
+			// The other agents have pinned the node's signing key, which it needs if it is migrated again.
+			if err := m.RunOnNodes(ctx, s, nodetask.Cleanup, nodetask.Request{KeepState: true}, n); err != nil {
+				return err
+			}
+			return m.drain(ctx, n.Name, m.delete) // pods that tolerate the taint
+		}},
+	)
+}
+
+func (m Migrator) editNode(ctx context.Context, name string, change func(*corev1.Node)) error {
+	return m.Retry(ctx, func() error { return m.EditNode(ctx, name, change) })
+}
+
+func (m Migrator) agentReady(ctx context.Context, node string) error {
+	agents, err := m.Agents(ctx)
+	if err != nil {
+		return err
+	}
+	for _, a := range agents {
+		if a.Node != node {
+			continue
+		}
+		if a.Pod != nil && cluster.PodReady(a.Pod) {
+			return nil
+		}
+		if s := m.AgentStatus(ctx, a); s.Report != nil {
+			return fmt.Errorf("the agent is not ready: %q", s.Report.Reasons)
+		} else if s.Error != "" {
+			return errors.New(s.Error)
+		}
+	}
+	return errors.New("the agent has not started")
+}
+
+// meshHealthy returns the first error that kith status would report about a node, or an error if it lacks a tunnel.
+func (m Migrator) meshHealthy(ctx context.Context, node string) error {
+	all, err := m.Status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, p := range status.New(all, time.Now()).Problems {
+		if p.Severity == agentapi.SeverityError && (p.Object == "node "+node || slices.Contains(p.Nodes, node)) {
+			return fmt.Errorf("%s: %s", p.Code, p)
+		}
+	}
+	for _, n := range all {
+		if n.Node != node && n.Report != nil && !slices.ContainsFunc(n.Report.Peers, func(p agentapi.Peer) bool { return p.Node == node }) {
+			return fmt.Errorf("node %s has no tunnel to it", n.Node)
+		}
+	}
+	return nil
+}
+
+// connect checks the node against one node of each plugin.
+func (m Migrator) connect(ctx context.Context, s install.Settings, node string) error {
+	nodes, err := m.LinuxNodes(ctx)
+	if err != nil {
+		return err
+	}
+	var peers []string
+	for _, kind := range []func(corev1.Node) bool{migrated, untouched} {
+		if i := slices.IndexFunc(nodes, kind); i >= 0 {
+			peers = append(peers, nodes[i].Name)
+		}
+	}
+	runner, err := nodepod.New(ctx, m.Client, s.Image, m.Wait)
+	if err != nil {
+		return err
+	}
+	return errors.Join(runner.Connect(ctx, node, peers), runner.Clear(ctx))
+}

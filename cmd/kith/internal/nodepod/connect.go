@@ -1,0 +1,87 @@
+package nodepod
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/kithnet/kith/cmd/kith/connectivity/echo"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+)
+
+// transfer is large enough to need packets of the full MTU.
+const transfer = 64 << 10
+
+// Connect starts a pod on a node and on each peer, whichever CNI plugin they use, and checks TCP in both directions.
+func (r *Runner) Connect(ctx context.Context, node string, peers []string) error {
+	nodes := append([]string{node}, peers...)
+	pods := make([]*corev1.Pod, len(nodes))
+	var starts, checks errgroup.Group
+	for i, name := range nodes {
+		starts.Go(func() (err error) {
+			pod := r.pod(name, "echo", "/kith-echo")
+			pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(65532))}
+			if pods[i], err = r.start(ctx, pod); err != nil {
+				return fmt.Errorf("start a test pod on node %s: %w", name, err)
+			}
+			return nil
+		})
+	}
+	if err := starts.Wait(); err != nil {
+		return err
+	}
+	for _, peer := range pods[1:] {
+		checks.Go(func() error { return errors.Join(r.connect(ctx, pods[0], peer), r.connect(ctx, peer, pods[0])) })
+	}
+	return checks.Wait()
+}
+
+func (r *Runner) connect(ctx context.Context, from, to *corev1.Pod) error {
+	if len(to.Status.PodIPs) == 0 {
+		return fmt.Errorf("the test pod on node %s has no IP", to.Spec.NodeName)
+	}
+	err := cluster.Poll(ctx, r.timeout, func() error {
+		for _, ip := range to.Status.PodIPs {
+			address := net.JoinHostPort(ip.IP, strconv.Itoa(echo.Port))
+			if err := r.ask(ctx, from.Name, echo.Question{Kind: echo.Ask, Network: "tcp", Address: address, Bytes: transfer, Within: 10 * time.Second}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("connect from a pod on node %s to a pod on node %s: %w", from.Spec.NodeName, to.Spec.NodeName, err)
+	}
+	return nil
+}
+
+// ask keeps the client's input open, because the client stops when it ends.
+func (r *Runner) ask(ctx context.Context, pod string, q echo.Question) error {
+	ctx, cancel := context.WithTimeout(ctx, q.Within+r.timeout)
+	defer cancel()
+	in, questions := io.Pipe()
+	replies, out := io.Pipe()
+	defer func() { _, _ = questions.Close(), replies.Close() }()
+	go func() { _ = json.NewEncoder(questions).Encode([]echo.Question{q}) }() // a failure ends the stream
+	go func() {
+		at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: container}
+		out.CloseWithError(r.k.StreamIn(ctx, at, []string{"/kith-echo", "ask"}, in, out))
+	}()
+	var reply echo.Reply
+	if err := json.NewDecoder(replies).Decode(&reply); err != nil {
+		return fmt.Errorf("exec in pod %s: %w", pod, err)
+	}
+	_, _ = io.Copy(io.Discard, replies) // until the client has exited
+	if reply.Error != "" {
+		return errors.New(reply.Error)
+	}
+	return nil
+}

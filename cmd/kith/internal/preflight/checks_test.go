@@ -1,0 +1,118 @@
+package preflight
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/kithtest"
+	"github.com/kithnet/kith/overlay"
+)
+
+func cleanCluster() *survey {
+	s := &survey{cfg: config.Default(), version: "v1.30.0-eks-1", policies: map[string][]string{}}
+	for i := range 2 {
+		name, ip := fmt.Sprint("n", i), netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
+		s.nodes = append(s.nodes, &node{
+			Node: overlay.Node{Name: name, UID: name, Requested: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i)), InternalIPs: []netip.Addr{ip}},
+			info: corev1.NodeSystemInfo{OperatingSystem: "linux", Architecture: "arm64", KernelVersion: "5.10.0-8-arm64", ContainerRuntimeVersion: "containerd://1.6.20~ds1"},
+			facts: &nodetask.Facts{
+				KubeProxy: true, Underlay: ip, MTU: 1500, Runtime: nodetask.Runtime{BinDirs: []string{"/opt/cni/bin"}, ConfDir: "/etc/cni/net.d"},
+				Routes: []nodetask.Route{{To: netip.MustParsePrefix("10.0.0.0/8"), Interface: "vpn0"}},
+			},
+		})
+	}
+	return s
+}
+
+// withFlannel adds flannel's traces, but not its DaemonSet.
+func withFlannel(s *survey) {
+	for i, n := range s.nodes {
+		n.pods, n.facts.CNIConfigs = []string{"default/web"}, []string{"10-flannel.conflist"}
+		n.facts.Routes = []nodetask.Route{{To: s.nodes[1-i].Requested[0], Interface: "flannel.1"}}
+	}
+}
+
+func TestEvaluate(t *testing.T) {
+	const policies = "networkpolicies.networking.k8s.io"
+	for _, tt := range []struct {
+		want, detail string
+		change       func(s *survey, n *node)
+	}{
+		{"", "", func(*survey, *node) {}},
+		{"error KubernetesVersion", "v1.29.9", func(s *survey, _ *node) { s.version = "v1.29.9+k3s1" }},
+		{"error NodeUnchecked", "no Nodes", func(s *survey, _ *node) { s.nodes = nil }},
+		{"error NodeUnchecked", "ImagePullBackOff", func(_ *survey, n *node) { n.facts, n.err = nil, errors.New("ImagePullBackOff") }},
+		{"warning NodeUnsupported", "windows", func(_ *survey, n *node) { n.info.OperatingSystem, n.facts = "windows", nil }},
+		{"error PodCIDRMissing", "", func(_ *survey, n *node) { n.Requested = nil }},
+		{"error PodCIDRRejected", "10.244.1.0/24", func(s *survey, n *node) { n.Requested = s.nodes[1].Requested }},
+		{"error KernelVersion", "5.4.0", func(_ *survey, n *node) { n.info.KernelVersion = "5.4.0-200-generic" }},
+		{"error RuntimeVersion", "cri-o 1.23.1", func(_ *survey, n *node) { n.info.ContainerRuntimeVersion = "cri-o://1.23.1" }},
+		{"error KernelFeatureMissing", "CONFIG_NFT_CT", func(_ *survey, n *node) { n.facts.NftablesError = "CONFIG_NFT_CT" }},
+		{"warning KernelFeatureMissing", "nft_log", func(_ *survey, n *node) { n.facts.OptionalErrors = []string{"nft_log"} }},
+		{"error KernelFeatureMissing", "CONFIG_WIREGUARD", func(s *survey, _ *node) { s.cfg.WireGuard.Implementation = config.ImplementationKernel }},
+		{"", "", func(_ *survey, n *node) { n.facts.KernelWireGuard, n.facts.TUNError = true, "denied" }},
+		{"error KernelFeatureMissing", "IPv6", func(_ *survey, n *node) { n.Requested = append(n.Requested, netip.MustParsePrefix("fd00::/64")) }},
+		{"warning CNIDirectory", "no crio", func(_ *survey, n *node) { n.facts.Runtime = nodetask.Runtime{Error: "no crio"} }},
+		{"error CNIDirectory", "/var/net.d", func(_ *survey, n *node) { n.facts.Runtime.ConfDir = "/var/net.d" }},
+		{"error MTU", "underlay.mtu is 9000", func(s *survey, _ *node) { s.cfg.Underlay.MTU = 9000 }},
+		{"warning PodsNotAttached", "default/web", func(_ *survey, n *node) { n.pods = []string{"default/web"} }},
+		{"", "", func(s *survey, n *node) { // an upgrade
+			n.hasAgent, n.pods, n.facts.KithConfig, n.facts.CNIConfigs = true, []string{"default/web"}, true, []string{"10-old.conf"}
+			s.policies[policies] = []string{"default/deny"}
+		}},
+		{"error MigrationRequired, warning PoliciesWillBeEnforced", "flannel", func(s *survey, _ *node) {
+			withFlannel(s)
+			s.policies[policies] = []string{"default/deny"}
+		}},
+		{"error OutageRequired", "k3s enables or disables", func(s *survey, n *node) { withFlannel(s); n.info.KubeletVersion = "v1.31.2+k3s1" }},
+		{"error OutageRequired", "n0 has no route", func(s *survey, n *node) { withFlannel(s); n.facts.Routes = nil }},
+		{"error OutageRequired", "single node", func(s *survey, _ *node) { s.nodes, s.daemons = s.nodes[:1], []Daemon{{Plugin: Flannel}} }},
+		{"error OutageRequired", "Cilium provides the pod network, and cannot run beside Kith: it uses its own IPAM", func(s *survey, n *node) {
+			s.daemons, n.foreignIPs, s.policies[policies] = []Daemon{{Plugin: cilium}}, 1, []string{"default/deny"}
+		}},
+	} {
+		s := cleanCluster()
+		tt.change(s, s.nodes[0])
+		r := s.evaluate()
+		var got []string
+		for _, p := range r.Problems {
+			got = append(got, fmt.Sprint(p.Severity, " ", p.Code))
+		}
+		var text strings.Builder
+		if r.Print(&text); strings.Join(got, ", ") != tt.want || !strings.Contains(text.String(), tt.detail) || r.Passed == strings.HasPrefix(tt.want, "error") {
+			t.Errorf("want %q with %q, got passed=%v:\n%s", tt.want, tt.detail, r.Passed, &text)
+		}
+	}
+}
+
+func TestFlannelCanBeMigrated(t *testing.T) {
+	s := cleanCluster()
+	withFlannel(s)
+	if r := s.evaluate().Without(CodeMigrationRequired); !r.Passed || !slices.Equal(r.Previous.Interfaces, []string{"flannel.1"}) {
+		t.Errorf("%+v, %+v", r, r.Previous)
+	}
+}
+
+func TestCodesAreDocumented(t *testing.T) {
+	source, errSource := os.ReadFile("preflight.go")
+	page, errPage := os.ReadFile("../../../../docs/install/preflight.md")
+	codes := regexp.MustCompile(`agentapi.Code = "(\w+)"`).FindAllStringSubmatch(string(source), -1)
+	if err := errors.Join(errSource, errPage); err != nil || len(codes) == 0 {
+		t.Fatalf("%d codes: %v", len(codes), err)
+	}
+	for _, code := range codes {
+		if !strings.Contains(string(page), "| `"+code[1]+"` |") {
+			t.Errorf("docs/install/preflight.md does not explain %s", code[1])
+		}
+	}
+}

@@ -1,0 +1,161 @@
+// Package preflight checks whether Kith can run in a cluster, for `kith preflight`, `install` and `migrate`.
+//
+// Run gathers a survey from the API server and from a temporary pod on each node, and evaluates it without further I/O. What could
+// not be observed is reported as a problem.
+package preflight
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
+	"github.com/kithnet/kith/cmd/kith/internal/output"
+	"github.com/kithnet/kith/config"
+)
+
+// The codes of the problems. docs/install/preflight.md explains each.
+const (
+	codeKubernetesVersion agentapi.Code = "KubernetesVersion"
+	codeNodeUnsupported   agentapi.Code = "NodeUnsupported"
+	codeNodeUnchecked     agentapi.Code = "NodeUnchecked"
+	codePodCIDRMissing    agentapi.Code = "PodCIDRMissing"
+	codePodCIDRRejected   agentapi.Code = "PodCIDRRejected"
+	codeRouteConflict     agentapi.Code = "RouteConflict"
+	codeKubeProxyMissing  agentapi.Code = "KubeProxyMissing"
+	codeKernelVersion     agentapi.Code = "KernelVersion"
+	codeKernelFeature     agentapi.Code = "KernelFeatureMissing"
+	codeRuntimeVersion    agentapi.Code = "RuntimeVersion"
+	codeCNIDirectory      agentapi.Code = "CNIDirectory"
+	codeOtherCNIConfig    agentapi.Code = "OtherCNIConfig"
+	codeOutageRequired    agentapi.Code = "OutageRequired"
+	codePodsNotAttached   agentapi.Code = "PodsNotAttached"
+	codeUnderlayAddress   agentapi.Code = "UnderlayAddress"
+	codePortInUse         agentapi.Code = "PortInUse"
+	codePortBlocked       agentapi.Code = "PortBlocked"
+	codeMTU               agentapi.Code = "MTU"
+	codePoliciesStart     agentapi.Code = "PoliciesWillBeEnforced"
+	codePoliciesStop      agentapi.Code = "PoliciesWillBeIgnored"
+	// CodeMigrationRequired is the one error that does not prevent `kith migrate`.
+	CodeMigrationRequired agentapi.Code = "MigrationRequired"
+)
+
+// Options describe the installation to check.
+type Options struct {
+	Image nodepod.Image
+	// Config is the text of the agent's configuration file.
+	Config string
+	// Timeout applies to each node's pod.
+	Timeout time.Duration
+}
+
+// Problem is an obstacle, with the nodes that have it.
+type Problem struct {
+	agentapi.Problem
+	Nodes []string `json:"nodes,omitempty"`
+}
+
+// Plugin is another CNI plugin that provides the pod network.
+type Plugin struct {
+	Name string `json:"name"`
+	// Interfaces carry its traffic between nodes. They are empty if a live migration is impossible.
+	Interfaces []string `json:"interfaces,omitempty"`
+}
+
+// Report is the result of the checks.
+type Report struct {
+	// Passed is true if no problem is an error.
+	Passed   bool      `json:"passed"`
+	Nodes    int       `json:"nodes"`
+	Previous *Plugin   `json:"previous,omitempty"`
+	Problems []Problem `json:"problems"`
+}
+
+// Run checks a cluster and removes its pods again.
+func Run(ctx context.Context, k *cluster.Client, o Options) (Report, error) {
+	cfg, err := config.Parse("kith.yaml", []byte(o.Config))
+	if err != nil {
+		return Report{}, err
+	}
+	s := &survey{cfg: cfg}
+	if err := s.readCluster(ctx, k); err != nil {
+		return Report{}, err
+	}
+	if err := s.inspectNodes(ctx, k, o); err != nil {
+		return Report{}, err
+	}
+	return s.evaluate(), nil
+}
+
+// Without returns the report without the problems that have a code.
+func (r Report) Without(code agentapi.Code) Report {
+	r.Problems = slices.DeleteFunc(slices.Clone(r.Problems), func(p Problem) bool { return p.Code == code })
+	r.Passed = r.errors() == 0
+	return r
+}
+
+func (r Report) errors() (n int) {
+	for _, p := range r.Problems {
+		if p.Severity == agentapi.SeverityError {
+			n++
+		}
+	}
+	return n
+}
+
+// Print writes the problems and a summary.
+func (r Report) Print(w io.Writer) {
+	for _, p := range r.Problems {
+		fmt.Fprintf(w, "%s %s: %s\n", p.Severity, p.Code, p.Detail)
+		if len(p.Nodes) > 0 {
+			fmt.Fprintf(w, "  Nodes:  %s\n", output.Abbreviate(p.Nodes))
+		}
+		fmt.Fprintf(w, "  Remedy: %s\n\n", p.Remedy)
+	}
+	fmt.Fprintf(w, "Preflight checked %s: %s, %s.\n", count(r.Nodes, "node"), count(r.errors(), "error"), count(len(r.Problems)-r.errors(), "warning"))
+}
+
+func count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// findings collects problems, and the nodes that have each.
+type findings map[agentapi.Problem][]string
+
+// add records a problem of a node, or of the cluster if the node is empty.
+func (f findings) add(severity agentapi.Severity, code agentapi.Code, node, detail, remedy string) {
+	p := agentapi.Problem{Code: code, Severity: severity, Detail: detail, Remedy: remedy}
+	nodes := f[p]
+	if node != "" && !slices.Contains(nodes, node) {
+		nodes = append(nodes, node)
+	}
+	f[p] = nodes
+}
+
+func (f findings) error(code agentapi.Code, node, detail, remedy string) {
+	f.add(agentapi.SeverityError, code, node, detail, remedy)
+}
+
+func (f findings) warn(code agentapi.Code, node, detail, remedy string) {
+	f.add(agentapi.SeverityWarning, code, node, detail, remedy)
+}
+
+// sorted returns the errors first.
+func (f findings) sorted() []Problem {
+	all := []Problem{}
+	for p, nodes := range f {
+		all = append(all, Problem{p, nodes})
+	}
+	slices.SortFunc(all, func(a, b Problem) int {
+		return cmp.Or(cmp.Compare(a.Severity, b.Severity), cmp.Compare(a.Code, b.Code), cmp.Compare(a.String(), b.String()))
+	})
+	return all
+}

@@ -1,0 +1,191 @@
+package preflight
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"path"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/cmd/kith/internal/nodepod"
+	"github.com/kithnet/kith/config"
+	"github.com/kithnet/kith/internal/nodetask"
+	"github.com/kithnet/kith/overlay"
+	overlaykube "github.com/kithnet/kith/overlay/kube"
+)
+
+// peersPerNode keeps the number of probes linear in the size of the cluster.
+const peersPerNode = 8
+
+// survey is everything that the checks need.
+type survey struct {
+	cfg       config.Config
+	version   string
+	addresses overlay.ClusterAddresses
+	nodes     []*node
+	daemons   []Daemon
+	// policies are the names of the policies of each resource, such as networkpolicies.networking.k8s.io.
+	policies map[string][]string
+}
+
+type node struct {
+	overlay.Node
+	info     corev1.NodeSystemInfo
+	hasAgent bool
+	// pods have an IP of the pod network, and foreignIPs counts their IPs outside the node's pod CIDRs.
+	pods       []string
+	foreignIPs int
+
+	inspector string // its pod
+	facts     *nodetask.Facts
+	paths     []nodetask.Path
+	err       error
+}
+
+func (n *node) supported() bool {
+	return n.info.OperatingSystem == "linux" && (n.info.Architecture == "amd64" || n.info.Architecture == "arm64")
+}
+
+func (s *survey) readCluster(ctx context.Context, k *cluster.Client) error {
+	version, err := k.API.Discovery().ServerVersion()
+	if err != nil {
+		return fmt.Errorf("get the API server's version: %w", err)
+	}
+	s.version = version.GitVersion
+	if s.addresses, err = overlaykube.ReadCluster(ctx, k.API); err != nil {
+		return err
+	}
+	if s.daemons, err = Daemons(ctx, k); err != nil {
+		return err
+	}
+	return errors.Join(s.readNodes(ctx, k), s.readPolicies(ctx, k))
+}
+
+func (s *survey) readNodes(ctx context.Context, k *cluster.Client) error {
+	nodes, err := k.AllNodes(ctx)
+	if err != nil {
+		return err
+	}
+	byName := map[string]*node{}
+	for i := range nodes {
+		n := &node{Node: overlaykube.Node(&nodes[i]), info: nodes[i].Status.NodeInfo}
+		s.nodes, byName[n.Name] = append(s.nodes, n), n
+	}
+	return k.EachPod(ctx, "", func(p *corev1.Pod) {
+		n := byName[p.Spec.NodeName]
+		switch {
+		case n == nil:
+		case p.Namespace == k.Namespace && p.Labels["app.kubernetes.io/name"] == cluster.DaemonSet:
+			n.hasAgent = true
+		case !p.Spec.HostNetwork && p.Status.PodIP != "":
+			n.pods = append(n.pods, p.Namespace+"/"+p.Name)
+			ip, _ := netip.ParseAddr(p.Status.PodIP)
+			if !slices.ContainsFunc(n.Requested, func(cidr netip.Prefix) bool { return cidr.Contains(ip) }) {
+				n.foreignIPs++
+			}
+		}
+	})
+}
+
+// ignoredPolicies are the policy resources of other plugins.
+func ignoredPolicies() (all []cluster.Resource) {
+	for _, name := range []string{
+		"cilium.io/v2/ciliumnetworkpolicies", "cilium.io/v2/ciliumclusterwidenetworkpolicies",
+		"crd.projectcalico.org/v1/networkpolicies", "crd.projectcalico.org/v1/globalnetworkpolicies",
+		"crd.antrea.io/v1beta1/networkpolicies", "crd.antrea.io/v1beta1/clusternetworkpolicies",
+		"policy.networking.k8s.io/v1alpha1/adminnetworkpolicies", "policy.networking.k8s.io/v1alpha1/baselineadminnetworkpolicies",
+	} {
+		parts := strings.Split(name, "/")
+		r := cluster.NewResource(parts[0], parts[2])
+		r.Version = parts[1]
+		all = append(all, r)
+	}
+	return all
+}
+
+func (s *survey) readPolicies(ctx context.Context, k *cluster.Client) error {
+	resources := append(ignoredPolicies(), cluster.NetworkPolicies)
+	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
+		return err
+	} else if served {
+		resources = append(resources, r)
+	}
+	s.policies = map[string][]string{}
+	for _, r := range resources {
+		err := k.Each(ctx, r, func(u *unstructured.Unstructured) error {
+			s.policies[r.String()] = append(s.policies[r.String()], path.Join(u.GetNamespace(), u.GetName()))
+			return nil
+		})
+		if err != nil && !apierrors.IsNotFound(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *survey) inspectNodes(ctx context.Context, k *cluster.Client, o Options) error {
+	runner, err := nodepod.New(ctx, k, o.Image, o.Timeout)
+	if err != nil {
+		return err
+	}
+	s.eachNode(func(n *node) {
+		request := nodetask.Request{Config: o.Config, InternalIPs: n.InternalIPs, APIServers: s.addresses.Servers, HasAgent: n.hasAgent}
+		var facts nodetask.Facts
+		if n.inspector, n.err = runner.Run(ctx, n.Name, nodetask.Inspect, request, &facts); n.err == nil {
+			n.facts = &facts
+		}
+	})
+	s.eachNode(func(n *node) {
+		if peers := s.peers(n); len(peers) > 0 {
+			n.paths, n.err = runner.Probe(ctx, n.inspector, peers)
+		}
+	})
+	if err := runner.Clear(ctx); err != nil || ctx.Err() == nil {
+		return err
+	}
+	return cluster.ErrInterrupted
+}
+
+func (s *survey) eachNode(do func(*node)) {
+	var group errgroup.Group
+	group.SetLimit(cluster.Concurrency)
+	for _, n := range s.nodes {
+		if n.supported() {
+			group.Go(func() error { do(n); return nil })
+		}
+	}
+	_ = group.Wait()
+}
+
+// peers returns the next nodes in name order that respond to probes. Nodes of other sites may be behind NAT.
+func (s *survey) peers(n *node) (peers []nodetask.Peer) {
+	if n.facts == nil || n.facts.UnderlayError != "" {
+		return nil
+	}
+	i := slices.Index(s.nodes, n)
+	for _, other := range slices.Concat(s.nodes[i+1:], s.nodes[:i]) {
+		if other.Labels[overlay.SiteLabel] != n.Labels[overlay.SiteLabel] {
+			continue
+		}
+		if f := other.facts; f != nil && f.UnderlayError == "" && len(f.Listening) > 0 && len(peers) < peersPerNode {
+			peers = append(peers, nodetask.Peer{Node: other.Name, Address: f.Underlay, Ports: f.Listening, MTU: min(s.mtu(n), s.mtu(other))})
+		}
+	}
+	return peers
+}
+
+// mtu returns the size of the largest packet that the agent would send on the node network.
+func (s *survey) mtu(n *node) int {
+	if configured := s.cfg.Underlay.MTU; configured > 0 {
+		return min(configured, n.facts.MTU)
+	}
+	return n.facts.MTU
+}

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"github.com/kithnet/kith/cmd/kith/internal/install"
+	"github.com/kithnet/kith/cmd/kith/internal/migrate"
+)
+
+type migrateFlags struct {
+	setupFlags
+	options migrate.Migrator
+	dryRun  bool
+}
+
+// errDryRun ends a command in place of the confirmation.
+var errDryRun = errors.New("dry run")
+
+// migrateCommand is `kith migrate`.
+func (c console) migrateCommand(cluster *clusterFlags) *cobra.Command {
+	f := &migrateFlags{setupFlags: setupFlags{cluster: cluster}}
+	cmd := c.migration(f, func(ctx context.Context, m migrate.Migrator, s install.Settings) error { return m.Migrate(ctx, s) }, &cobra.Command{
+		Use:   "migrate",
+		Short: "Move a running cluster from flannel to Kith",
+		Long: `Replace flannel, or another CNI plugin that routes each Node's spec.podCIDR, one node at a time. After the
+preflight checks and your confirmation, each node is drained within its PodDisruptionBudgets, switched to Kith
+and verified. The previous plugin must keep running until all nodes are migrated.
+
+If the command fails or is interrupted, run it again to resume.`,
+		Example: c.examples(
+			"migrate --image registry.example.com/kith:TAG --dry-run    # print the plan",
+			"migrate --image registry.example.com/kith:TAG --node worker-1",
+			"migrate                                                    # resume, with all other nodes",
+		),
+	})
+	f.addSettings(cmd)
+	f.addNodes(cmd)
+	rollback := c.migration(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Rollback(ctx) }, &cobra.Command{
+		Use:   "rollback",
+		Short: "Return migrated nodes to the previous CNI plugin",
+		Long: `Drain each migrated node, remove Kith from it and verify it. Without --node, also uninstall Kith. The previous
+plugin must still be running.`,
+		Example: c.examples("migrate rollback", "migrate rollback --node worker-1"),
+	})
+	f.addNodes(rollback)
+	cmd.AddCommand(rollback, c.migration(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Finish(ctx) }, &cobra.Command{
+		Use:   "finish",
+		Short: "Remove what is left of the previous CNI plugin",
+		Long: `Once all nodes use Kith and you have deleted the previous plugin's DaemonSet, remove its routes, interfaces,
+firewall rules and configuration from the nodes, and restart the agents without the migration settings.`,
+		Example: c.examples("migrate finish"),
+	}))
+	return cmd
+}
+
+func (f *migrateFlags) addNodes(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringSliceVar(&f.options.Only, "node", nil, "Change only these `nodes`, in this order")
+	flags.BoolVar(&f.options.Force, "force", false, "Also evict pods that no controller recreates")
+	flags.BoolVar(&f.options.SkipConnectivity, "skip-connectivity-check", false, "Do not test connections between pods, for example because policies deny them")
+	completeFlag(cmd, "node", f.cluster.completeNodes)
+}
+
+// migration completes a command that prints a plan and asks for confirmation.
+func (c console) migration(f *migrateFlags, run func(context.Context, migrate.Migrator, install.Settings) error, cmd *cobra.Command) *cobra.Command {
+	cmd.Args = noArguments
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		s, err := c.open(cmd.Context(), &f.setupFlags)
+		if err != nil {
+			return err
+		}
+		if err := s.current.Unmanaged("kith migrate manages its own installation"); err != nil {
+			return failed(err)
+		}
+		m := f.options
+		m.Installer, m.Current = s.Installer, s.current
+		m.Confirm = func() error {
+			if f.dryRun {
+				return errDryRun
+			}
+			return c.confirm(cmd.Context(), &f.setupFlags)
+		}
+		if err := run(cmd.Context(), m, s.wanted); !errors.Is(err, errDryRun) {
+			return failed(err)
+		}
+		return nil
+	}
+	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "Print the plan and stop")
+	f.addTimeout(cmd)
+	f.addYes(cmd)
+	return cmd
+}

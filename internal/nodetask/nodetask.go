@@ -1,0 +1,121 @@
+// Package nodetask defines the requests and results of the one-time tasks that the CLI runs on nodes: `kith-agent node TASK`.
+//
+// A task reads its Request from the environment and prints one line of JSON. A Result is the container's termination message
+// instead, which arrives even if the API server cannot reach the kubelet without Kith. The CLI and the image may be of different
+// versions, so fields are only ever added.
+package nodetask
+
+import "net/netip"
+
+// Task is the argument of `kith-agent node`.
+type Task string
+
+// The tasks.
+const (
+	// Inspect prints Facts, and then responds to Probe on Kith's ports until it is terminated.
+	Inspect Task = "inspect"
+	// Probe reads a list of Peers from standard input, and prints a Path for each.
+	Probe Task = "probe"
+	// Cleanup removes Kith from a node whose agent has stopped.
+	Cleanup Task = "cleanup"
+	// DetachPrevious removes the previous plugin's pod interfaces, bridge and IP allocations.
+	DetachPrevious Task = "detach-previous"
+	// RemovePrevious removes the previous plugin's network between nodes and its configuration.
+	RemovePrevious Task = "remove-previous"
+)
+
+const (
+	// RequestVariable is the environment variable that contains the Request as JSON.
+	RequestVariable = "KITH_NODE_REQUEST"
+	// HostRoot is where a task's container mounts the node's root directory.
+	HostRoot = "/host"
+)
+
+// Request is the input of a task.
+type Request struct {
+	// Config is the text of the agent's configuration file.
+	Config string `json:"config"`
+	// PodCIDRs are the node's own, or those of all nodes for RemovePrevious.
+	PodCIDRs    []netip.Prefix `json:"podCIDRs,omitempty"`
+	InternalIPs []netip.Addr   `json:"internalIPs,omitempty"`
+	APIServers  []netip.Addr   `json:"apiServers,omitempty"`
+	// HasAgent makes Inspect leave Kith's ports alone.
+	HasAgent bool `json:"hasAgent,omitempty"`
+	// KeepState makes Cleanup keep the node's keys, which other agents have pinned.
+	KeepState bool `json:"keepState,omitempty"`
+}
+
+// Result is the output of a task that changes a node.
+type Result struct {
+	// Notes describe what the task could not remove, and what to do about it.
+	Notes []string `json:"notes,omitempty"`
+}
+
+// Facts are what Inspect observed. Each field named Error is empty if its check passed.
+type Facts struct {
+	NftablesError string `json:"nftablesError,omitempty"`
+	// OptionalErrors describe kernel features that Kith can run without.
+	OptionalErrors  []string `json:"optionalErrors,omitempty"`
+	KernelWireGuard bool     `json:"kernelWireGuard"`
+	TUNError        string   `json:"tunError,omitempty"`
+	IPv6            bool     `json:"ipv6"`
+	KubeProxy       bool     `json:"kubeProxy"`
+
+	// Underlay is the address that the agent would use, and MTU that of its interface.
+	Underlay      netip.Addr `json:"underlay,omitzero"`
+	UnderlayError string     `json:"underlayError,omitempty"`
+	MTU           int        `json:"mtu,omitempty"`
+	// Routes are those of the main table, without Kith's and without default routes.
+	Routes    []Route `json:"routes,omitempty"`
+	BusyPorts []Port  `json:"busyPorts,omitempty"`
+	// Listening are the ports that respond to Probe.
+	Listening []Port `json:"listening,omitempty"`
+
+	Runtime Runtime `json:"runtime"`
+	// CNIConfigs are the network configuration files of other plugins, in the order in which a runtime considers them.
+	CNIConfigs []string `json:"cniConfigs,omitempty"`
+	// Shadowing are those that a runtime would use instead of Kith's.
+	Shadowing []string `json:"shadowing,omitempty"`
+	// KithConfig is true if the node has Kith's conflist.
+	KithConfig bool `json:"kithConfig"`
+}
+
+// Route is a route of the node.
+type Route struct {
+	To        netip.Prefix `json:"to"`
+	Interface string       `json:"interface,omitempty"`
+}
+
+// Port is a port that Kith uses.
+type Port struct {
+	Protocol string `json:"protocol"`
+	Number   uint16 `json:"number"`
+	// Setting is the configuration key that changes it.
+	Setting string `json:"setting"`
+}
+
+// Runtime is the container runtime's CNI configuration.
+type Runtime struct {
+	// Error explains why the directories are unknown.
+	Error   string   `json:"error,omitempty"`
+	File    string   `json:"file,omitempty"`
+	BinDirs []string `json:"binDirs,omitempty"`
+	ConfDir string   `json:"confDir,omitempty"`
+}
+
+// Peer is a node to probe.
+type Peer struct {
+	Node    string     `json:"node"`
+	Address netip.Addr `json:"address"`
+	Ports   []Port     `json:"ports"`
+	// MTU is the size of the IP packet that must arrive unfragmented.
+	MTU int `json:"mtu"`
+}
+
+// Path is the result of probing a Peer.
+type Path struct {
+	Node    string `json:"node"`
+	Blocked []Port `json:"blocked,omitempty"`
+	// LostMTU is the Peer's MTU if small packets arrive and packets of that size do not.
+	LostMTU int `json:"lostMTU,omitempty"`
+}
