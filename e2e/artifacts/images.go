@@ -11,7 +11,7 @@ import (
 
 // Image returns the path of an image archive: pause, coredns, agnhost, busybox, flows; conformance is
 // for upstream's ClusterNetworkPolicy suite; kubernetes and etcd are for clusters whose control plane
-// runs in containers; netpol and kube-router are what package peers compares Kith with.
+// runs in containers; netpol and kube-router are what package peers compares Kith with; flannel is for the migration tests.
 func (b *Builder) Image(ctx context.Context, name string) (string, error) {
 	unlock, err := b.lock()
 	if err != nil {
@@ -25,7 +25,7 @@ func (b *Builder) image(ctx context.Context, name string) (string, error) {
 	describe, ok := map[string]func(context.Context) (image.Image, error){
 		"pause": b.pauseImage, "coredns": b.corednsImage, "agnhost": b.agnhostImage,
 		"busybox": b.busyboxImage, "flows": b.flowsImage, "conformance": b.conformanceImage, "kubernetes": b.kubernetesImage, "etcd": b.etcdImage,
-		"netpol": b.netpolImage, "kube-router": b.kubeRouterImage,
+		"netpol": b.netpolImage, "kube-router": b.kubeRouterImage, "flannel": b.flannelImage,
 	}[name]
 	if !ok {
 		return "", fmt.Errorf("no image is called %q", name)
@@ -93,11 +93,22 @@ func (b *Builder) kubeRouterImage(ctx context.Context) (image.Image, error) {
 		return image.Image{}, err
 	}
 	router, err := b.program(ctx, "kube-router")
-	files := []image.File{{Path: "/kube-router", Source: router}, {Path: "/usr", Dir: true}}
+	return image.Image{Names: []string{KubeRouterImage}, Entrypoint: []string{"/kube-router"}, Files: besideUsr("/kube-router", router)}, err
+}
+
+// flannelImage has flanneld alone. Its container mounts the node's /usr, for iptables and the C library.
+func (b *Builder) flannelImage(ctx context.Context) (image.Image, error) {
+	flanneld, err := b.program(ctx, "flanneld")
+	return image.Image{Names: []string{FlannelImage}, Files: besideUsr("/opt/bin/flanneld", flanneld)}, err
+}
+
+// besideUsr returns one program, a mount point /usr, and the links that lead there.
+func besideUsr(path, source string) []image.File {
+	files := []image.File{{Path: path, Source: source}, {Path: "/usr", Dir: true}}
 	for _, dir := range []string{"/bin", "/sbin", "/lib", "/lib64"} {
 		files = append(files, image.File{Path: dir, Link: "usr" + dir})
 	}
-	return image.Image{Names: []string{KubeRouterImage}, Entrypoint: []string{"/kube-router"}, Files: files}, err
+	return files
 }
 
 // agnhostImage bears upstream's name and content: the specs look for both. cmd/agnhost stands before upstream's program.

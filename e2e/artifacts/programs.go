@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -22,6 +23,7 @@ type program struct {
 	cgo      bool     // needs the C toolchain
 	inputs   []string // further folders below e2e that it is made of
 	joined   []string // files below e2e that join the package of a module, see join
+	without  []string // packages that the module's main.go imports only to register them, and that are left out
 	packages []string // Debian packages that the build needs
 }
 
@@ -79,12 +81,15 @@ func programs() map[string]program {
 		clampingRunc:              clamping,
 		"loopback":                {module: plugins, pkg: "./plugins/main/loopback"},
 		"ptp":                     {module: plugins, pkg: "./plugins/main/ptp"},
+		"bridge":                  {module: plugins, pkg: "./plugins/main/bridge"},
+		"flanneld":                {module: FlannelModule, pkg: ".", without: []string{"backend/udp", "backend/tencentvpc"}}, // need cgo and a cloud SDK
 		"host-local":              {module: plugins, pkg: "./plugins/ipam/host-local"},
 		"portmap":                 {module: plugins, pkg: "./plugins/meta/portmap"},
 		"bandwidth":               {module: plugins, pkg: "./plugins/meta/bandwidth"},
 		"crictl":                  {module: "sigs.k8s.io/cri-tools@" + crictlVersion, pkg: "./cmd/crictl"},
 		"kind":                    {module: "sigs.k8s.io/kind@" + KindVersion, pkg: "."},
 		"runc-clamp":              {local: "cmd/runc-clamp", pkg: "."},
+		"webload":                 {local: "cmd/webload", pkg: "."},
 		"flows":                   {local: "cmd/flows", pkg: "."},
 		"node":                    {local: "cmd/node", pkg: ".", inputs: []string{"node"}},
 	}
@@ -130,6 +135,7 @@ func (b *Builder) program(ctx context.Context, name string) (string, error) {
 
 func (b *Builder) programKey(name string, p program) (string, error) {
 	inputs := []string{name, p.module, p.pkg, p.tags, p.ldflags, fmt.Sprint(p.cgo, p.test)}
+	inputs = append(inputs, p.without...)
 	folders := p.inputs
 	if p.module == "" {
 		folders = append([]string{p.local}, folders...)
@@ -162,13 +168,13 @@ func (b *Builder) compile(ctx context.Context, p program, out string) error {
 			return err
 		}
 	}
-	if len(p.joined) > 0 {
+	if len(p.joined)+len(p.without) > 0 {
 		joined, err := os.MkdirTemp("", "kith-joined-")
 		if err != nil {
 			return err
 		}
 		defer os.RemoveAll(joined)
-		if err := b.join(joined, dir, p.joined); err != nil {
+		if err := b.join(joined, dir, p); err != nil {
 			return err
 		}
 		dir = joined
@@ -187,8 +193,8 @@ func (b *Builder) compile(ctx context.Context, p program, out string) error {
 }
 
 // join copies a module and files of this one into a folder: the Go client's overlays cannot add to a module. One of the files
-// has the function main, and the module's is called upstream.
-func (b *Builder) join(to, module string, files []string) error {
+// has the function main, and the module's is called upstream. It also removes the imports that the program does without.
+func (b *Builder) join(to, module string, p program) error {
 	if err := os.CopyFS(to, os.DirFS(module)); err != nil {
 		return err
 	}
@@ -197,6 +203,12 @@ func (b *Builder) join(to, module string, files []string) error {
 	if err != nil {
 		return err
 	}
+	for _, pkg := range p.without {
+		content = regexp.MustCompile(`(?m)^\t_ ".*/`+regexp.QuoteMeta(pkg)+`"\n`).ReplaceAll(content, nil)
+	}
+	if len(p.joined) == 0 {
+		return os.WriteFile(own, content, 0o644)
+	}
 	renamed := bytes.Replace(content, []byte("\nfunc main() {"), []byte("\nfunc upstream() {"), 1)
 	if bytes.Equal(renamed, content) {
 		return fmt.Errorf("%s has no function main as it had: join its new version otherwise", filepath.Join(module, "main.go"))
@@ -204,7 +216,7 @@ func (b *Builder) join(to, module string, files []string) error {
 	if err := os.WriteFile(own, renamed, 0o644); err != nil {
 		return err
 	}
-	for _, f := range files {
+	for _, f := range p.joined {
 		content, err := os.ReadFile(filepath.Join(b.Module, f))
 		if err != nil {
 			return err

@@ -13,6 +13,9 @@ const (
 	pauseVersion      = "3.10.2"
 	agnhostVersion    = "2.63.0"
 
+	// FlannelModule is the plugin that the migration tests start from.
+	FlannelModule = "github.com/flannel-io/flannel@v0.28.11"
+
 	// What package peers compares Kith with.
 	KubeNetworkPoliciesVersion = "v0.8.0"
 	KubeRouterVersion          = "v2.1.0"
@@ -25,6 +28,7 @@ const (
 	ConformanceImage = "registry.k8s.io/e2e-test-images/agnhost:2.45"
 	AgnhostImage     = "registry.k8s.io/e2e-test-images/agnhost:" + agnhostVersion
 	BusyboxImage     = "registry.k8s.io/e2e-test-images/busybox:1.37.0-1"
+	FlannelImage     = "docker.io/kithnet/e2e-flannel:local"
 	FlowsImage       = "docker.io/kithnet/e2e-flows:local"
 
 	KubeNetworkPoliciesImage = "registry.k8s.io/networking/kube-network-policies:" + KubeNetworkPoliciesVersion

@@ -41,6 +41,7 @@ func standard() []round {
 			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
 			{"upgrade", "an upgrade from a release, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
 			{"sites", "node encryption and relays behind NAT routers", endToEnd("", "-run", "^TestSites$", "./internal/sites")},
+			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^Test(Install|Workflows)$", "./internal/adopt")},
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 		queue{
@@ -65,6 +66,7 @@ func extended() []round {
 				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},
 			{"node-encryption", "encrypted node traffic on a dual-stack cluster", endToEnd("", "-run", "^TestNodeEncryption$", "./internal/sites")},
 			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestSiteFaults$", "./internal/sites")},
+			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^Test(Preflight|UpgradeWithCLI)$", "./internal/adopt")},
 			{"macos", "make build for macOS", portable},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
@@ -73,6 +75,12 @@ func extended() []round {
 			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyUpstream$", ".")},
 			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", endToEnd("KITH_UPGRADES=all", "./internal/upgrade")},
 			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTests, ".")},
+		},
+	}, {
+		// These run alone: the first measures outages, and the second rebuilds the programs with another version.
+		queue{
+			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigration$", "./internal/adopt")},
+			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestRelease$", "./internal/adopt")},
 		},
 	}}
 }

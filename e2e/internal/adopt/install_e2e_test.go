@@ -1,0 +1,195 @@
+//go:build e2e
+
+package adopt
+
+import (
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+	"github.com/google/go-cmp/cmp/cmpopts"
+	appsv1 "k8s.io/api/apps/v1"
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+const policies = `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: mine, namespace: default}
+spec: {podSelector: {}}
+---
+apiVersion: policy.networking.k8s.io/v1alpha2
+kind: ClusterNetworkPolicy
+metadata: {name: mine}
+spec:
+  tier: Admin
+  priority: 10
+  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {role: app}}}}
+  egress: [{action: Accept, to: [{domainNames: [example.com]}]}]
+`
+
+func hostPortPod(node string) string {
+	return fmt.Sprintf(`---
+apiVersion: v1
+kind: Pod
+metadata: {name: app, namespace: default, labels: {role: app}}
+spec:
+  nodeName: %s
+  automountServiceAccountToken: false
+  containers: [{name: pause, image: %q, ports: [{containerPort: 80, hostPort: 8088}]}]
+`, node, artifacts.PauseImage)
+}
+
+// TestInstall installs Kith on a clean cluster, and checks that uninstall --cleanup restores the nodes while a pod still runs.
+func TestInstall(t *testing.T) {
+	l := newLab(t, 2, cluster.IPv4).withCheckout()
+	l.kubectl("-n", "kube-system", "scale", "deployment/coredns", "--replicas=0")
+	l.waitForNodes()
+	l.sh(1, "iptables -P FORWARD DROP") // makes the agent add rules
+	before := l.state()
+	l.checkRendering()
+
+	contains(t, l.kith(0, "install", "--image", l.image), "2 nodes: 0 errors, 0 warnings", "2 of 2 pods")
+	l.apply(policies + hostPortPod(l.node(1)))
+	l.waitFor("wait", "pod/app", "--for=condition=Ready")
+	l.waitFor("wait", "clusternetworkpolicy/mine", "--for=condition=Enforced")
+	eventually(t, func() error {
+		state := strings.Join(l.state(), "\n")
+		for _, want := range []string{"link kith0", "link kith-", "route unreachable", "extern_learn", "table inet kith", "-A CNI-DN-", "-A FORWARD", "kith.network/claim", "NetworkUnavailable"} {
+			if !strings.Contains(state, want) {
+				return fmt.Errorf("there is no %q to clean up:\n%s", want, state)
+			}
+		}
+		return nil
+	})
+
+	contains(t, l.kith(1, "uninstall", "--cleanup"), "ENFORCEMENT ENDS", "not confirmed")
+	l.kubectl("-n", "kith-system", "get", "daemonset/kith")
+	l.kith(0, "uninstall", "--cleanup", "--yes")
+	l.checkState("install and uninstall --cleanup", before)
+	if got := l.kubectl("get", "networkpolicy/mine", "clusternetworkpolicy/mine", "-o", "jsonpath={.items[*].status.conditions[*].type}"); got != "" {
+		t.Errorf("the policies still have the conditions %s", got)
+	}
+}
+
+// waitForNodes waits until the nodes have their pod CIDRs and kube-proxy runs, as on any cluster that is not seconds old.
+func (l *lab) waitForNodes() {
+	l.t.Helper()
+	l.waitFor("wait", "node", "--all", "--for=jsonpath={.spec.podCIDR}")
+	for i := range l.Members {
+		eventually(l.t, func() error {
+			_, err := l.ExecRun(l.node(i), "curl", "-s", "http://127.0.0.1:10249/healthz")
+			return err
+		})
+	}
+}
+
+// everyRenderedKey sets each key that the chart's templates read. implementation also removes a DaemonSet.
+const everyRenderedKey = `
+cni: {binDir: /usr/lib/cni, confDir: /etc/other/net.d}
+stateDir: /data/kith
+runDir: /var/run/kith
+health: {port: 7960}
+metrics: {address: "0.0.0.0:7961"}
+wireguard: {implementation: %s, rotation: off}
+`
+
+// checkRendering compares kith install --dry-run with the chart.
+func (l *lab) checkRendering() {
+	l.t.Helper()
+	for _, config := range []string{"{}", fmt.Sprintf(everyRenderedKey, "auto"), fmt.Sprintf(everyRenderedKey, "kernel")} {
+		values := "createNamespace: true\nimage: {repository: example.com/kith, tag: v9}\nimagePullSecrets: [{name: login}]\nconfig:\n  " + strings.ReplaceAll(config, "\n", "\n  ")
+		chart := run(l.t, "", nil, tool(l.t, "helm"), "template", "kith", checkout(l.t, "deploy/helm/kith"), "-n", "kith-system", "--kube-version=1.30.0", "-f", writeFile(l.t, values))
+		cli := l.kith(0, "install", "--dry-run", "--image=example.com/kith:v9", "--image-pull-secret=login", "--config", writeFile(l.t, config))
+		ignored := cmpopts.IgnoreMapEntries(func(key string, _ any) bool {
+			return key == "helm.sh/chart" || key == "app.kubernetes.io/managed-by" || key == "checksum/config"
+		})
+		if diff := cmp.Diff(objects(l.t, chart), objects(l.t, cli), ignored); diff != "" {
+			l.t.Errorf("with the configuration %s, kith install differs from the chart (-chart +cli):\n%s", config, diff)
+		}
+	}
+}
+
+// objects decodes a manifest, without the differences of mere formatting.
+func objects(t *testing.T, manifest string) map[string]map[string]any {
+	t.Helper()
+	all := map[string]map[string]any{}
+	for _, text := range regexp.MustCompile(`(?m)^---\n`).Split(manifest, -1) {
+		var head corev1.ConfigMap
+		var object map[string]any
+		must(t, yaml.Unmarshal([]byte(text), &head))
+		if head.Kind == "DaemonSet" {
+			var set appsv1.DaemonSet
+			must(t, yaml.UnmarshalStrict([]byte(text), &set))
+			normal, err := json.Marshal(set)
+			must(t, err)
+			text = string(normal)
+		}
+		must(t, yaml.Unmarshal([]byte(text), &object))
+		if head.Kind == "ConfigMap" {
+			var config any
+			must(t, yaml.Unmarshal([]byte(head.Data["kith.yaml"]), &config))
+			object["data"] = config
+		}
+		if head.Kind != "" {
+			all[filepath.Join(head.Kind, head.Namespace, head.Name)] = object
+		}
+	}
+	if len(all) < 20 {
+		t.Fatalf("only %d objects in:\n%s", len(all), manifest)
+	}
+	return all
+}
+
+func TestWorkflows(t *testing.T) {
+	files, err := filepath.Glob(checkout(t, ".github/workflows/*.yaml"))
+	if err != nil || len(files) == 0 {
+		t.Fatalf("found no workflows: %v", err)
+	}
+	run(t, checkout(t), nil, append([]string{tool(t, "actionlint")}, files...)...)
+}
+
+// TestUpgradeWithCLI takes over the manifest of the latest release, changes the configuration, and refuses a Helm release.
+func TestUpgradeWithCLI(t *testing.T) {
+	l := newLab(t, 2, cluster.Dual).withCheckout()
+	l.waitForNodes()
+	l.addPlugins("loopback") // a distribution's copy must stay
+	before := l.state()
+	builder, dir, release := newBuilder(t), t.TempDir(), artifacts.Releases()[len(artifacts.Releases())-1]
+	old, err := builder.ReleaseImage(t.Context(), release)
+	must(t, err)
+	must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))
+	must(t, l.Install(t.Context(), old, filepath.Join(dir, "deploy", "kith.yaml")))
+
+	contains(t, l.kith(0, "install", "--image", l.image), "0 errors, 0 warnings", "DaemonSet kith-pre-upgrade: 2 of 2")
+	contains(t, l.kubectl("get", "crd", "-o", "jsonpath={.items[*].metadata.annotations}"), "Prune=false")
+	contains(t, l.kith(0, "version"), strings.TrimPrefix(l.image, artifacts.KithRepository+":"))
+	l.kith(0, "install", "--config", writeFile(t, "health: {port: 7960}\nrunDir: /run/kith"))
+	l.sh(1, "curl -fs http://127.0.0.1:7960/readyz")
+	agents := func() string { return l.kubectl("-n", "kith-system", "get", "pods", "-o", "name") }
+	running := agents()
+	if l.kith(0, "install"); agents() != running {
+		t.Errorf("a repeated install replaced the pods\n%s", running)
+	}
+	l.kith(0, "test")
+	l.kith(0, "uninstall", "--yes")
+	l.sh(1, "nft list table inet kith")
+	contains(t, l.kith(1, "install", "--image", "localhost/INVALID", "--timeout=1m"), "NodeUnchecked", "InvalidImageName", "nothing was changed")
+
+	helm := []string{tool(t, "helm"), "--kubeconfig", l.Kubeconfig(), "-n", "kith-system"}
+	run(t, checkout(t), nil, append(helm, "install", "network", "deploy/helm/kith", "-f", "build/values.yaml", "--wait")...)
+	for _, command := range []string{"install", "migrate --yes", "uninstall --yes"} {
+		contains(t, l.kith(1, strings.Fields(command)...), "Helm release network in namespace kith-system")
+	}
+	run(t, "", nil, append(helm, "uninstall", "network")...)
+	l.kith(0, "uninstall", "--cleanup", "--yes", "--image", l.image)
+	l.checkState("uninstall --cleanup after Helm", before)
+}

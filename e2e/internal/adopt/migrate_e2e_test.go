@@ -1,0 +1,340 @@
+//go:build e2e
+
+package adopt
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/image"
+)
+
+// TestMigration moves three nodes from flannel to Kith while a Service is under load.
+func TestMigration(t *testing.T) {
+	t.Run("vxlan", func(t *testing.T) {
+		l := newFlannelLab(t, "vxlan", 1450)
+		contains(t, l.kith(1, "install", "--image", l.image), "MigrationRequired", "flannel")
+		l.apply(hostPortPod(l.node(1)))
+		l.waitFor("wait", "pod/app", "--for=condition=Ready")
+		contains(t, l.kith(1, "migrate", "--yes", "--image", l.image), "no controller would recreate pod default/app")
+		contains(t, l.kith(0, "migrate", "--dry-run", "--force", "--image", l.image), "flannel.1", "default/web-")
+		l.checkAbsent("a dry run", `kith0|^\S+/kith|kith.network/migr`)
+
+		l.during("one node", func() { l.kith(0, "migrate", "--yes", "--force", "--image", l.image, "--node", l.node(1)) })
+		contains(t, l.kith(0, "status"), "MigrationUnencrypted", l.node(0), l.node(2))
+		contains(t, l.kith(1, "migrate", "finish", "--yes"), "not migrated yet")
+		contains(t, l.kith(1, "uninstall", "--yes"), "migration is in progress")
+		l.during("a PodDisruptionBudget that blocks", l.checkBudget)
+		l.during("interruption and resume", func() {
+			l.interrupt("starting the agent", "migrate", "--yes", "--node", l.node(2))
+			l.kith(0, "migrate", "--yes", "--node", l.node(2))
+		})
+		l.during("rollback of one node, and its return", func() {
+			l.kith(0, "migrate", "rollback", "--yes", "--node", l.node(1))
+			l.kith(0, "migrate", "--yes", "--node", l.node(1))
+		})
+		l.during("interrupted rollback", func() {
+			l.interrupt("removing Kith from the node", "migrate", "rollback", "--yes")
+			l.kith(0, "migrate", "rollback", "--yes")
+		})
+		l.checkAbsent("the rollback", `kith[0-9-]|inet kith|proto 75|kith.network/[^e]|lib/kith/|run/kith|extern_learn|^\S+/kith`)
+		l.checkWorkloads("1450")
+		l.migrateAll()
+	})
+	t.Run("host-gw", func(t *testing.T) { newFlannelLab(t, "host-gw", 1500).migrateAll() })
+}
+
+const kithMTU = "1440"
+
+func (l *lab) migrateAll() {
+	l.t.Helper()
+	l.during("all nodes", func() { contains(l.t, l.kith(0, "migrate", "--yes", "--image", l.image), "All nodes use Kith") })
+	contains(l.t, l.kith(1, "migrate", "finish", "--yes"), "flannel is still installed")
+	l.during("finish", func() {
+		l.kubectl("-n", "kube-flannel", "delete", "daemonset", "kube-flannel-ds", "--cascade=foreground")
+		contains(l.t, l.kith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
+		l.kith(0, "migrate", "finish", "--yes")
+	})
+	l.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr|route 10.244.* via .* eth0`)
+	l.checkWorkloads(kithMTU)
+	if out := l.kith(0, "status"); strings.Contains(out, "Migration") {
+		l.t.Error("kith status still reports the migration")
+	}
+	l.kith(0, "test")
+	l.checkEnforcement()
+}
+
+// interrupt kills the CLI a moment after it has printed a text.
+func (l *lab) interrupt(after string, args ...string) {
+	l.t.Helper()
+	cmd := l.command(args...)
+	out, err := cmd.StdoutPipe()
+	must(l.t, err)
+	cmd.Stderr = cmd.Stdout
+	must(l.t, cmd.Start())
+	var seen strings.Builder
+	for lines := bufio.NewScanner(out); !strings.Contains(seen.String(), after) && lines.Scan(); {
+		seen.WriteString(lines.Text() + "\n")
+	}
+	time.Sleep(700 * time.Millisecond)
+	_ = cmd.Process.Kill() // checked below
+	if err := cmd.Wait(); cmd.ProcessState.Exited() {
+		l.t.Fatalf("kith %s ended before it was interrupted: %v\n%s", args, err, &seen)
+	}
+}
+
+func (l *lab) checkBudget() {
+	l.t.Helper()
+	web := func() string {
+		return l.kubectl("get", "pods", "-l", "app=web", "--field-selector=spec.nodeName="+l.node(2), "-o", "jsonpath={.items[*].metadata['name','deletionTimestamp']}")
+	}
+	budget := func(n int) {
+		l.kubectl("patch", "pdb/web", "--type=merge", "-p", fmt.Sprintf(`{"spec":{"maxUnavailable":%d}}`, n))
+	}
+	l.waitFor("rollout", "status", "deployment/web")
+	before := web()
+	budget(0)
+	contains(l.t, l.kith(1, "migrate", "--yes", "--node", l.node(2), "--timeout=15s"), "PodDisruptionBudget allows no eviction", "to resume")
+	if after := web(); after != before || before == "" {
+		l.t.Errorf("the protected pods changed from %q to %q", before, after)
+	}
+	budget(1)
+}
+
+const flannelConflist = `{"name": "cbr0", "cniVersion": "1.0.0", "plugins": [
+	{"type": "bridge", "mtu": %d, "hairpinMode": true, "isDefaultGateway": true, "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]]}},
+	{"type": "portmap", "capabilities": {"portMappings": true}}]}`
+
+// newFlannelLab runs flanneld with its own manifest. Flannel's CNI plugin is not available as a Go module, so the nodes get the
+// configuration of bridge and host-local that it would delegate to.
+func newFlannelLab(t *testing.T, backend string, mtu int) *lab {
+	l, builder := newLab(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
+	archive, err := builder.Image(t.Context(), "flannel")
+	must(t, err)
+	must(t, l.Load(t.Context(), archive))
+	l.waitForNodes()
+	l.addPlugins("bridge", "host-local", "portmap", "loopback")
+	for i := range l.Members {
+		cidr := l.kubectl("get", "node", l.node(i), "-o", "jsonpath={.spec.podCIDR}")
+		must(t, os.WriteFile(filepath.Join(l.NodeDir(l.node(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, mtu, cidr), 0o644))
+	}
+	source, err := artifacts.ModuleDir(t.Context(), artifacts.FlannelModule)
+	must(t, err)
+	manifest := run(t, source, nil, "cat", "Documentation/kube-flannel.yml")
+	for _, edit := range [][2]string{
+		{`(?s)      initContainers:.*?\n(      containers:)`, "$1"},
+		{`image: \S+`, "image: " + artifacts.FlannelImage},
+		{`"vxlan"`, `"` + backend + `"`},
+		{`volumeMounts:\n`, "$0        - {name: usr, mountPath: /usr}\n        - {name: alternatives, mountPath: /etc/alternatives}\n"},
+		{`volumes:\n`, "$0      - {name: usr, hostPath: {path: /usr}}\n      - {name: alternatives, hostPath: {path: /etc/alternatives}}\n"},
+	} {
+		manifest = regexp.MustCompile(edit[0]).ReplaceAllString(manifest, edit[1])
+	}
+	l.apply(manifest)
+	l.waitFor("-n", "kube-flannel", "rollout", "status", "daemonset")
+	l.startWorkloads()
+	return l
+}
+
+const service = `
+apiVersion: v1
+kind: Service
+metadata: {name: web}
+spec:
+  type: NodePort
+  clusterIP: 10.96.0.80
+  selector: {app: web}
+  ports: [{name: private, port: 8080}, {name: public, port: 8081, nodePort: 30081}]
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {name: web}
+spec: {maxUnavailable: 1, selector: {matchLabels: {app: web}}}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: web}
+spec:
+  podSelector: {matchLabels: {app: web}}
+  ingress: [{from: [{podSelector: {matchLabels: {app: client}}}]}, {ports: [{port: 8081}]}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: web}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: web}}
+  template:
+    metadata: {labels: {app: web}}
+    spec:
+      topologySpreadConstraints: [{maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: DoNotSchedule, nodeTaintsPolicy: Honor, labelSelector: {matchLabels: {app: web}}}]
+      containers: [{name: web, image: webload:local, args: [serve], readinessProbe: {tcpSocket: {port: 8081}, periodSeconds: 1}}]
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: tolerant}
+spec:
+  selector: {matchLabels: {app: tolerant}}
+  template:
+    metadata: {labels: {app: tolerant}}
+    spec:
+      tolerations: [{operator: Exists}]
+      terminationGracePeriodSeconds: 1
+      containers: [{name: web, image: webload:local, args: [serve], ports: [{containerPort: 8081, hostPort: 8089}]}]
+`
+
+// clients runs a client on every node. The NetworkPolicy allows the name client and denies the name denied.
+const clients = `
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: %[1]s}
+spec:
+  selector: {matchLabels: {app: %[1]s}}
+  template:
+    metadata: {labels: {app: %[1]s}}
+    spec:
+      volumes: [{name: log, hostPath: {path: /var/log}}]
+      containers:
+      - name: client
+        image: webload:local
+        args: [get, "http://10.96.0.80:8080", "/log/$(POD).requests"]
+        env: [{name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}]
+        volumeMounts: [{name: log, mountPath: /log}]
+`
+
+func (l *lab) startWorkloads() {
+	l.t.Helper()
+	program, err := newBuilder(l.t).Program(l.t.Context(), "webload")
+	must(l.t, err)
+	archive := filepath.Join(l.t.TempDir(), "webload.tar")
+	must(l.t, image.Write(archive, image.Image{Names: []string{"docker.io/library/webload:local"}, Entrypoint: []string{"/webload"}, Files: []image.File{{Path: "/webload", Source: program}}}))
+	must(l.t, l.Load(l.t.Context(), archive))
+	must(l.t, l.WaitReady(l.t.Context()))
+	l.apply(service)
+	l.waitFor("rollout", "status", "deployment/web")
+	l.apply(fmt.Sprintf(clients, "client") + "---" + fmt.Sprintf(clients, "denied"))
+	l.waitFor("rollout", "status", "daemonset")
+	for _, n := range l.Members {
+		cmd := l.Outside(program, "get", fmt.Sprintf("http://%s:30081", n.Addresses[0]), filepath.Join(l.NodeDir(n.Name), "log", "nodeport-"+n.Name+".requests"))
+		must(l.t, cmd.Start())
+		l.t.Cleanup(func() { _, _ = cmd.Process.Kill(), cmd.Wait() })
+	}
+}
+
+// checkWorkloads waits until every node's hostPort and NodePort lead to pods of one plugin.
+func (l *lab) checkWorkloads(mtu string) {
+	l.t.Helper()
+	for _, n := range l.Members {
+		for _, port := range []int{8089, 30081} {
+			eventually(l.t, func() error {
+				out, err := l.OutsideRun(l.t.Context(), "curl", "-sm2", fmt.Sprintf("http://%s:%d", n.Addresses[0], port))
+				if out != mtu {
+					return fmt.Errorf("port %d of node %s: got MTU %q (%v), want %s", port, n.Name, out, err, mtu)
+				}
+				return nil
+			})
+		}
+	}
+}
+
+type request struct {
+	start    time.Time
+	response string
+}
+
+func (r request) failed() bool { return r.response == "-" }
+
+// requests returns the requests of each client whose name has a prefix, in order.
+func (l *lab) requests(prefix string) map[string][]request {
+	l.t.Helper()
+	files, err := filepath.Glob(filepath.Join(l.NodeDir("*"), "log", prefix+"-*.requests"))
+	must(l.t, err)
+	all := map[string][]request{}
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		must(l.t, err)
+		var list []request
+		for line := range strings.Lines(string(text)) {
+			var r request
+			var milliseconds int64
+			if _, err := fmt.Sscanf(line, "%d %s\n", &milliseconds, &r.response); err == nil {
+				r.start = time.UnixMilli(milliseconds)
+				list = append(list, r)
+			}
+		}
+		slices.SortFunc(list, func(a, b request) int { return a.start.Compare(b.start) })
+		all[filepath.Base(file)] = list
+	}
+	return all
+}
+
+// outage returns the longest period in which a client's failures were less than 500 ms apart, so that the loss of one replica
+// counts too.
+func (l *lab) outage(prefix string, since time.Time) (longest time.Duration, summary string) {
+	sent, failed, worst := 0, 0, "none"
+	for name, list := range l.requests(prefix) {
+		var first, last time.Time
+		for _, r := range list {
+			if r.start.Before(since) {
+				continue
+			}
+			if sent++; !r.failed() {
+				continue
+			}
+			if failed++; r.start.Sub(last) >= 500*time.Millisecond {
+				first = r.start
+			}
+			if last = r.start; last.Sub(first)+50*time.Millisecond > longest {
+				longest = last.Sub(first) + 50*time.Millisecond
+				worst = fmt.Sprintf("%s at %s, %.1f s after its start", name, first.Format("15:04:05.0"), first.Sub(list[0].start).Seconds())
+			}
+		}
+	}
+	if sent < 20 {
+		l.t.Errorf("the %s clients sent only %d requests", prefix, sent)
+	}
+	return longest, fmt.Sprintf("%d of %d requests failed, longest outage %.2f s (%s)", failed, sent, longest.Seconds(), worst)
+}
+
+// during checks the Service's availability to pods while a step runs. A NodePort is unavailable on a node that switches plugins.
+func (l *lab) during(name string, step func()) {
+	l.t.Helper()
+	start := time.Now()
+	step()
+	l.waitFor("rollout", "status", "daemonset")
+	time.Sleep(3 * time.Second) // includes the requests of the clients that have just started
+	longest, summary := l.outage("client", start)
+	_, nodePorts := l.outage("nodeport", start)
+	l.t.Logf("%s, from %s: %.0f s\nfrom pods: %s\nthrough NodePorts: %s", name, start.Format("15:04:05.0"), time.Since(start).Seconds(), summary, nodePorts)
+	if longest > 2*time.Second {
+		l.t.Errorf("%s: the Service had an outage of %s", name, longest)
+	}
+}
+
+// checkEnforcement: flannel's pods have served the denied clients, and Kith's never have.
+func (l *lab) checkEnforcement() {
+	l.t.Helper()
+	responses := func(prefix string) map[string]int {
+		counts := map[string]int{}
+		for _, list := range l.requests(prefix) {
+			for _, r := range list {
+				counts[r.response]++
+			}
+		}
+		return counts
+	}
+	allowed, denied := responses("client"), responses("denied")
+	l.t.Logf("responses by MTU: %v to allowed clients, %v to denied ones", allowed, denied)
+	if allowed[kithMTU] == 0 || denied[kithMTU] > 0 || denied["-"] == 0 || len(denied) != 2 {
+		l.t.Error("want responses from Kith's pods to the allowed clients only, and from flannel's to both")
+	}
+}

@@ -1,0 +1,129 @@
+//go:build e2e
+
+package adopt
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/node"
+)
+
+const ciliumPolicy = `
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: ciliumnetworkpolicies.cilium.io}
+spec:
+  group: cilium.io
+  scope: Namespaced
+  names: {kind: CiliumNetworkPolicy, plural: ciliumnetworkpolicies}
+  versions: [{name: v2, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+---
+apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
+metadata: {name: legacy, namespace: default}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: dormant, namespace: default}
+spec: {podSelector: {}}
+`
+
+// overlappingNode has no kubelet. Its pod CIDR lies in the Service range.
+const overlappingNode = `
+apiVersion: v1
+kind: Node
+metadata: {name: overlapping}
+spec: {podCIDR: 10.96.8.0/24, podCIDRs: [10.96.8.0/24]}
+`
+
+const calicoDaemonSet = `
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: calico-node, namespace: kube-system}
+spec:
+  selector: {matchLabels: {app: calico}}
+  template:
+    metadata: {labels: {app: calico}}
+    spec: {nodeSelector: {none: none}, containers: [{name: c, image: none}]}
+`
+
+// expected is a problem's code, one of its nodes (none if empty), and a part of its detail.
+type expected struct{ code, node, detail string }
+
+func (l *lab) checkPreflight(code int, wanted []expected, args ...string) {
+	l.t.Helper()
+	type problem struct {
+		Code, Detail, Remedy string
+		Nodes                []string
+	}
+	var report struct{ Problems []problem }
+	out := l.kith(code, append([]string{"preflight", "-o", "json", "--image", l.image}, args...)...)
+	must(l.t, json.Unmarshal([]byte(out[strings.Index(out, "{"):]), &report))
+	if len(wanted) == 0 && len(report.Problems) > 0 {
+		l.t.Errorf("want no problems, got %+v", report.Problems)
+	}
+	for _, want := range wanted {
+		if !slices.ContainsFunc(report.Problems, func(p problem) bool {
+			return p.Code == want.code && strings.Contains(p.Detail, want.detail) && p.Remedy != "" && (want.node == "" || slices.Contains(p.Nodes, want.node))
+		}) {
+			l.t.Errorf("%+v is missing from %+v", want, report.Problems)
+		}
+	}
+}
+
+// TestPreflight finds no problem in a clean cluster and leaves nothing behind, and then finds each staged obstacle.
+func TestPreflight(t *testing.T) {
+	l := newLab(t, 3, cluster.IPv4).withCheckout()
+	l.waitForNodes()
+	before := l.state()
+	l.checkPreflight(0, nil)
+	l.checkState("the preflight", before)
+	l.interrupt("Checking the cluster", "preflight", "--image", l.image)
+	l.checkPreflight(0, nil)
+	l.checkState("a killed and a repeated preflight", before)
+
+	cidr := l.kubectl("get", "node", l.node(2), "-o", "jsonpath={.spec.podCIDR}")
+	l.sh(0, `echo '{"type":"bridge"}' | tee /etc/cni/net.d/00-other.conf > /etc/cni/net.d/99-other.conf
+		ip route add blackhole `+cidr+`
+		nft 'add table inet site; add chain inet site in { type filter hook input priority 0; }; add rule inet site in udp length > 1400 drop'`)
+	l.sh(1, `nft 'add table inet site; add chain inet site in { type filter hook input priority 0; }; add rule inet site in udp dport 51821 drop; add rule inet site in tcp dport 7950 drop'
+		sed -i s,/opt/cni/bin,/usr/lib/cni, `+node.ConfigDir+`/containerd.toml
+		printf '#!/bin/sh\nexec sleep 3600\n' > /tmp/idle; chmod +x /tmp/idle; mount --bind /tmp/idle `+node.BinDir+`/kube-proxy`)
+	must(t, l.Kill(l.node(1), "kube-proxy"))
+	l.sh(2, "ip link set eth0 mtu 1300; nc -dklu 51820 >/dev/null 2>&1 &")
+	l.apply(ciliumPolicy + "---" + overlappingNode)
+	l.checkPreflight(1, []expected{
+		{"OtherCNIConfig", l.node(0), "00-other.conf instead of Kith's"},
+		{"OtherCNIConfig", l.node(0), "99-other.conf configures"},
+		{"RouteConflict", l.node(0), cidr},
+		{"MTU", l.node(1), "1500 bytes from these nodes do not reach node " + l.node(0)},
+		{"PortBlocked", l.node(0), "UDP port 51821 of node " + l.node(1)},
+		{"PortBlocked", l.node(2), "TCP port 7950 of node " + l.node(1)},
+		{"CNIDirectory", l.node(1), "/usr/lib/cni"},
+		{"KubeProxyMissing", l.node(1), ""},
+		{"MTU", l.node(2), "MTU is 1300"},
+		{"PortInUse", l.node(2), "UDP port 51820"},
+		{"PodCIDRRejected", "overlapping", "10.96.8.0/24"},
+		{"PoliciesWillBeIgnored", "", "default/legacy"},
+		{"PoliciesWillBeEnforced", "", "default/dormant"},
+	})
+
+	l.apply(calicoDaemonSet)
+	l.sh(1, "mount -t tmpfs none /dev/net")
+	config := writeFile(t, "podCIDRs: [172.20.0.0/16]\nunderlay: {interface: bond9}\nwireguard: {implementation: userspace}")
+	l.checkPreflight(1, []expected{
+		{"OutageRequired", "", "Calico"},
+		{"PodCIDRRejected", l.node(2), cidr},
+		{"UnderlayAddress", l.node(0), "bond9"},
+		{"KernelFeatureMissing", l.node(1), "/dev/net/tun"},
+	}, "--config", config)
+	contains(t, l.kith(1, "migrate", "--yes", "--image", l.image, "--config", config), "planned outage", "nothing was changed")
+	if out, err := l.Kubectl(t.Context(), "get", "namespace", "kith-system"); !strings.Contains(fmt.Sprint(err), "NotFound") {
+		t.Errorf("a failed preflight created the namespace: %s%v", out, err)
+	}
+}
