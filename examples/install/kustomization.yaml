@@ -1,4 +1,4 @@
-# A custom registry, WireGuard port and log level: kubectl apply -k examples/install
+# A custom registry, node encryption, WireGuard port and log level: kubectl apply -k examples/install
 # Set newTag to the tag that `make image-index` printed. values.yaml is the Helm equivalent. Unlike Helm, kustomize does not
 # restart the agents when the configuration changes: kubectl -n kith-system rollout restart daemonset/kith
 apiVersion: kustomize.config.k8s.io/v1beta1
@@ -18,6 +18,7 @@ patches:
         namespace: kith-system
       data:
         kith.yaml: |
+          encryptNodes: true
           logLevel: debug
           wireguard:
             port: 51821

@@ -2,6 +2,7 @@
 image:
   repository: registry.example.com/kithnet/kith
 config:
+  encryptNodes: true
   logLevel: debug
   wireguard:
     port: 51821
