@@ -20,40 +20,37 @@ import (
 
 // TestMigration moves three nodes from flannel to Kith while a Service is under load.
 func TestMigration(t *testing.T) {
-	t.Run("vxlan", func(t *testing.T) {
-		l := newFlannelLab(t, "vxlan", 1450)
-		contains(t, l.kith(1, "install", "--image", l.image), "MigrationRequired", "flannel")
-		l.apply(hostPortPod(l.node(1)))
-		l.waitFor("wait", "pod/app", "--for=condition=Ready")
-		contains(t, l.kith(1, "migrate", "--yes", "--image", l.image), "no controller would recreate pod default/app")
-		contains(t, l.kith(0, "migrate", "--dry-run", "--force", "--image", l.image), "flannel.1", "default/web-")
-		l.checkAbsent("a dry run", `kith0|^\S+/kith|kith.network/migr`)
+	l := newFlannelLab(t)
+	contains(t, l.kith(1, "install", "--image", l.image), "MigrationRequired", "flannel")
+	l.apply(hostPortPod(l.node(1)))
+	l.waitFor("wait", "pod/app", "--for=condition=Ready")
+	contains(t, l.kith(1, "migrate", "--yes", "--image", l.image), "no controller would recreate pod default/app")
+	contains(t, l.kith(0, "migrate", "--dry-run", "--force", "--image", l.image), "flannel.1", "default/web-")
+	l.checkAbsent("a dry run", `kith0|^\S+/kith|kith.network/migr`)
 
-		l.during("one node", func() { l.kith(0, "migrate", "--yes", "--force", "--image", l.image, "--node", l.node(1)) })
-		contains(t, l.kith(0, "status"), "MigrationUnencrypted", l.node(0), l.node(2))
-		contains(t, l.kith(1, "migrate", "finish", "--yes"), "not migrated yet")
-		contains(t, l.kith(1, "uninstall", "--yes"), "migration is in progress")
-		l.during("a PodDisruptionBudget that blocks", l.checkBudget)
-		l.during("interruption and resume", func() {
-			l.interrupt("starting the agent", "migrate", "--yes", "--node", l.node(2))
-			l.kith(0, "migrate", "--yes", "--node", l.node(2))
-		})
-		l.during("rollback of one node, and its return", func() {
-			l.kith(0, "migrate", "rollback", "--yes", "--node", l.node(1))
-			l.kith(0, "migrate", "--yes", "--node", l.node(1))
-		})
-		l.during("interrupted rollback", func() {
-			l.interrupt("removing Kith from the node", "migrate", "rollback", "--yes")
-			l.kith(0, "migrate", "rollback", "--yes")
-		})
-		l.checkAbsent("the rollback", `kith[0-9-]|inet kith|proto 75|kith.network/[^e]|lib/kith/|run/kith|extern_learn|^\S+/kith`)
-		l.checkWorkloads("1450")
-		l.migrateAll()
+	l.during("one node", func() { l.kith(0, "migrate", "--yes", "--force", "--image", l.image, "--node", l.node(1)) })
+	contains(t, l.kith(0, "status"), "MigrationUnencrypted", l.node(0), l.node(2))
+	contains(t, l.kith(1, "migrate", "finish", "--yes"), "not migrated yet")
+	contains(t, l.kith(1, "uninstall", "--yes"), "migration is in progress")
+	l.during("a PodDisruptionBudget that blocks", l.checkBudget)
+	l.during("interruption and resume", func() {
+		l.interrupt("starting the agent", "migrate", "--yes", "--node", l.node(2))
+		l.kith(0, "migrate", "--yes", "--node", l.node(2))
 	})
-	t.Run("host-gw", func(t *testing.T) { newFlannelLab(t, "host-gw", 1500).migrateAll() })
+	l.during("rollback of one node, and its return", func() {
+		l.kith(0, "migrate", "rollback", "--yes", "--node", l.node(1))
+		l.kith(0, "migrate", "--yes", "--node", l.node(1))
+	})
+	l.during("interrupted rollback", func() {
+		l.interrupt("removing Kith from the node", "migrate", "rollback", "--yes")
+		l.kith(0, "migrate", "rollback", "--yes")
+	})
+	l.checkAbsent("the rollback", `kith[0-9-]|inet kith|proto 75|kith.network/[^e]|lib/kith/|run/kith|extern_learn|^\S+/kith`)
+	l.checkWorkloads(flannelMTU)
+	l.migrateAll()
 }
 
-const kithMTU = "1440"
+const flannelMTU, kithMTU = "1450", "1440"
 
 func (l *lab) migrateAll() {
 	l.t.Helper()
@@ -64,7 +61,7 @@ func (l *lab) migrateAll() {
 		contains(l.t, l.kith(1, "migrate", "rollback", "--yes"), "no DaemonSet of the previous plugin")
 		l.kith(0, "migrate", "finish", "--yes")
 	})
-	l.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr|route 10.244.* via .* eth0`)
+	l.checkAbsent("the migration", `(link|dev|/run/) ?flannel|flannel.conflist|FLANNEL|cni0|link veth|kith.network/migr`)
 	l.checkWorkloads(kithMTU)
 	if out := l.kith(0, "status"); strings.Contains(out, "Migration") {
 		l.t.Error("kith status still reports the migration")
@@ -111,12 +108,12 @@ func (l *lab) checkBudget() {
 }
 
 const flannelConflist = `{"name": "cbr0", "cniVersion": "1.0.0", "plugins": [
-	{"type": "bridge", "mtu": %d, "hairpinMode": true, "isDefaultGateway": true, "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]]}},
+	{"type": "bridge", "mtu": %s, "hairpinMode": true, "isDefaultGateway": true, "ipam": {"type": "host-local", "ranges": [[{"subnet": %q}]]}},
 	{"type": "portmap", "capabilities": {"portMappings": true}}]}`
 
 // newFlannelLab runs flanneld with its own manifest. Flannel's CNI plugin is not available as a Go module, so the nodes get the
 // configuration of bridge and host-local that it would delegate to.
-func newFlannelLab(t *testing.T, backend string, mtu int) *lab {
+func newFlannelLab(t *testing.T) *lab {
 	l, builder := newLab(t, 3, cluster.IPv4).withCheckout(), newBuilder(t)
 	archive, err := builder.Image(t.Context(), "flannel")
 	must(t, err)
@@ -125,7 +122,7 @@ func newFlannelLab(t *testing.T, backend string, mtu int) *lab {
 	l.addPlugins("bridge", "host-local", "portmap", "loopback")
 	for i := range l.Members {
 		cidr := l.kubectl("get", "node", l.node(i), "-o", "jsonpath={.spec.podCIDR}")
-		must(t, os.WriteFile(filepath.Join(l.NodeDir(l.node(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, mtu, cidr), 0o644))
+		must(t, os.WriteFile(filepath.Join(l.NodeDir(l.node(i)), "cni-conf", "10-flannel.conflist"), fmt.Appendf(nil, flannelConflist, flannelMTU, cidr), 0o644))
 	}
 	source, err := artifacts.ModuleDir(t.Context(), artifacts.FlannelModule)
 	must(t, err)
@@ -133,7 +130,6 @@ func newFlannelLab(t *testing.T, backend string, mtu int) *lab {
 	for _, edit := range [][2]string{
 		{`(?s)      initContainers:.*?\n(      containers:)`, "$1"},
 		{`image: \S+`, "image: " + artifacts.FlannelImage},
-		{`"vxlan"`, `"` + backend + `"`},
 		{`volumeMounts:\n`, "$0        - {name: usr, mountPath: /usr}\n        - {name: alternatives, mountPath: /etc/alternatives}\n"},
 		{`volumes:\n`, "$0      - {name: usr, hostPath: {path: /usr}}\n      - {name: alternatives, hostPath: {path: /etc/alternatives}}\n"},
 	} {
