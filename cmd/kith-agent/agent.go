@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
 	"github.com/kithnet/kith/cni/conflist"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/repair"
@@ -83,6 +84,7 @@ type agent struct {
 	servers    *policykube.NameServers
 	problems   policykube.Problems
 	applied    policykube.AppliedPolicies
+	digests    *digests.Exchange
 	enforcer   *enforce.Enforcer
 	input      *enforce.Input
 	names      *fqdn.Tracker
@@ -177,7 +179,7 @@ func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, erro
 	a.input = enforce.NewInput(log, a.enforcer, sources, func() int { return len(a.known.List()) })
 	a.connections = limiter.New(log, tracked, connectionRules{a}, a.store.List)
 	a.announcer = announce.New(cfg.Announce.Port, compile.Devices[:], a.input.Hint)
-	a.announcer.Note = func(n announce.Node, note []byte) { a.flows.Hear(n.Name, n.CIDRs, note) }
+	a.connectPeers()
 	return a, nil
 }
 

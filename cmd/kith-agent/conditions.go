@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
-	"slices"
+	"sync"
 
+	"github.com/kithnet/kith/cmd/kith-agent/internal/digests"
+	"github.com/kithnet/kith/identity/announce"
 	"github.com/kithnet/kith/overlay"
 	policykube "github.com/kithnet/kith/policy/kube"
 	"github.com/kithnet/kith/task"
@@ -17,12 +19,43 @@ func (a *agent) written() {
 	a.readyChanged.Notify()
 }
 
-// publishEnforced keeps on this node's Node object which cluster policies its kernel has.
+// connectPeers routes the messages that other agents send through the tunnel.
+func (a *agent) connectPeers() {
+	a.digests = &digests.Exchange{Node: a.node, Nodes: a.nodes, Writer: a.conditionWriter, Send: a.sendToNode}
+	a.announcer.Note = func(n announce.Node, note []byte) {
+		if !a.digests.Receive(n.Name, note) {
+			a.flows.Hear(n.Name, n.CIDRs, note)
+		}
+	}
+}
+
+// conditionWriter returns the node whose agent writes conditions, as far as this one knows.
+func (a *agent) conditionWriter() string {
+	if m := a.mesh.Get(); m != nil {
+		return firstAlive(a.node, m.gossip.Members())
+	}
+	return a.node
+}
+
+// sendToNode sends a message through the tunnel, if there is one.
+func (a *agent) sendToNode(node string, message []byte) {
+	m := a.mesh.Get()
+	if m == nil {
+		return
+	}
+	if cidrs := m.engine.State().Mesh.PodCIDRs()[node]; len(cidrs) > 0 {
+		if err := a.announcer.Tell(cidrs[0].Addr(), message); err != nil {
+			a.log.Debug("failed to send the digest of the ClusterNetworkPolicies", "node", node, "error", err)
+		}
+	}
+}
+
+// publishEnforced reports which ClusterNetworkPolicies this node's kernel has.
 func (a *agent) publishEnforced(ctx context.Context) error {
 	if err := a.nodes.WaitSynced(ctx); err != nil {
 		return nil
 	}
-	return task.IgnoreCanceled(ctx, a.applied.Publish(ctx, a.nodes.PublishEnforced))
+	return task.IgnoreCanceled(ctx, a.applied.Publish(ctx, a.digests.Publish))
 }
 
 // writeConditions keeps the conditions of all ClusterNetworkPolicies true, as long as it is this node that does.
@@ -33,16 +66,35 @@ func (a *agent) writeConditions(ctx context.Context) error {
 	case <-a.mesh.Done():
 	}
 	policies := func() []policykube.Object {
-		if a.applied.Digest() == "" || !first(a.node, a.mesh.Get().gossip.Members()) {
+		if a.applied.Digest() == "" || !a.digests.Writes() {
 			return nil
 		}
 		return a.applied.List()
 	}
-	policykube.NewStatusWriter(a.log, policies, a.nodes.Enforced, a.over.SetStatus).Run(ctx, a.applied.Changed(), a.nodes.EnforcedChanged())
+	var forward sync.WaitGroup
+	defer forward.Wait()
+	forward.Go(func() {
+		for annotated := a.nodes.EnforcedChanged(); ; a.digests.Changed.Notify() {
+			select {
+			case <-ctx.Done():
+				return
+			case <-annotated:
+			}
+		}
+	})
+	policykube.NewStatusWriter(a.log, policies, a.digests.Digests, a.over.SetStatus).Run(ctx, a.applied.Changed(), a.digests.Changed.Subscribe())
 	return nil
 }
 
 // first reports whether a node's name comes before those of all others that live: one writes what all know.
-func first(node string, members []overlay.Member) bool {
-	return !slices.ContainsFunc(members, func(m overlay.Member) bool { return m.Alive && m.Name < node })
+func first(node string, members []overlay.Member) bool { return firstAlive(node, members) == node }
+
+// firstAlive returns the first name among a node and the live members.
+func firstAlive(node string, members []overlay.Member) string {
+	for _, m := range members {
+		if m.Alive {
+			node = min(node, m.Name)
+		}
+	}
+	return node
 }

@@ -1,0 +1,271 @@
+package digests
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/kube"
+)
+
+// fleet runs the agents' real publishing and status loops, over Nodes and a tunnel in memory.
+type fleet struct {
+	*testing.T
+	mu          sync.Mutex
+	agents      map[string]*agent
+	annotations map[string]string
+	cutOff      string // the node whose messages are lost
+	generation  int64
+	nodeWrites  int
+	messages    int
+	conditions  []string // each Enforced condition that was written
+}
+
+type agent struct {
+	fleet    *fleet
+	name     string
+	applied  kube.AppliedPolicies
+	exchange *Exchange // nil in a released agent
+	stop     func()
+}
+
+type release int
+
+const (
+	current release = iota
+	older           // annotates its digest, and reads only annotations
+)
+
+func name(i int) string { return fmt.Sprintf("n%04d", i) }
+
+func simulate(t *testing.T, size int, r release, test func(*fleet)) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fleet{T: t, agents: map[string]*agent{}, annotations: map[string]string{}, generation: 1}
+		for i := range size {
+			f.start(i, r)
+		}
+		f.settle()
+		f.want("at the start", size, size)
+		test(f)
+	})
+}
+
+func (a *agent) Enforced() map[string]string {
+	a.fleet.mu.Lock()
+	defer a.fleet.mu.Unlock()
+	return maps.Clone(a.fleet.annotations)
+}
+
+func (a *agent) PublishEnforced(_ context.Context, value string) error {
+	a.fleet.mu.Lock()
+	defer a.fleet.mu.Unlock()
+	if a.fleet.annotations[a.name] != value {
+		a.fleet.annotations[a.name] = value
+		a.fleet.nodeWrites++
+	}
+	return nil
+}
+
+func (a *agent) send(to string, message []byte) {
+	a.fleet.mu.Lock()
+	defer a.fleet.mu.Unlock()
+	a.fleet.messages++
+	if peer := a.fleet.agents[to]; peer != nil && peer.exchange != nil && a.fleet.cutOff != a.name {
+		peer.exchange.Receive(a.name, message)
+	}
+}
+
+func (a *agent) apply(generation int64) {
+	a.applied.Take(kube.Change{Name: policy.Name{Name: "p"}, Object: &kube.Object{Name: "p", UID: "1", Generation: generation}})
+	a.applied.Written()
+}
+
+func (f *fleet) writer() string {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Min(append(slices.Collect(maps.Keys(f.agents)), "z"))
+}
+
+func (f *fleet) setStatus(_ context.Context, s kube.Status) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	c := s.Conditions[1]
+	f.conditions = append(f.conditions, fmt.Sprintf("%d: %s", c.ObservedGeneration, c.Message))
+	return nil
+}
+
+// start starts or replaces a node's agent.
+func (f *fleet) start(i int, r release) {
+	f.kill(i)
+	a := &agent{fleet: f, name: name(i)}
+	publish, digests, writes := a.PublishEnforced, a.Enforced, func() bool { return f.writer() == a.name }
+	var changed <-chan struct{}
+	if r == current {
+		a.exchange = &Exchange{Node: a.name, Nodes: a, Writer: f.writer, Send: a.send}
+		publish, digests, writes, changed = a.exchange.Publish, a.exchange.Digests, a.exchange.Writes, a.exchange.Changed.Subscribe()
+	}
+	policies := func() []kube.Object {
+		if !writes() {
+			return nil
+		}
+		return a.applied.List()
+	}
+	ctx, cancel := context.WithCancel(f.Context())
+	var loops sync.WaitGroup
+	a.stop = func() { cancel(); loops.Wait() }
+	f.Cleanup(a.stop)
+	a.apply(f.generation)
+	f.locked(func() { f.agents[a.name] = a })
+	loops.Go(func() { _ = a.applied.Publish(ctx, publish) }) // it fails only when canceled
+	loops.Go(func() {
+		kube.NewStatusWriter(slog.New(slog.DiscardHandler), policies, digests, f.setStatus).Run(ctx, a.applied.Changed(), changed)
+	})
+}
+
+func (f *fleet) kill(i int) {
+	if a := f.agents[name(i)]; a != nil {
+		a.stop()
+		f.locked(func() { delete(f.agents, a.name) })
+	}
+}
+
+func (f *fleet) locked(do func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do()
+}
+
+func (f *fleet) settle() { time.Sleep(30 * time.Second); synctest.Wait() }
+
+// edit gives all running agents a generation of the policy, and returns the writes and messages of the next four seconds.
+func (f *fleet) edit(generation int64) (nodeWrites, messages int) {
+	f.locked(func() { f.generation, f.nodeWrites, f.messages = generation, 0, 0 })
+	for _, a := range f.agents {
+		a.apply(generation)
+	}
+	time.Sleep(4 * time.Second)
+	f.locked(func() { nodeWrites, messages = f.nodeWrites, f.messages })
+	return nodeWrites, messages
+}
+
+func (f *fleet) want(when string, enforced, all int) {
+	f.Helper()
+	f.locked(func() {
+		want := fmt.Sprintf("%d: enforced on %d of %d nodes", f.generation, enforced, all)
+		if n := len(f.conditions); n == 0 || f.conditions[n-1] != want {
+			f.Errorf("%s: the last conditions are %q, want %q", when, f.conditions[max(0, n-3):], want)
+		}
+	})
+}
+
+func (f *fleet) wantDigestsAnnotated(when string) {
+	f.Helper()
+	for node, value := range f.agents[f.writer()].Enforced() {
+		if want := f.agents[node].applied.Digest(); value != want {
+			f.Errorf("%s: %s is annotated %q, want %q", when, node, value, want)
+		}
+	}
+}
+
+const large = MaxAnnotated + 1
+
+func TestWritesPerEdit(t *testing.T) {
+	for size, wantWrites := range map[int]int{3: 3, MaxAnnotated: MaxAnnotated, large: 0, 200: 0} {
+		simulate(t, size, current, func(f *fleet) {
+			writes, messages := f.edit(2)
+			f.Logf("%d nodes: %d Node writes, %d watch events, %d messages", size, writes, writes*size, messages)
+			if writes != wantWrites || messages > 2*size {
+				f.Errorf("%d nodes: want %d Node writes and at most two messages per node", size, wantWrites)
+			}
+			f.want("after the edit", size, size)
+			if size <= MaxAnnotated {
+				f.wantDigestsAnnotated("in a small cluster")
+			}
+		})
+	}
+}
+
+func TestUnconfirmedNodeIsNotCounted(t *testing.T) {
+	simulate(t, large, current, func(f *fleet) {
+		f.locked(func() { f.cutOff = name(7) })
+		f.kill(8)
+		f.settle()
+		f.want("without an edit", large, large)
+		f.edit(2)
+		f.settle()
+		f.want("after an edit", large-2, large)
+		f.edit(1)
+		f.settle()
+		f.want("with the earlier digest again", large-2, large)
+		f.locked(func() {
+			f.cutOff = ""
+			delete(f.annotations, name(8))
+			f.annotations["z"] = f.agents[name(0)].applied.Digest()
+		})
+		f.settle()
+		f.want("after the tunnel is back and a Node was replaced", large, large)
+	})
+}
+
+func TestNewWriterKeepsConditions(t *testing.T) {
+	simulate(t, large, current, func(f *fleet) {
+		f.locked(func() { f.conditions, f.nodeWrites = nil, 0 })
+		f.start(0, current)
+		f.settle()
+		f.want("after the writer restarted", large, large)
+		f.locked(func() {
+			if distinct := slices.Compact(slices.Clone(f.conditions)); len(distinct) != 1 || f.nodeWrites != 0 {
+				f.Errorf("conditions %q and %d Node writes", distinct, f.nodeWrites)
+			}
+		})
+		f.kill(0)
+		f.edit(2)
+		f.settle()
+		f.want("after the writer died", large-1, large)
+	})
+}
+
+func TestUpgradeAndRollback(t *testing.T) {
+	simulate(t, large, older, func(f *fleet) {
+		for _, step := range []struct {
+			name        string
+			first, last int
+			to          release
+			writes      int
+		}{
+			{"older writer", 10, large - 1, current, large},
+			{"new writer and nine older agents", 0, 0, current, 9},
+			{"upgraded", 1, 9, current, 0},
+			{"one agent rolled back", 20, 20, older, 1},
+			{"writer rolled back", 0, 0, older, large},
+			{"all rolled back", 1, large - 1, older, large},
+		} {
+			for i := step.first; i <= step.last; i++ {
+				f.start(i, step.to)
+			}
+			f.settle()
+			if writes, _ := f.edit(f.generation + 1); writes != step.writes {
+				f.Errorf("%s: %d Node writes, want %d", step.name, writes, step.writes)
+			}
+			f.settle()
+			f.want(step.name, large, large)
+			if step.writes == large {
+				f.wantDigestsAnnotated(step.name)
+			}
+		}
+	})
+}
+
+func TestOtherMessagesAreLeft(t *testing.T) {
+	var e Exchange
+	if e.Receive("a", []byte(`{"source":"10.0.0.1:80"}`)) || !e.Receive("a", append([]byte(messagePrefix), make([]byte, 500)...)) || len(e.reported) > 0 {
+		t.Errorf("recorded %q", e.reported)
+	}
+}
