@@ -10,6 +10,8 @@ NAME  ?= lab
 STAGES ?=
 BENCH ?= .
 RUNS ?= 5
+SIZES ?= 100,1000
+SCALE_FLAGS ?=
 BIN ?= bin
 REGISTRY ?=
 VERSION ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo development)
@@ -26,7 +28,7 @@ export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcfla
 
 LAB := go -C e2e run ./cmd/lab -name $(NAME) -nodes $(NODES) -cni $(CNI) -stack $(STACK) -proxy $(PROXY) -topology $(TOPOLOGY)
 
-.PHONY: help demo test test-full lint bench bench-peers curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
+.PHONY: help demo test test-full lint bench bench-peers bench-scale curves cluster-up cluster-down kind kind-down conformance image image-index release publish generate build go root
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' Makefile
@@ -51,6 +53,9 @@ bench: go root ## Run the benchmarks (BENCH=regexp)
 bench-peers: go root ## Compare Kith with kube-network-policies, kube-router and no agent; takes 20 minutes (RUNS=5)
 	@go -C e2e run ./cmd/peers -runs $(RUNS)
 	@go test -vet=off -run '^$$' -bench '^BenchmarkPublished' ./policy/compile
+
+bench-scale: go root ## Measure agents against a real API server with simulated nodes (SIZES=100,1000 SCALE_FLAGS=-h)
+	@go -C e2e run ./cmd/scale -nodes $(SIZES) $(SCALE_FLAGS)
 
 curves: go root ## Measure scaling with policies, pods and nodes, and update docs/performance.md
 	@go -C tools run ./curves

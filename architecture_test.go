@@ -109,6 +109,7 @@ var house = map[string]rule{
 	"cmd/kith-agent/internal/digests": {imports: []string{"task"}},
 	"cmd/kith-agent/internal/inspect": {imports: []string{"agentapi", "cmd/kith-agent/internal/netwalk", "cni", "policy", "policy/compile"}},
 	"cmd/kith-agent/internal/netwalk": {imports: []string{"agentapi"}},
+	"internal/fakeclaims":             {imports: []string{"overlay", "overlay/claim"}},
 	"internal/gateway":                {imports: []string{"cni"}},
 	"internal/hostport":               {imports: []string{"internal/localpod"}},
 	"internal/linkwatch":              {shared: true},

@@ -1,0 +1,229 @@
+package scale
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+	authenticationv1 "k8s.io/api/authentication/v1"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+const (
+	healthURL = "http://127.0.0.1:7949"
+	cniConfig = `{"cniVersion": "1.0.0", "name": "kith", "type": "kith-cni", "socket": %q}`
+)
+
+// agent is a node that runs kith-agent and kith-wireguard in its own network namespace.
+type agent struct {
+	process
+	bench *bench
+	index int
+	dir   string
+	netns netns.NsHandle
+	http  *http.Client // connects from inside the namespace
+}
+
+// startNetwork creates the bridge between the API server and the agents. It drops packets to the simulated nodes.
+func (b *bench) startNetwork(ctx context.Context) error {
+	return ip(ctx, "link set lo up", "link add lan type bridge", "address add "+apiHost+"/24 dev lan", "link set lan up",
+		"route add blackhole default")
+}
+
+// newAgent prepares a node and starts its kith-wireguard.
+func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
+	a = &agent{bench: b, index: index, dir: filepath.Join(b.Dir, nodeName(index))}
+	if a.netns, err = newNetns(); err != nil {
+		return nil, err
+	}
+	a.http = &http.Client{Transport: &http.Transport{DialContext: func(_ context.Context, network, address string) (c net.Conn, err error) {
+		err = inNetns(a.netns, func() error { c, err = net.Dial(network, address); return err })
+		return c, err
+	}}}
+	port := fmt.Sprintf("port%d", index)
+	err = errors.Join(
+		ip(ctx, "link add "+port+" type veth peer name eth0 netns "+netnsPath(a.netns), "link set "+port+" master lan up"),
+		inNetns(a.netns, func() error {
+			return ip(ctx, "link set lo up", "address add "+b.nodeIP(index)+"/24 dev eth0", "link set eth0 up", "route add default via "+apiHost)
+		}),
+		a.writeFiles(ctx))
+	if err != nil {
+		return nil, err
+	}
+	_, err = b.start(nodeName(index)+"-wireguard", a.command(filepath.Join(b.Bin, "kith-wireguard")))
+	return a, err
+}
+
+// writeFiles writes the configuration, and the credentials of Kith's ServiceAccount on this node.
+func (a *agent) writeFiles(ctx context.Context) error {
+	request := &authenticationv1.TokenRequest{Spec: authenticationv1.TokenRequestSpec{
+		BoundObjectRef: &authenticationv1.BoundObjectReference{APIVersion: "v1", Kind: "Node", Name: nodeName(a.index)},
+	}}
+	token, err := a.bench.client.CoreV1().ServiceAccounts("kith-system").CreateToken(ctx, "kith", request, metav1.CreateOptions{})
+	if err != nil {
+		return fmt.Errorf("request a token: %w", err)
+	}
+	secrets := filepath.Join(a.dir, "run/secrets/kubernetes.io/serviceaccount")
+	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: %[2]t}\n", a.dir, a.bench.Output != "")
+	ca, err := os.ReadFile(a.bench.config.CAFile)
+	return errors.Join(err, os.MkdirAll(secrets, 0o700), os.Mkdir(filepath.Join(a.dir, "cni"), 0o700),
+		os.WriteFile(filepath.Join(secrets, "token"), []byte(token.Status.Token), 0o600),
+		os.WriteFile(filepath.Join(secrets, "ca.crt"), ca, 0o600),
+		os.WriteFile(filepath.Join(a.dir, "kith.yaml"), []byte(config), 0o600))
+}
+
+// command runs a program in the node's network namespace, with the node's own /run. Each wrapper execs the next, so the PID is kept.
+func (a *agent) command(args ...string) *exec.Cmd {
+	wrappers := []string{
+		"--net=" + netnsPath(a.netns), "unshare", "--mount", "--propagation=slave",
+		"sh", "-c", `mount -n --bind "$0" /run && exec "$@"`, filepath.Join(a.dir, "run"),
+	}
+	cmd := exec.Command("nsenter", append(wrappers, args...)...)
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
+	return cmd
+}
+
+// run starts kith-agent with the chart's memory limit, and waits until it is ready.
+func (a *agent) run(ctx context.Context, env ...string) (err error) {
+	cmd := a.command(cmp.Or(a.bench.Agent, filepath.Join(a.bench.Bin, "kith-agent")), "-config", filepath.Join(a.dir, "kith.yaml"))
+	cmd.Env = append(append(cmd.Env, env...), "NODE_NAME="+nodeName(a.index), fmt.Sprint("KITH_MEMORY_LIMIT=", 2<<30),
+		"KUBERNETES_SERVICE_HOST="+apiHost, fmt.Sprint("KUBERNETES_SERVICE_PORT=", apiPort))
+	if a.process, err = a.bench.start(nodeName(a.index), cmd); err != nil {
+		return err
+	}
+	return poll(ctx, 100*time.Millisecond, func() error { _, err := a.get(ctx, "/readyz"); return err })
+}
+
+// get requests a path from the agent's health port.
+func (a *agent) get(ctx context.Context, path string) ([]byte, error) {
+	return get(ctx, a.http, healthURL+path)
+}
+
+func get(ctx context.Context, client *http.Client, url string) ([]byte, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	response, err := client.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("get %s: %s: %s", url, response.Status, body)
+	}
+	return body, err
+}
+
+func (a *agent) socket() string { return filepath.Join(a.dir, "run/kith/agent.sock") }
+
+// verify fails unless the agent has configured a peer for every other node, and has every policy and local pod.
+func (a *agent) verify(ctx context.Context) error {
+	client := &http.Client{Transport: &http.Transport{
+		DisableKeepAlives: true,
+		DialContext:       func(context.Context, string, string) (net.Conn, error) { return net.Dial("unix", a.socket()) },
+	}}
+	body, err := get(ctx, client, "http://agent/v1/status")
+	if err != nil {
+		return err
+	}
+	var status struct {
+		Peers                 []struct{}
+		Policies, Attachments int
+	}
+	if err := json.Unmarshal(body, &status); err != nil {
+		return fmt.Errorf("decode the agent's status: %w", err)
+	}
+	b := a.bench
+	got := [...]int{len(status.Peers), status.Policies, status.Attachments}
+	if want := [...]int{b.Nodes - 1, b.policyCount() + 1, int(b.Pods)}; got != want {
+		return fmt.Errorf("%s has %v peers, policies and pods, want %v", nodeName(a.index), got, want)
+	}
+	return nil
+}
+
+// usage is what an agent has consumed since it started.
+type usage struct {
+	cpu   time.Duration
+	bytes uint64 // TCP payload received from the API server
+}
+
+func (a *agent) usage() (u usage, err error) {
+	var sockets []*netlink.InetDiagTCPInfoResp
+	err = inNetns(a.netns, func() error { sockets, err = netlink.SocketDiagTCPInfo(unix.AF_INET); return err })
+	if err != nil {
+		return u, fmt.Errorf("list sockets: %w", err)
+	}
+	for _, s := range sockets {
+		if s.InetDiagMsg.ID.DestinationPort == apiPort && s.InetDiagMsg.State == netlink.TCP_ESTABLISHED && s.TCPInfo != nil {
+			u.bytes += s.TCPInfo.Bytes_received
+		}
+	}
+	u.cpu, err = a.cpu()
+	return u, err
+}
+
+// mountSandboxes creates the directory of the pods' network namespaces. Mounts in it propagate to the agents.
+func (b *bench) mountSandboxes() error {
+	dir := filepath.Join(b.Dir, "netns")
+	return errors.Join(os.Mkdir(dir, 0o700), unix.Mount("tmpfs", dir, "tmpfs", 0, ""), unix.Mount("", dir, "", unix.MS_SHARED, ""))
+}
+
+func (b *bench) sandbox(pod *corev1.Pod) string {
+	return filepath.Join(b.Dir, "netns", string(pod.UID))
+}
+
+// attach creates a pod's network namespace, runs CNI ADD, and returns the pod's IP.
+func (a *agent) attach(ctx context.Context, pod *corev1.Pod) (string, error) {
+	ns, err := newNetns()
+	if err != nil {
+		return "", err
+	}
+	path := a.bench.sandbox(pod)
+	if err := errors.Join(os.WriteFile(path, nil, 0o600), unix.Mount(netnsPath(ns), path, "", unix.MS_BIND, ""), ns.Close()); err != nil {
+		return "", fmt.Errorf("mount the network namespace of pod %s: %w", pod.Name, err)
+	}
+	out, err := a.cni(ctx, "ADD", pod)
+	if err != nil {
+		return "", err
+	}
+	var result struct{ IPs []struct{ Address string } }
+	if err := json.Unmarshal(out, &result); err != nil || len(result.IPs) == 0 {
+		return "", fmt.Errorf("CNI ADD returned no IP: %s", out)
+	}
+	address, _, _ := strings.Cut(result.IPs[0].Address, "/")
+	return address, nil
+}
+
+func (a *agent) detach(ctx context.Context, pod *corev1.Pod) error {
+	_, err := a.cni(ctx, "DEL", pod)
+	return errors.Join(err, unix.Unmount(a.bench.sandbox(pod), unix.MNT_DETACH))
+}
+
+func (a *agent) cni(ctx context.Context, command string, pod *corev1.Pod) (out []byte, err error) {
+	cmd := exec.CommandContext(ctx, filepath.Join(a.bench.Bin, "kith-cni"))
+	cmd.Stdin = strings.NewReader(fmt.Sprintf(cniConfig, a.socket()))
+	cmd.Env = []string{
+		"CNI_COMMAND=" + command, "CNI_CONTAINERID=" + string(pod.UID), "CNI_NETNS=" + a.bench.sandbox(pod), "CNI_IFNAME=eth0", "CNI_PATH=" + a.bench.Bin,
+		fmt.Sprintf("CNI_ARGS=IgnoreUnknown=1;K8S_POD_NAMESPACE=%s;K8S_POD_NAME=%s;K8S_POD_UID=%s", pod.Namespace, pod.Name, pod.UID),
+	}
+	if err := inNetns(a.netns, func() error { out, err = cmd.Output(); return err }); err != nil {
+		return nil, fmt.Errorf("run CNI %s for pod %s: %w: %s", command, pod.Name, err, out)
+	}
+	return out, nil
+}

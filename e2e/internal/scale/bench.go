@@ -1,0 +1,122 @@
+package scale
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"time"
+
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+)
+
+// bench is one cluster and what has been measured in it.
+type bench struct {
+	job
+	began     time.Time
+	apiServer process
+	config    *rest.Config
+	client    kubernetes.Interface
+	agents    []*agent
+	results   results
+	sequence  int // makes each update differ from the previous ones
+}
+
+// phase is a measurement that runs once per round.
+type phase struct {
+	name    string
+	measure func(*bench, context.Context) error
+}
+
+// phases lists idle first, because later phases subtract its CPU time.
+func phases() []phase {
+	return []phase{
+		{"idle", (*bench).idle}, {"policy-edit", (*bench).policyEdits}, {"remote-pods", (*bench).remotePods}, {"local-pods", (*bench).localPods},
+		{"node-heartbeat", (*bench).nodeHeartbeats}, {"node-label", (*bench).nodeLabels}, {"memory", (*bench).steadyMemory},
+		{"watchers", (*bench).watchers}, {"start-list", (*bench).startWithList}, {"start-watchlist", (*bench).startWithWatchList},
+	}
+}
+
+// PhaseNames returns the names that Options.Phases is matched against.
+func PhaseNames() (names []string) {
+	for _, p := range phases() {
+		names = append(names, p.name)
+	}
+	return names
+}
+
+func (b *bench) run(ctx context.Context) error {
+	for _, step := range []phase{
+		{"network", (*bench).startNetwork}, {"control plane", (*bench).startControlPlane}, {"objects", (*bench).populate}, {"agents", (*bench).startAgents},
+	} {
+		if err := step.measure(b, ctx); err != nil {
+			return fmt.Errorf("set up %s: %w", step.name, err)
+		}
+		b.log(step.name)
+	}
+	for _, p := range phases() {
+		if !regexp.MustCompile(b.Phases).MatchString(p.name) {
+			continue
+		}
+		for range b.Rounds {
+			if err := b.profile(ctx, p); err != nil {
+				return fmt.Errorf("measure %s: %w", p.name, err)
+			}
+		}
+		b.log(p.name)
+	}
+	return nil
+}
+
+func (b *bench) log(step string) {
+	fmt.Fprintf(os.Stderr, "  [%5.1fs] %s\n", time.Since(b.began).Seconds(), step)
+}
+
+func (b *bench) startAgents(ctx context.Context) error {
+	if err := b.mountSandboxes(); err != nil {
+		return err
+	}
+	for node := range b.Agents {
+		a, err := b.newAgent(ctx, node)
+		if err != nil {
+			return err
+		}
+		b.agents = append(b.agents, a)
+		if err := a.run(ctx); err != nil {
+			return err
+		}
+		for slot := range int(b.Pods) {
+			if _, err := b.startPod(ctx, b.workloadAt(node, slot), node); err != nil {
+				return err
+			}
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for _, a := range b.agents {
+		if err := poll(limited, time.Second, func() error { return a.verify(ctx) }); err != nil {
+			return err
+		}
+	}
+	return sleep(ctx, settleTime)
+}
+
+// profile runs a phase. With an output directory, it saves a CPU profile of the first seconds and a heap profile of the end.
+func (b *bench) profile(ctx context.Context, p phase) error {
+	if b.Output == "" {
+		return p.measure(b, ctx)
+	}
+	save := func(suffix, path string) error {
+		data, err := b.agents[0].get(ctx, "/debug/pprof/"+path)
+		return errors.Join(err, os.WriteFile(filepath.Join(b.Logs, p.name+suffix), data, 0o644))
+	}
+	saved := make(chan error)
+	go func() {
+		// A restart interrupts the request. The next one profiles the new process.
+		saved <- poll(ctx, 50*time.Millisecond, func() error { return save(".cpu", "profile?seconds=10") })
+	}()
+	return errors.Join(p.measure(b, ctx), <-saved, save(".heap", "heap?gc=1"))
+}

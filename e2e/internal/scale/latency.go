@@ -1,0 +1,123 @@
+package scale
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/vishvananda/netlink/nl"
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const (
+	editsPerRound = 150
+	// quietTime without a further commit ends an edit, which may take several transactions.
+	quietTime   = 20 * time.Millisecond
+	commitLimit = 30 * time.Second
+)
+
+// commit is an nftables transaction.
+type commit struct {
+	at       time.Time
+	elements []byte // the notifications of new set elements
+}
+
+// watchCommits sends the transactions in a network namespace until the socket is closed.
+func watchCommits(ns netns.NsHandle) (*nl.NetlinkSocket, <-chan commit, error) {
+	socket, err := nl.SubscribeAt(ns, netns.None(), unix.NETLINK_NETFILTER, unix.NFNLGRP_NFTABLES)
+	if err != nil {
+		return nil, nil, fmt.Errorf("subscribe to nftables events: %w", err)
+	}
+	if err := unix.SetsockoptInt(socket.GetFd(), unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 64<<20); err != nil {
+		socket.Close()
+		return nil, nil, fmt.Errorf("enlarge the buffer for nftables events: %w", err)
+	}
+	commits := make(chan commit, editsPerRound)
+	go func() {
+		defer close(commits)
+		var elements []byte
+		for {
+			messages, _, err := socket.Receive()
+			if err != nil {
+				return
+			}
+			for _, m := range messages {
+				switch m.Header.Type & 0xff {
+				case unix.NFT_MSG_NEWSETELEM:
+					elements = append(elements, m.Data...)
+				case unix.NFT_MSG_NEWGEN:
+					commits <- commit{time.Now(), elements}
+					elements = nil
+				}
+			}
+		}
+	}()
+	return socket, commits, nil
+}
+
+// policyEdits changes the peer and port of a policy that selects a pod on the first node, one edit at a time.
+func (b *bench) policyEdits(ctx context.Context) error {
+	socket, commits, err := watchCommits(b.agents[0].netns)
+	if err != nil {
+		return err
+	}
+	defer socket.Close()
+	var fromRequest, fromResponse []float64
+	all, err := b.costs(ctx, func() error {
+		return b.repeat(editsPerRound, func() error {
+			port := 20000 + b.sequence
+			p := newPolicy(editedPolicy, b.workload(0), b.workload(b.sequence*13), port)
+			patch, err := json.Marshal(map[string]any{"spec": p.Spec})
+			if err != nil {
+				return err
+			}
+			sent := time.Now()
+			if _, err := b.client.NetworkingV1().NetworkPolicies(p.Namespace).Patch(ctx, p.Name, types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+				return fmt.Errorf("patch policy: %w", err)
+			}
+			responded := time.Now()
+			committed, err := awaitPort(commits, uint16(port))
+			fromRequest = append(fromRequest, committed.Sub(sent).Seconds()*1000)
+			fromResponse = append(fromResponse, max(0, committed.Sub(responded).Seconds()*1000))
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	b.results.add(rowLatency.with("p50"), quantile(fromRequest, 0.5))
+	b.results.add(rowLatency.with("p99"), quantile(fromRequest, 0.99))
+	b.results.add(rowAgentLatency.with("p50"), quantile(fromResponse, 0.5))
+	b.results.add(rowAgentLatency.with("p99"), quantile(fromResponse, 0.99))
+	b.results.add(rowEditCPU, 1000*b.busy(all[0])/editsPerRound)
+	b.results.add(rowEditBytes, all[0].kB/editsPerRound)
+	return nil
+}
+
+// awaitPort waits for the commit that adds a port to a set, and returns the time of the last commit that closely follows it.
+func awaitPort(commits <-chan commit, port uint16) (last time.Time, err error) {
+	timeout := time.After(commitLimit)
+	for {
+		select {
+		case c, ok := <-commits:
+			if !ok {
+				return last, errors.New("lost nftables events")
+			}
+			if !last.IsZero() || bytes.Contains(c.elements, binary.BigEndian.AppendUint16(nil, port)) {
+				last, timeout = c.at, time.After(quietTime)
+			}
+		case <-timeout:
+			if last.IsZero() {
+				err = fmt.Errorf("port %d did not reach nftables within %s", port, commitLimit)
+			}
+			return last, err
+		}
+	}
+}

@@ -1,0 +1,208 @@
+package scale
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const (
+	idleTime   = 10 * time.Second // a multiple of the agent's periodic tasks
+	settleTime = time.Second      // for work that the agent defers
+
+	remotePodsPerRound  = 30
+	localPodsPerRound   = 20
+	nodeUpdatesPerRound = 40
+	// nodeUpdateInterval keeps the agent from coalescing updates.
+	nodeUpdateInterval = 50 * time.Millisecond
+)
+
+// cost is what one agent consumed for a load.
+type cost struct {
+	seconds float64 // elapsed
+	cpu     float64 // seconds
+	kB      float64
+}
+
+// costs runs a load and returns what it cost each agent.
+func (b *bench) costs(ctx context.Context, load func() error) ([]cost, error) {
+	before := make([]usage, len(b.agents))
+	for i, a := range b.agents {
+		var err error
+		if before[i], err = a.usage(); err != nil {
+			return nil, err
+		}
+	}
+	began := time.Now()
+	if err := errors.Join(load(), sleep(ctx, settleTime)); err != nil {
+		return nil, err
+	}
+	elapsed := time.Since(began).Seconds()
+	var all []cost
+	for i, a := range b.agents {
+		after, err := a.usage()
+		if err != nil {
+			return nil, err
+		}
+		if after.bytes < before[i].bytes {
+			return nil, fmt.Errorf("%s reconnected to the API server", nodeName(i))
+		}
+		all = append(all, cost{elapsed, (after.cpu - before[i].cpu).Seconds(), float64(after.bytes-before[i].bytes) / 1000})
+	}
+	return all, nil
+}
+
+// busy returns the CPU seconds of a cost, less the median idle rate.
+func (b *bench) busy(c cost) float64 {
+	return max(0, c.cpu-c.seconds*quantile(b.results[rowIdleCPU], 0.5)/100)
+}
+
+// perEvent causes a number of events, and records the CPU milliseconds and kilobytes that each cost an agent.
+func (b *bench) perEvent(ctx context.Context, cpu, bytes row, count int, event func() error) error {
+	all, err := b.costs(ctx, func() error { return b.repeat(count, event) })
+	for _, c := range all {
+		b.results.add(cpu, 1000*b.busy(c)/float64(count))
+		b.results.add(bytes, c.kB/float64(count))
+	}
+	return err
+}
+
+func (b *bench) repeat(count int, event func() error) error {
+	for range count {
+		b.sequence++
+		if err := event(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *bench) idle(ctx context.Context) error {
+	all, err := b.costs(ctx, func() error { return sleep(ctx, idleTime-settleTime) })
+	for _, c := range all {
+		b.results.add(rowIdleCPU, 100*c.cpu/c.seconds)
+	}
+	return err
+}
+
+// simulatedNode returns another node without an agent for each event.
+func (b *bench) simulatedNode() int { return b.Agents + b.sequence%(b.Nodes-b.Agents) }
+
+func (b *bench) remotePod(ctx context.Context) error {
+	p, err := b.startPod(ctx, b.workload(b.sequence*13), b.simulatedNode())
+	if err != nil {
+		return err
+	}
+	return b.stopPod(ctx, p)
+}
+
+func (b *bench) remotePods(ctx context.Context) error {
+	return b.perEvent(ctx, rowPodCPU, rowPodBytes, remotePodsPerRound, func() error { return b.remotePod(ctx) })
+}
+
+func (b *bench) localPods(ctx context.Context) error {
+	all, err := b.costs(ctx, func() error {
+		var pods []*runningPod
+		err := b.repeat(localPodsPerRound, func() error {
+			p, err := b.startPod(ctx, b.workload(b.sequence*13), 0)
+			pods = append(pods, p)
+			return err
+		})
+		for i := 0; err == nil && i < len(pods); i++ {
+			err = b.stopPod(ctx, pods[i])
+		}
+		return err
+	})
+	if err == nil {
+		b.results.add(rowLocalCPU, b.busy(all[0]))
+	}
+	return err
+}
+
+func (b *bench) patchNode(ctx context.Context, patch string, subresource ...string) error {
+	name := nodeName(b.simulatedNode())
+	if _, err := b.client.CoreV1().Nodes().Patch(ctx, name, types.StrategicMergePatchType, []byte(patch), metav1.PatchOptions{}, subresource...); err != nil {
+		return fmt.Errorf("patch node %s: %w", name, err)
+	}
+	return sleep(ctx, nodeUpdateInterval)
+}
+
+func (b *bench) nodeHeartbeats(ctx context.Context) error {
+	return b.perEvent(ctx, rowHeartbeatCPU, rowHeartbeatBytes, nodeUpdatesPerRound, func() error {
+		at := b.began.Add(time.Duration(b.sequence) * time.Hour).UTC().Format(time.RFC3339)
+		return b.patchNode(ctx, fmt.Sprintf(`{"status": {"conditions": [{"type": "Ready", "lastHeartbeatTime": %q}]}}`, at), "status")
+	})
+}
+
+func (b *bench) nodeLabels(ctx context.Context) error {
+	cache := filepath.Join(b.agents[0].dir, "state", "mesh")
+	last, err := os.Stat(cache)
+	if err != nil {
+		return err
+	}
+	writes := 0
+	err = b.perEvent(ctx, rowLabelCPU, rowLabelBytes, nodeUpdatesPerRound, func() error {
+		if err := b.patchNode(ctx, fmt.Sprintf(`{"metadata": {"labels": {"example.com/revision": "%d"}}}`, b.sequence)); err != nil {
+			return err
+		}
+		now, err := os.Stat(cache)
+		if err == nil && !now.ModTime().Equal(last.ModTime()) {
+			last = now
+			writes++
+		}
+		return err
+	})
+	b.results.add(rowLabelWrites, float64(writes))
+	return err
+}
+
+func (b *bench) steadyMemory(ctx context.Context) error {
+	for _, a := range b.agents {
+		rss, err := a.memory("VmRSS")
+		if err != nil {
+			return err
+		}
+		b.results.add(rowRSS, rss)
+	}
+	return sleep(ctx, settleTime)
+}
+
+func (b *bench) startWithWatchList(ctx context.Context) error {
+	return b.restart(ctx, "WatchList", "KUBE_FEATURE_WatchListClient=true")
+}
+
+func (b *bench) startWithList(ctx context.Context) error {
+	return b.restart(ctx, "no WatchList", "KUBE_FEATURE_WatchListClient=false")
+}
+
+// restart restarts the first agent, which finds its pods, peers and rules in place.
+func (b *bench) restart(ctx context.Context, mode, env string) error {
+	a := b.agents[0]
+	if err := a.stop(); err != nil {
+		return fmt.Errorf("stop the agent: %w", err)
+	}
+	began := time.Now()
+	if err := a.run(ctx, env); err != nil {
+		return err
+	}
+	elapsed := time.Since(began)
+	if err := sleep(ctx, settleTime); err != nil {
+		return err
+	}
+	u, errUsage := a.usage()
+	peak, errPeak := a.memory("VmHWM")
+	if err := errors.Join(errUsage, errPeak, a.verify(ctx)); err != nil {
+		return err
+	}
+	b.results.add(rowStartTime.with(mode), elapsed.Seconds())
+	b.results.add(rowStartCPU.with(mode), u.cpu.Seconds())
+	b.results.add(rowStartRSS.with(mode), peak)
+	b.results.add(rowStartBytes.with(mode), float64(u.bytes)/1e6)
+	return nil
+}

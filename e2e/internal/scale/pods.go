@@ -1,0 +1,77 @@
+package scale
+
+import (
+	"context"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/rand"
+)
+
+// runningPod is a pod for which the benchmark acts as controller, scheduler and kubelet.
+type runningPod struct {
+	pod     *corev1.Pod
+	node    int
+	address string
+}
+
+// startPod creates and binds a pod, and writes its status three times. On a node with an agent, it also runs CNI ADD.
+func (b *bench) startPod(ctx context.Context, w workload, node int) (*runningPod, error) {
+	pods := b.client.CoreV1().Pods(w.namespace)
+	pod, err := pods.Create(ctx, newPod(w, rand.String(8)), metav1.CreateOptions{FieldManager: "kube-controller-manager"})
+	if err != nil {
+		return nil, fmt.Errorf("create pod: %w", err)
+	}
+	binding := &corev1.Binding{ObjectMeta: metav1.ObjectMeta{Name: pod.Name}, Target: corev1.ObjectReference{Kind: "Node", Name: nodeName(node)}}
+	if err := pods.Bind(ctx, binding, metav1.CreateOptions{}); err != nil {
+		return nil, fmt.Errorf("bind pod %s: %w", pod.Name, err)
+	}
+	p := &runningPod{pod: pod, node: node}
+	if err := b.report(ctx, p, creating); err != nil {
+		return nil, err
+	}
+	if p.address = podIP(node, int(b.Pods)); node < b.Agents {
+		if p.address, err = b.agents[node].attach(ctx, pod); err != nil {
+			return nil, err
+		}
+	}
+	if err := b.report(ctx, p, started); err != nil {
+		return nil, err
+	}
+	return p, b.report(ctx, p, ready)
+}
+
+// stopPod deletes a pod gracefully, with two more status updates.
+func (b *bench) stopPod(ctx context.Context, p *runningPod) error {
+	pods := b.client.CoreV1().Pods(p.pod.Namespace)
+	if err := pods.Delete(ctx, p.pod.Name, metav1.DeleteOptions{}); err != nil {
+		return fmt.Errorf("delete pod %s: %w", p.pod.Name, err)
+	}
+	if err := b.report(ctx, p, stopping); err != nil {
+		return err
+	}
+	if p.node < b.Agents {
+		if err := b.agents[p.node].detach(ctx, p.pod); err != nil {
+			return err
+		}
+	}
+	if err := b.report(ctx, p, finished); err != nil {
+		return err
+	}
+	return pods.Delete(ctx, p.pod.Name, *metav1.NewDeleteOptions(0))
+}
+
+func (b *bench) report(ctx context.Context, p *runningPod, stage podStage) error {
+	pods := b.client.CoreV1().Pods(p.pod.Namespace)
+	pod, err := pods.Get(ctx, p.pod.Name, metav1.GetOptions{})
+	if err == nil {
+		setStatus(pod, stage, b.nodeIP(p.node), p.address)
+		pod, err = pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{FieldManager: "kubelet"})
+	}
+	if err != nil {
+		return fmt.Errorf("update the status of pod %s: %w", p.pod.Name, err)
+	}
+	p.pod = pod
+	return nil
+}

@@ -1,0 +1,105 @@
+package scale
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"time"
+
+	"github.com/vishvananda/netns"
+	"golang.org/x/sys/unix"
+)
+
+// process is a running child.
+type process struct{ cmd *exec.Cmd }
+
+// start starts a command and appends its output to a log file.
+func (b *bench) start(name string, cmd *exec.Cmd) (process, error) {
+	log, err := os.OpenFile(filepath.Join(b.Logs, name+".log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return process{}, err
+	}
+	defer log.Close()
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := cmd.Start(); err != nil {
+		return process{}, fmt.Errorf("start %s: %w", name, err)
+	}
+	return process{cmd}, nil
+}
+
+func (p process) stop() error {
+	if err := p.cmd.Process.Signal(unix.SIGTERM); err != nil {
+		return err
+	}
+	return p.cmd.Wait()
+}
+
+// cpu returns the CPU time of all threads, from the clock that clock_getcpuclockid(3) would return.
+func (p process) cpu() (time.Duration, error) {
+	var t unix.Timespec
+	if err := unix.ClockGettime(int32(^p.cmd.Process.Pid<<3|2), &t); err != nil {
+		return 0, fmt.Errorf("read the CPU time of %s: %w", p.cmd, err)
+	}
+	return time.Duration(t.Nano()), nil
+}
+
+// memory returns a field of /proc/PID/status in MiB.
+func (p process) memory(field string) (float64, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.cmd.Process.Pid))
+	if err != nil {
+		return 0, err
+	}
+	_, value, _ := strings.Cut(string(status), field+":")
+	var kiB float64
+	if _, err := fmt.Sscan(value, &kiB); err != nil {
+		return 0, fmt.Errorf("read %s of %s: %w", field, p.cmd, err)
+	}
+	return kiB / 1024, nil
+}
+
+// onOwnThread runs f on a thread that exits afterward, so that f may change its namespaces.
+func onOwnThread(f func() error) error {
+	done := make(chan error)
+	go func() {
+		runtime.LockOSThread()
+		if unix.Gettid() == unix.Getpid() { // the main thread never exits, and represents the process in /proc
+			defer runtime.UnlockOSThread()
+			done <- onOwnThread(f)
+			return
+		}
+		done <- f()
+	}()
+	return <-done
+}
+
+// newNetns creates a network namespace, which exists until the handle is closed.
+func newNetns() (ns netns.NsHandle, err error) {
+	err = onOwnThread(func() error { ns, err = netns.New(); return err })
+	return ns, err
+}
+
+func inNetns(ns netns.NsHandle, f func() error) error {
+	return onOwnThread(func() error {
+		if err := netns.Set(ns); err != nil {
+			return err
+		}
+		return f()
+	})
+}
+
+// netnsPath returns a path by which other processes can open the namespace.
+func netnsPath(ns netns.NsHandle) string { return fmt.Sprintf("/proc/%d/fd/%d", os.Getpid(), ns) }
+
+// ip runs ip(8) commands in the calling thread's network namespace.
+func ip(ctx context.Context, commands ...string) error {
+	cmd := exec.CommandContext(ctx, "ip", "-batch", "-")
+	cmd.Stdin = strings.NewReader(strings.Join(commands, "\n") + "\n")
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("run ip %q: %w: %s", commands, err, out)
+	}
+	return nil
+}

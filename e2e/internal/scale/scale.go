@@ -1,0 +1,158 @@
+// Package scale measures real agents against a real API server and etcd that hold a large simulated cluster.
+//
+// Input: Options. Output: a Markdown table with one column per cluster size.
+//
+// Invariants: each size runs in a child process with new PID, mount and network namespaces. No link leads out of them, and the
+// kernel removes every process, mount and interface when the child exits.
+//
+// Out of scope: kubelets, controllers and pod traffic. Simulated nodes are WireGuard peers that never respond, and do not gossip.
+package scale
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+)
+
+// InsideCommand is the first argument of the child process, which must pass its second argument to Inside.
+const InsideCommand = "inside"
+
+// Options describe a run.
+type Options struct {
+	Sizes          []int   // numbers of nodes
+	Pods, Policies float64 // per node
+	Agents, Rounds int
+	Limit          time.Duration // for each size
+	Phases         string        // regular expression
+	Agent          string        // path of kith-agent; empty: build it
+	Output         string        // directory for logs and profiles; empty: discard logs, and do not profile
+}
+
+// job is the input of the child process.
+type job struct {
+	Options
+	Nodes    int
+	Dir      string // scratch directory
+	Logs     string
+	Bin      string // Kith's programs
+	Set      artifacts.Set
+	Manifest string
+}
+
+const maxNodes = 5000
+
+func (o Options) validate() error {
+	if _, err := regexp.Compile(o.Phases); err != nil {
+		return fmt.Errorf("parse phases: %w", err)
+	}
+	switch {
+	case o.Agents < 1 || o.Agents > 10 || o.Rounds < 1 || o.Rounds > 20:
+		return errors.New("want 1 to 10 agents and 1 to 20 rounds")
+	case len(o.Sizes) == 0 || slices.Min(o.Sizes) <= o.Agents || slices.Max(o.Sizes) > maxNodes:
+		return fmt.Errorf("want more nodes than agents, and at most %d", maxNodes)
+	case o.Pods < 1 || o.Pods > 200 || o.Policies < 0 || o.Policies > 1000:
+		return errors.New("want 1 to 200 pods and at most 1000 policies per node")
+	}
+	return nil
+}
+
+// Run measures each size and writes the table. If a size fails, the table has the results up to the failure.
+func Run(ctx context.Context, o Options, out io.Writer) (err error) {
+	if err := o.validate(); err != nil {
+		return err
+	}
+	builder, err := artifacts.New(os.Stderr)
+	if err != nil {
+		return err
+	}
+	root := filepath.Dir(builder.Module)
+	j := job{Options: o, Bin: filepath.Join(root, "build", "scale"), Manifest: filepath.Join(root, "deploy", "kith.yaml")}
+	if j.Set, err = builder.Cluster(ctx, artifacts.Tests); err != nil {
+		return err
+	}
+	builder.Say("building Kith")
+	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./internal/fakeclaims")
+	build.Dir, build.Stderr = root, os.Stderr
+	if err := build.Run(); err != nil {
+		return fmt.Errorf("build Kith: %w", err)
+	}
+	var columns []results
+	for _, j.Nodes = range o.Sizes {
+		builder.Say("measuring %d nodes", j.Nodes)
+		column, failed := j.spawn(ctx)
+		if columns = append(columns, column); failed != nil {
+			err = errors.Join(err, fmt.Errorf("measure %d nodes: %w", j.Nodes, failed))
+		}
+	}
+	builder.Say("done")
+	return errors.Join(err, writeTable(out, o, columns))
+}
+
+// spawn runs the child process.
+func (j job) spawn(ctx context.Context) (r results, err error) {
+	if j.Dir, err = os.MkdirTemp("", "kith-scale-"); err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(j.Dir)) }()
+	if j.Logs = j.Dir; j.Output != "" {
+		j.Logs = filepath.Join(j.Output, strconv.Itoa(j.Nodes))
+	}
+	encoded, err := json.Marshal(j)
+	if err := errors.Join(err, os.MkdirAll(j.Logs, 0o755)); err != nil {
+		return nil, err
+	}
+	// The child stops at the limit by itself, so that it can return partial results.
+	ctx, cancel := context.WithTimeout(ctx, j.Limit+time.Minute)
+	defer cancel()
+	child := exec.CommandContext(ctx, "/proc/self/exe", InsideCommand, string(encoded))
+	child.Stderr = os.Stderr
+	child.SysProcAttr = &syscall.SysProcAttr{
+		Cloneflags: syscall.CLONE_NEWPID | syscall.CLONE_NEWNET, Unshareflags: syscall.CLONE_NEWNS, Setpgid: true,
+	}
+	// The child exits when this pipe closes, even if this process is killed.
+	if _, err := child.StdinPipe(); err != nil {
+		return nil, err
+	}
+	output, err := child.Output()
+	if len(output) > 0 {
+		err = errors.Join(err, json.Unmarshal(output, &r))
+	}
+	return r, err
+}
+
+// Inside is the child process: it builds one cluster, measures it, and writes the results as JSON.
+func Inside(ctx context.Context, encoded string, out io.Writer) error {
+	if os.Getpid() != 1 {
+		return errors.New("this command is internal: it must be the first process of a new PID namespace")
+	}
+	b := &bench{began: time.Now(), results: results{}}
+	if err := json.Unmarshal([]byte(encoded), &b.job); err != nil {
+		return fmt.Errorf("decode job: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, b.Limit)
+	defer cancel()
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin) // returns when the parent has exited
+		cancel()
+	}()
+	if err := syscall.Mount("proc", "/proc", "proc", 0, ""); err != nil {
+		return fmt.Errorf("mount /proc: %w", err)
+	}
+	err := b.run(ctx)
+	if err != nil && b.Output == "" {
+		err = fmt.Errorf("%w (use -output to keep the logs)", err)
+	}
+	return errors.Join(err, json.NewEncoder(out).Encode(b.results))
+}

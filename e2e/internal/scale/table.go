@@ -1,0 +1,130 @@
+package scale
+
+import (
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+)
+
+// row is the title of a line of the table.
+type row string
+
+const (
+	rowLatency        row = "Policy edit, request sent → nftables commit: %s ms"
+	rowAgentLatency   row = "Policy edit, API response → nftables commit: %s ms"
+	rowEditCPU        row = "Policy edit: CPU ms"
+	rowEditBytes      row = "Policy edit: API kB"
+	rowRSS            row = "Running: RSS MiB"
+	rowIdleCPU        row = "Idle: % of a core"
+	rowStartRSS       row = "Start, %s: peak RSS MiB"
+	rowStartTime      row = "Start, %s: s until ready"
+	rowStartCPU       row = "Start, %s: CPU s"
+	rowStartBytes     row = "Start, %s: API MB"
+	rowLocalCPU       row = "Starting and stopping 20 local pods: CPU s"
+	rowPodCPU         row = "Remote pod lifetime: CPU ms"
+	rowPodBytes       row = "Remote pod lifetime: API kB"
+	rowServerCPU      row = "Remote pod lifetime: API server CPU ms per agent"
+	rowHeartbeatCPU   row = "Node status update: CPU ms"
+	rowHeartbeatBytes row = "Node status update: API kB"
+	rowLabelCPU       row = "Unused Node label change: CPU ms"
+	rowLabelBytes     row = "Unused Node label change: API kB"
+	rowLabelWrites    row = "Unused Node label change: cache writes in 40 changes"
+	rowPodSize        row = "Size of a Pod: kB"
+	rowNodeSize       row = "Size of a Node: kB"
+)
+
+func (r row) with(variant string) row { return row(fmt.Sprintf(string(r), variant)) }
+
+func rows() []row {
+	all := []row{
+		rowLatency.with("p50"), rowLatency.with("p99"), rowAgentLatency.with("p50"), rowAgentLatency.with("p99"), rowEditCPU, rowEditBytes, rowRSS, rowIdleCPU,
+	}
+	for _, mode := range []string{"WatchList", "no WatchList"} {
+		all = append(all, rowStartRSS.with(mode), rowStartTime.with(mode), rowStartCPU.with(mode), rowStartBytes.with(mode))
+	}
+	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
+		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowPodSize, rowNodeSize)
+}
+
+// results are the samples of one cluster size.
+type results map[row][]float64
+
+func (r results) add(to row, sample float64) { r[to] = append(r[to], sample) }
+
+// quantile uses the nearest-rank method, and returns 0 without samples.
+func quantile(samples []float64, q float64) float64 {
+	if len(samples) == 0 {
+		return 0
+	}
+	rank := int(math.Ceil(q * float64(len(samples))))
+	return slices.Sorted(slices.Values(samples))[max(rank, 1)-1]
+}
+
+// cell formats the median and range.
+func cell(samples []float64) string {
+	if len(samples) == 0 {
+		return "–"
+	}
+	median, low, high := number(quantile(samples, 0.5)), number(slices.Min(samples)), number(slices.Max(samples))
+	if low == high {
+		return median
+	}
+	return fmt.Sprintf("%s (%s–%s)", median, low, high)
+}
+
+func number(f float64) string {
+	switch {
+	case f >= 100 || f == math.Trunc(f):
+		return fmt.Sprintf("%.0f", f)
+	case f >= 1:
+		return fmt.Sprintf("%.1f", f)
+	}
+	return fmt.Sprintf("%.2f", f)
+}
+
+func writeTable(w io.Writer, o Options, columns []results) error {
+	var system unix.Utsname
+	if err := unix.Uname(&system); err != nil {
+		return err
+	}
+	var text strings.Builder
+	fmt.Fprintf(&text, "Measured on %s: Linux %s, %d cores of %s, Kubernetes %s.\n",
+		time.Now().Format(time.DateOnly), unix.ByteSliceToString(system.Release[:]), runtime.NumCPU(), cpuModel(), artifacts.KubernetesVersion)
+	fmt.Fprintf(&text, "%g pods and %g policies per node, %d real agents. Values are the median and range of %d rounds, per agent.\n\n|",
+		o.Pods, o.Policies, o.Agents, o.Rounds)
+	for _, nodes := range o.Sizes {
+		fmt.Fprintf(&text, " | %d nodes", nodes)
+	}
+	fmt.Fprintf(&text, " |\n| --- |%s\n", strings.Repeat(" ---: |", len(columns)))
+	for _, r := range rows() {
+		if !slices.ContainsFunc(columns, func(c results) bool { return len(c[r]) > 0 }) {
+			continue
+		}
+		fmt.Fprintf(&text, "| %s |", r)
+		for _, c := range columns {
+			fmt.Fprintf(&text, " %s |", cell(c[r]))
+		}
+		text.WriteString("\n")
+	}
+	_, err := io.WriteString(w, text.String())
+	return err
+}
+
+func cpuModel() string {
+	info, _ := os.ReadFile("/proc/cpuinfo") // not every architecture reports a model
+	for line := range strings.Lines(string(info)) {
+		if key, value, _ := strings.Cut(line, ":"); strings.TrimSpace(key) == "model name" {
+			return strings.TrimSpace(value)
+		}
+	}
+	return "an unknown CPU"
+}

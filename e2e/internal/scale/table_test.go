@@ -1,0 +1,48 @@
+package scale
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestTable(t *testing.T) {
+	var out strings.Builder
+	columns := []results{{rowRSS: {90, 70.25, 120}, rowIdleCPU: {0.5}}, {rowRSS: {200}}}
+	if err := writeTable(&out, Options{Sizes: []int{100, 1000}}, columns); err != nil {
+		t.Fatal(err)
+	}
+	want := `| | 100 nodes | 1000 nodes |
+| --- | ---: | ---: |
+| Running: RSS MiB | 90 (70.2–120) | 200 |
+| Idle: % of a core | 0.50 | – |
+`
+	if _, got, _ := strings.Cut(out.String(), "\n\n"); got != want {
+		t.Errorf("got\n%swant\n%s", got, want)
+	}
+}
+
+func TestQuantile(t *testing.T) {
+	var samples []float64
+	for n := 200; n > 0; n-- {
+		samples = append(samples, float64(n))
+	}
+	if p50, p99 := quantile(samples, 0.5), quantile(samples, 0.99); p50 != 100 || p99 != 198 {
+		t.Errorf("p50 is %v and p99 %v, want 100 and 198", p50, p99)
+	}
+}
+
+func TestLatencyEndsAtTheEditsLastCommit(t *testing.T) {
+	commits := make(chan commit, 3)
+	commits <- commit{at: time.Unix(1, 0), elements: []byte{0, 80}}
+	commits <- commit{at: time.Unix(2, 0), elements: []byte{1, 187}}
+	commits <- commit{at: time.Unix(3, 0)}
+	if at, err := awaitPort(commits, 443); err != nil || at.Unix() != 3 {
+		t.Errorf("the edit ends at %d (%v), want 3", at.Unix(), err)
+	}
+	commits <- commit{at: time.Unix(4, 0), elements: []byte{0, 80}}
+	close(commits)
+	if _, err := awaitPort(commits, 443); err == nil {
+		t.Error("another change's commit was taken for the edit")
+	}
+}

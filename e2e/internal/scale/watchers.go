@@ -1,0 +1,73 @@
+package scale
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/rest"
+)
+
+const (
+	extraWatchers = 300
+	podsWatched   = 10
+	// agentPodSelector is the field selector of the agent's cluster-wide pod watch.
+	agentPodSelector = ""
+)
+
+// watchers measures the API server's CPU time for sending one pod's events to one more agent. It compares the same churn with
+// and without extra watches, each on its own connection.
+func (b *bench) watchers(ctx context.Context) error {
+	without, err := b.serverTime(ctx)
+	if err != nil {
+		return err
+	}
+	list, err := b.client.CoreV1().Pods("").List(ctx, metav1.ListOptions{Limit: 1})
+	if err != nil {
+		return fmt.Errorf("list pods: %w", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for range extraWatchers {
+		if err := b.discardPodEvents(ctx, list.ResourceVersion); err != nil {
+			return err
+		}
+	}
+	with, err := b.serverTime(ctx)
+	if err == nil {
+		b.results.add(rowServerCPU, 1000*(with-without).Seconds()/extraWatchers/podsWatched)
+	}
+	return err
+}
+
+// serverTime returns the API server's CPU time for some pod lifetimes.
+func (b *bench) serverTime(ctx context.Context) (time.Duration, error) {
+	before, errBefore := b.apiServer.cpu()
+	err := errors.Join(b.repeat(podsWatched, func() error { return b.remotePod(ctx) }), sleep(ctx, settleTime/4))
+	after, errAfter := b.apiServer.cpu()
+	return after - before, errors.Join(errBefore, err, errAfter)
+}
+
+func (b *bench) discardPodEvents(ctx context.Context, version string) error {
+	config := rest.CopyConfig(b.config)
+	config.Dial = (&net.Dialer{}).DialContext // clients with their own dialer share no connection
+	client, err := kubernetes.NewForConfig(config)
+	if err != nil {
+		return err
+	}
+	events, err := client.CoreV1().RESTClient().Get().Resource("pods").Param("watch", "true").Param("resourceVersion", version).
+		Param("fieldSelector", agentPodSelector).Stream(ctx)
+	if err != nil {
+		return fmt.Errorf("watch pods: %w", err)
+	}
+	go func() {
+		defer events.Close()
+		_, _ = io.Copy(io.Discard, events) // ends with ctx
+	}()
+	return nil
+}
