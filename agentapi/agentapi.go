@@ -49,6 +49,8 @@ type Report struct {
 	Peers   []Peer   `json:"peers"`
 	Ways    []Way    `json:"ways"`
 	Keys    Keys     `json:"keys"`
+	// Summary is set only by Summarize. The lists above then omit healthy peers.
+	Summary *Summary `json:"summary,omitempty"`
 	// EncryptNodes is the agent's setting of that name.
 	EncryptNodes bool `json:"encryptNodes,omitempty"`
 

@@ -100,6 +100,7 @@ func TestLocal(t *testing.T) {
 		{"matrix", "--local --matrix --socket " + ready, 0, "FROM", ""},
 		{"matrix in JSON", "--local --matrix -o json --socket " + ready, 0, "[]", ""},
 		{"JSON", "--local -o json --socket " + ready, 0, `"node": "n1"`, ""},
+		{"summary", "--local --summary -o json --socket " + ready, 0, `"membersAlive": 1`, ""},
 		{"YAML", "--local -o yaml --socket " + ready, 0, "node: n1\n", ""},
 		{"no kubeconfig", "--socket " + ready, 0, "kith0 (kernel)", "No kubeconfig found"},
 	}
@@ -128,6 +129,8 @@ func TestUsage(t *testing.T) {
 		{"statsu --matrix", `unknown command "statsu"`, 2},
 		{"mesh rotat", `kith mesh: unknown command "rotat": did you mean rotate?`, 2},
 		{"status now", `kith status: takes no arguments, got ["now"]`, 2},
+		{"status --summary --matrix", "[matrix summary] were all set", 2},
+		{"status --local --node n1", "[local node] were all set", 2},
 		{"status -o xml", "must be table, json or yaml", 2},
 		{"status --request-timeout soon", "--request-timeout soon: must be a duration such as 10s", 2},
 		{"status --nothing", "unknown flag: --nothing: kith status --help lists the flags", 2},
@@ -180,6 +183,12 @@ func TestCluster(t *testing.T) {
 		if code != exitNotReady || !strings.Contains(stdout, want) {
 			t.Errorf("code %d, lacks %q:\n%s%s", code, want, stdout, stderr)
 		}
+	}
+	if _, stdout, _ := run(t, "status", "--node", "n2", "--kubeconfig", kubeconfig); !strings.Contains(stdout, "n2 is not") || strings.Contains(stdout, "n1") {
+		t.Errorf("with --node n2:\n%s", stdout)
+	}
+	if code, _, stderr := run(t, "status", "--node", "n9", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "node n9 does not exist") {
+		t.Errorf("with an unknown node: code %d, %s", code, stderr)
 	}
 	delete(answers, "/api/v1/nodes")
 	if _, _, stderr := run(t, "status", "--kubeconfig", kubeconfig); !strings.Contains(stderr, "missing RBAC permission: list nodes") {

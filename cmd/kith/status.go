@@ -28,6 +28,8 @@ type statusFlags struct {
 	cluster *clusterFlags
 	node    nodeFlags
 	matrix  bool
+	summary bool
+	nodes   []string
 	output  formatFlag
 }
 
@@ -39,6 +41,10 @@ func (c console) statusCommand(cluster *clusterFlags) *cobra.Command {
 		Short: "Show the health of every node and of the mesh",
 		Long: `Show the state of the agent, the WireGuard tunnels and the policies on every node, followed by any problems.
 
+Above 32 nodes, the table is built from summaries, in which each agent counts its peers and lists only unhealthy
+ones. --matrix, -o json and -o yaml transfer an entry for every pair of nodes; in a large cluster, add --node, or
+add --summary to -o.
+
 The exit code is 1 if there is a problem of severity error: an agent is not ready, pods cannot start, a node
 cannot reach another one, or the gossip port is blocked. It is 2 if the agents cannot be listed. With --local,
 -o json and -o yaml print the agent's raw report, and the exit code reflects only its readiness.`,
@@ -46,19 +52,26 @@ cannot reach another one, or the gossip port is blocked. It is 2 if the agents c
 			"status",
 			"status --matrix         # latency, loss and path MTU between nodes",
 			"status --output json    # the agents' full reports",
+			"status --summary -o json",
+			"status --node worker-1 --matrix",
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.status(cmd.Context(), &f) },
 	}
 	cmd.Flags().BoolVar(&f.matrix, "matrix", false, "Show gossip state, handshake, latency, packet loss and path MTU for each pair of nodes")
+	cmd.Flags().BoolVar(&f.summary, "summary", false, "Count each node's peers and include only unhealthy ones, in any output format")
+	cmd.Flags().StringSliceVar(&f.nodes, "node", nil, "Query only these `nodes`")
+	completeFlag(cmd, "node", cluster.completeNodes)
 	f.node.add(cmd)
+	cmd.MarkFlagsMutuallyExclusive("summary", "matrix")
+	cmd.MarkFlagsMutuallyExclusive("node", "local")
 	cluster.addLegacyTimeout(cmd)
 	f.output.add(cmd, "table", "json", "yaml")
 	return cmd
 }
 
 func (c console) status(ctx context.Context, f *statusFlags) error {
-	if !f.node.local && f.node.alone(f.cluster) {
+	if !f.node.local && len(f.nodes) == 0 && f.node.alone(f.cluster) {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the status of this node only.\n\n")
 		f.node.local = true
 	}
@@ -70,11 +83,22 @@ func (c console) status(ctx context.Context, f *statusFlags) error {
 		return err
 	}
 	k.Warn = func(text string) { fmt.Fprintln(c.err, "warning: "+text) }
-	nodes, err := k.Status(ctx)
+	nodes, err := k.Reports(ctx, f.detail(), f.nodes...)
 	if err != nil {
 		return err
 	}
 	return c.show(f, status.New(nodes, time.Now()))
+}
+
+// detail keeps every pair in the outputs that are about pairs, and in those that programs read.
+func (f *statusFlags) detail() cluster.Detail {
+	switch {
+	case f.summary:
+		return cluster.Summarized
+	case f.matrix || f.output.Structured():
+		return cluster.Full
+	}
+	return cluster.Automatic
 }
 
 // localStatus shows one node; for programs it is the agent's own report.
@@ -82,6 +106,9 @@ func (c console) localStatus(ctx context.Context, f *statusFlags) error {
 	report, err := f.node.report(ctx, f.cluster)
 	if err != nil {
 		return exit{exitNotReady, err}
+	}
+	if f.summary {
+		report = report.Summarize()
 	}
 	all := status.New([]cluster.NodeStatus{{Node: report.Node, Report: &report}}, time.Now())
 	if !f.output.Structured() || f.matrix {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 )
 
@@ -58,7 +59,7 @@ func agentVersions(ctx context.Context, f *clusterFlags, node nodeFlags) ([]stat
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := k.Status(ctx)
+	nodes, err := k.Reports(ctx, cluster.Automatic)
 	return status.VersionsOf(nodes), err
 }
 

@@ -20,6 +20,8 @@ type town struct {
 	all    Inventory
 	before []flow.Record
 	live   chan flow.Record
+	// summarized makes Mesh return summaries, as in a large cluster.
+	summarized bool
 }
 
 func (c *town) Inventory(context.Context) (Inventory, error) { return c.all, nil }
@@ -39,6 +41,25 @@ func (c *town) Follow(ctx context.Context, take func(flow.Record), _ func(string
 }
 
 func (c *town) Mesh(context.Context) (Mesh, error) {
+	m := townMesh()
+	for _, n := range m.Nodes {
+		if c.summarized {
+			*n.Report = n.Report.Summarize()
+		}
+	}
+	return m, nil
+}
+
+func (c *town) NodeReport(_ context.Context, node string) (Node, error) {
+	for _, n := range townMesh().Nodes[1:] {
+		if n.Node == node {
+			return n, nil
+		}
+	}
+	return Node{Node: node, Error: "timed out"}, nil
+}
+
+func townMesh() Mesh {
 	now, names := time.Now(), []string{"node-1", "node-2", "node-3"}
 	m := Mesh{Problems: []Problem{{Nodes: names[:2], Problem: agentapi.Problem{
 		Code: "KeyRotationWaiting", Severity: agentapi.SeverityWarning, Object: "node node-3", Detail: "WireGuard key rotation is waiting for it",
@@ -50,6 +71,7 @@ func (c *town) Mesh(context.Context) (Mesh, error) {
 			Keys: agentapi.Keys{Generation: 7, Settled: 7, Rotated: now.Add(-50 * time.Hour), Next: now.Add(118 * time.Hour)}, Policies: 4, Attachments: 5 + i,
 		}
 		for j, other := range names {
+			r.Members = append(r.Members, agentapi.Member{Node: other, State: agentapi.Alive})
 			if i != j {
 				way := agentapi.Way{Node: other, RoundTrip: time.Duration(310+70*i*j) * time.Microsecond, MTU: 1420}
 				if i+j == 2 && i > 0 {
@@ -61,7 +83,7 @@ func (c *town) Mesh(context.Context) (Mesh, error) {
 		}
 		m.Nodes = append(m.Nodes, Node{Node: name, Report: &r})
 	}
-	return m, nil
+	return m
 }
 
 func (c *town) Denied(_ context.Context, policy string) (Denials, error) {

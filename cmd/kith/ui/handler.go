@@ -42,6 +42,9 @@ func (s *Server) Handler() http.Handler {
 		}{all, rehearses}, err
 	})
 	answers(mux, "GET /mesh", func(r *http.Request) (any, error) { return s.cluster.Mesh(r.Context()) })
+	if reporter, ok := s.cluster.(NodeReporter); ok {
+		answers(mux, "GET /node", func(r *http.Request) (any, error) { return reporter.NodeReport(r.Context(), r.URL.Query().Get("name")) })
+	}
 	answers(mux, "GET /why", func(r *http.Request) (any, error) {
 		return s.cluster.Why(r.Context(), r.URL.Query().Get("from"), r.URL.Query().Get("to"))
 	})

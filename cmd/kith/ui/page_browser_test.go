@@ -20,7 +20,23 @@ func TestPage(t *testing.T) {
 	b := startBrowser(t)
 	t.Run("a person with a keyboard finds out why something is denied", func(t *testing.T) { b.t = t; keyboard(t, b) })
 	t.Run("500 workloads", func(t *testing.T) { b.t = t; manyWorkloads(t, b) })
+	t.Run("summarized mesh", func(t *testing.T) { b.t = t; summarizedMesh(t, b) })
 	b.t = t
+}
+
+func summarizedMesh(t *testing.T, b *browser) {
+	c := shop()
+	c.summarized = true
+	open(t, b, c, 1360, 800)
+	b.press("4")
+	b.await(`document.querySelectorAll(".summaries tbody tr").length === 3 && !document.querySelector(".matrix")`)
+	b.await(`document.querySelector(".summaries tbody tr:last-child").textContent.includes("node-32/20▲ 1")`)
+	b.eval(`document.querySelectorAll(".summaries button")[2].click()`)
+	b.await(`document.querySelectorAll(".matrix td.odd").length === 1 && document.querySelectorAll(".matrix td.good").length === 1`)
+	b.eval(`document.querySelectorAll(".summaries button")[0].click()`)
+	b.await(`document.querySelector(".summaries .error")?.textContent === "timed out" && !document.querySelector(".matrix")`)
+	b.eval(`document.querySelectorAll(".summaries button")[0].click()`)
+	b.await(`!document.querySelector(".summaries .error")`)
 }
 
 // open serves a cluster, and opens its page in a window.

@@ -43,6 +43,11 @@ type Rehearser interface {
 	Suggest(ctx context.Context, workload string, end flow.End) (string, error)
 }
 
+// NodeReporter is a Cluster that can return one node's full report, when those in Mesh are summarized.
+type NodeReporter interface {
+	NodeReport(ctx context.Context, node string) (Node, error)
+}
+
 // Inventory is what there is in the cluster.
 type Inventory struct {
 	Cluster  string   `json:"cluster"` // its name in the kubeconfig
@@ -76,7 +81,7 @@ type Policy struct {
 	Egress  []string `json:"egress"`
 }
 
-// Mesh is the state of all nodes.
+// Mesh is the state of all nodes. In a large cluster, their reports are summarized.
 type Mesh struct {
 	Nodes []Node `json:"nodes"`
 	// Trouble is what `kith status` says of them.

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"time"
 
-	"golang.org/x/sync/errgroup"
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -25,7 +24,6 @@ import (
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/streaming/pkg/httpstream"
 
-	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
@@ -77,24 +75,6 @@ func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, c
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, timeout)
-}
-
-// Status asks every agent. A node that does not answer is in the result with the reason.
-func (k *Client) Status(ctx context.Context) ([]NodeStatus, error) {
-	agents, err := k.Agents(ctx)
-	if err != nil {
-		return nil, err
-	}
-	nodes := make([]NodeStatus, len(agents))
-	var group errgroup.Group
-	group.SetLimit(Concurrency)
-	for i, a := range agents {
-		group.Go(func() error {
-			nodes[i] = k.AgentStatus(ctx, a)
-			return nil
-		})
-	}
-	return nodes, group.Wait()
 }
 
 // Agent is a node and the agent's pod there, if there is one.
@@ -197,20 +177,6 @@ func better(pod, than *corev1.Pod) bool {
 	return pod.CreationTimestamp.After(than.CreationTimestamp.Time)
 }
 
-// AgentStatus runs `kith status --local` in the agent's container.
-func (k *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus {
-	n, report := NodeStatus{Node: a.Node}, agentapi.Report{}
-	if a.Pod != nil {
-		n.Pod = a.Pod.Name
-	}
-	if err := k.RunOnAgent(ctx, a, &report, "status", "--local", "-o", "json"); err != nil {
-		n.Error = err.Error()
-		return n
-	}
-	n.Report = &report
-	return n
-}
-
 // RunOnAgent runs this program in an agent's container, and reads the JSON that it writes.
 func (k *Client) RunOnAgent(ctx context.Context, a Agent, answer any, args ...string) error {
 	if reason := k.absent(a); reason != "" {
@@ -300,14 +266,3 @@ func (k *Client) StreamIn(ctx context.Context, at ContainerKey, command []string
 	}
 	return err
 }
-
-// NodeStatus has either the node's report or the reason why there is none.
-type NodeStatus struct {
-	Node   string           `json:"node"`
-	Pod    string           `json:"pod,omitempty"`
-	Error  string           `json:"error,omitempty"`
-	Report *agentapi.Report `json:"report,omitempty"`
-}
-
-// Ready reports whether the agent responded and is ready.
-func (n NodeStatus) Ready() bool { return n.Report != nil && n.Report.Ready }

@@ -188,7 +188,7 @@ func put(secret *corev1.Secret, ring gossipRing) {
 }
 
 func (k gossipStore) keys(ctx context.Context) (map[string][]string, error) {
-	nodes, err := k.Status(ctx)
+	nodes, err := k.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return nil, err
 	}

@@ -11,21 +11,8 @@ import (
 
 // printEncryption summarizes which traffic between the reporting nodes is encrypted, and which hubs relay it.
 func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
-	tunnels, covered, relayed := 0, 0, map[string]int{}
-	for _, n := range nodes {
-		if n.Report == nil {
-			continue
-		}
-		for _, p := range n.Report.Peers {
-			tunnels++
-			if p.NodeTrafficEncrypted {
-				covered++
-			}
-			if p.Via != "" {
-				relayed[p.Via]++
-			}
-		}
-	}
+	sum := totals(nodes)
+	tunnels, covered, relayed := sum.Tunnels, sum.NodeTrafficEncrypted, sum.Relayed
 	switch {
 	case tunnels == 0:
 		return

@@ -21,6 +21,7 @@ const (
 	codeTunnelMissing      agentapi.Code = "TunnelMissing"
 	codeGossipMemberDown   agentapi.Code = "GossipMemberDown"
 	codeKeyRotationWaiting agentapi.Code = "KeyRotationWaiting"
+	codeProblemsOmitted    agentapi.Code = "ProblemsOmitted"
 	codeUnclassified       agentapi.Code = "Unclassified" // plain text from an older agent
 )
 
@@ -94,6 +95,13 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 		all = append(all, agentapi.Problem{
 			Code: codeRulesNotApplied, Severity: agentapi.SeverityError, Detail: "the last nftables update failed: " + r.Apply.Error,
 			Effect: "Policy changes and new pods wait until an update succeeds.", Remedy: "Check the agent's log and the kernel log.",
+		})
+	}
+	if r.Summary != nil && r.Summary.Truncated {
+		all = append(all, agentapi.Problem{
+			Code: codeProblemsOmitted, Severity: agentapi.SeverityWarning,
+			Detail: fmt.Sprintf("more than %d other nodes have problems, which is the limit of a summary", agentapi.MaxSummaryPeers),
+			Effect: "This list is incomplete.", Remedy: "Run kith status --node NODE for one node's full report, or kith status --matrix for all.",
 		})
 	}
 	for _, node := range r.Keys.WaitsFor {

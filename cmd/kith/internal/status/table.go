@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"text/tabwriter"
 	"time"
@@ -34,7 +35,10 @@ func printNodes(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 			output.Row(t, n.Node, "?", "-", "-", "-", "-", "-", "-", "-", "-", "-", "-", "-")
 			continue
 		}
-		output.Row(t, n.Node, yesNo(n), device(r.Device), r.Device.MTU, keys(r.Keys), members(r.Members), peers(r.Peers),
+		// An idle tunnel makes no handshake, so PEERS counts handshakes of any age.
+		s := r.Totals()
+		members, peers := fmt.Sprintf("%d/%d", s.MembersAlive, s.Members), fmt.Sprintf("%d/%d", s.Handshakes, s.Tunnels)
+		output.Row(t, n.Node, yesNo(n), device(r.Device), r.Device.MTU, keys(r.Keys), members, peers,
 			r.Identities, policies(r), r.Subjects, r.Attachments, apply(r.Apply, now), r.Version)
 	}
 	_ = t.Flush()
@@ -49,17 +53,15 @@ func policies(r *agentapi.Report) string {
 }
 
 func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
-	lines := 0
-	for _, n := range nodes {
-		if n.Report != nil {
-			lines += len(n.Report.Peers)
-		}
-	}
+	sum := totals(nodes)
 	switch {
-	case lines == 0:
+	case slices.ContainsFunc(nodes, summarized):
+		fmt.Fprintf(w, "\n%d tunnels; %d unhealthy and %d degraded paths. To list paths, use --matrix, optionally with --node NODE.\n", sum.Tunnels, sum.Unhealthy, sum.Degraded)
 		return
-	case lines > maxPeerLines:
-		fmt.Fprintf(w, "\n%d tunnels are not listed: use -o json, or --local on a node.\n", lines)
+	case sum.Tunnels == 0:
+		return
+	case sum.Tunnels > maxPeerLines:
+		fmt.Fprintf(w, "\n%d tunnels are not listed: use -o json, or --local on a node.\n", sum.Tunnels)
 		return
 	}
 	fmt.Fprintln(w)
@@ -74,6 +76,27 @@ func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 		}
 	}
 	_ = t.Flush()
+}
+
+func summarized(n cluster.NodeStatus) bool { return n.Report != nil && n.Report.Summary != nil }
+
+// totals adds up the nodes' counts of tunnels and paths.
+func totals(nodes []cluster.NodeStatus) agentapi.Summary {
+	sum := agentapi.Summary{Relayed: map[string]int{}}
+	for _, n := range nodes {
+		if n.Report == nil {
+			continue
+		}
+		s := n.Report.Totals()
+		sum.Tunnels += s.Tunnels
+		sum.NodeTrafficEncrypted += s.NodeTrafficEncrypted
+		sum.Unhealthy += s.Unhealthy
+		sum.Degraded += s.Degraded
+		for hub, count := range s.Relayed {
+			sum.Relayed[hub] += count
+		}
+	}
+	return sum
 }
 
 func yesNo(n cluster.NodeStatus) string {
@@ -99,28 +122,6 @@ func keys(k agentapi.Keys) string {
 		return fmt.Sprintf("%d, settled %d", k.Generation, k.Settled)
 	}
 	return fmt.Sprint(k.Generation)
-}
-
-// members is how many of all are alive.
-func members(all []agentapi.Member) string {
-	alive := 0
-	for _, m := range all {
-		if m.State == agentapi.Alive {
-			alive++
-		}
-	}
-	return fmt.Sprintf("%d/%d", alive, len(all))
-}
-
-// peers is how many of all had a handshake; its age says little, as an idle tunnel makes none.
-func peers(all []agentapi.Peer) string {
-	met := 0
-	for _, p := range all {
-		if !p.LastHandshake.IsZero() {
-			met++
-		}
-	}
-	return fmt.Sprintf("%d/%d", met, len(all))
 }
 
 func endpoint(p agentapi.Peer) string {

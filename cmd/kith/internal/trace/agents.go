@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -49,9 +48,6 @@ func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...str
 	return patient.RunOnAgent(ctx, agent, response, append(args, flags...)...)
 }
 
-// tooOld reports whether the kith in an agent's container rejected a flag.
-func tooOld(err error) bool { return err != nil && strings.Contains(err.Error(), "unknown flag") }
-
 // follow queries all agents on a path. One that does not respond is in the result with the reason.
 func (a agents) follow(ctx context.Context, j why.Journey) why.Result {
 	asks := j.Asks()
@@ -71,7 +67,7 @@ func (a agents) query(ctx context.Context, ask why.Ask) why.Answer {
 	}
 	var report LocalReport
 	err := a.run(ctx, ask, &report, flags...)
-	if tooOld(err) {
+	if cluster.UnknownFlag(err) {
 		err = a.run(ctx, ask, &report)
 	}
 	if err != nil {
@@ -85,7 +81,7 @@ func (a agents) probe(ctx context.Context, j why.Journey) (result agentapi.Probe
 	if err == nil {
 		err = a.run(ctx, ask, &result, "--probe")
 	}
-	if tooOld(err) {
+	if cluster.UnknownFlag(err) {
 		err = fmt.Errorf("the agent on %s is too old for --probe; upgrade Kith", ask.Node)
 	}
 	if err != nil {

@@ -50,7 +50,7 @@ func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Durat
 // planFor asks all nodes what time it is. One that does not answer, or does not know of policies that lapse, must not get any.
 func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (trialPlan, error) {
 	begin := time.Now()
-	nodes, err := k.Status(ctx)
+	nodes, err := k.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return trialPlan{}, err
 	}

@@ -272,7 +272,7 @@ func (t *trial) unaware(ctx context.Context, limit time.Duration) []string {
 }
 
 func (t *trial) unawareNow(ctx context.Context) (names []string) {
-	nodes, err := t.Status(ctx)
+	nodes, err := t.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return []string{err.Error()}
 	}
@@ -292,7 +292,7 @@ func (t *trial) heard(ctx context.Context, end time.Time) (late []string) {
 	}
 	keeps := map[string]bool{}
 	for {
-		nodes, err := t.Status(ctx)
+		nodes, err := t.Reports(ctx, cluster.Automatic)
 		late = nil
 		if err != nil {
 			late = []string{err.Error()}

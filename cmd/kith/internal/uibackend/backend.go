@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Backend implements ui.Cluster and ui.Rehearser.
+// Backend implements ui.Cluster, ui.NodeReporter and ui.Rehearser.
 type Backend struct {
 	*cluster.Client
 	Name             string
@@ -62,7 +62,7 @@ func inventory(name string, world why.World) ui.Inventory {
 
 // Mesh asks every agent.
 func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
-	nodes, err := s.Status(ctx)
+	nodes, err := s.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return ui.Mesh{}, err
 	}
@@ -75,6 +75,15 @@ func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 		out.Nodes = append(out.Nodes, ui.Node{Node: n.Node, Error: n.Error, Report: n.Report})
 	}
 	return out, nil
+}
+
+// NodeReport is `kith status --node NODE`.
+func (s *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) {
+	nodes, err := s.Reports(ctx, cluster.Full, node)
+	if err != nil {
+		return ui.Node{}, err
+	}
+	return ui.Node{Node: node, Error: nodes[0].Error, Report: nodes[0].Report}, nil
 }
 
 // mostDenied bounds what one node is asked for what a policy has denied.

@@ -94,6 +94,22 @@ const act = {
     }
     soon();
   },
+  /**
+   * Loads one node's paths, or hides them if they are shown.
+   * @param {string} name
+   * @returns {Promise<void>}
+   */
+  async paths(name) {
+    if (state.paths?.name === name) return set({ paths: null });
+    const mine = { name };
+    set({ paths: mine });
+    try {
+      Object.assign(mine, await ask("node", { name }));
+    } catch (e) {
+      mine.error = e.message;
+    }
+    soon();
+  },
   // rehearse asks what policies would do, of which nothing is applied.
   async rehearse(manifests) {
     const mine = {};

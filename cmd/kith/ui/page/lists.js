@@ -49,7 +49,7 @@ export function Flows({ model, state, act, matches }) {
 const never = (at) => !at || at.startsWith("0001");
 const since = (at) => (never(at) ? "never" : ago(Date.parse(at)));
 
-export function Mesh({ state }) {
+export function Mesh({ state, act }) {
   if (!state.mesh) return html`<p class="empty" role="status">Querying the agents …</p>`;
   const { nodes, trouble, problems = (trouble || []).map((detail) => ({ detail })) } = state.mesh, reports = nodes.filter((n) => n.report);
   return html`${problems.length ? html`<ul class="plain trouble">${problems.map((p) => html`<${Problem} ...${p} />`)}</ul>` : html`<p class="fine"><${Sign} of="passes" /> All agents are ready and report no problems.</p>`}
@@ -58,8 +58,38 @@ export function Mesh({ state }) {
       ${r ? html`<td>${r.device.name} (${r.device.kind})</td><td>${r.device.mtu}</td><td>${r.keys.generation}${r.keys.settled < r.keys.generation && `, settled ${r.keys.settled}`}</td>
         <td>${since(r.keys.rotated)}</td><td>${never(r.keys.next) ? "manual" : r.keys.next.slice(0, 10)}</td><td>${r.attachments}</td><td>${r.policies}</td><td>${r.version}</td>` : html`<td colspan="8">${error}</td>`}</tr>`)}</tbody></table>
     <h2>Node-to-node connectivity</h2><p class="muted">Round-trip time, active lane (0 or 1), and any relaying hub, packet loss or reduced path MTU.</p>
-    <div class="wide"><table class="matrix"><thead><tr><th>from \\ to</th>${nodes.map((n) => html`<th key=${n.node} scope="col">${n.node}</th>`)}</tr></thead>
-    <tbody>${reports.map(({ node, report }) => html`<tr key=${node}><th scope="row">${node}</th>${nodes.map((to) => html`<${Way} key=${to.node} report=${report} to=${to.node} />`)}</tr>`)}</tbody></table></div>`;
+    ${reports.some((n) => n.report.summary) ? html`<${Summaries} reports=${reports} paths=${state.paths} act=${act} />` : html`<div class="wide"><table class="matrix"><thead><tr><th>from \\ to</th>${nodes.map((n) => html`<th key=${n.node} scope="col">${n.node}</th>`)}</tr></thead>
+    <tbody>${reports.map(({ node, report }) => html`<tr key=${node}><th scope="row">${node}</th>${nodes.map((to) => html`<${Way} key=${to.node} report=${report} to=${to.node} />`)}</tr>`)}</tbody></table></div>`}`;
+}
+
+/**
+ * @typedef {{tunnels: number, handshakes: number, unhealthy: number, degraded: number}} Summary
+ * @typedef {{node: string, summary?: Summary, members?: {node: string}[], peers?: {node: string}[]}} Report
+ * @typedef {{name: string, report?: Report, error?: string}} NodePaths
+ */
+
+/**
+ * Replaces the matrix in a large cluster: one row of counts per node, and one node's paths on request.
+ * @param {{reports: {node: string, report: Report}[], paths: ?NodePaths, act: {paths: (name: string) => void}}} props
+ */
+function Summaries({ reports, paths, act }) {
+  return html`<table class="list summaries"><thead><tr><th>Node</th><th>Handshakes / tunnels</th><th>Unhealthy paths</th><th>Degraded paths</th><th><span class="hidden">More</span></th></tr></thead>
+    <tbody>${reports.map(({ node, report: { summary: s } }) => html`<tr key=${node}><th scope="row">${node}</th><td>${s.handshakes}/${s.tunnels}</td>
+      <td>${s.unhealthy ? `✗ ${s.unhealthy}` : 0}</td><td>${s.degraded ? `▲ ${s.degraded}` : 0}</td>
+      <td><button aria-expanded=${paths?.name === node} onClick=${() => act.paths(node)}>${paths?.name === node ? "Hide paths" : "Show paths"}</button></td></tr>
+      ${paths?.name === node && html`<tr key="/paths"><td colspan="5"><${Paths} ...${paths} /></td></tr>`}`)}</tbody></table>`;
+}
+
+/**
+ * Lists the paths from one node to all others.
+ * @param {NodePaths} props
+ */
+function Paths({ name, report, error }) {
+  if (error) return html`<p class="error" role="alert">${error}</p>`;
+  if (!report) return html`<p class="muted" role="status">Querying the agent …</p>`;
+  const others = new Set([...(report.members || []), ...(report.peers || [])].map((p) => p.node).filter((node) => node !== name));
+  return html`<table class="matrix"><thead><tr><th>To</th><th>From ${name}</th></tr></thead>
+    <tbody>${[...others].sort().map((to) => html`<tr key=${to}><th scope="row">${to}</th><${Way} report=${report} to=${to} /></tr>`)}</tbody></table>`;
 }
 
 function Problem({ severity, code, object, detail, effect, remedy, nodes = [] }) {

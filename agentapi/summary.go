@@ -1,0 +1,143 @@
+package agentapi
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// MaxSummaryPeers limits the unhealthy peers that a summarized report lists, and its problems of one code about other nodes.
+const MaxSummaryPeers = 16
+
+// Summary counts a node's members and peers. Its size does not depend on the number of nodes.
+type Summary struct {
+	// Members includes the reporting node.
+	Members      int `json:"members"`
+	MembersAlive int `json:"membersAlive"`
+	Tunnels      int `json:"tunnels"`
+	// Handshakes, NodeTrafficEncrypted and Relayed count tunnels: those that have completed a handshake, those that also carry
+	// traffic to node IPs, and those through each hub.
+	Handshakes           int            `json:"handshakes"`
+	NodeTrafficEncrypted int            `json:"nodeTrafficEncrypted"`
+	Relayed              map[string]int `json:"relayed,omitempty"`
+	// Unhealthy counts the other nodes that are not alive in gossip, have no tunnel, or do not respond through it.
+	Unhealthy int `json:"unhealthy"`
+	// Degraded counts the responsive nodes whose path has packet loss, or a reduced MTU without being relayed.
+	Degraded int `json:"degraded"`
+	// Truncated reports that unhealthy peers or problems exceeded MaxSummaryPeers and were omitted.
+	Truncated bool `json:"truncated,omitempty"`
+}
+
+// Totals returns the counts of a full or a summarized report.
+func (r Report) Totals() Summary {
+	if r.Summary != nil {
+		return *r.Summary
+	}
+	s := Summary{Members: len(r.Members), Tunnels: len(r.Peers), Relayed: map[string]int{}, Unhealthy: len(r.unhealthyPeers())}
+	for _, m := range r.Members {
+		if m.State == Alive {
+			s.MembersAlive++
+		}
+	}
+	relayed := map[string]bool{}
+	for _, p := range r.Peers {
+		if !p.LastHandshake.IsZero() {
+			s.Handshakes++
+		}
+		if p.NodeTrafficEncrypted {
+			s.NodeTrafficEncrypted++
+		}
+		if p.Via != "" {
+			s.Relayed[p.Via]++
+			relayed[p.Node] = true
+		}
+	}
+	for _, w := range r.Ways {
+		if w.SilentSince.IsZero() && (w.Loss > 0 || w.MTU > 0 && w.MTU < r.Device.MTU && !relayed[w.Node]) {
+			s.Degraded++
+		}
+	}
+	return s
+}
+
+// Summarize returns the report with Summary set, and with every list that grows with the number of nodes reduced. Members, Peers and
+// Ways then contain only unhealthy peers.
+func (r Report) Summarize() Report {
+	if r.Summary != nil {
+		return r
+	}
+	s := r.Totals()
+	s.Truncated = max(s.Unhealthy, len(r.Keys.WaitsFor)) > MaxSummaryPeers
+	listed := truncate(r.unhealthyPeers())
+	r.Members = only(r.Members, func(m Member) bool { return slices.Contains(listed, m.Node) })
+	r.Peers = only(r.Peers, func(p Peer) bool { return slices.Contains(listed, p.Node) })
+	r.Ways = only(r.Ways, func(w Way) bool { return slices.Contains(listed, w.Node) })
+	r.Keys.WaitsFor, r.Refused = truncate(r.Keys.WaitsFor), truncate(r.Refused)
+	r.Gossip.Dropped, r.Gossip.Unheard = truncate(r.Gossip.Dropped), truncate(r.Gossip.Unheard)
+	if len(r.Diagnostics) > 0 {
+		counts := map[Problem]int{}
+		r.Diagnostics = only(r.Diagnostics, func(p Problem) bool {
+			node, aboutNode := strings.CutPrefix(p.Object, "node ")
+			if !aboutNode || slices.Contains(listed, node) {
+				return true
+			}
+			kind := Problem{Code: p.Code, Severity: p.Severity}
+			counts[kind]++
+			s.Truncated = s.Truncated || counts[kind] > MaxSummaryPeers
+			return counts[kind] <= MaxSummaryPeers
+		})
+		r.Problems = ProblemTexts(r.Diagnostics)
+	}
+	r.Summary = &s
+	return r
+}
+
+// unhealthyPeers returns their names, beginning with those most likely to be a fault of the mesh: a node that is alive but
+// unreachable comes before one that is down, and that before one that may not run Kith at all.
+func (r Report) unhealthyPeers() []string {
+	type health struct{ alive, tunnel, silent bool }
+	all := make(map[string]health, len(r.Members))
+	for _, m := range r.Members {
+		all[m.Node] = health{alive: m.State == Alive}
+	}
+	for _, p := range r.Peers {
+		all[p.Node] = health{alive: all[p.Node].alive, tunnel: true}
+	}
+	for _, w := range r.Ways {
+		h := all[w.Node]
+		h.silent = !w.SilentSince.IsZero()
+		all[w.Node] = h
+	}
+	rank := func(node string) int {
+		switch h := all[node]; {
+		case h.alive:
+			return 0
+		case h.tunnel && !h.silent:
+			return 1
+		case h.tunnel:
+			return 2
+		}
+		return 3
+	}
+	var names []string
+	for node, h := range all {
+		if node != r.Node && h != (health{alive: true, tunnel: true}) {
+			names = append(names, node)
+		}
+	}
+	slices.SortFunc(names, func(a, b string) int { return cmp.Or(rank(a)-rank(b), cmp.Compare(a, b)) })
+	return names
+}
+
+// only and truncate copy, so that a summary does not keep the full report's arrays in memory.
+func only[T any](all []T, keep func(T) bool) []T {
+	kept := []T{}
+	for _, v := range all {
+		if keep(v) {
+			kept = append(kept, v)
+		}
+	}
+	return kept
+}
+
+func truncate[T any](all []T) []T { return slices.Clone(all[:min(len(all), MaxSummaryPeers)]) }

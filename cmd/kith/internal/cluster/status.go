@@ -1,0 +1,107 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// NodeStatus has either the node's report or the reason why there is none.
+type NodeStatus struct {
+	Node   string           `json:"node"`
+	Pod    string           `json:"pod,omitempty"`
+	Error  string           `json:"error,omitempty"`
+	Report *agentapi.Report `json:"report,omitempty"`
+}
+
+// Ready reports whether the agent responded and is ready.
+func (n NodeStatus) Ready() bool { return n.Report != nil && n.Report.Ready }
+
+// Detail selects between full reports, which list every peer, and summaries.
+type Detail int
+
+const (
+	// Full reports together grow with the square of the number of nodes.
+	Full Detail = iota
+	// Summarized reports are those of agentapi.Report.Summarize.
+	Summarized
+	// Automatic is Full for up to MaxFullReports agents, and Summarized for more.
+	Automatic
+)
+
+// MaxFullReports is the limit of Automatic.
+const MaxFullReports = 32
+
+// Status returns the full report of every agent. A node that does not respond is in the result with the reason.
+func (k *Client) Status(ctx context.Context) ([]NodeStatus, error) { return k.Reports(ctx, Full) }
+
+// Reports queries the agents of the given nodes, or else of all nodes.
+func (k *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, error) {
+	agents, err := k.Agents(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range only {
+		if !slices.ContainsFunc(agents, func(a Agent) bool { return a.Node == name }) {
+			return nil, fmt.Errorf("node %s does not exist or does not run Kith", name)
+		}
+	}
+	agents = slices.DeleteFunc(agents, func(a Agent) bool { return len(only) > 0 && !slices.Contains(only, a.Node) })
+	return collect(ctx, k, agents, detail), nil
+}
+
+// AgentStatus runs `kith status --local` in the agent's container.
+func (k *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus { return query(ctx, k, a, Full) }
+
+// runner is the part of Client that reaches an agent.
+type runner interface {
+	RunOnAgent(ctx context.Context, a Agent, response any, args ...string) error
+}
+
+func collect(ctx context.Context, r runner, agents []Agent, detail Detail) []NodeStatus {
+	if detail == Automatic && len(agents) > MaxFullReports {
+		detail = Summarized
+	}
+	nodes := make([]NodeStatus, len(agents))
+	var group errgroup.Group
+	group.SetLimit(Concurrency)
+	for i, a := range agents {
+		group.Go(func() error { nodes[i] = query(ctx, r, a, detail); return nil })
+	}
+	_ = group.Wait() // failures are in the results
+	return nodes
+}
+
+func query(ctx context.Context, r runner, a Agent, detail Detail) NodeStatus {
+	n, report := NodeStatus{Node: a.Node}, agentapi.Report{}
+	if a.Pod != nil {
+		n.Pod = a.Pod.Name
+	}
+	args := []string{"status", "--local", "-o", "json"}
+	var err error
+	if detail == Summarized {
+		err = r.RunOnAgent(ctx, a, &report, append(args, "--summary")...)
+	}
+	if detail != Summarized || UnknownFlag(err) {
+		err = r.RunOnAgent(ctx, a, &report, args...)
+	}
+	if err != nil {
+		n.Error = err.Error()
+		return n
+	}
+	if detail == Summarized {
+		report = report.Summarize() // that of an older agent
+	}
+	n.Report = &report
+	return n
+}
+
+// UnknownFlag reports whether the kith in an agent's container is too old for a flag. The first release has another message.
+func UnknownFlag(err error) bool {
+	return err != nil && (strings.Contains(err.Error(), "unknown flag") || strings.Contains(err.Error(), "flag provided but not defined"))
+}

@@ -1,0 +1,129 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+// fleet responds as the kith in each agent's container does, for a healthy mesh, and counts the bytes.
+type fleet struct {
+	agents  []Agent
+	report  agentapi.Report
+	refusal string // an older release's response to --summary
+	bytes   atomic.Int64
+}
+
+func newFleet(size int) *fleet {
+	f := &fleet{report: agentapi.Report{Ready: true, Device: agentapi.Device{MTU: 1420}}}
+	for i := range size {
+		name, ip := fmt.Sprintf("worker-%04d", i), netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 0})
+		f.agents = append(f.agents, Agent{Node: name})
+		f.report.Members = append(f.report.Members, agentapi.Member{Node: name, Address: ip, State: agentapi.Alive})
+		f.report.Ways = append(f.report.Ways, agentapi.Way{Node: name, RoundTrip: 312345, MTU: 1420})
+		f.report.Peers = append(f.report.Peers, agentapi.Peer{
+			Node: name, PresharedKey: "agreed", PublicKey: strings.Repeat("k", 44), Endpoint: netip.AddrPortFrom(ip, 51820),
+			AllowedIPs: []netip.Prefix{netip.PrefixFrom(ip, 24)}, LastHandshake: time.Unix(1e9, 123456789).UTC(),
+			RxBytes: 1e9, TxBytes: 1e9, Lanes: []agentapi.Traffic{{RxBytes: 1e9, TxBytes: 1e9}, {}},
+		})
+	}
+	return f
+}
+
+func (f *fleet) RunOnAgent(_ context.Context, a Agent, response any, args ...string) error {
+	r := f.report
+	r.Node = a.Node
+	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p agentapi.Peer) bool { return p.Node == a.Node })
+	r.Ways = slices.DeleteFunc(slices.Clone(r.Ways), func(w agentapi.Way) bool { return w.Node == a.Node })
+	if slices.Contains(args, "--summary") {
+		if f.refusal != "" {
+			return errors.New(f.refusal)
+		}
+		r = r.Summarize()
+	}
+	text, err := json.MarshalIndent(r, "", "  ")
+	f.bytes.Add(int64(len(text)))
+	return errors.Join(err, json.Unmarshal(text, response))
+}
+
+func TestStatusTransferIsLinear(t *testing.T) {
+	perNode := func(size int) int64 {
+		f := newFleet(size)
+		collect(t.Context(), f, f.agents, Automatic)
+		return f.bytes.Load() / int64(size)
+	}
+	if small, large := perNode(MaxFullReports+1), perNode(400); large > small+10 {
+		t.Errorf("%d bytes per node with %d nodes, and %d with 400", small, MaxFullReports+1, large)
+	}
+}
+
+func TestSmallClustersKeepFullReports(t *testing.T) {
+	for size, detail := range map[int]Detail{MaxFullReports: Automatic, MaxFullReports + 1: Full} {
+		f := newFleet(size)
+		if r := collect(t.Context(), f, f.agents, detail)[0].Report; r.Summary != nil || len(r.Peers) != size-1 {
+			t.Errorf("%d nodes: %d peers, summary %v", size, len(r.Peers), r.Summary)
+		}
+	}
+}
+
+func TestSummariesOfOlderAgents(t *testing.T) {
+	f := newFleet(3)
+	want := collect(t.Context(), f, f.agents, Summarized)
+	for _, f.refusal = range []string{"kith status: unknown flag: --summary", "flag provided but not defined: -summary"} {
+		got := collect(t.Context(), f, f.agents, Summarized)
+		if diff := cmp.Diff(encoded(t, want), encoded(t, got)); diff != "" {
+			t.Errorf("%s: %s", f.refusal, diff)
+		}
+	}
+	f.refusal = "timed out after 10s"
+	if n := collect(t.Context(), f, f.agents, Summarized)[0]; n.Error != f.refusal {
+		t.Errorf("a timeout was retried: %+v", n)
+	}
+}
+
+func encoded(t *testing.T, v any) string {
+	t.Helper()
+	text, err := json.Marshal(v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// BenchmarkStatus reports the bytes that simulated agents send, and the heap that their reports then occupy in the CLI.
+func BenchmarkStatus(b *testing.B) {
+	heap := func() float64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.GC() // the second collection empties the pools
+		runtime.ReadMemStats(&m)
+		return float64(m.HeapAlloc)
+	}
+	for _, size := range []int{100, 1000} {
+		for detail, name := range []string{Full: "full", Summarized: "summary"} {
+			b.Run(fmt.Sprintf("%s/nodes=%d", name, size), func(b *testing.B) {
+				for b.Loop() {
+					f := newFleet(size)
+					before := heap()
+					nodes := collect(b.Context(), f, f.agents, Detail(detail))
+					b.ReportMetric((heap()-before)/1e6, "heap_MB")
+					b.ReportMetric(float64(f.bytes.Load())/1e6, "transferred_MB")
+					runtime.KeepAlive(nodes)
+				}
+				b.ReportMetric(0, "ns/op")
+			})
+		}
+	}
+}

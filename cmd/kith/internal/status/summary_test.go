@@ -1,0 +1,132 @@
+package status
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cmd/kith/internal/cluster"
+	"github.com/kithnet/kith/kithtest"
+)
+
+// fault is a set of things that are wrong with a path.
+type fault int
+
+const (
+	dead fault = 1 << iota
+	noTunnel
+	silent
+	diagnosed
+	lossy
+	relayed
+)
+
+// mesh returns the full and the summarized status of a cluster.
+func mesh(size int, now time.Time, faults func(from, to int) fault) (full, summary Cluster) {
+	var reports, summaries []cluster.NodeStatus
+	for from := range size {
+		r := report(fmt.Sprintf("n%03d", from))
+		for to := range size {
+			if to != from {
+				addPath(&r, fmt.Sprintf("n%03d", to), faults(from, to), now)
+			}
+		}
+		reports = append(reports, cluster.NodeStatus{Node: r.Node, Report: &r})
+		summaries = append(summaries, cluster.NodeStatus{Node: r.Node, Report: new(r.Summarize())})
+	}
+	return New(reports, now), New(summaries, now)
+}
+
+func addPath(r *agentapi.Report, to string, f fault, now time.Time) {
+	m, p, w := agentapi.Member{Node: to, State: agentapi.Alive}, agentapi.Peer{Node: to, LastHandshake: now}, agentapi.Way{Node: to, MTU: 1440}
+	if f&dead != 0 {
+		m.State = agentapi.Dead
+	}
+	if f&silent != 0 {
+		w.SilentSince = now.Add(-time.Minute)
+	}
+	if f&lossy != 0 {
+		w.Loss = 0.1
+	}
+	if f&relayed != 0 {
+		p.Via, p.NodeTrafficEncrypted, w.MTU = "n000", true, 1360
+	}
+	if f&diagnosed != 0 {
+		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError, Object: "node " + to})
+	}
+	if r.Members = append(r.Members, m); f&noTunnel == 0 {
+		r.Peers, r.Ways = append(r.Peers, p), append(r.Ways, w)
+	}
+}
+
+func printed(c Cluster, now time.Time) string {
+	var out strings.Builder
+	Print(&out, c, now)
+	return out.String()
+}
+
+// TestSummaryShowsTheSame: within its limit, a summary gives the same table and problems as the full reports.
+func TestSummaryShowsTheSame(t *testing.T) {
+	now := time.Now()
+	for seed := range uint64(50) {
+		random := rand.New(rand.NewPCG(seed, 0))
+		full, summary := mesh(agentapi.MaxSummaryPeers, now, func(_, _ int) fault {
+			if random.IntN(8) > 0 {
+				return 0
+			}
+			return fault(random.IntN(int(2 * relayed)))
+		})
+		lines := func(c Cluster) []string {
+			return slices.DeleteFunc(strings.Split(printed(c, now), "\n"), func(line string) bool { return strings.Contains(line, " use -") })
+		}
+		if diff := cmp.Diff(lines(full), lines(summary)); diff != "" || full.Healthy != summary.Healthy {
+			t.Fatalf("seed %d: %s", seed, diff)
+		}
+	}
+}
+
+func TestSummaryTable(t *testing.T) {
+	now := time.Now()
+	_, summary := mesh(3, now, func(from, to int) fault { return [3][3]fault{{1: silent, 2: lossy}, {2: relayed}}[from][to] })
+	kithtest.Golden(t, "testdata/summary.txt", printed(summary, now))
+}
+
+// TestSummaryOfAnOutageIsLinear: when no node reaches any other, each report still has a bounded size.
+func TestSummaryOfAnOutageIsLinear(t *testing.T) {
+	now := time.Now()
+	perNode := func(size int) int {
+		_, summary := mesh(size, now, func(_, _ int) fault { return silent | diagnosed })
+		text, err := json.Marshal(summary)
+		if err != nil || summary.Healthy || !strings.Contains(printed(summary, now), "warning ProblemsOmitted") {
+			t.Fatalf("%d nodes: error %v, healthy %t, or no warning", size, err, summary.Healthy)
+		}
+		return len(text) / size
+	}
+	if small, large := perNode(50), perNode(200); large > small {
+		t.Errorf("%d bytes per node with 50 nodes, and %d with 200", small, large)
+	}
+}
+
+// TestSummaryPrefersMeshFaults: nodes that are down, or that do not run Kith, do not hide a path that is broken.
+func TestSummaryPrefersMeshFaults(t *testing.T) {
+	now := time.Now()
+	for _, broken := range []fault{silent, noTunnel, dead} {
+		r := report("a")
+		for i := range 2 * agentapi.MaxSummaryPeers {
+			addPath(&r, fmt.Sprint("down-", i), dead|silent, now)
+			addPath(&r, fmt.Sprint("windows-", i), dead|noTunnel, now)
+		}
+		addPath(&r, "z", broken, now)
+		nodes := []cluster.NodeStatus{{Node: "a", Report: new(r.Summarize())}, {Node: "z", Report: new(report("z"))}}
+		if c := New(nodes, now); c.Healthy || c.Problems[0].Object != "node z" {
+			t.Errorf("fault %d: healthy %t, first problem %s", broken, c.Healthy, c.Problems[0])
+		}
+	}
+}
