@@ -5,7 +5,6 @@ import (
 	"net/netip"
 
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"github.com/kithnet/kith/identity"
 )
@@ -28,7 +27,8 @@ func Namespace(obj any) (identity.Namespace, error) {
 	if !ok {
 		return identity.Namespace{}, fmt.Errorf("convert namespace: unexpected type %T", obj)
 	}
-	return identity.Namespace{Name: n.Name, Labels: n.Labels, Mode: n.Annotations[identity.ModeKey], Ends: n.DeletionTimestamp != nil}, nil
+	mode, _ := identity.ModeOf(n.Annotations)
+	return identity.Namespace{Name: n.Name, Labels: n.Labels, Mode: mode, Ends: n.DeletionTimestamp != nil}, nil
 }
 
 // uid is the UID under which the container runtime knows the pod: for a static pod that is not its API object's.
@@ -105,46 +105,4 @@ func protocol(p corev1.Protocol) (identity.Protocol, bool) {
 		return identity.SCTP, true
 	}
 	return 0, false
-}
-
-// slim keeps of a pod what Pod reads.
-func slim(p *corev1.Pod) *corev1.Pod {
-	s := &corev1.Pod{
-		ObjectMeta: metav1.ObjectMeta{
-			Namespace: p.Namespace, Name: p.Name, UID: p.UID, ResourceVersion: p.ResourceVersion,
-			CreationTimestamp: p.CreationTimestamp, Labels: p.Labels,
-		},
-		Spec:   corev1.PodSpec{HostNetwork: p.Spec.HostNetwork, NodeName: p.Spec.NodeName},
-		Status: corev1.PodStatus{Phase: p.Status.Phase, PodIP: p.Status.PodIP, PodIPs: p.Status.PodIPs},
-	}
-	if static := p.Annotations[corev1.MirrorPodAnnotationKey]; static != "" {
-		s.Annotations = map[string]string{corev1.MirrorPodAnnotationKey: static}
-	}
-	for _, c := range p.Spec.InitContainers {
-		s.Spec.InitContainers = append(s.Spec.InitContainers, corev1.Container{Ports: c.Ports, RestartPolicy: c.RestartPolicy})
-	}
-	for _, c := range p.Spec.Containers {
-		s.Spec.Containers = append(s.Spec.Containers, corev1.Container{Ports: c.Ports})
-	}
-	return s
-}
-
-func slimPod(obj any) (any, error) {
-	if p, ok := obj.(*corev1.Pod); ok {
-		return slim(p), nil
-	}
-	return obj, nil
-}
-
-func slimNamespace(obj any) (any, error) {
-	if n, ok := obj.(*corev1.Namespace); ok {
-		s := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{
-			Name: n.Name, ResourceVersion: n.ResourceVersion, Labels: n.Labels, DeletionTimestamp: n.DeletionTimestamp,
-		}}
-		if mode, said := identity.ModeOf(n.Annotations); said {
-			s.Annotations = map[string]string{identity.ModeKey: mode}
-		}
-		return s, nil
-	}
-	return obj, nil
 }

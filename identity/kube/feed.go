@@ -8,6 +8,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/paging"
 )
 
 // feed is what a reflector takes for its store. It keeps nothing and hands everything on.
@@ -15,14 +16,13 @@ type feed[T any, K any] struct {
 	convert func(any) (T, error)
 	key     func(T) K
 	emit    func(identity.Change[T, K])
-	slim    cache.TransformFunc
 	given   *deliveredVersion
 	once    sync.Once
 	synced  chan struct{}
 }
 
-func newFeed[T any, K any](convert func(any) (T, error), key func(T) K, emit func(identity.Change[T, K]), slim cache.TransformFunc) *feed[T, K] {
-	return &feed[T, K]{convert: convert, key: key, emit: emit, slim: slim, given: newDeliveredVersion(), synced: make(chan struct{})}
+func newFeed[T any, K any](convert func(any) (T, error), key func(T) K, emit func(identity.Change[T, K])) *feed[T, K] {
+	return &feed[T, K]{convert: convert, key: key, emit: emit, given: newDeliveredVersion(), synced: make(chan struct{})}
 }
 
 func (f *feed[T, K]) hasSynced() bool {
@@ -39,7 +39,7 @@ func (f *feed[T, K]) Add(obj any) error { return f.Update(obj) }
 
 // Update hands on a changed object.
 func (f *feed[T, K]) Update(obj any) error {
-	t, err := f.convert(obj)
+	t, err := f.value(obj)
 	if err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (f *feed[T, K]) Update(obj any) error {
 
 // Delete hands on that an object went.
 func (f *feed[T, K]) Delete(obj any) error {
-	t, err := f.convert(obj)
+	t, err := f.value(obj)
 	if err != nil {
 		return err
 	}
@@ -71,7 +71,7 @@ func (f *feed[T, K]) note(obj any) error {
 func (f *feed[T, K]) Replace(objs []any, version string) error {
 	c := identity.Change[T, K]{All: true, Put: make([]T, 0, len(objs))}
 	for _, o := range objs {
-		t, err := f.convert(o)
+		t, err := f.value(o)
 		if err != nil {
 			return fmt.Errorf("take list: %w", err)
 		}
@@ -87,4 +87,24 @@ func (f *feed[T, K]) Replace(objs []any, version string) error {
 func (f *feed[T, K]) Resync() error { return nil }
 
 // Transformer makes objects small where the reflector itself keeps them for a while.
-func (f *feed[T, K]) Transformer() cache.TransformFunc { return f.slim }
+func (f *feed[T, K]) Transformer() cache.TransformFunc { return f.compact }
+
+func (f *feed[T, K]) compact(obj any) (any, error) {
+	t, err := f.value(obj)
+	if err != nil {
+		return nil, err
+	}
+	object, err := meta.Accessor(obj)
+	if err != nil {
+		return nil, fmt.Errorf("read metadata: %w", err)
+	}
+	return paging.NewCompact(object, t), nil
+}
+
+// value translates an API object, or unwraps a compacted one.
+func (f *feed[T, K]) value(obj any) (T, error) {
+	if c, ok := obj.(*paging.Compact[T]); ok {
+		return c.Value, nil
+	}
+	return f.convert(obj)
+}

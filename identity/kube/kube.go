@@ -1,6 +1,6 @@
 // Package kube is the edge between the API server's pods and namespaces and the identities of this cluster.
 //
-// Input: a watch of all pods and namespaces. Output: changes as values, in the API server's order for each kind.
+// Input: a watch of all unfinished pods and all namespaces. Output: changes as values, in the API server's order for each kind.
 //
 // Invariants: no object is kept, here or in a cache beneath, but for the names of namespaces; a pod on the host network and one that has ended are given
 // without addresses, because those are not theirs; after a lost watch the next change says All, so that nothing that
@@ -18,13 +18,15 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/fields"
-	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/apimachinery/pkg/watch"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/paging"
 )
+
+// unfinished selects the pods to watch. A finished pod has no IP, so the API server reports it as deleted and sends no more events.
+const unfinished = "status.phase!=Succeeded,status.phase!=Failed"
 
 // Sink takes the changes. Each function is called from one goroutine, the two from different ones.
 type Sink struct {
@@ -42,11 +44,11 @@ type Watch struct {
 
 // New prepares the watch; Run starts it.
 func New(client kubernetes.Interface, sink Sink) *Watch {
-	w := &Watch{client: client, pods: newFeed(Pod, identity.Pod.Key, sink.Pods, slimPod)}
+	w := &Watch{client: client, pods: newFeed(Pod, identity.Pod.Key, sink.Pods)}
 	w.namespaces = newFeed(Namespace, func(n identity.Namespace) string { return n.Name }, func(c identity.NamespaceChange) {
 		w.staying.take(c)
 		sink.Namespaces(c)
-	}, slimNamespace)
+	})
 	return w
 }
 
@@ -77,7 +79,9 @@ func (w *Watch) Synced(ctx context.Context) <-chan struct{} {
 func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, named(k.Name))
+		which := named(k.Name)
+		which.FieldSelector += "," + unfinished // the watch never delivers the version of another pod
+		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, which)
 		if err != nil {
 			return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
 		}
@@ -121,46 +125,11 @@ func named(name string) metav1.ListOptions {
 
 // Run watches until ctx is done.
 func (w *Watch) Run(ctx context.Context) error {
-	pods := cache.NewReflectorWithOptions(listPods(w.client), &corev1.Pod{}, w.pods, cache.ReflectorOptions{Name: "identity"})
-	spaces := cache.NewReflectorWithOptions(listNamespaces(w.client), &corev1.Namespace{}, w.namespaces, cache.ReflectorOptions{Name: "identity"})
+	core, options := w.client.CoreV1(), cache.ReflectorOptions{Name: "identity"}
+	pods := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Pods(metav1.NamespaceAll), unfinished, w.pods.compact), &corev1.Pod{}, w.pods, options)
+	spaces := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Namespaces(), "", w.namespaces.compact), &corev1.Namespace{}, w.namespaces, options)
 	var g errgroup.Group
 	g.Go(func() error { pods.RunWithContext(ctx); return nil })
 	g.Go(func() error { spaces.RunWithContext(ctx); return nil })
 	return g.Wait()
-}
-
-const podsPerPage = 500
-
-// listPods slims every page of a list at once: whole pods take 16 KB each.
-func listPods(client kubernetes.Interface) cache.ListerWatcher {
-	pods := client.CoreV1().Pods(metav1.NamespaceAll)
-	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			// The API server ignores the limit at the reflector's resource version 0, and a relist sets none.
-			o.ResourceVersion, o.ResourceVersionMatch, o.Limit = "", "", podsPerPage
-			list, err := pods.List(ctx, o)
-			if err != nil {
-				return nil, err
-			}
-			for i := range list.Items {
-				list.Items[i] = *slim(&list.Items[i])
-			}
-			return list, nil
-		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			return pods.Watch(ctx, o)
-		},
-	}, client)
-}
-
-func listNamespaces(client kubernetes.Interface) cache.ListerWatcher {
-	spaces := client.CoreV1().Namespaces()
-	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			return spaces.List(ctx, o)
-		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
-			return spaces.Watch(ctx, o)
-		},
-	}, client)
 }

@@ -46,15 +46,12 @@ func TestPod(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			whole := readPod(t, tt.pod)
-			for name, p := range map[string]*corev1.Pod{"whole": whole, "slim": slim(whole)} {
-				got, err := Pod(p)
-				if err != nil {
-					t.Fatal(err)
-				}
-				if d := cmp.Diff(tt.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
-					t.Errorf("%s (-want +got)\n%s", name, d)
-				}
+			got, err := Pod(readPod(t, tt.pod))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if d := cmp.Diff(tt.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
+				t.Errorf("(-want +got)\n%s", d)
 			}
 		})
 	}
@@ -124,7 +121,7 @@ func TestWatch(t *testing.T) {
 func TestStays(t *testing.T) {
 	w := New(nil, Sink{Namespaces: func(identity.NamespaceChange) {}})
 	there := func(name string, ends *metav1.Time) any {
-		slimmed, err := slimNamespace(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, DeletionTimestamp: ends}})
+		slimmed, err := w.namespaces.compact(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, DeletionTimestamp: ends}})
 		if err != nil {
 			t.Fatal(err)
 		}

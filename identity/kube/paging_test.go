@@ -11,6 +11,7 @@ import (
 	clienttesting "k8s.io/client-go/testing"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/paging"
 )
 
 // TestPodsAreListedInPages covers API servers without WatchList.
@@ -30,7 +31,9 @@ func TestPodsAreListedInPages(t *testing.T) {
 	w := New(client, Sink{Pods: func(c identity.PodChange) { pods += len(c.Put) }, Namespaces: func(identity.NamespaceChange) {}})
 	go func() { _ = w.Run(t.Context()) }()
 	<-w.Synced(t.Context())
-	if want := []metav1.ListOptions{{Limit: podsPerPage}, {Limit: podsPerPage, Continue: "2"}}; !slices.Equal(requests, want) || pods != 2 {
+	if want := []metav1.ListOptions{
+		{FieldSelector: unfinished, Limit: paging.PageSize}, {FieldSelector: unfinished, Limit: paging.PageSize, Continue: "2"},
+	}; !slices.Equal(requests, want) || pods != 2 {
 		t.Errorf("%d pods from the requests %+v, want 2 from %+v", pods, requests, want)
 	}
 }

@@ -18,12 +18,13 @@ import (
 	"golang.org/x/sync/errgroup"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/client-go/informers"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/tools/cache"
 
 	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/policy"
 )
 
@@ -51,11 +52,12 @@ type Watch struct {
 // New prepares the watch; Run starts it. sink is called by one goroutine at a time. What there is in a namespace is asked of
 // names: whole policies, for every pod that starts, could be more than there is memory for.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
+	policies := paging.ListWatch(client, client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", compact)
 	w := &Watch{
 		names: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), given: newDeliveredVersions(),
-		informer: informers.NewSharedInformerFactory(client, 0).Networking().V1().NetworkPolicies().Informer(),
+		informer: cache.NewSharedIndexInformer(policies, &networkingv1.NetworkPolicy{}, 0, nil),
 	}
-	if err := w.informer.SetTransform(slim); err != nil {
+	if err := w.informer.SetTransform(compact); err != nil {
 		return nil, fmt.Errorf("watch network policies: %w", err)
 	}
 	w.leaving = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, func(n policy.Name) {
@@ -63,9 +65,8 @@ func New(client kubernetes.Interface, names metadata.Interface, sink func(Change
 		w.given.delete(n.Namespace, n.Name)
 	}, func(n policy.Name) { w.given.delete(n.Namespace, n.Name) })
 	put := func(obj any) {
-		if np, ok := obj.(*networkingv1.NetworkPolicy); ok {
-			p, problems := Translate(np)
-			w.leaving.back(p.Key(), func() { sink(Change{Name: p.Key(), UID: string(np.UID), Put: &p, Problems: problems}) })
+		if np, ok := obj.(*paging.Compact[Change]); ok {
+			w.leaving.back(np.Value.Name, func() { sink(np.Value) })
 			w.given.put(np.Namespace, np.Name, np.ResourceVersion)
 		}
 	}
@@ -123,19 +124,34 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 
 // take asks for what policies there are in a namespace.
 func (w *Watch) take(ctx context.Context, namespace string) (inventories, error) {
-	list, err := w.names.Namespace(namespace).List(ctx, metav1.ListOptions{})
+	now := inventories{spaces: map[string]inventory{}}
+	var err error
+	now.version, err = paging.Each(ctx, w.names.Namespace(namespace), "", func(obj runtime.Object) error {
+		np := obj.(*metav1.PartialObjectMetadata)
+		if now.spaces[np.Namespace].versions == nil {
+			now.spaces[np.Namespace] = inventory{versions: map[string]string{}}
+		}
+		now.spaces[np.Namespace].versions[np.Name] = np.ResourceVersion
+		return nil
+	})
 	if err != nil {
 		return inventories{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
 	}
-	now := inventories{spaces: map[string]inventory{}, version: list.ResourceVersion}
-	for i := range list.Items {
-		np := &list.Items[i]
-		if now.spaces[np.Namespace].versions == nil {
-			now.spaces[np.Namespace] = inventory{map[string]string{}, list.ResourceVersion}
-		}
-		now.spaces[np.Namespace].versions[np.Name] = np.ResourceVersion
+	for name, space := range now.spaces {
+		now.spaces[name] = inventory{space.versions, now.version}
 	}
 	return now, nil
+}
+
+// compact replaces a policy with its translation, whose rules the cache then shares with the sink.
+func compact(obj any) (any, error) {
+	obj, err := slim(obj)
+	np, ok := obj.(*networkingv1.NetworkPolicy)
+	if !ok {
+		return obj, err
+	}
+	p, problems := Translate(np)
+	return paging.NewCompact(np, Change{Name: p.Key(), UID: string(np.UID), Put: &p, Problems: problems}), nil
 }
 
 // slim keeps what Translate reads, and of too many rules one more than it reads: this way it says so.

@@ -17,7 +17,7 @@ const (
 	extraWatchers = 300
 	podsWatched   = 10
 	// agentPodSelector is the field selector of the agent's cluster-wide pod watch.
-	agentPodSelector = ""
+	agentPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
 )
 
 // watchers measures the API server's CPU time for sending one pod's events to one more agent. It compares the same churn with

@@ -1,0 +1,30 @@
+package paging
+
+import (
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// Compact replaces an API object in a reflector or informer with the value that it was translated to. An API type is large even
+// when most fields are empty. Value must not be modified.
+type Compact[T any] struct {
+	Namespace, Name, ResourceVersion string
+	Value                            T
+}
+
+// NewCompact returns the replacement of an object.
+func NewCompact[T any](of metav1.Object, value T) *Compact[T] {
+	return &Compact[T]{of.GetNamespace(), of.GetName(), of.GetResourceVersion(), value}
+}
+
+// GetObjectMeta implements metav1.ObjectMetaAccessor, from which caches derive keys.
+func (c *Compact[T]) GetObjectMeta() metav1.Object {
+	return &metav1.ObjectMeta{Namespace: c.Namespace, Name: c.Name, ResourceVersion: c.ResourceVersion}
+}
+
+// GetObjectKind implements runtime.Object.
+func (*Compact[T]) GetObjectKind() schema.ObjectKind { return schema.EmptyObjectKind }
+
+// DeepCopyObject implements runtime.Object. The copy shares Value's contents, which are immutable.
+func (c *Compact[T]) DeepCopyObject() runtime.Object { return new(*c) }

@@ -1,0 +1,78 @@
+// Package paging lists API objects one page at a time, so that only one page of whole objects is in memory.
+//
+// Input: a client for one resource. Output: its objects, or a ListerWatcher for a reflector or informer.
+//
+// Invariant: a list is complete and of one resource version, or it fails. An expired continue token is an error, after which a
+// reflector lists again.
+//
+// Out of scope: WatchList, with which the reflector already receives and transforms one object at a time.
+package paging
+
+import (
+	"context"
+
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/apis/meta/internalversion"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/cache"
+)
+
+// PageSize is the number of objects per request.
+const PageSize = 500
+
+// List is the result of a list request.
+type List interface {
+	runtime.Object
+	metav1.ListInterface
+}
+
+// Resource is the client for one resource.
+type Resource[L List] interface {
+	List(context.Context, metav1.ListOptions) (L, error)
+	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
+}
+
+// Each visits the current objects that match a field selector, and returns the list's resource version. The list is consistent,
+// because the API server ignores the limit at resource version 0.
+func Each[L List](ctx context.Context, r Resource[L], selector string, visit func(runtime.Object) error) (version string, err error) {
+	for o := (metav1.ListOptions{FieldSelector: selector, Limit: PageSize}); ; {
+		page, err := r.List(ctx, o)
+		if err != nil {
+			return "", err
+		}
+		// Copies keep a retained object from retaining its page.
+		if err := meta.EachListItemWithAlloc(page, visit); err != nil {
+			return "", err
+		}
+		if o.Continue = page.GetContinue(); o.Continue == "" {
+			return page.GetResourceVersion(), nil
+		}
+	}
+}
+
+// ListWatch lists and watches the objects that match a field selector. It applies slim to each page as it arrives, so slim must
+// return a runtime.Object, and must accept its own results. client is the clientset that r belongs to.
+func ListWatch[L List](client any, r Resource[L], selector string, slim cache.TransformFunc) cache.ListerWatcher {
+	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
+			var all internalversion.List
+			all.ResourceVersion, err = Each(ctx, r, selector, func(whole runtime.Object) error {
+				slimmed, err := slim(whole)
+				if err == nil {
+					all.Items = append(all.Items, slimmed.(runtime.Object))
+				}
+				return err
+			})
+			if err != nil {
+				return nil, err
+			}
+			return &all, nil
+		},
+		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (watch.Interface, error) {
+			o.FieldSelector = selector
+			return r.Watch(ctx, o)
+		},
+	}, client)
+}

@@ -1,0 +1,87 @@
+package paging
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/meta"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/watch"
+	"k8s.io/client-go/tools/cache"
+)
+
+// threePages serves one pod per page, and records its requests.
+type threePages struct {
+	expired  string // continue token that is refused
+	log      []string
+	requests []metav1.ListOptions
+}
+
+func (p *threePages) List(_ context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
+	p.log, p.requests = append(p.log, "list"), append(p.requests, o)
+	if p.expired != "" && o.Continue == p.expired {
+		return nil, apierrors.NewResourceExpired("compacted")
+	}
+	n, _ := strconv.Atoi(o.Continue)
+	page := &corev1.PodList{ListMeta: metav1.ListMeta{ResourceVersion: "7"}}
+	page.Items = []corev1.Pod{{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: strconv.Itoa(n)}}}
+	if n < 2 {
+		page.Continue = strconv.Itoa(n + 1)
+	}
+	return page, nil
+}
+
+func (p *threePages) Watch(_ context.Context, o metav1.ListOptions) (watch.Interface, error) {
+	p.requests = append(p.requests, o)
+	return watch.NewEmptyWatch(), nil
+}
+
+func (p *threePages) listWatch() cache.ListerWatcherWithContext {
+	return cache.ToListerWatcherWithContext(ListWatch(nil, p, "x=y", func(obj any) (any, error) {
+		p.log = append(p.log, "slim")
+		return NewCompact(obj.(*corev1.Pod), 0), nil
+	}))
+}
+
+func TestEachPageIsSlimmedBeforeTheNext(t *testing.T) {
+	var server threePages
+	list, err := server.listWatch().ListWithContext(t.Context(), metav1.ListOptions{ResourceVersion: "0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := []string{"list", "slim", "list", "slim", "list", "slim"}; !slices.Equal(server.log, want) {
+		t.Errorf("steps %v, want %v", server.log, want)
+	}
+	var keys []string
+	err = meta.EachListItem(list, func(obj runtime.Object) error {
+		key, err := cache.MetaNamespaceKeyFunc(obj.(*Compact[int]))
+		keys = append(keys, key)
+		return err
+	})
+	if version := list.(List).GetResourceVersion(); err != nil || version != "7" || !slices.Equal(keys, []string{"a/0", "a/1", "a/2"}) {
+		t.Errorf("listed %v at version %q: %v", keys, version, err)
+	}
+	if _, err := server.listWatch().WatchWithContext(t.Context(), metav1.ListOptions{ResourceVersion: "7"}); err != nil {
+		t.Fatal(err)
+	}
+	want := []metav1.ListOptions{
+		{FieldSelector: "x=y", Limit: PageSize}, {FieldSelector: "x=y", Limit: PageSize, Continue: "1"},
+		{FieldSelector: "x=y", Limit: PageSize, Continue: "2"}, {FieldSelector: "x=y", ResourceVersion: "7"},
+	}
+	if !slices.Equal(server.requests, want) {
+		t.Errorf("requests %+v, want %+v", server.requests, want)
+	}
+}
+
+// TestExpiredListFails covers a partial list of policies, which would allow what the missing ones deny.
+func TestExpiredListFails(t *testing.T) {
+	server := threePages{expired: "2"}
+	if list, err := server.listWatch().ListWithContext(t.Context(), metav1.ListOptions{}); !apierrors.IsResourceExpired(err) {
+		t.Errorf("got %v and the error %v, want an expired resource version", list, err)
+	}
+}
