@@ -176,7 +176,7 @@ func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, erro
 	})
 	a.flows, a.checker = a.newFlows()
 	sources := enforce.Sources{Policies: a.policies, ClusterPolicies: a.over, Namespaces: a.identities}
-	a.input = enforce.NewInput(log, a.enforcer, sources, func() int { return len(a.known.List()) })
+	a.input = enforce.NewInput(log, a.enforcer, sources, func() int { return len(a.known.Last()) })
 	a.connections = limiter.New(log, tracked, connectionRules{a}, a.store.List)
 	a.announcer = announce.New(cfg.Announce.Port, compile.Devices[:], a.input.Hint)
 	a.connectPeers()
@@ -254,6 +254,7 @@ func (a *agent) openCluster() error {
 	if a.nodes, err = overlaykube.New(a.client, a.node, a.log); err != nil {
 		return err
 	}
+	a.nodes.UseLabels(overlay.SiteLabel)
 	if !a.cfg.HoldSigningKeys {
 		a.claims.FollowKeys()
 	}
@@ -316,6 +317,7 @@ func (a *agent) policyChanged(c policykube.Change) {
 	for _, p := range a.problems.Replace(c) {
 		a.log.Warn("invalid policy: its pods stay isolated, and the invalid part allows no traffic", "error", p)
 	}
+	a.provideNodeLabels(c.Put)
 	a.enforcer.Put(c.Name, func(r *compile.Compiler) {
 		a.applied.Take(c)
 		if c.Put == nil {

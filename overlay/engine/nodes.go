@@ -40,6 +40,13 @@ func NewNodes(watch NodeWatch, cached []overlay.Node, bounds func() overlay.Boun
 // List returns all nodes, with their grants.
 func (n *Nodes) List() []overlay.Node { return n.Grants().Nodes }
 
+// Last returns the result of the latest List or Grants without computing it again. The caller must not modify it.
+func (n *Nodes) Last() []overlay.Node {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.granted
+}
+
 // Get returns the node of a name, if there is one.
 func (n *Nodes) Get(name string) (overlay.Node, bool) {
 	nodes := n.List()

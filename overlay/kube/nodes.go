@@ -9,7 +9,7 @@
 // Invariants:
 //   - The cache holds of a Node only what the mesh needs.
 //   - Changed fires when a Node changes in a way that the mesh can see, not at
-//     every heartbeat.
+//     every heartbeat, and not for a label that UseLabels excludes.
 //   - Publish and PublishEnforced write annotations of this node, KeepUsable one
 //     condition and the absence of one taint. Nobody writes what is already there.
 //   - The Secret is written once, by the first agent that finds none. The admission
@@ -25,10 +25,10 @@ import (
 	"reflect"
 
 	corev1 "k8s.io/api/core/v1"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 
+	"github.com/kithnet/kith/internal/paging"
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/task"
 )
@@ -39,6 +39,7 @@ type Nodes struct {
 	self     string
 	log      *slog.Logger
 	informer cache.SharedIndexInformer
+	labels   labelFilter
 	changed  task.Signal
 	// ownChanged is about this node's Node alone, and fires also for what the mesh cannot see.
 	ownChanged task.Signal
@@ -48,12 +49,8 @@ type Nodes struct {
 
 // New prepares the watch; Run starts it. self is this node's name.
 func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, error) {
-	n := &Nodes{
-		client:   client,
-		self:     self,
-		log:      log,
-		informer: informers.NewSharedInformerFactory(client, 0).Core().V1().Nodes().Informer(),
-	}
+	n := &Nodes{client: client, self: self, log: log}
+	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client, client.CoreV1().Nodes(), "", n.strip), &corev1.Node{}, 0, nil)
 	if err := n.informer.SetTransform(n.strip); err != nil {
 		return nil, fmt.Errorf("watch nodes: %w", err)
 	}
@@ -79,7 +76,7 @@ func (n *Nodes) handler() cache.ResourceEventHandler {
 			if enforced(before) != enforced(after) {
 				n.enforcedChanged.Notify()
 			}
-			if !reflect.DeepEqual(essence(before), essence(after)) {
+			if !reflect.DeepEqual(n.essence(before), n.essence(after)) {
 				n.changed.Notify()
 			}
 		},
@@ -121,9 +118,7 @@ func (n *Nodes) List() []overlay.Node {
 	objects := n.informer.GetStore().List()
 	nodes := make([]overlay.Node, 0, len(objects))
 	for _, object := range objects {
-		if node, ok := object.(*corev1.Node); ok {
-			nodes = append(nodes, Node(node))
-		}
+		nodes = append(nodes, n.essence(object))
 	}
 	return nodes
 }

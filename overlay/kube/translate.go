@@ -112,9 +112,12 @@ func podCIDRs(spec corev1.NodeSpec) []string {
 }
 
 // essence is what of a cached object the mesh can see.
-func essence(object any) overlay.Node {
-	if node, ok := object.(*corev1.Node); ok {
-		return Node(node)
+func (n *Nodes) essence(object any) overlay.Node {
+	node, ok := object.(*corev1.Node)
+	if !ok {
+		return overlay.Node{}
 	}
-	return overlay.Node{}
+	out := Node(node)
+	out.Labels = n.labels.apply(out.Labels)
+	return out
 }

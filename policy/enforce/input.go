@@ -68,7 +68,8 @@ func changed[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
 
 // Network hands in the nodes. A pod CIDR that a Node has had stays the cluster's for an hour, as long as it fits.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
-	in.enforcer.Update(func(r *compile.Compiler) {
+	// The queue is that of policies, so a policy that is handed in later never meets older Node labels.
+	in.enforcer.Put(everyOf[policy.Node]{}, func(r *compile.Compiler) {
 		r.SetNetwork(in.released.keep(n, time.Now(), fits))
 		in.screen.nodes(n.Nodes, r)
 	})

@@ -1,0 +1,35 @@
+package main
+
+import "github.com/kithnet/kith/policy"
+
+// provideNodeLabels gives the enforcer the Node labels that a policy selects by. It must run before the enforcer gets the policy,
+// or a Deny would briefly match no node. Keys stay in use until the agent restarts. p may be nil.
+func (a *agent) provideNodeLabels(p *policy.Policy) {
+	if p == nil {
+		return
+	}
+	// Before the Nodes are listed, gather hands them on.
+	if keys := nodeLabelKeys(*p); len(keys) > 0 && a.nodes.UseLabels(keys...) && a.nodes.HasSynced() {
+		a.handOnNodes()
+	}
+}
+
+func nodeLabelKeys(p policy.Policy) (keys []string) {
+	for _, rules := range []*policy.Rules{p.Ingress, p.Egress} {
+		if rules == nil {
+			continue
+		}
+		for _, rule := range *rules {
+			for _, peer := range rule.Peers {
+				if peer.Nodes == nil {
+					continue
+				}
+				requirements, _ := peer.Nodes.Requirements() // none if the selector matches nothing
+				for _, r := range requirements {
+					keys = append(keys, r.Key())
+				}
+			}
+		}
+	}
+	return keys
+}

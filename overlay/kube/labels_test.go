@@ -1,0 +1,96 @@
+package kube
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/client-go/kubernetes/fake"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// cached returns Nodes that use only the site label, and a function that delivers an update as the informer does.
+func cached(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
+	n, err := New(fake.NewClientset(), "self", slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.UseLabels(overlay.SiteLabel)
+	store, handler := n.informer.GetStore(), n.handler()
+	update := func(node *corev1.Node) {
+		before, _, _ := store.Get(node)
+		after, _ := n.strip(node)
+		if err := store.Update(after); err != nil {
+			t.Fatal(err)
+		}
+		handler.OnUpdate(before, after)
+	}
+	for i := range count - 1 {
+		other := object()
+		other.Name = fmt.Sprint("other-", i)
+		update(other)
+	}
+	update(object())
+	return n, update
+}
+
+func TestOnlyUsedLabelsAreAChange(t *testing.T) {
+	for name, tt := range map[string]struct {
+		edit    func(*corev1.Node)
+		changed bool
+	}{
+		"unused label":       {func(n *corev1.Node) { n.Labels["other"] = "y" }, false},
+		"all labels removed": {func(n *corev1.Node) { n.Labels = nil }, false},
+		"foreign annotation": {func(n *corev1.Node) { n.Annotations["other"] = "y" }, false},
+		"heartbeat":          {func(n *corev1.Node) { n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady}} }, false},
+		"site":               {func(n *corev1.Node) { n.Labels[overlay.SiteLabel] = "a" }, true},
+		"empty site":         {func(n *corev1.Node) { n.Labels[overlay.SiteLabel] = "" }, true},
+		"hub":                {func(n *corev1.Node) { n.Annotations[overlay.HubAnnotation] = "x" }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, update := cached(t, 1)
+			changes, node := n.Changed(), object()
+			<-changes // those before the subscription
+			tt.edit(node)
+			update(node)
+			if got := len(changes) > 0; got != tt.changed {
+				t.Errorf("Changed fired: %t, want %t", got, tt.changed)
+			}
+		})
+	}
+}
+
+func TestLabelThatComesIntoUseIsCurrent(t *testing.T) {
+	n, update := cached(t, 1)
+	node := object()
+	node.Labels = map[string]string{"role": "db", "other": "x"}
+	update(node)
+	if labels := n.List()[0].Labels; labels != nil {
+		t.Errorf("List returns the unused labels %v", labels)
+	}
+	changes := n.Changed()
+	<-changes
+	if !n.UseLabels("role") || len(changes) == 0 || n.UseLabels("role", overlay.SiteLabel) {
+		t.Error("UseLabels does not report exactly the new keys")
+	}
+	if labels := n.List()[0].Labels; !maps.Equal(labels, map[string]string{"role": "db"}) {
+		t.Errorf("labels %v, want only role=db", labels)
+	}
+}
+
+// BenchmarkUnusedNodeLabel is all that a change costs among 1,000 Nodes, apart from receiving and decoding it.
+func BenchmarkUnusedNodeLabel(b *testing.B) {
+	n, update := cached(b, 1000)
+	changes, node := n.Changed(), object()
+	<-changes
+	for i := 0; b.Loop(); i++ {
+		node.Labels = map[string]string{"other": fmt.Sprint(i)}
+		update(node)
+	}
+	if len(changes) > 0 {
+		b.Error("the change reached the mesh")
+	}
+}
