@@ -113,8 +113,10 @@ type Policy struct {
 	MaxElements int
 	// NameServers are servers that pods may learn names from, besides the cluster's and their node's.
 	NameServers []netip.Addr
-	// Offload has packets of open connections between pods skip the rules, as long as these stay as they are.
+	// Offload lets established connections skip policy evaluation while the rules stay unchanged.
 	Offload bool
+	// ConntrackMarkMask is the range of bits in the conntrack mark that Offload uses.
+	ConntrackMarkMask uint32
 }
 
 // Connections bounds what pods take of the node's table of connections.
@@ -181,7 +183,7 @@ func Default() Config {
 		Probe:      Probe{Port: 7947},
 		Announce:   Announce{Port: 7948},
 		Health:     Health{Port: 7949},
-		Policy:     Policy{MaxElements: 65536},
+		Policy:     Policy{MaxElements: 65536, Offload: true, ConntrackMarkMask: 0xfe000000},
 		Flows:      Flows{Record: RecordAll, MemoryMiB: 16},
 		Masquerade: true,
 		CNI:        CNI{BinDir: "/opt/cni/bin", ConfDir: "/etc/cni/net.d"},

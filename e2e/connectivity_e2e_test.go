@@ -56,7 +56,6 @@ func breakages() []breakage {
 				_, err := shared.ExecRun(near, "nft", "delete table netdev foreign")
 				return err
 			})
-			// Not in a chain of the forward hook, which an offloaded connection passes by.
 			onNode(t, near, "nft", `table netdev foreign { chain out { type filter hook egress devices = { kith0, kith1 } priority 0; ip protocol tcp meta length > 1000 drop; }; }`)
 		}, "mtu", "From:" + near + " To:" + far},
 		{"names", []string{"--node=" + near, "--only=clusterip,dns"}, func(t *testing.T) {

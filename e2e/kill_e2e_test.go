@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -276,7 +277,10 @@ func rulesRest(ctx context.Context, t *testing.T) {
 		for _, r := range allSay(t) {
 			last = later(last, r.Apply.At)
 		}
-		if time.Since(last) > rest {
+		suspended := slices.ContainsFunc(shared.Members, func(n cluster.Node) bool {
+			return !strings.Contains(onNode(t, n.Name, "nft", "list chain inet kith fast_path"), "ct mark")
+		})
+		if time.Since(last) > rest && !suspended {
 			return
 		}
 		select {

@@ -4,23 +4,17 @@ package e2e
 
 import (
 	"context"
-	"os"
+	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/kithnet/kith/e2e/window"
 )
 
-const (
-	// offloadedIn is how long open connections may take to pass the rules by, where the kernel can do that. After many changes the
-	// agent waits for a minute without any.
-	offloadedIn = 5 * time.Minute
-	// flowtable is what nft says whether a kernel has.
-	flowtable = "add table inet t; add flowtable inet t f { hook ingress priority 0; devices = { lo }; }"
-)
-
-// connectionsCut: what a change denies to a connection that has long been open does not arrive, though the kernel may have carried its
-// packets past all rules. The connection goes on after the next change: nothing has reset it.
+// connectionsCut: what a change denies to a connection that has long been open does not arrive, though it was on the
+// fast path. The connection goes on after the next change: nothing has reset it.
 func (w *windows) connectionsCut(ctx context.Context) {
 	nodes := shared.Members[:2]
 	conns := w.connections(nodes)
@@ -28,7 +22,7 @@ func (w *windows) connectionsCut(ctx context.Context) {
 	var closing, opening []time.Duration
 	for range windowCuts {
 		w.reached(conns, patience)
-		w.awaitOffload(nodes[0].Name, len(conns)/2)
+		w.awaitFastPath(nodes[0].Name, len(conns)/2)
 		for _, role := range []string{"stranger", "friend"} {
 			for _, n := range nodes {
 				w.relabel(ctx, w.names[w.peers["friend"][n.Name]], role)
@@ -55,25 +49,25 @@ func (w *windows) connectionsCut(ctx context.Context) {
 	w.Logf("%d open connections: cut after %s, gone on after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
 }
 
-// awaitOffload waits until a node's kernel carries that many TCP connections past the rules, if it has flowtables.
-func (w *windows) awaitOffload(node string, want int) {
+// awaitFastPath waits until that many TCP connections on a node have the current stamp.
+func (w *windows) awaitFastPath(node string, want int) {
 	w.Helper()
-	if _, err := shared.ExecRun(node, "nft", "--check", flowtable); err != nil {
-		if os.Getenv("KITH_OFFLOAD") == "required" {
-			w.Fatalf("%s offloads nothing: %v", node, err)
-		}
-		w.Logf("NOT CHECKED here: connections that are offloaded, which needs a kernel with flowtables")
-		return
-	}
+	stampRule := regexp.MustCompile(`ct mark (0x[0-9a-f]+)`)
 	for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		rules, err := shared.ExecRun(node, "nft", "list", "chain", "inet", "kith", "fast_path")
+		w.must("list the fast path", err)
 		all, err := shared.ExecRun(node, "conntrack", "-L", "-p", "tcp")
 		w.must("list connections", err)
-		if n := strings.Count(all, "[OFFLOAD]"); n >= want {
-			w.Logf("%s has offloaded %d connections", node, n)
-			return
+		if m := stampRule.FindStringSubmatch(rules); m != nil {
+			stamp, err := strconv.ParseUint(m[1], 0, 32)
+			w.must("parse the stamp", err)
+			if n := strings.Count(all, fmt.Sprintf(" mark=%d ", stamp)); n >= want {
+				w.Logf("%d connections on %s use the fast path", n, node)
+				return
+			}
 		}
-		if time.Since(began) > offloadedIn {
-			w.Fatalf("%s has not offloaded %d connections after %s:\n%s", node, want, offloadedIn, all)
+		if time.Since(began) > 5*time.Minute {
+			w.Fatalf("fewer than %d connections on %s use the fast path:\n%s\n%s", want, node, rules, all)
 		}
 	}
 }

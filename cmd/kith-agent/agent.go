@@ -172,7 +172,7 @@ func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, erro
 		Log: log, Pprof: cfg.Metrics.Pprof, Report: a.report, Addresses: a.store.Usage, Connections: tracked.Fill, Drops: nft.NewTally().Read,
 	})
 	a.enforcer = enforce.New(log, a.table, enforce.Options{
-		Written: a.written, Applied: a.metrics.Applied, Names: a.names, Offload: a.offload(), Unsupported: a.table.Unsupported(),
+		Written: a.written, Applied: a.metrics.Applied, Names: a.names, FastPath: a.fastPath(tracked), Unsupported: a.table.Unsupported(),
 	})
 	a.flows, a.checker = a.newFlows()
 	sources := enforce.Sources{Policies: a.policies, ClusterPolicies: a.over, Namespaces: a.identities}

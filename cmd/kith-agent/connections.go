@@ -9,6 +9,7 @@ import (
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/compile"
 	"github.com/kithnet/kith/policy/conntrack/kernel"
+	"github.com/kithnet/kith/policy/enforce"
 	"github.com/kithnet/kith/policy/nft"
 )
 
@@ -51,16 +52,16 @@ func (r connectionRules) SetLimits(all []compile.Limit) {
 func (connectionRules) CanLimit() error { return nft.CanLimit() }
 func (connectionRules) CanReset() error { return nft.CanReset() }
 
-// offload returns how open connections pass the rules by, or nil where they do not.
-func (a *agent) offload() func([]string) error {
+// fastPath returns the enforcer's options for established connections.
+func (a *agent) fastPath(tracked kernel.Table) enforce.FastPath {
 	if !a.cfg.Policy.Offload {
-		return nil
+		return enforce.FastPath{}
 	}
-	if err := nft.CanOffload(); err != nil {
+	if err := nft.CanMark(); err != nil {
 		a.log.Info("policy.offload is unavailable; every packet is evaluated", "error", err)
-		return nil
+		return enforce.FastPath{}
 	}
-	return func(pods []string) error { return a.table.Offload(append(pods, compile.Devices[:]...)) }
+	return enforce.FastPath{Mask: a.cfg.Policy.ConntrackMarkMask, Drain: nft.Drain, Clear: tracked.ClearMarks}
 }
 
 // policyDiagnostics returns the problems of policy enforcement, conntrack and flow recording.

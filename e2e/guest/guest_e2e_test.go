@@ -31,8 +31,8 @@ func TestKernelWireGuardGuest(t *testing.T) {
 // TestPolicyGuest runs the ruleset's kernel tests on a stock distribution kernel, older than many hosts' own. What
 // they ask the nft tool is left to the host: the tool's older versions write rules that this kernel refuses.
 func TestPolicyGuest(t *testing.T) {
-	env := []string{"KITH_NFT=absent", "KITH_IPVS=required", "KITH_OFFLOAD=required"}
-	for _, name := range []string{"KITH_SEED", "KITH_CLUSTERS", "KITH_SEQUENCES", "KITH_FORCE_OFFLOAD"} {
+	env := []string{"KITH_NFT=absent", "KITH_IPVS=required", "KITH_IFB=required"}
+	for _, name := range []string{"KITH_SEED", "KITH_CLUSTERS", "KITH_SEQUENCES"} {
 		env = append(env, name+"="+os.Getenv(name))
 	}
 	runPackage(t, "policy/nft", guest.Job{Env: env})

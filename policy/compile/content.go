@@ -26,6 +26,7 @@ type item struct {
 // content is what neighbouring rules of one action in a chain come to, but for the identities that its peers select.
 type content struct {
 	action   policy.Action
+	accepts  string        // the chain for accepted connections
 	policies []policy.Name // whose rules they are
 	prefix   string        // of its sets' names
 	text     string        // what the prefix stands for
@@ -75,7 +76,7 @@ type namedBlock struct {
 
 // build makes a content of a run of rules. It enters the chain as user of the peer sets.
 func (c *Compiler) build(ch *chain, g run) *content {
-	b := builder{compiler: c, chain: ch, content: content{action: g.action, sets: map[string]struct{}{}}}
+	b := builder{compiler: c, chain: ch, content: content{action: g.action, accepts: ch.accepts(), sets: map[string]struct{}{}}}
 	for _, r := range g.rules {
 		b.rule(r.policy, r.rule)
 		if n := len(b.policies); n == 0 || b.policies[n-1] != r.policy.Key() {
@@ -90,7 +91,7 @@ func (c *Compiler) build(ch *chain, g run) *content {
 		for _, name := range b.lists {
 			c.leaveList(name)
 		}
-		return &content{action: g.action, policies: b.policies, open: true, denied: b.denied}
+		return &content{action: g.action, accepts: b.accepts, policies: b.policies, open: true, denied: b.denied}
 	}
 	b.finish()
 	b.prefix = ch.name

@@ -39,6 +39,6 @@ func ipvsChains() []ruleset.Chain {
 // toReceivers lead a packet to its receiver's chains.
 func toReceivers() []ruleset.Rule {
 	return []ruleset.Rule{
-		decide(ruleset.ReplySource, ruleset.MapIngress4), decide(ruleset.ReplySource6, ruleset.MapIngress6),
+		decide(ruleset.ReplySource, ruleset.MapIngress4), decide(ruleset.ReplySource6, ruleset.MapIngress6), to(ruleset.ChainStampIngress),
 	}
 }

@@ -44,6 +44,7 @@ func (c *Compiler) recompute() {
 	}
 	c.dropLists()
 	c.recomputeAddresses(changes)
+	c.recomputePerPacket()
 	c.recomputeLimits()
 	c.recomputeProved()
 	c.dirty = newDirt()

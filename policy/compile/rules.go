@@ -31,12 +31,21 @@ func (ch *chain) rules() []ruleset.Rule {
 	case ch.tier == policy.NetworkPolicy:
 		// A pod may always reach itself: asked last, since it seldom does.
 		rs = append(rs,
-			to(allowed, isIn(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)), to(allowed, isIn(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)))
+			to(ch.accepts(), isIn(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
+			to(ch.accepts(), isIn(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)))
 		rs = append(rs, ch.deny(ch.policies)...)
 	case identities:
 		rs = append(rs, rule(ruleset.PriorityNone{}))
 	}
 	return rs
+}
+
+// accepts returns the chain in which the connections end that this chain accepts.
+func (ch *chain) accepts() string {
+	if ch.direction == policy.Ingress {
+		return admitted
+	}
+	return allowed
 }
 
 // others are where the other end's address stands.
@@ -172,7 +181,7 @@ func (x *content) act(es ...ruleset.Expr) ruleset.Rule {
 	case policy.Pass:
 		return to(passed, es...)
 	}
-	return to(allowed, es...)
+	return to(x.accepts, es...)
 }
 
 // dropFor drops under the names of policies.

@@ -9,7 +9,8 @@ import (
 
 // The fixed chains that others reach.
 const (
-	allowed   = "allowed"   // a connection that a rule accepts: nothing else decides in its direction
+	allowed   = "allowed"   // a connection that an egress rule accepts: nothing else decides in its direction
+	admitted  = "admitted"  // the same for ingress
 	passed    = "passed"    // a connection that a rule passes to the next tier
 	senders   = "senders"   // what is forwarded, on its way to its sender's chains
 	receivers = "receivers" // the same, on its way to its receiver's
@@ -52,7 +53,7 @@ func (w *desired) static() {
 		w.putSet(s)
 	}
 	for _, c := range slices.Concat(
-		guardChains(), policyChains(), errorChains(), ipvsChains(), portChains(), reservedPortChains(), limitChains(), forgottenChains(Network{}),
+		guardChains(), policyChains(), errorChains(), ipvsChains(), portChains(), reservedPortChains(), limitChains(), fastPathChains(), forgottenChains(Network{}),
 		[]ruleset.Chain{untrackedChain(), piecesChain(), regular(ruleset.MapProved4, nil), regular(ruleset.MapProved6, nil), natChain(nil), masqueradeChain()},
 	) {
 		w.putChain(c)
@@ -101,7 +102,7 @@ func guardChains() []ruleset.Chain {
 		base("prerouting", ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityRaw}, slices.Concat(
 			[]ruleset.Rule{
 				// Before somebody's DNAT can lead it elsewhere: what is published on the node's loopback is the node's.
-				to(fromPod, isIn(ruleset.SetLoopback, ruleset.IPDestination), in(veths)),
+				to(fromPod, ruleset.ToLoopback{}, in(veths)),
 				accept(isIn(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),
 				to(fromPod, in(veths)),
 			},
@@ -162,6 +163,7 @@ func policyChains() []ruleset.Chain {
 	return []ruleset.Chain{
 		base("forward_egress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityFilter}, []ruleset.Rule{
 			rule(ruleset.ClampMSS{}),
+			call(ruleset.ChainFastPath),
 			to(senders, ruleset.State{States: ruleset.StateEstablished}),
 			call(makers, ruleset.Unconfirmed{}),
 			call(farPorts, ruleset.Translated{}, isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
@@ -173,9 +175,10 @@ func policyChains() []ruleset.Chain {
 			to(senders),
 		}),
 		regular(senders, []ruleset.Rule{
-			decide(ruleset.OriginalSource, ruleset.MapEgress4), decide(ruleset.OriginalSource6, ruleset.MapEgress6),
+			decide(ruleset.OriginalSource, ruleset.MapEgress4), decide(ruleset.OriginalSource6, ruleset.MapEgress6), to(ruleset.ChainStampEgress),
 		}),
 		base("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngress}, []ruleset.Rule{
+			call(ruleset.ChainFastPath),
 			call(errors, ruleset.State{States: ruleset.StateRelated}),
 			// Here too, and not only where packets leave, and before the policies: a packet that found none while the
 			// attachment was closed must not find it open where it leaves.
@@ -203,7 +206,8 @@ func policyChains() []ruleset.Chain {
 			decide(ruleset.OriginalSource, ruleset.MapAdminEgress4), decide(ruleset.OriginalSource6, ruleset.MapAdminEgress6),
 			decide(ruleset.OriginalSource, ruleset.MapBaselineEgress4), decide(ruleset.OriginalSource6, ruleset.MapBaselineEgress6),
 		}),
-		regular(allowed, []ruleset.Rule{accept(ruleset.PriorityNone{})}),
+		regular(allowed, []ruleset.Rule{call(ruleset.ChainStampEgress, ruleset.PriorityNone{}), accept()}),
+		regular(admitted, []ruleset.Rule{call(ruleset.ChainStampIngress, ruleset.PriorityNone{}), accept()}),
 		regular(passed, []ruleset.Rule{rule(ruleset.PriorityNone{})}),
 	}
 }

@@ -1,13 +1,39 @@
 package compile
 
-import "slices"
+import (
+	"net/netip"
+	"slices"
 
-// Steady returns the interfaces of the pods whose packets are judged alike from one Commit to the next, sorted. Of others the kernel
-// must see each packet: their policies hold for a time, or go on accepting what stays in use (see domainRule).
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// fastPathChains are empty, so that every packet is evaluated until the enforcer fills them.
+func fastPathChains() []ruleset.Chain {
+	return []ruleset.Chain{regular(ruleset.ChainFastPath, nil), regular(ruleset.ChainStampEgress, nil), regular(ruleset.ChainStampIngress, nil)}
+}
+
+// steady reports whether the verdicts for a pod change only with the table. Those of scheduled policies change with the clock. Those of
+// FQDN rules change with DNS responses, and each packet renews its connection's element (see domainRule).
+func (a *attached) steady() bool { return len(a.switchovers) == 0 && len(a.domains()) == 0 }
+
+// recomputePerPacket lists the pods that are not steady. It runs after the chains are rebuilt, because their domains may have changed.
+func (c *Compiler) recomputePerPacket() {
+	var addresses []netip.Addr
+	if len(c.domains)+len(c.terms.of) > 0 {
+		for _, a := range c.attachments {
+			if !a.steady() {
+				addresses = append(addresses, a.Addresses...)
+			}
+		}
+	}
+	c.fillAddresses(ruleset.SetPerPacket4, ruleset.SetPerPacket6, addresses)
+}
+
+// Steady returns the interfaces of the pods whose connections may use the fast path, sorted.
 func (c *Compiler) Steady() []string {
 	var all []string
 	for name, a := range c.attachments {
-		if len(a.elements) > 0 && len(a.switchovers) == 0 && len(a.domains()) == 0 {
+		if len(a.elements) > 0 && a.steady() {
 			all = append(all, name)
 		}
 	}

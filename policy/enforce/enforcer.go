@@ -22,6 +22,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/ruleset"
 	"github.com/kithnet/kith/task"
 )
@@ -40,8 +41,11 @@ type Options struct {
 	// Applied is called after each write that changed something, and after each that failed, with the time it took.
 	Applied func(time.Duration, error)
 	Names   Names
-	// Offload has open connections between these pods' interfaces pass the rules by, until the next write.
-	Offload func(interfaces []string) error
+	// Offload is never called.
+	//
+	// Deprecated: Use FastPath.
+	Offload  func(interfaces []string) error
+	FastPath FastPath
 	// Unsupported are the optional expressions that the kernel refuses. The table does without their rules.
 	Unsupported []ruleset.Expr
 }
@@ -82,7 +86,7 @@ type Enforcer struct {
 	found       ruleset.Ruleset  // the table at the start, until the input is complete
 	switchover  <-chan time.Time // a policy's term begins or ends
 	termChanges int              // as of current.Terms
-	offloading  offloading
+	fastPath    fastPathState
 
 	mu      sync.Mutex
 	current Enforcement
@@ -105,7 +109,7 @@ const batch = 4096
 func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	return &Enforcer{
 		log: log, table: t, options: o, begun: make(chan struct{}), complete: make(chan struct{}), updates: make(chan update, batch),
-		asked: make(chan func(*compile.Compiler)), compiler: o.newCompiler(),
+		asked: make(chan func(*compile.Compiler)), compiler: o.newCompiler(), fastPath: fastPathState{mask: fastpath.Mask(o.FastPath.Mask)},
 	}
 }
 
@@ -184,8 +188,12 @@ func (e *Enforcer) Run(ctx context.Context) error {
 				return errors.New("the nftables event subscription ended")
 			}
 			e.suspect()
-		case <-e.offloading.begin:
-			e.offload()
+			e.fastPath.tampered = true
+		case <-e.fastPath.resume:
+			e.prepareFastPath()
+			continue
+		case p := <-e.fastPath.prepared:
+			e.resumeFastPath(ctx, p)
 			continue
 		case <-e.switchover:
 		case <-retry:
@@ -205,65 +213,6 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// begin takes the table as it is found. A node that has none becomes a closed one before anything else happens on it.
-func (e *Enforcer) begin(ctx context.Context) error {
-	have, err := e.table.Read(ctx)
-	if err != nil {
-		return fmt.Errorf("read table: %w", err)
-	}
-	e.found = have
-	if len(have.Chains) > 0 {
-		e.keepProofs(have.Proofs())
-		return nil
-	}
-	e.found = e.options.newCompiler().Ruleset()
-	if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {
-		return fmt.Errorf("write initial deny-all table: %w", err)
-	}
-	return nil
-}
-
-// keepProofs goes on with what was proved before this agent: until its own probes know better, a restart changes nothing.
-func (e *Enforcer) keepProofs(all []ruleset.Proof) {
-	e.compiler.SetProved(all)
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.proved = all
-}
-
-// Proved returns what was proved before this agent, once the table as it was found is read, or ctx ends.
-func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
-	select {
-	case <-e.begun:
-	case <-ctx.Done():
-	}
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.proved
-}
-
-// hold undoes, while the input is not complete, what somebody else has changed: the table as it was found is the last
-// policy that this node knows.
-func (e *Enforcer) hold(ctx context.Context) error {
-	if !e.unknown {
-		return nil
-	}
-	have, err := e.table.Read(ctx)
-	if err != nil {
-		return fmt.Errorf("read table: %w", err)
-	}
-	e.unknown = false
-	transaction := ruleset.Diff(have, e.found)
-	e.undo(have, transaction, ruleset.Transaction{})
-	if transaction.Empty() {
-		return nil
-	}
-	if err := e.table.Apply(ctx, transaction); err != nil {
-		return fmt.Errorf("restore the table found at startup: %w", err)
-	}
-	return nil
-}
-
 // take applies an update and those that queue behind it, each with what is in the inbox: who waits for an update may count on
 // what was handed in before.
 func (e *Enforcer) take(u update) {
@@ -273,7 +222,6 @@ func (e *Enforcer) take(u update) {
 		if u.last {
 			e.unknown, e.others, e.found = true, false, ruleset.Ruleset{}
 			close(e.complete)
-			e.offloadSoon()
 		}
 		if u.done != nil {
 			e.waiting = append(e.waiting, u)
@@ -300,6 +248,9 @@ func (e *Enforcer) write(ctx context.Context) error {
 		lost = every
 		transaction, err = e.difference(ctx, transaction)
 	}
+	if err == nil {
+		transaction = e.fastPath.suspend(transaction)
+	}
 	if err == nil && !transaction.Empty() {
 		err = e.table.Apply(ctx, transaction)
 	}
@@ -315,10 +266,8 @@ func (e *Enforcer) write(ctx context.Context) error {
 		e.options.Written()
 	}
 	if err == nil {
+		e.fastPath.scheduleResume(transaction)
 		e.written(ctx, lost(transaction))
-	}
-	if !transaction.Empty() {
-		e.offloadSoon()
 	}
 	return err
 }
@@ -342,7 +291,9 @@ func (e *Enforcer) difference(ctx context.Context, own ruleset.Transaction) (rul
 		e.others = false // from now on nobody knows which of it others did, and what is not written yet
 		return ruleset.Transaction{}, fmt.Errorf("read table: %w", err)
 	}
-	all := ruleset.Diff(have, e.compiler.Ruleset())
+	want := e.compiler.Ruleset()
+	e.fastPath.mask.Put(want, e.fastPath.generation)
+	all := ruleset.Diff(have, want)
 	e.undo(have, all, own)
 	return all, nil
 }

@@ -40,7 +40,6 @@ func (t *Table) apply(ctx context.Context, tx ruleset.Transaction) error {
 	for _, s := range tx.AddSets {
 		t.sets[s.Name] = s
 	}
-	t.endOffload()
 	w := writer{Table: t}
 	if t.replace {
 		t.conn.AddTable(t.kernel)
@@ -256,6 +255,6 @@ func (w *writer) flush(ctx context.Context) error {
 	if err := w.conn.Flush(); err != nil {
 		return w.explain(err)
 	}
-	w.replace, w.offloads = false, false
+	w.replace = false
 	return nil
 }

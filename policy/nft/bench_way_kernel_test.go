@@ -159,27 +159,20 @@ func threadTook(b *testing.B, do func()) time.Duration {
 	return threadTime(b) - start
 }
 
-// BenchmarkWay compares, turn by turn in one run, what the way between two pods of a node costs without Kith, with pods that no
-// policy isolates, and with two that policies isolate; and then, where the kernel has flowtables, what it costs these two when their
-// connections are offloaded. KITH_TABLE names a file with another table for one more, such as the one that an older agent left
-// (nft list table inet kith).
+// BenchmarkWay compares, in alternating turns, the CPU time between two pods of a node: without Kith, with pods that no policy isolates,
+// with two isolated pods, and with those two and no fast path. KITH_TABLE names a file with another table to compare, such as the one
+// that an older agent left (nft list table inet kith).
 func BenchmarkWay(b *testing.B) {
 	isolated := func(l *lab) {
 		ports := []policy.Port{port(identity.UDP, 80), port(identity.TCP, 80), port(identity.TCP, 90)}
 		l.under(isolates("pod0", policy.Ingress, only("pod1", ports...)), isolates("pod1", policy.Egress, only("pod0", ports...)))
 	}
-	judged := func(under func(*lab)) func(*lab) {
-		return func(l *lab) {
-			l.judged = true
-			under(l)
-		}
-	}
-	roads := []*road{newRoad(b, "none", func(*lab) {}), newRoad(b, "free", judged(func(l *lab) { l.under() })), newRoad(b, "isolated", judged(isolated))}
-	if canOffload(b) {
-		roads = append(roads, newRoad(b, "offloaded", func(l *lab) {
-			l.table.offloadAfter = offloadAfter
+	roads := []*road{
+		newRoad(b, "none", func(*lab) {}), newRoad(b, "free", func(l *lab) { l.under() }), newRoad(b, "isolated", isolated),
+		newRoad(b, "evaluated", func(l *lab) {
+			l.perPacket = true
 			isolated(l)
-		}))
+		}),
 	}
 	if file := os.Getenv("KITH_TABLE"); file != "" {
 		text, err := os.ReadFile(file)

@@ -136,7 +136,6 @@ var verbs = [...]string{
 	unix.NFT_MSG_NEWCHAIN: "create chain", unix.NFT_MSG_DELCHAIN: "delete chain",
 	unix.NFT_MSG_NEWSET: "create set", unix.NFT_MSG_DELSET: "delete set", unix.NFT_MSG_DELRULE: "empty chain",
 	unix.NFT_MSG_NEWSETELEM: "add to set", unix.NFT_MSG_DELSETELEM: "delete from set",
-	nftables.NFT_MSG_NEWFLOWTABLE: "make flowtable",
 }
 
 // explain makes an error of what the library's Flush gave. The first refusal tells why; those behind it often follow.

@@ -24,7 +24,7 @@
 // order conversions, the directions of connection keys and the key types of verdict maps, without which a rule looks
 // like its neighbour, and does not notice when somebody's change interrupts a listing.
 //
-// Out of scope: deciding what belongs in the table (package ruleset), and any table but this one and that of the
-// flowtable (offload.go). Stateful objects and flowtables that somebody puts into our table are left alone: they do nothing until
+// Out of scope: deciding what belongs in the table (package ruleset), and any other table.
+// Stateful objects and flowtables that somebody puts into our table are left alone: they do nothing until
 // a rule names them, and that rule is a difference.
 package nft

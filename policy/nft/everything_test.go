@@ -99,10 +99,13 @@ func chainsOfEverything(r ruleset.Ruleset) {
 		e{ruleset.Protocol{Number: 6}, ruleset.Lookup{Fields: f{ruleset.IPSource}, Set: "subjects4"}, ruleset.Counter{}, ruleset.Reset{}},
 		e{ruleset.Before{Second: 1766246400}, goTo},
 		e{ruleset.SetArrived{}},
+		e{ruleset.ToLoopback{}, drop},
 		e{ruleset.Arrived{}, accept},
 		e{ruleset.Unconfirmed{}, ruleset.Beyond{PerSecond: 32, Burst: 64}, ruleset.Counter{}, drop},
 		e{ruleset.Report{Note: "egress", PerSecond: 100, Burst: 200}},
 		e{ruleset.Report{Note: "ingress", PerSecond: 10, Burst: 5}, ruleset.Counter{}, drop},
+		e{ruleset.ConnMark{Mask: 0x01ffffff}, ruleset.SetConnMark{Value: 0x84000000}},
+		e{ruleset.ConnMark{Mask: 0xffffffff, Value: 0x86000000}, accept},
 		e{ruleset.Counter{}, drop},
 	)
 	r.Chains["in_1"].Rules[17].Comment = "ns/policy,ns/policy-2"

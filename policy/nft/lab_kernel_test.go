@@ -20,6 +20,7 @@ import (
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -29,11 +30,11 @@ type lab struct {
 	testing.TB
 	table                 *Table
 	taught                bool
-	judged                bool // each packet is, also of open connections
+	perPacket             bool                  // the fast path stays off
+	generations           []fastpath.Generation // unused
 	router, mesh, outside *place
 	pods                  []*place // on this node
 	remotes               []end    // in the mesh
-	lanes                 []string // the mesh's devices that there are
 }
 
 // place is a namespace with the links in it.
@@ -82,7 +83,6 @@ func newLab(t testing.TB, opts ...Option) *lab {
 	l := &lab{TB: t, router: newPlace(t, "router"), mesh: newPlace(t, "mesh"), outside: newPlace(t, "outside")}
 	l.router.addresses = append(append([]netip.Addr{}, ownMesh...), ownNode...)
 	l.table = openTable(t, l.router.ns, opts...)
-	l.table.offloadAfter, l.judged, l.lanes = 1, !canOffload(l), compile.Devices[:1]
 	l.forwarding()
 	l.connectOutside()
 	l.connectMesh()
@@ -333,6 +333,6 @@ func (l *lab) enforce(c policy.Cluster, attachments []compile.Attachment) {
 	compiler := compile.CompilerOf(in)
 	converge(l, l.table, compiler.Ruleset())
 	l.taught = len(c.Answers) > 0
-	l.offload(compiler)
+	l.resumeFastPath()
 	must(l, "learn", l.table.SetWriter().Learn(l.Context(), lasting(compiler.Lessons(c.Answers), time.Hour)))
 }

@@ -40,12 +40,10 @@ type ownership struct {
 func (o *ownership) flags(batch []netlink.Message) {
 	flags := o.found
 	for _, m := range batch {
-		switch {
-		case m.Header.Type == newTable && isOffload(m):
-			binary.BigEndian.PutUint32(m.Data[len(m.Data)-sizeOfFlag:], flagOwner)
-		case m.Header.Type == newTable:
+		switch m.Header.Type {
+		case newTable:
 			binary.BigEndian.PutUint32(m.Data[len(m.Data)-sizeOfFlag:], flags)
-		case m.Header.Type == delTable && !isOffload(m):
+		case delTable:
 			flags = o.fresh
 		}
 	}
@@ -54,7 +52,7 @@ func (o *ownership) flags(batch []netlink.Message) {
 // written notes what a batch that the kernel took has made of the table.
 func (o *ownership) written(batch []netlink.Message) {
 	for _, m := range batch {
-		if m.Header.Type == delTable && !isOffload(m) {
+		if m.Header.Type == delTable {
 			o.found = o.fresh
 		}
 	}

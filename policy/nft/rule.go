@@ -120,6 +120,11 @@ func (w *ruleWriter) expr(e ruleset.Expr) error {
 		w.add(&expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}, mask(native32(ruleset.ArrivedBit)), compare(ruleset.Equal, native32(ruleset.ArrivedBit)))
 	case ruleset.FragmentationNeeded, ruleset.Claims, ruleset.KeepWhole, ruleset.NotWhole:
 		w.tooBig(e)
+	case ruleset.ToLoopback:
+		w.needFamily(unix.NFPROTO_IPV4)
+		w.add(destinationOctet(), compare(ruleset.Equal, "\x7f"))
+	case ruleset.ConnMark:
+		w.connMark(e)
 	case ruleset.Before:
 		w.before(e)
 	case ruleset.PriorityIsNone:
@@ -157,6 +162,8 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 		keep.Xor = []byte(native32(ruleset.ArrivedBit))
 		w.add(&expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}, keep,
 			&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: firstRegister})
+	case ruleset.SetConnMark:
+		w.setConnMark(e)
 	case ruleset.Update:
 		if err := w.key(e.Fields, e.Set); err != nil {
 			return err
@@ -337,6 +344,11 @@ func familyOfAddr(a netip.Addr) byte {
 
 func transport(offset uint32) expr.Any {
 	return &expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 1, DestRegister: firstRegister}
+}
+
+// destinationOctet loads the first byte of an IPv4 destination.
+func destinationOctet() *expr.Payload {
+	return &expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 1, DestRegister: firstRegister}
 }
 
 func mask(bits string) *expr.Bitwise {

@@ -106,6 +106,8 @@ func (r *ruleReader) expr() ruleset.Expr {
 			return r.state()
 		case expr.CtKeySTATUS:
 			return r.status()
+		case expr.CtKeyMARK:
+			return r.connMark()
 		}
 	}
 	if e, ok := r.tooBig(); ok {
@@ -137,7 +139,11 @@ func (r *ruleReader) immediate(e *expr.Immediate) ruleset.Expr {
 		return ruleset.SourceNAT{To: to, FirstPort: binary.BigEndian.Uint16(first.Data), LastPort: binary.BigEndian.Uint16(last.Data)}
 	}
 	_, nat := r.at(1).(*expr.NAT)
+	_, marks := r.at(1).(*expr.Ct)
 	r.take(2)
+	if marks && len(e.Data) == 4 {
+		return ruleset.SetConnMark{Value: fromNative32(string(e.Data))}
+	}
 	if nat && isAddress {
 		return ruleset.SourceNAT{To: to}
 	}
@@ -151,6 +157,10 @@ func (r *ruleReader) comparison(cmp *expr.Cmp) ruleset.Expr {
 	if ct, ok := r.at(0).(*expr.Ct); ok && ct.Key == expr.CtKeyDIRECTION {
 		r.take(2)
 		return ruleset.Direction{Of: ruleset.CTDirection(firstByte(cmp))}
+	}
+	if reflect.DeepEqual(r.at(0), destinationOctet()) {
+		r.take(2)
+		return ruleset.ToLoopback{}
 	}
 	switch f, _ := fieldOf(r.at(0)); f {
 	case ruleset.InInterface, ruleset.OutInterface:

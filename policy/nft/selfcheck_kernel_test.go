@@ -40,7 +40,7 @@ type audited struct {
 func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited {
 	l := newLab(t, opts...)
 	l.serve()
-	a := audited{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, enforce.Options{Unsupported: l.table.Unsupported()})}
+	a := audited{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultMask()))}
 	node := passage.Node{
 		Network: l.network,
 		Pods: func() (all []passage.Pod) {

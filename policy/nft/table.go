@@ -29,9 +29,6 @@ type Table struct {
 	sets map[string]ruleset.SetSpec
 	// replace says that the table must go before anything can hold in it.
 	replace bool
-	// offloads says that the flowtable may be there, which goes with the next batch.
-	offloads     bool
-	offloadAfter uint32
 }
 
 // Option changes how a Table is opened.
@@ -56,7 +53,7 @@ func Open(opts ...Option) (*Table, error) {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	t := &Table{limit: o.limit, offloadAfter: offloadAfter, kernel: &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}}
+	t := &Table{limit: o.limit, kernel: &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}}
 	if err := t.open(o); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}

@@ -13,7 +13,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/kithtest"
 	"github.com/kithnet/kith/policy"
@@ -21,12 +20,10 @@ import (
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
-// defaultLab is a lab that offloads only if the agent's default configuration does, and whose pod0 is selected by a policy that
-// allows everything. KITH_FORCE_OFFLOAD=1 offloads anyway, to reproduce what flowtables do to TCP.
+// defaultLab is a lab with the fast path, whose pod0 is selected by a policy that allows everything.
 func defaultLab(t *testing.T) *lab {
 	t.Helper()
 	l := newLab(t)
-	l.judged = l.judged || !config.Default().Policy.Offload && os.Getenv("KITH_FORCE_OFFLOAD") == ""
 	l.under(isolates("pod0", policy.Ingress, policy.Rule{AllPeers: true, AllPorts: true}))
 	return l
 }
@@ -77,7 +74,7 @@ func (l *lab) redirectToIFB(pod *place) {
 	l.Helper()
 	h, ifb := l.router.handle, &netlink.Ifb{LinkAttrs: netlink.LinkAttrs{Name: "bwp0", TxQLen: 1000}}
 	err := h.LinkAdd(ifb)
-	if errors.Is(err, unix.EOPNOTSUPP) && !canOffload(l) {
+	if errors.Is(err, unix.EOPNOTSUPP) && os.Getenv("KITH_IFB") != "required" {
 		l.Skip("NOT CHECKED here, but in the stage guest: this kernel has no IFB devices")
 	}
 	must(l, "add an IFB device", err)
@@ -103,8 +100,6 @@ func TestIdleConnectionWithBandwidthLimit(t *testing.T) {
 			t.Fatal("the connection carries nothing")
 		}
 	}
-	l.judged = true
-	l.under(isolates("pod0", policy.Ingress)) // any transaction ends the offload, as 30 idle seconds would
 	var timeout time.Duration
 	// The last ACK may be delayed.
 	for deadline := time.Now().Add(late); timeout < 48*time.Hour; time.Sleep(20 * time.Millisecond) {

@@ -2,6 +2,7 @@ package ruleset
 
 import (
 	"fmt"
+	"math"
 	"net/netip"
 	"strings"
 )
@@ -86,6 +87,17 @@ func (SetArrived) String() string { return fmt.Sprintf("meta mark set meta mark 
 func (Arrived) String() string {
 	return fmt.Sprintf("meta mark & 0x%08x == 0x%08x", ArrivedBit, ArrivedBit)
 }
+
+func (ToLoopback) String() string { return "ip daddr 127.0.0.0/8" }
+
+func (e ConnMark) String() string {
+	if e.Mask == math.MaxUint32 {
+		return fmt.Sprintf("ct mark 0x%08x", e.Value)
+	}
+	return fmt.Sprintf("ct mark & 0x%08x == 0x%08x", e.Mask, e.Value)
+}
+
+func (e SetConnMark) String() string { return fmt.Sprintf("ct mark set 0x%08x", e.Value) }
 
 func (ResetFlag) String() string { return "tcp flags rst" }
 

@@ -200,6 +200,12 @@ type (
 	SetArrived struct{}
 	// Arrived matches packets whose mark has ArrivedBit.
 	Arrived struct{}
+	// ToLoopback matches IPv4 packets for 127.0.0.0/8. It costs less than a set lookup.
+	ToLoopback struct{}
+	// ConnMark matches connections whose conntrack mark, masked, has a value.
+	ConnMark struct{ Mask, Value uint32 }
+	// SetConnMark replaces the conntrack mark.
+	SetConnMark struct{ Value uint32 }
 	// Reset drops a TCP packet and ends its connection at who sent it, as RFC 9293 §3.10.7.1 does for one that nobody knows.
 	// A reset is not answered.
 	Reset struct{}
@@ -307,6 +313,9 @@ func (PriorityIsNone) expr()  {}
 func (PriorityUnknown) expr() {}
 func (SetArrived) expr()      {}
 func (Arrived) expr()         {}
+func (ToLoopback) expr()      {}
+func (ConnMark) expr()        {}
+func (SetConnMark) expr()     {}
 func (ResetFlag) expr()       {}
 func (Reset) expr()           {}
 func (Before) expr()          {}

@@ -45,6 +45,15 @@ const (
 	SetLinkLocal  = "linklocal6" // link-local and unspecified addresses
 )
 
+// The chains and sets of the fast path for established connections. The compiler leaves the chains empty, and the enforcer fills them.
+const (
+	ChainFastPath     = "fast_path"     // accepts stamped connections
+	ChainStampEgress  = "stamp_egress"  // records that the client's policies accept a connection
+	ChainStampIngress = "stamp_ingress" // completes the stamp when the server's policies accept it
+	SetPerPacket4     = "perpacket4"    // pods with scheduled or FQDN rules, whose connections are never stamped
+	SetPerPacket6     = "perpacket6"
+)
+
 // The maps that send subjects to their chains.
 const (
 	MapAdminEgress4    = "adminegress4" // the Admin tier only, for what a subject sends to its own node
@@ -146,6 +155,7 @@ func FixedSets() []SetSpec {
 			SetSpec{Name: "cnpegress" + f.suffix, Key: one},
 			SetSpec{Name: "self" + f.suffix, Key: []Type{f.addr, f.addr}},
 			SetSpec{Name: "subjects" + f.suffix, Key: one},
+			SetSpec{Name: "perpacket" + f.suffix, Key: one},
 			SetSpec{Name: "pods" + f.suffix, Key: []Type{TypeIfName, TypeEtherAddr, f.addr}},
 			SetSpec{Name: "cluster" + f.suffix, Key: one, Interval: true},
 			SetSpec{Name: "home" + f.suffix, Key: []Type{f.addr, f.addr}, Interval: true},

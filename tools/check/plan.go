@@ -21,9 +21,10 @@ type queue []stage
 // round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores fit a second queue beside them.
 type round []queue
 
-// guestTests are the kernel tests that need kernel WireGuard, IPVS or flowtables, which the host may lack.
+// guestTests are the kernel tests that need kernel WireGuard, IPVS or IFB devices, which the host may lack, and those of the fast path.
 const guestTests = "^Test(MeshCarriesBothFamilies|NewAgentFindsNothingToDo|KernelModeHasNoPeersAtStart|LargePeerChangesApplyAtOnce|" +
-	"HubRelays|ForgedSizesCutNoTunnel|MarkedPacketsStayWhole|IPVS.*|Offload|ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit)$"
+	"HubRelays|ForgedSizesCutNoTunnel|MarkedPacketsStayWhole|IPVS.*|FastPath.*|GenerationWrapAround|" +
+	"ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit)$"
 
 // standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.
 func standard() []round {

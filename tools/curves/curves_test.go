@@ -22,7 +22,7 @@ BenchmarkWay-2   	     200	  17156158 ns/op	         1.231 free-connect-ratio	  
 PASS
 === guest
 goos: linux
-BenchmarkWay-2   	      10	1907583043 ns/op	         1.500 offloaded-connect-ratio	         0.5558 offloaded-echo-ratio	         0.7795 offloaded-stream-ratio
+BenchmarkWay-2   	      10	1907583043 ns/op	         1.500 evaluated-connect-ratio	         0.5558 evaluated-echo-ratio	         0.7795 evaluated-stream-ratio
 PASS
 `
 
@@ -45,7 +45,7 @@ func TestPage(t *testing.T) {
 		"| | 10 | 1,000 | 100,000 | × 10 |", "| Packet, by policies per pod, µs | 2.5 | 2.6 | | 1.0 |",
 		"| Memory, by identities, MB | | 10 | 1000 | 10.0 |", "by peers, ms | 0.50 |",
 		"CPU: Example. Cores: not recorded. Kernel: Linux 6.1.", "## Large policies",
-		"| Host | Without policies | 1.16 | 1.18 | 1.23 |", "| Debian kernel in QEMU | With policies and `policy.offload` | 0.56 | 0.78 | 1.50 |",
+		"| Host | Without policies | 1.16 | 1.18 | 1.23 |", "| Debian kernel in QEMU | With policies, fast path off | 0.56 | 0.78 | 1.50 |",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page lacks %q:\n%s", want, text)

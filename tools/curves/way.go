@@ -16,7 +16,7 @@ import (
 var roads = [...]struct{ name, text string }{
 	{"free", "Without policies"},
 	{"isolated", "With policies"},
-	{"offloaded", "With policies and `policy.offload`"},
+	{"evaluated", "With policies, fast path off"},
 }
 
 // crossings are what BenchmarkWay has cross them.
@@ -63,7 +63,7 @@ func ways(text string) string {
 	return head + "\n" + line + "\n" + b.String()
 }
 
-// measureWay runs BenchmarkWay on this machine's kernel, and then on Debian's, which has flowtables.
+// measureWay runs BenchmarkWay on this machine's kernel, and then on Debian's.
 func measureWay(ctx context.Context, root string, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "kith-curves-")
 	if err != nil {

@@ -16,7 +16,7 @@ func inGuard() []mutant {
 		},
 		{
 			name: "a pod reaches its node's loopback", file: file, tags: inKernel,
-			right: "\t\t\t\tto(fromPod, isIn(ruleset.SetLoopback, ruleset.IPDestination), in(veths)),\n", wrong: "",
+			right: "\t\t\t\tto(fromPod, ruleset.ToLoopback{}, in(veths)),\n", wrong: "",
 			pkg: pkg, test: "TestPodsDoNotReachTheLoopback", says: "127.0.0.1: arrives true",
 		},
 		{
@@ -183,7 +183,7 @@ func inBorders() []mutant {
 func inLives() []mutant {
 	return []mutant{
 		{
-			name: "a node that is open until its agent knows all", file: "policy/enforce/enforcer.go",
+			name: "a node that is open until its agent knows all", file: "policy/enforce/startup.go",
 			right: "if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {\n\t\treturn fmt.Errorf(\"write initial", wrong: "if err := ctx.Err(); err != nil && false {\n\t\treturn fmt.Errorf(\"write initial",
 			pkg: enforcing, test: "TestNodeIsClosedFirstAndStaysSo",
 		},

@@ -86,7 +86,7 @@ func loopbackUp() error {
 	return nil
 }
 
-// holdHooks keeps every packet hook of IPv4 and IPv6, and that of flowtables, in use from here to the guest's end. With a hook's first and last
+// holdHooks keeps every packet hook of IPv4 and IPv6, and the ingress hook of devices, in use from here to the guest's end. With a hook's first and last
 // user, in whatever namespace, the kernel patches its own text (nf_hooks_needed, net/netfilter/core.c), and a second
 // emulated processor that runs there at that moment may stop at the breakpoint that is there during the patch: no real
 // processor does, but the guest's kernel panics.

@@ -62,6 +62,9 @@ func ParseEntry(attributes []byte) Entry {
 	return e
 }
 
+// ParseMark returns the mark in the attributes of a conntrack entry.
+func ParseMark(attributes []byte) uint32 { return uint32(number(find(attributes, nl.CTA_MARK))) }
+
 func parseTuple(b []byte) Tuple {
 	var source, destination netip.Addr
 	for a := range Attributes(find(b, nl.CTA_TUPLE_IP)) {

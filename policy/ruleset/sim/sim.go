@@ -182,6 +182,10 @@ func (w *walker) match(e ruleset.Expr) (bool, error) {
 		return w.tracked() && p.Conn.Direction == e.Of, nil
 	case ruleset.Arrived:
 		return p.Arrived, nil
+	case ruleset.ToLoopback:
+		return p.Destination.Is4() && p.Destination.IsLoopback(), nil
+	case ruleset.ConnMark:
+		return w.tracked() && e.Value == 0, nil // the connection has no stamp, so its policies decide
 	case ruleset.Before:
 		return p.Now.Unix() < e.Second, nil
 	case ruleset.Protocol:
@@ -231,7 +235,7 @@ func (w *walker) act(e ruleset.Expr) (bool, error) {
 	case ruleset.PriorityUnknown:
 		w.priority = identity.Unknown
 		return true, nil
-	case ruleset.Counter, ruleset.SetArrived, ruleset.Report, ruleset.KeepDestination:
+	case ruleset.Counter, ruleset.SetArrived, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
 		return true, nil
 	case ruleset.KeepWhole, ruleset.NotWhole:
 		return false, nil // packets are whole here, and bear no mark

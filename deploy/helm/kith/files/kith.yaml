@@ -70,10 +70,12 @@
   # kube-system labeled `k8s-app=kube-dns`, and their endpoints), the node's DNS servers and 169.254.0.0/16. Pods with a custom
   # `dnsConfig` may need this: names resolved by other servers stay blocked, which the agent logs.
   #nameServers: []
-  # Offload established pod-to-pod connections to an nftables flowtable, which bypasses all of the node's rules until Kith's
-  # rules change. Not recommended: it can drop TCP resets and expire idle connections early. It has no effect on kernels
-  # without flowtables.
-  #offload: false
+  # Let established connections skip policy evaluation until the node's rules change. A change still applies to their next
+  # packet. Kith records the verdict in the conntrack mark.
+  #offload: true
+  # Bits of the conntrack mark that `offload` uses: at least 4 adjacent bits outside 0x0100e000. Other software on the node must
+  # not use them. With fewer bits, the agent has to clear old marks more often.
+  #conntrackMarkMask: "0xfe000000"
 
 # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
 # limited when the table is 80% full.

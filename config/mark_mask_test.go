@@ -1,0 +1,20 @@
+package config
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestConntrackMarkMask(t *testing.T) {
+	for text, want := range map[string]uint32{"0xfe000000": 0xfe000000, `"0x00FF0000"`: 0xff0000, "15": 15, "0x1fff": 0x1fff} {
+		if c, err := Parse("kith.yaml", []byte("policy: {conntrackMarkMask: "+text+"}")); err != nil || c.Policy.ConntrackMarkMask != want {
+			t.Errorf("%s is read as %#x, %v", text, c.Policy.ConntrackMarkMask, err)
+		}
+	}
+	for _, text := range []string{"0", "0x7", "0xf0f", "0xff000000", "0xf000", "0x1fe000000", "-16", "fe000000", "true"} {
+		_, err := Parse("kith.yaml", []byte("policy: {conntrackMarkMask: "+text+"}"))
+		if err == nil || !strings.Contains(err.Error(), "policy.conntrackMarkMask") || !strings.Contains(err.Error(), "adjacent bits") {
+			t.Errorf("%s: got %v, want an error with the key and the fix", text, err)
+		}
+	}
+}

@@ -1,0 +1,62 @@
+package kernel
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/policy/conntrack"
+	"github.com/kithnet/kith/policy/internal/nfnetlink"
+)
+
+const attrMarkMask = 21 // CTA_MARK_MASK
+
+// ClearMarks clears the conntrack marks that have bits only inside the mask. Marks with other bits belong to other software and stay
+// unchanged. It then lists the table again, and returns the distinct masked values that are still set.
+func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
+	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER)
+	if err != nil {
+		return nil, fmt.Errorf("open conntrack socket: %w", err)
+	}
+	defer socket.Close()
+	shared := map[int]*nl.SocketHandle{unix.NETLINK_NETFILTER: {Socket: socket}}
+	err = eachMarked(mask, func(mark uint32, name conntrack.Name) {
+		if mark&^mask != 0 {
+			return
+		}
+		req := request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK, name.Family) // without NLM_F_CREATE, this only updates
+		req.Sockets = shared
+		req.AddData(nl.NewRtAttr(nl.CTA_MARK, nl.BEUint32Attr(0)))
+		req.AddData(nl.NewRtAttr(attrMarkMask, nl.BEUint32Attr(mask)))
+		req.AddRawData([]byte(name.Attributes))
+		// An entry that cannot be updated is found again below.
+		_, _ = req.Execute(unix.NETLINK_NETFILTER, 0)
+	})
+	if err != nil {
+		return nil, err
+	}
+	values := map[uint32]struct{}{}
+	err = eachMarked(mask, func(mark uint32, _ conntrack.Name) { values[mark&mask] = struct{}{} })
+	return slices.Sorted(maps.Keys(values)), err
+}
+
+// eachMarked calls do for each entry whose mark has a bit of the mask. An incomplete dump is an error.
+func eachMarked(mask uint32, do func(mark uint32, name conntrack.Name)) error {
+	err := everything().ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
+		if len(msg) < nfnetlink.HeaderLen {
+			return true
+		}
+		body := msg[nfnetlink.HeaderLen:]
+		if mark := nfnetlink.ParseMark(body); mark&mask != 0 {
+			do(mark, nameOf(msg[0], body))
+		}
+		return true
+	})
+	if err != nil {
+		return fmt.Errorf("list conntrack marks (kernel option CONFIG_NF_CT_NETLINK, module nf_conntrack_netlink): %w", err)
+	}
+	return nil
+}

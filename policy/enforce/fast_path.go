@@ -1,0 +1,140 @@
+package enforce
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/kithnet/kith/policy/internal/fastpath"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// FastPath lets established connections skip policy evaluation while the table stays unchanged. The zero value disables it.
+type FastPath struct {
+	// Mask is the contiguous range of bits in the conntrack mark that holds a connection's stamp.
+	Mask uint32
+	// Drain returns when the kernel has finished with the packets that it was evaluating at the time of the call.
+	Drain func() error
+	// Clear removes the stamps from all connections, and returns the masked values of the marks that it could not clear.
+	Clear func(mask uint32) (remaining []uint32, err error)
+}
+
+const (
+	// resumeAfter is how long the table must stay unchanged before the fast path resumes. A burst of changes uses one generation.
+	resumeAfter = 200 * time.Millisecond
+	// resumeRetry is the delay after a failure.
+	resumeRetry = time.Minute
+	// clearShare limits the time spent on clearing stamps to one part in so many.
+	clearShare = 50
+)
+
+var errNoGeneration = errors.New("other software has set every value of policy.conntrackMarkMask on some connection: choose bits that it does not use")
+
+// fastPathState belongs to the goroutine of Run.
+type fastPathState struct {
+	mask       fastpath.Mask
+	generation fastpath.Generation   // in the kernel
+	unused     []fastpath.Generation // that no connection is stamped with
+	tampered   bool                  // another process changed the table, so stamps may be wrong even if it undid the change
+	resume     <-chan time.Time
+	prepared   chan preparation // not nil while a preparation runs
+	nextClear  time.Time
+	failure    string // last logged
+}
+
+// preparation is the result of the slow steps before the fast path resumes.
+type preparation struct {
+	unused    []fastpath.Generation
+	nextClear time.Time
+	err       error
+}
+
+// suspend extends a transaction so that it invalidates all stamps, if it may revoke access.
+func (f *fastPathState) suspend(t ruleset.Transaction) ruleset.Transaction {
+	stale := f.generation != fastpath.Suspended && (f.tampered || fastpath.Invalidates(t))
+	f.tampered = false
+	if !stale {
+		return t
+	}
+	f.generation = fastpath.Suspended
+	return fastpath.Suspend(t)
+}
+
+// scheduleResume starts the quiet period after a successful write, or restarts it if the write changed something.
+func (f *fastPathState) scheduleResume(written ruleset.Transaction) {
+	idle := f.resume == nil && f.prepared == nil
+	if f.mask == 0 || f.generation != fastpath.Suspended || written.Empty() && !idle {
+		return
+	}
+	wait := resumeAfter
+	if len(f.unused) == 0 {
+		wait = max(wait, time.Until(f.nextClear))
+	}
+	f.resume = time.After(wait)
+}
+
+// prepareFastPath runs the slow steps in the background, so that they delay no write.
+func (e *Enforcer) prepareFastPath() {
+	f := &e.fastPath
+	f.resume = nil
+	if e.unknown {
+		return // the next successful write schedules it again
+	}
+	if f.prepared != nil {
+		f.resume = time.After(resumeAfter)
+		return
+	}
+	f.prepared = make(chan preparation, 1)
+	go func(done chan<- preparation, p preparation) { done <- e.options.FastPath.prepare(p) }(f.prepared, preparation{unused: f.unused, nextClear: f.nextClear})
+}
+
+// prepare waits for packets that still run through the previous rules, because they could otherwise get the next stamp. If the
+// generations are used up, or unknown after a restart, it clears all stamps.
+func (o FastPath) prepare(p preparation) preparation {
+	if p.err = o.Drain(); p.err != nil || len(p.unused) > 0 {
+		return p
+	}
+	start := time.Now()
+	remaining, err := o.Clear(o.Mask)
+	if err != nil {
+		return preparation{err: err}
+	}
+	p.unused, p.nextClear = fastpath.Mask(o.Mask).Unused(remaining), start.Add(clearShare*time.Since(start))
+	if len(p.unused) == 0 {
+		p.err = errNoGeneration
+	}
+	return p
+}
+
+// resumeFastPath writes the next generation, unless the table changed during the preparation.
+func (e *Enforcer) resumeFastPath(ctx context.Context, p preparation) {
+	f := &e.fastPath
+	f.prepared, f.unused, f.nextClear = nil, p.unused, p.nextClear
+	if p.err != nil {
+		e.fastPathFailed(p.err)
+		return
+	}
+	if f.resume != nil || e.unknown {
+		return
+	}
+	next := f.unused[0]
+	f.unused = f.unused[1:]
+	if err := e.table.Apply(ctx, ruleset.Transaction{SetRules: f.mask.Chains(next)}); err != nil {
+		e.unknown = true
+		e.woken.Notify() // the kernel may have taken the transaction, so the table is read and repaired now
+		if ctx.Err() == nil {
+			e.fastPathFailed(err)
+		}
+		return
+	}
+	f.generation, f.failure = next, ""
+}
+
+func (e *Enforcer) fastPathFailed(err error) {
+	f := &e.fastPath
+	f.resume = time.After(resumeRetry)
+	if f.failure != err.Error() {
+		f.failure = err.Error()
+		e.log.Warn("the fast path for established connections is suspended; every packet is evaluated", "error", err)
+	}
+}

@@ -1,0 +1,175 @@
+package enforce
+
+import (
+	"errors"
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/fastpath"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+const testMask fastpath.Mask = 0xf0
+
+// fastTrial is a node with the fast path.
+type fastTrial struct {
+	*trial
+	clears    atomic.Int64
+	drainTime atomic.Int64 // nanoseconds
+	clearErr  atomic.Pointer[error]
+	changes   uint32
+}
+
+const clearTime = time.Second
+
+func newFastTrial(t *testing.T, remaining ...uint32) *fastTrial {
+	tr := &fastTrial{trial: &trial{t: t, node: "n2", table: &memoryTable{foreign: make(chan struct{})}}}
+	tr.policy.Name = "none"
+	tr.options.FastPath = FastPath{
+		Mask: uint32(testMask),
+		Drain: func() error {
+			time.Sleep(time.Duration(tr.drainTime.Load()))
+			return nil
+		},
+		Clear: func(uint32) ([]uint32, error) {
+			if err := tr.clearErr.Load(); err != nil {
+				return nil, *err
+			}
+			tr.clears.Add(1)
+			time.Sleep(clearTime)
+			return remaining, nil
+		},
+	}
+	tr.restart()
+	t.Cleanup(func() {
+		tr.end()
+		time.Sleep(time.Hour) // for a preparation that still runs
+	})
+	return tr
+}
+
+func (tr *fastTrial) change() {
+	tr.changes++
+	rate := 100 + tr.changes
+	tr.agent.Update(func(c *compile.Compiler) { c.SetRate(rate) })
+}
+
+func (tr *fastTrial) after(d time.Duration, want fastpath.Generation, when string) {
+	tr.t.Helper()
+	time.Sleep(d)
+	synctest.Wait()
+	have, _ := tr.table.Read(tr.t.Context())
+	if got := testMask.Current(have); got != want {
+		tr.t.Fatalf("%s: generation %d, want %d", when, got, want)
+	}
+}
+
+func TestEveryWriteSuspendsTheFastPath(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := newFastTrial(t)
+		tr.after(time.Hour, 0, "before the input is complete")
+		tr.answer()
+		tr.after(resumeAfter+clearTime-1, 0, "while stamps are cleared")
+		tr.after(1, 1, "after that")
+		tr.agent.Update(func(*compile.Compiler) {})
+		tr.after(0, 1, "after an update that changes nothing")
+		tr.agent.Update(func(c *compile.Compiler) {
+			c.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("192.0.2.1"), Size: 1400}})
+		})
+		tr.after(0, 1, "after a change of a path MTU")
+		if tr.agent.Compare(t.Context()) {
+			t.Error("the fast path's rules count as a change by another process")
+		}
+		tr.after(0, 1, "after a comparison")
+		for range 20 {
+			tr.change()
+			tr.after(resumeAfter/2, 0, "during a burst of changes")
+		}
+		tr.after(resumeAfter/2, 2, "after the burst")
+
+		tr.drainTime.Store(int64(resumeAfter / 2))
+		tr.change()
+		tr.after(resumeAfter+1, 0, "while packets drain")
+		tr.change()
+		tr.after(resumeAfter, 0, "after a change during the drain")
+		tr.after(resumeAfter/2, 3, "after a second drain")
+	})
+}
+
+func TestGenerationsAreReusedAfterClearing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := newFastTrial(t, testMask.Stamp(3), testMask.Stamp(7))
+		tr.answer()
+		tr.after(resumeAfter+clearTime, 1, "at first")
+		for _, g := range []fastpath.Generation{2, 4, 5, 6} {
+			tr.change()
+			tr.after(resumeAfter, g, "with generations 3 and 7 still in use")
+		}
+		tr.change()
+		tr.after(clearShare*clearTime/2, 0, "soon after the last clearing")
+		tr.after(clearShare*clearTime/2+clearTime, 1, "after the next clearing")
+		if n := tr.clears.Load(); n != 2 {
+			t.Errorf("stamps were cleared %d times, want twice", n)
+		}
+	})
+}
+
+func TestFastPathFailsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := newFastTrial(t)
+		tr.clearErr.Store(new(errors.New("no conntrack")))
+		tr.answer()
+		tr.after(time.Hour, 0, "while stamps cannot be cleared")
+		tr.clearErr.Store(nil)
+		tr.after(resumeRetry+clearTime, 1, "after the retry")
+
+		var all []uint32
+		for g := range testMask.Last() {
+			all = append(all, testMask.Stamp(g+1))
+		}
+		full := newFastTrial(t, all...)
+		full.answer()
+		full.after(time.Hour, 0, "while every generation is in use")
+	})
+}
+
+// TestTamperingInvalidatesStamps: while another process had changed the rules, denied connections may have been stamped.
+func TestTamperingInvalidatesStamps(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := newFastTrial(t)
+		tr.answer()
+		tr.after(resumeAfter+clearTime, 1, "at first")
+		tr.table.foreign <- struct{}{}
+		tr.after(0, 0, "after a change that was undone at once")
+		tr.after(resumeAfter, 2, "after that")
+
+		flush := ruleset.Transaction{SetRules: []ruleset.Chain{{ChainSpec: ruleset.ChainSpec{Name: "receivers"}}}}
+		if err := tr.table.Apply(t.Context(), flush); err != nil {
+			t.Fatal(err)
+		}
+		tr.agent.Compare(t.Context())
+		tr.after(0, 0, "after a change that only a comparison found")
+		tr.after(resumeAfter, 3, "after that")
+
+		tr.restart()
+		tr.after(time.Hour, 3, "after a restart without an API server")
+		tr.table.foreign <- struct{}{}
+		tr.after(time.Hour, 0, "after a change without an API server")
+	})
+}
+
+func TestFastPathEndsWithItsSetting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := newFastTrial(t)
+		tr.answer()
+		tr.after(resumeAfter+clearTime, 1, "at first")
+		tr.options.FastPath = FastPath{}
+		tr.restart()
+		tr.answer()
+		tr.after(time.Hour, 0, "with policy.offload off")
+	})
+}

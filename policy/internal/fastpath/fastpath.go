@@ -1,0 +1,150 @@
+// Package fastpath builds the rules that let established connections skip policy evaluation.
+//
+// A connection that both the egress and the ingress chains accept gets a stamp in its conntrack mark. The stamp contains a generation,
+// and is valid only while the rest of the table stays unchanged. All three chains are empty while the fast path is suspended.
+//
+// Input: the mask of the conntrack mark, and a generation. Output: the contents of the three chains.
+//
+// Invariants: a mark with a bit outside the mask is never changed and never matches. A stamp takes two steps, egress and then ingress,
+// in the same generation, so a packet that another table queues between the two base chains cannot stamp a later generation.
+//
+// Out of scope: when to suspend and resume (policy/enforce), and clearing stamps (policy/conntrack/kernel).
+package fastpath
+
+import (
+	"math"
+	"math/bits"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Mask is a contiguous range of bits in the conntrack mark. The lowest bit records the ingress verdict, and the others the generation.
+type Mask uint32
+
+// Generation identifies one state of the table. It starts at 1.
+type Generation uint32
+
+// Suspended is the generation in which every packet is evaluated.
+const Suspended Generation = 0
+
+func (m Mask) ingressBit() uint32 { return uint32(m & -m) }
+
+// Last returns the highest generation that fits in the mask.
+func (m Mask) Last() Generation { return m.generationOf(math.MaxUint32) }
+
+func (m Mask) shift() int { return bits.TrailingZeros32(uint32(m)) + 1 }
+
+func (m Mask) generationOf(mark uint32) Generation { return Generation(mark & uint32(m) >> m.shift()) }
+
+// Stamp returns the mark of connections that skip evaluation in generation g.
+func (m Mask) Stamp(g Generation) uint32 { return uint32(g)<<m.shift() | m.ingressBit() }
+
+// Unused returns, in ascending order, the generations that none of the marks contains.
+func (m Mask) Unused(marks []uint32) []Generation {
+	used := map[Generation]bool{}
+	for _, mark := range marks {
+		used[m.generationOf(mark)] = true
+	}
+	var unused []Generation
+	for g := range m.Last() {
+		if !used[g+1] {
+			unused = append(unused, g+1)
+		}
+	}
+	return unused
+}
+
+// Chains returns the fast path's chains in generation g.
+func (m Mask) Chains(g Generation) []ruleset.Chain {
+	chains := []ruleset.Chain{
+		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainFastPath}},
+		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainStampEgress}},
+		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainStampIngress}},
+	}
+	if g == Suspended {
+		return chains
+	}
+	stamp := m.Stamp(g)
+	egressAccepted := stamp &^ m.ingressBit()
+	// An ICMP error shares the mark of its connection, but is related, not established.
+	chains[0].Rules = []ruleset.Rule{rule(markIs(stamp), ruleset.State{States: ruleset.StateEstablished}, ruleset.Verdict{Kind: ruleset.Accept})}
+	// The interface excludes what the node forwards for other software. It also leaves a connection that leaves the cluster unmarked
+	// until its first reply, because multi-uplink routers classify unmarked connections in the postrouting hook.
+	toPodOrMesh := ruleset.Interface{Field: ruleset.OutInterface, Name: "kith*"}
+	chains[1].Rules = []ruleset.Rule{rule(toPodOrMesh, ruleset.ConnMark{Mask: ^uint32(m)}, ruleset.SetConnMark{Value: egressAccepted})}
+	// The guard of the mesh's ports drops only the original direction, so a reply must not stamp such a connection.
+	notMeshPort := notIn(ruleset.SetMeshPorts, ruleset.ConnProtocol, ruleset.ServerPort)
+	for _, f := range []struct {
+		set            string
+		client, server ruleset.Field
+	}{{ruleset.SetPerPacket4, ruleset.OriginalSource, ruleset.ReplySource}, {ruleset.SetPerPacket6, ruleset.OriginalSource6, ruleset.ReplySource6}} {
+		chains[2].Rules = append(chains[2].Rules,
+			rule(markIs(egressAccepted), notIn(f.set, f.client), notIn(f.set, f.server), notMeshPort, ruleset.SetConnMark{Value: stamp}))
+	}
+	return chains
+}
+
+// Put sets the generation of a ruleset. A ruleset of a release without the fast path stays unchanged.
+func (m Mask) Put(r ruleset.Ruleset, g Generation) {
+	for _, c := range m.Chains(g) {
+		if r.Chains[c.Name] != nil {
+			r.Chains[c.Name] = &c
+		}
+	}
+}
+
+// Current returns the generation of a ruleset. It returns Suspended if the rules are for another mask, or were modified.
+func (m Mask) Current(r ruleset.Ruleset) Generation {
+	first := r.Chains[ruleset.ChainFastPath]
+	if first == nil || len(first.Rules) == 0 || len(first.Rules[0].Exprs) == 0 {
+		return Suspended
+	}
+	mark, _ := first.Rules[0].Exprs[0].(ruleset.ConnMark)
+	g := m.generationOf(mark.Value)
+	for _, c := range m.Chains(g) {
+		if !reflect.DeepEqual(r.Chains[c.Name], &c) {
+			return Suspended
+		}
+	}
+	return g
+}
+
+// Invalidates reports whether t may change a verdict. Only confirmed path MTUs are exempt: they filter ICMP errors for the node itself.
+func Invalidates(t ruleset.Transaction) bool {
+	names := slices.Concat(t.DeleteChains, t.DeleteSets)
+	for _, s := range t.AddSets {
+		names = append(names, s.Name)
+	}
+	for _, c := range t.AddChains {
+		names = append(names, c.Name)
+	}
+	for _, c := range t.SetRules {
+		names = append(names, c.Name)
+	}
+	decides := func(name string) bool {
+		return !strings.HasPrefix(name, ruleset.MapProved4) && !strings.HasPrefix(name, ruleset.MapProved6)
+	}
+	element := func(e ruleset.ElementChange) bool { return decides(e.Set) }
+	return slices.ContainsFunc(names, decides) || slices.ContainsFunc(t.AddElements, element) || slices.ContainsFunc(t.DeleteElements, element)
+}
+
+// Suspend returns t, extended so that it empties the fast path's chains.
+func Suspend(t ruleset.Transaction) ruleset.Transaction {
+	empty := Mask(0).Chains(Suspended)
+	others := slices.DeleteFunc(slices.Clone(t.SetRules), func(c ruleset.Chain) bool {
+		return slices.ContainsFunc(empty, func(e ruleset.Chain) bool { return e.Name == c.Name })
+	})
+	t.SetRules = append(empty, others...)
+	return t
+}
+
+func rule(exprs ...ruleset.Expr) ruleset.Rule { return ruleset.Rule{Exprs: exprs} }
+
+func markIs(value uint32) ruleset.Expr { return ruleset.ConnMark{Mask: math.MaxUint32, Value: value} }
+
+func notIn(set string, fields ...ruleset.Field) ruleset.Expr {
+	return ruleset.Lookup{Fields: fields, Op: ruleset.NotEqual, Set: set}
+}

@@ -1,0 +1,218 @@
+//go:build kernel
+
+package nft
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/fastpath"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// smallMask has seven generations.
+const smallMask fastpath.Mask = 0x00f00000
+
+// toPod1 opens a UDP connection from pod0.
+func (l *lab) toPod1(family int, port uint16) held {
+	return l.hold(l.between(l.pods[0].end, l.pods[1].end, family, identity.UDP, port), 20000+port)
+}
+
+// unrelated is a policy that changes the table for each n, and does not affect pod0 and pod1.
+func unrelated(n int) policy.Policy {
+	return isolates("pod3", policy.Ingress, only("pod2", port(identity.UDP, uint16(1000+n))))
+}
+
+func (l *lab) compiled(policies ...policy.Policy) ruleset.Ruleset {
+	c := l.cluster()
+	return compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()})
+}
+
+// TestFastPathSkipsEvaluation writes a denial without suspending the fast path, which the enforcer never does. Only the stamp can then
+// deliver a packet.
+func TestFastPathSkipsEvaluation(t *testing.T) {
+	services := addrs("10.96.0.10", "fd00:96::10")
+	families(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		l.toService(services[family], l.pods[1].addresses[family])
+		l.under(isolates("pod0", policy.Egress, policy.Rule{AllPeers: true, AllPorts: true}), isolates("pod1", policy.Ingress, only("pod0", port(identity.UDP, 80))))
+		conns := []held{l.toPod1(family, 80), l.hold(l.between(l.pods[0].end, l.remotes[0], family, identity.UDP, 80), 20001)}
+		must(t, "connect to the Service", unix.Connect(conns[0].client, addressOf(netip.AddrPortFrom(services[family], 80))))
+		l.expectTraffic("before the denial", true, conns...)
+		denying := l.compiled(isolates("pod0", policy.Egress))
+		defaultMask().Put(denying, defaultMask().Current(mustRead(t, l.table)))
+		converge(t, l.table, denying)
+		l.expectTraffic("with a valid stamp", true, conns...)
+		if fresh := l.toPod1(family, 81); delivers(t, fresh.client, fresh.server, false) {
+			t.Error("a new connection passes the denial")
+		}
+		must(t, "suspend", l.table.Apply(t.Context(), fastpath.Suspend(ruleset.Transaction{})))
+		l.expectTraffic("while suspended", false, conns...)
+		l.resumeFastPath()
+		l.expectTraffic("in the next generation", false, conns...)
+	})
+}
+
+// TestFastPathKeepsTheGuards: a stamp admits neither a spoofed packet nor one outside the tunnel.
+func TestFastPathKeepsTheGuards(t *testing.T) {
+	families(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		l.under()
+		f := l.between(l.pods[0].end, l.remotes[0], family, identity.UDP, 80)
+		h := l.hold(f, 20000)
+		l.expectTraffic("at first", true, h)
+		if mark := l.markOf(h); mark != defaultMask().Stamp(1) {
+			t.Fatalf("the connection has mark %#x", mark)
+		}
+		// Another pod takes the client's address.
+		l.address(l.pods[1], "eth0", single(f.Source))
+		f.from = l.pods[1].end
+		if forged := l.hold(f, 20000); delivers(t, forged.client, forged.server, false) {
+			t.Error("a spoofed packet of a stamped connection is delivered")
+		}
+		l.route(l.router, outLink, single(f.Destination), outsiders[family])
+		word := newWord()
+		if l.seen(l.outside.end, word, 200*time.Millisecond, func() { _, _ = unix.Write(h.client, []byte(word)) }) {
+			t.Error("a packet of a stamped connection leaves outside the tunnel")
+		}
+	})
+}
+
+// TestStampNeedsOneGeneration stands in for a packet that another table queues between the egress and ingress chains across a change.
+func TestStampNeedsOneGeneration(t *testing.T) {
+	l := newLab(t)
+	l.under()
+	mixed := defaultMask().Chains(2)
+	mixed[1] = defaultMask().Chains(1)[1]
+	must(t, "write two generations", l.table.Apply(t.Context(), ruleset.Transaction{SetRules: mixed}))
+	h := l.toPod1(0, 80)
+	l.expectTraffic("with two generations", true, h)
+	if l.markOf(h) == defaultMask().Stamp(2) {
+		t.Error("an egress verdict of generation 1 produced a stamp of generation 2")
+	}
+}
+
+// TestConnectionsThatAreNeverStamped: their verdict can change without a change of the table, or differs by direction.
+func TestConnectionsThatAreNeverStamped(t *testing.T) {
+	everything := policy.Rule{AllPeers: true, AllPorts: true}
+	scheduled := func(pod string, d policy.Direction) policy.Policy {
+		p := isolates(pod, d, everything)
+		p.Term.Until = time.Now().Add(time.Hour)
+		return p
+	}
+	families(t, func(t *testing.T, family int) {
+		l := newLab(t)
+		for i, c := range []struct {
+			name     string
+			policies []policy.Policy
+			port     uint16
+			stamped  bool
+		}{
+			{"a plain policy", []policy.Policy{isolates("pod0", policy.Egress, everything)}, 80, true},
+			{"a scheduled policy of the client", []policy.Policy{scheduled("pod0", policy.Egress)}, 81, false},
+			{"a scheduled policy of the server", []policy.Policy{scheduled("pod1", policy.Ingress)}, 82, false},
+			{"an FQDN rule", []policy.Policy{isolates("pod0", policy.Egress, only("pod1", port(identity.UDP, 83)), policy.Rule{
+				Peers: []policy.Peer{{Domains: []policy.Domain{"api.example"}}}, AllPorts: true,
+			})}, 83, false},
+			{"a port of the mesh", nil, l.network().Ports.Gossip, false},
+		} {
+			l.under(c.policies...)
+			h := l.toPod1(family, c.port)
+			l.expectTraffic(c.name, true, h)
+			if stamped := l.markOf(h) == defaultMask().Stamp(fastpath.Generation(i+1)); stamped != c.stamped {
+				t.Errorf("with %s, the connection is stamped: %t", c.name, stamped)
+			}
+		}
+	})
+}
+
+// TestGenerationWrapAround: a denied connection keeps its last stamp, and must stay cut when that generation is used again.
+func TestGenerationWrapAround(t *testing.T) {
+	l := newLab(t)
+	a := l.startAgent(smallMask)
+	conns := []held{l.toPod1(0, 80), l.toPod1(1, 80)}
+	l.expectTraffic("before the denial", true, conns...)
+	first := a.generation()
+	if mark := l.markOf(conns[0]); mark != smallMask.Stamp(first) {
+		t.Fatalf("the connection has mark %#x in generation %d", mark, first)
+	}
+	reused := false
+	for n := range int(smallMask.Last()) {
+		g := a.apply(isolates("pod0", policy.Egress), unrelated(n))
+		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns...)
+		reused = reused || g == first
+	}
+	if !reused {
+		t.Errorf("generation %d was not used again", first)
+	}
+	a.apply()
+	l.expectTraffic("after the denial", true, conns...)
+}
+
+// TestFastPathAcrossRestarts: the generation stays while the policies do, and no stamp of an earlier agent admits a denied connection.
+func TestFastPathAcrossRestarts(t *testing.T) {
+	l := newLab(t)
+	a := l.startAgent(smallMask)
+	idle := l.toPod1(0, 80)
+	l.expectTraffic("under the first agent", true, idle) // and keeps the stamp of the first generation
+	before := a.apply(unrelated(0))
+	active := l.toPod1(0, 81)
+	l.expectTraffic("under the first agent", true, active)
+	a.stop()
+	l.expectTraffic("without an agent", true, active)
+
+	a = l.startAgent(smallMask, unrelated(0))
+	if g, writes := a.generation(), a.enforcer.Enforcement().Apply.Transactions; g != before || writes != 0 {
+		t.Errorf("a restart changed the generation from %d to %d, with %d transactions", before, g, writes)
+	}
+	a.stop()
+
+	a = l.startAgent(smallMask, isolates("pod0", policy.Egress))
+	for n := range 2 {
+		l.expectTraffic("after a restart with a denial", false, idle, active)
+		a.apply(isolates("pod0", policy.Egress), unrelated(n))
+	}
+}
+
+// TestForeignMarks: another table saves and restores whole marks, and marks some connections itself. Its marks stay as they are, also
+// when the stamps are cleared, and none of them admits a denied connection.
+func TestForeignMarks(t *testing.T) {
+	marks := map[uint16]uint32{81: 0x1, 82: smallMask.Stamp(2) | 0x80}
+	l := newLab(t)
+	nftTool(t, l.router.ns, fmt.Sprintf(`table inet other {
+		chain restore {
+			type filter hook prerouting priority mangle;
+			meta mark set ct mark
+			ct state new udp dport 81 meta mark set %#x
+			ct state new udp dport 82 meta mark set %#x
+			meta mark != 0 ct mark set meta mark
+		}
+	}`, marks[81], marks[82]), "-f", "-")
+	l.under()
+	l.expectTraffic("before the agent starts", true, l.toPod1(0, 82))
+	a := l.startAgent(smallMask)
+	conns := map[uint16]held{80: l.toPod1(0, 80), 81: l.toPod1(0, 81), 82: l.toPod1(0, 82)}
+	marks[80] = smallMask.Stamp(a.generation())
+	for port, h := range conns {
+		l.expectTraffic("before the denial", true, h)
+		if got := l.markOf(h); got != marks[port] {
+			t.Errorf("the connection to port %d has mark %#x, want %#x", port, got, marks[port])
+		}
+	}
+	// Without its own bit, the second mark would be a stamp.
+	nftTool(t, l.router.ns, "", "add", "rule", "inet", "other", "restore", "udp", "dport", "82", "ct", "mark", "set", "ct", "mark", "and", "0xffffff7f")
+	for n := range int(smallMask.Last()) {
+		g := a.apply(isolates("pod0", policy.Egress), unrelated(n))
+		l.expectTraffic(fmt.Sprintf("in generation %d", g), false, conns[80], conns[81], conns[82])
+	}
+	if got := l.markOf(conns[81]); got != marks[81] {
+		t.Errorf("the other table's mark became %#x", got)
+	}
+}

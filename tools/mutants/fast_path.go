@@ -1,0 +1,30 @@
+package main
+
+// inFastPath are faults that let an established connection skip rules that deny it, or that damage other software's marks.
+func inFastPath() []mutant {
+	const enforcer, rules, marks = "policy/enforce/fast_path.go", "policy/internal/fastpath/fastpath.go", "policy/conntrack/kernel/marks.go"
+	kernel := func(name, file, right, wrong, test string) mutant {
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/nft", test: test, tags: inKernel}
+	}
+	unit := func(name, file, right, wrong, test string) mutant {
+		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/enforce", test: test}
+	}
+	return []mutant{
+		unit("a write keeps the stamps valid", enforcer, "(f.tampered || fastpath.Invalidates(t))", "f.tampered", "TestEveryWriteSuspendsTheFastPath"),
+		unit("the fast path resumes without draining after a change", enforcer, "if f.resume != nil || e.unknown {", "if e.unknown {", "TestEveryWriteSuspendsTheFastPath"),
+		unit("stamps survive another process's change", enforcer, "(f.tampered || fastpath.Invalidates(t))", "fastpath.Invalidates(t)", "TestTamperingInvalidatesStamps"),
+		kernel("generations wrap around without clearing", enforcer,
+			"	f.unused = f.unused[1:]\n", "	f.unused = append(f.unused[1:], next)\n", "TestGenerationWrapAround"),
+		kernel("a restart reuses generations without clearing", "policy/enforce/startup.go",
+			"	e.found, e.fastPath.generation =", "	e.fastPath.unused = e.fastPath.mask.Unused(nil)\n	e.found, e.fastPath.generation =", "TestFastPathAcrossRestarts"),
+		kernel("a restart forgets the generation", "policy/enforce/startup.go", "e.fastPath.mask.Current(have)", "fastpath.Suspended", "TestFastPathAcrossRestarts"),
+		kernel("a stamp overwrites a foreign mark", rules, " ruleset.ConnMark{Mask: ^uint32(m)},", "", "TestForeignMarks"),
+		kernel("clearing damages a foreign mark", marks, "if mark&^mask != 0 {", "if mark == 0 {", "TestForeignMarks"),
+		kernel("a generation that a foreign mark contains is used", enforcer, "Unused(remaining)", "Unused(remaining[:0])", "TestForeignMarks"),
+		kernel("the ingress verdict alone stamps a connection", rules, "rule(markIs(egressAccepted), ", "rule(", "TestStampNeedsOneGeneration"),
+		kernel("a reply stamps a connection to a mesh port", rules,
+			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetTunnels, ruleset.ConnProtocol", "TestConnectionsThatAreNeverStamped"),
+		kernel("stamps outlast a policy's term", "policy/compile/steady.go", "len(a.switchovers) == 0 && ", "", "TestConnectionsThatAreNeverStamped"),
+		kernel("FQDN rules stamp connections", "policy/compile/steady.go", " && len(a.domains()) == 0", "", "TestConnectionsThatAreNeverStamped"),
+	}
+}
