@@ -51,6 +51,9 @@ func (t *Table) apply(ctx context.Context, tx ruleset.Transaction) error {
 	}
 	// A table that is replaced must begin with the chains that close it.
 	if !t.replace {
+		if err := w.suspendFirst(ctx, tx); err != nil {
+			return err
+		}
 		if parts, ok := apart(tx, t.sets, t.limit); ok {
 			return w.parts(ctx, parts)
 		}

@@ -1,6 +1,7 @@
 package nft
 
 import (
+	"context"
 	"fmt"
 	"math"
 
@@ -27,6 +28,17 @@ func Drain() error {
 	// Kernels with nohz_full refuse that call. A rolled-back transaction also waits, but blocks other users of nftables meanwhile.
 	if err := try(&expr.Counter{}); err != nil {
 		return fmt.Errorf("wait for packets in netfilter hooks: %w", err)
+	}
+	return nil
+}
+
+// suspendFirst suspends the fast path in the first batch of a large transaction. If the agent died with only the suspension left to
+// write, its successor would find the table up to date, and keep the stamps of the previous rules.
+func (w *writer) suspendFirst(ctx context.Context, tx ruleset.Transaction) error {
+	for _, c := range tx.SetRules {
+		if c.Name == ruleset.ChainFastPath && len(c.Rules) == 0 {
+			return w.rules(ctx, c)
+		}
 	}
 	return nil
 }

@@ -18,6 +18,8 @@ func inFastPath() []mutant {
 		kernel("a restart reuses generations without clearing", "policy/enforce/startup.go",
 			"	e.found, e.fastPath.generation =", "	e.fastPath.unused = e.fastPath.mask.Unused(nil)\n	e.found, e.fastPath.generation =", "TestFastPathAcrossRestarts"),
 		kernel("a restart forgets the generation", "policy/enforce/startup.go", "e.fastPath.mask.Current(have)", "fastpath.Suspended", "TestFastPathAcrossRestarts"),
+		kernel("an interrupted write keeps the stamps valid", "policy/nft/fast_path.go",
+			"len(c.Rules) == 0 {", "len(c.Rules) < 0 {", "TestInterruptedWriteSuspendsTheFastPath"),
 		kernel("a stamp overwrites a foreign mark", rules, " ruleset.ConnMark{Mask: ^uint32(m)},", "", "TestForeignMarks"),
 		kernel("clearing damages a foreign mark", marks, "if mark&^mask != 0 {", "if mark == 0 {", "TestForeignMarks"),
 		kernel("a generation that a foreign mark contains is used", enforcer, "Unused(remaining)", "Unused(remaining[:0])", "TestForeignMarks"),
