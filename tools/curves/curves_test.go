@@ -19,6 +19,8 @@ PASS
 === here
 goos: linux
 BenchmarkWay-2   	     200	  17156158 ns/op	         1.231 free-connect-ratio	         1.164 free-echo-ratio	         1.181 free-stream-ratio	     13164 ns/echo-without
+BenchmarkWay-2 200 1 ns/op 1.300 free-echo-ratio
+BenchmarkWay-2 200 1 ns/op 1.100 free-echo-ratio
 PASS
 === guest
 goos: linux
@@ -45,7 +47,7 @@ func TestPage(t *testing.T) {
 		"| | 10 | 1,000 | 100,000 | × 10 |", "| Packet, by policies per pod, µs | 2.5 | 2.6 | | 1.0 |",
 		"| Memory, by identities, MB | | 10 | 1000 | 10.0 |", "by peers, ms | 0.50 |",
 		"CPU: Example. Cores: not recorded. Kernel: Linux 6.1.", "## Large policies",
-		"| Host | Without policies | 1.16 | 1.18 | 1.23 |", "| Debian kernel in QEMU | With policies, fast path off | 0.56 | 0.78 | 1.50 |",
+		"| Host | Without policies | 1.16 (1.10–1.30) | 1.18 | 1.23 |", "| Debian kernel in QEMU | With policies, fast path off | 0.56 | 0.78 | 1.50 |",
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("the page lacks %q:\n%s", want, text)

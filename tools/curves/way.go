@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -37,18 +38,18 @@ func ways(text string) string {
 		if strings.HasPrefix(section, inGuest) {
 			machine = "Debian kernel in QEMU"
 		}
-		found := map[string]string{}
+		found := map[string][]float64{}
 		for _, m := range ratio.FindAllStringSubmatch(section, -1) {
-			found[m[2]] = m[1]
+			f, _ := strconv.ParseFloat(m[1], 64)
+			found[m[2]] = append(found[m[2]], f)
 		}
 		for _, r := range roads {
-			if found[r.name+"-echo"] == "" {
+			if len(found[r.name+"-echo"]) == 0 {
 				continue
 			}
 			fmt.Fprintf(&b, "| %s | %s |", machine, r.text)
 			for _, c := range crossings {
-				f, _ := strconv.ParseFloat(found[r.name+"-"+c.name], 64)
-				fmt.Fprintf(&b, " %.2f |", f)
+				fmt.Fprintf(&b, " %s |", medianAndRange(found[r.name+"-"+c.name]))
 			}
 			b.WriteString("\n")
 		}
@@ -61,6 +62,17 @@ func ways(text string) string {
 		head, line = head+" "+c.text+" |", line+" ---: |"
 	}
 	return head + "\n" + line + "\n" + b.String()
+}
+
+func medianAndRange(runs []float64) string {
+	slices.Sort(runs)
+	switch len(runs) {
+	case 0:
+		return "–"
+	case 1:
+		return fmt.Sprintf("%.2f", runs[0])
+	}
+	return fmt.Sprintf("%.2f (%.2f–%.2f)", runs[len(runs)/2], runs[0], runs[len(runs)-1])
 }
 
 // measureWay runs BenchmarkWay on this machine's kernel, and then on Debian's.
@@ -79,14 +91,14 @@ func measureWay(ctx context.Context, root string, out io.Writer) error {
 		}
 		return nil
 	}
-	bench := func(times string) []string {
-		return []string{"-test.run=^$", "-test.bench=^BenchmarkWay$", "-test.benchtime=" + times}
+	bench := func(runs, times string) []string {
+		return []string{"-test.run=^$", "-test.bench=^BenchmarkWay$", "-test.count=" + runs, "-test.benchtime=" + times}
 	}
 	fmt.Fprintf(out, "=== here\n")
 	if err := run("go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/nft"); err != nil {
 		return err
 	}
-	if err := run(append([]string{program}, bench("1000x")...)...); err != nil {
+	if err := run(append([]string{program}, bench("15", "100x")...)...); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "=== %s\n", inGuest)
@@ -94,5 +106,5 @@ func measureWay(ctx context.Context, root string, out io.Writer) error {
 	if err := run("env", "CGO_ENABLED=0", "GOARCH=amd64", "go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/nft"); err != nil {
 		return err
 	}
-	return run(append([]string{"go", "-C", "e2e", "run", "./cmd/guest", "-timeout", "30m", program}, bench("50x")...)...)
+	return run(append([]string{"go", "-C", "e2e", "run", "./cmd/guest", "-timeout", "30m", program}, bench("3", "15x")...)...)
 }
