@@ -29,12 +29,20 @@ func (a *agent) connectPeers() {
 	}
 }
 
-// conditionWriter returns the node whose agent writes conditions, as far as this one knows.
+// conditionWriter returns the node whose agent writes conditions. A node that responds through the tunnel counts as alive, so that
+// agents agree on the writer even while gossip is partitioned.
 func (a *agent) conditionWriter() string {
-	if m := a.mesh.Get(); m != nil {
-		return firstAlive(a.node, m.gossip.Members())
+	m := a.mesh.Get()
+	if m == nil {
+		return a.node
 	}
-	return a.node
+	writer := firstAlive(a.node, m.gossip.Members())
+	for _, p := range m.prober.Paths() {
+		if !p.Responsive.IsZero() {
+			writer = min(writer, p.Node)
+		}
+	}
+	return writer
 }
 
 // sendToNode sends a message through the tunnel, if there is one.

@@ -34,7 +34,7 @@ const (
 	// messagePrefix precedes the digest. It is not JSON, so an older agent discards the message.
 	messagePrefix = "cluster-policies "
 	maxDigest     = 64
-	// handover is how long a new writer waits for missing digests, which agents repeat every five seconds.
+	// handover is how long the writer waits for a node's digest, which agents repeat every five seconds.
 	handover = 15 * time.Second
 	// spreadPerNode spaces the agents' messages, which would otherwise reach the writer's socket at the same instant.
 	spreadPerNode = 500 * time.Microsecond
@@ -58,8 +58,9 @@ type Exchange struct {
 	Changed task.Signal
 
 	mu          sync.Mutex
-	reported    map[string]string // by node, including this one
-	writerSince time.Time         // zero while another agent is the writer
+	reported    map[string]string    // by node, including this one
+	received    map[string]time.Time // when each node last reported
+	writerSince time.Time            // zero while another agent is the writer
 }
 
 // Publish makes this node's digest known to the writer. Call it after each change and every five seconds.
@@ -92,13 +93,15 @@ func (e *Exchange) recordOwn(digest string, annotations map[string]string) {
 	maps.DeleteFunc(e.reported, func(node, reported string) bool {
 		return node != e.Node && (annotations[node] == "" || digest != previous && reported == previous)
 	})
+	maps.DeleteFunc(e.received, func(node string, _ time.Time) bool { return annotations[node] == "" })
 	e.record(e.Node, digest)
 }
 
 func (e *Exchange) record(node, digest string) {
 	if e.reported == nil {
-		e.reported = map[string]string{}
+		e.reported, e.received = map[string]string{}, map[string]time.Time{}
 	}
+	e.received[node] = time.Now()
 	if e.reported[node] != digest {
 		e.reported[node] = digest
 		e.Changed.Notify()
@@ -129,17 +132,22 @@ func (e *Exchange) Digests() map[string]string {
 	return all
 }
 
-// Writes reports whether this agent should write conditions now. A new writer first gives all agents time to report to it.
+// Writes reports whether this agent should write conditions now. A new writer first gives all agents time to report to it. An agent
+// that is cut off from most nodes does not write, because it would keep overwriting the conditions of the majority's writer.
 func (e *Exchange) Writes() bool {
-	if elapsed, writer := e.tenure(); !writer || elapsed >= handover {
-		return writer
+	elapsed, writer := e.tenure()
+	if !writer {
+		return false
 	}
-	for _, digest := range e.Digests() {
-		if isMarker(digest) {
-			return false
+	annotations, missing := e.Nodes.Enforced(), 0
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for node, annotation := range annotations {
+		if isMarker(annotation) && time.Since(e.received[node]) > handover {
+			missing++
 		}
 	}
-	return true
+	return missing == 0 || elapsed >= handover && 2*missing < len(annotations)
 }
 
 // tenure returns for how long this agent has been the writer. Otherwise it drops other nodes' reports, which would become stale.
@@ -150,6 +158,7 @@ func (e *Exchange) tenure() (elapsed time.Duration, writer bool) {
 	if !writer {
 		e.writerSince = time.Time{}
 		maps.DeleteFunc(e.reported, func(node, _ string) bool { return node != e.Node })
+		maps.DeleteFunc(e.received, func(node string, _ time.Time) bool { return node != e.Node })
 		return 0, false
 	}
 	if e.writerSince.IsZero() {

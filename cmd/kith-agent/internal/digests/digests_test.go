@@ -21,7 +21,7 @@ type fleet struct {
 	mu          sync.Mutex
 	agents      map[string]*agent
 	annotations map[string]string
-	cutOff      string // the node whose messages are lost
+	cutOff      string // the node that neither sends nor receives messages
 	generation  int64
 	nodeWrites  int
 	messages    int
@@ -77,7 +77,7 @@ func (a *agent) send(to string, message []byte) {
 	a.fleet.mu.Lock()
 	defer a.fleet.mu.Unlock()
 	a.fleet.messages++
-	if peer := a.fleet.agents[to]; peer != nil && peer.exchange != nil && a.fleet.cutOff != a.name {
+	if peer := a.fleet.agents[to]; peer != nil && peer.exchange != nil && a.fleet.cutOff != a.name && a.fleet.cutOff != to {
 		peer.exchange.Receive(a.name, message)
 	}
 }
@@ -87,10 +87,17 @@ func (a *agent) apply(generation int64) {
 	a.applied.Written()
 }
 
-func (f *fleet) writer() string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return slices.Min(append(slices.Collect(maps.Keys(f.agents)), "z"))
+// writer returns the first agent that this one can reach.
+func (a *agent) writer() string {
+	a.fleet.mu.Lock()
+	defer a.fleet.mu.Unlock()
+	first := a.name
+	for other := range a.fleet.agents {
+		if other != a.fleet.cutOff && a.name != a.fleet.cutOff {
+			first = min(first, other)
+		}
+	}
+	return first
 }
 
 func (f *fleet) setStatus(_ context.Context, s kube.Status) error {
@@ -105,10 +112,10 @@ func (f *fleet) setStatus(_ context.Context, s kube.Status) error {
 func (f *fleet) start(i int, r release) {
 	f.kill(i)
 	a := &agent{fleet: f, name: name(i)}
-	publish, digests, writes := a.PublishEnforced, a.Enforced, func() bool { return f.writer() == a.name }
+	publish, digests, writes := a.PublishEnforced, a.Enforced, func() bool { return a.writer() == a.name }
 	var changed <-chan struct{}
 	if r == current {
-		a.exchange = &Exchange{Node: a.name, Nodes: a, Writer: f.writer, Send: a.send}
+		a.exchange = &Exchange{Node: a.name, Nodes: a, Writer: a.writer, Send: a.send}
 		publish, digests, writes, changed = a.exchange.Publish, a.exchange.Digests, a.exchange.Writes, a.exchange.Changed.Subscribe()
 	}
 	policies := func() []kube.Object {
@@ -167,7 +174,7 @@ func (f *fleet) want(when string, enforced, all int) {
 
 func (f *fleet) wantDigestsAnnotated(when string) {
 	f.Helper()
-	for node, value := range f.agents[f.writer()].Enforced() {
+	for node, value := range f.agents[name(0)].Enforced() {
 		if want := f.agents[node].applied.Digest(); value != want {
 			f.Errorf("%s: %s is annotated %q, want %q", when, node, value, want)
 		}
@@ -230,6 +237,25 @@ func TestNewWriterKeepsConditions(t *testing.T) {
 		f.settle()
 		f.want("after the writer died", large-1, large)
 	})
+}
+
+func TestIsolatedAgentDoesNotWrite(t *testing.T) {
+	for _, isolated := range []int{0, 7} {
+		simulate(t, large, current, func(f *fleet) {
+			f.locked(func() { f.cutOff = name(isolated) })
+			f.settle()
+			f.edit(2)
+			f.settle()
+			f.locked(func() { f.conditions = nil })
+			f.settle()
+			f.want("with an isolated node", large-1, large)
+			f.locked(func() {
+				if distinct := slices.Compact(f.conditions); len(distinct) != 1 {
+					f.Errorf("node %d is isolated: conditions %q", isolated, distinct)
+				}
+			})
+		})
+	}
 }
 
 func TestUpgradeAndRollback(t *testing.T) {
