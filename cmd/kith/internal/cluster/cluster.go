@@ -17,9 +17,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/kubernetes/scheme"
+	"k8s.io/client-go/metadata"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/remotecommand"
 	"k8s.io/streaming/pkg/httpstream"
@@ -43,10 +45,11 @@ const Concurrency = 32
 
 // Client accesses the API server and, through pods/exec, the agents.
 type Client struct {
-	config  *rest.Config
-	API     kubernetes.Interface
-	dynamic dynamic.Interface
-	Timeout time.Duration
+	config   *rest.Config
+	API      kubernetes.Interface
+	dynamic  dynamic.Interface
+	metadata metadata.Interface
+	Timeout  time.Duration
 	// Namespace is where the agents are: found by Locate.
 	Namespace string
 	// Warn, if not nil, is called when a denied request makes the list of agents incomplete.
@@ -66,7 +69,11 @@ func New(config *rest.Config, timeout time.Duration) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{config: config, API: typed, dynamic: untyped, Timeout: timeout, Namespace: usualNamespace}, nil
+	partial, err := metadata.NewForConfig(config)
+	if err != nil {
+		return nil, err
+	}
+	return &Client{config: config, API: typed, dynamic: untyped, metadata: partial, Timeout: timeout, Namespace: usualNamespace}, nil
 }
 
 // WithTimeout bounds a context by a time, of which 0 is none.
@@ -99,6 +106,24 @@ func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
 		return nil, err
 	}
 	return match(nodes, pods), nil
+}
+
+// AgentOn finds one node's agent in the DaemonSet that Locate returned.
+func (k *Client) AgentOn(ctx context.Context, set *appsv1.DaemonSet, node string) (Agent, error) {
+	a := Agent{Node: node}
+	selectors := metav1.ListOptions{
+		LabelSelector: metav1.FormatLabelSelector(set.Spec.Selector), FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
+	}
+	err := EachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selectors, func(p *corev1.Pod) error {
+		if p.Spec.NodeName == node && better(p, a.Pod) {
+			a.Pod = p
+		}
+		return nil
+	})
+	if err != nil {
+		return a, fmt.Errorf("find the agents: %w", RequestError("list", Pods.In(k.Namespace), err))
+	}
+	return a, nil
 }
 
 // OwnPods lists the pods in Kith's namespace that match a label selector.

@@ -87,10 +87,21 @@ func (k *Client) ServedClusterPolicies(ctx context.Context) (r Resource, served 
 	return r, false, nil
 }
 
-// eachItem lists in pages and calls visit for each object.
-func eachItem[L, T runtime.Object](ctx context.Context, list func(context.Context, metav1.ListOptions) (L, error), selector string, visit func(T) error) error {
+// EachItem lists in pages and calls visit for each object that matches the selectors. It keeps at most two pages in memory.
+func EachItem[L, T runtime.Object](ctx context.Context, list func(context.Context, metav1.ListOptions) (L, error), selectors metav1.ListOptions, visit func(T) error) error {
 	pages := pager.New(func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return list(ctx, o) })
-	return pages.EachListItem(ctx, metav1.ListOptions{LabelSelector: selector}, func(o runtime.Object) error { return visit(o.(T)) })
+	pages.PageBufferSize = 0
+	return pages.EachListItem(ctx, selectors, func(o runtime.Object) error { return visit(o.(T)) })
+}
+
+// eachItem is EachItem with only a label selector.
+func eachItem[L, T runtime.Object](ctx context.Context, list func(context.Context, metav1.ListOptions) (L, error), selector string, visit func(T) error) error {
+	return EachItem(ctx, list, metav1.ListOptions{LabelSelector: selector}, visit)
+}
+
+// EachMetadata calls visit with the metadata of each object that matches the selectors.
+func (k *Client) EachMetadata(ctx context.Context, r Resource, selectors metav1.ListOptions, visit func(*metav1.PartialObjectMetadata) error) error {
+	return RequestError("list", r, EachItem(ctx, k.metadata.Resource(r.GroupVersionResource).Namespace(r.Namespace).List, selectors, visit))
 }
 
 // Each calls visit for each object of a resource.

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/agentapi/client"
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
@@ -16,25 +18,25 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// agents queries the agents of a cluster, which it lists once.
+// agents queries the agents of a cluster, whose DaemonSet it locates once.
 type agents struct {
 	client *cluster.Client
-	list   func() ([]cluster.Agent, error)
+	locate func() (*appsv1.DaemonSet, error)
 }
 
 func newAgents(ctx context.Context, k *cluster.Client) agents {
-	return agents{k, sync.OnceValues(func() ([]cluster.Agent, error) { return k.Agents(ctx) })}
+	return agents{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
 }
 
 // run executes `kith why --local` on a node.
 func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...string) error {
-	all, err := a.list()
+	set, err := a.locate()
 	if err != nil {
 		return err
 	}
-	agent := cluster.Agent{Node: ask.Node}
-	if i := slices.IndexFunc(all, func(known cluster.Agent) bool { return known.Node == ask.Node }); i >= 0 {
-		agent = all[i]
+	agent, err := a.client.AgentOn(ctx, set, ask.Node)
+	if err != nil {
+		return err
 	}
 	f, port := ask.Flow, "icmp"
 	if f.Port != 0 {

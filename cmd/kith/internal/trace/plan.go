@@ -1,6 +1,7 @@
 package trace
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,11 +15,11 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// plan finds the path of a connection. It reads only the objects that the connection depends on. If that is denied or a name does
-// not exist, it reads all that the user may list, to answer from that or to suggest a similar name.
+// plan finds the path of a connection. It reads only the objects that the connection depends on. If that is denied, it reads all
+// that the user may list.
 func plan(ctx context.Context, k *cluster.Client, q why.Question) (cluster.Snapshot, why.Journey, error) {
 	s, j, err := planSelected(ctx, k, q)
-	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) || errors.Is(err, why.ErrNobody) {
+	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
 		return planPermitted(ctx, k, q)
 	}
 	return s, j, err
@@ -41,6 +42,9 @@ func planSelected(ctx context.Context, k *cluster.Client, q why.Question) (s clu
 	world, err := World(s)
 	if err == nil {
 		j, err = world.Plan(q)
+	}
+	if errors.Is(err, why.ErrNobody) {
+		err = cmp.Or(selected.explainMissing(ctx, world, q), err)
 	}
 	return s, j, err
 }

@@ -2,6 +2,7 @@ package trace
 
 import (
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/google/go-cmp/cmp"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
@@ -24,9 +26,11 @@ import (
 
 // objectServer lists the objects of the example cluster by namespace and selectors.
 type objectServer struct {
-	Items     []unstructured.Unstructured
-	only      string // the one namespace that may be read, if set
-	listedAll atomic.Bool
+	Items       []unstructured.Unstructured
+	only        string // the one namespace that may be read, if set
+	listedAll   atomic.Bool
+	noWorkloads bool         // workloads may not be read, as with the ClusterRole kith-policy-reader
+	podsSent    atomic.Int64 // not counting metadata
 }
 
 func (s *objectServer) client(t *testing.T) *cluster.Client {
@@ -51,20 +55,22 @@ func (s *objectServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	namespace, _, _ := strings.Cut(scoped, "/")
 	byLabel, _ := labels.Parse(r.FormValue("labelSelector"))
 	byField := fields.ParseSelectorOrDie(r.FormValue("fieldSelector"))
+	onlyMetadata := strings.Contains(r.Header.Get("Accept"), "as=PartialObjectMetadataList")
+	list := map[string]any{}
 	switch {
 	case !strings.Contains(r.URL.Path, "/v1/"):
 		http.NotFound(w, r)
 		return
-	case s.only != "" && namespace != s.only:
+	case s.only != "" && namespace != s.only, s.noWorkloads && strings.HasPrefix(r.URL.Path, "/apis/apps/"):
 		http.Error(w, "", http.StatusForbidden)
 		return
-	case r.URL.Path == "/api/v1/pods" && byField.Empty():
+	case r.URL.Path == "/api/v1/pods" && byField.Empty() && !onlyMetadata:
 		s.listedAll.Store(true)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	items := []any{}
 	for _, o := range s.Items {
-		if o.GetKind() == "Namespace" && o.GetName() == scoped {
+		if o.GetKind() == "Namespace" && o.GetName() == scoped || o.GetKind() == "DaemonSet" && scoped == "kith-system/daemonsets/kith" {
 			_ = json.NewEncoder(w).Encode(o.Object)
 			return
 		}
@@ -75,9 +81,19 @@ func (s *objectServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		resource, _ := meta.UnsafeGuessKindToResource(o.GroupVersionKind())
 		if resource.Resource == path.Base(r.URL.Path) && (namespace == "" || namespace == o.GetNamespace()) && byField.Matches(set) && byLabel.Matches(labels.Set(o.GetLabels())) {
 			items = append(items, o.Object)
+			list["apiVersion"], list["kind"] = o.GetAPIVersion(), o.GetKind()+"List"
 		}
 	}
-	_ = json.NewEncoder(w).Encode(map[string]any{"apiVersion": "v1", "kind": "List", "items": items})
+	switch {
+	case onlyMetadata:
+		list["apiVersion"], list["kind"] = "meta.k8s.io/v1", "PartialObjectMetadataList"
+	case len(items) == 0:
+		list["apiVersion"], list["kind"] = "v1", "List"
+	case list["kind"] == "PodList":
+		s.podsSent.Add(int64(len(items)))
+	}
+	list["items"] = items
+	_ = json.NewEncoder(w).Encode(list)
 }
 
 func printed(r why.Result, err error) string {
@@ -89,25 +105,73 @@ func printed(r why.Result, err error) string {
 	return out.String()
 }
 
-// TestSelectionIsEnough: the selected objects give the same result as the whole cluster, without a list of all pods.
-func TestSelectionIsEnough(t *testing.T) {
-	server := new(objectServer)
-	k := server.client(t)
-	planned := func(_ cluster.Snapshot, j why.Journey, err error) string {
-		return printed(j.Arrive(make([]why.Answer, len(j.Asks())), time.Time{}), err)
-	}
-	for _, from := range []string{"deploy/web", "den/thief", "svc/api", "node/node-1", "10.244.2.7", "203.0.113.7"} {
-		for _, to := range []string{"api-0:8080", "svc/api:80", "api.shop:80", "svc/late", "node/node-1:30080", "10.244.2.7:8080", "10.244.2.99:80", "10.96.0.99:80"} {
+// eachQuestion visits connections between every kind of endpoint, including names that do not exist.
+func eachQuestion(t *testing.T, visit func(name string, q why.Question)) {
+	for _, from := range []string{"deploy/web", "den/thief", "svc/api", "node/node-1", "10.244.2.7", "203.0.113.7", "thief"} {
+		for _, to := range []string{
+			"api-0:8080", "svc/api:80", "api.shop:80", "svc/late", "node/node-1:30080", "10.244.2.7:8080", "10.244.2.99:80", "10.96.0.99:80",
+			"sts/api:8080", "shop/web:80", "shop/nobody:80", "den/api-0:80", "den/svc/api:80", "den/deploy/web:80", "deploy/none:80", "node/none:80",
+		} {
 			q, err := Parse(from, to, "shop")
 			if err != nil {
 				t.Fatal(err)
 			}
+			visit(from+" → "+to, q)
+		}
+	}
+}
+
+func planned(_ cluster.Snapshot, j why.Journey, err error) string {
+	return printed(j.Arrive(make([]why.Answer, len(j.Asks())), time.Time{}), err)
+}
+
+// webDeployment owns a pod of the example cluster.
+func webDeployment() unstructured.Unstructured {
+	return unstructured.Unstructured{Object: map[string]any{
+		"apiVersion": "apps/v1", "kind": "Deployment", "metadata": map[string]any{"namespace": "shop", "name": "web"},
+		"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "web"}}},
+	}}
+}
+
+// TestSelectionIsEnough: the selected objects give the same result or error as the whole cluster, without a list of all pods.
+func TestSelectionIsEnough(t *testing.T) {
+	for _, server := range []*objectServer{{}, {noWorkloads: true}} {
+		k := server.client(t)
+		server.Items = append(server.Items, webDeployment())
+		eachQuestion(t, func(name string, q why.Question) {
 			want := planned(planPermitted(t.Context(), k, q))
 			server.listedAll.Store(false)
 			if got := planned(plan(t.Context(), k, q)); got != want || server.listedAll.Load() {
-				t.Errorf("%s → %s (listed all pods: %v):\n%s\nwant\n%s", from, to, server.listedAll.Load(), got, want)
+				t.Errorf("%s (listed all pods: %v):\n%s\nwant\n%s", name, server.listedAll.Load(), got, want)
 			}
+		})
+	}
+}
+
+// TestUnrelatedPodsAreNotRead: other pods, even in the same namespace, do not add to the pods that a trace reads.
+func TestUnrelatedPodsAreNotRead(t *testing.T) {
+	podsRead := func(unrelated int) map[string]int64 {
+		server, counts := new(objectServer), map[string]int64{}
+		k := server.client(t)
+		server.Items = append(server.Items, webDeployment())
+		for i := range unrelated {
+			server.Items = append(server.Items, unstructured.Unstructured{Object: map[string]any{
+				"apiVersion": "v1", "kind": "Pod", "spec": map[string]any{"nodeName": "node-9"},
+				"metadata": map[string]any{"namespace": []string{"shop", "den", "kith-system"}[i%3], "name": fmt.Sprint("other-", i)},
+			}})
 		}
+		server.Items = append(server.Items, unstructured.Unstructured{Object: map[string]any{
+			"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": map[string]any{"namespace": "kith-system", "name": "kith"},
+			"spec": map[string]any{"selector": map[string]any{"matchExpressions": []any{map[string]any{"key": "x", "operator": "DoesNotExist"}}}},
+		}})
+		eachQuestion(t, func(name string, q why.Question) {
+			_, _ = Run(t.Context(), k, q) // TestSelectionIsEnough compares the results
+			counts[name] = server.podsSent.Swap(0)
+		})
+		return counts
+	}
+	if diff := cmp.Diff(podsRead(0), podsRead(30)); diff != "" {
+		t.Error(diff)
 	}
 }
 

@@ -16,7 +16,6 @@ import (
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
-	"k8s.io/client-go/tools/pager"
 
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 	"github.com/kithnet/kith/policy/why"
@@ -28,32 +27,25 @@ type selection struct {
 	client    *cluster.Client
 	nodes     []corev1.Node
 	pods      map[string]corev1.Pod // all by NAMESPACE/NAME
+	inUse     map[netip.Addr]bool   // the IPs of those that are running
 	services  map[string]corev1.Service
 	endpoints []discoveryv1.EndpointSlice
 }
 
 func newSelection(ctx context.Context, k *cluster.Client) (*selection, error) {
-	s := &selection{client: k, pods: map[string]corev1.Pod{}, services: map[string]corev1.Service{}}
-	return s, each(ctx, k, cluster.Nodes, metav1.ListOptions{}, func(n corev1.Node) error {
-		n.ManagedFields, n.Status.Images = nil, nil
-		s.nodes = append(s.nodes, n)
+	s := &selection{client: k, pods: map[string]corev1.Pod{}, inUse: map[netip.Addr]bool{}, services: map[string]corev1.Service{}}
+	return s, each(ctx, cluster.Nodes, k.API.CoreV1().Nodes().List, metav1.ListOptions{}, func(n *corev1.Node) error {
+		s.nodes = append(s.nodes, trimNode(n))
 		return nil
 	})
 }
 
-// each visits the objects that match a selector.
-func each[T any](ctx context.Context, k *cluster.Client, r cluster.Resource, selector metav1.ListOptions, visit func(T) error) error {
-	pages := pager.New(func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-		list, err := k.Dynamic(r).List(ctx, o)
-		return list, cluster.RequestError("list", r, err)
-	})
-	return pages.EachListItem(ctx, selector, func(o runtime.Object) error {
-		var typed T
-		if err := runtime.DefaultUnstructuredConverter.FromUnstructured(o.(runtime.Unstructured).UnstructuredContent(), &typed); err != nil {
-			return err
-		}
-		return visit(typed)
-	})
+// each visits the objects that match a selector. Typed clients use protocol buffers, which cost a fraction of JSON.
+func each[L, T runtime.Object](ctx context.Context, r cluster.Resource, list func(context.Context, metav1.ListOptions) (L, error), selector metav1.ListOptions, visit func(T) error) error {
+	return cluster.EachItem(ctx, func(ctx context.Context, o metav1.ListOptions) (L, error) {
+		page, err := list(ctx, o)
+		return page, cluster.RequestError("list", r, err)
+	}, selector, visit)
 }
 
 func byField(field, value string) metav1.ListOptions {
@@ -110,48 +102,35 @@ func (s *selection) names() (w why.World) {
 
 // addPods adds the pods that match a selector and, unless it is nil, a filter.
 func (s *selection) addPods(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) error {
-	return each(ctx, s.client, cluster.Pods.In(namespace), selector, func(o corev1.Pod) error {
-		if p := podOf(&o); keep == nil || keep(p) {
-			o.ManagedFields = nil
-			s.pods[p.String()] = o
+	return each(ctx, cluster.Pods.In(namespace), s.client.API.CoreV1().Pods(namespace).List, selector, func(o *corev1.Pod) error {
+		if p := podOf(o); keep == nil || keep(p) {
+			s.pods[p.String()] = trimPod(o)
+			for _, a := range p.Addresses {
+				s.inUse[a] = s.inUse[a] || p.Trouble == ""
+			}
 		}
 		return nil
 	})
 }
 
-// addWorkload adds the pods whose owner's name begins with the workload's, narrowed by its selector if it has one and may be read.
-func (s *selection) addWorkload(ctx context.Context, t why.Target) error {
-	type workload struct {
-		Spec struct {
-			Selector metav1.LabelSelector `json:"selector"`
-		} `json:"spec"`
-	}
-	r := cluster.NewResource("apps", strings.ToLower(t.Kind)+"s").In(t.Namespace)
-	if strings.HasSuffix(t.Kind, "Job") {
-		r.Group = "batch"
-	}
-	var selector labels.Set
-	_ = each(ctx, s.client, r, byName(t.Name), func(w workload) error { selector = w.Spec.Selector.MatchLabels; return nil })
-	return s.addPods(ctx, t.Namespace, byLabels(selector), func(p why.Pod) bool { return strings.HasPrefix(p.OwnerName, t.Name) })
-}
-
 // addServices adds Services with their EndpointSlices and pods.
 func (s *selection) addServices(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Service) bool) error {
-	return each(ctx, s.client, cluster.Services.In(namespace), selector, func(o corev1.Service) error {
-		service := serviceOf(&o, nil)
+	return each(ctx, cluster.Services.In(namespace), s.client.API.CoreV1().Services(namespace).List, selector, func(o *corev1.Service) error {
+		service := serviceOf(o, nil)
 		if _, added := s.services[service.String()]; added || keep != nil && !keep(service) {
 			return nil
 		}
-		s.services[service.String()] = o
+		s.services[service.String()] = *o
 		if len(o.Spec.Selector) > 0 {
 			if err := s.addPods(ctx, o.Namespace, byLabels(o.Spec.Selector), nil); err != nil {
 				return err
 			}
 		}
 		owned := byLabels(labels.Set{discoveryv1.LabelServiceName: o.Name})
-		return each(ctx, s.client, cluster.EndpointSlices.In(o.Namespace), owned, func(slice discoveryv1.EndpointSlice) error {
-			s.endpoints = append(s.endpoints, slice)
-			for _, b := range Backends(slice) {
+		list := s.client.API.DiscoveryV1().EndpointSlices(o.Namespace).List
+		return each(ctx, cluster.EndpointSlices.In(o.Namespace), list, owned, func(slice *discoveryv1.EndpointSlice) error {
+			s.endpoints = append(s.endpoints, *slice)
+			for _, b := range Backends(*slice) {
 				if err := s.addPodAt(ctx, b.Address); err != nil {
 					return err
 				}
@@ -165,7 +144,7 @@ func (s *selection) addAddress(ctx context.Context, a netip.Addr, port why.Port)
 	if node := s.nodeWith(a); node != "" {
 		return cmp.Or(s.addNodePort(ctx, node, port), s.addServiceAt(ctx, a))
 	}
-	if err := s.addPodAt(ctx, a); err != nil || s.hasPodAt(a) {
+	if err := s.addPodAt(ctx, a); err != nil || s.inUse[a] {
 		return err
 	}
 	return s.addServiceAt(ctx, a)
@@ -193,7 +172,7 @@ func (s *selection) addNodePort(ctx context.Context, node string, port why.Port)
 
 // addPodAt adds the pods with an IP. It searches by node where it can, because status.podIP has only a pod's first IP.
 func (s *selection) addPodAt(ctx context.Context, a netip.Addr) error {
-	if s.hasPodAt(a) || s.nodeWith(a) != "" {
+	if s.inUse[a] || s.nodeWith(a) != "" {
 		return nil
 	}
 	selector := byField("status.podIP", a.String())
@@ -205,16 +184,6 @@ func (s *selection) addPodAt(ctx context.Context, a netip.Addr) error {
 		}
 	}
 	return s.addPods(ctx, "", selector, func(p why.Pod) bool { return slices.Contains(p.Addresses, a) })
-}
-
-func (s *selection) hasPodAt(a netip.Addr) bool {
-	ip := corev1.PodIP{IP: a.String()}
-	for key := range s.pods {
-		if slices.Contains(s.pods[key].Status.PodIPs, ip) && trouble(new(s.pods[key])) == "" {
-			return true
-		}
-	}
-	return false
 }
 
 func (s *selection) nodeWith(a netip.Addr) string {
@@ -234,8 +203,12 @@ func (s *selection) snapshot(ctx context.Context) (out cluster.Snapshot, err err
 	for _, p := range pods {
 		if r := cluster.NetworkPolicies.In(p.Namespace); !slices.Contains(policies, r) {
 			policies = append(policies, r)
-			add := func(n corev1.Namespace) error { namespaces = append(namespaces, n); return nil }
-			if err := each(ctx, s.client, cluster.Namespaces, byName(p.Namespace), add); err != nil {
+			add := func(n *corev1.Namespace) error {
+				n.TypeMeta = coreKind("Namespace")
+				namespaces = append(namespaces, *n)
+				return nil
+			}
+			if err := each(ctx, cluster.Namespaces, s.client.API.CoreV1().Namespaces().List, byName(p.Namespace), add); err != nil {
 				return out, err
 			}
 		}
