@@ -37,6 +37,7 @@ func phases() []phase {
 		{"idle", (*bench).idle}, {"policy-edit", (*bench).policyEdits}, {"remote-pods", (*bench).remotePods}, {"local-pods", (*bench).localPods},
 		{"node-heartbeat", (*bench).nodeHeartbeats}, {"node-label", (*bench).nodeLabels}, {"memory", (*bench).steadyMemory},
 		{"watchers", (*bench).watchers}, {"start-list", (*bench).startWithList}, {"start-watchlist", (*bench).startWithWatchList},
+		{"why", (*bench).why}, {"cluster-policy", (*bench).clusterPolicyEdit},
 	}
 }
 

@@ -37,6 +37,7 @@ type Options struct {
 	Limit          time.Duration // for each size
 	Phases         string        // regular expression
 	Agent          string        // path of kith-agent; empty: build it
+	CLI            string        // path of kith; empty: build it
 	Output         string        // directory for logs and profiles; empty: discard logs, and do not profile
 }
 
@@ -83,7 +84,7 @@ func Run(ctx context.Context, o Options, out io.Writer) (err error) {
 		return err
 	}
 	builder.Say("building Kith")
-	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./internal/fakeclaims")
+	build := exec.CommandContext(ctx, "go", "build", "-o", j.Bin+"/", "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard", "./cmd/kith-cni", "./internal/fakeclaims")
 	build.Dir, build.Stderr = root, os.Stderr
 	if err := build.Run(); err != nil {
 		return fmt.Errorf("build Kith: %w", err)

@@ -51,6 +51,7 @@ func rows() []row {
 	for _, mode := range []string{"WatchList", "no WatchList"} {
 		all = append(all, rowStartRSS.with(mode), rowStartTime.with(mode), rowStartCPU.with(mode), rowStartBytes.with(mode))
 	}
+	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
 		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowPodSize, rowNodeSize)
 }

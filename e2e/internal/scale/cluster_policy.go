@@ -1,0 +1,84 @@
+package scale
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"time"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+)
+
+const (
+	rowNodeWrites    row = "ClusterNetworkPolicy edit: Node writes"
+	rowConditionTime row = "ClusterNetworkPolicy edit: s until the condition counts all real agents"
+
+	// annotatedNodes simulated nodes get a digest annotation. That is enough for agents to treat the cluster as large.
+	annotatedNodes = 60
+	clusterPolicy  = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies/edited"
+	clusterText    = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: edited},
+  spec: {tier: Baseline, priority: %d, subject: {namespaces: {matchLabels: {unused: unused}}}}}`
+)
+
+// clusterPolicyEdit counts the agents' updates of their Nodes for one edit. The API server sends each of them to every agent.
+func (b *bench) clusterPolicyEdit(ctx context.Context) error {
+	simulated := min(annotatedNodes, b.Nodes-b.Agents)
+	for n := range simulated {
+		patch := []byte(`{"metadata": {"annotations": {"kith.network/cluster-policies": "simulated"}}}`)
+		if _, err := b.client.CoreV1().Nodes().Patch(ctx, nodeName(b.Agents+n), types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
+			return fmt.Errorf("annotate node: %w", err)
+		}
+	}
+	var versions [2][]string
+	var elapsed time.Duration
+	for i := range versions { // the first edit lets the agents adapt to the annotated nodes
+		began := time.Now()
+		if err := b.editClusterPolicy(ctx, i, fmt.Sprintf("enforced on %d of %d nodes", b.Agents, b.Agents+simulated)); err != nil {
+			return err
+		}
+		elapsed = time.Since(began)
+		if err := sleep(ctx, idleTime); err != nil {
+			return err
+		}
+		for n := range b.Agents {
+			node, err := b.client.CoreV1().Nodes().Get(ctx, nodeName(n), metav1.GetOptions{})
+			if err != nil {
+				return fmt.Errorf("get node: %w", err)
+			}
+			versions[i] = append(versions[i], node.ResourceVersion)
+		}
+	}
+	written := slices.DeleteFunc(versions[1], func(version string) bool { return slices.Contains(versions[0], version) })
+	b.results.add(rowNodeWrites, float64(len(written))/float64(b.Agents))
+	b.results.add(rowConditionTime, elapsed.Seconds())
+	return nil
+}
+
+// editClusterPolicy sets the policy's priority, and waits until a condition of that generation has a message.
+func (b *bench) editClusterPolicy(ctx context.Context, priority int, message string) error {
+	api := b.client.Discovery().RESTClient()
+	apply := api.Patch(types.ApplyYAMLPatchType).AbsPath(clusterPolicy).Param("fieldManager", "scale").Body(fmt.Appendf(nil, clusterText, priority))
+	if _, err := apply.SetHeader("Accept", "application/json").DoRaw(ctx); err != nil {
+		return fmt.Errorf("apply the ClusterNetworkPolicy: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	return poll(ctx, 100*time.Millisecond, func() error {
+		var p struct {
+			Metadata metav1.ObjectMeta
+			Status   struct{ Conditions []metav1.Condition }
+		}
+		text, err := api.Get().AbsPath(clusterPolicy).SetHeader("Accept", "application/json").DoRaw(ctx)
+		if err == nil {
+			err = json.Unmarshal(text, &p)
+		}
+		if err == nil && !slices.ContainsFunc(p.Status.Conditions, func(c metav1.Condition) bool {
+			return c.ObservedGeneration == p.Metadata.Generation && c.Message == message
+		}) {
+			err = fmt.Errorf("the conditions are %+v, want %q", p.Status.Conditions, message)
+		}
+		return err
+	})
+}

@@ -1,0 +1,80 @@
+package scale
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"k8s.io/client-go/tools/clientcmd"
+	clientcmdapi "k8s.io/client-go/tools/clientcmd/api"
+)
+
+const (
+	rowWhyCPU row = "kith why, %s: CPU s"
+	rowWhyRSS row = "kith why, %s: peak RSS MiB"
+)
+
+func whyRows() (all []row) {
+	for _, name := range []string{"pods", "IPs", "workloads", "unknown pod"} {
+		all = append(all, rowWhyCPU.with(name), rowWhyRSS.with(name))
+	}
+	return all
+}
+
+// why runs kith why between two simulated nodes. They have no agents, so it measures reading and evaluating the API's objects.
+func (b *bench) why(ctx context.Context) error {
+	kubeconfig := filepath.Join(b.Dir, "kubeconfig")
+	err := clientcmd.WriteToFile(clientcmdapi.Config{
+		Clusters:  map[string]*clientcmdapi.Cluster{"c": {Server: b.config.Host, CertificateAuthority: b.config.CAFile}},
+		AuthInfos: map[string]*clientcmdapi.AuthInfo{"c": {Token: b.config.BearerToken}},
+		Contexts:  map[string]*clientcmdapi.Context{"c": {Cluster: "c", AuthInfo: "c"}}, CurrentContext: "c",
+	}, kubeconfig)
+	if err != nil {
+		return err
+	}
+	first, last := b.Agents, b.Nodes-1
+	pod := func(node int) string {
+		meta := podMeta(b.workloadAt(node, 0), fmt.Sprintf("%d-0", node))
+		return meta.Namespace + "/" + meta.Name
+	}
+	deployment := func(node int) string { w := b.workloadAt(node, 0); return w.namespace + "/deploy/" + w.app }
+	for _, c := range []struct{ name, from, to, want string }{
+		{"pods", pod(first), pod(last), " ingress "},
+		{"IPs", podIP(first, 0), podIP(last, 0), pod(last)},
+		{"workloads", deployment(first), deployment(last), " ingress "},
+		{"unknown pod", pod(first), strings.TrimSuffix(pod(last), "0"), "did you mean " + pod(last)},
+	} {
+		cmd := exec.CommandContext(ctx, cmp.Or(b.CLI, filepath.Join(b.Bin, "kith")), "why", "--kubeconfig", kubeconfig, c.from, c.to+":8080")
+		out, peak, err := runCLI(cmd)
+		if err != nil {
+			return err
+		}
+		if !strings.Contains(out, c.want) {
+			return fmt.Errorf("%s did not print %q: %s", cmd, c.want, out)
+		}
+		b.results.add(rowWhyCPU.with(c.name), (cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()).Seconds())
+		b.results.add(rowWhyRSS.with(c.name), peak)
+	}
+	return nil
+}
+
+// runCLI returns a command's output and peak RSS. It samples VmHWM, because ru_maxrss includes the parent's memory before exec.
+func runCLI(cmd *exec.Cmd) (output string, peak float64, err error) {
+	var out bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &out
+	if err := cmd.Start(); err != nil {
+		return "", 0, err
+	}
+	for ; err == nil; time.Sleep(time.Millisecond) {
+		var now float64
+		now, err = process{cmd}.memory("VmHWM") // fails once the process has exited
+		peak = max(peak, now)
+	}
+	_ = cmd.Wait() // the exit code is the verdict; the caller checks the output
+	return out.String(), peak, nil
+}
