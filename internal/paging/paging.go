@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// PageSize is the number of objects per request.
+// PageSize is the number of whole objects per request.
 const PageSize = 500
 
 // List is the result of a list request.
@@ -34,10 +34,10 @@ type Resource[L List] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// Each visits the current objects that match a field selector, and returns the list's resource version. The list is consistent,
-// because the API server ignores the limit at resource version 0.
-func Each[L List](ctx context.Context, r Resource[L], selector string, visit func(runtime.Object) error) (version string, err error) {
-	for o := (metav1.ListOptions{FieldSelector: selector, Limit: PageSize}); ; {
+// Each visits the objects of all pages, and returns the list's resource version. o sets the page size. It should set no resource
+// version: the API server ignores the limit at version 0.
+func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visit func(runtime.Object) error) (version string, err error) {
+	for {
 		page, err := r.List(ctx, o)
 		if err != nil {
 			return "", err
@@ -58,7 +58,7 @@ func ListWatch[L List](client any, r Resource[L], selector string, slim cache.Tr
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
 			var all internalversion.List
-			all.ResourceVersion, err = Each(ctx, r, selector, func(whole runtime.Object) error {
+			all.ResourceVersion, err = Each(ctx, r, metav1.ListOptions{FieldSelector: selector, Limit: PageSize}, func(whole runtime.Object) error {
 				slimmed, err := slim(whole)
 				if err == nil {
 					all.Items = append(all.Items, slimmed.(runtime.Object))

@@ -122,11 +122,14 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 	})
 }
 
+// namesPerPage is large because metadata is small, and pod starts wait for these requests.
+const namesPerPage = 5000
+
 // take asks for what policies there are in a namespace.
 func (w *Watch) take(ctx context.Context, namespace string) (inventories, error) {
 	now := inventories{spaces: map[string]inventory{}}
 	var err error
-	now.version, err = paging.Each(ctx, w.names.Namespace(namespace), "", func(obj runtime.Object) error {
+	now.version, err = paging.Each(ctx, w.names.Namespace(namespace), metav1.ListOptions{Limit: namesPerPage}, func(obj runtime.Object) error {
 		np := obj.(*metav1.PartialObjectMetadata)
 		if now.spaces[np.Namespace].versions == nil {
 			now.spaces[np.Namespace] = inventory{versions: map[string]string{}}
