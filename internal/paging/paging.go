@@ -35,15 +35,14 @@ type Resource[L List] interface {
 }
 
 // Each visits the objects of all pages, and returns the list's resource version. o sets the page size. It should set no resource
-// version: the API server ignores the limit at version 0.
+// version: the API server ignores the limit at version 0. An object that visit retains keeps its whole page in memory.
 func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visit func(runtime.Object) error) (version string, err error) {
 	for {
 		page, err := r.List(ctx, o)
 		if err != nil {
 			return "", err
 		}
-		// Copies keep a retained object from retaining its page.
-		if err := meta.EachListItemWithAlloc(page, visit); err != nil {
+		if err := meta.EachListItem(page, visit); err != nil {
 			return "", err
 		}
 		if o.Continue = page.GetContinue(); o.Continue == "" {

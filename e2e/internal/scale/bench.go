@@ -36,6 +36,7 @@ func phases() []phase {
 	return []phase{
 		{"idle", (*bench).idle}, {"policy-edit", (*bench).policyEdits}, {"remote-pods", (*bench).remotePods}, {"local-pods", (*bench).localPods},
 		{"node-heartbeat", (*bench).nodeHeartbeats}, {"node-label", (*bench).nodeLabels}, {"memory", (*bench).steadyMemory},
+		{"namespace-label", (*bench).namespaceLabel},
 		{"watchers", (*bench).watchers}, {"start-list", (*bench).startWithList}, {"start-watchlist", (*bench).startWithWatchList},
 		{"why", (*bench).why}, {"cluster-policy", (*bench).clusterPolicyEdit},
 	}

@@ -21,6 +21,10 @@ const (
 	nodeUpdatesPerRound = 40
 	// nodeUpdateInterval keeps the agent from coalescing updates.
 	nodeUpdateInterval = 50 * time.Millisecond
+	// confirmTimePerNode is how an agent's pause between two lists of policies grows with the cluster.
+	confirmTimePerNode = 2 * time.Millisecond
+
+	revisionPatch = `{"metadata": {"labels": {"example.com/revision": "%d"}}}`
 )
 
 // cost is what one agent consumed for a load.
@@ -148,7 +152,7 @@ func (b *bench) nodeLabels(ctx context.Context) error {
 	}
 	writes := 0
 	err = b.perEvent(ctx, rowLabelCPU, rowLabelBytes, nodeUpdatesPerRound, func() error {
-		if err := b.patchNode(ctx, fmt.Sprintf(`{"metadata": {"labels": {"example.com/revision": "%d"}}}`, b.sequence)); err != nil {
+		if err := b.patchNode(ctx, fmt.Sprintf(revisionPatch, b.sequence)); err != nil {
 			return err
 		}
 		now, err := os.Stat(cache)
@@ -160,6 +164,26 @@ func (b *bench) nodeLabels(ctx context.Context) error {
 	})
 	b.results.add(rowLabelWrites, float64(writes))
 	return err
+}
+
+// namespaceLabel relabels a namespace that has pods, which makes every agent list policies to confirm that it has them all.
+func (b *bench) namespaceLabel(ctx context.Context) error {
+	b.sequence++
+	patch := fmt.Appendf(nil, revisionPatch, b.sequence)
+	before, errBefore := b.apiServer.cpu()
+	all, err := b.costs(ctx, func() error {
+		_, err := b.client.CoreV1().Namespaces().Patch(ctx, namespaceName(0), types.MergePatchType, patch, metav1.PatchOptions{})
+		return errors.Join(err, sleep(ctx, time.Duration(b.Nodes)*confirmTimePerNode))
+	})
+	after, errAfter := b.apiServer.cpu()
+	if err := errors.Join(errBefore, err, errAfter); err != nil {
+		return err
+	}
+	for _, c := range all {
+		b.results.add(rowNamespaceBytes, c.kB)
+	}
+	b.results.add(rowNamespaceServerCPU, 1000*(after-before).Seconds()/float64(b.Agents))
+	return nil
 }
 
 func (b *bench) steadyMemory(ctx context.Context) error {

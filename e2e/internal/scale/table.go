@@ -19,27 +19,29 @@ import (
 type row string
 
 const (
-	rowLatency        row = "Policy edit, request sent → nftables commit: %s ms"
-	rowAgentLatency   row = "Policy edit, API response → nftables commit: %s ms"
-	rowEditCPU        row = "Policy edit: CPU ms"
-	rowEditBytes      row = "Policy edit: API kB"
-	rowRSS            row = "Running: RSS MiB"
-	rowIdleCPU        row = "Idle: % of a core"
-	rowStartRSS       row = "Start, %s: peak RSS MiB"
-	rowStartTime      row = "Start, %s: s until ready"
-	rowStartCPU       row = "Start, %s: CPU s"
-	rowStartBytes     row = "Start, %s: API MB"
-	rowLocalCPU       row = "Starting and stopping 20 local pods: CPU s"
-	rowPodCPU         row = "Remote pod lifetime: CPU ms"
-	rowPodBytes       row = "Remote pod lifetime: API kB"
-	rowServerCPU      row = "Remote pod lifetime: API server CPU ms per agent"
-	rowHeartbeatCPU   row = "Node status update: CPU ms"
-	rowHeartbeatBytes row = "Node status update: API kB"
-	rowLabelCPU       row = "Unused Node label change: CPU ms"
-	rowLabelBytes     row = "Unused Node label change: API kB"
-	rowLabelWrites    row = "Unused Node label change: cache writes in 40 changes"
-	rowPodSize        row = "Size of a Pod: kB"
-	rowNodeSize       row = "Size of a Node: kB"
+	rowLatency            row = "Policy edit, request sent → nftables commit: %s ms"
+	rowAgentLatency       row = "Policy edit, API response → nftables commit: %s ms"
+	rowEditCPU            row = "Policy edit: CPU ms"
+	rowEditBytes          row = "Policy edit: API kB"
+	rowRSS                row = "Running: RSS MiB"
+	rowIdleCPU            row = "Idle: % of a core"
+	rowStartRSS           row = "Start, %s: peak RSS MiB"
+	rowStartTime          row = "Start, %s: s until ready"
+	rowStartCPU           row = "Start, %s: CPU s"
+	rowStartBytes         row = "Start, %s: API MB"
+	rowLocalCPU           row = "Starting and stopping 20 local pods: CPU s"
+	rowPodCPU             row = "Remote pod lifetime: CPU ms"
+	rowPodBytes           row = "Remote pod lifetime: API kB"
+	rowServerCPU          row = "Remote pod lifetime: API server CPU ms per agent"
+	rowHeartbeatCPU       row = "Node status update: CPU ms"
+	rowHeartbeatBytes     row = "Node status update: API kB"
+	rowLabelCPU           row = "Unused Node label change: CPU ms"
+	rowLabelBytes         row = "Unused Node label change: API kB"
+	rowLabelWrites        row = "Unused Node label change: cache writes in 40 changes"
+	rowNamespaceBytes     row = "Namespace label change: API kB"
+	rowNamespaceServerCPU row = "Namespace label change: API server CPU ms per agent"
+	rowPodSize            row = "Size of a Pod: kB"
+	rowNodeSize           row = "Size of a Node: kB"
 )
 
 func (r row) with(variant string) row { return row(fmt.Sprintf(string(r), variant)) }
@@ -53,7 +55,7 @@ func rows() []row {
 	}
 	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
-		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowPodSize, rowNodeSize)
+		rowLabelCPU, rowLabelBytes, rowLabelWrites, rowNamespaceBytes, rowNamespaceServerCPU, rowPodSize, rowNodeSize)
 }
 
 // results are the samples of one cluster size.

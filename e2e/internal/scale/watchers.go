@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	extraWatchers = 300
+	extraWatchers = 200
 	podsWatched   = 10
 	// agentPodSelector is the field selector of the agent's cluster-wide pod watch.
 	agentPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
