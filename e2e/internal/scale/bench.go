@@ -31,11 +31,10 @@ type phase struct {
 	measure func(*bench, context.Context) error
 }
 
-// phases lists idle first, because later phases subtract its CPU time.
 func phases() []phase {
 	return []phase{
-		{"idle", (*bench).idle}, {"policy-edit", (*bench).policyEdits}, {"remote-pods", (*bench).remotePods}, {"local-pods", (*bench).localPods},
-		{"node-heartbeat", (*bench).nodeHeartbeats}, {"node-label", (*bench).nodeLabels}, {"memory", (*bench).steadyMemory},
+		{"policy-edit", (*bench).policyEdits}, {"remote-pods", (*bench).remotePods}, {"local-pods", (*bench).localPods},
+		{"node-heartbeat", (*bench).nodeHeartbeats}, {"node-label", (*bench).nodeLabels}, {"idle", (*bench).idle}, {"memory", (*bench).steadyMemory},
 		{"namespace-label", (*bench).namespaceLabel},
 		{"watchers", (*bench).watchers}, {"start-list", (*bench).startWithList}, {"start-watchlist", (*bench).startWithWatchList},
 		{"why", (*bench).why}, {"cluster-policy", (*bench).clusterPolicyEdit},
@@ -63,7 +62,8 @@ func (b *bench) run(ctx context.Context) error {
 		if !regexp.MustCompile(b.Phases).MatchString(p.name) {
 			continue
 		}
-		for range b.Rounds {
+		began := time.Now()
+		for round := 0; round == 0 || round < b.Rounds && time.Since(began) < b.RepeatFor; round++ {
 			if err := b.profile(ctx, p); err != nil {
 				return fmt.Errorf("measure %s: %w", p.name, err)
 			}

@@ -96,7 +96,7 @@ func (b *bench) policyEdits(ctx context.Context) error {
 	b.results.add(rowLatency.with("p99"), quantile(fromRequest, 0.99))
 	b.results.add(rowAgentLatency.with("p50"), quantile(fromResponse, 0.5))
 	b.results.add(rowAgentLatency.with("p99"), quantile(fromResponse, 0.99))
-	b.results.add(rowEditCPU, 1000*b.busy(all[0])/editsPerRound)
+	b.results.add(rowEditCPU, 1000*all[0].cpu/editsPerRound)
 	b.results.add(rowEditBytes, all[0].kB/editsPerRound)
 	return nil
 }

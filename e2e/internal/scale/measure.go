@@ -18,16 +18,16 @@ const (
 
 	remotePodsPerRound  = 30
 	localPodsPerRound   = 20
-	nodeUpdatesPerRound = 40
-	// nodeUpdateInterval keeps the agent from coalescing updates.
-	nodeUpdateInterval = 50 * time.Millisecond
+	nodeUpdatesPerRound = 100
+	// nodeUpdateInterval lets the agent receive updates one by one.
+	nodeUpdateInterval = 10 * time.Millisecond
 	// confirmTimePerNode is how an agent's pause between two lists of policies grows with the cluster.
 	confirmTimePerNode = 2 * time.Millisecond
 
 	revisionPatch = `{"metadata": {"labels": {"example.com/revision": "%d"}}}`
 )
 
-// cost is what one agent consumed for a load.
+// cost is what one agent consumed during a load, including its periodic work.
 type cost struct {
 	seconds float64 // elapsed
 	cpu     float64 // seconds
@@ -62,16 +62,11 @@ func (b *bench) costs(ctx context.Context, load func() error) ([]cost, error) {
 	return all, nil
 }
 
-// busy returns the CPU seconds of a cost, less the median idle rate.
-func (b *bench) busy(c cost) float64 {
-	return max(0, c.cpu-c.seconds*quantile(b.results[rowIdleCPU], 0.5)/100)
-}
-
 // perEvent causes a number of events, and records the CPU milliseconds and kilobytes that each cost an agent.
 func (b *bench) perEvent(ctx context.Context, cpu, bytes row, count int, event func() error) error {
 	all, err := b.costs(ctx, func() error { return b.repeat(count, event) })
 	for _, c := range all {
-		b.results.add(cpu, 1000*b.busy(c)/float64(count))
+		b.results.add(cpu, 1000*c.cpu/float64(count))
 		b.results.add(bytes, c.kB/float64(count))
 	}
 	return err
@@ -124,7 +119,7 @@ func (b *bench) localPods(ctx context.Context) error {
 		return err
 	})
 	if err == nil {
-		b.results.add(rowLocalCPU, b.busy(all[0]))
+		b.results.add(rowLocalCPU, all[0].cpu)
 	}
 	return err
 }

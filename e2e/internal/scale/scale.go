@@ -34,6 +34,7 @@ type Options struct {
 	Sizes          []int   // numbers of nodes
 	Pods, Policies float64 // per node
 	Agents, Rounds int
+	RepeatFor      time.Duration // after this time, a phase begins no further round
 	Limit          time.Duration // for each size
 	Phases         string        // regular expression
 	Agent          string        // path of kith-agent; empty: build it

@@ -37,7 +37,7 @@ const (
 	rowHeartbeatBytes     row = "Node status update: API kB"
 	rowLabelCPU           row = "Unused Node label change: CPU ms"
 	rowLabelBytes         row = "Unused Node label change: API kB"
-	rowLabelWrites        row = "Unused Node label change: cache writes in 40 changes"
+	rowLabelWrites        row = "Unused Node label change: cache writes in 100 changes"
 	rowNamespaceBytes     row = "Namespace label change: API kB"
 	rowNamespaceServerCPU row = "Namespace label change: API server CPU ms per agent"
 	rowPodSize            row = "Size of a Pod: kB"
@@ -102,7 +102,7 @@ func writeTable(w io.Writer, o Options, columns []results) error {
 	var text strings.Builder
 	fmt.Fprintf(&text, "Measured on %s: Linux %s, %d cores of %s, Kubernetes %s.\n",
 		time.Now().Format(time.DateOnly), unix.ByteSliceToString(system.Release[:]), runtime.NumCPU(), cpuModel(), artifacts.KubernetesVersion)
-	fmt.Fprintf(&text, "%g pods and %g policies per node, %d real agents. Values are the median and range of %d rounds, per agent.\n\n|",
+	fmt.Fprintf(&text, "%g pods and %g policies per node, %d real agents. Values are the median and range of up to %d rounds, per agent.\n\n|",
 		o.Pods, o.Policies, o.Agents, o.Rounds)
 	for _, nodes := range o.Sizes {
 		fmt.Fprintf(&text, " | %d nodes", nodes)
