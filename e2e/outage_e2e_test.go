@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -241,8 +242,9 @@ func (w *windows) apiLost(ctx context.Context, length time.Duration) {
 	w.converge(ctx, restarted, cycled)
 	w.wentOn("API away and back", others)
 	changed, _ := stopMonitors()
+	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress) `) // suspended and resumed with every change
 	for node, changes := range changed {
-		w.onlyAddressesOf(ctx, cycled, node, changes)
+		w.onlyAddressesOf(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
 	}
 	for _, n := range shared.Members[:2] {
 		now := w.ask(n.Name)
