@@ -124,6 +124,9 @@ func (t *Table) offset(name string) time.Duration {
 	return time.Duration(h.Sum64() % uint64(t.config.Interval))
 }
 
+// RestsUntil returns the time before which Due does nothing.
+func (t *Table) RestsUntil() time.Time { return t.rested }
+
 // Due returns the probes to send now, and when to ask again if nothing happens before.
 func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 	if now.Before(t.rested) {

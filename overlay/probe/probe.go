@@ -111,6 +111,10 @@ func (p *Prober) Run(ctx context.Context) error {
 func (p *Prober) round() time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	// Every response wakes this loop, and a round visits every peer.
+	if rested := p.table.RestsUntil(); time.Now().Before(rested) {
+		return rested
+	}
 	probes, next := p.table.Due(time.Now())
 	for _, probe := range probes {
 		to := p.address[probe.Node]

@@ -1,0 +1,26 @@
+package probe
+
+import (
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"github.com/kithnet/kith/overlay/path"
+)
+
+// BenchmarkRoundAfterResponse is the work that each probe response causes with 1,000 peers, which send about 400 per second.
+func BenchmarkRoundAfterResponse(b *testing.B) {
+	var targets []path.Destination
+	for i := range 1000 {
+		targets = append(targets, path.Destination{
+			Target: path.Target{Name: fmt.Sprint("n", i), Limit: 1440}, Address: netip.AddrFrom4([4]byte{10, byte(i / 256), byte(i), 1}),
+		})
+	}
+	p := New(testPort, path.Defaults())
+	if err := p.Follow(nil, targets); err != nil { // without own addresses, nothing is sent
+		b.Fatal(err)
+	}
+	for b.Loop() {
+		p.round()
+	}
+}
