@@ -176,7 +176,7 @@ func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, erro
 	})
 	a.flows, a.checker = a.newFlows()
 	sources := enforce.Sources{Policies: a.policies, ClusterPolicies: a.over, Namespaces: a.identities}
-	a.input = enforce.NewInput(log, a.enforcer, sources, func() int { return len(a.known.Last()) })
+	a.input = enforce.NewInput(log, a.enforcer, sources, func() int { return len(a.known.List()) })
 	a.connections = limiter.New(log, tracked, connectionRules{a}, a.store.List)
 	a.announcer = announce.New(cfg.Announce.Port, compile.Devices[:], a.input.Hint)
 	a.connectPeers()

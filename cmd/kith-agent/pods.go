@@ -102,7 +102,7 @@ func (a *agent) onPodChange(ctx context.Context, also <-chan struct{}, pass func
 }
 
 func (a *agent) podCIDRs() []netip.Prefix {
-	for _, n := range a.known.Last() {
+	for _, n := range a.known.List() {
 		if n.Name == a.node {
 			return n.PodCIDRs
 		}

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -26,26 +27,31 @@ type Nodes struct {
 	cached []overlay.Node
 	bounds func() overlay.Bounds
 	claims *Claims
+	// These subscriptions invalidate granted. They precede all others, so whoever is woken by a change gets new grants.
+	nodesChanged, claimsChanged <-chan struct{}
 
 	mu       sync.Mutex
-	granted  []overlay.Node           // at the last look
+	granted  overlay.Grants           // at the last look
+	basis    *grantBasis              // of granted; nil before the first look
 	problems map[overlay.Problem]bool // that News has returned
+}
+
+// grantBasis is the input of a grant that has no change signal.
+type grantBasis struct {
+	synced bool
+	bounds overlay.Bounds
 }
 
 // NewNodes begins with the cached nodes, as they were granted.
 func NewNodes(watch NodeWatch, cached []overlay.Node, bounds func() overlay.Bounds, claims *Claims) *Nodes {
-	return &Nodes{watch: watch, cached: cached, bounds: bounds, claims: claims, granted: cached}
+	return &Nodes{
+		watch: watch, cached: cached, bounds: bounds, claims: claims, granted: overlay.Grants{Nodes: cached},
+		nodesChanged: watch.Changed(), claimsChanged: claims.Changed(),
+	}
 }
 
 // List returns all nodes, with their grants.
 func (n *Nodes) List() []overlay.Node { return n.Grants().Nodes }
-
-// Last returns the result of the latest List or Grants without computing it again. The caller must not modify it.
-func (n *Nodes) Last() []overlay.Node {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.granted
-}
 
 // Get returns the node of a name, if there is one.
 func (n *Nodes) Get(name string) (overlay.Node, bool) {
@@ -62,14 +68,29 @@ func (n *Nodes) Get(name string) (overlay.Node, bool) {
 func (n *Nodes) Grants() overlay.Grants {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	basis := &grantBasis{n.watch.HasSynced(), n.bounds()}
+	if nodes, claims := received(n.nodesChanged), received(n.claimsChanged); nodes || claims || !reflect.DeepEqual(basis, n.basis) {
+		n.grant(basis)
+	}
+	return overlay.Grants{Nodes: slices.Clone(n.granted.Nodes), Problems: slices.Clone(n.granted.Problems)}
+}
+
+func (n *Nodes) grant(basis *grantBasis) {
 	nodes := n.cached
-	if n.watch.HasSynced() {
+	if basis.synced {
 		nodes = n.watch.List()
 		n.claims.SetNodes(nodes)
 	}
-	g := overlay.Grant(n.bounds(), n.claims.Reached(nodes), n.granted)
-	n.granted = g.Nodes
-	return g
+	n.granted, n.basis = overlay.Grant(basis.bounds, n.claims.Reached(nodes), n.granted.Nodes), basis
+}
+
+func received(signal <-chan struct{}) bool {
+	select {
+	case <-signal:
+		return true
+	default:
+		return false
+	}
 }
 
 // News returns what was refused and was not at the last call.
