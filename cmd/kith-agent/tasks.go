@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"time"
 
@@ -40,7 +41,14 @@ func (a *agent) gather(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), a.identities.HasSynced, a.policies.HasSynced, a.over.HasSynced, a.pods.watch.HasSynced) {
 		return nil
 	}
-	return a.input.Complete(ctx)
+	if err := a.input.Complete(ctx); err != nil {
+		return err
+	}
+	// The first lists are garbage after the first write. The runtime would keep their memory for minutes.
+	if a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
+		debug.FreeOSMemory()
+	}
+	return nil
 }
 
 // followNodes hands on the nodes whenever they, or what is granted to them, change. What keeps this node from the mesh, a gossip key
