@@ -22,7 +22,7 @@ const (
 
 // BenchmarkAsk is how long a person waits for kith why and for the last hundred records of kith flows: the whole commands, medians.
 func BenchmarkAsk(b *testing.B) {
-	c := &crowded{B: b, Cluster: openCluster(b)}
+	c := &running{B: b, Cluster: openCluster(b)}
 	builder, err := artifacts.New(os.Stderr)
 	must(b, "find parts", err)
 	program := filepath.Join(b.TempDir(), "kith")

@@ -24,7 +24,7 @@ const (
 
 // recording is a cluster with two pods on one node, and a third that takes nothing from them.
 type recording struct {
-	*crowded
+	*running
 	node, config string
 }
 
@@ -35,7 +35,7 @@ type loaded struct{ perSecond, agent float64 }
 // that it opens while nothing is, and the agent's part of a processor; how many packets a second an open connection carries, likewise; and the same of a flood of denied datagrams. Runs with and
 // without records take turns, because machines are noisy; each number is the median, and each part that of the rounds.
 func BenchmarkRecords(b *testing.B) {
-	r := &recording{crowded: &crowded{B: b, Cluster: openCluster(b)}}
+	r := &recording{running: &running{B: b, Cluster: openCluster(b)}}
 	r.node = r.Members[0].Name
 	r.prepare()
 	modes := map[string]string{"off": "\nflows: {memoryMiB: off}\n", "on": "\nflows: {record: all}\n"}
@@ -47,7 +47,7 @@ func BenchmarkRecords(b *testing.B) {
 				connections[mode] = append(connections[mode], r.load("dial", "server"))
 				packets[mode] = append(packets[mode], r.load("flood", "server"))
 				floods[mode] = append(floods[mode], r.load("flood", "closed"))
-				memory[mode] = append(memory[mode], loaded{perSecond: float64(r.read()[r.node].now) / 1024})
+				memory[mode] = append(memory[mode], loaded{perSecond: float64(r.resident(r.node)) / 1024})
 			}
 		}
 		for mode := range modes {

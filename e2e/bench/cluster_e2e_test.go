@@ -1,0 +1,81 @@
+//go:build e2e
+
+package bench
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+// running is a benchmark with its cluster.
+type running struct {
+	*testing.B
+	*cluster.Cluster
+}
+
+// openCluster is the cluster that KITH_E2E_CLUSTER names, or one of its own.
+func openCluster(b *testing.B) *cluster.Cluster {
+	b.Helper()
+	if os.Geteuid() != 0 {
+		b.Fatal("this makes network namespaces and mounts: run it as root")
+	}
+	builder, err := artifacts.New(os.Stderr)
+	must(b, "find parts", err)
+	dir := filepath.Join(builder.Cache, "run")
+	if name := os.Getenv("KITH_E2E_CLUSTER"); name != "" {
+		c, err := cluster.Open(dir, name, os.Stderr)
+		must(b, "open cluster", err)
+		return c
+	}
+	set, err := builder.Cluster(b.Context(), artifacts.Tests)
+	must(b, "build parts", err)
+	archive, err := builder.Kith(b.Context())
+	must(b, "build Kith", err)
+	c, err := cluster.Up(b.Context(), dir, cluster.Spec{Name: "bench", Nodes: 2, CNI: cluster.Kith, Stack: cluster.IPv4, Owner: cluster.Self()}, set, os.Stderr)
+	if c != nil {
+		b.Cleanup(func() {
+			if err := c.Down(); err != nil {
+				b.Error(err)
+			}
+		})
+	}
+	must(b, "bring cluster up", err)
+	must(b, "install Kith", c.Install(b.Context(), archive, filepath.Join(filepath.Dir(builder.Module), "deploy", "kith.yaml")))
+	return c
+}
+
+func must(b *testing.B, what string, err error) {
+	b.Helper()
+	if err != nil {
+		b.Fatalf("%s: %v", what, err)
+	}
+}
+
+// resident returns the RSS of a node's agent in kB.
+func (c *running) resident(node string) int {
+	c.Helper()
+	pids, err := c.Processes(node, "kith-agent")
+	must(c.B, "find agent", err)
+	if len(pids) != 1 {
+		c.Fatalf("%d agents run on %s", len(pids), node)
+	}
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pids[0]))
+	must(c.B, "read memory", err)
+	_, rest, _ := strings.Cut(string(text), "VmRSS:")
+	kB, err := strconv.Atoi(strings.Fields(rest + " ?")[0])
+	must(c.B, "read VmRSS", err)
+	return kB
+}
+
+func (c *running) kubectl(args ...string) {
+	c.Helper()
+	_, err := c.Kubectl(c.Context(), args...)
+	must(c.B, "use the cluster", err)
+}
