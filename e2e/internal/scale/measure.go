@@ -206,12 +206,14 @@ func (b *bench) restart(ctx context.Context, mode, env string) error {
 	if err := a.stop(); err != nil {
 		return fmt.Errorf("stop the agent: %w", err)
 	}
+	serverBefore, err := b.apiServer.cpu()
 	began := time.Now()
-	if err := a.run(ctx, env); err != nil {
+	if err := errors.Join(err, a.run(ctx, env)); err != nil {
 		return err
 	}
 	elapsed := time.Since(began)
-	if err := sleep(ctx, settleTime); err != nil {
+	serverAfter, err := b.apiServer.cpu()
+	if err := errors.Join(err, sleep(ctx, settleTime)); err != nil {
 		return err
 	}
 	u, errUsage := a.usage()
@@ -221,6 +223,7 @@ func (b *bench) restart(ctx context.Context, mode, env string) error {
 	}
 	b.results.add(rowStartTime.with(mode), elapsed.Seconds())
 	b.results.add(rowStartCPU.with(mode), u.cpu.Seconds())
+	b.results.add(rowStartServerCPU.with(mode), (serverAfter - serverBefore).Seconds())
 	b.results.add(rowStartRSS.with(mode), peak)
 	b.results.add(rowStartBytes.with(mode), float64(u.bytes)/1e6)
 	return nil

@@ -29,6 +29,7 @@ const (
 	rowStartTime          row = "Start, %s: s until ready"
 	rowStartCPU           row = "Start, %s: CPU s"
 	rowStartBytes         row = "Start, %s: API MB"
+	rowStartServerCPU     row = "Start, %s: API server CPU s"
 	rowLocalCPU           row = "Starting and stopping 20 local pods: CPU s"
 	rowPodCPU             row = "Remote pod lifetime: CPU ms"
 	rowPodBytes           row = "Remote pod lifetime: API kB"
@@ -51,7 +52,7 @@ func rows() []row {
 		rowLatency.with("p50"), rowLatency.with("p99"), rowAgentLatency.with("p50"), rowAgentLatency.with("p99"), rowEditCPU, rowEditBytes, rowRSS, rowIdleCPU,
 	}
 	for _, mode := range []string{"WatchList", "no WatchList"} {
-		all = append(all, rowStartRSS.with(mode), rowStartTime.with(mode), rowStartCPU.with(mode), rowStartBytes.with(mode))
+		all = append(all, rowStartRSS.with(mode), rowStartTime.with(mode), rowStartCPU.with(mode), rowStartBytes.with(mode), rowStartServerCPU.with(mode))
 	}
 	all = append(append(all, whyRows()...), rowNodeWrites, rowConditionTime)
 	return append(all, rowLocalCPU, rowPodCPU, rowPodBytes, rowServerCPU, rowHeartbeatCPU, rowHeartbeatBytes,
