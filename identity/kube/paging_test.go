@@ -6,6 +6,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/kubernetes/fake"
 	clienttesting "k8s.io/client-go/testing"
@@ -35,5 +36,23 @@ func TestPodsAreListedInPages(t *testing.T) {
 		{FieldSelector: unfinished, Limit: paging.PageSize}, {FieldSelector: unfinished, Limit: paging.PageSize, Continue: "2"},
 	}; !slices.Equal(requests, want) || pods != 2 {
 		t.Errorf("%d pods from the requests %+v, want 2 from %+v", pods, requests, want)
+	}
+}
+
+// TestCatchUpSkipsFinishedPods: waiting for the version of a pod that the watch excludes would never end.
+func TestCatchUpSkipsFinishedPods(t *testing.T) {
+	client := fake.NewClientset()
+	var selector fields.Selector
+	client.PrependReactor("list", "pods", func(action clienttesting.Action) (bool, runtime.Object, error) {
+		selector = action.(clienttesting.ListAction).GetListRestrictions().Fields
+		return true, &corev1.PodList{}, nil
+	})
+	if err := New(client, Sink{}).CatchUp(t.Context(), identity.PodKey{Namespace: "a", Name: "b"}); err != nil {
+		t.Fatal(err)
+	}
+	for phase, want := range map[string]bool{"Pending": true, "Running": true, "Unknown": true, "Succeeded": false, "Failed": false} {
+		if got := selector.Matches(fields.Set{"metadata.name": "b", "status.phase": phase}); got != want {
+			t.Errorf("%q matches a pod in phase %s: %t", selector, phase, got)
+		}
 	}
 }

@@ -1,0 +1,23 @@
+package enforce
+
+import (
+	"log/slog"
+	"net/netip"
+	"testing"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+// TestPolicyDoesNotOvertakeNodes: the agent hands in the Node labels that a policy needs just before that policy.
+func TestPolicyDoesNotOvertakeNodes(t *testing.T) {
+	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
+	in := NewInput(e.log, e, Sources{}, func() int { return 1 })
+	in.Network(compile.Network{Nodes: []policy.Node{{Name: "n1"}}}, func(netip.Prefix) bool { return true })
+	nodes := 0
+	e.Put(policy.Name{Name: "deny"}, func(c *compile.Compiler) { nodes = len(c.Part(netip.Addr{}, netip.Addr{}).Nodes) })
+	e.inbox.drain(e.compiler)
+	if nodes != 1 {
+		t.Errorf("the policy arrived at %d nodes, want 1", nodes)
+	}
+}

@@ -1,0 +1,27 @@
+package main
+
+// inScale break the shortcuts for large clusters.
+func inScale() []mutant {
+	return []mutant{
+		{
+			name: "only the first page is listed", file: "internal/paging/paging.go",
+			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/paging", test: "TestEachPageIsSlimmedBeforeTheNext",
+		},
+		{
+			name: "every Node label is a change", file: "overlay/kube/labels.go",
+			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestOnlyUsedLabelsAreAChange",
+		},
+		{
+			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/node_labels.go",
+			right: "&& a.nodes.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent", test: "TestPolicyArrivesWithItsNodeLabels",
+		},
+		{
+			name: "a policy overtakes Node labels", file: "policy/enforce/input.go",
+			right: "in.enforcer.Put(everyOf[policy.Node]{}, func", wrong: "in.enforcer.Update(func", pkg: "./policy/enforce", test: "TestPolicyDoesNotOvertakeNodes",
+		},
+		{
+			name: "grants ignore new claims", file: "overlay/engine/nodes.go",
+			right: "nodes || claims ||", wrong: "nodes || claims && false ||", pkg: "./overlay/engine", test: "TestGrantsFollowEveryInputAndNothingElse",
+		},
+	}
+}
