@@ -96,6 +96,9 @@ func TestStatusOnBlockedPorts(t *testing.T) {
 		for began := time.Now(); ; time.Sleep(time.Second) {
 			code, out := runCLI(t, program, "status")
 			if code == wantCode && strings.Contains(out, want) {
+				if code, summary := runCLI(t, program, "status --summary"); code != wantCode || !strings.Contains(summary, want) || !strings.Contains(summary, " degraded paths") {
+					t.Errorf("with --summary: code %d, want %d and %q\n%s", code, wantCode, want, summary)
+				}
 				t.Logf("exit code %d after %s\n%s", code, time.Since(began).Round(time.Second), out)
 				return
 			}

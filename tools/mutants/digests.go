@@ -1,0 +1,23 @@
+package main
+
+// inDigests make a ClusterNetworkPolicy's condition wrong in a large cluster.
+func inDigests() []mutant {
+	const file, pkg = "cmd/kith-agent/internal/digests/digests.go", "./cmd/kith-agent/internal/digests"
+	return []mutant{
+		{
+			name: "an outdated report confirms a restored digest", file: file,
+			right: "digest != previous && reported == previous", wrong: "digest != previous && reported == previous && false",
+			pkg: pkg, test: "TestUnconfirmedNodeIsNotCounted", says: "with the earlier digest again",
+		},
+		{
+			name: "an older writer gets no digests", file: file,
+			right: `ofWriter != "" && !isMarker(ofWriter)`, wrong: `ofWriter != "" && !isMarker(ofWriter) && false`,
+			pkg: pkg, test: "TestUpgradeAndRollback", says: "older writer",
+		},
+		{
+			name: "an isolated agent writes conditions", file: file,
+			right: "2*missing < len(annotations)", wrong: "missing < len(annotations)",
+			pkg: pkg, test: "TestIsolatedAgentDoesNotWrite", says: "is isolated",
+		},
+	}
+}
