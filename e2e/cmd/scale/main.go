@@ -36,12 +36,14 @@ func run(ctx context.Context) error {
 	flag.IntVar(&o.Agents, "agents", 2, "nodes that run a real agent")
 	flag.IntVar(&o.Rounds, "rounds", 3, "maximum repetitions of each measurement")
 	flag.DurationVar(&o.RepeatFor, "repeat-for", 15*time.Second, "time after which a measurement is not repeated again")
+	repeatUntil := flag.Duration("repeat-until", 5*time.Minute, "time into the whole run after which the remaining measurements run once")
 	flag.DurationVar(&o.Limit, "timeout", 10*time.Minute, "time limit for each size")
 	flag.StringVar(&o.Phases, "phases", "", "regular expression that selects among: "+strings.Join(scale.PhaseNames(), ", "))
 	flag.StringVar(&o.Agent, "agent", "", "absolute path of a kith-agent to measure instead of the checkout's")
 	flag.StringVar(&o.CLI, "cli", "", "absolute path of a kith to measure instead of the checkout's")
 	flag.StringVar(&o.Output, "output", "", "`directory` for logs and for profiles of the first agent; profiling adds CPU time")
 	flag.Parse()
+	o.RepeatUntil = time.Now().Add(*repeatUntil)
 	for size := range strings.SplitSeq(*sizes, ",") {
 		n, err := strconv.Atoi(size)
 		if err != nil {

@@ -63,7 +63,7 @@ func (b *bench) run(ctx context.Context) error {
 			continue
 		}
 		began := time.Now()
-		for round := 0; round == 0 || round < b.Rounds && time.Since(began) < b.RepeatFor; round++ {
+		for round := 0; round == 0 || round < b.Rounds && time.Since(began) < b.RepeatFor && time.Now().Before(b.RepeatUntil); round++ {
 			if err := b.profile(ctx, p); err != nil {
 				return fmt.Errorf("measure %s: %w", p.name, err)
 			}

@@ -35,6 +35,7 @@ type Options struct {
 	Pods, Policies float64 // per node
 	Agents, Rounds int
 	RepeatFor      time.Duration // after this time, a phase begins no further round
+	RepeatUntil    time.Time     // after this time, no phase is repeated
 	Limit          time.Duration // for each size
 	Phases         string        // regular expression
 	Agent          string        // path of kith-agent; empty: build it
