@@ -51,6 +51,18 @@ func (a *agent) keepAnnouncer(ctx context.Context) error {
 	}
 }
 
+// withheldNodes returns the nodes that are not probed for lack of a session. WireGuard would only queue their announcements, and
+// wireguard-go spends 64 KiB on each.
+func (m *mesh) withheldNodes() map[string]bool {
+	nodes := map[string]bool{}
+	for _, p := range m.prober.Paths() {
+		if p.Withheld {
+			nodes[p.Node] = true
+		}
+	}
+	return nodes
+}
+
 // others are the nodes that the mesh device vouches for: it takes their addresses from them alone.
 func others(mesh overlay.Mesh) []announce.Node {
 	var out []announce.Node

@@ -73,6 +73,7 @@ func (a *agent) keepMesh(ctx context.Context) error {
 	a.awaitServerPorts(ctx)
 	m := a.newMesh(local, members)
 	a.mesh.Set(m)
+	a.announcer.Skip = m.withheldNodes
 	tracker := &engine.PathTracker{
 		Log: a.log, Mesh: func() overlay.Mesh { return m.engine.State().Mesh }, Members: members.Members, Peers: a.device,
 		Carrier: a.device.Carrier(local.UnderlayMTU), Prober: m.prober, Rules: proofRules{a}, Changed: a.meshChanged.Subscribe(),

@@ -51,6 +51,8 @@ type Announcer struct {
 	started time.Time
 	// Note takes what another node tells this one alone, and is set before Follow. It may not keep the note.
 	Note func(sender Node, note []byte)
+	// Skip returns the names of the nodes that get no hints now. It is set before Run, and may be nil.
+	Skip func() map[string]bool
 
 	mu      sync.Mutex
 	own     []netip.Addr

@@ -63,6 +63,19 @@ func quiet(t *testing.T, heard <-chan identity.Hint) {
 	}
 }
 
+func TestSkippedNodesGetNoHints(t *testing.T) {
+	lo, sender := []string{"lo"}, node("a", "127.41.0.1", "10.1.0.0/24")
+	a, _ := start(t, "127.41.0.1", lo, node("b", "127.41.0.2", "10.2.0.0/24"), node("c", "127.41.0.3", "10.3.0.0/24"))
+	a.Skip = func() map[string]bool { return map[string]bool{"b": true} } // Run reads it only after Announce
+	_, b := start(t, "127.41.0.2", lo, sender)
+	_, c := start(t, "127.41.0.3", lo, sender)
+	if err := a.Announce(sample().Pin, []netip.Addr{address("10.1.0.5")}); err != nil {
+		t.Fatal(err)
+	}
+	hear(t, c, 0)
+	quiet(t, b)
+}
+
 func TestOthersHear(t *testing.T) {
 	lo := []string{"lo"}
 	a, _ := start(t, "127.40.0.1", lo, node("b", "127.40.0.2", "10.2.0.0/24"), node("c", "127.40.0.3", "10.3.0.0/24"))

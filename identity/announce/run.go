@@ -62,9 +62,13 @@ func (a *Announcer) deliver(packets [][]byte) {
 	a.mu.Lock()
 	sockets, nodes := a.sockets, a.nodes
 	a.mu.Unlock()
+	var skipped map[string]bool
+	if a.Skip != nil && len(packets) > 0 {
+		skipped = a.Skip()
+	}
 	for _, n := range nodes {
 		s, to, ok := way(sockets, n)
-		if !ok {
+		if !ok || skipped[n.Name] {
 			continue
 		}
 		for _, p := range packets {

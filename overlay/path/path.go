@@ -84,6 +84,8 @@ type Path struct {
 	Responsive time.Time
 	// Unreachable means that the node has been alive in gossip, but unresponsive, for longer than a restart explains.
 	Unreachable bool
+	// Withheld means that the node has no session and has been unresponsive for so long that no probes are sent to it.
+	Withheld bool
 }
 
 // Table follows all nodes. It is for one goroutine.

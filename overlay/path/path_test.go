@@ -325,11 +325,13 @@ func TestPeerWithoutSessionIsNotProbed(t *testing.T) {
 	w.carries["b"] = 0
 	w.run(time.Minute)
 	before := w.sent
-	if w.run(time.Hour); w.sent != before || w.path("b").Silent.IsZero() {
+	if w.run(time.Hour); w.sent != before || w.path("b").Silent.IsZero() || !w.path("b").Withheld {
 		t.Errorf("%d more probes were sent, and the path is %+v", w.sent-before, w.path("b"))
 	}
 	w.carries["b"], w.targets[0].NoSession = 1440, false
-	w.follow()
+	if w.follow(); w.path("b").Withheld {
+		t.Error("packets are withheld after a handshake")
+	}
 	if w.run(20 * time.Second); !w.path("b").Silent.IsZero() || w.path("b").MTU != 1440 {
 		t.Errorf("after a handshake the path is %+v", w.path("b"))
 	}

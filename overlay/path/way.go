@@ -219,6 +219,7 @@ func (w *way) remake(now time.Time) bool {
 func (w *way) path(name string) Path {
 	p := Path{Node: name, MTU: w.sizer.mtu, RoundTrip: w.roundTrip, Silent: w.silent, Remade: w.remade}
 	p.Responsive, p.Unreachable = w.responsive, w.unreachable()
+	p.Withheld = w.withholds(shot{at: w.next})
 	// What is larger than what probes find now is proved no more.
 	if w.proved.size <= p.MTU {
 		p.Proved, p.ProvedAt = w.proved.size, w.proved.at

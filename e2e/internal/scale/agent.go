@@ -64,7 +64,7 @@ func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
 	if err != nil {
 		return nil, err
 	}
-	// wireguard-go queues announcements for the simulated peers. At its heap limit, it would take the CPU from what is measured.
+	// wireguard-go queues the first packets for each simulated peer. At its heap limit, it would take the CPU from what is measured.
 	wireguard := a.command(filepath.Join(b.Bin, "kith-wireguard"))
 	wireguard.Env = append(wireguard.Env, "GOMEMLIMIT=off")
 	_, err = b.start(nodeName(index)+"-wireguard", wireguard)
