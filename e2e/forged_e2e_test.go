@@ -18,15 +18,18 @@ import (
 
 // trusted is what a node's status says of the mesh and of whom it did not believe.
 type trusted struct {
-	Node  string
-	Peers []struct {
-		Node, PublicKey, Endpoint string
-		AllowedIPs                []string
-	}
+	Node    string
+	Peers   []trustedPeer
+	Keys    struct{ WaitsFor []string }
 	Refused []refusal
 	Gossip  struct{ Dropped []refusal }
 
 	Problems []string
+}
+
+type trustedPeer struct {
+	Node, PublicKey, Endpoint, PresharedKey string
+	AllowedIPs                              []string
 }
 
 type refusal struct {
@@ -45,10 +48,7 @@ func (s trusted) all(node string) (n uint64) {
 }
 
 func (s trusted) mesh() string {
-	slices.SortFunc(s.Peers, func(a, b struct {
-		Node, PublicKey, Endpoint string
-		AllowedIPs                []string
-	}) int {
+	slices.SortFunc(s.Peers, func(a, b trustedPeer) int {
 		return strings.Compare(a.Node+a.PublicKey, b.Node+b.PublicKey)
 	})
 	text, _ := json.Marshal(s.Peers)
@@ -78,6 +78,17 @@ func statusOf(ctx context.Context, t *testing.T, pod string) trusted {
 	return s
 }
 
+// settledStatusOf waits for all preshared keys, because a pair of new nodes changes lanes when it has agreed on one.
+func settledStatusOf(ctx context.Context, t *testing.T, pod string) trusted {
+	t.Helper()
+	for ; ; time.Sleep(time.Second) { // statusOf fails when ctx ends
+		s := statusOf(ctx, t, pod)
+		if len(s.Keys.WaitsFor) == 0 && !slices.ContainsFunc(s.Peers, func(p trustedPeer) bool { return p.PresharedKey != "agreed" }) {
+			return s
+		}
+	}
+}
+
 const flood = 100_000
 
 // TestNoMemberCanLie: one node's own valid credentials (its keys, its token, the gossip key) in the hands of a liar move
@@ -97,7 +108,7 @@ func TestNoMemberCanLie(t *testing.T) {
 	}
 	before := map[string]trusted{}
 	for node, pod := range listeners {
-		before[node] = statusOf(ctx, t, pod)
+		before[node] = settledStatusOf(ctx, t, pod)
 	}
 	config := agentConfig(ctx, t, "--bound-object-kind", "Pod", "--bound-object-name", pod)
 	for _, key := range []string{"signing-public-key", "claim"} {
