@@ -64,6 +64,7 @@ func BenchmarkPacketOfLists(b *testing.B) {
 	flows, took := map[string]net.Conn{}, map[string][]time.Duration{}
 	for name, rule := range rules {
 		l := newLab(b)
+		l.perPacket = true
 		l.serve()
 		cluster := l.cluster()
 		cluster.Policies = []policy.Policy{isolates("pod0", policy.Ingress, rule...)}

@@ -86,6 +86,7 @@ func BenchmarkPacket(b *testing.B) {
 		lab *lab
 		n   int
 	}{{l10, 10}, {l10000, 10000}} {
+		c.lab.perPacket = true
 		c.lab.serve()
 		c.lab.enforce(c.lab.crowded(500, c.n), c.lab.attachments())
 		flows[i] = c.lab.stream(c.lab.pods[1].end, c.lab.pods[0].end)

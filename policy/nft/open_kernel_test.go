@@ -104,7 +104,13 @@ func TestOpenConnectionsFollowEachChange(t *testing.T) {
 		for _, h := range conns {
 			want := l.allows(c, h.flow)
 			met.count(want)
-			there, back := delivers(t, h.client, h.server, want), delivers(t, h.server, h.client, want)
+			// Only the first packet after a change is sure to be evaluated, so the directions take turns.
+			var there, back bool
+			if i%2 == 0 {
+				there, back = delivers(t, h.client, h.server, want), delivers(t, h.server, h.client, want)
+			} else {
+				back, there = delivers(t, h.server, h.client, want), delivers(t, h.client, h.server, want)
+			}
 			if there != want || back != want {
 				t.Fatalf("KITH_SEED=%d, change %d: of an open connection passes there %v, back %v; %s", seed, i, there, back, explain(c, []flow{h.flow}))
 			}
