@@ -3421,7 +3421,7 @@ spec:
               memory: 2Gi
             requests:
               cpu: 50m
-              memory: 64Mi
+              memory: 128Mi
           volumeMounts:
             - {name: config, mountPath: /etc/kith, readOnly: true}
             - {name: token, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}

@@ -59,10 +59,11 @@ userspaceWireGuard:
   standby: true
 
 resources:
-  # Resources of the agent; see docs/performance.md for its memory use. The Go heap is limited to 75% of the memory limit
+  # Resources of the agent. The requests fit about 200 nodes and 10,000 pods. For 1,000 nodes with 30,000 pods and as many
+  # policies, request 100m and 400Mi; see docs/performance.md. The Go heap is limited to 75% of the memory limit
   # (`GOMEMLIMIT` overrides this), because kernel memory for the agent's rules also counts toward the limit.
   agent:
-    requests: {cpu: 50m, memory: 64Mi}
+    requests: {cpu: 50m, memory: 128Mi}
     limits: {memory: 2Gi}
   # Resources of wireguard-go, which is idle if the kernel has WireGuard. It uses about 10 MiB without peers, 13 MiB with 100
   # idle peers and 72 MiB with 100 active ones. Its heap is limited to 256 MiB (`GOMEMLIMIT` overrides this).
