@@ -38,6 +38,7 @@ func Causes() []Cause {
 var causeOfChain = map[string]Cause{
 	"prerouting": ComesInClear, fromPod: Spoofed, fromMesh: NotHere, "postrouting": LeavesInClear, toPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, byIPVSHere: NotOpen,
+	receivers: NotOpen, admitted: NotOpen, ownNode: NotOpen, byIPVS: NotOpen,
 	podErrors: ICMPError, meshErrors: ICMPError, outerErrors: ICMPError, errorKinds: ICMPError, unknownErrors: ICMPError,
 	farPorts: MeshPort, ownPorts: MeshPort, meshOnly: MeshPort, pieces: CutProbe,
 	unjudged: NoConnection, closed: NoConnection, lost: NoConnection, lostOwn: NoConnection,

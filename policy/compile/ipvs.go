@@ -23,7 +23,9 @@ func ipvsChains() []ruleset.Chain {
 			call(farPorts, isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 			call(closed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			call(lost, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
-			to(senders),
+			call(senders),
+			dropDetachedSource(ruleset.IPSource, ruleset.SetOwn4, ruleset.SetMesh4, ruleset.SetSelf4),
+			dropDetachedSource(ruleset.IP6Source, ruleset.SetOwn6, ruleset.SetMesh6, ruleset.SetSelf6),
 		}),
 		base("output_ingress", ruleset.Hook{Type: "filter", Name: "output", Priority: priorityIngress}, []ruleset.Rule{to(byIPVSHere, ruleset.Arrived{}, out(VethPrefix+"*"))}),
 		regular(byIPVSHere, append([]ruleset.Rule{
@@ -36,9 +38,15 @@ func ipvsChains() []ruleset.Chain {
 	}
 }
 
+// dropDetachedSource is dropDetached for the output hook, where a packet has no input interface. The set self pairs the address of each
+// open attachment with itself.
+func dropDetachedSource(source ruleset.Field, own, mesh, self string) ruleset.Rule {
+	return drop(isIn(own, source), notIn(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
+}
+
 // toReceivers lead a packet to its receiver's chains.
 func toReceivers() []ruleset.Rule {
 	return []ruleset.Rule{
-		decide(ruleset.ReplySource, ruleset.MapIngress4), decide(ruleset.ReplySource6, ruleset.MapIngress6), to(ruleset.ChainStampIngress),
+		decide(ruleset.ReplySource, ruleset.MapIngress4), decide(ruleset.ReplySource6, ruleset.MapIngress6), dropDetached(), to(ruleset.ChainStampIngress),
 	}
 }

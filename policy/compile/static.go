@@ -205,11 +205,18 @@ func policyChains() []ruleset.Chain {
 			call(lostOwn, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
 			decide(ruleset.OriginalSource, ruleset.MapAdminEgress4), decide(ruleset.OriginalSource6, ruleset.MapAdminEgress6),
 			decide(ruleset.OriginalSource, ruleset.MapBaselineEgress4), decide(ruleset.OriginalSource6, ruleset.MapBaselineEgress6),
+			dropDetached(),
 		}),
 		regular(allowed, []ruleset.Rule{call(ruleset.ChainStampEgress, ruleset.PriorityNone{}), accept()}),
-		regular(admitted, []ruleset.Rule{call(ruleset.ChainStampIngress, ruleset.PriorityNone{}), accept()}),
+		regular(admitted, []ruleset.Rule{dropDetached(), call(ruleset.ChainStampIngress, ruleset.PriorityNone{}), accept()}),
 		regular(passed, []ruleset.Rule{rule(ruleset.PriorityNone{})}),
 	}
+}
+
+// dropDetached must follow the lookups of a pod's policies. One transaction closes an attachment and removes its policies, so a packet
+// that passed the prerouting hook just before it finds none. The postrouting hook does the same for packets to the pod.
+func dropDetached() ruleset.Rule {
+	return drop(in(VethPrefix+"*"), notIn(ruleset.InInterface, ruleset.SetOpened))
 }
 
 // inputChain guards the node itself, and notes what arrived.
