@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// harm is what is done to the node FAR, and undone.
+// harm is what is done to the node FAR, and undone. do must be idempotent.
 type harm struct {
 	do, undo func() error
 	situation
@@ -80,6 +80,11 @@ func (s *situations) harmed(t *testing.T, h harm) {
 			return
 		}
 		if time.Since(began) > time.Minute {
+			t.Fatal(err)
+		}
+		t.Logf("not yet, after %s: %s", time.Since(began).Round(time.Millisecond), first)
+		// A full conntrack table gains room whenever an older entry expires or is evicted.
+		if err := h.do(); err != nil {
 			t.Fatal(err)
 		}
 	}
