@@ -3245,7 +3245,6 @@ spec:
     matchLabels:
       app.kubernetes.io/name: kith-wireguard
   # The new pod starts before the old one stops, so a node has a process even while both DaemonSets roll.
-  minReadySeconds: 3
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: {maxSurge: 10%, maxUnavailable: 0}
@@ -3304,6 +3303,15 @@ spec:
             - {name: wireguard, mountPath: /var/run/wireguard}
             # Mounts the directory, not the device, so that the pod also starts on nodes without TUN.
             - {name: tun, mountPath: /dev/net, readOnly: true}
+          # Keeps the old pod until this process has run for three seconds. With minReadySeconds instead, a surge rollout can
+          # stall: the DaemonSet controller loses its timer when it retries a sync.
+          startupProbe:
+            exec:
+              command: [/kith-wireguard, --help]
+            initialDelaySeconds: 3
+            periodSeconds: 1
+            timeoutSeconds: 10
+            failureThreshold: 60
       volumes:
         - name: config
           configMap:

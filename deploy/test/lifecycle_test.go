@@ -12,7 +12,9 @@ import (
 	"helm.sh/helm/v3/pkg/chart"
 	"helm.sh/helm/v3/pkg/chartutil"
 	"helm.sh/helm/v3/pkg/engine"
+	appsv1 "k8s.io/api/apps/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 )
 
@@ -96,6 +98,21 @@ func TestStandbyIsOptional(t *testing.T) {
 		if _, got := objects(t, helm(t, parseValues(t, values)))["DaemonSet kith-system/kith-wireguard"]; got != want {
 			t.Errorf("%q: rendered %t, want %t", values, got, want)
 		}
+	}
+}
+
+// TestStandbyWaitsWithAProbe: the DaemonSet controller does not reliably resume a surge rollout after minReadySeconds.
+func TestStandbyWaitsWithAProbe(t *testing.T) {
+	var standby appsv1.DaemonSet
+	object := objects(t, helm(t, nil))["DaemonSet kith-system/kith-wireguard"].(map[string]any)
+	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object, &standby); err != nil {
+		t.Fatal(err)
+	}
+	if seconds := standby.Spec.MinReadySeconds; seconds != 0 {
+		t.Errorf("minReadySeconds is %d, want 0", seconds)
+	}
+	if probe := standby.Spec.Template.Spec.Containers[0].StartupProbe; probe == nil || probe.InitialDelaySeconds == 0 {
+		t.Errorf("the old pod would stop as soon as the new container starts: startup probe %v", probe)
 	}
 }
 

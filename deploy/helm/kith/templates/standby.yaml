@@ -13,7 +13,6 @@ spec:
     matchLabels:
       app.kubernetes.io/name: kith-wireguard
   # The new pod starts before the old one stops, so a node has a process even while both DaemonSets roll.
-  minReadySeconds: 3
   updateStrategy:
     type: RollingUpdate
     rollingUpdate: {maxSurge: 10%, maxUnavailable: 0}
@@ -28,6 +27,15 @@ spec:
       {{- include "kith.podSettings" . | nindent 6 }}
       containers:
         {{- include "kith.wireguardContainer" . | nindent 8 }}
+          # Keeps the old pod until this process has run for three seconds. With minReadySeconds instead, a surge rollout can
+          # stall: the DaemonSet controller loses its timer when it retries a sync.
+          startupProbe:
+            exec:
+              command: [/kith-wireguard, --help]
+            initialDelaySeconds: 3
+            periodSeconds: 1
+            timeoutSeconds: 10
+            failureThreshold: 60
       volumes:
         - name: config
           configMap:
