@@ -117,6 +117,8 @@ type Policy struct {
 	Offload bool
 	// ConntrackMarkMask is the range of bits in the conntrack mark that Offload uses.
 	ConntrackMarkMask uint32
+	// DirectDigests reports the digest of the applied ClusterNetworkPolicies through the tunnel instead of in a Node annotation.
+	DirectDigests bool
 }
 
 // Connections bounds what pods take of the node's table of connections.

@@ -58,6 +58,7 @@ func (c *Config) values() map[string]reader {
 		"flows.memoryMiB":          memoryMiB(&c.Flows.MemoryMiB),
 		"policy.nameServers":       addresses(&c.Policy.NameServers),
 		"policy.offload":           boolean(&c.Policy.Offload),
+		"policy.directDigests":     boolean(&c.Policy.DirectDigests),
 		"policy.conntrackMarkMask": markMask(&c.Policy.ConntrackMarkMask),
 		"masquerade":               boolean(&c.Masquerade),
 		"podCIDRs":                 prefixes(&c.PodCIDRs),

@@ -3162,6 +3162,9 @@ data:
       # Bits of the conntrack mark that `offload` uses: at least 4 adjacent bits outside 0x0100e000. Other software on the node must
       # not use them. With fewer bits, the agent has to clear old marks more often.
       #conntrackMarkMask: "0xfe000000"
+      # Report which ClusterNetworkPolicies a node enforces through the tunnel, so that a policy change updates no Node. Recommended
+      # above 50 nodes. The Node annotation `kith.network/cluster-policies` then no longer contains the digest.
+      #directDigests: false
 
     # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
     # limited when the table is 80% full.
@@ -3254,7 +3257,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: bf5e82b8bcf95d267da0a054aae8fefa936c8c5a2666bb61d98e0592caeded85
+        checksum/config: d5a78cbedd498e22c8d3be8b674c3a8122a87654654da169c9760eb44751ba9a
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.
@@ -3349,7 +3352,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: bf5e82b8bcf95d267da0a054aae8fefa936c8c5a2666bb61d98e0592caeded85
+        checksum/config: d5a78cbedd498e22c8d3be8b674c3a8122a87654654da169c9760eb44751ba9a
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.

@@ -21,7 +21,7 @@ func (a *agent) written() {
 
 // connectPeers routes the messages that other agents send through the tunnel.
 func (a *agent) connectPeers() {
-	a.digests = &digests.Exchange{Node: a.node, Nodes: a.nodes, Writer: a.conditionWriter, Send: a.sendToNode}
+	a.digests = &digests.Exchange{Node: a.node, Nodes: a.nodes, Direct: a.cfg.Policy.DirectDigests, Writer: a.conditionWriter, Send: a.sendToNode}
 	a.announcer.Note = func(n announce.Node, note []byte) {
 		if !a.digests.Receive(n.Name, note) {
 			a.flows.Hear(n.Name, n.CIDRs, note)

@@ -54,7 +54,7 @@ func standard() []round {
 
 // soakTests are the cluster tests that run longer, or only, with KITH_SOAK.
 const soakTests = "^Test(NoOpenWindow|Outage|AgentKill|WireGuardKill|RotationUnderLoad|Suggest|Audit|DryRun|WhyAgrees.*|" +
-	"ConditionsAboveFiftyNodes|StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
+	"DirectDigests|StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
 
 // extended is what make test-full runs after the standard plan.
 func extended() []round {

@@ -1,6 +1,6 @@
 package main
 
-// inDigests make a ClusterNetworkPolicy's condition wrong in a large cluster.
+// inDigests make a ClusterNetworkPolicy's condition wrong with policy.directDigests.
 func inDigests() []mutant {
 	const file, pkg = "cmd/kith-agent/internal/digests/digests.go", "./cmd/kith-agent/internal/digests"
 	return []mutant{

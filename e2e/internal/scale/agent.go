@@ -82,6 +82,9 @@ func (a *agent) writeFiles(ctx context.Context) error {
 	}
 	secrets := filepath.Join(a.dir, "run/secrets/kubernetes.io/serviceaccount")
 	config := fmt.Sprintf("stateDir: %[1]s/state\ncni: {confDir: %[1]s/cni}\nmetrics: {pprof: %[2]t}\n", a.dir, a.bench.Output != "")
+	if a.bench.Agent == "" { // another build may not know the key
+		config += "policy: {directDigests: true}\n"
+	}
 	ca, err := os.ReadFile(a.bench.config.CAFile)
 	return errors.Join(err, os.MkdirAll(secrets, 0o700), os.Mkdir(filepath.Join(a.dir, "cni"), 0o700),
 		os.WriteFile(filepath.Join(secrets, "token"), []byte(token.Status.Token), 0o600),

@@ -15,27 +15,18 @@ const (
 	rowNodeWrites    row = "ClusterNetworkPolicy edit: Node writes"
 	rowConditionTime row = "ClusterNetworkPolicy edit: s until the condition counts all real agents"
 
-	// annotatedNodes simulated nodes get a digest annotation. That is enough for agents to treat the cluster as large.
-	annotatedNodes = 60
-	clusterPolicy  = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies/edited"
-	clusterText    = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: edited},
+	clusterPolicy = "/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies/edited"
+	clusterText   = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: edited},
   spec: {tier: Baseline, priority: %d, subject: {namespaces: {matchLabels: {unused: unused}}}}}`
 )
 
 // clusterPolicyEdit counts the agents' updates of their Nodes for one edit. The API server sends each of them to every agent.
 func (b *bench) clusterPolicyEdit(ctx context.Context) error {
-	simulated := min(annotatedNodes, b.Nodes-b.Agents)
-	for n := range simulated {
-		patch := []byte(`{"metadata": {"annotations": {"kith.network/cluster-policies": "simulated"}}}`)
-		if _, err := b.client.CoreV1().Nodes().Patch(ctx, nodeName(b.Agents+n), types.MergePatchType, patch, metav1.PatchOptions{}); err != nil {
-			return fmt.Errorf("annotate node: %w", err)
-		}
-	}
 	var versions [2][]string
 	var elapsed time.Duration
-	for i := range versions { // the first edit lets the agents adapt to the annotated nodes
+	for i := range versions { // the first edit creates the policy
 		began := time.Now()
-		if err := b.editClusterPolicy(ctx, i, fmt.Sprintf("enforced on %d of %d nodes", b.Agents, b.Agents+simulated)); err != nil {
+		if err := b.editClusterPolicy(ctx, i, fmt.Sprintf("enforced on %d of %[1]d nodes", b.Agents)); err != nil {
 			return err
 		}
 		elapsed = time.Since(began)

@@ -1,8 +1,8 @@
 // Package digests carries each node's digest of its ClusterNetworkPolicies to the writer: the first live agent by name, which
 // writes the policies' conditions.
 //
-// In a small cluster, the digest is an annotation of the Node. Every agent watches every Node, so the API traffic of one policy
-// change then grows with the square of the number of nodes. Above MaxAnnotated agents, the annotation is therefore a constant
+// By default, the digest is an annotation of the Node, which other programs may read. Every agent watches every Node, so the API
+// traffic of one policy change then grows with the square of the number of nodes. With Exchange.Direct, the annotation is a constant
 // marker, and each agent sends its digest to the writer through the tunnel, which authenticates the sender.
 //
 // Invariants:
@@ -24,9 +24,6 @@ import (
 
 	"github.com/kithnet/kith/task"
 )
-
-// MaxAnnotated is the largest number of agents that publish their digests on their Nodes.
-const MaxAnnotated = 50
 
 const (
 	// markerPrefix precedes the node's name, so that a program that compares annotations does not conclude that nodes agree.
@@ -50,6 +47,8 @@ type Nodes interface {
 type Exchange struct {
 	Node  string
 	Nodes Nodes
+	// Direct sends the digest to the writer instead of annotating it.
+	Direct bool
 	// Writer returns the name of the first live agent.
 	Writer func() string
 	// Send sends a message to a node. It may be lost.
@@ -68,14 +67,14 @@ func (e *Exchange) Publish(ctx context.Context, digest string) error {
 	annotations, writer := e.Nodes.Enforced(), e.Writer()
 	e.recordOwn(digest, annotations)
 	ofWriter := annotations[writer]
-	if len(annotations) <= MaxAnnotated || writer != e.Node && ofWriter != "" && !isMarker(ofWriter) {
+	if !e.Direct || writer != e.Node && ofWriter != "" && !isMarker(ofWriter) {
 		return e.Nodes.PublishEnforced(ctx, digest)
 	}
 	if writer != e.Node {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(rand.N(time.Duration(len(annotations)) * spreadPerNode)):
+		case <-time.After(rand.N(time.Duration(1+len(annotations)) * spreadPerNode)):
 		}
 		e.Send(writer, []byte(messagePrefix+digest))
 	}

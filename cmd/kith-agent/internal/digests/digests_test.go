@@ -39,8 +39,9 @@ type agent struct {
 type release int
 
 const (
-	current release = iota
-	older           // annotates its digest, and reads only annotations
+	direct     release = iota
+	annotating         // the default configuration
+	older              // annotates its digest, and reads only annotations
 )
 
 func name(i int) string { return fmt.Sprintf("n%04d", i) }
@@ -114,8 +115,8 @@ func (f *fleet) start(i int, r release) {
 	a := &agent{fleet: f, name: name(i)}
 	publish, digests, writes := a.PublishEnforced, a.Enforced, func() bool { return a.writer() == a.name }
 	var changed <-chan struct{}
-	if r == current {
-		a.exchange = &Exchange{Node: a.name, Nodes: a, Writer: a.writer, Send: a.send}
+	if r != older {
+		a.exchange = &Exchange{Node: a.name, Nodes: a, Direct: r == direct, Writer: a.writer, Send: a.send}
 		publish, digests, writes, changed = a.exchange.Publish, a.exchange.Digests, a.exchange.Writes, a.exchange.Changed.Subscribe()
 	}
 	policies := func() []kube.Object {
@@ -181,26 +182,28 @@ func (f *fleet) wantDigestsAnnotated(when string) {
 	}
 }
 
-const large = MaxAnnotated + 1
+const large = 51
 
 func TestWritesPerEdit(t *testing.T) {
-	for size, wantWrites := range map[int]int{3: 3, MaxAnnotated: MaxAnnotated, large: 0, 200: 0} {
-		simulate(t, size, current, func(f *fleet) {
-			writes, messages := f.edit(2)
-			f.Logf("%d nodes: %d Node writes, %d watch events, %d messages", size, writes, writes*size, messages)
-			if writes != wantWrites || messages > 2*size {
-				f.Errorf("%d nodes: want %d Node writes and at most two messages per node", size, wantWrites)
-			}
-			f.want("after the edit", size, size)
-			if size <= MaxAnnotated {
-				f.wantDigestsAnnotated("in a small cluster")
-			}
-		})
+	for _, size := range []int{1, 3, 200} {
+		for r, wantWrites := range map[release]int{annotating: size, direct: 0} {
+			simulate(t, size, r, func(f *fleet) {
+				writes, messages := f.edit(2)
+				f.Logf("%d nodes: %d Node writes, %d watch events, %d messages", size, writes, writes*size, messages)
+				if writes != wantWrites || messages > 2*size {
+					f.Errorf("%d nodes: want %d Node writes and at most two messages per node", size, wantWrites)
+				}
+				f.want("after the edit", size, size)
+				if r == annotating {
+					f.wantDigestsAnnotated("by default")
+				}
+			})
+		}
 	}
 }
 
 func TestUnconfirmedNodeIsNotCounted(t *testing.T) {
-	simulate(t, large, current, func(f *fleet) {
+	simulate(t, large, direct, func(f *fleet) {
 		f.locked(func() { f.cutOff = name(7) })
 		f.kill(8)
 		f.settle()
@@ -222,9 +225,9 @@ func TestUnconfirmedNodeIsNotCounted(t *testing.T) {
 }
 
 func TestNewWriterKeepsConditions(t *testing.T) {
-	simulate(t, large, current, func(f *fleet) {
+	simulate(t, large, direct, func(f *fleet) {
 		f.locked(func() { f.conditions, f.nodeWrites = nil, 0 })
-		f.start(0, current)
+		f.start(0, direct)
 		f.settle()
 		f.want("after the writer restarted", large, large)
 		f.locked(func() {
@@ -241,7 +244,7 @@ func TestNewWriterKeepsConditions(t *testing.T) {
 
 func TestIsolatedAgentDoesNotWrite(t *testing.T) {
 	for _, isolated := range []int{0, 7} {
-		simulate(t, large, current, func(f *fleet) {
+		simulate(t, large, direct, func(f *fleet) {
 			f.locked(func() { f.cutOff = name(isolated) })
 			f.settle()
 			f.edit(2)
@@ -266,9 +269,12 @@ func TestUpgradeAndRollback(t *testing.T) {
 			to          release
 			writes      int
 		}{
-			{"older writer", 10, large - 1, current, large},
-			{"new writer and nine older agents", 0, 0, current, 9},
-			{"upgraded", 1, 9, current, 0},
+			{"older writer", 10, large - 1, direct, large},
+			{"new writer and nine older agents", 0, 0, direct, 9},
+			{"upgraded", 1, 9, direct, 0},
+			{"turned off on one agent", 20, 20, annotating, 1},
+			{"turned off on the writer", 0, 0, annotating, large},
+			{"turned on again", 0, 20, direct, 0},
 			{"one agent rolled back", 20, 20, older, 1},
 			{"writer rolled back", 0, 0, older, large},
 			{"all rolled back", 1, large - 1, older, large},

@@ -76,6 +76,9 @@
   # Bits of the conntrack mark that `offload` uses: at least 4 adjacent bits outside 0x0100e000. Other software on the node must
   # not use them. With fewer bits, the agent has to clear old marks more often.
   #conntrackMarkMask: "0xfe000000"
+  # Report which ClusterNetworkPolicies a node enforces through the tunnel, so that a policy change updates no Node. Recommended
+  # above 50 nodes. The Node annotation `kith.network/cluster-policies` then no longer contains the digest.
+  #directDigests: false
 
 # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
 # limited when the table is 80% full.
