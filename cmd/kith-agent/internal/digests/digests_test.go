@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"testing"
@@ -47,6 +48,8 @@ const (
 func name(i int) string { return fmt.Sprintf("n%04d", i) }
 
 func simulate(t *testing.T, size int, r release, test func(*fleet)) {
+	// The race detector of Go 1.26 crashes if two threads run due timers of one synctest bubble at once: https://go.dev/issue/78156.
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		f := &fleet{T: t, agents: map[string]*agent{}, annotations: map[string]string{}, generation: 1}
 		for i := range size {
