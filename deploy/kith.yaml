@@ -3162,8 +3162,8 @@ data:
       # Bits of the conntrack mark that `offload` uses: at least 4 adjacent bits outside 0x0100e000. Other software on the node must
       # not use them. With fewer bits, the agent has to clear old marks more often.
       #conntrackMarkMask: "0xfe000000"
-      # Report which ClusterNetworkPolicies a node enforces through the tunnel, so that a policy change updates no Node. Recommended
-      # above 50 nodes. The Node annotation `kith.network/cluster-policies` then no longer contains the digest.
+      # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. Send it through the tunnel instead of writing it
+      # to the Node annotation `kith.network/cluster-policies`, so that a policy change updates no Node. Recommended above 50 nodes.
       #directDigests: false
 
     # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are
@@ -3257,7 +3257,7 @@ spec:
         app.kubernetes.io/name: kith-wireguard
         app.kubernetes.io/instance: kith
       annotations:
-        checksum/config: d5a78cbedd498e22c8d3be8b674c3a8122a87654654da169c9760eb44751ba9a
+        checksum/config: af2c2bb5a426b551ebc92f59e40dde60d01ab3a50afb1bf02e747a26fb4c8c19
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.
@@ -3306,8 +3306,8 @@ spec:
             - {name: wireguard, mountPath: /var/run/wireguard}
             # Mounts the directory, not the device, so that the pod also starts on nodes without TUN.
             - {name: tun, mountPath: /dev/net, readOnly: true}
-          # Keeps the old pod until this process has run for three seconds. With minReadySeconds instead, a surge rollout can
-          # stall: the DaemonSet controller loses its timer when it retries a sync.
+          # Only a delay, not a health check: keeps the old pod until this container has run for three seconds. With
+          # minReadySeconds instead, a surge rollout can stall: the DaemonSet controller loses its timer when it retries a sync.
           startupProbe:
             exec:
               command: [/kith-wireguard, --help]
@@ -3352,7 +3352,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
-        checksum/config: d5a78cbedd498e22c8d3be8b674c3a8122a87654654da169c9760eb44751ba9a
+        checksum/config: af2c2bb5a426b551ebc92f59e40dde60d01ab3a50afb1bf02e747a26fb4c8c19
     spec:
       serviceAccountName: kith
       # Only the agent gets a token, see its mounts.

@@ -76,8 +76,8 @@
   # Bits of the conntrack mark that `offload` uses: at least 4 adjacent bits outside 0x0100e000. Other software on the node must
   # not use them. With fewer bits, the agent has to clear old marks more often.
   #conntrackMarkMask: "0xfe000000"
-  # Report which ClusterNetworkPolicies a node enforces through the tunnel, so that a policy change updates no Node. Recommended
-  # above 50 nodes. The Node annotation `kith.network/cluster-policies` then no longer contains the digest.
+  # Each agent reports a digest of the ClusterNetworkPolicies that it enforces. Send it through the tunnel instead of writing it
+  # to the Node annotation `kith.network/cluster-policies`, so that a policy change updates no Node. Recommended above 50 nodes.
   #directDigests: false
 
 # Limits on each pod's use of the node's conntrack table. Regardless of these settings, the pods with the most entries are

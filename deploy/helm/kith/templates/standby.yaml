@@ -27,8 +27,8 @@ spec:
       {{- include "kith.podSettings" . | nindent 6 }}
       containers:
         {{- include "kith.wireguardContainer" . | nindent 8 }}
-          # Keeps the old pod until this process has run for three seconds. With minReadySeconds instead, a surge rollout can
-          # stall: the DaemonSet controller loses its timer when it retries a sync.
+          # Only a delay, not a health check: keeps the old pod until this container has run for three seconds. With
+          # minReadySeconds instead, a surge rollout can stall: the DaemonSet controller loses its timer when it retries a sync.
           startupProbe:
             exec:
               command: [/kith-wireguard, --help]
