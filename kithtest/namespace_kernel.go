@@ -3,12 +3,14 @@
 package kithtest
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"runtime"
 	"testing"
 
+	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 )
@@ -58,26 +60,48 @@ func Inside(t testing.TB, ns netns.NsHandle, do func()) {
 	do()
 }
 
-// Sandbox makes a network namespace as a container runtime does, which a file stands for, and returns the file's path.
+// Sandbox creates a network namespace, bind-mounts it on a file as a container runtime does, and returns the file's path.
+// Its veth pairs are deleted before the next test starts.
 func Sandbox(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "netns")
 	if err := os.WriteFile(path, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	done := make(chan error)
-	go func() {
-		// The thread is not unlocked and so ends with its namespace.
-		runtime.LockOSThread()
-		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-			done <- err
-			return
-		}
-		done <- unix.Mount(fmt.Sprintf("/proc/self/task/%d/ns/net", unix.Gettid()), path, "", unix.MS_BIND, "")
-	}()
-	if err := <-done; err != nil {
+	ns := NewNamespace(t)
+	if err := unix.Mount(fmt.Sprintf("/proc/self/fd/%d", int(ns)), path, "", unix.MS_BIND, ""); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = unix.Unmount(path, unix.MNT_DETACH) })
+	t.Cleanup(func() {
+		if err := deleteVeths(ns); err != nil {
+			t.Errorf("delete the veth pairs of %s: %v", path, err)
+		}
+		_ = unix.Unmount(path, unix.MNT_DETACH)
+	})
 	return path
+}
+
+// deleteVeths frees the names of the peers immediately. The kernel destroys an unused namespace asynchronously.
+func deleteVeths(ns netns.NsHandle) error {
+	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE)
+	if err != nil {
+		return err
+	}
+	defer h.Close()
+	links, err := h.LinkList()
+	for errors.Is(err, netlink.ErrDumpInterrupted) {
+		links, err = h.LinkList()
+	}
+	if err != nil {
+		return err
+	}
+	for _, link := range links {
+		if link.Type() != "veth" {
+			continue
+		}
+		if err := h.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) { // ENODEV: deleted with its peer
+			return err
+		}
+	}
+	return nil
 }

@@ -6,13 +6,12 @@ import (
 	"encoding/binary"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/vishvananda/netlink"
-	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 )
 
@@ -61,31 +60,12 @@ func received(t *testing.T, name string) func() uint64 {
 // send puts frames on the wire of a sandbox.
 func send(t *testing.T, path string, frames [][]byte) {
 	t.Helper()
-	done := make(chan error)
-	go func() {
-		// Never unlocked: the thread ends in the sandbox.
-		runtime.LockOSThread()
-		done <- sendFrom(path, frames)
-	}()
-	if err := <-done; err != nil {
+	if err := ns.WithNetNSPath(path, func(ns.NetNS) error { return sendFrames(frames) }); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// enter puts the calling thread into a sandbox.
-func enter(path string) error {
-	ns, err := netns.GetFromPath(path)
-	if err != nil {
-		return err
-	}
-	defer ns.Close()
-	return netns.Set(ns)
-}
-
-func sendFrom(path string, frames [][]byte) error {
-	if err := enter(path); err != nil {
-		return err
-	}
+func sendFrames(frames [][]byte) error {
 	link, err := netlink.LinkByName("eth0")
 	if err != nil {
 		return err

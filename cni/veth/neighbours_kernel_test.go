@@ -8,12 +8,12 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/containernetworking/plugins/pkg/ns"
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
@@ -120,21 +120,15 @@ func TestPodWithoutRightsFillsNoNeighbourTable(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
 	create(t, l, a)
-	done := make(chan error)
 	var got int
-	go func() {
-		// Never unlocked: the thread ends in the sandbox.
-		runtime.LockOSThread()
-		err := enter(a.Netns)
-		if err == nil {
-			err = sayToNobody(a.IfName)
-		}
+	err := ns.WithNetNSPath(a.Netns, func(ns.NetNS) error {
+		err := sayToNobody(a.IfName)
 		if err == nil {
 			got = waiting(t, a.IfName)
 		}
-		done <- err
-	}()
-	if err := <-done; err != nil {
+		return err
+	})
+	if err != nil {
 		t.Fatal(err)
 	}
 	if got != 0 {
