@@ -11,7 +11,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +19,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 // inside runs f in the network namespace of a pod, as the pod itself would with NET_RAW.
@@ -40,16 +41,7 @@ func (a *attacks) inside(pod string, f func() error) {
 		if !hasAddress(ns, p.address) {
 			continue
 		}
-		done := make(chan error)
-		go func() {
-			runtime.LockOSThread() // the thread ends with the goroutine
-			err := netns.Set(ns)
-			if err == nil {
-				err = f()
-			}
-			done <- err
-		}()
-		if err := <-done; err != nil {
+		if err := nsenter.Do(ns, f); err != nil {
 			a.Fatalf("in %s: %v", pod, err)
 		}
 		return

@@ -13,7 +13,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +21,8 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 // situations are pods, Services and policies that are up, and who is where.
@@ -227,21 +228,7 @@ func (s *situations) within(from string, do func() error) error {
 			file = "/run/netns/" + m.Name
 		}
 	}
-	ns, err := netns.GetFromPath(file)
-	if err != nil {
-		return err
-	}
-	defer ns.Close()
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread() // the thread ends with the goroutine
-		err := netns.Set(ns)
-		if err == nil {
-			err = do()
-		}
-		done <- err
-	}()
-	return <-done
+	return nsenter.Path(file, do)
 }
 
 func dial(to, port string, limit time.Duration) error {

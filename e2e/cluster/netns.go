@@ -12,6 +12,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 // newNetns makes a named network namespace with its loopback up.
@@ -65,22 +67,9 @@ func shareNetns() error {
 	return nil
 }
 
-// inNetns runs f on a thread inside the namespace. The thread ends with it: it never serves others.
+// inNetns runs f in a named network namespace.
 func inNetns(name string, f func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		ns, err := netns.GetFromName(name)
-		if err == nil {
-			defer ns.Close()
-			err = netns.Set(ns)
-		}
-		if err == nil {
-			err = f()
-		}
-		done <- err
-	}()
-	return <-done
+	return nsenter.Path(filepath.Join(netnsDir, name), f)
 }
 
 func removeNetns(name string) error {

@@ -15,7 +15,6 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +22,8 @@ import (
 
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 const (
@@ -170,19 +171,8 @@ func (e *End) socket(kind int, number uint16) (int, error) {
 	return fd, err
 }
 
-// Inside runs f on a thread in the pod's namespace; the thread ends with it.
-func (e *End) Inside(f func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		err := netns.Set(e.ns)
-		if err == nil {
-			err = f()
-		}
-		done <- err
-	}()
-	return <-done
-}
+// Inside runs f in the pod's network namespace.
+func (e *End) Inside(f func() error) error { return nsenter.Do(e.ns, f) }
 
 func (e *End) add(f *Flow) {
 	e.mu.Lock()

@@ -38,7 +38,7 @@ func standard() []round {
 			{"page", "kith ui in Chromium", browserPage},
 			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", kernel},
 			{"guest", "the main kernel tests on Debian's kernel, in QEMU", endToEnd("KITH_GUEST_RUN="+cmp.Or(os.Getenv("KITH_GUEST_RUN"), guestTests), "./guest/...")},
-			{"runtime", "the CNI plugin under an older containerd", endToEnd("", "./olderruntime")},
+			{"runtime", "the CNI plugin under an older containerd, and namespace handling in the harness", endToEnd("", "./olderruntime", "./internal/nsenter")},
 			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
 			{"upgrade", "an upgrade from a release, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
 			{"sites", "node encryption and relays behind NAT routers", endToEnd("", "-run", "^TestSites$", "./internal/sites")},

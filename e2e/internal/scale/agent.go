@@ -21,6 +21,8 @@ import (
 	authenticationv1 "k8s.io/api/authentication/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 const (
@@ -47,17 +49,17 @@ func (b *bench) startNetwork(ctx context.Context) error {
 // newAgent prepares a node and starts its kith-wireguard.
 func (b *bench) newAgent(ctx context.Context, index int) (a *agent, err error) {
 	a = &agent{bench: b, index: index, dir: filepath.Join(b.Dir, nodeName(index))}
-	if a.netns, err = newNetns(); err != nil {
+	if a.netns, err = nsenter.New(); err != nil {
 		return nil, err
 	}
 	a.http = &http.Client{Transport: &http.Transport{DialContext: func(_ context.Context, network, address string) (c net.Conn, err error) {
-		err = inNetns(a.netns, func() error { c, err = net.Dial(network, address); return err })
+		err = nsenter.Do(a.netns, func() error { c, err = net.Dial(network, address); return err })
 		return c, err
 	}}}
 	port := fmt.Sprintf("port%d", index)
 	err = errors.Join(
 		ip(ctx, "link add "+port+" type veth peer name eth0 netns "+netnsPath(a.netns), "link set "+port+" master lan up"),
-		inNetns(a.netns, func() error {
+		nsenter.Do(a.netns, func() error {
 			return ip(ctx, "link set lo up", "address add "+b.nodeIP(index)+"/24 dev eth0", "link set eth0 up", "route add default via "+apiHost)
 		}),
 		a.writeFiles(ctx))
@@ -171,7 +173,7 @@ type usage struct {
 
 func (a *agent) usage() (u usage, err error) {
 	var sockets []*netlink.InetDiagTCPInfoResp
-	err = inNetns(a.netns, func() error { sockets, err = netlink.SocketDiagTCPInfo(unix.AF_INET); return err })
+	err = nsenter.Do(a.netns, func() error { sockets, err = netlink.SocketDiagTCPInfo(unix.AF_INET); return err })
 	if err != nil {
 		return u, fmt.Errorf("list sockets: %w", err)
 	}
@@ -196,7 +198,7 @@ func (b *bench) sandbox(pod *corev1.Pod) string {
 
 // attach creates a pod's network namespace, runs CNI ADD, and returns the pod's IP.
 func (a *agent) attach(ctx context.Context, pod *corev1.Pod) (string, error) {
-	ns, err := newNetns()
+	ns, err := nsenter.New()
 	if err != nil {
 		return "", err
 	}
@@ -228,7 +230,7 @@ func (a *agent) cni(ctx context.Context, command string, pod *corev1.Pod) (out [
 		"CNI_COMMAND=" + command, "CNI_CONTAINERID=" + string(pod.UID), "CNI_NETNS=" + a.bench.sandbox(pod), "CNI_IFNAME=eth0", "CNI_PATH=" + a.bench.Bin,
 		fmt.Sprintf("CNI_ARGS=IgnoreUnknown=1;K8S_POD_NAMESPACE=%s;K8S_POD_NAME=%s;K8S_POD_UID=%s", pod.Namespace, pod.Name, pod.UID),
 	}
-	if err := inNetns(a.netns, func() error { out, err = cmd.Output(); return err }); err != nil {
+	if err := nsenter.Do(a.netns, func() error { out, err = cmd.Output(); return err }); err != nil {
 		return nil, fmt.Errorf("run CNI %s for pod %s: %w: %s", command, pod.Name, err, out)
 	}
 	return out, nil

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"time"
 
@@ -59,36 +58,6 @@ func (p process) memory(field string) (float64, error) {
 		return 0, fmt.Errorf("read %s of %s: %w", field, p.cmd, err)
 	}
 	return kiB / 1024, nil
-}
-
-// onOwnThread runs f on a thread that exits afterward, so that f may change its namespaces.
-func onOwnThread(f func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		if unix.Gettid() == unix.Getpid() { // the main thread never exits, and represents the process in /proc
-			defer runtime.UnlockOSThread()
-			done <- onOwnThread(f)
-			return
-		}
-		done <- f()
-	}()
-	return <-done
-}
-
-// newNetns creates a network namespace, which exists until the handle is closed.
-func newNetns() (ns netns.NsHandle, err error) {
-	err = onOwnThread(func() error { ns, err = netns.New(); return err })
-	return ns, err
-}
-
-func inNetns(ns netns.NsHandle, f func() error) error {
-	return onOwnThread(func() error {
-		if err := netns.Set(ns); err != nil {
-			return err
-		}
-		return f()
-	})
 }
 
 // netnsPath returns a path by which other processes can open the namespace.

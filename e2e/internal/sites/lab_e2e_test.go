@@ -16,6 +16,7 @@ import (
 
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 // patience limits what must happen, however busy the machine is.
@@ -54,7 +55,7 @@ func start(t *testing.T, spec cluster.Spec) *lab {
 func (l *lab) manifest() string { return filepath.Join(l.root, "deploy", "kith.yaml") }
 
 func (l *lab) filterStrictly(node string) {
-	l.must(inNamespace(nodeNamespace(node), func() error {
+	l.must(nsenter.Path(nodeNamespace(node), func() error {
 		return errors.Join(os.WriteFile("/proc/sys/net/ipv4/conf/all/rp_filter", []byte("1"), 0), os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", []byte("1"), 0))
 	}))
 }

@@ -10,16 +10,14 @@ import (
 	"io"
 	"net"
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/vishvananda/netns"
-
 	"github.com/kithnet/kith/e2e/artifacts"
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
 const (
@@ -70,24 +68,6 @@ type member struct {
 
 func nodeNamespace(node string) string { return "/run/netns/" + node }
 
-// inNamespace runs f on a thread that ends with it.
-func inNamespace(path string, f func() error) error {
-	done := make(chan error)
-	go func() {
-		runtime.LockOSThread()
-		ns, err := netns.GetFromPath(path)
-		if err == nil {
-			defer ns.Close()
-			err = netns.Set(ns)
-		}
-		if err == nil {
-			err = f()
-		}
-		done <- err
-	}()
-	return <-done
-}
-
 func (l *lab) startServers() {
 	var objects strings.Builder
 	for i, n := range l.Members {
@@ -109,7 +89,7 @@ func (l *lab) serve(m *member) {
 		pids, err := l.Processes(m.Name, "pause")
 		for _, pid := range pids {
 			m.podNamespace = fmt.Sprintf("/proc/%d/ns/net", pid)
-			if len(m.podIPs) > 0 && inNamespace(m.podNamespace, func() error { return hasAddress(m.podIPs[0]) }) == nil {
+			if len(m.podIPs) > 0 && nsenter.Path(m.podNamespace, func() error { return hasAddress(m.podIPs[0]) }) == nil {
 				return nil
 			}
 		}
@@ -138,7 +118,7 @@ func hasAddress(a netip.Addr) error {
 func (l *lab) listen(namespace string, port int) {
 	var streams net.Listener
 	var datagrams net.PacketConn
-	l.must(inNamespace(namespace, func() (err error) {
+	l.must(nsenter.Path(namespace, func() (err error) {
 		if streams, err = net.Listen("tcp", fmt.Sprint(":", port)); err == nil {
 			datagrams, err = net.ListenPacket("udp", fmt.Sprint(":", port))
 		}
@@ -211,7 +191,7 @@ func (l *lab) routes() (all []route) {
 }
 
 func (r route) dial() (conn net.Conn, err error) {
-	err = inNamespace(r.namespace, func() error {
+	err = nsenter.Path(r.namespace, func() error {
 		conn, err = net.DialTimeout(r.network, r.to.String(), 5*time.Second)
 		return err
 	})
