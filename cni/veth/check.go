@@ -24,18 +24,19 @@ func (d *differences) add(format string, args ...any) { *d = append(*d, fmt.Spri
 // Check returns every way in which the kernel differs from what Create made.
 func (l *Links) Check(_ context.Context, a cni.Attachment) error {
 	var diff differences
-	hostIndex, podPeer := checkHost(&diff, a), 0
+	var pod netlink.Link
+	host := checkHost(&diff, a)
 	sandbox, err := openSandbox(a.Netns)
 	if err != nil {
 		diff.add("sandbox: %v", err)
 	} else {
 		defer func() { _ = sandbox.Close() }()
-		if err := sandbox.Do(func(ns.NetNS) error { podPeer = checkPod(&diff, a); return nil }); err != nil {
+		if err := sandbox.Do(func(ns.NetNS) error { pod = checkPod(&diff, a); return nil }); err != nil {
 			diff.add("sandbox: %v", err)
 		}
 	}
-	if hostIndex != 0 && podPeer != 0 && hostIndex != podPeer {
-		diff.add("%s is not the peer of %s", a.IfName, a.HostInterface)
+	if host != nil && pod != nil {
+		checkPeer(&diff, host.Attrs(), pod.Attrs(), sandbox)
 	}
 	if len(diff) > 0 {
 		return errors.New(strings.Join(diff, "; "))
@@ -43,27 +44,38 @@ func (l *Links) Check(_ context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// checkHost returns the index of the host side, 0 if there is none.
-func checkHost(diff *differences, a cni.Attachment) int {
+// checkPeer compares the peer's namespace as well as its index, because an index is unique only within a namespace.
+func checkPeer(diff *differences, host, pod *netlink.LinkAttrs, sandbox ns.NetNS) {
+	// Reading the host side assigned an ID to its peer's namespace. Any other namespace may have none, which is reported as -1.
+	id, err := netlink.GetNetNsIdByFd(int(sandbox.Fd()))
+	if err != nil {
+		diff.add("namespace ID of the sandbox: %v", err)
+	} else if id < 0 || host.NetNsID != id || host.ParentIndex != pod.Index {
+		diff.add("%s is not the peer of %s", pod.Name, host.Name)
+	}
+}
+
+// checkHost returns the host side, or nil if there is none.
+func checkHost(diff *differences, a cni.Attachment) netlink.Link {
 	link, err := netlink.LinkByName(a.HostInterface)
 	if err != nil {
 		diff.add("interface %s: %v", a.HostInterface, err)
-		return 0
+		return nil
 	}
 	checkLink(diff, link, a.HostMAC)
 	for _, addr := range a.Addresses {
 		checkRoute(diff, link, hostRoute(link, addr))
 		checkNeighbour(diff, link, neighbour(link, addr, a.PodMAC))
 	}
-	return link.Attrs().Index
+	return link
 }
 
-// checkPod returns the index of the pod side's peer, 0 if there is no pod side.
-func checkPod(diff *differences, a cni.Attachment) int {
+// checkPod returns the pod side, or nil if there is none.
+func checkPod(diff *differences, a cni.Attachment) netlink.Link {
 	link, err := netlink.LinkByName(a.IfName)
 	if err != nil {
 		diff.add("interface %s in %s: %v", a.IfName, a.Netns, err)
-		return 0
+		return nil
 	}
 	checkLink(diff, link, a.PodMAC)
 	for _, addr := range a.Addresses {
@@ -73,7 +85,7 @@ func checkPod(diff *differences, a cni.Attachment) int {
 			checkRoute(diff, link, route)
 		}
 	}
-	return link.Attrs().ParentIndex
+	return link
 }
 
 func checkLink(diff *differences, link netlink.Link, mac cni.MAC) {

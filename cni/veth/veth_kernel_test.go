@@ -202,6 +202,18 @@ func TestCheckFindsAnotherPeer(t *testing.T) {
 	}
 }
 
+// Interface indexes are unique only within a namespace.
+func TestCheckFindsAnotherPairWithTheSameIndexes(t *testing.T) {
+	l := node(t)
+	a := attachment("a", sandbox(t), "10.1.0.2")
+	const podIndex = 1000
+	within(t, a.Netns, "ip", "link", "add", "eth0", "index", fmt.Sprint(podIndex), "type", "veth", "peer", "other", "index", fmt.Sprint(podIndex+1))
+	run(t, "ip", "link", "add", a.HostInterface, "index", fmt.Sprint(podIndex+1), "type", "veth", "peer", "eth0", "index", fmt.Sprint(podIndex), "netns", sandbox(t))
+	if err := l.Check(t.Context(), a); err == nil || !strings.Contains(err.Error(), "is not the peer of") {
+		t.Errorf("error %v", err)
+	}
+}
+
 func TestCreateRefusesAnInterfaceThatIsThere(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2")
