@@ -20,9 +20,14 @@ type Input struct {
 	enforcer *Enforcer
 	order    *order
 	screen   *screen
-	released releasedCIDRs // the enforcer's
 	hints    *hintQueue
 	modes    namespaceModes
+
+	// Only the enforcer's goroutine uses these.
+	network  compile.Network
+	fits     func(netip.Prefix) bool // nil before the first network
+	released releasedCIDRs
+	expiry   *time.Timer
 }
 
 // NewInput makes the input of an enforcer. The number of nodes in the cluster spaces the questions to the API server.
@@ -70,9 +75,24 @@ func changed[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	// The queue is that of policies, so a policy that is handed in later never meets older Node labels.
 	in.enforcer.Put(everyOf[policy.Node]{}, func(r *compile.Compiler) {
-		r.SetNetwork(in.released.keep(n, time.Now(), fits))
+		if in.fits == nil {
+			in.released.inherit(n.Unassigned(in.enforcer.found), time.Now())
+		}
+		in.network, in.fits = n, fits
+		in.setNetwork(r)
 		in.screen.nodes(n.Nodes, r)
 	})
+}
+
+// setNetwork gives the compiler the latest network with the released CIDRs, and runs again when the next of those expires.
+func (in *Input) setNetwork(r *compile.Compiler) {
+	r.SetNetwork(in.released.keep(in.network, time.Now(), in.fits))
+	if in.expiry != nil {
+		in.expiry.Stop()
+	}
+	if at, ok := in.released.nextExpiry(); ok {
+		in.expiry = time.AfterFunc(time.Until(at), func() { in.enforcer.Put(everyOf[releasedCIDR]{}, in.setNetwork) })
+	}
 }
 
 // Written returns when the kernel has what was handed in before. While the enforcer does not write yet, it returns at once: the

@@ -55,6 +55,21 @@ func (v *releasedCIDRs) keep(n compile.Network, now time.Time, fits func(netip.P
 	return n
 }
 
+// inherit takes over the released CIDRs of the previous agent. The table does not record when they were released, so their hour
+// starts again.
+func (v *releasedCIDRs) inherit(cidrs []netip.Prefix, now time.Time) {
+	for _, cidr := range cidrs {
+		v.gone = append(v.gone, releasedCIDR{cidr, now})
+	}
+}
+
+func (v *releasedCIDRs) nextExpiry() (time.Time, bool) {
+	if len(v.gone) == 0 {
+		return time.Time{}, false
+	}
+	return v.gone[0].since.Add(releasedFor), true
+}
+
 func prefixSet(all []netip.Prefix) map[netip.Prefix]bool {
 	set := make(map[netip.Prefix]bool, len(all))
 	for _, p := range all {

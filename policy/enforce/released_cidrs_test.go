@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -74,4 +75,64 @@ func TestVacatedIsBounded(t *testing.T) {
 	if len(got.Vacated) != maxReleased || got.Vacated[0] != prefixes("10.0.1.0/24")[0] {
 		t.Errorf("%d CIDRs from %s on", len(got.Vacated), got.Vacated[0])
 	}
+}
+
+// runWithNodes starts an enforcer on a table and gives it one node for each pod CIDR. It returns a function that replaces the nodes.
+func runWithNodes(t *testing.T, table *memoryTable, fits func(netip.Prefix) bool, cidrs ...string) (setNodes func(...string)) {
+	t.Helper()
+	e, _ := startEnforcer(t, table)
+	in := NewInput(e.log, e, Sources{}, func() int { return 1 })
+	setNodes = func(cidrs ...string) {
+		n := compile.Network{Node: cidrs[0]}
+		for _, cidr := range cidrs {
+			n.Nodes = append(n.Nodes, policy.Node{Name: cidr, PodCIDRs: prefixes(cidr)})
+		}
+		in.Network(n, fits)
+		synctest.Wait()
+	}
+	setNodes(cidrs...)
+	e.Complete()
+	synctest.Wait()
+	return setNodes
+}
+
+func wantClusterRanges(t *testing.T, table *memoryTable, when string, want ...string) {
+	t.Helper()
+	synctest.Wait()
+	have, _ := table.Read(t.Context())
+	if diff := cmp.Diff(want, texts(compile.Network{}.Unassigned(have))); diff != "" {
+		t.Errorf("%s: the cluster's ranges (-want +got):\n%s", when, diff)
+	}
+}
+
+func TestVacatedCIDRsExpireWithoutANodeChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const own, first, second = "10.244.1.0/24", "10.244.2.0/24", "10.244.4.0/24"
+		table := &memoryTable{}
+		setNodes := runWithNodes(t, table, anyCIDR, own, first, second)
+		setNodes(own, second)
+		time.Sleep(time.Minute)
+		setNodes(own)
+		time.Sleep(releasedFor - time.Minute - time.Second)
+		wantClusterRanges(t, table, "just before an hour", own, first, second)
+		time.Sleep(time.Second)
+		wantClusterRanges(t, table, "an hour after the first deletion", own, second)
+		time.Sleep(time.Minute)
+		wantClusterRanges(t, table, "an hour after the second deletion", own)
+	})
+}
+
+// One Node is deleted before the agent stops, and the others while it is down.
+func TestVacatedCIDRsSurviveARestart(t *testing.T) {
+	const own, before, during, during6, refused = "10.244.1.0/24", "10.244.2.0/24", "10.244.3.0/24", "fd00:1::/64", "10.96.0.0/24"
+	table := &memoryTable{}
+	synctest.Test(t, func(t *testing.T) {
+		runWithNodes(t, table, anyCIDR, own, before, during, during6, refused)(own, during, during6, refused)
+	})
+	synctest.Test(t, func(t *testing.T) {
+		runWithNodes(t, table, func(p netip.Prefix) bool { return !p.Overlaps(prefixes(refused)[0]) }, own)
+		wantClusterRanges(t, table, "after the restart", own, "10.244.2.0/23", during6)
+		time.Sleep(releasedFor)
+		wantClusterRanges(t, table, "an hour later", own)
+	})
 }

@@ -97,6 +97,11 @@ func inBounds() []mutant {
 			pkg: "./identity", test: "TestAddressesOutsideOfTheNodeDoNotCount",
 		},
 		{
+			name: "a restarted agent forgets released pod CIDRs", file: "policy/enforce/input.go",
+			right: "n.Unassigned(in.enforcer.found)", wrong: "nil",
+			pkg: "./policy/enforce", test: "TestVacatedCIDRsSurviveARestart",
+		},
+		{
 			name: "a refused CIDR stays the cluster's", file: "policy/enforce/released_cidrs.go",
 			right: " || !fits(g.cidr)", wrong: " || false && fits(g.cidr)",
 			pkg: "./cmd/kith-agent", test: "TestRefusedCIDRIsNotVacated",
