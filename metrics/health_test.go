@@ -7,9 +7,10 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/netip"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/kithtest"
 )
 
 func TestProbes(t *testing.T) {
@@ -49,11 +50,11 @@ func TestStuckAgentIsNotAlive(t *testing.T) {
 
 // TestProbesWaitForTheirPort holds that a port in use ends no agent: it is taken once it is free, and given back.
 func TestProbesWaitForTheirPort(t *testing.T) {
-	taken, err := net.Listen("tcp", netip.AddrPortFrom(loopback, 0).String())
+	at := kithtest.ReservePort(t)
+	taken, err := net.Listen("tcp", at.String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := netip.MustParseAddrPort(taken.Addr().String())
 	m := New(options(node))
 	waits := func() []string { return []string{"mesh is not up"} }
 	ctx, cancel := context.WithCancel(t.Context())

@@ -43,7 +43,7 @@ func TestServe(t *testing.T) {
 	if err := m.Serve(t.Context(), netip.AddrPort{}); err != nil {
 		t.Errorf("without an address: %v", err)
 	}
-	at := freePort(t)
+	at := kithtest.ReservePort(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- m.Serve(ctx, at) }()
@@ -66,7 +66,7 @@ func TestServe(t *testing.T) {
 
 // TestConnectionsAreBounded: who opens connections and says nothing takes some of them, not the agent's memory.
 func TestConnectionsAreBounded(t *testing.T) {
-	m, at := New(options(node)), freePort(t)
+	m, at := New(options(node)), kithtest.ReservePort(t)
 	go func() { _ = m.Serve(t.Context(), at) }()
 	get(t, at, "/metrics")
 	http.DefaultClient.CloseIdleConnections()
@@ -91,16 +91,6 @@ func TestConnectionsAreBounded(t *testing.T) {
 	if answered == 0 || answered > mostConnections {
 		t.Errorf("%d of %d connections were answered, want at most %d", answered, len(all), mostConnections)
 	}
-}
-
-func freePort(t *testing.T) netip.AddrPort {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = l.Close() }()
-	return netip.MustParseAddrPort(l.Addr().String())
 }
 
 // get asks until somebody answers.

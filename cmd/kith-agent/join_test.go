@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"net/netip"
 	"slices"
 	"strings"
 	"testing"
@@ -26,11 +25,11 @@ func (believer) Conflict(string)          {}
 // TestTakenPortIsWaitedFor: a port that another process has does not end the agent. Status names port, cause and fix, and
 // gossip starts once the port is free.
 func TestTakenPortIsWaitedFor(t *testing.T) {
-	other, err := net.ListenPacket("udp", "127.0.0.1:0")
+	at := kithtest.ReservePort(t)
+	other, err := net.ListenPacket("udp", at.String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	at := netip.MustParseAddrPort(other.LocalAddr().String())
 	a := &agent{log: slog.New(slog.DiscardHandler), self: &engine.Self{}, enforcer: &enforce.Enforcer{}}
 	tries := 0
 	ctx, end := context.WithCancel(t.Context())

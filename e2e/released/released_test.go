@@ -7,7 +7,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -15,6 +14,8 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	"github.com/kithnet/kith/e2e/internal/testport"
 )
 
 func tgz(t *testing.T, files map[string]string) []byte {
@@ -129,14 +130,7 @@ func TestWhatIsWrongIsRefused(t *testing.T) {
 
 // TestNoNetwork: only the first file is tried.
 func TestNoNetwork(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	refused := "http://" + l.Addr().String()
-	if err := l.Close(); err != nil {
-		t.Fatal(err)
-	}
+	refused := "http://" + testport.Reserve(t).String()
 	var said strings.Builder
 	s := New(t.TempDir(), []File{
 		{URL: refused + "/a", Sums: sum(nil), Programs: []string{"a"}}, {URL: refused + "/b", Sums: sum(nil), Programs: []string{"b"}},

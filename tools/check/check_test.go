@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -189,5 +190,31 @@ func TestTableNamesFailedTests(t *testing.T) {
 	err := summarize(&out, []result{{name: "guest", err: errors.New("exit status 1"), failures: said}})
 	if want := "0s\n           TestGuest (9s)\n           TestInside (1s)\n"; err == nil || !strings.Contains(out.String(), want) {
 		t.Errorf("%v:\n%s", err, &out)
+	}
+}
+
+func TestVulnStageDialsNothingWithDownloadsOff(t *testing.T) {
+	for _, tt := range []struct {
+		downloads, database, want string
+		dials                     int
+	}{
+		{"off", "", "", 0},
+		{"off", "https://mirror.invalid", "", 0},
+		{"off", "file:///db", "file:///db", 0},
+		{"", "https://mirror.invalid", "https://mirror.invalid", 0},
+		{"", "", "", 1},
+	} {
+		t.Setenv("KITH_DOWNLOADS", tt.downloads)
+		t.Setenv("GOVULNDB", tt.database)
+		dials := 0
+		got, err := chooseDatabase(t.Context(), func(context.Context, string, string) (net.Conn, error) {
+			dials++
+			return nil, errors.New("unreachable")
+		})
+		var notRun cannotRun
+		if excused := errors.As(err, &notRun) && notRun.excused; got != tt.want || dials != tt.dials || excused != (tt.want == "") {
+			t.Errorf("KITH_DOWNLOADS=%s GOVULNDB=%s: got %q, %d dials and error %v, want %q and %d dials",
+				tt.downloads, tt.database, got, dials, err, tt.want, tt.dials)
+		}
 	}
 }

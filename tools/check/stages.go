@@ -53,15 +53,31 @@ func format(ctx context.Context, r runner) error {
 const vulnerabilityDatabase = "vuln.go.dev"
 
 func vulnerabilities(ctx context.Context, r runner) error {
-	if os.Getenv("GOVULNDB") == "" {
-		dialer := net.Dialer{Timeout: 5 * time.Second}
-		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(vulnerabilityDatabase, "443"))
-		if err != nil {
-			return cannotRun{"the vulnerability database cannot be reached, and $GOVULNDB names no other: " + err.Error(), true}
-		}
-		_ = conn.Close()
+	dialer := net.Dialer{Timeout: 5 * time.Second}
+	database, err := chooseDatabase(ctx, dialer.DialContext)
+	if err != nil {
+		return err
 	}
-	return r.run(ctx, command{args: tool(r, "govulncheck", "./...")})
+	// govulncheck does not read $GOVULNDB itself.
+	return r.run(ctx, command{args: tool(r, "govulncheck", "-db", database, "./...")})
+}
+
+// chooseDatabase returns the URL of the vulnerability database. With KITH_DOWNLOADS=off it resolves and dials no host, and
+// accepts only a local copy.
+func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) (string, error) {
+	database := os.Getenv("GOVULNDB")
+	if os.Getenv("KITH_DOWNLOADS") == "off" && !strings.HasPrefix(database, "file://") {
+		return "", cannotRun{"KITH_DOWNLOADS=off, and $GOVULNDB is not the file:// URL of a local vulnerability database", true}
+	}
+	if database != "" {
+		return database, nil
+	}
+	conn, err := dial(ctx, "tcp", net.JoinHostPort(vulnerabilityDatabase, "443"))
+	if err != nil {
+		return "", cannotRun{"the vulnerability database cannot be reached, and $GOVULNDB names no other: " + err.Error(), true}
+	}
+	_ = conn.Close()
+	return "https://" + vulnerabilityDatabase, nil
 }
 
 // test runs tests without what `go test` takes of `go vet`: lint has all of it, and the parts would look at every dependency

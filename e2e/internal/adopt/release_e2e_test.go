@@ -5,7 +5,6 @@ package adopt
 import (
 	"crypto/sha256"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/testport"
 )
 
 const releaseVersion = "v0.0.1-rc.1"
@@ -115,11 +115,9 @@ func newRegistry(t *testing.T) registry {
 	dir := t.TempDir()
 	// The package is only unpacked: installed, it would start a server.
 	run(t, checkout(t, "e2e"), nil, "go", "run", "./cmd/packages", "-unpack", dir, "docker-registry")
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	must(t, free.Close())
-	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n", filepath.Join(dir, "storage"), free.Addr())
-	return registry{filepath.Join(dir, "usr/bin/docker-registry"), writeFile(t, config), free.Addr().String()}
+	address := testport.Reserve(t).String()
+	config := fmt.Sprintf("version: 0.1\nstorage: {filesystem: {rootdirectory: %q}}\nhttp: {addr: %q}\n", filepath.Join(dir, "storage"), address)
+	return registry{filepath.Join(dir, "usr/bin/docker-registry"), writeFile(t, config), address}
 }
 
 // serve runs a server on the shared storage until the test ends.

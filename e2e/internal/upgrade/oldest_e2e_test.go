@@ -5,7 +5,6 @@ package upgrade
 import (
 	"crypto/rand"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"testing"
 
 	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/internal/testport"
 )
 
 const crd = "clusternetworkpolicies.policy.networking.k8s.io"
@@ -118,10 +118,7 @@ func startAPIServer(t *testing.T) tool {
 	t.Helper()
 	store, server := conda(t, etcd, "etcd"), conda(t, oldestKubernetes, "kube-apiserver")
 	dir, token := t.TempDir(), rand.Text()
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	port := listener.Addr().(*net.TCPAddr).Port
-	must(t, listener.Close())
+	port := testport.Reserve(t).Port()
 	kubectl := tool{conda(t, oldestKubectl, "kubectl"), filepath.Join(dir, "kubeconfig")}
 	must(t, os.WriteFile(kubectl.kubeconfig, fmt.Appendf(nil, `
 clusters: [{name: test, cluster: {server: "https://127.0.0.1:%d", certificate-authority: apiserver.crt}}]

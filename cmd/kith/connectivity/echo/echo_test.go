@@ -10,12 +10,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/kithnet/kith/kithtest"
 )
 
 // serveHere serves on a port of loopback, until the test ends or the function is called.
 func serveHere(t *testing.T) (address string, stop func()) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	l, err := net.Listen("tcp", kithtest.ReservePort(t).String())
 	if err != nil {
 		t.Fatal(err)
 	}
