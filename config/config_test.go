@@ -231,7 +231,7 @@ func TestLoadRejectsLargeFilesUnread(t *testing.T) {
 
 // TestReleasedKeys: testdata has every key of each release, with its default in that release.
 func TestReleasedKeys(t *testing.T) {
-	for _, release := range []string{"81b3b15", "75ce8d8"} {
+	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		if _, err := Load("testdata/" + release + ".yaml"); err != nil {
 			t.Error(err)
 		}

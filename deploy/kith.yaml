@@ -2512,7 +2512,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2559,7 +2559,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
   annotations:
@@ -2575,7 +2575,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
     # The agent needs hostNetwork, hostPath volumes and NET_ADMIN.
@@ -2592,7 +2592,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 automountServiceAccountToken: false
@@ -2604,7 +2604,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -2651,7 +2651,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2671,7 +2671,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -2692,7 +2692,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2712,7 +2712,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -2737,7 +2737,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2757,7 +2757,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -2775,7 +2775,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 roleRef:
@@ -2796,7 +2796,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 rules:
@@ -2823,7 +2823,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2914,7 +2914,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2931,7 +2931,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2968,7 +2968,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -2983,7 +2983,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3016,7 +3016,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3031,7 +3031,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3064,7 +3064,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3079,7 +3079,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 data:
@@ -3240,7 +3240,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3281,7 +3281,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: wireguard
-          image: docker.io/kithnet/kith:v0.2.0
+          image: docker.io/kithnet/kith:v0.3.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]
@@ -3332,7 +3332,7 @@ metadata:
   labels:
     app.kubernetes.io/name: kith
     app.kubernetes.io/instance: kith
-    app.kubernetes.io/version: "v0.2.0"
+    app.kubernetes.io/version: "v0.3.0"
     app.kubernetes.io/component: cni
     app.kubernetes.io/part-of: kith
 spec:
@@ -3348,7 +3348,7 @@ spec:
       labels:
         app.kubernetes.io/name: kith
         app.kubernetes.io/instance: kith
-        app.kubernetes.io/version: "v0.2.0"
+        app.kubernetes.io/version: "v0.3.0"
       annotations:
         kubectl.kubernetes.io/default-container: agent
         # Restarts the pods when the configuration changes.
@@ -3377,7 +3377,7 @@ spec:
       initContainers:
         # Copies the CNI plugins to the host, replacing each file atomically.
         - name: install-cni
-          image: docker.io/kithnet/kith:v0.2.0
+          image: docker.io/kithnet/kith:v0.3.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent, install-cni]
           args: [--config=/etc/kith/kith.yaml]
@@ -3395,7 +3395,7 @@ spec:
             - {name: cni-bin, mountPath: "/opt/cni/bin" }
       containers:
         - name: agent
-          image: docker.io/kithnet/kith:v0.2.0
+          image: docker.io/kithnet/kith:v0.3.0
           imagePullPolicy: IfNotPresent
           command: [/kith-agent]
           args: [--config=/etc/kith/kith.yaml, --proc-sys=/host/proc/sys]
@@ -3447,7 +3447,7 @@ spec:
             - {name: sysctl, mountPath: /host/proc/sys/net}
         # A process of its own, so that a restart of the agent does not cut the tunnel.
         - name: wireguard
-          image: docker.io/kithnet/kith:v0.2.0
+          image: docker.io/kithnet/kith:v0.3.0
           imagePullPolicy: IfNotPresent
           command: [/kith-wireguard]
           args: [--config=/etc/kith/kith.yaml]

@@ -41,7 +41,7 @@ func TestReleasedJournals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for release, network := range map[string]string{"4c741f4": "", "81b3b15": "kith", "75ce8d8": "kith"} {
+	for release, network := range map[string]string{"4c741f4": "", "81b3b15": "kith", "75ce8d8": "kith", "c242c0ec": "kith"} {
 		data, err := os.ReadFile(filepath.Join("testdata/released", release, fileName))
 		if err != nil {
 			t.Fatal(err)
@@ -63,7 +63,7 @@ func TestReleasedJournals(t *testing.T) {
 		if !reflect.DeepEqual(st.records, want) || !reflect.DeepEqual(st.freed.order, append(addresses("3"), addresses("6")...)) {
 			t.Errorf("%s: read %+v and free addresses %v, want %+v", release, st.records, st.freed.order, want)
 		}
-		if release == "75ce8d8" && string(written) != string(data) {
+		if (release == "75ce8d8" || release == "c242c0ec") && string(written) != string(data) {
 			t.Errorf("a rollback to %s needs\n%s\nbut this build writes\n%s", release, data, written)
 		}
 	}

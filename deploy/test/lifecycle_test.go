@@ -39,7 +39,7 @@ func rendered(t *testing.T, c *chart.Chart, values chartutil.Values) string {
 
 // TestReusedValues: with --reuse-values, an earlier release's values.yaml replaces the chart's.
 func TestReusedValues(t *testing.T) {
-	for _, commit := range []string{"81b3b15", "75ce8d8"} {
+	for _, commit := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		c, defaults := render(t, homeNamespace, nil)
 		want := slices.Sorted(maps.Keys(objects(t, rendered(t, c, defaults))))
 		c.Values = parseValues(t, read(t, "testdata/values-"+commit+".yaml"))

@@ -26,8 +26,12 @@ func Releases() []Release {
 		// would compile all of client-go again.
 		{Commit: "81b3b15", Version: "v0.1.0", Modules: "75ce8d8"},
 		{Commit: "75ce8d8", Version: "v0.1.0", Modules: "75ce8d8"},
+		{Commit: "c242c0ec", Version: "v0.2.0", Modules: "c242c0ec"},
 	}
 }
+
+// NeedsPreUpgrade reports whether the release's CNI plugin makes a Node NotReady while its agent is replaced.
+func (r Release) NeedsPreUpgrade() bool { return r.Version == "v0.1.0" }
 
 // Export writes paths of a commit, or all of its files, to a directory.
 func (b *Builder) Export(ctx context.Context, commit, dir string, paths ...string) error {

@@ -8,7 +8,7 @@ resources:
 images:
   - name: docker.io/kithnet/kith
     newName: registry.example.com/kithnet/kith
-    newTag: v0.2.0
+    newTag: v0.3.0
 patches:
   - patch: |
       apiVersion: v1

@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-const firstRelease, rollbackRelease = "81b3b15", "75ce8d8"
+// releases returns the directories of testdata, oldest first. A rollback is supported to all but the first.
+func releases() []string { return []string{"81b3b15", "75ce8d8", "c242c0ec"} }
 
 // state is the decoded content of a state directory.
 type state struct {
@@ -52,7 +53,7 @@ func load(t *testing.T, f disk.Folder) (s state) {
 
 // TestReleasedStateRestoresTheMesh rebuilds the mesh from the files of each release, as an agent does without the API server.
 func TestReleasedStateRestoresTheMesh(t *testing.T) {
-	for _, release := range []string{firstRelease, rollbackRelease} {
+	for _, release := range releases() {
 		t.Run(release, func(t *testing.T) {
 			s := load(t, fixture(t, release))
 			public, generation := s.keys.Public()
@@ -86,9 +87,15 @@ func TestReleasedStateRestoresTheMesh(t *testing.T) {
 	}
 }
 
-// TestStateSurvivesARollback checks that this build signs and writes exactly the bytes that the last release did.
+// TestStateSurvivesARollback checks that this build signs and writes exactly the bytes that those releases did.
 func TestStateSurvivesARollback(t *testing.T) {
-	f := fixture(t, rollbackRelease)
+	for _, release := range releases()[1:] {
+		t.Run(release, func(t *testing.T) { checkRewrittenState(t, release) })
+	}
+}
+
+func checkRewrittenState(t *testing.T, release string) {
+	f := fixture(t, release)
 	s := load(t, f)
 	claims := claim.NewStore(7950)
 	claims.SetNodes(overlay.Claimants(s.cache.Nodes))
@@ -99,7 +106,7 @@ func TestStateSurvivesARollback(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	released := fixture(t, rollbackRelease)
+	released := fixture(t, release)
 	for _, name := range []string{"claim", "mesh", "preshared", wireguard.KeyFile} {
 		want, _ := released.File(name).Read()
 		if got, err := f.File(name).Read(); err != nil || !bytes.Equal(got, want) {
@@ -126,7 +133,7 @@ func TestOnlyClonedStateIsDiscarded(t *testing.T) {
 		"clone":               {"n3", intact, true},
 		"interrupted discard": {"n3", without("signing.key"), true},
 	} {
-		for _, release := range []string{firstRelease, rollbackRelease} {
+		for _, release := range releases() {
 			f := fixture(t, release)
 			if err := c.damage(f); err != nil {
 				t.Fatal(err)

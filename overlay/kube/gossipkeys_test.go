@@ -126,7 +126,7 @@ func TestGossipKeyRefused(t *testing.T) {
 
 // TestReleasedGossipSecrets reads Secrets that the code of each release created. Their keys protect nothing.
 func TestReleasedGossipSecrets(t *testing.T) {
-	for release, acceptances := range map[string]int{"81b3b15": 0, "75ce8d8": 1} {
+	for release, acceptances := range map[string]int{"81b3b15": 0, "75ce8d8": 1, "c242c0ec": 1} {
 		text, err := os.ReadFile("testdata/gossip-" + release + ".json")
 		var secret corev1.Secret
 		if err := errors.Join(err, json.Unmarshal(text, &secret)); err != nil {

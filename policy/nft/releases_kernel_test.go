@@ -27,7 +27,7 @@ func loaded(t *testing.T, file string) ruleset.Ruleset {
 // addresses learned from DNS. A rollback keeps the table, too.
 func TestTablesOfReleases(t *testing.T) {
 	current := loaded(t, "../compile/testdata/domains.nft")
-	for _, release := range []string{"81b3b15", "75ce8d8"} {
+	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		t.Run(release, func(t *testing.T) {
 			ns := kithtest.NewNamespace(t)
 			nftTool(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))

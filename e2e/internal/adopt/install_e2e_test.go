@@ -157,13 +157,14 @@ func TestWorkflows(t *testing.T) {
 	run(t, checkout(t), nil, append([]string{tool(t, "actionlint")}, files...)...)
 }
 
-// TestUpgradeWithCLI takes over the manifest of the latest release, changes the configuration, and refuses a Helm release.
+// TestUpgradeWithCLI takes over the manifest of the last release that needs the pre-upgrade step, changes the configuration,
+// and refuses a Helm release.
 func TestUpgradeWithCLI(t *testing.T) {
 	l := newLab(t, 2, cluster.Dual).withCheckout()
 	l.waitForNodes()
 	l.addPlugins("loopback") // a distribution's copy must stay
 	before := l.state()
-	builder, dir, release := newBuilder(t), t.TempDir(), artifacts.Releases()[len(artifacts.Releases())-1]
+	builder, dir, release := newBuilder(t), t.TempDir(), artifacts.Releases()[1]
 	old, err := builder.ReleaseImage(t.Context(), release)
 	must(t, err)
 	must(t, builder.Export(t.Context(), release.Commit, dir, "deploy"))

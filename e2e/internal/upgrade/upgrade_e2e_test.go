@@ -18,7 +18,8 @@ import (
 )
 
 // TestUpgrade installs a release on two nodes, upgrades to the checkout and uninstalls, under allowed and denied traffic.
-// With KITH_UPGRADES=all it does so for every release and installer, and also rolls back to the latest release.
+// The upgrade from the latest release's manifest pauses while the nodes run different versions.
+// With KITH_UPGRADES=all it covers every release and installer, and also rolls back to each release but the first.
 func TestUpgrade(t *testing.T) {
 	mode := os.Getenv("KITH_UPGRADES")
 	if mode != "" && mode != "all" {
@@ -41,14 +42,21 @@ func TestUpgrade(t *testing.T) {
 				s := newScenario(t, release, image)
 				steps := s.install(t, release, by.helm)
 				s.startWorkloads(t)
-				s.withReadyNodes(t, "upgrade", steps.upgrade)
-				s.checkPreUpgrade(t)
+				s.withReadyNodes(t, "upgrade", func() {
+					if primary {
+						s.runMixedVersions(t, release)
+					}
+					steps.upgrade()
+				})
+				if release.NeedsPreUpgrade() {
+					s.checkPreUpgrade(t)
+				}
 				s.startPod(t, "after-upgrade")
 				if primary {
 					s.restart(t)
 				}
-				if mode == "all" && latest {
-					// The old CNI plugin fails STATUS until its agent is ready, so a Node can be NotReady briefly.
+				if mode == "all" && i > 0 {
+					// The CNI plugin of v0.1.0 fails STATUS until its agent is ready, so a Node can be NotReady briefly.
 					s.rollout(t, "rollback", steps.rollback)
 					s.startPod(t, "after-rollback")
 				}
@@ -127,13 +135,17 @@ func (s *scenario) install(t *testing.T, release artifacts.Release, helmPackage 
 	s.kubectl.run(t, "apply", "-f", old)
 	return procedures{
 		upgrade: func() {
-			s.kubectl.run(t, "apply", "-f", "build/pre-upgrade.yaml")
-			s.waitRollout(t)
-			s.kubectl.run(t, "delete", "-f", "build/pre-upgrade.yaml")
+			if release.NeedsPreUpgrade() {
+				s.kubectl.run(t, "apply", "-f", "build/pre-upgrade.yaml")
+				s.waitRollout(t)
+				s.kubectl.run(t, "delete", "-f", "build/pre-upgrade.yaml")
+			}
 			s.kubectl.run(t, "apply", "-f", "build/kith.yaml")
 		},
 		rollback: func() {
-			s.kubectl.run(t, "-n", "kith-system", "delete", "daemonset/kith-wireguard", "--ignore-not-found", "--cascade=foreground")
+			if release.Version == "v0.1.0" { // it has no standby DaemonSet
+				s.kubectl.run(t, "-n", "kith-system", "delete", "daemonset/kith-wireguard", "--ignore-not-found", "--cascade=foreground")
+			}
 			s.kubectl.run(t, "apply", "-f", old)
 		},
 		uninstall: func() { s.kubectl.run(t, "delete", "-f", "deploy/uninstall.yaml", "--ignore-not-found") },

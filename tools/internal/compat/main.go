@@ -17,7 +17,7 @@ import (
 	"strings"
 )
 
-const latestRelease = "75ce8d8"
+const latestRelease = "c242c0ec"
 
 func main() {
 	revision := latestRelease

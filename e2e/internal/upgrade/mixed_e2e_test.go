@@ -1,0 +1,100 @@
+//go:build e2e
+
+package upgrade
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+// agentStatus is the part of `kith status --local -o json` that every release has.
+type agentStatus struct {
+	Version string
+	Keys    struct{ Generation, Settled uint32 }
+}
+
+// runMixedVersions upgrades only the second node. Both agents must then attach pods that reach the other node, enforce the
+// policies on them, complete a key rotation that either of them starts, and report no error.
+func (s *scenario) runMixedVersions(t *testing.T, release artifacts.Release) {
+	t.Helper()
+	old, upgraded := s.Members[0], s.Members[1]
+	s.upgradeOneNode(t, upgraded)
+	if first, second := s.healthyStatus(t, old).Version, s.healthyStatus(t, upgraded).Version; first != release.Version || second == first {
+		t.Fatalf("got versions %s and %s, want %s and the checkout's", first, second, release.Version)
+	}
+	s.startPod(t, "mixed-new")
+	s.kubectl.apply(t, podManifest("mixed-old", "app", old))
+	onOld, onUpgraded := s.traffic.pod(t, "mixed-old"), s.traffic.pod(t, "mixed-new")
+	s.traffic.allow(t, onOld, onUpgraded)
+	s.traffic.deny(t, s.traffic.pod(t, "unlisted"), onOld)
+	for _, initiator := range s.Members {
+		s.rotateKeys(t, initiator)
+		waitDelivered(t, "UDP", s.traffic.udp...)
+	}
+	s.traffic.checkDenied(t, "mixed versions")
+}
+
+// upgradeOneNode applies the checkout's manifest with the update strategy OnDelete, and deletes one agent.
+func (s *scenario) upgradeOneNode(t *testing.T, node cluster.Node) {
+	t.Helper()
+	root, err := artifacts.RepoRoot()
+	must(t, err)
+	manifest, err := os.ReadFile(filepath.Join(root, "build", "kith.yaml"))
+	must(t, err)
+	const rolling = "type: RollingUpdate\n    rollingUpdate:\n"
+	if n := strings.Count(string(manifest), rolling); n != 1 {
+		t.Fatalf("got %d matches for the agents' update strategy in the manifest, want 1", n)
+	}
+	s.kubectl.apply(t, strings.Replace(string(manifest), rolling, "type: OnDelete\n    rollingUpdate:\n", 1))
+	s.kubectl.run(t, "-n", "kith-system", "rollout", "status", "daemonset/kith-wireguard", "--timeout="+timeout.String())
+	generation := s.kubectl.run(t, "-n", "kith-system", "get", "daemonset/kith", "-o", "jsonpath={.metadata.generation}")
+	s.kubectl.run(t, "-n", "kith-system", "wait", "daemonset/kith", "--for=jsonpath={.status.observedGeneration}="+generation, "--timeout="+timeout.String())
+	s.kubectl.run(t, "-n", "kith-system", "delete", s.agentPod(t, node))
+}
+
+func (s *scenario) rotateKeys(t *testing.T, initiator cluster.Node) {
+	t.Helper()
+	want := s.healthyStatus(t, initiator).Keys.Generation + 1
+	_, err := s.runCLI(t, initiator, "mesh", "rotate", "--local")
+	must(t, err)
+	for _, node := range s.Members {
+		eventually(t, func() error {
+			if got := s.healthyStatus(t, node).Keys; got.Settled < want {
+				return fmt.Errorf("rotation from %s: got keys %+v on %s, want generation %d settled", initiator.Name, got, node.Name, want)
+			}
+			return nil
+		})
+	}
+}
+
+// healthyStatus waits until `kith status` exits with 0 on a node.
+func (s *scenario) healthyStatus(t *testing.T, node cluster.Node) (status agentStatus) {
+	t.Helper()
+	eventually(t, func() error {
+		out, err := s.runCLI(t, node, "status", "--local", "-o", "json")
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal([]byte(out), &status)
+	})
+	return status
+}
+
+// runCLI runs the CLI of a node's own agent image.
+func (s *scenario) runCLI(t *testing.T, node cluster.Node, args ...string) (string, error) {
+	t.Helper()
+	return s.kubectl.try(t, "", append([]string{"-n", "kith-system", "exec", s.agentPod(t, node), "-c", "agent", "--", "/kith"}, args...)...)
+}
+
+func (s *scenario) agentPod(t *testing.T, node cluster.Node) string {
+	t.Helper()
+	return strings.TrimSpace(s.kubectl.run(t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith",
+		"--field-selector=spec.nodeName="+node.Name, "-o", "name"))
+}
