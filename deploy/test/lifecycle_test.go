@@ -44,7 +44,7 @@ func TestReusedValues(t *testing.T) {
 		want := slices.Sorted(maps.Keys(objects(t, rendered(t, c, defaults))))
 		c.Values = parseValues(t, read(t, "testdata/values-"+commit+".yaml"))
 		config := read(t, "../../config/testdata/"+commit+".yaml")
-		quoted := regexp.MustCompile(`(?m): ([^\[\n]+)$`).ReplaceAllString(config, `: "$1"`)
+		quoted := regexp.MustCompile(`(?m): ([^\["\n]+)$`).ReplaceAllString(config, `: "$1"`)
 		for _, text := range []string{"", config, quoted} {
 			values := map[string]any{"config": parseValues(t, text), "maxUnavailable": "1", "monitoring": map[string]any{"rules": false}}
 			all, err := chartutil.ToRenderValues(c, values, chartutil.ReleaseOptions{Name: "kith", Namespace: homeNamespace, IsUpgrade: true}, nil)
