@@ -12,6 +12,12 @@ const (
 	CodePodNetworkContended Code = "PodNetworkContended"
 	// CodeNoFreeAddress is an exhausted pod CIDR.
 	CodeNoFreeAddress Code = "NoFreeAddress"
+	// CodePodStartFailing is a pod whose CNI ADD keeps failing or does not finish.
+	CodePodStartFailing Code = "PodStartFailing"
+	// CodeStateNotWritable is a failure to write the IPAM journal, usually because the disk is full.
+	CodeStateNotWritable Code = "StateNotWritable"
+	// CodePodCIDRCoversLocalServer is a gateway or DNS server of the node that has appeared inside a pod CIDR in use.
+	CodePodCIDRCoversLocalServer Code = "PodCIDRCoversLocalServer"
 	// CodeHostPortReserved is a pod with a hostPort that Kith uses.
 	CodeHostPortReserved Code = "HostPortReserved"
 	// CodeHostPortsNotRestored is a failure to check or restore the NAT rules of host ports.

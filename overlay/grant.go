@@ -54,7 +54,8 @@ const (
 // A CIDR that is outside of the bounds, or covers an address of this node, of its own node, or of an older one, is
 // refused. Of two that overlap, the one that was granted before holds, then that of the node created first, then that of
 // the smaller name. before is what was granted last, empty at the very first time: a node that was granted a CIDR does not
-// lose it because another says later that it has an address or a CIDR there.
+// lose it because another says later that it has an address or a CIDR there, or because a gateway or DNS server of
+// this node has moved there.
 func Grant(b Bounds, nodes, before []Node) Grants {
 	g := newGranting(b, nodes, before)
 	g.each(func(i int, cidr netip.Prefix, held bool) {
@@ -76,6 +77,7 @@ func Grant(b Bounds, nodes, before []Node) Grants {
 // granting holds what Grant knows half-way.
 type granting struct {
 	bounds   Bounds
+	retained Bounds // for CIDRs that were granted before: of the reserved ranges, only the API server's
 	nodes    []Node // the oldest first
 	held     map[claimedCIDR]bool
 	known    []nodeAddress // of all nodes, by address, then age
@@ -118,6 +120,10 @@ func (g *granting) each(visit func(node int, cidr netip.Prefix, held bool)) {
 
 func newGranting(b Bounds, nodes, before []Node) *granting {
 	g := &granting{bounds: b, nodes: slices.Clone(nodes), held: map[claimedCIDR]bool{}}
+	// Gateways and DNS servers are read before the first grant, so one inside a granted CIDR appeared later, and withdrawing the
+	// CIDR would cut off running pods. The API server's addresses arrive after the first grant, and must still correct it.
+	g.retained = b
+	g.retained.Reserved = slices.DeleteFunc(slices.Clone(b.Reserved), func(r Reserved) bool { return r.What != APIServer })
 	slices.SortFunc(g.nodes, byAge)
 	for _, n := range before {
 		for _, cidr := range n.PodCIDRs {
@@ -141,7 +147,11 @@ func (g *granting) grant(i int, cidr netip.Prefix, elder int) {
 	refuse := func(kind ProblemKind, why, fix string) {
 		g.problems.add(kind, n.Name, "pod CIDR %s refused: %s; %s", cidr, why, fix)
 	}
-	if why, fix := g.bounds.refusal(cidr); why != "" {
+	bounds := g.bounds
+	if g.held[claimedCIDR{n.Name, n.UID, cidr}] {
+		bounds = g.retained
+	}
+	if why, fix := bounds.refusal(cidr); why != "" {
 		refuse(CIDRRefused, why, fix)
 		return
 	}
@@ -150,6 +160,9 @@ func (g *granting) grant(i int, cidr netip.Prefix, elder int) {
 		return
 	}
 	for _, known := range g.inside(cidr) {
+		if known.node == i && n.listsMeshAddress(cidr, known.addr) {
+			continue
+		}
 		if owner := &g.nodes[known.node]; elder <= known.node && known.node <= i || owner.Name == g.bounds.Self {
 			refuse(CIDRCoversNodes, fmt.Sprintf("it covers address %s of node %s", known.addr, owner.Name), fixRange)
 			return
@@ -157,6 +170,17 @@ func (g *granting) grant(i int, cidr netip.Prefix, elder int) {
 	}
 	g.granted.add(cidr, n.Name)
 	n.PodCIDRs = append(n.PodCIDRs, cidr)
+	for _, r := range g.bounds.Reserved {
+		if cidr.Overlaps(r.Range) {
+			g.problems.add(CIDRCoversReserved, n.Name, "pod CIDR %s covers %s, %s", cidr, r.Range.Addr(), r.What)
+		}
+	}
+}
+
+// listsMeshAddress reports whether addr is only the address that Kith itself gives the node's WireGuard device from cidr. Some
+// kubelets and cloud providers list the addresses of all interfaces after the primary one.
+func (n Node) listsMeshAddress(cidr netip.Prefix, addr netip.Addr) bool {
+	return slices.Contains(MeshAddresses([]netip.Prefix{cidr}), addr) && !slices.Contains(n.Reached, addr) && addr != n.Underlay()[0]
 }
 
 // inside is the known addresses that a CIDR contains.

@@ -24,6 +24,9 @@ const (
 	NoEndpoint       ProblemKind = "no-endpoint"
 	UnderlayTooSmall ProblemKind = "underlay-too-small"
 
+	// CIDRCoversReserved is a CIDR that stays granted although a gateway or DNS server has appeared in it.
+	CIDRCoversReserved ProblemKind = "cidr-covers-reserved"
+
 	NotMigrated        ProblemKind = "not-migrated"
 	NodeTrafficPending ProblemKind = "node-traffic-pending"
 	NodeTrafficRefused ProblemKind = "node-traffic-refused"

@@ -41,7 +41,7 @@ func (a *agent) notReady() []string {
 // refusedCIDR says why this node was refused a pod CIDR, if it was.
 func (a *agent) refusedCIDR() string {
 	for _, p := range a.known.Grants().Problems {
-		if p.Node == a.node && p.Kind != overlay.AddressRefused {
+		if p.Node == a.node && p.Kind != overlay.AddressRefused && p.Kind != overlay.CIDRCoversReserved {
 			return p.Detail
 		}
 	}

@@ -31,6 +31,9 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 	case overlay.CIDRRefused, overlay.CIDRTaken, overlay.CIDRCoversNodes:
 		d.Code = agentapi.CodePodCIDRRefused // the remedy depends on the cause, and is part of Detail
 		d.Effect = "The CIDR is not routed, and no pod gets an IP from it."
+	case overlay.CIDRCoversReserved:
+		d.Code = agentapi.CodePodCIDRCoversLocalServer
+		d.Effect, d.Remedy = "The CIDR stays in use, so traffic to that address goes to the pod network.", "Unless it is a pod's IP, move it out of the pod range."
 	case overlay.AddressRefused:
 		d.Code = agentapi.CodeNodeAddressRefused
 		d.Effect, d.Remedy = "Policies do not treat the address as that node's.", "Check the Node's status.addresses and its kubelet's --node-ip."

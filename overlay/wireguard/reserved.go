@@ -3,9 +3,14 @@ package wireguard
 import (
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"github.com/kithnet/kith/overlay"
 )
@@ -25,11 +30,62 @@ func Reserved() ([]overlay.Reserved, error) {
 	gateways, err := Gateways()
 	add("this node's gateway", gateways...)
 	servers, unread := NameServers()
-	add("this node's DNS server", servers...)
+	add("this node's DNS server", slices.DeleteFunc(servers, isInLocalPodNetwork)...)
 	if addr, err := netip.ParseAddr(os.Getenv("KUBERNETES_SERVICE_HOST")); err == nil {
 		add(overlay.APIServer, addr.Unmap())
 	}
 	return out, errors.Join(err, unread)
+}
+
+// Gateways returns the next hops of this node's routes, except pods: a pod is inside a pod CIDR by definition.
+func Gateways() ([]netip.Addr, error) {
+	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
+	for errors.Is(err, netlink.ErrDumpInterrupted) {
+		routes, err = netlink.RouteList(nil, netlink.FAMILY_ALL)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("list routes: %w", err)
+	}
+	var out []netip.Addr
+	add := func(ip net.IP, linkIndex int) {
+		if addr, ok := netip.AddrFromSlice(ip); ok && !slices.Contains(out, addr.Unmap()) && !isPodVeth(linkIndex) && !isMeshDevice(linkIndex) {
+			out = append(out, addr.Unmap())
+		}
+	}
+	for _, r := range routes {
+		// flannel's VXLAN backend routes a pod CIDR through that CIDR's network address, which is no router of the node network.
+		if r.Dst != nil && r.Dst.IP.Equal(r.Gw) {
+			continue
+		}
+		add(r.Gw, r.LinkIndex)
+		for _, hop := range r.MultiPath {
+			add(hop.Gw, hop.LinkIndex)
+		}
+	}
+	return out, nil
+}
+
+// isInLocalPodNetwork reports whether addr is the IP of a pod of this node, or this node's mesh address.
+func isInLocalPodNetwork(addr netip.Addr) bool {
+	routes, err := netlink.RouteGetWithOptions(addr.AsSlice(), &netlink.RouteGetOptions{FIBMatch: true})
+	return err == nil && slices.ContainsFunc(routes, func(r netlink.Route) bool {
+		return r.Gw == nil && isPodVeth(r.LinkIndex) || r.Type == unix.RTN_LOCAL && isMeshDevice(r.LinkIndex)
+	})
+}
+
+// Every release uses these interface names.
+func isPodVeth(index int) bool { return strings.HasPrefix(interfaceName(index), "kith-") }
+func isMeshDevice(index int) bool {
+	return slices.Contains([]string{"kith0", "kith1"}, interfaceName(index))
+}
+
+// interfaceName returns "" for an interface that does not exist.
+func interfaceName(index int) string {
+	link, err := netlink.LinkByIndex(index)
+	if err != nil {
+		return ""
+	}
+	return link.Attrs().Name
 }
 
 // NameServers returns those that this node asks.

@@ -6,7 +6,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -136,29 +135,4 @@ func pathMTU(endpoint netip.AddrPort) (int, error) {
 		return 0, fmt.Errorf("read path MTU to %s: %w", endpoint, failed)
 	}
 	return mtu, nil
-}
-
-// Gateways are the next hops of this node's own routes. Those of the mesh's routes are none: they have no gateway.
-func Gateways() ([]netip.Addr, error) {
-	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
-	if err != nil {
-		return nil, fmt.Errorf("list routes: %w", err)
-	}
-	var out []netip.Addr
-	add := func(ip net.IP) {
-		if addr, ok := netip.AddrFromSlice(ip); ok && !slices.Contains(out, addr.Unmap()) {
-			out = append(out, addr.Unmap())
-		}
-	}
-	for _, r := range routes {
-		// flannel's VXLAN backend routes a pod CIDR through that CIDR's network address, which is no router of the node network.
-		if r.Dst != nil && r.Dst.IP.Equal(r.Gw) {
-			continue
-		}
-		add(r.Gw)
-		for _, hop := range r.MultiPath {
-			add(hop.Gw)
-		}
-	}
-	return out, nil
 }

@@ -1,0 +1,51 @@
+package overlay
+
+import (
+	"net/netip"
+	"slices"
+	"testing"
+
+	"github.com/kithnet/kith/kithtest"
+)
+
+// The second grant is also what a restarted agent computes from its cache.
+func TestGrantedCIDRSurvivesALaterGatewayOrDNSServer(t *testing.T) {
+	before := Grant(bounded(), asking(), nil).Nodes
+	for _, tt := range []struct {
+		node, address, what string
+		before              []Node
+		want                int // of the node's two CIDRs
+	}{
+		{"a", "10.244.1.9", "this node's gateway", before, 2},
+		{"a", "10.244.1.9", "this node's DNS server", before, 2},
+		{"b", "10.244.2.9", "this node's DNS server", before, 2},
+		{"b", "10.244.2.9", "this node's DNS server", nil, 1},
+		{"b", "10.244.2.9", APIServer, before, 1},
+	} {
+		b := bounded()
+		b.Reserved = append(b.Reserved, Reserve(netip.MustParseAddr(tt.address), tt.what))
+		g := Grant(b, asking(), tt.before)
+		if got := grantedTo(g, tt.node); len(got) != tt.want {
+			t.Errorf("%s at %s, granted before %t: got %v, want %d CIDRs", tt.what, tt.address, tt.before != nil, got, tt.want)
+		}
+		if len(g.Problems) != 1 || g.Problems[0].Node != tt.node || (g.Problems[0].Kind == CIDRRefused) != (tt.want == 1) {
+			t.Errorf("%s at %s: got problems %v, want one about node %s", tt.what, tt.address, g.Problems, tt.node)
+		}
+	}
+}
+
+func TestMeshAddressInNodeStatusDoesNotRefuseThePodCIDR(t *testing.T) {
+	mesh := kithtest.Addrs("10.244.1.1")
+	for _, self := range []string{"a", "b"} {
+		nodes := asking()
+		nodes[0].InternalIPs = slices.Concat(nodes[0].InternalIPs, mesh)
+		g := Grant(Bounds{Self: self}, nodes, nil)
+		if got := grantedTo(g, "a"); len(got) != 2 || slices.Contains(g.Nodes[0].Addresses, mesh[0]) {
+			t.Errorf("on %s: got CIDRs %v and node addresses %v, want two CIDRs and no mesh address", self, got, g.Nodes[0].Addresses)
+		}
+		nodes[0].InternalIPs, nodes[0].Reached = mesh, nil
+		if got := grantedTo(Grant(Bounds{Self: self}, nodes, nil), "a"); len(got) != 1 {
+			t.Errorf("on %s, with the primary address in the CIDR: got %v, want one CIDR", self, got)
+		}
+	}
+}
