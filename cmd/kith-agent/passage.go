@@ -25,7 +25,7 @@ func (a *agent) passages() passage.Node {
 		Firewalls: a.firewalls.Problems,
 		Full:      a.connections.Full,
 		Listening: a.links.Listening,
-		Inspect:   a.inspector().Inspect,
+		Inspect:   a.inspector().InspectWithLimits,
 		Log:       a.log,
 	}
 }

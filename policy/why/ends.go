@@ -26,6 +26,9 @@ func (c *course) departure(h heard) Station {
 	case c.from.node == "":
 		s.Says += " is outside the cluster; its path to the node was not checked"
 		s.doubt("")
+		if c.from.address.IsPrivate() {
+			s.note("if a pod forwards this traffic without masquerading it, that pod's node drops it as spoofed")
+		}
 	case !a.verified():
 		s.doubt("")
 	default:

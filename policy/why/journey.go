@@ -3,6 +3,7 @@ package why
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/identity"
@@ -55,6 +56,9 @@ func (w World) Plan(q Question) (Journey, error) {
 	if trouble != "" {
 		return j.stopped(Source, trouble), nil
 	}
+	if isGroupAddress(q.To.Address) && slices.ContainsFunc(from, func(p place) bool { return p.pod != nil && !p.pod.HostNetwork }) {
+		return j.stopped(Destination, fmt.Sprintf("Kith does not forward multicast or broadcast packets, such as those to %s", q.To.Address)), nil
+	}
 	all, kind, trouble, err := w.ways(q, from)
 	if err != nil {
 		return j, err
@@ -67,6 +71,10 @@ func (w World) Plan(q Question) (Journey, error) {
 		return j, fmt.Errorf("%s and %s are both outside the cluster", all[0].from, all[0].to)
 	}
 	return w.choose(j, all), nil
+}
+
+func isGroupAddress(a netip.Addr) bool {
+	return a.IsMulticast() || a == netip.AddrFrom4([4]byte{255, 255, 255, 255})
 }
 
 // ways is every way from some places to a target. Trouble says why there is none, and kind where the connection ends then.

@@ -1,0 +1,62 @@
+package inspect
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+
+	"github.com/vishvananda/netlink"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+)
+
+// InspectWithLimits is Inspect, but also names traffic that Kith drops by design, ahead of the failures that follow from it.
+func (n Node) InspectWithLimits(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
+	n.Inspect(ctx, f, p)
+	if limit, found := n.checkLimits(f); found {
+		first := slices.IndexFunc(p.Checks, func(c agentapi.Check) bool {
+			return c.Kind != agentapi.CheckSource || c.Result == agentapi.CheckFailed
+		})
+		if first < 0 {
+			first = len(p.Checks)
+		}
+		p.Checks = slices.Insert(p.Checks, first, limit)
+	}
+}
+
+func (n Node) checkLimits(f agentapi.Flow) (agentapi.Check, bool) {
+	const spoofed = "Kith drops packets from a pod whose source is not that pod's IP"
+	network := n.Network()
+	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
+	if from.location == localPod && (f.Destination.IsMulticast() || f.Destination == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
+		return check(agentapi.CheckRoute, agentapi.CheckFailed, "Kith does not forward multicast or broadcast packets, such as those to %s", f.Destination), true
+	}
+	if router, found := n.routingPod(from); found && router.Key != to.pod.Key {
+		return check(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s: masquerade in that pod",
+			f.Source, router.Pod.Namespace, router.Pod.Name, spoofed), true
+	}
+	if router, found := n.routingPod(to); found && router.Key != from.pod.Key {
+		return check(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s, so no reply arrives: run that pod with hostNetwork",
+			f.Destination, router.Pod.Namespace, router.Pod.Name, spoofed), true
+	}
+	return agentapi.Check{}, false
+}
+
+// routingPod returns the local pod through which the node routes an external address.
+func (n Node) routingPod(e endpoint) (cni.Attachment, bool) {
+	if e.location != external {
+		return cni.Attachment{}, false
+	}
+	routes, err := netlink.RouteGet(e.address.AsSlice())
+	if err != nil || len(routes) == 0 {
+		return cni.Attachment{}, false // Inspect reports a missing route
+	}
+	link, err := netlink.LinkByIndex(routes[0].LinkIndex)
+	for _, pod := range n.Attachments() {
+		if err == nil && pod.HostInterface == link.Attrs().Name {
+			return pod, true
+		}
+	}
+	return cni.Attachment{}, false
+}

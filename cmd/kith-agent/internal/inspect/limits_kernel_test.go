@@ -1,0 +1,36 @@
+//go:build kernel
+
+package inspect
+
+import (
+	"fmt"
+	"os/exec"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/agentapi"
+)
+
+func TestTrafficThatKithDropsByDesignIsNamed(t *testing.T) {
+	inNode(t, "ip route add default via 10.1.0.1", func(n Node) {
+		if out, err := exec.Command("ip", "route", "add", "192.168.82.0/24", "via", "10.1.0.2").CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, out)
+		}
+		for _, tt := range []struct{ from, to, want string }{
+			{"192.168.82.5", "10.1.0.1", "192.168.82.5 is routed through pod shop/web"},
+			{"10.1.0.1", "192.168.82.5", "so no reply arrives"},
+			{"10.1.0.2", "239.1.2.3", "does not forward multicast"},
+			{"10.1.0.2", "192.168.82.5", ""}, // the routing pod's own traffic
+			{"192.168.82.5", "10.1.0.2", ""},
+		} {
+			var p agentapi.Passage
+			n.InspectWithLimits(t.Context(), flowOf(tt.from, tt.to, unix.IPPROTO_UDP, 80), &p)
+			first, _ := obstacle(p.Checks)
+			if !strings.Contains(first.Detail, tt.want) || tt.want == "" && strings.Contains(fmt.Sprint(p.Checks), "routed through pod") {
+				t.Errorf("%s to %s: got %v, want the first obstacle %q", tt.from, tt.to, p.Checks, tt.want)
+			}
+		}
+	})
+}
