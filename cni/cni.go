@@ -12,7 +12,8 @@
 //     only after its gate is closed, its link is gone and the kernel has forgotten its connections: a
 //     crash between two steps leaks nothing that DEL or GC cannot find;
 //   - an Add that fails undoes all it did, or leaves the record for DEL and GC to finish;
-//   - everything of an attachment but its addresses and MTU follows from its Key;
+//   - everything of an attachment but its addresses and MTU follows from its Key, until a chained plugin
+//     or the pod sets another MAC address;
 //   - Del and GC succeed on what is gone already.
 //
 // Out of scope: sockets, files and the kernel (the packages below this one), locking (callers see to

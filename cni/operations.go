@@ -10,7 +10,7 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 )
 
-// Addresses gives attachments their addresses. What it gives is on disk when it returns.
+// Addresses gives attachments their addresses. What Allocate gives is on disk when it returns.
 type Addresses interface {
 	// Allocate records the attachment, with an address of each of the node's families, and returns it so.
 	Allocate(Attachment) (Attachment, error)
@@ -76,6 +76,8 @@ type Deps struct {
 	MTU func() int
 	// Passed, if there is one, is called after each step of an Add that went well.
 	Passed func(Step)
+	// AdoptMAC, if there is one, updates the record and the node to the MAC address that the pod's interface has now.
+	AdoptMAC func(context.Context, Attachment) error
 }
 
 // Step is a part of Add.

@@ -40,6 +40,8 @@ type Call struct {
 	IfName      string          `json:"ifName,omitempty"`
 	Args        string          `json:"args,omitempty"`
 	Config      json.RawMessage `json:"config"`
+	// AddError is set in the DEL that undoes an ADD which failed in the plugin after the agent's part had succeeded.
+	AddError string `json:"addError,omitempty"`
 }
 
 // Request is a Call that has been read and found valid.
@@ -51,6 +53,7 @@ type Request struct {
 	// InfraContainerID is what the kubelet calls the sandbox; usually the container ID again.
 	InfraContainerID string
 	Config           NetConf
+	AddError         string // of the Call
 }
 
 // NetConf is the network configuration that the runtime hands to the plugin.
@@ -151,7 +154,7 @@ func (c Call) Parse() (Request, error) {
 	if err != nil {
 		return Request{}, err
 	}
-	r := Request{Command: c.Command, Config: conf}
+	r := Request{Command: c.Command, Config: conf, AddError: c.AddError}
 	switch c.Command {
 	case CommandAdd, CommandCheck, CommandDel:
 		return c.parseAttachment(r)

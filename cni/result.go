@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -61,6 +62,13 @@ func Check(ctx context.Context, d Deps, r Request) error {
 	if !ok || !a.Complete {
 		return types.NewError(types.ErrUnknownContainer, "unknown attachment", r.Key.String())
 	}
+	// CRI-O sends CHECK right after the ADD of the last plugin, which may have set the MAC address.
+	if d.AdoptMAC != nil && announcesOtherMAC(r.Config.PrevResult, a) {
+		if err := d.AdoptMAC(ctx, a); err != nil {
+			return fmt.Errorf("check %s: %w", r.Key, err)
+		}
+		a, _ = d.Records.Get(r.Key)
+	}
 	var wrong []string
 	if a.Netns != r.Netns {
 		wrong = append(wrong, fmt.Sprintf("CNI_NETNS is %s, the attachment's is %s", r.Netns, a.Netns))
@@ -81,6 +89,17 @@ func Check(ctx context.Context, d Deps, r Request) error {
 	return nil
 }
 
+func announcesOtherMAC(prev *types100.Result, a Attachment) bool {
+	return slices.ContainsFunc(prev.Interfaces, func(iface *types100.Interface) bool {
+		return iface.Name == a.IfName && iface.Sandbox == a.Netns && !knownMAC(iface.Mac, a)
+	})
+}
+
+// knownMAC reports whether a result's MAC address is absent, the current one, or the one that ADD assigned.
+func knownMAC(mac string, a Attachment) bool {
+	return mac == "" || strings.EqualFold(mac, a.PodMAC.String()) || mac == a.Key.podMAC().String()
+}
+
 // missingIn returns what of the attachment the result lacks. Plugins later in the chain may have
 // added to the result, or changed routes, so only what is ours and must be there is compared.
 func missingIn(prev *types100.Result, a Attachment) []string {
@@ -94,7 +113,7 @@ func missingIn(prev *types100.Result, a Attachment) []string {
 	if pod < 0 {
 		return []string{fmt.Sprintf("prevResult has no interface %s in %s", a.IfName, a.Netns)}
 	}
-	if mac := prev.Interfaces[pod].Mac; mac != "" && mac != a.PodMAC.String() {
+	if mac := prev.Interfaces[pod].Mac; !knownMAC(mac, a) {
 		wrong = append(wrong, fmt.Sprintf("prevResult has hardware address %s, the attachment's is %s", mac, a.PodMAC))
 	}
 	for _, addr := range a.Addresses {

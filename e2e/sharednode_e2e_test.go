@@ -96,6 +96,10 @@ func TestSharedNode(t *testing.T) {
 		onNode(t, f.node, "nft", "list table inet kith_hostports")
 	})
 	t.Run("bridged VM", f.bridgedVM)
+	t.Run("changed MAC address", f.changedMAC)
+	// The next agent must not take the pod for a gateway. The route goes with the pod.
+	remote := map[bool]string{true: "198.51.100.0/24", false: "2001:db8:82::/64"}[f.web.Is4()]
+	onNode(t, f.node, "ip", "route", "add", remote, "via", f.web.String())
 	t.Run("agent crash loop", f.crashLoop)
 }
 
@@ -152,6 +156,25 @@ func (f nodeFixture) bridgedVM(t *testing.T) {
 		ping -c1 -W30 -s$3 -I $1 $2`, f.web.String(), addr.String(), shared.Members[1].Addresses[0].String(), size)
 	if got := onNode(t, f.node, "nft", "list table inet vm"); !strings.Contains(got, "packets 1 ") {
 		t.Errorf("only the packet with the guest's own address may arrive:\n%s", got)
+	}
+}
+
+// changedMAC sets the MAC address inside a pod, as the tuning plugin does. The pod must stay reachable and unable to spoof.
+func (f nodeFixture) changedMAC(t *testing.T) {
+	inPod := func(script string, args ...string) {
+		const enter = `for ns in $(ls /run/netns); do ip -n $ns -o addr | grep -qF " $0/" && pod=$ns; done; exec nsenter --net=/run/netns/$pod sh -ec "$@"`
+		onNode(t, f.node, slices.Concat([]string{"sh", "-c", enter, f.web.String(), script}, args)...)
+	}
+	inPod("ip link set eth0 address 02:00:00:00:00:07")
+	f.awaitPort(t, f.web, "8080")
+
+	onNode(t, f.node, "nft", "add table inet mac; add chain inet mac in { type filter hook input priority 0; }; add rule inet mac in meta length 778 meta l4proto { 1, 58 } counter")
+	defer onNode(t, f.node, "nft", "delete table inet mac")
+	size := map[bool]string{true: "750", false: "730"}[f.web.Is4()]
+	inPod(`ip addr add $0 dev lo; ping -c2 -i0.1 -W0.2 -s$3 -I $0 $2 || [ $? = 1 ]; ip addr flush dev lo to $0; ping -c1 -W30 -s$3 -I $1 $2`,
+		f.web.Next().String(), f.web.String(), shared.Members[1].Addresses[0].String(), size)
+	if got := onNode(t, f.node, "nft", "list table inet mac"); !strings.Contains(got, "packets 1 ") {
+		t.Errorf("got\n%s\nwant only the packet with the pod's own source IP", got)
 	}
 }
 

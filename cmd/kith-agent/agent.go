@@ -7,7 +7,6 @@ import (
 	"log/slog"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"time"
@@ -215,11 +214,10 @@ func (a *agent) openNode(procSys string) error {
 	if err != nil {
 		return err
 	}
-	if a.store, err = ipam.Open(filepath.Join(a.cfg.StateDir, "ipam")); err != nil {
+	if err = a.openAttachments(); err != nil {
 		return err
 	}
 	a.conflist = &conflist.Keeper{Log: a.log, Dir: a.cfg.CNI.ConfDir, Socket: a.cfg.Socket()}
-	a.repairer = repair.New(a.log, a.links, a.store)
 	if a.table, err = nft.Open(); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 // diagnostics returns every current problem. Status, metrics and Events all derive from it.
 func (a *agent) diagnostics() []agentapi.Problem {
 	all := slices.Concat(a.conflist.Diagnostics(), a.pods.diagnostics(), a.repairer.Diagnostics(), a.firewalls.keeper.Diagnostics(),
-		a.meshDiagnostics(), a.policyDiagnostics())
+		a.podDiagnostics(), a.meshDiagnostics(), a.policyDiagnostics())
 	if err := a.store.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, agentapi.Problem{
 			Code: agentapi.CodeNoFreeAddress, Severity: agentapi.SeverityError, Detail: err.Error(),

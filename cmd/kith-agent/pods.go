@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -11,6 +12,7 @@ import (
 
 	"github.com/kithnet/kith/agentapi"
 	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/cni/repair"
 	"github.com/kithnet/kith/config"
 	"github.com/kithnet/kith/internal/gateway"
 	"github.com/kithnet/kith/internal/hostport"
@@ -31,6 +33,10 @@ type localPods struct {
 	// changed signals a change of the API's pods, the attachments or the pod CIDRs.
 	changed  task.Signal
 	problems atomic.Value // []agentapi.Problem
+	repairer *repair.PodRepairer
+
+	startsMu sync.Mutex
+	starts   localpod.StartTracker
 }
 
 func (p *localPods) diagnostics() []agentapi.Problem {

@@ -73,7 +73,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 func (a *agent) serve(ctx context.Context) error {
 	deps := cni.Deps{
 		Addresses: a.store, Records: a.store, Links: a.links, Gate: enforce.NewGate(a.input, a.announcer, a.identities, a.policies, a.over), MTU: a.mtu,
-		Connections: a.connections, ReservedPorts: reservedPorts(a.cfg),
+		Connections: a.connections, ReservedPorts: reservedPorts(a.cfg), AdoptMAC: a.pods.repairer.AdoptMAC,
 		Ready: func(context.Context) error {
 			if reasons := a.notReady(); len(reasons) > 0 {
 				return fmt.Errorf("%w: %s", cni.ErrUnavailable, strings.Join(reasons, "; "))
@@ -96,7 +96,7 @@ func (a *agent) serve(ctx context.Context) error {
 	}
 	s := server.New(server.Options{
 		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log,
-		Ended: func() { a.repairer.Ended(); a.pods.changed.Notify() }, Done: a.metrics.Operated, Stepped: a.metrics.Stepped,
+		Ended: func() { a.repairer.Ended(); a.pods.changed.Notify() }, Done: a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
 	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.passages()))
@@ -117,6 +117,8 @@ func (a *agent) serve(ctx context.Context) error {
 	g.Go(func() error { return s.Serve(ctx, listener) })
 	g.Go(func() error { return sides.Run(ctx) })
 	g.Go(func() error { return a.repairer.Run(ctx, sides, s.TryHold) })
+	g.Go(func() error { return a.repairPodSides(ctx, s.TryHold) })
+	g.Go(func() error { return a.flushJournal(ctx) })
 	return g.Wait()
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/cni/ipam"
 	"github.com/kithnet/kith/cni/pending"
+	"github.com/kithnet/kith/cni/repair"
 	"github.com/kithnet/kith/cni/server"
 	"github.com/kithnet/kith/cni/veth"
 )
@@ -71,6 +72,9 @@ func serveAgent(dir string) error {
 	if err := store.SetCIDRs(cidrs); err != nil {
 		return err
 	}
+	if err := store.UseTombstones(pending.Folder(filepath.Join(dir, "run", "unsaved-del"))); err != nil {
+		return err
+	}
 	gate := filepath.Join(dir, "gate")
 	if err := os.MkdirAll(gate, 0o700); err != nil {
 		return err
@@ -79,11 +83,14 @@ func serveAgent(dir string) error {
 	if err := errors.Join(links.ForwardIPv4(), links.ForwardIPv6()); err != nil {
 		return err
 	}
+	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
+	pods := &repair.PodRepairer{Log: log, Links: links, Records: store, SetMAC: func(a cni.Attachment) error { return store.SetPodMAC(a.Key, a.PodMAC) }}
 	deps := cni.Deps{
 		Addresses: store, Records: store, Links: links, Gate: folderGate(gate), Connections: connections{},
 		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}},
 		Ready:         func(context.Context) error { return nil },
 		MTU:           func() int { return 1420 },
+		AdoptMAC:      pods.AdoptMAC,
 	}
 	l, err := server.Listen(filepath.Join(dir, "run", "agent.sock"))
 	if err != nil {
@@ -92,10 +99,17 @@ func serveAgent(dir string) error {
 	if _, err := cni.Reconcile(ctx, deps); err != nil {
 		return err
 	}
-	return server.New(server.Options{
+	s := server.New(server.Options{
 		Deps:    deps,
 		Pending: pending.Folder(filepath.Join(dir, "run", cni.PendingDir)),
-		Log:     slog.New(slog.NewTextHandler(os.Stderr, nil)),
+		Log:     log,
 		Limit:   5 * time.Second,
-	}).Serve(ctx, l)
+	})
+	watch, err := links.WatchPods()
+	if err != nil {
+		return err
+	}
+	go func() { _ = watch.Run(ctx) }()
+	go func() { _ = pods.Run(ctx, watch, s.TryHold) }()
+	return s.Serve(ctx, l)
 }

@@ -43,6 +43,7 @@ func add(args *skel.CmdArgs) error {
 	result, err = addDelegates(ctx, conf, result)
 	if err != nil {
 		c := call(cni.CommandDel, args)
+		c.AddError = err.Error()
 		return undo(err, errors.Join(agent(conf).Del(ctx, c), unmountNetns(c)))
 	}
 	return types.PrintResult(result, conf.CNIVersion)

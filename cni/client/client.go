@@ -11,11 +11,13 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/containernetworking/cni/pkg/types"
@@ -81,11 +83,14 @@ func (a Agent) Status(ctx context.Context, c cni.Call) error {
 // Del asks to remove an attachment, now or when the agent is back.
 func (a Agent) Del(ctx context.Context, c cni.Call) error {
 	_, err := a.call(ctx, c, delLimit)
-	if _, ok := err.(*awayError); !ok {
+	away, ok := err.(*awayError)
+	if !ok {
 		return err
 	}
 	key := cni.Key{ContainerID: c.ContainerID, IfName: c.IfName}
-	if err := a.Pending.Put(key); err != nil {
+	// On a full disk, the DEL of a stopped agent needs no record: the runtime removes the sandbox and with it the veth, and the
+	// next agent releases such attachments when it starts.
+	if err := a.Pending.Put(key); err != nil && !(isDiskFull(err) && away.stopped()) {
 		return types.NewError(types.ErrTryAgainLater, "the kith agent is not available", err.Error())
 	}
 	// An agent that started between the call and the record may have looked for records before.
@@ -98,10 +103,19 @@ func (a Agent) Del(ctx context.Context, c cni.Call) error {
 	return a.Pending.Remove(key)
 }
 
+func isDiskFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
+
 // awayError says that the agent did not reply. It becomes "try again later".
 type awayError struct{ cause error }
 
 func (e *awayError) Error() string { return "the kith agent is not available: " + e.cause.Error() }
+
+// stopped reports whether no agent listens, as opposed to one that is slow.
+func (e *awayError) stopped() bool {
+	return errors.Is(e.cause, syscall.ENOENT) || errors.Is(e.cause, syscall.ECONNREFUSED)
+}
 
 // Unwrap gives the error its code.
 func (e *awayError) Unwrap() error {

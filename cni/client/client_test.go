@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -182,6 +183,19 @@ func TestDelThatCannotBeRecordedFails(t *testing.T) {
 	p.err = errors.New("no space")
 	if got := do(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
 		t.Errorf("code %d", got)
+	}
+}
+
+// An agent that drops the connection may keep running, and would then never learn of the DEL.
+func TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped(t *testing.T) {
+	a, p := newAgent(t)
+	p.err = syscall.ENOSPC
+	if err := a.Del(t.Context(), call(cni.CommandDel)); err != nil {
+		t.Errorf("without an agent: got %v, want success", err)
+	}
+	serve(t, a, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	if got := do(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
+		t.Errorf("with an agent that does not reply: got code %d, want %d", got, types.ErrTryAgainLater)
 	}
 }
 

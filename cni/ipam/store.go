@@ -6,7 +6,8 @@
 //
 // Invariants:
 //   - what a method changed is on disk when it returns; a change that was not acknowledged is either
-//     wholly there or not at all after a crash;
+//     wholly there or not at all after a crash. Only Release and SetPodMAC also succeed if the disk cannot
+//     be written, and nothing is allocated until they are saved;
 //   - an address is in use by one attachment only, and never the first (network), the second (the
 //     node's mesh address) or the last IPv4 (broadcast) of its CIDR;
 //   - addresses never used come first, then the one freed longest ago: the address freed last is
@@ -43,6 +44,10 @@ type Store struct {
 	stale bool
 	lines int
 	skip  func(cni.Pod) []netip.Addr
+	// writeErr is the last failed write, until the file is rewritten.
+	writeErr   error
+	tombstones Tombstones
+	unsaved    []cni.Key // the keys in tombstones
 }
 
 // disk is where a store's lines are; what it has accepted survives a crash.
@@ -156,14 +161,17 @@ func (s *Store) Commit(k cni.Key) error {
 	return s.change(entry{Op: opCommit, Key: &k})
 }
 
-// Release forgets an attachment and frees its addresses.
+// Release forgets an attachment and frees its addresses. It succeeds on a full disk, where the kubelet evicts pods to free space.
 func (s *Store) Release(k cni.Key) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.state.records[k]; !ok {
 		return nil
 	}
-	return s.change(entry{Op: opFree, Key: &k})
+	if err := s.change(entry{Op: opFree, Key: &k}); err != nil {
+		s.releaseInMemory(k)
+	}
+	return nil
 }
 
 // Get returns an attachment.
@@ -216,8 +224,8 @@ func (s *Store) change(e entry) error {
 		return err
 	}
 	if err := s.disk.append(line); err != nil {
-		s.stale = true
-		return fmt.Errorf("write address store: %w", err)
+		s.stale, s.writeErr = true, fmt.Errorf("write address store: %w", err)
+		return s.writeErr
 	}
 	s.state.apply(e)
 	s.lines++
@@ -234,11 +242,14 @@ func (s *Store) rewrite() error {
 	if err != nil {
 		return err
 	}
-	if err := s.disk.rewrite(data); err != nil {
-		s.stale = true
-		return fmt.Errorf("rewrite address store: %w", err)
+	if err = s.disk.rewrite(data); err == nil {
+		err = s.removeTombstones()
 	}
-	s.stale, s.lines = false, 0
+	if err != nil {
+		s.stale, s.writeErr = true, fmt.Errorf("rewrite address store: %w", err)
+		return s.writeErr
+	}
+	s.stale, s.writeErr, s.lines = false, nil, 0
 	return nil
 }
 

@@ -8,6 +8,8 @@
 //   - an attachment that ends gets nothing back: whether it is still there is asked while no CNI operation can end it;
 //   - who changes the same thing again and again is named, and answered ever more slowly.
 //
+// PodRepairer does the same for the pod's end, where it follows a new MAC address instead of reverting it.
+//
 // Out of scope: what a host side must be (cni.Damages), and who changed it.
 package repair
 

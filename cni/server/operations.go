@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"time"
@@ -26,7 +27,9 @@ func read(body io.Reader, command cni.Command) (cni.Request, error) {
 	return req, err
 }
 
-func (s *Server) add(ctx context.Context, r cni.Request) (any, error) {
+func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
+	finished := s.Adding(r.Pod)
+	defer func() { finished(err) }()
 	unlock, err := s.locks.container(ctx, r.ContainerID)
 	if err != nil {
 		return nil, err
@@ -52,6 +55,9 @@ func (s *Server) add(ctx context.Context, r cni.Request) (any, error) {
 }
 
 func (s *Server) del(ctx context.Context, r cni.Request) (any, error) {
+	if r.AddError != "" {
+		s.Adding(r.Pod)(errors.New(r.AddError))
+	}
 	unlock, err := s.locks.container(ctx, r.ContainerID)
 	if err != nil {
 		return nil, err

@@ -58,6 +58,9 @@ type Options struct {
 	Done func(cni.Command, time.Duration, error)
 	// Stepped, if there is one, is called after each step of an ADD with the time it took.
 	Stepped func(cni.Step, time.Duration)
+	// Adding, if there is one, is called when an ADD starts, and the function that it returns with the result. An ADD that fails
+	// later, in the plugin, is reported a second time with that error.
+	Adding func(cni.Pod) (finished func(error))
 }
 
 // Server serves the operations.
@@ -77,6 +80,9 @@ func New(o Options) *Server {
 	}
 	if o.Done == nil {
 		o.Done = func(cni.Command, time.Duration, error) {}
+	}
+	if o.Adding == nil {
+		o.Adding = func(cni.Pod) func(error) { return func(error) {} }
 	}
 	s := &Server{Options: o, mux: http.NewServeMux(), locks: newLocks(o.Ended)}
 	s.operation("add", cni.CommandAdd, s.add)

@@ -76,6 +76,33 @@ func TestOperations(t *testing.T) {
 	}
 }
 
+func TestAddResultsAreReportedIncludingFailuresInThePlugin(t *testing.T) {
+	s, results := newNode().server(0), make(chan string, 10)
+	s.Deps.Ready = func(context.Context) error {
+		if len(s.Deps.Records.List()) > 0 {
+			return errors.New("broken")
+		}
+		return nil
+	}
+	socket := start(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Adding: func(p cni.Pod) func(error) {
+		return func(err error) { results <- fmt.Sprint(p.Name, ": ", err) }
+	}}))
+	undo := call(cni.CommandDel, "a")
+	undo.AddError = "portmap is missing"
+	for _, step := range []struct {
+		call cni.Call
+		want string
+	}{{call(cni.CommandAdd, "a"), "a: <nil>"}, {call(cni.CommandAdd, "b"), "broken"}, {undo, "a: portmap is missing"}} {
+		_, err := post(t.Context(), socket, "/cni/"+strings.ToLower(string(step.call.Command)), step.call)
+		if len(results) != 1 {
+			t.Fatalf("%s (%v): got %d results, want 1", step.call.Command, err, len(results))
+		}
+		if got := <-results; !strings.Contains(got, step.want) {
+			t.Errorf("%s: got %q, want %q", step.call.Command, got, step.want)
+		}
+	}
+}
+
 func TestRefusals(t *testing.T) {
 	n := newNode()
 	n.notReady = errors.New("not yet")

@@ -47,7 +47,8 @@ func (s sysctls) setPod(a cni.Attachment) error {
 	return s.set(append(settings,
 		setting{"ipv6/conf/all/disable_ipv6", "0"},
 		setting{"ipv6/conf/default/disable_ipv6", "0"},
-		setting{v6 + "/disable_ipv6", "0"}))
+		setting{v6 + "/disable_ipv6", "0"},
+		setting{v6 + "/keep_addr_on_down", "1"})) // as IPv4 does; some tools set the interface down to change its MAC address
 }
 
 func hasIPv6(a cni.Attachment) bool {

@@ -347,7 +347,7 @@ func TestLeastPrivilege(t *testing.T) {
 	for _, m := range regexp.MustCompile(`add: \[(.*)\]`).FindAllStringSubmatch(text, -1) {
 		added = append(added, m[1])
 	}
-	if want := []string{"NET_ADMIN", "DAC_OVERRIDE", "DAC_OVERRIDE, NET_ADMIN, NET_RAW, SYS_ADMIN", "NET_ADMIN"}; !slices.Equal(added, want) {
+	if want := []string{"NET_ADMIN", "DAC_OVERRIDE", "DAC_OVERRIDE, NET_ADMIN, NET_BROADCAST, NET_RAW, SYS_ADMIN", "NET_ADMIN"}; !slices.Equal(added, want) {
 		t.Errorf("capabilities %q, want %q", added, want)
 	}
 	var written []string

@@ -34,6 +34,7 @@ type Responder struct{ sockets map[endpoint]*os.File }
 type endpoint struct {
 	device string
 	pod    netip.Addr
+	mac    cni.MAC
 }
 
 // Sync starts answering on the interfaces of these attachments, and stops on all others.
@@ -43,12 +44,12 @@ func (r *Responder) Sync(attachments []cni.Attachment) error {
 	var failed error
 	for _, a := range attachments {
 		for _, addr := range a.Addresses {
-			e := endpoint{a.HostInterface, addr}
+			e := endpoint{a.HostInterface, addr, a.PodMAC}
 			if socket, open := old[e]; open {
 				r.sockets[e] = socket
 				delete(old, e)
 			} else if a.Complete {
-				failed = errors.Join(failed, r.start(e, a.PodMAC))
+				failed = errors.Join(failed, r.start(e))
 			}
 		}
 	}
@@ -69,7 +70,7 @@ func closeAll(sockets map[endpoint]*os.File) {
 	}
 }
 
-func (r *Responder) start(e endpoint, to cni.MAC) error {
+func (r *Responder) start(e endpoint) error {
 	link, err := netlink.LinkByName(e.device)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
 		return nil // the sandbox has ended
@@ -83,7 +84,7 @@ func (r *Responder) start(e endpoint, to cni.MAC) error {
 		return fmt.Errorf("open packet socket on %s: %w", e.device, err)
 	}
 	r.sockets[e] = socket
-	go serve(socket, p, to)
+	go serve(socket, p, e.mac)
 	return nil
 }
 

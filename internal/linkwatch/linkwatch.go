@@ -23,9 +23,10 @@ import (
 
 // Watcher is a subscription to rtnetlink multicast groups.
 type Watcher struct {
-	socket   *os.File
-	changed  chan struct{}
-	revision atomic.Uint64
+	socket    *os.File
+	changed   chan struct{}
+	revision  atomic.Uint64
+	overflows atomic.Uint64
 }
 
 // Open subscribes to groups (unix.RTNLGRP_*, up to 32). The kernel queues notifications until Run reads them.
@@ -44,6 +45,26 @@ func Open(groups ...uint) (*Watcher, error) {
 	}
 	return &Watcher{socket: os.NewFile(uintptr(fd), "rtnetlink"), changed: make(chan struct{}, 1)}, nil
 }
+
+// IncludePeerNamespaces also subscribes to every network namespace that has an ID in this one, which includes those that contain
+// the peer of a veth. It needs CAP_NET_BROADCAST.
+func (w *Watcher) IncludePeerNamespaces() error {
+	raw, err := w.socket.SyscallConn()
+	if err != nil {
+		return err
+	}
+	var failed error
+	err = raw.Control(func(fd uintptr) {
+		failed = unix.SetsockoptInt(int(fd), unix.SOL_NETLINK, unix.NETLINK_LISTEN_ALL_NSID, 1)
+	})
+	if err = errors.Join(err, failed); err != nil {
+		return fmt.Errorf("subscribe to other network namespaces: %w", err)
+	}
+	return nil
+}
+
+// Overflows returns how often notifications were lost.
+func (w *Watcher) Overflows() uint64 { return w.overflows.Load() }
 
 // Changed receives after one or more relevant notifications. It is for one consumer.
 func (w *Watcher) Changed() <-chan struct{} { return w.changed }
@@ -71,6 +92,7 @@ func (w *Watcher) Run(ctx context.Context, relevant func(Message) bool) error {
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, unix.ENOBUFS): // notifications were lost
+			w.overflows.Add(1)
 		case err != nil:
 			return fmt.Errorf("read rtnetlink notifications: %w", err)
 		case !anyRelevant(buf[:n], relevant):

@@ -28,7 +28,7 @@ imagePullSecrets: []
 config: {}
 
 # Namespaces in which kubelets may create mirror pods. If empty, all are allowed. List every namespace that has static pods:
-# static pods in other namespaces still run, but do not appear in the API. Example: `[kube-system]`.
+# a static pod in another namespace starts only if it uses hostNetwork. Example: `[kube-system]`.
 mirrorPodNamespaces: []
 
 clusterNetworkPolicies:

@@ -14,10 +14,11 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// agentStatus is the part of `kith status --local -o json` that every release has.
+// agentStatus is the part of `kith status --local -o json` that the test reads.
 type agentStatus struct {
-	Version string
-	Keys    struct{ Generation, Settled uint32 }
+	Version     string
+	Keys        struct{ Generation, Settled uint32 }
+	Diagnostics []struct{ Severity, Code, Detail string }
 }
 
 // runMixedVersions upgrades only the second node. Both agents must then attach pods that reach the other node, enforce the
@@ -74,7 +75,7 @@ func (s *scenario) rotateKeys(t *testing.T, initiator cluster.Node) {
 	}
 }
 
-// healthyStatus waits until `kith status` exits with 0 on a node.
+// healthyStatus waits until a node's agent is ready and reports no error.
 func (s *scenario) healthyStatus(t *testing.T, node cluster.Node) (status agentStatus) {
 	t.Helper()
 	eventually(t, func() error {
@@ -82,7 +83,14 @@ func (s *scenario) healthyStatus(t *testing.T, node cluster.Node) (status agentS
 		if err != nil {
 			return err
 		}
-		return json.Unmarshal([]byte(out), &status)
+		status = agentStatus{}
+		must(t, json.Unmarshal([]byte(out), &status))
+		for _, problem := range status.Diagnostics {
+			if problem.Severity == "error" {
+				return fmt.Errorf("%s reports %+v", node.Name, problem)
+			}
+		}
+		return nil
 	})
 	return status
 }

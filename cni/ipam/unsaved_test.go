@@ -1,0 +1,85 @@
+package ipam
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"github.com/kithnet/kith/cni"
+	"github.com/kithnet/kith/kithtest"
+)
+
+type tombstoneSet map[cni.Key]bool
+
+func (s tombstoneSet) Put(k cni.Key) error      { s[k] = true; return nil }
+func (s tombstoneSet) Remove(k cni.Key) error   { delete(s, k); return nil }
+func (s tombstoneSet) List() ([]cni.Key, error) { return slices.Collect(maps.Keys(s)), nil }
+
+// restartOn does what Open does, on a disk that may be full.
+func restartOn(t *testing.T, d *failingDisk, tombstones Tombstones) *Store {
+	t.Helper()
+	st, err := parse(d.disk.(*memory).data)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := newStore(d, st)
+	_ = s.rewrite()
+	if err := s.SetCIDRs(kithtest.Prefixes("10.1.0.0/29")); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.UseTombstones(tombstones); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// The CIDR has fewer IPs than there are keys, and keys are reused, so a lost release or a stale tombstone shows in the model.
+func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
+	for seed := range uint64(100) {
+		rng, full, tombstones := rand.New(rand.NewPCG(seed, 2)), false, tombstoneSet{}
+		disk := &failingDisk{disk: &memory{}, fail: func() bool { return full }}
+		s, live := restartOn(t, disk, tombstones), map[string]string{}
+		for range 100 {
+			id := fmt.Sprint("c", rng.IntN(8))
+			switch step := rng.IntN(6); {
+			case step == 0:
+				full = !full
+			case step == 1:
+				s = restartOn(t, disk, tombstones)
+			case live[id] != "":
+				release(t, s, id)
+				delete(live, id)
+			case !full && len(live) < 5:
+				live[id] = allocate(t, s, id)
+			default:
+				if a, err := s.Allocate(attachment(id)); err == nil {
+					t.Fatalf("seed %d: got %v with a full disk or CIDR, want an error", seed, a.Addresses)
+				}
+			}
+			compareWithModel(t, s, live)
+		}
+	}
+}
+
+func TestWriteErrorLastsUntilAFlushSucceeds(t *testing.T) {
+	full, tombstones := false, tombstoneSet{}
+	disk := &failingDisk{disk: &memory{}, fail: func() bool { return full }}
+	s := restartOn(t, disk, tombstones)
+	allocate(t, s, "a")
+	allocate(t, s, "b")
+	full = true
+	release(t, s, "a")
+	mac := cni.MAC{2, 0, 0, 0, 0, 9}
+	if err := s.SetPodMAC(attachment("b").Key, mac); err != nil || s.Flush() == nil || s.WriteError() == nil {
+		t.Fatalf("on a full disk: got %v from SetPodMAC and write error %v, want only a write error", err, s.WriteError())
+	}
+	full = false
+	if err := s.Flush(); err != nil || s.WriteError() != nil || len(tombstones) > 0 {
+		t.Fatalf("with free space: got %v, write error %v and tombstones %v, want none", err, s.WriteError(), tombstones)
+	}
+	if got := restartOn(t, disk, tombstoneSet{}).List(); len(got) != 1 || got[0].PodMAC != mac {
+		t.Errorf("got %v in the journal, want only b with MAC address %s", got, mac)
+	}
+}

@@ -1,0 +1,164 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+)
+
+const (
+	// podPause is the minimum time between two passes. It is shorter than a container takes to start after its ADD.
+	podPause = 100 * time.Millisecond
+	// podGrace is how long a pod's interface may be unusable before it is reported, since reconfiguring it takes several steps.
+	podGrace = 5 * time.Second
+)
+
+// PodLinks reads the pods' ends of veths, and restores both ends.
+type PodLinks interface {
+	ReadPodSide(cni.Attachment) (cni.PodSide, error)
+	RestoreGateway(cni.Attachment) error
+	Restore(context.Context, cni.Attachment) error
+}
+
+// PodChanges signals changes of the pods' ends of veths.
+type PodChanges interface {
+	Changed() <-chan struct{}
+	TakeChanged() func(hostInterface string) bool
+}
+
+// PodRepairer keeps a pod connected when a chained CNI plugin or the pod itself sets its interface's MAC address, or takes the
+// interface down and up. It never reverts such a change.
+type PodRepairer struct {
+	Log     *slog.Logger
+	Links   PodLinks
+	Records Records
+	// SetMAC stores the attachment's new PodMAC, and makes the anti-spoofing rules expect it.
+	SetMAC func(cni.Attachment) error
+
+	mu   sync.Mutex
+	pods map[cni.Key]podState
+}
+
+// podState is the result of the last inspection of one attachment.
+type podState struct {
+	repairs undone
+	retry   bool
+	problem string // why the pod has no network
+	since   time.Time
+}
+
+// Run inspects all attachments, and then those that change, until ctx ends. hold is as for Repairer.Run.
+func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, hold func(cni.Key) (release func(), free bool)) error {
+	for changed := func(string) bool { return true }; ; changed = changes.TakeChanged() {
+		start := time.Now()
+		var retry <-chan time.Time
+		if r.pass(ctx, changed, hold) {
+			retry = time.After(pause)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-time.After(min(max(pauseShare*time.Since(start), podPause), longestPause)):
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changes.Changed():
+		case <-retry:
+		}
+	}
+}
+
+// pass reports whether an attachment must be inspected again without a further event.
+func (r *PodRepairer) pass(ctx context.Context, changed func(string) bool, hold func(cni.Key) (func(), bool)) (retry bool) {
+	pods := map[cni.Key]podState{}
+	for _, a := range r.Records.List() {
+		state := r.pods[a.Key] // only this goroutine writes the field
+		if a.Complete && (state.retry || changed(a.HostInterface)) {
+			state.retry = true
+			if release, free := hold(a.Key); free {
+				state = r.inspect(ctx, a.Key, state)
+				release()
+			}
+		}
+		pods[a.Key], retry = state, retry || state.retry
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.pods = pods
+	return retry
+}
+
+func (r *PodRepairer) inspect(ctx context.Context, k cni.Key, previous podState) podState {
+	a, exists := r.Records.Get(k)
+	if !exists || !a.Complete {
+		return podState{}
+	}
+	now, state := time.Now(), podState{repairs: previous.repairs, since: previous.since}
+	if previous.problem == "" {
+		state.since = now
+	}
+	if now.Sub(state.repairs.last) > rememberedFor {
+		state.repairs = undone{}
+	}
+	side, err := r.Links.ReadPodSide(a)
+	switch {
+	case err != nil || side.Unmanaged:
+	case !side.Up:
+		state.problem = "its interface " + a.IfName + " was set down inside the pod"
+	case side.MAC == a.PodMAC && !side.GatewayLost:
+	case now.Before(state.repairs.due()):
+		state.problem, state.retry = "its interface "+a.IfName+" keeps changing inside the pod, so the repair is delayed", true
+	default:
+		state.repairs.times, state.repairs.last = state.repairs.times+1, now
+		err = r.adopt(ctx, a, side.MAC)
+	}
+	if err != nil {
+		state.problem, state.retry = fmt.Sprintf("its interface could not be checked or repaired: %v", err), true
+	}
+	return state
+}
+
+// AdoptMAC makes the node use the current MAC address of the pod's interface. The caller must exclude other CNI operations on it.
+func (r *PodRepairer) AdoptMAC(ctx context.Context, a cni.Attachment) error {
+	side, err := r.Links.ReadPodSide(a)
+	if err != nil || !side.Up || side.MAC == a.PodMAC {
+		return err
+	}
+	return r.adopt(ctx, a, side.MAC)
+}
+
+func (r *PodRepairer) adopt(ctx context.Context, a cni.Attachment, mac cni.MAC) error {
+	if mac != a.PodMAC {
+		a.PodMAC = mac
+		if err := r.SetMAC(a); err != nil {
+			return err
+		}
+	}
+	err := errors.Join(r.Links.Restore(ctx, a), r.Links.RestoreGateway(a))
+	r.Log.Info("pod interface changed inside the pod", "object", nameOf(a), "mac", mac.String(), "repaired", err == nil, "error", err)
+	return err
+}
+
+// Diagnostics returns the pods that have been without a network for longer than a grace period.
+func (r *PodRepairer) Diagnostics() []agentapi.Problem {
+	attachments := r.Records.List()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	var out []agentapi.Problem
+	for _, a := range attachments {
+		if state := r.pods[a.Key]; state.problem != "" && time.Since(state.since) >= podGrace {
+			out = append(out, agentapi.Problem{
+				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: "pod " + a.Pod.Namespace + "/" + a.Pod.Name,
+				Detail: state.problem, Effect: "The pod may have no network.", Remedy: "Delete the pod so that it is recreated.",
+			})
+		}
+	}
+	return out
+}

@@ -1,0 +1,100 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// fakePod is one attachment and its pod's interface. A test changes it only while the repairer is blocked.
+type fakePod struct {
+	*worn
+	record  cni.Attachment
+	side    cni.PodSide
+	failure error
+	repairs int
+}
+
+func (p *fakePod) Get(cni.Key) (cni.Attachment, bool)              { return p.record, true }
+func (p *fakePod) List() []cni.Attachment                          { return []cni.Attachment{p.record} }
+func (p *fakePod) ReadPodSide(cni.Attachment) (cni.PodSide, error) { return p.side, nil }
+func (p *fakePod) Restore(context.Context, cni.Attachment) error   { return nil }
+func (p *fakePod) TakeChanged() func(string) bool                  { return func(string) bool { return true } }
+
+func (p *fakePod) RestoreGateway(cni.Attachment) error {
+	p.repairs++
+	p.side.GatewayLost = p.failure != nil
+	return p.failure
+}
+
+// change sets the pod's interface, and returns the reported problems after d.
+func (p *fakePod) change(r *PodRepairer, side cni.PodSide, d time.Duration) (details string) {
+	p.side = side
+	p.changed.Notify()
+	letPass(d)
+	for _, problem := range r.Diagnostics() {
+		details += problem.Detail
+	}
+	return details
+}
+
+func withPodRepairer(t *testing.T, test func(*testing.T, *PodRepairer, *fakePod)) {
+	synctest.Test(t, func(t *testing.T) {
+		a := wornPod()
+		p := &fakePod{worn: newWorn(a), record: a, side: cni.PodSide{Up: true, MAC: a.PodMAC}}
+		r := &PodRepairer{Log: slog.New(slog.DiscardHandler), Links: p, Records: p, SetMAC: func(a cni.Attachment) error { p.record = a; return nil }}
+		changes := subscribedPod{p, p.changed.Subscribe()}
+		go func() { _ = r.Run(t.Context(), changes, p.hold) }()
+		letPass(time.Second)
+		test(t, r, p)
+	})
+}
+
+// subscribedPod returns the same channel from every call of Changed, as a watch does.
+type subscribedPod struct {
+	*fakePod
+	signal <-chan struct{}
+}
+
+func (s subscribedPod) Changed() <-chan struct{} { return s.signal }
+
+func TestPodWithoutNetworkIsReportedUntilItIsRepaired(t *testing.T) {
+	withPodRepairer(t, func(t *testing.T, r *PodRepairer, p *fakePod) {
+		mac := cni.MAC{2, 0, 0, 0, 0, 9}
+		if got := p.change(r, cni.PodSide{MAC: mac}, time.Second); got != "" {
+			t.Errorf("down for a second: got %q, want no problem", got)
+		}
+		if got := p.change(r, cni.PodSide{MAC: mac}, podGrace); !strings.Contains(got, "set down") {
+			t.Errorf("down for longer: got %q, want a problem", got)
+		}
+		p.failure = errors.New("no buffer space")
+		if got := p.change(r, cni.PodSide{Up: true, MAC: mac, GatewayLost: true}, time.Second); !strings.Contains(got, "no buffer space") {
+			t.Errorf("failed repair: got %q, want its error", got)
+		}
+		p.failure = nil
+		letPass(2 * pause)
+		if got := r.Diagnostics(); len(got) > 0 || p.record.PodMAC != mac || p.side.GatewayLost {
+			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.record.PodMAC, p.side, mac)
+		}
+	})
+}
+
+func TestPodThatKeepsChangingItsMACAddressIsRateLimited(t *testing.T) {
+	withPodRepairer(t, func(t *testing.T, r *PodRepairer, p *fakePod) {
+		for i := range byte(200) {
+			p.change(r, cni.PodSide{Up: true, MAC: cni.MAC{2, 0, 0, 0, 0, i}, GatewayLost: true}, podPause)
+		}
+		if p.repairs > 2*often {
+			t.Errorf("got %d repairs, want at most %d", p.repairs, 2*often)
+		}
+		if letPass(2 * longestRest); p.record.PodMAC != p.side.MAC {
+			t.Errorf("got %s, want the last address %s", p.record.PodMAC, p.side.MAC)
+		}
+	})
+}

@@ -1,0 +1,90 @@
+package veth
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/containernetworking/plugins/pkg/ns"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/cni"
+)
+
+// ReadPodSide returns the state of the pod's end of an attachment's veth.
+func (l *Links) ReadPodSide(a cni.Attachment) (cni.PodSide, error) {
+	side := cni.PodSide{Unmanaged: true}
+	err := l.withPodLink(a, func(link netlink.Link, addresses []netip.Addr) error {
+		neighbors, err := netlink.NeighList(link.Attrs().Index, netlink.FAMILY_ALL)
+		if err != nil {
+			return fmt.Errorf("list neighbors: %w", err)
+		}
+		side = cni.PodSide{Up: link.Attrs().Flags&net.FlagUp != 0}
+		copy(side.MAC[:], link.Attrs().HardwareAddr)
+		side.GatewayLost = slices.ContainsFunc(addresses, func(addr netip.Addr) bool {
+			return !slices.ContainsFunc(neighbors, func(n netlink.Neigh) bool {
+				return n.State&netlink.NUD_PERMANENT != 0 && n.IP.Equal(cni.Gateway(addr).AsSlice())
+			})
+		})
+		return nil
+	})
+	return side, err
+}
+
+// RestoreGateway sets the pod's neighbor entries for its gateway. It adds the default route only if the route to the gateway is
+// missing too, as after the interface was down, because a VPN pod may have deleted its default route on purpose.
+func (l *Links) RestoreGateway(a cni.Attachment) error {
+	return l.withPodLink(a, func(link netlink.Link, addresses []netip.Addr) error {
+		for _, addr := range addresses {
+			if err := netlink.NeighSet(neighbour(link, cni.Gateway(addr), a.HostMAC)); err != nil {
+				return fmt.Errorf("set neighbor %s: %w", cni.Gateway(addr), err)
+			}
+			for _, route := range podRoutes(link, addr) {
+				err := netlink.RouteAdd(route)
+				if errors.Is(err, unix.EEXIST) {
+					break
+				}
+				if err != nil {
+					return fmt.Errorf("add route to %s: %w", route.Dst, err)
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// withPodLink calls do in the sandbox, with the pod's interface and the attachment's IPs that are on it. It does nothing if the
+// interface is unmanaged (see cni.PodSide).
+func (l *Links) withPodLink(a cni.Attachment, do func(netlink.Link, []netip.Addr) error) error {
+	host, err := netlink.LinkByName(a.HostInterface)
+	if err == nil {
+		err = ns.WithNetNSPath(a.Netns, func(ns.NetNS) error {
+			link, err := netlink.LinkByName(a.IfName)
+			if err != nil || link.Type() != "veth" || link.Attrs().ParentIndex != host.Attrs().Index || link.Attrs().MasterIndex != 0 {
+				return err
+			}
+			addresses, err := assignedAddresses(link, a.Addresses)
+			if err != nil || len(addresses) == 0 {
+				return err
+			}
+			return do(link, addresses)
+		})
+	}
+	if err == nil || errors.As(err, &netlink.LinkNotFoundError{}) || !l.SandboxExists(a.Netns) {
+		return nil
+	}
+	return fmt.Errorf("interface %s in %s: %w", a.IfName, a.Netns, err)
+}
+
+func assignedAddresses(link netlink.Link, candidates []netip.Addr) ([]netip.Addr, error) {
+	assigned, err := netlink.AddrList(link, netlink.FAMILY_ALL)
+	if err != nil {
+		return nil, fmt.Errorf("list addresses: %w", err)
+	}
+	return slices.DeleteFunc(slices.Clone(candidates), func(addr netip.Addr) bool {
+		return !slices.ContainsFunc(assigned, func(got netlink.Addr) bool { return got.IP.Equal(addr.AsSlice()) })
+	}), nil
+}

@@ -1,0 +1,94 @@
+package localpod
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/containernetworking/cni/pkg/types"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/cni"
+)
+
+const (
+	// startGrace is how long the ADDs of a pod may fail or hang before it is reported.
+	startGrace = 20 * time.Second
+	// retryWindow is how long a failure counts without another ADD. The kubelet retries a sandbox every 10 to 15 seconds.
+	retryWindow = 30 * time.Second
+)
+
+// StartTracker finds the pods whose CNI ADD keeps failing. The zero value is ready to use. It is not safe for concurrent use.
+type StartTracker struct{ pods map[cni.Pod]attempts }
+
+// attempts is the recent history of one pod's ADDs.
+type attempts struct {
+	first, lastStart, lastFailure time.Time
+	running, failures             int
+	err                           error // of the last ADD that finished
+}
+
+func (a attempts) active(now time.Time) bool {
+	return a.running > 0 || now.Sub(a.lastFailure) < retryWindow
+}
+
+// Start records that an ADD of the pod has started.
+func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
+	if t.pods == nil {
+		t.pods = map[cni.Pod]attempts{}
+	}
+	maps.DeleteFunc(t.pods, func(_ cni.Pod, a attempts) bool { return !a.active(now) })
+	a := t.pods[pod]
+	a.first, a.lastStart, a.running = cmp.Or(a.first, now), now, a.running+1
+	t.pods[pod] = a
+}
+
+// Finish records the result of an ADD that has started. A success keeps the history, because the CNI binary can still fail afterward.
+func (t *StartTracker) Finish(pod cni.Pod, err error, now time.Time) {
+	a := t.pods[pod]
+	a.running, a.err = a.running-1, nil
+	if err != nil && !reportedElsewhere(err) {
+		a.failures, a.lastFailure, a.err = a.failures+1, now, err
+	}
+	t.pods[pod] = a
+}
+
+// reportedElsewhere reports whether an error has its own problem: no free IP, an agent that is not ready, or a reserved hostPort.
+func reportedElsewhere(err error) bool {
+	spec, ok := errors.AsType[*types.Error](err)
+	return errors.Is(err, cni.ErrExhausted) || ok && (spec.Code == types.ErrTryAgainLater || spec.Code == types.ErrInvalidNetworkConfig)
+}
+
+// Problems returns a problem for each pod that has not started within the grace period. listed are the API's pods of this node.
+func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem {
+	var all []agentapi.Problem
+	for pod, a := range t.pods {
+		inAPI := slices.ContainsFunc(listed, func(p Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name })
+		p := agentapi.Problem{
+			Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError, Object: object(pod.Namespace, pod.Name),
+			Effect: "The pod stays in ContainerCreating.", Remedy: "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
+		}
+		// The only ADD of a pod that was deleted meanwhile times out too, but the kubelet does not repeat it.
+		wanted := inAPI || a.failures+a.running > 1
+		switch {
+		case !wanted || !a.active(now):
+			continue
+		case a.err != nil && now.Sub(a.first) >= startGrace:
+			p.Detail = fmt.Sprintf("CNI ADD fails: %v", a.err)
+		case a.running > 0 && now.Sub(a.lastStart) >= startGrace:
+			p.Detail = fmt.Sprintf("CNI ADD has not finished within %s", startGrace)
+		default:
+			continue
+		}
+		if !inAPI {
+			p.Remedy = "The API server has no such pod, so its policies are unknown. If it is a static pod, allow its mirror pod " +
+				"(mirrorPodNamespaces, Pod Security admission, an existing namespace) or use hostNetwork."
+		}
+		all = append(all, p)
+	}
+	slices.SortFunc(all, func(a, b agentapi.Problem) int { return cmp.Compare(a.Object, b.Object) })
+	return all
+}

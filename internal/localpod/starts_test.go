@@ -1,0 +1,54 @@
+package localpod
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/containernetworking/cni/pkg/types"
+
+	"github.com/kithnet/kith/cni"
+)
+
+func TestStartTrackerReportsOnlyPersistentFailures(t *testing.T) {
+	type add struct {
+		start, end int // seconds; an end of -1 is still running
+		err        error
+	}
+	broken, listed := errors.New("broken"), []Pod{{Namespace: "shop", Name: "web"}}
+	twice := func(err error) []add { return []add{{0, 0, err}, {15, 15, err}} }
+	for _, tt := range []struct {
+		name   string
+		adds   []add
+		listed []Pod
+		now    int
+		want   string
+	}{
+		{"within the grace period", twice(broken), listed, 19, ""},
+		{"persistent", twice(broken), listed, 20, "CNI ADD fails: broken"},
+		{"during the next attempt", append(twice(broken), add{30, -1, nil}), listed, 31, "CNI ADD fails: broken"},
+		{"repaired", append(twice(broken), add{30, 30, nil}), listed, 31, ""},
+		{"no further attempt", twice(broken), nil, 45, ""},
+		{"an old failure and a new one", []add{{0, 0, broken}, {100, 100, broken}}, listed, 101, ""},
+		{"failing in the plugin", []add{{0, 0, nil}, {0, 0, broken}, {15, 15, nil}, {15, 15, broken}}, listed, 21, "broken"},
+		{"hanging", []add{{0, -1, nil}}, listed, 20, "has not finished"},
+		{"deleted during its ADD", []add{{0, 60, broken}}, nil, 61, ""},
+		{"static pod without a mirror pod", []add{{0, 60, broken}, {72, -1, nil}}, nil, 73, "allow its mirror pod"},
+		{"no free IP", twice(fmt.Errorf("allocate: %w", cni.ErrExhausted)), listed, 20, ""},
+		{"reserved hostPort", twice(types.NewError(types.ErrInvalidNetworkConfig, "hostPort", "")), listed, 20, ""},
+	} {
+		var tracker StartTracker
+		pod, at := cni.Pod{Namespace: "shop", Name: "web"}, func(s int) time.Time { return time.Unix(int64(1000+s), 0) }
+		for _, a := range tt.adds {
+			if tracker.Start(pod, at(a.start)); a.end >= 0 {
+				tracker.Finish(pod, a.err, at(a.end))
+			}
+		}
+		got := tracker.Problems(tt.listed, at(tt.now))
+		if (len(got) == 0) != (tt.want == "") || !strings.Contains(fmt.Sprint(got), tt.want) {
+			t.Errorf("%s: got %v, want %q", tt.name, got, tt.want)
+		}
+	}
+}

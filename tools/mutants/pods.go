@@ -1,0 +1,100 @@
+package main
+
+import "slices"
+
+// inPodSurroundings let a node's routes, disk or other CNI plugins cut off its pods, or hide that they do.
+func inPodSurroundings() []mutant {
+	return slices.Concat(inOwnPodCIDR(), inFullDisk(), inPodMAC(), inPodReports())
+}
+
+func inOwnPodCIDR() []mutant {
+	return []mutant{
+		{
+			name: "a pod counts as a gateway", file: "overlay/wireguard/reserved.go", tags: inKernel,
+			right: " && !isPodVeth(linkIndex)", wrong: "",
+			pkg: "./overlay/wireguard", test: "TestPodsAreNotGateways",
+		},
+		{
+			name: "a later gateway withdraws a granted pod CIDR", file: "overlay/grant.go",
+			right: "bounds = g.retained", wrong: "bounds = g.bounds",
+			pkg: "./overlay", test: "TestGrantedCIDRSurvivesALaterGatewayOrDNSServer",
+		},
+		{
+			name: "the mesh address refuses its own pod CIDR", file: "overlay/grant.go",
+			right: "known.node == i && n.listsMeshAddress(cidr, known.addr)", wrong: "false",
+			pkg: "./overlay", test: "TestMeshAddressInNodeStatusDoesNotRefuseThePodCIDR",
+		},
+	}
+}
+
+func inFullDisk() []mutant {
+	const pkg, test = "./cni/ipam", "TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP"
+	return []mutant{
+		{
+			name: "DEL fails on a full disk", file: "cni/ipam/store.go",
+			right: "s.releaseInMemory(k)", wrong: "return err",
+			pkg: pkg, test: test,
+		},
+		{
+			name: "a restart on a full disk revives a deleted attachment", file: "cni/ipam/unsaved.go",
+			right: "s.tombstones != nil && s.tombstones.Put(k) == nil", wrong: "false",
+			pkg: pkg, test: test,
+		},
+		{
+			name: "an old tombstone frees a new attachment's IP", file: "cni/ipam/store.go",
+			right: "err = s.removeTombstones()", wrong: "err = nil",
+			pkg: pkg, test: test,
+		},
+		{
+			name: "DEL without an agent fails on a full disk", file: "cni/client/client.go",
+			right: "isDiskFull(err) && away.stopped()", wrong: "false && away.stopped()",
+			pkg: "./cni/client", test: "TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped",
+		},
+	}
+}
+
+func inPodMAC() []mutant {
+	return []mutant{
+		{
+			name: "the node keeps a pod's old MAC address", file: "cni/repair/podside.go",
+			right: "if mac != a.PodMAC {", wrong: "if false {",
+			pkg: "./cni/repair", test: "TestPodWithoutNetworkIsReportedUntilItIsRepaired",
+		},
+		{
+			name: "the node adopts the MAC address of a VM's bridge port", file: "cni/veth/podside.go", tags: inKernel,
+			right: " || link.Attrs().MasterIndex != 0", wrong: "",
+			pkg: "./cni/veth", test: "TestReadPodSideIgnoresInterfacesThatAVMTookOver",
+		},
+	}
+}
+
+func inPodReports() []mutant {
+	const starts, test = "internal/localpod/starts.go", "TestStartTrackerReportsOnlyPersistentFailures"
+	return []mutant{
+		{
+			name: "failing pod starts are not reported", file: starts,
+			right: "err != nil && !reportedElsewhere(err)", wrong: "false",
+			pkg: "./internal/localpod", test: test, says: "persistent",
+		},
+		{
+			name: "a failed pod start is reported forever", file: starts,
+			right: "!wanted || !a.active(now)", wrong: "!wanted",
+			pkg: "./internal/localpod", test: test, says: "no further attempt",
+		},
+		{
+			name: "a static pod without a mirror pod is not explained", file: starts,
+			right: "if !inAPI {", wrong: "if false {",
+			pkg: "./internal/localpod", test: test, says: "static pod",
+		},
+		{
+			name: "kith why takes a multicast group for an external host", file: "policy/why/journey.go",
+			right: "return a.IsMulticast() || ", wrong: "return ",
+			pkg: "./policy/why", test: "TestMulticastFromAPodStops",
+		},
+		{
+			name: "kith why overlooks a route through a pod", file: "cmd/kith-agent/internal/inspect/limits.go", tags: inKernel,
+			right: "err == nil && pod.HostInterface == link.Attrs().Name", wrong: "err == nil && link == nil",
+			pkg: "./cmd/kith-agent/internal/inspect", test: "TestTrafficThatKithDropsByDesignIsNamed",
+		},
+	}
+}
