@@ -181,7 +181,7 @@ func (c *computation) keepalive(node string, lane int) time.Duration {
 	if own, other := c.isHub(c.local.Name), c.isHub(node); own != other && c.sites.Separates(node) {
 		initiates = other
 	}
-	if lane != c.paths[node].Lane && !initiates {
+	if path := c.paths[node]; lane != path.Lane && !initiates && !path.Initiate[lane] {
 		return 0
 	}
 	return c.local.Keepalive

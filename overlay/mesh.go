@@ -110,6 +110,10 @@ type Path struct {
 	Endpoints [claim.Lanes]netip.AddrPort
 	// Greet writes the endpoint now, which also sends a packet there.
 	Greet [claim.Lanes]bool
+	// Initiate turns the keepalive on even if the lane is idle, so that WireGuard requests a handshake.
+	Initiate [claim.Lanes]bool
+	// Reset recreates the peer now, which discards its sessions and lets it send an initiation at once.
+	Reset [claim.Lanes]bool
 }
 
 // Mesh is the state of the mesh's devices and routes, wanted or read.

@@ -82,7 +82,7 @@ type Hub struct {
 type Sites struct {
 	Hubs     []Hub // the oldest first
 	slots    map[string]uint32
-	remote   map[string]bool
+	remote   map[string]bool // has an entry for each node in another site
 	problems problems
 }
 
@@ -102,7 +102,9 @@ func NewSites(self string, nodes []Node) Sites {
 	for _, n := range slices.SortedFunc(slices.Values(nodes), byAge) {
 		s.slots[n.Name] = takeSlot(nodeSlots, n.Name, nodeBits)
 		other := n.Labels[SiteLabel] != site
-		s.remote[n.Name] = other && n.NodeTraffic != "" && nodes[own].NodeTraffic != ""
+		if other {
+			s.remote[n.Name] = n.NodeTraffic != "" && nodes[own].NodeTraffic != ""
+		}
 		if other && n.NodeTraffic == "" && n.SigningKey != "" {
 			s.problems.add(SitesUnsupported, n.Name, "it is in another site, but its agent does not advertise support for sites")
 		}
@@ -156,6 +158,12 @@ func InPodCIDR(addr netip.Addr, nodes []Node) bool {
 
 // Separates reports whether a node is in another site, and both agents advertise support for sites.
 func (s Sites) Separates(node string) bool { return s.remote[node] }
+
+// InOtherSite reports whether a node's label puts it in another site, whatever the agents advertise.
+func (s Sites) InOtherSite(node string) bool {
+	_, other := s.remote[node]
+	return other
+}
 
 // Hub returns the hub with a name.
 func (s Sites) Hub(name string) (Hub, bool) {

@@ -42,6 +42,24 @@ func (m Mesh) Within(ways map[string]int, have []Route) Mesh {
 	return m
 }
 
+// RemoveResetPeers returns m without the peers that Path.Reset names, and the steps that remove them. Diff then adds them again.
+func (m Mesh) RemoveResetPeers(want Mesh, paths map[string]Path) (Mesh, []Step) {
+	var removals []Step
+	for lane := range m.Lanes {
+		for _, wanted := range want.Lanes[lane].Peers {
+			if !paths[wanted.Name].Reset[lane] {
+				continue
+			}
+			peers := m.Lanes[lane].Peers
+			if i := slices.IndexFunc(peers, func(p Peer) bool { return p.Key == wanted.Key }); i >= 0 {
+				m.Lanes[lane].Peers = slices.Concat(peers[:i], peers[i+1:])
+				removals = append(removals, RemovePeer{On: On{lane}, Key: wanted.Key})
+			}
+		}
+	}
+	return m, removals
+}
+
 // Remake returns the steps that remove a node's peer and add it again, on each lane:
 // its sessions and the endpoint that it was last heard from are gone then. It returns
 // none if there is no such peer.

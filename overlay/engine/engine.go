@@ -147,7 +147,7 @@ func (e *Engine) reconcile(ctx context.Context) error {
 	want, problems := overlay.Compute(e.Local, nodes, claims, paths)
 	problems = e.lasting(problems, o.now)
 	if err == nil {
-		err = e.apply(ctx, o.have.Roamed(want, paths), want, problems)
+		err = e.apply(ctx, o.have.Roamed(want, paths), want, paths, problems)
 	}
 	up := err == nil && len(want.Lanes[0].Addresses) > 0
 	err = errors.Join(err, unkept)
@@ -184,13 +184,15 @@ func (e *Engine) observe(ctx context.Context, o *Observation) (paths map[string]
 }
 
 // apply leaves the mesh alone while this node's own Node object is away: an established mesh stays as it is.
-func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, problems []overlay.Problem) error {
+func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[string]overlay.Path, problems []overlay.Problem) error {
 	for _, p := range problems {
 		if p.Kind == overlay.OwnNodeMissing {
 			return nil
 		}
 	}
+	have, removals := have.RemoveResetPeers(want, paths)
 	plan := overlay.Diff(have, want.Within(e.Paths.MTUs(), have.Routes))
+	plan.Steps = append(removals, plan.Steps...)
 	stuck := e.Paths.Remake()
 	for _, node := range stuck {
 		e.Log.Warn("recreating the WireGuard peer of a node that is alive in gossip but unresponsive in the tunnel", "node", node)

@@ -7,7 +7,6 @@ import (
 	"hash/fnv"
 	"log/slog"
 	"maps"
-	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -47,7 +46,7 @@ type LanesOptions struct {
 	Secrets  SecretStore
 	// Every is the time from one generation of keys to the next; zero: only Rotate begins one.
 	Every time.Duration
-	// Port is WireGuard's for lane 0, and Probes returns the state of the paths. Only pairs in different sites need them.
+	// Port is WireGuard's for lane 0, and Probes returns the state of the paths. Only a cluster with several sites needs them.
 	Port   uint16
 	Probes func() []path.Path
 }
@@ -64,6 +63,7 @@ type Lanes struct {
 	preshared *presharedKeys
 	rotation  *rotation.Rotation
 	sites     sitePaths
+	histories map[string]*pairHistory // by node
 	every     time.Duration
 	again     *time.Timer
 	changed   task.Signal
@@ -193,11 +193,15 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 		}
 	}
 	others := l.others(seen)
+	l.histories = observeSessions(l.histories, seen, others)
+	for _, o := range others {
+		l.recoverKeys(o, seen)
+	}
 	l.inbox.know(uid, others)
 	unagreed := l.preshared.step(seen.now, others, l.inbox.take(messagesAtOnce))
 	in := l.input(seen, others)
 	crossing := l.sites.step(l.self, seen, others, in)
-	d := l.rotation.Decide(avoiding(in, crossing))
+	d := l.rotation.Decide(l.restrictMoves(avoiding(in, crossing), others))
 	unsaid := l.act(in, d)
 	if unsaid != nil {
 		d.Lanes = stay(d.Lanes, others)
@@ -205,9 +209,22 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	l.publish(in, d, others)
 	paths := make(map[string]overlay.Path, len(others))
 	for _, o := range others {
-		paths[o.Name] = overlay.Path{Lane: d.Lanes[o.Name], Preshared: l.preshared.keys(o), Endpoints: crossing[o.Name].endpoints, Greet: crossing[o.Name].greet}
+		paths[o.Name] = l.path(o, d.Lanes[o.Name], crossing[o.Name], seen.now)
 	}
-	return paths, d.Moving || l.preshared.open(others) || !l.inbox.empty(), errors.Join(unagreed, unsaid)
+	moving := d.Moving || l.preshared.open(others) || !l.inbox.empty() || sessionsChanging(others, seen.now)
+	return paths, moving, errors.Join(unagreed, unsaid)
+}
+
+// path combines the decisions about one node.
+func (l *Lanes) path(o other, sending int, crossing pairPath, now time.Time) overlay.Path {
+	p := overlay.Path{Lane: sending, Preshared: l.preshared.keys(o), Endpoints: crossing.endpoints, Greet: crossing.greet}
+	for lane, h := range o.history.lanes {
+		p.Reset[lane], p.Initiate[lane] = h.resetAt.Equal(now), o.initiates(lane, now)
+	}
+	if o.history.trial.running {
+		p.Preshared[l.trialLane(o)] = overlay.Preshared{}
+	}
+	return p
 }
 
 // stay leaves routes where they are: a node that could not say that it moves would move where others give new keys.
@@ -291,83 +308,4 @@ func (l *Lanes) publish(in rotation.Input, d rotation.Decision, others []other) 
 		l.log.Info("key rotation is waiting for nodes", "generation", in.Generation+1, "nodes", d.HeldBy)
 	}
 	l.status = state
-}
-
-// other is another node as a decision sees it.
-type other struct {
-	overlay.Node
-	party  preshared.Other
-	claim  claim.Claim
-	own    uint32 // this node's generation
-	alive  bool
-	remote bool // in another site
-	lane   int  // of its routes; -1: it has none
-	have   [claim.Lanes]overlay.Preshared
-	shook  [claim.Lanes]time.Time // by the keys and the secret that the lane has
-	fresh  [claim.Lanes]bool
-}
-
-// others returns the nodes with a claim. A node with a recent handshake counts as alive, whatever gossip says.
-func (l *Lanes) others(seen Observation) []other {
-	own, generation := l.keys.Public()
-	alive := make(map[string]bool, len(seen.members))
-	for _, m := range seen.members {
-		alive[m.Name] = m.Alive
-	}
-	claims := make(map[string]claim.Claim, len(seen.claims))
-	for _, c := range seen.claims {
-		claims[c.Node] = c
-	}
-	routes := make(map[netip.Prefix]int, len(seen.have.Routes))
-	for _, r := range seen.have.Routes {
-		routes[r.CIDR] = r.Lane
-	}
-	peers := seen.byKey()
-	var out []other
-	for _, n := range seen.nodes {
-		c, claimed := claims[n.Name]
-		if n.Name == l.self || !claimed {
-			continue
-		}
-		o := other{Node: n, claim: c, own: generation, alive: alive[n.Name], remote: seen.sites.Separates(n.Name), lane: laneOf(n, routes)}
-		o.party = preshared.Other{Name: n.Name, UID: n.UID, Own: own, Keys: c.Keys, Signing: c.Signing}
-		for lane, key := range c.Keys {
-			p, ok := peers[lane][key]
-			if !ok || seen.have.Lanes[lane].Key != own[lane] {
-				continue
-			}
-			o.have[lane] = p.Preshared
-			if p.Preshared == l.preshared.keys(o)[lane] {
-				o.shook[lane] = seen.shook[key]
-				o.fresh[lane] = !o.shook[lane].IsZero() && seen.now.Sub(o.shook[lane]) < rotation.RejectAfterTime
-			}
-			o.party.InUse[lane] = o.lane == lane && o.fresh[lane]
-		}
-		if o.remote {
-			o.party.InUse = l.preshared.neededForGossip(o)
-		}
-		o.alive = o.alive || o.fresh[0] || o.fresh[1]
-		out = append(out, o)
-	}
-	slices.SortFunc(out, func(a, b other) int { return a.Created.Compare(b.Created) })
-	return out
-}
-
-func (o Observation) byKey() (out [claim.Lanes]map[claim.Key]overlay.Peer) {
-	for lane := range out {
-		out[lane] = make(map[claim.Key]overlay.Peer, len(o.have.Lanes[lane].Peers))
-		for _, p := range o.have.Lanes[lane].Peers {
-			out[lane][p.Key] = p
-		}
-	}
-	return out
-}
-
-func laneOf(n overlay.Node, routes map[netip.Prefix]int) int {
-	for _, cidr := range n.PodCIDRs {
-		if lane, ok := routes[cidr]; ok {
-			return lane
-		}
-	}
-	return -1
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 	"github.com/kithnet/kith/overlay/claim"
 	"github.com/kithnet/kith/overlay/preshared"
+	"github.com/kithnet/kith/overlay/rotation"
 )
 
 // SecretStore keeps preshared keys over restarts. Without any, LoadSecrets returns none.
@@ -20,6 +21,7 @@ type SecretStore interface {
 type presharedKeys struct {
 	log        *slog.Logger
 	self       string
+	willing    bool
 	messenger  Messenger
 	store      SecretStore
 	agreements *preshared.Agreements
@@ -29,6 +31,9 @@ type presharedKeys struct {
 	full    bool                                 // what was agreed on last could not be kept
 	lacking map[preshared.Pair]time.Time         // since when
 	doubted map[preshared.Pair]time.Time
+	// confirmed are the lanes that have completed a handshake with a secret since this agent started, and stored those that had a
+	// secret at the start. Any other secret has never protected traffic.
+	confirmed, stored map[preshared.Pair]bool
 }
 
 // PresharedState says how two nodes stand with a lane's preshared key.
@@ -56,7 +61,11 @@ func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, 
 	if err != nil {
 		log.Warn("ignoring the stored preshared keys; negotiating new ones", "error", err)
 	}
-	k := &presharedKeys{log: log, self: self.Name, messenger: messenger, store: store, agreements: preshared.New(self, kept)}
+	k := &presharedKeys{log: log, self: self.Name, willing: self.Willing, messenger: messenger, store: store, agreements: preshared.New(self, kept)}
+	k.stored = make(map[preshared.Pair]bool, len(kept))
+	for _, s := range kept {
+		k.stored[s.Pair] = !s.Key.IsZero()
+	}
 	k.use(kept)
 	return k
 }
@@ -85,21 +94,24 @@ func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) e
 		}
 	}
 	k.take(messages, parties, now)
-	lacking, doubted := k.lacking, k.doubted
+	lacking, doubted, confirmed := k.lacking, k.doubted, k.confirmed
 	k.lacking, k.doubted = map[preshared.Pair]time.Time{}, map[preshared.Pair]time.Time{}
+	k.confirmed = make(map[preshared.Pair]bool, len(confirmed))
 	asks := asksAtOnce
 	for _, o := range others {
 		for lane := range claim.Lanes {
-			pair := preshared.Pair{Own: o.party.Own[lane], Other: o.party.Keys[lane]}
-			if k.doubts(o, lane) && since(doubted, k.doubted, pair, now) >= doubtAfter {
-				k.log.Warn("no handshake with the preshared key; negotiating a new one", "node", o.Name, "lane", lane)
-				k.agreements.Drop(o.party, lane)
+			pair := o.pair(lane)
+			k.confirmed[pair] = !k.key(o, lane).IsZero() && (confirmed[pair] || o.fresh[lane])
+			failed := k.doubts(o, lane) && since(doubted, k.doubted, pair, now) >= doubtAfter
+			if failed && k.expendable(o, lane, now) {
+				k.discard(o, lane, "no handshake completes with it")
 			}
-			if !k.lacks(o, lane) {
+			// A secret that is replaced stays in the device until the response arrives.
+			if replace := failed && k.willing && o.alive; !replace && !k.lacks(o, lane) {
 				continue
 			}
 			patient := since(lacking, k.lacking, pair, now) >= secondAsks
-			if asks > 0 && (k.self < o.Name || patient) && !o.party.InUse[lane] && !k.agreements.Asked(o.party, lane, now) {
+			if asks > 0 && (k.self < o.Name || patient && !k.yields(o, lane)) && !o.party.InUse[lane] && !k.agreements.Asked(o.party, lane, now) {
 				asks--
 				if err := k.ask(o.party, lane, now); err != nil {
 					return err
@@ -108,6 +120,39 @@ func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) e
 		}
 	}
 	return k.keep()
+}
+
+// yields reports whether the routes must move to a lane because the peer asks for the secret of the other one. A pending request
+// would keep them from moving, and two nodes that send on different lanes would wait for each other forever.
+func (k *presharedKeys) yields(o other, lane int) bool {
+	return o.lane == 1-lane && o.fresh[lane] && k.agreements.Wanted(o.party, o.lane).After(o.shook[o.lane])
+}
+
+// expendable reports whether a secret that completes no handshake may be discarded without proof that the peer lacks it. For one
+// that may have protected traffic this is the last resort, for two nodes that have different secrets and cannot negotiate.
+func (k *presharedKeys) expendable(o other, lane int, now time.Time) bool {
+	if !k.willing || !k.protects(o, lane) {
+		return true
+	}
+	return now.Sub(o.history.lanes[lane].lastHandshake) >= rotation.RejectAfterTime+doubtAfter
+}
+
+func (k *presharedKeys) discard(o other, lane int, reason string) {
+	if !k.agreements.Key(o.party, lane).IsZero() {
+		k.log.Warn("discarding a preshared key; negotiating a new one", "node", o.Name, "lane", lane, "reason", reason)
+		k.agreements.Drop(o.party, lane)
+		delete(k.stored, o.pair(lane))
+	}
+}
+
+// protects reports whether a lane has a secret that may have protected traffic.
+func (k *presharedKeys) protects(o other, lane int) bool {
+	return !k.key(o, lane).IsZero() && (k.confirmed[o.pair(lane)] || k.stored[o.pair(lane)])
+}
+
+// onlyProtected reports whether a lane has such a secret while that of the other lane is still to be negotiated.
+func (k *presharedKeys) onlyProtected(o other, lane int) bool {
+	return k.protects(o, lane) && !k.settled(o, 1-lane)
 }
 
 // since is for how long something has been so, given when it was so before; it is noted for the next time.
@@ -135,25 +180,35 @@ func (k *presharedKeys) take(messages [][]byte, parties map[string]preshared.Oth
 	}
 }
 
+// stranded reports whether the peer has asked for the secret of a lane since its last handshake, so that the lane no longer works,
+// while the routes cannot move away because the other lane has no secret.
+func (k *presharedKeys) stranded(o other, lane int) bool {
+	return k.agreements.Wanted(o.party, lane).After(o.shook[lane]) && k.onlyProtected(o, lane)
+}
+
 // lacks says that a lane to a living node needs a secret. While their generations differ, one end is about to give the
 // lane of the later one new keys.
 func (k *presharedKeys) lacks(o other, lane int) bool {
-	ends := o.own != o.claim.Generation && lane != int(min(o.own, o.claim.Generation)%claim.Lanes)
+	ends := o.own != o.claim.Generation && lane != o.preferredLane()
 	return o.alive && !ends && !o.party.Keys[lane].IsZero() && !k.agreements.Settled(o.party, lane)
 }
 
-// doubts says that a secret is in the device and brings no handshake: the other end may have another. Between sites gossip
-// needs the tunnel, so a node that lost its secrets does not appear alive.
+// doubts reports whether a secret completes no handshake although the peer can be reached: it may have another. Between sites
+// gossip needs the tunnel, so the evidence there is a response to a probe or a handshake initiation.
 func (k *presharedKeys) doubts(o other, lane int) bool {
+	reachable := o.alive
+	if h := &o.history.lanes[lane]; o.remote {
+		reachable = o.probe.Silent.IsZero() || h.observed.Sub(h.initiated) < deadAfter
+	}
 	key := k.key(o, lane)
-	return (o.alive || o.remote) && !key.IsZero() && o.have[lane] == key && !o.fresh[lane]
+	return reachable && !key.IsZero() && (o.have[lane] == key || o.history.trial.running) && !o.fresh[lane]
 }
 
 // neededForGossip returns the lanes to another site whose secret must not change now. The negotiation travels through the tunnel
 // there, and a lane is down from the moment one end installs a secret until the other receives it. So a lane is free only while
 // the routes use the other one and have no reason to leave it.
 func (k *presharedKeys) neededForGossip(o other) (needed [claim.Lanes]bool) {
-	preferred := int(min(o.own, o.claim.Generation) % claim.Lanes)
+	preferred := o.preferredLane()
 	for lane := range needed {
 		carrier := 1 - lane
 		needed[lane] = o.lane != carrier || !o.fresh[carrier] || carrier != preferred && !k.settled(o, carrier)
@@ -186,7 +241,7 @@ func (k *presharedKeys) keep() error {
 
 // key is what the device may have.
 func (k *presharedKeys) key(o other, lane int) overlay.Preshared {
-	return k.usable[preshared.Pair{Own: o.party.Own[lane], Other: o.party.Keys[lane]}]
+	return k.usable[o.pair(lane)]
 }
 
 func (k *presharedKeys) keys(o other) (out [claim.Lanes]overlay.Preshared) {

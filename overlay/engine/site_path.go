@@ -36,6 +36,9 @@ type pairInput struct {
 	relays []relay
 	// candidates are the peer's NAT endpoints, as a hub observes them.
 	candidates [claim.Lanes]netip.AddrPort
+	// remembered are the peer's last known endpoints if this node is a hub whose device has lost them. Without them the hub would
+	// have to wait until the peer gives up its session.
+	remembered [claim.Lanes]netip.AddrPort
 	lanes      [claim.Lanes]laneInput
 	sending    int  // the lane of the routes; -1: there are none
 	preferred  int  // the lane of the current key generation
@@ -130,7 +133,7 @@ func (s pairState) endpoint(in pairInput, lane int) netip.AddrPort {
 		if direct(current) {
 			return current
 		}
-		return netip.AddrPort{}
+		return in.remembered[lane]
 	}
 	usable := in.usableRelays()
 	is := func(r relay) bool { return r.endpoint.Addr() == current.Addr() }

@@ -36,26 +36,30 @@ type siteView struct {
 	responsive map[string]bool                         // hubs
 	lanes      map[netip.Prefix][claim.Lanes]laneInput // by the peer's pod CIDR, which outlives its keys
 	candidates overlay.NATEndpoints
+	// remembered are the endpoints that this hub last observed or, after a restart, last advertised.
+	remembered overlay.NATEndpoints
 }
 
 func (s *sitePaths) step(self string, seen Observation, others []other, keys rotation.Input) map[string]pairPath {
 	before := s.pairs
-	s.pairs, s.observed, s.next = nil, nil, 0
 	if !slices.ContainsFunc(others, func(o other) bool { return o.remote }) {
+		s.pairs, s.observed, s.next = nil, nil, 0
 		return nil
 	}
 	v := s.view(self, seen, others)
 	paths := map[string]pairPath{}
 	s.pairs, s.observed, s.next = map[string]pairState{}, overlay.NATEndpoints{}, sitesEvery
 	rotating := keys.Due || slices.ContainsFunc(keys.Peers, func(p rotation.Peer) bool { return p.Alive && p.Generation != keys.Generation })
-	for _, o := range others {
+	for i, o := range others {
 		if !o.remote || len(o.PodCIDRs) == 0 {
 			continue
 		}
 		in := s.input(v, o, seen)
-		in.rotating = rotating
+		in.rotating = rotating || keys.Peers[i].Agreed != [claim.Lanes]bool{true, true}
 		s.pairs[o.Name], paths[o.Name] = selectPath(before[o.Name], in)
-		s.next = min(s.next, s.pairs[o.Name].next(in))
+		if s.next = min(s.next, s.pairs[o.Name].next(in)); o.probe.Responsive.IsZero() {
+			s.next = min(s.next, silentSitesEvery)
+		}
 		if at := paths[o.Name].endpoints; v.selfIsHub && !in.public.IsValid() && direct(at[0]) && direct(at[1]) {
 			s.observed[o.Name] = at
 		}
@@ -81,8 +85,6 @@ func (s pairState) next(in pairInput) time.Duration {
 	switch {
 	case s.tried != [claim.Lanes]bool{}:
 		return soon
-	case in.silent:
-		return silentSitesEvery
 	case len(in.relays) > 0:
 		return in.now.Truncate(punchPeriod).Add(punchPeriod).Sub(in.now)
 	}
@@ -92,8 +94,13 @@ func (s pairState) next(in pairInput) time.Duration {
 func (s *sitePaths) view(self string, seen Observation, others []other) siteView {
 	v := siteView{Sites: seen.sites, silent: map[string]bool{}, responsive: map[string]bool{}, lanes: map[netip.Prefix][claim.Lanes]laneInput{}}
 	_, v.selfIsHub = v.Hub(self)
-	for _, p := range s.probes() {
-		v.silent[p.Node] = !p.Silent.IsZero()
+	for _, o := range others {
+		v.silent[o.Name] = !o.probe.Silent.IsZero()
+	}
+	if i := slices.IndexFunc(seen.nodes, func(n overlay.Node) bool { return n.Name == self }); v.selfIsHub && s.observed == nil {
+		v.remembered = overlay.ParseNATEndpoints(seen.nodes[i].NATEndpoints)
+	} else {
+		v.remembered = s.observed
 	}
 	for _, status := range seen.statuses {
 		for _, cidr := range status.AllowedIPs {
@@ -125,6 +132,11 @@ func (s *sitePaths) input(v siteView, o other, seen Observation) pairInput {
 		return in
 	}
 	if v.selfIsHub {
+		for lane, at := range v.remembered[o.Name] {
+			if !in.lanes[lane].endpoint.IsValid() && !overlay.InPodCIDR(at.Addr(), seen.nodes) {
+				in.remembered[lane] = at
+			}
+		}
 		return in
 	}
 	for _, hub := range v.Hubs {

@@ -82,6 +82,8 @@ type Path struct {
 	Remade    time.Time     // when Remake last named the node; zero: never
 	// Responsive is when the current series of responses without a lost probe began; zero: the last probe was lost.
 	Responsive time.Time
+	// Probed is when the last probe from the node arrived; zero: none has.
+	Probed time.Time
 	// Unreachable means that the node has been alive in gossip, but unresponsive, for longer than a restart explains.
 	Unreachable bool
 	// Withheld means that the node has no session and has been unresponsive for so long that no probes are sent to it.
@@ -161,6 +163,13 @@ func (t *Table) Due(now time.Time) ([]Probe, time.Time) {
 func (t *Table) Answer(now time.Time, node string, number uint64) {
 	if w := t.ways[node]; w != nil {
 		w.answer(now, number)
+	}
+}
+
+// Probed records that a probe from a node has arrived.
+func (t *Table) Probed(now time.Time, node string) {
+	if w := t.ways[node]; w != nil {
+		w.probed = now
 	}
 }
 

@@ -45,6 +45,7 @@ type way struct {
 	unchanged  int       // updates since moved
 	revived    time.Time // when gossip last began to report the node alive
 	responsive time.Time
+	probed     time.Time
 }
 
 func newWay(config *Config, start time.Time) *way {
@@ -218,7 +219,7 @@ func (w *way) remake(now time.Time) bool {
 
 func (w *way) path(name string) Path {
 	p := Path{Node: name, MTU: w.sizer.mtu, RoundTrip: w.roundTrip, Silent: w.silent, Remade: w.remade}
-	p.Responsive, p.Unreachable = w.responsive, w.unreachable()
+	p.Responsive, p.Probed, p.Unreachable = w.responsive, w.probed, w.unreachable()
 	p.Withheld = w.withholds(shot{at: w.next})
 	// What is larger than what probes find now is proved no more.
 	if w.proved.size <= p.MTU {

@@ -250,7 +250,7 @@ func (a *Agreements) answer(m *message, o Other, now time.Time) ([]byte, error) 
 		return nil, ErrBusy
 	}
 	// Of two that ask each other at once, the question of the first name counts.
-	if _, both := a.asked[pair]; both && a.self.Name < o.Name {
+	if a.Asked(o, int(m.lane), now) && a.self.Name < o.Name {
 		return nil, ErrBusy
 	}
 	key, err := mlkem.NewEncapsulationKey768(m.payload)
@@ -279,6 +279,7 @@ func (a *Agreements) finish(m *message, o Other) error {
 	if m.kind == decline {
 		delete(a.asked, pair)
 		a.without[pair] = true
+		a.Drop(o, int(m.lane)) // a node is asked to replace a secret only if that completes no handshake
 		return nil
 	}
 	shared, err := q.key.Decapsulate(m.payload[sha256.Size:])
@@ -296,7 +297,10 @@ func (a *Agreements) agree(pair Pair, shared []byte, asked, answered *message) e
 	if err != nil {
 		return fmt.Errorf("derive preshared key with %s: %w", answered.from, err)
 	}
-	delete(a.asked, pair)
+	// A later request of this node may still be answered, and the other end then has that secret: the highest number wins.
+	if q, ok := a.asked[pair]; ok && q.message.number <= asked.number {
+		delete(a.asked, pair)
+	}
 	delete(a.without, pair)
 	delete(a.wanted, pair)
 	a.secrets[pair] = Secret{Pair: pair, Key: overlay.Preshared(key), Number: asked.number}

@@ -148,6 +148,7 @@ func (p *Prober) take(s *socket, got packet, from netip.AddrPort) {
 		return
 	}
 	if got.kind == question {
+		p.table.Probed(time.Now(), name)
 		s.send(packet{answer, got.number}, 0, from)
 		return
 	}

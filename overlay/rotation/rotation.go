@@ -118,6 +118,9 @@ func (r *Rotation) Decide(in Input) Decision {
 	return d
 }
 
+// Lane returns the lane that Decide would select for a peer.
+func (in Input) Lane(p Peer) int { return in.lane(p) }
+
 // lane is the one to send on: of those that have a handshake one with a preshared
 // key, then the one that the generations say.
 func (in Input) lane(p Peer) int {

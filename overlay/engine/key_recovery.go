@@ -1,0 +1,100 @@
+package engine
+
+import (
+	"time"
+
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/rotation"
+)
+
+// Between sites, preshared keys are negotiated through the tunnel. If one node loses its keys, no handshake completes and neither
+// node can ask for new ones, so the other node must discard its keys too. Silence is no reason to do so: an outage causes it, and
+// so can an attacker. The node therefore runs a trial: it briefly removes the key from one lane, and discards it only if a
+// handshake then completes.
+//
+// The node with the lower name tries only lane 0 and the other only lane 1. Two nodes that both have their keys can thus never
+// complete a handshake without them.
+
+const (
+	// confirmationWait is how long a received initiation may take to become a session, in addition to two round trips.
+	confirmationWait = time.Second
+	// trialLength leaves time for the peer to reset its lane, in case the first initiation is lost or crosses the peer's.
+	trialLength = 3 * time.Second
+	// A peer's initiations normally start a trial, but WireGuard sends none for five seconds after each of its responses. Current
+	// agents overcome that by resetting the lane. For older ones, trials repeat after a long outage.
+	blindTrialsAfter = rotation.RejectAfterTime + doubtAfter
+	blindTrialsEvery = 10 * time.Second
+)
+
+// keyTrial is the last trial with a node.
+type keyTrial struct {
+	started time.Time
+	running bool
+}
+
+func (l *Lanes) trialLane(o other) int {
+	if l.self < o.Name {
+		return 0
+	}
+	return 1
+}
+
+// recoverKeys discards the preshared keys that a node in another site has lost, and restarts handshakes that do not complete.
+func (l *Lanes) recoverKeys(o other, seen Observation) {
+	trial, lane := &o.history.trial, l.trialLane(o)
+	switch {
+	case trial.running && o.keyless[lane]:
+		trial.running = false
+		// A key that never completed a handshake may just not have reached the peer, which says nothing about the other lane.
+		if l.preshared.confirmed[o.pair(lane)] {
+			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
+			o.history.lanes[1-lane].reset(seen.now)
+		}
+		l.preshared.discard(o, lane, "the node completed a handshake without it")
+	case trial.running:
+		trial.running = seen.now.Sub(trial.started) < trialLength
+		if !trial.running {
+			o.history.lanes[lane].resetAt = seen.now
+		}
+	case o.remote:
+		l.restartHandshakes(o, seen.now)
+	}
+	for lane := range claim.Lanes {
+		if o.remote && !trial.running && l.abandoned(o, lane) {
+			l.preshared.discard(o, lane, "the node sends on the lane that has no preshared key")
+		}
+	}
+}
+
+// restartHandshakes resets the lanes on which the peer's initiations lead to no session. The reset sends an initiation at once, so
+// the peer sees the same and runs its own trial.
+func (l *Lanes) restartHandshakes(o other, now time.Time) {
+	lanes, tried := &o.history.lanes, l.trialLane(o)
+	// Initiations that cross cancel each other, so the two nodes must not reset at the same time.
+	wait := time.Duration(1+tried)*confirmationWait + 2*o.probe.RoundTrip
+	unresponsive := o.probe.Responsive.IsZero()
+	var failing [claim.Lanes]bool
+	for lane, h := range lanes {
+		failing[lane] = !h.unanswered.IsZero() && now.Sub(h.unanswered) >= wait && (unresponsive || !o.fresh[lane])
+	}
+	if unresponsive && now.Sub(lanes[0].active) >= deadAfter && now.Sub(lanes[1].active) >= deadAfter {
+		overdue := now.Sub(lanes[tried].lastHandshake) >= blindTrialsAfter && now.Sub(o.history.trial.started) >= blindTrialsEvery
+		failing[tried] = failing[tried] || failing[1-tried] || overdue
+	}
+	for lane := range lanes {
+		if failing[lane] && now.Sub(lanes[lane].resetAt) >= resetEvery+time.Duration(tried)*confirmationWait {
+			lanes[lane].reset(now)
+		}
+	}
+	if unresponsive && lanes[tried].resetAt.Equal(now) && !l.preshared.key(o, tried).IsZero() {
+		o.history.trial = keyTrial{started: now, running: true}
+	}
+}
+
+// abandoned reports whether the peer has lost the key of the only protected lane. Its probes then arrive although that lane has no
+// session, so it sends on the other one, which it would not do if it had the key.
+func (l *Lanes) abandoned(o other, lane int) bool {
+	needed := o.lane == lane || lane == o.preferredLane()
+	return needed && l.preshared.onlyProtected(o, lane) && !o.fresh[lane] && o.fresh[1-lane] &&
+		o.probe.Probed.Sub(o.history.lanes[lane].missingSince) > soon
+}
