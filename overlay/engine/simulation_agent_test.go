@@ -1,0 +1,411 @@
+package engine
+
+import (
+	"context"
+	"crypto/ed25519"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+	"github.com/kithnet/kith/overlay/path"
+	"github.com/kithnet/kith/overlay/preshared"
+)
+
+// simNode is a machine: its disk, its kernel and, while that runs, its agent.
+type simNode struct {
+	sim     *simulation
+	index   int
+	name    string
+	site    *simSite
+	address netip.Addr
+	podCIDR netip.Prefix
+
+	disk    simDisk
+	powered bool
+	kernel  overlay.Mesh // without keys and peers, which are in lanes
+	lanes   [claim.Lanes]*wgDevice
+	agent   *simAgent
+
+	// These count the overlapping faults that keep the machine off, its agent stopped, and its API requests waiting.
+	powerFaults, agentFaults, watchFaults, publishFaults int
+}
+
+// simDisk is /var/lib/kith. It implements Keyring and SecretStore.
+type simDisk struct {
+	node       *simNode
+	signingKey ed25519.PrivateKey
+	keys       [claim.Lanes]claim.Key
+	generation uint32
+	secrets    []preshared.Secret
+	// The mesh cache, and the claims by node index. A claim without a Node name is absent.
+	nodes  []overlay.Node
+	claims []claim.Claim
+}
+
+func (n *simNode) formatDisk() {
+	seed := n.newKey()
+	n.disk = simDisk{
+		node: n, signingKey: ed25519.NewKeyFromSeed(seed[:]), keys: [claim.Lanes]claim.Key{n.newKey(), n.newKey()},
+		generation: claim.FirstGeneration, claims: make([]claim.Claim, len(n.sim.nodes)),
+	}
+}
+
+// newKey returns a unique key whose first byte is the node's index.
+func (n *simNode) newKey() claim.Key {
+	n.sim.keys++
+	return claim.Key{byte(n.index), byte(n.sim.keys), byte(n.sim.keys >> 8)}
+}
+
+func (n *simNode) stores(key overlay.Preshared) bool {
+	return slices.ContainsFunc(n.disk.secrets, func(s preshared.Secret) bool { return s.Key == key })
+}
+
+func (d *simDisk) Public() ([claim.Lanes]claim.Key, uint32) { return d.keys, d.generation }
+func (d *simDisk) Label(generation uint32) error            { d.generation = generation; return nil }
+func (d *simDisk) Rotated() (time.Time, error)              { return d.node.sim.start, nil }
+func (d *simDisk) LoadSecrets() ([]preshared.Secret, error) { return d.secrets, nil }
+func (d *simDisk) SaveSecrets(all []preshared.Secret) error { d.secrets = all; return nil }
+
+func (d *simDisk) Renew() error {
+	d.generation++
+	d.keys[d.generation%claim.Lanes] = d.node.newKey()
+	return nil
+}
+
+// simAgent runs the real Engine, Lanes, PathTracker and path.Table. Timers of the simulation replace their Run loops, and a model
+// replaces memberlist, the API client and the verification of claims.
+type simAgent struct {
+	*simNode
+	engine   *Engine
+	selector *Lanes
+	tracker  *PathTracker
+	prober   simProber
+
+	tickTimer, reconcileTimer, trackTimer, gossipTimer simTimer
+
+	tracked time.Duration
+	version int             // of the API objects in the cache
+	acked   []time.Duration // by node index: when any member last heard from that node
+	alive   []bool
+}
+
+const (
+	simTick        = 250 * time.Millisecond
+	simGossipEvery = 2 * time.Second
+	simRejoinEvery = 5 * time.Second
+	simSuspicion   = 8 * time.Second
+)
+
+func (n *simNode) startAgent() {
+	n.sim.sync()
+	clock, log := &n.sim.simClock, n.sim.logger(n.name)
+	a := &simAgent{simNode: n, version: -1, acked: make([]time.Duration, len(n.sim.nodes)), alive: make([]bool, len(n.sim.nodes))}
+	n.agent = a
+	a.prober = simProber{agent: a, table: path.New(path.Defaults())}
+	a.prober.timer = simTimer{clock: clock, expire: a.prober.round}
+	a.tickTimer, a.reconcileTimer = simTimer{clock: clock, expire: a.tick}, simTimer{clock: clock, expire: a.reconcile}
+	a.trackTimer, a.gossipTimer = simTimer{clock: clock, expire: a.track}, simTimer{clock: clock, expire: a.gossip}
+	sign := func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(n.disk.signingKey, m)) }
+	a.selector = NewLanes(LanesOptions{
+		Log: log, Self: preshared.Self{Name: n.name, UID: n.name, Sign: sign, Willing: true}, Keys: &n.disk, Peers: simDevice{n},
+		Messages: a, Secrets: &n.disk, Port: simWireGuardPort, Probes: a.prober.Paths,
+	})
+	a.selector.claim = a.updateClaim
+	a.engine = &Engine{
+		Log: log, GossipPort: simGossipPort, Nodes: a, Members: a, Claims: a, Device: simDevice{n}, Paths: &a.prober, Lanes: a.selector,
+		Local: overlay.Local{
+			Name: n.name, Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: simWireGuardPort, UnderlayMTU: 1500, Keepalive: 10 * time.Second,
+		},
+		Guard: func(context.Context) {}, Changed: func() { a.trackTimer.setEarlier(a.tracked + trackPause - clock.now) },
+		Routing:      func() overlay.Routing { return overlay.Routing{GossipPort: simGossipPort} },
+		NATEndpoints: func() overlay.NATEndpoints { return a.selector.Status().NATEndpoints },
+	}
+	a.tracker = &PathTracker{
+		Log: log, Mesh: func() overlay.Mesh { return a.engine.State().Mesh }, Members: a.Members, Peers: simDevice{n},
+		Carrier: func(netip.AddrPort) (int, int, error) { return 1500, 1500, nil }, Prober: &a.prober, Rules: simRules{},
+	}
+	_ = a.updateClaim(func(c *claim.Claim) {
+		c.Node, c.UID, c.Signing = n.name, n.name, claim.SigningKey(n.disk.signingKey.Public().(ed25519.PublicKey))
+		c.Keys, c.Generation, c.Endpoints = n.disk.keys, n.disk.generation, []netip.AddrPort{netip.AddrPortFrom(n.address, simWireGuardPort)}
+	})
+	a.tickTimer.set(n.sim.between(0, simTick))
+	a.gossipTimer.set(2 * simTick)
+}
+
+func (n *simNode) stopAgent() {
+	if a := n.agent; a != nil {
+		for _, t := range []*simTimer{&a.tickTimer, &a.reconcileTimer, &a.trackTimer, &a.gossipTimer, &a.prober.timer} {
+			t.stop()
+		}
+	}
+	n.agent = nil
+	for _, lane := range n.lanes {
+		for _, p := range lane.peers {
+			p.configured = netip.AddrPort{}
+		}
+	}
+}
+
+func (s *simulation) logger(node string) *slog.Logger {
+	if s.trace == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	elapsed := func(_ []string, a slog.Attr) slog.Attr {
+		if a.Key == slog.TimeKey {
+			return slog.Duration(a.Key, s.now.Round(time.Millisecond))
+		}
+		return a
+	}
+	return slog.New(slog.NewTextHandler(s.trace, &slog.HandlerOptions{ReplaceAttr: elapsed})).With("agent", node)
+}
+
+// tick exchanges objects with the API server, and polls the timer of Lanes.
+func (a *simAgent) tick() {
+	a.tickTimer.set(simTick)
+	a.sim.sync()
+	if a.sim.reachesAPI(a.simNode) {
+		a.publish()
+		a.watch()
+	}
+	select {
+	case <-a.selector.again.C:
+		a.reconcileTimer.stop()
+		a.reconcile()
+	default:
+	}
+}
+
+func (a *simAgent) publish() {
+	if a.publishFaults > 0 {
+		return
+	}
+	api, node := &a.sim.api, &a.sim.api.nodes[a.index]
+	if own := a.disk.claims[a.index]; own.Epoch != api.claims[a.index].Epoch {
+		api.claims[a.index], node.SigningKey, node.Reached = own, own.Signing.String(), []netip.Addr{a.address}
+		api.version++
+	}
+	state := a.engine.State()
+	if ad := state.Advertisement; state.Up && a.sim.now >= a.sim.advertiseFrom && ad != (Advertisement{node.NodeTraffic, node.NATEndpoints}) {
+		node.NodeTraffic, node.NATEndpoints, node.Hub = ad.NodeTraffic, ad.NATEndpoints, node.NextHub(simWireGuardPort)
+		api.version++
+		a.sim.logf("%s advertises %q", a.name, ad)
+	}
+}
+
+func (a *simAgent) watch() {
+	if api := &a.sim.api; a.watchFaults == 0 && a.version != api.version {
+		a.version, a.disk.nodes = api.version, slices.Clone(api.nodes)
+		a.mergeClaims(api.claims)
+		a.reconcileSoon()
+	}
+}
+
+func (a *simAgent) mergeClaims(claims []claim.Claim) {
+	for i, c := range claims {
+		if i != a.index && c.Epoch > a.disk.claims[i].Epoch {
+			a.disk.claims[i] = c
+			a.reconcileSoon()
+		}
+	}
+}
+
+func (a *simAgent) updateClaim(change func(*claim.Claim)) error {
+	next := a.disk.claims[a.index]
+	if change(&next); !equal(next, a.disk.claims[a.index]) {
+		a.sim.epoch++
+		next.Epoch = a.sim.epoch
+		a.disk.claims[a.index] = next
+		a.sim.logf("%s claims generation %d, settled %d", a.name, next.Generation, next.Settled)
+	}
+	return nil
+}
+
+func (a *simAgent) reconcileSoon() {
+	if !a.reconcileTimer.pending() {
+		a.reconcileTimer.set(a.sim.between(time.Millisecond, 20*time.Millisecond))
+	}
+}
+
+func (a *simAgent) reconcile() {
+	if a.sim.sync(); len(a.disk.nodes) == 0 {
+		return
+	}
+	if err := a.engine.reconcile(context.Background()); err != nil {
+		a.sim.fail("%s: reconcile: %v", a.name, err)
+	}
+}
+
+func (a *simAgent) track() {
+	a.sim.sync()
+	a.tracked = a.sim.now
+	a.trackTimer.set(max(trackPause, trackEvery-a.sim.now%trackEvery))
+	if err := a.tracker.Track(context.Background()); err != nil {
+		a.sim.fail("%s: track: %v", a.name, err)
+	}
+}
+
+func (a *simAgent) Changed() <-chan struct{}             { return nil }
+func (a *simAgent) List() []overlay.Node                 { return a.disk.nodes }
+func (a *simAgent) SetSeeds(map[string][]netip.AddrPort) {}
+func (a *simAgent) Forget(string)                        {}
+func (a *simAgent) Received() <-chan []byte              { return nil }
+func (a *simAgent) BadMessage()                          {}
+func (a *simAgent) InboxFull()                           {}
+
+func (a *simAgent) SetNodes([]overlay.Node) []claim.Claim {
+	return slices.DeleteFunc(slices.Clone(a.disk.claims), func(c claim.Claim) bool { return c.Node == "" })
+}
+
+func (a *simAgent) Members() []overlay.Member {
+	members := make([]overlay.Member, len(a.alive))
+	for i, n := range a.sim.nodes {
+		members[i] = overlay.Member{Name: n.name, Alive: a.alive[i] || i == a.index}
+	}
+	return members
+}
+
+// roundTrip sends a packet to a node's gossip port, and calls done if a running agent's reply arrives.
+func (a *simAgent) roundTrip(to *simNode, done func(remote *simAgent)) {
+	a.sendGossip(to, func(n *simNode, request simPacket) {
+		if remote := n.agent; remote != nil {
+			n.output(simPacket{src: request.dst, dst: request.src, receive: func(back *simNode, _ simPacket) {
+				if back.agent == a {
+					done(remote)
+				}
+			}})
+		}
+	})
+}
+
+func (a *simAgent) sendGossip(to *simNode, receive func(*simNode, simPacket)) {
+	a.output(simPacket{src: netip.AddrPortFrom(a.address, simGossipPort+1), dst: netip.AddrPortFrom(to.address, simGossipPort), receive: receive})
+}
+
+// gossip probes the live members, and less often the dead ones. Both ends of an exchange share liveness and claims.
+func (a *simAgent) gossip() {
+	a.gossipTimer.set(simGossipEvery)
+	// memberlist suspects a member for longer if no other member confirms the suspicion, as on a node that is cut off.
+	suspicion := simSuspicion
+	if a.acked[a.index] = 0; a.sim.now-slices.Max(a.acked) > 2*simGossipEvery {
+		suspicion = a.sim.between(simSuspicion, 6*simSuspicion)
+	}
+	for i, n := range a.sim.nodes {
+		if a.alive[i] && a.sim.now-a.acked[i] > suspicion {
+			a.alive[i] = false
+			a.reconcileSoon()
+		}
+		rejoins := a.sim.now%simRejoinEvery < simGossipEvery || a.acked[i] == 0
+		if i != a.index && len(a.disk.nodes) > 0 && (a.alive[i] && (i > a.index || a.sim.now-a.acked[i] > simGossipEvery) || !a.alive[i] && rejoins) {
+			a.roundTrip(n, func(remote *simAgent) {
+				if remote.simNode.agent == remote {
+					a.learnFrom(remote)
+					remote.learnFrom(a)
+				}
+			})
+		}
+	}
+}
+
+func (a *simAgent) learnFrom(remote *simAgent) {
+	remote.acked[remote.index] = a.sim.now
+	a.mergeClaims(remote.disk.claims)
+	for i, at := range remote.acked {
+		if a.acked[i] = max(a.acked[i], at); i != a.index && !a.alive[i] && at != 0 && a.sim.now-at < simSuspicion {
+			a.alive[i] = true
+			a.reconcileSoon()
+		}
+	}
+}
+
+// Send models a TCP connection, whose SYN is repeated after one and three seconds.
+func (a *simAgent) Send(to string, message []byte) {
+	delivered := false
+	deliver := func(n *simNode, _ simPacket) {
+		if !delivered && n.agent != nil && n.agent.selector.inbox.put(message, a.sim.sync()) {
+			a.sim.logf("%s receives message kind %d for lane %d from %s", n.name, message[1], message[2], a.name)
+			n.agent.reconcileTimer.setEarlier(messagesEvery)
+		}
+		delivered = true
+	}
+	receiver := a.sim.nodes[slices.IndexFunc(a.sim.nodes, func(n *simNode) bool { return n.name == to })]
+	for _, delay := range []time.Duration{0, time.Second, 3 * time.Second} {
+		a.sim.after(delay, func() {
+			if !delivered && a.simNode.agent == a {
+				a.roundTrip(receiver, func(*simAgent) { a.sendGossip(receiver, deliver) })
+			}
+		})
+	}
+}
+
+// simProber is probe.Prober without sockets.
+type simProber struct {
+	agent   *simAgent
+	table   *path.Table
+	timer   simTimer
+	targets []path.Destination
+	mtus    map[string]int
+	stuck   []string
+}
+
+func (p *simProber) Changed() <-chan struct{} { return nil }
+func (p *simProber) Paths() []path.Path       { return p.table.Paths() }
+func (p *simProber) MTUs() map[string]int     { return p.mtus }
+
+func (p *simProber) Remake() []string {
+	stuck := slices.DeleteFunc(p.stuck, func(node string) bool { return !p.table.Stalled(node) })
+	p.stuck = nil
+	return stuck
+}
+
+func (p *simProber) Follow(_ []netip.Addr, to []path.Destination) error {
+	targets := make([]path.Target, len(to))
+	for i, d := range to {
+		targets[i] = d.Target
+	}
+	p.targets = to
+	p.table.Follow(time.Now(), targets)
+	p.timer.setEarlier(time.Until(p.table.RestsUntil()))
+	return nil
+}
+
+func (p *simProber) round() {
+	a, now := p.agent, p.agent.sim.sync()
+	probes, next := p.table.Due(now)
+	p.timer.set(next.Sub(now))
+	for _, probe := range probes {
+		to := p.targets[slices.IndexFunc(p.targets, func(d path.Destination) bool { return d.Name == probe.Node })].Address
+		answer := func(n *simNode, _ simPacket) {
+			if n.agent == a {
+				p.table.Answer(a.sim.start.Add(a.sim.now), probe.Node, probe.Number)
+				p.timer.setEarlier(p.table.RestsUntil().Sub(a.sim.start) - a.sim.now)
+			}
+		}
+		a.output(simPacket{dst: netip.AddrPortFrom(to, 0), receive: func(n *simNode, request simPacket) {
+			if n.agent != nil && len(n.agent.prober.targets) > 0 {
+				n.agent.prober.table.Probed(a.sim.start.Add(a.sim.now), a.name)
+				n.output(simPacket{src: request.dst, dst: request.src, receive: answer})
+			}
+		}})
+	}
+	stuck, mtus := p.table.Remake(now), map[string]int{}
+	for _, known := range p.table.Paths() {
+		if known.MTU > 0 {
+			mtus[known.Node] = known.MTU
+		}
+	}
+	if p.stuck = append(p.stuck, stuck...); len(stuck) > 0 || !maps.Equal(mtus, p.mtus) {
+		p.mtus = mtus
+		a.reconcileSoon()
+	}
+}
+
+// simRules accepts path MTU confirmations. The simulated network sends no ICMP errors.
+type simRules struct{}
+
+func (simRules) Proved(context.Context) []Proof                   { return nil }
+func (simRules) SetProved([]Proof)                                {}
+func (simRules) Contradictions([]Proof) (map[Proof]uint64, error) { return nil, nil }

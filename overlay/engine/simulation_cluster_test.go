@@ -1,0 +1,345 @@
+package engine
+
+import (
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+)
+
+const (
+	// recoveryLimit is the time after the last fault from which no packet may be lost.
+	recoveryLimit = 15 * time.Second
+	// agreementLimit is the time after the last fault by which all lanes must have preshared keys and any rotation must be over.
+	agreementLimit = 90 * time.Second
+
+	simPacketEvery = time.Second
+)
+
+// topology has a word per site and a letter per node: H is a hub, n a node with a public address, p a node behind port-preserving
+// NAT, and s one behind symmetric NAT. The nodes are named n0, n1 and so on.
+type topology string
+
+// simulation is a cluster on a virtual clock. A pod on each node sends packets to each other node.
+type simulation struct {
+	simClock
+	nodes      []*simNode
+	latency    time.Duration // between sites
+	linkFaults []*linkFault
+	flows      []*simFlow
+	api        struct {
+		nodes   []overlay.Node
+		claims  []claim.Claim
+		version int
+	}
+	advertiseFrom time.Duration // agents are not ready to publish their annotations before this time
+	keys, epoch   uint64        // counters
+
+	repaired time.Duration // when the last fault ends
+	history  []string
+	failure  string
+}
+
+// simFlow is the pod traffic from one node to another.
+type simFlow struct {
+	from, to *simNode
+	arrived  bool          // the last packet
+	lastLoss time.Duration // when the last lost packet was sent
+	// protected is the last session with a preshared key that carried the flow, from a packet sent at protectedSince.
+	protected      *wgSession
+	protectedSince time.Duration
+}
+
+func newSimulation(layout topology, seed uint64, trace io.Writer) *simulation {
+	s := &simulation{simClock: simClock{start: time.Now(), random: rand.New(rand.NewPCG(seed, 0)), trace: trace}}
+	s.start = s.start.Add(s.between(0, rarePunches*punchPeriod))
+	s.latency = s.between(time.Millisecond, 60*time.Millisecond)
+	sites := strings.Fields(string(layout))
+	for i, letters := range sites {
+		site := &simSite{nat: map[byte]natKind{'p': portPreservingNAT, 's': symmetricNAT}[letters[0]]}
+		if len(sites) > 1 {
+			site.name = fmt.Sprint("site", i)
+		}
+		if site.nat != noNAT {
+			site.public = netip.AddrFrom4([4]byte{198, 51, byte(i), 1})
+		}
+		for _, letter := range letters {
+			s.addNode(site, letter)
+		}
+	}
+	s.api.claims = make([]claim.Claim, len(s.nodes))
+	for _, from := range s.nodes {
+		from.formatDisk()
+		for _, to := range without(s.nodes, from) {
+			flow := &simFlow{from: from, to: to}
+			s.flows = append(s.flows, flow)
+			s.after(s.between(0, simPacketEvery), func() { s.sendPodPacket(flow) })
+		}
+	}
+	s.history = []string{fmt.Sprintf("topology %q, latency %s", layout, s.latency.Round(time.Millisecond))}
+	for _, n := range s.nodes {
+		n.agentFaults++
+		start := s.between(time.Millisecond, 3*time.Second)
+		s.repaired = max(s.repaired, start)
+		s.after(start, func() { n.agentFaults--; n.resume() })
+	}
+	return s
+}
+
+func (s *simulation) addNode(site *simSite, letter rune) {
+	i := len(s.nodes)
+	n := &simNode{
+		sim: s, index: i, name: fmt.Sprint("n", i), site: site, powered: true,
+		address: netip.AddrFrom4([4]byte{192, 0, 2, byte(10 + i)}), podCIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{10, 244, byte(i), 0}), 24),
+	}
+	if site.nat != noNAT {
+		n.address = netip.AddrFrom4([4]byte{192, 168, 0, byte(10 + i)})
+	}
+	for lane := range n.lanes {
+		n.lanes[lane] = &wgDevice{node: n, lane: lane}
+	}
+	object := overlay.Node{
+		Name: n.name, UID: n.name, Created: s.start.Add(time.Duration(i)), PodCIDRs: []netip.Prefix{n.podCIDR}, InternalIPs: []netip.Addr{n.address},
+		Labels: map[string]string{overlay.SiteLabel: site.name},
+	}
+	if letter == 'H' {
+		object.Endpoint = n.address.String()
+	}
+	s.nodes, s.api.nodes = append(s.nodes, n), append(s.api.nodes, object)
+}
+
+// resume powers the node on and starts its agent, unless another fault prevents it.
+func (n *simNode) resume() {
+	if n.powered = n.powerFaults == 0; n.powered && n.agentFaults == 0 && n.agent == nil {
+		n.startAgent()
+	}
+}
+
+func (s *simulation) fail(format string, args ...any) {
+	if s.failure == "" {
+		s.failure = fmt.Sprintf("at %.1f s: ", s.now.Seconds()) + fmt.Sprintf(format, args...)
+		s.logf("FAILURE %s", s.failure)
+	}
+}
+
+func (s *simulation) sendPodPacket(f *simFlow) {
+	sent := s.now
+	f.arrived = false
+	s.after(simPacketEvery, func() {
+		if !f.arrived {
+			f.lastLoss = sent
+		}
+		s.sendPodPacket(f)
+	})
+	f.from.output(simPacket{dst: netip.AddrPortFrom(overlay.MeshAddress(f.to.podCIDR).Next(), 0), receive: func(_ *simNode, p simPacket) {
+		f.arrived = f.arrived || s.now-sent < simPacketEvery
+		s.checkProtection(f, p.session, sent)
+	}})
+}
+
+// checkProtection fails if a flow loses its preshared key although both nodes still have the WireGuard keys that it belongs to.
+func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.Duration) {
+	if !session.preshared.IsZero() {
+		if f.protected != session && f.from.stores(session.preshared) && f.to.stores(session.preshared) {
+			f.protected, f.protectedSince = session, sent
+		}
+		return
+	}
+	current := func(key claim.Key) bool { return slices.Contains(s.nodes[key[0]].disk.keys[:], key) }
+	// The documented last resort applies after three and a half minutes without a handshake.
+	if f.protected != nil && sent > f.protectedSince && s.now-f.protected.created < wgRejectAfter+doubtAfter && current(f.protected.initiator) && current(f.protected.responder) {
+		s.fail("downgrade: %s sent pod traffic to %s without a preshared key", f.from.name, f.to.name)
+	}
+}
+
+// unsettled describes the first pair that lacks a preshared key or a key generation; it is empty if there is none.
+func (s *simulation) unsettled() string {
+	oldest, newest := s.nodes[0].disk.generation, s.nodes[0].disk.generation
+	for _, n := range s.nodes {
+		oldest, newest = min(oldest, n.disk.generation), max(newest, n.disk.generation)
+	}
+	for _, f := range s.flows {
+		own, remote := f.from.disk.claims[f.from.index], f.to.disk.claims[f.to.index]
+		// A node that rotated twice on its own leads nobody. Its pairs then have a key only on the lane in use.
+		common := min(own.Generation, remote.Generation)
+		if newest == oldest+1 || own.Settled < oldest {
+			return fmt.Sprintf("%s has generation %d and is settled in %d, %s has %d", f.from.name, own.Generation, own.Settled, f.to.name, remote.Generation)
+		}
+		for lane := range claim.Lanes {
+			a, b := f.from.lanes[lane].peer(remote.Keys[lane]), f.to.lanes[lane].peer(own.Keys[lane])
+			if own.Generation != remote.Generation && lane != int(common%claim.Lanes) {
+				continue
+			}
+			if a == nil || b == nil || a.Preshared.IsZero() || a.Preshared != b.Preshared {
+				return fmt.Sprintf("%s and %s have no common preshared key on lane %d", f.from.name, f.to.name, lane)
+			}
+		}
+	}
+	return ""
+}
+
+// verifyRecovery runs until the mesh has settled after the last fault. It fails if a packet is lost later than limit after that
+// fault.
+func (s *simulation) verifyRecovery(limit time.Duration) {
+	s.runFor(max(0, s.repaired+limit+10*time.Second-s.now))
+	for s.unsettled() != "" && s.now < s.repaired+agreementLimit {
+		s.runFor(5 * time.Second)
+	}
+	last := slices.MaxFunc(s.flows, func(a, b *simFlow) int { return int(a.lastLoss - b.lastLoss) })
+	if outage := last.lastLoss - s.repaired; outage > limit {
+		s.fail("outage: %s lost a packet to %s %.1f s after the last fault, want none after %s", last.from.name, last.to.name, outage.Seconds(), limit)
+	}
+	if problem := s.unsettled(); problem != "" {
+		s.fail("unsettled: %s", problem)
+	}
+}
+
+// simFault is something that goes wrong. begin returns the repair, or nil if none is needed.
+type simFault struct {
+	name  string
+	begin func() (repair func())
+}
+
+// inject schedules a fault to begin after a delay, and its repair.
+func (s *simulation) inject(delay, length time.Duration, f simFault) {
+	s.repaired = max(s.repaired, s.now+delay+length)
+	s.history = append(s.history, fmt.Sprintf("%6.1f s to %6.1f s: %s", (s.now+delay).Seconds(), (s.now+delay+length).Seconds(), f.name))
+	s.after(delay, func() {
+		s.logf("FAULT %s", f.name)
+		if repair := f.begin(); repair != nil {
+			s.after(length, func() { s.logf("REPAIR %s", f.name); repair() })
+		}
+	})
+}
+
+func (s *simulation) dropPackets(name string, f linkFault) simFault {
+	return simFault{name, func() func() {
+		s.linkFaults = append(s.linkFaults, &f)
+		return func() { s.linkFaults = without(s.linkFaults, &f) }
+	}}
+}
+
+func (n *simNode) isEndpoint(from, to *simNode) bool { return from == n || to == n }
+
+// lineOutage cuts the node's site off, or the node itself if there is only one site.
+func (n *simNode) lineOutage() simFault {
+	if n.site.name == "" {
+		return n.packetLoss(1)
+	}
+	crosses := func(from, to *simNode) bool { return (from.site == n.site) != (to.site == n.site) }
+	return n.sim.dropPackets("line outage at the site of "+n.name, linkFault{matches: crosses, loss: 1})
+}
+
+func (n *simNode) packetLoss(share float64) simFault {
+	return n.sim.dropPackets(fmt.Sprintf("%.0f%% packet loss at %s", 100*share, n.name), linkFault{matches: n.isEndpoint, loss: share})
+}
+
+func (n *simNode) wireGuardBlocked() simFault {
+	return n.sim.dropPackets("a firewall drops WireGuard at "+n.name, linkFault{matches: n.isEndpoint, loss: 1, onlyWireGuard: true})
+}
+
+func (n *simNode) partition(peer *simNode) simFault {
+	between := func(from, to *simNode) bool { return n.isEndpoint(from, to) && peer.isEndpoint(from, to) }
+	return n.sim.dropPackets(fmt.Sprintf("partition between %s and %s", n.name, peer.name), linkFault{matches: between, loss: 1})
+}
+
+func (n *simNode) oneWayPartition(peer *simNode) simFault {
+	toPeer := func(from, to *simNode) bool { return from == n && to == peer }
+	return n.sim.dropPackets(fmt.Sprintf("one-way partition from %s to %s", n.name, peer.name), linkFault{matches: toPeer, loss: 1})
+}
+
+func (n *simNode) agentRestart() simFault {
+	return simFault{"the agent of " + n.name + " restarts", func() func() {
+		n.agentFaults++
+		n.stopAgent()
+		return func() { n.agentFaults--; n.resume() }
+	}}
+}
+
+// wireGuardCrash loses keys, peers and sessions. The routes stay, because wireguard-go's TUN devices are persistent.
+func (n *simNode) wireGuardCrash() simFault {
+	return simFault{"wireguard-go and the agent of " + n.name + " restart", func() func() {
+		n.lanes[0].clear()
+		n.lanes[1].clear()
+		return n.agentRestart().begin()
+	}}
+}
+
+func (n *simNode) reboot() simFault {
+	return simFault{n.name + " reboots", func() func() {
+		n.powerFaults++
+		n.powered, n.kernel = false, overlay.Mesh{}
+		restart := n.wireGuardCrash().begin()
+		return func() { n.powerFaults--; restart() }
+	}}
+}
+
+// diskLoss gives the node new keys. The simulated peers accept its new signing key, as with holdSigningKeys: false.
+func (n *simNode) diskLoss() simFault {
+	return simFault{n.name + " reboots with an empty disk", func() func() {
+		repair := n.reboot().begin()
+		n.formatDisk()
+		return repair
+	}}
+}
+
+func (n *simNode) presharedKeyLoss() simFault {
+	return simFault{"the agent of " + n.name + " restarts without its preshared keys", func() func() {
+		restart := n.agentRestart().begin()
+		return func() {
+			n.stopAgent()
+			n.disk.secrets = nil
+			for _, f := range n.sim.flows {
+				if n.isEndpoint(f.from, f.to) {
+					f.protected = nil
+				}
+			}
+			restart()
+		}
+	}}
+}
+
+func (n *simNode) keyRotation() simFault {
+	return simFault{n.name + " starts a key rotation", func() func() {
+		if n.agent != nil {
+			n.agent.selector.Rotate()
+			n.agent.reconcileSoon()
+		}
+		return nil
+	}}
+}
+
+func (n *simNode) natRestart() simFault {
+	return simFault{"the router of " + n.name + " loses its NAT state", func() func() {
+		n.site.mappings = nil
+		return nil
+	}}
+}
+
+func (n *simNode) lateWatch() simFault {
+	return simFault{"the Node watch of " + n.name + " lags", func() func() {
+		n.watchFaults++
+		return func() { n.watchFaults-- }
+	}}
+}
+
+func (n *simNode) lateAnnotations() simFault {
+	return simFault{"the annotations of " + n.name + " are late", func() func() {
+		n.publishFaults++
+		return func() { n.publishFaults-- }
+	}}
+}
+
+// slowReadiness delays the annotations for node traffic and hubs after an installation, but not the claims.
+func (s *simulation) slowReadiness() simFault {
+	return simFault{"the agents are not ready to advertise sites", func() func() {
+		s.advertiseFrom = time.Hour
+		return func() { s.advertiseFrom = 0 }
+	}}
+}

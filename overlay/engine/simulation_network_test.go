@@ -1,0 +1,274 @@
+package engine
+
+import (
+	"container/heap"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/netip"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// simClock is a discrete event loop for one goroutine. Events at the same time run in the order in which they were scheduled, so
+// a run depends only on its seed. It must run in a synctest bubble, whose clock the code under test reads.
+type simClock struct {
+	start  time.Time
+	now    time.Duration
+	events simEvents
+	serial uint64
+	random *rand.Rand
+	trace  io.Writer // nil: no trace
+}
+
+type simEvent struct {
+	at     time.Duration
+	serial uint64
+	run    func()
+}
+
+type simEvents []*simEvent
+
+func (q simEvents) Len() int { return len(q) }
+func (q simEvents) Less(i, j int) bool {
+	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].serial < q[j].serial
+}
+func (q simEvents) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
+func (q *simEvents) Push(e any)   { *q = append(*q, e.(*simEvent)) }
+func (q *simEvents) Pop() any {
+	last := (*q)[len(*q)-1]
+	*q = (*q)[:len(*q)-1]
+	return last
+}
+
+func (c *simClock) after(delay time.Duration, run func()) {
+	c.serial++
+	heap.Push(&c.events, &simEvent{c.now + max(delay, 0), c.serial, run})
+}
+
+func (c *simClock) runFor(d time.Duration) {
+	end := c.now + d
+	for len(c.events) > 0 && c.events[0].at <= end {
+		e := heap.Pop(&c.events).(*simEvent)
+		c.now = e.at
+		e.run()
+	}
+	c.now = end
+}
+
+// sync advances time.Now to the time of the current event, and returns it.
+func (c *simClock) sync() time.Time {
+	now := c.start.Add(c.now)
+	time.Sleep(time.Until(now))
+	return now
+}
+
+func (c *simClock) between(low, high time.Duration) time.Duration {
+	return low + time.Duration(c.random.Int64N(int64(high-low)+1))
+}
+
+func (c *simClock) logf(format string, args ...any) {
+	if c.trace != nil {
+		fmt.Fprintf(c.trace, "%8.3f %s\n", c.now.Seconds(), fmt.Sprintf(format, args...))
+	}
+}
+
+// simTimer can be moved to a later time without scheduling another event.
+type simTimer struct {
+	clock            *simClock
+	expire           func()
+	deadline, queued time.Duration // zero: none
+}
+
+func (t *simTimer) pending() bool { return t.deadline != 0 }
+func (t *simTimer) stop()         { t.deadline = 0 }
+
+func (t *simTimer) set(delay time.Duration) {
+	t.deadline = t.clock.now + max(delay, 1)
+	if t.queued != 0 && t.queued <= t.deadline {
+		return
+	}
+	t.queued = t.deadline
+	t.clock.after(t.deadline-t.clock.now, t.fire)
+}
+
+// setEarlier sets the timer unless it expires sooner.
+func (t *simTimer) setEarlier(delay time.Duration) {
+	if !t.pending() || t.deadline > t.clock.now+delay {
+		t.set(delay)
+	}
+}
+
+func (t *simTimer) fire() {
+	if t.queued != t.clock.now {
+		return
+	}
+	t.queued = 0
+	switch {
+	case t.deadline == t.clock.now:
+		t.deadline = 0
+		t.expire()
+	case t.pending():
+		t.set(t.deadline - t.clock.now)
+	}
+}
+
+const (
+	simWireGuardPort = 51820
+	simGossipPort    = 7950
+	// simNATTimeout is Linux's conntrack timeout for a UDP flow without replies.
+	simNATTimeout = 30 * time.Second
+)
+
+// simPacket is an IP packet, on the underlay or inside a tunnel.
+type simPacket struct {
+	src, dst netip.AddrPort
+	// wireGuard is the payload for a WireGuard port. Any other packet has receive, which runs on the destination node.
+	wireGuard *wgMessage
+	receive   func(*simNode, simPacket)
+	// session is the one that last decrypted the packet.
+	session *wgSession
+}
+
+type natKind int
+
+const (
+	noNAT natKind = iota
+	portPreservingNAT
+	symmetricNAT
+)
+
+// simSite is a network whose nodes reach each other directly, and its router.
+type simSite struct {
+	name     string
+	nat      natKind
+	public   netip.Addr
+	mappings []natMapping
+}
+
+type natMapping struct {
+	node           *simNode
+	inside, remote netip.AddrPort
+	port           uint16
+	used           time.Duration
+}
+
+// masquerade returns the public source of a packet that leaves the site.
+func (s *simSite) masquerade(from *simNode, p simPacket) netip.AddrPort {
+	now := from.sim.now
+	for i := range s.mappings {
+		if m := &s.mappings[i]; m.inside == p.src && m.remote == p.dst && now-m.used < simNATTimeout {
+			m.used = now
+			return netip.AddrPortFrom(s.public, m.port)
+		}
+	}
+	port := p.src.Port()
+	for taken := s.nat == symmetricNAT; taken || s.lookup(now, port, p.dst) != nil; taken = false {
+		port = uint16(1024 + from.sim.random.IntN(30000))
+	}
+	s.mappings = append(s.mappings, natMapping{node: from, inside: p.src, remote: p.dst, port: port, used: now})
+	return netip.AddrPortFrom(s.public, port)
+}
+
+func (s *simSite) lookup(now time.Duration, port uint16, remote netip.AddrPort) *natMapping {
+	for i := range s.mappings {
+		if m := &s.mappings[i]; m.port == port && m.remote == remote && now-m.used < simNATTimeout {
+			return m
+		}
+	}
+	return nil
+}
+
+// linkFault drops a share of the underlay packets that it matches.
+type linkFault struct {
+	matches       func(from, to *simNode) bool
+	loss          float64
+	onlyWireGuard bool
+}
+
+// output routes a packet as the node's kernel does: into a lane if a mesh route matches, otherwise onto the underlay.
+func (n *simNode) output(p simPacket) {
+	dst := p.dst.Addr()
+	for _, r := range n.kernel.Routes {
+		// Routing rules exempt WireGuard's packets from the tables of node addresses, and gossip within a site.
+		exempt := r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable && p.wireGuard != nil
+		if exempt || !r.CIDR.Contains(dst) {
+			continue
+		}
+		if !p.src.Addr().IsValid() {
+			p.src = netip.AddrPortFrom(r.Src, p.src.Port())
+		}
+		n.lanes[r.Lane].transmit(p)
+		return
+	}
+	p.src = netip.AddrPortFrom(n.address, p.src.Port())
+	n.sim.transmit(n, p)
+}
+
+// input delivers a packet, or forwards it if this node relays it.
+func (n *simNode) input(p simPacket) {
+	switch {
+	case !n.powered:
+	case overlay.IsRelayAddress(p.dst.Addr()) && !n.hasAddress(p.dst.Addr()):
+		n.output(p)
+	case p.wireGuard == nil:
+		p.receive(n, p)
+	default:
+		if lane := int(p.dst.Port()) - simWireGuardPort; lane >= 0 && lane < len(n.lanes) {
+			n.lanes[lane].receive(p.src, p.wireGuard)
+		}
+	}
+}
+
+// transmit carries a packet over the underlay, through the NAT routers of both sites.
+func (s *simulation) transmit(from *simNode, p simPacket) {
+	to := s.resolve(from, &p)
+	if to == nil {
+		return
+	}
+	for _, f := range s.linkFaults {
+		if (p.wireGuard != nil || !f.onlyWireGuard) && f.matches(from, to) && s.random.Float64() < f.loss {
+			return
+		}
+	}
+	latency := 300 * time.Microsecond
+	if from.site != to.site {
+		latency = s.latency
+	}
+	s.after(latency, func() { to.input(p) })
+}
+
+// resolve translates a packet's addresses and returns its receiver, or nil if there is none.
+func (s *simulation) resolve(from *simNode, p *simPacket) *simNode {
+	var to *simNode
+	for _, n := range s.nodes {
+		if n.address == p.dst.Addr() && (n.site == from.site || n.site.nat == noNAT) {
+			to = n
+		}
+	}
+	if to != nil && to.site == from.site {
+		return to
+	}
+	if from.site.nat != noNAT {
+		p.src = from.site.masquerade(from, *p)
+	}
+	for _, n := range s.nodes {
+		if to == nil && n.site != from.site && n.site.public == p.dst.Addr() {
+			if m := n.site.lookup(s.now, p.dst.Port(), p.src); m != nil {
+				to, p.dst, m.used = m.node, m.inside, s.now
+			}
+		}
+	}
+	return to
+}
+
+// reachesAPI reports whether a node can use the API server, which runs on the first node's network.
+func (s *simulation) reachesAPI(n *simNode) bool {
+	for _, f := range s.linkFaults {
+		if server := s.nodes[0]; n != server && f.loss > 0.8 && !f.onlyWireGuard && (f.matches(n, server) || f.matches(server, n)) {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,144 @@
+package engine
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/overlay/preshared"
+)
+
+// install runs a new cluster until it has settled, and then up to a random point of WireGuard's rekey period.
+func (s *simulation) install() {
+	s.verifyRecovery(recoveryLimit)
+	s.runFor(s.between(0, wgRekeyAfter))
+}
+
+// verifyKeysSurvive injects a fault, and fails if any node has other preshared keys after the recovery than before.
+func (s *simulation) verifyKeysSurvive(length time.Duration, f simFault, limit time.Duration) {
+	var before [][]preshared.Secret
+	for _, n := range s.nodes {
+		before = append(before, n.disk.secrets)
+	}
+	s.inject(0, length, f)
+	s.verifyRecovery(limit)
+	for i, n := range s.nodes {
+		if !slices.Equal(before[i], n.disk.secrets) {
+			s.fail("%s discarded or replaced a preshared key", n.name)
+		}
+	}
+}
+
+func TestLineOutageEndsWithTheLine(t *testing.T) {
+	for _, length := range []time.Duration{25 * time.Second, 50 * time.Second, 120 * time.Second, 300 * time.Second} {
+		t.Run(fmt.Sprint(length.Seconds()), func(t *testing.T) {
+			forSeeds(t, 3, []topology{"H p s", "s p H", "H pp"}, func(s *simulation) {
+				s.install()
+				s.verifyKeysSurvive(length, s.nodes[1].lineOutage(), recoveryLimit)
+			})
+		})
+	}
+}
+
+func TestHubRebootKeepsPresharedKeys(t *testing.T) {
+	forSeeds(t, 4, []topology{"H p s"}, func(s *simulation) {
+		s.install()
+		s.verifyKeysSurvive(s.between(45*time.Second, 90*time.Second), s.nodes[0].reboot(), recoveryLimit)
+	})
+}
+
+// TestRestartedHubCallsItsPeers restarts a hub so quickly that its peers would keep their sessions for another 15 seconds.
+func TestRestartedHubCallsItsPeers(t *testing.T) {
+	forSeeds(t, 2, []topology{"H p s"}, func(s *simulation) {
+		s.install()
+		s.verifyKeysSurvive(time.Second, s.nodes[0].reboot(), 7*time.Second)
+	})
+}
+
+// TestPacketLossKeepsPostQuantumProtection relies on checkProtection, which inspects every pod packet.
+func TestPacketLossKeepsPostQuantumProtection(t *testing.T) {
+	for name, fault := range map[string]func(*simNode) simFault{
+		"all packets":       func(n *simNode) simFault { return n.packetLoss(1) },
+		"WireGuard packets": (*simNode).wireGuardBlocked,
+		"one direction":     func(n *simNode) simFault { return n.oneWayPartition(n.sim.nodes[0]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			forSeeds(t, 6, []topology{"H p", "nn", "H p s"}, func(s *simulation) {
+				s.install()
+				s.inject(0, 45*time.Second, fault(s.nodes[1]))
+				s.verifyRecovery(recoveryLimit)
+			})
+		})
+	}
+}
+
+// TestOutageDuringRotationKeepsProtection interrupts gossip when the new lane has WireGuard keys, but no preshared key yet.
+func TestOutageDuringRotationKeepsProtection(t *testing.T) {
+	forSeeds(t, 4, []topology{"nn", "H p"}, func(s *simulation) {
+		s.install()
+		a, b := s.nodes[0], s.nodes[1]
+		generation := a.disk.generation
+		s.inject(0, 0, a.keyRotation())
+		for s.now < s.repaired+time.Minute && (a.disk.generation == generation || b.disk.generation == generation) {
+			s.runFor(time.Millisecond)
+		}
+		s.inject(0, 45*time.Second, b.wireGuardBlocked())
+		s.inject(0, 20*time.Second, b.reboot())
+		s.verifyRecovery(recoveryLimit)
+	})
+}
+
+func TestFirstInstallationAcrossSites(t *testing.T) {
+	forSeeds(t, 8, []topology{"s H", "H p s", "s p H", "H p"}, func(s *simulation) {
+		s.inject(0, 12*time.Second, s.slowReadiness())
+		s.runFor(12 * time.Second)
+		for _, n := range s.nodes {
+			for _, peer := range n.lanes[0].peers {
+				if second := n.lanes[1].peer(s.nodes[peer.Key[0]].disk.keys[1]); !peer.Preshared.IsZero() && !second.Preshared.IsZero() {
+					s.fail("%s installed keys on both lanes to n%d, which cannot receive its responses", n.name, peer.Key[0])
+				}
+			}
+		}
+		s.verifyRecovery(recoveryLimit)
+	})
+}
+
+func TestLostPresharedKeysAreRenegotiated(t *testing.T) {
+	forSeeds(t, 9, []topology{"H p s", "nn", "s H"}, func(s *simulation) {
+		s.install()
+		s.inject(0, time.Second, s.nodes[s.random.IntN(len(s.nodes))].presharedKeyLoss())
+		s.verifyRecovery(recoveryLimit)
+	})
+}
+
+// TestRestartedAgentAvoidsStaleLane starts an agent whose routes are due to move to a lane with a recent handshake. Its peer has
+// lost that session, and does not initiate one because its agent stopped again.
+func TestRestartedAgentAvoidsStaleLane(t *testing.T) {
+	forSeeds(t, 4, []topology{"nn"}, func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		a, b := s.nodes[0], s.nodes[1]
+		s.inject(0, 15*time.Second, a.agentRestart())
+		s.inject(0, time.Second, b.wireGuardCrash())
+		s.inject(2*time.Second, 13*time.Second, b.agentRestart())
+		s.runFor(time.Millisecond)
+		for _, n := range s.nodes { // as an interrupted rotation leaves them
+			n.kernel.Routes[0].Lane = 1 - n.kernel.Routes[0].Lane
+		}
+		s.verifyRecovery(0)
+	})
+}
+
+// TestRebootedNodeRestoresBothLanes reboots the node that does not normally initiate handshakes on the idle lane.
+func TestRebootedNodeRestoresBothLanes(t *testing.T) {
+	forSeeds(t, 2, []topology{"nn"}, func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		s.inject(0, time.Second, s.nodes[1].reboot())
+		s.runFor(10 * time.Second)
+		for lane, device := range s.nodes[1].lanes {
+			if device.peers[0].current == nil {
+				s.fail("lane %d has no session", lane)
+			}
+		}
+	})
+}

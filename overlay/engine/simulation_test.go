@@ -1,0 +1,106 @@
+package engine
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// simulate runs a scenario, and returns its failure with the sequence of faults; it is empty if the scenario passed.
+func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scenario func(*simulation)) (failure string) {
+	synctest.Test(t, func(*testing.T) {
+		s := newSimulation(layout, seed, trace)
+		if scenario(s); s.failure != "" {
+			failure = fmt.Sprintf("seed %d: %s\n\t%s", seed, s.failure, strings.Join(s.history, "\n\t"))
+		}
+	})
+	return failure
+}
+
+// forSeeds runs a scenario with the seeds from 0 to count-1. KITH_MESH_SEEDS replaces the count, and KITH_MESH_SEED runs one
+// seed with a trace.
+func forSeeds(t *testing.T, count uint64, layouts []topology, scenario func(*simulation)) {
+	t.Helper()
+	first, trace := uint64(0), io.Writer(nil)
+	if n, ok := numberFromEnv(t, "KITH_MESH_SEEDS"); ok {
+		count = n
+	}
+	if n, ok := numberFromEnv(t, "KITH_MESH_SEED"); ok {
+		first, count, trace = n, 1, t.Output()
+	}
+	for seed := first; seed < first+count; seed++ {
+		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, trace, scenario); failure != "" {
+			t.Errorf("%s\nfor a trace: KITH_MESH_SEED=%d go test ./overlay/engine -run '^%s$'", failure, seed, t.Name())
+		}
+	}
+}
+
+func numberFromEnv(t *testing.T, name string) (uint64, bool) {
+	text := os.Getenv(name)
+	n, err := strconv.ParseUint(text, 10, 64)
+	if text != "" && err != nil {
+		t.Fatalf("%s is %q, want a number", name, text)
+	}
+	return n, text != ""
+}
+
+func flatTopologies() []topology { return []topology{"nn", "nnn"} }
+
+// siteTopologies has hubs with the lowest and the highest name, because names decide which node of a pair initiates.
+func siteTopologies() []topology {
+	return []topology{"H p", "H p s", "H p p", "s H", "H pp", "s p H", "HH p s", "Hn s"}
+}
+
+func allTopologies() []topology { return append(flatTopologies(), siteTopologies()...) }
+
+func (s *simulation) randomFault() (f simFault, length time.Duration) {
+	n := s.nodes[s.random.IntN(len(s.nodes))]
+	peer := without(s.nodes, n)[s.random.IntN(len(s.nodes)-1)]
+	if instant := []simFault{n.keyRotation(), peer.keyRotation(), n.natRestart()}; s.random.IntN(5) == 0 {
+		return instant[s.random.IntN(len(instant))], 0
+	}
+	lasting := []simFault{
+		n.lineOutage(), n.partition(peer), n.oneWayPartition(peer), n.packetLoss(0.1 + 0.8*s.random.Float64()), n.wireGuardBlocked(),
+		n.agentRestart(), n.wireGuardCrash(), n.reboot(), n.diskLoss(), n.presharedKeyLoss(), n.lateWatch(), n.lateAnnotations(),
+	}
+	longest := []time.Duration{3, 10, 10, 30, 30, 60, 60, 60, 120, 320}[s.random.IntN(10)] * time.Second
+	return lasting[s.random.IntN(len(lasting))], s.between(longest/4, longest)
+}
+
+// randomFaults injects up to six faults, which may overlap each other and the installation.
+func randomFaults(s *simulation) {
+	if s.random.IntN(3) == 0 {
+		s.inject(0, s.between(0, 20*time.Second), s.slowReadiness())
+	}
+	at := s.between(0, 40*time.Second)
+	for range s.random.IntN(7) {
+		f, length := s.randomFault()
+		s.inject(at, length, f)
+		at += s.between(0, []time.Duration{5 * time.Second, 20 * time.Second, length + 5*time.Second}[s.random.IntN(3)])
+	}
+	s.verifyRecovery(recoveryLimit)
+}
+
+// TestMeshRecoversFromRandomFaults requires that, after the last fault, every pair carries traffic within 15 seconds and regains
+// its preshared keys, and that no pair loses the protection of a key that both nodes still have.
+func TestMeshRecoversFromRandomFaults(t *testing.T) {
+	forSeeds(t, 50, allTopologies(), randomFaults)
+}
+
+func TestSimulationIsDeterministic(t *testing.T) {
+	for seed, layout := range allTopologies() {
+		var traces [2]bytes.Buffer
+		for i := range traces {
+			simulate(t, layout, uint64(seed), &traces[i], randomFaults)
+		}
+		if traces[0].Len() == 0 || !bytes.Equal(traces[0].Bytes(), traces[1].Bytes()) {
+			t.Errorf("seed %d: got different or empty traces of %d and %d bytes, want identical ones", seed, traces[0].Len(), traces[1].Len())
+		}
+	}
+}

@@ -1,0 +1,405 @@
+package engine
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/claim"
+)
+
+// The constants of the WireGuard paper, section 6.1, and the rate limit and queue length of its implementations.
+const (
+	wgRekeyAfter       = 120 * time.Second
+	wgRejectAfter      = 180 * time.Second
+	wgRekeyTimeout     = 5 * time.Second
+	wgKeepaliveTimeout = 10 * time.Second
+	wgMaxJitter        = 333 * time.Millisecond
+	wgMaxAttempts      = 18
+	wgInitiationRate   = 20 * time.Millisecond
+	wgMaxStaged        = 128
+)
+
+type wgMessageType int
+
+const (
+	wgInitiation wgMessageType = iota
+	wgResponse
+	wgTransport
+)
+
+type wgMessage struct {
+	kind       wgMessageType
+	from, to   claim.Key
+	initiation *wgMessage // that a response belongs to
+	session    *wgSession
+	payload    *simPacket // nil in a keepalive
+}
+
+// wgSession stands for the keys that one handshake derives. Both ends refer to the same value.
+type wgSession struct {
+	created   time.Duration
+	initiator claim.Key
+	responder claim.Key
+	preshared overlay.Preshared
+}
+
+// wgDevice models one WireGuard device: the handshake, the timers of the paper's section 6, roaming and allowed IPs.
+type wgDevice struct {
+	node  *simNode
+	lane  int
+	key   claim.Key
+	peers []*wgPeer
+}
+
+type wgPeer struct {
+	overlay.Peer
+	device *wgDevice
+	// configured is the endpoint that the running agent last wrote, which wireguard.Device.Read returns in place of a roamed one.
+	configured netip.AddrPort
+
+	previous, current, next *wgSession
+	initiation              *wgMessage // awaiting a response
+	staged                  []*simPacket
+	attempts                int
+	received                int64
+
+	lastSent, lastConsumed, lastHandshake                       time.Duration // zero: never
+	retransmit, newHandshake, passiveKeepalive, activeKeepalive simTimer
+}
+
+func (d *wgDevice) peer(key claim.Key) *wgPeer {
+	for _, p := range d.peers {
+		if p.Key == key {
+			return p
+		}
+	}
+	return nil
+}
+
+func (d *wgDevice) add(key claim.Key, preshared overlay.Preshared) *wgPeer {
+	p, clock := &wgPeer{Peer: overlay.Peer{Key: key, Preshared: preshared}, device: d}, &d.node.sim.simClock
+	p.retransmit = simTimer{clock: clock, expire: p.retry}
+	p.newHandshake = simTimer{clock: clock, expire: func() { p.attempts = 0; p.initiate() }}
+	p.passiveKeepalive = simTimer{clock: clock, expire: p.sendKeepalive}
+	p.activeKeepalive = simTimer{clock: clock, expire: func() {
+		if p.Keepalive > 0 {
+			p.sendKeepalive()
+		}
+	}}
+	d.peers = append(d.peers, p)
+	return p
+}
+
+func (d *wgDevice) remove(key claim.Key) {
+	if p := d.peer(key); p != nil {
+		for _, t := range []*simTimer{&p.retransmit, &p.newHandshake, &p.passiveKeepalive, &p.activeKeepalive} {
+			t.stop()
+		}
+		d.peers = slices.DeleteFunc(d.peers, func(other *wgPeer) bool { return other == p })
+	}
+}
+
+func (d *wgDevice) clear() {
+	for len(d.peers) > 0 {
+		d.remove(d.peers[0].Key)
+	}
+	d.key = claim.Key{}
+}
+
+func (d *wgDevice) disallow(cidrs []netip.Prefix) {
+	for _, p := range d.peers {
+		p.AllowedIPs = slices.DeleteFunc(slices.Clone(p.AllowedIPs), func(c netip.Prefix) bool { return slices.Contains(cidrs, c) })
+	}
+}
+
+func (d *wgDevice) setPeer(s overlay.SetPeer) {
+	p := d.peer(s.Key)
+	if p == nil {
+		p = d.add(s.Key, s.Preshared)
+	}
+	d.disallow(s.Allow)
+	p.AllowedIPs = append(p.AllowedIPs, s.Allow...)
+	if s.Endpoint.IsValid() {
+		p.Endpoint, p.configured = s.Endpoint, s.Endpoint
+	}
+	// Turning the keepalive on sends one. wireguard.Device uses that to greet an existing peer at a new endpoint.
+	greets := s.Keepalive != nil && (*s.Keepalive > 0 && p.Keepalive == 0 || s.Endpoint.IsValid() && !s.New)
+	if s.Keepalive != nil {
+		p.Keepalive = *s.Keepalive
+	}
+	if greets {
+		p.sendKeepalive()
+	}
+	p.sendStaged()
+}
+
+func (p *wgPeer) allows(addr netip.Addr) bool {
+	return slices.ContainsFunc(p.AllowedIPs, func(c netip.Prefix) bool { return c.Contains(addr) })
+}
+
+func (d *wgDevice) transmit(packet simPacket) {
+	for _, p := range d.peers {
+		if p.allows(packet.dst.Addr()) {
+			p.staged = append(p.staged[max(0, len(p.staged)+1-wgMaxStaged):], &packet)
+			p.sendStaged()
+			return
+		}
+	}
+}
+
+func (p *wgPeer) now() time.Duration { return p.device.node.sim.now }
+
+func (p *wgPeer) jitter() time.Duration { return p.device.node.sim.between(0, wgMaxJitter) }
+
+func (p *wgPeer) sendKeepalive() {
+	if len(p.staged) == 0 {
+		p.staged = append(p.staged, nil)
+	}
+	p.sendStaged()
+}
+
+func (p *wgPeer) sendStaged() {
+	if len(p.staged) == 0 {
+		return
+	}
+	if p.current == nil || p.now()-p.current.created >= wgRejectAfter {
+		p.attempts = 0
+		p.initiate()
+		return
+	}
+	for _, packet := range p.staged {
+		p.send(&wgMessage{kind: wgTransport, session: p.current, payload: packet})
+		if packet != nil && !p.newHandshake.pending() {
+			p.newHandshake.set(wgKeepaliveTimeout + wgRekeyTimeout + p.jitter())
+		}
+	}
+	p.staged = p.staged[:0]
+	if p.current.initiator == p.device.key && p.now()-p.current.created > wgRekeyAfter {
+		p.initiate()
+	}
+}
+
+func (p *wgPeer) initiate() {
+	if p.lastSent != 0 && p.now()-p.lastSent < wgRekeyTimeout {
+		return
+	}
+	p.lastSent, p.initiation = p.now(), &wgMessage{kind: wgInitiation}
+	p.send(p.initiation)
+	p.retransmit.set(wgRekeyTimeout + p.jitter())
+}
+
+func (p *wgPeer) retry() {
+	if p.attempts++; p.attempts > wgMaxAttempts {
+		p.staged = nil
+		p.passiveKeepalive.stop()
+		return
+	}
+	p.initiate()
+}
+
+func (p *wgPeer) send(m *wgMessage) {
+	m.from, m.to = p.device.key, p.Key
+	p.passiveKeepalive.stop()
+	p.traversed()
+	if m.kind != wgTransport {
+		p.logf([]string{"sends an initiation", "sends a response"}[m.kind])
+	}
+	if p.Endpoint.IsValid() {
+		src := netip.AddrPortFrom(netip.Addr{}, uint16(simWireGuardPort+p.device.lane))
+		p.device.node.output(simPacket{src: src, dst: p.Endpoint, wireGuard: m})
+	}
+}
+
+func (p *wgPeer) logf(event string) {
+	if n := p.device.node; n.sim.trace != nil {
+		n.sim.logf("%s lane %d peer n%d at %s: %s", n.name, p.device.lane, p.Key[0], p.Endpoint, event)
+	}
+}
+
+func (p *wgPeer) traversed() {
+	if p.Keepalive > 0 {
+		p.activeKeepalive.set(p.Keepalive)
+	}
+}
+
+// authenticated records a valid message of a size, and roams to its source.
+func (p *wgPeer) authenticated(from netip.AddrPort, size int64) {
+	p.Endpoint = from
+	p.received += size
+	p.newHandshake.stop()
+	p.traversed()
+}
+
+func (p *wgPeer) completeHandshake(session *wgSession) {
+	p.previous, p.current, p.next = p.current, session, nil
+	p.lastHandshake, p.attempts = p.now(), 0
+	p.retransmit.stop()
+	p.logf("handshake complete")
+}
+
+func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
+	p := d.peer(m.from)
+	if p == nil || m.to != d.key {
+		return
+	}
+	switch m.kind {
+	case wgInitiation:
+		// An initiation does not depend on the preshared key. Consuming one discards the state of this end's own initiation.
+		if p.lastConsumed != 0 && p.now()-p.lastConsumed <= wgInitiationRate {
+			return
+		}
+		p.authenticated(from, 148)
+		p.lastConsumed, p.lastSent, p.initiation = p.now(), p.now(), nil
+		p.previous, p.next = nil, &wgSession{created: p.now(), initiator: m.from, responder: d.key, preshared: p.Preshared}
+		p.send(&wgMessage{kind: wgResponse, initiation: m, session: p.next})
+	case wgResponse:
+		if m.initiation != p.initiation || m.session.preshared != p.Preshared {
+			return
+		}
+		p.authenticated(from, 92)
+		if p.initiation = nil; p.next != nil {
+			p.current = p.next // it becomes the previous session
+		}
+		p.completeHandshake(m.session)
+		p.sendKeepalive()
+	case wgTransport:
+		p.receiveTransport(from, m)
+	}
+}
+
+func (p *wgPeer) receiveTransport(from netip.AddrPort, m *wgMessage) {
+	if m.session != p.current && m.session != p.previous && m.session != p.next || p.now()-m.session.created >= wgRejectAfter {
+		return
+	}
+	p.authenticated(from, 32)
+	if m.session == p.next {
+		p.completeHandshake(m.session)
+		p.sendStaged()
+	}
+	if p.current.initiator == p.device.key && p.now()-p.current.created > wgRejectAfter-wgKeepaliveTimeout-wgRekeyTimeout {
+		p.initiate()
+	}
+	if m.payload == nil {
+		return
+	}
+	p.received += 48 // payloads are padded to multiples of 16 bytes
+	if !p.passiveKeepalive.pending() {
+		p.passiveKeepalive.set(wgKeepaliveTimeout)
+	}
+	if packet := *m.payload; p.allows(packet.src.Addr()) {
+		packet.session = m.session
+		p.device.node.input(packet)
+	}
+}
+
+func (n *simNode) hasAddress(addr netip.Addr) bool {
+	return slices.Contains(n.kernel.Lanes[0].Addresses, addr) || slices.Contains(n.kernel.Lanes[1].Addresses, addr)
+}
+
+// simDevice is a node's kernel as a Device and a PeerLister.
+type simDevice struct{ *simNode }
+
+func (simDevice) Changed() <-chan struct{} { return nil }
+
+func (d simDevice) Read(context.Context) (overlay.Mesh, error) {
+	mesh := d.kernel
+	mesh.Routes = slices.Clone(mesh.Routes)
+	for i, lane := range d.lanes {
+		mesh.Lanes[i].Key, mesh.Lanes[i].Peers = lane.key, make([]overlay.Peer, len(lane.peers))
+		for j, p := range lane.peers {
+			if mesh.Lanes[i].Peers[j] = p.Peer; p.configured.IsValid() {
+				mesh.Lanes[i].Peers[j].Endpoint = p.configured
+			}
+		}
+	}
+	return mesh, nil
+}
+
+func (d simDevice) Peers(context.Context) ([]overlay.PeerStatus, error) {
+	out := make([]overlay.PeerStatus, 0, claim.Lanes*len(d.sim.nodes))
+	for i, lane := range d.lanes {
+		for _, p := range lane.peers {
+			status := overlay.PeerStatus{Lane: i, Key: p.Key, Endpoint: p.Endpoint, AllowedIPs: p.AllowedIPs, ReceivedBytes: p.received}
+			if p.lastHandshake != 0 {
+				status.LastHandshake = d.sim.start.Add(p.lastHandshake)
+			}
+			out = append(out, status)
+		}
+	}
+	return out, nil
+}
+
+func (d simDevice) Apply(_ context.Context, plan overlay.Plan) error {
+	for _, step := range plan.Steps {
+		switch s := step.(type) {
+		case overlay.SetKey:
+			d.lanes[s.Lane].key = s.Key
+		case overlay.SetPeer:
+			d.sim.logf("%s %s", d.name, step)
+			d.lanes[s.Lane].setPeer(s)
+		case overlay.RemovePeer:
+			d.lanes[s.Lane].remove(s.Key)
+		case overlay.DropAllowed:
+			d.lanes[s.Lane].disallow(s.CIDRs)
+		default:
+			if err := d.applyToLinks(step); err != nil {
+				return err
+			}
+		}
+	}
+	d.kernel.Sort()
+	return nil
+}
+
+func (d simDevice) applyToLinks(step overlay.Step) error {
+	k := &d.kernel
+	removeRoute := func(cidr netip.Prefix, table int) {
+		k.Routes = slices.DeleteFunc(k.Routes, func(r overlay.Route) bool { return r.CIDR == cidr && r.Table == table })
+	}
+	switch s := step.(type) {
+	case overlay.CreateDevice:
+		k.Lanes[s.Lane].Device = fmt.Sprint("kith", s.Lane)
+	case overlay.SetPort:
+		k.Lanes[s.Lane].ListenPort = s.Port
+	case overlay.SetMTU:
+		k.Lanes[s.Lane].MTU = s.MTU
+	case overlay.SetUp:
+		k.Lanes[s.Lane].Up = true
+		d.agent.reconcileSoon() // the kernel reports the link
+	case overlay.AddAddress:
+		k.Lanes[s.Lane].Addresses = append(k.Lanes[s.Lane].Addresses, s.Addr)
+	case overlay.RemoveAddress:
+		k.Lanes[s.Lane].Addresses = without(k.Lanes[s.Lane].Addresses, s.Addr)
+	case overlay.SetRoute:
+		if s.Route.Table == 0 {
+			d.sim.logf("%s %s", d.name, step)
+		}
+		removeRoute(s.Route.CIDR, s.Route.Table)
+		k.Routes = append(k.Routes, s.Route)
+	case overlay.RemoveRoute:
+		removeRoute(s.CIDR, s.Table)
+	case overlay.AddUnreachable:
+		k.Unreachable = append(k.Unreachable, s.CIDR)
+	case overlay.RemoveUnreachable:
+		k.Unreachable = without(k.Unreachable, s.CIDR)
+	case overlay.AddFallback:
+		k.Fallbacks = append(k.Fallbacks, s.Fallback)
+	case overlay.RemoveFallback:
+		k.Fallbacks = without(k.Fallbacks, s.Fallback)
+	case overlay.AddRule:
+		k.Rules = append(k.Rules, s.Rule)
+	case overlay.RemoveRule:
+		k.Rules = without(k.Rules, s.Rule)
+	default:
+		return fmt.Errorf("the simulated kernel does not implement %T", step)
+	}
+	return nil
+}
+
+func without[T comparable](all []T, unwanted T) []T {
+	return slices.DeleteFunc(slices.Clone(all), func(v T) bool { return v == unwanted })
+}
