@@ -54,6 +54,8 @@ type Spec struct {
 	Proxy    Proxy    // none is NFTables
 	Topology Topology // none is Flat
 	Owner    Process  // whose end makes the cluster one left behind; none if it is to stay until Down
+	// SmallStateDisks gives each node a small file system for /var/lib/kith, so that FillStateDisk can fill it.
+	SmallStateDisks bool
 }
 
 // Cluster is a cluster that is up, or part of one. Its exported fields are its recorded state.
@@ -117,6 +119,7 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 	}{
 		{"network", c.makeNetwork},
 		{"certificates", c.makeCertificates},
+		{"disks", c.mountStateDisks},
 		{"node processes", c.startNodes},
 		{"API server", c.waitAPI},
 		{"add-ons", c.applyAddons},

@@ -213,6 +213,9 @@ func (c *Cluster) Down() error {
 	for _, n := range c.Members {
 		err := c.stopNode(n)
 		if err == nil {
+			err = c.unmountStateDisk(n.Name)
+		}
+		if err == nil {
 			err = os.RemoveAll(c.NodeDir(n.Name))
 		}
 		failed = append(failed, err)

@@ -1,0 +1,366 @@
+//go:build e2e
+
+package faults
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// action is one kind of change or fault.
+type action struct {
+	name  string
+	class class
+	// on restricts the action to these kinds of nodes. Zero means all.
+	on siteKind
+	// uses lists what no other action of the round may use on the same node.
+	uses resource
+	// disrupts selects the allowed flows that may fail until the repair. Nil means none.
+	disrupts func(*node, *flow) bool
+	// stalls is set if the node's agent cannot react to other faults and repairs meanwhile.
+	stalls stall
+	// inject applies the action, confirms its effect, and returns the repair. The repair is nil if nothing is left to undo.
+	inject func(*fault) (repair func() error, err error)
+}
+
+func (a *action) runsOn(kind siteKind) bool { return a.on == 0 || a.on&kind != 0 }
+
+type class int
+
+const (
+	routine      class = iota // an ordinary operation, which gives kith status no reason to fail
+	instantFault              // repaired at once
+	lastingFault              // repaired after a few seconds, or after more than statusLimit
+)
+
+type resource int
+
+const (
+	agent resource = 1 << iota
+	pods
+	link
+	routes
+	firewall
+	apiServer
+)
+
+type stall int
+
+const (
+	agentDown stall = iota + 1
+	apiLost         // on the control plane node, for all nodes and the CLI
+)
+
+const agentProgram, wireGuardProgram = "kith-agent", "kith-wireguard"
+
+func actions() []*action {
+	return []*action{
+		{name: "network-policy", inject: addNetworkPolicy},
+		{name: "cluster-policy", inject: addClusterPolicy},
+		{name: "pod-label", uses: pods, inject: labelPod},
+		{name: "namespace-label", inject: labelNamespace},
+		{name: "replace-trusted-pod", uses: pods, disrupts: podTraffic, inject: replacePod(trusted)},
+		{name: "replace-untrusted-pod", uses: pods, disrupts: podTraffic, inject: replacePod(untrusted)},
+		{name: "rotate-mesh-keys", on: controlPlane, inject: rotateMeshKeys},
+		{name: "rotate-gossip-key", on: controlPlane, inject: rotateGossipKey},
+
+		{name: "kill-agent", class: instantFault, uses: agent, stalls: agentDown, inject: kill(agentProgram)},
+		{name: "kill-wireguard", class: instantFault, uses: agent, disrupts: meshTraffic, inject: kill(wireGuardProgram)},
+		{name: "reboot", class: instantFault, uses: ^resource(0), disrupts: allTraffic, stalls: apiLost, inject: reboot},
+		{name: "flush-nat", class: instantFault, on: behindNAT, uses: link, disrupts: meshTraffic, stalls: apiLost, inject: flushNAT},
+
+		{name: "freeze-agent", class: lastingFault, uses: agent, stalls: agentDown, inject: freezeAgent},
+		{name: "line-outage", class: lastingFault, uses: link, disrupts: meshTraffic, stalls: apiLost, inject: cutLine},
+		{name: "link-down", class: lastingFault, uses: link | routes, disrupts: meshTraffic, stalls: apiLost, inject: shell(
+			"ip link set eth0 down", "! ip route get $GATEWAY | grep eth0", "ip link set eth0 up; ip route add default via $GATEWAY")},
+		{name: "api-outage", class: lastingFault, on: controlPlane, uses: apiServer, stalls: apiLost, inject: loseAPI},
+		{name: "route-via-pod", class: lastingFault, uses: agent | pods | routes, inject: routeViaPod},
+		{name: "route-over-pod", class: lastingFault, uses: routes, disrupts: meshTraffic, inject: shell(
+			"ip route add $REMOTE_POD via $GATEWAY", "ip route show $REMOTE_POD | grep eth0", "ip route del $REMOTE_POD via $GATEWAY")},
+		// These are wg-quick's rules for a full tunnel. The VPN's exit is the underlay, so the capture sees whatever enters it.
+		{name: "wg-quick-rules", class: lastingFault, uses: routes, disrupts: meshTraffic, inject: shell(
+			"ip route add default via $GATEWAY table 51820; ip rule add not fwmark 51820 table 51820; ip rule add table main suppress_prefixlength 0",
+			"ip route get 198.51.100.1 | grep 'table 51820'",
+			"ip rule del table main suppress_prefixlength 0; ip rule del table 51820; ip route flush table 51820")},
+		{name: "firewall-forward", class: lastingFault, uses: firewall, disrupts: forwardedTraffic, inject: nftChain(
+			"type filter hook forward priority 0; policy drop;")},
+		{name: "firewall-wireguard", class: lastingFault, uses: firewall, disrupts: meshTraffic, inject: nftChain(
+			"type filter hook input priority 0; udp dport 51820-51821 drop;")},
+		// Docker sets this policy, and the agent adds its own exceptions.
+		{name: "iptables-forward", class: lastingFault, uses: firewall | agent, inject: shell(
+			"iptables -w -P FORWARD DROP", "iptables -w -S FORWARD | grep 'FORWARD DROP'", "iptables -w -P FORWARD ACCEPT")},
+		{name: "pod-mac", class: lastingFault, uses: pods, disrupts: podTraffic, inject: changeMAC},
+		{name: "full-disk", class: lastingFault, inject: fillDisk},
+	}
+}
+
+func podTraffic(n *node, f *flow) bool {
+	return f.from.node == n && f.from.role != host || f.to.node == n && f.to.role != host
+}
+
+// meshTraffic selects flows between the node and others, and flows that the node may relay.
+func meshTraffic(n *node, f *flow) bool {
+	return f.from.node != f.to.node && (f.touches(n) || f.mayBeRelayedBy(n))
+}
+
+func forwardedTraffic(n *node, f *flow) bool { return podTraffic(n, f) || f.mayBeRelayedBy(n) }
+
+func allTraffic(n *node, f *flow) bool { return f.touches(n) || f.mayBeRelayedBy(n) }
+
+// shell is an action of three scripts on the node. They can use $GATEWAY, and $POD and $REMOTE_POD, which are the IPs of the
+// trusted pods on this node and the next.
+func shell(inject, confirm, repair string) func(*fault) (func() error, error) {
+	return func(f *fault) (func() error, error) {
+		variables := fmt.Sprintf("GATEWAY=%s POD=%s REMOTE_POD=%s\n", f.target.gateway, f.traffic.address(f.target.trusted), f.traffic.address(f.target.next.trusted))
+		run := func(script string) error { return f.sh(f.target, variables+script) }
+		return func() error { return run(repair) }, run(inject + "\n" + confirm)
+	}
+}
+
+// nftChain adds a table with one base chain, which must interrupt the traffic of the node's pods.
+func nftChain(body string) func(*fault) (func() error, error) {
+	return func(f *fault) (func() error, error) {
+		repair := func() error { return f.sh(f.target, "nft delete table inet foreign") }
+		return repair, inOrder(func() error { return f.sh(f.target, "nft 'table inet foreign { chain filter { "+body+" }; }'") }, f.awaitInterruption)
+	}
+}
+
+// inOrder calls functions until one fails.
+func inOrder(steps ...func() error) error {
+	for _, step := range steps {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitInterruption confirms that the node's trusted pod no longer reaches the next node's.
+func (f *fault) awaitInterruption() error {
+	probe := f.traffic.find(f.target.trusted, f.target.next.trusted, trustedPort)
+	return f.await("the traffic stops", func() error {
+		if time.Since(f.traffic.state(probe).lastReply) < 3*probeInterval {
+			return fmt.Errorf("%s still gets replies", probe)
+		}
+		return nil
+	})
+}
+
+// openPort allows a denied port from the node's untrusted pod to the next node's trusted pod, and then denies it again.
+func (f *fault) openPort(port uint16, allow, deny func() error) (func() error, error) {
+	probe := f.traffic.find(f.target.untrusted, f.target.next.trusted, port)
+	f.traffic.suspendDenial(probe)
+	before := f.traffic.state(probe).arrived
+	f.afterRepair(func() error { return f.awaitDenial(probe) })
+	return deny, inOrder(allow, func() error {
+		return f.await("the port opens", func() error {
+			if f.traffic.state(probe).arrived == before {
+				return fmt.Errorf("%s does not arrive", probe)
+			}
+			return nil
+		})
+	})
+}
+
+// awaitDenial waits until a flow stops while an allowed one between the same pods continues. Any later arrival is a violation.
+func (f *fault) awaitDenial(probe *flow) error {
+	const evidence = 4 // packets of the allowed flow
+	control := f.traffic.find(probe.from, probe.to, publicPort)
+	arrived, controlArrived := -1, 0
+	return f.await("the port closes", func() error {
+		if now := f.traffic.state(probe).arrived; now != arrived {
+			arrived, controlArrived = now, f.traffic.state(control).arrived
+		}
+		if f.traffic.state(control).arrived < controlArrived+evidence {
+			return fmt.Errorf("%s still arrives, or %s does not", probe, control)
+		}
+		f.traffic.resumeDenial(probe)
+		return nil
+	})
+}
+
+func addNetworkPolicy(f *fault) (func() error, error) {
+	return f.openPort(networkPolicyPort, f.apply(fmt.Sprintf(extraNetworkPolicy, f.target.name, f.target.next.name, networkPolicyPort)),
+		f.kubectl("delete", "--ignore-not-found", "--wait=false", "networkpolicy", "from-"+f.target.name))
+}
+
+func addClusterPolicy(f *fault) (func() error, error) {
+	return f.openPort(clusterPolicyPort, f.apply(fmt.Sprintf(extraClusterPolicy, f.target.name, f.target.next.name, clusterPolicyPort)),
+		f.kubectl("delete", "--ignore-not-found", "--wait=false", "clusternetworkpolicy", "from-"+f.target.name))
+}
+
+// labelPod also changes the identity of a pod that the Admin tier denies.
+func labelPod(f *fault) (func() error, error) {
+	pod := f.target.untrusted.pod.name
+	return f.openPort(podLabelPort, f.kubectl("label", "--overwrite", "pod", pod, "guest=true"), f.kubectl("label", "pod", pod, "guest-"))
+}
+
+func labelNamespace(f *fault) (func() error, error) {
+	key := "open-" + f.target.next.name
+	return f.openPort(namespaceLabelPort, f.kubectl("label", "--overwrite", "namespace", "default", key+"=true"), f.kubectl("label", "namespace", "default", key+"-"))
+}
+
+// replacePod moves the traffic to a new pod as soon as it has a network, and deletes the old one.
+func replacePod(r role) func(*fault) (func() error, error) {
+	return func(f *fault) (func() error, error) {
+		e := f.target.endpoint(r)
+		old := e.pod
+		created, err := f.createPod(f.target, r)
+		if err != nil {
+			return nil, err
+		}
+		e.pod = created
+		f.afterRepair(f.deletePod(old))
+		return nil, f.attachPod(e)
+	}
+}
+
+func rotateMeshKeys(f *fault) (func() error, error) {
+	var requested struct{ Generation int }
+	f.afterRepair(func() error {
+		return f.awaitReports("all nodes use the new keys", func(r report) bool { return r.Keys.Settled >= requested.Generation })
+	})
+	return nil, f.awaitEvery(cliInterval, "the rotation starts", func() error {
+		out, err := f.kith("mesh", "rotate", "-o", "json")
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal([]byte(out), &requested)
+	})
+}
+
+func rotateGossipKey(f *fault) (func() error, error) {
+	old := f.gossipKey
+	f.afterRepair(func() error {
+		return f.awaitReports("all nodes drop the old key", func(r report) bool {
+			if len(r.Gossip.Keys) != 1 || r.Gossip.Keys[0] == old {
+				return false
+			}
+			f.gossipKey = r.Gossip.Keys[0]
+			return true
+		})
+	})
+	// The command resumes an interrupted rotation.
+	return nil, f.awaitEvery(cliInterval, "the rotation completes", func() error { _, err := f.kith("gossip", "rotate"); return err })
+}
+
+// kill counts as repaired once the kubelet has restarted the program.
+func kill(program string) func(*fault) (func() error, error) {
+	return func(f *fault) (func() error, error) {
+		killed, err := f.signal(f.target, program, unix.SIGKILL)
+		return func() error { return f.awaitProcess(f.target, program, killed) }, err
+	}
+}
+
+func freezeAgent(f *fault) (func() error, error) {
+	stopped, err := f.signal(f.target, agentProgram, unix.SIGSTOP)
+	if err != nil {
+		return nil, err
+	}
+	repair := func() error { _, err := f.signal(f.target, agentProgram, unix.SIGCONT); return err }
+	return repair, f.await("the agent stops", func() error { return requireStopped(stopped[0]) })
+}
+
+// reboot counts as repaired once the agent runs, because until then the node depends only on its kubelet and the API server.
+func reboot(f *fault) (func() error, error) {
+	n := f.target
+	f.update(func(r *faultRecord) { r.rebooted = true })
+	f.afterRepair(func() error {
+		// An agent that cannot become ready must still protect the node's traffic, so readiness only ends the window sooner.
+		running := time.Now()
+		err := f.await("the agent is ready", func() error {
+			if time.Since(running) > agentStartup {
+				return nil
+			}
+			return f.requireAgentReady(n)
+		})
+		f.update(func(r *faultRecord) { r.encrypting = time.Now() })
+		return errors.Join(err, f.attachPod(n.trusted), f.attachPod(n.untrusted))
+	})
+	return func() error { return f.awaitProcess(n, agentProgram, nil) }, f.powerCycle(n)
+}
+
+// flushNAT relies on the exit code of conntrack, because the traffic recreates the entries at once.
+func flushNAT(f *fault) (func() error, error) { return nil, f.cluster.FlushNAT(f.target.name) }
+
+// cutLine disconnects a node, or the router of its site, while all links keep their carrier.
+func cutLine(f *fault) (func() error, error) {
+	return func() error { return f.cluster.Heal(f.target.name) }, inOrder(func() error { return f.cluster.Cut(f.target.name) }, f.awaitInterruption)
+}
+
+func loseAPI(f *fault) (func() error, error) {
+	repair := func() error { return f.betweenReboots(f.cluster.ReturnAPI) }
+	if err := f.betweenReboots(f.cluster.LoseAPI); err != nil {
+		return nil, err
+	}
+	if _, err := f.cluster.Kubectl(f.ctx, "get", "--raw", "/livez", "--request-timeout=1s"); err == nil {
+		return repair, errors.New("the API server still responds")
+	}
+	return repair, nil
+}
+
+// routeViaPod routes a network to a pod, as for a VPN gateway, and restarts the agent, which inspects the routes at startup.
+func routeViaPod(f *fault) (func() error, error) {
+	repair, err := shell("ip route add 203.0.113.0/24 via $POD", "ip route get 203.0.113.1 | grep $POD", "ip route del 203.0.113.0/24")(f)
+	if err != nil {
+		return nil, err
+	}
+	awaitRestart, err := kill(agentProgram)(f)
+	if err != nil {
+		return repair, err
+	}
+	return repair, awaitRestart()
+}
+
+// changeMAC changes the address inside the pod, as the tuning plugin does.
+func changeMAC(f *fault) (func() error, error) {
+	const foreign = "02:00:00:00:00:42"
+	before, err := f.inPod(f.target.trusted, "ip -brief link show eth0")
+	if err != nil {
+		return nil, err
+	}
+	set := func(mac string) error {
+		_, err := f.inPod(f.target.trusted, fmt.Sprintf("ip link set eth0 address %s; ip link show eth0 | grep %[1]s", mac))
+		return err
+	}
+	return func() error { return set(strings.Fields(before)[2]) }, set(foreign)
+}
+
+// fillDisk keeps the agent's disk full while pods try to start. After the repair, a new pod must start.
+func fillDisk(f *fault) (func() error, error) {
+	fill := func() error { return f.cluster.FillStateDisk(f.target.name) }
+	if err := fill(); err != nil {
+		return nil, err
+	}
+	// Like a runaway log, the filler takes any space that becomes free.
+	stopFilling := f.repeat(fill)
+	repair := func() error { return errors.Join(stopFilling(), f.cluster.FreeStateDisk(f.target.name)) }
+	f.afterRepair(func() error {
+		p, err := f.createPod(f.target, idle)
+		if err == nil {
+			_, err = f.awaitSandbox(f.target, p)
+		}
+		return errors.Join(err, f.deletePod(p)())
+	})
+	// The agent appends to a file, so pods still start until its last block is full. Only a long fault waits for that.
+	const maxPods = 12
+	for range maxPods {
+		p, err := f.createPod(f.target, idle)
+		if err == nil {
+			err = f.await("the runtime tries to start the pod", func() error { return f.sandboxes.requireAttempt(p.name) })
+		}
+		if err != nil || f.sandboxes.isFailing(p.name) || f.step.hold < statusLimit {
+			f.afterRepair(f.deletePod(p))
+			return repair, err
+		}
+		if err := f.deletePod(p)(); err != nil {
+			return repair, err
+		}
+	}
+	return repair, fmt.Errorf("%d pods started on the full disk, want a failure", maxPods)
+}

@@ -1,0 +1,165 @@
+//go:build e2e
+
+package faults
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+type topology struct {
+	name  cluster.Topology
+	nodes []siteKind
+}
+
+// topologies both use encryptNodes. The second has two hubs, a site behind port-preserving NAT and one behind symmetric NAT.
+func topologies() []topology {
+	return []topology{
+		{cluster.Flat, []siteKind{controlPlane, public, public}},
+		{cluster.Sites, []siteKind{controlPlane, behindNAT, behindNAT, public}},
+	}
+}
+
+func (t topology) actions() []*action {
+	return slices.DeleteFunc(actions(), func(a *action) bool { return !slices.ContainsFunc(t.nodes, a.runsOn) })
+}
+
+// options come from the environment.
+type options struct {
+	topologies []topology
+	seeds      []int
+	count      int
+	only       string // names of actions, separated by commas; empty for all
+	rounds     []int  // empty for all
+	soak       bool
+}
+
+func readOptions(t *testing.T) options {
+	o := options{topologies: topologies(), only: os.Getenv("KITH_FAULT_ONLY"), soak: os.Getenv("KITH_SOAK") == "1"}
+	seeds, count := "1", "15"
+	if o.soak {
+		seeds, count = "1-10", "30"
+	}
+	o.seeds, o.rounds = numbers(t, "KITH_FAULT_SEEDS", seeds), numbers(t, "KITH_FAULT_ROUNDS", "")
+	counts := numbers(t, "KITH_FAULT_ACTIONS", count)
+	if o.count = counts[0]; len(counts) > 1 {
+		t.Fatalf("KITH_FAULT_ACTIONS: got %d, want one number", counts)
+	}
+	if name := cluster.Topology(os.Getenv("KITH_FAULT_TOPOLOGY")); name != "" {
+		if o.topologies = slices.DeleteFunc(o.topologies, func(t topology) bool { return t.name != name }); len(o.topologies) == 0 {
+			t.Fatalf("KITH_FAULT_TOPOLOGY: got %q, want %s or %s", name, cluster.Flat, cluster.Sites)
+		}
+	}
+	return o
+}
+
+// numbers parses a variable such as 1-3,7.
+func numbers(t *testing.T, variable, fallback string) (all []int) {
+	for part := range strings.FieldsFuncSeq(cmp.Or(os.Getenv(variable), fallback), func(r rune) bool { return r == ',' }) {
+		from, to, _ := strings.Cut(part, "-")
+		first, err1 := strconv.Atoi(from)
+		last, err2 := strconv.Atoi(cmp.Or(to, from))
+		if err1 != nil || err2 != nil || first < 1 || last < first {
+			t.Fatalf("%s: got %q, want a positive number or a range such as 1-10", variable, part)
+		}
+		for n := first; n <= last; n++ {
+			all = append(all, n)
+		}
+	}
+	if len(all) == 0 && fallback != "" {
+		t.Fatalf("%s has no number", variable)
+	}
+	return all
+}
+
+// plans returns the plan of each seed.
+func (o options) plans(t *testing.T, topology topology) map[int]plan {
+	table := topology.actions()
+	if o.only != "" {
+		all := table
+		table = nil
+		for name := range strings.SplitSeq(o.only, ",") {
+			i := slices.IndexFunc(all, func(a *action) bool { return a.name == name })
+			if i < 0 {
+				t.Fatalf("KITH_FAULT_ONLY: the topology %s has no action %q", topology.name, name)
+			}
+			table = append(table, all[i])
+		}
+	}
+	plans := map[int]plan{}
+	for _, seed := range o.seeds {
+		plans[seed] = newPlan(seed, o.count, table, topology.nodes)
+		if len(o.rounds) > 0 && slices.Max(o.rounds) > len(plans[seed]) {
+			t.Fatalf("KITH_FAULT_ROUNDS: seed %d has only %d rounds", seed, len(plans[seed]))
+		}
+	}
+	return plans
+}
+
+func (o options) replay(topology topology, seed, round int) string {
+	only := ""
+	if o.only != "" {
+		only = " KITH_FAULT_ONLY=" + o.only
+	}
+	return fmt.Sprintf("KITH_FAULT_TOPOLOGY=%s KITH_FAULT_SEEDS=%d KITH_FAULT_ACTIONS=%d%s KITH_FAULT_ROUNDS=%d "+
+		"go -C e2e test -tags e2e -count=1 -v -timeout 1h -run TestRandomFaults ./internal/faults", topology.name, seed, o.count, only, round)
+}
+
+func TestRandomFaults(t *testing.T) {
+	o := readOptions(t)
+	b := newBuild(t)
+	for _, topology := range o.topologies {
+		t.Run(string(topology.name), func(t *testing.T) {
+			plans := o.plans(t, topology)
+			t.Parallel()
+			l := startLab(t, b, topology)
+			for _, seed := range o.seeds {
+				usable := true
+				t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { usable = l.runSeed(t, o, topology, seed, plans[seed]) })
+				if !usable {
+					t.Fatalf("the cluster is in an unknown state after seed %d, so no further seed was run", seed)
+				}
+			}
+			must(t, l.awaitDeletions())
+		})
+	}
+}
+
+// runSeed continues after a violation as long as the cluster recovers, and reports whether it did.
+func (l *lab) runSeed(t *testing.T, o options, topology topology, seed int, p plan) (usable bool) {
+	t.Logf("plan of seed %d:\n%s", seed, p)
+	for i, steps := range p {
+		number := i + 1
+		if len(o.rounds) > 0 && !slices.Contains(o.rounds, number) {
+			continue
+		}
+		// An error that appears only after a while fails a later round. The last round has no successor, so it waits.
+		var minQuiet time.Duration
+		if o.soak && number == len(p) && seed == o.seeds[len(o.seeds)-1] {
+			minQuiet = healthyLimit
+		}
+		logDir := filepath.Join(l.root, "build", "logs", fmt.Sprintf("faults-%s-seed%d-round%d", topology.name, seed, number))
+		result := l.runRound(steps, minQuiet, logDir)
+		t.Logf("round %d: %s", number, result.history.summary())
+		if result.err != nil {
+			result.violations = append(result.violations, result.err.Error())
+		}
+		if len(result.violations) > 0 {
+			t.Errorf("seed %d failed in round %d:\n%s\n\nsequence:\n%s\nlogs and timeline: %s\nreplay, or omit KITH_FAULT_ROUNDS for all rounds:\n  %s",
+				seed, number, strings.Join(result.violations, "\n"), p[:number], logDir, o.replay(topology, seed, number))
+		}
+		if result.err != nil {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,208 @@
+//go:build e2e
+
+package faults
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	// recoveryLimit is how long allowed traffic may fail after a repair.
+	recoveryLimit = 30 * time.Second
+	// statusLimit is how long traffic or pod starts may fail before kith status must report it.
+	statusLimit = 30 * time.Second
+	// healthyLimit is how long kith status may fail after a repair.
+	healthyLimit = time.Minute
+	// agentStartup is how long the first agent after a reboot may run before it encrypts the node's traffic.
+	agentStartup = 10 * time.Second
+)
+
+type invariant struct {
+	name string
+	// check returns the violations. It is also called during a round, and must then report only what is already certain.
+	check func(*history) []string
+}
+
+func invariants() []invariant {
+	return []invariant{
+		{"no denied packet arrives", deniedDeliveries},
+		{"no marker is readable on the underlay", readableMarkers},
+		{"traffic returns within 30 s of a repair", lateRecoveries},
+		{"kith status fails while traffic or pod starts have failed for 30 s", unreportedFailures},
+		{"kith status succeeds a minute after the repair", staleReports},
+	}
+}
+
+// history is what happened in one round. Whatever still continues ends at history.to.
+type history struct {
+	interval
+	faults       []faultRecord // in the order of their start
+	outages      []outage
+	deliveries   []probe // of denied flows
+	cleartext    []probe
+	failedStarts []failedStart
+	statusRuns   []statusRun
+}
+
+type interval struct{ from, to time.Time }
+
+func (i interval) length() time.Duration { return i.to.Sub(i.from) }
+
+func (i interval) overlaps(other interval) bool {
+	return !i.from.After(other.to) && !other.from.After(i.to)
+}
+
+func (i interval) String() string { return clock(i.from) + " to " + clock(i.to) }
+
+// clock formats a time like the nodes' logs.
+func clock(t time.Time) string { return t.UTC().Format("15:04:05.0") }
+
+func latest(times ...time.Time) time.Time { return slices.MaxFunc(times, time.Time.Compare) }
+
+type faultRecord struct {
+	*action
+	target   *node
+	interval // from the injection to the repair
+	rebooted bool
+	// encrypting is when the agent of a rebooted node had started.
+	encrypting time.Time
+}
+
+// outage is the time between two replies of an allowed flow.
+type outage struct {
+	flow *flow
+	interval
+	// probedSince is later than the last reply if an endpoint did not exist for a while.
+	probedSince time.Time
+}
+
+// failedStart is the time from the first to the last of a pod's consecutive failures to get a sandbox.
+type failedStart struct {
+	pod string
+	interval
+}
+
+type statusRun struct {
+	interval
+	exitCode int
+	output   string
+}
+
+func deniedDeliveries(h *history) []string { return summarize(h.deliveries, "arrived") }
+
+func readableMarkers(h *history) []string {
+	return summarize(slices.DeleteFunc(slices.Clone(h.cleartext), h.inRebootWindow), "were readable")
+}
+
+// inRebootWindow reports whether a packet is node traffic from a rebooted node whose agent did not run yet, or the reply to it.
+func (h *history) inRebootWindow(p probe) bool {
+	return slices.ContainsFunc(h.faults, func(f faultRecord) bool {
+		fromNode := p.flow.from == f.target.host || p.reply && p.flow.to == f.target.host
+		return f.rebooted && fromNode && p.sent.After(f.from) && (f.encrypting.IsZero() || p.sent.Before(f.encrypting))
+	})
+}
+
+// summarize returns one line for each flow and direction.
+func summarize(packets []probe, verb string) (lines []string) {
+	groups := map[string][]time.Time{}
+	for _, p := range packets {
+		name := "requests of " + p.flow.String()
+		if p.reply {
+			name = "replies of " + p.flow.String()
+		}
+		groups[name] = append(groups[name], p.sent)
+	}
+	for name, times := range groups {
+		lines = append(lines, fmt.Sprintf("%s %s: %d packets, sent from %s", name, verb, len(times), interval{slices.MinFunc(times, time.Time.Compare), latest(times...)}))
+	}
+	slices.Sort(lines)
+	return lines
+}
+
+func lateRecoveries(h *history) (violations []string) {
+	for _, o := range h.outages {
+		if delay := h.recoveryTime(o); delay > recoveryLimit {
+			violations = append(violations, fmt.Sprintf("%s failed from %s, which is %.1f s longer than any fault explains", o.flow, o.interval, delay.Seconds()))
+		}
+	}
+	return violations
+}
+
+// recoveryTime returns how long an outage continued after the repair of the faults that explain it.
+func (h *history) recoveryTime(o outage) time.Duration {
+	disrupts := func(f faultRecord) bool { return f.disrupts != nil && f.disrupts(f.target, o.flow) }
+	disrupted, repaired := slices.ContainsFunc(h.faults, disrupts), o.from
+	for _, f := range h.faults {
+		// A stalled agent must not break a flow, but it cannot restore one that another fault broke.
+		involved := allTraffic(f.target, o.flow) || f.cutsOffAPIServer()
+		explains := disrupts(f) || disrupted && f.stalls != 0 && involved
+		if explains && f.from.Before(o.to) && f.from.Sub(repaired) <= recoveryLimit {
+			repaired = latest(repaired, f.to)
+		}
+	}
+	return o.to.Sub(repaired)
+}
+
+func (f faultRecord) cutsOffAPIServer() bool {
+	return f.stalls == apiLost && f.target.kind == controlPlane
+}
+
+// failures returns the times during which allowed traffic was sent and failed, or a pod failed to start.
+func (h *history) failures() (all []failure) {
+	for _, o := range h.outages {
+		// The last probes before the first reply may have been sent after the path was restored.
+		all = append(all, failure{o.flow.String(), interval{o.probedSince, o.to.Add(-tcpTimeout)}})
+	}
+	for _, s := range h.failedStarts {
+		all = append(all, failure{"the start of pod " + s.pod, s.interval})
+	}
+	return all
+}
+
+type failure struct {
+	subject string
+	interval
+}
+
+// overdueFailure returns a failure that was statusLimit old when kith status started, and continued until it exited.
+func (h *history) overdueFailure(run statusRun) (failure, bool) {
+	for _, f := range h.failures() {
+		if run.from.Sub(f.from) >= statusLimit && f.to.After(run.to) {
+			return f, true
+		}
+	}
+	return failure{}, false
+}
+
+func unreportedFailures(h *history) (violations []string) {
+	for _, run := range h.statusRuns {
+		// Exit code 2 means that the CLI could not list the agents.
+		withoutAPI := slices.ContainsFunc(h.faults, func(f faultRecord) bool { return f.cutsOffAPIServer() && f.overlaps(run.interval) })
+		if f, found := h.overdueFailure(run); found && run.exitCode != 1 && (run.exitCode != 2 || !withoutAPI) {
+			violations = append(violations, fmt.Sprintf("got exit code %d at %s, want 1: %s failed from %s", run.exitCode, clock(run.from), f.subject, f.interval))
+		}
+	}
+	return violations
+}
+
+// lastRepair ignores routine operations, which are no reason for kith status to fail.
+func (h *history) lastRepair() time.Time {
+	last := h.from
+	for _, f := range h.faults {
+		if f.class != routine {
+			last = latest(last, f.to)
+		}
+	}
+	return last
+}
+
+func staleReports(h *history) (violations []string) {
+	for _, run := range h.statusRuns {
+		if age := run.from.Sub(h.lastRepair()); age >= healthyLimit && run.exitCode != 0 {
+			violations = append(violations, fmt.Sprintf("got exit code %d at %s, %.0f s after the last repair, want 0: %s", run.exitCode, clock(run.from), age.Seconds(), run.problems()))
+		}
+	}
+	return violations
+}

@@ -1,0 +1,516 @@
+//go:build e2e
+
+package faults
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+const (
+	// patience limits waits that no invariant covers, such as those for the kubelet, however busy the machine is.
+	patience     = 4 * time.Minute
+	pollInterval = 250 * time.Millisecond
+	// cliInterval is the pause between runs of the CLI, which starts a process on every node.
+	cliInterval = 2 * time.Second
+)
+
+// siteKind is a node's position in the topology. In a topology with NAT, the other nodes are hubs.
+type siteKind int
+
+const (
+	controlPlane siteKind = 1 << iota
+	public
+	behindNAT
+)
+
+type node struct {
+	index                    int
+	name                     string
+	kind                     siteKind
+	ip                       netip.Addr
+	gateway                  string
+	next                     *node // in a ring
+	host, trusted, untrusted *endpoint
+}
+
+func newNode(index int, name string, kind siteKind) *node {
+	n := &node{index: index, name: name, kind: kind}
+	n.host, n.trusted, n.untrusted = &endpoint{node: n, role: host}, &endpoint{node: n, role: trusted}, &endpoint{node: n, role: untrusted}
+	return n
+}
+
+func (n *node) endpoint(r role) *endpoint {
+	return map[role]*endpoint{host: n.host, trusted: n.trusted, untrusted: n.untrusted}[r]
+}
+
+func (n *node) namespace() string { return "/run/netns/" + n.name }
+
+type pod struct{ name, uid string }
+
+// build is what the clusters run.
+type build struct {
+	set                     artifacts.Set
+	root, image, cli, cache string
+}
+
+// lab is a cluster with Kith, pods, policies and traffic. Its methods return errors, because actions run in their own goroutines.
+type lab struct {
+	build
+	ctx       context.Context
+	cluster   *cluster.Cluster
+	nodes     []*node
+	traffic   *traffic
+	sandboxes *sandboxLog
+	// gossipKey is the fingerprint of the current key.
+	gossipKey string
+
+	podCount atomic.Int32
+	// reboots is held for writing while Cluster.Restart replaces a node's process.
+	reboots sync.RWMutex
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func newBuild(t *testing.T) build {
+	builder, err := artifacts.New(t.Output())
+	must(t, err)
+	b := build{root: filepath.Dir(builder.Module), cache: builder.Cache, cli: filepath.Join(t.TempDir(), "kith")}
+	b.set, err = builder.Cluster(t.Context(), artifacts.Tests)
+	must(t, err)
+	b.image, err = builder.Kith(t.Context())
+	must(t, err)
+	// A copy is not replaced if the checkout is built again during a long run.
+	cli, err := os.ReadFile(filepath.Join(b.root, "build", "image", "kith"))
+	must(t, errors.Join(err, os.WriteFile(b.cli, cli, 0o755)))
+	return b
+}
+
+func startLab(t *testing.T, b build, topology topology) *lab {
+	l := &lab{build: b, ctx: t.Context(), traffic: &traffic{}}
+	spec := cluster.Spec{Name: "rnd" + string(topology.name), Nodes: len(topology.nodes), Topology: topology.name,
+		CNI: cluster.Kith, Stack: cluster.IPv4, Owner: cluster.Self(), SmallStateDisks: true}
+	var err error
+	if l.cluster, err = cluster.Up(l.ctx, filepath.Join(b.cache, "run"), spec, b.set, t.Output()); l.cluster != nil {
+		t.Cleanup(func() { l.stop(t) })
+	}
+	must(t, err)
+	must(t, l.cluster.FenceHost())
+	var logs []string
+	for i, member := range l.cluster.Members {
+		if (member.NAT != "") != (topology.nodes[i] == behindNAT) {
+			t.Fatalf("%s: got NAT %q, which the plan does not expect", member.Name, member.NAT)
+		}
+		n := newNode(i, member.Name, topology.nodes[i])
+		route, err := l.cluster.ExecRun(n.name, "ip", "route", "show", "default")
+		must(t, err)
+		n.ip, n.gateway = member.Addresses[0], strings.Fields(route)[2]
+		l.nodes, logs = append(l.nodes, n), append(logs, filepath.Join(l.cluster.NodeDir(n.name), "log", "containerd.log"))
+	}
+	for i, n := range l.nodes {
+		n.next = l.nodes[(i+1)%len(l.nodes)]
+	}
+	l.sandboxes = newSandboxLog(logs)
+	addFlows(l.traffic, l.nodes)
+	must(t, l.cluster.InstallWithNodeEncryption(l.ctx, b.image, filepath.Join(b.root, "deploy", "kith.yaml")))
+	must(t, inOrder(l.startEndpoints, l.startTraffic))
+	return l
+}
+
+func (l *lab) stop(t *testing.T) {
+	for _, n := range l.nodes {
+		l.detachAll(n)
+	}
+	if t.Failed() {
+		dir := filepath.Join(l.root, "build", "logs", l.cluster.Name+"-nodes")
+		t.Logf("the nodes' last logs are in %s (%v)", dir, l.cluster.SaveLogs(context.Background(), dir))
+	}
+	must(t, l.cluster.Down())
+}
+
+func (l *lab) startEndpoints() (err error) {
+	for _, n := range l.nodes {
+		for _, e := range []*endpoint{n.trusted, n.untrusted} {
+			if e.pod, err = l.createPod(n, e.role); err != nil {
+				return err
+			}
+		}
+	}
+	for _, n := range l.nodes {
+		if err := errors.Join(l.prepareHost(n), l.attachPod(n.trusted), l.attachPod(n.untrusted)); err != nil {
+			return err
+		}
+		// This also proves that the runtime's log has the expected format.
+		if err := l.await("containerd logs the start", func() error { return l.sandboxes.requireAttempt(n.trusted.pod.name) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// startTraffic requires that every denied flow arrives before the policies exist, which proves that its probes can fail the test.
+func (l *lab) startTraffic() error {
+	go l.traffic.run(l.ctx)
+	err := inOrder(func() error {
+		return l.await("all flows arrive without policies", func() error {
+			for _, f := range l.traffic.flows {
+				if f.verdict == denied && l.traffic.state(f).arrived == 0 {
+					return fmt.Errorf("%s does not arrive", f)
+				}
+			}
+			return l.traffic.requireReplies(time.Time{})
+		})
+	}, l.apply(policies(l.nodes)))
+	if err != nil {
+		return err
+	}
+	return inOrder(l.awaitPolicies, func() error {
+		return l.awaitEvery(cliInterval, "the mesh is healthy and encrypts node traffic", func() error {
+			run := l.status()
+			if run.exitCode != 0 || !run.decode().all(func(r report) bool { return r.encryptsTo(len(l.nodes) - 1) }) {
+				return fmt.Errorf("exit code %d: %s", run.exitCode, run.problems())
+			}
+			l.gossipKey = run.decode().Nodes[0].Report.Gossip.Keys[0]
+			return l.traffic.requireReplies(time.Time{})
+		})
+	})
+}
+
+// awaitPolicies waits until no denied flow has arrived for a while, and from then on records each arrival.
+func (l *lab) awaitPolicies() error {
+	previous := -1
+	return l.awaitEvery(minOutage, "the denied flows stop", func() error {
+		arrived := 0
+		for _, f := range l.traffic.flows {
+			if f.verdict == denied {
+				arrived += l.traffic.state(f).arrived
+			}
+		}
+		if arrived != previous {
+			previous = arrived
+			return errors.New("denied packets still arrive")
+		}
+		for _, f := range l.traffic.flows {
+			if f.verdict == denied {
+				l.traffic.resumeDenial(f)
+			}
+		}
+		return nil
+	})
+}
+
+func (l *lab) await(what string, check func() error) error {
+	return l.awaitEvery(pollInterval, what, check)
+}
+
+func (l *lab) awaitEvery(pause time.Duration, what string, check func() error) error {
+	for start := time.Now(); ; time.Sleep(pause) {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if time.Since(start) > patience || l.ctx.Err() != nil {
+			return fmt.Errorf("waited %s until %s: %w", patience, what, err)
+		}
+	}
+}
+
+// repeat calls a function until it fails or stop is called. stop returns its error.
+func (l *lab) repeat(do func() error) (stop func() error) {
+	ctx, cancel := context.WithCancel(l.ctx)
+	result := make(chan error, 1)
+	go func() {
+		var err error
+		for ; err == nil && ctx.Err() == nil; time.Sleep(pollInterval) {
+			err = do()
+		}
+		result <- err
+	}()
+	return func() error { cancel(); return <-result }
+}
+
+// untilAccepted repeats an idempotent API request, because another action may have made the API server unreachable.
+func (l *lab) untilAccepted(request func(context.Context) error) error {
+	return l.awaitEvery(time.Second, "the API server accepts a request", func() error {
+		ctx, cancel := context.WithTimeout(l.ctx, 15*time.Second)
+		defer cancel()
+		return request(ctx)
+	})
+}
+
+func (l *lab) kubectl(args ...string) func() error {
+	return func() error {
+		return l.untilAccepted(func(ctx context.Context) error { _, err := l.cluster.Kubectl(ctx, args...); return err })
+	}
+}
+
+func (l *lab) apply(objects string) func() error {
+	return func() error {
+		return l.untilAccepted(func(ctx context.Context) error { return l.cluster.Apply(ctx, objects) })
+	}
+}
+
+func (l *lab) createPod(n *node, r role) (pod, error) {
+	p := pod{name: fmt.Sprintf("%s-n%d-%d", r, n.index+1, l.podCount.Add(1))}
+	err := inOrder(l.apply(fmt.Sprintf(podObject, p.name, r, n.name, artifacts.PauseImage)), func() error {
+		return l.untilAccepted(func(ctx context.Context) (err error) {
+			p.uid, err = l.cluster.Kubectl(ctx, "get", "pod", p.name, "-o", "jsonpath={.metadata.uid}")
+			return err
+		})
+	})
+	return p, err
+}
+
+// deletePod does not wait. awaitDeletions does, at the end of the run.
+func (l *lab) deletePod(p pod) func() error {
+	return l.kubectl("delete", "--ignore-not-found", "--wait=false", "pod", p.name)
+}
+
+func (l *lab) awaitDeletions() error {
+	return l.awaitEvery(time.Second, "the deleted pods are gone", func() error {
+		names, err := l.cluster.Kubectl(l.ctx, "get", "pods", "-o", "jsonpath={.items[?(@.metadata.deletionTimestamp)].metadata.name}")
+		if names != "" {
+			return fmt.Errorf("still terminating: %s", names)
+		}
+		return err
+	})
+}
+
+// awaitSandbox returns a pod's network namespace. The sandbox's process starts after CNI ADD, and its cgroup names the pod.
+func (l *lab) awaitSandbox(n *node, p pod) (namespace string, err error) {
+	err = l.await("pod "+p.name+" starts", func() error {
+		pids, err := l.processes(n, "pause")
+		for _, pid := range pids {
+			if cgroups, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid)); strings.Contains(string(cgroups), p.uid) {
+				namespace = fmt.Sprintf("/proc/%d/ns/net", pid)
+				return nil
+			}
+		}
+		return errors.Join(errors.New("it has no process"), err)
+	})
+	return namespace, err
+}
+
+func (l *lab) attachPod(e *endpoint) error {
+	namespace, err := l.awaitSandbox(e.node, e.pod)
+	if err != nil {
+		return err
+	}
+	var addresses []net.Addr
+	if err := nsenter.Path(namespace, func() (err error) { addresses, err = net.InterfaceAddrs(); return err }); err != nil {
+		return err
+	}
+	for _, address := range addresses {
+		if ip := netip.MustParsePrefix(address.String()).Addr(); l.cluster.PodCIDRs()[0].Contains(ip) {
+			return l.traffic.attach(e, namespace, ip)
+		}
+	}
+	return fmt.Errorf("pod %s: got the addresses %s, want one of the pod range", e.pod.name, addresses)
+}
+
+// prepareHost sets up a node after it has booted. Every second node uses strict reverse path filtering.
+func (l *lab) prepareHost(n *node) error {
+	return errors.Join(l.traffic.attach(n.host, n.namespace(), n.ip), nsenter.Path(n.namespace(), func() error {
+		return os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", fmt.Append(nil, n.index%2), 0)
+	}))
+}
+
+func (l *lab) detachAll(n *node) {
+	for _, e := range []*endpoint{n.host, n.trusted, n.untrusted} {
+		l.traffic.detach(e)
+	}
+}
+
+func (l *lab) powerCycle(n *node) error {
+	before, err := l.processes(n, agentProgram)
+	if err != nil {
+		return err
+	}
+	l.detachAll(n)
+	l.reboots.Lock()
+	err = l.cluster.Restart(n.name)
+	l.reboots.Unlock()
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(before, func(pid int) bool { return unix.Kill(pid, 0) == nil }) {
+		return errors.New("the agent survived the reboot")
+	}
+	return l.prepareHost(n)
+}
+
+// betweenReboots runs a function that looks up a node's process.
+func (l *lab) betweenReboots(do func() error) error {
+	l.reboots.RLock()
+	defer l.reboots.RUnlock()
+	return do()
+}
+
+func (l *lab) sh(n *node, script string) error {
+	return l.betweenReboots(func() error {
+		if _, err := l.cluster.ExecRun(n.name, "sh", "-ec", script); err != nil {
+			return fmt.Errorf("%q on %s: %w", script, n.name, err)
+		}
+		return nil
+	})
+}
+
+// inPod runs a script with this machine's programs in a pod's network namespace.
+func (l *lab) inPod(e *endpoint, script string) (string, error) {
+	s := l.traffic.socketsOf(e)
+	if s == nil {
+		return "", fmt.Errorf("%s is not running", e)
+	}
+	out, err := exec.CommandContext(l.ctx, "nsenter", "--net="+s.namespace, "sh", "-ec", script).CombinedOutput()
+	if err != nil {
+		return "", fmt.Errorf("%q in %s: %w: %s", script, e, err, out)
+	}
+	return string(out), nil
+}
+
+// processes returns a node's processes with a name. For the agent, it omits the init container, which runs the same program.
+func (l *lab) processes(n *node, program string) (pids []int, err error) {
+	err = l.betweenReboots(func() error { pids, err = l.cluster.Processes(n.name, program); return err })
+	return slices.DeleteFunc(pids, func(pid int) bool {
+		args, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		return len(args) == 0 || strings.Contains(string(args), "install-cni")
+	}), err
+}
+
+// signal waits until a program runs on the node, and returns the processes that it has signaled.
+func (l *lab) signal(n *node, program string, signal unix.Signal) (pids []int, err error) {
+	err = l.await(program+" can be signaled", func() error {
+		if pids, err = l.processes(n, program); len(pids) == 0 {
+			return errors.Join(errors.New("it does not run"), err)
+		}
+		for _, pid := range pids {
+			err = errors.Join(err, unix.Kill(pid, signal))
+		}
+		return err
+	})
+	return pids, err
+}
+
+// awaitProcess waits until a program runs on the node, and none of its old processes does.
+func (l *lab) awaitProcess(n *node, program string, old []int) error {
+	return l.await(program+" runs", func() error {
+		pids, err := l.processes(n, program)
+		if len(pids) == 0 || slices.ContainsFunc(pids, func(pid int) bool { return slices.Contains(old, pid) }) {
+			return errors.Join(fmt.Errorf("got the processes %d, want others than %d", pids, old), err)
+		}
+		return nil
+	})
+}
+
+func requireStopped(pid int) error {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	if err == nil && !strings.Contains(string(status), "(stopped)") {
+		return fmt.Errorf("process %d is not stopped", pid)
+	}
+	return err
+}
+
+func (l *lab) requireAgentReady(n *node) error {
+	return l.sh(n, "curl --silent --fail --noproxy '*' --max-time 1 http://127.0.0.1:7949/readyz")
+}
+
+// kith runs the CLI and returns its standard output.
+func (l *lab) kith(args ...string) (string, error) {
+	ctx, cancel := context.WithTimeout(l.ctx, patience)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, l.cli, append(args, "--kubeconfig", l.cluster.Kubeconfig())...)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("kith %s: %w: %s", strings.Join(args, " "), err, &stderr)
+	}
+	return string(out), err
+}
+
+func (l *lab) status() (run statusRun) {
+	var err error
+	run.from = time.Now()
+	run.output, err = l.kith("status", "-o", "json")
+	run.to = time.Now()
+	if err != nil {
+		run.exitCode = -1
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+			run.exitCode = exit.ExitCode()
+		}
+		if run.output == "" {
+			run.output = err.Error()
+		}
+	}
+	return run
+}
+
+func (l *lab) awaitReports(what string, check func(report) bool) error {
+	return l.awaitEvery(cliInterval, what, func() error {
+		if run := l.status(); !run.decode().all(check) {
+			return fmt.Errorf("got %+v", run.decode())
+		}
+		return nil
+	})
+}
+
+type status struct {
+	Problems []struct{ Severity, Code, Object, Detail string }
+	Nodes    []struct{ Report report }
+}
+
+type report struct {
+	Keys   struct{ Generation, Settled int }
+	Gossip struct{ Keys []string }
+	Peers  []struct{ NodeTrafficEncrypted bool }
+}
+
+func (r report) encryptsTo(peers int) bool {
+	for _, p := range r.Peers {
+		if p.NodeTrafficEncrypted {
+			peers--
+		}
+	}
+	return peers == 0
+}
+
+func (s status) all(check func(report) bool) bool {
+	return len(s.Nodes) > 0 && !slices.ContainsFunc(s.Nodes, func(n struct{ Report report }) bool { return !check(n.Report) })
+}
+
+// decode returns a status without nodes if the CLI printed an error instead.
+func (r statusRun) decode() (s status) {
+	_ = json.Unmarshal([]byte(r.output), &s)
+	return s
+}
+
+func (r statusRun) problems() string {
+	if s := r.decode(); len(s.Nodes) > 0 {
+		return fmt.Sprint(s.Problems)
+	}
+	return strings.TrimSpace(r.output)
+}

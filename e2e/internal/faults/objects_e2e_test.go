@@ -1,0 +1,128 @@
+//go:build e2e
+
+package faults
+
+import (
+	"fmt"
+	"strings"
+)
+
+// Every pod and node listens on all of these ports. The comments describe access to trusted pods.
+const (
+	trustedPort     = 9000 + iota // allowed from trusted pods
+	publicPort                    // allowed from all pods
+	adminDeniedPort               // allowed from all pods, but the Admin tier denies untrusted ones
+	nodePort                      // the only port on which trusted pods may reach anything else
+
+	// Each of these is denied, except while one action allows it.
+	networkPolicyPort
+	clusterPolicyPort
+	podLabelPort
+	namespaceLabelPort
+
+	firstPort, lastPort = trustedPort, namespaceLabelPort
+)
+
+const podObject = `
+apiVersion: v1
+kind: Pod
+metadata: {name: %[1]s, namespace: default, labels: {role: %[2]s, node: %[3]s}}
+spec:
+  nodeName: %[3]s
+  automountServiceAccountToken: false
+  terminationGracePeriodSeconds: 1
+  # Without a request, a busy node takes many seconds to start the sandbox.
+  containers: [{name: idle, image: %[4]q, resources: {requests: {cpu: 50m}}}]
+`
+
+const basePolicies = `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: trusted, namespace: default}
+spec:
+  podSelector: {matchLabels: {role: trusted}}
+  ingress:
+  - {from: [{podSelector: {matchLabels: {role: trusted}}}], ports: [{port: %[1]d, protocol: UDP}, {port: %[1]d, protocol: TCP}]}
+  - {from: [{podSelector: {}}], ports: [{port: %[2]d, protocol: UDP}, {port: %[3]d, protocol: UDP}]}
+  - {from: [{podSelector: {matchLabels: {guest: "true"}}}], ports: [{port: %[5]d, protocol: UDP}]}
+  egress:
+  - to: [{podSelector: {matchLabels: {role: trusted}}}]
+  - ports: [{port: %[4]d, protocol: UDP}]
+---
+apiVersion: policy.networking.k8s.io/v1alpha2
+kind: ClusterNetworkPolicy
+metadata: {name: deny-untrusted}
+spec:
+  tier: Admin
+  priority: 10
+  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {role: trusted}}}}
+  ingress:
+  - action: Deny
+    from: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {role: untrusted}}}}]
+    protocols: [{udp: {destinationPort: {number: %[3]d}}}]
+`
+
+const namespaceLabelPolicy = `---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: open-%[1]s, namespace: default}
+spec:
+  podSelector: {matchLabels: {role: trusted, node: %[1]s}}
+  ingress: [{from: [{namespaceSelector: {matchLabels: {open-%[1]s: "true"}}}], ports: [{port: %[2]d, protocol: UDP}]}]
+`
+
+const extraNetworkPolicy = `
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: from-%[1]s, namespace: default}
+spec:
+  podSelector: {matchLabels: {role: trusted, node: %[2]s}}
+  ingress: [{from: [{podSelector: {matchLabels: {node: %[1]s}}}], ports: [{port: %[3]d, protocol: UDP}]}]
+`
+
+const extraClusterPolicy = `
+apiVersion: policy.networking.k8s.io/v1alpha2
+kind: ClusterNetworkPolicy
+metadata: {name: from-%[1]s}
+spec:
+  tier: Admin
+  priority: 5
+  subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {role: trusted, node: %[2]s}}}}
+  ingress:
+  - action: Accept
+    from: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {node: %[1]s}}}}]
+    protocols: [{udp: {destinationPort: {number: %[3]d}}}]
+`
+
+func policies(nodes []*node) string {
+	var b strings.Builder
+	fmt.Fprintf(&b, basePolicies, trustedPort, publicPort, adminDeniedPort, nodePort, podLabelPort)
+	for _, n := range nodes {
+		fmt.Fprintf(&b, namespaceLabelPolicy, n.name, namespaceLabelPort)
+	}
+	return b.String()
+}
+
+// addFlows defines the traffic. Each denied flow from an untrusted pod has an allowed one to publicPort beside it.
+func addFlows(t *traffic, nodes []*node) {
+	for _, a := range nodes {
+		for _, b := range nodes {
+			t.add(allowed, udp, a.untrusted, b.trusted, publicPort)
+			t.add(denied, udp, a.untrusted, b.trusted, trustedPort)     // by ingress isolation
+			t.add(denied, udp, a.untrusted, b.trusted, adminDeniedPort) // by identity
+			t.add(denied, udp, a.trusted, b.untrusted, trustedPort)     // by egress isolation
+			if a != b {
+				t.add(allowed, udp, a.trusted, b.trusted, trustedPort)
+				t.add(allowed, udp, a.host, b.host, nodePort)
+			}
+		}
+		b := a.next
+		t.add(allowed, udp, a.trusted, b.host, nodePort)
+		t.add(allowed, udp, a.host, b.untrusted, publicPort)
+		t.add(allowed, tcp, a.trusted, b.trusted, trustedPort)
+		t.add(allowed, tcp, a.host, b.host, nodePort)
+		for port := uint16(networkPolicyPort); port <= lastPort; port++ {
+			t.add(denied, udp, a.untrusted, b.trusted, port)
+		}
+	}
+}

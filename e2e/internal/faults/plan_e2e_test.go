@@ -1,0 +1,145 @@
+//go:build e2e
+
+package faults
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// Long and short rounds alternate. A long round has one fault that outlasts statusLimit. Its other actions are over by then, so
+// that they cannot be the reason why kith status fails.
+const (
+	longRoundActions, shortRoundActions = 10, 5
+	longRoundSpread, shortRoundSpread   = 12 * time.Second, 5 * time.Second
+
+	minShortHold, maxShortHold = 1 * time.Second, 8 * time.Second
+	// The kubelet retries a sandbox every 10 to 15 s, so a long fault must last 45 s for failures to span statusLimit.
+	minLongHold, maxLongHold = 46 * time.Second, 50 * time.Second
+)
+
+// step is an action at a time and place.
+type step struct {
+	*action
+	node int           // index in the cluster
+	at   time.Duration // since the start of the round
+	hold time.Duration // between the confirmed effect and the repair
+}
+
+func (s step) String() string {
+	return fmt.Sprintf("at %4.1fs %s on n%d for %.1fs", s.at.Seconds(), s.name, s.node+1, s.hold.Seconds())
+}
+
+// round is a set of steps that run concurrently, and after which the cluster must recover.
+type round []step
+
+type plan []round
+
+func (p plan) String() string {
+	var b strings.Builder
+	for i, r := range p {
+		fmt.Fprintf(&b, "round %d\n", i+1)
+		for _, s := range r {
+			fmt.Fprintf(&b, "  %s\n", s)
+		}
+	}
+	return b.String()
+}
+
+// planner deals actions from a shuffled deck, so that a seed uses all of them about equally often.
+type planner struct {
+	random      *rand.Rand
+	table, deck []*action
+	nodes       []siteKind
+}
+
+// newPlan returns count steps. Consecutive seeds take turns through the actions that can be long faults.
+func newPlan(seed, count int, table []*action, nodes []siteKind) (rounds plan) {
+	p := planner{random: rand.New(rand.NewPCG(uint64(seed), 0)), table: table, nodes: nodes}
+	lasting := slices.DeleteFunc(slices.Clone(table), func(a *action) bool { return a.class != lastingFault })
+	const pair = longRoundActions + shortRoundActions
+	for turn := seed * ((count + pair - 1) / pair); count > 0; {
+		var r round
+		size, spread := shortRoundActions, shortRoundSpread
+		if len(rounds)%2 == 0 && len(lasting) > 0 {
+			size, spread = longRoundActions, longRoundSpread
+			long, _ := p.place(lasting[turn%len(lasting)], nil)
+			long.hold = p.between(minLongHold, maxLongHold)
+			r, turn = round{long}, turn+1
+		}
+		r = p.fill(r, min(size, count), spread)
+		rounds, count = append(rounds, r), count-len(r)
+	}
+	return rounds
+}
+
+// fill adds steps until the round has the size, or no action is compatible with it.
+func (p *planner) fill(r round, size int, spread time.Duration) round {
+	for i, refilled := 0, false; len(r) < size; {
+		if i == len(p.deck) {
+			if refilled {
+				break
+			}
+			for _, j := range p.random.Perm(len(p.table)) {
+				p.deck = append(p.deck, p.table[j])
+			}
+			refilled = true
+		}
+		s, ok := p.place(p.deck[i], r)
+		if !ok {
+			i++
+			continue
+		}
+		s.at = p.between(0, spread)
+		if s.class != routine && s.class != instantFault {
+			s.hold = p.between(minShortHold, maxShortHold)
+		}
+		r, p.deck = append(r, s), slices.Delete(p.deck, i, i+1)
+	}
+	slices.SortStableFunc(r, func(a, b step) int { return int(a.at - b.at) })
+	return r
+}
+
+// place picks a node on which no step of the round uses the action's resources.
+func (p *planner) place(a *action, r round) (step, bool) {
+	for _, node := range p.random.Perm(len(p.nodes)) {
+		conflicts := func(s step) bool { return s.node == node && (s.action == a || s.uses&a.uses != 0) }
+		if a.runsOn(p.nodes[node]) && !slices.ContainsFunc(r, conflicts) {
+			return step{action: a, node: node}, true
+		}
+	}
+	return step{}, false
+}
+
+func (p *planner) between(low, high time.Duration) time.Duration {
+	return (low + time.Duration(p.random.Int64N(int64(high-low)))).Round(100 * time.Millisecond)
+}
+
+func TestPlansAreRepeatableAndUseEveryAction(t *testing.T) {
+	for _, topology := range topologies() {
+		table := topology.actions()
+		used, long := map[string]bool{}, map[string]bool{}
+		for seed := 1; seed <= 10; seed++ {
+			p := newPlan(seed, 30, table, topology.nodes)
+			if again := newPlan(seed, 30, table, topology.nodes); again.String() != p.String() {
+				t.Errorf("seed %d: got two plans:\n%s\n%s", seed, p, again)
+			}
+			steps := slices.Concat(p...)
+			if len(steps) != 30 {
+				t.Errorf("seed %d: got %d steps, want 30", seed, len(steps))
+			}
+			for _, s := range steps {
+				used[s.name], long[s.name] = true, long[s.name] || s.hold > statusLimit
+			}
+		}
+		for _, a := range table {
+			if !used[a.name] || long[a.name] != (a.class == lastingFault) {
+				t.Errorf("%s, %s: got used %t and long %t in ten seeds", topology.name, a.name, used[a.name], long[a.name])
+			}
+		}
+	}
+}

@@ -1,0 +1,296 @@
+//go:build e2e
+
+package faults
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+// fault is a step in progress.
+type fault struct {
+	*roundRun
+	step   step
+	target *node
+	checks []func() error
+
+	// These are guarded by roundRun.mu. The record's times are zero until they have occurred.
+	record faultRecord
+	done   bool
+	err    error
+}
+
+// afterRepair adds a check that runs after the repair, and so does not extend the time that the invariants allow.
+func (f *fault) afterRepair(check func() error) { f.checks = append(f.checks, check) }
+
+func (f *fault) update(change func(*faultRecord)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change(&f.record)
+}
+
+func (f *fault) run() {
+	time.Sleep(f.step.at)
+	f.update(func(r *faultRecord) { r.from = time.Now() })
+	repair, err := f.step.inject(f)
+	time.Sleep(f.step.hold)
+	if repair != nil {
+		err = errors.Join(err, repair())
+	}
+	f.update(func(r *faultRecord) { r.to = time.Now() })
+	if err == nil {
+		err = inOrder(f.checks...)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.done, f.err = true, err
+}
+
+// roundRun executes a round and records its history.
+type roundRun struct {
+	*lab
+	logDir string
+	start  time.Time
+	faults []*fault
+
+	mu         sync.Mutex
+	statusRuns []statusRun
+}
+
+// outcome is the result of a round.
+type outcome struct {
+	history    *history
+	violations []string
+	// err means that an action had no effect, the test could not observe, or the cluster did not recover. No round can follow.
+	err error
+}
+
+// runRound returns as soon as all steps are repaired, the traffic flows and kith status succeeds, but not before minQuiet has
+// passed since the last repair.
+func (l *lab) runRound(steps round, minQuiet time.Duration, logDir string) (o outcome) {
+	r := &roundRun{lab: l, logDir: logDir, start: time.Now()}
+	search, err := l.cluster.SearchUnderlay(marker)
+	if o.err = errors.Join(err, os.RemoveAll(logDir), l.sendControlMarkers()); o.err != nil {
+		return outcome{history: &history{}, err: o.err}
+	}
+	sentBefore := l.deniedSent()
+	for _, s := range steps {
+		r.faults = append(r.faults, &fault{roundRun: r, step: s, target: l.nodes[s.node], record: faultRecord{action: s.action, target: l.nodes[s.node]}})
+	}
+	var running sync.WaitGroup
+	for _, f := range r.faults {
+		running.Go(f.run)
+	}
+	errs := []error{r.watch(minQuiet)}
+	running.Wait()
+	for _, f := range r.faults {
+		if f.err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", f.step, f.err))
+		}
+	}
+	for f, sent := range l.deniedSent() {
+		if sent == sentBefore[f] {
+			errs = append(errs, fmt.Errorf("no probe of the denied flow %s was sent", f))
+		}
+	}
+	o.history, err = r.history()
+	l.traffic.discard(o.history)
+	o.err = errors.Join(append(errs, err, l.readCapture(search, o.history))...)
+	r.save("timeline.txt", o.history.timeline()+"\n")
+	if o.violations = violations(o.history); len(o.violations) > 0 || o.err != nil {
+		r.saveLogs(o.history)
+	}
+	return o
+}
+
+// watch runs kith status whenever an invariant has an expectation of it, until the cluster has recovered.
+func (r *roundRun) watch(minQuiet time.Duration) error {
+	var last statusRun
+	for dumped := false; ; time.Sleep(pollInterval) {
+		repaired, done := r.progress()
+		h, err := r.history()
+		if err != nil {
+			return err
+		}
+		if !dumped && len(violations(h)) > 0 {
+			dumped = true
+			r.dumpNodes("at-violation")
+		}
+		sinceRepair := h.to.Sub(h.lastRepair())
+		trafficErr := r.traffic.requireReplies(h.lastRepair())
+		healthy := last.from.Sub(h.lastRepair()) >= minQuiet && last.exitCode == 0 && !last.from.IsZero()
+		switch {
+		case done && healthy && trafficErr == nil:
+			return nil
+		case done && sinceRepair > patience:
+			return errors.Join(fmt.Errorf("the cluster has not recovered after %s: %s", patience, last.problems()), trafficErr)
+		case time.Since(last.to) < cliInterval:
+		case h.mayBeOverdue() || repaired && !healthy && sinceRepair >= minQuiet && (trafficErr == nil || sinceRepair >= healthyLimit):
+			last = r.status()
+			r.statusRuns = append(r.statusRuns, last)
+		}
+	}
+}
+
+// mayBeOverdue reports whether a failure is statusLimit old and may still continue.
+func (h *history) mayBeOverdue() bool {
+	const sandboxRetry = 20 * time.Second
+	return slices.ContainsFunc(h.outages, func(o outage) bool { return o.to.Equal(h.to) && h.to.Sub(o.probedSince) >= statusLimit }) ||
+		slices.ContainsFunc(h.failedStarts, func(s failedStart) bool { return h.to.Sub(s.from) >= statusLimit && h.to.Sub(s.to) < sandboxRetry })
+}
+
+// progress reports whether all faults other than routine operations are repaired, and whether all steps have finished.
+func (r *roundRun) progress() (repaired, done bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return !slices.ContainsFunc(r.faults, func(f *fault) bool { return f.step.class != routine && f.record.to.IsZero() }),
+		!slices.ContainsFunc(r.faults, func(f *fault) bool { return !f.done })
+}
+
+func (r *roundRun) history() (*history, error) {
+	r.mu.Lock()
+	h := &history{interval: interval{r.start, time.Now()}, statusRuns: r.statusRuns}
+	for _, f := range r.faults {
+		if record := f.record; !record.from.IsZero() {
+			if record.to.IsZero() {
+				record.to = h.to
+			}
+			h.faults = append(h.faults, record)
+		}
+	}
+	r.mu.Unlock()
+	r.traffic.fill(h)
+	return h, r.sandboxes.fill(h)
+}
+
+func violations(h *history) (all []string) {
+	const maxExamples = 6
+	for _, inv := range invariants() {
+		if found := inv.check(h); len(found) > 0 {
+			all = append(all, fmt.Sprintf("%s: violated %d times\n  %s", inv.name, len(found), strings.Join(found[:min(len(found), maxExamples)], "\n  ")))
+		}
+	}
+	return all
+}
+
+func (l *lab) deniedSent() map[*flow]int {
+	sent := map[*flow]int{}
+	for _, f := range l.traffic.flows {
+		if f.verdict == denied {
+			sent[f] = l.traffic.state(f).sent
+		}
+	}
+	return sent
+}
+
+func controlLine(n *node) string { return "control from " + n.name }
+
+// sendControlMarkers sends the marker from each node to the outside host, which Kith does not encrypt.
+func (l *lab) sendControlMarkers() (err error) {
+	const discardPort = 9
+	for _, n := range l.nodes {
+		err = errors.Join(err, nsenter.Path(n.namespace(), func() error {
+			conn, err := net.Dial("udp4", netip.AddrPortFrom(l.cluster.OutsideAddresses()[0], discardPort).String())
+			if err != nil {
+				return err
+			}
+			_, err = fmt.Fprintln(conn, marker+controlLine(n))
+			return errors.Join(err, conn.Close())
+		}))
+	}
+	return err
+}
+
+func (l *lab) readCapture(search *cluster.Search, h *history) error {
+	controlErr := l.sendControlMarkers() // an outage may have delayed the first ones
+	found, err := search.Stop()
+	for _, n := range l.nodes {
+		if found[controlLine(n)] == 0 {
+			err = errors.Join(err, fmt.Errorf("the capture missed the control marker of %s", n.name))
+		}
+		delete(found, controlLine(n))
+	}
+	for line := range found {
+		if p, ok := l.traffic.decode(line); ok {
+			h.cleartext = append(h.cleartext, p)
+		} else {
+			err = errors.Join(err, fmt.Errorf("the underlay carried a marker with the unknown text %q", line))
+		}
+	}
+	return errors.Join(controlErr, err)
+}
+
+// dumpNodes saves the network state of all nodes. Errors go into the files, because a node may be down.
+func (r *roundRun) dumpNodes(name string) {
+	const script = `date -u; for c in "ip address" "ip rule" "ip route show table all" "ip neighbor" "nft list ruleset" "conntrack -L"; do echo "# $c"; $c 2>&1; done`
+	for _, n := range r.nodes {
+		_ = r.betweenReboots(func() error {
+			out, err := r.cluster.ExecRun(n.name, "sh", "-c", script)
+			r.save(fmt.Sprintf("%s-%s.txt", n.name, name), fmt.Sprintln(out, err))
+			return nil
+		})
+	}
+}
+
+func (r *roundRun) saveLogs(h *history) {
+	r.dumpNodes("at-end")
+	for _, run := range h.statusRuns {
+		r.save("status-"+clock(run.from)+".json", run.output)
+	}
+	if err := r.cluster.SaveLogs(r.ctx, filepath.Join(r.logDir, "nodes")); err != nil {
+		r.save("missing.txt", err.Error())
+	}
+}
+
+func (r *roundRun) save(name, text string) {
+	if err := errors.Join(os.MkdirAll(r.logDir, 0o755), os.WriteFile(filepath.Join(r.logDir, name), []byte(text), 0o644)); err != nil {
+		fmt.Fprintln(os.Stderr, "save the logs:", err)
+	}
+}
+
+// timeline lists the events of a round in the order of their start.
+func (h *history) timeline() string {
+	var lines []string
+	for _, f := range h.faults {
+		lines = append(lines, fmt.Sprintf("%s %s on n%d", f.interval, f.name, f.target.index+1))
+	}
+	for _, o := range h.outages {
+		lines = append(lines, fmt.Sprintf("%s   no reply: %s", o.interval, o.flow))
+	}
+	for _, s := range h.failedStarts {
+		lines = append(lines, fmt.Sprintf("%s   no sandbox: %s", s.interval, s.pod))
+	}
+	for _, run := range h.statusRuns {
+		lines = append(lines, fmt.Sprintf("%s   kith status exits %d: %s", run.interval, run.exitCode, run.problems()))
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "\n")
+}
+
+// summary shows how close a round came to the limits, and whether it exercised kith status.
+func (h *history) summary() string {
+	slowest, overdue := "no outage outlasted its repair", 0
+	var longest time.Duration
+	for _, o := range h.outages {
+		if delay := h.recoveryTime(o); delay > longest {
+			longest, slowest = delay, fmt.Sprintf("slowest recovery %.1f s, %s", delay.Seconds(), o.flow)
+		}
+	}
+	for _, run := range h.statusRuns {
+		if _, found := h.overdueFailure(run); found {
+			overdue++
+		}
+	}
+	return fmt.Sprintf("%.0f s, last repair at %.0f s; %s; %d status checks during failures", h.length().Seconds(), h.lastRepair().Sub(h.from).Seconds(), slowest, overdue)
+}

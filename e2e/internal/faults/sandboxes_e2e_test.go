@@ -1,0 +1,99 @@
+//go:build e2e
+
+package faults
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+)
+
+// sandboxResult matches containerd's log line for the outcome of a sandbox creation, which includes CNI ADD.
+var sandboxResult = regexp.MustCompile(`time="([^"]+)".* msg="RunPodSandbox for .*?[nN]ame:(?:\\")?([a-z0-9-]+).* (failed, error|returns sandbox id)`)
+
+// sandboxLog follows the logs of the nodes' runtimes. Unlike Events, they are complete during an API outage. Unlike the pod's
+// phase, they distinguish a failure from a kubelet that has not tried yet.
+type sandboxLog struct {
+	mu        sync.Mutex
+	offsets   map[string]int64 // by path
+	attempted map[string]bool
+	failing   map[string]interval // by pod
+	ended     []failedStart
+}
+
+func newSandboxLog(paths []string) *sandboxLog {
+	s := &sandboxLog{offsets: map[string]int64{}, attempted: map[string]bool{}, failing: map[string]interval{}}
+	for _, path := range paths {
+		s.offsets[path] = 0
+	}
+	return s
+}
+
+// read processes the lines that were appended since the last call. The caller holds mu.
+func (s *sandboxLog) read() error {
+	for path, offset := range s.offsets {
+		file, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		text, err := io.ReadAll(io.NewSectionReader(file, offset, 1<<40))
+		if err := errors.Join(err, file.Close()); err != nil {
+			return err
+		}
+		text = text[:bytes.LastIndexByte(text, '\n')+1]
+		s.offsets[path] += int64(len(text))
+		for _, match := range sandboxResult.FindAllStringSubmatch(string(text), -1) {
+			at, err := time.Parse(time.RFC3339Nano, match[1])
+			if err != nil {
+				return fmt.Errorf("%s: %w", path, err)
+			}
+			pod := match[2]
+			s.attempted[pod] = true
+			switch failures, failing := s.failing[pod]; {
+			case match[3] == "failed, error" && failing:
+				s.failing[pod] = interval{failures.from, at}
+			case match[3] == "failed, error":
+				s.failing[pod] = interval{at, at}
+			case failing:
+				s.ended = append(s.ended, failedStart{pod, failures})
+				delete(s.failing, pod)
+			}
+		}
+	}
+	return nil
+}
+
+func (s *sandboxLog) requireAttempt(pod string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.read(); err != nil || s.attempted[pod] {
+		return err
+	}
+	return fmt.Errorf("containerd has logged no result for pod %s", pod)
+}
+
+func (s *sandboxLog) isFailing(pod string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	_, failing := s.failing[pod]
+	return failing
+}
+
+// fill adds the failures since the start of a history.
+func (s *sandboxLog) fill(h *history) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	err := s.read()
+	h.failedStarts = slices.Clone(s.ended)
+	for pod, failures := range s.failing {
+		h.failedStarts = append(h.failedStarts, failedStart{pod, failures})
+	}
+	h.failedStarts = slices.DeleteFunc(h.failedStarts, func(f failedStart) bool { return f.to.Before(h.from) })
+	return err
+}

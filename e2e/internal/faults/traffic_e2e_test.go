@@ -1,0 +1,381 @@
+//go:build e2e
+
+package faults
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+const (
+	marker = "kith-fault-marker "
+	// clientPort is fixed, so that UDP flows keep their conntrack entries through all faults. TCP flows cover new connections.
+	clientPort = 20000
+
+	probeInterval = 500 * time.Millisecond
+	// Denied flows within a node cost no encryption, so they are sent often enough to hit short gaps in enforcement.
+	localDeniedInterval = 50 * time.Millisecond
+	tcpTimeout          = 2 * time.Second
+	// minOutage is the shortest time without a reply that is recorded as an outage.
+	minOutage = 3 * time.Second
+)
+
+type (
+	role     string
+	verdict  string
+	protocol string
+)
+
+const (
+	trusted, untrusted, idle, host role     = "trusted", "untrusted", "idle", "host"
+	allowed, denied                verdict  = "allowed", "denied"
+	udp, tcp                       protocol = "udp", "tcp"
+)
+
+// endpoint is a node, or whichever pod currently has a role on it.
+type endpoint struct {
+	node *node
+	role role
+	pod  pod // changed only by actions that use the node's pods
+
+	sockets *sockets // guarded by traffic.mu; nil while the node or pod is down
+	lastIP  netip.Addr
+}
+
+func (e *endpoint) String() string { return fmt.Sprintf("%s on n%d", e.role, e.node.index+1) }
+
+// sockets are an endpoint's client and servers in one network namespace.
+type sockets struct {
+	namespace string
+	ip        netip.Addr
+	opened    time.Time
+	client    *net.UDPConn
+	all       []io.Closer
+}
+
+func (s *sockets) close() {
+	for _, socket := range s.all {
+		_ = socket.Close()
+	}
+}
+
+// flow is a stream of probes. The server echoes those of allowed flows.
+type flow struct {
+	id       int
+	verdict  verdict
+	protocol protocol
+	from, to *endpoint
+	port     uint16
+
+	flowState // guarded by traffic.mu
+}
+
+type flowState struct {
+	sent, arrived int
+	lastReply     time.Time
+	deniedSince   time.Time // zero while a denied flow may arrive
+}
+
+func (f *flow) String() string {
+	return fmt.Sprintf("%s to %s (%s %d)", f.from, f.to, f.protocol, f.port)
+}
+
+func (f *flow) touches(n *node) bool { return f.from.node == n || f.to.node == n }
+
+func (f *flow) mayBeRelayedBy(n *node) bool {
+	return f.from.node != f.to.node && f.from.node.kind == behindNAT && f.to.node.kind == behindNAT && n.kind != behindNAT
+}
+
+// probe is the line that follows the marker in a packet.
+type probe struct {
+	flow  *flow
+	sent  time.Time // of the request
+	reply bool
+}
+
+func (p probe) encode() []byte {
+	return fmt.Appendf(nil, "%s%d %d %t\n", marker, p.flow.id, p.sent.UnixNano(), p.reply)
+}
+
+// traffic sends all flows, and records their outages and the denied packets that arrive.
+type traffic struct {
+	flows []*flow
+
+	mu         sync.Mutex
+	outages    []outage
+	deliveries []probe
+}
+
+func (t *traffic) add(v verdict, p protocol, from, to *endpoint, port uint16) {
+	t.flows = append(t.flows, &flow{id: len(t.flows), verdict: v, protocol: p, from: from, to: to, port: port})
+}
+
+// find returns a UDP flow that addFlows has defined.
+func (t *traffic) find(from, to *endpoint, port uint16) *flow {
+	for _, f := range t.flows {
+		if f.from == from && f.to == to && f.port == port && f.protocol == udp {
+			return f
+		}
+	}
+	panic(fmt.Sprintf("no flow from %s to %s on port %d", from, to, port))
+}
+
+func (t *traffic) decode(line string) (p probe, ok bool) {
+	var id int
+	var sent int64
+	if _, err := fmt.Sscan(strings.TrimPrefix(line, marker), &id, &sent, &p.reply); err != nil || id < 0 || id >= len(t.flows) {
+		return probe{}, false
+	}
+	p.flow, p.sent = t.flows[id], time.Unix(0, sent)
+	return p, true
+}
+
+func (t *traffic) state(f *flow) flowState {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return f.flowState
+}
+
+// address returns the IP that an endpoint has, or had last.
+func (t *traffic) address(e *endpoint) netip.Addr {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return e.lastIP
+}
+
+func (t *traffic) socketsOf(e *endpoint) *sockets {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return e.sockets
+}
+
+func (t *traffic) suspendDenial(f *flow) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f.deniedSince = time.Time{}
+}
+
+func (t *traffic) resumeDenial(f *flow) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f.deniedSince = time.Now()
+}
+
+// attach moves an endpoint to a network namespace.
+func (t *traffic) attach(e *endpoint, namespace string, ip netip.Addr) error {
+	s := &sockets{namespace: namespace, ip: ip, opened: time.Now()}
+	if err := nsenter.Path(namespace, func() error { return t.listen(e, s) }); err != nil {
+		s.close()
+		return fmt.Errorf("open the sockets of %s: %w", e, err)
+	}
+	t.detach(e)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e.sockets, e.lastIP = s, ip
+	return nil
+}
+
+func (t *traffic) detach(e *endpoint) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e.sockets != nil {
+		e.sockets.close()
+		e.sockets = nil
+	}
+}
+
+func (t *traffic) listen(e *endpoint, s *sockets) (err error) {
+	// The client has no address, so that the kernel selects the source as it does for other programs.
+	if s.client, err = net.ListenUDP("udp4", &net.UDPAddr{Port: clientPort}); err != nil {
+		return err
+	}
+	s.all = append(s.all, s.client)
+	go t.serveUDP(e, s.client)
+	for port := uint16(firstPort); port <= lastPort; port++ {
+		address := netip.AddrPortFrom(s.ip, port)
+		datagrams, err := net.ListenUDP("udp4", net.UDPAddrFromAddrPort(address))
+		if err != nil {
+			return err
+		}
+		s.all = append(s.all, datagrams)
+		go t.serveUDP(e, datagrams)
+		streams, err := net.Listen("tcp4", address.String())
+		if err != nil {
+			return err
+		}
+		s.all = append(s.all, streams)
+		go serveTCP(streams)
+	}
+	return nil
+}
+
+func (t *traffic) serveUDP(e *endpoint, conn *net.UDPConn) {
+	buffer := make([]byte, 256)
+	for {
+		n, from, err := conn.ReadFromUDPAddrPort(buffer)
+		if err != nil {
+			return
+		}
+		// A packet that was under way during a reboot can reach another pod that has taken over the IP.
+		switch p, ok := t.decode(string(buffer[:n])); {
+		case ok && p.reply && p.flow.from == e:
+			t.recordReply(p.flow)
+		case ok && !p.reply && p.flow.to == e:
+			t.recordArrival(p)
+			if p.flow.verdict == allowed {
+				p.reply = true
+				_, _ = conn.WriteToUDPAddrPort(p.encode(), from) // the client records the loss
+			}
+		}
+	}
+}
+
+// padding makes a TCP exchange need full-sized packets.
+func padding() []byte { return []byte(strings.Repeat("x", 2000) + "\n") }
+
+func serveTCP(listener net.Listener) {
+	for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+		go func() {
+			defer abort(conn)
+			_ = conn.SetDeadline(time.Now().Add(tcpTimeout))
+			lines := bufio.NewReader(conn)
+			request, err := lines.ReadString('\n')
+			if _, errPadding := lines.ReadString('\n'); errors.Join(err, errPadding) == nil {
+				_, _ = conn.Write(append([]byte(strings.Replace(request, "false", "true", 1)), padding()...))
+				_, _ = lines.ReadByte() // until the client closes
+			}
+		}()
+	}
+}
+
+// abort closes a connection without leaving a socket behind that retransmits, and keeps its namespace alive.
+func abort(conn net.Conn) {
+	_ = conn.(*net.TCPConn).SetLinger(0)
+	_ = conn.Close()
+}
+
+func (t *traffic) recordArrival(p probe) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	p.flow.arrived++
+	if since := p.flow.deniedSince; !since.IsZero() && p.sent.After(since) {
+		t.deliveries = append(t.deliveries, p)
+	}
+}
+
+func (t *traffic) recordReply(f *flow) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	now := time.Now()
+	if o, ok := f.outageUntil(now); ok {
+		t.outages = append(t.outages, o)
+	}
+	f.lastReply = now
+}
+
+// outageUntil returns the time since an allowed flow's last reply, if that counts as an outage. The caller holds traffic.mu.
+func (f *flow) outageUntil(now time.Time) (outage, bool) {
+	o := outage{flow: f, interval: interval{f.lastReply, now}, probedSince: now}
+	if f.from.sockets != nil && f.to.sockets != nil {
+		o.probedSince = latest(f.lastReply, f.from.sockets.opened, f.to.sockets.opened)
+	}
+	return o, f.verdict == allowed && !f.lastReply.IsZero() && o.length() >= minOutage
+}
+
+// run sends probes until the context ends.
+func (t *traffic) run(ctx context.Context) {
+	ticker := time.NewTicker(localDeniedInterval)
+	defer ticker.Stop()
+	const slots = int(probeInterval / localDeniedInterval)
+	for tick := 0; ctx.Err() == nil; tick++ {
+		<-ticker.C
+		for _, f := range t.flows {
+			// A node sends all its probes in one slot, which lets wireguard-go batch them.
+			turn := tick + 3*f.from.node.index
+			switch {
+			case f.protocol == tcp && turn%(2*slots) == 0:
+				go t.exchangeTCP(f)
+			case f.protocol == udp && (turn%slots == 0 || f.verdict == denied && f.from.node == f.to.node):
+				t.sendUDP(f)
+			}
+		}
+	}
+}
+
+func (t *traffic) sendUDP(f *flow) {
+	from, to := t.socketsOf(f.from), t.socketsOf(f.to)
+	if from == nil || to == nil {
+		return
+	}
+	// A send buffer that is full of packets for an unresolved neighbor must not hold up the other flows.
+	_ = from.client.SetWriteDeadline(time.Now().Add(localDeniedInterval))
+	if _, err := from.client.WriteToUDPAddrPort(probe{flow: f, sent: time.Now()}.encode(), netip.AddrPortFrom(to.ip, f.port)); err == nil {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		f.sent++
+	}
+}
+
+func (t *traffic) exchangeTCP(f *flow) {
+	from, to := t.socketsOf(f.from), t.socketsOf(f.to)
+	if from == nil || to == nil {
+		return
+	}
+	request := probe{flow: f, sent: time.Now()}
+	var conn net.Conn
+	if err := nsenter.Path(from.namespace, func() (err error) {
+		conn, err = net.DialTimeout("tcp4", netip.AddrPortFrom(to.ip, f.port).String(), tcpTimeout)
+		return err
+	}); err != nil {
+		return
+	}
+	defer abort(conn)
+	_ = conn.SetDeadline(time.Now().Add(tcpTimeout))
+	_, _ = conn.Write(append(request.encode(), padding()...)) // without it, the read fails
+	request.reply = true
+	want := append(request.encode(), padding()...)
+	got := make([]byte, len(want))
+	if _, err := io.ReadFull(conn, got); err == nil && string(got) == string(want) {
+		t.recordReply(f)
+	}
+}
+
+// requireReplies fails unless every allowed flow works, and has had a reply after the given time.
+func (t *traffic) requireReplies(after time.Time) error {
+	after = latest(after, time.Now().Add(-minOutage))
+	for _, f := range t.flows {
+		if f.verdict == allowed && !t.state(f).lastReply.After(after) {
+			return fmt.Errorf("%s gets no reply", f)
+		}
+	}
+	return nil
+}
+
+// fill adds the recorded events to a history, and the outages that continue.
+func (t *traffic) fill(h *history) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	h.outages, h.deliveries = append(h.outages, t.outages...), append(h.deliveries, t.deliveries...)
+	for _, f := range t.flows {
+		if o, ok := f.outageUntil(h.to); ok {
+			h.outages = append(h.outages, o)
+		}
+	}
+}
+
+// discard drops the events that a history has taken, and keeps later ones for the next round.
+func (t *traffic) discard(h *history) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.outages, t.deliveries = nil, t.deliveries[len(h.deliveries):]
+}
