@@ -106,6 +106,8 @@ func chainsOfEverything(r ruleset.Ruleset) {
 		e{ruleset.Report{Note: "ingress", PerSecond: 10, Burst: 5}, ruleset.Counter{}, drop},
 		e{ruleset.ConnMark{Mask: 0x01ffffff}, ruleset.SetConnMark{Value: 0x84000000}},
 		e{ruleset.ConnMark{Mask: 0xffffffff, Value: 0x86000000}, accept},
+		e{ruleset.Mark{Mask: 0x4b000000, Value: 0x4a000000}, ruleset.SetMark{Mask: 0x4b000000, Value: 0x4b000000}},
+		e{ruleset.ConnLabel{Bit: 125}, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: 127}, ruleset.SetMark{Mask: 0x4b000000, Value: 0x4a000000}},
 		e{ruleset.Counter{}, drop},
 	)
 	r.Chains["in_1"].Rules[17].Comment = "ns/policy,ns/policy-2"

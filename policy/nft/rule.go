@@ -19,6 +19,7 @@ const firstRegister = unix.NFT_REG_1
 const (
 	tcpFlags      = 13 // offset in the TCP header
 	flagsOfSYN    = "\x02"
+	flagsOfSYNACK = "\x12"
 	flagOfReset   = "\x04"
 	flagsCompared = "\x17" // fin, syn, rst, ack
 	optionMSS     = 2      // TCP's option: kind, length, then the size in two bytes
@@ -107,17 +108,17 @@ func (w *ruleWriter) expr(e ruleset.Expr) error {
 	case ruleset.Protocol:
 		w.protocol(e.Number)
 	case ruleset.NotSYN:
-		w.protocol(unix.IPPROTO_TCP)
-		w.add(transport(tcpFlags), mask(flagsCompared), compare(ruleset.NotEqual, flagsOfSYN))
+		w.flags(flagsCompared, ruleset.NotEqual, flagsOfSYN)
+	case ruleset.SYNACK:
+		w.flags(flagsCompared, ruleset.Equal, flagsOfSYNACK)
 	case ruleset.ResetFlag:
-		w.protocol(unix.IPPROTO_TCP)
-		w.add(transport(tcpFlags), mask(flagOfReset), compare(ruleset.NotEqual, "\x00"))
+		w.flags(flagOfReset, ruleset.NotEqual, "\x00")
 	case ruleset.ClampMSS:
 		w.clamp()
 	case ruleset.ICMPType:
 		return w.icmp(e)
-	case ruleset.Arrived:
-		w.add(&expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}, mask(native32(ruleset.ArrivedBit)), compare(ruleset.Equal, native32(ruleset.ArrivedBit)))
+	case ruleset.Arrived, ruleset.SetArrived, ruleset.Mark, ruleset.SetMark, ruleset.ConnLabel, ruleset.AddConnLabel:
+		w.marks(e)
 	case ruleset.FragmentationNeeded, ruleset.Claims, ruleset.KeepWhole, ruleset.NotWhole:
 		w.tooBig(e)
 	case ruleset.ToLoopback:
@@ -157,11 +158,6 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(native32(0))}, setPriority)
 	case ruleset.PriorityUnknown:
 		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(native32(ruleset.Unknown))}, setPriority)
-	case ruleset.SetArrived:
-		keep := mask(native32(^uint32(ruleset.ArrivedBit)))
-		keep.Xor = []byte(native32(ruleset.ArrivedBit))
-		w.add(&expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}, keep,
-			&expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: firstRegister})
 	case ruleset.SetConnMark:
 		w.setConnMark(e)
 	case ruleset.Update:
@@ -207,10 +203,15 @@ func (w *ruleWriter) protocol(number uint8) {
 	w.add(load(ruleset.L4Proto, firstRegister), compare(ruleset.Equal, string([]byte{number})))
 }
 
+// flags compares some of a TCP packet's flags.
+func (w *ruleWriter) flags(compared string, op ruleset.Op, value string) {
+	w.protocol(unix.IPPROTO_TCP)
+	w.add(transport(tcpFlags), mask(compared), compare(op, value))
+}
+
 // clamp looks at every packet with SYN, the answer too.
 func (w *ruleWriter) clamp() {
-	w.protocol(unix.IPPROTO_TCP)
-	w.add(transport(tcpFlags), mask(flagsOfSYN), compare(ruleset.NotEqual, "\x00"))
+	w.flags(flagsOfSYN, ruleset.NotEqual, "\x00")
 	w.add(&expr.Rt{Key: expr.RtTCPMSS, Register: firstRegister})
 	w.add(&expr.Byteorder{SourceRegister: firstRegister, DestRegister: firstRegister, Op: expr.ByteorderHton, Len: 2, Size: 2})
 	w.add(&expr.Exthdr{SourceRegister: firstRegister, Op: expr.ExthdrOpTcpopt, Type: optionMSS, Offset: 2, Len: 2})

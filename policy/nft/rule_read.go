@@ -108,6 +108,8 @@ func (r *ruleReader) expr() ruleset.Expr {
 			return r.status()
 		case expr.CtKeyMARK:
 			return r.connMark()
+		case expr.CtKeyLABELS:
+			return r.connLabel()
 		}
 	}
 	if e, ok := r.tooBig(); ok {
@@ -143,6 +145,9 @@ func (r *ruleReader) immediate(e *expr.Immediate) ruleset.Expr {
 	r.take(2)
 	if marks && len(e.Data) == 4 {
 		return ruleset.SetConnMark{Value: fromNative32(string(e.Data))}
+	}
+	if marks {
+		return ruleset.AddConnLabel{Bit: labelOf(e.Data)}
 	}
 	if nat && isAddress {
 		return ruleset.SourceNAT{To: to}
@@ -185,9 +190,13 @@ func (r *ruleReader) protocol(number byte) ruleset.Expr {
 		return ruleset.ClampMSS{}
 	case ok && behind.Offset == tcpFlags:
 		bits, _ := r.at(3).(*expr.Bitwise)
+		flags := firstByte(r.at(4))
 		r.take(5)
 		if bits != nil && string(bits.Mask) == flagOfReset {
 			return ruleset.ResetFlag{}
+		}
+		if flags == flagsOfSYNACK[0] {
+			return ruleset.SYNACK{}
 		}
 		return ruleset.NotSYN{}
 	case ok && compared && string(code.Data) == fragmentationNeeded:
@@ -205,16 +214,6 @@ func (r *ruleReader) protocol(number byte) ruleset.Expr {
 func (r *ruleReader) clamps() bool {
 	_, ok := r.at(5).(*expr.Rt)
 	return ok
-}
-
-// mark reads what is done with the packet's mark.
-func (r *ruleReader) mark() ruleset.Expr {
-	_, sets := r.at(2).(*expr.Meta)
-	r.take(3)
-	if sets {
-		return ruleset.SetArrived{}
-	}
-	return ruleset.Arrived{}
 }
 
 // status reads which bit of a connection's status is asked for.

@@ -183,7 +183,7 @@ func SpecOf(name string) SetSpec {
 	if n := strings.LastIndexByte(name, '_'); n > 0 {
 		return chainSpec(name, name[n:])
 	}
-	for _, s := range FixedSets() {
+	for _, s := range namedSets() {
 		if s.Name == name {
 			return s
 		}

@@ -11,7 +11,7 @@ import (
 // Local is the ways through one node, as its own agent knows them: the network, the pods attached here, and the table that the
 // kernel has. What other nodes do on the way is left out.
 func Local(network compile.Network, attached []compile.Attachment, table Table) *Paths {
-	p := &Paths{nodes: map[string]*node{}, veths: map[netip.Addr]compile.Attachment{}}
+	p := &Paths{nodes: map[string]*node{}, veths: map[netip.Addr]compile.Attachment{}, tunneled: network.Exceptions.NodeGuard.Addresses}
 	for _, n := range network.Nodes {
 		p.nodes[n.Name] = &node{Node: n}
 	}

@@ -19,6 +19,8 @@ type Paths struct {
 	nodes   map[string]*node
 	veths   map[netip.Addr]compile.Attachment
 	now     time.Time // by the clocks of all nodes
+	// tunneled are the node addresses that are routed into the mesh. Exempt ports are not modeled: they change no verdict.
+	tunneled []netip.Addr
 }
 
 // At returns the same cluster at a time. Before that it is long ago there.
@@ -222,7 +224,7 @@ func (p *Paths) route(src, dst netip.Addr) []hop {
 			h.out = a.Interface
 		case local:
 			h.out = ""
-		case meshed:
+		case meshed || slices.Contains(p.tunneled, dst):
 			h.out = compile.Devices[0]
 		}
 		hops = append(hops, h)

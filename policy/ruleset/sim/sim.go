@@ -235,7 +235,9 @@ func (w *walker) act(e ruleset.Expr) (bool, error) {
 	case ruleset.PriorityUnknown:
 		w.priority = identity.Unknown
 		return true, nil
-	case ruleset.Counter, ruleset.SetArrived, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
+	case ruleset.Mark, ruleset.ConnLabel, ruleset.SYNACK:
+		return false, nil // the path of a reply is a matter of routing
+	case ruleset.SetMark, ruleset.AddConnLabel, ruleset.Counter, ruleset.SetArrived, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
 		return true, nil
 	case ruleset.KeepWhole, ruleset.NotWhole:
 		return false, nil // packets are whole here, and bear no mark

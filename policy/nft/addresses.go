@@ -1,0 +1,42 @@
+package nft
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Addresses returns the elements of sets of single IP addresses. For a learned set, the value is the time since a rule last updated
+// the element. A set that does not exist is empty.
+func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration, err error) {
+	var o options
+	for _, opt := range opts {
+		opt(&o)
+	}
+	s, err := dial(o.namespace)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, s.conn.Close()) }()
+	ages = map[netip.Addr]time.Duration{}
+	for _, set := range sets {
+		messages, err := s.dump(unix.NFT_MSG_GETSETELEM, named(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), named(unix.NFTA_SET_ELEM_LIST_SET, set))
+		if err != nil && !errors.Is(err, unix.ENOENT) {
+			return nil, fmt.Errorf("read set %s: %w", set, err)
+		}
+		for _, m := range messages {
+			for _, element := range attributes(operandsOf(m)[unix.NFTA_SET_ELEM_LIST_ELEMENTS]) {
+				fields := operandsOf(element.data)
+				if addr, ok := netip.AddrFromSlice([]byte(fields.nested(unix.NFTA_SET_ELEM_KEY))); ok {
+					ages[addr] = ruleset.ActiveFor - time.Duration(long(fields[unix.NFTA_SET_ELEM_EXPIRATION]))*time.Millisecond
+				}
+			}
+		}
+	}
+	return ages, nil
+}

@@ -1,0 +1,94 @@
+package nft
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/google/nftables/expr"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// labelBits is the size of the kernel's bitmap of conntrack labels (NF_CT_LABELS_MAX_SIZE).
+const labelBits = 128
+
+// CanLabel returns why this kernel's rules cannot use conntrack labels, or nil.
+func CanLabel() error {
+	if err := try(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}); err != nil {
+		return fmt.Errorf("conntrack labels are unavailable (kernel option CONFIG_NF_CONNTRACK_LABELS): %w", err)
+	}
+	return nil
+}
+
+// labelBitmap returns the bitmap with one label, as an array of 64-bit words in native byte order.
+func labelBitmap(bit uint8) string {
+	var bitmap [labelBits / 8]byte
+	binary.NativeEndian.PutUint64(bitmap[bit%labelBits/64*8:], 1<<(bit%64))
+	return string(bitmap[:])
+}
+
+// labelOf returns the label of a bitmap. For any other bitmap it returns a label that encodes differently, which ruleOf detects.
+func labelOf(bitmap []byte) uint8 {
+	for bit := range uint8(labelBits) {
+		if labelBitmap(bit) == string(bitmap) {
+			return bit
+		}
+	}
+	return 0
+}
+
+// marks writes an expression about packet marks or conntrack labels.
+func (w *ruleWriter) marks(e ruleset.Expr) {
+	mark := &expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}
+	switch e := e.(type) {
+	case ruleset.Arrived:
+		w.marks(ruleset.Mark{Mask: ruleset.ArrivedBit, Value: ruleset.ArrivedBit})
+	case ruleset.SetArrived:
+		w.marks(ruleset.SetMark{Mask: ruleset.ArrivedBit, Value: ruleset.ArrivedBit})
+	case ruleset.Mark:
+		w.add(mark, mask(native32(e.Mask)), compare(ruleset.Equal, native32(e.Value)))
+	case ruleset.SetMark:
+		replace := mask(native32(^e.Mask))
+		replace.Xor = []byte(native32(e.Value))
+		w.add(mark, replace, &expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: firstRegister})
+	case ruleset.ConnLabel:
+		w.add(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}, mask(labelBitmap(e.Bit)), compare(ruleset.NotEqual, string(make([]byte, labelBits/8))))
+	case ruleset.AddConnLabel:
+		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(labelBitmap(e.Bit))}, &expr.Ct{Key: expr.CtKeyLABELS, SourceRegister: true, Register: firstRegister})
+	}
+}
+
+// mark reads a comparison or a change of the packet's mark.
+func (r *ruleReader) mark() ruleset.Expr {
+	bits, ok := r.at(1).(*expr.Bitwise)
+	if !ok || len(bits.Mask) != 4 || len(bits.Xor) != 4 {
+		return r.fail()
+	}
+	cmp, compares := r.at(2).(*expr.Cmp)
+	r.take(3)
+	if !compares {
+		e := ruleset.SetMark{Mask: ^fromNative32(string(bits.Mask)), Value: fromNative32(string(bits.Xor))}
+		if e.Mask == ruleset.ArrivedBit {
+			return ruleset.SetArrived{}
+		}
+		return e
+	}
+	if len(cmp.Data) != 4 {
+		return r.fail()
+	}
+	e := ruleset.Mark{Mask: fromNative32(string(bits.Mask)), Value: fromNative32(string(cmp.Data))}
+	if e.Mask == ruleset.ArrivedBit {
+		return ruleset.Arrived{}
+	}
+	return e
+}
+
+// connLabel reads a test of a conntrack label.
+func (r *ruleReader) connLabel() ruleset.Expr {
+	bits, ok := r.at(1).(*expr.Bitwise)
+	if !ok {
+		return r.fail()
+	}
+	r.take(3)
+	return ruleset.ConnLabel{Bit: labelOf(bits.Mask)}
+}

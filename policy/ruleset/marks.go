@@ -1,0 +1,35 @@
+package ruleset
+
+import "fmt"
+
+// The expressions that select the path of a connection between nodes.
+type (
+	// Mark matches packets whose mark, masked, has a value.
+	Mark struct{ Mask, Value uint32 }
+	// SetMark replaces the bits of Mask in the packet's mark. In a chain of type route, a change repeats the route lookup.
+	SetMark struct{ Mask, Value uint32 }
+	// ConnLabel matches connections that have a conntrack label, numbered from 0 to 127.
+	ConnLabel struct{ Bit uint8 }
+	// AddConnLabel adds a conntrack label. Rules cannot remove one.
+	AddConnLabel struct{ Bit uint8 }
+	// SYNACK matches the second packet of a TCP handshake.
+	SYNACK struct{}
+)
+
+func (e Mark) String() string { return fmt.Sprintf("meta mark & 0x%08x == 0x%08x", e.Mask, e.Value) }
+
+func (e SetMark) String() string {
+	return fmt.Sprintf("meta mark set meta mark & 0x%08x | 0x%08x", ^e.Mask, e.Value)
+}
+
+func (e ConnLabel) String() string { return fmt.Sprintf("ct label %d", e.Bit) }
+
+func (e AddConnLabel) String() string { return fmt.Sprintf("ct label set %d", e.Bit) }
+
+func (SYNACK) String() string { return "tcp flags & (fin | syn | rst | ack) == syn | ack" }
+
+func (Mark) expr()         {}
+func (SetMark) expr()      {}
+func (ConnLabel) expr()    {}
+func (AddConnLabel) expr() {}
+func (SYNACK) expr()       {}

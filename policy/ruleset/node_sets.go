@@ -1,0 +1,37 @@
+package ruleset
+
+import "slices"
+
+// The sets of node encryption. A ruleset has them only while traffic to another node's address is routed into the mesh. They are
+// hash sets that change element by element, so a packet in flight always finds the elements that a transaction leaves alone.
+const (
+	SetTunneled4 = "tunneled4" // addresses of other nodes that are routed into the mesh
+	SetTunneled6 = "tunneled6"
+	SetSameSite4 = "samesite4" // the tunneled addresses in this node's site
+	SetSameSite6 = "samesite6"
+	SetLocal4    = "local4" // this node's addresses that peers route into the mesh
+	SetLocal6    = "local6"
+	// SetCleartext4 and SetCleartext6 learn the tunneled addresses from which unencrypted packets arrive.
+	SetCleartext4 = "cleartext4"
+	SetCleartext6 = "cleartext6"
+
+	SetTunneledProtocols = "tunneledprotocols"
+	SetExemptPorts       = "exemptports"     // protocol . port
+	SetSiteExemptPorts   = "siteexemptports" // protocol . port, exempt only within a site
+)
+
+// NodeTrafficSets returns the sets of node encryption.
+func NodeTrafficSets() []SetSpec {
+	four, six, port := []Type{TypeIPv4Addr}, []Type{TypeIPv6Addr}, []Type{TypeInetProto, TypeInetService}
+	return []SetSpec{
+		{Name: SetTunneled4, Key: four}, {Name: SetTunneled6, Key: six},
+		{Name: SetSameSite4, Key: four}, {Name: SetSameSite6, Key: six},
+		{Name: SetLocal4, Key: four}, {Name: SetLocal6, Key: six},
+		{Name: SetCleartext4, Key: four, Learned: true}, {Name: SetCleartext6, Key: six, Learned: true},
+		{Name: SetTunneledProtocols, Key: []Type{TypeInetProto}},
+		{Name: SetExemptPorts, Key: port}, {Name: SetSiteExemptPorts, Key: port},
+	}
+}
+
+// namedSets are all sets whose names are constants.
+func namedSets() []SetSpec { return slices.Concat(FixedSets(), NodeTrafficSets()) }
