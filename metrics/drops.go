@@ -9,12 +9,15 @@ import (
 var (
 	guardDropped  = desc("kith_guard_dropped_packets_total", "Packets dropped by built-in rules, such as anti-spoofing, regardless of policy.", "cause")
 	policyDropped = desc("kith_policy_dropped_packets_total", "Packets that policies denied.", "tier", "direction")
+	cleartext     = desc("kith_cleartext_received_packets_total", "Packets received outside the tunnel from nodes that should encrypt them.")
 )
 
 // drops adds up what the kernel's table has dropped since the agent started.
 type drops struct {
 	guards   map[compile.Cause]uint64
 	policies map[decider]uint64
+	// cleartext counts unencrypted packets from peers, which are not dropped.
+	cleartext uint64
 }
 
 // decider is whose policies drop.
@@ -24,7 +27,7 @@ type decider struct {
 }
 
 func newDrops() drops {
-	d := drops{map[compile.Cause]uint64{}, map[decider]uint64{}}
+	d := drops{guards: map[compile.Cause]uint64{}, policies: map[decider]uint64{}}
 	for _, cause := range compile.Causes() {
 		d.guards[cause] = 0
 	}
@@ -34,8 +37,12 @@ func newDrops() drops {
 	return d
 }
 
-func (d drops) add(all []ruleset.Counted) {
+func (d *drops) add(all []ruleset.Counted) {
 	for _, c := range all {
+		if compile.CountsCleartext(c.Chain) {
+			d.cleartext += c.Packets
+			continue
+		}
 		if tier, direction, ok := ruleset.DeciderOf(c.Chain); ok {
 			d.policies[decider{tier, direction}] += c.Packets
 			continue
@@ -44,7 +51,8 @@ func (d drops) add(all []ruleset.Counted) {
 	}
 }
 
-func (d drops) collect(s sink) {
+func (d *drops) collect(s sink) {
+	s.counter(cleartext, float64(d.cleartext))
 	for cause, n := range d.guards {
 		s.counter(guardDropped, float64(n), string(cause))
 	}

@@ -89,6 +89,7 @@ func full() *Metrics {
 		ruleset.Counted{Chain: "postrouting", Packets: 2}, ruleset.Counted{Chain: "postrouting", Sets: []string{ruleset.SetOwn4}, Packets: 3},
 		ruleset.Counted{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "0f"), Packets: 4},
 		ruleset.Counted{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "1f"), Packets: 5},
+		ruleset.Counted{Chain: "node_cleartext", Packets: 7},
 		ruleset.Counted{Chain: "somebody's", Packets: 6}))
 	m.Applied(20*time.Millisecond, nil)
 	m.Applied(time.Hour, errors.New("refused"))

@@ -68,7 +68,7 @@ func (c *computation) nodeAddresses(n *Node) (allowed []netip.Prefix) {
 		if c.unfit(addr) != "" || inServices {
 			continue // Grant reports it
 		}
-		if !c.inNodeCIDRs(addr) {
+		if !c.routing.inNodeCIDRs(addr) {
 			c.problems.add(NodeTrafficRefused, n.Name, "address %s is outside nodeTraffic.cidrs %s", addr, c.routing.NodeCIDRs)
 			continue
 		}
@@ -92,18 +92,59 @@ func (c *computation) nodeAddresses(n *Node) (allowed []netip.Prefix) {
 	return allowed
 }
 
-// nodeTable returns the table for a node's addresses, or zero if traffic to them stays outside the tunnel. It depends only on the
-// two annotations, so both nodes switch on the same event.
+// nodeTable returns the table for a node's addresses, or zero if traffic to them stays outside the tunnel.
 func (c *computation) nodeTable(n *Node) int {
-	switch {
-	case c.sites.Separates(n.Name):
-		return RemoteSiteTable
-	case c.advertised == FromAllNodes && n.NodeTraffic == FromAllNodes:
-		return LocalSiteTable
-	case c.advertised == FromAllNodes && n.SigningKey != "":
+	table := advertisedTable(c.sites, c.advertised, n)
+	if table == 0 && c.advertised == FromAllNodes && n.SigningKey != "" {
 		c.problems.add(NodeTrafficPending, n.Name, "its agent does not advertise encryptNodes")
 	}
+	if c.routing.TunnelClosed && !c.routing.Current.routesNodeTraffic() {
+		return 0
+	}
+	return table
+}
+
+// advertisedTable depends only on the annotations of two nodes, so both switch on the same event.
+func advertisedTable(sites Sites, advertised string, n *Node) int {
+	switch {
+	case sites.Separates(n.Name):
+		return RemoteSiteTable
+	case advertised == FromAllNodes && n.NodeTraffic == FromAllNodes:
+		return LocalSiteTable
+	}
 	return 0
+}
+
+// routesNodeTraffic reports whether the mesh has a route or a rule for node addresses.
+func (m Mesh) routesNodeTraffic() bool {
+	return len(m.Fallbacks) > 0 || slices.ContainsFunc(m.Rules, func(r Rule) bool { return r.Table == LocalSiteTable })
+}
+
+// RoutedNodeAddresses returns the addresses of other nodes that have routes into the mesh.
+func (m Mesh) RoutedNodeAddresses() map[netip.Addr]bool {
+	routed := make(map[netip.Addr]bool, len(m.Fallbacks))
+	for _, f := range m.Fallbacks {
+		routed[f.CIDR.Addr()] = true
+	}
+	return routed
+}
+
+// GuardedAddresses returns the addresses of other nodes that must not be reached outside the tunnel, and those of them that are in
+// the site of the node self. They are both routed and still advertised, so a guard starts after its route and ends before it.
+func GuardedAddresses(self Node, nodes []Node, routed map[netip.Addr]bool) (all, sameSite []netip.Addr) {
+	sites := NewSites(self.Name, nodes)
+	for i, n := range nodes {
+		table := advertisedTable(sites, self.NodeTraffic, &nodes[i])
+		for _, addr := range n.Vouched() {
+			if table == 0 || n.Name == self.Name || !routed[addr] {
+				continue
+			}
+			if all = append(all, addr); table == LocalSiteTable {
+				sameSite = append(sameSite, addr)
+			}
+		}
+	}
+	return all, sameSite
 }
 
 func (c *computation) addNodeRoute(n *Node, addr netip.Addr, table int) {
@@ -111,7 +152,7 @@ func (c *computation) addNodeRoute(n *Node, addr netip.Addr, table int) {
 		c.problems.add(NodeTrafficRefused, n.Name, "address %s is also %s", addr, what)
 		return
 	}
-	i := slices.IndexFunc(c.vouched, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && c.inNodeCIDRs(own) })
+	i := slices.IndexFunc(c.vouched, func(own netip.Addr) bool { return own.Is4() == addr.Is4() && c.routing.inNodeCIDRs(own) })
 	// Only a contested address can have a route already.
 	if i < 0 || len(c.claimants[addr]) > 1 && slices.ContainsFunc(c.mesh.Routes, func(r Route) bool { return r.CIDR == single(addr) }) {
 		return
@@ -129,8 +170,8 @@ func (c *computation) holds(n *Node, addr netip.Addr) bool {
 	})
 }
 
-func (c *computation) inNodeCIDRs(addr netip.Addr) bool {
-	return len(c.routing.NodeCIDRs) == 0 || slices.ContainsFunc(c.routing.NodeCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) })
+func (r Routing) inNodeCIDRs(addr netip.Addr) bool {
+	return len(r.NodeCIDRs) == 0 || slices.ContainsFunc(r.NodeCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) })
 }
 
 // reservedAs returns the role that keeps a node from attracting an address, such as that of a DNS server. The API server often
@@ -144,11 +185,11 @@ func (c *computation) reservedAs(addr netip.Addr) string {
 	return ""
 }
 
-// unacceptedSources are this node's source addresses that no peer has among its allowed IPs.
-func (c *computation) unacceptedSources() []netip.Prefix {
-	out := slices.Clone(c.routing.VirtualIPs)
-	for _, addr := range c.vouched {
-		if !c.inNodeCIDRs(addr) && !slices.Contains(out, single(addr)) {
+// ExemptSources returns this node's source addresses that no peer has among its allowed IPs. own are its vouched addresses.
+func (r Routing) ExemptSources(own []netip.Addr) []netip.Prefix {
+	out := slices.Clone(r.VirtualIPs)
+	for _, addr := range own {
+		if !r.inNodeCIDRs(addr) && !slices.Contains(out, single(addr)) {
 			out = append(out, single(addr))
 		}
 	}

@@ -212,3 +212,67 @@ func FuzzNATEndpoints(f *testing.F) {
 		}
 	})
 }
+
+func TestPrivilegedSourcePortsAreNotExempt(t *testing.T) {
+	for want, exempt := range map[string][]uint16{"512-1023": {22, 443, 6443}, "637-1022": {636, 1023}} {
+		first, last := Routing{ExemptPorts: exempt, GossipPort: 7950}.PrivilegedSourcePorts(51820)
+		if got := fmt.Sprintf("%d-%d", first, last); got != want {
+			t.Errorf("with the exempt ports %v: got %s, want %s", exempt, got, want)
+		}
+	}
+}
+
+func TestRulesPrecedeForeignRules(t *testing.T) {
+	for foreign, want := range map[int]string{0: "70-74", 9: "70-74", 10: "5-9", 64: "55-59", 65: "60-64", 69: "60-64", 70: "65-69", 74: "65-69", 75: "70-74"} {
+		m, _ := routed(Routing{EncryptNodes: true, FirstForeignRule: map[Family]int{IPv4: foreign}}, encrypting(), nil)
+		var priorities []int
+		for _, r := range m.Rules {
+			if r.Family == IPv4 {
+				priorities = append(priorities, r.Priority, r.Target())
+			}
+		}
+		if got := fmt.Sprintf("%d-%d", slices.Min(priorities), slices.Max(priorities)); got != want {
+			t.Errorf("with a foreign rule at %d: got priorities %s, want %s", foreign, got, want)
+		}
+	}
+}
+
+func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
+	established, _ := routed(Routing{EncryptNodes: true}, encrypting(), nil)
+	for name, tt := range map[string]struct {
+		current Mesh
+		want    string
+	}{
+		"after a reboot":                {Mesh{}, "0 c"},
+		"after a restart":               {established, "7952 c"},
+		"after the routes were flushed": {Mesh{Rules: established.Rules}, "7952 c"},
+		"after the rules were flushed":  {Mesh{Fallbacks: established.Fallbacks}, "7952 c"},
+	} {
+		m, _ := routed(Routing{EncryptNodes: true, TunnelClosed: true, Current: tt.current}, encrypting(), nil)
+		if got := treatment(m, "172.18.0.3"); got != tt.want {
+			t.Errorf("%s: got table and peer %s, want %s", name, got, tt.want)
+		}
+	}
+}
+
+func TestGuardCoversRoutedAndAdvertisedAddresses(t *testing.T) {
+	const address = "172.18.0.3" // of c
+	established, _ := routed(Routing{EncryptNodes: true}, encrypting(), nil)
+	withdrawn := encrypting()
+	withdrawn[2].NodeTraffic = ""
+	for name, tt := range map[string]struct {
+		nodes             []Node
+		mesh              Mesh
+		guarded, sameSite bool
+	}{
+		"routed and advertised": {encrypting(), established, true, true},
+		"not routed yet":        {encrypting(), Mesh{}, false, false},
+		"no longer advertised":  {withdrawn, established, false, false},
+		"in another site":       {threeSites(), established, true, false},
+	} {
+		all, sameSite := GuardedAddresses(tt.nodes[0], tt.nodes, tt.mesh.RoutedNodeAddresses())
+		if addr := netip.MustParseAddr(address); slices.Contains(all, addr) != tt.guarded || slices.Contains(sameSite, addr) != tt.sameSite {
+			t.Errorf("%s: got %v, in this site %v; want %s guarded: %t, in this site: %t", name, all, sameSite, addr, tt.guarded, tt.sameSite)
+		}
+	}
+}

@@ -18,18 +18,24 @@ const (
 	LocalSiteTable = 7952
 )
 
-// UnderlayMark makes a route lookup skip the tables of node addresses. The agent uses it to look up the path of WireGuard's own
-// packets. No packet carries it.
+// UnderlayMark are the bits of a packet mark that together make a route lookup skip the tables of node addresses. The agent uses it
+// to look up the path of WireGuard's own packets, and nftables sets it on connections that arrived outside the tunnel.
 const UnderlayMark = 0x4b000000
 
 // The priorities of Kith's routing rules. An exemption jumps to LastRulePriority rather than to the main table, so that the rules
-// of other software still apply to it.
+// of other software still apply to it. To precede a rule of other software, all five move down by a multiple of ruleBlock, so that
+// the old and the new rules never interleave.
 const (
 	exemptPriority     = 70
 	remoteSitePriority = 71
 	siteExemptPriority = 72
 	localSitePriority  = 73
 	LastRulePriority   = 74
+
+	ruleBlock = LastRulePriority - exemptPriority + 1
+	// FirstOvertakenPriority is the lowest priority of a foreign rule that Kith's rules move ahead of. The remaining room lets other
+	// software still add rules without a priority: the kernel gives them one less than the first rule's.
+	FirstOvertakenPriority = 2 * ruleBlock
 )
 
 // IP protocol numbers.
@@ -57,18 +63,56 @@ type Routing struct {
 	VirtualIPs []netip.Prefix
 	Migration  Migration
 
+	// FirstForeignRule is the lowest priority of other software's routing rules from FirstOvertakenPriority to LastRulePriority,
+	// for each IP family that has one.
+	FirstForeignRule map[Family]int
+	// TunnelClosed reports that nftables drops all traffic from the tunnel, as it does after a reboot until the policies are loaded.
+	// Node traffic then does not start to use the tunnel, because the agent may need it to reach the API server.
+	TunnelClosed bool
+
 	Bounds Bounds
 	// Current is the mesh in the kernel. A contested node address stays with the peer that has it there.
 	Current Mesh
 }
 
+// Port is a port of a transport protocol.
+type Port struct {
+	Protocol uint8
+	Number   uint16
+}
+
+// Exempt returns the ports that always stay outside the tunnel, and those that do so within a site.
+func (r Routing) Exempt(wireGuardPort uint16) (always, withinSite []Port) {
+	ports := func(protocol uint8, numbers ...uint16) (out []Port) {
+		for _, number := range slices.Compact(slices.Sorted(slices.Values(numbers))) {
+			out = append(out, Port{protocol, number})
+		}
+		return out
+	}
+	return slices.Concat(ports(protocolUDP, wireGuardPort, wireGuardPort+1), ports(protocolTCP, r.ExemptPorts...)),
+		slices.Concat(ports(protocolUDP, r.GossipPort), ports(protocolTCP, r.GossipPort, kubeletPort))
+}
+
 // SourcePorts returns the widest range of unprivileged ports that contains no exempt one. A connection whose source port is
 // translated to an exempt port would get its replies outside the tunnel.
 func (r Routing) SourcePorts(wireGuardPort uint16) (first, last uint16) {
-	exempt := slices.Concat(r.ExemptPorts, []uint16{r.GossipPort, kubeletPort, wireGuardPort, wireGuardPort + 1, math.MaxUint16})
-	slices.Sort(exempt)
-	previous := uint16(1023)
-	for _, port := range exempt {
+	return r.widestRange(wireGuardPort, 1024, math.MaxUint16-1)
+}
+
+// PrivilegedSourcePorts is SourcePorts for the ports from 512 to 1023, from which rresvport(3) chooses.
+func (r Routing) PrivilegedSourcePorts(wireGuardPort uint16) (first, last uint16) {
+	return r.widestRange(wireGuardPort, 512, 1023)
+}
+
+func (r Routing) widestRange(wireGuardPort, from, to uint16) (first, last uint16) {
+	ends := []uint16{to + 1}
+	always, withinSite := r.Exempt(wireGuardPort)
+	for _, p := range slices.Concat(always, withinSite) {
+		ends = append(ends, min(p.Number, to+1))
+	}
+	slices.Sort(ends)
+	previous := from - 1
+	for _, port := range ends {
 		if int(port)-int(previous)-2 > int(last)-int(first) {
 			first, last = previous+1, port-1
 		}
@@ -96,12 +140,17 @@ type Rule struct {
 	Protocol uint8
 	From     netip.Prefix
 	Mark     uint32
+	// MarkBits matches marks that have all of its bits, whatever their other bits are.
+	MarkBits uint32
 	// SourcePort matches only packets of the node itself. A pod's reply to a connection from the tunnel must return through it.
 	SourcePort      uint16
 	DestinationPort uint16
-	// Table is the table to look up; zero: continue at LastRulePriority.
+	// Table is the table to look up; zero: continue at Target.
 	Table int
 }
+
+// Target returns the priority of the last rule of r's block: LastRulePriority, unless the block has moved.
+func (r Rule) Target() int { return r.Priority - r.Priority%ruleBlock + ruleBlock - 1 }
 
 // String formats the rule like `ip rule`.
 func (r Rule) String() string {
@@ -113,13 +162,16 @@ func (r Rule) String() string {
 	for _, selector := range []struct {
 		format string
 		value  uint32
-	}{{" fwmark %#x", r.Mark}, {" ipproto %d", uint32(r.Protocol)}, {" iif lo sport %d", uint32(r.SourcePort)}, {" dport %d", uint32(r.DestinationPort)}} {
+	}{
+		{" fwmark %#x", r.Mark}, {" fwmark %#x/%#[1]x", r.MarkBits}, {" ipproto %d", uint32(r.Protocol)},
+		{" iif lo sport %d", uint32(r.SourcePort)}, {" dport %d", uint32(r.DestinationPort)},
+	} {
 		if selector.value != 0 {
 			fmt.Fprintf(&b, selector.format, selector.value)
 		}
 	}
 	if r.Table == 0 {
-		return fmt.Sprintf("%s goto %d", &b, LastRulePriority)
+		return fmt.Sprintf("%s goto %d", &b, r.Target())
 	}
 	return fmt.Sprintf("%s lookup %d", &b, r.Table)
 }
@@ -171,33 +223,41 @@ func (c *computation) addRules() {
 		if !nodes && !uses(MeshTable) {
 			continue
 		}
-		rules := []Rule{{Priority: LastRulePriority, Table: MeshTable}}
+		rules, shift := []Rule{{Priority: LastRulePriority, Table: MeshTable}}, 0
 		if nodes {
-			rules = slices.Concat(rules, c.exemptions(family), nodeLookups(family))
+			rules, shift = slices.Concat(rules, c.exemptions(family), nodeLookups(family)), c.routing.ruleShift(family)
 		}
 		for _, r := range rules {
-			r.Family = family
+			r.Family, r.Priority = family, r.Priority-shift
 			c.mesh.Rules = append(c.mesh.Rules, r)
 		}
 	}
 }
 
+// ruleShift returns by how much the priorities must decrease so that all of Kith's rules precede the first foreign one.
+func (r Routing) ruleShift(family Family) int {
+	first := r.FirstForeignRule[family]
+	if first < FirstOvertakenPriority || first > LastRulePriority {
+		return 0
+	}
+	return ((LastRulePriority-first)/ruleBlock + 1) * ruleBlock
+}
+
 func (c *computation) exemptions(family Family) []Rule {
-	rules := []Rule{{Priority: exemptPriority, Mark: UnderlayMark}}
-	exempt := func(priority int, protocol uint8, ports ...uint16) {
-		for _, port := range slices.Compact(slices.Sorted(slices.Values(ports))) {
-			rules = append(rules, Rule{Priority: priority, Protocol: protocol, DestinationPort: port}, Rule{Priority: priority, Protocol: protocol, SourcePort: port})
+	rules := []Rule{{Priority: exemptPriority, MarkBits: UnderlayMark}}
+	exempt := func(priority int, ports []Port) {
+		for _, p := range ports {
+			rules = append(rules, Rule{Priority: priority, Protocol: p.Protocol, DestinationPort: p.Number}, Rule{Priority: priority, Protocol: p.Protocol, SourcePort: p.Number})
 		}
 	}
-	exempt(exemptPriority, protocolUDP, c.local.ListenPort, c.local.ListenPort+1)
-	exempt(exemptPriority, protocolTCP, c.routing.ExemptPorts...)
-	for _, from := range c.unacceptedSources() {
+	always, withinSite := c.routing.Exempt(c.local.ListenPort)
+	exempt(exemptPriority, always)
+	for _, from := range c.routing.ExemptSources(c.vouched) {
 		if FamilyOf(from.Addr()) == family {
 			rules = append(rules, Rule{Priority: exemptPriority, From: from})
 		}
 	}
-	exempt(siteExemptPriority, protocolUDP, c.routing.GossipPort)
-	exempt(siteExemptPriority, protocolTCP, c.routing.GossipPort, kubeletPort)
+	exempt(siteExemptPriority, withinSite)
 	return rules
 }
 

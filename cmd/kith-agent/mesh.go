@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -31,6 +32,9 @@ type mesh struct {
 	engine *engine.Engine
 	lanes  *engine.Lanes
 	routes *engine.RouteMonitor
+
+	interfaces *wireguard.Interfaces
+	labelError func() error // asks the kernel once
 }
 
 const (
@@ -80,7 +84,8 @@ func (a *agent) keepMesh(ctx context.Context) error {
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	for _, run := range []task.Func{
-		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, a.announcer.Run, a.keepAnnouncer, m.checkRoutes,
+		members.Run, m.engine.Run, m.lanes.Run, m.prober.Run, tracker.Run, a.announcer.Run, a.keepAnnouncer, m.checkRoutes, a.resumeNodeTraffic,
+		func(ctx context.Context) error { return a.followNodeRoutes(ctx, m) },
 		func(ctx context.Context) error { return a.self.Follow(ctx, address, members, a.secret) },
 		func(ctx context.Context) error {
 			return engine.KeepNeighbours(ctx, a.log, &wireguard.Neighbours{}, a.bounds, a.known)
@@ -93,7 +98,14 @@ func (a *agent) keepMesh(ctx context.Context) error {
 
 func (a *agent) newMesh(local overlay.Local, members *gossip.Gossip) *mesh {
 	self, _ := a.self.Node()
-	m := &mesh{gossip: members, prober: probe.New(a.cfg.Probe.Port, path.Defaults())}
+	m := &mesh{gossip: members, prober: probe.New(a.cfg.Probe.Port, path.Defaults()), interfaces: a.device.Interfaces()}
+	m.labelError = sync.OnceValue(func() error {
+		err := nft.CanLabel()
+		if err != nil {
+			a.log.Warn("replies to unencrypted connections from other nodes enter the tunnel; see nodeTraffic.exemptPorts and virtualIPs", "error", err)
+		}
+		return err
+	})
 	m.lanes = engine.NewLanes(engine.LanesOptions{
 		Log: a.log, Self: preshared.Self{Name: a.node, UID: self.UID, Sign: a.signer.Sign, Willing: a.cfg.WireGuard.PresharedKeys},
 		Keys: a.keys, Claim: a.self.Claim, Peers: a.device, Messages: members, Secrets: a.folder, Every: a.cfg.WireGuard.Rotation,
@@ -102,7 +114,7 @@ func (a *agent) newMesh(local overlay.Local, members *gossip.Gossip) *mesh {
 	m.engine = &engine.Engine{
 		Log: a.log, Local: local, GossipPort: a.cfg.Gossip.Port, Nodes: a.known, Members: members, Claims: a.claims, Device: a.device,
 		Paths: m.prober, Lanes: m.lanes, Guard: a.guard, Changed: func() { a.readyChanged.Notify(); a.meshChanged.Notify() },
-		Routing: a.routing, NATEndpoints: func() overlay.NATEndpoints { return m.lanes.Status().NATEndpoints }, Advertise: a.nodes.Touch,
+		Routing: a.meshRouting, NATEndpoints: func() overlay.NATEndpoints { return m.lanes.Status().NATEndpoints }, Advertise: a.nodes.Touch,
 	}
 	m.routes = &engine.RouteMonitor{Log: a.log, State: m.engine.State, StateChanged: a.meshChanged.Subscribe()}
 	return m

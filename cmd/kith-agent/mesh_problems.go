@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/overlay/engine"
 )
 
-// meshDiagnostics returns the problems of the mesh and of the trust between its nodes. It does no I/O.
+// meshDiagnostics returns the problems of the mesh and of the trust between its nodes.
 func (a *agent) meshDiagnostics() []agentapi.Problem {
 	out := a.claims.Diagnostics()
 	grants := a.known.Grants()
@@ -34,7 +34,7 @@ func (a *agent) meshDiagnostics() []agentapi.Problem {
 // memberDiagnostics returns the problems that a node can have only after it has joined.
 func (a *agent) memberDiagnostics(m *mesh, nodes []overlay.Node) []agentapi.Problem {
 	state, paths := m.engine.State(), m.prober.Paths()
-	out := slices.Concat(m.routes.Diagnostics(), engine.UnreachablePeers(paths, a.cfg.WireGuard.Port),
+	out := slices.Concat(m.routes.Diagnostics(), a.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, a.cfg.WireGuard.Port),
 		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), a.cfg.Gossip.Port), engine.UnreachableHubs(state.Sites, paths, time.Now()))
 	for _, p := range state.Problems {
 		out = append(out, engine.Diagnose(p))

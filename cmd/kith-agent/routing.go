@@ -23,6 +23,20 @@ func (a *agent) routing() overlay.Routing {
 	}
 }
 
+// meshRouting is routing, with the state of the kernel that the routes for node traffic depend on.
+func (a *agent) meshRouting() overlay.Routing {
+	r := a.routing()
+	if !r.AcceptsNodeTraffic(a.node, a.known.List()) {
+		return r
+	}
+	r.TunnelClosed = a.tunnelClosed()
+	var err error
+	if r.FirstForeignRule, err = a.device.FirstForeignRules(); err != nil {
+		a.log.Warn("cannot check whether other routing rules precede Kith's", "error", err)
+	}
+	return r
+}
+
 // awaitServerPorts keeps a node that lost its state from routing its API traffic into a tunnel that peers do not accept yet.
 func (a *agent) awaitServerPorts(ctx context.Context) {
 	if a.known.HasSynced() && len(a.bounds.ServerPorts()) == 0 && a.routing().AcceptsNodeTraffic(a.node, a.known.List()) {
@@ -36,11 +50,11 @@ func (a *agent) awaitServerPorts(ctx context.Context) {
 func (a *agent) exceptions(nodes []overlay.Node) compile.Exceptions {
 	routing := a.routing()
 	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
+	if routing.AcceptsNodeTraffic(a.node, nodes) {
+		nodeExceptions(&x, overlay.Local{Name: a.node, ListenPort: a.cfg.WireGuard.Port, Routing: &routing}, nodes, a.routedNodeAddresses())
+		x.NodeGuard.Labels = len(x.NodeGuard.Addresses) > 0 && a.labelError() == nil
+	}
 	for _, n := range nodes {
-		if n.Name == a.node && routing.AcceptsNodeTraffic(a.node, nodes) {
-			x.NodeAddresses = n.Vouched()
-			x.FirstPort, x.LastPort = routing.SourcePorts(a.cfg.WireGuard.Port)
-		}
 		if n.Name != a.node && routing.Migration.Pending(n) {
 			x.PreviousNodes = append(x.PreviousNodes, n.Name)
 		}

@@ -44,6 +44,8 @@ type tunnel struct {
 	mode   wireguard.Mode
 	family int // of the cable that the tunnel goes over
 	nodes  [2]*tunnelNode
+
+	program string // kith-wireguard, once it is built
 }
 
 // place runs functions in a network namespace of its own.
@@ -199,13 +201,15 @@ func ipNet(p netip.Prefix) *net.IPNet {
 // startProcess runs wireguard-go as the image has it.
 func (t *tunnel) startProcess(n *tunnelNode) {
 	t.Helper()
-	program := filepath.Join(t.TempDir(), "kith-wireguard")
-	build := exec.Command("go", "build", "-o", program, "../kith-wireguard")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build kith-wireguard: %v: %s", err, out)
+	if t.program == "" {
+		t.program = filepath.Join(t.TempDir(), "kith-wireguard")
+		build := exec.Command("go", "build", "-o", t.program, "../kith-wireguard")
+		build.Env = append(os.Environ(), "CGO_ENABLED=0")
+		if out, err := build.CombinedOutput(); err != nil {
+			t.Fatalf("build kith-wireguard: %v: %s", err, out)
+		}
 	}
-	cmd := exec.Command(program, "-devices", n.names[0]+","+n.names[1], "-carry")
+	cmd := exec.Command(t.program, "-devices", n.names[0]+","+n.names[1], "-carry")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	mustDo(t.TB, "start kith-wireguard", n.do(cmd.Start))
 	n.process = cmd.Process.Pid

@@ -41,6 +41,52 @@ func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem
 	return d
 }
 
+// NodeRouteProblems reports the rules of other software that capture traffic to node addresses, or why they could not be checked.
+func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agentapi.Problem) {
+	if err != nil {
+		out = append(out, agentapi.Problem{
+			Code: agentapi.CodeRouteCheckFailed, Severity: agentapi.SeverityWarning, Detail: err.Error(),
+			Effect: "Rules that override Kith's routes to node IPs are not detected.", Remedy: "Run `ip rule` on the node to check.",
+		})
+	}
+	for _, c := range conflicts {
+		p := agentapi.Problem{
+			Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError,
+			Detail: fmt.Sprintf("%s overrides Kith's route for node IP %s", c, c.CIDRs[0].Addr()),
+			Effect: "Traffic to the IPs that it covers is dropped, because it would leave unencrypted.",
+			Remedy: fmt.Sprintf("Delete the rule, or give it a priority of %d or more, so that Kith's rules can precede it.", overlay.FirstOvertakenPriority),
+		}
+		if c.Table == overlay.MainTable {
+			p.Detail = fmt.Sprintf("ip rule %d, with %s", c.Rule, p.Detail)
+		}
+		if more := len(c.CIDRs) - 1; more > 0 {
+			p.Detail += fmt.Sprintf(" and %d more", more)
+		}
+		out = append(out, p)
+	}
+	return out
+}
+
+// cleartextReported is how long an unencrypted packet is reported. It spans two looks of the writer of Events.
+const cleartextReported = 30 * time.Second
+
+// CleartextSenders reports the nodes from whose addresses unencrypted packets have recently arrived. ages has the time since the
+// last such packet for each address.
+func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (out []agentapi.Problem) {
+	recent := func(a netip.Addr) bool { age, ok := ages[a]; return ok && age < cleartextReported }
+	for _, n := range nodes {
+		if addresses := n.Vouched(); slices.ContainsFunc(addresses, recent) {
+			out = append(out, agentapi.Problem{
+				Code: agentapi.CodeCleartextFromPeer, Severity: agentapi.SeverityWarning, Object: "node " + n.Name,
+				Detail: fmt.Sprintf("packets from %s arrive outside the tunnel", addresses[slices.IndexFunc(addresses, recent)]),
+				Effect: "These connections and their replies are not encrypted.",
+				Remedy: "This is expected from a reboot until the node's agent is ready. Otherwise check that agent, and whether another host uses the address.",
+			})
+		}
+	}
+	return out
+}
+
 // hubSilence is how long a hub may be unresponsive, for example while its agent restarts.
 const hubSilence = 10 * time.Second
 
@@ -69,10 +115,7 @@ func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []ag
 // DescribePaths adds to each peer its site, its relay, and whether traffic to its node addresses uses the tunnel. tunnels
 // confirms that with the kernel, because rules of other software may precede Kith's.
 func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
-	routed := map[netip.Addr]bool{}
-	for _, r := range state.Mesh.Routes {
-		routed[r.CIDR.Addr()] = r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable
-	}
+	routed := state.Mesh.RoutedNodeAddresses()
 	byName := make(map[string]overlay.Node, len(nodes))
 	for _, n := range nodes {
 		byName[n.Name] = n

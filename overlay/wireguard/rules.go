@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -35,13 +36,16 @@ func kernelRule(r overlay.Rule) *netlink.Rule {
 	rule.Family, rule.Priority, rule.Protocol = kernelFamily(r.Family), r.Priority, uint8(protocol)
 	rule.IPProto, rule.Table = int(r.Protocol), r.Table
 	if r.Table == 0 {
-		rule.Goto = overlay.LastRulePriority
+		rule.Goto = r.Target()
 	}
 	if r.From.IsValid() {
 		rule.Src = ipNet(r.From)
 	}
 	if r.Mark != 0 {
 		rule.Mark, rule.Mask = r.Mark, new(uint32(math.MaxUint32))
+	}
+	if r.MarkBits != 0 {
+		rule.Mark, rule.Mask = r.MarkBits, &r.MarkBits
 	}
 	if r.SourcePort != 0 {
 		rule.IifName, rule.Sport = "lo", netlink.NewRulePortRange(r.SourcePort, r.SourcePort)
@@ -68,9 +72,9 @@ func lacksPolicyRouting(err error) bool {
 func (k *kernel) readRules() ([]overlay.Rule, error) {
 	var out []overlay.Rule
 	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
-		rules, err := uninterrupted(func() ([]netlink.Rule, error) { return k.links.RuleList(kernelFamily(family)) })
-		if err != nil && !lacksPolicyRouting(err) {
-			return nil, fmt.Errorf("list routing rules: %w", err)
+		rules, err := k.listRules(family)
+		if err != nil {
+			return nil, err
 		}
 		for _, r := range rules {
 			if r.Protocol == uint8(protocol) {
@@ -81,8 +85,40 @@ func (k *kernel) readRules() ([]overlay.Rule, error) {
 	return out, nil
 }
 
+// listRules lists all routing rules of a family by priority. A kernel without policy routing has none.
+func (k *kernel) listRules(family overlay.Family) ([]netlink.Rule, error) {
+	rules, err := uninterrupted(func() ([]netlink.Rule, error) { return k.links.RuleList(kernelFamily(family)) })
+	if err != nil && !lacksPolicyRouting(err) {
+		return nil, fmt.Errorf("list routing rules: %w", err)
+	}
+	return rules, nil
+}
+
+// FirstForeignRules returns the value of [overlay.Routing.FirstForeignRule]. Changed receives when it may have changed.
+func (d *Device) FirstForeignRules() (map[overlay.Family]int, error) {
+	first := map[overlay.Family]int{}
+	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
+		rules, err := d.listRules(family)
+		if err != nil {
+			return nil, err
+		}
+		if i := slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Protocol != uint8(protocol) && overtaken(r.Priority) }); i >= 0 {
+			first[family] = rules[i].Priority
+		}
+	}
+	return first, nil
+}
+
+// overtaken reports whether Kith's rules move ahead of a foreign rule with this priority.
+func overtaken(priority int) bool {
+	return overlay.FirstOvertakenPriority <= priority && priority <= overlay.LastRulePriority
+}
+
 func meshRule(family overlay.Family, r netlink.Rule) overlay.Rule {
 	rule := overlay.Rule{Family: family, Priority: r.Priority, Protocol: uint8(r.IPProto), Mark: r.Mark, Table: r.Table}
+	if r.Mask != nil && *r.Mask == r.Mark {
+		rule.Mark, rule.MarkBits = 0, r.Mark
+	}
 	if r.Src != nil {
 		rule.From = prefix(*r.Src)
 	}

@@ -2,6 +2,7 @@ package wireguard
 
 import (
 	"bytes"
+	"encoding/binary"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -23,8 +24,12 @@ func (d *Device) affectedBy(m linkwatch.Message) bool {
 		return slices.ContainsFunc(d.lanes[:], func(l *lane) bool { return l.name == name })
 	case unix.RTM_NEWADDR, unix.RTM_DELADDR:
 		return d.hasIndex(m.Index())
-	case unix.RTM_DELRULE:
-		return bytes.Equal(m.Attribute(unix.FRA_PROTOCOL), []byte{byte(protocol)})
+	case unix.RTM_NEWRULE, unix.RTM_DELRULE:
+		if bytes.Equal(m.Attribute(unix.FRA_PROTOCOL), []byte{byte(protocol)}) {
+			return m.Header.Type == unix.RTM_DELRULE
+		}
+		priority := m.Attribute(unix.FRA_PRIORITY)
+		return len(priority) == 4 && overtaken(int(binary.NativeEndian.Uint32(priority)))
 	case unix.RTM_DELROUTE:
 		return ownRoute(m)
 	case unix.RTM_NEWROUTE:

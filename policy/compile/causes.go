@@ -12,7 +12,7 @@ type Cause string
 
 // The causes.
 const (
-	LeavesInClear Cause = "leaves-in-clear" // it was about to leave for a pod of another node beside the mesh
+	LeavesInClear Cause = "leaves-in-clear" // it was about to leave for another node or its pods outside the mesh
 	ComesInClear  Cause = "comes-in-clear"  // it is from or for a pod, and came beside the mesh
 	Untranslated  Cause = "untranslated"    // it was about to leave the cluster under a pod's address, since it is of no connection
 	Spoofed       Cause = "spoofed"         // a pod sent it under another's address, as a router, or to its node's loopback
@@ -36,7 +36,7 @@ func Causes() []Cause {
 
 // causeOfChain is why most of the fixed chains drop.
 var causeOfChain = map[string]Cause{
-	"prerouting": ComesInClear, fromPod: Spoofed, fromMesh: NotHere, "postrouting": LeavesInClear, toPod: NotOpen,
+	"prerouting": ComesInClear, fromPod: Spoofed, fromMesh: NotHere, "postrouting": LeavesInClear, nodeLeaving: LeavesInClear, toPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, byIPVSHere: NotOpen,
 	receivers: NotOpen, admitted: NotOpen, ownNode: NotOpen, byIPVS: NotOpen,
 	podErrors: ICMPError, meshErrors: ICMPError, outerErrors: ICMPError, errorKinds: ICMPError, unknownErrors: ICMPError,

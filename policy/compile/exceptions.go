@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -14,6 +15,10 @@ type Exceptions struct {
 	NodeAddresses []netip.Addr
 	// FirstPort and LastPort limit the source ports of translated connections to other nodes' addresses.
 	FirstPort, LastPort uint16
+	// FirstPrivilegedPort and LastPrivilegedPort replace them for source ports below 1024, which servers such as NFS require.
+	FirstPrivilegedPort, LastPrivilegedPort uint16
+	// NodeGuard keeps traffic to other nodes' addresses in the mesh.
+	NodeGuard NodeGuard
 	// Relay contains the addresses of WireGuard packets that hubs forward inside the mesh.
 	Relay netip.Prefix
 	// PreviousInterfaces belong to another CNI plugin, and carry the traffic of the pods on PreviousNodes.
@@ -26,12 +31,20 @@ type ipFamily struct {
 	source, destination  ruleset.Field
 	list, cluster, nodes string
 	contains             func(netip.Addr) bool
+
+	tunneled, sameSite, local, cleartext string // only with a NodeGuard
 }
 
 func ipFamilies() []ipFamily {
 	return []ipFamily{
-		{ruleset.IPSource, ruleset.IPDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4},
-		{ruleset.IP6Source, ruleset.IP6Destination, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6},
+		{
+			ruleset.IPSource, ruleset.IPDestination, ruleset.ListNet4, ruleset.SetCluster4, ruleset.SetNodes4, netip.Addr.Is4,
+			ruleset.SetTunneled4, ruleset.SetSameSite4, ruleset.SetLocal4, ruleset.SetCleartext4,
+		},
+		{
+			ruleset.IP6Source, ruleset.IP6Destination, ruleset.ListNet6, ruleset.SetCluster6, ruleset.SetNodes6, netip.Addr.Is6,
+			ruleset.SetTunneled6, ruleset.SetSameSite6, ruleset.SetLocal6, ruleset.SetCleartext6,
+		},
 	}
 }
 
@@ -65,6 +78,7 @@ func (x *exceptionRules) list(f ipFamily, prefixes []netip.Prefix) (string, bool
 func (c *Compiler) putGuards(mesh []netip.Addr) {
 	x := exceptionRules{compiler: c, first: map[string][]ruleset.Rule{}}
 	x.relay()
+	x.putNodeGuard()
 	for _, f := range ipFamilies() {
 		x.nodeTraffic(f)
 		x.previousPlugin(f)
@@ -92,10 +106,14 @@ func (x *exceptionRules) nodeTraffic(f ipFamily) {
 	x.add(meshOnly, rule(isIn(f.nodes, f.source), ruleset.Verdict{Kind: ruleset.Return})) // gossip between sites
 	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], notIn(f.destination, f.cluster)
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
+	withPrivilegedPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPrivilegedPort, LastPort: e.LastPrivilegedPort}
+	privileged := x.portRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
 	for _, device := range Devices {
-		x.add(meshNAT, rule(out(device), isIn(own, f.source), toNode, ruleset.KeepSource{Field: f.source}),
-			rule(out(device), toNode, ruleset.Protocol{Number: 6}, withPort), rule(out(device), toNode, ruleset.Protocol{Number: 17}, withPort),
-			rule(out(device), toNode, ruleset.SourceNAT{To: address}))
+		x.add(meshNAT, rule(out(device), isIn(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
+		for _, protocol := range []ruleset.Protocol{{Number: 6}, {Number: 17}} {
+			x.add(meshNAT, rule(out(device), toNode, privileged, protocol, withPrivilegedPort), rule(out(device), toNode, protocol, withPort))
+		}
+		x.add(meshNAT, rule(out(device), toNode, ruleset.SourceNAT{To: address}))
 	}
 }
 

@@ -109,7 +109,7 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
 	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
 	from = arriving(f, from, n.locate(network, f.Dialed().Addr()))
-	to = leaving(f, to, p)
+	to = leaving(network.Exceptions.NodeGuard, f, to, p)
 	c := netwalk.Connection{
 		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
 		Client: from.side(), Server: to.side(), Masquerade: masquerades(network, from, to),

@@ -40,17 +40,19 @@ func arriving(f agentapi.Flow, from, dialed endpoint) endpoint {
 	return from
 }
 
-// leaving looks up whether the flow enters the tunnel on its way to another node, and records that in the passage.
-func leaving(f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
+// leaving looks up whether the flow enters the tunnel on its way to another node, and records that in the passage. A guarded
+// destination is reachable only through the mesh, so the walk fails on any other route.
+func leaving(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != notMigrated {
 		return to
 	}
-	name, err := netwalk.Outgoing(f.Protocol, unexemptPort, netip.AddrPortFrom(f.Destination, f.Port))
+	destination := netip.AddrPortFrom(f.Destination, f.Port)
+	name, err := netwalk.Outgoing(f.Protocol, unexemptPort, destination)
 	if err != nil {
 		return to // the walk reports it
 	}
 	p.Encrypted = new(slices.Contains(compile.Devices[:], name))
-	if *p.Encrypted && to.location == remoteNode {
+	if to.location == remoteNode && (*p.Encrypted || guard.Covers(f.Protocol, destination)) {
 		to.interfaces = compile.Devices[:]
 	}
 	return to

@@ -1,0 +1,130 @@
+package main
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/agentapi"
+	"github.com/kithnet/kith/overlay"
+	"github.com/kithnet/kith/overlay/engine"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/nft"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// nodeExceptions adds to x what the table needs for traffic between node addresses. routed are the addresses of other nodes that
+// have routes into the mesh.
+func nodeExceptions(x *compile.Exceptions, local overlay.Local, nodes []overlay.Node, routed map[netip.Addr]bool) {
+	routing := local.Routing
+	i := slices.IndexFunc(nodes, func(n overlay.Node) bool { return n.Name == local.Name })
+	if i < 0 {
+		return
+	}
+	x.NodeAddresses = nodes[i].Vouched()
+	x.FirstPort, x.LastPort = routing.SourcePorts(local.ListenPort)
+	x.FirstPrivilegedPort, x.LastPrivilegedPort = routing.PrivilegedSourcePorts(local.ListenPort)
+	always, withinSite := routing.Exempt(local.ListenPort)
+	x.NodeGuard = compile.NodeGuard{
+		ExemptPorts: protocolPorts(always), SiteExemptPorts: protocolPorts(withinSite),
+		ExemptSources: routing.ExemptSources(x.NodeAddresses), UnderlayMark: overlay.UnderlayMark,
+	}
+	x.NodeGuard.Addresses, x.NodeGuard.SameSite = overlay.GuardedAddresses(nodes[i], nodes, routed)
+}
+
+func protocolPorts(ports []overlay.Port) (out []compile.ProtocolPort) {
+	for _, p := range ports {
+		out = append(out, compile.ProtocolPort{Protocol: p.Protocol, Port: p.Number})
+	}
+	return out
+}
+
+// routedNodeAddresses returns the node addresses that the mesh routes. Until the engine has run, they are those that the previous
+// agent guarded, so a restart does not lift the guard.
+func (a *agent) routedNodeAddresses() map[netip.Addr]bool {
+	if m := a.mesh.Get(); m != nil {
+		if mesh := m.engine.State().Mesh; mesh.Lanes[0].Device != "" {
+			return mesh.RoutedNodeAddresses()
+		}
+	}
+	guarded, err := nft.Addresses([]string{ruleset.SetTunneled4, ruleset.SetTunneled6})
+	routed := map[netip.Addr]bool{}
+	for addr := range guarded {
+		routed[addr] = true
+	}
+	if err != nil {
+		a.log.Warn("cannot read the guarded node addresses; guarding all until the mesh is up", "error", err)
+		for _, n := range a.known.List() {
+			for _, addr := range n.Vouched() {
+				routed[addr] = true
+			}
+		}
+	}
+	return routed
+}
+
+// labelError returns why replies cannot follow the path of their request on this kernel, or nil.
+func (a *agent) labelError() error {
+	if m := a.mesh.Get(); m != nil {
+		return m.labelError()
+	}
+	return nft.CanLabel()
+}
+
+// tunnelClosed reports whether the kernel has the deny-all table that an agent writes after a reboot.
+func (a *agent) tunnelClosed() bool {
+	if a.enforcer.Enforcement().Enforcing {
+		return false
+	}
+	own, err := nft.Addresses([]string{ruleset.SetMesh4, ruleset.SetMesh6})
+	return err == nil && len(own) == 0
+}
+
+// resumeNodeTraffic wakes the engine once the table accepts traffic from the tunnel.
+func (a *agent) resumeNodeTraffic(ctx context.Context) error {
+	if a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
+		a.nodes.Touch()
+	}
+	return nil
+}
+
+// followNodeRoutes updates the guard whenever the mesh routes other node addresses, until ctx ends.
+func (a *agent) followNodeRoutes(ctx context.Context, m *mesh) error {
+	changed := a.meshChanged.Subscribe()
+	var guarded map[netip.Addr]bool
+	failure := ""
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		}
+		routed := m.engine.State().Mesh.RoutedNodeAddresses()
+		if guarded == nil || !maps.Equal(routed, guarded) {
+			guarded = routed
+			a.handOnNodes()
+		}
+		if len(routed) == 0 {
+			continue
+		}
+		self, _ := a.self.Node()
+		if err := a.device.ValidateSourcesByMark(m.interfaces, self.Vouched()); err != nil && err.Error() != failure {
+			failure = err.Error()
+			a.log.Warn("strict rp_filter will drop the connections of rebooted nodes until their agents run", "error", err)
+		}
+	}
+}
+
+// nodeTrafficDiagnostics asks the kernel whether node traffic bypasses the tunnel, in either direction.
+func (a *agent) nodeTrafficDiagnostics(state engine.State, nodes []overlay.Node) []agentapi.Problem {
+	if !state.Up || len(state.Mesh.Fallbacks) == 0 {
+		return nil
+	}
+	out := engine.NodeRouteProblems(a.device.NodeRouteConflicts(state.Mesh))
+	received, err := nft.Addresses([]string{ruleset.SetCleartext4, ruleset.SetCleartext6})
+	if err != nil {
+		a.log.Warn("cannot read which nodes sent unencrypted packets", "error", err)
+	}
+	return append(out, engine.CleartextSenders(nodes, received)...)
+}

@@ -1,0 +1,106 @@
+package wireguard
+
+import (
+	"errors"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/overlay"
+)
+
+// NodeRouteConflicts returns the routing rules of other software that precede Kith's and capture traffic to node addresses, from
+// this node or from its pods. Rules that select by mark, interface or port are not detected. The CIDRs of a conflict are node
+// addresses.
+func (d *Device) NodeRouteConflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, error) {
+	var out []overlay.RouteConflict
+	check := RouteCheck{links: d.links}
+	for _, family := range []overlay.Family{overlay.IPv4, overlay.IPv6} {
+		sources, addresses := nodeTrafficOf(mesh, family)
+		rules, err := d.listRules(family)
+		if err != nil {
+			return out, err
+		}
+		if len(addresses) == 0 || !preceded(rules) {
+			continue // the usual case needs no list of all routes
+		}
+		f, err := readFIB(d.links, sources[0], addresses)
+		if err != nil {
+			return out, err
+		}
+		for _, cidr := range addresses {
+			for _, f.src = range sources {
+				if hit, found := d.capture(f, cidr.Addr()); found {
+					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: check.describe(hit.route)}, cidr)
+				}
+			}
+		}
+	}
+	return out, nil
+}
+
+// nodeTrafficOf returns the node addresses of a family that a mesh routes, and a source address of the node and of a pod.
+func nodeTrafficOf(mesh overlay.Mesh, family overlay.Family) (sources []netip.Addr, addresses []netip.Prefix) {
+	for _, r := range mesh.Routes {
+		if (r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable) && overlay.FamilyOf(r.CIDR.Addr()) == family {
+			sources, addresses = []netip.Addr{r.Src}, append(addresses, r.CIDR)
+		}
+	}
+	for _, own := range mesh.OwnAddresses() {
+		if overlay.FamilyOf(own) == family {
+			sources = append(sources, own.Next())
+		}
+	}
+	return sources, addresses
+}
+
+// preceded reports whether a foreign rule other than the lookup of local addresses comes before Kith's lookups of node addresses.
+func preceded(rules []netlink.Rule) bool {
+	before := rules[:max(0, slices.IndexFunc(rules, func(r netlink.Rule) bool { return r.Table == overlay.LocalSiteTable }))]
+	return slices.ContainsFunc(before, func(r netlink.Rule) bool { return r.Protocol != uint8(protocol) && r.Table != unix.RT_TABLE_LOCAL })
+}
+
+// capture returns the foreign rule that routes or rejects dst before Kith's rules do.
+func (d *Device) capture(f fib, dst netip.Addr) (match, bool) {
+	for _, rule := range f.rulesFor(dst) {
+		route, bits := f.longest(rule.Table, dst)
+		selected := bits > rule.SuppressPrefixlen && route.Type != unix.RTN_THROW
+		switch own := rule.Protocol == uint8(protocol); {
+		case own && (selected || rule.Table != overlay.RemoteSiteTable):
+			return match{}, false
+		case own, rule.Table == unix.RT_TABLE_LOCAL, !slices.Contains([]int{0, unix.IPPROTO_TCP, unix.IPPROTO_UDP}, rule.IPProto):
+		case selected:
+			return match{rule.Priority, route}, true
+		case rule.Table == unix.RT_TABLE_UNSPEC:
+			// The netlink package does not report a rule's action, so a lookup tells whether it rejects.
+			if _, err := d.links.RouteGet(dst.AsSlice()); err != nil {
+				return match{rule: rule.Priority}, true
+			}
+		}
+	}
+	return match{}, false
+}
+
+// ValidateSourcesByMark makes strict reverse path filtering consider the packet mark, on the interfaces that have one of the
+// addresses. Otherwise it drops every unencrypted packet of a node whose address is routed into the tunnel. Interfaces with loose
+// filtering or none stay unchanged, because the setting can break transparent proxies.
+func (d *Device) ValidateSourcesByMark(interfaces *Interfaces, addresses []netip.Addr) error {
+	placed, err := interfaces.Addresses()
+	for _, p := range placed {
+		if p.Addr.Is4() && slices.Contains(addresses, p.Addr) && max(d.sysctls.reversePathMode("all"), d.sysctls.reversePathMode(p.Interface)) == 1 {
+			err = errors.Join(err, d.sysctls.set(filepath.Join("ipv4/conf", p.Interface, "src_valid_mark"), "1"))
+		}
+	}
+	return err
+}
+
+// reversePathMode returns an interface's rp_filter: 0 for none, 1 for strict and 2 for loose.
+func (s sysctls) reversePathMode(device string) int {
+	text, _ := s.get(filepath.Join("ipv4/conf", device, "rp_filter"))
+	mode, _ := strconv.Atoi(text) // an interface that is gone filters nothing
+	return mode
+}

@@ -1,0 +1,35 @@
+package wireguard
+
+import (
+	"encoding/binary"
+	"testing"
+
+	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/internal/linkwatch"
+)
+
+func TestRuleNotificationsWakeTheEngine(t *testing.T) {
+	for _, tt := range []struct {
+		name     string
+		kind     uint16
+		protocol byte
+		priority uint32
+		want     bool
+	}{
+		{"a foreign rule before Kith's", unix.RTM_NEWRULE, unix.RTPROT_BOOT, 69, true},
+		{"its deletion", unix.RTM_DELRULE, unix.RTPROT_BOOT, 69, true},
+		{"a foreign rule after Kith's", unix.RTM_NEWRULE, unix.RTPROT_BOOT, 5210, false},
+		{"an own rule", unix.RTM_NEWRULE, byte(protocol), 70, false},
+		{"the deletion of an own rule", unix.RTM_DELRULE, byte(protocol), 5, true},
+	} {
+		var m linkwatch.Message
+		m.Header.Type = tt.kind
+		m.Data = append(make([]byte, unix.SizeofRtMsg), nl.NewRtAttr(unix.FRA_PROTOCOL, []byte{tt.protocol}).Serialize()...)
+		m.Data = append(m.Data, nl.NewRtAttr(unix.FRA_PRIORITY, binary.NativeEndian.AppendUint32(nil, tt.priority)).Serialize()...)
+		if got := new(Device).affectedBy(m); got != tt.want {
+			t.Errorf("%s: got %t, want %t", tt.name, got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,186 @@
+package compile
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// NodeGuard describes the traffic to other nodes' addresses that the routing rules send into the mesh. The table drops such a
+// packet if it is about to leave on another interface, unless it is a reply to a connection that arrived outside the tunnel.
+// Without addresses it adds no rule.
+type NodeGuard struct {
+	// Addresses are those of other nodes that are routed into the mesh, and SameSite are the ones in this node's site.
+	Addresses, SameSite []netip.Addr
+	// ExemptPorts stay outside the tunnel, and so do SiteExemptPorts within a site.
+	ExemptPorts, SiteExemptPorts []ProtocolPort
+	// ExemptSources are local source addresses that peers would reject in the tunnel.
+	ExemptSources []netip.Prefix
+	// UnderlayMark are the bits of the packet mark that make a route lookup skip the mesh. At least two must be set.
+	UnderlayMark uint32
+	// Labels reports that the kernel has conntrack labels. Without them, replies are routed like new connections.
+	Labels bool
+}
+
+// ProtocolPort is a port of a transport protocol.
+type ProtocolPort struct {
+	Protocol uint8
+	Port     uint16
+}
+
+// Covers reports whether the guard drops a connection from a node's own address or a pod that is routed outside the tunnel.
+func (g NodeGuard) Covers(protocol uint8, to netip.AddrPort) bool {
+	port := ProtocolPort{protocol, to.Port()}
+	exempt := slices.Contains(g.ExemptPorts, port) || slices.Contains(g.SameSite, to.Addr()) && slices.Contains(g.SiteExemptPorts, port)
+	return !exempt && slices.Contains(g.Addresses, to.Addr()) && slices.Contains(tunneledProtocols(), protocol)
+}
+
+const (
+	protocolICMP   = 1
+	protocolICMPv6 = 58
+)
+
+func tunneledProtocols() []uint8 {
+	return []uint8{protocolICMP, uint8(identity.TCP), uint8(identity.UDP), protocolICMPv6, uint8(identity.SCTP)}
+}
+
+// The chains of node encryption.
+//
+//	prerouting  -140  node_arrival → node_from_peer → node_cleartext   label connections and count cleartext, before DNAT
+//	prerouting   -90  node_routing → node_admit, node_reply            mark packets for the route lookup, after DNAT
+//	output       120  node_output  → node_reroute → node_reply         the same for local packets, after all other chains
+//	postrouting   90  node_guard   → node_leaving → node_reply         drop, before SNAT, as the routing rules see the source
+const (
+	nodeArrival   = "node_arrival"
+	nodeFromPeer  = "node_from_peer"
+	nodeCleartext = "node_cleartext"
+	nodeRouting   = "node_routing"
+	nodeAdmit     = "node_admit"
+	nodeOutput    = "node_output"
+	nodeReroute   = "node_reroute"
+	nodeGuard     = "node_guard"
+	nodeLeaving   = "node_leaving"
+	nodeReply     = "node_reply"
+	nodeExemptIn  = "node_exempt_in"
+	nodeExemptOut = "node_exempt_out"
+
+	priorityNodeArrival = -140
+	priorityNodeRouting = -90
+	priorityNodeOutput  = 120
+	priorityNodeGuard   = 90
+)
+
+// CountsCleartext reports whether a chain's counters count unencrypted packets from peers. Such a chain drops nothing.
+func CountsCleartext(chain string) bool { return chain == nodeCleartext }
+
+// putNodeGuard writes the sets and chains of node encryption, or deletes them.
+func (x *exceptionRules) putNodeGuard() {
+	want, e := x.compiler.want, x.compiler.network.Exceptions
+	g := e.NodeGuard
+	if len(g.Addresses) == 0 {
+		if want.ruleset.Chains[nodeGuard] != nil {
+			for _, name := range []string{
+				nodeArrival, nodeFromPeer, nodeCleartext, nodeRouting, nodeAdmit, nodeOutput, nodeReroute, nodeGuard, nodeLeaving, nodeReply, nodeExemptIn, nodeExemptOut,
+			} {
+				want.deleteChain(name)
+			}
+			for _, s := range ruleset.NodeTrafficSets() {
+				want.deleteSet(s.Name)
+			}
+		}
+		return
+	}
+	for _, s := range ruleset.NodeTrafficSets() {
+		want.putSet(s)
+	}
+	local := slices.DeleteFunc(slices.Clone(e.NodeAddresses), func(a netip.Addr) bool {
+		return slices.ContainsFunc(g.ExemptSources, func(p netip.Prefix) bool { return p.Contains(a) })
+	})
+	x.compiler.fillAddresses(ruleset.SetLocal4, ruleset.SetLocal6, local)
+	x.compiler.fillAddresses(ruleset.SetTunneled4, ruleset.SetTunneled6, g.Addresses)
+	x.compiler.fillAddresses(ruleset.SetSameSite4, ruleset.SetSameSite6, g.SameSite)
+	want.fill(ruleset.SetExemptPorts, protocolPortKeys(g.ExemptPorts))
+	want.fill(ruleset.SetSiteExemptPorts, protocolPortKeys(g.SiteExemptPorts))
+	var protocols []ruleset.Key
+	for _, number := range tunneledProtocols() {
+		protocols = append(protocols, ruleset.ExactKey(ruleset.ProtocolPart(number)))
+	}
+	want.fill(ruleset.SetTunneledProtocols, protocols)
+	for _, chain := range slices.Concat(x.nodeGuardChains(g), x.replyPathChains(g)) {
+		want.putChain(chain)
+	}
+}
+
+func protocolPortKeys(ports []ProtocolPort) (keys []ruleset.Key) {
+	for _, p := range ports {
+		keys = append(keys, ruleset.ExactKey(ruleset.ProtocolPart(p.Protocol), ruleset.PortPart(p.Port, p.Port)))
+	}
+	return keys
+}
+
+// perFamily returns a rule for each IP family.
+func perFamily(build func(ipFamily) ruleset.Rule) (rules []ruleset.Rule) {
+	for _, f := range ipFamilies() {
+		rules = append(rules, build(f))
+	}
+	return rules
+}
+
+// anyKithInterface matches the mesh's devices and the pods' veths.
+const anyKithInterface = "kith*"
+
+// nodeGuardChains keep traffic to tunneled addresses in the tunnel.
+//
+// A local packet with a route outside the tunnel first gets a second lookup. That repairs routes that were chosen without protocol
+// and port (IPVS, raw sockets), or that a socket cached before the routing rules existed.
+//
+// The guard names the packets that it drops, instead of dropping all: with br_netfilter, the postrouting hook also sees the frames
+// of bridged VMs, which this node does not route.
+func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
+	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark & (g.UnderlayMark - 1)}
+	toPeer := func(chain string) []ruleset.Rule {
+		return perFamily(func(f ipFamily) ruleset.Rule { return to(chain, isIn(f.tunneled, f.destination)) })
+	}
+	permitted := []ruleset.Rule{accept(out(anyKithInterface)), call(nodeExemptOut), call(nodeReply)}
+	exempt := exemptRules(func(f ipFamily) ruleset.Field { return f.destination })
+	for _, f := range ipFamilies() {
+		if sources, ok := x.list(f, g.ExemptSources); ok {
+			exempt = append(exempt, accept(isIn(sources, f.source)))
+		}
+	}
+	return []ruleset.Chain{
+		base(nodeOutput, ruleset.Hook{Type: "route", Name: "output", Priority: priorityNodeOutput}, toPeer(nodeReroute)),
+		regular(nodeReroute, []ruleset.Rule{call(nodeExemptOut), call(nodeReply), accept(out(anyKithInterface)), rule(rerouted)}),
+		base(nodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, toPeer(nodeLeaving)),
+		regular(nodeLeaving, slices.Concat(permitted,
+			[]ruleset.Rule{drop(ruleset.Mark(rerouted)), drop(ruleset.Translated{})},
+			perFamily(func(f ipFamily) ruleset.Rule { return drop(isIn(f.local, f.source)) }),
+			perFamily(func(f ipFamily) ruleset.Rule { return drop(isIn(f.cluster, f.source)) }),
+		)),
+		regular(nodeExemptOut, exempt),
+	}
+}
+
+// exemptRules accept what the routing rules leave outside the tunnel. peer is the field with the other node's address.
+func exemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
+	onPort := func(port ruleset.Field) []ruleset.Rule {
+		return append([]ruleset.Rule{accept(isIn(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {
+			return accept(isIn(ruleset.SetSiteExemptPorts, ruleset.L4Proto, port), isIn(f.sameSite, peer(f)))
+		})...)
+	}
+	rules := append(onPort(ruleset.DestinationPort), accept(notIn(ruleset.L4Proto, ruleset.SetTunneledProtocols)))
+	// Neighbor discovery does not use the routing tables.
+	for kind := uint8(icmp6RouterAdvertisement); kind <= icmp6Redirect; kind++ {
+		rules = append(rules, accept(ruleset.ICMPType{Protocol: protocolICMPv6, Type: kind}))
+	}
+	// A pod's source port exempts nothing.
+	fromPods := perFamily(func(f ipFamily) ruleset.Rule { return leave(isIn(f.cluster, f.source)) })
+	return slices.Concat(rules, fromPods, onPort(ruleset.SourcePort))
+}
+
+// leave returns to the calling chain.
+func leave(exprs ...ruleset.Expr) ruleset.Rule {
+	return rule(append(exprs, ruleset.Verdict{Kind: ruleset.Return})...)
+}
