@@ -5,6 +5,7 @@ package sites
 import (
 	"fmt"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 
@@ -23,7 +24,7 @@ spec:
 
 // TestNodeEncryption turns encryptNodes on and off on a dual-stack cluster, whose first node runs the control plane.
 func TestNodeEncryption(t *testing.T) {
-	l := start(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual})
+	l := start(t, cluster.Spec{Name: "crypt", Nodes: 3, Stack: cluster.Dual, Proxy: cluster.Proxy(os.Getenv("KITH_E2E_PROXY"))})
 	l.must(l.Install(t.Context(), l.image, l.manifest()))
 	l.startServers()
 	first, worker := l.members[0], l.members[2]
@@ -31,6 +32,7 @@ func TestNodeEncryption(t *testing.T) {
 	l.findCleartext()
 	l.checkSources(first, worker)
 	l.checkVerdicts()
+	l.checkPrivilegedPort(worker, first, 830)
 	l.awaitOutput(toHost, "gets through", "Encrypted: no")
 
 	streams := l.streams()
@@ -44,6 +46,9 @@ func TestNodeEncryption(t *testing.T) {
 	})
 	l.checkSources(first, worker)
 	l.checkVerdicts()
+	l.checkPrivilegedPort(worker, first, 840)
+	l.checkUnreportedAddresses(first, worker)
+	l.checkForeignRules(worker)
 	l.awaitOutput(toHost, "gets through", "Encrypted: yes")
 	l.awaitOutput(fmt.Sprintf("why default/pod-2 node/%s:6443", first.Name), "gets through", "Encrypted: no")
 	l.awaitOutput("status", "6 of 6 also encrypt traffic to node IPs")
@@ -56,7 +61,7 @@ func TestNodeEncryption(t *testing.T) {
 	})
 
 	streams = without(streams, worker.Name)
-	l.reboot(worker)
+	l.rebootBehindProxy(worker, first)
 	l.awaitPeers("the rebooted node has rejoined", encrypted)
 	l.withoutCleartext("after a reboot", func() {})
 	l.onNode(worker.Name, "sh", "-c", "rm -rf /var/lib/kith/*")
@@ -70,7 +75,7 @@ func TestNodeEncryption(t *testing.T) {
 	l.awaitOutput("status", "Traffic to node IPs is not encrypted")
 	l.findCleartext()
 	for _, m := range l.members {
-		if left := l.onNode(m.Name, "sh", "-c", "ip rule; ip -6 rule; ip route show table all"); strings.Contains(left, " 795") {
+		if left := l.onNode(m.Name, "sh", "-c", "ip rule; ip -6 rule; ip route show table all"); strings.Contains(left, " 795") || strings.Contains(left, "goto") {
 			t.Errorf("%s still has rules or routes for node traffic:\n%s", m.Name, left)
 		}
 	}

@@ -1,0 +1,161 @@
+//go:build e2e
+
+package sites
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"strings"
+	"time"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+const proxyPort = 8443
+
+// forFamilies runs a shell script on a node once per IP family, with $ip as the command for it.
+func (l *lab) forFamilies(m *member, script string) {
+	l.t.Helper()
+	l.onNode(m.Name, "sh", "-ec", `for ip in "ip -4" "ip -6"; do `+script+`; done`)
+}
+
+// checkForeignRules adds the rules of wg-quick, which Kith overtakes, and then a rule that it cannot overtake.
+func (l *lab) checkForeignRules(m *member) {
+	l.t.Helper()
+	l.withoutCleartext("with the routing rules of wg-quick", func() {
+		l.forFamilies(m, "$ip route add default dev eth0 table 51820; $ip rule add not fwmark 51820 table 51820; $ip rule add table main suppress_prefixlength 0")
+		l.awaitPeers("Kith's rules come first again", encrypted)
+	})
+	l.withoutCleartext("with a rule that Kith cannot precede", func() {
+		l.forFamilies(m, "$ip rule add priority 2 table main suppress_prefixlength 0")
+		l.awaitOutput("status", "RouteConflict", "ip rule 2")
+		if _, err := l.kith("status"); exitCode(err) != 1 {
+			l.t.Errorf("kith status: got %v, want exit code 1", err)
+		}
+		out, err := l.kith("why", "node/"+m.Name, fmt.Sprintf("node/%s:%d", l.members[0].Name, nodePort))
+		if exitCode(err) != 1 || !strings.Contains(out, "instead of kith0") {
+			l.t.Errorf("kith why: got %v and\n%s\nwant exit code 1 and the route", err, out)
+		}
+		l.forFamilies(m, "$ip rule del priority 2; $ip rule del table 51820; $ip rule del table main suppress_prefixlength 0; $ip route flush table 51820")
+		l.awaitPeers("the rules are gone", encrypted)
+	})
+}
+
+func exitCode(err error) int {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		return exit.ExitCode()
+	}
+	return 0
+}
+
+// checkUnreportedAddresses connects to a floating address of a node, which its Node does not list.
+func (l *lab) checkUnreportedAddresses(from, to *member) {
+	l.t.Helper()
+	var all []route
+	for _, nodeIP := range to.Addresses {
+		octets := nodeIP.AsSlice()
+		octets[len(octets)-1] = 99
+		floating, _ := netip.AddrFromSlice(octets)
+		// A deprecated address is never chosen as a source.
+		l.onNode(to.Name, "ip", "address", "add", floating.String(), "dev", "eth0", "preferred_lft", "0")
+		defer l.onNode(to.Name, "ip", "address", "delete", netip.PrefixFrom(floating, floating.BitLen()).String(), "dev", "eth0")
+		for _, namespace := range []string{from.podNamespace, nodeNamespace(from.Name)} {
+			for _, port := range []uint16{hostPort, nodePort} {
+				at := netip.AddrPortFrom(floating, port)
+				all = append(all, route{name: namespace + " to " + at.String(), namespace: namespace, network: "tcp", to: at})
+			}
+		}
+	}
+	l.awaitRoutes(all)
+}
+
+// checkPrivilegedPort requires that a pod's source port below 1024 arrives as one.
+func (l *lab) checkPrivilegedPort(from, to *member, port int) {
+	l.t.Helper()
+	for _, nodeIP := range to.Addresses {
+		port++ // the previous one is in TIME-WAIT
+		var conn net.Conn
+		l.must(nsenter.Path(from.podNamespace, func() (err error) {
+			dialer := net.Dialer{LocalAddr: &net.TCPAddr{Port: port}, Timeout: patience}
+			conn, err = dialer.Dial("tcp", netip.AddrPortFrom(nodeIP, nodePort).String())
+			return err
+		}))
+		l.must(conn.SetDeadline(time.Now().Add(patience)))
+		var echo, source string
+		_, err := io.WriteString(conn, "port\n")
+		if err == nil {
+			_, err = fmt.Fscan(bufio.NewReader(conn), &echo, &source)
+		}
+		l.must(errors.Join(err, conn.Close()))
+		if got := netip.MustParseAddrPort(source).Port(); got >= 1024 {
+			l.t.Errorf("to %s: got source port %d for %d, want one below 1024", nodeIP, got, port)
+		}
+	}
+}
+
+// rebootBehindProxy reboots a node whose kubelet reaches the API server only through a port of another node that is not exempt.
+// The proxy starts late, which holds the node in the window before its agent runs.
+func (l *lab) rebootBehindProxy(m, proxy *member) {
+	l.t.Helper()
+	server := netip.AddrPortFrom(l.members[0].Addresses[0], 6443).String()
+	at := netip.AddrPortFrom(proxy.Addresses[0], proxyPort).String()
+	path, err := l.KubeletConfig(m.Name)
+	l.must(err)
+	config, err := os.ReadFile(path)
+	l.must(err)
+	if !bytes.Contains(config, []byte(server)) {
+		l.t.Fatalf("%s does not name the API server %s", path, server)
+	}
+	l.must(os.WriteFile(path, bytes.Replace(config, []byte(server), []byte(at), 1), 0o600))
+	l.must(l.Restart(m.Name))
+	l.must(os.WriteFile(path, config, 0o600)) // the node has its copy
+	l.filterStrictly(m.Name)
+
+	var early []route
+	for _, nodeIP := range proxy.Addresses {
+		for _, network := range []string{"tcp", "udp"} {
+			early = append(early, route{name: "rebooted node, " + network, namespace: nodeNamespace(m.Name), network: network, to: netip.AddrPortFrom(nodeIP, nodePort)})
+		}
+	}
+	l.awaitRoutes(early)
+	l.await("the cleartext is reported", func() error {
+		_, err := exchangeAll(early)
+		if out, _ := l.kith("status", "-o", "json"); !strings.Contains(out, "CleartextFromPeer") {
+			return errors.Join(errors.New("kith status has no CleartextFromPeer"), err)
+		}
+		return nil
+	})
+	l.forward(proxy, at, server)
+	l.serve(m)
+}
+
+// forward relays the TCP connections to an address of a node until the test ends.
+func (l *lab) forward(m *member, from, to string) {
+	var listener net.Listener
+	l.must(nsenter.Path(nodeNamespace(m.Name), func() (err error) {
+		listener, err = net.Listen("tcp", from)
+		return err
+	}))
+	context.AfterFunc(l.t.Context(), func() { _ = listener.Close() })
+	go func() {
+		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
+			go func() {
+				defer client.Close()
+				server, err := route{namespace: nodeNamespace(m.Name), network: "tcp", to: netip.MustParseAddrPort(to)}.dial()
+				if err != nil {
+					return // the client retries
+				}
+				go func() { _, _ = io.Copy(server, client); _ = server.Close() }()
+				_, _ = io.Copy(client, server)
+			}()
+		}
+	}()
+}
