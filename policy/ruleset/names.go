@@ -153,6 +153,8 @@ func FixedSets() []SetSpec {
 			SetSpec{Name: "opens" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "answers" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "cnpegress" + f.suffix, Key: one},
+			SetSpec{Name: "isolatedegress" + f.suffix, Key: one},
+			SetSpec{Name: "isolatedingress" + f.suffix, Key: one},
 			SetSpec{Name: "self" + f.suffix, Key: []Type{f.addr, f.addr}},
 			SetSpec{Name: "subjects" + f.suffix, Key: one},
 			SetSpec{Name: "perpacket" + f.suffix, Key: one},
