@@ -117,14 +117,16 @@ func advertisedTable(sites Sites, advertised string, n *Node) int {
 
 // routesNodeTraffic reports whether the mesh has a route or a rule for node addresses.
 func (m Mesh) routesNodeTraffic() bool {
-	return len(m.Fallbacks) > 0 || slices.ContainsFunc(m.Rules, func(r Rule) bool { return r.Table == LocalSiteTable })
+	return len(m.RoutedNodeAddresses()) > 0 || slices.ContainsFunc(m.Rules, func(r Rule) bool { return r.Table == LocalSiteTable })
 }
 
 // RoutedNodeAddresses returns the addresses of other nodes that have routes into the mesh.
 func (m Mesh) RoutedNodeAddresses() map[netip.Addr]bool {
 	routed := make(map[netip.Addr]bool, len(m.Fallbacks))
 	for _, f := range m.Fallbacks {
-		routed[f.CIDR.Addr()] = true
+		if f.Table != MeshTable {
+			routed[f.CIDR.Addr()] = true
+		}
 	}
 	return routed
 }

@@ -244,6 +244,7 @@ func TestClosedTunnelDefersOnlyTheFirstNodeRoutes(t *testing.T) {
 		want    string
 	}{
 		"after a reboot":                {Mesh{}, "0 c"},
+		"after a reboot, with a hub":    {Mesh{Fallbacks: []Fallback{{CIDR: RelayRange(), Table: MeshTable}}}, "0 c"},
 		"after a restart":               {established, "7952 c"},
 		"after the routes were flushed": {Mesh{Rules: established.Rules}, "7952 c"},
 		"after the rules were flushed":  {Mesh{Fallbacks: established.Fallbacks}, "7952 c"},

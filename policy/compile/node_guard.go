@@ -1,6 +1,7 @@
 package compile
 
 import (
+	"math/bits"
 	"net/netip"
 	"slices"
 
@@ -139,7 +140,8 @@ const anyKithInterface = "kith*"
 // The guard names the packets that it drops, instead of dropping all: with br_netfilter, the postrouting hook also sees the frames
 // of bridged VMs, which this node does not route.
 func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
-	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark & (g.UnderlayMark - 1)}
+	// Without its highest bit the mark bypasses nothing. It keeps ArrivedBit, so it is no stamp if other software saves it to conntrack.
+	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark))}
 	toPeer := func(chain string) []ruleset.Rule {
 		return perFamily(func(f ipFamily) ruleset.Rule { return to(chain, isIn(f.tunneled, f.destination)) })
 	}
