@@ -29,6 +29,23 @@ func (a *agent) openAttachments() (err error) {
 	return nil
 }
 
+// startupLimit is how long after the agent's start an ADD waits for it to become ready, instead of failing with the reason.
+const startupLimit = 20 * time.Second
+
+// awaitStartup returns once the agent is ready, or startupLimit has passed.
+func (a *agent) awaitStartup(ctx context.Context) {
+	ctx, cancel := context.WithDeadline(ctx, a.started.Add(startupLimit))
+	defer cancel()
+	changed := a.readyChanged.Subscribe()
+	defer a.readyChanged.Unsubscribe(changed)
+	for ctx.Err() == nil && len(a.notReady()) > 0 {
+		select {
+		case <-ctx.Done():
+		case <-changed:
+		}
+	}
+}
+
 // flushJournal retries a failed write of the IPAM journal. It polls, because the kernel has no event for free disk space.
 func (a *agent) flushJournal(ctx context.Context) error {
 	return a.onPodChange(ctx, nil, func() time.Time {

@@ -94,8 +94,9 @@ func (a *agent) serve(ctx context.Context) error {
 	if err := a.links.IgnoreARP(ctx); err != nil {
 		a.log.Error("failed to set arp_ignore; pods attached by an older agent can fill the node's neighbor table", "error", err)
 	}
+	started := make(chan struct{})
 	s := server.New(server.Options{
-		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log,
+		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log, Started: started,
 		Ended: func() { a.repairer.Ended(); a.pods.changed.Notify() }, Done: a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
@@ -119,6 +120,7 @@ func (a *agent) serve(ctx context.Context) error {
 	g.Go(func() error { return a.repairer.Run(ctx, sides, s.TryHold) })
 	g.Go(func() error { return a.repairPodSides(ctx, s.TryHold) })
 	g.Go(func() error { return a.flushJournal(ctx) })
+	g.Go(func() error { a.awaitStartup(ctx); close(started); return nil })
 	return g.Wait()
 }
 

@@ -30,6 +30,13 @@ func read(body io.Reader, command cni.Command) (cni.Request, error) {
 func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 	finished := s.Adding(r.Pod)
 	defer func() { finished(err) }()
+	if s.Started != nil {
+		select {
+		case <-s.Started:
+		case <-ctx.Done():
+			return nil, fmt.Errorf("wait for the agent to start: %w", ctx.Err())
+		}
+	}
 	unlock, err := s.locks.container(ctx, r.ContainerID)
 	if err != nil {
 		return nil, err

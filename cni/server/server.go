@@ -61,6 +61,8 @@ type Options struct {
 	// Adding, if there is one, is called when an ADD starts, and the function that it returns with the result. An ADD that fails
 	// later, in the plugin, is reported a second time with that error.
 	Adding func(cni.Pod) (finished func(error))
+	// Started, if there is one, delays every ADD until it is closed. The kubelet would repeat a refused ADD only after 10 to 15 seconds.
+	Started <-chan struct{}
 }
 
 // Server serves the operations.

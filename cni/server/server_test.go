@@ -103,6 +103,35 @@ func TestAddResultsAreReportedIncludingFailuresInThePlugin(t *testing.T) {
 	}
 }
 
+func TestOnlyAddWaitsForTheAgentToStart(t *testing.T) {
+	s, started, adding := newNode().server(0), make(chan struct{}), make(chan struct{})
+	s.Deps.Ready = func(context.Context) error {
+		select {
+		case <-started:
+			return nil
+		default:
+			return cni.ErrUnavailable
+		}
+	}
+	socket := start(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Started: started, Adding: func(cni.Pod) func(error) {
+		close(adding)
+		return func(error) {}
+	}}))
+	added := make(chan error, 1)
+	go func() { _, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "a")); added <- err }()
+	<-adding
+	if _, err := post(t.Context(), socket, "/cni/del", call(cni.CommandDel, "b")); err != nil {
+		t.Errorf("DEL during startup: got %v, want success", err)
+	}
+	if _, err := post(t.Context(), socket, "/cni/status", call(cni.CommandStatus, "")); err == nil {
+		t.Error("STATUS during startup: got success, want an error")
+	}
+	close(started)
+	if err := <-added; err != nil {
+		t.Errorf("ADD during startup: got %v, want success once the agent is ready", err)
+	}
+}
+
 func TestRefusals(t *testing.T) {
 	n := newNode()
 	n.notReady = errors.New("not yet")

@@ -72,6 +72,11 @@ func inPodReports() []mutant {
 	const starts, test = "internal/localpod/starts.go", "TestStartTrackerReportsOnlyPersistentFailures"
 	return []mutant{
 		{
+			name: "an ADD is refused while the agent starts", file: "cni/server/operations.go",
+			right: "if s.Started != nil {", wrong: "if false {",
+			pkg: "./cni/server", test: "TestOnlyAddWaitsForTheAgentToStart", says: "ADD during startup",
+		},
+		{
 			name: "failing pod starts are not reported", file: starts,
 			right: "err != nil && !reportedElsewhere(err)", wrong: "false",
 			pkg: "./internal/localpod", test: test, says: "persistent",
