@@ -1,6 +1,7 @@
 // Package localpod compares the pods that the API server has on a node with the node's attachments. It is pure.
 //
-// Input: a Node. Output: the problems of its pods, and the host ports that must be forwarded.
+// Input: a Node. Output: the problems of its pods, and the host ports that must be forwarded. StartTracker adds the pods
+// whose CNI ADD keeps failing.
 //
 // Invariant: a missing attachment is reported only after a grace period, because a pod's status lags behind its sandbox.
 //
@@ -11,6 +12,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/kithnet/kith/agentapi"
@@ -20,6 +22,9 @@ import (
 const (
 	grace    = 10 * time.Second
 	recreate = "Delete the pod so that it is recreated, or drain the node."
+
+	allowMirrorPod = "Kith needs the pod in the API server to know its policies. For a static pod, allow its mirror pod " +
+		"(mirrorPodNamespaces, Pod Security admission, an existing namespace) or use hostNetwork."
 )
 
 // Pod is a pod of this node that uses the pod network and has not finished.
@@ -85,25 +90,36 @@ type Checker struct {
 // Check returns the current problems, and when the next grace period ends, which is zero if there is none.
 func (c *Checker) Check(n Node, now time.Time) (problems []agentapi.Problem, next time.Time) {
 	missing := map[string]time.Time{}
+	afterGrace := func(p agentapi.Problem) {
+		since, known := c.missingSince[p.Object]
+		if !known {
+			since = now
+		}
+		missing[p.Object] = since
+		if due := since.Add(grace); !now.Before(due) {
+			problems = append(problems, p)
+		} else if next.IsZero() || due.Before(next) {
+			next = due
+		}
+	}
 	for _, p := range n.Pods {
 		problems = append(problems, n.reservedPorts(p)...)
 		if _, attached := n.attachment(p); attached || !p.NeedsAttachment || len(p.Addresses) == 0 {
 			continue
 		}
-		name := object(p.Namespace, p.Name)
-		since, known := c.missingSince[name]
-		if !known {
-			since = now
-		}
-		missing[name] = since
-		if due := since.Add(grace); !now.Before(due) {
-			problems = append(problems, agentapi.Problem{
-				Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Object: name,
-				Detail: fmt.Sprintf("has the IP %s but no Kith interface, usually because another CNI plugin started it", p.Addresses[0]),
-				Effect: "It cannot reach other pods, and network policies do not apply to it.", Remedy: recreate,
+		afterGrace(agentapi.Problem{
+			Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Object: object(p.Namespace, p.Name),
+			Detail: fmt.Sprintf("has the IP %s but no Kith interface, usually because another CNI plugin started it", p.Addresses[0]),
+			Effect: "It cannot reach other pods, and network policies do not apply to it.", Remedy: recreate,
+		})
+	}
+	// Any other pod that the API server no longer has is being terminated.
+	for _, a := range n.Attachments {
+		if a.Complete && isStatic(a.Pod) && !isListed(n.Pods, a.Pod) {
+			afterGrace(agentapi.Problem{
+				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: object(a.Pod.Namespace, a.Pod.Name),
+				Detail: "this static pod has lost its mirror pod", Effect: "Its traffic is dropped.", Remedy: allowMirrorPod,
 			})
-		} else if next.IsZero() || due.Before(next) {
-			next = due
 		}
 	}
 	c.missingSince = missing
@@ -143,6 +159,13 @@ func (n Node) outsideCIDRs() []agentapi.Problem {
 		}
 	}
 	return all
+}
+
+// isStatic reports whether the pod comes from the kubelet's manifests. Its UID is then a hash in hex, not the API server's UUID.
+func isStatic(p cni.Pod) bool { return len(p.UID) == 32 && !strings.Contains(p.UID, "-") }
+
+func isListed(pods []Pod, pod cni.Pod) bool {
+	return slices.ContainsFunc(pods, func(p Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name })
 }
 
 func object(namespace, name string) string { return "pod " + namespace + "/" + name }

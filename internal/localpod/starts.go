@@ -66,13 +66,13 @@ func reportedElsewhere(err error) bool {
 func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem {
 	var all []agentapi.Problem
 	for pod, a := range t.pods {
-		inAPI := slices.ContainsFunc(listed, func(p Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name })
+		inAPI := isListed(listed, pod)
 		p := agentapi.Problem{
 			Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError, Object: object(pod.Namespace, pod.Name),
 			Effect: "The pod stays in ContainerCreating.", Remedy: "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
 		}
 		// The only ADD of a pod that was deleted meanwhile times out too, but the kubelet does not repeat it.
-		wanted := inAPI || a.failures+a.running > 1
+		wanted := inAPI || isStatic(pod) || a.failures+a.running > 1
 		switch {
 		case !wanted || !a.active(now):
 			continue
@@ -84,8 +84,7 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 			continue
 		}
 		if !inAPI {
-			p.Remedy = "The API server has no such pod, so its policies are unknown. If it is a static pod, allow its mirror pod " +
-				"(mirrorPodNamespaces, Pod Security admission, an existing namespace) or use hostNetwork."
+			p.Remedy = allowMirrorPod
 		}
 		all = append(all, p)
 	}

@@ -52,3 +52,25 @@ func TestStartTrackerReportsOnlyPersistentFailures(t *testing.T) {
 		}
 	}
 }
+
+func TestStaticPodWithoutAMirrorPodIsReported(t *testing.T) {
+	const hash, uuid = "3c7a9b1e5d2f4a6c8e0b1d3f5a7c9e2b", "3c7a9b1e-5d2f-4a6c-8e0b-1d3f5a7c9e2b"
+	for _, tt := range []struct {
+		uid           string
+		listed        []Pod
+		running, hung int // problems of a running pod, and of one in its first ADD
+	}{{hash, nil, 1, 1}, {hash, []Pod{{Namespace: "shop", Name: "web"}}, 0, 1}, {uuid, nil, 0, 0}} {
+		var checker Checker
+		var tracker StartTracker
+		pod, start := cni.Pod{Namespace: "shop", Name: "web", UID: tt.uid}, time.Unix(1000, 0)
+		node := Node{Pods: tt.listed, Attachments: []cni.Attachment{{Pod: pod, Complete: true}}}
+		if early, _ := checker.Check(node, start); len(early) > 0 {
+			t.Errorf("%+v: got %v within the grace period, want nothing", tt, early)
+		}
+		tracker.Start(pod, start)
+		running, _ := checker.Check(node, start.Add(grace))
+		if hung := tracker.Problems(tt.listed, start.Add(startGrace)); len(running) != tt.running || len(hung) != tt.hung {
+			t.Errorf("%+v: got %v while it runs and %v while it starts", tt, running, hung)
+		}
+	}
+}

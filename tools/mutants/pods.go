@@ -92,6 +92,11 @@ func inPodReports() []mutant {
 			pkg: "./internal/localpod", test: test, says: "static pod",
 		},
 		{
+			name: "a static pod loses its mirror pod unnoticed", file: "internal/localpod/localpod.go",
+			right: "a.Complete && isStatic(a.Pod)", wrong: "false",
+			pkg: "./internal/localpod", test: "TestStaticPodWithoutAMirrorPodIsReported",
+		},
+		{
 			name: "kith why takes a multicast group for an external host", file: "policy/why/journey.go",
 			right: "return a.IsMulticast() || ", wrong: "return ",
 			pkg: "./policy/why", test: "TestMulticastFromAPodStops",
