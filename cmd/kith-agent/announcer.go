@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"github.com/kithnet/kith/identity/announce"
@@ -14,11 +15,16 @@ const (
 	followEvery = 5 * time.Second
 	// startupEvery replaces it until the existing pods are announced.
 	startupEvery = time.Second
+	// renewEvery lets an announcement survive several lost renewals.
+	renewEvery = announce.Lifetime / 6
 )
 
 // keepAnnouncer keeps the announcer's list of nodes current. Once after startup it announces the existing pods, because the
-// previous agent may have exited before it could.
+// previous agent may have exited before it could. It also renews announcements until the API reports the IPs.
 func (a *agent) keepAnnouncer(ctx context.Context) error {
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
+	renewing.Go(func() { a.enforcer.RenewAnnouncements(ctx, a.announcer, renewEvery) })
 	changed := a.meshChanged.Subscribe()
 	follow, announced, failed := true, false, ""
 	for {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/netip"
+	"time"
 
 	"github.com/kithnet/kith/cni"
 	"github.com/kithnet/kith/identity"
@@ -77,5 +78,29 @@ func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
 	}
 	for _, at := range unstated {
 		announce(e.log, to, at)
+	}
+}
+
+// RenewAnnouncements repeats the announcements of pods whose status has no IPs yet, until ctx ends. Otherwise they would expire
+// during an API outage, and other nodes would stop recognizing a pod that started just before it.
+func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interval time.Duration) {
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		// Announcing on the enforcer's goroutine keeps a renewal from overtaking the withdrawal of its addresses.
+		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when ctx ends
+			// Before the pods are listed, every status seems to lack IPs.
+			if !e.Completed() {
+				return
+			}
+			for _, at := range c.Unstated() {
+				announce(e.log, to, at)
+			}
+		})
 	}
 }

@@ -1,0 +1,44 @@
+package enforce
+
+import (
+	"net/netip"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy/compile"
+)
+
+type announcementCounter struct{ atomic.Int32 }
+
+func (c *announcementCounter) Announce(identity.Pin, []netip.Addr) error { c.Add(1); return nil }
+
+func (c *announcementCounter) Withdraw([]netip.Addr) error { return nil }
+
+func TestAnnouncementIsRenewedUntilStatusHasIPs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const interval = 10 * time.Second
+		e, _ := startEnforcer(t, &memoryTable{})
+		var announcements announcementCounter
+		go e.RenewAnnouncements(t.Context(), &announcements, interval)
+		time.Sleep(interval / 2)
+		expect := func(when string, want int32) {
+			t.Helper()
+			time.Sleep(30 * interval)
+			if got := announcements.Swap(0); got != want {
+				t.Errorf("%s: got %d announcements, want %d", when, got, want)
+			}
+		}
+		e.Update(func(c *compile.Compiler) { c.PutAttachment(Attachment(testAttachment)) })
+		expect("before the first list", 0)
+		e.Update(func(c *compile.Compiler) { putInput(c); putPod(c) })
+		e.Complete()
+		expect("without IPs in the status", 30)
+		e.Update(func(c *compile.Compiler) {
+			c.PutPod(identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Addresses: testAttachment.Addresses})
+		})
+		expect("with IPs in the status", 0)
+	})
+}
