@@ -1,0 +1,17 @@
+package main
+
+// inAPIOutages make an outage of the API server interrupt traffic, or outlast its end.
+func inAPIOutages() []mutant {
+	return []mutant{
+		{
+			name: "watches back off for a minute", file: "cmd/kith-agent/api_reconnect.go",
+			right: "Transport: watchRedialer{transport, log}", wrong: "Transport: transport",
+			pkg: "./cmd/kith-agent", test: "TestWatchResumesSoonAfterAPIOutage", says: "want at most",
+		},
+		{
+			name: "a pod IP announcement expires during an API outage", file: "policy/enforce/announcing_gate.go",
+			right: "for _, at := range c.Unstated() {", wrong: "for _, at := range c.Unstated()[:0] {",
+			pkg: "./policy/enforce", test: "TestAnnouncementIsRenewedUntilStatusHasIPs", says: "without IPs in the status",
+		},
+	}
+}
