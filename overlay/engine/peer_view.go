@@ -37,6 +37,12 @@ func (o other) pair(lane int) preshared.Pair {
 // preferredLane is the lane of the newest generation that both nodes have.
 func (o other) preferredLane() int { return int(min(o.own, o.claim.Generation) % claim.Lanes) }
 
+// steady reports whether gossip can reach the node. Between sites the tunnel must also have worked for a while, because after an
+// outage one lane recovers before the other.
+func (o other) steady(now time.Time) bool {
+	return o.alive && (!o.remote || !o.probe.Responsive.IsZero() && now.Sub(o.probe.Responsive) >= activeFor)
+}
+
 // probesByNode returns the probe results. There are none without LanesOptions.Probes.
 func (l *Lanes) probesByNode() map[string]path.Path {
 	if l.sites.probes == nil {

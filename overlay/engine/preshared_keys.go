@@ -56,6 +56,9 @@ const (
 	doubtAfter = 30 * time.Second
 )
 
+// requestLifetime exceeds the interval at which a node repeats a request.
+const requestLifetime = 5 * time.Second
+
 func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, messenger Messenger) *presharedKeys {
 	kept, err := store.LoadSecrets()
 	if err != nil {
@@ -107,11 +110,11 @@ func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) e
 				k.discard(o, lane, "no handshake completes with it")
 			}
 			// A secret that is replaced stays in the device until the response arrives.
-			if replace := failed && k.willing && o.alive; !replace && !k.lacks(o, lane) {
+			if replace := failed && k.willing && o.steady(now); !replace && !k.lacks(o, lane) {
 				continue
 			}
 			patient := since(lacking, k.lacking, pair, now) >= secondAsks
-			if asks > 0 && (k.self < o.Name || patient && !k.yields(o, lane)) && !o.party.InUse[lane] && !k.agreements.Asked(o.party, lane, now) {
+			if asks > 0 && (k.self < o.Name || patient && !k.yields(o, lane, now)) && !o.party.InUse[lane] && !k.agreements.Asked(o.party, lane, now) {
 				asks--
 				if err := k.ask(o.party, lane, now); err != nil {
 					return err
@@ -124,8 +127,8 @@ func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) e
 
 // yields reports whether the routes must move to a lane because the peer asks for the secret of the other one. A pending request
 // would keep them from moving, and two nodes that send on different lanes would wait for each other forever.
-func (k *presharedKeys) yields(o other, lane int) bool {
-	return o.lane == 1-lane && o.fresh[lane] && k.agreements.Wanted(o.party, o.lane).After(o.shook[o.lane])
+func (k *presharedKeys) yields(o other, lane int, now time.Time) bool {
+	return o.lane == 1-lane && o.fresh[lane] && o.fresh[o.lane] && k.requested(o, o.lane, now)
 }
 
 // expendable reports whether a secret that completes no handshake may be discarded without proof that the peer lacks it. For one
@@ -201,7 +204,8 @@ func (k *presharedKeys) doubts(o other, lane int) bool {
 		reachable = o.probe.Silent.IsZero() || h.observed.Sub(h.initiated) < deadAfter
 	}
 	key := k.key(o, lane)
-	return reachable && !key.IsZero() && (o.have[lane] == key || o.history.trial.running) && !o.fresh[lane]
+	installed := o.have[lane] == key || o.history.trial.running
+	return reachable && !key.IsZero() && installed && k.settled(o, lane) && !o.fresh[lane]
 }
 
 // neededForGossip returns the lanes to another site whose secret must not change now. The negotiation travels through the tunnel
@@ -258,10 +262,17 @@ func (k *presharedKeys) shook(o other, lane int, now time.Time) time.Time {
 		return time.Time{}
 	}
 	// So is one before the other end asked for a secret, as it does when it has none: its Node was recreated, or its disk lost.
-	if !o.shook[lane].After(k.agreements.Wanted(o.party, lane)) {
+	if k.requested(o, lane, now) {
 		return time.Time{}
 	}
 	return o.shook[lane]
+}
+
+// requested reports whether the peer has asked for the secret of a lane in use since its last handshake. A lane that has no secret
+// still works, so there the request counts only while the peer repeats it.
+func (k *presharedKeys) requested(o other, lane int, now time.Time) bool {
+	wanted := k.agreements.Wanted(o.party, lane)
+	return !o.shook[lane].After(wanted) && (!k.key(o, lane).IsZero() || now.Sub(wanted) < requestLifetime)
 }
 
 // settled says that the device may have what was agreed on.

@@ -86,6 +86,9 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 	switch arrived := received - h.received; {
 	case handshake.After(h.handshake):
 		h.active, h.unanswered = handshake, time.Time{}
+		if h.resetAt.Equal(h.observed) { // an agent that is starved of CPU time must not reset the lane again and again
+			h.active = now
+		}
 	case arrived == 0:
 	case handshake.IsZero() || arrived == 2*initiationSize || arrived%transportPadding == initiationSize%transportPadding:
 		if !handshake.IsZero() && arrived%initiationSize != 0 {

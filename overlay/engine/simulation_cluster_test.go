@@ -241,7 +241,8 @@ func (n *simNode) packetLoss(share float64) simFault {
 }
 
 func (n *simNode) wireGuardBlocked() simFault {
-	return n.sim.dropPackets("a firewall drops WireGuard at "+n.name, linkFault{matches: n.isEndpoint, loss: 1, onlyWireGuard: true})
+	all := func(*wgMessage) bool { return true }
+	return n.sim.dropPackets("a firewall drops WireGuard at "+n.name, linkFault{matches: n.isEndpoint, loss: 1, only: all})
 }
 
 func (n *simNode) partition(peer *simNode) simFault {

@@ -182,9 +182,10 @@ func (s *simSite) lookup(now time.Duration, port uint16, remote netip.AddrPort) 
 
 // linkFault drops a share of the underlay packets that it matches.
 type linkFault struct {
-	matches       func(from, to *simNode) bool
-	loss          float64
-	onlyWireGuard bool
+	matches func(from, to *simNode) bool
+	loss    float64
+	// only limits the fault to some WireGuard messages. It may be nil.
+	only func(*wgMessage) bool
 }
 
 // output routes a packet as the node's kernel does: into a lane if a mesh route matches, otherwise onto the underlay.
@@ -228,7 +229,7 @@ func (s *simulation) transmit(from *simNode, p simPacket) {
 		return
 	}
 	for _, f := range s.linkFaults {
-		if (p.wireGuard != nil || !f.onlyWireGuard) && f.matches(from, to) && s.random.Float64() < f.loss {
+		if (f.only == nil || p.wireGuard != nil && f.only(p.wireGuard)) && f.matches(from, to) && s.random.Float64() < f.loss {
 			return
 		}
 	}
@@ -266,7 +267,7 @@ func (s *simulation) resolve(from *simNode, p *simPacket) *simNode {
 // reachesAPI reports whether a node can use the API server, which runs on the first node's network.
 func (s *simulation) reachesAPI(n *simNode) bool {
 	for _, f := range s.linkFaults {
-		if server := s.nodes[0]; n != server && f.loss > 0.8 && !f.onlyWireGuard && (f.matches(n, server) || f.matches(server, n)) {
+		if server := s.nodes[0]; n != server && f.loss > 0.8 && f.only == nil && (f.matches(n, server) || f.matches(server, n)) {
 			return false
 		}
 	}

@@ -73,6 +73,23 @@ func TestPacketLossKeepsPostQuantumProtection(t *testing.T) {
 	}
 }
 
+// TestBlockedTunnelRarelyRenegotiates blocks WireGuard but not gossip, so that no replacement key completes a handshake either.
+func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
+	forSeeds(t, 1, []topology{"nn"}, func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		s.inject(0, 2*time.Minute, s.nodes[0].wireGuardBlocked())
+		numbers := map[uint64]bool{}
+		for range 120 {
+			s.runFor(time.Second)
+			numbers[s.nodes[0].disk.secrets[0].Number] = true
+		}
+		if len(numbers) > 8 {
+			s.fail("got %d preshared keys for one lane in two minutes, want about one per %s", len(numbers), doubtAfter)
+		}
+		s.verifyRecovery(recoveryLimit)
+	})
+}
+
 // TestOutageDuringRotationKeepsProtection interrupts gossip when the new lane has WireGuard keys, but no preshared key yet.
 func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn", "H p"}, func(s *simulation) {
@@ -86,6 +103,17 @@ func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 		s.inject(0, 45*time.Second, b.wireGuardBlocked())
 		s.inject(0, 20*time.Second, b.reboot())
 		s.verifyRecovery(recoveryLimit)
+	})
+}
+
+// TestDroppedResponsesCauseNoDowngrade makes each node see what a peer without preshared keys would cause: initiations arrive, and
+// no handshake completes. Handshakes without a preshared key are let through.
+func TestDroppedResponsesCauseNoDowngrade(t *testing.T) {
+	forSeeds(t, 2, []topology{"H p", "s H"}, func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		protected := func(m *wgMessage) bool { return m.kind != wgInitiation && !m.session.preshared.IsZero() }
+		fault := s.dropPackets("only initiations and unprotected sessions pass", linkFault{matches: s.nodes[1].isEndpoint, loss: 1, only: protected})
+		s.verifyKeysSurvive(2*time.Minute, fault, recoveryLimit)
 	})
 }
 

@@ -26,18 +26,30 @@ func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scena
 // forSeeds runs a scenario with the seeds from 0 to count-1. KITH_MESH_SEEDS replaces the count, and KITH_MESH_SEED runs one
 // seed with a trace.
 func forSeeds(t *testing.T, count uint64, layouts []topology, scenario func(*simulation)) {
-	t.Helper()
-	first, trace := uint64(0), io.Writer(nil)
+	first, name, trace := uint64(0), t.Name(), io.Writer(nil)
 	if n, ok := numberFromEnv(t, "KITH_MESH_SEEDS"); ok {
 		count = n
 	}
 	if n, ok := numberFromEnv(t, "KITH_MESH_SEED"); ok {
 		first, count, trace = n, 1, t.Output()
 	}
-	for seed := first; seed < first+count; seed++ {
-		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, trace, scenario); failure != "" {
-			t.Errorf("%s\nfor a trace: KITH_MESH_SEED=%d go test ./overlay/engine -run '^%s$'", failure, seed, t.Name())
+	run := func(t *testing.T, from, to uint64) {
+		for seed := from; seed < to; seed++ {
+			if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, trace, scenario); failure != "" {
+				t.Errorf("%s\nfor a trace: KITH_MESH_SEED=%d go test ./overlay/engine -run '^%s$'", failure, seed, name)
+			}
 		}
+	}
+	const batch = 250
+	if count <= batch {
+		run(t, first, first+count)
+		return
+	}
+	for from := uint64(0); from < count; from += batch {
+		t.Run(fmt.Sprint("from seed ", from), func(t *testing.T) {
+			t.Parallel()
+			run(t, from, min(from+batch, count))
+		})
 	}
 }
 
@@ -69,7 +81,7 @@ func (s *simulation) randomFault() (f simFault, length time.Duration) {
 		n.lineOutage(), n.partition(peer), n.oneWayPartition(peer), n.packetLoss(0.1 + 0.8*s.random.Float64()), n.wireGuardBlocked(),
 		n.agentRestart(), n.wireGuardCrash(), n.reboot(), n.diskLoss(), n.presharedKeyLoss(), n.lateWatch(), n.lateAnnotations(),
 	}
-	longest := []time.Duration{3, 10, 10, 30, 30, 60, 60, 60, 120, 320}[s.random.IntN(10)] * time.Second
+	longest := []time.Duration{3, 3, 10, 10, 10, 10, 30, 30, 30, 30, 60, 60, 60, 60, 120, 320}[s.random.IntN(16)] * time.Second
 	return lasting[s.random.IntN(len(lasting))], s.between(longest/4, longest)
 }
 
