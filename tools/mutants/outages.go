@@ -1,0 +1,63 @@
+package main
+
+// inOutages prolong an outage of the mesh, or let one remove a preshared key. The mesh simulation catches them.
+func inOutages() []mutant {
+	const pkg, keys, sessions, recovery = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/sessions.go", "overlay/engine/key_recovery.go"
+	return []mutant{
+		{
+			name: "silence between sites discards preshared keys", file: keys,
+			right: "reachable = o.probe.Silent.IsZero() || h.observed.Sub(h.initiated) < deadAfter", wrong: "reachable = h != nil",
+			pkg: pkg, test: "TestLineOutageEndsWithTheLine/300",
+		},
+		{
+			name: "a preshared key is discarded 30 seconds after its peer was recreated", file: keys,
+			right: "if failed && k.expendable(o, lane, now) {", wrong: "if failed {",
+			pkg: pkg, test: "TestPacketLossKeepsPostQuantumProtection",
+		},
+		{
+			name: "an outage diverts traffic to a lane without a preshared key", file: sessions,
+			right: "if l.preshared.onlyProtected(o, lane) {", wrong: "if false {",
+			pkg: pkg, test: "TestOutageDuringRotationKeepsProtection",
+		},
+		{
+			name: "both lanes are negotiated at once before sites are advertised", file: "overlay/engine/peer_view.go",
+			right: "if seen.sites.InOtherSite(n.Name) {", wrong: "if o.remote {",
+			pkg: pkg, test: "TestFirstInstallationAcrossSites",
+		},
+		{
+			name: "routes move on the evidence of an old handshake", file: sessions,
+			right: "in.Now.Sub(h.active) < activeFor {", wrong: "in.Now.Sub(h.active) < rotation.RejectAfterTime {",
+			pkg: pkg, test: "TestRestartedAgentAvoidsStaleLane",
+		},
+		{
+			name: "a rebooted node leaves the idle lane without a session", file: "overlay/compute.go",
+			right: " && !path.Initiate[lane] {", wrong: " {",
+			pkg: pkg, test: "TestRebootedNodeRestoresBothLanes",
+		},
+		{
+			name: "a restarted hub waits to be called", file: "overlay/engine/site_path.go",
+			right: "return in.remembered[lane]", wrong: "return netip.AddrPort{}",
+			pkg: pkg, test: "TestRestartedHubCallsItsPeers",
+		},
+		{
+			name: "a peer's lost preshared keys go unnoticed", file: recovery,
+			right: "keyTrial{started: now, running: true}", wrong: "keyTrial{started: now}",
+			pkg: pkg, test: "TestLostPresharedKeysAreRenegotiated",
+		},
+		{
+			name: "both nodes try the same lane without its preshared key", file: recovery,
+			right: "if l.self < o.Name {", wrong: "if l.self != o.Name {",
+			pkg: pkg, test: "TestDroppedResponsesCauseNoDowngrade",
+		},
+		{
+			name: "a replaced preshared key is replaced again at once", file: keys,
+			right: "installed && k.settled(o, lane) &&", wrong: "installed &&",
+			pkg: pkg, test: "TestBlockedTunnelRarelyRenegotiates",
+		},
+		{
+			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
+			right: "ok && q.message.number <= asked.number {", wrong: "ok && q.message != nil {",
+			pkg: "./overlay/preshared", test: "TestLateRequestEndsWithOneSecret",
+		},
+	}
+}
