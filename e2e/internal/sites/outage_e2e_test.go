@@ -1,0 +1,85 @@
+//go:build e2e
+
+package sites
+
+import (
+	"fmt"
+	"net/netip"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/cluster"
+)
+
+// recoveryLimit is how long traffic may take to return after a line does.
+const recoveryLimit = 15 * time.Second
+
+// TestLineOutages cuts off a site behind NAT for increasing times. Its pairs with the hub and with the other site must recover
+// promptly, and no node may change its stored preshared keys.
+func TestLineOutages(t *testing.T) {
+	l := start(t, cluster.Spec{Name: "outages", Nodes: 3, Stack: cluster.IPv4, Topology: cluster.Sites})
+	l.must(l.InstallWithNodeEncryption(t.Context(), l.image, l.manifest()))
+	l.startServers()
+	home, symmetric := l.members[1], l.members[2]
+	l.awaitRelay(home, symmetric)
+	keys := l.settledPresharedKeys()
+	for _, length := range []time.Duration{25 * time.Second, 50 * time.Second, 120 * time.Second, 300 * time.Second} {
+		l.must(l.Cut(home.Name))
+		time.Sleep(length)
+		l.must(l.Heal(home.Name))
+		recovery := l.measureRecovery()
+		t.Logf("after an outage of %s, all pairs carry traffic after %s", length, recovery.Round(100*time.Millisecond))
+		if recovery > recoveryLimit {
+			t.Errorf("after an outage of %s: got traffic after %s, want it within %s", length, recovery, recoveryLimit)
+		}
+		l.awaitRelay(home, symmetric)
+		if now := l.settledPresharedKeys(); now != keys {
+			t.Errorf("after an outage of %s: got the preshared key files\n%swant them unchanged:\n%s", length, now, keys)
+			keys = now
+		}
+	}
+}
+
+// settledPresharedKeys returns a checksum of each node's stored keys once no negotiation is under way.
+func (l *lab) settledPresharedKeys() (checksums string) {
+	l.await("the preshared keys are stable", func() error {
+		before := checksums
+		time.Sleep(5 * time.Second)
+		checksums = ""
+		for _, m := range l.members {
+			checksums += m.Name + " " + l.onNode(m.Name, "sha256sum", "/var/lib/kith/preshared") + "\n"
+		}
+		if checksums != before {
+			return fmt.Errorf("they changed to:\n%s", checksums)
+		}
+		return nil
+	})
+	return checksums
+}
+
+// measureRecovery returns the time until the pods of every pair have exchanged a datagram. It sends one every 200 ms, so the
+// result does not include a retransmission timeout.
+func (l *lab) measureRecovery() time.Duration {
+	started := time.Now()
+	var pairs sync.WaitGroup
+	l.pairs(func(from, to *member) {
+		conn, err := route{namespace: from.podNamespace, network: "udp", to: netip.AddrPortFrom(to.podIPs[0], podPort)}.dial()
+		l.must(err)
+		pairs.Go(func() {
+			defer conn.Close()
+			reply := make([]byte, 256)
+			for time.Since(started) < patience {
+				next := time.Now().Add(200 * time.Millisecond)
+				_ = conn.SetReadDeadline(next)
+				_, _ = fmt.Fprintln(conn, marker) // an ICMP error for an earlier datagram fails this call
+				if _, err := conn.Read(reply); err == nil {
+					return
+				}
+				time.Sleep(time.Until(next))
+			}
+		})
+	})
+	pairs.Wait()
+	return time.Since(started)
+}
