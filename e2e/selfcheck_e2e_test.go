@@ -64,8 +64,8 @@ func TestSelfCheck(t *testing.T) {
 		says []string
 	}{
 		{"a wrong element", func() error {
-			return asAgent(node, tableMessage(unix.NFT_MSG_DELSETELEM, "ingress4", elements))
-		}, []string{"the kernel allowed selfcheck/front → selfcheck/back:8080 TCP at ingress, but the policies deny it", "of map ingress4 was deleted"}},
+			return asAgent(node, tableMessage(unix.NFT_MSG_DELSETELEM, "isolatedingress4", elements))
+		}, []string{"the kernel allowed selfcheck/front → selfcheck/back:8080 TCP at ingress, but the policies deny it", "of set isolatedingress4 was deleted"}},
 		{"a deleted chain", func() error {
 			return asAgent(node, tableMessage(unix.NFT_MSG_DELRULE, "forward_ingress"), tableMessage(unix.NFT_MSG_DELCHAIN, "forward_ingress"))
 		}, []string{"chain forward_ingress was deleted"}},

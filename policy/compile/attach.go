@@ -34,8 +34,6 @@ func (a *attached) ever(holds func(ingress, egress way) bool) bool {
 
 func isSubject(ingress, egress way) bool { return ingress.bound() || egress.bound() }
 
-func meetsNode(_, egress way) bool { return egress.admin != nil || egress.baseline() != nil }
-
 // baseline is the rest where that is the Baseline tier.
 func (w way) baseline() *chain {
 	if w.rest == nil || w.rest.tier != policy.Baseline {
@@ -128,7 +126,7 @@ func (c *Compiler) attachmentElements(a *attached) []ruleset.ElementChange {
 			Key: ruleset.ExactKey(ruleset.InterfacePart(a.Interface), ruleset.MACPart(a.MAC), ruleset.AddrPart(addr)),
 		})
 		if a.ever(isSubject) {
-			es = append(es, c.subjectElements(a, addr)...)
+			es = append(es, c.dispatchElements(a, addr)...)
 		}
 		for _, other := range own {
 			if other.Is4() == addr.Is4() {
@@ -139,50 +137,6 @@ func (c *Compiler) attachmentElements(a *attached) []ruleset.ElementChange {
 		}
 	}
 	return es
-}
-
-// subjectElements sends a subject's connections to its chains, and its packets without one.
-func (c *Compiler) subjectElements(a *attached, addr netip.Addr) []ruleset.ElementChange {
-	key := ruleset.ExactKey(ruleset.AddrPart(addr))
-	es := []ruleset.ElementChange{{Set: byFamily(addr, ruleset.SetSubjects4, ruleset.SetSubjects6), Key: key}}
-	adminEgress := func(_, egress way) *chain { return egress.admin }
-	for _, m := range []struct {
-		four, six   string
-		admin, rest func(ingress, egress way) *chain
-	}{
-		{ruleset.MapEgress4, ruleset.MapEgress6, adminEgress, func(_, egress way) *chain { return egress.rest }},
-		{ruleset.MapIngress4, ruleset.MapIngress6, func(ingress, _ way) *chain { return ingress.admin }, func(ingress, _ way) *chain { return ingress.rest }},
-	} {
-		if name := c.inOrder(a, c.target(a, m.admin, ""), c.target(a, m.rest, "")); name != "" {
-			es = append(es, ruleset.ElementChange{Set: byFamily(addr, m.four, m.six), Key: key, Value: jump(name)})
-		}
-	}
-	for _, m := range []struct {
-		four, six string
-		chain     func(ingress, egress way) *chain
-		end       string // of the chain's name
-	}{
-		{ruleset.MapAdminEgress4, ruleset.MapAdminEgress6, adminEgress, ""},
-		{ruleset.MapBaselineEgress4, ruleset.MapBaselineEgress6, func(_, egress way) *chain { return egress.baseline() }, ""},
-		{ruleset.MapAdminUntracked4, ruleset.MapAdminUntracked6, adminEgress, forUntracked},
-		{ruleset.MapBaselineUntracked4, ruleset.MapBaselineUntracked6, func(_, egress way) *chain { return egress.baseline() }, forUntracked},
-	} {
-		if name := c.target(a, m.chain, m.end); name != "" {
-			es = append(es, ruleset.ElementChange{Set: byFamily(addr, m.four, m.six), Key: key, Value: jump(name)})
-		}
-	}
-	if a.ever(meetsNode) {
-		es = append(es, ruleset.ElementChange{Set: byFamily(addr, ruleset.SetCNPEgress4, ruleset.SetCNPEgress6), Key: key})
-	}
-	return es
-}
-
-// inOrder is the chain that asks one of the Admin tier and then another, or the only one of them that there is.
-func (c *Compiler) inOrder(a *attached, admin, rest string) string {
-	if admin == "" || rest == "" {
-		return admin + rest
-	}
-	return c.useShared(a, "tiers_", []ruleset.Rule{call(admin), to(rest)})
 }
 
 func jump(chain string) ruleset.Value {

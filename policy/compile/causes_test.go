@@ -46,7 +46,7 @@ func TestEveryDropHasACause(t *testing.T) {
 			t.Errorf("no rule drops for %s", cause)
 		}
 	}
-	want := []string{"Admin egress", "Admin ingress", "Baseline egress", "NetworkPolicy ingress"}
+	want := []string{"Admin egress", "Admin ingress", "Baseline egress", "NetworkPolicy egress", "NetworkPolicy ingress"}
 	var got []string
 	for name := range deciders {
 		got = append(got, name)

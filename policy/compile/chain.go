@@ -16,10 +16,12 @@ import (
 // chain is the policies of one tier that hold for some local pods in one direction. All pods under the same policies
 // share it, as long as their own port names mean the same.
 type chain struct {
-	name      string
+	key       string // identifies the chain across edits of its policies; sets that an edit leaves unchanged keep their names by it
+	name      string // in the kernel: the key and a hash of versions
 	tier      policy.Tier
 	direction policy.Direction
 	policies  []policy.Name // sorted
+	versions  string        // the policies' fingerprints, concatenated
 	resolved  resolution
 	users     int // attachments
 	contents  []*content
@@ -48,13 +50,12 @@ func (ch *chain) text() string {
 	return b.String()
 }
 
-// nameChain gives a chain its name, or finds the one that is the same. Two chains of which the hash is the same do not
-// share a name, nor each other's rules.
-func (c *Compiler) nameChain(ch *chain) (known *chain) {
+// findChain sets ch.key, and returns the existing chain with the same policies, or nil. Chains whose hashes collide get different keys.
+func (c *Compiler) findChain(ch *chain) (known *chain) {
 	text := ch.text()
 	for n := 0; ; n++ {
-		ch.name = ruleset.ChainName(ch.tier, ch.direction, c.hash(fmt.Sprintf("%d\n%s", n, text)))
-		known = c.chains[ch.name]
+		ch.key = ruleset.ChainName(ch.tier, ch.direction, c.hash(fmt.Sprintf("%d\n%s", n, text)))
+		known = c.chains[ch.key]
 		if known == nil || known.text() == text {
 			return known
 		}
@@ -68,22 +69,26 @@ func (c *Compiler) acquire(t policy.Tier, d policy.Direction, subject *identity.
 		return nil
 	}
 	ch := &chain{tier: t, direction: d}
+	var versions strings.Builder
 	for _, p := range holding {
 		ch.policies = append(ch.policies, p.Key())
+		versions.WriteString(c.fingerprint(p, d))
 	}
 	if d == policy.Ingress {
 		ch.resolved = resolve(subject, holding)
 	}
-	known := c.nameChain(ch)
-	if known != nil {
+	if known := c.findChain(ch); known != nil {
+		if known.versions != versions.String() {
+			c.rebuild(known, versions.String())
+		}
 		known.users++
 		return known
 	}
-	c.chains[ch.name] = ch
+	c.chains[ch.key] = ch
 	for _, p := range ch.policies {
 		c.chainsOf[p] = append(c.chainsOf[p], ch)
 	}
-	c.install(ch)
+	c.install(ch, versions.String())
 	ch.users++
 	return ch
 }
@@ -119,11 +124,7 @@ func (c *Compiler) drop(ch *chain) {
 	old := ch.contents
 	c.empty(ch)
 	c.deleteSets(old)
-	c.want.deleteChain(ch.name)
-	if ch.meetsNode() {
-		c.want.deleteChain(ch.name + forUntracked)
-	}
-	delete(c.chains, ch.name)
+	delete(c.chains, ch.key)
 	for _, p := range ch.policies {
 		c.chainsOf[p] = slices.DeleteFunc(c.chainsOf[p], func(o *chain) bool { return o == ch })
 		if len(c.chainsOf[p]) == 0 {
@@ -132,11 +133,11 @@ func (c *Compiler) drop(ch *chain) {
 	}
 }
 
-// rebuild replaces what a chain contains after one of its policies, or the nodes, changed. What stays the same cancels out.
-func (c *Compiler) rebuild(ch *chain) {
+// rebuild replaces a chain's contents after one of its policies or the network changed. Unchanged parts cause no writes.
+func (c *Compiler) rebuild(ch *chain, versions string) {
 	old := ch.contents
 	c.empty(ch)
-	c.install(ch)
+	c.install(ch, versions)
 	c.deleteSets(old, ch.contents...)
 }
 
@@ -152,7 +153,9 @@ func (c *Compiler) deleteSets(of []*content, others ...*content) {
 }
 
 // install puts a chain with all it needs into the ruleset.
-func (c *Compiler) install(ch *chain) {
+func (c *Compiler) install(ch *chain, versions string) {
+	// A short hash is enough: if it collides, the chain is changed under its old name, which is only slower.
+	ch.versions, ch.name = versions, ch.key+"_"+hash128(versions)[:8]
 	ch.contents, ch.reports = nil, c.network.Reports
 	for _, g := range c.runs(ch) {
 		x := c.build(ch, g)
@@ -194,8 +197,12 @@ func (c *Compiler) fill(x *content) {
 	}
 }
 
-// empty takes out of the ruleset what install put there, but for the sets and the chain themselves.
+// empty removes from the ruleset what install added, except for the sets themselves.
 func (c *Compiler) empty(ch *chain) {
+	c.want.deleteChain(ch.name)
+	if ch.meetsNode() {
+		c.want.deleteChain(ch.name + forUntracked)
+	}
 	for _, x := range ch.contents {
 		c.forget(x)
 		c.unclose(x)

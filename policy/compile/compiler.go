@@ -27,6 +27,7 @@ type Compiler struct {
 	terms       terms
 	shared      map[string]*shared
 
+	fingerprints   map[policy.Name]fingerprints
 	peers          peerIndex
 	chains         map[string]*chain
 	chainsOf       map[policy.Name][]*chain
@@ -44,7 +45,7 @@ type Compiler struct {
 
 // dirt is what recompute has to look at again.
 type dirt struct {
-	policies    map[policy.Name]*policy.Policy // as they were; nil: there was none
+	policies    map[policy.Name]struct{}
 	attachments map[string]struct{}
 	departed    []*attached                     // still in the ruleset
 	renamed     map[*identity.Identity]struct{} // named now, or not any more
@@ -65,7 +66,7 @@ func NewCompiler() *Compiler {
 		byAddress: map[*chain]struct{}{}, names: map[*identity.Identity]*naming{}, domains: map[policy.Domain]int{},
 		lists: map[string]*list{}, hash: hash128, audits: newAudits(),
 		terms: terms{of: map[policy.Name]policy.Term{}}, shared: map[string]*shared{},
-		want: newDesired(), dirty: newDirt(),
+		want: newDesired(), dirty: newDirt(), fingerprints: map[policy.Name]fingerprints{},
 	}
 	c.dirty.network = true
 	c.want.static()
@@ -118,12 +119,13 @@ func (c *Compiler) setAside(p policy.Policy) {
 func (c *Compiler) enforce(p policy.Policy) {
 	c.audits.drop(p.Key())
 	c.terms.put(p)
-	c.dirty.note(p.Key(), c.policies)
+	c.dirty.policies[p.Key()] = struct{}{}
 	if was, ok := c.policies[p.Key()]; ok {
 		c.subjects.delete(was)
 	}
 	c.subjects.put(p)
 	c.policies[p.Key()] = p
+	delete(c.fingerprints, p.Key())
 	if c.policiesIn[p.Namespace] == nil {
 		c.policiesIn[p.Namespace] = map[policy.Name]struct{}{}
 	}
@@ -138,8 +140,9 @@ func (c *Compiler) DeletePolicy(n policy.Name) {
 	}
 	if was, ok := c.policies[n]; ok {
 		c.subjects.delete(was)
-		c.dirty.note(n, c.policies)
+		c.dirty.policies[n] = struct{}{}
 		delete(c.policies, n)
+		delete(c.fingerprints, n)
 		delete(c.policiesIn[n.Namespace], n)
 		if len(c.policiesIn[n.Namespace]) == 0 {
 			delete(c.policiesIn, n.Namespace)

@@ -44,9 +44,7 @@ func dropDetachedSource(source ruleset.Field, own, mesh, self string) ruleset.Ru
 	return drop(isIn(own, source), notIn(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
 }
 
-// toReceivers lead a packet to its receiver's chains.
+// toReceivers returns the rules that evaluate the server's ingress policies.
 func toReceivers() []ruleset.Rule {
-	return []ruleset.Rule{
-		decide(ruleset.ReplySource, ruleset.MapIngress4), decide(ruleset.ReplySource6, ruleset.MapIngress6), dropDetached(), to(ruleset.ChainStampIngress),
-	}
+	return append(ingressDispatcher().enter(), dropDetached(), to(ruleset.ChainStampIngress))
 }

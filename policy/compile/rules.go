@@ -11,31 +11,20 @@ import (
 // maxComment is what the kernel keeps of a rule's comment.
 const maxComment = 127
 
-// rules is the chain in the rule language. It looks at the other end of the connection: for what comes in at who
-// opened it, for what goes out at the real server. A NetworkPolicy's chain ends with a drop; what the others do not
-// decide returns.
+// rules returns the chain's rules. They match the peer: the client for ingress, and the server after DNAT for egress. The entry chain
+// has loaded the peer's identity into the packet's priority. A NetworkPolicy chain ends with a drop, and the other tiers return.
 func (ch *chain) rules() []ruleset.Rule {
 	other4, other6 := ch.others()
 	var rs []ruleset.Rule
-	identities := slices.ContainsFunc(ch.contents, (*content).namesPods)
-	if identities {
-		rs = append(rs, rule(ruleset.PriorityNone{}), rule(ruleset.PriorityMap{Field: other4, Map: ruleset.MapIdentity4}), rule(ruleset.PriorityMap{Field: other6, Map: ruleset.MapIdentity6}))
-	}
-	if slices.ContainsFunc(ch.contents, (*content).closes) {
-		rs = append(rs, unknownRules(other4, other6)...)
-	}
 	for _, x := range ch.contents {
 		rs = append(rs, x.rules(other4, other6)...)
 	}
-	switch {
-	case ch.tier == policy.NetworkPolicy:
+	if ch.tier == policy.NetworkPolicy {
 		// A pod may always reach itself: asked last, since it seldom does.
 		rs = append(rs,
 			to(ch.accepts(), isIn(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
 			to(ch.accepts(), isIn(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)))
 		rs = append(rs, ch.deny(ch.policies)...)
-	case identities:
-		rs = append(rs, rule(ruleset.PriorityNone{}))
 	}
 	return rs
 }
@@ -179,7 +168,7 @@ func (x *content) act(es ...ruleset.Expr) ruleset.Rule {
 		}
 		return dropFor(x.policies, es...)
 	case policy.Pass:
-		return to(passed, es...)
+		return rule(append(es, ruleset.Verdict{Kind: ruleset.Return})...)
 	}
 	return to(x.accepts, es...)
 }

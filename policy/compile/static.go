@@ -11,7 +11,6 @@ import (
 const (
 	allowed   = "allowed"   // a connection that an egress rule accepts: nothing else decides in its direction
 	admitted  = "admitted"  // the same for ingress
-	passed    = "passed"    // a connection that a rule passes to the next tier
 	senders   = "senders"   // what is forwarded, on its way to its sender's chains
 	receivers = "receivers" // the same, on its way to its receiver's
 	ownNode   = "own_node"  // between this node and its pods
@@ -53,7 +52,7 @@ func (w *desired) static() {
 		w.putSet(s)
 	}
 	for _, c := range slices.Concat(
-		guardChains(), policyChains(), errorChains(), ipvsChains(), portChains(), reservedPortChains(), limitChains(), fastPathChains(), forgottenChains(Network{}),
+		guardChains(), policyChains(), dispatchChains(), errorChains(), ipvsChains(), portChains(), reservedPortChains(), limitChains(), fastPathChains(), forgottenChains(Network{}),
 		[]ruleset.Chain{untrackedChain(), piecesChain(), regular(ruleset.MapProved4, nil), regular(ruleset.MapProved6, nil), natChain(nil), masqueradeChain()},
 	) {
 		w.putChain(c)
@@ -174,9 +173,7 @@ func policyChains() []ruleset.Chain {
 			call(errors, ruleset.State{States: ruleset.StateRelated}),
 			to(senders),
 		}),
-		regular(senders, []ruleset.Rule{
-			decide(ruleset.OriginalSource, ruleset.MapEgress4), decide(ruleset.OriginalSource6, ruleset.MapEgress6), to(ruleset.ChainStampEgress),
-		}),
+		regular(senders, append(egressDispatcher().enter(), to(ruleset.ChainStampEgress))),
 		base("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngress}, []ruleset.Rule{
 			call(ruleset.ChainFastPath),
 			call(errors, ruleset.State{States: ruleset.StateRelated}),
@@ -200,16 +197,12 @@ func policyChains() []ruleset.Chain {
 			accept(out(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 58}),
 			to(ownNode, out(veths)),
 		}),
-		regular(ownNode, []ruleset.Rule{
+		regular(ownNode, slices.Concat([]ruleset.Rule{
 			call(unjudged, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			call(lostOwn, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
-			decide(ruleset.OriginalSource, ruleset.MapAdminEgress4), decide(ruleset.OriginalSource6, ruleset.MapAdminEgress6),
-			decide(ruleset.OriginalSource, ruleset.MapBaselineEgress4), decide(ruleset.OriginalSource6, ruleset.MapBaselineEgress6),
-			dropDetached(),
-		}),
+		}, nodeDispatcher().enter(), []ruleset.Rule{dropDetached()})),
 		regular(allowed, []ruleset.Rule{call(ruleset.ChainStampEgress, ruleset.PriorityNone{}), accept()}),
 		regular(admitted, []ruleset.Rule{dropDetached(), call(ruleset.ChainStampIngress, ruleset.PriorityNone{}), accept()}),
-		regular(passed, []ruleset.Rule{rule(ruleset.PriorityNone{})}),
 	}
 }
 

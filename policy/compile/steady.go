@@ -4,12 +4,13 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/kithnet/kith/policy/internal/fastpath"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// fastPathChains are empty, so that every packet is evaluated until the enforcer fills them.
+// fastPathChains returns the fast path in its suspended state, so that every packet is evaluated until the enforcer resumes it.
 func fastPathChains() []ruleset.Chain {
-	return []ruleset.Chain{regular(ruleset.ChainFastPath, nil), regular(ruleset.ChainStampEgress, nil), regular(ruleset.ChainStampIngress, nil)}
+	return fastpath.Mask(0).Chains(fastpath.Suspended)
 }
 
 // steady reports whether the verdicts for a pod change only with the table. Those of scheduled policies change with the clock. Those of

@@ -12,14 +12,6 @@ import (
 // kernel has no identity for its address.
 func (x *content) closes() bool { return x.action == policy.Deny && x.namesPods() }
 
-// unknownRules give the number Unknown to the other end where it is in the cluster, is no node, and has no identity.
-func unknownRules(other4, other6 ruleset.Field) []ruleset.Rule {
-	return []ruleset.Rule{
-		rule(ruleset.PriorityIsNone{}, isIn(ruleset.SetCluster4, other4), notIn(other4, ruleset.SetNodes4), ruleset.PriorityUnknown{}),
-		rule(ruleset.PriorityIsNone{}, isIn(ruleset.SetCluster6, other6), notIn(other6, ruleset.SetNodes6), ruleset.PriorityUnknown{}),
-	}
-}
-
 // unknownItems is what Unknown adds to the sets of a content that closes: it is a member of all.
 func (x *content) unknownItems() []item {
 	var items []item

@@ -17,10 +17,7 @@ const untracked = "untracked"
 const forUntracked = "_untracked"
 
 func untrackedChain() ruleset.Chain {
-	return regular(untracked, []ruleset.Rule{
-		decide(ruleset.IPSource, ruleset.MapAdminUntracked4), decide(ruleset.IP6Source, ruleset.MapAdminUntracked6),
-		decide(ruleset.IPSource, ruleset.MapBaselineUntracked4), decide(ruleset.IP6Source, ruleset.MapBaselineUntracked6),
-	})
+	return regular(untracked, untrackedDispatcher().enter())
 }
 
 // meetsNode says that the chain decides, too, what its subjects send to their own node.
@@ -86,9 +83,6 @@ func withoutConnection(es []ruleset.Expr, ways map[string]string) ([]ruleset.Exp
 			for i, f := range x.Fields {
 				x.Fields[i] = ofPacket(f)
 			}
-			e = x
-		case ruleset.PriorityMap:
-			x.Field = ofPacket(x.Field)
 			e = x
 		case ruleset.VerdictMap:
 			x.Map = ways[x.Map]

@@ -133,14 +133,14 @@ func TestWrongElementIsNoticed(t *testing.T) {
 		}
 		conn, err := encoder(a.table.socket)
 		must(t, "open", err)
-		set := &nftables.Set{Table: a.table.kernel, Name: []string{ruleset.MapIngress4, ruleset.MapIngress6}[family]}
+		set := &nftables.Set{Table: a.table.kernel, Name: []string{ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6}[family]}
 		must(t, "delete", conn.SetDeleteElements(set, []nftables.SetElement{{Key: pod.addresses[family].AsSlice()}}))
 		must(t, "delete", conn.Flush())
 		if !a.passes(f, late) {
 			t.Fatal("the wrong element does not open the pod")
 		}
 		a.says(a.checker.Problems, "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.passes(f, soon) })
-		a.says(a.enforcer.Problems, "of map "+set.Name+" was deleted", func() {})
+		a.says(a.enforcer.Problems, "of set "+set.Name+" was deleted", func() {})
 		a.until("the pod is closed again", func() bool { return !a.passes(f, soon) })
 	})
 }

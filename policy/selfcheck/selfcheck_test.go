@@ -200,7 +200,7 @@ func TestRacesAreNoDisagreements(t *testing.T) {
 			w.between = func() {}
 			w.put(states[1]...)
 			w.know()
-			w.table.Sets[ruleset.MapIngress4].Elements = nil
+			w.table.Sets[ruleset.SetIsolatedIngress4].Elements = nil
 			w.waiting = nil
 			w.explain(w.packet())
 			w.look(t.Context())
@@ -227,8 +227,8 @@ func TestWhatIsSaid(t *testing.T) {
 			time.Sleep(2 * settle)
 			synctest.Wait()
 		}
-		harm(isolated("a", "db", policy.Ingress), ruleset.MapIngress4)
-		harm(isolated("a", "db", policy.Ingress), ruleset.MapIngress4)
+		harm(isolated("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
+		harm(isolated("a", "db", policy.Ingress), ruleset.SetIsolatedIngress4)
 		says(t, w, "the kernel allowed shop/web → shop/db:80 TCP at ingress, but the policies deny it: shop/db is isolated for ingress by shop/a and no rule allows it; 2 times since 00:00:02 UTC, last at ", "kith why shop/web shop/db:80` for")
 		kept := w.State().Kept[0]
 		if inputs := strings.Join(kept.Inputs, "\n"); strings.Contains(inputs, "%!") || !strings.Contains(inputs, "NetworkPolicy shop/a") || !strings.Contains(inputs, "pod shop/web [10.244.1.2], labels map[app:web]") {

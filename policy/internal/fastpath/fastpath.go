@@ -1,9 +1,10 @@
 // Package fastpath builds the rules that let established connections skip policy evaluation.
 //
 // A connection that both the egress and the ingress chains accept gets a stamp in its conntrack mark. The stamp contains a generation,
-// and is valid only while the rest of the table stays unchanged. All three chains are empty while the fast path is suspended.
+// and is valid only while the rest of the table stays unchanged. The three chains that use stamps are empty while the fast path is
+// suspended. Two more chains have rules only then: see recheckChains.
 //
-// Input: the mask of the conntrack mark, and a generation. Output: the contents of the three chains.
+// Input: the mask of the conntrack mark, and a generation. Output: the contents of these chains.
 //
 // Invariants: a mark with a bit outside the mask is never changed and never matches. A stamp takes two steps, egress and then ingress,
 // in the same generation, so a packet that another table queues between the two base chains cannot stamp a later generation.
@@ -64,6 +65,7 @@ func (m Mask) Chains(g Generation) []ruleset.Chain {
 		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainStampEgress}},
 		{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainStampIngress}},
 	}
+	chains = append(chains, recheckChains(g)...)
 	if g == Suspended {
 		return chains
 	}
@@ -85,6 +87,23 @@ func (m Mask) Chains(g Generation) []ruleset.Chain {
 			rule(markIs(egressAccepted), notIn(f.set, f.client), notIn(f.set, f.server), notMeshPort, ruleset.SetConnMark{Value: stamp}))
 	}
 	return chains
+}
+
+// recheckChains repeat the egress checks for a packet that is about to enter a local pod. Without them, it could pass the egress
+// checks from before a commit and the ingress checks from after it, although both states deny it. They are needed only around a
+// commit, which is when the fast path is suspended.
+func recheckChains(g Generation) []ruleset.Chain {
+	const afterIngress = 2
+	toPod := ruleset.Interface{Field: ruleset.OutInterface, Name: "kith-*"}
+	egress := ruleset.Verdict{Kind: ruleset.Goto, Chain: ruleset.ChainRecheck}
+	forward := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainRecheckForward, Hook: &ruleset.Hook{Type: "filter", Name: "forward", Priority: afterIngress}}}
+	output := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainRecheckOutput, Hook: &ruleset.Hook{Type: "filter", Name: "output", Priority: afterIngress}}}
+	if g == Suspended {
+		forward.Rules = []ruleset.Rule{rule(toPod, egress)}
+		// IPVS forwards through the output hook.
+		output.Rules = []ruleset.Rule{rule(ruleset.Arrived{}, toPod, ruleset.Direction{Of: ruleset.Original}, egress)}
+	}
+	return []ruleset.Chain{forward, output}
 }
 
 // Put sets the generation of a ruleset. A ruleset of a release without the fast path stays unchanged.
@@ -131,13 +150,13 @@ func Invalidates(t ruleset.Transaction) bool {
 	return slices.ContainsFunc(names, decides) || slices.ContainsFunc(t.AddElements, element) || slices.ContainsFunc(t.DeleteElements, element)
 }
 
-// Suspend returns t, extended so that it empties the fast path's chains.
+// Suspend returns t, extended so that it suspends the fast path.
 func Suspend(t ruleset.Transaction) ruleset.Transaction {
-	empty := Mask(0).Chains(Suspended)
+	suspended := Mask(0).Chains(Suspended)
 	others := slices.DeleteFunc(slices.Clone(t.SetRules), func(c ruleset.Chain) bool {
-		return slices.ContainsFunc(empty, func(e ruleset.Chain) bool { return e.Name == c.Name })
+		return slices.ContainsFunc(suspended, func(e ruleset.Chain) bool { return e.Name == c.Name })
 	})
-	t.SetRules = append(empty, others...)
+	t.SetRules = append(suspended, others...)
 	return t
 }
 

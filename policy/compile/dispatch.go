@@ -1,0 +1,172 @@
+package compile
+
+import (
+	"net/netip"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// A packet reaches its pod's policies in four steps:
+//
+//	set of isolated IPs → verdict map → entry chain (tiers_…): identity lookup, then each tier in order → accept or drop
+//
+// A commit may happen between any two lookups. The packet therefore reads the pod's entry chain once and the peer's identity once,
+// in that order, and policy/internal/transition changes only one of the two at a time.
+
+// The chains that load the peer's identity number into the packet's priority.
+const (
+	identifyClient      = "identify_client"
+	identifyServer      = "identify_server"
+	identifyDestination = "identify_destination" // for untracked packets
+)
+
+// dispatcher describes the lookup of a pod's entry chain for one kind of traffic. Arrays are indexed by IP family, IPv4 first.
+type dispatcher struct {
+	chain    string           // holds the verdict map lookup and the final drop
+	fields   [2]ruleset.Field // the pod's IP
+	isolated [2]string
+	maps     [2]string
+	identify string
+	accept   ruleset.Rule // ends an entry chain whose tiers reach no decision
+	// tiers returns the policy chains in order of evaluation. Either may be nil.
+	tiers  func(ingress, egress way) [2]*chain
+	suffix string // of the policy chains' names
+}
+
+// dispatcherChain names a dispatcher's chain like a NetworkPolicy chain, so that its drops count as denials in that direction.
+func dispatcherChain(d policy.Direction, name string) string {
+	return ruleset.ChainName(policy.NetworkPolicy, d, name)
+}
+
+func egressDispatcher() dispatcher {
+	return dispatcher{
+		chain:    dispatcherChain(policy.Egress, "isolated"),
+		fields:   [2]ruleset.Field{ruleset.OriginalSource, ruleset.OriginalSource6},
+		isolated: [2]string{ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6},
+		maps:     [2]string{ruleset.MapEgress4, ruleset.MapEgress6},
+		identify: identifyServer,
+		accept:   to(allowed),
+		tiers:    func(_, egress way) [2]*chain { return [2]*chain{egress.admin, egress.rest} },
+	}
+}
+
+func ingressDispatcher() dispatcher {
+	return dispatcher{
+		chain:    dispatcherChain(policy.Ingress, "isolated"),
+		fields:   [2]ruleset.Field{ruleset.ReplySource, ruleset.ReplySource6},
+		isolated: [2]string{ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6},
+		maps:     [2]string{ruleset.MapIngress4, ruleset.MapIngress6},
+		identify: identifyClient,
+		accept:   to(admitted),
+		tiers:    func(ingress, _ way) [2]*chain { return [2]*chain{ingress.admin, ingress.rest} },
+	}
+}
+
+// nodeDispatcher handles connections from a pod to its own node, to which only ClusterNetworkPolicies apply.
+func nodeDispatcher() dispatcher {
+	return dispatcher{
+		chain:    dispatcherChain(policy.Egress, "isolated_node"),
+		fields:   [2]ruleset.Field{ruleset.OriginalSource, ruleset.OriginalSource6},
+		isolated: [2]string{ruleset.SetCNPEgress4, ruleset.SetCNPEgress6},
+		maps:     [2]string{ruleset.MapAdminEgress4, ruleset.MapAdminEgress6},
+		identify: identifyServer,
+		accept:   rule(ruleset.PriorityNone{}, ruleset.Verdict{Kind: ruleset.Accept}),
+		tiers:    func(_, egress way) [2]*chain { return [2]*chain{egress.admin, egress.baseline()} },
+	}
+}
+
+// untrackedDispatcher is nodeDispatcher for packets without a conntrack entry.
+func untrackedDispatcher() dispatcher {
+	d := nodeDispatcher()
+	d.chain += forUntracked
+	d.fields = [2]ruleset.Field{ruleset.IPSource, ruleset.IP6Source}
+	d.maps = [2]string{ruleset.MapAdminUntracked4, ruleset.MapAdminUntracked6}
+	d.identify = identifyDestination
+	d.suffix = forUntracked
+	return d
+}
+
+func dispatchers() []dispatcher {
+	return []dispatcher{egressDispatcher(), ingressDispatcher(), nodeDispatcher(), untrackedDispatcher()}
+}
+
+// enter returns the rules that evaluate an isolated pod's policies. Other packets continue after them.
+func (d dispatcher) enter() []ruleset.Rule {
+	return []ruleset.Rule{call(d.chain, isIn(d.isolated[0], d.fields[0])), call(d.chain, isIn(d.isolated[1], d.fields[1]))}
+}
+
+// lookupChain drops an isolated pod's packet that reaches no verdict. Entry chains never return, so that happens only if the map
+// lookup fails: the element was removed by another process, or the kernel missed it while it was being replaced (fixed by Linux commit
+// b2f742c846ca, "restart set lookup on base_seq change"). The second set lookup lets the packet continue if a commit has just
+// ended the isolation.
+func (d dispatcher) lookupChain() ruleset.Chain {
+	rules := []ruleset.Rule{decide(d.fields[0], d.maps[0]), decide(d.fields[1], d.maps[1])}
+	for family, set := range d.isolated {
+		noVerdict := drop(isIn(set, d.fields[family]))
+		noVerdict.Comment = "no verdict"
+		rules = append(rules, noVerdict)
+	}
+	return regular(d.chain, rules)
+}
+
+// identifyChain loads the identity number of the IP in the given fields, or Unknown for a pod IP without one. It repeats a failed
+// lookup, which the kernel bug described at lookupChain may have caused.
+func identifyChain(name string, four, six ruleset.Field) ruleset.Chain {
+	found := ruleset.Verdict{Kind: ruleset.Return}
+	lookup4 := rule(ruleset.PriorityMap{Field: four, Map: ruleset.MapIdentity4}, found)
+	lookup6 := rule(ruleset.PriorityMap{Field: six, Map: ruleset.MapIdentity6}, found)
+	return regular(name, []ruleset.Rule{
+		lookup4, lookup6, lookup4, lookup6,
+		rule(ruleset.PriorityNone{}),
+		rule(isIn(ruleset.SetCluster4, four), notIn(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}),
+		rule(isIn(ruleset.SetCluster6, six), notIn(six, ruleset.SetNodes6), ruleset.PriorityUnknown{}),
+	})
+}
+
+// dispatchChains returns the fixed chains between the base chains and the entry chains.
+func dispatchChains() []ruleset.Chain {
+	chains := []ruleset.Chain{
+		identifyChain(identifyClient, ruleset.OriginalSource, ruleset.OriginalSource6),
+		identifyChain(identifyServer, ruleset.ReplySource, ruleset.ReplySource6),
+		identifyChain(identifyDestination, ruleset.IPDestination, ruleset.IP6Destination),
+		regular(ruleset.ChainRecheck, []ruleset.Rule{call(closed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}), to(senders)}),
+	}
+	for _, d := range dispatchers() {
+		chains = append(chains, d.lookupChain())
+	}
+	return chains
+}
+
+// entryChain returns the name of an attachment's entry chain for d, or "" if no policy ever applies. Pods with the same policies
+// share the chain.
+func (c *Compiler) entryChain(a *attached, d dispatcher) string {
+	rules := []ruleset.Rule{call(d.identify)}
+	for tier := range 2 {
+		if name := c.target(a, func(ingress, egress way) *chain { return d.tiers(ingress, egress)[tier] }, d.suffix); name != "" {
+			rules = append(rules, call(name))
+		}
+	}
+	if len(rules) == 1 {
+		return ""
+	}
+	// A NetworkPolicy chain always reaches a verdict. Without a final accept, a packet that returns from one is dropped.
+	if rest := d.tiers(a.ingress, a.egress)[1]; rest == nil || rest.tier != policy.NetworkPolicy || len(a.switchovers) > 0 {
+		rules = append(rules, d.accept)
+	}
+	return c.useShared(a, "tiers_", rules)
+}
+
+// dispatchElements returns the elements that send the traffic of a pod IP to its entry chains.
+func (c *Compiler) dispatchElements(a *attached, addr netip.Addr) []ruleset.ElementChange {
+	key, family := ruleset.ExactKey(ruleset.AddrPart(addr)), byFamily(addr, 0, 1)
+	elements := []ruleset.ElementChange{{Set: byFamily(addr, ruleset.SetSubjects4, ruleset.SetSubjects6), Key: key}}
+	for _, d := range dispatchers() {
+		if name := c.entryChain(a, d); name != "" {
+			elements = append(elements,
+				ruleset.ElementChange{Set: d.isolated[family], Key: key},
+				ruleset.ElementChange{Set: d.maps[family], Key: key, Value: jump(name)})
+		}
+	}
+	return elements
+}
