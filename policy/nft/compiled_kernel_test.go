@@ -78,7 +78,7 @@ func TestGoldenRulesets(t *testing.T) {
 }
 
 // TestTableOfAnOlderAgent: an agent whose sets have other names finds the rules of one before it (testdata/older.nft), and makes them its
-// own: none of the old names is left, and nobody's verdict changes on the way, which TestStages holds of every difference.
+// own: none of the old names is left.
 func TestTableOfAnOlderAgent(t *testing.T) {
 	nftTool(t, kithtest.NewNamespace(t), "", "--version")
 	older, err := os.ReadFile("testdata/older.nft")

@@ -9,6 +9,7 @@ import (
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -180,7 +181,7 @@ func (t *Table) oversize(f *failure) error {
 			by = " (" + rule.Comment + ")"
 		}
 	}
-	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: %w", most, by, rules[most], f.cause)
+	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: %w", transition.Original(most), by, rules[most], f.cause)
 }
 
 // subject says what a message does, and to what: it returns a rule whole, and of elements the one at an offset.

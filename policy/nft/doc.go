@@ -9,10 +9,10 @@
 //   - Read(Apply(x)) equals x, rule for rule and element for element. What the language cannot say (somebody's hand
 //     in our table) is read as a rule, set or chain that equals nothing the compiler makes, so the next difference
 //     removes it.
-//   - A transaction that fits one batch becomes visible at once or not at all. One that does not is cut in the order
-//     that fails closed (see order.go).
-//   - An error names the set, chain or element at fault. After an error the caller reads and diffs again: of a cut
-//     transaction some batches may already be in the kernel.
+//   - A transaction takes effect at once, whatever its size, and a packet in flight gets the verdict of the old or the new
+//     ruleset. This takes several commits, which package transition plans.
+//   - An error names the set, chain or element at fault. After an error the caller reads and diffs again: some commits
+//     may already be in the kernel.
 //   - What is written prints with `nft list ruleset` and loads again from that print, but for the table's flags: it belongs
 //     to this process where the kernel knows owners (see owner.go).
 //

@@ -3,6 +3,8 @@
 package nft
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"testing"
@@ -87,20 +89,21 @@ func TestFastPathKeepsTheGuards(t *testing.T) {
 
 // TestInterruptedWriteSuspendsTheFastPath: a transaction of several batches fails before it reaches the rules.
 func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
-	l := newLab(t, BatchLimit(4096))
-	l.under()
+	l := newLab(t, BatchLimit(32<<10))
 	var tx ruleset.Transaction
-	for i := range 1000 {
+	for i := range 2000 {
 		key := ruleset.ExactKey(ruleset.AddrPart(netip.AddrFrom4([4]byte{10, 250, byte(i >> 8), byte(i)})))
 		tx.AddElements = append(tx.AddElements, ruleset.ElementChange{Set: ruleset.SetSubjects4, Key: key})
 	}
-	tx.AddElements[500].Set = "missing"
-	if l.table.Apply(t.Context(), fastpath.Suspend(tx)) == nil {
-		t.Fatal("an element of a missing set was written")
-	}
-	have := mustRead(t, l.table)
-	if written, rules := len(have.Sets[ruleset.SetSubjects4].Elements), have.Chains[ruleset.ChainFastPath].Rules; written == 0 || len(rules) > 0 {
-		t.Errorf("%d elements were written, and the fast path has the rules %v", written, rules)
+	for commits, err := 0, context.Canceled; err != nil; commits++ {
+		l.under()
+		if err = l.table.Apply(cancelAfter{t.Context(), new(commits)}, fastpath.Suspend(tx)); err != nil && !errors.Is(err, context.Canceled) {
+			t.Fatal(err)
+		}
+		have := mustRead(t, l.table)
+		if written, rules := len(have.Sets[ruleset.SetSubjects4].Elements), have.Chains[ruleset.ChainFastPath].Rules; written > 0 && len(rules) > 0 {
+			t.Fatalf("after %d commits, %d elements are written and the fast path has the rules %v", commits, written, rules)
+		}
 	}
 }
 

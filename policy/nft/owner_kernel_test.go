@@ -20,6 +20,7 @@ import (
 
 	"github.com/kithnet/kith/identity"
 	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -112,7 +113,7 @@ func TestTableOfAnotherProcess(t *testing.T) {
 	if _, err := second.Read(t.Context()); !errors.Is(err, ErrOwned) {
 		t.Errorf("reading gives %v", err)
 	}
-	second.sets = map[string]ruleset.SetSpec{}
+	second.sets, second.planner = map[string]ruleset.SetSpec{}, transition.New(ruleset.Ruleset{}, func(ruleset.Transaction) bool { return true })
 	if err := second.Apply(t.Context(), ruleset.Transaction{DeleteChains: []string{"allowed"}}); err == nil {
 		t.Error("another's chain could be deleted")
 	}

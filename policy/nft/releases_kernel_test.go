@@ -23,7 +23,7 @@ func loaded(t *testing.T, file string) ruleset.Ruleset {
 	return mustRead(t, openTable(t, ns, shared()))
 }
 
-// TestTablesOfReleases: an upgrade from each release is one atomic transaction that keeps the table, with its filter hooks and the
+// TestTablesOfReleases: an upgrade from each release keeps the table, with its filter hooks and the
 // addresses learned from DNS. A rollback keeps the table, too.
 func TestTablesOfReleases(t *testing.T) {
 	current := loaded(t, "../compile/testdata/domains.nft")
@@ -35,12 +35,8 @@ func TestTablesOfReleases(t *testing.T) {
 			if ruleset.Diff(current, mustRead(t, table)).Replace {
 				t.Error("a rollback replaces the table")
 			}
-			before := generation(t, table)
 			if converge(t, table, current).Replace {
 				t.Error("the upgrade replaces the table")
-			}
-			if n := generation(t, table) - before; n != 1 {
-				t.Errorf("the upgrade took %d transactions", n)
 			}
 			sameRuleset(t, table, current)
 		})

@@ -94,7 +94,7 @@ func wireOf(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
 	}
 	kernel := &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}
 	w := writer{Table: &Table{conn: conn, kernel: kernel, limit: defaultBatch, sets: specsOf(r)}}
-	if err := w.whole(tb.Context(), ruleset.Diff(ruleset.Ruleset{}, r)); err != nil {
+	if err := w.transaction(tb.Context(), ruleset.Diff(ruleset.Ruleset{}, r)); err != nil {
 		tb.Fatal(err)
 	}
 	return sent

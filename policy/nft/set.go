@@ -171,3 +171,6 @@ func typesOf(number uint32) []ruleset.Type {
 func native32(v uint32) string { return string(binary.NativeEndian.AppendUint32(nil, v)) }
 
 func fromNative32(s string) uint32 { return binary.NativeEndian.Uint32([]byte(s)) }
+
+// isPlainInterval reports whether a set holds ranges of a single field.
+func isPlainInterval(s ruleset.SetSpec) bool { return s.Interval && len(s.Key) == 1 }

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	"github.com/google/nftables"
 	"github.com/mdlayher/netlink"
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -25,7 +27,13 @@ type Table struct {
 	events *socket
 	writer *SetWriter
 	limit  int
-	// sets are the sets that the kernel has; nil when that is not known.
+
+	// mu guards conn and the fields below against the goroutine that deletes retired objects.
+	mu sync.Mutex
+	// planner is nil while the kernel's table is unknown: before the first Read, and after an error.
+	planner  *transition.Planner
+	cleaning bool // the goroutine is running
+	// sets are the sets that the kernel has.
 	sets map[string]ruleset.SetSpec
 	// replace says that the table must go before anything can hold in it.
 	replace bool
@@ -100,6 +108,9 @@ func (t *Table) SetWriter() *SetWriter { return t.writer }
 
 // Close ends the connection and Watch. The table stays.
 func (t *Table) Close() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.settle()
 	var errs []error
 	for _, s := range []*socket{t.socket, t.reader, t.events} {
 		if s != nil {
@@ -112,7 +123,18 @@ func (t *Table) Close() error {
 // Read gives the table as the kernel has it. No table, or one that is switched off, is an empty ruleset. A table whose owner
 // has ended is taken over; that of another is ErrOwned.
 func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
-	t.sets, t.replace = nil, false
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.settle()
+	have, err := t.read(ctx)
+	if err == nil {
+		t.planner = transition.New(have, func(tx ruleset.Transaction) bool { return sizeOf(tx) <= t.limit })
+	}
+	return have, err
+}
+
+func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
+	t.replace = false
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	enforced, err := t.readTable()
 	if err != nil {

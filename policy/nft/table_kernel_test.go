@@ -132,17 +132,14 @@ func TestErrorLeavesTheOldState(t *testing.T) {
 		want string
 	}{
 		"element": {ruleset.Transaction{
-			AddElements:    []ruleset.ElementChange{{Set: "identity4", Key: podAddress(1)}, {Set: "identity4", Key: podAddress(2)}},
+			AddElements:    []ruleset.ElementChange{{Set: "identity4", Key: podAddress(1), Value: ruleset.Value{Priority: 0x89abcdef}}},
 			DeleteElements: []ruleset.ElementChange{{Set: "pods4", Key: exact("kith-nowhere\x00\x00\x00\x00", "\x02\x00\x00\x00\x00\x09", ip("10.1.0.9"))}},
 		}, "write table kith: delete from set pods4 element kith-nowhere . 02:00:00:00:00:09 . 10.1.0.9: no such file or directory"},
-		"set in use": {ruleset.Transaction{
-			AddElements: []ruleset.ElementChange{{Set: "identity4", Key: podAddress(1)}}, DeleteSets: []string{"pods4"},
-		}, "write table kith: delete set pods4: device or resource busy"},
 		"no chain": {ruleset.Transaction{
 			AddElements: []ruleset.ElementChange{{Set: "identity4", Key: podAddress(1)}},
 			SetRules: []ruleset.Chain{{ChainSpec: ruleset.ChainSpec{Name: "allowed"}, Rules: []ruleset.Rule{
 				{Exprs: e{ruleset.Verdict{Kind: ruleset.Jump, Chain: "nowhere"}}}}}},
-		}, "write table kith: add rule to chain allowed: jump nowhere: no such file or directory"},
+		}, "write table kith: add rule to chain allowed_copy0: jump nowhere: no such file or directory"},
 		"no set":    {ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "nowhere"}}}, "write table kith: there is no set nowhere"},
 		"short key": {ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "pods4"}}}, "write table kith: set pods4: a key has 0 and 0 bytes, not 28"},
 	} {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/kithnet/kith/policy/internal/transition"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -58,7 +59,7 @@ func (t *Tally) Read() ([]ruleset.Counted, error) {
 			before = 0 // the table is another one
 		}
 		if count > before {
-			out = append(out, ruleset.Counted{Chain: id.chain, Sets: setsOf(exprs), Packets: count - before})
+			out = append(out, ruleset.Counted{Chain: transition.Original(id.chain), Sets: setsOf(exprs), Packets: count - before})
 		}
 	}
 	t.seen = seen
@@ -104,7 +105,7 @@ func parseCounter(b []byte) (id ruleID, packets uint64, exprs []byte) {
 func setsOf(exprs []byte) (sets []string) {
 	eachExpr(exprs, func(name string, data []byte) {
 		if name == "lookup" {
-			sets = append(sets, text(operandsOf(data)[unix.NFTA_LOOKUP_SET]))
+			sets = append(sets, transition.Original(text(operandsOf(data)[unix.NFTA_LOOKUP_SET])))
 		}
 	})
 	return sets

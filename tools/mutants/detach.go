@@ -9,6 +9,6 @@ func inDetach() []mutant {
 	return []mutant{
 		inFlight("a detached pod reaches a pod without policies", ipvs, " dropDetached(),", "", "delivers a reply"),
 		inFlight("an ingress rule admits a detached pod", static, "{dropDetached(), call(", "{call(", "→ pod2"),
-		inFlight("a detached pod reaches its node", static, "\t\t\tdropDetached(),\n", "", "→ router"),
+		inFlight("a detached pod reaches its node", static, ", []ruleset.Rule{dropDetached()}", "", "→ router"),
 	}
 }

@@ -46,17 +46,6 @@ func inLists() []mutant {
 func inOrderAndBound() []mutant {
 	return []mutant{
 		{
-			name: "lists filled after the rules that name them", file: "policy/nft/order.go",
-			right: "func stageOfAddition(e ruleset.ElementChange, spec ruleset.SetSpec) int {\n\tswitch {\n\tcase e.Listed():\n\t\treturn stageFill\n",
-			wrong: "func stageOfAddition(e ruleset.ElementChange, spec ruleset.SetSpec) int {\n\tswitch {\n",
-			pkg:   "./policy/nft", test: "TestStages",
-		},
-		{
-			name: "a chain is asked before its rules are in it", file: "policy/nft/order.go",
-			right: "s[stageFill].rules = append(s[stageFill].rules, c)", wrong: "s[stageRules].rules = append(s[stageRules].rules, c)",
-			pkg: "./policy/nft", test: "TestWaysAreThereFirst",
-		},
-		{
 			name: "all classes one after the other", file: "policy/compile/ways.go",
 			right: "if len(b.classes) > maxClasses {", wrong: "if false {",
 			pkg: "./policy/compile", test: "TestPolicyCostsItsSum", says: "a class for each: chain",

@@ -52,7 +52,8 @@ type mutant struct {
 func all() []mutant {
 	return slices.Concat(inPolicy(), inFiles(), inGuards(), inClaims(), inOldClaims(), inSigningKeys(), inAdmissionCheck(), inNews(), inSecrets(), inGrants(), inBounds(), inMesh(), inSizes(),
 		inPlan(), inEngine(), inOrder(), inStakes(),
-		inWrites(), inLists(), inUnknown(), inOrderAndBound(), inGuard(), inBorders(), inErrors(), inForgotten(), inOwner(), inMeshPorts(), inLives(), inNames(), inConnections(), inShares(), inProofs(), inRepair(), inUndone(), inEvidence(), inSelfCheck(), inAudit(), inDigests(), inFastPath(), inDetach(), inSupport(), inScale())
+		inDeletions(), inLists(), inUnknown(), inOrderAndBound(), inGuard(), inBorders(), inErrors(), inForgotten(), inOwner(), inMeshPorts(), inLives(), inNames(), inConnections(), inShares(), inProofs(), inRepair(), inUndone(), inEvidence(), inSelfCheck(), inAudit(), inDigests(), inFastPath(), inDetach(), inSupport(), inScale(),
+		inFlight(), inNodeTraffic(), inOutages(), inPodSurroundings())
 }
 
 func run(ctx context.Context, out io.Writer, wanted []string) error {

@@ -29,16 +29,6 @@ func inOrder() []mutant {
 			right: "o.held[k] = c\n", wrong: "o.held[k] = c\n\tdelete(o.asked, k)\n",
 			pkg: pkg, test: "TestChurningPodIsNotHeldForEver",
 		},
-		{
-			name: "a large change cuts up all others", file: "policy/nft/prefill.go",
-			right: "apart[set] = true", wrong: "apart[set] = len(set) == 0",
-			pkg: "./policy/nft", test: "TestLargeChangesCutNobodyElse", tags: inKernel,
-		},
-		{
-			name: "what a large change allows comes before the rest", file: "policy/nft/prefill.go",
-			right: "after.changes = append(after.changes, c)\n\t\t\t}\n\t\t}\n\t\treturn apart[e.Set]\n\t})\n\treturn before", wrong: "before.changes = append(before.changes, c)\n\t\t\t}\n\t\t}\n\t\treturn apart[e.Set]\n\t})\n\treturn before",
-			pkg: "./policy/nft", test: "TestLargeChangesCutNobodyElse", tags: inKernel,
-		},
 	}
 }
 

@@ -75,8 +75,8 @@ func inGuards() []mutant {
 		},
 		{
 			name: "same-node path not enforced", file: "policy/compile/ipvs.go",
-			right: "decide(ruleset.ReplySource, ruleset.MapIngress4), decide(ruleset.ReplySource6, ruleset.MapIngress6),",
-			wrong: "rule(in(Devices[0]), ruleset.VerdictMap{Fields: []ruleset.Field{ruleset.ReplySource}, Map: ruleset.MapIngress4}), rule(in(Devices[0]), ruleset.VerdictMap{Fields: []ruleset.Field{ruleset.ReplySource6}, Map: ruleset.MapIngress6}),",
+			right: "append(ingressDispatcher().enter(), ",
+			wrong: "append([]ruleset.Rule{call(ingressDispatcher().chain, in(Devices[0]))}, ",
 			pkg:   replays, test: "TestSameNodeIsNoWayRound",
 		},
 		{
@@ -99,14 +99,9 @@ func inGuards() []mutant {
 			wrong: "", pkg: replays, test: "TestEndingPodSendsNothingInClear",
 		},
 		{
-			name: "who is under two tiers is asked only by the last", file: "policy/compile/attach.go",
-			right: "{call(admin), to(rest)}", wrong: "{to(rest)}",
+			name: "who is under two tiers is asked only by the last", file: "policy/compile/dispatch.go",
+			right: "rules = append(rules, call(name))", wrong: "rules = append(rules[:1], call(name))",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
-		},
-		{
-			name: "an upgrade asks maps that are not complete", file: "policy/nft/order.go",
-			right: "c.Hook == nil && ofPolicies(c.Name)", wrong: "c.Hook == nil",
-			pkg: "./policy/nft", test: "TestUpgradeOpensNothing",
 		},
 		{
 			name: "an attachment opens between two chains", file: "policy/compile/static.go",
@@ -127,29 +122,13 @@ func inGuards() []mutant {
 	}
 }
 
-// inWrites are in the order of a write that is too large for one batch.
-func inWrites() []mutant {
-	const file, pkg = "policy/nft/order.go", "./policy/nft"
+// inDeletions are faults in the handling of a deleted namespace's policies.
+func inDeletions() []mutant {
 	return []mutant{
 		{
 			name: "CVE-2024-7598, where the cluster keeps the order", file: "policy/kube/deletions.go",
 			right: "d.ordered && d.stays(n.Namespace)", wrong: "d.ordered",
 			pkg: "./policy/kube", test: "TestOrderedDeletionsAreNotAskedAbout",
-		},
-		{
-			name: "a write that is cut: rules deny by numbers that addresses do not have yet", file: file,
-			right: "\tcase spec.Data == ruleset.TypeClassID:\n\t\treturn stageName\n", wrong: "",
-			pkg: pkg, test: "TestWhoIsKnownStaysKnown",
-		},
-		{
-			name: "a write that is cut: numbers go before the rules that deny by them", file: file,
-			right: "\t\treturn stageUnname\n", wrong: "\t\treturn stageRestrict\n",
-			pkg: pkg, test: "TestWhoIsKnownStaysKnown",
-		},
-		{
-			name: "a write that is cut: denials go before the subjects", file: file,
-			right: "\tcase e.Restrains():\n\t\treturn stageUnforbid\n", wrong: "",
-			pkg: pkg, test: "TestStages",
 		},
 	}
 }

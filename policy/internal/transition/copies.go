@@ -1,0 +1,186 @@
+package transition
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// copyMarker and a number end the name of a temporary copy.
+const copyMarker = "_copy"
+
+// Original returns the name of the chain or set of which name is a temporary copy. It returns other names unchanged.
+func Original(name string) string {
+	if original, isCopy := strings.CutSuffix(strings.TrimRight(name, "0123456789"), copyMarker); isCopy {
+		return original
+	}
+	return name
+}
+
+// copyPlan holds the transactions of an update through copies, in the order in which they are written.
+type copyPlan struct {
+	prepare      ruleset.Transaction // the copies, and the new objects that need none
+	toCopies     ruleset.Transaction // base chains
+	originals    ruleset.Transaction
+	toOriginals  ruleset.Transaction // base chains
+	deleteCopies ruleset.Transaction
+
+	affected map[object]bool // changed, or referring to a changed object
+	suffix   string
+}
+
+// throughCopies plans tx so that the base chains' rules are the only change that a packet can see. Nothing may be retired.
+func (p *Planner) throughCopies(tx ruleset.Transaction) []Step {
+	c := copyPlan{suffix: p.unusedSuffix()}
+	// Suspending the fast path changes no verdict. Done first, it spares copies of the policy chains, which all refer to a stamp chain.
+	c.prepare.SetRules, tx.SetRules = partition(tx.SetRules, p.suspends)
+	c.toCopies.DeleteChains, c.originals.DeleteChains = partition(tx.DeleteChains, p.table.isBase)
+	changed := p.changedObjects(tx)
+	p.table.apply(c.prepare)
+	p.table.apply(tx)
+	c.affected = dependents(p.table.Ruleset, changed)
+	c.distribute(tx, p.table)
+	for _, name := range slices.Sorted(maps.Keys(p.table.Sets)) {
+		if c.affected[object{setKind, name}] {
+			c.copySet(p.table.Sets[name])
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.table.Chains)) {
+		if c.affected[object{chainKind, name}] {
+			c.copyChain(p.table.Chains[name])
+		}
+	}
+	// The base chains return in their own commit, because the new elements of an interval set become visible after new rules do.
+	steps := []Step{{Transaction: c.prepare}, {Transaction: c.toCopies}, {true, c.originals}, {Transaction: c.toOriginals}, {true, c.deleteCopies}}
+	return slices.DeleteFunc(steps, func(s Step) bool { return s.Empty() && !s.Drain })
+}
+
+// abandonedCopies separates from tx the deletion of unused copies that a failed update left behind. They are deleted first, or each
+// retry of an update that keeps failing would leave more.
+func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest ruleset.Transaction) {
+	used := reachable(p.table.Ruleset)
+	isAbandoned := func(kind objectKind) func(string) bool {
+		return func(name string) bool { return Original(name) != name && !used[object{kind, name}] }
+	}
+	abandoned.DeleteChains, tx.DeleteChains = partition(tx.DeleteChains, isAbandoned(chainKind))
+	abandoned.DeleteSets, tx.DeleteSets = partition(tx.DeleteSets, isAbandoned(setKind))
+	return abandoned, tx
+}
+
+// suspends reports whether c empties a chain that writes or accepts stamps.
+func (p *Planner) suspends(c ruleset.Chain) bool {
+	return len(c.Rules) == 0 && isFastPath(c.Name) && !p.table.isBase(c.Name)
+}
+
+// changedObjects returns the existing objects that tx modifies, and the base chains that it creates.
+func (p *Planner) changedObjects(tx ruleset.Transaction) []object {
+	var changed []object
+	for _, elements := range [][]ruleset.ElementChange{tx.DeleteElements, tx.AddElements} {
+		for i, e := range elements {
+			if p.table.Sets[e.Set] != nil && (i == 0 || elements[i-1].Set != e.Set) {
+				changed = append(changed, object{setKind, e.Set})
+			}
+		}
+	}
+	for _, chain := range tx.SetRules {
+		if p.table.Chains[chain.Name] != nil {
+			changed = append(changed, object{chainKind, chain.Name})
+		}
+	}
+	for _, spec := range tx.AddChains {
+		if spec.Hook != nil {
+			changed = append(changed, object{chainKind, spec.Name})
+		}
+	}
+	return changed
+}
+
+// distribute assigns the changes of tx to steps. New objects that refer to nothing changed are created first, and the copies use them.
+func (c *copyPlan) distribute(tx ruleset.Transaction, table mirror) {
+	stepOf := func(o object) *ruleset.Transaction {
+		switch {
+		case o.kind == chainKind && table.isBase(o.name):
+			return &c.toCopies
+		case c.affected[o]:
+			return &c.originals
+		}
+		return &c.prepare
+	}
+	for _, spec := range tx.AddSets {
+		step := stepOf(object{setKind, spec.Name})
+		step.AddSets = append(step.AddSets, spec)
+	}
+	for _, spec := range tx.AddChains {
+		step := stepOf(object{chainKind, spec.Name})
+		step.AddChains = append(step.AddChains, spec)
+	}
+	for _, e := range tx.AddElements {
+		step := stepOf(object{setKind, e.Set})
+		step.AddElements = append(step.AddElements, e)
+	}
+	for _, chain := range tx.SetRules {
+		if !table.isBase(chain.Name) {
+			step := stepOf(object{chainKind, chain.Name})
+			step.SetRules = append(step.SetRules, chain)
+		}
+	}
+	c.originals.DeleteElements, c.originals.DeleteSets = tx.DeleteElements, tx.DeleteSets
+}
+
+// nameOf returns the name under which packets use an object while the base chains point at the copies.
+func (c *copyPlan) nameOf(o object) string {
+	if c.affected[o] {
+		return o.name + c.suffix
+	}
+	return o.name
+}
+
+func (c *copyPlan) copySet(set *ruleset.Set) {
+	spec := set.SetSpec
+	spec.Name += c.suffix
+	c.prepare.AddSets = append(c.prepare.AddSets, spec)
+	for key, value := range set.Elements {
+		value.Verdict.Chain = c.nameOf(object{chainKind, value.Verdict.Chain})
+		c.prepare.AddElements = append(c.prepare.AddElements, ruleset.ElementChange{Set: spec.Name, Key: key, Value: value})
+	}
+	c.deleteCopies.DeleteSets = append(c.deleteCopies.DeleteSets, spec.Name)
+}
+
+func (c *copyPlan) copyChain(chain *ruleset.Chain) {
+	redirected := ruleset.Chain{ChainSpec: chain.ChainSpec, Rules: redirect(chain.Rules, c.nameOf)}
+	if chain.Hook != nil {
+		c.toCopies.SetRules = append(c.toCopies.SetRules, redirected)
+		c.toOriginals.SetRules = append(c.toOriginals.SetRules, *chain)
+		return
+	}
+	redirected.Name += c.suffix
+	c.prepare.AddChains = append(c.prepare.AddChains, redirected.ChainSpec)
+	c.prepare.SetRules = append(c.prepare.SetRules, redirected)
+	c.deleteCopies.DeleteChains = append(c.deleteCopies.DeleteChains, redirected.Name)
+}
+
+// unusedSuffix returns a suffix that no name in the table has. An interrupted update may have left its copies in use.
+func (p *Planner) unusedSuffix() string {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(p.table.Chains)), maps.Keys(p.table.Sets))
+	for n := 0; ; n++ {
+		suffix := copyMarker + strconv.Itoa(n)
+		if !slices.ContainsFunc(names, func(name string) bool { return strings.HasSuffix(name, suffix) }) {
+			return suffix
+		}
+	}
+}
+
+// partition returns the items that satisfy match, and the remaining ones.
+func partition[T any](items []T, match func(T) bool) (matching, rest []T) {
+	for _, item := range items {
+		if match(item) {
+			matching = append(matching, item)
+		} else {
+			rest = append(rest, item)
+		}
+	}
+	return matching, rest
+}

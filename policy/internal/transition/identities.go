@@ -1,0 +1,141 @@
+package transition
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// identityChanges holds the element changes of a transaction in identity maps and identity sets that exist before and after it.
+type identityChanges struct {
+	mapped, unmapped   []ruleset.ElementChange // IP to number
+	matched, unmatched []ruleset.ElementChange // numbers in the sets of policy chains
+}
+
+// splitIdentities orders identity changes so that a number that a packet has loaded keeps its meaning. A set gains a number only
+// while no IP maps to it, and loses it only after no packet can hold it. The packet's one map lookup then decides its verdict.
+func (s *splitter) splitIdentities(c identityChanges) {
+	touched := map[uint32]bool{}
+	for _, e := range slices.Concat(c.matched, c.unmatched) {
+		touched[numberOf(e.Key)] = true
+	}
+	s.splitMapped(c, touched)
+	// Unknown is never in a map, but any pod IP may have it.
+	s.needsCopies = s.needsCopies || touched[ruleset.Unknown]
+	for _, e := range c.matched {
+		s.needsCopies = s.needsCopies || s.table.addresses[numberOf(e.Key)] > 0
+	}
+	s.activate.AddElements = append(s.activate.AddElements, c.matched...)
+	s.retireUnmatched(c)
+	s.checkRetiredNumbers()
+}
+
+// splitMapped assigns the changes of identity maps. The compiler maps only the IPs that a rule matches, so a new policy adds IPs, and
+// a deleted one removes them. Such an IP is added before the policy and removed after it, which changes no verdict.
+func (s *splitter) splitMapped(c identityChanges, touched map[uint32]bool) {
+	changes := map[elementID]int{}
+	for _, e := range slices.Concat(c.mapped, c.unmapped) {
+		changes[idOf(e)]++
+	}
+	// invisible reports whether no rule can distinguish the IP of e from one without an identity.
+	invisible := func(e ruleset.ElementChange, number uint32, delta map[uint32]int) bool {
+		matched := func(n uint32) bool { return s.table.matches[n]+delta[n] > 0 }
+		return changes[idOf(e)] == 1 && !touched[number] && !matched(number) && !matched(ruleset.Unknown)
+	}
+	for _, e := range c.mapped {
+		if invisible(e, e.Value.Priority, nil) {
+			s.prepare.AddElements = append(s.prepare.AddElements, e)
+			continue
+		}
+		s.activate.AddElements = append(s.activate.AddElements, e)
+		s.changesIdentities = true
+	}
+	if len(c.unmapped) == 0 {
+		return
+	}
+	delta := s.matchDelta()
+	for _, e := range c.unmapped {
+		if old, ok := s.table.Sets[e.Set].Elements[e.Key]; ok && invisible(e, old.Priority, delta) {
+			s.retire.DeleteElements = append(s.retire.DeleteElements, e)
+			continue
+		}
+		s.activate.DeleteElements = append(s.activate.DeleteElements, e)
+		s.changesIdentities = true
+	}
+}
+
+// matchDelta returns, by identity number, how many more elements match it in the sets that rules use after the transaction than in
+// the kernel's sets now.
+func (s *splitter) matchDelta() map[uint32]int {
+	delta := map[uint32]int{}
+	unused := slices.Clone(s.tx.DeleteSets)
+	for name := range s.retired.sets {
+		unused = append(unused, name)
+	}
+	for _, name := range unused {
+		if set := s.table.Sets[name]; set != nil && matchesIdentities(set.SetSpec) {
+			for key := range set.Elements {
+				delta[numberOf(key)]--
+			}
+		}
+	}
+	for _, e := range s.tx.AddElements {
+		if matchesIdentities(s.newSets[e.Set]) {
+			delta[numberOf(e.Key)]++
+		}
+	}
+	return delta
+}
+
+// retireUnmatched defers the removal of numbers from sets. That is safe only for a number to which no IP maps afterward; one that a
+// hash collision has moved to another identity is still in use.
+func (s *splitter) retireUnmatched(c identityChanges) {
+	if len(c.unmatched) == 0 {
+		return
+	}
+	delta := map[uint32]int{}
+	for _, e := range c.mapped {
+		delta[e.Value.Priority]++
+	}
+	for _, e := range c.unmapped {
+		delta[s.table.Sets[e.Set].Elements[e.Key].Priority]--
+	}
+	for _, e := range c.unmatched {
+		_, exists := s.table.Sets[e.Set].Elements[e.Key]
+		s.needsCopies = s.needsCopies || !exists || s.table.addresses[numberOf(e.Key)]+delta[numberOf(e.Key)] > 0
+	}
+	s.retire.DeleteElements = append(s.retire.DeleteElements, c.unmatched...)
+}
+
+// checkRetiredNumbers requires a drain if the transaction would make a retired element take effect: by mapping an IP to a number that
+// is retired from a set, or by matching the number of an IP that is retired from a map.
+func (s *splitter) checkRetiredNumbers() {
+	if len(s.retired.elements) == 0 {
+		return
+	}
+	revived, nowMapped, nowMatched := map[elementID]bool{}, map[uint32]bool{}, map[uint32]bool{}
+	for _, e := range s.revived.AddElements {
+		revived[idOf(e)] = true
+	}
+	for _, e := range s.tx.AddElements {
+		spec := s.newSets[e.Set]
+		if set := s.table.Sets[e.Set]; set != nil {
+			spec = set.SetSpec
+		}
+		switch {
+		case mapsIdentities(spec):
+			nowMapped[e.Value.Priority] = true
+		case matchesIdentities(spec):
+			nowMatched[numberOf(e.Key)] = true
+		}
+	}
+	for id := range s.retired.elements {
+		switch set := s.table.Sets[id.set]; {
+		case revived[id]:
+		case mapsIdentities(set.SetSpec):
+			s.needsDrain = s.needsDrain || nowMatched[set.Elements[id.key].Priority] || nowMatched[ruleset.Unknown]
+		default:
+			s.needsDrain = s.needsDrain || nowMapped[numberOf(id.key)]
+		}
+	}
+}

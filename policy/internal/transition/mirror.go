@@ -1,0 +1,117 @@
+package transition
+
+import (
+	"encoding/binary"
+	"maps"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// mirror is the kernel's table, with an index of its identity numbers.
+type mirror struct {
+	ruleset.Ruleset
+	matches   map[uint32]int // by identity number: the set elements that match it
+	addresses map[uint32]int // by identity number: the IPs that map to it
+}
+
+// newMirror returns a mirror of a copy of r.
+func newMirror(r ruleset.Ruleset) mirror {
+	m := mirror{matches: map[uint32]int{}, addresses: map[uint32]int{}}
+	m.Sets, m.Chains = make(map[string]*ruleset.Set, len(r.Sets)), make(map[string]*ruleset.Chain, len(r.Chains))
+	maps.Copy(m.Chains, r.Chains)
+	for name, set := range r.Sets {
+		m.Sets[name] = &ruleset.Set{SetSpec: set.SetSpec, Elements: make(map[ruleset.Key]ruleset.Value, len(set.Elements))}
+		for key, value := range set.Elements {
+			m.put(m.Sets[name], key, value)
+		}
+	}
+	return m
+}
+
+// apply makes the changes of tx. It skips those that the kernel would refuse, because the caller then discards the mirror.
+func (m mirror) apply(tx ruleset.Transaction) {
+	for _, spec := range tx.AddSets {
+		if m.Sets[spec.Name] == nil {
+			m.Sets[spec.Name] = &ruleset.Set{SetSpec: spec, Elements: map[ruleset.Key]ruleset.Value{}}
+		}
+	}
+	for _, spec := range tx.AddChains {
+		if m.Chains[spec.Name] == nil {
+			m.Chains[spec.Name] = &ruleset.Chain{ChainSpec: spec}
+		}
+	}
+	for _, e := range tx.DeleteElements {
+		if set := m.Sets[e.Set]; set != nil {
+			m.remove(set, e.Key)
+		}
+	}
+	for _, e := range tx.AddElements {
+		if set := m.Sets[e.Set]; set != nil {
+			m.put(set, e.Key, e.Value)
+		}
+	}
+	for _, c := range tx.SetRules {
+		if old := m.Chains[c.Name]; old != nil {
+			m.Chains[c.Name] = &ruleset.Chain{ChainSpec: old.ChainSpec, Rules: c.Rules}
+		}
+	}
+	for _, name := range tx.DeleteChains {
+		delete(m.Chains, name)
+	}
+	for _, name := range tx.DeleteSets {
+		m.deleteSet(name)
+	}
+}
+
+func (m mirror) deleteSet(name string) {
+	if set := m.Sets[name]; set != nil {
+		for key, value := range set.Elements {
+			m.count(set.SetSpec, key, value, -1)
+		}
+		delete(m.Sets, name)
+	}
+}
+
+func (m mirror) put(set *ruleset.Set, key ruleset.Key, value ruleset.Value) {
+	m.remove(set, key)
+	set.Elements[key] = value
+	m.count(set.SetSpec, key, value, 1)
+}
+
+func (m mirror) remove(set *ruleset.Set, key ruleset.Key) {
+	if value, ok := set.Elements[key]; ok {
+		delete(set.Elements, key)
+		m.count(set.SetSpec, key, value, -1)
+	}
+}
+
+func (m mirror) count(set ruleset.SetSpec, key ruleset.Key, value ruleset.Value, delta int) {
+	counts, number := m.addresses, value.Priority
+	switch {
+	case matchesIdentities(set):
+		counts, number = m.matches, numberOf(key)
+	case !mapsIdentities(set):
+		return
+	}
+	if counts[number] += delta; counts[number] == 0 {
+		delete(counts, number)
+	}
+}
+
+// isBase reports whether the table has a base chain of that name.
+func (m mirror) isBase(name string) bool { return m.Chains[name] != nil && m.Chains[name].Hook != nil }
+
+// mapsIdentities reports whether a set maps IPs to identity numbers.
+func mapsIdentities(set ruleset.SetSpec) bool { return set.Data == ruleset.TypeClassID }
+
+// matchesIdentities reports whether the keys of a set start with an identity number.
+func matchesIdentities(set ruleset.SetSpec) bool {
+	return len(set.Key) > 0 && set.Key[0] == ruleset.TypeClassID
+}
+
+// numberOf returns the identity number with which a key starts.
+func numberOf(key ruleset.Key) uint32 {
+	var number [4]byte
+	copy(number[:], key.Low)
+	return binary.BigEndian.Uint32(number[:])
+}

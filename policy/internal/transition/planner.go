@@ -1,0 +1,119 @@
+package transition
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// Step is one transaction of a plan. It may be split over several commits if it is too large for one.
+type Step struct {
+	// Drain requires all packets that are in a netfilter hook to leave it before the transaction is written.
+	Drain bool
+	ruleset.Transaction
+}
+
+// Epoch numbers the updates of a Planner.
+type Epoch uint64
+
+// Planner plans the updates of one table. It assumes that the caller writes every step; after an error, the caller reads the table
+// and creates a new Planner. It is not safe for concurrent use.
+type Planner struct {
+	fits    func(ruleset.Transaction) bool
+	table   mirror // includes the retired objects
+	retired retired
+
+	epoch      Epoch // of the latest update
+	drained    Epoch // no packet in flight predates this update
+	dispatched Epoch // the latest update that changed a running pod's entry chain
+}
+
+// New returns a Planner for a table with the given contents. fits reports whether a transaction can be written in one commit.
+func New(have ruleset.Ruleset, fits func(ruleset.Transaction) bool) *Planner {
+	return &Planner{fits: fits, table: newMirror(have), retired: newRetired()}
+}
+
+// Plan returns the steps that apply tx. The new ruleset is in effect after the last one.
+func (p *Planner) Plan(tx ruleset.Transaction) []Step {
+	if tx.Replace || len(p.table.Chains)+len(p.table.Sets) == 0 {
+		return p.create(tx)
+	}
+	var steps []Step
+	u := p.split(tx)
+	if epoch, pending := p.Pending(); pending && (u.needsCopies || u.needsDrain) {
+		steps = append(steps, Step{Drain: true, Transaction: p.Release(epoch)})
+		u = p.split(tx)
+	}
+	p.epoch++
+	if u.needsCopies {
+		abandoned, rest := p.abandonedCopies(tx)
+		return slices.Concat(steps, p.record(Step{Drain: !abandoned.Empty(), Transaction: abandoned}), p.throughCopies(rest))
+	}
+	return append(steps, p.inPlace(u)...)
+}
+
+// Pending reports whether earlier updates left work for after a drain. If so, the caller drains and then calls Release with the epoch.
+func (p *Planner) Pending() (Epoch, bool) {
+	return p.epoch, p.dispatched > p.drained || !p.retired.empty()
+}
+
+// Release records that no packet from before the given update is in flight. It returns the transaction that deletes what that update
+// and earlier ones retired.
+func (p *Planner) Release(drained Epoch) ruleset.Transaction {
+	p.drained = max(p.drained, drained)
+	tx := p.retired.take(drained)
+	p.table.apply(tx)
+	return tx
+}
+
+func (p *Planner) inPlace(u update) []Step {
+	if u.changesDispatch {
+		p.dispatched = p.epoch
+	}
+	p.retired.remove(u.revived)
+	p.retired.add(u.retire, p.epoch)
+	return p.record(Step{Transaction: u.prepare}, Step{Transaction: u.activate})
+}
+
+// record applies steps to the mirror, and returns those that do something.
+func (p *Planner) record(steps ...Step) []Step {
+	var planned []Step
+	for _, s := range steps {
+		if s.Drain || !s.Empty() {
+			p.table.apply(s.Transaction)
+			planned = append(planned, s)
+		}
+	}
+	return planned
+}
+
+// create plans a table that is new or must be replaced. If that takes more than one commit, it starts with the fixed chains and the
+// address ranges, under which no pod passes traffic.
+func (p *Planner) create(tx ruleset.Transaction) []Step {
+	p.epoch++
+	p.table, p.retired = newMirror(ruleset.Ruleset{}), newRetired()
+	if p.fits(tx) {
+		return p.record(Step{Transaction: tx})
+	}
+	want := newMirror(ruleset.Ruleset{})
+	want.apply(tx)
+	closed := ruleset.Diff(ruleset.Ruleset{}, skeleton(want.Ruleset))
+	closed.Replace = tx.Replace
+	steps := p.record(Step{Transaction: closed})
+	return append(steps, p.throughCopies(ruleset.Diff(p.table.Ruleset, want.Ruleset))...)
+}
+
+// skeleton returns the part of r that is reachable without the elements of maps. Only sets of address ranges keep their elements.
+func skeleton(r ruleset.Ruleset) ruleset.Ruleset {
+	part := ruleset.Ruleset{Sets: maps.Clone(r.Sets), Chains: maps.Clone(r.Chains)}
+	for name, set := range r.Sets {
+		if !set.Interval || len(set.Key) > 1 {
+			part.Sets[name] = &ruleset.Set{SetSpec: set.SetSpec}
+		}
+	}
+	used := reachable(part)
+	maps.DeleteFunc(part.Sets, func(name string, _ *ruleset.Set) bool { return !used[object{setKind, name}] })
+	maps.DeleteFunc(part.Chains, func(name string, _ *ruleset.Chain) bool { return !used[object{chainKind, name}] })
+	return part
+}

@@ -1,0 +1,86 @@
+package transition
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// elementID identifies an element of a set.
+type elementID struct {
+	set string
+	key ruleset.Key
+}
+
+func idOf(e ruleset.ElementChange) elementID { return elementID{e.Set, e.Key} }
+
+// retired holds the objects that the ruleset no longer contains but packets in flight may still use, each with the update that
+// removed it.
+type retired struct {
+	chains, sets map[string]Epoch
+	elements     map[elementID]Epoch
+}
+
+func newRetired() retired {
+	return retired{chains: map[string]Epoch{}, sets: map[string]Epoch{}, elements: map[elementID]Epoch{}}
+}
+
+func (r retired) empty() bool { return len(r.chains)+len(r.sets)+len(r.elements) == 0 }
+
+// add retires the objects that tx deletes.
+func (r retired) add(tx ruleset.Transaction, epoch Epoch) {
+	for _, name := range tx.DeleteChains {
+		r.chains[name] = epoch
+	}
+	for _, name := range tx.DeleteSets {
+		r.sets[name] = epoch
+	}
+	for _, e := range tx.DeleteElements {
+		r.elements[idOf(e)] = epoch
+	}
+}
+
+// remove cancels the deletion of the objects that tx adds.
+func (r retired) remove(tx ruleset.Transaction) {
+	for _, spec := range tx.AddChains {
+		delete(r.chains, spec.Name)
+	}
+	for _, spec := range tx.AddSets {
+		delete(r.sets, spec.Name)
+	}
+	for _, e := range tx.AddElements {
+		delete(r.elements, idOf(e))
+	}
+}
+
+// take removes the objects retired up to an epoch, and returns the transaction that deletes them.
+func (r retired) take(upTo Epoch) ruleset.Transaction {
+	tx := ruleset.Transaction{DeleteChains: takeDue(r.chains, upTo), DeleteSets: takeDue(r.sets, upTo)}
+	slices.Sort(tx.DeleteChains)
+	slices.Sort(tx.DeleteSets)
+	for _, id := range takeDue(r.elements, upTo) {
+		if _, withSet := slices.BinarySearch(tx.DeleteSets, id.set); !withSet {
+			tx.DeleteElements = append(tx.DeleteElements, ruleset.ElementChange{Set: id.set, Key: id.key})
+		}
+	}
+	slices.SortFunc(tx.DeleteElements, compareElements)
+	return tx
+}
+
+func takeDue[K comparable](objects map[K]Epoch, upTo Epoch) []K {
+	var due []K
+	maps.DeleteFunc(objects, func(k K, retiredAt Epoch) bool {
+		if retiredAt <= upTo {
+			due = append(due, k)
+		}
+		return retiredAt <= upTo
+	})
+	return due
+}
+
+// compareElements groups elements by set, so that each set needs few netlink messages.
+func compareElements(a, b ruleset.ElementChange) int {
+	return cmp.Or(cmp.Compare(a.Set, b.Set), a.Key.Compare(b.Key))
+}

@@ -1,0 +1,64 @@
+package transition
+
+import (
+	"strings"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// role is how a set takes part in a verdict. It decides how the set's elements may change.
+type role uint8
+
+const (
+	// roleOther is for sets that a packet may read together with others. They change only through copies.
+	roleOther role = iota
+	// roleIndependent is for sets whose old and new elements are both safe with any policy state.
+	roleIndependent
+	// roleDispatch is for sets that select a local pod's entry chain by the pod's IP.
+	roleDispatch
+	// roleIdentityMap is for maps from IPs to identity numbers.
+	roleIdentityMap
+	// roleIdentitySet is for a policy chain's sets of identity numbers.
+	roleIdentitySet
+)
+
+func roleOf(set ruleset.SetSpec) role {
+	switch set.Name {
+	case ruleset.SetOpened, ruleset.SetPods4, ruleset.SetPods6, ruleset.SetSelf4, ruleset.SetSelf6,
+		ruleset.SetPerPacket4, ruleset.SetPerPacket6, ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6:
+		return roleIndependent
+	case ruleset.SetSubjects4, ruleset.SetSubjects6,
+		ruleset.SetIsolatedEgress4, ruleset.SetIsolatedEgress6, ruleset.MapEgress4, ruleset.MapEgress6,
+		ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6, ruleset.MapIngress4, ruleset.MapIngress6,
+		ruleset.SetCNPEgress4, ruleset.SetCNPEgress6,
+		ruleset.MapAdminEgress4, ruleset.MapAdminEgress6, ruleset.MapAdminUntracked4, ruleset.MapAdminUntracked6:
+		return roleDispatch
+	}
+	switch {
+	case isPathMTU(set.Name):
+		return roleIndependent
+	case mapsIdentities(set):
+		return roleIdentityMap
+	case matchesIdentities(set):
+		return roleIdentitySet
+	}
+	return roleOther
+}
+
+// isIndependentChain reports whether a chain's rules may be replaced in place: those of the fast path, of connection rate limits and
+// of confirmed path MTUs.
+func isIndependentChain(name string) bool {
+	return isFastPath(name) || isPathMTU(name) || strings.HasPrefix(name, "limit_")
+}
+
+func isFastPath(name string) bool {
+	switch name {
+	case ruleset.ChainFastPath, ruleset.ChainStampEgress, ruleset.ChainStampIngress, ruleset.ChainRecheckForward, ruleset.ChainRecheckOutput:
+		return true
+	}
+	return false
+}
+
+func isPathMTU(name string) bool {
+	return strings.HasPrefix(name, ruleset.MapProved4) || strings.HasPrefix(name, ruleset.MapProved6)
+}

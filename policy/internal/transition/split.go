@@ -1,0 +1,158 @@
+package transition
+
+import (
+	"reflect"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// update is a transaction divided into the phases of an update in place.
+type update struct {
+	prepare, activate ruleset.Transaction
+	retire            ruleset.Transaction // deletions that wait for a drain
+	revived           ruleset.Transaction // additions of retired objects, which are still in the kernel
+
+	changesDispatch   bool // a running pod gets another entry chain
+	changesIdentities bool // an IP gets an identity that changes its verdicts
+	needsDrain        bool // the transaction conflicts with a retired object, or with a packet that may be in flight
+	needsCopies       bool // the transaction cannot be applied in place
+}
+
+// splitter divides one transaction. It does not modify the Planner.
+type splitter struct {
+	*Planner
+	update
+	tx      ruleset.Transaction
+	newSets map[string]ruleset.SetSpec // includes revived sets
+}
+
+func (p *Planner) split(tx ruleset.Transaction) update {
+	s := splitter{Planner: p, tx: tx, newSets: make(map[string]ruleset.SetSpec, len(tx.AddSets))}
+	s.splitChains()
+	s.splitSets()
+	s.splitIdentities(s.splitElements())
+	// A packet that has read its old entry chain must not go on to read an identity from a later update.
+	s.needsDrain = s.needsDrain || s.changesIdentities && p.dispatched > p.drained
+	s.needsCopies = s.needsCopies || s.changesDispatch && s.changesIdentities || !p.fits(s.activate)
+	return s.update
+}
+
+func (s *splitter) splitChains() {
+	added := make(map[string]bool, len(s.tx.AddChains))
+	rules := make(map[string][]ruleset.Rule, len(s.tx.SetRules))
+	for _, c := range s.tx.SetRules {
+		rules[c.Name] = c.Rules
+	}
+	for _, spec := range s.tx.AddChains {
+		added[spec.Name] = true
+		s.needsCopies = s.needsCopies || spec.Hook != nil
+		if _, retired := s.retired.chains[spec.Name]; retired {
+			s.revived.AddChains = append(s.revived.AddChains, spec)
+			s.needsDrain = s.needsDrain || !reflect.DeepEqual(s.table.Chains[spec.Name].Rules, rules[spec.Name])
+			continue
+		}
+		s.prepare.AddChains = append(s.prepare.AddChains, spec)
+	}
+	for _, c := range s.tx.SetRules {
+		_, retired := s.retired.chains[c.Name]
+		switch {
+		case !added[c.Name]:
+			s.activate.SetRules = append(s.activate.SetRules, c)
+			s.needsCopies = s.needsCopies || !isIndependentChain(c.Name)
+		case !retired:
+			s.prepare.SetRules = append(s.prepare.SetRules, c)
+		}
+	}
+	for _, name := range s.tx.DeleteChains {
+		s.needsCopies = s.needsCopies || s.table.Chains[name] == nil || s.table.isBase(name)
+	}
+	s.retire.DeleteChains = s.tx.DeleteChains
+}
+
+func (s *splitter) splitSets() {
+	missing := map[string]int{} // by revived set: its elements that the transaction does not add
+	for _, spec := range s.tx.AddSets {
+		s.newSets[spec.Name] = spec
+		if _, retired := s.retired.sets[spec.Name]; !retired {
+			s.prepare.AddSets = append(s.prepare.AddSets, spec)
+			continue
+		}
+		s.revived.AddSets = append(s.revived.AddSets, spec)
+		missing[spec.Name] = len(s.table.Sets[spec.Name].Elements)
+		// The mirror does not know the elements of a learned set, and the caller expects an empty one.
+		s.needsDrain = s.needsDrain || spec.Learned || !reflect.DeepEqual(s.table.Sets[spec.Name].SetSpec, spec)
+	}
+	for _, e := range s.tx.AddElements {
+		if _, revived := missing[e.Set]; revived {
+			missing[e.Set]--
+		}
+	}
+	for _, count := range missing {
+		s.needsDrain = s.needsDrain || count != 0
+	}
+	for _, name := range s.tx.DeleteSets {
+		s.needsCopies = s.needsCopies || s.table.Sets[name] == nil
+	}
+	s.retire.DeleteSets = s.tx.DeleteSets
+}
+
+// splitElements assigns element changes to phases, except for those in existing identity maps and sets, which it returns.
+func (s *splitter) splitElements() (changes identityChanges) {
+	toggled := s.toggledAddresses()
+	assign := func(e ruleset.ElementChange, direct, toMaps, toSets *[]ruleset.ElementChange) {
+		role := roleOther
+		if set := s.table.Sets[e.Set]; set != nil {
+			role = roleOf(set.SetSpec)
+		}
+		switch role {
+		case roleIdentityMap:
+			*toMaps = append(*toMaps, e)
+		case roleIdentitySet:
+			*toSets = append(*toSets, e)
+		default:
+			*direct = append(*direct, e)
+		}
+		s.changesDispatch = s.changesDispatch || role == roleDispatch && toggled[e.Key.Low] == 0
+		s.needsCopies = s.needsCopies || role == roleOther
+	}
+	for _, e := range s.tx.DeleteElements {
+		assign(e, &s.activate.DeleteElements, &changes.unmapped, &changes.unmatched)
+	}
+	for _, e := range s.tx.AddElements {
+		_, isNew := s.newSets[e.Set]
+		switch {
+		case s.isRetired(e):
+			value, ok := s.table.Sets[e.Set].Elements[e.Key]
+			s.revived.AddElements = append(s.revived.AddElements, e)
+			s.needsDrain = s.needsDrain || !ok || value != e.Value
+		case isNew:
+			s.prepare.AddElements = append(s.prepare.AddElements, e)
+		default:
+			assign(e, &s.activate.AddElements, &changes.mapped, &changes.matched)
+		}
+	}
+	return changes
+}
+
+// isRetired reports whether an element's key or its set is retired.
+func (s *splitter) isRetired(e ruleset.ElementChange) bool {
+	_, set := s.retired.sets[e.Set]
+	_, element := s.retired.elements[idOf(e)]
+	return set || element
+}
+
+// toggledAddresses returns a nonzero value for each pod IP that the transaction attaches or detaches. The entry chains of these need no
+// ordering: rules check that the interface is open both before and after they evaluate its policies.
+func (s *splitter) toggledAddresses() map[string]int {
+	toggled := map[string]int{}
+	for delta, elements := range map[int][]ruleset.ElementChange{1: s.tx.AddElements, -1: s.tx.DeleteElements} {
+		for _, e := range elements {
+			if (e.Set == ruleset.SetPods4 || e.Set == ruleset.SetPods6) && s.table.Sets[e.Set] != nil {
+				if fields := s.table.Sets[e.Set].Split(e.Key.Low); len(fields) > 0 {
+					toggled[fields[len(fields)-1]] += delta
+				}
+			}
+		}
+	}
+	return toggled
+}

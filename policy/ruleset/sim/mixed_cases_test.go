@@ -1,0 +1,260 @@
+package sim
+
+import (
+	"fmt"
+	"math"
+	"net/netip"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/internal/transition"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// scene is a cluster with a server and a client on the first node, and a second client on another node.
+type scene struct {
+	team          string // the namespace's label
+	local, remote string // the clients' app labels
+	policies      []policy.Policy
+}
+
+var (
+	sceneServer = netip.MustParseAddr("10.244.1.16")
+	sceneLocal  = netip.MustParseAddr("10.244.1.17")
+	sceneRemote = netip.MustParseAddr("10.244.2.16")
+)
+
+func (s scene) cluster() policy.Cluster {
+	pod := func(name, app string, addr netip.Addr) identity.Pod {
+		return identity.Pod{Namespace: "n", Name: name, UID: name, Labels: map[string]string{"app": app}, Addresses: []netip.Addr{addr}}
+	}
+	return policy.Cluster{
+		Nodes: []policy.Node{
+			{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}},
+			{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}},
+		},
+		Namespaces: []identity.Namespace{{Name: "n", Labels: map[string]string{"team": s.team}}},
+		Pods:       []identity.Pod{pod("server", "server", sceneServer), pod("local", s.local, sceneLocal), pod("remote", s.remote, sceneRemote)},
+		Policies:   s.policies,
+	}
+}
+
+func mustSelect(selector string) labels.Selector {
+	s, err := labels.Parse(selector)
+	if err != nil {
+		panic(err)
+	}
+	return s
+}
+
+func podRule(action policy.Action, namespaces, pods string) policy.Rule {
+	return policy.Rule{Action: action, AllPorts: true, Peers: []policy.Peer{{Namespaces: mustSelect(namespaces), Pods: mustSelect(pods)}}}
+}
+
+func serverPolicy(name string, rules ...policy.Rule) policy.Policy {
+	return policy.Policy{Namespace: "n", Name: name, Subject: mustSelect("app=server"), Ingress: (*policy.Rules)(&rules)}
+}
+
+func adminPolicy(name, namespaces string, rules ...policy.Rule) policy.Policy {
+	return policy.Policy{Tier: policy.Admin, Name: name, Namespaces: mustSelect(namespaces), Subject: mustSelect("app=server"), Ingress: (*policy.Rules)(&rules)}
+}
+
+func policies(all ...policy.Policy) []policy.Policy { return all }
+
+// inFlightCases are sequences of states in which a packet could otherwise get a verdict that none of them gives.
+func inFlightCases() map[string][]scene {
+	allow := func(pods string) policy.Rule { return podRule(policy.Accept, "", pods) }
+	deny := func(pods string) policy.Rule { return podRule(policy.Deny, "", pods) }
+	denyRange := func(cidr string) policy.Rule {
+		return policy.Rule{Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr)}}}}
+	}
+	denyAll := policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}
+	first, second := serverPolicy("first", allow("app=a")), serverPolicy("second", allow("app=other"))
+	relabel := func(with ...policy.Policy) []scene {
+		return []scene{{remote: "a", policies: with}, {remote: "b", policies: with}, {remote: "a", policies: with}}
+	}
+	byTeam := func(action policy.Action, rest ...policy.Rule) []scene {
+		var all []policy.Policy
+		for _, team := range []string{"team=x", "team=y"} {
+			all = append(all, adminPolicy(team, team, append([]policy.Rule{podRule(action, team, "")}, rest...)...))
+		}
+		return []scene{{team: "x", policies: all}, {team: "y", policies: all}}
+	}
+	noEgress := policy.Policy{Namespace: "n", Name: "egress", Subject: mustSelect("app=a"), Egress: &policy.Rules{}}
+	return map[string][]scene{
+		"SecondPolicy": {
+			{local: "a", remote: "b", policies: policies(first)}, {local: "a", remote: "b", policies: policies(first, second)},
+			{local: "a", remote: "b", policies: policies(first)},
+		},
+		"FirstAndLastPolicy": {{remote: "a"}, {remote: "a", policies: policies(first)}, {remote: "a"}},
+		"RelabelDenied":      relabel(adminPolicy("deny", "", deny("app in (a,b)"))),
+		"RelabelAllowed":     relabel(serverPolicy("allow", allow("app in (a,b)"))),
+		"RelabelAcrossTiers": relabel(adminPolicy("deny", "", deny("app=b")), serverPolicy("allow", allow("app=b"))),
+		"NamespaceDenied":    byTeam(policy.Deny),
+		"NamespaceAllowed":   byTeam(policy.Accept, denyAll),
+		"DenialMovesToEgress": {
+			{local: "b", policies: policies(first, noEgress)}, {local: "a", policies: policies(first, noEgress)},
+		},
+		"LabelsAfterPolicy": {
+			{local: "a", remote: "b", policies: policies(first)}, {local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=c")))},
+			{local: "a", remote: "a", policies: policies(serverPolicy("first", allow("app=c")))},
+		},
+		"LabelsAfterPolicyStillMatched": {
+			{local: "a", remote: "b", policies: policies(first, adminPolicy("deny", "", deny("app=c")))},
+			{local: "a", remote: "b", policies: policies(second, adminPolicy("deny", "", deny("app=c")))},
+			{local: "a", remote: "a", policies: policies(second, adminPolicy("deny", "", deny("app=c")))},
+		},
+		"OtherRange": {{policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/25")))}},
+		"RangeToPods": {
+			{remote: "a", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {remote: "a", policies: policies(adminPolicy("deny", "", deny("app=a")))},
+			{remote: "a", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))},
+		},
+		"RelabelWhileUnmatched": {{remote: "a", policies: policies(first)}, {remote: "a"}, {local: "a", remote: "b", policies: policies(first)}},
+	}
+}
+
+func checkScene(t *testing.T, run *rollout) {
+	t.Helper()
+	if err := run.cleanUp(); err != nil {
+		t.Fatal(err)
+	}
+	var seen coverage
+	for _, client := range []netip.Addr{sceneLocal, sceneRemote} {
+		if err := run.check(policy.Flow{Source: client, Destination: sceneServer, Protocol: identity.UDP, Port: 80}, &seen); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if seen.allowed+seen.denied == 0 {
+		t.Error("got no mixed view of a packet that all states decide alike")
+	}
+}
+
+func TestUpdatesAreSafeInFlight(t *testing.T) {
+	for name, scenes := range inFlightCases() {
+		for _, limit := range []int{math.MaxInt, 2} {
+			t.Run(fmt.Sprintf("%s/split=%t", name, limit < math.MaxInt), func(t *testing.T) {
+				run := newRollout(scenes[0].cluster(), limit)
+				for _, s := range scenes[1:] {
+					if err := run.update(s.cluster()); err != nil {
+						t.Fatal(err)
+					}
+				}
+				checkScene(t, run)
+			})
+		}
+	}
+}
+
+// TestCommonUpdatesDoNotWait guards policy latency: a drain takes about ten times as long as a commit.
+func TestCommonUpdatesDoNotWait(t *testing.T) {
+	cases := inFlightCases()
+	for _, name := range []string{"SecondPolicy", "FirstAndLastPolicy", "RelabelDenied", "RelabelAllowed", "OtherRange", "RangeToPods"} {
+		run := newRollout(cases[name][0].cluster(), math.MaxInt)
+		for _, s := range cases[name][1:] {
+			if err := run.update(s.cluster()); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if drains := len(run.windows) - 1; drains != 0 {
+			t.Errorf("%s: got %d drains, want 0", name, drains)
+		}
+	}
+}
+
+// TestNumberCollisionIsSafeInFlight swaps the numbers of an allowed and a denied identity, as a hash collision may.
+func TestNumberCollisionIsSafeInFlight(t *testing.T) {
+	before := scene{local: "a", remote: "b", policies: policies(
+		adminPolicy("deny", "", podRule(policy.Deny, "", "app=b")),
+	)}.cluster()
+	run := newRollout(before, math.MaxInt)
+	numbers := run.states[0].Sets[ruleset.MapIdentity4].Elements
+	local, remote := ruleset.ExactKey(ruleset.AddrPart(sceneLocal)), ruleset.ExactKey(ruleset.AddrPart(sceneRemote))
+	numberKey := func(addr ruleset.Key) ruleset.Key {
+		return ruleset.ExactKey(ruleset.NumberPart(numbers[addr].Priority))
+	}
+	tx := ruleset.Transaction{
+		DeleteElements: []ruleset.ElementChange{{Set: ruleset.MapIdentity4, Key: local}, {Set: ruleset.MapIdentity4, Key: remote}},
+		AddElements:    []ruleset.ElementChange{{Set: ruleset.MapIdentity4, Key: local, Value: numbers[remote]}, {Set: ruleset.MapIdentity4, Key: remote, Value: numbers[local]}},
+	}
+	for name, set := range run.states[0].Sets {
+		if _, denies := set.Elements[numberKey(remote)]; denies && set.Key[0] == ruleset.TypeClassID {
+			tx.DeleteElements = append(tx.DeleteElements, ruleset.ElementChange{Set: name, Key: numberKey(remote)})
+			tx.AddElements = append(tx.AddElements, ruleset.ElementChange{Set: name, Key: numberKey(local)})
+		}
+	}
+	after, err := committed(run.states[0], tx)
+	if err != nil {
+		t.Fatal(err)
+	}
+	run.states = append(run.states, after)
+	if err := run.apply(tx); err != nil {
+		t.Fatal(err)
+	}
+	checkScene(t, run)
+}
+
+// TestSingleCommitIsUnsafeInFlight checks that the simulation finds the faults that the planner prevents.
+func TestSingleCommitIsUnsafeInFlight(t *testing.T) {
+	cases := inFlightCases()
+	for _, name := range []string{"SecondPolicy", "RelabelDenied", "RelabelAllowed", "NamespaceDenied", "OtherRange"} {
+		run := newRollout(cases[name][0].cluster(), math.MaxInt)
+		if err := run.commit(run.compile(cases[name][1].cluster()), 0, 1); err != nil {
+			t.Fatal(err)
+		}
+		found := false
+		for _, client := range []netip.Addr{sceneLocal, sceneRemote} {
+			found = found || run.check(policy.Flow{Source: client, Destination: sceneServer, Protocol: identity.UDP, Port: 80}, &coverage{}) != nil
+		}
+		if !found {
+			t.Errorf("%s: got no wrong verdict from a single commit, want one", name)
+		}
+	}
+}
+
+func TestIsolatedPodWithoutVerdictIsDropped(t *testing.T) {
+	for name, damage := range map[string]func(ruleset.Ruleset){
+		"missing element": func(r ruleset.Ruleset) { clear(r.Sets[ruleset.MapIngress4].Elements) },
+		"empty chain": func(r ruleset.Ruleset) {
+			for _, entry := range r.Sets[ruleset.MapIngress4].Elements {
+				r.Chains[entry.Verdict.Chain] = &ruleset.Chain{}
+			}
+		},
+	} {
+		paths := Compile(scene{policies: policies(serverPolicy("deny"))}.cluster())
+		damage(paths.Ruleset("one"))
+		if delivered, _, err := paths.Flow(policy.Flow{Source: sceneRemote, Destination: sceneServer, Protocol: identity.UDP, Port: 80}); delivered || err != nil {
+			t.Errorf("%s: got delivered %t, error %v; want a drop", name, delivered, err)
+		}
+	}
+}
+
+// TestLargeNewTableStartsClosed writes a whole table in several commits, as after another process has replaced it.
+func TestLargeNewTableStartsClosed(t *testing.T) {
+	const limit = 2
+	want := Compile(scene{policies: policies(serverPolicy("deny"))}.cluster())
+	table, own := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}, want.nodes["one"]
+	run := rollout{limit: limit}
+	steps := transition.New(table, func(tx ruleset.Transaction) bool { return tx.Size() <= limit }).Plan(ruleset.Diff(table, own.ruleset))
+	if len(steps[0].AddChains) == len(own.ruleset.Chains) {
+		t.Error("got all chains in the first step, want only the fixed ones")
+	}
+	for i, step := range steps {
+		for _, tx := range run.batches(step.Transaction) {
+			var err error
+			if table, err = committed(table, tx); err != nil {
+				t.Fatal(err)
+			}
+			own.table = Whole(table)
+			delivered, _, err := want.Flow(policy.Flow{Source: sceneRemote, Destination: sceneServer, Protocol: identity.UDP, Port: 80})
+			if i > 0 && (delivered || err != nil) {
+				t.Fatalf("step %d: got delivered %t, error %v; want a drop", i, delivered, err)
+			}
+		}
+	}
+	if left := ruleset.Diff(table, own.ruleset); !left.Empty() {
+		t.Errorf("the table differs from the wanted ruleset by:\n%s", left)
+	}
+}

@@ -1,0 +1,292 @@
+package sim
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/compile"
+	"github.com/kithnet/kith/policy/internal/transition"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// rollout takes the first node of a cluster through a series of states, and records each generation of its table.
+type rollout struct {
+	compiler *compile.Compiler
+	planner  *transition.Planner
+	limit    int // the number of objects that fit in one commit
+	now      time.Time
+
+	network   compile.Network
+	attached  []compile.Attachment // in any state
+	answers   []policy.Answer
+	states    []ruleset.Ruleset // as the compiler wants them
+	windows   [][]generation    // separated by drains
+	histories []*History        // of the windows
+	copies    int               // updates that went through copies
+}
+
+// generation is the table after a commit, and the range of states whose verdicts it may give.
+type generation struct {
+	ruleset.Ruleset
+	first, last int
+}
+
+func newRollout(c policy.Cluster, limit int) *rollout {
+	r := &rollout{compiler: compile.NewCompiler(), limit: limit, answers: c.Answers}
+	r.compile(c)
+	r.planner = transition.New(r.states[0], func(tx ruleset.Transaction) bool { return tx.Size() <= r.limit })
+	r.windows = [][]generation{{{Ruleset: r.states[0]}}}
+	return r
+}
+
+func (r *rollout) compile(c policy.Cluster) ruleset.Transaction {
+	in := Input(c, c.Nodes[0].Name)
+	r.compiler.SetNetwork(in.Network)
+	r.compiler.ReplaceNamespaces(in.Namespaces)
+	r.compiler.ReplacePods(in.Pods)
+	r.compiler.ReplacePolicies(in.Policies)
+	r.compiler.ReplaceAttachments(in.Attachments)
+	r.compiler.SetTime(r.now)
+	tx := r.compiler.Commit()
+	r.network, r.attached = in.Network, append(r.attached, in.Attachments...)
+	r.states = append(r.states, r.learn(r.compiler.Ruleset()))
+	return tx
+}
+
+// learn fills the sets of domains with the DNS responses, which do not change during a rollout.
+func (r *rollout) learn(table ruleset.Ruleset) ruleset.Ruleset {
+	for _, answer := range r.answers {
+		for _, domain := range []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"} {
+			for _, a := range r.attached[:min(len(r.attached), 1)] {
+				e := compile.AnswerElement(domain, a.Addresses[0], answer.Address)
+				if set := table.Sets[e.Set]; set != nil && domain.Matches(answer.Name) && a.Addresses[0].Is4() == answer.Address.Is4() {
+					set = &ruleset.Set{SetSpec: set.SetSpec, Elements: maps.Clone(set.Elements)}
+					set.Elements[e.Key], table.Sets[e.Set] = e.Value, set
+				}
+			}
+		}
+	}
+	return table
+}
+
+// update applies the next state as the agent does.
+func (r *rollout) update(c policy.Cluster) error { return r.apply(r.compile(c)) }
+
+// apply writes the transaction that leads to the latest state.
+func (r *rollout) apply(tx ruleset.Transaction) error {
+	state := len(r.states) - 1
+	steps := r.planner.Plan(tx)
+	for _, step := range steps {
+		if step.Drain {
+			r.drain()
+		}
+		if slices.ContainsFunc(step.DeleteChains, func(name string) bool { return transition.Original(name) != name }) {
+			r.copies++
+		}
+		for _, tx := range r.batches(step.Transaction) {
+			if err := r.commit(tx, state-1, state); err != nil {
+				return err
+			}
+		}
+	}
+	// When Apply returns, the new state must be in effect. An empty commit stands for another writer, and flips the generation's parity.
+	return r.commit(ruleset.Transaction{}, state, state)
+}
+
+// cleanUp deletes the retired objects as the background goroutine does, and checks that the table is then exactly as wanted.
+func (r *rollout) cleanUp() error {
+	state := len(r.states) - 1
+	if epoch, pending := r.planner.Pending(); pending {
+		r.drain()
+		if err := r.commit(r.planner.Release(epoch), state, state); err != nil {
+			return err
+		}
+	}
+	if left := ruleset.Diff(r.current().Ruleset, r.states[state]); !left.Empty() {
+		return fmt.Errorf("the table differs from the wanted ruleset by:\n%s", left)
+	}
+	return nil
+}
+
+func (r *rollout) current() generation {
+	window := r.windows[len(r.windows)-1]
+	return window[len(window)-1]
+}
+
+func (r *rollout) drain() { r.windows = append(r.windows, []generation{r.current()}) }
+
+// batches splits an oversized transaction, in the order in which package nft writes it.
+func (r *rollout) batches(tx ruleset.Transaction) []ruleset.Transaction {
+	if tx.Size() <= r.limit {
+		return []ruleset.Transaction{tx}
+	}
+	elements, rules := len(tx.AddElements)/2, len(tx.SetRules)/2
+	return slices.DeleteFunc([]ruleset.Transaction{
+		{AddSets: tx.AddSets, AddChains: tx.AddChains, DeleteElements: tx.DeleteElements, AddElements: tx.AddElements[:elements]},
+		{AddElements: tx.AddElements[elements:], SetRules: tx.SetRules[:rules]},
+		{SetRules: tx.SetRules[rules:], DeleteChains: tx.DeleteChains, DeleteSets: tx.DeleteSets},
+	}, ruleset.Transaction.Empty)
+}
+
+func (r *rollout) commit(tx ruleset.Transaction, first, last int) error {
+	next, err := committed(r.current().Ruleset, tx)
+	if err != nil {
+		return fmt.Errorf("the kernel would refuse a commit: %w\n%s", err, tx)
+	}
+	window := &r.windows[len(r.windows)-1]
+	*window = append(*window, generation{r.learn(next), first, last})
+	return nil
+}
+
+// committed returns the table after a commit. Like the kernel, it refuses to create what exists and to use what does not.
+func committed(before ruleset.Ruleset, tx ruleset.Transaction) (ruleset.Ruleset, error) {
+	r := ruleset.Ruleset{Sets: maps.Clone(before.Sets), Chains: maps.Clone(before.Chains)}
+	for _, spec := range tx.AddSets {
+		if r.Sets[spec.Name] != nil {
+			return r, fmt.Errorf("set %s exists", spec.Name)
+		}
+		r.Sets[spec.Name] = &ruleset.Set{SetSpec: spec, Elements: map[ruleset.Key]ruleset.Value{}}
+	}
+	for _, spec := range tx.AddChains {
+		if r.Chains[spec.Name] != nil {
+			return r, fmt.Errorf("chain %s exists", spec.Name)
+		}
+		r.Chains[spec.Name] = &ruleset.Chain{ChainSpec: spec}
+	}
+	for i, e := range slices.Concat(tx.DeleteElements, tx.AddElements) {
+		set, adds := r.Sets[e.Set], i >= len(tx.DeleteElements)
+		if set == nil {
+			return r, fmt.Errorf("no set %s", e.Set)
+		}
+		if set == before.Sets[e.Set] {
+			set = &ruleset.Set{SetSpec: set.SetSpec, Elements: maps.Clone(set.Elements)}
+			r.Sets[e.Set] = set
+		}
+		if _, exists := set.Elements[e.Key]; exists == adds {
+			return r, fmt.Errorf("element %x of set %s exists: %t", e.Key.Low, e.Set, exists)
+		}
+		if delete(set.Elements, e.Key); adds {
+			set.Elements[e.Key] = e.Value
+		}
+	}
+	for _, chain := range tx.SetRules {
+		if r.Chains[chain.Name] == nil {
+			return r, fmt.Errorf("no chain %s", chain.Name)
+		}
+		r.Chains[chain.Name] = &chain
+	}
+	for _, name := range tx.DeleteChains {
+		delete(r.Chains, name)
+	}
+	for _, name := range tx.DeleteSets {
+		delete(r.Sets, name)
+	}
+	return r, danglingReference(r)
+}
+
+func danglingReference(r ruleset.Ruleset) error {
+	var sets, chains []string
+	for _, chain := range r.Chains {
+		for _, rule := range chain.Rules {
+			for _, e := range rule.Exprs {
+				switch e := e.(type) {
+				case ruleset.Lookup:
+					sets = append(sets, e.Set)
+				case ruleset.VerdictMap:
+					sets = append(sets, e.Map)
+				case ruleset.PriorityMap:
+					sets = append(sets, e.Map)
+				case ruleset.Verdict:
+					chains = append(chains, e.Chain)
+				}
+			}
+		}
+	}
+	for _, set := range r.Sets {
+		for _, value := range set.Elements {
+			if set.Data == ruleset.TypeVerdict {
+				chains = append(chains, value.Verdict.Chain)
+			}
+		}
+	}
+	if i := slices.IndexFunc(sets, func(name string) bool { return r.Sets[name] == nil }); i >= 0 {
+		return fmt.Errorf("set %s is in use", sets[i])
+	}
+	if i := slices.IndexFunc(chains, func(name string) bool { return name != "" && r.Chains[name] == nil }); i >= 0 {
+		return fmt.Errorf("chain %s is in use", chains[i])
+	}
+	return nil
+}
+
+// coverage counts what a check has exercised.
+type coverage struct{ views, allowed, denied int }
+
+// check takes each kind of packet of a flow through every view of the rollout. The packet must get the verdict of a state that was in
+// effect during its passage. After a missed element it may also be dropped.
+func (r *rollout) check(f policy.Flow, seen *coverage) error {
+	paths := Local(r.network, r.attached, nil).At(r.now)
+	own := paths.nodes[r.network.Node]
+	if from, to := paths.homes(f.Source, f.Destination); from != own && to != own {
+		return nil
+	}
+	for _, conn := range []Conn{
+		{State: ruleset.StateNew}, {State: ruleset.StateEstablished, Direction: ruleset.Reply}, {State: ruleset.StateUntracked},
+	} {
+		conn.Original, conn.Reply = paths.seen(f), f.Destination
+		var accepts []bool
+		for _, state := range r.states {
+			own.table = Whole(state)
+			droppedBy, err := paths.packet(f, conn)
+			if err != nil {
+				return err
+			}
+			accepts = append(accepts, droppedBy == "")
+		}
+		for i, window := range r.windows {
+			err := r.history(i).EachView(func(v *View) error {
+				own.table = v
+				droppedBy, err := paths.packet(f, conn)
+				possible := accepts[window[v.From].first : window[v.To].last+1]
+				seen.count(v, possible)
+				if err != nil || slices.Contains(possible, droppedBy == "") || v.MissedElement && droppedBy != "" {
+					return err
+				}
+				if droppedBy == "" {
+					return fmt.Errorf("accepted a packet that all states deny: %v, %+v, in %s", f, conn, v)
+				}
+				return fmt.Errorf("dropped a packet that all states allow: %v, %+v, in %s, by %s", f, conn, v, droppedBy)
+			})
+			if err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *rollout) history(window int) *History {
+	for _, generations := range r.windows[len(r.histories):] {
+		var tables []ruleset.Ruleset
+		for _, g := range generations {
+			tables = append(tables, g.Ruleset)
+		}
+		r.histories = append(r.histories, NewHistory(tables))
+	}
+	return r.histories[window]
+}
+
+func (c *coverage) count(v *View, possible []bool) {
+	if v.cut <= 0 {
+		return
+	}
+	c.views++
+	if !slices.Contains(possible, false) {
+		c.allowed++
+	}
+	if !slices.Contains(possible, true) {
+		c.denied++
+	}
+}
