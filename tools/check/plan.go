@@ -21,10 +21,11 @@ type queue []stage
 // round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores fit a second queue beside them.
 type round []queue
 
-// guestTests are the kernel tests that need kernel WireGuard, IPVS or IFB devices, which the host may lack, and those of the fast path.
+// guestTests are the kernel tests that need kernel WireGuard, IPVS or IFB devices, which the host may lack, and those whose
+// subject differs between kernel versions: the fast path, policy routing and commits.
 const guestTests = "^Test(MeshCarriesBothFamilies|NewAgentFindsNothingToDo|KernelModeHasNoPeersAtStart|LargePeerChangesApplyAtOnce|" +
 	"HubRelays|ForgedSizesCutNoTunnel|MarkedPacketsStayWhole|IPVS.*|FastPath.*|GenerationWrapAround|" +
-	"ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit)$"
+	"ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit|RebootedNodeReachesItsPeer|ForeignRuleExposesNoNodeTraffic|CommitsUnderFlood)$"
 
 // standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.
 func standard() []round {
@@ -40,7 +41,7 @@ func standard() []round {
 			{"guest", "the main kernel tests on Debian's kernel, in QEMU", endToEnd("KITH_GUEST_RUN="+cmp.Or(os.Getenv("KITH_GUEST_RUN"), guestTests), "./guest/...")},
 			{"runtime", "the CNI plugin under an older containerd, and namespace handling in the harness", endToEnd("", "./olderruntime", "./internal/nsenter")},
 			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
-			{"upgrade", "an upgrade from a release, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
+			{"upgrade", "an upgrade from the latest release with a phase of mixed versions, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
 			{"sites", "node encryption and relays behind NAT routers", endToEnd("", "-run", "^TestSites$", "./internal/sites")},
 			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^Test(Install|Workflows)$", "./internal/adopt")},
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
@@ -48,13 +49,14 @@ func standard() []round {
 		queue{
 			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$|NoOpenWindow/Upgrade", ".")},
 			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyUpstream$", ".")},
+			{"faults", "seeded random faults on a flat cluster", endToEnd("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
 		},
 	}}
 }
 
 // soakTests are the cluster tests that run longer, or only, with KITH_SOAK.
 const soakTests = "^Test(NoOpenWindow|Outage|AgentKill|WireGuardKill|RotationUnderLoad|Suggest|Audit|DryRun|WhyAgrees.*|" +
-	"DirectDigests|StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
+	"AgentCommitsUnderFlood|DirectDigests|StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
 
 // extended is what make test-full runs after the standard plan.
 func extended() []round {
@@ -67,6 +69,8 @@ func extended() []round {
 				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},
 			{"node-encryption", "encrypted node traffic on a dual-stack cluster", endToEnd("", "-run", "^TestNodeEncryption$", "./internal/sites")},
 			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestSiteFaults$", "./internal/sites")},
+			{"line-outages", "line outages of 25 to 300 seconds at one site", endToEnd("", "-run", "^TestLineOutages$", "./internal/sites")},
+			{"mesh-simulation", "10,000 seeds of the mesh simulation", meshSimulation},
 			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^Test(Preflight|UpgradeWithCLI)$", "./internal/adopt")},
 			{"macos", "make build for macOS", portable},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
@@ -78,12 +82,18 @@ func extended() []round {
 			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTests, ".")},
 		},
 	}, {
-		// These run alone: the first measures outages, and the second rebuilds the programs with another version.
+		// These run alone: the first two measure outages, and the last rebuilds the programs with another version.
 		queue{
+			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
 			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigration$", "./internal/adopt")},
 			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestRelease$", "./internal/adopt")},
 		},
 	}}
+}
+
+func meshSimulation(ctx context.Context, r runner) error {
+	args := test("-count=1", "-timeout", "80m", "-run", "^TestMeshRecoversFromRandomFaults$", "./overlay/engine")
+	return r.run(ctx, command{args: args, env: []string{"KITH_MESH_SEEDS=10000", "GOGC=800"}})
 }
 
 // choose returns the plan for a command line.
