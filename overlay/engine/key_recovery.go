@@ -77,8 +77,9 @@ func (l *Lanes) restartHandshakes(o other, now time.Time) {
 	for lane, h := range lanes {
 		failing[lane] = !h.unanswered.IsZero() && now.Sub(h.unanswered) >= wait && (unresponsive || !o.fresh[lane])
 	}
+	overdue := false
 	if unresponsive && now.Sub(lanes[0].active) >= deadAfter && now.Sub(lanes[1].active) >= deadAfter {
-		overdue := now.Sub(lanes[tried].lastHandshake) >= blindTrialsAfter && now.Sub(o.history.trial.started) >= blindTrialsEvery
+		overdue = now.Sub(lanes[tried].lastHandshake) >= blindTrialsAfter && now.Sub(o.history.trial.started) >= blindTrialsEvery
 		failing[tried] = failing[tried] || failing[1-tried] || overdue
 	}
 	for lane := range lanes {
@@ -86,7 +87,8 @@ func (l *Lanes) restartHandshakes(o other, now time.Time) {
 			lanes[lane].reset(now)
 		}
 	}
-	if unresponsive && lanes[tried].resetAt.Equal(now) && !l.preshared.key(o, tried).IsZero() {
+	called := now.Sub(lanes[0].initiated) < deadAfter || now.Sub(lanes[1].initiated) < deadAfter
+	if unresponsive && (called || overdue) && lanes[tried].resetAt.Equal(now) && !l.preshared.key(o, tried).IsZero() {
 		o.history.trial = keyTrial{started: now, running: true}
 	}
 }

@@ -137,7 +137,12 @@ func (k *presharedKeys) expendable(o other, lane int, now time.Time) bool {
 	if !k.willing || !k.protects(o, lane) {
 		return true
 	}
-	return now.Sub(o.history.lanes[lane].lastHandshake) >= rotation.RejectAfterTime+doubtAfter
+	for lane, h := range o.history.lanes {
+		if k.protects(o, lane) && now.Sub(h.lastHandshake) < rotation.RejectAfterTime+doubtAfter {
+			return false
+		}
+	}
+	return true
 }
 
 func (k *presharedKeys) discard(o other, lane int, reason string) {
@@ -193,6 +198,10 @@ func (k *presharedKeys) stranded(o other, lane int) bool {
 // lane of the later one new keys.
 func (k *presharedKeys) lacks(o other, lane int) bool {
 	ends := o.own != o.claim.Generation && lane != o.preferredLane()
+	// Generations that are further apart may stay so, and between sites the lane in use gets its secret through the other one.
+	if apart := max(o.own, o.claim.Generation) - min(o.own, o.claim.Generation); apart > 1 && o.remote && !k.settled(o, 1-lane) {
+		ends = false
+	}
 	return o.alive && !ends && !o.party.Keys[lane].IsZero() && !k.agreements.Settled(o.party, lane)
 }
 

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/kithnet/kith/overlay/claim"
@@ -13,9 +14,10 @@ import (
 
 const (
 	// The byte counter reveals a handshake initiation, because transport messages are padded (WireGuard paper, sections 5.4.2 and
-	// 5.4.6). Packets whose padding the MTU limits can be mistaken for one, which at worst causes a needless handshake.
+	// 5.4.6). The MTU limits the padding of large packets, which can then cause a needless handshake, but no key trial.
 	initiationSize   = 148
 	transportPadding = 16
+	minLimitedPacket = 576
 
 	// initiateAfter is how long the end that does not normally initiate on an idle lane waits for the other. The delay keeps the
 	// two initiations from crossing.
@@ -38,7 +40,7 @@ type laneHistory struct {
 	lastHandshake time.Time // survives recreating the peer; until the first one, when the observation began
 	missingSince  time.Time // since when the lane has had no usable handshake; zero: it has one
 	active        time.Time // when the session last worked
-	initiated     time.Time // when the peer last sent an initiation
+	initiated     time.Time // when the peer last certainly sent an initiation
 	unanswered    time.Time // when an initiation arrived that no working session has followed; zero: none
 	awaitedSince  time.Time // since when the routes have been due to move here; zero: they are not
 	resetAt       time.Time
@@ -90,15 +92,15 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 			h.active = now
 		}
 	case arrived == 0:
-	case handshake.IsZero() || arrived == 2*initiationSize || arrived%transportPadding == initiationSize%transportPadding:
-		if !handshake.IsZero() && arrived%initiationSize != 0 {
-			h.active, h.unanswered = h.observed, time.Time{}
-		}
-		if h.initiated = now; h.unanswered.IsZero() {
-			h.unanswered = now
-		}
-	default:
+	case handshake.IsZero() || arrived == initiationSize || arrived == 2*initiationSize:
+		h.initiated, h.unanswered = now, cmp.Or(h.unanswered, now)
+	case arrived%transportPadding == 0:
 		h.active, h.unanswered = h.observed, time.Time{}
+	default: // transport messages, and possibly an initiation
+		h.active, h.unanswered = h.observed, now
+		if arrived < minLimitedPacket {
+			h.initiated = now
+		}
 	}
 	h.observed, h.received, h.handshake = now, received, handshake
 }

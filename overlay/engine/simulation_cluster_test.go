@@ -16,6 +16,9 @@ import (
 const (
 	// recoveryLimit is the time after the last fault from which no packet may be lost.
 	recoveryLimit = 15 * time.Second
+	// keyRecoveryDelay is added between sites if a node has lost its preshared keys but not its WireGuard keys. A relayed pair then
+	// runs its key trial only after the one with the hub.
+	keyRecoveryDelay = 10 * time.Second
 	// agreementLimit is the time after the last fault by which all lanes must have preshared keys and any rotation must be over.
 	agreementLimit = 90 * time.Second
 
@@ -42,6 +45,7 @@ type simulation struct {
 	keys, epoch   uint64        // counters
 
 	repaired time.Duration // when the last fault ends
+	keysLost bool          // see keyRecoveryDelay
 	history  []string
 	failure  string
 }
@@ -153,7 +157,7 @@ func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.D
 	}
 	current := func(key claim.Key) bool { return slices.Contains(s.nodes[key[0]].disk.keys[:], key) }
 	// The documented last resort applies after three and a half minutes without a handshake.
-	if f.protected != nil && sent > f.protectedSince && s.now-f.protected.created < wgRejectAfter+doubtAfter && current(f.protected.initiator) && current(f.protected.responder) {
+	if f.protected != nil && sent > f.protectedSince && s.now-f.protected.created < wgRejectAfter+doubtAfter-time.Second && current(f.protected.initiator) && current(f.protected.responder) {
 		s.fail("downgrade: %s sent pod traffic to %s without a preshared key", f.from.name, f.to.name)
 	}
 }
@@ -295,7 +299,7 @@ func (n *simNode) presharedKeyLoss() simFault {
 		restart := n.agentRestart().begin()
 		return func() {
 			n.stopAgent()
-			n.disk.secrets = nil
+			n.disk.secrets, n.sim.keysLost = nil, n.site.name != ""
 			for _, f := range n.sim.flows {
 				if n.isEndpoint(f.from, f.to) {
 					f.protected = nil

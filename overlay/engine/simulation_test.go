@@ -96,7 +96,11 @@ func randomFaults(s *simulation) {
 		s.inject(at, length, f)
 		at += s.between(0, []time.Duration{5 * time.Second, 20 * time.Second, length + 5*time.Second}[s.random.IntN(3)])
 	}
-	s.verifyRecovery(recoveryLimit)
+	if s.runFor(s.repaired - s.now); s.keysLost {
+		s.verifyRecovery(recoveryLimit + keyRecoveryDelay)
+	} else {
+		s.verifyRecovery(recoveryLimit)
+	}
 }
 
 // TestMeshRecoversFromRandomFaults requires that, after the last fault, every pair carries traffic within 15 seconds and regains
