@@ -282,6 +282,8 @@ func reboot(f *fault) (func() error, error) {
 		f.update(func(r *faultRecord) { r.encrypting = time.Now() })
 		return errors.Join(err, f.attachPod(n.trusted), f.attachPod(n.untrusted))
 	})
+	// An API server that is still starting would not survive an outage in the next round.
+	f.afterRepair(f.kubectl("get", "--raw", "/readyz"))
 	return func() error { return f.awaitProcess(n, agentProgram, nil) }, f.powerCycle(n)
 }
 
