@@ -236,6 +236,9 @@ func (a *agent) openCluster() error {
 	// Every ADD asks for its pod, namespace and policies, and a node may start all its pods at once.
 	rc.QPS, rc.Burst = 100, 400
 	rc.UserAgent = "kith-agent/" + version
+	if err := reconnectPromptly(rc, a.log); err != nil {
+		return err
+	}
 	resources, err := dynamic.NewForConfig(rc)
 	if err != nil {
 		return fmt.Errorf("create API client for ClusterNetworkPolicies: %w", err)
