@@ -46,7 +46,7 @@ var house = map[string]rule{
 	"policy/dns/tap":                  {imports: []string{"policy/dns", "policy/internal/nfnetlink"}},
 	"policy/enforce":                  {controller: true, imports: []string{"agentapi", "cni", "identity", "policy", "policy/compile", "policy/internal/fastpath", "policy/ruleset", "task"}},
 	"policy/internal/fastpath":        {pure: true, imports: []string{"policy/ruleset"}},
-	"policy/internal/transition":      {pure: true, imports: []string{"policy/ruleset"}},
+	"policy/internal/transition":      {pure: true, imports: []string{"policy", "policy/ruleset"}},
 	"policy/flow":                     {pure: true},
 	"policy/flow/hear":                {imports: []string{"policy/flow", "policy/internal/nfnetlink", "policy/ruleset"}},
 	"policy/flow/stream":              {imports: []string{"policy/flow"}},

@@ -16,12 +16,10 @@ import (
 // chain is the policies of one tier that hold for some local pods in one direction. All pods under the same policies
 // share it, as long as their own port names mean the same.
 type chain struct {
-	key       string // identifies the chain across edits of its policies; sets that an edit leaves unchanged keep their names by it
-	name      string // in the kernel: the key and a hash of versions
+	name      string
 	tier      policy.Tier
 	direction policy.Direction
 	policies  []policy.Name // sorted
-	versions  string        // the policies' fingerprints, concatenated
 	resolved  resolution
 	users     int // attachments
 	contents  []*content
@@ -50,12 +48,13 @@ func (ch *chain) text() string {
 	return b.String()
 }
 
-// findChain sets ch.key, and returns the existing chain with the same policies, or nil. Chains whose hashes collide get different keys.
-func (c *Compiler) findChain(ch *chain) (known *chain) {
+// nameChain gives a chain its name, or finds the one that is the same. Two chains of which the hash is the same do not
+// share a name, nor each other's rules.
+func (c *Compiler) nameChain(ch *chain) (known *chain) {
 	text := ch.text()
 	for n := 0; ; n++ {
-		ch.key = ruleset.ChainName(ch.tier, ch.direction, c.hash(fmt.Sprintf("%d\n%s", n, text)))
-		known = c.chains[ch.key]
+		ch.name = ruleset.ChainName(ch.tier, ch.direction, c.hash(fmt.Sprintf("%d\n%s", n, text)))
+		known = c.chains[ch.name]
 		if known == nil || known.text() == text {
 			return known
 		}
@@ -69,26 +68,22 @@ func (c *Compiler) acquire(t policy.Tier, d policy.Direction, subject *identity.
 		return nil
 	}
 	ch := &chain{tier: t, direction: d}
-	var versions strings.Builder
 	for _, p := range holding {
 		ch.policies = append(ch.policies, p.Key())
-		versions.WriteString(c.fingerprint(p, d))
 	}
 	if d == policy.Ingress {
 		ch.resolved = resolve(subject, holding)
 	}
-	if known := c.findChain(ch); known != nil {
-		if known.versions != versions.String() {
-			c.rebuild(known, versions.String())
-		}
+	known := c.nameChain(ch)
+	if known != nil {
 		known.users++
 		return known
 	}
-	c.chains[ch.key] = ch
+	c.chains[ch.name] = ch
 	for _, p := range ch.policies {
 		c.chainsOf[p] = append(c.chainsOf[p], ch)
 	}
-	c.install(ch, versions.String())
+	c.install(ch)
 	ch.users++
 	return ch
 }
@@ -124,7 +119,11 @@ func (c *Compiler) drop(ch *chain) {
 	old := ch.contents
 	c.empty(ch)
 	c.deleteSets(old)
-	delete(c.chains, ch.key)
+	c.want.deleteChain(ch.name)
+	if ch.meetsNode() {
+		c.want.deleteChain(ch.name + forUntracked)
+	}
+	delete(c.chains, ch.name)
 	for _, p := range ch.policies {
 		c.chainsOf[p] = slices.DeleteFunc(c.chainsOf[p], func(o *chain) bool { return o == ch })
 		if len(c.chainsOf[p]) == 0 {
@@ -133,11 +132,11 @@ func (c *Compiler) drop(ch *chain) {
 	}
 }
 
-// rebuild replaces a chain's contents after one of its policies or the network changed. Unchanged parts cause no writes.
-func (c *Compiler) rebuild(ch *chain, versions string) {
+// rebuild replaces what a chain contains after one of its policies, or the nodes, changed. What stays the same cancels out.
+func (c *Compiler) rebuild(ch *chain) {
 	old := ch.contents
 	c.empty(ch)
-	c.install(ch, versions)
+	c.install(ch)
 	c.deleteSets(old, ch.contents...)
 }
 
@@ -153,9 +152,7 @@ func (c *Compiler) deleteSets(of []*content, others ...*content) {
 }
 
 // install puts a chain with all it needs into the ruleset.
-func (c *Compiler) install(ch *chain, versions string) {
-	// A short hash is enough: if it collides, the chain is changed under its old name, which is only slower.
-	ch.versions, ch.name = versions, ch.key+"_"+hash128(versions)[:8]
+func (c *Compiler) install(ch *chain) {
 	ch.contents, ch.reports = nil, c.network.Reports
 	for _, g := range c.runs(ch) {
 		x := c.build(ch, g)
@@ -197,12 +194,8 @@ func (c *Compiler) fill(x *content) {
 	}
 }
 
-// empty removes from the ruleset what install added, except for the sets themselves.
+// empty takes out of the ruleset what install put there, but for the sets and the chain themselves.
 func (c *Compiler) empty(ch *chain) {
-	c.want.deleteChain(ch.name)
-	if ch.meetsNode() {
-		c.want.deleteChain(ch.name + forUntracked)
-	}
 	for _, x := range ch.contents {
 		c.forget(x)
 		c.unclose(x)

@@ -27,7 +27,6 @@ type Compiler struct {
 	terms       terms
 	shared      map[string]*shared
 
-	fingerprints   map[policy.Name]fingerprints
 	peers          peerIndex
 	chains         map[string]*chain
 	chainsOf       map[policy.Name][]*chain
@@ -45,7 +44,7 @@ type Compiler struct {
 
 // dirt is what recompute has to look at again.
 type dirt struct {
-	policies    map[policy.Name]struct{}
+	policies    map[policy.Name]*policy.Policy // as they were; nil: there was none
 	attachments map[string]struct{}
 	departed    []*attached                     // still in the ruleset
 	renamed     map[*identity.Identity]struct{} // named now, or not any more
@@ -66,7 +65,7 @@ func NewCompiler() *Compiler {
 		byAddress: map[*chain]struct{}{}, names: map[*identity.Identity]*naming{}, domains: map[policy.Domain]int{},
 		lists: map[string]*list{}, hash: hash128, audits: newAudits(),
 		terms: terms{of: map[policy.Name]policy.Term{}}, shared: map[string]*shared{},
-		want: newDesired(), dirty: newDirt(), fingerprints: map[policy.Name]fingerprints{},
+		want: newDesired(), dirty: newDirt(),
 	}
 	c.dirty.network = true
 	c.want.static()
@@ -119,13 +118,12 @@ func (c *Compiler) setAside(p policy.Policy) {
 func (c *Compiler) enforce(p policy.Policy) {
 	c.audits.drop(p.Key())
 	c.terms.put(p)
-	c.dirty.policies[p.Key()] = struct{}{}
+	c.dirty.note(p.Key(), c.policies)
 	if was, ok := c.policies[p.Key()]; ok {
 		c.subjects.delete(was)
 	}
 	c.subjects.put(p)
 	c.policies[p.Key()] = p
-	delete(c.fingerprints, p.Key())
 	if c.policiesIn[p.Namespace] == nil {
 		c.policiesIn[p.Namespace] = map[policy.Name]struct{}{}
 	}
@@ -140,9 +138,8 @@ func (c *Compiler) DeletePolicy(n policy.Name) {
 	}
 	if was, ok := c.policies[n]; ok {
 		c.subjects.delete(was)
-		c.dirty.policies[n] = struct{}{}
+		c.dirty.note(n, c.policies)
 		delete(c.policies, n)
-		delete(c.fingerprints, n)
 		delete(c.policiesIn[n.Namespace], n)
 		if len(c.policiesIn[n.Namespace]) == 0 {
 			delete(c.policiesIn, n.Namespace)

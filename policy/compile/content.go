@@ -106,7 +106,7 @@ func (c *Compiler) build(ch *chain, g run) *content {
 // prefix is that of the sets of an action of the chain. Of its contents those share it that say the same.
 func (ch *chain) prefix(a policy.Action, text string, hash func(string) string) string {
 	for n := 0; ; n++ {
-		prefix := ruleset.PrefixOfSets(ch.key, a, hash(fmt.Sprintf("%d\n%s", n, text)))
+		prefix := ruleset.PrefixOfSets(ch.name, a, hash(fmt.Sprintf("%d\n%s", n, text)))
 		if !slices.ContainsFunc(ch.contents, func(x *content) bool { return x.prefix == prefix && x.text != text }) {
 			return prefix
 		}

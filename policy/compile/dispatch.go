@@ -12,7 +12,7 @@ import (
 //	set of isolated IPs → verdict map → entry chain (tiers_…): identity lookup, then each tier in order → accept or drop
 //
 // A commit may happen between any two lookups. The packet therefore reads the pod's entry chain once and the peer's identity once,
-// in that order, and policy/internal/transition changes only one of the two at a time.
+// in that order, and policy/internal/transition relies on that.
 
 // The chains that load the peer's identity number into the packet's priority.
 const (

@@ -2,6 +2,7 @@ package compile
 
 import (
 	"net/netip"
+	"reflect"
 	"slices"
 
 	"github.com/kithnet/kith/identity"
@@ -11,7 +12,7 @@ import (
 
 func newDirt() dirt {
 	return dirt{
-		policies: map[policy.Name]struct{}{}, attachments: map[string]struct{}{},
+		policies: map[policy.Name]*policy.Policy{}, attachments: map[string]struct{}{},
 		renamed: map[*identity.Identity]struct{}{}, unused: map[*chain]struct{}{}, idle: map[string]struct{}{}, memo: newMemo(),
 	}
 }
@@ -28,9 +29,9 @@ func (c *Compiler) recompute() {
 		c.clear(a)
 	}
 	c.recomputeAttachments()
-	for _, ch := range stale {
+	for ch := range stale {
 		if ch.users > 0 {
-			c.rebuild(ch, ch.versions)
+			c.rebuild(ch)
 		}
 	}
 	for ch := range c.dirty.unused {
@@ -76,6 +77,17 @@ func (c *Compiler) each(id *identity.Identity, do func(*content, *identity.Ident
 		for _, x := range ch.contents {
 			do(x, id)
 		}
+	}
+}
+
+// note remembers a policy as it was before it changed.
+func (d *dirt) note(n policy.Name, policies map[policy.Name]policy.Policy) {
+	if _, noted := d.policies[n]; noted {
+		return
+	}
+	d.policies[n] = nil
+	if was, ok := policies[n]; ok {
+		d.policies[n] = &was
 	}
 }
 
@@ -131,19 +143,31 @@ func (c *Compiler) recomputeAttachments() {
 	}
 }
 
-// staleChains returns the chains that a change of the network affects: those that match node IPs, and those whose reporting of denials
-// was switched. The chains of an edited policy are rebuilt when its subjects acquire them again.
-func (c *Compiler) staleChains() []*chain {
-	if !c.dirty.network {
-		return nil
+// staleChains are the chains of a policy that changed, when the nodes changed those with blocks, and those that report what they
+// should not, or do not what they should.
+func (c *Compiler) staleChains() map[*chain]struct{} {
+	stale := map[*chain]struct{}{}
+	for n, was := range c.dirty.policies {
+		is, there := c.policies[n]
+		for _, ch := range c.chainsOf[n] {
+			if !there || was == nil || !alike(*was, is, ch.direction) {
+				stale[ch] = struct{}{}
+			}
+		}
 	}
-	var stale []*chain
-	for _, ch := range c.chains {
-		if ch.reports != c.network.Reports || slices.ContainsFunc(ch.contents, func(x *content) bool { return x.depends }) {
-			stale = append(stale, ch)
+	if c.dirty.network {
+		for _, ch := range c.chains {
+			if ch.reports != c.network.Reports || slices.ContainsFunc(ch.contents, func(x *content) bool { return x.depends }) {
+				stale[ch] = struct{}{}
+			}
 		}
 	}
 	return stale
+}
+
+// alike says that a policy says the same as before to a chain of a direction.
+func alike(was, is policy.Policy, d policy.Direction) bool {
+	return was.Tier == is.Tier && was.Priority == is.Priority && reflect.DeepEqual(was.In(d), is.In(d))
 }
 
 // recomputeAddresses tells the kernel the identity of each address that may have another, or whose identity came to be

@@ -38,7 +38,7 @@ func (ch *chain) denied(does policy.Action, by []policy.Name, hash func(string) 
 		return nil
 	}
 	for n := 0; ; n++ {
-		c := regular(ch.key+"_denied_"+hash(fmt.Sprintf("%d\n%v", n, by)), ch.deny(by))
+		c := regular(ch.name+"_denied_"+hash(fmt.Sprintf("%d\n%v", n, by)), ch.deny(by))
 		meets := func(x *content) bool {
 			return x.denied != nil && x.denied.Name == c.Name && !slices.Equal(x.policies, by)
 		}

@@ -198,6 +198,8 @@ func policyChains() []ruleset.Chain {
 			to(ownNode, out(veths)),
 		}),
 		regular(ownNode, slices.Concat([]ruleset.Rule{
+			// The postrouting hook checks this too, but by then the pod may have been attached along with its policies.
+			drop(out(veths), notIn(ruleset.OutInterface, ruleset.SetOpened)),
 			call(unjudged, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked}),
 			call(lostOwn, ruleset.State{States: ruleset.StateNew}, ruleset.NotSYN{}),
 		}, nodeDispatcher().enter(), []ruleset.Rule{dropDetached()})),

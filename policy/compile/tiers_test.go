@@ -131,12 +131,12 @@ func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
 	last.Egress = isolate(append([]policy.Rule{{Action: policy.Pass, AllPeers: true, Ports: []policy.Port{tcp(443, 443)}}}, *last.Egress...)...)
 	in.Policies[0] = last
 	tx := ruleset.Diff(before, Compile(in))
-	if len(tx.DeleteSets) > 0 {
-		t.Errorf("a new first rule deletes the sets %v", tx.DeleteSets)
+	if len(tx.DeleteElements)+len(tx.DeleteSets)+len(tx.DeleteChains) > 0 {
+		t.Errorf("a new first rule takes something away:\n%s", tx)
 	}
-	for _, e := range append(tx.AddElements, tx.DeleteElements...) {
-		if set := before.Sets[e.Set]; set != nil && set.Data != ruleset.TypeVerdict {
-			t.Errorf("a new rule that passes changes %s", e.Set)
+	for _, e := range tx.AddElements {
+		if before.Sets[e.Set] != nil {
+			t.Errorf("a new rule that passes adds to %s", e.Set)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
@@ -41,7 +42,7 @@ func (t *Table) apply(ctx context.Context, tx ruleset.Transaction) error {
 	tx.Replace = tx.Replace || t.replace
 	for _, step := range t.planner.Plan(tx) {
 		if step.Drain {
-			if err := Drain(); err != nil {
+			if err := t.drain(); err != nil {
 				return err
 			}
 		}
@@ -63,8 +64,10 @@ func (t *Table) cleanUp() {
 		if !pending {
 			break
 		}
+		drain := sync.OnceValue(Drain)
+		t.sharedDrain = drain
 		t.mu.Unlock()
-		err := Drain()
+		err := drain()
 		t.mu.Lock()
 		if t.planner == planner && (err != nil || t.write(context.Background(), planner.Release(epoch)) != nil) {
 			t.planner = nil
@@ -79,10 +82,18 @@ func (t *Table) settle() {
 	if t.planner == nil {
 		return
 	}
-	if epoch, pending := t.planner.Pending(); pending && Drain() == nil {
+	if epoch, pending := t.planner.Pending(); pending && t.drain() == nil {
 		_ = t.write(context.Background(), t.planner.Release(epoch))
 	}
 	t.planner = nil
+}
+
+// drain waits for the packets that predate the last write. It joins the background drain if that started after the write.
+func (t *Table) drain() error {
+	if t.sharedDrain != nil {
+		return t.sharedDrain()
+	}
+	return Drain()
 }
 
 // Drain returns when every packet that was in a netfilter hook at the time of the call has left it: it waits for an RCU grace period.

@@ -16,6 +16,7 @@ func (t *Table) write(ctx context.Context, tx ruleset.Transaction) error {
 	if tx.Empty() {
 		return nil
 	}
+	t.sharedDrain = nil
 	if tx.Replace {
 		clear(t.sets)
 		t.conn.AddTable(t.kernel)

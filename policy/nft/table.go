@@ -31,8 +31,9 @@ type Table struct {
 	// mu guards conn and the fields below against the goroutine that deletes retired objects.
 	mu sync.Mutex
 	// planner is nil while the kernel's table is unknown: before the first Read, and after an error.
-	planner  *transition.Planner
-	cleaning bool // the goroutine is running
+	planner     *transition.Planner
+	cleaning    bool         // the goroutine is running
+	sharedDrain func() error // its current drain, or nil if there has been a write since that started
 	// sets are the sets that the kernel has.
 	sets map[string]ruleset.SetSpec
 	// replace says that the table must go before anything can hold in it.
@@ -134,7 +135,7 @@ func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
 }
 
 func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
-	t.replace = false
+	t.replace, t.sharedDrain = false, nil
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	enforced, err := t.readTable()
 	if err != nil {

@@ -168,7 +168,11 @@ func TestChainThatIsTooLong(t *testing.T) {
 	if !errors.Is(err, unix.EMSGSIZE) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
-	sameRuleset(t, table, everything())
+	left := ruleset.Diff(mustRead(t, table), everything())
+	left.DeleteChains, left.DeleteSets = nil, nil // what was prepared for the update is unused
+	if !left.Empty() {
+		t.Errorf("the failed update changed the rules in effect:\n%s", left)
+	}
 }
 
 func TestOneAnothersHandIsADifference(t *testing.T) {

@@ -9,12 +9,14 @@
 //
 // An update takes one of two forms.
 //
-// In place, for the common changes. A packet reads its pod's entry chain once, and then its peer's identity once. If a transaction
-// changes only one of these two kinds of element, that lookup decides which ruleset the packet sees:
+// In place, for the common changes. A packet reads its pod's entry chain, its peer's identity, and each of the policy chains and their
+// sets at most once. If a transaction changes only one of these, that read decides which ruleset the packet sees:
 //
 //  1. Prepare: create and fill new chains and sets, and map IPs to identities that no rule uses yet. No packet can see this.
-//  2. Activate: change the elements, in one commit.
+//  2. Activate: make that change, in one commit.
 //  3. Retire: leave what is no longer used in the kernel. Release deletes it once the packets in flight have drained.
+//
+// An update that a delayed packet could combine with an earlier one waits for a drain first.
 //
 // Through copies, for everything else, such as a namespace's labels, a new node, an upgrade, or more changes than fit in one commit:
 //

@@ -3,6 +3,7 @@ package transition
 import (
 	"slices"
 
+	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
@@ -12,26 +13,57 @@ type identityChanges struct {
 	matched, unmatched []ruleset.ElementChange // numbers in the sets of policy chains
 }
 
-// splitIdentities orders identity changes so that a number that a packet has loaded keeps its meaning. A set gains a number only
-// while no IP maps to it, and loses it only after no packet can hold it. The packet's one map lookup then decides its verdict.
+// splitIdentities orders the changes of identity maps and sets so that only one of the two kinds is visible.
 func (s *splitter) splitIdentities(c identityChanges) {
-	touched := map[uint32]bool{}
-	for _, e := range slices.Concat(c.matched, c.unmatched) {
-		touched[numberOf(e.Key)] = true
-	}
-	s.splitMapped(c, touched)
-	// Unknown is never in a map, but any pod IP may have it.
-	s.needsCopies = s.needsCopies || touched[ruleset.Unknown]
-	for _, e := range c.matched {
-		s.needsCopies = s.needsCopies || s.table.addresses[numberOf(e.Key)] > 0
-	}
 	s.activate.AddElements = append(s.activate.AddElements, c.matched...)
-	s.retireUnmatched(c)
+	if s.onlyUnusedNumbersChange(c) {
+		// Identities come and go. A number keeps its meaning while a packet can hold it, so the map lookup decides the verdict.
+		s.retire.DeleteElements = append(s.retire.DeleteElements, c.unmatched...)
+		s.splitMapped(c, c.numbers())
+	} else {
+		// A policy was edited, and the set lookup decides the verdict.
+		s.activate.DeleteElements = append(s.activate.DeleteElements, c.unmatched...)
+		for _, e := range slices.Concat(c.matched, c.unmatched) {
+			s.exposed.edit(object{setKind, e.Set})
+			// A ClusterNetworkPolicy chain may look up a set more than once.
+			tier, _, ok := ruleset.DeciderOf(e.Set)
+			s.needsCopies = s.needsCopies || !ok || tier != policy.NetworkPolicy
+		}
+		s.splitMapped(c, nil)
+	}
 	s.checkRetiredNumbers()
 }
 
+// numbers returns the identity numbers that are added to or removed from sets.
+func (c identityChanges) numbers() map[uint32]bool {
+	numbers := map[uint32]bool{}
+	for _, e := range slices.Concat(c.matched, c.unmatched) {
+		numbers[numberOf(e.Key)] = true
+	}
+	return numbers
+}
+
+// onlyUnusedNumbersChange reports whether the sets gain only numbers to which no IP mapped before the transaction, and lose only
+// numbers to which none maps after it.
+func (s *splitter) onlyUnusedNumbersChange(c identityChanges) bool {
+	delta := map[uint32]int{}
+	for _, e := range c.mapped {
+		delta[e.Value.Priority]++
+	}
+	for _, e := range c.unmapped {
+		delta[s.table.Sets[e.Set].Elements[e.Key].Priority]--
+	}
+	// Unknown is never in a map, but any pod IP may have it.
+	inUse := func(e ruleset.ElementChange, delta map[uint32]int) bool {
+		return numberOf(e.Key) == ruleset.Unknown || s.table.addresses[numberOf(e.Key)]+delta[numberOf(e.Key)] > 0
+	}
+	return !slices.ContainsFunc(c.matched, func(e ruleset.ElementChange) bool { return inUse(e, nil) }) &&
+		!slices.ContainsFunc(c.unmatched, func(e ruleset.ElementChange) bool { return inUse(e, delta) })
+}
+
 // splitMapped assigns the changes of identity maps. The compiler maps only the IPs that a rule matches, so a new policy adds IPs, and
-// a deleted one removes them. Such an IP is added before the policy and removed after it, which changes no verdict.
+// a deleted one removes them. Such an IP is added before the policy and removed after it, which changes no verdict. The IPs of the numbers in
+// touched are never treated so.
 func (s *splitter) splitMapped(c identityChanges, touched map[uint32]bool) {
 	changes := map[elementID]int{}
 	for _, e := range slices.Concat(c.mapped, c.unmapped) {
@@ -45,29 +77,36 @@ func (s *splitter) splitMapped(c identityChanges, touched map[uint32]bool) {
 	for _, e := range c.mapped {
 		if invisible(e, e.Value.Priority, nil) {
 			s.prepare.AddElements = append(s.prepare.AddElements, e)
+			s.preparesIdentities = true
 			continue
 		}
 		s.activate.AddElements = append(s.activate.AddElements, e)
-		s.changesIdentities = true
+		s.exposed.identities = true
 	}
 	if len(c.unmapped) == 0 {
 		return
 	}
-	delta := s.matchDelta()
+	delta := s.matchDelta(c)
 	for _, e := range c.unmapped {
 		if old, ok := s.table.Sets[e.Set].Elements[e.Key]; ok && invisible(e, old.Priority, delta) {
 			s.retire.DeleteElements = append(s.retire.DeleteElements, e)
 			continue
 		}
 		s.activate.DeleteElements = append(s.activate.DeleteElements, e)
-		s.changesIdentities = true
+		s.exposed.identities = true
 	}
 }
 
 // matchDelta returns, by identity number, how many more elements match it in the sets that rules use after the transaction than in
 // the kernel's sets now.
-func (s *splitter) matchDelta() map[uint32]int {
+func (s *splitter) matchDelta(c identityChanges) map[uint32]int {
 	delta := map[uint32]int{}
+	for _, e := range c.matched {
+		delta[numberOf(e.Key)]++
+	}
+	for _, e := range c.unmatched {
+		delta[numberOf(e.Key)]--
+	}
 	unused := slices.Clone(s.tx.DeleteSets)
 	for name := range s.retired.sets {
 		unused = append(unused, name)
@@ -85,26 +124,6 @@ func (s *splitter) matchDelta() map[uint32]int {
 		}
 	}
 	return delta
-}
-
-// retireUnmatched defers the removal of numbers from sets. That is safe only for a number to which no IP maps afterward; one that a
-// hash collision has moved to another identity is still in use.
-func (s *splitter) retireUnmatched(c identityChanges) {
-	if len(c.unmatched) == 0 {
-		return
-	}
-	delta := map[uint32]int{}
-	for _, e := range c.mapped {
-		delta[e.Value.Priority]++
-	}
-	for _, e := range c.unmapped {
-		delta[s.table.Sets[e.Set].Elements[e.Key].Priority]--
-	}
-	for _, e := range c.unmatched {
-		_, exists := s.table.Sets[e.Set].Elements[e.Key]
-		s.needsCopies = s.needsCopies || !exists || s.table.addresses[numberOf(e.Key)]+delta[numberOf(e.Key)] > 0
-	}
-	s.retire.DeleteElements = append(s.retire.DeleteElements, c.unmatched...)
 }
 
 // checkRetiredNumbers requires a drain if the transaction would make a retired element take effect: by mapping an IP to a number that

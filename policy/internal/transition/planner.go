@@ -24,14 +24,13 @@ type Planner struct {
 	table   mirror // includes the retired objects
 	retired retired
 
-	epoch      Epoch // of the latest update
-	drained    Epoch // no packet in flight predates this update
-	dispatched Epoch // the latest update that changed a running pod's entry chain
+	epoch     Epoch              // of the latest update
+	undrained map[Epoch]exposure // the updates that a packet in flight may predate
 }
 
 // New returns a Planner for a table with the given contents. fits reports whether a transaction can be written in one commit.
 func New(have ruleset.Ruleset, fits func(ruleset.Transaction) bool) *Planner {
-	return &Planner{fits: fits, table: newMirror(have), retired: newRetired()}
+	return &Planner{fits: fits, table: newMirror(have), retired: newRetired(), undrained: map[Epoch]exposure{}}
 }
 
 // Plan returns the steps that apply tx. The new ruleset is in effect after the last one.
@@ -55,25 +54,27 @@ func (p *Planner) Plan(tx ruleset.Transaction) []Step {
 
 // Pending reports whether earlier updates left work for after a drain. If so, the caller drains and then calls Release with the epoch.
 func (p *Planner) Pending() (Epoch, bool) {
-	return p.epoch, p.dispatched > p.drained || !p.retired.empty()
+	return p.epoch, len(p.undrained) > 0 || !p.retired.empty()
 }
 
 // Release records that no packet from before the given update is in flight. It returns the transaction that deletes what that update
 // and earlier ones retired.
 func (p *Planner) Release(drained Epoch) ruleset.Transaction {
-	p.drained = max(p.drained, drained)
+	maps.DeleteFunc(p.undrained, func(epoch Epoch, _ exposure) bool { return epoch <= drained })
 	tx := p.retired.take(drained)
 	p.table.apply(tx)
 	return tx
 }
 
 func (p *Planner) inPlace(u update) []Step {
-	if u.changesDispatch {
-		p.dispatched = p.epoch
+	if !u.exposed.empty() {
+		p.undrained[p.epoch] = u.exposed
 	}
 	p.retired.remove(u.revived)
 	p.retired.add(u.retire, p.epoch)
-	return p.record(Step{Transaction: u.prepare}, Step{Transaction: u.activate})
+	// A packet that is delayed across two commits can find a chain's new rules, so it must not hold an identity from before the first.
+	drain := u.preparesIdentities && u.exposed.editsRules()
+	return p.record(Step{Transaction: u.prepare}, Step{drain, u.activate})
 }
 
 // record applies steps to the mirror, and returns those that do something.

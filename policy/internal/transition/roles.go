@@ -45,6 +45,12 @@ func roleOf(set ruleset.SetSpec) role {
 	return roleOther
 }
 
+// isPolicyChain reports whether a chain holds the rules of policies. The fixed chains of isolated pods are named like these.
+func isPolicyChain(name string) bool {
+	_, _, ok := ruleset.DeciderOf(name)
+	return ok && !strings.Contains(name, "_isolated")
+}
+
 // isIndependentChain reports whether a chain's rules may be replaced in place: those of the fast path, of connection rate limits and
 // of confirmed path MTUs.
 func isIndependentChain(name string) bool {

@@ -12,10 +12,10 @@ type update struct {
 	retire            ruleset.Transaction // deletions that wait for a drain
 	revived           ruleset.Transaction // additions of retired objects, which are still in the kernel
 
-	changesDispatch   bool // a running pod gets another entry chain
-	changesIdentities bool // an IP gets an identity that changes its verdicts
-	needsDrain        bool // the transaction conflicts with a retired object, or with a packet that may be in flight
-	needsCopies       bool // the transaction cannot be applied in place
+	exposed            exposure
+	preparesIdentities bool // prepare adds IPs to the identity maps
+	needsDrain         bool // the transaction conflicts with a retired object, or with a packet that may be in flight
+	needsCopies        bool // the transaction cannot be applied in place
 }
 
 // splitter divides one transaction. It does not modify the Planner.
@@ -31,9 +31,12 @@ func (p *Planner) split(tx ruleset.Transaction) update {
 	s.splitChains()
 	s.splitSets()
 	s.splitIdentities(s.splitElements())
-	// A packet that has read its old entry chain must not go on to read an identity from a later update.
-	s.needsDrain = s.needsDrain || s.changesIdentities && p.dispatched > p.drained
-	s.needsCopies = s.needsCopies || s.changesDispatch && s.changesIdentities || !p.fits(s.activate)
+	var earlier exposure
+	for _, e := range p.undrained {
+		earlier = earlier.union(e)
+	}
+	s.needsDrain = s.needsDrain || !s.exposed.mayFollow(earlier)
+	s.needsCopies = s.needsCopies || !s.exposed.atomic() || !p.fits(s.activate)
 	return s.update
 }
 
@@ -58,7 +61,11 @@ func (s *splitter) splitChains() {
 		switch {
 		case !added[c.Name]:
 			s.activate.SetRules = append(s.activate.SetRules, c)
-			s.needsCopies = s.needsCopies || !isIndependentChain(c.Name)
+			if isPolicyChain(c.Name) {
+				s.exposed.edit(object{chainKind, c.Name})
+			} else if !isIndependentChain(c.Name) {
+				s.needsCopies = true
+			}
 		case !retired:
 			s.prepare.SetRules = append(s.prepare.SetRules, c)
 		}
@@ -99,6 +106,7 @@ func (s *splitter) splitSets() {
 // splitElements assigns element changes to phases, except for those in existing identity maps and sets, which it returns.
 func (s *splitter) splitElements() (changes identityChanges) {
 	toggled := s.toggledAddresses()
+	s.exposed.attachments = len(toggled) > 0
 	assign := func(e ruleset.ElementChange, direct, toMaps, toSets *[]ruleset.ElementChange) {
 		role := roleOther
 		if set := s.table.Sets[e.Set]; set != nil {
@@ -112,7 +120,7 @@ func (s *splitter) splitElements() (changes identityChanges) {
 		default:
 			*direct = append(*direct, e)
 		}
-		s.changesDispatch = s.changesDispatch || role == roleDispatch && toggled[e.Key.Low] == 0
+		s.exposed.dispatch = s.exposed.dispatch || role == roleDispatch && toggled[e.Key.Low] == 0
 		s.needsCopies = s.needsCopies || role == roleOther
 	}
 	for _, e := range s.tx.DeleteElements {

@@ -83,6 +83,11 @@ func inFlightCases() map[string][]scene {
 		}
 		return []scene{{team: "x", policies: all}, {team: "y", policies: all}}
 	}
+	port80 := func(pods string) policy.Rule {
+		return policy.Rule{Peers: allow(pods).Peers, Ports: []policy.Port{{Protocol: identity.UDP, First: 80, Last: 80}}}
+	}
+	// names keeps all pods in the identity map, so that an edit changes only sets.
+	names := policy.Policy{Namespace: "n", Name: "names", Subject: mustSelect("app=server"), Egress: &policy.Rules{allow("")}}
 	noEgress := policy.Policy{Namespace: "n", Name: "egress", Subject: mustSelect("app=a"), Egress: &policy.Rules{}}
 	return map[string][]scene{
 		"SecondPolicy": {
@@ -112,6 +117,20 @@ func inFlightCases() map[string][]scene {
 			{remote: "a", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {remote: "a", policies: policies(adminPolicy("deny", "", deny("app=a")))},
 			{remote: "a", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))},
 		},
+		"EditPeer": {{local: "a", remote: "b", policies: policies(first, names)}, {local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=b")), names)}},
+		"EditTwice": {
+			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=a"), port80("app=b")), names)},
+			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app in (a,b)"), port80("app=b")), names)},
+			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app in (a,b)"), port80("app=c")), names)},
+		},
+		"EditMovesPeerBetweenSets": {
+			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=a"), port80("app=b")), names)},
+			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=b"), port80("app=a")), names)},
+		},
+		"EditBothTiers": {
+			{remote: "b", policies: policies(adminPolicy("deny", "", denyRange("10.244.9.0/24")), first, names)},
+			{remote: "b", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")), serverPolicy("first", allow("app=b")), names)},
+		},
 		"RelabelWhileUnmatched": {{remote: "a", policies: policies(first)}, {remote: "a"}, {local: "a", remote: "b", policies: policies(first)}},
 	}
 }
@@ -127,8 +146,8 @@ func checkScene(t *testing.T, run *rollout) {
 			t.Fatal(err)
 		}
 	}
-	if seen.allowed+seen.denied == 0 {
-		t.Error("got no mixed view of a packet that all states decide alike")
+	if seen.views == 0 {
+		t.Error("got no mixed view")
 	}
 }
 
@@ -151,7 +170,7 @@ func TestUpdatesAreSafeInFlight(t *testing.T) {
 // TestCommonUpdatesDoNotWait guards policy latency: a drain takes about ten times as long as a commit.
 func TestCommonUpdatesDoNotWait(t *testing.T) {
 	cases := inFlightCases()
-	for _, name := range []string{"SecondPolicy", "FirstAndLastPolicy", "RelabelDenied", "RelabelAllowed", "OtherRange", "RangeToPods"} {
+	for _, name := range []string{"SecondPolicy", "FirstAndLastPolicy", "RelabelDenied", "RelabelAllowed", "OtherRange", "EditPeer"} {
 		run := newRollout(cases[name][0].cluster(), math.MaxInt)
 		for _, s := range cases[name][1:] {
 			if err := run.update(s.cluster()); err != nil {

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"k8s.io/apimachinery/pkg/labels"
+
 	"github.com/kithnet/kith/policy"
 	"github.com/kithnet/kith/policy/random"
 )
@@ -46,6 +48,16 @@ func clusterChanges() []clusterChange {
 			for _, from := range donor.Policies {
 				if p := pickFrom(r, c.Policies); p.Tier == from.Tier {
 					p.Ingress, p.Egress, p.Priority, p.Subject = from.Ingress, from.Egress, from.Priority, from.Subject
+				}
+			}
+		}},
+		{"edit a peer", func(r *rand.Rand, c *policy.Cluster, donor policy.Cluster) {
+			p := pickFrom(r, c.Policies)
+			for _, rules := range []**policy.Rules{&p.Ingress, &p.Egress} {
+				if *rules != nil {
+					*rules = new(slices.Clone(**rules))
+					pods := labels.SelectorFromSet(pickFrom(r, donor.Pods).Labels)
+					pickFrom(r, **rules).Peers = []policy.Peer{{Namespaces: labels.Everything(), Pods: pods}}
 				}
 			}
 		}},
