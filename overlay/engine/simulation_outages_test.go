@@ -170,3 +170,13 @@ func TestRebootedNodeRestoresBothLanes(t *testing.T) {
 		}
 	})
 }
+
+func TestRotationsLoseNoSimulatedPacket(t *testing.T) {
+	forSeeds(t, 4, []topology{"nnn", "H p s", "H p p", "s H"}, func(s *simulation) {
+		s.verifyRecovery(recoveryLimit)
+		for range 2 {
+			s.inject(0, 0, s.nodes[s.random.IntN(len(s.nodes))].keyRotation())
+			s.verifyRecovery(0)
+		}
+	})
+}

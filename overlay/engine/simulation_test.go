@@ -120,3 +120,14 @@ func TestSimulationIsDeterministic(t *testing.T) {
 		}
 	}
 }
+
+// TestRareFaultSequences replays seeds that only long runs reach. A change of the simulation gives a seed another meaning; the
+// mutants of these cases then survive, and a long run with each mutant finds a new seed.
+func TestRareFaultSequences(t *testing.T) {
+	layouts := allTopologies()
+	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882} {
+		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, nil, randomFaults); failure != "" {
+			t.Errorf("%s: %s", name, failure)
+		}
+	}
+}

@@ -99,7 +99,7 @@ func inSigningKeys() []mutant {
 			pkg: pkg, test: "TestNodeThatWasNotHeard",
 		},
 		{
-			name: "preshared keys agreed on with whom the Node object names", file: "overlay/engine/lanes.go",
+			name: "preshared keys agreed on with whom the Node object names", file: "overlay/engine/peer_view.go",
 			right: "\t\tout = append(out, o)\n", wrong: "\t\to.party.Signing, _ = claim.ParseSigningKey(n.SigningKey)\n\t\tout = append(out, o)\n",
 			pkg: "./overlay/engine", test: "TestPresharedKeysGoByTheHeldKey",
 		},

@@ -55,6 +55,21 @@ func inOutages() []mutant {
 			pkg: pkg, test: "TestBlockedTunnelRarelyRenegotiates",
 		},
 		{
+			name: "an old request keeps the routes off a working lane", file: keys,
+			right: "now.Sub(wanted) < requestLifetime", wrong: "now.Sub(wanted) < time.Hour",
+			pkg: pkg, test: "TestRareFaultSequences",
+		},
+		{
+			name: "sites whose generations are far apart get no preshared key", file: keys,
+			right: "apart > 1 && o.remote", wrong: "apart > 99 && o.remote",
+			pkg: pkg, test: "TestRareFaultSequences",
+		},
+		{
+			name: "the last resort counts from the idle lane's handshake", file: keys,
+			right: "for lane, h := range o.history.lanes {", wrong: "for _, h := range o.history.lanes[lane : lane+1] {",
+			pkg: pkg, test: "TestRareFaultSequences",
+		},
+		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
 			right: "ok && q.message.number <= asked.number {", wrong: "ok && q.message != nil {",
 			pkg: "./overlay/preshared", test: "TestLateRequestEndsWithOneSecret",
