@@ -11,6 +11,16 @@ import (
 // Deprecated: Use ActiveFor.
 const HeldFor = "1h"
 
+// The maps of the Baseline tier in tables of earlier releases.
+//
+// Deprecated: MapAdminEgress4 and the related maps lead to both tiers.
+const (
+	MapBaselineEgress4    = "baselineegress4"
+	MapBaselineEgress6    = "baselineegress6"
+	MapBaselineUntracked4 = "baselineuntracked4"
+	MapBaselineUntracked6 = "baselineuntracked6"
+)
+
 // VethPrefix begins the name of every pod's veth.
 //
 // Deprecated: Use compile.VethPrefix.

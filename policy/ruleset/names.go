@@ -54,24 +54,31 @@ const (
 	SetPerPacket6     = "perpacket6"
 )
 
-// The maps that send subjects to their chains.
+// The maps from a subject's IP to its entry chain.
 const (
-	MapAdminEgress4    = "adminegress4" // the Admin tier only, for what a subject sends to its own node
-	MapAdminEgress6    = "adminegress6"
-	MapEgress4         = "egress4" // all tiers, for what a subject sends elsewhere
+	MapEgress4         = "egress4" // all tiers, by the client
 	MapEgress6         = "egress6"
-	MapBaselineEgress4 = "baselineegress4" // the Baseline tier only, for what it sends to its own node
-	MapBaselineEgress6 = "baselineegress6"
-	MapIngress4        = "ingress4" // the same for what it receives
+	MapIngress4        = "ingress4" // all tiers, by the server
 	MapIngress6        = "ingress6"
+	MapAdminEgress4    = "adminegress4" // the Admin and Baseline tiers, for connections to the subject's own node
+	MapAdminEgress6    = "adminegress6"
+	MapAdminUntracked4 = "adminuntracked4" // the same for untracked packets
+	MapAdminUntracked6 = "adminuntracked6"
 )
 
-// The maps that send what a subject sends to its own node by packets without a connection to the chains for them.
+// The sets of pod IPs that must reach a verdict in a direction. Each has the same keys as the map of its direction.
 const (
-	MapAdminUntracked4    = "adminuntracked4" // the Admin tier
-	MapAdminUntracked6    = "adminuntracked6"
-	MapBaselineUntracked4 = "baselineuntracked4" // the Baseline tier
-	MapBaselineUntracked6 = "baselineuntracked6"
+	SetIsolatedEgress4  = "isolatedegress4"
+	SetIsolatedEgress6  = "isolatedegress6"
+	SetIsolatedIngress4 = "isolatedingress4"
+	SetIsolatedIngress6 = "isolatedingress6"
+)
+
+// The chains that repeat the egress checks for traffic to a local pod. The two base chains are empty while the fast path is active.
+const (
+	ChainRecheck        = "recheck"
+	ChainRecheckForward = "forward_recheck"
+	ChainRecheckOutput  = "output_recheck"
 )
 
 // The maps that send the first packets of connections to their limits.
@@ -146,9 +153,7 @@ func FixedSets() []SetSpec {
 			SetSpec{Name: "identity" + f.suffix, Key: one, Data: TypeClassID},
 			SetSpec{Name: "adminegress" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "egress" + f.suffix, Key: one, Data: TypeVerdict},
-			SetSpec{Name: "baselineegress" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "adminuntracked" + f.suffix, Key: one, Data: TypeVerdict},
-			SetSpec{Name: "baselineuntracked" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "ingress" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "opens" + f.suffix, Key: one, Data: TypeVerdict},
 			SetSpec{Name: "answers" + f.suffix, Key: one, Data: TypeVerdict},

@@ -60,9 +60,8 @@ type Rule struct {
 	Comment string
 }
 
-// Transaction is the difference between two rulesets, in the order in which the kernel can take it. Everything in
-// it becomes visible at once when it is small enough for one batch. If it must be cut, the edge keeps this order:
-// the parts that only tighten come first, and the elements that open attachments come last.
+// Transaction is the difference between two rulesets, in the order in which the kernel can take it. Package nft makes all of
+// it take effect at once, whatever its size.
 //
 // Replace says that the table as it is must go first, in the same batch as far as one batch holds it: something in it
 // has our name and another kind (an upgrade, somebody's hand). The rest is then the whole ruleset.
