@@ -84,15 +84,12 @@ func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network,
 // again.
 func test(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
 
-// slowProperties are property tests of policy/nft that start no goroutine and take minutes under the race detector.
-const slowProperties = "^Test(CutOpensNothing|ApartOpensNothing|PrefillIsNotSeen)$"
-
 func unit(ctx context.Context, r runner) error {
 	concurrent, sequential, err := r.byConcurrency(ctx)
 	if err != nil {
 		return err
 	}
-	race, env := append(test("-race", "-skip", slowProperties), concurrent...), []string{"CGO_ENABLED=1"}
+	race, env := append(test("-race"), concurrent...), []string{"CGO_ENABLED=1"}
 	if err := r.provide(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
 		if os.Getenv("CI") == "true" {
 			return err
@@ -102,7 +99,6 @@ func unit(ctx context.Context, r runner) error {
 	}
 	return r.all(ctx,
 		command{args: test(sequential...)},
-		command{args: test("-run", slowProperties, "./policy/nft")},
 		command{args: race, env: env},
 		command{dir: "tools", args: test("./...")},
 		command{dir: "e2e", args: test("./...")},
