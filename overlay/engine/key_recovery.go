@@ -46,7 +46,8 @@ func (l *Lanes) recoverKeys(o other, seen Observation) {
 	case trial.running && o.keyless[lane]:
 		trial.running = false
 		// A key that never completed a handshake may just not have reached the peer, which says nothing about the other lane.
-		if l.preshared.confirmed[o.pair(lane)] {
+		// Nor is the other lane's key lost if it has just completed one.
+		if l.preshared.confirmed[o.pair(lane)] && !o.shook[1-lane].After(trial.started) {
 			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
 			o.history.lanes[1-lane].reset(seen.now)
 		}

@@ -125,7 +125,7 @@ func TestSimulationIsDeterministic(t *testing.T) {
 // mutants of these cases then survive, and a long run with each mutant finds a new seed.
 func TestRareFaultSequences(t *testing.T) {
 	layouts := allTopologies()
-	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882} {
+	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882, "one lane lost": 1267} {
 		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, nil, randomFaults); failure != "" {
 			t.Errorf("%s: %s", name, failure)
 		}

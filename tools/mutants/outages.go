@@ -70,6 +70,11 @@ func inOutages() []mutant {
 			pkg: pkg, test: "TestRareFaultSequences",
 		},
 		{
+			name: "a trial discards the other lane's working key", file: recovery,
+			right: " && !o.shook[1-lane].After(trial.started) {", wrong: " {",
+			pkg: pkg, test: "TestRareFaultSequences",
+		},
+		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",
 			right: "ok && q.message.number <= asked.number {", wrong: "ok && q.message != nil {",
 			pkg: "./overlay/preshared", test: "TestLateRequestEndsWithOneSecret",
