@@ -38,7 +38,7 @@ func inFlight() []mutant {
 		update("new rules meet an identity from before they were prepared", planner, "drain := u.preparesIdentities && ", "drain := false && ", "RangeToPods"),
 		update("two sets of a chain are edited in one commit", exposure, "seen && other != o", "seen && other != o && false", "EditMovesPeerBetweenSets"),
 		update("two tiers are edited in one commit", exposure, "return len(isAdmin) == 1", "return true", "EditBothTiers"),
-		update("an edit does not wait for an earlier one", split, " || !s.exposed.mayFollow(earlier)", "", "EditTwice"),
+		update("an edit does not wait for an identity change", split, " || !s.exposed.mayFollow(earlier)", "", "EditAfterLabels"),
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestNumberCollisionIsSafeInFlight"),
 		simulated("an isolated pod's packet without a verdict is accepted", dispatch, "rules = append(rules, noVerdict)", "", "TestIsolatedPodWithoutVerdictIsDropped"),
 		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesDoNotWait"),

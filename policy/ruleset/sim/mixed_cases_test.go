@@ -118,10 +118,10 @@ func inFlightCases() map[string][]scene {
 			{remote: "a", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))},
 		},
 		"EditPeer": {{local: "a", remote: "b", policies: policies(first, names)}, {local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=b")), names)}},
-		"EditTwice": {
-			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=a"), port80("app=b")), names)},
-			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app in (a,b)"), port80("app=b")), names)},
-			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app in (a,b)"), port80("app=c")), names)},
+		"EditAfterLabels": {
+			{local: "b", remote: "b", policies: policies(serverPolicy("first", allow("app=server")), names)},
+			{local: "b", remote: "c", policies: policies(serverPolicy("first", allow("app=server")), names)},
+			{local: "b", remote: "c", policies: policies(serverPolicy("first", allow("app=b")), names)},
 		},
 		"EditMovesPeerBetweenSets": {
 			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=a"), port80("app=b")), names)},
@@ -131,7 +131,10 @@ func inFlightCases() map[string][]scene {
 			{remote: "b", policies: policies(adminPolicy("deny", "", denyRange("10.244.9.0/24")), first, names)},
 			{remote: "b", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")), serverPolicy("first", allow("app=b")), names)},
 		},
-		"RelabelWhileUnmatched": {{remote: "a", policies: policies(first)}, {remote: "a"}, {local: "a", remote: "b", policies: policies(first)}},
+		"RelabelWhileUnmatched": {
+			{local: "a", remote: "a", policies: policies(first)}, {local: "a", remote: "a"}, {local: "a", remote: "b"},
+			{local: "a", remote: "b", policies: policies(first)},
+		},
 	}
 }
 
