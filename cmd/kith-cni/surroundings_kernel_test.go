@@ -110,6 +110,7 @@ func TestPodKeepsItsNetworkWhenItsMACAddressChanges(t *testing.T) {
 		"ip link set eth0 address 02:00:00:00:00:02",
 		"ip link set eth0 address 02:00:00:00:00:02", // the kernel flushes the neighbors even if the address is the same
 		"ip link set eth0 down; ip link set eth0 address 02:00:00:00:00:03; ip link set eth0 up",
+		"ip neigh flush dev eth0 nud all",
 	} {
 		within(t, conf.NetNS, "sh", "-ec", script)
 		awaitPodReachesNode(t, conf.NetNS, script)

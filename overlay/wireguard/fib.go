@@ -16,6 +16,7 @@ import (
 // up, and supplies what the kernel's response omits: the rule, and the route behind an error.
 type fib struct {
 	src      netip.Addr
+	podLink  int            // the interface on which packets from src arrive, or 0 if src is the node itself
 	rules    []netlink.Rule // by priority
 	routes   []netlink.Route
 	prefixes []netip.Prefix // destinations of the rules, and of routes that are not the mesh's
@@ -62,6 +63,28 @@ func readFIB(links *netlink.Handle, src netip.Addr, cidrs []netip.Prefix) (fib, 
 		}
 	}
 	return f, nil
+}
+
+// podSelectors returns the source prefixes of the rules that select some of the local pods, but not the node's mesh address.
+func (f fib) podSelectors(local []netip.Prefix) []netip.Prefix {
+	var selectors []netip.Prefix
+	for _, r := range f.rules {
+		if r.Src != nil && !prefix(*r.Src).Contains(f.src) && slices.ContainsFunc(local, prefix(*r.Src).Overlaps) {
+			selectors = append(selectors, prefix(*r.Src))
+		}
+	}
+	return selectors
+}
+
+// fromPodIn returns f for packets from a local pod whose IP is in the prefix, or false if there is no such pod.
+func (f fib) fromPodIn(selector netip.Prefix) (fib, bool) {
+	for _, r := range f.routes {
+		if dst := prefix(*r.Dst); r.Table == unix.RT_TABLE_MAIN && r.LinkIndex != 0 && dst.IsSingleIP() && selector.Contains(dst.Addr()) {
+			f.src, f.podLink = dst.Addr(), r.LinkIndex
+			return f, true
+		}
+	}
+	return f, false
 }
 
 // samples returns a possible pod IP in cidr, and one in each narrower prefix that has a route or a rule.

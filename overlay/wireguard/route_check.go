@@ -20,12 +20,14 @@ import (
 const maxConflicts = 10
 
 // RouteCheck has the kernel look up pod IPs, to find routes and rules that take precedence over Kith's. The lookups are those of
-// an unmarked packet from the node's mesh address, so rules that select by mark, input interface or port are not detected.
+// an unmarked packet from the node's mesh address, or from a pod that a rule selects by its IP. Rules that select by mark, input
+// interface or port are not detected.
 type RouteCheck struct {
 	links         *netlink.Handle
 	watch         *linkwatch.Watcher
 	ownInterfaces string
 	cidrs         atomic.Pointer[[]netip.Prefix] // of the last check
+	podSelectors  atomic.Pointer[[]netip.Prefix] // of the last check: a pod that starts in one of these needs another
 }
 
 // OpenRouteCheck binds to the current network namespace. ownInterfaces is the name prefix of Kith's interfaces.
@@ -62,7 +64,10 @@ func (c *RouteCheck) mayConflict(m linkwatch.Message) bool {
 	}
 	bits, table := int(m.Data[1]), m.Data[4]
 	dst, _ := netip.AddrFromSlice(m.Attribute(unix.RTA_DST))
+	selectors := c.podSelectors.Load()
 	switch {
+	case selectors != nil && slices.ContainsFunc(*selectors, func(p netip.Prefix) bool { return p.Contains(dst) }):
+		return true
 	case ownRoute(m), bits > 0 && !slices.ContainsFunc(*cidrs, netip.PrefixFrom(dst, bits).Overlaps):
 		return false
 	case table != unix.RT_TABLE_MAIN:
@@ -87,13 +92,22 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 	}
 	c.cidrs.Store(&cidrs)
 	var out []overlay.RouteConflict
+	var selectors []netip.Prefix
 	for _, src := range overlay.MeshAddresses(mesh.Unreachable) {
 		ofFamily := slices.DeleteFunc(slices.Clone(cidrs), func(p netip.Prefix) bool { return p.Addr().Is4() != src.Is4() })
 		f, err := readFIB(c.links, src, ofFamily)
 		if err != nil {
 			return out, err
 		}
-		conflicts, err := c.conflictsIn(f, ofFamily, mesh.Unreachable)
+		sources := []fib{f}
+		for _, selector := range f.podSelectors(mesh.Unreachable) {
+			selectors = append(selectors, selector)
+			if fromPod, ok := f.fromPodIn(selector); ok && len(sources) <= maxConflicts {
+				sources = append(sources, fromPod)
+			}
+		}
+		c.podSelectors.Store(new(slices.Clone(selectors)))
+		conflicts, err := c.conflictsIn(sources, ofFamily, mesh.Unreachable)
 		if out = append(out, conflicts...); err != nil {
 			return out, err
 		}
@@ -101,16 +115,18 @@ func (c *RouteCheck) Conflicts(mesh overlay.Mesh) ([]overlay.RouteConflict, erro
 	return out, nil
 }
 
-func (c *RouteCheck) conflictsIn(f fib, cidrs, local []netip.Prefix) ([]overlay.RouteConflict, error) {
+func (c *RouteCheck) conflictsIn(sources []fib, cidrs, local []netip.Prefix) ([]overlay.RouteConflict, error) {
 	var out []overlay.RouteConflict
 	for _, cidr := range cidrs {
-		for _, dst := range f.samples(cidr) {
-			hit, found, err := c.lookup(f, dst)
-			if err != nil {
-				return out, err
-			}
-			if found && hit.overrides(cidr, local) {
-				out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.describe(hit.route)}, cidr)
+		for _, dst := range sources[0].samples(cidr) {
+			for _, f := range sources {
+				hit, found, err := c.lookup(f, dst)
+				if err != nil {
+					return out, err
+				}
+				if found && hit.overrides(cidr, local) {
+					out = addConflict(out, overlay.RouteConflict{Rule: hit.rule, Table: hit.route.Table, Route: c.describe(hit.route)}, cidr)
+				}
 			}
 		}
 	}
@@ -131,12 +147,14 @@ func addConflict(all []overlay.RouteConflict, c overlay.RouteConflict, cidr neti
 
 // lookup returns the route that the kernel selects for dst, and the rule that leads to it.
 func (c *RouteCheck) lookup(f fib, dst netip.Addr) (match, bool, error) {
-	routes, err := c.links.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), FIBMatch: true})
+	routes, err := c.links.RouteGetWithOptions(dst.AsSlice(), &netlink.RouteGetOptions{SrcAddr: f.src.AsSlice(), IifIndex: f.podLink, FIBMatch: true})
 	var errno unix.Errno
 	switch {
 	case errors.As(err, &errno) && slices.Contains([]unix.Errno{unix.EINVAL, unix.EACCES, unix.EHOSTUNREACH, unix.ENETUNREACH}, errno):
 		hit, found := f.rejection(dst, errno)
 		return hit, found, nil
+	case f.podLink != 0 && (errno == unix.EXDEV || errno == unix.ENODEV): // rp_filter rejects the packet, or the pod has just stopped
+		return match{}, false, nil
 	case err != nil:
 		return match{}, false, fmt.Errorf("look up the route to %s: %w", dst, err)
 	case len(routes) == 0:

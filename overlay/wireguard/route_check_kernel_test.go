@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -98,6 +99,40 @@ func TestRouteConflicts(t *testing.T) {
 				t.Errorf("%s is still reachable", c.pod)
 			}
 		})
+	}
+}
+
+// TestRuleForOnePodIsAConflict adds a rule that selects one pod's IP, and then starts that pod.
+func TestRuleForOnePodIsAConflict(t *testing.T) {
+	n, check := routeLab(t, "10.244.2.2")
+	_, pod, _ := net.ParseCIDR("10.244.1.7/32")
+	apply := func(changes ...routingChange) {
+		n.do(func() {
+			vpn, _ := netlink.LinkByName("vpn0")
+			for _, change := range changes {
+				if err := change(vpn); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+		select {
+		case <-check.Changed():
+		case <-time.After(patience):
+			t.Error("no signal")
+		}
+	}
+	apply(foreignRoute(unix.RTN_UNICAST, "0.0.0.0/0", 100), foreignRule(1000, 100, func(r *netlink.Rule) { r.Src = pod }))
+	if got := conflictsOf(n, check); got != "" {
+		t.Errorf("without the pod: got %s, want no conflict", got)
+	}
+	apply(func(netlink.Link) error {
+		veth := &netlink.Bridge{LinkAttrs: netlink.LinkAttrs{Name: "kt-pod", Flags: net.FlagUp}}
+		return errors.Join(netlink.LinkAdd(veth), os.WriteFile("/proc/sys/net/ipv4/conf/kt-pod/forwarding", []byte("1"), 0),
+			netlink.RouteAdd(&netlink.Route{Dst: pod, LinkIndex: veth.Index}))
+	})
+	want := `route "0.0.0.0/0 dev vpn0" in table 100 (ip rule 1000) [10.244.1.0/24 10.244.2.0/24]`
+	if got := conflictsOf(n, check); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
