@@ -25,7 +25,7 @@ func inForgotten() []mutant {
 		},
 		{
 			name: "what is not tracked is not judged", file: "policy/compile/untracked.go", tags: inKernel,
-			right: "decide(ruleset.IPSource, ruleset.MapAdminUntracked4), ", wrong: "",
+			right: "untrackedDispatcher().enter()", wrong: "nil",
 			pkg: pkg, test: "TestNodeLocalNameServer", says: "deny its address, tier Admin",
 		},
 	}

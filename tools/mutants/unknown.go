@@ -4,8 +4,8 @@ package main
 func inUnknown() []mutant {
 	return []mutant{
 		{
-			name: "what is not known is nobody", file: "policy/compile/rules.go",
-			right: "if slices.ContainsFunc(ch.contents, (*content).closes) {", wrong: "if false {",
+			name: "what is not known is nobody", file: "policy/compile/dispatch.go",
+			right: "notIn(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "notIn(four, ruleset.SetNodes4)",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
@@ -14,8 +14,8 @@ func inUnknown() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
-			name: "nodes are not known", file: "policy/compile/unknown.go",
-			right: "notIn(other4, ruleset.SetNodes4), ", wrong: "",
+			name: "nodes are not known", file: "policy/compile/dispatch.go",
+			right: "notIn(four, ruleset.SetNodes4), ", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
