@@ -156,8 +156,11 @@ func TestCommitsUnderFlood(t *testing.T) {
 			if ofDenied.delivered > 0 || ofDenied.sent == 0 {
 				t.Errorf("got %d of %d denied packets delivered, want none", ofDenied.delivered, ofDenied.sent)
 			}
-			if lost := ofAllowed.sent - ofAllowed.delivered; lost > 0 {
-				t.Errorf("got %d of %d allowed packets lost, want none", lost, ofAllowed.sent)
+			// Before Linux 6.17, a lookup that is preempted can miss a map element that is being replaced. Such a packet reaches no verdict.
+			noVerdict, err := Dropped([]string{"in_isolated"}, InNamespace(int(l.router.ns)))
+			must(t, "read the counters", err)
+			if lost, missed := ofAllowed.sent-ofAllowed.delivered, int(noVerdict["in_isolated"]); lost > missed || missed > 1+commits/200 {
+				t.Errorf("got %d of %d allowed packets lost and %d packets without a verdict, want none", lost, ofAllowed.sent, missed)
 			}
 		})
 	}
