@@ -271,15 +271,8 @@ func reboot(f *fault) (func() error, error) {
 	n := f.target
 	f.update(func(r *faultRecord) { r.rebooted = true })
 	f.afterRepair(func() error {
-		// An agent that cannot become ready must still protect the node's traffic, so readiness only ends the window sooner.
-		running := time.Now()
-		err := f.await("the agent is ready", func() error {
-			if time.Since(running) > agentStartup {
-				return nil
-			}
-			return f.requireAgentReady(n)
-		})
-		f.update(func(r *faultRecord) { r.encrypting = time.Now() })
+		err := f.await("the agent is ready", func() error { return f.requireAgentReady(n) })
+		f.update(func(r *faultRecord) { r.ready = time.Now() })
 		return errors.Join(err, f.attachPod(n.trusted), f.attachPod(n.untrusted))
 	})
 	// An API server that is still starting would not survive an outage in the next round.

@@ -16,7 +16,7 @@ func TestInvariantsDetectViolations(t *testing.T) {
 	faults := func(name string, n *node, from, to int) []faultRecord {
 		table := actions()
 		a := table[slices.IndexFunc(table, func(a *action) bool { return a.name == name })]
-		return []faultRecord{{action: a, target: n, interval: span(from, to), rebooted: name == "reboot", encrypting: at(to + 2)}}
+		return []faultRecord{{action: a, target: n, interval: span(from, to), rebooted: name == "reboot", ready: at(to + 2)}}
 	}
 	outages := func(from, to int) []outage { return []outage{{podFlow, span(from, to), at(from)}} }
 	status := func(second, exitCode int) []statusRun {

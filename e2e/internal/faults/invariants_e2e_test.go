@@ -15,8 +15,6 @@ const (
 	statusLimit = 30 * time.Second
 	// healthyLimit is how long kith status may fail after a repair.
 	healthyLimit = time.Minute
-	// agentStartup is how long the first agent after a reboot may run before it encrypts the node's traffic.
-	agentStartup = 10 * time.Second
 )
 
 type invariant struct {
@@ -66,8 +64,8 @@ type faultRecord struct {
 	target   *node
 	interval // from the injection to the repair
 	rebooted bool
-	// encrypting is when the agent of a rebooted node had started.
-	encrypting time.Time
+	// ready is when the agent of a rebooted node was first seen to be ready.
+	ready time.Time
 }
 
 // outage is the time between two replies of an allowed flow.
@@ -96,11 +94,11 @@ func readableMarkers(h *history) []string {
 	return summarize(slices.DeleteFunc(slices.Clone(h.cleartext), h.inRebootWindow), "were readable")
 }
 
-// inRebootWindow reports whether a packet is node traffic from a rebooted node whose agent did not run yet, or the reply to it.
+// inRebootWindow reports whether a packet is node traffic from a rebooted node whose agent was not ready yet, or the reply to it.
 func (h *history) inRebootWindow(p probe) bool {
 	return slices.ContainsFunc(h.faults, func(f faultRecord) bool {
 		fromNode := p.flow.from == f.target.host || p.reply && p.flow.to == f.target.host
-		return f.rebooted && fromNode && p.sent.After(f.from) && (f.encrypting.IsZero() || p.sent.Before(f.encrypting))
+		return f.rebooted && fromNode && p.sent.After(f.from) && (f.ready.IsZero() || p.sent.Before(f.ready))
 	})
 }
 
