@@ -2,6 +2,7 @@ package veth
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net/netip"
 
@@ -19,6 +20,7 @@ const (
 	requestPort     = 8
 	answerPort      = 4
 	answerAddress   = 8
+	answerInterface = 40      // idiag_if: the interface to which the socket is bound, or 0
 	stateListen     = 1 << 10 // of TCP
 	stateNoPeer     = 1 << 7  // of UDP
 	sockDiagRequest = 20      // SOCK_DIAG_BY_FAMILY
@@ -27,7 +29,8 @@ const (
 // Listening reports whether a socket in an attachment's sandbox waits for what is sent to an address and port: for TCP or UDP. An
 // attachment without a sandbox stands for the node's own network. The kernel is asked for the sockets of this port alone.
 func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (bool, error) {
-	if a.Netns == "" {
+	onNode := a.Netns == ""
+	if onNode {
 		a.Netns = "/proc/thread-self/ns/net"
 	}
 	sandbox, err := openSandbox(a.Netns)
@@ -40,6 +43,7 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 		return false, fmt.Errorf("open sock_diag in %s: %w", a.Netns, err)
 	}
 	defer func() { _ = conn.Close() }()
+	var unknown error
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		answers, err := conn.Execute(netlink.Message{
 			Header: netlink.Header{Type: sockDiagRequest, Flags: netlink.Request | netlink.Dump}, Data: requestSockets(family, protocol, to.Port()),
@@ -48,12 +52,23 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 			return false, fmt.Errorf("list sockets in %s: %w", a.Netns, err)
 		}
 		for _, answer := range answers {
-			if takes(answer.Data, to) {
+			switch {
+			case !takes(answer.Data, to):
+			case onNode && boundToInterface(answer.Data):
+				unknown = errBoundToInterface
+			default:
 				return true, nil
 			}
 		}
 	}
-	return false, nil
+	return false, unknown
+}
+
+// errBoundToInterface means that the result depends on the interface on which the packet arrives, which node encryption changes.
+var errBoundToInterface = errors.New("the only listening socket is bound to one of the node's interfaces")
+
+func boundToInterface(socket []byte) bool {
+	return len(socket) >= answerInterface+4 && binary.NativeEndian.Uint32(socket[answerInterface:]) != 0
 }
 
 func requestSockets(family, protocol uint8, port uint16) []byte {

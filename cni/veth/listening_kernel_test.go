@@ -3,6 +3,7 @@
 package veth
 
 import (
+	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -61,5 +62,20 @@ func TestListening(t *testing.T) {
 	a.Netns = "/nowhere"
 	if _, err := l.Listening(a, unix.IPPROTO_TCP, netip.MustParseAddrPort("10.1.0.2:80")); err == nil {
 		t.Error("a sandbox that is gone is no error")
+	}
+}
+
+func TestListenerBoundToANodeInterfaceIsUnknown(t *testing.T) {
+	l := node(t)
+	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer unix.Close(socket)
+	if err := errors.Join(unix.BindToDevice(socket, "lo"), unix.Bind(socket, &unix.SockaddrInet4{Port: 9100})); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := l.Listening(cni.Attachment{}, unix.IPPROTO_UDP, netip.MustParseAddrPort("192.0.2.1:9100")); got || err == nil {
+		t.Errorf("got %t, %v; want an error", got, err)
 	}
 }
