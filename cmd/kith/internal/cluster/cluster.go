@@ -11,6 +11,7 @@ import (
 	"maps"
 	"os"
 	"slices"
+	"strings"
 	"time"
 
 	appsv1 "k8s.io/api/apps/v1"
@@ -88,6 +89,8 @@ func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, c
 type Agent struct {
 	Node string
 	Pod  *corev1.Pod
+	// NetworkError is the kubelet's message if the Node is not ready because of its network plugin.
+	NetworkError string
 }
 
 // Agents lists the nodes that should have an agent, sorted by name.
@@ -105,7 +108,11 @@ func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
 	if err != nil {
 		return nil, err
 	}
-	return match(nodes, pods), nil
+	agents := match(slices.Collect(maps.Keys(nodes)), pods)
+	for i, a := range agents {
+		agents[i].NetworkError = nodes[a.Node]
+	}
+	return agents, nil
 }
 
 // AgentOn finds one node's agent in the DaemonSet that Locate returned.
@@ -156,21 +163,30 @@ func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 		DaemonSet, all.Items[0].Namespace, all.Items[1].Namespace)
 }
 
-// nodes are the names of the nodes that the DaemonSet wants; none if this user may not list nodes.
-func (k *Client) nodes(ctx context.Context, set *appsv1.DaemonSet) ([]string, error) {
+// nodes returns the NetworkError, by name, of each node that the DaemonSet selects. It returns none if this user may not list nodes.
+func (k *Client) nodes(ctx context.Context, set *appsv1.DaemonSet) (map[string]string, error) {
 	selector := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: set.Spec.Template.Spec.NodeSelector})
 	if len(set.Spec.Template.Spec.NodeSelector) == 0 {
 		selector = ""
 	}
-	var names []string
-	err := eachItem(ctx, k.API.CoreV1().Nodes().List, selector, func(n *corev1.Node) error { names = append(names, n.Name); return nil })
+	nodes := map[string]string{}
+	err := eachItem(ctx, k.API.CoreV1().Nodes().List, selector, func(n *corev1.Node) error { nodes[n.Name] = networkError(n); return nil })
 	if apierrors.IsForbidden(err) {
 		if k.Warn != nil {
 			k.Warn(fmt.Sprintf("not checked: nodes without an agent pod (%v)", RequestError("list", Nodes, err)))
 		}
 		return nil, nil
 	}
-	return names, RequestError("list", Nodes, err)
+	return nodes, RequestError("list", Nodes, err)
+}
+
+func networkError(n *corev1.Node) string {
+	for _, c := range n.Status.Conditions {
+		if c.Type == corev1.NodeReady && c.Status == corev1.ConditionFalse && strings.Contains(c.Message, "NetworkReady=false") {
+			return c.Message
+		}
+	}
+	return ""
 }
 
 // match finds each node's agent: the youngest pod there, one that is being deleted last.

@@ -17,6 +17,8 @@ type NodeStatus struct {
 	Pod    string           `json:"pod,omitempty"`
 	Error  string           `json:"error,omitempty"`
 	Report *agentapi.Report `json:"report,omitempty"`
+	// NetworkError is that of Agent. The output has it as a problem.
+	NetworkError string `json:"-"`
 }
 
 // Ready reports whether the agent responded and is ready.
@@ -78,7 +80,7 @@ func collect(ctx context.Context, r runner, agents []Agent, detail Detail) []Nod
 }
 
 func query(ctx context.Context, r runner, a Agent, detail Detail) NodeStatus {
-	n, report := NodeStatus{Node: a.Node}, agentapi.Report{}
+	n, report := NodeStatus{Node: a.Node, NetworkError: a.NetworkError}, agentapi.Report{}
 	if a.Pod != nil {
 		n.Pod = a.Pod.Name
 	}

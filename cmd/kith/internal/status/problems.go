@@ -15,14 +15,15 @@ import (
 
 // Codes of the problems that the CLI derives from the agents' reports, or from their absence.
 const (
-	codeAgentUnavailable   agentapi.Code = "AgentUnavailable"
-	codeAgentNotReady      agentapi.Code = "AgentNotReady"
-	codeRulesNotApplied    agentapi.Code = "RulesNotApplied"
-	codeTunnelMissing      agentapi.Code = "TunnelMissing"
-	codeGossipMemberDown   agentapi.Code = "GossipMemberDown"
-	codeKeyRotationWaiting agentapi.Code = "KeyRotationWaiting"
-	codeProblemsOmitted    agentapi.Code = "ProblemsOmitted"
-	codeUnclassified       agentapi.Code = "Unclassified" // plain text from an older agent
+	codeAgentUnavailable    agentapi.Code = "AgentUnavailable"
+	codeAgentNotReady       agentapi.Code = "AgentNotReady"
+	codeNodeNetworkNotReady agentapi.Code = "NodeNetworkNotReady"
+	codeRulesNotApplied     agentapi.Code = "RulesNotApplied"
+	codeTunnelMissing       agentapi.Code = "TunnelMissing"
+	codeGossipMemberDown    agentapi.Code = "GossipMemberDown"
+	codeKeyRotationWaiting  agentapi.Code = "KeyRotationWaiting"
+	codeProblemsOmitted     agentapi.Code = "ProblemsOmitted"
+	codeUnclassified        agentapi.Code = "Unclassified" // plain text from an older agent
 )
 
 const (
@@ -48,7 +49,7 @@ func problems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 	}
 	observers := map[agentapi.Problem][]string{}
 	for _, n := range nodes {
-		for _, p := range append(agentProblems(n), peerProblems(n.Report, joined, now)...) {
+		for _, p := range slices.Concat(agentProblems(n), kubeletProblems(n, joined), peerProblems(n.Report, joined, now)) {
 			observers[p] = append(observers[p], n.Node)
 		}
 	}
@@ -111,6 +112,19 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 		})
 	}
 	return all
+}
+
+// kubeletProblems reports a container runtime that cannot use Kith although the agent is ready. The agent sees no failure then,
+// because no CNI request reaches it.
+func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Problem {
+	if n.NetworkError == "" || !joined[n.Node] {
+		return nil
+	}
+	return []agentapi.Problem{{
+		Code: codeNodeNetworkNotReady, Severity: agentapi.SeverityError, Detail: "the kubelet reports: " + n.NetworkError,
+		Effect: "New pods cannot start on the node.",
+		Remedy: "Restart Kith's pod there to reinstall the CNI plugin, and check that the container runtime uses cni.binDir and cni.confDir.",
+	}}
 }
 
 // peerProblems compares a node's view of its peers with their own reports, which also works for agents that send no

@@ -61,3 +61,15 @@ func TestProblems(t *testing.T) {
 		}
 	}
 }
+
+func TestRuntimeWithoutThePluginIsAnError(t *testing.T) {
+	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
+	for age, wantHealthy := range map[time.Duration]bool{time.Hour: false, time.Second: true} {
+		r := report("n1")
+		r.Started, r.Members, r.Peers, r.Ways = now.Add(-age), nil, nil, nil
+		c := New([]cluster.NodeStatus{{Node: "n1", Report: &r, NetworkError: "NetworkReady=false"}}, now)
+		if c.Healthy != wantHealthy {
+			t.Errorf("agent started %s ago: got healthy %t with %v, want %t", age, c.Healthy, c.Problems, wantHealthy)
+		}
+	}
+}
