@@ -249,6 +249,21 @@ func TestUnreportedAddressesAreReachable(t *testing.T) {
 	}
 }
 
+func TestFloatingAddressKeepsConnectionsFromBeforeTheGuard(t *testing.T) {
+	l := newNodeLab(t)
+	l.loadTable(l.client, network(l.client.api.Name, l.apiNodes(), nil)) // so that conntrack knows the connections
+	floating := kithtest.Addrs("172.31.0.99", "fd00:31::99")
+	l.addAddresses(l.client, "eth0", floating)
+	for _, addr := range floating {
+		l.echo(l.client.place, netip.AddrPortFrom(addr, echoPort))
+	}
+	conns := l.connect(l.server.place, floating, "before the guard")
+	l.encrypt(l.client)
+	for _, conn := range conns {
+		l.exchange(conn, "with the guard")
+	}
+}
+
 // TestForgedCleartextDivertsNoConnection has the client's node forge packets, so it has routes but no table.
 func TestForgedCleartextDivertsNoConnection(t *testing.T) {
 	l := newNodeLab(t)

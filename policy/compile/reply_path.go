@@ -90,8 +90,14 @@ func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 		rule(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),
 		accept(ruleset.ConnLabel{Bit: labelClearReply}, underlay),
 		accept(opened, ruleset.ResetFlag{}, underlay), // connection refused
+		leave(ruleset.Translated{}),
 	}
-	return admit, reply
+	// A connection that is older than these rules cannot get labels, because conntrack allocates them only for new entries. If its server
+	// has an address that peers do not route into the mesh, it arrived outside the tunnel, and peers would drop its replies inside.
+	fromOtherAddress := perFamily(func(f ipFamily) ruleset.Rule {
+		return accept(ruleset.Direction{Of: ruleset.Reply}, notIn(f.source, f.local), notIn(f.source, f.cluster), underlay)
+	})
+	return admit, append(reply, fromOtherAddress...)
 }
 
 // portRange matches a range of ports of some protocols.
