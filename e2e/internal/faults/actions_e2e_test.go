@@ -220,18 +220,33 @@ func replacePod(r role) func(*fault) (func() error, error) {
 	}
 }
 
+// rotateMeshKeys repeats its request after an agent restart, because the agent keeps a pending request only in memory.
 func rotateMeshKeys(f *fault) (func() error, error) {
 	var requested struct{ Generation int }
-	f.afterRepair(func() error {
-		return f.awaitReports("all nodes use the new keys", func(r report) bool { return r.Keys.Settled >= requested.Generation })
-	})
-	return nil, f.awaitEvery(cliInterval, "the rotation starts", func() error {
+	var requestedAt time.Time
+	request := func() error {
+		start := time.Now()
 		out, err := f.kith("mesh", "rotate", "-o", "json")
 		if err != nil {
 			return err
 		}
+		requestedAt = start
 		return json.Unmarshal([]byte(out), &requested)
+	}
+	f.afterRepair(func() error {
+		return f.awaitEvery(cliInterval, "all nodes use the new keys", func() error {
+			s := f.status().decode()
+			if s.all(func(r report) bool { return r.Keys.Settled >= requested.Generation }) {
+				return nil
+			}
+			err := fmt.Errorf("got %+v, want generation %d", s, requested.Generation)
+			if s.all(func(r report) bool { return r.Keys.Generation < requested.Generation }) && !s.all(func(r report) bool { return r.Started.Before(requestedAt) }) {
+				err = errors.Join(err, request())
+			}
+			return err
+		})
 	})
+	return nil, f.awaitEvery(cliInterval, "the rotation starts", request)
 }
 
 func rotateGossipKey(f *fault) (func() error, error) {

@@ -484,9 +484,10 @@ type status struct {
 }
 
 type report struct {
-	Keys   struct{ Generation, Settled int }
-	Gossip struct{ Keys []string }
-	Peers  []struct{ NodeTrafficEncrypted bool }
+	Started time.Time
+	Keys    struct{ Generation, Settled int }
+	Gossip  struct{ Keys []string }
+	Peers   []struct{ NodeTrafficEncrypted bool }
 }
 
 func (r report) encryptsTo(peers int) bool {
