@@ -125,6 +125,8 @@ type Mesh struct {
 	Rules       []Rule         // in the order in which they are added
 	// NodeAddresses are the peers' allowed IPs that are node addresses. Only Compute fills it.
 	NodeAddresses []netip.Addr
+	// NodeRoutesDeferred reports that [Routing.TunnelClosed] keeps node traffic outside the tunnel. Only Compute sets it.
+	NodeRoutesDeferred bool
 }
 
 // Lane is one device. One that was read has no peer names, and no Device if the

@@ -99,6 +99,7 @@ func (c *computation) nodeTable(n *Node) int {
 		c.problems.add(NodeTrafficPending, n.Name, "its agent does not advertise encryptNodes")
 	}
 	if c.routing.TunnelClosed && !c.routing.Current.routesNodeTraffic() {
+		c.mesh.NodeRoutesDeferred = c.mesh.NodeRoutesDeferred || table != 0
 		return 0
 	}
 	return table

@@ -34,6 +34,8 @@ func (a *agent) notReady() []string {
 		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.self.Obstacle(), "waiting for this node's address and the gossip key"))
 	} else if s := m.engine.State(); !s.Up {
 		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.refusedCIDR(), "waiting for this node's pod CIDR (check that kube-controller-manager runs with --allocate-node-cidrs)"))
+	} else if s.Mesh.NodeRoutesDeferred {
+		reasons = append(reasons, "traffic to other nodes' IPs is not encrypted yet: its routes are added after the policies")
 	}
 	return reasons
 }

@@ -1,0 +1,26 @@
+package overlay
+
+import "testing"
+
+// The agent is not ready while routes are deferred, because readiness ends the documented cleartext window.
+func TestMeshReportsDeferredNodeRoutes(t *testing.T) {
+	established, _ := routed(Routing{EncryptNodes: true}, encrypting(), nil)
+	withoutEncryption := encrypting()
+	for i := range withoutEncryption {
+		withoutEncryption[i].NodeTraffic = ""
+	}
+	for name, tt := range map[string]struct {
+		routing Routing
+		nodes   []Node
+		want    bool
+	}{
+		"after a reboot":          {Routing{EncryptNodes: true, TunnelClosed: true}, encrypting(), true},
+		"with policies loaded":    {Routing{EncryptNodes: true}, encrypting(), false},
+		"after a restart":         {Routing{EncryptNodes: true, TunnelClosed: true, Current: established}, encrypting(), false},
+		"without node encryption": {Routing{TunnelClosed: true}, withoutEncryption, false},
+	} {
+		if m, _ := routed(tt.routing, tt.nodes, nil); m.NodeRoutesDeferred != tt.want {
+			t.Errorf("%s: got NodeRoutesDeferred %t, want %t", name, m.NodeRoutesDeferred, tt.want)
+		}
+	}
+}
