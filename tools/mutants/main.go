@@ -53,7 +53,7 @@ func all() []mutant {
 	return slices.Concat(inPolicy(), inFiles(), inGuards(), inClaims(), inOldClaims(), inSigningKeys(), inAdmissionCheck(), inNews(), inSecrets(), inGrants(), inBounds(), inMesh(), inSizes(),
 		inPlan(), inEngine(), inOrder(), inStakes(),
 		inDeletions(), inLists(), inUnknown(), inOrderAndBound(), inGuard(), inBorders(), inErrors(), inForgotten(), inOwner(), inMeshPorts(), inLives(), inNames(), inConnections(), inShares(), inProofs(), inRepair(), inUndone(), inEvidence(), inSelfCheck(), inAudit(), inDigests(), inFastPath(), inDetach(), inSupport(), inScale(),
-		inFlight(), inNodeTraffic(), inOutages(), inAPIOutages(), inRouting(), inPodSurroundings())
+		inFlight(), inNodeTraffic(), inOutages(), inKeyRecovery(), inAPIOutages(), inRouting(), inPodSurroundings())
 }
 
 func run(ctx context.Context, out io.Writer, wanted []string) error {

@@ -2,7 +2,7 @@ package main
 
 // inOutages prolong an outage of the mesh, or let one remove a preshared key. The mesh simulation catches them.
 func inOutages() []mutant {
-	const pkg, keys, sessions, recovery = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/sessions.go", "overlay/engine/key_recovery.go"
+	const pkg, keys, sessions = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/sessions.go"
 	return []mutant{
 		{
 			name: "silence between sites discards preshared keys", file: keys,
@@ -39,6 +39,13 @@ func inOutages() []mutant {
 			right: "return in.remembered[lane]", wrong: "return netip.AddrPort{}",
 			pkg: pkg, test: "TestRestartedHubCallsItsPeers",
 		},
+	}
+}
+
+// inKeyRecovery leave a pair without a working preshared key after lost state or crossing requests.
+func inKeyRecovery() []mutant {
+	const pkg, keys, recovery = "./overlay/engine", "overlay/engine/preshared_keys.go", "overlay/engine/key_recovery.go"
+	return []mutant{
 		{
 			name: "a peer's lost preshared keys go unnoticed", file: recovery,
 			right: "keyTrial{started: now, running: true}", wrong: "keyTrial{started: now}",
