@@ -242,7 +242,7 @@ func (w *windows) apiLost(ctx context.Context, length time.Duration) {
 	w.converge(ctx, restarted, cycled)
 	w.wentOn("API away and back", others)
 	changed, _ := stopMonitors()
-	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress) `) // suspended and resumed with every change
+	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress|forward_recheck|output_recheck) `) // suspended and resumed with every change
 	for node, changes := range changed {
 		w.onlyAddressesOf(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
 	}
