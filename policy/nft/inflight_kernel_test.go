@@ -157,9 +157,15 @@ func TestCommitsUnderFlood(t *testing.T) {
 				t.Errorf("got %d of %d denied packets delivered, want none", ofDenied.delivered, ofDenied.sent)
 			}
 			// Before Linux 6.17, a lookup that is preempted can miss a map element that is being replaced. Such a packet reaches no verdict.
-			noVerdict, err := Dropped([]string{"in_isolated"}, InNamespace(int(l.router.ns)))
+			counted, err := NewTally(InNamespace(int(l.router.ns))).Read()
 			must(t, "read the counters", err)
-			if lost, missed := ofAllowed.sent-ofAllowed.delivered, int(noVerdict["in_isolated"]); lost > missed || missed > 1+commits/200 {
+			missed := 0
+			for _, rule := range counted {
+				if rule.Chain == "in_isolated" {
+					missed += int(rule.Packets)
+				}
+			}
+			if lost := ofAllowed.sent - ofAllowed.delivered; lost > missed || missed > 1+commits/200 {
 				t.Errorf("got %d of %d allowed packets lost and %d packets without a verdict, want none", lost, ofAllowed.sent, missed)
 			}
 		})
