@@ -84,12 +84,18 @@ func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network,
 // again.
 func test(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
 
+// meshSimulations are the tests of overlay/engine that run on a virtual clock. They would take minutes under the race detector.
+const meshSimulations = "^Test(LineOutageEndsWithTheLine|HubRebootKeepsPresharedKeys|RestartedHubCallsItsPeers|" +
+	"PacketLossKeepsPostQuantumProtection|BlockedTunnelRarelyRenegotiates|OutageDuringRotationKeepsProtection|" +
+	"DroppedResponsesCauseNoDowngrade|FirstInstallationAcrossSites|LostPresharedKeysAreRenegotiated|RestartedAgentAvoidsStaleLane|" +
+	"RebootedNodeRestoresBothLanes|RotationsLoseNoSimulatedPacket|MeshRecoversFromRandomFaults|SimulationIsDeterministic|RareFaultSequences)$"
+
 func unit(ctx context.Context, r runner) error {
 	concurrent, sequential, err := r.byConcurrency(ctx)
 	if err != nil {
 		return err
 	}
-	race, env := append(test("-race"), concurrent...), []string{"CGO_ENABLED=1"}
+	race, env := append(test("-race", "-skip", meshSimulations), concurrent...), []string{"CGO_ENABLED=1"}
 	if err := r.provide(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
 		if os.Getenv("CI") == "true" {
 			return err
@@ -99,6 +105,7 @@ func unit(ctx context.Context, r runner) error {
 	}
 	return r.all(ctx,
 		command{args: test(sequential...)},
+		command{args: test("-run", meshSimulations, "./overlay/engine")},
 		command{args: race, env: env},
 		command{dir: "tools", args: test("./...")},
 		command{dir: "e2e", args: test("./...")},
