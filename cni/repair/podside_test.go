@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,30 +13,47 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// fakePod is one attachment and its pod's interface. A test changes it only while the repairer is blocked.
+// fakePod is one attachment and its pod's interface.
 type fakePod struct {
 	*worn
+	stateMu sync.Mutex // the repairer wakes by timers, which do not order its accesses after the test's
+	state   fakePodState
+}
+
+type fakePodState struct {
 	record  cni.Attachment
 	side    cni.PodSide
 	failure error
 	repairs int
 }
 
-func (p *fakePod) Get(cni.Key) (cni.Attachment, bool)              { return p.record, true }
-func (p *fakePod) List() []cni.Attachment                          { return []cni.Attachment{p.record} }
-func (p *fakePod) ReadPodSide(cni.Attachment) (cni.PodSide, error) { return p.side, nil }
+func (p *fakePod) update(change func(*fakePodState)) fakePodState {
+	p.stateMu.Lock()
+	defer p.stateMu.Unlock()
+	change(&p.state)
+	return p.state
+}
+
+func (p *fakePod) now() fakePodState { return p.update(func(*fakePodState) {}) }
+
+func (p *fakePod) Get(cni.Key) (cni.Attachment, bool)              { return p.now().record, true }
+func (p *fakePod) List() []cni.Attachment                          { return []cni.Attachment{p.now().record} }
+func (p *fakePod) ReadPodSide(cni.Attachment) (cni.PodSide, error) { return p.now().side, nil }
 func (p *fakePod) Restore(context.Context, cni.Attachment) error   { return nil }
 func (p *fakePod) TakeChanged() func(string) bool                  { return func(string) bool { return true } }
 
 func (p *fakePod) RestoreGateway(cni.Attachment) error {
-	p.repairs++
-	p.side.GatewayLost = p.failure != nil
-	return p.failure
+	return p.update(func(s *fakePodState) { s.repairs, s.side.GatewayLost = s.repairs+1, s.failure != nil }).failure
+}
+
+func (p *fakePod) setMAC(a cni.Attachment) error {
+	p.update(func(s *fakePodState) { s.record = a })
+	return nil
 }
 
 // change sets the pod's interface, and returns the reported problems after d.
 func (p *fakePod) change(r *PodRepairer, side cni.PodSide, d time.Duration) (details string) {
-	p.side = side
+	p.update(func(s *fakePodState) { s.side = side })
 	p.changed.Notify()
 	letPass(d)
 	for _, problem := range r.Diagnostics() {
@@ -47,8 +65,8 @@ func (p *fakePod) change(r *PodRepairer, side cni.PodSide, d time.Duration) (det
 func withPodRepairer(t *testing.T, test func(*testing.T, *PodRepairer, *fakePod)) {
 	synctest.Test(t, func(t *testing.T) {
 		a := wornPod()
-		p := &fakePod{worn: newWorn(a), record: a, side: cni.PodSide{Up: true, MAC: a.PodMAC}}
-		r := &PodRepairer{Log: slog.New(slog.DiscardHandler), Links: p, Records: p, SetMAC: func(a cni.Attachment) error { p.record = a; return nil }}
+		p := &fakePod{worn: newWorn(a), state: fakePodState{record: a, side: cni.PodSide{Up: true, MAC: a.PodMAC}}}
+		r := &PodRepairer{Log: slog.New(slog.DiscardHandler), Links: p, Records: p, SetMAC: p.setMAC}
 		changes := subscribedPod{p, p.changed.Subscribe()}
 		go func() { _ = r.Run(t.Context(), changes, p.hold) }()
 		letPass(time.Second)
@@ -73,14 +91,14 @@ func TestPodWithoutNetworkIsReportedUntilItIsRepaired(t *testing.T) {
 		if got := p.change(r, cni.PodSide{MAC: mac}, podGrace); !strings.Contains(got, "set down") {
 			t.Errorf("down for longer: got %q, want a problem", got)
 		}
-		p.failure = errors.New("no buffer space")
+		p.update(func(s *fakePodState) { s.failure = errors.New("no buffer space") })
 		if got := p.change(r, cni.PodSide{Up: true, MAC: mac, GatewayLost: true}, time.Second); !strings.Contains(got, "no buffer space") {
 			t.Errorf("failed repair: got %q, want its error", got)
 		}
-		p.failure = nil
+		p.update(func(s *fakePodState) { s.failure = nil })
 		letPass(2 * pause)
-		if got := r.Diagnostics(); len(got) > 0 || p.record.PodMAC != mac || p.side.GatewayLost {
-			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.record.PodMAC, p.side, mac)
+		if got := r.Diagnostics(); len(got) > 0 || p.now().record.PodMAC != mac || p.now().side.GatewayLost {
+			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.now().record.PodMAC, p.now().side, mac)
 		}
 	})
 }
@@ -90,11 +108,11 @@ func TestPodThatKeepsChangingItsMACAddressIsRateLimited(t *testing.T) {
 		for i := range byte(200) {
 			p.change(r, cni.PodSide{Up: true, MAC: cni.MAC{2, 0, 0, 0, 0, i}, GatewayLost: true}, podPause)
 		}
-		if p.repairs > 2*often {
-			t.Errorf("got %d repairs, want at most %d", p.repairs, 2*often)
+		if p.now().repairs > 2*often {
+			t.Errorf("got %d repairs, want at most %d", p.now().repairs, 2*often)
 		}
-		if letPass(2 * longestRest); p.record.PodMAC != p.side.MAC {
-			t.Errorf("got %s, want the last address %s", p.record.PodMAC, p.side.MAC)
+		if letPass(2 * longestRest); p.now().record.PodMAC != p.now().side.MAC {
+			t.Errorf("got %s, want the last address %s", p.now().record.PodMAC, p.now().side.MAC)
 		}
 	})
 }
