@@ -170,7 +170,7 @@ func (s *simulation) unsettled() string {
 	}
 	for _, f := range s.flows {
 		own, remote := f.from.disk.claims[f.from.index], f.to.disk.claims[f.to.index]
-		// A node that rotated twice on its own leads nobody. Its pairs then have a key only on the lane in use.
+		// A node that rotated twice on its own is followed by no peer. Its pairs then have a key only on the lane in use.
 		common := min(own.Generation, remote.Generation)
 		if newest == oldest+1 || own.Settled < oldest {
 			return fmt.Sprintf("%s has generation %d and is settled in %d, %s has %d", f.from.name, own.Generation, own.Settled, f.to.name, remote.Generation)

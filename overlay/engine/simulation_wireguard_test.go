@@ -39,7 +39,7 @@ type wgMessage struct {
 	payload    *simPacket // nil in a keepalive
 }
 
-// wgSession stands for the keys that one handshake derives. Both ends refer to the same value.
+// wgSession represents the keys that one handshake derives. Both ends refer to the same value.
 type wgSession struct {
 	created   time.Duration
 	initiator claim.Key

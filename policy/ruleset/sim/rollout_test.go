@@ -92,7 +92,7 @@ func (r *rollout) apply(tx ruleset.Transaction) error {
 			}
 		}
 	}
-	// When Apply returns, the new state must be in effect. An empty commit stands for another writer, and flips the generation's parity.
+	// When Apply returns, the new state must be in effect. An empty commit represents another writer, and flips the generation's parity.
 	return r.commit(ruleset.Transaction{}, state, state)
 }
 
