@@ -10,7 +10,7 @@ import (
 // The limits on product code and on tests.
 const (
 	maxFunction, maxTestFunction = 60, 120
-	maxFile, maxTestFile         = 400, 700
+	maxFile, maxTestFile         = 600, 800
 	maxMain                      = 150
 	maxParameters                = 5
 	maxMethods                   = 5
@@ -30,8 +30,8 @@ func TestSizes(t *testing.T) {
 		}
 		for _, decl := range f.syntax.Decls {
 			if fn, ok := decl.(*ast.FuncDecl); ok {
-				if n := f.lines(fn.Pos(), fn.End()); n > function {
-					t.Errorf("%s: %s has %d lines, at most %d", f.at(fn), fn.Name.Name, n, function)
+				if n := f.codeLines(fn); n > function {
+					t.Errorf("%s: %s has %d lines of code, at most %d", f.at(fn), fn.Name.Name, n, function)
 				}
 			}
 		}

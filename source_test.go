@@ -31,6 +31,20 @@ func (f *goFile) lines(from, to token.Pos) int {
 	return f.set.Position(to).Line - f.set.Position(from).Line + 1
 }
 
+// codeLines counts the lines of a node on which a token starts or ends, so comments and blank lines are free.
+func (f *goFile) codeLines(node ast.Node) int {
+	lines := map[int]bool{}
+	ast.Inspect(node, func(n ast.Node) bool {
+		if _, isComment := n.(*ast.CommentGroup); n == nil || isComment {
+			return false
+		}
+		lines[f.set.Position(n.Pos()).Line] = true
+		lines[f.set.Position(n.End()).Line] = true
+		return true
+	})
+	return len(lines)
+}
+
 func (f *goFile) imports() []string {
 	var all []string
 	for _, spec := range f.syntax.Imports {

@@ -42,13 +42,17 @@ func TestPolicyGuest(t *testing.T) {
 // the kernel believes of the way. It also runs those of node encryption.
 func TestForgedSizesGuest(t *testing.T) {
 	runPackage(t, "cmd/kith-agent", guest.Job{
-		Args: []string{"-test.run=ForgedSizesCutNoTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
+		Args: []string{"-test.run=TestForgedSizesCutNoTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
 	})
 }
 
 // nodeGuardTests are the agent's tests of node encryption.
-const nodeGuardTests = "ForeignRuleExposesNoNodeTraffic|IPVSToNodeAddressUsesTheTunnel|RebootedNodeReachesItsPeer|UnreportedAddressesAreReachable|" +
-	"ForgedCleartextDivertsNoConnection|PrivilegedSourcePortStaysPrivileged"
+const nodeGuardTests = "TestForeignRuleExposesNoNodeTraffic|" +
+	"TestIPVSToNodeAddressUsesTheTunnel|" +
+	"TestRebootedNodeReachesItsPeer|" +
+	"TestUnreportedAddressesAreReachable|" +
+	"TestForgedCleartextDivertsNoConnection|" +
+	"TestPrivilegedSourcePortStaysPrivileged"
 
 // run boots again, twice at most, if the emulator was at fault: one of two processors ran into an instruction that the
 // kernel, on the other, was about to patch. A real processor does not see the breakpoint that stands there meanwhile. The

@@ -23,9 +23,23 @@ type round []queue
 
 // guestTests are the kernel tests that need kernel WireGuard, IPVS or IFB devices, which the host may lack, and those whose
 // subject differs between kernel versions: the fast path, policy routing and commits.
-const guestTests = "^Test(MeshCarriesBothFamilies|NewAgentFindsNothingToDo|KernelModeHasNoPeersAtStart|LargePeerChangesApplyAtOnce|" +
-	"HubRelays|ForgedSizesCutNoTunnel|MarkedPacketsStayWhole|IPVS.*|FastPath.*|GenerationWrapAround|" +
-	"ResetAfterALongTransfer|IdleConnectionWithBandwidthLimit|RebootedNodeReachesItsPeer|ForeignRuleExposesNoNodeTraffic|CommitsUnderFlood)$"
+const guestTests = "^(" +
+	"TestMeshCarriesBothFamilies|" +
+	"TestNewAgentFindsNothingToDo|" +
+	"TestKernelModeHasNoPeersAtStart|" +
+	"TestLargePeerChangesApplyAtOnce|" +
+	"TestHubRelays|" +
+	"TestForgedSizesCutNoTunnel|" +
+	"TestMarkedPacketsStayWhole|" +
+	"TestIPVS.*|" +
+	"TestFastPath.*|" +
+	"TestGenerationWrapAround|" +
+	"TestResetAfterALongTransfer|" +
+	"TestIdleConnectionWithBandwidthLimit|" +
+	"TestRebootedNodeReachesItsPeer|" +
+	"TestForeignRuleExposesNoNodeTraffic|" +
+	"TestCommitsUnderFlood" +
+	")$"
 
 // standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.
 func standard() []round {
@@ -43,7 +57,7 @@ func standard() []round {
 			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
 			{"upgrade", "an upgrade from the latest release with a phase of mixed versions, the uninstall, and the oldest API server", endToEnd("", "./internal/upgrade")},
 			{"sites", "node encryption and relays behind NAT routers", endToEnd("", "-run", "^TestSites$", "./internal/sites")},
-			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^Test(Install|Workflows)$", "./internal/adopt")},
+			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^(TestInstall|TestWorkflows)$", "./internal/adopt")},
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
 		queue{
@@ -55,8 +69,21 @@ func standard() []round {
 }
 
 // soakTests are the cluster tests that run longer, or only, with KITH_SOAK.
-const soakTests = "^Test(NoOpenWindow|Outage|AgentKill|WireGuardKill|RotationUnderLoad|Suggest|Audit|DryRun|WhyAgrees.*|" +
-	"AgentCommitsUnderFlood|DirectDigests|StatusOnBlockedPorts|KithTestRaisesNoAlarm)$"
+const soakTests = "^(" +
+	"TestNoOpenWindow|" +
+	"TestOutage|" +
+	"TestAgentKill|" +
+	"TestWireGuardKill|" +
+	"TestRotationUnderLoad|" +
+	"TestSuggest|" +
+	"TestAudit|" +
+	"TestDryRun|" +
+	"TestWhyAgrees.*|" +
+	"TestAgentCommitsUnderFlood|" +
+	"TestDirectDigests|" +
+	"TestStatusOnBlockedPorts|" +
+	"TestKithTestRaisesNoAlarm" +
+	")$"
 
 // extended is what make test-full runs after the standard plan.
 func extended() []round {
@@ -71,7 +98,7 @@ func extended() []round {
 			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestSiteFaults$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", endToEnd("", "-run", "^TestLineOutages$", "./internal/sites")},
 			{"mesh-simulation", "10,000 seeds of the mesh simulation", meshSimulation},
-			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^Test(Preflight|UpgradeWithCLI)$", "./internal/adopt")},
+			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^(TestPreflight|TestUpgradeWithCLI)$", "./internal/adopt")},
 			{"macos", "make build for macOS", portable},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},

@@ -85,10 +85,23 @@ func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network,
 func test(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
 
 // meshSimulations are the tests of overlay/engine that run on a virtual clock. They would take minutes under the race detector.
-const meshSimulations = "^Test(LineOutageEndsWithTheLine|HubRebootKeepsPresharedKeys|RestartedHubCallsItsPeers|" +
-	"PacketLossKeepsPostQuantumProtection|BlockedTunnelRarelyRenegotiates|OutageDuringRotationKeepsProtection|" +
-	"DroppedResponsesCauseNoDowngrade|FirstInstallationAcrossSites|LostPresharedKeysAreRenegotiated|RestartedAgentAvoidsStaleLane|" +
-	"RebootedNodeRestoresBothLanes|RotationsLoseNoSimulatedPacket|MeshRecoversFromRandomFaults|SimulationIsDeterministic|RareFaultSequences)$"
+const meshSimulations = "^(" +
+	"TestLineOutageEndsWithTheLine|" +
+	"TestHubRebootKeepsPresharedKeys|" +
+	"TestRestartedHubCallsItsPeers|" +
+	"TestPacketLossKeepsPostQuantumProtection|" +
+	"TestBlockedTunnelRarelyRenegotiates|" +
+	"TestOutageDuringRotationKeepsProtection|" +
+	"TestDroppedResponsesCauseNoDowngrade|" +
+	"TestFirstInstallationAcrossSites|" +
+	"TestLostPresharedKeysAreRenegotiated|" +
+	"TestRestartedAgentAvoidsStaleLane|" +
+	"TestRebootedNodeRestoresBothLanes|" +
+	"TestRotationsLoseNoSimulatedPacket|" +
+	"TestMeshRecoversFromRandomFaults|" +
+	"TestSimulationIsDeterministic|" +
+	"TestRareFaultSequences" +
+	")$"
 
 func unit(ctx context.Context, r runner) error {
 	concurrent, sequential, err := r.byConcurrency(ctx)
