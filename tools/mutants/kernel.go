@@ -112,7 +112,7 @@ func inMeshPorts() []mutant {
 		},
 		{
 			name: "remote pods reach the mesh's ports", file: file, tags: inKernel,
-			right: "return call(meshOnly, in(device), ", wrong: "return call(passed, in(device), ",
+			right: "return call(meshOnly, in(device), ", wrong: `return call(meshOnly, in(device+"x"), `,
 			pkg: pkg, test: test, says: "remote pod, UDP port 7947: arrives true",
 		},
 	}
