@@ -1,5 +1,4 @@
-// Package kith_test holds the rules of the house: who imports whom, what pure means, and how large things may be.
-package kith_test
+package repocheck
 
 import (
 	"go/ast"

@@ -1,4 +1,4 @@
-package kith_test
+package repocheck
 
 import (
 	"os"
