@@ -123,6 +123,8 @@ func scaling(found results) string {
 	for _, p := range pictures() {
 		for _, c := range p.curves {
 			all := p.of(found, c)
+			// The growth factor must follow from the row, so it ignores the sizes that only the charts show.
+			maps.DeleteFunc(all, func(size int, _ float64) bool { return !columns[size] })
 			fmt.Fprintf(&b, "| %s, %s |", c.name, p.unit)
 			for _, size := range sizes {
 				text := ""

@@ -12,6 +12,7 @@ import (
 const printed = `goos: linux
 BenchmarkPolicies/10-2         	     100	  12 ns/op	         2.500 µs/packet	         9.000 µs/connection	       300.0 µs/start
 BenchmarkPolicies/1000-2       	     100	  12 ns/op	         2.600 µs/packet	         9.100 µs/connection	       400.0 µs/start
+BenchmarkPolicies/5000-2 100 12 ns/op 90.00 µs/packet
 BenchmarkAddPeer/10-2          	     100	  12 ns/op	       500.0 apply-µs/op
 BenchmarkIdentities/1000-2     	     100	  12 ns/op	         0.200 ms/change	        10.0 MB
 BenchmarkIdentities/100000-2   	     100	  12 ns/op	         0.200 ms/change	      1000.0 MB
@@ -73,7 +74,7 @@ func TestPictures(t *testing.T) {
 			}
 		}
 	}
-	if want := 2 + 2 + 2 + 1 + 2 + 2; points != want {
+	if want := 3 + 2 + 2 + 1 + 2 + 2; points != want {
 		t.Errorf("%d points, want %d", points, want)
 	}
 }
