@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ends says whether a rule drops every packet that comes to it: it looks at none of it.
+// dropsUnconditionally reports whether a rule drops or rejects packets without matching on any of their fields.
 func ends(r *nftables.Rule) bool {
 	for _, e := range r.Exprs {
 		switch e := e.(type) {
@@ -19,7 +19,7 @@ func ends(r *nftables.Rule) bool {
 			return e.Kind == expr.VerdictDrop
 		case *expr.Reject:
 			return true
-		case *expr.Target: // iptables'
+		case *expr.Target: // an iptables target, through nft_compat
 			return e.Name == "REJECT"
 		case *expr.Counter, *expr.Log, *expr.Limit:
 		default:
@@ -29,8 +29,8 @@ func ends(r *nftables.Rule) bool {
 	return false
 }
 
-// closes is the first rule of a chain that ends everything that comes to it, or behind the last, where the chain's policy does.
-// A chain that ends nothing has none.
+// findCatchAllDrop returns the index of the chain's first unconditional drop, or len(rules) if only the chain's policy
+// drops. It returns false if the chain has neither.
 func closes(c *nftables.Chain, rules []*nftables.Rule) (int, bool) {
 	if i := slices.IndexFunc(rules, ends); i >= 0 {
 		return i, true
@@ -38,8 +38,8 @@ func closes(c *nftables.Chain, rules []*nftables.Rule) (int, bool) {
 	return len(rules), c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
 }
 
-// ours are the rules that accept what comes from interfaces with a name that begins so, and what goes to them. iptables shows them as
-// `-i NAME+ -j ACCEPT` with a comment.
+// acceptRules returns the expressions of the two rules that accept packets from and to interfaces whose names start
+// with prefix. iptables prints them as `-i PREFIX+ -j ACCEPT` and `-o PREFIX+ -j ACCEPT`.
 func ours(prefix string) [][]expr.Any {
 	var out [][]expr.Any
 	for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
@@ -51,7 +51,7 @@ func ours(prefix string) [][]expr.Any {
 	return out
 }
 
-// accepts says whether a rule is one of ours.
+// isAcceptRule reports whether r is the rule from acceptRules that matches on key (the input or output interface name).
 func accepts(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
 	if len(r.Exprs) < 3 {
 		return false
@@ -63,7 +63,7 @@ func accepts(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
 		isVerdict && verdict.Kind == expr.VerdictAccept
 }
 
-// missing says which of ours a chain does not have before it closes.
+// missingAcceptRules returns the interface keys (input, output) for which rules has no rule from acceptRules.
 func missing(rules []*nftables.Rule, prefix string) []expr.MetaKey {
 	var out []expr.MetaKey
 	for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
@@ -74,7 +74,8 @@ func missing(rules []*nftables.Rule, prefix string) []expr.MetaKey {
 	return out
 }
 
-// names says whether some rule compares with the beginning of the address of a network: its administrator has thought of it.
+// mentionsPodCIDR reports whether any rule compares against the leading bytes of one of the pod CIDRs. Such a rule is
+// taken as a sign that the firewall's administrator has allowed for pod traffic.
 func names(rules []*nftables.Rule, networks []netip.Prefix) bool {
 	for _, r := range rules {
 		for _, e := range r.Exprs {
@@ -92,8 +93,8 @@ func names(rules []*nftables.Rule, networks []netip.Prefix) bool {
 	return false
 }
 
-// aboutRules says whether a notice of the kernel is about chains or rules that may be somebody's firewall. In all of them the first
-// attribute is the table's name.
+// isFirewallChange reports whether an nftables notification concerns a table, chain or rule that may belong to a
+// firewall. The first attribute of each such message is the table name.
 func aboutRules(kind uint16, data []byte) bool {
 	switch kind & 0xff {
 	case unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_NEWRULE, unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELTABLE:
@@ -112,5 +113,5 @@ func aboutRules(kind uint16, data []byte) bool {
 	return !slices.Contains(busy(), table)
 }
 
-// busy are tables that change all the time, and that are no firewalls.
+// ignoredTables returns the names of tables that change frequently and are not firewalls.
 func busy() []string { return []string{"kith", "kith_dns", "kith_offload", "kith_probe", "kube-proxy"} }

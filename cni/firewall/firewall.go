@@ -1,14 +1,19 @@
-// Package firewall keeps the node's other firewalls from dropping what pods send and receive.
+// Package firewall stops the node's other firewalls from dropping pod traffic.
 //
-// What one base chain of the forward hook accepts, the next may drop: with Docker or ufw, iptables' FORWARD drops what no rule
-// of theirs accepts, and so all packets of all pods. Input: the beginning of the names of the interfaces that are ours. Output:
-// in each chain FORWARD of iptables (by nf_tables) that closes, two rules at its top that accept what comes from those interfaces
-// and what goes to them; and the other chains that close, in words. Policies are enforced elsewhere, and stay.
+// A packet that one base chain of the forward hook accepts can still be dropped by the next. With Docker or ufw, the
+// iptables FORWARD chain drops everything that their own rules do not accept, which includes all pod traffic.
 //
-// Invariants: a chain that closes nothing is left alone; nothing of another's is changed or removed; where all is there, nothing is
-// written. What flushes a chain is heard of by event.
+// The input is the name prefix of Kith's interfaces. If an iptables-nft FORWARD chain drops by default, the package
+// inserts two rules at its top that accept packets from and to those interfaces. Other chains that drop by default are
+// reported as problems. Network policies are enforced in a separate table and still apply.
 //
-// Out of scope: iptables by the kernel's older tables, which are not nf_tables', and what comes to the node itself.
+// Invariants:
+//   - A chain that does not drop by default is not modified.
+//   - Other programs' rules are never changed or deleted.
+//   - Nothing is written if both rules are in place.
+//   - A flushed chain is detected through nftables notifications.
+//
+// Out of scope: iptables-legacy, and traffic to the node itself.
 package firewall
 
 import (
@@ -32,29 +37,29 @@ import (
 )
 
 const (
-	// pause is how long we look at nothing after a look: firewalls change many rules at once.
+	// minScanInterval is the shortest time between two scans, because firewalls change many rules in a burst.
 	pause = 300 * time.Millisecond
-	// again is when we look again after an error, if nothing is heard before.
+	// retryDelay is the time until the next scan after an error, unless a notification arrives first.
 	again = 5 * time.Second
 )
 
-// note is the comment of our rules.
+// ruleComment is the nftables comment on the inserted rules.
 const note = "kith: pods, whose policies are in table inet kith"
 
-// Keeper keeps the chains of one network namespace.
+// Keeper reconciles the forwarding chains of one network namespace.
 type Keeper struct {
 	prefix    string
 	conn      *nftables.Conn
 	events    *netlink.Conn
 	mu        sync.Mutex
 	networks  []netip.Prefix
-	stale     bool // they are other than when we last looked
+	stale     bool // podCIDRs has changed since the last scan
 	obstacles []agentapi.Problem
 	changed   task.Signal
 }
 
-// Open hears what changes from now on. Namespace is an open file of a network namespace, 0 for the process's own; prefix is that of
-// the interfaces.
+// Open returns a Keeper that is subscribed to nftables notifications. namespace is the file descriptor of a network
+// namespace, or 0 for the current one. prefix is the name prefix of Kith's interfaces.
 func Open(namespace int, prefix string) (*Keeper, error) {
 	conn, err := nftables.New(nftables.WithNetNSFd(namespace))
 	if err != nil {
@@ -70,7 +75,7 @@ func Open(namespace int, prefix string) (*Keeper, error) {
 	return &Keeper{prefix: prefix, conn: conn, events: events}, nil
 }
 
-// SetNetworks says where pods' addresses are.
+// SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again.
 func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -81,7 +86,7 @@ func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 	_ = k.events.SetReadDeadline(time.Unix(0, 1))
 }
 
-// Problems are the chains that close and that we cannot open.
+// Problems returns the text of each problem in [Keeper.Diagnostics].
 func (k *Keeper) Problems() []string { return agentapi.ProblemTexts(k.Diagnostics()) }
 
 // Diagnostics returns an error for each chain that drops all pod traffic, and a warning for each rule that drops some.
@@ -94,7 +99,8 @@ func (k *Keeper) Diagnostics() []agentapi.Problem {
 // Changed returns a channel that receives while Run runs, after another program may have changed its chains or rules.
 func (k *Keeper) Changed() <-chan struct{} { return k.changed.Subscribe() }
 
-// Run keeps the chains until ctx ends. say is called when what it found is other than before.
+// Run calls Keep after each firewall change until ctx is canceled. It calls report whenever the problems or the error
+// differ from those of the previous scan.
 func (k *Keeper) Run(ctx context.Context, say func(changed []string, err error)) error {
 	stop := context.AfterFunc(ctx, func() { _ = k.events.SetReadDeadline(time.Unix(0, 1)) })
 	defer stop()
@@ -123,7 +129,8 @@ func (k *Keeper) Run(ctx context.Context, say func(changed []string, err error))
 	}
 }
 
-// wait returns when a firewall may have changed, and at a time if it is not zero. It says no when ctx has ended.
+// waitForChange blocks until a firewall may have changed, or until the deadline if that is not zero. It returns false
+// if ctx is canceled.
 func (k *Keeper) wait(ctx context.Context, until time.Time) bool {
 	k.mu.Lock()
 	_ = k.events.SetReadDeadline(until)
@@ -149,7 +156,8 @@ func (k *Keeper) wait(ctx context.Context, until time.Time) bool {
 	return false
 }
 
-// Keep looks once at all chains that forwarded packets pass, and opens those that it can. An error at one keeps no other closed.
+// Keep scans all base chains that forwarded packets traverse, inserts accept rules where it can, and records the
+// remaining problems. An error in one chain does not stop the scan of the others.
 func (k *Keeper) Keep() error {
 	k.mu.Lock()
 	k.stale = false
@@ -185,7 +193,8 @@ func (k *Keeper) Keep() error {
 	return failed
 }
 
-// open opens a chain, if it closes and is iptables'. Otherwise it says what is in the way.
+// allowPodTraffic inserts the accept rules into c if it is an iptables FORWARD chain that drops by default. For any
+// other chain that drops pod traffic by default, it returns a description of the problem.
 func (k *Keeper) open(c *nftables.Chain, all []*nftables.Chain) (obstacle string, err error) {
 	rules, err := k.conn.GetRules(c.Table, c)
 	if err != nil {
@@ -205,7 +214,7 @@ func (k *Keeper) open(c *nftables.Chain, all []*nftables.Chain) (obstacle string
 	return k.describe(c), nil
 }
 
-// insert puts our rules before all others. What of them is further behind goes.
+// insertAcceptRules puts the accept rules at the top of c, and deletes any copies further down.
 func (k *Keeper) insert(c *nftables.Chain, rules []*nftables.Rule) error {
 	for _, r := range rules {
 		if accepts(r, expr.MetaKeyIIFNAME, k.prefix) || accepts(r, expr.MetaKeyOIFNAME, k.prefix) {
@@ -223,7 +232,7 @@ func (k *Keeper) insert(c *nftables.Chain, rules []*nftables.Rule) error {
 	return nil
 }
 
-// known says whether some rule of a table names the pods' networks.
+// tableMentionsPodCIDR reports whether any rule of table t matches on a pod CIDR.
 func (k *Keeper) known(t *nftables.Table, all []*nftables.Chain) (bool, error) {
 	k.mu.Lock()
 	networks := k.networks
@@ -243,6 +252,7 @@ func (k *Keeper) known(t *nftables.Table, all []*nftables.Chain) (bool, error) {
 	return false, nil
 }
 
+// describeBlockingChain returns the problem text, with a remedy, for a chain that drops all pod traffic.
 func (k *Keeper) describe(c *nftables.Chain) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -23,7 +23,7 @@ const (
 	late = 10 * time.Second
 )
 
-// lab is a node between two pods.
+// testNode is a network namespace that routes between two pod namespaces.
 type lab struct {
 	testing.TB
 	node netns.NsHandle
@@ -88,7 +88,7 @@ func newLab(t testing.TB) *lab {
 	return l
 }
 
-// reaches holds that one pod hears the other, or does not.
+// expectReachable checks whether the first pod gets a UDP reply from the second.
 func (l *lab) reaches(want bool, when string) {
 	l.Helper()
 	var conn net.Conn
@@ -116,7 +116,7 @@ func (l *lab) reaches(want bool, when string) {
 	}
 }
 
-// run runs a command on the node.
+// run runs a shell command in the node's namespace and returns its output.
 func (l *lab) run(command string) string {
 	l.Helper()
 	var out []byte
@@ -135,7 +135,7 @@ func (l *lab) open() *Keeper {
 	return k
 }
 
-// keep runs a keeper until the test ends.
+// startKeeper runs a Keeper until the test ends.
 func (l *lab) keep() *Keeper {
 	l.Helper()
 	k := l.open()
@@ -147,7 +147,7 @@ func (l *lab) keep() *Keeper {
 	return k
 }
 
-// What Docker and ufw make of FORWARD, shortened.
+// Abridged versions of the rules that Docker, ufw and a rejecting firewall put in the FORWARD chain.
 const (
 	docker = `iptables -N DOCKER-USER; iptables -N DOCKER-FORWARD; iptables -P FORWARD DROP
 		iptables -A FORWARD -j DOCKER-USER; iptables -A FORWARD -j DOCKER-FORWARD; iptables -A DOCKER-FORWARD -i docker0 -j ACCEPT`
@@ -157,8 +157,8 @@ const (
 	rejects = `iptables -A FORWARD -i docker0 -j ACCEPT; iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited`
 )
 
-// TestForwardIsKeptOpen: other programs' rules in iptables' FORWARD cut no pod, whenever and however often these programs
-// write them; none of their rules change.
+// TestKeeperAllowsPodTrafficInForwardChain checks that pods stay reachable however other programs rewrite the iptables
+// FORWARD chain, and that those programs' rules are preserved.
 func TestForwardIsKeptOpen(t *testing.T) {
 	for name, commands := range map[string]string{"Docker": docker, "ufw": ufw, "rules that reject": rejects} {
 		t.Run(name, func(t *testing.T) {
@@ -194,7 +194,8 @@ func TestForwardIsKeptOpen(t *testing.T) {
 	}
 }
 
-// TestOpenFirewallsAreLeftAlone: where nothing closes, or all is there, nothing is written.
+// TestKeepWritesNothingWhenPodTrafficIsAllowed checks that Keep does not modify a chain that accepts by default or
+// already has the accept rules.
 func TestOpenFirewallsAreLeftAlone(t *testing.T) {
 	l := newLab(t)
 	generation := func() string { return l.run("(iptables-save; ip6tables-save) | grep -v '^#'; nft list ruleset") }
@@ -214,7 +215,8 @@ func TestOpenFirewallsAreLeftAlone(t *testing.T) {
 	}
 }
 
-// TestForeignTablesAreNamed: a chain that is not iptables' is named with what to do, until its administrator has thought of pods.
+// TestBlockingNftablesChainIsReported checks that a default-drop chain outside iptables is reported with a remedy,
+// until its table has a rule for the pod CIDR.
 func TestForeignTablesAreNamed(t *testing.T) {
 	l := newLab(t)
 	l.run(`nft -f - <<X

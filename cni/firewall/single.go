@@ -15,32 +15,33 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// meeting is what is known of how a rule and pods' packets meet.
+// podMatch classifies whether a rule or expression matches pod traffic.
 type meeting int
 
 const (
-	unknown meeting = iota // the rule looks at something that may keep them apart
+	unknown meeting = iota // has a condition that may exclude pod traffic
 	never
-	some // all that it looks at, some of them have
+	some // some pod packets satisfy every condition
 )
 
-// reader reads what a rule looks at, expression by expression.
+// ruleAnalyzer interprets the expressions of one rule in order, to decide whether the rule matches pod traffic.
 type reader struct {
-	prefix   string // of our interfaces
+	prefix   string // name prefix of Kith's interfaces
 	networks []netip.Prefix
 	six      bool
 	loaded   expr.Any
 	mask     []byte
-	looks    bool // at anything
-	named    bool // our interfaces, or addresses of pods
+	looks    bool // the rule matches on at least one packet field
+	named    bool // the rule names a Kith interface or a pod IP
 	words    []string
 }
 
+// addCondition appends a human-readable condition to the rule's description.
 func (r *reader) say(format string, args ...any) {
 	r.words = append(r.words, fmt.Sprintf(format, args...))
 }
 
-// meets says whether a rule is for packets of pods.
+// matchRule returns the weakest result of matchExpr over the rule's expressions.
 func (r *reader) meets(rule *nftables.Rule) meeting {
 	out := some
 	for _, e := range rule.Exprs {
@@ -57,7 +58,7 @@ func (r *reader) expression(e expr.Any) meeting {
 	switch e := e.(type) {
 	case *expr.Counter, *expr.Log, *expr.Verdict, *expr.Reject, *expr.Target:
 		return some
-	case *expr.Match: // older iptables have modules for ports
+	case *expr.Match: // older iptables versions match ports with xtables modules
 		if e.Name == "comment" {
 			return some
 		}
@@ -86,7 +87,7 @@ func (r *reader) expression(e expr.Any) meeting {
 	return unknown
 }
 
-// compare is about a value that was loaded before.
+// matchComparison classifies a comparison against the most recently loaded value.
 func (r *reader) compare(c *expr.Cmp) meeting {
 	switch l := r.loaded.(type) {
 	case *expr.Meta:
@@ -111,7 +112,7 @@ func (r *reader) compare(c *expr.Cmp) meeting {
 		}
 		return some
 	case *expr.Ct:
-		// A packet of a pod that belongs to no connection nobody misses.
+		// Dropping packets that are neither new nor established (invalid, for example) does not affect pod connections.
 		const connected = expr.CtStateBitNEW | expr.CtStateBitESTABLISHED
 		if l.Key == expr.CtKeySTATE && len(r.mask) == 4 && c.Op == expr.CmpOpNeq {
 			if binary.NativeEndian.Uint32(r.mask)&connected == 0 {
@@ -123,7 +124,8 @@ func (r *reader) compare(c *expr.Cmp) meeting {
 	return unknown
 }
 
-// ofPort says whether a value is one of the packet's ports. Rules that look at flags are against packets that nobody sends who means well.
+// isPortField reports whether l loads the source or destination port. Other transport fields are ignored: rules on TCP
+// flags target malformed packets, which ordinary pods do not send.
 func ofPort(l *expr.Payload) bool {
 	return l.Base == expr.PayloadBaseTransportHeader && l.Offset <= 2 && l.Len == 2
 }
@@ -138,7 +140,8 @@ func protocol(number byte) string {
 	return fmt.Sprintf("protocol %d", number)
 }
 
-// ofInterface: what comes from or goes to another interface than ours may be of a pod, or not.
+// matchInterface classifies a comparison of an interface name. The result is matchUnknown for an interface that is not
+// Kith's, because it may or may not carry pod traffic.
 func (r *reader) ofInterface(key expr.MetaKey, c *expr.Cmp) meeting {
 	name := string(bytes.TrimRight(c.Data, "\x00"))
 	if !bytes.HasSuffix(c.Data, []byte{0}) {
@@ -156,7 +159,8 @@ func (r *reader) ofInterface(key expr.MetaKey, c *expr.Cmp) meeting {
 	return some
 }
 
-// address: a rule is for pods if it names addresses of theirs.
+// matchIPHeader classifies a comparison of the IP header's protocol, source or destination. An address matches pod
+// traffic if it overlaps a pod CIDR.
 func (r *reader) address(l *expr.Payload, c *expr.Cmp) meeting {
 	source, size, next := uint32(12), 4, uint32(9)
 	if r.six {
@@ -192,11 +196,11 @@ func (r *reader) address(l *expr.Payload, c *expr.Cmp) meeting {
 	return some
 }
 
-// search finds single rules that drop packets of pods: in chains that some packets of theirs come to.
+// dropRuleSearch finds individual rules that drop pod traffic, in the chains that pod packets can reach.
 type search struct {
 	*Keeper
 	networks []netip.Prefix
-	left     int // how many chains are still looked at
+	left     int // number of chains that may still be visited
 	seen     map[string]bool
 	found    []string
 }
@@ -206,7 +210,7 @@ const (
 	mostFound  = 10
 )
 
-// forwards says whether what pods send and receive comes to a base chain.
+// seesPodTraffic reports whether c is a firewall's base chain that forwarded pod packets traverse.
 func forwards(c *nftables.Chain) bool {
 	hooks := []nftables.ChainHook{*nftables.ChainHookPrerouting, *nftables.ChainHookForward, *nftables.ChainHookPostrouting}
 	families := []nftables.TableFamily{nftables.TableFamilyINet, nftables.TableFamilyIPv4, nftables.TableFamilyIPv6}
@@ -214,7 +218,7 @@ func forwards(c *nftables.Chain) bool {
 		c.Type == nftables.ChainTypeFilter && !slices.Contains(busy(), c.Table.Name)
 }
 
-// single returns the rules behind a base chain that drop some of pods' packets.
+// findDropRules describes the rules reachable from base chain c that drop part of the pod traffic.
 func (k *Keeper) single(c *nftables.Chain) ([]string, error) {
 	k.mu.Lock()
 	s := search{Keeper: k, networks: k.networks, left: mostChains, seen: map[string]bool{}}
@@ -223,8 +227,9 @@ func (k *Keeper) single(c *nftables.Chain) ([]string, error) {
 	return s.found, err
 }
 
-// through looks at a chain, and at those to which its rules send pods' packets. It reports whether packets go on behind it, as far as can
-// be known: where a rule lets pods through by name, somebody has thought of them.
+// walkChain searches c and the chains to which it sends pod packets. It reports whether pod packets may continue in the
+// calling chain. A rule that explicitly accepts pod IPs or Kith's interfaces ends the search, because it shows that the
+// administrator has allowed for pods.
 func (s *search) through(c *nftables.Chain) (goesOn bool, err error) {
 	if s.seen[c.Name] || s.left == 0 || strings.HasPrefix(c.Name, "KUBE-") {
 		return true, nil
@@ -242,7 +247,7 @@ func (s *search) through(c *nftables.Chain) (goesOn bool, err error) {
 		}
 		if drops(rule) {
 			if !r.looks {
-				return false, nil // closes has it
+				return false, nil // a catch-all drop, which allowPodTraffic handles
 			}
 			s.say(c, rule, r.words)
 			continue
@@ -263,7 +268,7 @@ func (s *search) through(c *nftables.Chain) (goesOn bool, err error) {
 	return true, nil
 }
 
-// drops says whether a rule drops what it is for.
+// hasDropVerdict reports whether the rule's last expression drops or rejects the packet.
 func drops(r *nftables.Rule) bool {
 	return ends(&nftables.Rule{Exprs: r.Exprs[len(r.Exprs)-1:]})
 }

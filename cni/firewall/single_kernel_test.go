@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestSingleRulesAreNamed: a rule of another firewall that drops some of pods' packets is named, wherever it is. What is for others, or
-// may be, is not; neither are the rules that other firewalls bring with them.
+// TestRulesThatDropPodTrafficAreReported checks that another firewall's rule that drops some pod traffic is reported in
+// any chain. Rules that may apply only to other traffic, and the default rules of common firewalls, are not reported.
 func TestSingleRulesAreNamed(t *testing.T) {
 	mine := func(rules string) string {
 		return "nft -f - <<X\ntable inet mine {\nset ports { type inet_service; elements = { 25 }; }\nchain more { }\nchain f { type filter hook forward priority 0; " + rules + "; }\n}\nX"
