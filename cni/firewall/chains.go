@@ -12,7 +12,7 @@ import (
 )
 
 // dropsUnconditionally reports whether a rule drops or rejects packets without matching on any of their fields.
-func ends(r *nftables.Rule) bool {
+func dropsUnconditionally(r *nftables.Rule) bool {
 	for _, e := range r.Exprs {
 		switch e := e.(type) {
 		case *expr.Verdict:
@@ -31,8 +31,8 @@ func ends(r *nftables.Rule) bool {
 
 // findCatchAllDrop returns the index of the chain's first unconditional drop, or len(rules) if only the chain's policy
 // drops. It returns false if the chain has neither.
-func closes(c *nftables.Chain, rules []*nftables.Rule) (int, bool) {
-	if i := slices.IndexFunc(rules, ends); i >= 0 {
+func findCatchAllDrop(c *nftables.Chain, rules []*nftables.Rule) (int, bool) {
+	if i := slices.IndexFunc(rules, dropsUnconditionally); i >= 0 {
 		return i, true
 	}
 	return len(rules), c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop
@@ -40,7 +40,7 @@ func closes(c *nftables.Chain, rules []*nftables.Rule) (int, bool) {
 
 // acceptRules returns the expressions of the two rules that accept packets from and to interfaces whose names start
 // with prefix. iptables prints them as `-i PREFIX+ -j ACCEPT` and `-o PREFIX+ -j ACCEPT`.
-func ours(prefix string) [][]expr.Any {
+func acceptRules(prefix string) [][]expr.Any {
 	var out [][]expr.Any
 	for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
 		out = append(out, []expr.Any{
@@ -52,7 +52,7 @@ func ours(prefix string) [][]expr.Any {
 }
 
 // isAcceptRule reports whether r is the rule from acceptRules that matches on key (the input or output interface name).
-func accepts(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
+func isAcceptRule(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
 	if len(r.Exprs) < 3 {
 		return false
 	}
@@ -64,10 +64,10 @@ func accepts(r *nftables.Rule, key expr.MetaKey, prefix string) bool {
 }
 
 // missingAcceptRules returns the interface keys (input, output) for which rules has no rule from acceptRules.
-func missing(rules []*nftables.Rule, prefix string) []expr.MetaKey {
+func missingAcceptRules(rules []*nftables.Rule, prefix string) []expr.MetaKey {
 	var out []expr.MetaKey
 	for _, key := range []expr.MetaKey{expr.MetaKeyIIFNAME, expr.MetaKeyOIFNAME} {
-		if !slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return accepts(r, key, prefix) }) {
+		if !slices.ContainsFunc(rules, func(r *nftables.Rule) bool { return isAcceptRule(r, key, prefix) }) {
 			out = append(out, key)
 		}
 	}
@@ -76,7 +76,7 @@ func missing(rules []*nftables.Rule, prefix string) []expr.MetaKey {
 
 // mentionsPodCIDR reports whether any rule compares against the leading bytes of one of the pod CIDRs. Such a rule is
 // taken as a sign that the firewall's administrator has allowed for pod traffic.
-func names(rules []*nftables.Rule, networks []netip.Prefix) bool {
+func mentionsPodCIDR(rules []*nftables.Rule, networks []netip.Prefix) bool {
 	for _, r := range rules {
 		for _, e := range r.Exprs {
 			compare, ok := e.(*expr.Cmp)
@@ -95,8 +95,8 @@ func names(rules []*nftables.Rule, networks []netip.Prefix) bool {
 
 // isFirewallChange reports whether an nftables notification concerns a table, chain or rule that may belong to a
 // firewall. The first attribute of each such message is the table name.
-func aboutRules(kind uint16, data []byte) bool {
-	switch kind & 0xff {
+func isFirewallChange(msgType uint16, data []byte) bool {
+	switch msgType & 0xff {
 	case unix.NFT_MSG_NEWCHAIN, unix.NFT_MSG_DELCHAIN, unix.NFT_MSG_NEWRULE, unix.NFT_MSG_DELRULE, unix.NFT_MSG_DELTABLE:
 	default:
 		return false
@@ -110,8 +110,10 @@ func aboutRules(kind uint16, data []byte) bool {
 		return false
 	}
 	table := string(bytes.TrimRight(data[header+unix.SizeofNlAttr:header+length], "\x00"))
-	return !slices.Contains(busy(), table)
+	return !slices.Contains(ignoredTables(), table)
 }
 
 // ignoredTables returns the names of tables that change frequently and are not firewalls.
-func busy() []string { return []string{"kith", "kith_dns", "kith_offload", "kith_probe", "kube-proxy"} }
+func ignoredTables() []string {
+	return []string{"kith", "kith_dns", "kith_offload", "kith_probe", "kube-proxy"}
+}

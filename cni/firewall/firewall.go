@@ -38,24 +38,24 @@ import (
 
 const (
 	// minScanInterval is the shortest time between two scans, because firewalls change many rules in a burst.
-	pause = 300 * time.Millisecond
+	minScanInterval = 300 * time.Millisecond
 	// retryDelay is the time until the next scan after an error, unless a notification arrives first.
-	again = 5 * time.Second
+	retryDelay = 5 * time.Second
 )
 
 // ruleComment is the nftables comment on the inserted rules.
-const note = "kith: pods, whose policies are in table inet kith"
+const ruleComment = "kith: pods, whose policies are in table inet kith"
 
 // Keeper reconciles the forwarding chains of one network namespace.
 type Keeper struct {
-	prefix    string
-	conn      *nftables.Conn
-	events    *netlink.Conn
-	mu        sync.Mutex
-	networks  []netip.Prefix
-	stale     bool // podCIDRs has changed since the last scan
-	obstacles []agentapi.Problem
-	changed   task.Signal
+	ifacePrefix     string
+	conn            *nftables.Conn
+	notifications   *netlink.Conn
+	mu              sync.Mutex
+	podCIDRs        []netip.Prefix
+	podCIDRsChanged bool // podCIDRs has changed since the last scan
+	problems        []agentapi.Problem
+	changed         task.Signal
 }
 
 // Open returns a Keeper that is subscribed to nftables notifications. namespace is the file descriptor of a network
@@ -72,18 +72,18 @@ func Open(namespace int, prefix string) (*Keeper, error) {
 	if err := errors.Join(events.SetReadBuffer(1<<20), events.JoinGroup(unix.NFNLGRP_NFTABLES)); err != nil {
 		return nil, errors.Join(fmt.Errorf("subscribe to nftables notifications: %w", err), events.Close())
 	}
-	return &Keeper{prefix: prefix, conn: conn, events: events}, nil
+	return &Keeper{ifacePrefix: prefix, conn: conn, notifications: events}, nil
 }
 
 // SetNetworks sets the cluster's pod CIDRs. If they have changed, it makes Run scan again.
 func (k *Keeper) SetNetworks(networks []netip.Prefix) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if slices.Equal(k.networks, networks) {
+	if slices.Equal(k.podCIDRs, networks) {
 		return
 	}
-	k.networks, k.stale = slices.Clone(networks), true
-	_ = k.events.SetReadDeadline(time.Unix(0, 1))
+	k.podCIDRs, k.podCIDRsChanged = slices.Clone(networks), true
+	_ = k.notifications.SetReadDeadline(time.Unix(0, 1))
 }
 
 // Problems returns the text of each problem in [Keeper.Diagnostics].
@@ -93,7 +93,7 @@ func (k *Keeper) Problems() []string { return agentapi.ProblemTexts(k.Diagnostic
 func (k *Keeper) Diagnostics() []agentapi.Problem {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return slices.Clone(k.obstacles)
+	return slices.Clone(k.problems)
 }
 
 // Changed returns a channel that receives while Run runs, after another program may have changed its chains or rules.
@@ -101,29 +101,29 @@ func (k *Keeper) Changed() <-chan struct{} { return k.changed.Subscribe() }
 
 // Run calls Keep after each firewall change until ctx is canceled. It calls report whenever the problems or the error
 // differ from those of the previous scan.
-func (k *Keeper) Run(ctx context.Context, say func(changed []string, err error)) error {
-	stop := context.AfterFunc(ctx, func() { _ = k.events.SetReadDeadline(time.Unix(0, 1)) })
+func (k *Keeper) Run(ctx context.Context, report func(changed []string, err error)) error {
+	stop := context.AfterFunc(ctx, func() { _ = k.notifications.SetReadDeadline(time.Unix(0, 1)) })
 	defer stop()
-	defer k.events.Close()
-	before := ""
+	defer k.notifications.Close()
+	previous := ""
 	for {
 		k.changed.Notify()
 		err := k.Keep()
-		now := strings.Join(k.Problems(), "\n") + fmt.Sprint(err)
-		if now != before {
-			say(k.Problems(), err)
+		current := strings.Join(k.Problems(), "\n") + fmt.Sprint(err)
+		if current != previous {
+			report(k.Problems(), err)
 		}
-		before = now
+		previous = current
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(pause):
+		case <-time.After(minScanInterval):
 		}
-		until := time.Time{}
+		deadline := time.Time{}
 		if err != nil {
-			until = time.Now().Add(again)
+			deadline = time.Now().Add(retryDelay)
 		}
-		if !k.wait(ctx, until) {
+		if !k.waitForChange(ctx, deadline) {
 			return nil
 		}
 	}
@@ -131,16 +131,16 @@ func (k *Keeper) Run(ctx context.Context, say func(changed []string, err error))
 
 // waitForChange blocks until a firewall may have changed, or until the deadline if that is not zero. It returns false
 // if ctx is canceled.
-func (k *Keeper) wait(ctx context.Context, until time.Time) bool {
+func (k *Keeper) waitForChange(ctx context.Context, deadline time.Time) bool {
 	k.mu.Lock()
-	_ = k.events.SetReadDeadline(until)
-	stale := k.stale
+	_ = k.notifications.SetReadDeadline(deadline)
+	stale := k.podCIDRsChanged
 	k.mu.Unlock()
 	for ctx.Err() == nil {
 		if stale {
 			return true
 		}
-		messages, err := k.events.Receive()
+		messages, err := k.notifications.Receive()
 		if errors.Is(err, unix.ENOBUFS) {
 			return true
 		}
@@ -148,7 +148,7 @@ func (k *Keeper) wait(ctx context.Context, until time.Time) bool {
 			return ctx.Err() == nil
 		}
 		for _, m := range messages {
-			if aboutRules(uint16(m.Header.Type), m.Data) {
+			if isFirewallChange(uint16(m.Header.Type), m.Data) {
 				return true
 			}
 		}
@@ -160,71 +160,71 @@ func (k *Keeper) wait(ctx context.Context, until time.Time) bool {
 // remaining problems. An error in one chain does not stop the scan of the others.
 func (k *Keeper) Keep() error {
 	k.mu.Lock()
-	k.stale = false
+	k.podCIDRsChanged = false
 	k.mu.Unlock()
 	chains, err := k.conn.ListChains()
 	if err != nil {
 		return fmt.Errorf("list chains: %w", err)
 	}
-	var obstacles []agentapi.Problem
+	var problems []agentapi.Problem
 	var failed error
 	for _, c := range chains {
-		if !forwards(c) {
+		if !seesPodTraffic(c) {
 			continue
 		}
-		obstacle, err := "", error(nil)
+		problem, err := "", error(nil)
 		if *c.Hooknum == *nftables.ChainHookForward {
-			obstacle, err = k.open(c, chains)
+			problem, err = k.allowPodTraffic(c, chains)
 		}
-		rules, errRules := k.single(c)
+		rules, errRules := k.findDropRules(c)
 		for _, rule := range rules {
-			obstacles = append(obstacles, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityWarning, Detail: rule})
+			problems = append(problems, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityWarning, Detail: rule})
 		}
 		if err := errors.Join(err, errRules); err != nil {
 			failed = errors.Join(failed, fmt.Errorf("chain %s of table %s %s: %w", c.Name, familyName(c.Table.Family), c.Table.Name, err))
 		}
-		if obstacle != "" {
-			obstacles = append(obstacles, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, Detail: obstacle})
+		if problem != "" {
+			problems = append(problems, agentapi.Problem{Code: agentapi.CodeFirewallDropsPodTraffic, Severity: agentapi.SeverityError, Detail: problem})
 		}
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	k.obstacles = obstacles
+	k.problems = problems
 	return failed
 }
 
 // allowPodTraffic inserts the accept rules into c if it is an iptables FORWARD chain that drops by default. For any
 // other chain that drops pod traffic by default, it returns a description of the problem.
-func (k *Keeper) open(c *nftables.Chain, all []*nftables.Chain) (obstacle string, err error) {
+func (k *Keeper) allowPodTraffic(c *nftables.Chain, all []*nftables.Chain) (problem string, err error) {
 	rules, err := k.conn.GetRules(c.Table, c)
 	if err != nil {
 		return "", fmt.Errorf("list rules: %w", err)
 	}
-	at, closed := closes(c, rules)
-	if !closed || len(missing(rules[:at], k.prefix)) == 0 {
+	at, dropsByDefault := findCatchAllDrop(c, rules)
+	if !dropsByDefault || len(missingAcceptRules(rules[:at], k.ifacePrefix)) == 0 {
 		return "", nil
 	}
 	if c.Table.Name == "filter" && c.Name == "FORWARD" && (c.Table.Family == nftables.TableFamilyIPv4 || c.Table.Family == nftables.TableFamilyIPv6) {
-		return "", k.insert(c, rules)
+		return "", k.insertAcceptRules(c, rules)
 	}
-	known, err := k.known(c.Table, all)
-	if known || err != nil {
+	mentioned, err := k.tableMentionsPodCIDR(c.Table, all)
+	if mentioned || err != nil {
 		return "", err
 	}
-	return k.describe(c), nil
+	return k.describeBlockingChain(c), nil
 }
 
 // insertAcceptRules puts the accept rules at the top of c, and deletes any copies further down.
-func (k *Keeper) insert(c *nftables.Chain, rules []*nftables.Rule) error {
+func (k *Keeper) insertAcceptRules(c *nftables.Chain, rules []*nftables.Rule) error {
 	for _, r := range rules {
-		if accepts(r, expr.MetaKeyIIFNAME, k.prefix) || accepts(r, expr.MetaKeyOIFNAME, k.prefix) {
+		if isAcceptRule(r, expr.MetaKeyIIFNAME, k.ifacePrefix) || isAcceptRule(r, expr.MetaKeyOIFNAME, k.ifacePrefix) {
 			if err := k.conn.DelRule(r); err != nil {
 				return err
 			}
 		}
 	}
-	for _, exprs := range slices.Backward(ours(k.prefix)) {
-		k.conn.InsertRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: exprs, UserData: userdata.AppendString(nil, userdata.TypeComment, note)})
+	for _, exprs := range slices.Backward(acceptRules(k.ifacePrefix)) {
+		k.conn.InsertRule(&nftables.Rule{Table: c.Table, Chain: c, Exprs: exprs, UserData: userdata.AppendString(nil, userdata.TypeComment, ruleComment)})
 	}
 	if err := k.conn.Flush(); err != nil {
 		return fmt.Errorf("insert rules that accept pod traffic: %w", err)
@@ -233,9 +233,9 @@ func (k *Keeper) insert(c *nftables.Chain, rules []*nftables.Rule) error {
 }
 
 // tableMentionsPodCIDR reports whether any rule of table t matches on a pod CIDR.
-func (k *Keeper) known(t *nftables.Table, all []*nftables.Chain) (bool, error) {
+func (k *Keeper) tableMentionsPodCIDR(t *nftables.Table, all []*nftables.Chain) (bool, error) {
 	k.mu.Lock()
-	networks := k.networks
+	networks := k.podCIDRs
 	k.mu.Unlock()
 	for _, c := range all {
 		if c.Table.Name != t.Name || c.Table.Family != t.Family {
@@ -245,7 +245,7 @@ func (k *Keeper) known(t *nftables.Table, all []*nftables.Chain) (bool, error) {
 		if err != nil {
 			return false, err
 		}
-		if names(rules, networks) {
+		if mentionsPodCIDR(rules, networks) {
 			return true, nil
 		}
 	}
@@ -253,13 +253,13 @@ func (k *Keeper) known(t *nftables.Table, all []*nftables.Chain) (bool, error) {
 }
 
 // describeBlockingChain returns the problem text, with a remedy, for a chain that drops all pod traffic.
-func (k *Keeper) describe(c *nftables.Chain) string {
+func (k *Keeper) describeBlockingChain(c *nftables.Chain) string {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	fix := fmt.Sprintf("add rules to that chain that accept traffic from and to the interfaces %s*", k.prefix)
+	fix := fmt.Sprintf("add rules to that chain that accept traffic from and to the interfaces %s*", k.ifacePrefix)
 	if c.Table.Name == "firewalld" {
 		var sources []string
-		for _, n := range k.networks {
+		for _, n := range k.podCIDRs {
 			sources = append(sources, "--add-source="+n.String())
 		}
 		fix = fmt.Sprintf("run on the node: firewall-cmd --permanent --zone=trusted %s && firewall-cmd --reload", strings.Join(sources, " "))

@@ -19,12 +19,12 @@ import (
 )
 
 const (
-	soon = 300 * time.Millisecond
-	late = 10 * time.Second
+	unreachableTimeout = 300 * time.Millisecond
+	reachableTimeout   = 10 * time.Second
 )
 
 // testNode is a network namespace that routes between two pod namespaces.
-type lab struct {
+type testNode struct {
 	testing.TB
 	node netns.NsHandle
 	pods [2]netns.NsHandle
@@ -39,11 +39,11 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func newLab(t testing.TB) *lab {
-	l := &lab{t, kithtest.NewNamespace(t), [2]netns.NsHandle{kithtest.NewNamespace(t), kithtest.NewNamespace(t)}}
+func newTestNode(t testing.TB) *testNode {
+	l := &testNode{t, kithtest.NewNamespace(t), [2]netns.NsHandle{kithtest.NewNamespace(t), kithtest.NewNamespace(t)}}
 	kithtest.Inside(t, l.node, func() { must(t, os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0o644)) })
 	for i, pod := range l.pods {
-		near, far := net.HardwareAddr{2, 0, 0, 0, 0, byte(i)}, net.HardwareAddr{2, 0, 0, 0, 1, byte(i)}
+		hostMAC, podMAC := net.HardwareAddr{2, 0, 0, 0, 0, byte(i)}, net.HardwareAddr{2, 0, 0, 0, 1, byte(i)}
 		add := func(link string, address string, mac net.HardwareAddr, to string) {
 			found, err := netlink.LinkByName(link)
 			must(t, err)
@@ -61,14 +61,14 @@ func newLab(t testing.TB) *lab {
 		name := "kith-" + strings.Repeat("0", 9) + string(rune('1'+i))
 		kithtest.Inside(t, l.node, func() {
 			must(t, netlink.LinkAdd(&netlink.Veth{
-				LinkAttrs: netlink.LinkAttrs{Name: name, HardwareAddr: near}, PeerName: "eth0", PeerHardwareAddr: far, PeerNamespace: netlink.NsFd(pod),
+				LinkAttrs: netlink.LinkAttrs{Name: name, HardwareAddr: hostMAC}, PeerName: "eth0", PeerHardwareAddr: podMAC, PeerNamespace: netlink.NsFd(pod),
 			}))
 		})
 		kithtest.Inside(t, pod, func() {
 			link, err := netlink.LinkByName("eth0")
 			must(t, err)
 			must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: net.ParseIP(podAddress(i)).To4(), Mask: net.CIDRMask(32, 32)}}))
-			add("eth0", "169.254.1.1", near, "0.0.0.0/0")
+			add("eth0", "169.254.1.1", hostMAC, "0.0.0.0/0")
 			conn, err := net.ListenPacket("udp4", podAddress(i)+":80")
 			must(t, err)
 			t.Cleanup(func() { conn.Close() })
@@ -82,14 +82,14 @@ func newLab(t testing.TB) *lab {
 				}
 			}()
 		})
-		kithtest.Inside(t, l.node, func() { add(name, podAddress(i), far, podAddress(i)+"/32") })
+		kithtest.Inside(t, l.node, func() { add(name, podAddress(i), podMAC, podAddress(i)+"/32") })
 	}
-	l.reaches(true, "before any firewall is there")
+	l.expectReachable(true, "before any firewall is there")
 	return l
 }
 
 // expectReachable checks whether the first pod gets a UDP reply from the second.
-func (l *lab) reaches(want bool, when string) {
+func (l *testNode) expectReachable(want bool, when string) {
 	l.Helper()
 	var conn net.Conn
 	kithtest.Inside(l, l.pods[0], func() {
@@ -98,12 +98,12 @@ func (l *lab) reaches(want bool, when string) {
 		must(l, err)
 	})
 	defer conn.Close()
-	patience := soon
+	timeout := unreachableTimeout
 	if want {
-		patience = late
+		timeout = reachableTimeout
 	}
 	got := false
-	for end := time.Now().Add(patience); !got && time.Now().Before(end); {
+	for end := time.Now().Add(timeout); !got && time.Now().Before(end); {
 		_, err := conn.Write([]byte("kin"))
 		must(l, conn.SetReadDeadline(time.Now().Add(50*time.Millisecond)))
 		if err == nil {
@@ -117,7 +117,7 @@ func (l *lab) reaches(want bool, when string) {
 }
 
 // run runs a shell command in the node's namespace and returns its output.
-func (l *lab) run(command string) string {
+func (l *testNode) run(command string) string {
 	l.Helper()
 	var out []byte
 	var err error
@@ -128,7 +128,7 @@ func (l *lab) run(command string) string {
 	return string(out)
 }
 
-func (l *lab) open() *Keeper {
+func (l *testNode) newKeeper() *Keeper {
 	l.Helper()
 	k, err := Open(int(l.node), "kith")
 	must(l, err)
@@ -136,9 +136,9 @@ func (l *lab) open() *Keeper {
 }
 
 // startKeeper runs a Keeper until the test ends.
-func (l *lab) keep() *Keeper {
+func (l *testNode) startKeeper() *Keeper {
 	l.Helper()
-	k := l.open()
+	k := l.newKeeper()
 	k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
@@ -149,25 +149,25 @@ func (l *lab) keep() *Keeper {
 
 // Abridged versions of the rules that Docker, ufw and a rejecting firewall put in the FORWARD chain.
 const (
-	docker = `iptables -N DOCKER-USER; iptables -N DOCKER-FORWARD; iptables -P FORWARD DROP
+	dockerRules = `iptables -N DOCKER-USER; iptables -N DOCKER-FORWARD; iptables -P FORWARD DROP
 		iptables -A FORWARD -j DOCKER-USER; iptables -A FORWARD -j DOCKER-FORWARD; iptables -A DOCKER-FORWARD -i docker0 -j ACCEPT`
-	ufw = `iptables -N ufw-before-forward; iptables -N ufw-reject-forward; iptables -P FORWARD DROP
+	ufwRules = `iptables -N ufw-before-forward; iptables -N ufw-reject-forward; iptables -P FORWARD DROP
 		iptables -A FORWARD -j ufw-before-forward; iptables -A FORWARD -j ufw-reject-forward
 		iptables -A ufw-before-forward -p icmp -j ACCEPT`
-	rejects = `iptables -A FORWARD -i docker0 -j ACCEPT; iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited`
+	rejectRules = `iptables -A FORWARD -i docker0 -j ACCEPT; iptables -A FORWARD -j REJECT --reject-with icmp-host-prohibited`
 )
 
 // TestKeeperAllowsPodTrafficInForwardChain checks that pods stay reachable however other programs rewrite the iptables
 // FORWARD chain, and that those programs' rules are preserved.
-func TestForwardIsKeptOpen(t *testing.T) {
-	for name, commands := range map[string]string{"Docker": docker, "ufw": ufw, "rules that reject": rejects} {
+func TestKeeperAllowsPodTrafficInForwardChain(t *testing.T) {
+	for name, commands := range map[string]string{"Docker": dockerRules, "ufw": ufwRules, "rules that reject": rejectRules} {
 		t.Run(name, func(t *testing.T) {
-			l := newLab(t)
+			l := newTestNode(t)
 			l.run(commands)
-			theirs := l.run("iptables-save -t filter | grep -v '^#' | sed 's/ .[0-9]*:[0-9]*.$//'")
-			l.reaches(false, "without us")
-			k := l.keep()
-			l.reaches(true, "with us")
+			original := l.run("iptables-save -t filter | grep -v '^#' | sed 's/ .[0-9]*:[0-9]*.$//'")
+			l.expectReachable(false, "without us")
+			k := l.startKeeper()
+			l.expectReachable(true, "with us")
 			saved := l.run("iptables-save -t filter | grep -v '^#' | sed 's/ .[0-9]*:[0-9]*.$//'")
 			if !strings.Contains(saved, `-A FORWARD -i kith+`) || !strings.Contains(saved, `-A FORWARD -o kith+`) {
 				t.Errorf("iptables shows\n%s", saved)
@@ -178,15 +178,15 @@ func TestForwardIsKeptOpen(t *testing.T) {
 					rest = append(rest, line)
 				}
 			}
-			if got := strings.Join(rest, ""); got != theirs {
-				t.Errorf("theirs was\n%s\nand is\n%s", theirs, got)
+			if got := strings.Join(rest, ""); got != original {
+				t.Errorf("theirs was\n%s\nand is\n%s", original, got)
 			}
 			l.run("iptables-save | iptables-restore")
-			l.reaches(true, "after iptables loaded what it saved")
+			l.expectReachable(true, "after iptables loaded what it saved")
 			l.run("iptables -F FORWARD; iptables -P FORWARD DROP; iptables -A FORWARD -j REJECT")
-			l.reaches(true, "after they flushed it")
+			l.expectReachable(true, "after they flushed it")
 			l.run("iptables -I FORWARD -j REJECT")
-			l.reaches(true, "after they put another rule before ours")
+			l.expectReachable(true, "after they put another rule before ours")
 			if all := k.Problems(); len(all) > 0 {
 				t.Errorf("problems %q", all)
 			}
@@ -196,17 +196,17 @@ func TestForwardIsKeptOpen(t *testing.T) {
 
 // TestKeepWritesNothingWhenPodTrafficIsAllowed checks that Keep does not modify a chain that accepts by default or
 // already has the accept rules.
-func TestOpenFirewallsAreLeftAlone(t *testing.T) {
-	l := newLab(t)
-	generation := func() string { return l.run("(iptables-save; ip6tables-save) | grep -v '^#'; nft list ruleset") }
+func TestKeepWritesNothingWhenPodTrafficIsAllowed(t *testing.T) {
+	l := newTestNode(t)
+	dumpRules := func() string { return l.run("(iptables-save; ip6tables-save) | grep -v '^#'; nft list ruleset") }
 	l.run("iptables -A FORWARD -s 192.0.2.1 -j DROP; ip6tables -P FORWARD ACCEPT")
-	k := l.open()
-	for _, commands := range []string{"true", docker} {
+	k := l.newKeeper()
+	for _, commands := range []string{"true", dockerRules} {
 		l.run(commands)
 		must(t, k.Keep())
-		before := generation()
+		before := dumpRules()
 		must(t, k.Keep())
-		if after := generation(); after != before {
+		if after := dumpRules(); after != before {
 			t.Errorf("was\n%s\nis\n%s", before, after)
 		}
 		if commands == "true" && strings.Contains(before, "kith") {
@@ -217,16 +217,16 @@ func TestOpenFirewallsAreLeftAlone(t *testing.T) {
 
 // TestBlockingNftablesChainIsReported checks that a default-drop chain outside iptables is reported with a remedy,
 // until its table has a rule for the pod CIDR.
-func TestForeignTablesAreNamed(t *testing.T) {
-	l := newLab(t)
+func TestBlockingNftablesChainIsReported(t *testing.T) {
+	l := newTestNode(t)
 	l.run(`nft -f - <<X
 table inet firewalld {
 	chain filter_FORWARD_ZONES { }
 	chain filter_FORWARD { type filter hook forward priority 10; policy accept; ct state established accept; jump filter_FORWARD_ZONES; reject with icmpx admin-prohibited; }
 }
 X`)
-	l.reaches(false, "without us")
-	k := l.open()
+	l.expectReachable(false, "without us")
+	k := l.newKeeper()
 	k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16")})
 	must(t, k.Keep())
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "filter_FORWARD of nftables table inet firewalld") || !strings.Contains(all[0], "--add-source=10.244.0.0/16") {

@@ -12,30 +12,30 @@ import (
 
 // TestRulesThatDropPodTrafficAreReported checks that another firewall's rule that drops some pod traffic is reported in
 // any chain. Rules that may apply only to other traffic, and the default rules of common firewalls, are not reported.
-func TestSingleRulesAreNamed(t *testing.T) {
-	mine := func(rules string) string {
+func TestRulesThatDropPodTrafficAreReported(t *testing.T) {
+	forwardChain := func(rules string) string {
 		return "nft -f - <<X\ntable inet mine {\nset ports { type inet_service; elements = { 25 }; }\nchain more { }\nchain f { type filter hook forward priority 0; " + rules + "; }\n}\nX"
 	}
 	for _, tt := range []struct{ name, commands, want string }{
-		{"to a pod", mine("ip daddr 10.244.1.6 drop"), "(to 10.244.1.6), in the rule with handle 4: see nft -a list chain inet mine f"},
-		{"from a network", mine("ip saddr 10.244.1.0/25 tcp dport 80 counter reject"), "(from 10.244.1.0/25, TCP, port 80)"},
-		{"IPv6", mine("ip6 daddr fd00:244::/64 drop"), "(to fd00:244::/64)"},
-		{"a port", mine("ct state established,related accept; udp dport 53 drop"), "(UDP, port 53)"},
-		{"ports of a set", mine("tcp dport @ports drop"), "some ports"},
-		{"an interface", mine(`iifname "kith*" tcp dport 80 drop`), "from interface kith*, TCP, port 80"},
-		{"in another chain", mine("jump more") + "\nnft add rule inet mine more ip saddr 10.244.1.5 drop", "inet mine more"},
+		{"to a pod", forwardChain("ip daddr 10.244.1.6 drop"), "(to 10.244.1.6), in the rule with handle 4: see nft -a list chain inet mine f"},
+		{"from a network", forwardChain("ip saddr 10.244.1.0/25 tcp dport 80 counter reject"), "(from 10.244.1.0/25, TCP, port 80)"},
+		{"IPv6", forwardChain("ip6 daddr fd00:244::/64 drop"), "(to fd00:244::/64)"},
+		{"a port", forwardChain("ct state established,related accept; udp dport 53 drop"), "(UDP, port 53)"},
+		{"ports of a set", forwardChain("tcp dport @ports drop"), "some ports"},
+		{"an interface", forwardChain(`iifname "kith*" tcp dport 80 drop`), "from interface kith*, TCP, port 80"},
+		{"in another chain", forwardChain("jump more") + "\nnft add rule inet mine more ip saddr 10.244.1.5 drop", "inet mine more"},
 		{"at another hook", "nft add table ip raw; nft 'add chain ip raw p { type filter hook prerouting priority -300; }'; nft add rule ip raw p ip daddr 10.244.1.6 drop", "ip raw p"},
 		{"by iptables", "iptables -A FORWARD -d 10.244.1.6 -p tcp --dport 80 -j DROP", "(TCP, to 10.244.1.6, port 80)"},
-		{"others' addresses", mine("ip daddr 192.0.2.0/24 drop; ip6 saddr fd01::/64 drop"), ""},
-		{"another interface", mine("iifname docker0 drop; oifname != docker0 tcp dport 80 drop"), ""},
-		{"nobody's connection", mine("ct state invalid drop"), ""},
-		{"odd packets", mine("tcp flags & (fin|syn) == (fin|syn) drop; icmp type redirect drop") + "\niptables -A FORWARD -p tcp --tcp-flags ALL NONE -j DROP", ""},
-		{"seldom", mine("tcp dport 80 limit rate over 10/second drop"), ""},
-		{"behind what lets pods through", mine(`iifname "kith*" accept; tcp dport 80 drop`), ""},
-		{"a chain that nobody comes to", mine("accept") + "\nnft add rule inet mine more ip saddr 10.244.1.5 drop", ""},
+		{"others' addresses", forwardChain("ip daddr 192.0.2.0/24 drop; ip6 saddr fd01::/64 drop"), ""},
+		{"another interface", forwardChain("iifname docker0 drop; oifname != docker0 tcp dport 80 drop"), ""},
+		{"nobody's connection", forwardChain("ct state invalid drop"), ""},
+		{"odd packets", forwardChain("tcp flags & (fin|syn) == (fin|syn) drop; icmp type redirect drop") + "\niptables -A FORWARD -p tcp --tcp-flags ALL NONE -j DROP", ""},
+		{"seldom", forwardChain("tcp dport 80 limit rate over 10/second drop"), ""},
+		{"behind what lets pods through", forwardChain(`iifname "kith*" accept; tcp dport 80 drop`), ""},
+		{"a chain that nobody comes to", forwardChain("accept") + "\nnft add rule inet mine more ip saddr 10.244.1.5 drop", ""},
 		{"what comes to the node", "nft add table inet x; nft 'add chain inet x i { type filter hook input priority 0; }'; nft add rule inet x i tcp dport 80 drop", ""},
-		{"Docker", docker + "\niptables -A DOCKER-FORWARD ! -i docker0 -o docker0 -j DROP", ""},
-		{"ufw", ufw + "\niptables -A ufw-reject-forward -j REJECT; iptables -A ufw-before-forward -m conntrack --ctstate INVALID -j DROP", ""},
+		{"Docker", dockerRules + "\niptables -A DOCKER-FORWARD ! -i docker0 -o docker0 -j DROP", ""},
+		{"ufw", ufwRules + "\niptables -A ufw-reject-forward -j REJECT; iptables -A ufw-before-forward -m conntrack --ctstate INVALID -j DROP", ""},
 		{"kube-proxy", "iptables -N KUBE-FORWARD; iptables -A FORWARD -j KUBE-FORWARD; iptables -A KUBE-FORWARD -d 10.244.1.6 -p tcp --dport 80 -j REJECT", ""},
 		{"firewalld", `nft -f - <<X
 table inet firewalld {
@@ -48,10 +48,10 @@ table inet firewalld {
 X`, ""},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			l := &lab{TB: t, node: kithtest.NewNamespace(t)}
+			l := &testNode{TB: t, node: kithtest.NewNamespace(t)}
 			l.run(tt.commands)
-			k := l.open()
-			defer k.events.Close()
+			k := l.newKeeper()
+			defer k.notifications.Close()
 			k.SetNetworks([]netip.Prefix{netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:244::/56")})
 			must(t, k.Keep())
 			got := strings.Join(k.Problems(), "\n")
