@@ -18,31 +18,32 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// The Secret with the gossip keys, one a line, and the annotation that names the new one while keys are changed.
+// The Secret that stores the gossip keys, its data field (one key per line), and the annotation that holds the new
+// key's fingerprint during a rotation.
 const (
 	gossipSecret = "kith-gossip"
 	gossipField  = "key"
 	rotateTo     = "kith.network/rotate-to"
 )
 
-// gossipRing is the Secret's content: keys in base64, the first is sent with; to is the fingerprint of the new key
-// while a rotation is under way.
+// gossipKeyring is the content of the gossip Secret. Its keys are in base64, and the first is the primary key, which
+// nodes encrypt with. While a rotation is in progress, newFingerprint identifies the new key.
 type gossipRing struct {
 	keys []string
 	to   string
 }
 
-// rotator is what a rotation needs of the cluster.
+// keyringStore reads and writes the gossip Secret, and reports which keys the nodes have loaded.
 type rotator interface {
 	load(context.Context) (gossipRing, error)
 	save(context.Context, gossipRing) error
-	// keys are the fingerprints of every node's keys; a node that does not answer is an error.
+	// nodeFingerprints returns the fingerprints of each node's keys. It fails if any node does not respond.
 	keys(context.Context) (map[string][]string, error)
 }
 
-// rotation makes a new gossip key, and waits between the steps until every node has made the last: the new key is
-// accepted by all before anybody sends with it, and sent with by all before the old one goes. Cut off anywhere, it goes
-// on from what the Secret says.
+// gossipRotation replaces the gossip key in three steps: add the new key, make it the primary key, and remove the old
+// key. It waits for all nodes between the steps, so that no node encrypts with a key that another lacks. All progress
+// is stored in the Secret, so an interrupted rotation can resume from any point.
 type rotation struct {
 	rotator
 	out   io.Writer
@@ -81,7 +82,8 @@ func freshKey() string {
 	return base64.StdEncoding.EncodeToString(key)
 }
 
-// next is the ring after one step, and what the keys of every node must be like before it.
+// nextStep returns the keyring after the next rotation step, and a condition that every node's key fingerprints must
+// satisfy before that keyring is saved. The condition is nil for the first step.
 func (g gossipRing) next(fresh func() string) (gossipRing, func(keys []string) bool, error) {
 	if g.to == "" {
 		if len(g.keys) != 1 {
@@ -116,7 +118,7 @@ func fingerprint(key string) string {
 	return agentapi.Fingerprint(raw)
 }
 
-// await returns when every node's keys are as wanted.
+// awaitNodes polls until the key fingerprints of every node satisfy want, or ctx is done.
 func (r rotation) await(ctx context.Context, want func([]string) bool) error {
 	for {
 		var missing []string
@@ -141,12 +143,13 @@ func (r rotation) await(ctx context.Context, want func([]string) bool) error {
 	}
 }
 
-// RotateGossip replaces the gossip key and writes its progress to out. An interrupted rotation resumes on the next call.
+// RotateGossip replaces the gossip key and writes its progress to out. An interrupted rotation resumes on the next
+// call.
 func RotateGossip(ctx context.Context, k *cluster.Client, out io.Writer) error {
 	return rotation{rotator: gossipStore{k}, out: out, pause: time.Second}.run(ctx)
 }
 
-// gossipStore is the rotator of a real cluster.
+// secretStore is the keyringStore of a real cluster.
 type gossipStore struct{ *cluster.Client }
 
 func (k gossipStore) load(ctx context.Context) (gossipRing, error) {

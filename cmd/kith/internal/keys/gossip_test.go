@@ -13,8 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// fakeRing is a cluster of nodes that follow the Secret one look behind; each call may be the one after which the
-// command is cut off.
+// fakeCluster is a keyringStore whose nodes load the Secret with a delay, one node per poll. Once callsLeft is used up,
+// every call fails, which simulates an interrupted command.
 type fakeRing struct {
 	t      *testing.T
 	ring   gossipRing
@@ -42,7 +42,8 @@ func (f *fakeRing) save(_ context.Context, ring gossipRing) error {
 	return nil
 }
 
-// keys lets one node catch up, and holds that all nodes understand each other at any time.
+// nodeFingerprints lets one node catch up with the Secret, and fails the test if a node cannot decrypt another's
+// gossip.
 func (f *fakeRing) keys(context.Context) (map[string][]string, error) {
 	var want []string
 	for _, key := range f.ring.keys {
@@ -68,8 +69,8 @@ func (f *fakeRing) keys(context.Context) (map[string][]string, error) {
 	return out, f.spend()
 }
 
-// TestGossipRotateCutOffAnywhere holds that a rotation cut off after any step goes on from there, ends with one new key,
-// and that all nodes understand each other on the way.
+// TestGossipRotationResumesAfterAnyInterruption checks that a rotation interrupted after any call resumes and ends with
+// a single new key, and that all nodes can decrypt each other's gossip throughout.
 func TestGossipRotateCutOffAnywhere(t *testing.T) {
 	old := freshKey()
 	for cut := range 40 {
@@ -83,7 +84,7 @@ func TestGossipRotateCutOffAnywhere(t *testing.T) {
 		cancel()
 		if err != nil {
 			f.budget = 1000
-			// Whether it ended just before it was cut off shows in the Secret alone.
+			// Only the Secret shows whether the rotation completed just before the interruption.
 			if f.ring.to != "" || f.ring.keys[0] == old {
 				err = r.run(t.Context())
 			} else {

@@ -16,10 +16,11 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// acceptedPrefix begins the names of the Secret's entries by which agents accept a node's new signing key.
+// acceptedKeyPrefix, followed by a node name, is the field of the gossip Secret that makes agents accept that node's
+// new signing key.
 const acceptedPrefix = "node."
 
-// Accept returns the key that the node's agent has, after it is in the Secret.
+// Accept records the signing key of the named node's agent in the gossip Secret, and returns that key.
 func Accept(ctx context.Context, k *cluster.Client, name string) (string, error) {
 	agents, err := k.Agents(ctx)
 	if err != nil {
@@ -43,8 +44,8 @@ func Accept(ctx context.Context, k *cluster.Client, name string) (string, error)
 	return key, nil
 }
 
-// acceptance is the change of the Secret that lets a node have the key that its own agent reports, whatever its Node
-// object names.
+// acceptKeyPatch returns the signing key that the node's agent reports, and a patch for the gossip Secret that accepts
+// it. The key in the Node's annotations is ignored.
 func acceptance(node *corev1.Node, n cluster.NodeStatus) (key string, patch []byte, err error) {
 	if n.Report == nil {
 		return "", nil, fmt.Errorf("%s is not responding: %s", n.Node, n.Error)
@@ -59,11 +60,11 @@ func acceptance(node *corev1.Node, n cluster.NodeStatus) (key string, patch []by
 	return key, patch, err
 }
 
-// RotationReply begins the output of `kith mesh rotate --local` and must not change. The first release has no JSON form of
-// that command, so this is the only reply that the clients and agents of all releases share.
+// RotationReply begins the output of `kith mesh rotate --local` and must not change. The first release has no JSON form
+// of that command, so this is the only reply that the clients and agents of all releases share.
 const RotationReply = "The mesh goes to generation %d"
 
-// RotateMesh asks the first agent that answers.
+// RotateMesh requests a rotation of the WireGuard keys from the first agent that responds.
 func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, error) {
 	var wanted agentapi.Rotation
 	agents, err := k.Agents(ctx)

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// TestAcceptanceIsTheAgentsKey holds that the key which is accepted is the one that the node's own agent has, and that what
-// its Node object names does not count.
+// TestAcceptUsesKeyReportedByAgent checks that the accepted key comes from the node's own agent, and not from the
+// Node's annotation.
 func TestAcceptanceIsTheAgentsKey(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
@@ -33,7 +33,7 @@ func TestAcceptanceIsTheAgentsKey(t *testing.T) {
 	}
 }
 
-// TestRotationKeepsAcceptedKeys holds that a new gossip key takes nothing else out of the Secret.
+// TestRotationKeepsAcceptedKeys checks that writing a new gossip key preserves the other fields of the Secret.
 func TestRotationKeepsAcceptedKeys(t *testing.T) {
 	secret := &corev1.Secret{Data: map[string][]byte{gossipField: []byte("a"), "node.n2": []byte("u2 key")}}
 	put(secret, gossipRing{keys: []string{"b"}})
