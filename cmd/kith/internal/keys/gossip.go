@@ -21,62 +21,62 @@ import (
 // The Secret that stores the gossip keys, its data field (one key per line), and the annotation that holds the new
 // key's fingerprint during a rotation.
 const (
-	gossipSecret = "kith-gossip"
-	gossipField  = "key"
-	rotateTo     = "kith.network/rotate-to"
+	gossipSecret       = "kith-gossip"
+	gossipField        = "key"
+	rotateToAnnotation = "kith.network/rotate-to"
 )
 
 // gossipKeyring is the content of the gossip Secret. Its keys are in base64, and the first is the primary key, which
 // nodes encrypt with. While a rotation is in progress, newFingerprint identifies the new key.
-type gossipRing struct {
-	keys []string
-	to   string
+type gossipKeyring struct {
+	keys           []string
+	newFingerprint string
 }
 
 // keyringStore reads and writes the gossip Secret, and reports which keys the nodes have loaded.
-type rotator interface {
-	load(context.Context) (gossipRing, error)
-	save(context.Context, gossipRing) error
+type keyringStore interface {
+	load(context.Context) (gossipKeyring, error)
+	save(context.Context, gossipKeyring) error
 	// nodeFingerprints returns the fingerprints of each node's keys. It fails if any node does not respond.
-	keys(context.Context) (map[string][]string, error)
+	nodeFingerprints(context.Context) (map[string][]string, error)
 }
 
 // gossipRotation replaces the gossip key in three steps: add the new key, make it the primary key, and remove the old
 // key. It waits for all nodes between the steps, so that no node encrypts with a key that another lacks. All progress
 // is stored in the Secret, so an interrupted rotation can resume from any point.
-type rotation struct {
-	rotator
-	out   io.Writer
-	pause time.Duration
+type gossipRotation struct {
+	keyringStore
+	out          io.Writer
+	pollInterval time.Duration
 }
 
-func (r rotation) run(ctx context.Context) error {
+func (r gossipRotation) run(ctx context.Context) error {
 	for {
 		ring, err := r.load(ctx)
 		if err != nil {
 			return err
 		}
-		next, want, err := ring.next(freshKey)
+		next, want, err := ring.nextStep(generateKey)
 		if err != nil {
 			return err
 		}
 		if want != nil {
-			if err := r.await(ctx, want); err != nil {
+			if err := r.awaitNodes(ctx, want); err != nil {
 				return err
 			}
 		}
 		if err := r.save(ctx, next); err != nil {
 			return err
 		}
-		if next.to == "" {
+		if next.newFingerprint == "" {
 			fmt.Fprintln(r.out, "Gossip key rotated: all nodes use the new key, and the old key is removed.")
 			return nil
 		}
-		fmt.Fprintf(r.out, "Key %s is now %s.\n", next.to, next.state())
+		fmt.Fprintf(r.out, "Key %s is now %s.\n", next.newFingerprint, next.newKeyRole())
 	}
 }
 
-func freshKey() string {
+func generateKey() string {
 	key := make([]byte, 32)
 	rand.Read(key)
 	return base64.StdEncoding.EncodeToString(key)
@@ -84,27 +84,27 @@ func freshKey() string {
 
 // nextStep returns the keyring after the next rotation step, and a condition that every node's key fingerprints must
 // satisfy before that keyring is saved. The condition is nil for the first step.
-func (g gossipRing) next(fresh func() string) (gossipRing, func(keys []string) bool, error) {
-	if g.to == "" {
+func (g gossipKeyring) nextStep(newKey func() string) (gossipKeyring, func(keys []string) bool, error) {
+	if g.newFingerprint == "" {
 		if len(g.keys) != 1 {
 			return g, nil, fmt.Errorf("secret %s has %d keys but no rotation is in progress: it must contain exactly one key", gossipSecret, len(g.keys))
 		}
-		key := fresh()
-		return gossipRing{keys: append(slices.Clone(g.keys), key), to: fingerprint(key)}, nil, nil
+		key := newKey()
+		return gossipKeyring{keys: append(slices.Clone(g.keys), key), newFingerprint: fingerprint(key)}, nil, nil
 	}
-	at := slices.IndexFunc(g.keys, func(key string) bool { return fingerprint(key) == g.to })
+	at := slices.IndexFunc(g.keys, func(key string) bool { return fingerprint(key) == g.newFingerprint })
 	switch {
 	case at < 0:
-		return g, nil, fmt.Errorf("secret %s does not contain key %s, which its annotation %s names: remove the annotation", gossipSecret, g.to, rotateTo)
+		return g, nil, fmt.Errorf("secret %s does not contain key %s, which its annotation %s names: remove the annotation", gossipSecret, g.newFingerprint, rotateToAnnotation)
 	case at > 0:
 		keys := slices.Concat(g.keys[at:at+1], g.keys[:at], g.keys[at+1:])
-		return gossipRing{keys: keys, to: g.to}, func(keys []string) bool { return slices.Contains(keys, g.to) }, nil
+		return gossipKeyring{keys: keys, newFingerprint: g.newFingerprint}, func(keys []string) bool { return slices.Contains(keys, g.newFingerprint) }, nil
 	}
-	return gossipRing{keys: g.keys[:1]}, func(keys []string) bool { return len(keys) > 0 && keys[0] == g.to }, nil
+	return gossipKeyring{keys: g.keys[:1]}, func(keys []string) bool { return len(keys) > 0 && keys[0] == g.newFingerprint }, nil
 }
 
-func (g gossipRing) state() string {
-	if len(g.keys) > 0 && fingerprint(g.keys[0]) == g.to {
+func (g gossipKeyring) newKeyRole() string {
+	if len(g.keys) > 0 && fingerprint(g.keys[0]) == g.newFingerprint {
 		return "the primary key, used for encryption"
 	}
 	return "accepted for decryption"
@@ -119,10 +119,10 @@ func fingerprint(key string) string {
 }
 
 // awaitNodes polls until the key fingerprints of every node satisfy want, or ctx is done.
-func (r rotation) await(ctx context.Context, want func([]string) bool) error {
+func (r gossipRotation) awaitNodes(ctx context.Context, want func([]string) bool) error {
 	for {
 		var missing []string
-		nodes, err := r.keys(ctx)
+		nodes, err := r.nodeFingerprints(ctx)
 		for node, keys := range nodes {
 			if !want(keys) {
 				missing = append(missing, node)
@@ -138,7 +138,7 @@ func (r rotation) await(ctx context.Context, want func([]string) bool) error {
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("wait for all nodes: %w (run the command again to resume)", err)
-		case <-time.After(r.pause):
+		case <-time.After(r.pollInterval):
 		}
 	}
 }
@@ -146,27 +146,27 @@ func (r rotation) await(ctx context.Context, want func([]string) bool) error {
 // RotateGossip replaces the gossip key and writes its progress to out. An interrupted rotation resumes on the next
 // call.
 func RotateGossip(ctx context.Context, k *cluster.Client, out io.Writer) error {
-	return rotation{rotator: gossipStore{k}, out: out, pause: time.Second}.run(ctx)
+	return gossipRotation{keyringStore: secretStore{k}, out: out, pollInterval: time.Second}.run(ctx)
 }
 
 // secretStore is the keyringStore of a real cluster.
-type gossipStore struct{ *cluster.Client }
+type secretStore struct{ *cluster.Client }
 
-func (k gossipStore) load(ctx context.Context) (gossipRing, error) {
+func (k secretStore) load(ctx context.Context) (gossipKeyring, error) {
 	if _, err := k.Locate(ctx); err != nil {
-		return gossipRing{}, err
+		return gossipKeyring{}, err
 	}
 	secret, err := k.API.CoreV1().Secrets(k.Namespace).Get(ctx, gossipSecret, metav1.GetOptions{})
 	if err != nil {
-		return gossipRing{}, fmt.Errorf("get secret %s/%s: %w", k.Namespace, gossipSecret, err)
+		return gossipKeyring{}, fmt.Errorf("get secret %s/%s: %w", k.Namespace, gossipSecret, err)
 	}
-	return gossipRing{keys: strings.Fields(string(secret.Data[gossipField])), to: secret.Annotations[rotateTo]}, nil
+	return gossipKeyring{keys: strings.Fields(string(secret.Data[gossipField])), newFingerprint: secret.Annotations[rotateToAnnotation]}, nil
 }
 
-func (k gossipStore) save(ctx context.Context, ring gossipRing) error {
+func (k secretStore) save(ctx context.Context, ring gossipKeyring) error {
 	secret, err := k.API.CoreV1().Secrets(k.Namespace).Get(ctx, gossipSecret, metav1.GetOptions{})
 	if err == nil {
-		put(secret, ring)
+		setKeyring(secret, ring)
 		_, err = k.API.CoreV1().Secrets(k.Namespace).Update(ctx, secret, metav1.UpdateOptions{})
 	}
 	if err != nil {
@@ -175,22 +175,22 @@ func (k gossipStore) save(ctx context.Context, ring gossipRing) error {
 	return nil
 }
 
-func put(secret *corev1.Secret, ring gossipRing) {
+func setKeyring(secret *corev1.Secret, ring gossipKeyring) {
 	if secret.Data == nil {
 		secret.Data = map[string][]byte{}
 	}
 	secret.Data[gossipField] = []byte(strings.Join(ring.keys, "\n") + "\n")
-	if ring.to == "" {
-		delete(secret.Annotations, rotateTo)
+	if ring.newFingerprint == "" {
+		delete(secret.Annotations, rotateToAnnotation)
 		return
 	}
 	if secret.Annotations == nil {
 		secret.Annotations = map[string]string{}
 	}
-	secret.Annotations[rotateTo] = ring.to
+	secret.Annotations[rotateToAnnotation] = ring.newFingerprint
 }
 
-func (k gossipStore) keys(ctx context.Context) (map[string][]string, error) {
+func (k secretStore) nodeFingerprints(ctx context.Context) (map[string][]string, error) {
 	nodes, err := k.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return nil, err

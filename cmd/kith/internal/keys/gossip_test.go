@@ -15,27 +15,27 @@ import (
 
 // fakeCluster is a keyringStore whose nodes load the Secret with a delay, one node per poll. Once callsLeft is used up,
 // every call fails, which simulates an interrupted command.
-type fakeRing struct {
-	t      *testing.T
-	ring   gossipRing
-	nodes  map[string][]string
-	budget int
+type fakeCluster struct {
+	t         *testing.T
+	ring      gossipKeyring
+	nodes     map[string][]string
+	callsLeft int
 }
 
-var errCutOff = errors.New("cut off")
+var errInterrupted = errors.New("cut off")
 
-func (f *fakeRing) spend() error {
-	f.budget--
-	if f.budget < 0 {
-		return errCutOff
+func (f *fakeCluster) countCall() error {
+	f.callsLeft--
+	if f.callsLeft < 0 {
+		return errInterrupted
 	}
 	return nil
 }
 
-func (f *fakeRing) load(context.Context) (gossipRing, error) { return f.ring, f.spend() }
+func (f *fakeCluster) load(context.Context) (gossipKeyring, error) { return f.ring, f.countCall() }
 
-func (f *fakeRing) save(_ context.Context, ring gossipRing) error {
-	if err := f.spend(); err != nil {
+func (f *fakeCluster) save(_ context.Context, ring gossipKeyring) error {
+	if err := f.countCall(); err != nil {
 		return err
 	}
 	f.ring = ring
@@ -44,7 +44,7 @@ func (f *fakeRing) save(_ context.Context, ring gossipRing) error {
 
 // nodeFingerprints lets one node catch up with the Secret, and fails the test if a node cannot decrypt another's
 // gossip.
-func (f *fakeRing) keys(context.Context) (map[string][]string, error) {
+func (f *fakeCluster) nodeFingerprints(context.Context) (map[string][]string, error) {
 	var want []string
 	for _, key := range f.ring.keys {
 		want = append(want, fingerprint(key))
@@ -66,53 +66,53 @@ func (f *fakeRing) keys(context.Context) (map[string][]string, error) {
 			}
 		}
 	}
-	return out, f.spend()
+	return out, f.countCall()
 }
 
 // TestGossipRotationResumesAfterAnyInterruption checks that a rotation interrupted after any call resumes and ends with
 // a single new key, and that all nodes can decrypt each other's gossip throughout.
-func TestGossipRotateCutOffAnywhere(t *testing.T) {
-	old := freshKey()
-	for cut := range 40 {
-		f := &fakeRing{t: t, ring: gossipRing{keys: []string{old}}, nodes: map[string][]string{}, budget: cut}
+func TestGossipRotationResumesAfterAnyInterruption(t *testing.T) {
+	old := generateKey()
+	for calls := range 40 {
+		f := &fakeCluster{t: t, ring: gossipKeyring{keys: []string{old}}, nodes: map[string][]string{}, callsLeft: calls}
 		for _, node := range []string{"n1", "n2", "n3"} {
 			f.nodes[node] = []string{fingerprint(old)}
 		}
-		r := rotation{rotator: f, out: io.Discard, pause: time.Microsecond}
+		r := gossipRotation{keyringStore: f, out: io.Discard, pollInterval: time.Microsecond}
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 		err := r.run(ctx)
 		cancel()
 		if err != nil {
-			f.budget = 1000
+			f.callsLeft = 1000
 			// Only the Secret shows whether the rotation completed just before the interruption.
-			if f.ring.to != "" || f.ring.keys[0] == old {
+			if f.ring.newFingerprint != "" || f.ring.keys[0] == old {
 				err = r.run(t.Context())
 			} else {
 				err = nil
 			}
 		}
-		if err != nil || len(f.ring.keys) != 1 || f.ring.keys[0] == old || f.ring.to != "" {
-			t.Fatalf("cut off after %d calls: %v, %d keys, to %q", cut, err, len(f.ring.keys), f.ring.to)
+		if err != nil || len(f.ring.keys) != 1 || f.ring.keys[0] == old || f.ring.newFingerprint != "" {
+			t.Fatalf("cut off after %d calls: %v, %d keys, to %q", calls, err, len(f.ring.keys), f.ring.newFingerprint)
 		}
 	}
 }
 
-func TestGossipRotateRefuses(t *testing.T) {
-	a, b := freshKey(), freshKey()
-	for _, ring := range []gossipRing{{}, {keys: []string{a, b}}, {keys: []string{a}, to: fingerprint(b)}} {
-		if _, _, err := ring.next(freshKey); err == nil || !strings.Contains(err.Error(), "secret kith-gossip ") {
-			t.Errorf("%d keys, to %q: %v", len(ring.keys), ring.to, err)
+func TestGossipRotationRejectsInconsistentSecret(t *testing.T) {
+	a, b := generateKey(), generateKey()
+	for _, ring := range []gossipKeyring{{}, {keys: []string{a, b}}, {keys: []string{a}, newFingerprint: fingerprint(b)}} {
+		if _, _, err := ring.nextStep(generateKey); err == nil || !strings.Contains(err.Error(), "secret kith-gossip ") {
+			t.Errorf("%d keys, to %q: %v", len(ring.keys), ring.newFingerprint, err)
 		}
 	}
 }
 
-func TestGossipSecret(t *testing.T) {
+func TestSetKeyringWritesKeysAndAnnotation(t *testing.T) {
 	secret := &corev1.Secret{}
-	put(secret, gossipRing{keys: []string{"a", "b"}, to: "x"})
+	setKeyring(secret, gossipKeyring{keys: []string{"a", "b"}, newFingerprint: "x"})
 	if got := fmt.Sprintf("%q %v", secret.Data[gossipField], secret.Annotations); got != `"a\nb\n" map[kith.network/rotate-to:x]` {
 		t.Error(got)
 	}
-	put(secret, gossipRing{keys: []string{"b"}})
+	setKeyring(secret, gossipKeyring{keys: []string{"b"}})
 	if got := fmt.Sprintf("%q %v", secret.Data[gossipField], secret.Annotations); got != `"b\n" map[]` {
 		t.Error(got)
 	}

@@ -18,7 +18,7 @@ import (
 
 // acceptedKeyPrefix, followed by a node name, is the field of the gossip Secret that makes agents accept that node's
 // new signing key.
-const acceptedPrefix = "node."
+const acceptedKeyPrefix = "node."
 
 // Accept records the signing key of the named node's agent in the gossip Secret, and returns that key.
 func Accept(ctx context.Context, k *cluster.Client, name string) (string, error) {
@@ -34,7 +34,7 @@ func Accept(ctx context.Context, k *cluster.Client, name string) (string, error)
 	if err != nil {
 		return "", fmt.Errorf("get node %s: %w", name, err)
 	}
-	key, patch, err := acceptance(node, k.AgentStatus(ctx, agents[i]))
+	key, patch, err := acceptKeyPatch(node, k.AgentStatus(ctx, agents[i]))
 	if err != nil {
 		return "", err
 	}
@@ -46,7 +46,7 @@ func Accept(ctx context.Context, k *cluster.Client, name string) (string, error)
 
 // acceptKeyPatch returns the signing key that the node's agent reports, and a patch for the gossip Secret that accepts
 // it. The key in the Node's annotations is ignored.
-func acceptance(node *corev1.Node, n cluster.NodeStatus) (key string, patch []byte, err error) {
+func acceptKeyPatch(node *corev1.Node, n cluster.NodeStatus) (key string, patch []byte, err error) {
 	if n.Report == nil {
 		return "", nil, fmt.Errorf("%s is not responding: %s", n.Node, n.Error)
 	}
@@ -55,7 +55,7 @@ func acceptance(node *corev1.Node, n cluster.NodeStatus) (key string, patch []by
 		return "", nil, fmt.Errorf("the agent on %s did not report a valid signing key", node.Name)
 	}
 	patch, err = json.Marshal(map[string]any{"stringData": map[string]string{
-		acceptedPrefix + node.Name: string(node.UID) + " " + key,
+		acceptedKeyPrefix + node.Name: string(node.UID) + " " + key,
 	}})
 	return key, patch, err
 }
@@ -66,10 +66,10 @@ const RotationReply = "The mesh goes to generation %d"
 
 // RotateMesh requests a rotation of the WireGuard keys from the first agent that responds.
 func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, error) {
-	var wanted agentapi.Rotation
+	var rotation agentapi.Rotation
 	agents, err := k.Agents(ctx)
 	if err != nil {
-		return wanted, err
+		return rotation, err
 	}
 	err = errors.New("no agent is running")
 	for _, a := range agents {
@@ -78,12 +78,12 @@ func RotateMesh(ctx context.Context, k *cluster.Client) (agentapi.Rotation, erro
 		}
 		var out []byte
 		if out, err = k.Exec(ctx, a.Pod.Name, []string{"/kith", "mesh", "rotate", "--local"}); err == nil {
-			_, err = fmt.Sscanf(string(out), RotationReply, &wanted.Generation)
+			_, err = fmt.Sscanf(string(out), RotationReply, &rotation.Generation)
 		}
 		if err == nil {
-			return wanted, nil
+			return rotation, nil
 		}
 		err = fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
 	}
-	return wanted, err
+	return rotation, err
 }

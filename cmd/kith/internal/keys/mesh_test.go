@@ -12,7 +12,7 @@ import (
 
 // TestAcceptUsesKeyReportedByAgent checks that the accepted key comes from the node's own agent, and not from the
 // Node's annotation.
-func TestAcceptanceIsTheAgentsKey(t *testing.T) {
+func TestAcceptUsesKeyReportedByAgent(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	node := &corev1.Node{ObjectMeta: metav1.ObjectMeta{
 		Name: "n2", UID: "u2", Annotations: map[string]string{"kith.network/signing-public-key": "another"},
@@ -20,14 +20,14 @@ func TestAcceptanceIsTheAgentsKey(t *testing.T) {
 	report := func(node, key string) cluster.NodeStatus {
 		return cluster.NodeStatus{Node: "n2", Report: &agentapi.Report{Node: node, Claim: agentapi.Claim{SigningKey: key}}}
 	}
-	got, patch, err := acceptance(node, report("n2", key))
+	got, patch, err := acceptKeyPatch(node, report("n2", key))
 	if want := `{"stringData":{"node.n2":"u2 ` + key + `"}}`; err != nil || got != key || string(patch) != want {
 		t.Errorf("key %s, patch %s (%v), want %s", got, patch, err, want)
 	}
 	for name, n := range map[string]cluster.NodeStatus{
 		"no answer": {Node: "n2", Error: "away"}, "another node's": report("n1", key), "no key": report("n2", "x"),
 	} {
-		if _, patch, err := acceptance(node, n); err == nil {
+		if _, patch, err := acceptKeyPatch(node, n); err == nil {
 			t.Errorf("%s: %s", name, patch)
 		}
 	}
@@ -36,7 +36,7 @@ func TestAcceptanceIsTheAgentsKey(t *testing.T) {
 // TestRotationKeepsAcceptedKeys checks that writing a new gossip key preserves the other fields of the Secret.
 func TestRotationKeepsAcceptedKeys(t *testing.T) {
 	secret := &corev1.Secret{Data: map[string][]byte{gossipField: []byte("a"), "node.n2": []byte("u2 key")}}
-	put(secret, gossipRing{keys: []string{"b"}})
+	setKeyring(secret, gossipKeyring{keys: []string{"b"}})
 	if string(secret.Data["node.n2"]) != "u2 key" || string(secret.Data[gossipField]) != "b\n" {
 		t.Errorf("the Secret holds %q", secret.Data)
 	}
