@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// minMTU is the smallest value of underlay.mtu.
+// minMTU is the smallest MTU of the node network that Kith supports, and the minimum of the setting underlay.mtu.
 const minMTU = 1360
 
 func (s *survey) evaluate() Report {
@@ -61,13 +61,13 @@ func (s *survey) evaluate() Report {
 	return r
 }
 
-// older is false for a version that cannot be parsed.
+// versionBelow reports whether the version in text is lower than minimum. It returns false if text cannot be parsed.
 func older(text, minimum string) bool {
 	v, err := version.ParseGeneric(text)
 	return err == nil && v.LessThan(version.MustParseGeneric(minimum))
 }
 
-// checkPodCIDRs applies the agents' own validation.
+// checkPodCIDRs validates the Nodes' pod CIDRs with the same code as the agents.
 func (s *survey) checkPodCIDRs(f findings) {
 	bounds := overlay.Bounds{Within: s.cfg.PodCIDRs, Services: s.addresses.Services}
 	if len(bounds.Within) == 0 {
@@ -172,7 +172,8 @@ func portName(p nodetask.Port) string {
 	return fmt.Sprintf("%s port %d", strings.ToUpper(p.Protocol), p.Number)
 }
 
-// checkLeftovers runs if no other plugin provides the pod network.
+// checkLeftovers reports routes, CNI configuration and pods left behind by an earlier pod network. It is called only if
+// no other plugin currently provides the pod network.
 func (s *survey) checkLeftovers(f findings, n *node) {
 	for _, route := range n.facts.Routes {
 		for _, other := range s.nodes {

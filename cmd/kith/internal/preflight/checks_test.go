@@ -34,7 +34,7 @@ func cleanCluster() *survey {
 	return s
 }
 
-// withFlannel adds flannel's traces, but not its DaemonSet.
+// withFlannel adds flannel's pods, CNI configuration and routes to every node, but not its DaemonSet.
 func withFlannel(s *survey) {
 	for i, n := range s.nodes {
 		n.pods, n.facts.CNIConfigs = []string{"default/web"}, []string{"10-flannel.conflist"}
@@ -66,7 +66,7 @@ func TestEvaluate(t *testing.T) {
 		{"error CNIDirectory", "/var/net.d", func(_ *survey, n *node) { n.facts.Runtime.ConfDir = "/var/net.d" }},
 		{"error MTU", "underlay.mtu is 9000", func(s *survey, _ *node) { s.cfg.Underlay.MTU = 9000 }},
 		{"warning PodsNotAttached", "default/web", func(_ *survey, n *node) { n.pods = []string{"default/web"} }},
-		{"", "", func(s *survey, n *node) { // an upgrade
+		{"", "", func(s *survey, n *node) { // Kith is already installed: an upgrade
 			n.hasAgent, n.pods, n.facts.KithConfig, n.facts.CNIConfigs = true, []string{"default/web"}, true, []string{"10-old.conf"}
 			s.policies[policies] = []string{"default/deny"}
 		}},

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// The plugins that the checks distinguish.
+// Display names of the CNI plugins that the checks distinguish.
 const (
 	Flannel = "flannel"
 	calico  = "Calico"
@@ -72,7 +72,8 @@ func (n *node) usesOtherPlugin() bool {
 	return len(n.facts.CNIConfigs) > 0 || len(n.facts.Routes) > 0 && n.builtIn() != ""
 }
 
-// builtIn names the distribution if it manages the CNI plugin for the whole cluster.
+// builtInCNIDistro returns the name of the node's Kubernetes distribution if that distribution manages the CNI plugin
+// for the whole cluster, and "" otherwise.
 func (n *node) builtIn() string {
 	for suffix, name := range map[string]string{"+k3s": "k3s", "+rke2": "RKE2"} {
 		if strings.Contains(n.info.KubeletVersion, suffix) {
@@ -82,7 +83,8 @@ func (n *node) builtIn() string {
 	return ""
 }
 
-// previousInterfaces returns the interfaces through which nodes route each other's pod CIDRs, and describes a missing route.
+// previousInterfaces returns the interfaces through which nodes route each other's pod CIDRs. If such a route is
+// missing, unrouted describes it.
 func (s *survey) previousInterfaces() (interfaces []string, unrouted string) {
 	found := map[string]bool{}
 	for _, n := range s.nodes {
@@ -106,7 +108,7 @@ func (s *survey) previousInterfaces() (interfaces []string, unrouted string) {
 	return slices.Sorted(maps.Keys(found)), unrouted
 }
 
-// outageReason is empty if a live migration is possible.
+// outageReason explains why replacing the plugin requires an outage. It returns "" if a live migration is possible.
 func (s *survey) outageReason(plugin, unrouted string) string {
 	for _, n := range s.nodes {
 		switch {

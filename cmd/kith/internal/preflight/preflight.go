@@ -1,7 +1,7 @@
 // Package preflight checks whether Kith can run in a cluster, for `kith preflight`, `install` and `migrate`.
 //
-// Run gathers a survey from the API server and from a temporary pod on each node, and evaluates it without further I/O. What could
-// not be observed is reported as a problem.
+// Run gathers facts from the API server and from a temporary pod on each node, and evaluates them without further I/O.
+// A check that could not run is reported as a problem.
 package preflight
 
 import (
@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/config"
 )
 
-// The codes of the problems. docs/install/preflight.md explains each.
+// Problem codes, each of which is explained in docs/install/preflight.md.
 const (
 	codeKubernetesVersion agentapi.Code = "KubernetesVersion"
 	codeNodeUnsupported   agentapi.Code = "NodeUnsupported"
@@ -54,7 +54,7 @@ type Options struct {
 	Timeout time.Duration
 }
 
-// Problem is an obstacle, with the nodes that have it.
+// Problem is the result of a failed check, with the nodes that it affects.
 type Problem struct {
 	agentapi.Problem
 	Nodes []string `json:"nodes,omitempty"`
@@ -63,7 +63,7 @@ type Problem struct {
 // Plugin is another CNI plugin that provides the pod network.
 type Plugin struct {
 	Name string `json:"name"`
-	// Interfaces carry its traffic between nodes. They are empty if a live migration is impossible.
+	// Interfaces carry the plugin's traffic between nodes. The list is empty if a live migration is impossible.
 	Interfaces []string `json:"interfaces,omitempty"`
 }
 
@@ -76,7 +76,7 @@ type Report struct {
 	Problems []Problem `json:"problems"`
 }
 
-// Run checks a cluster and removes its pods again.
+// Run checks the cluster. It deletes its temporary pods before it returns.
 func Run(ctx context.Context, k *cluster.Client, o Options) (Report, error) {
 	cfg, err := config.Parse("kith.yaml", []byte(o.Config))
 	if err != nil {
@@ -92,7 +92,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Report, error) {
 	return s.evaluate(), nil
 }
 
-// Without returns the report without the problems that have a code.
+// Without returns a copy of the report that omits the problems with the given code.
 func (r Report) Without(code agentapi.Code) Report {
 	r.Problems = slices.DeleteFunc(slices.Clone(r.Problems), func(p Problem) bool { return p.Code == code })
 	r.Passed = r.errors() == 0
@@ -127,10 +127,10 @@ func count(n int, noun string) string {
 	return fmt.Sprintf("%d %ss", n, noun)
 }
 
-// findings collects problems, and the nodes that have each.
+// findings maps each problem to the nodes that it affects.
 type findings map[agentapi.Problem][]string
 
-// add records a problem of a node, or of the cluster if the node is empty.
+// add records a problem on the given node, or a cluster-wide problem if node is "".
 func (f findings) add(severity agentapi.Severity, code agentapi.Code, node, detail, remedy string) {
 	p := agentapi.Problem{Code: code, Severity: severity, Detail: detail, Remedy: remedy}
 	nodes := f[p]
@@ -148,7 +148,7 @@ func (f findings) warn(code agentapi.Code, node, detail, remedy string) {
 	f.add(agentapi.SeverityWarning, code, node, detail, remedy)
 }
 
-// sorted returns the errors first.
+// sorted returns the problems ordered by severity (errors first), code and text.
 func (f findings) sorted() []Problem {
 	all := []Problem{}
 	for p, nodes := range f {

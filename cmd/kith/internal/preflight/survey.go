@@ -22,17 +22,18 @@ import (
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 )
 
-// peersPerNode keeps the number of probes linear in the size of the cluster.
+// peersPerNode is the maximum number of peers that each node probes. It keeps the total number of probes linear in the
+// size of the cluster.
 const peersPerNode = 8
 
-// survey is everything that the checks need.
+// clusterFacts is the input of the checks, gathered from the API server and the nodes.
 type survey struct {
 	cfg       config.Config
 	version   string
 	addresses overlay.ClusterAddresses
 	nodes     []*node
 	daemons   []Daemon
-	// policies are the names of the policies of each resource, such as networkpolicies.networking.k8s.io.
+	// policies maps a resource, such as networkpolicies.networking.k8s.io, to the names of its objects.
 	policies map[string][]string
 }
 
@@ -40,11 +41,12 @@ type node struct {
 	overlay.Node
 	info     corev1.NodeSystemInfo
 	hasAgent bool
-	// pods have an IP of the pod network, and foreignIPs counts their IPs outside the node's pod CIDRs.
+	// pods are the node's pods that have an IP on the pod network. foreignIPs counts those whose IP is outside the
+	// node's pod CIDRs.
 	pods       []string
 	foreignIPs int
 
-	inspector string // its pod
+	inspector string // name of the temporary pod that inspects the node
 	facts     *nodetask.Facts
 	paths     []nodetask.Path
 	err       error
@@ -95,7 +97,7 @@ func (s *survey) readNodes(ctx context.Context, k *cluster.Client) error {
 	})
 }
 
-// ignoredPolicies are the policy resources of other plugins.
+// ignoredPolicies returns the policy resources of other plugins, which Kith does not enforce.
 func ignoredPolicies() (all []cluster.Resource) {
 	for _, name := range []string{
 		"cilium.io/v2/ciliumnetworkpolicies", "cilium.io/v2/ciliumclusterwidenetworkpolicies",
@@ -165,7 +167,8 @@ func (s *survey) eachNode(do func(*node)) {
 	_ = group.Wait()
 }
 
-// peers returns the next nodes in name order that respond to probes. Nodes of other sites may be behind NAT.
+// probePeers returns the nodes that n should probe: the next ones in name order that are listening for probes. It skips
+// nodes of other sites, which may be behind NAT.
 func (s *survey) peers(n *node) (peers []nodetask.Peer) {
 	if n.facts == nil || n.facts.UnderlayError != "" {
 		return nil
@@ -182,7 +185,7 @@ func (s *survey) peers(n *node) (peers []nodetask.Peer) {
 	return peers
 }
 
-// mtu returns the size of the largest packet that the agent would send on the node network.
+// underlayMTU returns the size of the largest packet that the agent would send on the node network.
 func (s *survey) mtu(n *node) int {
 	if configured := s.cfg.Underlay.MTU; configured > 0 {
 		return min(configured, n.facts.MTU)
