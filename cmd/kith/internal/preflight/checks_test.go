@@ -18,8 +18,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-func cleanCluster() *survey {
-	s := &survey{cfg: config.Default(), version: "v1.30.0-eks-1", policies: map[string][]string{}}
+func cleanCluster() *clusterFacts {
+	s := &clusterFacts{cfg: config.Default(), version: "v1.30.0-eks-1", policies: map[string][]string{}}
 	for i := range 2 {
 		name, ip := fmt.Sprint("n", i), netip.AddrFrom4([4]byte{192, 0, 2, byte(i + 1)})
 		s.nodes = append(s.nodes, &node{
@@ -35,50 +35,50 @@ func cleanCluster() *survey {
 }
 
 // withFlannel adds flannel's pods, CNI configuration and routes to every node, but not its DaemonSet.
-func withFlannel(s *survey) {
+func withFlannel(s *clusterFacts) {
 	for i, n := range s.nodes {
 		n.pods, n.facts.CNIConfigs = []string{"default/web"}, []string{"10-flannel.conflist"}
 		n.facts.Routes = []nodetask.Route{{To: s.nodes[1-i].Requested[0], Interface: "flannel.1"}}
 	}
 }
 
-func TestEvaluate(t *testing.T) {
+func TestEvaluateReportsExpectedProblems(t *testing.T) {
 	const policies = "networkpolicies.networking.k8s.io"
 	for _, tt := range []struct {
 		want, detail string
-		change       func(s *survey, n *node)
+		change       func(s *clusterFacts, n *node)
 	}{
-		{"", "", func(*survey, *node) {}},
-		{"error KubernetesVersion", "v1.29.9", func(s *survey, _ *node) { s.version = "v1.29.9+k3s1" }},
-		{"error NodeUnchecked", "no Nodes", func(s *survey, _ *node) { s.nodes = nil }},
-		{"error NodeUnchecked", "ImagePullBackOff", func(_ *survey, n *node) { n.facts, n.err = nil, errors.New("ImagePullBackOff") }},
-		{"warning NodeUnsupported", "windows", func(_ *survey, n *node) { n.info.OperatingSystem, n.facts = "windows", nil }},
-		{"error PodCIDRMissing", "", func(_ *survey, n *node) { n.Requested = nil }},
-		{"error PodCIDRRejected", "10.244.1.0/24", func(s *survey, n *node) { n.Requested = s.nodes[1].Requested }},
-		{"error KernelVersion", "5.4.0", func(_ *survey, n *node) { n.info.KernelVersion = "5.4.0-200-generic" }},
-		{"error RuntimeVersion", "cri-o 1.23.1", func(_ *survey, n *node) { n.info.ContainerRuntimeVersion = "cri-o://1.23.1" }},
-		{"error KernelFeatureMissing", "CONFIG_NFT_CT", func(_ *survey, n *node) { n.facts.NftablesError = "CONFIG_NFT_CT" }},
-		{"warning KernelFeatureMissing", "nft_log", func(_ *survey, n *node) { n.facts.OptionalErrors = []string{"nft_log"} }},
-		{"error KernelFeatureMissing", "CONFIG_WIREGUARD", func(s *survey, _ *node) { s.cfg.WireGuard.Implementation = config.ImplementationKernel }},
-		{"", "", func(_ *survey, n *node) { n.facts.KernelWireGuard, n.facts.TUNError = true, "denied" }},
-		{"error KernelFeatureMissing", "IPv6", func(_ *survey, n *node) { n.Requested = append(n.Requested, netip.MustParsePrefix("fd00::/64")) }},
-		{"warning CNIDirectory", "no crio", func(_ *survey, n *node) { n.facts.Runtime = nodetask.Runtime{Error: "no crio"} }},
-		{"error CNIDirectory", "/var/net.d", func(_ *survey, n *node) { n.facts.Runtime.ConfDir = "/var/net.d" }},
-		{"error MTU", "underlay.mtu is 9000", func(s *survey, _ *node) { s.cfg.Underlay.MTU = 9000 }},
-		{"warning PodsNotAttached", "default/web", func(_ *survey, n *node) { n.pods = []string{"default/web"} }},
-		{"", "", func(s *survey, n *node) { // Kith is already installed: an upgrade
+		{"", "", func(*clusterFacts, *node) {}},
+		{"error KubernetesVersion", "v1.29.9", func(s *clusterFacts, _ *node) { s.version = "v1.29.9+k3s1" }},
+		{"error NodeUnchecked", "no Nodes", func(s *clusterFacts, _ *node) { s.nodes = nil }},
+		{"error NodeUnchecked", "ImagePullBackOff", func(_ *clusterFacts, n *node) { n.facts, n.err = nil, errors.New("ImagePullBackOff") }},
+		{"warning NodeUnsupported", "windows", func(_ *clusterFacts, n *node) { n.info.OperatingSystem, n.facts = "windows", nil }},
+		{"error PodCIDRMissing", "", func(_ *clusterFacts, n *node) { n.Requested = nil }},
+		{"error PodCIDRRejected", "10.244.1.0/24", func(s *clusterFacts, n *node) { n.Requested = s.nodes[1].Requested }},
+		{"error KernelVersion", "5.4.0", func(_ *clusterFacts, n *node) { n.info.KernelVersion = "5.4.0-200-generic" }},
+		{"error RuntimeVersion", "cri-o 1.23.1", func(_ *clusterFacts, n *node) { n.info.ContainerRuntimeVersion = "cri-o://1.23.1" }},
+		{"error KernelFeatureMissing", "CONFIG_NFT_CT", func(_ *clusterFacts, n *node) { n.facts.NftablesError = "CONFIG_NFT_CT" }},
+		{"warning KernelFeatureMissing", "nft_log", func(_ *clusterFacts, n *node) { n.facts.OptionalErrors = []string{"nft_log"} }},
+		{"error KernelFeatureMissing", "CONFIG_WIREGUARD", func(s *clusterFacts, _ *node) { s.cfg.WireGuard.Implementation = config.ImplementationKernel }},
+		{"", "", func(_ *clusterFacts, n *node) { n.facts.KernelWireGuard, n.facts.TUNError = true, "denied" }},
+		{"error KernelFeatureMissing", "IPv6", func(_ *clusterFacts, n *node) { n.Requested = append(n.Requested, netip.MustParsePrefix("fd00::/64")) }},
+		{"warning CNIDirectory", "no crio", func(_ *clusterFacts, n *node) { n.facts.Runtime = nodetask.Runtime{Error: "no crio"} }},
+		{"error CNIDirectory", "/var/net.d", func(_ *clusterFacts, n *node) { n.facts.Runtime.ConfDir = "/var/net.d" }},
+		{"error MTU", "underlay.mtu is 9000", func(s *clusterFacts, _ *node) { s.cfg.Underlay.MTU = 9000 }},
+		{"warning PodsNotAttached", "default/web", func(_ *clusterFacts, n *node) { n.pods = []string{"default/web"} }},
+		{"", "", func(s *clusterFacts, n *node) { // Kith is already installed: an upgrade
 			n.hasAgent, n.pods, n.facts.KithConfig, n.facts.CNIConfigs = true, []string{"default/web"}, true, []string{"10-old.conf"}
 			s.policies[policies] = []string{"default/deny"}
 		}},
-		{"error MigrationRequired, warning PoliciesWillBeEnforced", "flannel", func(s *survey, _ *node) {
+		{"error MigrationRequired, warning PoliciesWillBeEnforced", "flannel", func(s *clusterFacts, _ *node) {
 			withFlannel(s)
 			s.policies[policies] = []string{"default/deny"}
 		}},
-		{"error OutageRequired", "k3s enables or disables", func(s *survey, n *node) { withFlannel(s); n.info.KubeletVersion = "v1.31.2+k3s1" }},
-		{"error OutageRequired", "n0 has no route", func(s *survey, n *node) { withFlannel(s); n.facts.Routes = nil }},
-		{"error OutageRequired", "single node", func(s *survey, _ *node) { s.nodes, s.daemons = s.nodes[:1], []Daemon{{Plugin: Flannel}} }},
-		{"error OutageRequired", "Cilium provides the pod network, and cannot run beside Kith: it uses its own IPAM", func(s *survey, n *node) {
-			s.daemons, n.foreignIPs, s.policies[policies] = []Daemon{{Plugin: cilium}}, 1, []string{"default/deny"}
+		{"error OutageRequired", "k3s enables or disables", func(s *clusterFacts, n *node) { withFlannel(s); n.info.KubeletVersion = "v1.31.2+k3s1" }},
+		{"error OutageRequired", "n0 has no route", func(s *clusterFacts, n *node) { withFlannel(s); n.facts.Routes = nil }},
+		{"error OutageRequired", "single node", func(s *clusterFacts, _ *node) { s.nodes, s.pluginDaemonSets = s.nodes[:1], []Daemon{{Plugin: Flannel}} }},
+		{"error OutageRequired", "Cilium provides the pod network, and cannot run beside Kith: it uses its own IPAM", func(s *clusterFacts, n *node) {
+			s.pluginDaemonSets, n.foreignIPs, s.policies[policies] = []Daemon{{Plugin: cilium}}, 1, []string{"default/deny"}
 		}},
 	} {
 		s := cleanCluster()

@@ -15,13 +15,13 @@ import (
 
 // Display names of the CNI plugins that the checks distinguish.
 const (
-	Flannel = "flannel"
-	calico  = "Calico"
-	canal   = "Canal"
-	cilium  = "Cilium"
-	antrea  = "Antrea"
-	kindnet = "kindnet"
-	unknown = "another CNI plugin"
+	Flannel       = "flannel"
+	calico        = "Calico"
+	canal         = "Canal"
+	cilium        = "Cilium"
+	antrea        = "Antrea"
+	kindnet       = "kindnet"
+	unknownPlugin = "another CNI plugin"
 )
 
 // Daemon is the DaemonSet of another CNI plugin.
@@ -44,24 +44,24 @@ func Daemons(ctx context.Context, k *cluster.Client) (all []Daemon, err error) {
 }
 
 // checkOtherPlugin returns the plugin that provides the pod network, unless that is Kith or there is none.
-func (s *survey) checkOtherPlugin(f findings) *Plugin {
+func (s *clusterFacts) checkOtherPlugin(f findings) *Plugin {
 	interfaces, unrouted := s.previousInterfaces()
-	p := &Plugin{Name: unknown}
+	p := &Plugin{Name: unknownPlugin}
 	switch {
-	case len(s.daemons) > 0:
-		p.Name = s.daemons[0].Plugin
+	case len(s.pluginDaemonSets) > 0:
+		p.Name = s.pluginDaemonSets[0].Plugin
 	case slices.ContainsFunc(interfaces, func(name string) bool { return strings.HasPrefix(name, Flannel) }):
 		p.Name = Flannel
 	case !slices.ContainsFunc(s.nodes, (*node).usesOtherPlugin):
 		return nil
 	}
 	if reason := s.outageReason(p.Name, unrouted); reason != "" {
-		f.error(codeOutageRequired, "", fmt.Sprintf("%s provides the pod network, and cannot run beside Kith: %s", p.Name, reason),
+		f.addError(codeOutageRequired, "", fmt.Sprintf("%s provides the pod network, and cannot run beside Kith: %s", p.Name, reason),
 			"Replace it during a planned outage, as docs/install/migration.md describes.")
 		return p
 	}
 	p.Interfaces = interfaces
-	f.error(CodeMigrationRequired, "", p.Name+" provides the pod network", "Run kith migrate to replace it one node at a time.")
+	f.addError(CodeMigrationRequired, "", p.Name+" provides the pod network", "Run kith migrate to replace it one node at a time.")
 	return p
 }
 
@@ -69,12 +69,12 @@ func (n *node) usesOtherPlugin() bool {
 	if n.facts == nil || n.facts.KithConfig || len(n.pods) == 0 {
 		return false
 	}
-	return len(n.facts.CNIConfigs) > 0 || len(n.facts.Routes) > 0 && n.builtIn() != ""
+	return len(n.facts.CNIConfigs) > 0 || len(n.facts.Routes) > 0 && n.builtInCNIDistro() != ""
 }
 
 // builtInCNIDistro returns the name of the node's Kubernetes distribution if that distribution manages the CNI plugin
 // for the whole cluster, and "" otherwise.
-func (n *node) builtIn() string {
+func (n *node) builtInCNIDistro() string {
 	for suffix, name := range map[string]string{"+k3s": "k3s", "+rke2": "RKE2"} {
 		if strings.Contains(n.info.KubeletVersion, suffix) {
 			return name
@@ -85,7 +85,7 @@ func (n *node) builtIn() string {
 
 // previousInterfaces returns the interfaces through which nodes route each other's pod CIDRs. If such a route is
 // missing, unrouted describes it.
-func (s *survey) previousInterfaces() (interfaces []string, unrouted string) {
+func (s *clusterFacts) previousInterfaces() (interfaces []string, unrouted string) {
 	found := map[string]bool{}
 	for _, n := range s.nodes {
 		if n.facts == nil {
@@ -109,11 +109,11 @@ func (s *survey) previousInterfaces() (interfaces []string, unrouted string) {
 }
 
 // outageReason explains why replacing the plugin requires an outage. It returns "" if a live migration is possible.
-func (s *survey) outageReason(plugin, unrouted string) string {
+func (s *clusterFacts) outageReason(plugin, unrouted string) string {
 	for _, n := range s.nodes {
 		switch {
-		case n.builtIn() != "":
-			return n.builtIn() + " enables or disables its CNI plugin for the whole cluster at once"
+		case n.builtInCNIDistro() != "":
+			return n.builtInCNIDistro() + " enables or disables its CNI plugin for the whole cluster at once"
 		case n.foreignIPs > 0:
 			return "it uses its own IPAM: pod IPs lie outside their Node's spec.podCIDR, which Kith routes, and may collide with Kith's"
 		}
@@ -121,7 +121,7 @@ func (s *survey) outageReason(plugin, unrouted string) string {
 	switch {
 	case plugin == calico || plugin == cilium:
 		return "with its own IPAM it does not route the Nodes' spec.podCIDR, and its address blocks may overlap them"
-	case !slices.Contains([]string{Flannel, canal, kindnet, unknown}, plugin):
+	case !slices.Contains([]string{Flannel, canal, kindnet, unknownPlugin}, plugin):
 		return "its datapath does not deliver pod traffic by the kernel's routes alone"
 	case len(s.nodes) < 2:
 		return "a single node has no other node to move its pods to"

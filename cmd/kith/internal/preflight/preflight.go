@@ -82,7 +82,7 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	s := &survey{cfg: cfg}
+	s := &clusterFacts{cfg: cfg}
 	if err := s.readCluster(ctx, k); err != nil {
 		return Report{}, err
 	}
@@ -95,11 +95,11 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Report, error) {
 // Without returns a copy of the report that omits the problems with the given code.
 func (r Report) Without(code agentapi.Code) Report {
 	r.Problems = slices.DeleteFunc(slices.Clone(r.Problems), func(p Problem) bool { return p.Code == code })
-	r.Passed = r.errors() == 0
+	r.Passed = r.errorCount() == 0
 	return r
 }
 
-func (r Report) errors() (n int) {
+func (r Report) errorCount() (n int) {
 	for _, p := range r.Problems {
 		if p.Severity == agentapi.SeverityError {
 			n++
@@ -117,10 +117,10 @@ func (r Report) Print(w io.Writer) {
 		}
 		fmt.Fprintf(w, "  Remedy: %s\n\n", p.Remedy)
 	}
-	fmt.Fprintf(w, "Preflight checked %s: %s, %s.\n", count(r.Nodes, "node"), count(r.errors(), "error"), count(len(r.Problems)-r.errors(), "warning"))
+	fmt.Fprintf(w, "Preflight checked %s: %s, %s.\n", pluralize(r.Nodes, "node"), pluralize(r.errorCount(), "error"), pluralize(len(r.Problems)-r.errorCount(), "warning"))
 }
 
-func count(n int, noun string) string {
+func pluralize(n int, noun string) string {
 	if n == 1 {
 		return "1 " + noun
 	}
@@ -140,11 +140,11 @@ func (f findings) add(severity agentapi.Severity, code agentapi.Code, node, deta
 	f[p] = nodes
 }
 
-func (f findings) error(code agentapi.Code, node, detail, remedy string) {
+func (f findings) addError(code agentapi.Code, node, detail, remedy string) {
 	f.add(agentapi.SeverityError, code, node, detail, remedy)
 }
 
-func (f findings) warn(code agentapi.Code, node, detail, remedy string) {
+func (f findings) addWarning(code agentapi.Code, node, detail, remedy string) {
 	f.add(agentapi.SeverityWarning, code, node, detail, remedy)
 }
 

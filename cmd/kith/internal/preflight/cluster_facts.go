@@ -27,12 +27,12 @@ import (
 const peersPerNode = 8
 
 // clusterFacts is the input of the checks, gathered from the API server and the nodes.
-type survey struct {
-	cfg       config.Config
-	version   string
-	addresses overlay.ClusterAddresses
-	nodes     []*node
-	daemons   []Daemon
+type clusterFacts struct {
+	cfg              config.Config
+	version          string
+	addresses        overlay.ClusterAddresses
+	nodes            []*node
+	pluginDaemonSets []Daemon
 	// policies maps a resource, such as networkpolicies.networking.k8s.io, to the names of its objects.
 	policies map[string][]string
 }
@@ -46,17 +46,17 @@ type node struct {
 	pods       []string
 	foreignIPs int
 
-	inspector string // name of the temporary pod that inspects the node
-	facts     *nodetask.Facts
-	paths     []nodetask.Path
-	err       error
+	inspectorPod string // name of the temporary pod that inspects the node
+	facts        *nodetask.Facts
+	probeResults []nodetask.Path
+	err          error
 }
 
 func (n *node) supported() bool {
 	return n.info.OperatingSystem == "linux" && (n.info.Architecture == "amd64" || n.info.Architecture == "arm64")
 }
 
-func (s *survey) readCluster(ctx context.Context, k *cluster.Client) error {
+func (s *clusterFacts) readCluster(ctx context.Context, k *cluster.Client) error {
 	version, err := k.API.Discovery().ServerVersion()
 	if err != nil {
 		return fmt.Errorf("get the API server's version: %w", err)
@@ -65,13 +65,13 @@ func (s *survey) readCluster(ctx context.Context, k *cluster.Client) error {
 	if s.addresses, err = overlaykube.ReadCluster(ctx, k.API); err != nil {
 		return err
 	}
-	if s.daemons, err = Daemons(ctx, k); err != nil {
+	if s.pluginDaemonSets, err = Daemons(ctx, k); err != nil {
 		return err
 	}
 	return errors.Join(s.readNodes(ctx, k), s.readPolicies(ctx, k))
 }
 
-func (s *survey) readNodes(ctx context.Context, k *cluster.Client) error {
+func (s *clusterFacts) readNodes(ctx context.Context, k *cluster.Client) error {
 	nodes, err := k.AllNodes(ctx)
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func ignoredPolicies() (all []cluster.Resource) {
 	return all
 }
 
-func (s *survey) readPolicies(ctx context.Context, k *cluster.Client) error {
+func (s *clusterFacts) readPolicies(ctx context.Context, k *cluster.Client) error {
 	resources := append(ignoredPolicies(), cluster.NetworkPolicies)
 	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
 		return err
@@ -133,7 +133,7 @@ func (s *survey) readPolicies(ctx context.Context, k *cluster.Client) error {
 	return nil
 }
 
-func (s *survey) inspectNodes(ctx context.Context, k *cluster.Client, o Options) error {
+func (s *clusterFacts) inspectNodes(ctx context.Context, k *cluster.Client, o Options) error {
 	runner, err := nodepod.New(ctx, k, o.Image, o.Timeout)
 	if err != nil {
 		return err
@@ -141,13 +141,13 @@ func (s *survey) inspectNodes(ctx context.Context, k *cluster.Client, o Options)
 	s.eachNode(func(n *node) {
 		request := nodetask.Request{Config: o.Config, InternalIPs: n.InternalIPs, APIServers: s.addresses.Servers, HasAgent: n.hasAgent}
 		var facts nodetask.Facts
-		if n.inspector, n.err = runner.Run(ctx, n.Name, nodetask.Inspect, request, &facts); n.err == nil {
+		if n.inspectorPod, n.err = runner.Run(ctx, n.Name, nodetask.Inspect, request, &facts); n.err == nil {
 			n.facts = &facts
 		}
 	})
 	s.eachNode(func(n *node) {
-		if peers := s.peers(n); len(peers) > 0 {
-			n.paths, n.err = runner.Probe(ctx, n.inspector, peers)
+		if peers := s.probePeers(n); len(peers) > 0 {
+			n.probeResults, n.err = runner.Probe(ctx, n.inspectorPod, peers)
 		}
 	})
 	if err := runner.Clear(ctx); err != nil || ctx.Err() == nil {
@@ -156,7 +156,7 @@ func (s *survey) inspectNodes(ctx context.Context, k *cluster.Client, o Options)
 	return cluster.ErrInterrupted
 }
 
-func (s *survey) eachNode(do func(*node)) {
+func (s *clusterFacts) eachNode(do func(*node)) {
 	var group errgroup.Group
 	group.SetLimit(cluster.Concurrency)
 	for _, n := range s.nodes {
@@ -169,7 +169,7 @@ func (s *survey) eachNode(do func(*node)) {
 
 // probePeers returns the nodes that n should probe: the next ones in name order that are listening for probes. It skips
 // nodes of other sites, which may be behind NAT.
-func (s *survey) peers(n *node) (peers []nodetask.Peer) {
+func (s *clusterFacts) probePeers(n *node) (peers []nodetask.Peer) {
 	if n.facts == nil || n.facts.UnderlayError != "" {
 		return nil
 	}
@@ -179,14 +179,14 @@ func (s *survey) peers(n *node) (peers []nodetask.Peer) {
 			continue
 		}
 		if f := other.facts; f != nil && f.UnderlayError == "" && len(f.Listening) > 0 && len(peers) < peersPerNode {
-			peers = append(peers, nodetask.Peer{Node: other.Name, Address: f.Underlay, Ports: f.Listening, MTU: min(s.mtu(n), s.mtu(other))})
+			peers = append(peers, nodetask.Peer{Node: other.Name, Address: f.Underlay, Ports: f.Listening, MTU: min(s.underlayMTU(n), s.underlayMTU(other))})
 		}
 	}
 	return peers
 }
 
 // underlayMTU returns the size of the largest packet that the agent would send on the node network.
-func (s *survey) mtu(n *node) int {
+func (s *clusterFacts) underlayMTU(n *node) int {
 	if configured := s.cfg.Underlay.MTU; configured > 0 {
 		return min(configured, n.facts.MTU)
 	}
