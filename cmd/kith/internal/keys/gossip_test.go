@@ -22,7 +22,7 @@ type fakeCluster struct {
 	callsLeft int
 }
 
-var errInterrupted = errors.New("cut off")
+var errInterrupted = errors.New("interrupted")
 
 func (f *fakeCluster) countCall() error {
 	f.callsLeft--
@@ -62,7 +62,7 @@ func (f *fakeCluster) nodeFingerprints(context.Context) (map[string][]string, er
 	for from, sends := range f.nodes {
 		for to, accepts := range f.nodes {
 			if !slices.Contains(accepts, sends[0]) {
-				f.t.Errorf("%s does not understand %s", to, from)
+				f.t.Errorf("%s cannot decrypt gossip from %s", to, from)
 			}
 		}
 	}
@@ -92,7 +92,7 @@ func TestGossipRotationResumesAfterAnyInterruption(t *testing.T) {
 			}
 		}
 		if err != nil || len(f.ring.keys) != 1 || f.ring.keys[0] == old || f.ring.newFingerprint != "" {
-			t.Fatalf("cut off after %d calls: %v, %d keys, to %q", calls, err, len(f.ring.keys), f.ring.newFingerprint)
+			t.Fatalf("interrupted after %d calls: got error %v, %d keys and new fingerprint %q; want one new key", calls, err, len(f.ring.keys), f.ring.newFingerprint)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func TestGossipRotationRejectsInconsistentSecret(t *testing.T) {
 	a, b := generateKey(), generateKey()
 	for _, ring := range []gossipKeyring{{}, {keys: []string{a, b}}, {keys: []string{a}, newFingerprint: fingerprint(b)}} {
 		if _, _, err := ring.nextStep(generateKey); err == nil || !strings.Contains(err.Error(), "secret kith-gossip ") {
-			t.Errorf("%d keys, to %q: %v", len(ring.keys), ring.newFingerprint, err)
+			t.Errorf("%d keys, new fingerprint %q: got %v, want an error about the Secret", len(ring.keys), ring.newFingerprint, err)
 		}
 	}
 }

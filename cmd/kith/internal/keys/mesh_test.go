@@ -28,7 +28,7 @@ func TestAcceptUsesKeyReportedByAgent(t *testing.T) {
 		"no answer": {Node: "n2", Error: "away"}, "another node's": report("n1", key), "no key": report("n2", "x"),
 	} {
 		if _, patch, err := acceptKeyPatch(node, n); err == nil {
-			t.Errorf("%s: %s", name, patch)
+			t.Errorf("%s: got patch %s, want an error", name, patch)
 		}
 	}
 }
@@ -38,6 +38,6 @@ func TestRotationKeepsAcceptedKeys(t *testing.T) {
 	secret := &corev1.Secret{Data: map[string][]byte{gossipField: []byte("a"), "node.n2": []byte("u2 key")}}
 	setKeyring(secret, gossipKeyring{keys: []string{"b"}})
 	if string(secret.Data["node.n2"]) != "u2 key" || string(secret.Data[gossipField]) != "b\n" {
-		t.Errorf("the Secret holds %q", secret.Data)
+		t.Errorf("got Secret data %q, want the new gossip key and the accepted signing key", secret.Data)
 	}
 }

@@ -99,7 +99,7 @@ func TestFlannelCanBeMigrated(t *testing.T) {
 	s := cleanCluster()
 	withFlannel(s)
 	if r := s.evaluate().Without(CodeMigrationRequired); !r.Passed || !slices.Equal(r.Previous.Interfaces, []string{"flannel.1"}) {
-		t.Errorf("%+v, %+v", r, r.Previous)
+		t.Errorf("got report %+v with plugin %+v, want it to pass with interface flannel.1", r, r.Previous)
 	}
 }
 
