@@ -26,7 +26,7 @@ func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
 	}
 }
 
-// path describes a tunnel by the hub that relays it, if any.
+// formatPath returns "direct", or names the hub via, which relays the tunnel.
 func path(via string) string {
 	if via == "" {
 		return "direct"

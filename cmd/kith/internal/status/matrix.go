@@ -14,20 +14,21 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// pair is how one node reaches another: what `kith status --matrix -o json` prints a list of.
+// nodePair describes the connectivity from one node to another. `kith status --matrix -o json` prints a list of them.
 type pair struct {
 	From   string         `json:"from"`
 	To     string         `json:"to"`
 	Gossip agentapi.State `json:"gossip"`
-	// LastHandshake is zero if there was none yet.
+	// LastHandshake is the time of the latest WireGuard handshake, or zero if there has been none.
 	LastHandshake time.Time `json:"lastHandshake"`
-	// Probes is what probes through the tunnel say; absent while nobody probes.
+	// Probes holds the results of probing through the tunnel. It is nil if the tunnel is not probed.
 	Probes *agentapi.Way `json:"probes,omitempty"`
 	// Via is the hub that relays the tunnel; absent if the path is direct.
 	Via string `json:"via,omitempty"`
 }
 
-// Pairs has a pair for each two nodes of which the first answers, in order.
+// Pairs returns the connectivity from each responding node to every other node that it reports on, sorted by node
+// names.
 func Pairs(nodes []cluster.NodeStatus) []pair {
 	out := []pair{}
 	for _, n := range nodes {
@@ -67,12 +68,13 @@ func pairsFrom(r agentapi.Report) []pair {
 	return out
 }
 
-// good is true for a pair that nobody need look at.
+// healthy reports whether the destination is alive in gossip, responds to probes without loss, and has a known path
+// MTU.
 func (p pair) good() bool {
 	return p.Gossip == agentapi.Alive && p.Probes != nil && p.Probes.Loss == 0 && p.Probes.SilentSince.IsZero() && p.Probes.MTU > 0
 }
 
-// PrintMatrix writes a line for each pair. Of a large cluster only those that are not good are listed.
+// PrintMatrix writes a line for each pair of nodes. In a large cluster, it omits the healthy pairs.
 func PrintMatrix(w io.Writer, c Cluster, now time.Time) {
 	all := Pairs(c.Nodes)
 	shown := all
@@ -101,7 +103,7 @@ func (p pair) roundTrip(now time.Time) string {
 	return p.Probes.RoundTrip.Round(10 * time.Microsecond).String()
 }
 
-// lasting is how long ago something began.
+// formatElapsed formats the time elapsed since t, such as "35s".
 func lasting(t, now time.Time) string { return strings.TrimSuffix(since(t, now), " ago") }
 
 func (p pair) path() string {

@@ -23,13 +23,14 @@ const (
 	codeGossipMemberDown    agentapi.Code = "GossipMemberDown"
 	codeKeyRotationWaiting  agentapi.Code = "KeyRotationWaiting"
 	codeProblemsOmitted     agentapi.Code = "ProblemsOmitted"
-	codeUnclassified        agentapi.Code = "Unclassified" // plain text from an older agent
+	codeUnclassified        agentapi.Code = "Unclassified" // a problem that an older agent reports as plain text
 )
 
 const (
-	// joinTime is how long a new agent may take to join gossip and set up its tunnels.
+	// joinGracePeriod is how long a new agent may take to join gossip and set up its tunnels.
 	joinTime = 30 * time.Second
-	// silenceTime is how long probes may go unanswered, for example while an agent restarts.
+	// probeGracePeriod is how long probes may go unanswered before that is a problem, for example while an agent
+	// restarts.
 	silenceTime = 10 * time.Second
 )
 
@@ -39,7 +40,7 @@ type Problem struct {
 	Nodes []string `json:"nodes"`
 }
 
-// problems returns each distinct problem once, errors first.
+// collectProblems returns each distinct problem of the nodes once, errors first.
 func problems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 	joined := map[string]bool{}
 	for _, n := range nodes {
@@ -63,7 +64,8 @@ func problems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 	return all
 }
 
-// clock returns the time on a node, to which the times in its report refer. Older agents do not report it.
+// nodeClock returns the node's own time, to which the timestamps in its report refer. It returns now for older agents,
+// which do not report their time.
 func clock(r *agentapi.Report, now time.Time) time.Time {
 	if r.Audit.Clock.IsZero() {
 		return now
@@ -114,8 +116,8 @@ func agentProblems(n cluster.NodeStatus) []agentapi.Problem {
 	return all
 }
 
-// kubeletProblems reports a container runtime that cannot use Kith although the agent is ready. The agent sees no failure then,
-// because no CNI request reaches it.
+// kubeletProblems reports a container runtime that cannot use Kith although the agent is ready. The agent sees no
+// failure then, because no CNI request reaches it.
 func kubeletProblems(n cluster.NodeStatus, joined map[string]bool) []agentapi.Problem {
 	if n.NetworkError == "" || !joined[n.Node] {
 		return nil

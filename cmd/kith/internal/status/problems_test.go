@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// TestProblems changes how n1 and n2 see n3. Each fault is listed once, and only errors make the cluster unhealthy.
+// TestFaultsAreListedOnceWithSeverity varies what n1 and n2 report about n3. It checks that each fault is listed once,
+// and that only errors make the cluster unhealthy.
 func TestProblems(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	diagnose := func(r *agentapi.Report, code agentapi.Code, severity agentapi.Severity) {

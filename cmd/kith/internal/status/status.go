@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// Cluster is the status of all nodes: what `kith status -o json` prints.
+// Cluster is the status of all nodes, as printed by `kith status -o json`.
 type Cluster struct {
-	// Ready is true if every node is.
+	// Ready is true if every node is ready.
 	Ready bool                 `json:"ready"`
 	Nodes []cluster.NodeStatus `json:"nodes"`
 	// Healthy is true if every node is ready and no problem is an error.

@@ -26,7 +26,7 @@ func TestMatrix(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	one, two := report("node-1"), report("node-2")
 	one.Members = append(one.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive}, agentapi.Member{Node: "node-3", State: agentapi.Alive}, agentapi.Member{Node: "node-4", State: agentapi.Dead})
-	// A node may have more than one peer: the latest handshake counts.
+	// A node can have several WireGuard peer entries. The latest handshake is shown.
 	one.Peers = []agentapi.Peer{{Node: "node-2", LastHandshake: now.Add(-40 * time.Second)}, {Node: "node-2"}, {Node: "node-3"}}
 	one.Ways = []agentapi.Way{{Node: "node-2", RoundTrip: 1234567, Loss: 0.05, MTU: 1440},
 		{Node: "node-3", Loss: 1, MTU: 1296, SilentSince: now.Add(-35 * time.Second)}}

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// fault is a set of things that are wrong with a path.
+// pathFault is a bit set of faults on the path from one node to another.
 type fault int
 
 const (
@@ -28,7 +28,7 @@ const (
 	relayed
 )
 
-// mesh returns the full and the summarized status of a cluster.
+// meshStatus returns the status of a cluster of size nodes, built from full reports and from summaries.
 func mesh(size int, now time.Time, faults func(from, to int) fault) (full, summary Cluster) {
 	var reports, summaries []cluster.NodeStatus
 	for from := range size {
@@ -72,7 +72,8 @@ func printed(c Cluster, now time.Time) string {
 	return out.String()
 }
 
-// TestSummaryShowsTheSame: within its limit, a summary gives the same table and problems as the full reports.
+// TestSummaryPrintsSameAsFullReport checks that, up to MaxSummaryPeers nodes, summaries give the same table and
+// problems as full reports.
 func TestSummaryShowsTheSame(t *testing.T) {
 	now := time.Now()
 	for seed := range uint64(50) {
@@ -98,7 +99,8 @@ func TestSummaryTable(t *testing.T) {
 	kithtest.Golden(t, "testdata/summary.txt", printed(summary, now))
 }
 
-// TestSummaryOfAnOutageIsLinear: when no node reaches any other, each report still has a bounded size.
+// TestSummarySizeIsBoundedDuringOutage checks that each node's summary has a bounded size even if no node reaches any
+// other.
 func TestSummaryOfAnOutageIsLinear(t *testing.T) {
 	now := time.Now()
 	perNode := func(size int) int {
@@ -114,7 +116,8 @@ func TestSummaryOfAnOutageIsLinear(t *testing.T) {
 	}
 }
 
-// TestSummaryPrefersMeshFaults: nodes that are down, or that do not run Kith, do not hide a path that is broken.
+// TestSummaryPrefersMeshFaults checks that nodes that are down, or do not run Kith, do not crowd a broken path out of
+// the summary.
 func TestSummaryPrefersMeshFaults(t *testing.T) {
 	now := time.Now()
 	for _, broken := range []fault{silent, noTunnel, dead} {

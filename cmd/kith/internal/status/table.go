@@ -14,10 +14,10 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// maxPeerLines bounds the table of peers, which grows with the square of the number of nodes.
+// maxPeerLines limits the length of the peer table, which grows with the square of the number of nodes.
 const maxPeerLines = 100
 
-// Print writes the human form of a status.
+// Print writes the cluster's status in human-readable form.
 func Print(w io.Writer, all Cluster, now time.Time) {
 	printNodes(w, all.Nodes, now)
 	printPeers(w, all.Nodes, now)
@@ -44,7 +44,7 @@ func printNodes(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	_ = t.Flush()
 }
 
-// policies is how many there are, and how many of them are in audit mode.
+// formatPolicyCount formats the number of policies, and the number of those in audit mode.
 func policies(r *agentapi.Report) string {
 	if r.Audit.Policies == 0 {
 		return strconv.Itoa(r.Policies)
@@ -80,7 +80,7 @@ func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 
 func summarized(n cluster.NodeStatus) bool { return n.Report != nil && n.Report.Summary != nil }
 
-// totals adds up the nodes' counts of tunnels and paths.
+// sumTotals adds up the nodes' counts of tunnels and paths.
 func totals(nodes []cluster.NodeStatus) agentapi.Summary {
 	sum := agentapi.Summary{Relayed: map[string]int{}}
 	for _, n := range nodes {
@@ -113,7 +113,8 @@ func device(d agentapi.Device) string {
 	return fmt.Sprintf("%s (%s)", d.Name, d.Kind)
 }
 
-// keys is the generation of a node's keys and, while it changes, the one that all traffic of the node is in.
+// formatKeyGeneration formats a node's WireGuard key generation. During a rotation it adds the settled generation,
+// which is the one that the node uses with all live peers.
 func keys(k agentapi.Keys) string {
 	switch {
 	case k.Generation == 0:

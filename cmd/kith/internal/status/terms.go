@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// printTerms says which policies are enforced for a time only, and where nodes say different things of one, which nodes.
+// printEnforcementWindows lists the policies that are enforced only during a time window. If nodes disagree about a
+// policy, each line names the nodes that it applies to.
 func printTerms(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 	lines, answers := map[string][]string{}, 0
 	for _, n := range nodes {

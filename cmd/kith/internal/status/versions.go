@@ -12,13 +12,13 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// Versions are this program's and the agents'.
+// Versions holds the versions of the CLI and of the agents.
 type Versions struct {
 	Client string         `json:"client"`
 	Agents []AgentVersion `json:"agents,omitempty"`
 }
 
-// AgentVersion has either the version of a node's agent or the reason why there is none.
+// AgentVersion holds the version of a node's agent, or the error that prevented reading it.
 type AgentVersion struct {
 	Node    string `json:"node"`
 	Version string `json:"version,omitempty"`
@@ -37,7 +37,7 @@ func VersionsOf(nodes []cluster.NodeStatus) (out []AgentVersion) {
 	return out
 }
 
-// Write writes the versions in a format.
+// Write writes the versions to w in the given output format.
 func (v Versions) Write(w io.Writer, format output.Format) error {
 	if format.Structured() {
 		return format.Write(w, v)
@@ -45,7 +45,7 @@ func (v Versions) Write(w io.Writer, format output.Format) error {
 	return output.Buffered(w, v.Print)
 }
 
-// Print writes a line for each version, with the nodes that have it.
+// Print writes a line for each version, with the nodes that run it.
 func (v Versions) Print(w io.Writer) error {
 	nodes := map[string][]string{}
 	for _, a := range v.Agents {
