@@ -11,7 +11,7 @@ import (
 
 // printEncryption summarizes which traffic between the reporting nodes is encrypted, and which hubs relay it.
 func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
-	sum := totals(nodes)
+	sum := sumTotals(nodes)
 	tunnels, covered, relayed := sum.Tunnels, sum.NodeTrafficEncrypted, sum.Relayed
 	switch {
 	case tunnels == 0:
@@ -27,7 +27,7 @@ func printEncryption(w io.Writer, nodes []cluster.NodeStatus) {
 }
 
 // formatPath returns "direct", or names the hub via, which relays the tunnel.
-func path(via string) string {
+func formatPath(via string) string {
 	if via == "" {
 		return "direct"
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // nodePair describes the connectivity from one node to another. `kith status --matrix -o json` prints a list of them.
-type pair struct {
+type nodePair struct {
 	From   string         `json:"from"`
 	To     string         `json:"to"`
 	Gossip agentapi.State `json:"gossip"`
@@ -29,39 +29,39 @@ type pair struct {
 
 // Pairs returns the connectivity from each responding node to every other node that it reports on, sorted by node
 // names.
-func Pairs(nodes []cluster.NodeStatus) []pair {
-	out := []pair{}
+func Pairs(nodes []cluster.NodeStatus) []nodePair {
+	out := []nodePair{}
 	for _, n := range nodes {
 		if n.Report != nil {
 			out = append(out, pairsFrom(*n.Report)...)
 		}
 	}
-	slices.SortFunc(out, func(a, b pair) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
+	slices.SortFunc(out, func(a, b nodePair) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To)) })
 	return out
 }
 
-func pairsFrom(r agentapi.Report) []pair {
-	to := map[string]*pair{}
-	reach := func(node string) *pair {
+func pairsFrom(r agentapi.Report) []nodePair {
+	to := map[string]*nodePair{}
+	pairTo := func(node string) *nodePair {
 		if to[node] == nil {
-			to[node] = &pair{From: r.Node, To: node, Gossip: agentapi.Unknown}
+			to[node] = &nodePair{From: r.Node, To: node, Gossip: agentapi.Unknown}
 		}
 		return to[node]
 	}
 	for _, m := range r.Members {
-		reach(m.Node).Gossip = m.State
+		pairTo(m.Node).Gossip = m.State
 	}
 	for _, p := range r.Peers {
-		reach(p.Node).Via = p.Via
-		if met := &reach(p.Node).LastHandshake; met.Before(p.LastHandshake) {
-			*met = p.LastHandshake
+		pairTo(p.Node).Via = p.Via
+		if latest := &pairTo(p.Node).LastHandshake; latest.Before(p.LastHandshake) {
+			*latest = p.LastHandshake
 		}
 	}
 	for _, p := range r.Ways {
-		reach(p.Node).Probes = &p
+		pairTo(p.Node).Probes = &p
 	}
 	delete(to, r.Node)
-	var out []pair
+	var out []nodePair
 	for _, p := range to {
 		out = append(out, *p)
 	}
@@ -70,7 +70,7 @@ func pairsFrom(r agentapi.Report) []pair {
 
 // healthy reports whether the destination is alive in gossip, responds to probes without loss, and has a known path
 // MTU.
-func (p pair) good() bool {
+func (p nodePair) healthy() bool {
 	return p.Gossip == agentapi.Alive && p.Probes != nil && p.Probes.Loss == 0 && p.Probes.SilentSince.IsZero() && p.Probes.MTU > 0
 }
 
@@ -79,24 +79,24 @@ func PrintMatrix(w io.Writer, c Cluster, now time.Time) {
 	all := Pairs(c.Nodes)
 	shown := all
 	if len(all) > maxPeerLines {
-		shown = slices.DeleteFunc(slices.Clone(all), pair.good)
+		shown = slices.DeleteFunc(slices.Clone(all), nodePair.healthy)
 		fmt.Fprintf(w, "%d of %d pairs are healthy and not listed: use -o json, or --local on a node.\n\n", len(all)-len(shown), len(all))
 	}
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	output.Row(t, "FROM", "TO", "GOSSIP", "LAST HANDSHAKE", "ROUND TRIP", "LOSS", "PATH MTU", "PATH")
 	for _, p := range shown {
-		output.Row(t, p.From, p.To, p.Gossip, since(p.LastHandshake, now), p.roundTrip(now), p.loss(), p.mtu(), p.path())
+		output.Row(t, p.From, p.To, p.Gossip, formatAge(p.LastHandshake, now), p.roundTripCell(now), p.lossCell(), p.mtuCell(), p.pathCell())
 	}
 	_ = t.Flush()
 	printProblems(w, c.Problems)
 }
 
-func (p pair) roundTrip(now time.Time) string {
+func (p nodePair) roundTripCell(now time.Time) string {
 	switch {
 	case p.Probes == nil:
 		return "-"
 	case !p.Probes.SilentSince.IsZero():
-		return "no response for " + lasting(p.Probes.SilentSince, now)
+		return "no response for " + formatElapsed(p.Probes.SilentSince, now)
 	case p.Probes.RoundTrip == 0:
 		return "-"
 	}
@@ -104,23 +104,23 @@ func (p pair) roundTrip(now time.Time) string {
 }
 
 // formatElapsed formats the time elapsed since t, such as "35s".
-func lasting(t, now time.Time) string { return strings.TrimSuffix(since(t, now), " ago") }
+func formatElapsed(t, now time.Time) string { return strings.TrimSuffix(formatAge(t, now), " ago") }
 
-func (p pair) path() string {
+func (p nodePair) pathCell() string {
 	if p.Via == "" && p.LastHandshake.IsZero() {
 		return "-"
 	}
-	return path(p.Via)
+	return formatPath(p.Via)
 }
 
-func (p pair) loss() string {
+func (p nodePair) lossCell() string {
 	if p.Probes == nil {
 		return "-"
 	}
 	return fmt.Sprintf("%.0f%%", 100*p.Probes.Loss)
 }
 
-func (p pair) mtu() string {
+func (p nodePair) mtuCell() string {
 	if p.Probes == nil || p.Probes.MTU == 0 {
 		return "-"
 	}

@@ -28,10 +28,10 @@ const (
 
 const (
 	// joinGracePeriod is how long a new agent may take to join gossip and set up its tunnels.
-	joinTime = 30 * time.Second
+	joinGracePeriod = 30 * time.Second
 	// probeGracePeriod is how long probes may go unanswered before that is a problem, for example while an agent
 	// restarts.
-	silenceTime = 10 * time.Second
+	probeGracePeriod = 10 * time.Second
 )
 
 // Problem is a problem with all nodes that observe it.
@@ -41,10 +41,10 @@ type Problem struct {
 }
 
 // collectProblems returns each distinct problem of the nodes once, errors first.
-func problems(nodes []cluster.NodeStatus, now time.Time) []Problem {
+func collectProblems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 	joined := map[string]bool{}
 	for _, n := range nodes {
-		if n.Ready() && clock(n.Report, now).Sub(n.Report.Started) >= joinTime {
+		if n.Ready() && nodeClock(n.Report, now).Sub(n.Report.Started) >= joinGracePeriod {
 			joined[n.Node] = true
 		}
 	}
@@ -66,7 +66,7 @@ func problems(nodes []cluster.NodeStatus, now time.Time) []Problem {
 
 // nodeClock returns the node's own time, to which the timestamps in its report refer. It returns now for older agents,
 // which do not report their time.
-func clock(r *agentapi.Report, now time.Time) time.Time {
+func nodeClock(r *agentapi.Report, now time.Time) time.Time {
 	if r.Audit.Clock.IsZero() {
 		return now
 	}
@@ -145,14 +145,14 @@ func peerProblems(r *agentapi.Report, joined map[string]bool, now time.Time) (al
 	for _, path := range pairsFrom(*r) {
 		p := agentapi.Problem{Severity: agentapi.SeverityError, Object: "node " + path.To, Effect: "Its pods are unreachable from the reporting node."}
 		bothUp := joined[r.Node] && joined[path.To]
-		silent := path.Probes != nil && !path.Probes.SilentSince.IsZero()
+		unresponsive := path.Probes != nil && !path.Probes.SilentSince.IsZero()
 		switch {
 		case explained[p.Object]:
 			continue
 		case bothUp && !hasTunnel[path.To]:
 			p.Code, p.Detail = codeTunnelMissing, "its agent is ready, but there is no WireGuard tunnel to it"
 			p.Remedy = "Resolve the other problems reported for that node."
-		case silent && clock(r, now).Sub(path.Probes.SilentSince) >= silenceTime && (bothUp || path.Gossip == agentapi.Alive):
+		case unresponsive && nodeClock(r, now).Sub(path.Probes.SilentSince) >= probeGracePeriod && (bothUp || path.Gossip == agentapi.Alive):
 			p.Code, p.Detail = agentapi.CodePeersSilent, "its agent is running, but does not respond through the WireGuard tunnel"
 			p.Remedy = "Check that firewalls allow both WireGuard ports (by default UDP 51820 and 51821) between the nodes."
 		case path.Gossip != agentapi.Alive:

@@ -13,7 +13,7 @@ import (
 
 // TestFaultsAreListedOnceWithSeverity varies what n1 and n2 report about n3. It checks that each fault is listed once,
 // and that only errors make the cluster unhealthy.
-func TestProblems(t *testing.T) {
+func TestFaultsAreListedOnceWithSeverity(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	diagnose := func(r *agentapi.Report, code agentapi.Code, severity agentapi.Severity) {
 		p := agentapi.Problem{Code: code, Severity: severity, Object: "node n3", Detail: "detail"}
@@ -43,9 +43,9 @@ func TestProblems(t *testing.T) {
 			r.Ways[0].SilentSince = r.Audit.Clock.Add(-time.Second)
 		}},
 	} {
-		nodes := []cluster.NodeStatus{{Node: "n3", Report: new(report("n3"))}}
+		nodes := []cluster.NodeStatus{{Node: "n3", Report: new(healthyReport("n3"))}}
 		for _, name := range []string{"n1", "n2"} {
-			r := report(name)
+			r := healthyReport(name)
 			r.Members, r.Peers, r.Ways = []agentapi.Member{{Node: "n3", State: agentapi.Alive}}, []agentapi.Peer{{Node: "n3"}}, []agentapi.Way{{Node: "n3"}}
 			tt.change(&r)
 			nodes = append(nodes, cluster.NodeStatus{Node: name, Report: &r})
@@ -66,7 +66,7 @@ func TestProblems(t *testing.T) {
 func TestRuntimeWithoutThePluginIsAnError(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for age, wantHealthy := range map[time.Duration]bool{time.Hour: false, time.Second: true} {
-		r := report("n1")
+		r := healthyReport("n1")
 		r.Started, r.Members, r.Peers, r.Ways = now.Add(-age), nil, nil, nil
 		c := New([]cluster.NodeStatus{{Node: "n1", Report: &r, NetworkError: "NetworkReady=false"}}, now)
 		if c.Healthy != wantHealthy {

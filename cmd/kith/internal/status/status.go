@@ -21,7 +21,7 @@ type Cluster struct {
 
 // New summarizes the nodes' reports.
 func New(nodes []cluster.NodeStatus, now time.Time) Cluster {
-	all := Cluster{Ready: len(nodes) > 0, Nodes: nodes, Problems: problems(nodes, now)}
+	all := Cluster{Ready: len(nodes) > 0, Nodes: nodes, Problems: collectProblems(nodes, now)}
 	for _, n := range nodes {
 		all.Ready = all.Ready && n.Ready()
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func report(node string) agentapi.Report {
+func healthyReport(node string) agentapi.Report {
 	return agentapi.Report{Node: node, Version: "v1.2.3", Ready: true,
 		Device:     agentapi.Device{Name: "kith0", Kind: "kernel", MTU: 1440, Port: 51820, PublicKey: "k="},
 		Members:    []agentapi.Member{{Node: node, Address: netip.MustParseAddr("192.0.2.1"), State: agentapi.Alive}},
@@ -22,16 +22,16 @@ func report(node string) agentapi.Report {
 		Apply: agentapi.Apply{Duration: 1234567, Writes: 10, Transactions: 2}}
 }
 
-func TestMatrix(t *testing.T) {
+func TestPrintMatrixMatchesGolden(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
-	one, two := report("node-1"), report("node-2")
+	one, two := healthyReport("node-1"), healthyReport("node-2")
 	one.Members = append(one.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive}, agentapi.Member{Node: "node-3", State: agentapi.Alive}, agentapi.Member{Node: "node-4", State: agentapi.Dead})
 	// A node can have several WireGuard peer entries. The latest handshake is shown.
 	one.Peers = []agentapi.Peer{{Node: "node-2", LastHandshake: now.Add(-40 * time.Second)}, {Node: "node-2"}, {Node: "node-3"}}
 	one.Ways = []agentapi.Way{{Node: "node-2", RoundTrip: 1234567, Loss: 0.05, MTU: 1440},
 		{Node: "node-3", Loss: 1, MTU: 1296, SilentSince: now.Add(-35 * time.Second)}}
 	two.Peers = []agentapi.Peer{{Node: "node-1", LastHandshake: now}}
-	many := report("node-1")
+	many := healthyReport("node-1")
 	for n := range maxPeerLines + 1 {
 		name := fmt.Sprintf("other-%03d", n)
 		many.Members = append(many.Members, agentapi.Member{Node: name, State: agentapi.Alive})
@@ -50,9 +50,9 @@ func TestMatrix(t *testing.T) {
 	}
 }
 
-func TestTable(t *testing.T) {
+func TestPrintMatchesGolden(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
-	good, bad, fresh := report("node-1"), report("node-2"), report("node-3")
+	good, bad, fresh := healthyReport("node-1"), healthyReport("node-2"), healthyReport("node-3")
 	good.Apply.At = now.Add(-90 * time.Second)
 	good.Peers = []agentapi.Peer{
 		{Node: "node-2", Endpoint: netip.MustParseAddrPort("192.0.2.2:51820"), PresharedKey: "agreed", LastHandshake: now.Add(-40 * time.Second), RxBytes: 1 << 20, TxBytes: 1500},
@@ -71,11 +71,11 @@ func TestTable(t *testing.T) {
 	bad.Audit.Terms = []agentapi.Term{{Policy: "shop/closed", Until: now.Add(time.Minute)}, {Policy: "shop/open", From: now.Add(time.Hour)}}
 	bad.Audit.Clock = now.Add(time.Minute)
 	fresh.Problems = []string{"policy ns/p: ingress[0].ports[1].endPort: is below port"}
-	many := report("node-1")
+	many := healthyReport("node-1")
 	many.Peers = slices.Repeat([]agentapi.Peer{{Node: "node-2"}}, maxPeerLines+1)
 	many.Members = append(many.Members, agentapi.Member{Node: "node-2", State: agentapi.Alive})
 	tests := map[string][]cluster.NodeStatus{
-		"ready": {{Node: "node-1", Report: new(report("node-1"))}},
+		"ready": {{Node: "node-1", Report: new(healthyReport("node-1"))}},
 		"trouble": {{Node: "node-1", Report: &good}, {Node: "node-2", Report: &bad}, {Node: "node-3", Report: &fresh},
 			{Node: "node-4", Pod: "kith-x", Error: "exec in pod kith-x: timed out after 10s"}},
 		"many":  {{Node: "node-1", Report: &many}},
@@ -90,16 +90,16 @@ func TestTable(t *testing.T) {
 	}
 }
 
-func TestWords(t *testing.T) {
+func TestAgeAndByteFormatting(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for want, d := range map[string]time.Duration{"now": 0, "1s ago": time.Second, "119s ago": 119 * time.Second,
 		"2m ago": 2 * time.Minute, "119m ago": 119 * time.Minute, "2h ago": 2 * time.Hour, "2d ago": 50 * time.Hour} {
-		if got := since(now.Add(-d), now); got != want {
+		if got := formatAge(now.Add(-d), now); got != want {
 			t.Errorf("since %s: %q, want %q", d, got, want)
 		}
 	}
 	for want, n := range map[string]int64{"0 B": 0, "1023 B": 1023, "1.0 KiB": 1024, "1.5 MiB": 3 << 19, "8.0 EiB": 1<<63 - 1} {
-		if got := size(n); got != want {
+		if got := formatBytes(n); got != want {
 			t.Errorf("size %d: %q, want %q", n, got, want)
 		}
 	}

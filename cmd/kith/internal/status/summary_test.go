@@ -17,22 +17,22 @@ import (
 )
 
 // pathFault is a bit set of faults on the path from one node to another.
-type fault int
+type pathFault int
 
 const (
-	dead fault = 1 << iota
-	noTunnel
-	silent
-	diagnosed
-	lossy
-	relayed
+	faultGossipDead pathFault = 1 << iota
+	faultNoTunnel
+	faultUnresponsive
+	faultDiagnosed
+	faultPacketLoss
+	faultRelayed
 )
 
 // meshStatus returns the status of a cluster of size nodes, built from full reports and from summaries.
-func mesh(size int, now time.Time, faults func(from, to int) fault) (full, summary Cluster) {
+func meshStatus(size int, now time.Time, faults func(from, to int) pathFault) (full, summary Cluster) {
 	var reports, summaries []cluster.NodeStatus
 	for from := range size {
-		r := report(fmt.Sprintf("n%03d", from))
+		r := healthyReport(fmt.Sprintf("n%03d", from))
 		for to := range size {
 			if to != from {
 				addPath(&r, fmt.Sprintf("n%03d", to), faults(from, to), now)
@@ -44,29 +44,29 @@ func mesh(size int, now time.Time, faults func(from, to int) fault) (full, summa
 	return New(reports, now), New(summaries, now)
 }
 
-func addPath(r *agentapi.Report, to string, f fault, now time.Time) {
+func addPath(r *agentapi.Report, to string, f pathFault, now time.Time) {
 	m, p, w := agentapi.Member{Node: to, State: agentapi.Alive}, agentapi.Peer{Node: to, LastHandshake: now}, agentapi.Way{Node: to, MTU: 1440}
-	if f&dead != 0 {
+	if f&faultGossipDead != 0 {
 		m.State = agentapi.Dead
 	}
-	if f&silent != 0 {
+	if f&faultUnresponsive != 0 {
 		w.SilentSince = now.Add(-time.Minute)
 	}
-	if f&lossy != 0 {
+	if f&faultPacketLoss != 0 {
 		w.Loss = 0.1
 	}
-	if f&relayed != 0 {
+	if f&faultRelayed != 0 {
 		p.Via, p.NodeTrafficEncrypted, w.MTU = "n000", true, 1360
 	}
-	if f&diagnosed != 0 {
+	if f&faultDiagnosed != 0 {
 		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodePeersSilent, Severity: agentapi.SeverityError, Object: "node " + to})
 	}
-	if r.Members = append(r.Members, m); f&noTunnel == 0 {
+	if r.Members = append(r.Members, m); f&faultNoTunnel == 0 {
 		r.Peers, r.Ways = append(r.Peers, p), append(r.Ways, w)
 	}
 }
 
-func printed(c Cluster, now time.Time) string {
+func printToString(c Cluster, now time.Time) string {
 	var out strings.Builder
 	Print(&out, c, now)
 	return out.String()
@@ -74,18 +74,18 @@ func printed(c Cluster, now time.Time) string {
 
 // TestSummaryPrintsSameAsFullReport checks that, up to MaxSummaryPeers nodes, summaries give the same table and
 // problems as full reports.
-func TestSummaryShowsTheSame(t *testing.T) {
+func TestSummaryPrintsSameAsFullReport(t *testing.T) {
 	now := time.Now()
 	for seed := range uint64(50) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		full, summary := mesh(agentapi.MaxSummaryPeers, now, func(_, _ int) fault {
+		full, summary := meshStatus(agentapi.MaxSummaryPeers, now, func(_, _ int) pathFault {
 			if random.IntN(8) > 0 {
 				return 0
 			}
-			return fault(random.IntN(int(2 * relayed)))
+			return pathFault(random.IntN(int(2 * faultRelayed)))
 		})
 		lines := func(c Cluster) []string {
-			return slices.DeleteFunc(strings.Split(printed(c, now), "\n"), func(line string) bool { return strings.Contains(line, " use -") })
+			return slices.DeleteFunc(strings.Split(printToString(c, now), "\n"), func(line string) bool { return strings.Contains(line, " use -") })
 		}
 		if diff := cmp.Diff(lines(full), lines(summary)); diff != "" || full.Healthy != summary.Healthy {
 			t.Fatalf("seed %d: %s", seed, diff)
@@ -93,20 +93,22 @@ func TestSummaryShowsTheSame(t *testing.T) {
 	}
 }
 
-func TestSummaryTable(t *testing.T) {
+func TestSummaryTableMatchesGolden(t *testing.T) {
 	now := time.Now()
-	_, summary := mesh(3, now, func(from, to int) fault { return [3][3]fault{{1: silent, 2: lossy}, {2: relayed}}[from][to] })
-	kithtest.Golden(t, "testdata/summary.txt", printed(summary, now))
+	_, summary := meshStatus(3, now, func(from, to int) pathFault {
+		return [3][3]pathFault{{1: faultUnresponsive, 2: faultPacketLoss}, {2: faultRelayed}}[from][to]
+	})
+	kithtest.Golden(t, "testdata/summary.txt", printToString(summary, now))
 }
 
 // TestSummarySizeIsBoundedDuringOutage checks that each node's summary has a bounded size even if no node reaches any
 // other.
-func TestSummaryOfAnOutageIsLinear(t *testing.T) {
+func TestSummarySizeIsBoundedDuringOutage(t *testing.T) {
 	now := time.Now()
 	perNode := func(size int) int {
-		_, summary := mesh(size, now, func(_, _ int) fault { return silent | diagnosed })
+		_, summary := meshStatus(size, now, func(_, _ int) pathFault { return faultUnresponsive | faultDiagnosed })
 		text, err := json.Marshal(summary)
-		if err != nil || summary.Healthy || !strings.Contains(printed(summary, now), "warning ProblemsOmitted") {
+		if err != nil || summary.Healthy || !strings.Contains(printToString(summary, now), "warning ProblemsOmitted") {
 			t.Fatalf("%d nodes: error %v, healthy %t, or no warning", size, err, summary.Healthy)
 		}
 		return len(text) / size
@@ -120,14 +122,14 @@ func TestSummaryOfAnOutageIsLinear(t *testing.T) {
 // the summary.
 func TestSummaryPrefersMeshFaults(t *testing.T) {
 	now := time.Now()
-	for _, broken := range []fault{silent, noTunnel, dead} {
-		r := report("a")
+	for _, broken := range []pathFault{faultUnresponsive, faultNoTunnel, faultGossipDead} {
+		r := healthyReport("a")
 		for i := range 2 * agentapi.MaxSummaryPeers {
-			addPath(&r, fmt.Sprint("down-", i), dead|silent, now)
-			addPath(&r, fmt.Sprint("windows-", i), dead|noTunnel, now)
+			addPath(&r, fmt.Sprint("down-", i), faultGossipDead|faultUnresponsive, now)
+			addPath(&r, fmt.Sprint("windows-", i), faultGossipDead|faultNoTunnel, now)
 		}
 		addPath(&r, "z", broken, now)
-		nodes := []cluster.NodeStatus{{Node: "a", Report: new(r.Summarize())}, {Node: "z", Report: new(report("z"))}}
+		nodes := []cluster.NodeStatus{{Node: "a", Report: new(r.Summarize())}, {Node: "z", Report: new(healthyReport("z"))}}
 		if c := New(nodes, now); c.Healthy || c.Problems[0].Object != "node z" {
 			t.Errorf("fault %d: healthy %t, first problem %s", broken, c.Healthy, c.Problems[0])
 		}

@@ -22,7 +22,7 @@ func Print(w io.Writer, all Cluster, now time.Time) {
 	printNodes(w, all.Nodes, now)
 	printPeers(w, all.Nodes, now)
 	printEncryption(w, all.Nodes)
-	printTerms(w, all.Nodes, now)
+	printEnforcementWindows(w, all.Nodes, now)
 	printProblems(w, all.Problems)
 }
 
@@ -38,14 +38,14 @@ func printNodes(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 		// An idle tunnel makes no handshake, so PEERS counts handshakes of any age.
 		s := r.Totals()
 		members, peers := fmt.Sprintf("%d/%d", s.MembersAlive, s.Members), fmt.Sprintf("%d/%d", s.Handshakes, s.Tunnels)
-		output.Row(t, n.Node, yesNo(n), device(r.Device), r.Device.MTU, keys(r.Keys), members, peers,
-			r.Identities, policies(r), r.Subjects, r.Attachments, apply(r.Apply, now), r.Version)
+		output.Row(t, n.Node, formatReady(n), formatDevice(r.Device), r.Device.MTU, formatKeyGeneration(r.Keys), members, peers,
+			r.Identities, formatPolicyCount(r), r.Subjects, r.Attachments, formatLastApply(r.Apply, now), r.Version)
 	}
 	_ = t.Flush()
 }
 
 // formatPolicyCount formats the number of policies, and the number of those in audit mode.
-func policies(r *agentapi.Report) string {
+func formatPolicyCount(r *agentapi.Report) string {
 	if r.Audit.Policies == 0 {
 		return strconv.Itoa(r.Policies)
 	}
@@ -53,9 +53,9 @@ func policies(r *agentapi.Report) string {
 }
 
 func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
-	sum := totals(nodes)
+	sum := sumTotals(nodes)
 	switch {
-	case slices.ContainsFunc(nodes, summarized):
+	case slices.ContainsFunc(nodes, hasSummary):
 		fmt.Fprintf(w, "\n%d tunnels; %d unhealthy and %d degraded paths. To list paths, use --matrix, optionally with --node NODE.\n", sum.Tunnels, sum.Unhealthy, sum.Degraded)
 		return
 	case sum.Tunnels == 0:
@@ -72,16 +72,16 @@ func printPeers(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 			continue
 		}
 		for _, p := range n.Report.Peers {
-			output.Row(t, n.Node, p.Node, endpoint(p), p.Lane, cmp.Or(p.PresharedKey, "unknown"), since(p.LastHandshake, now), size(p.RxBytes), size(p.TxBytes))
+			output.Row(t, n.Node, p.Node, formatEndpoint(p), p.Lane, cmp.Or(p.PresharedKey, "unknown"), formatAge(p.LastHandshake, now), formatBytes(p.RxBytes), formatBytes(p.TxBytes))
 		}
 	}
 	_ = t.Flush()
 }
 
-func summarized(n cluster.NodeStatus) bool { return n.Report != nil && n.Report.Summary != nil }
+func hasSummary(n cluster.NodeStatus) bool { return n.Report != nil && n.Report.Summary != nil }
 
 // sumTotals adds up the nodes' counts of tunnels and paths.
-func totals(nodes []cluster.NodeStatus) agentapi.Summary {
+func sumTotals(nodes []cluster.NodeStatus) agentapi.Summary {
 	sum := agentapi.Summary{Relayed: map[string]int{}}
 	for _, n := range nodes {
 		if n.Report == nil {
@@ -99,14 +99,14 @@ func totals(nodes []cluster.NodeStatus) agentapi.Summary {
 	return sum
 }
 
-func yesNo(n cluster.NodeStatus) string {
+func formatReady(n cluster.NodeStatus) string {
 	if n.Ready() {
 		return "yes"
 	}
 	return "no"
 }
 
-func device(d agentapi.Device) string {
+func formatDevice(d agentapi.Device) string {
 	if d.Kind == "" {
 		return "none"
 	}
@@ -115,7 +115,7 @@ func device(d agentapi.Device) string {
 
 // formatKeyGeneration formats a node's WireGuard key generation. During a rotation it adds the settled generation,
 // which is the one that the node uses with all live peers.
-func keys(k agentapi.Keys) string {
+func formatKeyGeneration(k agentapi.Keys) string {
 	switch {
 	case k.Generation == 0:
 		return "none"
@@ -125,27 +125,27 @@ func keys(k agentapi.Keys) string {
 	return fmt.Sprint(k.Generation)
 }
 
-func endpoint(p agentapi.Peer) string {
+func formatEndpoint(p agentapi.Peer) string {
 	if !p.Endpoint.IsValid() {
 		return "unknown"
 	}
 	if p.Via != "" {
-		return path(p.Via)
+		return formatPath(p.Via)
 	}
 	return p.Endpoint.String()
 }
 
-func apply(a agentapi.Apply, now time.Time) string {
+func formatLastApply(a agentapi.Apply, now time.Time) string {
 	switch {
 	case a.Error != "":
 		return "failed"
 	case a.At.IsZero():
 		return "never"
 	}
-	return fmt.Sprintf("%s, took %s", since(a.At, now), a.Duration.Round(10*time.Microsecond))
+	return fmt.Sprintf("%s, took %s", formatAge(a.At, now), a.Duration.Round(10*time.Microsecond))
 }
 
-func since(t, now time.Time) string {
+func formatAge(t, now time.Time) string {
 	d := now.Sub(t)
 	switch {
 	case t.IsZero():
@@ -162,7 +162,7 @@ func since(t, now time.Time) string {
 	return fmt.Sprintf("%dd ago", int(d.Hours())/24)
 }
 
-func size(bytes int64) string {
+func formatBytes(bytes int64) string {
 	const unit = 1024
 	if bytes < unit {
 		return fmt.Sprintf("%d B", bytes)

@@ -62,14 +62,14 @@ func (v Versions) Print(w io.Writer) error {
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	var silent strings.Builder
+	var unresponsive strings.Builder
 	for _, a := range v.Agents {
 		if a.Error != "" {
-			fmt.Fprintf(&silent, "\n%s is not responding: %s", a.Node, a.Error)
+			fmt.Fprintf(&unresponsive, "\n%s is not responding: %s", a.Node, a.Error)
 		}
 	}
-	if silent.Len() > 0 {
-		fmt.Fprintln(w, silent.String())
+	if unresponsive.Len() > 0 {
+		fmt.Fprintln(w, unresponsive.String())
 	}
 	return nil
 }

@@ -14,17 +14,17 @@ import (
 
 // printEnforcementWindows lists the policies that are enforced only during a time window. If nodes disagree about a
 // policy, each line names the nodes that it applies to.
-func printTerms(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
-	lines, answers := map[string][]string{}, 0
+func printEnforcementWindows(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
+	lines, responding := map[string][]string{}, 0
 	for _, n := range nodes {
 		if n.Report == nil {
 			continue
 		}
-		answers++
-		at := clock(n.Report, now)
+		responding++
+		at := nodeClock(n.Report, now)
 		for _, t := range n.Report.Audit.Terms {
-			if says := (policy.Term{From: t.From, Until: t.Until}).Says(at); says != "" {
-				line := t.Policy + ": " + says
+			if description := (policy.Term{From: t.From, Until: t.Until}).Says(at); description != "" {
+				line := t.Policy + ": " + description
 				lines[line] = append(lines[line], n.Node)
 			}
 		}
@@ -33,7 +33,7 @@ func printTerms(w io.Writer, nodes []cluster.NodeStatus, now time.Time) {
 		fmt.Fprintln(w)
 	}
 	for _, line := range slices.Sorted(maps.Keys(lines)) {
-		if on := lines[line]; len(on) < answers {
+		if on := lines[line]; len(on) < responding {
 			line += ", on " + strings.Join(on, ", ")
 		}
 		fmt.Fprintln(w, line)
