@@ -7,17 +7,18 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Mode says whether a policy is enforced.
+// Mode specifies whether a policy is enforced or only audited.
 type Mode uint8
 
-// The modes. A policy in Audit decides nothing: it is only asked what it would decide.
+// The policy modes. A policy in Audit mode is evaluated and reported, but does not affect traffic.
 const (
-	Unsaid Mode = iota // as its Namespace says of all NetworkPolicies in it, or else enforced
+	Unsaid Mode = iota // no annotation: a NetworkPolicy inherits its Namespace's mode, and the default is Enforce
 	Enforce
 	Audit
 )
 
-// ParseMode reads what the annotation identity.ModeKey says. What is not known enforces.
+// ParseMode parses the value of the identity.ModeKey annotation. For an unrecognized value it returns Enforce and
+// false.
 func ParseMode(text string) (m Mode, known bool) {
 	switch text {
 	case "audit":
@@ -28,20 +29,20 @@ func ParseMode(text string) (m Mode, known bool) {
 	return Enforce, false
 }
 
-// Audits says whether this, on a Namespace, puts its NetworkPolicies into audit mode.
+// Audits reports whether text, the value of a Namespace's mode annotation, puts its NetworkPolicies in audit mode.
 func Audits(text string) bool {
 	m, _ := ParseMode(text)
 	return m == Audit
 }
 
-// InAudit says whether the policy is in audit mode. namespace is what its Namespace says, of NetworkPolicies alone: who owns a
-// namespace has no say in the cluster's policies.
+// InAudit reports whether p is in audit mode. namespace is the value of the mode annotation on p's Namespace. It
+// applies only to NetworkPolicies, so that the owner of a namespace cannot disable a ClusterNetworkPolicy.
 func (p Policy) InAudit(namespace string) bool {
 	return p.Mode == Audit || p.Mode == Unsaid && p.Tier == NetworkPolicy && Audits(namespace)
 }
 
-// SetAside returns the cluster with the policies that are in audit mode at a time, or out of their term, among Audited, and all others
-// among Policies.
+// SetAside returns a copy of c in which Audited holds the policies that are in audit mode or outside their enforcement
+// window at now, and Policies holds the rest.
 func (c Cluster) SetAside(now time.Time) Cluster {
 	all := slices.Concat(c.Policies, c.Audited)
 	c.Policies, c.Audited = nil, nil
@@ -62,8 +63,8 @@ func (c Cluster) AllEnforced() Cluster {
 	return c
 }
 
-// Audit returns what an end of a flow would decide if the policies in audit mode were enforced, and whether that is something else
-// than what it decides now.
+// Audit returns the decision for f in the direction of now, the current decision, if the audited policies were enforced
+// too. It also reports whether that would change the verdict.
 func (c Cluster) Audit(f Flow, now Decision) (would Decision, differs bool) {
 	if len(c.Audited) == 0 {
 		return now, false

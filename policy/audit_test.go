@@ -10,10 +10,11 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestOnlyWhatIsClearlyInAuditModeIsNotEnforced: a word that nobody knows enforces, and a namespace has no say in the cluster's policies.
+// TestInAuditRequiresExactAnnotation checks that an unrecognized mode is enforced, and that a Namespace's mode does not
+// apply to ClusterNetworkPolicies.
 func TestOnlyWhatIsClearlyInAuditModeIsNotEnforced(t *testing.T) {
 	for _, tt := range []struct {
-		policy    string // what its annotation says; "-": it has none
+		policy    string // value of the policy's mode annotation, or "-" if it has none
 		namespace string
 		tier      Tier
 		audit     bool
@@ -33,7 +34,8 @@ func TestOnlyWhatIsClearlyInAuditModeIsNotEnforced(t *testing.T) {
 	}
 }
 
-// TestAuditDecidesBeside: what a policy in audit mode would deny passes, and what it would decide is known, at its own end.
+// TestAuditReportsDenialWithoutEnforcing checks that an audited policy does not block a flow, and that Audit reports
+// the denial only for the direction that the policy covers.
 func TestAuditDecidesBeside(t *testing.T) {
 	c := Cluster{
 		Namespaces: []identity.Namespace{{Name: "a"}, {Name: "b", Mode: "audit"}},

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Contains says whether an address lies in the block and in none of its holes.
+// Contains reports whether a is in the block's CIDR and in none of its exceptions.
 func (b Block) Contains(a netip.Addr) bool {
 	a = a.Unmap()
 	if !b.CIDR.Contains(a) {
@@ -19,9 +19,9 @@ func (b Block) Contains(a netip.Addr) bool {
 	return true
 }
 
-// Behind returns the address by which blocks decide a mesh address of the node: the first of its own of the same family. A
-// mesh address lies in the pods' ranges, of which nobody who writes a block of the nodes' network thinks. A node without an
-// address of the family is decided by the mesh address itself.
+// Behind returns the IP that CIDR rules with the given action match in place of mesh, one of the node's mesh IPs: the
+// node's first IP of the same family, or mesh itself if there is none. Mesh IPs lie in the pod CIDRs, which the author
+// of a rule for the node network would not think to list.
 func (n Node) Behind(mesh netip.Addr, by Action) netip.Addr {
 	for _, a := range n.KnownBy(by) {
 		if a.Is4() == mesh.Is4() {
@@ -31,11 +31,11 @@ func (n Node) Behind(mesh netip.Addr, by Action) netip.Addr {
 	return mesh
 }
 
-// All is every address of the node, those in the mesh, too.
+// All returns all IPs of the node, including its mesh IPs.
 func (n Node) All() []netip.Addr { return slices.Concat(n.Addresses, n.Stated, n.Mesh) }
 
-// KnownBy is the addresses, besides those in the mesh, by which rules of an action know the node. What a Node object names
-// may be made up: then it opens nothing.
+// KnownBy returns the IPs, other than mesh IPs, by which rules with action a match the node. IPs that appear only in
+// the Node's status could be forged, so only Deny rules match them.
 func (n Node) KnownBy(a Action) []netip.Addr {
 	if a == Deny {
 		return slices.Concat(n.Addresses, n.Stated)

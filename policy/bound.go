@@ -9,28 +9,29 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// MaxElements is how many elements a policy may come to where nothing else is configured.
+// MaxElements is the default limit on a policy's size, in estimated nftables set elements.
 const MaxElements = 1 << 16
 
-// MaxRules is how many rules a direction of a policy may have: one takes three bytes to write, and a hundred to keep.
+// MaxRules limits the number of rules in one direction of a policy. An empty rule takes three bytes in a manifest, but
+// about a hundred in memory.
 const MaxRules = 1 << 16
 
-// What a peer counts for that selects: nobody can say how many it will select, and each of them is an element. One that
-// demands no label's value selects, more or less, all the cluster.
+// Estimated set elements for a selector peer, whose real number of matches is not known in advance. A selector that
+// requires no specific label value is broad: it may match most of the cluster.
 const (
 	perSelector = 64
 	perBroad    = 2048
 )
 
-// count is about what rules come to in the kernel and in the agent. A network counts one, and one for each hole; a port
-// counts one; a domain name and what selects nodes or pods 64, or 2,048 where it demands no value of a label. What is
-// selected in the same words again counts nothing, but a rule counts one at least.
+// elementCounter estimates the size of a policy's rules in the kernel and in the agent. A CIDR, each of its exceptions
+// and a port cost one element each. A domain name or a selector costs selectorCost, and a broad selector
+// broadSelectorCost. A repeated selector is free, but every rule costs at least one.
 type count struct {
 	sum  int
 	seen map[string]bool
 }
 
-// add adds a rule unless the sum would be above the limit. It returns what the rule counts.
+// add returns the cost of r, and adds it to the total unless that would exceed limit.
 func (c *count) add(r Rule, limit int) (n int, ok bool) {
 	n = len(r.Ports)
 	fresh := map[string]bool{}
@@ -67,10 +68,10 @@ func (p Peer) weight() int {
 	return perBroad
 }
 
-// demands says that what a selector selects has one of a few values of a label.
+// requiresLabelValue reports whether s matches only objects that have one of a fixed set of values for some label.
 func demands(s labels.Selector) bool {
 	if s == nil {
-		return true // and selects nothing
+		return true // a nil selector matches nothing
 	}
 	requirements, _ := s.Requirements()
 	return slices.ContainsFunc(requirements, func(r labels.Requirement) bool {
@@ -82,7 +83,8 @@ func demands(s labels.Selector) bool {
 	})
 }
 
-// Closed is what stands for a rule that cannot be enforced as it is: one that accepts matches nothing, the others deny all.
+// Closed returns the fail-closed replacement for a rule that cannot be enforced as written. An Accept rule becomes a
+// rule that matches nothing, and a Deny or Pass rule becomes one that denies everything.
 func (r Rule) Closed() Rule {
 	if r.Action == Accept {
 		return Rule{Name: r.Name}
@@ -90,15 +92,16 @@ func (r Rule) Closed() Rule {
 	return Rule{Name: r.Name, Action: Deny, AllPeers: true, AllPorts: true}
 }
 
-// Place is where a rule stands in its policy, and what it counts.
+// Place identifies a rule by its direction and index in a policy, and gives its estimated size in set elements.
 type Place struct {
 	Direction Direction
 	Rule      int
 	Elements  int
 }
 
-// Bounded closes the rules with which the policy would come to more elements than the limit, those of ingress first. What
-// one costs that is closed, the ones behind it have. The policy that it is given stays as it is.
+// Bounded returns a copy of p in which each rule that would exceed limit fails closed (see [Rule.Closed]), and the
+// positions of those rules. Ingress rules are counted first. A rejected rule uses none of the limit, so later rules may
+// still fit.
 func (p Policy) Bounded(limit int) (bounded Policy, closed []Place) {
 	c := count{seen: map[string]bool{}}
 	for _, d := range []struct {

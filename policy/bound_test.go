@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// TestBounded: what is too large closes, and nothing else. An accept that is closed matches nothing, a denial everything.
+// TestBoundedFailsOversizedRulesClosed checks that only rules over the limit are replaced: an Accept rule by one that
+// matches nothing, and a Deny or Pass rule by one that denies everything.
 func TestBounded(t *testing.T) {
 	ports := func(n int) []Port {
 		out := make([]Port, n)

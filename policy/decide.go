@@ -12,46 +12,48 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Cluster is everything that a decision depends on.
+// Cluster is a snapshot of all the state that policy evaluation depends on.
 type Cluster struct {
 	Pods       []identity.Pod
 	Namespaces []identity.Namespace
 	Policies   []Policy
-	Audited    []Policy // those in audit mode: nothing depends on them but what Audit returns
+	Audited    []Policy // policies that are not enforced; only Audit and AllEnforced read them
 	Nodes      []Node
-	Answers    []Answer // what domain names stand for: without any, rules that name domains match nothing
+	Answers    []Answer // DNS answers that pods received; a domain name peer matches only these IPs
 }
 
-// Flow is a connection as its real ends see it: behind every Service, and before the source is masqueraded.
+// Flow is a connection between its real endpoints: after Service DNAT and before masquerading.
 type Flow struct {
 	Source, Destination netip.Addr
 	Protocol            identity.Protocol
-	Port                uint16 // the destination's; protocols without ports: 0
-	// Hairpin says that the source asked a Service, which led to Destination. It matters where both ends are one pod:
-	// what a pod sends to its own address does not leave it.
+	Port                uint16 // destination port, or 0 for a protocol without ports
+	// Hairpin is true if the source connected to a Service that forwarded to Destination. It matters only if source and
+	// destination are the same pod, because traffic to a pod's own IP never leaves the pod.
 	Hairpin bool
 }
 
-// Verdict says whether a flow is allowed, and why. It needs both ends.
+// Verdict is the result of evaluating a flow. The flow is allowed only if both the egress and the ingress decision
+// allow it.
 type Verdict struct {
 	Allowed         bool
 	Egress, Ingress Decision
 }
 
-// Decision is one end's part of a verdict.
+// Decision is the result of evaluating a flow in one direction: egress at the source or ingress at the destination.
 type Decision struct {
 	Direction Direction
 	Allowed   bool
-	Tier      string // of the policies that decided: Admin, NetworkPolicy or Baseline; empty when none did
-	Policy    Name   // the policy whose rule decided; none when no rule did
-	Rule      int    // the index of that rule
-	Reason    string // for people: also which rules passed the flow to the next tier
+	Tier      string // deciding tier: Admin, NetworkPolicy or Baseline; empty if no tier decided
+	Policy    Name   // policy of the deciding rule; zero if no rule decided
+	Rule      int    // index of the deciding rule in Policy
+	Reason    string // human-readable explanation, including any Pass rules that matched
 }
 
-// Decide is the specification: what must happen to a flow.
+// Decide is the reference evaluator: it returns the verdict that the policies of c require for f. Quoted text in this
+// package's comments comes from the Kubernetes documentation of NetworkPolicy and ClusterNetworkPolicy.
 //
-// "For a connection from a source pod to a destination pod to be allowed, both the egress policy on the source pod
-// and the ingress policy on the destination pod need to allow the connection."
+// "For a connection from a source pod to a destination pod to be allowed, both the egress policy on the source pod and
+// the ingress policy on the destination pod need to allow the connection."
 func Decide(c Cluster, f Flow) Verdict {
 	f.Source = c.Shown(f.Source, f.Destination)
 	src, dst := c.podAt(f.Source), c.podAt(f.Destination)
@@ -66,8 +68,9 @@ func Decide(c Cluster, f Flow) Verdict {
 	return v
 }
 
-// ownAddress: "A Pod connecting to its own Pod IP is not subject to CNP. A Pod connecting to a Service IP that the service
-// proxy load-balances back to the same Pod is subject to ClusterNetworkPolicy."
+// selfTrafficVerdict returns the verdict for a pod that connects directly to its own IP. "A Pod connecting to its own
+// Pod IP is not subject to CNP. A Pod connecting to a Service IP that the service proxy load-balances back to the same
+// Pod is subject to ClusterNetworkPolicy."
 func ownAddress() Verdict {
 	const reason = "traffic from a pod to its own IP stays inside the pod: no policy applies"
 	return Verdict{
@@ -77,23 +80,23 @@ func ownAddress() Verdict {
 	}
 }
 
-// end is a flow seen from one of its ends: the subject, whose policies decide here, and the other.
+// flowSide is a flow seen from one endpoint: the subject, whose policies are evaluated, and its peer.
 type end struct {
 	direction Direction
-	subject   *identity.Pod // nil: not a pod
+	subject   *identity.Pod // nil if the endpoint is not a pod
 	address   netip.Addr
-	other     *identity.Pod // nil: not a pod
+	other     *identity.Pod // nil if the peer is not a pod
 	otherAddr netip.Addr
 }
 
-// itself says that a pod talks to itself, through a Service that it serves.
+// isHairpin reports whether the subject is its own peer, which happens when it connects to a Service that it backs.
 func (e end) itself() bool {
 	return e.subject != nil && e.other != nil && e.subject.Key() == e.other.Key()
 }
 
-// decide: "Policy tiers are evaluated in the following order: Admin tier, NetworkPolicy tier, Baseline tier. If a given
-// connection wasn't allowed or denied by any of the tiers, the default kubernetes policy is applied, which says that all
-// pods can communicate with each other."
+// decideSide evaluates f for one direction. "Policy tiers are evaluated in the following order: Admin tier,
+// NetworkPolicy tier, Baseline tier. If a given connection wasn't allowed or denied by any of the tiers, the default
+// kubernetes policy is applied, which says that all pods can communicate with each other."
 func (c Cluster) decide(e end, f Flow) Decision {
 	d := Decision{Direction: e.direction}
 	own := e.subject != nil && c.ownNode(e)
@@ -101,14 +104,14 @@ func (c Cluster) decide(e end, f Flow) Decision {
 	case e.subject == nil:
 		return d.allow(fmt.Sprintf("%s is not a pod: no policy applies", e.address))
 	case own && e.direction == Ingress:
-		// No peer of an ingress rule can select a node, and the kubelet's probes must go on.
+		// Kubelet probes must keep working, and an ingress rule has no way to select a node.
 		return d.allow("a pod's own node may always reach it")
 	}
 	if d = c.rules(d, Admin, e, f); d.decided() {
 		return d
 	}
-	// "v1.NetworkPolicy always makes a final decision for selected pods. Further evaluation only happens for Pods not
-	// selected by a v1.NetworkPolicy."
+	// The ClusterNetworkPolicy API specifies: "v1.NetworkPolicy always makes a final decision for selected pods.
+	// Further evaluation only happens for Pods not selected by a v1.NetworkPolicy."
 	if isolating := c.holding(NetworkPolicy, e); len(isolating) > 0 {
 		return c.isolated(d, isolating, e, f)
 	}
@@ -121,9 +124,8 @@ func (c Cluster) decide(e end, f Flow) Decision {
 	return d.allow(fmt.Sprintf("no policy isolates %s for %s", e.subject.Key(), e.direction))
 }
 
-// rules asks the ClusterNetworkPolicies of a tier, "policies with lower priority values" first, each rule by rule: "a
-// rule that appears at the top would take the highest precedence". The first that matches decides, or passes the flow
-// on.
+// evaluateClusterTier evaluates the ClusterNetworkPolicies of tier t, lowest priority value first and each policy's
+// rules in order. The first matching rule accepts the flow, denies it, or passes it to the next tier.
 func (c Cluster) rules(d Decision, t Tier, e end, f Flow) Decision {
 	for _, p := range c.holding(t, e) {
 		for n, rule := range *p.In(e.direction) {
@@ -141,8 +143,8 @@ func (c Cluster) rules(d Decision, t Tier, e end, f Flow) Decision {
 			}
 			does := describe(p, n, rule, e.direction)
 			if rule.Action == Pass {
-				// "Skips all further ClusterNetworkPolicy rules in the current tier for the selected traffic, and passes
-				// evaluation to the next tier."
+				// The API defines Pass as: "Skips all further ClusterNetworkPolicy rules in the current tier for the
+				// selected traffic, and passes evaluation to the next tier."
 				d.Reason += does + " passes it on, "
 				return d
 			}
@@ -154,16 +156,16 @@ func (c Cluster) rules(d Decision, t Tier, e end, f Flow) Decision {
 	return d
 }
 
-// isolated: "The only allowed connections are those allowed by the rules of some NetworkPolicy that applies to the pod.
-// The effects of those lists combine additively."
+// evaluateNetworkPolicies decides f for a pod that NetworkPolicies isolate. "The only allowed connections are those
+// allowed by the rules of some NetworkPolicy that applies to the pod. The effects of those lists combine additively."
 func (c Cluster) isolated(d Decision, isolating []Policy, e end, f Flow) Decision {
 	d.Tier = NetworkPolicy.String()
 	switch {
 	case e.itself():
 		return d.allow(d.Reason + "a pod may always reach itself")
 	case c.ownNode(e):
-		// "Traffic to and from the node where a Pod is running is always allowed, regardless of the IP address of the Pod
-		// or the node."
+		// The NetworkPolicy documentation specifies: "Traffic to and from the node where a Pod is running is always
+		// allowed, regardless of the IP address of the Pod or the node."
 		return d.allow(d.Reason + "a pod may always reach its own node")
 	}
 	for _, p := range isolating {
@@ -185,7 +187,7 @@ func (d *Decision) allow(reason string) Decision {
 
 func (d Decision) decided() bool { return d.Tier != "" }
 
-// describe names a rule.
+// describeRule returns a human-readable reference to rule n of p, such as "ingress rule 0 of shop/web".
 func describe(p Policy, n int, r Rule, d Direction) string {
 	s := fmt.Sprintf("%s rule %d of %s", d, n, p.Key())
 	if p.Tier != NetworkPolicy {
@@ -193,16 +195,16 @@ func describe(p Policy, n int, r Rule, d Direction) string {
 	}
 	switch {
 	case strings.ContainsFunc(r.Name, func(c rune) bool { return !strconv.IsPrint(c) }):
-		s += fmt.Sprintf(" (%q)", r.Name) // a newline would forge a line of output
+		s += fmt.Sprintf(" (%q)", r.Name) // quoted, because a newline could forge a line of output
 	case r.Name != "":
 		s += fmt.Sprintf(" (%s)", r.Name)
 	}
 	return s
 }
 
-// holding is the policies of a tier that hold for the end's subject in its direction, in the order in which they are
-// asked. "By default, a pod is non-isolated; all connections are allowed. A pod is isolated if there is any NetworkPolicy
-// that both selects the pod and has the direction in its policyTypes."
+// applicablePolicies returns the policies of tier t that select the subject and cover its direction, in evaluation
+// order. "By default, a pod is non-isolated; all connections are allowed. A pod is isolated if there is any
+// NetworkPolicy that both selects the pod and has the direction in its policyTypes."
 func (c Cluster) holding(t Tier, e end) []Policy {
 	ns, _ := c.namespace(e.subject.Namespace)
 	var out []Policy
@@ -215,7 +217,7 @@ func (c Cluster) holding(t Tier, e end) []Policy {
 	return out
 }
 
-// Isolating are the NetworkPolicies that isolate the pod with an address in a direction.
+// Isolating returns the names of the NetworkPolicies that isolate the pod with IP a in direction d.
 func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
 	e := end{direction: d, subject: c.podAt(a)}
 	if e.subject == nil {
@@ -228,37 +230,38 @@ func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
 	return names
 }
 
-// ownNode says whether the other end is the node on which the subject runs.
+// peerIsLocalNode reports whether the peer is the node on which the subject runs.
 func (c Cluster) ownNode(e end) bool {
 	n, ok := c.nodeOf(e.address)
 	return e.other == nil && (onLink(e.otherAddr) || ok && n.has(e.otherAddr))
 }
 
-// onLink says whether an address is only good on a pod's own node, as that of NodeLocal DNSCache: link-local ones are not
-// routed. Those at which clouds serve their machines (169.254.169.0/24) are, for pods.
+// isNodeLocal reports whether a is a link-local IP, such as that of NodeLocal DNSCache. These IPs are not routed, so
+// they belong to the pod's own node. The exception is 169.254.169.0/24, where cloud providers serve instance metadata.
 func onLink(a netip.Addr) bool {
 	clouds := netip.PrefixFrom(netip.AddrFrom4([4]byte{169, 254, 169, 0}), 24)
 	return a.IsLinkLocalUnicast() && !clouds.Contains(a)
 }
 
-// matchRule: "This rule matches traffic only if the traffic matches at least one item in the from list" and "in the
-// ports list"; "if this field is empty or missing, this rule matches all".
+// matchRule reports whether f matches both a peer and a port of r. The translation of API objects turns an empty list
+// of peers or ports into AllPeers or AllPorts.
 func (c Cluster) matchRule(p Policy, r Rule, e end, f Flow) bool {
 	peer := r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool { return c.matchPeer(p, r.Action, peer, e) })
 	port := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) })
 	return peer && port
 }
 
-// maybe says that a rule does not match, but would if a name server had answered the subject that one of the rule's names has
-// the other end's address.
+// couldMatchByDomain reports whether r, which does not match f, would match if the subject had resolved one of the
+// rule's domain names to the peer's IP.
 func (c Cluster) maybe(r Rule, e end, f Flow) bool {
 	return r.NamesDomains() && e.other == nil && (r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool { return matchPort(p, e, f) }))
 }
 
-// matchPeer: a selector selects pods, by their own labels and their namespace's; an ipBlock (or network) contains
-// addresses, also those of pods; a node's mesh address stands for the node's own. Nodes are matched "on the IPs present in
-// the node.Status.Addresses field", as far as rules of the action know nodes by them, and on their mesh addresses. Domain
-// names mean the addresses that name servers answered the subject with.
+// matchPeer reports whether the flow's peer matches one peer entry of a rule with the given action:
+//   - A domain name matches the IPs in DNS answers to the subject.
+//   - A CIDR block matches any IP, including pod IPs. A node's mesh IP is treated as its node IP.
+//   - A node selector matches a node's mesh IPs and the IPs that [Node.KnownBy] returns.
+//   - Pod and namespace selectors match pods by label.
 func (c Cluster) matchPeer(p Policy, by Action, peer Peer, e end) bool {
 	switch {
 	case len(peer.Domains) > 0:
@@ -280,7 +283,8 @@ func (c Cluster) matchPeer(p Policy, by Action, peer Peer, e end) bool {
 	return ok && selects(peer.Namespaces, ns.LabelSet())
 }
 
-// behind is an address as blocks of rules of an action see it.
+// addrForCIDRMatch returns the IP that CIDR rules with the given action compare: the node IP if a is a mesh IP,
+// otherwise a.
 func (c Cluster) behind(a netip.Addr, by Action) netip.Addr {
 	for _, n := range c.Nodes {
 		if slices.Contains(n.Mesh, a) {
@@ -290,7 +294,7 @@ func (c Cluster) behind(a netip.Addr, by Action) netip.Addr {
 	return a
 }
 
-// matchPort: a port belongs to the destination, and so does its name, whichever end decides.
+// matchPort reports whether f matches p. A named port is resolved on the destination pod, for both ingress and egress.
 func matchPort(p Port, e end, f Flow) bool {
 	if p.Protocol != f.Protocol {
 		return false
@@ -307,8 +311,7 @@ func matchPort(p Port, e end, f Flow) bool {
 
 func selects(s labels.Selector, l labels.Labels) bool { return s != nil && s.Matches(l) }
 
-// podAt is the pod that has an address: the newest of those that claim it. A pod whose namespace is not known is
-// nobody.
+// podAt returns the newest pod with IP a. It returns nil if there is none, or if that pod's Namespace is unknown.
 func (c Cluster) podAt(a netip.Addr) *identity.Pod {
 	var found *identity.Pod
 	for i, p := range c.Pods {
@@ -333,7 +336,7 @@ func (c Cluster) namespace(name string) (identity.Namespace, bool) {
 	return c.Namespaces[n], true
 }
 
-// nodeOf is the node on which the pod with an address runs: the one whose pod CIDRs contain it.
+// nodeOf returns the node whose pod CIDRs contain a.
 func (c Cluster) nodeOf(a netip.Addr) (Node, bool) {
 	for _, n := range c.Nodes {
 		if slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) }) {
@@ -343,8 +346,8 @@ func (c Cluster) nodeOf(a netip.Addr) (Node, bool) {
 	return Node{}, false
 }
 
-// Shown is the address under which a source shows itself: what a node sends to another node's pods goes through the
-// mesh and bears its mesh address.
+// Shown returns the source IP that dst sees in traffic from src. A node reaches the pods of other nodes through the
+// mesh, with its mesh IP as the source. Any other src is returned unchanged.
 func (c Cluster) Shown(src, dst netip.Addr) netip.Addr {
 	to, ok := c.nodeOf(dst)
 	if !ok {

@@ -29,7 +29,7 @@ func pod(namespace, name, address string, l map[string]string, ports ...identity
 	return identity.Pod{Namespace: namespace, Name: name, UID: name, Labels: l, Ports: ports, Addresses: []netip.Addr{addr(address)}}
 }
 
-// cluster has a shop and a bar in one namespace and a thief in another.
+// testCluster returns two nodes with the pods shop and bar in namespace coffee, and the pod thief in namespace den.
 func cluster() policy.Cluster {
 	return policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "coffee", Labels: map[string]string{"team": "a"}}, {Name: "den"}},
@@ -49,7 +49,7 @@ func port(first, last uint16) policy.Port {
 	return policy.Port{Protocol: identity.TCP, First: first, Last: last}
 }
 
-// onBar isolates the bar in one direction, with a rule.
+// barPolicy returns a NetworkPolicy that isolates the pod coffee/bar in direction d, with the given rules.
 func onBar(t *testing.T, d policy.Direction, rules ...policy.Rule) policy.Policy {
 	p := policy.Policy{Namespace: "coffee", Name: "bar", Subject: selector(t, "app=bar")}
 	r := policy.Rules(rules)

@@ -8,12 +8,12 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Domain is a domain name as a rule has it, or all names below one: "*.example.com". "'*', the wildcard specifier,
-// matches one or more entire labels."
+// Domain is a domain name in a rule. It may start with a wildcard, as in "*.example.com", which matches one or more
+// entire labels.
 type Domain string
 
-// MakeDomain is the one way to write a name: DNS does not tell large letters from small ones, of ASCII alone, nor is the
-// dot at the end a part of it.
+// MakeDomain returns the canonical form of name: ASCII letters in lower case, and no trailing dot. DNS ignores case
+// only for ASCII.
 func MakeDomain(name string) Domain {
 	return Domain(strings.Map(func(r rune) rune {
 		if 'A' <= r && r <= 'Z' {
@@ -23,7 +23,7 @@ func MakeDomain(name string) Domain {
 	}, strings.TrimSuffix(name, ".")))
 }
 
-// Matches says whether a rule's domain means a name, which has no wildcard.
+// Matches reports whether the pattern d matches name, which must not contain a wildcard.
 func (d Domain) Matches(name Domain) bool {
 	parent, wild := strings.CutPrefix(string(d), "*")
 	if !wild {
@@ -32,16 +32,16 @@ func (d Domain) Matches(name Domain) bool {
 	return len(name) > len(parent) && strings.HasSuffix(string(name), parent)
 }
 
-// Answer says that the name server that a pod asked answered that a name has an address, and that the answer may still be in
-// use.
+// Answer records that a pod received a DNS response that resolves Name to Address, and that it has not expired.
 type Answer struct {
 	Pod     identity.PodKey
 	Name    Domain
 	Address netip.Addr
 }
 
-// A domain stands only for addresses in answers to this pod: "Pods are expected to make a DNS query for a domain before
-// sending traffic to it."
+// subjectResolvedPeer reports whether the subject received a DNS answer that resolves one of domains to the peer's IP.
+// Answers to other pods do not count: "Pods are expected to make a DNS query for a domain before sending traffic to
+// it."
 func (c Cluster) told(e end, domains []Domain) bool {
 	return slices.ContainsFunc(c.Answers, func(a Answer) bool {
 		return a.Pod == e.subject.Key() && a.Address == e.otherAddr &&

@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestDomainMatches has the API's examples, and what could pass for them.
+// TestDomainMatchesExactAndWildcardNames checks the examples of the ClusterNetworkPolicy API, and lookalike names.
 func TestDomainMatches(t *testing.T) {
 	for rule, names := range map[string]map[string]bool{
 		"kubernetes.io": {
@@ -28,7 +28,7 @@ func TestDomainMatches(t *testing.T) {
 	}
 }
 
-// TestDecideDomains: a name means the addresses in answers to this pod, and nothing for a pod without an answer.
+// TestDecideMatchesDomainsByPodsOwnAnswers checks that a domain name peer matches only IPs that the same pod resolved.
 func TestDecideDomains(t *testing.T) {
 	const bar, outside = "10.244.2.5", "203.0.113.7"
 	rules := []policy.Rule{

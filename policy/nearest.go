@@ -12,15 +12,17 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Miss is a rule that could have let a flow through, and all in what the flow differs from it, each for people.
+// Miss is a near miss: a rule that could have allowed a denied flow. Differs lists the mismatches in human-readable
+// form.
 type Miss struct {
 	Policy  Name
 	Rule    int
-	Name    string // the rule's, for people; may be empty
+	Name    string // the rule's optional name
 	Differs []string
 }
 
-// Nearest returns the rule from which a flow differs least, of those that could have let it through where a decision denied it.
+// Nearest returns the rule that came closest to allowing f, among the Accept and Pass rules of the tier that made the
+// denial d. It returns false if d allows the flow or there is no such rule.
 func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 	e := c.endOf(f, d.Direction)
 	if d.Allowed || e.subject == nil {
@@ -33,13 +35,13 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 		for _, p := range c.holding(t, e) {
 			for n, r := range *p.In(d.Direction) {
 				if p.Key() == d.Policy && n == d.Rule {
-					return nearest, found // those behind the rule that denied were not asked
+					return nearest, found // rules after the denying rule were not evaluated
 				}
 				if r.Action == Deny {
 					continue
 				}
 				m := Miss{p.Key(), n, r.Name, c.differences(p, r, e, f)}
-				// What is not a pod is rather behind a domain's name than one of a rule's pods.
+				// On a tie, prefer a domain name rule if the peer is not a pod: it is more likely the intended rule.
 				named := len(m.Differs) == len(nearest.Differs) && e.other == nil && r.NamesDomains()
 				if !found || len(m.Differs) < len(nearest.Differs) || named {
 					nearest, found = m, true
@@ -50,7 +52,7 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 	return nearest, found
 }
 
-// Isolating returns the policies of a tier that hold for the pod at one end of a flow, in the order in which they are asked.
+// Isolating returns the policies of tier t that apply to f in direction d, in evaluation order.
 func Isolating(c Cluster, f Flow, d Direction, t Tier) []Policy {
 	e := c.endOf(f, d)
 	if e.subject == nil {
@@ -59,7 +61,7 @@ func Isolating(c Cluster, f Flow, d Direction, t Tier) []Policy {
 	return c.holding(t, e)
 }
 
-// endOf is a flow as it is seen at one end.
+// sideOf returns f as seen from its source (Egress) or its destination (Ingress).
 func (c Cluster) endOf(f Flow, d Direction) end {
 	f.Source = c.Shown(f.Source, f.Destination)
 	src, dst := c.podAt(f.Source), c.podAt(f.Destination)
@@ -69,7 +71,7 @@ func (c Cluster) endOf(f Flow, d Direction) end {
 	return end{Ingress, dst, f.Destination, src, f.Source}
 }
 
-// differences are all in what a flow differs from a rule: none if the rule matches it.
+// ruleMismatches describes why f does not match r. It returns nil if f matches.
 func (c Cluster) differences(p Policy, r Rule, e end, f Flow) []string {
 	var out []string
 	if !r.AllPorts && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) }) {
@@ -90,7 +92,7 @@ func (c Cluster) differences(p Policy, r Rule, e end, f Flow) []string {
 	return append(out, nearest...)
 }
 
-// few is how many ports or networks a person is shown.
+// maxPortsShown limits the number of a rule's ports that a mismatch lists.
 const few = 4
 
 func portDiffers(ports []Port, e end, f Flow) string {
@@ -111,7 +113,7 @@ func portDiffers(ports []Port, e end, f Flow) string {
 	return fmt.Sprintf("%s, but the rule allows %s", asked, strings.Join(words, ", "))
 }
 
-// describe is a port as a rule has it, with what its name stands for at the destination.
+// describe formats p. For a named port it adds the number that the name has on the destination pod.
 func (p Port) describe(e end) string {
 	switch {
 	case p.Name != "":
@@ -132,7 +134,7 @@ func (p Port) describe(e end) string {
 	return fmt.Sprintf("%d-%d/%s", p.First, p.Last, p.Protocol)
 }
 
-// peerDiffers is in what the other end differs from one peer of a rule, which does not match it.
+// peerMismatches describes why the flow's peer does not match one peer entry of a rule.
 func (c Cluster) peerDiffers(p Policy, by Action, peer Peer, e end) []string {
 	switch {
 	case len(peer.Domains) > 0:
@@ -159,7 +161,7 @@ func (c Cluster) peerDiffers(p Policy, by Action, peer Peer, e end) []string {
 	return append(out, labelsDiffer(peer.Pods, labels.Set(e.other.Labels), "pod "+e.other.Key().String())...)
 }
 
-// named is an address, with the node that has it.
+// describeAddr formats a, with the node's name if it is a node IP.
 func (c Cluster) named(a netip.Addr) string {
 	for _, n := range c.Nodes {
 		if slices.Contains(n.All(), a) {
@@ -169,7 +171,8 @@ func (c Cluster) named(a netip.Addr) string {
 	return a.String()
 }
 
-// labelsDiffer is each requirement of a selector that the labels of something do not meet.
+// labelMismatches describes each requirement of s that the labels do not satisfy. owner names the labeled object in the
+// text.
 func labelsDiffer(s labels.Selector, have labels.Labels, of string) []string {
 	if s == nil || s.Matches(have) {
 		return nil

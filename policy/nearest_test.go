@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestNearestDiffers: from each rule that is said to be near, a denied flow differs in something that can be named; and an allowed
-// flow has none.
+// TestNearestExplainsOnlyDeniedFlows checks on random clusters that every near miss lists a mismatch, and that an
+// allowed flow has no near miss.
 func TestNearestDiffers(t *testing.T) {
 	near := 0
 	for s := range uint64(150) {

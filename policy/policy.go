@@ -1,11 +1,12 @@
-// Package policy is the model of network policy and its specification in Go.
+// Package policy defines the network policy model and its reference evaluator.
 //
-// Input: a Cluster, that is pods, namespaces, nodes and policies as values: the NetworkPolicies of the namespaces and
-// the ClusterNetworkPolicies of the tiers before and after them. Decide says what must happen to a Flow and why. What
-// the kernel does (policy/compile) must always agree with it. The model keeps the API's fine differences apart: a zero
-// Rule, Peer or Port matches nothing, and "everything" must be said (AllPeers, AllPorts, a selector).
+// The input is a Cluster: a snapshot of pods, namespaces, nodes, NetworkPolicies and ClusterNetworkPolicies. Decide
+// returns the verdict for a Flow and the reason. The kernel rules from policy/compile must always agree with it.
 //
-// Out of scope: reading API objects (policy/kube), and how to make a kernel enforce it (policy/compile).
+// The API gives empty lists special meanings, which the model makes explicit: a zero Rule, Peer or Port matches
+// nothing, and matching everything takes AllPeers, AllPorts or a selector.
+//
+// Out of scope: translating API objects (policy/kube) and generating kernel rules (policy/compile).
 package policy
 
 import (
@@ -20,13 +21,13 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// ErrBehind is why a policy that the API server has was not given in time: the watch did not bring it.
+// ErrBehind means that the watch did not deliver a policy in time, although the API server has it.
 var ErrBehind = errors.New("the watch is behind")
 
-// Name names a policy. That of a ClusterNetworkPolicy has no namespace.
+// Name identifies a policy. Namespace is empty for a ClusterNetworkPolicy.
 type Name struct{ Namespace, Name string }
 
-// String is namespace/name, or the name of what has no namespace.
+// String returns "namespace/name", or only the name if there is no namespace.
 func (n Name) String() string {
 	if n.Namespace == "" {
 		return n.Name
@@ -34,24 +35,25 @@ func (n Name) String() string {
 	return n.Namespace + "/" + n.Name
 }
 
-// Policy is a NetworkPolicy or a ClusterNetworkPolicy, as its Tier says. Both hold for subjects, in each direction that
-// is not nil. A NetworkPolicy isolates them: what no rule accepts is denied. A ClusterNetworkPolicy says nothing about
-// what none of its rules matches.
+// Policy is a NetworkPolicy or a ClusterNetworkPolicy, depending on Tier. It applies to the pods that it selects (its
+// subjects) in each direction whose rules are not nil. A NetworkPolicy isolates its subjects, so traffic that no rule
+// accepts is denied. A ClusterNetworkPolicy has no effect on traffic that none of its rules matches.
 type Policy struct {
 	Tier            Tier
-	Priority        int32 // within Admin or Baseline: the lower is asked first
+	Priority        int32 // order within the Admin or Baseline tier; lower values are evaluated first
 	Namespace, Name string
-	Namespaces      labels.Selector // of the subjects, instead of Namespace, in Admin and Baseline
-	Subject         labels.Selector // the subjects' own labels
+	// selects the subjects' namespaces in the Admin and Baseline tiers, where Namespace is empty
+	Namespaces      labels.Selector
+	Subject         labels.Selector // selects the subjects by pod label
 	Ingress, Egress *Rules
 	Mode            Mode
 	Term            Term
 }
 
-// Key names the policy.
+// Key returns the policy's namespace and name.
 func (p Policy) Key() Name { return Name{p.Namespace, p.Name} }
 
-// Selects says whether a pod with these labels in a namespace with these is a subject.
+// Selects reports whether p applies to a pod with the given namespace, namespace labels and pod labels.
 func (p Policy) Selects(namespace string, namespaceLabels, pod labels.Labels) bool {
 	if p.Tier == NetworkPolicy {
 		return p.Namespace == namespace && selects(p.Subject, pod)
@@ -59,9 +61,8 @@ func (p Policy) Selects(namespace string, namespaceLabels, pod labels.Labels) bo
 	return selects(p.Namespaces, namespaceLabels) && selects(p.Subject, pod)
 }
 
-// Compare orders policies as they are asked: tier by tier, by priority, and where that is the same by name. "If two (or
-// more) policies in the same tier with the same priority could match a connection, then the implementation can apply
-// any of the matching policies"; ours is the same everywhere and always.
+// Compare sorts policies in evaluation order: by tier, priority, namespace and name. The API leaves the order of equal
+// priorities to the implementation; sorting by name makes it the same on every node.
 func (p Policy) Compare(q Policy) int {
 	return cmp.Or(
 		cmp.Compare(p.Tier.place(), q.Tier.place()), cmp.Compare(p.Priority, q.Priority),
@@ -69,22 +70,22 @@ func (p Policy) Compare(q Policy) int {
 	)
 }
 
-// Tier is a group of policies that decide together, before or after those of other tiers.
+// Tier is a stage of policy evaluation. Every policy belongs to one tier.
 type Tier uint8
 
-// The tiers. They are asked in the order Admin, NetworkPolicy, Baseline.
+// The tiers. The evaluation order is Admin, NetworkPolicy, Baseline.
 const (
 	NetworkPolicy Tier = iota
 	Admin
 	Baseline
 )
 
-// String is the tier's name in the API.
+// String returns the tier's name in the API.
 func (t Tier) String() string { return [...]string{"NetworkPolicy", "Admin", "Baseline"}[t] }
 
 func (t Tier) place() int { return [...]int{1, 0, 2}[t] }
 
-// In is the policy's rules for a direction, nil when it does not isolate in that direction.
+// In returns the policy's rules for direction d, or nil if the policy does not apply to that direction.
 func (p Policy) In(d Direction) *Rules {
 	if d == Egress {
 		return p.Egress
@@ -92,16 +93,17 @@ func (p Policy) In(d Direction) *Rules {
 	return p.Ingress
 }
 
-// Direction is the end of a connection at which a policy decides: the receiver's or the sender's.
+// Direction is the side of a connection on which a policy is evaluated: the destination (Ingress) or the source
+// (Egress).
 type Direction uint8
 
-// The directions.
+// The traffic directions, relative to the pod that a policy selects.
 const (
 	Ingress Direction = iota
 	Egress
 )
 
-// String is the direction's name in the API.
+// String returns "ingress" or "egress".
 func (d Direction) String() string {
 	if d == Egress {
 		return "egress"
@@ -109,69 +111,70 @@ func (d Direction) String() string {
 	return "ingress"
 }
 
-// Action is what a rule does with what it matches. Those of a NetworkPolicy only accept.
+// Action is what a rule does with matching traffic. NetworkPolicy rules always Accept.
 type Action uint8
 
-// The actions. Accept and Deny are final for their direction, Pass leaves the tier for the next.
+// The rule actions. Accept and Deny are final for their direction. Pass skips to the next tier.
 const (
 	Accept Action = iota
 	Deny
 	Pass
 )
 
-// String is the action's name in the API.
+// String returns the action's name in the API.
 func (a Action) String() string { return [...]string{"Accept", "Deny", "Pass"}[a] }
 
-// Rules are the rules of one direction. The order matters in a ClusterNetworkPolicy.
+// Rules is a policy's list of rules for one direction. The order matters in a ClusterNetworkPolicy.
 type Rules []Rule
 
-// Rule acts on what one of its Peers and one of its Ports match.
+// Rule applies Action to traffic that matches one of its Peers and one of its Ports.
 type Rule struct {
-	Name     string // for people; may be empty
+	Name     string // optional; only used in output
 	Action   Action
 	AllPeers bool
 	Peers    []Peer
-	AllPorts bool // every protocol, also those without ports
+	AllPorts bool // matches every protocol, including those without ports
 	Ports    []Port
 }
 
-// NamesDomains says whether a peer of the rule is domain names.
+// NamesDomains reports whether the rule has a domain name peer.
 func (r Rule) NamesDomains() bool {
 	return slices.ContainsFunc(r.Peers, func(p Peer) bool { return len(p.Domains) > 0 })
 }
 
-// Peer is the other end of a connection: pods, or addresses, or nodes, or domain names. A selector that is nil selects nothing.
+// Peer matches the remote endpoint of a connection by pod labels, CIDR, node labels or domain names. A nil selector
+// matches nothing.
 type Peer struct {
 	Namespaces   labels.Selector
-	OwnNamespace bool // instead of Namespaces: the policy's own
+	OwnNamespace bool // match the policy's own namespace, and ignore Namespaces
 	Pods         labels.Selector
 	Block        *Block
 	Nodes        labels.Selector
-	Domains      []Domain // only of egress rules that accept
+	Domains      []Domain // only valid in egress Accept rules
 }
 
-// OfPods says whether the peer selects pods by their labels.
+// OfPods reports whether the peer selects pods by label.
 func (p Peer) OfPods() bool { return p.Block == nil && p.Nodes == nil && len(p.Domains) == 0 }
 
-// Block is a range of addresses with holes.
+// Block is a CIDR with exceptions, like a NetworkPolicy's ipBlock.
 type Block struct {
 	CIDR   netip.Prefix
 	Except []netip.Prefix
 }
 
-// Port is a range of ports of a protocol, or a named port of the destination pod. All ports are 0 to 65535.
+// Port is a port range of one protocol, or a named port of the destination pod. The range 0 to 65535 matches all ports.
 type Port struct {
 	Protocol    identity.Protocol
 	First, Last uint16
-	Name        string // instead of First and Last
+	Name        string // named port; if set, First and Last are ignored
 }
 
-// Node is a node as policies see it.
+// Node holds the properties of a Kubernetes node that policy evaluation needs.
 type Node struct {
 	Name      string
 	Labels    map[string]string
 	PodCIDRs  []netip.Prefix
-	Addresses []netip.Addr // by which it is reached, or which its own agent found on its interfaces
-	Stated    []netip.Addr // which its Node object alone names: rules that deny know it by these, too, and no others
-	Mesh      []netip.Addr // its own addresses in its pod CIDRs: what it sends into the mesh bears them
+	Addresses []netip.Addr // verified IPs: the node is reached at them, or its agent found them on its interfaces
+	Stated    []netip.Addr // unverified IPs that appear only in the Node's status; only Deny rules match them
+	Mesh      []netip.Addr // the node's IPs in its own pod CIDRs, used as the source of its traffic into the mesh
 }

@@ -2,19 +2,23 @@ package policy
 
 import "time"
 
-// The annotations that say from when and until when a policy is enforced. At all other times it is as one in audit mode.
+// Annotations that set the start and end of a policy's enforcement window. Outside it, the policy is treated as in
+// audit mode.
 const (
 	FromKey  = "kith.network/enforce-from"
 	UntilKey = "kith.network/enforce-until"
 )
 
-// lastSecond is the last one, since 1970, that a term can name: the kernel counts nanoseconds.
+// maxUnixSeconds is the latest time that an enforcement window can specify. The kernel compares times as 64-bit
+// nanoseconds.
 const lastSecond = 1 << 33
 
-// Term is when a policy is enforced: from From on, and until Until. What is zero sets no end.
+// Term is a policy's enforcement window, from From (inclusive) to Until (exclusive). A zero time leaves that side
+// unbounded.
 type Term struct{ From, Until time.Time }
 
-// ParseTime reads what one of the annotations says, to the second.
+// ParseTime parses the RFC 3339 value of FromKey or UntilKey. It truncates to seconds and clamps to the range that the
+// kernel supports.
 func ParseTime(text string) (at time.Time, ok bool) {
 	t, err := time.Parse(time.RFC3339, text)
 	if err != nil {
@@ -23,13 +27,13 @@ func ParseTime(text string) (at time.Time, ok bool) {
 	return time.Unix(min(max(t.Unix(), 0), lastSecond), 0).UTC(), true
 }
 
-// Covers says whether the policy is enforced at a time.
+// Covers reports whether now is within the enforcement window.
 func (t Term) Covers(now time.Time) bool { return !now.Before(t.From) && !t.Lapsed(now) }
 
-// Lapsed says whether the term is over.
+// Lapsed reports whether the enforcement window has expired at now.
 func (t Term) Lapsed(now time.Time) bool { return !t.Until.IsZero() && !now.Before(t.Until) }
 
-// Ends are the times at which the policy begins or ceases to be enforced.
+// Ends returns the start and end of the window, omitting those that are not set.
 func (t Term) Ends() (ends []time.Time) {
 	for _, end := range []time.Time{t.From, t.Until} {
 		if !end.IsZero() {
@@ -39,7 +43,8 @@ func (t Term) Ends() (ends []time.Time) {
 	return ends
 }
 
-// Says returns in words when the policy is enforced, as of a time; nothing if it always is.
+// Says returns a human-readable description of the window as of now, such as "expired at …". It returns "" if the
+// policy is enforced and never expires.
 func (t Term) Says(now time.Time) string {
 	switch {
 	case t.Lapsed(now):

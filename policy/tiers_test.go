@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// over is a ClusterNetworkPolicy for the bar's traffic in one direction.
+// barClusterPolicy returns a ClusterNetworkPolicy that selects the pod coffee/bar in direction d.
 func over(t *testing.T, tier policy.Tier, name string, d policy.Direction, rules ...policy.Rule) policy.Policy {
 	p := onBar(t, d, rules...)
 	p.Tier, p.Namespace, p.Name, p.Namespaces = tier, "", name, labels.Everything()
@@ -23,7 +23,8 @@ func after(p policy.Policy, priority int32) policy.Policy {
 	return p
 }
 
-// TestDecideTiers follows one flow through the tiers. The bar is at 10.244.2.5 on node two, the shop at 10.244.1.5.
+// TestDecideEvaluatesTiersInOrder checks tier, priority and rule order for flows of the pod bar (10.244.2.5, on node
+// two).
 func TestDecideTiers(t *testing.T) {
 	const admin, baseline, in, out = policy.Admin, policy.Baseline, policy.Ingress, policy.Egress
 	everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
@@ -39,7 +40,7 @@ func TestDecideTiers(t *testing.T) {
 		name      string
 		policies  []policy.Policy
 		direction policy.Direction
-		other     string // address
+		other     string // the peer's IP
 		want      bool
 		tier      string
 		reason    string
@@ -103,7 +104,8 @@ func TestDecideTiers(t *testing.T) {
 	}
 }
 
-// ownAddressIsFree: what a pod sends to its own address, by no Service, is subject to nothing.
+// checkSelfTrafficAllowed checks that no policy applies to f if the pod sends it directly to its own IP, without a
+// Service.
 func ownAddressIsFree(t *testing.T, c policy.Cluster, f policy.Flow) {
 	t.Helper()
 	f.Hairpin = false
@@ -125,8 +127,8 @@ func TestDecideSubjectsByNamespace(t *testing.T) {
 	}
 }
 
-// TestUnknownMayBeAnyPod: an address of the cluster whose pod is not known is denied what any pod is denied, and no rule that
-// accepts pods accepts it.
+// TestDecideTreatsUnknownPodIPAsAnyPod checks that a pod CIDR IP without a known pod matches every Deny rule that
+// selects pods, and no such Accept or Pass rule.
 func TestUnknownMayBeAnyPod(t *testing.T) {
 	const admin, baseline, in, out = policy.Admin, policy.Baseline, policy.Ingress, policy.Egress
 	nobody := policy.Peer{Namespaces: selector(t, "team=nobody"), Pods: labels.Everything()}

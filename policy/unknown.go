@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// unknown says whether the other end is in the cluster and nobody knows what it is: an address of a node's pod CIDRs that no
-// known pod has, and that is not a node's own. What is there may be any pod, and so nothing accepts it by its labels and
-// everything denies it that denies pods.
+// peerIsUnknownPod reports whether the peer's IP is in a node's pod CIDRs but belongs to no known pod or node. Such a
+// peer could be any pod, so evaluation fails closed: it matches every Deny rule that selects pods, and no Accept rule
+// by label.
 func (c Cluster) unknown(e end) bool {
 	if _, inside := c.nodeOf(e.otherAddr); !inside || e.other != nil {
 		return false
@@ -15,18 +15,18 @@ func (c Cluster) unknown(e end) bool {
 	return !slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.has(e.otherAddr) })
 }
 
-// deniesUnknown says whether a rule denies what is not known, as far as it could be a pod that the rule names.
+// deniesUnknownPod reports whether r is a Deny rule that could match f, given that the peer is an unknown pod.
 func (c Cluster) deniesUnknown(r Rule, e end, f Flow) bool {
 	if r.Action != Deny || !r.AllPeers && !slices.ContainsFunc(r.Peers, Peer.OfPods) || !c.unknown(e) {
 		return false
 	}
 	return r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool {
-		// What the ports of an unknown pod are called is not known either.
+		// An unknown pod's port names are unknown too, so any named port could match.
 		return matchPort(p, e, f) || p.Name != "" && e.direction == Egress && p.Protocol == f.Protocol
 	})
 }
 
-// notKnown tells a person why a rule that names pods denied a flow.
+// unknownPodReason returns the end of the reason text for a flow that was denied because its peer is an unknown pod.
 func notKnown(e end) string {
 	return fmt.Sprintf(" denies it: %s is in the cluster and may be any pod, since no pod is known to have it", e.otherAddr)
 }
