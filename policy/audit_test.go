@@ -12,7 +12,7 @@ import (
 
 // TestInAuditRequiresExactAnnotation checks that an unrecognized mode is enforced, and that a Namespace's mode does not
 // apply to ClusterNetworkPolicies.
-func TestOnlyWhatIsClearlyInAuditModeIsNotEnforced(t *testing.T) {
+func TestInAuditRequiresExactAnnotation(t *testing.T) {
 	for _, tt := range []struct {
 		policy    string // value of the policy's mode annotation, or "-" if it has none
 		namespace string
@@ -36,7 +36,7 @@ func TestOnlyWhatIsClearlyInAuditModeIsNotEnforced(t *testing.T) {
 
 // TestAuditReportsDenialWithoutEnforcing checks that an audited policy does not block a flow, and that Audit reports
 // the denial only for the direction that the policy covers.
-func TestAuditDecidesBeside(t *testing.T) {
+func TestAuditReportsDenialWithoutEnforcing(t *testing.T) {
 	c := Cluster{
 		Namespaces: []identity.Namespace{{Name: "a"}, {Name: "b", Mode: "audit"}},
 		Pods:       []identity.Pod{{Namespace: "a", Name: "web", Addresses: kithtest.Addrs("10.0.0.1")}, {Namespace: "b", Name: "db", Addresses: kithtest.Addrs("10.0.0.2")}},

@@ -22,8 +22,8 @@ func (b Block) Contains(a netip.Addr) bool {
 // Behind returns the IP that CIDR rules with the given action match in place of mesh, one of the node's mesh IPs: the
 // node's first IP of the same family, or mesh itself if there is none. Mesh IPs lie in the pod CIDRs, which the author
 // of a rule for the node network would not think to list.
-func (n Node) Behind(mesh netip.Addr, by Action) netip.Addr {
-	for _, a := range n.KnownBy(by) {
+func (n Node) Behind(mesh netip.Addr, action Action) netip.Addr {
+	for _, a := range n.KnownBy(action) {
 		if a.Is4() == mesh.Is4() {
 			return a
 		}

@@ -58,11 +58,11 @@ func Decide(c Cluster, f Flow) Verdict {
 	f.Source = c.Shown(f.Source, f.Destination)
 	src, dst := c.podAt(f.Source), c.podAt(f.Destination)
 	if src != nil && dst != nil && src.Key() == dst.Key() && !f.Hairpin {
-		return ownAddress()
+		return selfTrafficVerdict()
 	}
 	v := Verdict{
-		Egress:  c.decide(end{Egress, src, f.Source, dst, f.Destination}, f),
-		Ingress: c.decide(end{Ingress, dst, f.Destination, src, f.Source}, f),
+		Egress:  c.decideSide(flowSide{Egress, src, f.Source, dst, f.Destination}, f),
+		Ingress: c.decideSide(flowSide{Ingress, dst, f.Destination, src, f.Source}, f),
 	}
 	v.Allowed = v.Egress.Allowed && v.Ingress.Allowed
 	return v
@@ -71,7 +71,7 @@ func Decide(c Cluster, f Flow) Verdict {
 // selfTrafficVerdict returns the verdict for a pod that connects directly to its own IP. "A Pod connecting to its own
 // Pod IP is not subject to CNP. A Pod connecting to a Service IP that the service proxy load-balances back to the same
 // Pod is subject to ClusterNetworkPolicy."
-func ownAddress() Verdict {
+func selfTrafficVerdict() Verdict {
 	const reason = "traffic from a pod to its own IP stays inside the pod: no policy applies"
 	return Verdict{
 		Allowed: true,
@@ -81,41 +81,41 @@ func ownAddress() Verdict {
 }
 
 // flowSide is a flow seen from one endpoint: the subject, whose policies are evaluated, and its peer.
-type end struct {
-	direction Direction
-	subject   *identity.Pod // nil if the endpoint is not a pod
-	address   netip.Addr
-	other     *identity.Pod // nil if the peer is not a pod
-	otherAddr netip.Addr
+type flowSide struct {
+	direction   Direction
+	subject     *identity.Pod // nil if the endpoint is not a pod
+	subjectAddr netip.Addr
+	peer        *identity.Pod // nil if the peer is not a pod
+	peerAddr    netip.Addr
 }
 
 // isHairpin reports whether the subject is its own peer, which happens when it connects to a Service that it backs.
-func (e end) itself() bool {
-	return e.subject != nil && e.other != nil && e.subject.Key() == e.other.Key()
+func (e flowSide) isHairpin() bool {
+	return e.subject != nil && e.peer != nil && e.subject.Key() == e.peer.Key()
 }
 
 // decideSide evaluates f for one direction. "Policy tiers are evaluated in the following order: Admin tier,
 // NetworkPolicy tier, Baseline tier. If a given connection wasn't allowed or denied by any of the tiers, the default
 // kubernetes policy is applied, which says that all pods can communicate with each other."
-func (c Cluster) decide(e end, f Flow) Decision {
+func (c Cluster) decideSide(e flowSide, f Flow) Decision {
 	d := Decision{Direction: e.direction}
-	own := e.subject != nil && c.ownNode(e)
+	localNode := e.subject != nil && c.peerIsLocalNode(e)
 	switch {
 	case e.subject == nil:
-		return d.allow(fmt.Sprintf("%s is not a pod: no policy applies", e.address))
-	case own && e.direction == Ingress:
+		return d.allow(fmt.Sprintf("%s is not a pod: no policy applies", e.subjectAddr))
+	case localNode && e.direction == Ingress:
 		// Kubelet probes must keep working, and an ingress rule has no way to select a node.
 		return d.allow("a pod's own node may always reach it")
 	}
-	if d = c.rules(d, Admin, e, f); d.decided() {
+	if d = c.evaluateClusterTier(d, Admin, e, f); d.decided() {
 		return d
 	}
 	// The ClusterNetworkPolicy API specifies: "v1.NetworkPolicy always makes a final decision for selected pods.
 	// Further evaluation only happens for Pods not selected by a v1.NetworkPolicy."
-	if isolating := c.holding(NetworkPolicy, e); len(isolating) > 0 {
-		return c.isolated(d, isolating, e, f)
+	if isolating := c.applicablePolicies(NetworkPolicy, e); len(isolating) > 0 {
+		return c.evaluateNetworkPolicies(d, isolating, e, f)
 	}
-	if d = c.rules(d, Baseline, e, f); d.decided() {
+	if d = c.evaluateClusterTier(d, Baseline, e, f); d.decided() {
 		return d
 	}
 	if d.Reason != "" {
@@ -126,30 +126,30 @@ func (c Cluster) decide(e end, f Flow) Decision {
 
 // evaluateClusterTier evaluates the ClusterNetworkPolicies of tier t, lowest priority value first and each policy's
 // rules in order. The first matching rule accepts the flow, denies it, or passes it to the next tier.
-func (c Cluster) rules(d Decision, t Tier, e end, f Flow) Decision {
-	for _, p := range c.holding(t, e) {
+func (c Cluster) evaluateClusterTier(d Decision, t Tier, e flowSide, f Flow) Decision {
+	for _, p := range c.applicablePolicies(t, e) {
 		for n, rule := range *p.In(e.direction) {
 			matches := c.matchRule(p, rule, e, f)
-			if !matches && c.deniesUnknown(rule, e, f) {
+			if !matches && c.deniesUnknownPod(rule, e, f) {
 				d.Tier, d.Policy, d.Rule = t.String(), p.Key(), n
-				d.Reason += describe(p, n, rule, e.direction) + notKnown(e)
+				d.Reason += describeRule(p, n, rule, e.direction) + unknownPodReason(e)
 				return d
 			}
 			if !matches {
-				if c.maybe(rule, e, f) {
-					d.Reason += describe(p, n, rule, e.direction) + " accepts only IPs that its domain names resolved to, "
+				if c.couldMatchByDomain(rule, e, f) {
+					d.Reason += describeRule(p, n, rule, e.direction) + " accepts only IPs that its domain names resolved to, "
 				}
 				continue
 			}
-			does := describe(p, n, rule, e.direction)
+			ruleText := describeRule(p, n, rule, e.direction)
 			if rule.Action == Pass {
 				// The API defines Pass as: "Skips all further ClusterNetworkPolicy rules in the current tier for the
 				// selected traffic, and passes evaluation to the next tier."
-				d.Reason += does + " passes it on, "
+				d.Reason += ruleText + " passes it on, "
 				return d
 			}
 			d.Tier, d.Policy, d.Rule, d.Allowed = t.String(), p.Key(), n, rule.Action == Accept
-			d.Reason += does + map[Action]string{Accept: " accepts it", Deny: " denies it"}[rule.Action]
+			d.Reason += ruleText + map[Action]string{Accept: " accepts it", Deny: " denies it"}[rule.Action]
 			return d
 		}
 	}
@@ -158,12 +158,12 @@ func (c Cluster) rules(d Decision, t Tier, e end, f Flow) Decision {
 
 // evaluateNetworkPolicies decides f for a pod that NetworkPolicies isolate. "The only allowed connections are those
 // allowed by the rules of some NetworkPolicy that applies to the pod. The effects of those lists combine additively."
-func (c Cluster) isolated(d Decision, isolating []Policy, e end, f Flow) Decision {
+func (c Cluster) evaluateNetworkPolicies(d Decision, isolating []Policy, e flowSide, f Flow) Decision {
 	d.Tier = NetworkPolicy.String()
 	switch {
-	case e.itself():
+	case e.isHairpin():
 		return d.allow(d.Reason + "a pod may always reach itself")
-	case c.ownNode(e):
+	case c.peerIsLocalNode(e):
 		// The NetworkPolicy documentation specifies: "Traffic to and from the node where a Pod is running is always
 		// allowed, regardless of the IP address of the Pod or the node."
 		return d.allow(d.Reason + "a pod may always reach its own node")
@@ -172,11 +172,11 @@ func (c Cluster) isolated(d Decision, isolating []Policy, e end, f Flow) Decisio
 		for n, rule := range *p.In(e.direction) {
 			if c.matchRule(p, rule, e, f) {
 				d.Policy, d.Rule = p.Key(), n
-				return d.allow(d.Reason + describe(p, n, rule, e.direction))
+				return d.allow(d.Reason + describeRule(p, n, rule, e.direction))
 			}
 		}
 	}
-	d.Reason += fmt.Sprintf("%s is isolated for %s by %s and no rule allows it", e.subject.Key(), e.direction, names(isolating))
+	d.Reason += fmt.Sprintf("%s is isolated for %s by %s and no rule allows it", e.subject.Key(), e.direction, joinPolicyNames(isolating))
 	return d
 }
 
@@ -188,7 +188,7 @@ func (d *Decision) allow(reason string) Decision {
 func (d Decision) decided() bool { return d.Tier != "" }
 
 // describeRule returns a human-readable reference to rule n of p, such as "ingress rule 0 of shop/web".
-func describe(p Policy, n int, r Rule, d Direction) string {
+func describeRule(p Policy, n int, r Rule, d Direction) string {
 	s := fmt.Sprintf("%s rule %d of %s", d, n, p.Key())
 	if p.Tier != NetworkPolicy {
 		s = p.Tier.String() + " " + s
@@ -205,8 +205,8 @@ func describe(p Policy, n int, r Rule, d Direction) string {
 // applicablePolicies returns the policies of tier t that select the subject and cover its direction, in evaluation
 // order. "By default, a pod is non-isolated; all connections are allowed. A pod is isolated if there is any
 // NetworkPolicy that both selects the pod and has the direction in its policyTypes."
-func (c Cluster) holding(t Tier, e end) []Policy {
-	ns, _ := c.namespace(e.subject.Namespace)
+func (c Cluster) applicablePolicies(t Tier, e flowSide) []Policy {
+	ns, _ := c.findNamespace(e.subject.Namespace)
 	var out []Policy
 	for _, p := range c.Policies {
 		if p.Tier == t && p.In(e.direction) != nil && p.Selects(ns.Name, ns.LabelSet(), labels.Set(e.subject.Labels)) {
@@ -219,33 +219,33 @@ func (c Cluster) holding(t Tier, e end) []Policy {
 
 // Isolating returns the names of the NetworkPolicies that isolate the pod with IP a in direction d.
 func (c Cluster) Isolating(a netip.Addr, d Direction) []Name {
-	e := end{direction: d, subject: c.podAt(a)}
+	e := flowSide{direction: d, subject: c.podAt(a)}
 	if e.subject == nil {
 		return nil
 	}
 	var names []Name
-	for _, p := range c.holding(NetworkPolicy, e) {
+	for _, p := range c.applicablePolicies(NetworkPolicy, e) {
 		names = append(names, p.Key())
 	}
 	return names
 }
 
 // peerIsLocalNode reports whether the peer is the node on which the subject runs.
-func (c Cluster) ownNode(e end) bool {
-	n, ok := c.nodeOf(e.address)
-	return e.other == nil && (onLink(e.otherAddr) || ok && n.has(e.otherAddr))
+func (c Cluster) peerIsLocalNode(e flowSide) bool {
+	n, ok := c.nodeOf(e.subjectAddr)
+	return e.peer == nil && (isNodeLocal(e.peerAddr) || ok && n.hasAddr(e.peerAddr))
 }
 
 // isNodeLocal reports whether a is a link-local IP, such as that of NodeLocal DNSCache. These IPs are not routed, so
 // they belong to the pod's own node. The exception is 169.254.169.0/24, where cloud providers serve instance metadata.
-func onLink(a netip.Addr) bool {
-	clouds := netip.PrefixFrom(netip.AddrFrom4([4]byte{169, 254, 169, 0}), 24)
-	return a.IsLinkLocalUnicast() && !clouds.Contains(a)
+func isNodeLocal(a netip.Addr) bool {
+	cloudMetadata := netip.PrefixFrom(netip.AddrFrom4([4]byte{169, 254, 169, 0}), 24)
+	return a.IsLinkLocalUnicast() && !cloudMetadata.Contains(a)
 }
 
 // matchRule reports whether f matches both a peer and a port of r. The translation of API objects turns an empty list
 // of peers or ports into AllPeers or AllPorts.
-func (c Cluster) matchRule(p Policy, r Rule, e end, f Flow) bool {
+func (c Cluster) matchRule(p Policy, r Rule, e flowSide, f Flow) bool {
 	peer := r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool { return c.matchPeer(p, r.Action, peer, e) })
 	port := r.AllPorts || slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) })
 	return peer && port
@@ -253,8 +253,8 @@ func (c Cluster) matchRule(p Policy, r Rule, e end, f Flow) bool {
 
 // couldMatchByDomain reports whether r, which does not match f, would match if the subject had resolved one of the
 // rule's domain names to the peer's IP.
-func (c Cluster) maybe(r Rule, e end, f Flow) bool {
-	return r.NamesDomains() && e.other == nil && (r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool { return matchPort(p, e, f) }))
+func (c Cluster) couldMatchByDomain(r Rule, e flowSide, f Flow) bool {
+	return r.NamesDomains() && e.peer == nil && (r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool { return matchPort(p, e, f) }))
 }
 
 // matchPeer reports whether the flow's peer matches one peer entry of a rule with the given action:
@@ -262,40 +262,40 @@ func (c Cluster) maybe(r Rule, e end, f Flow) bool {
 //   - A CIDR block matches any IP, including pod IPs. A node's mesh IP is treated as its node IP.
 //   - A node selector matches a node's mesh IPs and the IPs that [Node.KnownBy] returns.
 //   - Pod and namespace selectors match pods by label.
-func (c Cluster) matchPeer(p Policy, by Action, peer Peer, e end) bool {
+func (c Cluster) matchPeer(p Policy, action Action, peer Peer, e flowSide) bool {
 	switch {
 	case len(peer.Domains) > 0:
-		return c.told(e, peer.Domains)
+		return c.subjectResolvedPeer(e, peer.Domains)
 	case peer.Block != nil:
-		return peer.Block.Contains(c.behind(e.otherAddr, by))
+		return peer.Block.Contains(c.addrForCIDRMatch(e.peerAddr, action))
 	case peer.Nodes != nil:
 		return slices.ContainsFunc(c.Nodes, func(n Node) bool {
-			return (slices.Contains(n.KnownBy(by), e.otherAddr) || slices.Contains(n.Mesh, e.otherAddr)) && peer.Nodes.Matches(labels.Set(n.Labels))
+			return (slices.Contains(n.KnownBy(action), e.peerAddr) || slices.Contains(n.Mesh, e.peerAddr)) && peer.Nodes.Matches(labels.Set(n.Labels))
 		})
 	}
-	if e.other == nil || !selects(peer.Pods, labels.Set(e.other.Labels)) {
+	if e.peer == nil || !selectorMatches(peer.Pods, labels.Set(e.peer.Labels)) {
 		return false
 	}
 	if peer.OwnNamespace {
-		return e.other.Namespace == p.Namespace
+		return e.peer.Namespace == p.Namespace
 	}
-	ns, ok := c.namespace(e.other.Namespace)
-	return ok && selects(peer.Namespaces, ns.LabelSet())
+	ns, ok := c.findNamespace(e.peer.Namespace)
+	return ok && selectorMatches(peer.Namespaces, ns.LabelSet())
 }
 
 // addrForCIDRMatch returns the IP that CIDR rules with the given action compare: the node IP if a is a mesh IP,
 // otherwise a.
-func (c Cluster) behind(a netip.Addr, by Action) netip.Addr {
+func (c Cluster) addrForCIDRMatch(a netip.Addr, action Action) netip.Addr {
 	for _, n := range c.Nodes {
 		if slices.Contains(n.Mesh, a) {
-			return n.Behind(a, by)
+			return n.Behind(a, action)
 		}
 	}
 	return a
 }
 
 // matchPort reports whether f matches p. A named port is resolved on the destination pod, for both ingress and egress.
-func matchPort(p Port, e end, f Flow) bool {
+func matchPort(p Port, e flowSide, f Flow) bool {
 	if p.Protocol != f.Protocol {
 		return false
 	}
@@ -304,12 +304,12 @@ func matchPort(p Port, e end, f Flow) bool {
 	}
 	dst := e.subject
 	if e.direction == Egress {
-		dst = e.other
+		dst = e.peer
 	}
 	return dst != nil && slices.Contains(identity.PortNumbers(dst.Ports, p.Protocol, p.Name), f.Port)
 }
 
-func selects(s labels.Selector, l labels.Labels) bool { return s != nil && s.Matches(l) }
+func selectorMatches(s labels.Selector, l labels.Labels) bool { return s != nil && s.Matches(l) }
 
 // podAt returns the newest pod with IP a. It returns nil if there is none, or if that pod's Namespace is unknown.
 func (c Cluster) podAt(a netip.Addr) *identity.Pod {
@@ -322,13 +322,13 @@ func (c Cluster) podAt(a netip.Addr) *identity.Pod {
 	if found == nil {
 		return nil
 	}
-	if _, ok := c.namespace(found.Namespace); !ok {
+	if _, ok := c.findNamespace(found.Namespace); !ok {
 		return nil
 	}
 	return found
 }
 
-func (c Cluster) namespace(name string) (identity.Namespace, bool) {
+func (c Cluster) findNamespace(name string) (identity.Namespace, bool) {
 	n := slices.IndexFunc(c.Namespaces, func(n identity.Namespace) bool { return n.Name == name })
 	if n < 0 {
 		return identity.Namespace{}, false
@@ -366,11 +366,11 @@ func (c Cluster) Shown(src, dst netip.Addr) netip.Addr {
 	return src
 }
 
-func (n Node) has(a netip.Addr) bool {
+func (n Node) hasAddr(a netip.Addr) bool {
 	return slices.Contains(n.Addresses, a) || slices.Contains(n.Mesh, a)
 }
 
-func names(ps []Policy) string {
+func joinPolicyNames(ps []Policy) string {
 	s := make([]string, len(ps))
 	for i, p := range ps {
 		s[i] = p.Key().String()

@@ -42,9 +42,9 @@ type Answer struct {
 // subjectResolvedPeer reports whether the subject received a DNS answer that resolves one of domains to the peer's IP.
 // Answers to other pods do not count: "Pods are expected to make a DNS query for a domain before sending traffic to
 // it."
-func (c Cluster) told(e end, domains []Domain) bool {
+func (c Cluster) subjectResolvedPeer(e flowSide, domains []Domain) bool {
 	return slices.ContainsFunc(c.Answers, func(a Answer) bool {
-		return a.Pod == e.subject.Key() && a.Address == e.otherAddr &&
+		return a.Pod == e.subject.Key() && a.Address == e.peerAddr &&
 			slices.ContainsFunc(domains, func(d Domain) bool { return d.Matches(a.Name) })
 	})
 }

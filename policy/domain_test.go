@@ -8,7 +8,7 @@ import (
 )
 
 // TestDomainMatchesExactAndWildcardNames checks the examples of the ClusterNetworkPolicy API, and lookalike names.
-func TestDomainMatches(t *testing.T) {
+func TestDomainMatchesExactAndWildcardNames(t *testing.T) {
 	for rule, names := range map[string]map[string]bool{
 		"kubernetes.io": {
 			"kubernetes.io": true, "Kubernetes.IO.": true, "www.kubernetes.io": false, "blog.kubernetes.io": false,
@@ -29,10 +29,10 @@ func TestDomainMatches(t *testing.T) {
 }
 
 // TestDecideMatchesDomainsByPodsOwnAnswers checks that a domain name peer matches only IPs that the same pod resolved.
-func TestDecideDomains(t *testing.T) {
+func TestDecideMatchesDomainsByPodsOwnAnswers(t *testing.T) {
 	const bar, outside = "10.244.2.5", "203.0.113.7"
 	rules := []policy.Rule{
-		{Action: policy.Accept, Peers: []policy.Peer{{Domains: []policy.Domain{"*.example.com"}}}, Ports: []policy.Port{port(443, 443)}},
+		{Action: policy.Accept, Peers: []policy.Peer{{Domains: []policy.Domain{"*.example.com"}}}, Ports: []policy.Port{tcpPortRange(443, 443)}},
 		{Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: prefix("0.0.0.0/0")}}}, AllPorts: true},
 	}
 	answer := func(pod, name, address string) policy.Answer {
@@ -40,9 +40,9 @@ func TestDecideDomains(t *testing.T) {
 	}
 	const accepts, maybe = "Admin egress rule 0 of a accepts it", "Admin egress rule 0 of a accepts only IPs that its domain names resolved to, Admin egress rule 1 of a denies it"
 	for name, tt := range map[string]struct {
-		told   policy.Answer
-		port   uint16
-		reason string
+		dnsAnswer policy.Answer
+		port      uint16
+		reason    string
 	}{
 		"answered":        {answer("bar", "www.example.com", outside), 443, accepts},
 		"another port":    {answer("bar", "www.example.com", outside), 80, "Admin egress rule 1 of a denies it"},
@@ -51,8 +51,8 @@ func TestDecideDomains(t *testing.T) {
 		"another pod":     {answer("shop", "www.example.com", outside), 443, maybe},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := cluster()
-			c.Policies, c.Answers = []policy.Policy{over(t, policy.Admin, "a", policy.Egress, rules...)}, []policy.Answer{tt.told}
+			c := testCluster()
+			c.Policies, c.Answers = []policy.Policy{barClusterPolicy(t, policy.Admin, "a", policy.Egress, rules...)}, []policy.Answer{tt.dnsAnswer}
 			got := policy.Decide(c, policy.Flow{Source: addr(bar), Destination: addr(outside), Protocol: identity.TCP, Port: tt.port}).Egress
 			if got.Reason != tt.reason || got.Allowed != (tt.reason == accepts) {
 				t.Errorf("allowed is %t: %s; want %s", got.Allowed, got.Reason, tt.reason)

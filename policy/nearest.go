@@ -24,7 +24,7 @@ type Miss struct {
 // Nearest returns the rule that came closest to allowing f, among the Accept and Pass rules of the tier that made the
 // denial d. It returns false if d allows the flow or there is no such rule.
 func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
-	e := c.endOf(f, d.Direction)
+	e := c.sideOf(f, d.Direction)
 	if d.Allowed || e.subject == nil {
 		return Miss{}, false
 	}
@@ -32,7 +32,7 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 		if t.String() != d.Tier {
 			continue
 		}
-		for _, p := range c.holding(t, e) {
+		for _, p := range c.applicablePolicies(t, e) {
 			for n, r := range *p.In(d.Direction) {
 				if p.Key() == d.Policy && n == d.Rule {
 					return nearest, found // rules after the denying rule were not evaluated
@@ -40,9 +40,9 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 				if r.Action == Deny {
 					continue
 				}
-				m := Miss{p.Key(), n, r.Name, c.differences(p, r, e, f)}
+				m := Miss{p.Key(), n, r.Name, c.ruleMismatches(p, r, e, f)}
 				// On a tie, prefer a domain name rule if the peer is not a pod: it is more likely the intended rule.
-				named := len(m.Differs) == len(nearest.Differs) && e.other == nil && r.NamesDomains()
+				named := len(m.Differs) == len(nearest.Differs) && e.peer == nil && r.NamesDomains()
 				if !found || len(m.Differs) < len(nearest.Differs) || named {
 					nearest, found = m, true
 				}
@@ -54,28 +54,28 @@ func Nearest(c Cluster, f Flow, d Decision) (nearest Miss, found bool) {
 
 // Isolating returns the policies of tier t that apply to f in direction d, in evaluation order.
 func Isolating(c Cluster, f Flow, d Direction, t Tier) []Policy {
-	e := c.endOf(f, d)
+	e := c.sideOf(f, d)
 	if e.subject == nil {
 		return nil
 	}
-	return c.holding(t, e)
+	return c.applicablePolicies(t, e)
 }
 
 // sideOf returns f as seen from its source (Egress) or its destination (Ingress).
-func (c Cluster) endOf(f Flow, d Direction) end {
+func (c Cluster) sideOf(f Flow, d Direction) flowSide {
 	f.Source = c.Shown(f.Source, f.Destination)
 	src, dst := c.podAt(f.Source), c.podAt(f.Destination)
 	if d == Egress {
-		return end{Egress, src, f.Source, dst, f.Destination}
+		return flowSide{Egress, src, f.Source, dst, f.Destination}
 	}
-	return end{Ingress, dst, f.Destination, src, f.Source}
+	return flowSide{Ingress, dst, f.Destination, src, f.Source}
 }
 
 // ruleMismatches describes why f does not match r. It returns nil if f matches.
-func (c Cluster) differences(p Policy, r Rule, e end, f Flow) []string {
+func (c Cluster) ruleMismatches(p Policy, r Rule, e flowSide, f Flow) []string {
 	var out []string
 	if !r.AllPorts && !slices.ContainsFunc(r.Ports, func(port Port) bool { return matchPort(port, e, f) }) {
-		out = append(out, portDiffers(r.Ports, e, f))
+		out = append(out, portMismatch(r.Ports, e, f))
 	}
 	if r.AllPeers || slices.ContainsFunc(r.Peers, func(peer Peer) bool { return c.matchPeer(p, r.Action, peer, e) }) {
 		return out
@@ -85,7 +85,7 @@ func (c Cluster) differences(p Policy, r Rule, e end, f Flow) []string {
 	}
 	var nearest []string
 	for _, peer := range r.Peers {
-		if d := c.peerDiffers(p, r.Action, peer, e); nearest == nil || len(d) < len(nearest) {
+		if d := c.peerMismatches(p, r.Action, peer, e); nearest == nil || len(d) < len(nearest) {
 			nearest = d
 		}
 	}
@@ -93,33 +93,33 @@ func (c Cluster) differences(p Policy, r Rule, e end, f Flow) []string {
 }
 
 // maxPortsShown limits the number of a rule's ports that a mismatch lists.
-const few = 4
+const maxPortsShown = 4
 
-func portDiffers(ports []Port, e end, f Flow) string {
+func portMismatch(ports []Port, e flowSide, f Flow) string {
 	if len(ports) == 0 {
 		return "the rule has no ports"
 	}
-	var words []string
-	for _, p := range ports[:min(few, len(ports))] {
-		words = append(words, p.describe(e))
+	var allowed []string
+	for _, p := range ports[:min(maxPortsShown, len(ports))] {
+		allowed = append(allowed, p.describe(e))
 	}
-	if len(ports) > few {
-		words = append(words, fmt.Sprintf("%d others", len(ports)-few))
+	if len(ports) > maxPortsShown {
+		allowed = append(allowed, fmt.Sprintf("%d others", len(ports)-maxPortsShown))
 	}
-	asked := fmt.Sprintf("the port is %d/%s", f.Port, f.Protocol)
+	actual := fmt.Sprintf("the port is %d/%s", f.Port, f.Protocol)
 	if f.Port == 0 {
-		asked = "the protocol has no ports"
+		actual = "the protocol has no ports"
 	}
-	return fmt.Sprintf("%s, but the rule allows %s", asked, strings.Join(words, ", "))
+	return fmt.Sprintf("%s, but the rule allows %s", actual, strings.Join(allowed, ", "))
 }
 
 // describe formats p. For a named port it adds the number that the name has on the destination pod.
-func (p Port) describe(e end) string {
+func (p Port) describe(e flowSide) string {
 	switch {
 	case p.Name != "":
 		dst := e.subject
 		if e.direction == Egress {
-			dst = e.other
+			dst = e.peer
 		}
 		if dst == nil {
 			return fmt.Sprintf("%s/%s, a named port, which applies only to pods", p.Name, p.Protocol)
@@ -135,34 +135,34 @@ func (p Port) describe(e end) string {
 }
 
 // peerMismatches describes why the flow's peer does not match one peer entry of a rule.
-func (c Cluster) peerDiffers(p Policy, by Action, peer Peer, e end) []string {
+func (c Cluster) peerMismatches(p Policy, action Action, peer Peer, e flowSide) []string {
 	switch {
 	case len(peer.Domains) > 0:
-		return []string{fmt.Sprintf("%s has not resolved %s to %s", e.subject.Key(), peer.Domains[0], e.otherAddr)}
+		return []string{fmt.Sprintf("%s has not resolved %s to %s", e.subject.Key(), peer.Domains[0], e.peerAddr)}
 	case peer.Block != nil:
-		a := c.behind(e.otherAddr, by)
+		a := c.addrForCIDRMatch(e.peerAddr, action)
 		if peer.Block.CIDR.Contains(a.Unmap()) {
 			return []string{fmt.Sprintf("the rule excepts %s from %s", a, peer.Block.CIDR)}
 		}
 		return []string{fmt.Sprintf("%s is not in %s", a, peer.Block.CIDR)}
 	case peer.Nodes != nil:
-		return []string{fmt.Sprintf("%s does not belong to a node that the rule selects", e.otherAddr)}
-	case e.other == nil && c.unknown(e):
-		return []string{fmt.Sprintf("%s belongs to no known pod, and the rule selects pods", e.otherAddr)}
-	case e.other == nil:
-		return []string{fmt.Sprintf("%s is not a pod, and the rule selects pods", c.named(e.otherAddr))}
+		return []string{fmt.Sprintf("%s does not belong to a node that the rule selects", e.peerAddr)}
+	case e.peer == nil && c.peerIsUnknownPod(e):
+		return []string{fmt.Sprintf("%s belongs to no known pod, and the rule selects pods", e.peerAddr)}
+	case e.peer == nil:
+		return []string{fmt.Sprintf("%s is not a pod, and the rule selects pods", c.describeAddr(e.peerAddr))}
 	}
 	var out []string
-	if peer.OwnNamespace && e.other.Namespace != p.Namespace {
-		out = append(out, fmt.Sprintf("the namespace is %s, but the rule selects only the policy's namespace, %s", e.other.Namespace, p.Namespace))
-	} else if ns, _ := c.namespace(e.other.Namespace); !peer.OwnNamespace {
-		out = labelsDiffer(peer.Namespaces, ns.LabelSet(), "namespace "+ns.Name)
+	if peer.OwnNamespace && e.peer.Namespace != p.Namespace {
+		out = append(out, fmt.Sprintf("the namespace is %s, but the rule selects only the policy's namespace, %s", e.peer.Namespace, p.Namespace))
+	} else if ns, _ := c.findNamespace(e.peer.Namespace); !peer.OwnNamespace {
+		out = labelMismatches(peer.Namespaces, ns.LabelSet(), "namespace "+ns.Name)
 	}
-	return append(out, labelsDiffer(peer.Pods, labels.Set(e.other.Labels), "pod "+e.other.Key().String())...)
+	return append(out, labelMismatches(peer.Pods, labels.Set(e.peer.Labels), "pod "+e.peer.Key().String())...)
 }
 
 // describeAddr formats a, with the node's name if it is a node IP.
-func (c Cluster) named(a netip.Addr) string {
+func (c Cluster) describeAddr(a netip.Addr) string {
 	for _, n := range c.Nodes {
 		if slices.Contains(n.All(), a) {
 			return fmt.Sprintf("node %s (%s)", n.Name, a)
@@ -173,7 +173,7 @@ func (c Cluster) named(a netip.Addr) string {
 
 // labelMismatches describes each requirement of s that the labels do not satisfy. owner names the labeled object in the
 // text.
-func labelsDiffer(s labels.Selector, have labels.Labels, of string) []string {
+func labelMismatches(s labels.Selector, have labels.Labels, owner string) []string {
 	if s == nil || s.Matches(have) {
 		return nil
 	}
@@ -186,16 +186,16 @@ func labelsDiffer(s labels.Selector, have labels.Labels, of string) []string {
 		if r.Matches(have) {
 			continue
 		}
-		has := fmt.Sprintf("%s has no label %s", of, r.Key())
+		has := fmt.Sprintf("%s has no label %s", owner, r.Key())
 		if have.Has(r.Key()) {
-			has = fmt.Sprintf("label %s of %s is %q", r.Key(), of, have.Get(r.Key()))
+			has = fmt.Sprintf("label %s of %s is %q", r.Key(), owner, have.Get(r.Key()))
 		}
-		out = append(out, has+", but the rule requires "+wanted(r))
+		out = append(out, has+", but the rule requires "+describeRequirement(r))
 	}
 	return out
 }
 
-func wanted(r labels.Requirement) string {
+func describeRequirement(r labels.Requirement) string {
 	var values []string
 	for _, v := range r.ValuesUnsorted() {
 		values = append(values, fmt.Sprintf("%q", v))

@@ -10,7 +10,7 @@ import (
 
 // TestNearestExplainsOnlyDeniedFlows checks on random clusters that every near miss lists a mismatch, and that an
 // allowed flow has no near miss.
-func TestNearestDiffers(t *testing.T) {
+func TestNearestExplainsOnlyDeniedFlows(t *testing.T) {
 	near := 0
 	for s := range uint64(150) {
 		r := random.New(s)

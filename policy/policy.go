@@ -56,16 +56,16 @@ func (p Policy) Key() Name { return Name{p.Namespace, p.Name} }
 // Selects reports whether p applies to a pod with the given namespace, namespace labels and pod labels.
 func (p Policy) Selects(namespace string, namespaceLabels, pod labels.Labels) bool {
 	if p.Tier == NetworkPolicy {
-		return p.Namespace == namespace && selects(p.Subject, pod)
+		return p.Namespace == namespace && selectorMatches(p.Subject, pod)
 	}
-	return selects(p.Namespaces, namespaceLabels) && selects(p.Subject, pod)
+	return selectorMatches(p.Namespaces, namespaceLabels) && selectorMatches(p.Subject, pod)
 }
 
 // Compare sorts policies in evaluation order: by tier, priority, namespace and name. The API leaves the order of equal
 // priorities to the implementation; sorting by name makes it the same on every node.
 func (p Policy) Compare(q Policy) int {
 	return cmp.Or(
-		cmp.Compare(p.Tier.place(), q.Tier.place()), cmp.Compare(p.Priority, q.Priority),
+		cmp.Compare(p.Tier.evaluationOrder(), q.Tier.evaluationOrder()), cmp.Compare(p.Priority, q.Priority),
 		strings.Compare(p.Namespace, q.Namespace), strings.Compare(p.Name, q.Name),
 	)
 }
@@ -83,7 +83,7 @@ const (
 // String returns the tier's name in the API.
 func (t Tier) String() string { return [...]string{"NetworkPolicy", "Admin", "Baseline"}[t] }
 
-func (t Tier) place() int { return [...]int{1, 0, 2}[t] }
+func (t Tier) evaluationOrder() int { return [...]int{1, 0, 2}[t] }
 
 // In returns the policy's rules for direction d, or nil if the policy does not apply to that direction.
 func (p Policy) In(d Direction) *Rules {

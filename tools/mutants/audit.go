@@ -11,12 +11,12 @@ func inAudit() []mutant {
 		{
 			name: "a mode that nobody knows opens", file: "policy/audit.go",
 			right: "return Enforce, false", wrong: "return Audit, false",
-			pkg: "./policy", test: "TestOnlyWhatIsClearlyInAuditModeIsNotEnforced", says: "audti",
+			pkg: "./policy", test: "TestInAuditRequiresExactAnnotation", says: "audti",
 		},
 		{
 			name: "a namespace's owner switches off the cluster's policies", file: "policy/audit.go",
 			right: "p.Mode == Unsaid && p.Tier == NetworkPolicy && Audits(namespace)", wrong: "p.Mode == Unsaid && Audits(namespace)",
-			pkg: "./policy", test: "TestOnlyWhatIsClearlyInAuditModeIsNotEnforced",
+			pkg: "./policy", test: "TestInAuditRequiresExactAnnotation",
 		},
 		{
 			name: "a policy lapses only where an agent knows of it", file: "policy/compile/term.go",

@@ -56,14 +56,14 @@ func inOrderAndBound() []mutant {
 			pkg: "./policy/ruleset/sim", test: "TestManyRulesOfPorts",
 		},
 		{
-			name: "a denial beyond the bound denies nothing", file: "policy/bound.go",
+			name: "a denial beyond the bound denies nothing", file: "policy/size_limit.go",
 			right: "if r.Action == Accept {", wrong: "if true {",
-			pkg: "./policy", test: "TestBounded", says: "a denial",
+			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "a denial",
 		},
 		{
-			name: "rules of nothing count nothing", file: "policy/bound.go",
+			name: "rules of nothing count nothing", file: "policy/size_limit.go",
 			right: "n = max(n, 1)", wrong: "",
-			pkg: "./policy", test: "TestBounded", says: "rules of nothing",
+			pkg: "./policy", test: "TestBoundedFailsOversizedRulesClosed", says: "rules of nothing",
 		},
 		{
 			name: "any number of rules is kept", file: "policy/kube/kube.go",

@@ -11,7 +11,7 @@ const (
 
 // maxUnixSeconds is the latest time that an enforcement window can specify. The kernel compares times as 64-bit
 // nanoseconds.
-const lastSecond = 1 << 33
+const maxUnixSeconds = 1 << 33
 
 // Term is a policy's enforcement window, from From (inclusive) to Until (exclusive). A zero time leaves that side
 // unbounded.
@@ -24,7 +24,7 @@ func ParseTime(text string) (at time.Time, ok bool) {
 	if err != nil {
 		return time.Time{}, false
 	}
-	return time.Unix(min(max(t.Unix(), 0), lastSecond), 0).UTC(), true
+	return time.Unix(min(max(t.Unix(), 0), maxUnixSeconds), 0).UTC(), true
 }
 
 // Covers reports whether now is within the enforcement window.

@@ -19,20 +19,20 @@ const MaxRules = 1 << 16
 // Estimated set elements for a selector peer, whose real number of matches is not known in advance. A selector that
 // requires no specific label value is broad: it may match most of the cluster.
 const (
-	perSelector = 64
-	perBroad    = 2048
+	selectorCost      = 64
+	broadSelectorCost = 2048
 )
 
 // elementCounter estimates the size of a policy's rules in the kernel and in the agent. A CIDR, each of its exceptions
 // and a port cost one element each. A domain name or a selector costs selectorCost, and a broad selector
 // broadSelectorCost. A repeated selector is free, but every rule costs at least one.
-type count struct {
-	sum  int
-	seen map[string]bool
+type elementCounter struct {
+	total         int
+	seenSelectors map[string]bool
 }
 
 // add returns the cost of r, and adds it to the total unless that would exceed limit.
-func (c *count) add(r Rule, limit int) (n int, ok bool) {
+func (c *elementCounter) add(r Rule, limit int) (n int, ok bool) {
 	n = len(r.Ports)
 	fresh := map[string]bool{}
 	for _, p := range r.Peers {
@@ -40,36 +40,36 @@ func (c *count) add(r Rule, limit int) (n int, ok bool) {
 		case p.Block != nil:
 			n += 1 + len(p.Block.Except)
 		case len(p.Domains) > 0:
-			n += perSelector * len(p.Domains)
+			n += selectorCost * len(p.Domains)
 		default:
-			if words := p.words(); !c.seen[words] && !fresh[words] {
-				fresh[words] = true
-				n += p.weight()
+			if key := p.selectorKey(); !c.seenSelectors[key] && !fresh[key] {
+				fresh[key] = true
+				n += p.elementCost()
 			}
 		}
 	}
 	n = max(n, 1)
-	if c.sum+n > limit {
+	if c.total+n > limit {
 		return n, false
 	}
-	c.sum += n
-	maps.Copy(c.seen, fresh)
+	c.total += n
+	maps.Copy(c.seenSelectors, fresh)
 	return n, true
 }
 
-func (p Peer) words() string {
+func (p Peer) selectorKey() string {
 	return fmt.Sprintf("%t %v / %v / %v", p.OwnNamespace, p.Namespaces, p.Pods, p.Nodes)
 }
 
-func (p Peer) weight() int {
-	if p.Nodes != nil || p.OwnNamespace || demands(p.Namespaces) || demands(p.Pods) {
-		return perSelector
+func (p Peer) elementCost() int {
+	if p.Nodes != nil || p.OwnNamespace || requiresLabelValue(p.Namespaces) || requiresLabelValue(p.Pods) {
+		return selectorCost
 	}
-	return perBroad
+	return broadSelectorCost
 }
 
 // requiresLabelValue reports whether s matches only objects that have one of a fixed set of values for some label.
-func demands(s labels.Selector) bool {
+func requiresLabelValue(s labels.Selector) bool {
 	if s == nil {
 		return true // a nil selector matches nothing
 	}
@@ -103,7 +103,7 @@ type Place struct {
 // positions of those rules. Ingress rules are counted first. A rejected rule uses none of the limit, so later rules may
 // still fit.
 func (p Policy) Bounded(limit int) (bounded Policy, closed []Place) {
-	c := count{seen: map[string]bool{}}
+	c := elementCounter{seenSelectors: map[string]bool{}}
 	for _, d := range []struct {
 		direction Direction
 		rules     **Rules

@@ -8,16 +8,16 @@ import (
 // peerIsUnknownPod reports whether the peer's IP is in a node's pod CIDRs but belongs to no known pod or node. Such a
 // peer could be any pod, so evaluation fails closed: it matches every Deny rule that selects pods, and no Accept rule
 // by label.
-func (c Cluster) unknown(e end) bool {
-	if _, inside := c.nodeOf(e.otherAddr); !inside || e.other != nil {
+func (c Cluster) peerIsUnknownPod(e flowSide) bool {
+	if _, inside := c.nodeOf(e.peerAddr); !inside || e.peer != nil {
 		return false
 	}
-	return !slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.has(e.otherAddr) })
+	return !slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.hasAddr(e.peerAddr) })
 }
 
 // deniesUnknownPod reports whether r is a Deny rule that could match f, given that the peer is an unknown pod.
-func (c Cluster) deniesUnknown(r Rule, e end, f Flow) bool {
-	if r.Action != Deny || !r.AllPeers && !slices.ContainsFunc(r.Peers, Peer.OfPods) || !c.unknown(e) {
+func (c Cluster) deniesUnknownPod(r Rule, e flowSide, f Flow) bool {
+	if r.Action != Deny || !r.AllPeers && !slices.ContainsFunc(r.Peers, Peer.OfPods) || !c.peerIsUnknownPod(e) {
 		return false
 	}
 	return r.AllPorts || slices.ContainsFunc(r.Ports, func(p Port) bool {
@@ -27,6 +27,6 @@ func (c Cluster) deniesUnknown(r Rule, e end, f Flow) bool {
 }
 
 // unknownPodReason returns the end of the reason text for a flow that was denied because its peer is an unknown pod.
-func notKnown(e end) string {
-	return fmt.Sprintf(" denies it: %s is in the cluster and may be any pod, since no pod is known to have it", e.otherAddr)
+func unknownPodReason(e flowSide) string {
+	return fmt.Sprintf(" denies it: %s is in the cluster and may be any pod, since no pod is known to have it", e.peerAddr)
 }

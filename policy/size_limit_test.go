@@ -12,7 +12,7 @@ import (
 
 // TestBoundedFailsOversizedRulesClosed checks that only rules over the limit are replaced: an Accept rule by one that
 // matches nothing, and a Deny or Pass rule by one that denies everything.
-func TestBounded(t *testing.T) {
+func TestBoundedFailsOversizedRulesClosed(t *testing.T) {
 	ports := func(n int) []Port {
 		out := make([]Port, n)
 		for i := range out {
