@@ -16,14 +16,14 @@ import (
 // System describes a guest with a root disk and one network interface. Unlike a Job, it can run a container runtime,
 // which cannot pivot away from an initramfs.
 type System struct {
-	Dir      string   // receives the disk and the initramfs; must be on the same file system as Trees
+	Dir      string   // Dir receives the disk image and the initramfs. It must be on the same file system as Trees.
 	Script   string   // run by sh as PID 1, after /proc, /sys, /dev, /run and the cgroups are mounted
-	Programs []string // of the host; copied to /usr/sbin with their shared libraries
-	Trees    []string // directories of the host; copied to the same paths
-	Tap      string   // the host's end of eth0
+	Programs []string // host programs, copied to /usr/sbin with their shared libraries
+	Trees    []string // host directories, copied to the same paths
+	Tap      string   // the host's tap device for eth0
 }
 
-// prelude precedes a System's script. All other modules are loaded on demand, as on any machine.
+// initPrelude runs before System.Script. It loads a few modules; the kernel loads all others on demand.
 const prelude = `#!/usr/sbin/dash -e
 export PATH=/usr/sbin:/bin
 /bin/busybox --install -s /bin
@@ -58,7 +58,8 @@ func (s System) Prepare(ctx context.Context, kernel Kernel) ([]string, error) {
 	}, nil
 }
 
-// CopyOut copies a directory from the guest's disk into a directory of the host. The last ten seconds may be missing.
+// CopyOut copies a directory from the guest's disk to the host. Writes of the last ten seconds may be missing, because
+// the guest syncs at that interval.
 func (s System) CopyOut(ctx context.Context, from, to string) error {
 	return command(ctx, "debugfs", "-c", "-R", fmt.Sprintf("rdump %q %q", from, to), s.disk())
 }
@@ -89,7 +90,7 @@ func (s System) writeDisk(ctx context.Context, kernel Kernel) error {
 	return command(ctx, "mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-d", tree, s.disk(), "6G")
 }
 
-// files maps paths in the guest to their sources on the host.
+// filesToInstall maps paths in the guest to their source files on the host.
 func (s System) files(ctx context.Context) (map[string]string, error) {
 	files := map[string]string{"/bin/busybox": "/bin/busybox", "/etc/protocols": "/etc/protocols"}
 	for _, name := range append([]string{"dash", "modprobe", "mount", "umount", "ip"}, s.Programs...) {

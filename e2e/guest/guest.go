@@ -1,13 +1,16 @@
-// Package guest runs a static program as root on a real Debian kernel, in a QEMU machine of its own.
+// Package guest runs a static program as root on a Debian kernel in a QEMU virtual machine.
 //
-// It exists for what the machine at hand may lack: WireGuard in the kernel, SCTP, modules. Input: a program, its
-// arguments and environment, and files to lay beside it. Output: what it prints, as it prints it, and its exit
-// code. The guest is emulated (no virtualisation needed), so timings inside mean nothing and cryptography is 25
-// to 50 times slower: tests there assert behaviour and allow ten times their usual time.
+// It provides kernel features that the host may lack: WireGuard, SCTP and loadable modules. The input is a program with
+// its arguments, environment and data files. The output is its streamed console output and its exit code. The CPU is
+// emulated, so no hardware virtualization is needed, but timings are meaningless and cryptography is 25 to 50 times
+// slower. Tests in a guest should assert behavior only, and allow ten times their usual time.
 //
-// Invariants: nothing is installed from the kernel's package, it is unpacked into the cache; a Job's guest has no
-// network and no disk (a System has both); a guest that outlives its time, or its caller's context, is ended. Out of scope: amd64
-// hosts only.
+// Invariants:
+//   - The kernel package is unpacked into the cache, never installed.
+//   - A Job's guest has no network and no disk. A System has both.
+//   - A guest is killed when its timeout expires or the caller's context is canceled.
+//
+// Only amd64 hosts are supported.
 package guest
 
 import (
@@ -31,24 +34,24 @@ import (
 	"github.com/kithnet/kith/e2e/guest/job"
 )
 
-// ErrNoResult says that the guest ended without an exit code: its kernel panicked, or it ran out of time.
+// ErrNoResult reports that the guest stopped without an exit code, because its kernel panicked or it timed out.
 var ErrNoResult = errors.New("guest ended without a result")
 
-// Job is one run of a program.
+// Job describes one run of a program in a guest.
 type Job struct {
 	// Program is the path of a static binary on the host.
 	Program string
 	Args    []string
-	// Env is added to a small environment of the guest's own ("KEY=value").
+	// Env holds "KEY=value" entries that are added to the guest's minimal environment.
 	Env []string
-	// Files are files or whole folders on the host, by their path in the guest; a relative path lies in the
-	// program's working folder.
+	// Files maps paths in the guest to files or directories on the host. A relative guest path is resolved against the
+	// program's working directory.
 	Files map[string]string
-	// Timeout ends the guest; zero means ten minutes.
+	// Timeout is how long the guest may run. Zero means ten minutes.
 	Timeout time.Duration
-	// MemoryMiB is the size of the guest; zero means 1024.
+	// MemoryMiB is the guest's memory size. Zero means 1024.
 	MemoryMiB int
-	// Verbose shows the kernel's messages too.
+	// Verbose includes kernel messages in the output.
 	Verbose bool
 }
 
@@ -80,7 +83,7 @@ func Run(ctx context.Context, kernel Kernel, j Job, out io.Writer) (int, error) 
 	return 0, fmt.Errorf("%w: %w", ErrNoResult, resultErr)
 }
 
-// machine is where one run keeps its files and sends its output.
+// vmRun holds the temporary directory and the console writer of one QEMU run.
 type machine struct {
 	dir string
 	out io.Writer
@@ -108,7 +111,8 @@ func boot(ctx context.Context, kernel Kernel, j Job, m machine) error {
 	)
 	var complaints bytes.Buffer
 	cmd.Stdout, cmd.Stderr = m.out, &complaints
-	// A test run that panics ends without a word to its children: the machine goes with the thread that started it.
+	// A test binary that panics does not stop its children, so QEMU gets a parent-death signal. That signal is tied to
+	// the thread that starts QEMU, which must therefore stay locked.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
@@ -130,7 +134,7 @@ func result(dir string) (int, error) {
 	return code, nil
 }
 
-// makeInitramfs writes the cached modules and this run's own archive one after the other.
+// makeInitramfs concatenates the cached module archive and the job's archive.
 func makeInitramfs(ctx context.Context, kernel Kernel, j Job, work string) error {
 	modules, err := os.ReadFile(kernel.modules())
 	if err != nil {
@@ -180,7 +184,7 @@ func writeJob(ctx context.Context, to *os.File, kernel Kernel, j Job) error {
 	return w.Close()
 }
 
-// addTree adds a file, or a folder with what is below it; symbolic links are followed.
+// addTree adds a file, or a directory recursively, to the archive. It follows symbolic links.
 func addTree(w *cpio.Writer, at, source string) error {
 	return filepath.WalkDir(source, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {

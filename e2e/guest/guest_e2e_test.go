@@ -16,20 +16,21 @@ import (
 	"github.com/kithnet/kith/e2e/guest"
 )
 
-// limit is the time one package's tests have in the guest; they need two minutes on a machine that is not busy.
+// packageTimeout limits one package's tests in the guest. They take two minutes on an idle machine.
 const limit = 20 * time.Minute
 
-// repository is the root module, seen from this package's folder.
+// repoRoot is the root module's directory, relative to this package.
 const repository = "../.."
 
-// TestKernelWireGuardGuest runs the mesh's kernel tests, the ones wireguard-go passes on the host, on a kernel
-// that has WireGuard: the variable makes them fail rather than fall back.
+// TestKernelWireGuardGuest runs the kernel tests of overlay/wireguard, which use wireguard-go on the host, against
+// in-kernel WireGuard. KITH_WIREGUARD=kernel makes them fail instead of falling back to wireguard-go.
 func TestKernelWireGuardGuest(t *testing.T) {
 	runPackage(t, "overlay/wireguard", guest.Job{Env: []string{"KITH_WIREGUARD=kernel"}})
 }
 
-// TestPolicyGuest runs the ruleset's kernel tests on a stock distribution kernel, older than many hosts' own. What
-// they ask the nft tool is left to the host: the tool's older versions write rules that this kernel refuses.
+// TestPolicyGuest runs the kernel tests of policy/nft on a stock distribution kernel, which is older than many hosts'
+// kernels. Checks that use the nft tool run only on the host, because older nft versions write rules that this kernel
+// rejects.
 func TestPolicyGuest(t *testing.T) {
 	env := []string{"KITH_NFT=absent", "KITH_IPVS=required", "KITH_IFB=required"}
 	for _, name := range []string{"KITH_SEED", "KITH_CLUSTERS", "KITH_SEQUENCES"} {
@@ -38,15 +39,15 @@ func TestPolicyGuest(t *testing.T) {
 	runPackage(t, "policy/nft", guest.Job{Env: env})
 }
 
-// TestForgedSizesGuest runs the agent's test of forged ICMP errors with the kernel's WireGuard, which cuts its packets by what
-// the kernel believes of the way. It also runs those of node encryption.
+// TestForgedSizesGuest runs the agent's test of forged ICMP errors with in-kernel WireGuard, which fragments its
+// packets according to the kernel's cached path MTU. It also runs the node encryption tests.
 func TestForgedSizesGuest(t *testing.T) {
 	runPackage(t, "cmd/kith-agent", guest.Job{
 		Args: []string{"-test.run=TestForgedSizesCutNoTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
 	})
 }
 
-// nodeGuardTests are the agent's tests of node encryption.
+// nodeGuardTests is a -test.run pattern for the agent's node encryption tests.
 const nodeGuardTests = "TestForeignRuleExposesNoNodeTraffic|" +
 	"TestIPVSToNodeAddressUsesTheTunnel|" +
 	"TestRebootedNodeReachesItsPeer|" +
@@ -54,9 +55,9 @@ const nodeGuardTests = "TestForeignRuleExposesNoNodeTraffic|" +
 	"TestForgedCleartextDivertsNoConnection|" +
 	"TestPrivilegedSourcePortStaysPrivileged"
 
-// run boots again, twice at most, if the emulator was at fault: one of two processors ran into an instruction that the
-// kernel, on the other, was about to patch. A real processor does not see the breakpoint that stands there meanwhile. The
-// guest's process 1 keeps the kernel from patching what tests meet most often (holdHooks, holdWireGuard).
+// runWithRetry runs the job, and retries up to twice after an emulator fault: while the kernel patches its text on one
+// virtual CPU, the other can execute the temporary int3 breakpoint, which does not happen on real hardware. The guest's
+// init process prevents the most frequent patches (see pinNetfilterHooks and pinWireGuardSocket).
 func run(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error) {
 	t.Helper()
 	for try := 1; ; try++ {
@@ -70,7 +71,8 @@ func run(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error) {
 	}
 }
 
-// repeatFailures logs the last lines of each test that failed in the guest: there they stand before thousands of others.
+// repeatFailures logs the last console lines of each failed test again, because they are buried in thousands of lines
+// of output.
 func repeatFailures(t *testing.T, console string) {
 	t.Helper()
 	lines := strings.Split(console, "\n")
@@ -81,8 +83,8 @@ func repeatFailures(t *testing.T, console string) {
 	}
 }
 
-// runPackage compiles all tests of a package, kernel tests included, and runs them in a guest: those that KITH_GUEST_RUN names,
-// or all.
+// runPackage compiles a package's tests, including kernel tests, and runs them in a guest. KITH_GUEST_RUN selects a
+// subset.
 func runPackage(t *testing.T, pkg string, job guest.Job) {
 	t.Helper()
 	job.Program = filepath.Join(t.TempDir(), "tests")

@@ -16,14 +16,14 @@ import (
 	"github.com/kithnet/kith/e2e/guest/job"
 )
 
-// layout changes when what a cached kernel folder holds changes.
+// cacheLayoutVersion is part of the cache key. Change it when the contents of a cached kernel directory change.
 const layout = "2"
 
-// Kernel is a kernel ready to boot: files in the cache.
+// Kernel is a bootable kernel in the cache.
 type Kernel struct {
 	Package string
 	dir     string
-	// source is the e2e module's folder: the guest's init process is compiled there.
+	// moduleDir is the directory of the e2e Go module, where the guest's init process is compiled.
 	source string
 }
 
@@ -31,7 +31,7 @@ type Kernel struct {
 // host's Debian release: 6.1 on Debian 12.
 const KernelEnv = "KITH_GUEST_KERNEL"
 
-// Fetch downloads Debian's cloud kernel into the builder's cache, unless it is there, and installs the emulator.
+// Fetch downloads Debian's cloud kernel into the builder's cache if it is missing, and installs QEMU.
 func Fetch(ctx context.Context, b *artifacts.Builder) (Kernel, error) {
 	if err := b.EnsurePackages(ctx, "qemu-system-x86", "xz-utils", "kmod", "e2fsprogs", "netbase"); err != nil {
 		return Kernel{}, err
@@ -65,7 +65,7 @@ func (k Kernel) moduleTree() string { return filepath.Join(k.dir, "lib", "module
 func (k Kernel) image() string   { return filepath.Join(k.dir, "vmlinuz") }
 func (k Kernel) modules() string { return filepath.Join(k.dir, "modules.cpio") }
 
-// make fills a folder beside the final one and renames it, so that a folder in the cache is always whole.
+// populateCache fills a temporary directory and renames it into place, so that a cached kernel is never incomplete.
 func (k Kernel) make(ctx context.Context, b *artifacts.Builder) error {
 	if err := os.MkdirAll(filepath.Dir(k.dir), 0o755); err != nil {
 		return err
@@ -146,7 +146,7 @@ func packModules(ctx context.Context, tree, release string, ready Kernel) error 
 	return os.WriteFile(ready.modules(), archive.Bytes(), 0o644)
 }
 
-// buildInit compiles the guest's init process; the go command's cache makes the second time quick.
+// buildInit compiles the guest's init process. The Go build cache makes repeated calls fast.
 func (k Kernel) buildInit(ctx context.Context, dir string) (string, error) {
 	path := filepath.Join(dir, "init")
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags", "-s -w", "-o", path, "./guest/init")

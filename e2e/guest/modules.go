@@ -14,21 +14,21 @@ import (
 	"strings"
 )
 
-// wanted are the modules a guest starts with; what they depend on comes by itself. A name that is built into
-// the kernel is fine, one the kernel does not know is an error.
+// preloadedModules are loaded at boot, with their dependencies. A module that is built into the kernel is skipped, and
+// an unknown one is an error.
 var wanted = []string{
 	"crc32c_generic", "wireguard", "tun", "veth", "dummy", "bridge", "vxlan", "sctp", "sch_netem", "ifb", "sch_ingress", "cls_u32", "act_mirred",
 	"nf_tables", "nf_conntrack", "nf_conntrack_netlink", "nft_ct", "nft_nat", "nft_masq", "nft_redir", "nft_chain_nat",
 	"nft_reject_inet", "nft_fib_inet", "nft_limit", "nft_log", "nfnetlink_log", "nft_numgen", "ip_vs", "ip_vs_rr",
 }
 
-// module is one kernel module, ready to be loaded.
+// kernelModule is a decompressed kernel module that is ready to load.
 type module struct {
 	name string
 	data []byte
 }
 
-// moduleSet finds modules in the unpacked tree of one kernel release.
+// moduleSet indexes the modules in the unpacked tree of one kernel release.
 type moduleSet struct {
 	paths   map[string]string
 	builtin map[string]bool
@@ -55,13 +55,13 @@ func openModules(root string) (*moduleSet, error) {
 	return set, nil
 }
 
-// moduleName turns a path into the name the kernel knows the module by.
+// moduleName converts a module's file path to its name in the kernel.
 func moduleName(path string) string {
 	name, _, _ := strings.Cut(filepath.Base(path), ".ko")
 	return strings.ReplaceAll(name, "-", "_")
 }
 
-// resolve reads the named modules and all they depend on, each once, in the order they must be loaded in.
+// resolve reads the named modules and their dependencies, and returns each once, in load order.
 func (s *moduleSet) resolve(ctx context.Context, names []string) ([]module, error) {
 	var order []module
 	seen := map[string]bool{}
@@ -110,7 +110,7 @@ func readModule(ctx context.Context, path string) ([]byte, error) {
 	return out, nil
 }
 
-// depends reads the names of the modules that this one needs from its own module information.
+// moduleDependencies returns the "depends" list of a module's .modinfo section.
 func depends(data []byte) ([]string, error) {
 	file, err := elf.NewFile(bytes.NewReader(data))
 	if err != nil {
@@ -136,7 +136,8 @@ func depends(data []byte) ([]string, error) {
 
 const signatureMagic = "~Module signature appended~\n"
 
-// unsigned cuts an appended signature off: checking one costs an emulated processor a good part of a second.
+// stripSignature removes an appended module signature, because verifying it takes an emulated CPU a large fraction of a
+// second.
 func unsigned(data []byte) []byte {
 	const trailer = 12
 	body, ok := bytes.CutSuffix(data, []byte(signatureMagic))

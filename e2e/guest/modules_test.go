@@ -11,7 +11,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// object makes the smallest ELF file that has a .modinfo section.
+// minimalELF returns the smallest ELF file with the given .modinfo section.
 func object(t *testing.T, info string) []byte {
 	t.Helper()
 	const headerSize, sectionSize = 64, 64
@@ -37,7 +37,7 @@ func object(t *testing.T, info string) []byte {
 	return out.Bytes()
 }
 
-// tree lays a kernel's module folder out: module name → what it depends on.
+// fakeModuleSet writes a module directory from a map of module names to their dependencies, and opens it.
 func tree(t *testing.T, modules map[string]string) *moduleSet {
 	t.Helper()
 	dir := t.TempDir()
