@@ -24,7 +24,7 @@ type System struct {
 }
 
 // initPrelude runs before System.Script. It loads a few modules; the kernel loads all others on demand.
-const prelude = `#!/usr/sbin/dash -e
+const initPrelude = `#!/usr/sbin/dash -e
 export PATH=/usr/sbin:/bin
 /bin/busybox --install -s /bin
 mkdir -p /proc /sys /run /tmp /var /sbin
@@ -37,7 +37,7 @@ modprobe -a virtio_net overlay nf_conntrack
 while sleep 10; do sync; done &
 `
 
-func (s System) disk() string { return filepath.Join(s.Dir, "disk") }
+func (s System) diskPath() string { return filepath.Join(s.Dir, "disk") }
 
 // Prepare writes the disk and returns the command line that boots it. The console is the command's standard output.
 func (s System) Prepare(ctx context.Context, kernel Kernel) ([]string, error) {
@@ -51,7 +51,7 @@ func (s System) Prepare(ctx context.Context, kernel Kernel) ([]string, error) {
 	// With a second CPU, the emulator sometimes executes kernel text while it is being patched, and the guest panics.
 	return []string{"qemu-system-x86_64", "-accel", "tcg,tb-size=1024", "-cpu", "qemu64", "-M", "q35", "-smp", "1", "-m", "3072",
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot", "-serial", "stdio",
-		"-kernel", kernel.image(), "-initrd", initramfs, "-drive", "file=" + s.disk() + ",format=raw,if=virtio,cache=unsafe",
+		"-kernel", kernel.imagePath(), "-initrd", initramfs, "-drive", "file=" + s.diskPath() + ",format=raw,if=virtio,cache=unsafe",
 		"-netdev", "tap,id=lan,script=no,downscript=no,ifname=" + s.Tap, "-device", "virtio-net-pci,netdev=lan,romfile=",
 		"-append", "console=ttyS0 quiet panic=-1 mitigations=off audit=0 apparmor=0 nokaslr norandmaps init_on_alloc=0 " +
 			"tsc=nowatchdog no_timer_check cryptomgr.notests",
@@ -61,37 +61,37 @@ func (s System) Prepare(ctx context.Context, kernel Kernel) ([]string, error) {
 // CopyOut copies a directory from the guest's disk to the host. Writes of the last ten seconds may be missing, because
 // the guest syncs at that interval.
 func (s System) CopyOut(ctx context.Context, from, to string) error {
-	return command(ctx, "debugfs", "-c", "-R", fmt.Sprintf("rdump %q %q", from, to), s.disk())
+	return runCommand(ctx, "debugfs", "-c", "-R", fmt.Sprintf("rdump %q %q", from, to), s.diskPath())
 }
 
 func (s System) writeDisk(ctx context.Context, kernel Kernel) error {
 	tree := filepath.Join(s.Dir, "tree")
 	defer os.RemoveAll(tree)
-	files, err := s.files(ctx)
+	files, err := s.filesToInstall(ctx)
 	if err != nil {
 		return err
 	}
 	for to, from := range files {
-		if err := command(ctx, "install", "-D", from, filepath.Join(tree, to)); err != nil {
+		if err := runCommand(ctx, "install", "-D", from, filepath.Join(tree, to)); err != nil {
 			return err
 		}
 	}
 	for _, dir := range s.Trees {
 		to := filepath.Join(tree, dir)
-		if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), command(ctx, "cp", "-al", dir, to)); err != nil {
+		if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), runCommand(ctx, "cp", "-al", dir, to)); err != nil {
 			return err
 		}
 	}
-	err = errors.Join(command(ctx, "cp", "-al", kernel.moduleTree(), filepath.Join(tree, "lib")),
-		os.Mkdir(filepath.Join(tree, "dev"), 0o755), os.WriteFile(filepath.Join(tree, "init"), []byte(prelude+s.Script), 0o755))
+	err = errors.Join(runCommand(ctx, "cp", "-al", kernel.moduleTree(), filepath.Join(tree, "lib")),
+		os.Mkdir(filepath.Join(tree, "dev"), 0o755), os.WriteFile(filepath.Join(tree, "init"), []byte(initPrelude+s.Script), 0o755))
 	if err != nil {
 		return err
 	}
-	return command(ctx, "mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-d", tree, s.disk(), "6G")
+	return runCommand(ctx, "mke2fs", "-q", "-t", "ext4", "-O", "^has_journal", "-d", tree, s.diskPath(), "6G")
 }
 
 // filesToInstall maps paths in the guest to their source files on the host.
-func (s System) files(ctx context.Context) (map[string]string, error) {
+func (s System) filesToInstall(ctx context.Context) (map[string]string, error) {
 	files := map[string]string{"/bin/busybox": "/bin/busybox", "/etc/protocols": "/etc/protocols"}
 	for _, name := range append([]string{"dash", "modprobe", "mount", "umount", "ip"}, s.Programs...) {
 		path, err := exec.LookPath(name)
@@ -141,7 +141,7 @@ func writeDiskLoader(ctx context.Context, kernel Kernel, path string) error {
 	return os.WriteFile(path, archive.Bytes(), 0o644)
 }
 
-func command(ctx context.Context, name string, args ...string) error {
+func runCommand(ctx context.Context, name string, args ...string) error {
 	if out, err := exec.CommandContext(ctx, name, args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("%s: %w: %s", name, err, bytes.TrimSpace(out))
 	}

@@ -70,8 +70,8 @@ func Run(ctx context.Context, kernel Kernel, j Job, out io.Writer) (int, error) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, j.Timeout)
 	defer cancel()
-	err = boot(ctx, kernel, j, machine{dir: work, out: out})
-	code, resultErr := result(work)
+	err = bootQEMU(ctx, kernel, j, vmRun{dir: work, out: out})
+	code, resultErr := readExitCode(work)
 	switch {
 	case resultErr == nil:
 		return code, nil
@@ -84,14 +84,14 @@ func Run(ctx context.Context, kernel Kernel, j Job, out io.Writer) (int, error) 
 }
 
 // vmRun holds the temporary directory and the console writer of one QEMU run.
-type machine struct {
+type vmRun struct {
 	dir string
 	out io.Writer
 }
 
-func (m machine) initramfs() string { return filepath.Join(m.dir, "initramfs") }
+func (m vmRun) initramfsPath() string { return filepath.Join(m.dir, "initramfs") }
 
-func boot(ctx context.Context, kernel Kernel, j Job, m machine) error {
+func bootQEMU(ctx context.Context, kernel Kernel, j Job, m vmRun) error {
 	memory := j.MemoryMiB
 	if memory == 0 {
 		memory = 1024
@@ -103,26 +103,26 @@ func boot(ctx context.Context, kernel Kernel, j Job, m machine) error {
 	cmd := exec.CommandContext(ctx, "qemu-system-x86_64",
 		"-accel", "tcg,thread=multi", "-cpu", "qemu64", "-M", "q35", "-smp", "2", "-m", strconv.Itoa(memory),
 		"-nodefaults", "-no-user-config", "-display", "none", "-no-reboot",
-		"-kernel", kernel.image(), "-initrd", m.initramfs(),
+		"-kernel", kernel.imagePath(), "-initrd", m.initramfsPath(),
 		"-append", "rdinit=/init console=ttyS0 panic=-1 oops=panic mitigations=off audit=0 nokaslr tsc=nowatchdog clocksource=tsc "+
 			"no_timer_check rcupdate.rcu_expedited=1 random.trust_cpu=on cryptomgr.notests "+level,
 		"-chardev", "stdio,id=console,signal=off", "-device", "isa-serial,chardev=console",
 		"-chardev", "file,id=result,path="+filepath.Join(m.dir, "result"), "-device", "isa-serial,chardev=result",
 	)
-	var complaints bytes.Buffer
-	cmd.Stdout, cmd.Stderr = m.out, &complaints
+	var stderr bytes.Buffer
+	cmd.Stdout, cmd.Stderr = m.out, &stderr
 	// A test binary that panics does not stop its children, so QEMU gets a parent-death signal. That signal is tied to
 	// the thread that starts QEMU, which must therefore stay locked.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("qemu: %w\n%s", err, bytes.TrimSpace(complaints.Bytes()))
+		return fmt.Errorf("qemu: %w\n%s", err, bytes.TrimSpace(stderr.Bytes()))
 	}
 	return nil
 }
 
-func result(dir string) (int, error) {
+func readExitCode(dir string) (int, error) {
 	data, err := os.ReadFile(filepath.Join(dir, "result"))
 	if err != nil {
 		return 0, err
@@ -136,11 +136,11 @@ func result(dir string) (int, error) {
 
 // makeInitramfs concatenates the cached module archive and the job's archive.
 func makeInitramfs(ctx context.Context, kernel Kernel, j Job, work string) error {
-	modules, err := os.ReadFile(kernel.modules())
+	modules, err := os.ReadFile(kernel.moduleArchivePath())
 	if err != nil {
 		return err
 	}
-	file, err := os.Create(machine{dir: work}.initramfs())
+	file, err := os.Create(vmRun{dir: work}.initramfsPath())
 	if err != nil {
 		return err
 	}
@@ -190,11 +190,11 @@ func addTree(w *cpio.Writer, at, source string) error {
 		if err != nil {
 			return err
 		}
-		below, err := filepath.Rel(source, path)
+		rel, err := filepath.Rel(source, path)
 		if err != nil {
 			return err
 		}
-		to := filepath.Join(at, below)
+		to := filepath.Join(at, rel)
 		if entry.IsDir() {
 			w.Dir(to)
 			return nil

@@ -17,21 +17,21 @@ import (
 )
 
 // packageTimeout limits one package's tests in the guest. They take two minutes on an idle machine.
-const limit = 20 * time.Minute
+const packageTimeout = 20 * time.Minute
 
 // repoRoot is the root module's directory, relative to this package.
-const repository = "../.."
+const repoRoot = "../.."
 
-// TestKernelWireGuardGuest runs the kernel tests of overlay/wireguard, which use wireguard-go on the host, against
-// in-kernel WireGuard. KITH_WIREGUARD=kernel makes them fail instead of falling back to wireguard-go.
-func TestKernelWireGuardGuest(t *testing.T) {
+// TestMeshKernelTestsPassInGuest runs the kernel tests of overlay/wireguard, which use wireguard-go on the host,
+// against in-kernel WireGuard. KITH_WIREGUARD=kernel makes them fail instead of falling back to wireguard-go.
+func TestMeshKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "overlay/wireguard", guest.Job{Env: []string{"KITH_WIREGUARD=kernel"}})
 }
 
-// TestPolicyGuest runs the kernel tests of policy/nft on a stock distribution kernel, which is older than many hosts'
-// kernels. Checks that use the nft tool run only on the host, because older nft versions write rules that this kernel
-// rejects.
-func TestPolicyGuest(t *testing.T) {
+// TestPolicyKernelTestsPassInGuest runs the kernel tests of policy/nft on a stock distribution kernel, which is older
+// than many hosts' kernels. Checks that use the nft tool run only on the host, because older nft versions write rules
+// that this kernel rejects.
+func TestPolicyKernelTestsPassInGuest(t *testing.T) {
 	env := []string{"KITH_NFT=absent", "KITH_IPVS=required", "KITH_IFB=required"}
 	for _, name := range []string{"KITH_SEED", "KITH_CLUSTERS", "KITH_SEQUENCES"} {
 		env = append(env, name+"="+os.Getenv(name))
@@ -39,9 +39,9 @@ func TestPolicyGuest(t *testing.T) {
 	runPackage(t, "policy/nft", guest.Job{Env: env})
 }
 
-// TestForgedSizesGuest runs the agent's test of forged ICMP errors with in-kernel WireGuard, which fragments its
-// packets according to the kernel's cached path MTU. It also runs the node encryption tests.
-func TestForgedSizesGuest(t *testing.T) {
+// TestAgentKernelTestsPassInGuest runs the agent's test of forged ICMP errors with in-kernel WireGuard, which fragments
+// its packets according to the kernel's cached path MTU. It also runs the node encryption tests.
+func TestAgentKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "cmd/kith-agent", guest.Job{
 		Args: []string{"-test.run=TestForgedSizesCutNoTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
 	})
@@ -58,7 +58,7 @@ const nodeGuardTests = "TestForeignRuleExposesNoNodeTraffic|" +
 // runWithRetry runs the job, and retries up to twice after an emulator fault: while the kernel patches its text on one
 // virtual CPU, the other can execute the temporary int3 breakpoint, which does not happen on real hardware. The guest's
 // init process prevents the most frequent patches (see pinNetfilterHooks and pinWireGuardSocket).
-func run(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error) {
+func runWithRetry(t *testing.T, kernel guest.Kernel, job guest.Job) (int, error) {
 	t.Helper()
 	for try := 1; ; try++ {
 		var console bytes.Buffer
@@ -89,7 +89,7 @@ func runPackage(t *testing.T, pkg string, job guest.Job) {
 	t.Helper()
 	job.Program = filepath.Join(t.TempDir(), "tests")
 	compile := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-tags", "kernel", "-c", "-o", job.Program, "./"+pkg)
-	compile.Dir = repository
+	compile.Dir = repoRoot
 	compile.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH=amd64")
 	if out, err := compile.CombinedOutput(); err != nil {
 		t.Fatalf("compile the tests of %s: %v\n%s", pkg, err, out)
@@ -105,15 +105,15 @@ func runPackage(t *testing.T, pkg string, job guest.Job) {
 	if only := os.Getenv("KITH_GUEST_RUN"); only != "" {
 		job.Args = append(job.Args, "-test.run="+only)
 	}
-	job.Args = append(job.Args, "-test.v", "-test.timeout="+(limit-30*time.Second).String())
-	job.Timeout = limit
-	if data := filepath.Join(repository, pkg, "testdata"); exists(data) {
+	job.Args = append(job.Args, "-test.v", "-test.timeout="+(packageTimeout-30*time.Second).String())
+	job.Timeout = packageTimeout
+	if data := filepath.Join(repoRoot, pkg, "testdata"); fileExists(data) {
 		if job.Files == nil {
 			job.Files = map[string]string{}
 		}
 		job.Files["testdata"] = data
 	}
-	code, err := run(t, kernel, job)
+	code, err := runWithRetry(t, kernel, job)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func runPackage(t *testing.T, pkg string, job guest.Job) {
 	}
 }
 
-func exists(path string) bool {
+func fileExists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }

@@ -17,14 +17,14 @@ import (
 )
 
 // cacheLayoutVersion is part of the cache key. Change it when the contents of a cached kernel directory change.
-const layout = "2"
+const cacheLayoutVersion = "2"
 
 // Kernel is a bootable kernel in the cache.
 type Kernel struct {
 	Package string
 	dir     string
 	// moduleDir is the directory of the e2e Go module, where the guest's init process is compiled.
-	source string
+	moduleDir string
 }
 
 // KernelEnv names the environment variable that selects a kernel series, such as 6.12. The default is the kernel of the
@@ -40,12 +40,12 @@ func Fetch(ctx context.Context, b *artifacts.Builder) (Kernel, error) {
 	if err != nil {
 		return Kernel{}, err
 	}
-	sum := sha256.Sum256([]byte(layout + strings.Join(wanted, " ")))
-	kernel := Kernel{Package: name, source: b.Module, dir: filepath.Join(b.Cache, "guest", fmt.Sprintf("%s-%x", name, sum[:4]))}
+	sum := sha256.Sum256([]byte(cacheLayoutVersion + strings.Join(preloadedModules, " ")))
+	kernel := Kernel{Package: name, moduleDir: b.Module, dir: filepath.Join(b.Cache, "guest", fmt.Sprintf("%s-%x", name, sum[:4]))}
 	if _, err := os.Stat(kernel.dir); err == nil {
 		return kernel, nil
 	}
-	if err := kernel.make(ctx, b); err != nil {
+	if err := kernel.populateCache(ctx, b); err != nil {
 		return Kernel{}, fmt.Errorf("guest kernel %s: %w", name, err)
 	}
 	return kernel, nil
@@ -62,11 +62,11 @@ func kernelPackage(ctx context.Context, series string) (string, error) {
 // moduleTree is the kernel's /lib/modules, for a guest that loads modules on demand.
 func (k Kernel) moduleTree() string { return filepath.Join(k.dir, "lib", "modules") }
 
-func (k Kernel) image() string   { return filepath.Join(k.dir, "vmlinuz") }
-func (k Kernel) modules() string { return filepath.Join(k.dir, "modules.cpio") }
+func (k Kernel) imagePath() string         { return filepath.Join(k.dir, "vmlinuz") }
+func (k Kernel) moduleArchivePath() string { return filepath.Join(k.dir, "modules.cpio") }
 
 // populateCache fills a temporary directory and renames it into place, so that a cached kernel is never incomplete.
-func (k Kernel) make(ctx context.Context, b *artifacts.Builder) error {
+func (k Kernel) populateCache(ctx context.Context, b *artifacts.Builder) error {
 	if err := os.MkdirAll(filepath.Dir(k.dir), 0o755); err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func installImage(tree string, ready Kernel) (string, error) {
 		return "", err
 	}
 	release := strings.TrimPrefix(filepath.Base(images[0]), "vmlinuz-")
-	return release, os.WriteFile(ready.image(), data, 0o644)
+	return release, os.WriteFile(ready.imagePath(), data, 0o644)
 }
 
 func packModules(ctx context.Context, tree, release string, ready Kernel) error {
@@ -119,7 +119,7 @@ func packModules(ctx context.Context, tree, release string, ready Kernel) error 
 	if err != nil {
 		return err
 	}
-	list, err := set.resolve(ctx, wanted)
+	list, err := set.resolve(ctx, preloadedModules)
 	if err != nil {
 		return err
 	}
@@ -140,17 +140,17 @@ func packModules(ctx context.Context, tree, release string, ready Kernel) error 
 	if err := os.Rename(root, filepath.Join(ready.moduleTree(), release)); err != nil {
 		return err
 	}
-	if err := command(ctx, "depmod", "-b", ready.dir, release); err != nil {
+	if err := runCommand(ctx, "depmod", "-b", ready.dir, release); err != nil {
 		return err
 	}
-	return os.WriteFile(ready.modules(), archive.Bytes(), 0o644)
+	return os.WriteFile(ready.moduleArchivePath(), archive.Bytes(), 0o644)
 }
 
 // buildInit compiles the guest's init process. The Go build cache makes repeated calls fast.
 func (k Kernel) buildInit(ctx context.Context, dir string) (string, error) {
 	path := filepath.Join(dir, "init")
 	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-ldflags", "-s -w", "-o", path, "./guest/init")
-	cmd.Dir = k.source
+	cmd.Dir = k.moduleDir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH=amd64")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build init: %w\n%s", err, out)

@@ -16,14 +16,14 @@ import (
 
 // preloadedModules are loaded at boot, with their dependencies. A module that is built into the kernel is skipped, and
 // an unknown one is an error.
-var wanted = []string{
+var preloadedModules = []string{
 	"crc32c_generic", "wireguard", "tun", "veth", "dummy", "bridge", "vxlan", "sctp", "sch_netem", "ifb", "sch_ingress", "cls_u32", "act_mirred",
 	"nf_tables", "nf_conntrack", "nf_conntrack_netlink", "nft_ct", "nft_nat", "nft_masq", "nft_redir", "nft_chain_nat",
 	"nft_reject_inet", "nft_fib_inet", "nft_limit", "nft_log", "nfnetlink_log", "nft_numgen", "ip_vs", "ip_vs_rr",
 }
 
 // kernelModule is a decompressed kernel module that is ready to load.
-type module struct {
+type kernelModule struct {
 	name string
 	data []byte
 }
@@ -62,8 +62,8 @@ func moduleName(path string) string {
 }
 
 // resolve reads the named modules and their dependencies, and returns each once, in load order.
-func (s *moduleSet) resolve(ctx context.Context, names []string) ([]module, error) {
-	var order []module
+func (s *moduleSet) resolve(ctx context.Context, names []string) ([]kernelModule, error) {
+	var order []kernelModule
 	seen := map[string]bool{}
 	var visit func(name string) error
 	visit = func(name string) error {
@@ -79,7 +79,7 @@ func (s *moduleSet) resolve(ctx context.Context, names []string) ([]module, erro
 		if err != nil {
 			return fmt.Errorf("module %s: %w", name, err)
 		}
-		needs, err := depends(data)
+		needs, err := moduleDependencies(data)
 		if err != nil {
 			return fmt.Errorf("module %s: %w", name, err)
 		}
@@ -88,7 +88,7 @@ func (s *moduleSet) resolve(ctx context.Context, names []string) ([]module, erro
 				return err
 			}
 		}
-		order = append(order, module{name: name, data: unsigned(data)})
+		order = append(order, kernelModule{name: name, data: stripSignature(data)})
 		return nil
 	}
 	for _, name := range names {
@@ -111,7 +111,7 @@ func readModule(ctx context.Context, path string) ([]byte, error) {
 }
 
 // moduleDependencies returns the "depends" list of a module's .modinfo section.
-func depends(data []byte) ([]string, error) {
+func moduleDependencies(data []byte) ([]string, error) {
 	file, err := elf.NewFile(bytes.NewReader(data))
 	if err != nil {
 		return nil, fmt.Errorf("read module: %w", err)
@@ -138,7 +138,7 @@ const signatureMagic = "~Module signature appended~\n"
 
 // stripSignature removes an appended module signature, because verifying it takes an emulated CPU a large fraction of a
 // second.
-func unsigned(data []byte) []byte {
+func stripSignature(data []byte) []byte {
 	const trailer = 12
 	body, ok := bytes.CutSuffix(data, []byte(signatureMagic))
 	if !ok || len(body) < trailer {

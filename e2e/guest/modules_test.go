@@ -12,7 +12,7 @@ import (
 )
 
 // minimalELF returns the smallest ELF file with the given .modinfo section.
-func object(t *testing.T, info string) []byte {
+func minimalELF(t *testing.T, info string) []byte {
 	t.Helper()
 	const headerSize, sectionSize = 64, 64
 	names := "\x00.modinfo\x00.shstrtab\x00"
@@ -38,7 +38,7 @@ func object(t *testing.T, info string) []byte {
 }
 
 // fakeModuleSet writes a module directory from a map of module names to their dependencies, and opens it.
-func tree(t *testing.T, modules map[string]string) *moduleSet {
+func fakeModuleSet(t *testing.T, modules map[string]string) *moduleSet {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name string, data []byte) {
@@ -48,7 +48,7 @@ func tree(t *testing.T, modules map[string]string) *moduleSet {
 	}
 	write("modules.builtin", []byte("kernel/lib/crc32.ko\nkernel/net/af-unix.ko\n"))
 	for name, depends := range modules {
-		write(name+".ko", object(t, "license=GPL\x00depends="+depends+"\x00name="+name+"\x00"))
+		write(name+".ko", minimalELF(t, "license=GPL\x00depends="+depends+"\x00name="+name+"\x00"))
 	}
 	set, err := openModules(dir)
 	if err != nil {
@@ -57,16 +57,16 @@ func tree(t *testing.T, modules map[string]string) *moduleSet {
 	return set
 }
 
-func TestResolve(t *testing.T) {
-	set := tree(t, map[string]string{
+func TestResolveOrdersDependenciesFirst(t *testing.T) {
+	set := fakeModuleSet(t, map[string]string{
 		"wireguard": "udp_tunnel,libchacha", "udp-tunnel": "", "libchacha": "chacha-x86_64", "chacha-x86_64": "", "veth": "",
 		"broken": "missing",
 	})
 	tests := []struct {
-		name   string
-		wanted []string
-		want   []string
-		fails  bool
+		name      string
+		requested []string
+		want      []string
+		wantErr   bool
 	}{
 		{"what it depends on comes first", []string{"wireguard"}, []string{"chacha_x86_64", "libchacha", "udp_tunnel", "wireguard"}, false},
 		{"each once", []string{"veth", "libchacha", "wireguard", "veth"}, []string{"veth", "chacha_x86_64", "libchacha", "udp_tunnel", "wireguard"}, false},
@@ -76,9 +76,9 @@ func TestResolve(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			list, err := set.resolve(t.Context(), test.wanted)
-			if (err != nil) != test.fails {
-				t.Fatalf("error %v, want one: %v", err, test.fails)
+			list, err := set.resolve(t.Context(), test.requested)
+			if (err != nil) != test.wantErr {
+				t.Fatalf("error %v, want one: %v", err, test.wantErr)
 			}
 			var got []string
 			for _, m := range list {
@@ -91,7 +91,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-func TestUnsigned(t *testing.T) {
+func TestStripSignatureKeepsModuleBody(t *testing.T) {
 	signature := bytes.Repeat([]byte{9}, 300)
 	trailer := append([]byte{0, 0, 2, 0, 0, 0, 0, 0}, binary.BigEndian.AppendUint32(nil, uint32(len(signature)))...)
 	signed := func(body string) []byte {
@@ -109,7 +109,7 @@ func TestUnsigned(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			if diff := cmp.Diff(test.want, string(unsigned(test.data))); diff != "" {
+			if diff := cmp.Diff(test.want, string(stripSignature(test.data))); diff != "" {
 				t.Errorf("module (-want +got):\n%s", diff)
 			}
 		})
