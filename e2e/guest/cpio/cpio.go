@@ -1,10 +1,13 @@
-// Package cpio writes the "newc" archive format, the one the Linux kernel unpacks as its initramfs.
+// Package cpio writes the "newc" archive format, which the Linux kernel unpacks as its initramfs.
 //
-// Input: directories, files and symbolic links, named from the root without a leading slash. Output: bytes
-// in an io.Writer. Invariants: parents come before what they hold and come once, since the kernel makes none
-// by itself; the same calls give the same bytes (no times, no owners, numbered inodes). Archives may be
-// concatenated: the kernel reads one after the other and the later file wins. Out of scope: reading archives,
-// hard links, device nodes.
+// It writes directories, files and symbolic links to an io.Writer, with names relative to the root. Archives may be
+// concatenated: the kernel unpacks them in order, and a later file replaces an earlier one.
+//
+// Invariants:
+//   - Each parent directory is written once, before its contents, because the kernel does not create parents.
+//   - Output is deterministic: it has no timestamps or owners, and inodes are numbered sequentially.
+//
+// Reading archives, hard links and device nodes are not supported.
 package cpio
 
 import (
@@ -20,7 +23,7 @@ const (
 	typeLink = 0o120000
 )
 
-// Writer writes one archive. Errors stick: the first one is what Close returns.
+// Writer writes one archive. After the first error it writes nothing, and Close returns that error.
 type Writer struct {
 	to    io.Writer
 	at    int64
@@ -34,7 +37,7 @@ func NewWriter(w io.Writer) *Writer {
 	return &Writer{to: w, seen: map[string]bool{"": true, ".": true}}
 }
 
-// Dir adds a directory and the parents it needs. A directory that is there already is left as it is.
+// Dir adds a directory and any missing parents. It does nothing if the directory was already added.
 func (w *Writer) Dir(name string) {
 	name = clean(name)
 	if w.seen[name] {
@@ -59,7 +62,7 @@ func (w *Writer) Link(name, target string) {
 	w.entry(name, typeLink|0o777, []byte(target))
 }
 
-// Close ends the archive; the underlying writer stays open.
+// Close writes the archive's trailer. It does not close the underlying writer.
 func (w *Writer) Close() error {
 	w.inode = -1
 	w.entry("TRAILER!!!", 0, nil)
@@ -79,7 +82,7 @@ func (w *Writer) entry(name string, mode uint32, data []byte) {
 	w.padded(data)
 }
 
-// padded writes data and fills up to the next multiple of four, as newc wants after names and after contents.
+// writePadded writes data and pads it to a multiple of four bytes, as newc requires after names and file contents.
 func (w *Writer) padded(data []byte) {
 	fill := (4 - (w.at+int64(len(data)))%4) % 4
 	w.write(data)

@@ -9,7 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// names reads the entry names back, in order, checking magic and padding on the way.
+// entryNames returns the names in an archive in order, and checks the magic numbers and padding.
 func names(t *testing.T, archive []byte) []string {
 	t.Helper()
 	var got []string
