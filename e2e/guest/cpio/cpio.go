@@ -25,51 +25,51 @@ const (
 
 // Writer writes one archive. After the first error it writes nothing, and Close returns that error.
 type Writer struct {
-	to    io.Writer
-	at    int64
-	inode int
-	seen  map[string]bool
-	err   error
+	out         io.Writer
+	offset      int64
+	inode       int
+	dirsWritten map[string]bool
+	err         error
 }
 
 // NewWriter starts an archive in w.
 func NewWriter(w io.Writer) *Writer {
-	return &Writer{to: w, seen: map[string]bool{"": true, ".": true}}
+	return &Writer{out: w, dirsWritten: map[string]bool{"": true, ".": true}}
 }
 
 // Dir adds a directory and any missing parents. It does nothing if the directory was already added.
 func (w *Writer) Dir(name string) {
-	name = clean(name)
-	if w.seen[name] {
+	name = cleanName(name)
+	if w.dirsWritten[name] {
 		return
 	}
 	w.Dir(path.Dir(name))
-	w.seen[name] = true
-	w.entry(name, typeDir|0o755, nil)
+	w.dirsWritten[name] = true
+	w.writeEntry(name, typeDir|0o755, nil)
 }
 
 // File adds a regular file.
 func (w *Writer) File(name string, perm uint32, data []byte) {
-	name = clean(name)
+	name = cleanName(name)
 	w.Dir(path.Dir(name))
-	w.entry(name, typeFile|perm&0o7777, data)
+	w.writeEntry(name, typeFile|perm&0o7777, data)
 }
 
 // Link adds a symbolic link to target.
 func (w *Writer) Link(name, target string) {
-	name = clean(name)
+	name = cleanName(name)
 	w.Dir(path.Dir(name))
-	w.entry(name, typeLink|0o777, []byte(target))
+	w.writeEntry(name, typeLink|0o777, []byte(target))
 }
 
 // Close writes the archive's trailer. It does not close the underlying writer.
 func (w *Writer) Close() error {
 	w.inode = -1
-	w.entry("TRAILER!!!", 0, nil)
+	w.writeEntry("TRAILER!!!", 0, nil)
 	return w.err
 }
 
-func (w *Writer) entry(name string, mode uint32, data []byte) {
+func (w *Writer) writeEntry(name string, mode uint32, data []byte) {
 	w.inode++
 	fields := [13]int{w.inode, int(mode), 0, 0, 1, 0, len(data), 0, 0, 0, 0, len(name) + 1, 0}
 	var header strings.Builder
@@ -78,13 +78,13 @@ func (w *Writer) entry(name string, mode uint32, data []byte) {
 		fmt.Fprintf(&header, "%08X", field)
 	}
 	header.WriteString(name + "\x00")
-	w.padded([]byte(header.String()))
-	w.padded(data)
+	w.writePadded([]byte(header.String()))
+	w.writePadded(data)
 }
 
 // writePadded writes data and pads it to a multiple of four bytes, as newc requires after names and file contents.
-func (w *Writer) padded(data []byte) {
-	fill := (4 - (w.at+int64(len(data)))%4) % 4
+func (w *Writer) writePadded(data []byte) {
+	fill := (4 - (w.offset+int64(len(data)))%4) % 4
 	w.write(data)
 	w.write(make([]byte, fill))
 }
@@ -93,13 +93,13 @@ func (w *Writer) write(data []byte) {
 	if w.err != nil {
 		return
 	}
-	n, err := w.to.Write(data)
-	w.at += int64(n)
+	n, err := w.out.Write(data)
+	w.offset += int64(n)
 	if err != nil {
 		w.err = fmt.Errorf("write archive: %w", err)
 	}
 }
 
-func clean(name string) string {
+func cleanName(name string) string {
 	return strings.TrimPrefix(path.Clean("/"+name), "/")
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // entryNames returns the names in an archive in order, and checks the magic numbers and padding.
-func names(t *testing.T, archive []byte) []string {
+func entryNames(t *testing.T, archive []byte) []string {
 	t.Helper()
 	var got []string
 	for at := 0; at < len(archive); {
@@ -18,11 +18,11 @@ func names(t *testing.T, archive []byte) []string {
 		if string(header[:6]) != "070701" {
 			t.Fatalf("offset %d: magic %q", at, header[:6])
 		}
-		size, length := hex(t, header[54:62]), hex(t, header[94:102])
+		size, length := parseHex(t, header[54:62]), parseHex(t, header[94:102])
 		name := string(archive[at+110 : at+110+length-1])
 		got = append(got, name)
-		at = align(at + 110 + length)
-		at = align(at + size)
+		at = align4(at + 110 + length)
+		at = align4(at + size)
 		if name == "TRAILER!!!" && at != len(archive) {
 			t.Fatalf("%d bytes after the trailer", len(archive)-at)
 		}
@@ -30,7 +30,7 @@ func names(t *testing.T, archive []byte) []string {
 	return got
 }
 
-func hex(t *testing.T, field []byte) int {
+func parseHex(t *testing.T, field []byte) int {
 	t.Helper()
 	n := 0
 	for _, c := range field {
@@ -39,9 +39,9 @@ func hex(t *testing.T, field []byte) int {
 	return n
 }
 
-func align(n int) int { return (n + 3) &^ 3 }
+func align4(n int) int { return (n + 3) &^ 3 }
 
-func TestParentsComeFirstAndOnce(t *testing.T) {
+func TestParentDirsAreWrittenFirstAndOnce(t *testing.T) {
 	var out bytes.Buffer
 	w := NewWriter(&out)
 	w.File("/lib/modules/a.ko", 0o644, []byte("12345"))
@@ -53,12 +53,12 @@ func TestParentsComeFirstAndOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{"lib", "lib/modules", "lib/modules/a.ko", "lib/modules/b.ko", "var", "var/run", "init", "TRAILER!!!"}
-	if diff := cmp.Diff(want, names(t, out.Bytes())); diff != "" {
+	if diff := cmp.Diff(want, entryNames(t, out.Bytes())); diff != "" {
 		t.Errorf("entries (-want +got):\n%s", diff)
 	}
 }
 
-func TestSameCallsSameBytes(t *testing.T) {
+func TestArchiveIsDeterministic(t *testing.T) {
 	make := func() []byte {
 		var out bytes.Buffer
 		w := NewWriter(&out)
@@ -73,16 +73,16 @@ func TestSameCallsSameBytes(t *testing.T) {
 	}
 }
 
-type full struct{}
+type failingWriter struct{}
 
-var errFull = errors.New("disk full")
+var errDiskFull = errors.New("disk full")
 
-func (full) Write([]byte) (int, error) { return 0, errFull }
+func (failingWriter) Write([]byte) (int, error) { return 0, errDiskFull }
 
 func TestCloseReturnsTheFirstError(t *testing.T) {
-	w := NewWriter(full{})
+	w := NewWriter(failingWriter{})
 	w.File("a", 0o644, []byte("b"))
-	if err := w.Close(); !errors.Is(err, errFull) {
-		t.Errorf("Close: %v, want %v", err, errFull)
+	if err := w.Close(); !errors.Is(err, errDiskFull) {
+		t.Errorf("Close: %v, want %v", err, errDiskFull)
 	}
 }
