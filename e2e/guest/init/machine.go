@@ -34,7 +34,7 @@ func mountAll() error {
 	return os.Symlink("/run", "/var/run")
 }
 
-// rawConsole keeps the console from writing a carriage return before each newline.
+// disableConsoleCRLF stops the console from writing a carriage return before each newline.
 func rawConsole() error {
 	term, err := unix.IoctlGetTermios(1, unix.TCGETS)
 	if err != nil {
@@ -86,10 +86,10 @@ func loopbackUp() error {
 	return nil
 }
 
-// holdHooks keeps every packet hook of IPv4 and IPv6, and the ingress hook of devices, in use from here to the guest's end. With a hook's first and last
-// user, in whatever namespace, the kernel patches its own text (nf_hooks_needed, net/netfilter/core.c), and a second
-// emulated processor that runs there at that moment may stop at the breakpoint that is there during the patch: no real
-// processor does, but the guest's kernel panics.
+// pinNetfilterHooks keeps every IPv4 and IPv6 netfilter hook, and the netdev ingress hook, registered until the guest
+// powers off. When a hook gains its first or loses its last user in any namespace, the kernel patches its text
+// (nf_hooks_needed in net/netfilter/core.c). Unlike real hardware, a second emulated CPU can then hit the temporary
+// breakpoint, and the kernel panics.
 func holdHooks() error {
 	conn, err := nftables.New()
 	if err != nil {
@@ -114,8 +114,9 @@ func holdHooks() error {
 	return nil
 }
 
-// holdWireGuard keeps a WireGuard socket open, for the same reason: with the first and the last one the kernel patches the
-// allocation of every packet (memalloc_socks_key, net/core/sock.c) and the receipt of UDP (udp_encap_needed_key).
+// pinWireGuardSocket keeps a WireGuard socket open to avoid kernel text patching, which can panic an emulated guest.
+// Opening the first and closing the last such socket patches packet allocation (memalloc_socks_key in net/core/sock.c)
+// and UDP reception (udp_encap_needed_key).
 func holdWireGuard() error {
 	device := &netlink.Wireguard{LinkAttrs: netlink.NewLinkAttrs()}
 	device.Name = "guest"

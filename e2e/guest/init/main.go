@@ -1,8 +1,7 @@
-// Command init is process 1 of a test guest: it mounts what a program expects of Linux, loads the kernel
-// modules, holds the packet hooks, runs the program as root, writes its exit code to the second serial port
-// and powers off.
+// Command init is PID 1 of a test guest. It mounts the standard file systems, loads the kernel modules, registers the
+// netfilter hooks, runs the program as root, writes its exit code to the second serial port and powers off.
 //
-// It never returns: the kernel panics when process 1 ends, and the host sees that as a guest without result.
+// It must not return: the kernel panics when PID 1 exits, and the host reports a guest without a result.
 package main
 
 import (
@@ -70,7 +69,7 @@ func runProgram(spec job.Spec) (int, error) {
 	return wait(process.Pid)
 }
 
-// wait also reaps what the program's children left behind: orphans come to process 1.
+// waitAndReap waits for the program and returns its exit code. It also reaps orphans, which are reparented to PID 1.
 func wait(pid int) (int, error) {
 	for {
 		var status unix.WaitStatus
@@ -96,6 +95,6 @@ func report(code int) error {
 	if _, err := fmt.Fprintf(device, "%d\n", code); err != nil {
 		return fmt.Errorf("report exit code: %w", err)
 	}
-	// Power-off does not wait for the line: what the port has not sent by then is lost.
+	// Drain the serial port, because powering off discards unsent output.
 	return unix.IoctlSetInt(int(device.Fd()), unix.TCSBRK, 1)
 }
