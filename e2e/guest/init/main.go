@@ -21,7 +21,7 @@ func main() {
 		fmt.Fprintf(os.Stderr, "guest: %v\n", err)
 		code = 125
 	}
-	if err := report(code); err != nil {
+	if err := reportExitCode(code); err != nil {
 		fmt.Fprintf(os.Stderr, "guest: %v\n", err)
 	}
 	unix.Sync()
@@ -32,7 +32,7 @@ func main() {
 
 func run() (int, error) {
 	started := time.Now()
-	for _, step := range []func() error{mountAll, rawConsole, loadModules, loopbackUp, holdHooks, holdWireGuard} {
+	for _, step := range []func() error{mountAll, disableConsoleCRLF, loadModules, loopbackUp, pinNetfilterHooks, pinWireGuardSocket} {
 		if err := step(); err != nil {
 			return 0, err
 		}
@@ -45,11 +45,11 @@ func run() (int, error) {
 	if err := json.Unmarshal(data, &spec); err != nil {
 		return 0, fmt.Errorf("read spec: %w", err)
 	}
-	fmt.Printf("guest: %s, ready in %.1fs\n", release(), time.Since(started).Seconds())
+	fmt.Printf("guest: %s, ready in %.1fs\n", kernelRelease(), time.Since(started).Seconds())
 	return runProgram(spec)
 }
 
-func release() string {
+func kernelRelease() string {
 	var name unix.Utsname
 	if err := unix.Uname(&name); err != nil {
 		return "Linux"
@@ -66,11 +66,11 @@ func runProgram(spec job.Spec) (int, error) {
 	if err != nil {
 		return 0, fmt.Errorf("start program: %w", err)
 	}
-	return wait(process.Pid)
+	return waitAndReap(process.Pid)
 }
 
 // waitAndReap waits for the program and returns its exit code. It also reaps orphans, which are reparented to PID 1.
-func wait(pid int) (int, error) {
+func waitAndReap(pid int) (int, error) {
 	for {
 		var status unix.WaitStatus
 		got, err := unix.Wait4(-1, &status, 0, nil)
@@ -86,7 +86,7 @@ func wait(pid int) (int, error) {
 	}
 }
 
-func report(code int) error {
+func reportExitCode(code int) error {
 	device, err := os.OpenFile(job.ResultDevice, os.O_WRONLY|unix.O_NOCTTY, 0)
 	if err != nil {
 		return fmt.Errorf("report exit code: %w", err)

@@ -14,16 +14,16 @@ import (
 )
 
 func mountAll() error {
-	mounts := []struct{ kind, at string }{
+	mounts := []struct{ fsType, target string }{
 		{"proc", "/proc"}, {"sysfs", "/sys"}, {"devtmpfs", "/dev"}, {"tmpfs", "/dev/shm"}, {"tmpfs", "/tmp"},
 		{"tmpfs", "/run"}, {"cgroup2", "/sys/fs/cgroup"},
 	}
 	for _, m := range mounts {
-		if err := os.MkdirAll(m.at, 0o755); err != nil {
-			return fmt.Errorf("mount %s: %w", m.at, err)
+		if err := os.MkdirAll(m.target, 0o755); err != nil {
+			return fmt.Errorf("mount %s: %w", m.target, err)
 		}
-		if err := unix.Mount(m.kind, m.at, m.kind, 0, ""); err != nil {
-			return fmt.Errorf("mount %s: %w", m.at, err)
+		if err := unix.Mount(m.fsType, m.target, m.fsType, 0, ""); err != nil {
+			return fmt.Errorf("mount %s: %w", m.target, err)
 		}
 	}
 	for _, dir := range []string{"/run/netns", "/var", "/root"} {
@@ -35,7 +35,7 @@ func mountAll() error {
 }
 
 // disableConsoleCRLF stops the console from writing a carriage return before each newline.
-func rawConsole() error {
+func disableConsoleCRLF() error {
 	term, err := unix.IoctlGetTermios(1, unix.TCGETS)
 	if err != nil {
 		return fmt.Errorf("console: %w", err)
@@ -90,7 +90,7 @@ func loopbackUp() error {
 // powers off. When a hook gains its first or loses its last user in any namespace, the kernel patches its text
 // (nf_hooks_needed in net/netfilter/core.c). Unlike real hardware, a second emulated CPU can then hit the temporary
 // breakpoint, and the kernel panics.
-func holdHooks() error {
+func pinNetfilterHooks() error {
 	conn, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("hold packet hooks: %w", err)
@@ -117,7 +117,7 @@ func holdHooks() error {
 // pinWireGuardSocket keeps a WireGuard socket open to avoid kernel text patching, which can panic an emulated guest.
 // Opening the first and closing the last such socket patches packet allocation (memalloc_socks_key in net/core/sock.c)
 // and UDP reception (udp_encap_needed_key).
-func holdWireGuard() error {
+func pinWireGuardSocket() error {
 	device := &netlink.Wireguard{LinkAttrs: netlink.NewLinkAttrs()}
 	device.Name = "guest"
 	err := netlink.LinkAdd(device)
