@@ -1,23 +1,23 @@
-// Package job is what a host and the init process of its guest agree on: what to run and where things lie.
-// It is pure data. The host writes a Spec as JSON into the guest's initramfs; init reads it.
+// Package job defines the contract between the host and the guest's init process: what to run, and the paths of its
+// files. The host writes a Spec as JSON into the initramfs, and init reads it.
 package job
 
-// Paths inside the guest and devices that both sides name.
+// Paths and devices in the guest that both the host and init use.
 const (
-	// Dir is the working folder of the program.
+	// Dir is the program's working directory.
 	Dir = "/job"
 	// SpecFile holds the Spec.
 	SpecFile = "/spec.json"
-	// Modules is the folder of kernel modules; ModuleOrder lists their file names, one a line, in load order.
+	// Modules is the directory of kernel modules. ModuleOrder lists their file names in load order, one per line.
 	Modules     = "/modules"
 	ModuleOrder = "/modules/order"
-	// ResultDevice is where init writes the exit code as one decimal line: the second serial port.
+	// ResultDevice is the second serial port, where init writes the exit code as one decimal line.
 	ResultDevice = "/dev/ttyS1"
 )
 
-// Spec says what to run in the guest.
+// Spec specifies the program to run in the guest.
 type Spec struct {
-	// Program is its path in the guest.
+	// Program is the program's path in the guest.
 	Program string   `json:"program"`
 	Args    []string `json:"args"`
 	Env     []string `json:"env"`
