@@ -1,8 +1,8 @@
 // Package nsenter runs functions in other network namespaces.
 //
-// The calling thread always returns to its own namespace. Leaving it locked so that it exits is not equivalent: Go never ends the
-// main thread, which would keep the namespace and its interfaces alive, and the exit of any other thread kills the child processes
-// that it started with a parent-death signal.
+// The calling thread always returns to its own namespace. Leaving it locked so that it exits is not equivalent: Go
+// never ends the main thread, which would keep the namespace and its interfaces alive, and the exit of any other thread
+// kills the child processes that it started with a parent-death signal.
 package nsenter
 
 import (
@@ -38,7 +38,7 @@ func New() (ns netns.NsHandle, err error) {
 	return ns, err
 }
 
-// restoring runs f, which may change the thread's network namespace, and then restores it.
+// withNetnsRestored runs f, which may change the thread's network namespace, and then restores the original namespace.
 func restoring(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
