@@ -14,7 +14,7 @@ import (
 
 // Do runs f in a network namespace. Goroutines that f starts run outside it.
 func Do(ns netns.NsHandle, f func() error) error {
-	return restoring(func() error {
+	return withNetnsRestored(func() error {
 		if err := netns.Set(ns); err != nil {
 			return fmt.Errorf("enter network namespace: %w", err)
 		}
@@ -34,21 +34,21 @@ func Path(path string, f func() error) error {
 
 // New creates a network namespace, which exists until the handle is closed.
 func New() (ns netns.NsHandle, err error) {
-	err = restoring(func() error { ns, err = netns.New(); return err })
+	err = withNetnsRestored(func() error { ns, err = netns.New(); return err })
 	return ns, err
 }
 
 // withNetnsRestored runs f, which may change the thread's network namespace, and then restores the original namespace.
-func restoring(f func() error) error {
+func withNetnsRestored(f func() error) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	home, err := netns.Get()
+	original, err := netns.Get()
 	if err != nil {
 		return fmt.Errorf("open the current network namespace: %w", err)
 	}
-	defer home.Close()
+	defer original.Close()
 	defer func() {
-		if err := netns.Set(home); err != nil {
+		if err := netns.Set(original); err != nil {
 			panic(fmt.Sprintf("restore the thread's network namespace: %v", err))
 		}
 	}()

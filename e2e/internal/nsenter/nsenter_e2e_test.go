@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-func TestThreadsLeaveTheNamespace(t *testing.T) {
+func TestNoThreadStaysInNamespace(t *testing.T) {
 	ns, err := New()
 	if err != nil {
 		t.Fatal(err)
