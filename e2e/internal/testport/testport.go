@@ -10,12 +10,12 @@ import (
 	"testing"
 )
 
-// These ports are below Linux's ephemeral range and Kubernetes' NodePort range.
+// The reserved port range is below Linux's ephemeral range and Kubernetes' NodePort range.
 const firstPort, portCount = 20000, 10000
 
-// Reserve returns a loopback address whose port is free for TCP and UDP, and stays free until the test ends, however often
-// the test binds and closes it. A port from binding port 0 has neither property: the kernel picks it for one protocol, and gives
-// it to any other socket after it is closed.
+// Reserve returns a loopback address whose port is free for TCP and UDP, and stays free until the test ends, however
+// often the test binds and closes it. A port from binding port 0 has neither property: the kernel picks it for one
+// protocol, and gives it to any other socket after it is closed.
 func Reserve(t testing.TB) netip.AddrPort {
 	t.Helper()
 	var err error
@@ -37,7 +37,7 @@ func Reserve(t testing.TB) netip.AddrPort {
 }
 
 func tryBind(at netip.AddrPort) error {
-	// A child process that another test starts meanwhile would keep the sockets open until its exec.
+	// Block forks, because a child process started by another test would keep the sockets open until its exec.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	stream, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
