@@ -20,15 +20,15 @@ func Reserve(t testing.TB) netip.AddrPort {
 	t.Helper()
 	var err error
 	for start, i := rand.IntN(portCount), 0; i < portCount; i++ {
-		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(firstPort+(start+i)%portCount))
+		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(firstPort+(start+i)%portCount))
 		// An abstract socket is a lock among all processes of the network namespace, and leaves no file behind.
 		var lock net.Listener
-		if lock, err = net.Listen("unix", fmt.Sprint("@kith-test-port-", at.Port())); err != nil {
+		if lock, err = net.Listen("unix", fmt.Sprint("@kith-test-port-", addr.Port())); err != nil {
 			continue
 		}
-		if err = tryBind(at); err == nil {
+		if err = tryBind(addr); err == nil {
 			t.Cleanup(func() { _ = lock.Close() })
-			return at
+			return addr
 		}
 		_ = lock.Close()
 	}
@@ -36,16 +36,16 @@ func Reserve(t testing.TB) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-func tryBind(at netip.AddrPort) error {
+func tryBind(addr netip.AddrPort) error {
 	// Block forks, because a child process started by another test would keep the sockets open until its exec.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
-	stream, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
+	stream, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(addr))
 	if err != nil {
 		return err
 	}
 	defer func() { _ = stream.Close() }()
-	datagram, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
+	datagram, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(addr))
 	if err != nil {
 		return err
 	}
