@@ -15,16 +15,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// snapLen is how much of a packet is read: the outer headers and the ports.
+// snapLen is the number of bytes captured per packet, enough for the outer headers and the ports.
 const snapLen = 160
 
-// Capture watches every port of the underlay's bridge. One socket takes each packet and counts it by
-// class; a second one lets the kernel choose only packets with a pod address in the outer header, so
-// that heavy traffic cannot hide one.
+// Capture monitors every port of the underlay bridge. One socket receives all packets and counts them by class. A
+// second socket has a BPF filter for packets with a pod IP in the outer header, so that heavy traffic cannot hide a
+// leak.
 type Capture struct {
 	all, pods *socket
 	links     *netlink.Handle
-	names     map[int]string // of links by index; empty: it is none of a node
+	names     map[int]string // link names by index; empty if the link is not a veth
 	prefixes  []netip.Prefix
 	done      chan struct{}
 	wait      sync.WaitGroup
@@ -32,17 +32,17 @@ type Capture struct {
 	report    Report
 }
 
-// Report is what a Capture saw.
+// Report is the result of a Capture.
 type Report struct {
 	Links    map[string]int // packets by link, both directions
 	Classes  map[string]int // packets by class, each counted once, where it enters the bridge
-	Exposed  []string       // packets with a pod address in the outer header, the first hundred
-	Leaks    int            // how many of those there were
-	Missed   int            // packets that only the counting socket had to drop
-	MissedAt int            // packets that the leak socket had to drop: must be 0 to rely on Leaks
+	Exposed  []string       // descriptions of the first 100 packets with a pod IP in the outer header
+	Leaks    int            // total number of packets with a pod IP in the outer header
+	Missed   int            // packets dropped by the counting socket
+	MissedAt int            // packets dropped by the leak socket; Leaks is reliable only if this is 0
 }
 
-// String prints the report for people.
+// String formats the report as human-readable tables.
 func (r Report) String() string {
 	var b strings.Builder
 	table := func(title string, counts map[string]int) {
@@ -68,7 +68,7 @@ func (r Report) String() string {
 	return b.String()
 }
 
-// Capture starts to watch the underlay.
+// Capture starts capturing on the underlay.
 func (c *Cluster) Capture() (*Capture, error) {
 	k := &Capture{done: make(chan struct{}), names: map[int]string{}, prefixes: c.PodCIDRs(), report: Report{Links: map[string]int{}, Classes: map[string]int{}}}
 	var err error
@@ -90,9 +90,9 @@ func (c *Cluster) Capture() (*Capture, error) {
 	return k, nil
 }
 
-// Stop ends the capture and returns what it saw.
+// Stop stops the capture and returns its report.
 func (k *Capture) Stop() (Report, error) {
-	// What is on the wire now still arrives.
+	// Let packets in flight arrive.
 	time.Sleep(200 * time.Millisecond)
 	missed, err1 := k.all.drops()
 	missedAt, err2 := k.pods.drops()
@@ -131,7 +131,8 @@ func (k *Capture) expose(packet []byte, from *unix.SockaddrLinklayer) {
 	}
 }
 
-// name is that of a node's link. A node that was restarted has a new one.
+// linkName returns the name of the veth with the given index, or "" for other links. It looks links up lazily, because
+// a restarted node has a new one.
 func (k *Capture) name(index int) string {
 	name, known := k.names[index]
 	if !known {
@@ -143,11 +144,11 @@ func (k *Capture) name(index int) string {
 	return name
 }
 
-// socket is one AF_PACKET socket.
+// packetSocket is an AF_PACKET socket.
 type socket struct{ fd int }
 
 func openSocket(filter []bpf.Instruction) (*socket, error) {
-	// Without a protocol the socket receives nothing yet: what came before the filter would pass it.
+	// Protocol 0 receives nothing until Bind, so no packet is queued before the filter is attached.
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
@@ -168,7 +169,7 @@ func openSocket(filter []bpf.Instruction) (*socket, error) {
 	if err := unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, 64<<20); err != nil {
 		return nil, fmt.Errorf("enlarge buffer: %w", err)
 	}
-	// A reader looks up now and then to see whether it should end.
+	// The receive timeout lets the reader check periodically whether it should stop.
 	if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &unix.Timeval{Usec: 100_000}); err != nil {
 		return nil, fmt.Errorf("set timeout: %w", err)
 	}
@@ -180,7 +181,7 @@ func openSocket(filter []bpf.Instruction) (*socket, error) {
 
 func htons(v uint16) uint16 { return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v)) }
 
-// read hands each packet on until done is closed.
+// read calls handle for each packet until done is closed.
 func (s *socket) read(done <-chan struct{}, handle func([]byte, *unix.SockaddrLinklayer)) {
 	buf := make([]byte, wholePacket)
 	for {
@@ -196,7 +197,7 @@ func (s *socket) read(done <-chan struct{}, handle func([]byte, *unix.SockaddrLi
 	}
 }
 
-// drops tells how many packets the kernel had no room for.
+// drops returns the number of packets that the kernel dropped because the socket's buffer was full.
 func (s *socket) drops() (int, error) {
 	stats, err := unix.GetsockoptTpacketStats(s.fd, unix.SOL_PACKET, unix.PACKET_STATISTICS)
 	if err != nil {

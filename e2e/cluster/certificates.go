@@ -20,13 +20,13 @@ import (
 	"time"
 )
 
-// authority signs certificates.
+// certAuthority is a CA that signs certificates.
 type authority struct {
 	cert *x509.Certificate
 	key  crypto.Signer
 }
 
-// subject is what a certificate says.
+// certSubject is the identity and the subject alternative names of a certificate.
 type subject struct {
 	user   string
 	groups []string
@@ -34,13 +34,13 @@ type subject struct {
 	addrs  []netip.Addr
 }
 
-// pair is a certificate and its key, PEM-encoded.
+// pemKeyPair is a PEM-encoded certificate and its private key.
 type pair struct{ cert, key []byte }
 
 func (c *Cluster) pkiDir() string { return filepath.Join(c.dir, "pki") }
 
-// makeCertificates makes what kubeadm would: one authority for the API, one for aggregation, the API
-// server's certificates, the key of service-account tokens, and a kubeconfig for each client.
+// makeCertificates creates the same PKI as kubeadm: the cluster CA, the front-proxy CA, the API server's certificates,
+// the service account signing key, and a kubeconfig for each client.
 func (c *Cluster) makeCertificates(context.Context) error {
 	if err := os.MkdirAll(c.pkiDir(), 0o700); err != nil {
 		return err
@@ -117,8 +117,8 @@ current-context: %[1]s
 	return os.WriteFile(path, []byte(content), 0o600)
 }
 
-// KubeletConfig returns the path of a kubeconfig with the certificate of a node's kubelet, which it issues if the cluster
-// has no node of that name.
+// KubeletConfig returns the path of a kubeconfig with the kubelet certificate of the named node. If the cluster has no
+// such node, it issues a new certificate.
 func (c *Cluster) KubeletConfig(node string) (string, error) {
 	path := c.kubeconfig(node)
 	if _, err := os.Stat(path); err == nil {
@@ -140,7 +140,7 @@ func (c *Cluster) kubeconfig(name string) string { return filepath.Join(c.pkiDir
 
 const apiPort = 6443
 
-// apiAddress is where the API server is reached: on the first node, in the services' first family.
+// apiAddress returns the API server's IP: the first node's address in the primary Service IP family.
 func (c *Cluster) apiAddress() netip.Addr {
 	for _, a := range c.Members[0].Addresses {
 		if a.Is4() {

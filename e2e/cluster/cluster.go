@@ -1,11 +1,14 @@
-// Package cluster runs the quick cluster: real Kubernetes nodes in Linux namespaces of one machine.
+// Package cluster runs a lightweight test cluster: real Kubernetes nodes in Linux namespaces on one machine.
 //
-// Input: a Spec and a artifacts.Set. Output: a running cluster of which everything is recorded in its
-// folder (state.json), so that another process can find, change and end it. Each node has its own
-// network namespace; their links meet on a bridge in a namespace of its own, the underlay, to which
-// this machine (for kubectl) and an outside host are attached too. Invariants: Down ends only
-// recorded processes and leaves nothing; two clusters of different names do not meet. Out of scope:
-// building parts, what the tests do with the cluster.
+// Up takes a Spec and an artifacts.Set, and records all state in state.json in the cluster's directory, so that another
+// process can open, modify and stop the cluster. Each node has a network namespace. The nodes are connected by a bridge
+// in a separate namespace, the underlay, which also connects this machine (for kubectl) and an external host.
+//
+// Invariants:
+//   - Down kills only recorded processes, and leaves nothing behind.
+//   - Clusters with different names are isolated from each other.
+//
+// Building the binaries and images is out of scope; see package artifacts.
 package cluster
 
 import (
@@ -23,48 +26,48 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// CNI says who brings the pod network.
+// CNI selects the network plugin to install.
 type CNI string
 
-// Stack says which address families the cluster has.
+// Stack selects the cluster's IP families.
 type Stack string
 
-// Proxy says by what kube-proxy makes Services.
+// Proxy is a kube-proxy mode.
 type Proxy string
 
 const (
-	Kith CNI = "kith" // installed by kubectl apply, as a person would
-	None CNI = "none" // nobody: the reference plugins lie in /opt/cni/bin, unused
+	Kith CNI = "kith" // installed with kubectl apply, as an operator would
+	None CNI = "none" // no plugin is configured; the reference plugins are in /opt/cni/bin
 
 	IPv4     Stack = "ipv4"
 	IPv6     Stack = "ipv6"
-	Dual     Stack = "dual"      // nodes, pods and services have both families, IPv4 first
-	DualIPv6 Stack = "dual-ipv6" // the same, but a node's first address is the IPv6 one
+	Dual     Stack = "dual"      // nodes, pods and Services have both families, IPv4 first
+	DualIPv6 Stack = "dual-ipv6" // like Dual, but a node's first address is IPv6
 
 	NFTables Proxy = "nftables"
-	IPTables Proxy = "iptables" // by Debian's iptables, which is a front of nftables' kernel side
+	IPTables Proxy = "iptables" // uses Debian's iptables, which has the nftables backend
 )
 
-// Spec is what a person asks for.
+// Spec describes the cluster to create.
 type Spec struct {
 	Name     string
 	Nodes    int
 	CNI      CNI
 	Stack    Stack
-	Proxy    Proxy    // none is NFTables
-	Topology Topology // none is Flat
-	Owner    Process  // whose end makes the cluster one left behind; none if it is to stay until Down
+	Proxy    Proxy    // defaults to NFTables
+	Topology Topology // defaults to Flat
+	Owner    Process  // the cluster is abandoned when this process exits; zero keeps it until Down
 	// SmallStateDisks gives each node a small file system for /var/lib/kith, so that FillStateDisk can fill it.
 	SmallStateDisks bool
 }
 
-// Cluster is a cluster that is up, or part of one. Its exported fields are its recorded state.
+// Cluster is a running or partially started cluster. Its exported fields are saved in state.json.
 type Cluster struct {
 	Spec
-	Index   int           // which of the reserved subnets it uses
-	Set     artifacts.Set // what it runs
-	Members []Node        // the first also runs the control plane
-	Host    Process       // what serves on the outside host
+	Index   int           // selects the underlay subnet, 10.89.Index.0/24
+	Set     artifacts.Set // the binaries and images that the nodes run
+	Members []Node        // the nodes; the first also runs the control plane
+	Host    Process       // the server process on the external host
 
 	dir      string
 	progress io.Writer
@@ -76,10 +79,10 @@ type Node struct {
 	Name      string
 	Addresses []netip.Addr // in the order of the kubelet's --node-ip
 	Process   Process
-	NAT       NAT // of its site's router; none if it is on the underlay itself
+	NAT       NAT // NAT type of the site's router; empty if the node is directly on the underlay
 }
 
-// Open finds a cluster that is up. dir is the folder that holds the folders of all clusters.
+// Open loads the state of a running cluster. dir is the parent of all cluster directories.
 func Open(dir, name string, progress io.Writer) (*Cluster, error) {
 	c := &Cluster{dir: filepath.Join(dir, name), progress: progress, began: time.Now()}
 	content, err := os.ReadFile(c.statePath())
@@ -95,7 +98,7 @@ func Open(dir, name string, progress io.Writer) (*Cluster, error) {
 	return c, nil
 }
 
-// Up brings a cluster up. On failure it leaves what there is for inspection; Down removes it.
+// Up starts a cluster. On failure it leaves the partial cluster for inspection; call Down to remove it.
 func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress io.Writer) (*Cluster, error) {
 	if spec.Proxy == "" {
 		spec.Proxy = NFTables
@@ -134,7 +137,8 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 	return c, nil
 }
 
-// makeRoom takes down what a test that was killed left behind.
+// removeAbandoned removes a cluster of the same name that a killed test left behind. It fails if that cluster is still
+// in use.
 func (c *Cluster) makeRoom() error {
 	if _, err := os.Stat(c.dir); errors.Is(err, os.ErrNotExist) {
 		return nil
@@ -142,7 +146,7 @@ func (c *Cluster) makeRoom() error {
 	old, err := Open(filepath.Dir(c.dir), c.Name, c.progress)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		// Without a record nothing of it runs: a Down was cut off when all that was left to remove were files.
+		// No state file means that nothing is running: Down was interrupted while it was deleting files.
 		return os.RemoveAll(c.dir)
 	case err != nil:
 		return fmt.Errorf("%s was left behind: %w", c.dir, err)
@@ -182,7 +186,7 @@ func (c *Cluster) say(format string, args ...any) {
 	fmt.Fprintf(c.progress, "[%5.1fs] %s\n", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// save records the state, whole or not at all.
+// save writes state.json atomically.
 func (c *Cluster) save() error {
 	content, err := json.MarshalIndent(c, "", "  ")
 	if err != nil {
@@ -198,13 +202,13 @@ func (c *Cluster) save() error {
 func (c *Cluster) statePath() string { return filepath.Join(c.dir, "state.json") }
 func (c *Cluster) imageDir() string  { return filepath.Join(c.dir, "images") }
 
-// NodeDir is the folder of a node; its log folder is the node's /var/log.
+// NodeDir returns a node's directory on the host. Its log subdirectory is the node's /var/log.
 func (c *Cluster) NodeDir(name string) string { return filepath.Join(c.dir, "nodes", name) }
 
 // Kubeconfig is the path of the administrator's kubeconfig.
 func (c *Cluster) Kubeconfig() string { return filepath.Join(c.dir, "admin.conf") }
 
-// PodCIDRs are the address ranges of the whole cluster's pods.
+// PodCIDRs returns the cluster-wide pod CIDRs.
 func (c *Cluster) PodCIDRs() []netip.Prefix {
 	return c.families(netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10:244::/56"))
 }

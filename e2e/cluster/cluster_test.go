@@ -43,7 +43,8 @@ func TestMakeRoom(t *testing.T) {
 	}
 }
 
-// TestMakeRoomAfterACutDown: a Down that was killed over the files may have removed the record first.
+// TestRemoveAbandonedWithoutStateFile checks the case in which an interrupted Down deleted state.json but not the other
+// files.
 func TestMakeRoomAfterACutDown(t *testing.T) {
 	c := &Cluster{Spec: Spec{Name: "zzroom"}, dir: t.TempDir() + "/zzroom", progress: io.Discard}
 	if err := os.MkdirAll(c.imageDir(), 0o755); err != nil {

@@ -19,7 +19,7 @@ var files embed.FS
 
 const nodePath = node.BinDir + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// values fill the templates in files.
+// templateValues are the values for the templates in the files directory.
 type values struct {
 	Bin, Etc, ClusterCIDR    string
 	Proxy                    Proxy
@@ -50,7 +50,7 @@ func join[T fmt.Stringer](list []T) string {
 	return strings.Join(s, ",")
 }
 
-// writeNode writes all files of one node and returns the path of its Config.
+// writeNode writes a node's configuration files and returns the path of its node.Config.
 func (c *Cluster) writeNode(n Node) (string, error) {
 	dir := c.NodeDir(n.Name)
 	etc := filepath.Join(dir, "etc")
@@ -66,7 +66,7 @@ func (c *Cluster) writeNode(n Node) (string, error) {
 			return "", err
 		}
 	}
-	// No name server outside: names of the cluster are all there is.
+	// An empty resolv.conf means no upstream DNS server, so only cluster names resolve.
 	if err := os.WriteFile(filepath.Join(etc, "resolv.conf"), nil, 0o644); err != nil {
 		return "", err
 	}
@@ -124,7 +124,7 @@ func (c *Cluster) nodeConfig(n Node) node.Config {
 		node.Service{Name: "kubelet", Args: []string{"node", "boot", "kubelet",
 			"--config=" + etc("kubelet.yaml"), "--kubeconfig=" + etc(n.Name+".conf"), "--hostname-override=" + n.Name,
 			"--node-ip=" + join(n.Addresses), "--root-dir=/var/lib/kubelet", "--node-labels=" + c.labels(n),
-			// Nobody reads what it measures of each container.
+			// Nothing reads the container statistics, so collect them rarely.
 			"--housekeeping-interval=1m"}},
 		node.Service{Name: "kube-proxy", Args: []string{"kube-proxy", "--config=" + etc("kube-proxy.yaml"), "--hostname-override=" + n.Name}},
 	)
@@ -141,7 +141,8 @@ func (c *Cluster) labels(n Node) string {
 	return "kith.network/e2e=worker"
 }
 
-// controlPlane lists the first node's further services. etcd does not sync: its data is worth nothing.
+// controlPlane returns the additional services of the first node. etcd runs without fsync, because its data is
+// disposable.
 func (c *Cluster) controlPlane() []node.Service {
 	pki := func(name string) string { return filepath.Join(node.ConfigDir, name) }
 	asClient := func(name string) []string {

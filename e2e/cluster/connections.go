@@ -11,14 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// filling marks connections that only fill a table. They are of the documentation's addresses, and the kernel forgets them soon.
+// Filler entries occupy the conntrack table. They carry fillerMark, use documentation addresses, and expire soon.
 const (
 	filling        = 0x6b697468
-	fillingLasts   = 60 // seconds
+	fillingLasts   = 60
 	messagesAtOnce = 400
 )
 
-// Types and attributes of linux/netfilter/nfnetlink_conntrack.h.
+// Message types and attributes from linux/netfilter/nfnetlink_conntrack.h.
 const (
 	makeConnection, endConnections         = 1 << 8, 1<<8 | 2
 	original, reply, status, timeout, mark = 1, 2, 3, 7, 8
@@ -27,7 +27,7 @@ const (
 	answeredAndKept                        = 2 | 4 | 8 // IPS_SEEN_REPLY, IPS_ASSURED, IPS_CONFIRMED
 )
 
-// FillConnections makes connections that the kernel takes for answered, until the node's table has no room.
+// FillConnections adds assured entries to a node's conntrack table until it is full.
 func (c *Cluster) FillConnections(node string) error {
 	return c.withConnections(node, func(socket int) error {
 		for made := uint32(0); ; {
@@ -54,7 +54,7 @@ func (c *Cluster) FillConnections(node string) error {
 	})
 }
 
-// ForgetConnections ends those that FillConnections made.
+// ForgetConnections deletes the conntrack entries that FillConnections added.
 func (c *Cluster) ForgetConnections(node string) error {
 	return c.withConnections(node, func(socket int) error {
 		end := message(endConnections, 0, attribute(mark, number(filling)), attribute(markMask, number(1<<32-1)))
@@ -62,7 +62,7 @@ func (c *Cluster) ForgetConnections(node string) error {
 	})
 }
 
-// withConnections does something with a socket that changes a node's table of connections.
+// withConntrackSocket calls do with a netfilter netlink socket in the node's network namespace.
 func (c *Cluster) withConnections(node string, do func(socket int) error) error {
 	if _, err := c.node(node); err != nil {
 		return err
@@ -77,7 +77,7 @@ func (c *Cluster) withConnections(node string, do func(socket int) error) error 
 	})
 }
 
-// inTable is a number that this thread's network namespace has of its table.
+// readConntrackSysctl returns a net.netfilter sysctl of the current thread's network namespace, or 0 on error.
 func inTable(name string) int {
 	text, _ := os.ReadFile("/proc/sys/net/netfilter/" + name)
 	n, _ := strconv.Atoi(strings.TrimSpace(string(text)))
@@ -95,7 +95,7 @@ func message(kind uint16, flags uint16, attributes ...[]byte) []byte {
 	return append(append(b, 0, 0, 0, 0, 0, 0, 0, 0), body...)
 }
 
-// attribute has a length, a type and a value, and then zeros up to the next four bytes.
+// netlinkAttr encodes a netlink attribute, padded to a multiple of four bytes.
 func attribute(kind uint16, values ...[]byte) []byte {
 	b := []byte{0, 0, 0, 0}
 	for _, v := range values {
@@ -108,7 +108,7 @@ func attribute(kind uint16, values ...[]byte) []byte {
 
 func number(n uint32) []byte { return binary.BigEndian.AppendUint32(nil, n) }
 
-// tuple is one direction of a connection by UDP.
+// udpTuple encodes the conntrack tuple of one direction of a UDP connection.
 func tuple(source, destination, from, to []byte) []byte {
 	return append(attribute(addresses|unix.NLA_F_NESTED, attribute(1, source), attribute(2, destination)),
 		attribute(protocol|unix.NLA_F_NESTED, attribute(1, []byte{unix.IPPROTO_UDP}), attribute(2, from), attribute(3, to))...)

@@ -2,8 +2,9 @@ package cluster
 
 import "fmt"
 
-// FenceHost drops IPv4 packets that a node routes through this machine, which is its default gateway. Tests that remove or
-// override Kith's routes use it, so that such packets stay in the cluster even if this machine forwards. Captures still see them.
+// FenceHost drops IPv4 packets that a node routes through this machine, which is its default gateway. Tests that remove
+// or override Kith's routes use it, so that such packets stay in the cluster even if this machine forwards. Captures
+// still see them.
 func (c *Cluster) FenceHost() error {
 	v4, _ := subnets(c.Index)
 	return script(c.underlayNetns(), fmt.Sprintf(`nft 'table bridge fence {

@@ -23,7 +23,7 @@ func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Ker
 		return fmt.Errorf("%s runs the control plane: move a worker", name)
 	}
 	config := c.nodeConfig(*n)
-	config.Images = nil // the node has them, and an import takes minutes under emulation
+	config.Images = nil // already imported, and an import takes minutes under emulation
 	if err := errors.Join(c.stopNode(*n), os.Remove(config.PIDFile()), config.Save(filepath.Join(config.Dir, "node.json"))); err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Processes finds the processes of a node by the name of their program; the numbers are this machine's.
+// Processes returns the host PIDs of a node's processes that run the named program.
 func (c *Cluster) Processes(node, program string) ([]int, error) {
 	first, err := c.pid1(node)
 	if err != nil {
@@ -36,7 +36,7 @@ func (c *Cluster) Processes(node, program string) ([]int, error) {
 		if strings.TrimSpace(string(name)) != program {
 			continue
 		}
-		// Containers have namespaces of their own; the node's cgroup holds them all.
+		// Containers have separate cgroup namespaces, but they are all under the node's cgroup.
 		groups, _ := os.ReadFile(filepath.Join(dir, "cgroup"))
 		ns, _ := os.Readlink(filepath.Join(dir, "ns", "cgroup"))
 		if ns == own || strings.Contains(string(groups), ":/"+node+"/") {
@@ -46,10 +46,10 @@ func (c *Cluster) Processes(node, program string) ([]int, error) {
 	return found, nil
 }
 
-// Kill sends SIGKILL to every process of a node that runs the program; there must be one.
+// Kill sends SIGKILL to every process of a node that runs the program. It fails if there is none.
 func (c *Cluster) Kill(node, program string) error { return c.Signal(node, program, unix.SIGKILL) }
 
-// Signal sends a signal to every process of a node that runs the program; there must be one.
+// Signal sends a signal to every process of a node that runs the program. It fails if there is none.
 func (c *Cluster) Signal(node, program string, signal unix.Signal) error {
 	pids, err := c.Processes(node, program)
 	if err != nil {
@@ -65,13 +65,13 @@ func (c *Cluster) Signal(node, program string, signal unix.Signal) error {
 	return errors.Join(failed...)
 }
 
-// LoseAPI makes every connection to the API server fail at once, also those that are open, until ReturnAPI.
+// LoseAPI resets all new and established connections to the API server until ReturnAPI is called.
 func (c *Cluster) LoseAPI() error {
 	return c.onControlPlane("add table inet away; add chain inet away input { type filter hook input priority -300; }; " +
 		fmt.Sprintf("add rule inet away input tcp dport %d reject with tcp reset", apiPort))
 }
 
-// ReturnAPI ends what LoseAPI began.
+// ReturnAPI makes the API server reachable again after LoseAPI.
 func (c *Cluster) ReturnAPI() error { return c.onControlPlane("delete table inet away") }
 
 func (c *Cluster) onControlPlane(nft string) error {

@@ -18,8 +18,8 @@ type NAT string
 
 const (
 	Flat Topology = "flat"
-	// Sites makes the underlay the public network. The first and the fourth node are hubs on it. Every other node is a site
-	// behind its own router: the third behind Symmetric NAT, the rest behind PortPreserving NAT.
+	// Sites makes the underlay the public network. The first and the fourth node are hubs on it. Every other node is a
+	// site behind its own router: the third behind Symmetric NAT, the rest behind PortPreserving NAT.
 	Sites Topology = "nat"
 
 	PortPreserving NAT = "port-preserving"
@@ -56,8 +56,8 @@ func (n Node) router() string { return n.Name + "-nat" }
 // routerHost is the host number of a site's router on the underlay.
 func (n Node) routerHost() byte { return n.Addresses[0].As4()[2] }
 
-// attachNode connects a node to the underlay, directly or through a router. No packet for a private address follows a default
-// route to this machine.
+// attachNode connects a node to the underlay, directly or through a NAT router. It ensures that packets for a site's
+// private address do not follow the default route to this machine.
 func (c *Cluster) attachNode(n Node) error {
 	if n.NAT == "" {
 		err := c.attach(n.Name, n.Name, n.Addresses)
@@ -84,7 +84,7 @@ func (c *Cluster) attachNode(n Node) error {
 		script(n.Name, fmt.Sprintf("ip address add %s/24 dev eth0", n.Addresses[0]), "ip link set eth0 up", "ip route add default via "+gateway.String()))
 }
 
-// script runs shell commands in a network namespace until one fails.
+// runScript runs shell commands in a network namespace, and stops at the first failure.
 func script(namespace string, commands ...string) error {
 	_, err := output(exec.Command("nsenter", "--net="+filepath.Join(netnsDir, namespace), "sh", "-ec", strings.Join(commands, "\n")))
 	return err
@@ -102,7 +102,7 @@ func (c *Cluster) annotateHubs(ctx context.Context) error {
 	return nil
 }
 
-// FlushNAT makes the router of a node's site lose its mappings.
+// FlushNAT deletes all NAT mappings on the router of a node's site.
 func (c *Cluster) FlushNAT(node string) error {
 	n, err := c.node(node)
 	if err != nil {
@@ -111,13 +111,13 @@ func (c *Cluster) FlushNAT(node string) error {
 	return script(n.router(), "conntrack -F")
 }
 
-// RenumberNAT moves the router of a node's site to another public address, which also ends its mappings.
+// RenumberNAT gives the router of a node's site a new public IP, and deletes its NAT mappings.
 func (c *Cluster) RenumberNAT(node string) error {
 	n, err := c.node(node)
 	if err != nil {
 		return err
 	}
-	const offset = 120 // beyond the nodes, and short of the outside host for the first 69
+	const offset = 120 // above the nodes' addresses, and below the external host's for the first 69 nodes
 	public := c.prefixes(c.addresses(n.routerHost() + offset))[0]
 	return script(n.router(), "ip -4 address flush dev eth0", fmt.Sprintf("ip address add %s dev eth0", public), "conntrack -F")
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// newNetns makes a named network namespace with its loopback up.
+// newNetns creates a named network namespace and brings its loopback interface up.
 func newNetns(name string) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
@@ -48,15 +48,15 @@ func newNetns(name string) error {
 	return h.LinkSetUp(lo)
 }
 
-// shareNetns has the folder of named namespaces be a shared mount. The first `ip netns add` on a machine does the same, and would lay
-// it over the names that are there already, which then cannot be removed.
+// shareNetnsDir makes /run/netns a shared mount. Otherwise the first `ip netns add` on the machine would do so, by
+// mounting over the existing namespace files, which then cannot be removed.
 func shareNetns() error {
 	share := func() error { return unix.Mount("", netnsDir, "none", unix.MS_SHARED|unix.MS_REC, "") }
 	err := os.MkdirAll(netnsDir, 0o755)
 	if err == nil {
 		err = share()
 	}
-	if errors.Is(err, unix.EINVAL) { // no mount yet
+	if errors.Is(err, unix.EINVAL) { // not a mount point yet
 		if err = unix.Mount(netnsDir, netnsDir, "none", unix.MS_BIND|unix.MS_REC, ""); err == nil {
 			err = share()
 		}
@@ -79,8 +79,8 @@ func removeNetns(name string) error {
 	return errors.Join(removeLinks(name), netns.DeleteNamed(name))
 }
 
-// removeLinks removes the links that lead out of a namespace: a thread or a socket that is still in it, such as a test's,
-// keeps the namespace, and would keep its links.
+// removeLinks deletes a namespace's veth, TUN and WireGuard links explicitly, because a test's thread or socket could
+// keep the namespace and its links alive.
 func removeLinks(name string) error {
 	h, err := handleAt(name)
 	if err != nil {
@@ -93,7 +93,7 @@ func removeLinks(name string) error {
 	}
 	for _, l := range links {
 		if !slices.Contains([]string{"veth", "tuntap", "wireguard"}, l.Type()) {
-			continue // the kernel's own
+			continue // created by the kernel, such as lo
 		}
 		if err := removeLink(h, l.Attrs().Name); err != nil {
 			return err

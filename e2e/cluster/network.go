@@ -27,7 +27,7 @@ func subnets(index int) (v4, v6 netip.Prefix) {
 	return netip.MustParsePrefix(fmt.Sprintf("10.89.%d.0/24", index)), netip.MustParsePrefix(fmt.Sprintf("fd00:89:0:%x::/64", index))
 }
 
-// underlay returns the prefixes of the node network, the first family first.
+// underlayPrefixes returns the prefixes of the node network, with the primary IP family first.
 func (c *Cluster) underlay() []netip.Prefix {
 	v4, v6 := subnets(c.Index)
 	if c.Stack == DualIPv6 {
@@ -36,7 +36,7 @@ func (c *Cluster) underlay() []netip.Prefix {
 	return c.families(v4, v6)
 }
 
-// addresses returns the addresses with a host number on the node network.
+// underlayAddrs returns the IPs on the node network that have the given host number.
 func (c *Cluster) addresses(host byte) []netip.Addr {
 	var out []netip.Addr
 	for _, p := range c.underlay() {
@@ -55,11 +55,11 @@ const (
 	outsideHost = 200
 )
 
-// OutsideAddresses are the addresses of the outside host, which knows no route to any pod.
+// OutsideAddresses returns the IPs of the external host, which has no route to any pod.
 func (c *Cluster) OutsideAddresses() []netip.Addr { return c.addresses(outsideHost) }
 
 func (c *Cluster) makeNetwork(ctx context.Context) error {
-	// A subnet counts as taken only once its route exists, so clusters that start together take turns.
+	// A subnet counts as used only once its route exists, so clusters that start concurrently must be serialized.
 	lock, err := os.Open(filepath.Dir(c.dir))
 	if err != nil {
 		return err
@@ -97,7 +97,7 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 	return c.serveOutside()
 }
 
-// freeIndex picks the first reserved subnet of which this machine knows no route.
+// freeSubnetIndex returns the index of the first reserved subnet to which this machine has no route.
 func freeIndex() (int, error) {
 	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
 	if err != nil {
@@ -133,7 +133,7 @@ func (c *Cluster) makeBridge() error {
 	if err := h.LinkSetUp(bridge); err != nil {
 		return err
 	}
-	// The underlay forwards frames; it must not track or filter what it carries.
+	// The underlay bridge must forward frames without conntrack or filtering.
 	return inNetns(c.underlayNetns(), func() error {
 		for _, family := range []string{"iptables", "ip6tables", "arptables"} {
 			err := os.WriteFile("/proc/sys/net/bridge/bridge-nf-call-"+family, []byte("0"), 0o644)
@@ -167,7 +167,7 @@ func (c *Cluster) attachRoot() error {
 	return configure(root, link, c.prefixes(c.addresses(rootHost)))
 }
 
-// attach makes a network namespace whose eth0 is a port of the bridge.
+// attachNetns creates a network namespace whose eth0 is connected to the bridge.
 func (c *Cluster) attach(namespace, port string, addresses []netip.Addr) error {
 	if err := newNetns(namespace); err != nil {
 		return err
@@ -228,7 +228,7 @@ func (c *Cluster) prefixes(addresses []netip.Addr) []netip.Prefix {
 	return out
 }
 
-// configure sets addresses and brings the link up; IPv6 addresses are usable at once.
+// configureLink adds IPs to a link and brings it up. It disables DAD, so IPv6 addresses are usable immediately.
 func configure(h *netlink.Handle, link netlink.Link, prefixes []netip.Prefix) error {
 	for _, p := range prefixes {
 		addr := &netlink.Addr{IPNet: &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}}
@@ -242,12 +242,12 @@ func configure(h *netlink.Handle, link netlink.Link, prefixes []netip.Prefix) er
 	return h.LinkSetUp(link)
 }
 
-// portState says whether a port carries frames.
+// portState is whether a link is attached to the bridge.
 type portState string
 
 const (
 	portAttached portState = "attached"
-	portDetached portState = "detached" // the link keeps its carrier, its frames go nowhere
+	portDetached portState = "detached" // the link keeps its carrier, but its frames are dropped
 )
 
 func (c *Cluster) setPort(port string, state portState) error {
@@ -273,10 +273,10 @@ func (c *Cluster) setPort(port string, state portState) error {
 	return h.LinkSetUp(link)
 }
 
-// Cut takes a node off the underlay; its link stays up.
+// Cut disconnects a node from the underlay. Its link stays up.
 func (c *Cluster) Cut(node string) error { return c.changePort(node, portDetached) }
 
-// Heal puts a cut node back.
+// Heal reconnects a node after Cut.
 func (c *Cluster) Heal(node string) error { return c.changePort(node, portAttached) }
 
 func (c *Cluster) changePort(node string, state portState) error {
@@ -286,7 +286,7 @@ func (c *Cluster) changePort(node string, state portState) error {
 	return c.setPort(node, state)
 }
 
-// removePort removes a port of the bridge and the link behind it.
+// removePort deletes a link in the underlay namespace, if it exists.
 func (c *Cluster) removePort(name string) error {
 	if _, err := os.Stat(filepath.Join(netnsDir, c.underlayNetns())); errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -35,12 +35,12 @@ func (c *Cluster) startNode(n *Node) error {
 	return c.save()
 }
 
-// Kubectl runs kubectl against the cluster and returns what it prints.
+// Kubectl runs kubectl against the cluster and returns its standard output.
 func (c *Cluster) Kubectl(ctx context.Context, args ...string) (string, error) {
 	return c.kubectl(ctx, "", args...)
 }
 
-// Apply applies manifests.
+// Apply runs kubectl apply on the given YAML.
 func (c *Cluster) Apply(ctx context.Context, manifests string) error {
 	_, err := c.kubectl(ctx, manifests, "apply", "-f", "-")
 	return err
@@ -58,7 +58,7 @@ func (c *Cluster) kubectl(ctx context.Context, stdin string, args ...string) (st
 	return out, nil
 }
 
-// poll tries until it works, the time is up or the context ends.
+// poll calls try until it succeeds, the timeout expires or the context is canceled.
 func poll(ctx context.Context, limit time.Duration, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -106,7 +106,7 @@ func (c *Cluster) waitRegistered(ctx context.Context) error {
 	})
 }
 
-// WaitReady waits until all nodes are ready and the cluster's names resolve.
+// WaitReady waits until all nodes and CoreDNS are ready.
 func (c *Cluster) WaitReady(ctx context.Context) error {
 	if _, err := c.Kubectl(ctx, "wait", "--for=condition=Ready", "node", "--all", "--timeout=600s"); err != nil {
 		return err
@@ -174,8 +174,8 @@ func (c *Cluster) InstallWithNodeEncryption(ctx context.Context, imageArchive, m
 	return c.Install(ctx, imageArchive, edited)
 }
 
-// Restart power-cycles a node: all its processes end at once and its network namespace goes with
-// them; disks stay.
+// Restart power-cycles a node: it kills all its processes and recreates its network namespace. The node's files are
+// kept.
 func (c *Cluster) Restart(name string) error {
 	n, err := c.node(name)
 	if err != nil {
@@ -198,17 +198,17 @@ func (c *Cluster) stopNode(n Node) error {
 	if err := node.RemoveCgroups(n.Name); err != nil {
 		return fmt.Errorf("stop %s: %w", n.Name, err)
 	}
-	// The namespace would take the link with it, but only some time later.
+	// Delete the link explicitly, because the kernel tears down a namespace asynchronously.
 	if err := errors.Join(c.removePort(n.Name), removeNetns(n.Name), removeNetns(n.router())); err != nil {
 		return fmt.Errorf("network of %s: %w", n.Name, err)
 	}
 	return nil
 }
 
-// Down ends the cluster's processes and removes all it made. It goes on after failures.
+// Down kills the cluster's processes and removes everything that Up created. It continues after errors.
 func (c *Cluster) Down() error {
-	// Once the host's link is gone, requests to the API server follow the host's default route. An interrupted test is still
-	// making them, so the kubeconfig goes first, and the link only after the slow removal of the nodes' files.
+	// Once the host's link is gone, requests to the API server follow the host's default route. An interrupted test is
+	// still making them, so the kubeconfig goes first, and the link only after the slow removal of the nodes' files.
 	failed := []error{os.RemoveAll(c.Kubeconfig())}
 	for _, n := range c.Members {
 		err := c.stopNode(n)

@@ -11,18 +11,18 @@ import (
 
 const ethHeader = 14
 
-// WireGuardClass is the class of the tunnel's packets.
+// WireGuardClass is the key of WireGuard packets in Report.Classes.
 const WireGuardClass = "WireGuard (UDP 51820 and 51821)"
 
-// packet is the outer header of one frame.
+// packetHeader holds the outer headers of an Ethernet frame.
 type packet struct {
-	kind             uint16 // EtherType
+	kind             uint16
 	protocol         byte
 	from, to         netip.Addr
 	fromPort, toPort uint16
 }
 
-// parse reads what it can of a frame; what it cannot read stays zero.
+// parseFrame decodes a frame's outer headers. Fields that cannot be decoded stay zero.
 func parse(frame []byte) packet {
 	if len(frame) < ethHeader {
 		return packet{}
@@ -33,7 +33,7 @@ func parse(frame []byte) packet {
 	case p.kind == unix.ETH_P_IP && len(b) >= 20:
 		p.protocol = b[9]
 		p.from, p.to = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
-		// A later fragment has no ports.
+		// Only the first fragment has ports.
 		if binary.BigEndian.Uint16(b[6:])&0x1fff == 0 {
 			p.ports(b[min(len(b), int(b[0]&0x0f)*4):])
 		}
@@ -84,7 +84,7 @@ func (p packet) protocolName() string {
 	return fmt.Sprintf("IP protocol %d", p.protocol)
 }
 
-// class names the packet by the service it belongs to.
+// class returns the packet's key in Report.Classes: its well-known service, or else its protocol.
 func (p packet) class() string {
 	name := p.protocolName()
 	for _, s := range []struct {
@@ -112,8 +112,8 @@ func (p packet) class() string {
 
 func acceptAll() []bpf.Instruction { return []bpf.Instruction{bpf.RetConstant{Val: snapLen}} }
 
-// acceptPods is a filter for frames whose outer IPv4, IPv6 or ARP header names an address of the
-// prefixes, as source or destination.
+// acceptPods returns a BPF filter for frames whose outer IPv4, IPv6 or ARP header has a source or destination in one of
+// the prefixes.
 func acceptPods(prefixes []netip.Prefix) []bpf.Instruction {
 	var program []bpf.Instruction
 	for _, p := range prefixes {
@@ -130,8 +130,8 @@ func acceptPods(prefixes []netip.Prefix) []bpf.Instruction {
 	return append(program, bpf.RetConstant{Val: 0})
 }
 
-// acceptPrefix accepts frames of an EtherType with an address of the prefix at the offset, and falls
-// through for others.
+// acceptPrefix returns BPF instructions that accept a frame of the given EtherType if the address at offset is in p,
+// and otherwise fall through.
 func acceptPrefix(kind, offset uint32, p netip.Prefix) []bpf.Instruction {
 	addr := p.Masked().Addr().AsSlice()
 	var words []bpf.Instruction

@@ -15,20 +15,20 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Process is a process that this package started: its start time tells it from a later one with the
-// same number.
+// Process identifies a process that this package started. The start time distinguishes it from a later process with the
+// same PID.
 type Process struct {
 	PID   int
 	Start string
 }
 
-// Self is this process.
+// Self returns the current process.
 func Self() Process {
 	start, _ := stat(os.Getpid())
 	return Process{PID: os.Getpid(), Start: start}
 }
 
-// spawn starts a process of its own session that outlives this one. Its output goes to the log file.
+// spawn starts a process in a new session, so that it outlives the caller. Its output is appended to the log file.
 func spawn(logPath string, args ...string) (Process, error) {
 	out, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
 	if err != nil {
@@ -42,7 +42,7 @@ func spawn(logPath string, args ...string) (Process, error) {
 		return Process{}, err
 	}
 	start, state := stat(cmd.Process.Pid)
-	// Collect it if it ends while this process still lives.
+	// Reap the child if it exits before this process does.
 	go cmd.Wait()
 	if state == "" {
 		return Process{}, fmt.Errorf("%s ended at once, see %s", filepath.Base(args[0]), logPath)
@@ -50,13 +50,13 @@ func spawn(logPath string, args ...string) (Process, error) {
 	return Process{PID: cmd.Process.Pid, Start: start}, nil
 }
 
-// stat returns the start time and the state letter of a process; both are empty if there is none.
+// readProcStat returns the start time and state of a process from /proc, or empty strings if it does not exist.
 func stat(pid int) (start, state string) {
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return "", ""
 	}
-	// The name, in parentheses, may hold anything; the fields after it do not.
+	// The command name in parentheses may contain any character, so parse from the last parenthesis.
 	_, rest, _ := strings.Cut(string(content[strings.LastIndexByte(string(content), ')'):]), " ")
 	fields := strings.Fields(rest)
 	if len(fields) < 20 {
@@ -70,7 +70,7 @@ func (p Process) alive() bool {
 	return p.PID > 0 && start == p.Start && state != "Z" && state != "X"
 }
 
-// kill ends the process and waits until it is gone.
+// kill sends SIGKILL to the process and waits for it to exit.
 func (p Process) kill() error {
 	if !p.alive() {
 		return nil
@@ -81,8 +81,8 @@ func (p Process) kill() error {
 	return p.gone()
 }
 
-// gone waits until the process has ended. A node's first one takes all others and their mounts with it, and the disk may
-// be slow.
+// waitExit waits up to a minute for the process to exit. A node's init process can be slow, because its exit kills all
+// other processes and unmounts their file systems.
 func (p Process) gone() error {
 	for range 3000 {
 		if !p.alive() {
@@ -93,7 +93,7 @@ func (p Process) gone() error {
 	return fmt.Errorf("process %d does not end", p.PID)
 }
 
-// serveOutside runs a server on the outside host: it tells a client the address it came from.
+// serveOutside starts a server on the external host that responds with the client's source address.
 func (c *Cluster) serveOutside() error {
 	var err error
 	c.Host, err = c.spawnOutside(filepath.Join(c.dir, "outside.log"), c.Set.Bin("node"), "outside", ":8080")
@@ -113,18 +113,18 @@ func (c *Cluster) spawnOutside(logPath string, args ...string) (Process, error) 
 	return p, err
 }
 
-// Outside makes a command that runs on the outside host.
+// Outside returns a command that runs on the external host.
 func (c *Cluster) Outside(args ...string) *exec.Cmd {
 	return exec.Command("nsenter", append([]string{"--net=" + filepath.Join(netnsDir, c.outsideNetns()), "--"}, args...)...)
 }
 
-// OutsideRun runs a command on the outside host and returns what it prints.
+// OutsideRun runs a command on the external host and returns its standard output.
 func (c *Cluster) OutsideRun(ctx context.Context, args ...string) (string, error) {
 	namespace := "--net=" + filepath.Join(netnsDir, c.outsideNetns())
 	return output(exec.CommandContext(ctx, "nsenter", append([]string{namespace, "--"}, args...)...))
 }
 
-// ExecRun runs a command inside a node and returns what it prints.
+// ExecRun runs a command inside a node and returns its standard output.
 func (c *Cluster) ExecRun(node string, args ...string) (string, error) {
 	cmd, err := c.Exec(node, args...)
 	if err != nil {
@@ -133,7 +133,7 @@ func (c *Cluster) ExecRun(node string, args ...string) (string, error) {
 	return output(cmd)
 }
 
-// output runs a command and returns what it prints; its complaints become the error.
+// commandOutput runs a command and returns its standard output. On failure, the error includes its standard error.
 func output(cmd *exec.Cmd) (string, error) {
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
@@ -143,20 +143,20 @@ func output(cmd *exec.Cmd) (string, error) {
 	return stdout.String(), nil
 }
 
-// Exec makes a command that runs inside a node.
+// Exec returns a command that runs inside a node.
 func (c *Cluster) Exec(node string, args ...string) (*exec.Cmd, error) {
 	first, err := c.pid1(node)
 	if err != nil {
 		return nil, err
 	}
-	// nsenter keeps the caller's environment; the node's programs lie elsewhere.
+	// nsenter keeps the caller's environment, so set the node's PATH.
 	enter := append([]string{"--target", strconv.Itoa(first.PID), "--all", "--", "env", "PATH=" + nodePath}, args...)
 	return exec.Command("nsenter", enter...), nil
 }
 
 var errNotRunning = errors.New("node is not running")
 
-// Root is a node's root folder as this machine sees it, with all that is mounted there.
+// Root returns the host path of a node's root directory, including the node's mounts.
 func (c *Cluster) Root(name string) (string, error) {
 	first, err := c.pid1(name)
 	if err != nil {
@@ -165,7 +165,7 @@ func (c *Cluster) Root(name string) (string, error) {
 	return fmt.Sprintf("/proc/%d/root", first.PID), nil
 }
 
-// pid1 is the node's first process, as this machine numbers it.
+// nodeInit returns the node's init process, with its host PID.
 func (c *Cluster) pid1(name string) (Process, error) {
 	n, err := c.node(name)
 	if err != nil {

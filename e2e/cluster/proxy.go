@@ -13,8 +13,8 @@ import (
 
 const proxyConfig = "kube-proxy.yaml"
 
-// SetProxy starts kube-proxy on every node again in a mode, and waits until it has made the rules of all Services by it and
-// taken away those of the other mode.
+// SetProxy restarts kube-proxy on every node in the given mode. It waits until the Service rules of that mode exist,
+// and those of the other mode are removed.
 func (c *Cluster) SetProxy(ctx context.Context, mode Proxy) error {
 	if err := mode.check(); err != nil {
 		return err
@@ -31,7 +31,7 @@ func (c *Cluster) SetProxy(ctx context.Context, mode Proxy) error {
 		if err := os.WriteFile(filepath.Join(c.NodeDir(n.Name), "etc", proxyConfig), []byte(b.String()), 0o644); err != nil {
 			return err
 		}
-		// kube-proxy may have ended by itself: it watches its file.
+		// kube-proxy watches its configuration file, so it may have exited already.
 		pids, err := c.Processes(n.Name, "kube-proxy")
 		if err != nil {
 			return err
@@ -51,7 +51,7 @@ func (c *Cluster) SetProxy(ctx context.Context, mode Proxy) error {
 	return nil
 }
 
-// awaitProxy waits until the rules of a mode are there, and no others of kube-proxy's.
+// awaitProxy waits until a node has kube-proxy's rules for the given mode, and none for the other mode.
 func (c *Cluster) awaitProxy(ctx context.Context, node string, mode Proxy) error {
 	return poll(ctx, 2*time.Minute, func(context.Context) error {
 		now, err := c.ExecRun(node, "curl", "-sS", "-m", "5", "http://127.0.0.1:10249/proxyMode")

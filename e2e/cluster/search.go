@@ -11,10 +11,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wholePacket is the most that a socket reads of one packet.
+// maxPacketLen is the maximum number of bytes read per packet.
 const wholePacket = 1 << 16
 
-// Search reads every packet on every interface of a network namespace, and collects the texts that follow a marker.
+// Search captures all packets in a network namespace, and collects the line of text that follows a marker in their
+// payload.
 type Search struct {
 	socket  *socket
 	done    chan struct{}
@@ -52,7 +53,8 @@ func search(namespace, marker string) (*Search, error) {
 	return s, nil
 }
 
-// Stop returns the number of packets for each line that followed the marker. It fails if it saw no packet, or missed any.
+// Stop returns the number of packets for each line that followed the marker. It fails if it saw no packet, or missed
+// any.
 func (s *Search) Stop() (map[string]int, error) {
 	var err error
 	for queued := 1; queued > 0 && err == nil; queued, err = unix.IoctlGetInt(s.socket.fd, unix.SIOCINQ) {

@@ -8,13 +8,13 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// SecondInterface is the nodes' interface on the network that AddNetwork makes.
+// SecondInterface is the name of the nodes' interface on the network that AddNetwork creates.
 const SecondInterface = "eth1"
 
 const secondBridge = "lan2"
 
-// AddNetwork connects the nodes to a second network, of which neither the kubelets nor the API server know, and returns the
-// nodes' addresses there, in their order. A node that restarts is no longer on it.
+// AddNetwork connects the nodes to a second network that is unknown to the kubelets and the API server, and returns
+// their IPs on it in node order. A node that restarts loses the interface.
 func (c *Cluster) AddNetwork() ([]netip.Addr, error) {
 	lan, err := handleAt(c.underlayNetns())
 	if err != nil {
@@ -70,7 +70,7 @@ func joinBridge(lan *netlink.Handle, bridge *netlink.Bridge, node string, addres
 
 func secondPort(node string) string { return node + "-2" }
 
-// RemoveNetwork takes away what AddNetwork has made.
+// RemoveNetwork removes the network that AddNetwork created.
 func (c *Cluster) RemoveNetwork() error {
 	for _, n := range c.Members {
 		if err := c.removePort(secondPort(n.Name)); err != nil {

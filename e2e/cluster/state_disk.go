@@ -17,7 +17,8 @@ func (c *Cluster) stateDir(node string) string { return filepath.Join(c.NodeDir(
 
 func (c *Cluster) fillerPath(node string) string { return filepath.Join(c.stateDir(node), "filler") }
 
-// mountStateDisks mounts outside the nodes, so that the contents survive Restart.
+// mountStateDisks mounts a small tmpfs as each node's state directory. It mounts them on the host, so that their
+// contents survive Restart.
 func (c *Cluster) mountStateDisks(context.Context) error {
 	if !c.SmallStateDisks {
 		return nil
