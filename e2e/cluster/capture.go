@@ -22,14 +22,14 @@ const snapLen = 160
 // second socket has a BPF filter for packets with a pod IP in the outer header, so that heavy traffic cannot hide a
 // leak.
 type Capture struct {
-	all, pods *socket
-	links     *netlink.Handle
-	names     map[int]string // link names by index; empty if the link is not a veth
-	prefixes  []netip.Prefix
-	done      chan struct{}
-	wait      sync.WaitGroup
-	mu        sync.Mutex
-	report    Report
+	allPackets, podPackets *packetSocket
+	links                  *netlink.Handle
+	linkNames              map[int]string // link names by index; empty if the link is not a veth
+	podCIDRs               []netip.Prefix
+	done                   chan struct{}
+	readers                sync.WaitGroup
+	mu                     sync.Mutex
+	report                 Report
 }
 
 // Report is the result of a Capture.
@@ -70,23 +70,23 @@ func (r Report) String() string {
 
 // Capture starts capturing on the underlay.
 func (c *Cluster) Capture() (*Capture, error) {
-	k := &Capture{done: make(chan struct{}), names: map[int]string{}, prefixes: c.PodCIDRs(), report: Report{Links: map[string]int{}, Classes: map[string]int{}}}
+	k := &Capture{done: make(chan struct{}), linkNames: map[int]string{}, podCIDRs: c.PodCIDRs(), report: Report{Links: map[string]int{}, Classes: map[string]int{}}}
 	var err error
-	if k.links, err = handleAt(c.underlayNetns()); err != nil {
+	if k.links, err = netlinkHandleIn(c.underlayNetns()); err != nil {
 		return nil, err
 	}
 	err = inNetns(c.underlayNetns(), func() error {
-		if k.all, err = openSocket(acceptAll()); err != nil {
+		if k.allPackets, err = openPacketSocket(acceptAll()); err != nil {
 			return err
 		}
-		k.pods, err = openSocket(acceptPods(k.prefixes))
+		k.podPackets, err = openPacketSocket(acceptPods(k.podCIDRs))
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("capture on %s: %w", c.underlayNetns(), err)
 	}
-	k.wait.Go(func() { k.all.read(k.done, k.count) })
-	k.wait.Go(func() { k.pods.read(k.done, k.expose) })
+	k.readers.Go(func() { k.allPackets.read(k.done, k.countPacket) })
+	k.readers.Go(func() { k.podPackets.read(k.done, k.recordLeak) })
 	return k, nil
 }
 
@@ -94,66 +94,66 @@ func (c *Cluster) Capture() (*Capture, error) {
 func (k *Capture) Stop() (Report, error) {
 	// Let packets in flight arrive.
 	time.Sleep(200 * time.Millisecond)
-	missed, err1 := k.all.drops()
-	missedAt, err2 := k.pods.drops()
+	missed, err1 := k.allPackets.drops()
+	missedAt, err2 := k.podPackets.drops()
 	close(k.done)
-	k.wait.Wait()
+	k.readers.Wait()
 	k.links.Close()
-	err := errors.Join(err1, err2, unix.Close(k.all.fd), unix.Close(k.pods.fd))
+	err := errors.Join(err1, err2, unix.Close(k.allPackets.fd), unix.Close(k.podPackets.fd))
 	k.report.Missed, k.report.MissedAt = missed, missedAt
 	return k.report, err
 }
 
-func (k *Capture) count(packet []byte, from *unix.SockaddrLinklayer) {
+func (k *Capture) countPacket(packet []byte, from *unix.SockaddrLinklayer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	name := k.name(from.Ifindex)
+	name := k.linkName(from.Ifindex)
 	if name == "" {
 		return
 	}
 	k.report.Links[name]++
 	if from.Pkttype != unix.PACKET_OUTGOING {
-		k.report.Classes[parse(packet).class()]++
+		k.report.Classes[parseFrame(packet).class()]++
 	}
 }
 
-func (k *Capture) expose(packet []byte, from *unix.SockaddrLinklayer) {
+func (k *Capture) recordLeak(packet []byte, from *unix.SockaddrLinklayer) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	name := k.name(from.Ifindex)
+	name := k.linkName(from.Ifindex)
 	if name == "" {
 		return
 	}
 	k.report.Leaks++
 	if len(k.report.Exposed) < 100 {
-		line := fmt.Sprintf("%s link %s: %s", time.Now().Format("15:04:05.000"), name, parse(packet))
+		line := fmt.Sprintf("%s link %s: %s", time.Now().Format("15:04:05.000"), name, parseFrame(packet))
 		k.report.Exposed = append(k.report.Exposed, line)
 	}
 }
 
 // linkName returns the name of the veth with the given index, or "" for other links. It looks links up lazily, because
 // a restarted node has a new one.
-func (k *Capture) name(index int) string {
-	name, known := k.names[index]
+func (k *Capture) linkName(index int) string {
+	name, known := k.linkNames[index]
 	if !known {
 		if link, err := k.links.LinkByIndex(index); err == nil && link.Type() == "veth" {
 			name = link.Attrs().Name
 		}
-		k.names[index] = name
+		k.linkNames[index] = name
 	}
 	return name
 }
 
 // packetSocket is an AF_PACKET socket.
-type socket struct{ fd int }
+type packetSocket struct{ fd int }
 
-func openSocket(filter []bpf.Instruction) (*socket, error) {
+func openPacketSocket(filter []bpf.Instruction) (*packetSocket, error) {
 	// Protocol 0 receives nothing until Bind, so no packet is queued before the filter is attached.
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return nil, err
 	}
-	s := &socket{fd: fd}
+	s := &packetSocket{fd: fd}
 	raw, err := bpf.Assemble(filter)
 	if err != nil {
 		return nil, err
@@ -182,8 +182,8 @@ func openSocket(filter []bpf.Instruction) (*socket, error) {
 func htons(v uint16) uint16 { return binary.NativeEndian.Uint16(binary.BigEndian.AppendUint16(nil, v)) }
 
 // read calls handle for each packet until done is closed.
-func (s *socket) read(done <-chan struct{}, handle func([]byte, *unix.SockaddrLinklayer)) {
-	buf := make([]byte, wholePacket)
+func (s *packetSocket) read(done <-chan struct{}, handle func([]byte, *unix.SockaddrLinklayer)) {
+	buf := make([]byte, maxPacketLen)
 	for {
 		select {
 		case <-done:
@@ -198,7 +198,7 @@ func (s *socket) read(done <-chan struct{}, handle func([]byte, *unix.SockaddrLi
 }
 
 // drops returns the number of packets that the kernel dropped because the socket's buffer was full.
-func (s *socket) drops() (int, error) {
+func (s *packetSocket) drops() (int, error) {
 	stats, err := unix.GetsockoptTpacketStats(s.fd, unix.SOL_PACKET, unix.PACKET_STATISTICS)
 	if err != nil {
 		return 0, fmt.Errorf("read drops: %w", err)

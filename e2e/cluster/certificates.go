@@ -21,21 +21,21 @@ import (
 )
 
 // certAuthority is a CA that signs certificates.
-type authority struct {
+type certAuthority struct {
 	cert *x509.Certificate
 	key  crypto.Signer
 }
 
 // certSubject is the identity and the subject alternative names of a certificate.
-type subject struct {
-	user   string
-	groups []string
-	names  []string
-	addrs  []netip.Addr
+type certSubject struct {
+	user     string
+	groups   []string
+	dnsNames []string
+	addrs    []netip.Addr
 }
 
 // pemKeyPair is a PEM-encoded certificate and its private key.
-type pair struct{ cert, key []byte }
+type pemKeyPair struct{ cert, key []byte }
 
 func (c *Cluster) pkiDir() string { return filepath.Join(c.dir, "pki") }
 
@@ -56,17 +56,17 @@ func (c *Cluster) makeCertificates(context.Context) error {
 	api := c.Members[0].Addresses
 	service := c.serviceCIDRs()[0].Addr().Next()
 	for _, leaf := range []struct {
-		file string
-		by   authority
-		what subject
+		file    string
+		issuer  certAuthority
+		subject certSubject
 	}{
-		{"apiserver", ca, subject{user: "kube-apiserver",
-			names: []string{"localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"},
-			addrs: append([]netip.Addr{service, netip.MustParseAddr("127.0.0.1")}, api...)}},
-		{"apiserver-kubelet-client", ca, subject{user: "kube-apiserver-kubelet-client", groups: []string{"system:masters"}}},
-		{"front-proxy-client", front, subject{user: "front-proxy-client"}},
+		{"apiserver", ca, certSubject{user: "kube-apiserver",
+			dnsNames: []string{"localhost", "kubernetes", "kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local"},
+			addrs:    append([]netip.Addr{service, netip.MustParseAddr("127.0.0.1")}, api...)}},
+		{"apiserver-kubelet-client", ca, certSubject{user: "kube-apiserver-kubelet-client", groups: []string{"system:masters"}}},
+		{"front-proxy-client", front, certSubject{user: "front-proxy-client"}},
 	} {
-		p, err := leaf.by.issue(leaf.what)
+		p, err := leaf.issuer.issue(leaf.subject)
 		if err != nil {
 			return err
 		}
@@ -80,26 +80,26 @@ func (c *Cluster) makeCertificates(context.Context) error {
 	return c.writeKubeconfigs(ca)
 }
 
-func (c *Cluster) writeKubeconfigs(ca authority) error {
-	clients := map[string]subject{
-		c.Kubeconfig():                     {user: "kubernetes-admin", groups: []string{"system:masters"}},
-		c.kubeconfig("controller-manager"): {user: "system:kube-controller-manager"},
-		c.kubeconfig("scheduler"):          {user: "system:kube-scheduler"},
-		c.kubeconfig("kube-proxy"):         {user: "system:kube-proxy"},
+func (c *Cluster) writeKubeconfigs(ca certAuthority) error {
+	clients := map[string]certSubject{
+		c.Kubeconfig():                         {user: "kubernetes-admin", groups: []string{"system:masters"}},
+		c.kubeconfigPath("controller-manager"): {user: "system:kube-controller-manager"},
+		c.kubeconfigPath("scheduler"):          {user: "system:kube-scheduler"},
+		c.kubeconfigPath("kube-proxy"):         {user: "system:kube-proxy"},
 	}
 	for _, n := range c.Members {
-		clients[c.kubeconfig(n.Name)] = subject{user: "system:node:" + n.Name, groups: []string{"system:nodes"}}
+		clients[c.kubeconfigPath(n.Name)] = certSubject{user: "system:node:" + n.Name, groups: []string{"system:nodes"}}
 	}
-	for path, who := range clients {
-		if err := c.writeKubeconfig(ca, path, who); err != nil {
+	for path, subject := range clients {
+		if err := c.writeKubeconfig(ca, path, subject); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (c *Cluster) writeKubeconfig(ca authority, path string, who subject) error {
-	p, err := ca.issue(who)
+func (c *Cluster) writeKubeconfig(ca certAuthority, path string, subject certSubject) error {
+	p, err := ca.issue(subject)
 	if err != nil {
 		return err
 	}
@@ -113,14 +113,14 @@ users:
 contexts:
 - {name: %[1]s, context: {cluster: %[1]s, user: %[6]q}}
 current-context: %[1]s
-`, c.Name, netip.AddrPortFrom(c.apiAddress(), apiPort), encode(pemCert(ca.cert.Raw)), encode(p.cert), encode(p.key), who.user)
+`, c.Name, netip.AddrPortFrom(c.apiAddress(), apiPort), encode(pemCert(ca.cert.Raw)), encode(p.cert), encode(p.key), subject.user)
 	return os.WriteFile(path, []byte(content), 0o600)
 }
 
 // KubeletConfig returns the path of a kubeconfig with the kubelet certificate of the named node. If the cluster has no
 // such node, it issues a new certificate.
 func (c *Cluster) KubeletConfig(node string) (string, error) {
-	path := c.kubeconfig(node)
+	path := c.kubeconfigPath(node)
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
@@ -132,11 +132,11 @@ func (c *Cluster) KubeletConfig(node string) (string, error) {
 	if !ok {
 		return "", fmt.Errorf("the key of cluster %s's authority cannot sign", c.Name)
 	}
-	who := subject{user: "system:node:" + node, groups: []string{"system:nodes"}}
-	return path, c.writeKubeconfig(authority{cert: ca.Leaf, key: key}, path, who)
+	subject := certSubject{user: "system:node:" + node, groups: []string{"system:nodes"}}
+	return path, c.writeKubeconfig(certAuthority{cert: ca.Leaf, key: key}, path, subject)
 }
 
-func (c *Cluster) kubeconfig(name string) string { return filepath.Join(c.pkiDir(), name+".conf") }
+func (c *Cluster) kubeconfigPath(name string) string { return filepath.Join(c.pkiDir(), name+".conf") }
 
 const apiPort = 6443
 
@@ -150,7 +150,7 @@ func (c *Cluster) apiAddress() netip.Addr {
 	return c.Members[0].Addresses[0]
 }
 
-func unsigned(s subject) (*x509.Certificate, error) {
+func certTemplate(s certSubject) (*x509.Certificate, error) {
 	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 120))
 	if err != nil {
 		return nil, err
@@ -162,7 +162,7 @@ func unsigned(s subject) (*x509.Certificate, error) {
 		NotAfter:     time.Now().AddDate(1, 0, 0),
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth},
-		DNSNames:     s.names,
+		DNSNames:     s.dnsNames,
 	}
 	for _, a := range s.addrs {
 		t.IPAddresses = append(t.IPAddresses, net.IP(a.AsSlice()))
@@ -170,47 +170,47 @@ func unsigned(s subject) (*x509.Certificate, error) {
 	return t, nil
 }
 
-func newAuthority(name, file string) (authority, error) {
-	t, err := unsigned(subject{user: name})
+func newAuthority(name, file string) (certAuthority, error) {
+	t, err := certTemplate(certSubject{user: name})
 	if err != nil {
-		return authority{}, err
+		return certAuthority{}, err
 	}
 	t.IsCA, t.BasicConstraintsValid, t.KeyUsage = true, true, x509.KeyUsageCertSign|x509.KeyUsageDigitalSignature
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return authority{}, err
+		return certAuthority{}, err
 	}
-	p, cert, err := sign(t, authority{cert: t, key: key}, key)
+	p, cert, err := signCertificate(t, certAuthority{cert: t, key: key}, key)
 	if err != nil {
-		return authority{}, err
+		return certAuthority{}, err
 	}
-	return authority{cert: cert, key: key}, p.write(file)
+	return certAuthority{cert: cert, key: key}, p.write(file)
 }
 
-func (a authority) issue(s subject) (pair, error) {
-	t, err := unsigned(s)
+func (a certAuthority) issue(s certSubject) (pemKeyPair, error) {
+	t, err := certTemplate(s)
 	if err != nil {
-		return pair{}, err
+		return pemKeyPair{}, err
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return pair{}, err
+		return pemKeyPair{}, err
 	}
-	p, _, err := sign(t, a, key)
+	p, _, err := signCertificate(t, a, key)
 	return p, err
 }
 
-func sign(t *x509.Certificate, by authority, key *ecdsa.PrivateKey) (pair, *x509.Certificate, error) {
+func signCertificate(t *x509.Certificate, by certAuthority, key *ecdsa.PrivateKey) (pemKeyPair, *x509.Certificate, error) {
 	der, err := x509.CreateCertificate(rand.Reader, t, by.cert, key.Public(), by.key)
 	if err != nil {
-		return pair{}, nil, fmt.Errorf("certificate of %s: %w", t.Subject.CommonName, err)
+		return pemKeyPair{}, nil, fmt.Errorf("certificate of %s: %w", t.Subject.CommonName, err)
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return pair{}, nil, err
+		return pemKeyPair{}, nil, err
 	}
 	encoded, err := pemKey(key)
-	return pair{cert: pemCert(der), key: encoded}, cert, err
+	return pemKeyPair{cert: pemCert(der), key: encoded}, cert, err
 }
 
 func pemCert(der []byte) []byte {
@@ -222,7 +222,7 @@ func pemKey(key *ecdsa.PrivateKey) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}), err
 }
 
-func (p pair) write(file string) error {
+func (p pemKeyPair) write(file string) error {
 	if err := os.WriteFile(file+".crt", p.cert, 0o644); err != nil {
 		return err
 	}

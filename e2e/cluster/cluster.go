@@ -69,9 +69,9 @@ type Cluster struct {
 	Members []Node        // the nodes; the first also runs the control plane
 	Host    Process       // the server process on the external host
 
-	dir      string
-	progress io.Writer
-	began    time.Time
+	dir       string
+	progress  io.Writer
+	startTime time.Time
 }
 
 // Node is one node of a cluster.
@@ -84,7 +84,7 @@ type Node struct {
 
 // Open loads the state of a running cluster. dir is the parent of all cluster directories.
 func Open(dir, name string, progress io.Writer) (*Cluster, error) {
-	c := &Cluster{dir: filepath.Join(dir, name), progress: progress, began: time.Now()}
+	c := &Cluster{dir: filepath.Join(dir, name), progress: progress, startTime: time.Now()}
 	content, err := os.ReadFile(c.statePath())
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("cluster %s is not up: %w", name, err)
@@ -103,11 +103,11 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 	if spec.Proxy == "" {
 		spec.Proxy = NFTables
 	}
-	if err := spec.check(); err != nil {
+	if err := spec.validate(); err != nil {
 		return nil, err
 	}
-	c := &Cluster{Spec: spec, Set: set, dir: filepath.Join(dir, spec.Name), progress: progress, began: time.Now()}
-	if err := c.makeRoom(); err != nil {
+	c := &Cluster{Spec: spec, Set: set, dir: filepath.Join(dir, spec.Name), progress: progress, startTime: time.Now()}
+	if err := c.removeAbandoned(); err != nil {
 		return nil, err
 	}
 	if err := os.MkdirAll(c.imageDir(), 0o755); err != nil {
@@ -117,8 +117,8 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 		return nil, err
 	}
 	for _, step := range []struct {
-		what string
-		do   func(context.Context) error
+		name string
+		run  func(context.Context) error
 	}{
 		{"network", c.makeNetwork},
 		{"certificates", c.makeCertificates},
@@ -129,17 +129,17 @@ func Up(ctx context.Context, dir string, spec Spec, set artifacts.Set, progress 
 		{"nodes registered", c.waitRegistered},
 		{"hubs", c.annotateHubs},
 	} {
-		if err := step.do(ctx); err != nil {
-			return c, fmt.Errorf("%s of cluster %s: %w", step.what, c.Name, err)
+		if err := step.run(ctx); err != nil {
+			return c, fmt.Errorf("%s of cluster %s: %w", step.name, c.Name, err)
 		}
-		c.say("%s", step.what)
+		c.logProgress("%s", step.name)
 	}
 	return c, nil
 }
 
 // removeAbandoned removes a cluster of the same name that a killed test left behind. It fails if that cluster is still
 // in use.
-func (c *Cluster) makeRoom() error {
+func (c *Cluster) removeAbandoned() error {
 	if _, err := os.Stat(c.dir); errors.Is(err, os.ErrNotExist) {
 		return nil
 	}
@@ -155,11 +155,11 @@ func (c *Cluster) makeRoom() error {
 	case old.Owner.alive():
 		return fmt.Errorf("cluster %s is up: process %d uses it", c.Name, old.Owner.PID)
 	}
-	c.say("taking down cluster %s, which process %d left behind", c.Name, old.Owner.PID)
+	c.logProgress("taking down cluster %s, which process %d left behind", c.Name, old.Owner.PID)
 	return old.Down()
 }
 
-func (s Spec) check() error {
+func (s Spec) validate() error {
 	if !regexp.MustCompile(`^[a-z][a-z0-9]{0,7}$`).MatchString(s.Name) {
 		return fmt.Errorf("cluster name %q: want a letter and up to seven letters or digits", s.Name)
 	}
@@ -172,18 +172,18 @@ func (s Spec) check() error {
 	if s.Stack != IPv4 && s.Stack != IPv6 && s.Stack != Dual && s.Stack != DualIPv6 {
 		return fmt.Errorf("stack %q: want %s, %s, %s or %s", s.Stack, IPv4, IPv6, Dual, DualIPv6)
 	}
-	return errors.Join(s.Topology.check(s.Stack), s.Proxy.check())
+	return errors.Join(s.Topology.validate(s.Stack), s.Proxy.validate())
 }
 
-func (p Proxy) check() error {
+func (p Proxy) validate() error {
 	if p != NFTables && p != IPTables {
 		return fmt.Errorf("kube-proxy mode %q: want %s or %s", p, NFTables, IPTables)
 	}
 	return nil
 }
 
-func (c *Cluster) say(format string, args ...any) {
-	fmt.Fprintf(c.progress, "[%5.1fs] %s\n", time.Since(c.began).Seconds(), fmt.Sprintf(format, args...))
+func (c *Cluster) logProgress(format string, args ...any) {
+	fmt.Fprintf(c.progress, "[%5.1fs] %s\n", time.Since(c.startTime).Seconds(), fmt.Sprintf(format, args...))
 }
 
 // save writes state.json atomically.
@@ -210,14 +210,14 @@ func (c *Cluster) Kubeconfig() string { return filepath.Join(c.dir, "admin.conf"
 
 // PodCIDRs returns the cluster-wide pod CIDRs.
 func (c *Cluster) PodCIDRs() []netip.Prefix {
-	return c.families(netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10:244::/56"))
+	return c.selectFamilies(netip.MustParsePrefix("10.244.0.0/16"), netip.MustParsePrefix("fd00:10:244::/56"))
 }
 
 func (c *Cluster) serviceCIDRs() []netip.Prefix {
-	return c.families(netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:10:96::/112"))
+	return c.selectFamilies(netip.MustParsePrefix("10.96.0.0/16"), netip.MustParsePrefix("fd00:10:96::/112"))
 }
 
-func (c *Cluster) families(v4, v6 netip.Prefix) []netip.Prefix {
+func (c *Cluster) selectFamilies(v4, v6 netip.Prefix) []netip.Prefix {
 	switch c.Stack {
 	case IPv4:
 		return []netip.Prefix{v4}
@@ -227,7 +227,7 @@ func (c *Cluster) families(v4, v6 netip.Prefix) []netip.Prefix {
 	return []netip.Prefix{v4, v6}
 }
 
-func (c *Cluster) node(name string) (*Node, error) {
+func (c *Cluster) nodeByName(name string) (*Node, error) {
 	for i := range c.Members {
 		if c.Members[i].Name == name {
 			return &c.Members[i], nil

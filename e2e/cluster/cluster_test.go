@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-func TestMakeRoom(t *testing.T) {
-	ended := exec.Command("true")
-	if err := ended.Run(); err != nil {
+func TestRemoveAbandonedRequiresExitedOwner(t *testing.T) {
+	exited := exec.Command("true")
+	if err := exited.Run(); err != nil {
 		t.Fatal(err)
 	}
 	tests := []struct {
@@ -20,7 +20,7 @@ func TestMakeRoom(t *testing.T) {
 	}{
 		{"its owner lives", Self(), "uses it"},
 		{"nobody owns it", Process{}, "take it down first"},
-		{"its owner is gone", Process{PID: ended.Process.Pid, Start: "1"}, ""},
+		{"its owner is gone", Process{PID: exited.Process.Pid, Start: "1"}, ""},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -31,13 +31,13 @@ func TestMakeRoom(t *testing.T) {
 			if err := c.save(); err != nil {
 				t.Fatal(err)
 			}
-			err := c.makeRoom()
+			err := c.removeAbandoned()
 			if got := err == nil; got != (tt.want == "") || (err != nil && !strings.Contains(err.Error(), tt.want)) {
 				t.Errorf("%v, want %q", err, tt.want)
 			}
-			_, stays := os.Stat(c.dir)
-			if (stays == nil) != (tt.want != "") {
-				t.Errorf("its folder: %v", stays)
+			_, statErr := os.Stat(c.dir)
+			if (statErr == nil) != (tt.want != "") {
+				t.Errorf("its folder: %v", statErr)
 			}
 		})
 	}
@@ -45,12 +45,12 @@ func TestMakeRoom(t *testing.T) {
 
 // TestRemoveAbandonedWithoutStateFile checks the case in which an interrupted Down deleted state.json but not the other
 // files.
-func TestMakeRoomAfterACutDown(t *testing.T) {
+func TestRemoveAbandonedWithoutStateFile(t *testing.T) {
 	c := &Cluster{Spec: Spec{Name: "zzroom"}, dir: t.TempDir() + "/zzroom", progress: io.Discard}
 	if err := os.MkdirAll(c.imageDir(), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := c.makeRoom(); err != nil {
+	if err := c.removeAbandoned(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := os.Stat(c.dir); !os.IsNotExist(err) {

@@ -15,20 +15,20 @@ import (
 )
 
 //go:embed files
-var files embed.FS
+var templateFiles embed.FS
 
 const nodePath = node.BinDir + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 // templateValues are the values for the templates in the files directory.
-type values struct {
+type templateValues struct {
 	Bin, Etc, ClusterCIDR    string
 	Proxy                    Proxy
 	DNS                      netip.Addr
 	PauseImage, CoreDNSImage string
 }
 
-func (c *Cluster) render(w io.Writer, name string) error {
-	t, err := template.ParseFS(files, "files/"+name)
+func (c *Cluster) renderTemplate(w io.Writer, name string) error {
+	t, err := template.ParseFS(templateFiles, "files/"+name)
 	if err != nil {
 		return err
 	}
@@ -36,13 +36,13 @@ func (c *Cluster) render(w io.Writer, name string) error {
 	for range 10 {
 		dns = dns.Next()
 	}
-	return t.Execute(w, values{
-		Bin: node.BinDir, Etc: node.ConfigDir, ClusterCIDR: join(c.PodCIDRs()), Proxy: c.Proxy, DNS: dns,
+	return t.Execute(w, templateValues{
+		Bin: node.BinDir, Etc: node.ConfigDir, ClusterCIDR: joinWithCommas(c.PodCIDRs()), Proxy: c.Proxy, DNS: dns,
 		PauseImage: artifacts.PauseImage, CoreDNSImage: artifacts.CoreDNSImage,
 	})
 }
 
-func join[T fmt.Stringer](list []T) string {
+func joinWithCommas[T fmt.Stringer](list []T) string {
 	var s []string
 	for _, v := range list {
 		s = append(s, v.String())
@@ -59,7 +59,7 @@ func (c *Cluster) writeNode(n Node) (string, error) {
 	}
 	for _, name := range []string{"containerd.toml", "kubelet.yaml", "kube-proxy.yaml"} {
 		var b strings.Builder
-		if err := c.render(&b, name); err != nil {
+		if err := c.renderTemplate(&b, name); err != nil {
 			return "", err
 		}
 		if err := os.WriteFile(filepath.Join(etc, name), []byte(b.String()), 0o644); err != nil {
@@ -123,7 +123,7 @@ func (c *Cluster) nodeConfig(n Node) node.Config {
 	config.Services = append(config.Services,
 		node.Service{Name: "kubelet", Args: []string{"node", "boot", "kubelet",
 			"--config=" + etc("kubelet.yaml"), "--kubeconfig=" + etc(n.Name+".conf"), "--hostname-override=" + n.Name,
-			"--node-ip=" + join(n.Addresses), "--root-dir=/var/lib/kubelet", "--node-labels=" + c.labels(n),
+			"--node-ip=" + joinWithCommas(n.Addresses), "--root-dir=/var/lib/kubelet", "--node-labels=" + c.nodeLabels(n),
 			// Nothing reads the container statistics, so collect them rarely.
 			"--housekeeping-interval=1m"}},
 		node.Service{Name: "kube-proxy", Args: []string{"kube-proxy", "--config=" + etc("kube-proxy.yaml"), "--hostname-override=" + n.Name}},
@@ -131,7 +131,7 @@ func (c *Cluster) nodeConfig(n Node) node.Config {
 	return config
 }
 
-func (c *Cluster) labels(n Node) string {
+func (c *Cluster) nodeLabels(n Node) string {
 	if n.Name == c.Members[0].Name {
 		return "kith.network/e2e=control-plane"
 	}
@@ -150,7 +150,7 @@ func (c *Cluster) controlPlane() []node.Service {
 		return []string{"--kubeconfig=" + conf, "--authentication-kubeconfig=" + conf, "--authorization-kubeconfig=" + conf,
 			"--bind-address=127.0.0.1", "--leader-elect=false"}
 	}
-	services := "--service-cluster-ip-range=" + join(c.serviceCIDRs())
+	services := "--service-cluster-ip-range=" + joinWithCommas(c.serviceCIDRs())
 	nodeMask := "--node-cidr-mask-size-ipv4=26"
 	if c.Stack == IPv6 {
 		nodeMask = "--node-cidr-mask-size-ipv6=64"
@@ -171,7 +171,7 @@ func (c *Cluster) controlPlane() []node.Service {
 			"--requestheader-username-headers=X-Remote-User",
 			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged=true"}},
 		{Name: "kube-controller-manager", Args: append([]string{"kube-controller-manager", services,
-			"--allocate-node-cidrs=true", "--cluster-cidr=" + join(c.PodCIDRs()), nodeMask, "--use-service-account-credentials=true",
+			"--allocate-node-cidrs=true", "--cluster-cidr=" + joinWithCommas(c.PodCIDRs()), nodeMask, "--use-service-account-credentials=true",
 			"--root-ca-file=" + pki("ca.crt"), "--service-account-private-key-file=" + pki("sa.key"),
 			"--cluster-signing-cert-file=" + pki("ca.crt"), "--cluster-signing-key-file=" + pki("ca.key")}, asClient("controller-manager")...)},
 		{Name: "kube-scheduler", Args: append([]string{"kube-scheduler"}, asClient("scheduler")...)},

@@ -15,7 +15,7 @@ import (
 // MoveToGuest power-cycles a worker into a QEMU guest, where it runs the same services on the given kernel.
 // Load its images first: afterwards only the Kubernetes API, Cut, Heal and Down reach the node.
 func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Kernel) error {
-	n, err := c.node(name)
+	n, err := c.nodeByName(name)
 	if err != nil {
 		return err
 	}
@@ -43,7 +43,7 @@ func (c *Cluster) MoveToGuest(ctx context.Context, name string, kernel guest.Ker
 	if err := poll(ctx, time.Minute, func(context.Context) error { return c.setPort(name, portAttached) }); err != nil {
 		return fmt.Errorf("attach the guest of %s (see %s): %w", name, console, err)
 	}
-	c.say("%s boots %s", name, kernel.Package)
+	c.logProgress("%s boots %s", name, kernel.Package)
 	return nil
 }
 
@@ -54,14 +54,14 @@ func (c *Cluster) guestSystem(n Node) guest.System {
 	}
 	ip("link set lo up")
 	ip("link set eth0 up")
-	for _, p := range c.prefixes(n.Addresses) {
+	for _, p := range c.withPrefixLengths(n.Addresses) {
 		if p.Addr().Is6() {
 			ip("address add %s dev eth0 nodad", p)
 		} else {
 			ip("address add %s dev eth0", p)
 		}
 	}
-	for _, gateway := range c.addresses(rootHost) {
+	for _, gateway := range c.underlayAddrs(rootHost) {
 		ip("route add default via %s", gateway)
 	}
 	script = append(script,

@@ -13,11 +13,11 @@ import (
 
 // Processes returns the host PIDs of a node's processes that run the named program.
 func (c *Cluster) Processes(node, program string) ([]int, error) {
-	first, err := c.pid1(node)
+	initProcess, err := c.nodeInit(node)
 	if err != nil {
 		return nil, err
 	}
-	own, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/cgroup", first.PID))
+	nodeCgroupNS, err := os.Readlink(fmt.Sprintf("/proc/%d/ns/cgroup", initProcess.PID))
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func (c *Cluster) Processes(node, program string) ([]int, error) {
 		// Containers have separate cgroup namespaces, but they are all under the node's cgroup.
 		groups, _ := os.ReadFile(filepath.Join(dir, "cgroup"))
 		ns, _ := os.Readlink(filepath.Join(dir, "ns", "cgroup"))
-		if ns == own || strings.Contains(string(groups), ":/"+node+"/") {
+		if ns == nodeCgroupNS || strings.Contains(string(groups), ":/"+node+"/") {
 			found = append(found, pid)
 		}
 	}
@@ -67,14 +67,14 @@ func (c *Cluster) Signal(node, program string, signal unix.Signal) error {
 
 // LoseAPI resets all new and established connections to the API server until ReturnAPI is called.
 func (c *Cluster) LoseAPI() error {
-	return c.onControlPlane("add table inet away; add chain inet away input { type filter hook input priority -300; }; " +
+	return c.runNftOnControlPlane("add table inet away; add chain inet away input { type filter hook input priority -300; }; " +
 		fmt.Sprintf("add rule inet away input tcp dport %d reject with tcp reset", apiPort))
 }
 
 // ReturnAPI makes the API server reachable again after LoseAPI.
-func (c *Cluster) ReturnAPI() error { return c.onControlPlane("delete table inet away") }
+func (c *Cluster) ReturnAPI() error { return c.runNftOnControlPlane("delete table inet away") }
 
-func (c *Cluster) onControlPlane(nft string) error {
+func (c *Cluster) runNftOnControlPlane(nft string) error {
 	_, err := c.ExecRun(c.Members[0].Name, "nft", nft)
 	return err
 }

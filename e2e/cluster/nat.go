@@ -29,7 +29,7 @@ const (
 // privateRange contains the networks of all sites.
 const privateRange = "192.168.0.0/16"
 
-func (t Topology) check(stack Stack) error {
+func (t Topology) validate(stack Stack) error {
 	switch {
 	case t != "" && t != Flat && t != Sites:
 		return fmt.Errorf("topology %q: want %s or %s", t, Flat, Sites)
@@ -40,18 +40,18 @@ func (t Topology) check(stack Stack) error {
 }
 
 func (c *Cluster) newNode(i int) Node {
-	n := Node{Name: fmt.Sprintf("%s-n%d", c.Name, i+1), Addresses: c.addresses(firstNode + byte(i))}
+	n := Node{Name: fmt.Sprintf("%s-n%d", c.Name, i+1), Addresses: c.underlayAddrs(firstNodeHost + byte(i))}
 	if c.Topology != Sites || i == 0 || i == 3 {
 		return n
 	}
-	n.Addresses, n.NAT = []netip.Addr{netip.AddrFrom4([4]byte{192, 168, firstNode + byte(i), 2})}, PortPreserving
+	n.Addresses, n.NAT = []netip.Addr{netip.AddrFrom4([4]byte{192, 168, firstNodeHost + byte(i), 2})}, PortPreserving
 	if i == 2 {
 		n.NAT = Symmetric
 	}
 	return n
 }
 
-func (n Node) router() string { return n.Name + "-nat" }
+func (n Node) routerNetns() string { return n.Name + "-nat" }
 
 // routerHost is the host number of a site's router on the underlay.
 func (n Node) routerHost() byte { return n.Addresses[0].As4()[2] }
@@ -60,13 +60,13 @@ func (n Node) routerHost() byte { return n.Addresses[0].As4()[2] }
 // private address do not follow the default route to this machine.
 func (c *Cluster) attachNode(n Node) error {
 	if n.NAT == "" {
-		err := c.attach(n.Name, n.Name, n.Addresses)
+		err := c.attachNetns(n.Name, n.Name, n.Addresses)
 		if err == nil && c.Topology == Sites {
-			err = script(n.Name, "ip route add unreachable "+privateRange)
+			err = runScript(n.Name, "ip route add unreachable "+privateRange)
 		}
 		return err
 	}
-	if err := errors.Join(c.attach(n.router(), n.Name, c.addresses(n.routerHost())), newNetns(n.Name)); err != nil {
+	if err := errors.Join(c.attachNetns(n.routerNetns(), n.Name, c.underlayAddrs(n.routerHost())), newNetns(n.Name)); err != nil {
 		return err
 	}
 	gateway, flags := n.Addresses[0].Prev(), ""
@@ -74,19 +74,19 @@ func (c *Cluster) attachNode(n Node) error {
 		flags = "fully-random"
 	}
 	return errors.Join(
-		script(n.router(), "ip route del default", "ip link add lan type veth peer name eth0 netns "+n.Name,
+		runScript(n.routerNetns(), "ip route del default", "ip link add lan type veth peer name eth0 netns "+n.Name,
 			fmt.Sprintf("ip address add %s/24 dev lan", gateway), "ip link set lan up", "echo 1 >/proc/sys/net/ipv4/ip_forward",
 			`nft 'table ip router {
 				chain out { type nat hook postrouting priority srcnat; oifname eth0 masquerade `+flags+`; }
 				chain in { type filter hook input priority filter; iifname eth0 ct state != established drop; }
 				chain through { type filter hook forward priority filter; iifname eth0 ct state new,invalid drop; }
 			}'`),
-		script(n.Name, fmt.Sprintf("ip address add %s/24 dev eth0", n.Addresses[0]), "ip link set eth0 up", "ip route add default via "+gateway.String()))
+		runScript(n.Name, fmt.Sprintf("ip address add %s/24 dev eth0", n.Addresses[0]), "ip link set eth0 up", "ip route add default via "+gateway.String()))
 }
 
 // runScript runs shell commands in a network namespace, and stops at the first failure.
-func script(namespace string, commands ...string) error {
-	_, err := output(exec.Command("nsenter", "--net="+filepath.Join(netnsDir, namespace), "sh", "-ec", strings.Join(commands, "\n")))
+func runScript(namespace string, commands ...string) error {
+	_, err := commandOutput(exec.Command("nsenter", "--net="+filepath.Join(netnsDir, namespace), "sh", "-ec", strings.Join(commands, "\n")))
 	return err
 }
 
@@ -104,20 +104,20 @@ func (c *Cluster) annotateHubs(ctx context.Context) error {
 
 // FlushNAT deletes all NAT mappings on the router of a node's site.
 func (c *Cluster) FlushNAT(node string) error {
-	n, err := c.node(node)
+	n, err := c.nodeByName(node)
 	if err != nil {
 		return err
 	}
-	return script(n.router(), "conntrack -F")
+	return runScript(n.routerNetns(), "conntrack -F")
 }
 
 // RenumberNAT gives the router of a node's site a new public IP, and deletes its NAT mappings.
 func (c *Cluster) RenumberNAT(node string) error {
-	n, err := c.node(node)
+	n, err := c.nodeByName(node)
 	if err != nil {
 		return err
 	}
 	const offset = 120 // above the nodes' addresses, and below the external host's for the first 69 nodes
-	public := c.prefixes(c.addresses(n.routerHost() + offset))[0]
-	return script(n.router(), "ip -4 address flush dev eth0", fmt.Sprintf("ip address add %s dev eth0", public), "conntrack -F")
+	public := c.withPrefixLengths(c.underlayAddrs(n.routerHost() + offset))[0]
+	return runScript(n.routerNetns(), "ip -4 address flush dev eth0", fmt.Sprintf("ip address add %s dev eth0", public), "conntrack -F")
 }

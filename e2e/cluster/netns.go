@@ -20,12 +20,12 @@ import (
 func newNetns(name string) error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	own, err := netns.Get()
+	original, err := netns.Get()
 	if err != nil {
 		return err
 	}
-	defer own.Close()
-	if err := shareNetns(); err != nil {
+	defer original.Close()
+	if err := shareNetnsDir(); err != nil {
 		return err
 	}
 	ns, err := netns.NewNamed(name)
@@ -33,10 +33,10 @@ func newNetns(name string) error {
 		return fmt.Errorf("make namespace %s: %w", name, err)
 	}
 	ns.Close()
-	if err := netns.Set(own); err != nil {
+	if err := netns.Set(original); err != nil {
 		panic(fmt.Sprintf("this thread cannot return from namespace %s: %v", name, err))
 	}
-	h, err := handleAt(name)
+	h, err := netlinkHandleIn(name)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func newNetns(name string) error {
 
 // shareNetnsDir makes /run/netns a shared mount. Otherwise the first `ip netns add` on the machine would do so, by
 // mounting over the existing namespace files, which then cannot be removed.
-func shareNetns() error {
+func shareNetnsDir() error {
 	share := func() error { return unix.Mount("", netnsDir, "none", unix.MS_SHARED|unix.MS_REC, "") }
 	err := os.MkdirAll(netnsDir, 0o755)
 	if err == nil {
@@ -82,7 +82,7 @@ func removeNetns(name string) error {
 // removeLinks deletes a namespace's veth, TUN and WireGuard links explicitly, because a test's thread or socket could
 // keep the namespace and its links alive.
 func removeLinks(name string) error {
-	h, err := handleAt(name)
+	h, err := netlinkHandleIn(name)
 	if err != nil {
 		return err
 	}
@@ -102,7 +102,7 @@ func removeLinks(name string) error {
 	return nil
 }
 
-func handleAt(namespace string) (*netlink.Handle, error) {
+func netlinkHandleIn(namespace string) (*netlink.Handle, error) {
 	ns, err := netns.GetFromName(namespace)
 	if err != nil {
 		return nil, fmt.Errorf("namespace %s: %w", namespace, err)

@@ -23,23 +23,23 @@ func (c *Cluster) rootLink() string      { return c.Name + "-root" }
 
 const bridgeName = "lan"
 
-func subnets(index int) (v4, v6 netip.Prefix) {
+func underlaySubnets(index int) (v4, v6 netip.Prefix) {
 	return netip.MustParsePrefix(fmt.Sprintf("10.89.%d.0/24", index)), netip.MustParsePrefix(fmt.Sprintf("fd00:89:0:%x::/64", index))
 }
 
 // underlayPrefixes returns the prefixes of the node network, with the primary IP family first.
-func (c *Cluster) underlay() []netip.Prefix {
-	v4, v6 := subnets(c.Index)
+func (c *Cluster) underlayPrefixes() []netip.Prefix {
+	v4, v6 := underlaySubnets(c.Index)
 	if c.Stack == DualIPv6 {
 		return []netip.Prefix{v6, v4}
 	}
-	return c.families(v4, v6)
+	return c.selectFamilies(v4, v6)
 }
 
 // underlayAddrs returns the IPs on the node network that have the given host number.
-func (c *Cluster) addresses(host byte) []netip.Addr {
+func (c *Cluster) underlayAddrs(host byte) []netip.Addr {
 	var out []netip.Addr
-	for _, p := range c.underlay() {
+	for _, p := range c.underlayPrefixes() {
 		b := p.Addr().AsSlice()
 		b[len(b)-1] = host
 		a, _ := netip.AddrFromSlice(b)
@@ -50,13 +50,13 @@ func (c *Cluster) addresses(host byte) []netip.Addr {
 
 // Host numbers on the node network.
 const (
-	rootHost    = 1
-	firstNode   = 11
-	outsideHost = 200
+	rootHost      = 1
+	firstNodeHost = 11
+	outsideHost   = 200
 )
 
 // OutsideAddresses returns the IPs of the external host, which has no route to any pod.
-func (c *Cluster) OutsideAddresses() []netip.Addr { return c.addresses(outsideHost) }
+func (c *Cluster) OutsideAddresses() []netip.Addr { return c.underlayAddrs(outsideHost) }
 
 func (c *Cluster) makeNetwork(ctx context.Context) error {
 	// A subnet counts as used only once its route exists, so clusters that start concurrently must be serialized.
@@ -68,7 +68,7 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
 		return fmt.Errorf("lock %s: %w", lock.Name(), err)
 	}
-	if c.Index, err = freeIndex(); err != nil {
+	if c.Index, err = freeSubnetIndex(); err != nil {
 		return err
 	}
 	for i := range c.Nodes {
@@ -91,20 +91,20 @@ func (c *Cluster) makeNetwork(ctx context.Context) error {
 			return fmt.Errorf("link of node %s: %w", n.Name, err)
 		}
 	}
-	if err := c.attach(c.outsideNetns(), "out", c.addresses(outsideHost)); err != nil {
+	if err := c.attachNetns(c.outsideNetns(), "out", c.underlayAddrs(outsideHost)); err != nil {
 		return fmt.Errorf("link of the outside host: %w", err)
 	}
 	return c.serveOutside()
 }
 
 // freeSubnetIndex returns the index of the first reserved subnet to which this machine has no route.
-func freeIndex() (int, error) {
+func freeSubnetIndex() (int, error) {
 	routes, err := netlink.RouteList(nil, netlink.FAMILY_ALL)
 	if err != nil {
 		return 0, fmt.Errorf("list routes: %w", err)
 	}
 	for i := range 256 {
-		v4, v6 := subnets(i)
+		v4, v6 := underlaySubnets(i)
 		taken := false
 		for _, r := range routes {
 			ones := 0
@@ -121,7 +121,7 @@ func freeIndex() (int, error) {
 }
 
 func (c *Cluster) makeBridge() error {
-	h, err := handleAt(c.underlayNetns())
+	h, err := netlinkHandleIn(c.underlayNetns())
 	if err != nil {
 		return err
 	}
@@ -164,15 +164,15 @@ func (c *Cluster) attachRoot() error {
 		return err
 	}
 	root := &netlink.Handle{}
-	return configure(root, link, c.prefixes(c.addresses(rootHost)))
+	return configureLink(root, link, c.withPrefixLengths(c.underlayAddrs(rootHost)))
 }
 
 // attachNetns creates a network namespace whose eth0 is connected to the bridge.
-func (c *Cluster) attach(namespace, port string, addresses []netip.Addr) error {
+func (c *Cluster) attachNetns(namespace, port string, addresses []netip.Addr) error {
 	if err := newNetns(namespace); err != nil {
 		return err
 	}
-	lan, err := handleAt(c.underlayNetns())
+	lan, err := netlinkHandleIn(c.underlayNetns())
 	if err != nil {
 		return err
 	}
@@ -198,14 +198,14 @@ func (c *Cluster) attach(namespace, port string, addresses []netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	if err := configure(h, link, c.prefixes(addresses)); err != nil {
+	if err := configureLink(h, link, c.withPrefixLengths(addresses)); err != nil {
 		return err
 	}
 	return c.addDefaultRoutes(h, link)
 }
 
 func (c *Cluster) addDefaultRoutes(h *netlink.Handle, link netlink.Link) error {
-	for _, gw := range c.addresses(rootHost) {
+	for _, gw := range c.underlayAddrs(rootHost) {
 		bits := gw.BitLen()
 		route := &netlink.Route{LinkIndex: link.Attrs().Index, Gw: gw.AsSlice(),
 			Dst: &net.IPNet{IP: make(net.IP, bits/8), Mask: net.CIDRMask(0, bits)}}
@@ -216,9 +216,9 @@ func (c *Cluster) addDefaultRoutes(h *netlink.Handle, link netlink.Link) error {
 	return nil
 }
 
-func (c *Cluster) prefixes(addresses []netip.Addr) []netip.Prefix {
+func (c *Cluster) withPrefixLengths(addresses []netip.Addr) []netip.Prefix {
 	var out []netip.Prefix
-	for _, p := range c.underlay() {
+	for _, p := range c.underlayPrefixes() {
 		for _, a := range addresses {
 			if p.Contains(a) {
 				out = append(out, netip.PrefixFrom(a, p.Bits()))
@@ -229,7 +229,7 @@ func (c *Cluster) prefixes(addresses []netip.Addr) []netip.Prefix {
 }
 
 // configureLink adds IPs to a link and brings it up. It disables DAD, so IPv6 addresses are usable immediately.
-func configure(h *netlink.Handle, link netlink.Link, prefixes []netip.Prefix) error {
+func configureLink(h *netlink.Handle, link netlink.Link, prefixes []netip.Prefix) error {
 	for _, p := range prefixes {
 		addr := &netlink.Addr{IPNet: &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}}
 		if p.Addr().Is6() {
@@ -251,7 +251,7 @@ const (
 )
 
 func (c *Cluster) setPort(port string, state portState) error {
-	h, err := handleAt(c.underlayNetns())
+	h, err := netlinkHandleIn(c.underlayNetns())
 	if err != nil {
 		return err
 	}
@@ -274,13 +274,13 @@ func (c *Cluster) setPort(port string, state portState) error {
 }
 
 // Cut disconnects a node from the underlay. Its link stays up.
-func (c *Cluster) Cut(node string) error { return c.changePort(node, portDetached) }
+func (c *Cluster) Cut(node string) error { return c.setNodePort(node, portDetached) }
 
 // Heal reconnects a node after Cut.
-func (c *Cluster) Heal(node string) error { return c.changePort(node, portAttached) }
+func (c *Cluster) Heal(node string) error { return c.setNodePort(node, portAttached) }
 
-func (c *Cluster) changePort(node string, state portState) error {
-	if _, err := c.node(node); err != nil {
+func (c *Cluster) setNodePort(node string, state portState) error {
+	if _, err := c.nodeByName(node); err != nil {
 		return err
 	}
 	return c.setPort(node, state)
@@ -291,7 +291,7 @@ func (c *Cluster) removePort(name string) error {
 	if _, err := os.Stat(filepath.Join(netnsDir, c.underlayNetns())); errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	h, err := handleAt(c.underlayNetns())
+	h, err := netlinkHandleIn(c.underlayNetns())
 	if err != nil {
 		return err
 	}

@@ -9,67 +9,67 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const ethHeader = 14
+const ethHeaderLen = 14
 
 // WireGuardClass is the key of WireGuard packets in Report.Classes.
 const WireGuardClass = "WireGuard (UDP 51820 and 51821)"
 
 // packetHeader holds the outer headers of an Ethernet frame.
-type packet struct {
-	kind             uint16
+type packetHeader struct {
+	etherType        uint16
 	protocol         byte
-	from, to         netip.Addr
-	fromPort, toPort uint16
+	src, dst         netip.Addr
+	srcPort, dstPort uint16
 }
 
 // parseFrame decodes a frame's outer headers. Fields that cannot be decoded stay zero.
-func parse(frame []byte) packet {
-	if len(frame) < ethHeader {
-		return packet{}
+func parseFrame(frame []byte) packetHeader {
+	if len(frame) < ethHeaderLen {
+		return packetHeader{}
 	}
-	p := packet{kind: binary.BigEndian.Uint16(frame[12:])}
-	b := frame[ethHeader:]
+	p := packetHeader{etherType: binary.BigEndian.Uint16(frame[12:])}
+	b := frame[ethHeaderLen:]
 	switch {
-	case p.kind == unix.ETH_P_IP && len(b) >= 20:
+	case p.etherType == unix.ETH_P_IP && len(b) >= 20:
 		p.protocol = b[9]
-		p.from, p.to = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
+		p.src, p.dst = netip.AddrFrom4([4]byte(b[12:16])), netip.AddrFrom4([4]byte(b[16:20]))
 		// Only the first fragment has ports.
 		if binary.BigEndian.Uint16(b[6:])&0x1fff == 0 {
-			p.ports(b[min(len(b), int(b[0]&0x0f)*4):])
+			p.parsePorts(b[min(len(b), int(b[0]&0x0f)*4):])
 		}
-	case p.kind == unix.ETH_P_IPV6 && len(b) >= 40:
+	case p.etherType == unix.ETH_P_IPV6 && len(b) >= 40:
 		p.protocol = b[6]
-		p.from, p.to = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
-		p.ports(b[40:])
-	case p.kind == unix.ETH_P_ARP && len(b) >= 28:
-		p.from, p.to = netip.AddrFrom4([4]byte(b[14:18])), netip.AddrFrom4([4]byte(b[24:28]))
+		p.src, p.dst = netip.AddrFrom16([16]byte(b[8:24])), netip.AddrFrom16([16]byte(b[24:40]))
+		p.parsePorts(b[40:])
+	case p.etherType == unix.ETH_P_ARP && len(b) >= 28:
+		p.src, p.dst = netip.AddrFrom4([4]byte(b[14:18])), netip.AddrFrom4([4]byte(b[24:28]))
 	}
 	return p
 }
 
-func (p *packet) ports(b []byte) {
+func (p *packetHeader) parsePorts(b []byte) {
 	if (p.protocol == unix.IPPROTO_TCP || p.protocol == unix.IPPROTO_UDP || p.protocol == unix.IPPROTO_SCTP) && len(b) >= 4 {
-		p.fromPort, p.toPort = binary.BigEndian.Uint16(b), binary.BigEndian.Uint16(b[2:])
+		p.srcPort, p.dstPort = binary.BigEndian.Uint16(b), binary.BigEndian.Uint16(b[2:])
 	}
 }
 
-func (p packet) String() string {
-	return fmt.Sprintf("%s %s -> %s", p.protocolName(), p.end(p.from, p.fromPort), p.end(p.to, p.toPort))
+func (p packetHeader) String() string {
+	return fmt.Sprintf("%s %s -> %s", p.protocolName(), p.formatEndpoint(p.src, p.srcPort), p.formatEndpoint(p.dst, p.dstPort))
 }
 
-func (p packet) end(a netip.Addr, port uint16) string {
+func (p packetHeader) formatEndpoint(a netip.Addr, port uint16) string {
 	if port == 0 {
 		return a.String()
 	}
 	return netip.AddrPortFrom(a, port).String()
 }
 
-func (p packet) protocolName() string {
+func (p packetHeader) protocolName() string {
 	switch {
-	case p.kind == unix.ETH_P_ARP:
+	case p.etherType == unix.ETH_P_ARP:
 		return "ARP"
-	case p.kind != unix.ETH_P_IP && p.kind != unix.ETH_P_IPV6:
-		return fmt.Sprintf("EtherType %#04x", p.kind)
+	case p.etherType != unix.ETH_P_IP && p.etherType != unix.ETH_P_IPV6:
+		return fmt.Sprintf("EtherType %#04x", p.etherType)
 	}
 	switch p.protocol {
 	case unix.IPPROTO_TCP:
@@ -85,7 +85,7 @@ func (p packet) protocolName() string {
 }
 
 // class returns the packet's key in Report.Classes: its well-known service, or else its protocol.
-func (p packet) class() string {
+func (p packetHeader) class() string {
 	name := p.protocolName()
 	for _, s := range []struct {
 		protocol string
@@ -100,7 +100,7 @@ func (p packet) class() string {
 		{"TCP", 10250, "kubelet (TCP 10250)"},
 		{"UDP", 53, "DNS (UDP 53)"},
 	} {
-		if name == s.protocol && (p.fromPort == s.port || p.toPort == s.port) {
+		if name == s.protocol && (p.srcPort == s.port || p.dstPort == s.port) {
 			return s.class
 		}
 	}
@@ -118,21 +118,21 @@ func acceptPods(prefixes []netip.Prefix) []bpf.Instruction {
 	var program []bpf.Instruction
 	for _, p := range prefixes {
 		if p.Addr().Is4() {
-			program = append(program, acceptPrefix(unix.ETH_P_IP, ethHeader+12, p)...)
-			program = append(program, acceptPrefix(unix.ETH_P_IP, ethHeader+16, p)...)
-			program = append(program, acceptPrefix(unix.ETH_P_ARP, ethHeader+14, p)...)
-			program = append(program, acceptPrefix(unix.ETH_P_ARP, ethHeader+24, p)...)
+			program = append(program, acceptPrefix(unix.ETH_P_IP, ethHeaderLen+12, p)...)
+			program = append(program, acceptPrefix(unix.ETH_P_IP, ethHeaderLen+16, p)...)
+			program = append(program, acceptPrefix(unix.ETH_P_ARP, ethHeaderLen+14, p)...)
+			program = append(program, acceptPrefix(unix.ETH_P_ARP, ethHeaderLen+24, p)...)
 			continue
 		}
-		program = append(program, acceptPrefix(unix.ETH_P_IPV6, ethHeader+8, p)...)
-		program = append(program, acceptPrefix(unix.ETH_P_IPV6, ethHeader+24, p)...)
+		program = append(program, acceptPrefix(unix.ETH_P_IPV6, ethHeaderLen+8, p)...)
+		program = append(program, acceptPrefix(unix.ETH_P_IPV6, ethHeaderLen+24, p)...)
 	}
 	return append(program, bpf.RetConstant{Val: 0})
 }
 
 // acceptPrefix returns BPF instructions that accept a frame of the given EtherType if the address at offset is in p,
 // and otherwise fall through.
-func acceptPrefix(kind, offset uint32, p netip.Prefix) []bpf.Instruction {
+func acceptPrefix(etherType, offset uint32, p netip.Prefix) []bpf.Instruction {
 	addr := p.Masked().Addr().AsSlice()
 	var words []bpf.Instruction
 	for bits := p.Bits(); bits > 0; bits -= 32 {
@@ -150,7 +150,7 @@ func acceptPrefix(kind, offset uint32, p netip.Prefix) []bpf.Instruction {
 	}
 	program := []bpf.Instruction{
 		bpf.LoadAbsolute{Off: 12, Size: 2},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: kind, SkipFalse: uint8(len(words) + 1)},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: etherType, SkipFalse: uint8(len(words) + 1)},
 	}
 	return append(append(program, words...), bpf.RetConstant{Val: snapLen})
 }

@@ -24,7 +24,7 @@ type Process struct {
 
 // Self returns the current process.
 func Self() Process {
-	start, _ := stat(os.Getpid())
+	start, _ := readProcStat(os.Getpid())
 	return Process{PID: os.Getpid(), Start: start}
 }
 
@@ -41,7 +41,7 @@ func spawn(logPath string, args ...string) (Process, error) {
 	if err := cmd.Start(); err != nil {
 		return Process{}, err
 	}
-	start, state := stat(cmd.Process.Pid)
+	start, state := readProcStat(cmd.Process.Pid)
 	// Reap the child if it exits before this process does.
 	go cmd.Wait()
 	if state == "" {
@@ -51,7 +51,7 @@ func spawn(logPath string, args ...string) (Process, error) {
 }
 
 // readProcStat returns the start time and state of a process from /proc, or empty strings if it does not exist.
-func stat(pid int) (start, state string) {
+func readProcStat(pid int) (start, state string) {
 	content, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return "", ""
@@ -66,7 +66,7 @@ func stat(pid int) (start, state string) {
 }
 
 func (p Process) alive() bool {
-	start, state := stat(p.PID)
+	start, state := readProcStat(p.PID)
 	return p.PID > 0 && start == p.Start && state != "Z" && state != "X"
 }
 
@@ -78,12 +78,12 @@ func (p Process) kill() error {
 	if err := unix.Kill(p.PID, unix.SIGKILL); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("kill %d: %w", p.PID, err)
 	}
-	return p.gone()
+	return p.waitExit()
 }
 
 // waitExit waits up to a minute for the process to exit. A node's init process can be slow, because its exit kills all
 // other processes and unmounts their file systems.
-func (p Process) gone() error {
+func (p Process) waitExit() error {
 	for range 3000 {
 		if !p.alive() {
 			return nil
@@ -121,7 +121,7 @@ func (c *Cluster) Outside(args ...string) *exec.Cmd {
 // OutsideRun runs a command on the external host and returns its standard output.
 func (c *Cluster) OutsideRun(ctx context.Context, args ...string) (string, error) {
 	namespace := "--net=" + filepath.Join(netnsDir, c.outsideNetns())
-	return output(exec.CommandContext(ctx, "nsenter", append([]string{namespace, "--"}, args...)...))
+	return commandOutput(exec.CommandContext(ctx, "nsenter", append([]string{namespace, "--"}, args...)...))
 }
 
 // ExecRun runs a command inside a node and returns its standard output.
@@ -130,11 +130,11 @@ func (c *Cluster) ExecRun(node string, args ...string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	return output(cmd)
+	return commandOutput(cmd)
 }
 
 // commandOutput runs a command and returns its standard output. On failure, the error includes its standard error.
-func output(cmd *exec.Cmd) (string, error) {
+func commandOutput(cmd *exec.Cmd) (string, error) {
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
 	if err := cmd.Run(); err != nil {
@@ -145,12 +145,12 @@ func output(cmd *exec.Cmd) (string, error) {
 
 // Exec returns a command that runs inside a node.
 func (c *Cluster) Exec(node string, args ...string) (*exec.Cmd, error) {
-	first, err := c.pid1(node)
+	initProcess, err := c.nodeInit(node)
 	if err != nil {
 		return nil, err
 	}
 	// nsenter keeps the caller's environment, so set the node's PATH.
-	enter := append([]string{"--target", strconv.Itoa(first.PID), "--all", "--", "env", "PATH=" + nodePath}, args...)
+	enter := append([]string{"--target", strconv.Itoa(initProcess.PID), "--all", "--", "env", "PATH=" + nodePath}, args...)
 	return exec.Command("nsenter", enter...), nil
 }
 
@@ -158,16 +158,16 @@ var errNotRunning = errors.New("node is not running")
 
 // Root returns the host path of a node's root directory, including the node's mounts.
 func (c *Cluster) Root(name string) (string, error) {
-	first, err := c.pid1(name)
+	initProcess, err := c.nodeInit(name)
 	if err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("/proc/%d/root", first.PID), nil
+	return fmt.Sprintf("/proc/%d/root", initProcess.PID), nil
 }
 
 // nodeInit returns the node's init process, with its host PID.
-func (c *Cluster) pid1(name string) (Process, error) {
-	n, err := c.node(name)
+func (c *Cluster) nodeInit(name string) (Process, error) {
+	n, err := c.nodeByName(name)
 	if err != nil {
 		return Process{}, err
 	}
@@ -182,6 +182,6 @@ func (c *Cluster) pid1(name string) (Process, error) {
 	if err != nil {
 		return Process{}, fmt.Errorf("%s: %w", name, err)
 	}
-	start, _ := stat(pid)
+	start, _ := readProcStat(pid)
 	return Process{PID: pid, Start: start}, nil
 }

@@ -12,41 +12,41 @@ import (
 )
 
 // maxPacketLen is the maximum number of bytes read per packet.
-const wholePacket = 1 << 16
+const maxPacketLen = 1 << 16
 
 // Search captures all packets in a network namespace, and collects the line of text that follows a marker in their
 // payload.
 type Search struct {
-	socket  *socket
-	done    chan struct{}
-	reading sync.WaitGroup
-	found   map[string]int
-	packets int
+	socket     *packetSocket
+	done       chan struct{}
+	reader     sync.WaitGroup
+	linesFound map[string]int
+	packets    int
 }
 
 // SearchUnderlay searches the packets between the nodes.
 func (c *Cluster) SearchUnderlay(marker string) (*Search, error) {
-	return search(c.underlayNetns(), marker)
+	return startSearch(c.underlayNetns(), marker)
 }
 
 // SearchNode searches the packets on all interfaces of a node, including those of the mesh.
-func (c *Cluster) SearchNode(node, marker string) (*Search, error) { return search(node, marker) }
+func (c *Cluster) SearchNode(node, marker string) (*Search, error) { return startSearch(node, marker) }
 
-func search(namespace, marker string) (*Search, error) {
-	s := &Search{done: make(chan struct{}), found: map[string]int{}}
+func startSearch(namespace, marker string) (*Search, error) {
+	s := &Search{done: make(chan struct{}), linesFound: map[string]int{}}
 	err := inNetns(namespace, func() (err error) {
-		s.socket, err = openSocket([]bpf.Instruction{bpf.RetConstant{Val: wholePacket}})
+		s.socket, err = openPacketSocket([]bpf.Instruction{bpf.RetConstant{Val: maxPacketLen}})
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("capture on %s: %w", namespace, err)
 	}
-	s.reading.Go(func() {
+	s.reader.Go(func() {
 		s.socket.read(s.done, func(packet []byte, _ *unix.SockaddrLinklayer) {
 			s.packets++
 			if _, rest, found := bytes.Cut(packet, []byte(marker)); found {
 				line, _, _ := bytes.Cut(rest, []byte("\n"))
-				s.found[string(line)]++
+				s.linesFound[string(line)]++
 			}
 		})
 	})
@@ -60,11 +60,11 @@ func (s *Search) Stop() (map[string]int, error) {
 	for queued := 1; queued > 0 && err == nil; queued, err = unix.IoctlGetInt(s.socket.fd, unix.SIOCINQ) {
 		time.Sleep(100 * time.Millisecond)
 	}
-	missed, unread := s.socket.drops()
+	missed, statsErr := s.socket.drops()
 	close(s.done)
-	s.reading.Wait()
+	s.reader.Wait()
 	if missed > 0 || s.packets == 0 {
 		err = fmt.Errorf("the capture read %d packets and missed %d", s.packets, missed)
 	}
-	return s.found, errors.Join(err, unread, unix.Close(s.socket.fd))
+	return s.linesFound, errors.Join(err, statsErr, unix.Close(s.socket.fd))
 }

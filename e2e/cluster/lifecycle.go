@@ -51,7 +51,7 @@ func (c *Cluster) kubectl(ctx context.Context, stdin string, args ...string) (st
 	if stdin != "" {
 		cmd.Stdin = strings.NewReader(stdin)
 	}
-	out, err := output(cmd)
+	out, err := commandOutput(cmd)
 	if err != nil {
 		return out, fmt.Errorf("kubectl %s: %w", strings.Join(args, " "), err)
 	}
@@ -59,8 +59,8 @@ func (c *Cluster) kubectl(ctx context.Context, stdin string, args ...string) (st
 }
 
 // poll calls try until it succeeds, the timeout expires or the context is canceled.
-func poll(ctx context.Context, limit time.Duration, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func poll(ctx context.Context, timeout time.Duration, try func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		err := try(ctx)
@@ -69,7 +69,7 @@ func poll(ctx context.Context, limit time.Duration, try func(context.Context) er
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("waited %s: %w", limit, err)
+			return fmt.Errorf("waited %s: %w", timeout, err)
 		case <-time.After(300 * time.Millisecond):
 		}
 	}
@@ -87,7 +87,7 @@ func (c *Cluster) waitAPI(ctx context.Context) error {
 
 func (c *Cluster) applyAddons(ctx context.Context) error {
 	var b strings.Builder
-	if err := c.render(&b, "addons.yaml"); err != nil {
+	if err := c.renderTemplate(&b, "addons.yaml"); err != nil {
 		return err
 	}
 	return poll(ctx, 2*time.Minute, func(ctx context.Context) error { return c.Apply(ctx, b.String()) })
@@ -111,11 +111,11 @@ func (c *Cluster) WaitReady(ctx context.Context) error {
 	if _, err := c.Kubectl(ctx, "wait", "--for=condition=Ready", "node", "--all", "--timeout=600s"); err != nil {
 		return err
 	}
-	c.say("nodes ready")
+	c.logProgress("nodes ready")
 	if _, err := c.Kubectl(ctx, "-n", "kube-system", "rollout", "status", "deployment/coredns", "--timeout=600s"); err != nil {
 		return err
 	}
-	c.say("CoreDNS ready")
+	c.logProgress("CoreDNS ready")
 	return nil
 }
 
@@ -146,14 +146,14 @@ func (c *Cluster) Install(ctx context.Context, imageArchive, manifest string) er
 	if err := c.Load(ctx, imageArchive); err != nil {
 		return err
 	}
-	c.say("image loaded")
+	c.logProgress("image loaded")
 	if _, err := c.Kubectl(ctx, "apply", "-f", manifest); err != nil {
 		return err
 	}
 	if _, err := c.Kubectl(ctx, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s"); err != nil {
 		return err
 	}
-	c.say("Kith ready")
+	c.logProgress("Kith ready")
 	return c.WaitReady(ctx)
 }
 
@@ -177,7 +177,7 @@ func (c *Cluster) InstallWithNodeEncryption(ctx context.Context, imageArchive, m
 // Restart power-cycles a node: it kills all its processes and recreates its network namespace. The node's files are
 // kept.
 func (c *Cluster) Restart(name string) error {
-	n, err := c.node(name)
+	n, err := c.nodeByName(name)
 	if err != nil {
 		return err
 	}
@@ -191,15 +191,15 @@ func (c *Cluster) Restart(name string) error {
 }
 
 func (c *Cluster) stopNode(n Node) error {
-	first, _ := c.pid1(n.Name)
-	if err := errors.Join(n.Process.kill(), first.gone()); err != nil {
+	initProcess, _ := c.nodeInit(n.Name)
+	if err := errors.Join(n.Process.kill(), initProcess.waitExit()); err != nil {
 		return fmt.Errorf("stop %s: %w", n.Name, err)
 	}
 	if err := node.RemoveCgroups(n.Name); err != nil {
 		return fmt.Errorf("stop %s: %w", n.Name, err)
 	}
 	// Delete the link explicitly, because the kernel tears down a namespace asynchronously.
-	if err := errors.Join(c.removePort(n.Name), removeNetns(n.Name), removeNetns(n.router())); err != nil {
+	if err := errors.Join(c.removePort(n.Name), removeNetns(n.Name), removeNetns(n.routerNetns())); err != nil {
 		return fmt.Errorf("network of %s: %w", n.Name, err)
 	}
 	return nil

@@ -11,12 +11,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-const proxyConfig = "kube-proxy.yaml"
+const proxyConfigFile = "kube-proxy.yaml"
 
 // SetProxy restarts kube-proxy on every node in the given mode. It waits until the Service rules of that mode exist,
 // and those of the other mode are removed.
 func (c *Cluster) SetProxy(ctx context.Context, mode Proxy) error {
-	if err := mode.check(); err != nil {
+	if err := mode.validate(); err != nil {
 		return err
 	}
 	c.Proxy = mode
@@ -25,10 +25,10 @@ func (c *Cluster) SetProxy(ctx context.Context, mode Proxy) error {
 	}
 	for _, n := range c.Members {
 		var b strings.Builder
-		if err := c.render(&b, proxyConfig); err != nil {
+		if err := c.renderTemplate(&b, proxyConfigFile); err != nil {
 			return err
 		}
-		if err := os.WriteFile(filepath.Join(c.NodeDir(n.Name), "etc", proxyConfig), []byte(b.String()), 0o644); err != nil {
+		if err := os.WriteFile(filepath.Join(c.NodeDir(n.Name), "etc", proxyConfigFile), []byte(b.String()), 0o644); err != nil {
 			return err
 		}
 		// kube-proxy watches its configuration file, so it may have exited already.
@@ -47,27 +47,27 @@ func (c *Cluster) SetProxy(ctx context.Context, mode Proxy) error {
 			return fmt.Errorf("kube-proxy of %s by %s: %w", n.Name, mode, err)
 		}
 	}
-	c.say("kube-proxy by %s", mode)
+	c.logProgress("kube-proxy by %s", mode)
 	return nil
 }
 
 // awaitProxy waits until a node has kube-proxy's rules for the given mode, and none for the other mode.
 func (c *Cluster) awaitProxy(ctx context.Context, node string, mode Proxy) error {
 	return poll(ctx, 2*time.Minute, func(context.Context) error {
-		now, err := c.ExecRun(node, "curl", "-sS", "-m", "5", "http://127.0.0.1:10249/proxyMode")
+		current, err := c.ExecRun(node, "curl", "-sS", "-m", "5", "http://127.0.0.1:10249/proxyMode")
 		if err != nil {
 			return err
 		}
-		if now != string(mode) {
-			return fmt.Errorf("it runs by %q", now)
+		if current != string(mode) {
+			return fmt.Errorf("it runs by %q", current)
 		}
 		rules, err := c.ExecRun(node, "nft", "list", "chains")
 		if err != nil {
 			return err
 		}
-		for text, of := range map[string]Proxy{"table ip kube-proxy ": NFTables, "chain KUBE-SVC-": IPTables} {
-			if there := strings.Contains(rules, text); there != (of == mode) {
-				return fmt.Errorf("rules by %s: %v", of, there)
+		for text, rulesMode := range map[string]Proxy{"table ip kube-proxy ": NFTables, "chain KUBE-SVC-": IPTables} {
+			if present := strings.Contains(rules, text); present != (rulesMode == mode) {
+				return fmt.Errorf("rules by %s: %v", rulesMode, present)
 			}
 		}
 		return nil

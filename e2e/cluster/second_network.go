@@ -16,7 +16,7 @@ const secondBridge = "lan2"
 // AddNetwork connects the nodes to a second network that is unknown to the kubelets and the API server, and returns
 // their IPs on it in node order. A node that restarts loses the interface.
 func (c *Cluster) AddNetwork() ([]netip.Addr, error) {
-	lan, err := handleAt(c.underlayNetns())
+	lan, err := netlinkHandleIn(c.underlayNetns())
 	if err != nil {
 		return nil, err
 	}
@@ -30,7 +30,7 @@ func (c *Cluster) AddNetwork() ([]netip.Addr, error) {
 	}
 	var out []netip.Addr
 	for i, n := range c.Members {
-		address := netip.AddrFrom4([4]byte{10, 90, byte(c.Index), firstNode + byte(i)})
+		address := netip.AddrFrom4([4]byte{10, 90, byte(c.Index), firstNodeHost + byte(i)})
 		if err := joinBridge(lan, bridge, n.Name, netip.PrefixFrom(address, 24)); err != nil {
 			return out, fmt.Errorf("second link of node %s: %w", n.Name, err)
 		}
@@ -65,7 +65,7 @@ func joinBridge(lan *netlink.Handle, bridge *netlink.Bridge, node string, addres
 	if err != nil {
 		return err
 	}
-	return configure(h, link, []netip.Prefix{address})
+	return configureLink(h, link, []netip.Prefix{address})
 }
 
 func secondPort(node string) string { return node + "-2" }
