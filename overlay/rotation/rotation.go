@@ -1,28 +1,24 @@
-// Package rotation decides when a node gives a lane new keys, and which lane it
-// sends on to each other node, so that no packet is lost on the way.
+// Package rotation decides when a node replaces the WireGuard key of a lane (one of its two WireGuard devices), and
+// which lane it sends on to each peer, so that key rotation loses no packets.
 //
-// Input: the time, this node's generation, and of every other node what its verified
-// claim says, whether it is alive, and how the lanes to it stand. Output: what to do
-// with the own keys, what to claim, and the lane for each node.
+// Input: the time, the local key generation, and each peer's verified claim, liveness and handshake times. Output: the
+// action to take on the local keys, the settled generation to advertise, and the sending lane for each peer.
 //
-// Lane generation % 2 has keys of that generation, the other lane those of the one
-// before. Two nodes send each other on the lane of the lower of their generations,
-// as soon as it has a handshake. A node is settled in a generation when it sends so
-// to every living node. It gives the idle lane new keys, which is the next
-// generation, only when it and all living nodes have claimed to be settled in its
-// own; it does so when that is due, or when another has.
+// Lane generation%2 has the keys of that generation, and the other lane has those of the previous one. Two nodes use
+// the lane of the lower of their generations as soon as it has completed a handshake. A node is settled in a generation
+// when it sends to every live peer on that generation's lane. It starts the next generation by rekeying the idle lane.
+// It does so when a rotation is due or a peer has started one, but only after it and all live peers have advertised
+// that they are settled in its current generation.
 //
 // Invariants:
-//   - No lane gets new keys while a living node sends on it to this one, or this one
-//     on it to any: claims may be late or lost, since a node never claims to be
-//     settled further than it is with anybody, and a pair stays on a lane until both
-//     ends have claimed the next generation.
-//   - A node moves to a lane only after a handshake of the keys that are there.
-//   - While all living nodes hear each other, each generation ends in all of them.
-//   - A node that was away goes on with the others; one that claims a generation far
-//     ahead of most leads nobody.
+//   - A lane is never rekeyed while a live peer sends on it to this node, or this node sends on it to a live peer. This
+//     holds even if claims are delayed or lost, because a node advertises the lowest generation it has settled in with
+//     any peer, and a pair stays on a lane until both nodes have advertised the next generation.
+//   - Traffic moves to a lane only after a handshake with that lane's current keys.
+//   - While all live nodes receive each other's claims, every rotation completes on all of them.
+//   - A node that was offline catches up. No node follows one that advertises a generation far ahead of the majority.
 //
-// Out of scope: keys, claims and their signatures, the kernel, the clock.
+// Out of scope: key material, claims and their signatures, the kernel and the clock.
 package rotation
 
 import (
@@ -32,13 +28,15 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// RejectAfterTime is how old the last handshake of a lane may be that can carry: without one
-// for longer, WireGuard refuses its session.
+// RejectAfterTime is WireGuard's Reject-After-Time. A lane whose last handshake is at least this old has no usable
+// session.
 const RejectAfterTime = 180 * time.Second
 
-// Peer is another node. Lane is the one that its routes have now, or negative.
-// Agreed says that a lane has the preshared key that it should have, or needs none;
-// a zero Handshake that there was none of the keys that it should have.
+// Peer is the rotation state of another node.
+//
+// Lane is the lane that the routes to the peer currently use, or negative if there are none. Handshake is the time of
+// each lane's last handshake with its current keys, or zero if there was none. Agreed is true for each lane that has
+// its preshared key installed or needs none.
 type Peer struct {
 	Name                string
 	Alive               bool
@@ -48,7 +46,7 @@ type Peer struct {
 	Agreed              [claim.Lanes]bool
 }
 
-// Input is all that a decision rests on. Due asks for a new generation.
+// Input is the state that a [Decision] is based on. Generation is the local key generation, and Due requests a new one.
 type Input struct {
 	Now        time.Time
 	Generation uint32
@@ -56,43 +54,43 @@ type Input struct {
 	Peers      []Peer
 }
 
-// Action is what to do with the own keys.
+// Action is an operation on the local node's WireGuard keys.
 type Action uint8
 
-// The actions. Relabel gives the same keys the generation that the Decision says;
-// Renew gives the idle lane new keys, of the next generation.
+// Stay leaves the keys unchanged. Relabel keeps the keys but renumbers them as Decision.Generation. Renew rekeys the
+// idle lane, which starts the next generation.
 const (
 	Stay Action = iota
 	Relabel
 	Renew
 )
 
-// Decision is what to do now. Settled is to be claimed, with the own generation as
-// it is before the action. HeldBy are the living nodes that a generation which is
-// due waits for, first those that are behind.
+// Decision is the result of [Rotation.Decide].
+//
+// Settled is the settled generation to advertise, computed before Action is applied. Lanes maps each peer's name to the
+// lane to send on. HeldBy lists the live peers that block a pending rotation, starting with those that lag behind.
 type Decision struct {
 	Action     Action
-	Generation uint32 // to relabel as
+	Generation uint32 // new generation number if Action is Relabel
 	Settled    uint32
 	Lanes      map[string]int
-	Moving     bool // something is under way: decide again soon
+	Moving     bool // a rotation is in progress, so call Decide again soon
 	HeldBy     []string
 }
 
-// Rotation remembers since when all nodes have been settled.
+// Rotation decides when to rotate keys. It tracks how long all live nodes have been settled.
 type Rotation struct {
 	hold  time.Duration
-	last  time.Time // decision
+	last  time.Time // time of the previous call to Decide
 	since time.Time
 	alive []string
 }
 
-// New makes one that lets hold pass between the last claim and the change of keys,
-// so that a node that has just come to life is heard. Decisions must not be further
-// apart than that while one is under way.
+// New returns a Rotation that rekeys only after all live nodes have been settled for hold, which leaves time to receive
+// the claim of a node that has just started. During a rotation, calls to Decide must be at most hold apart.
 func New(hold time.Duration) *Rotation { return &Rotation{hold: hold} }
 
-// Decide takes one step.
+// Decide returns the next action on the local keys, and the sending lane for each peer.
 func (r *Rotation) Decide(in Input) Decision {
 	d := Decision{Settled: in.Generation, Lanes: make(map[string]int, len(in.Peers))}
 	for _, p := range in.Peers {
@@ -121,8 +119,8 @@ func (r *Rotation) Decide(in Input) Decision {
 // Lane returns the lane that Decide would select for a peer.
 func (in Input) Lane(p Peer) int { return in.lane(p) }
 
-// lane is the one to send on: of those that have a handshake one with a preshared
-// key, then the one that the generations say.
+// selectLane returns the lane to send on to p. Among the lanes with a session, it prefers one with a preshared key, and
+// then the lane of the lower of the two nodes' generations. If no lane has a session, it keeps the current one.
 func (in Input) lane(p Peer) int {
 	best := int(min(in.Generation, p.Generation) % claim.Lanes)
 	if p.Lane < 0 {
@@ -144,7 +142,7 @@ func (in Input) carries(p Peer, lane int) bool {
 	return !p.Handshake[lane].IsZero() && in.Now.Sub(p.Handshake[lane]) < RejectAfterTime
 }
 
-// level is how far a node is settled with another.
+// settledGeneration returns the generation that a node has settled in with one peer, given the lane it sends on.
 func level(own, other uint32, lane int) uint32 {
 	both := min(own, other)
 	if lane != int(both%claim.Lanes) {
@@ -153,15 +151,14 @@ func level(own, other uint32, lane int) uint32 {
 	return both
 }
 
-// led says that a living node is one generation ahead, or most of them are further.
+// peersAhead reports whether a live peer is exactly one generation ahead, or the majority is ahead by any number.
 func (in Input) led() bool {
 	return in.most() > in.Generation || slices.ContainsFunc(in.Peers, func(p Peer) bool {
 		return p.Alive && p.Generation == in.Generation+1
 	})
 }
 
-// most is the highest generation that more than half of the living nodes have
-// reached, this one not counted.
+// majorityGeneration returns the highest generation that more than half of the live peers have reached.
 func (in Input) most() uint32 {
 	var all []uint32
 	for _, p := range in.Peers {
@@ -176,8 +173,8 @@ func (in Input) most() uint32 {
 	return all[(len(all)-1)/2]
 }
 
-// catchUp relabels the keys of a node that was away, so that both lanes still get
-// new ones on the rest of the way.
+// catchUp returns Relabel and a new generation number if this node is far behind the majority, as after an outage. The
+// number has the same parity and is at least two below the majority's, so both lanes are still rekeyed on the way.
 func (in Input) catchUp() (Action, uint32) {
 	most := in.most()
 	to := most - min(most, claim.Lanes)
@@ -190,9 +187,9 @@ func (in Input) catchUp() (Action, uint32) {
 	return Relabel, to
 }
 
-// heldBy returns first the nodes that lack the generation, or a way from this
-// node, then those that are not settled in it. A node that is as far settled as
-// the slowest one allows is left out.
+// blockingPeers returns the live peers that block a rotation. First come those that lack the local generation or that
+// this node does not yet reach on its lane, then those that have not settled in it. A peer that is unsettled only
+// because it waits for the slowest node is omitted.
 func (in Input) heldBy() []string {
 	behind := in.Generation
 	for _, p := range in.Peers {
@@ -215,8 +212,8 @@ func (in Input) heldBy() []string {
 	return append(first, rest...)
 }
 
-// held says that nobody has been waited for, among the same living nodes, for long
-// enough.
+// holdElapsed reports whether no peer has blocked the rotation, and the set of live peers has not changed, for r.hold.
+// It restarts the timer when it returns true.
 func (r *Rotation) held(in Input, heldBy []string) bool {
 	var alive []string
 	for _, p := range in.Peers {

@@ -83,7 +83,7 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
-// world is nodes that tell each other claims late, in any order or not at all, and WireGuard between them.
+// simCluster simulates nodes and the WireGuard handshakes between them. Claims may be delayed, reordered or lost.
 type world struct {
 	*testing.T
 	rand  *rand.Rand
@@ -91,8 +91,8 @@ type world struct {
 	nodes []*machine
 	mail  []letter
 	loss  float64
-	hasty bool // somebody asks for new keys all the time
-	lost  int  // packets
+	hasty bool // random nodes keep requesting rotations
+	lost  int  // packets that could not have been delivered
 }
 
 type claimed struct {
@@ -117,9 +117,9 @@ type machine struct {
 	shook    map[int]*[claim.Lanes]handshake
 }
 
-// handshake is one that this machine knows of; a side may hear of it later than the session is there.
+// handshake is one node's record of a completed WireGuard handshake.
 type handshake struct {
-	own, other int // keys
+	own, other int // the two nodes' keys at the time of the handshake
 	at         time.Time
 }
 
@@ -136,7 +136,7 @@ func newWorld(t *testing.T, seed uint64, count int) *world {
 	return w
 }
 
-// tick is a fraction of a second in the life of all.
+// tick advances the simulation by 200 ms.
 func (w *world) tick() {
 	w.now = w.now.Add(200 * time.Millisecond)
 	w.deliver()
@@ -154,7 +154,7 @@ func (w *world) tick() {
 	}
 }
 
-// say tells one other, as gossip does again and again.
+// gossipClaim sends a node's claim to one random node, with random loss and delay.
 func (w *world) say(from int) {
 	to := w.rand.IntN(len(w.nodes))
 	if to != from && w.rand.Float64() >= w.loss {
@@ -175,7 +175,7 @@ func (w *world) deliver() {
 	})
 }
 
-// take stores a claim, and forgets the handshakes with keys that it replaces.
+// receiveClaim stores a peer's claim, and discards the handshakes made with keys that the claim replaces.
 func (w *world) take(m *machine, l letter) {
 	if m.shook[l.from] == nil {
 		m.shook[l.from] = &[claim.Lanes]handshake{}
@@ -188,7 +188,7 @@ func (w *world) take(m *machine, l letter) {
 	m.heard[l.from] = l.claimed
 }
 
-// shake lets WireGuard try, on each lane to somebody, where the keys are known on both sides.
+// tryHandshakes completes random handshakes between node i and its peers, on lanes where both know each other's key.
 func (w *world) shake(i int) {
 	a := w.nodes[i]
 	for _, j := range slices.Sorted(maps.Keys(a.heard)) {
@@ -266,7 +266,7 @@ func (w *world) act(i int, d Decision) {
 	}
 }
 
-// send lets everybody send to everybody, and counts what does not arrive.
+// sendPackets simulates one packet from every online node to every other, and counts the lost ones.
 func (w *world) send() {
 	for i, a := range w.nodes {
 		for j, b := range w.nodes {
@@ -281,7 +281,7 @@ func (w *world) send() {
 	}
 }
 
-// begin ticks until all know of all.
+// awaitFullMesh advances the simulation until every node can reach every other.
 func (w *world) begin() {
 	w.lost = 1
 	for w.lost > 0 {
@@ -291,7 +291,7 @@ func (w *world) begin() {
 	}
 }
 
-// until ticks until all nodes that are not away are settled in a generation.
+// awaitGeneration advances the simulation until all online nodes have settled in generation.
 func (w *world) until(what string, generation uint32) {
 	w.Helper()
 	for range 20_000 {
@@ -329,8 +329,8 @@ func TestNothingIsLostOverRotations(t *testing.T) {
 	}
 }
 
-// TestNodesThatWereAway: the others go on without them, and they catch up. While they come back nothing is lost
-// between those that stayed.
+// TestOfflineNodeCatchesUp checks that rotations continue while a node is offline, and that it catches up and can start
+// a rotation after it returns.
 func TestNodesThatWereAway(t *testing.T) {
 	for seed := range uint64(40) {
 		w := newWorld(t, seed, 4)
@@ -357,7 +357,8 @@ func (w *world) highest() (g uint32) {
 	return g
 }
 
-// TestOneDoesNotLeadFar: a member that claims a high generation moves nobody, and holds nobody up that it is settled with.
+// TestFarAheadPeerIsNotFollowed checks that a single peer advertising a very high generation neither starts a rotation
+// nor keeps the local node from being settled.
 func TestOneDoesNotLeadFar(t *testing.T) {
 	in := Input{Now: start, Generation: 5}
 	for _, name := range []string{"b", "c", "liar"} {
@@ -376,7 +377,7 @@ func TestOneDoesNotLeadFar(t *testing.T) {
 	}
 }
 
-// TestOneBehindIsNamed: a node that stays behind keeps all from settling, and it alone is to blame.
+// TestHeldByListsLaggingNodes checks that HeldBy names a lagging node, but not the peers that only wait for it.
 func TestOneBehindIsNamed(t *testing.T) {
 	in := Input{Now: start, Generation: 5, Due: true}
 	for _, p := range []Peer{{Name: "b"}, {Name: "c"}, {Name: "d"}} {
@@ -388,7 +389,7 @@ func TestOneBehindIsNamed(t *testing.T) {
 	if !slices.Equal(d.HeldBy, []string{"c"}) || d.Action != Stay || d.Settled != 0 {
 		t.Errorf("decision %+v", d)
 	}
-	// Two behind are named, and one that is settled less than they explain.
+	// HeldBy lists both lagging nodes, and also b, whose settled generation is lower than their lag explains.
 	in.Peers[1].Generation, in.Peers[1].Settled, in.Peers[2].Generation, in.Peers[2].Settled = 3, 3, 4, 3
 	if d := New(0).Decide(in); !slices.Equal(d.HeldBy, []string{"c", "d", "b"}) || d.Action != Stay {
 		t.Errorf("decision %+v", d)
