@@ -80,36 +80,36 @@ type Decision struct {
 
 // Rotation decides when to rotate keys. It tracks how long all live nodes have been settled.
 type Rotation struct {
-	hold  time.Duration
-	last  time.Time // time of the previous call to Decide
-	since time.Time
-	alive []string
+	holdTime     time.Duration
+	lastDecision time.Time // time of the previous call to Decide
+	settledSince time.Time
+	livePeers    []string
 }
 
 // New returns a Rotation that rekeys only after all live nodes have been settled for hold, which leaves time to receive
 // the claim of a node that has just started. During a rotation, calls to Decide must be at most hold apart.
-func New(hold time.Duration) *Rotation { return &Rotation{hold: hold} }
+func New(hold time.Duration) *Rotation { return &Rotation{holdTime: hold} }
 
 // Decide returns the next action on the local keys, and the sending lane for each peer.
 func (r *Rotation) Decide(in Input) Decision {
 	d := Decision{Settled: in.Generation, Lanes: make(map[string]int, len(in.Peers))}
 	for _, p := range in.Peers {
-		lane := in.lane(p)
+		lane := in.selectLane(p)
 		d.Lanes[p.Name] = lane
 		if p.Alive {
-			d.Settled = min(d.Settled, level(in.Generation, p.Generation, lane))
+			d.Settled = min(d.Settled, settledGeneration(in.Generation, p.Generation, lane))
 		}
 	}
 	d.Action, d.Generation = in.catchUp()
-	wanted := in.Due || in.led()
-	if !wanted || in.Now.Sub(r.last) > r.hold {
-		r.since = time.Time{}
+	wanted := in.Due || in.peersAhead()
+	if !wanted || in.Now.Sub(r.lastDecision) > r.holdTime {
+		r.settledSince = time.Time{}
 	}
-	r.last = in.Now
+	r.lastDecision = in.Now
 	d.Moving = wanted || d.Settled < in.Generation || d.Action != Stay
 	if d.Action == Stay && wanted {
-		d.HeldBy = in.heldBy()
-		if r.held(in, d.HeldBy) {
+		d.HeldBy = in.blockingPeers()
+		if r.holdElapsed(in, d.HeldBy) {
 			d.Action = Renew
 		}
 	}
@@ -117,49 +117,49 @@ func (r *Rotation) Decide(in Input) Decision {
 }
 
 // Lane returns the lane that Decide would select for a peer.
-func (in Input) Lane(p Peer) int { return in.lane(p) }
+func (in Input) Lane(p Peer) int { return in.selectLane(p) }
 
 // selectLane returns the lane to send on to p. Among the lanes with a session, it prefers one with a preshared key, and
 // then the lane of the lower of the two nodes' generations. If no lane has a session, it keeps the current one.
-func (in Input) lane(p Peer) int {
+func (in Input) selectLane(p Peer) int {
 	best := int(min(in.Generation, p.Generation) % claim.Lanes)
 	if p.Lane < 0 {
 		p.Lane = best
 	}
 	other := 1 - best
 	switch {
-	case !in.carries(p, best) && !in.carries(p, other):
+	case !in.hasSession(p, best) && !in.hasSession(p, other):
 		return p.Lane
-	case !in.carries(p, best):
+	case !in.hasSession(p, best):
 		return other
-	case !in.carries(p, other) || p.Agreed[best] || !p.Agreed[other]:
+	case !in.hasSession(p, other) || p.Agreed[best] || !p.Agreed[other]:
 		return best
 	}
 	return other
 }
 
-func (in Input) carries(p Peer, lane int) bool {
+func (in Input) hasSession(p Peer, lane int) bool {
 	return !p.Handshake[lane].IsZero() && in.Now.Sub(p.Handshake[lane]) < RejectAfterTime
 }
 
 // settledGeneration returns the generation that a node has settled in with one peer, given the lane it sends on.
-func level(own, other uint32, lane int) uint32 {
-	both := min(own, other)
-	if lane != int(both%claim.Lanes) {
-		return both - min(both, 1)
+func settledGeneration(own, other uint32, lane int) uint32 {
+	lower := min(own, other)
+	if lane != int(lower%claim.Lanes) {
+		return lower - min(lower, 1)
 	}
-	return both
+	return lower
 }
 
 // peersAhead reports whether a live peer is exactly one generation ahead, or the majority is ahead by any number.
-func (in Input) led() bool {
-	return in.most() > in.Generation || slices.ContainsFunc(in.Peers, func(p Peer) bool {
+func (in Input) peersAhead() bool {
+	return in.majorityGeneration() > in.Generation || slices.ContainsFunc(in.Peers, func(p Peer) bool {
 		return p.Alive && p.Generation == in.Generation+1
 	})
 }
 
 // majorityGeneration returns the highest generation that more than half of the live peers have reached.
-func (in Input) most() uint32 {
+func (in Input) majorityGeneration() uint32 {
 	var all []uint32
 	for _, p := range in.Peers {
 		if p.Alive {
@@ -176,12 +176,12 @@ func (in Input) most() uint32 {
 // catchUp returns Relabel and a new generation number if this node is far behind the majority, as after an outage. The
 // number has the same parity and is at least two below the majority's, so both lanes are still rekeyed on the way.
 func (in Input) catchUp() (Action, uint32) {
-	most := in.most()
-	to := most - min(most, claim.Lanes)
+	majority := in.majorityGeneration()
+	to := majority - min(majority, claim.Lanes)
 	if to%claim.Lanes != in.Generation%claim.Lanes {
 		to--
 	}
-	if to <= in.Generation || most <= claim.Lanes {
+	if to <= in.Generation || majority <= claim.Lanes {
 		return Stay, 0
 	}
 	return Relabel, to
@@ -190,31 +190,31 @@ func (in Input) catchUp() (Action, uint32) {
 // blockingPeers returns the live peers that block a rotation. First come those that lack the local generation or that
 // this node does not yet reach on its lane, then those that have not settled in it. A peer that is unsettled only
 // because it waits for the slowest node is omitted.
-func (in Input) heldBy() []string {
-	behind := in.Generation
+func (in Input) blockingPeers() []string {
+	lowest := in.Generation
 	for _, p := range in.Peers {
 		if p.Alive {
-			behind = min(behind, p.Generation)
+			lowest = min(lowest, p.Generation)
 		}
 	}
-	var first, rest []string
+	var lagging, unsettled []string
 	for _, p := range in.Peers {
 		switch {
 		case !p.Alive:
-		case level(in.Generation, p.Generation, in.lane(p)) < in.Generation:
-			first = append(first, p.Name)
-		case p.Settled < in.Generation && (behind == in.Generation || p.Settled+1 < behind):
-			rest = append(rest, p.Name)
+		case settledGeneration(in.Generation, p.Generation, in.selectLane(p)) < in.Generation:
+			lagging = append(lagging, p.Name)
+		case p.Settled < in.Generation && (lowest == in.Generation || p.Settled+1 < lowest):
+			unsettled = append(unsettled, p.Name)
 		}
 	}
-	slices.Sort(first)
-	slices.Sort(rest)
-	return append(first, rest...)
+	slices.Sort(lagging)
+	slices.Sort(unsettled)
+	return append(lagging, unsettled...)
 }
 
 // holdElapsed reports whether no peer has blocked the rotation, and the set of live peers has not changed, for r.hold.
 // It restarts the timer when it returns true.
-func (r *Rotation) held(in Input, heldBy []string) bool {
+func (r *Rotation) holdElapsed(in Input, heldBy []string) bool {
 	var alive []string
 	for _, p := range in.Peers {
 		if p.Alive {
@@ -222,12 +222,12 @@ func (r *Rotation) held(in Input, heldBy []string) bool {
 		}
 	}
 	slices.Sort(alive)
-	if len(heldBy) > 0 || r.since.IsZero() || !slices.Equal(alive, r.alive) {
-		r.since, r.alive = in.Now, alive
+	if len(heldBy) > 0 || r.settledSince.IsZero() || !slices.Equal(alive, r.livePeers) {
+		r.settledSince, r.livePeers = in.Now, alive
 	}
-	if len(heldBy) > 0 || in.Now.Sub(r.since) < r.hold {
+	if len(heldBy) > 0 || in.Now.Sub(r.settledSince) < r.holdTime {
 		return false
 	}
-	r.since = time.Time{}
+	r.settledSince = time.Time{}
 	return true
 }

@@ -11,55 +11,55 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-var start = time.Unix(1_000_000, 0)
+var testEpoch = time.Unix(1_000_000, 0)
 
-func both(a bool) [claim.Lanes]bool { return [claim.Lanes]bool{a, a} }
+func bothLanes(a bool) [claim.Lanes]bool { return [claim.Lanes]bool{a, a} }
 
-func shook(ages ...time.Duration) (out [claim.Lanes]time.Time) {
+func handshakesAgo(ages ...time.Duration) (out [claim.Lanes]time.Time) {
 	for i, age := range ages {
 		if age >= 0 {
-			out[i] = start.Add(-age)
+			out[i] = testEpoch.Add(-age)
 		}
 	}
 	return out
 }
 
-func TestLane(t *testing.T) {
+func TestSelectLanePrefersSessionThenPresharedKey(t *testing.T) {
 	const never = time.Duration(-1)
 	for _, test := range []struct {
-		name       string
-		own, other uint32
-		lane       int
-		shook      [claim.Lanes]time.Time
-		agreed     [claim.Lanes]bool
-		want       int
+		name                            string
+		localGeneration, peerGeneration uint32
+		lane                            int
+		handshakes                      [claim.Lanes]time.Time
+		agreed                          [claim.Lanes]bool
+		want                            int
 	}{
-		{"nothing there yet", 2, 2, -1, shook(never, never), both(true), 0},
-		{"the lower generation says", 3, 2, -1, shook(0, 0), both(true), 0},
-		{"both have the next", 3, 3, 0, shook(0, 0), both(true), 1},
-		{"no handshake there yet", 3, 3, 0, shook(0, never), both(true), 0},
-		{"no handshake anywhere: stays", 3, 3, 0, shook(never, never), both(true), 0},
-		{"the handshake is too old", 3, 3, 1, shook(0, RejectAfterTime), both(true), 0},
-		{"a preshared key on the other alone", 2, 2, 0, shook(0, 0), [claim.Lanes]bool{false, true}, 1},
-		{"a preshared key on the right one", 2, 2, 1, shook(0, 0), [claim.Lanes]bool{true, false}, 0},
-		{"no preshared key at all", 2, 2, 1, shook(0, 0), both(false), 0},
-		{"the one with a preshared key is dead", 2, 2, 0, shook(0, never), [claim.Lanes]bool{false, true}, 0},
+		{"nothing there yet", 2, 2, -1, handshakesAgo(never, never), bothLanes(true), 0},
+		{"the lower generation says", 3, 2, -1, handshakesAgo(0, 0), bothLanes(true), 0},
+		{"both have the next", 3, 3, 0, handshakesAgo(0, 0), bothLanes(true), 1},
+		{"no handshake there yet", 3, 3, 0, handshakesAgo(0, never), bothLanes(true), 0},
+		{"no handshake anywhere: stays", 3, 3, 0, handshakesAgo(never, never), bothLanes(true), 0},
+		{"the handshake is too old", 3, 3, 1, handshakesAgo(0, RejectAfterTime), bothLanes(true), 0},
+		{"a preshared key on the other alone", 2, 2, 0, handshakesAgo(0, 0), [claim.Lanes]bool{false, true}, 1},
+		{"a preshared key on the right one", 2, 2, 1, handshakesAgo(0, 0), [claim.Lanes]bool{true, false}, 0},
+		{"no preshared key at all", 2, 2, 1, handshakesAgo(0, 0), bothLanes(false), 0},
+		{"the one with a preshared key is dead", 2, 2, 0, handshakesAgo(0, never), [claim.Lanes]bool{false, true}, 0},
 	} {
-		in := Input{Now: start, Generation: test.own}
-		p := Peer{Generation: test.other, Lane: test.lane, Handshake: test.shook, Agreed: test.agreed}
-		if got := in.lane(p); got != test.want {
+		in := Input{Now: testEpoch, Generation: test.localGeneration}
+		p := Peer{Generation: test.peerGeneration, Lane: test.lane, Handshake: test.handshakes, Agreed: test.agreed}
+		if got := in.selectLane(p); got != test.want {
 			t.Errorf("%s: lane %d, want %d", test.name, got, test.want)
 		}
 	}
 }
 
-func TestCatchUp(t *testing.T) {
+func TestCatchUpRelabelsOnlyFarBehindMajority(t *testing.T) {
 	for _, test := range []struct {
-		own    uint32
-		others []uint32
-		action Action
-		to     uint32
-		led    bool
+		localGeneration uint32
+		peerGenerations []uint32
+		action          Action
+		relabelTo       uint32
+		peersAhead      bool
 	}{
 		{2, nil, Stay, 0, false},
 		{2, []uint32{2, 2}, Stay, 0, false},
@@ -73,62 +73,62 @@ func TestCatchUp(t *testing.T) {
 		{3, []uint32{1<<32 - 1, 3}, Stay, 0, false},
 		{7, []uint32{2, 2}, Stay, 0, false},
 	} {
-		in := Input{Generation: test.own}
-		for _, g := range test.others {
+		in := Input{Generation: test.localGeneration}
+		for _, g := range test.peerGenerations {
 			in.Peers = append(in.Peers, Peer{Alive: true, Generation: g}, Peer{Generation: 9000})
 		}
-		if action, to := in.catchUp(); action != test.action || to != test.to || in.led() != test.led {
-			t.Errorf("%d among %v: action %d to %d, led %t", test.own, test.others, action, to, in.led())
+		if action, to := in.catchUp(); action != test.action || to != test.relabelTo || in.peersAhead() != test.peersAhead {
+			t.Errorf("%d among %v: action %d to %d, led %t", test.localGeneration, test.peerGenerations, action, to, in.peersAhead())
 		}
 	}
 }
 
 // simCluster simulates nodes and the WireGuard handshakes between them. Claims may be delayed, reordered or lost.
-type world struct {
+type simCluster struct {
 	*testing.T
-	rand  *rand.Rand
-	now   time.Time
-	nodes []*machine
-	mail  []letter
-	loss  float64
-	hasty bool // random nodes keep requesting rotations
-	lost  int  // packets that could not have been delivered
+	rand              *rand.Rand
+	now               time.Time
+	nodes             []*simNode
+	inFlight          []gossipMessage
+	lossRate          float64
+	frequentRotations bool // random nodes keep requesting rotations
+	lostPackets       int  // packets that could not have been delivered
 }
 
-type claimed struct {
+type simClaim struct {
 	epoch               uint64
 	generation, settled uint32
 	keys                [claim.Lanes]int
 }
 
-type letter struct {
-	from, to int
-	claimed  claimed
-	due      time.Time
+type gossipMessage struct {
+	from, to  int
+	claimed   simClaim
+	deliverAt time.Time
 }
 
-type machine struct {
-	claimed
-	rotation *Rotation
-	away     bool
-	due      bool
-	heard    map[int]claimed
-	lanes    map[int]int
-	shook    map[int]*[claim.Lanes]handshake
+type simNode struct {
+	simClaim
+	rotation    *Rotation
+	offline     bool
+	rotationDue bool
+	peerClaims  map[int]simClaim
+	sendLanes   map[int]int
+	handshakes  map[int]*[claim.Lanes]handshake
 }
 
 // handshake is one node's record of a completed WireGuard handshake.
 type handshake struct {
-	own, other int // the two nodes' keys at the time of the handshake
-	at         time.Time
+	localKey, peerKey int // the two nodes' keys at the time of the handshake
+	at                time.Time
 }
 
-func newWorld(t *testing.T, seed uint64, count int) *world {
-	w := &world{T: t, rand: rand.New(rand.NewPCG(seed, 7)), now: start, loss: 0.3}
+func newSimCluster(t *testing.T, seed uint64, count int) *simCluster {
+	w := &simCluster{T: t, rand: rand.New(rand.NewPCG(seed, 7)), now: testEpoch, lossRate: 0.3}
 	for range count {
-		m := &machine{
-			claimed: claimed{generation: claim.FirstGeneration, settled: claim.FirstGeneration}, rotation: New(5 * time.Second),
-			heard: map[int]claimed{}, lanes: map[int]int{}, shook: map[int]*[claim.Lanes]handshake{},
+		m := &simNode{
+			simClaim: simClaim{generation: claim.FirstGeneration, settled: claim.FirstGeneration}, rotation: New(5 * time.Second),
+			peerClaims: map[int]simClaim{}, sendLanes: map[int]int{}, handshakes: map[int]*[claim.Lanes]handshake{},
 		}
 		m.keys = [claim.Lanes]int{w.rand.Int(), w.rand.Int()}
 		w.nodes = append(w.nodes, m)
@@ -137,106 +137,106 @@ func newWorld(t *testing.T, seed uint64, count int) *world {
 }
 
 // tick advances the simulation by 200 ms.
-func (w *world) tick() {
+func (w *simCluster) tick() {
 	w.now = w.now.Add(200 * time.Millisecond)
-	w.deliver()
-	if w.hasty && w.rand.IntN(20) == 0 {
-		w.nodes[w.rand.IntN(len(w.nodes))].due = true
+	w.deliverClaims()
+	if w.frequentRotations && w.rand.IntN(20) == 0 {
+		w.nodes[w.rand.IntN(len(w.nodes))].rotationDue = true
 	}
 	for _, i := range w.rand.Perm(len(w.nodes)) {
-		if m := w.nodes[i]; !m.away {
-			w.shake(i)
+		if m := w.nodes[i]; !m.offline {
+			w.tryHandshakes(i)
 			if w.rand.IntN(3) == 0 {
 				w.decide(i)
 			}
-			w.say(i)
+			w.gossipClaim(i)
 		}
 	}
 }
 
 // gossipClaim sends a node's claim to one random node, with random loss and delay.
-func (w *world) say(from int) {
+func (w *simCluster) gossipClaim(from int) {
 	to := w.rand.IntN(len(w.nodes))
-	if to != from && w.rand.Float64() >= w.loss {
+	if to != from && w.rand.Float64() >= w.lossRate {
 		delay := time.Duration(w.rand.IntN(3000)) * time.Millisecond
-		w.mail = append(w.mail, letter{from, to, w.nodes[from].claimed, w.now.Add(delay)})
+		w.inFlight = append(w.inFlight, gossipMessage{from, to, w.nodes[from].simClaim, w.now.Add(delay)})
 	}
 }
 
-func (w *world) deliver() {
-	w.mail = slices.DeleteFunc(w.mail, func(l letter) bool {
-		if l.due.After(w.now) {
+func (w *simCluster) deliverClaims() {
+	w.inFlight = slices.DeleteFunc(w.inFlight, func(l gossipMessage) bool {
+		if l.deliverAt.After(w.now) {
 			return false
 		}
-		if m := w.nodes[l.to]; !m.away && (m.heard[l.from].epoch < l.claimed.epoch || m.shook[l.from] == nil) {
-			w.take(m, l)
+		if m := w.nodes[l.to]; !m.offline && (m.peerClaims[l.from].epoch < l.claimed.epoch || m.handshakes[l.from] == nil) {
+			w.receiveClaim(m, l)
 		}
 		return true
 	})
 }
 
 // receiveClaim stores a peer's claim, and discards the handshakes made with keys that the claim replaces.
-func (w *world) take(m *machine, l letter) {
-	if m.shook[l.from] == nil {
-		m.shook[l.from] = &[claim.Lanes]handshake{}
+func (w *simCluster) receiveClaim(m *simNode, l gossipMessage) {
+	if m.handshakes[l.from] == nil {
+		m.handshakes[l.from] = &[claim.Lanes]handshake{}
 	}
 	for lane, key := range l.claimed.keys {
-		if m.heard[l.from].keys[lane] != key {
-			m.shook[l.from][lane] = handshake{}
+		if m.peerClaims[l.from].keys[lane] != key {
+			m.handshakes[l.from][lane] = handshake{}
 		}
 	}
-	m.heard[l.from] = l.claimed
+	m.peerClaims[l.from] = l.claimed
 }
 
 // tryHandshakes completes random handshakes between node i and its peers, on lanes where both know each other's key.
-func (w *world) shake(i int) {
+func (w *simCluster) tryHandshakes(i int) {
 	a := w.nodes[i]
-	for _, j := range slices.Sorted(maps.Keys(a.heard)) {
+	for _, j := range slices.Sorted(maps.Keys(a.peerClaims)) {
 		b := w.nodes[j]
 		for lane := range claim.Lanes {
-			if b.away || w.rand.IntN(4) > 0 || !w.match(i, j, lane) {
+			if b.offline || w.rand.IntN(4) > 0 || !w.keysKnown(i, j, lane) {
 				continue
 			}
-			a.shook[j][lane] = handshake{a.keys[lane], b.keys[lane], w.now}
-			b.shook[i][lane] = handshake{b.keys[lane], a.keys[lane], w.now}
+			a.handshakes[j][lane] = handshake{a.keys[lane], b.keys[lane], w.now}
+			b.handshakes[i][lane] = handshake{b.keys[lane], a.keys[lane], w.now}
 		}
 	}
 }
 
-func (w *world) match(i, j, lane int) bool {
+func (w *simCluster) keysKnown(i, j, lane int) bool {
 	a, b := w.nodes[i], w.nodes[j]
-	return b.shook[i] != nil && a.shook[j] != nil && a.heard[j].keys[lane] == b.keys[lane] && b.heard[i].keys[lane] == a.keys[lane]
+	return b.handshakes[i] != nil && a.handshakes[j] != nil && a.peerClaims[j].keys[lane] == b.keys[lane] && b.peerClaims[i].keys[lane] == a.keys[lane]
 }
 
-func (w *world) decide(i int) {
+func (w *simCluster) decide(i int) {
 	m := w.nodes[i]
-	in := Input{Now: w.now, Generation: m.generation, Due: m.due}
-	for _, j := range slices.Sorted(maps.Keys(m.heard)) {
+	in := Input{Now: w.now, Generation: m.generation, Due: m.rotationDue}
+	for _, j := range slices.Sorted(maps.Keys(m.peerClaims)) {
 		p := Peer{
-			Name: fmt.Sprint(j), Alive: !w.nodes[j].away, Generation: m.heard[j].generation, Settled: m.heard[j].settled,
-			Lane: -1, Agreed: both(true),
+			Name: fmt.Sprint(j), Alive: !w.nodes[j].offline, Generation: m.peerClaims[j].generation, Settled: m.peerClaims[j].settled,
+			Lane: -1, Agreed: bothLanes(true),
 		}
-		if lane, ok := m.lanes[j]; ok {
+		if lane, ok := m.sendLanes[j]; ok {
 			p.Lane = lane
 		}
 		for lane := range claim.Lanes {
-			p.Handshake[lane] = m.shook[j][lane].at
+			p.Handshake[lane] = m.handshakes[j][lane].at
 		}
 		in.Peers = append(in.Peers, p)
 	}
 	d := m.rotation.Decide(in)
-	for j := range m.heard {
-		m.lanes[j] = d.Lanes[fmt.Sprint(j)]
+	for j := range m.peerClaims {
+		m.sendLanes[j] = d.Lanes[fmt.Sprint(j)]
 	}
-	before := m.claimed
+	before := m.simClaim
 	m.settled = d.Settled
-	w.act(i, d)
-	if before != m.claimed {
+	w.applyDecision(i, d)
+	if before != m.simClaim {
 		m.epoch++
 	}
 }
 
-func (w *world) act(i int, d Decision) {
+func (w *simCluster) applyDecision(i int, d Decision) {
 	m := w.nodes[i]
 	switch d.Action {
 	case Relabel:
@@ -246,111 +246,111 @@ func (w *world) act(i int, d Decision) {
 		m.generation = d.Generation
 	case Renew:
 		m.generation++
-		m.due = false
+		m.rotationDue = false
 		idle := int(m.generation % claim.Lanes)
 		for j, other := range w.nodes {
-			if j == i || other.away || m.away {
+			if j == i || other.offline || m.offline {
 				continue
 			}
-			if lane, ok := other.lanes[i]; ok && lane == idle {
+			if lane, ok := other.sendLanes[i]; ok && lane == idle {
 				w.Fatalf("node %d renews lane %d, on which node %d sends to it", i, idle, j)
 			}
-			if lane, ok := m.lanes[j]; ok && lane == idle {
+			if lane, ok := m.sendLanes[j]; ok && lane == idle {
 				w.Fatalf("node %d renews lane %d, on which it sends to node %d", i, idle, j)
 			}
 		}
 		m.keys[idle] = w.rand.Int()
-		for j := range m.shook {
-			m.shook[j][idle] = handshake{}
+		for j := range m.handshakes {
+			m.handshakes[j][idle] = handshake{}
 		}
 	}
 }
 
 // sendPackets simulates one packet from every online node to every other, and counts the lost ones.
-func (w *world) send() {
+func (w *simCluster) sendPackets() {
 	for i, a := range w.nodes {
 		for j, b := range w.nodes {
-			if i == j || a.away || b.away {
+			if i == j || a.offline || b.offline {
 				continue
 			}
-			lane := a.lanes[j]
-			if b.shook[i] == nil || a.shook[j] == nil || a.shook[j][lane].at.IsZero() || a.shook[j][lane].other != b.keys[lane] || b.heard[i].keys[lane] != a.keys[lane] {
-				w.lost++
+			lane := a.sendLanes[j]
+			if b.handshakes[i] == nil || a.handshakes[j] == nil || a.handshakes[j][lane].at.IsZero() || a.handshakes[j][lane].peerKey != b.keys[lane] || b.peerClaims[i].keys[lane] != a.keys[lane] {
+				w.lostPackets++
 			}
 		}
 	}
 }
 
 // awaitFullMesh advances the simulation until every node can reach every other.
-func (w *world) begin() {
-	w.lost = 1
-	for w.lost > 0 {
+func (w *simCluster) awaitFullMesh() {
+	w.lostPackets = 1
+	for w.lostPackets > 0 {
 		w.tick()
-		w.lost = 0
-		w.send()
+		w.lostPackets = 0
+		w.sendPackets()
 	}
 }
 
 // awaitGeneration advances the simulation until all online nodes have settled in generation.
-func (w *world) until(what string, generation uint32) {
+func (w *simCluster) awaitGeneration(what string, generation uint32) {
 	w.Helper()
 	for range 20_000 {
 		w.tick()
-		w.send()
+		w.sendPackets()
 		done := true
 		for _, m := range w.nodes {
-			done = done && (m.away || m.generation >= generation && m.settled >= generation)
+			done = done && (m.offline || m.generation >= generation && m.settled >= generation)
 		}
 		if done {
 			return
 		}
 	}
 	for i, m := range w.nodes {
-		w.Logf("node %d: generation %d settled %d away %t", i, m.generation, m.settled, m.away)
+		w.Logf("node %d: generation %d settled %d away %t", i, m.generation, m.settled, m.offline)
 	}
 	w.Fatalf("%s: generation %d never ends", what, generation)
 }
 
-func TestNothingIsLostOverRotations(t *testing.T) {
+func TestRotationsLoseNoPackets(t *testing.T) {
 	for seed := range uint64(40) {
-		w := newWorld(t, seed, 2+int(seed%5))
-		w.begin()
-		w.hasty = seed%2 == 1
+		w := newSimCluster(t, seed, 2+int(seed%5))
+		w.awaitFullMesh()
+		w.frequentRotations = seed%2 == 1
 		for g := uint32(claim.FirstGeneration + 1); g < claim.FirstGeneration+8; g++ {
-			w.nodes[w.rand.IntN(len(w.nodes))].due = true
+			w.nodes[w.rand.IntN(len(w.nodes))].rotationDue = true
 			if w.rand.IntN(2) == 0 {
-				w.nodes[w.rand.IntN(len(w.nodes))].due = true
+				w.nodes[w.rand.IntN(len(w.nodes))].rotationDue = true
 			}
-			w.until("rotation", g)
+			w.awaitGeneration("rotation", g)
 		}
-		if w.lost > 0 {
-			t.Errorf("seed %d: %d packets lost", seed, w.lost)
+		if w.lostPackets > 0 {
+			t.Errorf("seed %d: %d packets lost", seed, w.lostPackets)
 		}
 	}
 }
 
 // TestOfflineNodeCatchesUp checks that rotations continue while a node is offline, and that it catches up and can start
 // a rotation after it returns.
-func TestNodesThatWereAway(t *testing.T) {
+func TestOfflineNodeCatchesUp(t *testing.T) {
 	for seed := range uint64(40) {
-		w := newWorld(t, seed, 4)
-		w.begin()
+		w := newSimCluster(t, seed, 4)
+		w.awaitFullMesh()
 		missed := 1 + uint32(seed%7)
-		w.nodes[0].away = true
+		w.nodes[0].offline = true
 		g := uint32(claim.FirstGeneration)
 		for range missed {
-			g = w.highest() + 1
-			w.nodes[1].due = true
-			w.until("away", g)
+			g = w.highestGeneration() + 1
+			w.nodes[1].rotationDue = true
+			w.awaitGeneration("away", g)
 		}
-		w.nodes[0].away = false
-		w.until("back", g)
-		w.nodes[0].due = true
-		w.until("after", w.highest()+1)
+		w.nodes[0].offline = false
+		w.awaitGeneration("back", g)
+		w.nodes[0].rotationDue = true
+		w.awaitGeneration("after", w.highestGeneration()+1)
 	}
 }
 
-func (w *world) highest() (g uint32) {
+func (w *simCluster) highestGeneration() (g uint32) {
 	for _, m := range w.nodes {
 		g = max(g, m.generation)
 	}
@@ -359,10 +359,10 @@ func (w *world) highest() (g uint32) {
 
 // TestFarAheadPeerIsNotFollowed checks that a single peer advertising a very high generation neither starts a rotation
 // nor keeps the local node from being settled.
-func TestOneDoesNotLeadFar(t *testing.T) {
-	in := Input{Now: start, Generation: 5}
+func TestFarAheadPeerIsNotFollowed(t *testing.T) {
+	in := Input{Now: testEpoch, Generation: 5}
 	for _, name := range []string{"b", "c", "liar"} {
-		p := Peer{Name: name, Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: shook(0, 0), Agreed: both(true)}
+		p := Peer{Name: name, Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)}
 		if name == "liar" {
 			p.Generation, p.Settled = 1<<32-1, 1<<32-1
 		}
@@ -378,10 +378,10 @@ func TestOneDoesNotLeadFar(t *testing.T) {
 }
 
 // TestHeldByListsLaggingNodes checks that HeldBy names a lagging node, but not the peers that only wait for it.
-func TestOneBehindIsNamed(t *testing.T) {
-	in := Input{Now: start, Generation: 5, Due: true}
+func TestHeldByListsLaggingNodes(t *testing.T) {
+	in := Input{Now: testEpoch, Generation: 5, Due: true}
 	for _, p := range []Peer{{Name: "b"}, {Name: "c"}, {Name: "d"}} {
-		p.Alive, p.Generation, p.Lane, p.Handshake, p.Agreed = true, 5, 1, shook(0, 0), both(true)
+		p.Alive, p.Generation, p.Lane, p.Handshake, p.Agreed = true, 5, 1, handshakesAgo(0, 0), bothLanes(true)
 		in.Peers = append(in.Peers, p)
 	}
 	in.Peers[1].Generation = 0
@@ -400,11 +400,11 @@ func TestOneBehindIsNamed(t *testing.T) {
 	}
 }
 
-func TestHeldByIsTold(t *testing.T) {
-	in := Input{Now: start, Generation: 5, Due: true, Peers: []Peer{
-		{Name: "slow", Alive: true, Generation: 5, Settled: 4, Lane: 1, Handshake: shook(0, 0), Agreed: both(true)},
-		{Name: "deaf", Alive: true, Generation: 5, Settled: 5, Lane: 0, Handshake: shook(0, -1), Agreed: both(true)},
-		{Name: "good", Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: shook(0, 0), Agreed: both(true)},
+func TestUnsettledLivePeersBlockRotation(t *testing.T) {
+	in := Input{Now: testEpoch, Generation: 5, Due: true, Peers: []Peer{
+		{Name: "slow", Alive: true, Generation: 5, Settled: 4, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)},
+		{Name: "deaf", Alive: true, Generation: 5, Settled: 5, Lane: 0, Handshake: handshakesAgo(0, -1), Agreed: bothLanes(true)},
+		{Name: "good", Alive: true, Generation: 5, Settled: 5, Lane: 1, Handshake: handshakesAgo(0, 0), Agreed: bothLanes(true)},
 		{Name: "dead", Generation: 3, Settled: 3, Lane: 1},
 	}}
 	r := New(0)

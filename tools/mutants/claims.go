@@ -216,8 +216,8 @@ func inSecrets() []mutant {
 		},
 		{
 			name: "a lane without its preshared key is sent on", file: "overlay/rotation/rotation.go",
-			right: "case !in.carries(p, other) || p.Agreed[best] || !p.Agreed[other]:", wrong: "case true:",
-			pkg: "./overlay/rotation", test: "TestLane",
+			right: "case !in.hasSession(p, other) || p.Agreed[best] || !p.Agreed[other]:", wrong: "case true:",
+			pkg: "./overlay/rotation", test: "TestSelectLanePrefersSessionThenPresharedKey",
 		},
 	}
 }

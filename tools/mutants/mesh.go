@@ -204,17 +204,17 @@ func inPlan() []mutant {
 		{
 			name: "rotation breaks before it makes: a lane without a handshake", file: rotation,
 			right: "return !p.Handshake[lane].IsZero() && in.Now.Sub(p.Handshake[lane]) < RejectAfterTime", wrong: "return true",
-			pkg: "./overlay/rotation", test: "TestNothingIsLostOverRotations",
+			pkg: "./overlay/rotation", test: "TestRotationsLoseNoPackets",
 		},
 		{
 			name: "rotation breaks before it makes: nobody is waited for", file: rotation,
-			right: "if r.held(in, d.HeldBy) {", wrong: "if r.held(in, nil) {",
-			pkg: "./overlay/rotation", test: "TestNothingIsLostOverRotations",
+			right: "if r.holdElapsed(in, d.HeldBy) {", wrong: "if r.holdElapsed(in, nil) {",
+			pkg: "./overlay/rotation", test: "TestRotationsLoseNoPackets",
 		},
 		{
 			name: "one node leads all others far ahead", file: rotation,
 			right: "return all[(len(all)-1)/2]", wrong: "return all[len(all)-1]",
-			pkg: "./overlay/rotation", test: "TestOneDoesNotLeadFar",
+			pkg: "./overlay/rotation", test: "TestFarAheadPeerIsNotFollowed",
 		},
 		{
 			name: "black holes are not looked for", file: path,
