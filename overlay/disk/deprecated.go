@@ -15,7 +15,7 @@ type Own = claim.Own
 func (f Folder) LoadMemory() (Memory, error) {
 	m, err := f.LoadCache()
 	for i := range m.Nodes {
-		m.Nodes[i].PodCIDRs = m.Nodes[i].Requested // its callers expect spec.podCIDRs there
+		m.Nodes[i].PodCIDRs = m.Nodes[i].Requested // callers of LoadMemory expect spec.podCIDRs in this field
 	}
 	return m, err
 }

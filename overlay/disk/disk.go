@@ -1,18 +1,17 @@
-// Package disk keeps what a node may not forget of the mesh over a restart: its
-// signing key, its own last claim, and what it knew of all nodes.
+// Package disk stores the mesh state that must survive a restart: the node's signing key, its last claim, its preshared
+// keys, and a cache of all Nodes.
 //
-// Input and output: files of mode 0600 in the state folder. The key is text; the
-// others begin with a line that names the format, its version and a checksum.
+// The files have mode 0600 and live in the state directory. The signing key is base64 text. The other files are JSON,
+// preceded by a header line with the file's name, format version and checksum.
 //
 // Invariants:
-//   - A file is written whole or not at all, also over a crash. What that leaves of a
-//     new one is swept away at the next start.
-//   - A file that is torn, changed or of another version is refused as a whole,
-//     with a word why; nothing of it is used.
-//   - The signing key never shows itself.
+//   - Writes are atomic, even across a crash. Sweep removes leftover temporary files at the next start.
+//   - A file that is truncated, modified or of another version is rejected entirely, with an error that gives the
+//     reason.
+//   - The signing key never appears in logs or formatted output.
 //
-// Out of scope: whether what was remembered is still true (claims are verified
-// again), and what others keep in a File: WireGuard's private keys.
+// Out of scope: whether cached data is still valid (claims are verified again), and the contents of files that other
+// packages store through File, such as WireGuard's private keys.
 package disk
 
 import (
@@ -27,20 +26,20 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Folder is the state folder.
+// Folder is the path of the agent's state directory.
 type Folder string
 
-// ErrRefused is the error of a file that is there and cannot be used.
+// ErrRefused is wrapped by the error for a state file that exists but is corrupt or has an unsupported version.
 var ErrRefused = errors.New("refused")
 
-// schema.go defines what the files of this version contain.
+// The format version and names of the state files. schema.go defines their contents.
 const (
 	version   = 1
 	ownFile   = "claim"
 	cacheFile = "mesh"
 )
 
-// LoadOwn returns this node's last claim; none yet is no error.
+// LoadOwn returns this node's last saved claim, or the zero value if there is none.
 func (f Folder) LoadOwn() (claim.Own, error) {
 	var r claimRecord
 	if err := f.load(ownFile, &r); err != nil {
@@ -49,10 +48,11 @@ func (f Folder) LoadOwn() (claim.Own, error) {
 	return claim.Own(r), nil
 }
 
-// SaveOwn keeps this node's claim. It is called before anybody hears of the claim, so that an epoch is never used twice.
+// SaveOwn stores this node's claim. Call it before advertising the claim, so that an epoch is never reused after a
+// crash.
 func (f Folder) SaveOwn(own claim.Own) error { return f.save(ownFile, claimRecord(own)) }
 
-// LoadCache returns what was cached of the mesh; nothing yet is no error.
+// LoadCache returns the cached mesh state, or the zero value if there is none.
 func (f Folder) LoadCache() (overlay.Cache, error) {
 	var r meshRecord
 	if err := f.load(cacheFile, &r); err != nil {
@@ -61,7 +61,7 @@ func (f Folder) LoadCache() (overlay.Cache, error) {
 	return r.cache(), nil
 }
 
-// SaveCache keeps what there is to know of the mesh without the API server.
+// SaveCache stores the state that the agent needs to rebuild the mesh while the API server is unavailable.
 func (f Folder) SaveCache(c overlay.Cache) error { return f.save(cacheFile, newMeshRecord(c)) }
 
 func header(name string, body []byte) []byte {

@@ -62,7 +62,8 @@ func TestCacheIsKept(t *testing.T) {
 	}
 }
 
-// TestTornFileIsRefused holds that a file cut, bent or replaced anywhere is refused whole, by name and with the reason.
+// TestCorruptFileIsRejected checks that a file that is truncated or modified at any offset, or replaced by another, is
+// rejected entirely, with an error that names it.
 func TestTornFileIsRefused(t *testing.T) {
 	f := Folder(t.TempDir())
 	path := filepath.Join(string(f), cacheFile)
@@ -137,7 +138,8 @@ func TestSignerDoesNotShowItself(t *testing.T) {
 	}
 }
 
-// TestErrorsOfACauseAreOne holds that who tells an error once does so however often it comes, and that nothing is left.
+// TestRepeatedWriteErrorsAreIdentical checks that a repeated write failure returns the same text, so that callers can
+// log it once, and leaves no temporary file.
 func TestErrorsOfACauseAreOne(t *testing.T) {
 	f := Folder(t.TempDir())
 	path := filepath.Join(string(f), cacheFile)
@@ -153,7 +155,8 @@ func TestErrorsOfACauseAreOne(t *testing.T) {
 	}
 }
 
-// TestUnfinishedFilesAreSwept holds that no key stays behind in a file that a crash cut, and that all others stay.
+// TestSweepRemovesOnlyTempFiles checks that Sweep removes the temporary files left by a crash, which may contain keys,
+// and nothing else.
 func TestUnfinishedFilesAreSwept(t *testing.T) {
 	f := Folder(t.TempDir())
 	if err := errors.Join(f.SaveCache(cache()), f.SaveOwn(claim.Own{UID: "1"}), os.Mkdir(filepath.Join(string(f), "ipam.tmp-1"), 0o700)); err != nil {

@@ -10,17 +10,16 @@ import (
 	"time"
 )
 
-// File is one file of the state folder, by its path. It is closed to others, and
-// written whole or not at all, also over a crash.
+// File is the path of a file in the state directory. The file has mode 0600, and writes are atomic even across a crash.
 type File string
 
-// File names a file of the folder.
+// File returns the file with the given name in the state directory.
 func (f Folder) File(name string) File { return File(filepath.Join(string(f), name)) }
 
 const unfinished = ".tmp-"
 
-// Sweep removes what a crash has left of files that were never finished: there are
-// keys in them. Nothing may be written meanwhile.
+// Sweep removes temporary files left by a crash, because they may contain keys. It must not run concurrently with a
+// write.
 func (f Folder) Sweep() error {
 	entries, err := os.ReadDir(string(f))
 	for _, e := range entries {
@@ -33,7 +32,7 @@ func (f Folder) Sweep() error {
 
 func (f File) String() string { return string(f) }
 
-// Read returns what is in the file. One that was open to others is closed to them.
+// Read returns the file's contents, and resets its mode to 0600 in case other users could read it.
 func (f File) Read() ([]byte, error) {
 	data, err := os.ReadFile(string(f))
 	if err != nil {
@@ -45,7 +44,7 @@ func (f File) Read() ([]byte, error) {
 	return data, nil
 }
 
-// Written is when the file was last written.
+// Written returns the file's modification time.
 func (f File) Written() (time.Time, error) {
 	info, err := os.Stat(string(f))
 	if err != nil {
@@ -54,7 +53,7 @@ func (f File) Written() (time.Time, error) {
 	return info.ModTime(), nil
 }
 
-// Write replaces the file.
+// Write atomically replaces the file's contents, creating the directory if needed.
 func (f File) Write(data []byte) error {
 	dir := filepath.Dir(string(f))
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -70,8 +69,8 @@ func (f File) Write(data []byte) error {
 	return errors.Join(folder.Sync(), folder.Close())
 }
 
-// swap writes a new file, and puts it in the old one's place. The error of a cause is always the same: it names this file,
-// and not the one that was made for the moment.
+// writeAndRename writes data to a temporary file in dir and renames it to f. Errors name f rather than the random
+// temporary path, so that a repeated failure always has the same text.
 func (f File) swap(dir string, data []byte) error {
 	tmp, err := os.CreateTemp(dir, filepath.Base(string(f))+unfinished)
 	if err != nil {

@@ -51,7 +51,8 @@ func load(t *testing.T, f disk.Folder) (s state) {
 	return s
 }
 
-// TestReleasedStateRestoresTheMesh rebuilds the mesh from the files of each release, as an agent does without the API server.
+// TestReleasedStateRestoresTheMesh rebuilds the mesh from the files of each release, as an agent does without the API
+// server.
 func TestReleasedStateRestoresTheMesh(t *testing.T) {
 	for _, release := range releases() {
 		t.Run(release, func(t *testing.T) {
@@ -87,7 +88,8 @@ func TestReleasedStateRestoresTheMesh(t *testing.T) {
 	}
 }
 
-// TestStateSurvivesARollback checks that this build signs and writes exactly the bytes that those releases did.
+// TestStateSurvivesARollback checks that this build signs and writes exactly the same bytes as each release that
+// supports a rollback.
 func TestStateSurvivesARollback(t *testing.T) {
 	for _, release := range releases()[1:] {
 		t.Run(release, func(t *testing.T) { checkRewrittenState(t, release) })

@@ -7,9 +7,9 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// These records are version 1 of the JSON files. They contain no domain types, so that a change to one cannot change a file.
-// A release refuses any other version, so after a rollback it could not use a file with a higher one: add only optional fields,
-// and never change the meaning of an existing one. testdata holds the files of every release.
+// The record types define version 1 of the JSON state files. They contain no domain types, so that changing a domain
+// type cannot change a file format. A release rejects any other version, so a higher one would break rollbacks: add
+// only optional fields, and never change the meaning of an existing one. testdata holds the files of every release.
 type (
 	claimRecord struct {
 		UID    string `json:"UID"`
@@ -50,8 +50,8 @@ type (
 	}
 )
 
-// newMeshRecord converts nodes by type conversion, which stops compiling when overlay.Node changes. Whoever changes it must then
-// decide what is stored and how older files are read.
+// newMeshRecord returns the stored form of c. It uses a type conversion for nodes, so that a change to overlay.Node
+// fails to compile until its author has decided what to store and how to read older files.
 func newMeshRecord(c overlay.Cache) meshRecord {
 	r := meshRecord{GossipKeys: c.GossipKeys, ServerPorts: c.ServerPorts}
 	for _, n := range c.Nodes {
@@ -60,8 +60,9 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 	return r
 }
 
-// cache reads both layouts of version 1. The first has no Requested, and its PodCIDRs are the Node's unchecked spec.podCIDRs, which
-// must still pass overlay.Grant. In the second, PodCIDRs are the granted subset of Requested.
+// toCache converts either layout of version 1. The older one has no Requested, and its PodCIDRs are the Node's
+// unchecked spec.podCIDRs, which must still pass overlay.Grant. In the newer one, PodCIDRs are the granted subset of
+// Requested.
 func (r meshRecord) cache() overlay.Cache {
 	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts}
 	for _, n := range r.Nodes {

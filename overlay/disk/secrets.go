@@ -9,7 +9,7 @@ import (
 
 const secretsFile = "preshared"
 
-// LoadSecrets returns the preshared keys that were agreed on; none yet is no error.
+// LoadSecrets returns the stored preshared keys, or nil if there are none.
 func (f Folder) LoadSecrets() ([]preshared.Secret, error) {
 	var all []presharedRecord
 	err := f.load(secretsFile, &all)
@@ -22,7 +22,7 @@ func (f Folder) LoadSecrets() ([]preshared.Secret, error) {
 	return out, err
 }
 
-// SaveSecrets keeps the preshared keys.
+// SaveSecrets replaces the stored preshared keys.
 func (f Folder) SaveSecrets(all []preshared.Secret) error {
 	out := make([]presharedRecord, 0, len(all))
 	for _, s := range all {

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// Signer is this node's signing key. It does not show itself.
+// Signer is this node's Ed25519 signing key. It is redacted in logs and formatted output.
 type Signer struct{ seed [ed25519.SeedSize]byte }
 
 const (
@@ -22,7 +22,7 @@ const (
 	hidden     = "(signing key)"
 )
 
-// Format answers every verb.
+// Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb.
 func (Signer) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
 
 // LogValue keeps the key out of structured logs.
@@ -30,19 +30,18 @@ func (Signer) LogValue() slog.Value { return slog.StringValue(hidden) }
 
 func (s Signer) private() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(s.seed[:]) }
 
-// Public returns the public half.
+// Public returns the public key.
 func (s Signer) Public() claim.SigningKey {
 	return claim.SigningKey(s.private().Public().(ed25519.PublicKey))
 }
 
-// Sign signs a message.
+// Sign returns the Ed25519 signature of message.
 func (s Signer) Sign(message []byte) claim.Signature {
 	return claim.Signature(ed25519.Sign(s.private(), message))
 }
 
-// LoadSigner returns the signing key, and makes it at first start. A file that
-// cannot be read is an error: nodes that have heard this one under its
-// key take no other until an administrator accepts it.
+// LoadSigner returns the signing key, and generates one if the file does not exist. An unreadable file is an error and
+// is not replaced, because peers that have pinned the old key reject a new one until an administrator accepts it.
 func (f Folder) LoadSigner() (Signer, error) {
 	file := f.File(signerFile)
 	text, err := file.Read()
@@ -54,7 +53,7 @@ func (f Folder) LoadSigner() (Signer, error) {
 	}
 	seed, err := base64.StdEncoding.Strict().DecodeString(strings.TrimSpace(string(text)))
 	if err != nil || len(seed) != ed25519.SeedSize || [ed25519.SeedSize]byte(seed) == [ed25519.SeedSize]byte{} {
-		// The cause would quote the file.
+		// Omit the decoding error, so that nothing about the file's contents leaks.
 		return Signer{}, fmt.Errorf("read signing key: %s must contain %d base64-encoded bytes", file, ed25519.SeedSize)
 	}
 	return Signer{seed: [ed25519.SeedSize]byte(seed)}, nil
