@@ -13,11 +13,11 @@ import (
 // cloned disk. It reports whether they were. The evidence is the stored claim, whose signatures cover the node's name.
 // Without a readable claim nothing is removed: new keys would disconnect a node that its peers already know.
 func (f Folder) DiscardIfCloned(node, keyFile string) (bool, error) {
-	if !f.claimedByOther(node) {
+	if !f.hasForeignClaim(node) {
 		return false, nil
 	}
 	// Remove the claim last, so that the next start detects and finishes an interrupted removal.
-	for _, name := range []string{signerFile, keyFile, secretsFile, cacheFile, ownFile} {
+	for _, name := range []string{signerFile, keyFile, secretsFile, cacheFile, claimFile} {
 		if err := os.Remove(f.File(name).String()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return true, fmt.Errorf("discard the state of another node: %w", err)
 		}
@@ -25,7 +25,7 @@ func (f Folder) DiscardIfCloned(node, keyFile string) (bool, error) {
 	return true, nil
 }
 
-func (f Folder) claimedByOther(node string) bool {
+func (f Folder) hasForeignClaim(node string) bool {
 	own, err := f.LoadOwn()
 	if err != nil {
 		return false

@@ -34,15 +34,15 @@ var ErrRefused = errors.New("refused")
 
 // The format version and names of the state files. schema.go defines their contents.
 const (
-	version   = 1
-	ownFile   = "claim"
-	cacheFile = "mesh"
+	formatVersion = 1
+	claimFile     = "claim"
+	cacheFile     = "mesh"
 )
 
 // LoadOwn returns this node's last saved claim, or the zero value if there is none.
 func (f Folder) LoadOwn() (claim.Own, error) {
 	var r claimRecord
-	if err := f.load(ownFile, &r); err != nil {
+	if err := f.load(claimFile, &r); err != nil {
 		return claim.Own{}, err
 	}
 	return claim.Own(r), nil
@@ -50,7 +50,7 @@ func (f Folder) LoadOwn() (claim.Own, error) {
 
 // SaveOwn stores this node's claim. Call it before advertising the claim, so that an epoch is never reused after a
 // crash.
-func (f Folder) SaveOwn(own claim.Own) error { return f.save(ownFile, claimRecord(own)) }
+func (f Folder) SaveOwn(own claim.Own) error { return f.save(claimFile, claimRecord(own)) }
 
 // LoadCache returns the cached mesh state, or the zero value if there is none.
 func (f Folder) LoadCache() (overlay.Cache, error) {
@@ -58,20 +58,20 @@ func (f Folder) LoadCache() (overlay.Cache, error) {
 	if err := f.load(cacheFile, &r); err != nil {
 		return overlay.Cache{}, err
 	}
-	return r.cache(), nil
+	return r.toCache(), nil
 }
 
 // SaveCache stores the state that the agent needs to rebuild the mesh while the API server is unavailable.
 func (f Folder) SaveCache(c overlay.Cache) error { return f.save(cacheFile, newMeshRecord(c)) }
 
-func header(name string, body []byte) []byte {
-	return fmt.Appendf(nil, "kith %s %d %x\n", name, version, sha256.Sum256(body))
+func fileHeader(name string, body []byte) []byte {
+	return fmt.Appendf(nil, "kith %s %d %x\n", name, formatVersion, sha256.Sum256(body))
 }
 
 func (f Folder) save(name string, v any) error {
 	body, err := json.Marshal(v)
 	if err == nil {
-		err = f.File(name).Write(append(header(name, body), body...))
+		err = f.File(name).Write(append(fileHeader(name, body), body...))
 	}
 	if err != nil {
 		return fmt.Errorf("save state file %s: %w", name, err)
@@ -89,10 +89,10 @@ func (f Folder) load(name string, v any) error {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
 	first, body, _ := bytes.Cut(text, []byte("\n"))
-	if want := fmt.Appendf(nil, "kith %s %d ", name, version); !bytes.HasPrefix(first, want) {
+	if want := fmt.Appendf(nil, "kith %s %d ", name, formatVersion); !bytes.HasPrefix(first, want) {
 		return fmt.Errorf("%s %w: it does not begin with %q", file, ErrRefused, want)
 	}
-	if !bytes.Equal(append(first, '\n'), header(name, body)) {
+	if !bytes.Equal(append(first, '\n'), fileHeader(name, body)) {
 		return fmt.Errorf("%s %w: checksum mismatch: the file was truncated or modified", file, ErrRefused)
 	}
 	if err := json.Unmarshal(body, v); err != nil {

@@ -21,7 +21,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-func cache() overlay.Cache {
+func sampleCache() overlay.Cache {
 	return overlay.Cache{
 		Nodes: []overlay.Node{{
 			Name: "a", UID: "1", Created: time.Unix(100, 0).UTC(), Requested: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")},
@@ -31,7 +31,7 @@ func cache() overlay.Cache {
 	}
 }
 
-func TestCacheIsKept(t *testing.T) {
+func TestCacheAndClaimRoundTrip(t *testing.T) {
 	f := Folder(filepath.Join(t.TempDir(), "state"))
 	if m, err := f.LoadCache(); err != nil || len(m.Nodes) != 0 {
 		t.Errorf("before the first: %v, %v", m, err)
@@ -40,12 +40,12 @@ func TestCacheIsKept(t *testing.T) {
 		t.Errorf("before the first: %v, %v", own, err)
 	}
 	for range 2 {
-		if err := errors.Join(f.SaveCache(cache()), f.SaveOwn(claim.Own{UID: "1", Sealed: []byte{9}})); err != nil {
+		if err := errors.Join(f.SaveCache(sampleCache()), f.SaveOwn(claim.Own{UID: "1", Sealed: []byte{9}})); err != nil {
 			t.Fatal(err)
 		}
 	}
 	m, err := f.LoadCache()
-	if diff := cmp.Diff(cache(), m, cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" || err != nil {
+	if diff := cmp.Diff(sampleCache(), m, cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{})); diff != "" || err != nil {
 		t.Errorf("%s (%v)", diff, err)
 	}
 	if own, err := f.LoadOwn(); err != nil || own.UID != "1" || !bytes.Equal(own.Sealed, []byte{9}) {
@@ -64,19 +64,19 @@ func TestCacheIsKept(t *testing.T) {
 
 // TestCorruptFileIsRejected checks that a file that is truncated or modified at any offset, or replaced by another, is
 // rejected entirely, with an error that names it.
-func TestTornFileIsRefused(t *testing.T) {
+func TestCorruptFileIsRejected(t *testing.T) {
 	f := Folder(t.TempDir())
 	path := filepath.Join(string(f), cacheFile)
-	if err := errors.Join(f.SaveCache(cache()), f.SaveOwn(claim.Own{UID: "1"})); err != nil {
+	if err := errors.Join(f.SaveCache(sampleCache()), f.SaveOwn(claim.Own{UID: "1"})); err != nil {
 		t.Fatal(err)
 	}
 	good, _ := os.ReadFile(path)
-	own, _ := os.ReadFile(filepath.Join(string(f), ownFile))
+	own, _ := os.ReadFile(filepath.Join(string(f), claimFile))
 	bad := [][]byte{own, []byte("kith mesh 2 x\n{}"), append(bytes.Clone(good), '\n'), []byte("\n")}
 	for i := range good {
-		bent := bytes.Clone(good)
-		bent[i] ^= 1
-		bad = append(bad, good[:i], bent)
+		flipped := bytes.Clone(good)
+		flipped[i] ^= 1
+		bad = append(bad, good[:i], flipped)
 	}
 	for _, text := range bad {
 		if err := os.WriteFile(path, text, 0o600); err != nil {
@@ -89,7 +89,7 @@ func TestTornFileIsRefused(t *testing.T) {
 	}
 }
 
-func TestSignerIsMadeOnceAndKept(t *testing.T) {
+func TestLoadSignerGeneratesKeyOnce(t *testing.T) {
 	f := Folder(filepath.Join(t.TempDir(), "state"))
 	first, err := f.LoadSigner()
 	if err != nil {
@@ -122,7 +122,7 @@ func TestSignerIsMadeOnceAndKept(t *testing.T) {
 	}
 }
 
-func TestSignerDoesNotShowItself(t *testing.T) {
+func TestSignerIsRedactedInLogs(t *testing.T) {
 	s, err := Folder(t.TempDir()).LoadSigner()
 	if err != nil {
 		t.Fatal(err)
@@ -140,13 +140,13 @@ func TestSignerDoesNotShowItself(t *testing.T) {
 
 // TestRepeatedWriteErrorsAreIdentical checks that a repeated write failure returns the same text, so that callers can
 // log it once, and leaves no temporary file.
-func TestErrorsOfACauseAreOne(t *testing.T) {
+func TestRepeatedWriteErrorsAreIdentical(t *testing.T) {
 	f := Folder(t.TempDir())
 	path := filepath.Join(string(f), cacheFile)
 	if err := os.MkdirAll(filepath.Join(path, "full"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	first, second := f.SaveCache(cache()), f.SaveCache(cache())
+	first, second := f.SaveCache(sampleCache()), f.SaveCache(sampleCache())
 	if first == nil || second == nil || first.Error() != second.Error() || !strings.Contains(first.Error(), path+":") {
 		t.Errorf("errors %v and %v", first, second)
 	}
@@ -157,13 +157,13 @@ func TestErrorsOfACauseAreOne(t *testing.T) {
 
 // TestSweepRemovesOnlyTempFiles checks that Sweep removes the temporary files left by a crash, which may contain keys,
 // and nothing else.
-func TestUnfinishedFilesAreSwept(t *testing.T) {
+func TestSweepRemovesOnlyTempFiles(t *testing.T) {
 	f := Folder(t.TempDir())
-	if err := errors.Join(f.SaveCache(cache()), f.SaveOwn(claim.Own{UID: "1"}), os.Mkdir(filepath.Join(string(f), "ipam.tmp-1"), 0o700)); err != nil {
+	if err := errors.Join(f.SaveCache(sampleCache()), f.SaveOwn(claim.Own{UID: "1"}), os.Mkdir(filepath.Join(string(f), "ipam.tmp-1"), 0o700)); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"wireguard.keys", "preshared", cacheFile} {
-		tmp, err := os.CreateTemp(string(f), name+unfinished)
+		tmp, err := os.CreateTemp(string(f), name+tempSuffix)
 		if err == nil {
 			_, err = tmp.WriteString("secret")
 		}

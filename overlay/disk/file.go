@@ -16,14 +16,14 @@ type File string
 // File returns the file with the given name in the state directory.
 func (f Folder) File(name string) File { return File(filepath.Join(string(f), name)) }
 
-const unfinished = ".tmp-"
+const tempSuffix = ".tmp-"
 
 // Sweep removes temporary files left by a crash, because they may contain keys. It must not run concurrently with a
 // write.
 func (f Folder) Sweep() error {
 	entries, err := os.ReadDir(string(f))
 	for _, e := range entries {
-		if e.Type().IsRegular() && strings.Contains(e.Name(), unfinished) {
+		if e.Type().IsRegular() && strings.Contains(e.Name(), tempSuffix) {
 			err = errors.Join(err, os.Remove(filepath.Join(string(f), e.Name())))
 		}
 	}
@@ -59,32 +59,32 @@ func (f File) Write(data []byte) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	if err := f.swap(dir, data); err != nil {
+	if err := f.writeAndRename(dir, data); err != nil {
 		return err
 	}
-	folder, err := os.Open(dir)
+	dirFile, err := os.Open(dir)
 	if err != nil {
 		return err
 	}
-	return errors.Join(folder.Sync(), folder.Close())
+	return errors.Join(dirFile.Sync(), dirFile.Close())
 }
 
 // writeAndRename writes data to a temporary file in dir and renames it to f. Errors name f rather than the random
 // temporary path, so that a repeated failure always has the same text.
-func (f File) swap(dir string, data []byte) error {
-	tmp, err := os.CreateTemp(dir, filepath.Base(string(f))+unfinished)
+func (f File) writeAndRename(dir string, data []byte) error {
+	tmp, err := os.CreateTemp(dir, filepath.Base(string(f))+tempSuffix)
 	if err != nil {
-		return f.named(err)
+		return f.withFinalPath(err)
 	}
 	defer os.Remove(tmp.Name())
 	_, err = tmp.Write(data)
 	if err = errors.Join(err, tmp.Sync(), tmp.Close()); err != nil {
-		return f.named(err)
+		return f.withFinalPath(err)
 	}
-	return f.named(os.Rename(tmp.Name(), string(f)))
+	return f.withFinalPath(os.Rename(tmp.Name(), string(f)))
 }
 
-func (f File) named(err error) error {
+func (f File) withFinalPath(err error) error {
 	var path *fs.PathError
 	var link *os.LinkError
 	switch {

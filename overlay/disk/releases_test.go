@@ -19,8 +19,8 @@ import (
 // releases returns the directories of testdata, oldest first. A rollback is supported to all but the first.
 func releases() []string { return []string{"81b3b15", "75ce8d8", "c242c0ec"} }
 
-// state is the decoded content of a state directory.
-type state struct {
+// decodedState is the decoded content of a state directory.
+type decodedState struct {
 	keys    *wireguard.Keyring
 	signer  disk.Signer
 	own     claim.Own
@@ -28,7 +28,7 @@ type state struct {
 	secrets []preshared.Secret
 }
 
-func fixture(t *testing.T, release string) disk.Folder {
+func copyReleaseState(t *testing.T, release string) disk.Folder {
 	t.Helper()
 	dir := t.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(filepath.Join("testdata", release))); err != nil {
@@ -37,7 +37,7 @@ func fixture(t *testing.T, release string) disk.Folder {
 	return disk.Folder(dir)
 }
 
-func load(t *testing.T, f disk.Folder) (s state) {
+func loadState(t *testing.T, f disk.Folder) (s decodedState) {
 	t.Helper()
 	var errs [5]error
 	s.keys, errs[0] = wireguard.LoadKeys(f.File(wireguard.KeyFile))
@@ -56,7 +56,7 @@ func load(t *testing.T, f disk.Folder) (s state) {
 func TestReleasedStateRestoresTheMesh(t *testing.T) {
 	for _, release := range releases() {
 		t.Run(release, func(t *testing.T) {
-			s := load(t, fixture(t, release))
+			s := loadState(t, copyReleaseState(t, release))
 			public, generation := s.keys.Public()
 			signed, err := claim.Parse(s.own.Sealed)
 			if err != nil {
@@ -97,8 +97,8 @@ func TestStateSurvivesARollback(t *testing.T) {
 }
 
 func checkRewrittenState(t *testing.T, release string) {
-	f := fixture(t, release)
-	s := load(t, f)
+	f := copyReleaseState(t, release)
+	s := loadState(t, f)
 	claims := claim.NewStore(7950)
 	claims.SetNodes(overlay.Claimants(s.cache.Nodes))
 	own := claims.Claims()[0]
@@ -108,7 +108,7 @@ func checkRewrittenState(t *testing.T, release string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	released := fixture(t, release)
+	released := copyReleaseState(t, release)
 	for _, name := range []string{"claim", "mesh", "preshared", wireguard.KeyFile} {
 		want, _ := released.File(name).Read()
 		if got, err := f.File(name).Read(); err != nil || !bytes.Equal(got, want) {
@@ -136,7 +136,7 @@ func TestOnlyClonedStateIsDiscarded(t *testing.T) {
 		"interrupted discard": {"n3", without("signing.key"), true},
 	} {
 		for _, release := range releases() {
-			f := fixture(t, release)
+			f := copyReleaseState(t, release)
 			if err := c.damage(f); err != nil {
 				t.Fatal(err)
 			}

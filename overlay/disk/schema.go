@@ -63,7 +63,7 @@ func newMeshRecord(c overlay.Cache) meshRecord {
 // toCache converts either layout of version 1. The older one has no Requested, and its PodCIDRs are the Node's
 // unchecked spec.podCIDRs, which must still pass overlay.Grant. In the newer one, PodCIDRs are the granted subset of
 // Requested.
-func (r meshRecord) cache() overlay.Cache {
+func (r meshRecord) toCache() overlay.Cache {
 	c := overlay.Cache{GossipKeys: r.GossipKeys, ServerPorts: r.ServerPorts}
 	for _, n := range r.Nodes {
 		if n.Requested == nil {

@@ -18,26 +18,26 @@ import (
 type Signer struct{ seed [ed25519.SeedSize]byte }
 
 const (
-	signerFile = "signing.key"
-	hidden     = "(signing key)"
+	signerFile  = "signing.key"
+	redactedKey = "(signing key)"
 )
 
 // Format implements [fmt.Formatter]. It prints a placeholder instead of the key for every verb.
-func (Signer) Format(s fmt.State, _ rune) { io.WriteString(s, hidden) }
+func (Signer) Format(s fmt.State, _ rune) { io.WriteString(s, redactedKey) }
 
 // LogValue keeps the key out of structured logs.
-func (Signer) LogValue() slog.Value { return slog.StringValue(hidden) }
+func (Signer) LogValue() slog.Value { return slog.StringValue(redactedKey) }
 
-func (s Signer) private() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(s.seed[:]) }
+func (s Signer) privateKey() ed25519.PrivateKey { return ed25519.NewKeyFromSeed(s.seed[:]) }
 
 // Public returns the public key.
 func (s Signer) Public() claim.SigningKey {
-	return claim.SigningKey(s.private().Public().(ed25519.PublicKey))
+	return claim.SigningKey(s.privateKey().Public().(ed25519.PublicKey))
 }
 
 // Sign returns the Ed25519 signature of message.
 func (s Signer) Sign(message []byte) claim.Signature {
-	return claim.Signature(ed25519.Sign(s.private(), message))
+	return claim.Signature(ed25519.Sign(s.privateKey(), message))
 }
 
 // LoadSigner returns the signing key, and generates one if the file does not exist. An unreadable file is an error and
@@ -46,7 +46,7 @@ func (f Folder) LoadSigner() (Signer, error) {
 	file := f.File(signerFile)
 	text, err := file.Read()
 	if errors.Is(err, fs.ErrNotExist) {
-		return makeSigner(file)
+		return generateSigner(file)
 	}
 	if err != nil {
 		return Signer{}, fmt.Errorf("read signing key: %w", err)
@@ -59,7 +59,7 @@ func (f Folder) LoadSigner() (Signer, error) {
 	return Signer{seed: [ed25519.SeedSize]byte(seed)}, nil
 }
 
-func makeSigner(file File) (Signer, error) {
+func generateSigner(file File) (Signer, error) {
 	var s Signer
 	rand.Read(s.seed[:])
 	if err := file.Write([]byte(base64.StdEncoding.EncodeToString(s.seed[:]) + "\n")); err != nil {

@@ -133,8 +133,8 @@ func inNews() []mutant {
 	return []mutant{
 		{
 			name: "a torn file is believed", file: "overlay/disk/disk.go",
-			right: "if !bytes.Equal(append(first, '\\n'), header(name, body)) {", wrong: "if false {",
-			pkg: "./overlay/disk", test: "TestTornFileIsRefused",
+			right: "if !bytes.Equal(append(first, '\\n'), fileHeader(name, body)) {", wrong: "if false {",
+			pkg: "./overlay/disk", test: "TestCorruptFileIsRejected",
 		},
 		{
 			name: "gossip in clear", file: "overlay/gossip/gossip.go",
