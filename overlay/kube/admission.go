@@ -16,26 +16,29 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// AdmissionCheck tries, without effect, what the admission policy must refuse: to annotate another Node. All trust in
-// the mesh rests on that refusal. What it cannot try, since it concerns others than agents, it compares with what is shipped.
+// AdmissionCheck verifies that admission control restricts each agent to its own Node, on which all trust in the mesh
+// depends. It tries to annotate another Node in a dry run, which must be denied. It cannot test restrictions on other
+// clients that way, so it also compares the installed admission policies with the shipped ones.
 type AdmissionCheck struct {
 	nodes   *Nodes
 	shipped []admission
 
 	mu      sync.Mutex
-	problem string   // with what was tried
-	weak    []string // problems with what was compared
+	problem string   // set if the dry run was allowed
+	weak    []string // installed policies that are missing or weaker than the shipped ones
 }
 
 const (
 	admissionEvery = time.Hour
 	unguarded      = "the API server does not restrict agents to their own Node: any node can impersonate any other. " +
 		"It needs the ValidatingAdmissionPolicy kith-node of Kith's manifest, and Kubernetes 1.30 or newer"
-	// A dry run changes nothing; were it to, nobody would read this.
+	// admissionPatch is sent only as a dry run. Nothing reads the annotation, so it would be harmless even if it were
+	// stored.
 	admissionPatch = `{"metadata":{"annotations":{"kith.network/admission-check":"1"}}}`
 )
 
-// NewAdmissionCheck prepares the check; Run does it. shipped are the policies and their bindings, as YAML documents.
+// NewAdmissionCheck returns a check that starts with Run. shipped contains the expected admission policies and their
+// bindings as YAML documents.
 func NewAdmissionCheck(nodes *Nodes, shipped string) (*AdmissionCheck, error) {
 	policies, err := parseAdmissions(shipped)
 	if err != nil {
@@ -44,7 +47,7 @@ func NewAdmissionCheck(nodes *Nodes, shipped string) (*AdmissionCheck, error) {
 	return &AdmissionCheck{nodes: nodes, shipped: policies}, nil
 }
 
-// Problems says what is wrong, as far as is known.
+// Problems returns the problems found by the latest completed checks.
 func (c *AdmissionCheck) Problems() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -54,7 +57,7 @@ func (c *AdmissionCheck) Problems() []string {
 	return append([]string{c.problem}, c.weak...)
 }
 
-// Run checks now and then, until ctx ends.
+// Run checks at startup and then hourly, until ctx is canceled.
 func (c *AdmissionCheck) Run(ctx context.Context) error {
 	var both sync.WaitGroup
 	both.Go(func() { c.repeat(ctx, c.compare) })
@@ -67,7 +70,7 @@ func (c *AdmissionCheck) Run(ctx context.Context) error {
 	return nil
 }
 
-// repeat checks every hour, and again soon where there was no answer.
+// runPeriodically calls check every hour, and sooner after an error.
 func (c *AdmissionCheck) repeat(ctx context.Context, check func(context.Context) error) {
 	for {
 		wait := admissionEvery
@@ -83,7 +86,8 @@ func (c *AdmissionCheck) repeat(ctx context.Context, check func(context.Context)
 	}
 }
 
-// compare compares the policies that the API server has with those that are shipped. Without an answer, what was known stays.
+// comparePolicies compares the installed admission policies with the shipped ones. On error it keeps the previous
+// result.
 func (c *AdmissionCheck) compare(ctx context.Context) error {
 	var weak []string
 	for _, want := range c.shipped {
@@ -104,7 +108,8 @@ func (c *AdmissionCheck) compare(ctx context.Context) error {
 	return nil
 }
 
-// annotateAnother tries to annotate any Node but this one's. Without an answer, what was known stays.
+// tryAnnotateOtherNode tries to annotate another Node in a dry run, and records a problem if that is allowed. On error
+// it keeps the previous result.
 func (c *AdmissionCheck) annotateAnother(ctx context.Context) error {
 	nodes := c.nodes.List()
 	i := slices.IndexFunc(nodes, func(n overlay.Node) bool { return n.Name != c.nodes.self })

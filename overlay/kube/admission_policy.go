@@ -14,13 +14,13 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// admission is a policy with its binding, as shipped.
+// admissionPolicy is a shipped ValidatingAdmissionPolicy and its binding.
 type admission struct {
 	policy  admission1.ValidatingAdmissionPolicy
 	binding admission1.ValidatingAdmissionPolicyBinding
 }
 
-// risk is what can be done without a policy.
+// riskIfMissing describes the attack that the policy prevents.
 func (a admission) risk() string {
 	return map[string]string{
 		"kith-node":        "an agent can impersonate any other node",
@@ -32,7 +32,7 @@ func (a admission) risk() string {
 
 const admissionFix = "apply Kith's manifest (kith.yaml, or the chart) again; the policies need Kubernetes 1.30 or newer"
 
-// parseAdmissions reads policies and bindings of the same names from YAML documents.
+// parseAdmissionPolicies parses YAML documents, and pairs each policy with the binding of the same name.
 func parseAdmissions(text string) ([]admission, error) {
 	var all []admission
 	bindings := map[string]admission1.ValidatingAdmissionPolicyBinding{}
@@ -61,7 +61,8 @@ func parseAdmissions(text string) ([]admission, error) {
 	return all, nil
 }
 
-// problem says what is wrong with what the API server has of a policy; nothing: it holds what it should.
+// checkInstalled describes how the installed policy is missing, unreadable or weaker than a. It returns "" if there is
+// no problem.
 func (a admission) problem(ctx context.Context, client kubernetes.Interface) (string, error) {
 	name, api := a.policy.Name, client.AdmissionregistrationV1()
 	var weak []string
@@ -87,7 +88,7 @@ func (a admission) problem(ctx context.Context, client kubernetes.Interface) (st
 	return "", nil
 }
 
-// weakPolicy names the parts of a policy by which it holds less than was wanted. That it refuses more is its owner's wish.
+// weakenedPolicyFields returns the fields in which got is less strict than want. A stricter policy is accepted.
 func weakPolicy(want, got admission1.ValidatingAdmissionPolicySpec) []string {
 	var weak []string
 	report := func(part string, differs bool) {
@@ -114,7 +115,7 @@ func weakBinding(name string, got admission1.ValidatingAdmissionPolicyBindingSpe
 	return nil
 }
 
-// matchesAll reports whether nothing is left out of what the rules name, in any version that they have.
+// excludesNothing reports whether m matches every object that its resource rules name, in every API version.
 func matchesAll(m *admission1.MatchResources) bool {
 	everything := func(s *metav1.LabelSelector) bool {
 		return s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0
@@ -123,7 +124,8 @@ func matchesAll(m *admission1.MatchResources) bool {
 		(m.MatchPolicy == nil || *m.MatchPolicy == admission1.Equivalent)
 }
 
-// containsRules leaves out what the API server fills in: the scope of all.
+// containsRules reports whether got includes every rule of want. An unset scope counts as "*", the API server's
+// default.
 func containsRules(got, want []admission1.NamedRuleWithOperations) bool {
 	all := admission1.AllScopes
 	scoped := func(rules []admission1.NamedRuleWithOperations) []admission1.NamedRuleWithOperations {
@@ -146,7 +148,7 @@ func expressions(all []admission1.Validation) []string {
 	return out
 }
 
-// within reports whether all of some are among others.
+// isSubset reports whether every element of subset is deeply equal to an element of superset.
 func within[T any](some, others []T) bool {
 	for i := range some {
 		if !slices.ContainsFunc(others, func(o T) bool { return reflect.DeepEqual(o, some[i]) }) {

@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/deploy"
 )
 
-// TestMissingAdmissionPolicyIsTold holds that an API server which lets an agent annotate another Node is logged as an error
-// and reported as a problem, one that does not is no problem, and one that does not answer changes nothing.
+// TestAllowedDryRunIsReported checks that being allowed to annotate another Node is logged and reported as a problem,
+// that a denial clears the problem, and that other errors keep the previous result.
 func TestMissingAdmissionPolicyIsTold(t *testing.T) {
 	client := fake.NewClientset()
 	var answer error
@@ -62,12 +62,13 @@ func TestMissingAdmissionPolicyIsTold(t *testing.T) {
 	}
 }
 
-// checking compares with what is shipped.
+// newPolicyCheck returns an AdmissionCheck that compares the policies in client with shipped.
 func checking(client kubernetes.Interface, shipped []admission) *AdmissionCheck {
 	return &AdmissionCheck{nodes: &Nodes{client: client, log: slog.New(slog.DiscardHandler)}, shipped: shipped}
 }
 
-// shippedObjects are the policies as an API server shows them, with what it fills in.
+// shippedObjects returns the shipped policies and bindings as the API server would return them, with defaults filled
+// in.
 func shippedObjects(t *testing.T) (policies map[string]*admission1.ValidatingAdmissionPolicy, bindings map[string]*admission1.ValidatingAdmissionPolicyBinding, shipped []admission) {
 	t.Helper()
 	shipped, err := parseAdmissions(deploy.AdmissionPolicies("kith-system"))
@@ -88,8 +89,8 @@ func shippedObjects(t *testing.T) (policies map[string]*admission1.ValidatingAdm
 	return policies, bindings, shipped
 }
 
-// TestWeakAdmissionPolicyIsNamed holds that a policy about others than agents that is missing, or holds less than the one
-// that is shipped, is a problem that names it with the fix, and that one which refuses more is none.
+// TestWeakenedAdmissionPolicyIsReported checks that a missing or weakened policy is reported with its name and the
+// remedy, and that a stricter policy is accepted.
 func TestWeakAdmissionPolicyIsNamed(t *testing.T) {
 	type (
 		policy  = admission1.ValidatingAdmissionPolicy
@@ -160,8 +161,8 @@ func TestWeakAdmissionPolicyIsNamed(t *testing.T) {
 	}
 }
 
-// TestAdmissionPoliciesAreAskedFor holds that an API server which does not answer changes nothing, that one which does not
-// show its policies is named, and that the agents' role lets them look at every policy that is shipped.
+// TestUnreadableAdmissionPoliciesAreReported checks that a Forbidden response is reported for each policy, that other
+// errors keep the previous result, and that the agents' RBAC role names every shipped policy.
 func TestAdmissionPoliciesAreAskedFor(t *testing.T) {
 	_, _, shipped := shippedObjects(t)
 	client := fake.NewClientset()
@@ -189,8 +190,8 @@ func TestAdmissionPoliciesAreAskedFor(t *testing.T) {
 	}
 }
 
-// TestPoliciesNameTheAgentsNamespace: what agents in another namespace look for is what the chart installs there, and what was
-// installed for another namespace is a problem: it would not know the agents.
+// TestAdmissionPoliciesUseAgentNamespace checks that the expected policies refer to the agents' namespace, and that
+// policies installed for another namespace count as weakened, because they would not match the agents.
 func TestPoliciesNameTheAgentsNamespace(t *testing.T) {
 	text := deploy.AdmissionPolicies("network")
 	if strings.Contains(text, "{{") || strings.Contains(text, "kith-system") || !strings.Contains(text, "system:serviceaccount:network:kith") {

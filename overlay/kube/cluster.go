@@ -17,15 +17,15 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// The objects that ReadCluster reads besides ServiceCIDRs: the chart's roles name them.
+// The ConfigMap and EndpointSlice that ReadCluster reads. The Helm chart's RBAC roles grant access to them by name.
 const (
 	kubeadmNamespace = "kube-system"
 	kubeadmConfig    = "kubeadm-config"
 	serverSlice      = "kubernetes"
 )
 
-// ReadCluster asks for the cluster's address ranges. What is not there, or may not be read, is left out: only an API server
-// that does not answer is an error.
+// ReadCluster returns the cluster's pod ranges, Service ranges and API server endpoints. It skips objects that do not
+// exist or that the agent may not read, and returns any other API error.
 func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.ClusterAddresses, error) {
 	var c overlay.ClusterAddresses
 	ranges, err := client.NetworkingV1().ServiceCIDRs().List(ctx, metav1.ListOptions{})
@@ -63,7 +63,7 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 	return c, nil
 }
 
-// unlessAbsent drops the errors of an API server that has no such object, or does not show it.
+// ignoreMissingOrForbidden returns nil for a NotFound or Forbidden error, and err otherwise.
 func unlessAbsent(err error) error {
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		return nil
@@ -71,7 +71,7 @@ func unlessAbsent(err error) error {
 	return err
 }
 
-// kubeadmRanges reads kubeadm's ClusterConfiguration (kubeadm.k8s.io, all versions).
+// kubeadmRanges returns the pod and Service subnets in kubeadm's ClusterConfiguration (any version of kubeadm.k8s.io).
 func kubeadmRanges(config *corev1.ConfigMap) (pods, services []netip.Prefix) {
 	var c struct {
 		Networking struct {
@@ -85,7 +85,7 @@ func kubeadmRanges(config *corev1.ConfigMap) (pods, services []netip.Prefix) {
 	return prefixes(strings.Split(c.Networking.PodSubnet, ",")...), prefixes(strings.Split(c.Networking.ServiceSubnet, ",")...)
 }
 
-// prefixes leaves out what is none.
+// parsePrefixes returns the valid CIDRs among its arguments, masked and sorted.
 func prefixes(all ...string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, s := range all {

@@ -25,7 +25,8 @@ networking:
   serviceSubnet: 10.96.0.0/16,fd00:10:96::/112
 `
 
-// TestReadCluster: ranges come from ServiceCIDRs and from kubeadm, once each, and servers from the Service's EndpointSlice.
+// TestReadClusterMergesAddressSources checks that ranges come from ServiceCIDRs and kubeadm without duplicates, and API
+// server IPs from the EndpointSlice of the kubernetes Service.
 func TestReadCluster(t *testing.T) {
 	config := &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kubeadm-config"},
@@ -58,8 +59,8 @@ func TestReadCluster(t *testing.T) {
 	}
 }
 
-// TestReadClusterWithoutObjects: what an older or another distribution does not have, or an administrator does not show,
-// binds nobody; an API server that does not answer is an error.
+// TestReadClusterSkipsMissingObjects checks that missing or forbidden objects yield no ranges and no error, and that
+// other API errors are returned.
 func TestReadClusterWithoutObjects(t *testing.T) {
 	answer := error(nil)
 	client := fake.NewClientset()

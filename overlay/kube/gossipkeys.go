@@ -31,12 +31,13 @@ const (
 	maxGossipKeys   = 8
 )
 
-// acceptedPrefix begins the names of the Secret's entries that say which new signing keys an administrator accepts; the
-// node's name follows. They are here, and not on Nodes, because who may patch Nodes may not write this Secret.
+// acceptedKeyPrefix, followed by a node name, names a Secret entry in which an administrator accepts that node's new
+// signing key. The entries are in the Secret and not on Nodes, so that permission to patch Nodes is not enough to write
+// them.
 const acceptedPrefix = "node."
 
-// GossipKeys follows the Secret with the keys that encrypt the cluster's gossip. A node sends with the first one, and reads what
-// is encrypted with any of them. What cannot be read changes nothing.
+// GossipKeys watches the Secret that holds the gossip encryption keys. A node encrypts with the first key and decrypts
+// with any of them. If the Secret's keys are malformed, the previous keys stay in use.
 type GossipKeys struct {
 	log       *slog.Logger
 	client    kubernetes.Interface
@@ -49,13 +50,13 @@ type GossipKeys struct {
 	problem string
 }
 
-// NewGossipKeys prepares the watch; Run starts it. Until the Secret is read, the keys are those that the node remembers. accept
-// is called with the signing keys that administrators accept, by node, each time the Secret is read.
+// NewGossipKeys returns a watcher that starts with Run. It serves the cached keys until it has read the Secret. Each
+// time it reads the Secret, it calls accept with the signing keys that administrators have accepted, by node name.
 func NewGossipKeys(log *slog.Logger, client kubernetes.Interface, namespace string, remembered [][]byte, accept func(map[string]claim.Acceptance)) *GossipKeys {
 	return &GossipKeys{log: log, client: client, namespace: namespace, keys: remembered, accept: accept}
 }
 
-// Keys returns the keys, or an error that says why they are not known yet.
+// Keys returns the gossip keys, or an error that explains why they are not known yet.
 func (g *GossipKeys) Keys() ([][]byte, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -65,7 +66,7 @@ func (g *GossipKeys) Keys() ([][]byte, error) {
 	return slices.Clone(g.keys), nil
 }
 
-// Problem says what is wrong with the Secret. It is empty if nothing is.
+// Problem describes the Secret's invalid entries, or returns "" if there are none.
 func (g *GossipKeys) Problem() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -75,7 +76,7 @@ func (g *GossipKeys) Problem() string {
 // Changed returns a new subscription to changes of Keys.
 func (g *GossipKeys) Changed() <-chan struct{} { return g.changed.Subscribe() }
 
-// Run watches the Secret until ctx ends, and makes it if there is none.
+// Run watches the Secret until ctx is canceled, and creates it if it does not exist at startup.
 func (g *GossipKeys) Run(ctx context.Context) error {
 	factory := informers.NewSharedInformerFactoryWithOptions(g.client, 0, informers.WithNamespace(g.namespace),
 		informers.WithTweakListOptions(func(o *metav1.ListOptions) {
@@ -102,7 +103,8 @@ func (g *GossipKeys) Run(ctx context.Context) error {
 	return task.IgnoreCanceled(ctx, err)
 }
 
-// create makes the Secret. The first agent that finds none does; those that lose that race hear of the winner's.
+// createSecret creates the Secret with a random key. If another agent wins the race, the watch delivers its key
+// instead.
 func (g *GossipKeys) create(ctx context.Context) error {
 	fresh := make([]byte, gossipKeyLength)
 	rand.Read(fresh)
@@ -142,7 +144,7 @@ func (g *GossipKeys) read(object any) {
 	g.changed.Notify()
 }
 
-// parseGossipKeys reads one key a line.
+// parseGossipKeys parses the Secret's gossip keys, one base64 key per line.
 func parseGossipKeys(secret *corev1.Secret) ([][]byte, error) {
 	lines := strings.Fields(string(secret.Data[gossipSecretKey]))
 	keys := make([][]byte, 0, len(lines))
@@ -161,7 +163,8 @@ func parseGossipKeys(secret *corev1.Secret) ([][]byte, error) {
 	return keys, nil
 }
 
-// parseAccepted reads the accepted signing keys by node, and leaves out what is none.
+// parseAcceptedKeys returns the accepted signing keys by node name. It skips malformed entries and lists them in the
+// error.
 func parseAccepted(secret *corev1.Secret) (map[string]claim.Acceptance, error) {
 	out := map[string]claim.Acceptance{}
 	var wrong []string

@@ -33,7 +33,7 @@ func startKeys(t *testing.T, client kubernetes.Interface) *GossipKeys {
 	return g
 }
 
-// keysOf are the keys as they are in the Secret, with a space between them.
+// encodedKeys returns g's keys in base64, separated by spaces.
 func keysOf(g *GossipKeys) string {
 	keys, _ := g.Keys()
 	var lines []string
@@ -54,7 +54,7 @@ func keyLine(letter string) string {
 	return base64.StdEncoding.EncodeToString([]byte(strings.Repeat(letter, gossipKeyLength)))
 }
 
-// TestGossipKeyIsMadeOnce holds that all agents end with one key, though several make one.
+// TestConcurrentAgentsShareOneGossipKey checks that agents racing to create the Secret end up with the same key.
 func TestGossipKeyIsMadeOnce(t *testing.T) {
 	client := fake.NewClientset()
 	first, second := startKeys(t, client), startKeys(t, client)
@@ -64,7 +64,8 @@ func TestGossipKeyIsMadeOnce(t *testing.T) {
 	}
 }
 
-// TestGossipKeysAreFollowed holds that a changed Secret is taken at once, and one that cannot be read changes nothing.
+// TestGossipKeysTrackSecretUpdates checks that changes to the Secret take effect, and that a malformed one keeps the
+// previous keys.
 func TestGossipKeysAreFollowed(t *testing.T) {
 	client := fake.NewClientset(secretWith(keyLine("a")))
 	g := startKeys(t, client)
@@ -88,8 +89,8 @@ func TestGossipKeysAreFollowed(t *testing.T) {
 	kithtest.Eventually(t, "one key", func() bool { return keysOf(g) == strings.Fields(both)[0] && g.Problem() == "" })
 }
 
-// TestAcceptedKeysAreRead holds that the Secret's entries of nodes say which signing keys are accepted, that one which cannot
-// be read is named with what to write, and that it takes nothing from the others, nor from the gossip keys.
+// TestAcceptedKeysSkipMalformedEntries checks that a malformed accepted-key entry is reported with the expected format,
+// and affects neither the other entries nor the gossip keys.
 func TestAcceptedKeysAreRead(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 	secret := secretWith(keyLine("a"))
@@ -124,7 +125,8 @@ func TestGossipKeyRefused(t *testing.T) {
 	}
 }
 
-// TestReleasedGossipSecrets reads Secrets that the code of each release created. Their keys protect nothing.
+// TestReleasedGossipSecretsAreReadable parses a Secret created by each release. The keys in testdata are throwaway
+// keys.
 func TestReleasedGossipSecrets(t *testing.T) {
 	for release, acceptances := range map[string]int{"81b3b15": 0, "75ce8d8": 1, "c242c0ec": 1} {
 		text, err := os.ReadFile("testdata/gossip-" + release + ".json")

@@ -2,8 +2,9 @@ package kube
 
 import "sync"
 
-// UseLabels adds to the label keys that List returns and Changed fires for, and reports whether one is new. Before the first
-// call, all labels are used. The cache keeps every label, so List has the current values of a new key at once.
+// UseLabels adds keys to the set of Node labels that List returns and whose changes trigger Changed, and reports
+// whether any key is new. Before the first call, all labels are used. The cache keeps every label, so List returns the
+// values of a new key immediately.
 func (n *Nodes) UseLabels(keys ...string) bool {
 	added := n.labels.add(keys)
 	if added {

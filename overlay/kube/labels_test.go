@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// cached returns Nodes that use only the site label, and a function that delivers an update as the informer does.
+// newCachedNodes returns a Nodes with count cached Nodes that uses only the site label, and a function that delivers an
+// update as the informer would.
 func cached(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
 	n, err := New(fake.NewClientset(), "self", slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -53,7 +54,7 @@ func TestOnlyUsedLabelsAreAChange(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			n, update := cached(t, 1)
 			changes, node := n.Changed(), object()
-			<-changes // those before the subscription
+			<-changes // drain the notification from before the subscription
 			tt.edit(node)
 			update(node)
 			if got := len(changes) > 0; got != tt.changed {
@@ -81,7 +82,8 @@ func TestLabelThatComesIntoUseIsCurrent(t *testing.T) {
 	}
 }
 
-// BenchmarkUnusedNodeLabel is all that a change costs among 1,000 Nodes, apart from receiving and decoding it.
+// BenchmarkUnusedNodeLabel measures the cost of changing an unused label in a cluster of 1,000 Nodes, excluding
+// receiving and decoding the event.
 func BenchmarkUnusedNodeLabel(b *testing.B) {
 	n, update := cached(b, 1000)
 	changes, node := n.Changed(), object()

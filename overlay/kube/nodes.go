@@ -1,21 +1,19 @@
-// Package kube is the edge between the API server's Node objects and the mesh.
+// Package kube connects the mesh to the Kubernetes API server.
 //
-// Input: a watch of all Nodes, what else says which addresses are the cluster's
-// (ReadCluster), the Secret with the gossip keys (GossipKeys), and the admission
-// policies that hold agents to their own Node (AdmissionCheck). Output: overlay.Node
-// values, and this node's own signing key, claim, addresses and digest of enforced
-// policies on its own Node object, which also hears when pods may come (KeepUsable).
+// It watches all Nodes and converts them to overlay.Node values. It also reads the cluster's address ranges
+// (ReadCluster), the Secret with the gossip keys (GossipKeys), and the admission policies that restrict agents to their
+// own Node (AdmissionCheck). On the local Node it publishes the signing key, claim, addresses and policy digest, and
+// marks the node ready for pods (KeepUsable).
 //
 // Invariants:
-//   - The cache holds of a Node only what the mesh needs.
-//   - Changed fires when a Node changes in a way that the mesh can see, not at
-//     every heartbeat, and not for a label that UseLabels excludes.
-//   - Publish and PublishEnforced write annotations of this node, KeepUsable one
-//     condition and the absence of one taint. Nobody writes what is already there.
-//   - The Secret is written once, by the first agent that finds none. The admission
-//     check changes nothing.
+//   - The informer cache holds only the Node fields that Kith needs.
+//   - Changed fires only for changes that affect the mesh: not for heartbeats, and not for labels that UseLabels
+//     excludes.
+//   - Publish and PublishEnforced write only annotations of the local Node. KeepUsable sets one condition and removes
+//     one taint. None of them writes if the Node is already up to date.
+//   - The Secret is written once, by the first agent that finds it missing. The admission check changes nothing.
 //
-// Out of scope: what the annotations of others mean, and whether they are true.
+// Out of scope: interpreting and verifying the annotations of other Nodes.
 package kube
 
 import (
@@ -41,13 +39,13 @@ type Nodes struct {
 	informer cache.SharedIndexInformer
 	labels   labelFilter
 	changed  task.Signal
-	// ownChanged is about this node's Node alone, and fires also for what the mesh cannot see.
+	// selfChanged fires for every update of the local Node, including those that do not affect the mesh.
 	ownChanged task.Signal
-	// enforcedChanged is about what Enforced returns.
+	// enforcedChanged fires when the result of Enforced may have changed.
 	enforcedChanged task.Signal
 }
 
-// New prepares the watch; Run starts it. self is this node's name.
+// New returns a Node watcher that starts with Run. self is the local node's name.
 func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, error) {
 	n := &Nodes{client: client, self: self, log: log}
 	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client, client.CoreV1().Nodes(), "", n.strip), &corev1.Node{}, 0, nil)
@@ -89,16 +87,16 @@ func (n *Nodes) notifyOwn(object any) {
 	}
 }
 
-// Touch makes Changed receive, for who learns that the same nodes now mean something else.
+// Touch triggers Changed although no Node changed, for callers whose interpretation of the Nodes has changed.
 func (n *Nodes) Touch() { n.changed.Notify() }
 
-// Run watches until ctx ends.
+// Run watches Nodes until ctx is canceled.
 func (n *Nodes) Run(ctx context.Context) error {
 	n.informer.RunWithContext(ctx)
 	return nil
 }
 
-// WaitSynced returns once List is complete.
+// WaitSynced blocks until the informer has received the initial list of Nodes, or ctx is canceled.
 func (n *Nodes) WaitSynced(ctx context.Context) error {
 	if !cache.WaitForCacheSync(ctx.Done(), n.informer.HasSynced) {
 		return fmt.Errorf("wait for nodes: %w", ctx.Err())
@@ -106,14 +104,13 @@ func (n *Nodes) WaitSynced(ctx context.Context) error {
 	return nil
 }
 
-// HasSynced tells whether List is complete.
+// HasSynced reports whether the informer has received the initial list of Nodes.
 func (n *Nodes) HasSynced() bool { return n.informer.HasSynced() }
 
 // Changed returns a new subscription to changes of List.
 func (n *Nodes) Changed() <-chan struct{} { return n.changed.Subscribe() }
 
-// List returns all nodes, with nothing granted. A pod CIDR or address that cannot be read is left out:
-// the API server refuses such objects, so there is none.
+// List returns all Nodes, not yet validated by overlay.Grant. Malformed pod CIDRs and addresses are omitted.
 func (n *Nodes) List() []overlay.Node {
 	objects := n.informer.GetStore().List()
 	nodes := make([]overlay.Node, 0, len(objects))
@@ -123,7 +120,8 @@ func (n *Nodes) List() []overlay.Node {
 	return nodes
 }
 
-// Enforced returns what nodes say that they enforce, by node. It is not the mesh's: EnforcedChanged fires for it, not Changed.
+// Enforced returns the policy digest that each node has published, by node name. Digests do not affect the mesh, so a
+// change triggers EnforcedChanged and not Changed.
 func (n *Nodes) Enforced() map[string]string {
 	out := map[string]string{}
 	for _, object := range n.informer.GetStore().List() {
@@ -134,7 +132,7 @@ func (n *Nodes) Enforced() map[string]string {
 	return out
 }
 
-// EnforcedChanged returns a new subscription to changes of what Enforced returns.
+// EnforcedChanged returns a new subscription to changes in the result of Enforced.
 func (n *Nodes) EnforcedChanged() <-chan struct{} { return n.enforcedChanged.Subscribe() }
 
 func enforced(object any) string {

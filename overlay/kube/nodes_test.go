@@ -75,7 +75,7 @@ func TestTranslateOldAndBroken(t *testing.T) {
 	}
 }
 
-// watched are Nodes with a subscription to their changes.
+// watchedNodes is a Nodes with a subscription to its changes.
 type watched struct {
 	*Nodes
 	changes <-chan struct{}
@@ -130,7 +130,8 @@ func TestOnlyWhatTheCoreSeesIsAChange(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	// Events come in order, so a signal for the first would be taken here.
+	// Events arrive in order, so a spurious notification for the heartbeat would be received here, before the address
+	// changes.
 	n.awaitChange(t)
 	if got := n.List()[0].InternalIPs[0].String(); got != "172.18.0.77" {
 		t.Errorf("the heartbeat was a change; address %s", got)
@@ -143,7 +144,7 @@ func TestOnlyWhatTheCoreSeesIsAChange(t *testing.T) {
 		t.Errorf("nodes after deletion %+v", got)
 	}
 	second := watched{n.Nodes, n.Changed()}
-	<-second.changes // those of before
+	<-second.changes // drain the notification from before the subscription
 	n.Touch()
 	n.awaitChange(t)
 	second.awaitChange(t)
@@ -186,7 +187,7 @@ func TestWhatIsEnforcedIsNotTheMeshs(t *testing.T) {
 	client := fake.NewClientset(object())
 	n := start(t, client)
 	n.awaitChange(t)
-	// b comes only now: listed together with the first Node, it would bring no change of its own.
+	// Create b only now: as part of the initial list, it would not cause a separate notification.
 	if _, err := client.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "b"}}, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +236,8 @@ func TestPublishTriesAgain(t *testing.T) {
 	}
 }
 
-// TestEnforcedChanged holds that who waits for what nodes enforce is not woken by their heartbeats.
+// TestEnforcedChangedIgnoresHeartbeats checks that EnforcedChanged fires for a new digest, but not for other Node
+// updates.
 func TestEnforcedChanged(t *testing.T) {
 	n := &Nodes{self: "b"}
 	changed, handler := n.EnforcedChanged(), n.handler()

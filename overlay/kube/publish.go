@@ -20,11 +20,10 @@ const (
 	lastRetry  = 10 * time.Second
 )
 
-// EnforcedAnnotation holds a digest of the cluster policies that a node's kernel has.
+// EnforcedAnnotation is the Node annotation with a digest of the cluster policies applied in that node's kernel.
 const EnforcedAnnotation = "kith.network/cluster-policies"
 
-// Publish puts what this node says of itself on its own Node object. It tries until
-// it succeeds or ctx ends.
+// Publish writes p to the local Node's annotations. It retries until it succeeds or ctx is canceled.
 func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 	return n.annotate(ctx, map[string]string{
 		claim.SigningKeyAnnotation:  p.SigningKey.String(),
@@ -37,7 +36,7 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 	})
 }
 
-// PublishEnforced puts the digest of what this node enforces on its own Node object, like Publish.
+// PublishEnforced writes the digest of the enforced policies to the local Node. It retries like Publish.
 func (n *Nodes) PublishEnforced(ctx context.Context, digest string) error {
 	return n.annotate(ctx, map[string]string{EnforcedAnnotation: digest})
 }
@@ -77,7 +76,7 @@ func (n *Nodes) published(want map[string]string) bool {
 	return true
 }
 
-// patch removes the annotations whose value is empty.
+// patchAnnotations sets annotations on the local Node. An empty value removes the annotation.
 func (n *Nodes) patch(ctx context.Context, want map[string]string) error {
 	annotations := make(map[string]any, len(want))
 	for name, value := range want {

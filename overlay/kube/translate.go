@@ -10,8 +10,9 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// strip reduces a Node to what the mesh and policies need, before it enters the cache, and this node's own also to what says
-// that pods may come. Other objects (tombstones) pass.
+// stripNode is the informer's transform. It keeps only the Node fields that the mesh and policies need, plus the
+// startup taint and the NetworkUnavailable condition of the local Node. Other objects, such as tombstones, are returned
+// unchanged.
 func (n *Nodes) strip(object any) (any, error) {
 	node, ok := object.(*corev1.Node)
 	if !ok {
@@ -57,7 +58,7 @@ func ownAnnotations(all map[string]string) map[string]string {
 	return out
 }
 
-// numeric leaves out the addresses that are names.
+// ipAddresses returns the InternalIP and ExternalIP entries, omitting host and DNS names.
 func numeric(all []corev1.NodeAddress) []corev1.NodeAddress {
 	var out []corev1.NodeAddress
 	for _, address := range all {
@@ -68,7 +69,8 @@ func numeric(all []corev1.NodeAddress) []corev1.NodeAddress {
 	return out
 }
 
-// Node is the core's view of a Node, with nothing granted yet. Addresses that are none are left out.
+// Node converts a Kubernetes Node to an overlay.Node that overlay.Grant has not yet validated. Malformed addresses are
+// omitted.
 func Node(node *corev1.Node) overlay.Node {
 	out := overlay.Node{
 		Name:       node.Name,
@@ -83,7 +85,7 @@ func Node(node *corev1.Node) overlay.Node {
 		Hub:          node.Annotations[overlay.HubAnnotation],
 		NATEndpoints: node.Annotations[overlay.NATEndpointsAnnotation],
 	}
-	// Who wrote what cannot be read said nothing.
+	// Treat a malformed annotation as absent.
 	out.Own, _ = overlay.ParseAddresses(node.Annotations[overlay.AddressesAnnotation])
 	for _, cidr := range podCIDRs(node.Spec) {
 		if prefix, err := netip.ParsePrefix(cidr); err == nil {
@@ -103,7 +105,7 @@ func Node(node *corev1.Node) overlay.Node {
 	return out
 }
 
-// podCIDRs falls back to the singular field, which old controllers alone fill.
+// podCIDRs returns spec.PodCIDRs, falling back to the singular PodCIDR, the only field that old controllers set.
 func podCIDRs(spec corev1.NodeSpec) []string {
 	if len(spec.PodCIDRs) == 0 && spec.PodCIDR != "" {
 		return []string{spec.PodCIDR}
@@ -111,7 +113,7 @@ func podCIDRs(spec corev1.NodeSpec) []string {
 	return spec.PodCIDRs
 }
 
-// essence is what of a cached object the mesh can see.
+// toMeshNode converts a cached object to an overlay.Node that has only the labels in use.
 func (n *Nodes) essence(object any) overlay.Node {
 	node, ok := object.(*corev1.Node)
 	if !ok {

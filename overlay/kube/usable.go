@@ -12,12 +12,14 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// NotReadyTaint keeps pods off a node until its agent takes it away. Kubelets or autoscalers give it to new nodes.
+// NotReadyTaint keeps pods off a node until its agent removes the taint. The kubelet or an autoscaler sets it on new
+// nodes.
 const NotReadyTaint = "kith.network/agent-not-ready"
 
-// KeepUsable tells the cluster that this node's network is there, while there is no reason to wait: it takes NotReadyTaint from the own
-// Node, and sets the condition NetworkUnavailable to False. It does so again where somebody else undoes it, as cloud providers'
-// route controllers do, and for a Node that is made again. changed receives when reasons may return others.
+// KeepUsable marks the local Node's network as ready whenever reasons returns no reason to wait: it sets the
+// NetworkUnavailable condition to False and removes NotReadyTaint. It repeats this if another controller reverts it, as
+// cloud route controllers do, or if the Node is recreated. The caller signals on changed when the result of reasons may
+// have changed.
 func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed <-chan struct{}) error {
 	own := n.ownChanged.Subscribe()
 	delay, said := firstRetry, ""
@@ -39,7 +41,7 @@ func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed
 			}
 			delay, said = min(2*delay, lastRetry), err.Error()
 		}
-		// The watch hears of it meanwhile.
+		// Back off after a failure. After a success, the delay lets the informer observe the update.
 		select {
 		case <-ctx.Done():
 			return nil
@@ -48,7 +50,7 @@ func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed
 	}
 }
 
-// usable says whether there is nothing to change, as far as the watch knows.
+// isMarkedReady reports whether the cached local Node needs no update. It also returns true if the Node is not cached.
 func (n *Nodes) usable() bool {
 	object, exists, err := n.informer.GetStore().GetByKey(n.self)
 	node, ok := object.(*corev1.Node)
@@ -65,7 +67,8 @@ func available(node *corev1.Node) bool {
 	})
 }
 
-// makeUsable changes what the Node of now needs. The condition is first: who has seen the taint go finds the node usable.
+// markReady fetches the local Node, sets its condition and removes its taint as needed. The condition goes first, so
+// that a client that sees the taint disappear finds the network available.
 func (n *Nodes) makeUsable(ctx context.Context) error {
 	node, err := n.client.CoreV1().Nodes().Get(ctx, n.self, metav1.GetOptions{})
 	if err != nil {
@@ -85,7 +88,8 @@ func (n *Nodes) makeUsable(ctx context.Context) error {
 	if !slices.ContainsFunc(node.Spec.Taints, isNotReady) {
 		return nil
 	}
-	// A merge patch replaces the whole list, so it must be of the list that there is: somebody else may taint the node now.
+	// Taints can be patched only as a whole list, so test that the list is unchanged: another client may add a taint
+	// concurrently.
 	patch := []map[string]any{
 		{"op": "test", "path": "/spec/taints", "value": node.Spec.Taints},
 		{"op": "replace", "path": "/spec/taints", "value": slices.DeleteFunc(slices.Clone(node.Spec.Taints), isNotReady)},

@@ -19,7 +19,8 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// waiting is a Node whose pods wait for the agent, with what others say of it.
+// taintedNode returns a Node that has the startup taint and NetworkUnavailable=True, plus an unrelated taint and
+// condition.
 func waiting() *corev1.Node {
 	n := object()
 	n.Spec.Taints = []corev1.Taint{{Key: NotReadyTaint, Effect: corev1.TaintEffectNoExecute}, {Key: "other", Effect: corev1.TaintEffectNoSchedule},
@@ -29,7 +30,7 @@ func waiting() *corev1.Node {
 	return n
 }
 
-// awaitUsable returns when the Node says that pods may come, and all else that it said before.
+// awaitMarkedReady waits until the Node is marked ready for pods and still has its unrelated taint and condition.
 func awaitUsable(t *testing.T, client *fake.Clientset) {
 	t.Helper()
 	var n *corev1.Node
@@ -46,7 +47,8 @@ func awaitUsable(t *testing.T, client *fake.Clientset) {
 	t.Fatalf("taints %v, conditions %v", n.Spec.Taints, n.Status.Conditions)
 }
 
-// TestPodsComeWhenTheNodeEnforces, and not before; what others undo, and a Node that is made again, is put right.
+// TestKeepUsableMarksNodeOnlyWhenReady checks that the Node is not marked ready while there is a reason to wait, and
+// that it is marked again after another client reverts the condition or recreates the Node.
 func TestPodsComeWhenTheNodeEnforces(t *testing.T) {
 	ctx := t.Context()
 	client := fake.NewClientset(waiting())
@@ -98,7 +100,7 @@ func TestPodsComeWhenTheNodeEnforces(t *testing.T) {
 	}
 }
 
-// TestTaintsOfOthersStay also if they come between reading the Node and changing it.
+// TestMarkReadyKeepsConcurrentlyAddedTaints checks that the patch fails if a taint was added after the Node was read.
 func TestTaintsOfOthersStay(t *testing.T) {
 	client := fake.NewClientset(waiting())
 	n, err := New(client, "a", slog.New(slog.DiscardHandler))
