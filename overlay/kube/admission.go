@@ -20,17 +20,17 @@ import (
 // depends. It tries to annotate another Node in a dry run, which must be denied. It cannot test restrictions on other
 // clients that way, so it also compares the installed admission policies with the shipped ones.
 type AdmissionCheck struct {
-	nodes   *Nodes
-	shipped []admission
+	nodes           *Nodes
+	shippedPolicies []admissionPolicy
 
-	mu      sync.Mutex
-	problem string   // set if the dry run was allowed
-	weak    []string // installed policies that are missing or weaker than the shipped ones
+	mu             sync.Mutex
+	dryRunProblem  string   // set if the dry run was allowed
+	policyProblems []string // installed policies that are missing or weaker than the shipped ones
 }
 
 const (
-	admissionEvery = time.Hour
-	unguarded      = "the API server does not restrict agents to their own Node: any node can impersonate any other. " +
+	admissionCheckInterval    = time.Hour
+	unrestrictedAgentsProblem = "the API server does not restrict agents to their own Node: any node can impersonate any other. " +
 		"It needs the ValidatingAdmissionPolicy kith-node of Kith's manifest, and Kubernetes 1.30 or newer"
 	// admissionPatch is sent only as a dry run. Nothing reads the annotation, so it would be harmless even if it were
 	// stored.
@@ -40,40 +40,40 @@ const (
 // NewAdmissionCheck returns a check that starts with Run. shipped contains the expected admission policies and their
 // bindings as YAML documents.
 func NewAdmissionCheck(nodes *Nodes, shipped string) (*AdmissionCheck, error) {
-	policies, err := parseAdmissions(shipped)
+	policies, err := parseAdmissionPolicies(shipped)
 	if err != nil {
 		return nil, err
 	}
-	return &AdmissionCheck{nodes: nodes, shipped: policies}, nil
+	return &AdmissionCheck{nodes: nodes, shippedPolicies: policies}, nil
 }
 
 // Problems returns the problems found by the latest completed checks.
 func (c *AdmissionCheck) Problems() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.problem == "" {
-		return slices.Clone(c.weak)
+	if c.dryRunProblem == "" {
+		return slices.Clone(c.policyProblems)
 	}
-	return append([]string{c.problem}, c.weak...)
+	return append([]string{c.dryRunProblem}, c.policyProblems...)
 }
 
 // Run checks at startup and then hourly, until ctx is canceled.
 func (c *AdmissionCheck) Run(ctx context.Context) error {
-	var both sync.WaitGroup
-	both.Go(func() { c.repeat(ctx, c.compare) })
-	both.Go(func() {
+	var wg sync.WaitGroup
+	wg.Go(func() { c.runPeriodically(ctx, c.comparePolicies) })
+	wg.Go(func() {
 		if c.nodes.WaitSynced(ctx) == nil {
-			c.repeat(ctx, c.annotateAnother)
+			c.runPeriodically(ctx, c.tryAnnotateOtherNode)
 		}
 	})
-	both.Wait()
+	wg.Wait()
 	return nil
 }
 
 // runPeriodically calls check every hour, and sooner after an error.
-func (c *AdmissionCheck) repeat(ctx context.Context, check func(context.Context) error) {
+func (c *AdmissionCheck) runPeriodically(ctx context.Context, check func(context.Context) error) {
 	for {
-		wait := admissionEvery
+		wait := admissionCheckInterval
 		if err := check(ctx); err != nil {
 			wait = task.LastPause
 			c.nodes.log.Debug("failed to check the admission policies", "error", err)
@@ -88,10 +88,10 @@ func (c *AdmissionCheck) repeat(ctx context.Context, check func(context.Context)
 
 // comparePolicies compares the installed admission policies with the shipped ones. On error it keeps the previous
 // result.
-func (c *AdmissionCheck) compare(ctx context.Context) error {
+func (c *AdmissionCheck) comparePolicies(ctx context.Context) error {
 	var weak []string
-	for _, want := range c.shipped {
-		problem, err := want.problem(ctx, c.nodes.client)
+	for _, want := range c.shippedPolicies {
+		problem, err := want.checkInstalled(ctx, c.nodes.client)
 		if err != nil {
 			return err
 		}
@@ -101,16 +101,16 @@ func (c *AdmissionCheck) compare(ctx context.Context) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(weak) > 0 && !slices.Equal(weak, c.weak) {
+	if len(weak) > 0 && !slices.Equal(weak, c.policyProblems) {
 		c.nodes.log.Error("admission policies are missing or weakened", "problems", weak)
 	}
-	c.weak = weak
+	c.policyProblems = weak
 	return nil
 }
 
 // tryAnnotateOtherNode tries to annotate another Node in a dry run, and records a problem if that is allowed. On error
 // it keeps the previous result.
-func (c *AdmissionCheck) annotateAnother(ctx context.Context) error {
+func (c *AdmissionCheck) tryAnnotateOtherNode(ctx context.Context) error {
 	nodes := c.nodes.List()
 	i := slices.IndexFunc(nodes, func(n overlay.Node) bool { return n.Name != c.nodes.self })
 	if i < 0 {
@@ -121,13 +121,13 @@ func (c *AdmissionCheck) annotateAnother(ctx context.Context) error {
 	problem := ""
 	switch {
 	case err == nil:
-		problem = unguarded
+		problem = unrestrictedAgentsProblem
 		c.nodes.log.Error("admission control lets agents modify other Nodes", "problem", problem)
 	case !apierrors.IsForbidden(err):
 		return fmt.Errorf("try to annotate node %s: %w", nodes[i].Name, err)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.problem = problem
+	c.dryRunProblem = problem
 	return nil
 }

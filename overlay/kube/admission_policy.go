@@ -15,13 +15,13 @@ import (
 )
 
 // admissionPolicy is a shipped ValidatingAdmissionPolicy and its binding.
-type admission struct {
+type admissionPolicy struct {
 	policy  admission1.ValidatingAdmissionPolicy
 	binding admission1.ValidatingAdmissionPolicyBinding
 }
 
 // riskIfMissing describes the attack that the policy prevents.
-func (a admission) risk() string {
+func (a admissionPolicy) riskIfMissing() string {
 	return map[string]string{
 		"kith-node":        "an agent can impersonate any other node",
 		"kith-annotations": "any user who can patch Nodes can impersonate any node",
@@ -30,11 +30,11 @@ func (a admission) risk() string {
 	}[a.policy.Name]
 }
 
-const admissionFix = "apply Kith's manifest (kith.yaml, or the chart) again; the policies need Kubernetes 1.30 or newer"
+const admissionRemedy = "apply Kith's manifest (kith.yaml, or the chart) again; the policies need Kubernetes 1.30 or newer"
 
 // parseAdmissionPolicies parses YAML documents, and pairs each policy with the binding of the same name.
-func parseAdmissions(text string) ([]admission, error) {
-	var all []admission
+func parseAdmissionPolicies(text string) ([]admissionPolicy, error) {
+	var all []admissionPolicy
 	bindings := map[string]admission1.ValidatingAdmissionPolicyBinding{}
 	for _, document := range strings.Split(text, "\n---\n") {
 		var kind metav1.TypeMeta
@@ -43,7 +43,7 @@ func parseAdmissions(text string) ([]admission, error) {
 		}
 		var err error
 		if kind.Kind == "ValidatingAdmissionPolicy" {
-			var a admission
+			var a admissionPolicy
 			err = yaml.UnmarshalStrict([]byte(document), &a.policy)
 			all = append(all, a)
 		} else {
@@ -63,33 +63,33 @@ func parseAdmissions(text string) ([]admission, error) {
 
 // checkInstalled describes how the installed policy is missing, unreadable or weaker than a. It returns "" if there is
 // no problem.
-func (a admission) problem(ctx context.Context, client kubernetes.Interface) (string, error) {
+func (a admissionPolicy) checkInstalled(ctx context.Context, client kubernetes.Interface) (string, error) {
 	name, api := a.policy.Name, client.AdmissionregistrationV1()
 	var weak []string
 	policy, err := api.ValidatingAdmissionPolicies().Get(ctx, name, metav1.GetOptions{})
 	if err == nil {
-		weak = weakPolicy(a.policy.Spec, policy.Spec)
+		weak = weakenedPolicyFields(a.policy.Spec, policy.Spec)
 		var binding *admission1.ValidatingAdmissionPolicyBinding
 		if binding, err = api.ValidatingAdmissionPolicyBindings().Get(ctx, name, metav1.GetOptions{}); err == nil {
-			weak = append(weak, weakBinding(name, binding.Spec)...)
+			weak = append(weak, weakenedBindingFields(name, binding.Spec)...)
 		}
 	}
 	switch {
 	case apierrors.IsNotFound(err):
-		return fmt.Sprintf("admission policy %s or its binding is missing: %s: %s", name, a.risk(), admissionFix), nil
+		return fmt.Sprintf("admission policy %s or its binding is missing: %s: %s", name, a.riskIfMissing(), admissionRemedy), nil
 	case apierrors.IsForbidden(err):
-		return fmt.Sprintf("admission policy %s cannot be read with the agent's RBAC permissions: without it, %s: %s", name, a.risk(), admissionFix), nil
+		return fmt.Sprintf("admission policy %s cannot be read with the agent's RBAC permissions: without it, %s: %s", name, a.riskIfMissing(), admissionRemedy), nil
 	case err != nil:
 		return "", fmt.Errorf("get admission policy %s: %w", name, err)
 	case len(weak) > 0:
 		return fmt.Sprintf("admission policy %s differs from the one in this version of Kith (%s): %s: %s",
-			name, strings.Join(weak, ", "), a.risk(), admissionFix), nil
+			name, strings.Join(weak, ", "), a.riskIfMissing(), admissionRemedy), nil
 	}
 	return "", nil
 }
 
 // weakenedPolicyFields returns the fields in which got is less strict than want. A stricter policy is accepted.
-func weakPolicy(want, got admission1.ValidatingAdmissionPolicySpec) []string {
+func weakenedPolicyFields(want, got admission1.ValidatingAdmissionPolicySpec) []string {
 	var weak []string
 	report := func(part string, differs bool) {
 		if differs {
@@ -98,16 +98,16 @@ func weakPolicy(want, got admission1.ValidatingAdmissionPolicySpec) []string {
 	}
 	report("failurePolicy", got.FailurePolicy != nil && *got.FailurePolicy != admission1.Fail)
 	report("paramKind", got.ParamKind != nil)
-	report("matchConstraints", !matchesAll(got.MatchConstraints) || got.MatchConstraints == nil ||
+	report("matchConstraints", !excludesNothing(got.MatchConstraints) || got.MatchConstraints == nil ||
 		!containsRules(got.MatchConstraints.ResourceRules, want.MatchConstraints.ResourceRules))
-	report("matchConditions", !within(got.MatchConditions, want.MatchConditions))
-	report("variables", !within(want.Variables, got.Variables))
-	report("validations", !within(expressions(want.Validations), expressions(got.Validations)))
+	report("matchConditions", !isSubset(got.MatchConditions, want.MatchConditions))
+	report("variables", !isSubset(want.Variables, got.Variables))
+	report("validations", !isSubset(validationExpressions(want.Validations), validationExpressions(got.Validations)))
 	return weak
 }
 
-func weakBinding(name string, got admission1.ValidatingAdmissionPolicyBindingSpec) []string {
-	if got.PolicyName != name || got.ParamRef != nil || !matchesAll(got.MatchResources) ||
+func weakenedBindingFields(name string, got admission1.ValidatingAdmissionPolicyBindingSpec) []string {
+	if got.PolicyName != name || got.ParamRef != nil || !excludesNothing(got.MatchResources) ||
 		got.MatchResources != nil && len(got.MatchResources.ResourceRules) > 0 ||
 		!slices.Contains(got.ValidationActions, admission1.Deny) {
 		return []string{"binding"}
@@ -116,7 +116,7 @@ func weakBinding(name string, got admission1.ValidatingAdmissionPolicyBindingSpe
 }
 
 // excludesNothing reports whether m matches every object that its resource rules name, in every API version.
-func matchesAll(m *admission1.MatchResources) bool {
+func excludesNothing(m *admission1.MatchResources) bool {
 	everything := func(s *metav1.LabelSelector) bool {
 		return s == nil || len(s.MatchLabels)+len(s.MatchExpressions) == 0
 	}
@@ -137,10 +137,10 @@ func containsRules(got, want []admission1.NamedRuleWithOperations) bool {
 		}
 		return rules
 	}
-	return within(scoped(want), scoped(got))
+	return isSubset(scoped(want), scoped(got))
 }
 
-func expressions(all []admission1.Validation) []string {
+func validationExpressions(all []admission1.Validation) []string {
 	var out []string
 	for _, v := range all {
 		out = append(out, v.Expression)
@@ -149,9 +149,9 @@ func expressions(all []admission1.Validation) []string {
 }
 
 // isSubset reports whether every element of subset is deeply equal to an element of superset.
-func within[T any](some, others []T) bool {
-	for i := range some {
-		if !slices.ContainsFunc(others, func(o T) bool { return reflect.DeepEqual(o, some[i]) }) {
+func isSubset[T any](subset, superset []T) bool {
+	for i := range subset {
+		if !slices.ContainsFunc(superset, func(o T) bool { return reflect.DeepEqual(o, subset[i]) }) {
 			return false
 		}
 	}

@@ -22,15 +22,15 @@ import (
 
 // TestAllowedDryRunIsReported checks that being allowed to annotate another Node is logged and reported as a problem,
 // that a denial clears the problem, and that other errors keep the previous result.
-func TestMissingAdmissionPolicyIsTold(t *testing.T) {
+func TestAllowedDryRunIsReported(t *testing.T) {
 	client := fake.NewClientset()
-	var answer error
+	var apiErr error
 	client.PrependReactor("patch", "nodes", func(action ktesting.Action) (bool, runtime.Object, error) {
 		patch, ok := action.(ktesting.PatchActionImpl)
 		if !ok || patch.Name != "n2" || len(patch.PatchOptions.DryRun) != 1 {
 			t.Errorf("not a dry run on the other node: %+v", action)
 		}
-		return true, &corev1.Node{}, answer
+		return true, &corev1.Node{}, apiErr
 	})
 	var log bytes.Buffer
 	nodes, err := New(client, "n1", slog.New(slog.NewTextHandler(&log, nil)))
@@ -39,7 +39,7 @@ func TestMissingAdmissionPolicyIsTold(t *testing.T) {
 	}
 	c := &AdmissionCheck{nodes: nodes}
 	for _, name := range []string{"n1", "n2"} {
-		if err := c.annotateAnother(t.Context()); err == nil || len(c.Problems()) > 0 {
+		if err := c.tryAnnotateOtherNode(t.Context()); err == nil || len(c.Problems()) > 0 {
 			t.Errorf("without another Node: %v, problems %q", err, c.Problems())
 		}
 		if err := nodes.informer.GetStore().Add(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name}}); err != nil {
@@ -48,13 +48,13 @@ func TestMissingAdmissionPolicyIsTold(t *testing.T) {
 	}
 	forbidden := apierrors.NewForbidden(corev1.Resource("nodes"), "n2", errors.New("only its own"))
 	for _, step := range []struct {
-		answer error
-		told   bool
+		apiErr      error
+		wantProblem bool
 	}{{forbidden, false}, {nil, true}, {errors.New("away"), true}, {forbidden, false}, {errors.New("away"), false}} {
-		answer = step.answer
-		err := c.annotateAnother(t.Context())
-		if told := strings.Contains(strings.Join(c.Problems(), ""), "any node can impersonate any other"); told != step.told {
-			t.Errorf("answer %v: a problem is %t, want %t (%v)", step.answer, told, step.told, err)
+		apiErr = step.apiErr
+		err := c.tryAnnotateOtherNode(t.Context())
+		if reported := strings.Contains(strings.Join(c.Problems(), ""), "any node can impersonate any other"); reported != step.wantProblem {
+			t.Errorf("answer %v: a problem is %t, want %t (%v)", step.apiErr, reported, step.wantProblem, err)
 		}
 	}
 	if !strings.Contains(log.String(), "level=ERROR") {
@@ -63,15 +63,15 @@ func TestMissingAdmissionPolicyIsTold(t *testing.T) {
 }
 
 // newPolicyCheck returns an AdmissionCheck that compares the policies in client with shipped.
-func checking(client kubernetes.Interface, shipped []admission) *AdmissionCheck {
-	return &AdmissionCheck{nodes: &Nodes{client: client, log: slog.New(slog.DiscardHandler)}, shipped: shipped}
+func newPolicyCheck(client kubernetes.Interface, shipped []admissionPolicy) *AdmissionCheck {
+	return &AdmissionCheck{nodes: &Nodes{client: client, log: slog.New(slog.DiscardHandler)}, shippedPolicies: shipped}
 }
 
 // shippedObjects returns the shipped policies and bindings as the API server would return them, with defaults filled
 // in.
-func shippedObjects(t *testing.T) (policies map[string]*admission1.ValidatingAdmissionPolicy, bindings map[string]*admission1.ValidatingAdmissionPolicyBinding, shipped []admission) {
+func shippedObjects(t *testing.T) (policies map[string]*admission1.ValidatingAdmissionPolicy, bindings map[string]*admission1.ValidatingAdmissionPolicyBinding, shipped []admissionPolicy) {
 	t.Helper()
-	shipped, err := parseAdmissions(deploy.AdmissionPolicies("kith-system"))
+	shipped, err := parseAdmissionPolicies(deploy.AdmissionPolicies("kith-system"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func shippedObjects(t *testing.T) (policies map[string]*admission1.ValidatingAdm
 
 // TestWeakenedAdmissionPolicyIsReported checks that a missing or weakened policy is reported with its name and the
 // remedy, and that a stricter policy is accepted.
-func TestWeakAdmissionPolicyIsNamed(t *testing.T) {
+func TestWeakenedAdmissionPolicyIsReported(t *testing.T) {
 	type (
 		policy  = admission1.ValidatingAdmissionPolicy
 		binding = admission1.ValidatingAdmissionPolicyBinding
@@ -99,8 +99,8 @@ func TestWeakAdmissionPolicyIsNamed(t *testing.T) {
 	ignore, exact := admission1.Ignore, admission1.Exact
 	some := &metav1.LabelSelector{MatchLabels: map[string]string{"a": "b"}}
 	for name, test := range map[string]struct {
-		change func(*policy, *binding)
-		part   string
+		change    func(*policy, *binding)
+		wantField string
 	}{
 		"as shipped": {func(*policy, *binding) {}, ""},
 		"one check more": {func(p *policy, _ *binding) {
@@ -146,15 +146,15 @@ func TestWeakAdmissionPolicyIsNamed(t *testing.T) {
 					_ = client.Tracker().Add(bindings[of])
 				}
 			}
-			c := checking(client, shipped)
-			if err := c.compare(t.Context()); err != nil {
+			c := newPolicyCheck(client, shipped)
+			if err := c.comparePolicies(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			got := c.Problems()
 			switch {
-			case test.part == "" && len(got) != 0:
+			case test.wantField == "" && len(got) != 0:
 				t.Errorf("%s: %q", name, got)
-			case test.part != "" && (len(got) != 1 || !strings.Contains(got[0], about) || !strings.Contains(got[0], test.part) || !strings.Contains(got[0], "apply Kith's manifest")):
+			case test.wantField != "" && (len(got) != 1 || !strings.Contains(got[0], about) || !strings.Contains(got[0], test.wantField) || !strings.Contains(got[0], "apply Kith's manifest")):
 				t.Errorf("%s of %s: %q", name, about, got)
 			}
 		}
@@ -163,20 +163,20 @@ func TestWeakAdmissionPolicyIsNamed(t *testing.T) {
 
 // TestUnreadableAdmissionPoliciesAreReported checks that a Forbidden response is reported for each policy, that other
 // errors keep the previous result, and that the agents' RBAC role names every shipped policy.
-func TestAdmissionPoliciesAreAskedFor(t *testing.T) {
+func TestUnreadableAdmissionPoliciesAreReported(t *testing.T) {
 	_, _, shipped := shippedObjects(t)
 	client := fake.NewClientset()
-	var answer error
+	var apiErr error
 	client.PrependReactor("get", "validatingadmissionpolicies", func(ktesting.Action) (bool, runtime.Object, error) {
-		return true, &admission1.ValidatingAdmissionPolicy{}, answer
+		return true, &admission1.ValidatingAdmissionPolicy{}, apiErr
 	})
-	c := checking(client, shipped)
-	answer = apierrors.NewForbidden(admission1.Resource("validatingadmissionpolicies"), "x", nil)
-	if err := c.compare(t.Context()); err != nil || len(c.Problems()) != 4 {
+	c := newPolicyCheck(client, shipped)
+	apiErr = apierrors.NewForbidden(admission1.Resource("validatingadmissionpolicies"), "x", nil)
+	if err := c.comparePolicies(t.Context()); err != nil || len(c.Problems()) != 4 {
 		t.Errorf("%q (%v)", c.Problems(), err)
 	}
-	answer = errors.New("away")
-	if err := c.compare(t.Context()); err == nil || len(c.Problems()) != 4 {
+	apiErr = errors.New("away")
+	if err := c.comparePolicies(t.Context()); err == nil || len(c.Problems()) != 4 {
 		t.Errorf("%q (%v)", c.Problems(), err)
 	}
 	role, err := os.ReadFile("../../deploy/helm/kith/templates/rbac.yaml")
@@ -184,26 +184,26 @@ func TestAdmissionPoliciesAreAskedFor(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, a := range shipped {
-		if a.risk() == "" || a.binding.Name != a.policy.Name || !strings.Contains(string(role), a.policy.Name) {
-			t.Errorf("%s: risk %q, binding %q", a.policy.Name, a.risk(), a.binding.Name)
+		if a.riskIfMissing() == "" || a.binding.Name != a.policy.Name || !strings.Contains(string(role), a.policy.Name) {
+			t.Errorf("%s: risk %q, binding %q", a.policy.Name, a.riskIfMissing(), a.binding.Name)
 		}
 	}
 }
 
 // TestAdmissionPoliciesUseAgentNamespace checks that the expected policies refer to the agents' namespace, and that
 // policies installed for another namespace count as weakened, because they would not match the agents.
-func TestPoliciesNameTheAgentsNamespace(t *testing.T) {
+func TestAdmissionPoliciesUseAgentNamespace(t *testing.T) {
 	text := deploy.AdmissionPolicies("network")
 	if strings.Contains(text, "{{") || strings.Contains(text, "kith-system") || !strings.Contains(text, "system:serviceaccount:network:kith") {
 		t.Errorf("policies for another namespace:\n%s", text)
 	}
-	here, err := parseAdmissions(text)
+	here, err := parseAdmissionPolicies(text)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, _, usual := shippedObjects(t)
 	for i := range here {
-		weak := weakPolicy(here[i].policy.Spec, usual[i].policy.Spec)
+		weak := weakenedPolicyFields(here[i].policy.Spec, usual[i].policy.Spec)
 		if about := here[i].policy.Name != "kith-pod-cidrs"; (len(weak) > 0) != about {
 			t.Errorf("%s of another namespace: %v", here[i].policy.Name, weak)
 		}

@@ -19,9 +19,9 @@ import (
 
 // The ConfigMap and EndpointSlice that ReadCluster reads. The Helm chart's RBAC roles grant access to them by name.
 const (
-	kubeadmNamespace = "kube-system"
-	kubeadmConfig    = "kubeadm-config"
-	serverSlice      = "kubernetes"
+	kubeadmNamespace   = "kube-system"
+	kubeadmConfigMap   = "kubeadm-config"
+	apiServerSliceName = "kubernetes"
 )
 
 // ReadCluster returns the cluster's pod ranges, Service ranges and API server endpoints. It skips objects that do not
@@ -29,23 +29,23 @@ const (
 func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.ClusterAddresses, error) {
 	var c overlay.ClusterAddresses
 	ranges, err := client.NetworkingV1().ServiceCIDRs().List(ctx, metav1.ListOptions{})
-	if err := unlessAbsent(err); err != nil {
+	if err := ignoreMissingOrForbidden(err); err != nil {
 		return c, fmt.Errorf("list ServiceCIDRs: %w", err)
 	}
 	for i := range ranges.Items {
-		c.Services = append(c.Services, prefixes(ranges.Items[i].Spec.CIDRs...)...)
+		c.Services = append(c.Services, parsePrefixes(ranges.Items[i].Spec.CIDRs...)...)
 	}
-	config, err := client.CoreV1().ConfigMaps(kubeadmNamespace).Get(ctx, kubeadmConfig, metav1.GetOptions{})
-	if err := unlessAbsent(err); err != nil {
-		return c, fmt.Errorf("read ConfigMap %s/%s: %w", kubeadmNamespace, kubeadmConfig, err)
+	config, err := client.CoreV1().ConfigMaps(kubeadmNamespace).Get(ctx, kubeadmConfigMap, metav1.GetOptions{})
+	if err := ignoreMissingOrForbidden(err); err != nil {
+		return c, fmt.Errorf("read ConfigMap %s/%s: %w", kubeadmNamespace, kubeadmConfigMap, err)
 	}
 	pods, services := kubeadmRanges(config)
 	c.Pods, c.Services = pods, append(c.Services, services...)
 	slices.SortFunc(c.Services, netip.Prefix.Compare)
 	c.Services = slices.Compact(c.Services)
-	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, serverSlice, metav1.GetOptions{})
-	if err := unlessAbsent(err); err != nil {
-		return c, fmt.Errorf("read EndpointSlice %s/%s: %w", metav1.NamespaceDefault, serverSlice, err)
+	slice, err := client.DiscoveryV1().EndpointSlices(metav1.NamespaceDefault).Get(ctx, apiServerSliceName, metav1.GetOptions{})
+	if err := ignoreMissingOrForbidden(err); err != nil {
+		return c, fmt.Errorf("read EndpointSlice %s/%s: %w", metav1.NamespaceDefault, apiServerSliceName, err)
 	}
 	for _, e := range slice.Endpoints {
 		for _, address := range e.Addresses {
@@ -64,7 +64,7 @@ func ReadCluster(ctx context.Context, client kubernetes.Interface) (overlay.Clus
 }
 
 // ignoreMissingOrForbidden returns nil for a NotFound or Forbidden error, and err otherwise.
-func unlessAbsent(err error) error {
+func ignoreMissingOrForbidden(err error) error {
 	if apierrors.IsNotFound(err) || apierrors.IsForbidden(err) {
 		return nil
 	}
@@ -82,11 +82,11 @@ func kubeadmRanges(config *corev1.ConfigMap) (pods, services []netip.Prefix) {
 	if err := yaml.Unmarshal([]byte(config.Data["ClusterConfiguration"]), &c); err != nil {
 		return nil, nil
 	}
-	return prefixes(strings.Split(c.Networking.PodSubnet, ",")...), prefixes(strings.Split(c.Networking.ServiceSubnet, ",")...)
+	return parsePrefixes(strings.Split(c.Networking.PodSubnet, ",")...), parsePrefixes(strings.Split(c.Networking.ServiceSubnet, ",")...)
 }
 
 // parsePrefixes returns the valid CIDRs among its arguments, masked and sorted.
-func prefixes(all ...string) []netip.Prefix {
+func parsePrefixes(all ...string) []netip.Prefix {
 	var out []netip.Prefix
 	for _, s := range all {
 		if p, err := netip.ParsePrefix(strings.TrimSpace(s)); err == nil {

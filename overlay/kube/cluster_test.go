@@ -27,7 +27,7 @@ networking:
 
 // TestReadClusterMergesAddressSources checks that ranges come from ServiceCIDRs and kubeadm without duplicates, and API
 // server IPs from the EndpointSlice of the kubernetes Service.
-func TestReadCluster(t *testing.T) {
+func TestReadClusterMergesAddressSources(t *testing.T) {
 	config := &corev1.ConfigMap{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "kube-system", Name: "kubeadm-config"},
 		Data:       map[string]string{"ClusterConfiguration": clusterConfiguration},
@@ -61,19 +61,19 @@ func TestReadCluster(t *testing.T) {
 
 // TestReadClusterSkipsMissingObjects checks that missing or forbidden objects yield no ranges and no error, and that
 // other API errors are returned.
-func TestReadClusterWithoutObjects(t *testing.T) {
-	answer := error(nil)
+func TestReadClusterSkipsMissingObjects(t *testing.T) {
+	apiErr := error(nil)
 	client := fake.NewClientset()
-	client.PrependReactor("*", "*", func(ktesting.Action) (bool, runtime.Object, error) { return answer != nil, nil, answer })
+	client.PrependReactor("*", "*", func(ktesting.Action) (bool, runtime.Object, error) { return apiErr != nil, nil, apiErr })
 	resource := schema.GroupResource{Resource: "x"}
-	for _, answer = range []error{nil, apierrors.NewNotFound(resource, "x"), apierrors.NewForbidden(resource, "x", errors.New("no"))} {
+	for _, apiErr = range []error{nil, apierrors.NewNotFound(resource, "x"), apierrors.NewForbidden(resource, "x", errors.New("no"))} {
 		got, err := ReadCluster(t.Context(), client)
 		if err != nil || len(got.Pods)+len(got.Services)+len(got.Servers) > 0 {
-			t.Errorf("%v: %v, %v", answer, got, err)
+			t.Errorf("%v: %v, %v", apiErr, got, err)
 		}
 	}
-	answer = errors.New("away")
-	if _, err := ReadCluster(t.Context(), client); !errors.Is(err, answer) {
+	apiErr = errors.New("away")
+	if _, err := ReadCluster(t.Context(), client); !errors.Is(err, apiErr) {
 		t.Errorf("error %v", err)
 	}
 }

@@ -14,31 +14,31 @@ import (
 
 // newCachedNodes returns a Nodes with count cached Nodes that uses only the site label, and a function that delivers an
 // update as the informer would.
-func cached(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
+func newCachedNodes(t testing.TB, count int) (*Nodes, func(*corev1.Node)) {
 	n, err := New(fake.NewClientset(), "self", slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
 	n.UseLabels(overlay.SiteLabel)
-	store, handler := n.informer.GetStore(), n.handler()
+	store, handler := n.informer.GetStore(), n.eventHandler()
 	update := func(node *corev1.Node) {
 		before, _, _ := store.Get(node)
-		after, _ := n.strip(node)
+		after, _ := n.stripNode(node)
 		if err := store.Update(after); err != nil {
 			t.Fatal(err)
 		}
 		handler.OnUpdate(before, after)
 	}
 	for i := range count - 1 {
-		other := object()
+		other := sampleNode()
 		other.Name = fmt.Sprint("other-", i)
 		update(other)
 	}
-	update(object())
+	update(sampleNode())
 	return n, update
 }
 
-func TestOnlyUsedLabelsAreAChange(t *testing.T) {
+func TestChangedIgnoresUnusedLabels(t *testing.T) {
 	for name, tt := range map[string]struct {
 		edit    func(*corev1.Node)
 		changed bool
@@ -52,8 +52,8 @@ func TestOnlyUsedLabelsAreAChange(t *testing.T) {
 		"hub":                {func(n *corev1.Node) { n.Annotations[overlay.HubAnnotation] = "x" }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			n, update := cached(t, 1)
-			changes, node := n.Changed(), object()
+			n, update := newCachedNodes(t, 1)
+			changes, node := n.Changed(), sampleNode()
 			<-changes // drain the notification from before the subscription
 			tt.edit(node)
 			update(node)
@@ -64,9 +64,9 @@ func TestOnlyUsedLabelsAreAChange(t *testing.T) {
 	}
 }
 
-func TestLabelThatComesIntoUseIsCurrent(t *testing.T) {
-	n, update := cached(t, 1)
-	node := object()
+func TestUseLabelsExposesCurrentValues(t *testing.T) {
+	n, update := newCachedNodes(t, 1)
+	node := sampleNode()
 	node.Labels = map[string]string{"role": "db", "other": "x"}
 	update(node)
 	if labels := n.List()[0].Labels; labels != nil {
@@ -85,8 +85,8 @@ func TestLabelThatComesIntoUseIsCurrent(t *testing.T) {
 // BenchmarkUnusedNodeLabel measures the cost of changing an unused label in a cluster of 1,000 Nodes, excluding
 // receiving and decoding the event.
 func BenchmarkUnusedNodeLabel(b *testing.B) {
-	n, update := cached(b, 1000)
-	changes, node := n.Changed(), object()
+	n, update := newCachedNodes(b, 1000)
+	changes, node := n.Changed(), sampleNode()
 	<-changes
 	for i := 0; b.Loop(); i++ {
 		node.Labels = map[string]string{"other": fmt.Sprint(i)}

@@ -40,7 +40,7 @@ type Nodes struct {
 	labels   labelFilter
 	changed  task.Signal
 	// selfChanged fires for every update of the local Node, including those that do not affect the mesh.
-	ownChanged task.Signal
+	selfChanged task.Signal
 	// enforcedChanged fires when the result of Enforced may have changed.
 	enforcedChanged task.Signal
 }
@@ -48,20 +48,20 @@ type Nodes struct {
 // New returns a Node watcher that starts with Run. self is the local node's name.
 func New(client kubernetes.Interface, self string, log *slog.Logger) (*Nodes, error) {
 	n := &Nodes{client: client, self: self, log: log}
-	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client, client.CoreV1().Nodes(), "", n.strip), &corev1.Node{}, 0, nil)
-	if err := n.informer.SetTransform(n.strip); err != nil {
+	n.informer = cache.NewSharedIndexInformer(paging.ListWatch(client, client.CoreV1().Nodes(), "", n.stripNode), &corev1.Node{}, 0, nil)
+	if err := n.informer.SetTransform(n.stripNode); err != nil {
 		return nil, fmt.Errorf("watch nodes: %w", err)
 	}
-	if _, err := n.informer.AddEventHandler(n.handler()); err != nil {
+	if _, err := n.informer.AddEventHandler(n.eventHandler()); err != nil {
 		return nil, fmt.Errorf("watch nodes: %w", err)
 	}
 	return n, nil
 }
 
-func (n *Nodes) handler() cache.ResourceEventHandler {
+func (n *Nodes) eventHandler() cache.ResourceEventHandler {
 	return cache.ResourceEventHandlerFuncs{
 		AddFunc: func(object any) {
-			n.notifyOwn(object)
+			n.notifyIfSelf(object)
 			n.changed.Notify()
 			n.enforcedChanged.Notify()
 		},
@@ -70,20 +70,20 @@ func (n *Nodes) handler() cache.ResourceEventHandler {
 			n.enforcedChanged.Notify()
 		},
 		UpdateFunc: func(before, after any) {
-			n.notifyOwn(after)
-			if enforced(before) != enforced(after) {
+			n.notifyIfSelf(after)
+			if policyDigest(before) != policyDigest(after) {
 				n.enforcedChanged.Notify()
 			}
-			if !reflect.DeepEqual(n.essence(before), n.essence(after)) {
+			if !reflect.DeepEqual(n.toMeshNode(before), n.toMeshNode(after)) {
 				n.changed.Notify()
 			}
 		},
 	}
 }
 
-func (n *Nodes) notifyOwn(object any) {
+func (n *Nodes) notifyIfSelf(object any) {
 	if node, ok := object.(*corev1.Node); ok && node.Name == n.self {
-		n.ownChanged.Notify()
+		n.selfChanged.Notify()
 	}
 }
 
@@ -115,7 +115,7 @@ func (n *Nodes) List() []overlay.Node {
 	objects := n.informer.GetStore().List()
 	nodes := make([]overlay.Node, 0, len(objects))
 	for _, object := range objects {
-		nodes = append(nodes, n.essence(object))
+		nodes = append(nodes, n.toMeshNode(object))
 	}
 	return nodes
 }
@@ -125,7 +125,7 @@ func (n *Nodes) List() []overlay.Node {
 func (n *Nodes) Enforced() map[string]string {
 	out := map[string]string{}
 	for _, object := range n.informer.GetStore().List() {
-		if digest := enforced(object); digest != "" {
+		if digest := policyDigest(object); digest != "" {
 			out[object.(*corev1.Node).Name] = digest
 		}
 	}
@@ -135,7 +135,7 @@ func (n *Nodes) Enforced() map[string]string {
 // EnforcedChanged returns a new subscription to changes in the result of Enforced.
 func (n *Nodes) EnforcedChanged() <-chan struct{} { return n.enforcedChanged.Subscribe() }
 
-func enforced(object any) string {
+func policyDigest(object any) string {
 	if node, ok := object.(*corev1.Node); ok {
 		return node.Annotations[EnforcedAnnotation]
 	}

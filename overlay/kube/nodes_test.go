@@ -21,9 +21,9 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-const patience = 20 * time.Second
+const testTimeout = 20 * time.Second
 
-func object() *corev1.Node {
+func sampleNode() *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{
 			Name: "a", UID: "1", CreationTimestamp: metav1.Unix(100, 0),
@@ -44,8 +44,8 @@ func object() *corev1.Node {
 	}
 }
 
-func TestTranslate(t *testing.T) {
-	stripped, err := (&Nodes{self: "b"}).strip(object())
+func TestStrippedNodeConvertsToOverlayNode(t *testing.T) {
+	stripped, err := (&Nodes{self: "b"}).stripNode(sampleNode())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,8 +65,8 @@ func TestTranslate(t *testing.T) {
 	}
 }
 
-func TestTranslateOldAndBroken(t *testing.T) {
-	n := object()
+func TestNodeUsesLegacyPodCIDRAndSkipsInvalidIP(t *testing.T) {
+	n := sampleNode()
 	n.Spec.PodCIDRs = nil
 	n.Status.Addresses[1].Address = "nonsense"
 	got := Node(n)
@@ -76,12 +76,12 @@ func TestTranslateOldAndBroken(t *testing.T) {
 }
 
 // watchedNodes is a Nodes with a subscription to its changes.
-type watched struct {
+type watchedNodes struct {
 	*Nodes
 	changes <-chan struct{}
 }
 
-func start(t *testing.T, client *fake.Clientset) watched {
+func startNodes(t *testing.T, client *fake.Clientset) watchedNodes {
 	t.Helper()
 	n, err := New(client, "a", slog.New(slog.DiscardHandler))
 	if err != nil {
@@ -100,27 +100,27 @@ func start(t *testing.T, client *fake.Clientset) watched {
 	if err := n.WaitSynced(ctx); err != nil {
 		t.Fatal(err)
 	}
-	return watched{n, n.Changed()}
+	return watchedNodes{n, n.Changed()}
 }
 
-func (n watched) awaitChange(t *testing.T) {
+func (n watchedNodes) awaitChange(t *testing.T) {
 	t.Helper()
 	select {
 	case <-n.changes:
-	case <-time.After(patience):
+	case <-time.After(testTimeout):
 		t.Fatal("nothing changed")
 	}
 }
 
-func TestOnlyWhatTheCoreSeesIsAChange(t *testing.T) {
+func TestChangedFiresOnlyForMeshFields(t *testing.T) {
 	ctx := t.Context()
-	client := fake.NewClientset(object())
-	n := start(t, client)
+	client := fake.NewClientset(sampleNode())
+	n := startNodes(t, client)
 	n.awaitChange(t)
 	if got := n.List(); len(got) != 1 || got[0].Name != "a" {
 		t.Fatalf("nodes %+v", got)
 	}
-	beat := object()
+	beat := sampleNode()
 	beat.Annotations["other"] = "y"
 	beat.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady}}
 	moved := beat.DeepCopy()
@@ -143,14 +143,14 @@ func TestOnlyWhatTheCoreSeesIsAChange(t *testing.T) {
 	if got := n.List(); len(got) != 0 {
 		t.Errorf("nodes after deletion %+v", got)
 	}
-	second := watched{n.Nodes, n.Changed()}
+	second := watchedNodes{n.Nodes, n.Changed()}
 	<-second.changes // drain the notification from before the subscription
 	n.Touch()
 	n.awaitChange(t)
 	second.awaitChange(t)
 }
 
-func patches(client *fake.Clientset) (out []string) {
+func recordedPatches(client *fake.Clientset) (out []string) {
 	for _, action := range client.Actions() {
 		if p, ok := action.(ktesting.PatchAction); ok {
 			out = append(out, p.GetName()+" "+string(p.GetPatch()))
@@ -161,8 +161,8 @@ func patches(client *fake.Clientset) (out []string) {
 
 func TestPublishWritesThreeAnnotationsOnce(t *testing.T) {
 	ctx := t.Context()
-	client := fake.NewClientset(object())
-	n := start(t, client)
+	client := fake.NewClientset(sampleNode())
+	n := startNodes(t, client)
 	n.awaitChange(t)
 	p := overlay.Publication{SigningKey: claim.SigningKey{1}, Claim: []byte("sealed"), Addresses: []netip.Addr{netip.MustParseAddr("172.18.0.2"), netip.MustParseAddr("fc00::2")}}
 	if err := n.Publish(ctx, p); err != nil {
@@ -170,22 +170,22 @@ func TestPublishWritesThreeAnnotationsOnce(t *testing.T) {
 	}
 	want := []string{`a {"metadata":{"annotations":{"kith.network/addresses":"172.18.0.2,fc00::2","kith.network/claim":"c2VhbGVk",` +
 		`"kith.network/hub":null,"kith.network/nat-endpoints":null,"kith.network/node-traffic":null,"kith.network/signing-public-key":"` + p.SigningKey.String() + `"}}}`}
-	if diff := cmp.Diff(want, patches(client)); diff != "" {
+	if diff := cmp.Diff(want, recordedPatches(client)); diff != "" {
 		t.Error(diff)
 	}
 	n.awaitChange(t)
 	if err := n.Publish(ctx, p); err != nil {
 		t.Fatal(err)
 	}
-	if got := patches(client); len(got) != 1 {
+	if got := recordedPatches(client); len(got) != 1 {
 		t.Errorf("published again: %v", got)
 	}
 }
 
-func TestWhatIsEnforcedIsNotTheMeshs(t *testing.T) {
+func TestPolicyDigestDoesNotTriggerChanged(t *testing.T) {
 	ctx := t.Context()
-	client := fake.NewClientset(object())
-	n := start(t, client)
+	client := fake.NewClientset(sampleNode())
+	n := startNodes(t, client)
 	n.awaitChange(t)
 	// Create b only now: as part of the initial list, it would not cause a separate notification.
 	if _, err := client.CoreV1().Nodes().Create(ctx, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "b"}}, metav1.CreateOptions{}); err != nil {
@@ -199,10 +199,10 @@ func TestWhatIsEnforcedIsNotTheMeshs(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []string{`a {"metadata":{"annotations":{"kith.network/cluster-policies":"digest"}}}`}
-	if diff := cmp.Diff(want, patches(client)); diff != "" {
+	if diff := cmp.Diff(want, recordedPatches(client)); diff != "" {
 		t.Error(diff)
 	}
-	for end := time.Now().Add(patience); n.Enforced()["a"] != "digest"; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(testTimeout); n.Enforced()["a"] != "digest"; time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("enforced: %v", n.Enforced())
 		}
@@ -214,14 +214,14 @@ func TestWhatIsEnforcedIsNotTheMeshs(t *testing.T) {
 	}
 }
 
-func TestPublishTriesAgain(t *testing.T) {
-	client := fake.NewClientset(object())
+func TestPublishRetriesUntilContextExpires(t *testing.T) {
+	client := fake.NewClientset(sampleNode())
 	failures := 2
 	client.PrependReactor("patch", "nodes", func(ktesting.Action) (bool, runtime.Object, error) {
 		failures--
 		return failures >= 0, nil, errors.New("not now")
 	})
-	n := start(t, client)
+	n := startNodes(t, client)
 	if err := n.Publish(t.Context(), overlay.Publication{Claim: []byte{1}}); err != nil {
 		t.Fatal(err)
 	}
@@ -238,10 +238,10 @@ func TestPublishTriesAgain(t *testing.T) {
 
 // TestEnforcedChangedIgnoresHeartbeats checks that EnforcedChanged fires for a new digest, but not for other Node
 // updates.
-func TestEnforcedChanged(t *testing.T) {
+func TestEnforcedChangedIgnoresHeartbeats(t *testing.T) {
 	n := &Nodes{self: "b"}
-	changed, handler := n.EnforcedChanged(), n.handler()
-	before, after := object(), object()
+	changed, handler := n.EnforcedChanged(), n.eventHandler()
+	before, after := sampleNode(), sampleNode()
 	after.ResourceVersion = "2"
 	handler.OnUpdate(before, after)
 	if len(changed) > 0 {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	firstRetry = 250 * time.Millisecond
-	lastRetry  = 10 * time.Second
+	minRetryDelay = 250 * time.Millisecond
+	maxRetryDelay = 10 * time.Second
 )
 
 // EnforcedAnnotation is the Node annotation with a digest of the cluster policies applied in that node's kernel.
@@ -25,7 +25,7 @@ const EnforcedAnnotation = "kith.network/cluster-policies"
 
 // Publish writes p to the local Node's annotations. It retries until it succeeds or ctx is canceled.
 func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
-	return n.annotate(ctx, map[string]string{
+	return n.annotateWithRetry(ctx, map[string]string{
 		claim.SigningKeyAnnotation:  p.SigningKey.String(),
 		claim.Annotation:            base64.StdEncoding.EncodeToString(p.Claim),
 		overlay.AddressesAnnotation: overlay.FormatAddresses(p.Addresses),
@@ -38,15 +38,15 @@ func (n *Nodes) Publish(ctx context.Context, p overlay.Publication) error {
 
 // PublishEnforced writes the digest of the enforced policies to the local Node. It retries like Publish.
 func (n *Nodes) PublishEnforced(ctx context.Context, digest string) error {
-	return n.annotate(ctx, map[string]string{EnforcedAnnotation: digest})
+	return n.annotateWithRetry(ctx, map[string]string{EnforcedAnnotation: digest})
 }
 
-func (n *Nodes) annotate(ctx context.Context, want map[string]string) error {
-	for delay := firstRetry; ; delay = min(2*delay, lastRetry) {
-		if n.published(want) {
+func (n *Nodes) annotateWithRetry(ctx context.Context, want map[string]string) error {
+	for delay := minRetryDelay; ; delay = min(2*delay, maxRetryDelay) {
+		if n.hasAnnotations(want) {
 			return nil
 		}
-		err := n.patch(ctx, want)
+		err := n.patchAnnotations(ctx, want)
 		if err == nil {
 			return nil
 		}
@@ -59,7 +59,7 @@ func (n *Nodes) annotate(ctx context.Context, want map[string]string) error {
 	}
 }
 
-func (n *Nodes) published(want map[string]string) bool {
+func (n *Nodes) hasAnnotations(want map[string]string) bool {
 	object, exists, err := n.informer.GetStore().GetByKey(n.self)
 	if err != nil || !exists {
 		return false
@@ -77,7 +77,7 @@ func (n *Nodes) published(want map[string]string) bool {
 }
 
 // patchAnnotations sets annotations on the local Node. An empty value removes the annotation.
-func (n *Nodes) patch(ctx context.Context, want map[string]string) error {
+func (n *Nodes) patchAnnotations(ctx context.Context, want map[string]string) error {
 	annotations := make(map[string]any, len(want))
 	for name, value := range want {
 		if annotations[name] = value; value == "" {

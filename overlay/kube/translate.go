@@ -13,7 +13,7 @@ import (
 // stripNode is the informer's transform. It keeps only the Node fields that the mesh and policies need, plus the
 // startup taint and the NetworkUnavailable condition of the local Node. Other objects, such as tombstones, are returned
 // unchanged.
-func (n *Nodes) strip(object any) (any, error) {
+func (n *Nodes) stripNode(object any) (any, error) {
 	node, ok := object.(*corev1.Node)
 	if !ok {
 		return object, nil
@@ -24,19 +24,19 @@ func (n *Nodes) strip(object any) (any, error) {
 			UID:               node.UID,
 			ResourceVersion:   node.ResourceVersion,
 			CreationTimestamp: node.CreationTimestamp,
-			Annotations:       ownAnnotations(node.Annotations),
+			Annotations:       kithAnnotations(node.Annotations),
 			Labels:            node.Labels,
 		},
 		Spec:   corev1.NodeSpec{PodCIDR: node.Spec.PodCIDR, PodCIDRs: node.Spec.PodCIDRs},
-		Status: corev1.NodeStatus{Addresses: numeric(node.Status.Addresses)},
+		Status: corev1.NodeStatus{Addresses: ipAddresses(node.Status.Addresses)},
 	}
 	if node.Name == n.self {
-		out.Spec.Taints, out.Status.Conditions = only(node.Spec.Taints, isNotReady), only(node.Status.Conditions, isNetwork)
+		out.Spec.Taints, out.Status.Conditions = filterSlice(node.Spec.Taints, isNotReadyTaint), filterSlice(node.Status.Conditions, isNetworkCondition)
 	}
 	return out, nil
 }
 
-func only[T any](all []T, wanted func(T) bool) (out []T) {
+func filterSlice[T any](all []T, wanted func(T) bool) (out []T) {
 	for _, one := range all {
 		if wanted(one) {
 			out = append(out, one)
@@ -45,7 +45,7 @@ func only[T any](all []T, wanted func(T) bool) (out []T) {
 	return out
 }
 
-func ownAnnotations(all map[string]string) map[string]string {
+func kithAnnotations(all map[string]string) map[string]string {
 	out := make(map[string]string, 4)
 	for _, name := range []string{
 		claim.SigningKeyAnnotation, claim.Annotation, overlay.AddressesAnnotation, EnforcedAnnotation,
@@ -59,7 +59,7 @@ func ownAnnotations(all map[string]string) map[string]string {
 }
 
 // ipAddresses returns the InternalIP and ExternalIP entries, omitting host and DNS names.
-func numeric(all []corev1.NodeAddress) []corev1.NodeAddress {
+func ipAddresses(all []corev1.NodeAddress) []corev1.NodeAddress {
 	var out []corev1.NodeAddress
 	for _, address := range all {
 		if address.Type == corev1.NodeInternalIP || address.Type == corev1.NodeExternalIP {
@@ -114,7 +114,7 @@ func podCIDRs(spec corev1.NodeSpec) []string {
 }
 
 // toMeshNode converts a cached object to an overlay.Node that has only the labels in use.
-func (n *Nodes) essence(object any) overlay.Node {
+func (n *Nodes) toMeshNode(object any) overlay.Node {
 	node, ok := object.(*corev1.Node)
 	if !ok {
 		return overlay.Node{}

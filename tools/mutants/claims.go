@@ -113,7 +113,7 @@ func inSigningKeys() []mutant {
 
 // inAdmissionCheck keep quiet about policies that hold nobody.
 func inAdmissionCheck() []mutant {
-	const file, pkg, test = "overlay/kube/admission_policy.go", "./overlay/kube", "TestWeakAdmissionPolicyIsNamed"
+	const file, pkg, test = "overlay/kube/admission_policy.go", "./overlay/kube", "TestWeakenedAdmissionPolicyIsReported"
 	return []mutant{
 		{
 			name: "a policy that only warns", file: file,
@@ -122,7 +122,7 @@ func inAdmissionCheck() []mutant {
 		},
 		{
 			name: "a policy with one more condition", file: file,
-			right: "!within(got.MatchConditions, want.MatchConditions)", wrong: "!within(want.MatchConditions, got.MatchConditions)",
+			right: "!isSubset(got.MatchConditions, want.MatchConditions)", wrong: "!isSubset(want.MatchConditions, got.MatchConditions)",
 			pkg: pkg, test: test,
 		},
 	}

@@ -9,7 +9,7 @@ func inScale() []mutant {
 		},
 		{
 			name: "every Node label is a change", file: "overlay/kube/labels.go",
-			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestOnlyUsedLabelsAreAChange",
+			right: "if f.keys[key] {", wrong: "if true {", pkg: "./overlay/kube", test: "TestChangedIgnoresUnusedLabels",
 		},
 		{
 			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/node_labels.go",

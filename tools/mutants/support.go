@@ -2,17 +2,17 @@ package main
 
 // inSupport tell too much, too often, or too early.
 func inSupport() []mutant {
-	const nodes, command = "overlay/kube/usable.go", "cmd/kith/internal/sysdump/objects.go"
+	const nodes, command = "overlay/kube/node_readiness.go", "cmd/kith/internal/sysdump/objects.go"
 	return []mutant{
 		{
 			name: "pods come before policies", file: nodes,
 			right: "len(reasons()) > 0", wrong: "len(reasons()) > 9",
-			pkg: "./overlay/kube", test: "TestPodsComeWhenTheNodeEnforces",
+			pkg: "./overlay/kube", test: "TestKeepUsableMarksNodeOnlyWhenReady",
 		},
 		{
 			name: "a taint of others comes back or goes", file: nodes,
 			right: `{"op": "test", "path": "/spec/taints", "value": node.Spec.Taints},`, wrong: "",
-			pkg: "./overlay/kube", test: "TestTaintsOfOthersStay",
+			pkg: "./overlay/kube", test: "TestMarkReadyKeepsConcurrentlyAddedTaints",
 		},
 		{
 			name: "a bug report has all annotations", file: command,

@@ -21,8 +21,8 @@ import (
 
 // taintedNode returns a Node that has the startup taint and NetworkUnavailable=True, plus an unrelated taint and
 // condition.
-func waiting() *corev1.Node {
-	n := object()
+func taintedNode() *corev1.Node {
+	n := sampleNode()
 	n.Spec.Taints = []corev1.Taint{{Key: NotReadyTaint, Effect: corev1.TaintEffectNoExecute}, {Key: "other", Effect: corev1.TaintEffectNoSchedule},
 		{Key: NotReadyTaint, Effect: corev1.TaintEffectNoSchedule}}
 	n.Status.Conditions = []corev1.NodeCondition{{Type: corev1.NodeReady, Status: corev1.ConditionTrue},
@@ -31,15 +31,15 @@ func waiting() *corev1.Node {
 }
 
 // awaitMarkedReady waits until the Node is marked ready for pods and still has its unrelated taint and condition.
-func awaitUsable(t *testing.T, client *fake.Clientset) {
+func awaitMarkedReady(t *testing.T, client *fake.Clientset) {
 	t.Helper()
 	var n *corev1.Node
-	for end := time.Now().Add(patience); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(testTimeout); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		var err error
 		if n, err = client.CoreV1().Nodes().Get(t.Context(), "a", metav1.GetOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if len(n.Spec.Taints) == 1 && n.Spec.Taints[0].Key == "other" && available(n) &&
+		if len(n.Spec.Taints) == 1 && n.Spec.Taints[0].Key == "other" && networkAvailable(n) &&
 			slices.ContainsFunc(n.Status.Conditions, func(c corev1.NodeCondition) bool { return c.Type == corev1.NodeReady }) {
 			return
 		}
@@ -49,68 +49,68 @@ func awaitUsable(t *testing.T, client *fake.Clientset) {
 
 // TestKeepUsableMarksNodeOnlyWhenReady checks that the Node is not marked ready while there is a reason to wait, and
 // that it is marked again after another client reverts the condition or recreates the Node.
-func TestPodsComeWhenTheNodeEnforces(t *testing.T) {
+func TestKeepUsableMarksNodeOnlyWhenReady(t *testing.T) {
 	ctx := t.Context()
-	client := fake.NewClientset(waiting())
+	client := fake.NewClientset(taintedNode())
 	refusals := atomic.Int32{}
 	refusals.Store(2)
 	client.PrependReactor("patch", "nodes", func(ktesting.Action) (bool, runtime.Object, error) {
 		return refusals.Add(-1) >= 0, nil, errors.New("away")
 	})
-	n := start(t, client)
+	n := startNodes(t, client)
 	var changed task.Signal
 	var enforces atomic.Bool
-	keeping, end := context.WithCancel(ctx)
+	runCtx, cancel := context.WithCancel(ctx)
 	done := make(chan error)
-	asked := make(chan struct{}, 100)
+	polled := make(chan struct{}, 100)
 	go func() {
-		done <- n.KeepUsable(keeping, func() []string {
-			asked <- struct{}{}
+		done <- n.KeepUsable(runCtx, func() []string {
+			polled <- struct{}{}
 			if enforces.Load() {
 				return nil
 			}
 			return []string{"policy is not in the kernel"}
 		}, changed.Subscribe())
 	}()
-	<-asked
+	<-polled
 	changed.Notify()
-	<-asked
-	if got := patches(client); len(got) != 0 {
+	<-polled
+	if got := recordedPatches(client); len(got) != 0 {
 		t.Fatalf("before the node enforces: %v", got)
 	}
 	enforces.Store(true)
 	changed.Notify()
-	awaitUsable(t, client)
-	routes := waiting()
+	awaitMarkedReady(t, client)
+	routes := taintedNode()
 	routes.Spec.Taints = routes.Spec.Taints[1:2]
 	if _, err := client.CoreV1().Nodes().Update(ctx, routes, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	awaitUsable(t, client)
+	awaitMarkedReady(t, client)
 	if err := client.CoreV1().Nodes().Delete(ctx, "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.CoreV1().Nodes().Create(ctx, waiting(), metav1.CreateOptions{}); err != nil {
+	if _, err := client.CoreV1().Nodes().Create(ctx, taintedNode(), metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	awaitUsable(t, client)
-	end()
+	awaitMarkedReady(t, client)
+	cancel()
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
 }
 
 // TestMarkReadyKeepsConcurrentlyAddedTaints checks that the patch fails if a taint was added after the Node was read.
-func TestTaintsOfOthersStay(t *testing.T) {
-	client := fake.NewClientset(waiting())
+func TestMarkReadyKeepsConcurrentlyAddedTaints(t *testing.T) {
+	client := fake.NewClientset(taintedNode())
 	n, err := New(client, "a", slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}
-	old := waiting()
+	old := taintedNode()
 	old.Spec.Taints = old.Spec.Taints[:1]
 	client.PrependReactor("get", "nodes", func(ktesting.Action) (bool, runtime.Object, error) { return true, old, nil })
-	if err := n.makeUsable(t.Context()); err == nil || !strings.Contains(err.Error(), "remove taint "+NotReadyTaint) {
+	if err := n.markReady(t.Context()); err == nil || !strings.Contains(err.Error(), "remove taint "+NotReadyTaint) {
 		t.Errorf("a list of taints that is over was written: %v", err)
 	}
 }

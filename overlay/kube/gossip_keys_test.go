@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-func startKeys(t *testing.T, client kubernetes.Interface) *GossipKeys {
+func startGossipKeys(t *testing.T, client kubernetes.Interface) *GossipKeys {
 	t.Helper()
 	g := NewGossipKeys(slog.New(slog.DiscardHandler), client, "kith-system", nil, func(map[string]claim.Acceptance) {})
 	done := make(chan error)
@@ -34,7 +34,7 @@ func startKeys(t *testing.T, client kubernetes.Interface) *GossipKeys {
 }
 
 // encodedKeys returns g's keys in base64, separated by spaces.
-func keysOf(g *GossipKeys) string {
+func encodedKeys(g *GossipKeys) string {
 	keys, _ := g.Keys()
 	var lines []string
 	for _, key := range keys {
@@ -43,7 +43,7 @@ func keysOf(g *GossipKeys) string {
 	return strings.Join(lines, " ")
 }
 
-func secretWith(text string) *corev1.Secret {
+func secretWithKeys(text string) *corev1.Secret {
 	return &corev1.Secret{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "kith-system", Name: gossipSecret},
 		Data:       map[string][]byte{gossipSecretKey: []byte(text)},
@@ -55,10 +55,10 @@ func keyLine(letter string) string {
 }
 
 // TestConcurrentAgentsShareOneGossipKey checks that agents racing to create the Secret end up with the same key.
-func TestGossipKeyIsMadeOnce(t *testing.T) {
+func TestConcurrentAgentsShareOneGossipKey(t *testing.T) {
 	client := fake.NewClientset()
-	first, second := startKeys(t, client), startKeys(t, client)
-	kithtest.Eventually(t, "both have one key", func() bool { return keysOf(first) != "" && keysOf(first) == keysOf(second) })
+	first, second := startGossipKeys(t, client), startGossipKeys(t, client)
+	kithtest.Eventually(t, "both have one key", func() bool { return encodedKeys(first) != "" && encodedKeys(first) == encodedKeys(second) })
 	if keys, _ := first.Keys(); len(keys) != 1 || len(keys[0]) != gossipKeyLength {
 		t.Errorf("keys %v", keys)
 	}
@@ -66,60 +66,60 @@ func TestGossipKeyIsMadeOnce(t *testing.T) {
 
 // TestGossipKeysTrackSecretUpdates checks that changes to the Secret take effect, and that a malformed one keeps the
 // previous keys.
-func TestGossipKeysAreFollowed(t *testing.T) {
-	client := fake.NewClientset(secretWith(keyLine("a")))
-	g := startKeys(t, client)
-	kithtest.Eventually(t, "the first key", func() bool { return keysOf(g) != "" })
-	before := keysOf(g)
+func TestGossipKeysTrackSecretUpdates(t *testing.T) {
+	client := fake.NewClientset(secretWithKeys(keyLine("a")))
+	g := startGossipKeys(t, client)
+	kithtest.Eventually(t, "the first key", func() bool { return encodedKeys(g) != "" })
+	before := encodedKeys(g)
 	put := func(text string) {
 		t.Helper()
-		if _, err := client.CoreV1().Secrets("kith-system").Update(t.Context(), secretWith(text), metav1.UpdateOptions{}); err != nil {
+		if _, err := client.CoreV1().Secrets("kith-system").Update(t.Context(), secretWithKeys(text), metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
 	put(keyLine("b") + "\n" + keyLine("a") + "\n")
-	kithtest.Eventually(t, "two keys", func() bool { return strings.HasSuffix(keysOf(g), " "+before) })
-	both := keysOf(g)
+	kithtest.Eventually(t, "two keys", func() bool { return strings.HasSuffix(encodedKeys(g), " "+before) })
+	both := encodedKeys(g)
 	put("nonsense")
 	kithtest.Eventually(t, "the problem", func() bool { return g.Problem() != "" })
-	if keysOf(g) != both {
-		t.Errorf("keys %s, want %s", keysOf(g), both)
+	if encodedKeys(g) != both {
+		t.Errorf("keys %s, want %s", encodedKeys(g), both)
 	}
 	put(keyLine("b"))
-	kithtest.Eventually(t, "one key", func() bool { return keysOf(g) == strings.Fields(both)[0] && g.Problem() == "" })
+	kithtest.Eventually(t, "one key", func() bool { return encodedKeys(g) == strings.Fields(both)[0] && g.Problem() == "" })
 }
 
 // TestAcceptedKeysSkipMalformedEntries checks that a malformed accepted-key entry is reported with the expected format,
 // and affects neither the other entries nor the gossip keys.
-func TestAcceptedKeysAreRead(t *testing.T) {
+func TestAcceptedKeysSkipMalformedEntries(t *testing.T) {
 	const key = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
-	secret := secretWith(keyLine("a"))
+	secret := secretWithKeys(keyLine("a"))
 	secret.Data["node.n2"] = []byte("u2 " + key + "\n")
 	secret.Data["node.n3"] = []byte(key)
 	var got map[string]claim.Acceptance
 	g := NewGossipKeys(slog.New(slog.DiscardHandler), nil, "kith-system", nil, func(all map[string]claim.Acceptance) { got = all })
-	g.read(secret)
+	g.handleSecret(secret)
 	if len(got) != 1 || got["n2"].String() != "u2 "+key {
 		t.Errorf("accepted %v", got)
 	}
-	if p := g.Problem(); !strings.Contains(p, `"node.n3"`) || !strings.Contains(p, "UID") || keysOf(g) == "" {
-		t.Errorf("problem %q, keys %q", p, keysOf(g))
+	if p := g.Problem(); !strings.Contains(p, `"node.n3"`) || !strings.Contains(p, "UID") || encodedKeys(g) == "" {
+		t.Errorf("problem %q, keys %q", p, encodedKeys(g))
 	}
 	delete(secret.Data, "node.n2")
 	delete(secret.Data, "node.n3")
-	if g.read(secret); len(got) != 0 || g.Problem() != "" {
+	if g.handleSecret(secret); len(got) != 0 || g.Problem() != "" {
 		t.Errorf("accepted %v, problem %q", got, g.Problem())
 	}
 }
 
-func TestGossipKeyRefused(t *testing.T) {
+func TestParseGossipKeysRejectsMalformedKeys(t *testing.T) {
 	for _, value := range []string{"", "short", "AAAA", strings.Repeat("A", 100), keyLine("a") + "\nx", strings.Repeat(keyLine("a")+"\n", maxGossipKeys+1)} {
-		_, err := parseGossipKeys(secretWith(value))
+		_, err := parseGossipKeys(secretWithKeys(value))
 		if err == nil || !strings.Contains(err.Error(), "kith-system/kith-gossip") || !strings.Contains(err.Error(), "base64") {
 			t.Errorf("value %q: error %v does not name the secret and the fix", value, err)
 		}
 	}
-	keys, err := parseGossipKeys(secretWith(keyLine("a") + "\n" + keyLine("b")))
+	keys, err := parseGossipKeys(secretWithKeys(keyLine("a") + "\n" + keyLine("b")))
 	if err != nil || !slices.EqualFunc(keys, []string{"a", "b"}, func(k []byte, l string) bool { return string(k) == strings.Repeat(l, gossipKeyLength) }) {
 		t.Errorf("keys %q (%v)", keys, err)
 	}
@@ -127,7 +127,7 @@ func TestGossipKeyRefused(t *testing.T) {
 
 // TestReleasedGossipSecretsAreReadable parses a Secret created by each release. The keys in testdata are throwaway
 // keys.
-func TestReleasedGossipSecrets(t *testing.T) {
+func TestReleasedGossipSecretsAreReadable(t *testing.T) {
 	for release, acceptances := range map[string]int{"81b3b15": 0, "75ce8d8": 1, "c242c0ec": 1} {
 		text, err := os.ReadFile("testdata/gossip-" + release + ".json")
 		var secret corev1.Secret
@@ -136,9 +136,9 @@ func TestReleasedGossipSecrets(t *testing.T) {
 		}
 		var accepted map[string]claim.Acceptance
 		g := NewGossipKeys(slog.New(slog.DiscardHandler), nil, secret.Namespace, nil, func(all map[string]claim.Acceptance) { accepted = all })
-		g.read(&secret)
-		if keysOf(g) != string(secret.Data["key"]) || len(accepted) != acceptances || g.Problem() != "" {
-			t.Errorf("%s: keys %q, accepted %v, problem %q", release, keysOf(g), accepted, g.Problem())
+		g.handleSecret(&secret)
+		if encodedKeys(g) != string(secret.Data["key"]) || len(accepted) != acceptances || g.Problem() != "" {
+			t.Errorf("%s: keys %q, accepted %v, problem %q", release, encodedKeys(g), accepted, g.Problem())
 		}
 	}
 }

@@ -21,25 +21,25 @@ const NotReadyTaint = "kith.network/agent-not-ready"
 // cloud route controllers do, or if the Node is recreated. The caller signals on changed when the result of reasons may
 // have changed.
 func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed <-chan struct{}) error {
-	own := n.ownChanged.Subscribe()
-	delay, said := firstRetry, ""
+	selfChanged := n.selfChanged.Subscribe()
+	delay, lastErr := minRetryDelay, ""
 	for {
-		if n.usable() || len(reasons()) > 0 {
+		if n.isMarkedReady() || len(reasons()) > 0 {
 			select {
 			case <-ctx.Done():
 				return nil
 			case <-changed:
-			case <-own:
+			case <-selfChanged:
 			}
 			continue
 		}
-		if err := n.makeUsable(ctx); err == nil {
-			delay, said = firstRetry, ""
+		if err := n.markReady(ctx); err == nil {
+			delay, lastErr = minRetryDelay, ""
 		} else {
-			if ctx.Err() == nil && err.Error() != said {
+			if ctx.Err() == nil && err.Error() != lastErr {
 				n.log.Warn("failed to mark the Node's network as available; retrying", "node", n.self, "error", err)
 			}
-			delay, said = min(2*delay, lastRetry), err.Error()
+			delay, lastErr = min(2*delay, maxRetryDelay), err.Error()
 		}
 		// Back off after a failure. After a success, the delay lets the informer observe the update.
 		select {
@@ -51,57 +51,57 @@ func (n *Nodes) KeepUsable(ctx context.Context, reasons func() []string, changed
 }
 
 // isMarkedReady reports whether the cached local Node needs no update. It also returns true if the Node is not cached.
-func (n *Nodes) usable() bool {
+func (n *Nodes) isMarkedReady() bool {
 	object, exists, err := n.informer.GetStore().GetByKey(n.self)
 	node, ok := object.(*corev1.Node)
-	return err != nil || !exists || !ok || available(node) && !slices.ContainsFunc(node.Spec.Taints, isNotReady)
+	return err != nil || !exists || !ok || networkAvailable(node) && !slices.ContainsFunc(node.Spec.Taints, isNotReadyTaint)
 }
 
-func isNotReady(t corev1.Taint) bool { return t.Key == NotReadyTaint }
+func isNotReadyTaint(t corev1.Taint) bool { return t.Key == NotReadyTaint }
 
-func isNetwork(c corev1.NodeCondition) bool { return c.Type == corev1.NodeNetworkUnavailable }
+func isNetworkCondition(c corev1.NodeCondition) bool { return c.Type == corev1.NodeNetworkUnavailable }
 
-func available(node *corev1.Node) bool {
+func networkAvailable(node *corev1.Node) bool {
 	return slices.ContainsFunc(node.Status.Conditions, func(c corev1.NodeCondition) bool {
-		return isNetwork(c) && c.Status == corev1.ConditionFalse
+		return isNetworkCondition(c) && c.Status == corev1.ConditionFalse
 	})
 }
 
 // markReady fetches the local Node, sets its condition and removes its taint as needed. The condition goes first, so
 // that a client that sees the taint disappear finds the network available.
-func (n *Nodes) makeUsable(ctx context.Context) error {
+func (n *Nodes) markReady(ctx context.Context) error {
 	node, err := n.client.CoreV1().Nodes().Get(ctx, n.self, metav1.GetOptions{})
 	if err != nil {
 		return fmt.Errorf("get node %s: %w", n.self, err)
 	}
-	if !available(node) {
+	if !networkAvailable(node) {
 		now := metav1.Now()
 		condition := corev1.NodeCondition{
 			Type: corev1.NodeNetworkUnavailable, Status: corev1.ConditionFalse, Reason: "KithEnforces",
 			Message: "Kith enforces policies on this node and serves its pods", LastHeartbeatTime: now, LastTransitionTime: now,
 		}
 		patch := map[string]any{"status": map[string]any{"conditions": []corev1.NodeCondition{condition}}}
-		if err := n.change(ctx, types.StrategicMergePatchType, patch, "status"); err != nil {
+		if err := n.patchSelf(ctx, types.StrategicMergePatchType, patch, "status"); err != nil {
 			return fmt.Errorf("set condition NetworkUnavailable of node %s: %w", n.self, err)
 		}
 	}
-	if !slices.ContainsFunc(node.Spec.Taints, isNotReady) {
+	if !slices.ContainsFunc(node.Spec.Taints, isNotReadyTaint) {
 		return nil
 	}
 	// Taints can be patched only as a whole list, so test that the list is unchanged: another client may add a taint
 	// concurrently.
 	patch := []map[string]any{
 		{"op": "test", "path": "/spec/taints", "value": node.Spec.Taints},
-		{"op": "replace", "path": "/spec/taints", "value": slices.DeleteFunc(slices.Clone(node.Spec.Taints), isNotReady)},
+		{"op": "replace", "path": "/spec/taints", "value": slices.DeleteFunc(slices.Clone(node.Spec.Taints), isNotReadyTaint)},
 	}
-	if err := n.change(ctx, types.JSONPatchType, patch); err != nil {
+	if err := n.patchSelf(ctx, types.JSONPatchType, patch); err != nil {
 		return fmt.Errorf("remove taint %s from node %s: %w", NotReadyTaint, n.self, err)
 	}
 	n.log.Info("removed the startup taint; pods can be scheduled", "node", n.self, "taint", NotReadyTaint)
 	return nil
 }
 
-func (n *Nodes) change(ctx context.Context, kind types.PatchType, patch any, subresources ...string) error {
+func (n *Nodes) patchSelf(ctx context.Context, kind types.PatchType, patch any, subresources ...string) error {
 	text, err := json.Marshal(patch)
 	if err != nil {
 		return fmt.Errorf("encode patch: %w", err)

@@ -34,16 +34,16 @@ const (
 // acceptedKeyPrefix, followed by a node name, names a Secret entry in which an administrator accepts that node's new
 // signing key. The entries are in the Secret and not on Nodes, so that permission to patch Nodes is not enough to write
 // them.
-const acceptedPrefix = "node."
+const acceptedKeyPrefix = "node."
 
 // GossipKeys watches the Secret that holds the gossip encryption keys. A node encrypts with the first key and decrypts
 // with any of them. If the Secret's keys are malformed, the previous keys stay in use.
 type GossipKeys struct {
-	log       *slog.Logger
-	client    kubernetes.Interface
-	namespace string
-	changed   task.Signal
-	accept    func(map[string]claim.Acceptance)
+	log            *slog.Logger
+	client         kubernetes.Interface
+	namespace      string
+	changed        task.Signal
+	onAcceptedKeys func(map[string]claim.Acceptance)
 
 	mu      sync.Mutex
 	keys    [][]byte
@@ -52,8 +52,8 @@ type GossipKeys struct {
 
 // NewGossipKeys returns a watcher that starts with Run. It serves the cached keys until it has read the Secret. Each
 // time it reads the Secret, it calls accept with the signing keys that administrators have accepted, by node name.
-func NewGossipKeys(log *slog.Logger, client kubernetes.Interface, namespace string, remembered [][]byte, accept func(map[string]claim.Acceptance)) *GossipKeys {
-	return &GossipKeys{log: log, client: client, namespace: namespace, keys: remembered, accept: accept}
+func NewGossipKeys(log *slog.Logger, client kubernetes.Interface, namespace string, cached [][]byte, accept func(map[string]claim.Acceptance)) *GossipKeys {
+	return &GossipKeys{log: log, client: client, namespace: namespace, keys: cached, onAcceptedKeys: accept}
 }
 
 // Keys returns the gossip keys, or an error that explains why they are not known yet.
@@ -84,8 +84,8 @@ func (g *GossipKeys) Run(ctx context.Context) error {
 		}))
 	informer := factory.Core().V1().Secrets().Informer()
 	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    g.read,
-		UpdateFunc: func(_, secret any) { g.read(secret) },
+		AddFunc:    g.handleSecret,
+		UpdateFunc: func(_, secret any) { g.handleSecret(secret) },
 	})
 	if err != nil {
 		return fmt.Errorf("watch secret %s: %w", gossipSecret, err)
@@ -97,7 +97,7 @@ func (g *GossipKeys) Run(ctx context.Context) error {
 	}()
 	defer func() { <-done }()
 	if cache.WaitForCacheSync(ctx.Done(), informer.HasSynced) && len(informer.GetStore().List()) == 0 {
-		_, err = task.Retry(ctx, g.log, "gossip key", func() (struct{}, error) { return struct{}{}, g.create(ctx) })
+		_, err = task.Retry(ctx, g.log, "gossip key", func() (struct{}, error) { return struct{}{}, g.createSecret(ctx) })
 	}
 	<-ctx.Done()
 	return task.IgnoreCanceled(ctx, err)
@@ -105,7 +105,7 @@ func (g *GossipKeys) Run(ctx context.Context) error {
 
 // createSecret creates the Secret with a random key. If another agent wins the race, the watch delivers its key
 // instead.
-func (g *GossipKeys) create(ctx context.Context) error {
+func (g *GossipKeys) createSecret(ctx context.Context) error {
 	fresh := make([]byte, gossipKeyLength)
 	rand.Read(fresh)
 	secret := &corev1.Secret{
@@ -119,20 +119,20 @@ func (g *GossipKeys) create(ctx context.Context) error {
 	return nil
 }
 
-func (g *GossipKeys) read(object any) {
+func (g *GossipKeys) handleSecret(object any) {
 	secret, ok := object.(*corev1.Secret)
 	if !ok || secret.Name != gossipSecret {
 		return
 	}
-	accepted, unread := parseAccepted(secret)
-	g.accept(accepted)
+	accepted, acceptErr := parseAcceptedKeys(secret)
+	g.onAcceptedKeys(accepted)
 	keys, err := parseGossipKeys(secret)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.problem = ""
-	if both := errors.Join(err, unread); both != nil {
-		g.problem = both.Error()
-		g.log.Error("ignoring invalid entries of the gossip Secret", "error", both)
+	if joined := errors.Join(err, acceptErr); joined != nil {
+		g.problem = joined.Error()
+		g.log.Error("ignoring invalid entries of the gossip Secret", "error", joined)
 	}
 	if err != nil {
 		return
@@ -165,25 +165,25 @@ func parseGossipKeys(secret *corev1.Secret) ([][]byte, error) {
 
 // parseAcceptedKeys returns the accepted signing keys by node name. It skips malformed entries and lists them in the
 // error.
-func parseAccepted(secret *corev1.Secret) (map[string]claim.Acceptance, error) {
+func parseAcceptedKeys(secret *corev1.Secret) (map[string]claim.Acceptance, error) {
 	out := map[string]claim.Acceptance{}
-	var wrong []string
+	var invalid []string
 	for name, text := range secret.Data {
-		node, ok := strings.CutPrefix(name, acceptedPrefix)
+		node, ok := strings.CutPrefix(name, acceptedKeyPrefix)
 		if !ok {
 			continue
 		}
 		a, err := claim.ParseAcceptance(string(text))
 		if err != nil {
-			wrong = append(wrong, name)
+			invalid = append(invalid, name)
 			continue
 		}
 		out[node] = a
 	}
-	if len(wrong) == 0 {
+	if len(invalid) == 0 {
 		return out, nil
 	}
-	slices.Sort(wrong)
+	slices.Sort(invalid)
 	return out, fmt.Errorf("secret %s/%s: entries %q: each must be a Node's UID and its signing key in base64, with a space between them",
-		secret.Namespace, secret.Name, wrong)
+		secret.Namespace, secret.Name, invalid)
 }
