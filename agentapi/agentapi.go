@@ -1,13 +1,16 @@
-// Package agentapi has the types of the agent's socket: the Report that answers GET StatusPath, the Passage that answers GET
-// PassagePath, the Inventory that answers GET InventoryPath, and the Rotation that answers POST RotatePath.
+// Package agentapi defines the HTTP API on the agent's Unix socket. GET StatusPath returns a Report, GET PassagePath a
+// Passage, GET InventoryPath an Inventory, and POST RotatePath a Rotation.
 //
-// Input: nothing; the agent fills them. Output: their JSON form, which stays compatible: fields are added, never renamed
-// or given another meaning.
+// The agent fills in the types. Their JSON form is stable: fields may be added, but are never renamed or given another
+// meaning.
 //
-// Invariants: a Report and an Inventory hold no secret (public keys only); lists are sorted by node name; Ready is true only while
-// this node enforces every policy it knows and can start pods, and Reasons is empty then.
+// Invariants:
+//   - A Report or an Inventory contains no secrets, only public keys.
+//   - Lists are sorted by node name.
+//   - Report.Ready is true only while the node enforces every policy it knows and can start pods. Reasons is then
+//     empty.
 //
-// Out of scope: how the numbers are collected, how they are shown, and how the socket is asked (agentapi/client).
+// Out of scope: collecting and displaying the data, and sending requests (agentapi/client).
 package agentapi
 
 import (
@@ -17,31 +20,31 @@ import (
 	"time"
 )
 
-// StatusPath is where the agent serves its Report, RotatePath where it takes the wish for new keys in the whole mesh.
+// StatusPath serves the agent's Report. A POST to RotatePath starts a WireGuard key rotation in the whole mesh.
 const (
 	StatusPath = "/v1/status"
 	RotatePath = "/v1/mesh/rotate"
 )
 
-// Report is the state of one node.
+// Report is the status of one node, as reported by its agent.
 type Report struct {
 	Node string `json:"node"`
-	// Version is the agent's.
+	// Version is the agent's version.
 	Version string `json:"version"`
 	// Started is when the agent process started.
 	Started time.Time `json:"started"`
 	Ready   bool      `json:"ready"`
-	// Reasons say what Ready waits for.
+	// Reasons explains why Ready is false.
 	Reasons []string `json:"reasons,omitempty"`
-	// Problems do not make the node unready, but somebody should look: a policy that could not be translated, a
-	// record that did not verify.
+	// Problems need an operator's attention but do not make the node unready, such as a policy that could not be
+	// translated or a claim that failed verification.
 	Problems []string `json:"problems,omitempty"`
-	// Diagnostics are the same problems in structured form. Older agents send only Problems.
+	// Diagnostics is Problems in structured form. Older agents send only Problems.
 	Diagnostics []Problem `json:"diagnostics,omitempty"`
 
 	Claim  Claim  `json:"claim"`
 	Gossip Gossip `json:"gossip"`
-	// Refused are the claims that this node did not take since its agent started, by node and cause.
+	// Refused counts the claims that the agent has rejected since it started, by node and cause.
 	Refused []Refused `json:"refused,omitempty"`
 
 	Device  Device   `json:"device"`
@@ -49,27 +52,28 @@ type Report struct {
 	Peers   []Peer   `json:"peers"`
 	Ways    []Way    `json:"ways"`
 	Keys    Keys     `json:"keys"`
-	// Summary is set only by Summarize. The lists above then omit healthy peers.
+	// Summary is set only by Summarize. Members, Peers and Ways then omit healthy peers.
 	Summary *Summary `json:"summary,omitempty"`
-	// EncryptNodes is the agent's setting of that name.
+	// EncryptNodes is the value of encryptNodes in the agent's configuration.
 	EncryptNodes bool `json:"encryptNodes,omitempty"`
 
-	// Identities are those of all pods in the cluster, Subjects the local pods that a policy isolates.
+	// Identities counts the label identities of all pods in the cluster. Subjects counts the local pods that a policy
+	// isolates.
 	Identities int `json:"identities"`
 	Policies   int `json:"policies"`
-	// Audit is about those of the policies that are in audit mode.
+	// Audit describes the policies in audit mode and those with an enforcement window.
 	Audit Audit `json:"audit,omitzero"`
-	// Sampled counts how often connections began that have no flow record, because there were too many to hear of each.
+	// Sampled counts the new connections that have no flow record because they exceeded the recording rate limit.
 	Sampled  uint64 `json:"sampled,omitempty"`
 	Subjects int    `json:"subjects"`
-	// Attachments are the local pods' interfaces.
+	// Attachments counts the network interfaces of local pods.
 	Attachments int `json:"attachments"`
-	// Elements are those of all sets in the kernel's table, but for what name servers answered.
+	// Elements counts the elements of all sets in the nftables table, except those learned from DNS responses.
 	Elements int   `json:"elements"`
 	Apply    Apply `json:"apply"`
-	// Guard counts the packets that the kernel's rules dropped since the agent started, whatever the policies are, by cause.
+	// Guard counts, by cause, the packets dropped regardless of policy (spoofed or misrouted) since the agent started.
 	Guard []Dropped `json:"guard,omitempty"`
-	// SelfCheck is what the kernel did that the policies do not say.
+	// SelfCheck lists the kernel verdicts that contradicted the policies.
 	SelfCheck SelfCheck `json:"selfCheck"`
 }
 
@@ -78,65 +82,67 @@ type Device struct {
 	Name string `json:"name"`
 	// Kind is "kernel" or "userspace" (wireguard-go).
 	Kind string `json:"kind"`
-	// MTU is the largest packet of a pod that fits into the tunnel.
+	// MTU is the size of the largest pod packet that fits into the tunnel.
 	MTU int `json:"mtu"`
-	// Port is the UDP port it listens on.
+	// Port is the UDP port on which the device listens.
 	Port      int    `json:"port"`
 	PublicKey string `json:"publicKey"`
 }
 
-// Claim is what this node says of itself.
+// Claim describes the node's signed advertisement of its WireGuard keys and endpoints.
 type Claim struct {
-	// SigningKey is the public key by which others judge it.
+	// SigningKey is the public key with which peers verify the node's claims.
 	SigningKey string `json:"signingKey"`
-	// Epoch is zero before the first claim.
+	// Epoch is the claim's sequence number. It is zero until the first claim is signed.
 	Epoch uint64 `json:"epoch"`
 }
 
-// Gossip is how the members' talk is encrypted.
+// Gossip describes the encryption keys and drop counters of the gossip protocol.
 type Gossip struct {
-	// Keys are fingerprints; the first key is sent with.
+	// Keys lists the fingerprints of the gossip keys. The first key encrypts outgoing messages.
 	Keys []string `json:"keys,omitempty"`
-	// Undecryptable counts packets and streams that bore none of the keys.
+	// Undecryptable counts the packets and streams that none of the keys could decrypt.
 	Undecryptable uint64 `json:"undecryptable"`
-	// Dropped is what was dropped before anybody read it.
+	// Dropped counts the gossip traffic that was dropped before it was processed.
 	Dropped []Dropped `json:"dropped,omitempty"`
-	// Strangers and Unheard repeat Undecryptable and Dropped under the names of the first release.
+	// Strangers and Unheard duplicate Undecryptable and Dropped under the names that the first release used.
 	Strangers uint64    `json:"strangers"`
 	Unheard   []Dropped `json:"unheard,omitempty"`
 }
 
-// Dropped are packets, streams and messages from one node's address; Node is empty for what is not of one node.
+// Dropped counts the packets, streams or messages dropped for one cause. Node is the sender, or empty if the traffic
+// cannot be attributed to one node.
 type Dropped struct {
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause"`
 	Count uint64 `json:"count"`
 }
 
-// Fingerprint names a gossip key without telling it.
+// Fingerprint returns a short hash that identifies a gossip key without revealing it.
 func Fingerprint(key []byte) string {
 	sum := sha256.Sum256(append([]byte("kith gossip key\n"), key...))
 	return hex.EncodeToString(sum[:6])
 }
 
-// Refused are claims under one name; Node is empty for names that no Node has.
+// Refused counts the claims of one node that were rejected for one cause. Node is empty for claims whose name matches
+// no Node object.
 type Refused struct {
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause"`
 	Count uint64 `json:"count"`
 }
 
-// Member is a node as gossip sees it, this node included.
+// Member is a node's entry in the gossip membership list, which includes the reporting node.
 type Member struct {
 	Node    string     `json:"node"`
 	Address netip.Addr `json:"address"`
 	State   State      `json:"state"`
 }
 
-// State is gossip's opinion of a member.
+// State is a member's liveness according to gossip.
 type State string
 
-// The states of a member. Unknown: the API server lists the node and gossip has not met it.
+// The states of a member. Unknown means that the Node object exists but gossip has not seen the node.
 const (
 	Alive   State = "alive"
 	Suspect State = "suspect"
@@ -145,92 +151,95 @@ const (
 	Unknown State = "unknown"
 )
 
-// Keys are the generations of this node's WireGuard keys.
+// Keys describes the rotation state of the node's WireGuard keys.
 type Keys struct {
 	Generation uint32 `json:"generation"`
-	// Settled is the generation in which this node sends to all living nodes.
+	// Settled is the latest key generation with which the node sends to all live nodes.
 	Settled uint32    `json:"settled"`
 	Rotated time.Time `json:"rotated"`
-	// Next is when the next generation is due; zero: only when somebody asks for it.
+	// Next is when the next rotation is due. It is zero if keys are rotated only on request.
 	Next time.Time `json:"next"`
-	// WaitsFor are the nodes that the next generation, which is due, waits for.
+	// WaitsFor lists the nodes that are delaying a rotation that is due.
 	WaitsFor []string `json:"waitsFor,omitempty"`
 }
 
-// Rotation is the answer to POST RotatePath: the generation that was asked for.
+// Rotation is the response to POST RotatePath. It contains the requested key generation.
 type Rotation struct {
 	Generation uint32 `json:"generation"`
 }
 
-// Peer is another node in this node's WireGuard devices: what it is on the lane that this node sends on, and the bytes
-// of both.
+// Peer is a remote node's WireGuard peer. RxBytes and TxBytes are totals over both lanes (WireGuard devices). The key,
+// endpoint and handshake are those of the lane on which the reporting node sends.
 type Peer struct {
 	Node string `json:"node"`
 	Lane int    `json:"lane"`
-	// PresharedKey is how both nodes stand with the lane's: agreed, pending, declined (by the other) or off (here).
+	// PresharedKey is the negotiation state of the lane's preshared key: "agreed", "pending", "declined" (by the peer)
+	// or "off" (disabled on the reporting node).
 	PresharedKey string `json:"presharedKey"`
 
 	PublicKey  string         `json:"publicKey"`
 	Endpoint   netip.AddrPort `json:"endpoint"`
 	AllowedIPs []netip.Prefix `json:"allowedIPs"`
-	// LastHandshake is zero if there was none yet.
+	// LastHandshake is zero until the first handshake completes.
 	LastHandshake time.Time `json:"lastHandshake"`
 	RxBytes       int64     `json:"rxBytes"`
 	TxBytes       int64     `json:"txBytes"`
-	// Lanes is what each lane has carried since it got its keys.
+	// Lanes has each lane's byte counts since the lane last got new keys.
 	Lanes []Traffic `json:"lanes"`
 
 	// Site is the value of the node's site label.
 	Site string `json:"site,omitempty"`
 	// Via is the hub that relays the tunnel; empty if the path is direct.
 	Via string `json:"via,omitempty"`
-	// NodeTrafficEncrypted reports that traffic to all addresses of the node uses the tunnel, except on exempt ports.
+	// NodeTrafficEncrypted reports whether traffic to all of the peer's addresses uses the tunnel, except on exempt
+	// ports.
 	NodeTrafficEncrypted bool `json:"nodeTrafficEncrypted,omitempty"`
 }
 
-// Traffic is what came in and went out.
+// Traffic counts received and transmitted bytes.
 type Traffic struct {
 	RxBytes int64 `json:"rxBytes"`
 	TxBytes int64 `json:"txBytes"`
 }
 
-// Way is what probes through the tunnel have found out about the way to another node.
+// Way describes the tunnel path to another node, as measured by probes.
 type Way struct {
 	Node string `json:"node"`
-	// RoundTrip is smoothed; zero: no answer yet.
+	// RoundTrip is the smoothed round-trip time. It is zero until the first probe reply.
 	RoundTrip time.Duration `json:"roundTripNanoseconds"`
-	// Loss is the share of the last probes that were not answered, from 0 to 1.
+	// Loss is the fraction of recent probes that got no reply, from 0 to 1.
 	Loss float64 `json:"loss"`
-	// MTU is the largest packet that arrives; zero: not known yet.
+	// MTU is the confirmed path MTU, or zero if it is not known yet.
 	MTU int `json:"mtu"`
-	// SilentSince is when answers ceased; zero while they come.
+	// SilentSince is when the node stopped replying to probes. It is zero while the node replies.
 	SilentSince time.Time `json:"silentSince,omitzero"`
-	// PeerRemade is when the node's peer was last recreated because of such a silence; zero: never.
+	// PeerRemade is when the WireGuard peer was last recreated because it was unresponsive, or zero if it never was.
 	PeerRemade time.Time `json:"peerRemade,omitzero"`
 }
 
-// Apply is the agent's work on the kernel's rules since it started.
+// Apply summarizes the nftables transactions since the agent started.
 type Apply struct {
-	// At is when the last transaction was applied; zero if there was none yet.
+	// At is when the last transaction was applied, or zero if there has been none.
 	At       time.Time     `json:"at"`
 	Duration time.Duration `json:"durationNanoseconds"`
 	// Writes counts the objects (chains, rules, elements) that all transactions changed.
 	Writes       uint64 `json:"writes"`
 	Transactions uint64 `json:"transactions"`
-	// Error is that of the last attempt; empty if it succeeded.
+	// Error is the error of the last transaction, or empty if it succeeded.
 	Error string `json:"error,omitempty"`
 }
 
-// Term is from when and until when a policy is enforced. A time that is zero sets no end.
+// Term is a policy's enforcement window. A zero From or Until leaves the window open on that side.
 type Term struct {
 	Policy string    `json:"policy"`
 	From   time.Time `json:"from,omitzero"`
 	Until  time.Time `json:"until,omitzero"`
 }
 
-// Audit says how many policies are in audit mode, and how often they would have denied what was allowed, and allowed what was denied.
+// Audit counts the policies in audit mode, and how often enforcing them would have denied allowed traffic (Denied) or
+// allowed denied traffic (Allowed).
 type Audit struct {
-	// Terms are those of all policies that are enforced for a time only. Clock is what time it is on the node.
+	// Terms lists the enforcement windows of all policies that have one. Clock is the current time on the node.
 	Terms    []Term    `json:"terms,omitempty"`
 	Clock    time.Time `json:"clock,omitzero"`
 	Policies int       `json:"policies"`
@@ -238,36 +247,36 @@ type Audit struct {
 	Allowed  uint64    `json:"allowed"`
 }
 
-// SelfCheck is where the kernel and the policies disagreed since the agent started.
+// SelfCheck records where the kernel's state or verdicts have differed from the policies since the agent started.
 type SelfCheck struct {
-	// Disagreements counts connections, or denied packets, that were looked at again and found to be treated wrongly.
+	// Disagreements counts the connections and denied packets whose verdict was still wrong when re-examined.
 	Disagreements uint64 `json:"disagreements"`
-	// Undone counts how often somebody else had changed the table of policies, and the agent put it right.
+	// Undone counts how often the agent repaired its nftables table after another process had changed it.
 	Undone uint64 `json:"undone"`
-	// Kept are the last disagreements, each kind once.
+	// Kept lists the most recent disagreements, without duplicates.
 	Kept []Disagreement `json:"kept,omitempty"`
 }
 
-// Disagreement is a connection that the kernel allowed or denied, and that the policies deny or allow.
+// Disagreement is a connection on which the kernel's verdict was the opposite of the policies' verdict.
 type Disagreement struct {
 	First time.Time `json:"first"`
 	Last  time.Time `json:"last"`
 	Count uint64    `json:"count"`
-	// Source and Destination are ends as kith why takes them.
+	// Source and Destination are endpoints in the syntax that `kith why` accepts.
 	Source      string `json:"source"`
 	Destination string `json:"destination"`
 	Protocol    string `json:"protocol"`
-	// End is egress or ingress: at which of them.
+	// End is the direction in which the verdicts differ: "egress" or "ingress".
 	End string `json:"end"`
-	// Kernel and Specified are allowed or denied.
+	// Kernel and Specified are the verdicts of the kernel and of the policies: "allowed" or "denied".
 	Kernel    string `json:"kernel"`
 	Specified string `json:"specified"`
-	// Rule is the hook, the chain and the rule that drop it.
+	// Rule names the hook, chain and rule that drop the connection.
 	Rule string `json:"rule,omitempty"`
-	// Reason is why the policies say something else.
+	// Reason explains the policies' verdict.
 	Reason string `json:"reason"`
-	// RulesAgree says that the kernel's rules, as they can be read, say the same as the policies.
+	// RulesAgree reports whether the ruleset read back from the kernel gives the same verdict as the policies.
 	RulesAgree bool `json:"rulesAgree,omitempty"`
-	// Inputs are the pods, namespaces and policies that it was decided by, in words.
+	// Inputs describes, in human-readable form, the pods, namespaces and policies that determined the verdict.
 	Inputs []string `json:"inputs,omitempty"`
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestJSON pins the form that scripts and older or newer versions of the command read.
+// TestReportJSONIsStable pins the JSON form of a Report, on which scripts and other versions of the CLI depend.
 func TestJSON(t *testing.T) {
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	report := Report{

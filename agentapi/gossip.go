@@ -2,7 +2,8 @@ package agentapi
 
 import "encoding/json"
 
-// UnmarshalJSON accepts the counters under either of their names and fills in both: some older agents send only one.
+// UnmarshalJSON accepts each counter under its current or its original JSON name, and sets both fields. Some older
+// agents send only one of the names.
 func (g *Gossip) UnmarshalJSON(data []byte) error {
 	type plain Gossip
 	if err := json.Unmarshal(data, (*plain)(g)); err != nil {

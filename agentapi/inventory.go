@@ -1,18 +1,18 @@
 package agentapi
 
-// InventoryPath is where the agent answers what its node holds: an Inventory.
+// InventoryPath serves the node's Inventory.
 const InventoryPath = "/v1/inventory"
 
-// Inventory is what a node's kernel and its agent hold, for a person who looks for a mistake. It has no secret.
+// Inventory is a dump of a node's kernel and agent state, for troubleshooting. It contains no secrets.
 type Inventory struct {
 	Parts []Part `json:"parts"`
 }
 
-// Part is one file of text.
+// Part is one text file of an Inventory.
 type Part struct {
-	// File is its name, without a folder.
+	// File is the file's base name.
 	File string `json:"file"`
 	Text string `json:"text,omitempty"`
-	// Missing says why there is no text, or not all of it.
+	// Missing explains why Text is empty or incomplete.
 	Missing string `json:"missing,omitempty"`
 }

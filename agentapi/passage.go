@@ -7,22 +7,23 @@ import (
 	"strconv"
 )
 
-// PassagePath is where the agent answers what its node does with a Flow, which is the query: a Passage.
+// PassagePath serves the node's trace (a Passage) of the Flow that is encoded in the URL query.
 const PassagePath = "/v1/passage"
 
-// Flow is a connection that somebody could open: with its real ends, behind every Service.
+// Flow is a hypothetical connection. Destination and Port are those of the backend, after Service DNAT.
 type Flow struct {
 	Source      netip.Addr `json:"source"`
 	Destination netip.Addr `json:"destination"`
-	// Protocol is an IP protocol's number.
+	// Protocol is the IP protocol number.
 	Protocol uint8 `json:"protocol"`
-	// Port is the destination's; zero for protocols without ports.
+	// Port is the destination port, or zero for protocols without ports.
 	Port uint16 `json:"port"`
-	// Via is the Service address, NodePort or hostPort that this node is expected to translate to Destination and Port, if any.
+	// Via is the Service address, NodePort or hostPort that this node is expected to translate to Destination and Port,
+	// if any.
 	Via netip.AddrPort `json:"via,omitzero"`
 }
 
-// Dialed returns the destination before this node translates it.
+// Dialed returns the destination before the node applies DNAT.
 func (f Flow) Dialed() netip.AddrPort {
 	if f.Via.IsValid() {
 		return f.Via
@@ -30,7 +31,7 @@ func (f Flow) Dialed() netip.AddrPort {
 	return netip.AddrPortFrom(f.Destination, f.Port)
 }
 
-// Query returns the flow as ParseFlow reads it.
+// Query encodes the flow as a URL query for ParseFlow.
 func (f Flow) Query() url.Values {
 	q := url.Values{
 		"source": {f.Source.String()}, "destination": {f.Destination.String()},
@@ -42,7 +43,7 @@ func (f Flow) Query() url.Values {
 	return q
 }
 
-// ParseFlow reads a query.
+// ParseFlow decodes a URL query produced by Flow.Query.
 func ParseFlow(q url.Values) (f Flow, err error) {
 	if f.Source, err = netip.ParseAddr(q.Get("source")); err != nil {
 		return Flow{}, fmt.Errorf("source: %w", err)
@@ -65,26 +66,29 @@ func ParseFlow(q url.Values) (f Flow, err error) {
 	return f, nil
 }
 
-// Passage is what a node would do with a flow that begins now.
+// Passage is one node's trace of a Flow: what the node would do with the connection if it were opened now.
 type Passage struct {
-	// Passes says that the rules in the node's kernel let through the first packet and its answer.
+	// Passes reports whether the node's nftables rules accept both the first packet and its reply.
 	Passes bool `json:"passes"`
-	// DroppedBy is the hook, the chain and the rule that do not.
+	// DroppedBy names the hook, chain and rule that drop the flow if Passes is false.
 	DroppedBy string `json:"droppedBy,omitempty"`
-	// Source is the address that the node sees it come from: that of another node is the one that this has in the mesh.
+	// Source is the source address as this node sees it. For traffic from another node, that is the other node's mesh
+	// IP.
 	Source netip.Addr `json:"source,omitzero"`
-	// Obstacles are what else on this node drops new connections now: other firewalls, and a full table of connections.
+	// Obstacles lists other causes of dropped connections on this node: other firewalls, and a full conntrack table.
 	Obstacles []string `json:"obstacles,omitempty"`
-	// Listening says whether a process waits for it in the destination's pod, or on the node's own network if that is the
-	// destination. It is absent if the destination is not on this node, and where nobody can say.
+	// Listening reports whether a socket listens on the port in the destination pod, or in the host network if the node
+	// is the destination. It is nil if the destination is on another node, or if this cannot be determined.
 	Listening *bool `json:"listening,omitempty"`
-	// Checks are what the agent verified for this flow in addition to Kith's policy rules, in path order. They supersede Obstacles,
-	// which may not affect this flow. Older agents send none.
+	// Checks are what the agent verified for this flow in addition to Kith's policy rules, in path order. They
+	// supersede Obstacles, which may not affect this flow. Older agents send none.
 	Checks []Check `json:"checks,omitempty"`
-	// SourcePod and DestinationPod are the pods (NAMESPACE/NAME) that are attached to this node with the flow's addresses.
+	// SourcePod and DestinationPod are the pods (NAMESPACE/NAME) that are attached to this node with the flow's
+	// addresses.
 	SourcePod      string `json:"sourcePod,omitempty"`
 	DestinationPod string `json:"destinationPod,omitempty"`
-	// Encrypted reports whether the kernel routes the flow into the tunnel. It is absent unless the destination is on another node.
+	// Encrypted reports whether the kernel routes the flow into the tunnel. It is absent unless the destination is on
+	// another node.
 	Encrypted *bool `json:"encrypted,omitempty"`
 }
 
@@ -112,7 +116,8 @@ const (
 // CheckResult is the outcome of a Check.
 type CheckResult string
 
-// The results of a check. CheckDiverted means that the flow leaves the expected path, so findings about that path may not apply.
+// The results of a check. CheckDiverted means that the flow leaves the expected path, so findings about that path may
+// not apply.
 const (
 	CheckPassed   CheckResult = "passed"
 	CheckFailed   CheckResult = "failed"

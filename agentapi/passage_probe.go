@@ -2,7 +2,8 @@ package agentapi
 
 import "time"
 
-// ProbePath is where a POST makes the agent attempt the Flow in the query. The response is a Probe.
+// ProbePath accepts a POST that makes the agent attempt the connection described by the Flow in the URL query. The
+// response is a Probe.
 const ProbePath = "/v1/probe"
 
 // ProbeTimeout limits one connection attempt. It allows for two retransmissions of a TCP SYN.

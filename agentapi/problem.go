@@ -2,8 +2,8 @@ package agentapi
 
 import "strings"
 
-// Code identifies a kind of problem. Codes are stable and CamelCase: they are also Event reasons, metric labels and headings of the
-// troubleshooting page. Each is a constant in a file problem_*.go of this package.
+// Code identifies a kind of problem. Codes are stable and CamelCase: they are also Event reasons, metric labels and
+// headings of the troubleshooting page. Each is a constant in a file problem_*.go of this package.
 type Code string
 
 // Severity is how much a problem affects workloads.
@@ -16,8 +16,8 @@ const (
 	SeverityWarning Severity = "warning"
 )
 
-// Problem is something that an agent observed and that needs an operator's attention. Agents that observe the same cluster-wide
-// problem report equal values, so that a client can print it once.
+// Problem is something that an agent observed and that needs an operator's attention. Agents that observe the same
+// cluster-wide problem report equal values, so that a client can print it once.
 type Problem struct {
 	Code     Code     `json:"code"`
 	Severity Severity `json:"severity"`

@@ -6,7 +6,8 @@ const (
 	CodePodNotAttached Code = "PodNotAttached"
 	// CodePodOutsideCIDR is a pod whose IP is no longer in its node's pod CIDRs.
 	CodePodOutsideCIDR Code = "PodOutsideCIDR"
-	// CodePodNetworkDamaged is a deleted pod interface, or an interface or forwarding setting that the agent failed to repair.
+	// CodePodNetworkDamaged is a deleted pod interface, or an interface or forwarding setting that the agent failed to
+	// repair.
 	CodePodNetworkDamaged Code = "PodNetworkDamaged"
 	// CodePodNetworkContended is an interface or forwarding setting that another process keeps changing.
 	CodePodNetworkContended Code = "PodNetworkContended"

@@ -6,7 +6,8 @@ const (
 	CodeMigrationUnencrypted Code = "MigrationUnencrypted"
 	// CodeNodeTrafficUnencrypted: encryptNodes is set, but traffic to a node's address stays outside the tunnel.
 	CodeNodeTrafficUnencrypted Code = "NodeTrafficUnencrypted"
-	// CodeCleartextFromPeer: unencrypted packets recently arrived from the address of a node that should use the tunnel.
+	// CodeCleartextFromPeer: unencrypted packets recently arrived from the address of a node that should use the
+	// tunnel.
 	CodeCleartextFromPeer Code = "CleartextFromPeer"
 	// CodeDuplicateNodeAddress: two Nodes have the same address.
 	CodeDuplicateNodeAddress Code = "DuplicateNodeAddress"

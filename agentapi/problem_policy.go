@@ -2,13 +2,15 @@ package agentapi
 
 // Problems of policy enforcement, flow recording and conntrack.
 const (
-	// CodeKernelDisagrees means that the kernel's verdict on a connection differed from the policies within the last hour.
+	// CodeKernelDisagrees means that the kernel's verdict on a connection differed from the policies within the last
+	// hour.
 	CodeKernelDisagrees Code = "KernelDisagrees"
 	// CodePolicyTableModified means that another process changed the table inet kith within the last hour.
 	CodePolicyTableModified Code = "PolicyTableModified"
 	// CodePodIPUntrusted means that a pod's status lists an IP outside its node's pod CIDRs.
 	CodePodIPUntrusted Code = "PodIPUntrusted"
-	// CodePolicyOrderUnconfirmed means that label changes were applied before the agent could confirm that it had all earlier policies.
+	// CodePolicyOrderUnconfirmed means that label changes were applied before the agent could confirm that it had all
+	// earlier policies.
 	CodePolicyOrderUnconfirmed Code = "PolicyOrderUnconfirmed"
 	// CodePolicyModeInvalid means that a Namespace's policy mode is neither audit nor enforce.
 	CodePolicyModeInvalid Code = "PolicyModeInvalid"
@@ -26,7 +28,7 @@ const (
 	CodeFlowRecordingFailed Code = "FlowRecordingFailed"
 )
 
-// ProblemTexts returns the String of each problem.
+// ProblemTexts formats each problem with Problem.String.
 func ProblemTexts(problems []Problem) []string {
 	var texts []string
 	for _, p := range problems {

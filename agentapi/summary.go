@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// MaxSummaryPeers limits the unhealthy peers that a summarized report lists, and its problems of one code about other nodes.
+// MaxSummaryPeers limits how many unhealthy peers a summarized report lists, and how many problems about other nodes it
+// lists per code.
 const MaxSummaryPeers = 16
 
 // Summary counts a node's members and peers. Its size does not depend on the number of nodes.
@@ -15,8 +16,8 @@ type Summary struct {
 	Members      int `json:"members"`
 	MembersAlive int `json:"membersAlive"`
 	Tunnels      int `json:"tunnels"`
-	// Handshakes, NodeTrafficEncrypted and Relayed count tunnels: those that have completed a handshake, those that also carry
-	// traffic to node IPs, and those through each hub.
+	// Handshakes, NodeTrafficEncrypted and Relayed count tunnels: those that have completed a handshake, those that
+	// also carry traffic to node IPs, and those through each hub.
 	Handshakes           int            `json:"handshakes"`
 	NodeTrafficEncrypted int            `json:"nodeTrafficEncrypted"`
 	Relayed              map[string]int `json:"relayed,omitempty"`
@@ -60,8 +61,8 @@ func (r Report) Totals() Summary {
 	return s
 }
 
-// Summarize returns the report with Summary set, and with every list that grows with the number of nodes reduced. Members, Peers and
-// Ways then contain only unhealthy peers.
+// Summarize returns the report with Summary set, and with every list that grows with the number of nodes reduced.
+// Members, Peers and Ways then contain only unhealthy peers.
 func (r Report) Summarize() Report {
 	if r.Summary != nil {
 		return r
@@ -92,8 +93,8 @@ func (r Report) Summarize() Report {
 	return r
 }
 
-// unhealthyPeers returns their names, beginning with those most likely to be a fault of the mesh: a node that is alive but
-// unreachable comes before one that is down, and that before one that may not run Kith at all.
+// unhealthyPeers returns the names of the unhealthy peers, the likeliest mesh faults first: nodes that are alive but
+// unreachable, then nodes that are down, then nodes that may not run Kith at all.
 func (r Report) unhealthyPeers() []string {
 	type health struct{ alive, tunnel, silent bool }
 	all := make(map[string]health, len(r.Members))
@@ -129,7 +130,8 @@ func (r Report) unhealthyPeers() []string {
 	return names
 }
 
-// only and truncate copy, so that a summary does not keep the full report's arrays in memory.
+// filterCopy returns the elements for which keep is true. Like truncate, it copies them, so that a summary does not
+// retain the full report's arrays.
 func only[T any](all []T, keep func(T) bool) []T {
 	kept := []T{}
 	for _, v := range all {
