@@ -13,7 +13,7 @@ import (
 )
 
 // TestReportJSONIsStable pins the JSON form of a Report, on which scripts and other versions of the CLI depend.
-func TestJSON(t *testing.T) {
+func TestReportJSONIsStable(t *testing.T) {
 	at := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	report := Report{
 		Node: "n1", Version: "v1", Started: at, Ready: false, Reasons: []string{"waits for policies"}, Problems: []string{"p"},

@@ -5,18 +5,18 @@ import (
 	"testing"
 )
 
-func TestGossipCountersHaveBothNames(t *testing.T) {
+func TestGossipJSONHasOldAndNewCounterNames(t *testing.T) {
 	const (
-		former  = `"strangers":3,"unheard":[{"cause":"c","count":4}]`
-		current = `"undecryptable":3,"dropped":[{"cause":"c","count":4}]`
-		both    = current + "," + former
+		oldNames  = `"strangers":3,"unheard":[{"cause":"c","count":4}]`
+		newNames  = `"undecryptable":3,"dropped":[{"cause":"c","count":4}]`
+		bothNames = newNames + "," + oldNames
 	)
-	for _, fields := range []string{former, current, both} {
+	for _, fields := range []string{oldNames, newNames, bothNames} {
 		var g Gossip
 		if err := json.Unmarshal([]byte("{"+fields+"}"), &g); err != nil {
 			t.Fatal(err)
 		}
-		if got, err := json.Marshal(g); err != nil || string(got) != "{"+both+"}" {
+		if got, err := json.Marshal(g); err != nil || string(got) != "{"+bothNames+"}" {
 			t.Errorf("%s became %s: %v", fields, got, err)
 		}
 	}

@@ -70,14 +70,14 @@ func (r Report) Summarize() Report {
 	s := r.Totals()
 	s.Truncated = max(s.Unhealthy, len(r.Keys.WaitsFor)) > MaxSummaryPeers
 	listed := truncate(r.unhealthyPeers())
-	r.Members = only(r.Members, func(m Member) bool { return slices.Contains(listed, m.Node) })
-	r.Peers = only(r.Peers, func(p Peer) bool { return slices.Contains(listed, p.Node) })
-	r.Ways = only(r.Ways, func(w Way) bool { return slices.Contains(listed, w.Node) })
+	r.Members = filterCopy(r.Members, func(m Member) bool { return slices.Contains(listed, m.Node) })
+	r.Peers = filterCopy(r.Peers, func(p Peer) bool { return slices.Contains(listed, p.Node) })
+	r.Ways = filterCopy(r.Ways, func(w Way) bool { return slices.Contains(listed, w.Node) })
 	r.Keys.WaitsFor, r.Refused = truncate(r.Keys.WaitsFor), truncate(r.Refused)
 	r.Gossip.Dropped, r.Gossip.Unheard = truncate(r.Gossip.Dropped), truncate(r.Gossip.Unheard)
 	if len(r.Diagnostics) > 0 {
 		counts := map[Problem]int{}
-		r.Diagnostics = only(r.Diagnostics, func(p Problem) bool {
+		r.Diagnostics = filterCopy(r.Diagnostics, func(p Problem) bool {
 			node, aboutNode := strings.CutPrefix(p.Object, "node ")
 			if !aboutNode || slices.Contains(listed, node) {
 				return true
@@ -96,13 +96,13 @@ func (r Report) Summarize() Report {
 // unhealthyPeers returns the names of the unhealthy peers, the likeliest mesh faults first: nodes that are alive but
 // unreachable, then nodes that are down, then nodes that may not run Kith at all.
 func (r Report) unhealthyPeers() []string {
-	type health struct{ alive, tunnel, silent bool }
-	all := make(map[string]health, len(r.Members))
+	type peerHealth struct{ alive, tunnel, silent bool }
+	all := make(map[string]peerHealth, len(r.Members))
 	for _, m := range r.Members {
-		all[m.Node] = health{alive: m.State == Alive}
+		all[m.Node] = peerHealth{alive: m.State == Alive}
 	}
 	for _, p := range r.Peers {
-		all[p.Node] = health{alive: all[p.Node].alive, tunnel: true}
+		all[p.Node] = peerHealth{alive: all[p.Node].alive, tunnel: true}
 	}
 	for _, w := range r.Ways {
 		h := all[w.Node]
@@ -122,7 +122,7 @@ func (r Report) unhealthyPeers() []string {
 	}
 	var names []string
 	for node, h := range all {
-		if node != r.Node && h != (health{alive: true, tunnel: true}) {
+		if node != r.Node && h != (peerHealth{alive: true, tunnel: true}) {
 			names = append(names, node)
 		}
 	}
@@ -132,7 +132,7 @@ func (r Report) unhealthyPeers() []string {
 
 // filterCopy returns the elements for which keep is true. Like truncate, it copies them, so that a summary does not
 // retain the full report's arrays.
-func only[T any](all []T, keep func(T) bool) []T {
+func filterCopy[T any](all []T, keep func(T) bool) []T {
 	kept := []T{}
 	for _, v := range all {
 		if keep(v) {
