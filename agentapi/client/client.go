@@ -1,9 +1,9 @@
-// Package client asks the agent of this node, by its socket.
+// Package client calls the API of the local node's agent over its Unix socket.
 //
-// Input: the path of the socket, and a context that bounds the waiting. Output: the agent's answer as agentapi has it, or an
-// error that says that the agent does not answer, and why.
+// Each function takes the socket's path and a context that limits the wait. It returns the response as an agentapi
+// type, or an error that explains why the request failed.
 //
-// Out of scope: the agents of other nodes.
+// Out of scope: reaching the agents of other nodes.
 package client
 
 import (
@@ -18,17 +18,17 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// maxAnswer bounds what an agent may answer: a report of about 10,000 peers.
+// maxResponseBytes limits the size of a response. It fits a report of about 10,000 peers.
 const maxAnswer = 16 << 20
 
-// Status returns what the agent says about its node.
+// Status returns the agent's status report.
 func Status(ctx context.Context, socket string) (agentapi.Report, error) {
 	var report agentapi.Report
 	err := call(ctx, socket, http.MethodGet, agentapi.StatusPath, &report)
 	return report, err
 }
 
-// Passage returns what the node would do with a flow that begins now.
+// Passage returns the node's trace of a flow: what the node would do with the connection if it were opened now.
 func Passage(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Passage, error) {
 	var passage agentapi.Passage
 	err := call(ctx, socket, http.MethodGet, agentapi.PassagePath+"?"+f.Query().Encode(), &passage)
@@ -42,21 +42,21 @@ func Probe(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Probe,
 	return probe, err
 }
 
-// Inventory returns what the node holds.
+// Inventory returns a dump of the node's kernel and agent state.
 func Inventory(ctx context.Context, socket string) (agentapi.Inventory, error) {
 	var inventory agentapi.Inventory
 	err := call(ctx, socket, http.MethodGet, agentapi.InventoryPath, &inventory)
 	return inventory, err
 }
 
-// Rotate asks the agent for new WireGuard keys in the whole mesh, and returns their generation.
+// Rotate starts a WireGuard key rotation in the whole mesh, and returns the requested key generation.
 func Rotate(ctx context.Context, socket string) (agentapi.Rotation, error) {
 	var rotation agentapi.Rotation
 	err := call(ctx, socket, http.MethodPost, agentapi.RotatePath, &rotation)
 	return rotation, err
 }
 
-// call sends a request to the agent and reads its answer.
+// callJSON sends a request to the agent and decodes the JSON response into result.
 func call(ctx context.Context, socket, method, path string, answer any) error {
 	body, err := request(ctx, socket, method, path)
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// TestAnswers: each question reaches its handler, and an answer that is none says what came instead.
+// TestClientDecodesResponsesAndReportsErrors checks that each call reaches its handler, and that a failed call's error
+// describes what was received instead of a valid response.
 func TestAnswers(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+agentapi.StatusPath, func(w http.ResponseWriter, _ *http.Request) {
@@ -55,7 +56,8 @@ func TestAnswers(t *testing.T) {
 	}
 }
 
-// listen serves a handler on a socket, whose path must be short.
+// serveOnSocket serves h on a new Unix socket and returns its path. It avoids t.TempDir because socket paths must be
+// short.
 func listen(t *testing.T, h http.Handler) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "kith")
