@@ -19,56 +19,56 @@ import (
 )
 
 // maxResponseBytes limits the size of a response. It fits a report of about 10,000 peers.
-const maxAnswer = 16 << 20
+const maxResponseBytes = 16 << 20
 
 // Status returns the agent's status report.
 func Status(ctx context.Context, socket string) (agentapi.Report, error) {
 	var report agentapi.Report
-	err := call(ctx, socket, http.MethodGet, agentapi.StatusPath, &report)
+	err := callJSON(ctx, socket, http.MethodGet, agentapi.StatusPath, &report)
 	return report, err
 }
 
 // Passage returns the node's trace of a flow: what the node would do with the connection if it were opened now.
 func Passage(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Passage, error) {
 	var passage agentapi.Passage
-	err := call(ctx, socket, http.MethodGet, agentapi.PassagePath+"?"+f.Query().Encode(), &passage)
+	err := callJSON(ctx, socket, http.MethodGet, agentapi.PassagePath+"?"+f.Query().Encode(), &passage)
 	return passage, err
 }
 
 // Probe makes the agent attempt a real connection from the network namespace of the flow's source.
 func Probe(ctx context.Context, socket string, f agentapi.Flow) (agentapi.Probe, error) {
 	var probe agentapi.Probe
-	err := call(ctx, socket, http.MethodPost, agentapi.ProbePath+"?"+f.Query().Encode(), &probe)
+	err := callJSON(ctx, socket, http.MethodPost, agentapi.ProbePath+"?"+f.Query().Encode(), &probe)
 	return probe, err
 }
 
 // Inventory returns a dump of the node's kernel and agent state.
 func Inventory(ctx context.Context, socket string) (agentapi.Inventory, error) {
 	var inventory agentapi.Inventory
-	err := call(ctx, socket, http.MethodGet, agentapi.InventoryPath, &inventory)
+	err := callJSON(ctx, socket, http.MethodGet, agentapi.InventoryPath, &inventory)
 	return inventory, err
 }
 
 // Rotate starts a WireGuard key rotation in the whole mesh, and returns the requested key generation.
 func Rotate(ctx context.Context, socket string) (agentapi.Rotation, error) {
 	var rotation agentapi.Rotation
-	err := call(ctx, socket, http.MethodPost, agentapi.RotatePath, &rotation)
+	err := callJSON(ctx, socket, http.MethodPost, agentapi.RotatePath, &rotation)
 	return rotation, err
 }
 
 // callJSON sends a request to the agent and decodes the JSON response into result.
-func call(ctx context.Context, socket, method, path string, answer any) error {
-	body, err := request(ctx, socket, method, path)
+func callJSON(ctx context.Context, socket, method, path string, result any) error {
+	body, err := sendRequest(ctx, socket, method, path)
 	if err != nil {
 		return fmt.Errorf("request to the agent on this node failed: %w", err)
 	}
-	if err := json.Unmarshal(body, answer); err != nil {
+	if err := json.Unmarshal(body, result); err != nil {
 		return fmt.Errorf("decode the agent's response to %s %s: %w", method, path, err)
 	}
 	return nil
 }
 
-func request(ctx context.Context, socket, method, path string) ([]byte, error) {
+func sendRequest(ctx context.Context, socket, method, path string) ([]byte, error) {
 	transport := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}}
@@ -82,7 +82,7 @@ func request(ctx context.Context, socket, method, path string) ([]byte, error) {
 		return nil, err
 	}
 	defer func() { _ = resp.Body.Close() }()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponseBytes))
 	if err != nil {
 		return nil, fmt.Errorf("read response: %w", err)
 	}

@@ -16,7 +16,7 @@ import (
 
 // TestClientDecodesResponsesAndReportsErrors checks that each call reaches its handler, and that a failed call's error
 // describes what was received instead of a valid response.
-func TestAnswers(t *testing.T) {
+func TestClientDecodesResponsesAndReportsErrors(t *testing.T) {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+agentapi.StatusPath, func(w http.ResponseWriter, _ *http.Request) {
 		_ = json.NewEncoder(w).Encode(agentapi.Report{Node: "n1"})
@@ -28,7 +28,7 @@ func TestAnswers(t *testing.T) {
 		f, err := agentapi.ParseFlow(r.URL.Query())
 		_ = json.NewEncoder(w).Encode(agentapi.Passage{Passes: err == nil && f.Port == 80})
 	})
-	socket := listen(t, mux)
+	socket := serveOnSocket(t, mux)
 	if r, err := Status(t.Context(), socket); err != nil || r.Node != "n1" {
 		t.Errorf("status: %+v, %v", r, err)
 	}
@@ -47,8 +47,8 @@ func TestAnswers(t *testing.T) {
 	}{
 		{t.Context(), "/nowhere", "request to the agent on this node failed: "},
 		{canceled, socket, "context canceled"},
-		{t.Context(), listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })), "418 I'm a teapot: oh"},
-		{t.Context(), listen(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) })), "decode the agent's response to GET /v1/status: "},
+		{t.Context(), serveOnSocket(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })), "418 I'm a teapot: oh"},
+		{t.Context(), serveOnSocket(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) })), "decode the agent's response to GET /v1/status: "},
 	} {
 		if _, err := Status(tt.ctx, tt.socket); err == nil || !strings.Contains(err.Error(), tt.want) {
 			t.Errorf("%v, want %s", err, tt.want)
@@ -58,7 +58,7 @@ func TestAnswers(t *testing.T) {
 
 // serveOnSocket serves h on a new Unix socket and returns its path. It avoids t.TempDir because socket paths must be
 // short.
-func listen(t *testing.T, h http.Handler) string {
+func serveOnSocket(t *testing.T, h http.Handler) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "kith")
 	if err != nil {
