@@ -5,23 +5,23 @@ import (
 	"time"
 )
 
-// The pauses of a Backoff that names none.
+// FirstPause and LastPause are the default initial and maximum delays of a Backoff.
 const (
 	FirstPause = 50 * time.Millisecond
 	LastPause  = 5 * time.Second
 )
 
-// Backoff spaces attempts: each pause is twice the one before, from First up to Last.
+// Backoff computes exponential retry delays. The delay starts at First and doubles up to Last.
 type Backoff struct {
-	First, Last time.Duration // zero: FirstPause and LastPause
+	First, Last time.Duration // default to FirstPause and LastPause if zero
 	pause       time.Duration
 }
 
-// Next returns the pause after one more failure.
+// Next returns the delay before the next retry.
 func (b *Backoff) Next() time.Duration {
 	b.pause = min(max(2*b.pause, cmp.Or(b.First, FirstPause)), cmp.Or(b.Last, LastPause))
 	return b.pause
 }
 
-// Reset begins again with the first pause, after a success.
+// Reset restores the initial delay. Call it after a success.
 func (b *Backoff) Reset() { b.pause = 0 }

@@ -2,8 +2,8 @@ package task
 
 import "time"
 
-// Beat returns a channel that receives once, at the next multiple of a period. Who looks at something now and then waits for it again each
-// time: all who do so in a process wake it at the same moments, where each wake costs more than most looks.
+// Beat returns a channel that receives once, at the next multiple of period. Polling loops call it on every iteration.
+// Their timers then fire together, which saves CPU time because waking the process costs more than most polls.
 func Beat(period time.Duration) <-chan time.Time {
 	now := time.Now()
 	return time.After(now.Truncate(period).Add(period).Sub(now))

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestBeat: who waits for equal periods, no matter since when, is woken at one moment, and once in each.
+// TestBeatAlignsWakeups checks that goroutines with the same period wake together, once per period, regardless of when
+// they started.
 func TestBeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		woken := make(chan time.Time)

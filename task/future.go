@@ -2,14 +2,14 @@ package task
 
 import "sync"
 
-// Future is a value that comes later, once. The zero Future is ready for use.
+// Future holds a value that is set once, possibly after readers start waiting for it. The zero value is ready to use.
 type Future[T any] struct {
 	mu    sync.Mutex
 	value *T
 	done  chan struct{}
 }
 
-// Set gives the value. It is called once.
+// Set stores the value and closes the Done channel. It must be called at most once.
 func (f *Future[T]) Set(value *T) {
 	done := f.lock()
 	defer f.mu.Unlock()
@@ -30,6 +30,7 @@ func (f *Future[T]) Done() <-chan struct{} {
 	return f.lock()
 }
 
+// lockAndInit locks f.mu and returns the done channel, creating it if necessary. The caller must unlock f.mu.
 func (f *Future[T]) lock() chan struct{} {
 	f.mu.Lock()
 	if f.done == nil {

@@ -5,15 +5,16 @@ import (
 	"sync"
 )
 
-// Signal says that something has changed, but not what: who receives it looks. Several changes may be received as one, and
-// the last is always received. The zero Signal is ready to use, by several goroutines at once.
+// Signal notifies subscribers that some state has changed. It carries no data, so a subscriber must read the state
+// again. Notifications may be coalesced, but the last one is never lost. The zero value is ready to use, and safe for
+// concurrent use.
 type Signal struct {
 	mu          sync.Mutex
 	given       bool
 	subscribers []chan struct{}
 }
 
-// Notify wakes all subscribers. It does not wait for them.
+// Notify wakes all subscribers without blocking.
 func (s *Signal) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -23,8 +24,8 @@ func (s *Signal) Notify() {
 	}
 }
 
-// Subscribe returns a channel of its own, which receives after every Notify, and at once if there was one before. It lasts
-// until Unsubscribe: subscribe before a loop, not in it.
+// Subscribe returns a new channel that receives after every Notify, and immediately if Notify was called earlier. The
+// subscription lasts until Unsubscribe, so subscribe before a loop and not inside it.
 func (s *Signal) Subscribe() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -36,7 +37,8 @@ func (s *Signal) Subscribe() <-chan struct{} {
 	return c
 }
 
-// Unsubscribe forgets a channel that Subscribe returned. A subscriber that ends before the Signal does must call it.
+// Unsubscribe removes a channel that Subscribe returned. A subscriber that does not live as long as the Signal must
+// call it.
 func (s *Signal) Unsubscribe(c <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,6 +48,6 @@ func (s *Signal) Unsubscribe(c <-chan struct{}) {
 func notify(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
-	default: // it will look anyway
+	default: // a notification is already pending
 	}
 }

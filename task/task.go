@@ -1,8 +1,7 @@
-// Package task runs the long-lived parts of a process, and has what all of them need: to try again, to wake each other,
-// and to end together.
+// Package task runs the long-lived goroutines of a process as a group, and provides the retries, signals and timers
+// that they share.
 //
-// A part is a Func. It returns when its context ends, or with the error that ends the whole group. What a part does, and
-// what it says to others, is its own business.
+// Each task is a Func. It runs until its context is canceled, or returns an error that stops the whole group.
 package task
 
 import (
@@ -15,11 +14,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Func returns when ctx ends, or with the error that ends its group.
+// Func is a long-lived task. It returns when ctx is canceled, or with an error that stops its group.
 type Func func(ctx context.Context) error
 
-// Run runs tasks, by their names, until ctx ends or one fails. Those that the others need to the very end, to undo what they
-// began, end after them.
+// Run runs the named tasks of both maps until ctx is canceled or one of them fails. The tasks in needed are stopped
+// only after all other tasks have returned, so that the others can still use them while cleaning up.
 func Run(ctx context.Context, needed, tasks map[string]Func) error {
 	g, ctx := errgroup.WithContext(ctx)
 	last, end := context.WithCancel(context.WithoutCancel(ctx))
@@ -46,7 +45,8 @@ func Run(ctx context.Context, needed, tasks map[string]Func) error {
 	return g.Wait()
 }
 
-// Retry tries until it succeeds or ctx ends, and logs each failure. The pauses are those of a zero Backoff.
+// Retry calls try until it succeeds or ctx is canceled, and logs each failure under the given resource name. It waits
+// between attempts according to the default Backoff.
 func Retry[T any](ctx context.Context, log *slog.Logger, what string, try func() (T, error)) (T, error) {
 	for pauses := (Backoff{}); ; {
 		value, err := try()
@@ -63,7 +63,7 @@ func Retry[T any](ctx context.Context, log *slog.Logger, what string, try func()
 	}
 }
 
-// IgnoreCanceled drops an error that is there only because ctx has ended.
+// IgnoreCanceled returns nil if ctx is done, and err otherwise.
 func IgnoreCanceled(ctx context.Context, err error) error {
 	if ctx.Err() != nil {
 		return nil

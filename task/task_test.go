@@ -13,8 +13,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestNeededEndsLast holds that what the others need to undo what they began ends after them, and also when it is one of
-// them that fails.
+// TestRunStopsNeededTasksLast checks that a needed task still serves the other tasks while they clean up, both after
+// cancellation and after a task fails.
 func TestNeededEndsLast(t *testing.T) {
 	broken := errors.New("broken")
 	for name, failure := range map[string]error{"the process is to end": nil, "a task fails": broken} {
@@ -48,7 +48,6 @@ func TestNeededEndsLast(t *testing.T) {
 	}
 }
 
-// TestNeededTaskThatFailsEndsAll holds the other way round.
 func TestNeededTaskThatFailsEndsAll(t *testing.T) {
 	broken := errors.New("broken")
 	err := Run(t.Context(), map[string]Func{"needed": func(context.Context) error { return broken }},
@@ -71,7 +70,7 @@ func TestRetry(t *testing.T) {
 		if got != 7 || err != nil {
 			t.Errorf("%d, %v", got, err)
 		}
-		// 50, 100, ... 3,200 ms; then 5 s twice.
+		// The delays are 50, 100, ... 3,200 ms, and then the 5 s maximum twice.
 		if took, want := time.Since(began), 127*50*time.Millisecond+10*time.Second; took != want {
 			t.Errorf("took %s, want %s", took, want)
 		}
@@ -110,8 +109,8 @@ func TestBackoff(t *testing.T) {
 	}
 }
 
-// TestSignal holds that every subscriber receives the last change, whenever it subscribed, and that nobody holds up who
-// notifies.
+// TestSignalDeliversLastNotification checks that early and late subscribers receive the last notification, and that an
+// idle subscriber does not block Notify.
 func TestSignal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s Signal
