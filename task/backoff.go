@@ -14,14 +14,14 @@ const (
 // Backoff computes exponential retry delays. The delay starts at First and doubles up to Last.
 type Backoff struct {
 	First, Last time.Duration // default to FirstPause and LastPause if zero
-	pause       time.Duration
+	lastDelay   time.Duration
 }
 
 // Next returns the delay before the next retry.
 func (b *Backoff) Next() time.Duration {
-	b.pause = min(max(2*b.pause, cmp.Or(b.First, FirstPause)), cmp.Or(b.Last, LastPause))
-	return b.pause
+	b.lastDelay = min(max(2*b.lastDelay, cmp.Or(b.First, FirstPause)), cmp.Or(b.Last, LastPause))
+	return b.lastDelay
 }
 
 // Reset restores the initial delay. Call it after a success.
-func (b *Backoff) Reset() { b.pause = 0 }
+func (b *Backoff) Reset() { b.lastDelay = 0 }

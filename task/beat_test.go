@@ -8,7 +8,7 @@ import (
 
 // TestBeatAlignsWakeups checks that goroutines with the same period wake together, once per period, regardless of when
 // they started.
-func TestBeat(t *testing.T) {
+func TestBeatAlignsWakeups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		woken := make(chan time.Time)
 		for i := range 5 {

@@ -11,7 +11,7 @@ type Future[T any] struct {
 
 // Set stores the value and closes the Done channel. It must be called at most once.
 func (f *Future[T]) Set(value *T) {
-	done := f.lock()
+	done := f.lockAndInit()
 	defer f.mu.Unlock()
 	f.value = value
 	close(done)
@@ -27,11 +27,11 @@ func (f *Future[T]) Get() *T {
 // Done returns a channel that is closed by Set.
 func (f *Future[T]) Done() <-chan struct{} {
 	defer f.mu.Unlock()
-	return f.lock()
+	return f.lockAndInit()
 }
 
 // lockAndInit locks f.mu and returns the done channel, creating it if necessary. The caller must unlock f.mu.
-func (f *Future[T]) lock() chan struct{} {
+func (f *Future[T]) lockAndInit() chan struct{} {
 	f.mu.Lock()
 	if f.done == nil {
 		f.done = make(chan struct{})

@@ -10,7 +10,7 @@ import (
 // concurrent use.
 type Signal struct {
 	mu          sync.Mutex
-	given       bool
+	notified    bool
 	subscribers []chan struct{}
 }
 
@@ -18,9 +18,9 @@ type Signal struct {
 func (s *Signal) Notify() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.given = true
+	s.notified = true
 	for _, c := range s.subscribers {
-		notify(c)
+		trySend(c)
 	}
 }
 
@@ -30,8 +30,8 @@ func (s *Signal) Subscribe() <-chan struct{} {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	c := make(chan struct{}, 1)
-	if s.given {
-		notify(c)
+	if s.notified {
+		trySend(c)
 	}
 	s.subscribers = append(s.subscribers, c)
 	return c
@@ -45,7 +45,7 @@ func (s *Signal) Unsubscribe(c <-chan struct{}) {
 	s.subscribers = slices.DeleteFunc(s.subscribers, func(have chan struct{}) bool { return have == c })
 }
 
-func notify(c chan<- struct{}) {
+func trySend(c chan<- struct{}) {
 	select {
 	case c <- struct{}{}:
 	default: // a notification is already pending

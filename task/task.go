@@ -21,12 +21,12 @@ type Func func(ctx context.Context) error
 // only after all other tasks have returned, so that the others can still use them while cleaning up.
 func Run(ctx context.Context, needed, tasks map[string]Func) error {
 	g, ctx := errgroup.WithContext(ctx)
-	last, end := context.WithCancel(context.WithoutCancel(ctx))
-	defer end()
+	neededCtx, stopNeeded := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopNeeded()
 	var others sync.WaitGroup
-	start := func(ctx context.Context, name string, t Func, ended func()) {
+	start := func(ctx context.Context, name string, t Func, onExit func()) {
 		g.Go(func() error {
-			defer ended()
+			defer onExit()
 			if err := t(ctx); err != nil {
 				return fmt.Errorf("%s: %w", name, err)
 			}
@@ -34,31 +34,31 @@ func Run(ctx context.Context, needed, tasks map[string]Func) error {
 		})
 	}
 	for name, t := range needed {
-		start(last, name, t, func() {})
+		start(neededCtx, name, t, func() {})
 	}
 	for name, t := range tasks {
 		others.Add(1)
 		start(ctx, name, t, others.Done)
 	}
 	others.Wait()
-	end()
+	stopNeeded()
 	return g.Wait()
 }
 
 // Retry calls try until it succeeds or ctx is canceled, and logs each failure under the given resource name. It waits
 // between attempts according to the default Backoff.
-func Retry[T any](ctx context.Context, log *slog.Logger, what string, try func() (T, error)) (T, error) {
-	for pauses := (Backoff{}); ; {
+func Retry[T any](ctx context.Context, log *slog.Logger, resource string, try func() (T, error)) (T, error) {
+	for backoff := (Backoff{}); ; {
 		value, err := try()
 		if err == nil {
 			return value, nil
 		}
-		pause := pauses.Next()
-		log.Warn("resource is unavailable; retrying", "resource", what, "retry", pause, "error", err)
+		delay := backoff.Next()
+		log.Warn("resource is unavailable; retrying", "resource", resource, "retry", delay, "error", err)
 		select {
 		case <-ctx.Done():
 			return value, ctx.Err()
-		case <-time.After(pause):
+		case <-time.After(delay):
 		}
 	}
 }

@@ -15,19 +15,19 @@ import (
 
 // TestRunStopsNeededTasksLast checks that a needed task still serves the other tasks while they clean up, both after
 // cancellation and after a task fails.
-func TestNeededEndsLast(t *testing.T) {
+func TestRunStopsNeededTasksLast(t *testing.T) {
 	broken := errors.New("broken")
 	for name, failure := range map[string]error{"the process is to end": nil, "a task fails": broken} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			asked, answers := make(chan struct{}), make(chan struct{})
+			requests, replies := make(chan struct{}), make(chan struct{})
 			err := Run(ctx, map[string]Func{"needed": func(ctx context.Context) error {
 				for {
 					select {
-					case <-asked:
-						close(answers)
-						asked = nil
+					case <-requests:
+						close(replies)
+						requests = nil
 					case <-ctx.Done():
 						return nil
 					}
@@ -35,8 +35,8 @@ func TestNeededEndsLast(t *testing.T) {
 			}}, map[string]Func{
 				"server": func(ctx context.Context) error {
 					<-ctx.Done()
-					close(asked)
-					<-answers
+					close(requests)
+					<-replies
 					return nil
 				},
 				"other": func(context.Context) error { cancel(); return failure },
@@ -48,7 +48,7 @@ func TestNeededEndsLast(t *testing.T) {
 	}
 }
 
-func TestNeededTaskThatFailsEndsAll(t *testing.T) {
+func TestRunStopsAllTasksWhenNeededTaskFails(t *testing.T) {
 	broken := errors.New("broken")
 	err := Run(t.Context(), map[string]Func{"needed": func(context.Context) error { return broken }},
 		map[string]Func{"server": func(ctx context.Context) error { <-ctx.Done(); return nil }})
@@ -57,10 +57,10 @@ func TestNeededTaskThatFailsEndsAll(t *testing.T) {
 	}
 }
 
-func TestRetry(t *testing.T) {
+func TestRetryBacksOffAndLogsEachFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
-		began, tries := time.Now(), 0
+		start, tries := time.Now(), 0
 		got, err := Retry(t.Context(), slog.New(slog.NewTextHandler(&log, nil)), "port", func() (int, error) {
 			if tries++; tries < 10 {
 				return 0, errors.New("in use")
@@ -71,8 +71,8 @@ func TestRetry(t *testing.T) {
 			t.Errorf("%d, %v", got, err)
 		}
 		// The delays are 50, 100, ... 3,200 ms, and then the 5 s maximum twice.
-		if took, want := time.Since(began), 127*50*time.Millisecond+10*time.Second; took != want {
-			t.Errorf("took %s, want %s", took, want)
+		if elapsed, want := time.Since(start), 127*50*time.Millisecond+10*time.Second; elapsed != want {
+			t.Errorf("took %s, want %s", elapsed, want)
 		}
 		if n := strings.Count(log.String(), "resource=port"); n != 9 {
 			t.Errorf("%d failures in the log, want 9:\n%s", n, &log)
@@ -80,14 +80,14 @@ func TestRetry(t *testing.T) {
 	})
 }
 
-func TestRetryEndsWithItsContext(t *testing.T) {
+func TestRetryStopsWhenContextIsDone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		began := time.Now()
+		start := time.Now()
 		_, err := Retry(ctx, slog.New(slog.DiscardHandler), "port", func() (int, error) { return 0, errors.New("in use") })
-		if !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != time.Minute {
-			t.Errorf("%v after %s", err, time.Since(began))
+		if !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Minute {
+			t.Errorf("%v after %s", err, time.Since(start))
 		}
 		if err := IgnoreCanceled(ctx, err); err != nil {
 			t.Errorf("the end of the context is an error: %v", err)
@@ -98,7 +98,7 @@ func TestRetryEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestBackoff(t *testing.T) {
+func TestBackoffDoublesUpToLimitAndResets(t *testing.T) {
 	b := Backoff{First: time.Second, Last: 3 * time.Second}
 	got := []time.Duration{b.Next(), b.Next(), b.Next(), b.Next()}
 	b.Reset()
@@ -111,7 +111,7 @@ func TestBackoff(t *testing.T) {
 
 // TestSignalDeliversLastNotification checks that early and late subscribers receive the last notification, and that an
 // idle subscriber does not block Notify.
-func TestSignal(t *testing.T) {
+func TestSignalDeliversLastNotification(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var s Signal
 		early, idle := s.Subscribe(), s.Subscribe()
@@ -143,7 +143,7 @@ func TestSignal(t *testing.T) {
 	})
 }
 
-func TestFuture(t *testing.T) {
+func TestFutureReturnsValueAfterSet(t *testing.T) {
 	var f Future[int]
 	seven := 7
 	if f.Get() != nil {
