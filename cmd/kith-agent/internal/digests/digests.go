@@ -1,9 +1,10 @@
-// Package digests carries each node's digest of its ClusterNetworkPolicies to the writer: the first live agent by name, which
-// writes the policies' conditions.
+// Package digests carries each node's digest of its ClusterNetworkPolicies to the writer: the first live agent by name,
+// which writes the policies' conditions.
 //
-// By default, the digest is an annotation of the Node, which other programs may read. Every agent watches every Node, so the API
-// traffic of one policy change then grows with the square of the number of nodes. With Exchange.Direct, the annotation is a constant
-// marker, and each agent sends its digest to the writer through the tunnel, which authenticates the sender.
+// By default, the digest is an annotation of the Node, which other programs may read. Every agent watches every Node,
+// so the API traffic of one policy change then grows with the square of the number of nodes. With Exchange.Direct, the
+// annotation is a constant marker, and each agent sends its digest to the writer through the tunnel, which
+// authenticates the sender.
 //
 // Invariants:
 //   - A node counts as having a digest only after it has reported it. A marker equals no digest, for older agents too.
@@ -26,40 +27,45 @@ import (
 )
 
 const (
-	// markerPrefix precedes the node's name, so that a program that compares annotations does not conclude that nodes agree.
+	// markerPrefix starts a marker annotation. The node's name follows, so that a program that compares annotations
+	// does not conclude that nodes have the same policies.
 	markerPrefix = "direct:"
-	// messagePrefix precedes the digest. It is not JSON, so an older agent discards the message.
+	// messagePrefix starts a message that carries a digest. It is not valid JSON, so an older agent discards the
+	// message.
 	messagePrefix = "cluster-policies "
 	maxDigest     = 64
-	// handover is how long the writer waits for a node's digest, which agents repeat every five seconds.
+	// reportTimeout is how long the writer waits for a node's digest. Agents resend theirs every five seconds.
 	handover = 15 * time.Second
-	// spreadPerNode spaces the agents' messages, which would otherwise reach the writer's socket at the same instant.
+	// jitterPerNode scales the random delay before a digest is sent, so that the agents' messages do not all reach the
+	// writer's socket at once.
 	spreadPerNode = 500 * time.Microsecond
 )
 
-// Nodes reads the annotation of all Nodes that have one, and writes this node's unless it has the value already.
+// Nodes accesses the digest annotation of Node objects. Enforced returns it for every Node that has one, and
+// PublishEnforced sets it on the local Node if it differs.
 type Nodes interface {
 	Enforced() map[string]string
 	PublishEnforced(ctx context.Context, value string) error
 }
 
-// Exchange is one agent's end. Set its fields before use. Its methods may be called concurrently.
+// Exchange publishes one agent's policy digest and collects those of other agents. Set its fields before use. Its
+// methods may be called concurrently.
 type Exchange struct {
 	Node  string
 	Nodes Nodes
-	// Direct sends the digest to the writer instead of annotating it.
+	// Direct sends the digest to the writer instead of storing it in the Node's annotation.
 	Direct bool
-	// Writer returns the name of the first live agent.
+	// Writer returns the name of the agent that writes the conditions: the first live agent by name.
 	Writer func() string
-	// Send sends a message to a node. It may be lost.
+	// Send sends a message to a node. Delivery is not guaranteed.
 	Send func(node string, message []byte)
 	// Changed is notified when a received digest differs from the node's previous one.
 	Changed task.Signal
 
 	mu          sync.Mutex
-	reported    map[string]string    // by node, including this one
-	received    map[string]time.Time // when each node last reported
-	writerSince time.Time            // zero while another agent is the writer
+	reported    map[string]string    // latest digest by node name, including the local node
+	received    map[string]time.Time // when each node last reported its digest
+	writerSince time.Time            // when this agent became the writer; zero while another agent is
 }
 
 // Publish makes this node's digest known to the writer. Call it after each change and every five seconds.
@@ -83,8 +89,8 @@ func (e *Exchange) Publish(ctx context.Context, digest string) error {
 
 func isMarker(annotation string) bool { return strings.HasPrefix(annotation, markerPrefix) }
 
-// recordOwn also drops the reports of deleted Nodes, and those of the previous digest: deleting a new policy restores that
-// digest, and a node must then confirm it again.
+// recordLocal records the local digest, and drops the reports of deleted Nodes. If the digest changed, it also drops
+// reports of the previous one: deleting a new policy restores that digest, and each node must then confirm it again.
 func (e *Exchange) recordOwn(digest string, annotations map[string]string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -107,7 +113,7 @@ func (e *Exchange) record(node, digest string) {
 	}
 }
 
-// Receive takes a message from an authenticated node, and reports whether it was meant for this package.
+// Receive handles a message from an authenticated node, and reports whether it was a digest message.
 func (e *Exchange) Receive(node string, message []byte) bool {
 	digest, ok := bytes.CutPrefix(message, []byte(messagePrefix))
 	if ok && len(digest) <= maxDigest {
@@ -118,7 +124,7 @@ func (e *Exchange) Receive(node string, message []byte) bool {
 	return ok
 }
 
-// Digests returns the digest of each node with an agent, or its marker if it has not reported one.
+// Digests returns the digest of each node that runs an agent, or the node's marker if it has not reported a digest.
 func (e *Exchange) Digests() map[string]string {
 	all := e.Nodes.Enforced()
 	e.mu.Lock()
@@ -131,8 +137,9 @@ func (e *Exchange) Digests() map[string]string {
 	return all
 }
 
-// Writes reports whether this agent should write conditions now. A new writer first gives all agents time to report to it. An agent
-// that is cut off from most nodes does not write, because it would keep overwriting the conditions of the majority's writer.
+// Writes reports whether this agent should write conditions now. A new writer first gives all agents time to report to
+// it. An agent that is cut off from most nodes does not write, because it would keep overwriting the conditions of the
+// majority's writer.
 func (e *Exchange) Writes() bool {
 	elapsed, writer := e.tenure()
 	if !writer {
@@ -149,7 +156,8 @@ func (e *Exchange) Writes() bool {
 	return missing == 0 || elapsed >= handover && 2*missing < len(annotations)
 }
 
-// tenure returns for how long this agent has been the writer. Otherwise it drops other nodes' reports, which would become stale.
+// timeAsWriter reports whether this agent is the writer, and for how long it has been. If it is not, timeAsWriter drops
+// the other nodes' reports, which would become stale.
 func (e *Exchange) tenure() (elapsed time.Duration, writer bool) {
 	writer = e.Writer() == e.Node
 	e.mu.Lock()

@@ -16,24 +16,24 @@ import (
 	"github.com/kithnet/kith/policy/kube"
 )
 
-// fleet runs the agents' real publishing and status loops, over Nodes and a tunnel in memory.
+// fakeCluster runs the agents' real publishing and status loops against in-memory Nodes and an in-memory tunnel.
 type fleet struct {
 	*testing.T
 	mu          sync.Mutex
 	agents      map[string]*agent
 	annotations map[string]string
-	cutOff      string // the node that neither sends nor receives messages
+	cutOff      string // a partitioned node, which neither sends nor receives messages
 	generation  int64
 	nodeWrites  int
 	messages    int
-	conditions  []string // each Enforced condition that was written
+	conditions  []string // every Enforced condition written, in order
 }
 
 type agent struct {
 	fleet    *fleet
 	name     string
 	applied  kube.AppliedPolicies
-	exchange *Exchange // nil in a released agent
+	exchange *Exchange // nil in modeLegacy
 	stop     func()
 }
 
@@ -41,14 +41,15 @@ type release int
 
 const (
 	direct     release = iota
-	annotating         // the default configuration
-	older              // annotates its digest, and reads only annotations
+	annotating         // annotates its digest, as in the default configuration
+	older              // an older release: annotates its digest, and reads only annotations
 )
 
 func name(i int) string { return fmt.Sprintf("n%04d", i) }
 
 func simulate(t *testing.T, size int, r release, test func(*fleet)) {
-	// The race detector of Go 1.26 crashes if two threads run due timers of one synctest bubble at once: https://go.dev/issue/78156.
+	// The race detector of Go 1.26 crashes if two threads run due timers of one synctest bubble at once:
+	// https://go.dev/issue/78156.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
 		f := &fleet{T: t, agents: map[string]*agent{}, annotations: map[string]string{}, generation: 1}
@@ -91,7 +92,7 @@ func (a *agent) apply(generation int64) {
 	a.applied.Written()
 }
 
-// writer returns the first agent that this one can reach.
+// writer returns the name of the first agent that a can reach, which a considers the condition writer.
 func (a *agent) writer() string {
 	a.fleet.mu.Lock()
 	defer a.fleet.mu.Unlock()
@@ -112,7 +113,7 @@ func (f *fleet) setStatus(_ context.Context, s kube.Status) error {
 	return nil
 }
 
-// start starts or replaces a node's agent.
+// startAgent starts or replaces the agent of node i.
 func (f *fleet) start(i int, r release) {
 	f.kill(i)
 	a := &agent{fleet: f, name: name(i)}
@@ -134,7 +135,7 @@ func (f *fleet) start(i int, r release) {
 	f.Cleanup(a.stop)
 	a.apply(f.generation)
 	f.locked(func() { f.agents[a.name] = a })
-	loops.Go(func() { _ = a.applied.Publish(ctx, publish) }) // it fails only when canceled
+	loops.Go(func() { _ = a.applied.Publish(ctx, publish) }) // fails only when canceled
 	loops.Go(func() {
 		kube.NewStatusWriter(slog.New(slog.DiscardHandler), policies, digests, f.setStatus).Run(ctx, a.applied.Changed(), changed)
 	})
@@ -155,7 +156,8 @@ func (f *fleet) locked(do func()) {
 
 func (f *fleet) settle() { time.Sleep(30 * time.Second); synctest.Wait() }
 
-// edit gives all running agents a generation of the policy, and returns the writes and messages of the next four seconds.
+// editPolicy applies a policy generation on all running agents, and counts the Node writes and messages of the next
+// four seconds.
 func (f *fleet) edit(generation int64) (nodeWrites, messages int) {
 	f.locked(func() { f.generation, f.nodeWrites, f.messages = generation, 0, 0 })
 	for _, a := range f.agents {
