@@ -7,17 +7,17 @@ func inDigests() []mutant {
 		{
 			name: "an outdated report confirms a restored digest", file: file,
 			right: "digest != previous && reported == previous", wrong: "digest != previous && reported == previous && false",
-			pkg: pkg, test: "TestUnconfirmedNodeIsNotCounted", says: "with the earlier digest again",
+			pkg: pkg, test: "TestUnconfirmedNodeIsNotCountedAsEnforcing", says: "with the earlier digest again",
 		},
 		{
 			name: "an older writer gets no digests", file: file,
-			right: `ofWriter != "" && !isMarker(ofWriter)`, wrong: `ofWriter != "" && !isMarker(ofWriter) && false`,
-			pkg: pkg, test: "TestUpgradeAndRollback", says: "older writer",
+			right: `writerAnnotation != "" && !isMarker(writerAnnotation)`, wrong: `writerAnnotation != "" && !isMarker(writerAnnotation) && false`,
+			pkg: pkg, test: "TestConditionsStayCorrectDuringUpgradeAndRollback", says: "older writer",
 		},
 		{
 			name: "an isolated agent writes conditions", file: file,
 			right: "2*missing < len(annotations)", wrong: "missing < len(annotations)",
-			pkg: pkg, test: "TestIsolatedAgentDoesNotWrite", says: "is isolated",
+			pkg: pkg, test: "TestIsolatedAgentDoesNotWriteConditions", says: "is isolated",
 		},
 	}
 }

@@ -33,12 +33,12 @@ const (
 	// messagePrefix starts a message that carries a digest. It is not valid JSON, so an older agent discards the
 	// message.
 	messagePrefix = "cluster-policies "
-	maxDigest     = 64
+	maxDigestLen  = 64
 	// reportTimeout is how long the writer waits for a node's digest. Agents resend theirs every five seconds.
-	handover = 15 * time.Second
+	reportTimeout = 15 * time.Second
 	// jitterPerNode scales the random delay before a digest is sent, so that the agents' messages do not all reach the
 	// writer's socket at once.
-	spreadPerNode = 500 * time.Microsecond
+	jitterPerNode = 500 * time.Microsecond
 )
 
 // Nodes accesses the digest annotation of Node objects. Enforced returns it for every Node that has one, and
@@ -62,25 +62,25 @@ type Exchange struct {
 	// Changed is notified when a received digest differs from the node's previous one.
 	Changed task.Signal
 
-	mu          sync.Mutex
-	reported    map[string]string    // latest digest by node name, including the local node
-	received    map[string]time.Time // when each node last reported its digest
-	writerSince time.Time            // when this agent became the writer; zero while another agent is
+	mu           sync.Mutex
+	digestByNode map[string]string    // latest digest by node name, including the local node
+	reportedAt   map[string]time.Time // when each node last reported its digest
+	writerSince  time.Time            // when this agent became the writer; zero while another agent is
 }
 
 // Publish makes this node's digest known to the writer. Call it after each change and every five seconds.
 func (e *Exchange) Publish(ctx context.Context, digest string) error {
 	annotations, writer := e.Nodes.Enforced(), e.Writer()
-	e.recordOwn(digest, annotations)
-	ofWriter := annotations[writer]
-	if !e.Direct || writer != e.Node && ofWriter != "" && !isMarker(ofWriter) {
+	e.recordLocal(digest, annotations)
+	writerAnnotation := annotations[writer]
+	if !e.Direct || writer != e.Node && writerAnnotation != "" && !isMarker(writerAnnotation) {
 		return e.Nodes.PublishEnforced(ctx, digest)
 	}
 	if writer != e.Node {
 		select {
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-time.After(rand.N(time.Duration(1+len(annotations)) * spreadPerNode)):
+		case <-time.After(rand.N(time.Duration(1+len(annotations)) * jitterPerNode)):
 		}
 		e.Send(writer, []byte(messagePrefix+digest))
 	}
@@ -91,24 +91,24 @@ func isMarker(annotation string) bool { return strings.HasPrefix(annotation, mar
 
 // recordLocal records the local digest, and drops the reports of deleted Nodes. If the digest changed, it also drops
 // reports of the previous one: deleting a new policy restores that digest, and each node must then confirm it again.
-func (e *Exchange) recordOwn(digest string, annotations map[string]string) {
+func (e *Exchange) recordLocal(digest string, annotations map[string]string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	previous := e.reported[e.Node]
-	maps.DeleteFunc(e.reported, func(node, reported string) bool {
+	previous := e.digestByNode[e.Node]
+	maps.DeleteFunc(e.digestByNode, func(node, reported string) bool {
 		return node != e.Node && (annotations[node] == "" || digest != previous && reported == previous)
 	})
-	maps.DeleteFunc(e.received, func(node string, _ time.Time) bool { return annotations[node] == "" })
-	e.record(e.Node, digest)
+	maps.DeleteFunc(e.reportedAt, func(node string, _ time.Time) bool { return annotations[node] == "" })
+	e.recordLocked(e.Node, digest)
 }
 
-func (e *Exchange) record(node, digest string) {
-	if e.reported == nil {
-		e.reported, e.received = map[string]string{}, map[string]time.Time{}
+func (e *Exchange) recordLocked(node, digest string) {
+	if e.digestByNode == nil {
+		e.digestByNode, e.reportedAt = map[string]string{}, map[string]time.Time{}
 	}
-	e.received[node] = time.Now()
-	if e.reported[node] != digest {
-		e.reported[node] = digest
+	e.reportedAt[node] = time.Now()
+	if e.digestByNode[node] != digest {
+		e.digestByNode[node] = digest
 		e.Changed.Notify()
 	}
 }
@@ -116,10 +116,10 @@ func (e *Exchange) record(node, digest string) {
 // Receive handles a message from an authenticated node, and reports whether it was a digest message.
 func (e *Exchange) Receive(node string, message []byte) bool {
 	digest, ok := bytes.CutPrefix(message, []byte(messagePrefix))
-	if ok && len(digest) <= maxDigest {
+	if ok && len(digest) <= maxDigestLen {
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		e.record(node, string(digest))
+		e.recordLocked(node, string(digest))
 	}
 	return ok
 }
@@ -129,7 +129,7 @@ func (e *Exchange) Digests() map[string]string {
 	all := e.Nodes.Enforced()
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for node, digest := range e.reported {
+	for node, digest := range e.digestByNode {
 		if isMarker(all[node]) {
 			all[node] = digest
 		}
@@ -141,7 +141,7 @@ func (e *Exchange) Digests() map[string]string {
 // it. An agent that is cut off from most nodes does not write, because it would keep overwriting the conditions of the
 // majority's writer.
 func (e *Exchange) Writes() bool {
-	elapsed, writer := e.tenure()
+	elapsed, writer := e.timeAsWriter()
 	if !writer {
 		return false
 	}
@@ -149,23 +149,23 @@ func (e *Exchange) Writes() bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for node, annotation := range annotations {
-		if isMarker(annotation) && time.Since(e.received[node]) > handover {
+		if isMarker(annotation) && time.Since(e.reportedAt[node]) > reportTimeout {
 			missing++
 		}
 	}
-	return missing == 0 || elapsed >= handover && 2*missing < len(annotations)
+	return missing == 0 || elapsed >= reportTimeout && 2*missing < len(annotations)
 }
 
 // timeAsWriter reports whether this agent is the writer, and for how long it has been. If it is not, timeAsWriter drops
 // the other nodes' reports, which would become stale.
-func (e *Exchange) tenure() (elapsed time.Duration, writer bool) {
+func (e *Exchange) timeAsWriter() (elapsed time.Duration, writer bool) {
 	writer = e.Writer() == e.Node
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if !writer {
 		e.writerSince = time.Time{}
-		maps.DeleteFunc(e.reported, func(node, _ string) bool { return node != e.Node })
-		maps.DeleteFunc(e.received, func(node string, _ time.Time) bool { return node != e.Node })
+		maps.DeleteFunc(e.digestByNode, func(node, _ string) bool { return node != e.Node })
+		maps.DeleteFunc(e.reportedAt, func(node string, _ time.Time) bool { return node != e.Node })
 		return 0, false
 	}
 	if e.writerSince.IsZero() {
