@@ -19,28 +19,29 @@ import (
 	"github.com/kithnet/kith/cni/conflist"
 )
 
-// routeProtocol marks all routes and routing rules of the agent.
+// routeProtocol is the rtnetlink protocol number on all routes and routing rules that the agent creates.
 const routeProtocol = 75
 
-// kithLink matches the WireGuard devices and the host sides of the pods' veths.
+// kithLinkPattern matches the names of the WireGuard devices and of the host ends of the pods' veths.
 var kithLink = regexp.MustCompile(`^kith([01]|-[0-9a-f]{10})$`)
 
 func isKithLink(name string) bool { return kithLink.MatchString(name) }
 
-// cleanup removes Kith from the node. loopback is the content of the plugin that the agent installs if the node has none.
+// cleanup removes Kith from the node. loopback is the content of the plugin that the agent installs if the node has
+// none.
 func (n *node) cleanup(ctx context.Context, loopback []byte) error {
 	if conn, err := net.Dial("unix", n.path(n.cfg.Socket())); err == nil {
 		return errors.Join(errors.New("an agent is still running on this node: delete its pod first"), conn.Close())
 	}
-	// The conflist goes first, so that the runtime starts no more pods with Kith. The table goes after the pods' interfaces, so
-	// that no pod is reachable without its policies.
+	// Remove the conflist first, so that the runtime starts no more pods with Kith. Remove the nftables table after the
+	// pods' interfaces, so that no pod is reachable without its policies.
 	err := errors.Join(
 		removeFiles(n.path(n.cfg.CNI.ConfDir, conflist.FileName)),
 		n.forgetPods(ctx, func(a attachment) bool { return a.NetworkName == kithNetwork }),
 		deleteLinks(func(l netlink.Link) bool { return isKithLink(l.Attrs().Name) }),
 	)
 	if err != nil {
-		return err // a repeated cleanup needs kith-portmap
+		return err // keep kith-portmap installed, because a retry needs it
 	}
 	return errors.Join(
 		deleteRoutingRules(),
@@ -59,7 +60,7 @@ func (n *node) removeKithFiles(loopback []byte) error {
 	}
 	for _, path := range list(n.path("/run/netns"), cni.HostPrefix+"*") {
 		if isKithLink(filepath.Base(path)) {
-			_ = unix.Unmount(path, unix.MNT_DETACH) // if it stays mounted, its removal reports that
+			_ = unix.Unmount(path, unix.MNT_DETACH) // if this fails, removing the path reports the error
 			paths = append(paths, path)
 		}
 	}
@@ -70,7 +71,8 @@ func (n *node) removeKithFiles(loopback []byte) error {
 	return errors.Join(err, n.removeDirectory("stateDir", n.cfg.StateDir))
 }
 
-// removeDirectory removes only a directory that is named after Kith: the configuration may name one that other software shares.
+// removeDirectory removes dir only if its name contains "kith", because the configuration may name a directory that
+// other software shares. key is the configuration key, for the note to the operator.
 func (n *node) removeDirectory(key, dir string) error {
 	if !strings.Contains(filepath.Base(dir), "kith") {
 		n.note("%s %s was kept, because other software may use it: delete Kith's files there by hand", key, dir)
@@ -79,13 +81,14 @@ func (n *node) removeDirectory(key, dir string) error {
 	if err := removeFiles(list(n.path(dir), "*")...); err != nil {
 		return err
 	}
-	if err := os.Remove(n.path(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) { // a mount point
+	// EBUSY: dir is a mount point
+	if err := os.Remove(n.path(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) {
 		return err
 	}
 	return nil
 }
 
-// dump repeats a netlink dump that a concurrent change has interrupted.
+// dumpWithRetry repeats a netlink dump, up to ten times, while concurrent changes interrupt it.
 func dump[T any](list func() ([]T, error)) ([]T, error) {
 	all, err := list()
 	for i := 0; i < 10 && errors.Is(err, netlink.ErrDumpInterrupted); i++ {
@@ -94,7 +97,8 @@ func dump[T any](list func() ([]T, error)) ([]T, error) {
 	return all, err
 }
 
-// deleteAll deletes the selected objects of a dump. Some go with others, so a missing object is no error.
+// deleteMatching deletes the selected objects of a netlink dump. It ignores missing objects, because deleting one
+// object can delete others.
 func deleteAll[T any](kind string, list func() ([]T, error), selected func(T) bool, del func(T) error) error {
 	all, err := dump(list)
 	if err != nil {
@@ -122,7 +126,7 @@ func allRoutes() ([]netlink.Route, error) {
 
 func deleteRoutes(selected func(netlink.Route) bool) error {
 	return deleteAll("route", allRoutes, selected, func(r netlink.Route) error {
-		r.Flags &= unix.RTNH_F_ONLINK // the kernel reports other flags that it does not accept
+		r.Flags &= unix.RTNH_F_ONLINK // the kernel dumps other flags, but rejects them in a request
 		return netlink.RouteDel(&r)
 	})
 }
@@ -137,8 +141,8 @@ func deleteRoutingRules() error {
 	})
 }
 
-// unpinNeighbors deletes the dynamic entries that are exempt from garbage collection; the kernel resolves them again. EVPN
-// daemons use the same flag, but their entries are static.
+// unpinNeighbors deletes the dynamic neighbor entries that NTF_EXT_LEARNED exempts from garbage collection. The kernel
+// resolves them again. EVPN daemons use the same flag, but their entries are static.
 func unpinNeighbors() error {
 	neighbors := func() ([]netlink.Neigh, error) { return netlink.NeighList(0, netlink.FAMILY_ALL) }
 	return deleteAll("neighbor entry", neighbors, func(n netlink.Neigh) bool {
@@ -147,7 +151,7 @@ func unpinNeighbors() error {
 	}, func(n netlink.Neigh) error { return netlink.NeighDel(&n) })
 }
 
-// destination is invalid for a route without one.
+// routeDestination returns the route's destination prefix, or the zero Prefix if it has none.
 func destination(r netlink.Route) netip.Prefix {
 	p, _ := netip.ParsePrefix(r.Dst.String())
 	return p

@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// others is what other software has on the node, including a host port that still needs portmap's chains.
+// otherSoftwareSetup creates state that belongs to other software, including a host port that still needs portmap's
+// chains.
 const others = `
 ip link add uplink type veth peer name kithara; ip link set uplink up; ip link set kithara up
 ip address add 192.0.2.1/24 dev uplink

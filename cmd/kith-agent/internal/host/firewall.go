@@ -11,7 +11,8 @@ import (
 	"github.com/google/nftables/xt"
 )
 
-// removeKithFirewall deletes Kith's tables, its rules in iptables' FORWARD chain, and portmap's chains if no pod uses them.
+// removeKithFirewall deletes Kith's tables, its rules in iptables' FORWARD chain, and portmap's chains if no pod uses
+// them.
 func removeKithFirewall() error {
 	return editTables(func(t *table) {
 		switch {
@@ -45,7 +46,7 @@ func removeFlannelFirewall() error {
 	})
 }
 
-// table collects the changes to one nftables table, and the first error.
+// tableEditor queues changes to one nftables table, and records the first error.
 type table struct {
 	*nftables.Table
 	conn   *nftables.Conn
@@ -53,7 +54,7 @@ type table struct {
 	err    error
 }
 
-// editTables applies the changes to each table in one transaction.
+// editTables calls edit for each nftables table, and commits each table's changes in one transaction.
 func editTables(edit func(*table)) error {
 	conn, err := nftables.New()
 	if err != nil {
@@ -86,15 +87,15 @@ func (t *table) fail(err error) {
 	}
 }
 
-// rules returns no rules for a missing chain.
+// rules returns the rules of a chain, or none if the chain does not exist.
 func (t *table) rules(chain string) []*nftables.Rule {
 	rules, err := t.conn.GetRules(t.Table, &nftables.Chain{Name: chain})
 	t.fail(err)
 	return rules
 }
 
-// deleteChains deletes the chains with a prefix and the jumps to them. iptables creates its built-in chains on demand, so those
-// that had only such jumps and accept by default go too.
+// deleteChains deletes the chains whose names have the prefix, and the jumps to them. It also deletes base chains that
+// contained only such jumps and have policy accept, because iptables creates its built-in chains on demand.
 func (t *table) deleteChains(prefix string) {
 	var doomed []*nftables.Chain
 	for _, c := range t.chains {
@@ -124,7 +125,8 @@ func (t *table) deleteChains(prefix string) {
 	}
 }
 
-// comment also finds the form that iptables-restore may have rewritten it to.
+// ruleComment returns a rule's comment from its user data, or from the xt comment match to which iptables-restore may
+// have converted it.
 func comment(r *nftables.Rule) string {
 	for _, e := range r.Exprs {
 		if match, ok := e.(*expr.Match); ok {

@@ -1,8 +1,8 @@
-// Package host runs the one-time tasks of package nodetask: it inspects a node before Kith is installed, and removes Kith or the
-// previous CNI plugin from it.
+// Package host runs the one-time tasks of package nodetask: it inspects a node before Kith is installed, and removes
+// Kith or the previous CNI plugin from it.
 //
-// Invariants: inspection changes nothing that outlasts the process. Removal can be repeated, continues after an error, and leaves
-// the pods of other plugins attached.
+// Invariants: inspection changes nothing that outlasts the process. Removal can be repeated, continues after an error,
+// and leaves the pods of other plugins attached.
 package host
 
 import (
@@ -22,11 +22,11 @@ import (
 	"github.com/kithnet/kith/internal/nodetask"
 )
 
-// node is the state of one task.
+// taskRunner holds the request, configuration and result of one task on the node.
 type node struct {
 	nodetask.Request
 	cfg config.Config
-	// root is the node's root directory.
+	// root is the path of the node's root directory. Tests use a temporary directory.
 	root   string
 	result nodetask.Result
 }
@@ -80,14 +80,15 @@ func (n *node) path(elements ...string) string {
 	return filepath.Join(append([]string{n.root}, elements...)...)
 }
 
-// note drops repetitions, because a termination message has at most 4 KiB.
+// addNote adds a message for the operator to the result. It skips duplicates, because a pod's termination message is
+// limited to 4 KiB.
 func (n *node) note(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(n.result.Notes, text) {
 		n.result.Notes = append(n.result.Notes, text)
 	}
 }
 
-// maxFile limits the configuration and cache files that a task reads.
+// maxFileBytes limits the size of the configuration and cache files that a task reads.
 const maxFile = 1 << 20
 
 func readFile(name string) ([]byte, error) {
@@ -103,7 +104,7 @@ func readFile(name string) ([]byte, error) {
 	return data, err
 }
 
-// list returns the paths of the entries of a directory whose names match a pattern. A missing directory has none.
+// listMatching returns the paths of the entries of dir whose names match pattern. It returns nil if dir does not exist.
 func list(dir, pattern string) []string {
 	entries, _ := os.ReadDir(dir)
 	var paths []string

@@ -55,7 +55,7 @@ func TestRuntime(t *testing.T) {
 	}
 }
 
-// FuzzRuntime: any file yields either both directories or an error.
+// FuzzRuntime checks that any runtime configuration file yields either both CNI directories or an error.
 func FuzzRuntime(f *testing.F) {
 	for _, text := range runtimeFiles() {
 		f.Add(text)

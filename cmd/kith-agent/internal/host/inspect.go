@@ -23,7 +23,8 @@ import (
 	"github.com/kithnet/kith/policy/nft"
 )
 
-// serve prints the node's facts, and responds to probes until ctx ends.
+// inspectAndServe prints what it finds out about the node as JSON, and then responds to port probes until ctx is
+// canceled.
 func (n *node) serve(ctx context.Context, ports cni.ReservedPorts, out *json.Encoder) error {
 	var f nodetask.Facts
 	n.inspectKernel(&f)
@@ -75,7 +76,7 @@ func (n *node) inspectNetwork(f *nodetask.Facts) error {
 		if names[i.Index] = i.Name; isKithLink(i.Name) {
 			continue
 		}
-		addresses, _ := i.Addrs() // an interface may be gone already
+		addresses, _ := i.Addrs() // the interface may have been deleted meanwhile
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil {
 				here = append(here, overlay.Placed{Interface: i.Name, Addr: p.Addr()})
@@ -98,7 +99,8 @@ func (n *node) inspectNetwork(f *nodetask.Facts) error {
 	return nil
 }
 
-// underlay selects the address as the agent does: by the configuration, else the InternalIP, else the route to the API server.
+// selectUnderlayAddr selects the underlay address as the agent does: by the configuration, else the InternalIP, else
+// the route to the API server.
 func (n *node) underlay(here []overlay.Placed) (netip.Addr, error) {
 	u := n.cfg.Underlay
 	choice := overlay.Choice{Family: overlay.Auto, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches}
@@ -123,7 +125,7 @@ func (n *node) underlay(here []overlay.Placed) (netip.Addr, error) {
 	return choice.Pick(here, n.InternalIPs)
 }
 
-// processes returns the command lines of the node's processes.
+// commandLines returns the command lines of the node's processes.
 func (n *node) processes() (all [][]string) {
 	for _, dir := range list(n.path("/proc"), "[0-9]*") {
 		if line, err := readFile(filepath.Join(dir, "cmdline")); err == nil && len(line) > 0 {
@@ -133,7 +135,8 @@ func (n *node) processes() (all [][]string) {
 	return all
 }
 
-// runsKubeProxy also finds a kube-proxy that is built into another program, as in k3s, by its metrics or health port.
+// runsKubeProxy reports whether kube-proxy runs on the node. If it is built into another program, as in k3s, it is
+// detected by its metrics or health port.
 func runsKubeProxy(processes [][]string) bool {
 	if slices.ContainsFunc(processes, func(args []string) bool { return filepath.Base(args[0]) == "kube-proxy" }) {
 		return true
@@ -147,7 +150,8 @@ func runsKubeProxy(processes [][]string) bool {
 	})
 }
 
-// cniConfigs returns the files of other plugins, and those of them that sort before Kith's and do not call it, as Multus's may.
+// cniConfigs returns the CNI configuration files of other plugins. shadowing lists the files that sort before Kith's
+// and so take precedence. Files that delegate to Kith, as Multus's may, are omitted.
 func (n *node) cniConfigs() (all, shadowing []string) {
 	for _, path := range list(n.path(n.cfg.CNI.ConfDir), "*") {
 		name := filepath.Base(path)

@@ -16,13 +16,13 @@ import (
 )
 
 const (
-	// kithNetwork is the name in Kith's conflist.
+	// kithNetworkName is the network name in Kith's conflist.
 	kithNetwork = "kith"
-	// cniState is where libcni caches results and host-local records allocations.
+	// cniStateDir is where libcni caches results and host-local records allocations.
 	cniState = "/var/lib/cni"
 )
 
-// attachment is the runtime's record of a CNI ADD, in libcni's cache format.
+// cachedAttachment is the runtime's record of a CNI ADD, in libcni's cache format.
 type attachment struct {
 	ContainerID, IfName, NetworkName string
 	CapabilityArgs                   struct{ PortMappings []json.RawMessage }
@@ -31,8 +31,8 @@ type attachment struct {
 	}
 }
 
-// forgetPods removes the host ports and bandwidth limits of the selected attachments. The runtime would not: it sends DEL to
-// whichever plugin is configured at that time.
+// releaseAttachments removes the host ports, bandwidth limits and cache files of the selected attachments. The runtime
+// would not remove them, because it sends DEL to whichever plugin is configured at that time.
 func (n *node) forgetPods(ctx context.Context, selected func(attachment) bool) error {
 	var failed error
 	shapers := map[string]bool{}
@@ -51,7 +51,8 @@ func (n *node) forgetPods(ctx context.Context, selected func(attachment) bool) e
 	return errors.Join(failed, deleteLinks(func(l netlink.Link) bool { return shapers[l.Attrs().Name] }))
 }
 
-// deleteHostPorts calls portmap, which knows whether it wrote to nftables or to either kind of iptables.
+// deleteHostPorts sends DEL to the portmap plugin, which knows whether it wrote to nftables, iptables-nft or
+// iptables-legacy.
 func (n *node) deleteHostPorts(ctx context.Context, a attachment) error {
 	if len(a.CapabilityArgs.PortMappings) == 0 {
 		return nil

@@ -17,8 +17,8 @@ func (n *node) isPodIP(addr netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(cidr netip.Prefix) bool { return cidr.Contains(addr) })
 }
 
-// detachPrevious frees the node's pod CIDRs for Kith. The previous plugin's network between nodes stays, and the plugin creates
-// its bridge again if it gets another pod.
+// detachPreviousPlugin frees the node's pod CIDRs for Kith. The previous CNI plugin's network between nodes stays, and
+// that plugin recreates its bridge if it gets another pod.
 func (n *node) detachPrevious(ctx context.Context) error {
 	routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
@@ -52,7 +52,8 @@ func (n *node) detachPrevious(ctx context.Context) error {
 	)
 }
 
-// removePrevious removes any plugin's routes to the nodes' pod CIDRs, and flannel's devices, firewall rules and files.
+// removePreviousPlugin removes other plugins' routes to the nodes' pod CIDRs, and flannel's devices, firewall rules and
+// files.
 func (n *node) removePrevious() error {
 	dir := n.path(n.cfg.CNI.ConfDir)
 	if legacy, _ := readFile(n.path("/proc/net/ip_tables_names")); strings.Contains(string(legacy), "nat") {

@@ -24,12 +24,13 @@ const (
 	// The reply is shorter than the request and is not itself a request, so a responder neither amplifies nor loops.
 	probeRequest = "kith-preflight?"
 	probeReply   = "kith!"
-	// probeLimit is how long a port may stay silent, and probeInterval the time between attempts.
+	// probeTimeout is how long to wait for a port to respond, and probeInterval is the time between attempts.
 	probeLimit    = 8 * time.Second
 	probeInterval = 500 * time.Millisecond
 )
 
-// listen binds Kith's ports until ctx ends. It returns the bound ports that must be open between nodes, and the ports in use.
+// listenOnPorts tries to bind Kith's ports. It returns the ports that must be open between nodes, which stay bound
+// until ctx is canceled, and the ports that are already in use.
 func listen(ctx context.Context, ports cni.ReservedPorts) (listening, busy []nodetask.Port) {
 	for _, p := range ports {
 		port := nodetask.Port{Protocol: p.Protocol, Number: p.Port, Setting: p.Setting}
@@ -106,7 +107,8 @@ func probe(ctx context.Context, peer nodetask.Peer) nodetask.Path {
 	return path
 }
 
-// responds retries for probeLimit. A UDP request is padded to an IP packet of the given size, and is not fragmented.
+// portResponds reports whether a port responds within probeTimeout. A UDP request is padded to an IP packet of the
+// given size, and is not fragmented.
 func responds(ctx context.Context, addr netip.Addr, port nodetask.Port, size int) bool {
 	headers, level, option := 28, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER
 	if addr.Is6() {
@@ -129,7 +131,7 @@ func responds(ctx context.Context, addr netip.Addr, port nodetask.Port, size int
 	for range probeLimit / probeInterval {
 		next := time.Now().Add(probeInterval)
 		_ = conn.SetDeadline(next)
-		_, _ = conn.Write(request) // a firewall's error is as good as silence
+		_, _ = conn.Write(request) // treat a firewall's error like a missing reply
 		if n, err := conn.Read(reply); err == nil && string(reply[:n]) == probeReply {
 			return true
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/internal/nodetask"
 )
 
-// runtime reads the CNI directories from the configuration of the running containerd or CRI-O.
+// detectRuntime reads the CNI directories from the configuration of the running containerd or CRI-O.
 func (n *node) runtime(processes [][]string) nodetask.Runtime {
 	var found []nodetask.Runtime
 	for _, args := range processes {
@@ -27,7 +27,7 @@ func (n *node) runtime(processes [][]string) nodetask.Runtime {
 			found = append(found, n.readRuntime(append(files, n.glob("/etc/crio/crio.conf.d/*")...)...))
 		}
 	}
-	// Docker may run a second containerd beside the kubelet's.
+	// Docker may run a second containerd, so prefer the runtime whose directories match Kith's configuration.
 	for _, r := range found {
 		if r.ConfDir == n.cfg.CNI.ConfDir && slices.Contains(r.BinDirs, n.cfg.CNI.BinDir) {
 			return r
@@ -51,7 +51,7 @@ func configFlag(args []string, fallback string) string {
 	return fallback
 }
 
-// glob returns paths as the node sees them.
+// hostGlob expands a pattern under the node's root directory, and returns the matches without the root's prefix.
 func (n *node) glob(pattern string) (paths []string) {
 	for _, path := range list(n.path(filepath.Dir(pattern)), filepath.Base(pattern)) {
 		paths = append(paths, filepath.Join(filepath.Dir(pattern), filepath.Base(path)))
@@ -59,7 +59,7 @@ func (n *node) glob(pattern string) (paths []string) {
 	return paths
 }
 
-// readRuntime applies the files and their imports in order.
+// readRuntimeConfig returns the CNI directories that result from applying the TOML files and their imports in order.
 func (n *node) readRuntime(files ...string) nodetask.Runtime {
 	defaults := config.Default().CNI
 	r := nodetask.Runtime{File: files[0], BinDirs: []string{defaults.BinDir}, ConfDir: defaults.ConfDir}
@@ -86,7 +86,8 @@ func (n *node) readRuntime(files ...string) nodetask.Runtime {
 	return r
 }
 
-// setDirectories searches all tables, because their parents differ between the versions of containerd's format.
+// setCNIDirectories copies the CNI directory settings from a TOML table to r. It searches all nested tables, because
+// the settings' location differs between versions of containerd's format.
 func setDirectories(r *nodetask.Runtime, name string, table map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(table)) {
 		if inner, ok := table[key].(map[string]any); ok {
@@ -105,7 +106,7 @@ func setDirectories(r *nodetask.Runtime, name string, table map[string]any) {
 	}
 }
 
-// stringList returns the non-empty paths in a string or a list.
+// pathList returns the non-empty paths in a TOML value that is a string or a list of strings.
 func stringList(value any) (paths []string) {
 	values, ok := value.([]any)
 	if !ok {
