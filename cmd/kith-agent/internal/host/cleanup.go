@@ -23,21 +23,21 @@ import (
 const routeProtocol = 75
 
 // kithLinkPattern matches the names of the WireGuard devices and of the host ends of the pods' veths.
-var kithLink = regexp.MustCompile(`^kith([01]|-[0-9a-f]{10})$`)
+var kithLinkPattern = regexp.MustCompile(`^kith([01]|-[0-9a-f]{10})$`)
 
-func isKithLink(name string) bool { return kithLink.MatchString(name) }
+func isKithLink(name string) bool { return kithLinkPattern.MatchString(name) }
 
 // cleanup removes Kith from the node. loopback is the content of the plugin that the agent installs if the node has
 // none.
-func (n *node) cleanup(ctx context.Context, loopback []byte) error {
-	if conn, err := net.Dial("unix", n.path(n.cfg.Socket())); err == nil {
+func (n *taskRunner) cleanup(ctx context.Context, loopback []byte) error {
+	if conn, err := net.Dial("unix", n.hostPath(n.cfg.Socket())); err == nil {
 		return errors.Join(errors.New("an agent is still running on this node: delete its pod first"), conn.Close())
 	}
 	// Remove the conflist first, so that the runtime starts no more pods with Kith. Remove the nftables table after the
 	// pods' interfaces, so that no pod is reachable without its policies.
 	err := errors.Join(
-		removeFiles(n.path(n.cfg.CNI.ConfDir, conflist.FileName)),
-		n.forgetPods(ctx, func(a attachment) bool { return a.NetworkName == kithNetwork }),
+		removeFiles(n.hostPath(n.cfg.CNI.ConfDir, conflist.FileName)),
+		n.releaseAttachments(ctx, func(a cachedAttachment) bool { return a.NetworkName == kithNetworkName }),
 		deleteLinks(func(l netlink.Link) bool { return isKithLink(l.Attrs().Name) }),
 	)
 	if err != nil {
@@ -50,15 +50,15 @@ func (n *node) cleanup(ctx context.Context, loopback []byte) error {
 	)
 }
 
-func (n *node) removeKithFiles(loopback []byte) error {
+func (n *taskRunner) removeKithFiles(loopback []byte) error {
 	var paths []string
 	for _, name := range []string{"kith-cni", cni.Portmap, cni.Bandwidth} {
-		paths = append(paths, n.path(n.cfg.CNI.BinDir, name))
+		paths = append(paths, n.hostPath(n.cfg.CNI.BinDir, name))
 	}
-	if installed, err := os.ReadFile(n.path(n.cfg.CNI.BinDir, "loopback")); err == nil && bytes.Equal(installed, loopback) {
-		paths = append(paths, n.path(n.cfg.CNI.BinDir, "loopback"))
+	if installed, err := os.ReadFile(n.hostPath(n.cfg.CNI.BinDir, "loopback")); err == nil && bytes.Equal(installed, loopback) {
+		paths = append(paths, n.hostPath(n.cfg.CNI.BinDir, "loopback"))
 	}
-	for _, path := range list(n.path("/run/netns"), cni.HostPrefix+"*") {
+	for _, path := range listMatching(n.hostPath("/run/netns"), cni.HostPrefix+"*") {
 		if isKithLink(filepath.Base(path)) {
 			_ = unix.Unmount(path, unix.MNT_DETACH) // if this fails, removing the path reports the error
 			paths = append(paths, path)
@@ -73,23 +73,23 @@ func (n *node) removeKithFiles(loopback []byte) error {
 
 // removeDirectory removes dir only if its name contains "kith", because the configuration may name a directory that
 // other software shares. key is the configuration key, for the note to the operator.
-func (n *node) removeDirectory(key, dir string) error {
+func (n *taskRunner) removeDirectory(key, dir string) error {
 	if !strings.Contains(filepath.Base(dir), "kith") {
-		n.note("%s %s was kept, because other software may use it: delete Kith's files there by hand", key, dir)
+		n.addNote("%s %s was kept, because other software may use it: delete Kith's files there by hand", key, dir)
 		return nil
 	}
-	if err := removeFiles(list(n.path(dir), "*")...); err != nil {
+	if err := removeFiles(listMatching(n.hostPath(dir), "*")...); err != nil {
 		return err
 	}
 	// EBUSY: dir is a mount point
-	if err := os.Remove(n.path(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) {
+	if err := os.Remove(n.hostPath(dir)); err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, unix.EBUSY) {
 		return err
 	}
 	return nil
 }
 
 // dumpWithRetry repeats a netlink dump, up to ten times, while concurrent changes interrupt it.
-func dump[T any](list func() ([]T, error)) ([]T, error) {
+func dumpWithRetry[T any](list func() ([]T, error)) ([]T, error) {
 	all, err := list()
 	for i := 0; i < 10 && errors.Is(err, netlink.ErrDumpInterrupted); i++ {
 		all, err = list()
@@ -99,8 +99,8 @@ func dump[T any](list func() ([]T, error)) ([]T, error) {
 
 // deleteMatching deletes the selected objects of a netlink dump. It ignores missing objects, because deleting one
 // object can delete others.
-func deleteAll[T any](kind string, list func() ([]T, error), selected func(T) bool, del func(T) error) error {
-	all, err := dump(list)
+func deleteMatching[T any](kind string, list func() ([]T, error), selected func(T) bool, del func(T) error) error {
+	all, err := dumpWithRetry(list)
 	if err != nil {
 		return fmt.Errorf("list each %s: %w", kind, err)
 	}
@@ -117,7 +117,7 @@ func deleteAll[T any](kind string, list func() ([]T, error), selected func(T) bo
 }
 
 func deleteLinks(selected func(netlink.Link) bool) error {
-	return deleteAll("interface", netlink.LinkList, selected, netlink.LinkDel)
+	return deleteMatching("interface", netlink.LinkList, selected, netlink.LinkDel)
 }
 
 func allRoutes() ([]netlink.Route, error) {
@@ -125,7 +125,7 @@ func allRoutes() ([]netlink.Route, error) {
 }
 
 func deleteRoutes(selected func(netlink.Route) bool) error {
-	return deleteAll("route", allRoutes, selected, func(r netlink.Route) error {
+	return deleteMatching("route", allRoutes, selected, func(r netlink.Route) error {
 		r.Flags &= unix.RTNH_F_ONLINK // the kernel dumps other flags, but rejects them in a request
 		return netlink.RouteDel(&r)
 	})
@@ -133,7 +133,7 @@ func deleteRoutes(selected func(netlink.Route) bool) error {
 
 func deleteRoutingRules() error {
 	rules := func() ([]netlink.Rule, error) { return netlink.RuleList(netlink.FAMILY_ALL) }
-	return deleteAll("routing rule", rules, func(r netlink.Rule) bool { return r.Protocol == routeProtocol }, func(r netlink.Rule) error {
+	return deleteMatching("routing rule", rules, func(r netlink.Rule) bool { return r.Protocol == routeProtocol }, func(r netlink.Rule) error {
 		// The kernel deletes the first rule that matches these fields, and each such rule is Kith's.
 		key := netlink.NewRule()
 		key.Family, key.Priority, key.Protocol = r.Family, r.Priority, routeProtocol
@@ -145,14 +145,14 @@ func deleteRoutingRules() error {
 // resolves them again. EVPN daemons use the same flag, but their entries are static.
 func unpinNeighbors() error {
 	neighbors := func() ([]netlink.Neigh, error) { return netlink.NeighList(0, netlink.FAMILY_ALL) }
-	return deleteAll("neighbor entry", neighbors, func(n netlink.Neigh) bool {
+	return deleteMatching("neighbor entry", neighbors, func(n netlink.Neigh) bool {
 		isIP := n.Family == unix.AF_INET || n.Family == unix.AF_INET6
 		return isIP && n.Flags&netlink.NTF_EXT_LEARNED != 0 && n.State&(netlink.NUD_NOARP|netlink.NUD_PERMANENT) == 0
 	}, func(n netlink.Neigh) error { return netlink.NeighDel(&n) })
 }
 
 // routeDestination returns the route's destination prefix, or the zero Prefix if it has none.
-func destination(r netlink.Route) netip.Prefix {
+func routeDestination(r netlink.Route) netip.Prefix {
 	p, _ := netip.ParsePrefix(r.Dst.String())
 	return p
 }

@@ -13,7 +13,7 @@ import (
 
 // otherSoftwareSetup creates state that belongs to other software, including a host port that still needs portmap's
 // chains.
-const others = `
+const otherSoftwareSetup = `
 ip link add uplink type veth peer name kithara; ip link set uplink up; ip link set kithara up
 ip address add 192.0.2.1/24 dev uplink
 ip route add 10.9.0.0/24 dev uplink table 75
@@ -24,7 +24,7 @@ iptables -t nat -N CNI-HOSTPORT-DNAT; iptables -t nat -A PREROUTING -j CNI-HOSTP
 nft add table inet site
 `
 
-const kiths = `
+const kithSetup = `
 ip link add kith0 type veth peer name kith-0123456789; ip link set kith0 up
 ip route add unreachable 10.244.0.0/24 proto 75
 ip route add throw 10.244.1.0/24 proto 75 table 7500
@@ -37,8 +37,8 @@ iptables -I FORWARD -o kith+ -m comment --comment 'kith: pods' -j ACCEPT
 nft 'add table inet kith; add table inet kith_dns; add table ip cni_hostport; add chain ip cni_hostport hostports'
 `
 
-func TestCleanupRemovesOnlyKith(t *testing.T) {
-	n, ns := nodeWith(t, nil), kithtest.NewNamespace(t)
+func TestCleanupRemovesOnlyKithNetworkState(t *testing.T) {
+	n, ns := newRunnerWithFiles(t, nil), kithtest.NewNamespace(t)
 	sh := func(script string) string {
 		var out []byte
 		var err error
@@ -48,16 +48,16 @@ func TestCleanupRemovesOnlyKith(t *testing.T) {
 		}
 		return string(out)
 	}
-	const state = `ip -o link | cut -d: -f2; ip -4 route show table all | sed 's/ linkdown//'; ip -6 route show table all type unreachable
+	const dumpStateScript = `ip -o link | cut -d: -f2; ip -4 route show table all | sed 's/ linkdown//'; ip -6 route show table all type unreachable
 		ip rule; ip -6 rule; ip -4 neighbor show nud all; nft list tables; iptables -S; iptables -t nat -S`
-	before := sh(others + state)
-	sh(kiths)
+	before := sh(otherSoftwareSetup + dumpStateScript)
+	sh(kithSetup)
 	for range 2 {
 		var err error
 		if kithtest.Inside(t, ns, func() { err = n.cleanup(t.Context(), nil) }); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(before, sh(state)); diff != "" {
+		if diff := cmp.Diff(before, sh(dumpStateScript)); diff != "" {
 			t.Errorf("(-before +after):\n%s", diff)
 		}
 	}

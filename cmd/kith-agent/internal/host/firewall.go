@@ -14,19 +14,19 @@ import (
 // removeKithFirewall deletes Kith's tables, its rules in iptables' FORWARD chain, and portmap's chains if no pod uses
 // them.
 func removeKithFirewall() error {
-	return editTables(func(t *table) {
+	return editTables(func(t *tableEditor) {
 		switch {
 		case t.Family == nftables.TableFamilyINet && (t.Name == "kith" || strings.HasPrefix(t.Name, "kith_")):
 			t.conn.DelTable(t.Table)
 		case t.Name == "filter":
 			for _, r := range t.rules("FORWARD") {
-				if strings.HasPrefix(comment(r), "kith: ") {
-					t.fail(t.conn.DelRule(r))
+				if strings.HasPrefix(ruleComment(r), "kith: ") {
+					t.recordError(t.conn.DelRule(r))
 				}
 			}
 		case t.Name == "cni_hostport":
 			// portmap labels each pod's rules with its container ID.
-			if !slices.ContainsFunc(slices.Concat(t.rules("hostports"), t.rules("hostip_hostports")), func(r *nftables.Rule) bool { return comment(r) != "" }) {
+			if !slices.ContainsFunc(slices.Concat(t.rules("hostports"), t.rules("hostip_hostports")), func(r *nftables.Rule) bool { return ruleComment(r) != "" }) {
 				t.conn.DelTable(t.Table)
 			}
 		case t.Name == "nat" && len(t.rules("CNI-HOSTPORT-DNAT")) == 0:
@@ -36,7 +36,7 @@ func removeKithFirewall() error {
 }
 
 func removeFlannelFirewall() error {
-	return editTables(func(t *table) {
+	return editTables(func(t *tableEditor) {
 		switch t.Name {
 		case "flannel-ipv4", "flannel-ipv6":
 			t.conn.DelTable(t.Table)
@@ -47,7 +47,7 @@ func removeFlannelFirewall() error {
 }
 
 // tableEditor queues changes to one nftables table, and records the first error.
-type table struct {
+type tableEditor struct {
 	*nftables.Table
 	conn   *nftables.Conn
 	chains []*nftables.Chain
@@ -55,7 +55,7 @@ type table struct {
 }
 
 // editTables calls edit for each nftables table, and commits each table's changes in one transaction.
-func editTables(edit func(*table)) error {
+func editTables(edit func(*tableEditor)) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
@@ -69,7 +69,7 @@ func editTables(edit func(*table)) error {
 		return fmt.Errorf("list nftables chains: %w", err)
 	}
 	for _, found := range tables {
-		t := &table{Table: found, conn: conn}
+		t := &tableEditor{Table: found, conn: conn}
 		t.chains = slices.DeleteFunc(slices.Clone(chains), func(c *nftables.Chain) bool { return c.Table.Name != t.Name || c.Table.Family != t.Family })
 		if edit(t); t.err == nil {
 			t.err = conn.Flush()
@@ -81,27 +81,27 @@ func editTables(edit func(*table)) error {
 	return nil
 }
 
-func (t *table) fail(err error) {
+func (t *tableEditor) recordError(err error) {
 	if t.err == nil {
 		t.err = err
 	}
 }
 
 // rules returns the rules of a chain, or none if the chain does not exist.
-func (t *table) rules(chain string) []*nftables.Rule {
+func (t *tableEditor) rules(chain string) []*nftables.Rule {
 	rules, err := t.conn.GetRules(t.Table, &nftables.Chain{Name: chain})
-	t.fail(err)
+	t.recordError(err)
 	return rules
 }
 
 // deleteChains deletes the chains whose names have the prefix, and the jumps to them. It also deletes base chains that
 // contained only such jumps and have policy accept, because iptables creates its built-in chains on demand.
-func (t *table) deleteChains(prefix string) {
-	var doomed []*nftables.Chain
+func (t *tableEditor) deleteChains(prefix string) {
+	var toDelete []*nftables.Chain
 	for _, c := range t.chains {
 		if strings.HasPrefix(c.Name, prefix) {
 			t.conn.FlushChain(c)
-			doomed = append(doomed, c)
+			toDelete = append(toDelete, c)
 		}
 		if c.Hooknum == nil {
 			continue
@@ -109,25 +109,25 @@ func (t *table) deleteChains(prefix string) {
 		rules, jumps := t.rules(c.Name), 0
 		for _, r := range rules {
 			if slices.ContainsFunc(r.Exprs, func(e expr.Any) bool { v, ok := e.(*expr.Verdict); return ok && strings.HasPrefix(v.Chain, prefix) }) {
-				t.fail(t.conn.DelRule(r))
+				t.recordError(t.conn.DelRule(r))
 				jumps++
 			}
 		}
 		if jumps > 0 && jumps == len(rules) && (c.Policy == nil || *c.Policy == nftables.ChainPolicyAccept) {
-			doomed = append(doomed, c)
+			toDelete = append(toDelete, c)
 		}
 	}
-	for _, c := range doomed {
+	for _, c := range toDelete {
 		t.conn.DelChain(&nftables.Chain{Table: t.Table, Name: c.Name})
 	}
-	if len(doomed) > 0 && len(doomed) == len(t.chains) {
+	if len(toDelete) > 0 && len(toDelete) == len(t.chains) {
 		t.conn.DelTable(t.Table)
 	}
 }
 
 // ruleComment returns a rule's comment from its user data, or from the xt comment match to which iptables-restore may
 // have converted it.
-func comment(r *nftables.Rule) string {
+func ruleComment(r *nftables.Rule) string {
 	for _, e := range r.Exprs {
 		if match, ok := e.(*expr.Match); ok {
 			if c, ok := match.Info.(*xt.Comment); ok {

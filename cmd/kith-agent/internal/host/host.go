@@ -23,7 +23,7 @@ import (
 )
 
 // taskRunner holds the request, configuration and result of one task on the node.
-type node struct {
+type taskRunner struct {
 	nodetask.Request
 	cfg config.Config
 	// root is the path of the node's root directory. Tests use a temporary directory.
@@ -33,7 +33,7 @@ type node struct {
 
 // Run runs a task in a pod that the CLI has created. ports returns the ports that an agent would use.
 func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.ReservedPorts) error {
-	n := &node{root: "/"}
+	n := &taskRunner{root: "/"}
 	if err := json.Unmarshal([]byte(os.Getenv(nodetask.RequestVariable)), &n.Request); err != nil {
 		return fmt.Errorf("read $%s, which kith preflight, kith migrate and kith uninstall set: %w", nodetask.RequestVariable, err)
 	}
@@ -43,7 +43,7 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	}
 	out := json.NewEncoder(os.Stdout)
 	if task == nodetask.Probe {
-		return probeAll(ctx, os.Stdin, out)
+		return probePeers(ctx, os.Stdin, out)
 	}
 	loopback, err := os.ReadFile("/loopback")
 	if err != nil {
@@ -60,13 +60,13 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	}
 	switch task {
 	case nodetask.Inspect:
-		return n.serve(ctx, ports(n.cfg), out)
+		return n.inspectAndServe(ctx, ports(n.cfg), out)
 	case nodetask.Cleanup:
 		err = n.cleanup(ctx, loopback)
 	case nodetask.DetachPrevious:
-		err = n.detachPrevious(ctx)
+		err = n.detachPreviousPlugin(ctx)
 	case nodetask.RemovePrevious:
-		err = n.removePrevious()
+		err = n.removePreviousPlugin()
 	default:
 		err = fmt.Errorf("unknown task %q: use a CLI and an image of the same version", task)
 	}
@@ -76,36 +76,36 @@ func Run(ctx context.Context, task nodetask.Task, ports func(config.Config) cni.
 	return json.NewEncoder(message).Encode(n.result)
 }
 
-func (n *node) path(elements ...string) string {
+func (n *taskRunner) hostPath(elements ...string) string {
 	return filepath.Join(append([]string{n.root}, elements...)...)
 }
 
 // addNote adds a message for the operator to the result. It skips duplicates, because a pod's termination message is
 // limited to 4 KiB.
-func (n *node) note(format string, args ...any) {
+func (n *taskRunner) addNote(format string, args ...any) {
 	if text := fmt.Sprintf(format, args...); !slices.Contains(n.result.Notes, text) {
 		n.result.Notes = append(n.result.Notes, text)
 	}
 }
 
 // maxFileBytes limits the size of the configuration and cache files that a task reads.
-const maxFile = 1 << 20
+const maxFileBytes = 1 << 20
 
-func readFile(name string) ([]byte, error) {
+func readLimitedFile(name string) ([]byte, error) {
 	f, err := os.OpenFile(name, os.O_RDONLY|unix.O_NONBLOCK, 0) // opening a FIFO must not block
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
-	if len(data) > maxFile {
+	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
+	if len(data) > maxFileBytes {
 		return nil, fmt.Errorf("%s exceeds the limit of 1 MiB", name)
 	}
 	return data, err
 }
 
 // listMatching returns the paths of the entries of dir whose names match pattern. It returns nil if dir does not exist.
-func list(dir, pattern string) []string {
+func listMatching(dir, pattern string) []string {
 	entries, _ := os.ReadDir(dir)
 	var paths []string
 	for _, e := range entries {
@@ -123,7 +123,7 @@ func removeFiles(paths ...string) (failed error) {
 	return failed
 }
 
-func text(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}

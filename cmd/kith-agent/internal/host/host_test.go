@@ -10,21 +10,21 @@ import (
 	"github.com/kithnet/kith/config"
 )
 
-func nodeWith(t testing.TB, files map[string]string) *node {
+func newRunnerWithFiles(t testing.TB, files map[string]string) *taskRunner {
 	t.Helper()
-	n := &node{root: t.TempDir(), cfg: config.Default()}
+	n := &taskRunner{root: t.TempDir(), cfg: config.Default()}
 	for name, text := range files {
-		if err := os.MkdirAll(filepath.Dir(n.path(name)), 0o755); err != nil {
+		if err := os.MkdirAll(filepath.Dir(n.hostPath(name)), 0o755); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(n.path(name), []byte(text), 0o644); err != nil {
+		if err := os.WriteFile(n.hostPath(name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
 	return n
 }
 
-func runtimeFiles() map[string]string {
+func runtimeConfigFiles() map[string]string {
 	return map[string]string{
 		"/etc/containerd/config.toml": "version = 2\n[plugins.\"io.containerd.grpc.v1.cri\".cni]\n  bin_dir = \"/usr/lib/cni/\"\n  # conf_dir = \"/no\"\n",
 		"/v3.toml":                    "imports = ['conf.d/*.toml', '/v3.toml']\n[plugins.'io.containerd.cri.v1.runtime'.cni]\nbin_dir = ''\nbin_dirs = [\n'/a',\n'/b']\n",
@@ -34,8 +34,8 @@ func runtimeFiles() map[string]string {
 	}
 }
 
-func TestRuntime(t *testing.T) {
-	n := nodeWith(t, runtimeFiles())
+func TestDetectRuntimeFindsCNIDirectories(t *testing.T) {
+	n := newRunnerWithFiles(t, runtimeConfigFiles())
 	for commands, want := range map[string]string{
 		"/usr/bin/containerd":                     "[/usr/lib/cni] /etc/cni/net.d",
 		"containerd --config=/v3.toml":            "[/a /b] /imported",
@@ -48,7 +48,7 @@ func TestRuntime(t *testing.T) {
 		for command := range strings.SplitSeq(commands, ";") {
 			processes = append(processes, strings.Fields(command))
 		}
-		r := n.runtime(processes)
+		r := n.detectRuntime(processes)
 		if got := fmt.Sprint(r.BinDirs, " ", r.ConfDir, r.Error); !strings.HasPrefix(got, want) {
 			t.Errorf("%s: got %s, want %s", commands, got, want)
 		}
@@ -57,21 +57,21 @@ func TestRuntime(t *testing.T) {
 
 // FuzzRuntime checks that any runtime configuration file yields either both CNI directories or an error.
 func FuzzRuntime(f *testing.F) {
-	for _, text := range runtimeFiles() {
+	for _, text := range runtimeConfigFiles() {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		text = strings.ReplaceAll(text, "..", "") // stay in the test's directory
-		r := nodeWith(t, map[string]string{"/v3.toml": text}).readRuntime("/v3.toml")
+		r := newRunnerWithFiles(t, map[string]string{"/v3.toml": text}).readRuntimeConfig("/v3.toml")
 		if known := len(r.BinDirs) > 0 && r.ConfDir != ""; known == (r.Error != "") {
 			t.Errorf("%+v", r)
 		}
 	})
 }
 
-func TestCNIConfigs(t *testing.T) {
+func TestCNIConfigsListsOtherAndShadowingPlugins(t *testing.T) {
 	const dir = "/etc/cni/net.d/"
-	all, shadowing := nodeWith(t, map[string]string{
+	all, shadowing := newRunnerWithFiles(t, map[string]string{
 		dir + "00-multus.conf": `{"delegates": [{"type": "kith-cni"}]}`, dir + "05-cilium.conflist": "{}", dir + "05-kith.conflist": "{}",
 		dir + "10-flannel.conflist": "{}", dir + "99-loopback.conf": `{"type": "loopback"}`, dir + "calico-kubeconfig": "",
 	}).cniConfigs()
@@ -80,19 +80,19 @@ func TestCNIConfigs(t *testing.T) {
 	}
 }
 
-func TestCleanupKeepsFilesOfOthers(t *testing.T) {
+func TestCleanupKeepsFilesOfOtherSoftware(t *testing.T) {
 	kept := map[string]bool{"/opt/cni/bin/loopback": true, "/opt/cni/bin/portmap": true, "/var/lib/etcd/db": true, "/opt/cni/bin/kith-cni": false, "/run/kith/x": false}
 	files := map[string]string{}
 	for name := range kept {
 		files[name] = "the distribution's"
 	}
-	n := nodeWith(t, files)
+	n := newRunnerWithFiles(t, files)
 	n.cfg.StateDir = "/var/lib"
 	if err := n.removeKithFiles([]byte("Kith's")); err != nil || len(n.result.Notes) != 1 {
 		t.Errorf("%v, notes %q", err, n.result.Notes)
 	}
 	for name, want := range kept {
-		if _, err := os.Stat(n.path(name)); (err == nil) != want {
+		if _, err := os.Stat(n.hostPath(name)); (err == nil) != want {
 			t.Errorf("%s: want kept=%v: %v", name, want, err)
 		}
 	}

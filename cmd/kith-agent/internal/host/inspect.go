@@ -25,18 +25,18 @@ import (
 
 // inspectAndServe prints what it finds out about the node as JSON, and then responds to port probes until ctx is
 // canceled.
-func (n *node) serve(ctx context.Context, ports cni.ReservedPorts, out *json.Encoder) error {
+func (n *taskRunner) inspectAndServe(ctx context.Context, ports cni.ReservedPorts, out *json.Encoder) error {
 	var f nodetask.Facts
 	n.inspectKernel(&f)
 	if err := n.inspectNetwork(&f); err != nil {
 		return err
 	}
-	processes := n.processes()
-	f.Runtime, f.KubeProxy = n.runtime(processes), runsKubeProxy(processes)
+	processes := n.commandLines()
+	f.Runtime, f.KubeProxy = n.detectRuntime(processes), runsKubeProxy(processes)
 	f.CNIConfigs, f.Shadowing = n.cniConfigs()
-	f.KithConfig = len(list(n.path(n.cfg.CNI.ConfDir), conflist.FileName)) > 0
+	f.KithConfig = len(listMatching(n.hostPath(n.cfg.CNI.ConfDir), conflist.FileName)) > 0
 	if !n.HasAgent {
-		f.Listening, f.BusyPorts = listen(ctx, ports)
+		f.Listening, f.BusyPorts = listenOnPorts(ctx, ports)
 	}
 	if err := out.Encode(f); err != nil {
 		return err
@@ -45,9 +45,9 @@ func (n *node) serve(ctx context.Context, ports cni.ReservedPorts, out *json.Enc
 	return nil
 }
 
-func (n *node) inspectKernel(f *nodetask.Facts) {
+func (n *taskRunner) inspectKernel(f *nodetask.Facts) {
 	table, err := nft.Open() // probes the required features in transactions that are rolled back
-	if f.NftablesError = text(err); err == nil {
+	if f.NftablesError = errorText(err); err == nil {
 		_ = table.Close()
 		for _, err := range []error{nft.CanLimit(), nft.CanReport(), nft.CanReset()} {
 			if err != nil && !slices.Contains(f.OptionalErrors, err.Error()) {
@@ -57,21 +57,21 @@ func (n *node) inspectKernel(f *nodetask.Facts) {
 	}
 	mode, err := wireguard.Probe()
 	f.KernelWireGuard = err == nil && mode == wireguard.Kernel
-	tun, err := os.OpenFile(n.path("/dev/net/tun"), os.O_RDWR, 0)
-	if f.TUNError = text(err); err == nil {
+	tun, err := os.OpenFile(n.hostPath("/dev/net/tun"), os.O_RDWR, 0)
+	if f.TUNError = errorText(err); err == nil {
 		_ = tun.Close()
 	}
-	disabled, err := readFile(n.path("/proc/sys/net/ipv6/conf/all/disable_ipv6"))
+	disabled, err := readLimitedFile(n.hostPath("/proc/sys/net/ipv6/conf/all/disable_ipv6"))
 	f.IPv6 = err == nil && strings.TrimSpace(string(disabled)) == "0"
 }
 
-func (n *node) inspectNetwork(f *nodetask.Facts) error {
+func (n *taskRunner) inspectNetwork(f *nodetask.Facts) error {
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return fmt.Errorf("list interfaces: %w", err)
 	}
 	names := map[int]string{}
-	var here []overlay.Placed
+	var localAddrs []overlay.Placed
 	for _, i := range interfaces {
 		if names[i.Index] = i.Name; isKithLink(i.Name) {
 			continue
@@ -79,20 +79,20 @@ func (n *node) inspectNetwork(f *nodetask.Facts) error {
 		addresses, _ := i.Addrs() // the interface may have been deleted meanwhile
 		for _, a := range addresses {
 			if p, err := netip.ParsePrefix(a.String()); err == nil {
-				here = append(here, overlay.Placed{Interface: i.Name, Addr: p.Addr()})
+				localAddrs = append(localAddrs, overlay.Placed{Interface: i.Name, Addr: p.Addr()})
 			}
 		}
 	}
-	if f.Underlay, err = n.underlay(here); err == nil {
+	if f.Underlay, err = n.selectUnderlayAddr(localAddrs); err == nil {
 		f.MTU, err = wireguard.UnderlayMTU(f.Underlay)
 	}
-	f.UnderlayError = text(err)
-	routes, err := dump(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
+	f.UnderlayError = errorText(err)
+	routes, err := dumpWithRetry(func() ([]netlink.Route, error) { return netlink.RouteList(nil, netlink.FAMILY_ALL) })
 	if err != nil {
 		return fmt.Errorf("list routes: %w", err)
 	}
 	for _, r := range routes {
-		if to := destination(r); to.Bits() > 0 && r.Protocol != routeProtocol && !isKithLink(names[r.LinkIndex]) {
+		if to := routeDestination(r); to.Bits() > 0 && r.Protocol != routeProtocol && !isKithLink(names[r.LinkIndex]) {
 			f.Routes = append(f.Routes, nodetask.Route{To: to, Interface: names[r.LinkIndex]})
 		}
 	}
@@ -101,7 +101,7 @@ func (n *node) inspectNetwork(f *nodetask.Facts) error {
 
 // selectUnderlayAddr selects the underlay address as the agent does: by the configuration, else the InternalIP, else
 // the route to the API server.
-func (n *node) underlay(here []overlay.Placed) (netip.Addr, error) {
+func (n *taskRunner) selectUnderlayAddr(localAddrs []overlay.Placed) (netip.Addr, error) {
 	u := n.cfg.Underlay
 	choice := overlay.Choice{Family: overlay.Auto, Interface: u.Interface, CIDRs: u.CIDRs, Reaches: u.Reaches}
 	switch u.Family {
@@ -122,13 +122,13 @@ func (n *node) underlay(here []overlay.Placed) (netip.Addr, error) {
 			choice.Sources = append(choice.Sources, source)
 		}
 	}
-	return choice.Pick(here, n.InternalIPs)
+	return choice.Pick(localAddrs, n.InternalIPs)
 }
 
 // commandLines returns the command lines of the node's processes.
-func (n *node) processes() (all [][]string) {
-	for _, dir := range list(n.path("/proc"), "[0-9]*") {
-		if line, err := readFile(filepath.Join(dir, "cmdline")); err == nil && len(line) > 0 {
+func (n *taskRunner) commandLines() (all [][]string) {
+	for _, dir := range listMatching(n.hostPath("/proc"), "[0-9]*") {
+		if line, err := readLimitedFile(filepath.Join(dir, "cmdline")); err == nil && len(line) > 0 {
 			all = append(all, strings.Split(strings.TrimRight(string(line), "\x00"), "\x00"))
 		}
 	}
@@ -152,13 +152,13 @@ func runsKubeProxy(processes [][]string) bool {
 
 // cniConfigs returns the CNI configuration files of other plugins. shadowing lists the files that sort before Kith's
 // and so take precedence. Files that delegate to Kith, as Multus's may, are omitted.
-func (n *node) cniConfigs() (all, shadowing []string) {
-	for _, path := range list(n.path(n.cfg.CNI.ConfDir), "*") {
+func (n *taskRunner) cniConfigs() (all, shadowing []string) {
+	for _, path := range listMatching(n.hostPath(n.cfg.CNI.ConfDir), "*") {
 		name := filepath.Base(path)
 		if name == conflist.FileName || !slices.Contains([]string{".conf", ".conflist", ".json"}, filepath.Ext(name)) {
 			continue
 		}
-		data, _ := readFile(path) // a file that cannot be read still takes precedence
+		data, _ := readLimitedFile(path) // a file that cannot be read still takes precedence
 		var conf struct{ Type string }
 		if _ = json.Unmarshal(data, &conf); conf.Type == "loopback" && name > conflist.FileName || strings.Contains(string(data), "kith") {
 			continue

@@ -17,13 +17,13 @@ import (
 
 const (
 	// kithNetworkName is the network name in Kith's conflist.
-	kithNetwork = "kith"
+	kithNetworkName = "kith"
 	// cniStateDir is where libcni caches results and host-local records allocations.
-	cniState = "/var/lib/cni"
+	cniStateDir = "/var/lib/cni"
 )
 
 // cachedAttachment is the runtime's record of a CNI ADD, in libcni's cache format.
-type attachment struct {
+type cachedAttachment struct {
 	ContainerID, IfName, NetworkName string
 	CapabilityArgs                   struct{ PortMappings []json.RawMessage }
 	Result                           struct {
@@ -33,12 +33,12 @@ type attachment struct {
 
 // releaseAttachments removes the host ports, bandwidth limits and cache files of the selected attachments. The runtime
 // would not remove them, because it sends DEL to whichever plugin is configured at that time.
-func (n *node) forgetPods(ctx context.Context, selected func(attachment) bool) error {
+func (n *taskRunner) releaseAttachments(ctx context.Context, selected func(cachedAttachment) bool) error {
 	var failed error
 	shapers := map[string]bool{}
-	for _, path := range list(n.path(cniState, "results"), "*") {
-		var a attachment
-		if data, err := readFile(path); err != nil || json.Unmarshal(data, &a) != nil || !selected(a) {
+	for _, path := range listMatching(n.hostPath(cniStateDir, "results"), "*") {
+		var a cachedAttachment
+		if data, err := readLimitedFile(path); err != nil || json.Unmarshal(data, &a) != nil || !selected(a) {
 			continue
 		}
 		shapers[utils.MustFormatHashWithPrefix(15, "bwp", a.NetworkName+a.ContainerID)] = true
@@ -53,17 +53,17 @@ func (n *node) forgetPods(ctx context.Context, selected func(attachment) bool) e
 
 // deleteHostPorts sends DEL to the portmap plugin, which knows whether it wrote to nftables, iptables-nft or
 // iptables-legacy.
-func (n *node) deleteHostPorts(ctx context.Context, a attachment) error {
+func (n *taskRunner) deleteHostPorts(ctx context.Context, a cachedAttachment) error {
 	if len(a.CapabilityArgs.PortMappings) == 0 {
 		return nil
 	}
-	name, dirs := "portmap", []string{n.path(n.cfg.CNI.BinDir)}
-	if a.NetworkName == kithNetwork {
+	name, dirs := "portmap", []string{n.hostPath(n.cfg.CNI.BinDir)}
+	if a.NetworkName == kithNetworkName {
 		name = cni.Portmap
 	}
 	plugin, err := invoke.FindInPath(name, dirs)
 	if err != nil {
-		n.note("NAT rules of host ports may remain, because %s is not installed: reboot the node", name)
+		n.addNote("NAT rules of host ports may remain, because %s is not installed: reboot the node", name)
 		return nil
 	}
 	conf, err := json.Marshal(map[string]any{

@@ -25,16 +25,16 @@ const (
 	probeRequest = "kith-preflight?"
 	probeReply   = "kith!"
 	// probeTimeout is how long to wait for a port to respond, and probeInterval is the time between attempts.
-	probeLimit    = 8 * time.Second
+	probeTimeout  = 8 * time.Second
 	probeInterval = 500 * time.Millisecond
 )
 
 // listenOnPorts tries to bind Kith's ports. It returns the ports that must be open between nodes, which stay bound
 // until ctx is canceled, and the ports that are already in use.
-func listen(ctx context.Context, ports cni.ReservedPorts) (listening, busy []nodetask.Port) {
+func listenOnPorts(ctx context.Context, ports cni.ReservedPorts) (listening, busy []nodetask.Port) {
 	for _, p := range ports {
 		port := nodetask.Port{Protocol: p.Protocol, Number: p.Port, Setting: p.Setting}
-		socket, err := respond(port)
+		socket, err := startResponder(port)
 		switch {
 		case err != nil:
 			busy = append(busy, port)
@@ -48,7 +48,7 @@ func listen(ctx context.Context, ports cni.ReservedPorts) (listening, busy []nod
 	return listening, busy
 }
 
-func respond(p nodetask.Port) (io.Closer, error) {
+func startResponder(p nodetask.Port) (io.Closer, error) {
 	address := ":" + strconv.Itoa(int(p.Number))
 	if p.Protocol == "tcp" {
 		return net.Listen("tcp", address) // the kernel completes handshakes without an accept
@@ -71,7 +71,7 @@ func respond(p nodetask.Port) (io.Closer, error) {
 	return conn, nil
 }
 
-func probeAll(ctx context.Context, in io.Reader, out *json.Encoder) error {
+func probePeers(ctx context.Context, in io.Reader, out *json.Encoder) error {
 	var peers []nodetask.Peer
 	if err := json.NewDecoder(in).Decode(&peers); err != nil {
 		return fmt.Errorf("read the peers: %w", err)
@@ -79,17 +79,17 @@ func probeAll(ctx context.Context, in io.Reader, out *json.Encoder) error {
 	paths := make([]nodetask.Path, len(peers))
 	var group sync.WaitGroup
 	for i, peer := range peers {
-		group.Go(func() { paths[i] = probe(ctx, peer) })
+		group.Go(func() { paths[i] = probePeer(ctx, peer) })
 	}
 	group.Wait()
 	return out.Encode(paths)
 }
 
-func probe(ctx context.Context, peer nodetask.Peer) nodetask.Path {
+func probePeer(ctx context.Context, peer nodetask.Peer) nodetask.Path {
 	open := make([]bool, len(peer.Ports))
 	var group sync.WaitGroup
 	for i, port := range peer.Ports {
-		group.Go(func() { open[i] = responds(ctx, peer.Address, port, 0) })
+		group.Go(func() { open[i] = portResponds(ctx, peer.Address, port, 0) })
 	}
 	group.Wait()
 	path := nodetask.Path{Node: peer.Node}
@@ -101,7 +101,7 @@ func probe(ctx context.Context, peer nodetask.Peer) nodetask.Path {
 			udp = append(udp, port)
 		}
 	}
-	if len(udp) > 0 && !responds(ctx, peer.Address, udp[0], peer.MTU) {
+	if len(udp) > 0 && !portResponds(ctx, peer.Address, udp[0], peer.MTU) {
 		path.LostMTU = peer.MTU
 	}
 	return path
@@ -109,13 +109,13 @@ func probe(ctx context.Context, peer nodetask.Peer) nodetask.Path {
 
 // portResponds reports whether a port responds within probeTimeout. A UDP request is padded to an IP packet of the
 // given size, and is not fragmented.
-func responds(ctx context.Context, addr netip.Addr, port nodetask.Port, size int) bool {
+func portResponds(ctx context.Context, addr netip.Addr, port nodetask.Port, size int) bool {
 	headers, level, option := 28, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER
 	if addr.Is6() {
 		headers, level, option = 48, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER
 	}
 	request := slices.Concat([]byte(probeRequest), make([]byte, max(0, size-headers-len(probeRequest))))
-	dialer := net.Dialer{Timeout: probeLimit, Control: func(_, _ string, c syscall.RawConn) error {
+	dialer := net.Dialer{Timeout: probeTimeout, Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) { _ = unix.SetsockoptInt(int(fd), level, option, unix.IP_PMTUDISC_PROBE) })
 	}}
 	conn, err := dialer.DialContext(ctx, port.Protocol, netip.AddrPortFrom(addr, port.Number).String())
@@ -128,7 +128,7 @@ func responds(ctx context.Context, addr netip.Addr, port nodetask.Port, size int
 	}
 	// All attempts share the socket, so that a late reply from a busy node counts.
 	reply := make([]byte, 64)
-	for range probeLimit / probeInterval {
+	for range probeTimeout / probeInterval {
 		next := time.Now().Add(probeInterval)
 		_ = conn.SetDeadline(next)
 		_, _ = conn.Write(request) // treat a firewall's error like a missing reply

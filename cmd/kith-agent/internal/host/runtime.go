@@ -16,15 +16,15 @@ import (
 )
 
 // detectRuntime reads the CNI directories from the configuration of the running containerd or CRI-O.
-func (n *node) runtime(processes [][]string) nodetask.Runtime {
+func (n *taskRunner) detectRuntime(processes [][]string) nodetask.Runtime {
 	var found []nodetask.Runtime
 	for _, args := range processes {
 		switch filepath.Base(args[0]) {
 		case "containerd":
-			found = append(found, n.readRuntime(configFlag(args, "/etc/containerd/config.toml")))
+			found = append(found, n.readRuntimeConfig(configFileFromArgs(args, "/etc/containerd/config.toml")))
 		case "crio":
-			files := []string{configFlag(args, "/etc/crio/crio.conf")}
-			found = append(found, n.readRuntime(append(files, n.glob("/etc/crio/crio.conf.d/*")...)...))
+			files := []string{configFileFromArgs(args, "/etc/crio/crio.conf")}
+			found = append(found, n.readRuntimeConfig(append(files, n.hostGlob("/etc/crio/crio.conf.d/*")...)...))
 		}
 	}
 	// Docker may run a second containerd, so prefer the runtime whose directories match Kith's configuration.
@@ -39,7 +39,7 @@ func (n *node) runtime(processes [][]string) nodetask.Runtime {
 	return found[0]
 }
 
-func configFlag(args []string, fallback string) string {
+func configFileFromArgs(args []string, fallback string) string {
 	for i, arg := range args {
 		if value, ok := strings.CutPrefix(arg, "--config="); ok {
 			return value
@@ -52,19 +52,19 @@ func configFlag(args []string, fallback string) string {
 }
 
 // hostGlob expands a pattern under the node's root directory, and returns the matches without the root's prefix.
-func (n *node) glob(pattern string) (paths []string) {
-	for _, path := range list(n.path(filepath.Dir(pattern)), filepath.Base(pattern)) {
+func (n *taskRunner) hostGlob(pattern string) (paths []string) {
+	for _, path := range listMatching(n.hostPath(filepath.Dir(pattern)), filepath.Base(pattern)) {
 		paths = append(paths, filepath.Join(filepath.Dir(pattern), filepath.Base(path)))
 	}
 	return paths
 }
 
 // readRuntimeConfig returns the CNI directories that result from applying the TOML files and their imports in order.
-func (n *node) readRuntime(files ...string) nodetask.Runtime {
+func (n *taskRunner) readRuntimeConfig(files ...string) nodetask.Runtime {
 	defaults := config.Default().CNI
 	r := nodetask.Runtime{File: files[0], BinDirs: []string{defaults.BinDir}, ConfDir: defaults.ConfDir}
 	for i := 0; i < len(files); i++ {
-		data, err := readFile(n.path(files[i]))
+		data, err := readLimitedFile(n.hostPath(files[i]))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -75,12 +75,12 @@ func (n *node) readRuntime(files ...string) nodetask.Runtime {
 		if err != nil {
 			return nodetask.Runtime{Error: fmt.Sprintf("read %s: %v", files[i], err)}
 		}
-		setDirectories(&r, "", document)
-		for _, pattern := range stringList(document["imports"]) {
+		setCNIDirectories(&r, "", document)
+		for _, pattern := range pathList(document["imports"]) {
 			if !filepath.IsAbs(pattern) {
 				pattern = filepath.Join(filepath.Dir(files[i]), pattern)
 			}
-			files = append(files, slices.DeleteFunc(n.glob(pattern), func(f string) bool { return slices.Contains(files, f) })...)
+			files = append(files, slices.DeleteFunc(n.hostGlob(pattern), func(f string) bool { return slices.Contains(files, f) })...)
 		}
 	}
 	return r
@@ -88,12 +88,12 @@ func (n *node) readRuntime(files ...string) nodetask.Runtime {
 
 // setCNIDirectories copies the CNI directory settings from a TOML table to r. It searches all nested tables, because
 // the settings' location differs between versions of containerd's format.
-func setDirectories(r *nodetask.Runtime, name string, table map[string]any) {
+func setCNIDirectories(r *nodetask.Runtime, name string, table map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(table)) {
 		if inner, ok := table[key].(map[string]any); ok {
-			setDirectories(r, key, inner)
+			setCNIDirectories(r, key, inner)
 		}
-		dirs := stringList(table[key])
+		dirs := pathList(table[key])
 		if len(dirs) == 0 {
 			continue
 		}
@@ -107,7 +107,7 @@ func setDirectories(r *nodetask.Runtime, name string, table map[string]any) {
 }
 
 // pathList returns the non-empty paths in a TOML value that is a string or a list of strings.
-func stringList(value any) (paths []string) {
+func pathList(value any) (paths []string) {
 	values, ok := value.([]any)
 	if !ok {
 		values = []any{value}
