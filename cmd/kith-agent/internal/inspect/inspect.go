@@ -1,10 +1,13 @@
-// Package inspect verifies a flow's path on this node for kith why.
+// Package inspect verifies a flow's path on this node for `kith why`.
 //
-// Input: a flow, the cluster's nodes, and the pods attached here. Output: the checks of an agentapi.Passage, from the node's and
-// the pods' network namespaces; and on request an agentapi.Probe, the result of a real connection attempt.
+// Input: a flow, the cluster's nodes, and the local pods' attachments. Output: the checks of an agentapi.Passage, from
+// the node's and the pods' network namespaces; and on request an agentapi.Probe, the result of a real connection
+// attempt.
 //
-// Invariants: a check passes only if it was read from the kernel or observed. Inspect sends nothing but ICMP echo requests to the
-// next node. A probe starts only from this node or one of its pods, is subject to their policies, and is limited in time.
+// Invariants:
+//   - A check passes only if it was read from the kernel or observed.
+//   - Inspect sends nothing but ICMP echo requests to the next node.
+//   - A probe starts only from this node or one of its pods, is subject to their policies, and has a timeout.
 //
 // Out of scope: Kith's policy rules (policy/passage), and combining the findings of several nodes (policy/why).
 package inspect
@@ -22,26 +25,26 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// Node is the agent's view of its node.
+// Node provides the agent state that the checks need.
 type Node struct {
 	Network     func() compile.Network
 	Attachments func() []cni.Attachment
-	// CheckLink returns how a pod's interface differs from what CNI ADD created.
+	// CheckLink returns an error if a pod's interface differs from what CNI ADD created.
 	CheckLink func(context.Context, cni.Attachment) error
-	// ConntrackFull describes the conntrack table if it is full.
+	// ConntrackFull returns a message if the conntrack table is full, and nil otherwise.
 	ConntrackFull func() []string
 }
 
-// location is where an address is, as seen from this node.
+// location classifies an IP address relative to this node.
 type location int
 
 const (
 	external      location = iota
-	localPod               // attached by Kith
+	localPod               // a pod that Kith attached on this node
 	localNode              // one of this node's addresses
 	unattached             // in this node's pod CIDR, without an attachment
 	remoteNode             // another node's address
-	remotePodCIDR          // reached through the tunnel
+	remotePodCIDR          // in another node's pod CIDR, reached through the tunnel
 	notMigrated            // in the pod CIDR of a node that still uses the previous CNI plugin
 )
 
@@ -50,7 +53,8 @@ type endpoint struct {
 	address netip.Addr
 	node    policy.Node
 	pod     cni.Attachment
-	// interfaces are those through which a remoteNode or notMigrated address is reached, if the main table does not tell.
+	// interfaces lists the interfaces that lead to a remoteNode or unmigratedPodCIDR address, if the main routing table
+	// does not determine them.
 	interfaces []string
 }
 
@@ -103,7 +107,7 @@ func (e endpoint) podName() string {
 	return e.pod.Pod.Namespace + "/" + e.pod.Pod.Name
 }
 
-// Inspect adds this node's checks to a passage.
+// Inspect adds this node's checks of flow f to the trace p.
 func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
 	network := n.Network()
 	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
@@ -114,7 +118,7 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
 		Client: from.side(), Server: to.side(), Masquerade: masquerades(network, from, to),
 	}
-	if from.location != localPod || f.Source != c.Dialed.Addr() { // otherwise it stays inside the pod
+	if from.location != localPod || f.Source != c.Dialed.Addr() { // a pod's traffic to its own IP stays inside the pod
 		if from.location == localPod {
 			p.Checks = append(p.Checks, n.checkClient(ctx, from.pod, c))
 		}
@@ -157,7 +161,7 @@ func check(kind agentapi.CheckKind, result agentapi.CheckResult, format string, 
 	return agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprintf(format, args...)}
 }
 
-// obstacle returns the first check that did not pass.
+// firstNotPassed returns the first check that did not pass.
 func obstacle(all []agentapi.Check) (agentapi.Check, bool) {
 	for _, c := range all {
 		if c.Result != agentapi.CheckPassed {
@@ -171,7 +175,7 @@ func contains(prefixes []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// sameFamily returns the first address of like's family, or like itself.
+// addrOfSameFamily returns the first address in all that has the IP family of like, or like itself if there is none.
 func sameFamily(all []netip.Addr, like netip.Addr) netip.Addr {
 	if i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
 		return all[i]

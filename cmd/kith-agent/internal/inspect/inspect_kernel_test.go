@@ -26,7 +26,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// inNode runs a test in the network namespace of a node (10.1.0.1, fd00::1) with one pod (10.1.0.2, fd00::2), after a script in the pod.
+// runInTestNode runs test in the network namespace of a node (10.1.0.1, fd00::1) with one pod (10.1.0.2, fd00::2). It
+// first runs script in the pod's namespace.
 func inNode(t *testing.T, script string, test func(Node)) {
 	t.Helper()
 	pod := cni.Attachment{
@@ -80,7 +81,8 @@ func TestInspectPod(t *testing.T) {
 	}
 }
 
-// TestProbe: the pod's own firewall drops replies from port 82, which shows that probes start in its namespace.
+// TestProbeReportsOutcomePerProtocol checks the outcomes of TCP, UDP and ICMP probes. The pod's own firewall drops
+// replies from port 82, which shows that probes start in the pod's namespace.
 func TestProbe(t *testing.T) {
 	const script = "nft 'table inet t { chain c { type filter hook input priority 0; tcp sport 82 drop; icmp type destination-unreachable @th,240,16 82 drop; }; }'"
 	inNode(t, script, func(n Node) {
@@ -114,7 +116,8 @@ func TestProbe(t *testing.T) {
 	})
 }
 
-// TestProbesAreLimited uses a node without addresses, so nothing is sent.
+// TestProbeHandlerLimitsConcurrentProbes checks that one probe more than maxProbes gets status 429. The node has no
+// addresses, so no packet is sent.
 func TestProbesAreLimited(t *testing.T) {
 	release, codes := make(chan struct{}), make(chan int, maxProbes+1)
 	n := Node{Network: func() compile.Network { <-release; return compile.Network{} }, Attachments: func() []cni.Attachment { return nil }}

@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// InspectWithLimits is Inspect, but also names traffic that Kith drops by design, ahead of the failures that follow from it.
+// InspectWithLimits is like Inspect, but also reports traffic that Kith drops by design, such as multicast. That check
+// is inserted before the failures that follow from it.
 func (n Node) InspectWithLimits(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
 	n.Inspect(ctx, f, p)
 	if limit, found := n.checkLimits(f); found {

@@ -13,11 +13,12 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// peerTimeout limits the wait for another node's echo reply.
+// peerPingTimeout limits the wait for another node's echo reply.
 const peerTimeout = 1500 * time.Millisecond
 
-// checkPeers verifies the hop between two nodes. The sender pings the receiver, whose kernel replies even if its agent is down.
-// Both report if their own configuration blocks that ping, in which case a missing reply proves nothing.
+// checkPeers verifies the hop between two nodes. The sending node pings the receiving node, whose kernel replies even
+// if its agent is down. Each node reports if its own routes or firewalls block that ping, in which case a missing reply
+// proves nothing.
 func checkPeers(ctx context.Context, network compile.Network, from, to endpoint) []agentapi.Check {
 	own, peer := sameFamily(self(network).Mesh, to.address), sameFamily(to.node.Mesh, to.address)
 	switch {

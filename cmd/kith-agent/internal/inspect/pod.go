@@ -61,12 +61,12 @@ func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Att
 	return check(kind, agentapi.CheckPassed, "the pod's interface, routes and firewall")
 }
 
-// foreignStack explains why the pod's traffic may not be handled by the kernel's network stack in the calling thread's namespace, as
-// with KubeVirt, Kata Containers and gVisor. It returns "" for an ordinary pod.
+// foreignStackReason explains why the pod's traffic may bypass the kernel's network stack in the calling thread's
+// namespace, as with KubeVirt, Kata Containers and gVisor. It returns "" for an ordinary pod.
 func foreignStack(pod cni.Attachment) string {
 	link, err := netlink.LinkByName(pod.IfName)
 	if err != nil || link.Attrs().OperState == netlink.OperDown {
-		return "" // the route lookup reports it
+		return "" // the route lookup reports a missing or down interface
 	}
 	links, _ := netlink.LinkList()
 	if link.Attrs().MasterIndex != 0 || slices.ContainsFunc(links, func(l netlink.Link) bool {

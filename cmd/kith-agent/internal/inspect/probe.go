@@ -76,7 +76,7 @@ func (n Node) probe(ctx context.Context, f agentapi.Flow) (result agentapi.Probe
 	return result
 }
 
-// attempt connects from the calling thread's network namespace.
+// attemptConnection connects from the calling thread's network namespace, and classifies the result.
 func attempt(ctx context.Context, protocol uint8, to netip.AddrPort) agentapi.Probe {
 	var err error
 	began := time.Now()
@@ -90,7 +90,8 @@ func attempt(ctx context.Context, protocol uint8, to netip.AddrPort) agentapi.Pr
 	default:
 		return inconclusive("only TCP, UDP and ICMP can be probed")
 	}
-	// Other errors, such as running out of file descriptors, are the agent's own.
+	// Only these errors come from the network path. Others, such as running out of file descriptors, are the agent's
+	// own.
 	refusals := []unix.Errno{unix.ECONNREFUSED, unix.ECONNRESET, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EPERM, unix.EINVAL}
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case err == nil:

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// unexemptPort stands for any port that node encryption covers.
+// nonExemptPort is an arbitrary port that is not exempt from node-to-node encryption.
 const unexemptPort = 50123
 
 // Tunnels reports whether the kernel routes TCP connections to a node's address through the mesh.
@@ -24,8 +24,8 @@ func tunnels(protocol uint8, sourcePort uint16, to netip.AddrPort) bool {
 	return err == nil && slices.Contains(compile.Devices[:], name)
 }
 
-// arriving returns the source after its own node's SNAT: a node uses its mesh address toward pods, and pods use their node's
-// address toward other nodes.
+// sourceAfterSNAT returns the source as it arrives, after SNAT on its own node: a node uses its mesh IP toward pods,
+// and pods use their node's address toward other nodes.
 func arriving(f agentapi.Flow, from, dialed endpoint) endpoint {
 	toPodCIDR := dialed.location == localPod || contains(dialed.node.PodCIDRs, dialed.address)
 	switch {
@@ -40,8 +40,9 @@ func arriving(f agentapi.Flow, from, dialed endpoint) endpoint {
 	return from
 }
 
-// leaving looks up whether the flow enters the tunnel on its way to another node, and records that in the passage. A guarded
-// destination is reachable only through the mesh, so the walk fails on any other route.
+// routeDestination looks up whether a flow to another node enters the tunnel, records that in p, and returns the
+// destination with its expected interfaces. A destination that the node guard covers is reachable only through the
+// mesh, so netwalk fails on any other route.
 func leaving(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
 	if to.location != remoteNode && to.location != remotePodCIDR && to.location != notMigrated {
 		return to
@@ -49,7 +50,7 @@ func leaving(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.
 	destination := netip.AddrPortFrom(f.Destination, f.Port)
 	name, err := netwalk.Outgoing(f.Protocol, unexemptPort, destination)
 	if err != nil {
-		return to // the walk reports it
+		return to // netwalk.Walk reports the routing error
 	}
 	p.Encrypted = new(slices.Contains(compile.Devices[:], name))
 	if to.location == remoteNode && (*p.Encrypted || guard.Covers(f.Protocol, destination)) {
