@@ -102,9 +102,9 @@ func inPodReports() []mutant {
 			pkg: "./policy/why", test: "TestMulticastFromAPodStops",
 		},
 		{
-			name: "kith why overlooks a route through a pod", file: "cmd/kith-agent/internal/inspect/limits.go", tags: inKernel,
+			name: "kith why overlooks a route through a pod", file: "cmd/kith-agent/internal/inspect/unsupported_traffic.go", tags: inKernel,
 			right: "err == nil && pod.HostInterface == link.Attrs().Name", wrong: "err == nil && link == nil",
-			pkg: "./cmd/kith-agent/internal/inspect", test: "TestTrafficThatKithDropsByDesignIsNamed",
+			pkg: "./cmd/kith-agent/internal/inspect", test: "TestInspectReportsTrafficDroppedByDesign",
 		},
 	}
 }

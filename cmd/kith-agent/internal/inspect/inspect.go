@@ -39,13 +39,13 @@ type Node struct {
 type location int
 
 const (
-	external      location = iota
-	localPod               // a pod that Kith attached on this node
-	localNode              // one of this node's addresses
-	unattached             // in this node's pod CIDR, without an attachment
-	remoteNode             // another node's address
-	remotePodCIDR          // in another node's pod CIDR, reached through the tunnel
-	notMigrated            // in the pod CIDR of a node that still uses the previous CNI plugin
+	externalHost      location = iota
+	localPod                   // a pod that Kith attached on this node
+	localNode                  // one of this node's addresses
+	unattachedPodIP            // in this node's pod CIDR, without an attachment
+	remoteNode                 // another node's address
+	remotePodCIDR              // in another node's pod CIDR, reached through the tunnel
+	unmigratedPodCIDR          // in the pod CIDR of a node that still uses the previous CNI plugin
 )
 
 type endpoint struct {
@@ -71,16 +71,16 @@ func (n Node) locate(network compile.Network, a netip.Addr) endpoint {
 	}
 	for _, node := range network.Nodes {
 		e := endpoint{address: a, node: node}
-		switch own, inCIDR := slices.Contains(node.All(), a), contains(node.PodCIDRs, a); {
-		case own && node.Name == network.Node:
+		switch isNodeAddr, inCIDR := slices.Contains(node.All(), a), anyPrefixContains(node.PodCIDRs, a); {
+		case isNodeAddr && node.Name == network.Node:
 			e.location = localNode
 		case inCIDR && node.Name == network.Node:
-			e.location = unattached
+			e.location = unattachedPodIP
 		case inCIDR && slices.Contains(network.Exceptions.PreviousNodes, node.Name):
-			e.location, e.interfaces = notMigrated, network.Exceptions.PreviousInterfaces
+			e.location, e.interfaces = unmigratedPodCIDR, network.Exceptions.PreviousInterfaces
 		case inCIDR:
 			e.location = remotePodCIDR
-		case own:
+		case isNodeAddr:
 			e.location = remoteNode
 		default:
 			continue
@@ -90,7 +90,7 @@ func (n Node) locate(network compile.Network, a netip.Addr) endpoint {
 	return endpoint{address: a}
 }
 
-func (e endpoint) side() netwalk.Side {
+func (e endpoint) walkSide() netwalk.Side {
 	switch e.location {
 	case localPod:
 		return netwalk.Side{Interfaces: []string{e.pod.HostInterface}}
@@ -112,11 +112,11 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	network := n.Network()
 	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
 	p.SourcePod, p.DestinationPod = from.podName(), to.podName()
-	from = arriving(f, from, n.locate(network, f.Dialed().Addr()))
-	to = leaving(network.Exceptions.NodeGuard, f, to, p)
+	from = sourceAfterSNAT(f, from, n.locate(network, f.Dialed().Addr()))
+	to = routeDestination(network.Exceptions.NodeGuard, f, to, p)
 	c := netwalk.Connection{
 		Protocol: f.Protocol, Source: from.address, Dialed: f.Dialed(), Target: netip.AddrPortFrom(f.Destination, f.Port),
-		Client: from.side(), Server: to.side(), Masquerade: masquerades(network, from, to),
+		Client: from.walkSide(), Server: to.walkSide(), Masquerade: isMasqueraded(network, from, to),
 	}
 	if from.location != localPod || f.Source != c.Dialed.Addr() { // a pod's traffic to its own IP stays inside the pod
 		if from.location == localPod {
@@ -133,36 +133,36 @@ func (n Node) Inspect(ctx context.Context, f agentapi.Flow, p *agentapi.Passage)
 	}
 }
 
-func masquerades(network compile.Network, from, to endpoint) bool {
+func isMasqueraded(network compile.Network, from, to endpoint) bool {
 	if from.location != localPod {
 		return to.location == remotePodCIDR
 	}
-	return to.location == remoteNode || to.location == external && !contains(network.NoMasquerade, to.address)
+	return to.location == remoteNode || to.location == externalHost && !anyPrefixContains(network.NoMasquerade, to.address)
 }
 
 func (n Node) checkNode(from, to endpoint, c netwalk.Connection) []agentapi.Check {
-	const detail = "Kith has attached no pod with the IP %s, and drops its traffic"
+	const notAttachedFormat = "Kith has attached no pod with the IP %s, and drops its traffic"
 	switch {
-	case from.location == unattached && to.location == unattached:
-		return []agentapi.Check{check(agentapi.CheckSource, agentapi.CheckDiverted, "Kith has attached neither pod; another CNI plugin may connect them")}
-	case from.location == unattached:
-		return []agentapi.Check{check(agentapi.CheckSource, agentapi.CheckFailed, detail, from.address)}
-	case to.location == unattached:
-		return []agentapi.Check{check(agentapi.CheckDestination, agentapi.CheckFailed, detail, to.address)}
+	case from.location == unattachedPodIP && to.location == unattachedPodIP:
+		return []agentapi.Check{newCheck(agentapi.CheckSource, agentapi.CheckDiverted, "Kith has attached neither pod; another CNI plugin may connect them")}
+	case from.location == unattachedPodIP:
+		return []agentapi.Check{newCheck(agentapi.CheckSource, agentapi.CheckFailed, notAttachedFormat, from.address)}
+	case to.location == unattachedPodIP:
+		return []agentapi.Check{newCheck(agentapi.CheckDestination, agentapi.CheckFailed, notAttachedFormat, to.address)}
 	}
 	all := netwalk.Walk(c)
 	for _, full := range n.ConntrackFull() {
-		all = append(all, check(agentapi.CheckConntrack, agentapi.CheckFailed, "%s", full))
+		all = append(all, newCheck(agentapi.CheckConntrack, agentapi.CheckFailed, "%s", full))
 	}
 	return all
 }
 
-func check(kind agentapi.CheckKind, result agentapi.CheckResult, format string, args ...any) agentapi.Check {
+func newCheck(kind agentapi.CheckKind, result agentapi.CheckResult, format string, args ...any) agentapi.Check {
 	return agentapi.Check{Kind: kind, Result: result, Detail: fmt.Sprintf(format, args...)}
 }
 
 // firstNotPassed returns the first check that did not pass.
-func obstacle(all []agentapi.Check) (agentapi.Check, bool) {
+func firstNotPassed(all []agentapi.Check) (agentapi.Check, bool) {
 	for _, c := range all {
 		if c.Result != agentapi.CheckPassed {
 			return c, true
@@ -171,12 +171,12 @@ func obstacle(all []agentapi.Check) (agentapi.Check, bool) {
 	return agentapi.Check{}, false
 }
 
-func contains(prefixes []netip.Prefix, a netip.Addr) bool {
+func anyPrefixContains(prefixes []netip.Prefix, a netip.Addr) bool {
 	return slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
 // addrOfSameFamily returns the first address in all that has the IP family of like, or like itself if there is none.
-func sameFamily(all []netip.Addr, like netip.Addr) netip.Addr {
+func addrOfSameFamily(all []netip.Addr, like netip.Addr) netip.Addr {
 	if i := slices.IndexFunc(all, func(a netip.Addr) bool { return a.Is4() == like.Is4() }); i >= 0 {
 		return all[i]
 	}

@@ -28,7 +28,7 @@ import (
 
 // runInTestNode runs test in the network namespace of a node (10.1.0.1, fd00::1) with one pod (10.1.0.2, fd00::2). It
 // first runs script in the pod's namespace.
-func inNode(t *testing.T, script string, test func(Node)) {
+func runInTestNode(t *testing.T, script string, test func(Node)) {
 	t.Helper()
 	pod := cni.Attachment{
 		Key: cni.Key{IfName: "eth0"}, Pod: cni.Pod{Namespace: "shop", Name: "web"}, Netns: kithtest.Sandbox(t), HostInterface: "kith-a",
@@ -40,12 +40,12 @@ func inNode(t *testing.T, script string, test func(Node)) {
 		}
 		return nil
 	}
-	const configure = "ip link set lo up; ip link set %[1]s up; ip address add 10.1.0.%[2]d/24 dev %[1]s; ip address add fd00::%[2]d/64 dev %[1]s nodad\n"
+	const configureLinkFormat = "ip link set lo up; ip link set %[1]s up; ip address add 10.1.0.%[2]d/24 dev %[1]s; ip address add fd00::%[2]d/64 dev %[1]s nodad\n"
 	kithtest.Inside(t, kithtest.NewNamespace(t), func() {
-		if err := shell("ip link add kith-a type veth peer name eth0 netns " + pod.Netns + "\n" + fmt.Sprintf(configure, "kith-a", 1)); err != nil {
+		if err := shell("ip link add kith-a type veth peer name eth0 netns " + pod.Netns + "\n" + fmt.Sprintf(configureLinkFormat, "kith-a", 1)); err != nil {
 			t.Fatal(err)
 		}
-		if err := ns.WithNetNSPath(pod.Netns, func(ns.NetNS) error { return shell(fmt.Sprintf(configure, "eth0", 2) + script) }); err != nil {
+		if err := ns.WithNetNSPath(pod.Netns, func(ns.NetNS) error { return shell(fmt.Sprintf(configureLinkFormat, "eth0", 2) + script) }); err != nil {
 			t.Fatal(err)
 		}
 		nodes := []policy.Node{{Name: "n1", PodCIDRs: kithtest.Prefixes("10.1.0.0/24", "fd00::/64"), Mesh: kithtest.Addrs("10.1.0.1", "fd00::1")}}
@@ -58,11 +58,11 @@ func inNode(t *testing.T, script string, test func(Node)) {
 	})
 }
 
-func flowOf(from, to string, protocol uint8, port uint16) agentapi.Flow {
+func newFlow(from, to string, protocol uint8, port uint16) agentapi.Flow {
 	return agentapi.Flow{Source: netip.MustParseAddr(from), Destination: netip.MustParseAddr(to), Protocol: protocol, Port: port}
 }
 
-func TestInspectPod(t *testing.T) {
+func TestInspectReportsFaultsInDestinationPod(t *testing.T) {
 	for _, tt := range []struct{ script, to, want string }{
 		{"", "10.1.0.2", "destination passed"},
 		{"", "10.1.0.9", "destination failed Kith has attached no pod"},
@@ -71,9 +71,9 @@ func TestInspectPod(t *testing.T) {
 		{"iptables-nft -t nat -A PREROUTING -p tcp -j REDIRECT --to-ports 15006", "10.1.0.2", "destination diverted"},
 		{"ip link add br0 type bridge; ip link set eth0 master br0", "10.1.0.2", "virtual machine"},
 	} {
-		inNode(t, tt.script, func(n Node) {
+		runInTestNode(t, tt.script, func(n Node) {
 			p := agentapi.Passage{Listening: new(false)}
-			n.Inspect(t.Context(), flowOf("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &p)
+			n.Inspect(t.Context(), newFlow("10.1.0.1", tt.to, unix.IPPROTO_TCP, 80), &p)
 			if got := fmt.Sprint(p.Checks); !strings.Contains(got, tt.want) || strings.Contains(got, "diverted") != (p.Listening == nil) {
 				t.Errorf("%q: got %s, listening %v; want %q", tt.script, got, p.Listening, tt.want)
 			}
@@ -83,25 +83,25 @@ func TestInspectPod(t *testing.T) {
 
 // TestProbeReportsOutcomePerProtocol checks the outcomes of TCP, UDP and ICMP probes. The pod's own firewall drops
 // replies from port 82, which shows that probes start in the pod's namespace.
-func TestProbe(t *testing.T) {
+func TestProbeReportsOutcomePerProtocol(t *testing.T) {
 	const script = "nft 'table inet t { chain c { type filter hook input priority 0; tcp sport 82 drop; icmp type destination-unreachable @th,240,16 82 drop; }; }'"
-	inNode(t, script, func(n Node) {
+	runInTestNode(t, script, func(n Node) {
 		l, err := net.Listen("tcp", ":80")
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer l.Close()
 		for f, want := range map[agentapi.Flow]string{
-			flowOf("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 80):  "connected",
-			flowOf("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 81):  "failed connection refused",
-			flowOf("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 82):  "failed no response",
-			flowOf("10.1.0.2", "10.1.0.1", unix.IPPROTO_UDP, 81):  "failed connection refused",
-			flowOf("10.1.0.2", "10.1.0.1", unix.IPPROTO_UDP, 82):  "inconclusive no response",
-			flowOf("10.1.0.1", "10.1.0.2", unix.IPPROTO_ICMP, 0):  "connected",
-			flowOf("fd00::2", "fd00::1", unix.IPPROTO_ICMPV6, 0):  "connected",
-			flowOf("10.1.0.2", "10.1.0.1", unix.IPPROTO_SCTP, 80): "inconclusive only TCP",
-			flowOf("10.1.0.1", "127.0.0.1", unix.IPPROTO_TCP, 80): "inconclusive 127.0.0.1 is a loopback",
-			flowOf("10.1.0.9", "10.1.0.1", unix.IPPROTO_TCP, 80):  "inconclusive 10.1.0.9 belongs neither",
+			newFlow("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 80):  "connected",
+			newFlow("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 81):  "failed connection refused",
+			newFlow("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 82):  "failed no response",
+			newFlow("10.1.0.2", "10.1.0.1", unix.IPPROTO_UDP, 81):  "failed connection refused",
+			newFlow("10.1.0.2", "10.1.0.1", unix.IPPROTO_UDP, 82):  "inconclusive no response",
+			newFlow("10.1.0.1", "10.1.0.2", unix.IPPROTO_ICMP, 0):  "connected",
+			newFlow("fd00::2", "fd00::1", unix.IPPROTO_ICMPV6, 0):  "connected",
+			newFlow("10.1.0.2", "10.1.0.1", unix.IPPROTO_SCTP, 80): "inconclusive only TCP",
+			newFlow("10.1.0.1", "127.0.0.1", unix.IPPROTO_TCP, 80): "inconclusive 127.0.0.1 is a loopback",
+			newFlow("10.1.0.9", "10.1.0.1", unix.IPPROTO_TCP, 80):  "inconclusive 10.1.0.9 belongs neither",
 		} {
 			timeout := 30 * time.Second
 			if f.Port == 82 {
@@ -118,7 +118,7 @@ func TestProbe(t *testing.T) {
 
 // TestProbeHandlerLimitsConcurrentProbes checks that one probe more than maxProbes gets status 429. The node has no
 // addresses, so no packet is sent.
-func TestProbesAreLimited(t *testing.T) {
+func TestProbeHandlerLimitsConcurrentProbes(t *testing.T) {
 	release, codes := make(chan struct{}), make(chan int, maxProbes+1)
 	n := Node{Network: func() compile.Network { <-release; return compile.Network{} }, Attachments: func() []cni.Attachment { return nil }}
 	handler := n.ProbeHandler(slog.New(slog.DiscardHandler))
@@ -126,7 +126,7 @@ func TestProbesAreLimited(t *testing.T) {
 	for range maxProbes + 1 {
 		group.Go(func() {
 			w := httptest.NewRecorder()
-			handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/?"+flowOf("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 80).Query().Encode(), nil))
+			handler.ServeHTTP(w, httptest.NewRequest(http.MethodPost, "/?"+newFlow("10.1.0.2", "10.1.0.1", unix.IPPROTO_TCP, 80).Query().Encode(), nil))
 			codes <- w.Code
 		})
 	}

@@ -12,21 +12,21 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func towardsNode(pod cni.Attachment) netwalk.Side {
+func nodeFacingSide(pod cni.Attachment) netwalk.Side {
 	return netwalk.Side{Interfaces: []string{pod.IfName}, Multihomed: true}
 }
 
 // checkClient follows a connection through the network namespace of the pod that opens it.
 func (n Node) checkClient(ctx context.Context, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
 	return n.checkPod(ctx, agentapi.CheckSource, pod, netwalk.Connection{
-		Protocol: c.Protocol, Source: c.Source, Dialed: c.Dialed, Target: c.Dialed, Client: netwalk.Side{Local: true}, Server: towardsNode(pod),
+		Protocol: c.Protocol, Source: c.Source, Dialed: c.Dialed, Target: c.Dialed, Client: netwalk.Side{Local: true}, Server: nodeFacingSide(pod),
 	})
 }
 
 // checkServer follows a connection through the network namespace of the pod that receives it.
 func (n Node) checkServer(ctx context.Context, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
 	inside := netwalk.Connection{
-		Protocol: c.Protocol, Source: c.Source, Dialed: c.Target, Target: c.Target, Client: towardsNode(pod), Server: netwalk.Side{Local: true},
+		Protocol: c.Protocol, Source: c.Source, Dialed: c.Target, Target: c.Target, Client: nodeFacingSide(pod), Server: netwalk.Side{Local: true},
 	}
 	switch c.Source {
 	case c.Dialed.Addr():
@@ -34,7 +34,7 @@ func (n Node) checkServer(ctx context.Context, pod cni.Attachment, c netwalk.Con
 			inside.Client = netwalk.Side{Local: true}
 		}
 	case c.Target.Addr(): // hairpin traffic is masqueraded
-		inside.Source = sameFamily(self(n.Network()).Addresses, c.Source)
+		inside.Source = addrOfSameFamily(localNodeOf(n.Network()).Addresses, c.Source)
 	}
 	return n.checkPod(ctx, agentapi.CheckDestination, pod, inside)
 }
@@ -42,28 +42,28 @@ func (n Node) checkServer(ctx context.Context, pod cni.Attachment, c netwalk.Con
 func (n Node) checkPod(ctx context.Context, kind agentapi.CheckKind, pod cni.Attachment, c netwalk.Connection) agentapi.Check {
 	var checks []agentapi.Check
 	err := ns.WithNetNSPath(pod.Netns, func(ns.NetNS) error {
-		if reason := foreignStack(pod); reason != "" {
-			checks = append(checks, check(kind, agentapi.CheckDiverted, "%s", reason))
+		if reason := foreignStackReason(pod); reason != "" {
+			checks = append(checks, newCheck(kind, agentapi.CheckDiverted, "%s", reason))
 		} else {
 			checks = netwalk.Walk(c)
 		}
 		return nil
 	})
 	if err != nil {
-		return check(kind, agentapi.CheckUnknown, "cannot enter the pod's network namespace: %v", err)
+		return newCheck(kind, agentapi.CheckUnknown, "cannot enter the pod's network namespace: %v", err)
 	}
-	if found, ok := obstacle(checks); ok {
-		return check(kind, found.Result, "inside pod %s/%s, %s", pod.Pod.Namespace, pod.Pod.Name, found.Detail)
+	if found, ok := firstNotPassed(checks); ok {
+		return newCheck(kind, found.Result, "inside pod %s/%s, %s", pod.Pod.Namespace, pod.Pod.Name, found.Detail)
 	}
 	if err := n.CheckLink(ctx, pod); err != nil {
-		return check(kind, agentapi.CheckUnknown, "the pod's interface was modified: %v", err)
+		return newCheck(kind, agentapi.CheckUnknown, "the pod's interface was modified: %v", err)
 	}
-	return check(kind, agentapi.CheckPassed, "the pod's interface, routes and firewall")
+	return newCheck(kind, agentapi.CheckPassed, "the pod's interface, routes and firewall")
 }
 
 // foreignStackReason explains why the pod's traffic may bypass the kernel's network stack in the calling thread's
 // namespace, as with KubeVirt, Kata Containers and gVisor. It returns "" for an ordinary pod.
-func foreignStack(pod cni.Attachment) string {
+func foreignStackReason(pod cni.Attachment) string {
 	link, err := netlink.LinkByName(pod.IfName)
 	if err != nil || link.Attrs().OperState == netlink.OperDown {
 		return "" // the route lookup reports a missing or down interface

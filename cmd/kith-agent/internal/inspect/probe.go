@@ -49,7 +49,7 @@ func (n Node) ProbeHandler(log *slog.Logger) http.Handler {
 	})
 }
 
-func inconclusive(format string, args ...any) agentapi.Probe {
+func inconclusiveProbe(format string, args ...any) agentapi.Probe {
 	return agentapi.Probe{Outcome: agentapi.ProbeInconclusive, Detail: fmt.Sprintf(format, args...)}
 }
 
@@ -57,29 +57,29 @@ func (n Node) probe(ctx context.Context, f agentapi.Flow) (result agentapi.Probe
 	from, to := n.locate(n.Network(), f.Source), f.Dialed()
 	switch {
 	case !to.Addr().IsGlobalUnicast() && !to.Addr().IsLinkLocalUnicast():
-		return inconclusive("%s is a loopback, multicast, broadcast or unspecified address", to.Addr())
+		return inconclusiveProbe("%s is a loopback, multicast, broadcast or unspecified address", to.Addr())
 	case from.location == localNode:
-		return attempt(ctx, f.Protocol, to)
+		return attemptConnection(ctx, f.Protocol, to)
 	case from.location != localPod:
-		return inconclusive("%s belongs neither to this node nor to a pod that Kith has attached here", f.Source)
+		return inconclusiveProbe("%s belongs neither to this node nor to a pod that Kith has attached here", f.Source)
 	}
 	err := ns.WithNetNSPath(from.pod.Netns, func(ns.NetNS) error {
-		if reason := foreignStack(from.pod); reason != "" {
+		if reason := foreignStackReason(from.pod); reason != "" {
 			return errors.New(reason)
 		}
-		result = attempt(ctx, f.Protocol, to)
+		result = attemptConnection(ctx, f.Protocol, to)
 		return nil
 	})
 	if err != nil {
-		return inconclusive("cannot use the pod's network namespace: %v", err)
+		return inconclusiveProbe("cannot use the pod's network namespace: %v", err)
 	}
 	return result
 }
 
 // attemptConnection connects from the calling thread's network namespace, and classifies the result.
-func attempt(ctx context.Context, protocol uint8, to netip.AddrPort) agentapi.Probe {
+func attemptConnection(ctx context.Context, protocol uint8, to netip.AddrPort) agentapi.Probe {
 	var err error
-	began := time.Now()
+	start := time.Now()
 	switch protocol {
 	case unix.IPPROTO_TCP:
 		err = connectTCP(ctx, to)
@@ -88,22 +88,22 @@ func attempt(ctx context.Context, protocol uint8, to netip.AddrPort) agentapi.Pr
 	case unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6:
 		err = ping(ctx, to.Addr())
 	default:
-		return inconclusive("only TCP, UDP and ICMP can be probed")
+		return inconclusiveProbe("only TCP, UDP and ICMP can be probed")
 	}
 	// Only these errors come from the network path. Others, such as running out of file descriptors, are the agent's
 	// own.
 	refusals := []unix.Errno{unix.ECONNREFUSED, unix.ECONNRESET, unix.EHOSTUNREACH, unix.ENETUNREACH, unix.EACCES, unix.EPERM, unix.EINVAL}
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case err == nil:
-		return agentapi.Probe{Outcome: agentapi.ProbeConnected, Detail: fmt.Sprint("response after ", time.Since(began).Round(10*time.Microsecond))}
+		return agentapi.Probe{Outcome: agentapi.ProbeConnected, Detail: fmt.Sprint("response after ", time.Since(start).Round(10*time.Microsecond))}
 	case os.IsTimeout(err) && protocol == unix.IPPROTO_UDP:
-		return inconclusive("no response within %s, but most UDP servers ignore an invalid request", agentapi.ProbeTimeout)
+		return inconclusiveProbe("no response within %s, but most UDP servers ignore an invalid request", agentapi.ProbeTimeout)
 	case os.IsTimeout(err):
 		return agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: fmt.Sprint("no response within ", agentapi.ProbeTimeout)}
 	case slices.Contains(refusals, errno):
 		return agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: errno.Error()}
 	}
-	return inconclusive("%v", err)
+	return inconclusiveProbe("%v", err)
 }
 
 // connectTCP completes a handshake and sends no data.

@@ -12,29 +12,29 @@ import (
 )
 
 // nonExemptPort is an arbitrary port that is not exempt from node-to-node encryption.
-const unexemptPort = 50123
+const nonExemptPort = 50123
 
 // Tunnels reports whether the kernel routes TCP connections to a node's address through the mesh.
 func Tunnels(node netip.Addr) bool {
-	return tunnels(unix.IPPROTO_TCP, unexemptPort, netip.AddrPortFrom(node, unexemptPort))
+	return routesThroughMesh(unix.IPPROTO_TCP, nonExemptPort, netip.AddrPortFrom(node, nonExemptPort))
 }
 
-func tunnels(protocol uint8, sourcePort uint16, to netip.AddrPort) bool {
+func routesThroughMesh(protocol uint8, sourcePort uint16, to netip.AddrPort) bool {
 	name, err := netwalk.Outgoing(protocol, sourcePort, to)
 	return err == nil && slices.Contains(compile.Devices[:], name)
 }
 
 // sourceAfterSNAT returns the source as it arrives, after SNAT on its own node: a node uses its mesh IP toward pods,
 // and pods use their node's address toward other nodes.
-func arriving(f agentapi.Flow, from, dialed endpoint) endpoint {
-	toPodCIDR := dialed.location == localPod || contains(dialed.node.PodCIDRs, dialed.address)
+func sourceAfterSNAT(f agentapi.Flow, from, dialed endpoint) endpoint {
+	toPodCIDR := dialed.location == localPod || anyPrefixContains(dialed.node.PodCIDRs, dialed.address)
 	switch {
 	case from.location == remoteNode && toPodCIDR:
-		from.location, from.address = remotePodCIDR, sameFamily(from.node.Mesh, from.address)
+		from.location, from.address = remotePodCIDR, addrOfSameFamily(from.node.Mesh, from.address)
 	case from.location == remotePodCIDR && !toPodCIDR:
-		from.location, from.address = remoteNode, sameFamily(from.node.Addresses, from.address)
+		from.location, from.address = remoteNode, addrOfSameFamily(from.node.Addresses, from.address)
 	}
-	if from.location == remoteNode && tunnels(f.Protocol, f.Dialed().Port(), netip.AddrPortFrom(from.address, unexemptPort)) {
+	if from.location == remoteNode && routesThroughMesh(f.Protocol, f.Dialed().Port(), netip.AddrPortFrom(from.address, nonExemptPort)) {
 		from.interfaces = compile.Devices[:]
 	}
 	return from
@@ -43,12 +43,12 @@ func arriving(f agentapi.Flow, from, dialed endpoint) endpoint {
 // routeDestination looks up whether a flow to another node enters the tunnel, records that in p, and returns the
 // destination with its expected interfaces. A destination that the node guard covers is reachable only through the
 // mesh, so netwalk fails on any other route.
-func leaving(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
-	if to.location != remoteNode && to.location != remotePodCIDR && to.location != notMigrated {
+func routeDestination(guard compile.NodeGuard, f agentapi.Flow, to endpoint, p *agentapi.Passage) endpoint {
+	if to.location != remoteNode && to.location != remotePodCIDR && to.location != unmigratedPodCIDR {
 		return to
 	}
 	destination := netip.AddrPortFrom(f.Destination, f.Port)
-	name, err := netwalk.Outgoing(f.Protocol, unexemptPort, destination)
+	name, err := netwalk.Outgoing(f.Protocol, nonExemptPort, destination)
 	if err != nil {
 		return to // netwalk.Walk reports the routing error
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-func TestTrafficThatKithDropsByDesignIsNamed(t *testing.T) {
-	inNode(t, "ip route add default via 10.1.0.1", func(n Node) {
+func TestInspectReportsTrafficDroppedByDesign(t *testing.T) {
+	runInTestNode(t, "ip route add default via 10.1.0.1", func(n Node) {
 		if out, err := exec.Command("ip", "route", "add", "192.168.82.0/24", "via", "10.1.0.2").CombinedOutput(); err != nil {
 			t.Fatalf("%v: %s", err, out)
 		}
@@ -26,8 +26,8 @@ func TestTrafficThatKithDropsByDesignIsNamed(t *testing.T) {
 			{"192.168.82.5", "10.1.0.2", ""},
 		} {
 			var p agentapi.Passage
-			n.InspectWithLimits(t.Context(), flowOf(tt.from, tt.to, unix.IPPROTO_UDP, 80), &p)
-			first, _ := obstacle(p.Checks)
+			n.InspectWithLimits(t.Context(), newFlow(tt.from, tt.to, unix.IPPROTO_UDP, 80), &p)
+			first, _ := firstNotPassed(p.Checks)
 			if !strings.Contains(first.Detail, tt.want) || tt.want == "" && strings.Contains(fmt.Sprint(p.Checks), "routed through pod") {
 				t.Errorf("%s to %s: got %v, want the first obstacle %q", tt.from, tt.to, p.Checks, tt.want)
 			}

@@ -15,7 +15,7 @@ import (
 // is inserted before the failures that follow from it.
 func (n Node) InspectWithLimits(ctx context.Context, f agentapi.Flow, p *agentapi.Passage) {
 	n.Inspect(ctx, f, p)
-	if limit, found := n.checkLimits(f); found {
+	if limit, found := n.checkUnsupportedTraffic(f); found {
 		first := slices.IndexFunc(p.Checks, func(c agentapi.Check) bool {
 			return c.Kind != agentapi.CheckSource || c.Result == agentapi.CheckFailed
 		})
@@ -26,27 +26,27 @@ func (n Node) InspectWithLimits(ctx context.Context, f agentapi.Flow, p *agentap
 	}
 }
 
-func (n Node) checkLimits(f agentapi.Flow) (agentapi.Check, bool) {
-	const spoofed = "Kith drops packets from a pod whose source is not that pod's IP"
+func (n Node) checkUnsupportedTraffic(f agentapi.Flow) (agentapi.Check, bool) {
+	const spoofingDetail = "Kith drops packets from a pod whose source is not that pod's IP"
 	network := n.Network()
 	from, to := n.locate(network, f.Source), n.locate(network, f.Destination)
 	if from.location == localPod && (f.Destination.IsMulticast() || f.Destination == netip.AddrFrom4([4]byte{255, 255, 255, 255})) {
-		return check(agentapi.CheckRoute, agentapi.CheckFailed, "Kith does not forward multicast or broadcast packets, such as those to %s", f.Destination), true
+		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "Kith does not forward multicast or broadcast packets, such as those to %s", f.Destination), true
 	}
 	if router, found := n.routingPod(from); found && router.Key != to.pod.Key {
-		return check(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s: masquerade in that pod",
-			f.Source, router.Pod.Namespace, router.Pod.Name, spoofed), true
+		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s: masquerade in that pod",
+			f.Source, router.Pod.Namespace, router.Pod.Name, spoofingDetail), true
 	}
 	if router, found := n.routingPod(to); found && router.Key != from.pod.Key {
-		return check(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s, so no reply arrives: run that pod with hostNetwork",
-			f.Destination, router.Pod.Namespace, router.Pod.Name, spoofed), true
+		return newCheck(agentapi.CheckRoute, agentapi.CheckFailed, "%s is routed through pod %s/%s, and %s, so no reply arrives: run that pod with hostNetwork",
+			f.Destination, router.Pod.Namespace, router.Pod.Name, spoofingDetail), true
 	}
 	return agentapi.Check{}, false
 }
 
 // routingPod returns the local pod through which the node routes an external address.
 func (n Node) routingPod(e endpoint) (cni.Attachment, bool) {
-	if e.location != external {
+	if e.location != externalHost {
 		return cni.Attachment{}, false
 	}
 	routes, err := netlink.RouteGet(e.address.AsSlice())
