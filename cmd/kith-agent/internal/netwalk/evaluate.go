@@ -19,12 +19,12 @@ const (
 
 type verdict struct {
 	code  int32
-	chain string         // of a jump or goto
+	chain string         // target of a jump or goto
 	dnat  netip.AddrPort // the new destination, if the rule translates it
 	rule  rule
 }
 
-// runBase evaluates a base chain, and returns a finding unless it accepts the packet.
+// runBaseChain evaluates a base chain. It returns a findingError unless the chain accepts the packet.
 func (w *walk) runBase(c baseChain) (verdict, error) {
 	v, err := w.run(c, c.object)
 	switch {
@@ -38,7 +38,8 @@ func (w *walk) runBase(c baseChain) (verdict, error) {
 	return v, nil
 }
 
-// run evaluates a chain up to accept, drop or return. The kernel refuses rulesets with loops.
+// runChain evaluates a chain until a rule accepts, drops or returns. The recursion ends because the kernel rejects
+// rulesets with loops.
 func (w *walk) run(base baseChain, chain object) (verdict, error) {
 	rules, err := w.kernel.chains.get(chain, w.kernel.readRules)
 	if err != nil {
@@ -67,12 +68,12 @@ func (w *walk) run(base baseChain, chain object) (verdict, error) {
 	return verdict{code: unix.NFT_RETURN}, nil
 }
 
-// evaluation is the state of one rule.
+// ruleEval is the state of the evaluation of one rule against one packet.
 type evaluation struct {
 	*walk
 	base      baseChain
 	registers registers
-	uncertain bool // a condition so far could not be evaluated
+	uncertain bool // an earlier condition of the rule could not be evaluated
 	verdict   verdict
 	err       error
 }
@@ -132,10 +133,11 @@ func (e *evaluation) step(x expression) {
 	}
 }
 
-// mismatch ends a rule whose condition is false.
+// mismatch stops evaluating a rule whose condition is false.
 func (e *evaluation) mismatch() { e.verdict.code = unix.NFT_BREAK }
 
-// applies reports whether a statement takes effect. Uncertain conditions branch only here, so rules that just log or count do not.
+// statementApplies reports whether a statement takes effect. After an uncertain condition, the walk tries both
+// outcomes. It branches only here, so rules that just log or count add no alternatives.
 func (e *evaluation) applies() bool {
 	if e.uncertain && e.options.choose(2) == 1 {
 		e.mismatch()
@@ -165,7 +167,7 @@ func (e *evaluation) notrack() {
 	}
 }
 
-// assign stores a constant or a map's value, either of which may be a verdict.
+// assign stores a constant or a map's value in a register. In the verdict register, it becomes the rule's verdict.
 func (e *evaluation) assign(register uint32, data attributes) {
 	if register != unix.NFT_REG_VERDICT {
 		e.registers.store(register, data.bytes(unix.NFTA_DATA_VALUE))
@@ -181,7 +183,8 @@ func (e *evaluation) assign(register uint32, data attributes) {
 	e.decide(code)
 }
 
-// numgen tries every value of a load balancer's choice. Larger ranges are probabilities, and remain unknown.
+// numgen tries every value that the numgen expression can yield, as for a load balancer's choice of endpoint. A larger
+// modulus expresses a probability, so its value stays unknown.
 func (e *evaluation) numgen(x expression) {
 	const maxEndpoints = 5000
 	var value []byte
@@ -192,7 +195,8 @@ func (e *evaluation) numgen(x expression) {
 }
 
 func (e *evaluation) bitwise(x expression) {
-	mask, xor := x.value(unix.NFTA_BITWISE_MASK), x.value(unix.NFTA_BITWISE_XOR) // shifts have neither, and yield an unknown value
+	// a shift has no mask or xor, and yields an unknown value
+	mask, xor := x.value(unix.NFTA_BITWISE_MASK), x.value(unix.NFTA_BITWISE_XOR)
 	value := e.registers.load(x.number(unix.NFTA_BITWISE_SREG), min(len(mask), len(xor)))
 	for i := range value {
 		value[i] = value[i]&mask[i] ^ xor[i]
@@ -200,7 +204,7 @@ func (e *evaluation) bitwise(x expression) {
 	e.registers.store(x.number(unix.NFTA_BITWISE_DREG), value)
 }
 
-// byteOrder converts one 32-bit value, as for an ordered comparison of a length or mark.
+// byteOrder converts one 32-bit value to big-endian, as nft does for an ordered comparison of a length or mark.
 func (e *evaluation) byteOrder(x expression) {
 	var converted []byte
 	value := e.registers.load(x.number(unix.NFTA_BYTEORDER_SREG), int(x.number(unix.NFTA_BYTEORDER_LEN)))

@@ -160,7 +160,8 @@ func (e *evaluation) conntrackValue(key uint32, t tuple) []byte {
 	return nil
 }
 
-// fib evaluates address types, and reverse path checks that succeed.
+// fib evaluates the fib expression for address types and for reverse path checks that succeed. Other results are
+// unknown.
 func (e *evaluation) fib(x expression) {
 	flags, address := x.number(unix.NFTA_FIB_FLAGS), e.packet.destination.Addr()
 	if flags&unix.NFTA_FIB_F_SADDR != 0 {

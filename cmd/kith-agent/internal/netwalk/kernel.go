@@ -10,13 +10,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// kernel reads one network namespace for one address family. It caches what it reads, so that repeated walks see the same state.
+// kernelReader reads the routes and nftables rules of one network namespace for one address family. It caches what it
+// reads, so that repeated walks see the same state.
 type kernel struct {
 	family             uint8 // AF_INET or AF_INET6, which equal NFPROTO_IPV4 and NFPROTO_IPV6
 	netfilter, routing *netlink.Conn
 
-	hooks    map[uint32][]baseChain // sorted by priority
-	legacy   map[uint32]string      // an iptables-legacy table with rules at the hook
+	hooks    map[uint32][]baseChain // base chains by hook, sorted by priority
+	legacy   map[uint32]string      // by hook, the name of an iptables-legacy table that has rules there
 	chains   cache[object, []rule]
 	keySizes cache[object, uint32]
 	elements cache[elementKey, attributes]
@@ -74,7 +75,8 @@ type message struct {
 	attributes
 }
 
-// execute sends a request whose responses have a fixed header of the same size as its own.
+// netlinkRequest sends a request and decodes the responses, whose fixed header must have the same size as the
+// request's.
 func execute(conn *netlink.Conn, h netlink.Header, header []byte, encode func(*netlink.AttributeEncoder)) ([]message, error) {
 	encoder := netlink.NewAttributeEncoder()
 	encode(encoder)
@@ -120,12 +122,12 @@ func (a attributes) has(kind uint16) bool          { return a.bytes(kind) != nil
 func (a attributes) nested(kind uint16) attributes { return decode(a.bytes(kind)) }
 func (a attributes) text(kind uint16) string       { return unix.ByteSliceToString(a.bytes(kind)) }
 
-// number reads an nftables integer, which is big-endian.
+// number reads an nftables integer attribute, which is big-endian.
 func (a attributes) number(kind uint16) uint32 {
 	return binary.BigEndian.Uint32(padded(a.bytes(kind), 4))
 }
 
-// value reads an nftables constant.
+// dataValue reads an nftables constant (NFTA_DATA_VALUE) from a nested attribute.
 func (a attributes) value(kind uint16) []byte { return a.nested(kind).bytes(unix.NFTA_DATA_VALUE) }
 
 // cStruct is a C structure in native byte order. Fields beyond its end read as zero.

@@ -27,8 +27,8 @@ const (
 	legacyAccept = -codeAccept - 1
 )
 
-// legacyHooks returns, for each hook, an iptables-legacy table that has rules or a drop policy there. Empty tables are common,
-// because listing a table creates it.
+// legacyHooks returns, for each hook, an iptables-legacy table that has rules or a drop policy there. Empty tables are
+// common, because listing a table creates it.
 func legacyHooks(family uint8) (map[uint32]string, error) {
 	// A policy is a struct ipt_entry or ip6t_entry, a struct xt_entry_target, and the verdict.
 	file, level, verdictOffset := "ip_tables_names", unix.SOL_IP, 112+32
@@ -67,7 +67,7 @@ func legacyHooks(family uint8) (map[uint32]string, error) {
 	return used, nil
 }
 
-// getsockopt passes a buffer in both directions, which none of the wrappers in x/sys does.
+// getsockopt calls getsockopt(2) with a buffer that is both input and output, which no wrapper in x/sys supports.
 func getsockopt(fd, level, option int, buffer []byte) error {
 	size := uint32(len(buffer))
 	_, _, errno := unix.Syscall6(unix.SYS_GETSOCKOPT, uintptr(fd), uintptr(level), uintptr(option),

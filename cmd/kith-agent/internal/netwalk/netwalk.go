@@ -1,13 +1,14 @@
 // Package netwalk predicts what one network namespace does with a new connection, without sending a packet.
 //
-// Input: a Connection, and the namespace's interfaces, route lookups and nftables rules (including those of iptables-nft), read
-// over netlink. Output: checks that name the route taken, or the rule or route that stops the connection.
+// Input: a Connection, and the namespace's interfaces, route lookups and nftables rules (including those of
+// iptables-nft), read over netlink. Output: checks that name the route taken, or the rule or route that stops the
+// connection.
 //
-// Invariants: nothing in the kernel changes. A condition that cannot be evaluated is tried both ways, and the result is unknown
-// unless all alternatives agree. The work for one connection is bounded by maxSteps.
+// Invariants: nothing in the kernel changes. A condition that cannot be evaluated is tried both ways, and the result is
+// unknown unless all alternatives agree. The work for one connection is bounded by maxSteps.
 //
-// Out of scope: Kith's policy tables (policy/ruleset/sim), tc and eBPF programs, and IPsec. IPVS and iptables-legacy rules are
-// detected but not evaluated.
+// Out of scope: Kith's policy tables (policy/ruleset/sim), tc and eBPF programs, and IPsec. IPVS and iptables-legacy
+// rules are detected but not evaluated.
 package netwalk
 
 import (
@@ -30,17 +31,17 @@ type Connection struct {
 	Client, Server Side
 }
 
-// Side is where one end of a connection is. The zero value is wherever the routing tables lead.
+// Side locates the client or the server of a connection. The zero value accepts whatever route the kernel selects.
 type Side struct {
 	// Local is set for a socket in this namespace.
 	Local bool
-	// Interfaces are those through which the end can be reached.
+	// Interfaces lists the interfaces through which the client or server can be reached.
 	Interfaces []string
-	// Multihomed reports that other interfaces may lead there too, on a path that the caller knows nothing about.
+	// Multihomed reports whether other interfaces may lead there too, on a path that is unknown to the caller.
 	Multihomed bool
 }
 
-// maxSteps limits the rules that are evaluated for one connection, over all alternatives.
+// maxSteps limits the number of rule evaluations for one connection, over all alternatives.
 const maxSteps = 1_000_000
 
 // Walk follows the handshake of a connection through the network namespace of the calling thread.
@@ -85,7 +86,7 @@ func Walk(c Connection) []agentapi.Check {
 	return stopped[:1]
 }
 
-// finding is an error that ends a walk with a result.
+// findingError is an error that stops a walk and carries its result.
 type finding agentapi.Check
 
 func (f finding) Error() string { return f.Detail }
@@ -101,7 +102,8 @@ func checkOf(err error) agentapi.Check {
 	return agentapi.Check{Kind: agentapi.CheckFirewall, Result: agentapi.CheckUnknown, Detail: "routes and firewalls were not checked: " + err.Error()}
 }
 
-// alternatives enumerates the choices of repeated walks depth first: each walk replays the previous one up to its last open choice.
+// alternatives enumerates, depth first, the outcomes of conditions that cannot be evaluated. Each walk replays the
+// previous walk's choices up to the last one that has an untried value.
 type alternatives struct {
 	choices  []choice
 	position int
@@ -110,7 +112,7 @@ type alternatives struct {
 
 type choice struct{ taken, of uint32 }
 
-// choose returns this walk's choice among n.
+// choose returns the value in [0, n) that the current walk takes at its next choice point.
 func (a *alternatives) choose(n uint32) uint32 {
 	if a.position == len(a.choices) {
 		a.choices = append(a.choices, choice{of: n})

@@ -29,7 +29,8 @@ func shell(t *testing.T, ns netns.NsHandle, script string) {
 	})
 }
 
-// topology connects a client (10.0.1.2) and a server (10.0.2.2) to a router's interfaces r1 and r2. All listen on port 80.
+// newRoutedTopology connects a client (10.0.1.2) and a server (10.0.2.2) to a router's interfaces r1 and r2. The router
+// and the server listen on port 80.
 func topology(t *testing.T) (client, router netns.NsHandle) {
 	client, router = kithtest.NewNamespace(t), kithtest.NewNamespace(t)
 	server := kithtest.NewNamespace(t)
@@ -69,7 +70,7 @@ func forward(rules string) string { return chain("filter", "forward", 0, rules) 
 
 type walkCase struct {
 	name, setup    string
-	dialed, target string // the server's port 80 by default
+	dialed, target string // default to the server's port 80
 	fromRouter     bool
 	want           agentapi.CheckResult
 	detail         string
@@ -137,7 +138,8 @@ func TestWalkAgreesWithKernel(t *testing.T) {
 	}
 }
 
-// TestLegacyTables: iptables-legacy makes the result unknown only if it has a rule or a drop policy on the path.
+// TestWalkDetectsIptablesLegacyRules checks that iptables-legacy makes the result unknown only if it has a rule or a
+// drop policy on the packet's path.
 func TestLegacyTables(t *testing.T) {
 	if _, err := os.Stat("/proc/net/ip_tables_names"); err != nil {
 		t.Skip("this kernel has no ip_tables")

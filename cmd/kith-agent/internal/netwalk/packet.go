@@ -12,7 +12,7 @@ type tuple struct{ source, destination netip.AddrPort }
 
 func (t tuple) reversed() tuple { return tuple{t.destination, t.source} }
 
-// phase is a packet's place in the handshake.
+// handshakePhase identifies a packet of the handshake: SYN, SYN-ACK or ACK for TCP.
 type phase int
 
 const (
@@ -33,14 +33,14 @@ func (p phase) tcpFlags() byte {
 	return [...]byte{request: syn, response: syn | ack, acknowledgement: ack}[p]
 }
 
-// packet is what rules can see of a packet.
+// packet holds the fields of a simulated packet that rules can match.
 type packet struct {
 	tuple
 	phase     phase
 	in, out   link
 	mark      uint32
 	untracked bool
-	looped    bool // it has passed the loopback interface
+	looped    bool // has already passed through the loopback interface
 }
 
 // The length and TTL of a typical SYN.
@@ -57,8 +57,8 @@ func (p packet) networkHeader(protocol uint8) []byte {
 	return slices.Concat(fixed, p.source.Addr().AsSlice(), p.destination.Addr().AsSlice())
 }
 
-// transportHeader returns the beginning of the header, as far as it is predictable. ICMP is an echo request or reply,
-// with an arbitrary checksum: kube-proxy looks up those bytes as the destination port of any protocol.
+// transportHeader returns the predictable start of the transport header. ICMP is an echo request or reply with an
+// arbitrary checksum, because kube-proxy looks up those bytes as the destination port of any protocol.
 func (p packet) transportHeader(protocol uint8) []byte {
 	ports := slices.Concat(big16(p.source.Port()), big16(p.destination.Port()))
 	switch protocol {
@@ -76,7 +76,7 @@ func big16(v uint16) []byte    { return binary.BigEndian.AppendUint16(nil, v) }
 func big32(v uint32) []byte    { return binary.BigEndian.AppendUint32(nil, v) }
 func native32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
 
-// padded returns the first n bytes of b, filled with zeros.
+// zeroPadded returns a copy of b that is truncated or padded with zeros to n bytes.
 func padded(b []byte, n int) []byte {
 	out := make([]byte, n)
 	copy(out, b)

@@ -11,13 +11,15 @@ const (
 	wordCount = 20 // the verdict register and four data registers of 16 bytes
 )
 
-// registers are those of the nftables virtual machine. A nil value is one that cannot be predicted.
+// registers models the registers of the nftables virtual machine. In store and load, nil means a value that cannot be
+// predicted.
 type registers struct {
 	data  [wordCount * wordSize]byte
 	known [wordCount]bool
 }
 
-// span returns the words that a value occupies. Registers have two numberings: by 16 bytes and by 4.
+// wordRange returns the 32-bit words that a value in a register occupies. nftables numbers registers in two ways: in
+// units of 16 bytes, and of 4 bytes.
 func span(register uint32, size int) (first, end int) {
 	first = int(register) * unix.NFT_REG_SIZE / wordSize
 	if register >= unix.NFT_REG32_00 {

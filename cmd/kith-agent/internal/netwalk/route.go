@@ -13,15 +13,15 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// link is a network interface. The zero value is none.
+// link is a network interface. The zero value means no interface.
 type link struct {
 	index    uint32
 	name     string
-	hardware uint16 // ARPHRD_*
-	up       bool   // including the carrier
+	hardware uint16 // link-layer type (ARPHRD_*)
+	up       bool   // administratively up, with a carrier
 }
 
-// lookup is everything that routing rules can select a packet by.
+// routeQuery holds the packet fields that routing rules can match.
 type lookup struct {
 	tuple
 	protocol uint8
@@ -29,7 +29,7 @@ type lookup struct {
 	mark     uint32
 }
 
-// String returns the command that repeats the lookup.
+// String returns the `ip route get` command that repeats the query.
 func (l lookup) String() string {
 	text := "ip route get " + l.destination.Addr().String()
 	if l.source.IsValid() {
@@ -44,12 +44,12 @@ func (l lookup) String() string {
 	return text
 }
 
-// route is the result of a lookup.
+// route is the result of a routeQuery.
 type route struct {
-	kind   uint8 // RTN_*
+	kind   uint8 // route type (RTN_*)
 	link   link
-	source netip.Addr // the preferred one
-	table  string     // empty for the main table
+	source netip.Addr // preferred source address
+	table  string     // description of the routing table; empty for the main table
 }
 
 func (r route) local() bool { return r.kind == unix.RTN_LOCAL }
@@ -65,7 +65,8 @@ func (k *kernel) routeTo(a netip.Addr) (route, error) {
 	return k.route(lookup{tuple: tuple{destination: netip.AddrPortFrom(a, 0)}})
 }
 
-// Outgoing returns the interface through which this namespace sends a packet of its own from one port to an endpoint.
+// Outgoing returns the interface through which the current network namespace sends a locally generated packet from
+// sourcePort to the given destination.
 func Outgoing(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
 	k := &kernel{family: unix.AF_INET}
 	if to.Addr().Is6() {
@@ -94,7 +95,8 @@ func (k *kernel) addressType(a netip.Addr) uint8 {
 
 func (k *kernel) route(l lookup) (route, error) { return k.routes.get(l, k.readRoute) }
 
-// readRoute builds the request itself because vishvananda/netlink cannot pass the protocol and ports.
+// readRoute sends RTM_GETROUTE. It builds the request by hand because vishvananda/netlink cannot pass the protocol and
+// ports.
 func (k *kernel) readRoute(l lookup) (route, error) {
 	const offsetType = 7 // in struct rtmsg
 	header := padded([]byte{k.family, byte(l.destination.Addr().BitLen()), byte(l.source.Addr().BitLen())}, offsetType+1)
@@ -106,7 +108,7 @@ func (k *kernel) readRoute(l lookup) (route, error) {
 	m := responses[0]
 	r := route{kind: m.header[offsetType]}
 	if k.family == unix.AF_INET6 && !r.local() && k.forwardingDisabled(l.in) != "" {
-		return route{}, k.unroutable(l, unix.EHOSTUNREACH) // an IPv6 lookup ignores the setting
+		return route{}, k.unroutable(l, unix.EHOSTUNREACH) // the kernel's IPv6 lookup ignores the forwarding sysctl
 	}
 	r.source, _ = netip.AddrFromSlice(m.bytes(unix.RTA_PREFSRC))
 	if table := cStruct(m.bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.local() {
@@ -135,7 +137,7 @@ func (l lookup) encode(e *netlink.AttributeEncoder) {
 	}
 }
 
-// unroutable explains a lookup that the kernel refused.
+// explainRouteError converts the error of a failed route lookup into a finding that names the likely cause.
 func (k *kernel) unroutable(l lookup, err error) error {
 	errno, _ := errors.AsType[unix.Errno](err)
 	reason := map[unix.Errno]string{
@@ -169,11 +171,12 @@ func (k *kernel) forwardingDisabled(in link) string {
 	return setting
 }
 
-// describeTable names a routing table and the rules that refer to it.
+// describeTable names a routing table, and the routing rule that refers to it if there is exactly one.
 func (k *kernel) describeTable(table uint32) string {
 	text := fmt.Sprint("table ", table)
 	dump := netlink.Header{Type: unix.RTM_GETRULE, Flags: netlink.Dump}
-	rules, _ := execute(k.routing, dump, padded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {}) // the table alone is enough
+	// on error, name only the table
+	rules, _ := execute(k.routing, dump, padded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {})
 	var priorities []string
 	for _, r := range rules {
 		if cStruct(r.bytes(unix.FRA_TABLE)).u32(0) == table {

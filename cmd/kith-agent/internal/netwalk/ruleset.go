@@ -24,7 +24,7 @@ const (
 	elementCatchAll = 2
 )
 
-// object names a chain or a set.
+// nftObject names an nftables chain or set.
 type object struct {
 	family      uint8
 	table, name string
@@ -32,7 +32,7 @@ type object struct {
 
 func (o object) sibling(name string) object { return object{o.family, o.table, name} }
 
-// String returns the name as nft takes it.
+// String returns the object's name in nft syntax: family, table and name.
 func (o object) String() string {
 	families := map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_NETDEV: "netdev"}
 	return families[o.family] + " " + o.table + " " + o.name
@@ -48,7 +48,8 @@ type baseChain struct {
 
 func (c baseChain) compare(priority int32) int { return cmp.Compare(c.priority, priority) }
 
-// sees reports whether a packet at the chain's hook enters it.
+// appliesTo reports whether a packet at the chain's hook enters the chain. A per-device chain sees only its own
+// devices.
 func (c baseChain) sees(p packet) bool {
 	switch c.hook {
 	case hookIngress:
@@ -63,7 +64,8 @@ func (c baseChain) beforeConntrack() bool {
 	return c.hook == hookIngress || c.priority < priorityConntrack && (c.hook == unix.NF_INET_PRE_ROUTING || c.hook == unix.NF_INET_LOCAL_OUT)
 }
 
-// rule keeps all its expressions. google/nftables omits those that it does not know, which would change the rule's meaning.
+// rule is an nftables rule with all its expressions. google/nftables is not used because it omits unknown expressions,
+// which would change the rule's meaning.
 type rule struct {
 	chain       object
 	handle      uint64
@@ -84,7 +86,8 @@ func (k *kernel) nftables(kind netlink.HeaderType, flags netlink.HeaderFlags, fa
 	return execute(k.netfilter, h, []byte{family, unix.NFNETLINK_V0, 0, 0}, encode)
 }
 
-// readHooks finds the base chains of all active tables. Of Kith's own, it includes only the one for hostPorts.
+// readBaseChains reads the base chains of all active tables. Of Kith's own tables, it includes only the one for
+// hostPorts.
 func (k *kernel) readHooks() error {
 	everything := func(*netlink.AttributeEncoder) {}
 	tables, err := k.nftables(unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
@@ -107,7 +110,8 @@ func (k *kernel) readHooks() error {
 		if t := (object{family: m.header[0], table: m.text(unix.NFTA_CHAIN_TABLE)}); active[t] && m.has(unix.NFTA_CHAIN_HOOK) {
 			c := baseChainOf(t, m.attributes)
 			at, _ := slices.BinarySearchFunc(k.hooks[c.hook], c.priority, baseChain.compare)
-			k.hooks[c.hook] = slices.Insert(k.hooks[c.hook], at, c) // like the kernel: before older chains of equal priority
+			// as in the kernel, before older chains of equal priority
+			k.hooks[c.hook] = slices.Insert(k.hooks[c.hook], at, c)
 		}
 	}
 	return nil
@@ -163,7 +167,8 @@ type elementKey struct {
 	key string
 }
 
-// readElement lets the kernel search a set, whatever its size and type. It returns nil if no element matches.
+// readElement asks the kernel to look up a key, which works for sets of any size and type. It returns nil if no element
+// matches.
 func (k *kernel) readElement(at elementKey) (attributes, error) {
 	element, err := k.getElement(at.set, func(e *netlink.AttributeEncoder) error {
 		e.Nested(unix.NFTA_SET_ELEM_KEY, func(e *netlink.AttributeEncoder) error {

@@ -17,10 +17,11 @@ const (
 	prioritySNAT      = 100
 )
 
-// clientPort stands for the client's ephemeral port.
+// clientPort is an arbitrary ephemeral port for the simulated client.
 const clientPort = 50123
 
-// walk is one pass of a handshake through the namespace. Its methods return a finding when the connection ends.
+// walk is one simulated handshake through the namespace. Its methods return a findingError when the connection is
+// stopped or diverted.
 type walk struct {
 	Connection
 	kernel  *kernel
@@ -31,7 +32,7 @@ type walk struct {
 	original, reply tuple
 	connMark        uint32
 
-	otherEndpoint bool // a load balancer chose another endpoint than Target
+	otherEndpoint bool // a load balancer chose an endpoint other than Target
 	routes        [2]route
 	doubts        []agentapi.Check
 }
@@ -58,7 +59,7 @@ func (w *walk) handshake() error {
 	return w.send(packet{tuple: w.original, phase: acknowledgement}, w.Client, w.Server)
 }
 
-// send takes a packet through all hooks between two sides.
+// send takes a packet through all netfilter hooks between two sides.
 func (w *walk) send(p packet, from, to Side) (err error) {
 	w.packet = p
 	if from.Local {
@@ -91,7 +92,7 @@ func (w *walk) send(p packet, from, to Side) (err error) {
 	return w.hooks(unix.NF_INET_FORWARD, unix.NF_INET_POST_ROUTING, hookEgress)
 }
 
-// emit takes a locally generated packet up to its final routing decision.
+// sendLocal takes a locally generated packet up to its final routing decision.
 func (w *walk) emit() error {
 	r, err := w.kernel.route(w.lookup())
 	if err != nil {
@@ -124,7 +125,7 @@ func (w *walk) lookup() lookup {
 	return lookup{tuple: w.packet.tuple, protocol: w.Protocol, in: w.packet.in, mark: w.packet.mark}
 }
 
-// route makes the routing decision, and compares it with where the packet has to go.
+// routePacket makes the routing decision, and checks that the route leads to the expected side.
 func (w *walk) route(to Side) (route, error) {
 	r, err := w.kernel.route(w.lookup())
 	address := w.packet.destination.Addr()
@@ -148,7 +149,8 @@ func (w *walk) route(to Side) (route, error) {
 	return r, nil
 }
 
-// hooks runs the base chains of netfilter hooks. NAT chains run together, at the priority of the hook's address translation.
+// runHooks runs the base chains of netfilter hooks. NAT chains run together, at the priority of the hook's address
+// translation.
 func (w *walk) hooks(hooks ...uint32) error {
 	for _, hook := range hooks {
 		if table := w.kernel.legacy[hook]; table != "" {
@@ -238,7 +240,8 @@ func (w *walk) translateSource(hook uint32) error {
 	return nil
 }
 
-// doubt records the first reason why a kind of check is incomplete. The walk continues, since it may still find a definite failure.
+// recordUnknown records the first reason why a kind of check is incomplete. The walk continues, since it may still find
+// a definite failure.
 func (w *walk) doubt(kind agentapi.CheckKind, detail string) {
 	if !w.doubted(kind) {
 		w.doubts = append(w.doubts, agentapi.Check{Kind: kind, Result: agentapi.CheckUnknown, Detail: detail})
@@ -249,7 +252,7 @@ func (w *walk) doubted(kind agentapi.CheckKind) bool {
 	return slices.ContainsFunc(w.doubts, func(c agentapi.Check) bool { return c.Kind == kind })
 }
 
-// checks describes a handshake that completed.
+// successChecks returns the checks that describe a completed handshake.
 func (w *walk) checks() []agentapi.Check {
 	var all []agentapi.Check
 	pass := func(kind agentapi.CheckKind, detail string) {

@@ -2,8 +2,8 @@ package netwalk
 
 import "golang.org/x/sys/unix"
 
-// extension is an iptables match or target in an iptables-nft rule. Its parameters are a structure from the kernel's uapi
-// headers, whose layout depends on the revision.
+// xtExtension identifies an iptables match or target in an iptables-nft rule. Its parameters are a struct from the
+// kernel's uapi headers, whose layout depends on the revision.
 type extension struct {
 	name     string
 	revision uint32
@@ -92,12 +92,12 @@ func (e *evaluation) matchAddressType(info cStruct) bool {
 	return true
 }
 
-// matchConntrack evaluates --ctstate. Other options are uncertain.
+// matchConntrack evaluates the --ctstate option of the conntrack match. Other options make the rule uncertain.
 func (e *evaluation) matchConntrack(info cStruct) bool {
 	const options, invert, states = 146, 148, 150 // struct xt_conntrack_mtinfo2 and 3
 	const byState, stateAlias = 1 << 0, 1 << 13
 	e.uncertain = e.uncertain || info.u16(options)&^(byState|stateAlias) != 0
-	// iptables has the bits for SNAT, DNAT and untracked two places higher.
+	// In iptables' state mask, the bits for SNAT, DNAT and untracked are two positions higher.
 	state := e.state()&^stateUntracked | e.state()&stateUntracked<<2
 	if e.tracked() {
 		state |= e.status() & (statusSNAT | statusDNAT) << 2
