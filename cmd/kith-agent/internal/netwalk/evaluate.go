@@ -25,40 +25,40 @@ type verdict struct {
 }
 
 // runBaseChain evaluates a base chain. It returns a findingError unless the chain accepts the packet.
-func (w *walk) runBase(c baseChain) (verdict, error) {
-	v, err := w.run(c, c.object)
+func (w *walk) runBaseChain(c baseChain) (verdict, error) {
+	v, err := w.runChain(c, c.nftObject)
 	switch {
 	case err != nil:
 		return v, err
 	case v.code == codeDrop:
-		return v, found(agentapi.CheckFirewall, agentapi.CheckFailed, "%s blocks %s (see `nft -a list chain %s`)", v.rule, w.packet.phase, v.rule.chain)
-	case v.code == unix.NFT_RETURN && c.drops:
-		return v, found(agentapi.CheckFirewall, agentapi.CheckFailed, "nftables chain %s has policy drop, and no rule accepts %s", c, w.packet.phase)
+		return v, newFinding(agentapi.CheckFirewall, agentapi.CheckFailed, "%s blocks %s (see `nft -a list chain %s`)", v.rule, w.packet.phase, v.rule.chain)
+	case v.code == unix.NFT_RETURN && c.policyDrop:
+		return v, newFinding(agentapi.CheckFirewall, agentapi.CheckFailed, "nftables chain %s has policy drop, and no rule accepts %s", c, w.packet.phase)
 	}
 	return v, nil
 }
 
 // runChain evaluates a chain until a rule accepts, drops or returns. The recursion ends because the kernel rejects
 // rulesets with loops.
-func (w *walk) run(base baseChain, chain object) (verdict, error) {
-	rules, err := w.kernel.chains.get(chain, w.kernel.readRules)
+func (w *walk) runChain(base baseChain, chain nftObject) (verdict, error) {
+	rules, err := w.kernel.rulesByChain.get(chain, w.kernel.readRules)
 	if err != nil {
 		return verdict{}, err
 	}
 	for _, r := range rules {
-		if w.options.steps++; w.options.steps > maxSteps {
+		if w.alternatives.rulesEvaluated++; w.alternatives.rulesEvaluated > maxSteps {
 			return verdict{}, fmt.Errorf("the nftables ruleset needs more than %d rule evaluations", maxSteps)
 		}
-		e := evaluation{walk: w, base: base, verdict: verdict{code: unix.NFT_CONTINUE, rule: r}}
-		v, err := e.result()
+		e := ruleEval{walk: w, base: base, verdict: verdict{code: unix.NFT_CONTINUE, rule: r}}
+		v, err := e.evalRule()
 		switch {
 		case err != nil:
 			return v, err
 		case v.code == unix.NFT_CONTINUE || v.code == unix.NFT_BREAK:
 		case v.code == unix.NFT_GOTO:
-			return w.run(base, chain.sibling(v.chain))
+			return w.runChain(base, chain.inSameTable(v.chain))
 		case v.code == unix.NFT_JUMP:
-			if v, err := w.run(base, chain.sibling(v.chain)); err != nil || v.code != unix.NFT_RETURN {
+			if v, err := w.runChain(base, chain.inSameTable(v.chain)); err != nil || v.code != unix.NFT_RETURN {
 				return v, err
 			}
 		default:
@@ -69,7 +69,7 @@ func (w *walk) run(base baseChain, chain object) (verdict, error) {
 }
 
 // ruleEval is the state of the evaluation of one rule against one packet.
-type evaluation struct {
+type ruleEval struct {
 	*walk
 	base      baseChain
 	registers registers
@@ -78,16 +78,16 @@ type evaluation struct {
 	err       error
 }
 
-func (e *evaluation) result() (verdict, error) {
+func (e *ruleEval) evalRule() (verdict, error) {
 	for _, x := range e.verdict.rule.expressions {
-		if e.step(x); e.err != nil || e.verdict.code != unix.NFT_CONTINUE {
+		if e.evalExpression(x); e.err != nil || e.verdict.code != unix.NFT_CONTINUE {
 			break
 		}
 	}
 	return e.verdict, e.err
 }
 
-func (e *evaluation) step(x expression) {
+func (e *ruleEval) evalExpression(x expression) {
 	switch x.name {
 	case "counter", "log", "last", "dup", "flow_offload":
 	case "limit", "quota", "connlimit", "dynset", "objref":
@@ -115,31 +115,31 @@ func (e *evaluation) step(x expression) {
 	case "range":
 		e.inRange(x)
 	case "lookup":
-		e.search(x)
+		e.lookupSet(x)
 	case "reject":
-		e.decide(codeDrop)
+		e.setVerdict(codeDrop)
 	case "notrack":
 		e.notrack()
 	case "nat":
 		e.nat(x)
 	case "redir", "tproxy":
-		e.redirect()
+		e.reportRedirect()
 	case "match":
-		e.match(x.text(unix.NFTA_MATCH_NAME), x.number(unix.NFTA_MATCH_REV), x.bytes(unix.NFTA_MATCH_INFO))
+		e.evalXTMatch(x.text(unix.NFTA_MATCH_NAME), x.number(unix.NFTA_MATCH_REV), x.bytes(unix.NFTA_MATCH_INFO))
 	case "target":
-		e.target(x.text(unix.NFTA_TARGET_NAME), x.number(unix.NFTA_TARGET_REV), x.bytes(unix.NFTA_TARGET_INFO))
+		e.evalXTTarget(x.text(unix.NFTA_TARGET_NAME), x.number(unix.NFTA_TARGET_REV), x.bytes(unix.NFTA_TARGET_INFO))
 	default:
-		e.unsupported(x.name)
+		e.reportUnsupported(x.name)
 	}
 }
 
 // mismatch stops evaluating a rule whose condition is false.
-func (e *evaluation) mismatch() { e.verdict.code = unix.NFT_BREAK }
+func (e *ruleEval) mismatch() { e.verdict.code = unix.NFT_BREAK }
 
 // statementApplies reports whether a statement takes effect. After an uncertain condition, the walk tries both
 // outcomes. It branches only here, so rules that just log or count add no alternatives.
-func (e *evaluation) applies() bool {
-	if e.uncertain && e.options.choose(2) == 1 {
+func (e *ruleEval) statementApplies() bool {
+	if e.uncertain && e.alternatives.choose(2) == 1 {
 		e.mismatch()
 		return false
 	}
@@ -147,28 +147,28 @@ func (e *evaluation) applies() bool {
 	return true
 }
 
-func (e *evaluation) decide(code int32) {
-	if e.applies() {
+func (e *ruleEval) setVerdict(code int32) {
+	if e.statementApplies() {
 		e.verdict.code = code
 	}
 }
 
-func (e *evaluation) unsupported(what string) {
-	e.err = found(agentapi.CheckFirewall, agentapi.CheckUnknown, "%s uses %s, which Kith cannot evaluate", e.verdict.rule, what)
+func (e *ruleEval) reportUnsupported(what string) {
+	e.err = newFinding(agentapi.CheckFirewall, agentapi.CheckUnknown, "%s uses %s, which Kith cannot evaluate", e.verdict.rule, what)
 }
 
-func (e *evaluation) redirect() {
-	e.err = found(agentapi.CheckNAT, agentapi.CheckDiverted, "%s redirects the connection to a local proxy", e.verdict.rule)
+func (e *ruleEval) reportRedirect() {
+	e.err = newFinding(agentapi.CheckNAT, agentapi.CheckDiverted, "%s redirects the connection to a local proxy", e.verdict.rule)
 }
 
-func (e *evaluation) notrack() {
-	if e.base.beforeConntrack() && e.applies() {
+func (e *ruleEval) notrack() {
+	if e.base.beforeConntrack() && e.statementApplies() {
 		e.packet.untracked = true
 	}
 }
 
 // assign stores a constant or a map's value in a register. In the verdict register, it becomes the rule's verdict.
-func (e *evaluation) assign(register uint32, data attributes) {
+func (e *ruleEval) assign(register uint32, data attributes) {
 	if register != unix.NFT_REG_VERDICT {
 		e.registers.store(register, data.bytes(unix.NFTA_DATA_VALUE))
 		return
@@ -176,27 +176,27 @@ func (e *evaluation) assign(register uint32, data attributes) {
 	v := data.nested(unix.NFTA_DATA_VERDICT)
 	code := int32(v.number(unix.NFTA_VERDICT_CODE))
 	if code > codeAccept {
-		e.unsupported("queue")
+		e.reportUnsupported("queue")
 		return
 	}
 	e.verdict.chain = v.text(unix.NFTA_VERDICT_CHAIN)
-	e.decide(code)
+	e.setVerdict(code)
 }
 
 // numgen tries every value that the numgen expression can yield, as for a load balancer's choice of endpoint. A larger
 // modulus expresses a probability, so its value stays unknown.
-func (e *evaluation) numgen(x expression) {
+func (e *ruleEval) numgen(x expression) {
 	const maxEndpoints = 5000
 	var value []byte
 	if n := x.number(unix.NFTA_NG_MODULUS); n <= maxEndpoints {
-		value = native32(e.options.choose(n) + x.number(unix.NFTA_NG_OFFSET))
+		value = nativeEndian32(e.alternatives.choose(n) + x.number(unix.NFTA_NG_OFFSET))
 	}
 	e.registers.store(x.number(unix.NFTA_NG_DREG), value)
 }
 
-func (e *evaluation) bitwise(x expression) {
+func (e *ruleEval) bitwise(x expression) {
 	// a shift has no mask or xor, and yields an unknown value
-	mask, xor := x.value(unix.NFTA_BITWISE_MASK), x.value(unix.NFTA_BITWISE_XOR)
+	mask, xor := x.dataValue(unix.NFTA_BITWISE_MASK), x.dataValue(unix.NFTA_BITWISE_XOR)
 	value := e.registers.load(x.number(unix.NFTA_BITWISE_SREG), min(len(mask), len(xor)))
 	for i := range value {
 		value[i] = value[i]&mask[i] ^ xor[i]
@@ -205,32 +205,32 @@ func (e *evaluation) bitwise(x expression) {
 }
 
 // byteOrder converts one 32-bit value to big-endian, as nft does for an ordered comparison of a length or mark.
-func (e *evaluation) byteOrder(x expression) {
+func (e *ruleEval) byteOrder(x expression) {
 	var converted []byte
 	value := e.registers.load(x.number(unix.NFTA_BYTEORDER_SREG), int(x.number(unix.NFTA_BYTEORDER_LEN)))
 	if len(value) == wordSize && x.number(unix.NFTA_BYTEORDER_SIZE) == wordSize {
-		converted = big32(cStruct(value).u32(0))
+		converted = bigEndian32(cStruct(value).u32(0))
 	}
 	e.registers.store(x.number(unix.NFTA_BYTEORDER_DREG), converted)
 }
 
-func (e *evaluation) compare(x expression) {
-	constant := x.value(unix.NFTA_CMP_DATA)
+func (e *ruleEval) compare(x expression) {
+	constant := x.dataValue(unix.NFTA_CMP_DATA)
 	value := e.registers.load(x.number(unix.NFTA_CMP_SREG), len(constant))
 	order := bytes.Compare(value, constant)
-	holds := [...]bool{
+	matches := [...]bool{
 		unix.NFT_CMP_EQ: order == 0, unix.NFT_CMP_NEQ: order != 0, unix.NFT_CMP_LT: order < 0,
 		unix.NFT_CMP_LTE: order <= 0, unix.NFT_CMP_GT: order > 0, unix.NFT_CMP_GTE: order >= 0,
 	}
-	if op := x.number(unix.NFTA_CMP_OP); value == nil || op >= uint32(len(holds)) {
+	if op := x.number(unix.NFTA_CMP_OP); value == nil || op >= uint32(len(matches)) {
 		e.uncertain = true
-	} else if !holds[op] {
+	} else if !matches[op] {
 		e.mismatch()
 	}
 }
 
-func (e *evaluation) inRange(x expression) {
-	from, to := x.value(unix.NFTA_RANGE_FROM_DATA), x.value(unix.NFTA_RANGE_TO_DATA)
+func (e *ruleEval) inRange(x expression) {
+	from, to := x.dataValue(unix.NFTA_RANGE_FROM_DATA), x.dataValue(unix.NFTA_RANGE_TO_DATA)
 	value := e.registers.load(x.number(unix.NFTA_RANGE_SREG), len(from))
 	inside := bytes.Compare(from, value) <= 0 && bytes.Compare(value, to) <= 0
 	if value == nil {
@@ -240,8 +240,8 @@ func (e *evaluation) inRange(x expression) {
 	}
 }
 
-func (e *evaluation) search(x expression) {
-	set, isMap := e.base.sibling(x.text(unix.NFTA_LOOKUP_SET)), x.has(unix.NFTA_LOOKUP_DREG)
+func (e *ruleEval) lookupSet(x expression) {
+	set, isMap := e.base.inSameTable(x.text(unix.NFTA_LOOKUP_SET)), x.has(unix.NFTA_LOOKUP_DREG)
 	size, err := e.kernel.keySizes.get(set, e.kernel.readKeySize)
 	var element attributes
 	key := e.registers.load(x.number(unix.NFTA_LOOKUP_SREG), int(size))
@@ -252,7 +252,7 @@ func (e *evaluation) search(x expression) {
 	case err != nil:
 		e.err = err
 	case key == nil && isMap:
-		e.unsupported("a map with an unpredictable key")
+		e.reportUnsupported("a map with an unpredictable key")
 	case key == nil:
 		e.uncertain = true
 	case (element != nil) == inverted:
@@ -262,11 +262,11 @@ func (e *evaluation) search(x expression) {
 	}
 }
 
-func (e *evaluation) nat(x expression) {
+func (e *ruleEval) nat(x expression) {
 	if family := x.number(unix.NFTA_NAT_FAMILY); family != uint32(e.kernel.family) && family != unix.NFPROTO_INET {
 		return
 	}
-	address, port := e.packet.destination.Addr().AsSlice(), big16(e.packet.destination.Port())
+	address, port := e.packet.destination.Addr().AsSlice(), bigEndian16(e.packet.destination.Port())
 	if x.has(unix.NFTA_NAT_REG_ADDR_MIN) {
 		address = e.registers.load(x.number(unix.NFTA_NAT_REG_ADDR_MIN), len(address))
 	}
@@ -276,12 +276,12 @@ func (e *evaluation) nat(x expression) {
 	e.dnat(address, port)
 }
 
-func (e *evaluation) dnat(address, port []byte) {
+func (e *ruleEval) dnat(address, port []byte) {
 	to, known := netip.AddrFromSlice(address)
 	if !known || port == nil {
-		e.unsupported("DNAT to an unpredictable address")
+		e.reportUnsupported("DNAT to an unpredictable address")
 		return
 	}
 	e.verdict.dnat = netip.AddrPortFrom(to, binary.BigEndian.Uint16(port))
-	e.decide(codeAccept)
+	e.setVerdict(codeAccept)
 }

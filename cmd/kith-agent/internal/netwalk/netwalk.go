@@ -46,9 +46,9 @@ const maxSteps = 1_000_000
 
 // Walk follows the handshake of a connection through the network namespace of the calling thread.
 func Walk(c Connection) []agentapi.Check {
-	k, err := openKernel(c.Source)
+	k, err := openKernelReader(c.Source)
 	if err != nil {
-		return []agentapi.Check{checkOf(err)}
+		return []agentapi.Check{checkFromError(err)}
 	}
 	defer k.close()
 	var (
@@ -58,21 +58,21 @@ func Walk(c Connection) []agentapi.Check {
 		balanced error
 	)
 	for more := true; more; more = options.next() {
-		w := walk{Connection: c, kernel: k, options: &options}
+		w := walk{Connection: c, kernel: k, alternatives: &options}
 		switch err := w.handshake(); {
-		case options.steps > maxSteps:
-			return []agentapi.Check{checkOf(err)}
+		case options.rulesEvaluated > maxSteps:
+			return []agentapi.Check{checkFromError(err)}
 		case err == nil:
-			passed = w.checks()
-		case w.otherEndpoint:
+			passed = w.successChecks()
+		case w.choseOtherEndpoint:
 			balanced = err
 		default:
-			stopped = append(stopped, checkOf(err))
+			stopped = append(stopped, checkFromError(err))
 		}
 	}
 	switch {
 	case len(stopped) == 0 && passed == nil:
-		return []agentapi.Check{checkOf(balanced)}
+		return []agentapi.Check{checkFromError(balanced)}
 	case len(stopped) == 0:
 		return passed
 	}
@@ -87,16 +87,16 @@ func Walk(c Connection) []agentapi.Check {
 }
 
 // findingError is an error that stops a walk and carries its result.
-type finding agentapi.Check
+type findingError agentapi.Check
 
-func (f finding) Error() string { return f.Detail }
+func (f findingError) Error() string { return f.Detail }
 
-func found(kind agentapi.CheckKind, result agentapi.CheckResult, format string, args ...any) error {
-	return finding{Kind: kind, Result: result, Detail: fmt.Sprintf(format, args...)}
+func newFinding(kind agentapi.CheckKind, result agentapi.CheckResult, format string, args ...any) error {
+	return findingError{Kind: kind, Result: result, Detail: fmt.Sprintf(format, args...)}
 }
 
-func checkOf(err error) agentapi.Check {
-	if f, ok := errors.AsType[finding](err); ok {
+func checkFromError(err error) agentapi.Check {
+	if f, ok := errors.AsType[findingError](err); ok {
 		return agentapi.Check(f)
 	}
 	return agentapi.Check{Kind: agentapi.CheckFirewall, Result: agentapi.CheckUnknown, Detail: "routes and firewalls were not checked: " + err.Error()}
@@ -105,28 +105,28 @@ func checkOf(err error) agentapi.Check {
 // alternatives enumerates, depth first, the outcomes of conditions that cannot be evaluated. Each walk replays the
 // previous walk's choices up to the last one that has an untried value.
 type alternatives struct {
-	choices  []choice
-	position int
-	steps    int
+	choices        []choicePoint
+	position       int
+	rulesEvaluated int
 }
 
-type choice struct{ taken, of uint32 }
+type choicePoint struct{ selected, valueCount uint32 }
 
 // choose returns the value in [0, n) that the current walk takes at its next choice point.
 func (a *alternatives) choose(n uint32) uint32 {
 	if a.position == len(a.choices) {
-		a.choices = append(a.choices, choice{of: n})
+		a.choices = append(a.choices, choicePoint{valueCount: n})
 	}
 	a.position++
-	return a.choices[a.position-1].taken
+	return a.choices[a.position-1].selected
 }
 
 // next prepares the next walk, and reports whether there is one.
 func (a *alternatives) next() bool {
 	a.position = 0
 	for i, c := range slices.Backward(a.choices) {
-		if c.taken+1 < c.of {
-			a.choices[i].taken++
+		if c.selected+1 < c.valueCount {
+			a.choices[i].selected++
 			a.choices = a.choices[:i+1]
 			return true
 		}

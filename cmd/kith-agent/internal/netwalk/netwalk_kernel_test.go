@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func shell(t *testing.T, ns netns.NsHandle, script string) {
+func runShell(t *testing.T, ns netns.NsHandle, script string) {
 	t.Helper()
 	kithtest.Inside(t, ns, func() {
 		if out, err := exec.Command("sh", "-ec", script).CombinedOutput(); err != nil {
@@ -31,18 +31,18 @@ func shell(t *testing.T, ns netns.NsHandle, script string) {
 
 // newRoutedTopology connects a client (10.0.1.2) and a server (10.0.2.2) to a router's interfaces r1 and r2. The router
 // and the server listen on port 80.
-func topology(t *testing.T) (client, router netns.NsHandle) {
+func newRoutedTopology(t *testing.T) (client, router netns.NsHandle) {
 	client, router = kithtest.NewNamespace(t), kithtest.NewNamespace(t)
 	server := kithtest.NewNamespace(t)
 	const sysctls = "cd /proc/sys/net; echo 0 >ipv6/conf/default/accept_dad; echo 0 >ipv4/conf/all/rp_filter; echo 0 >ipv4/conf/default/rp_filter\n"
 	for i, host := range []netns.NsHandle{client, server} {
-		shell(t, router, sysctls+fmt.Sprintf(`echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding; ip -b - <<END
+		runShell(t, router, sysctls+fmt.Sprintf(`echo 1 >ipv4/ip_forward; echo 1 >ipv6/conf/all/forwarding; ip -b - <<END
 link set lo up
 link add r%[1]d up type veth peer name eth0 netns /proc/%[2]d/fd/%[3]d
 address add 10.0.%[1]d.1/24 dev r%[1]d
 address add fd00:%[1]d::1/64 dev r%[1]d nodad
 END`, i+1, os.Getpid(), int(host)))
-		shell(t, host, fmt.Sprintf(`ip -b - <<END
+		runShell(t, host, fmt.Sprintf(`ip -b - <<END
 link set eth0 up
 address add 10.0.%[1]d.2/24 dev eth0
 address add fd00:%[1]d::2/64 dev eth0 nodad
@@ -62,11 +62,11 @@ END`, i+1))
 	return client, router
 }
 
-func chain(kind, hook string, priority int, rules string) string {
+func nftChainScript(kind, hook string, priority int, rules string) string {
 	return fmt.Sprintf("nft 'table inet other { chain %[2]s_%[1]s { type %[1]s hook %[2]s priority %[3]d; %[4]s; }; }'\n", kind, hook, priority, rules)
 }
 
-func forward(rules string) string { return chain("filter", "forward", 0, rules) }
+func forwardChainScript(rules string) string { return nftChainScript("filter", "forward", 0, rules) }
 
 type walkCase struct {
 	name, setup    string
@@ -81,43 +81,43 @@ func walkCases() []walkCase {
 		passed, failed, unknown, diverted = agentapi.CheckPassed, agentapi.CheckFailed, agentapi.CheckUnknown, agentapi.CheckDiverted
 
 		service, router, server6 = "10.96.0.1:81", "10.0.1.1:80", "[fd00:2::2]:80"
-		vpn                      = "ip link add vpn0 up type bridge; ip rule add pref 5270 table 52; ip route add table 52 dev vpn0 "
-		toServer                 = "tcp dport 81 dnat ip to 10.0.2.2:80"
+		vpnRouteScript           = "ip link add vpn0 up type bridge; ip rule add pref 5270 table 52; ip route add table 52 dev vpn0 "
+		dnatToServerRule         = "tcp dport 81 dnat ip to 10.0.2.2:80"
 	)
-	dnat := chain("nat", "prerouting", -100, toServer)
+	dnat := nftChainScript("nat", "prerouting", -100, dnatToServerRule)
 	return []walkCase{
 		{name: "no rules", want: passed, detail: "route (dev r2) and return route (dev r1)"},
-		{name: "VPN table", setup: vpn + "10.0.2.0/24", want: failed, detail: "dev vpn0 table 52 by ip rule 5270 instead of r2"},
-		{name: "VPN takes replies", setup: vpn + "10.0.1.0/24", want: failed, detail: "instead of r1"},
+		{name: "VPN table", setup: vpnRouteScript + "10.0.2.0/24", want: failed, detail: "dev vpn0 table 52 by ip rule 5270 instead of r2"},
+		{name: "VPN takes replies", setup: vpnRouteScript + "10.0.1.0/24", want: failed, detail: "instead of r1"},
 		{name: "blackhole", setup: "ip route add blackhole 10.0.2.2", want: failed, detail: "blackhole"},
 		{name: "rule by port", setup: "ip rule add ipproto tcp dport 80 prohibit", want: failed, detail: "prohibit"},
-		{name: "rule by mark", setup: chain("filter", "prerouting", -150, "meta mark set 7") + "ip rule add fwmark 7 prohibit", want: failed, detail: "mark 0x7"},
+		{name: "rule by mark", setup: nftChainScript("filter", "prerouting", -150, "meta mark set 7") + "ip rule add fwmark 7 prohibit", want: failed, detail: "mark 0x7"},
 		{name: "no forwarding", setup: "echo 0 >/proc/sys/net/ipv4/conf/r2/forwarding", want: failed, detail: "r2/forwarding is 0"},
 		{name: "no IPv6 forwarding", setup: "echo 0 >/proc/sys/net/ipv6/conf/all/forwarding", target: server6, want: failed, detail: "forwarding is 0"},
 		{name: "interface down", setup: "ip link set r1 down", want: failed, detail: "r1 is down"},
-		{name: "drop policy", setup: forward("policy drop"), want: failed, detail: "inet other forward_filter has policy drop"},
-		{name: "dormant table", setup: forward("drop") + "nft 'add table inet other { flags dormant; }'", want: passed},
-		{name: "stateless", setup: forward("policy drop; tcp dport 80 accept"), want: failed, detail: "the reply"},
-		{name: "stateful", setup: forward(`policy drop; ct state vmap { established: accept, invalid: drop }; iifname "r*" tcp dport { 22, 80 } accept`), want: passed},
-		{name: "near misses", setup: forward("tcp dport { 70-79, 81-90 } drop; udp dport 80 drop; ip saddr != 10.0.0.0/22 drop; meta length > 1300 drop"), want: passed},
-		{name: "interval", setup: forward("tcp dport { 1-9, 70-80 } reject"), want: failed, detail: "nft -a list chain inet other forward_filter"},
-		{name: "concatenation", setup: forward("ip daddr . tcp dport { 10.0.2.0/24 . 70-90 } drop"), want: failed},
-		{name: "catch-all", setup: forward("tcp dport vmap { 22: accept, *: drop }"), want: failed},
-		{name: "IPv6 drop", setup: forward("ip6 daddr fd00:2::/64 tcp dport != 1-79 drop"), target: server6, want: failed},
-		{name: "IPv6 reverse path", setup: chain("filter", "prerouting", 0, "ip protocol tcp drop; tcp dport 80 fib saddr . iif oif missing drop"), target: server6, want: passed},
+		{name: "drop policy", setup: forwardChainScript("policy drop"), want: failed, detail: "inet other forward_filter has policy drop"},
+		{name: "dormant table", setup: forwardChainScript("drop") + "nft 'add table inet other { flags dormant; }'", want: passed},
+		{name: "stateless", setup: forwardChainScript("policy drop; tcp dport 80 accept"), want: failed, detail: "the reply"},
+		{name: "stateful", setup: forwardChainScript(`policy drop; ct state vmap { established: accept, invalid: drop }; iifname "r*" tcp dport { 22, 80 } accept`), want: passed},
+		{name: "near misses", setup: forwardChainScript("tcp dport { 70-79, 81-90 } drop; udp dport 80 drop; ip saddr != 10.0.0.0/22 drop; meta length > 1300 drop"), want: passed},
+		{name: "interval", setup: forwardChainScript("tcp dport { 1-9, 70-80 } reject"), want: failed, detail: "nft -a list chain inet other forward_filter"},
+		{name: "concatenation", setup: forwardChainScript("ip daddr . tcp dport { 10.0.2.0/24 . 70-90 } drop"), want: failed},
+		{name: "catch-all", setup: forwardChainScript("tcp dport vmap { 22: accept, *: drop }"), want: failed},
+		{name: "IPv6 drop", setup: forwardChainScript("ip6 daddr fd00:2::/64 tcp dport != 1-79 drop"), target: server6, want: failed},
+		{name: "IPv6 reverse path", setup: nftChainScript("filter", "prerouting", 0, "ip protocol tcp drop; tcp dport 80 fib saddr . iif oif missing drop"), target: server6, want: passed},
 		{name: "netdev", setup: "nft 'table netdev n { chain c { type filter hook ingress device r2 priority 0; tcp sport 80 drop; }; }'", want: failed, detail: "the reply"},
-		{name: "rate limit", setup: forward("limit rate over 5/second drop"), want: unknown, detail: "cannot evaluate"},
-		{name: "harmless limit", setup: forward("limit rate 5/second counter; limit rate 5/second accept"), want: passed},
-		{name: "input", setup: chain("filter", "input", 0, "tcp dport 80 drop"), target: router, want: failed},
-		{name: "not forwarded", setup: forward("drop"), target: router, want: passed, detail: "route (local)"},
-		{name: "loopback", setup: chain("filter", "input", 0, "policy drop; iif lo accept"), fromRouter: true, target: router, want: passed},
-		{name: "output", setup: chain("filter", "output", 0, "oifname r2 drop"), fromRouter: true, want: failed},
-		{name: "DNAT", setup: dnat + forward("policy drop; tcp dport 81 drop; ct status dnat ct original ip daddr 10.96.0.1 accept"), dialed: service, want: passed, detail: "DNAT from"},
-		{name: "local DNAT", setup: chain("nat", "output", -100, "fib daddr type local "+toServer), fromRouter: true, dialed: "10.0.1.1:81", want: passed},
-		{name: "before DNAT", setup: dnat + chain("filter", "prerouting", -300, "tcp dport 81 drop"), dialed: service, want: failed},
+		{name: "rate limit", setup: forwardChainScript("limit rate over 5/second drop"), want: unknown, detail: "cannot evaluate"},
+		{name: "harmless limit", setup: forwardChainScript("limit rate 5/second counter; limit rate 5/second accept"), want: passed},
+		{name: "input", setup: nftChainScript("filter", "input", 0, "tcp dport 80 drop"), target: router, want: failed},
+		{name: "not forwarded", setup: forwardChainScript("drop"), target: router, want: passed, detail: "route (local)"},
+		{name: "loopback", setup: nftChainScript("filter", "input", 0, "policy drop; iif lo accept"), fromRouter: true, target: router, want: passed},
+		{name: "output", setup: nftChainScript("filter", "output", 0, "oifname r2 drop"), fromRouter: true, want: failed},
+		{name: "DNAT", setup: dnat + forwardChainScript("policy drop; tcp dport 81 drop; ct status dnat ct original ip daddr 10.96.0.1 accept"), dialed: service, want: passed, detail: "DNAT from"},
+		{name: "local DNAT", setup: nftChainScript("nat", "output", -100, "fib daddr type local "+dnatToServerRule), fromRouter: true, dialed: "10.0.1.1:81", want: passed},
+		{name: "before DNAT", setup: dnat + nftChainScript("filter", "prerouting", -300, "tcp dport 81 drop"), dialed: service, want: failed},
 		{name: "missing DNAT", dialed: service, want: failed, detail: "no NAT rule"},
 		{name: "unexpected DNAT", setup: dnat, target: "10.0.2.2:81", want: diverted},
-		{name: "load balancer", setup: chain("nat", "prerouting", -100, "dnat ip to numgen random mod 2 map { 0: 10.0.2.1, 1: 10.0.2.2 }"), dialed: "10.96.0.1:80", want: passed},
+		{name: "load balancer", setup: nftChainScript("nat", "prerouting", -100, "dnat ip to numgen random mod 2 map { 0: 10.0.2.1, 1: 10.0.2.2 }"), dialed: "10.96.0.1:80", want: passed},
 		{name: "iptables DNAT", setup: `iptables-nft -t nat -N PORTS
 iptables-nft -t nat -A PREROUTING -m addrtype --dst-type LOCAL -p tcp -m multiport --dports 1:5,81 -m comment --comment x -j PORTS
 iptables-nft -t nat -A PORTS -j MARK --or-mark 0x4000
@@ -140,7 +140,7 @@ func TestWalkAgreesWithKernel(t *testing.T) {
 
 // TestWalkDetectsIptablesLegacyRules checks that iptables-legacy makes the result unknown only if it has a rule or a
 // drop policy on the packet's path.
-func TestLegacyTables(t *testing.T) {
+func TestWalkDetectsIptablesLegacyRules(t *testing.T) {
 	if _, err := os.Stat("/proc/net/ip_tables_names"); err != nil {
 		t.Skip("this kernel has no ip_tables")
 	}
@@ -156,8 +156,8 @@ func TestLegacyTables(t *testing.T) {
 
 func (tt walkCase) run(t *testing.T) {
 	t.Parallel()
-	client, router := topology(t)
-	shell(t, router, tt.setup)
+	client, router := newRoutedTopology(t)
+	runShell(t, router, tt.setup)
 	target := cmp.Or(tt.target, "10.0.2.2:80")
 	c := Connection{
 		Protocol: unix.IPPROTO_TCP, Source: netip.MustParseAddr("10.0.1.2"),

@@ -13,30 +13,30 @@ type tuple struct{ source, destination netip.AddrPort }
 func (t tuple) reversed() tuple { return tuple{t.destination, t.source} }
 
 // handshakePhase identifies a packet of the handshake: SYN, SYN-ACK or ACK for TCP.
-type phase int
+type handshakePhase int
 
 const (
-	request phase = iota
-	response
-	acknowledgement
+	phaseRequest handshakePhase = iota
+	phaseResponse
+	phaseAck
 )
 
-func (p phase) String() string {
-	if p == response {
+func (p handshakePhase) String() string {
+	if p == phaseResponse {
 		return "the reply"
 	}
 	return "the connection"
 }
 
-func (p phase) tcpFlags() byte {
+func (p handshakePhase) tcpFlags() byte {
 	const syn, ack = 0x02, 0x10
-	return [...]byte{request: syn, response: syn | ack, acknowledgement: ack}[p]
+	return [...]byte{phaseRequest: syn, phaseResponse: syn | ack, phaseAck: ack}[p]
 }
 
 // packet holds the fields of a simulated packet that rules can match.
 type packet struct {
 	tuple
-	phase     phase
+	phase     handshakePhase
 	in, out   link
 	mark      uint32
 	untracked bool
@@ -60,24 +60,24 @@ func (p packet) networkHeader(protocol uint8) []byte {
 // transportHeader returns the predictable start of the transport header. ICMP is an echo request or reply with an
 // arbitrary checksum, because kube-proxy looks up those bytes as the destination port of any protocol.
 func (p packet) transportHeader(protocol uint8) []byte {
-	ports := slices.Concat(big16(p.source.Port()), big16(p.destination.Port()))
+	ports := slices.Concat(bigEndian16(p.source.Port()), bigEndian16(p.destination.Port()))
 	switch protocol {
 	case unix.IPPROTO_ICMP:
-		return []byte{[...]byte{request: 8, response: 0}[p.phase], 0, 0xff, 0xff}
+		return []byte{[...]byte{phaseRequest: 8, phaseResponse: 0}[p.phase], 0, 0xff, 0xff}
 	case unix.IPPROTO_ICMPV6:
-		return []byte{[...]byte{request: 128, response: 129}[p.phase], 0, 0xff, 0xff}
+		return []byte{[...]byte{phaseRequest: 128, phaseResponse: 129}[p.phase], 0, 0xff, 0xff}
 	case unix.IPPROTO_TCP:
 		return append(ports, 0, 0, 0, 1, 0, 0, 0, 1, 0xa0, p.phase.tcpFlags())
 	}
 	return ports
 }
 
-func big16(v uint16) []byte    { return binary.BigEndian.AppendUint16(nil, v) }
-func big32(v uint32) []byte    { return binary.BigEndian.AppendUint32(nil, v) }
-func native32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
+func bigEndian16(v uint16) []byte    { return binary.BigEndian.AppendUint16(nil, v) }
+func bigEndian32(v uint32) []byte    { return binary.BigEndian.AppendUint32(nil, v) }
+func nativeEndian32(v uint32) []byte { return binary.NativeEndian.AppendUint32(nil, v) }
 
 // zeroPadded returns a copy of b that is truncated or padded with zeros to n bytes.
-func padded(b []byte, n int) []byte {
+func zeroPadded(b []byte, n int) []byte {
 	out := make([]byte, n)
 	copy(out, b)
 	return out

@@ -20,7 +20,7 @@ type registers struct {
 
 // wordRange returns the 32-bit words that a value in a register occupies. nftables numbers registers in two ways: in
 // units of 16 bytes, and of 4 bytes.
-func span(register uint32, size int) (first, end int) {
+func wordRange(register uint32, size int) (first, end int) {
 	first = int(register) * unix.NFT_REG_SIZE / wordSize
 	if register >= unix.NFT_REG32_00 {
 		first = int(register-unix.NFT_REG32_00) + unix.NFT_REG_SIZE/wordSize
@@ -29,7 +29,7 @@ func span(register uint32, size int) (first, end int) {
 }
 
 func (r *registers) store(register uint32, value []byte) {
-	first, end := span(register, len(value))
+	first, end := wordRange(register, len(value))
 	if value == nil || end > wordCount {
 		clear(r.known[first:])
 		return
@@ -42,9 +42,9 @@ func (r *registers) store(register uint32, value []byte) {
 }
 
 func (r *registers) load(register uint32, size int) []byte {
-	first, end := span(register, size)
+	first, end := wordRange(register, size)
 	if size == 0 || end > wordCount || slices.Contains(r.known[first:end], false) {
 		return nil
 	}
-	return padded(r.data[first*wordSize:], size)
+	return zeroPadded(r.data[first*wordSize:], size)
 }

@@ -15,14 +15,14 @@ import (
 
 // link is a network interface. The zero value means no interface.
 type link struct {
-	index    uint32
-	name     string
-	hardware uint16 // link-layer type (ARPHRD_*)
-	up       bool   // administratively up, with a carrier
+	index        uint32
+	name         string
+	hardwareType uint16 // link-layer type (ARPHRD_*)
+	up           bool   // administratively up, with a carrier
 }
 
 // routeQuery holds the packet fields that routing rules can match.
-type lookup struct {
+type routeQuery struct {
 	tuple
 	protocol uint8
 	in       link
@@ -30,7 +30,7 @@ type lookup struct {
 }
 
 // String returns the `ip route get` command that repeats the query.
-func (l lookup) String() string {
+func (l routeQuery) String() string {
 	text := "ip route get " + l.destination.Addr().String()
 	if l.source.IsValid() {
 		text += " from " + l.source.Addr().String()
@@ -52,73 +52,74 @@ type route struct {
 	table  string     // description of the routing table; empty for the main table
 }
 
-func (r route) local() bool { return r.kind == unix.RTN_LOCAL }
+func (r route) isLocal() bool { return r.kind == unix.RTN_LOCAL }
 
 func (r route) String() string {
-	if r.local() {
+	if r.isLocal() {
 		return "local"
 	}
 	return strings.TrimSpace("dev " + r.link.name + " " + r.table)
 }
 
-func (k *kernel) routeTo(a netip.Addr) (route, error) {
-	return k.route(lookup{tuple: tuple{destination: netip.AddrPortFrom(a, 0)}})
+func (k *kernelReader) routeTo(a netip.Addr) (route, error) {
+	return k.lookupRoute(routeQuery{tuple: tuple{destination: netip.AddrPortFrom(a, 0)}})
 }
 
 // Outgoing returns the interface through which the current network namespace sends a locally generated packet from
 // sourcePort to the given destination.
 func Outgoing(protocol uint8, sourcePort uint16, to netip.AddrPort) (string, error) {
-	k := &kernel{family: unix.AF_INET}
+	k := &kernelReader{family: unix.AF_INET}
 	if to.Addr().Is6() {
 		k.family = unix.AF_INET6
 	}
 	var err error
-	if k.routing, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
+	if k.routeConn, err = netlink.Dial(unix.NETLINK_ROUTE, nil); err != nil {
 		return "", fmt.Errorf("open routing socket: %w", err)
 	}
-	defer k.routing.Close()
+	defer k.routeConn.Close()
 	r, err := k.routeFromPort(protocol, sourcePort, to)
 	return r.link.name, err
 }
 
-func (k *kernel) routeFromPort(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {
-	return k.route(lookup{tuple: tuple{netip.AddrPortFrom(netip.Addr{}, sourcePort), to}, protocol: protocol})
+func (k *kernelReader) routeFromPort(protocol uint8, sourcePort uint16, to netip.AddrPort) (route, error) {
+	return k.lookupRoute(routeQuery{tuple: tuple{netip.AddrPortFrom(netip.Addr{}, sourcePort), to}, protocol: protocol})
 }
 
 // addressType classifies an address as the fib expression and the addrtype match do.
-func (k *kernel) addressType(a netip.Addr) uint8 {
+func (k *kernelReader) addressType(a netip.Addr) uint8 {
 	if r, err := k.routeTo(a); err == nil {
 		return r.kind
 	}
 	return unix.RTN_UNICAST
 }
 
-func (k *kernel) route(l lookup) (route, error) { return k.routes.get(l, k.readRoute) }
+func (k *kernelReader) lookupRoute(l routeQuery) (route, error) { return k.routes.get(l, k.readRoute) }
 
 // readRoute sends RTM_GETROUTE. It builds the request by hand because vishvananda/netlink cannot pass the protocol and
 // ports.
-func (k *kernel) readRoute(l lookup) (route, error) {
+func (k *kernelReader) readRoute(l routeQuery) (route, error) {
 	const offsetType = 7 // in struct rtmsg
-	header := padded([]byte{k.family, byte(l.destination.Addr().BitLen()), byte(l.source.Addr().BitLen())}, offsetType+1)
-	header = append(header, native32(unix.RTM_F_LOOKUP_TABLE)...)
-	responses, err := execute(k.routing, netlink.Header{Type: unix.RTM_GETROUTE}, header, l.encode)
+	header := zeroPadded([]byte{k.family, byte(l.destination.Addr().BitLen()), byte(l.source.Addr().BitLen())}, offsetType+1)
+	header = append(header, nativeEndian32(unix.RTM_F_LOOKUP_TABLE)...)
+	responses, err := netlinkRequest(k.routeConn, netlink.Header{Type: unix.RTM_GETROUTE}, header, l.encode)
 	if err != nil {
-		return route{}, k.unroutable(l, err)
+		return route{}, k.explainRouteError(l, err)
 	}
 	m := responses[0]
 	r := route{kind: m.header[offsetType]}
-	if k.family == unix.AF_INET6 && !r.local() && k.forwardingDisabled(l.in) != "" {
-		return route{}, k.unroutable(l, unix.EHOSTUNREACH) // the kernel's IPv6 lookup ignores the forwarding sysctl
+	if k.family == unix.AF_INET6 && !r.isLocal() && k.forwardingDisabled(l.in) != "" {
+		// the kernel's IPv6 lookup ignores the forwarding sysctl
+		return route{}, k.explainRouteError(l, unix.EHOSTUNREACH)
 	}
 	r.source, _ = netip.AddrFromSlice(m.bytes(unix.RTA_PREFSRC))
-	if table := cStruct(m.bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.local() {
+	if table := cStruct(m.bytes(unix.RTA_TABLE)).u32(0); table != unix.RT_TABLE_MAIN && !r.isLocal() {
 		r.table = k.describeTable(table)
 	}
 	r.link, err = k.readLink(cStruct(m.bytes(unix.RTA_OIF)).u32(0), func(*netlink.AttributeEncoder) {})
 	return r, err
 }
 
-func (l lookup) encode(e *netlink.AttributeEncoder) {
+func (l routeQuery) encode(e *netlink.AttributeEncoder) {
 	e.Bytes(unix.RTA_DST, l.destination.Addr().AsSlice())
 	e.Uint32(unix.RTA_MARK, l.mark)
 	if l.source.IsValid() {
@@ -130,15 +131,15 @@ func (l lookup) encode(e *netlink.AttributeEncoder) {
 	switch l.protocol {
 	case unix.IPPROTO_TCP, unix.IPPROTO_UDP:
 		e.Uint8(unix.RTA_IP_PROTO, l.protocol)
-		e.Bytes(unix.RTA_SPORT, big16(l.source.Port()))
-		e.Bytes(unix.RTA_DPORT, big16(l.destination.Port()))
+		e.Bytes(unix.RTA_SPORT, bigEndian16(l.source.Port()))
+		e.Bytes(unix.RTA_DPORT, bigEndian16(l.destination.Port()))
 	case unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6:
 		e.Uint8(unix.RTA_IP_PROTO, l.protocol)
 	}
 }
 
 // explainRouteError converts the error of a failed route lookup into a finding that names the likely cause.
-func (k *kernel) unroutable(l lookup, err error) error {
+func (k *kernelReader) explainRouteError(l routeQuery, err error) error {
 	errno, _ := errors.AsType[unix.Errno](err)
 	reason := map[unix.Errno]string{
 		unix.ENETUNREACH:  "there is no route",
@@ -153,11 +154,11 @@ func (k *kernel) unroutable(l lookup, err error) error {
 	if setting := k.forwardingDisabled(l.in); errno == unix.EHOSTUNREACH && setting != "" {
 		reason = "sysctl " + setting + " is 0"
 	}
-	return found(agentapi.CheckRoute, agentapi.CheckFailed, "packets to %s cannot be routed: %s (see `%s`)", l.destination.Addr(), reason, l)
+	return newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "packets to %s cannot be routed: %s (see `%s`)", l.destination.Addr(), reason, l)
 }
 
 // forwardingDisabled returns the sysctl that prevents forwarding from an interface, if there is one.
-func (k *kernel) forwardingDisabled(in link) string {
+func (k *kernelReader) forwardingDisabled(in link) string {
 	if in.name == "" {
 		return ""
 	}
@@ -172,11 +173,11 @@ func (k *kernel) forwardingDisabled(in link) string {
 }
 
 // describeTable names a routing table, and the routing rule that refers to it if there is exactly one.
-func (k *kernel) describeTable(table uint32) string {
+func (k *kernelReader) describeTable(table uint32) string {
 	text := fmt.Sprint("table ", table)
 	dump := netlink.Header{Type: unix.RTM_GETRULE, Flags: netlink.Dump}
 	// on error, name only the table
-	rules, _ := execute(k.routing, dump, padded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {})
+	rules, _ := netlinkRequest(k.routeConn, dump, zeroPadded([]byte{k.family}, unix.SizeofRtMsg), func(*netlink.AttributeEncoder) {})
 	var priorities []string
 	for _, r := range rules {
 		if cStruct(r.bytes(unix.FRA_TABLE)).u32(0) == table {
@@ -189,30 +190,30 @@ func (k *kernel) describeTable(table uint32) string {
 	return text
 }
 
-func (k *kernel) linkByName(name string) (link, error) {
+func (k *kernelReader) linkByName(name string) (link, error) {
 	l, err := k.readLink(0, func(e *netlink.AttributeEncoder) { e.String(unix.IFLA_IFNAME, name) })
 	if errors.Is(err, unix.ENODEV) {
-		return l, found(agentapi.CheckRoute, agentapi.CheckFailed, "interface %s does not exist", name)
+		return l, newFinding(agentapi.CheckRoute, agentapi.CheckFailed, "interface %s does not exist", name)
 	}
 	return l, err
 }
 
-func (k *kernel) readLink(index uint32, encode func(*netlink.AttributeEncoder)) (link, error) {
+func (k *kernelReader) readLink(index uint32, encode func(*netlink.AttributeEncoder)) (link, error) {
 	const offsetType, offsetIndex, offsetFlags = 2, 4, 8 // in struct ifinfomsg
 	header := make([]byte, unix.SizeofIfInfomsg)
-	copy(header[offsetIndex:], native32(index))
-	responses, err := execute(k.routing, netlink.Header{Type: unix.RTM_GETLINK}, header, encode)
+	copy(header[offsetIndex:], nativeEndian32(index))
+	responses, err := netlinkRequest(k.routeConn, netlink.Header{Type: unix.RTM_GETLINK}, header, encode)
 	if err != nil {
 		return link{}, fmt.Errorf("read interface: %w", err)
 	}
 	info := cStruct(responses[0].header)
 	return link{
 		index: info.u32(offsetIndex), name: responses[0].text(unix.IFLA_IFNAME),
-		hardware: info.u16(offsetType), up: info.u32(offsetFlags)&unix.IFF_LOWER_UP != 0,
+		hardwareType: info.u16(offsetType), up: info.u32(offsetFlags)&unix.IFF_LOWER_UP != 0,
 	}, nil
 }
 
-func (k *kernel) usesIPVS() bool {
+func (k *kernelReader) usesIPVS() bool {
 	_, err := k.linkByName("kube-ipvs0")
 	return err == nil
 }

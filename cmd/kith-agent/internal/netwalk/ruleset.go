@@ -25,32 +25,32 @@ const (
 )
 
 // nftObject names an nftables chain or set.
-type object struct {
+type nftObject struct {
 	family      uint8
 	table, name string
 }
 
-func (o object) sibling(name string) object { return object{o.family, o.table, name} }
+func (o nftObject) inSameTable(name string) nftObject { return nftObject{o.family, o.table, name} }
 
 // String returns the object's name in nft syntax: family, table and name.
-func (o object) String() string {
+func (o nftObject) String() string {
 	families := map[uint8]string{unix.NFPROTO_INET: "inet", unix.NFPROTO_IPV4: "ip", unix.NFPROTO_IPV6: "ip6", unix.NFPROTO_NETDEV: "netdev"}
 	return families[o.family] + " " + o.table + " " + o.name
 }
 
 type baseChain struct {
-	object
-	hook       uint32
-	priority   int32
-	nat, drops bool
-	devices    []string
+	nftObject
+	hook              uint32
+	priority          int32
+	isNAT, policyDrop bool
+	devices           []string
 }
 
-func (c baseChain) compare(priority int32) int { return cmp.Compare(c.priority, priority) }
+func (c baseChain) comparePriority(priority int32) int { return cmp.Compare(c.priority, priority) }
 
 // appliesTo reports whether a packet at the chain's hook enters the chain. A per-device chain sees only its own
 // devices.
-func (c baseChain) sees(p packet) bool {
+func (c baseChain) appliesTo(p packet) bool {
 	switch c.hook {
 	case hookIngress:
 		return slices.Contains(c.devices, p.in.name)
@@ -67,7 +67,7 @@ func (c baseChain) beforeConntrack() bool {
 // rule is an nftables rule with all its expressions. google/nftables is not used because it omits unknown expressions,
 // which would change the rule's meaning.
 type rule struct {
-	chain       object
+	chain       nftObject
 	handle      uint64
 	expressions []expression
 }
@@ -81,46 +81,46 @@ type expression struct {
 	attributes
 }
 
-func (k *kernel) nftables(kind netlink.HeaderType, flags netlink.HeaderFlags, family uint8, encode func(*netlink.AttributeEncoder)) ([]message, error) {
+func (k *kernelReader) nftablesRequest(kind netlink.HeaderType, flags netlink.HeaderFlags, family uint8, encode func(*netlink.AttributeEncoder)) ([]message, error) {
 	h := netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | kind, Flags: flags}
-	return execute(k.netfilter, h, []byte{family, unix.NFNETLINK_V0, 0, 0}, encode)
+	return netlinkRequest(k.netfilterConn, h, []byte{family, unix.NFNETLINK_V0, 0, 0}, encode)
 }
 
 // readBaseChains reads the base chains of all active tables. Of Kith's own tables, it includes only the one for
 // hostPorts.
-func (k *kernel) readHooks() error {
+func (k *kernelReader) readBaseChains() error {
 	everything := func(*netlink.AttributeEncoder) {}
-	tables, err := k.nftables(unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
+	tables, err := k.nftablesRequest(unix.NFT_MSG_GETTABLE, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
 	if err != nil {
 		return err
 	}
-	active := map[object]bool{}
+	active := map[nftObject]bool{}
 	for _, m := range tables {
-		t := object{family: m.header[0], table: m.text(unix.NFTA_TABLE_NAME)}
+		t := nftObject{family: m.header[0], table: m.text(unix.NFTA_TABLE_NAME)}
 		ours := t.family == unix.NFPROTO_INET && (t.table == "kith" || strings.HasPrefix(t.table, "kith_")) && t.table != "kith_hostports"
 		applies := t.family == k.family || t.family == unix.NFPROTO_INET || t.family == unix.NFPROTO_NETDEV
 		active[t] = applies && !ours && m.number(unix.NFTA_TABLE_FLAGS)&unix.NFT_TABLE_F_DORMANT == 0
 	}
-	chains, err := k.nftables(unix.NFT_MSG_GETCHAIN, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
+	chains, err := k.nftablesRequest(unix.NFT_MSG_GETCHAIN, netlink.Dump, unix.NFPROTO_UNSPEC, everything)
 	if err != nil {
 		return err
 	}
-	k.hooks = map[uint32][]baseChain{}
+	k.chainsByHook = map[uint32][]baseChain{}
 	for _, m := range chains {
-		if t := (object{family: m.header[0], table: m.text(unix.NFTA_CHAIN_TABLE)}); active[t] && m.has(unix.NFTA_CHAIN_HOOK) {
-			c := baseChainOf(t, m.attributes)
-			at, _ := slices.BinarySearchFunc(k.hooks[c.hook], c.priority, baseChain.compare)
+		if t := (nftObject{family: m.header[0], table: m.text(unix.NFTA_CHAIN_TABLE)}); active[t] && m.has(unix.NFTA_CHAIN_HOOK) {
+			c := parseBaseChain(t, m.attributes)
+			at, _ := slices.BinarySearchFunc(k.chainsByHook[c.hook], c.priority, baseChain.comparePriority)
 			// as in the kernel, before older chains of equal priority
-			k.hooks[c.hook] = slices.Insert(k.hooks[c.hook], at, c)
+			k.chainsByHook[c.hook] = slices.Insert(k.chainsByHook[c.hook], at, c)
 		}
 	}
 	return nil
 }
 
-func baseChainOf(table object, a attributes) baseChain {
+func parseBaseChain(table nftObject, a attributes) baseChain {
 	hook := a.nested(unix.NFTA_CHAIN_HOOK)
 	c := baseChain{
-		object: table.sibling(a.text(unix.NFTA_CHAIN_NAME)), nat: a.text(unix.NFTA_CHAIN_TYPE) == "nat", drops: a.number(unix.NFTA_CHAIN_POLICY) == codeDrop,
+		nftObject: table.inSameTable(a.text(unix.NFTA_CHAIN_NAME)), isNAT: a.text(unix.NFTA_CHAIN_TYPE) == "nat", policyDrop: a.number(unix.NFTA_CHAIN_POLICY) == codeDrop,
 		hook: hook.number(unix.NFTA_HOOK_HOOKNUM), priority: int32(hook.number(unix.NFTA_HOOK_PRIORITY)),
 	}
 	if c.family == unix.NFPROTO_NETDEV {
@@ -132,8 +132,8 @@ func baseChainOf(table object, a attributes) baseChain {
 	return c
 }
 
-func (k *kernel) readRules(chain object) ([]rule, error) {
-	messages, err := k.nftables(unix.NFT_MSG_GETRULE, netlink.Dump, chain.family, func(e *netlink.AttributeEncoder) {
+func (k *kernelReader) readRules(chain nftObject) ([]rule, error) {
+	messages, err := k.nftablesRequest(unix.NFT_MSG_GETRULE, netlink.Dump, chain.family, func(e *netlink.AttributeEncoder) {
 		e.String(unix.NFTA_RULE_TABLE, chain.table)
 		e.String(unix.NFTA_RULE_CHAIN, chain.name)
 	})
@@ -142,17 +142,17 @@ func (k *kernel) readRules(chain object) ([]rule, error) {
 	}
 	rules := make([]rule, len(messages))
 	for i, m := range messages {
-		rules[i] = rule{chain: chain, handle: binary.BigEndian.Uint64(padded(m.bytes(unix.NFTA_RULE_HANDLE), 8))}
+		rules[i] = rule{chain: chain, handle: binary.BigEndian.Uint64(zeroPadded(m.bytes(unix.NFTA_RULE_HANDLE), 8))}
 		for _, item := range m.nested(unix.NFTA_RULE_EXPRESSIONS) {
-			e := decode(item.Data)
+			e := decodeAttributes(item.Data)
 			rules[i].expressions = append(rules[i].expressions, expression{e.text(unix.NFTA_EXPR_NAME), e.nested(unix.NFTA_EXPR_DATA)})
 		}
 	}
 	return rules, nil
 }
 
-func (k *kernel) readKeySize(set object) (uint32, error) {
-	messages, err := k.nftables(unix.NFT_MSG_GETSET, 0, set.family, func(e *netlink.AttributeEncoder) {
+func (k *kernelReader) readKeySize(set nftObject) (uint32, error) {
+	messages, err := k.nftablesRequest(unix.NFT_MSG_GETSET, 0, set.family, func(e *netlink.AttributeEncoder) {
 		e.String(unix.NFTA_SET_TABLE, set.table)
 		e.String(unix.NFTA_SET_NAME, set.name)
 	})
@@ -163,13 +163,13 @@ func (k *kernel) readKeySize(set object) (uint32, error) {
 }
 
 type elementKey struct {
-	set object
+	set nftObject
 	key string
 }
 
 // readElement asks the kernel to look up a key, which works for sets of any size and type. It returns nil if no element
 // matches.
-func (k *kernel) readElement(at elementKey) (attributes, error) {
+func (k *kernelReader) readElement(at elementKey) (attributes, error) {
 	element, err := k.getElement(at.set, func(e *netlink.AttributeEncoder) error {
 		e.Nested(unix.NFTA_SET_ELEM_KEY, func(e *netlink.AttributeEncoder) error {
 			e.Bytes(unix.NFTA_DATA_VALUE, []byte(at.key))
@@ -179,7 +179,7 @@ func (k *kernel) readElement(at elementKey) (attributes, error) {
 	})
 	if errors.Is(err, unix.ENOENT) {
 		element, err = k.getElement(at.set, func(e *netlink.AttributeEncoder) error {
-			e.Bytes(unix.NFTA_SET_ELEM_FLAGS, big32(elementCatchAll))
+			e.Bytes(unix.NFTA_SET_ELEM_FLAGS, bigEndian32(elementCatchAll))
 			return nil
 		})
 		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) { // older kernels have no catch-all elements
@@ -192,8 +192,8 @@ func (k *kernel) readElement(at elementKey) (attributes, error) {
 	return element, nil
 }
 
-func (k *kernel) getElement(set object, element func(*netlink.AttributeEncoder) error) (attributes, error) {
-	messages, err := k.nftables(unix.NFT_MSG_GETSETELEM, 0, set.family, func(e *netlink.AttributeEncoder) {
+func (k *kernelReader) getElement(set nftObject, element func(*netlink.AttributeEncoder) error) (attributes, error) {
+	messages, err := k.nftablesRequest(unix.NFT_MSG_GETSETELEM, 0, set.family, func(e *netlink.AttributeEncoder) {
 		e.String(unix.NFTA_SET_ELEM_LIST_TABLE, set.table)
 		e.String(unix.NFTA_SET_ELEM_LIST_SET, set.name)
 		e.Nested(unix.NFTA_SET_ELEM_LIST_ELEMENTS, func(e *netlink.AttributeEncoder) error {

@@ -4,38 +4,38 @@ import "golang.org/x/sys/unix"
 
 // xtExtension identifies an iptables match or target in an iptables-nft rule. Its parameters are a struct from the
 // kernel's uapi headers, whose layout depends on the revision.
-type extension struct {
+type xtExtension struct {
 	name     string
 	revision uint32
 }
 
-func (e *evaluation) match(name string, revision uint32, info cStruct) {
-	holds := true
-	switch (extension{name, revision}) {
-	case extension{"comment", 0}:
-	case extension{"tcp", 0}:
-		holds = e.matchTCP(info)
-	case extension{"udp", 0}:
+func (e *ruleEval) evalXTMatch(name string, revision uint32, info cStruct) {
+	matches := true
+	switch (xtExtension{name, revision}) {
+	case xtExtension{"comment", 0}:
+	case xtExtension{"tcp", 0}:
+		matches = e.matchTCP(info)
+	case xtExtension{"udp", 0}:
 		const invert = 8 // struct xt_udp
-		holds = e.matchPorts(info, info.u8(invert))
-	case extension{"multiport", 1}:
-		holds = e.matchMultiport(info)
-	case extension{"icmp", 0}, extension{"icmp6", 0}:
+		matches = e.matchPorts(info, info.u8(invert))
+	case xtExtension{"multiport", 1}:
+		matches = e.matchMultiport(info)
+	case xtExtension{"icmp", 0}, xtExtension{"icmp6", 0}:
 		const kind, firstCode, invert, anyKind = 0, 1, 3, 0xff // struct ipt_icmp
 		echo := info.u8(kind) == e.packet.transportHeader(e.Protocol)[0] && info.u8(firstCode) == 0
-		holds = (echo || info.u8(kind) == anyKind) != (info.u8(invert) != 0)
-	case extension{"mark", 1}:
-		holds = matchMark(info, e.packet.mark)
-	case extension{"connmark", 1}:
-		holds = e.tracked() && matchMark(info, e.connMark)
-	case extension{"addrtype", 1}:
-		holds = e.matchAddressType(info)
-	case extension{"conntrack", 2}, extension{"conntrack", 3}:
-		holds = e.matchConntrack(info)
+		matches = (echo || info.u8(kind) == anyKind) != (info.u8(invert) != 0)
+	case xtExtension{"mark", 1}:
+		matches = matchMark(info, e.packet.mark)
+	case xtExtension{"connmark", 1}:
+		matches = e.hasConntrackEntry() && matchMark(info, e.connMark)
+	case xtExtension{"addrtype", 1}:
+		matches = e.matchAddressType(info)
+	case xtExtension{"conntrack", 2}, xtExtension{"conntrack", 3}:
+		matches = e.matchConntrack(info)
 	default:
 		e.uncertain = true
 	}
-	if !holds {
+	if !matches {
 		e.mismatch()
 	}
 }
@@ -46,7 +46,7 @@ func matchMark(info cStruct, mark uint32) bool {
 }
 
 // matchPorts evaluates the two port ranges with which xt_tcp and xt_udp begin.
-func (e *evaluation) matchPorts(info cStruct, invert uint8) bool {
+func (e *ruleEval) matchPorts(info cStruct, invert uint8) bool {
 	for i, port := range []uint16{e.packet.source.Port(), e.packet.destination.Port()} {
 		if inside := info.u16(4*i) <= port && port <= info.u16(4*i+2); inside == (invert&(1<<i) != 0) {
 			return false
@@ -55,15 +55,15 @@ func (e *evaluation) matchPorts(info cStruct, invert uint8) bool {
 	return true
 }
 
-func (e *evaluation) matchTCP(info cStruct) bool {
+func (e *ruleEval) matchTCP(info cStruct) bool {
 	const option, mask, flags, invert, invertFlags = 8, 9, 10, 11, 1 << 2 // struct xt_tcp
 	e.uncertain = e.uncertain || info.u8(option) != 0
 	equal := e.packet.phase.tcpFlags()&info.u8(mask) == info.u8(flags)
 	return e.matchPorts(info, info.u8(invert)) && equal != (info.u8(invert)&invertFlags != 0)
 }
 
-func (e *evaluation) matchMultiport(info cStruct) bool {
-	const which, count, ports, isRange, invert = 0, 1, 2, 32, 47 // struct xt_multiport_v1
+func (e *ruleEval) matchMultiport(info cStruct) bool {
+	const direction, count, ports, isRange, invert = 0, 1, 2, 32, 47 // struct xt_multiport_v1
 	const onlySource, onlyDestination = 0, 1
 	source, destination, listed := e.packet.source.Port(), e.packet.destination.Port(), false
 	for i := 0; i < int(info.u8(count)); i++ {
@@ -72,13 +72,13 @@ func (e *evaluation) matchMultiport(info cStruct) bool {
 			i++
 		}
 		last := info.u16(ports + 2*i)
-		listed = listed || info.u8(which) != onlyDestination && first <= source && source <= last ||
-			info.u8(which) != onlySource && first <= destination && destination <= last
+		listed = listed || info.u8(direction) != onlyDestination && first <= source && source <= last ||
+			info.u8(direction) != onlySource && first <= destination && destination <= last
 	}
 	return listed != (info.u8(invert) != 0)
 }
 
-func (e *evaluation) matchAddressType(info cStruct) bool {
+func (e *ruleEval) matchAddressType(info cStruct) bool {
 	const flags, limitedToInterface = 4, 1<<2 | 1<<3 // struct xt_addrtype_info_v1
 	if info.u32(flags)&limitedToInterface != 0 {
 		e.uncertain = true
@@ -93,50 +93,50 @@ func (e *evaluation) matchAddressType(info cStruct) bool {
 }
 
 // matchConntrack evaluates the --ctstate option of the conntrack match. Other options make the rule uncertain.
-func (e *evaluation) matchConntrack(info cStruct) bool {
+func (e *ruleEval) matchConntrack(info cStruct) bool {
 	const options, invert, states = 146, 148, 150 // struct xt_conntrack_mtinfo2 and 3
 	const byState, stateAlias = 1 << 0, 1 << 13
 	e.uncertain = e.uncertain || info.u16(options)&^(byState|stateAlias) != 0
 	// In iptables' state mask, the bits for SNAT, DNAT and untracked are two positions higher.
-	state := e.state()&^stateUntracked | e.state()&stateUntracked<<2
-	if e.tracked() {
-		state |= e.status() & (statusSNAT | statusDNAT) << 2
+	state := e.conntrackState()&^stateUntracked | e.conntrackState()&stateUntracked<<2
+	if e.hasConntrackEntry() {
+		state |= e.conntrackStatus() & (statusSNAT | statusDNAT) << 2
 	}
 	return info.u16(options)&byState == 0 || (uint32(info.u16(states))&state != 0) != (info.u16(invert)&byState != 0)
 }
 
-func (e *evaluation) target(name string, revision uint32, info cStruct) {
+func (e *ruleEval) evalXTTarget(name string, revision uint32, info cStruct) {
 	switch name {
 	case "LOG", "NFLOG", "TRACE", "AUDIT", "TCPMSS", "CHECKSUM", "CLASSIFY":
 	case "REJECT":
-		e.decide(codeDrop)
+		e.setVerdict(codeDrop)
 	case "REDIRECT", "TPROXY":
-		e.redirect()
+		e.reportRedirect()
 	case "NOTRACK":
 		e.notrack()
 	case "CT":
 		const flags, zone, notrack = 0, 2, 1<<0 | 1<<1 // struct xt_ct_target_info
 		if info.u16(zone) != 0 {
-			e.unsupported("a conntrack zone")
+			e.reportUnsupported("a conntrack zone")
 		} else if info.u16(flags)&notrack != 0 {
 			e.notrack()
 		}
 	case "MARK":
 		const value, mask = 0, 4 // struct xt_mark_tginfo2
-		e.setMark(&e.packet.mark, native32(e.packet.mark&^info.u32(mask)^info.u32(value)))
+		e.setMark(&e.packet.mark, nativeEndian32(e.packet.mark&^info.u32(mask)^info.u32(value)))
 	case "DNAT":
 		e.targetDNAT(revision, info)
 	default:
-		e.unsupported("the iptables target " + name)
+		e.reportUnsupported("the iptables target " + name)
 	}
 }
 
-func (e *evaluation) targetDNAT(revision uint32, info cStruct) {
+func (e *ruleEval) targetDNAT(revision uint32, info cStruct) {
 	flags, firstAddress, firstPort := 0, 4, 36 // struct nf_nat_range
 	if revision == 0 {
 		flags, firstAddress, firstPort = 4, 8, 16 // struct nf_nat_ipv4_multi_range_compat
 	}
-	address, port := e.packet.destination.Addr().AsSlice(), big16(e.packet.destination.Port())
+	address, port := e.packet.destination.Addr().AsSlice(), bigEndian16(e.packet.destination.Port())
 	if info.u32(flags)&unix.NF_NAT_RANGE_MAP_IPS != 0 {
 		address = info.field(firstAddress, len(address))
 	}

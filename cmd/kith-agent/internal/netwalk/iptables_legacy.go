@@ -16,15 +16,15 @@ const (
 	legacyGetInfo    = 64
 	legacyGetEntries = 65
 
-	legacyNameSize = 32
-	infoHooks      = 32
-	infoFirstRules = 36
-	infoPolicies   = 56
-	infoTableSize  = 80
-	infoSize       = 84
-	entriesStart   = 40
+	legacyNameSize     = 32
+	offsetValidHooks   = 32
+	offsetHookEntries  = 36
+	offsetHookPolicies = 56
+	offsetTableSize    = 80
+	getinfoSize        = 84
+	offsetEntries      = 40
 
-	legacyAccept = -codeAccept - 1
+	legacyAcceptVerdict = -codeAccept - 1
 )
 
 // legacyHooks returns, for each hook, an iptables-legacy table that has rules or a drop policy there. Empty tables are
@@ -48,18 +48,18 @@ func legacyHooks(family uint8) (map[uint32]string, error) {
 	defer func() { _ = unix.Close(fd) }()
 	used := map[uint32]string{}
 	for name := range strings.FieldsSeq(string(names)) {
-		info := cStruct(padded([]byte(name), infoSize))
+		info := cStruct(zeroPadded([]byte(name), getinfoSize))
 		if err := getsockopt(fd, level, legacyGetInfo, info); err != nil {
 			return nil, fmt.Errorf("table %s: %w", name, err)
 		}
-		entries := cStruct(padded([]byte(name), entriesStart+int(info.u32(infoTableSize))))
-		copy(entries[legacyNameSize:], info[infoTableSize:])
+		entries := cStruct(zeroPadded([]byte(name), offsetEntries+int(info.u32(offsetTableSize))))
+		copy(entries[legacyNameSize:], info[offsetTableSize:])
 		if err := getsockopt(fd, level, legacyGetEntries, entries); err != nil {
 			return nil, fmt.Errorf("table %s: %w", name, err)
 		}
 		for hook := range unix.NF_INET_NUMHOOKS {
-			first, policy := info.u32(infoFirstRules+4*hook), info.u32(infoPolicies+4*hook)
-			if info.u32(infoHooks)&(1<<hook) != 0 && (first != policy || int32(entries.u32(entriesStart+int(policy)+verdictOffset)) != legacyAccept) {
+			first, policy := info.u32(offsetHookEntries+4*hook), info.u32(offsetHookPolicies+4*hook)
+			if info.u32(offsetValidHooks)&(1<<hook) != 0 && (first != policy || int32(entries.u32(offsetEntries+int(policy)+verdictOffset)) != legacyAcceptVerdict) {
 				used[uint32(hook)] = name
 			}
 		}

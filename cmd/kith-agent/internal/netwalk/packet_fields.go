@@ -19,7 +19,7 @@ const (
 	statusDNAT      = 1 << 5
 )
 
-func (e *evaluation) meta(x expression) {
+func (e *ruleEval) meta(x expression) {
 	switch key := x.number(unix.NFTA_META_KEY); {
 	case x.has(unix.NFTA_META_DREG):
 		e.registers.store(x.number(unix.NFTA_META_DREG), e.metaValue(key))
@@ -28,48 +28,48 @@ func (e *evaluation) meta(x expression) {
 	}
 }
 
-func (e *evaluation) setMark(mark *uint32, value cStruct) {
+func (e *ruleEval) setMark(mark *uint32, value cStruct) {
 	if value == nil {
-		e.unsupported("an unpredictable mark")
-	} else if e.applies() {
+		e.reportUnsupported("an unpredictable mark")
+	} else if e.statementApplies() {
 		*mark = value.u32(0)
 	}
 }
 
-func (e *evaluation) metaValue(key uint32) []byte {
+func (e *ruleEval) metaValue(key uint32) []byte {
 	switch p := e.packet; key {
 	case unix.NFT_META_LEN:
-		return native32(typicalLength)
+		return nativeEndian32(typicalLength)
 	case unix.NFT_META_PROTOCOL:
 		if e.kernel.family == unix.AF_INET6 {
-			return big16(unix.ETH_P_IPV6)
+			return bigEndian16(unix.ETH_P_IPV6)
 		}
-		return big16(unix.ETH_P_IP)
+		return bigEndian16(unix.ETH_P_IP)
 	case unix.NFT_META_NFPROTO:
 		return []byte{e.kernel.family}
 	case unix.NFT_META_L4PROTO:
 		return []byte{e.Protocol}
 	case unix.NFT_META_MARK:
-		return native32(p.mark)
+		return nativeEndian32(p.mark)
 	case unix.NFT_META_IIF:
-		return native32(p.in.index)
+		return nativeEndian32(p.in.index)
 	case unix.NFT_META_OIF:
-		return native32(p.out.index)
+		return nativeEndian32(p.out.index)
 	case unix.NFT_META_IIFNAME:
-		return padded([]byte(p.in.name), unix.IFNAMSIZ)
+		return zeroPadded([]byte(p.in.name), unix.IFNAMSIZ)
 	case unix.NFT_META_OIFNAME:
-		return padded([]byte(p.out.name), unix.IFNAMSIZ)
+		return zeroPadded([]byte(p.out.name), unix.IFNAMSIZ)
 	case unix.NFT_META_IIFTYPE:
-		return binary.NativeEndian.AppendUint16(nil, p.in.hardware)
+		return binary.NativeEndian.AppendUint16(nil, p.in.hardwareType)
 	case unix.NFT_META_PKTTYPE:
 		return []byte{unix.PACKET_HOST}
 	}
 	return nil
 }
 
-func (e *evaluation) payload(x expression) {
+func (e *ruleEval) payload(x expression) {
 	if !x.has(unix.NFTA_PAYLOAD_DREG) {
-		e.unsupported("packet rewriting")
+		e.reportUnsupported("packet rewriting")
 		return
 	}
 	var header, value []byte
@@ -85,22 +85,24 @@ func (e *evaluation) payload(x expression) {
 	e.registers.store(x.number(unix.NFTA_PAYLOAD_DREG), value)
 }
 
-func (e *evaluation) state() uint32 {
+func (e *ruleEval) conntrackState() uint32 {
 	switch {
 	case e.packet.untracked:
 		return stateUntracked
 	case e.base.beforeConntrack() && !e.packet.looped:
 		return stateInvalid
-	case e.packet.phase == request:
+	case e.packet.phase == phaseRequest:
 		return stateNew
 	}
 	return stateEstablished
 }
 
-func (e *evaluation) tracked() bool { return e.state()&(stateNew|stateEstablished) != 0 }
+func (e *ruleEval) hasConntrackEntry() bool {
+	return e.conntrackState()&(stateNew|stateEstablished) != 0
+}
 
-func (e *evaluation) status() (bits uint32) {
-	if e.packet.phase != request {
+func (e *ruleEval) conntrackStatus() (bits uint32) {
+	if e.packet.phase != phaseRequest {
 		bits |= statusSeenReply | statusConfirmed
 	}
 	if e.original.source != e.reply.destination {
@@ -112,38 +114,38 @@ func (e *evaluation) status() (bits uint32) {
 	return bits
 }
 
-func (e *evaluation) conntrack(x expression) {
+func (e *ruleEval) conntrack(x expression) {
 	switch key, loads := x.number(unix.NFTA_CT_KEY), x.has(unix.NFTA_CT_DREG); {
-	case loads && key != unix.NFT_CT_STATE && !e.tracked():
+	case loads && key != unix.NFT_CT_STATE && !e.hasConntrackEntry():
 		e.mismatch()
 	case loads && cStruct(x.bytes(unix.NFTA_CT_DIRECTION)).u8(0) == 0:
 		e.registers.store(x.number(unix.NFTA_CT_DREG), e.conntrackValue(key, e.original))
 	case loads:
 		e.registers.store(x.number(unix.NFTA_CT_DREG), e.conntrackValue(key, e.reply))
-	case key == unix.NFT_CT_MARK && e.tracked():
+	case key == unix.NFT_CT_MARK && e.hasConntrackEntry():
 		e.setMark(&e.connMark, e.registers.load(x.number(unix.NFTA_CT_SREG), wordSize))
 	case key == unix.NFT_CT_ZONE:
-		e.unsupported("a conntrack zone")
+		e.reportUnsupported("a conntrack zone")
 	}
 }
 
-func (e *evaluation) conntrackValue(key uint32, t tuple) []byte {
+func (e *ruleEval) conntrackValue(key uint32, t tuple) []byte {
 	source, destination := uint32(unix.NFT_CT_SRC_IP), uint32(unix.NFT_CT_DST_IP)
 	if e.kernel.family == unix.AF_INET6 {
 		source, destination = unix.NFT_CT_SRC_IP6, unix.NFT_CT_DST_IP6
 	}
 	switch key {
 	case unix.NFT_CT_STATE:
-		return native32(e.state())
+		return nativeEndian32(e.conntrackState())
 	case unix.NFT_CT_STATUS:
-		return native32(e.status())
+		return nativeEndian32(e.conntrackStatus())
 	case unix.NFT_CT_DIRECTION:
-		if e.packet.phase == response {
+		if e.packet.phase == phaseResponse {
 			return []byte{1}
 		}
 		return []byte{0}
 	case unix.NFT_CT_MARK:
-		return native32(e.connMark)
+		return nativeEndian32(e.connMark)
 	case unix.NFT_CT_L3PROTOCOL:
 		return []byte{e.kernel.family}
 	case unix.NFT_CT_PROTOCOL:
@@ -153,16 +155,16 @@ func (e *evaluation) conntrackValue(key uint32, t tuple) []byte {
 	case unix.NFT_CT_DST, destination:
 		return t.destination.Addr().AsSlice()
 	case unix.NFT_CT_PROTO_SRC:
-		return big16(t.source.Port())
+		return bigEndian16(t.source.Port())
 	case unix.NFT_CT_PROTO_DST:
-		return big16(t.destination.Port())
+		return bigEndian16(t.destination.Port())
 	}
 	return nil
 }
 
 // fib evaluates the fib expression for address types and for reverse path checks that succeed. Other results are
 // unknown.
-func (e *evaluation) fib(x expression) {
+func (e *ruleEval) fib(x expression) {
 	flags, address := x.number(unix.NFTA_FIB_FLAGS), e.packet.destination.Addr()
 	if flags&unix.NFTA_FIB_F_SADDR != 0 {
 		address = e.packet.source.Addr()
@@ -171,12 +173,12 @@ func (e *evaluation) fib(x expression) {
 	r, err := e.kernel.routeTo(address)
 	switch result := x.number(unix.NFTA_FIB_RESULT); {
 	case result == unix.NFT_FIB_RESULT_ADDRTYPE && flags&(unix.NFTA_FIB_F_IIF|unix.NFTA_FIB_F_OIF) == 0:
-		value = native32(uint32(e.kernel.addressType(address)))
+		value = nativeEndian32(uint32(e.kernel.addressType(address)))
 	case result != unix.NFT_FIB_RESULT_OIF || err != nil || r.link != e.packet.in || flags&unix.NFTA_FIB_F_OIF != 0:
 	case flags&unix.NFTA_FIB_F_PRESENT != 0:
 		value = []byte{1}
 	default:
-		value = native32(r.link.index)
+		value = nativeEndian32(r.link.index)
 	}
 	e.registers.store(x.number(unix.NFTA_FIB_DREG), value)
 }
