@@ -13,15 +13,8 @@ const configurationIntro = `# Agent configuration
 
 <!-- Generated from deploy/helm/kith/files/kith.yaml by "make generate". Do not edit. -->
 
-Agents read ~kith.yaml~ from the ConfigMap ~kith~ at startup. With Helm, set these keys under the [value](helm.md) ~config~;
-an upgrade then restarts the agents. With the manifest, edit the ConfigMap and restart them:
-
-~~~sh
-kubectl -n kith-system edit configmap kith
-kubectl -n kith-system rollout restart daemonset/kith
-~~~
-
-Applying a manifest again overwrites such edits. To keep them, use a [kustomize overlay](../../examples/install).
+Agents read ~kith.yaml~ from the ConfigMap ~kith~ at startup. To set these keys with ~kith install~, Helm or kubectl, see
+[Change the configuration](../install/README.md#change-the-configuration).
 
 The file is one YAML document of at most 64 KiB, without anchors or aliases. A dot in the tables below stands for nesting.
 An unknown key or invalid value stops the agent with an error that names the line:

@@ -3,6 +3,3 @@ image:
   repository: registry.example.com/kithnet/kith
 config:
   encryptNodes: true
-  logLevel: debug
-  wireguard:
-    port: 51821
