@@ -19,12 +19,12 @@ import (
 	"k8s.io/client-go/util/retry"
 )
 
-// ErrInterrupted is the error of Poll when its context ends.
+// ErrInterrupted is returned by Poll when its context is canceled.
 var ErrInterrupted = errors.New("interrupted")
 
 type permanentError struct{ error }
 
-// Permanent makes Poll return an error at once. It returns nil if err is nil.
+// Permanent wraps err so that Poll returns it without retrying. It returns nil if err is nil.
 func Permanent(err error) error {
 	if err == nil {
 		return nil
@@ -32,7 +32,8 @@ func Permanent(err error) error {
 	return permanentError{err}
 }
 
-// Rejected makes an error permanent if the API server has refused the request, as opposed to being unavailable.
+// Rejected marks err as Permanent if the API server rejected the request. It returns other errors, such as those of an
+// outage, unchanged.
 func Rejected(err error) error {
 	if apierrors.IsForbidden(err) || apierrors.IsInvalid(err) || apierrors.IsBadRequest(err) || apierrors.IsNotFound(err) {
 		return Permanent(err)
@@ -40,7 +41,8 @@ func Rejected(err error) error {
 	return err
 }
 
-// Poll calls try until it succeeds, so it also outlasts an API server outage. After the timeout it returns the last error.
+// Poll calls try until it succeeds or returns a Permanent error, so it rides out an API server outage. After the
+// timeout, it returns the last error.
 func Poll(ctx context.Context, timeout time.Duration, try func() error) error {
 	for end := time.Now().Add(timeout); ; {
 		err := try()
@@ -62,14 +64,14 @@ func Poll(ctx context.Context, timeout time.Duration, try func() error) error {
 	}
 }
 
-// AllNodes lists the Nodes by name.
+// AllNodes returns all Nodes, sorted by name.
 func (k *Client) AllNodes(ctx context.Context) (nodes []corev1.Node, err error) {
 	err = eachItem(ctx, k.API.CoreV1().Nodes().List, "", func(n *corev1.Node) error { nodes = append(nodes, *n); return nil })
 	slices.SortFunc(nodes, func(a, b corev1.Node) int { return strings.Compare(a.Name, b.Name) })
 	return nodes, RequestError("list", Nodes, err)
 }
 
-// LinuxNodes lists the Nodes that Kith can run on, by name.
+// LinuxNodes returns the Nodes that run Linux, sorted by name.
 func (k *Client) LinuxNodes(ctx context.Context) ([]corev1.Node, error) {
 	nodes, err := k.AllNodes(ctx)
 	return slices.DeleteFunc(nodes, func(n corev1.Node) bool { return n.Labels[corev1.LabelOSStable] != "linux" }), err
@@ -99,11 +101,12 @@ func (k *Client) EditNode(ctx context.Context, name string, change func(*corev1.
 	return nil
 }
 
-// patchNode sends only the changes, because an update would drop the fields of a newer Kubernetes version.
+// patchNode applies change to a copy of node and sends the difference as a patch. A full update would drop fields that
+// only newer Kubernetes versions have.
 func (k *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*corev1.Node)) error {
 	changed := node.DeepCopy()
 	change(changed)
-	node.ResourceVersion = "" // puts the version into the patch, as a precondition
+	node.ResourceVersion = "" // makes the patch include the resource version, which acts as a precondition
 	before, errBefore := json.Marshal(node)
 	after, errAfter := json.Marshal(changed)
 	patch, err := strategicpatch.CreateTwoWayMergePatch(before, after, corev1.Node{})
@@ -114,7 +117,7 @@ func (k *Client) patchNode(ctx context.Context, node *corev1.Node, change func(*
 	return err
 }
 
-// InGroup returns a client that impersonates the current user with one more group.
+// InGroup returns a client that impersonates the current user, with group added to the user's groups.
 func (k *Client) InGroup(ctx context.Context, group string) (*Client, error) {
 	self, err := k.API.AuthenticationV1().SelfSubjectReviews().Create(ctx, &authenticationv1.SelfSubjectReview{}, metav1.CreateOptions{})
 	if err != nil {

@@ -30,7 +30,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// Where the manifests put the agents. With Helm they can be in any namespace, under the same label.
+// Names and label of the agents' objects in the manifests. Helm can install them in any namespace, with the same label.
 const (
 	usualNamespace = "kith-system"
 	DaemonSet      = "kith"
@@ -38,10 +38,10 @@ const (
 	agentsLabel    = "app.kubernetes.io/name=kith"
 )
 
-// ErrNotInstalled is the error of Locate for a cluster without Kith.
+// ErrNotInstalled is returned by Locate if Kith is not installed in the cluster.
 var ErrNotInstalled = errors.New("found no DaemonSet " + DaemonSet + ": Kith is not installed in this cluster")
 
-// Concurrency bounds the nodes that are asked at the same time.
+// Concurrency is the maximum number of nodes that are queried in parallel.
 const Concurrency = 32
 
 // Client accesses the API server and, through pods/exec, the agents.
@@ -51,7 +51,7 @@ type Client struct {
 	dynamic  dynamic.Interface
 	metadata metadata.Interface
 	Timeout  time.Duration
-	// Namespace is where the agents are: found by Locate.
+	// Namespace is the agents' namespace. Locate updates it.
 	Namespace string
 	// Warn, if not nil, is called when a denied request makes the list of agents incomplete.
 	Warn func(string)
@@ -77,7 +77,7 @@ func New(config *rest.Config, timeout time.Duration) (*Client, error) {
 	return &Client{config: config, API: typed, dynamic: untyped, metadata: partial, Timeout: timeout, Namespace: usualNamespace}, nil
 }
 
-// WithTimeout bounds a context by a time, of which 0 is none.
+// WithTimeout is like context.WithTimeout, except that a timeout of 0 means no limit.
 func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if timeout == 0 {
 		return context.WithCancel(ctx)
@@ -85,7 +85,7 @@ func WithTimeout(ctx context.Context, timeout time.Duration) (context.Context, c
 	return context.WithTimeout(ctx, timeout)
 }
 
-// Agent is a node and the agent's pod there, if there is one.
+// Agent identifies a node and its agent pod. Pod is nil if the node has none.
 type Agent struct {
 	Node string
 	Pod  *corev1.Pod
@@ -115,7 +115,7 @@ func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
 	return agents, nil
 }
 
-// AgentOn finds one node's agent in the DaemonSet that Locate returned.
+// AgentOn returns the agent on the given node. set is the DaemonSet that Locate returned.
 func (k *Client) AgentOn(ctx context.Context, set *appsv1.DaemonSet, node string) (Agent, error) {
 	a := Agent{Node: node}
 	selectors := metav1.ListOptions{
@@ -139,7 +139,7 @@ func (k *Client) OwnPods(ctx context.Context, selector string) (pods []corev1.Po
 	return pods, RequestError("list", Pods.In(k.Namespace), err)
 }
 
-// Locate finds the agents' DaemonSet, and with it their namespace.
+// Locate returns the agents' DaemonSet, and sets k.Namespace to its namespace.
 func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 	set, err := k.API.AppsV1().DaemonSets(k.Namespace).Get(ctx, DaemonSet, metav1.GetOptions{})
 	if err == nil {
@@ -163,7 +163,8 @@ func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 		DaemonSet, all.Items[0].Namespace, all.Items[1].Namespace)
 }
 
-// nodes returns the NetworkError, by name, of each node that the DaemonSet selects. It returns none if this user may not list nodes.
+// nodeNetworkErrors maps the name of each node that the DaemonSet selects to the kubelet's network plugin error, or to
+// "" if there is none. It returns a nil map if the user may not list nodes.
 func (k *Client) nodes(ctx context.Context, set *appsv1.DaemonSet) (map[string]string, error) {
 	selector := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: set.Spec.Template.Spec.NodeSelector})
 	if len(set.Spec.Template.Spec.NodeSelector) == 0 {
@@ -189,7 +190,8 @@ func networkError(n *corev1.Node) string {
 	return ""
 }
 
-// match finds each node's agent: the youngest pod there, one that is being deleted last.
+// matchAgents pairs each node with its agent pod, sorted by node name. If a node has several pods, it picks the newest
+// one that is not being deleted.
 func match(nodes []string, pods []corev1.Pod) []Agent {
 	byNode := map[string]*corev1.Pod{}
 	for _, name := range nodes {
@@ -218,7 +220,7 @@ func better(pod, than *corev1.Pod) bool {
 	return pod.CreationTimestamp.After(than.CreationTimestamp.Time)
 }
 
-// RunOnAgent runs this program in an agent's container, and reads the JSON that it writes.
+// RunOnAgent runs the kith CLI with args in an agent's container, and decodes its JSON output into response.
 func (k *Client) RunOnAgent(ctx context.Context, a Agent, answer any, args ...string) error {
 	if reason := k.absent(a); reason != "" {
 		return errors.New(reason)
@@ -229,8 +231,8 @@ func (k *Client) RunOnAgent(ctx context.Context, a Agent, answer any, args ...st
 	unread := json.Unmarshal(out, answer)
 	switch {
 	case unread == nil:
-		return nil // whatever the exit code says
-	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // ours, or the connection's own
+		return nil // valid JSON counts as success, regardless of the exit code
+	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // the context's or the connection's deadline
 		err = fmt.Errorf("timed out after %s", k.Timeout)
 	case err == nil:
 		err = fmt.Errorf("decode the response: %w", unread)
@@ -238,7 +240,7 @@ func (k *Client) RunOnAgent(ctx context.Context, a Agent, answer any, args ...st
 	return fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
 }
 
-// absent says why there is nobody to ask on a node; empty if there is.
+// unavailableReason explains why the node's agent cannot be queried. It returns "" if the agent's container is running.
 func (k *Client) absent(a Agent) string {
 	if a.Pod == nil {
 		return fmt.Sprintf("there is no pod of DaemonSet %s/%s on this node", k.Namespace, DaemonSet)
@@ -249,7 +251,7 @@ func (k *Client) absent(a Agent) string {
 	return ""
 }
 
-// NotRunningReason says why the agent's container cannot be asked; empty if it can.
+// NotRunningReason explains why the agent's container is not running. It returns "" if it is running.
 func NotRunningReason(pod *corev1.Pod) string {
 	all := slices.Concat(pod.Status.InitContainerStatuses, pod.Status.ContainerStatuses)
 	for _, c := range all {
@@ -273,15 +275,17 @@ func (k *Client) Exec(ctx context.Context, pod string, command []string) ([]byte
 	return stdout.Bytes(), err
 }
 
-// stream runs a command in an agent's container; the error has what it wrote to stderr.
+// streamInAgent runs a command in an agent's container. If the command fails, the error is the first line of its
+// stderr.
 func (k *Client) stream(ctx context.Context, pod string, command []string, stdin io.Reader, stdout io.Writer) error {
 	return k.StreamIn(ctx, ContainerKey{k.Namespace, pod, AgentContainer}, command, stdin, stdout)
 }
 
-// ContainerKey names a container of any pod.
+// ContainerKey identifies a container by namespace, pod and name.
 type ContainerKey struct{ Namespace, Pod, Container string }
 
-// StreamIn runs a command in a container of any pod.
+// StreamIn runs a command in the given container through pods/exec. If the command fails, the error is the first line
+// of its stderr.
 func (k *Client) StreamIn(ctx context.Context, at ContainerKey, command []string, stdin io.Reader, stdout io.Writer) error {
 	url := k.API.CoreV1().RESTClient().Post().Resource("pods").Namespace(at.Namespace).Name(at.Pod).SubResource("exec").
 		VersionedParams(&corev1.PodExecOptions{Container: at.Container, Command: command, Stdin: stdin != nil, Stdout: true, Stderr: true},

@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/flow/stream"
 )
 
-// AllRecords asks all agents. It returns their records in order, and of each agent why it did not answer.
+// AllRecords queries the agents in parallel and returns their flow records in time order. failed[i] is the error of
+// agents[i], or nil if it responded.
 func (k *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (all []flow.Record, failed []error) {
 	answers, failed := make([][]flow.Record, len(agents)), make([]error, len(agents))
 	var group errgroup.Group
@@ -29,34 +30,37 @@ func (k *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (
 			return nil
 		})
 	}
-	_ = group.Wait() // no function returns an error
+	_ = group.Wait() // the goroutines always return nil
 	all = slices.DeleteFunc(slices.Concat(answers...), func(r flow.Record) bool { return repeats(r, agents, failed) })
 	flow.Sort(all)
 	return all, failed
 }
 
-// repeats says whether a node only heard a record of another, which was asked, too, and did not fail.
+// isDuplicate reports whether r is a copy that one node received from another, and the originating node was also
+// queried without error. The originating node's own record is then shown instead.
 func repeats(r flow.Record, asked []Agent, failed []error) bool {
 	i := slices.IndexFunc(asked, func(a Agent) bool { return a.Node == r.Node })
 	return r.Heard && i >= 0 && (i >= len(failed) || failed[i] == nil)
 }
 
 const (
-	// patience is how long a record waits for earlier ones of other nodes.
+	// reorderDelay is how long a record is buffered so that earlier records from other nodes can be printed first.
 	patience = time.Second
-	// lookEvery is how often those that have waited are shown, and askAgain when a node that did not answer is asked again.
+	// flushInterval is how often buffered records are delivered. RetryInterval is the delay before reconnecting to an
+	// agent.
 	lookEvery     = patience / 4
 	RetryInterval = 5 * time.Second
 )
 
-// Follower takes records in the order of their times, and hears which nodes do not answer. It is called by one goroutine.
+// Follower holds the callbacks of Follow, which are all called from one goroutine. Take receives the records in time
+// order, and Warn receives messages about nodes that do not respond.
 type Follower struct {
 	Take func(flow.Record) error
 	Warn func(string)
 }
 
-// Follow hands on records as they come, until ctx ends or nobody takes them. While they are not taken, they wait in the nodes' memory, and
-// those that find no room there any more are counted.
+// Follow streams the agents' flow records to follower until ctx is done or follower.Take fails. While Take blocks,
+// records queue up in the agents, which count those that do not fit.
 func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, by Follower) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -87,7 +91,8 @@ func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, by Fo
 	}
 }
 
-// followNode hands on the records of a node, and asks again when it ceases to answer: by then it may have another agent.
+// followNode sends one node's flow records to the records channel. When the stream ends, it looks up the node's agent
+// pod again, because it may have been replaced, and reconnects.
 func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, came chan<- flow.Record, said chan<- string) {
 	last := time.Now()
 	for before := ""; ; {
@@ -125,7 +130,8 @@ func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, came cha
 	}
 }
 
-// Records asks one agent, and hands on what it answers, until it has no more or is silent.
+// Records queries one agent and calls do for each flow record, until the stream ends or the agent's heartbeat times
+// out.
 func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flow.Record) error) error {
 	if reason := k.absent(a); reason != "" {
 		return errors.New(reason)
@@ -137,7 +143,7 @@ func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	from, to := io.Pipe()
-	held, release := io.Pipe() // the other end ends with its standard input
+	held, release := io.Pipe() // the remote command exits when its standard input is closed
 	defer func() { _ = release.Close() }()
 	w := newWatched(to, k.Timeout, cancel)
 	go func() {
@@ -156,14 +162,16 @@ func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 	return nil
 }
 
-// watched cancels when nothing is written for too long. The time that a write takes does not count: then we are slow.
+// idleWatchdog is a Writer that cancels a context if nothing is written for too long. Time spent inside Write does not
+// count, because then the local reader is the slow side.
 type watched struct {
 	io.Writer
 	timer *time.Timer
 	limit time.Duration
 }
 
-// newWatched adds the pause between two signs of life to the limit; 0 is none.
+// newIdleWatchdog returns a watchdog that calls cancel after limit plus one heartbeat interval without a write. A limit
+// of 0 disables it.
 func newWatched(w io.Writer, limit time.Duration, cancel context.CancelCauseFunc) watched {
 	if limit == 0 {
 		return watched{Writer: w}
@@ -187,7 +195,7 @@ func (w watched) stop() {
 	}
 }
 
-// merger puts the records of several nodes in order.
+// reorderBuffer merges the flow records of several nodes into time order.
 type merger struct{ waiting []arrival }
 
 type arrival struct {
@@ -197,7 +205,8 @@ type arrival struct {
 
 func (m *merger) take(r flow.Record, now time.Time) { m.waiting = append(m.waiting, arrival{r, now}) }
 
-// ready returns the records that have waited long enough, and all that are not later than these.
+// popReady removes and returns, in time order, the records that have been buffered for reorderDelay and all records
+// with an earlier or equal timestamp.
 func (m *merger) ready(now time.Time) []flow.Record {
 	var until time.Time
 	for _, a := range m.waiting {
@@ -217,5 +226,5 @@ func (m *merger) ready(now time.Time) []flow.Record {
 	return out
 }
 
-// Heartbeat is how often a node that is asked shows that it is there.
+// Heartbeat is the interval at which an agent writes an empty line to a flow stream, to show that it is alive.
 const Heartbeat = 3 * time.Second

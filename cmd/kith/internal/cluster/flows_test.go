@@ -21,7 +21,8 @@ func deniedAt(second int, node string) flow.Record {
 	}
 }
 
-// TestMerger: records of several nodes are in order, unless one comes later than patience allows.
+// TestReorderBufferSortsRecordsWithinDelay checks that records from several nodes come out in time order if they arrive
+// within reorderDelay.
 func TestMerger(t *testing.T) {
 	var m merger
 	var got []string
@@ -46,7 +47,8 @@ func TestMerger(t *testing.T) {
 	}
 }
 
-// TestSilence: a node that says nothing is given up, but not while we do not read what it says.
+// TestIdleWatchdogIgnoresSlowReader checks that the watchdog cancels an idle stream, but not while a write is blocked
+// on the reader.
 func TestSilence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
@@ -70,7 +72,8 @@ func TestSilence(t *testing.T) {
 	})
 }
 
-// TestHeardOnce: what a node heard of another is shown where the other does not say it itself.
+// TestPeerReportedRecordIsShownOnce checks that a record that one node received from another is shown only if the
+// originating node does not report it itself.
 func TestHeardOnce(t *testing.T) {
 	own, heard := deniedAt(1, "n2"), deniedAt(1, "n2")
 	heard.Heard = true

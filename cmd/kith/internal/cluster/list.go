@@ -39,7 +39,7 @@ func NewResource(group, name string) Resource {
 	return Resource{GroupVersionResource: schema.GroupVersionResource{Group: group, Version: "v1", Resource: name}}
 }
 
-// ClusterNetworkPolicies returns one version of that resource.
+// ClusterNetworkPolicies returns the ClusterNetworkPolicy resource in the given API version.
 func ClusterNetworkPolicies(version string) Resource {
 	r := NewResource("policy.networking.k8s.io", "clusternetworkpolicies")
 	r.Version = version
@@ -74,7 +74,7 @@ func (k *Client) ServedClusterPolicies(ctx context.Context) (r Resource, served 
 	if err != nil && !apierrors.IsNotFound(err) {
 		return r, false, fmt.Errorf("discover API group %s: %w", r.Group, err)
 	}
-	for _, v := range group.Versions { // in order of preference; some may serve only other kinds of the group
+	for _, v := range group.Versions { // in order of preference; a version may serve only other kinds of the group
 		r.Version = v.Version
 		var list metav1.APIResourceList
 		if err := k.API.Discovery().RESTClient().Get().AbsPath("/apis", v.GroupVersion).Do(ctx).Into(&list); err != nil {
@@ -87,14 +87,15 @@ func (k *Client) ServedClusterPolicies(ctx context.Context) (r Resource, served 
 	return r, false, nil
 }
 
-// EachItem lists in pages and calls visit for each object that matches the selectors. It keeps at most two pages in memory.
+// EachItem lists in pages and calls visit for each object that matches the selectors. It keeps at most two pages in
+// memory.
 func EachItem[L, T runtime.Object](ctx context.Context, list func(context.Context, metav1.ListOptions) (L, error), selectors metav1.ListOptions, visit func(T) error) error {
 	pages := pager.New(func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) { return list(ctx, o) })
 	pages.PageBufferSize = 0
 	return pages.EachListItem(ctx, selectors, func(o runtime.Object) error { return visit(o.(T)) })
 }
 
-// eachItem is EachItem with only a label selector.
+// eachItem is like EachItem, but takes only a label selector.
 func eachItem[L, T runtime.Object](ctx context.Context, list func(context.Context, metav1.ListOptions) (L, error), selector string, visit func(T) error) error {
 	return EachItem(ctx, list, metav1.ListOptions{LabelSelector: selector}, visit)
 }
@@ -118,7 +119,7 @@ func (k *Client) Names(ctx context.Context, r Resource) (names []string, err err
 	return names, err
 }
 
-// List returns the objects of some resources as one JSON list.
+// List returns the objects of the given resources as a single JSON List.
 func (k *Client) List(ctx context.Context, resources ...Resource) ([]byte, error) {
 	var list jsonList
 	for _, r := range resources {
@@ -129,7 +130,7 @@ func (k *Client) List(ctx context.Context, resources ...Resource) ([]byte, error
 	return list.bytes(), nil
 }
 
-// jsonList collects objects as text, which takes far less memory than their unstructured form.
+// jsonList collects objects as encoded JSON, which takes far less memory than their unstructured form.
 type jsonList [][]byte
 
 func (l *jsonList) add(u *unstructured.Unstructured) error {
@@ -143,7 +144,8 @@ func (l jsonList) bytes() []byte {
 	return slices.Concat([]byte(`{"apiVersion":"v1","kind":"List","items":[`), bytes.Join(l, []byte(",")), []byte("]}"))
 }
 
-// RequestError describes a failed read request; for a denied one it names the missing permission. It returns nil if err is nil.
+// RequestError wraps the error of a failed read request. If the request was forbidden, the result names the missing
+// RBAC permission. It returns nil if err is nil.
 func RequestError(verb string, r Resource, err error) error {
 	switch {
 	case err == nil:

@@ -10,13 +10,13 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// FlowSource selects recorded flows: those in a file or, without one, those that the agents retain.
+// FlowSource selects recorded flows: those in File or, if File is empty, those that the agents retain.
 type FlowSource struct {
 	File  string
-	Since time.Duration // 0 for no limit
+	Since time.Duration // maximum age of a record; 0 for no limit
 }
 
-// Records returns the flows and a message for each node that did not respond. With a file, k may be nil.
+// Records returns the flows, and a message for each node that did not respond. k may be nil if f.File is set.
 func (f FlowSource) Records(ctx context.Context, k *Client) (all []flow.Record, missing []string, err error) {
 	var since time.Time
 	if f.Since > 0 {

@@ -18,7 +18,7 @@ type Snapshot struct {
 	Namespaces, Nodes, Pods                 []byte
 	NetworkPolicies, ClusterNetworkPolicies []byte
 	Services, EndpointSlices, ServiceCIDRs  []byte
-	// Unchecked describes what the user may not read, each entry with the missing permission.
+	// Unchecked describes each resource that the user may not read, with the missing permission.
 	Unchecked []string
 }
 
@@ -49,11 +49,12 @@ func (k *Client) SnapshotWithServices(ctx context.Context, fallback ...string) (
 	return s, err
 }
 
-// part is one list of a snapshot.
+// snapshotList describes how to read one resource into a Snapshot.
 type part struct {
 	resource Resource
 	into     *[]byte
-	// unchecked is what remains unknown if the cluster-wide list is denied. narrow then reads the rest, if there is any.
+	// unchecked describes what remains unknown if the cluster-wide list is forbidden. listFallback, if not nil, then
+	// reads the objects of the fallback namespaces.
 	unchecked string
 	narrow    func(context.Context, Resource, []string) ([]byte, error)
 }
@@ -94,7 +95,7 @@ func (k *Client) read(ctx context.Context, s *Snapshot, fallback []string, more 
 			return err
 		}
 	}
-	return errors.Join(errs...) // all missing permissions at once
+	return errors.Join(errs...) // report all missing permissions at once
 }
 
 func (k *Client) listIn(ctx context.Context, r Resource, namespaces []string) ([]byte, error) {

@@ -11,7 +11,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// restricted returns a client that may read only the namespace shop. Each list has two pages.
+// newRestrictedClient returns a client of a fake API server that allows reading only the namespace shop. Each list has
+// two pages.
 func restricted(t *testing.T) *Client {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -11,13 +11,13 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// NodeStatus has either the node's report or the reason why there is none.
+// NodeStatus holds an agent's report, or the error that prevented reading it.
 type NodeStatus struct {
 	Node   string           `json:"node"`
 	Pod    string           `json:"pod,omitempty"`
 	Error  string           `json:"error,omitempty"`
 	Report *agentapi.Report `json:"report,omitempty"`
-	// NetworkError is that of Agent. The output has it as a problem.
+	// NetworkError is copied from Agent.NetworkError. The status output shows it as a problem, not as a field.
 	NetworkError string `json:"-"`
 }
 
@@ -28,21 +28,21 @@ func (n NodeStatus) Ready() bool { return n.Report != nil && n.Report.Ready }
 type Detail int
 
 const (
-	// Full reports together grow with the square of the number of nodes.
+	// Full selects complete reports, whose total size grows with the square of the number of nodes.
 	Full Detail = iota
-	// Summarized reports are those of agentapi.Report.Summarize.
+	// Summarized selects reports reduced by agentapi.Report.Summarize.
 	Summarized
 	// Automatic is Full for up to MaxFullReports agents, and Summarized for more.
 	Automatic
 )
 
-// MaxFullReports is the limit of Automatic.
+// MaxFullReports is the largest number of agents for which Automatic selects full reports.
 const MaxFullReports = 32
 
-// Status returns the full report of every agent. A node that does not respond is in the result with the reason.
+// Status returns the full report of every agent. A node that does not respond is included, with its Error set.
 func (k *Client) Status(ctx context.Context) ([]NodeStatus, error) { return k.Reports(ctx, Full) }
 
-// Reports queries the agents of the given nodes, or else of all nodes.
+// Reports queries the agents of the named nodes, or of all nodes if none is named.
 func (k *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]NodeStatus, error) {
 	agents, err := k.Agents(ctx)
 	if err != nil {
@@ -60,7 +60,7 @@ func (k *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]
 // AgentStatus runs `kith status --local` in the agent's container.
 func (k *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus { return query(ctx, k, a, Full) }
 
-// runner is the part of Client that reaches an agent.
+// agentRunner runs the kith CLI in an agent's container. Client implements it.
 type runner interface {
 	RunOnAgent(ctx context.Context, a Agent, response any, args ...string) error
 }
@@ -97,13 +97,14 @@ func query(ctx context.Context, r runner, a Agent, detail Detail) NodeStatus {
 		return n
 	}
 	if detail == Summarized {
-		report = report.Summarize() // that of an older agent
+		report = report.Summarize() // older agents send a full report
 	}
 	n.Report = &report
 	return n
 }
 
-// UnknownFlag reports whether the kith in an agent's container is too old for a flag. The first release has another message.
+// UnknownFlag reports whether err means that the kith binary in an agent's container is too old to know a flag. It also
+// recognizes the wording of the first release.
 func UnknownFlag(err error) bool {
 	return err != nil && (strings.Contains(err.Error(), "unknown flag") || strings.Contains(err.Error(), "flag provided but not defined"))
 }

@@ -18,11 +18,11 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// fleet responds as the kith in each agent's container does, for a healthy mesh, and counts the bytes.
+// fakeAgents is an agentRunner that returns the status reports of a healthy mesh, and counts the bytes that it sends.
 type fleet struct {
 	agents  []Agent
 	report  agentapi.Report
-	refusal string // an older release's response to --summary
+	refusal string // if set, the error that --summary causes, as in an older release
 	bytes   atomic.Int64
 }
 
