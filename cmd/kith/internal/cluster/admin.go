@@ -44,7 +44,7 @@ func Rejected(err error) error {
 // Poll calls try until it succeeds or returns a Permanent error, so it rides out an API server outage. After the
 // timeout, it returns the last error.
 func Poll(ctx context.Context, timeout time.Duration, try func() error) error {
-	for end := time.Now().Add(timeout); ; {
+	for deadline := time.Now().Add(timeout); ; {
 		err := try()
 		permanent, isPermanent := errors.AsType[permanentError](err)
 		switch {
@@ -54,7 +54,7 @@ func Poll(ctx context.Context, timeout time.Duration, try func() error) error {
 			return ErrInterrupted
 		case isPermanent:
 			return permanent.error
-		case time.Now().After(end):
+		case time.Now().After(deadline):
 			return fmt.Errorf("timed out after %s: %w", timeout, err)
 		}
 		select {

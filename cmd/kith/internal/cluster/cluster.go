@@ -32,10 +32,10 @@ import (
 
 // Names and label of the agents' objects in the manifests. Helm can install them in any namespace, with the same label.
 const (
-	usualNamespace = "kith-system"
-	DaemonSet      = "kith"
-	AgentContainer = "agent"
-	agentsLabel    = "app.kubernetes.io/name=kith"
+	defaultNamespace = "kith-system"
+	DaemonSet        = "kith"
+	AgentContainer   = "agent"
+	agentsLabel      = "app.kubernetes.io/name=kith"
 )
 
 // ErrNotInstalled is returned by Locate if Kith is not installed in the cluster.
@@ -74,7 +74,7 @@ func New(config *rest.Config, timeout time.Duration) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Client{config: config, API: typed, dynamic: untyped, metadata: partial, Timeout: timeout, Namespace: usualNamespace}, nil
+	return &Client{config: config, API: typed, dynamic: untyped, metadata: partial, Timeout: timeout, Namespace: defaultNamespace}, nil
 }
 
 // WithTimeout is like context.WithTimeout, except that a timeout of 0 means no limit.
@@ -104,11 +104,11 @@ func (k *Client) Agents(ctx context.Context) ([]Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the agents: %w", err)
 	}
-	nodes, err := k.nodes(ctx, set)
+	nodes, err := k.nodeNetworkErrors(ctx, set)
 	if err != nil {
 		return nil, err
 	}
-	agents := match(slices.Collect(maps.Keys(nodes)), pods)
+	agents := matchAgents(slices.Collect(maps.Keys(nodes)), pods)
 	for i, a := range agents {
 		agents[i].NetworkError = nodes[a.Node]
 	}
@@ -122,7 +122,7 @@ func (k *Client) AgentOn(ctx context.Context, set *appsv1.DaemonSet, node string
 		LabelSelector: metav1.FormatLabelSelector(set.Spec.Selector), FieldSelector: fields.OneTermEqualSelector("spec.nodeName", node).String(),
 	}
 	err := EachItem(ctx, k.API.CoreV1().Pods(k.Namespace).List, selectors, func(p *corev1.Pod) error {
-		if p.Spec.NodeName == node && better(p, a.Pod) {
+		if p.Spec.NodeName == node && preferPod(p, a.Pod) {
 			a.Pod = p
 		}
 		return nil
@@ -165,7 +165,7 @@ func (k *Client) Locate(ctx context.Context) (*appsv1.DaemonSet, error) {
 
 // nodeNetworkErrors maps the name of each node that the DaemonSet selects to the kubelet's network plugin error, or to
 // "" if there is none. It returns a nil map if the user may not list nodes.
-func (k *Client) nodes(ctx context.Context, set *appsv1.DaemonSet) (map[string]string, error) {
+func (k *Client) nodeNetworkErrors(ctx context.Context, set *appsv1.DaemonSet) (map[string]string, error) {
 	selector := metav1.FormatLabelSelector(&metav1.LabelSelector{MatchLabels: set.Spec.Template.Spec.NodeSelector})
 	if len(set.Spec.Template.Spec.NodeSelector) == 0 {
 		selector = ""
@@ -192,14 +192,14 @@ func networkError(n *corev1.Node) string {
 
 // matchAgents pairs each node with its agent pod, sorted by node name. If a node has several pods, it picks the newest
 // one that is not being deleted.
-func match(nodes []string, pods []corev1.Pod) []Agent {
+func matchAgents(nodes []string, pods []corev1.Pod) []Agent {
 	byNode := map[string]*corev1.Pod{}
 	for _, name := range nodes {
 		byNode[name] = nil
 	}
 	for i := range pods {
 		pod := &pods[i]
-		if node := pod.Spec.NodeName; node != "" && better(pod, byNode[node]) {
+		if node := pod.Spec.NodeName; node != "" && preferPod(pod, byNode[node]) {
 			byNode[node] = pod
 		}
 	}
@@ -210,7 +210,7 @@ func match(nodes []string, pods []corev1.Pod) []Agent {
 	return agents
 }
 
-func better(pod, than *corev1.Pod) bool {
+func preferPod(pod, than *corev1.Pod) bool {
 	if than == nil {
 		return true
 	}
@@ -221,27 +221,27 @@ func better(pod, than *corev1.Pod) bool {
 }
 
 // RunOnAgent runs the kith CLI with args in an agent's container, and decodes its JSON output into response.
-func (k *Client) RunOnAgent(ctx context.Context, a Agent, answer any, args ...string) error {
-	if reason := k.absent(a); reason != "" {
+func (k *Client) RunOnAgent(ctx context.Context, a Agent, response any, args ...string) error {
+	if reason := k.unavailableReason(a); reason != "" {
 		return errors.New(reason)
 	}
 	ctx, cancel := WithTimeout(ctx, k.Timeout)
 	defer cancel()
 	out, err := k.Exec(ctx, a.Pod.Name, append([]string{"/kith"}, args...))
-	unread := json.Unmarshal(out, answer)
+	decodeErr := json.Unmarshal(out, response)
 	switch {
-	case unread == nil:
+	case decodeErr == nil:
 		return nil // valid JSON counts as success, regardless of the exit code
 	case ctx.Err() != nil, errors.Is(err, os.ErrDeadlineExceeded): // the context's or the connection's deadline
 		err = fmt.Errorf("timed out after %s", k.Timeout)
 	case err == nil:
-		err = fmt.Errorf("decode the response: %w", unread)
+		err = fmt.Errorf("decode the response: %w", decodeErr)
 	}
 	return fmt.Errorf("exec in pod %s: %w", a.Pod.Name, err)
 }
 
 // unavailableReason explains why the node's agent cannot be queried. It returns "" if the agent's container is running.
-func (k *Client) absent(a Agent) string {
+func (k *Client) unavailableReason(a Agent) string {
 	if a.Pod == nil {
 		return fmt.Sprintf("there is no pod of DaemonSet %s/%s on this node", k.Namespace, DaemonSet)
 	}
@@ -271,13 +271,13 @@ func NotRunningReason(pod *corev1.Pod) string {
 // Exec runs a command in an agent's container and returns its output.
 func (k *Client) Exec(ctx context.Context, pod string, command []string) ([]byte, error) {
 	var stdout bytes.Buffer
-	err := k.stream(ctx, pod, command, nil, &stdout)
+	err := k.streamInAgent(ctx, pod, command, nil, &stdout)
 	return stdout.Bytes(), err
 }
 
 // streamInAgent runs a command in an agent's container. If the command fails, the error is the first line of its
 // stderr.
-func (k *Client) stream(ctx context.Context, pod string, command []string, stdin io.Reader, stdout io.Writer) error {
+func (k *Client) streamInAgent(ctx context.Context, pod string, command []string, stdin io.Reader, stdout io.Writer) error {
 	return k.StreamIn(ctx, ContainerKey{k.Namespace, pod, AgentContainer}, command, stdin, stdout)
 }
 

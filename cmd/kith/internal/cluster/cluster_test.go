@@ -10,7 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-func pod(name, node string, created int64, state corev1.ContainerState) corev1.Pod {
+func agentPod(name, node string, created int64, state corev1.ContainerState) corev1.Pod {
 	p := corev1.Pod{}
 	p.Name, p.Spec.NodeName, p.CreationTimestamp = name, node, metav1.Unix(created, 0)
 	p.Status.Phase = corev1.PodRunning
@@ -18,15 +18,15 @@ func pod(name, node string, created int64, state corev1.ContainerState) corev1.P
 	return p
 }
 
-var running = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
+var runningState = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
 
-func TestMatch(t *testing.T) {
-	leaving := pod("leaving", "n2", 9, running)
+func TestMatchAgentsPicksNewestLivePod(t *testing.T) {
+	leaving := agentPod("leaving", "n2", 9, runningState)
 	leaving.DeletionTimestamp = new(metav1.Now())
-	pods := []corev1.Pod{pod("old", "n1", 1, running), pod("new", "n1", 2, running), leaving, pod("b", "n2", 1, running),
-		pod("elsewhere", "n4", 1, running), pod("pending", "", 1, running)}
+	pods := []corev1.Pod{agentPod("old", "n1", 1, runningState), agentPod("new", "n1", 2, runningState), leaving, agentPod("b", "n2", 1, runningState),
+		agentPod("elsewhere", "n4", 1, runningState), agentPod("pending", "", 1, runningState)}
 	var got []string
-	for _, a := range match([]string{"n3", "n2", "n1"}, pods) {
+	for _, a := range matchAgents([]string{"n3", "n2", "n1"}, pods) {
 		name := "none"
 		if a.Pod != nil {
 			name = a.Pod.Name
@@ -38,23 +38,23 @@ func TestMatch(t *testing.T) {
 	}
 }
 
-func TestWhyNotRunning(t *testing.T) {
+func TestNotRunningReasonDescribesContainerState(t *testing.T) {
 	waiting := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "ImagePullBackOff"}}
-	behind := pod("p", "n", 1, corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "PodInitializing"}})
-	behind.Status.Phase = corev1.PodPending
-	broken := behind
+	initializing := agentPod("p", "n", 1, corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "PodInitializing"}})
+	initializing.Status.Phase = corev1.PodPending
+	broken := initializing
 	broken.Status.InitContainerStatuses = []corev1.ContainerStatus{{Name: "install-cni", State: waiting}}
-	ended := pod("p", "n", 1, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 3}})
-	for want, p := range map[string]corev1.Pod{"": pod("p", "n", 1, running),
-		"container agent is waiting: ImagePullBackOff": pod("p", "n", 1, waiting), "is Pending": behind,
-		"container install-cni is waiting: ImagePullBackOff": broken, "container agent exited with code 3": ended} {
+	exited := agentPod("p", "n", 1, corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{ExitCode: 3}})
+	for want, p := range map[string]corev1.Pod{"": agentPod("p", "n", 1, runningState),
+		"container agent is waiting: ImagePullBackOff": agentPod("p", "n", 1, waiting), "is Pending": initializing,
+		"container install-cni is waiting: ImagePullBackOff": broken, "container agent exited with code 3": exited} {
 		if got := NotRunningReason(&p); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
 
-func TestAskStopsAtTheTimeLimit(t *testing.T) {
+func TestAgentStatusWithoutPodReportsError(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	k := &Client{Timeout: time.Second}

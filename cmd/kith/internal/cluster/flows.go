@@ -18,37 +18,37 @@ import (
 // AllRecords queries the agents in parallel and returns their flow records in time order. failed[i] is the error of
 // agents[i], or nil if it responded.
 func (k *Client) AllRecords(ctx context.Context, agents []Agent, q flow.Query) (all []flow.Record, failed []error) {
-	answers, failed := make([][]flow.Record, len(agents)), make([]error, len(agents))
+	perAgent, failed := make([][]flow.Record, len(agents)), make([]error, len(agents))
 	var group errgroup.Group
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
 		group.Go(func() error {
 			failed[i] = k.Records(ctx, a, q, func(r flow.Record) error {
-				answers[i] = append(answers[i], r)
+				perAgent[i] = append(perAgent[i], r)
 				return nil
 			})
 			return nil
 		})
 	}
 	_ = group.Wait() // the goroutines always return nil
-	all = slices.DeleteFunc(slices.Concat(answers...), func(r flow.Record) bool { return repeats(r, agents, failed) })
+	all = slices.DeleteFunc(slices.Concat(perAgent...), func(r flow.Record) bool { return isDuplicate(r, agents, failed) })
 	flow.Sort(all)
 	return all, failed
 }
 
 // isDuplicate reports whether r is a copy that one node received from another, and the originating node was also
 // queried without error. The originating node's own record is then shown instead.
-func repeats(r flow.Record, asked []Agent, failed []error) bool {
-	i := slices.IndexFunc(asked, func(a Agent) bool { return a.Node == r.Node })
+func isDuplicate(r flow.Record, queried []Agent, failed []error) bool {
+	i := slices.IndexFunc(queried, func(a Agent) bool { return a.Node == r.Node })
 	return r.Heard && i >= 0 && (i >= len(failed) || failed[i] == nil)
 }
 
 const (
 	// reorderDelay is how long a record is buffered so that earlier records from other nodes can be printed first.
-	patience = time.Second
+	reorderDelay = time.Second
 	// flushInterval is how often buffered records are delivered. RetryInterval is the delay before reconnecting to an
 	// agent.
-	lookEvery     = patience / 4
+	flushInterval = reorderDelay / 4
 	RetryInterval = 5 * time.Second
 )
 
@@ -61,29 +61,29 @@ type Follower struct {
 
 // Follow streams the agents' flow records to follower until ctx is done or follower.Take fails. While Take blocks,
 // records queue up in the agents, which count those that do not fit.
-func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, by Follower) error {
+func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, follower Follower) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	came, said := make(chan flow.Record), make(chan string)
+	records, warnings := make(chan flow.Record), make(chan string)
 	for _, a := range agents {
-		go k.followNode(ctx, a, q, came, said)
+		go k.followNode(ctx, a, q, records, warnings)
 	}
-	var m merger
-	look := time.NewTicker(lookEvery)
-	defer look.Stop()
+	var m reorderBuffer
+	flush := time.NewTicker(flushInterval)
+	defer flush.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case text := <-said:
-			by.Warn(text)
-		case r := <-came:
-			if !repeats(r, agents, nil) {
-				m.take(r, time.Now())
+		case text := <-warnings:
+			follower.Warn(text)
+		case r := <-records:
+			if !isDuplicate(r, agents, nil) {
+				m.add(r, time.Now())
 			}
-		case now := <-look.C:
-			for _, r := range m.ready(now) {
-				if err := by.Take(r); err != nil {
+		case now := <-flush.C:
+			for _, r := range m.popReady(now) {
+				if err := follower.Take(r); err != nil {
 					return err
 				}
 			}
@@ -93,13 +93,13 @@ func (k *Client) Follow(ctx context.Context, agents []Agent, q flow.Query, by Fo
 
 // followNode sends one node's flow records to the records channel. When the stream ends, it looks up the node's agent
 // pod again, because it may have been replaced, and reconnects.
-func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, came chan<- flow.Record, said chan<- string) {
+func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, records chan<- flow.Record, warnings chan<- string) {
 	last := time.Now()
-	for before := ""; ; {
+	for lastWarning := ""; ; {
 		err := k.Records(ctx, a, q, func(r flow.Record) error {
 			last = r.Time
 			select {
-			case came <- r:
+			case records <- r:
 				return nil
 			case <-ctx.Done():
 				return ctx.Err()
@@ -109,13 +109,13 @@ func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, came cha
 		if err == nil {
 			text = fmt.Sprintf("%s closed the flow stream, reconnecting: if its agent restarted, earlier records are lost", a.Node)
 		}
-		if text != before {
+		if text != lastWarning {
 			select {
-			case said <- text:
+			case warnings <- text:
 			case <-ctx.Done():
 			}
 		}
-		before = text
+		lastWarning = text
 		select {
 		case <-ctx.Done():
 			return
@@ -133,7 +133,7 @@ func (k *Client) followNode(ctx context.Context, a Agent, q flow.Query, came cha
 // Records queries one agent and calls do for each flow record, until the stream ends or the agent's heartbeat times
 // out.
 func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flow.Record) error) error {
-	if reason := k.absent(a); reason != "" {
+	if reason := k.unavailableReason(a); reason != "" {
 		return errors.New(reason)
 	}
 	text, err := json.Marshal(q)
@@ -143,12 +143,12 @@ func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	from, to := io.Pipe()
-	held, release := io.Pipe() // the remote command exits when its standard input is closed
-	defer func() { _ = release.Close() }()
-	w := newWatched(to, k.Timeout, cancel)
+	stdin, stdinWriter := io.Pipe() // the remote command exits when its standard input is closed
+	defer func() { _ = stdinWriter.Close() }()
+	w := newIdleWatchdog(to, k.Timeout, cancel)
 	go func() {
 		defer w.stop()
-		err := k.stream(ctx, a.Pod.Name, []string{"/kith", "flows", "--asked", string(text)}, held, w)
+		err := k.streamInAgent(ctx, a.Pod.Name, []string{"/kith", "flows", "--asked", string(text)}, stdin, w)
 		if cause := context.Cause(ctx); cause != nil {
 			err = cause
 		}
@@ -164,7 +164,7 @@ func (k *Client) Records(ctx context.Context, a Agent, q flow.Query, do func(flo
 
 // idleWatchdog is a Writer that cancels a context if nothing is written for too long. Time spent inside Write does not
 // count, because then the local reader is the slow side.
-type watched struct {
+type idleWatchdog struct {
 	io.Writer
 	timer *time.Timer
 	limit time.Duration
@@ -172,15 +172,15 @@ type watched struct {
 
 // newIdleWatchdog returns a watchdog that calls cancel after limit plus one heartbeat interval without a write. A limit
 // of 0 disables it.
-func newWatched(w io.Writer, limit time.Duration, cancel context.CancelCauseFunc) watched {
+func newIdleWatchdog(w io.Writer, limit time.Duration, cancel context.CancelCauseFunc) idleWatchdog {
 	if limit == 0 {
-		return watched{Writer: w}
+		return idleWatchdog{Writer: w}
 	}
 	limit += Heartbeat
-	return watched{w, time.AfterFunc(limit, func() { cancel(fmt.Errorf("timed out after %s", limit)) }), limit}
+	return idleWatchdog{w, time.AfterFunc(limit, func() { cancel(fmt.Errorf("timed out after %s", limit)) }), limit}
 }
 
-func (w watched) Write(b []byte) (int, error) {
+func (w idleWatchdog) Write(b []byte) (int, error) {
 	w.stop()
 	n, err := w.Writer.Write(b)
 	if w.timer != nil {
@@ -189,33 +189,35 @@ func (w watched) Write(b []byte) (int, error) {
 	return n, err
 }
 
-func (w watched) stop() {
+func (w idleWatchdog) stop() {
 	if w.timer != nil {
 		w.timer.Stop()
 	}
 }
 
 // reorderBuffer merges the flow records of several nodes into time order.
-type merger struct{ waiting []arrival }
+type reorderBuffer struct{ buffered []bufferedRecord }
 
-type arrival struct {
+type bufferedRecord struct {
 	flow.Record
-	came time.Time
+	receivedAt time.Time
 }
 
-func (m *merger) take(r flow.Record, now time.Time) { m.waiting = append(m.waiting, arrival{r, now}) }
+func (m *reorderBuffer) add(r flow.Record, now time.Time) {
+	m.buffered = append(m.buffered, bufferedRecord{r, now})
+}
 
 // popReady removes and returns, in time order, the records that have been buffered for reorderDelay and all records
 // with an earlier or equal timestamp.
-func (m *merger) ready(now time.Time) []flow.Record {
+func (m *reorderBuffer) popReady(now time.Time) []flow.Record {
 	var until time.Time
-	for _, a := range m.waiting {
-		if now.Sub(a.came) >= patience && a.Time.After(until) {
+	for _, a := range m.buffered {
+		if now.Sub(a.receivedAt) >= reorderDelay && a.Time.After(until) {
 			until = a.Time
 		}
 	}
 	var out []flow.Record
-	m.waiting = slices.DeleteFunc(m.waiting, func(a arrival) bool {
+	m.buffered = slices.DeleteFunc(m.buffered, func(a bufferedRecord) bool {
 		if a.Time.After(until) {
 			return false
 		}

@@ -33,16 +33,16 @@ func (s Snapshot) Manifests() io.Reader {
 // NetworkPolicies of those namespaces, and Unchecked describes what is missing.
 func (k *Client) Snapshot(ctx context.Context, fallback ...string) (Snapshot, error) {
 	var s Snapshot
-	err := k.read(ctx, &s, fallback)
+	err := k.readSnapshot(ctx, &s, fallback)
 	return s, err
 }
 
 // SnapshotWithServices is like Snapshot, and also reads Services, EndpointSlices and ServiceCIDRs.
 func (k *Client) SnapshotWithServices(ctx context.Context, fallback ...string) (Snapshot, error) {
 	var s Snapshot
-	err := k.read(ctx, &s, fallback,
-		part{Services, &s.Services, "Services in other namespaces", k.listIn},
-		part{EndpointSlices, &s.EndpointSlices, "EndpointSlices in other namespaces", k.listIn})
+	err := k.readSnapshot(ctx, &s, fallback,
+		snapshotList{Services, &s.Services, "Services in other namespaces", k.listInNamespaces},
+		snapshotList{EndpointSlices, &s.EndpointSlices, "EndpointSlices in other namespaces", k.listInNamespaces})
 	if err == nil {
 		s.ServiceCIDRs, _ = k.List(ctx, ServiceCIDRs) // optional: older API servers have none
 	}
@@ -50,20 +50,20 @@ func (k *Client) SnapshotWithServices(ctx context.Context, fallback ...string) (
 }
 
 // snapshotList describes how to read one resource into a Snapshot.
-type part struct {
+type snapshotList struct {
 	resource Resource
-	into     *[]byte
+	dest     *[]byte
 	// unchecked describes what remains unknown if the cluster-wide list is forbidden. listFallback, if not nil, then
 	// reads the objects of the fallback namespaces.
-	unchecked string
-	narrow    func(context.Context, Resource, []string) ([]byte, error)
+	unchecked    string
+	listFallback func(context.Context, Resource, []string) ([]byte, error)
 }
 
-func (k *Client) read(ctx context.Context, s *Snapshot, fallback []string, more ...part) error {
+func (k *Client) readSnapshot(ctx context.Context, s *Snapshot, fallback []string, more ...snapshotList) error {
 	fallback = slices.Compact(slices.Sorted(slices.Values(fallback)))
-	parts := append([]part{
-		{Pods, &s.Pods, "pods in other namespaces, whose IPs are treated as external", k.listIn},
-		{NetworkPolicies, &s.NetworkPolicies, "NetworkPolicies in other namespaces", k.listIn},
+	parts := append([]snapshotList{
+		{Pods, &s.Pods, "pods in other namespaces, whose IPs are treated as external", k.listInNamespaces},
+		{NetworkPolicies, &s.NetworkPolicies, "NetworkPolicies in other namespaces", k.listInNamespaces},
 		{Namespaces, &s.Namespaces, "labels of other namespaces", k.getNamespaces},
 		{Nodes, &s.Nodes, "node IPs, labels and conditions", nil},
 	}, more...)
@@ -72,19 +72,19 @@ func (k *Client) read(ctx context.Context, s *Snapshot, fallback []string, more 
 		return err
 	}
 	if served {
-		parts = slices.Insert(parts, 0, part{r, &s.ClusterNetworkPolicies, "ClusterNetworkPolicies, which can override any verdict", nil})
+		parts = slices.Insert(parts, 0, snapshotList{r, &s.ClusterNetworkPolicies, "ClusterNetworkPolicies, which can override any verdict", nil})
 	}
 	notes, errs := make([]string, len(parts)), make([]error, len(parts))
 	var group sync.WaitGroup
 	for i, p := range parts {
 		group.Go(func() {
-			*p.into, errs[i] = k.List(ctx, p.resource)
+			*p.dest, errs[i] = k.List(ctx, p.resource)
 			if !apierrors.IsForbidden(errs[i]) || len(fallback) == 0 {
 				return
 			}
 			notes[i], errs[i] = fmt.Sprintf("%s (%v)", p.unchecked, errs[i]), nil
-			if p.narrow != nil {
-				*p.into, errs[i] = p.narrow(ctx, p.resource, fallback)
+			if p.listFallback != nil {
+				*p.dest, errs[i] = p.listFallback(ctx, p.resource, fallback)
 			}
 		})
 	}
@@ -98,7 +98,7 @@ func (k *Client) read(ctx context.Context, s *Snapshot, fallback []string, more 
 	return errors.Join(errs...) // report all missing permissions at once
 }
 
-func (k *Client) listIn(ctx context.Context, r Resource, namespaces []string) ([]byte, error) {
+func (k *Client) listInNamespaces(ctx context.Context, r Resource, namespaces []string) ([]byte, error) {
 	var all []Resource
 	for _, namespace := range namespaces {
 		all = append(all, r.In(namespace))

@@ -13,7 +13,7 @@ import (
 
 // newRestrictedClient returns a client of a fake API server that allows reading only the namespace shop. Each list has
 // two pages.
-func restricted(t *testing.T) *Client {
+func newRestrictedClient(t *testing.T) *Client {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
@@ -46,7 +46,7 @@ func restricted(t *testing.T) *Client {
 }
 
 func TestSnapshotFallsBackToNamespaces(t *testing.T) {
-	s, err := restricted(t).Snapshot(t.Context(), "shop", "shop")
+	s, err := newRestrictedClient(t).Snapshot(t.Context(), "shop", "shop")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,7 +62,7 @@ func TestSnapshotFallsBackToNamespaces(t *testing.T) {
 
 func TestSnapshotNamesMissingPermissions(t *testing.T) {
 	for fallback, want := range map[string]string{"": "list nodes at the cluster scope", "shop den": "list pods in namespace den"} {
-		if _, err := restricted(t).Snapshot(t.Context(), strings.Fields(fallback)...); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := newRestrictedClient(t).Snapshot(t.Context(), strings.Fields(fallback)...); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("fallback %q: got %v, want %q", fallback, err, want)
 		}
 	}

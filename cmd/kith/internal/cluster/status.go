@@ -54,18 +54,20 @@ func (k *Client) Reports(ctx context.Context, detail Detail, only ...string) ([]
 		}
 	}
 	agents = slices.DeleteFunc(agents, func(a Agent) bool { return len(only) > 0 && !slices.Contains(only, a.Node) })
-	return collect(ctx, k, agents, detail), nil
+	return collectReports(ctx, k, agents, detail), nil
 }
 
 // AgentStatus runs `kith status --local` in the agent's container.
-func (k *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus { return query(ctx, k, a, Full) }
+func (k *Client) AgentStatus(ctx context.Context, a Agent) NodeStatus {
+	return queryAgent(ctx, k, a, Full)
+}
 
 // agentRunner runs the kith CLI in an agent's container. Client implements it.
-type runner interface {
+type agentRunner interface {
 	RunOnAgent(ctx context.Context, a Agent, response any, args ...string) error
 }
 
-func collect(ctx context.Context, r runner, agents []Agent, detail Detail) []NodeStatus {
+func collectReports(ctx context.Context, r agentRunner, agents []Agent, detail Detail) []NodeStatus {
 	if detail == Automatic && len(agents) > MaxFullReports {
 		detail = Summarized
 	}
@@ -73,13 +75,13 @@ func collect(ctx context.Context, r runner, agents []Agent, detail Detail) []Nod
 	var group errgroup.Group
 	group.SetLimit(Concurrency)
 	for i, a := range agents {
-		group.Go(func() error { nodes[i] = query(ctx, r, a, detail); return nil })
+		group.Go(func() error { nodes[i] = queryAgent(ctx, r, a, detail); return nil })
 	}
 	_ = group.Wait() // failures are in the results
 	return nodes
 }
 
-func query(ctx context.Context, r runner, a Agent, detail Detail) NodeStatus {
+func queryAgent(ctx context.Context, r agentRunner, a Agent, detail Detail) NodeStatus {
 	n, report := NodeStatus{Node: a.Node, NetworkError: a.NetworkError}, agentapi.Report{}
 	if a.Pod != nil {
 		n.Pod = a.Pod.Name

@@ -19,15 +19,15 @@ import (
 )
 
 // fakeAgents is an agentRunner that returns the status reports of a healthy mesh, and counts the bytes that it sends.
-type fleet struct {
-	agents  []Agent
-	report  agentapi.Report
-	refusal string // if set, the error that --summary causes, as in an older release
-	bytes   atomic.Int64
+type fakeAgents struct {
+	agents       []Agent
+	report       agentapi.Report
+	summaryError string // if set, the error that --summary causes, as in an older release
+	bytesSent    atomic.Int64
 }
 
-func newFleet(size int) *fleet {
-	f := &fleet{report: agentapi.Report{Ready: true, Device: agentapi.Device{MTU: 1420}}}
+func newFakeAgents(size int) *fakeAgents {
+	f := &fakeAgents{report: agentapi.Report{Ready: true, Device: agentapi.Device{MTU: 1420}}}
 	for i := range size {
 		name, ip := fmt.Sprintf("worker-%04d", i), netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 0})
 		f.agents = append(f.agents, Agent{Node: name})
@@ -42,27 +42,27 @@ func newFleet(size int) *fleet {
 	return f
 }
 
-func (f *fleet) RunOnAgent(_ context.Context, a Agent, response any, args ...string) error {
+func (f *fakeAgents) RunOnAgent(_ context.Context, a Agent, response any, args ...string) error {
 	r := f.report
 	r.Node = a.Node
 	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p agentapi.Peer) bool { return p.Node == a.Node })
 	r.Ways = slices.DeleteFunc(slices.Clone(r.Ways), func(w agentapi.Way) bool { return w.Node == a.Node })
 	if slices.Contains(args, "--summary") {
-		if f.refusal != "" {
-			return errors.New(f.refusal)
+		if f.summaryError != "" {
+			return errors.New(f.summaryError)
 		}
 		r = r.Summarize()
 	}
 	text, err := json.MarshalIndent(r, "", "  ")
-	f.bytes.Add(int64(len(text)))
+	f.bytesSent.Add(int64(len(text)))
 	return errors.Join(err, json.Unmarshal(text, response))
 }
 
 func TestStatusTransferIsLinear(t *testing.T) {
 	perNode := func(size int) int64 {
-		f := newFleet(size)
-		collect(t.Context(), f, f.agents, Automatic)
-		return f.bytes.Load() / int64(size)
+		f := newFakeAgents(size)
+		collectReports(t.Context(), f, f.agents, Automatic)
+		return f.bytesSent.Load() / int64(size)
 	}
 	if small, large := perNode(MaxFullReports+1), perNode(400); large > small+10 {
 		t.Errorf("%d bytes per node with %d nodes, and %d with 400", small, MaxFullReports+1, large)
@@ -71,29 +71,29 @@ func TestStatusTransferIsLinear(t *testing.T) {
 
 func TestSmallClustersKeepFullReports(t *testing.T) {
 	for size, detail := range map[int]Detail{MaxFullReports: Automatic, MaxFullReports + 1: Full} {
-		f := newFleet(size)
-		if r := collect(t.Context(), f, f.agents, detail)[0].Report; r.Summary != nil || len(r.Peers) != size-1 {
+		f := newFakeAgents(size)
+		if r := collectReports(t.Context(), f, f.agents, detail)[0].Report; r.Summary != nil || len(r.Peers) != size-1 {
 			t.Errorf("%d nodes: %d peers, summary %v", size, len(r.Peers), r.Summary)
 		}
 	}
 }
 
-func TestSummariesOfOlderAgents(t *testing.T) {
-	f := newFleet(3)
-	want := collect(t.Context(), f, f.agents, Summarized)
-	for _, f.refusal = range []string{"kith status: unknown flag: --summary", "flag provided but not defined: -summary"} {
-		got := collect(t.Context(), f, f.agents, Summarized)
-		if diff := cmp.Diff(encoded(t, want), encoded(t, got)); diff != "" {
-			t.Errorf("%s: %s", f.refusal, diff)
+func TestSummaryFallsBackToFullReportForOlderAgents(t *testing.T) {
+	f := newFakeAgents(3)
+	want := collectReports(t.Context(), f, f.agents, Summarized)
+	for _, f.summaryError = range []string{"kith status: unknown flag: --summary", "flag provided but not defined: -summary"} {
+		got := collectReports(t.Context(), f, f.agents, Summarized)
+		if diff := cmp.Diff(mustMarshal(t, want), mustMarshal(t, got)); diff != "" {
+			t.Errorf("%s: %s", f.summaryError, diff)
 		}
 	}
-	f.refusal = "timed out after 10s"
-	if n := collect(t.Context(), f, f.agents, Summarized)[0]; n.Error != f.refusal {
+	f.summaryError = "timed out after 10s"
+	if n := collectReports(t.Context(), f, f.agents, Summarized)[0]; n.Error != f.summaryError {
 		t.Errorf("a timeout was retried: %+v", n)
 	}
 }
 
-func encoded(t *testing.T, v any) string {
+func mustMarshal(t *testing.T, v any) string {
 	t.Helper()
 	text, err := json.Marshal(v)
 	if err != nil {
@@ -115,11 +115,11 @@ func BenchmarkStatus(b *testing.B) {
 		for detail, name := range []string{Full: "full", Summarized: "summary"} {
 			b.Run(fmt.Sprintf("%s/nodes=%d", name, size), func(b *testing.B) {
 				for b.Loop() {
-					f := newFleet(size)
+					f := newFakeAgents(size)
 					before := heap()
-					nodes := collect(b.Context(), f, f.agents, Detail(detail))
+					nodes := collectReports(b.Context(), f, f.agents, Detail(detail))
 					b.ReportMetric((heap()-before)/1e6, "heap_MB")
-					b.ReportMetric(float64(f.bytes.Load())/1e6, "transferred_MB")
+					b.ReportMetric(float64(f.bytesSent.Load())/1e6, "transferred_MB")
 					runtime.KeepAlive(nodes)
 				}
 				b.ReportMetric(0, "ns/op")
