@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// mostFailures is how many ways that fail the table shows of a check; -o json has all.
+// maxFailuresShown is the number of failed connections that the table lists per check. -o json lists all of them.
 const mostFailures = 4
 
 func outcomeSign(o connectivity.Outcome) string {
@@ -26,7 +26,7 @@ func outcomeSign(o connectivity.Outcome) string {
 	return " "
 }
 
-// PrintResult prints a check's line, and below it what is wrong.
+// PrintResult prints the summary line of a check, followed by its failures, their cause and the suggested next step.
 func PrintResult(w io.Writer, r connectivity.Result) {
 	says := r.Says
 	if r.Outcome == connectivity.NotRun {
@@ -59,7 +59,7 @@ func failureLine(f connectivity.Failure) string {
 	return line + ": " + f.Seen
 }
 
-// WriteReport writes the report; for a table, only the summary line.
+// WriteReport writes the report as JSON or JUnit XML. For the table format, it writes only the summary line.
 func WriteReport(w io.Writer, output output.Format, r connectivity.Report) error {
 	switch output {
 	case "json":
@@ -72,7 +72,7 @@ func WriteReport(w io.Writer, output output.Format, r connectivity.Report) error
 	return err
 }
 
-// What JUnit's readers in CI expect.
+// Elements of the JUnit XML format that CI systems read.
 type (
 	junitSuite struct {
 		XMLName  xml.Name    `xml:"testsuite"`

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// found is a test that found something of every kind.
+// sampleReport returns a report with a result of every outcome.
 func found() connectivity.Report {
 	ways := make([]connectivity.Failure, 0, 6)
 	for _, to := range []string{"n2", "n3", "n4", "n5", "n6", "n7"} {
@@ -27,7 +27,7 @@ func found() connectivity.Report {
 	}}
 }
 
-// TestShowTest: what a person, a program and a CI server read.
+// TestReportFormatsMatchGolden checks the table, JSON and JUnit output.
 func TestShowTest(t *testing.T) {
 	for _, form := range []string{"table", "json", "junit"} {
 		var out strings.Builder

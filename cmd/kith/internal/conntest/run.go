@@ -36,7 +36,8 @@ func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connec
 	}, o)
 }
 
-// runAndRemove tests, and removes what it has made, whatever happens. The signal that ended the test does not end that; the next one does.
+// runAndCleanUp runs the checks and always deletes the test namespace afterward. A signal that interrupts the checks
+// does not interrupt the cleanup, but a second signal does.
 func runAndRemove(ctx context.Context, cluster connectivity.Cluster, o connectivity.Options) (report connectivity.Report, err error) {
 	test, err := connectivity.Prepare(ctx, cluster, o)
 	if test != nil {
@@ -45,7 +46,7 @@ func runAndRemove(ctx context.Context, cluster connectivity.Cluster, o connectiv
 			ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM)
 			defer stop()
 			if left := test.Remove(ctx); left != nil {
-				o.Say(left.Error()) // which is no reason to keep the results
+				o.Say(left.Error()) // a failed cleanup must not suppress the results
 			}
 		}()
 	}
@@ -58,7 +59,8 @@ func runAndRemove(ctx context.Context, cluster connectivity.Cluster, o connectiv
 	return report, err
 }
 
-// testOptions reads from the agents' DaemonSet which image there is on each node.
+// completeOptions sets the test pods' image and pull secrets to those of the agents' DaemonSet, because that image is
+// present on every node. The external target defaults to the API server.
 func testOptions(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
 	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
 	defer cancel()
@@ -85,7 +87,7 @@ func agentImage(set *appsv1.DaemonSet) string {
 	return ""
 }
 
-// apiServers are the addresses at which the API server says that it is.
+// apiServers returns at most one address of the API server, taken from the EndpointSlice default/kubernetes.
 func apiServers(ctx context.Context, k *cluster.Client) ([]string, error) {
 	slice, err := k.API.DiscoveryV1().EndpointSlices("default").Get(ctx, "kubernetes", metav1.GetOptions{})
 	if err != nil {
