@@ -12,9 +12,9 @@ import (
 )
 
 // maxFailuresShown is the number of failed connections that the table lists per check. -o json lists all of them.
-const mostFailures = 4
+const maxFailuresShown = 4
 
-func outcomeSign(o connectivity.Outcome) string {
+func outcomeSymbol(o connectivity.Outcome) string {
 	switch o {
 	case connectivity.Passed:
 		return "✓"
@@ -28,13 +28,13 @@ func outcomeSign(o connectivity.Outcome) string {
 
 // PrintResult prints the summary line of a check, followed by its failures, their cause and the suggested next step.
 func PrintResult(w io.Writer, r connectivity.Result) {
-	says := r.Says
+	summary := r.Says
 	if r.Outcome == connectivity.NotRun {
-		says = "NOT RUN: " + says
+		summary = "NOT RUN: " + summary
 	}
-	fmt.Fprintf(w, "%s %s%s  %s\n", outcomeSign(r.Outcome), r.Title, strings.Repeat(" ", max(0, 42-len([]rune(r.Title)))), says)
+	fmt.Fprintf(w, "%s %s%s  %s\n", outcomeSymbol(r.Outcome), r.Title, strings.Repeat(" ", max(0, 42-len([]rune(r.Title)))), summary)
 	for i, f := range r.Failures {
-		if i == mostFailures {
+		if i == maxFailuresShown {
 			fmt.Fprintf(w, "    and %d more, which -o json lists\n", len(r.Failures)-i)
 			break
 		}
@@ -117,9 +117,9 @@ func writeJUnit(w io.Writer, r connectivity.Report) error {
 	if _, err := io.WriteString(w, xml.Header); err != nil {
 		return err
 	}
-	lines := xml.NewEncoder(w)
-	lines.Indent("", "  ")
-	if err := lines.Encode(suite); err != nil {
+	encoder := xml.NewEncoder(w)
+	encoder.Indent("", "  ")
+	if err := encoder.Encode(suite); err != nil {
 		return err
 	}
 	_, err := io.WriteString(w, "\n")

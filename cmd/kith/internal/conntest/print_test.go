@@ -11,14 +11,14 @@ import (
 )
 
 // sampleReport returns a report with a result of every outcome.
-func found() connectivity.Report {
-	ways := make([]connectivity.Failure, 0, 6)
+func sampleReport() connectivity.Report {
+	failures := make([]connectivity.Failure, 0, 6)
 	for _, to := range []string{"n2", "n3", "n4", "n5", "n6", "n7"} {
-		ways = append(ways, connectivity.Failure{From: "n1", To: to, Address: "10.244.1.5:8080", Seen: "timed out after 10s"})
+		failures = append(failures, connectivity.Failure{From: "n1", To: to, Address: "10.244.1.5:8080", Seen: "timed out after 10s"})
 	}
 	return connectivity.Report{Nodes: []string{"n1", "n2"}, Began: time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC), Took: 12345 * time.Millisecond, Results: []connectivity.Result{
 		{Check: "start", Title: "pods start on each node", Outcome: connectivity.Passed, Says: "2 nodes"},
-		{Check: "pods", Title: "pod → pod over TCP", Outcome: connectivity.Failed, Says: "6 of 9 connections failed", Failures: ways,
+		{Check: "pods", Title: "pod → pod over TCP", Outcome: connectivity.Failed, Says: "6 of 9 connections failed", Failures: failures,
 			Because: "n1: ClusterNetworkPolicy closed denies it", Next: "kith status --matrix"},
 		{Check: "outside", Title: "pod → external, 192.0.2.1:443", Outcome: connectivity.Failed, Says: "1 of 2 connections failed",
 			Failures: []connectivity.Failure{{From: "n1", To: "192.0.2.1:443", Address: "192.0.2.1:443", Seen: "connection refused"}}},
@@ -28,15 +28,15 @@ func found() connectivity.Report {
 }
 
 // TestReportFormatsMatchGolden checks the table, JSON and JUnit output.
-func TestShowTest(t *testing.T) {
+func TestReportFormatsMatchGolden(t *testing.T) {
 	for _, form := range []string{"table", "json", "junit"} {
 		var out strings.Builder
 		if form == "table" {
-			for _, r := range found().Results {
+			for _, r := range sampleReport().Results {
 				PrintResult(&out, r)
 			}
 		}
-		if err := WriteReport(&out, output.Format(form), found()); err != nil {
+		if err := WriteReport(&out, output.Format(form), sampleReport()); err != nil {
 			t.Fatal(err)
 		}
 		kithtest.Golden(t, "testdata/"+form+".txt", out.String())

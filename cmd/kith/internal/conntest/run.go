@@ -21,13 +21,13 @@ import (
 
 // Run runs the checks with the agents' image and then removes the test namespace.
 func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Report, error) {
-	o, err := testOptions(ctx, k, o)
+	o, err := completeOptions(ctx, k, o)
 	if err != nil {
 		return connectivity.Report{}, err
 	}
-	return runAndRemove(ctx, connectivity.Cluster{
+	return runAndCleanUp(ctx, connectivity.Cluster{
 		Core: k.API.CoreV1(), Networking: k.API.NetworkingV1(),
-		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return testAgents(ctx, k) },
+		Agents: func(ctx context.Context) ([]connectivity.Agent, error) { return agentReports(ctx, k) },
 		Why:    func(ctx context.Context, from, to string) string { return trace.ExplainFailure(ctx, k, from, to) },
 		Ask: func(ctx context.Context, namespace, pod string, requests io.Reader, replies io.Writer) error {
 			at := cluster.ContainerKey{Namespace: namespace, Pod: pod, Container: connectivity.Container}
@@ -38,15 +38,15 @@ func Run(ctx context.Context, k *cluster.Client, o connectivity.Options) (connec
 
 // runAndCleanUp runs the checks and always deletes the test namespace afterward. A signal that interrupts the checks
 // does not interrupt the cleanup, but a second signal does.
-func runAndRemove(ctx context.Context, cluster connectivity.Cluster, o connectivity.Options) (report connectivity.Report, err error) {
+func runAndCleanUp(ctx context.Context, cluster connectivity.Cluster, o connectivity.Options) (report connectivity.Report, err error) {
 	test, err := connectivity.Prepare(ctx, cluster, o)
 	if test != nil {
 		defer func() {
 			o.Say("deleting the test namespace")
 			ctx, stop := signal.NotifyContext(context.WithoutCancel(ctx), os.Interrupt, syscall.SIGTERM)
 			defer stop()
-			if left := test.Remove(ctx); left != nil {
-				o.Say(left.Error()) // a failed cleanup must not suppress the results
+			if removeErr := test.Remove(ctx); removeErr != nil {
+				o.Say(removeErr.Error()) // a failed cleanup must not suppress the results
 			}
 		}()
 	}
@@ -61,7 +61,7 @@ func runAndRemove(ctx context.Context, cluster connectivity.Cluster, o connectiv
 
 // completeOptions sets the test pods' image and pull secrets to those of the agents' DaemonSet, because that image is
 // present on every node. The external target defaults to the API server.
-func testOptions(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
+func completeOptions(ctx context.Context, k *cluster.Client, o connectivity.Options) (connectivity.Options, error) {
 	limited, cancel := cluster.WithTimeout(ctx, k.Timeout)
 	defer cancel()
 	set, err := k.Locate(limited)
@@ -100,7 +100,7 @@ func apiServers(ctx context.Context, k *cluster.Client) ([]string, error) {
 	return all[:min(1, len(all))], nil
 }
 
-func testAgents(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, error) {
+func agentReports(ctx context.Context, k *cluster.Client) ([]connectivity.Agent, error) {
 	nodes, err := k.Status(ctx)
 	var all []connectivity.Agent
 	for _, n := range nodes {
