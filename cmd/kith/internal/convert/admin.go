@@ -67,7 +67,8 @@ func adminPeers(peer field) (out []policy.Peer) {
 func adminPort(port field) policy.Port {
 	key, f := port.choice("portNumber", "portRange", "namedPort")
 	if key == "namedPort" {
-		return policy.Port{Protocol: identity.TCP, Name: f.text()} // a ClusterNetworkPolicy has only the name
+		// a ClusterNetworkPolicy's named port has no protocol
+		return policy.Port{Protocol: identity.TCP, Name: f.text()}
 	}
 	protocol, first, last := identity.TCP, "port", "port"
 	if key == "portRange" {

@@ -14,8 +14,8 @@ import (
 // kubernetesOrder is the order at which Calico evaluates Kubernetes NetworkPolicies.
 const kubernetesOrder = 1000
 
-// readCalico reads a NetworkPolicy or a GlobalNetworkPolicy. The first matching rule of all policies decides, and traffic of a
-// selected pod that matches none is denied.
+// readCalico reads a NetworkPolicy or a GlobalNetworkPolicy. The first matching rule of all policies decides, and
+// traffic of a selected pod that matches none is denied.
 func readCalico(root field) {
 	s, spec := root.source, root.only("apiVersion", "kind", "metadata", "spec", "status").get("spec").required()
 	forHosts := []string{"doNotTrack", "preDNAT", "applyOnForward"}
@@ -123,7 +123,7 @@ func calicoPeers(f field) (peers []policy.Peer, all bool) {
 		}
 	case len(nets) > 0:
 		return blocks(nets, except), false
-	case len(except) > 0: // the rule applies only to the IP family of its networks
+	case len(except) > 0: // the rule applies only to the IP families that notNets mentions
 		return slices.DeleteFunc(blocks(allNetworks(), except), func(p policy.Peer) bool { return len(p.Block.Except) == 0 }), false
 	default:
 		return nil, true
@@ -134,9 +134,9 @@ func calicoPeers(f field) (peers []policy.Peer, all bool) {
 // calicoLabel matches the labels that only Calico sets.
 var calicoLabel = regexp.MustCompile(`^(projectcalico\.org/|pcns\.|pcsa\.)`)
 
-// calicoPods returns the alternatives that the selector and the namespaceSelector of a field match.
+// calicoPods returns the pod sets whose union is matched by the selector and namespaceSelector in f.
 func calicoPods(f field) (out []pods) {
-	// split separates the terms on the name of the namespace from the others.
+	// split separates the terms that match a namespace's name from the other terms.
 	split := func(terms []term, nameKey string) (name, others []term) {
 		for _, t := range terms {
 			switch {

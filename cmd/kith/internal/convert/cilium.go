@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// readCilium reads a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy. Their deny rules take precedence over all allow rules.
+// readCilium reads a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy. Their deny rules take precedence over all
+// allow rules.
 func (o Options) readCilium(root field) {
 	s, specs := root.source, root.only("apiVersion", "kind", "metadata", "spec", "specs", "status").get("specs").items()
 	if root.get("spec").present() || len(specs) == 0 {
@@ -44,7 +45,8 @@ func (o Options) readCilium(root field) {
 	}
 }
 
-// specialLabel matches the labels that only Cilium sets, and the pod labels that it leaves out of identities by default.
+// specialLabel matches the labels that only Cilium sets, and the pod labels that Cilium excludes from its identities by
+// default.
 var specialLabel = regexp.MustCompile(`:|^(io\.cilium\.|io\.kubernetes|kubernetes\.io|k8s\.io|annotation|etcd_node|pod-template-|controller-(uid|revision-hash))|` +
 	`(beta|statefulset|apps|topology)\.kubernetes\.io|^batch\.kubernetes\.io/(controller-uid|job-completion-index)`)
 
@@ -127,7 +129,8 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 	return nil
 }
 
-// outside returns the parts of networks that are outside the cluster.
+// externalPeers returns peers for the parts of cidrs that are outside except and outside the cluster's pod and node
+// ranges.
 func (o Options) outside(f field, cidrs, except []netip.Prefix) []policy.Peer {
 	if len(o.Pods) == 0 || len(o.Nodes) == 0 {
 		f.unsupported("needs --pod-cidr and --node-cidr, because an ipBlock also matches pods and nodes")
@@ -160,7 +163,7 @@ func (o Options) entity(f field) []policy.Peer {
 			f.report(Narrower, "also denies the pod's own node")
 		}
 		return given(o.Nodes, "--node-cidr")
-	case name == "host" && f.omitted != nil: // a NetworkPolicy always allows it
+	case name == "host" && f.omitted != nil: // a NetworkPolicy always allows traffic with the pod's own node
 		if f.source.namespace == "" && strings.Contains(f.path, "toEntities") {
 			f.report(Narrower, "a cluster-wide default deny also applies to the pod's own node")
 		}

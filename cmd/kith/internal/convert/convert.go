@@ -1,10 +1,12 @@
-// Package convert translates Cilium and Calico policies, AdminNetworkPolicy and BaselineAdminNetworkPolicy into NetworkPolicy and
-// ClusterNetworkPolicy.
+// Package convert translates Cilium and Calico policies, AdminNetworkPolicy and BaselineAdminNetworkPolicy into
+// NetworkPolicy and ClusterNetworkPolicy.
 //
-// Input: the manifests of all policies of a cluster, and its addresses. Output: manifests, and a Report for each policy.
+// Input: the manifests of all policies of a cluster, and its addresses. Output: manifests, and a Report for each
+// policy.
 //
-// Invariant: access is never widened without a finding or a note. An allow rule without an equivalent is omitted, which makes its
-// policy narrower. A deny rule or a subject without one, or an unknown field, makes the policy not convertible.
+// Invariant: access is never widened without a finding or a note. An allow rule without an equivalent is omitted, which
+// makes its policy narrower. A deny rule or a subject without one, or an unknown field, makes the policy not
+// convertible.
 //
 // Out of scope: host policies, layer 7, and non-default enforcement modes of the other plugins.
 package convert
@@ -25,14 +27,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Options are facts about the cluster, and what the conversion may do.
+// Options hold the cluster's address ranges, and the conversions that the user has permitted.
 type Options struct {
 	Pods, Nodes, APIServers []netip.Prefix
 	// AdminAccept permits Admin-tier Accept rules for domain names.
 	AdminAccept bool
 }
 
-// Status is how closely the output matches a policy.
+// Status indicates how closely the converted policy matches the original.
 type Status uint8
 
 // The statuses, from best to worst.
@@ -44,40 +46,40 @@ const (
 
 func (s Status) String() string { return [...]string{"exact", "narrower", "not convertible"}[s] }
 
-// Report is the outcome for one policy.
+// Report is the result of converting one policy.
 type Report struct {
 	Policy   string // file, line, kind and name
 	Status   Status
-	Findings []string // each with file, line and field
+	Findings []string // each starts with the file, line and field path
 }
 
-// Result is the outcome for all policies.
+// Result is the result of converting all policies.
 type Result struct {
 	Reports   []Report
-	Status    Status // the worst of the reports
+	Status    Status // the worst Status in Reports
 	Notes     []string
-	Manifests []byte // of the convertible policies
+	Manifests []byte // YAML for all policies that could be converted
 }
 
-// The families of policies. They are also the prefixes of the generated names.
+// The families of input policies. Each is also the prefix of the generated policies' names.
 const (
 	cilium = "cilium"
 	calico = "calico"
 	admin  = "anp"
 )
 
-// source is one policy of the input.
+// inputPolicy is one policy to convert, with its parsed rules, its report and its output.
 type source struct {
 	Report
 	object                  manifest.Object
 	family, namespace, name string
 	order                   float64     // Calico's order, or the priority of an AdminNetworkPolicy
-	tier                    policy.Tier // for its ordered rules
+	tier                    policy.Tier // tier for the rules whose order matters
 	sections                []section
 	output                  []policy.Policy
 }
 
-// section is the rules of one direction for a set of pods.
+// ruleSection holds a policy's rules for one direction and one set of pods.
 type section struct {
 	at        field
 	subject   pods
@@ -128,7 +130,7 @@ func Convert(from manifest.Source, o Options) (Result, error) {
 	return r, nil
 }
 
-// read returns nil for an object that needs no conversion.
+// parseObject parses a policy of another plugin. It returns nil for an object that needs no conversion.
 func read(object manifest.Object, namespace string, o Options) *source {
 	s := &source{object: object, tier: policy.Admin}
 	var parse func(field)
@@ -159,7 +161,7 @@ func read(object manifest.Object, namespace string, o Options) *source {
 	return s
 }
 
-// render returns the output after validating it as `kith policy matrix` would.
+// render returns the converted policies as YAML, after validating them as `kith policy matrix` would.
 func (s *source) render() []byte {
 	if s.Status == NotConvertible || len(s.output) == 0 {
 		return nil

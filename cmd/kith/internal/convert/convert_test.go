@@ -37,7 +37,8 @@ func facts() Options {
 	return Options{Pods: kithtest.Prefixes("10.244.0.0/16", "fd00::/8"), Nodes: kithtest.Prefixes("192.0.2.0/24"), APIServers: kithtest.Prefixes("192.0.2.1/32"), AdminAccept: true}
 }
 
-// document expands lines of a short type and a spec.
+// expandPolicies expands lines of the form "SHORTKIND SPEC" into YAML manifests. It returns all of them, and separately
+// the Kubernetes NetworkPolicies among them.
 func document(lines string) (all, native string) {
 	for i, line := range strings.Split(lines, "\n") {
 		short, spec, _ := strings.Cut(line, " ")
@@ -61,7 +62,8 @@ func stdin(text string) manifest.Source {
 	return manifest.Source{Paths: []string{"-"}, Stdin: strings.NewReader(text)}
 }
 
-// converted returns the result, and the test cluster with it applied.
+// convertAndApply converts the policies in lines. It returns the result, and the test cluster with the converted
+// policies applied.
 func converted(t *testing.T, lines string, o Options) (Result, policy.Cluster) {
 	t.Helper()
 	all, native := document(lines)
@@ -79,7 +81,7 @@ func converted(t *testing.T, lines string, o Options) (Result, policy.Cluster) {
 	return r, found.Cluster
 }
 
-// decide evaluates FROM>TO or FROM>TO:PORT.
+// decideConnection returns the verdict for a connection written as FROM>TO or FROM>TO:PORT.
 func decide(t *testing.T, c policy.Cluster, connection string) policy.Verdict {
 	t.Helper()
 	parts := strings.Split(strings.Replace(connection, ">", ":", 1)+":80", ":")
@@ -99,8 +101,8 @@ const (
 	notIsolate = "enableDefaultDeny: {ingress: false, egress: false}, "
 )
 
-// TestVerdicts has the expected verdicts for every supported field. The e2e test TestConvertedPoliciesAreValid sends the golden
-// file to an API server.
+// TestConvertedPoliciesGiveExpectedVerdicts checks the verdicts that result from every supported field. The e2e test
+// TestConvertedPoliciesAreValid sends this test's golden file to an API server.
 func TestVerdicts(t *testing.T) {
 	var output []string
 	for _, tt := range []struct {
@@ -244,8 +246,8 @@ func TestNotConvertible(t *testing.T) {
 	}
 }
 
-// TestCalicoOrder compares random ordered policies with a first-match evaluation. The output never allows more, and allows the
-// same if it is reported as exact.
+// TestCalicoOrderMatchesFirstMatchEvaluation compares the conversion of random ordered policies with a first-match
+// evaluation. The output must never allow more, and must allow the same if it is reported as exact.
 func TestCalicoOrder(t *testing.T) {
 	subjects := [][2]string{{calicoDB, "db"}, {"np ", "web db job"}, {`np selector: app == "web" || has(app), `, "web db"}, {"gnp selector: has(app), ", "web db ops"}}
 	peers := [][2]string{{"", "web db job ops lan net"}, {"nets: [10.0.0.0/8]", "web db job ops lan"}, {"namespaceSelector: has(team)", "ops"}, {"namespaceSelector: all(), selector: has(app)", "web db ops"}}

@@ -9,13 +9,15 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// field is a value in a policy, which may be absent. Reading it as the wrong type makes the policy not convertible.
+// field is a possibly absent YAML value in an input policy. Reading it as the wrong type marks the policy as not
+// convertible.
 type field struct {
 	source *source
 	node   *yaml.Node
 	path   string
 	line   int
-	// omitted is not nil inside an allow rule, which can be left out without widening access.
+	// omitted is non-nil inside an allow rule, which can be left out without widening access. It is set to true when
+	// the enclosing part of the rule is left out.
 	omitted *bool
 }
 
@@ -34,7 +36,7 @@ func printable(text string) string {
 	}, text)
 }
 
-// maxFindings limits the report of one policy.
+// maxFindings is the maximum number of findings that are reported for one policy.
 const maxFindings = 100
 
 func (f field) report(status Status, reason string) {
@@ -48,7 +50,8 @@ func (f field) report(status Status, reason string) {
 
 func (f field) reject(reason string) { f.report(NotConvertible, reason) }
 
-// unsupported omits the enclosing part of an allow rule. Anywhere else it rejects the policy.
+// unsupported records that f cannot be converted. Inside an allow rule, the enclosing part of the rule is omitted.
+// Anywhere else, the policy is rejected.
 func (f field) unsupported(reason string) {
 	if f.omitted == nil {
 		f.reject(reason + "; omitting it could allow more traffic")
@@ -58,7 +61,7 @@ func (f field) unsupported(reason string) {
 	f.report(Narrower, reason+"; this traffic is not allowed")
 }
 
-// lacks calls unsupported for each of the keys that is set.
+// unsupportedKeys calls unsupported for each of the given keys that is set in f.
 func (f field) lacks(keys ...string) {
 	for _, key := range keys {
 		if value := f.get(key); value.present() {
@@ -67,7 +70,7 @@ func (f field) lacks(keys ...string) {
 	}
 }
 
-// alternative returns a part of a rule that can be omitted without the rest of the rule.
+// omittableAlone returns f as a part of a rule that can be omitted without omitting the rest of the rule.
 func (f field) alternative() field {
 	if f.omitted != nil {
 		f.omitted = new(bool)
@@ -108,7 +111,7 @@ func (f field) get(key string) field {
 	return f.child("."+key, nil, f.line)
 }
 
-// only rejects all keys but the known ones.
+// allowKeys rejects the policy if f has a key that is not in known. It returns f.
 func (f field) only(known ...string) field {
 	for _, key := range f.keys() {
 		if !slices.Contains(known, key) {
@@ -118,7 +121,7 @@ func (f field) only(known ...string) field {
 	return f
 }
 
-// choice returns the one key that is set, and its value.
+// oneOf returns the only key of f and its value. It rejects the policy unless exactly one of the known keys is set.
 func (f field) choice(known ...string) (string, field) {
 	keys := f.only(known...).keys()
 	if len(keys) != 1 {
@@ -158,7 +161,7 @@ func (f field) texts() (out []string) {
 	return out
 }
 
-// valueOr decodes a field, or returns a default if it is absent.
+// valueOr decodes f, or returns value if f is absent.
 func valueOr[T any](f field, value T) T {
 	if f.present() && f.node.Decode(&value) != nil {
 		f.reject(fmt.Sprintf("%q is not valid here", f.node.Value))

@@ -14,14 +14,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// term is one requirement on a label. Its key may still be in the syntax of another plugin.
+// labelTerm is one requirement of a label selector. Its key may still be in another plugin's syntax.
 type term struct {
 	key      string
 	operator selection.Operator // In, NotIn, Exists or DoesNotExist
 	values   []string
 }
 
-// terms reads a Kubernetes label selector.
+// selectorTerms parses f as a Kubernetes label selector.
 func (f field) terms() (out []term) {
 	equal := f.only("matchLabels", "matchExpressions").get("matchLabels")
 	for _, key := range equal.keys() {
@@ -52,14 +52,14 @@ func requirements(s labels.Selector) labels.Requirements {
 	return all
 }
 
-// pods selects pods by their labels and those of their namespace.
+// podSelector selects pods by their own labels and by their namespace's labels.
 type pods struct{ namespaces, labels labels.Selector }
 
 func allPods() pods { return pods{labels.Everything(), labels.Everything()} }
 
 func (p pods) peer() policy.Peer { return policy.Peer{Namespaces: p.namespaces, Pods: p.labels} }
 
-// within limits the pods to a namespace, unless its name is empty.
+// inNamespace restricts the selector to a namespace. An empty namespace leaves it unchanged.
 func (p pods) within(namespace string) pods {
 	if namespace != "" {
 		p.namespaces = p.namespaces.Add(requirements(labels.SelectorFromValidatedSet(labels.Set{identity.NameLabel: namespace}))...)
@@ -67,17 +67,17 @@ func (p pods) within(namespace string) pods {
 	return p
 }
 
-// byName reports whether only the name of a namespace decides if it is selected.
+// usesOnlyNamespaceName reports whether the namespace selector depends on no label other than the namespace's name.
 func (p pods) byName() bool {
 	return !slices.ContainsFunc(requirements(p.namespaces), func(r labels.Requirement) bool { return r.Key() != identity.NameLabel })
 }
 
-// includes reports whether a namespace is selected whatever its labels are.
+// includesNamespace reports whether the namespace is selected regardless of its other labels.
 func (p pods) includes(namespace string) bool {
 	return p.byName() && p.namespaces.Matches(labels.Set{identity.NameLabel: namespace})
 }
 
-// fixed returns the selected namespaces, if they are a fixed list.
+// fixedNamespaces returns the selected namespaces and true, if the selector limits them to a fixed list of names.
 func (p pods) fixed() ([]string, bool) {
 	for _, r := range requirements(p.namespaces) {
 		if p.byName() && (r.Operator() == selection.In || r.Operator() == selection.Equals) {
@@ -87,7 +87,7 @@ func (p pods) fixed() ([]string, bool) {
 	return nil, false
 }
 
-// mayOverlap reports false only if no pod can be in both sets.
+// mayOverlap reports whether a pod might match both selectors. It returns false only if that is impossible.
 func (p pods) mayOverlap(q pods) bool {
 	return !excludes(p.namespaces, q.namespaces) && !excludes(p.labels, q.labels)
 }
@@ -126,7 +126,7 @@ func allNetworks() []netip.Prefix {
 	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 }
 
-// blocks returns the peers for some networks without others.
+// ipBlockPeers returns an ipBlock peer for each of cidrs, minus the networks in except.
 func blocks(cidrs, except []netip.Prefix) (out []policy.Peer) {
 	for _, cidr := range cidrs {
 		holes := slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(cidr) })
@@ -137,7 +137,8 @@ func blocks(cidrs, except []netip.Prefix) (out []policy.Peer) {
 	return out
 }
 
-// withoutHoles splits blocks until they need no exceptions, which a ClusterNetworkPolicy does not have.
+// expandExcepts splits ipBlock peers into smaller CIDRs until none needs an except list, which a ClusterNetworkPolicy
+// does not support.
 func withoutHoles(peers []policy.Peer) (out []policy.Peer) {
 	for _, p := range peers {
 		if p.Block == nil || len(p.Block.Except) == 0 {
@@ -182,12 +183,12 @@ func (f field) port(protocol identity.Protocol, first, last string) policy.Port 
 
 func directions() []policy.Direction { return []policy.Direction{policy.Ingress, policy.Egress} }
 
-// peerKey is how Cilium's and Kubernetes' fields name the other end.
+// peerKey returns "from" or "to", with which Cilium's and Kubernetes' peer fields for direction d begin.
 func peerKey(d policy.Direction) string {
 	return [...]string{policy.Ingress: "from", policy.Egress: "to"}[d]
 }
 
-// effective reports whether a rule was kept and matches any traffic.
+// effective reports whether the rule was not omitted and matches any traffic.
 func (r rule) effective() bool {
 	return r.at.kept() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
 }
@@ -196,7 +197,7 @@ func (r rule) hasNamedPort() bool {
 	return slices.ContainsFunc(r.Ports, func(p policy.Port) bool { return p.Name != "" })
 }
 
-// filter returns the rule with only some of its peers.
+// filterPeers returns a copy of the rule with only the peers for which keep returns true.
 func (r rule) filter(keep func(policy.Peer) bool) rule {
 	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p policy.Peer) bool { return !keep(p) })
 	return r

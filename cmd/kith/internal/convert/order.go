@@ -6,11 +6,11 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// ordered emits the rules whose precedence matters.
+// emitOrderedRules emits ClusterNetworkPolicies for the rules whose precedence matters.
 func (p *placement) ordered(sections []section) {
 	rejectTies(sections)
 	dropRedundantDenies(sections)
-	next := [2]int32{denyPriority, denyPriority} // by direction
+	next := [2]int32{denyPriority, denyPriority} // next Calico priority, indexed by direction
 	for i, s := range sections {
 		switch from := s.at.source; from.family {
 		case admin:
@@ -27,8 +27,8 @@ func (p *placement) ordered(sections []section) {
 	}
 }
 
-// rejectTies rejects Calico Deny rules that compete with Allow rules of the same order in a policy of the other scope. Calico
-// breaks ties by name, but does not document how the namespace counts.
+// rejectTies rejects Calico Deny rules that compete with Allow rules of the same order in a policy of the other scope.
+// Calico breaks ties by name, but does not document how the namespace counts.
 func rejectTies(sections []section) {
 	for _, s := range sections {
 		from, denies := s.at.source, s.having(policy.Deny)
@@ -45,7 +45,7 @@ func rejectTies(sections []section) {
 	}
 }
 
-// followedBy reports whether a rule with an action may apply to the same pods after rule n of the first section.
+// followedBy reports whether a rule with the given action may apply to the same pods after rule n of sections[0].
 func followedBy(sections []section, n int, action policy.Action) bool {
 	s := sections[0]
 	has := func(r rule) bool { return r.Action == action }
@@ -54,7 +54,8 @@ func followedBy(sections []section, n int, action policy.Action) bool {
 	})
 }
 
-// dropRedundantDenies removes the Calico Deny rules after which nothing allows traffic: isolation has the same effect.
+// dropRedundantDenies removes the Calico Deny rules that no Allow rule follows, because the default deny has the same
+// effect.
 func dropRedundantDenies(sections []section) {
 	for i := range sections {
 		s := &sections[i]
@@ -67,8 +68,8 @@ func dropRedundantDenies(sections []section) {
 	}
 }
 
-// calicoPrecedence returns the Admin-tier rules of the first section. An Allow that precedes a Deny becomes a Pass, which leaves
-// the decision to the NetworkPolicy that contains the same rule.
+// calicoAdminRules returns the rules of sections[0] that must go into the Admin tier. An Allow that precedes a Deny
+// becomes a Pass, which leaves the decision to the NetworkPolicy that contains the same rule.
 func calicoPrecedence(sections []section) (out []rule) {
 	for n, r := range sections[0].rules {
 		switch {

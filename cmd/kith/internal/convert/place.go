@@ -12,23 +12,24 @@ import (
 
 // The priorities of generated ClusterNetworkPolicies.
 const (
-	denyPriority           = 500 // Admin tier; each Calico policy takes the next one
+	denyPriority           = 500 // Admin tier; Calico policies take successive priorities from here
 	baselineAcceptPriority = 800
 	baselineDenyPriority   = 900
 	lastPriority           = 1000 // domain names in the Admin tier, and a BaselineAdminNetworkPolicy
 )
 
-// maxItems is the limit of every list in a ClusterNetworkPolicy.
+// maxItems is the maximum length of every list in a ClusterNetworkPolicy.
 const maxItems = 25
 
-// placement distributes rules over the tiers. Allow rules and isolation become NetworkPolicies, and deny rules go to the Admin tier.
+// tierAssigner distributes rules over the tiers. Allow rules and isolation become NetworkPolicies, and deny rules go to
+// the Admin tier.
 type placement struct {
-	isolating []policy.Policy // the NetworkPolicies of the input and of the output
-	baseline  bool            // whether the Baseline tier isolates any pods
+	isolating []policy.Policy // the NetworkPolicies in the input and those generated so far
+	baseline  bool            // whether a generated Baseline policy isolates any pods
 	names     map[policy.Name]bool
 }
 
-// place sets the output of sources, which are sorted by family and order.
+// assignTiers generates the output policies of each of sources, which must be sorted by family and order.
 func place(sources []*source, native policy.Cluster) {
 	p := placement{names: map[policy.Name]bool{}}
 	for _, existing := range native.AllEnforced().Policies {
@@ -59,7 +60,7 @@ func (s section) having(action policy.Action) []rule {
 
 func hasDomains(p policy.Peer) bool { return len(p.Domains) > 0 }
 
-// allowed returns the allow rules that a NetworkPolicy can express.
+// allowRules returns the section's allow rules that a NetworkPolicy can express.
 func (s section) allowed() (out []rule) {
 	for _, r := range s.having(policy.Accept) {
 		if r = r.filter(func(p policy.Peer) bool { return !hasDomains(p) }); r.effective() {
@@ -69,7 +70,8 @@ func (s section) allowed() (out []rule) {
 	return out
 }
 
-// isolate emits the default deny of a section. It reports whether that also covered the allow rules.
+// emitDefaultDeny emits the policies that isolate the section's pods. It reports whether they also contain the
+// section's allow rules.
 func (p *placement) isolate(s section) bool {
 	switch namespaces, fixed := s.subject.fixed(); {
 	case !s.isolates:
@@ -87,7 +89,8 @@ func (p *placement) isolate(s section) bool {
 	return false
 }
 
-// supplement emits allow rules without isolating more pods, by limiting them to pods that other policies isolate.
+// emitAllowRules emits the section's allow rules without isolating more pods, by limiting them to pods that other
+// policies already isolate.
 func (p *placement) supplement(s section) {
 	if len(s.allowed()) == 0 {
 		return
@@ -128,7 +131,8 @@ func (p *placement) namespaced(s section, namespace string, subject labels.Selec
 	return p.emit(s, policy.Policy{Namespace: namespace, Subject: subject}, rules)
 }
 
-// clusterWide emits as many ClusterNetworkPolicies as the rules need. Kith evaluates those of one priority by name.
+// emitClusterPolicies emits as many ClusterNetworkPolicies as the rules need. Their order is preserved because Kith
+// evaluates policies of equal priority by name.
 func (p *placement) clusterWide(s section, tier policy.Tier, priority int32, rules []rule) {
 	var all policy.Rules
 	for _, r := range rules {
@@ -150,7 +154,7 @@ func (p *placement) clusterWide(s section, tier policy.Tier, priority int32, rul
 	}
 }
 
-// forCluster adapts a rule to what a ClusterNetworkPolicy can match.
+// forClusterPolicy adapts the rule to what a ClusterNetworkPolicy can match.
 func (r rule) forCluster(d policy.Direction) rule {
 	if r.at.source.family == admin {
 		return r
@@ -201,8 +205,8 @@ func (p *placement) emit(s section, out policy.Policy, rules policy.Rules) polic
 	return out
 }
 
-// rejectMixedTiers rejects generated ClusterNetworkPolicies that share a tier with those of another origin, because an Accept or
-// a Pass of one could bypass a Deny of the other.
+// rejectMixedTiers rejects generated ClusterNetworkPolicies that share a tier with those of another origin, because an
+// Accept or a Pass of one could bypass a Deny of the other.
 func rejectMixedTiers(sources []*source, native policy.Cluster) {
 	for _, tier := range []policy.Tier{policy.Admin, policy.Baseline} {
 		inTier := func(p policy.Policy) bool { return p.Tier == tier }

@@ -9,10 +9,10 @@ import (
 	"k8s.io/apimachinery/pkg/selection"
 )
 
-// alternatives is a selector in disjunctive normal form: it matches if all terms of any alternative do.
+// dnfSelector is a selector in disjunctive normal form: it matches if all terms of any one alternative match.
 type alternatives [][]term
 
-// The limits of a Calico selector.
+// Limits on the size of a Calico selector.
 const (
 	maxSelectorBytes = 4096
 	maxAlternatives  = 64
@@ -44,7 +44,8 @@ func parseSelector(text string) (alternatives, error) {
 	return out, nil
 }
 
-// parser moves negations down to the terms as it reads, by De Morgan's laws.
+// selectorParser is a recursive-descent parser for Calico selectors. It pushes negations down to the terms as it reads,
+// by De Morgan's laws.
 type parser struct {
 	tokens  []string
 	negated bool

@@ -39,7 +39,8 @@ func TestSelector(t *testing.T) {
 	}
 }
 
-// FuzzSelector: the parser stays within its limits, and a selector and its negation never agree.
+// FuzzSelector checks that the parser stays within its limits, and that a selector and its negation never give the same
+// result.
 func FuzzSelector(f *testing.F) {
 	for text := range sampleSelectors() {
 		f.Add(text)
