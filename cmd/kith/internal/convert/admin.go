@@ -5,26 +5,26 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// readAdmin reads an AdminNetworkPolicy or a BaselineAdminNetworkPolicy.
-func readAdmin(root field) {
-	s, spec := root.source, root.only("apiVersion", "kind", "metadata", "spec", "status").get("spec")
+// readAdminPolicy reads an AdminNetworkPolicy or a BaselineAdminNetworkPolicy.
+func readAdminPolicy(root field) {
+	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").get("spec")
 	actions := map[string]policy.Action{"Allow": policy.Accept, "Deny": policy.Deny}
 	if s.object.Kind == "AdminNetworkPolicy" {
-		spec.only("priority", "subject", "ingress", "egress")
+		spec.allowKeys("priority", "subject", "ingress", "egress")
 		s.order, actions["Pass"] = float64(valueOr(spec.get("priority").required(), int32(0))), policy.Pass
 	} else {
-		spec.only("subject", "ingress", "egress")
+		spec.allowKeys("subject", "ingress", "egress")
 		s.tier, s.order = policy.Baseline, lastPriority
 	}
-	subject := adminPods(spec.get("subject").choice("namespaces", "pods"))
+	subject := adminPods(spec.get("subject").oneOf("namespaces", "pods"))
 	for _, d := range directions() {
-		part := section{at: spec, subject: subject, direction: d}
+		part := ruleSection{origin: spec, subject: subject, direction: d}
 		for _, f := range spec.get(d.String()).items() {
-			action, known := actions[f.only("name", "action", peerKey(d), "ports").get("action").text()]
+			action, known := actions[f.allowKeys("name", "action", peerKey(d), "ports").get("action").text()]
 			if !known {
 				f.get("action").reject("unknown action")
 			}
-			r := rule{policy.Rule{Name: f.get("name").text(), Action: action, AllPorts: !f.get("ports").present()}, f}
+			r := parsedRule{policy.Rule{Name: f.get("name").text(), Action: action, AllPorts: !f.get("ports").present()}, f}
 			for _, peer := range f.get(peerKey(d)).items() {
 				r.Peers = append(r.Peers, adminPeers(peer)...)
 			}
@@ -40,22 +40,22 @@ func readAdmin(root field) {
 	}
 }
 
-func adminPods(key string, f field) pods {
+func adminPods(key string, f field) podSelector {
 	if key == "namespaces" {
-		return pods{f.selector(f.terms()), allPods().labels}
+		return podSelector{f.selector(f.selectorTerms()), allPods().labels}
 	}
-	f.only("namespaceSelector", "podSelector")
-	return pods{f.selector(f.get("namespaceSelector").required().terms()), f.selector(f.get("podSelector").required().terms())}
+	f.allowKeys("namespaceSelector", "podSelector")
+	return podSelector{f.selector(f.get("namespaceSelector").required().selectorTerms()), f.selector(f.get("podSelector").required().selectorTerms())}
 }
 
 func adminPeers(peer field) (out []policy.Peer) {
-	switch key, f := peer.choice("namespaces", "pods", "nodes", "networks", "domainNames"); key {
+	switch key, f := peer.oneOf("namespaces", "pods", "nodes", "networks", "domainNames"); key {
 	case "namespaces", "pods":
 		return []policy.Peer{adminPods(key, f).peer()}
 	case "nodes":
-		return []policy.Peer{{Nodes: f.selector(f.terms())}}
+		return []policy.Peer{{Nodes: f.selector(f.selectorTerms())}}
 	case "networks":
-		return blocks(networks(f.items()...), nil)
+		return ipBlockPeers(parseNetworks(f.items()...), nil)
 	case "domainNames":
 		for _, name := range f.texts() {
 			out = append(out, policy.Peer{Domains: []policy.Domain{policy.MakeDomain(name)}})
@@ -65,7 +65,7 @@ func adminPeers(peer field) (out []policy.Peer) {
 }
 
 func adminPort(port field) policy.Port {
-	key, f := port.choice("portNumber", "portRange", "namedPort")
+	key, f := port.oneOf("portNumber", "portRange", "namedPort")
 	if key == "namedPort" {
 		// a ClusterNetworkPolicy's named port has no protocol
 		return policy.Port{Protocol: identity.TCP, Name: f.text()}
@@ -74,7 +74,7 @@ func adminPort(port field) policy.Port {
 	if key == "portRange" {
 		first, last = "start", "end"
 	}
-	if f.only("protocol", first, last).get("protocol").present() {
+	if f.allowKeys("protocol", first, last).get("protocol").present() {
 		protocol = f.get("protocol").protocol()
 	}
 	return f.port(protocol, f.get(first).text(), f.get(last).text())

@@ -17,9 +17,9 @@ const kubernetesOrder = 1000
 // readCalico reads a NetworkPolicy or a GlobalNetworkPolicy. The first matching rule of all policies decides, and
 // traffic of a selected pod that matches none is denied.
 func readCalico(root field) {
-	s, spec := root.source, root.only("apiVersion", "kind", "metadata", "spec", "status").get("spec").required()
+	s, spec := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "status").get("spec").required()
 	forHosts := []string{"doNotTrack", "preDNAT", "applyOnForward"}
-	spec.only(append(forHosts, "tier", "order", "selector", "namespaceSelector", "types", "ingress", "egress", "performanceHints")...)
+	spec.allowKeys(append(forHosts, "tier", "order", "selector", "namespaceSelector", "types", "ingress", "egress", "performanceHints")...)
 	for _, key := range forHosts {
 		if valueOr(spec.get(key), false) {
 			spec.get(key).reject("host endpoint policies have no equivalent")
@@ -29,20 +29,20 @@ func readCalico(root field) {
 		spec.get("tier").reject("only the default tier is supported")
 	}
 	s.name, s.order = strings.TrimPrefix(s.name, "default."), valueOr(spec.get("order"), math.Inf(1))
-	for _, d := range calicoTypes(spec) {
-		var rules []rule
+	for _, d := range calicoPolicyTypes(spec) {
+		var rules []parsedRule
 		for _, f := range spec.get(d.String()).items() {
 			if r := calicoRule(f, d); r.effective() {
 				rules = append(rules, r)
 			}
 		}
 		for _, subject := range calicoPods(spec) {
-			s.sections = append(s.sections, section{spec.get("selector"), subject.within(s.namespace), d, true, slices.Clone(rules)})
+			s.sections = append(s.sections, ruleSection{spec.get("selector"), subject.inNamespace(s.namespace), d, true, slices.Clone(rules)})
 		}
 	}
 }
 
-func calicoTypes(spec field) (out []policy.Direction) {
+func calicoPolicyTypes(spec field) (out []policy.Direction) {
 	for _, f := range spec.get("types").items() {
 		d, known := map[string]policy.Direction{"Ingress": policy.Ingress, "Egress": policy.Egress}[f.text()]
 		if !known || slices.Contains(out, d) {
@@ -54,8 +54,8 @@ func calicoTypes(spec field) (out []policy.Direction) {
 	switch {
 	case len(out) > 0:
 		return out
-	case strings.HasPrefix(spec.source.object.APIVersion, "crd."):
-		spec.get("types").report(Narrower, "is missing, and Calico's API did not set its default; both directions are isolated")
+	case strings.HasPrefix(spec.input.object.APIVersion, "crd."):
+		spec.get("types").addFinding(Narrower, "is missing, and Calico's API did not set its default; both directions are isolated")
 	case len(spec.get("egress").items()) == 0:
 		return []policy.Direction{policy.Ingress}
 	case len(spec.get("ingress").items()) == 0:
@@ -64,21 +64,21 @@ func calicoTypes(spec field) (out []policy.Direction) {
 	return directions()
 }
 
-func calicoRule(f field, d policy.Direction) (r rule) {
+func calicoRule(f field, d policy.Direction) (r parsedRule) {
 	switch action := f.get("action"); action.text() {
 	case "Allow":
 		f.omitted = new(bool)
 	case "Deny":
 		r.Action = policy.Deny
 	case "Log":
-		action.report(Exact, "warning: Log rules are omitted; use kith flows")
+		action.addFinding(Exact, "warning: Log rules are omitted; use kith flows")
 		return r
 	default:
 		action.reject("only Allow, Deny and Log are supported")
 	}
-	r.at = f
+	r.origin = f
 	missing := []string{"notProtocol", "icmp", "notICMP", "ipVersion", "http"}
-	f.only(append(missing, "action", "metadata", "protocol", "source", "destination")...).lacks(missing...)
+	f.allowKeys(append(missing, "action", "metadata", "protocol", "source", "destination")...).unsupportedKeys(missing...)
 	peer, local := f.get("source"), f.get("destination")
 	if d == policy.Egress {
 		peer, local = local, peer
@@ -86,9 +86,9 @@ func calicoRule(f field, d policy.Direction) (r rule) {
 	addressing := []string{"selector", "namespaceSelector", "nets", "notNets"}
 	missing = []string{"notSelector", "notPorts", "serviceAccounts", "services", "domains"}
 	known := slices.Concat(addressing, missing, []string{"ports"})
-	peer.only(known...).lacks(missing...)
-	local.only(known...).lacks(append(missing, addressing...)...)
-	f.get("source").lacks("ports")
+	peer.allowKeys(known...).unsupportedKeys(missing...)
+	local.allowKeys(known...).unsupportedKeys(append(missing, addressing...)...)
+	f.get("source").unsupportedKeys("ports")
 	r.Peers, r.AllPeers = calicoPeers(peer)
 	ports := f.get("destination").get("ports").items()
 	if r.AllPorts = !f.get("protocol").present() && len(ports) == 0; r.AllPorts {
@@ -109,7 +109,7 @@ func calicoRule(f field, d policy.Direction) (r rule) {
 }
 
 func calicoPeers(f field) (peers []policy.Peer, all bool) {
-	nets, except := networks(f.get("nets").items()...), networks(f.get("notNets").items()...)
+	nets, except := parseNetworks(f.get("nets").items()...), parseNetworks(f.get("notNets").items()...)
 	byLabel := f.get("selector").text()+f.get("namespaceSelector").text() != ""
 	switch {
 	case byLabel && len(nets)+len(except) > 0:
@@ -117,32 +117,32 @@ func calicoPeers(f field) (peers []policy.Peer, all bool) {
 	case byLabel:
 		for _, p := range calicoPods(f) {
 			if f.get("namespaceSelector").text() == "" {
-				p = p.within(f.source.namespace)
+				p = p.inNamespace(f.input.namespace)
 			}
 			peers = append(peers, p.peer())
 		}
 	case len(nets) > 0:
-		return blocks(nets, except), false
+		return ipBlockPeers(nets, except), false
 	case len(except) > 0: // the rule applies only to the IP families that notNets mentions
-		return slices.DeleteFunc(blocks(allNetworks(), except), func(p policy.Peer) bool { return len(p.Block.Except) == 0 }), false
+		return slices.DeleteFunc(ipBlockPeers(allNetworks(), except), func(p policy.Peer) bool { return len(p.Block.Except) == 0 }), false
 	default:
 		return nil, true
 	}
 	return peers, false
 }
 
-// calicoLabel matches the labels that only Calico sets.
-var calicoLabel = regexp.MustCompile(`^(projectcalico\.org/|pcns\.|pcsa\.)`)
+// calicoOnlyLabel matches the labels that only Calico sets.
+var calicoOnlyLabel = regexp.MustCompile(`^(projectcalico\.org/|pcns\.|pcsa\.)`)
 
 // calicoPods returns the pod sets whose union is matched by the selector and namespaceSelector in f.
-func calicoPods(f field) (out []pods) {
+func calicoPods(f field) (out []podSelector) {
 	// split separates the terms that match a namespace's name from the other terms.
-	split := func(terms []term, nameKey string) (name, others []term) {
+	split := func(terms []labelTerm, nameKey string) (name, others []labelTerm) {
 		for _, t := range terms {
 			switch {
 			case t.key == nameKey:
-				name = append(name, term{identity.NameLabel, t.operator, t.values})
-			case calicoLabel.MatchString(t.key):
+				name = append(name, labelTerm{identity.NameLabel, t.operator, t.values})
+			case calicoOnlyLabel.MatchString(t.key):
 				f.unsupported(fmt.Sprintf("the label %q exists only in Calico", t.key))
 			default:
 				others = append(others, t)
@@ -150,7 +150,7 @@ func calicoPods(f field) (out []pods) {
 		}
 		return name, others
 	}
-	namespaces, selectors := f.get("namespaceSelector").expression(), f.get("selector").expression()
+	namespaces, selectors := f.get("namespaceSelector").calicoSelector(), f.get("selector").calicoSelector()
 	if len(namespaces)*len(selectors) > maxAlternatives {
 		f.unsupported(errTooComplex.Error())
 		return nil
@@ -158,14 +158,14 @@ func calicoPods(f field) (out []pods) {
 	for _, namespace := range namespaces {
 		for _, selector := range selectors {
 			name, ofNamespace := split(namespace, "projectcalico.org/name")
-			home, ofPod := split(selector, "projectcalico.org/namespace")
-			out = append(out, pods{f.selector(slices.Concat(name, home, ofNamespace)), f.selector(ofPod)})
+			podNamespace, ofPod := split(selector, "projectcalico.org/namespace")
+			out = append(out, podSelector{f.selector(slices.Concat(name, podNamespace, ofNamespace)), f.selector(ofPod)})
 		}
 	}
 	return out
 }
 
-func (f field) expression() alternatives {
+func (f field) calicoSelector() dnfSelector {
 	out, err := parseSelector(f.text())
 	if err != nil {
 		f.unsupported(err.Error())

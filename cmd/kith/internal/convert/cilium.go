@@ -15,19 +15,19 @@ import (
 // readCilium reads a CiliumNetworkPolicy or a CiliumClusterwideNetworkPolicy. Their deny rules take precedence over all
 // allow rules.
 func (o Options) readCilium(root field) {
-	s, specs := root.source, root.only("apiVersion", "kind", "metadata", "spec", "specs", "status").get("specs").items()
+	s, specs := root.input, root.allowKeys("apiVersion", "kind", "metadata", "spec", "specs", "status").get("specs").items()
 	if root.get("spec").present() || len(specs) == 0 {
 		specs = append(specs, root.get("spec"))
 	}
 	for _, spec := range specs {
-		spec.only("endpointSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels")
+		spec.allowKeys("endpointSelector", "ingress", "ingressDeny", "egress", "egressDeny", "enableDefaultDeny", "description", "labels")
 		at := spec.get("endpointSelector").required()
 		subject := ciliumPods(at)
-		if s.namespace != "" && !subject.includes(s.namespace) {
+		if s.namespace != "" && !subject.includesNamespace(s.namespace) {
 			at.reject("a namespaced policy must select its own namespace")
 		}
 		for _, d := range directions() {
-			part := section{at: at, subject: subject.within(s.namespace), direction: d}
+			part := ruleSection{origin: at, subject: subject.inNamespace(s.namespace), direction: d}
 			for _, f := range spec.get(d.String() + "Deny").items() {
 				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Deny))
 			}
@@ -35,11 +35,11 @@ func (o Options) readCilium(root field) {
 				f.omitted = new(bool)
 				part.rules = append(part.rules, o.ciliumRule(f, d, policy.Accept))
 			}
-			isolates := spec.get("enableDefaultDeny").only("ingress", "egress").get(d.String())
+			isolates := spec.get("enableDefaultDeny").allowKeys("ingress", "egress").get(d.String())
 			if part.isolates = valueOr(isolates, len(part.rules) > 0); part.isolates && len(part.rules) == 0 {
-				isolates.report(Narrower, "denies all traffic of this direction, although Cilium may ignore it without rules")
+				isolates.addFinding(Narrower, "denies all traffic of this direction, although Cilium may ignore it without rules")
 			}
-			part.rules = slices.DeleteFunc(part.rules, func(r rule) bool { return !r.effective() })
+			part.rules = slices.DeleteFunc(part.rules, func(r parsedRule) bool { return !r.effective() })
 			s.sections = append(s.sections, part)
 		}
 	}
@@ -50,26 +50,26 @@ func (o Options) readCilium(root field) {
 var specialLabel = regexp.MustCompile(`:|^(io\.cilium\.|io\.kubernetes|kubernetes\.io|k8s\.io|annotation|etcd_node|pod-template-|controller-(uid|revision-hash))|` +
 	`(beta|statefulset|apps|topology)\.kubernetes\.io|^batch\.kubernetes\.io/(controller-uid|job-completion-index)`)
 
-func ciliumPods(f field) pods {
-	var namespace, pod []term
-	for _, t := range f.terms() {
+func ciliumPods(f field) podSelector {
+	var namespace, pod []labelTerm
+	for _, t := range f.selectorTerms() {
 		t.key = strings.TrimPrefix(strings.TrimPrefix(t.key, "k8s:"), "any:")
 		switch key, ofNamespace := strings.CutPrefix(t.key, "io.cilium.k8s.namespace.labels."); {
 		case ofNamespace:
-			namespace = append(namespace, term{key, t.operator, t.values})
+			namespace = append(namespace, labelTerm{key, t.operator, t.values})
 		case key == "io.kubernetes.pod.namespace":
-			namespace = append(namespace, term{identity.NameLabel, t.operator, t.values})
+			namespace = append(namespace, labelTerm{identity.NameLabel, t.operator, t.values})
 		case specialLabel.MatchString(key):
 			f.unsupported(fmt.Sprintf("Cilium does not treat %q as an ordinary pod label", key))
 		default:
 			pod = append(pod, t)
 		}
 	}
-	return pods{f.selector(namespace), f.selector(pod)}
+	return podSelector{f.selector(namespace), f.selector(pod)}
 }
 
-func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) rule {
-	r, known, selectors := rule{policy.Rule{Action: action}, f}, []string{"toPorts", "icmps"}, 0
+func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) parsedRule {
+	r, known, selectors := parsedRule{policy.Rule{Action: action}, f}, []string{"toPorts", "icmps"}, 0
 	kinds := []string{"Endpoints", "CIDR", "CIDRSet", "Entities", "Nodes", "Groups"}
 	if d == policy.Egress {
 		kinds = append(kinds, "Services", "FQDNs")
@@ -86,17 +86,17 @@ func (o Options) ciliumRule(f field, d policy.Direction, action policy.Action) r
 			list.unsupported("the meaning of an empty list depends on the Cilium version")
 		}
 		for _, item := range list.items() {
-			if item = item.alternative(); kind == "Entities" && item.text() == "all" {
+			if item = item.omittableAlone(); kind == "Entities" && item.text() == "all" {
 				r.AllPeers = true
 			} else if peers := o.ciliumPeers(kind, item); item.kept() {
 				r.Peers = append(r.Peers, peers...)
 			}
 		}
 	}
-	f.only(known...).lacks("icmps")
+	f.allowKeys(known...).unsupportedKeys("icmps")
 	r.AllPorts = len(f.get("toPorts").items()) == 0
 	for _, item := range f.get("toPorts").items() {
-		r.Ports = append(r.Ports, ciliumPorts(item.alternative())...)
+		r.Ports = append(r.Ports, ciliumPorts(item.omittableAlone())...)
 	}
 	// A rule with only ports matches all peers, but an empty rule matches nothing.
 	if r.AllPeers || selectors == 0 && !r.AllPorts {
@@ -110,20 +110,20 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 	case "Endpoints":
 		p := ciliumPods(f)
 		if p.namespaces.Empty() {
-			p = p.within(f.source.namespace)
+			p = p.inNamespace(f.input.namespace)
 		}
 		return []policy.Peer{p.peer()}
 	case "CIDR":
-		return o.outside(f, networks(f), nil)
+		return o.externalPeers(f, parseNetworks(f), nil)
 	case "CIDRSet":
-		if f.only("cidr", "except", "cidrGroupRef", "cidrGroupSelector").lacks("cidrGroupRef", "cidrGroupSelector"); !f.kept() {
+		if f.allowKeys("cidr", "except", "cidrGroupRef", "cidrGroupSelector").unsupportedKeys("cidrGroupRef", "cidrGroupSelector"); !f.kept() {
 			return nil
 		}
-		return o.outside(f, networks(f.get("cidr")), networks(f.get("except").items()...))
+		return o.externalPeers(f, parseNetworks(f.get("cidr")), parseNetworks(f.get("except").items()...))
 	case "Entities":
-		return o.entity(f)
+		return o.entityPeers(f)
 	case "FQDNs":
-		return o.domain(f)
+		return o.fqdnPeers(f)
 	}
 	f.unsupported("has no equivalent")
 	return nil
@@ -131,41 +131,41 @@ func (o Options) ciliumPeers(kind string, f field) []policy.Peer {
 
 // externalPeers returns peers for the parts of cidrs that are outside except and outside the cluster's pod and node
 // ranges.
-func (o Options) outside(f field, cidrs, except []netip.Prefix) []policy.Peer {
+func (o Options) externalPeers(f field, cidrs, except []netip.Prefix) []policy.Peer {
 	if len(o.Pods) == 0 || len(o.Nodes) == 0 {
 		f.unsupported("needs --pod-cidr and --node-cidr, because an ipBlock also matches pods and nodes")
 	}
-	return blocks(cidrs, slices.Concat(except, o.Pods, o.Nodes))
+	return ipBlockPeers(cidrs, slices.Concat(except, o.Pods, o.Nodes))
 }
 
-func (o Options) entity(f field) []policy.Peer {
+func (o Options) entityPeers(f field) []policy.Peer {
 	given := func(cidrs []netip.Prefix, flag string) []policy.Peer {
 		if len(cidrs) == 0 {
-			f.alternative().unsupported("needs " + flag)
+			f.omittableAlone().unsupported("needs " + flag)
 		} else if strings.Contains(f.path, "fromEntities") {
-			f.report(Exact, "warning: NodePort and LoadBalancer clients can also arrive from a node's IP (SNAT)")
+			f.addFinding(Exact, "warning: NodePort and LoadBalancer clients can also arrive from a node's IP (SNAT)")
 		}
-		return blocks(cidrs, o.Pods)
+		return ipBlockPeers(cidrs, o.Pods)
 	}
 	switch name := f.text(); {
 	case name == "world":
-		return o.outside(f, allNetworks(), nil)
+		return o.externalPeers(f, allNetworks(), nil)
 	case name == "world-ipv4":
-		return o.outside(f, allNetworks()[:1], nil)
+		return o.externalPeers(f, allNetworks()[:1], nil)
 	case name == "world-ipv6":
-		return o.outside(f, allNetworks()[1:], nil)
+		return o.externalPeers(f, allNetworks()[1:], nil)
 	case name == "kube-apiserver":
 		return given(o.APIServers, "--api-server")
 	case name == "cluster":
 		return slices.Concat(given(o.Nodes, "--node-cidr"), given(o.APIServers, "--api-server"), []policy.Peer{allPods().peer()})
 	case name == "remote-node":
 		if f.omitted == nil {
-			f.report(Narrower, "also denies the pod's own node")
+			f.addFinding(Narrower, "also denies the pod's own node")
 		}
 		return given(o.Nodes, "--node-cidr")
 	case name == "host" && f.omitted != nil: // a NetworkPolicy always allows traffic with the pod's own node
-		if f.source.namespace == "" && strings.Contains(f.path, "toEntities") {
-			f.report(Narrower, "a cluster-wide default deny also applies to the pod's own node")
+		if f.input.namespace == "" && strings.Contains(f.path, "toEntities") {
+			f.addFinding(Narrower, "a cluster-wide default deny also applies to the pod's own node")
 		}
 	default:
 		f.unsupported(fmt.Sprintf("the entity %q has no equivalent", name))
@@ -173,8 +173,8 @@ func (o Options) entity(f field) []policy.Peer {
 	return nil
 }
 
-func (o Options) domain(selector field) []policy.Peer {
-	key, f := selector.choice("matchName", "matchPattern")
+func (o Options) fqdnPeers(selector field) []policy.Peer {
+	key, f := selector.oneOf("matchName", "matchPattern")
 	name, subdomains := strings.CutPrefix(f.text(), "**.")
 	switch {
 	case strings.Contains(name, "*") || subdomains && key == "matchName":
@@ -182,7 +182,7 @@ func (o Options) domain(selector field) []policy.Peer {
 	case !o.AdminAccept:
 		f.unsupported("domain names need an Admin-tier Accept rule, which overrides NetworkPolicies (permit it with --admin-accept)")
 	default:
-		f.report(Exact, "warning: becomes an Admin-tier Accept rule, which overrides NetworkPolicies and the Baseline tier, even if the name resolves to a cluster IP")
+		f.addFinding(Exact, "warning: becomes an Admin-tier Accept rule, which overrides NetworkPolicies and the Baseline tier, even if the name resolves to a cluster IP")
 	}
 	if subdomains {
 		name = "*." + name
@@ -192,9 +192,9 @@ func (o Options) domain(selector field) []policy.Peer {
 
 func ciliumPorts(f field) (out []policy.Port) {
 	proxied := []string{"serverNames", "terminatingTLS", "originatingTLS", "listener"}
-	f.only(append(proxied, "ports", "rules")...).lacks(proxied...)
-	rules := f.get("rules").only("dns", "http", "kafka", "l7", "l7proto")
-	anyName := slices.ContainsFunc(rules.get("dns").items(), func(f field) bool { return f.only("matchName", "matchPattern").get("matchPattern").text() == "*" })
+	f.allowKeys(append(proxied, "ports", "rules")...).unsupportedKeys(proxied...)
+	rules := f.get("rules").allowKeys("dns", "http", "kafka", "l7", "l7proto")
+	anyName := slices.ContainsFunc(rules.get("dns").items(), func(f field) bool { return f.allowKeys("matchName", "matchPattern").get("matchPattern").text() == "*" })
 	if n := len(rules.keys()); n > 1 || n == 1 && !anyName {
 		rules.unsupported("layer 7 rules have no equivalent")
 	}
@@ -203,7 +203,7 @@ func ciliumPorts(f field) (out []policy.Port) {
 	}
 	for _, p := range f.get("ports").items() {
 		protocols := allProtocols()
-		if name := p.only("port", "endPort", "protocol").get("protocol"); name.text() != "" && !strings.EqualFold(name.text(), "ANY") {
+		if name := p.allowKeys("port", "endPort", "protocol").get("protocol"); name.text() != "" && !strings.EqualFold(name.text(), "ANY") {
 			protocols = []identity.Protocol{name.protocol()}
 		}
 		first := strings.ToLower(cmp.Or(p.get("port").text(), "0"))

@@ -63,49 +63,49 @@ type Result struct {
 
 // The families of input policies. Each is also the prefix of the generated policies' names.
 const (
-	cilium = "cilium"
-	calico = "calico"
-	admin  = "anp"
+	familyCilium = "cilium"
+	familyCalico = "calico"
+	familyAdmin  = "anp"
 )
 
 // inputPolicy is one policy to convert, with its parsed rules, its report and its output.
-type source struct {
+type inputPolicy struct {
 	Report
 	object                  manifest.Object
 	family, namespace, name string
 	order                   float64     // Calico's order, or the priority of an AdminNetworkPolicy
 	tier                    policy.Tier // tier for the rules whose order matters
-	sections                []section
+	sections                []ruleSection
 	output                  []policy.Policy
 }
 
 // ruleSection holds a policy's rules for one direction and one set of pods.
-type section struct {
-	at        field
-	subject   pods
+type ruleSection struct {
+	origin    field
+	subject   podSelector
 	direction policy.Direction
 	isolates  bool
-	rules     []rule
+	rules     []parsedRule
 }
 
-type rule struct {
+type parsedRule struct {
 	policy.Rule
-	at field
+	origin field
 }
 
 // Convert reads manifests and converts the policies among them. It ignores other objects.
 func Convert(from manifest.Source, o Options) (Result, error) {
-	var sources []*source
+	var sources []*inputPolicy
 	ignored := map[string]bool{}
 	from.Intercept = func(object manifest.Object) bool {
-		if s := read(object, cmp.Or(from.Namespace, "default"), o); s != nil {
+		if s := parseObject(object, cmp.Or(from.Namespace, "default"), o); s != nil {
 			sources = append(sources, s)
 			return true
 		}
 		if strings.HasSuffix(object.Kind, "NetworkPolicy") || object.Kind == "Kustomization" {
 			return false
 		}
-		ignored[printable(object.Kind)] = true
+		ignored[stripUnprintable(object.Kind)] = true
 		return true
 	}
 	native, err := manifest.Read(from)
@@ -115,11 +115,11 @@ func Convert(from manifest.Source, o Options) (Result, error) {
 	if len(sources) == 0 {
 		return Result{}, errors.New("the input contains no Cilium, Calico or AdminNetworkPolicy objects")
 	}
-	slices.SortStableFunc(sources, func(a, b *source) int {
+	slices.SortStableFunc(sources, func(a, b *inputPolicy) int {
 		return cmp.Or(cmp.Compare(a.family, b.family), cmp.Compare(a.order, b.order), cmp.Compare(a.name, b.name), cmp.Compare(a.namespace, b.namespace))
 	})
-	place(sources, native.Cluster)
-	r := Result{Notes: append(native.Omissions, assumptions(sources)...)}
+	assignTiers(sources, native.Cluster)
+	r := Result{Notes: append(native.Omissions, assumptionNotes(sources)...)}
 	if len(ignored) > 0 {
 		r.Notes = append(r.Notes, "ignored kinds: "+strings.Join(slices.Sorted(maps.Keys(ignored)), ", "))
 	}
@@ -131,16 +131,16 @@ func Convert(from manifest.Source, o Options) (Result, error) {
 }
 
 // parseObject parses a policy of another plugin. It returns nil for an object that needs no conversion.
-func read(object manifest.Object, namespace string, o Options) *source {
-	s := &source{object: object, tier: policy.Admin}
+func parseObject(object manifest.Object, namespace string, o Options) *inputPolicy {
+	s := &inputPolicy{object: object, tier: policy.Admin}
 	var parse func(field)
 	switch kind := strings.TrimPrefix(object.APIVersion, "crd.") + " " + object.Kind; kind {
 	case "cilium.io/v2 CiliumNetworkPolicy", "cilium.io/v2 CiliumClusterwideNetworkPolicy":
-		s.family, parse = cilium, o.readCilium
+		s.family, parse = familyCilium, o.readCilium
 	case "projectcalico.org/v3 NetworkPolicy", "projectcalico.org/v3 GlobalNetworkPolicy", "projectcalico.org/v1 NetworkPolicy", "projectcalico.org/v1 GlobalNetworkPolicy":
-		s.family, parse = calico, readCalico
+		s.family, parse = familyCalico, readCalico
 	case "policy.networking.k8s.io/v1alpha1 AdminNetworkPolicy", "policy.networking.k8s.io/v1alpha1 BaselineAdminNetworkPolicy":
-		s.family, parse = admin, readAdmin
+		s.family, parse = familyAdmin, readAdminPolicy
 	default:
 		if !object.IsForeignPolicy() && !slices.Contains([]string{"NetworkSet", "GlobalNetworkSet", "HostEndpoint"}, object.Kind) {
 			return nil
@@ -152,7 +152,7 @@ func read(object manifest.Object, namespace string, o Options) *source {
 	if object.Kind == "CiliumNetworkPolicy" || object.Kind == "NetworkPolicy" {
 		s.namespace = cmp.Or(root.get("metadata").get("namespace").text(), namespace)
 	}
-	s.Policy = printable(fmt.Sprintf("%s: %s %s", root.position(), object.Kind, policy.Name{Namespace: s.namespace, Name: s.name}))
+	s.Policy = stripUnprintable(fmt.Sprintf("%s: %s %s", root.position(), object.Kind, policy.Name{Namespace: s.namespace, Name: s.name}))
 	if err := object.Node.Decode(new(any)); err != nil { // rejects cyclic and excessive aliases
 		root.reject(err.Error())
 	} else {
@@ -162,7 +162,7 @@ func read(object manifest.Object, namespace string, o Options) *source {
 }
 
 // render returns the converted policies as YAML, after validating them as `kith policy matrix` would.
-func (s *source) render() []byte {
+func (s *inputPolicy) render() []byte {
 	if s.Status == NotConvertible || len(s.output) == 0 {
 		return nil
 	}
@@ -177,16 +177,16 @@ func (s *source) render() []byte {
 	return append([]byte("---\n"), text...)
 }
 
-// assumptions lists the differences that apply to every converted policy of a family.
-func assumptions(sources []*source) (out []string) {
+// assumptionNotes lists the differences that apply to every converted policy of a family.
+func assumptionNotes(sources []*inputPolicy) (out []string) {
 	has := func(family string) bool {
-		return slices.ContainsFunc(sources, func(s *source) bool { return s.family == family })
+		return slices.ContainsFunc(sources, func(s *inputPolicy) bool { return s.family == family })
 	}
-	if has(cilium) || has(calico) {
+	if has(familyCilium) || has(familyCalico) {
 		out = append(out, "the result assumes that the input contains all policies of the cluster, because policies affect each other",
 			"unlike the original policies, a NetworkPolicy never denies traffic between a pod and its own node")
 	}
-	if has(calico) {
+	if has(familyCalico) {
 		out = append(out, "Calico selectors are assumed to match only pods; include any NetworkSets and HostEndpoints in the input")
 	}
 	return out

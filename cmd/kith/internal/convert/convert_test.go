@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-const objects = `
+const clusterYAML = `
 {apiVersion: v1, kind: List, items: [
 {apiVersion: v1, kind: Namespace, metadata: {name: kube-system, labels: {team: ops}}},
 {apiVersion: v1, kind: Node, metadata: {name: other, labels: {role: edge}}, status: {addresses: [{type: InternalIP, address: 192.0.2.2}]}},
@@ -26,20 +26,20 @@ const objects = `
 {apiVersion: v1, kind: Pod, metadata: {name: ops, namespace: kube-system, labels: {app: web}}, status: {podIP: 10.244.0.4}}]}
 `
 
-func address(name string) netip.Addr {
+func addressOf(name string) netip.Addr {
 	return netip.MustParseAddr(map[string]string{
 		"web": "10.244.0.1", "db": "10.244.0.2", "job": "10.244.0.3", "ops": "10.244.0.4", "node": "192.0.2.2", "api": "192.0.2.1",
 		"lan": "10.1.0.1", "net": "203.0.113.1", "web6": "fd00::1", "net6": "2001:db8::1",
 	}[name])
 }
 
-func facts() Options {
+func testOptions() Options {
 	return Options{Pods: kithtest.Prefixes("10.244.0.0/16", "fd00::/8"), Nodes: kithtest.Prefixes("192.0.2.0/24"), APIServers: kithtest.Prefixes("192.0.2.1/32"), AdminAccept: true}
 }
 
 // expandPolicies expands lines of the form "SHORTKIND SPEC" into YAML manifests. It returns all of them, and separately
 // the Kubernetes NetworkPolicies among them.
-func document(lines string) (all, native string) {
+func expandPolicies(lines string) (all, native string) {
 	for i, line := range strings.Split(lines, "\n") {
 		short, spec, _ := strings.Cut(line, " ")
 		version, kind, _ := strings.Cut(map[string]string{
@@ -58,100 +58,100 @@ func document(lines string) (all, native string) {
 	return all, native
 }
 
-func stdin(text string) manifest.Source {
+func stdinSource(text string) manifest.Source {
 	return manifest.Source{Paths: []string{"-"}, Stdin: strings.NewReader(text)}
 }
 
 // convertAndApply converts the policies in lines. It returns the result, and the test cluster with the converted
 // policies applied.
-func converted(t *testing.T, lines string, o Options) (Result, policy.Cluster) {
+func convertAndApply(t *testing.T, lines string, o Options) (Result, policy.Cluster) {
 	t.Helper()
-	all, native := document(lines)
-	r, err := Convert(stdin(all), o)
+	all, native := expandPolicies(lines)
+	r, err := Convert(stdinSource(all), o)
 	if err != nil {
 		t.Fatalf("%s: %v", lines, err)
 	}
-	found, err := manifest.Read(stdin(objects + native + string(r.Manifests)))
+	found, err := manifest.Read(stdinSource(clusterYAML + native + string(r.Manifests)))
 	if err != nil {
 		t.Fatalf("%s: %v", lines, err)
 	}
 	for _, p := range found.Cluster.Pods {
-		found.Cluster.Answers = append(found.Cluster.Answers, policy.Answer{Pod: p.Key(), Name: "a.b.example.org", Address: address("net")})
+		found.Cluster.Answers = append(found.Cluster.Answers, policy.Answer{Pod: p.Key(), Name: "a.b.example.org", Address: addressOf("net")})
 	}
 	return r, found.Cluster
 }
 
 // decideConnection returns the verdict for a connection written as FROM>TO or FROM>TO:PORT.
-func decide(t *testing.T, c policy.Cluster, connection string) policy.Verdict {
+func decideConnection(t *testing.T, c policy.Cluster, connection string) policy.Verdict {
 	t.Helper()
 	parts := strings.Split(strings.Replace(connection, ">", ":", 1)+":80", ":")
 	port, err := matrix.ParsePort(parts[2])
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policy.Decide(c, policy.Flow{Source: address(parts[0]), Destination: address(parts[1]), Protocol: port.Protocol, Port: port.Number})
+	return policy.Decide(c, policy.Flow{Source: addressOf(parts[0]), Destination: addressOf(parts[1]), Protocol: port.Protocol, Port: port.Number})
 }
 
 const (
-	db         = "cnp endpointSelector: {matchLabels: {app: db}}, "
-	web        = "cnp endpointSelector: {matchLabels: {'k8s:app': web}}, "
-	everyone   = "anp priority: 5, subject: {namespaces: {}}, "
-	calicoDB   = `np selector: app == "db", `
-	calicoWeb  = `np selector: app == "web", `
-	notIsolate = "enableDefaultDeny: {ingress: false, egress: false}, "
+	ciliumDB           = "cnp endpointSelector: {matchLabels: {app: db}}, "
+	ciliumWeb          = "cnp endpointSelector: {matchLabels: {'k8s:app': web}}, "
+	adminAllNamespaces = "anp priority: 5, subject: {namespaces: {}}, "
+	calicoDB           = `np selector: app == "db", `
+	calicoWeb          = `np selector: app == "web", `
+	noDefaultDeny      = "enableDefaultDeny: {ingress: false, egress: false}, "
 )
 
 // TestConvertedPoliciesGiveExpectedVerdicts checks the verdicts that result from every supported field. The e2e test
 // TestConvertedPoliciesAreValid sends this test's golden file to an API server.
-func TestVerdicts(t *testing.T) {
+func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 	var output []string
 	for _, tt := range []struct {
 		policies        string
 		status          Status
 		allowed, denied string
 	}{
-		{db + "description: d, labels: [{key: k}], ingress: [{}]", Exact, "db>web job>web", "web>db net>db"},
-		{db + "ingress: [{fromEndpoints: [{matchLabels: {'any:app': web}}]}]", Exact, "web>db", "ops>db job>db"},
-		{db + "ingress: [{fromEndpoints: [{}]}]", Exact, "job>db", "ops>db net>db"},
-		{db + "ingress: [{fromEndpoints: []}]", Narrower, "", "web>db"},
-		{db + "ingress: [{fromEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system}}]}]", Exact, "ops>db", "web>db"},
-		{db + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.team: ops}}]}]", Exact, "ops>db", "web>db"},
-		{db + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: NotIn, values: [web]}]}]}]", Exact, "job>db", "web>db"},
-		{db + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.policy.serviceaccount: a}}, {matchLabels: {app: web}}]}]", Narrower, "web>db", "job>db"},
-		{db + "ingress: [{toPorts: [{ports: [{port: '80'}, {port: '90', endPort: 92, protocol: UDP}, {port: sql, protocol: TCP}]}]}]", Exact,
+		{ciliumDB + "description: d, labels: [{key: k}], ingress: [{}]", Exact, "db>web job>web", "web>db net>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {'any:app': web}}]}]", Exact, "web>db", "ops>db job>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{}]}]", Exact, "job>db", "ops>db net>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: []}]", Narrower, "", "web>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {io.kubernetes.pod.namespace: kube-system}}]}]", Exact, "ops>db", "web>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.namespace.labels.team: ops}}]}]", Exact, "ops>db", "web>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: NotIn, values: [web]}]}]}]", Exact, "job>db", "web>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{matchLabels: {io.cilium.k8s.policy.serviceaccount: a}}, {matchLabels: {app: web}}]}]", Narrower, "web>db", "job>db"},
+		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '80'}, {port: '90', endPort: 92, protocol: UDP}, {port: sql, protocol: TCP}]}]}]", Exact,
 			"net>db web>db:80/SCTP web>db:92/UDP web>db:5432", "web>db:92 web>db:93/UDP"},
-		{db + "ingress: [{toPorts: [{ports: [{port: '0', protocol: UDP}]}]}]", Exact, "web>db:9/UDP", "web>db"},
-		{db + "ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}], rules: {http: [{method: GET}]}}]}]", Narrower, "", "web>db web>db:81"},
-		{db + "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 8}]}]}]", Narrower, "", "web>db"},
-		{db + "ingress: [{fromCIDR: [10.0.0.0/8]}]", Exact, "lan>db", "web>db net>db"},
-		{db + "ingress: [{fromCIDR: [10.244.0.1]}]", Exact, "", "web>db net>db"},
-		{db + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "net>db", "lan>db node>db web>db"},
-		{db + "ingress: [{fromEntities: [cluster]}]", Exact, "ops>db node>db", "net>db"},
-		{db + "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: web}}]}]", Exact, "net>db ops>db", "web>db"},
-		{db + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: In, values: [web, x]}]}]}]", Exact, "web>db", "job>db"},
-		{db + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: DoesNotExist}]}]}]", Exact, "job>db", "web>db"},
+		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '0', protocol: UDP}]}]}]", Exact, "web>db:9/UDP", "web>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}], rules: {http: [{method: GET}]}}]}]", Narrower, "", "web>db web>db:81"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{}], icmps: [{fields: [{type: 8}]}]}]", Narrower, "", "web>db"},
+		{ciliumDB + "ingress: [{fromCIDR: [10.0.0.0/8]}]", Exact, "lan>db", "web>db net>db"},
+		{ciliumDB + "ingress: [{fromCIDR: [10.244.0.1]}]", Exact, "", "web>db net>db"},
+		{ciliumDB + "ingress: [{fromCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "net>db", "lan>db node>db web>db"},
+		{ciliumDB + "ingress: [{fromEntities: [cluster]}]", Exact, "ops>db node>db", "net>db"},
+		{ciliumDB + "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: web}}]}]", Exact, "net>db ops>db", "web>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: In, values: [web, x]}]}]}]", Exact, "web>db", "job>db"},
+		{ciliumDB + "ingress: [{fromEndpoints: [{matchExpressions: [{key: app, operator: DoesNotExist}]}]}]", Exact, "job>db", "web>db"},
 		{"cnp endpointSelector: {matchExpressions: [{key: app, operator: Exists}]}, enableDefaultDeny: {ingress: true}, ingress: [{}]", Exact, "web>job", "job>web job>db"},
-		{db + "ingress: [{fromEntities: [world]}]", Exact, "net>db", "web>db node>db"},
-		{db + "ingress: [{fromEntities: [kube-apiserver, host]}]", Exact, "api>db", "node>db web>db"},
-		{db + "ingress: [{fromEntities: [remote-node]}]", Exact, "node>db", "net>db web>db"},
-		{db + "ingress: [{toPorts: [{ports: [{port: '80', protocol: SCTP}]}]}]", Exact, "web>db:80/SCTP", "web>db"},
-		{db + notIsolate + "ingressDeny: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}]}]}]", Exact, "web>db:81 ops>db", "web>db"},
-		{web + "egress: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>net", "web>lan web>db"},
-		{web + "egress: [{toEntities: [cluster]}]", Exact, "web>ops web>node", "web>net"},
-		{web + "egress: [{toEntities: [all]}], egressDeny: [{toEndpoints: [{matchLabels: {app: db}}]}, {toCIDR: [10.1.0.0/16]}, {toEntities: [kube-apiserver]}]", Exact,
+		{ciliumDB + "ingress: [{fromEntities: [world]}]", Exact, "net>db", "web>db node>db"},
+		{ciliumDB + "ingress: [{fromEntities: [kube-apiserver, host]}]", Exact, "api>db", "node>db web>db"},
+		{ciliumDB + "ingress: [{fromEntities: [remote-node]}]", Exact, "node>db", "net>db web>db"},
+		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '80', protocol: SCTP}]}]}]", Exact, "web>db:80/SCTP", "web>db"},
+		{ciliumDB + noDefaultDeny + "ingressDeny: [{fromEndpoints: [{}], toPorts: [{ports: [{port: '80'}]}]}]", Exact, "web>db:81 ops>db", "web>db"},
+		{ciliumWeb + "egress: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>net", "web>lan web>db"},
+		{ciliumWeb + "egress: [{toEntities: [cluster]}]", Exact, "web>ops web>node", "web>net"},
+		{ciliumWeb + "egress: [{toEntities: [all]}], egressDeny: [{toEndpoints: [{matchLabels: {app: db}}]}, {toCIDR: [10.1.0.0/16]}, {toEntities: [kube-apiserver]}]", Exact,
 			"web>job web>net web>node", "web>db web>lan web>api"},
-		{web + "egress: [{toEndpoints: [{}], toPorts: [{ports: [{port: '53', protocol: ANY}], rules: {dns: [{matchPattern: '*'}]}}]}]", Exact, "web>db:53/UDP", "web>db"},
-		{web + "egress: [{toEntities: [world]}]", Exact, "web>net web6>net6", "web>db web>node"},
-		{web + "egress: [{toEntities: [world-ipv4, kube-apiserver, host]}]", Exact, "web>net web>api", "web6>net6 web>node"},
-		{web + "egress: [{toEntities: [world-ipv6, remote-node]}]", Exact, "web6>net6 web>node", "web>net web>db"},
-		{web + "egress: [{toServices: [{k8sService: {serviceName: a}}]}, {toCIDR: [10.1.0.1]}]", Narrower, "web>lan", "web>db"},
-		{web + "egress: [{toFQDNs: [{matchName: a.b.example.org}]}], egressDeny: [{toPorts: [{ports: [{port: '25'}]}]}]", Exact, "web>net", "web>lan web>net:25"},
-		{web + "egress: [{toFQDNs: [{matchPattern: '**.example.org'}]}]", Exact, "web>net", "web>lan"},
-		{web + "egress: [{toFQDNs: [{matchPattern: '*.example.org'}]}]", Narrower, "", "web>net"},
-		{web + notIsolate + "egressDeny: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>db web>lan web>node", "web>net"},
-		{db + notIsolate + "ingress: [{fromEndpoints: [{}]}]\nk8s podSelector: {}", Exact, "web>db", "ops>db db>web"},
-		{"ccnp endpointSelector: {}, " + notIsolate + "ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]\n" + db + "ingress: [{}]", Narrower, "ops>db job>web", "job>db"},
-		{"ccnp endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {app: db}}]}]\n" + web + "egress: [{toEntities: [world]}]", Narrower, "ops>db web>db web>net", "ops>net web>job"},
+		{ciliumWeb + "egress: [{toEndpoints: [{}], toPorts: [{ports: [{port: '53', protocol: ANY}], rules: {dns: [{matchPattern: '*'}]}}]}]", Exact, "web>db:53/UDP", "web>db"},
+		{ciliumWeb + "egress: [{toEntities: [world]}]", Exact, "web>net web6>net6", "web>db web>node"},
+		{ciliumWeb + "egress: [{toEntities: [world-ipv4, kube-apiserver, host]}]", Exact, "web>net web>api", "web6>net6 web>node"},
+		{ciliumWeb + "egress: [{toEntities: [world-ipv6, remote-node]}]", Exact, "web6>net6 web>node", "web>net web>db"},
+		{ciliumWeb + "egress: [{toServices: [{k8sService: {serviceName: a}}]}, {toCIDR: [10.1.0.1]}]", Narrower, "web>lan", "web>db"},
+		{ciliumWeb + "egress: [{toFQDNs: [{matchName: a.b.example.org}]}], egressDeny: [{toPorts: [{ports: [{port: '25'}]}]}]", Exact, "web>net", "web>lan web>net:25"},
+		{ciliumWeb + "egress: [{toFQDNs: [{matchPattern: '**.example.org'}]}]", Exact, "web>net", "web>lan"},
+		{ciliumWeb + "egress: [{toFQDNs: [{matchPattern: '*.example.org'}]}]", Narrower, "", "web>net"},
+		{ciliumWeb + noDefaultDeny + "egressDeny: [{toCIDRSet: [{cidr: 0.0.0.0/0, except: [10.1.0.0/16]}]}]", Exact, "web>db web>lan web>node", "web>net"},
+		{ciliumDB + noDefaultDeny + "ingress: [{fromEndpoints: [{}]}]\nk8s podSelector: {}", Exact, "web>db", "ops>db db>web"},
+		{"ccnp endpointSelector: {}, " + noDefaultDeny + "ingress: [{fromEndpoints: [{matchLabels: {app: web}}]}]\n" + ciliumDB + "ingress: [{}]", Narrower, "ops>db job>web", "job>db"},
+		{"ccnp endpointSelector: {}, egress: [{toEndpoints: [{matchLabels: {app: db}}]}]\n" + ciliumWeb + "egress: [{toEntities: [world]}]", Narrower, "ops>db web>db web>net", "ops>net web>job"},
 		{"ccnp specs: [{endpointSelector: {matchLabels: {io.kubernetes.pod.namespace: default}}, ingress: [{}]}]", Exact, "web>ops", "net>db"},
 
 		{calicoDB + "tier: default, performanceHints: [AssumeNeededOnEveryNode], preDNAT: false", Exact, "db>web", "web>db"},
@@ -175,25 +175,25 @@ func TestVerdicts(t *testing.T) {
 		{`gnp namespaceSelector: projectcalico.org/name == "default", ingress: [{action: Allow, source: {selector: has(app)}}]`, Exact, "ops>db job>ops", "job>db"},
 		{`gnp selector: projectcalico.org/namespace != "kube-system", types: [Egress]`, Exact, "ops>net", "web>net web>db"},
 
-		{everyone + "ingress: [{name: ops, action: Allow, from: [{namespaces: {matchLabels: {team: ops}}}]}]\nk8s podSelector: {}", Exact, "ops>db", "web>db"},
-		{everyone + "ingress: [{action: Deny, from: [{namespaces: {}}]}]\nanp priority: 1, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: db}}}}, " +
+		{adminAllNamespaces + "ingress: [{name: ops, action: Allow, from: [{namespaces: {matchLabels: {team: ops}}}]}]\nk8s podSelector: {}", Exact, "ops>db", "web>db"},
+		{adminAllNamespaces + "ingress: [{action: Deny, from: [{namespaces: {}}]}]\nanp priority: 1, subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: db}}}}, " +
 			"ingress: [{action: Pass, from: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: web}}}}]}]", Exact, "web>db", "job>db web>job"},
-		{everyone + "egress: [{action: Deny, to: [{namespaces: {}}], ports: [{portNumber: {port: 80}}, {portRange: {protocol: UDP, start: 1, end: 9}}, {namedPort: sql}]}]", Exact,
+		{adminAllNamespaces + "egress: [{action: Deny, to: [{namespaces: {}}], ports: [{portNumber: {port: 80}}, {portRange: {protocol: UDP, start: 1, end: 9}}, {namedPort: sql}]}]", Exact,
 			"web>db:9", "web>db web>db:9/UDP web>db:5432"},
-		{everyone + "egress: [{action: Allow, to: [{domainNames: ['*.example.org']}, {nodes: {matchLabels: {role: edge}}}]}, " +
+		{adminAllNamespaces + "egress: [{action: Allow, to: [{domainNames: ['*.example.org']}, {nodes: {matchLabels: {role: edge}}}]}, " +
 			strings.Repeat("{action: Deny, to: [{networks: [0.0.0.0/0]}]}, ", 25) + "]", Exact, "web>net web>node", "web>lan"},
 		{"banp subject: {pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: web}}}}, egress: [" +
 			"{action: Allow, to: [{nodes: {}}, {networks: [10.1.0.0/16]}], ports: [{portNumber: {protocol: TCP, port: 80}}]}, {action: Deny, to: [{networks: [0.0.0.0/0]}]}]", Exact,
 			"web>node web>lan db>net", "web>lan:81 web>net"},
 		{"banp subject: {namespaces: {}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]\nk8s ingress: [{}]", Exact, "ops>db", "db>ops"},
 	} {
-		r, c := converted(t, tt.policies, facts())
+		r, c := convertAndApply(t, tt.policies, testOptions())
 		if r.Status != tt.status {
 			t.Errorf("%s: want %s, got %v", tt.policies, tt.status, r.Reports)
 		}
 		for want, connections := range map[bool]string{true: tt.allowed, false: tt.denied} {
 			for connection := range strings.FieldsSeq(connections) {
-				if decide(t, c, connection).Allowed != want {
+				if decideConnection(t, c, connection).Allowed != want {
 					t.Errorf("%s: %s: want allowed=%v\n%s", tt.policies, connection, want, r.Manifests)
 				}
 			}
@@ -210,23 +210,23 @@ func TestVerdicts(t *testing.T) {
 	kithtest.Golden(t, "testdata/output.json", strings.Join(slices.Compact(output), ""))
 }
 
-func TestMissingFactsAllowNothing(t *testing.T) {
-	r, c := converted(t, web+"egress: [{toEntities: [world, kube-apiserver]}, {toFQDNs: [{matchName: a.b.example.org}]}]", Options{})
-	if r.Status != Narrower || len(r.Reports[0].Findings) != 3 || decide(t, c, "web>net").Allowed || decide(t, c, "web>api").Allowed {
+func TestRulesNeedingUnsetOptionsAllowNothing(t *testing.T) {
+	r, c := convertAndApply(t, ciliumWeb+"egress: [{toEntities: [world, kube-apiserver]}, {toFQDNs: [{matchName: a.b.example.org}]}]", Options{})
+	if r.Status != Narrower || len(r.Reports[0].Findings) != 3 || decideConnection(t, c, "web>net").Allowed || decideConnection(t, c, "web>api").Allowed {
 		t.Errorf("%v\n%s", r.Reports, r.Manifests)
 	}
 }
 
-func TestNotConvertible(t *testing.T) {
+func TestUnsupportedPoliciesAreNotConvertible(t *testing.T) {
 	for _, tt := range [][2]string{
-		{db + "ingress: [{fromEndpoint: [{}]}]", "standard input:2: spec.ingress[0].fromEndpoint: unknown"},
-		{db + "ingress: [{fromRequires: [{}]}]", "fromRequires"},
-		{db + "ingress: [{authentication: {mode: required}}]", "authentication"},
-		{db + "ingress: {}", "must be a list"},
-		{db + "ingress: &a [*a]", "contains itself"},
-		{db + "ingress: [{toPorts: [{ports: [{port: '70000'}]}]}]", "from 1 to 65535"},
-		{db + "ingressDeny: [{fromEntities: [world]}]", "only from pods"},
-		{db + "egressDeny: [{toServices: [{}]}]", "could allow more traffic"},
+		{ciliumDB + "ingress: [{fromEndpoint: [{}]}]", "standard input:2: spec.ingress[0].fromEndpoint: unknown"},
+		{ciliumDB + "ingress: [{fromRequires: [{}]}]", "fromRequires"},
+		{ciliumDB + "ingress: [{authentication: {mode: required}}]", "authentication"},
+		{ciliumDB + "ingress: {}", "must be a list"},
+		{ciliumDB + "ingress: &a [*a]", "contains itself"},
+		{ciliumDB + "ingress: [{toPorts: [{ports: [{port: '70000'}]}]}]", "from 1 to 65535"},
+		{ciliumDB + "ingressDeny: [{fromEntities: [world]}]", "only from pods"},
+		{ciliumDB + "egressDeny: [{toServices: [{}]}]", "could allow more traffic"},
 		{"cnp endpointSelector: {matchLabels: {'reserved:init': ''}}, ingress: [{}]", "reserved:init"},
 		{"ccnp nodeSelector: {}", "nodeSelector"},
 		{"gnp selector: all()", "cannot deny external clients"},
@@ -237,10 +237,10 @@ func TestNotConvertible(t *testing.T) {
 		{"np order: 1, ingress: [{action: Deny}]", "only from pods"},
 		{"np egress: [{action: Allow}]\ngnp egress: [{action: Deny}]", "same order"},
 		{"set nets: []", "no equivalent"},
-		{"np order: 1, egress: [{action: Deny}]\n" + everyone + "egress: [{action: Pass, to: [{nodes: {}}]}]", "could bypass"},
+		{"np order: 1, egress: [{action: Deny}]\n" + adminAllNamespaces + "egress: [{action: Pass, to: [{nodes: {}}]}]", "could bypass"},
 		{"anp priority: 1001, subject: {namespaces: {}}, egress: [{action: Deny, to: [{nodes: {}}]}]", "at most 1000"},
 	} {
-		if r, _ := converted(t, tt[0], facts()); r.Status != NotConvertible || !strings.Contains(fmt.Sprint(r.Reports), tt[1]) {
+		if r, _ := convertAndApply(t, tt[0], testOptions()); r.Status != NotConvertible || !strings.Contains(fmt.Sprint(r.Reports), tt[1]) {
 			t.Errorf("%s: want %q, got %v", tt[0], tt[1], r.Reports)
 		}
 	}
@@ -248,7 +248,7 @@ func TestNotConvertible(t *testing.T) {
 
 // TestCalicoOrderMatchesFirstMatchEvaluation compares the conversion of random ordered policies with a first-match
 // evaluation. The output must never allow more, and must allow the same if it is reported as exact.
-func TestCalicoOrder(t *testing.T) {
+func TestCalicoOrderMatchesFirstMatchEvaluation(t *testing.T) {
 	subjects := [][2]string{{calicoDB, "db"}, {"np ", "web db job"}, {`np selector: app == "web" || has(app), `, "web db"}, {"gnp selector: has(app), ", "web db ops"}}
 	peers := [][2]string{{"", "web db job ops lan net"}, {"nets: [10.0.0.0/8]", "web db job ops lan"}, {"namespaceSelector: has(team)", "ops"}, {"namespaceSelector: all(), selector: has(app)", "web db ops"}}
 	counts := map[Status]int{}
@@ -272,13 +272,13 @@ func TestCalicoOrder(t *testing.T) {
 			}
 			lines = slices.Insert(lines, 0, fmt.Sprintf("%sorder: %d, %s: [%s]", subject[0], order, d, rules))
 		}
-		result, c := converted(t, strings.Join(lines, "\n"), Options{})
+		result, c := convertAndApply(t, strings.Join(lines, "\n"), Options{})
 		if counts[result.Status]++; result.Status == NotConvertible {
 			continue
 		}
 		for pod := range strings.FieldsSeq("web db job ops") {
 			for other := range strings.FieldsSeq(strings.Replace(peers[0][1], pod, "", 1)) {
-				got, want := decide(t, c, []string{other + ">" + pod, pod + ">" + other}[d]).Allowed, !isolated[pod] || decided[[2]string{pod, other}]
+				got, want := decideConnection(t, c, []string{other + ">" + pod, pod + ">" + other}[d]).Allowed, !isolated[pod] || decided[[2]string{pod, other}]
 				if got != want && (got || result.Status == Exact) {
 					t.Fatalf("seed %d: %s of %s with %s: allowed=%v\n%s\n%s", seed, d, pod, other, got, strings.Join(lines, "\n"), result.Manifests)
 				}

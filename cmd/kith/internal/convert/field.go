@@ -12,22 +12,24 @@ import (
 // field is a possibly absent YAML value in an input policy. Reading it as the wrong type marks the policy as not
 // convertible.
 type field struct {
-	source *source
-	node   *yaml.Node
-	path   string
-	line   int
+	input *inputPolicy
+	node  *yaml.Node
+	path  string
+	line  int
 	// omitted is non-nil inside an allow rule, which can be left out without widening access. It is set to true when
 	// the enclosing part of the rule is left out.
 	omitted *bool
 }
 
-func (s *source) root() field { return field{source: s, node: s.object.Node, line: s.object.Node.Line} }
-
-func (f field) position() string {
-	return fmt.Sprintf("%s:%d", f.source.object.File, f.source.object.LineOffset+f.line)
+func (s *inputPolicy) root() field {
+	return field{input: s, node: s.object.Node, line: s.object.Node.Line}
 }
 
-func printable(text string) string {
+func (f field) position() string {
+	return fmt.Sprintf("%s:%d", f.input.object.File, f.input.object.LineOffset+f.line)
+}
+
+func stripUnprintable(text string) string {
 	return strings.Map(func(r rune) rune {
 		if !strconv.IsPrint(r) {
 			return ' '
@@ -39,16 +41,16 @@ func printable(text string) string {
 // maxFindings is the maximum number of findings that are reported for one policy.
 const maxFindings = 100
 
-func (f field) report(status Status, reason string) {
-	s := f.source
+func (f field) addFinding(status Status, reason string) {
+	s := f.input
 	s.Status = max(s.Status, status)
-	text := printable(f.position() + ": " + strings.TrimPrefix(f.path+": "+reason, ": "))
+	text := stripUnprintable(f.position() + ": " + strings.TrimPrefix(f.path+": "+reason, ": "))
 	if len(s.Findings) < maxFindings && !slices.Contains(s.Findings, text) {
 		s.Findings = append(s.Findings, text)
 	}
 }
 
-func (f field) reject(reason string) { f.report(NotConvertible, reason) }
+func (f field) reject(reason string) { f.addFinding(NotConvertible, reason) }
 
 // unsupported records that f cannot be converted. Inside an allow rule, the enclosing part of the rule is omitted.
 // Anywhere else, the policy is rejected.
@@ -58,11 +60,11 @@ func (f field) unsupported(reason string) {
 		return
 	}
 	*f.omitted = true
-	f.report(Narrower, reason+"; this traffic is not allowed")
+	f.addFinding(Narrower, reason+"; this traffic is not allowed")
 }
 
 // unsupportedKeys calls unsupported for each of the given keys that is set in f.
-func (f field) lacks(keys ...string) {
+func (f field) unsupportedKeys(keys ...string) {
 	for _, key := range keys {
 		if value := f.get(key); value.present() {
 			value.unsupported("has no equivalent")
@@ -71,7 +73,7 @@ func (f field) lacks(keys ...string) {
 }
 
 // omittableAlone returns f as a part of a rule that can be omitted without omitting the rest of the rule.
-func (f field) alternative() field {
+func (f field) omittableAlone() field {
 	if f.omitted != nil {
 		f.omitted = new(bool)
 	}
@@ -82,7 +84,7 @@ func (f field) kept() bool { return f.omitted == nil || !*f.omitted }
 
 func (f field) present() bool { return f.node != nil && f.node.Tag != "!!null" }
 
-func (f field) is(kind yaml.Kind, name string) bool {
+func (f field) expectKind(kind yaml.Kind, name string) bool {
 	if f.present() && f.node.Kind != kind {
 		f.reject("must be " + name)
 	}
@@ -98,7 +100,7 @@ func (f field) child(step string, node *yaml.Node, line int) field {
 }
 
 func (f field) keys() (out []string) {
-	for i := 0; f.is(yaml.MappingNode, "a mapping") && i < len(f.node.Content); i += 2 {
+	for i := 0; f.expectKind(yaml.MappingNode, "a mapping") && i < len(f.node.Content); i += 2 {
 		out = append(out, f.child("", f.node.Content[i], f.line).text())
 	}
 	return out
@@ -112,7 +114,7 @@ func (f field) get(key string) field {
 }
 
 // allowKeys rejects the policy if f has a key that is not in known. It returns f.
-func (f field) only(known ...string) field {
+func (f field) allowKeys(known ...string) field {
 	for _, key := range f.keys() {
 		if !slices.Contains(known, key) {
 			f.get(key).reject("unknown or unsupported field")
@@ -122,8 +124,8 @@ func (f field) only(known ...string) field {
 }
 
 // oneOf returns the only key of f and its value. It rejects the policy unless exactly one of the known keys is set.
-func (f field) choice(known ...string) (string, field) {
-	keys := f.only(known...).keys()
+func (f field) oneOf(known ...string) (string, field) {
+	keys := f.allowKeys(known...).keys()
 	if len(keys) != 1 {
 		f.reject("must have exactly one of " + strings.Join(known, ", "))
 		return "", f
@@ -139,7 +141,7 @@ func (f field) required() field {
 }
 
 func (f field) items() (out []field) {
-	if f.is(yaml.SequenceNode, "a list") {
+	if f.expectKind(yaml.SequenceNode, "a list") {
 		for i, node := range f.node.Content {
 			out = append(out, f.child(fmt.Sprintf("[%d]", i), node, node.Line).required())
 		}
@@ -148,7 +150,7 @@ func (f field) items() (out []field) {
 }
 
 func (f field) text() string {
-	if !f.is(yaml.ScalarNode, "a single value") {
+	if !f.expectKind(yaml.ScalarNode, "a single value") {
 		return ""
 	}
 	return f.node.Value

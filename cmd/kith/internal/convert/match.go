@@ -15,27 +15,27 @@ import (
 )
 
 // labelTerm is one requirement of a label selector. Its key may still be in another plugin's syntax.
-type term struct {
+type labelTerm struct {
 	key      string
 	operator selection.Operator // In, NotIn, Exists or DoesNotExist
 	values   []string
 }
 
 // selectorTerms parses f as a Kubernetes label selector.
-func (f field) terms() (out []term) {
-	equal := f.only("matchLabels", "matchExpressions").get("matchLabels")
+func (f field) selectorTerms() (out []labelTerm) {
+	equal := f.allowKeys("matchLabels", "matchExpressions").get("matchLabels")
 	for _, key := range equal.keys() {
-		out = append(out, term{key, selection.In, []string{equal.get(key).text()}})
+		out = append(out, labelTerm{key, selection.In, []string{equal.get(key).text()}})
 	}
 	operators := map[string]selection.Operator{"In": selection.In, "NotIn": selection.NotIn, "Exists": selection.Exists, "DoesNotExist": selection.DoesNotExist}
 	for _, e := range f.get("matchExpressions").items() {
-		e.only("key", "operator", "values")
-		out = append(out, term{e.get("key").text(), operators[e.get("operator").text()], e.get("values").texts()})
+		e.allowKeys("key", "operator", "values")
+		out = append(out, labelTerm{e.get("key").text(), operators[e.get("operator").text()], e.get("values").texts()})
 	}
 	return out
 }
 
-func (f field) selector(terms []term) labels.Selector {
+func (f field) selector(terms []labelTerm) labels.Selector {
 	var all []labels.Requirement
 	for _, t := range terms {
 		if r, err := labels.NewRequirement(t.key, t.operator, t.values); err != nil {
@@ -53,14 +53,14 @@ func requirements(s labels.Selector) labels.Requirements {
 }
 
 // podSelector selects pods by their own labels and by their namespace's labels.
-type pods struct{ namespaces, labels labels.Selector }
+type podSelector struct{ namespaces, labels labels.Selector }
 
-func allPods() pods { return pods{labels.Everything(), labels.Everything()} }
+func allPods() podSelector { return podSelector{labels.Everything(), labels.Everything()} }
 
-func (p pods) peer() policy.Peer { return policy.Peer{Namespaces: p.namespaces, Pods: p.labels} }
+func (p podSelector) peer() policy.Peer { return policy.Peer{Namespaces: p.namespaces, Pods: p.labels} }
 
 // inNamespace restricts the selector to a namespace. An empty namespace leaves it unchanged.
-func (p pods) within(namespace string) pods {
+func (p podSelector) inNamespace(namespace string) podSelector {
 	if namespace != "" {
 		p.namespaces = p.namespaces.Add(requirements(labels.SelectorFromValidatedSet(labels.Set{identity.NameLabel: namespace}))...)
 	}
@@ -68,31 +68,31 @@ func (p pods) within(namespace string) pods {
 }
 
 // usesOnlyNamespaceName reports whether the namespace selector depends on no label other than the namespace's name.
-func (p pods) byName() bool {
+func (p podSelector) usesOnlyNamespaceName() bool {
 	return !slices.ContainsFunc(requirements(p.namespaces), func(r labels.Requirement) bool { return r.Key() != identity.NameLabel })
 }
 
 // includesNamespace reports whether the namespace is selected regardless of its other labels.
-func (p pods) includes(namespace string) bool {
-	return p.byName() && p.namespaces.Matches(labels.Set{identity.NameLabel: namespace})
+func (p podSelector) includesNamespace(namespace string) bool {
+	return p.usesOnlyNamespaceName() && p.namespaces.Matches(labels.Set{identity.NameLabel: namespace})
 }
 
 // fixedNamespaces returns the selected namespaces and true, if the selector limits them to a fixed list of names.
-func (p pods) fixed() ([]string, bool) {
+func (p podSelector) fixedNamespaces() ([]string, bool) {
 	for _, r := range requirements(p.namespaces) {
-		if p.byName() && (r.Operator() == selection.In || r.Operator() == selection.Equals) {
-			return slices.DeleteFunc(r.Values().List(), func(name string) bool { return !p.includes(name) }), true
+		if p.usesOnlyNamespaceName() && (r.Operator() == selection.In || r.Operator() == selection.Equals) {
+			return slices.DeleteFunc(r.Values().List(), func(name string) bool { return !p.includesNamespace(name) }), true
 		}
 	}
 	return nil, false
 }
 
 // mayOverlap reports whether a pod might match both selectors. It returns false only if that is impossible.
-func (p pods) mayOverlap(q pods) bool {
-	return !excludes(p.namespaces, q.namespaces) && !excludes(p.labels, q.labels)
+func (p podSelector) mayOverlap(q podSelector) bool {
+	return !areDisjoint(p.namespaces, q.namespaces) && !areDisjoint(p.labels, q.labels)
 }
 
-func excludes(a, b labels.Selector) bool {
+func areDisjoint(a, b labels.Selector) bool {
 	return slices.ContainsFunc(requirements(b), func(r labels.Requirement) bool {
 		value, known := a.RequiresExactMatch(r.Key())
 		return known && !r.Matches(labels.Set{r.Key(): value})
@@ -111,7 +111,7 @@ func ParseNetwork(text string) (netip.Prefix, error) {
 	return p.Masked(), nil
 }
 
-func networks(items ...field) (out []netip.Prefix) {
+func parseNetworks(items ...field) (out []netip.Prefix) {
 	for _, f := range items {
 		if p, err := ParseNetwork(f.text()); err != nil {
 			f.reject(err.Error())
@@ -127,7 +127,7 @@ func allNetworks() []netip.Prefix {
 }
 
 // ipBlockPeers returns an ipBlock peer for each of cidrs, minus the networks in except.
-func blocks(cidrs, except []netip.Prefix) (out []policy.Peer) {
+func ipBlockPeers(cidrs, except []netip.Prefix) (out []policy.Peer) {
 	for _, cidr := range cidrs {
 		holes := slices.DeleteFunc(slices.Clone(except), func(e netip.Prefix) bool { return !e.Overlaps(cidr) })
 		if !slices.ContainsFunc(holes, func(e netip.Prefix) bool { return e.Bits() <= cidr.Bits() }) {
@@ -139,7 +139,7 @@ func blocks(cidrs, except []netip.Prefix) (out []policy.Peer) {
 
 // expandExcepts splits ipBlock peers into smaller CIDRs until none needs an except list, which a ClusterNetworkPolicy
 // does not support.
-func withoutHoles(peers []policy.Peer) (out []policy.Peer) {
+func expandExcepts(peers []policy.Peer) (out []policy.Peer) {
 	for _, p := range peers {
 		if p.Block == nil || len(p.Block.Except) == 0 {
 			out = append(out, p)
@@ -149,7 +149,7 @@ func withoutHoles(peers []policy.Peer) (out []policy.Peer) {
 		octets := lower.AsSlice()
 		octets[bits/8] |= 0x80 >> (bits % 8)
 		upper, _ := netip.AddrFromSlice(octets)
-		out = append(out, withoutHoles(blocks([]netip.Prefix{netip.PrefixFrom(lower, bits+1), netip.PrefixFrom(upper, bits+1)}, p.Block.Except))...)
+		out = append(out, expandExcepts(ipBlockPeers([]netip.Prefix{netip.PrefixFrom(lower, bits+1), netip.PrefixFrom(upper, bits+1)}, p.Block.Except))...)
 	}
 	return out
 }
@@ -189,16 +189,16 @@ func peerKey(d policy.Direction) string {
 }
 
 // effective reports whether the rule was not omitted and matches any traffic.
-func (r rule) effective() bool {
-	return r.at.kept() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
+func (r parsedRule) effective() bool {
+	return r.origin.kept() && (r.AllPeers || len(r.Peers) > 0) && (r.AllPorts || len(r.Ports) > 0)
 }
 
-func (r rule) hasNamedPort() bool {
+func (r parsedRule) hasNamedPort() bool {
 	return slices.ContainsFunc(r.Ports, func(p policy.Port) bool { return p.Name != "" })
 }
 
 // filterPeers returns a copy of the rule with only the peers for which keep returns true.
-func (r rule) filter(keep func(policy.Peer) bool) rule {
+func (r parsedRule) filterPeers(keep func(policy.Peer) bool) parsedRule {
 	r.Peers = slices.DeleteFunc(slices.Clone(r.Peers), func(p policy.Peer) bool { return !keep(p) })
 	return r
 }

@@ -10,7 +10,7 @@ import (
 )
 
 // dnfSelector is a selector in disjunctive normal form: it matches if all terms of any one alternative match.
-type alternatives [][]term
+type dnfSelector [][]labelTerm
 
 // Limits on the size of a Calico selector.
 const (
@@ -26,15 +26,15 @@ var (
 )
 
 // parseSelector parses a Calico selector. Substring operators and global() have no equivalent and are errors.
-func parseSelector(text string) (alternatives, error) {
+func parseSelector(text string) (dnfSelector, error) {
 	if len(text) > maxSelectorBytes {
 		return nil, errTooComplex
 	}
-	p := parser{tokens: selectorToken.FindAllString(text, -1)}
+	p := selectorParser{tokens: selectorToken.FindAllString(text, -1)}
 	if len(p.tokens) == 0 {
-		return alternatives{nil}, nil
+		return dnfSelector{nil}, nil
 	}
-	out := p.disjunction()
+	out := p.parseDisjunction()
 	if len(p.tokens) > 0 {
 		p.fail()
 	}
@@ -46,20 +46,20 @@ func parseSelector(text string) (alternatives, error) {
 
 // selectorParser is a recursive-descent parser for Calico selectors. It pushes negations down to the terms as it reads,
 // by De Morgan's laws.
-type parser struct {
+type selectorParser struct {
 	tokens  []string
 	negated bool
 	err     error
 }
 
-func (p *parser) fail() {
+func (p *selectorParser) fail() {
 	if p.err == nil {
 		p.err = fmt.Errorf("unsupported or incomplete selector at %.30q", strings.Join(p.tokens, " "))
 	}
 	p.tokens = nil
 }
 
-func (p *parser) accept(tokens ...string) bool {
+func (p *selectorParser) accept(tokens ...string) bool {
 	if len(p.tokens) < len(tokens) || !slices.Equal(p.tokens[:len(tokens)], tokens) {
 		return false
 	}
@@ -67,23 +67,23 @@ func (p *parser) accept(tokens ...string) bool {
 	return true
 }
 
-func (p *parser) expect(token string) {
+func (p *selectorParser) expect(token string) {
 	if !p.accept(token) {
 		p.fail()
 	}
 }
 
-func (p *parser) disjunction() alternatives {
-	return p.sequence("||", func() alternatives { return p.sequence("&&", p.operand) })
+func (p *selectorParser) parseDisjunction() dnfSelector {
+	return p.parseSequence("||", func() dnfSelector { return p.parseSequence("&&", p.parseOperand) })
 }
 
-func (p *parser) sequence(operator string, operand func() alternatives) alternatives {
+func (p *selectorParser) parseSequence(operator string, operand func() dnfSelector) dnfSelector {
 	out := operand()
 	for p.accept(operator) {
 		if next := operand(); (operator == "||") != p.negated {
 			out = append(out, next...)
 		} else {
-			out = product(out, next)
+			out = crossProduct(out, next)
 		}
 		if len(out) > maxAlternatives {
 			p.err, p.tokens = errTooComplex, nil
@@ -93,7 +93,7 @@ func (p *parser) sequence(operator string, operand func() alternatives) alternat
 	return out
 }
 
-func product(left, right alternatives) (out alternatives) {
+func crossProduct(left, right dnfSelector) (out dnfSelector) {
 	for _, a := range left {
 		for _, b := range right {
 			out = append(out, slices.Concat(a, b))
@@ -102,62 +102,62 @@ func product(left, right alternatives) (out alternatives) {
 	return out
 }
 
-func (p *parser) operand() (out alternatives) {
+func (p *selectorParser) parseOperand() (out dnfSelector) {
 	switch {
 	case p.accept("!"):
 		p.negated = !p.negated
-		out = p.operand()
+		out = p.parseOperand()
 		p.negated = !p.negated
 	case p.accept("("):
-		out = p.disjunction()
+		out = p.parseDisjunction()
 		p.expect(")")
 	case p.accept("all", "(", ")"):
 		if !p.negated {
-			out = alternatives{nil}
+			out = dnfSelector{nil}
 		}
 	case p.accept("has", "("):
-		out = p.term(p.label(), selection.Exists, nil)
+		out = p.singleTerm(p.parseLabelKey(), selection.Exists, nil)
 		p.expect(")")
 	default:
-		out = p.comparison(p.label())
+		out = p.parseComparison(p.parseLabelKey())
 	}
 	return out
 }
 
-func (p *parser) comparison(key string) alternatives {
+func (p *selectorParser) parseComparison(key string) dnfSelector {
 	switch {
 	case p.accept("=="):
-		return p.term(key, selection.In, []string{p.literal()})
+		return p.singleTerm(key, selection.In, []string{p.parseStringLiteral()})
 	case p.accept("!="):
-		return p.term(key, selection.NotIn, []string{p.literal()})
+		return p.singleTerm(key, selection.NotIn, []string{p.parseStringLiteral()})
 	case p.accept("in", "{"):
-		return p.term(key, selection.In, p.set())
+		return p.singleTerm(key, selection.In, p.parseValueSet())
 	case p.accept("not", "in", "{"):
-		return p.term(key, selection.NotIn, p.set())
+		return p.singleTerm(key, selection.NotIn, p.parseValueSet())
 	}
 	p.fail()
 	return nil
 }
 
-func (p *parser) term(key string, operator selection.Operator, values []string) alternatives {
+func (p *selectorParser) singleTerm(key string, operator selection.Operator, values []string) dnfSelector {
 	if p.negated {
 		operator = map[selection.Operator]selection.Operator{
 			selection.In: selection.NotIn, selection.NotIn: selection.In, selection.Exists: selection.DoesNotExist,
 		}[operator]
 	}
-	return alternatives{{{key, operator, values}}}
+	return dnfSelector{{{key, operator, values}}}
 }
 
-func (p *parser) set() []string {
-	values := []string{p.literal()}
+func (p *selectorParser) parseValueSet() []string {
+	values := []string{p.parseStringLiteral()}
 	for p.accept(",") {
-		values = append(values, p.literal())
+		values = append(values, p.parseStringLiteral())
 	}
 	p.expect("}")
 	return values
 }
 
-func (p *parser) label() (key string) {
+func (p *selectorParser) parseLabelKey() (key string) {
 	if len(p.tokens) == 0 || !labelToken.MatchString(p.tokens[0]) {
 		p.fail()
 		return ""
@@ -166,7 +166,7 @@ func (p *parser) label() (key string) {
 	return key
 }
 
-func (p *parser) literal() (text string) {
+func (p *selectorParser) parseStringLiteral() (text string) {
 	if len(p.tokens) == 0 || len(p.tokens[0]) < 2 || !strings.ContainsAny(p.tokens[0][:1], `"'`) {
 		p.fail()
 		return ""

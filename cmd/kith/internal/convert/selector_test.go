@@ -9,13 +9,13 @@ import (
 )
 
 // matchesSample evaluates a selector for the labels a=1 and b=2.
-func matchesSample(s alternatives) bool {
-	fails := func(t term) bool {
+func matchesSample(s dnfSelector) bool {
+	fails := func(t labelTerm) bool {
 		value, has := map[string]string{"a": "1", "b": "2"}[t.key]
 		positive := has && (t.values == nil || slices.Contains(t.values, value))
 		return positive != (t.operator == selection.In || t.operator == selection.Exists)
 	}
-	return slices.ContainsFunc(s, func(terms []term) bool { return !slices.ContainsFunc(terms, fails) })
+	return slices.ContainsFunc(s, func(terms []labelTerm) bool { return !slices.ContainsFunc(terms, fails) })
 }
 
 func sampleSelectors() map[string]bool {
@@ -26,7 +26,7 @@ func sampleSelectors() map[string]bool {
 	}
 }
 
-func TestSelector(t *testing.T) {
+func TestParseSelectorAcceptsOnlySupportedSyntax(t *testing.T) {
 	for text, want := range sampleSelectors() {
 		if s, err := parseSelector(text); err != nil || matchesSample(s) != want {
 			t.Errorf("%s: %v, %v; want %v", text, s, err, want)

@@ -23,47 +23,47 @@ const maxItems = 25
 
 // tierAssigner distributes rules over the tiers. Allow rules and isolation become NetworkPolicies, and deny rules go to
 // the Admin tier.
-type placement struct {
-	isolating []policy.Policy // the NetworkPolicies in the input and those generated so far
-	baseline  bool            // whether a generated Baseline policy isolates any pods
-	names     map[policy.Name]bool
+type tierAssigner struct {
+	isolatingPolicies []policy.Policy // the NetworkPolicies in the input and those generated so far
+	baselineIsolates  bool            // whether a generated Baseline policy isolates any pods
+	usedNames         map[policy.Name]bool
 }
 
 // assignTiers generates the output policies of each of sources, which must be sorted by family and order.
-func place(sources []*source, native policy.Cluster) {
-	p := placement{names: map[policy.Name]bool{}}
+func assignTiers(sources []*inputPolicy, native policy.Cluster) {
+	p := tierAssigner{usedNames: map[policy.Name]bool{}}
 	for _, existing := range native.AllEnforced().Policies {
-		p.names[existing.Key()] = true
+		p.usedNames[existing.Key()] = true
 	}
-	p.isolating = slices.DeleteFunc(slices.Clone(native.Policies), func(q policy.Policy) bool { return q.Tier != policy.NetworkPolicy })
-	sources = slices.DeleteFunc(slices.Clone(sources), func(s *source) bool { return s.Status == NotConvertible })
-	var sections []section
+	p.isolatingPolicies = slices.DeleteFunc(slices.Clone(native.Policies), func(q policy.Policy) bool { return q.Tier != policy.NetworkPolicy })
+	sources = slices.DeleteFunc(slices.Clone(sources), func(s *inputPolicy) bool { return s.Status == NotConvertible })
+	var sections []ruleSection
 	for _, s := range sources {
 		sections = append(sections, s.sections...)
 	}
-	p.ordered(sections)
-	var additive []section
+	p.emitOrderedRules(sections)
+	var additive []ruleSection
 	for _, s := range sections {
-		if s.at.source.family != admin && !p.isolate(s) {
+		if s.origin.input.family != familyAdmin && !p.emitDefaultDeny(s) {
 			additive = append(additive, s)
 		}
 	}
 	for _, s := range additive {
-		p.supplement(s)
+		p.emitAllowRules(s)
 	}
 	rejectMixedTiers(sources, native)
 }
 
-func (s section) having(action policy.Action) []rule {
-	return slices.DeleteFunc(slices.Clone(s.rules), func(r rule) bool { return r.Action != action })
+func (s ruleSection) rulesWithAction(action policy.Action) []parsedRule {
+	return slices.DeleteFunc(slices.Clone(s.rules), func(r parsedRule) bool { return r.Action != action })
 }
 
 func hasDomains(p policy.Peer) bool { return len(p.Domains) > 0 }
 
 // allowRules returns the section's allow rules that a NetworkPolicy can express.
-func (s section) allowed() (out []rule) {
-	for _, r := range s.having(policy.Accept) {
-		if r = r.filter(func(p policy.Peer) bool { return !hasDomains(p) }); r.effective() {
+func (s ruleSection) allowRules() (out []parsedRule) {
+	for _, r := range s.rulesWithAction(policy.Accept) {
+		if r = r.filterPeers(func(p policy.Peer) bool { return !hasDomains(p) }); r.effective() {
 			out = append(out, r)
 		}
 	}
@@ -72,60 +72,60 @@ func (s section) allowed() (out []rule) {
 
 // emitDefaultDeny emits the policies that isolate the section's pods. It reports whether they also contain the
 // section's allow rules.
-func (p *placement) isolate(s section) bool {
-	switch namespaces, fixed := s.subject.fixed(); {
+func (p *tierAssigner) emitDefaultDeny(s ruleSection) bool {
+	switch namespaces, fixed := s.subject.fixedNamespaces(); {
 	case !s.isolates:
 	case fixed:
 		for _, namespace := range namespaces {
-			p.isolating = append(p.isolating, p.namespaced(s, namespace, s.subject.labels))
+			p.isolatingPolicies = append(p.isolatingPolicies, p.emitNetworkPolicy(s, namespace, s.subject.labels))
 		}
 		return true
 	case s.direction == policy.Ingress:
-		s.at.reject("a cluster-wide default deny for ingress has no equivalent, because a ClusterNetworkPolicy cannot deny external clients; list the namespaces by name")
+		s.origin.reject("a cluster-wide default deny for ingress has no equivalent, because a ClusterNetworkPolicy cannot deny external clients; list the namespaces by name")
 	default:
-		p.baseline = true
-		p.clusterWide(s, policy.Baseline, baselineDenyPriority, []rule{{policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, s.at}})
+		p.baselineIsolates = true
+		p.emitClusterPolicies(s, policy.Baseline, baselineDenyPriority, []parsedRule{{policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, s.origin}})
 	}
 	return false
 }
 
 // emitAllowRules emits the section's allow rules without isolating more pods, by limiting them to pods that other
 // policies already isolate.
-func (p *placement) supplement(s section) {
-	if len(s.allowed()) == 0 {
+func (p *tierAssigner) emitAllowRules(s ruleSection) {
+	if len(s.allowRules()) == 0 {
 		return
 	}
-	candidates := slices.DeleteFunc(slices.Clone(p.isolating), func(q policy.Policy) bool {
-		return q.In(s.direction) == nil || !s.subject.includes(q.Namespace) || excludes(q.Subject, s.subject.labels)
+	candidates := slices.DeleteFunc(slices.Clone(p.isolatingPolicies), func(q policy.Policy) bool {
+		return q.In(s.direction) == nil || !s.subject.includesNamespace(q.Namespace) || areDisjoint(q.Subject, s.subject.labels)
 	})
 	covered := map[string]bool{}
 	for _, q := range candidates {
 		if !covered[q.Namespace] && (q.Subject.Empty() || q.Subject.String() == s.subject.labels.String()) {
 			covered[q.Namespace] = true
-			p.namespaced(s, q.Namespace, s.subject.labels)
+			p.emitNetworkPolicy(s, q.Namespace, s.subject.labels)
 		}
 	}
-	if namespaces, fixed := s.subject.fixed(); fixed && len(covered) == len(namespaces) {
+	if namespaces, fixed := s.subject.fixedNamespaces(); fixed && len(covered) == len(namespaces) {
 		return
 	}
 	for _, q := range candidates {
 		if !covered[q.Namespace] {
-			p.namespaced(s, q.Namespace, s.subject.labels.Add(requirements(q.Subject)...))
+			p.emitNetworkPolicy(s, q.Namespace, s.subject.labels.Add(requirements(q.Subject)...))
 		}
 	}
-	if p.baseline && s.direction == policy.Egress {
-		p.clusterWide(s, policy.Baseline, baselineAcceptPriority, s.allowed())
+	if p.baselineIsolates && s.direction == policy.Egress {
+		p.emitClusterPolicies(s, policy.Baseline, baselineAcceptPriority, s.allowRules())
 	}
 	reason := "the %s allow rules do not extend to pods that a NetworkPolicy outside the input isolates"
-	if !s.subject.byName() {
+	if !s.subject.usesOnlyNamespaceName() {
 		reason = "the %s allow rules do not extend to pods that a NetworkPolicy isolates; select the namespaces by name"
 	}
-	s.at.report(Narrower, fmt.Sprintf(reason, s.direction))
+	s.origin.addFinding(Narrower, fmt.Sprintf(reason, s.direction))
 }
 
-func (p *placement) namespaced(s section, namespace string, subject labels.Selector) policy.Policy {
+func (p *tierAssigner) emitNetworkPolicy(s ruleSection, namespace string, subject labels.Selector) policy.Policy {
 	rules := policy.Rules{}
-	for _, r := range s.allowed() {
+	for _, r := range s.allowRules() {
 		rules = append(rules, r.Rule)
 	}
 	return p.emit(s, policy.Policy{Namespace: namespace, Subject: subject}, rules)
@@ -133,17 +133,17 @@ func (p *placement) namespaced(s section, namespace string, subject labels.Selec
 
 // emitClusterPolicies emits as many ClusterNetworkPolicies as the rules need. Their order is preserved because Kith
 // evaluates policies of equal priority by name.
-func (p *placement) clusterWide(s section, tier policy.Tier, priority int32, rules []rule) {
+func (p *tierAssigner) emitClusterPolicies(s ruleSection, tier policy.Tier, priority int32, rules []parsedRule) {
 	var all policy.Rules
 	for _, r := range rules {
-		if r = r.forCluster(s.direction); !r.effective() {
+		if r = r.forClusterPolicy(s.direction); !r.effective() {
 			continue
 		}
 		ports := slices.Collect(slices.Chunk(r.Ports, maxItems))
 		if r.AllPorts {
 			ports = [][]policy.Port{nil}
 		}
-		for peers := range slices.Chunk(withoutHoles(r.Peers), maxItems) {
+		for peers := range slices.Chunk(expandExcepts(r.Peers), maxItems) {
 			for _, some := range ports {
 				all = append(all, policy.Rule{Name: r.Name, Action: r.Action, Peers: peers, Ports: some, AllPorts: r.AllPorts})
 			}
@@ -155,28 +155,28 @@ func (p *placement) clusterWide(s section, tier policy.Tier, priority int32, rul
 }
 
 // forClusterPolicy adapts the rule to what a ClusterNetworkPolicy can match.
-func (r rule) forCluster(d policy.Direction) rule {
-	if r.at.source.family == admin {
+func (r parsedRule) forClusterPolicy(d policy.Direction) parsedRule {
+	if r.origin.input.family == familyAdmin {
 		return r
 	}
 	if r.hasNamedPort() {
-		r.at.report(Narrower, "a ClusterNetworkPolicy cannot limit a named port to one protocol; use the port number")
+		r.origin.addFinding(Narrower, "a ClusterNetworkPolicy cannot limit a named port to one protocol; use the port number")
 		if r.Action != policy.Deny {
 			r.Ports = slices.DeleteFunc(slices.Clone(r.Ports), func(p policy.Port) bool { return p.Name != "" })
 		}
 	}
 	if d == policy.Egress {
 		if r.AllPeers {
-			r.Peers = blocks(allNetworks(), nil)
+			r.Peers = ipBlockPeers(allNetworks(), nil)
 		}
 		return r
 	}
-	ofPods := r.filter(policy.Peer.OfPods)
+	ofPods := r.filterPeers(policy.Peer.OfPods)
 	switch lost := len(ofPods.Peers) < len(r.Peers); {
 	case r.Action == policy.Deny && (lost || r.AllPeers):
-		r.at.reject("a ClusterNetworkPolicy can deny ingress only from pods, so another policy could allow the other sources")
+		r.origin.reject("a ClusterNetworkPolicy can deny ingress only from pods, so another policy could allow the other sources")
 	case lost:
-		r.at.report(Narrower, "later Deny rules take precedence for pods in these networks")
+		r.origin.addFinding(Narrower, "later Deny rules take precedence for pods in these networks")
 	case r.AllPeers:
 		ofPods.Peers = []policy.Peer{allPods().peer()}
 	}
@@ -184,18 +184,18 @@ func (r rule) forCluster(d policy.Direction) rule {
 }
 
 // emit adds a policy to the output under an unused name.
-func (p *placement) emit(s section, out policy.Policy, rules policy.Rules) policy.Policy {
-	from := s.at.source
+func (p *tierAssigner) emit(s ruleSection, out policy.Policy, rules policy.Rules) policy.Policy {
+	from := s.origin.input
 	parts := []string{from.family, from.name, s.direction.String()}
 	if out.Namespace == "" && from.namespace != "" {
 		parts = slices.Insert(parts, 1, from.namespace)
 	}
 	base := strings.Join(parts, "-")
 	out.Name = base
-	for n := 2; p.names[out.Key()]; n++ {
+	for n := 2; p.usedNames[out.Key()]; n++ {
 		out.Name = fmt.Sprintf("%s-%04d", base, n)
 	}
-	p.names[out.Key()] = true
+	p.usedNames[out.Key()] = true
 	if s.direction == policy.Ingress {
 		out.Ingress = &rules
 	} else {
@@ -207,13 +207,13 @@ func (p *placement) emit(s section, out policy.Policy, rules policy.Rules) polic
 
 // rejectMixedTiers rejects generated ClusterNetworkPolicies that share a tier with those of another origin, because an
 // Accept or a Pass of one could bypass a Deny of the other.
-func rejectMixedTiers(sources []*source, native policy.Cluster) {
+func rejectMixedTiers(sources []*inputPolicy, native policy.Cluster) {
 	for _, tier := range []policy.Tier{policy.Admin, policy.Baseline} {
 		inTier := func(p policy.Policy) bool { return p.Tier == tier }
-		users := slices.DeleteFunc(slices.Clone(sources), func(s *source) bool { return !slices.ContainsFunc(s.output, inTier) })
+		users := slices.DeleteFunc(slices.Clone(sources), func(s *inputPolicy) bool { return !slices.ContainsFunc(s.output, inTier) })
 		mixed := slices.ContainsFunc(native.Policies, inTier) || len(users) > 0 && users[0].family != users[len(users)-1].family
 		for _, s := range users {
-			if mixed && s.family != admin {
+			if mixed && s.family != familyAdmin {
 				s.root().reject(fmt.Sprintf("needs the %s tier, where policies of another type could bypass its rules or be bypassed by them", tier))
 			}
 		}
