@@ -18,8 +18,8 @@ const TestNamespaces = `^kith-test-[a-z0-9]{5}$`
 
 var testNamespace = regexp.MustCompile(TestNamespaces)
 
-// hidden returns a predicate for the records of deleted `kith test` namespaces, unless the view requests them.
-// A namespace that exists, or that the user may not get, is never hidden.
+// hiddenFilter returns a predicate that matches the records of deleted `kith test` namespaces, unless the view requests
+// them. A namespace that exists, or that the user may not read, is never hidden.
 func (v View) hidden(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
 	q := v.Query
 	filters := strings.Join(slices.Concat(q.From, q.To, []string{q.Namespace, q.Pod, q.Policy}), " ")

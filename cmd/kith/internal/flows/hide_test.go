@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestOnlyDeletedTestNamespacesAreHidden: a name alone does not hide a namespace's flows.
+// TestOnlyDeletedTestNamespacesAreHidden checks that a matching name alone does not hide a namespace's flows.
 func TestOnlyDeletedTestNamespacesAreHidden(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")

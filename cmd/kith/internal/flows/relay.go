@@ -14,8 +14,9 @@ import (
 	"github.com/kithnet/kith/policy/flow/stream"
 )
 
-// Relay answers another kith, which runs this one in an agent's container: records as JSON, an empty line now and then. It ends
-// when standard input does, since nothing else says that the other one has gone.
+// Relay runs in an agent's container and streams the flow records that match query to the remote CLI. It writes one
+// JSON record per line, and empty lines as a heartbeat. It returns when in is closed, which is the only sign that the
+// remote CLI has disconnected.
 func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Writer) error {
 	var q flow.Query
 	d := json.NewDecoder(strings.NewReader(query))
@@ -31,7 +32,7 @@ func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Write
 			_, _ = io.Copy(io.Discard, in)
 		}()
 	}
-	var mu sync.Mutex // held while a line is written
+	var mu sync.Mutex // serializes writes to out
 	var beats sync.WaitGroup
 	beats.Go(func() {
 		for ctx.Err() == nil {
@@ -50,7 +51,7 @@ func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Write
 		return json.NewEncoder(out).Encode(r)
 	})
 	if ctx.Err() != nil {
-		err = nil // nobody is left to hear of it
+		err = nil // the remote CLI has disconnected
 	}
 	cancel()
 	beats.Wait()

@@ -20,7 +20,7 @@ import (
 // View selects flow records and prints them.
 type View struct {
 	Query  flow.Query
-	Nodes  []string // names or patterns; empty for all
+	Nodes  []string // node names or glob patterns; empty for all nodes
 	Format output.Format
 	// IncludeTests also shows the flows of deleted `kith test` namespaces.
 	IncludeTests bool
@@ -55,7 +55,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	}
 	all, failed := k.AllRecords(ctx, agents, v.Query)
 	if slices.ContainsFunc(all, hidden) {
-		if q := v.Query; q.Last > 0 { // hidden records may have displaced others
+		if q := v.Query; q.Last > 0 { // hidden records may have taken up the limit, so query again without it
 			q.Last = 0
 			all, failed = k.AllRecords(ctx, agents, q)
 		}
@@ -83,7 +83,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	return complete, nil
 }
 
-// choose returns the agents of the nodes that are asked.
+// selectAgents returns the agents whose node matches v.Nodes, or all agents if v.Nodes is empty.
 func (v View) choose(all []cluster.Agent) ([]cluster.Agent, error) {
 	if len(v.Nodes) == 0 {
 		return all, nil
@@ -124,7 +124,7 @@ func (v View) print(r flow.Record) error {
 	return nil
 }
 
-// PrintTop prints the largest totals; all of them if most is 0.
+// PrintTop prints the limit largest totals, or all of them if limit is 0.
 func PrintTop(out, notes io.Writer, t *flow.Totals, most int, format output.Format) error {
 	all := t.Most(most)
 	if format == "json" {
