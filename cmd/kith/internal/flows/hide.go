@@ -20,7 +20,7 @@ var testNamespace = regexp.MustCompile(TestNamespaces)
 
 // hiddenFilter returns a predicate that matches the records of deleted `kith test` namespaces, unless the view requests
 // them. A namespace that exists, or that the user may not read, is never hidden.
-func (v View) hidden(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
+func (v View) hiddenFilter(ctx context.Context, k *cluster.Client) func(flow.Record) bool {
 	q := v.Query
 	filters := strings.Join(slices.Concat(q.From, q.To, []string{q.Namespace, q.Pod, q.Policy}), " ")
 	if v.IncludeTests || strings.Contains(filters, "kith-test") {

@@ -33,8 +33,8 @@ func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Write
 		}()
 	}
 	var mu sync.Mutex // serializes writes to out
-	var beats sync.WaitGroup
-	beats.Go(func() {
+	var heartbeat sync.WaitGroup
+	heartbeat.Go(func() {
 		for ctx.Err() == nil {
 			mu.Lock()
 			_, _ = fmt.Fprintln(out)
@@ -54,6 +54,6 @@ func Relay(ctx context.Context, socket, query string, in io.Reader, out io.Write
 		err = nil // the remote CLI has disconnected
 	}
 	cancel()
-	beats.Wait()
+	heartbeat.Wait()
 	return err
 }

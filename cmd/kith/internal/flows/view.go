@@ -40,10 +40,10 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 	if err != nil {
 		return false, err
 	}
-	if agents, err = v.choose(agents); err != nil {
+	if agents, err = v.selectAgents(agents); err != nil {
 		return false, err
 	}
-	hidden := v.hidden(ctx, k)
+	hidden := v.hiddenFilter(ctx, k)
 	if v.Query.Follow {
 		take := func(r flow.Record) error {
 			if hidden(r) {
@@ -84,7 +84,7 @@ func (v View) Cluster(ctx context.Context, k *cluster.Client) (complete bool, er
 }
 
 // selectAgents returns the agents whose node matches v.Nodes, or all agents if v.Nodes is empty.
-func (v View) choose(all []cluster.Agent) ([]cluster.Agent, error) {
+func (v View) selectAgents(all []cluster.Agent) ([]cluster.Agent, error) {
 	if len(v.Nodes) == 0 {
 		return all, nil
 	}
@@ -125,8 +125,8 @@ func (v View) print(r flow.Record) error {
 }
 
 // PrintTop prints the limit largest totals, or all of them if limit is 0.
-func PrintTop(out, notes io.Writer, t *flow.Totals, most int, format output.Format) error {
-	all := t.Most(most)
+func PrintTop(out, notes io.Writer, t *flow.Totals, limit int, format output.Format) error {
+	all := t.Most(limit)
 	if format == "json" {
 		return json.NewEncoder(out).Encode(all)
 	}
