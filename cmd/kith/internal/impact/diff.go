@@ -58,7 +58,7 @@ func isEmpty(m manifest.Manifests) bool {
 	return len(m.Ends)+len(m.Hosts)+len(m.Cluster.Policies)+len(m.Cluster.Audited) == 0
 }
 
-// losses describes the gaps that the agents reported in their records.
+// lostRecordNotes describes the gaps that the agents reported in their flow records.
 func losses(records []flow.Record) (out []string) {
 	for _, r := range records {
 		if r.Lost == 0 {
@@ -103,7 +103,8 @@ func (o DiffOptions) read(ctx context.Context) (versions [2]manifest.Manifests, 
 	return versions, nil
 }
 
-// printNotes prints what there is to note of both versions once, and else of which.
+// printNotes prints the notes of both versions. A note that they share is printed once, and any other is prefixed with
+// its version's name.
 func printNotes(w io.Writer, names []string, notes [2][]string) {
 	for i, some := range notes {
 		for _, note := range some {

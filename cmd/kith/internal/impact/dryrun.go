@@ -17,7 +17,7 @@ import (
 
 // Proposal is a change to the cluster's policies.
 type Proposal struct {
-	Apply  manifest.Source // no paths: nothing is applied
+	Apply  manifest.Source // policies to apply; none if it has no paths
 	Delete []string        // NS/NAME, or the name of a ClusterNetworkPolicy
 }
 
@@ -76,7 +76,8 @@ func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes
 	return after, append(notes, auditNotes(after)...), nil
 }
 
-// applyPolicies returns a cluster after kubectl apply. Whether a policy is in audit mode, the cluster's own Namespace says, too.
+// applyPolicies returns the cluster as it would be after kubectl apply of the policies in applied. The cluster's own
+// Namespace objects also determine whether a policy is in audit mode.
 func applyPolicies(to, some policy.Cluster) policy.Cluster {
 	to = to.AllEnforced()
 	for _, p := range some.AllEnforced().Policies {
@@ -86,7 +87,7 @@ func applyPolicies(to, some policy.Cluster) policy.Cluster {
 	return to.SetAside(time.Now())
 }
 
-// auditNotes name the policies that decide nothing.
+// auditNotes returns a note for each policy that is not enforced, because of audit mode or its enforcement window.
 func auditNotes(c policy.Cluster) (notes []string) {
 	for _, p := range c.Audited {
 		if says := p.Term.Says(time.Now()); says != "" {
@@ -98,19 +99,20 @@ func auditNotes(c policy.Cluster) (notes []string) {
 	return notes
 }
 
-// Report is what a change would do.
+// Report describes the effect that a policy change would have on recorded connections.
 type Report struct {
-	Seen    uint64       `json:"seen"` // connections
+	Seen    uint64       `json:"seen"` // number of recorded connections
 	Since   *time.Time   `json:"since,omitempty"`
-	Denied  []Connection `json:"denied"`  // that would be
-	Allowed []Connection `json:"allowed"` // that would be, and are not now
-	Changes []Change     `json:"changes"` // all, used or not
+	Denied  []Connection `json:"denied"`  // connections that would become denied
+	Allowed []Connection `json:"allowed"` // connections that would become allowed
+	Changes []Change     `json:"changes"` // all changes, with or without recorded traffic
 	Unsure  []Connection `json:"unsure,omitempty"`
-	Missing []string     `json:"missing,omitempty"` // why nobody knows all connections
+	Missing []string     `json:"missing,omitempty"` // reasons why the flow records are incomplete
 	Notes   []string     `json:"notes,omitempty"`   // warnings about the policies
 }
 
-// Connection is all between two workloads at one port that are treated alike.
+// Connection aggregates the recorded connections between two workloads that have the same port and the same causes for
+// their verdict.
 type Connection struct {
 	From     string        `json:"from"`
 	To       string        `json:"to"`
@@ -151,7 +153,7 @@ func evaluate(before, after policy.Cluster, records []flow.Record, missing []str
 	return r
 }
 
-// add adds a connection to those of the same workloads and port.
+// mergeConnection adds s to the entry in all with the same workloads, port and causes, or appends a new entry.
 func add(all []Connection, s *diff.Seen) []Connection {
 	c := Connection{
 		From: output.PartyName(s.Source), To: output.PartyName(s.Destination), Port: s.Destination.Port, Protocol: s.Protocol,
@@ -160,7 +162,7 @@ func add(all []Connection, s *diff.Seen) []Connection {
 	for i, known := range all {
 		if known.From == c.From && known.To == c.To && known.Port == c.Port && known.Protocol == c.Protocol && known.Doubt == c.Doubt && slices.Equal(known.Causes, c.Causes) {
 			all[i].Count += c.Count
-			return all // the newest came first
+			return all // Last is already right, because the newest records come first
 		}
 	}
 	return append(all, c)

@@ -12,31 +12,33 @@ import (
 	"github.com/kithnet/kith/policy/diff"
 )
 
-// DiffReport is what a change of policies changes, for people and programs.
+// DiffReport describes the difference between two versions of the policies.
 type DiffReport struct {
 	result      diff.Result
 	hostNetwork []Change
 	omissions   []string   // input that was not compared
-	missing     []string   // why uses may be too low
-	uses        []diff.Use // what each line carried; nil: nobody knows
+	missing     []string   // reasons why the counts in uses may be too low
+	uses        []diff.Use // recorded traffic for each of result.Lines; nil without flow records
 }
 
-// Change is a line of it.
+// Change is one entry of a report: a set of connections whose verdict changes.
 type Change struct {
-	Now       string        `json:"now"` // allow or deny
-	Subjects  []string      `json:"subjects"`
-	Direction string        `json:"direction"`
-	Others    []string      `json:"others,omitempty"` // none: each subject itself, through a Service
-	Place     string        `json:"place,omitempty"`
-	Family    string        `json:"family,omitempty"`
-	Ports     string        `json:"ports"`
-	Ranges    []portRange   `json:"ranges"`
-	Causes    []changeCause `json:"causes"`
-	Count     *uint64       `json:"count,omitempty"` // connections, where flows are known
-	Last      *time.Time    `json:"last,omitempty"`
+	Now       string   `json:"now"` // the new verdict: allow or deny
+	Subjects  []string `json:"subjects"`
+	Direction string   `json:"direction"`
+	// peers; empty for a subject that reaches itself through a Service
+	Others []string      `json:"others,omitempty"`
+	Place  string        `json:"place,omitempty"`
+	Family string        `json:"family,omitempty"`
+	Ports  string        `json:"ports"`
+	Ranges []portRange   `json:"ranges"`
+	Causes []changeCause `json:"causes"`
+	Count  *uint64       `json:"count,omitempty"` // number of recorded connections; nil without flow records
+	Last   *time.Time    `json:"last,omitempty"`
 	// Incomplete reports that flow records are missing, so that Count is only a lower limit.
 	Incomplete bool `json:"incomplete,omitempty"`
-	// BySelector reports that Subjects and Others are selectors, and that only the policies of Direction were evaluated.
+	// BySelector reports that Subjects and Others are selectors, and that only the policies of Direction were
+	// evaluated.
 	BySelector bool `json:"bySelector,omitempty"`
 	// PortNames limit Ranges to the container ports with these names.
 	PortNames []string `json:"portNames,omitempty"`
@@ -44,7 +46,7 @@ type Change struct {
 	Partial bool `json:"partial,omitempty"`
 }
 
-// portRange is ports of a protocol, or all that have none.
+// portRange is a range of ports of one protocol. The protocol "others" represents all protocols that have no ports.
 type portRange struct {
 	Protocol string `json:"protocol"`
 	First    uint16 `json:"first"`
@@ -122,12 +124,13 @@ func causes(turns []diff.Turn) (out []changeCause) {
 	return out
 }
 
-// placeName says which pairs of pods and nodes are meant, where that are not those apart from each other.
+// placeName describes how a change's peer relates to its subject, such as "own node". It returns "" for an unrelated
+// peer.
 func placeName(p diff.Place) string {
 	return [...]string{"", "own node", "node before the change", "node after the change", "itself"}[p]
 }
 
-// Peer says who is at the other end.
+// Peer describes the other end of the affected connections, starting with "from" or "to".
 func (c Change) Peer() string {
 	way := "from "
 	if c.Direction == policy.Egress.String() {
@@ -147,7 +150,7 @@ func (c Change) Peer() string {
 	return text
 }
 
-// Usage describes the recorded connections that the change affects; empty without flows.
+// Usage describes the recorded connections that the change affects. It returns "" if no flow records were given.
 func (c Change) Usage() string {
 	switch {
 	case c.Count == nil:
@@ -231,7 +234,7 @@ func (c Change) Sign() string {
 	return "-"
 }
 
-// printChanges prints changes below the pods whose policies make them.
+// printChanges prints the changes, grouped by the pods whose policies cause them.
 func printChanges(w io.Writer, all []Change) {
 	before := ""
 	for _, c := range all {

@@ -17,21 +17,21 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// revision is a file or a folder as git has it, REV:PATH, written to a folder of its own.
+// revision is a file or directory from a git revision (REV:PATH), extracted into a temporary directory.
 type revision struct {
-	name   string // as the person wrote it
-	path   string // where it is now
-	dir    string // to remove afterwards
-	absent bool   // the revision does not have the path
+	name   string // as given on the command line
+	path   string // location of the extracted file or directory
+	dir    string // temporary directory, deleted by remove
+	absent bool   // the path does not exist in the revision
 }
 
-// isRevision says whether text names something in git: a file whose name has a colon goes first.
+// isRevision reports whether text has the form REV:PATH. An existing file whose name contains a colon takes precedence.
 func isRevision(text string) bool {
 	_, err := os.Stat(text)
 	return err != nil && strings.Contains(text, ":")
 }
 
-// checkOut writes what git has under a name to a new folder.
+// checkOut extracts the file or directory that name (REV:PATH) refers to into a new temporary directory.
 func checkOut(ctx context.Context, name string) (r revision, err error) {
 	name = strings.TrimSuffix(name, "/")
 	r.name = name
@@ -91,7 +91,8 @@ func readBlob(ctx context.Context, name string) ([]byte, error) {
 	return git(ctx, nil, "cat-file", "blob", name)
 }
 
-// writeTree writes the manifests of a folder. Git's own export would leave out what .gitattributes say.
+// writeTree extracts the manifests of a directory. It does not use git archive, which omits files marked export-ignore
+// in .gitattributes.
 func (r revision) writeTree(ctx context.Context) error {
 	list, err := git(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
 	if err != nil {
@@ -148,7 +149,7 @@ func isManifestName(name string) bool {
 	return false
 }
 
-// git runs git where the person is, and returns what it writes.
+// runGit runs git in the current directory and returns its standard output.
 func git(ctx context.Context, stdin []byte, args ...string) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "git", args...)
@@ -171,7 +172,7 @@ func (r revision) remove() {
 	}
 }
 
-// named puts the name of the revision into texts about its files.
+// restorePaths replaces the temporary path in text with the REV:PATH that the user gave.
 func (r revision) named(text string) string {
 	if r.dir == "" {
 		return text
@@ -179,7 +180,7 @@ func (r revision) named(text string) string {
 	return strings.ReplaceAll(text, r.path, r.name)
 }
 
-// inRevision is an error about files of a revision.
+// revisionError wraps an error so that its message shows REV:PATH instead of the temporary path.
 type inRevision struct {
 	error
 	revision
