@@ -22,7 +22,7 @@ type DiffOptions struct {
 
 // Diff compares the two versions. It writes notes about the manifests to w.
 func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
-	versions, err := o.read(ctx)
+	versions, err := o.readVersions(ctx)
 	if err != nil {
 		return DiffReport{}, err
 	}
@@ -31,7 +31,7 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 	if isEmpty(before) && isEmpty(after) {
 		return DiffReport{}, fmt.Errorf("neither %s nor %s contains a supported policy, a workload or a pod", o.Old, o.New)
 	}
-	r := DiffReport{result: diff.Compare(before.Cluster, after.Cluster), hostNetwork: hostNetworkChanges(before, after)}
+	r := DiffReport{result: diff.Compare(before.Cluster, after.Cluster), hostNetworkChanges: hostNetworkChanges(before, after)}
 	r.omissions = slices.Compact(slices.Sorted(slices.Values(slices.Concat(before.Omissions, after.Omissions))))
 	if r.result.TooComplex {
 		r.omissions = append(r.omissions, "pods that are not in the input, because the selectors are too complex; compare fewer policies at a time")
@@ -44,12 +44,12 @@ func Diff(ctx context.Context, o DiffOptions, w io.Writer) (DiffReport, error) {
 		return DiffReport{}, err
 	}
 	seen := diff.Judge(before.Cluster, after.Cluster, records)
-	r.uses, r.missing = r.result.Uses(seen), losses(records)
+	r.lineUsage, r.flowGaps = r.result.Uses(seen), lostRecordNotes(records)
 	if len(seen) == 0 {
-		r.missing = append(r.missing, o.Flows+" contains no connections")
+		r.flowGaps = append(r.flowGaps, o.Flows+" contains no connections")
 	}
 	if n := r.result.Unmatched(seen); n > 0 {
-		r.missing = append(r.missing, fmt.Sprintf("connections of pods that are not in the input were not counted: %d", n))
+		r.flowGaps = append(r.flowGaps, fmt.Sprintf("connections of pods that are not in the input were not counted: %d", n))
 	}
 	return r, nil
 }
@@ -59,7 +59,7 @@ func isEmpty(m manifest.Manifests) bool {
 }
 
 // lostRecordNotes describes the gaps that the agents reported in their flow records.
-func losses(records []flow.Record) (out []string) {
+func lostRecordNotes(records []flow.Record) (out []string) {
 	for _, r := range records {
 		if r.Lost == 0 {
 			continue
@@ -73,7 +73,7 @@ func losses(records []flow.Record) (out []string) {
 	return out
 }
 
-func (o DiffOptions) read(ctx context.Context) (versions [2]manifest.Manifests, err error) {
+func (o DiffOptions) readVersions(ctx context.Context) (versions [2]manifest.Manifests, err error) {
 	var at [2]revision
 	for v, name := range []string{o.Old, o.New} {
 		if at[v] = (revision{name: name, path: name}); !isRevision(name) {
@@ -88,12 +88,12 @@ func (o DiffOptions) read(ctx context.Context) (versions [2]manifest.Manifests, 
 		return versions, fmt.Errorf("neither %s nor %s exists", o.Old, o.New)
 	}
 	if versions, err = manifest.ReadVersions(o.Shared, [2]string{at[0].path, at[1].path}); err != nil {
-		return versions, inRevision{inRevision{err, at[0]}, at[1]}
+		return versions, revisionError{revisionError{err, at[0]}, at[1]}
 	}
 	for v, m := range versions {
 		for _, texts := range [][]string{m.Notes, m.Omissions} {
 			for i := range texts {
-				texts[i] = at[v].named(texts[i])
+				texts[i] = at[v].restorePaths(texts[i])
 			}
 		}
 		if at[v].absent {

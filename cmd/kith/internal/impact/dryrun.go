@@ -41,7 +41,7 @@ func DryRun(ctx context.Context, k *cluster.Client, p Proposal, flows cluster.Fl
 	if err != nil {
 		return Report{}, err
 	}
-	r := evaluate(found.Cluster, after, records, missing)
+	r := evaluateRecords(found.Cluster, after, records, missing)
 	r.Notes = notes
 	return r, nil
 }
@@ -78,9 +78,9 @@ func (p Proposal) applyTo(found manifest.Manifests) (after policy.Cluster, notes
 
 // applyPolicies returns the cluster as it would be after kubectl apply of the policies in applied. The cluster's own
 // Namespace objects also determine whether a policy is in audit mode.
-func applyPolicies(to, some policy.Cluster) policy.Cluster {
+func applyPolicies(to, applied policy.Cluster) policy.Cluster {
 	to = to.AllEnforced()
-	for _, p := range some.AllEnforced().Policies {
+	for _, p := range applied.AllEnforced().Policies {
 		to.Policies = slices.DeleteFunc(to.Policies, func(q policy.Policy) bool { return q.Key() == p.Key() })
 		to.Policies = append(to.Policies, p)
 	}
@@ -90,8 +90,8 @@ func applyPolicies(to, some policy.Cluster) policy.Cluster {
 // auditNotes returns a note for each policy that is not enforced, because of audit mode or its enforcement window.
 func auditNotes(c policy.Cluster) (notes []string) {
 	for _, p := range c.Audited {
-		if says := p.Term.Says(time.Now()); says != "" {
-			notes = append(notes, p.Key().String()+": "+says+": not currently enforced")
+		if window := p.Term.Says(time.Now()); window != "" {
+			notes = append(notes, p.Key().String()+": "+window+": not currently enforced")
 			continue
 		}
 		notes = append(notes, p.Key().String()+" is in audit mode and is not enforced")
@@ -124,8 +124,8 @@ type Connection struct {
 	Doubt    string        `json:"doubt,omitempty"`
 }
 
-func evaluate(before, after policy.Cluster, records []flow.Record, missing []string) Report {
-	r := Report{Denied: []Connection{}, Allowed: []Connection{}, Missing: append(missing, losses(records)...)}
+func evaluateRecords(before, after policy.Cluster, records []flow.Record, missing []string) Report {
+	r := Report{Denied: []Connection{}, Allowed: []Connection{}, Missing: append(missing, lostRecordNotes(records)...)}
 	for _, x := range records {
 		if x.Lost == 0 && r.Since == nil {
 			r.Since = &x.Time
@@ -137,16 +137,16 @@ func evaluate(before, after policy.Cluster, records []flow.Record, missing []str
 		switch {
 		case s.Past:
 		case s.Doubt != "":
-			r.Unsure = add(r.Unsure, s)
+			r.Unsure = mergeConnection(r.Unsure, s)
 		case s.Before && !s.After:
-			r.Denied = add(r.Denied, s)
+			r.Denied = mergeConnection(r.Denied, s)
 		case !s.Before && s.After:
-			r.Allowed = add(r.Allowed, s)
+			r.Allowed = mergeConnection(r.Allowed, s)
 		}
 	}
 	result := diff.Between(before, after)
 	used := slices.DeleteFunc(seen, func(s *diff.Seen) bool { return s.Past || s.Doubt == "" && s.Before == s.After })
-	r.Changes = DiffReport{result: result, uses: result.Uses(used)}.changes()
+	r.Changes = DiffReport{result: result, lineUsage: result.Uses(used)}.changes()
 	for i := range r.Changes {
 		r.Changes[i].Incomplete = r.Seen == 0 || len(r.Missing) > 0
 	}
@@ -154,10 +154,10 @@ func evaluate(before, after policy.Cluster, records []flow.Record, missing []str
 }
 
 // mergeConnection adds s to the entry in all with the same workloads, port and causes, or appends a new entry.
-func add(all []Connection, s *diff.Seen) []Connection {
+func mergeConnection(all []Connection, s *diff.Seen) []Connection {
 	c := Connection{
 		From: output.PartyName(s.Source), To: output.PartyName(s.Destination), Port: s.Destination.Port, Protocol: s.Protocol,
-		Count: s.Count, Last: s.Last, Causes: causes(s.Turns), Doubt: s.Doubt,
+		Count: s.Count, Last: s.Last, Causes: changeCauses(s.Turns), Doubt: s.Doubt,
 	}
 	for i, known := range all {
 		if known.From == c.From && known.To == c.To && known.Port == c.Port && known.Protocol == c.Protocol && known.Doubt == c.Doubt && slices.Equal(known.Causes, c.Causes) {
@@ -210,7 +210,7 @@ func (c Connection) String() string {
 	if c.Port != 0 {
 		port = fmt.Sprintf("%d/%s", c.Port, c.Protocol)
 	}
-	return fmt.Sprintf("%s → %s %s: %s, last at %s", c.From, c.To, port, times(c.Count), c.Last.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("%s → %s %s: %s, last at %s", c.From, c.To, port, formatTimes(c.Count), c.Last.UTC().Format(time.RFC3339))
 }
 
 // Details explains the verdict, one line per cause.

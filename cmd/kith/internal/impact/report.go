@@ -14,11 +14,11 @@ import (
 
 // DiffReport describes the difference between two versions of the policies.
 type DiffReport struct {
-	result      diff.Result
-	hostNetwork []Change
-	omissions   []string   // input that was not compared
-	missing     []string   // reasons why the counts in uses may be too low
-	uses        []diff.Use // recorded traffic for each of result.Lines; nil without flow records
+	result             diff.Result
+	hostNetworkChanges []Change
+	omissions          []string   // input that was not compared
+	flowGaps           []string   // reasons why the counts in uses may be too low
+	lineUsage          []diff.Use // recorded traffic for each of result.Lines; nil without flow records
 }
 
 // Change is one entry of a report: a set of connections whose verdict changes.
@@ -63,7 +63,7 @@ func (c changeCause) String() string { return c.Direction + ": " + c.Now + "; be
 
 // Changed reports whether any connection is affected.
 func (r DiffReport) Changed() bool {
-	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetwork) > 0
+	return len(r.result.Lines)+len(r.result.Selectors)+len(r.hostNetworkChanges) > 0
 }
 
 // Inconclusive reports whether the comparison of selectors exceeded its limit.
@@ -75,15 +75,15 @@ func (r DiffReport) changes() []Change {
 	for i, l := range r.result.Lines {
 		subjects, others := names.Of(l)
 		c := newChange(l, subjects, others)
-		if r.uses != nil {
-			c.Count, c.Incomplete = &r.uses[i].Count, len(r.missing) > 0
+		if r.lineUsage != nil {
+			c.Count, c.Incomplete = &r.lineUsage[i].Count, len(r.flowGaps) > 0
 		}
-		if r.uses != nil && !r.uses[i].Last.IsZero() {
-			c.Last = &r.uses[i].Last
+		if r.lineUsage != nil && !r.lineUsage[i].Last.IsZero() {
+			c.Last = &r.lineUsage[i].Last
 		}
 		out = append(out, c)
 	}
-	out = append(out, r.hostNetwork...)
+	out = append(out, r.hostNetworkChanges...)
 	for _, s := range r.result.Selectors {
 		c := newChange(diff.Line{Allowed: s.New.Allowed, Direction: s.Direction, Ports: s.Ports, Turns: []diff.Turn{s.Turn}}, []string{s.Subject}, s.Peers)
 		c.BySelector, c.PortNames, c.Partial = true, s.PortNames, s.Partial
@@ -98,7 +98,7 @@ func (r DiffReport) changes() []Change {
 func newChange(l diff.Line, subjects, others []string) Change {
 	c := Change{
 		Now: output.Verdict(l.Allowed).String(), Subjects: subjects, Direction: l.Direction.String(), Others: others,
-		Place: placeName(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: causes(l.Turns),
+		Place: placeName(l.Place), Family: l.Family, Ports: diff.PortNames(l.Ports), Causes: changeCauses(l.Turns),
 	}
 	for _, p := range l.Ports {
 		protocol := p.Protocol.String()
@@ -117,7 +117,7 @@ func (c Change) portText() string {
 	return c.Ports
 }
 
-func causes(turns []diff.Turn) (out []changeCause) {
+func changeCauses(turns []diff.Turn) (out []changeCause) {
 	for _, t := range turns {
 		out = append(out, changeCause{t.Direction.String(), t.Old.String(), t.New.String()})
 	}
@@ -132,17 +132,17 @@ func placeName(p diff.Place) string {
 
 // Peer describes the other end of the affected connections, starting with "from" or "to".
 func (c Change) Peer() string {
-	way := "from "
+	preposition := "from "
 	if c.Direction == policy.Egress.String() {
-		way = "to "
+		preposition = "to "
 	}
-	text := way + strings.Join(c.Others, ", ")
+	text := preposition + strings.Join(c.Others, ", ")
 	switch c.Place {
 	case "":
 	case "itself":
 		text = "to itself, through a Service"
 	default:
-		text = way + "its " + c.Place + ", where that is one of " + strings.Join(c.Others, ", ")
+		text = preposition + "its " + c.Place + ", where that is one of " + strings.Join(c.Others, ", ")
 	}
 	if c.Family != "" {
 		text += " over " + c.Family
@@ -160,10 +160,10 @@ func (c Change) Usage() string {
 	case *c.Count == 0:
 		return "no recorded use"
 	}
-	return fmt.Sprintf("used %s, last at %s", times(*c.Count), c.Last.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("used %s, last at %s", formatTimes(*c.Count), c.Last.UTC().Format(time.RFC3339))
 }
 
-func times(n uint64) string {
+func formatTimes(n uint64) string {
 	if n == 1 {
 		return "once"
 	}
@@ -181,7 +181,7 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 			New     []string `json:"new,omitempty"`
 			Omitted []string `json:"omitted,omitempty"`
 			Missing []string `json:"missing,omitempty"`
-		}{all, r.result.Gone, r.result.Fresh, r.omissions, r.missing})
+		}{all, r.result.Gone, r.result.Fresh, r.omissions, r.flowGaps})
 	case format == "markdown":
 		r.printMarkdown(w, all)
 	default:
@@ -194,8 +194,8 @@ func (r DiffReport) Print(w io.Writer, format output.Format) error {
 	for _, text := range r.notCompared() {
 		fmt.Fprintln(w, "\nNot compared: "+text)
 	}
-	if len(r.missing) > 0 {
-		fmt.Fprintln(w, "\nFlow records are incomplete: "+output.Abbreviate(r.missing))
+	if len(r.flowGaps) > 0 {
+		fmt.Fprintln(w, "\nFlow records are incomplete: "+output.Abbreviate(r.flowGaps))
 	}
 	return nil
 }

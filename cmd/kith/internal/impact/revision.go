@@ -38,7 +38,7 @@ func checkOut(ctx context.Context, name string) (r revision, err error) {
 	if strings.HasPrefix(name, "-") {
 		return r, fmt.Errorf("read %s: a revision cannot begin with a hyphen", name)
 	}
-	kind, err := git(ctx, nil, "cat-file", "-t", name)
+	kind, err := runGit(ctx, nil, "cat-file", "-t", name)
 	if r.absent = err != nil && lacksPath(ctx, name); err != nil && !r.absent {
 		return r, fmt.Errorf("read %s: %w", name, err)
 	}
@@ -75,12 +75,12 @@ func lacksPath(ctx context.Context, name string) bool {
 	if !strings.HasPrefix(file, "./") && !strings.HasPrefix(file, "../") {
 		args = append(args, "--full-tree")
 	}
-	entries, err := git(ctx, nil, append(args, rev, "--", file)...)
+	entries, err := runGit(ctx, nil, append(args, rev, "--", file)...)
 	return err == nil && len(entries) == 0
 }
 
 func readBlob(ctx context.Context, name string) ([]byte, error) {
-	text, err := git(ctx, nil, "cat-file", "-s", name)
+	text, err := runGit(ctx, nil, "cat-file", "-s", name)
 	if err != nil {
 		return nil, err
 	}
@@ -88,13 +88,13 @@ func readBlob(ctx context.Context, name string) ([]byte, error) {
 	if err = cmp.Or(err, input.MaxManifests.Check("the file", size)); err != nil {
 		return nil, err
 	}
-	return git(ctx, nil, "cat-file", "blob", name)
+	return runGit(ctx, nil, "cat-file", "blob", name)
 }
 
 // writeTree extracts the manifests of a directory. It does not use git archive, which omits files marked export-ignore
 // in .gitattributes.
 func (r revision) writeTree(ctx context.Context) error {
-	list, err := git(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
+	list, err := runGit(ctx, nil, "ls-tree", "-r", "-l", "-z", "--full-tree", r.name)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func (r revision) writeTree(ctx context.Context) error {
 		names = append(names, name)
 		fmt.Fprintln(&objects, fields[2])
 	}
-	text, err := git(ctx, objects.Bytes(), "cat-file", "--batch")
+	text, err := runGit(ctx, objects.Bytes(), "cat-file", "--batch")
 	if err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func isManifestName(name string) bool {
 }
 
 // runGit runs git in the current directory and returns its standard output.
-func git(ctx context.Context, stdin []byte, args ...string) ([]byte, error) {
+func runGit(ctx context.Context, stdin []byte, args ...string) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, "git", args...)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(stdin), &stdout, &stderr
@@ -173,7 +173,7 @@ func (r revision) remove() {
 }
 
 // restorePaths replaces the temporary path in text with the REV:PATH that the user gave.
-func (r revision) named(text string) string {
+func (r revision) restorePaths(text string) string {
 	if r.dir == "" {
 		return text
 	}
@@ -181,11 +181,11 @@ func (r revision) named(text string) string {
 }
 
 // revisionError wraps an error so that its message shows REV:PATH instead of the temporary path.
-type inRevision struct {
+type revisionError struct {
 	error
 	revision
 }
 
-func (e inRevision) Error() string { return e.named(e.error.Error()) }
+func (e revisionError) Error() string { return e.restorePaths(e.error.Error()) }
 
-func (e inRevision) Unwrap() error { return e.error }
+func (e revisionError) Unwrap() error { return e.error }
