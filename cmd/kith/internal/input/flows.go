@@ -20,7 +20,7 @@ func Flows(name string) ([]flow.Record, error) {
 	return parseFlows(name, text)
 }
 
-// parseFlows also accepts records that span several lines, as jq prints them.
+// parseFlows decodes a sequence of JSON flow records. A record may span several lines, as in the output of jq.
 func parseFlows(name string, text []byte) (all []flow.Record, err error) {
 	for records := json.NewDecoder(bytes.NewReader(text)); ; {
 		rest := bytes.TrimLeft(text[records.InputOffset():], " \t\r\n")
@@ -57,7 +57,7 @@ func explain(err error) error {
 	return fmt.Errorf("invalid value in the flow record: %w", err)
 }
 
-// validate rejects JSON of other programs, which would otherwise count as traffic that no policy affects.
+// validateRecord rejects JSON written by other programs, which would otherwise count as traffic that no policy affects.
 func validate(r flow.Record) error {
 	switch {
 	case r.Lost > 0:

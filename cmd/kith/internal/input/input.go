@@ -1,7 +1,7 @@
 // Package input reads the files that users pass to the CLI.
 //
-// Input: a file or a stream, in UTF-8 or UTF-16. Output: UTF-8 text with Unix line endings, or flow records. Invariant: a regular
-// file above its size limit is refused before it is read, and a stream as soon as it passes the limit.
+// Input: a file or a stream, in UTF-8 or UTF-16. Output: UTF-8 text with Unix line endings, or flow records. Invariant:
+// a regular file above its size limit is refused before it is read, and a stream as soon as it passes the limit.
 //
 // Out of scope: parsing manifests (cmd/kith/manifest).
 package input
@@ -65,7 +65,8 @@ func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
 	return normalize(data), nil
 }
 
-// normalize converts text as Windows tools write it. Truncated UTF-16 stays as it is, for the parser to reject.
+// normalizeText converts UTF-16 to UTF-8, replaces CRLF line endings and removes byte order marks. It does not decode
+// truncated UTF-16, which the parser then rejects.
 func normalize(data []byte) []byte {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(data) == 0 || len(data)%2 != 0 || order.Uint16(data) != '\ufeff' {

@@ -63,7 +63,7 @@ func TestFlowErrors(t *testing.T) {
 	}
 }
 
-// FuzzFlows: every error has a line number, and the commands can evaluate whatever is accepted.
+// FuzzFlows checks that every parse error has a line number, and that the commands can evaluate any accepted input.
 func FuzzFlows(f *testing.F) {
 	for _, seed := range []string{record + record, record[:50], `{"lost":1}`, "\xff\xfe{\x00}\x00"} {
 		f.Add([]byte(seed))
