@@ -31,9 +31,9 @@ func parseFlows(name string, text []byte) (all []flow.Record, err error) {
 		if rest[0] != '{' {
 			err = errors.New("expected one JSON object per flow record, as written by `kith flows -o json`")
 		} else if err = records.Decode(&r); err != nil {
-			err = explain(err)
+			err = describeJSONError(err)
 		} else {
-			err = validate(r)
+			err = validateRecord(r)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", name, 1+bytes.Count(text[:len(text)-len(rest)], []byte("\n")), err)
@@ -42,7 +42,7 @@ func parseFlows(name string, text []byte) (all []flow.Record, err error) {
 	}
 }
 
-func explain(err error) error {
+func describeJSONError(err error) error {
 	var syntax *json.SyntaxError
 	var mismatch *json.UnmarshalTypeError
 	var timestamp *time.ParseError
@@ -58,7 +58,7 @@ func explain(err error) error {
 }
 
 // validateRecord rejects JSON written by other programs, which would otherwise count as traffic that no policy affects.
-func validate(r flow.Record) error {
+func validateRecord(r flow.Record) error {
 	switch {
 	case r.Lost > 0:
 	case !r.Source.Address.IsValid() || !r.Destination.Address.IsValid():

@@ -62,12 +62,12 @@ func Read(name string, from io.Reader, limit Limit) ([]byte, error) {
 	case len(data) > int(limit):
 		return nil, fmt.Errorf("%s exceeds the limit of %d MiB", name, limit>>20)
 	}
-	return normalize(data), nil
+	return normalizeText(data), nil
 }
 
 // normalizeText converts UTF-16 to UTF-8, replaces CRLF line endings and removes byte order marks. It does not decode
 // truncated UTF-16, which the parser then rejects.
-func normalize(data []byte) []byte {
+func normalizeText(data []byte) []byte {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(data) == 0 || len(data)%2 != 0 || order.Uint16(data) != '\ufeff' {
 			continue
