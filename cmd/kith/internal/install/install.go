@@ -28,16 +28,16 @@ import (
 
 const fieldManager = "kith"
 
-// Current is what a cluster has of Kith.
+// Current describes the installation of Kith that a cluster has now.
 type Current struct {
 	Settings
 	// Installed is true if the agents' DaemonSet exists. Without it, only Config and Migration can be set.
 	Installed bool
 	// Migrating is true if the agents run only on the nodes that have MigratedLabel.
 	Migrating bool
-	// helmRelease describes the release that owns the DaemonSet.
+	// helmRelease describes the Helm release that owns the DaemonSet. It is empty if Helm does not manage it.
 	helmRelease string
-	// unversioned agents are those of v0.1.0.
+	// unversioned is true if the agent pods have no version label, which identifies release v0.1.0.
 	unversioned bool
 }
 
@@ -80,7 +80,7 @@ func (c *Current) readDaemonSet(set *appsv1.DaemonSet) {
 	}
 }
 
-// Unmanaged returns an error with the advice if Helm manages the installation.
+// Unmanaged returns nil unless Helm manages the installation. In that case it returns an error that ends with advice.
 func (c Current) Unmanaged(advice string) error {
 	if c.helmRelease == "" {
 		return nil
@@ -92,7 +92,7 @@ func (c Current) Unmanaged(advice string) error {
 type Installer struct {
 	*cluster.Client
 	Out io.Writer
-	// Wait limits each step that depends on pods.
+	// Wait is the timeout of each step that waits for pods.
 	Wait time.Duration
 }
 
@@ -143,7 +143,8 @@ func (i Installer) Install(ctx context.Context, current Current, s Settings) err
 	return nil
 }
 
-// preUpgrade installs the new CNI plugin beside the old agents, whose plugin makes a Node NotReady while they are replaced.
+// preUpgrade installs the new CNI plugin while the old agents still run, because the old plugin makes a Node NotReady
+// during the replacement of its agent.
 func (i Installer) preUpgrade(ctx context.Context, current Current, s Settings) error {
 	objects, err := render(deploy.PreUpgrade(), s)
 	if err != nil {
@@ -167,7 +168,8 @@ func (i Installer) apply(ctx context.Context, current Current, u *unstructured.U
 		i.Printf("Kept the existing %s, which is newer or was installed by other software.", describe(u))
 		return nil
 	default:
-		// Take over the fields of an earlier kubectl apply, so that those that the manifest no longer has are removed.
+		// Take ownership of the fields set by an earlier kubectl apply, so that fields that are no longer in the
+		// manifest are removed.
 		patch, err := csaupgrade.UpgradeManagedFieldsPatch(live, sets.New("kubectl-client-side-apply"), fieldManager)
 		if err == nil && patch != nil {
 			_, err = client.Patch(ctx, u.GetName(), types.JSONPatchType, patch, metav1.PatchOptions{})
@@ -180,7 +182,9 @@ func (i Installer) apply(ctx context.Context, current Current, u *unstructured.U
 	return err
 }
 
-// keepCRD follows the chart. Kith's own CRD has annotations that upstream's lacks, except in the manifests of v0.1.0.
+// keepCRD reports whether the live CRD must be left unchanged, because it is newer than the shipped one or was
+// installed by other software. The chart has the same rule. Kith's copy is recognized by an annotation that upstream's
+// lacks, except in the manifests of v0.1.0.
 func (c Current) keepCRD(live, shipped *unstructured.Unstructured) bool {
 	const bundle, marker = "policy.networking.k8s.io/bundle-version", "argocd.argoproj.io/sync-options"
 	have, want := live.GetAnnotations(), shipped.GetAnnotations()
@@ -193,7 +197,8 @@ func newer(a, b string) bool {
 	return errA == nil && errB == nil && va.GreaterThan(vb)
 }
 
-// WaitRollout waits until all pods of a DaemonSet are current and ready. Each pod that becomes ready renews the timeout.
+// WaitRollout waits until all pods of a DaemonSet are current and ready. Each pod that becomes ready renews the
+// timeout.
 func (i Installer) WaitRollout(ctx context.Context, name string) error {
 	for reported, done := int32(-1), false; !done; {
 		err := cluster.Poll(ctx, i.Wait, func() error {
@@ -220,7 +225,7 @@ func (i Installer) WaitRollout(ctx context.Context, name string) error {
 	return nil
 }
 
-// unready always returns an error, which names the pods that delay a rollout.
+// rolloutPendingError returns a non-nil error that names the pods that delay the rollout of a DaemonSet.
 func (i Installer) unready(ctx context.Context, name string) error {
 	pods, err := i.OwnPods(ctx, "app.kubernetes.io/name="+name)
 	if err != nil {
@@ -238,7 +243,7 @@ func (i Installer) unready(ctx context.Context, name string) error {
 	return fmt.Errorf("not ready: %s: run kith status", output.Abbreviate(reasons))
 }
 
-// deleteDaemonSets also waits until their pods are gone.
+// deleteDaemonSets deletes the named DaemonSets and waits until their pods are deleted.
 func (i Installer) deleteDaemonSets(ctx context.Context, names ...string) error {
 	for _, name := range names {
 		err := i.Retry(ctx, func() error {
@@ -251,7 +256,7 @@ func (i Installer) deleteDaemonSets(ctx context.Context, names ...string) error 
 	return i.WaitGone(ctx, "", names...)
 }
 
-// WaitGone waits until DaemonSets have no pods on a node, or on any node if it is empty.
+// WaitGone waits until the named DaemonSets have no pods on node, or on any node if node is "".
 func (i Installer) WaitGone(ctx context.Context, node string, names ...string) error {
 	return cluster.Poll(ctx, i.Wait, func() error {
 		pods, err := i.OwnPods(ctx, "app.kubernetes.io/name in ("+strings.Join(names, ",")+")")

@@ -1,7 +1,7 @@
 // Package install applies and removes Kith's objects, for `kith install`, `uninstall` and `migrate`.
 //
-// The objects are those of the embedded manifest, which is generated from the chart. Render repeats the chart's substitutions for
-// the image and the configuration, and an end-to-end test compares the two.
+// The objects are those of the embedded manifest, which is generated from the chart. Render repeats the chart's
+// substitutions for the image and the configuration, and an end-to-end test compares the two.
 package install
 
 import (
@@ -30,7 +30,7 @@ import (
 )
 
 const (
-	// Namespace is the only one that the manifest supports.
+	// Namespace is the only namespace that the embedded manifest supports.
 	Namespace = "kith-system"
 	// MigratedLabel selects the nodes that run Kith during a migration.
 	MigratedLabel = "kith.network/migrated"
@@ -39,22 +39,22 @@ const (
 	configKey = "kith.yaml"
 )
 
-// Settings are what distinguishes one installation from another.
+// Settings are the parameters of an installation.
 type Settings struct {
 	Image nodepod.Image
-	// Config is the text of the agent's configuration file, without the section migration.
+	// Config is the text of the agent's configuration file, without its "migration" section.
 	Config string
 	// Migration is nil unless Kith runs beside a previous plugin.
 	Migration *Migration
 }
 
-// Migration is the section of the agent's configuration.
+// Migration is the "migration" section of the agent's configuration.
 type Migration struct {
 	Interfaces []string `yaml:"interfaces"`
 	Nodes      []string `yaml:"nodes"`
 }
 
-// splitConfig separates the section migration from the other keys, and drops the comments.
+// splitConfig separates the "migration" section of a configuration file from the other keys, and drops the comments.
 func splitConfig(text string) (rest string, migration *Migration, err error) {
 	var file struct {
 		Migration *Migration     `yaml:"migration"`

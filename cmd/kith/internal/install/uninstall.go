@@ -40,8 +40,8 @@ func (i Installer) Uninstall(ctx context.Context) error {
 	return nil
 }
 
-// Purge uninstalls Kith and also removes it from the nodes and the Node objects. The ConfigMap stays until all nodes are clean,
-// because it names their directories.
+// Purge uninstalls Kith and also removes it from the nodes and the Node objects. The ConfigMap stays until all nodes
+// are clean, because it names their directories.
 func (i Installer) Purge(ctx context.Context, s Settings) error {
 	nodes, err := i.LinuxNodes(ctx)
 	if err != nil {
@@ -89,10 +89,12 @@ func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Tas
 	return errors.Join(append(errs, runner.Clear(ctx))...)
 }
 
-// forget removes what the agents wrote to the API.
+// removeAPIState removes what the agents wrote to the API server: Node annotations and conditions, the gossip Secret,
+// and policy conditions.
 func (i Installer) forget(ctx context.Context, nodes []corev1.Node) error {
 	for _, n := range nodes {
-		// The API server may take a moment to notice that the admission policy for the annotations is gone.
+		// The API server may take a moment to notice that the admission policy that protects the annotations was
+		// deleted.
 		if err := cluster.Poll(ctx, i.Wait, func() error { return ForgetNode(ctx, i.Client, n.Name) }); err != nil {
 			return err
 		}
@@ -106,7 +108,7 @@ func (i Installer) forget(ctx context.Context, nodes []corev1.Node) error {
 	}
 	names, err := i.Names(ctx, r)
 	for _, name := range names {
-		// They would go on reporting that the policy is enforced.
+		// Stale conditions would keep reporting that the policy is enforced.
 		patch := []byte(`{"status":{"conditions":[]}}`)
 		if _, err := i.Dynamic(r).Patch(ctx, name, types.MergePatchType, patch, metav1.PatchOptions{}, "status"); ignoreNotFound(err) != nil {
 			return fmt.Errorf("remove the conditions of ClusterNetworkPolicy %s: %w", name, err)
