@@ -104,7 +104,7 @@ func (i Installer) Retry(ctx context.Context, request func() error) error {
 	return cluster.Poll(ctx, i.Wait, func() error { return cluster.Rejected(request()) })
 }
 
-func (i Installer) resource(u *unstructured.Unstructured) dynamic.ResourceInterface {
+func (i Installer) resourceClient(u *unstructured.Unstructured) dynamic.ResourceInterface {
 	plural, _ := meta.UnsafeGuessKindToResource(u.GroupVersionKind())
 	return i.Dynamic(cluster.Resource{GroupVersionResource: plural, Namespace: u.GetNamespace()})
 }
@@ -123,14 +123,14 @@ func (i Installer) Install(ctx context.Context, current Current, s Settings) err
 	var sets []string
 	for _, u := range objects {
 		if err := i.Retry(ctx, func() error { return i.apply(ctx, current, u) }); err != nil {
-			return fmt.Errorf("apply %s: %w", describe(u), err)
+			return fmt.Errorf("apply %s: %w", kindAndName(u), err)
 		}
 		if u.GetKind() == "DaemonSet" {
 			sets = append(sets, u.GetName())
 		}
 	}
-	if !slices.Contains(sets, standby) {
-		if err := i.deleteDaemonSets(ctx, standby); err != nil {
+	if !slices.Contains(sets, wireGuardDaemonSet) {
+		if err := i.deleteDaemonSets(ctx, wireGuardDaemonSet); err != nil {
 			return err
 		}
 	}
@@ -152,20 +152,20 @@ func (i Installer) preUpgrade(ctx context.Context, current Current, s Settings) 
 	}
 	set := objects[0]
 	if err := i.apply(ctx, current, set); err != nil {
-		return fmt.Errorf("apply %s: %w", describe(set), err)
+		return fmt.Errorf("apply %s: %w", kindAndName(set), err)
 	}
 	return errors.Join(i.WaitRollout(ctx, set.GetName()), i.deleteDaemonSets(context.WithoutCancel(ctx), set.GetName()))
 }
 
 func (i Installer) apply(ctx context.Context, current Current, u *unstructured.Unstructured) error {
-	client := i.resource(u)
+	client := i.resourceClient(u)
 	live, err := client.Get(ctx, u.GetName(), metav1.GetOptions{})
 	switch {
 	case apierrors.IsNotFound(err):
 	case err != nil:
 		return err
 	case u.GetKind() == "CustomResourceDefinition" && current.keepCRD(live, u):
-		i.Printf("Kept the existing %s, which is newer or was installed by other software.", describe(u))
+		i.Printf("Kept the existing %s, which is newer or was installed by other software.", kindAndName(u))
 		return nil
 	default:
 		// Take ownership of the fields set by an earlier kubectl apply, so that fields that are no longer in the
@@ -188,10 +188,10 @@ func (i Installer) apply(ctx context.Context, current Current, u *unstructured.U
 func (c Current) keepCRD(live, shipped *unstructured.Unstructured) bool {
 	const bundle, marker = "policy.networking.k8s.io/bundle-version", "argocd.argoproj.io/sync-options"
 	have, want := live.GetAnnotations(), shipped.GetAnnotations()
-	return have[marker] != want[marker] && !c.unversioned || newer(have[bundle], want[bundle])
+	return have[marker] != want[marker] && !c.unversioned || isNewerVersion(have[bundle], want[bundle])
 }
 
-func newer(a, b string) bool {
+func isNewerVersion(a, b string) bool {
 	va, errA := version.ParseGeneric(a)
 	vb, errB := version.ParseGeneric(b)
 	return errA == nil && errB == nil && va.GreaterThan(vb)
@@ -211,7 +211,7 @@ func (i Installer) WaitRollout(ctx context.Context, name string) error {
 			done = ready >= s.DesiredNumberScheduled
 			if s.ObservedGeneration < set.Generation || ready <= reported && !done {
 				done = false
-				return i.unready(ctx, name)
+				return i.rolloutPendingError(ctx, name)
 			}
 			if reported = ready; s.DesiredNumberScheduled > 0 {
 				i.Printf("DaemonSet %s: %d of %d pods are up to date and ready.", name, ready, s.DesiredNumberScheduled)
@@ -226,7 +226,7 @@ func (i Installer) WaitRollout(ctx context.Context, name string) error {
 }
 
 // rolloutPendingError returns a non-nil error that names the pods that delay the rollout of a DaemonSet.
-func (i Installer) unready(ctx context.Context, name string) error {
+func (i Installer) rolloutPendingError(ctx context.Context, name string) error {
 	pods, err := i.OwnPods(ctx, "app.kubernetes.io/name="+name)
 	if err != nil {
 		return err
@@ -270,7 +270,7 @@ func (i Installer) WaitGone(ctx context.Context, node string, names ...string) e
 }
 
 // DaemonSets returns the names of the DaemonSets that run on each node.
-func DaemonSets() []string { return []string{cluster.DaemonSet, standby} }
+func DaemonSets() []string { return []string{cluster.DaemonSet, wireGuardDaemonSet} }
 
 func ignoreNotFound(err error) error {
 	if apierrors.IsNotFound(err) {

@@ -35,8 +35,8 @@ const (
 	// MigratedLabel selects the nodes that run Kith during a migration.
 	MigratedLabel = "kith.network/migrated"
 
-	standby   = "kith-wireguard"
-	configKey = "kith.yaml"
+	wireGuardDaemonSet = "kith-wireguard"
+	configKey          = "kith.yaml"
 )
 
 // Settings are the parameters of an installation.
@@ -66,11 +66,11 @@ func splitConfig(text string) (rest string, migration *Migration, err error) {
 	if file.Migration != nil && len(file.Migration.Interfaces) == 0 {
 		file.Migration = nil
 	}
-	rest, err = encode(file.Rest)
+	rest, err = encodeYAML(file.Rest)
 	return rest, file.Migration, err
 }
 
-func encode(keys map[string]any) (string, error) {
+func encodeYAML(keys map[string]any) (string, error) {
 	if len(keys) == 0 {
 		return "", nil
 	}
@@ -96,7 +96,7 @@ func CheckConfig(name string, text []byte) (string, error) {
 	return rest, nil
 }
 
-func decode(manifest string) (objects []*unstructured.Unstructured, err error) {
+func decodeManifest(manifest string) (objects []*unstructured.Unstructured, err error) {
 	decoder := utilyaml.NewYAMLToJSONDecoder(strings.NewReader(manifest))
 	for {
 		u := &unstructured.Unstructured{}
@@ -115,7 +115,7 @@ func Render(s Settings) ([]*unstructured.Unstructured, error) { return render(de
 func render(manifest string, s Settings) ([]*unstructured.Unstructured, error) {
 	text := s.Config
 	if s.Migration != nil {
-		section, err := encode(map[string]any{"migration": s.Migration})
+		section, err := encodeYAML(map[string]any{"migration": s.Migration})
 		if err != nil {
 			return nil, err
 		}
@@ -125,7 +125,7 @@ func render(manifest string, s Settings) ([]*unstructured.Unstructured, error) {
 	if err != nil {
 		return nil, err
 	}
-	objects, err := decode(manifest)
+	objects, err := decodeManifest(manifest)
 	for _, u := range objects {
 		switch u.GetKind() {
 		case "ConfigMap":
@@ -138,7 +138,7 @@ func render(manifest string, s Settings) ([]*unstructured.Unstructured, error) {
 		}
 	}
 	return slices.DeleteFunc(objects, func(u *unstructured.Unstructured) bool {
-		return u.GetName() == standby && cfg.WireGuard.Implementation == config.ImplementationKernel
+		return u.GetName() == wireGuardDaemonSet && cfg.WireGuard.Implementation == config.ImplementationKernel
 	}), err
 }
 
@@ -201,13 +201,13 @@ func Print(w io.Writer, objects []*unstructured.Unstructured) error {
 			_, err = fmt.Fprintf(w, "---\n%s", text)
 		}
 		if err != nil {
-			return fmt.Errorf("write %s: %w", describe(u), err)
+			return fmt.Errorf("write %s: %w", kindAndName(u), err)
 		}
 	}
 	return nil
 }
 
-func describe(u *unstructured.Unstructured) string {
+func kindAndName(u *unstructured.Unstructured) string {
 	return u.GetKind() + " " + path.Join(u.GetNamespace(), u.GetName())
 }
 

@@ -25,7 +25,7 @@ func TestSettingsSurviveInTheConfigMap(t *testing.T) {
 				}
 				selector, _, _ := unstructured.NestedString(u.Object, "spec", "template", "spec", "nodeSelector", MigratedLabel)
 				if u.GetKind() == "DaemonSet" && (selector != "") != (migration != nil) {
-					t.Errorf("%s: selector %q with migration %v", describe(u), selector, migration)
+					t.Errorf("%s: selector %q with migration %v", kindAndName(u), selector, migration)
 				}
 			}
 			if diff := cmp.Diff(want, got); err != nil || diff != "" {
@@ -35,7 +35,7 @@ func TestSettingsSurviveInTheConfigMap(t *testing.T) {
 	}
 }
 
-func TestCheckConfigRejects(t *testing.T) {
+func TestCheckConfigRejectsUnknownKeysAndMigration(t *testing.T) {
 	for text, want := range map[string]string{
 		"config:\n  logLevel: debug":                   "my.yaml:1: config",
 		"migration: {interfaces: [eth0], nodes: [n1]}": "my.yaml: remove the section migration",
@@ -46,7 +46,7 @@ func TestCheckConfigRejects(t *testing.T) {
 	}
 }
 
-func TestRepository(t *testing.T) {
+func TestRepositoryStripsTagAndDigest(t *testing.T) {
 	for image, want := range map[string]string{
 		"host:5000/kith": "host:5000/kith", "host:5000/kith:v1@sha256:00": "host:5000/kith", ManifestImage(): "docker.io/kithnet/kith",
 	} {
@@ -56,7 +56,7 @@ func TestRepository(t *testing.T) {
 	}
 }
 
-func TestKeepCRD(t *testing.T) {
+func TestNewerOrForeignCRDIsKept(t *testing.T) {
 	objects, err := Render(Settings{})
 	if err != nil {
 		t.Fatal(err)

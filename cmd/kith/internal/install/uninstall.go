@@ -32,8 +32,10 @@ func (i Installer) Uninstall(ctx context.Context) error {
 		if u.GetKind() == "Namespace" || u.GetKind() == "CustomResourceDefinition" {
 			continue
 		}
-		if err := i.Retry(ctx, func() error { return ignoreNotFound(i.resource(u).Delete(ctx, u.GetName(), metav1.DeleteOptions{})) }); err != nil {
-			return fmt.Errorf("delete %s: %w", describe(u), err)
+		if err := i.Retry(ctx, func() error {
+			return ignoreNotFound(i.resourceClient(u).Delete(ctx, u.GetName(), metav1.DeleteOptions{}))
+		}); err != nil {
+			return fmt.Errorf("delete %s: %w", kindAndName(u), err)
 		}
 	}
 	i.Printf("Removed the agents. Kept your policies, the ClusterNetworkPolicy CRD and the namespace %s.", Namespace)
@@ -56,7 +58,7 @@ func (i Installer) Purge(ctx context.Context, s Settings) error {
 		err = i.Uninstall(ctx)
 	}
 	if err == nil {
-		err = i.forget(ctx, nodes)
+		err = i.removeAPIState(ctx, nodes)
 	}
 	if err != nil {
 		return fmt.Errorf("%w\nto continue, run: kith uninstall --cleanup --image %s", err, s.Image.Name)
@@ -91,7 +93,7 @@ func (i Installer) RunOnNodes(ctx context.Context, s Settings, task nodetask.Tas
 
 // removeAPIState removes what the agents wrote to the API server: Node annotations and conditions, the gossip Secret,
 // and policy conditions.
-func (i Installer) forget(ctx context.Context, nodes []corev1.Node) error {
+func (i Installer) removeAPIState(ctx context.Context, nodes []corev1.Node) error {
 	for _, n := range nodes {
 		// The API server may take a moment to notice that the admission policy that protects the annotations was
 		// deleted.
