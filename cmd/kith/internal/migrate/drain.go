@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// pods returns the pods of a node that use the pod network. The others need not move.
+// podsToMove returns the pods on a node that use the pod network, except for the CLI's temporary pods.
 func (m Migrator) pods(ctx context.Context, node string) (pods []*corev1.Pod, err error) {
 	err = m.Retry(ctx, func() error {
 		pods = nil
@@ -33,7 +33,8 @@ func (m Migrator) pods(ctx context.Context, node string) (pods []*corev1.Pod, er
 
 func podName(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
 
-// unmovable returns an error for the pods that an eviction would lose or cannot restart.
+// checkEvictable returns an error for static pods and, unless m.Force is set, for pods that no controller would
+// recreate.
 func (m Migrator) unmovable(pods []*corev1.Pod) (failed error) {
 	for _, p := range pods {
 		if _, static := p.Annotations[corev1.MirrorPodAnnotationKey]; static {
@@ -45,7 +46,7 @@ func (m Migrator) unmovable(pods []*corev1.Pod) (failed error) {
 	return failed
 }
 
-// plan prints what happens to the pods of each node, and asks for confirmation.
+// confirmPlan prints which pods will be evicted from each node, and asks for confirmation.
 func (m Migrator) plan(ctx context.Context, nodes []corev1.Node) (failed error) {
 	for i, n := range nodes {
 		pods, err := m.pods(ctx, n.Name)
@@ -77,7 +78,8 @@ func (m Migrator) plan(ctx context.Context, nodes []corev1.Node) (failed error) 
 	return m.Confirm()
 }
 
-// drain removes the pods that are on a node now, and waits until they are gone. It ignores their replacements.
+// drain calls remove for the pods that are on the node now, and waits until they are deleted. It ignores their
+// replacements.
 func (m Migrator) drain(ctx context.Context, node string, remove func(context.Context, *corev1.Pod) error) error {
 	pods, err := m.pods(ctx, node)
 	if err := errors.Join(err, m.unmovable(pods)); err != nil {
@@ -115,14 +117,16 @@ func (m Migrator) drain(ctx context.Context, node string, remove func(context.Co
 	})
 }
 
-// evict respects PodDisruptionBudgets. It does not let client-go wait for Retry-After, so that other pods are evicted meanwhile.
+// evict respects PodDisruptionBudgets. It does not let client-go wait for Retry-After, so that other pods are evicted
+// meanwhile.
 func (m Migrator) evict(ctx context.Context, p *corev1.Pod) error {
 	eviction := &policyv1.Eviction{ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name}, DeleteOptions: metav1.NewPreconditionDeleteOptions(string(p.UID))}
 	return m.API.PolicyV1().RESTClient().Post().AbsPath("/api/v1").Namespace(p.Namespace).Resource("pods").Name(p.Name).SubResource("eviction").
 		MaxRetries(0).Body(eviction).Do(ctx).Error()
 }
 
-// delete is for pods that have already lost their network, which a PodDisruptionBudget would only keep unavailable.
+// deletePod deletes a pod without an eviction. It is for pods that have already lost their network, which a
+// PodDisruptionBudget would only keep unavailable.
 func (m Migrator) delete(ctx context.Context, p *corev1.Pod) error {
 	return m.API.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, *metav1.NewPreconditionDeleteOptions(string(p.UID)))
 }

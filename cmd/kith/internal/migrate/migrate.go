@@ -1,9 +1,10 @@
 // Package migrate moves a running cluster from another CNI plugin to Kith and back, one node at a time.
 //
-// The previous plugin runs on all nodes until the end. Kith runs on the nodes with install.MigratedLabel, with the same pod CIDRs.
+// The previous plugin runs on all nodes until the end. Kith runs on the nodes with install.MigratedLabel, with the same
+// pod CIDRs.
 //
-// Invariants: all state is in the cluster. A node has Taint from before its first change until it is verified, and every step can
-// be repeated, so running a command again resumes it, and either direction can take over from the other.
+// Invariants: all state is in the cluster. A node has Taint from before its first change until it is verified, and
+// every step can be repeated, so running a command again resumes it, and either direction can take over from the other.
 package migrate
 
 import (
@@ -25,7 +26,7 @@ import (
 // Taint keeps pods off the node that is being changed. Unlike a cordon, it cannot be confused with an administrator's.
 const Taint = "kith.network/migrating"
 
-// Migrator runs the commands.
+// Migrator implements `kith migrate` and its subcommands.
 type Migrator struct {
 	install.Installer
 	Current install.Current
@@ -56,7 +57,8 @@ func names(nodes []corev1.Node) (all []string) {
 	return all
 }
 
-// pending returns the nodes that are not done. An interrupted node comes first, and control plane nodes last.
+// pendingNodes returns the nodes for which done is false, in the order to process them: an interrupted node first, then
+// those in only in that order. If only is empty, control plane nodes come last.
 func pending(nodes []corev1.Node, only []string, done func(corev1.Node) bool) ([]corev1.Node, error) {
 	for _, name := range only {
 		if !slices.Contains(names(nodes), name) {
@@ -114,7 +116,8 @@ func (m Migrator) Migrate(ctx context.Context, s install.Settings) error {
 	return m.printRemaining(ctx)
 }
 
-// section returns the agents' configuration. It runs the preflight only at the start: later, the nodes are in transition.
+// migrationConfig returns the "migration" section of the agents' configuration. It runs the preflight checks only when
+// a migration starts, because later the nodes are in transition.
 func (m Migrator) section(ctx context.Context, s install.Settings, nodes []corev1.Node) (*install.Migration, error) {
 	if m.Current.Installed {
 		return &install.Migration{Interfaces: m.Current.Migration.Interfaces, Nodes: names(nodes)}, nil
@@ -195,7 +198,7 @@ func (m Migrator) Rollback(ctx context.Context) error {
 	return m.Purge(ctx, m.Current.Settings)
 }
 
-// Finish removes what is left of the previous plugin, and makes Kith an ordinary installation.
+// Finish removes what is left of the previous plugin, and turns Kith into a regular installation.
 func (m Migrator) Finish(ctx context.Context) error {
 	nodes, err := m.LinuxNodes(ctx)
 	if err != nil {
@@ -214,7 +217,7 @@ func (m Migrator) Finish(ctx context.Context) error {
 	}
 	s := m.Current.Settings
 	s.Migration = nil
-	// The old routes go first, because the restarted agents move their own to the main table.
+	// Remove the old routes first, because the restarted agents move their own routes to the main table.
 	if err := m.RunOnNodes(ctx, s, nodetask.RemovePrevious, request, nodes...); err != nil {
 		return err
 	}

@@ -18,13 +18,13 @@ import (
 	overlaykube "github.com/kithnet/kith/overlay/kube"
 )
 
-// step is one repeatable change to a node.
+// step is one idempotent change to a node.
 type step struct {
 	description string
 	run         func() error
 }
 
-// change drains a node, runs the steps and verifies the result. The taint stays if anything fails.
+// changeNode taints and drains a node, runs the steps, and checks connectivity. The taint stays if anything fails.
 func (m Migrator) change(ctx context.Context, s install.Settings, node string, steps ...step) error {
 	untaint := func(n *corev1.Node) {
 		n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == Taint })
@@ -68,7 +68,7 @@ func (m Migrator) toKith(ctx context.Context, s install.Settings, n corev1.Node)
 			if err := cluster.Poll(ctx, m.Wait, func() error { return m.agentReady(ctx, n.Name) }); err != nil {
 				return err
 			}
-			// Pods that tolerate the taint have come back, and the previous plugin may have attached them.
+			// Pods that tolerate the taint may have been recreated, and attached by the previous plugin.
 			pods, err := m.pods(ctx, n.Name)
 			if err != nil || len(pods) == 0 {
 				return err
@@ -95,11 +95,12 @@ func (m Migrator) toPrevious(ctx context.Context, admin *cluster.Client, n corev
 			return m.Retry(ctx, func() error { return install.ForgetNode(ctx, admin, n.Name) })
 		}},
 		step{"removing Kith from the node", func() error {
-			// The other agents have pinned the node's signing key, which it needs if it is migrated again.
+			// Keep the node's signing key: the other agents have pinned it, so the node needs it if it is migrated
+			// again.
 			if err := m.RunOnNodes(ctx, s, nodetask.Cleanup, nodetask.Request{KeepState: true}, n); err != nil {
 				return err
 			}
-			return m.drain(ctx, n.Name, m.delete) // pods that tolerate the taint
+			return m.drain(ctx, n.Name, m.delete) // removes pods that tolerate the taint
 		}},
 	)
 }
@@ -129,7 +130,8 @@ func (m Migrator) agentReady(ctx context.Context, node string) error {
 	return errors.New("the agent has not started")
 }
 
-// meshHealthy returns the first error that kith status would report about a node, or an error if it lacks a tunnel.
+// meshHealthy returns the first error that `kith status` would report about the node, or an error if another node has
+// no tunnel to it.
 func (m Migrator) meshHealthy(ctx context.Context, node string) error {
 	all, err := m.Status(ctx)
 	if err != nil {
@@ -148,7 +150,7 @@ func (m Migrator) meshHealthy(ctx context.Context, node string) error {
 	return nil
 }
 
-// connect checks the node against one node of each plugin.
+// checkConnectivity tests pod connections between the node and one node of each CNI plugin.
 func (m Migrator) connect(ctx context.Context, s install.Settings, node string) error {
 	nodes, err := m.LinuxNodes(ctx)
 	if err != nil {
