@@ -19,7 +19,7 @@ import (
 )
 
 // podsToMove returns the pods on a node that use the pod network, except for the CLI's temporary pods.
-func (m Migrator) pods(ctx context.Context, node string) (pods []*corev1.Pod, err error) {
+func (m Migrator) podsToMove(ctx context.Context, node string) (pods []*corev1.Pod, err error) {
 	err = m.Retry(ctx, func() error {
 		pods = nil
 		return m.EachPod(ctx, "spec.nodeName="+node, func(p *corev1.Pod) {
@@ -35,7 +35,7 @@ func podName(p *corev1.Pod) string { return p.Namespace + "/" + p.Name }
 
 // checkEvictable returns an error for static pods and, unless m.Force is set, for pods that no controller would
 // recreate.
-func (m Migrator) unmovable(pods []*corev1.Pod) (failed error) {
+func (m Migrator) checkEvictable(pods []*corev1.Pod) (failed error) {
 	for _, p := range pods {
 		if _, static := p.Annotations[corev1.MirrorPodAnnotationKey]; static {
 			failed = errors.Join(failed, fmt.Errorf("static pod %s uses the pod network: remove its manifest from node %s until that node is migrated", podName(p), p.Spec.NodeName))
@@ -47,13 +47,13 @@ func (m Migrator) unmovable(pods []*corev1.Pod) (failed error) {
 }
 
 // confirmPlan prints which pods will be evicted from each node, and asks for confirmation.
-func (m Migrator) plan(ctx context.Context, nodes []corev1.Node) (failed error) {
+func (m Migrator) confirmPlan(ctx context.Context, nodes []corev1.Node) (failed error) {
 	for i, n := range nodes {
-		pods, err := m.pods(ctx, n.Name)
+		pods, err := m.podsToMove(ctx, n.Name)
 		if err != nil {
 			return err
 		}
-		failed = errors.Join(failed, m.unmovable(pods))
+		failed = errors.Join(failed, m.checkEvictable(pods))
 		var all, scratch []string
 		for _, p := range pods {
 			all = append(all, podName(p))
@@ -81,20 +81,20 @@ func (m Migrator) plan(ctx context.Context, nodes []corev1.Node) (failed error) 
 // drain calls remove for the pods that are on the node now, and waits until they are deleted. It ignores their
 // replacements.
 func (m Migrator) drain(ctx context.Context, node string, remove func(context.Context, *corev1.Pod) error) error {
-	pods, err := m.pods(ctx, node)
-	if err := errors.Join(err, m.unmovable(pods)); err != nil {
+	pods, err := m.podsToMove(ctx, node)
+	if err := errors.Join(err, m.checkEvictable(pods)); err != nil {
 		return err
 	}
-	doomed, reported := map[types.UID]bool{}, map[types.UID]bool{}
+	toRemove, reported := map[types.UID]bool{}, map[types.UID]bool{}
 	for _, p := range pods {
-		doomed[p.UID] = true
+		toRemove[p.UID] = true
 	}
 	return cluster.Poll(ctx, m.Wait, func() (waiting error) {
-		pods, err := m.pods(ctx, node)
+		pods, err := m.podsToMove(ctx, node)
 		if err != nil {
 			return cluster.Permanent(err)
 		}
-		for _, p := range slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !doomed[p.UID] }) {
+		for _, p := range slices.DeleteFunc(pods, func(p *corev1.Pod) bool { return !toRemove[p.UID] }) {
 			var err error
 			if p.DeletionTimestamp == nil {
 				err = remove(ctx, p)
@@ -127,6 +127,6 @@ func (m Migrator) evict(ctx context.Context, p *corev1.Pod) error {
 
 // deletePod deletes a pod without an eviction. It is for pods that have already lost their network, which a
 // PodDisruptionBudget would only keep unavailable.
-func (m Migrator) delete(ctx context.Context, p *corev1.Pod) error {
+func (m Migrator) deletePod(ctx context.Context, p *corev1.Pod) error {
 	return m.API.CoreV1().Pods(p.Namespace).Delete(ctx, p.Name, *metav1.NewPreconditionDeleteOptions(string(p.UID)))
 }

@@ -40,17 +40,17 @@ type Migrator struct {
 	Confirm func() error
 }
 
-func labeled(n corev1.Node) bool { return n.Labels[install.MigratedLabel] != "" }
+func hasMigratedLabel(n corev1.Node) bool { return n.Labels[install.MigratedLabel] != "" }
 
-func tainted(n corev1.Node) bool {
+func hasMigrationTaint(n corev1.Node) bool {
 	return slices.ContainsFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == Taint })
 }
 
-func migrated(n corev1.Node) bool { return labeled(n) && !tainted(n) }
+func isMigrated(n corev1.Node) bool { return hasMigratedLabel(n) && !hasMigrationTaint(n) }
 
-func untouched(n corev1.Node) bool { return !labeled(n) && !tainted(n) }
+func usesPreviousPlugin(n corev1.Node) bool { return !hasMigratedLabel(n) && !hasMigrationTaint(n) }
 
-func names(nodes []corev1.Node) (all []string) {
+func nodeNames(nodes []corev1.Node) (all []string) {
 	for _, n := range nodes {
 		all = append(all, n.Name)
 	}
@@ -59,16 +59,16 @@ func names(nodes []corev1.Node) (all []string) {
 
 // pendingNodes returns the nodes for which done is false, in the order to process them: an interrupted node first, then
 // those in only in that order. If only is empty, control plane nodes come last.
-func pending(nodes []corev1.Node, only []string, done func(corev1.Node) bool) ([]corev1.Node, error) {
+func pendingNodes(nodes []corev1.Node, only []string, done func(corev1.Node) bool) ([]corev1.Node, error) {
 	for _, name := range only {
-		if !slices.Contains(names(nodes), name) {
+		if !slices.Contains(nodeNames(nodes), name) {
 			return nil, fmt.Errorf("--node %s: there is no such Linux node", name)
 		}
 	}
 	rank := func(n corev1.Node) int {
 		_, controlPlane := n.Labels["node-role.kubernetes.io/control-plane"]
 		switch {
-		case tainted(n):
+		case hasMigrationTaint(n):
 			return -1
 		case len(only) > 0:
 			return slices.Index(only, n.Name)
@@ -78,7 +78,7 @@ func pending(nodes []corev1.Node, only []string, done func(corev1.Node) bool) ([
 		return 0
 	}
 	todo := slices.DeleteFunc(slices.Clone(nodes), func(n corev1.Node) bool {
-		return done(n) || len(only) > 0 && !slices.Contains(only, n.Name) && !tainted(n)
+		return done(n) || len(only) > 0 && !slices.Contains(only, n.Name) && !hasMigrationTaint(n)
 	})
 	slices.SortStableFunc(todo, func(a, b corev1.Node) int { return rank(a) - rank(b) })
 	return todo, nil
@@ -93,15 +93,15 @@ func (m Migrator) Migrate(ctx context.Context, s install.Settings) error {
 	if err != nil {
 		return err
 	}
-	todo, err := pending(nodes, m.Only, migrated)
+	todo, err := pendingNodes(nodes, m.Only, isMigrated)
 	if err != nil {
 		return err
 	}
-	if s.Migration, err = m.section(ctx, s, nodes); err != nil {
+	if s.Migration, err = m.migrationConfig(ctx, s, nodes); err != nil {
 		return err
 	}
 	m.Printf("Plan: run Kith beside the previous plugin, which keeps %s, and move these nodes to Kith:", output.Abbreviate(s.Migration.Interfaces))
-	if err := m.plan(ctx, todo); err != nil {
+	if err := m.confirmPlan(ctx, todo); err != nil {
 		return err
 	}
 	if err := m.Install(ctx, m.Current, s); err != nil {
@@ -109,7 +109,7 @@ func (m Migrator) Migrate(ctx context.Context, s install.Settings) error {
 	}
 	for i, n := range todo {
 		m.Printf("Node %s (%d of %d):", n.Name, i+1, len(todo))
-		if err := m.toKith(ctx, s, n); err != nil {
+		if err := m.moveToKith(ctx, s, n); err != nil {
 			return fmt.Errorf("node %s: %w\nrun kith migrate to resume, or kith migrate rollback to go back", n.Name, err)
 		}
 	}
@@ -118,11 +118,11 @@ func (m Migrator) Migrate(ctx context.Context, s install.Settings) error {
 
 // migrationConfig returns the "migration" section of the agents' configuration. It runs the preflight checks only when
 // a migration starts, because later the nodes are in transition.
-func (m Migrator) section(ctx context.Context, s install.Settings, nodes []corev1.Node) (*install.Migration, error) {
+func (m Migrator) migrationConfig(ctx context.Context, s install.Settings, nodes []corev1.Node) (*install.Migration, error) {
 	if m.Current.Installed {
-		return &install.Migration{Interfaces: m.Current.Migration.Interfaces, Nodes: names(nodes)}, nil
+		return &install.Migration{Interfaces: m.Current.Migration.Interfaces, Nodes: nodeNames(nodes)}, nil
 	}
-	if i := slices.IndexFunc(nodes, labeled); i >= 0 {
+	if i := slices.IndexFunc(nodes, hasMigratedLabel); i >= 0 {
 		return nil, fmt.Errorf("node %s has the label %s of an earlier migration: run kith uninstall --cleanup first", nodes[i].Name, install.MigratedLabel)
 	}
 	report, err := preflight.Run(ctx, m.Client, preflight.Options{Image: s.Image, Config: s.Config, Timeout: m.Wait})
@@ -138,7 +138,7 @@ func (m Migrator) section(ctx context.Context, s install.Settings, nodes []corev
 	case report.Previous.Name != preflight.Flannel:
 		m.Printf("warning: migration is tested only from flannel, and this cluster uses %s.", report.Previous.Name)
 	}
-	return &install.Migration{Interfaces: report.Previous.Interfaces, Nodes: names(nodes)}, nil
+	return &install.Migration{Interfaces: report.Previous.Interfaces, Nodes: nodeNames(nodes)}, nil
 }
 
 func (m Migrator) printRemaining(ctx context.Context) error {
@@ -146,8 +146,8 @@ func (m Migrator) printRemaining(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if rest := slices.DeleteFunc(nodes, migrated); len(rest) > 0 {
-		m.Printf("These nodes use the previous plugin, without encryption or Kith's policies: %s.", output.Abbreviate(names(rest)))
+	if rest := slices.DeleteFunc(nodes, isMigrated); len(rest) > 0 {
+		m.Printf("These nodes use the previous plugin, without encryption or Kith's policies: %s.", output.Abbreviate(nodeNames(rest)))
 	} else {
 		m.Printf("All nodes use Kith. To complete the migration, delete the previous plugin's DaemonSet and run: kith migrate finish")
 	}
@@ -163,7 +163,7 @@ func (m Migrator) Rollback(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	todo, err := pending(nodes, m.Only, untouched)
+	todo, err := pendingNodes(nodes, m.Only, usesPreviousPlugin)
 	if err != nil {
 		return err
 	}
@@ -183,12 +183,12 @@ func (m Migrator) Rollback(ctx context.Context) error {
 		return fmt.Errorf("a rollback must impersonate your user with the group kith:break-glass: %w", err)
 	}
 	m.Printf("Plan: return these nodes to the previous plugin, which must still be running. Kith stops encrypting their traffic and enforcing policies there.")
-	if err := m.plan(ctx, todo); err != nil {
+	if err := m.confirmPlan(ctx, todo); err != nil {
 		return err
 	}
 	for i, n := range todo {
 		m.Printf("Node %s (%d of %d):", n.Name, i+1, len(todo))
-		if err := m.toPrevious(ctx, admin, n); err != nil {
+		if err := m.moveToPreviousPlugin(ctx, admin, n); err != nil {
 			return fmt.Errorf("node %s: %w\nrun kith migrate rollback to resume", n.Name, err)
 		}
 	}
@@ -237,11 +237,11 @@ func (m Migrator) canFinish(ctx context.Context, nodes []corev1.Node) error {
 	if !m.Current.Installed {
 		return cluster.ErrNotInstalled
 	}
-	if !m.Current.Migrating && !slices.ContainsFunc(nodes, labeled) {
+	if !m.Current.Migrating && !slices.ContainsFunc(nodes, hasMigratedLabel) {
 		return errors.New("no migration is in progress")
 	}
-	if rest := slices.DeleteFunc(slices.Clone(nodes), migrated); m.Current.Migrating && len(rest) > 0 {
-		return fmt.Errorf("these nodes are not migrated yet: %s: run kith migrate", output.Abbreviate(names(rest)))
+	if rest := slices.DeleteFunc(slices.Clone(nodes), isMigrated); m.Current.Migrating && len(rest) > 0 {
+		return fmt.Errorf("these nodes are not migrated yet: %s: run kith migrate", output.Abbreviate(nodeNames(rest)))
 	}
 	daemons, err := preflight.Daemons(ctx, m.Client)
 	if err == nil && len(daemons) > 0 {

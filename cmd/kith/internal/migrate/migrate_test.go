@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 )
 
-func TestPending(t *testing.T) {
+func TestPendingNodesStartWithInterruptedNode(t *testing.T) {
 	node := func(name, label string, taints ...corev1.Taint) corev1.Node {
 		return corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: name, Labels: map[string]string{label: "true"}}, Spec: corev1.NodeSpec{Taints: taints}}
 	}
@@ -24,13 +24,13 @@ func TestPending(t *testing.T) {
 		done func(corev1.Node) bool
 		want string
 	}{
-		{"", migrated, "[interrupted old control] <nil>"},
-		{"", untouched, "[interrupted done] <nil>"},
-		{"control old done", migrated, "[interrupted control old] <nil>"},
-		{"typo", migrated, "[] --node typo: there is no such Linux node"},
+		{"", isMigrated, "[interrupted old control] <nil>"},
+		{"", usesPreviousPlugin, "[interrupted done] <nil>"},
+		{"control old done", isMigrated, "[interrupted control old] <nil>"},
+		{"typo", isMigrated, "[] --node typo: there is no such Linux node"},
 	} {
-		todo, err := pending(nodes, strings.Fields(tt.only), tt.done)
-		if got := fmt.Sprint(names(todo), err); got != tt.want {
+		todo, err := pendingNodes(nodes, strings.Fields(tt.only), tt.done)
+		if got := fmt.Sprint(nodeNames(todo), err); got != tt.want {
 			t.Errorf("got %s, want %s", got, tt.want)
 		}
 	}
@@ -41,7 +41,7 @@ func TestForceDoesNotEvictStaticPods(t *testing.T) {
 		{ObjectMeta: metav1.ObjectMeta{Name: "bare"}},
 		{ObjectMeta: metav1.ObjectMeta{Name: "static", Annotations: map[string]string{corev1.MirrorPodAnnotationKey: "1"}}},
 	}
-	if err := fmt.Sprint(Migrator{Force: true}.unmovable(pods)); strings.Contains(err, "bare") || !strings.Contains(err, "static pod /static") {
+	if err := fmt.Sprint(Migrator{Force: true}.checkEvictable(pods)); strings.Contains(err, "bare") || !strings.Contains(err, "static pod /static") {
 		t.Error(err)
 	}
 }

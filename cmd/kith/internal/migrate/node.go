@@ -25,7 +25,7 @@ type step struct {
 }
 
 // changeNode taints and drains a node, runs the steps, and checks connectivity. The taint stays if anything fails.
-func (m Migrator) change(ctx context.Context, s install.Settings, node string, steps ...step) error {
+func (m Migrator) changeNode(ctx context.Context, s install.Settings, node string, steps ...step) error {
 	untaint := func(n *corev1.Node) {
 		n.Spec.Taints = slices.DeleteFunc(n.Spec.Taints, func(t corev1.Taint) bool { return t.Key == Taint })
 	}
@@ -40,7 +40,7 @@ func (m Migrator) change(ctx context.Context, s install.Settings, node string, s
 		return m.drain(ctx, node, m.evict)
 	}}
 	if steps = slices.Insert(steps, 0, drain); !m.SkipConnectivity {
-		steps = append(steps, step{"checking connections to and from other nodes", func() error { return m.connect(ctx, s, node) }})
+		steps = append(steps, step{"checking connections to and from other nodes", func() error { return m.checkConnectivity(ctx, s, node) }})
 	}
 	for _, step := range steps {
 		m.Printf("  %s", step.description)
@@ -55,11 +55,11 @@ func (m Migrator) change(ctx context.Context, s install.Settings, node string, s
 	return nil
 }
 
-func (m Migrator) toKith(ctx context.Context, s install.Settings, n corev1.Node) error {
+func (m Migrator) moveToKith(ctx context.Context, s install.Settings, n corev1.Node) error {
 	detach := func() error {
 		return m.RunOnNodes(ctx, s, nodetask.DetachPrevious, nodetask.Request{PodCIDRs: overlaykube.Node(&n).Requested}, n)
 	}
-	return m.change(ctx, s, n.Name,
+	return m.changeNode(ctx, s, n.Name,
 		step{"removing the previous plugin's pod interfaces", detach},
 		step{"starting the agent", func() error {
 			if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { n.Labels[install.MigratedLabel] = "true" }); err != nil {
@@ -69,11 +69,11 @@ func (m Migrator) toKith(ctx context.Context, s install.Settings, n corev1.Node)
 				return err
 			}
 			// Pods that tolerate the taint may have been recreated, and attached by the previous plugin.
-			pods, err := m.pods(ctx, n.Name)
+			pods, err := m.podsToMove(ctx, n.Name)
 			if err != nil || len(pods) == 0 {
 				return err
 			}
-			if err := m.drain(ctx, n.Name, m.delete); err != nil {
+			if err := m.drain(ctx, n.Name, m.deletePod); err != nil {
 				return err
 			}
 			return detach()
@@ -82,9 +82,9 @@ func (m Migrator) toKith(ctx context.Context, s install.Settings, n corev1.Node)
 	)
 }
 
-func (m Migrator) toPrevious(ctx context.Context, admin *cluster.Client, n corev1.Node) error {
+func (m Migrator) moveToPreviousPlugin(ctx context.Context, admin *cluster.Client, n corev1.Node) error {
 	s := m.Current.Settings
-	return m.change(ctx, s, n.Name,
+	return m.changeNode(ctx, s, n.Name,
 		step{"stopping the agent", func() error {
 			if err := m.editNode(ctx, n.Name, func(n *corev1.Node) { delete(n.Labels, install.MigratedLabel) }); err != nil {
 				return err
@@ -100,7 +100,7 @@ func (m Migrator) toPrevious(ctx context.Context, admin *cluster.Client, n corev
 			if err := m.RunOnNodes(ctx, s, nodetask.Cleanup, nodetask.Request{KeepState: true}, n); err != nil {
 				return err
 			}
-			return m.drain(ctx, n.Name, m.delete) // removes pods that tolerate the taint
+			return m.drain(ctx, n.Name, m.deletePod) // removes pods that tolerate the taint
 		}},
 	)
 }
@@ -151,13 +151,13 @@ func (m Migrator) meshHealthy(ctx context.Context, node string) error {
 }
 
 // checkConnectivity tests pod connections between the node and one node of each CNI plugin.
-func (m Migrator) connect(ctx context.Context, s install.Settings, node string) error {
+func (m Migrator) checkConnectivity(ctx context.Context, s install.Settings, node string) error {
 	nodes, err := m.LinuxNodes(ctx)
 	if err != nil {
 		return err
 	}
 	var peers []string
-	for _, kind := range []func(corev1.Node) bool{migrated, untouched} {
+	for _, kind := range []func(corev1.Node) bool{isMigrated, usesPreviousPlugin} {
 		if i := slices.IndexFunc(nodes, kind); i >= 0 {
 			peers = append(peers, nodes[i].Name)
 		}
