@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// transfer is large enough to need packets of the full MTU.
+// transferBytes is the size of a test transfer. It is large enough to need packets of the full MTU.
 const transfer = 64 << 10
 
 // Connect starts a pod on a node and on each peer, whichever CNI plugin they use, and checks TCP in both directions.
@@ -63,14 +63,16 @@ func (r *Runner) connect(ctx context.Context, from, to *corev1.Pod) error {
 	return nil
 }
 
-// ask keeps the client's input open, because the client stops when it ends.
+// runEchoClient sends one request to `kith-echo ask` in the pod. It keeps the client's standard input open, because the
+// client exits when that is closed.
 func (r *Runner) ask(ctx context.Context, pod string, q echo.Question) error {
 	ctx, cancel := context.WithTimeout(ctx, q.Within+r.timeout)
 	defer cancel()
 	in, questions := io.Pipe()
 	replies, out := io.Pipe()
 	defer func() { _, _ = questions.Close(), replies.Close() }()
-	go func() { _ = json.NewEncoder(questions).Encode([]echo.Question{q}) }() // a failure ends the stream
+	// a failure here closes the stream, which the read below reports
+	go func() { _ = json.NewEncoder(questions).Encode([]echo.Question{q}) }()
 	go func() {
 		at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: container}
 		out.CloseWithError(r.k.StreamIn(ctx, at, []string{"/kith-echo", "ask"}, in, out))
@@ -79,7 +81,7 @@ func (r *Runner) ask(ctx context.Context, pod string, q echo.Question) error {
 	if err := json.NewDecoder(replies).Decode(&reply); err != nil {
 		return fmt.Errorf("exec in pod %s: %w", pod, err)
 	}
-	_, _ = io.Copy(io.Discard, replies) // until the client has exited
+	_, _ = io.Copy(io.Discard, replies) // wait until the client has exited
 	if reply.Error != "" {
 		return errors.New(reply.Error)
 	}

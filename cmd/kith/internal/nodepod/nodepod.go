@@ -1,7 +1,8 @@
-// Package nodepod runs short-lived pods of Kith's image on given nodes, for `kith preflight`, `migrate` and `uninstall`.
+// Package nodepod runs short-lived pods of Kith's image on given nodes, for `kith preflight`, `migrate` and
+// `uninstall`.
 //
-// The pods need neither the scheduler nor an installation of Kith. They run in an existing namespace, because deleting one can
-// hang while the pod network is down. Clear removes them, including those of a command that was killed.
+// The pods need neither the scheduler nor an installation of Kith. They run in an existing namespace, because deleting
+// one can hang while the pod network is down. Clear removes them, including those of a command that was killed.
 package nodepod
 
 import (
@@ -21,14 +22,14 @@ import (
 )
 
 const (
-	// Label marks the pods. Its value is the task.
+	// Label marks the temporary pods. Its value is the name of the task.
 	Label     = "kith.network/node-task"
 	container = "task"
-	// lifetime stops a pod that no command deletes.
+	// maxPodLifetime stops a pod that is left behind by a killed command.
 	lifetime = time.Hour
-	// stopLimit is how long Clear waits for kubelets.
+	// deleteTimeout is how long Clear waits for the kubelets to stop the pods.
 	stopLimit = time.Minute
-	// pullLimit is how long a kubelet may retry a failed pull.
+	// imagePullTimeout is how long a kubelet may retry a failed image pull.
 	pullLimit = 30 * time.Second
 )
 
@@ -38,7 +39,7 @@ type Image struct {
 	PullSecrets []string
 }
 
-// Runner creates the pods.
+// Runner creates and deletes the temporary pods.
 type Runner struct {
 	k         *cluster.Client
 	image     Image
@@ -46,7 +47,8 @@ type Runner struct {
 	timeout   time.Duration
 }
 
-// New returns a Runner for Kith's namespace, or for kube-system if there is none. The timeout applies to each pod.
+// New returns a Runner for Kith's namespace, or for kube-system if that namespace does not exist. The timeout applies
+// to each pod.
 func New(ctx context.Context, k *cluster.Client, image Image, timeout time.Duration) (*Runner, error) {
 	r := &Runner{k: k, image: image, namespace: k.Namespace, timeout: timeout}
 	_, err := k.API.CoreV1().Namespaces().Get(ctx, r.namespace, metav1.GetOptions{})
@@ -58,7 +60,7 @@ func New(ctx context.Context, k *cluster.Client, image Image, timeout time.Durat
 	return r, r.Clear(ctx)
 }
 
-// Clear deletes all pods and waits until they are gone, even if ctx has ended.
+// Clear deletes all temporary pods and waits until they are gone, even if ctx is canceled.
 func (r *Runner) Clear(ctx context.Context) error {
 	ctx, pods, own := context.WithoutCancel(ctx), r.k.API.CoreV1().Pods(r.namespace), metav1.ListOptions{LabelSelector: Label}
 	err := cluster.Poll(ctx, stopLimit, func() error {
@@ -69,7 +71,8 @@ func (r *Runner) Clear(ctx context.Context) error {
 		for _, p := range left.Items {
 			options := metav1.DeleteOptions{}
 			if p.Status.StartTime == nil {
-				options.GracePeriodSeconds = new(int64(0)) // its kubelet may be down, and would then never confirm
+				// the kubelet may be down, and would then never confirm the deletion
+				options.GracePeriodSeconds = new(int64(0))
 			} else if p.DeletionTimestamp != nil {
 				continue
 			}
@@ -163,10 +166,10 @@ func (r *Runner) pod(node, task string, command ...string) *corev1.Pod {
 func (r *Runner) start(ctx context.Context, template *corev1.Pod) (pod *corev1.Pod, err error) {
 	pods := r.k.API.CoreV1().Pods(r.namespace)
 	err = cluster.Poll(ctx, r.timeout, func() error {
-		// An interrupted request could create the pod after Clear has run.
+		// Do not cancel this request: an interrupted one could still create the pod after Clear has run.
 		pod, err = pods.Create(context.WithoutCancel(ctx), template, metav1.CreateOptions{})
 		if apierrors.IsForbidden(err) && strings.Contains(err.Error(), "looking up service account") {
-			return err // a new namespace gets it within seconds
+			return err // retry: a new namespace gets its default service account within seconds
 		}
 		return cluster.Rejected(err)
 	})
@@ -202,7 +205,8 @@ func started(pod *corev1.Pod, since time.Time) error {
 	return fmt.Errorf("the kubelet has not started pod %s", pod.Name)
 }
 
-// result decodes a task's termination message, or the line of JSON in the log of a task that keeps running.
+// readResult decodes a task's termination message into result. For the inspect task, which keeps running, it decodes
+// the line of JSON in the pod's log.
 func (r *Runner) result(ctx context.Context, name string, result any) error {
 	pods := r.k.API.CoreV1().Pods(r.namespace)
 	pod, err := pods.Get(ctx, name, metav1.GetOptions{})
