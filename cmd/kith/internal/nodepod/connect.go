@@ -18,7 +18,7 @@ import (
 )
 
 // transferBytes is the size of a test transfer. It is large enough to need packets of the full MTU.
-const transfer = 64 << 10
+const transferBytes = 64 << 10
 
 // Connect starts a pod on a node and on each peer, whichever CNI plugin they use, and checks TCP in both directions.
 func (r *Runner) Connect(ctx context.Context, node string, peers []string) error {
@@ -27,7 +27,7 @@ func (r *Runner) Connect(ctx context.Context, node string, peers []string) error
 	var starts, checks errgroup.Group
 	for i, name := range nodes {
 		starts.Go(func() (err error) {
-			pod := r.pod(name, "echo", "/kith-echo")
+			pod := r.newPod(name, "echo", "/kith-echo")
 			pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(65532))}
 			if pods[i], err = r.start(ctx, pod); err != nil {
 				return fmt.Errorf("start a test pod on node %s: %w", name, err)
@@ -39,19 +39,19 @@ func (r *Runner) Connect(ctx context.Context, node string, peers []string) error
 		return err
 	}
 	for _, peer := range pods[1:] {
-		checks.Go(func() error { return errors.Join(r.connect(ctx, pods[0], peer), r.connect(ctx, peer, pods[0])) })
+		checks.Go(func() error { return errors.Join(r.checkTCP(ctx, pods[0], peer), r.checkTCP(ctx, peer, pods[0])) })
 	}
 	return checks.Wait()
 }
 
-func (r *Runner) connect(ctx context.Context, from, to *corev1.Pod) error {
+func (r *Runner) checkTCP(ctx context.Context, from, to *corev1.Pod) error {
 	if len(to.Status.PodIPs) == 0 {
 		return fmt.Errorf("the test pod on node %s has no IP", to.Spec.NodeName)
 	}
 	err := cluster.Poll(ctx, r.timeout, func() error {
 		for _, ip := range to.Status.PodIPs {
 			address := net.JoinHostPort(ip.IP, strconv.Itoa(echo.Port))
-			if err := r.ask(ctx, from.Name, echo.Question{Kind: echo.Ask, Network: "tcp", Address: address, Bytes: transfer, Within: 10 * time.Second}); err != nil {
+			if err := r.runEchoClient(ctx, from.Name, echo.Question{Kind: echo.Ask, Network: "tcp", Address: address, Bytes: transferBytes, Within: 10 * time.Second}); err != nil {
 				return err
 			}
 		}
@@ -65,17 +65,17 @@ func (r *Runner) connect(ctx context.Context, from, to *corev1.Pod) error {
 
 // runEchoClient sends one request to `kith-echo ask` in the pod. It keeps the client's standard input open, because the
 // client exits when that is closed.
-func (r *Runner) ask(ctx context.Context, pod string, q echo.Question) error {
+func (r *Runner) runEchoClient(ctx context.Context, pod string, q echo.Question) error {
 	ctx, cancel := context.WithTimeout(ctx, q.Within+r.timeout)
 	defer cancel()
-	in, questions := io.Pipe()
+	in, requests := io.Pipe()
 	replies, out := io.Pipe()
-	defer func() { _, _ = questions.Close(), replies.Close() }()
+	defer func() { _, _ = requests.Close(), replies.Close() }()
 	// a failure here closes the stream, which the read below reports
-	go func() { _ = json.NewEncoder(questions).Encode([]echo.Question{q}) }()
+	go func() { _ = json.NewEncoder(requests).Encode([]echo.Question{q}) }()
 	go func() {
-		at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: container}
-		out.CloseWithError(r.k.StreamIn(ctx, at, []string{"/kith-echo", "ask"}, in, out))
+		at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: containerName}
+		out.CloseWithError(r.client.StreamIn(ctx, at, []string{"/kith-echo", "ask"}, in, out))
 	}()
 	var reply echo.Reply
 	if err := json.NewDecoder(replies).Decode(&reply); err != nil {

@@ -23,14 +23,14 @@ import (
 
 const (
 	// Label marks the temporary pods. Its value is the name of the task.
-	Label     = "kith.network/node-task"
-	container = "task"
+	Label         = "kith.network/node-task"
+	containerName = "task"
 	// maxPodLifetime stops a pod that is left behind by a killed command.
-	lifetime = time.Hour
+	maxPodLifetime = time.Hour
 	// deleteTimeout is how long Clear waits for the kubelets to stop the pods.
-	stopLimit = time.Minute
+	deleteTimeout = time.Minute
 	// imagePullTimeout is how long a kubelet may retry a failed image pull.
-	pullLimit = 30 * time.Second
+	imagePullTimeout = 30 * time.Second
 )
 
 // Image is Kith's image, and the Secrets in Kith's namespace that nodes need to pull it.
@@ -41,7 +41,7 @@ type Image struct {
 
 // Runner creates and deletes the temporary pods.
 type Runner struct {
-	k         *cluster.Client
+	client    *cluster.Client
 	image     Image
 	namespace string
 	timeout   time.Duration
@@ -50,7 +50,7 @@ type Runner struct {
 // New returns a Runner for Kith's namespace, or for kube-system if that namespace does not exist. The timeout applies
 // to each pod.
 func New(ctx context.Context, k *cluster.Client, image Image, timeout time.Duration) (*Runner, error) {
-	r := &Runner{k: k, image: image, namespace: k.Namespace, timeout: timeout}
+	r := &Runner{client: k, image: image, namespace: k.Namespace, timeout: timeout}
 	_, err := k.API.CoreV1().Namespaces().Get(ctx, r.namespace, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		r.namespace = metav1.NamespaceSystem
@@ -62,9 +62,9 @@ func New(ctx context.Context, k *cluster.Client, image Image, timeout time.Durat
 
 // Clear deletes all temporary pods and waits until they are gone, even if ctx is canceled.
 func (r *Runner) Clear(ctx context.Context) error {
-	ctx, pods, own := context.WithoutCancel(ctx), r.k.API.CoreV1().Pods(r.namespace), metav1.ListOptions{LabelSelector: Label}
-	err := cluster.Poll(ctx, stopLimit, func() error {
-		left, err := pods.List(ctx, own)
+	ctx, pods, selector := context.WithoutCancel(ctx), r.client.API.CoreV1().Pods(r.namespace), metav1.ListOptions{LabelSelector: Label}
+	err := cluster.Poll(ctx, deleteTimeout, func() error {
+		left, err := pods.List(ctx, selector)
 		if err != nil || len(left.Items) == 0 {
 			return cluster.Rejected(err)
 		}
@@ -94,7 +94,7 @@ func (r *Runner) Run(ctx context.Context, node string, task nodetask.Task, reque
 	if err != nil {
 		return "", err
 	}
-	pod := r.pod(node, string(task), "/kith-agent", "node", string(task))
+	pod := r.newPod(node, string(task), "/kith-agent", "node", string(task))
 	pod.Spec.HostNetwork = true
 	pod.Spec.SecurityContext = &corev1.PodSecurityContext{RunAsUser: new(int64(0)), SELinuxOptions: &corev1.SELinuxOptions{Type: "spc_t"}}
 	pod.Spec.Volumes = []corev1.Volume{{Name: "host", VolumeSource: corev1.VolumeSource{HostPath: &corev1.HostPathVolumeSource{Path: "/"}}}}
@@ -111,7 +111,7 @@ func (r *Runner) Run(ctx context.Context, node string, task nodetask.Task, reque
 	if pod, err = r.start(ctx, pod); err != nil {
 		return "", err
 	}
-	return pod.Name, cluster.Poll(ctx, r.timeout, func() error { return r.result(ctx, pod.Name, result) })
+	return pod.Name, cluster.Poll(ctx, r.timeout, func() error { return r.readResult(ctx, pod.Name, result) })
 }
 
 // Change runs a task that changes a node, and returns its notes.
@@ -132,23 +132,23 @@ func (r *Runner) Probe(ctx context.Context, pod string, peers []nodetask.Peer) (
 	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	var out bytes.Buffer
-	at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: container}
-	if err := r.k.StreamIn(ctx, at, []string{"/kith-agent", "node", string(nodetask.Probe)}, bytes.NewReader(in), &out); err != nil {
+	at := cluster.ContainerKey{Namespace: r.namespace, Pod: pod, Container: containerName}
+	if err := r.client.StreamIn(ctx, at, []string{"/kith-agent", "node", string(nodetask.Probe)}, bytes.NewReader(in), &out); err != nil {
 		return nil, fmt.Errorf("exec in pod %s: %w", pod, err)
 	}
 	return paths, json.Unmarshal(out.Bytes(), &paths)
 }
 
-func (r *Runner) pod(node, task string, command ...string) *corev1.Pod {
+func (r *Runner) newPod(node, task string, command ...string) *corev1.Pod {
 	pod := &corev1.Pod{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "kith-" + task + "-", Labels: map[string]string{Label: task}},
 		Spec: corev1.PodSpec{
 			NodeName: node, RestartPolicy: corev1.RestartPolicyNever, DNSPolicy: corev1.DNSDefault,
 			Tolerations:                  []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 			AutomountServiceAccountToken: new(false), EnableServiceLinks: new(false),
-			TerminationGracePeriodSeconds: new(int64(2)), ActiveDeadlineSeconds: new(int64(lifetime.Seconds())),
+			TerminationGracePeriodSeconds: new(int64(2)), ActiveDeadlineSeconds: new(int64(maxPodLifetime.Seconds())),
 			Containers: []corev1.Container{{
-				Name: container, Image: r.image.Name, ImagePullPolicy: corev1.PullIfNotPresent, Command: command,
+				Name: containerName, Image: r.image.Name, ImagePullPolicy: corev1.PullIfNotPresent, Command: command,
 				TerminationMessagePolicy: corev1.TerminationMessageFallbackToLogsOnError,
 				SecurityContext: &corev1.SecurityContext{
 					AllowPrivilegeEscalation: new(false), ReadOnlyRootFilesystem: new(true), Capabilities: &corev1.Capabilities{Drop: []corev1.Capability{"ALL"}},
@@ -164,7 +164,7 @@ func (r *Runner) pod(node, task string, command ...string) *corev1.Pod {
 
 // start creates a pod and waits until its container has started.
 func (r *Runner) start(ctx context.Context, template *corev1.Pod) (pod *corev1.Pod, err error) {
-	pods := r.k.API.CoreV1().Pods(r.namespace)
+	pods := r.client.API.CoreV1().Pods(r.namespace)
 	err = cluster.Poll(ctx, r.timeout, func() error {
 		// Do not cancel this request: an interrupted one could still create the pod after Clear has run.
 		pod, err = pods.Create(context.WithoutCancel(ctx), template, metav1.CreateOptions{})
@@ -183,18 +183,18 @@ func (r *Runner) start(ctx context.Context, template *corev1.Pod) (pod *corev1.P
 			return cluster.Rejected(err)
 		}
 		*pod = *current
-		return started(pod, created)
+		return checkStarted(pod, created)
 	})
 }
 
-func started(pod *corev1.Pod, since time.Time) error {
+func checkStarted(pod *corev1.Pod, since time.Time) error {
 	if statuses := pod.Status.ContainerStatuses; len(statuses) > 0 {
 		w := statuses[0].State.Waiting
 		if w == nil {
 			return nil
 		}
 		err := fmt.Errorf("pod %s is waiting: %s", pod.Name, strings.TrimSuffix(w.Reason+": "+w.Message, ": "))
-		if w.Reason == "ErrImagePull" && time.Since(since) > pullLimit || w.Reason == "ImagePullBackOff" || w.Reason == "InvalidImageName" {
+		if w.Reason == "ErrImagePull" && time.Since(since) > imagePullTimeout || w.Reason == "ImagePullBackOff" || w.Reason == "InvalidImageName" {
 			return cluster.Permanent(err)
 		}
 		return err
@@ -207,8 +207,8 @@ func started(pod *corev1.Pod, since time.Time) error {
 
 // readResult decodes a task's termination message into result. For the inspect task, which keeps running, it decodes
 // the line of JSON in the pod's log.
-func (r *Runner) result(ctx context.Context, name string, result any) error {
-	pods := r.k.API.CoreV1().Pods(r.namespace)
+func (r *Runner) readResult(ctx context.Context, name string, result any) error {
+	pods := r.client.API.CoreV1().Pods(r.namespace)
 	pod, err := pods.Get(ctx, name, metav1.GetOptions{})
 	if err != nil {
 		return cluster.Rejected(err)
@@ -223,7 +223,7 @@ func (r *Runner) result(ctx context.Context, name string, result any) error {
 	if pod.Labels[Label] != string(nodetask.Inspect) {
 		return fmt.Errorf("pod %s is still running", name)
 	}
-	log, err := pods.GetLogs(name, &corev1.PodLogOptions{Container: container, LimitBytes: new(int64(8 << 20))}).DoRaw(ctx)
+	log, err := pods.GetLogs(name, &corev1.PodLogOptions{Container: containerName, LimitBytes: new(int64(8 << 20))}).DoRaw(ctx)
 	if apierrors.IsForbidden(err) {
 		return cluster.Permanent(err)
 	} else if err != nil {
