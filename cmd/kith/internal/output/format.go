@@ -10,7 +10,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Format is an output format, as the flag -o names it.
+// Format is an output format, as given to the flag -o.
 type Format string
 
 // The machine-readable formats.
@@ -19,10 +19,10 @@ const (
 	YAML Format = "yaml"
 )
 
-// Structured reports whether the output is for programs.
+// Structured reports whether the format is JSON or YAML.
 func (f Format) Structured() bool { return f == JSON || f == YAML }
 
-// Write writes a value for programs.
+// Write encodes v to w as YAML if f is YAML, and as indented JSON otherwise.
 func (f Format) Write(w io.Writer, v any) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if f == YAML {
@@ -39,7 +39,7 @@ func (f Format) Write(w io.Writer, v any) error {
 	return nil
 }
 
-// Buffered prints by a function, and says what became of the writing.
+// Buffered calls print with a buffered writer on w, and returns print's error or else any write error.
 func Buffered(w io.Writer, print func(io.Writer) error) error {
 	out := bufio.NewWriter(w)
 	if err := print(out); err != nil {

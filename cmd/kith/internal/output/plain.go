@@ -2,13 +2,14 @@ package output
 
 import "io"
 
-// plainText writes text without what a terminal takes for a command. Names, reasons and errors come from nodes and tenants.
+// sanitizingWriter replaces terminal control characters. Names, reasons and errors come from nodes and tenants, and
+// must not be able to inject escape sequences.
 type plainText struct {
 	to   io.Writer
-	last byte // that was written: a character may come in two parts
+	last byte // previous byte, because a UTF-8 character may be split across writes
 }
 
-// Write writes ? for each control character but tabs and ends of lines.
+// Write replaces each control character, except for tab and newline, with a question mark.
 func (p *plainText) Write(text []byte) (int, error) {
 	plain := make([]byte, len(text))
 	for i, b := range text {
@@ -16,8 +17,8 @@ func (p *plainText) Write(text []byte) (int, error) {
 		switch {
 		case b < ' ' && b != '\n' && b != '\t', b == 0x7f:
 			plain[i] = '?'
-		case p.last == 0xc2 && b >= 0x80 && b < 0xa0: // U+0080 to U+009F
-			plain[i] = 0xbf // an inverted question mark
+		case p.last == 0xc2 && b >= 0x80 && b < 0xa0: // C1 control characters, U+0080 to U+009F
+			plain[i] = 0xbf // turns the character into U+00BF, an inverted question mark
 		}
 		p.last = b
 	}

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestPlainText: nothing that a node or a tenant says commands the terminal.
+// TestPlainReplacesControlCharacters checks that text from a node or a tenant cannot send escape sequences to the
+// terminal.
 func TestPlainText(t *testing.T) {
 	var got bytes.Buffer
 	w := Plain(&got)

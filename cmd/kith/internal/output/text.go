@@ -19,7 +19,7 @@ func FirstLine(text []byte) string {
 	return line
 }
 
-// Verdict is a decision's word.
+// Verdict is a policy decision that prints as "allow" if true and as "deny" if false.
 type Verdict bool
 
 func (v Verdict) String() string {
@@ -29,7 +29,7 @@ func (v Verdict) String() string {
 	return "deny"
 }
 
-// PartyName is the workload of a pod, or else what the record calls the party.
+// PartyName returns NAMESPACE/WORKLOAD for a flow endpoint that is a pod, and the endpoint's own description otherwise.
 func PartyName(p flow.Party) string {
 	if p.Who == nil || p.Pod == "" {
 		return p.String()
@@ -38,7 +38,7 @@ func PartyName(p flow.Party) string {
 	return p.Namespace + "/" + cmp.Or(workload, p.Pod)
 }
 
-// Abbreviate is the first of many names.
+// Abbreviate joins names with commas. It lists at most twelve, and gives the number of the remaining ones.
 func Abbreviate(names []string) string {
 	const most = 12
 	if len(names) <= most {
@@ -47,10 +47,10 @@ func Abbreviate(names []string) string {
 	return fmt.Sprintf("%s and %d others", strings.Join(names[:most], ", "), len(names)-most)
 }
 
-// DefaultWidth is what a table may take where nothing says how wide the screen is.
+// DefaultWidth is the table width in columns if the terminal's width is unknown.
 const DefaultWidth = 100
 
-// Width is how many columns a table may take.
+// Width returns the number of columns available for a table, from $COLUMNS or the terminal.
 func Width() int {
 	if n, err := strconv.Atoi(os.Getenv("COLUMNS")); err == nil && n > 0 {
 		return n
