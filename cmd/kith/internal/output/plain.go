@@ -4,26 +4,26 @@ import "io"
 
 // sanitizingWriter replaces terminal control characters. Names, reasons and errors come from nodes and tenants, and
 // must not be able to inject escape sequences.
-type plainText struct {
-	to   io.Writer
-	last byte // previous byte, because a UTF-8 character may be split across writes
+type sanitizingWriter struct {
+	dest     io.Writer
+	lastByte byte // previous byte, because a UTF-8 character may be split across writes
 }
 
 // Write replaces each control character, except for tab and newline, with a question mark.
-func (p *plainText) Write(text []byte) (int, error) {
+func (p *sanitizingWriter) Write(text []byte) (int, error) {
 	plain := make([]byte, len(text))
 	for i, b := range text {
 		plain[i] = b
 		switch {
 		case b < ' ' && b != '\n' && b != '\t', b == 0x7f:
 			plain[i] = '?'
-		case p.last == 0xc2 && b >= 0x80 && b < 0xa0: // C1 control characters, U+0080 to U+009F
+		case p.lastByte == 0xc2 && b >= 0x80 && b < 0xa0: // C1 control characters, U+0080 to U+009F
 			plain[i] = 0xbf // turns the character into U+00BF, an inverted question mark
 		}
-		p.last = b
+		p.lastByte = b
 	}
-	return p.to.Write(plain)
+	return p.dest.Write(plain)
 }
 
 // Plain returns a writer that replaces terminal control characters.
-func Plain(w io.Writer) io.Writer { return &plainText{to: w} }
+func Plain(w io.Writer) io.Writer { return &sanitizingWriter{dest: w} }

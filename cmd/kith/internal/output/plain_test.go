@@ -7,7 +7,7 @@ import (
 
 // TestPlainReplacesControlCharacters checks that text from a node or a tenant cannot send escape sequences to the
 // terminal.
-func TestPlainText(t *testing.T) {
+func TestPlainReplacesControlCharacters(t *testing.T) {
 	var got bytes.Buffer
 	w := Plain(&got)
 	for _, part := range []string{"shop/web → api\t✓ ü\n", "\x1b]0;mine\x07", "\r\x7f", "\u009b2J \xc2", "\x9b2J"} {

@@ -40,11 +40,11 @@ func PartyName(p flow.Party) string {
 
 // Abbreviate joins names with commas. It lists at most twelve, and gives the number of the remaining ones.
 func Abbreviate(names []string) string {
-	const most = 12
-	if len(names) <= most {
+	const maxNames = 12
+	if len(names) <= maxNames {
 		return strings.Join(names, ", ")
 	}
-	return fmt.Sprintf("%s and %d others", strings.Join(names[:most], ", "), len(names)-most)
+	return fmt.Sprintf("%s and %d others", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
 }
 
 // DefaultWidth is the table width in columns if the terminal's width is unknown.
