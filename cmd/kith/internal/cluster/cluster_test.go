@@ -59,6 +59,6 @@ func TestAgentStatusWithoutPodReportsError(t *testing.T) {
 	cancel()
 	k := &Client{Timeout: time.Second}
 	if n := k.AgentStatus(ctx, Agent{Node: "n"}); n.Ready() || n.Error == "" {
-		t.Errorf("got %+v", n)
+		t.Errorf("got %+v, want an error", n)
 	}
 }

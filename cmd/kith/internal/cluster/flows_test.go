@@ -39,11 +39,11 @@ func TestReorderBufferSortsRecordsWithinDelay(t *testing.T) {
 	m.add(deniedRecord(2, "second"), now.Add(reorderDelay-1))
 	show(reorderDelay)
 	if strings.Join(got, " ") != "first second third" {
-		t.Errorf("after a while: %v", got)
+		t.Errorf("after one delay: got %v, want first, second and third", got)
 	}
 	show(2 * reorderDelay)
 	if strings.Join(got, " ") != "first second third fourth" {
-		t.Errorf("at the end: %v", got)
+		t.Errorf("after two delays: got %v, want all four in order", got)
 	}
 }
 
@@ -57,17 +57,17 @@ func TestIdleWatchdogIgnoresSlowReader(t *testing.T) {
 		go func() { _, _ = w.Write([]byte("x")) }()
 		time.Sleep(time.Hour)
 		if ctx.Err() != nil {
-			t.Errorf("given up while we were slow: %v", context.Cause(ctx))
+			t.Errorf("canceled while blocked on the reader: %v", context.Cause(ctx))
 		}
 		_, _ = from.Read(make([]byte, 1))
 		time.Sleep(Heartbeat)
 		if ctx.Err() != nil {
-			t.Errorf("given up too early: %v", context.Cause(ctx))
+			t.Errorf("canceled before the timeout: %v", context.Cause(ctx))
 		}
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if cause := context.Cause(ctx); cause == nil || cause.Error() != "timed out after 4s" {
-			t.Errorf("cause: %v", cause)
+			t.Errorf("got cause %v, want a timeout after 4s", cause)
 		}
 	})
 }
@@ -88,7 +88,7 @@ func TestPeerReportedRecordIsShownOnce(t *testing.T) {
 		want    bool
 	}{{own, both, nil, false}, {copied, both, nil, true}, {copied, both, []error{nil, nil}, true}, {copied, both, []error{nil, io.EOF}, false}, {copied, one, nil, false}} {
 		if got := isDuplicate(tt.record, tt.queried, tt.failed); got != tt.want {
-			t.Errorf("heard %t, of %d nodes, %v: repeats %t", tt.record.Heard, len(tt.queried), tt.failed, got)
+			t.Errorf("copied %t, %d nodes, errors %v: got duplicate %t, want %t", tt.record.Heard, len(tt.queried), tt.failed, got, tt.want)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func TestSnapshotFallsBackToNamespaces(t *testing.T) {
 		t.Fatal(err)
 	}
 	if pods := string(s.Pods); strings.Count(pods, "first") != 1 || strings.Count(pods, "second") != 1 || !bytes.Contains(s.Namespaces, []byte("shop")) {
-		t.Errorf("pods %s, namespaces %s", pods, s.Namespaces)
+		t.Errorf("got pods %s and namespaces %s, want each pod once and the namespace shop", pods, s.Namespaces)
 	}
 	for _, resource := range []string{"clusternetworkpolicies", "networkpolicies", "nodes", "namespaces", "pods"} {
 		if !strings.Contains(strings.Join(s.Unchecked, "\n"), "missing RBAC permission: list "+resource) {

@@ -213,7 +213,7 @@ func TestConvertedPoliciesGiveExpectedVerdicts(t *testing.T) {
 func TestRulesNeedingUnsetOptionsAllowNothing(t *testing.T) {
 	r, c := convertAndApply(t, ciliumWeb+"egress: [{toEntities: [world, kube-apiserver]}, {toFQDNs: [{matchName: a.b.example.org}]}]", Options{})
 	if r.Status != Narrower || len(r.Reports[0].Findings) != 3 || decideConnection(t, c, "web>net").Allowed || decideConnection(t, c, "web>api").Allowed {
-		t.Errorf("%v\n%s", r.Reports, r.Manifests)
+		t.Errorf("got %v, want a narrower policy with 3 findings that allows nothing\n%s", r.Reports, r.Manifests)
 	}
 }
 

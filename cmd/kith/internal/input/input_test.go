@@ -32,7 +32,7 @@ func TestReadNormalizesWindowsEncodings(t *testing.T) {
 
 func TestReadFileStopsAtSizeLimit(t *testing.T) {
 	if _, err := ReadFile("/dev/zero", 1<<20); err == nil || err.Error() != "/dev/zero exceeds the limit of 1 MiB" {
-		t.Errorf("error %v", err)
+		t.Errorf("got %v, want a size limit error", err)
 	}
 }
 

@@ -51,7 +51,7 @@ func TestRepositoryStripsTagAndDigest(t *testing.T) {
 		"host:5000/kith": "host:5000/kith", "host:5000/kith:v1@sha256:00": "host:5000/kith", ManifestImage(): "docker.io/kithnet/kith",
 	} {
 		if got := Repository(image); got != want {
-			t.Errorf("%s: got %s", image, got)
+			t.Errorf("%s: got %s, want %s", image, got, want)
 		}
 	}
 }
@@ -72,7 +72,7 @@ func TestNewerOrForeignCRDIsKept(t *testing.T) {
 	} {
 		live := shipped.DeepCopy()
 		if err := unstructured.SetNestedField(live.Object, tt.value, "metadata", "annotations", tt.annotation); err != nil || (Current{}).keepCRD(live, shipped) != tt.keep {
-			t.Errorf("%+v: %v", tt, err)
+			t.Errorf("%s=%q: got error %v or the wrong decision, want keep=%t", tt.annotation, tt.value, err, tt.keep)
 		}
 	}
 }
