@@ -6,14 +6,15 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 )
 
-// Compact replaces an API object in a reflector or informer with the value that it was translated to. An API type is large even
-// when most fields are empty. Value must not be modified.
+// Compact stands in for an API object in a reflector or informer cache, and holds only the value that the object was
+// translated to. This saves memory, because an API type is large even when most fields are empty. Value must not be
+// modified.
 type Compact[T any] struct {
 	Namespace, Name, ResourceVersion string
 	Value                            T
 }
 
-// NewCompact returns the replacement of an object.
+// NewCompact returns a Compact with the namespace, name and resource version of an API object.
 func NewCompact[T any](of metav1.Object, value T) *Compact[T] {
 	return &Compact[T]{of.GetNamespace(), of.GetName(), of.GetResourceVersion(), value}
 }

@@ -1,9 +1,9 @@
-// Package paging lists API objects one page at a time, so that only one page of whole objects is in memory.
+// Package paging lists API objects one page at a time, so that only one page of full objects is in memory.
 //
 // Input: a client for one resource. Output: its objects, or a ListerWatcher for a reflector or informer.
 //
-// Invariant: a list is complete and of one resource version, or it fails. An expired continue token is an error, after which a
-// reflector lists again.
+// Invariant: a list is complete and from a single resource version, or it fails. An expired continue token is an error,
+// after which a reflector lists again.
 //
 // Out of scope: WatchList, with which the reflector already receives and transforms one object at a time.
 package paging
@@ -19,7 +19,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// PageSize is the number of whole objects per request.
+// PageSize is the number of objects per list request.
 const PageSize = 500
 
 // List is the result of a list request.
@@ -34,8 +34,9 @@ type Resource[L List] interface {
 	Watch(context.Context, metav1.ListOptions) (watch.Interface, error)
 }
 
-// Each visits the objects of all pages, and returns the list's resource version. o sets the page size. It should set no resource
-// version: the API server ignores the limit at version 0. An object that visit retains keeps its whole page in memory.
+// Each calls visit for the objects of all pages, and returns the list's resource version. o sets the page size. It
+// should not set a resource version, because the API server ignores the limit at version 0. If visit retains an object,
+// the object's whole page stays in memory.
 func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visit func(runtime.Object) error) (version string, err error) {
 	for {
 		page, err := r.List(ctx, o)
@@ -51,8 +52,8 @@ func Each[L List](ctx context.Context, r Resource[L], o metav1.ListOptions, visi
 	}
 }
 
-// ListWatch lists and watches the objects that match a field selector. It applies slim to each page as it arrives, so slim must
-// return a runtime.Object, and must accept its own results. client is the clientset that r belongs to.
+// ListWatch lists and watches the objects that match a field selector. It applies slim to each page as it arrives, so
+// slim must return a runtime.Object, and must accept its own results. client is the clientset that r belongs to.
 func ListWatch[L List](client any, r Resource[L], selector string, slim cache.TransformFunc) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {

@@ -15,9 +15,9 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// threePages serves one pod per page, and records its requests.
+// threePageServer is a fake Resource that serves three pages of one pod each, and records the requests.
 type threePages struct {
-	expired  string // continue token that is refused
+	expired  string // a continue token to reject as expired
 	log      []string
 	requests []metav1.ListOptions
 }
@@ -78,7 +78,8 @@ func TestEachPageIsSlimmedBeforeTheNext(t *testing.T) {
 	}
 }
 
-// TestExpiredListFails covers a partial list of policies, which would allow what the missing ones deny.
+// TestListFailsOnExpiredContinueToken checks that a partial list is never returned. A partial list of policies would
+// allow what the missing ones deny.
 func TestExpiredListFails(t *testing.T) {
 	server := threePages{expired: "2"}
 	if list, err := server.listWatch().ListWithContext(t.Context(), metav1.ListOptions{}); !apierrors.IsResourceExpired(err) {
