@@ -15,8 +15,8 @@ type Compact[T any] struct {
 }
 
 // NewCompact returns a Compact with the namespace, name and resource version of an API object.
-func NewCompact[T any](of metav1.Object, value T) *Compact[T] {
-	return &Compact[T]{of.GetNamespace(), of.GetName(), of.GetResourceVersion(), value}
+func NewCompact[T any](object metav1.Object, value T) *Compact[T] {
+	return &Compact[T]{object.GetNamespace(), object.GetName(), object.GetResourceVersion(), value}
 }
 
 // GetObjectMeta implements metav1.ObjectMetaAccessor, from which caches derive keys.

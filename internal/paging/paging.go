@@ -58,8 +58,8 @@ func ListWatch[L List](client any, r Resource[L], selector string, slim cache.Tr
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, _ metav1.ListOptions) (_ runtime.Object, err error) {
 			var all internalversion.List
-			all.ResourceVersion, err = Each(ctx, r, metav1.ListOptions{FieldSelector: selector, Limit: PageSize}, func(whole runtime.Object) error {
-				slimmed, err := slim(whole)
+			all.ResourceVersion, err = Each(ctx, r, metav1.ListOptions{FieldSelector: selector, Limit: PageSize}, func(full runtime.Object) error {
+				slimmed, err := slim(full)
 				if err == nil {
 					all.Items = append(all.Items, slimmed.(runtime.Object))
 				}

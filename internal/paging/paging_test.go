@@ -16,15 +16,15 @@ import (
 )
 
 // threePageServer is a fake Resource that serves three pages of one pod each, and records the requests.
-type threePages struct {
-	expired  string // a continue token to reject as expired
-	log      []string
-	requests []metav1.ListOptions
+type threePageServer struct {
+	expiredToken string // a continue token to reject as expired
+	steps        []string
+	requests     []metav1.ListOptions
 }
 
-func (p *threePages) List(_ context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
-	p.log, p.requests = append(p.log, "list"), append(p.requests, o)
-	if p.expired != "" && o.Continue == p.expired {
+func (p *threePageServer) List(_ context.Context, o metav1.ListOptions) (*corev1.PodList, error) {
+	p.steps, p.requests = append(p.steps, "list"), append(p.requests, o)
+	if p.expiredToken != "" && o.Continue == p.expiredToken {
 		return nil, apierrors.NewResourceExpired("compacted")
 	}
 	n, _ := strconv.Atoi(o.Continue)
@@ -36,26 +36,26 @@ func (p *threePages) List(_ context.Context, o metav1.ListOptions) (*corev1.PodL
 	return page, nil
 }
 
-func (p *threePages) Watch(_ context.Context, o metav1.ListOptions) (watch.Interface, error) {
+func (p *threePageServer) Watch(_ context.Context, o metav1.ListOptions) (watch.Interface, error) {
 	p.requests = append(p.requests, o)
 	return watch.NewEmptyWatch(), nil
 }
 
-func (p *threePages) listWatch() cache.ListerWatcherWithContext {
+func (p *threePageServer) listWatch() cache.ListerWatcherWithContext {
 	return cache.ToListerWatcherWithContext(ListWatch(nil, p, "x=y", func(obj any) (any, error) {
-		p.log = append(p.log, "slim")
+		p.steps = append(p.steps, "slim")
 		return NewCompact(obj.(*corev1.Pod), 0), nil
 	}))
 }
 
-func TestEachPageIsSlimmedBeforeTheNext(t *testing.T) {
-	var server threePages
+func TestListWatchTransformsEachPageBeforeFetchingNext(t *testing.T) {
+	var server threePageServer
 	list, err := server.listWatch().ListWithContext(t.Context(), metav1.ListOptions{ResourceVersion: "0"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := []string{"list", "slim", "list", "slim", "list", "slim"}; !slices.Equal(server.log, want) {
-		t.Errorf("steps %v, want %v", server.log, want)
+	if want := []string{"list", "slim", "list", "slim", "list", "slim"}; !slices.Equal(server.steps, want) {
+		t.Errorf("steps %v, want %v", server.steps, want)
 	}
 	var keys []string
 	err = meta.EachListItem(list, func(obj runtime.Object) error {
@@ -80,8 +80,8 @@ func TestEachPageIsSlimmedBeforeTheNext(t *testing.T) {
 
 // TestListFailsOnExpiredContinueToken checks that a partial list is never returned. A partial list of policies would
 // allow what the missing ones deny.
-func TestExpiredListFails(t *testing.T) {
-	server := threePages{expired: "2"}
+func TestListFailsOnExpiredContinueToken(t *testing.T) {
+	server := threePageServer{expiredToken: "2"}
 	if list, err := server.listWatch().ListWithContext(t.Context(), metav1.ListOptions{}); !apierrors.IsResourceExpired(err) {
 		t.Errorf("got %v and the error %v, want an expired resource version", list, err)
 	}

@@ -5,7 +5,7 @@ func inScale() []mutant {
 	return []mutant{
 		{
 			name: "only the first page is listed", file: "internal/paging/paging.go",
-			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/paging", test: "TestEachPageIsSlimmedBeforeTheNext",
+			right: `o.Continue == "" {`, wrong: "true {", pkg: "./internal/paging", test: "TestListWatchTransformsEachPageBeforeFetchingNext",
 		},
 		{
 			name: "every Node label is a change", file: "overlay/kube/labels.go",
