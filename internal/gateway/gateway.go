@@ -1,12 +1,15 @@
-// Package gateway answers ARP requests and IPv6 neighbor solicitations for the pods' gateway.
+// Package gateway responds to ARP requests and IPv6 neighbor solicitations for the pods' gateway address.
 //
-// A pod never sends them, because it has a permanent neighbor entry. A virtual machine that is bridged to the pod's interface does.
-// The kernel cannot answer without also letting pods fill the node's neighbor table, so the agent does.
+// A pod never sends such requests, because it has a permanent neighbor entry. A virtual machine that is bridged to the
+// pod's interface does. The kernel cannot respond without also letting pods fill the node's neighbor table, so the
+// agent responds.
 //
 // Input: the node's attachments. Output: replies on their interfaces.
 //
-// Invariants: nothing is learned from a request; only the gateway is advertised, and only to the attachment's MAC address; each
-// interface has its own sockets and rate limit, so one pod cannot delay another's replies.
+// Invariants:
+//   - Nothing is learned from a request.
+//   - Only the gateway is advertised, and only to the attachment's MAC address.
+//   - Each interface has its own sockets and rate limit, so one pod cannot delay another's replies.
 //
 // Out of scope: DHCP, router advertisements, and source validation, which the policy table applies to a VM as to a pod.
 package gateway
@@ -25,10 +28,11 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// interval is the minimum time between two requests that one socket handles.
+// minRequestInterval is the minimum time between two requests that one socket handles.
 const interval = 20 * time.Millisecond
 
-// Responder works in the network namespace of the calling thread. The zero value is ready to use.
+// Responder replies to ARP and NDP requests on pod interfaces, in the network namespace of the calling thread. The zero
+// value is ready to use.
 type Responder struct{ sockets map[endpoint]*os.File }
 
 type endpoint struct {
@@ -37,7 +41,7 @@ type endpoint struct {
 	mac    cni.MAC
 }
 
-// Sync starts answering on the interfaces of these attachments, and stops on all others.
+// Sync starts responding on the interfaces of the given attachments, and stops on all other interfaces.
 func (r *Responder) Sync(attachments []cni.Attachment) error {
 	old := r.sockets
 	r.sockets = map[endpoint]*os.File{}
@@ -57,13 +61,14 @@ func (r *Responder) Sync(attachments []cni.Attachment) error {
 	return failed
 }
 
-// Close stops answering.
+// Close stops responding on all interfaces.
 func (r *Responder) Close() {
 	closeAll(r.sockets)
 	r.sockets = nil
 }
 
-// closeAll does not wait: closing a packet socket takes an RCU grace period, which adds up to seconds on a full node.
+// closeAsync closes the sockets in the background. Closing a packet socket takes an RCU grace period, which adds up to
+// seconds on a full node.
 func closeAll(sockets map[endpoint]*os.File) {
 	for _, socket := range sockets {
 		go func() { _ = socket.Close() }()
@@ -73,7 +78,7 @@ func closeAll(sockets map[endpoint]*os.File) {
 func (r *Responder) start(e endpoint) error {
 	link, err := netlink.LinkByName(e.device)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
-		return nil // the sandbox has ended
+		return nil // the sandbox has been deleted
 	}
 	if err != nil {
 		return fmt.Errorf("look up %s: %w", e.device, err)
@@ -104,7 +109,8 @@ func listen(index int, p protocol) (*os.File, error) {
 	return os.NewFile(uintptr(fd), "packet socket"), nil
 }
 
-// serve runs until the socket is closed. Other errors are transient: the interface is down, or its queue is full.
+// serveRequests replies to requests until the socket is closed. It ignores other errors, which are transient: the
+// interface is down, or its queue is full.
 func serve(socket *os.File, p protocol, to cni.MAC) {
 	for frame := make([]byte, snapLength); ; time.Sleep(interval) {
 		n, err := socket.Read(frame)

@@ -17,19 +17,20 @@ const (
 
 	arpRequest, arpReply        = 1, 2
 	solicitation, advertisement = 135, 136
-	// routerSolicitedOverride are the flags of the advertisement (RFC 4861, section 4.4).
+	// routerSolicitedOverride sets the R, S and O flags of a neighbor advertisement (RFC 4861, section 4.4).
 	routerSolicitedOverride = 0xe0
 )
 
-// protocol is ARP or neighbor discovery.
+// neighborProtocol describes how to recognize and reply to an ARP request or an IPv6 neighbor solicitation.
 type protocol struct {
 	etherType []byte
-	// request is what a request for the gateway contains. The last field ends the part that answer may read.
+	// requestFields are the values that identify a request for the gateway. buildReply must not read past the last of
+	// them.
 	request []field
 	answer  func(request []byte) []byte
 }
 
-// field is a value at an offset after the Ethernet header.
+// packetField is an expected value at an offset after the Ethernet header.
 type field struct {
 	offset int
 	value  []byte
@@ -43,7 +44,7 @@ func protocolOf(pod netip.Addr) protocol {
 			etherType: []byte{0x08, 0x06},
 			request:   []field{{0, header(arpRequest)}, {24, gateway}},
 			answer: func(request []byte) []byte {
-				sender := request[8:18] // its MAC and IP addresses
+				sender := request[8:18] // the sender's MAC and IP addresses
 				return slices.Concat(header(arpReply), mac[:], gateway, sender)
 			},
 		}
@@ -61,7 +62,7 @@ func protocolOf(pod netip.Addr) protocol {
 	}
 }
 
-// reply returns the frame that answers a request, or nil for any other frame.
+// replyFrame returns the Ethernet frame that replies to a request for the gateway, or nil for any other frame.
 func (p protocol) reply(frame []byte, to cni.MAC) []byte {
 	for _, f := range p.request {
 		if !bytes.HasPrefix(frame[min(ethernetHeader+f.offset, len(frame)):], f.value) {
@@ -72,7 +73,7 @@ func (p protocol) reply(frame []byte, to cni.MAC) []byte {
 	return slices.Concat(to[:], from[:], p.etherType, p.answer(frame[ethernetHeader:]))
 }
 
-// filter returns a socket filter that keeps everything but requests in the kernel.
+// socketFilter returns a classic BPF program that passes only requests for the gateway to user space.
 func (p protocol) filter() []unix.SockFilter {
 	var program []unix.SockFilter
 	for _, f := range p.request {
@@ -87,7 +88,7 @@ func (p protocol) filter() []unix.SockFilter {
 	return append(program, unix.SockFilter{Code: unix.BPF_RET, K: snapLength})
 }
 
-// checksum is the Internet checksum of an even number of bytes.
+// checksum returns the Internet checksum of data, whose length must be even.
 func checksum(data []byte) uint16 {
 	var sum uint32
 	for word := range slices.Chunk(data, 2) {
