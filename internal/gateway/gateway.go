@@ -29,26 +29,26 @@ import (
 )
 
 // minRequestInterval is the minimum time between two requests that one socket handles.
-const interval = 20 * time.Millisecond
+const minRequestInterval = 20 * time.Millisecond
 
 // Responder replies to ARP and NDP requests on pod interfaces, in the network namespace of the calling thread. The zero
 // value is ready to use.
-type Responder struct{ sockets map[endpoint]*os.File }
+type Responder struct{ sockets map[socketKey]*os.File }
 
-type endpoint struct {
-	device string
-	pod    netip.Addr
-	mac    cni.MAC
+type socketKey struct {
+	hostInterface string
+	podIP         netip.Addr
+	podMAC        cni.MAC
 }
 
 // Sync starts responding on the interfaces of the given attachments, and stops on all other interfaces.
 func (r *Responder) Sync(attachments []cni.Attachment) error {
 	old := r.sockets
-	r.sockets = map[endpoint]*os.File{}
+	r.sockets = map[socketKey]*os.File{}
 	var failed error
 	for _, a := range attachments {
 		for _, addr := range a.Addresses {
-			e := endpoint{a.HostInterface, addr, a.PodMAC}
+			e := socketKey{a.HostInterface, addr, a.PodMAC}
 			if socket, open := old[e]; open {
 				r.sockets[e] = socket
 				delete(old, e)
@@ -57,48 +57,48 @@ func (r *Responder) Sync(attachments []cni.Attachment) error {
 			}
 		}
 	}
-	closeAll(old)
+	closeAsync(old)
 	return failed
 }
 
 // Close stops responding on all interfaces.
 func (r *Responder) Close() {
-	closeAll(r.sockets)
+	closeAsync(r.sockets)
 	r.sockets = nil
 }
 
 // closeAsync closes the sockets in the background. Closing a packet socket takes an RCU grace period, which adds up to
 // seconds on a full node.
-func closeAll(sockets map[endpoint]*os.File) {
+func closeAsync(sockets map[socketKey]*os.File) {
 	for _, socket := range sockets {
 		go func() { _ = socket.Close() }()
 	}
 }
 
-func (r *Responder) start(e endpoint) error {
-	link, err := netlink.LinkByName(e.device)
+func (r *Responder) start(e socketKey) error {
+	link, err := netlink.LinkByName(e.hostInterface)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
 		return nil // the sandbox has been deleted
 	}
 	if err != nil {
-		return fmt.Errorf("look up %s: %w", e.device, err)
+		return fmt.Errorf("look up %s: %w", e.hostInterface, err)
 	}
-	p := protocolOf(e.pod)
-	socket, err := listen(link.Attrs().Index, p)
+	p := neighborProtocolFor(e.podIP)
+	socket, err := openPacketSocket(link.Attrs().Index, p)
 	if err != nil {
-		return fmt.Errorf("open packet socket on %s: %w", e.device, err)
+		return fmt.Errorf("open packet socket on %s: %w", e.hostInterface, err)
 	}
 	r.sockets[e] = socket
-	go serve(socket, p, e.mac)
+	go serveRequests(socket, p, e.podMAC)
 	return nil
 }
 
-func listen(index int, p protocol) (*os.File, error) {
+func openPacketSocket(index int, p neighborProtocol) (*os.File, error) {
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		return nil, err
 	}
-	filter := p.filter()
+	filter := p.socketFilter()
 	if err := errors.Join(
 		unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_RCVBUF, 4096),
 		unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER, &unix.SockFprog{Len: uint16(len(filter)), Filter: &filter[0]}),
@@ -111,13 +111,13 @@ func listen(index int, p protocol) (*os.File, error) {
 
 // serveRequests replies to requests until the socket is closed. It ignores other errors, which are transient: the
 // interface is down, or its queue is full.
-func serve(socket *os.File, p protocol, to cni.MAC) {
-	for frame := make([]byte, snapLength); ; time.Sleep(interval) {
+func serveRequests(socket *os.File, p neighborProtocol, to cni.MAC) {
+	for frame := make([]byte, snapLength); ; time.Sleep(minRequestInterval) {
 		n, err := socket.Read(frame)
 		if errors.Is(err, os.ErrClosed) {
 			return
 		}
-		if reply := p.reply(frame[:n], to); reply != nil {
+		if reply := p.replyFrame(frame[:n], to); reply != nil {
 			_, _ = socket.Write(reply)
 		}
 	}

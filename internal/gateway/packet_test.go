@@ -14,8 +14,8 @@ func FuzzReply(f *testing.F) {
 	pods, to := []netip.Addr{netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")}, cni.MAC{2, 0, 0, 0, 0, 9}
 	for _, pod := range pods {
 		frame := make([]byte, 80)
-		for _, field := range protocolOf(pod).request {
-			copy(frame[ethernetHeader+field.offset:], field.value)
+		for _, field := range neighborProtocolFor(pod).requestFields {
+			copy(frame[ethernetHeaderLen+field.offset:], field.value)
 		}
 		for n := range frame {
 			f.Add(frame[:n:n])
@@ -23,7 +23,7 @@ func FuzzReply(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, frame []byte) {
 		for _, pod := range pods {
-			reply := protocolOf(pod).reply(frame, to)
+			reply := neighborProtocolFor(pod).replyFrame(frame, to)
 			if reply != nil && (!bytes.HasPrefix(reply, to[:]) || !bytes.Contains(frame, cni.Gateway(pod).AsSlice())) {
 				t.Errorf("%x was answered with %x", frame, reply)
 			}
