@@ -1,9 +1,10 @@
-// Package localpod compares the pods that the API server has on a node with the node's attachments. It is pure.
+// Package localpod compares the pods that the API server lists for a node with the node's attachments. It does no I/O.
 //
-// Input: a Node. Output: the problems of its pods, and the host ports that must be forwarded. StartTracker adds the pods
-// whose CNI ADD keeps failing.
+// Input: a Node. Output: the problems of its pods, and the host ports that must be forwarded. StartTracker adds the
+// pods whose CNI ADD keeps failing.
 //
-// Invariant: a missing attachment is reported only after a grace period, because a pod's status lags behind its sandbox.
+// Invariant: a missing attachment is reported only after a grace period, because a pod's status lags behind its
+// sandbox.
 //
 // Out of scope: watching pods (localpod/kube), and the state of an attachment's interface (cni/repair).
 package localpod
@@ -32,11 +33,12 @@ type Pod struct {
 	Namespace, Name string
 	Addresses       []netip.Addr
 	HostPorts       []cni.HostPort
-	// NeedsAttachment is false for a pod that is terminating, has no sandbox, or selects another default network with Multus.
+	// NeedsAttachment is false for a pod that is terminating, has no sandbox, or selects another default network with
+	// Multus.
 	NeedsAttachment bool
 }
 
-// Node is what the agent knows about its node at one moment.
+// Node is a snapshot of the local node's pods and attachments.
 type Node struct {
 	Pods        []Pod
 	Attachments []cni.Attachment
@@ -45,7 +47,7 @@ type Node struct {
 	Reserved cni.ReservedPorts
 }
 
-// attachment returns the attachment that has an address from the pod's status.
+// attachmentOf returns the pod's attachment, which must have one of the IPs in the pod's status.
 func (n Node) attachment(p Pod) (cni.Attachment, bool) {
 	inStatus := func(addr netip.Addr) bool { return slices.Contains(p.Addresses, addr) }
 	for _, a := range n.Attachments {
@@ -87,7 +89,7 @@ type Checker struct {
 	missingSince map[string]time.Time
 }
 
-// Check returns the current problems, and when the next grace period ends, which is zero if there is none.
+// Check returns the current problems, and the time at which the next grace period ends, or zero if none is running.
 func (c *Checker) Check(n Node, now time.Time) (problems []agentapi.Problem, next time.Time) {
 	missing := map[string]time.Time{}
 	afterGrace := func(p agentapi.Problem) {
@@ -113,7 +115,7 @@ func (c *Checker) Check(n Node, now time.Time) (problems []agentapi.Problem, nex
 			Effect: "It cannot reach other pods, and network policies do not apply to it.", Remedy: recreate,
 		})
 	}
-	// Any other pod that the API server no longer has is being terminated.
+	// Report only static pods. Any other pod that is missing from the API server is being terminated.
 	for _, a := range n.Attachments {
 		if a.Complete && isStatic(a.Pod) && !isListed(n.Pods, a.Pod) {
 			afterGrace(agentapi.Problem{
@@ -130,7 +132,7 @@ func (n Node) reservedPorts(p Pod) []agentapi.Problem {
 	var all []agentapi.Problem
 	for _, port := range p.HostPorts {
 		if setting := n.Reserved.Setting(port); setting != "" {
-			// A warning: one tenant's manifest must not fail the status of the cluster.
+			// This is only a warning, because one tenant's manifest must not fail the status of the whole cluster.
 			all = append(all, agentapi.Problem{
 				Code: agentapi.CodeHostPortReserved, Severity: agentapi.SeverityWarning, Object: object(p.Namespace, p.Name),
 				Detail: fmt.Sprintf("hostPort %s is used by Kith", port), Effect: "Kith refuses to set up a new sandbox for this pod.",
@@ -161,7 +163,8 @@ func (n Node) outsideCIDRs() []agentapi.Problem {
 	return all
 }
 
-// isStatic reports whether the pod comes from the kubelet's manifests. Its UID is then a hash in hex, not the API server's UUID.
+// isStaticPod reports whether the pod comes from the kubelet's manifests. Its UID is then a hash in hex, not the API
+// server's UUID.
 func isStatic(p cni.Pod) bool { return len(p.UID) == 32 && !strings.Contains(p.UID, "-") }
 
 func isListed(pods []Pod, pod cni.Pod) bool {

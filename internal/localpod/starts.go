@@ -17,18 +17,20 @@ import (
 const (
 	// startGrace is how long the ADDs of a pod may fail or hang before it is reported.
 	startGrace = 20 * time.Second
-	// retryWindow is how long a failure counts without another ADD. The kubelet retries a sandbox every 10 to 15 seconds.
+	// retryWindow is how long a failure stays relevant without another ADD. The kubelet retries a sandbox every 10 to
+	// 15 seconds.
 	retryWindow = 30 * time.Second
 )
 
-// StartTracker finds the pods whose CNI ADD keeps failing. The zero value is ready to use. It is not safe for concurrent use.
+// StartTracker finds the pods whose CNI ADD keeps failing. The zero value is ready to use. It is not safe for
+// concurrent use.
 type StartTracker struct{ pods map[cni.Pod]attempts }
 
-// attempts is the recent history of one pod's ADDs.
+// addHistory is the recent history of one pod's CNI ADD calls.
 type attempts struct {
 	first, lastStart, lastFailure time.Time
 	running, failures             int
-	err                           error // of the last ADD that finished
+	err                           error // error of the last ADD that finished
 }
 
 func (a attempts) active(now time.Time) bool {
@@ -46,7 +48,8 @@ func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 	t.pods[pod] = a
 }
 
-// Finish records the result of an ADD that has started. A success keeps the history, because the CNI binary can still fail afterward.
+// Finish records the result of an ADD that has started. A success keeps the history, because the CNI binary can still
+// fail afterward.
 func (t *StartTracker) Finish(pod cni.Pod, err error, now time.Time) {
 	a := t.pods[pod]
 	a.running, a.err = a.running-1, nil
@@ -56,13 +59,15 @@ func (t *StartTracker) Finish(pod cni.Pod, err error, now time.Time) {
 	t.pods[pod] = a
 }
 
-// reportedElsewhere reports whether an error has its own problem: no free IP, an agent that is not ready, or a reserved hostPort.
+// reportedElsewhere reports whether an error is covered by another problem: no free IP, an agent that is not ready, or
+// a reserved hostPort.
 func reportedElsewhere(err error) bool {
 	spec, ok := errors.AsType[*types.Error](err)
 	return errors.Is(err, cni.ErrExhausted) || ok && (spec.Code == types.ErrTryAgainLater || spec.Code == types.ErrInvalidNetworkConfig)
 }
 
-// Problems returns a problem for each pod that has not started within the grace period. listed are the API's pods of this node.
+// Problems returns a problem for each pod that has not started within the grace period. listed contains the pods that
+// the API server lists for this node.
 func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem {
 	var all []agentapi.Problem
 	for pod, a := range t.pods {
@@ -71,7 +76,8 @@ func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem 
 			Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError, Object: object(pod.Namespace, pod.Name),
 			Effect: "The pod stays in ContainerCreating.", Remedy: "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
 		}
-		// The only ADD of a pod that was deleted meanwhile times out too, but the kubelet does not repeat it.
+		// The ADD of a pod that was deleted meanwhile also times out, but the kubelet does not retry it. So a pod that
+		// is missing from the API is reported only if it is static or has had several attempts.
 		wanted := inAPI || isStatic(pod) || a.failures+a.running > 1
 		switch {
 		case !wanted || !a.active(now):

@@ -14,7 +14,7 @@ import (
 
 func TestStartTrackerReportsOnlyPersistentFailures(t *testing.T) {
 	type add struct {
-		start, end int // seconds; an end of -1 is still running
+		start, end int // in seconds; end is -1 while the ADD is still running
 		err        error
 	}
 	broken, listed := errors.New("broken"), []Pod{{Namespace: "shop", Name: "web"}}
@@ -58,7 +58,7 @@ func TestStaticPodWithoutAMirrorPodIsReported(t *testing.T) {
 	for _, tt := range []struct {
 		uid           string
 		listed        []Pod
-		running, hung int // problems of a running pod, and of one in its first ADD
+		running, hung int // expected problem counts for a running pod, and for a pod in its first ADD
 	}{{hash, nil, 1, 1}, {hash, []Pod{{Namespace: "shop", Name: "web"}}, 0, 1}, {uuid, nil, 0, 0}} {
 		var checker Checker
 		var tracker StartTracker
