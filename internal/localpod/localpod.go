@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	grace    = 10 * time.Second
-	recreate = "Delete the pod so that it is recreated, or drain the node."
+	attachmentGracePeriod = 10 * time.Second
+	remedyRecreatePod     = "Delete the pod so that it is recreated, or drain the node."
 
-	allowMirrorPod = "Kith needs the pod in the API server to know its policies. For a static pod, allow its mirror pod " +
+	remedyAllowMirrorPod = "Kith needs the pod in the API server to know its policies. For a static pod, allow its mirror pod " +
 		"(mirrorPodNamespaces, Pod Security admission, an existing namespace) or use hostNetwork."
 )
 
@@ -48,7 +48,7 @@ type Node struct {
 }
 
 // attachmentOf returns the pod's attachment, which must have one of the IPs in the pod's status.
-func (n Node) attachment(p Pod) (cni.Attachment, bool) {
+func (n Node) attachmentOf(p Pod) (cni.Attachment, bool) {
 	inStatus := func(addr netip.Addr) bool { return slices.Contains(p.Addresses, addr) }
 	for _, a := range n.Attachments {
 		if a.Pod.Namespace == p.Namespace && a.Pod.Name == p.Name && slices.ContainsFunc(a.Addresses, inStatus) {
@@ -69,7 +69,7 @@ type Forward struct {
 func (n Node) Forwards() []Forward {
 	var all []Forward
 	for _, p := range n.Pods {
-		a, attached := n.attachment(p)
+		a, attached := n.attachmentOf(p)
 		if !attached {
 			continue
 		}
@@ -98,43 +98,43 @@ func (c *Checker) Check(n Node, now time.Time) (problems []agentapi.Problem, nex
 			since = now
 		}
 		missing[p.Object] = since
-		if due := since.Add(grace); !now.Before(due) {
+		if due := since.Add(attachmentGracePeriod); !now.Before(due) {
 			problems = append(problems, p)
 		} else if next.IsZero() || due.Before(next) {
 			next = due
 		}
 	}
 	for _, p := range n.Pods {
-		problems = append(problems, n.reservedPorts(p)...)
-		if _, attached := n.attachment(p); attached || !p.NeedsAttachment || len(p.Addresses) == 0 {
+		problems = append(problems, n.reservedPortProblems(p)...)
+		if _, attached := n.attachmentOf(p); attached || !p.NeedsAttachment || len(p.Addresses) == 0 {
 			continue
 		}
 		afterGrace(agentapi.Problem{
-			Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Object: object(p.Namespace, p.Name),
+			Code: agentapi.CodePodNotAttached, Severity: agentapi.SeverityError, Object: podObjectName(p.Namespace, p.Name),
 			Detail: fmt.Sprintf("has the IP %s but no Kith interface, usually because another CNI plugin started it", p.Addresses[0]),
-			Effect: "It cannot reach other pods, and network policies do not apply to it.", Remedy: recreate,
+			Effect: "It cannot reach other pods, and network policies do not apply to it.", Remedy: remedyRecreatePod,
 		})
 	}
 	// Report only static pods. Any other pod that is missing from the API server is being terminated.
 	for _, a := range n.Attachments {
-		if a.Complete && isStatic(a.Pod) && !isListed(n.Pods, a.Pod) {
+		if a.Complete && isStaticPod(a.Pod) && !containsPod(n.Pods, a.Pod) {
 			afterGrace(agentapi.Problem{
-				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: object(a.Pod.Namespace, a.Pod.Name),
-				Detail: "this static pod has lost its mirror pod", Effect: "Its traffic is dropped.", Remedy: allowMirrorPod,
+				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: podObjectName(a.Pod.Namespace, a.Pod.Name),
+				Detail: "this static pod has lost its mirror pod", Effect: "Its traffic is dropped.", Remedy: remedyAllowMirrorPod,
 			})
 		}
 	}
 	c.missingSince = missing
-	return append(problems, n.outsideCIDRs()...), next
+	return append(problems, n.outsideCIDRProblems()...), next
 }
 
-func (n Node) reservedPorts(p Pod) []agentapi.Problem {
+func (n Node) reservedPortProblems(p Pod) []agentapi.Problem {
 	var all []agentapi.Problem
 	for _, port := range p.HostPorts {
 		if setting := n.Reserved.Setting(port); setting != "" {
 			// This is only a warning, because one tenant's manifest must not fail the status of the whole cluster.
 			all = append(all, agentapi.Problem{
-				Code: agentapi.CodeHostPortReserved, Severity: agentapi.SeverityWarning, Object: object(p.Namespace, p.Name),
+				Code: agentapi.CodeHostPortReserved, Severity: agentapi.SeverityWarning, Object: podObjectName(p.Namespace, p.Name),
 				Detail: fmt.Sprintf("hostPort %s is used by Kith", port), Effect: "Kith refuses to set up a new sandbox for this pod.",
 				Remedy: "Use another hostPort, or change " + setting + " in Kith's configuration.",
 			})
@@ -143,7 +143,7 @@ func (n Node) reservedPorts(p Pod) []agentapi.Problem {
 	return all
 }
 
-func (n Node) outsideCIDRs() []agentapi.Problem {
+func (n Node) outsideCIDRProblems() []agentapi.Problem {
 	if len(n.CIDRs) == 0 {
 		return nil
 	}
@@ -154,9 +154,9 @@ func (n Node) outsideCIDRs() []agentapi.Problem {
 	for _, a := range n.Attachments {
 		if i := slices.IndexFunc(a.Addresses, outside); i >= 0 {
 			all = append(all, agentapi.Problem{
-				Code: agentapi.CodePodOutsideCIDR, Severity: agentapi.SeverityError, Object: object(a.Pod.Namespace, a.Pod.Name),
+				Code: agentapi.CodePodOutsideCIDR, Severity: agentapi.SeverityError, Object: podObjectName(a.Pod.Namespace, a.Pod.Name),
 				Detail: fmt.Sprintf("its IP %s is outside the node's current pod CIDRs %v", a.Addresses[i], n.CIDRs),
-				Effect: "Other nodes cannot reach it, even if it is Ready.", Remedy: recreate,
+				Effect: "Other nodes cannot reach it, even if it is Ready.", Remedy: remedyRecreatePod,
 			})
 		}
 	}
@@ -165,10 +165,10 @@ func (n Node) outsideCIDRs() []agentapi.Problem {
 
 // isStaticPod reports whether the pod comes from the kubelet's manifests. Its UID is then a hash in hex, not the API
 // server's UUID.
-func isStatic(p cni.Pod) bool { return len(p.UID) == 32 && !strings.Contains(p.UID, "-") }
+func isStaticPod(p cni.Pod) bool { return len(p.UID) == 32 && !strings.Contains(p.UID, "-") }
 
-func isListed(pods []Pod, pod cni.Pod) bool {
+func containsPod(pods []Pod, pod cni.Pod) bool {
 	return slices.ContainsFunc(pods, func(p Pod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name })
 }
 
-func object(namespace, name string) string { return "pod " + namespace + "/" + name }
+func podObjectName(namespace, name string) string { return "pod " + namespace + "/" + name }

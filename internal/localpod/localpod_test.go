@@ -11,20 +11,20 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func pod(name, ip string) Pod {
+func newPod(name, ip string) Pod {
 	return Pod{Namespace: "ns", Name: name, Addresses: []netip.Addr{netip.MustParseAddr(ip)}, NeedsAttachment: true}
 }
 
-func attached(p Pod) cni.Attachment {
+func attachmentFor(p Pod) cni.Attachment {
 	return cni.Attachment{Pod: cni.Pod{Namespace: p.Namespace, Name: p.Name}, Addresses: p.Addresses}
 }
 
-func TestCheck(t *testing.T) {
-	good, foreign, moved, ending := pod("good", "10.1.0.2"), pod("foreign", "10.1.0.3"), pod("moved", "10.2.0.2"), pod("ending", "10.1.0.4")
-	ending.NeedsAttachment = false
+func TestCheckerReportsPodProblemsAfterGracePeriod(t *testing.T) {
+	good, foreign, moved, terminating := newPod("good", "10.1.0.2"), newPod("foreign", "10.1.0.3"), newPod("moved", "10.2.0.2"), newPod("ending", "10.1.0.4")
+	terminating.NeedsAttachment = false
 	vpn := Pod{Namespace: "ns", Name: "vpn", NeedsAttachment: true, HostPorts: []cni.HostPort{{Protocol: "udp", Port: 51820}}}
 	n := Node{
-		Pods: []Pod{good, foreign, moved, ending, vpn}, Attachments: []cni.Attachment{attached(good), attached(moved)},
+		Pods: []Pod{good, foreign, moved, terminating, vpn}, Attachments: []cni.Attachment{attachmentFor(good), attachmentFor(moved)},
 		Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}},
 	}
 	var c Checker
@@ -40,22 +40,22 @@ func TestCheck(t *testing.T) {
 			t.Errorf("after %s: got %q and %s, want %q and %s", after, got, next, want, wantNext)
 		}
 	}
-	expect(0, start.Add(grace), "HostPortReserved pod ns/vpn")
+	expect(0, start.Add(attachmentGracePeriod), "HostPortReserved pod ns/vpn")
 	n.Pods, n.CIDRs = n.Pods[:4], kithtest.Prefixes("10.1.0.0/24")
-	expect(grace-1, start.Add(grace), "PodOutsideCIDR pod ns/moved")
-	expect(grace, time.Time{}, "PodNotAttached pod ns/foreign", "PodOutsideCIDR pod ns/moved")
-	n.Pods, n.Attachments = []Pod{foreign}, []cni.Attachment{attached(foreign)}
-	expect(2*grace, time.Time{})
+	expect(attachmentGracePeriod-1, start.Add(attachmentGracePeriod), "PodOutsideCIDR pod ns/moved")
+	expect(attachmentGracePeriod, time.Time{}, "PodNotAttached pod ns/foreign", "PodOutsideCIDR pod ns/moved")
+	n.Pods, n.Attachments = []Pod{foreign}, []cni.Attachment{attachmentFor(foreign)}
+	expect(2*attachmentGracePeriod, time.Time{})
 	n.Attachments = nil
-	expect(3*grace, start.Add(4*grace))
+	expect(3*attachmentGracePeriod, start.Add(4*attachmentGracePeriod))
 }
 
-func TestForwards(t *testing.T) {
-	web, foreign := pod("web", "10.1.0.2"), pod("foreign", "10.1.0.3")
+func TestForwardsSkipsReservedPortsAndUnattachedPods(t *testing.T) {
+	web, foreign := newPod("web", "10.1.0.2"), newPod("foreign", "10.1.0.3")
 	web.Addresses = append(web.Addresses, netip.MustParseAddr("fd00::2"))
 	web.HostPorts = []cni.HostPort{{Protocol: "tcp", Port: 80}, {Protocol: "udp", Port: 80}, {Protocol: "tcp", Port: 81, HostIP: netip.IPv4Unspecified()}}
 	foreign.HostPorts = web.HostPorts
-	n := Node{Pods: []Pod{web, foreign}, Attachments: []cni.Attachment{attached(web)}, Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 80, Setting: "s"}}}
+	n := Node{Pods: []Pod{web, foreign}, Attachments: []cni.Attachment{attachmentFor(web)}, Reserved: cni.ReservedPorts{{Protocol: "udp", Port: 80, Setting: "s"}}}
 	var got []string
 	for _, f := range n.Forwards() {
 		got = append(got, fmt.Sprint(f.HostPort, f.PodIP))

@@ -69,7 +69,7 @@ func inPodMAC() []mutant {
 }
 
 func inPodReports() []mutant {
-	const starts, test = "internal/localpod/starts.go", "TestStartTrackerReportsOnlyPersistentFailures"
+	const starts, test = "internal/localpod/start_tracker.go", "TestStartTrackerReportsOnlyPersistentFailures"
 	return []mutant{
 		{
 			name: "an ADD is refused while the agent starts", file: "cni/server/operations.go",
@@ -93,7 +93,7 @@ func inPodReports() []mutant {
 		},
 		{
 			name: "a static pod loses its mirror pod unnoticed", file: "internal/localpod/localpod.go",
-			right: "a.Complete && isStatic(a.Pod)", wrong: "false",
+			right: "a.Complete && isStaticPod(a.Pod)", wrong: "false",
 			pkg: "./internal/localpod", test: "TestStaticPodWithoutAMirrorPodIsReported",
 		},
 		{

@@ -13,29 +13,29 @@ import (
 )
 
 func TestStartTrackerReportsOnlyPersistentFailures(t *testing.T) {
-	type add struct {
+	type addCall struct {
 		start, end int // in seconds; end is -1 while the ADD is still running
 		err        error
 	}
 	broken, listed := errors.New("broken"), []Pod{{Namespace: "shop", Name: "web"}}
-	twice := func(err error) []add { return []add{{0, 0, err}, {15, 15, err}} }
+	twice := func(err error) []addCall { return []addCall{{0, 0, err}, {15, 15, err}} }
 	for _, tt := range []struct {
 		name   string
-		adds   []add
+		adds   []addCall
 		listed []Pod
 		now    int
 		want   string
 	}{
 		{"within the grace period", twice(broken), listed, 19, ""},
 		{"persistent", twice(broken), listed, 20, "CNI ADD fails: broken"},
-		{"during the next attempt", append(twice(broken), add{30, -1, nil}), listed, 31, "CNI ADD fails: broken"},
-		{"repaired", append(twice(broken), add{30, 30, nil}), listed, 31, ""},
+		{"during the next attempt", append(twice(broken), addCall{30, -1, nil}), listed, 31, "CNI ADD fails: broken"},
+		{"repaired", append(twice(broken), addCall{30, 30, nil}), listed, 31, ""},
 		{"no further attempt", twice(broken), nil, 45, ""},
-		{"an old failure and a new one", []add{{0, 0, broken}, {100, 100, broken}}, listed, 101, ""},
-		{"failing in the plugin", []add{{0, 0, nil}, {0, 0, broken}, {15, 15, nil}, {15, 15, broken}}, listed, 21, "broken"},
-		{"hanging", []add{{0, -1, nil}}, listed, 20, "has not finished"},
-		{"deleted during its ADD", []add{{0, 60, broken}}, nil, 61, ""},
-		{"static pod without a mirror pod", []add{{0, 60, broken}, {72, -1, nil}}, nil, 73, "allow its mirror pod"},
+		{"an old failure and a new one", []addCall{{0, 0, broken}, {100, 100, broken}}, listed, 101, ""},
+		{"failing in the plugin", []addCall{{0, 0, nil}, {0, 0, broken}, {15, 15, nil}, {15, 15, broken}}, listed, 21, "broken"},
+		{"hanging", []addCall{{0, -1, nil}}, listed, 20, "has not finished"},
+		{"deleted during its ADD", []addCall{{0, 60, broken}}, nil, 61, ""},
+		{"static pod without a mirror pod", []addCall{{0, 60, broken}, {72, -1, nil}}, nil, 73, "allow its mirror pod"},
 		{"no free IP", twice(fmt.Errorf("allocate: %w", cni.ErrExhausted)), listed, 20, ""},
 		{"reserved hostPort", twice(types.NewError(types.ErrInvalidNetworkConfig, "hostPort", "")), listed, 20, ""},
 	} {
@@ -56,9 +56,9 @@ func TestStartTrackerReportsOnlyPersistentFailures(t *testing.T) {
 func TestStaticPodWithoutAMirrorPodIsReported(t *testing.T) {
 	const hash, uuid = "3c7a9b1e5d2f4a6c8e0b1d3f5a7c9e2b", "3c7a9b1e-5d2f-4a6c-8e0b-1d3f5a7c9e2b"
 	for _, tt := range []struct {
-		uid           string
-		listed        []Pod
-		running, hung int // expected problem counts for a running pod, and for a pod in its first ADD
+		uid                   string
+		listed                []Pod
+		wantRunning, wantHung int // expected problem counts for a running pod, and for a pod in its first ADD
 	}{{hash, nil, 1, 1}, {hash, []Pod{{Namespace: "shop", Name: "web"}}, 0, 1}, {uuid, nil, 0, 0}} {
 		var checker Checker
 		var tracker StartTracker
@@ -68,8 +68,8 @@ func TestStaticPodWithoutAMirrorPodIsReported(t *testing.T) {
 			t.Errorf("%+v: got %v within the grace period, want nothing", tt, early)
 		}
 		tracker.Start(pod, start)
-		running, _ := checker.Check(node, start.Add(grace))
-		if hung := tracker.Problems(tt.listed, start.Add(startGrace)); len(running) != tt.running || len(hung) != tt.hung {
+		running, _ := checker.Check(node, start.Add(attachmentGracePeriod))
+		if hung := tracker.Problems(tt.listed, start.Add(startGracePeriod)); len(running) != tt.wantRunning || len(hung) != tt.wantHung {
 			t.Errorf("%+v: got %v while it runs and %v while it starts", tt, running, hung)
 		}
 	}

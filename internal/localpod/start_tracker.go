@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// startGrace is how long the ADDs of a pod may fail or hang before it is reported.
-	startGrace = 20 * time.Second
+	// startGracePeriod is how long the ADDs of a pod may fail or hang before it is reported.
+	startGracePeriod = 20 * time.Second
 	// retryWindow is how long a failure stays relevant without another ADD. The kubelet retries a sandbox every 10 to
 	// 15 seconds.
 	retryWindow = 30 * time.Second
@@ -24,27 +24,27 @@ const (
 
 // StartTracker finds the pods whose CNI ADD keeps failing. The zero value is ready to use. It is not safe for
 // concurrent use.
-type StartTracker struct{ pods map[cni.Pod]attempts }
+type StartTracker struct{ pods map[cni.Pod]addHistory }
 
 // addHistory is the recent history of one pod's CNI ADD calls.
-type attempts struct {
-	first, lastStart, lastFailure time.Time
-	running, failures             int
-	err                           error // error of the last ADD that finished
+type addHistory struct {
+	firstStart, lastStart, lastFailure time.Time
+	running, failures                  int
+	lastErr                            error // error of the last ADD that finished
 }
 
-func (a attempts) active(now time.Time) bool {
+func (a addHistory) active(now time.Time) bool {
 	return a.running > 0 || now.Sub(a.lastFailure) < retryWindow
 }
 
 // Start records that an ADD of the pod has started.
 func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 	if t.pods == nil {
-		t.pods = map[cni.Pod]attempts{}
+		t.pods = map[cni.Pod]addHistory{}
 	}
-	maps.DeleteFunc(t.pods, func(_ cni.Pod, a attempts) bool { return !a.active(now) })
+	maps.DeleteFunc(t.pods, func(_ cni.Pod, a addHistory) bool { return !a.active(now) })
 	a := t.pods[pod]
-	a.first, a.lastStart, a.running = cmp.Or(a.first, now), now, a.running+1
+	a.firstStart, a.lastStart, a.running = cmp.Or(a.firstStart, now), now, a.running+1
 	t.pods[pod] = a
 }
 
@@ -52,9 +52,9 @@ func (t *StartTracker) Start(pod cni.Pod, now time.Time) {
 // fail afterward.
 func (t *StartTracker) Finish(pod cni.Pod, err error, now time.Time) {
 	a := t.pods[pod]
-	a.running, a.err = a.running-1, nil
+	a.running, a.lastErr = a.running-1, nil
 	if err != nil && !reportedElsewhere(err) {
-		a.failures, a.lastFailure, a.err = a.failures+1, now, err
+		a.failures, a.lastFailure, a.lastErr = a.failures+1, now, err
 	}
 	t.pods[pod] = a
 }
@@ -71,26 +71,26 @@ func reportedElsewhere(err error) bool {
 func (t *StartTracker) Problems(listed []Pod, now time.Time) []agentapi.Problem {
 	var all []agentapi.Problem
 	for pod, a := range t.pods {
-		inAPI := isListed(listed, pod)
+		inAPI := containsPod(listed, pod)
 		p := agentapi.Problem{
-			Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError, Object: object(pod.Namespace, pod.Name),
+			Code: agentapi.CodePodStartFailing, Severity: agentapi.SeverityError, Object: podObjectName(pod.Namespace, pod.Name),
 			Effect: "The pod stays in ContainerCreating.", Remedy: "Correct the cause; the kubelet retries by itself. The agent's log has each attempt.",
 		}
 		// The ADD of a pod that was deleted meanwhile also times out, but the kubelet does not retry it. So a pod that
 		// is missing from the API is reported only if it is static or has had several attempts.
-		wanted := inAPI || isStatic(pod) || a.failures+a.running > 1
+		wanted := inAPI || isStaticPod(pod) || a.failures+a.running > 1
 		switch {
 		case !wanted || !a.active(now):
 			continue
-		case a.err != nil && now.Sub(a.first) >= startGrace:
-			p.Detail = fmt.Sprintf("CNI ADD fails: %v", a.err)
-		case a.running > 0 && now.Sub(a.lastStart) >= startGrace:
-			p.Detail = fmt.Sprintf("CNI ADD has not finished within %s", startGrace)
+		case a.lastErr != nil && now.Sub(a.firstStart) >= startGracePeriod:
+			p.Detail = fmt.Sprintf("CNI ADD fails: %v", a.lastErr)
+		case a.running > 0 && now.Sub(a.lastStart) >= startGracePeriod:
+			p.Detail = fmt.Sprintf("CNI ADD has not finished within %s", startGracePeriod)
 		default:
 			continue
 		}
 		if !inAPI {
-			p.Remedy = allowMirrorPod
+			p.Remedy = remedyAllowMirrorPod
 		}
 		all = append(all, p)
 	}
