@@ -1,10 +1,11 @@
 // Package kube watches the pods that are bound to one node.
 //
-// Input: the API server. Output: localpod.Pod values, with details that the cluster-wide watch of package identity drops to save memory.
+// Input: the API server. Output: localpod.Pod values, with details that the cluster-wide watch of package identity
+// drops to save memory.
 //
 // Invariant: only the fields that a localpod.Pod needs are cached.
 //
-// Out of scope: whether a pod's status is true.
+// Out of scope: verifying a pod's status.
 package kube
 
 import (
@@ -32,10 +33,10 @@ const multusDefaultNetwork = "v1.multus-cni.io/default-network"
 // Watch watches the pods of a node. It is safe for concurrent use.
 type Watch struct{ informer cache.SharedIndexInformer }
 
-// entry replaces a Pod in the informer's cache.
+// cacheEntry replaces a Pod in the informer's cache, to save memory.
 type entry struct {
 	metav1.PartialObjectMetadata
-	pod *localpod.Pod // nil on the host network, and once the pod has finished
+	pod *localpod.Pod // nil for a hostNetwork pod or a finished pod
 }
 
 // New prepares a watch that calls changed after each change.
@@ -75,7 +76,7 @@ func (w *Watch) List() []localpod.Pod {
 	return all
 }
 
-// AddressesOfOthers returns the addresses in the status of all pods but one.
+// AddressesOfOthers returns the IPs in the status of all pods other than except.
 func (w *Watch) AddressesOfOthers(except cni.Pod) []netip.Addr {
 	var all []netip.Addr
 	for _, p := range w.List() {
@@ -112,7 +113,7 @@ func convert(p *corev1.Pod) *localpod.Pod {
 			pod.Addresses = append(pod.Addresses, addr.Unmap())
 		}
 	}
-	// Like the kubelet, this ignores the ports of init containers.
+	// As in the kubelet, the ports of init containers are ignored.
 	for _, c := range p.Spec.Containers {
 		for _, port := range c.Ports {
 			hostIP, err := netip.ParseAddr(port.HostIP)
