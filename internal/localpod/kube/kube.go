@@ -34,7 +34,7 @@ const multusDefaultNetwork = "v1.multus-cni.io/default-network"
 type Watch struct{ informer cache.SharedIndexInformer }
 
 // cacheEntry replaces a Pod in the informer's cache, to save memory.
-type entry struct {
+type cacheEntry struct {
 	metav1.PartialObjectMetadata
 	pod *localpod.Pod // nil for a hostNetwork pod or a finished pod
 }
@@ -47,7 +47,7 @@ func New(client kubernetes.Interface, node string, changed func()) (*Watch, erro
 	_, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: func(any) { changed() }, UpdateFunc: func(_, _ any) { changed() }, DeleteFunc: func(any) { changed() },
 	})
-	if err := errors.Join(err, informer.SetTransform(transform)); err != nil {
+	if err := errors.Join(err, informer.SetTransform(toCacheEntry)); err != nil {
 		return nil, fmt.Errorf("watch pods of node %s: %w", node, err)
 	}
 	return &Watch{informer}, nil
@@ -66,7 +66,7 @@ func (w *Watch) HasSynced() bool { return w.informer.HasSynced() }
 func (w *Watch) List() []localpod.Pod {
 	var all []localpod.Pod
 	for _, object := range w.informer.GetStore().List() {
-		if e, ok := object.(*entry); ok && e.pod != nil {
+		if e, ok := object.(*cacheEntry); ok && e.pod != nil {
 			all = append(all, *e.pod)
 		}
 	}
@@ -87,17 +87,17 @@ func (w *Watch) AddressesOfOthers(except cni.Pod) []netip.Addr {
 	return all
 }
 
-func transform(object any) (any, error) {
+func toCacheEntry(object any) (any, error) {
 	p, ok := object.(*corev1.Pod)
 	if !ok {
 		return object, nil
 	}
-	e := &entry{pod: convert(p)}
+	e := &cacheEntry{pod: toLocalPod(p)}
 	e.Namespace, e.Name, e.ResourceVersion = p.Namespace, p.Name, p.ResourceVersion
 	return e, nil
 }
 
-func convert(p *corev1.Pod) *localpod.Pod {
+func toLocalPod(p *corev1.Pod) *localpod.Pod {
 	if p.Spec.HostNetwork || p.Status.Phase == corev1.PodSucceeded || p.Status.Phase == corev1.PodFailed {
 		return nil
 	}

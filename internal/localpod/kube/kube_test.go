@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/internal/localpod"
 )
 
-func TestConvert(t *testing.T) {
+func TestToLocalPodTranslatesSpecAndStatus(t *testing.T) {
 	for text, want := range map[string]*localpod.Pod{
 		`spec: {hostNetwork: true}`:                                                  nil,
 		`status: {phase: Succeeded}`:                                                 nil,
@@ -28,7 +28,7 @@ func TestConvert(t *testing.T) {
 		if err := yaml.Unmarshal([]byte(text), &p); err != nil {
 			t.Fatal(err)
 		}
-		if got := convert(&p); !reflect.DeepEqual(got, want) {
+		if got := toLocalPod(&p); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: got %+v, want %+v", text, got, want)
 		}
 	}
