@@ -1,6 +1,8 @@
-// Command fakeclaims signs claims for the simulated Nodes of make bench-scale, whose module does not import this one.
+// Command fakeclaims signs claims for the simulated Nodes of `make bench-scale`. It is a separate program because the
+// e2e module does not import the main module.
 //
-// Input: lines of "NAME UID IP:PORT". Output: for each line, a JSON object with the Node's annotations. The private keys are discarded.
+// Input: lines of "NAME UID IP:PORT". Output: for each line, a JSON object with the Node's annotations. The private
+// keys are discarded.
 package main
 
 import (
