@@ -37,7 +37,7 @@ func run(in io.Reader, out io.Writer) error {
 		if err != nil {
 			return err
 		}
-		all, err := annotations(name, uid, endpoint)
+		all, err := signedAnnotations(name, uid, endpoint)
 		if err != nil {
 			return err
 		}
@@ -48,7 +48,7 @@ func run(in io.Reader, out io.Writer) error {
 	return lines.Err()
 }
 
-func annotations(name, uid string, endpoint netip.AddrPort) (map[string]string, error) {
+func signedAnnotations(name, uid string, endpoint netip.AddrPort) (map[string]string, error) {
 	c := claim.Claim{
 		Node: name, UID: uid, Epoch: 1, Generation: claim.FirstGeneration, Settled: claim.FirstGeneration, Endpoints: []netip.AddrPort{endpoint},
 	}
