@@ -1,8 +1,9 @@
-// Package nodetask defines the requests and results of the one-time tasks that the CLI runs on nodes: `kith-agent node TASK`.
+// Package nodetask defines the requests and results of the one-time tasks that the CLI runs on nodes: `kith-agent node
+// TASK`.
 //
-// A task reads its Request from the environment and prints one line of JSON. A Result is the container's termination message
-// instead, which arrives even if the API server cannot reach the kubelet without Kith. The CLI and the image may be of different
-// versions, so fields are only ever added.
+// A task reads its Request from the environment and prints one line of JSON. A Result is the container's termination
+// message instead, which arrives even if the API server cannot reach the kubelet without Kith. The CLI and the image
+// may be of different versions, so fields are only ever added.
 package nodetask
 
 import "net/netip"
@@ -10,7 +11,7 @@ import "net/netip"
 // Task is the argument of `kith-agent node`.
 type Task string
 
-// The tasks.
+// The tasks that `kith-agent node` accepts.
 const (
 	// Inspect prints Facts, and then responds to Probe on Kith's ports until it is terminated.
 	Inspect Task = "inspect"
@@ -35,11 +36,11 @@ const (
 type Request struct {
 	// Config is the text of the agent's configuration file.
 	Config string `json:"config"`
-	// PodCIDRs are the node's own, or those of all nodes for RemovePrevious.
+	// PodCIDRs are the node's pod CIDRs, or for RemovePrevious those of all nodes.
 	PodCIDRs    []netip.Prefix `json:"podCIDRs,omitempty"`
 	InternalIPs []netip.Addr   `json:"internalIPs,omitempty"`
 	APIServers  []netip.Addr   `json:"apiServers,omitempty"`
-	// HasAgent makes Inspect leave Kith's ports alone.
+	// HasAgent means that an agent runs on the node, so Inspect must not bind Kith's ports.
 	HasAgent bool `json:"hasAgent,omitempty"`
 	// KeepState makes Cleanup keep the node's keys, which other agents have pinned.
 	KeepState bool `json:"keepState,omitempty"`
@@ -51,30 +52,31 @@ type Result struct {
 	Notes []string `json:"notes,omitempty"`
 }
 
-// Facts are what Inspect observed. Each field named Error is empty if its check passed.
+// Facts is the output of Inspect. Each field whose name ends in Error is empty if its check passed.
 type Facts struct {
 	NftablesError string `json:"nftablesError,omitempty"`
-	// OptionalErrors describe kernel features that Kith can run without.
+	// OptionalErrors describes missing kernel features that Kith can run without.
 	OptionalErrors  []string `json:"optionalErrors,omitempty"`
 	KernelWireGuard bool     `json:"kernelWireGuard"`
 	TUNError        string   `json:"tunError,omitempty"`
 	IPv6            bool     `json:"ipv6"`
 	KubeProxy       bool     `json:"kubeProxy"`
 
-	// Underlay is the address that the agent would use, and MTU that of its interface.
+	// Underlay is the address that the agent would use for tunnels, and MTU is the MTU of its interface.
 	Underlay      netip.Addr `json:"underlay,omitzero"`
 	UnderlayError string     `json:"underlayError,omitempty"`
 	MTU           int        `json:"mtu,omitempty"`
-	// Routes are those of the main table, without Kith's and without default routes.
+	// Routes lists the routes of the main table, except Kith's routes and default routes.
 	Routes    []Route `json:"routes,omitempty"`
 	BusyPorts []Port  `json:"busyPorts,omitempty"`
-	// Listening are the ports that respond to Probe.
+	// Listening lists the ports that respond to Probe.
 	Listening []Port `json:"listening,omitempty"`
 
 	Runtime Runtime `json:"runtime"`
-	// CNIConfigs are the network configuration files of other plugins, in the order in which a runtime considers them.
+	// CNIConfigs lists the network configuration files of other plugins, in the order in which a runtime considers
+	// them.
 	CNIConfigs []string `json:"cniConfigs,omitempty"`
-	// Shadowing are those that a runtime would use instead of Kith's.
+	// Shadowing lists the files in CNIConfigs that a runtime would use instead of Kith's.
 	Shadowing []string `json:"shadowing,omitempty"`
 	// KithConfig is true if the node has Kith's conflist.
 	KithConfig bool `json:"kithConfig"`
@@ -90,7 +92,7 @@ type Route struct {
 type Port struct {
 	Protocol string `json:"protocol"`
 	Number   uint16 `json:"number"`
-	// Setting is the configuration key that changes it.
+	// Setting is the configuration key that sets the port.
 	Setting string `json:"setting"`
 }
 
