@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/internal/localpod"
 )
 
-// deleteUntranslated deletes the conntrack entries of UDP flows that started while their host port had no rule. Such a flow would
-// bypass NAT for as long as its client keeps sending.
+// deleteUntranslatedFlows deletes the conntrack entries of UDP flows that started while their host port had no rule.
+// Such a flow would bypass NAT for as long as its client keeps sending.
 func deleteUntranslated(forwards []localpod.Forward) error {
 	ports := map[netlink.InetFamily][]uint16{}
 	for _, f := range forwards {
@@ -38,7 +38,8 @@ type untranslated struct {
 	local []net.Addr
 }
 
-// MatchConntrackFlow matches UDP flows to one of the ports that end at the node itself.
+// MatchConntrackFlow matches UDP flows to one of the ports whose destination is still the node itself, because DNAT was
+// not applied.
 func (u untranslated) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	return flow.Forward.Protocol == unix.IPPROTO_UDP && slices.Contains(u.ports, flow.Forward.DstPort) &&
 		slices.ContainsFunc(u.local, func(a net.Addr) bool {

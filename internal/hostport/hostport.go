@@ -1,10 +1,14 @@
-// Package hostport restores host ports whose NAT rules were deleted, for example by `nft flush ruleset`.
+// Package hostport restores host ports whose NAT rules were deleted, for example by `nft flush ruleset`. The portmap
+// plugin writes those rules only once, during ADD, with tools of the node that the agent cannot run.
 //
-// The portmap plugin writes those rules once, during ADD, with tools of the node that the agent cannot run. Input: the host ports that
-// must be forwarded. Output: equivalent rules in the table inet kith_hostports for those that portmap's tables lack.
+// Input: the host ports that must be forwarded. Output: equivalent rules in the table inet kith_hostports, for the host
+// ports that are missing from portmap's tables.
 //
-// Invariants: the table exists only while it is needed; its chains run after portmap's, so a new pod's rules take precedence; nothing
-// is written if nothing differs; portmap's tables are only read.
+// Invariants:
+//   - The table exists only while it is needed.
+//   - Its chains run after portmap's, so a new pod's rules take precedence.
+//   - Nothing is written if nothing differs.
+//   - portmap's tables are only read.
 //
 // Out of scope: rules in iptables-legacy, which nftables can neither read nor flush.
 package hostport
@@ -26,13 +30,16 @@ import (
 
 const (
 	tableName = "kith_hostports"
-	// batch is how many host ports one transaction adds. The kernel echoes every rule, and the replies must fit the socket's buffer.
+	// portsPerTransaction is how many host ports one transaction adds. The kernel echoes every rule, and the replies
+	// must fit the socket's buffer.
 	batch = 16
 )
 
-// Restorer works in the network namespace of the calling thread. The zero value is ready to use.
+// Restorer restores lost host port rules, in the network namespace of the calling thread. The zero value is ready to
+// use.
 type Restorer struct {
-	// usesNftables records evidence that portmap writes to nftables on this node, even if iptables-legacy is loaded too.
+	// usesNftables records evidence that portmap writes to nftables on this node, even if iptables-legacy is loaded
+	// too.
 	usesNftables bool
 }
 
@@ -71,7 +78,7 @@ type chainKey struct {
 	table, chain string
 }
 
-// reader reads each chain at most once, and collects its errors.
+// chainReader reads the comments of nftables rules. It reads each chain at most once, and collects the errors.
 type reader struct {
 	conn  *nftables.Conn
 	cache map[chainKey][]string
@@ -94,7 +101,7 @@ func (r *reader) comments(k chainKey) []string {
 	return all
 }
 
-// inPortmap reports whether either backend of portmap has rules for the container.
+// hasPortmapRules reports whether portmap's iptables or nftables backend has rules for the container.
 func (r *reader) inPortmap(f localpod.Forward) bool {
 	chain := fmt.Sprintf("CNI-DN-%x", sha512.Sum512([]byte(f.Network+f.ContainerID)))[:28]
 	return len(r.comments(chainKey{family(f), "nat", chain})) > 0 ||

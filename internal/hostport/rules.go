@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/internal/localpod"
 )
 
-// replace recreates the table with rules for the forwards, or deletes it if there are none.
+// replaceTable recreates the table with rules for the forwards, or deletes it if there are none.
 func replace(conn *nftables.Conn, table *nftables.Table, forwards []localpod.Forward) error {
 	conn.DelTable(conn.AddTable(table))
 	if len(forwards) == 0 {
@@ -39,7 +39,8 @@ func replace(conn *nftables.Conn, table *nftables.Table, forwards []localpod.For
 				continue
 			}
 			masqueraded[f.PodIP] = true
-			// The pod would not send replies to its own address or to localhost back through the node.
+			// Masquerade traffic from the pod itself and from localhost. Otherwise the pod's replies would not pass
+			// through the node.
 			conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masquerade(f, f.PodIP)})
 			if f.PodIP.Is4() {
 				conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masquerade(f, netip.AddrFrom4([4]byte{127, 0, 0, 1}))})
@@ -52,7 +53,8 @@ func replace(conn *nftables.Conn, table *nftables.Table, forwards []localpod.For
 	return nil
 }
 
-// comment contains everything that determines a forward's rules.
+// ruleComment returns the comment of a forward's rule. It contains every field that determines the rules, so equal
+// comments mean equal rules.
 func comment(f localpod.Forward) string {
 	text := fmt.Sprintf("%s to %s", f.HostPort, netip.AddrPortFrom(f.PodIP, f.ContainerPort))
 	if f.HostIP.IsValid() {
@@ -96,7 +98,7 @@ func masquerade(f localpod.Forward, from netip.Addr) []expr.Any {
 	)
 }
 
-// The addresses of an IP header, in order.
+// The positions of the two addresses in an IP header.
 const (
 	source = iota
 	destination
