@@ -32,7 +32,7 @@ const (
 	tableName = "kith_hostports"
 	// portsPerTransaction is how many host ports one transaction adds. The kernel echoes every rule, and the replies
 	// must fit the socket's buffer.
-	batch = 16
+	portsPerTransaction = 16
 )
 
 // Restorer restores lost host port rules, in the network namespace of the calling thread. The zero value is ready to
@@ -51,21 +51,21 @@ func (r *Restorer) Sync(forwards []localpod.Forward) (restored int, err error) {
 	}
 	defer func() { err = errors.Join(err, conn.CloseLasting()) }()
 	table := &nftables.Table{Family: nftables.TableFamilyINet, Name: tableName}
-	rules := reader{conn: conn, cache: map[chainKey][]string{}}
-	current := rules.comments(chainKey{table.Family, table.Name, "prerouting"})
-	lost := slices.DeleteFunc(slices.Clone(forwards), rules.inPortmap)
+	rules := chainReader{conn: conn, cache: map[chainKey][]string{}}
+	current := rules.ruleComments(chainKey{table.Family, table.Name, "prerouting"})
+	lost := slices.DeleteFunc(slices.Clone(forwards), rules.hasPortmapRules)
 	if rules.err != nil {
 		return 0, fmt.Errorf("read the NAT rules of host ports: %w", rules.err)
 	}
 	r.usesNftables = r.usesNftables || len(current) > 0 || len(lost) < len(forwards)
-	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.Forward) bool { return text == comment(f) })
+	unchanged := slices.EqualFunc(current, lost, func(text string, f localpod.Forward) bool { return text == ruleComment(f) })
 	if unchanged || !r.usesNftables && hasLegacyNAT() {
 		return 0, nil
 	}
-	if err := replace(conn, table, lost); err != nil {
+	if err := replaceTable(conn, table, lost); err != nil {
 		return 0, fmt.Errorf("write table inet %s: %w", tableName, err)
 	}
-	return len(lost), deleteUntranslated(lost)
+	return len(lost), deleteUntranslatedFlows(lost)
 }
 
 func hasLegacyNAT() bool {
@@ -79,14 +79,14 @@ type chainKey struct {
 }
 
 // chainReader reads the comments of nftables rules. It reads each chain at most once, and collects the errors.
-type reader struct {
+type chainReader struct {
 	conn  *nftables.Conn
 	cache map[chainKey][]string
 	err   error
 }
 
-// comments returns a possibly empty comment for each rule of a chain. A missing chain has no rules.
-func (r *reader) comments(k chainKey) []string {
+// ruleComments returns a possibly empty comment for each rule of a chain. A missing chain has no rules.
+func (r *chainReader) ruleComments(k chainKey) []string {
 	all, known := r.cache[k]
 	if known {
 		return all
@@ -102,8 +102,8 @@ func (r *reader) comments(k chainKey) []string {
 }
 
 // hasPortmapRules reports whether portmap's iptables or nftables backend has rules for the container.
-func (r *reader) inPortmap(f localpod.Forward) bool {
+func (r *chainReader) hasPortmapRules(f localpod.Forward) bool {
 	chain := fmt.Sprintf("CNI-DN-%x", sha512.Sum512([]byte(f.Network+f.ContainerID)))[:28]
-	return len(r.comments(chainKey{family(f), "nat", chain})) > 0 ||
-		slices.Contains(r.comments(chainKey{family(f), "cni_hostport", "hostports"}), f.ContainerID)
+	return len(r.ruleComments(chainKey{tableFamily(f), "nat", chain})) > 0 ||
+		slices.Contains(r.ruleComments(chainKey{tableFamily(f), "cni_hostport", "hostports"}), f.ContainerID)
 }

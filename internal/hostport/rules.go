@@ -15,7 +15,7 @@ import (
 )
 
 // replaceTable recreates the table with rules for the forwards, or deletes it if there are none.
-func replace(conn *nftables.Conn, table *nftables.Table, forwards []localpod.Forward) error {
+func replaceTable(conn *nftables.Conn, table *nftables.Table, forwards []localpod.Forward) error {
 	conn.DelTable(conn.AddTable(table))
 	if len(forwards) == 0 {
 		return conn.Flush()
@@ -30,20 +30,20 @@ func replace(conn *nftables.Conn, table *nftables.Table, forwards []localpod.For
 	output := chain("output", nftables.ChainHookOutput, nftables.ChainPriorityNATDest)
 	postrouting := chain("postrouting", nftables.ChainHookPostrouting, nftables.ChainPriorityNATSource)
 	masqueraded := map[netip.Addr]bool{}
-	for part := range slices.Chunk(forwards, batch) {
+	for part := range slices.Chunk(forwards, portsPerTransaction) {
 		for _, f := range part {
-			note := userdata.AppendString(nil, userdata.TypeComment, comment(f))
-			conn.AddRule(&nftables.Rule{Table: table, Chain: prerouting, Exprs: dnat(f), UserData: note})
-			conn.AddRule(&nftables.Rule{Table: table, Chain: output, Exprs: dnat(f)})
+			note := userdata.AppendString(nil, userdata.TypeComment, ruleComment(f))
+			conn.AddRule(&nftables.Rule{Table: table, Chain: prerouting, Exprs: dnatExprs(f), UserData: note})
+			conn.AddRule(&nftables.Rule{Table: table, Chain: output, Exprs: dnatExprs(f)})
 			if masqueraded[f.PodIP] {
 				continue
 			}
 			masqueraded[f.PodIP] = true
 			// Masquerade traffic from the pod itself and from localhost. Otherwise the pod's replies would not pass
 			// through the node.
-			conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masquerade(f, f.PodIP)})
+			conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masqueradeExprs(f, f.PodIP)})
 			if f.PodIP.Is4() {
-				conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masquerade(f, netip.AddrFrom4([4]byte{127, 0, 0, 1}))})
+				conn.AddRule(&nftables.Rule{Table: table, Chain: postrouting, Exprs: masqueradeExprs(f, netip.AddrFrom4([4]byte{127, 0, 0, 1}))})
 			}
 		}
 		if err := conn.Flush(); err != nil {
@@ -55,7 +55,7 @@ func replace(conn *nftables.Conn, table *nftables.Table, forwards []localpod.For
 
 // ruleComment returns the comment of a forward's rule. It contains every field that determines the rules, so equal
 // comments mean equal rules.
-func comment(f localpod.Forward) string {
+func ruleComment(f localpod.Forward) string {
 	text := fmt.Sprintf("%s to %s", f.HostPort, netip.AddrPortFrom(f.PodIP, f.ContainerPort))
 	if f.HostIP.IsValid() {
 		return f.HostIP.String() + " " + text
@@ -63,55 +63,55 @@ func comment(f localpod.Forward) string {
 	return text
 }
 
-func family(f localpod.Forward) nftables.TableFamily {
+func tableFamily(f localpod.Forward) nftables.TableFamily {
 	if f.PodIP.Is4() {
 		return nftables.TableFamilyIPv4
 	}
 	return nftables.TableFamilyIPv6
 }
 
-func protocol(f localpod.Forward) byte {
+func protocolNumber(f localpod.Forward) byte {
 	return map[string]byte{"tcp": unix.IPPROTO_TCP, "udp": unix.IPPROTO_UDP, "sctp": unix.IPPROTO_SCTP}[f.Protocol]
 }
 
-func dnat(f localpod.Forward) []expr.Any {
+func dnatExprs(f localpod.Forward) []expr.Any {
 	match := slices.Concat(
-		equals(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(family(f))),
-		equals(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, protocol(f)),
-		equals(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, binary.BigEndian.AppendUint16(nil, f.Port)...),
-		equals(&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)...),
+		matchEqual(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(tableFamily(f))),
+		matchEqual(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, protocolNumber(f)),
+		matchEqual(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2}, binary.BigEndian.AppendUint16(nil, f.Port)...),
+		matchEqual(&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true}, binary.NativeEndian.AppendUint32(nil, unix.RTN_LOCAL)...),
 	)
 	if f.HostIP.IsValid() && !f.HostIP.IsUnspecified() {
-		match = append(match, address(destination, f.HostIP)...)
+		match = append(match, matchAddress(destinationAddrField, f.HostIP)...)
 	}
 	return append(match,
 		&expr.Immediate{Register: 1, Data: f.PodIP.AsSlice()},
 		&expr.Immediate{Register: 2, Data: binary.BigEndian.AppendUint16(nil, f.ContainerPort)},
-		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(family(f)), RegAddrMin: 1, RegProtoMin: 2},
+		&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(tableFamily(f)), RegAddrMin: 1, RegProtoMin: 2},
 	)
 }
 
-func masquerade(f localpod.Forward, from netip.Addr) []expr.Any {
+func masqueradeExprs(f localpod.Forward, from netip.Addr) []expr.Any {
 	return slices.Concat(
-		equals(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(family(f))),
-		address(source, from), address(destination, f.PodIP), []expr.Any{&expr.Masq{}},
+		matchEqual(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, byte(tableFamily(f))),
+		matchAddress(sourceAddrField, from), matchAddress(destinationAddrField, f.PodIP), []expr.Any{&expr.Masq{}},
 	)
 }
 
 // The positions of the two addresses in an IP header.
 const (
-	source = iota
-	destination
+	sourceAddrField = iota
+	destinationAddrField
 )
 
-func address(which uint32, addr netip.Addr) []expr.Any {
+func matchAddress(field uint32, addr netip.Addr) []expr.Any {
 	start, size := uint32(12), uint32(4)
 	if addr.Is6() {
 		start, size = 8, 16
 	}
-	return equals(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: start + which*size, Len: size}, addr.AsSlice()...)
+	return matchEqual(&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseNetworkHeader, Offset: start + field*size, Len: size}, addr.AsSlice()...)
 }
 
-func equals(load expr.Any, value ...byte) []expr.Any {
+func matchEqual(load expr.Any, value ...byte) []expr.Any {
 	return []expr.Any{load, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: value}}
 }
