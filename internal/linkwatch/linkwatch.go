@@ -46,8 +46,8 @@ func Open(groups ...uint) (*Watcher, error) {
 	return &Watcher{socket: os.NewFile(uintptr(fd), "rtnetlink"), changed: make(chan struct{}, 1)}, nil
 }
 
-// IncludePeerNamespaces also subscribes to every network namespace that has an ID in this one, which includes those that contain
-// the peer of a veth. It needs CAP_NET_BROADCAST.
+// IncludePeerNamespaces also subscribes to every network namespace that has an ID in this one, which includes those
+// that contain the peer of a veth. It needs CAP_NET_BROADCAST.
 func (w *Watcher) IncludePeerNamespaces() error {
 	raw, err := w.socket.SyscallConn()
 	if err != nil {
@@ -66,10 +66,10 @@ func (w *Watcher) IncludePeerNamespaces() error {
 // Overflows returns how often notifications were lost.
 func (w *Watcher) Overflows() uint64 { return w.overflows.Load() }
 
-// Changed receives after one or more relevant notifications. It is for one consumer.
+// Changed returns a channel that receives after one or more relevant notifications. It supports only one consumer.
 func (w *Watcher) Changed() <-chan struct{} { return w.changed }
 
-// Revision increases with every notification, relevant or not.
+// Revision returns a counter that increases with every notification, relevant or not.
 func (w *Watcher) Revision() uint64 { return w.revision.Load() }
 
 // Close closes the socket, unless Run already has.

@@ -11,13 +11,13 @@ import (
 // AllLinks is the Index of an RTM_NEWNETCONF notification about the sysctls under conf/all.
 const AllLinks = -1
 
-// These are from linux/netconf.h, which package unix does not cover.
+// Constants from linux/netconf.h, which package unix lacks.
 const (
 	sizeofNetconfMsg = 4
 	netconfIfindex   = 1
 )
 
-// Message is one notification. Its methods return zero values for anything that it does not contain.
+// Message is one rtnetlink notification. Its methods return zero values for fields that it does not contain.
 type Message syscall.NetlinkMessage
 
 // Attribute returns the value of a top-level attribute, such as unix.IFLA_ADDRESS of a link.
@@ -64,5 +64,5 @@ func (m Message) Index() int {
 	return int(int32(binary.NativeEndian.Uint32(value)))
 }
 
-// LinkName returns the name in a link notification.
+// LinkName returns the interface name in a link notification.
 func (m Message) LinkName() string { return unix.ByteSliceToString(m.Attribute(unix.IFLA_IFNAME)) }
