@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestIndex(t *testing.T) {
+func TestMessageIndexHandlesEachTypeAndTruncation(t *testing.T) {
 	seven := binary.NativeEndian.AppendUint32(nil, 7)
 	withAttribute := func(header int, kind uint16, value []byte) []byte {
 		data, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: 99, Data: []byte{1}}, {Type: kind, Data: value}})
