@@ -5,7 +5,7 @@ package config
 
 import "github.com/kithnet/kith/config"
 
-// Aliases of the types that moved.
+// Aliases of the types that moved to github.com/kithnet/kith/config.
 type (
 	Announce       = config.Announce
 	CNI            = config.CNI
@@ -20,7 +20,7 @@ type (
 	WireGuard      = config.WireGuard
 )
 
-// The constants that moved.
+// Aliases of the constants that moved to github.com/kithnet/kith/config.
 const (
 	DefaultPath             = config.DefaultPath
 	FamilyAuto              = config.FamilyAuto
