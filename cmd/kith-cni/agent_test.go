@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/cni/veth"
 )
 
-// folderGate is a gate in a folder: a file per open attachment. A pod whose name begins with "slow"
-// waits before it is opened.
+// fileGate is a fake policy gate: a directory with one file per open attachment. For a pod named "slow", it blocks
+// until the context is canceled.
 type folderGate string
 
 func (g folderGate) path(a cni.Attachment) string { return filepath.Join(string(g), a.HostInterface) }
@@ -48,12 +48,12 @@ func (g folderGate) Check(_ context.Context, a cni.Attachment) error {
 	return err
 }
 
-// connections are left alone.
+// noopConnections is a fake that leaves conntrack entries untouched.
 type connections struct{}
 
 func (connections) End(context.Context, []netip.Addr) error { return nil }
 
-// runAgent is an agent with everything but policy and mesh. It serves until SIGTERM.
+// runTestAgent runs an agent without policy enforcement or a mesh, until SIGTERM.
 func runAgent(dir string) {
 	if err := serveAgent(dir); err != nil {
 		fmt.Fprintln(os.Stderr, "agent:", err)

@@ -16,12 +16,13 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// addDelegates asks each delegate in turn to add to the result. It undoes what was done when one fails.
+// addDelegates sends ADD to each delegate plugin in order, passing the result along. If one fails, it rolls back the
+// delegates that ran.
 func addDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result) (*types100.Result, error) {
 	for i, d := range conf.Delegates {
 		next, err := addDelegate(ctx, conf, d, result)
 		if err != nil {
-			// The one that failed may have done a part.
+			// Include the failed delegate in the rollback, since it may have done part of its work.
 			conf.Delegates = conf.Delegates[:i+1]
 			return nil, undo(explain(making, d, err), delDelegates(ctx, conf, result))
 		}
@@ -55,7 +56,7 @@ func checkDelegates(ctx context.Context, conf cni.NetConf, result *types100.Resu
 	return nil
 }
 
-// delDelegates asks all delegates, the last of ADD first, and returns what the first failed with.
+// delDelegates sends DEL to all delegate plugins in reverse order, and returns the first error.
 func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result) error {
 	var failed error
 	for _, d := range slices.Backward(conf.Delegates) {
@@ -70,7 +71,8 @@ func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 	return failed
 }
 
-// undo is what an ADD failed with, and what of it could not be undone; the delegate's own failure says the same twice.
+// withCleanupError adds the error of a failed rollback to the error of an ADD. It omits the rollback's error if both
+// have the same text.
 func undo(err, undone error) error {
 	if undone == nil || undone.Error() == err.Error() {
 		return err
@@ -79,14 +81,14 @@ func undo(err, undone error) error {
 	return types.NewError(spec.Code, spec.Msg, fmt.Sprintf("%s; cleanup also failed: %v", spec.Details, undone))
 }
 
-// What is done with a delegate's part.
+// The verbs with which error messages describe a delegate's ADD, CHECK and DEL.
 const (
 	making   = "set up"
 	checking = "check"
 	removing = "remove"
 )
 
-// explain says what a delegate failed at, and what to do.
+// delegateError returns a CNI error that says which action of a delegate failed, and how to fix it.
 func explain(doing string, d cni.Delegate, err error) error {
 	code := types.ErrInternal
 	var spec *types.Error

@@ -16,14 +16,14 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// hostPort is a pod that wants port 8080 of its node.
+// podWithHostPort returns the runtime configuration of a pod that maps host port 8080 to its port 80.
 func hostPort(id, netns string) *libcni.RuntimeConf {
 	conf := runtimeConf(id, netns)
 	conf.CapabilityArgs = map[string]any{"portMappings": []map[string]any{{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}}}
 	return conf
 }
 
-// rules are all that there are, by whichever tool they were made.
+// dumpFirewallRules returns the nftables ruleset and, if iptables-save is installed, the iptables NAT rules.
 func rules(t *testing.T) string {
 	t.Helper()
 	all := run(t, "nft", "list", "ruleset")
@@ -33,9 +33,9 @@ func rules(t *testing.T) string {
 	return all
 }
 
-// TestNodeWithoutTools: where the runtime finds neither nft nor iptables, pods without host ports live and end, and one with
-// a host port fails with what is missing and leaves nothing. A pod whose ports were made while there were tools gives its
-// address back all the same, and its ports once there are tools.
+// TestOnlyHostPortsNeedNftOrIptables checks a node on which the runtime finds neither nft nor iptables. Pods without
+// host ports can be added and deleted. ADD of a pod with a host port fails, names the missing tools and leaks nothing.
+// DEL of an existing pod with a host port still releases its IP, and removes its NAT rules once the tools are back.
 func TestNodeWithoutTools(t *testing.T) {
 	if !isolated(t) {
 		return
@@ -81,8 +81,8 @@ func TestNodeWithoutTools(t *testing.T) {
 	}
 }
 
-// TestPodsOfTheListBefore: pods that were attached by a chain of three plugins are detached by the list of today, and, where
-// the runtime remembers it, by the chain.
+// TestPodsAddedByOldConflistCanBeDeleted checks that a pod added by the old conflist, which chained three plugins, can
+// be checked and deleted both with the current conflist and with the old one, which a runtime may have cached.
 func TestPodsOfTheListBefore(t *testing.T) {
 	if !isolated(t) {
 		return
@@ -118,7 +118,8 @@ func TestPodsOfTheListBefore(t *testing.T) {
 	}
 }
 
-// TestPluginsBehindOurs: what others put behind kith-cni in the list works on its result, for a pod with a host port, too.
+// TestChainedPluginRunsAfterKithCNI checks that a plugin appended to the conflist receives kith-cni's result, including
+// for a pod with a host port.
 func TestPluginsBehindOurs(t *testing.T) {
 	if !isolated(t) {
 		return

@@ -24,15 +24,17 @@ import (
 	"github.com/kithnet/kith/cni/conflist"
 )
 
-// Where fake delegates write what they are asked, and which of their calls fail, as "kith-portmap ADD,kith-portmap DEL".
+// Environment variables for the fake delegates. callLogEnv names the file in which they log their calls.
+// failingCallsEnv lists the calls that fail, as in "kith-portmap ADD,kith-portmap DEL".
 const (
 	callsEnv = "KITH_TEST_CALLS"
 	failEnv  = "KITH_TEST_FAIL"
-	// A fake delegate's ADD connects to this socket, and waits for ever.
+	// hangSocketEnv names a socket to which a fake delegate's ADD connects, and on which it then blocks.
 	hangEnv = "KITH_TEST_HANG"
 )
 
-// fakeDelegate is kith-portmap or kith-bandwidth without a kernel. Its ADD adds an interface of its name to the result.
+// runFakeDelegate acts as kith-portmap or kith-bandwidth without touching the kernel. Its ADD appends an interface with
+// the delegate's name to the result.
 func fakeDelegate(name string) {
 	do := func(args *skel.CmdArgs) error {
 		var conf types.NetConf
@@ -71,7 +73,8 @@ func hang(socket string) error {
 	return err
 }
 
-// note writes down a call: how many interfaces the result before it has, and whether the pod wants something.
+// logCall appends a call to the call log, with the number of interfaces in prevResult (-1 without one) and the number
+// of runtimeConfig entries.
 func note(call string, stdin []byte, prev types.Result) error {
 	interfaces := -1
 	if prev != nil {
@@ -93,7 +96,7 @@ func note(call string, stdin []byte, prev types.Result) error {
 	return errors.Join(err, file.Close())
 }
 
-// fakeAgent serves calls as an agent does, and writes them down.
+// startFakeAgent serves the agent's CNI API on socket, and appends each call to the call log.
 func fakeAgent(t *testing.T, socket string) {
 	t.Helper()
 	l, err := net.Listen("unix", socket)
@@ -123,12 +126,13 @@ func fakeAgent(t *testing.T, socket string) {
 	t.Cleanup(func() { _ = server.Close() })
 }
 
-// delegating is a runtime with the agent's own list, whose delegates are fakes, and calls, which returns what was asked since.
+// newDelegateFixture returns a runtime and the agent's real conflist, with a fake agent and fake delegates. calls
+// returns and clears the call log.
 func delegating(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkConfigList, calls func() string) {
 	t.Helper()
 	file, bin, socket := filepath.Join(t.TempDir(), "calls"), plugins(t), filepath.Join(t.TempDir(), "agent.sock")
 	t.Setenv(callsEnv, file)
-	// The sandbox does not exist: nothing is created there.
+	// The sandbox does not exist, and nothing is created in it, so skip skel's check of the namespace.
 	t.Setenv("CNI_NETNS_OVERRIDE", "true")
 	fakeAgent(t, socket)
 	self, err := os.Executable()
@@ -156,7 +160,7 @@ func delegating(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkCo
 	}
 }
 
-// wanting is a pod that wants a host port and a limit.
+// podWithPortAndBandwidth returns the runtime configuration of a pod with a host port and a bandwidth limit.
 func wanting(id string) *libcni.RuntimeConf {
 	conf := runtimeConf(id, "/run/netns/unused")
 	conf.CapabilityArgs = map[string]any{
@@ -166,8 +170,9 @@ func wanting(id string) *libcni.RuntimeConf {
 	return conf
 }
 
-// TestDelegatesAreAskedForTheirPods: a pod that wants no host port and no limit waits for no delegate, also where the
-// runtime says that it wants none; the others have all of a chain's order.
+// TestDelegatesRunOnlyForPodsThatNeedThem checks that no delegate runs for a pod without host ports or bandwidth
+// limits, even if the runtime passes empty values for them. For other pods, the delegates run in the order of a plugin
+// chain.
 func TestDelegatesAreAskedForTheirPods(t *testing.T) {
 	runtime, list, calls := delegating(t)
 	none := runtimeConf("none", "/run/netns/unused")
@@ -210,8 +215,8 @@ func TestDelegatesAreAskedForTheirPods(t *testing.T) {
 	}
 }
 
-// TestFailingDelegateKeepsNothing: whatever a delegate fails at, the agent takes the attachment back; DEL ends well where
-// ADD never did, and says what was left of one that did.
+// TestDelegateFailureReleasesAttachment checks that the agent receives DEL whichever delegate call fails. A delegate's
+// DEL failure is ignored after a failed ADD, and reported after a successful one.
 func TestFailingDelegateKeepsNothing(t *testing.T) {
 	runtime, list, calls := delegating(t)
 	steps := []struct{ fail, add, del, asked string }{
@@ -245,8 +250,8 @@ func TestFailingDelegateKeepsNothing(t *testing.T) {
 	}
 }
 
-// TestDelegateEndsWithItsCaller: a runtime that gives up kills kith-cni, and asks for DEL: what a delegate did after that
-// nobody would undo.
+// TestDelegateIsKilledWithPlugin checks that a delegate dies when the runtime times out and kills kith-cni. The runtime
+// then sends DEL, and nothing would undo what the delegate did afterward.
 func TestDelegateEndsWithItsCaller(t *testing.T) {
 	runtime, list, _ := delegating(t)
 	socket := filepath.Join(t.TempDir(), "hang.sock")
@@ -268,7 +273,7 @@ func TestDelegateEndsWithItsCaller(t *testing.T) {
 		t.Fatalf("ADD ended before the delegate ran: %v", <-done)
 	}
 	giveUp()
-	// The delegate's end of the connection closes when it ends, and not before: a minute is for ever.
+	// The connection closes only when the delegate exits. The deadline just keeps the test from hanging.
 	if err := conn.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}

@@ -13,14 +13,14 @@ import (
 	"github.com/containernetworking/cni/pkg/version"
 )
 
-// execution runs a delegate that ends with this process: a runtime that gives up kills this one alone, and then asks for
-// DEL, after which nothing may come.
+// delegateExec runs delegate plugins so that they die with this process. A runtime that times out kills only this
+// process and then sends DEL, after which a delegate must not change anything.
 type execution struct {
 	invoke.RawExec
 	version.PluginDecoder
 }
 
-// ExecPlugin runs a plugin and returns what it prints, or the error that it prints.
+// ExecPlugin runs a plugin, and returns its standard output or the CNI error that it printed.
 func (*execution) ExecPlugin(ctx context.Context, path string, stdin []byte, environ []string) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, path)

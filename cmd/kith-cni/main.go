@@ -1,6 +1,6 @@
-// Command kith-cni is the CNI plugin of Kith: what the container runtime executes. It hands each call
-// to the agent of the node, over the agent's socket, and prints the reply. For pods with host ports or bandwidth limits
-// it asks kith-portmap or kith-bandwidth, too.
+// Command kith-cni is Kith's CNI plugin, which the container runtime executes. It forwards each call to the node's
+// agent over a Unix socket, and prints the response. For pods with host ports or bandwidth limits, it also runs
+// kith-portmap or kith-bandwidth.
 package main
 
 import (
@@ -19,7 +19,8 @@ import (
 )
 
 func main() {
-	// What this process starts ends with the thread that started it: this one lasts as long as the process.
+	// Pdeathsig kills a child when the thread that started it exits, so stay on a thread that lives as long as the
+	// process.
 	runtime.LockOSThread()
 	skel.PluginMainFuncs(skel.CNIFuncs{
 		Add:    add,
@@ -49,7 +50,7 @@ func add(args *skel.CmdArgs) error {
 	return types.PrintResult(result, conf.CNIVersion)
 }
 
-// del asks the agent whatever the delegates say: what a delegate cannot undo must not keep an address and a veth.
+// cmdDel sends DEL to the agent even if a delegate fails, so that a delegate's failure does not leak an IP and a veth.
 func del(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {
@@ -64,7 +65,7 @@ func del(args *skel.CmdArgs) error {
 		return err
 	}
 	if conf.PrevResult == nil {
-		// ADD never ended well, and said why: what could not be done then has not to be undone now.
+		// ADD never succeeded and already reported why, so the delegates have nothing to undo. Ignore their errors.
 		return nil
 	}
 	return failed
@@ -94,8 +95,8 @@ func gc(args *skel.CmdArgs) error {
 	return agent(conf).GC(context.Background(), call(cni.CommandGC, args))
 }
 
-// status depends on the agent only until the node has served. containerd 2 turns a failure into a NotReady Node, which evicts pods
-// whose network works without the agent.
+// cmdStatus asks the agent only if the node's network has not worked since boot. containerd 2 turns a STATUS failure
+// into a NotReady Node, which evicts pods whose network works without the agent.
 func status(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {

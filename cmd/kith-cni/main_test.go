@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/cni/pending"
 )
 
-// TestMain makes the test binary a plugin when a runtime executes it as one, and an agent when a
+// TestMain runs the test binary as kith-cni or a fake delegate when a runtime executes it, and as an agent when a
 // kernel test does.
 func TestMain(m *testing.M) {
 	if os.Getenv("CNI_COMMAND") != "" {
@@ -37,7 +37,7 @@ func TestMain(m *testing.M) {
 
 const agentEnv = "KITH_TEST_AGENT"
 
-// plugins returns a folder in which this binary is the plugin.
+// newPluginDir returns a directory in which kith-cni is a symbolic link to the test binary.
 func plugins(t *testing.T) string {
 	t.Helper()
 	self, err := os.Executable()
@@ -93,8 +93,8 @@ func TestAgentAway(t *testing.T) {
 		{"DEL", func() error { return runtime.DelNetworkList(ctx, list, runtimeConf("abc", "")) }, 0},
 	}
 	for _, step := range steps {
-		// The machine may be busy with other things: the quickest of some counts, without what the same machine
-		// takes just then to start the plugin for nothing.
+		// The machine may be loaded, so take the fastest of several runs, and discount the current cost of starting the
+		// plugin.
 		quickest := time.Hour
 		for range 4 {
 			idle := startTime(t)
@@ -114,7 +114,7 @@ func TestAgentAway(t *testing.T) {
 	}
 }
 
-// startTime is how long the plugin takes to start and say which versions it speaks.
+// pluginStartupTime measures how long the plugin takes to start and respond to VERSION.
 func startTime(t *testing.T) time.Duration {
 	t.Helper()
 	cmd := exec.Command(filepath.Join(plugins(t), "kith-cni"))

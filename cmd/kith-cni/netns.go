@@ -17,13 +17,15 @@ import (
 	"github.com/kithnet/kith/cni/client"
 )
 
-// netnsDir is the only directory of network namespaces that the agent's container shares with the node. The plugin passes any other
-// namespace as a bind mount there. Unlike a file descriptor, a mount survives an agent restart and works with older agents.
+// netnsDir is the only directory of network namespaces that the agent's container shares with the node. The plugin
+// passes any other namespace as a bind mount there. Unlike a file descriptor, a mount survives an agent restart and
+// works with older agents.
 const netnsDir = "/run/netns"
 
-// attach requests the attachment under a namespace path that the agent can open.
+// addAttachment sends ADD to the agent, with a network namespace path that the agent can open.
 func attach(ctx context.Context, agent client.Agent, c cni.Call) (*types100.Result, error) {
-	// cri-dockerd passes /proc/PID/ns/net. In the agent's PID namespace that may be another process, so it is never sent.
+	// cri-dockerd passes /proc/PID/ns/net. In the agent's PID namespace that may be another process, so it is never
+	// sent.
 	if !strings.HasPrefix(c.Netns, "/proc/") {
 		result, err := agent.Add(ctx, c)
 		if err == nil || cni.ToError(err).Code != types.ErrInvalidNetNS || ns.IsNSorErr(c.Netns) != nil {
@@ -66,7 +68,7 @@ func mountNetns(c cni.Call) error {
 	return nil
 }
 
-// unmountNetns succeeds if there is no mount.
+// unmountNetns removes the bind mount of the call's network namespace. It succeeds if there is none.
 func unmountNetns(c cni.Call) error {
 	if _, err := os.Lstat(mountPoint(c)); err != nil {
 		return nil
@@ -74,7 +76,8 @@ func unmountNetns(c cni.Call) error {
 	if err := unix.Unmount(mountPoint(c), unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
 		return fmt.Errorf("unmount %s: %w", mountPoint(c), err)
 	}
-	// A later `ip netns add` mounts over the directory and can leave the file busy. That must not block the pod's deletion.
+	// A later `ip netns add` mounts over the directory and can leave the file busy. That must not block the pod's
+	// deletion.
 	if err := os.Remove(mountPoint(c)); err != nil && !errors.Is(err, unix.EBUSY) {
 		return err
 	}

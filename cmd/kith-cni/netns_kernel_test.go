@@ -14,6 +14,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
+// TestAddBindMountsNamespacesHiddenFromAgent checks ADD, CHECK and DEL for namespace paths that the agent cannot open.
 // The agent runs as in its container: it has its own /proc, and receives the node's mounts only under /run.
 func TestNamespacesThatTheAgentCannotOpen(t *testing.T) {
 	if !isolated(t) {

@@ -23,8 +23,8 @@ import (
 
 const inside = "KITH_TEST_NAMESPACE"
 
-// isolated runs the rest of the test in a process with network and mount namespaces of its own. It
-// returns false in the process that need not go on.
+// reexecInNamespaces runs the test again in a child process with its own network and mount namespaces. It returns true
+// in the child, and false in the parent, which should then return.
 func isolated(t *testing.T) bool {
 	t.Helper()
 	if os.Getenv(inside) != "" {
@@ -42,7 +42,7 @@ func isolated(t *testing.T) bool {
 	return false
 }
 
-// fetch has the Go client download what the tests build: from within their namespace it reaches nobody.
+// downloadModules downloads the modules that the tests build, because the test's network namespace has no connectivity.
 func fetch(t *testing.T) {
 	t.Helper()
 	const plugins = "github.com/containernetworking/plugins/plugins/meta/"
@@ -50,7 +50,7 @@ func fetch(t *testing.T) {
 	run(t, "go", "-C", "testdata/runtime", "list", "-deps", ".")
 }
 
-// node is a node of which the agent is a process that can be killed.
+// testNode is a node whose agent runs in a separate process, so that tests can kill it.
 type node struct {
 	dir     string
 	runtime *libcni.CNIConfig
@@ -86,7 +86,7 @@ func (n *node) startCommand(t *testing.T, agent *exec.Cmd) {
 	n.agent.Env = append(os.Environ(), agentEnv+"="+n.dir)
 	n.agent.Stderr = os.Stderr
 	n.agent.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	// The signal of a parent's death is that of the thread's.
+	// Pdeathsig fires when the thread that started the child exits, so keep that thread alive.
 	runtime.LockOSThread()
 	if err := n.agent.Start(); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,8 @@ func (n *node) add(t *testing.T, id, netns string) *libcni.RuntimeConf {
 	return conf
 }
 
-// left returns what there is on the node of any attachment, once the agent has had the time to finish pending DELs.
+// leftovers waits for the agent to finish pending DELs, and then describes all remaining attachment state: IPAM
+// records, gate files, pending DELs, links, routes and neighbors. It restarts the agent.
 func (n *node) left(t *testing.T) string {
 	t.Helper()
 	for end := time.Now().Add(40 * time.Second); n.pending() > 0 && time.Now().Before(end); {
@@ -159,7 +160,7 @@ func (n *node) left(t *testing.T) string {
 	return strings.Join(left, "")
 }
 
-// pending counts the DELs that wait for the agent.
+// pendingDels counts the DELs that are queued for the agent.
 func (n *node) pending() int {
 	entries, _ := os.ReadDir(filepath.Join(n.dir, "run", cni.PendingDir))
 	return len(entries)
@@ -179,7 +180,7 @@ func within(t *testing.T, netns string, args ...string) string {
 	return run(t, append([]string{"nsenter", "--net=" + netns}, args...)...)
 }
 
-// chain is the list as the agent writes it.
+// agentConfList returns the conflist that the agent writes.
 func chain(t *testing.T, socket string) *libcni.NetworkConfigList {
 	t.Helper()
 	data, err := conflist.Render(socket)

@@ -72,7 +72,7 @@ func TestGC(t *testing.T) {
 	n.add(t, "aaa", kithtest.Sandbox(t))
 	n.add(t, "bbb", kithtest.Sandbox(t))
 	run(t, "ip", "link", "add", "kith-0123456789", "type", "veth", "peer", "nobody")
-	// The runtime forgot the first one too, so that only the plugin can know of it.
+	// Use an empty runtime cache, so that only the plugin knows about the stale attachment.
 	n.runtime = libcni.NewCNIConfigWithCacheDir(n.runtime.Path, t.TempDir(), nil)
 	args := &libcni.GCArgs{ValidAttachments: []types.GCAttachment{{ContainerID: "bbb", IfName: "eth0"}}}
 	for range 2 {
@@ -105,8 +105,8 @@ func TestExhaustionAndStatus(t *testing.T) {
 		took = append(took, time.Since(start)-4*idle)
 	}
 	slices.Sort(took)
-	// The machine may be busy with other things: not all need be quick, but some, without what the same machine takes
-	// just then to start the plugin for nothing.
+	// The machine may be loaded, so only some ADDs must be fast, after discounting the current cost of starting the
+	// plugin.
 	if quick := took[3]; quick > 100*time.Millisecond {
 		t.Errorf("ADD takes %v", quick)
 	}
@@ -163,7 +163,8 @@ func TestAddIsUndoneWhenTheRuntimeGivesUp(t *testing.T) {
 	}
 }
 
-// The agent is killed again and again while pods come and go. In the end nothing is left.
+// TestNothingLeaksWhenTheAgentIsKilled kills the agent repeatedly while pods are added and deleted, and checks that no
+// state remains.
 func TestNothingLeaksWhenTheAgentIsKilled(t *testing.T) {
 	if !isolated(t) {
 		return
@@ -220,7 +221,7 @@ func TestOlderVersions(t *testing.T) {
 	}
 }
 
-// The reference plugins that the list names work on what this one makes.
+// TestHostPortReachesPod checks that the reference portmap plugin works with kith-cni's result.
 func TestChainWithHostPort(t *testing.T) {
 	if !isolated(t) {
 		return

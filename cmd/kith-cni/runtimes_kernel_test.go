@@ -17,7 +17,8 @@ import (
 	"github.com/kithnet/kith/cni/conflist"
 )
 
-// chained is a node whose runtime reads the list that the agent writes, with all plugins of it.
+// newNodeWithDelegates returns a node with the real portmap and bandwidth plugins, whose runtime uses the agent's
+// conflist. It also returns the conflist's path.
 func chained(t *testing.T) (n *node, file string) {
 	t.Helper()
 	n = newNode(t, "1.1.0")
@@ -33,8 +34,8 @@ func chained(t *testing.T) (n *node, file string) {
 	return n, filepath.Join(dir, conflist.FileName)
 }
 
-// TestRuntimesOfBothVersions: the list serves runtimes that know CNI 1.0.0 alone, and gives those that know 1.1.0 GC and
-// STATUS; an attachment outlives an upgrade of its runtime.
+// TestConflistWorksWithOldAndNewRuntimes checks that the conflist works for runtimes that know only CNI 1.0.0, that
+// runtimes with CNI 1.1.0 get GC and STATUS, and that an attachment survives an upgrade of the runtime.
 func TestRuntimesOfBothVersions(t *testing.T) {
 	if !isolated(t) {
 		return
@@ -63,7 +64,7 @@ func TestRuntimesOfBothVersions(t *testing.T) {
 	}
 }
 
-// upgraded does what a runtime of today does on a node with an attachment, bbb, that an older one made.
+// checkUpgradedRuntime exercises a current runtime on a node with an attachment, bbb, that an older runtime created.
 func (n *node) upgraded(t *testing.T, made, free string) {
 	t.Helper()
 	before := runtimeConf("bbb", made)

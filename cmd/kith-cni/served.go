@@ -10,14 +10,15 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// Every release creates these kernel objects under the same names.
+// The names of the first WireGuard device and of the nftables table, which are the same in every release.
 const (
 	meshDevice  = "kith0"
 	policyTable = "kith"
 )
 
-// servedSinceBoot reports whether an agent has made this node usable since it booted: a pod is attached, or both the mesh and the
-// policy table are configured. Unlike a marker file, kernel state cannot outlive a reboot, and agents of older releases leave it too.
+// servedSinceBoot reports whether an agent has made this node usable since it booted: a pod is attached, or both the
+// mesh and the policy table are configured. Unlike a marker file, kernel state cannot outlive a reboot, and agents of
+// older releases leave it too.
 func servedSinceBoot() bool {
 	interfaces, err := net.Interfaces()
 	if err != nil {

@@ -32,7 +32,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// Another installer appends the real tuning plugin, behind a wrapper that rejects CNI 1.1.0 as older plugins do.
+// TestChainedPluginSurvivesAgentStart checks that the agent keeps a plugin that another installer appended to the
+// conflist. The test uses the real tuning plugin, behind a wrapper that rejects CNI 1.1.0 as older plugins do.
 func TestChainedPluginSurvivesAgentStart(t *testing.T) {
 	if !isolated(t) {
 		return
@@ -59,7 +60,8 @@ func TestChainedPluginSurvivesAgentStart(t *testing.T) {
 	}
 }
 
-// As in KubeVirt's bridge binding, the guest takes over the pod's MAC and IP addresses and has no permanent neighbor entries.
+// TestBridgedGuestResolvesTheGateway checks that a bridged VM can resolve its gateway. As in KubeVirt's bridge binding,
+// the guest takes over the pod's MAC and IP addresses and has no permanent neighbor entries.
 func TestBridgedGuestResolvesTheGateway(t *testing.T) {
 	if !isolated(t) {
 		return
@@ -160,7 +162,8 @@ func flushAndRestore(t *testing.T, n *node, client string, podIPs []netip.Addr) 
 	}
 	sync("with portmap's rules", 0)
 
-	// Kith's own table returns first and keeps conntrack and NAT active.
+	// On a real node, the agent first restores its own table, which keeps conntrack and NAT active. Table t stands in
+	// for it.
 	run(t, "nft", "flush ruleset; add table ip t; add chain ip t c { type nat hook postrouting priority 0; }; add rule ip t c oifname none masquerade")
 	if _, err := dial(client, "tcp", "192.0.2.1:8080"); err == nil {
 		t.Fatal("the host port survived the flush")

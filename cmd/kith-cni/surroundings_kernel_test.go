@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// onSmallDisk moves directories of a node to one tmpfs each, and returns functions that fill them and free them.
+// mountSmallDisks mounts a small tmpfs on each of the node's given directories. It returns functions that fill the
+// disks and free the space again.
 func (n *node) onSmallDisk(t *testing.T, dirs ...string) (fill, free func()) {
 	t.Helper()
 	n.stop(t, syscall.SIGTERM)
@@ -39,7 +40,8 @@ func (n *node) onSmallDisk(t *testing.T, dirs ...string) (fill, free func()) {
 	}
 }
 
-// The sandboxes outlive the restarts, so only the agent's own records can tell that the attachments were deleted.
+// TestDelAndGCSucceedOnAFullDisk checks that deletions are not lost while the IPAM directory is full. The sandboxes
+// outlive the agent's restarts, so only the agent's own records show that the attachments were deleted.
 func TestDelAndGCSucceedOnAFullDisk(t *testing.T) {
 	if !isolated(t) {
 		return
@@ -108,7 +110,8 @@ func TestPodKeepsItsNetworkWhenItsMACAddressChanges(t *testing.T) {
 	awaitPodReachesNode(t, conf.NetNS, "the tuning plugin")
 	for _, script := range []string{
 		"ip link set eth0 address 02:00:00:00:00:02",
-		"ip link set eth0 address 02:00:00:00:00:02", // the kernel flushes the neighbors even if the address is the same
+		// the kernel flushes the neighbors even if the address is the same
+		"ip link set eth0 address 02:00:00:00:00:02",
 		"ip link set eth0 down; ip link set eth0 address 02:00:00:00:00:03; ip link set eth0 up",
 		"ip neigh flush dev eth0 nud all",
 	} {
