@@ -24,7 +24,7 @@ func addDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 		if err != nil {
 			// Include the failed delegate in the rollback, since it may have done part of its work.
 			conf.Delegates = conf.Delegates[:i+1]
-			return nil, undo(explain(making, d, err), delDelegates(ctx, conf, result))
+			return nil, withCleanupError(delegateError(actionSetUp, d, err), delDelegates(ctx, conf, result))
 		}
 		result = next
 	}
@@ -36,7 +36,7 @@ func addDelegate(ctx context.Context, conf cni.NetConf, d cni.Delegate, result *
 	if err != nil {
 		return nil, err
 	}
-	got, err := invoke.DelegateAdd(ctx, d.Name, data, &execution{})
+	got, err := invoke.DelegateAdd(ctx, d.Name, data, &delegateExec{})
 	if err != nil {
 		return nil, err
 	}
@@ -49,8 +49,8 @@ func checkDelegates(ctx context.Context, conf cni.NetConf, result *types100.Resu
 		if err != nil {
 			return err
 		}
-		if err := invoke.DelegateCheck(ctx, d.Name, data, &execution{}); err != nil {
-			return explain(checking, d, err)
+		if err := invoke.DelegateCheck(ctx, d.Name, data, &delegateExec{}); err != nil {
+			return delegateError(actionCheck, d, err)
 		}
 	}
 	return nil
@@ -62,10 +62,10 @@ func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 	for _, d := range slices.Backward(conf.Delegates) {
 		data, err := conf.DelegateConf(d, result)
 		if err == nil {
-			err = invoke.DelegateDel(ctx, d.Name, data, &execution{})
+			err = invoke.DelegateDel(ctx, d.Name, data, &delegateExec{})
 		}
 		if err != nil && failed == nil {
-			failed = explain(removing, d, err)
+			failed = delegateError(actionRemove, d, err)
 		}
 	}
 	return failed
@@ -73,30 +73,30 @@ func delDelegates(ctx context.Context, conf cni.NetConf, result *types100.Result
 
 // withCleanupError adds the error of a failed rollback to the error of an ADD. It omits the rollback's error if both
 // have the same text.
-func undo(err, undone error) error {
-	if undone == nil || undone.Error() == err.Error() {
+func withCleanupError(err, cleanupErr error) error {
+	if cleanupErr == nil || cleanupErr.Error() == err.Error() {
 		return err
 	}
 	spec := cni.ToError(err)
-	return types.NewError(spec.Code, spec.Msg, fmt.Sprintf("%s; cleanup also failed: %v", spec.Details, undone))
+	return types.NewError(spec.Code, spec.Msg, fmt.Sprintf("%s; cleanup also failed: %v", spec.Details, cleanupErr))
 }
 
 // The verbs with which error messages describe a delegate's ADD, CHECK and DEL.
 const (
-	making   = "set up"
-	checking = "check"
-	removing = "remove"
+	actionSetUp  = "set up"
+	actionCheck  = "check"
+	actionRemove = "remove"
 )
 
 // delegateError returns a CNI error that says which action of a delegate failed, and how to fix it.
-func explain(doing string, d cni.Delegate, err error) error {
+func delegateError(action string, d cni.Delegate, err error) error {
 	code := types.ErrInternal
 	var spec *types.Error
 	if errors.As(err, &spec) {
 		code = spec.Code
 	}
-	what, fix := fmt.Sprintf("cannot %s the pod's %s (%s)", doing, d.For, d.Name), remedy(d)
-	if doing == making {
+	what, fix := fmt.Sprintf("cannot %s the pod's %s (%s)", action, d.For, d.Name), delegateRemedy(d)
+	if action == actionSetUp {
 		fix += map[string]string{
 			cni.Portmap:   ", or remove hostPort from the pod",
 			cni.Bandwidth: ", or remove the pod's annotations kubernetes.io/ingress-bandwidth and kubernetes.io/egress-bandwidth",
@@ -105,7 +105,7 @@ func explain(doing string, d cni.Delegate, err error) error {
 	return types.NewError(code, what, err.Error()+": "+fix)
 }
 
-func remedy(d cni.Delegate) string {
+func delegateRemedy(d cni.Delegate) string {
 	if _, err := invoke.FindInPath(d.Name, filepath.SplitList(os.Getenv("CNI_PATH"))); err != nil {
 		return "restart Kith's pod on this node, which installs " + d.Name
 	}

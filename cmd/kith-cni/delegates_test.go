@@ -27,32 +27,32 @@ import (
 // Environment variables for the fake delegates. callLogEnv names the file in which they log their calls.
 // failingCallsEnv lists the calls that fail, as in "kith-portmap ADD,kith-portmap DEL".
 const (
-	callsEnv = "KITH_TEST_CALLS"
-	failEnv  = "KITH_TEST_FAIL"
+	callLogEnv      = "KITH_TEST_CALLS"
+	failingCallsEnv = "KITH_TEST_FAIL"
 	// hangSocketEnv names a socket to which a fake delegate's ADD connects, and on which it then blocks.
-	hangEnv = "KITH_TEST_HANG"
+	hangSocketEnv = "KITH_TEST_HANG"
 )
 
 // runFakeDelegate acts as kith-portmap or kith-bandwidth without touching the kernel. Its ADD appends an interface with
 // the delegate's name to the result.
-func fakeDelegate(name string) {
+func runFakeDelegate(name string) {
 	do := func(args *skel.CmdArgs) error {
 		var conf types.NetConf
 		if err := errors.Join(json.Unmarshal(args.StdinData, &conf), version.ParsePrevResult(&conf)); err != nil {
 			return err
 		}
 		call := name + " " + os.Getenv("CNI_COMMAND")
-		if err := note(call, args.StdinData, conf.PrevResult); err != nil {
+		if err := logCall(call, args.StdinData, conf.PrevResult); err != nil {
 			return err
 		}
-		if strings.Contains(os.Getenv(failEnv), call) {
+		if strings.Contains(os.Getenv(failingCallsEnv), call) {
 			return errors.New(name + " is broken")
 		}
 		if os.Getenv("CNI_COMMAND") != "ADD" {
 			return nil
 		}
-		if socket := os.Getenv(hangEnv); socket != "" {
-			return hang(socket)
+		if socket := os.Getenv(hangSocketEnv); socket != "" {
+			return blockOnSocket(socket)
 		}
 		result, err := types100.NewResultFromResult(conf.PrevResult)
 		if err != nil {
@@ -64,7 +64,7 @@ func fakeDelegate(name string) {
 	skel.PluginMainFuncs(skel.CNIFuncs{Add: do, Del: do, Check: do}, version.All, name)
 }
 
-func hang(socket string) error {
+func blockOnSocket(socket string) error {
 	conn, err := net.Dial("unix", socket)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func hang(socket string) error {
 
 // logCall appends a call to the call log, with the number of interfaces in prevResult (-1 without one) and the number
 // of runtimeConfig entries.
-func note(call string, stdin []byte, prev types.Result) error {
+func logCall(call string, stdin []byte, prev types.Result) error {
 	interfaces := -1
 	if prev != nil {
 		result, err := types100.NewResultFromResult(prev)
@@ -88,7 +88,7 @@ func note(call string, stdin []byte, prev types.Result) error {
 	if err := json.Unmarshal(stdin, &conf); err != nil {
 		return err
 	}
-	file, err := os.OpenFile(os.Getenv(callsEnv), os.O_APPEND|os.O_WRONLY|os.O_CREATE, 0o600)
+	file, err := os.OpenFile(os.Getenv(callLogEnv), os.O_APPEND|os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
@@ -97,7 +97,7 @@ func note(call string, stdin []byte, prev types.Result) error {
 }
 
 // startFakeAgent serves the agent's CNI API on socket, and appends each call to the call log.
-func fakeAgent(t *testing.T, socket string) {
+func startFakeAgent(t *testing.T, socket string) {
 	t.Helper()
 	l, err := net.Listen("unix", socket)
 	if err != nil {
@@ -112,7 +112,7 @@ func fakeAgent(t *testing.T, socket string) {
 		if err != nil {
 			t.Error(err)
 		}
-		file, err := os.OpenFile(os.Getenv(callsEnv), os.O_APPEND|os.O_WRONLY|os.O_CREATE, 0o600)
+		file, err := os.OpenFile(os.Getenv(callLogEnv), os.O_APPEND|os.O_WRONLY|os.O_CREATE, 0o600)
 		if err != nil {
 			t.Error(err)
 		}
@@ -128,13 +128,13 @@ func fakeAgent(t *testing.T, socket string) {
 
 // newDelegateFixture returns a runtime and the agent's real conflist, with a fake agent and fake delegates. calls
 // returns and clears the call log.
-func delegating(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkConfigList, calls func() string) {
+func newDelegateFixture(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkConfigList, calls func() string) {
 	t.Helper()
-	file, bin, socket := filepath.Join(t.TempDir(), "calls"), plugins(t), filepath.Join(t.TempDir(), "agent.sock")
-	t.Setenv(callsEnv, file)
+	file, bin, socket := filepath.Join(t.TempDir(), "calls"), newPluginDir(t), filepath.Join(t.TempDir(), "agent.sock")
+	t.Setenv(callLogEnv, file)
 	// The sandbox does not exist, and nothing is created in it, so skip skel's check of the namespace.
 	t.Setenv("CNI_NETNS_OVERRIDE", "true")
-	fakeAgent(t, socket)
+	startFakeAgent(t, socket)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -161,7 +161,7 @@ func delegating(t *testing.T) (runtime *libcni.CNIConfig, list *libcni.NetworkCo
 }
 
 // podWithPortAndBandwidth returns the runtime configuration of a pod with a host port and a bandwidth limit.
-func wanting(id string) *libcni.RuntimeConf {
+func podWithPortAndBandwidth(id string) *libcni.RuntimeConf {
 	conf := runtimeConf(id, "/run/netns/unused")
 	conf.CapabilityArgs = map[string]any{
 		"portMappings": []map[string]any{{"hostPort": 8080, "containerPort": 80, "protocol": "tcp"}},
@@ -173,11 +173,11 @@ func wanting(id string) *libcni.RuntimeConf {
 // TestDelegatesRunOnlyForPodsThatNeedThem checks that no delegate runs for a pod without host ports or bandwidth
 // limits, even if the runtime passes empty values for them. For other pods, the delegates run in the order of a plugin
 // chain.
-func TestDelegatesAreAskedForTheirPods(t *testing.T) {
-	runtime, list, calls := delegating(t)
+func TestDelegatesRunOnlyForPodsThatNeedThem(t *testing.T) {
+	runtime, list, calls := newDelegateFixture(t)
 	none := runtimeConf("none", "/run/netns/unused")
 	none.CapabilityArgs = map[string]any{"portMappings": []any{}, "bandwidth": map[string]any{"ingressRate": 0}}
-	ports := wanting("ports")
+	ports := podWithPortAndBandwidth("ports")
 	delete(ports.CapabilityArgs, "bandwidth")
 	for _, pod := range []struct {
 		conf *libcni.RuntimeConf
@@ -187,7 +187,7 @@ func TestDelegatesAreAskedForTheirPods(t *testing.T) {
 		{none, "agent ADD; agent CHECK; agent DEL"},
 		{ports, "agent ADD; kith-portmap ADD after 2 with 1; agent CHECK; kith-portmap CHECK after 3 with 1; " +
 			"kith-portmap DEL after 3 with 1; agent DEL"},
-		{wanting("both"), "agent ADD; kith-portmap ADD after 2 with 1; kith-bandwidth ADD after 3 with 1; " +
+		{podWithPortAndBandwidth("both"), "agent ADD; kith-portmap ADD after 2 with 1; kith-bandwidth ADD after 3 with 1; " +
 			"agent CHECK; kith-portmap CHECK after 4 with 1; kith-bandwidth CHECK after 4 with 1; " +
 			"kith-bandwidth DEL after 4 with 1; kith-portmap DEL after 4 with 1; agent DEL"},
 	} {
@@ -217,9 +217,9 @@ func TestDelegatesAreAskedForTheirPods(t *testing.T) {
 
 // TestDelegateFailureReleasesAttachment checks that the agent receives DEL whichever delegate call fails. A delegate's
 // DEL failure is ignored after a failed ADD, and reported after a successful one.
-func TestFailingDelegateKeepsNothing(t *testing.T) {
-	runtime, list, calls := delegating(t)
-	steps := []struct{ fail, add, del, asked string }{
+func TestDelegateFailureReleasesAttachment(t *testing.T) {
+	runtime, list, calls := newDelegateFixture(t)
+	steps := []struct{ failingCalls, wantAddErr, wantDelErr, wantCalls string }{
 		{"kith-portmap ADD,kith-portmap DEL", "host ports (kith-portmap); kith-portmap is broken", "",
 			"agent ADD; kith-portmap ADD after 2 with 1; kith-portmap DEL after 2 with 1; agent DEL; " +
 				"kith-bandwidth DEL after -1 with 1; kith-portmap DEL after -1 with 1; agent DEL"},
@@ -232,39 +232,39 @@ func TestFailingDelegateKeepsNothing(t *testing.T) {
 				"kith-bandwidth DEL after 4 with 1; kith-portmap DEL after 4 with 1; agent DEL"},
 	}
 	for i, step := range steps {
-		pod := wanting(fmt.Sprint("pod", i))
-		t.Setenv(failEnv, step.fail)
+		pod := podWithPortAndBandwidth(fmt.Sprint("pod", i))
+		t.Setenv(failingCallsEnv, step.failingCalls)
 		_, add := runtime.AddNetworkList(t.Context(), list, pod)
 		del := runtime.DelNetworkList(t.Context(), list, pod)
 		for _, got := range []struct {
 			err  error
 			want string
-		}{{add, step.add}, {del, step.del}} {
+		}{{add, step.wantAddErr}, {del, step.wantDelErr}} {
 			if (got.err == nil) != (got.want == "") || got.err != nil && !strings.Contains(got.err.Error(), got.want) {
-				t.Errorf("%s: %v, want %q", step.fail, got.err, got.want)
+				t.Errorf("%s: %v, want %q", step.failingCalls, got.err, got.want)
 			}
 		}
-		if got := calls(); got != step.asked {
-			t.Errorf("%s: asked\n%s, want\n%s", step.fail, got, step.asked)
+		if got := calls(); got != step.wantCalls {
+			t.Errorf("%s: asked\n%s, want\n%s", step.failingCalls, got, step.wantCalls)
 		}
 	}
 }
 
 // TestDelegateIsKilledWithPlugin checks that a delegate dies when the runtime times out and kills kith-cni. The runtime
 // then sends DEL, and nothing would undo what the delegate did afterward.
-func TestDelegateEndsWithItsCaller(t *testing.T) {
-	runtime, list, _ := delegating(t)
+func TestDelegateIsKilledWithPlugin(t *testing.T) {
+	runtime, list, _ := newDelegateFixture(t)
 	socket := filepath.Join(t.TempDir(), "hang.sock")
 	l, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }()
-	t.Setenv(hangEnv, socket)
-	ctx, giveUp := context.WithCancel(t.Context())
+	t.Setenv(hangSocketEnv, socket)
+	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() {
-		_, err := runtime.AddNetworkList(ctx, list, wanting("slow"))
+		_, err := runtime.AddNetworkList(ctx, list, podWithPortAndBandwidth("slow"))
 		done <- err
 		_ = l.Close()
 	}()
@@ -272,7 +272,7 @@ func TestDelegateEndsWithItsCaller(t *testing.T) {
 	if err != nil {
 		t.Fatalf("ADD ended before the delegate ran: %v", <-done)
 	}
-	giveUp()
+	cancel()
 	// The connection closes only when the delegate exits. The deadline just keeps the test from hanging.
 	if err := conn.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)

@@ -15,13 +15,13 @@ import (
 
 // delegateExec runs delegate plugins so that they die with this process. A runtime that times out kills only this
 // process and then sends DEL, after which a delegate must not change anything.
-type execution struct {
+type delegateExec struct {
 	invoke.RawExec
 	version.PluginDecoder
 }
 
 // ExecPlugin runs a plugin, and returns its standard output or the CNI error that it printed.
-func (*execution) ExecPlugin(ctx context.Context, path string, stdin []byte, environ []string) ([]byte, error) {
+func (*delegateExec) ExecPlugin(ctx context.Context, path string, stdin []byte, environ []string) ([]byte, error) {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, path)
 	cmd.Env, cmd.Stdin, cmd.Stdout, cmd.Stderr = environ, bytes.NewReader(stdin), &stdout, &stderr

@@ -23,45 +23,45 @@ func main() {
 	// process.
 	runtime.LockOSThread()
 	skel.PluginMainFuncs(skel.CNIFuncs{
-		Add:    add,
-		Del:    del,
-		Check:  check,
-		GC:     gc,
-		Status: status,
+		Add:    cmdAdd,
+		Del:    cmdDel,
+		Check:  cmdCheck,
+		GC:     cmdGC,
+		Status: cmdStatus,
 	}, version.PluginSupports("0.3.1", "0.4.0", "1.0.0", "1.1.0"), "CNI plugin kith-cni")
 }
 
-func add(args *skel.CmdArgs) error {
+func cmdAdd(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {
 		return err
 	}
 	ctx := context.Background()
-	result, err := attach(ctx, agent(conf), call(cni.CommandAdd, args))
+	result, err := addAttachment(ctx, agentClient(conf), newCall(cni.CommandAdd, args))
 	if err != nil {
 		return err
 	}
 	result, err = addDelegates(ctx, conf, result)
 	if err != nil {
-		c := call(cni.CommandDel, args)
+		c := newCall(cni.CommandDel, args)
 		c.AddError = err.Error()
-		return undo(err, errors.Join(agent(conf).Del(ctx, c), unmountNetns(c)))
+		return withCleanupError(err, errors.Join(agentClient(conf).Del(ctx, c), unmountNetns(c)))
 	}
 	return types.PrintResult(result, conf.CNIVersion)
 }
 
 // cmdDel sends DEL to the agent even if a delegate fails, so that a delegate's failure does not leak an IP and a veth.
-func del(args *skel.CmdArgs) error {
+func cmdDel(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {
 		return err
 	}
 	ctx := context.Background()
 	failed := delDelegates(ctx, conf, conf.PrevResult)
-	if err := agent(conf).Del(ctx, call(cni.CommandDel, args)); err != nil {
+	if err := agentClient(conf).Del(ctx, newCall(cni.CommandDel, args)); err != nil {
 		return err
 	}
-	if err := unmountNetns(call(cni.CommandDel, args)); err != nil {
+	if err := unmountNetns(newCall(cni.CommandDel, args)); err != nil {
 		return err
 	}
 	if conf.PrevResult == nil {
@@ -71,33 +71,33 @@ func del(args *skel.CmdArgs) error {
 	return failed
 }
 
-func check(args *skel.CmdArgs) error {
+func cmdCheck(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {
 		return err
 	}
 	ctx := context.Background()
-	c := call(cni.CommandCheck, args)
-	if isMounted(c) {
-		c.Netns = mountPoint(c)
+	c := newCall(cni.CommandCheck, args)
+	if isNetnsMounted(c) {
+		c.Netns = netnsMountPoint(c)
 	}
-	if err := agent(conf).Check(ctx, c); err != nil {
+	if err := agentClient(conf).Check(ctx, c); err != nil {
 		return err
 	}
 	return checkDelegates(ctx, conf, conf.PrevResult)
 }
 
-func gc(args *skel.CmdArgs) error {
+func cmdGC(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {
 		return err
 	}
-	return agent(conf).GC(context.Background(), call(cni.CommandGC, args))
+	return agentClient(conf).GC(context.Background(), newCall(cni.CommandGC, args))
 }
 
 // cmdStatus asks the agent only if the node's network has not worked since boot. containerd 2 turns a STATUS failure
 // into a NotReady Node, which evicts pods whose network works without the agent.
-func status(args *skel.CmdArgs) error {
+func cmdStatus(args *skel.CmdArgs) error {
 	conf, err := cni.ParseConf(args.StdinData)
 	if err != nil {
 		return err
@@ -105,15 +105,15 @@ func status(args *skel.CmdArgs) error {
 	if servedSinceBoot() {
 		return nil
 	}
-	return agent(conf).Status(context.Background(), call(cni.CommandStatus, args))
+	return agentClient(conf).Status(context.Background(), newCall(cni.CommandStatus, args))
 }
 
-func agent(conf cni.NetConf) client.Agent {
+func agentClient(conf cni.NetConf) client.Agent {
 	dir := filepath.Join(filepath.Dir(conf.Socket), cni.PendingDir)
 	return client.Agent{Socket: conf.Socket, Pending: pending.Folder(dir)}
 }
 
-func call(command cni.Command, args *skel.CmdArgs) cni.Call {
+func newCall(command cni.Command, args *skel.CmdArgs) cni.Call {
 	return cni.Call{
 		Command:     command,
 		ContainerID: args.ContainerID,

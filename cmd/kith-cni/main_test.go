@@ -22,23 +22,23 @@ import (
 func TestMain(m *testing.M) {
 	if os.Getenv("CNI_COMMAND") != "" {
 		if name := filepath.Base(os.Args[0]); name == cni.Portmap || name == cni.Bandwidth {
-			fakeDelegate(name)
+			runFakeDelegate(name)
 			return
 		}
 		main()
 		return
 	}
-	if dir := os.Getenv(agentEnv); dir != "" {
-		runAgent(dir)
+	if dir := os.Getenv(agentDirEnv); dir != "" {
+		runTestAgent(dir)
 		return
 	}
 	os.Exit(m.Run())
 }
 
-const agentEnv = "KITH_TEST_AGENT"
+const agentDirEnv = "KITH_TEST_AGENT"
 
 // newPluginDir returns a directory in which kith-cni is a symbolic link to the test binary.
-func plugins(t *testing.T) string {
+func newPluginDir(t *testing.T) string {
 	t.Helper()
 	self, err := os.Executable()
 	if err != nil {
@@ -51,7 +51,7 @@ func plugins(t *testing.T) string {
 	return dir
 }
 
-func config(t *testing.T, version, socket string) *libcni.NetworkConfigList {
+func newConfList(t *testing.T, version, socket string) *libcni.NetworkConfigList {
 	t.Helper()
 	list, err := libcni.NetworkConfFromBytes([]byte(`{"cniVersion":"` + version + `","name":"kith",
 		"plugins":[{"type":"kith-cni","socket":"` + socket + `"}]}`))
@@ -67,7 +67,7 @@ func runtimeConf(id, netns string) *libcni.RuntimeConf {
 	}}
 }
 
-func codeOf(t *testing.T, err error) uint {
+func cniErrorCode(t *testing.T, err error) uint {
 	t.Helper()
 	var spec *types.Error
 	if err != nil && !errors.As(err, &spec) {
@@ -79,10 +79,10 @@ func codeOf(t *testing.T, err error) uint {
 	return spec.Code
 }
 
-func TestAgentAway(t *testing.T) {
+func TestPluginRespondsQuicklyWithoutAgent(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "agent.sock")
-	runtime := libcni.NewCNIConfigWithCacheDir([]string{plugins(t)}, t.TempDir(), nil)
-	ctx, list, conf := context.Background(), config(t, "1.1.0", socket), runtimeConf("abc", "/run/netns/unused")
+	runtime := libcni.NewCNIConfigWithCacheDir([]string{newPluginDir(t)}, t.TempDir(), nil)
+	ctx, list, conf := context.Background(), newConfList(t, "1.1.0", socket), runtimeConf("abc", "/run/netns/unused")
 	steps := []struct {
 		name string
 		do   func() error
@@ -97,9 +97,9 @@ func TestAgentAway(t *testing.T) {
 		// plugin.
 		quickest := time.Hour
 		for range 4 {
-			idle := startTime(t)
+			idle := pluginStartupTime(t)
 			start := time.Now()
-			if got := codeOf(t, step.do()); got != step.code {
+			if got := cniErrorCode(t, step.do()); got != step.code {
 				t.Errorf("%s: code %d, want %d", step.name, got, step.code)
 			}
 			quickest = min(quickest, time.Since(start)-4*idle)
@@ -115,9 +115,9 @@ func TestAgentAway(t *testing.T) {
 }
 
 // pluginStartupTime measures how long the plugin takes to start and respond to VERSION.
-func startTime(t *testing.T) time.Duration {
+func pluginStartupTime(t *testing.T) time.Duration {
 	t.Helper()
-	cmd := exec.Command(filepath.Join(plugins(t), "kith-cni"))
+	cmd := exec.Command(filepath.Join(newPluginDir(t), "kith-cni"))
 	cmd.Env = []string{"CNI_COMMAND=VERSION", "CNI_PATH=/x"}
 	cmd.Stdin = strings.NewReader(`{"cniVersion":"1.1.0","name":"kith"}`)
 	start := time.Now()
@@ -127,8 +127,8 @@ func startTime(t *testing.T) time.Duration {
 	return time.Since(start)
 }
 
-func TestVersions(t *testing.T) {
-	runtime := libcni.NewCNIConfig([]string{plugins(t)}, nil)
+func TestPluginAcceptsOnlySupportedCNIVersions(t *testing.T) {
+	runtime := libcni.NewCNIConfig([]string{newPluginDir(t)}, nil)
 	info, err := runtime.GetVersionInfo(t.Context(), "kith-cni")
 	if err != nil {
 		t.Fatal(err)
@@ -136,7 +136,7 @@ func TestVersions(t *testing.T) {
 	if got := strings.Join(info.SupportedVersions(), " "); got != "0.3.1 0.4.0 1.0.0 1.1.0" {
 		t.Error(got)
 	}
-	cmd := exec.Command(filepath.Join(plugins(t), "kith-cni"))
+	cmd := exec.Command(filepath.Join(newPluginDir(t), "kith-cni"))
 	cmd.Env = []string{"CNI_COMMAND=STATUS", "CNI_PATH=/x"}
 	cmd.Stdin = strings.NewReader(`{"cniVersion":"0.1.0","name":"kith"}`)
 	if out, err := cmd.Output(); err == nil || !strings.Contains(string(out), `"code": 1`) {

@@ -23,7 +23,7 @@ import (
 const netnsDir = "/run/netns"
 
 // addAttachment sends ADD to the agent, with a network namespace path that the agent can open.
-func attach(ctx context.Context, agent client.Agent, c cni.Call) (*types100.Result, error) {
+func addAttachment(ctx context.Context, agent client.Agent, c cni.Call) (*types100.Result, error) {
 	// cri-dockerd passes /proc/PID/ns/net. In the agent's PID namespace that may be another process, so it is never
 	// sent.
 	if !strings.HasPrefix(c.Netns, "/proc/") {
@@ -32,25 +32,25 @@ func attach(ctx context.Context, agent client.Agent, c cni.Call) (*types100.Resu
 			return result, err
 		}
 	}
-	if isMounted(c) {
-		return nil, types.NewError(types.ErrInvalidEnvironmentVariables, "CNI_CONTAINERID, CNI_IFNAME: already attached", mountPoint(c))
+	if isNetnsMounted(c) {
+		return nil, types.NewError(types.ErrInvalidEnvironmentVariables, "CNI_CONTAINERID, CNI_IFNAME: already attached", netnsMountPoint(c))
 	}
 	if err := mountNetns(c); err != nil {
-		return nil, undo(types.NewError(types.ErrInvalidNetNS, "CNI_NETNS: cannot pass it to the agent", err.Error()), unmountNetns(c))
+		return nil, withCleanupError(types.NewError(types.ErrInvalidNetNS, "CNI_NETNS: cannot pass it to the agent", err.Error()), unmountNetns(c))
 	}
-	c.Netns = mountPoint(c)
+	c.Netns = netnsMountPoint(c)
 	result, err := agent.Add(ctx, c)
 	if err != nil {
-		return nil, undo(err, unmountNetns(c))
+		return nil, withCleanupError(err, unmountNetns(c))
 	}
 	return result, nil
 }
 
-func mountPoint(c cni.Call) string {
+func netnsMountPoint(c cni.Call) string {
 	return filepath.Join(netnsDir, cni.Key{ContainerID: c.ContainerID, IfName: c.IfName}.HostInterface())
 }
 
-func isMounted(c cni.Call) bool { return ns.IsNSorErr(mountPoint(c)) == nil }
+func isNetnsMounted(c cni.Call) bool { return ns.IsNSorErr(netnsMountPoint(c)) == nil }
 
 func mountNetns(c cni.Call) error {
 	if err := ns.IsNSorErr(c.Netns); err != nil {
@@ -59,26 +59,26 @@ func mountNetns(c cni.Call) error {
 	if err := os.MkdirAll(netnsDir, 0o755); err != nil {
 		return err
 	}
-	if err := os.WriteFile(mountPoint(c), nil, 0o600); err != nil {
+	if err := os.WriteFile(netnsMountPoint(c), nil, 0o600); err != nil {
 		return err
 	}
-	if err := unix.Mount(c.Netns, mountPoint(c), "", unix.MS_BIND, ""); err != nil {
-		return fmt.Errorf("bind-mount %s at %s: %w", c.Netns, mountPoint(c), err)
+	if err := unix.Mount(c.Netns, netnsMountPoint(c), "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("bind-mount %s at %s: %w", c.Netns, netnsMountPoint(c), err)
 	}
 	return nil
 }
 
 // unmountNetns removes the bind mount of the call's network namespace. It succeeds if there is none.
 func unmountNetns(c cni.Call) error {
-	if _, err := os.Lstat(mountPoint(c)); err != nil {
+	if _, err := os.Lstat(netnsMountPoint(c)); err != nil {
 		return nil
 	}
-	if err := unix.Unmount(mountPoint(c), unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
-		return fmt.Errorf("unmount %s: %w", mountPoint(c), err)
+	if err := unix.Unmount(netnsMountPoint(c), unix.MNT_DETACH); err != nil && !errors.Is(err, unix.EINVAL) {
+		return fmt.Errorf("unmount %s: %w", netnsMountPoint(c), err)
 	}
 	// A later `ip netns add` mounts over the directory and can leave the file busy. That must not block the pod's
 	// deletion.
-	if err := os.Remove(mountPoint(c)); err != nil && !errors.Is(err, unix.EBUSY) {
+	if err := os.Remove(netnsMountPoint(c)); err != nil && !errors.Is(err, unix.EBUSY) {
 		return err
 	}
 	return nil

@@ -21,18 +21,18 @@ import (
 	"github.com/kithnet/kith/cni/ipam"
 )
 
-const inside = "KITH_TEST_NAMESPACE"
+const inNamespaceEnv = "KITH_TEST_NAMESPACE"
 
 // reexecInNamespaces runs the test again in a child process with its own network and mount namespaces. It returns true
 // in the child, and false in the parent, which should then return.
-func isolated(t *testing.T) bool {
+func reexecInNamespaces(t *testing.T) bool {
 	t.Helper()
-	if os.Getenv(inside) != "" {
+	if os.Getenv(inNamespaceEnv) != "" {
 		return true
 	}
-	fetch(t)
+	downloadModules(t)
 	cmd := exec.Command("/proc/self/exe", "-test.run=^"+t.Name()+"$", "-test.v")
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(os.Environ(), inNamespaceEnv+"=1")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s", out)
@@ -43,47 +43,47 @@ func isolated(t *testing.T) bool {
 }
 
 // downloadModules downloads the modules that the tests build, because the test's network namespace has no connectivity.
-func fetch(t *testing.T) {
+func downloadModules(t *testing.T) {
 	t.Helper()
 	const plugins = "github.com/containernetworking/plugins/plugins/meta/"
-	run(t, "go", "list", "-deps", ".", plugins+"portmap", plugins+"bandwidth", plugins+"tuning")
-	run(t, "go", "-C", "testdata/runtime", "list", "-deps", ".")
+	runCommand(t, "go", "list", "-deps", ".", plugins+"portmap", plugins+"bandwidth", plugins+"tuning")
+	runCommand(t, "go", "-C", "testdata/runtime", "list", "-deps", ".")
 }
 
 // testNode is a node whose agent runs in a separate process, so that tests can kill it.
-type node struct {
-	dir     string
-	runtime *libcni.CNIConfig
-	list    *libcni.NetworkConfigList
-	agent   *exec.Cmd
+type testNode struct {
+	dir      string
+	runtime  *libcni.CNIConfig
+	confList *libcni.NetworkConfigList
+	agent    *exec.Cmd
 }
 
-func newNode(t *testing.T, version string) *node {
+func newTestNode(t *testing.T, version string) *testNode {
 	t.Helper()
-	run(t, "ip", "link", "set", "lo", "up")
-	run(t, "ip", "addr", "replace", "192.0.2.1/32", "dev", "lo")
-	run(t, "ip", "addr", "replace", "2001:db8::1/128", "dev", "lo")
+	runCommand(t, "ip", "link", "set", "lo", "up")
+	runCommand(t, "ip", "addr", "replace", "192.0.2.1/32", "dev", "lo")
+	runCommand(t, "ip", "addr", "replace", "2001:db8::1/128", "dev", "lo")
 	dir, bin := t.TempDir(), t.TempDir()
-	run(t, "go", "build", "-o", bin+"/kith-cni", ".")
-	n := &node{
-		dir:     dir,
-		runtime: libcni.NewCNIConfigWithCacheDir([]string{bin}, t.TempDir(), nil),
-		list:    config(t, version, filepath.Join(dir, "run", "agent.sock")),
+	runCommand(t, "go", "build", "-o", bin+"/kith-cni", ".")
+	n := &testNode{
+		dir:      dir,
+		runtime:  libcni.NewCNIConfigWithCacheDir([]string{bin}, t.TempDir(), nil),
+		confList: newConfList(t, version, filepath.Join(dir, "run", "agent.sock")),
 	}
-	n.start(t)
-	t.Cleanup(func() { n.stop(t, syscall.SIGKILL) })
+	n.startAgent(t)
+	t.Cleanup(func() { n.stopAgent(t, syscall.SIGKILL) })
 	return n
 }
 
-func (n *node) start(t *testing.T) {
+func (n *testNode) startAgent(t *testing.T) {
 	t.Helper()
-	n.startCommand(t, exec.Command("/proc/self/exe"))
+	n.startAgentCommand(t, exec.Command("/proc/self/exe"))
 }
 
-func (n *node) startCommand(t *testing.T, agent *exec.Cmd) {
+func (n *testNode) startAgentCommand(t *testing.T, agent *exec.Cmd) {
 	t.Helper()
 	n.agent = agent
-	n.agent.Env = append(os.Environ(), agentEnv+"="+n.dir)
+	n.agent.Env = append(os.Environ(), agentDirEnv+"="+n.dir)
 	n.agent.Stderr = os.Stderr
 	n.agent.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	// Pdeathsig fires when the thread that started the child exits, so keep that thread alive.
@@ -103,7 +103,7 @@ func (n *node) startCommand(t *testing.T, agent *exec.Cmd) {
 	}
 }
 
-func (n *node) stop(t *testing.T, signal os.Signal) {
+func (n *testNode) stopAgent(t *testing.T, signal os.Signal) {
 	t.Helper()
 	if n.agent == nil {
 		return
@@ -116,10 +116,10 @@ func (n *node) stop(t *testing.T, signal os.Signal) {
 	n.agent = nil
 }
 
-func (n *node) add(t *testing.T, id, netns string) *libcni.RuntimeConf {
+func (n *testNode) addPod(t *testing.T, id, netns string) *libcni.RuntimeConf {
 	t.Helper()
 	conf := runtimeConf(id, netns)
-	if _, err := n.runtime.AddNetworkList(context.Background(), n.list, conf); err != nil {
+	if _, err := n.runtime.AddNetworkList(context.Background(), n.confList, conf); err != nil {
 		t.Fatalf("ADD %s: %v", id, err)
 	}
 	return conf
@@ -127,13 +127,13 @@ func (n *node) add(t *testing.T, id, netns string) *libcni.RuntimeConf {
 
 // leftovers waits for the agent to finish pending DELs, and then describes all remaining attachment state: IPAM
 // records, gate files, pending DELs, links, routes and neighbors. It restarts the agent.
-func (n *node) left(t *testing.T) string {
+func (n *testNode) leftovers(t *testing.T) string {
 	t.Helper()
-	for end := time.Now().Add(40 * time.Second); n.pending() > 0 && time.Now().Before(end); {
+	for end := time.Now().Add(40 * time.Second); n.pendingDels() > 0 && time.Now().Before(end); {
 		time.Sleep(10 * time.Millisecond)
 	}
-	n.stop(t, syscall.SIGTERM)
-	defer n.start(t)
+	n.stopAgent(t, syscall.SIGTERM)
+	defer n.startAgent(t)
 	store, err := ipam.Open(filepath.Join(n.dir, "ipam"))
 	if err != nil {
 		t.Fatal(err)
@@ -151,7 +151,7 @@ func (n *node) left(t *testing.T) string {
 			left = append(left, dir+"/"+e.Name()+"\n")
 		}
 	}
-	out := run(t, "ip", "-o", "link") + run(t, "ip", "route") + run(t, "ip", "-6", "route") + run(t, "ip", "neigh")
+	out := runCommand(t, "ip", "-o", "link") + runCommand(t, "ip", "route") + runCommand(t, "ip", "-6", "route") + runCommand(t, "ip", "neigh")
 	for line := range strings.Lines(out) {
 		if strings.Contains(line, "kith-") {
 			left = append(left, line)
@@ -161,12 +161,12 @@ func (n *node) left(t *testing.T) string {
 }
 
 // pendingDels counts the DELs that are queued for the agent.
-func (n *node) pending() int {
+func (n *testNode) pendingDels() int {
 	entries, _ := os.ReadDir(filepath.Join(n.dir, "run", cni.PendingDir))
 	return len(entries)
 }
 
-func run(t *testing.T, args ...string) string {
+func runCommand(t *testing.T, args ...string) string {
 	t.Helper()
 	out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
 	if err != nil {
@@ -175,13 +175,13 @@ func run(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-func within(t *testing.T, netns string, args ...string) string {
+func runInNetns(t *testing.T, netns string, args ...string) string {
 	t.Helper()
-	return run(t, append([]string{"nsenter", "--net=" + netns}, args...)...)
+	return runCommand(t, append([]string{"nsenter", "--net=" + netns}, args...)...)
 }
 
 // agentConfList returns the conflist that the agent writes.
-func chain(t *testing.T, socket string) *libcni.NetworkConfigList {
+func agentConfList(t *testing.T, socket string) *libcni.NetworkConfigList {
 	t.Helper()
 	data, err := conflist.Render(socket)
 	if err != nil {

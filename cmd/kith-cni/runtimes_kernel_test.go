@@ -19,81 +19,81 @@ import (
 
 // newNodeWithDelegates returns a node with the real portmap and bandwidth plugins, whose runtime uses the agent's
 // conflist. It also returns the conflist's path.
-func chained(t *testing.T) (n *node, file string) {
+func newNodeWithDelegates(t *testing.T) (n *testNode, file string) {
 	t.Helper()
-	n = newNode(t, "1.1.0")
+	n = newTestNode(t, "1.1.0")
 	bin, dir, socket := n.runtime.Path[0], t.TempDir(), filepath.Join(n.dir, "run", "agent.sock")
 	for name, plugin := range map[string]string{cni.Portmap: "portmap", cni.Bandwidth: "bandwidth"} {
-		run(t, "go", "build", "-o", filepath.Join(bin, name), "github.com/containernetworking/plugins/plugins/meta/"+plugin)
+		runCommand(t, "go", "build", "-o", filepath.Join(bin, name), "github.com/containernetworking/plugins/plugins/meta/"+plugin)
 	}
 	if err := conflist.Write(dir, socket); err != nil {
 		t.Fatal(err)
 	}
-	n.list = chain(t, socket)
-	n.list.DisableCheck = false
+	n.confList = agentConfList(t, socket)
+	n.confList.DisableCheck = false
 	return n, filepath.Join(dir, conflist.FileName)
 }
 
 // TestConflistWorksWithOldAndNewRuntimes checks that the conflist works for runtimes that know only CNI 1.0.0, that
 // runtimes with CNI 1.1.0 get GC and STATUS, and that an attachment survives an upgrade of the runtime.
-func TestRuntimesOfBothVersions(t *testing.T) {
-	if !isolated(t) {
+func TestConflistWorksWithOldAndNewRuntimes(t *testing.T) {
+	if !reexecInNamespaces(t) {
 		return
 	}
-	n, file := chained(t)
+	n, file := newNodeWithDelegates(t)
 	old, cache := filepath.Join(t.TempDir(), "runtime"), t.TempDir()
-	run(t, "go", "-C", "testdata/runtime", "build", "-o", old, ".")
+	runCommand(t, "go", "-C", "testdata/runtime", "build", "-o", old, ".")
 	n.runtime = libcni.NewCNIConfigWithCacheDir(n.runtime.Path, cache, nil)
 	netns := map[string]string{"aaa": kithtest.Sandbox(t), "bbb": kithtest.Sandbox(t)}
-	by := func(operation, id, want string) {
+	runOldRuntime := func(operation, id, want string) {
 		t.Helper()
 		out, err := exec.Command(old, operation, file, n.runtime.Path[0], cache, id, netns[id]).CombinedOutput()
 		if err != nil || string(out) != want {
 			t.Errorf("%s by libcni 1.1.2: %v\n%s", operation, err, out)
 		}
 	}
-	by("ADD", "aaa", "list 1.0.0\nresult 1.0.0\n")
-	by("ADD", "bbb", "list 1.0.0\nresult 1.0.0\n")
-	run(t, "ping", "-c1", "-W20", "10.1.0.2")
-	by("CHECK", "aaa", "list 1.0.0\n")
-	by("DEL", "aaa", "list 1.0.0\n")
-	by("DEL", "aaa", "list 1.0.0\n")
-	n.upgraded(t, netns["bbb"], netns["aaa"])
-	if left := n.left(t); left != "" {
+	runOldRuntime("ADD", "aaa", "list 1.0.0\nresult 1.0.0\n")
+	runOldRuntime("ADD", "bbb", "list 1.0.0\nresult 1.0.0\n")
+	runCommand(t, "ping", "-c1", "-W20", "10.1.0.2")
+	runOldRuntime("CHECK", "aaa", "list 1.0.0\n")
+	runOldRuntime("DEL", "aaa", "list 1.0.0\n")
+	runOldRuntime("DEL", "aaa", "list 1.0.0\n")
+	n.checkUpgradedRuntime(t, netns["bbb"], netns["aaa"])
+	if left := n.leftovers(t); left != "" {
 		t.Error(left)
 	}
 }
 
 // checkUpgradedRuntime exercises a current runtime on a node with an attachment, bbb, that an older runtime created.
-func (n *node) upgraded(t *testing.T, made, free string) {
+func (n *testNode) checkUpgradedRuntime(t *testing.T, attachedNetns, freeNetns string) {
 	t.Helper()
-	before := runtimeConf("bbb", made)
-	if err := n.runtime.CheckNetworkList(t.Context(), n.list, before); err != nil {
+	before := runtimeConf("bbb", attachedNetns)
+	if err := n.runtime.CheckNetworkList(t.Context(), n.confList, before); err != nil {
 		t.Errorf("CHECK of what libcni 1.1.2 made: %v", err)
 	}
-	now := runtimeConf("ccc", free)
-	result, err := n.runtime.AddNetworkList(t.Context(), n.list, now)
+	now := runtimeConf("ccc", freeNetns)
+	result, err := n.runtime.AddNetworkList(t.Context(), n.confList, now)
 	if err != nil || result.Version() != "1.1.0" {
 		t.Fatalf("ADD: %v %v", result, err)
 	}
 	valid := []types.GCAttachment{{ContainerID: "bbb", IfName: "eth0"}, {ContainerID: "ccc", IfName: "eth0"}}
-	if err := n.runtime.GCNetworkList(t.Context(), n.list, &libcni.GCArgs{ValidAttachments: valid}); err != nil {
+	if err := n.runtime.GCNetworkList(t.Context(), n.confList, &libcni.GCArgs{ValidAttachments: valid}); err != nil {
 		t.Errorf("GC: %v", err)
 	}
-	if err := n.runtime.GetStatusNetworkList(t.Context(), n.list); err != nil {
+	if err := n.runtime.GetStatusNetworkList(t.Context(), n.confList); err != nil {
 		t.Errorf("STATUS: %v", err)
 	}
 	for _, conf := range []*libcni.RuntimeConf{before, now} {
-		if err := n.runtime.CheckNetworkList(t.Context(), n.list, conf); err != nil {
+		if err := n.runtime.CheckNetworkList(t.Context(), n.confList, conf); err != nil {
 			t.Errorf("CHECK %s: %v", conf.ContainerID, err)
 		}
-		if err := n.runtime.DelNetworkList(t.Context(), n.list, conf); err != nil {
+		if err := n.runtime.DelNetworkList(t.Context(), n.confList, conf); err != nil {
 			t.Errorf("DEL %s: %v", conf.ContainerID, err)
 		}
 	}
-	n.stop(t, syscall.SIGTERM)
-	if err := n.runtime.GetStatusNetworkList(t.Context(), n.list); codeOf(t, err) != types.ErrPluginNotAvailable {
+	n.stopAgent(t, syscall.SIGTERM)
+	if err := n.runtime.GetStatusNetworkList(t.Context(), n.confList); cniErrorCode(t, err) != types.ErrPluginNotAvailable {
 		t.Errorf("STATUS without an agent: %v", err)
 	}
-	n.start(t)
+	n.startAgent(t)
 }

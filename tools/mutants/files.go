@@ -30,14 +30,14 @@ func inFiles() []mutant {
 		},
 		{
 			name: "the agent is not asked where a delegate fails", file: "cmd/kith-cni/main.go",
-			right: "\tif err := agent(conf).Del(ctx, call(cni.CommandDel, args)); err != nil {",
-			wrong: "\tif failed != nil {\n\t\treturn failed\n\t}\n\tif err := agent(conf).Del(ctx, call(cni.CommandDel, args)); err != nil {",
-			pkg:   "./cmd/kith-cni", test: "TestFailingDelegateKeepsNothing",
+			right: "if err := agentClient(conf).Del(ctx, newCall(cni.CommandDel, args)); err != nil {",
+			wrong: "if failed != nil {\n\t\treturn failed\n\t}\n\tif err := agentClient(conf).Del(ctx, newCall(cni.CommandDel, args)); err != nil {",
+			pkg:   "./cmd/kith-cni", test: "TestDelegateFailureReleasesAttachment",
 		},
 		{
 			name: "all pods wait for portmap", file: "cni/delegate.go",
 			right: "!= nil || len(ports) > 0", wrong: "!= nil || len(ports) >= 0",
-			pkg: "./cmd/kith-cni", test: "TestDelegatesAreAskedForTheirPods",
+			pkg: "./cmd/kith-cni", test: "TestDelegatesRunOnlyForPodsThatNeedThem",
 		},
 	}
 }

@@ -22,11 +22,11 @@ import (
 
 // fileGate is a fake policy gate: a directory with one file per open attachment. For a pod named "slow", it blocks
 // until the context is canceled.
-type folderGate string
+type fileGate string
 
-func (g folderGate) path(a cni.Attachment) string { return filepath.Join(string(g), a.HostInterface) }
+func (g fileGate) path(a cni.Attachment) string { return filepath.Join(string(g), a.HostInterface) }
 
-func (g folderGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
+func (g fileGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
 	return func(a cni.Attachment) error {
 		if p.Name == "slow" {
 			<-ctx.Done()
@@ -36,32 +36,32 @@ func (g folderGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment)
 	}
 }
 
-func (g folderGate) Close(_ context.Context, a cni.Attachment) error {
+func (g fileGate) Close(_ context.Context, a cni.Attachment) error {
 	if err := os.Remove(g.path(a)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-func (g folderGate) Check(_ context.Context, a cni.Attachment) error {
+func (g fileGate) Check(_ context.Context, a cni.Attachment) error {
 	_, err := os.Stat(g.path(a))
 	return err
 }
 
 // noopConnections is a fake that leaves conntrack entries untouched.
-type connections struct{}
+type noopConnections struct{}
 
-func (connections) End(context.Context, []netip.Addr) error { return nil }
+func (noopConnections) End(context.Context, []netip.Addr) error { return nil }
 
 // runTestAgent runs an agent without policy enforcement or a mesh, until SIGTERM.
-func runAgent(dir string) {
-	if err := serveAgent(dir); err != nil {
+func runTestAgent(dir string) {
+	if err := serveTestAgent(dir); err != nil {
 		fmt.Fprintln(os.Stderr, "agent:", err)
 		os.Exit(1)
 	}
 }
 
-func serveAgent(dir string) error {
+func serveTestAgent(dir string) error {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	store, err := ipam.Open(filepath.Join(dir, "ipam"))
@@ -86,7 +86,7 @@ func serveAgent(dir string) error {
 	log := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	pods := &repair.PodRepairer{Log: log, Links: links, Records: store, SetMAC: func(a cni.Attachment) error { return store.SetPodMAC(a.Key, a.PodMAC) }}
 	deps := cni.Deps{
-		Addresses: store, Records: store, Links: links, Gate: folderGate(gate), Connections: connections{},
+		Addresses: store, Records: store, Links: links, Gate: fileGate(gate), Connections: noopConnections{},
 		ReservedPorts: cni.ReservedPorts{{Protocol: "udp", Port: 51820, Setting: "wireguard.port"}},
 		Ready:         func(context.Context) error { return nil },
 		MTU:           func() int { return 1420 },

@@ -35,27 +35,27 @@ func must(t *testing.T, err error) {
 // TestChainedPluginSurvivesAgentStart checks that the agent keeps a plugin that another installer appended to the
 // conflist. The test uses the real tuning plugin, behind a wrapper that rejects CNI 1.1.0 as older plugins do.
 func TestChainedPluginSurvivesAgentStart(t *testing.T) {
-	if !isolated(t) {
+	if !reexecInNamespaces(t) {
 		return
 	}
-	n := newNode(t, "1.1.0")
+	n := newTestNode(t, "1.1.0")
 	tuning, file := filepath.Join(n.runtime.Path[0], "tuning"), filepath.Join(t.TempDir(), conflist.FileName)
-	run(t, "go", "build", "-o", tuning+".real", "github.com/containernetworking/plugins/plugins/meta/tuning")
+	runCommand(t, "go", "build", "-o", tuning+".real", "github.com/containernetworking/plugins/plugins/meta/tuning")
 	must(t, os.WriteFile(tuning, []byte("#!/bin/sh\nconf=$(cat)\ncase $conf in *'\"cniVersion\":\"1.1.0\"'*) exit 1;; esac\necho \"$conf\" | $0.real\n"), 0o755))
 	must(t, os.WriteFile(file, fmt.Appendf(nil, `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"name":"kith","plugins":[%s,
-		{"type":"tuning","sysctl":{"net.ipv4.conf.IFNAME.log_martians":"1"},"dataDir":%q}]}`, n.list.Plugins[0].Bytes, t.TempDir()), 0o644))
+		{"type":"tuning","sysctl":{"net.ipv4.conf.IFNAME.log_martians":"1"},"dataDir":%q}]}`, n.confList.Plugins[0].Bytes, t.TempDir()), 0o644))
 	status := func() (err error) {
-		n.list, err = libcni.NetworkConfFromFile(file)
+		n.confList, err = libcni.NetworkConfFromFile(file)
 		must(t, err)
-		return n.runtime.GetStatusNetworkList(t.Context(), n.list)
+		return n.runtime.GetStatusNetworkList(t.Context(), n.confList)
 	}
 	if status() == nil {
 		t.Fatal("the chained plugin accepts CNI 1.1.0")
 	}
 	must(t, conflist.Write(filepath.Dir(file), filepath.Join(n.dir, "run", "agent.sock")))
 	must(t, status())
-	pod := n.add(t, "aaa", kithtest.Sandbox(t))
-	if got := within(t, pod.NetNS, "cat", "/proc/sys/net/ipv4/conf/eth0/log_martians"); got != "1\n" {
+	pod := n.addPod(t, "aaa", kithtest.Sandbox(t))
+	if got := runInNetns(t, pod.NetNS, "cat", "/proc/sys/net/ipv4/conf/eth0/log_martians"); got != "1\n" {
 		t.Errorf("the chained plugin did not run: log_martians is %s", got)
 	}
 }
@@ -63,15 +63,15 @@ func TestChainedPluginSurvivesAgentStart(t *testing.T) {
 // TestBridgedGuestResolvesTheGateway checks that a bridged VM can resolve its gateway. As in KubeVirt's bridge binding,
 // the guest takes over the pod's MAC and IP addresses and has no permanent neighbor entries.
 func TestBridgedGuestResolvesTheGateway(t *testing.T) {
-	if !isolated(t) {
+	if !reexecInNamespaces(t) {
 		return
 	}
-	pod, guest := newNode(t, "1.1.0").add(t, "aaa", kithtest.Sandbox(t)), kithtest.Sandbox(t)
+	pod, guest := newTestNode(t, "1.1.0").addPod(t, "aaa", kithtest.Sandbox(t)), kithtest.Sandbox(t)
 	a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "aaa", IfName: "eth0"}}, 1420)
 	a.Addresses, a.Complete = kithtest.Addrs("10.1.0.2", "fd00::2"), true
-	within(t, pod.NetNS, "sh", "-ec", `ip addr flush dev eth0; ip link add br0 up type bridge; ip link set eth0 address 02:00:00:00:00:09 master br0
+	runInNetns(t, pod.NetNS, "sh", "-ec", `ip addr flush dev eth0; ip link add br0 up type bridge; ip link set eth0 address 02:00:00:00:00:09 master br0
 		ip link add tap0 up master br0 type veth peer vm0 netns `+guest)
-	within(t, guest, "sh", "-ec", `ip link set vm0 address `+a.PodMAC.String()+` up; ip addr add 10.1.0.2/32 dev vm0; ip addr add fd00::2/128 dev vm0 nodad
+	runInNetns(t, guest, "sh", "-ec", `ip link set vm0 address `+a.PodMAC.String()+` up; ip addr add 10.1.0.2/32 dev vm0; ip addr add fd00::2/128 dev vm0 nodad
 		ip route add 169.254.1.1 dev vm0; ip route add default via 169.254.1.1; ip route add default via fe80::1 dev vm0`)
 	reaches := func(addr string) bool {
 		return exec.Command("nsenter", "--net="+guest, "ping", "-c1", "-W0.3", addr).Run() == nil
@@ -79,38 +79,38 @@ func TestBridgedGuestResolvesTheGateway(t *testing.T) {
 	if reaches("192.0.2.1") || reaches("2001:db8::1") {
 		t.Fatal("the guest does not depend on the responder")
 	}
-	before := run(t, "ip", "neigh")
+	before := runCommand(t, "ip", "neigh")
 	var r gateway.Responder
 	defer r.Close()
 	must(t, r.Sync([]cni.Attachment{a}))
 	kithtest.Eventually(t, "the guest reaches the node", func() bool { return reaches("192.0.2.1") && reaches("2001:db8::1") })
-	if after := run(t, "ip", "neigh"); strings.Count(after, "\n") != strings.Count(before, "\n") {
+	if after := runCommand(t, "ip", "neigh"); strings.Count(after, "\n") != strings.Count(before, "\n") {
 		t.Errorf("the node learned neighbors: had\n%sand has\n%s", before, after)
 	}
 }
 
 func TestReservedHostPortIsRefused(t *testing.T) {
-	if !isolated(t) {
+	if !reexecInNamespaces(t) {
 		return
 	}
-	n := newNode(t, "1.1.0")
+	n := newTestNode(t, "1.1.0")
 	pod := runtimeConf("aaa", kithtest.Sandbox(t))
 	pod.CapabilityArgs = map[string]any{"portMappings": []map[string]any{{"hostPort": 51820, "containerPort": 80, "protocol": "udp"}}}
-	_, err := n.runtime.AddNetworkList(t.Context(), chain(t, filepath.Join(n.dir, "run", "agent.sock")), pod)
+	_, err := n.runtime.AddNetworkList(t.Context(), agentConfList(t, filepath.Join(n.dir, "run", "agent.sock")), pod)
 	if err == nil || !strings.Contains(err.Error(), "hostPort 51820/UDP") || !strings.Contains(err.Error(), "wireguard.port") {
 		t.Errorf("ADD: %v", err)
 	}
-	if left := n.left(t); left != "" {
+	if left := n.leftovers(t); left != "" {
 		t.Error(left)
 	}
 }
 
-func TestHostPortsAfterFlush(t *testing.T) {
-	if !isolated(t) {
+func TestHostPortsAreRestoredAfterRulesetFlush(t *testing.T) {
+	if !reexecInNamespaces(t) {
 		return
 	}
-	n, _ := chained(t)
-	client := n.add(t, "client", kithtest.Sandbox(t)).NetNS
+	n, _ := newNodeWithDelegates(t)
+	client := n.addPod(t, "client", kithtest.Sandbox(t)).NetNS
 	nft, err := exec.LookPath("nft")
 	onlyNft := t.TempDir()
 	must(t, errors.Join(err, os.Symlink(nft, filepath.Join(onlyNft, "nft"))))
@@ -121,9 +121,9 @@ func TestHostPortsAfterFlush(t *testing.T) {
 	}
 }
 
-func flushAndRestore(t *testing.T, n *node, client string, podIPs []netip.Addr) {
-	pod := hostPort("server", kithtest.Sandbox(t))
-	_, err := n.runtime.AddNetworkList(t.Context(), n.list, pod)
+func flushAndRestore(t *testing.T, n *testNode, client string, podIPs []netip.Addr) {
+	pod := podWithHostPort("server", kithtest.Sandbox(t))
+	_, err := n.runtime.AddNetworkList(t.Context(), n.confList, pod)
 	must(t, err)
 	var tcp4, tcp6 net.Listener
 	var udp net.PacketConn
@@ -164,7 +164,7 @@ func flushAndRestore(t *testing.T, n *node, client string, podIPs []netip.Addr) 
 
 	// On a real node, the agent first restores its own table, which keeps conntrack and NAT active. Table t stands in
 	// for it.
-	run(t, "nft", "flush ruleset; add table ip t; add chain ip t c { type nat hook postrouting priority 0; }; add rule ip t c oifname none masquerade")
+	runCommand(t, "nft", "flush ruleset; add table ip t; add chain ip t c { type nat hook postrouting priority 0; }; add rule ip t c oifname none masquerade")
 	if _, err := dial(client, "tcp", "192.0.2.1:8080"); err == nil {
 		t.Fatal("the host port survived the flush")
 	}
@@ -194,10 +194,10 @@ func flushAndRestore(t *testing.T, n *node, client string, podIPs []netip.Addr) 
 		return err == nil
 	})
 
-	must(t, n.runtime.DelNetworkList(t.Context(), n.list, pod))
+	must(t, n.runtime.DelNetworkList(t.Context(), n.confList, pod))
 	forwards = nil
 	sync("after DEL", 0)
-	if tables := run(t, "nft", "list", "tables"); strings.Contains(tables, "kith") {
+	if tables := runCommand(t, "nft", "list", "tables"); strings.Contains(tables, "kith") {
 		t.Errorf("left after DEL:\n%s", tables)
 	}
 }
