@@ -1,7 +1,6 @@
-// Command kith-wireguard carries the mesh's devices on nodes whose kernel has no
-// WireGuard. It is a process of its own so that a restart of the agent does not
-// cut the tunnel. Where the kernel has WireGuard it waits, idle; else it supervises
-// the process that does the work, and starts it again at once when it ends.
+// Command kith-wireguard serves the mesh's WireGuard devices on nodes whose kernel has no WireGuard. It is a separate
+// process so that restarting the agent does not interrupt the tunnels. If the kernel has WireGuard, it stays idle.
+// Otherwise it runs wireguard-go in a child process, which it restarts whenever it exits.
 package main
 
 import (
@@ -20,8 +19,8 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard/userspace"
 )
 
-// wireguard-go never gives a buffer back by itself; under this limit the garbage
-// collector does.
+// maxHeapBytes is the soft memory limit of the Go runtime. wireguard-go never releases its buffers, so the limit makes
+// the garbage collector reclaim them.
 const memoryLimit = 256 << 20
 
 func main() {
@@ -80,7 +79,7 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 	return nil
 }
 
-// heapLimit is memoryLimit, or less where the container has less.
+// heapLimit returns maxHeapBytes, or the container's limit if that is set and lower.
 func heapLimit(container int64) int64 {
 	if container > 0 {
 		return min(memoryLimit, container)
@@ -88,7 +87,8 @@ func heapLimit(container int64) int64 {
 	return memoryLimit
 }
 
-// implementation is by the word given, else the file's, else what the kernel has.
+// selectImplementation returns the WireGuard implementation that name specifies, else the one in the configuration
+// file, else the one that the kernel supports.
 func implementation(word, file string) (wireguard.Mode, error) {
 	if word == "" && file != "" {
 		cfg, err := config.Load(file)

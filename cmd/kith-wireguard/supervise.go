@@ -10,17 +10,19 @@ import (
 	"time"
 )
 
-// A carrier that lived shorter than this is started again only after a pause.
+// A worker that exits within minStableUptime is restarted only after restartDelay. stopTimeout is how long a worker has
+// to exit after SIGTERM.
 const (
 	steady   = 10 * time.Second
 	pause    = 500 * time.Millisecond
 	stopTime = 3 * time.Second
 )
 
-// supervise keeps a carrier running until ctx ends. The kubelet starts a container that has ended again, too, but waits
-// 10 seconds the second time, and up to 5 minutes later.
+// supervise keeps a worker process running until ctx is canceled. The kubelet would also restart an exited container,
+// but it waits 10 seconds the second time, and up to 5 minutes later on.
 func supervise(ctx context.Context, carrier func(context.Context) *exec.Cmd, log *slog.Logger) {
-	// A carrier must not outlive its supervisor, which for the kernel is the thread that started it.
+	// The worker must not outlive the supervisor. Pdeathsig is tied to the thread that started the worker, so stay on
+	// that thread.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	for {
@@ -46,7 +48,7 @@ func supervise(ctx context.Context, carrier func(context.Context) *exec.Cmd, log
 	}
 }
 
-// itself is this program as a carrier.
+// selfAsWorker returns a function that builds the command to run this program as the worker (-carry).
 func itself() (func(context.Context) *exec.Cmd, error) {
 	self, err := os.Executable()
 	return func(ctx context.Context) *exec.Cmd {

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// TestKilledCarrierIsStartedAgain holds that a carrier that is killed comes back, as often as it is killed, and goes with
+// TestSuperviseRestartsKilledWorker checks that the worker is restarted each time it is killed, and that it exits with
 // its supervisor.
 func TestKilledCarrierIsStartedAgain(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pids")
@@ -41,7 +41,7 @@ func TestKilledCarrierIsStartedAgain(t *testing.T) {
 	}
 }
 
-// nth waits for the process number of the nth carrier.
+// waitForNthPID waits for the nth worker to write its process ID to file, and returns that ID.
 func nth(t *testing.T, file string, n int) int {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
