@@ -21,7 +21,7 @@ import (
 
 // maxHeapBytes is the soft memory limit of the Go runtime. wireguard-go never releases its buffers, so the limit makes
 // the garbage collector reclaim them.
-const memoryLimit = 256 << 20
+const maxHeapBytes = 256 << 20
 
 func main() {
 	devices := flag.String("devices", "kith0,kith1", "comma-separated names of the WireGuard devices")
@@ -45,13 +45,13 @@ func main() {
 }
 
 type options struct {
-	devices    []string
-	mode, file string
-	carry      bool
+	devices          []string
+	mode, configFile string
+	isWorker         bool
 }
 
 func run(ctx context.Context, o options, log *slog.Logger) error {
-	if o.carry {
+	if o.isWorker {
 		limit, err := config.HeapLimit(os.Getenv(config.MemoryVariable))
 		if err != nil {
 			return err
@@ -62,7 +62,7 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 		userspace.Run(ctx, o.devices, log)
 		return nil
 	}
-	mode, err := implementation(o.mode, o.file)
+	mode, err := selectImplementation(o.mode, o.configFile)
 	if err != nil {
 		return err
 	}
@@ -71,33 +71,33 @@ func run(ctx context.Context, o options, log *slog.Logger) error {
 		<-ctx.Done()
 		return nil
 	}
-	carrier, err := itself()
+	newWorker, err := selfAsWorker()
 	if err != nil {
 		return fmt.Errorf("find this program: %w", err)
 	}
-	supervise(ctx, carrier, log)
+	supervise(ctx, newWorker, log)
 	return nil
 }
 
 // heapLimit returns maxHeapBytes, or the container's limit if that is set and lower.
 func heapLimit(container int64) int64 {
 	if container > 0 {
-		return min(memoryLimit, container)
+		return min(maxHeapBytes, container)
 	}
-	return memoryLimit
+	return maxHeapBytes
 }
 
 // selectImplementation returns the WireGuard implementation that name specifies, else the one in the configuration
 // file, else the one that the kernel supports.
-func implementation(word, file string) (wireguard.Mode, error) {
-	if word == "" && file != "" {
+func selectImplementation(name, file string) (wireguard.Mode, error) {
+	if name == "" && file != "" {
 		cfg, err := config.Load(file)
 		if err != nil {
 			return wireguard.Auto, err
 		}
-		word = string(cfg.WireGuard.Implementation)
+		name = string(cfg.WireGuard.Implementation)
 	}
-	mode, err := wireguard.ParseMode(word)
+	mode, err := wireguard.ParseMode(name)
 	if err == nil && mode == wireguard.Auto {
 		if mode, err = wireguard.Probe(); err != nil {
 			err = fmt.Errorf("select the WireGuard implementation: %w", err)

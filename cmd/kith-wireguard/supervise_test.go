@@ -15,25 +15,25 @@ import (
 
 // TestSuperviseRestartsKilledWorker checks that the worker is restarted each time it is killed, and that it exits with
 // its supervisor.
-func TestKilledCarrierIsStartedAgain(t *testing.T) {
+func TestSuperviseRestartsKilledWorker(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pids")
-	carrier := func(ctx context.Context) *exec.Cmd {
+	newWorker := func(ctx context.Context) *exec.Cmd {
 		return exec.CommandContext(ctx, "sh", "-c", `echo $$ >> "$0"; exec sleep 300`, file)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		supervise(ctx, carrier, slog.New(slog.DiscardHandler))
+		supervise(ctx, newWorker, slog.New(slog.DiscardHandler))
 	}()
 	last := 0
 	for n := 1; n <= 4; n++ {
-		last = nth(t, file, n)
+		last = waitForNthPID(t, file, n)
 		if err := syscall.Kill(last, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
 		}
 	}
-	last = nth(t, file, 5)
+	last = waitForNthPID(t, file, 5)
 	cancel()
 	<-done
 	if err := syscall.Kill(last, 0); err == nil {
@@ -42,7 +42,7 @@ func TestKilledCarrierIsStartedAgain(t *testing.T) {
 }
 
 // waitForNthPID waits for the nth worker to write its process ID to file, and returns that ID.
-func nth(t *testing.T, file string, n int) int {
+func waitForNthPID(t *testing.T, file string, n int) int {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		text, _ := os.ReadFile(file)
