@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// large is ten thousand pods of two thousand kinds on a hundred nodes, and a thousand policies, as teams write them: to each
-// workload from two others, and for some a way out.
+// largeCluster returns 10,000 pods in 2,000 workloads on 100 nodes, with 1,000 typical policies. Each policy allows
+// ingress to one workload from two peers, and every fourth also has an egress rule.
 func large() policy.Cluster {
 	app := func(i int) labels.Selector { return labels.SelectorFromSet(labels.Set{"app": fmt.Sprint("app", i%40)}) }
 	var c policy.Cluster
@@ -49,7 +49,7 @@ func large() policy.Cluster {
 	return c
 }
 
-// BenchmarkDiff: one of a thousand policies changes, and all of them come at once.
+// BenchmarkDiff measures adding one policy to 999 others, and adding all 1,000 at once.
 func BenchmarkDiff(b *testing.B) {
 	after := large()
 	one, none := after, after

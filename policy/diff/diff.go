@@ -1,14 +1,17 @@
-// Package diff says what a change of policies changes: every source, destination, port and protocol whose verdict is another
-// one, and why.
+// Package diff computes the effect of a policy change: every source, destination, protocol and port whose verdict
+// changes, and the rules responsible.
 //
-// Input: two clusters as values, before and after. Output: Lines, each of which holds for all pairs of its ends. Invariant: a
-// flow is in a line exactly if policy.Decide says of it one thing before and another after. No port is tried out: between the
-// ports that rules name, and for pods, nodes and networks that no policy tells apart, one answer of Decide stands for all.
+// The input is two cluster snapshots, before and after. The output is a list of Lines, each of which applies to all
+// pairs of its endpoints. A flow is covered by a Line if and only if policy.Decide gives it different verdicts in the
+// two versions.
 //
-// Compare also evaluates the selectors themselves. If it reports no change of policies, no set of pods sees one.
+// Flows are not enumerated. Endpoints that no policy distinguishes form an equivalence class, as do the ports between
+// the boundaries that rules mention, and Decide is called once per class.
 //
-// Out of scope: what policies mean (policy); addresses of the nodes' pod CIDRs that no pod has; pods that have a node's address;
-// what name servers answered to pods, since domain names are ends themselves.
+// Compare also analyzes the selectors symbolically. If it reports no change, then no possible set of pods is affected.
+//
+// Out of scope: policy semantics (package policy), unassigned IPs in pod CIDRs, pods that use a node's IP, and actual
+// DNS answers (each domain name is treated as an endpoint).
 package diff
 
 import (
@@ -21,96 +24,99 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Sort says what an End is.
+// Sort is the type of an endpoint (End).
 type Sort uint8
 
-// The sorts of ends.
+// The endpoint types.
 const (
 	Pod     Sort = iota
-	Node         // one address of a node
-	Network      // addresses outside of the cluster
-	Domain       // what a name stands for, in answers to the pod that sends
+	Node         // one IP of a node
+	Network      // a CIDR outside the cluster
+	Domain       // the IPs that a domain name resolves to for the source pod
 )
 
-// End is what can send or receive, before the change and after it.
+// End is a traffic endpoint (pod, node IP, external CIDR or domain name) in both versions of the cluster.
 type End struct {
 	Sort    Sort
-	Name    string             // a pod's namespace/name, a node's name, a network, or a domain name
-	Labels  map[string]string  // a pod's, after the change
-	Address netip.Addr         // a node's
-	samples [2]netip.Addr      // of a network and of a name: an address that stands for it, by family
-	network netip.Prefix       // of a Network, without those inside that have an End of their own
-	inside  []*End             // these
-	within  *End               // the network around it
-	quiet   bool               // no policy names the network
-	added   bool               // a pod that exists only after the change; its earlier looks are placeholders
-	looks   [versions][2]int32 // by version and family; none: there is no such address
-	homes   [versions][2]int32 // the node on which the pod runs
-	kind    int32              // its kind
+	Name    string             // pod namespace/name, node name, CIDR or domain name
+	Labels  map[string]string  // pod labels after the change
+	Address netip.Addr         // node IP
+	samples [2]netip.Addr      // for a CIDR or domain name, a representative IP for each IP family
+	network netip.Prefix       // the CIDR of a Network endpoint; it excludes subnets
+	inside  []*End             // narrower CIDRs within this one that have their own End
+	within  *End               // the narrowest CIDR endpoint that contains this one
+	quiet   bool               // no policy mentions this CIDR
+	added   bool               // the pod exists only after the change, so classIDs[0] is a placeholder
+	looks   [versions][2]int32 // addrClass index by version and IP family, or noIndex if it has no such IP
+	homes   [versions][2]int32 // index of the endpoint's node by version and IP family, or noIndex
+	kind    int32              // index of its endpointGroup
 	pods    [versions]*identity.Pod
 }
 
-// Place says where the pod and the node of a pair are to each other.
+// Place is the location of a pod relative to the other endpoint of a pair.
 type Place uint8
 
-// The places.
+// The relative locations of a pod and the other endpoint.
 const (
-	Apart      Place = iota // the pod is not on the node, or there is no node in the pair
-	OwnNode                 // the pod runs on the node
-	FormerNode              // it does so only before the change
-	LaterNode               // it does so only after it
-	Itself                  // both ends are one pod, which reaches itself through a Service
+	Apart      Place = iota // the other endpoint is not the pod's own node
+	OwnNode                 // the pod runs on that node in both versions
+	FormerNode              // the pod runs on that node only before the change
+	LaterNode               // the pod runs on that node only after the change
+	Itself                  // the pod connects to itself through a Service
 )
 
-// Line is one change. It holds for each pair of a subject and another end of the same address family, as far as Place says.
+// Line is one verdict change. It applies to every pair of a subject and a peer that share an IP family and whose
+// relative location is Place.
 type Line struct {
-	// Direction is the end that decides otherwise than before. Subjects are the pods there.
+	// Direction is the direction whose decision changes. Subjects are the pods whose policies make that decision.
 	Direction policy.Direction
 	Subjects  []Group
-	Others    []Group // empty: each subject itself
+	Others    []Group // the peers; empty if Place is Itself
 	Place     Place
-	Family    string // IPv4 or IPv6, where the other one changes otherwise
+	Family    string // "IPv4" or "IPv6" if the change differs between IP families, otherwise empty
 	Ports     []Range
-	Allowed   bool // after the change
+	Allowed   bool // the verdict after the change
 	Turns     []Turn
 
-	subjects, others []int32 // kinds, in order
+	subjects, others []int32 // sorted endpointGroup indexes of Subjects and Others
 }
 
-// Group is ends that no policy tells apart.
+// Group is a set of endpoints that no policy distinguishes.
 type Group []*End
 
-// Turn is how one end's decision changes, and by what.
+// Turn is a change in the decision for one direction, with the cause before and after.
 type Turn struct {
 	Direction policy.Direction
 	Old, New  Cause
 }
 
-// Result is all that changes.
+// Result is the difference between two versions of a cluster.
 type Result struct {
 	Lines []Line
-	// Gone and Fresh are the pods and nodes that are there only before, and only after: no flow of theirs is compared.
+	// Gone and Fresh list the removed and the added pods and nodes. Their flows are not compared.
 	Gone, Fresh []string
-	Ends        []*End // all that were compared
-	// Selectors are the changes that Lines do not show. TooComplex reports that they could not be computed. Only Compare sets these.
+	Ends        []*End // all endpoints that were compared
+	// Selectors lists changes for hypothetical pods that Lines does not cover. TooComplex is true if computing them
+	// exceeded the step limit. Only Compare sets the two fields.
 	Selectors  []SelectorLine
 	TooComplex bool
 }
 
+// numVersions is the number of compared snapshots: index 0 is before the change and index 1 is after it.
 const versions = 2
 
-// none is no address, or no node.
+// noIndex marks a missing IP, node or IP family in a field that holds an index.
 const none = -1
 
-// Between compares two clusters, for the pods and nodes that are in both.
+// Between compares the verdicts of two clusters for the pods and nodes that exist in both.
 func Between(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
 	d.pods()
 	return d.run()
 }
 
-// Compare is Between for two versions of manifests, which may describe only part of a cluster. It also reports what is allowed
-// for new workloads, and what changes for pods that are in neither version.
+// Compare is like Between, but for two versions of manifests, which may describe only part of a cluster. It also
+// reports what is allowed for new workloads, and what changes for hypothetical pods that are in neither version.
 func Compare(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
 	d.addWorkloads(d.pods())
@@ -149,21 +155,21 @@ func sorted(names []string) []string {
 	return names
 }
 
-// differ gathers the ends of both versions, and what changes between them.
+// differ collects the endpoints of both cluster versions and the verdict changes between them.
 type differ struct {
 	interned    *interned
 	worlds      [versions]*world
 	ends        []*End
-	homes       map[string]int32 // nodes by name
+	homes       map[string]int32 // node index by node name
 	kinds       []*kind
-	deltas      map[[4]int32][]*item // by profile
-	turned      map[[4]int32]*item   // by cause
+	deltas      map[[4]int32][]*item // cache of compareProfiles, keyed by its four profile IDs
+	turned      map[[4]int32]*item   // cache of changeForCauses, keyed by its four cause IDs
 	items       map[string]*item
 	lines       map[lineKey][]int32
 	gone, fresh []string
 }
 
-// only notes what is there in one version alone.
+// recordUnpaired records a pod or node that exists only in version v.
 func (d *differ) only(v int, name string) {
 	if v == 0 {
 		d.gone = append(d.gone, name)
@@ -172,7 +178,8 @@ func (d *differ) only(v int, name string) {
 	}
 }
 
-// pods makes an End of each pod that has an address in both versions, and returns the pods that have one only after the change.
+// collectPods adds an End for each pod that has an IP in both versions. It returns the pods that have one only after
+// the change.
 func (d *differ) pods() (added []*End) {
 	d.homes = map[string]int32{}
 	for _, w := range d.worlds {
@@ -212,7 +219,7 @@ func (d *differ) pods() (added []*End) {
 	return added
 }
 
-// addWorkloads makes an End of each added pod that is not just another replica of an existing workload.
+// addWorkloads adds an End for each added pod, unless it is only another replica of an existing workload.
 func (d *differ) addWorkloads(added []*End) {
 	template := func(p *identity.Pod) string {
 		return fmt.Sprint(workloadOf(&End{Name: p.Key().String(), Labels: p.Labels}), identity.WorkloadLabels(p.Labels), p.Ports)
@@ -234,12 +241,12 @@ func (d *differ) addWorkloads(added []*End) {
 
 func noAddress() [versions][2]int32 { return [versions][2]int32{{none, none}, {none, none}} }
 
-// common says whether an end has addresses of one family in both versions.
+// shareFamily reports whether a and b, an endpoint's class IDs in two versions, both have an IP of the same family.
 func common(a, b [2]int32) bool {
 	return a[0] != none && b[0] != none || a[1] != none && b[1] != none
 }
 
-// nodes makes an End of each address that a node has in both versions.
+// collectNodes adds an End for each IP that a node has in both versions.
 func (d *differ) nodes() {
 	type address struct {
 		node string
@@ -278,7 +285,7 @@ func (d *differ) nodes() {
 	})
 }
 
-// family is the index of an address's family.
+// familyIndex returns 0 for IPv4 and 1 for IPv6.
 func family(a netip.Addr) int {
 	if a.Is4() {
 		return 0

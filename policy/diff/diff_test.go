@@ -16,10 +16,11 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// changed is a random cluster, and what becomes of it: policies come, go and change, and now and then labels and pods.
+// randomChange returns a random cluster and a modified copy. It adds and removes policies, and sometimes changes
+// labels, pods or nodes.
 func changed(r *rand.Rand) (before, after policy.Cluster) {
 	before = random.Cluster(r)
-	if r.IntN(8) > 0 { // many small clusters say more than a few large ones
+	if r.IntN(8) > 0 { // many small clusters cover more cases than a few large ones
 		before.Pods = before.Pods[:min(3, len(before.Pods))]
 	}
 	other := random.Cluster(r)
@@ -47,7 +48,7 @@ func changed(r *rand.Rand) (before, after policy.Cluster) {
 		after.Namespaces[0].Labels = other.Namespaces[0].Labels
 	case 1:
 		after.Pods = after.Pods[1:]
-	case 2: // a pod moves to another node, or takes another's address
+	case 2: // move a pod to another node, or give it another pod's IP
 		if all := other.Pods[len(other.Pods)-1].Addresses; len(all) > 0 {
 			after.Pods[0].Addresses = all
 		}
@@ -59,7 +60,7 @@ func changed(r *rand.Rand) (before, after policy.Cluster) {
 	return before, after
 }
 
-// at is an end's address of a family in a version.
+// endpointAddr returns the IP of e in version v and IP family f.
 func (d *tested) at(e *End, v, f int) (netip.Addr, bool) {
 	if e.looks[0][f] == none || e.looks[1][f] == none {
 		return netip.Addr{}, false
@@ -87,7 +88,7 @@ func (d *tested) owner(v int, a netip.Addr) identity.PodKey {
 	return found.Key()
 }
 
-// tested is a diff, and the two clusters to ask in its place.
+// diffChecker holds the result of Between and both clusters, in order to check the result against policy.Decide.
 type tested struct {
 	clusters [versions]policy.Cluster
 	ends     []*End
@@ -106,7 +107,8 @@ func newTested(before, after policy.Cluster) *tested {
 	return d
 }
 
-// check compares the lines about one flow with Decide. It returns how many cells there were, and how many of them change.
+// checkPair compares the diff's lines for two endpoints with policy.Decide on the given ports. It returns the number of
+// flows checked and the number whose verdict changes.
 func (d *tested) check(from, to *End, ports []policy.Flow) (cells, changes int, err error) {
 	for f, familyName := range []string{"IPv4", "IPv6"} {
 		src, ok := d.at(from, 0, f)
@@ -155,7 +157,8 @@ func turnsOf(lines []Line) (all [][]Turn) {
 	return all
 }
 
-// ports are some of each protocol: those that random policies name, and those beside them.
+// randomPorts returns three random pairs of protocol and port, biased toward ports in and near those of random
+// policies.
 func ports(r *rand.Rand) []policy.Flow {
 	all := []policy.Flow{{Protocol: 1}}
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
@@ -165,7 +168,7 @@ func ports(r *rand.Rand) []policy.Flow {
 	return all[:3]
 }
 
-// some are all ends but most of the networks, of which there may be hundreds.
+// sampleEndpoints returns all endpoints except most of the CIDRs, of which there may be hundreds.
 func (d *tested) some(r *rand.Rand) []*End {
 	networks := 0
 	return slices.DeleteFunc(slices.Clone(d.ends), func(e *End) bool {
@@ -176,8 +179,8 @@ func (d *tested) some(r *rand.Rand) []*End {
 	})
 }
 
-// TestDiffIsDecide: of random changes of policies, every cell of the whole matrix that changes is in the diff, and no other.
-// KITH_CHANGES says how many of them.
+// TestBetweenAgreesWithDecide checks on random policy changes that the diff contains exactly the flows whose verdict
+// changes. KITH_CHANGES sets the number of changes.
 func TestDiffIsDecide(t *testing.T) {
 	const parts = 4
 	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("KITH_CHANGES"), "250"), 10, 32)

@@ -15,26 +15,26 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Seen is connections between two ends that nodes have recorded, and what the change does to them.
+// Seen aggregates the recorded connections between two endpoints on one port, with the effect of the change on them.
 type Seen struct {
 	Source, Destination flow.Party
 	Protocol            string
 	Count               uint64
 	Last                time.Time
-	Before, After       bool // whether the policies allow it
+	Before, After       bool // whether the policies allow the connection before and after the change
 	Turns               []Turn
-	// Doubt is why nobody can tell what the change does; empty if Before and After are sure.
+	// Doubt explains why the effect cannot be determined. It is empty if Before and After are certain.
 	Doubt string
-	// Past says that a namespace of it is gone: nobody can do that again.
+	// Past is true if the namespace of an endpoint no longer exists, so that the connection cannot recur.
 	Past bool
-	// recorded is what the ends did the last time.
+	// lastVerdicts is the most recent verdict recorded for each direction.
 	recorded map[flow.End]flow.Verdict
 	counts   map[flow.End]uint64
 	hairpin  bool
 }
 
-// Judge decides what was recorded, by the objects before the change and by those after it. A pod that is gone counts as what its
-// record says of it. The result is in the order of the last times, the newest first.
+// Judge evaluates recorded flows against the cluster before and after the change. A deleted pod is reconstructed from
+// the labels in its record. The result is sorted by last occurrence, newest first.
 func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 	var out []*Seen
 	known := map[string]*Seen{}
@@ -48,7 +48,7 @@ func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 			out = append(out, s)
 		}
 		s.counts[r.End] += max(r.Count, 1)
-		s.Count = max(s.Count, s.counts[r.End]) // each end records a connection
+		s.Count = max(s.Count, s.counts[r.End]) // both directions record the same connection
 		if !r.Time.Before(s.Last) {
 			s.Last, s.Source, s.Destination = r.Time, r.Source, r.Destination
 			s.recorded[r.End] = r.Verdict
@@ -76,15 +76,16 @@ func namespaceOf(p flow.Party) string {
 	return p.Namespace
 }
 
-// court finds the objects of one version that decide a flow.
+// flowEvaluator evaluates recorded flows against one version of the cluster. It caches the objects that each flow
+// depends on.
 type court struct {
 	cluster   policy.Cluster
 	spaces    map[string]identity.Namespace
 	pods      map[identity.PodKey]*identity.Pod
-	siblings  map[string]*identity.Pod // by namespace and workload
-	selecting map[string][]int         // the policies of a pod, by its labels
+	siblings  map[string]*identity.Pod // one pod of each workload, keyed by namespace and workload
+	selecting map[string][]int         // indexes of the policies that select a pod, keyed by namespace and labels
 	nodes     map[netip.Addr][]policy.Node
-	names     []policy.Port // ports that policies name
+	names     []policy.Port // named ports that the policies refer to
 }
 
 func newCourt(c policy.Cluster) *court {
@@ -105,14 +106,15 @@ func newCourt(c policy.Cluster) *court {
 	return o
 }
 
-// guess is what records do not say: the domain name by which the source knows the destination, and the name of the port where the
-// destination is gone.
+// flowGuess supplies details that a flow record may lack: the domain name that the source resolved, and the name of the
+// port if the destination pod was deleted.
 type guess struct {
 	domain policy.Domain
 	port   policy.Port
 }
 
-// judge tries out what is not known. Where all that fits the record leads to one answer, that is sure.
+// evaluate sets Before, After and Turns. It tries every guess for the missing details, and sets Doubt instead if the
+// guesses that agree with the recorded verdicts give different results.
 func (s *Seen) judge(courts [versions]*court) {
 	s.Past = s.isPast(courts)
 	if s.Doubt = s.doubt(courts); s.Doubt != "" || s.Past {
@@ -128,7 +130,7 @@ func (s *Seen) judge(courts [versions]*court) {
 		}
 	}
 	if len(fitting) == 0 {
-		fitting = all // the policies have changed since
+		fitting = all // the policies have changed since the flow was recorded
 	}
 	first := fitting[0]
 	for _, a := range fitting[1:] {
@@ -157,7 +159,7 @@ func (s *Seen) isPast(courts [versions]*court) bool {
 	})
 }
 
-// doubt says what is missing of what decides.
+// uncertainty returns the reason why the flow cannot be evaluated, or "" if it can.
 func (s *Seen) doubt(courts [versions]*court) string {
 	if protocolNumber(s.Protocol) < 0 {
 		return "protocol " + s.Protocol + " is not known"
@@ -171,11 +173,11 @@ func (s *Seen) doubt(courts [versions]*court) string {
 	return ""
 }
 
-// untouched says whether the very same policies hold for the pods that are known.
+// policiesUnchanged reports whether identical policies apply to the flow's known pods in both versions.
 func (s *Seen) untouched(courts [versions]*court) bool {
 	before, after := courts[0].cluster, courts[1].cluster
 	if len(before.Namespaces) != len(after.Namespaces) || len(before.Namespaces) > 0 && &before.Namespaces[0] != &after.Namespaces[0] {
-		return false // labels may be others
+		return false // namespace labels may differ
 	}
 	for _, p := range []flow.Party{s.Source, s.Destination} {
 		if podOf(p) != "" && !slices.EqualFunc(courts[0].policies(courts[0].pod(p)), courts[1].policies(courts[1].pod(p)), func(i, j int) bool {
@@ -219,7 +221,7 @@ func (s *Seen) guesses(courts [versions]*court) []guess {
 	return out
 }
 
-// fits says whether the ends did what the policies before the change say.
+// matchesRecord reports whether v agrees with the recorded verdict in each direction.
 func (s *Seen) fits(v policy.Verdict) bool {
 	for end, decision := range map[flow.End]policy.Decision{flow.Egress: v.Egress, flow.Ingress: v.Ingress} {
 		if did, known := s.recorded[end]; known && (did == flow.Allowed) != decision.Allowed {
@@ -229,7 +231,7 @@ func (s *Seen) fits(v policy.Verdict) bool {
 	return true
 }
 
-// living is the pod of a party, or else another of its workload; nil if both are gone.
+// livePod returns the pod of p or, if it was deleted, another pod of its workload. It returns nil if there is neither.
 func (o *court) living(p flow.Party) *identity.Pod {
 	if pod := o.pods[identity.PodKey{Namespace: p.Namespace, Name: p.Pod}]; pod != nil {
 		return pod
@@ -237,7 +239,8 @@ func (o *court) living(p flow.Party) *identity.Pod {
 	return o.siblings[p.Namespace+" "+cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels))]
 }
 
-// pod is a party as a pod of the cluster.
+// reconstructPod builds a pod from a flow record's endpoint. It takes the named ports from a live pod of the workload,
+// and the current labels if the pod still exists.
 func (o *court) pod(p flow.Party) identity.Pod {
 	key := identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
 	pod := identity.Pod{Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Addresses: []netip.Addr{p.Address}}
@@ -250,7 +253,7 @@ func (o *court) pod(p flow.Party) identity.Pod {
 	return pod
 }
 
-// near is the nodes that an address has to do with.
+// nodesForAddr returns the nodes that have IP a or whose pod CIDRs contain it.
 func (o *court) near(a netip.Addr) []policy.Node {
 	found, known := o.nodes[a]
 	if !known {
@@ -264,7 +267,7 @@ func (o *court) near(a netip.Addr) []policy.Node {
 	return found
 }
 
-// policies are those that hold for a pod.
+// policyIndexes returns the indexes of the policies that select p.
 func (o *court) policies(p identity.Pod) []int {
 	key := p.Namespace + " " + identity.MakeLabels(p.Labels).String()
 	found, known := o.selecting[key]
@@ -280,7 +283,7 @@ func (o *court) policies(p identity.Pod) []int {
 	return found
 }
 
-// domains are those that rules for a pod name.
+// egressDomains returns the domain names in the egress rules that apply to the pod of p.
 func (o *court) domains(p flow.Party) (all []policy.Domain) {
 	for _, i := range o.policies(o.pod(p)) {
 		if rules := o.cluster.Policies[i].Egress; rules != nil {
@@ -299,7 +302,7 @@ func (o *court) decide(s *Seen, g guess) policy.Verdict {
 	return policy.Decide(c, f)
 }
 
-// part is what of the cluster a flow has to do with.
+// minimalCluster returns the flow of s, and a cluster with only the objects needed to evaluate it.
 func (o *court) part(s *Seen, g guess) (policy.Cluster, policy.Flow) {
 	f := policy.Flow{
 		Source: s.Source.Address, Destination: s.Destination.Address, Protocol: identity.Protocol(protocolNumber(s.Protocol)),
@@ -334,7 +337,7 @@ func (o *court) part(s *Seen, g guess) (policy.Cluster, policy.Flow) {
 	return c, f
 }
 
-// causes are those of both ends, by direction.
+// causes converts both decisions of v to Causes, indexed by direction.
 func (o *court) causes(s *Seen, v policy.Verdict) [2]Cause {
 	c, f := o.part(s, guess{})
 	var out [2]Cause

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// recorded is what the ends of a flow record of it.
+// flowRecords returns the records that the agents would write for f, one for each direction that a pod evaluates.
 func recorded(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 	v := policy.Decide(c, f)
 	party := func(a netip.Addr) flow.Party {
@@ -50,8 +50,8 @@ func recorded(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 	return all
 }
 
-// TestJudgeIsWhatEnforcingGives: of flows that were seen in random clusters, the judge says what the policies do to them when
-// they hold, or that it cannot tell.
+// TestJudgeAgreesWithDecide checks on random clusters that Judge either gives the verdicts of policy.Decide for a
+// recorded flow, or reports that it is uncertain.
 func TestJudgeIsWhatEnforcingGives(t *testing.T) {
 	sure, doubts, turned := 0, 0, 0
 	for seed := range uint64(200) {
@@ -62,21 +62,21 @@ func TestJudgeIsWhatEnforcingGives(t *testing.T) {
 		for range 40 {
 			f := random.Flow(r, before)
 			if f.Source == f.Destination && !f.Hairpin {
-				continue // it never leaves the pod
+				continue // this traffic never leaves the pod, so it is not recorded
 			}
 			records := recorded(before, f)
 			if len(records) == 0 {
 				continue
 			}
 			living, later := before, after
-			if r.IntN(4) == 0 { // by now the pods are gone, and only the records know them
+			if r.IntN(4) == 0 { // delete both pods, so that only the records describe them
 				gone := func(p identity.Pod) bool {
 					return slices.ContainsFunc(p.Addresses, func(a netip.Addr) bool { return a == f.Source || a == f.Destination })
 				}
 				living.Pods = slices.DeleteFunc(slices.Clone(before.Pods), gone)
 				later.Pods = living.Pods
 			}
-			seen := Judge(living, later, slices.Concat(records, records)) // a file may have them again
+			seen := Judge(living, later, slices.Concat(records, records)) // a file may contain duplicate records
 			s, was, is := seen[0], policy.Decide(before, f), policy.Decide(after, f)
 			switch {
 			case len(seen) != 1 || s.Count != 1:

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// compare orders lines by their subjects, then by what is closed and opened, and to whom.
+// compare orders lines by subject, direction, new verdict (denied first) and peer.
 func (l Line) compare(m Line) int {
 	first := func(all []Group) string {
 		if len(all) == 0 {
@@ -33,7 +33,7 @@ func (l Line) compare(m Line) int {
 	)
 }
 
-// Has says whether the line is about a port of a protocol.
+// Has reports whether the line covers the given protocol and port.
 func (l Line) Has(p identity.Protocol, port uint16) bool {
 	place := placeOf(p)
 	return slices.ContainsFunc(l.Ports, func(r Range) bool {
@@ -44,7 +44,7 @@ func (l Line) Has(p identity.Protocol, port uint16) bool {
 	})
 }
 
-// Flow is a flow between ends that were compared.
+// Flow is a connection between two endpoints of a Result.
 type Flow struct {
 	From, To *End
 	Protocol identity.Protocol
@@ -52,7 +52,7 @@ type Flow struct {
 	Family   string
 }
 
-// Holds says whether the line is about a flow.
+// Holds reports whether the line covers f.
 func (l Line) Holds(f Flow) bool {
 	subject, other := f.To, f.From
 	if l.Direction == policy.Egress {
@@ -68,7 +68,7 @@ func (l Line) Holds(f Flow) bool {
 	return ok && l.places(subject, other)
 }
 
-// Outside is the narrowest network that an address outside of the cluster is in, of those that were compared.
+// Outside returns the narrowest external CIDR endpoint that contains a, or nil.
 func (r Result) Outside(a netip.Addr) *End {
 	var found *End
 	for _, e := range r.Ends {
@@ -79,7 +79,7 @@ func (r Result) Outside(a netip.Addr) *End {
 	return found
 }
 
-// Pairs are the sources and destinations for which the line holds.
+// Pairs iterates over the source and destination pairs that the line covers.
 func (l Line) Pairs() iter.Seq2[*End, *End] {
 	return func(yield func(*End, *End) bool) {
 		for _, subjects := range l.Subjects {
@@ -109,7 +109,7 @@ func (l Line) Pairs() iter.Seq2[*End, *End] {
 	}
 }
 
-// places says whether a pod and another end are to each other as the line says.
+// matchesPlace reports whether the location of subject relative to other is l.Place.
 func (l Line) places(subject, other *End) bool {
 	if other.Sort != Node {
 		return true

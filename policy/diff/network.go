@@ -8,14 +8,15 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The networks that Decide takes apart by itself: link-local addresses are of a pod's own node, but for those at which clouds
-// serve their machines.
+// linkLocalPrefixes returns the link-local ranges, which policy.Decide attributes to the pod's own node, except for
+// cloudMetadataPrefix.
 func ownNodes() []netip.Prefix {
 	return []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 }
 
 func clouds() netip.Prefix { return netip.MustParsePrefix("169.254.169.0/24") }
 
+// externalAddrRole returns 1 for a link-local IP, which belongs to the pod's own node, and 0 for any other.
 func roleOf(a netip.Addr) uint8 {
 	if a.IsLinkLocalUnicast() && !clouds().Contains(a) {
 		return 1
@@ -23,8 +24,8 @@ func roleOf(a netip.Addr) uint8 {
 	return 0
 }
 
-// networks cuts all addresses outside of the cluster at the borders of the policies' blocks, and makes an End of each piece: a
-// network without those inside of it that have an End of their own.
+// collectNetworks splits the address space outside the cluster at the boundaries of the policies' CIDRs. It adds one
+// End per CIDR, which represents that CIDR minus the narrower ones inside it.
 func (d *differ) networks() {
 	named := map[netip.Prefix]bool{}
 	for _, w := range d.worlds {
@@ -37,7 +38,7 @@ func (d *differ) networks() {
 	}
 	for _, p := range append(ownNodes(), clouds(), netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)) {
 		if !named[p] {
-			named[p] = false // there, and no policy's
+			named[p] = false // add the CIDR, marked as not referenced by any policy
 		}
 	}
 	var all []*End
@@ -48,7 +49,7 @@ func (d *differ) networks() {
 		return cmp.Or(a.network.Addr().Compare(b.network.Addr()), cmp.Compare(a.network.Bits(), b.network.Bits()))
 	})
 	taken := d.taken()
-	var around []*End // each within the one before
+	var around []*End // stack of enclosing CIDRs, widest first
 	for _, e := range all {
 		for len(around) > 0 && !around[len(around)-1].network.Contains(e.network.Addr()) {
 			around = around[:len(around)-1]
@@ -73,7 +74,8 @@ func (d *differ) networks() {
 	}
 }
 
-// domains makes an End of each domain name that a rule has. It is asked about at an address that only the widest network has.
+// collectDomains adds an End for each domain name in a rule. A name is evaluated with an IP that lies in no CIDR
+// narrower than /0.
 func (d *differ) domains() {
 	var samples [2]netip.Addr
 	for _, e := range d.ends {
@@ -104,7 +106,8 @@ func (d *differ) domains() {
 	slices.SortFunc(d.ends[from:], func(a, b *End) int { return cmp.Compare(a.Name, b.Name) })
 }
 
-// sampleName is a name that a rule's domain means, and no narrower one: nobody can ask for it.
+// sampleName returns a name that matches the pattern d and no narrower pattern. For a wildcard it uses a label that no
+// valid rule can contain.
 func sampleName(d policy.Domain) policy.Domain {
 	if d[0] == '*' {
 		return "\x01" + d[1:]
@@ -112,7 +115,7 @@ func sampleName(d policy.Domain) policy.Domain {
 	return d
 }
 
-// taken is the addresses of the cluster, in either version.
+// clusterAddrs is the set of IPs that belong to the cluster in either version.
 type taken struct {
 	ranges []netip.Prefix
 	single map[netip.Addr]bool
@@ -138,7 +141,7 @@ func (d *differ) taken() taken {
 	return t
 }
 
-// free is an address of a network that is in none of those inside of it, and not of the cluster.
+// findExternalAddr returns an IP in the CIDR of e that is in none of its subnets and does not belong to the cluster.
 func (t taken) free(e *End) (netip.Addr, bool) {
 	a := e.network.Addr()
 	for a.IsValid() && e.network.Contains(a) {
@@ -156,7 +159,7 @@ func (t taken) free(e *End) (netip.Addr, bool) {
 	return netip.Addr{}, false
 }
 
-// last is the last address of a network.
+// lastAddr returns the highest IP in p.
 func last(p netip.Prefix) netip.Addr {
 	b := p.Masked().Addr().AsSlice()
 	for bit := p.Bits(); bit < len(b)*8; bit++ {
@@ -166,13 +169,13 @@ func last(p netip.Prefix) netip.Addr {
 	return a
 }
 
-// Blocks writes the networks among ends with few words: the widest, and what of them is not meant.
+// Blocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.
 func Blocks(ends []*End) []policy.Block {
 	meant := map[*End]bool{}
 	for _, e := range ends {
 		meant[e] = e.Sort == Network
 	}
-	// A network of which nothing is outside of the cluster goes with the one around it, and so does one that no policy names.
+	// A CIDR that lies entirely within the cluster, or that no policy mentions, is included whenever its supernet is.
 	var in func(e *End) bool
 	in = func(e *End) bool {
 		if !meant[e] && e.within != nil && (e.quiet || !e.samples[family(e.network.Addr())].IsValid()) {

@@ -10,12 +10,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// kind is ends that no policy of either version tells apart.
+// endpointGroup is a set of endpoints that no policy of either version distinguishes.
 type kind struct {
 	id    int32
 	ends  Group
 	looks [versions][2]int32
-	// homes are the nodes of a kind of pods, before and after, by family, and those that a kind of nodes has.
+	// nodeIDs holds, for each IP family, the set of the members' node indexes before and after the change.
 	homes [2]map[[versions]int32]bool
 }
 
@@ -49,17 +49,17 @@ func (k *kind) isLinkLocal() bool {
 	return k.sort() == Network && roleOf(k.ends[0].network.Addr()) == 1
 }
 
-// has says whether the kind has addresses of a family in both versions.
+// hasFamily reports whether the group has IPs of family f in both versions.
 func (k *kind) has(f int) bool { return k.looks[0][f] != none && k.looks[1][f] != none }
 
-// between finds what changes from one kind to another. Names stand for what pods send to, not for what sends. A kind of one pod
-// is asked about as if there were a second one: so those share a line that are treated alike.
+// diffGroups records the verdict changes for traffic from group a to group b. A domain name is never a source. A group
+// with a single pod is evaluated as if it had two, so that pods that are treated alike can share a line.
 func (d *differ) between(a, b *kind) {
 	if a.sort() != Pod && b.sort() != Pod || a.sort() == Domain {
 		return
 	}
 	if a.ends[0].added && b.isLinkLocal() || b.ends[0].added && a.isLinkLocal() {
-		return // these are the pod's own node, which would be listed for every new workload
+		return // link-local IPs belong to the pod's own node, which would be listed for every new workload
 	}
 	if a.sort() != Node && b.sort() != Node {
 		d.note(a, b, Apart, [2][]*item{d.changes(a, b, 0, Apart), d.changes(a, b, 1, Apart)})
@@ -77,7 +77,7 @@ func (d *differ) between(a, b *kind) {
 	}
 }
 
-// places says how pods and nodes of two kinds can be to each other.
+// possiblePlaces returns the relative locations that occur between a group of pods and a group of node IPs.
 func places(a, b *kind, f int) []Place {
 	pods, nodes := a, b
 	if a.sort() == Node {
@@ -108,7 +108,8 @@ func places(a, b *kind, f int) []Place {
 	return out
 }
 
-// changes is what changes between two kinds in one family: nothing without a common address.
+// changesInFamily returns the verdict changes from group a to group b in IP family f, or nil if either lacks that
+// family.
 func (d *differ) changes(a, b *kind, f int, place Place) []*item {
 	if !a.has(f) || !b.has(f) {
 		return nil
@@ -140,7 +141,7 @@ func (k *kind) relation(v, f int, place Place) relation {
 	return another
 }
 
-// itself finds what changes where a pod reaches itself through a Service.
+// diffHairpin records the verdict changes for pods of group k that connect to themselves through a Service.
 func (d *differ) itself(k *kind) {
 	if k.sort() != Pod || k.ends[0].added {
 		return
@@ -161,7 +162,8 @@ func (d *differ) itself(k *kind) {
 	d.note(k, k, Itself, found)
 }
 
-// hairpin is what one end of a pod says of what it sends to itself through a Service.
+// hairpinProfile returns the ID of the port profile, in direction d, of a pod that connects to itself through a
+// Service.
 func (w *world) hairpin(l *look, d policy.Direction) int32 {
 	s := w.sets[d][l.sets[d]]
 	pod := *l.pod
@@ -176,15 +178,16 @@ func (w *world) hairpin(l *look, d policy.Direction) int32 {
 	})
 }
 
-// lineKey is what a line has in common but for the other ends.
+// lineKey identifies an output line by everything except its peers.
 type lineKey struct {
 	item    *item
 	subject int32
 	place   Place
-	family  int // none: both
+	family  int // IP family index, or noIndex for both families
 }
 
-// note writes down what changes from one kind to another, by family.
+// recordChanges stores the changes from group a to group b. found is indexed by IP family, and equal families are
+// merged.
 func (d *differ) note(a, b *kind, place Place, found [2][]*item) {
 	add := func(all []*item, family int) {
 		for _, i := range all {
@@ -208,7 +211,7 @@ func (d *differ) note(a, b *kind, place Place, found [2][]*item) {
 	add(found[1], 1)
 }
 
-// result writes the lines: subjects of which the same is true have one.
+// buildLines returns the sorted output lines. Subjects with the same change and the same peers share a line.
 func (d *differ) result() []Line {
 	type shared struct {
 		item   *item
@@ -231,7 +234,7 @@ func (d *differ) result() []Line {
 		if s.place == Itself {
 			others = nil
 		} else if len(some) == 1 && slices.Equal(some, others) && len(d.kinds[some[0]].ends) == 1 {
-			continue // there is no second pod
+			continue // the group's only pod cannot be its own peer
 		}
 		l := Line{
 			subjects: some, others: others, Others: d.groups(others),

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// All ports are one line: those of TCP, then of UDP, then of SCTP, and at its end one place for all other protocols.
+// numProtocolSlots is the number of slots on the port axis, which orders all ports as slot<<16 | port. The slots are
+// TCP, UDP, SCTP, and a last one with a single position for all other protocols.
 const protocols = 4
 
 func placeOf(p identity.Protocol) uint32 {
@@ -25,29 +26,30 @@ func placeOf(p identity.Protocol) uint32 {
 	return protocols - 1
 }
 
-// protocolAt is the protocol at a place on the line. For those without ports ICMP is asked about.
+// protocolAt returns the protocol at a position on the port axis. ICMP represents the protocols without ports.
 func protocolAt(place uint32) identity.Protocol {
 	return [protocols]identity.Protocol{identity.TCP, identity.UDP, identity.SCTP, 1}[place>>16]
 }
 
-// around is where a range of ports begins, and where what is behind it does.
+// portBoundaries returns the positions on the port axis where a port range starts and ends (exclusive).
 func around(p identity.Protocol, first, last uint16) []uint32 {
 	return []uint32{placeOf(p)<<16 | uint32(first), placeOf(p)<<16 + uint32(last) + 1}
 }
 
-// Cause is why one end allows or denies a flow.
+// Cause is the reason why a flow is allowed or denied in one direction.
 type Cause struct {
 	Allowed bool
-	Tier    string      // of the policies that decide; empty when none does
-	Policy  policy.Name // whose rule decides
+	Tier    string      // deciding tier; empty if no tier decides
+	Policy  policy.Name // policy of the deciding rule
 	Rule    int
-	// IsolatedBy are the NetworkPolicies that isolate the pod where none of their rules allows the flow, with commas.
+	// IsolatedBy is a comma-separated list of the NetworkPolicies that isolate the pod, if none of their rules allows
+	// the flow.
 	IsolatedBy string
-	// Absent reports that one of the two pods is not in this version.
+	// Absent is true if the source or destination pod does not exist in this version.
 	Absent bool
 }
 
-// String says it in words.
+// String returns a human-readable explanation.
 func (c Cause) String() string {
 	switch {
 	case c.Absent:
@@ -62,13 +64,15 @@ func (c Cause) String() string {
 	return fmt.Sprintf("rule %d of %s denies it", c.Rule, c.Policy)
 }
 
-// piece is where a stretch of the line of ports begins on which one end has one answer.
+// portSegment is the start of an interval on the port axis in which a decision has one cause. It extends to the next
+// segment.
 type piece struct {
 	from  uint32
 	cause int32
 }
 
-// interned has each cause and each profile once. A profile is one end's answers for all ports.
+// profileTable interns causes and port profiles, so that they can be compared by ID. A port profile lists the causes of
+// one direction's decision for all ports.
 type interned struct {
 	causes   []Cause
 	causeIDs map[Cause]int32
@@ -83,10 +87,10 @@ func newInterned() *interned {
 	return n
 }
 
-// open is the number of the profile of an end that is no pod: no policy decides there.
+// allowAllProfile is the profile ID for an endpoint that is not a pod, to which no policy applies.
 const open = 0
 
-// absent is the number of the profile of a connection whose source or destination does not exist yet.
+// absentProfile is the profile ID for a connection whose source or destination does not exist yet.
 const absent = 1
 
 func (n *interned) cause(c Cause) int32 {
@@ -113,13 +117,13 @@ func (n *interned) profile(pieces []piece) int32 {
 	return id
 }
 
-// relation is what a node at the other end is to the subject.
+// nodeRelation specifies whether a node peer is the subject pod's own node.
 type relation uint8
 
 const (
 	another   relation = iota // the subject runs on another node
-	its                       // it runs on this one
-	homeless                  // on none that is known
+	its                       // the subject runs on the peer node
+	homeless                  // the subject's node is unknown
 	relations = 3
 )
 
@@ -130,7 +134,7 @@ type rowKey struct {
 	ports     string
 }
 
-// row is a subject's profile towards each look. Subjects for which the same policies hold share it.
+// profileRow returns the subject's profile ID toward every address class. Subjects with the same policies share a row.
 func (w *world) row(subject int32, d policy.Direction, r relation) []int32 {
 	l := w.looks[subject]
 	if l.rows[d][r] != nil {
@@ -162,7 +166,8 @@ func (w *world) row(subject int32, d policy.Direction, r relation) []int32 {
 	return row
 }
 
-// classes numbers the looks so that those with one number are the same to a set of policies.
+// peerClasses assigns a number to each address class. Classes with the same number are indistinguishable to the
+// policies in s.
 func (w *world) classes(s *set, d policy.Direction) []int32 {
 	out, numbers := make([]int32, len(w.looks)), map[string]int32{}
 	var key []byte
@@ -184,14 +189,14 @@ func (w *world) classes(s *set, d policy.Direction) []int32 {
 	return out
 }
 
-// question is what one end says of flows between two looks.
+// pairQuery specifies an evaluation of one direction for all flows between two address classes.
 type question struct {
 	subject, other *look
 	direction      policy.Direction
 	relation       relation
 }
 
-// ask has Decide answer for all ports.
+// evaluatePair runs policy.Decide for q on all ports and returns the profile ID.
 func (w *world) ask(q question) int32 {
 	s := w.sets[q.direction][q.subject.sets[q.direction]]
 	c, f := q.part(s)
@@ -213,7 +218,8 @@ func (w *world) ask(q question) int32 {
 	})
 }
 
-// profile asks once on each stretch of the line of ports on which a set of policies cannot change its mind.
+// buildProfile calls decide once for each interval of the port axis in which the decision of s is constant, and returns
+// the profile ID.
 func (w *world) profile(s *set, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
 	starts := s.starts
 	if len(s.named) > 0 && destination != nil {
@@ -226,7 +232,7 @@ func (w *world) profile(s *set, destination *identity.Pod, decide func(identity.
 		slices.Sort(starts)
 		starts = slices.Compact(starts)
 	}
-	unnamed := int32(none) // the answer for protocols that no rule names
+	unnamed := int32(none) // cached cause for protocols that no rule mentions
 	var pieces []piece
 	for _, from := range starts {
 		if from > (protocols-1)<<16 {
@@ -258,7 +264,8 @@ func (w *world) cause(s *set, d policy.Decision) int32 {
 	return w.interned.cause(c)
 }
 
-// subjectAt is where the subject is while Decide is asked: no rule looks at its address, and nobody else has this one.
+// subjectPlaceholderAddr returns the IP that the subject gets during evaluation, in the family of other. Rules never
+// match the subject's IP, and no real endpoint has this one.
 func subjectAt(other netip.Addr) netip.Addr {
 	if other.Is4() {
 		return netip.AddrFrom4([4]byte{0, 0, 0, 1})
@@ -266,7 +273,8 @@ func subjectAt(other netip.Addr) netip.Addr {
 	return netip.AddrFrom16([16]byte{0: 1, 15: 1})
 }
 
-// part is what of the cluster the two ends have to do with, and the flow between them.
+// minimalCluster returns the flow between the query's endpoints, and a cluster with only the objects needed to evaluate
+// it.
 func (q question) part(s *set) (policy.Cluster, policy.Flow) {
 	c := policy.Cluster{Policies: s.policies}
 	at := subjectAt(q.other.address)

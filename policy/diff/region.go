@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// region is a set of connections: a node of a reduced, ordered decision diagram whose variables are integers and whose edges
-// are intervals. Equal sets of one diagram are equal regions.
+// region is a set of connections, represented as a node of a reduced, ordered decision diagram with integer variables
+// and interval edges. Within one diagram, equal sets have equal region values.
 type region int32
 
 const (
@@ -19,14 +19,14 @@ const (
 // variable is one property of a connection, such as the value of a label. Lower variables are tested first.
 type variable uint32
 
-// span is the values from first up to, but not including, end.
+// span is the half-open interval [first, end) of a variable's values.
 type span struct{ first, end uint32 }
 
 const endOfValues = math.MaxUint32
 
 func single(value uint32) span { return span{value, value + 1} }
 
-// values is a sorted list of spans that do not touch.
+// spanSet is a sorted list of spans that neither overlap nor touch.
 type values []span
 
 func valuesOf(spans []span) (out values) {
@@ -44,7 +44,7 @@ func (v values) has(value uint32) bool {
 	return slices.ContainsFunc(v, func(s span) bool { return s.first <= value && value < s.end })
 }
 
-// edge covers the values from the end of the previous edge to its own.
+// edge leads to a child region for the values from the previous edge's end up to, but excluding, its own.
 type edge struct {
 	end uint32
 	to  region
@@ -55,7 +55,7 @@ type branch struct {
 	edges    []edge
 }
 
-// operator is a truth table: bit 2a+b is the result for the operands a and b.
+// setOperator is a binary set operation, encoded as a truth table: bit 2a+b is the result for the operands a and b.
 type operator uint8
 
 const (
@@ -72,7 +72,8 @@ type operation struct {
 // maxSteps limits time and memory, because comparing selectors is as hard as Boolean satisfiability.
 const maxSteps = 8_000_000
 
-// diagram stores regions. Once it is exhausted, its results are meaningless.
+// decisionDiagram stores regions and caches operations on them. After it has exceeded maxSteps, its results are
+// meaningless.
 type diagram struct {
 	branches []branch
 	unique   map[string]region
@@ -87,7 +88,7 @@ func newDiagram() *diagram {
 
 func (g *diagram) exhausted() bool { return g.steps > maxSteps }
 
-// where returns the region in which a variable has a value in one of the spans.
+// where returns the region in which variable v has a value in one of spans.
 func (g *diagram) where(v variable, spans ...span) region {
 	var edges []edge
 	for _, s := range valuesOf(spans) {
@@ -128,7 +129,7 @@ func (g *diagram) and(a, b region) region   { return g.apply(intersection, a, b)
 func (g *diagram) or(a, b region) region    { return g.apply(union, a, b) }
 func (g *diagram) minus(a, b region) region { return g.apply(difference, a, b) }
 
-// shortcut returns the result of an operation that needs no recursion.
+// shortcut returns the result of applying o to a and b, and true, if it can be computed without recursion.
 func (o operator) shortcut(a, b region) (region, bool) {
 	at := func(a, b region) region { return region(o >> (2*a + b) & 1) }
 	var outside, inside, operand region
@@ -184,7 +185,8 @@ func (g *diagram) edges(r region, v variable) []edge {
 	return []edge{{endOfValues, r}}
 }
 
-// bounds returns the values that each variable takes in a region that is not empty. It omits variables that take every value.
+// bounds returns the values that each variable takes in the non-empty region r, and omits variables that take every
+// value. known caches the results.
 func (g *diagram) bounds(r region, known map[region]map[variable]values) map[variable]values {
 	if out, ok := known[r]; ok || r <= everywhere {
 		return out

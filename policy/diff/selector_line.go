@@ -5,23 +5,24 @@ import (
 	"strings"
 )
 
-// SelectorLine is a change in the decision of one direction, for all pods that match a selector, whether they are known or not.
-// The policies at the other end may still deny a connection that it allows.
+// SelectorLine is a change in the decision of one direction for all pods that match a selector, including pods that do
+// not exist yet. A connection that it allows may still be denied in the other direction.
 type SelectorLine struct {
 	Turn
 	Subject   string
 	Peers     []string
 	Ports     []Range
-	PortNames []string // if there are any, only the Ports that have these names in the destination pod
-	// Partial reports that other rules decide some of the connections described.
+	PortNames []string // if set, the line covers only those Ports that have these names on the destination pod
+	// Partial is true if other rules decide some of the connections that the line describes.
 	Partial bool
 
 	subject, peer podFilter
-	external      []*End // the networks or domain names among the peers
-	byPortName    bool   // the ports differ from pod to pod
+	external      []*End // the CIDR or domain name endpoints among the peers
+	byPortName    bool   // the line depends on named ports, whose numbers differ between pods
 }
 
-// podFilter selects pods of one namespace by label values. The zero value stands for any broader selection.
+// podFilter selects pods of one namespace by label values. A selection that it cannot express has an empty namespace,
+// and matches no pod.
 type podFilter struct {
 	namespace string
 	labels    map[string]string
@@ -36,7 +37,7 @@ func (f podFilter) matches(e *End) bool {
 	return e.Sort == Pod && strings.HasPrefix(e.Name, f.namespace+"/")
 }
 
-// repeats reports whether a line about known pods already shows this change.
+// duplicates reports whether l, a line about existing pods, already shows the change s.
 func (s SelectorLine) repeats(l Line) bool {
 	same := func(a, b Cause) bool {
 		return a == b || b.IsolatedBy != "" && slices.Contains(strings.Split(a.IsolatedBy, ", "), b.IsolatedBy)
@@ -58,15 +59,15 @@ func (s SelectorLine) repeats(l Line) bool {
 	})
 }
 
-// description puts the bounds of a region into words.
+// regionDescriber converts the bounds of a region to human-readable selectors.
 type description struct {
 	*space
 	limits map[variable]values
-	shown  region // what the words cover
+	shown  region // the connections that the text generated so far covers
 }
 
 func (s *space) describe(r region, t Turn) SelectorLine {
-	// A pod itself and its own node get a line only if nothing else changes for the same reason.
+	// Mention the pod itself and its own node only if no other peer changes for the same reason.
 	if ordinary := s.and(r, s.where(peerType, span{0, samePod})); ordinary != nowhere {
 		r = ordinary
 	}
@@ -93,13 +94,13 @@ func (s *space) describe(r region, t Turn) SelectorLine {
 	return l
 }
 
-// show returns the values of a variable and records that the description mentions them.
+// mention returns the values that v takes in the region, and records that the description includes them.
 func (d *description) show(v variable) values {
 	d.shown = d.and(d.shown, d.where(v, d.limits[v]...))
 	return d.limits[v]
 }
 
-// limited returns the variables of a group that do not take every value, sorted by key.
+// constrainedVars returns the variables of a group that do not take every value, sorted by label key or port name.
 func (d *description) limited(group variable) (out []variable) {
 	for v := range d.limits {
 		if v.group() == group {
@@ -180,7 +181,7 @@ func withSelector(objects string, requirements []string) string {
 	return objects + " {" + strings.Join(requirements, ",") + "}"
 }
 
-// requirements writes the limits of labels in the syntax of kubectl's selectors.
+// requirements formats the constraints on label variables in kubectl's selector syntax.
 func (d *description) requirements(variables []variable) (out []string) {
 	for _, v := range variables {
 		key, all := d.keys.texts[v-v.group()], d.show(v)

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// bySelector compares the decisions of each direction for all pods that could exist. It reports false if that exceeds maxSteps.
+// diffSelectors compares the decisions of each direction for all pods that could exist. It returns false if that
+// exceeds maxSteps.
 func bySelector(clusters [versions]policy.Cluster) (lines []SelectorLine, complete bool) {
 	s := newSpace(clusters)
 	scope := s.and(s.affected(clusters), s.possible())
@@ -29,7 +30,8 @@ func bySelector(clusters [versions]policy.Cluster) (lines []SelectorLine, comple
 	return lines, true
 }
 
-// affected returns the subjects whose decisions can differ: those of modified policies, or all if namespace labels differ.
+// affectedSubjects returns the subjects whose decisions can differ: those of modified policies, or all if namespace
+// labels differ.
 func (s *space) affected(clusters [versions]policy.Cluster) region {
 	if !slices.EqualFunc(clusters[0].Namespaces, clusters[1].Namespaces, func(a, b identity.Namespace) bool {
 		return a.Name == b.Name && maps.Equal(a.Labels, b.Labels)
@@ -51,14 +53,15 @@ func (s *space) affected(clusters [versions]policy.Cluster) region {
 	return out
 }
 
-// outcome is the connections that one cause decides.
+// outcome is the set of connections that one cause decides.
 type outcome struct {
 	cause     Cause
 	region    region
-	namespace string // of all its subjects, if a NetworkPolicy decides
+	namespace string // the subjects' namespace if a NetworkPolicy decides, otherwise empty
 }
 
-// evaluation is policy.Decide for one direction of all connections at once.
+// symbolicEvaluation is the equivalent of policy.Decide that evaluates one direction of all possible connections at
+// once.
 type evaluation struct {
 	*space
 	version   int
@@ -94,7 +97,7 @@ func (e *evaluation) run(all []policy.Policy) []outcome {
 	return e.outcomes
 }
 
-// rules evaluates the policies of one tier.
+// evaluateTier applies the rules of one tier's policies, in order, to the undecided connections.
 func (e *evaluation) rules(tier []policy.Policy) {
 	passed := nowhere
 	for _, p := range tier {
@@ -116,7 +119,7 @@ func (e *evaluation) rules(tier []policy.Policy) {
 	e.undecided = e.or(e.undecided, passed)
 }
 
-// take removes a region from the undecided connections and returns what it removed.
+// takeUndecided removes r from the undecided connections and returns the part that it removed.
 func (e *evaluation) take(r region) region {
 	taken := e.and(e.undecided, r)
 	e.undecided = e.minus(e.undecided, r)
@@ -129,7 +132,8 @@ func (e *evaluation) decide(r region, c Cause, namespace string) {
 	}
 }
 
-// reversed returns the parts of outcomes for which the other version has the opposite verdict.
+// flippedOutcomes returns the parts of outcomes that have the opposite verdict in others, the outcomes of the other
+// version.
 func (s *space) reversed(outcomes, others []outcome) (out []outcome) {
 	denied := nowhere
 	for _, o := range others {
@@ -150,7 +154,7 @@ func (s *space) reversed(outcomes, others []outcome) (out []outcome) {
 	return out
 }
 
-// lines returns one line for each pair of outcomes that overlap.
+// changeLines returns one line for each pair of overlapping outcomes with opposite verdicts.
 func (s *space) lines(d policy.Direction, before, after []outcome) (out []SelectorLine) {
 	for _, a := range before {
 		for _, b := range after {

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// edited returns policies after one small edit, which often has no effect.
+// randomEdit returns a copy of the policies with one small random edit, which often has no effect.
 func edited(r *rand.Rand, before []policy.Policy) []policy.Policy {
 	after := slices.Clone(before)
 	i := r.IntN(len(after))
@@ -47,8 +47,9 @@ func edited(r *rand.Rand, before []policy.Policy) []policy.Policy {
 	return after
 }
 
-// TestSelectorsCoverAllPods compares policies without any pods, then evaluates connections of generated pods with policy.Decide.
-// Every decision that changes must have a line with its rules and port. In particular, none changes if there is no line.
+// TestSelectorsCoverAllPods compares policies without any pods, then evaluates connections of generated pods with
+// policy.Decide. Every decision that changes must have a line with its rules and port. In particular, none changes if
+// there is no line.
 func TestSelectorsCoverAllPods(t *testing.T) {
 	seeds, err := strconv.Atoi(cmp.Or(os.Getenv("KITH_CHANGES"), "250"))
 	if err != nil {
@@ -101,7 +102,7 @@ func explains(l SelectorLine, d [2]policy.Decision, f policy.Flow) bool {
 	return l.Direction == d[0].Direction && same(l.Old, d[0]) && same(l.New, d[1]) && Line{Ports: l.Ports}.Has(f.Protocol, f.Port)
 }
 
-// identified reports whether each address of a flow that is in a pod CIDR belongs to a pod or a node.
+// endpointsKnown reports whether each IP of f that is in a pod CIDR belongs to a pod or a node.
 func identified(c policy.Cluster, f policy.Flow) bool {
 	owners := newWorld(policy.Cluster{Pods: c.Pods}, nil).owners
 	for _, n := range c.Nodes {
@@ -115,7 +116,8 @@ func identified(c policy.Cluster, f policy.Flow) bool {
 	return true
 }
 
-// TestRefactoringIsNoChange renames policies and splits their rules by peer.
+// TestCompareIgnoresEquivalentRewrite checks that renaming policies and splitting their rules by peer is not reported
+// as a change.
 func TestRefactoringIsNoChange(t *testing.T) {
 	split := func(rules *policy.Rules) *policy.Rules {
 		if rules == nil {
@@ -141,7 +143,8 @@ func TestRefactoringIsNoChange(t *testing.T) {
 	}
 }
 
-// TestTooComplex: policies that distinguish 2^40 kinds of pods end the comparison, and do not pass as unchanged.
+// TestCompareReportsTooComplex checks that policies that distinguish 2^40 label combinations hit the step limit,
+// instead of being reported as unchanged.
 func TestTooComplex(t *testing.T) {
 	var c policy.Cluster
 	for i := range 40 {

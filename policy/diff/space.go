@@ -11,8 +11,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The variables of a connection as one of its ends, the subject, sees it. Labels and port names have one variable per key,
-// numbered from the start of their group. The first variable of a namespace is its name.
+// The decision diagram variables that describe a connection from the subject pod's side. Each constant starts a group.
+// Labels and port names have one variable per key, numbered from the start of their group. The first variable of a
+// namespace group is the namespace's name.
 const (
 	subjectNamespace variable = iota << 24
 	subjectLabels
@@ -20,27 +21,27 @@ const (
 	peerNamespace
 	peerLabels
 	nodeLabels
-	peerDomain  // index into space.domains; higher values are all other names
-	peerNetwork // index into space.networks
-	portNumber  // position on the line of all ports
-	portNames   // 1 if the destination port has the name
+	peerDomain  // index into connectionSpace.domains; higher values represent all other names
+	peerNetwork // index into connectionSpace.networks
+	portNumber  // position on the port axis (see numProtocolSlots)
+	portNames   // one variable per port name, which is 1 if the destination port has that name
 )
 
 func (v variable) group() variable { return v >> 24 << 24 }
 
-// The values of peerType. NetworkPolicies cannot deny those from samePod on.
+// The values of the peerType variable. NetworkPolicies cannot deny samePod and the types after it.
 const (
 	otherPod uint32 = iota
 	external
 	otherNode
-	statedNode // an unconfirmed node address, which only Deny rules attribute to the node
+	statedNode // an IP listed only in a Node's status, which only Deny rules attribute to the node
 	samePod
 	localNode
 	linkLocal
 	peerTypes
 )
 
-// numbering assigns consecutive numbers to strings.
+// stringTable assigns consecutive numbers to strings.
 type numbering struct {
 	numbers map[string]uint32
 	texts   []string
@@ -59,16 +60,16 @@ func (n *numbering) of(text string) uint32 {
 	return number
 }
 
-// unset is the value of a label that an object does not have.
+// labelUnset is the value of a label variable if the object lacks the label.
 const unset = 0
 
-// space translates the parts of policies into regions.
+// connectionSpace translates selectors, peers and ports of policies into regions of a decision diagram.
 type space struct {
 	*diagram
-	keys, words       *numbering // label keys and port names; label values
+	keys, words       *numbering // numbers for label keys and port names, and for label values
 	networks, domains []*End
-	// declared has the labels of namespaces by key and namespace. A key that neither version sets on a namespace may have any
-	// value there, because manifests need not be the only source of its labels.
+	// declaredLabels holds namespace labels by label key and namespace name. A key that neither version sets on a
+	// namespace may have any value there, because the manifests need not be the only source of its labels.
 	declared map[string]map[string][versions]labels.Set
 }
 
@@ -95,7 +96,7 @@ func newSpace(clusters [versions]policy.Cluster) *space {
 	return s
 }
 
-// possible returns the region of all connections.
+// allConnections returns the region in which the peer type, network and port have valid values.
 func (s *space) possible() region {
 	r := s.and(s.where(peerType, span{0, peerTypes}), s.where(peerNetwork, span{0, uint32(len(s.networks))}))
 	return s.and(r, s.where(portNumber, span{0, (protocols-1)<<16 + 1}))
@@ -109,7 +110,7 @@ func (s *space) oneOf(v variable, texts ...string) region {
 	return s.where(v, spans...)
 }
 
-// selected returns the region in which a group of labels matches a selector in a version.
+// selectorRegion returns the region in which the labels of a variable group match selector in the given version.
 func (s *space) selected(group variable, selector labels.Selector, version int) region {
 	if selector == nil {
 		return nowhere
@@ -156,7 +157,7 @@ func (s *space) subjects(p policy.Policy, version int) region {
 	return s.and(namespaces, s.selected(subjectLabels, p.Subject, version))
 }
 
-// peers returns one region for each selector of a rule, one for all of its networks and one for all of its domain names.
+// peerRegions returns one region for each selector of a rule, one for all its CIDRs and one for all its domain names.
 func (s *space) peers(p policy.Policy, r policy.Rule, version int) (out []region) {
 	if r.AllPeers {
 		return []region{everywhere}
@@ -203,7 +204,7 @@ func (s *space) pods(peer policy.Peer, home string, version int) region {
 	return s.or(as(otherPod, peerNamespace, peerLabels), as(samePod, subjectNamespace, subjectLabels))
 }
 
-// ports returns one region for all port numbers of a rule and one for each port name.
+// portRegions returns one region for all port numbers of a rule and one for each port name.
 func (s *space) ports(r policy.Rule, d policy.Direction) []region {
 	if r.AllPorts {
 		return []region{everywhere}

@@ -12,16 +12,16 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// terms is what the policies of one version name.
+// policyRefs lists the label keys, named ports, CIDRs and peers that the policies of one version refer to.
 type terms struct {
-	labels  []string // keys of pods' labels
+	labels  []string // pod label keys used in selectors
 	ports   []policy.Port
 	blocks  []policy.Block
 	peers   []peer
-	peersOf [2][][]int32 // by direction and policy
+	peersOf [2][][]int32 // indexes into peers, by direction and policy
 }
 
-// peer is one of a policy's, with the namespace that it calls its own.
+// scopedPeer is a rule's peer with the namespace of its policy, which OwnNamespace refers to.
 type peer struct {
 	policy.Peer
 	namespace string
@@ -63,7 +63,7 @@ func newTerms(policies []policy.Policy) terms {
 	return t
 }
 
-// peer returns the number of a peer, which is that of all that are written like it.
+// internPeer returns the index of p in t.peers, and adds p unless an identical peer is there.
 func (t *terms) peer(p peer, known map[string]int32) int32 {
 	key := fmt.Sprint(words(p.Namespaces), words(p.Pods), words(p.Nodes), p.Domains)
 	if p.OwnNamespace {
@@ -84,7 +84,8 @@ func (t *terms) peer(p peer, known map[string]int32) int32 {
 	return id
 }
 
-// words is a selector as text: one that is nil selects nothing, and an empty one everything.
+// selectorKey returns a map key for s. It distinguishes a selector that matches nothing, such as nil, from the empty
+// one, which matches everything.
 func words(s labels.Selector) string {
 	if s == nil {
 		return "-;"
@@ -95,7 +96,7 @@ func words(s labels.Selector) string {
 	return "{" + s.String() + "};"
 }
 
-// portsOf is the numbers that the named ports of the policies have in a pod.
+// namedPortsKey returns a map key for the numbers that the policies' named ports have on pod p.
 func (t *terms) portsOf(p *identity.Pod) string {
 	var b strings.Builder
 	for i, port := range t.ports {

@@ -12,24 +12,24 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Names calls ends by few names: all pods of a workload, or of a namespace, by its own.
+// Names abbreviates lists of endpoints for display. It replaces all pods of a workload or namespace with its name.
 type Names struct {
-	workloads []workload // in order of their namespaces
+	workloads []workload // sorted by namespace and name
 	of        map[int32][]share
-	nodes     map[string]int // the number of their addresses
-	addresses int            // of all nodes
+	nodes     map[string]int // number of IPs of each node
+	addresses int            // total number of node IPs
 }
 
-// workload is pods that a person knows by one name: namespace/name. A pod without a workload is one.
+// workload is the pods of one controller, named namespace/name. A pod without a controller is its own workload.
 type workload struct {
 	namespace, name string
 	pods            []*End
 }
 
-// share is how many pods of a workload are of a kind.
+// workloadCount is the number of a workload's pods in one endpoint group. workload is an index into Names.workloads.
 type share struct{ workload, pods int }
 
-// Names of the ends that were compared.
+// Names returns an index for abbreviating the endpoints of r.
 func (r Result) Names() Names {
 	n := Names{of: map[int32][]share{}, nodes: map[string]int{}}
 	known := map[string]*workload{}
@@ -60,10 +60,11 @@ func (r Result) Names() Names {
 	return n
 }
 
-// workloadOf is namespace/name of whose a pod is, or of the pod.
+// workloadOf returns the namespace/name of a pod's workload, or of the pod itself if it has none.
 func workloadOf(e *End) string {
 	namespace, name, _ := strings.Cut(e.Name, "/")
-	name, _, _ = strings.Cut(name, " ") // manifests name the second pod of a workload like the first, and a word more
+	// the second pod generated from a manifest has the first pod's name, a space and a suffix
+	name, _, _ = strings.Cut(name, " ")
 	return namespace + "/" + cmp.Or(withoutKind(flow.Workload(name, e.Labels)), name)
 }
 
@@ -76,11 +77,11 @@ func withoutKind(workload string) string {
 	return name
 }
 
-// Of returns the names of a line's subjects, and of the other ends.
+// Of returns the abbreviated names of a line's subjects and peers.
 func (n Names) Of(l Line) (subjects, others []string) {
 	subjects, others = n.names(l.Subjects), n.names(l.Others)
 	if len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 && len(others) > 1 {
-		// The pod is among the others for its likes, of which there are none.
+		// A group can be its own peer, but a group of one pod has no other member to connect to.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == subjects[0] })
 	}
 	return subjects, others
@@ -133,7 +134,7 @@ func blockNames(networks []*End) (out []string) {
 	return out
 }
 
-// nodeNames are nodes, with an address where not all of theirs are meant.
+// nodeNames returns the names of the nodes in groups. It adds the IP if only some of a node's IPs are included.
 func (n Names) nodeNames(nodes map[string]int, groups []Group) []string {
 	var out []string
 	for _, g := range groups {
@@ -149,14 +150,14 @@ func (n Names) nodeNames(nodes map[string]int, groups []Group) []string {
 	return slices.Compact(out)
 }
 
-// selection is some of the pods.
+// podSelection is a subset of the pods, given by endpoint group.
 type selection struct {
 	kinds   map[int32]bool
-	without bool  // the pods of all other kinds
-	pods    []int // by workload
+	without bool  // select the pods that are not in groupIDs
+	pods    []int // number of selected pods per workload
 }
 
-// podNames writes a selection with few words: where that is shorter, as what is not in it.
+// podNames returns the names of the selected pods, or "all pods" with exceptions if that is shorter.
 func (n Names) podNames(s selection) []string {
 	if len(s.kinds) == 0 {
 		return nil
@@ -205,7 +206,7 @@ func (n Names) plainNames(s selection) []string {
 	return out
 }
 
-// PortNames writes ranges with few words: where that is shorter, as what is not in them.
+// PortNames formats port ranges, or "all ports" with exceptions if that is shorter.
 func PortNames(ranges []Range) string {
 	in, others := portWords(ranges), portWords(rest(ranges))
 	switch {
@@ -234,7 +235,7 @@ func portWords(ranges []Range) []string {
 	return out
 }
 
-// rest is all ports but these, which are in order.
+// complementRanges returns all ports that are not in ranges, which must be sorted.
 func rest(ranges []Range) []Range {
 	var out []Range
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestBlocks: the blocks that stand for some networks contain an address of each, and of no other that a policy names.
+// TestBlocksCoverExactlyTheGivenNetworks checks that the result of Blocks contains an IP of each given CIDR, and of no
+// other CIDR that a policy mentions.
 func TestBlocks(t *testing.T) {
 	networks := 0
 	for seed := range uint64(200) {
@@ -56,7 +57,7 @@ func TestPortNames(t *testing.T) {
 	}
 }
 
-// TestOnlyInOneVersion: pods and nodes that come or go are named, and so is a pod whose address is of another family now.
+// TestBetweenListsAddedAndRemovedObjects checks Gone and Fresh. A pod whose IP family changed appears in both.
 func TestOnlyInOneVersion(t *testing.T) {
 	pod := func(name, address string) identity.Pod {
 		return identity.Pod{Namespace: "a", Name: name, Addresses: []netip.Addr{netip.MustParseAddr(address)}}

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// item is one cause with all ports on which it changes the verdict.
+// verdictChange is one change of causes, with all the ports on which it flips the verdict.
 type item struct {
 	direction policy.Direction
 	turns     []Turn
@@ -17,19 +17,20 @@ type item struct {
 	key       string
 }
 
-// Range is ports of a protocol. Protocol 0 stands for all that have no ports.
+// Range is an inclusive port range of one protocol. Protocol 0 represents all protocols without ports.
 type Range struct {
 	Protocol    identity.Protocol
 	First, Last uint16
 }
 
-// stretch is a part of the line of ports on which nothing changes its mind.
+// portInterval is an interval of the port axis in which the causes are constant, in both directions and both versions.
 type stretch struct {
-	from, to uint32 // to is behind it
+	from, to uint32 // to is exclusive
 	causes   [4]int32
 }
 
-// compare returns what changes where both ends go from one profile to another: first those before, ingress and egress.
+// compareProfiles returns the verdict changes for four profile IDs: ingress and egress before the change, then ingress
+// and egress after it.
 func (d *differ) compare(of [4]int32) []*item {
 	if of[0] == of[2] && of[1] == of[3] {
 		return nil
@@ -95,7 +96,8 @@ func (d *differ) stretches(of [4]int32) []stretch {
 	return out
 }
 
-// turn is the item of a change of causes, without ports; nil if the verdict stays.
+// changeForCauses returns the verdictChange, without ports, for the ingress and egress cause IDs before and after. It
+// returns nil if the verdict is unchanged.
 func (d *differ) turn(causes [4]int32) *item {
 	var c [4]Cause
 	for i, id := range causes {

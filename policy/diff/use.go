@@ -10,13 +10,13 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Use is what a line carried.
+// Use is the number of recorded connections that a line covers, and the time of the latest.
 type Use struct {
 	Count uint64
 	Last  time.Time
 }
 
-// Uses returns what each line carried of connections that were seen. Pods that are gone count as their workload.
+// Uses returns the recorded traffic that each of r.Lines covers. A deleted pod is matched by its workload.
 func (r Result) Uses(seen []*Seen) []Use {
 	out := make([]Use, len(r.Lines))
 	bySubject := map[int32][]int{}
@@ -51,7 +51,8 @@ func (r Result) Uses(seen []*Seen) []Use {
 	return out
 }
 
-// end is the one that a party was, or would be now.
+// findEndpoint returns the End for a flow record's endpoint, or for another pod of its workload. It returns nil if
+// there is none.
 func (r Result) end(p flow.Party, ends map[string]*End) *End {
 	if podOf(p) == "" {
 		return cmp.Or(ends[p.Address.String()], r.Outside(p.Address))
@@ -85,7 +86,8 @@ func domainEnd(name string, ends map[string]*End) *End {
 	return e
 }
 
-// Unmatched counts the connections in the compared namespaces that Uses ignores, because one of their pods is not known.
+// Unmatched counts the connections in the compared namespaces that Uses ignores, because one of their pods is not
+// known.
 func (r Result) Unmatched(seen []*Seen) (count uint64) {
 	ends, namespaces := r.byName(), map[string]bool{}
 	for _, e := range r.Ends {

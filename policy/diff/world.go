@@ -12,34 +12,35 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// world is one version of the cluster.
+// snapshot is one version of the cluster, with its IPs divided into equivalence classes.
 type world struct {
 	cluster  policy.Cluster
 	interned *interned
 	spaces   map[string]identity.Namespace
-	labels   map[string]identity.Labels // of the namespaces
+	labels   map[string]identity.Labels // labels by namespace name
 	owners   map[netip.Addr]*identity.Pod
 	terms    terms
 	looks    []*look
-	known    map[string]int32 // looks of pods, by what policies name
-	alike    map[string]int32 // looks, by what policies make of it
-	sets     [2][]*set        // by direction
+	known    map[string]int32 // cache of pod classes, keyed by the properties that policies refer to
+	alike    map[string]int32 // class index, keyed by which policies and peers match the class
+	sets     [2][]*set        // indexed by direction
 	setIDs   [2]map[string]int32
 	rows     map[rowKey][]int32
-	near     map[string][]int // the policies that may hold for pods of a namespace
+	near     map[string][]int // indexes of the policies that may select pods, by namespace
 }
 
-// look is an address as the policies of one version see it.
+// addrClass is an equivalence class of IPs that the policies of one version treat alike. Its fields describe one
+// representative.
 type look struct {
 	sort    Sort
-	role    uint8         // of a node's address, or 1 of one that is only good on a pod's own node
-	pod     *identity.Pod // of this sort
-	node    *policy.Node  // of this sort
-	name    policy.Domain // of this sort: one for which it stands
+	role    uint8         // for a node, flags for the kind of IP (see nodeClass); for a CIDR, 1 if it is link-local
+	pod     *identity.Pod // set for a pod
+	node    *policy.Node  // set for a node
+	name    policy.Domain // set for a domain: a name that matches it
 	address netip.Addr
-	sees    []uint8  // by peer of the policies: whether it means this address
-	sets    [2]int32 // the policies that hold for the pod, by direction
-	ports   string   // the numbers of its named ports, as far as policies name them
+	sees    []uint8  // result of peerMatchBits for each peer in the policies
+	sets    [2]int32 // index of the pod's policySet, by direction
+	ports   string   // the pod's numbers for the named ports that policies refer to
 	rows    [2][relations][]int32
 }
 
@@ -62,7 +63,8 @@ func newWorld(c policy.Cluster, all *interned) *world {
 	return w
 }
 
-// owned finds how policies see a pod's addresses, and where it runs. It reports whether there is one that is the pod's.
+// classifyPod stores the address class and node index of p for each IP family. It reports whether p owns any IP. If
+// pods share an IP, the newest owns it.
 func (w *world) owned(p *identity.Pod, looks, homes *[2]int32, nodes map[string]int32) bool {
 	if _, known := w.spaces[p.Namespace]; !known {
 		return false
@@ -85,7 +87,8 @@ func (w *world) owned(p *identity.Pod, looks, homes *[2]int32, nodes map[string]
 	return any
 }
 
-// podAt is the look of a pod's address. Most pods differ only in labels that no policy names.
+// podClass returns the class index of IP a of pod p. It caches the result, because most pods differ only in labels that
+// no policy refers to.
 func (w *world) podAt(p *identity.Pod, a netip.Addr) int32 {
 	var key strings.Builder
 	fmt.Fprintf(&key, "%s\n", p.Namespace)
@@ -113,7 +116,8 @@ func (w *world) podAt(p *identity.Pod, a netip.Addr) int32 {
 	return id
 }
 
-// node is the look of a node's address. Rules know a node by some of its addresses, and see others through these.
+// nodeClass returns the class index of IP a of node n. Rules treat verified, status-only and mesh IPs differently, so
+// the role is part of the class.
 func (w *world) node(n *policy.Node, a netip.Addr) int32 {
 	l := &look{sort: Node, node: n, address: a}
 	switch {
@@ -128,7 +132,7 @@ func (w *world) node(n *policy.Node, a netip.Addr) int32 {
 	return w.add(l)
 }
 
-// add returns the number of a look, or of the one before that no policy tells from it.
+// internClass returns the index of an existing class that no policy distinguishes from l, or else adds l.
 func (w *world) add(l *look) int32 {
 	l.sees = make([]uint8, len(w.terms.peers))
 	for i, p := range w.terms.peers {
@@ -144,7 +148,8 @@ func (w *world) add(l *look) int32 {
 	return id
 }
 
-// sees says by which of its addresses a peer means a look. Finer than Decide would be harmless: more is asked then.
+// peerMatchBits returns a bit mask of the ways in which p matches l. It may distinguish more cases than policy.Decide
+// does, which only costs extra evaluations.
 func (w *world) sees(p peer, l *look) (by uint8) {
 	yes := func(bit uint8, means bool) {
 		if means {
@@ -162,7 +167,8 @@ func (w *world) sees(p peer, l *look) (by uint8) {
 		}
 	case p.Nodes != nil:
 		yes(1, l.node != nil && p.Nodes.Matches(labels.Set(l.node.Labels)))
-	case l.pod == nil || p.Pods == nil || p.OwnNamespace && l.pod.Namespace != p.namespace: // most of them, so this is first
+	// the common case, checked before the selectors
+	case l.pod == nil || p.Pods == nil || p.OwnNamespace && l.pod.Namespace != p.namespace:
 	case !p.Pods.Matches(labels.Set(l.pod.Labels)):
 	case p.OwnNamespace:
 		yes(1, true)
@@ -172,17 +178,18 @@ func (w *world) sees(p peer, l *look) (by uint8) {
 	return by
 }
 
-// set is the policies that hold for a pod in one direction.
+// policySet holds the policies that apply to a pod in one direction.
 type set struct {
-	policies   []policy.Policy // with the rules of this direction alone
+	policies   []policy.Policy // copies without the rules of the other direction
 	peers      []int32
-	starts     []uint32 // where the answer may be another one, on the line of all ports
+	starts     []uint32 // positions on the port axis at which the decision may change
 	named      []policy.Port
 	mentioned  [protocols]bool
 	isolatedBy string
 }
 
-// nearOf are the policies that may hold for pods of a namespace, in order: all but the NetworkPolicies of others.
+// candidatePolicies returns the sorted indexes of the policies that may select pods in namespace: all except the
+// NetworkPolicies of other namespaces.
 func (w *world) nearOf(namespace string) []int {
 	some, known := w.near[namespace]
 	if !known {
@@ -196,7 +203,7 @@ func (w *world) nearOf(namespace string) []int {
 	return some
 }
 
-// holding returns the number of the set that holds for a pod.
+// policySetID returns the index of the policySet that applies to p in direction d.
 func (w *world) holding(p *identity.Pod, d policy.Direction) int32 {
 	var key strings.Builder
 	var which []int
