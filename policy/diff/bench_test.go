@@ -15,7 +15,7 @@ import (
 
 // largeCluster returns 10,000 pods in 2,000 workloads on 100 nodes, with 1,000 typical policies. Each policy allows
 // ingress to one workload from two peers, and every fourth also has an egress rule.
-func large() policy.Cluster {
+func largeCluster() policy.Cluster {
 	app := func(i int) labels.Selector { return labels.SelectorFromSet(labels.Set{"app": fmt.Sprint("app", i%40)}) }
 	var c policy.Cluster
 	for i := range 50 {
@@ -51,7 +51,7 @@ func large() policy.Cluster {
 
 // BenchmarkDiff measures adding one policy to 999 others, and adding all 1,000 at once.
 func BenchmarkDiff(b *testing.B) {
-	after := large()
+	after := largeCluster()
 	one, none := after, after
 	one.Policies, none.Policies = after.Policies[1:], nil
 	for name, before := range map[string]policy.Cluster{"one": one, "all": none} {

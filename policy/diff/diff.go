@@ -37,20 +37,20 @@ const (
 
 // End is a traffic endpoint (pod, node IP, external CIDR or domain name) in both versions of the cluster.
 type End struct {
-	Sort    Sort
-	Name    string             // pod namespace/name, node name, CIDR or domain name
-	Labels  map[string]string  // pod labels after the change
-	Address netip.Addr         // node IP
-	samples [2]netip.Addr      // for a CIDR or domain name, a representative IP for each IP family
-	network netip.Prefix       // the CIDR of a Network endpoint; it excludes subnets
-	inside  []*End             // narrower CIDRs within this one that have their own End
-	within  *End               // the narrowest CIDR endpoint that contains this one
-	quiet   bool               // no policy mentions this CIDR
-	added   bool               // the pod exists only after the change, so classIDs[0] is a placeholder
-	looks   [versions][2]int32 // addrClass index by version and IP family, or noIndex if it has no such IP
-	homes   [versions][2]int32 // index of the endpoint's node by version and IP family, or noIndex
-	kind    int32              // index of its endpointGroup
-	pods    [versions]*identity.Pod
+	Sort         Sort
+	Name         string                // pod namespace/name, node name, CIDR or domain name
+	Labels       map[string]string     // pod labels after the change
+	Address      netip.Addr            // node IP
+	sampleAddrs  [2]netip.Addr         // for a CIDR or domain name, a representative IP for each IP family
+	prefix       netip.Prefix          // the CIDR of a Network endpoint; it excludes subnets
+	subnets      []*End                // narrower CIDRs within this one that have their own End
+	supernet     *End                  // the narrowest CIDR endpoint that contains this one
+	unreferenced bool                  // no policy mentions this CIDR
+	added        bool                  // the pod exists only after the change, so classIDs[0] is a placeholder
+	classIDs     [numVersions][2]int32 // addrClass index by version and IP family, or noIndex if it has no such IP
+	nodeIDs      [numVersions][2]int32 // index of the endpoint's node by version and IP family, or noIndex
+	groupID      int32                 // index of its endpointGroup
+	pods         [numVersions]*identity.Pod
 }
 
 // Place is the location of a pod relative to the other endpoint of a pair.
@@ -78,7 +78,7 @@ type Line struct {
 	Allowed   bool // the verdict after the change
 	Turns     []Turn
 
-	subjects, others []int32 // sorted endpointGroup indexes of Subjects and Others
+	subjectGroupIDs, peerGroupIDs []int32 // sorted endpointGroup indexes of Subjects and Others
 }
 
 // Group is a set of endpoints that no policy distinguishes.
@@ -103,15 +103,15 @@ type Result struct {
 }
 
 // numVersions is the number of compared snapshots: index 0 is before the change and index 1 is after it.
-const versions = 2
+const numVersions = 2
 
 // noIndex marks a missing IP, node or IP family in a field that holds an index.
-const none = -1
+const noIndex = -1
 
 // Between compares the verdicts of two clusters for the pods and nodes that exist in both.
 func Between(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
-	d.pods()
+	d.collectPods()
 	return d.run()
 }
 
@@ -119,100 +119,100 @@ func Between(before, after policy.Cluster) Result {
 // reports what is allowed for new workloads, and what changes for hypothetical pods that are in neither version.
 func Compare(before, after policy.Cluster) Result {
 	d := newDiffer(before, after)
-	d.addWorkloads(d.pods())
+	d.addWorkloads(d.collectPods())
 	r := d.run()
-	lines, complete := bySelector([versions]policy.Cluster{before, after})
-	r.Selectors = slices.DeleteFunc(lines, func(s SelectorLine) bool { return slices.ContainsFunc(r.Lines, s.repeats) })
+	lines, complete := diffSelectors([numVersions]policy.Cluster{before, after})
+	r.Selectors = slices.DeleteFunc(lines, func(s SelectorLine) bool { return slices.ContainsFunc(r.Lines, s.duplicates) })
 	r.TooComplex = !complete
 	return r
 }
 
 func newDiffer(before, after policy.Cluster) *differ {
-	d := &differ{interned: newInterned(), deltas: map[[4]int32][]*item{}, turned: map[[4]int32]*item{}, items: map[string]*item{}, lines: map[lineKey][]int32{}}
-	for v, c := range [versions]policy.Cluster{before, after} {
-		d.worlds[v] = newWorld(c, d.interned)
+	d := &differ{profileTable: newProfileTable(), changesByProfiles: map[[4]int32][]*verdictChange{}, changeByCauses: map[[4]int32]*verdictChange{}, uniqueChanges: map[string]*verdictChange{}, peerGroupsByLine: map[lineKey][]int32{}}
+	for v, c := range [numVersions]policy.Cluster{before, after} {
+		d.snapshots[v] = newSnapshot(c, d.profileTable)
 	}
 	return d
 }
 
 func (d *differ) run() Result {
-	slices.SortFunc(d.ends, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
-	d.nodes()
-	d.networks()
-	d.domains()
-	d.makeKinds()
-	for _, a := range d.kinds {
-		for _, b := range d.kinds {
-			d.between(a, b)
+	slices.SortFunc(d.endpoints, func(a, b *End) int { return strings.Compare(a.Name, b.Name) })
+	d.collectNodes()
+	d.collectNetworks()
+	d.collectDomains()
+	d.groupEndpoints()
+	for _, a := range d.endpointGroups {
+		for _, b := range d.endpointGroups {
+			d.diffGroups(a, b)
 		}
-		d.itself(a)
+		d.diffHairpin(a)
 	}
-	return Result{Lines: d.result(), Gone: sorted(d.gone), Fresh: sorted(d.fresh), Ends: d.ends}
+	return Result{Lines: d.buildLines(), Gone: sortInPlace(d.removedNames), Fresh: sortInPlace(d.addedNames), Ends: d.endpoints}
 }
 
-func sorted(names []string) []string {
+func sortInPlace(names []string) []string {
 	slices.Sort(names)
 	return names
 }
 
 // differ collects the endpoints of both cluster versions and the verdict changes between them.
 type differ struct {
-	interned    *interned
-	worlds      [versions]*world
-	ends        []*End
-	homes       map[string]int32 // node index by node name
-	kinds       []*kind
-	deltas      map[[4]int32][]*item // cache of compareProfiles, keyed by its four profile IDs
-	turned      map[[4]int32]*item   // cache of changeForCauses, keyed by its four cause IDs
-	items       map[string]*item
-	lines       map[lineKey][]int32
-	gone, fresh []string
+	profileTable             *profileTable
+	snapshots                [numVersions]*snapshot
+	endpoints                []*End
+	nodeIDs                  map[string]int32 // node index by node name
+	endpointGroups           []*endpointGroup
+	changesByProfiles        map[[4]int32][]*verdictChange // cache of compareProfiles, keyed by its four profile IDs
+	changeByCauses           map[[4]int32]*verdictChange   // cache of changeForCauses, keyed by its four cause IDs
+	uniqueChanges            map[string]*verdictChange
+	peerGroupsByLine         map[lineKey][]int32
+	removedNames, addedNames []string
 }
 
 // recordUnpaired records a pod or node that exists only in version v.
-func (d *differ) only(v int, name string) {
+func (d *differ) recordUnpaired(v int, name string) {
 	if v == 0 {
-		d.gone = append(d.gone, name)
+		d.removedNames = append(d.removedNames, name)
 	} else {
-		d.fresh = append(d.fresh, name)
+		d.addedNames = append(d.addedNames, name)
 	}
 }
 
 // collectPods adds an End for each pod that has an IP in both versions. It returns the pods that have one only after
 // the change.
-func (d *differ) pods() (added []*End) {
-	d.homes = map[string]int32{}
-	for _, w := range d.worlds {
+func (d *differ) collectPods() (added []*End) {
+	d.nodeIDs = map[string]int32{}
+	for _, w := range d.snapshots {
 		for _, n := range w.cluster.Nodes {
-			if _, known := d.homes[n.Name]; !known {
-				d.homes[n.Name] = int32(len(d.homes))
+			if _, known := d.nodeIDs[n.Name]; !known {
+				d.nodeIDs[n.Name] = int32(len(d.nodeIDs))
 			}
 		}
 	}
-	var all [versions]map[identity.PodKey]*End
-	for v, w := range d.worlds {
+	var all [numVersions]map[identity.PodKey]*End
+	for v, w := range d.snapshots {
 		all[v] = map[identity.PodKey]*End{}
 		for i := range w.cluster.Pods {
 			p := &w.cluster.Pods[i]
-			e := &End{Sort: Pod, Name: p.Key().String(), Labels: p.Labels, looks: noAddress(), homes: noAddress()}
+			e := &End{Sort: Pod, Name: p.Key().String(), Labels: p.Labels, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()}
 			e.pods[v] = p
-			if w.owned(p, &e.looks[v], &e.homes[v], d.homes) {
+			if w.classifyPod(p, &e.classIDs[v], &e.nodeIDs[v], d.nodeIDs) {
 				all[v][p.Key()] = e
 			}
 		}
 	}
 	for key, old := range all[0] {
 		e := all[1][key]
-		if e == nil || !common(old.looks[0], e.looks[1]) {
-			d.only(0, "pod "+old.Name)
+		if e == nil || !shareFamily(old.classIDs[0], e.classIDs[1]) {
+			d.recordUnpaired(0, "pod "+old.Name)
 			continue
 		}
-		e.looks[0], e.homes[0], e.pods[0] = old.looks[0], old.homes[0], old.pods[0]
-		d.ends = append(d.ends, e)
+		e.classIDs[0], e.nodeIDs[0], e.pods[0] = old.classIDs[0], old.nodeIDs[0], old.pods[0]
+		d.endpoints = append(d.endpoints, e)
 	}
 	for key, e := range all[1] {
-		if old := all[0][key]; old == nil || !common(old.looks[0], e.looks[1]) {
-			d.only(1, "pod "+e.Name)
+		if old := all[0][key]; old == nil || !shareFamily(old.classIDs[0], e.classIDs[1]) {
+			d.recordUnpaired(1, "pod "+e.Name)
 			added = append(added, e)
 		}
 	}
@@ -225,59 +225,61 @@ func (d *differ) addWorkloads(added []*End) {
 		return fmt.Sprint(workloadOf(&End{Name: p.Key().String(), Labels: p.Labels}), identity.WorkloadLabels(p.Labels), p.Ports)
 	}
 	existing := map[string]bool{}
-	for _, p := range d.worlds[0].owners {
+	for _, p := range d.snapshots[0].podByAddr {
 		existing[template(p)] = true
 	}
-	d.fresh = nil
+	d.addedNames = nil
 	for _, e := range added {
 		if existing[template(e.pods[1])] {
-			d.only(1, "pod "+e.Name)
+			d.recordUnpaired(1, "pod "+e.Name)
 			continue
 		}
-		e.added, e.looks[0], e.homes[0] = true, e.looks[1], e.homes[1]
-		d.ends = append(d.ends, e)
+		e.added, e.classIDs[0], e.nodeIDs[0] = true, e.classIDs[1], e.nodeIDs[1]
+		d.endpoints = append(d.endpoints, e)
 	}
 }
 
-func noAddress() [versions][2]int32 { return [versions][2]int32{{none, none}, {none, none}} }
+func emptyIndexes() [numVersions][2]int32 {
+	return [numVersions][2]int32{{noIndex, noIndex}, {noIndex, noIndex}}
+}
 
 // shareFamily reports whether a and b, an endpoint's class IDs in two versions, both have an IP of the same family.
-func common(a, b [2]int32) bool {
-	return a[0] != none && b[0] != none || a[1] != none && b[1] != none
+func shareFamily(a, b [2]int32) bool {
+	return a[0] != noIndex && b[0] != noIndex || a[1] != noIndex && b[1] != noIndex
 }
 
 // collectNodes adds an End for each IP that a node has in both versions.
-func (d *differ) nodes() {
+func (d *differ) collectNodes() {
 	type address struct {
 		node string
 		netip.Addr
 	}
-	var all [versions]map[address]int32
-	for v, w := range d.worlds {
+	var all [numVersions]map[address]int32
+	for v, w := range d.snapshots {
 		all[v] = map[address]int32{}
 		for i := range w.cluster.Nodes {
 			n := &w.cluster.Nodes[i]
 			for _, a := range n.All() {
-				if w.owners[a] == nil {
-					all[v][address{n.Name, a}] = w.node(n, a)
+				if w.podByAddr[a] == nil {
+					all[v][address{n.Name, a}] = w.nodeClass(n, a)
 				}
 			}
-			if !slices.ContainsFunc(d.worlds[1-v].cluster.Nodes, func(m policy.Node) bool { return m.Name == n.Name }) {
-				d.only(v, "node "+n.Name)
+			if !slices.ContainsFunc(d.snapshots[1-v].cluster.Nodes, func(m policy.Node) bool { return m.Name == n.Name }) {
+				d.recordUnpaired(v, "node "+n.Name)
 			}
 		}
 	}
-	from := len(d.ends)
+	from := len(d.endpoints)
 	for a, before := range all[0] {
 		if after, ok := all[1][a]; ok {
-			e := &End{Sort: Node, Name: a.node, Address: a.Addr, looks: noAddress(), homes: noAddress()}
-			f := family(a.Addr)
-			e.looks[0][f], e.looks[1][f] = before, after
-			e.homes[0][f], e.homes[1][f] = d.homes[a.node], d.homes[a.node]
-			d.ends = append(d.ends, e)
+			e := &End{Sort: Node, Name: a.node, Address: a.Addr, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()}
+			f := familyIndex(a.Addr)
+			e.classIDs[0][f], e.classIDs[1][f] = before, after
+			e.nodeIDs[0][f], e.nodeIDs[1][f] = d.nodeIDs[a.node], d.nodeIDs[a.node]
+			d.endpoints = append(d.endpoints, e)
 		}
 	}
-	slices.SortFunc(d.ends[from:], func(a, b *End) int {
+	slices.SortFunc(d.endpoints[from:], func(a, b *End) int {
 		if a.Name != b.Name {
 			return strings.Compare(a.Name, b.Name)
 		}
@@ -286,7 +288,7 @@ func (d *differ) nodes() {
 }
 
 // familyIndex returns 0 for IPv4 and 1 for IPv6.
-func family(a netip.Addr) int {
+func familyIndex(a netip.Addr) int {
 	if a.Is4() {
 		return 0
 	}

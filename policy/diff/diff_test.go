@@ -18,7 +18,7 @@ import (
 
 // randomChange returns a random cluster and a modified copy. It adds and removes policies, and sometimes changes
 // labels, pods or nodes.
-func changed(r *rand.Rand) (before, after policy.Cluster) {
+func randomChange(r *rand.Rand) (before, after policy.Cluster) {
 	before = random.Cluster(r)
 	if r.IntN(8) > 0 { // many small clusters cover more cases than a few large ones
 		before.Pods = before.Pods[:min(3, len(before.Pods))]
@@ -61,24 +61,24 @@ func changed(r *rand.Rand) (before, after policy.Cluster) {
 }
 
 // endpointAddr returns the IP of e in version v and IP family f.
-func (d *tested) at(e *End, v, f int) (netip.Addr, bool) {
-	if e.looks[0][f] == none || e.looks[1][f] == none {
+func (d *diffChecker) endpointAddr(e *End, v, f int) (netip.Addr, bool) {
+	if e.classIDs[0][f] == noIndex || e.classIDs[1][f] == noIndex {
 		return netip.Addr{}, false
 	}
 	switch e.Sort {
 	case Pod:
 		for _, a := range e.pods[v].Addresses {
-			if family(a) == f && d.owner(v, a) == e.pods[v].Key() {
+			if familyIndex(a) == f && d.podKeyAt(v, a) == e.pods[v].Key() {
 				return a, true
 			}
 		}
 	case Node:
 		return e.Address, true
 	}
-	return e.samples[f], e.samples[f].IsValid()
+	return e.sampleAddrs[f], e.sampleAddrs[f].IsValid()
 }
 
-func (d *tested) owner(v int, a netip.Addr) identity.PodKey {
+func (d *diffChecker) podKeyAt(v int, a netip.Addr) identity.PodKey {
 	var found identity.Pod
 	for _, p := range d.clusters[v].Pods {
 		if slices.Contains(p.Addresses, a) && (found.Name == "" || p.Newer(found)) {
@@ -89,19 +89,19 @@ func (d *tested) owner(v int, a netip.Addr) identity.PodKey {
 }
 
 // diffChecker holds the result of Between and both clusters, in order to check the result against policy.Decide.
-type tested struct {
-	clusters [versions]policy.Cluster
-	ends     []*End
-	lines    map[[2]*End][]Line
+type diffChecker struct {
+	clusters    [numVersions]policy.Cluster
+	endpoints   []*End
+	linesByPair map[[2]*End][]Line
 }
 
-func newTested(before, after policy.Cluster) *tested {
-	d := &tested{clusters: [versions]policy.Cluster{before, after}, lines: map[[2]*End][]Line{}}
+func newDiffChecker(before, after policy.Cluster) *diffChecker {
+	d := &diffChecker{clusters: [numVersions]policy.Cluster{before, after}, linesByPair: map[[2]*End][]Line{}}
 	result := Between(before, after)
-	d.ends = result.Ends
+	d.endpoints = result.Ends
 	for _, l := range result.Lines {
 		for from, to := range l.Pairs() {
-			d.lines[[2]*End{from, to}] = append(d.lines[[2]*End{from, to}], l)
+			d.linesByPair[[2]*End{from, to}] = append(d.linesByPair[[2]*End{from, to}], l)
 		}
 	}
 	return d
@@ -109,18 +109,18 @@ func newTested(before, after policy.Cluster) *tested {
 
 // checkPair compares the diff's lines for two endpoints with policy.Decide on the given ports. It returns the number of
 // flows checked and the number whose verdict changes.
-func (d *tested) check(from, to *End, ports []policy.Flow) (cells, changes int, err error) {
+func (d *diffChecker) checkPair(from, to *End, ports []policy.Flow) (cells, changes int, err error) {
 	for f, familyName := range []string{"IPv4", "IPv6"} {
-		src, ok := d.at(from, 0, f)
-		dst, also := d.at(to, 0, f)
+		src, ok := d.endpointAddr(from, 0, f)
+		dst, also := d.endpointAddr(to, 0, f)
 		if !ok || !also {
 			continue
 		}
-		srcNow, _ := d.at(from, 1, f)
-		dstNow, _ := d.at(to, 1, f)
+		srcNow, _ := d.endpointAddr(from, 1, f)
+		dstNow, _ := d.endpointAddr(to, 1, f)
 		for _, p := range ports {
-			var allowed [versions]bool
-			for v, ends := range [versions][2]netip.Addr{{src, dst}, {srcNow, dstNow}} {
+			var allowed [numVersions]bool
+			for v, ends := range [numVersions][2]netip.Addr{{src, dst}, {srcNow, dstNow}} {
 				c := d.clusters[v]
 				if to.Sort == Domain {
 					c.Answers = []policy.Answer{{Pod: from.pods[v].Key(), Name: sampleName(policy.Domain(to.Name)), Address: ends[1]}}
@@ -128,7 +128,7 @@ func (d *tested) check(from, to *End, ports []policy.Flow) (cells, changes int, 
 				allowed[v] = policy.Decide(c, policy.Flow{Source: ends[0], Destination: ends[1], Protocol: p.Protocol, Port: p.Port, Hairpin: from == to}).Allowed
 			}
 			var found []Line
-			for _, l := range d.lines[[2]*End{from, to}] {
+			for _, l := range d.linesByPair[[2]*End{from, to}] {
 				is := l.Has(p.Protocol, p.Port) && (l.Family == "" || l.Family == familyName)
 				if is {
 					found = append(found, l)
@@ -159,7 +159,7 @@ func turnsOf(lines []Line) (all [][]Turn) {
 
 // randomPorts returns three random pairs of protocol and port, biased toward ports in and near those of random
 // policies.
-func ports(r *rand.Rand) []policy.Flow {
+func randomPorts(r *rand.Rand) []policy.Flow {
 	all := []policy.Flow{{Protocol: 1}}
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
 		all = append(all, policy.Flow{Protocol: p, Port: uint16(r.IntN(130))}, policy.Flow{Protocol: p, Port: []uint16{0, 53, 80, 81, 443, 8080, 65535}[r.IntN(7)]})
@@ -169,9 +169,9 @@ func ports(r *rand.Rand) []policy.Flow {
 }
 
 // sampleEndpoints returns all endpoints except most of the CIDRs, of which there may be hundreds.
-func (d *tested) some(r *rand.Rand) []*End {
+func (d *diffChecker) sampleEndpoints(r *rand.Rand) []*End {
 	networks := 0
-	return slices.DeleteFunc(slices.Clone(d.ends), func(e *End) bool {
+	return slices.DeleteFunc(slices.Clone(d.endpoints), func(e *End) bool {
 		if e.Sort == Network && r.IntN(4) == 0 {
 			networks++
 		}
@@ -181,7 +181,7 @@ func (d *tested) some(r *rand.Rand) []*End {
 
 // TestBetweenAgreesWithDecide checks on random policy changes that the diff contains exactly the flows whose verdict
 // changes. KITH_CHANGES sets the number of changes.
-func TestDiffIsDecide(t *testing.T) {
+func TestBetweenAgreesWithDecide(t *testing.T) {
 	const parts = 4
 	seeds, err := strconv.ParseUint(cmp.Or(os.Getenv("KITH_CHANGES"), "250"), 10, 32)
 	if err != nil {
@@ -193,7 +193,7 @@ func TestDiffIsDecide(t *testing.T) {
 			t.Run("", func(t *testing.T) {
 				t.Parallel()
 				for seed := part; seed < seeds && !t.Failed(); seed += parts {
-					n, m := compare(t, seed)
+					n, m := checkRandomChange(t, seed)
 					cells.Add(int64(n))
 					changes.Add(int64(m))
 				}
@@ -205,18 +205,18 @@ func TestDiffIsDecide(t *testing.T) {
 	}
 }
 
-func compare(t *testing.T, seed uint64) (cells, changes int) {
+func checkRandomChange(t *testing.T, seed uint64) (cells, changes int) {
 	t.Helper()
 	r := random.New(seed)
-	before, after := changed(r)
-	d := newTested(before, after)
-	ports, ends := ports(r), d.some(r)
+	before, after := randomChange(r)
+	d := newDiffChecker(before, after)
+	ports, ends := randomPorts(r), d.sampleEndpoints(r)
 	for _, from := range ends {
 		for _, to := range ends {
 			if from.Sort != Pod && to.Sort != Pod || from.Sort == Domain {
 				continue
 			}
-			n, m, err := d.check(from, to, ports)
+			n, m, err := d.checkPair(from, to, ports)
 			if cells, changes = cells+n, changes+m; err != nil {
 				t.Errorf("seed %d: %v\nbefore:\n%s\nafter:\n%s", seed, err, random.Describe(before), random.Describe(after))
 				return cells, changes

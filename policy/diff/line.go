@@ -35,10 +35,10 @@ func (l Line) compare(m Line) int {
 
 // Has reports whether the line covers the given protocol and port.
 func (l Line) Has(p identity.Protocol, port uint16) bool {
-	place := placeOf(p)
+	place := protocolSlot(p)
 	return slices.ContainsFunc(l.Ports, func(r Range) bool {
 		if r.Protocol == 0 {
-			return place == protocols-1
+			return place == numProtocolSlots-1
 		}
 		return r.Protocol == p && r.First <= port && port <= r.Last
 	})
@@ -58,21 +58,21 @@ func (l Line) Holds(f Flow) bool {
 	if l.Direction == policy.Egress {
 		subject, other = f.From, f.To
 	}
-	if _, ok := slices.BinarySearch(l.subjects, subject.kind); !ok || l.Family != "" && l.Family != f.Family || !l.Has(f.Protocol, f.Port) {
+	if _, ok := slices.BinarySearch(l.subjectGroupIDs, subject.groupID); !ok || l.Family != "" && l.Family != f.Family || !l.Has(f.Protocol, f.Port) {
 		return false
 	}
 	if subject == other || l.Place == Itself {
 		return subject == other && l.Place == Itself
 	}
-	_, ok := slices.BinarySearch(l.others, other.kind)
-	return ok && l.places(subject, other)
+	_, ok := slices.BinarySearch(l.peerGroupIDs, other.groupID)
+	return ok && l.matchesPlace(subject, other)
 }
 
 // Outside returns the narrowest external CIDR endpoint that contains a, or nil.
 func (r Result) Outside(a netip.Addr) *End {
 	var found *End
 	for _, e := range r.Ends {
-		if e.Sort == Network && e.network.Contains(a) && (found == nil || found.network.Bits() < e.network.Bits()) {
+		if e.Sort == Network && e.prefix.Contains(a) && (found == nil || found.prefix.Bits() < e.prefix.Bits()) {
 			found = e
 		}
 	}
@@ -92,7 +92,7 @@ func (l Line) Pairs() iter.Seq2[*End, *End] {
 				}
 				for _, others := range l.Others {
 					for _, other := range others {
-						if subject == other || !l.places(subject, other) {
+						if subject == other || !l.matchesPlace(subject, other) {
 							continue
 						}
 						from, to := other, subject
@@ -110,11 +110,11 @@ func (l Line) Pairs() iter.Seq2[*End, *End] {
 }
 
 // matchesPlace reports whether the location of subject relative to other is l.Place.
-func (l Line) places(subject, other *End) bool {
+func (l Line) matchesPlace(subject, other *End) bool {
 	if other.Sort != Node {
 		return true
 	}
-	f := family(other.Address)
-	near := [versions]bool{subject.homes[0][f] == other.homes[0][f], subject.homes[1][f] == other.homes[1][f]}
-	return near == [versions]bool{l.Place == OwnNode || l.Place == FormerNode, l.Place == OwnNode || l.Place == LaterNode}
+	f := familyIndex(other.Address)
+	near := [numVersions]bool{subject.nodeIDs[0][f] == other.nodeIDs[0][f], subject.nodeIDs[1][f] == other.nodeIDs[1][f]}
+	return near == [numVersions]bool{l.Place == OwnNode || l.Place == FormerNode, l.Place == OwnNode || l.Place == LaterNode}
 }

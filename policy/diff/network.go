@@ -10,15 +10,15 @@ import (
 
 // linkLocalPrefixes returns the link-local ranges, which policy.Decide attributes to the pod's own node, except for
 // cloudMetadataPrefix.
-func ownNodes() []netip.Prefix {
+func linkLocalPrefixes() []netip.Prefix {
 	return []netip.Prefix{netip.MustParsePrefix("169.254.0.0/16"), netip.MustParsePrefix("fe80::/10")}
 }
 
-func clouds() netip.Prefix { return netip.MustParsePrefix("169.254.169.0/24") }
+func cloudMetadataPrefix() netip.Prefix { return netip.MustParsePrefix("169.254.169.0/24") }
 
 // externalAddrRole returns 1 for a link-local IP, which belongs to the pod's own node, and 0 for any other.
-func roleOf(a netip.Addr) uint8 {
-	if a.IsLinkLocalUnicast() && !clouds().Contains(a) {
+func externalAddrRole(a netip.Addr) uint8 {
+	if a.IsLinkLocalUnicast() && !cloudMetadataPrefix().Contains(a) {
 		return 1
 	}
 	return 0
@@ -26,84 +26,84 @@ func roleOf(a netip.Addr) uint8 {
 
 // collectNetworks splits the address space outside the cluster at the boundaries of the policies' CIDRs. It adds one
 // End per CIDR, which represents that CIDR minus the narrower ones inside it.
-func (d *differ) networks() {
+func (d *differ) collectNetworks() {
 	named := map[netip.Prefix]bool{}
-	for _, w := range d.worlds {
-		for _, b := range w.terms.blocks {
+	for _, w := range d.snapshots {
+		for _, b := range w.refs.blocks {
 			named[b.CIDR.Masked()] = true
 			for _, e := range b.Except {
 				named[e.Masked()] = true
 			}
 		}
 	}
-	for _, p := range append(ownNodes(), clouds(), netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)) {
+	for _, p := range append(linkLocalPrefixes(), cloudMetadataPrefix(), netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)) {
 		if !named[p] {
 			named[p] = false // add the CIDR, marked as not referenced by any policy
 		}
 	}
 	var all []*End
 	for p, byPolicy := range named {
-		all = append(all, &End{Sort: Network, Name: p.String(), network: p, quiet: !byPolicy && p.Bits() > 0, looks: noAddress(), homes: noAddress()})
+		all = append(all, &End{Sort: Network, Name: p.String(), prefix: p, unreferenced: !byPolicy && p.Bits() > 0, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()})
 	}
 	slices.SortFunc(all, func(a, b *End) int {
-		return cmp.Or(a.network.Addr().Compare(b.network.Addr()), cmp.Compare(a.network.Bits(), b.network.Bits()))
+		return cmp.Or(a.prefix.Addr().Compare(b.prefix.Addr()), cmp.Compare(a.prefix.Bits(), b.prefix.Bits()))
 	})
-	taken := d.taken()
-	var around []*End // stack of enclosing CIDRs, widest first
+	taken := d.collectClusterAddrs()
+	var enclosing []*End // stack of enclosing CIDRs, widest first
 	for _, e := range all {
-		for len(around) > 0 && !around[len(around)-1].network.Contains(e.network.Addr()) {
-			around = around[:len(around)-1]
+		for len(enclosing) > 0 && !enclosing[len(enclosing)-1].prefix.Contains(e.prefix.Addr()) {
+			enclosing = enclosing[:len(enclosing)-1]
 		}
-		if len(around) > 0 {
-			e.within = around[len(around)-1]
-			e.within.inside = append(e.within.inside, e)
+		if len(enclosing) > 0 {
+			e.supernet = enclosing[len(enclosing)-1]
+			e.supernet.subnets = append(e.supernet.subnets, e)
 		}
-		around = append(around, e)
+		enclosing = append(enclosing, e)
 	}
 	for _, e := range all {
-		f := family(e.network.Addr())
-		sample, ok := taken.free(e)
+		f := familyIndex(e.prefix.Addr())
+		sample, ok := taken.findExternalAddr(e)
 		if !ok {
 			continue
 		}
-		e.samples[f] = sample
-		for v, w := range d.worlds {
-			e.looks[v][f] = w.add(&look{sort: Network, role: roleOf(sample), address: sample})
+		e.sampleAddrs[f] = sample
+		for v, w := range d.snapshots {
+			e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Network, role: externalAddrRole(sample), address: sample})
 		}
-		d.ends = append(d.ends, e)
+		d.endpoints = append(d.endpoints, e)
 	}
 }
 
 // collectDomains adds an End for each domain name in a rule. A name is evaluated with an IP that lies in no CIDR
 // narrower than /0.
-func (d *differ) domains() {
+func (d *differ) collectDomains() {
 	var samples [2]netip.Addr
-	for _, e := range d.ends {
-		if e.Sort == Network && e.network.Bits() == 0 {
-			samples[family(e.network.Addr())] = e.samples[family(e.network.Addr())]
+	for _, e := range d.endpoints {
+		if e.Sort == Network && e.prefix.Bits() == 0 {
+			samples[familyIndex(e.prefix.Addr())] = e.sampleAddrs[familyIndex(e.prefix.Addr())]
 		}
 	}
 	known := map[policy.Domain]bool{}
-	for _, w := range d.worlds {
-		for _, p := range w.terms.peers {
+	for _, w := range d.snapshots {
+		for _, p := range w.refs.peers {
 			for _, name := range p.Domains {
 				known[name] = true
 			}
 		}
 	}
-	from := len(d.ends)
+	from := len(d.endpoints)
 	for name := range known {
-		e := &End{Sort: Domain, Name: string(name), samples: samples, looks: noAddress(), homes: noAddress()}
+		e := &End{Sort: Domain, Name: string(name), sampleAddrs: samples, classIDs: emptyIndexes(), nodeIDs: emptyIndexes()}
 		for f, a := range samples {
-			for v, w := range d.worlds {
+			for v, w := range d.snapshots {
 				if a.IsValid() {
-					e.looks[v][f] = w.add(&look{sort: Domain, name: sampleName(name), address: a})
+					e.classIDs[v][f] = w.internClass(&addrClass{endpointType: Domain, domain: sampleName(name), address: a})
 				}
 			}
 		}
-		d.ends = append(d.ends, e)
+		d.endpoints = append(d.endpoints, e)
 	}
-	slices.SortFunc(d.ends[from:], func(a, b *End) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(d.endpoints[from:], func(a, b *End) int { return cmp.Compare(a.Name, b.Name) })
 }
 
 // sampleName returns a name that matches the pattern d and no narrower pattern. For a wildcard it uses a label that no
@@ -116,41 +116,41 @@ func sampleName(d policy.Domain) policy.Domain {
 }
 
 // clusterAddrs is the set of IPs that belong to the cluster in either version.
-type taken struct {
-	ranges []netip.Prefix
-	single map[netip.Addr]bool
+type clusterAddrs struct {
+	podCIDRs []netip.Prefix
+	addrs    map[netip.Addr]bool
 }
 
-func (d *differ) taken() taken {
-	t := taken{single: map[netip.Addr]bool{subjectAt(netip.IPv4Unspecified()): true, subjectAt(netip.IPv6Unspecified()): true}}
-	for _, w := range d.worlds {
-		for a := range w.owners {
-			t.single[a] = true
+func (d *differ) collectClusterAddrs() clusterAddrs {
+	t := clusterAddrs{addrs: map[netip.Addr]bool{subjectPlaceholderAddr(netip.IPv4Unspecified()): true, subjectPlaceholderAddr(netip.IPv6Unspecified()): true}}
+	for _, w := range d.snapshots {
+		for a := range w.podByAddr {
+			t.addrs[a] = true
 		}
 		for _, n := range w.cluster.Nodes {
-			t.ranges = append(t.ranges, n.PodCIDRs...)
+			t.podCIDRs = append(t.podCIDRs, n.PodCIDRs...)
 			for _, a := range n.All() {
-				t.single[a] = true
+				t.addrs[a] = true
 			}
 		}
 	}
-	slices.SortFunc(t.ranges, func(a, b netip.Prefix) int {
+	slices.SortFunc(t.podCIDRs, func(a, b netip.Prefix) int {
 		return cmp.Or(a.Addr().Compare(b.Addr()), cmp.Compare(a.Bits(), b.Bits()))
 	})
-	t.ranges = slices.Compact(t.ranges)
+	t.podCIDRs = slices.Compact(t.podCIDRs)
 	return t
 }
 
 // findExternalAddr returns an IP in the CIDR of e that is in none of its subnets and does not belong to the cluster.
-func (t taken) free(e *End) (netip.Addr, bool) {
-	a := e.network.Addr()
-	for a.IsValid() && e.network.Contains(a) {
+func (t clusterAddrs) findExternalAddr(e *End) (netip.Addr, bool) {
+	a := e.prefix.Addr()
+	for a.IsValid() && e.prefix.Contains(a) {
 		contains := func(p netip.Prefix) bool { return p.Contains(a) }
-		if i := slices.IndexFunc(e.inside, func(in *End) bool { return contains(in.network) }); i >= 0 {
-			a = last(e.inside[i].network).Next()
-		} else if i := slices.IndexFunc(t.ranges, contains); i >= 0 {
-			a = last(t.ranges[i]).Next()
-		} else if t.single[a] {
+		if i := slices.IndexFunc(e.subnets, func(in *End) bool { return contains(in.prefix) }); i >= 0 {
+			a = lastAddr(e.subnets[i].prefix).Next()
+		} else if i := slices.IndexFunc(t.podCIDRs, contains); i >= 0 {
+			a = lastAddr(t.podCIDRs[i]).Next()
+		} else if t.addrs[a] {
 			a = a.Next()
 		} else {
 			return a, true
@@ -160,7 +160,7 @@ func (t taken) free(e *End) (netip.Addr, bool) {
 }
 
 // lastAddr returns the highest IP in p.
-func last(p netip.Prefix) netip.Addr {
+func lastAddr(p netip.Prefix) netip.Addr {
 	b := p.Masked().Addr().AsSlice()
 	for bit := p.Bits(); bit < len(b)*8; bit++ {
 		b[bit/8] |= 0x80 >> (bit % 8)
@@ -171,31 +171,31 @@ func last(p netip.Prefix) netip.Addr {
 
 // Blocks summarizes the CIDR endpoints among ends as a short list of CIDRs with exceptions.
 func Blocks(ends []*End) []policy.Block {
-	meant := map[*End]bool{}
+	included := map[*End]bool{}
 	for _, e := range ends {
-		meant[e] = e.Sort == Network
+		included[e] = e.Sort == Network
 	}
 	// A CIDR that lies entirely within the cluster, or that no policy mentions, is included whenever its supernet is.
 	var in func(e *End) bool
 	in = func(e *End) bool {
-		if !meant[e] && e.within != nil && (e.quiet || !e.samples[family(e.network.Addr())].IsValid()) {
-			return in(e.within)
+		if !included[e] && e.supernet != nil && (e.unreferenced || !e.sampleAddrs[familyIndex(e.prefix.Addr())].IsValid()) {
+			return in(e.supernet)
 		}
-		return meant[e]
+		return included[e]
 	}
 	var out []policy.Block
 	for _, e := range ends {
-		if e.Sort != Network || e.within != nil && in(e.within) {
+		if e.Sort != Network || e.supernet != nil && in(e.supernet) {
 			continue
 		}
-		b := policy.Block{CIDR: e.network}
+		b := policy.Block{CIDR: e.prefix}
 		var except func(e *End)
 		except = func(e *End) {
-			for _, i := range e.inside {
+			for _, i := range e.subnets {
 				if in(i) {
 					except(i)
 				} else {
-					b.Except = append(b.Except, i.network)
+					b.Except = append(b.Except, i.prefix)
 				}
 			}
 		}

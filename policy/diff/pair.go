@@ -11,83 +11,85 @@ import (
 )
 
 // endpointGroup is a set of endpoints that no policy of either version distinguishes.
-type kind struct {
-	id    int32
-	ends  Group
-	looks [versions][2]int32
+type endpointGroup struct {
+	id       int32
+	members  Group
+	classIDs [numVersions][2]int32
 	// nodeIDs holds, for each IP family, the set of the members' node indexes before and after the change.
-	homes [2]map[[versions]int32]bool
+	nodeIDs [2]map[[numVersions]int32]bool
 }
 
-func (d *differ) makeKinds() {
-	known := map[string]*kind{}
-	for _, e := range d.ends {
-		var unhoused [versions][2]bool
-		for v := range versions {
+func (d *differ) groupEndpoints() {
+	known := map[string]*endpointGroup{}
+	for _, e := range d.endpoints {
+		var nodeUnknown [numVersions][2]bool
+		for v := range numVersions {
 			for f := range 2 {
-				unhoused[v][f] = e.homes[v][f] == none
+				nodeUnknown[v][f] = e.nodeIDs[v][f] == noIndex
 			}
 		}
-		key := fmt.Sprint(e.Sort, e.added, e.looks, unhoused)
+		key := fmt.Sprint(e.Sort, e.added, e.classIDs, nodeUnknown)
 		k := known[key]
 		if k == nil {
-			k = &kind{id: int32(len(d.kinds)), looks: e.looks, homes: [2]map[[versions]int32]bool{{}, {}}}
+			k = &endpointGroup{id: int32(len(d.endpointGroups)), classIDs: e.classIDs, nodeIDs: [2]map[[numVersions]int32]bool{{}, {}}}
 			known[key] = k
-			d.kinds = append(d.kinds, k)
+			d.endpointGroups = append(d.endpointGroups, k)
 		}
-		k.ends = append(k.ends, e)
-		e.kind = k.id
+		k.members = append(k.members, e)
+		e.groupID = k.id
 		for f := range 2 {
-			k.homes[f][[versions]int32{e.homes[0][f], e.homes[1][f]}] = true
+			k.nodeIDs[f][[numVersions]int32{e.nodeIDs[0][f], e.nodeIDs[1][f]}] = true
 		}
 	}
 }
 
-func (k *kind) sort() Sort { return k.ends[0].Sort }
+func (k *endpointGroup) endpointType() Sort { return k.members[0].Sort }
 
-func (k *kind) isLinkLocal() bool {
-	return k.sort() == Network && roleOf(k.ends[0].network.Addr()) == 1
+func (k *endpointGroup) isLinkLocal() bool {
+	return k.endpointType() == Network && externalAddrRole(k.members[0].prefix.Addr()) == 1
 }
 
 // hasFamily reports whether the group has IPs of family f in both versions.
-func (k *kind) has(f int) bool { return k.looks[0][f] != none && k.looks[1][f] != none }
+func (k *endpointGroup) hasFamily(f int) bool {
+	return k.classIDs[0][f] != noIndex && k.classIDs[1][f] != noIndex
+}
 
 // diffGroups records the verdict changes for traffic from group a to group b. A domain name is never a source. A group
 // with a single pod is evaluated as if it had two, so that pods that are treated alike can share a line.
-func (d *differ) between(a, b *kind) {
-	if a.sort() != Pod && b.sort() != Pod || a.sort() == Domain {
+func (d *differ) diffGroups(a, b *endpointGroup) {
+	if a.endpointType() != Pod && b.endpointType() != Pod || a.endpointType() == Domain {
 		return
 	}
-	if a.ends[0].added && b.isLinkLocal() || b.ends[0].added && a.isLinkLocal() {
+	if a.members[0].added && b.isLinkLocal() || b.members[0].added && a.isLinkLocal() {
 		return // link-local IPs belong to the pod's own node, which would be listed for every new workload
 	}
-	if a.sort() != Node && b.sort() != Node {
-		d.note(a, b, Apart, [2][]*item{d.changes(a, b, 0, Apart), d.changes(a, b, 1, Apart)})
+	if a.endpointType() != Node && b.endpointType() != Node {
+		d.recordChanges(a, b, Apart, [2][]*verdictChange{d.changesInFamily(a, b, 0, Apart), d.changesInFamily(a, b, 1, Apart)})
 		return
 	}
 	for f := range 2 {
-		if !a.has(f) || !b.has(f) {
+		if !a.hasFamily(f) || !b.hasFamily(f) {
 			continue
 		}
-		for _, place := range places(a, b, f) {
-			var found [2][]*item
-			found[f] = d.changes(a, b, f, place)
-			d.note(a, b, place, found)
+		for _, place := range possiblePlaces(a, b, f) {
+			var found [2][]*verdictChange
+			found[f] = d.changesInFamily(a, b, f, place)
+			d.recordChanges(a, b, place, found)
 		}
 	}
 }
 
 // possiblePlaces returns the relative locations that occur between a group of pods and a group of node IPs.
-func places(a, b *kind, f int) []Place {
+func possiblePlaces(a, b *endpointGroup, f int) []Place {
 	pods, nodes := a, b
-	if a.sort() == Node {
+	if a.endpointType() == Node {
 		pods, nodes = b, a
 	}
 	var found [Itself]bool
-	for home := range pods.homes[f] {
+	for home := range pods.nodeIDs[f] {
 		near := 0
-		for v, place := range [versions]Place{FormerNode, LaterNode} {
-			if home[v] == none || !nodes.homes[f][[versions]int32{home[v], home[v]}] {
+		for v, place := range [numVersions]Place{FormerNode, LaterNode} {
+			if home[v] == noIndex || !nodes.nodeIDs[f][[numVersions]int32{home[v], home[v]}] {
 				continue
 			}
 			if home[0] == home[1] {
@@ -97,7 +99,7 @@ func places(a, b *kind, f int) []Place {
 			}
 			found[place] = true
 		}
-		found[Apart] = found[Apart] || near < len(nodes.homes[f])
+		found[Apart] = found[Apart] || near < len(nodes.nodeIDs[f])
 	}
 	var out []Place
 	for place, is := range found {
@@ -110,66 +112,66 @@ func places(a, b *kind, f int) []Place {
 
 // changesInFamily returns the verdict changes from group a to group b in IP family f, or nil if either lacks that
 // family.
-func (d *differ) changes(a, b *kind, f int, place Place) []*item {
-	if !a.has(f) || !b.has(f) {
+func (d *differ) changesInFamily(a, b *endpointGroup, f int, place Place) []*verdictChange {
+	if !a.hasFamily(f) || !b.hasFamily(f) {
 		return nil
 	}
-	var of [4]int32
-	for v, w := range d.worlds {
-		from, to := a.looks[v][f], b.looks[v][f]
-		profile := func(k *kind, direction policy.Direction, subject, other int32) int32 {
+	var profileIDs [4]int32
+	for v, w := range d.snapshots {
+		from, to := a.classIDs[v][f], b.classIDs[v][f]
+		profile := func(k *endpointGroup, direction policy.Direction, subject, other int32) int32 {
 			switch {
-			case k.sort() != Pod:
-				return open
-			case v == 0 && (a.ends[0].added || b.ends[0].added):
-				return absent
+			case k.endpointType() != Pod:
+				return allowAllProfile
+			case v == 0 && (a.members[0].added || b.members[0].added):
+				return absentProfile
 			}
-			return w.row(subject, direction, k.relation(v, f, place))[other]
+			return w.profileRow(subject, direction, k.nodeRelation(v, f, place))[other]
 		}
-		of[2*v+int(policy.Egress)], of[2*v+int(policy.Ingress)] = profile(a, policy.Egress, from, to), profile(b, policy.Ingress, to, from)
+		profileIDs[2*v+int(policy.Egress)], profileIDs[2*v+int(policy.Ingress)] = profile(a, policy.Egress, from, to), profile(b, policy.Ingress, to, from)
 	}
-	return d.compare(of)
+	return d.compareProfiles(profileIDs)
 }
 
-func (k *kind) relation(v, f int, place Place) relation {
+func (k *endpointGroup) nodeRelation(v, f int, place Place) nodeRelation {
 	switch {
 	case place == OwnNode || place == FormerNode && v == 0 || place == LaterNode && v == 1:
-		return its
-	case k.ends[0].homes[v][f] == none:
-		return homeless
+		return onPeerNode
+	case k.members[0].nodeIDs[v][f] == noIndex:
+		return onUnknownNode
 	}
-	return another
+	return onOtherNode
 }
 
 // diffHairpin records the verdict changes for pods of group k that connect to themselves through a Service.
-func (d *differ) itself(k *kind) {
-	if k.sort() != Pod || k.ends[0].added {
+func (d *differ) diffHairpin(k *endpointGroup) {
+	if k.endpointType() != Pod || k.members[0].added {
 		return
 	}
-	var found [2][]*item
+	var found [2][]*verdictChange
 	for f := range 2 {
-		if !k.has(f) {
+		if !k.hasFamily(f) {
 			continue
 		}
-		var of [4]int32
-		for v, w := range d.worlds {
+		var profileIDs [4]int32
+		for v, w := range d.snapshots {
 			for direction := range 2 {
-				of[2*v+direction] = w.hairpin(w.looks[k.looks[v][f]], policy.Direction(direction))
+				profileIDs[2*v+direction] = w.hairpinProfile(w.classes[k.classIDs[v][f]], policy.Direction(direction))
 			}
 		}
-		found[f] = d.compare(of)
+		found[f] = d.compareProfiles(profileIDs)
 	}
-	d.note(k, k, Itself, found)
+	d.recordChanges(k, k, Itself, found)
 }
 
 // hairpinProfile returns the ID of the port profile, in direction d, of a pod that connects to itself through a
 // Service.
-func (w *world) hairpin(l *look, d policy.Direction) int32 {
-	s := w.sets[d][l.sets[d]]
+func (w *snapshot) hairpinProfile(l *addrClass, d policy.Direction) int32 {
+	s := w.policySets[d][l.policySetIDs[d]]
 	pod := *l.pod
 	pod.Addresses = []netip.Addr{l.address}
-	c := policy.Cluster{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{w.spaces[pod.Namespace]}, Policies: s.policies}
-	return w.profile(s, &pod, func(protocol identity.Protocol, port uint16) policy.Decision {
+	c := policy.Cluster{Pods: []identity.Pod{pod}, Namespaces: []identity.Namespace{w.namespaces[pod.Namespace]}, Policies: s.policies}
+	return w.buildProfile(s, &pod, func(protocol identity.Protocol, port uint16) policy.Decision {
 		v := policy.Decide(c, policy.Flow{Source: l.address, Destination: l.address, Protocol: protocol, Port: port, Hairpin: true})
 		if d == policy.Egress {
 			return v.Egress
@@ -180,30 +182,30 @@ func (w *world) hairpin(l *look, d policy.Direction) int32 {
 
 // lineKey identifies an output line by everything except its peers.
 type lineKey struct {
-	item    *item
-	subject int32
-	place   Place
-	family  int // IP family index, or noIndex for both families
+	change         *verdictChange
+	subjectGroupID int32
+	place          Place
+	family         int // IP family index, or noIndex for both families
 }
 
 // recordChanges stores the changes from group a to group b. found is indexed by IP family, and equal families are
 // merged.
-func (d *differ) note(a, b *kind, place Place, found [2][]*item) {
-	add := func(all []*item, family int) {
+func (d *differ) recordChanges(a, b *endpointGroup, place Place, found [2][]*verdictChange) {
+	add := func(all []*verdictChange, family int) {
 		for _, i := range all {
 			subject, other := b, a
 			if i.direction == policy.Egress {
 				subject, other = a, b
 			}
 			key := lineKey{i, subject.id, place, family}
-			d.lines[key] = append(d.lines[key], other.id)
+			d.peerGroupsByLine[key] = append(d.peerGroupsByLine[key], other.id)
 		}
 	}
-	both := a.has(0) && b.has(0) && a.has(1) && b.has(1)
+	both := a.hasFamily(0) && b.hasFamily(0) && a.hasFamily(1) && b.hasFamily(1)
 	if !both || slices.Equal(found[0], found[1]) {
-		add(found[0], none)
+		add(found[0], noIndex)
 		if !both {
-			add(found[1], none)
+			add(found[1], noIndex)
 		}
 		return
 	}
@@ -212,34 +214,34 @@ func (d *differ) note(a, b *kind, place Place, found [2][]*item) {
 }
 
 // buildLines returns the sorted output lines. Subjects with the same change and the same peers share a line.
-func (d *differ) result() []Line {
-	type shared struct {
-		item   *item
-		place  Place
-		family int
-		others string
+func (d *differ) buildLines() []Line {
+	type mergeKey struct {
+		change  *verdictChange
+		place   Place
+		family  int
+		peerKey string
 	}
-	subjects := map[shared][]int32{}
-	for key, others := range d.lines {
-		s := shared{key.item, key.place, key.family, ""}
+	subjects := map[mergeKey][]int32{}
+	for key, others := range d.peerGroupsByLine {
+		s := mergeKey{key.change, key.place, key.family, ""}
 		if key.place != Itself {
-			s.others = ids(others)
+			s.peerKey = encodeIDs(others)
 		}
-		subjects[s] = append(subjects[s], key.subject)
+		subjects[s] = append(subjects[s], key.subjectGroupID)
 	}
 	out := make([]Line, 0, len(subjects))
 	for s, some := range subjects {
 		slices.Sort(some)
-		others := d.lines[lineKey{s.item, some[0], s.place, s.family}]
+		others := d.peerGroupsByLine[lineKey{s.change, some[0], s.place, s.family}]
 		if s.place == Itself {
 			others = nil
-		} else if len(some) == 1 && slices.Equal(some, others) && len(d.kinds[some[0]].ends) == 1 {
+		} else if len(some) == 1 && slices.Equal(some, others) && len(d.endpointGroups[some[0]].members) == 1 {
 			continue // the group's only pod cannot be its own peer
 		}
 		l := Line{
-			subjects: some, others: others, Others: d.groups(others),
-			Direction: s.item.direction, Subjects: d.groups(some), Place: s.place, Family: familyName(s.family),
-			Ports: s.item.ports, Allowed: s.item.allowed, Turns: s.item.turns,
+			subjectGroupIDs: some, peerGroupIDs: others, Others: d.groupsByID(others),
+			Direction: s.change.direction, Subjects: d.groupsByID(some), Place: s.place, Family: familyName(s.family),
+			Ports: s.change.ports, Allowed: s.change.allowed, Turns: s.change.turns,
 		}
 		out = append(out, l)
 	}
@@ -248,13 +250,13 @@ func (d *differ) result() []Line {
 }
 
 func familyName(f int) string {
-	if f == none {
+	if f == noIndex {
 		return ""
 	}
 	return [2]string{"IPv4", "IPv6"}[f]
 }
 
-func ids(all []int32) string {
+func encodeIDs(all []int32) string {
 	var b strings.Builder
 	for _, id := range all {
 		b.Write([]byte{byte(id >> 24), byte(id >> 16), byte(id >> 8), byte(id)})
@@ -262,10 +264,10 @@ func ids(all []int32) string {
 	return b.String()
 }
 
-func (d *differ) groups(kinds []int32) []Group {
+func (d *differ) groupsByID(kinds []int32) []Group {
 	out := make([]Group, len(kinds))
 	for i, id := range kinds {
-		out[i] = d.kinds[id].ends
+		out[i] = d.endpointGroups[id].members
 	}
 	return out
 }

@@ -16,9 +16,9 @@ type SelectorLine struct {
 	// Partial is true if other rules decide some of the connections that the line describes.
 	Partial bool
 
-	subject, peer podFilter
-	external      []*End // the CIDR or domain name endpoints among the peers
-	byPortName    bool   // the line depends on named ports, whose numbers differ between pods
+	subjectFilter, peerFilter podFilter
+	externalPeers             []*End // the CIDR or domain name endpoints among the peers
+	byPortName                bool   // the line depends on named ports, whose numbers differ between pods
 }
 
 // podFilter selects pods of one namespace by label values. A selection that it cannot express has an empty namespace,
@@ -38,71 +38,71 @@ func (f podFilter) matches(e *End) bool {
 }
 
 // duplicates reports whether l, a line about existing pods, already shows the change s.
-func (s SelectorLine) repeats(l Line) bool {
+func (s SelectorLine) duplicates(l Line) bool {
 	same := func(a, b Cause) bool {
 		return a == b || b.IsolatedBy != "" && slices.Contains(strings.Split(a.IsolatedBy, ", "), b.IsolatedBy)
 	}
 	has := func(groups []Group, matches func(*End) bool) bool {
 		return slices.ContainsFunc(groups, func(g Group) bool { return slices.ContainsFunc(g, matches) })
 	}
-	if t := l.Turns[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subject.matches) {
+	if t := l.Turns[0]; t.Direction != s.Direction || !same(t.Old, s.Old) || !same(t.New, s.New) || !has(l.Subjects, s.subjectFilter.matches) {
 		return false
 	}
 	if !s.byPortName && !slices.Equal(l.Ports, s.Ports) {
 		return false
 	}
-	if s.external == nil {
-		return has(l.Others, s.peer.matches)
+	if s.externalPeers == nil {
+		return has(l.Others, s.peerFilter.matches)
 	}
-	return !slices.ContainsFunc(s.external, func(x *End) bool {
-		return !x.quiet && !has(l.Others, func(e *End) bool { return e.Name == x.Name })
+	return !slices.ContainsFunc(s.externalPeers, func(x *End) bool {
+		return !x.unreferenced && !has(l.Others, func(e *End) bool { return e.Name == x.Name })
 	})
 }
 
 // regionDescriber converts the bounds of a region to human-readable selectors.
-type description struct {
-	*space
-	limits map[variable]values
-	shown  region // the connections that the text generated so far covers
+type regionDescriber struct {
+	*connectionSpace
+	valuesByVar map[variable]spanSet
+	covered     region // the connections that the text generated so far covers
 }
 
-func (s *space) describe(r region, t Turn) SelectorLine {
+func (s *connectionSpace) describe(r region, t Turn) SelectorLine {
 	// Mention the pod itself and its own node only if no other peer changes for the same reason.
-	if ordinary := s.and(r, s.where(peerType, span{0, samePod})); ordinary != nowhere {
+	if ordinary := s.and(r, s.where(peerType, span{0, samePod})); ordinary != emptyRegion {
 		r = ordinary
 	}
-	parts := map[region]map[variable]values{}
-	d := description{s, s.bounds(r, parts), s.possible()}
+	parts := map[region]map[variable]spanSet{}
+	d := regionDescriber{s, s.bounds(r, parts), s.allConnections()}
 	l := SelectorLine{Turn: t}
 	for part := range parts {
-		l.byPortName = l.byPortName || s.branches[part].variable.group() == portNames
+		l.byPortName = l.byPortName || s.nodes[part].variable.group() == portNames
 	}
-	l.Subject, l.subject = d.podText(subjectNamespace, subjectLabels)
+	l.Subject, l.subjectFilter = d.podText(subjectNamespace, subjectLabels)
 	d.addPeers(&l)
-	for _, ports := range d.show(portNumber) {
+	for _, ports := range d.mention(portNumber) {
 		for from := ports.first; from < ports.end; from = (from>>16 + 1) << 16 {
-			l.Ports = addRange(l.Ports, stretch{from: from, to: min(ports.end, (from>>16+1)<<16)})
+			l.Ports = addRange(l.Ports, portInterval{from: from, to: min(ports.end, (from>>16+1)<<16)})
 		}
 	}
-	for _, v := range d.limited(portNames) {
-		if !d.limits[v].has(unset) {
-			d.show(v)
+	for _, v := range d.constrainedVars(portNames) {
+		if !d.valuesByVar[v].contains(labelUnset) {
+			d.mention(v)
 			l.PortNames = append(l.PortNames, d.keys.texts[v-portNames])
 		}
 	}
-	l.Partial = d.shown != r
+	l.Partial = d.covered != r
 	return l
 }
 
 // mention returns the values that v takes in the region, and records that the description includes them.
-func (d *description) show(v variable) values {
-	d.shown = d.and(d.shown, d.where(v, d.limits[v]...))
-	return d.limits[v]
+func (d *regionDescriber) mention(v variable) spanSet {
+	d.covered = d.and(d.covered, d.where(v, d.valuesByVar[v]...))
+	return d.valuesByVar[v]
 }
 
 // constrainedVars returns the variables of a group that do not take every value, sorted by label key or port name.
-func (d *description) limited(group variable) (out []variable) {
-	for v := range d.limits {
+func (d *regionDescriber) constrainedVars(group variable) (out []variable) {
+	for v := range d.valuesByVar {
 		if v.group() == group {
 			out = append(out, v)
 		}
@@ -111,65 +111,65 @@ func (d *description) limited(group variable) (out []variable) {
 	return out
 }
 
-func (d *description) addPeers(l *SelectorLine) {
-	types := d.show(peerType)
-	switch domains := d.limits[peerDomain]; {
-	case domains != nil && !domains.has(endOfValues-1):
-		l.external = pick(d.domains, d.show(peerDomain))
-		for _, e := range l.external {
+func (d *regionDescriber) addPeers(l *SelectorLine) {
+	types := d.mention(peerType)
+	switch domains := d.valuesByVar[peerDomain]; {
+	case domains != nil && !domains.contains(endOfValues-1):
+		l.externalPeers = endpointsInSpans(d.domains, d.mention(peerDomain))
+		for _, e := range l.externalPeers {
 			l.Peers = append(l.Peers, e.Name)
 		}
-	case types.has(external):
-		l.external = pick(d.networks, d.show(peerNetwork))
-		if l.Peers = blockNames(l.external); len(l.external) == len(d.networks) {
-			l.Peers, l.external = []string{"anywhere"}, l.external[:1]
+	case types.contains(externalPeer):
+		l.externalPeers = endpointsInSpans(d.networks, d.mention(peerNetwork))
+		if l.Peers = blockNames(l.externalPeers); len(l.externalPeers) == len(d.networks) {
+			l.Peers, l.externalPeers = []string{"anywhere"}, l.externalPeers[:1]
 		}
-		if !types.has(otherPod) {
+		if !types.contains(otherPod) {
 			l.Peers[len(l.Peers)-1] += " (except pods)"
 		}
 	default:
-		if types.has(otherPod) {
+		if types.contains(otherPod) {
 			l.Peers = make([]string, 1)
-			l.Peers[0], l.peer = d.podText(peerNamespace, peerLabels)
+			l.Peers[0], l.peerFilter = d.podText(peerNamespace, peerLabels)
 		}
-		if types.has(otherNode) || types.has(statedNode) {
-			l.Peers = append(l.Peers, withSelector("nodes", d.requirements(d.limited(nodeLabels))))
+		if types.contains(otherNode) || types.contains(unverifiedNode) {
+			l.Peers = append(l.Peers, withSelector("nodes", d.requirements(d.constrainedVars(nodeLabels))))
 		}
-		if types.has(samePod) {
+		if types.contains(samePod) {
 			l.Peers = append(l.Peers, "the same pod through a Service")
 		}
-		if types.has(localNode) || types.has(linkLocal) {
+		if types.contains(localNode) || types.contains(linkLocal) {
 			l.Peers = append(l.Peers, "the pod's own node")
 		}
 	}
 }
 
-func pick(ends []*End, chosen values) (out []*End) {
+func endpointsInSpans(ends []*End, chosen spanSet) (out []*End) {
 	for _, s := range chosen {
 		out = append(out, ends[s.first:s.end]...)
 	}
 	return out
 }
 
-func (d *description) podText(namespace, pod variable) (string, podFilter) {
+func (d *regionDescriber) podText(namespace, pod variable) (string, podFilter) {
 	filter := podFilter{labels: map[string]string{}}
-	in := withSelector("namespaces", d.requirements(d.limited(namespace)))
-	if name, ok := d.onlyValue(namespace); ok && len(d.limited(namespace)) == 1 {
+	in := withSelector("namespaces", d.requirements(d.constrainedVars(namespace)))
+	if name, ok := d.onlyValue(namespace); ok && len(d.constrainedVars(namespace)) == 1 {
 		in, filter.namespace = "namespace "+name, name
 	}
-	for _, v := range d.limited(pod) {
+	for _, v := range d.constrainedVars(pod) {
 		if value, ok := d.onlyValue(v); ok {
 			filter.labels[d.keys.texts[v-pod]] = value
 		} else {
 			filter.namespace = ""
 		}
 	}
-	return withSelector("pods", d.requirements(d.limited(pod))) + " in " + in, filter
+	return withSelector("pods", d.requirements(d.constrainedVars(pod))) + " in " + in, filter
 }
 
-func (d *description) onlyValue(v variable) (string, bool) {
-	if all := d.limits[v]; len(all) == 1 && all[0] == single(all[0].first) && !all.has(unset) {
-		return d.words.texts[all[0].first], true
+func (d *regionDescriber) onlyValue(v variable) (string, bool) {
+	if all := d.valuesByVar[v]; len(all) == 1 && all[0] == singleValue(all[0].first) && !all.contains(labelUnset) {
+		return d.labelValues.texts[all[0].first], true
 	}
 	return "", false
 }
@@ -182,13 +182,13 @@ func withSelector(objects string, requirements []string) string {
 }
 
 // requirements formats the constraints on label variables in kubectl's selector syntax.
-func (d *description) requirements(variables []variable) (out []string) {
+func (d *regionDescriber) requirements(variables []variable) (out []string) {
 	for _, v := range variables {
-		key, all := d.keys.texts[v-v.group()], d.show(v)
-		negated := all.has(endOfValues - 1)
+		key, all := d.keys.texts[v-v.group()], d.mention(v)
+		negated := all.contains(endOfValues - 1)
 		var listed []string
-		for i, text := range d.words.texts {
-			if i != unset && all.has(uint32(i)) != negated {
+		for i, text := range d.labelValues.texts {
+			if i != labelUnset && all.contains(uint32(i)) != negated {
 				listed = append(listed, text)
 			}
 		}
@@ -202,7 +202,7 @@ func (d *description) requirements(variables []variable) (out []string) {
 			text = key + one + listed[0]
 		}
 		switch {
-		case negated == all.has(unset):
+		case negated == all.contains(labelUnset):
 		case negated && len(listed) == 0:
 			text = key
 		case negated:

@@ -12,18 +12,18 @@ import (
 
 // diffSelectors compares the decisions of each direction for all pods that could exist. It returns false if that
 // exceeds maxSteps.
-func bySelector(clusters [versions]policy.Cluster) (lines []SelectorLine, complete bool) {
-	s := newSpace(clusters)
-	scope := s.and(s.affected(clusters), s.possible())
+func diffSelectors(clusters [numVersions]policy.Cluster) (lines []SelectorLine, complete bool) {
+	s := newConnectionSpace(clusters)
+	scope := s.and(s.affectedSubjects(clusters), s.allConnections())
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-		var outcomes [versions][]outcome
+		var outcomes [numVersions][]outcome
 		for v, c := range clusters {
-			e := evaluation{space: s, version: v, direction: d, undecided: scope}
+			e := symbolicEvaluation{connectionSpace: s, version: v, direction: d, undecided: scope}
 			outcomes[v] = e.run(c.Policies)
 		}
-		lines = append(lines, s.lines(d, s.reversed(outcomes[0], outcomes[1]), s.reversed(outcomes[1], outcomes[0]))...)
+		lines = append(lines, s.changeLines(d, s.flippedOutcomes(outcomes[0], outcomes[1]), s.flippedOutcomes(outcomes[1], outcomes[0]))...)
 	}
-	if s.exhausted() {
+	if s.overStepLimit() {
 		return nil, false
 	}
 	slices.SortStableFunc(lines, func(a, b SelectorLine) int { return cmp.Compare(a.Subject, b.Subject) })
@@ -32,13 +32,13 @@ func bySelector(clusters [versions]policy.Cluster) (lines []SelectorLine, comple
 
 // affectedSubjects returns the subjects whose decisions can differ: those of modified policies, or all if namespace
 // labels differ.
-func (s *space) affected(clusters [versions]policy.Cluster) region {
+func (s *connectionSpace) affectedSubjects(clusters [numVersions]policy.Cluster) region {
 	if !slices.EqualFunc(clusters[0].Namespaces, clusters[1].Namespaces, func(a, b identity.Namespace) bool {
 		return a.Name == b.Name && maps.Equal(a.Labels, b.Labels)
 	}) {
-		return everywhere
+		return fullRegion
 	}
-	out := nowhere
+	out := emptyRegion
 	for v, c := range clusters {
 		others := map[policy.Name]policy.Policy{}
 		for _, p := range clusters[1-v].Policies {
@@ -46,7 +46,7 @@ func (s *space) affected(clusters [versions]policy.Cluster) region {
 		}
 		for _, p := range c.Policies {
 			if !reflect.DeepEqual(p, others[p.Key()]) {
-				out = s.or(out, s.subjects(p, v))
+				out = s.or(out, s.subjectRegion(p, v))
 			}
 		}
 	}
@@ -62,53 +62,55 @@ type outcome struct {
 
 // symbolicEvaluation is the equivalent of policy.Decide that evaluates one direction of all possible connections at
 // once.
-type evaluation struct {
-	*space
+type symbolicEvaluation struct {
+	*connectionSpace
 	version   int
 	direction policy.Direction
 	undecided region
 	outcomes  []outcome
 }
 
-func (e *evaluation) run(all []policy.Policy) []outcome {
+func (e *symbolicEvaluation) run(all []policy.Policy) []outcome {
 	tiers := map[policy.Tier][]policy.Policy{}
 	for _, p := range slices.SortedFunc(slices.Values(all), policy.Policy.Compare) {
-		if p.In(e.direction) != nil && e.and(e.subjects(p, e.version), e.undecided) != nowhere {
+		if p.In(e.direction) != nil && e.and(e.subjectRegion(p, e.version), e.undecided) != emptyRegion {
 			tiers[p.Tier] = append(tiers[p.Tier], p)
 		}
 	}
 	if e.direction == policy.Ingress {
-		e.take(e.where(peerType, single(localNode), single(linkLocal)))
+		e.takeUndecided(e.where(peerType, singleValue(localNode), singleValue(linkLocal)))
 	}
-	e.rules(tiers[policy.Admin])
+	e.evaluateTier(tiers[policy.Admin])
 	isolating := tiers[policy.NetworkPolicy]
 	for _, p := range isolating {
-		exempt := e.and(e.subjects(p, e.version), e.where(peerType, span{samePod, peerTypes}))
+		exempt := e.and(e.subjectRegion(p, e.version), e.where(peerType, span{samePod, numPeerTypes}))
 		e.decide(exempt, Cause{Allowed: true, Tier: p.Tier.String()}, p.Namespace)
 	}
-	e.rules(isolating)
+	e.evaluateTier(isolating)
 	// Attributing isolation to the broadest policy first gives the fewest lines.
-	slices.SortStableFunc(isolating, func(a, b policy.Policy) int { return cmp.Compare(len(words(a.Subject)), len(words(b.Subject))) })
+	slices.SortStableFunc(isolating, func(a, b policy.Policy) int {
+		return cmp.Compare(len(selectorKey(a.Subject)), len(selectorKey(b.Subject)))
+	})
 	for _, p := range isolating {
-		e.decide(e.subjects(p, e.version), Cause{Tier: p.Tier.String(), IsolatedBy: p.Key().String()}, p.Namespace)
+		e.decide(e.subjectRegion(p, e.version), Cause{Tier: p.Tier.String(), IsolatedBy: p.Key().String()}, p.Namespace)
 	}
-	e.rules(tiers[policy.Baseline])
-	e.decide(everywhere, Cause{Allowed: true}, "")
+	e.evaluateTier(tiers[policy.Baseline])
+	e.decide(fullRegion, Cause{Allowed: true}, "")
 	return e.outcomes
 }
 
 // evaluateTier applies the rules of one tier's policies, in order, to the undecided connections.
-func (e *evaluation) rules(tier []policy.Policy) {
-	passed := nowhere
+func (e *symbolicEvaluation) evaluateTier(tier []policy.Policy) {
+	passed := emptyRegion
 	for _, p := range tier {
-		subjects := e.subjects(p, e.version)
+		subjects := e.subjectRegion(p, e.version)
 		for n, rule := range *p.In(e.direction) {
 			cause := Cause{Allowed: rule.Action == policy.Accept, Tier: p.Tier.String(), Policy: p.Key(), Rule: n}
-			ports := e.ports(rule, e.direction)
-			for _, peer := range e.peers(p, rule, e.version) {
+			ports := e.portRegions(rule, e.direction)
+			for _, peer := range e.peerRegions(p, rule, e.version) {
 				for _, port := range ports {
 					if matched := e.and(subjects, e.and(peer, port)); rule.Action == policy.Pass {
-						passed = e.or(passed, e.take(matched))
+						passed = e.or(passed, e.takeUndecided(matched))
 					} else {
 						e.decide(matched, cause, p.Namespace)
 					}
@@ -120,22 +122,22 @@ func (e *evaluation) rules(tier []policy.Policy) {
 }
 
 // takeUndecided removes r from the undecided connections and returns the part that it removed.
-func (e *evaluation) take(r region) region {
+func (e *symbolicEvaluation) takeUndecided(r region) region {
 	taken := e.and(e.undecided, r)
 	e.undecided = e.minus(e.undecided, r)
 	return taken
 }
 
-func (e *evaluation) decide(r region, c Cause, namespace string) {
-	if taken := e.take(r); taken != nowhere {
+func (e *symbolicEvaluation) decide(r region, c Cause, namespace string) {
+	if taken := e.takeUndecided(r); taken != emptyRegion {
 		e.outcomes = append(e.outcomes, outcome{c, taken, namespace})
 	}
 }
 
 // flippedOutcomes returns the parts of outcomes that have the opposite verdict in others, the outcomes of the other
 // version.
-func (s *space) reversed(outcomes, others []outcome) (out []outcome) {
-	denied := nowhere
+func (s *connectionSpace) flippedOutcomes(outcomes, others []outcome) (out []outcome) {
+	denied := emptyRegion
 	for _, o := range others {
 		if !o.cause.Allowed {
 			denied = s.or(denied, o.region)
@@ -147,7 +149,7 @@ func (s *space) reversed(outcomes, others []outcome) (out []outcome) {
 		} else {
 			o.region = s.minus(o.region, denied)
 		}
-		if o.region != nowhere {
+		if o.region != emptyRegion {
 			out = append(out, o)
 		}
 	}
@@ -155,15 +157,15 @@ func (s *space) reversed(outcomes, others []outcome) (out []outcome) {
 }
 
 // changeLines returns one line for each pair of overlapping outcomes with opposite verdicts.
-func (s *space) lines(d policy.Direction, before, after []outcome) (out []SelectorLine) {
+func (s *connectionSpace) changeLines(d policy.Direction, before, after []outcome) (out []SelectorLine) {
 	for _, a := range before {
 		for _, b := range after {
 			if a.cause.Allowed == b.cause.Allowed || a.namespace != b.namespace && a.namespace != "" && b.namespace != "" {
 				continue
 			}
-			if r := s.and(a.region, b.region); s.exhausted() {
+			if r := s.and(a.region, b.region); s.overStepLimit() {
 				return nil
-			} else if r != nowhere {
+			} else if r != emptyRegion {
 				out = append(out, s.describe(r, Turn{d, a.cause, b.cause}))
 			}
 		}

@@ -16,7 +16,7 @@ import (
 )
 
 // randomEdit returns a copy of the policies with one small random edit, which often has no effect.
-func edited(r *rand.Rand, before []policy.Policy) []policy.Policy {
+func randomEdit(r *rand.Rand, before []policy.Policy) []policy.Policy {
 	after := slices.Clone(before)
 	i := r.IntN(len(after))
 	p := &after[i]
@@ -47,10 +47,10 @@ func edited(r *rand.Rand, before []policy.Policy) []policy.Policy {
 	return after
 }
 
-// TestSelectorsCoverAllPods compares policies without any pods, then evaluates connections of generated pods with
-// policy.Decide. Every decision that changes must have a line with its rules and port. In particular, none changes if
-// there is no line.
-func TestSelectorsCoverAllPods(t *testing.T) {
+// TestSelectorLinesCoverEveryChangedDecision compares policies without any pods, then evaluates connections of
+// generated pods with policy.Decide. Every decision that changes must have a line with its rules and port. In
+// particular, none changes if there is no line.
+func TestSelectorLinesCoverEveryChangedDecision(t *testing.T) {
 	seeds, err := strconv.Atoi(cmp.Or(os.Getenv("KITH_CHANGES"), "250"))
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func TestSelectorsCoverAllPods(t *testing.T) {
 		if len(before) == 0 {
 			continue
 		}
-		after := edited(r, before)
+		after := randomEdit(r, before)
 		result := Compare(policy.Cluster{Policies: before}, policy.Cluster{Policies: after})
 		if result.TooComplex {
 			t.Fatalf("seed %d: too complex", seed)
@@ -78,11 +78,11 @@ func TestSelectorsCoverAllPods(t *testing.T) {
 				f := random.Flow(r, old)
 				a, b := policy.Decide(old, f), policy.Decide(later, f)
 				for _, d := range [][2]policy.Decision{{a.Ingress, b.Ingress}, {a.Egress, b.Egress}} {
-					if d[0].Allowed == d[1].Allowed || !identified(old, f) {
+					if d[0].Allowed == d[1].Allowed || !endpointsKnown(old, f) {
 						continue
 					}
 					changes++
-					if !slices.ContainsFunc(result.Selectors, func(l SelectorLine) bool { return explains(l, d, f) }) {
+					if !slices.ContainsFunc(result.Selectors, func(l SelectorLine) bool { return lineExplainsChange(l, d, f) }) {
 						t.Fatalf("seed %d: no line for %+v: %+v\n%s\nafter:\n%s", seed, f, d, random.Describe(old), random.Describe(later))
 					}
 				}
@@ -95,7 +95,7 @@ func TestSelectorsCoverAllPods(t *testing.T) {
 	}
 }
 
-func explains(l SelectorLine, d [2]policy.Decision, f policy.Flow) bool {
+func lineExplainsChange(l SelectorLine, d [2]policy.Decision, f policy.Flow) bool {
 	same := func(c Cause, d policy.Decision) bool {
 		return c.Allowed == d.Allowed && c.Policy == d.Policy && c.Rule == d.Rule
 	}
@@ -103,8 +103,8 @@ func explains(l SelectorLine, d [2]policy.Decision, f policy.Flow) bool {
 }
 
 // endpointsKnown reports whether each IP of f that is in a pod CIDR belongs to a pod or a node.
-func identified(c policy.Cluster, f policy.Flow) bool {
-	owners := newWorld(policy.Cluster{Pods: c.Pods}, nil).owners
+func endpointsKnown(c policy.Cluster, f policy.Flow) bool {
+	owners := newSnapshot(policy.Cluster{Pods: c.Pods}, nil).podByAddr
 	for _, n := range c.Nodes {
 		for _, cidr := range n.PodCIDRs {
 			if cidr.Contains(f.Source) && owners[f.Source] == nil && !slices.Contains(n.Mesh, f.Source) ||
@@ -118,7 +118,7 @@ func identified(c policy.Cluster, f policy.Flow) bool {
 
 // TestCompareIgnoresEquivalentRewrite checks that renaming policies and splitting their rules by peer is not reported
 // as a change.
-func TestRefactoringIsNoChange(t *testing.T) {
+func TestCompareIgnoresEquivalentRewrite(t *testing.T) {
 	split := func(rules *policy.Rules) *policy.Rules {
 		if rules == nil {
 			return nil
@@ -145,7 +145,7 @@ func TestRefactoringIsNoChange(t *testing.T) {
 
 // TestCompareReportsTooComplex checks that policies that distinguish 2^40 label combinations hit the step limit,
 // instead of being reported as unchanged.
-func TestTooComplex(t *testing.T) {
+func TestCompareReportsTooComplex(t *testing.T) {
 	var c policy.Cluster
 	for i := range 40 {
 		member := labels.SelectorFromSet(labels.Set{fmt.Sprint("group", i): "member"})

@@ -14,10 +14,10 @@ import (
 
 // Names abbreviates lists of endpoints for display. It replaces all pods of a workload or namespace with its name.
 type Names struct {
-	workloads []workload // sorted by namespace and name
-	of        map[int32][]share
-	nodes     map[string]int // number of IPs of each node
-	addresses int            // total number of node IPs
+	workloads       []workload // sorted by namespace and name
+	countsByGroup   map[int32][]workloadCount
+	addrCountByNode map[string]int // number of IPs of each node
+	totalNodeAddrs  int            // total number of node IPs
 }
 
 // workload is the pods of one controller, named namespace/name. A pod without a controller is its own workload.
@@ -27,11 +27,11 @@ type workload struct {
 }
 
 // workloadCount is the number of a workload's pods in one endpoint group. workload is an index into Names.workloads.
-type share struct{ workload, pods int }
+type workloadCount struct{ workload, pods int }
 
 // Names returns an index for abbreviating the endpoints of r.
 func (r Result) Names() Names {
-	n := Names{of: map[int32][]share{}, nodes: map[string]int{}}
+	n := Names{countsByGroup: map[int32][]workloadCount{}, addrCountByNode: map[string]int{}}
 	known := map[string]*workload{}
 	for _, e := range r.Ends {
 		switch e.Sort {
@@ -43,18 +43,18 @@ func (r Result) Names() Names {
 			}
 			known[name].pods = append(known[name].pods, e)
 		case Node:
-			n.nodes[e.Name]++
-			n.addresses++
+			n.addrCountByNode[e.Name]++
+			n.totalNodeAddrs++
 		}
 	}
 	for i, name := range slices.Sorted(maps.Keys(known)) {
 		n.workloads = append(n.workloads, *known[name])
 		kinds := map[int32]int{}
 		for _, e := range known[name].pods {
-			kinds[e.kind]++
+			kinds[e.groupID]++
 		}
 		for kind, pods := range kinds {
-			n.of[kind] = append(n.of[kind], share{i, pods})
+			n.countsByGroup[kind] = append(n.countsByGroup[kind], workloadCount{i, pods})
 		}
 	}
 	return n
@@ -79,7 +79,7 @@ func withoutKind(workload string) string {
 
 // Of returns the abbreviated names of a line's subjects and peers.
 func (n Names) Of(l Line) (subjects, others []string) {
-	subjects, others = n.names(l.Subjects), n.names(l.Others)
+	subjects, others = n.groupNames(l.Subjects), n.groupNames(l.Others)
 	if len(l.Subjects) == 1 && len(l.Subjects[0]) == 1 && len(others) > 1 {
 		// A group can be its own peer, but a group of one pod has no other member to connect to.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == subjects[0] })
@@ -87,18 +87,18 @@ func (n Names) Of(l Line) (subjects, others []string) {
 	return subjects, others
 }
 
-func (n Names) names(groups []Group) []string {
+func (n Names) groupNames(groups []Group) []string {
 	var out, domains []string
 	var networks []*End
-	chosen := selection{kinds: map[int32]bool{}, pods: make([]int, len(n.workloads))}
+	chosen := podSelection{groupIDs: map[int32]bool{}, countByWorkload: make([]int, len(n.workloads))}
 	nodes := map[string]int{}
 	addresses := 0
 	for _, g := range groups {
 		switch g[0].Sort {
 		case Pod:
-			chosen.kinds[g[0].kind] = true
-			for _, s := range n.of[g[0].kind] {
-				chosen.pods[s.workload] += s.pods
+			chosen.groupIDs[g[0].groupID] = true
+			for _, s := range n.countsByGroup[g[0].groupID] {
+				chosen.countByWorkload[s.workload] += s.pods
 			}
 		case Node:
 			for _, e := range g {
@@ -113,13 +113,13 @@ func (n Names) names(groups []Group) []string {
 			}
 		}
 	}
-	if addresses > 0 && addresses == n.addresses && len(nodes) > 1 {
+	if addresses > 0 && addresses == n.totalNodeAddrs && len(nodes) > 1 {
 		out = append(out, "all nodes")
 	} else {
 		out = append(out, n.nodeNames(nodes, groups)...)
 	}
 	out = append(append(out, n.podNames(chosen)...), domains...)
-	slices.SortFunc(networks, func(a, b *End) int { return a.network.Addr().Compare(b.network.Addr()) })
+	slices.SortFunc(networks, func(a, b *End) int { return a.prefix.Addr().Compare(b.prefix.Addr()) })
 	return append(out, blockNames(networks)...)
 }
 
@@ -139,7 +139,7 @@ func (n Names) nodeNames(nodes map[string]int, groups []Group) []string {
 	var out []string
 	for _, g := range groups {
 		for _, e := range g {
-			if e.Sort == Node && nodes[e.Name] < n.nodes[e.Name] {
+			if e.Sort == Node && nodes[e.Name] < n.addrCountByNode[e.Name] {
 				out = append(out, fmt.Sprintf("node %s (%s)", e.Name, e.Address))
 			} else if e.Sort == Node {
 				out = append(out, "node "+e.Name)
@@ -151,22 +151,22 @@ func (n Names) nodeNames(nodes map[string]int, groups []Group) []string {
 }
 
 // podSelection is a subset of the pods, given by endpoint group.
-type selection struct {
-	kinds   map[int32]bool
-	without bool  // select the pods that are not in groupIDs
-	pods    []int // number of selected pods per workload
+type podSelection struct {
+	groupIDs        map[int32]bool
+	inverted        bool  // select the pods that are not in groupIDs
+	countByWorkload []int // number of selected pods per workload
 }
 
 // podNames returns the names of the selected pods, or "all pods" with exceptions if that is shorter.
-func (n Names) podNames(s selection) []string {
-	if len(s.kinds) == 0 {
+func (n Names) podNames(s podSelection) []string {
+	if len(s.groupIDs) == 0 {
 		return nil
 	}
-	rest := selection{kinds: s.kinds, without: true, pods: make([]int, len(s.pods))}
+	rest := podSelection{groupIDs: s.groupIDs, inverted: true, countByWorkload: make([]int, len(s.countByWorkload))}
 	for i, w := range n.workloads {
-		rest.pods[i] = len(w.pods) - s.pods[i]
+		rest.countByWorkload[i] = len(w.pods) - s.countByWorkload[i]
 	}
-	in, out := n.plainNames(s), n.plainNames(rest)
+	in, out := n.listPods(s), n.listPods(rest)
 	switch {
 	case len(out) == 0 && len(in) > 1:
 		return []string{"all pods"}
@@ -176,12 +176,12 @@ func (n Names) podNames(s selection) []string {
 	return in
 }
 
-func (n Names) plainNames(s selection) []string {
+func (n Names) listPods(s podSelection) []string {
 	var out []string
 	for i := 0; i < len(n.workloads); {
 		end, whole := i, true
 		for end < len(n.workloads) && n.workloads[end].namespace == n.workloads[i].namespace {
-			whole = whole && s.pods[end] == len(n.workloads[end].pods)
+			whole = whole && s.countByWorkload[end] == len(n.workloads[end].pods)
 			end++
 		}
 		if whole && end-i > 1 {
@@ -190,13 +190,13 @@ func (n Names) plainNames(s selection) []string {
 		}
 		for ; i < end; i++ {
 			w := n.workloads[i]
-			switch s.pods[i] {
+			switch s.countByWorkload[i] {
 			case 0:
 			case len(w.pods):
 				out = append(out, w.name)
 			default:
 				for _, e := range w.pods {
-					if s.kinds[e.kind] != s.without {
+					if s.groupIDs[e.groupID] != s.inverted {
 						out = append(out, e.Name)
 					}
 				}
@@ -208,7 +208,7 @@ func (n Names) plainNames(s selection) []string {
 
 // PortNames formats port ranges, or "all ports" with exceptions if that is shorter.
 func PortNames(ranges []Range) string {
-	in, others := portWords(ranges), portWords(rest(ranges))
+	in, others := formatRanges(ranges), formatRanges(complementRanges(ranges))
 	switch {
 	case len(others) == 0:
 		return "all ports"
@@ -218,7 +218,7 @@ func PortNames(ranges []Range) string {
 	return strings.Join(in, ", ")
 }
 
-func portWords(ranges []Range) []string {
+func formatRanges(ranges []Range) []string {
 	var out []string
 	for _, r := range ranges {
 		switch {
@@ -236,7 +236,7 @@ func portWords(ranges []Range) []string {
 }
 
 // complementRanges returns all ports that are not in ranges, which must be sorted.
-func rest(ranges []Range) []Range {
+func complementRanges(ranges []Range) []Range {
 	var out []Range
 	for _, p := range []identity.Protocol{identity.TCP, identity.UDP, identity.SCTP} {
 		next := 0

@@ -12,7 +12,7 @@ import (
 
 // TestBlocksCoverExactlyTheGivenNetworks checks that the result of Blocks contains an IP of each given CIDR, and of no
 // other CIDR that a policy mentions.
-func TestBlocks(t *testing.T) {
+func TestBlocksCoverExactlyTheGivenNetworks(t *testing.T) {
 	networks := 0
 	for seed := range uint64(200) {
 		r := random.New(seed)
@@ -27,9 +27,9 @@ func TestBlocks(t *testing.T) {
 		blocks := Blocks(some)
 		for _, e := range ends {
 			networks++
-			sample := e.samples[family(e.network.Addr())]
+			sample := e.sampleAddrs[familyIndex(e.prefix.Addr())]
 			in := slices.ContainsFunc(blocks, func(b policy.Block) bool { return b.Contains(sample) })
-			if in != slices.Contains(some, e) && !e.quiet {
+			if in != slices.Contains(some, e) && !e.unreferenced {
 				t.Fatalf("seed %d: %s (%s) is in %v: %v", seed, e.Name, sample, blocks, in)
 			}
 		}
@@ -39,7 +39,7 @@ func TestBlocks(t *testing.T) {
 	}
 }
 
-func TestPortNames(t *testing.T) {
+func TestPortNamesUsesShortestForm(t *testing.T) {
 	tcp, udp, sctp := Range{identity.TCP, 0, 65535}, Range{identity.UDP, 0, 65535}, Range{identity.SCTP, 0, 65535}
 	for want, ranges := range map[string][]Range{
 		"all ports":                      {tcp, udp, sctp, {}},
@@ -58,7 +58,7 @@ func TestPortNames(t *testing.T) {
 }
 
 // TestBetweenListsAddedAndRemovedObjects checks Gone and Fresh. A pod whose IP family changed appears in both.
-func TestOnlyInOneVersion(t *testing.T) {
+func TestBetweenListsAddedAndRemovedObjects(t *testing.T) {
 	pod := func(name, address string) identity.Pod {
 		return identity.Pod{Namespace: "a", Name: name, Addresses: []netip.Addr{netip.MustParseAddr(address)}}
 	}

@@ -13,22 +13,22 @@ import (
 )
 
 // policyRefs lists the label keys, named ports, CIDRs and peers that the policies of one version refer to.
-type terms struct {
-	labels  []string // pod label keys used in selectors
-	ports   []policy.Port
-	blocks  []policy.Block
-	peers   []peer
-	peersOf [2][][]int32 // indexes into peers, by direction and policy
+type policyRefs struct {
+	labelKeys  []string // pod label keys used in selectors
+	namedPorts []policy.Port
+	blocks     []policy.Block
+	peers      []scopedPeer
+	peerIDs    [2][][]int32 // indexes into peers, by direction and policy
 }
 
 // scopedPeer is a rule's peer with the namespace of its policy, which OwnNamespace refers to.
-type peer struct {
+type scopedPeer struct {
 	policy.Peer
 	namespace string
 }
 
-func newTerms(policies []policy.Policy) terms {
-	t := terms{peersOf: [2][][]int32{make([][]int32, len(policies)), make([][]int32, len(policies))}}
+func newPolicyRefs(policies []policy.Policy) policyRefs {
+	t := policyRefs{peerIDs: [2][][]int32{make([][]int32, len(policies)), make([][]int32, len(policies))}}
 	keys, known, ports := map[string]bool{}, map[string]int32{}, map[policy.Port]bool{}
 	add := func(s labels.Selector) {
 		if s != nil {
@@ -40,7 +40,7 @@ func newTerms(policies []policy.Policy) terms {
 	}
 	for i, p := range policies {
 		add(p.Subject)
-		for d := range t.peersOf {
+		for d := range t.peerIDs {
 			rules := p.In(policy.Direction(d))
 			if rules == nil {
 				continue
@@ -53,19 +53,19 @@ func newTerms(policies []policy.Policy) terms {
 				}
 				for _, each := range r.Peers {
 					add(each.Pods)
-					t.peersOf[d][i] = append(t.peersOf[d][i], t.peer(peer{each, p.Namespace}, known))
+					t.peerIDs[d][i] = append(t.peerIDs[d][i], t.internPeer(scopedPeer{each, p.Namespace}, known))
 				}
 			}
 		}
 	}
-	t.labels = slices.Sorted(maps.Keys(keys))
-	t.ports = slices.SortedFunc(maps.Keys(ports), func(a, b policy.Port) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
+	t.labelKeys = slices.Sorted(maps.Keys(keys))
+	t.namedPorts = slices.SortedFunc(maps.Keys(ports), func(a, b policy.Port) int { return strings.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
 	return t
 }
 
 // internPeer returns the index of p in t.peers, and adds p unless an identical peer is there.
-func (t *terms) peer(p peer, known map[string]int32) int32 {
-	key := fmt.Sprint(words(p.Namespaces), words(p.Pods), words(p.Nodes), p.Domains)
+func (t *policyRefs) internPeer(p scopedPeer, known map[string]int32) int32 {
+	key := fmt.Sprint(selectorKey(p.Namespaces), selectorKey(p.Pods), selectorKey(p.Nodes), p.Domains)
 	if p.OwnNamespace {
 		key = p.namespace + "/" + key
 	}
@@ -86,7 +86,7 @@ func (t *terms) peer(p peer, known map[string]int32) int32 {
 
 // selectorKey returns a map key for s. It distinguishes a selector that matches nothing, such as nil, from the empty
 // one, which matches everything.
-func words(s labels.Selector) string {
+func selectorKey(s labels.Selector) string {
 	if s == nil {
 		return "-;"
 	}
@@ -97,9 +97,9 @@ func words(s labels.Selector) string {
 }
 
 // namedPortsKey returns a map key for the numbers that the policies' named ports have on pod p.
-func (t *terms) portsOf(p *identity.Pod) string {
+func (t *policyRefs) namedPortsKey(p *identity.Pod) string {
 	var b strings.Builder
-	for i, port := range t.ports {
+	for i, port := range t.namedPorts {
 		if numbers := identity.PortNumbers(p.Ports, port.Protocol, port.Name); len(numbers) > 0 {
 			fmt.Fprint(&b, i, numbers)
 		}

@@ -21,22 +21,22 @@ func (r Result) Uses(seen []*Seen) []Use {
 	out := make([]Use, len(r.Lines))
 	bySubject := map[int32][]int{}
 	for i, l := range r.Lines {
-		for _, s := range l.subjects {
+		for _, s := range l.subjectGroupIDs {
 			bySubject[s] = append(bySubject[s], i)
 		}
 	}
-	ends := r.byName()
+	ends := r.endpointsByName()
 	for _, s := range seen {
-		from, to, number := r.end(s.Source, ends), r.end(s.Destination, ends), protocolNumber(s.Protocol)
+		from, to, number := r.findEndpoint(s.Source, ends), r.findEndpoint(s.Destination, ends), protocolNumber(s.Protocol)
 		if from == nil || to == nil || number < 0 {
 			continue
 		}
-		f := Flow{from, to, identity.Protocol(number), s.Destination.Port, familyName(family(s.Destination.Address))}
+		f := Flow{from, to, identity.Protocol(number), s.Destination.Port, familyName(familyIndex(s.Destination.Address))}
 		named := f
-		named.To = cmp.Or(domainEnd(s.Destination.Domain, ends), to)
+		named.To = cmp.Or(findDomainEndpoint(s.Destination.Domain, ends), to)
 		var about []int
 		for _, e := range []*End{from, to} {
-			about = append(about, bySubject[e.kind]...)
+			about = append(about, bySubject[e.groupID]...)
 		}
 		slices.Sort(about)
 		for _, i := range slices.Compact(about) {
@@ -53,15 +53,15 @@ func (r Result) Uses(seen []*Seen) []Use {
 
 // findEndpoint returns the End for a flow record's endpoint, or for another pod of its workload. It returns nil if
 // there is none.
-func (r Result) end(p flow.Party, ends map[string]*End) *End {
-	if podOf(p) == "" {
+func (r Result) findEndpoint(p flow.Party, ends map[string]*End) *End {
+	if podName(p) == "" {
 		return cmp.Or(ends[p.Address.String()], r.Outside(p.Address))
 	}
 	workload := withoutKind(cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels)))
-	return cmp.Or(ends[podOf(p)], ends[p.Namespace+"/"+workload])
+	return cmp.Or(ends[podName(p)], ends[p.Namespace+"/"+workload])
 }
 
-func (r Result) byName() map[string]*End {
+func (r Result) endpointsByName() map[string]*End {
 	ends := map[string]*End{}
 	for _, e := range slices.Backward(r.Ends) {
 		switch e.Sort {
@@ -76,8 +76,8 @@ func (r Result) byName() map[string]*End {
 	return ends
 }
 
-// domainEnd returns the most specific End that matches a domain name, or nil.
-func domainEnd(name string, ends map[string]*End) *End {
+// findDomainEndpoint returns the most specific End that matches a domain name, or nil.
+func findDomainEndpoint(name string, ends map[string]*End) *End {
 	e := ends["dns:"+name]
 	for e == nil && name != "" {
 		_, name, _ = strings.Cut(name, ".")
@@ -89,14 +89,14 @@ func domainEnd(name string, ends map[string]*End) *End {
 // Unmatched counts the connections in the compared namespaces that Uses ignores, because one of their pods is not
 // known.
 func (r Result) Unmatched(seen []*Seen) (count uint64) {
-	ends, namespaces := r.byName(), map[string]bool{}
+	ends, namespaces := r.endpointsByName(), map[string]bool{}
 	for _, e := range r.Ends {
 		if e.Sort == Pod {
 			namespaces[e.pods[1].Namespace] = true
 		}
 	}
 	for _, s := range seen {
-		unknown := r.end(s.Source, ends) == nil || r.end(s.Destination, ends) == nil
+		unknown := r.findEndpoint(s.Source, ends) == nil || r.findEndpoint(s.Destination, ends) == nil
 		if unknown && (namespaces[namespaceOf(s.Source)] || namespaces[namespaceOf(s.Destination)]) {
 			count += s.Count
 		}

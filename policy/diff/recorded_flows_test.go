@@ -13,7 +13,7 @@ import (
 )
 
 // flowRecords returns the records that the agents would write for f, one for each direction that a pod evaluates.
-func recorded(c policy.Cluster, f policy.Flow) (all []flow.Record) {
+func flowRecords(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 	v := policy.Decide(c, f)
 	party := func(a netip.Addr) flow.Party {
 		p := flow.Party{Address: a}
@@ -43,7 +43,7 @@ func recorded(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 		if d.Allowed {
 			r.Verdict = flow.Allowed
 		}
-		if podOf(map[flow.End]flow.Party{flow.Egress: r.Source, flow.Ingress: r.Destination}[end]) != "" && (end == flow.Egress || v.Egress.Allowed) {
+		if podName(map[flow.End]flow.Party{flow.Egress: r.Source, flow.Ingress: r.Destination}[end]) != "" && (end == flow.Egress || v.Egress.Allowed) {
 			all = append(all, r)
 		}
 	}
@@ -52,7 +52,7 @@ func recorded(c policy.Cluster, f policy.Flow) (all []flow.Record) {
 
 // TestJudgeAgreesWithDecide checks on random clusters that Judge either gives the verdicts of policy.Decide for a
 // recorded flow, or reports that it is uncertain.
-func TestJudgeIsWhatEnforcingGives(t *testing.T) {
+func TestJudgeAgreesWithDecide(t *testing.T) {
 	sure, doubts, turned := 0, 0, 0
 	for seed := range uint64(200) {
 		r := random.New(seed)
@@ -64,7 +64,7 @@ func TestJudgeIsWhatEnforcingGives(t *testing.T) {
 			if f.Source == f.Destination && !f.Hairpin {
 				continue // this traffic never leaves the pod, so it is not recorded
 			}
-			records := recorded(before, f)
+			records := flowRecords(before, f)
 			if len(records) == 0 {
 				continue
 			}

@@ -28,9 +28,9 @@ type Seen struct {
 	// Past is true if the namespace of an endpoint no longer exists, so that the connection cannot recur.
 	Past bool
 	// lastVerdicts is the most recent verdict recorded for each direction.
-	recorded map[flow.End]flow.Verdict
-	counts   map[flow.End]uint64
-	hairpin  bool
+	lastVerdicts     map[flow.End]flow.Verdict
+	countByDirection map[flow.End]uint64
+	hairpin          bool
 }
 
 // Judge evaluates recorded flows against the cluster before and after the change. A deleted pod is reconstructed from
@@ -40,29 +40,29 @@ func Judge(before, after policy.Cluster, records []flow.Record) []*Seen {
 	known := map[string]*Seen{}
 	for r := range flow.Once(records) {
 		hairpin := r.Service.IsValid() && r.Source.Address == r.Destination.Address
-		key := fmt.Sprint(podOf(r.Source), r.Source.Address, podOf(r.Destination), r.Destination.Address, r.Destination.Domain, r.Destination.Port, r.Protocol, hairpin)
+		key := fmt.Sprint(podName(r.Source), r.Source.Address, podName(r.Destination), r.Destination.Address, r.Destination.Domain, r.Destination.Port, r.Protocol, hairpin)
 		s := known[key]
 		if s == nil {
-			s = &Seen{Protocol: r.Protocol, recorded: map[flow.End]flow.Verdict{}, counts: map[flow.End]uint64{}, hairpin: hairpin}
+			s = &Seen{Protocol: r.Protocol, lastVerdicts: map[flow.End]flow.Verdict{}, countByDirection: map[flow.End]uint64{}, hairpin: hairpin}
 			known[key] = s
 			out = append(out, s)
 		}
-		s.counts[r.End] += max(r.Count, 1)
-		s.Count = max(s.Count, s.counts[r.End]) // both directions record the same connection
+		s.countByDirection[r.End] += max(r.Count, 1)
+		s.Count = max(s.Count, s.countByDirection[r.End]) // both directions record the same connection
 		if !r.Time.Before(s.Last) {
 			s.Last, s.Source, s.Destination = r.Time, r.Source, r.Destination
-			s.recorded[r.End] = r.Verdict
+			s.lastVerdicts[r.End] = r.Verdict
 		}
 	}
-	courts := [versions]*court{newCourt(before), newCourt(after)}
+	evaluators := [numVersions]*flowEvaluator{newFlowEvaluator(before), newFlowEvaluator(after)}
 	for _, s := range out {
-		s.judge(courts)
+		s.evaluate(evaluators)
 	}
 	slices.SortStableFunc(out, func(a, b *Seen) int { return b.Last.Compare(a.Last) })
 	return out
 }
 
-func podOf(p flow.Party) string {
+func podName(p flow.Party) string {
 	if p.Who == nil || p.Pod == "" {
 		return ""
 	}
@@ -78,54 +78,54 @@ func namespaceOf(p flow.Party) string {
 
 // flowEvaluator evaluates recorded flows against one version of the cluster. It caches the objects that each flow
 // depends on.
-type court struct {
-	cluster   policy.Cluster
-	spaces    map[string]identity.Namespace
-	pods      map[identity.PodKey]*identity.Pod
-	siblings  map[string]*identity.Pod // one pod of each workload, keyed by namespace and workload
-	selecting map[string][]int         // indexes of the policies that select a pod, keyed by namespace and labels
-	nodes     map[netip.Addr][]policy.Node
-	names     []policy.Port // named ports that the policies refer to
+type flowEvaluator struct {
+	cluster       policy.Cluster
+	namespaces    map[string]identity.Namespace
+	pods          map[identity.PodKey]*identity.Pod
+	podByWorkload map[string]*identity.Pod // one pod of each workload, keyed by namespace and workload
+	policyCache   map[string][]int         // indexes of the policies that select a pod, keyed by namespace and labels
+	nodesByAddr   map[netip.Addr][]policy.Node
+	namedPorts    []policy.Port // named ports that the policies refer to
 }
 
-func newCourt(c policy.Cluster) *court {
-	o := &court{
-		cluster: c, spaces: map[string]identity.Namespace{}, pods: map[identity.PodKey]*identity.Pod{}, siblings: map[string]*identity.Pod{},
-		selecting: map[string][]int{}, nodes: map[netip.Addr][]policy.Node{},
+func newFlowEvaluator(c policy.Cluster) *flowEvaluator {
+	o := &flowEvaluator{
+		cluster: c, namespaces: map[string]identity.Namespace{}, pods: map[identity.PodKey]*identity.Pod{}, podByWorkload: map[string]*identity.Pod{},
+		policyCache: map[string][]int{}, nodesByAddr: map[netip.Addr][]policy.Node{},
 	}
 	for _, ns := range slices.Backward(c.Namespaces) {
-		o.spaces[ns.Name] = ns
+		o.namespaces[ns.Name] = ns
 	}
 	for i, p := range c.Pods {
 		o.pods[p.Key()] = &c.Pods[i]
 		if w := flow.Workload(p.Name, p.Labels); w != "" {
-			o.siblings[p.Namespace+" "+w] = &c.Pods[i]
+			o.podByWorkload[p.Namespace+" "+w] = &c.Pods[i]
 		}
 	}
-	o.names = newTerms(c.Policies).ports
+	o.namedPorts = newPolicyRefs(c.Policies).namedPorts
 	return o
 }
 
 // flowGuess supplies details that a flow record may lack: the domain name that the source resolved, and the name of the
 // port if the destination pod was deleted.
-type guess struct {
+type flowGuess struct {
 	domain policy.Domain
 	port   policy.Port
 }
 
 // evaluate sets Before, After and Turns. It tries every guess for the missing details, and sets Doubt instead if the
 // guesses that agree with the recorded verdicts give different results.
-func (s *Seen) judge(courts [versions]*court) {
-	s.Past = s.isPast(courts)
-	if s.Doubt = s.doubt(courts); s.Doubt != "" || s.Past {
+func (s *Seen) evaluate(evaluators [numVersions]*flowEvaluator) {
+	s.Past = s.namespaceDeleted(evaluators)
+	if s.Doubt = s.uncertainty(evaluators); s.Doubt != "" || s.Past {
 		return
 	}
-	type answer struct{ before, after policy.Verdict }
-	var all, fitting []answer
-	for _, g := range s.guesses(courts) {
-		a := answer{courts[0].decide(s, g), courts[1].decide(s, g)}
+	type verdictPair struct{ before, after policy.Verdict }
+	var all, fitting []verdictPair
+	for _, g := range s.candidateGuesses(evaluators) {
+		a := verdictPair{evaluators[0].decide(s, g), evaluators[1].decide(s, g)}
 		all = append(all, a)
-		if s.fits(a.before) {
+		if s.matchesRecord(a.before) {
 			fitting = append(fitting, a)
 		}
 	}
@@ -143,7 +143,7 @@ func (s *Seen) judge(courts [versions]*court) {
 	if s.Before == s.After {
 		return
 	}
-	old, later := courts[0].causes(s, first.before), courts[1].causes(s, first.after)
+	old, later := evaluators[0].causes(s, first.before), evaluators[1].causes(s, first.after)
 	for d := range old {
 		if old[d].Allowed != later[d].Allowed {
 			s.Turns = append(s.Turns, Turn{policy.Direction(d), old[d], later[d]})
@@ -151,22 +151,22 @@ func (s *Seen) judge(courts [versions]*court) {
 	}
 }
 
-func (s *Seen) isPast(courts [versions]*court) bool {
+func (s *Seen) namespaceDeleted(evaluators [numVersions]*flowEvaluator) bool {
 	return slices.ContainsFunc([]flow.Party{s.Source, s.Destination}, func(p flow.Party) bool {
-		_, before := courts[0].spaces[namespaceOf(p)]
-		_, after := courts[1].spaces[namespaceOf(p)]
-		return podOf(p) != "" && !(before && after)
+		_, before := evaluators[0].namespaces[namespaceOf(p)]
+		_, after := evaluators[1].namespaces[namespaceOf(p)]
+		return podName(p) != "" && !(before && after)
 	})
 }
 
 // uncertainty returns the reason why the flow cannot be evaluated, or "" if it can.
-func (s *Seen) doubt(courts [versions]*court) string {
+func (s *Seen) uncertainty(evaluators [numVersions]*flowEvaluator) string {
 	if protocolNumber(s.Protocol) < 0 {
 		return "protocol " + s.Protocol + " is not known"
 	}
 	for _, p := range []flow.Party{s.Source, s.Destination} {
-		inside := slices.ContainsFunc(courts[0].near(p.Address), func(n policy.Node) bool { return !slices.Contains(n.All(), p.Address) })
-		if p.Who == nil && inside && !s.untouched(courts) {
+		inside := slices.ContainsFunc(evaluators[0].nodesForAddr(p.Address), func(n policy.Node) bool { return !slices.Contains(n.All(), p.Address) })
+		if p.Who == nil && inside && !s.policiesUnchanged(evaluators) {
 			return "no pod is known to have had the IP " + p.Address.String()
 		}
 	}
@@ -174,13 +174,13 @@ func (s *Seen) doubt(courts [versions]*court) string {
 }
 
 // policiesUnchanged reports whether identical policies apply to the flow's known pods in both versions.
-func (s *Seen) untouched(courts [versions]*court) bool {
-	before, after := courts[0].cluster, courts[1].cluster
+func (s *Seen) policiesUnchanged(evaluators [numVersions]*flowEvaluator) bool {
+	before, after := evaluators[0].cluster, evaluators[1].cluster
 	if len(before.Namespaces) != len(after.Namespaces) || len(before.Namespaces) > 0 && &before.Namespaces[0] != &after.Namespaces[0] {
 		return false // namespace labels may differ
 	}
 	for _, p := range []flow.Party{s.Source, s.Destination} {
-		if podOf(p) != "" && !slices.EqualFunc(courts[0].policies(courts[0].pod(p)), courts[1].policies(courts[1].pod(p)), func(i, j int) bool {
+		if podName(p) != "" && !slices.EqualFunc(evaluators[0].policyIndexes(evaluators[0].reconstructPod(p)), evaluators[1].policyIndexes(evaluators[1].reconstructPod(p)), func(i, j int) bool {
 			p, q := before.Policies[i], after.Policies[j]
 			return p.Key() == q.Key() && p.Tier == q.Tier && p.Priority == q.Priority && p.Ingress == q.Ingress && p.Egress == q.Egress
 		}) {
@@ -199,22 +199,22 @@ func protocolNumber(name string) int {
 	return -1
 }
 
-func (s *Seen) guesses(courts [versions]*court) []guess {
-	if known := (guess{domain: policy.Domain(s.Destination.Domain)}); known.domain != "" && s.fits(courts[0].decide(s, known)) {
-		return []guess{known}
+func (s *Seen) candidateGuesses(evaluators [numVersions]*flowEvaluator) []flowGuess {
+	if known := (flowGuess{domain: policy.Domain(s.Destination.Domain)}); known.domain != "" && s.matchesRecord(evaluators[0].decide(s, known)) {
+		return []flowGuess{known}
 	}
-	out := []guess{{}}
-	if podOf(s.Source) != "" {
-		for _, c := range courts {
-			for _, d := range c.domains(s.Source) {
-				out = append(out, guess{domain: sampleName(d)})
+	out := []flowGuess{{}}
+	if podName(s.Source) != "" {
+		for _, c := range evaluators {
+			for _, d := range c.egressDomains(s.Source) {
+				out = append(out, flowGuess{domain: sampleName(d)})
 			}
 		}
 	}
-	if podOf(s.Destination) != "" && courts[0].living(s.Destination) == nil {
+	if podName(s.Destination) != "" && evaluators[0].livePod(s.Destination) == nil {
 		for _, g := range slices.Clone(out) {
-			for _, port := range slices.Concat(courts[0].names, courts[1].names) {
-				out = append(out, guess{g.domain, port})
+			for _, port := range slices.Concat(evaluators[0].namedPorts, evaluators[1].namedPorts) {
+				out = append(out, flowGuess{g.domain, port})
 			}
 		}
 	}
@@ -222,9 +222,9 @@ func (s *Seen) guesses(courts [versions]*court) []guess {
 }
 
 // matchesRecord reports whether v agrees with the recorded verdict in each direction.
-func (s *Seen) fits(v policy.Verdict) bool {
+func (s *Seen) matchesRecord(v policy.Verdict) bool {
 	for end, decision := range map[flow.End]policy.Decision{flow.Egress: v.Egress, flow.Ingress: v.Ingress} {
-		if did, known := s.recorded[end]; known && (did == flow.Allowed) != decision.Allowed {
+		if did, known := s.lastVerdicts[end]; known && (did == flow.Allowed) != decision.Allowed {
 			return false
 		}
 	}
@@ -232,19 +232,19 @@ func (s *Seen) fits(v policy.Verdict) bool {
 }
 
 // livePod returns the pod of p or, if it was deleted, another pod of its workload. It returns nil if there is neither.
-func (o *court) living(p flow.Party) *identity.Pod {
+func (o *flowEvaluator) livePod(p flow.Party) *identity.Pod {
 	if pod := o.pods[identity.PodKey{Namespace: p.Namespace, Name: p.Pod}]; pod != nil {
 		return pod
 	}
-	return o.siblings[p.Namespace+" "+cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels))]
+	return o.podByWorkload[p.Namespace+" "+cmp.Or(p.Workload, flow.Workload(p.Pod, p.Labels))]
 }
 
 // reconstructPod builds a pod from a flow record's endpoint. It takes the named ports from a live pod of the workload,
 // and the current labels if the pod still exists.
-func (o *court) pod(p flow.Party) identity.Pod {
+func (o *flowEvaluator) reconstructPod(p flow.Party) identity.Pod {
 	key := identity.PodKey{Namespace: p.Namespace, Name: p.Pod}
 	pod := identity.Pod{Namespace: p.Namespace, Name: p.Pod, Labels: p.Labels, Addresses: []netip.Addr{p.Address}}
-	if living := o.living(p); living != nil {
+	if living := o.livePod(p); living != nil {
 		pod.Ports = living.Ports
 		if living.Key() == key {
 			pod.Labels = living.Labels
@@ -254,38 +254,38 @@ func (o *court) pod(p flow.Party) identity.Pod {
 }
 
 // nodesForAddr returns the nodes that have IP a or whose pod CIDRs contain it.
-func (o *court) near(a netip.Addr) []policy.Node {
-	found, known := o.nodes[a]
+func (o *flowEvaluator) nodesForAddr(a netip.Addr) []policy.Node {
+	found, known := o.nodesByAddr[a]
 	if !known {
 		for _, n := range o.cluster.Nodes {
 			if slices.Contains(n.All(), a) || slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) }) {
 				found = append(found, n)
 			}
 		}
-		o.nodes[a] = found
+		o.nodesByAddr[a] = found
 	}
 	return found
 }
 
 // policyIndexes returns the indexes of the policies that select p.
-func (o *court) policies(p identity.Pod) []int {
+func (o *flowEvaluator) policyIndexes(p identity.Pod) []int {
 	key := p.Namespace + " " + identity.MakeLabels(p.Labels).String()
-	found, known := o.selecting[key]
+	found, known := o.policyCache[key]
 	if !known {
-		namespace := o.spaces[p.Namespace].LabelSet()
+		namespace := o.namespaces[p.Namespace].LabelSet()
 		for i, q := range o.cluster.Policies {
 			if q.Selects(p.Namespace, namespace, labels.Set(p.Labels)) {
 				found = append(found, i)
 			}
 		}
-		o.selecting[key] = found
+		o.policyCache[key] = found
 	}
 	return found
 }
 
 // egressDomains returns the domain names in the egress rules that apply to the pod of p.
-func (o *court) domains(p flow.Party) (all []policy.Domain) {
-	for _, i := range o.policies(o.pod(p)) {
+func (o *flowEvaluator) egressDomains(p flow.Party) (all []policy.Domain) {
+	for _, i := range o.policyIndexes(o.reconstructPod(p)) {
 		if rules := o.cluster.Policies[i].Egress; rules != nil {
 			for _, r := range *rules {
 				for _, peer := range r.Peers {
@@ -297,13 +297,13 @@ func (o *court) domains(p flow.Party) (all []policy.Domain) {
 	return all
 }
 
-func (o *court) decide(s *Seen, g guess) policy.Verdict {
-	c, f := o.part(s, g)
+func (o *flowEvaluator) decide(s *Seen, g flowGuess) policy.Verdict {
+	c, f := o.minimalCluster(s, g)
 	return policy.Decide(c, f)
 }
 
 // minimalCluster returns the flow of s, and a cluster with only the objects needed to evaluate it.
-func (o *court) part(s *Seen, g guess) (policy.Cluster, policy.Flow) {
+func (o *flowEvaluator) minimalCluster(s *Seen, g flowGuess) (policy.Cluster, policy.Flow) {
 	f := policy.Flow{
 		Source: s.Source.Address, Destination: s.Destination.Address, Protocol: identity.Protocol(protocolNumber(s.Protocol)),
 		Port: s.Destination.Port, Hairpin: s.hairpin,
@@ -311,15 +311,15 @@ func (o *court) part(s *Seen, g guess) (policy.Cluster, policy.Flow) {
 	var c policy.Cluster
 	var which []int
 	for i, party := range []flow.Party{s.Source, s.Destination} {
-		if podOf(party) == "" {
+		if podName(party) == "" {
 			continue
 		}
-		p := o.pod(party)
+		p := o.reconstructPod(party)
 		if i == 1 && g.port.Name != "" {
 			p.Ports = []identity.NamedPort{{Name: g.port.Name, Protocol: g.port.Protocol, Number: f.Port}}
 		}
-		c.Namespaces = append(c.Namespaces, o.spaces[p.Namespace])
-		which = append(which, o.policies(p)...)
+		c.Namespaces = append(c.Namespaces, o.namespaces[p.Namespace])
+		which = append(which, o.policyIndexes(p)...)
 		if len(c.Pods) == 1 && c.Pods[0].Key() == p.Key() {
 			c.Pods[0].Addresses = append(c.Pods[0].Addresses, p.Addresses...)
 			continue
@@ -330,7 +330,7 @@ func (o *court) part(s *Seen, g guess) (policy.Cluster, policy.Flow) {
 	for _, i := range slices.Compact(which) {
 		c.Policies = append(c.Policies, o.cluster.Policies[i])
 	}
-	c.Nodes = slices.Concat(o.near(f.Source), o.near(f.Destination))
+	c.Nodes = slices.Concat(o.nodesForAddr(f.Source), o.nodesForAddr(f.Destination))
 	if g.domain != "" {
 		c.Answers = []policy.Answer{{Pod: c.Pods[0].Key(), Name: g.domain, Address: f.Destination}}
 	}
@@ -338,8 +338,8 @@ func (o *court) part(s *Seen, g guess) (policy.Cluster, policy.Flow) {
 }
 
 // causes converts both decisions of v to Causes, indexed by direction.
-func (o *court) causes(s *Seen, v policy.Verdict) [2]Cause {
-	c, f := o.part(s, guess{})
+func (o *flowEvaluator) causes(s *Seen, v policy.Verdict) [2]Cause {
+	c, f := o.minimalCluster(s, flowGuess{})
 	var out [2]Cause
 	for _, d := range []policy.Decision{v.Ingress, v.Egress} {
 		out[d.Direction] = Cause{Allowed: d.Allowed, Tier: d.Tier, Policy: d.Policy, Rule: d.Rule}

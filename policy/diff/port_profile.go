@@ -12,9 +12,9 @@ import (
 
 // numProtocolSlots is the number of slots on the port axis, which orders all ports as slot<<16 | port. The slots are
 // TCP, UDP, SCTP, and a last one with a single position for all other protocols.
-const protocols = 4
+const numProtocolSlots = 4
 
-func placeOf(p identity.Protocol) uint32 {
+func protocolSlot(p identity.Protocol) uint32 {
 	switch p {
 	case identity.TCP:
 		return 0
@@ -23,17 +23,17 @@ func placeOf(p identity.Protocol) uint32 {
 	case identity.SCTP:
 		return 2
 	}
-	return protocols - 1
+	return numProtocolSlots - 1
 }
 
 // protocolAt returns the protocol at a position on the port axis. ICMP represents the protocols without ports.
-func protocolAt(place uint32) identity.Protocol {
-	return [protocols]identity.Protocol{identity.TCP, identity.UDP, identity.SCTP, 1}[place>>16]
+func protocolAt(position uint32) identity.Protocol {
+	return [numProtocolSlots]identity.Protocol{identity.TCP, identity.UDP, identity.SCTP, 1}[position>>16]
 }
 
 // portBoundaries returns the positions on the port axis where a port range starts and ends (exclusive).
-func around(p identity.Protocol, first, last uint16) []uint32 {
-	return []uint32{placeOf(p)<<16 | uint32(first), placeOf(p)<<16 + uint32(last) + 1}
+func portBoundaries(p identity.Protocol, first, last uint16) []uint32 {
+	return []uint32{protocolSlot(p)<<16 | uint32(first), protocolSlot(p)<<16 + uint32(last) + 1}
 }
 
 // Cause is the reason why a flow is allowed or denied in one direction.
@@ -66,34 +66,34 @@ func (c Cause) String() string {
 
 // portSegment is the start of an interval on the port axis in which a decision has one cause. It extends to the next
 // segment.
-type piece struct {
-	from  uint32
-	cause int32
+type portSegment struct {
+	start   uint32
+	causeID int32
 }
 
 // profileTable interns causes and port profiles, so that they can be compared by ID. A port profile lists the causes of
 // one direction's decision for all ports.
-type interned struct {
-	causes   []Cause
-	causeIDs map[Cause]int32
-	profiles [][]piece
-	known    map[string]int32
+type profileTable struct {
+	causes     []Cause
+	causeIDs   map[Cause]int32
+	profiles   [][]portSegment
+	profileIDs map[string]int32
 }
 
-func newInterned() *interned {
-	n := &interned{causeIDs: map[Cause]int32{}, known: map[string]int32{}}
-	n.profile([]piece{{0, n.cause(Cause{Allowed: true})}})
-	n.profile([]piece{{0, n.cause(Cause{Absent: true})}})
+func newProfileTable() *profileTable {
+	n := &profileTable{causeIDs: map[Cause]int32{}, profileIDs: map[string]int32{}}
+	n.internProfile([]portSegment{{0, n.internCause(Cause{Allowed: true})}})
+	n.internProfile([]portSegment{{0, n.internCause(Cause{Absent: true})}})
 	return n
 }
 
 // allowAllProfile is the profile ID for an endpoint that is not a pod, to which no policy applies.
-const open = 0
+const allowAllProfile = 0
 
 // absentProfile is the profile ID for a connection whose source or destination does not exist yet.
-const absent = 1
+const absentProfile = 1
 
-func (n *interned) cause(c Cause) int32 {
+func (n *profileTable) internCause(c Cause) int32 {
 	id, known := n.causeIDs[c]
 	if !known {
 		id = int32(len(n.causes))
@@ -103,81 +103,81 @@ func (n *interned) cause(c Cause) int32 {
 	return id
 }
 
-func (n *interned) profile(pieces []piece) int32 {
+func (n *profileTable) internProfile(pieces []portSegment) int32 {
 	var key []byte
 	for _, p := range pieces {
-		key = binary.BigEndian.AppendUint64(key, uint64(p.from)<<32|uint64(p.cause))
+		key = binary.BigEndian.AppendUint64(key, uint64(p.start)<<32|uint64(p.causeID))
 	}
-	id, known := n.known[string(key)]
+	id, known := n.profileIDs[string(key)]
 	if !known {
 		id = int32(len(n.profiles))
 		n.profiles = append(n.profiles, pieces)
-		n.known[string(key)] = id
+		n.profileIDs[string(key)] = id
 	}
 	return id
 }
 
 // nodeRelation specifies whether a node peer is the subject pod's own node.
-type relation uint8
+type nodeRelation uint8
 
 const (
-	another   relation = iota // the subject runs on another node
-	its                       // the subject runs on the peer node
-	homeless                  // the subject's node is unknown
-	relations = 3
+	onOtherNode      nodeRelation = iota // the subject runs on another node
+	onPeerNode                           // the subject runs on the peer node
+	onUnknownNode                        // the subject's node is unknown
+	numNodeRelations = 3
 )
 
 type rowKey struct {
-	direction policy.Direction
-	set       int32
-	relation  relation
-	ports     string
+	direction   policy.Direction
+	policySetID int32
+	relation    nodeRelation
+	namedPorts  string
 }
 
 // profileRow returns the subject's profile ID toward every address class. Subjects with the same policies share a row.
-func (w *world) row(subject int32, d policy.Direction, r relation) []int32 {
-	l := w.looks[subject]
-	if l.rows[d][r] != nil {
-		return l.rows[d][r]
+func (w *snapshot) profileRow(subject int32, d policy.Direction, r nodeRelation) []int32 {
+	l := w.classes[subject]
+	if l.profileRows[d][r] != nil {
+		return l.profileRows[d][r]
 	}
-	s := w.sets[d][l.sets[d]]
-	key := rowKey{direction: d, set: l.sets[d], relation: r}
-	if d == policy.Ingress && len(s.named) > 0 {
-		key.ports = l.ports
+	s := w.policySets[d][l.policySetIDs[d]]
+	key := rowKey{direction: d, policySetID: l.policySetIDs[d], relation: r}
+	if d == policy.Ingress && len(s.namedPorts) > 0 {
+		key.namedPorts = l.namedPorts
 	}
-	row, known := w.rows[key]
+	row, known := w.profileRows[key]
 	if !known {
-		row = make([]int32, len(w.looks))
+		row = make([]int32, len(w.classes))
 		answers := map[int32]int32{}
-		for i, class := range w.classes(s, d) {
-			if r == its && w.looks[i].sort != Node {
+		for i, class := range w.peerClasses(s, d) {
+			if r == onPeerNode && w.classes[i].endpointType != Node {
 				continue
 			}
-			answer, asked := answers[class]
-			if !asked {
-				answer = w.ask(question{l, w.looks[i], d, r})
+			answer, cached := answers[class]
+			if !cached {
+				answer = w.evaluatePair(pairQuery{l, w.classes[i], d, r})
 				answers[class] = answer
 			}
 			row[i] = answer
 		}
-		w.rows[key] = row
+		w.profileRows[key] = row
 	}
-	l.rows[d][r] = row
+	l.profileRows[d][r] = row
 	return row
 }
 
 // peerClasses assigns a number to each address class. Classes with the same number are indistinguishable to the
 // policies in s.
-func (w *world) classes(s *set, d policy.Direction) []int32 {
-	out, numbers := make([]int32, len(w.looks)), map[string]int32{}
+func (w *snapshot) peerClasses(s *policySet, d policy.Direction) []int32 {
+	out, numbers := make([]int32, len(w.classes)), map[string]int32{}
 	var key []byte
-	for i, l := range w.looks {
-		key = append(key[:0], byte(l.sort), l.role)
-		for _, p := range s.peers {
-			key = append(key, l.sees[p])
+	for i, l := range w.classes {
+		key = append(key[:0], byte(l.endpointType), l.role)
+		for _, p := range s.peerIDs {
+			key = append(key, l.peerMatches[p])
 		}
-		if d == policy.Egress && len(s.named) > 0 {
-			key = append(key, l.ports...)
+		if d == policy.Egress && len(s.namedPorts) > 0 {
+			key = append(key, l.namedPorts...)
 		}
 		n, known := numbers[string(key)]
 		if !known {
@@ -190,25 +190,25 @@ func (w *world) classes(s *set, d policy.Direction) []int32 {
 }
 
 // pairQuery specifies an evaluation of one direction for all flows between two address classes.
-type question struct {
-	subject, other *look
-	direction      policy.Direction
-	relation       relation
+type pairQuery struct {
+	subject, peer *addrClass
+	direction     policy.Direction
+	relation      nodeRelation
 }
 
 // evaluatePair runs policy.Decide for q on all ports and returns the profile ID.
-func (w *world) ask(q question) int32 {
-	s := w.sets[q.direction][q.subject.sets[q.direction]]
-	c, f := q.part(s)
-	c.Namespaces = append(c.Namespaces, w.spaces[q.subject.pod.Namespace])
-	if q.other.pod != nil {
-		c.Namespaces = append(c.Namespaces, w.spaces[q.other.pod.Namespace])
+func (w *snapshot) evaluatePair(q pairQuery) int32 {
+	s := w.policySets[q.direction][q.subject.policySetIDs[q.direction]]
+	c, f := q.minimalCluster(s)
+	c.Namespaces = append(c.Namespaces, w.namespaces[q.subject.pod.Namespace])
+	if q.peer.pod != nil {
+		c.Namespaces = append(c.Namespaces, w.namespaces[q.peer.pod.Namespace])
 	}
 	destination := q.subject.pod
 	if q.direction == policy.Egress {
-		destination = q.other.pod
+		destination = q.peer.pod
 	}
-	return w.profile(s, destination, func(protocol identity.Protocol, port uint16) policy.Decision {
+	return w.buildProfile(s, destination, func(protocol identity.Protocol, port uint16) policy.Decision {
 		f.Protocol, f.Port = protocol, port
 		if v := policy.Decide(c, f); q.direction == policy.Egress {
 			return v.Egress
@@ -220,53 +220,53 @@ func (w *world) ask(q question) int32 {
 
 // buildProfile calls decide once for each interval of the port axis in which the decision of s is constant, and returns
 // the profile ID.
-func (w *world) profile(s *set, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
-	starts := s.starts
-	if len(s.named) > 0 && destination != nil {
+func (w *snapshot) buildProfile(s *policySet, destination *identity.Pod, decide func(identity.Protocol, uint16) policy.Decision) int32 {
+	starts := s.portBoundaries
+	if len(s.namedPorts) > 0 && destination != nil {
 		starts = slices.Clone(starts)
-		for _, p := range s.named {
+		for _, p := range s.namedPorts {
 			for _, n := range identity.PortNumbers(destination.Ports, p.Protocol, p.Name) {
-				starts = append(starts, around(p.Protocol, n, n)...)
+				starts = append(starts, portBoundaries(p.Protocol, n, n)...)
 			}
 		}
 		slices.Sort(starts)
 		starts = slices.Compact(starts)
 	}
-	unnamed := int32(none) // cached cause for protocols that no rule mentions
-	var pieces []piece
+	unnamed := int32(noIndex) // cached cause for protocols that no rule mentions
+	var pieces []portSegment
 	for _, from := range starts {
-		if from > (protocols-1)<<16 {
+		if from > (numProtocolSlots-1)<<16 {
 			break
 		}
-		cause, named := unnamed, s.mentioned[from>>16]
-		if named || unnamed == none {
+		cause, named := unnamed, s.protocolUsed[from>>16]
+		if named || unnamed == noIndex {
 			place := from
 			if !named {
-				place = (protocols - 1) << 16
+				place = (numProtocolSlots - 1) << 16
 			}
-			cause = w.cause(s, decide(protocolAt(place), uint16(place)))
+			cause = w.causeID(s, decide(protocolAt(place), uint16(place)))
 		}
 		if !named {
 			unnamed = cause
 		}
-		if len(pieces) == 0 || pieces[len(pieces)-1].cause != cause {
-			pieces = append(pieces, piece{from, cause})
+		if len(pieces) == 0 || pieces[len(pieces)-1].causeID != cause {
+			pieces = append(pieces, portSegment{from, cause})
 		}
 	}
-	return w.interned.profile(pieces)
+	return w.profileTable.internProfile(pieces)
 }
 
-func (w *world) cause(s *set, d policy.Decision) int32 {
+func (w *snapshot) causeID(s *policySet, d policy.Decision) int32 {
 	c := Cause{Allowed: d.Allowed, Tier: d.Tier, Policy: d.Policy, Rule: d.Rule}
 	if !d.Allowed && d.Policy == (policy.Name{}) {
 		c.IsolatedBy = s.isolatedBy
 	}
-	return w.interned.cause(c)
+	return w.profileTable.internCause(c)
 }
 
 // subjectPlaceholderAddr returns the IP that the subject gets during evaluation, in the family of other. Rules never
 // match the subject's IP, and no real endpoint has this one.
-func subjectAt(other netip.Addr) netip.Addr {
+func subjectPlaceholderAddr(other netip.Addr) netip.Addr {
 	if other.Is4() {
 		return netip.AddrFrom4([4]byte{0, 0, 0, 1})
 	}
@@ -275,31 +275,31 @@ func subjectAt(other netip.Addr) netip.Addr {
 
 // minimalCluster returns the flow between the query's endpoints, and a cluster with only the objects needed to evaluate
 // it.
-func (q question) part(s *set) (policy.Cluster, policy.Flow) {
+func (q pairQuery) minimalCluster(s *policySet) (policy.Cluster, policy.Flow) {
 	c := policy.Cluster{Policies: s.policies}
-	at := subjectAt(q.other.address)
+	at := subjectPlaceholderAddr(q.peer.address)
 	subject := *q.subject.pod
 	subject.Name, subject.Addresses = "subject", []netip.Addr{at}
 	c.Pods = append(c.Pods, subject)
-	switch q.other.sort {
+	switch q.peer.endpointType {
 	case Pod:
-		other := *q.other.pod
-		other.Name, other.Addresses = "other", []netip.Addr{q.other.address}
+		other := *q.peer.pod
+		other.Name, other.Addresses = "other", []netip.Addr{q.peer.address}
 		c.Pods = append(c.Pods, other)
 	case Domain:
-		c.Answers = []policy.Answer{{Pod: subject.Key(), Name: q.other.name, Address: q.other.address}}
+		c.Answers = []policy.Answer{{Pod: subject.Key(), Name: q.peer.domain, Address: q.peer.address}}
 	case Node:
-		home, node := []netip.Prefix{netip.PrefixFrom(at, at.BitLen())}, *q.other.node
+		home, node := []netip.Prefix{netip.PrefixFrom(at, at.BitLen())}, *q.peer.node
 		switch q.relation {
-		case another:
+		case onOtherNode:
 			c.Nodes = append(c.Nodes, policy.Node{Name: "\x01", PodCIDRs: home})
-		case its:
+		case onPeerNode:
 			node.PodCIDRs = append(home, node.PodCIDRs...)
 		}
 		c.Nodes = append(c.Nodes, node)
 	}
 	if q.direction == policy.Egress {
-		return c, policy.Flow{Source: at, Destination: q.other.address}
+		return c, policy.Flow{Source: at, Destination: q.peer.address}
 	}
-	return c, policy.Flow{Source: q.other.address, Destination: at}
+	return c, policy.Flow{Source: q.peer.address, Destination: at}
 }

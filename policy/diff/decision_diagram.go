@@ -12,8 +12,8 @@ import (
 type region int32
 
 const (
-	nowhere region = iota
-	everywhere
+	emptyRegion region = iota
+	fullRegion
 )
 
 // variable is one property of a connection, such as the value of a label. Lower variables are tested first.
@@ -24,12 +24,12 @@ type span struct{ first, end uint32 }
 
 const endOfValues = math.MaxUint32
 
-func single(value uint32) span { return span{value, value + 1} }
+func singleValue(value uint32) span { return span{value, value + 1} }
 
 // spanSet is a sorted list of spans that neither overlap nor touch.
-type values []span
+type spanSet []span
 
-func valuesOf(spans []span) (out values) {
+func newSpanSet(spans []span) (out spanSet) {
 	for _, s := range slices.SortedFunc(slices.Values(spans), func(a, b span) int { return cmp.Compare(a.first, b.first) }) {
 		if n := len(out) - 1; n >= 0 && s.first <= out[n].end {
 			out[n].end = max(out[n].end, s.end)
@@ -40,7 +40,7 @@ func valuesOf(spans []span) (out values) {
 	return out
 }
 
-func (v values) has(value uint32) bool {
+func (v spanSet) contains(value uint32) bool {
 	return slices.ContainsFunc(v, func(s span) bool { return s.first <= value && value < s.end })
 }
 
@@ -50,22 +50,22 @@ type edge struct {
 	to  region
 }
 
-type branch struct {
+type diagramNode struct {
 	variable variable
 	edges    []edge
 }
 
 // setOperator is a binary set operation, encoded as a truth table: bit 2a+b is the result for the operands a and b.
-type operator uint8
+type setOperator uint8
 
 const (
-	intersection operator = 0b1000
-	union        operator = 0b1110
-	difference   operator = 0b0100
+	intersection setOperator = 0b1000
+	union        setOperator = 0b1110
+	difference   setOperator = 0b0100
 )
 
-type operation struct {
-	operator operator
+type operationKey struct {
+	operator setOperator
 	a, b     region
 }
 
@@ -74,30 +74,30 @@ const maxSteps = 8_000_000
 
 // decisionDiagram stores regions and caches operations on them. After it has exceeded maxSteps, its results are
 // meaningless.
-type diagram struct {
-	branches []branch
-	unique   map[string]region
-	results  map[operation]region
-	steps    int
+type decisionDiagram struct {
+	nodes          []diagramNode
+	regionByKey    map[string]region
+	operationCache map[operationKey]region
+	steps          int
 }
 
-func newDiagram() *diagram {
-	leaf := branch{variable: math.MaxUint32}
-	return &diagram{branches: []branch{leaf, leaf}, unique: map[string]region{}, results: map[operation]region{}}
+func newDiagram() *decisionDiagram {
+	leaf := diagramNode{variable: math.MaxUint32}
+	return &decisionDiagram{nodes: []diagramNode{leaf, leaf}, regionByKey: map[string]region{}, operationCache: map[operationKey]region{}}
 }
 
-func (g *diagram) exhausted() bool { return g.steps > maxSteps }
+func (g *decisionDiagram) overStepLimit() bool { return g.steps > maxSteps }
 
 // where returns the region in which variable v has a value in one of spans.
-func (g *diagram) where(v variable, spans ...span) region {
+func (g *decisionDiagram) where(v variable, spans ...span) region {
 	var edges []edge
-	for _, s := range valuesOf(spans) {
-		edges = extend(extend(edges, s.first, nowhere), s.end, everywhere)
+	for _, s := range newSpanSet(spans) {
+		edges = appendEdge(appendEdge(edges, s.first, emptyRegion), s.end, fullRegion)
 	}
-	return g.intern(v, extend(edges, endOfValues, nowhere))
+	return g.intern(v, appendEdge(edges, endOfValues, emptyRegion))
 }
 
-func extend(edges []edge, end uint32, to region) []edge {
+func appendEdge(edges []edge, end uint32, to region) []edge {
 	switch n := len(edges) - 1; {
 	case end == 0 || n >= 0 && edges[n].end == end:
 	case n >= 0 && edges[n].to == to:
@@ -108,7 +108,7 @@ func extend(edges []edge, end uint32, to region) []edge {
 	return edges
 }
 
-func (g *diagram) intern(v variable, edges []edge) region {
+func (g *decisionDiagram) intern(v variable, edges []edge) region {
 	if len(edges) == 1 {
 		return edges[0].to
 	}
@@ -116,56 +116,56 @@ func (g *diagram) intern(v variable, edges []edge) region {
 	for _, e := range edges {
 		key = binary.BigEndian.AppendUint64(key, uint64(e.end)<<32|uint64(e.to))
 	}
-	r, known := g.unique[string(key)]
+	r, known := g.regionByKey[string(key)]
 	if !known {
-		r = region(len(g.branches))
-		g.branches = append(g.branches, branch{v, slices.Clone(edges)})
-		g.unique[string(key)] = r
+		r = region(len(g.nodes))
+		g.nodes = append(g.nodes, diagramNode{v, slices.Clone(edges)})
+		g.regionByKey[string(key)] = r
 	}
 	return r
 }
 
-func (g *diagram) and(a, b region) region   { return g.apply(intersection, a, b) }
-func (g *diagram) or(a, b region) region    { return g.apply(union, a, b) }
-func (g *diagram) minus(a, b region) region { return g.apply(difference, a, b) }
+func (g *decisionDiagram) and(a, b region) region   { return g.apply(intersection, a, b) }
+func (g *decisionDiagram) or(a, b region) region    { return g.apply(union, a, b) }
+func (g *decisionDiagram) minus(a, b region) region { return g.apply(difference, a, b) }
 
 // shortcut returns the result of applying o to a and b, and true, if it can be computed without recursion.
-func (o operator) shortcut(a, b region) (region, bool) {
+func (o setOperator) shortcut(a, b region) (region, bool) {
 	at := func(a, b region) region { return region(o >> (2*a + b) & 1) }
 	var outside, inside, operand region
 	switch {
-	case a <= everywhere && b <= everywhere:
+	case a <= fullRegion && b <= fullRegion:
 		return at(a, b), true
-	case a <= everywhere:
-		outside, inside, operand = at(a, nowhere), at(a, everywhere), b
-	case b <= everywhere:
-		outside, inside, operand = at(nowhere, b), at(everywhere, b), a
+	case a <= fullRegion:
+		outside, inside, operand = at(a, emptyRegion), at(a, fullRegion), b
+	case b <= fullRegion:
+		outside, inside, operand = at(emptyRegion, b), at(fullRegion, b), a
 	case a == b:
-		outside, inside, operand = at(nowhere, nowhere), at(everywhere, everywhere), a
+		outside, inside, operand = at(emptyRegion, emptyRegion), at(fullRegion, fullRegion), a
 	default:
-		return nowhere, false
+		return emptyRegion, false
 	}
 	if outside == inside {
 		return inside, true
 	}
-	return operand, inside == everywhere
+	return operand, inside == fullRegion
 }
 
-func (g *diagram) apply(o operator, a, b region) region {
+func (g *decisionDiagram) apply(o setOperator, a, b region) region {
 	if r, ok := o.shortcut(a, b); ok {
 		return r
 	}
-	key := operation{o, a, b}
-	if r, known := g.results[key]; known || g.exhausted() {
+	key := operationKey{o, a, b}
+	if r, known := g.operationCache[key]; known || g.overStepLimit() {
 		return r
 	}
-	v := min(g.branches[a].variable, g.branches[b].variable)
-	left, right := g.edges(a, v), g.edges(b, v)
+	v := min(g.nodes[a].variable, g.nodes[b].variable)
+	left, right := g.edgesFor(a, v), g.edgesFor(b, v)
 	g.steps += len(left) + len(right)
 	edges := make([]edge, 0, 8)
 	for len(left) > 0 {
 		end := min(left[0].end, right[0].end)
-		edges = extend(edges, end, g.apply(o, left[0].to, right[0].to))
+		edges = appendEdge(edges, end, g.apply(o, left[0].to, right[0].to))
 		if left[0].end == end {
 			left = left[1:]
 		}
@@ -174,27 +174,27 @@ func (g *diagram) apply(o operator, a, b region) region {
 		}
 	}
 	r := g.intern(v, edges)
-	g.results[key] = r
+	g.operationCache[key] = r
 	return r
 }
 
-func (g *diagram) edges(r region, v variable) []edge {
-	if g.branches[r].variable == v {
-		return g.branches[r].edges
+func (g *decisionDiagram) edgesFor(r region, v variable) []edge {
+	if g.nodes[r].variable == v {
+		return g.nodes[r].edges
 	}
 	return []edge{{endOfValues, r}}
 }
 
 // bounds returns the values that each variable takes in the non-empty region r, and omits variables that take every
 // value. known caches the results.
-func (g *diagram) bounds(r region, known map[region]map[variable]values) map[variable]values {
-	if out, ok := known[r]; ok || r <= everywhere {
+func (g *decisionDiagram) bounds(r region, known map[region]map[variable]spanSet) map[variable]spanSet {
+	if out, ok := known[r]; ok || r <= fullRegion {
 		return out
 	}
 	spans, count := map[variable][]span{}, map[variable]int{}
-	b, first := g.branches[r], uint32(0)
+	b, first := g.nodes[r], uint32(0)
 	for _, e := range b.edges {
-		if e.to != nowhere {
+		if e.to != emptyRegion {
 			spans[b.variable] = append(spans[b.variable], span{first, e.end})
 			count[b.variable]++
 			for v, some := range g.bounds(e.to, known) {
@@ -204,9 +204,9 @@ func (g *diagram) bounds(r region, known map[region]map[variable]values) map[var
 		}
 		first = e.end
 	}
-	out := map[variable]values{}
+	out := map[variable]spanSet{}
 	for v, some := range spans {
-		if all := valuesOf(some); count[v] == count[b.variable] && all[0] != (span{0, endOfValues}) {
+		if all := newSpanSet(some); count[v] == count[b.variable] && all[0] != (span{0, endOfValues}) {
 			out[v] = all
 		}
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 // verdictChange is one change of causes, with all the ports on which it flips the verdict.
-type item struct {
+type verdictChange struct {
 	direction policy.Direction
 	turns     []Turn
 	ports     []Range
@@ -24,27 +24,27 @@ type Range struct {
 }
 
 // portInterval is an interval of the port axis in which the causes are constant, in both directions and both versions.
-type stretch struct {
+type portInterval struct {
 	from, to uint32 // to is exclusive
-	causes   [4]int32
+	causeIDs [4]int32
 }
 
 // compareProfiles returns the verdict changes for four profile IDs: ingress and egress before the change, then ingress
 // and egress after it.
-func (d *differ) compare(of [4]int32) []*item {
-	if of[0] == of[2] && of[1] == of[3] {
+func (d *differ) compareProfiles(profileIDs [4]int32) []*verdictChange {
+	if profileIDs[0] == profileIDs[2] && profileIDs[1] == profileIDs[3] {
 		return nil
 	}
-	if known, ok := d.deltas[of]; ok {
+	if known, ok := d.changesByProfiles[profileIDs]; ok {
 		return known
 	}
-	var order []*item
-	byTurn := map[string]*item{}
-	for _, s := range d.stretches(of) {
-		turned, known := d.turned[s.causes]
+	var order []*verdictChange
+	byTurn := map[string]*verdictChange{}
+	for _, s := range d.splitPortAxis(profileIDs) {
+		turned, known := d.changeByCauses[s.causeIDs]
 		if !known {
-			turned = d.turn(s.causes)
-			d.turned[s.causes] = turned
+			turned = d.changeForCauses(s.causeIDs)
+			d.changeByCauses[s.causeIDs] = turned
 		}
 		if turned == nil {
 			continue
@@ -60,35 +60,35 @@ func (d *differ) compare(of [4]int32) []*item {
 	}
 	for i, found := range order {
 		key := fmt.Sprint(found.key, found.ports)
-		if d.items[key] == nil {
+		if d.uniqueChanges[key] == nil {
 			found.key = key
-			d.items[key] = found
+			d.uniqueChanges[key] = found
 		}
-		order[i] = d.items[key]
+		order[i] = d.uniqueChanges[key]
 	}
-	d.deltas[of] = order
+	d.changesByProfiles[profileIDs] = order
 	return order
 }
 
-func (d *differ) stretches(of [4]int32) []stretch {
+func (d *differ) splitPortAxis(profileIDs [4]int32) []portInterval {
 	var starts []uint32
-	for _, p := range of {
-		for _, piece := range d.interned.profiles[p] {
-			starts = append(starts, piece.from)
+	for _, p := range profileIDs {
+		for _, piece := range d.profileTable.profiles[p] {
+			starts = append(starts, piece.start)
 		}
 	}
-	for protocol := range uint32(protocols) {
+	for protocol := range uint32(numProtocolSlots) {
 		starts = append(starts, protocol<<16)
 	}
 	slices.Sort(starts)
-	starts = append(slices.Compact(starts), (protocols-1)<<16+1)
-	out := make([]stretch, len(starts)-1)
+	starts = append(slices.Compact(starts), (numProtocolSlots-1)<<16+1)
+	out := make([]portInterval, len(starts)-1)
 	for i := range out {
-		out[i] = stretch{from: starts[i], to: starts[i+1]}
-		for n, p := range of {
-			for _, piece := range d.interned.profiles[p] {
-				if piece.from <= starts[i] {
-					out[i].causes[n] = piece.cause
+		out[i] = portInterval{from: starts[i], to: starts[i+1]}
+		for n, p := range profileIDs {
+			for _, piece := range d.profileTable.profiles[p] {
+				if piece.start <= starts[i] {
+					out[i].causeIDs[n] = piece.causeID
 				}
 			}
 		}
@@ -98,16 +98,16 @@ func (d *differ) stretches(of [4]int32) []stretch {
 
 // changeForCauses returns the verdictChange, without ports, for the ingress and egress cause IDs before and after. It
 // returns nil if the verdict is unchanged.
-func (d *differ) turn(causes [4]int32) *item {
+func (d *differ) changeForCauses(causes [4]int32) *verdictChange {
 	var c [4]Cause
 	for i, id := range causes {
-		c[i] = d.interned.causes[id]
+		c[i] = d.profileTable.causes[id]
 	}
 	before, after := c[0].Allowed && c[1].Allowed, c[2].Allowed && c[3].Allowed
 	if before == after {
 		return nil
 	}
-	out := &item{allowed: after}
+	out := &verdictChange{allowed: after}
 	for direction := range 2 {
 		if old, later := c[direction], c[2+direction]; old.Allowed != later.Allowed {
 			out.turns = append(out.turns, Turn{policy.Direction(direction), old, later})
@@ -118,9 +118,9 @@ func (d *differ) turn(causes [4]int32) *item {
 	return out
 }
 
-func addRange(all []Range, s stretch) []Range {
+func addRange(all []Range, s portInterval) []Range {
 	r := Range{First: uint16(s.from), Last: uint16(s.to - 1)}
-	if s.from < (protocols-1)<<16 {
+	if s.from < (numProtocolSlots-1)<<16 {
 		r.Protocol = protocolAt(s.from)
 	}
 	if n := len(all) - 1; n >= 0 && all[n].Protocol == r.Protocol && uint32(all[n].Last)+1 == uint32(r.First) {

@@ -1,0 +1,232 @@
+package diff
+
+import (
+	"maps"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+	operators "k8s.io/apimachinery/pkg/selection"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// The decision diagram variables that describe a connection from the subject pod's side. Each constant starts a group.
+// Labels and port names have one variable per key, numbered from the start of their group. The first variable of a
+// namespace group is the namespace's name.
+const (
+	subjectNamespace variable = iota << 24
+	subjectLabels
+	peerType
+	peerNamespace
+	peerLabels
+	nodeLabels
+	peerDomain  // index into connectionSpace.domains; higher values represent all other names
+	peerNetwork // index into connectionSpace.networks
+	portNumber  // position on the port axis (see numProtocolSlots)
+	portNames   // one variable per port name, which is 1 if the destination port has that name
+)
+
+func (v variable) group() variable { return v >> 24 << 24 }
+
+// The values of the peerType variable. NetworkPolicies cannot deny samePod and the types after it.
+const (
+	otherPod uint32 = iota
+	externalPeer
+	otherNode
+	unverifiedNode // an IP listed only in a Node's status, which only Deny rules attribute to the node
+	samePod
+	localNode
+	linkLocal
+	numPeerTypes
+)
+
+// stringTable assigns consecutive numbers to strings.
+type stringTable struct {
+	numbers map[string]uint32
+	texts   []string
+}
+
+func newStringTable(first string) *stringTable {
+	return &stringTable{map[string]uint32{first: 0}, []string{first}}
+}
+
+func (n *stringTable) intern(text string) uint32 {
+	number, known := n.numbers[text]
+	if !known {
+		number = uint32(len(n.texts))
+		n.numbers[text], n.texts = number, append(n.texts, text)
+	}
+	return number
+}
+
+// labelUnset is the value of a label variable if the object lacks the label.
+const labelUnset = 0
+
+// connectionSpace translates selectors, peers and ports of policies into regions of a decision diagram.
+type connectionSpace struct {
+	*decisionDiagram
+	keys, labelValues *stringTable // numbers for label keys and port names, and for label values
+	networks, domains []*End
+	// declaredLabels holds namespace labels by label key and namespace name. A key that neither version sets on a
+	// namespace may have any value there, because the manifests need not be the only source of its labels.
+	declaredLabels map[string]map[string][numVersions]labels.Set
+}
+
+func newConnectionSpace(clusters [numVersions]policy.Cluster) *connectionSpace {
+	s := &connectionSpace{decisionDiagram: newDiagram(), keys: newStringTable(identity.NameLabel), labelValues: newStringTable("\x00"), declaredLabels: map[string]map[string][numVersions]labels.Set{}}
+	d := newDiffer(policy.Cluster{Policies: clusters[0].Policies}, policy.Cluster{Policies: clusters[1].Policies})
+	d.collectNetworks()
+	s.networks = slices.Clone(d.endpoints)
+	d.collectDomains()
+	s.domains = d.endpoints[len(s.networks):]
+	for v, c := range clusters {
+		for _, ns := range c.Namespaces {
+			for key := range ns.Labels {
+				if s.declaredLabels[key] == nil {
+					s.declaredLabels[key] = map[string][numVersions]labels.Set{}
+				}
+				both := s.declaredLabels[key][ns.Name]
+				both[v] = ns.Labels
+				s.declaredLabels[key][ns.Name] = both
+			}
+		}
+	}
+	delete(s.declaredLabels, identity.NameLabel)
+	return s
+}
+
+// allConnections returns the region in which the peer type, network and port have valid values.
+func (s *connectionSpace) allConnections() region {
+	r := s.and(s.where(peerType, span{0, numPeerTypes}), s.where(peerNetwork, span{0, uint32(len(s.networks))}))
+	return s.and(r, s.where(portNumber, span{0, (numProtocolSlots-1)<<16 + 1}))
+}
+
+func (s *connectionSpace) whereValueIn(v variable, texts ...string) region {
+	spans := make([]span, len(texts))
+	for i, text := range texts {
+		spans[i] = singleValue(s.labelValues.intern(text))
+	}
+	return s.where(v, spans...)
+}
+
+// selectorRegion returns the region in which the labels of a variable group match selector in the given version.
+func (s *connectionSpace) selectorRegion(group variable, selector labels.Selector, version int) region {
+	if selector == nil {
+		return emptyRegion
+	}
+	requirements, selectable := selector.Requirements()
+	if !selectable {
+		return emptyRegion
+	}
+	out := fullRegion
+	for _, q := range requirements {
+		r := s.requirementRegion(group+variable(s.keys.intern(q.Key())), q)
+		if group == subjectNamespace || group == peerNamespace {
+			known := slices.Sorted(maps.Keys(s.declaredLabels[q.Key()]))
+			r = s.minus(r, s.whereValueIn(group, known...))
+			matching := slices.DeleteFunc(known, func(name string) bool { return !q.Matches(s.declaredLabels[q.Key()][name][version]) })
+			r = s.or(r, s.whereValueIn(group, matching...))
+		}
+		out = s.and(out, r)
+	}
+	return out
+}
+
+func (s *connectionSpace) requirementRegion(v variable, q labels.Requirement) region {
+	missing := s.where(v, singleValue(labelUnset))
+	if v == subjectNamespace || v == peerNamespace {
+		missing = emptyRegion // every namespace has a name
+	}
+	switch q.Operator() {
+	case operators.Exists:
+		return s.minus(fullRegion, missing)
+	case operators.DoesNotExist:
+		return missing
+	case operators.NotIn, operators.NotEquals:
+		return s.minus(fullRegion, s.whereValueIn(v, q.ValuesUnsorted()...))
+	}
+	return s.whereValueIn(v, q.ValuesUnsorted()...)
+}
+
+func (s *connectionSpace) subjectRegion(p policy.Policy, version int) region {
+	namespaces := s.selectorRegion(subjectNamespace, p.Namespaces, version)
+	if p.Tier == policy.NetworkPolicy {
+		namespaces = s.whereValueIn(subjectNamespace, p.Namespace)
+	}
+	return s.and(namespaces, s.selectorRegion(subjectLabels, p.Subject, version))
+}
+
+// peerRegions returns one region for each selector of a rule, one for all its CIDRs and one for all its domain names.
+func (s *connectionSpace) peerRegions(p policy.Policy, r policy.Rule, version int) (out []region) {
+	if r.AllPeers {
+		return []region{fullRegion}
+	}
+	var networks, domains []span
+	for _, peer := range r.Peers {
+		switch {
+		case len(peer.Domains) > 0:
+			for _, d := range peer.Domains {
+				domains = append(domains, matchingSpans(s.domains, func(e *End) bool { return d.Matches(sampleName(policy.Domain(e.Name))) })...)
+			}
+		case peer.Block != nil:
+			networks = append(networks, matchingSpans(s.networks, func(e *End) bool { return peer.Block.Contains(e.sampleAddrs[familyIndex(e.prefix.Addr())]) })...)
+		case peer.Nodes != nil:
+			types := []span{singleValue(otherNode), singleValue(localNode)}
+			if r.Action == policy.Deny {
+				types = append(types, singleValue(unverifiedNode))
+			}
+			out = append(out, s.and(s.where(peerType, types...), s.selectorRegion(nodeLabels, peer.Nodes, version)))
+		default:
+			out = append(out, s.podPeerRegion(peer, p.Namespace, version))
+		}
+	}
+	return append(out, s.where(peerNetwork, networks...), s.where(peerDomain, domains...))
+}
+
+func matchingSpans(ends []*End, matches func(*End) bool) (out []span) {
+	for i, e := range ends {
+		if matches(e) {
+			out = append(out, singleValue(uint32(i)))
+		}
+	}
+	return out
+}
+
+func (s *connectionSpace) podPeerRegion(peer policy.Peer, policyNamespace string, version int) region {
+	as := func(kind uint32, namespace, pod variable) region {
+		in := s.selectorRegion(namespace, peer.Namespaces, version)
+		if peer.OwnNamespace {
+			in = s.whereValueIn(namespace, policyNamespace)
+		}
+		return s.and(s.where(peerType, singleValue(kind)), s.and(in, s.selectorRegion(pod, peer.Pods, version)))
+	}
+	return s.or(as(otherPod, peerNamespace, peerLabels), as(samePod, subjectNamespace, subjectLabels))
+}
+
+// portRegions returns one region for all port numbers of a rule and one for each port name.
+func (s *connectionSpace) portRegions(r policy.Rule, d policy.Direction) []region {
+	if r.AllPorts {
+		return []region{fullRegion}
+	}
+	byName := map[string][]span{}
+	for _, p := range r.Ports {
+		if p.Name != "" {
+			p.First, p.Last = 0, 65535
+		}
+		limits := portBoundaries(p.Protocol, p.First, p.Last)
+		byName[p.Name] = append(byName[p.Name], span{limits[0], limits[1]})
+	}
+	var out []region
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		ports := s.where(portNumber, byName[name]...)
+		if name != "" {
+			ports = s.and(ports, s.where(portNames+variable(s.keys.intern(name)), singleValue(1)))
+		}
+		if name != "" && d == policy.Egress {
+			ports = s.and(ports, s.where(peerType, singleValue(otherPod), singleValue(samePod)))
+		}
+		out = append(out, ports)
+	}
+	return out
+}

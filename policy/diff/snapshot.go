@@ -1,0 +1,263 @@
+package diff
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// snapshot is one version of the cluster, with its IPs divided into equivalence classes.
+type snapshot struct {
+	cluster         policy.Cluster
+	profileTable    *profileTable
+	namespaces      map[string]identity.Namespace
+	namespaceLabels map[string]identity.Labels // labels by namespace name
+	podByAddr       map[netip.Addr]*identity.Pod
+	refs            policyRefs
+	classes         []*addrClass
+	podClassCache   map[string]int32 // cache of pod classes, keyed by the properties that policies refer to
+	classByKey      map[string]int32 // class index, keyed by which policies and peers match the class
+	policySets      [2][]*policySet  // indexed by direction
+	policySetIDs    [2]map[string]int32
+	profileRows     map[rowKey][]int32
+	candidateCache  map[string][]int // indexes of the policies that may select pods, by namespace
+}
+
+// addrClass is an equivalence class of IPs that the policies of one version treat alike. Its fields describe one
+// representative.
+type addrClass struct {
+	endpointType Sort
+	// for a node, flags for the kind of IP (see nodeClass); for a CIDR, 1 if it is link-local
+	role         uint8
+	pod          *identity.Pod // set for a pod
+	node         *policy.Node  // set for a node
+	domain       policy.Domain // set for a domain: a name that matches it
+	address      netip.Addr
+	peerMatches  []uint8  // result of peerMatchBits for each peer in the policies
+	policySetIDs [2]int32 // index of the pod's policySet, by direction
+	namedPorts   string   // the pod's numbers for the named ports that policies refer to
+	profileRows  [2][numNodeRelations][]int32
+}
+
+func newSnapshot(c policy.Cluster, all *profileTable) *snapshot {
+	w := &snapshot{
+		cluster: c, profileTable: all, namespaces: map[string]identity.Namespace{}, namespaceLabels: map[string]identity.Labels{}, podByAddr: map[netip.Addr]*identity.Pod{},
+		podClassCache: map[string]int32{}, classByKey: map[string]int32{}, policySetIDs: [2]map[string]int32{{}, {}}, profileRows: map[rowKey][]int32{}, candidateCache: map[string][]int{},
+	}
+	for _, ns := range slices.Backward(c.Namespaces) {
+		w.namespaces[ns.Name], w.namespaceLabels[ns.Name] = ns, ns.LabelSet()
+	}
+	for i, p := range c.Pods {
+		for _, a := range p.Addresses {
+			if known := w.podByAddr[a]; known == nil || p.Newer(*known) {
+				w.podByAddr[a] = &c.Pods[i]
+			}
+		}
+	}
+	w.refs = newPolicyRefs(c.Policies)
+	return w
+}
+
+// classifyPod stores the address class and node index of p for each IP family. It reports whether p owns any IP. If
+// pods share an IP, the newest owns it.
+func (w *snapshot) classifyPod(p *identity.Pod, classIDs, nodeIDs *[2]int32, nodes map[string]int32) bool {
+	if _, known := w.namespaces[p.Namespace]; !known {
+		return false
+	}
+	ownsIP := false
+	for _, a := range p.Addresses {
+		f := familyIndex(a)
+		if w.podByAddr[a] != p || classIDs[f] != noIndex {
+			continue
+		}
+		ownsIP = true
+		classIDs[f] = w.podClass(p, a)
+		i := slices.IndexFunc(w.cluster.Nodes, func(n policy.Node) bool {
+			return slices.ContainsFunc(n.PodCIDRs, func(c netip.Prefix) bool { return c.Contains(a) })
+		})
+		if i >= 0 {
+			nodeIDs[f] = nodes[w.cluster.Nodes[i].Name]
+		}
+	}
+	return ownsIP
+}
+
+// podClass returns the class index of IP a of pod p. It caches the result, because most pods differ only in labels that
+// no policy refers to.
+func (w *snapshot) podClass(p *identity.Pod, a netip.Addr) int32 {
+	var key strings.Builder
+	fmt.Fprintf(&key, "%s\n", p.Namespace)
+	for _, name := range w.refs.labelKeys {
+		if value, has := p.Labels[name]; has {
+			fmt.Fprintf(&key, "%s=%s\n", name, value)
+		}
+	}
+	ports := w.refs.namedPortsKey(p)
+	key.WriteString(ports)
+	for i, b := range w.refs.blocks {
+		if b.Contains(a) {
+			fmt.Fprintf(&key, " %d", i)
+		}
+	}
+	id, known := w.podClassCache[key.String()]
+	if !known {
+		l := &addrClass{endpointType: Pod, pod: p, address: a, namedPorts: ports}
+		for d := range l.policySetIDs {
+			l.policySetIDs[d] = w.policySetID(p, policy.Direction(d))
+		}
+		id = w.internClass(l)
+		w.podClassCache[key.String()] = id
+	}
+	return id
+}
+
+// nodeClass returns the class index of IP a of node n. Rules treat verified, status-only and mesh IPs differently, so
+// the role is part of the class.
+func (w *snapshot) nodeClass(n *policy.Node, a netip.Addr) int32 {
+	l := &addrClass{endpointType: Node, node: n, address: a}
+	switch {
+	case slices.Contains(n.Addresses, a):
+		l.role = 1
+	case slices.Contains(n.Stated, a):
+		l.role = 2
+	}
+	if slices.ContainsFunc(n.Mesh, func(m netip.Addr) bool { return m.Is4() == a.Is4() }) {
+		l.role |= 4
+	}
+	return w.internClass(l)
+}
+
+// internClass returns the index of an existing class that no policy distinguishes from l, or else adds l.
+func (w *snapshot) internClass(l *addrClass) int32 {
+	l.peerMatches = make([]uint8, len(w.refs.peers))
+	for i, p := range w.refs.peers {
+		l.peerMatches[i] = w.peerMatchBits(p, l)
+	}
+	key := fmt.Sprint(l.endpointType, l.role, l.policySetIDs, familyIndex(l.address), l.namedPorts, "\n") + string(l.peerMatches)
+	id, known := w.classByKey[key]
+	if !known {
+		id = int32(len(w.classes))
+		w.classes = append(w.classes, l)
+		w.classByKey[key] = id
+	}
+	return id
+}
+
+// peerMatchBits returns a bit mask of the ways in which p matches l. It may distinguish more cases than policy.Decide
+// does, which only costs extra evaluations.
+func (w *snapshot) peerMatchBits(p scopedPeer, l *addrClass) (by uint8) {
+	yes := func(bit uint8, means bool) {
+		if means {
+			by |= bit
+		}
+	}
+	switch {
+	case len(p.Domains) > 0:
+		yes(1, l.domain != "" && slices.ContainsFunc(p.Domains, func(d policy.Domain) bool { return d.Matches(l.domain) }))
+	case p.Block != nil:
+		yes(1, p.Block.Contains(l.address))
+		if l.node != nil {
+			yes(2, p.Block.Contains(l.node.Behind(l.address, policy.Accept)))
+			yes(4, p.Block.Contains(l.node.Behind(l.address, policy.Deny)))
+		}
+	case p.Nodes != nil:
+		yes(1, l.node != nil && p.Nodes.Matches(labels.Set(l.node.Labels)))
+	// the common case, checked before the selectors
+	case l.pod == nil || p.Pods == nil || p.OwnNamespace && l.pod.Namespace != p.namespace:
+	case !p.Pods.Matches(labels.Set(l.pod.Labels)):
+	case p.OwnNamespace:
+		yes(1, true)
+	default:
+		yes(1, p.Namespaces != nil && p.Namespaces.Matches(w.namespaceLabels[l.pod.Namespace]))
+	}
+	return by
+}
+
+// policySet holds the policies that apply to a pod in one direction.
+type policySet struct {
+	policies       []policy.Policy // copies without the rules of the other direction
+	peerIDs        []int32
+	portBoundaries []uint32 // positions on the port axis at which the decision may change
+	namedPorts     []policy.Port
+	protocolUsed   [numProtocolSlots]bool
+	isolatedBy     string
+}
+
+// candidatePolicies returns the sorted indexes of the policies that may select pods in namespace: all except the
+// NetworkPolicies of other namespaces.
+func (w *snapshot) candidatePolicies(namespace string) []int {
+	some, known := w.candidateCache[namespace]
+	if !known {
+		for i, q := range w.cluster.Policies {
+			if q.Tier != policy.NetworkPolicy || q.Namespace == namespace {
+				some = append(some, i)
+			}
+		}
+		w.candidateCache[namespace] = some
+	}
+	return some
+}
+
+// policySetID returns the index of the policySet that applies to p in direction d.
+func (w *snapshot) policySetID(p *identity.Pod, d policy.Direction) int32 {
+	var key strings.Builder
+	var which []int
+	for _, i := range w.candidatePolicies(p.Namespace) {
+		if q := w.cluster.Policies[i]; q.In(d) != nil && q.Selects(p.Namespace, w.namespaceLabels[p.Namespace], labels.Set(p.Labels)) {
+			which = append(which, i)
+			fmt.Fprintf(&key, "%d ", i)
+		}
+	}
+	id, known := w.policySetIDs[d][key.String()]
+	if !known {
+		id = int32(len(w.policySets[d]))
+		w.policySets[d] = append(w.policySets[d], w.newPolicySet(which, d))
+		w.policySetIDs[d][key.String()] = id
+	}
+	return id
+}
+
+func (w *snapshot) newPolicySet(which []int, d policy.Direction) *policySet {
+	s := &policySet{portBoundaries: []uint32{0, 1 << 16, 2 << 16, 3 << 16}}
+	var isolating []string
+	for _, i := range which {
+		q := w.cluster.Policies[i]
+		s.peerIDs = append(s.peerIDs, w.refs.peerIDs[d][i]...)
+		for _, r := range *q.In(d) {
+			s.addPorts(r.Ports)
+		}
+		if d == policy.Egress {
+			q.Ingress = nil
+		} else {
+			q.Egress = nil
+		}
+		if q.Tier == policy.NetworkPolicy {
+			isolating = append(isolating, q.Key().String())
+		}
+		s.policies = append(s.policies, q)
+	}
+	slices.Sort(s.peerIDs)
+	s.peerIDs = slices.Compact(s.peerIDs)
+	slices.Sort(s.portBoundaries)
+	s.portBoundaries = slices.Compact(s.portBoundaries)
+	slices.Sort(isolating)
+	s.isolatedBy = strings.Join(isolating, ", ")
+	return s
+}
+
+func (s *policySet) addPorts(ports []policy.Port) {
+	for _, p := range ports {
+		s.protocolUsed[protocolSlot(p.Protocol)] = true
+		if p.Name != "" {
+			s.namedPorts = append(s.namedPorts, p)
+			continue
+		}
+		s.portBoundaries = append(s.portBoundaries, portBoundaries(p.Protocol, p.First, p.Last)...)
+	}
+}
