@@ -1,19 +1,19 @@
-// Package conntrack decides who takes too much of the kernel's table of connections, which all pods of a node and the node
-// itself share. When it is full, nobody opens a connection: not even the node to its own pods.
+// Package conntrack decides which pods use more than their fair share of the conntrack table. A node and its pods share
+// the table, and when it is full none of them can open a connection.
 //
-// Input: how many connections the table holds and can hold, which addresses are whose (Addresses), and the connections
-// themselves, one after the other (Census, Selection). Output: when to look at them (Watch.Due), who is limited from now
-// on, and how many of whose connections end (Census.Judge), and which (Selection).
+// The inputs are the table's usage and capacity, the pod and node IPs (Addresses), and a stream of entries (Census,
+// Selection). The outputs are when to scan the table (Watch.Due), which pods to rate-limit and how many of their
+// entries to evict (Census.Judge), and which entries (Selection).
 //
 // Invariants:
-//   - below HighWater, as long as nobody is limited, nothing is looked at, limited or ended;
-//   - only who holds more than its share is limited or loses connections, and it keeps its share. A share is what makes all
-//     fit below LowWater if nobody has more, and never less than a 256th of the table;
-//   - what this node itself opened, and what is of no pod, is never counted as anybody's, limited or ended;
-//   - of a holder's connections those end first that nobody answers or that are closing, then those that were silent longest;
-//   - memory is bounded: by the number of holders, and by MostEnds.
+//   - While usage is below HighWater and no pod is limited, nothing is scanned, limited or evicted.
+//   - Only a pod above its share is limited or loses entries, and it keeps its share. The share is the per-pod cap that
+//     brings usage down to LowWater, and is at least 1/256 of the table.
+//   - Connections that this node opened, or that involve no pod, are never attributed, limited or evicted.
+//   - A pod's unanswered and closing connections are evicted first, then those that have been idle longest.
+//   - Memory use is bounded by the number of owners and by MostEnds.
 //
-// Out of scope: reading the kernel's table and deleting from it (package kernel), and how a limit is kept (policy/compile).
+// Out of scope: reading and deleting entries (package kernel), and enforcing rate limits (policy/compile).
 package conntrack
 
 import (
@@ -22,78 +22,79 @@ import (
 	"time"
 )
 
-// ErrAbsent says that this kernel tracks no connections (yet), or does not show them.
+// ErrAbsent means that conntrack is not loaded yet, or that the kernel does not expose its table.
 var ErrAbsent = errors.New("the conntrack table is not readable (kernel option CONFIG_NF_CT_NETLINK)")
 
-// Name is what the kernel's table knows a connection by. Only package kernel makes names, and reads them.
+// Name is an opaque key that identifies a conntrack entry. Only package kernel creates and interprets it.
 type Name struct {
 	Family     uint8
-	Attributes string // its original direction, zone and identifier, as the kernel wrote them
+	Attributes string // raw netlink attributes of the original tuple, zone and entry ID
 }
 
-// Connection is what is to be known of a connection in the table.
+// Connection holds the fields of a conntrack entry that eviction depends on.
 type Connection struct {
-	// Opener is its original source, Answerer its reply source: the real server, after destination NAT.
+	// Opener is the client: the original source IP. Answerer is the server after DNAT: the reply source IP.
 	Opener, Answerer netip.Addr
 	Class            Class
-	// Answered says that packets of both directions were seen.
+	// Answered is true if conntrack has seen packets in both directions.
 	Answered bool
-	// Rest is the time until the kernel forgets it if nothing more is heard.
+	// Rest is the remaining timeout: the time until the entry expires if no packet arrives.
 	Rest time.Duration
-	// Offloaded means that a flowtable forwards its packets. It was active within the flowtable's timeout, and Rest is meaningless.
+	// Offloaded is true if a flowtable forwards the connection's packets. It was then active within the flowtable's
+	// timeout, and Rest is meaningless.
 	Offloaded bool
 	// RedirectedFrom is the original destination if DNAT changed it.
 	RedirectedFrom netip.AddrPort
 }
 
-// Class are the connections that the kernel keeps for the same time after their last packet.
+// Class identifies a group of connections that have the same conntrack timeout.
 type Class struct {
 	Protocol uint8
-	// State is TCP's, with the kernel's numbers; of other protocols 0.
+	// State is the kernel's TCP conntrack state (enum tcp_conntrack), or 0 for other protocols.
 	State    uint8
 	Answered bool
 }
 
-// The states of TCP in which a connection is about to end.
+// The TCP protocol number, and the range of conntrack states in which a TCP connection is closing.
 const (
 	protocolTCP = 6
-	firstEnding = 4 // FIN_WAIT; CLOSE_WAIT, LAST_ACK, TIME_WAIT and CLOSE follow
+	firstEnding = 4 // FIN_WAIT, followed by CLOSE_WAIT, LAST_ACK, TIME_WAIT and CLOSE
 	lastEnding  = 8
 )
 
-// ends says whether the connection is closing, or nobody has answered it.
+// isExpendable reports whether the connection is closing or unanswered, so that evicting it does little harm.
 func (c Connection) ends() bool {
 	closing := c.Class.Protocol == protocolTCP && firstEnding <= c.Class.State && c.Class.State <= lastEnding
 	return !c.Answered || closing
 }
 
-// Side is an end of connections.
+// Side is a pod's role in a connection: client or server.
 type Side uint8
 
-// The sides.
+// Opens is the client side of a connection, and Answers is the server side.
 const (
 	Opens Side = iota
 	Answers
 )
 
-// Holder is a pod's address and the side by which connections are its own. A pod that opens a connection holds it; one that
-// no pod opened is of the pod that answers it.
+// Holder is the owner of conntrack entries: a pod IP and its role. A connection belongs to the client if that is a pod,
+// and otherwise to the server pod.
 type Holder struct {
 	Address netip.Addr
 	Side    Side
 }
 
-// Addresses says which addresses are pods'.
+// Addresses classifies IPs as pod IPs, node IPs or neither.
 type Addresses struct {
 	pods  map[netip.Prefix]struct{}
-	bits4 []int // the lengths of pods' prefixes
+	bits4 []int // distinct prefix lengths of the IPv4 pod CIDRs
 	bits6 []int
-	nodes map[netip.Addr]struct{} // of any node: they are none of a pod's
-	own   map[netip.Addr]struct{} // of this node
+	nodes map[netip.Addr]struct{} // IPs of all nodes, which are never pod IPs even if they are in a pod CIDR
+	own   map[netip.Addr]struct{} // IPs of this node
 }
 
-// NewAddresses is made of the pod CIDRs of the cluster, of all addresses of its nodes, those in the mesh included, and of
-// this node's.
+// NewAddresses returns a classifier for the cluster's pod CIDRs, the IPs of all nodes (including mesh IPs), and this
+// node's IPs.
 func NewAddresses(pods []netip.Prefix, nodes, own []netip.Addr) Addresses {
 	a := Addresses{pods: map[netip.Prefix]struct{}{}, nodes: addressSet(nodes), own: addressSet(own)}
 	lengths := map[[2]int]struct{}{}
@@ -119,7 +120,7 @@ func addressSet(all []netip.Addr) map[netip.Addr]struct{} {
 	return out
 }
 
-// isPod says whether an address is in a pod CIDR and not a node's.
+// isPod reports whether addr is in a pod CIDR and is not a node IP.
 func (a Addresses) isPod(addr netip.Addr) bool {
 	if _, node := a.nodes[addr]; node {
 		return false
@@ -137,7 +138,7 @@ func (a Addresses) isPod(addr netip.Addr) bool {
 	return false
 }
 
-// Holder is whose a connection is. What this node itself opened, and what no pod has a part in, is nobody's.
+// Holder returns the owner of c. It returns false if this node opened the connection or if no pod is involved.
 func (a Addresses) Holder(c Connection) (Holder, bool) {
 	if _, own := a.own[c.Opener]; own || c.Opener.IsLoopback() {
 		return Holder{}, false

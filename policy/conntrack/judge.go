@@ -8,55 +8,56 @@ import (
 	"time"
 )
 
-// What of the table is used, in hundredths of what it can hold.
+// Usage thresholds, in percent of the conntrack table's capacity.
 const (
-	// HighWater is what more than that is too much.
+	// HighWater is the usage above which the table is scanned for pods that exceed their share.
 	HighWater = 80
-	// LowWater is what remains when no holder has more than its share.
+	// LowWater is the target usage after eviction.
 	LowWater = 70
-	// AgainWater is from where on connections of those who are limited end again.
+	// AgainWater replaces HighWater as the scan threshold while any pod is limited.
 	AgainWater = 75
-	// CalmWater is below which nobody stays limited.
+	// CalmWater is the usage below which all rate limits are removed.
 	CalmWater = 60
 )
 
 const (
-	// smallestShare is the part of the table that everybody may hold: no node has as many pods.
+	// minShareDivisor guarantees every pod 1/256 of the table. Nodes have fewer pods than that.
 	smallestShare = 256
-	// limitedRate is the part of the table that all who are limited may still take in a second, together.
+	// rateLimitDivisor lets all limited pods together add 1/512 of the table's capacity per second.
 	limitedRate = 512
-	// MostEnds is how many connections end after one look.
+	// MostEnds is the maximum number of entries evicted after one scan.
 	MostEnds = 1 << 15
-	// mostHolders bounds what a census counts one by one.
+	// maxHolders limits the number of owners that a Census counts individually.
 	mostHolders = 1 << 16
 )
 
-// A look costs processor time in proportion to the table, so looks keep their distance: more of it when the last one found
-// nothing to do.
+// Minimum intervals between scans, which cost CPU time in proportion to the table's size. The longer interval applies
+// if the last scan evicted nothing.
 const (
 	lookAgain     = 3 * time.Second
 	lookAfterVain = 30 * time.Second
-	// soonAgain is within which who has too much again is limited, though all that it has too much is closing.
+	// repeatExcessWindow is the time after an eviction in which a pod that exceeds its share again is limited, even if
+	// the excess consists only of closing connections.
 	soonAgain = 10 * time.Second
 )
 
-// Census counts whose the connections of a table are.
+// Census counts the entries of a conntrack table by owner.
 type Census struct {
 	addresses Addresses
 	total     int
 	counts    map[Holder]held
-	longest   map[Class]time.Duration // how long the kernel keeps a connection of a class that just had a packet
+	longest   map[Class]time.Duration // longest remaining timeout per class, an estimate of its full timeout
 }
 
-// held is how many connections a holder has, and how many of them are closing or without an answer.
+// entryCounts is the number of an owner's entries, and how many of them are closing or unanswered.
 type held struct{ all, ending int }
 
-// NewCensus has counted nothing yet.
+// NewCensus returns an empty Census that attributes connections using a.
 func NewCensus(a Addresses) *Census {
 	return &Census{addresses: a, counts: map[Holder]held{}, longest: map[Class]time.Duration{}}
 }
 
-// Count counts a connection.
+// Count adds x to the total and to its owner's count.
 func (c *Census) Count(x Connection) {
 	c.total++
 	if !x.Offloaded {
@@ -76,22 +77,25 @@ func (c *Census) Count(x Connection) {
 	c.counts[h] = n
 }
 
-// Excess is who is limited.
+// Excess describes an owner that is rate-limited for exceeding its share.
 type Excess struct {
 	Holder
-	Held  int // at the last look
-	Share int // of the table
+	Held  int // number of its entries at the last scan
+	Share int // number of entries that it may keep
 }
 
-// Judgement is what follows from a census.
+// Judgement is the result of a scan: the owners to rate-limit (Limited), and the number of entries to evict for each
+// owner (End).
 type Judgement struct {
-	Limited []Excess // who holds most first
+	Limited []Excess // sorted by number of entries, largest first
 	End     map[Holder]int
 }
 
-// Judge says who is limited in a table of that capacity, and what ends. Who has too much only because of what is closing
-// loses that, and is limited if it soon has too much again: a busy server has many such connections, and none is missed.
-// Who was limited stays so until it holds less than half of its share: it would take the same again.
+// Judge decides which owners to rate-limit and how many entries to evict from a table of the given capacity.
+//
+// An owner that exceeds its share only with closing or unanswered connections loses the excess, but is limited only if
+// that recurs soon: a busy server has many such entries and does not need them. A limited owner stays limited until it
+// has less than half its share, because it would otherwise fill the table again.
 func (c *Census) Judge(capacity int, w Watch, now time.Time) Judgement {
 	share := max(c.share(capacity*LowWater/100), capacity/smallestShare, 1)
 	j := Judgement{End: map[Holder]int{}}
@@ -117,7 +121,7 @@ func (c *Census) Judge(capacity int, w Watch, now time.Time) Judgement {
 	return j
 }
 
-// bound makes what ends at once no more than MostEnds, from each in proportion.
+// capEvictions scales down the evictions of all owners proportionally, so that their sum is at most MostEnds.
 func (j *Judgement) bound() {
 	sum := 0
 	for _, n := range j.End {
@@ -132,8 +136,8 @@ func (j *Judgement) bound() {
 	maps.DeleteFunc(j.End, func(_ Holder, n int) bool { return n == 0 })
 }
 
-// share is the largest number of which holds: if everybody who has more had just so many, all would fit into the room.
-// Where all fit as they are, it is what the largest has.
+// fairShare returns the largest per-owner cap with which all entries fit within target (max-min fairness). If they fit
+// without a cap, it returns the largest owner's count.
 func (c *Census) share(room int) int {
 	var counts []int
 	sum := 0
@@ -142,7 +146,8 @@ func (c *Census) share(room int) int {
 		sum += n.all
 	}
 	slices.Sort(counts)
-	// What is nobody's takes room, too, but no more than half: no pod ends for what its node holds.
+	// Entries without an owner use up at most half of the target, so that the node's own connections cannot crowd out
+	// its pods.
 	room = max(room-(c.total-sum), room/2)
 	for i, n := range counts {
 		rest := len(counts) - i
@@ -154,27 +159,27 @@ func (c *Census) share(room int) int {
 	return slices.Max(append(counts, 0))
 }
 
-// PerSecond is how many connections each of so many who are limited may still make in a second.
+// PerSecond returns the rate of new connections allowed to each limited owner, given the number of limited owners.
 func PerSecond(capacity, limited int) int { return max(capacity/limitedRate/max(limited, 1), 1) }
 
-// Step is what there is to do.
+// Step is the action that the limiter should take next.
 type Step uint8
 
-// The steps.
+// The limiter's actions. Rest means that there is nothing to do.
 const (
 	Rest    Step = iota
-	Look         // at the table, and judge
-	Release      // all who are limited
+	Look         // scan the table and call Census.Judge
+	Release      // remove all rate limits
 )
 
-// Watch is what is remembered between two moments.
+// Watch is the limiter's state between steps: the limited owners and the result of the last scan.
 type Watch struct {
 	Limited []Excess
 	looked  time.Time
-	cut     map[Holder]int // what ended after the last look
+	cut     map[Holder]int // entries evicted per owner after the last scan
 }
 
-// Due says what there is to do now, with so many connections in the table.
+// Due returns the action to take at now, when the table has count entries.
 func (w Watch) Due(count, capacity int, now time.Time) Step {
 	used, limiting := count*100, len(w.Limited) > 0
 	switch {
@@ -199,12 +204,12 @@ func (w Watch) look(now time.Time) Step {
 	return Look
 }
 
-// Looked is the watch after a look.
+// Looked returns the state after a scan at now with the result j.
 func (w Watch) Looked(j Judgement, now time.Time) Watch {
 	return Watch{Limited: j.Limited, looked: now, cut: j.End}
 }
 
-// Without is the watch with nobody limited at these addresses: the next pod there has taken nothing yet.
+// Without returns the state with the given IPs removed, so that a pod that reuses one does not inherit a limit.
 func (w Watch) Without(gone []netip.Addr) Watch {
 	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x Excess) bool { return slices.Contains(gone, x.Address) })
 	w.cut = maps.Clone(w.cut)
@@ -212,14 +217,14 @@ func (w Watch) Without(gone []netip.Addr) Watch {
 	return w
 }
 
-// again says whether who has too much was limited, or had too much a short time ago.
+// isRepeatOffender reports whether h is already limited, or had entries evicted within repeatExcessWindow.
 func (w Watch) again(h Holder, now time.Time) bool {
 	_, cut := w.cut[h]
 	limited := slices.ContainsFunc(w.Limited, func(x Excess) bool { return x.Holder == h })
 	return limited || cut && now.Sub(w.looked) <= soonAgain
 }
 
-// Released is the watch with nobody limited.
+// Released returns the state with all rate limits removed.
 func (w Watch) Released() Watch {
 	w.Limited = nil
 	return w

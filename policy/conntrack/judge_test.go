@@ -14,7 +14,7 @@ import (
 
 func addr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
-// home is a cluster of two nodes; the first is this one.
+// testAddresses returns the IPs of a two-node cluster, as seen from the first node.
 func home() Addresses {
 	own := []netip.Addr{addr("192.0.2.1"), addr("10.244.1.1"), addr("fd00:1::1")}
 	return NewAddresses(
@@ -51,7 +51,7 @@ func TestHolder(t *testing.T) {
 	}
 }
 
-// pod is the n-th pod of this node.
+// podIP returns the IP of the nth pod on the local node.
 func pod(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(n + 2)}) }
 
 func opener(n int) Holder { return Holder{pod(n), Opens} }
@@ -61,7 +61,7 @@ var (
 	waiting = Class{Protocol: 6, State: 7, Answered: true} // TIME_WAIT
 )
 
-// census counts so many connections of each pod, of one class.
+// newTestCensus returns a Census in which pod n has opened counts[n] connections of the given class.
 func census(of Class, counts ...int) *Census {
 	c := NewCensus(home())
 	for n, count := range counts {
@@ -115,7 +115,7 @@ func TestJudge(t *testing.T) {
 	}
 }
 
-// TestNodeTakesNothingFromItsPods: where the node itself fills the table, pods keep half of the room for all.
+// TestNodeConnectionsDoNotEvictPods checks that pods keep half of the target usage if the node itself fills the table.
 func TestNodeTakesNothingFromItsPods(t *testing.T) {
 	c := census(open, 100, 50)
 	c.countOf(addr("192.0.2.1"), open, 700)
@@ -124,8 +124,8 @@ func TestNodeTakesNothingFromItsPods(t *testing.T) {
 	}
 }
 
-// TestJudgementHolds: whatever there is, only who has more than its share loses, and not more than that; what is left of
-// pods' fits, or each has no more than the smallest share; and little ends at once.
+// TestJudgeInvariantsOnRandomUsage checks that every owner keeps the minimum share, that the remaining entries fit
+// within LowWater or the minimum shares, and that at most MostEnds entries are evicted.
 func TestJudgementHolds(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 300 {
@@ -190,7 +190,8 @@ func TestDue(t *testing.T) {
 	}
 }
 
-// TestSelection: of who has too much those end that nobody misses, and then those that were silent longest; nobody else's.
+// TestSelectionEvictsExpendableThenIdlest checks that closing and unanswered connections are evicted first, then the
+// longest idle, and only those of the owner above its share.
 func TestSelection(t *testing.T) {
 	day := 24 * time.Hour
 	unanswered := Class{Protocol: 6, State: 1}
@@ -225,7 +226,7 @@ func TestSelection(t *testing.T) {
 			s.Offer(of(x.from, x.class, x.rest), func() string { return x.name })
 		}
 		want, got := slices.Clone(order[:min(n, len(order))]), s.Picked()
-		if n == 1 || n == 6 { // of two alike either
+		if n == 1 || n == 6 { // the cutoff falls between two connections of equal rank
 			continue
 		}
 		slices.Sort(want)
@@ -236,7 +237,8 @@ func TestSelection(t *testing.T) {
 	}
 }
 
-// TestMemoryIsBounded: a census counts so many holders one by one, and a selection remembers what ends.
+// TestCensusAndSelectionMemoryIsBounded checks that a Census tracks at most maxHolders owners, and that a Selection
+// stores only the entries to evict.
 func TestMemoryIsBounded(t *testing.T) {
 	own := NewAddresses([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil, nil)
 	c, from := NewCensus(own), addr("10.0.0.0")
@@ -258,7 +260,6 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 }
 
-// TestJudgementDoesNotDependOnOrder of connections.
 func TestJudgementDoesNotDependOnOrder(t *testing.T) {
 	forth, back := census(open, 300, 500, 500, 40), NewCensus(home())
 	for n, count := range []int{40, 500, 500, 300} {
@@ -278,7 +279,8 @@ func TestPerSecond(t *testing.T) {
 	}
 }
 
-// TestOffloadedConnectionsAreActive: the kernel reports no timeout for an offloaded connection, or one of a day.
+// TestSelectionTreatsOffloadedConnectionsAsActive checks that the timeout of an offloaded connection is ignored. The
+// kernel reports either none or one day.
 func TestOffloadedConnectionsAreActive(t *testing.T) {
 	udp := Class{Protocol: 17, Answered: true}
 	all := map[string]Connection{

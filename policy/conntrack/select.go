@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// Selection picks the connections that end, from all of a table: of each holder so many as were judged. T is how the
-// caller names a connection.
+// Selection chooses the entries to evict during a scan of the table, up to each owner's number in a Judgement. T is the
+// caller's key for an entry.
 type Selection[T any] struct {
 	census *Census
 	heaps  map[Holder]*ranking[T]
 }
 
-// Select is a selection of what a judgement of the census ends. It has seen no connection yet.
+// Select returns an empty Selection for the evictions in j, which must come from c.
 func Select[T any](c *Census, j Judgement) *Selection[T] {
 	s := &Selection[T]{census: c, heaps: make(map[Holder]*ranking[T], len(j.End))}
 	for h, n := range j.End {
@@ -23,7 +23,7 @@ func Select[T any](c *Census, j Judgement) *Selection[T] {
 	return s
 }
 
-// Offer takes a connection into account. The name is asked for only if the connection is picked, for now.
+// Offer considers c for eviction. It calls name only if c is among the best candidates so far.
 func (s *Selection[T]) Offer(c Connection, name func() T) {
 	h, ok := s.census.addresses.Holder(c)
 	if !ok {
@@ -47,7 +47,7 @@ func (s *Selection[T]) Offer(c Connection, name func() T) {
 	}
 }
 
-// Picked are the connections that end.
+// Picked returns the keys of the entries to evict.
 func (s *Selection[T]) Picked() []T {
 	var out []T
 	for _, r := range s.heaps {
@@ -58,13 +58,14 @@ func (s *Selection[T]) Picked() []T {
 	return out
 }
 
-// rank says how little is lost with a connection.
+// evictionRank orders connections by how little their eviction harms: expendable ones rank highest, then the longest
+// idle.
 type rank struct {
 	ends   bool
 	silent time.Duration
 }
 
-// before says that more is lost with it than with the other.
+// less reports whether r is a worse candidate for eviction than other.
 func (r rank) before(other rank) bool {
 	if r.ends != other.ends {
 		return other.ends
@@ -77,7 +78,8 @@ type ranked[T any] struct {
 	name T
 }
 
-// ranking is a heap of those that are picked of one holder, with which most is lost first.
+// candidateHeap is a min-heap of one owner's eviction candidates. Its root is the worst candidate, which is replaced
+// first.
 type ranking[T any] struct {
 	most int
 	all  []ranked[T]
@@ -88,7 +90,7 @@ func (r *ranking[T]) Less(i, j int) bool { return r.all[i].rank.before(r.all[j].
 func (r *ranking[T]) Swap(i, j int)      { r.all[i], r.all[j] = r.all[j], r.all[i] }
 func (r *ranking[T]) Push(x any)         { r.all = append(r.all, x.(ranked[T])) }
 
-// Pop is heap.Interface's; nothing is popped.
+// Pop implements heap.Interface. It is never called.
 func (r *ranking[T]) Pop() any {
 	last := r.all[len(r.all)-1]
 	r.all = r.all[:len(r.all)-1]
