@@ -57,14 +57,14 @@ type Class struct {
 
 // The TCP protocol number, and the range of conntrack states in which a TCP connection is closing.
 const (
-	protocolTCP = 6
-	firstEnding = 4 // FIN_WAIT, followed by CLOSE_WAIT, LAST_ACK, TIME_WAIT and CLOSE
-	lastEnding  = 8
+	protocolTCP       = 6
+	firstClosingState = 4 // FIN_WAIT, followed by CLOSE_WAIT, LAST_ACK, TIME_WAIT and CLOSE
+	lastClosingState  = 8
 )
 
 // isExpendable reports whether the connection is closing or unanswered, so that evicting it does little harm.
-func (c Connection) ends() bool {
-	closing := c.Class.Protocol == protocolTCP && firstEnding <= c.Class.State && c.Class.State <= lastEnding
+func (c Connection) isExpendable() bool {
+	closing := c.Class.Protocol == protocolTCP && firstClosingState <= c.Class.State && c.Class.State <= lastClosingState
 	return !c.Answered || closing
 }
 
@@ -86,28 +86,28 @@ type Holder struct {
 
 // Addresses classifies IPs as pod IPs, node IPs or neither.
 type Addresses struct {
-	pods  map[netip.Prefix]struct{}
-	bits4 []int // distinct prefix lengths of the IPv4 pod CIDRs
-	bits6 []int
-	nodes map[netip.Addr]struct{} // IPs of all nodes, which are never pod IPs even if they are in a pod CIDR
-	own   map[netip.Addr]struct{} // IPs of this node
+	podCIDRs    map[netip.Prefix]struct{}
+	prefixLens4 []int // distinct prefix lengths of the IPv4 pod CIDRs
+	prefixLens6 []int
+	nodeIPs     map[netip.Addr]struct{} // IPs of all nodes, which are never pod IPs even if they are in a pod CIDR
+	localIPs    map[netip.Addr]struct{} // IPs of this node
 }
 
 // NewAddresses returns a classifier for the cluster's pod CIDRs, the IPs of all nodes (including mesh IPs), and this
 // node's IPs.
 func NewAddresses(pods []netip.Prefix, nodes, own []netip.Addr) Addresses {
-	a := Addresses{pods: map[netip.Prefix]struct{}{}, nodes: addressSet(nodes), own: addressSet(own)}
+	a := Addresses{podCIDRs: map[netip.Prefix]struct{}{}, nodeIPs: addressSet(nodes), localIPs: addressSet(own)}
 	lengths := map[[2]int]struct{}{}
 	for _, p := range pods {
-		a.pods[p.Masked()] = struct{}{}
+		a.podCIDRs[p.Masked()] = struct{}{}
 		lengths[[2]int{p.Addr().BitLen(), p.Bits()}] = struct{}{}
 	}
 	for l := range lengths {
 		if l[0] == 32 {
-			a.bits4 = append(a.bits4, l[1])
+			a.prefixLens4 = append(a.prefixLens4, l[1])
 			continue
 		}
-		a.bits6 = append(a.bits6, l[1])
+		a.prefixLens6 = append(a.prefixLens6, l[1])
 	}
 	return a
 }
@@ -122,16 +122,16 @@ func addressSet(all []netip.Addr) map[netip.Addr]struct{} {
 
 // isPod reports whether addr is in a pod CIDR and is not a node IP.
 func (a Addresses) isPod(addr netip.Addr) bool {
-	if _, node := a.nodes[addr]; node {
+	if _, node := a.nodeIPs[addr]; node {
 		return false
 	}
-	lengths := a.bits4
+	lengths := a.prefixLens4
 	if addr.Is6() {
-		lengths = a.bits6
+		lengths = a.prefixLens6
 	}
 	for _, bits := range lengths {
 		p, err := addr.Prefix(bits)
-		if _, pod := a.pods[p]; pod && err == nil {
+		if _, pod := a.podCIDRs[p]; pod && err == nil {
 			return true
 		}
 	}
@@ -140,7 +140,7 @@ func (a Addresses) isPod(addr netip.Addr) bool {
 
 // Holder returns the owner of c. It returns false if this node opened the connection or if no pod is involved.
 func (a Addresses) Holder(c Connection) (Holder, bool) {
-	if _, own := a.own[c.Opener]; own || c.Opener.IsLoopback() {
+	if _, own := a.localIPs[c.Opener]; own || c.Opener.IsLoopback() {
 		return Holder{}, false
 	}
 	if a.isPod(c.Opener) {

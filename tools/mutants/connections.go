@@ -59,42 +59,42 @@ func inConnections() []mutant {
 
 // inShares take from who has no more than its share, or keep more than there is room for.
 func inShares() []mutant {
-	const judge = "policy/conntrack/judge.go"
+	const judge = "policy/conntrack/fair_share.go"
 	return []mutant{
 		{
 			name: "what the node opened is a pod's", file: "policy/conntrack/conntrack.go",
-			right: "own := a.own[c.Opener]; own ||", wrong: "own := a.own[c.Opener]; own && false ||",
-			pkg: "./policy/conntrack", test: "TestHolder",
+			right: "own := a.localIPs[c.Opener]; own ||", wrong: "own := a.localIPs[c.Opener]; own && false ||",
+			pkg: "./policy/conntrack", test: "TestHolderAttributesConnectionToClientOrServerPod",
 		},
 		{
 			name: "pods pay for what their node holds", file: judge,
-			right: "max(room-(c.total-sum), room/2)", wrong: "max(room-(c.total-sum), 0)",
-			pkg: "./policy/conntrack", test: "TestNodeTakesNothingFromItsPods",
+			right: "max(target-(c.total-sum), target/2)", wrong: "max(target-(c.total-sum), 0)",
+			pkg: "./policy/conntrack", test: "TestNodeConnectionsDoNotEvictPods",
 		},
 		{
 			name: "a busy server is limited for what is closing", file: judge,
-			right: "if n.all-n.ending > share ||", wrong: "if n.all > share ||",
-			pkg: "./policy/conntrack", test: "TestJudge",
+			right: "if n.total-n.expendable > share ||", wrong: "if n.total > share ||",
+			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
 		},
 		{
 			name: "who was limited is free at its share", file: judge,
 			right: "held <= share && 2*held >= was.Share", wrong: "held <= share && held > was.Share",
-			pkg: "./policy/conntrack", test: "TestJudge",
+			pkg: "./policy/conntrack", test: "TestJudgeLimitsAndEvictsAboveFairShare",
 		},
 		{
 			name: "any number of connections ends at once", file: judge,
 			right: "if sum <= MostEnds {", wrong: "if true {",
-			pkg: "./policy/conntrack", test: "TestJudgementHolds", says: "end at once",
+			pkg: "./policy/conntrack", test: "TestJudgeInvariantsOnRandomUsage", says: "end at once",
 		},
 		{
-			name: "what is open ends before what is closing", file: "policy/conntrack/select.go",
-			right: "if r.ends != other.ends {", wrong: "if r.ends != other.ends && false {",
-			pkg: "./policy/conntrack", test: "TestSelection",
+			name: "what is open ends before what is closing", file: "policy/conntrack/eviction.go",
+			right: "if r.expendable != other.expendable {", wrong: "if r.expendable != other.expendable && false {",
+			pkg: "./policy/conntrack", test: "TestSelectionEvictsExpendableThenIdlest",
 		},
 		{
 			name: "a census without a bound", file: judge,
-			right: "if !known && len(c.counts) == mostHolders {", wrong: "if !known && false {",
-			pkg: "./policy/conntrack", test: "TestMemoryIsBounded",
+			right: "if !known && len(c.counts) == maxHolders {", wrong: "if !known && false {",
+			pkg: "./policy/conntrack", test: "TestCensusAndSelectionMemoryIsBounded",
 		},
 	}
 }

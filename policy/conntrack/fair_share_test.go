@@ -15,14 +15,14 @@ import (
 func addr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
 // testAddresses returns the IPs of a two-node cluster, as seen from the first node.
-func home() Addresses {
+func testAddresses() Addresses {
 	own := []netip.Addr{addr("192.0.2.1"), addr("10.244.1.1"), addr("fd00:1::1")}
 	return NewAddresses(
 		[]netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("10.244.2.0/25"), netip.MustParsePrefix("fd00:1::/64")},
 		append(own, addr("192.0.2.2"), addr("10.244.2.1")), own)
 }
 
-func TestHolder(t *testing.T) {
+func TestHolderAttributesConnectionToClientOrServerPod(t *testing.T) {
 	opens := func(s string) Holder { return Holder{addr(s), Opens} }
 	answers := func(s string) Holder { return Holder{addr(s), Answers} }
 	for _, tt := range []struct {
@@ -44,7 +44,7 @@ func TestHolder(t *testing.T) {
 		{"a client of this node", "203.0.113.1", "192.0.2.1", Holder{}},
 		{"beside a pod CIDR", "10.244.2.200", "203.0.113.1", Holder{}},
 	} {
-		got, ok := home().Holder(Connection{Opener: addr(tt.from), Answerer: addr(tt.to)})
+		got, ok := testAddresses().Holder(Connection{Opener: addr(tt.from), Answerer: addr(tt.to)})
 		if got != tt.want || ok != (tt.want != Holder{}) {
 			t.Errorf("%s: held by %v, want %v", tt.name, got, tt.want)
 		}
@@ -52,81 +52,81 @@ func TestHolder(t *testing.T) {
 }
 
 // podIP returns the IP of the nth pod on the local node.
-func pod(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(n + 2)}) }
+func podIP(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(n + 2)}) }
 
-func opener(n int) Holder { return Holder{pod(n), Opens} }
+func clientHolder(n int) Holder { return Holder{podIP(n), Opens} }
 
 var (
-	open    = Class{Protocol: 6, State: 3, Answered: true}
-	waiting = Class{Protocol: 6, State: 7, Answered: true} // TIME_WAIT
+	tcpEstablished = Class{Protocol: 6, State: 3, Answered: true}
+	tcpTimeWait    = Class{Protocol: 6, State: 7, Answered: true} // TIME_WAIT
 )
 
 // newTestCensus returns a Census in which pod n has opened counts[n] connections of the given class.
-func census(of Class, counts ...int) *Census {
-	c := NewCensus(home())
+func newTestCensus(class Class, counts ...int) *Census {
+	c := NewCensus(testAddresses())
 	for n, count := range counts {
-		c.countOf(pod(n), of, count)
+		c.addConnections(podIP(n), class, count)
 	}
 	return c
 }
 
-func (c *Census) countOf(from netip.Addr, of Class, count int) {
+func (c *Census) addConnections(from netip.Addr, class Class, count int) {
 	for range count {
-		c.Count(Connection{Opener: from, Answerer: addr("203.0.113.1"), Class: of, Answered: of.Answered})
+		c.Count(Connection{Opener: from, Answerer: addr("203.0.113.1"), Class: class, Answered: class.Answered})
 	}
 }
 
-var noon = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
+var testNow = time.Date(2026, 1, 1, 12, 0, 0, 0, time.UTC)
 
-func TestJudge(t *testing.T) {
-	limited := func(n, held, share int) Excess { return Excess{opener(n), held, share} }
+func TestJudgeLimitsAndEvictsAboveFairShare(t *testing.T) {
+	limited := func(n, held, share int) Excess { return Excess{clientHolder(n), held, share} }
 	for _, tt := range []struct {
-		name    string
-		census  *Census
-		before  Watch
-		limited []Excess
-		end     map[Holder]int
+		name        string
+		census      *Census
+		before      Watch
+		wantLimited []Excess
+		wantEvicted map[Holder]int
 	}{
-		{"one has nearly all", census(open, 900, 30, 20), Watch{}, []Excess{limited(0, 900, 650)}, map[Holder]int{opener(0): 250}},
-		{"two have nearly all", census(open, 450, 20, 480), Watch{},
-			[]Excess{limited(2, 480, 340), limited(0, 450, 340)}, map[Holder]int{opener(0): 110, opener(2): 140}},
-		{"nobody has more than others", census(open, 200, 200, 200, 200), Watch{},
+		{"one has nearly all", newTestCensus(tcpEstablished, 900, 30, 20), Watch{}, []Excess{limited(0, 900, 650)}, map[Holder]int{clientHolder(0): 250}},
+		{"two have nearly all", newTestCensus(tcpEstablished, 450, 20, 480), Watch{},
+			[]Excess{limited(2, 480, 340), limited(0, 450, 340)}, map[Holder]int{clientHolder(0): 110, clientHolder(2): 140}},
+		{"nobody has more than others", newTestCensus(tcpEstablished, 200, 200, 200, 200), Watch{},
 			[]Excess{limited(0, 200, 175), limited(1, 200, 175), limited(2, 200, 175), limited(3, 200, 175)},
-			map[Holder]int{opener(0): 25, opener(1): 25, opener(2): 25, opener(3): 25}},
-		{"all fit", census(open, 500, 100), Watch{}, nil, map[Holder]int{}},
-		{"nobody has any", census(open), Watch{}, nil, map[Holder]int{}},
-		{"what is closing ends first", census(waiting, 900, 30), Watch{}, nil, map[Holder]int{opener(0): 230}},
-		{"what is closing, soon again", census(waiting, 900, 30), Watch{looked: noon.Add(-soonAgain), cut: map[Holder]int{opener(0): 9}},
-			[]Excess{limited(0, 900, 670)}, map[Holder]int{opener(0): 230}},
-		{"what is closing, again much later", census(waiting, 900, 30), Watch{looked: noon.Add(-soonAgain - 1), cut: map[Holder]int{opener(0): 9}},
-			nil, map[Holder]int{opener(0): 230}},
-		{"limited, and at its share", census(open, 650, 30), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 650, 650)}, map[Holder]int{}},
-		{"limited, and gave back half", census(open, 325, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 325, 330)}, map[Holder]int{}},
-		{"limited, and gave back most", census(open, 100, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
-		{"limited, and gone", census(open, 0, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
-		{"limited, and more is closing", census(waiting, 900), Watch{Limited: []Excess{limited(0, 900, 650)}},
-			[]Excess{limited(0, 900, 700)}, map[Holder]int{opener(0): 200}},
+			map[Holder]int{clientHolder(0): 25, clientHolder(1): 25, clientHolder(2): 25, clientHolder(3): 25}},
+		{"all fit", newTestCensus(tcpEstablished, 500, 100), Watch{}, nil, map[Holder]int{}},
+		{"nobody has any", newTestCensus(tcpEstablished), Watch{}, nil, map[Holder]int{}},
+		{"what is closing ends first", newTestCensus(tcpTimeWait, 900, 30), Watch{}, nil, map[Holder]int{clientHolder(0): 230}},
+		{"what is closing, soon again", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow), evicted: map[Holder]int{clientHolder(0): 9}},
+			[]Excess{limited(0, 900, 670)}, map[Holder]int{clientHolder(0): 230}},
+		{"what is closing, again much later", newTestCensus(tcpTimeWait, 900, 30), Watch{lastScan: testNow.Add(-repeatExcessWindow - 1), evicted: map[Holder]int{clientHolder(0): 9}},
+			nil, map[Holder]int{clientHolder(0): 230}},
+		{"limited, and at its share", newTestCensus(tcpEstablished, 650, 30), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 650, 650)}, map[Holder]int{}},
+		{"limited, and gave back half", newTestCensus(tcpEstablished, 325, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, []Excess{limited(0, 325, 330)}, map[Holder]int{}},
+		{"limited, and gave back most", newTestCensus(tcpEstablished, 100, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
+		{"limited, and gone", newTestCensus(tcpEstablished, 0, 330), Watch{Limited: []Excess{limited(0, 900, 650)}}, nil, map[Holder]int{}},
+		{"limited, and more is closing", newTestCensus(tcpTimeWait, 900), Watch{Limited: []Excess{limited(0, 900, 650)}},
+			[]Excess{limited(0, 900, 700)}, map[Holder]int{clientHolder(0): 200}},
 	} {
-		j := tt.census.Judge(1000, tt.before, noon)
+		j := tt.census.Judge(1000, tt.before, testNow)
 		same := cmp.Comparer(func(a, b netip.Addr) bool { return a == b })
-		if d := cmp.Diff(Judgement{tt.limited, tt.end}, j, same); d != "" {
+		if d := cmp.Diff(Judgement{tt.wantLimited, tt.wantEvicted}, j, same); d != "" {
 			t.Errorf("%s (-want +got):\n%s", tt.name, d)
 		}
 	}
 }
 
 // TestNodeConnectionsDoNotEvictPods checks that pods keep half of the target usage if the node itself fills the table.
-func TestNodeTakesNothingFromItsPods(t *testing.T) {
-	c := census(open, 100, 50)
-	c.countOf(addr("192.0.2.1"), open, 700)
-	if j := c.Judge(1000, Watch{}, noon); len(j.Limited)+len(j.End) > 0 {
+func TestNodeConnectionsDoNotEvictPods(t *testing.T) {
+	c := newTestCensus(tcpEstablished, 100, 50)
+	c.addConnections(addr("192.0.2.1"), tcpEstablished, 700)
+	if j := c.Judge(1000, Watch{}, testNow); len(j.Limited)+len(j.End) > 0 {
 		t.Errorf("the node holds most, and limited are %v, ended %v", j.Limited, j.End)
 	}
 }
 
 // TestJudgeInvariantsOnRandomUsage checks that every owner keeps the minimum share, that the remaining entries fit
 // within LowWater or the minimum shares, and that at most MostEnds entries are evicted.
-func TestJudgementHolds(t *testing.T) {
+func TestJudgeInvariantsOnRandomUsage(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 300 {
 		capacity, total := 1+r.IntN(5000), 0
@@ -135,30 +135,30 @@ func TestJudgementHolds(t *testing.T) {
 			counts[i] = int(float64(r.IntN(capacity+1)) * r.Float64() * r.Float64())
 			total += counts[i]
 		}
-		j := census(open, counts...).Judge(capacity, Watch{}, noon)
+		j := newTestCensus(tcpEstablished, counts...).Judge(capacity, Watch{}, testNow)
 		left := total
 		for h, n := range j.End {
 			left -= n
 			held := counts[int(h.Address.As4()[3])-2]
-			if n <= 0 || held-n < capacity/smallestShare {
+			if n <= 0 || held-n < capacity/minShareDivisor {
 				t.Fatalf("capacity %d, %v: of %v, which holds %d, %d end", capacity, counts, h, held, n)
 			}
 		}
-		if room := capacity * LowWater / 100; total-left < MostEnds-len(counts) && left > max(room, len(counts)*max(capacity/smallestShare, 1)) {
+		if room := capacity * LowWater / 100; total-left < MostEnds-len(counts) && left > max(room, len(counts)*max(capacity/minShareDivisor, 1)) {
 			t.Fatalf("capacity %d, %v: %d are left", capacity, counts, left)
 		}
 		if len(j.Limited) < len(j.End) {
 			t.Fatalf("limited %v, ended %v", j.Limited, j.End)
 		}
 	}
-	j := census(open, 60000, 90000).Judge(100000, Watch{}, noon)
-	if sum := j.End[opener(0)] + j.End[opener(1)]; sum > MostEnds || sum < MostEnds-2 {
+	j := newTestCensus(tcpEstablished, 60000, 90000).Judge(100000, Watch{}, testNow)
+	if sum := j.End[clientHolder(0)] + j.End[clientHolder(1)]; sum > MostEnds || sum < MostEnds-2 {
 		t.Errorf("%d end at once", sum)
 	}
 }
 
-func TestDue(t *testing.T) {
-	some, late := []Excess{{Holder: opener(0)}}, noon.Add(time.Hour)
+func TestDueFollowsThresholdsAndScanIntervals(t *testing.T) {
+	some, late := []Excess{{Holder: clientHolder(0)}}, testNow.Add(time.Hour)
 	for _, tt := range []struct {
 		name  string
 		watch Watch
@@ -169,10 +169,10 @@ func TestDue(t *testing.T) {
 		{"at the high water", Watch{}, 800, Rest},
 		{"above", Watch{}, 801, Look},
 		{"full", Watch{}, 1000, Look},
-		{"just looked", Watch{looked: late.Add(-lookAgain + 1), cut: map[Holder]int{opener(0): 1}}, 1000, Rest},
-		{"looked before", Watch{looked: late.Add(-lookAgain), cut: map[Holder]int{opener(0): 1}}, 1000, Look},
-		{"looked in vain", Watch{looked: late.Add(-lookAgain)}, 1000, Rest},
-		{"looked in vain before", Watch{looked: late.Add(-lookAfterVain)}, 1000, Look},
+		{"just looked", Watch{lastScan: late.Add(-scanInterval + 1), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Rest},
+		{"looked before", Watch{lastScan: late.Add(-scanInterval), evicted: map[Holder]int{clientHolder(0): 1}}, 1000, Look},
+		{"looked in vain", Watch{lastScan: late.Add(-scanInterval)}, 1000, Rest},
+		{"looked in vain before", Watch{lastScan: late.Add(-idleScanInterval)}, 1000, Look},
 		{"limited", Watch{Limited: some}, 750, Rest},
 		{"limited and more again", Watch{Limited: some}, 751, Look},
 		{"limited, not calm yet", Watch{Limited: some}, 600, Rest},
@@ -192,38 +192,38 @@ func TestDue(t *testing.T) {
 
 // TestSelectionEvictsExpendableThenIdlest checks that closing and unanswered connections are evicted first, then the
 // longest idle, and only those of the owner above its share.
-func TestSelection(t *testing.T) {
+func TestSelectionEvictsExpendableThenIdlest(t *testing.T) {
 	day := 24 * time.Hour
 	unanswered := Class{Protocol: 6, State: 1}
 	stream := Class{Protocol: 17, Answered: true}
 	all := []struct {
-		name  string
-		from  netip.Addr
-		class Class
-		rest  time.Duration
+		name    string
+		from    netip.Addr
+		class   Class
+		timeout time.Duration
 	}{
-		{"fresh", pod(0), open, day},
-		{"silent for an hour", pod(0), open, day - time.Hour},
-		{"silent for a minute", pod(0), open, day - time.Minute},
-		{"fresh datagrams", pod(0), stream, 2 * time.Minute},
-		{"datagrams of a minute ago", pod(0), stream, 58 * time.Second},
-		{"waits", pod(0), waiting, 2 * time.Minute},
-		{"unanswered", pod(0), unanswered, 2 * time.Minute},
-		{"of another, for long", pod(1), open, time.Hour},
-		{"of the node", addr("192.0.2.1"), open, time.Hour},
+		{"fresh", podIP(0), tcpEstablished, day},
+		{"silent for an hour", podIP(0), tcpEstablished, day - time.Hour},
+		{"silent for a minute", podIP(0), tcpEstablished, day - time.Minute},
+		{"fresh datagrams", podIP(0), stream, 2 * time.Minute},
+		{"datagrams of a minute ago", podIP(0), stream, 58 * time.Second},
+		{"waits", podIP(0), tcpTimeWait, 2 * time.Minute},
+		{"unanswered", podIP(0), unanswered, 2 * time.Minute},
+		{"of another, for long", podIP(1), tcpEstablished, time.Hour},
+		{"of the node", addr("192.0.2.1"), tcpEstablished, time.Hour},
 	}
-	c := NewCensus(home())
+	c := NewCensus(testAddresses())
 	of := func(from netip.Addr, class Class, rest time.Duration) Connection {
-		return Connection{Opener: from, Answerer: pod(3), Class: class, Answered: class.Answered, Rest: rest}
+		return Connection{Opener: from, Answerer: podIP(3), Class: class, Answered: class.Answered, Rest: rest}
 	}
 	for _, x := range all {
-		c.Count(of(x.from, x.class, x.rest))
+		c.Count(of(x.from, x.class, x.timeout))
 	}
 	order := []string{"unanswered", "waits", "silent for an hour", "datagrams of a minute ago", "silent for a minute", "fresh", "fresh datagrams"}
 	for n := range len(order) + 2 {
-		s := Select[string](c, Judgement{End: map[Holder]int{opener(0): n, opener(9): 5}})
+		s := Select[string](c, Judgement{End: map[Holder]int{clientHolder(0): n, clientHolder(9): 5}})
 		for _, x := range all {
-			s.Offer(of(x.from, x.class, x.rest), func() string { return x.name })
+			s.Offer(of(x.from, x.class, x.timeout), func() string { return x.name })
 		}
 		want, got := slices.Clone(order[:min(n, len(order))]), s.Picked()
 		if n == 1 || n == 6 { // the cutoff falls between two connections of equal rank
@@ -239,15 +239,15 @@ func TestSelection(t *testing.T) {
 
 // TestCensusAndSelectionMemoryIsBounded checks that a Census tracks at most maxHolders owners, and that a Selection
 // stores only the entries to evict.
-func TestMemoryIsBounded(t *testing.T) {
+func TestCensusAndSelectionMemoryIsBounded(t *testing.T) {
 	own := NewAddresses([]netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, nil, nil)
 	c, from := NewCensus(own), addr("10.0.0.0")
-	for range mostHolders + 1000 {
+	for range maxHolders + 1000 {
 		c.Count(Connection{Opener: from, Answerer: from})
 		from = from.Next()
 	}
 	c.Count(Connection{Opener: addr("10.0.0.7"), Answerer: from})
-	if len(c.counts) != mostHolders || c.total != mostHolders+1001 || c.counts[Holder{addr("10.0.0.7"), Opens}].all != 2 {
+	if len(c.counts) != maxHolders || c.total != maxHolders+1001 || c.counts[Holder{addr("10.0.0.7"), Opens}].total != 2 {
 		t.Errorf("%d holders, %d connections", len(c.counts), c.total)
 	}
 	s := Select[string](c, Judgement{End: map[Holder]int{{addr("10.0.0.7"), Opens}: 5}})
@@ -260,18 +260,18 @@ func TestMemoryIsBounded(t *testing.T) {
 	}
 }
 
-func TestJudgementDoesNotDependOnOrder(t *testing.T) {
-	forth, back := census(open, 300, 500, 500, 40), NewCensus(home())
+func TestJudgeIgnoresConnectionOrder(t *testing.T) {
+	forth, back := newTestCensus(tcpEstablished, 300, 500, 500, 40), NewCensus(testAddresses())
 	for n, count := range []int{40, 500, 500, 300} {
-		back.countOf(pod(3-n), open, count)
+		back.addConnections(podIP(3-n), tcpEstablished, count)
 	}
-	a, b := forth.Judge(1000, Watch{}, noon), back.Judge(1000, Watch{}, noon)
+	a, b := forth.Judge(1000, Watch{}, testNow), back.Judge(1000, Watch{}, testNow)
 	if !slices.Equal(a.Limited, b.Limited) || !maps.Equal(a.End, b.End) {
 		t.Errorf("%v and %v", a, b)
 	}
 }
 
-func TestPerSecond(t *testing.T) {
+func TestPerSecondSplitsRateAmongLimitedPods(t *testing.T) {
 	for _, tt := range []struct{ capacity, limited, want int }{{262144, 0, 512}, {262144, 1, 512}, {262144, 4, 128}, {262144, 1000, 1}, {100, 1, 1}} {
 		if got := PerSecond(tt.capacity, tt.limited); got != tt.want {
 			t.Errorf("%d limited of %d: %d in a second, want %d", tt.limited, tt.capacity, got, tt.want)
@@ -281,22 +281,22 @@ func TestPerSecond(t *testing.T) {
 
 // TestSelectionTreatsOffloadedConnectionsAsActive checks that the timeout of an offloaded connection is ignored. The
 // kernel reports either none or one day.
-func TestOffloadedConnectionsAreActive(t *testing.T) {
+func TestSelectionTreatsOffloadedConnectionsAsActive(t *testing.T) {
 	udp := Class{Protocol: 17, Answered: true}
 	all := map[string]Connection{
 		"offloaded":           {Class: udp, Offloaded: true},
 		"offloaded for a day": {Class: udp, Offloaded: true, Rest: 24 * time.Hour},
 		"active UDP":          {Class: udp, Rest: 2 * time.Minute},
-		"active TCP":          {Class: open, Rest: time.Hour},
-		"idle TCP":            {Class: open, Rest: time.Hour - time.Minute},
+		"active TCP":          {Class: tcpEstablished, Rest: time.Hour},
+		"idle TCP":            {Class: tcpEstablished, Rest: time.Hour - time.Minute},
 	}
-	census := NewCensus(home())
+	census := NewCensus(testAddresses())
 	for name, c := range all {
-		c.Opener, c.Answerer, c.Answered = pod(0), pod(1), true
+		c.Opener, c.Answerer, c.Answered = podIP(0), podIP(1), true
 		all[name] = c
 		census.Count(c)
 	}
-	s := Select[string](census, Judgement{End: map[Holder]int{opener(0): 1}})
+	s := Select[string](census, Judgement{End: map[Holder]int{clientHolder(0): 1}})
 	for name, c := range all {
 		s.Offer(c, func() string { return name })
 	}

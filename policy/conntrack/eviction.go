@@ -9,15 +9,15 @@ import (
 // caller's key for an entry.
 type Selection[T any] struct {
 	census *Census
-	heaps  map[Holder]*ranking[T]
+	heaps  map[Holder]*candidateHeap[T]
 }
 
 // Select returns an empty Selection for the evictions in j, which must come from c.
 func Select[T any](c *Census, j Judgement) *Selection[T] {
-	s := &Selection[T]{census: c, heaps: make(map[Holder]*ranking[T], len(j.End))}
+	s := &Selection[T]{census: c, heaps: make(map[Holder]*candidateHeap[T], len(j.End))}
 	for h, n := range j.End {
 		if n > 0 {
-			s.heaps[h] = &ranking[T]{most: n}
+			s.heaps[h] = &candidateHeap[T]{maxLen: n}
 		}
 	}
 	return s
@@ -33,16 +33,16 @@ func (s *Selection[T]) Offer(c Connection, name func() T) {
 	if r == nil {
 		return
 	}
-	rank := rank{c.ends(), s.census.longest[c.Class] - c.Rest}
+	rank := evictionRank{c.isExpendable(), s.census.maxTimeout[c.Class] - c.Rest}
 	if c.Offloaded {
-		rank.silent = 0
+		rank.idleTime = 0
 	}
-	if len(r.all) < r.most {
-		heap.Push(r, ranked[T]{rank, name()})
+	if len(r.candidates) < r.maxLen {
+		heap.Push(r, evictionCandidate[T]{rank, name()})
 		return
 	}
-	if r.all[0].rank.before(rank) {
-		r.all[0] = ranked[T]{rank, name()}
+	if r.candidates[0].rank.less(rank) {
+		r.candidates[0] = evictionCandidate[T]{rank, name()}
 		heap.Fix(r, 0)
 	}
 }
@@ -51,7 +51,7 @@ func (s *Selection[T]) Offer(c Connection, name func() T) {
 func (s *Selection[T]) Picked() []T {
 	var out []T
 	for _, r := range s.heaps {
-		for _, x := range r.all {
+		for _, x := range r.candidates {
 			out = append(out, x.name)
 		}
 	}
@@ -60,39 +60,43 @@ func (s *Selection[T]) Picked() []T {
 
 // evictionRank orders connections by how little their eviction harms: expendable ones rank highest, then the longest
 // idle.
-type rank struct {
-	ends   bool
-	silent time.Duration
+type evictionRank struct {
+	expendable bool
+	idleTime   time.Duration
 }
 
 // less reports whether r is a worse candidate for eviction than other.
-func (r rank) before(other rank) bool {
-	if r.ends != other.ends {
-		return other.ends
+func (r evictionRank) less(other evictionRank) bool {
+	if r.expendable != other.expendable {
+		return other.expendable
 	}
-	return r.silent < other.silent
+	return r.idleTime < other.idleTime
 }
 
-type ranked[T any] struct {
-	rank rank
+type evictionCandidate[T any] struct {
+	rank evictionRank
 	name T
 }
 
 // candidateHeap is a min-heap of one owner's eviction candidates. Its root is the worst candidate, which is replaced
 // first.
-type ranking[T any] struct {
-	most int
-	all  []ranked[T]
+type candidateHeap[T any] struct {
+	maxLen     int
+	candidates []evictionCandidate[T]
 }
 
-func (r *ranking[T]) Len() int           { return len(r.all) }
-func (r *ranking[T]) Less(i, j int) bool { return r.all[i].rank.before(r.all[j].rank) }
-func (r *ranking[T]) Swap(i, j int)      { r.all[i], r.all[j] = r.all[j], r.all[i] }
-func (r *ranking[T]) Push(x any)         { r.all = append(r.all, x.(ranked[T])) }
+func (r *candidateHeap[T]) Len() int { return len(r.candidates) }
+func (r *candidateHeap[T]) Less(i, j int) bool {
+	return r.candidates[i].rank.less(r.candidates[j].rank)
+}
+func (r *candidateHeap[T]) Swap(i, j int) {
+	r.candidates[i], r.candidates[j] = r.candidates[j], r.candidates[i]
+}
+func (r *candidateHeap[T]) Push(x any) { r.candidates = append(r.candidates, x.(evictionCandidate[T])) }
 
 // Pop implements heap.Interface. It is never called.
-func (r *ranking[T]) Pop() any {
-	last := r.all[len(r.all)-1]
-	r.all = r.all[:len(r.all)-1]
+func (r *candidateHeap[T]) Pop() any {
+	last := r.candidates[len(r.candidates)-1]
+	r.candidates = r.candidates[:len(r.candidates)-1]
 	return last
 }

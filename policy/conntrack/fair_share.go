@@ -22,57 +22,57 @@ const (
 
 const (
 	// minShareDivisor guarantees every pod 1/256 of the table. Nodes have fewer pods than that.
-	smallestShare = 256
+	minShareDivisor = 256
 	// rateLimitDivisor lets all limited pods together add 1/512 of the table's capacity per second.
-	limitedRate = 512
+	rateLimitDivisor = 512
 	// MostEnds is the maximum number of entries evicted after one scan.
 	MostEnds = 1 << 15
 	// maxHolders limits the number of owners that a Census counts individually.
-	mostHolders = 1 << 16
+	maxHolders = 1 << 16
 )
 
 // Minimum intervals between scans, which cost CPU time in proportion to the table's size. The longer interval applies
 // if the last scan evicted nothing.
 const (
-	lookAgain     = 3 * time.Second
-	lookAfterVain = 30 * time.Second
+	scanInterval     = 3 * time.Second
+	idleScanInterval = 30 * time.Second
 	// repeatExcessWindow is the time after an eviction in which a pod that exceeds its share again is limited, even if
 	// the excess consists only of closing connections.
-	soonAgain = 10 * time.Second
+	repeatExcessWindow = 10 * time.Second
 )
 
 // Census counts the entries of a conntrack table by owner.
 type Census struct {
-	addresses Addresses
-	total     int
-	counts    map[Holder]held
-	longest   map[Class]time.Duration // longest remaining timeout per class, an estimate of its full timeout
+	addresses  Addresses
+	total      int
+	counts     map[Holder]entryCounts
+	maxTimeout map[Class]time.Duration // longest remaining timeout per class, an estimate of its full timeout
 }
 
 // entryCounts is the number of an owner's entries, and how many of them are closing or unanswered.
-type held struct{ all, ending int }
+type entryCounts struct{ total, expendable int }
 
 // NewCensus returns an empty Census that attributes connections using a.
 func NewCensus(a Addresses) *Census {
-	return &Census{addresses: a, counts: map[Holder]held{}, longest: map[Class]time.Duration{}}
+	return &Census{addresses: a, counts: map[Holder]entryCounts{}, maxTimeout: map[Class]time.Duration{}}
 }
 
 // Count adds x to the total and to its owner's count.
 func (c *Census) Count(x Connection) {
 	c.total++
 	if !x.Offloaded {
-		c.longest[x.Class] = max(c.longest[x.Class], x.Rest)
+		c.maxTimeout[x.Class] = max(c.maxTimeout[x.Class], x.Rest)
 	}
 	h, ok := c.addresses.Holder(x)
 	if !ok {
 		return
 	}
 	n, known := c.counts[h]
-	if !known && len(c.counts) == mostHolders {
+	if !known && len(c.counts) == maxHolders {
 		return
 	}
-	if n.all++; x.ends() {
-		n.ending++
+	if n.total++; x.isExpendable() {
+		n.expendable++
 	}
 	c.counts[h] = n
 }
@@ -97,19 +97,19 @@ type Judgement struct {
 // that recurs soon: a busy server has many such entries and does not need them. A limited owner stays limited until it
 // has less than half its share, because it would otherwise fill the table again.
 func (c *Census) Judge(capacity int, w Watch, now time.Time) Judgement {
-	share := max(c.share(capacity*LowWater/100), capacity/smallestShare, 1)
+	share := max(c.fairShare(capacity*LowWater/100), capacity/minShareDivisor, 1)
 	j := Judgement{End: map[Holder]int{}}
 	for h, n := range c.counts {
-		if n.all <= share {
+		if n.total <= share {
 			continue
 		}
-		j.End[h] = n.all - share
-		if n.all-n.ending > share || w.again(h, now) {
-			j.Limited = append(j.Limited, Excess{h, n.all, share})
+		j.End[h] = n.total - share
+		if n.total-n.expendable > share || w.isRepeatOffender(h, now) {
+			j.Limited = append(j.Limited, Excess{h, n.total, share})
 		}
 	}
 	for _, was := range w.Limited {
-		held := c.counts[was.Holder].all
+		held := c.counts[was.Holder].total
 		if was.Share = min(was.Share, share); held <= share && 2*held >= was.Share {
 			j.Limited = append(j.Limited, Excess{was.Holder, held, was.Share})
 		}
@@ -117,12 +117,12 @@ func (c *Census) Judge(capacity int, w Watch, now time.Time) Judgement {
 	slices.SortFunc(j.Limited, func(a, b Excess) int {
 		return cmp.Or(b.Held-a.Held, a.Address.Compare(b.Address), cmp.Compare(a.Side, b.Side))
 	})
-	j.bound()
+	j.capEvictions()
 	return j
 }
 
 // capEvictions scales down the evictions of all owners proportionally, so that their sum is at most MostEnds.
-func (j *Judgement) bound() {
+func (j *Judgement) capEvictions() {
 	sum := 0
 	for _, n := range j.End {
 		sum += n
@@ -138,29 +138,29 @@ func (j *Judgement) bound() {
 
 // fairShare returns the largest per-owner cap with which all entries fit within target (max-min fairness). If they fit
 // without a cap, it returns the largest owner's count.
-func (c *Census) share(room int) int {
+func (c *Census) fairShare(target int) int {
 	var counts []int
 	sum := 0
 	for _, n := range c.counts {
-		counts = append(counts, n.all)
-		sum += n.all
+		counts = append(counts, n.total)
+		sum += n.total
 	}
 	slices.Sort(counts)
 	// Entries without an owner use up at most half of the target, so that the node's own connections cannot crowd out
 	// its pods.
-	room = max(room-(c.total-sum), room/2)
+	target = max(target-(c.total-sum), target/2)
 	for i, n := range counts {
 		rest := len(counts) - i
-		if n*rest >= room {
-			return room / rest
+		if n*rest >= target {
+			return target / rest
 		}
-		room -= n
+		target -= n
 	}
 	return slices.Max(append(counts, 0))
 }
 
 // PerSecond returns the rate of new connections allowed to each limited owner, given the number of limited owners.
-func PerSecond(capacity, limited int) int { return max(capacity/limitedRate/max(limited, 1), 1) }
+func PerSecond(capacity, limited int) int { return max(capacity/rateLimitDivisor/max(limited, 1), 1) }
 
 // Step is the action that the limiter should take next.
 type Step uint8
@@ -174,9 +174,9 @@ const (
 
 // Watch is the limiter's state between steps: the limited owners and the result of the last scan.
 type Watch struct {
-	Limited []Excess
-	looked  time.Time
-	cut     map[Holder]int // entries evicted per owner after the last scan
+	Limited  []Excess
+	lastScan time.Time
+	evicted  map[Holder]int // entries evicted per owner after the last scan
 }
 
 // Due returns the action to take at now, when the table has count entries.
@@ -188,17 +188,17 @@ func (w Watch) Due(count, capacity int, now time.Time) Step {
 	case limiting && used < CalmWater*capacity:
 		return Release
 	case used > HighWater*capacity || limiting && used > AgainWater*capacity:
-		return w.look(now)
+		return w.scanIfDue(now)
 	}
 	return Rest
 }
 
-func (w Watch) look(now time.Time) Step {
-	distance := lookAgain
-	if len(w.cut) == 0 {
-		distance = lookAfterVain
+func (w Watch) scanIfDue(now time.Time) Step {
+	interval := scanInterval
+	if len(w.evicted) == 0 {
+		interval = idleScanInterval
 	}
-	if now.Sub(w.looked) < distance {
+	if now.Sub(w.lastScan) < interval {
 		return Rest
 	}
 	return Look
@@ -206,22 +206,22 @@ func (w Watch) look(now time.Time) Step {
 
 // Looked returns the state after a scan at now with the result j.
 func (w Watch) Looked(j Judgement, now time.Time) Watch {
-	return Watch{Limited: j.Limited, looked: now, cut: j.End}
+	return Watch{Limited: j.Limited, lastScan: now, evicted: j.End}
 }
 
 // Without returns the state with the given IPs removed, so that a pod that reuses one does not inherit a limit.
 func (w Watch) Without(gone []netip.Addr) Watch {
 	w.Limited = slices.DeleteFunc(slices.Clone(w.Limited), func(x Excess) bool { return slices.Contains(gone, x.Address) })
-	w.cut = maps.Clone(w.cut)
-	maps.DeleteFunc(w.cut, func(h Holder, _ int) bool { return slices.Contains(gone, h.Address) })
+	w.evicted = maps.Clone(w.evicted)
+	maps.DeleteFunc(w.evicted, func(h Holder, _ int) bool { return slices.Contains(gone, h.Address) })
 	return w
 }
 
 // isRepeatOffender reports whether h is already limited, or had entries evicted within repeatExcessWindow.
-func (w Watch) again(h Holder, now time.Time) bool {
-	_, cut := w.cut[h]
+func (w Watch) isRepeatOffender(h Holder, now time.Time) bool {
+	_, evicted := w.evicted[h]
 	limited := slices.ContainsFunc(w.Limited, func(x Excess) bool { return x.Holder == h })
-	return limited || cut && now.Sub(w.looked) <= soonAgain
+	return limited || evicted && now.Sub(w.lastScan) <= repeatExcessWindow
 }
 
 // Released returns the state with all rate limits removed.
