@@ -14,8 +14,9 @@ import (
 
 const attrMarkMask = 21 // CTA_MARK_MASK
 
-// ClearMarks clears the conntrack marks that have bits only inside the mask. Marks with other bits belong to other software and stay
-// unchanged. It then lists the table again, and returns the distinct masked values that are still set.
+// ClearMarks clears the conntrack marks that have bits only inside the mask. Marks with other bits belong to other
+// software and stay unchanged. It then lists the table again, and returns the distinct masked values that are still
+// set.
 func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 	socket, err := nl.Subscribe(unix.NETLINK_NETFILTER)
 	if err != nil {
@@ -32,7 +33,7 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 		req.AddData(nl.NewRtAttr(nl.CTA_MARK, nl.BEUint32Attr(0)))
 		req.AddData(nl.NewRtAttr(attrMarkMask, nl.BEUint32Attr(mask)))
 		req.AddRawData([]byte(name.Attributes))
-		// An entry that cannot be updated is found again below.
+		// Ignore the error: the second dump reports any entry that was not updated.
 		_, _ = req.Execute(unix.NETLINK_NETFILTER, 0)
 	})
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 
 const testMask = 0xfe000000
 
-// trackMarked creates count conntrack entries, which take the marks in turn.
+// createMarkedEntries creates count conntrack entries, cycling through marks.
 func trackMarked(t testing.TB, from, to net.IP, count int, marks ...uint32) {
 	t.Helper()
 	family := netlink.InetFamily(unix.AF_INET6)
@@ -38,7 +38,8 @@ func trackMarked(t testing.TB, from, to net.IP, count int, marks ...uint32) {
 	}
 }
 
-// TestClearMarks uses more entries than one message of a dump holds, because the updates run during the dump.
+// TestClearMarksKeepsForeignMarks uses more entries than fit in one dump message, because the updates run during the
+// dump.
 func TestClearMarks(t *testing.T) {
 	isolate(t)
 	marks := []uint32{0, 0x06000000, 0xfe000000, 0x80, 0x4b000000}
@@ -63,7 +64,7 @@ func TestClearMarks(t *testing.T) {
 	}
 }
 
-// BenchmarkClearMarks clears the stamps of 100,000 connections.
+// BenchmarkClearMarks clears the fast path marks of 100,000 conntrack entries.
 func BenchmarkClearMarks(b *testing.B) {
 	isolate(b)
 	for b.Loop() {

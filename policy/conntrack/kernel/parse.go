@@ -7,7 +7,8 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
-// parse reads a connection from the kernel's message about it.
+// parse decodes a ctnetlink message. It returns the connection, a function that builds the entry's key, and whether the
+// message was valid.
 func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
 	if len(msg) < nfnetlink.HeaderLen {
 		return conntrack.Connection{}, nil, false

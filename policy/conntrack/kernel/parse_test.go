@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// nest is an attribute of the kernel's messages.
+// netlinkAttr encodes a padded netlink attribute whose value is the concatenation of parts.
 func nest(typ uint16, parts ...[]byte) []byte {
 	var value []byte
 	for _, p := range parts {
@@ -34,7 +34,7 @@ func addresses(source, destination string) []byte {
 		nest(nested|2, nest(1, []byte{6}), nest(2, []byte{1, 2}), nest(3, []byte{0, 80}))...)
 }
 
-// message is what the kernel says of an open connection that was rewritten on its way to 10.0.0.9.
+// sampleMessage returns a ctnetlink message for an established TCP connection that was DNATed to 10.0.0.9.
 func message() []byte {
 	const nested = 1 << 15
 	out := []byte{2, 0, 0, 0}
@@ -68,7 +68,8 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever comes, it is read or skipped, and its name is made of what came.
+// FuzzParse checks that parse never panics, that an accepted entry has both IPs, and that its key is no longer than the
+// message.
 func FuzzParse(f *testing.F) {
 	f.Add(message())
 	f.Add([]byte{2, 0, 0, 0, 3, 0, 1, 0})

@@ -1,15 +1,12 @@
-// Package kernel reads the kernel's table of connections, counts what is in it, and deletes from it: the edge of package
-// conntrack.
+// Package kernel reads and deletes conntrack entries through ctnetlink, in the network namespace of the calling thread.
+// Package conntrack decides which entries to delete.
 //
-// Input: the network namespace of the calling thread. Output: how full the table is; its connections, one after the other;
-// connections that are gone from it.
-//
-// Invariants: a dump is never held in memory whole, as the functions of the netlink library do that parse it (some hundred
-// bytes for each of a quarter of a million connections, or of many more): each message is handed on and dropped. What is
-// deleted is the connection that was seen, by the kernel's identifier, and not a later one with the same addresses and ports
-// (unless it came to lie in the same place of the kernel's memory). A message that cannot be read is skipped.
-//
-// Out of scope: who holds too much, and what follows.
+// Invariants:
+//   - Dumps are streamed one message at a time. The netlink library's list functions would hold the whole table in
+//     memory, at several hundred bytes for each of 250,000 or more entries.
+//   - Entries are deleted by kernel ID, so a newer connection with the same tuple survives, unless the kernel allocated
+//     it at the same memory address.
+//   - Malformed messages are skipped.
 package kernel
 
 import (
@@ -28,14 +25,14 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// Table is the table of the network namespace of the thread that calls its methods.
+// Table accesses the conntrack table in the network namespace of the thread that calls its methods.
 type Table struct{ procSys string }
 
-// New reads what the table can hold below this folder, usually /proc/sys.
+// New returns a Table that reads the conntrack sysctls below procSys, usually /proc/sys.
 func New(procSys string) Table { return Table{procSys} }
 
-// Fill returns how many connections the table holds and can hold. There is no event for the number: the kernel could only
-// send one for each connection.
+// Fill returns the number of conntrack entries and the maximum. Callers must poll it, because the kernel has events
+// only for individual connections.
 func (t Table) Fill() (count, capacity int, err error) {
 	for _, f := range []struct {
 		name string
@@ -55,12 +52,13 @@ func (t Table) Fill() (count, capacity int, err error) {
 	return count, capacity, nil
 }
 
-// Each hands on all connections. The name is made when it is asked for, during the call only.
+// Each calls do for every conntrack entry. The second argument of do builds the entry's key, and is valid only during
+// that call.
 func (Table) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
 	return dump(everything(), do)
 }
 
-// Delete deletes connections, and returns how many were still there.
+// Delete deletes the given entries and returns how many of them still existed.
 func (Table) Delete(names []conntrack.Name) (int, error) {
 	if len(names) == 0 {
 		return 0, nil
@@ -91,15 +89,15 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 }
 
 const (
-	// mostAtOnce bounds how many connections are deleted between two dumps.
+	// maxDeleteBatch limits the number of entries deleted between two dumps.
 	mostAtOnce = 1 << 14
-	// perWalk is how many connections the kernel hands over in the time that it takes to walk through all buckets of its table, as it does
-	// for each dump, however little that asks for.
+	// dumpOverheadEntries is the fixed cost of a dump, as the number of entries that could be transferred in the same
+	// time. The kernel walks all hash buckets for every dump, however narrow its filter.
 	perWalk = 4096
 )
 
-// DeleteOf deletes all connections that one of the addresses opened or answers. They are gone when it returns without an
-// error, as long as no packet makes new ones.
+// DeleteOf deletes all entries whose client or server is one of addresses. If it returns nil, none remain, unless new
+// packets have created more.
 func (t Table) DeleteOf(addresses []netip.Addr) error {
 	gone := map[netip.Addr]bool{}
 	for _, a := range addresses {
@@ -117,14 +115,15 @@ func (t Table) DeleteOf(addresses []netip.Addr) error {
 	return nil
 }
 
-// DeleteRedirected deletes the connections that DNAT has diverted from a destination for which reserved returns true.
+// DeleteRedirected deletes the DNATed entries for whose original destination reserved returns true.
 func (t Table) DeleteRedirected(reserved func(protocol uint8, destination netip.AddrPort) bool) error {
 	return t.deleteMatching(everything(), func(c conntrack.Connection) bool {
 		return c.RedirectedFrom.IsValid() && reserved(c.Class.Protocol, c.RedirectedFrom)
 	})
 }
 
-// deleteMatching deletes the matching connections among those that the kernel answers to a request.
+// deleteMatching runs the dump request req and deletes the entries that match. It repeats the dump after each full
+// batch.
 func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Connection) bool) error {
 	for {
 		var names []conntrack.Name
@@ -146,7 +145,7 @@ func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Con
 	}
 }
 
-// dump hands on what the kernel answers to a request.
+// dump sends req and calls do for each entry in the response.
 func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack.Name)) error {
 	err := req.ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
 		if c, name, ok := parse(msg); ok {
@@ -163,7 +162,7 @@ func dump(req *nl.NetlinkRequest, do func(conntrack.Connection, func() conntrack
 	return nil
 }
 
-// Own are the addresses of this network namespace's interfaces: what they open, the node itself opens.
+// Own returns the IPs of the interfaces in this network namespace. Connections from these IPs belong to the node.
 func (Table) Own() ([]netip.Addr, error) {
 	all, err := netlink.AddrList(nil, netlink.FAMILY_ALL)
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
@@ -188,7 +187,7 @@ func everything() *nl.NetlinkRequest {
 	return request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_UNSPEC)
 }
 
-// What the netlink library does not have of the kernel's header.
+// ctnetlink constants that the netlink library does not define.
 const (
 	attrFilter      = 25 // CTA_FILTER
 	attrFilterOrig  = 1  // CTA_FILTER_ORIG_FLAGS
@@ -196,8 +195,8 @@ const (
 	filterSource    = 1  // CTA_FILTER_F_CTA_IP_SRC
 )
 
-// narrowest returns the requests that are answered with the connections of the addresses, and with the fewest others. For IPv6 the kernel
-// takes a filter for its opposite (Linux 6.18, ctnetlink_filter_match_tuple), so that is not used there.
+// filteredDumpRequests returns the narrowest dump requests that cover all entries of addresses. IPv6 is dumped without
+// an address filter, because the kernel inverts that match (ctnetlink_filter_match_tuple, as of Linux 6.18).
 func narrowest(addresses map[netip.Addr]bool) (all []*nl.NetlinkRequest) {
 	ipv6 := false
 	for a := range addresses {
@@ -213,8 +212,8 @@ func narrowest(addresses map[netip.Addr]bool) (all []*nl.NetlinkRequest) {
 	return all
 }
 
-// of asks for the connections of which an IPv4 address is the source, in the original direction or the reply's. The kernel may
-// answer with more: before 5.8 it does not know the filter.
+// dumpBySourceRequest returns a request for the entries whose original source (for a client) or reply source (for a
+// server) is the IPv4 address of h. Kernels before 5.8 ignore the filter and return more entries.
 func of(h conntrack.Holder) *nl.NetlinkRequest {
 	tuple, flags := nl.CTA_TUPLE_ORIG, attrFilterOrig
 	if h.Side == conntrack.Answers {

@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// isolate moves the test to a network namespace of its own, on a thread that ends with it.
+// enterNewNetns moves the test's goroutine to a new network namespace, on a locked thread that exits with it.
 func isolate(t testing.TB) {
 	t.Helper()
 	runtime.LockOSThread()
@@ -26,7 +26,7 @@ func isolate(t testing.TB) {
 	}
 }
 
-// track makes the kernel remember connections of an address, to another: so many, each from a port of its own.
+// createEntries creates count TCP conntrack entries between two IPs, each with different ports.
 func track(t testing.TB, from, to string, count int) {
 	t.Helper()
 	source, destination := netip.MustParseAddr(from), netip.MustParseAddr(to)
@@ -66,7 +66,8 @@ func openers(t testing.TB, table Table) map[string]int {
 	return out
 }
 
-// TestOnlyTheirConnectionsEnd: all that an address opened or answers, of either family, and nobody else's.
+// TestDeleteOfRemovesOnlyEntriesOfGivenIPs checks that DeleteOf removes the entries in which an IP is client or server,
+// in both families, and no others.
 func TestOnlyTheirConnectionsEnd(t *testing.T) {
 	t.Run("a small table is read whole", func(t *testing.T) { onlyTheirsEnd(t, 300) })
 	t.Run("a large one by filters, and in parts", func(t *testing.T) { onlyTheirsEnd(t, max(4*perWalk, mostAtOnce)+1) })
@@ -92,7 +93,8 @@ func onlyTheirsEnd(t *testing.T, many int) {
 	}
 }
 
-// TestAnotherConnectionStays: one that has the addresses and ports of one that was to end, and is another.
+// TestDeleteSparesNewEntryWithSameTuple checks that a stale key does not delete a newer connection with the same IPs
+// and ports.
 func TestAnotherConnectionStays(t *testing.T) {
 	isolate(t)
 	table := New("/proc/sys")
@@ -104,7 +106,8 @@ func TestAnotherConnectionStays(t *testing.T) {
 	if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
 		t.Fatal(err)
 	}
-	track(t, "10.1.0.8", "10.1.0.6", 100) // where those of before were in the kernel's memory
+	// occupy the kernel memory of the flushed entries, so that the next ones get other IDs
+	track(t, "10.1.0.8", "10.1.0.6", 100)
 	track(t, "10.1.0.5", "10.1.0.6", 3)
 	if deleted, err := table.Delete(names); deleted != 0 || err != nil {
 		t.Errorf("%d deleted, %v", deleted, err)
@@ -114,7 +117,7 @@ func TestAnotherConnectionStays(t *testing.T) {
 	}
 }
 
-// TestLargeTableIsWalkedInLittleMemory: what a look keeps does not grow with the table.
+// TestScanMemoryIsIndependentOfTableSize checks that a Census and a Selection of a large table retain little memory.
 func TestLargeTableIsWalkedInLittleMemory(t *testing.T) {
 	isolate(t)
 	count := 40_000
@@ -168,7 +171,7 @@ func walk(t *testing.T, table Table, what string, do func(conntrack.Connection, 
 	t.Logf("%s: %s", what, time.Since(begin))
 }
 
-// grown is how much more memory is in use after a call, with what it returns.
+// heapGrowth returns how many heap bytes remain allocated after do, including its result.
 func grown(do func() any) uint64 {
 	var before, after runtime.MemStats
 	runtime.GC()
