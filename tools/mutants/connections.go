@@ -17,12 +17,12 @@ func inConnections() []mutant {
 		{
 			name: "the kernel's filter is believed for IPv6", file: "policy/conntrack/kernel/table.go", tags: inKernel,
 			right: "unix.NLM_F_DUMP, unix.AF_INET6)", wrong: "unix.NLM_F_DUMP, unix.AF_INET)",
-			pkg: "./policy/conntrack/kernel", test: "TestOnlyTheirConnectionsEnd",
+			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
 			name: "all that an address has ends, and that of others", file: "policy/conntrack/kernel/table.go", tags: inKernel,
-			right: "gone[c.Opener] || gone[c.Answerer]", wrong: "true",
-			pkg: "./policy/conntrack/kernel", test: "TestOnlyTheirConnectionsEnd",
+			right: "toDelete[c.Opener] || toDelete[c.Answerer]", wrong: "true",
+			pkg: "./policy/conntrack/kernel", test: "TestDeleteOfRemovesOnlyEntriesOfGivenIPs",
 		},
 		{
 			name: "a kernel without limits is asked for them", file: keeper,

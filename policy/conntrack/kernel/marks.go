@@ -28,7 +28,8 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 		if mark&^mask != 0 {
 			return
 		}
-		req := request(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK, name.Family) // without NLM_F_CREATE, this only updates
+		// without NLM_F_CREATE, this only updates
+		req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_NEW, unix.NLM_F_ACK, name.Family)
 		req.Sockets = shared
 		req.AddData(nl.NewRtAttr(nl.CTA_MARK, nl.BEUint32Attr(0)))
 		req.AddData(nl.NewRtAttr(attrMarkMask, nl.BEUint32Attr(mask)))
@@ -46,13 +47,13 @@ func (Table) ClearMarks(mask uint32) (remaining []uint32, err error) {
 
 // eachMarked calls do for each entry whose mark has a bit of the mask. An incomplete dump is an error.
 func eachMarked(mask uint32, do func(mark uint32, name conntrack.Name)) error {
-	err := everything().ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
+	err := dumpAllRequest().ExecuteIter(unix.NETLINK_NETFILTER, 0, func(msg []byte) bool {
 		if len(msg) < nfnetlink.HeaderLen {
 			return true
 		}
 		body := msg[nfnetlink.HeaderLen:]
 		if mark := nfnetlink.ParseMark(body); mark&mask != 0 {
-			do(mark, nameOf(msg[0], body))
+			do(mark, entryKey(msg[0], body))
 		}
 		return true
 	})

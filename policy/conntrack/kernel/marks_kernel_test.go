@@ -14,7 +14,7 @@ import (
 const testMask = 0xfe000000
 
 // createMarkedEntries creates count conntrack entries, cycling through marks.
-func trackMarked(t testing.TB, from, to net.IP, count int, marks ...uint32) {
+func createMarkedEntries(t testing.TB, from, to net.IP, count int, marks ...uint32) {
 	t.Helper()
 	family := netlink.InetFamily(unix.AF_INET6)
 	if from.To4() != nil {
@@ -40,11 +40,11 @@ func trackMarked(t testing.TB, from, to net.IP, count int, marks ...uint32) {
 
 // TestClearMarksKeepsForeignMarks uses more entries than fit in one dump message, because the updates run during the
 // dump.
-func TestClearMarks(t *testing.T) {
-	isolate(t)
+func TestClearMarksKeepsForeignMarks(t *testing.T) {
+	enterNewNetns(t)
 	marks := []uint32{0, 0x06000000, 0xfe000000, 0x80, 0x4b000000}
-	trackMarked(t, net.ParseIP("10.0.0.1"), net.ParseIP("10.0.0.2"), 2500, marks...)
-	trackMarked(t, net.ParseIP("fd00::1"), net.ParseIP("fd00::2"), 2500, marks...)
+	createMarkedEntries(t, net.ParseIP("10.0.0.1"), net.ParseIP("10.0.0.2"), 2500, marks...)
+	createMarkedEntries(t, net.ParseIP("fd00::1"), net.ParseIP("fd00::2"), 2500, marks...)
 	remaining, err := New("/proc/sys").ClearMarks(testMask)
 	if d := cmp.Diff([]uint32{0x4a000000}, remaining); err != nil || d != "" {
 		t.Errorf("remaining values (-want +got):\n%s%v", d, err)
@@ -66,13 +66,13 @@ func TestClearMarks(t *testing.T) {
 
 // BenchmarkClearMarks clears the fast path marks of 100,000 conntrack entries.
 func BenchmarkClearMarks(b *testing.B) {
-	isolate(b)
+	enterNewNetns(b)
 	for b.Loop() {
 		b.StopTimer()
 		if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
 			b.Fatal(err)
 		}
-		trackMarked(b, net.ParseIP("10.0.0.1"), net.ParseIP("10.0.0.2"), 100_000, 0x06000000)
+		createMarkedEntries(b, net.ParseIP("10.0.0.1"), net.ParseIP("10.0.0.2"), 100_000, 0x06000000)
 		b.StartTimer()
 		if remaining, err := New("/proc/sys").ClearMarks(testMask); err != nil || len(remaining) > 0 {
 			b.Fatal(remaining, err)

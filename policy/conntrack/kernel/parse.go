@@ -22,10 +22,10 @@ func parse(msg []byte) (conntrack.Connection, func() conntrack.Name, bool) {
 	if e.Original.Destination != e.Reply.Source {
 		c.RedirectedFrom = e.Original.Destination
 	}
-	return c, func() conntrack.Name { return nameOf(msg[0], body) }, e.Valid()
+	return c, func() conntrack.Name { return entryKey(msg[0], body) }, e.Valid()
 }
 
-func nameOf(family uint8, body []byte) conntrack.Name {
+func entryKey(family uint8, body []byte) conntrack.Name {
 	var attrs []byte
 	for a := range nfnetlink.Attributes(body) {
 		if a.Type == nl.CTA_TUPLE_ORIG || a.Type == nl.CTA_ZONE || a.Type == nl.CTA_ID {

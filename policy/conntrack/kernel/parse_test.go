@@ -10,7 +10,7 @@ import (
 )
 
 // netlinkAttr encodes a padded netlink attribute whose value is the concatenation of parts.
-func nest(typ uint16, parts ...[]byte) []byte {
+func netlinkAttr(typ uint16, parts ...[]byte) []byte {
 	var value []byte
 	for _, p := range parts {
 		value = append(value, p...)
@@ -23,33 +23,33 @@ func nest(typ uint16, parts ...[]byte) []byte {
 	return out
 }
 
-func addresses(source, destination string) []byte {
+func tupleAttrs(source, destination string) []byte {
 	from, to := netip.MustParseAddr(source), netip.MustParseAddr(destination)
 	first := uint16(1)
 	if from.Is6() {
 		first = 3
 	}
 	const nested = 1 << 15
-	return append(nest(nested|1, nest(first, from.AsSlice()), nest(first+1, to.AsSlice())),
-		nest(nested|2, nest(1, []byte{6}), nest(2, []byte{1, 2}), nest(3, []byte{0, 80}))...)
+	return append(netlinkAttr(nested|1, netlinkAttr(first, from.AsSlice()), netlinkAttr(first+1, to.AsSlice())),
+		netlinkAttr(nested|2, netlinkAttr(1, []byte{6}), netlinkAttr(2, []byte{1, 2}), netlinkAttr(3, []byte{0, 80}))...)
 }
 
 // sampleMessage returns a ctnetlink message for an established TCP connection that was DNATed to 10.0.0.9.
-func message() []byte {
+func sampleMessage() []byte {
 	const nested = 1 << 15
 	out := []byte{2, 0, 0, 0}
 	for _, a := range [][]byte{
-		nest(nested|1, addresses("10.0.0.5", "10.96.0.1")), nest(nested|2, addresses("10.0.0.9", "10.0.0.5")),
-		nest(3, []byte{0, 0, 1, 0x8e}), nest(nested|4, nest(nested|1, nest(1, []byte{3}), nest(2, []byte{7}))),
-		nest(7, []byte{0, 0, 0, 90}), nest(8, []byte{0, 0, 0, 0}), nest(18, []byte{0, 5}), nest(12, []byte{1, 2, 3, 4}),
+		netlinkAttr(nested|1, tupleAttrs("10.0.0.5", "10.96.0.1")), netlinkAttr(nested|2, tupleAttrs("10.0.0.9", "10.0.0.5")),
+		netlinkAttr(3, []byte{0, 0, 1, 0x8e}), netlinkAttr(nested|4, netlinkAttr(nested|1, netlinkAttr(1, []byte{3}), netlinkAttr(2, []byte{7}))),
+		netlinkAttr(7, []byte{0, 0, 0, 90}), netlinkAttr(8, []byte{0, 0, 0, 0}), netlinkAttr(18, []byte{0, 5}), netlinkAttr(12, []byte{1, 2, 3, 4}),
 	} {
 		out = append(out, a...)
 	}
 	return out
 }
 
-func TestParse(t *testing.T) {
-	got, name, ok := parse(message())
+func TestParseDecodesConntrackEntry(t *testing.T) {
+	got, name, ok := parse(sampleMessage())
 	want := conntrack.Connection{
 		Opener: netip.MustParseAddr("10.0.0.5"), Answerer: netip.MustParseAddr("10.0.0.9"),
 		Class: conntrack.Class{Protocol: 6, State: 3, Answered: true}, Answered: true, Rest: 90 * time.Second,
@@ -58,11 +58,11 @@ func TestParse(t *testing.T) {
 	if !ok || got != want {
 		t.Errorf("got %+v, %t, want %+v", got, ok, want)
 	}
-	attrs := append(append(nest(1<<15|1, addresses("10.0.0.5", "10.96.0.1")), nest(18, []byte{0, 5})...), nest(12, []byte{1, 2, 3, 4})...)
+	attrs := append(append(netlinkAttr(1<<15|1, tupleAttrs("10.0.0.5", "10.96.0.1")), netlinkAttr(18, []byte{0, 5})...), netlinkAttr(12, []byte{1, 2, 3, 4})...)
 	if got, want := name(), (conntrack.Name{Family: 2, Attributes: string(attrs)}); got != want {
 		t.Errorf("name %q, want %q", got, want)
 	}
-	six := append([]byte{10, 0, 0, 0}, append(nest(1, addresses("fd00::5", "fd00::6")), nest(2, addresses("fd00::6", "fd00::5"))...)...)
+	six := append([]byte{10, 0, 0, 0}, append(netlinkAttr(1, tupleAttrs("fd00::5", "fd00::6")), netlinkAttr(2, tupleAttrs("fd00::6", "fd00::5"))...)...)
 	if got, _, ok := parse(six); !ok || got.Opener != netip.MustParseAddr("fd00::5") || got.Answerer != netip.MustParseAddr("fd00::6") {
 		t.Errorf("IPv6: %+v, %t", got, ok)
 	}
@@ -71,7 +71,7 @@ func TestParse(t *testing.T) {
 // FuzzParse checks that parse never panics, that an accepted entry has both IPs, and that its key is no longer than the
 // message.
 func FuzzParse(f *testing.F) {
-	f.Add(message())
+	f.Add(sampleMessage())
 	f.Add([]byte{2, 0, 0, 0, 3, 0, 1, 0})
 	f.Add([]byte{2, 0, 0, 0, 255, 255, 1, 128})
 	f.Fuzz(func(t *testing.T, msg []byte) {

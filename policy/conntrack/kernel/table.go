@@ -55,7 +55,7 @@ func (t Table) Fill() (count, capacity int, err error) {
 // Each calls do for every conntrack entry. The second argument of do builds the entry's key, and is valid only during
 // that call.
 func (Table) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
-	return dump(everything(), do)
+	return dump(dumpAllRequest(), do)
 }
 
 // Delete deletes the given entries and returns how many of them still existed.
@@ -72,7 +72,7 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 	deleted, failed := 0, 0
 	var last error
 	for _, n := range names {
-		req := request(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, n.Family)
+		req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_DELETE, unix.NLM_F_ACK, n.Family)
 		req.Sockets = shared
 		req.AddRawData([]byte(n.Attributes))
 		switch _, err := req.Execute(unix.NETLINK_NETFILTER, 0); {
@@ -90,25 +90,25 @@ func (Table) Delete(names []conntrack.Name) (int, error) {
 
 const (
 	// maxDeleteBatch limits the number of entries deleted between two dumps.
-	mostAtOnce = 1 << 14
+	maxDeleteBatch = 1 << 14
 	// dumpOverheadEntries is the fixed cost of a dump, as the number of entries that could be transferred in the same
 	// time. The kernel walks all hash buckets for every dump, however narrow its filter.
-	perWalk = 4096
+	dumpOverheadEntries = 4096
 )
 
 // DeleteOf deletes all entries whose client or server is one of addresses. If it returns nil, none remain, unless new
 // packets have created more.
 func (t Table) DeleteOf(addresses []netip.Addr) error {
-	gone := map[netip.Addr]bool{}
+	toDelete := map[netip.Addr]bool{}
 	for _, a := range addresses {
-		gone[a.Unmap()] = true
+		toDelete[a.Unmap()] = true
 	}
-	requests := narrowest(gone)
-	if count, _, err := t.Fill(); err == nil && count < (len(requests)-1)*perWalk {
-		requests = []*nl.NetlinkRequest{everything()}
+	requests := filteredDumpRequests(toDelete)
+	if count, _, err := t.Fill(); err == nil && count < (len(requests)-1)*dumpOverheadEntries {
+		requests = []*nl.NetlinkRequest{dumpAllRequest()}
 	}
 	for _, req := range requests {
-		if err := t.deleteMatching(req, func(c conntrack.Connection) bool { return gone[c.Opener] || gone[c.Answerer] }); err != nil {
+		if err := t.deleteMatching(req, func(c conntrack.Connection) bool { return toDelete[c.Opener] || toDelete[c.Answerer] }); err != nil {
 			return err
 		}
 	}
@@ -117,7 +117,7 @@ func (t Table) DeleteOf(addresses []netip.Addr) error {
 
 // DeleteRedirected deletes the DNATed entries for whose original destination reserved returns true.
 func (t Table) DeleteRedirected(reserved func(protocol uint8, destination netip.AddrPort) bool) error {
-	return t.deleteMatching(everything(), func(c conntrack.Connection) bool {
+	return t.deleteMatching(dumpAllRequest(), func(c conntrack.Connection) bool {
 		return c.RedirectedFrom.IsValid() && reserved(c.Class.Protocol, c.RedirectedFrom)
 	})
 }
@@ -128,7 +128,7 @@ func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Con
 	for {
 		var names []conntrack.Name
 		err := dump(req, func(c conntrack.Connection, name func() conntrack.Name) {
-			if matches(c) && len(names) < mostAtOnce {
+			if matches(c) && len(names) < maxDeleteBatch {
 				names = append(names, name())
 			}
 		})
@@ -139,7 +139,7 @@ func (t Table) deleteMatching(req *nl.NetlinkRequest, matches func(conntrack.Con
 		if err != nil {
 			return err
 		}
-		if len(names) < mostAtOnce || deleted == 0 {
+		if len(names) < maxDeleteBatch || deleted == 0 {
 			return nil
 		}
 	}
@@ -177,14 +177,14 @@ func (Table) Own() ([]netip.Addr, error) {
 	return out, nil
 }
 
-func request(operation, flags int, family uint8) *nl.NetlinkRequest {
+func newCtnetlinkRequest(operation, flags int, family uint8) *nl.NetlinkRequest {
 	req := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_CTNETLINK<<8|operation, flags)
 	req.AddData(&nl.Nfgenmsg{NfgenFamily: family, Version: nl.NFNETLINK_V0})
 	return req
 }
 
-func everything() *nl.NetlinkRequest {
-	return request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_UNSPEC)
+func dumpAllRequest() *nl.NetlinkRequest {
+	return newCtnetlinkRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_UNSPEC)
 }
 
 // ctnetlink constants that the netlink library does not define.
@@ -197,29 +197,29 @@ const (
 
 // filteredDumpRequests returns the narrowest dump requests that cover all entries of addresses. IPv6 is dumped without
 // an address filter, because the kernel inverts that match (ctnetlink_filter_match_tuple, as of Linux 6.18).
-func narrowest(addresses map[netip.Addr]bool) (all []*nl.NetlinkRequest) {
+func filteredDumpRequests(addresses map[netip.Addr]bool) (all []*nl.NetlinkRequest) {
 	ipv6 := false
 	for a := range addresses {
 		if a.Is6() {
 			ipv6 = true
 			continue
 		}
-		all = append(all, of(conntrack.Holder{Address: a, Side: conntrack.Opens}), of(conntrack.Holder{Address: a, Side: conntrack.Answers}))
+		all = append(all, dumpBySourceRequest(conntrack.Holder{Address: a, Side: conntrack.Opens}), dumpBySourceRequest(conntrack.Holder{Address: a, Side: conntrack.Answers}))
 	}
 	if ipv6 {
-		all = append(all, request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET6))
+		all = append(all, newCtnetlinkRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET6))
 	}
 	return all
 }
 
 // dumpBySourceRequest returns a request for the entries whose original source (for a client) or reply source (for a
 // server) is the IPv4 address of h. Kernels before 5.8 ignore the filter and return more entries.
-func of(h conntrack.Holder) *nl.NetlinkRequest {
+func dumpBySourceRequest(h conntrack.Holder) *nl.NetlinkRequest {
 	tuple, flags := nl.CTA_TUPLE_ORIG, attrFilterOrig
 	if h.Side == conntrack.Answers {
 		tuple, flags = nl.CTA_TUPLE_REPLY, attrFilterReply
 	}
-	req := request(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET)
+	req := newCtnetlinkRequest(nl.IPCTNL_MSG_CT_GET, unix.NLM_F_DUMP, unix.AF_INET)
 	at := nl.NewRtAttr(unix.NLA_F_NESTED|tuple, nil)
 	at.AddRtAttr(unix.NLA_F_NESTED|nl.CTA_TUPLE_IP, nil).AddRtAttr(nl.CTA_IP_V4_SRC, h.Address.AsSlice())
 	req.AddData(at)

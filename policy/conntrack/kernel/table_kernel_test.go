@@ -18,7 +18,7 @@ import (
 )
 
 // enterNewNetns moves the test's goroutine to a new network namespace, on a locked thread that exits with it.
-func isolate(t testing.TB) {
+func enterNewNetns(t testing.TB) {
 	t.Helper()
 	runtime.LockOSThread()
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
@@ -27,7 +27,7 @@ func isolate(t testing.TB) {
 }
 
 // createEntries creates count TCP conntrack entries between two IPs, each with different ports.
-func track(t testing.TB, from, to string, count int) {
+func createEntries(t testing.TB, from, to string, count int) {
 	t.Helper()
 	source, destination := netip.MustParseAddr(from), netip.MustParseAddr(to)
 	family := netlink.InetFamily(unix.AF_INET)
@@ -51,7 +51,7 @@ func track(t testing.TB, from, to string, count int) {
 	}
 }
 
-func openers(t testing.TB, table Table) map[string]int {
+func countByClient(t testing.TB, table Table) map[string]int {
 	t.Helper()
 	out := map[string]int{}
 	err := table.Each(func(c conntrack.Connection, _ func() conntrack.Name) {
@@ -68,19 +68,19 @@ func openers(t testing.TB, table Table) map[string]int {
 
 // TestDeleteOfRemovesOnlyEntriesOfGivenIPs checks that DeleteOf removes the entries in which an IP is client or server,
 // in both families, and no others.
-func TestOnlyTheirConnectionsEnd(t *testing.T) {
-	t.Run("a small table is read whole", func(t *testing.T) { onlyTheirsEnd(t, 300) })
-	t.Run("a large one by filters, and in parts", func(t *testing.T) { onlyTheirsEnd(t, max(4*perWalk, mostAtOnce)+1) })
+func TestDeleteOfRemovesOnlyEntriesOfGivenIPs(t *testing.T) {
+	t.Run("a small table is read whole", func(t *testing.T) { checkDeleteOf(t, 300) })
+	t.Run("a large one by filters, and in parts", func(t *testing.T) { checkDeleteOf(t, max(4*dumpOverheadEntries, maxDeleteBatch)+1) })
 }
 
-func onlyTheirsEnd(t *testing.T, many int) {
-	isolate(t)
+func checkDeleteOf(t *testing.T, many int) {
+	enterNewNetns(t)
 	table := New("/proc/sys")
 	for _, c := range []struct {
 		from, to string
 		count    int
 	}{{"10.1.0.5", "10.1.0.6", many}, {"10.1.0.6", "10.1.0.7", 30}, {"10.1.0.7", "10.1.0.5", 3}, {"fd00::5", "fd00::6", 40}, {"fd00::6", "fd00::7", 4}} {
-		track(t, c.from, c.to, c.count)
+		createEntries(t, c.from, c.to, c.count)
 	}
 	if count, capacity, err := table.Fill(); err != nil || count != many+77 || capacity < count {
 		t.Errorf("%d of %d, %v", count, capacity, err)
@@ -88,17 +88,17 @@ func onlyTheirsEnd(t *testing.T, many int) {
 	if err := table.DeleteOf([]netip.Addr{netip.MustParseAddr("10.1.0.5"), netip.MustParseAddr("fd00::5"), netip.MustParseAddr("10.1.0.99")}); err != nil {
 		t.Fatal(err)
 	}
-	if got := openers(t, table); len(got) != 2 || got["10.1.0.6"] != 30 || got["fd00::6"] != 4 {
+	if got := countByClient(t, table); len(got) != 2 || got["10.1.0.6"] != 30 || got["fd00::6"] != 4 {
 		t.Errorf("left: %v", got)
 	}
 }
 
 // TestDeleteSparesNewEntryWithSameTuple checks that a stale key does not delete a newer connection with the same IPs
 // and ports.
-func TestAnotherConnectionStays(t *testing.T) {
-	isolate(t)
+func TestDeleteSparesNewEntryWithSameTuple(t *testing.T) {
+	enterNewNetns(t)
 	table := New("/proc/sys")
-	track(t, "10.1.0.5", "10.1.0.6", 3)
+	createEntries(t, "10.1.0.5", "10.1.0.6", 3)
 	var names []conntrack.Name
 	if err := table.Each(func(_ conntrack.Connection, name func() conntrack.Name) { names = append(names, name()) }); err != nil {
 		t.Fatal(err)
@@ -107,19 +107,19 @@ func TestAnotherConnectionStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	// occupy the kernel memory of the flushed entries, so that the next ones get other IDs
-	track(t, "10.1.0.8", "10.1.0.6", 100)
-	track(t, "10.1.0.5", "10.1.0.6", 3)
+	createEntries(t, "10.1.0.8", "10.1.0.6", 100)
+	createEntries(t, "10.1.0.5", "10.1.0.6", 3)
 	if deleted, err := table.Delete(names); deleted != 0 || err != nil {
 		t.Errorf("%d deleted, %v", deleted, err)
 	}
-	if got := openers(t, table); got["10.1.0.5"] != 3 {
+	if got := countByClient(t, table); got["10.1.0.5"] != 3 {
 		t.Errorf("left: %v", got)
 	}
 }
 
 // TestScanMemoryIsIndependentOfTableSize checks that a Census and a Selection of a large table retain little memory.
-func TestLargeTableIsWalkedInLittleMemory(t *testing.T) {
-	isolate(t)
+func TestScanMemoryIsIndependentOfTableSize(t *testing.T) {
+	enterNewNetns(t)
 	count := 40_000
 	if text := os.Getenv("KITH_CONNECTIONS"); text != "" {
 		var err error
@@ -128,11 +128,11 @@ func TestLargeTableIsWalkedInLittleMemory(t *testing.T) {
 		}
 	}
 	table := New("/proc/sys")
-	track(t, "10.244.1.5", "10.244.1.6", count)
-	track(t, "10.244.1.7", "10.244.1.6", 100)
+	createEntries(t, "10.244.1.5", "10.244.1.6", count)
+	createEntries(t, "10.244.1.7", "10.244.1.6", 100)
 	census := conntrack.NewCensus(conntrack.NewAddresses([]netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}, nil, nil))
-	kept := grown(func() any {
-		walk(t, table, "count", func(c conntrack.Connection, _ func() conntrack.Name) { census.Count(c) })
+	kept := heapGrowth(func() any {
+		timedScan(t, table, "count", func(c conntrack.Connection, _ func() conntrack.Name) { census.Count(c) })
 		return census
 	})
 	if kept > 1<<20 {
@@ -140,39 +140,39 @@ func TestLargeTableIsWalkedInLittleMemory(t *testing.T) {
 	}
 	j := census.Judge(count, conntrack.Watch{}, time.Now())
 	picked := conntrack.Select[conntrack.Name](census, j)
-	kept = grown(func() any { walk(t, table, "pick", picked.Offer); return picked })
-	if most := uint64(conntrack.MostEnds * 256); kept > most {
-		t.Errorf("what ends of %d connections keeps %d KB, at most %d", count, kept>>10, most>>10)
+	kept = heapGrowth(func() any { timedScan(t, table, "pick", picked.Offer); return picked })
+	if maxBytes := uint64(conntrack.MostEnds * 256); kept > maxBytes {
+		t.Errorf("what ends of %d connections keeps %d KB, at most %d", count, kept>>10, maxBytes>>10)
 	}
-	begin := time.Now()
+	start := time.Now()
 	names := picked.Picked()
 	deleted, err := table.Delete(names)
-	t.Logf("%d deleted in %s", deleted, time.Since(begin))
+	t.Logf("%d deleted in %s", deleted, time.Since(start))
 	if err != nil || deleted != len(names) || deleted == 0 {
 		t.Errorf("%d of %d deleted, %v", deleted, len(names), err)
 	}
-	begin = time.Now()
+	start = time.Now()
 	if err := table.DeleteOf([]netip.Addr{netip.MustParseAddr("10.244.1.7")}); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("100 of an address deleted in %s", time.Since(begin))
-	left := openers(t, table)
+	t.Logf("100 of an address deleted in %s", time.Since(start))
+	left := countByClient(t, table)
 	if left["10.244.1.7"] != 0 || left["10.244.1.5"] != count-deleted {
 		t.Errorf("left: %v, of %d", left, count)
 	}
 }
 
-func walk(t *testing.T, table Table, what string, do func(conntrack.Connection, func() conntrack.Name)) {
+func timedScan(t *testing.T, table Table, what string, do func(conntrack.Connection, func() conntrack.Name)) {
 	t.Helper()
-	begin := time.Now()
+	start := time.Now()
 	if err := table.Each(do); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("%s: %s", what, time.Since(begin))
+	t.Logf("%s: %s", what, time.Since(start))
 }
 
 // heapGrowth returns how many heap bytes remain allocated after do, including its result.
-func grown(do func() any) uint64 {
+func heapGrowth(do func() any) uint64 {
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
