@@ -6,25 +6,26 @@ import (
 	"time"
 )
 
-// gatherFor is how long a deletion waits for more of them, if another one runs when it comes.
+// batchDelay is how long a deletion waits for others to join it, if another deletion is already running.
 const gatherFor = 300 * time.Millisecond
 
-// deletions has pods that go at the same time share one walk through the kernel's table, which takes some ten milliseconds of a
-// processor even where the table is empty. A pod that goes alone waits for nothing.
+// deletionBatcher lets pods that are deleted concurrently share one scan of the conntrack table, which takes tens of
+// milliseconds of CPU time even if the table is empty. A deletion with no other in progress starts at once.
 type deletions struct {
 	mu      sync.Mutex
 	running int
-	next    *deletion // has not begun; nil: nobody waits
+	next    *deletion // the batch that has not started yet, or nil
 }
 
-// deletion is one for all who have joined it.
+// deletionBatch is one table scan, shared by all callers that joined it.
 type deletion struct {
 	addresses []netip.Addr
 	done      chan struct{}
 	err       error
 }
 
-// delete returns the error of a deletion of the addresses' connections that began after the call: an earlier one may have passed some by.
+// delete removes the conntrack entries of addresses. It only joins a batch that has not started, because a running scan
+// may already have passed some of the entries.
 func (d *deletions) delete(table Table, addresses []netip.Addr) error {
 	d.mu.Lock()
 	if joined := d.next; joined != nil {

@@ -13,7 +13,8 @@ import (
 
 const walkTakes = 10 * time.Millisecond
 
-// slowTable fails each deletion with its addresses, so that a caller learns which one it waited for.
+// slowTable makes DeleteOf take scanDuration and return its addresses as the error, so that a caller can identify the
+// batch that it joined.
 type slowTable struct{ Table }
 
 func (slowTable) DeleteOf(all []netip.Addr) error {
@@ -22,7 +23,8 @@ func (slowTable) DeleteOf(all []netip.Addr) error {
 	return err
 }
 
-// TestPodsThatGoTogetherShareAWalk: but none counts on a walk that began before it came, and one that comes alone does not wait.
+// TestConcurrentDeletionsShareOneScan also checks that no caller joins a scan that has already started, and that a lone
+// deletion is not delayed.
 func TestPodsThatGoTogetherShareAWalk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const second, fourth = walkTakes / 2, walkTakes + gatherFor

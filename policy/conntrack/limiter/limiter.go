@@ -1,14 +1,15 @@
-// Package limiter keeps room in the kernel's table of connections: the controller of package conntrack.
+// Package limiter keeps the conntrack table from filling up. It rate-limits pods that exceed their share, evicts their
+// excess entries, and reports them as problems.
 //
-// Input: the table (Table), which addresses are pods' and nodes' (SetNetwork), and which pods end (End). Output: limits in the
-// kernel's rules for those who hold too much (Rules), connections of theirs that end, and problems in words.
+// The inputs are the table (Table), the pod and node IPs (SetNetwork), and pod deletions (End). Limits are written
+// through Rules.
 //
 // Invariants:
-//   - new connections are limited before any ends;
-//   - a limit ends with its pod: the next one at the address has none;
-//   - a kernel that cannot limit is not asked to, and the problem says what it lacks.
+//   - A pod's new connections are limited before any of its entries is evicted.
+//   - A limit is removed with its pod, so the next pod with that IP starts without one.
+//   - If the kernel does not support rate limits, none are written, and a problem names the missing feature.
 //
-// Out of scope: who holds too much (package conntrack), and how a limit is kept (policy/compile).
+// Out of scope: computing the shares (package conntrack), and the rules that enforce a limit (policy/compile).
 package limiter
 
 import (
@@ -26,55 +27,57 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// fillEvery is how often it is asked how full the kernel's table of connections is. It costs two reads of a few bytes.
+// usagePollInterval is how often the conntrack table's usage is read. Each poll reads two sysctls.
 const fillEvery = time.Second
 
 type (
-	// Table is the kernel's table of connections.
+	// Table reads and deletes the kernel's conntrack entries.
 	Table interface {
 		Fill() (count, capacity int, err error)
 		Each(func(conntrack.Connection, func() conntrack.Name)) error
 		Delete([]conntrack.Name) (int, error)
 		DeleteOf([]netip.Addr) error
-		// Own returns the addresses of this node.
+		// Own returns the IPs of this node.
 		Own() ([]netip.Addr, error)
 	}
-	// Rules are the kernel's rules.
+	// Rules installs connection rate limits in the node's nftables table.
 	Rules interface {
 		SetLimits([]compile.Limit)
-		// CanLimit and CanReset return what this kernel lacks for a limit, and for a TCP reset as an answer.
+		// CanLimit and CanReset return an error if the kernel lacks support for rate limits or for rejecting with a TCP
+		// reset, respectively.
 		CanLimit() error
 		CanReset() error
 	}
 )
 
-// Limiter limits those who hold too much of the table, and ends some of what they hold. One goroutine, Run, takes the steps.
+// Limiter rate-limits pods that exceed their share of the conntrack table, and evicts their excess entries. Only the
+// goroutine of Run may call Step.
 type Limiter struct {
 	log         *slog.Logger
 	table       Table
 	rules       Rules
 	attachments func() []cni.Attachment
-	canReset    func() error // asks the kernel once
+	canReset    func() error // probes the kernel once and caches the result
 	absent      sync.Once
 	deletions   deletions
 
 	watch    conntrack.Watch
 	capacity int
-	unable   error  // the kernel cannot limit
-	logged   string // the last error
+	unable   error  // non-nil if the kernel does not support rate limits
+	logged   string // text of the last error, to avoid logging it repeatedly
 
 	mu       sync.Mutex
 	network  compile.Network
 	problems []agentapi.Problem
-	gone     []netip.Addr // addresses whose pods ended since the last step
+	gone     []netip.Addr // IPs of the pods deleted since the last step
 }
 
-// New returns a Limiter that names this node's pods by their attachments.
+// New returns a Limiter. attachments is used to look up the names of local pods for problems and logs.
 func New(log *slog.Logger, table Table, rules Rules, attachments func() []cni.Attachment) *Limiter {
 	return &Limiter{log: log, table: table, rules: rules, attachments: attachments, canReset: sync.OnceValue(rules.CanReset)}
 }
 
-// Run keeps room until ctx ends.
+// Run calls Step every second until ctx is canceled.
 func (l *Limiter) Run(ctx context.Context) error {
 	for {
 		select {
@@ -86,7 +89,7 @@ func (l *Limiter) Run(ctx context.Context) error {
 	}
 }
 
-// logError logs an error once, as long as it stays the same. That a kernel tracks nothing yet is not an error.
+// logError logs err unless it equals the previous error. It ignores ErrAbsent, because conntrack may not be loaded yet.
 func (l *Limiter) logError(err error) {
 	text := ""
 	if err != nil && !errors.Is(err, conntrack.ErrAbsent) {
@@ -98,16 +101,16 @@ func (l *Limiter) logError(err error) {
 	l.logged = text
 }
 
-// SetNetwork says which addresses are pods', and which nodes'.
+// SetNetwork updates the cluster's pod CIDRs and node IPs.
 func (l *Limiter) SetNetwork(n compile.Network) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.network = n
 }
 
-// End returns when the kernel has forgotten what pods at these addresses opened or answered; no limit of theirs is for the next
-// ones. A kernel that does not show its connections stops no DEL: there the next pod at an address may go on with what the kernel
-// still has.
+// End deletes the conntrack entries of the deleted pods with the given IPs, and schedules the removal of their rate
+// limits. If the kernel does not expose its table, End logs a warning and succeeds, so that CNI DEL does not fail. The
+// next pod with such an IP may then inherit the remaining entries.
 func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 	err := l.deletions.delete(l.table, addresses)
 	if errors.Is(err, conntrack.ErrAbsent) {
@@ -124,10 +127,10 @@ func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 	return err
 }
 
-// CanReset reports whether the kernel can answer with a TCP reset.
+// CanReset reports whether the kernel supports rejecting packets with a TCP reset.
 func (l *Limiter) CanReset() bool { return l.canReset() == nil }
 
-// Step does what there is to do at a time. It is for one goroutine: Run calls it every second.
+// Step reads the table's usage, and scans it or removes the limits if that is due. It is not safe for concurrent use.
 func (l *Limiter) Step(now time.Time) error {
 	count, capacity, err := l.table.Fill()
 	if err != nil {
@@ -150,7 +153,7 @@ func (l *Limiter) Step(now time.Time) error {
 	return nil
 }
 
-// dropGone takes the limits of pods away that are gone.
+// dropDeletedPodLimits removes the rate limits of the pods deleted since the last step.
 func (l *Limiter) dropGone() {
 	l.mu.Lock()
 	gone := l.gone
@@ -165,7 +168,8 @@ func (l *Limiter) dropGone() {
 	}
 }
 
-// look takes two walks through the table: one to see who holds how much, and one for what ends, if anything does.
+// scanAndEvict scans the table to count entries per pod, and updates the rate limits. If entries must be evicted, a
+// second scan selects them.
 func (l *Limiter) look(now time.Time) error {
 	addresses, err := l.addresses()
 	if err != nil {
@@ -216,7 +220,7 @@ func (l *Limiter) addresses() (conntrack.Addresses, error) {
 	return conntrack.NewAddresses(pods, append(nodes, own...), own), nil
 }
 
-// limitsOf returns the rules' limits.
+// rateLimits converts the limited owners to the compiler's rate limits.
 func limitsOf(limited []conntrack.Excess, capacity int) []compile.Limit {
 	rate := uint32(conntrack.PerSecond(capacity, len(limited)))
 	var out []compile.Limit

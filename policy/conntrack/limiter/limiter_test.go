@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// fakeConnections is a table of connections in memory.
+// fakeTable is an in-memory conntrack table.
 type fakeConnections struct {
 	all      []conntrack.Connection
 	capacity int
@@ -57,18 +57,18 @@ func (m *fakeConnections) open(count int, from, to string) {
 
 func (m *fakeConnections) DeleteOf([]netip.Addr) error { return m.err }
 
-// fakeRules has the last limits.
+// fakeRules records the most recent rate limits.
 type fakeRules struct {
 	limited           []compile.Limit
 	noLimits, noReset error
-	asked             int // for a reset
+	asked             int // number of calls to CanReset
 }
 
 func (r *fakeRules) SetLimits(all []compile.Limit) { r.limited = all }
 func (r *fakeRules) CanLimit() error               { return r.noLimits }
 func (r *fakeRules) CanReset() error               { r.asked++; return r.noReset }
 
-// keeping returns the Limiter of a table for 1,000 connections, with what it limits and logs.
+// newTestLimiter returns a Limiter for m with a capacity of 1,000 entries, together with its fake rules and its log.
 func keeping(m *fakeConnections) (k *Limiter, rules *fakeRules, log *bytes.Buffer) {
 	rules, log = new(fakeRules), new(bytes.Buffer)
 	m.capacity = 1000
@@ -87,7 +87,8 @@ func mustKeep(t *testing.T, err error) {
 	}
 }
 
-// TestKeepsRoom: who holds most is limited, loses what it holds too much, and is named, until there is room again.
+// TestGreedyPodIsLimitedUntilUsageDrops checks that a pod above its share is rate-limited, loses its excess entries and
+// is reported, until usage falls.
 func TestKeepsRoom(t *testing.T) {
 	m, now := &fakeConnections{}, time.Now()
 	k, rules, log := keeping(m)
@@ -119,7 +120,7 @@ func TestKeepsRoom(t *testing.T) {
 	}
 }
 
-// TestLimitEndsWithItsPod: the next pod at the address of one that was limited is not, though the table is not calm yet.
+// TestLimitIsRemovedWithItsPod checks that the limit on a deleted pod's IP is removed while table usage is still high.
 func TestLimitEndsWithItsPod(t *testing.T) {
 	m, now := &fakeConnections{}, time.Now()
 	k, rules, _ := keeping(m)
@@ -136,7 +137,8 @@ func TestLimitEndsWithItsPod(t *testing.T) {
 	}
 }
 
-// TestTableOfTheNode: where no pod holds too much, nobody is limited, and the problem says what to do.
+// TestNodeFillingTableLimitsNoPod checks that no pod is limited if none exceeds its share, and that the problem advises
+// raising nf_conntrack_max.
 func TestTableOfTheNode(t *testing.T) {
 	m, now := &fakeConnections{}, time.Now()
 	k, rules, _ := keeping(m)
@@ -158,7 +160,8 @@ func TestTableOfTheNode(t *testing.T) {
 	}
 }
 
-// TestServerPays for what comes from outside, and is named.
+// TestExternalConnectionsAreChargedToServerPod checks that the server pod is limited and reported for connections from
+// outside the cluster.
 func TestServerPays(t *testing.T) {
 	m := &fakeConnections{}
 	k, rules, _ := keeping(m)
@@ -172,8 +175,8 @@ func TestServerPays(t *testing.T) {
 	}
 }
 
-// TestKernelWithoutLimits: what cannot be limited is not written, since the policies beside it would not be, either; connections
-// end all the same, and the problem says what is missing.
+// TestEvictsWithoutKernelRateLimitSupport checks that no limit is written, since it would fail the whole nftables
+// transaction. Entries are still evicted, and a problem names the missing module.
 func TestKernelWithoutLimits(t *testing.T) {
 	m := &fakeConnections{}
 	k, rules, _ := keeping(m)
@@ -188,7 +191,6 @@ func TestKernelWithoutLimits(t *testing.T) {
 	}
 }
 
-// TestKernelWithoutResets: they are not written then, and the problem says what is missing. The kernel is asked once.
 func TestFull(t *testing.T) {
 	m := &fakeConnections{all: make([]conntrack.Connection, 999)}
 	k, _, _ := keeping(m)
@@ -205,6 +207,8 @@ func TestFull(t *testing.T) {
 	}
 }
 
+// TestMissingResetSupportIsProbedOnceAndReported checks that CanReset caches its result and that a problem names the
+// missing module.
 func TestKernelWithoutResets(t *testing.T) {
 	k, rules, _ := keeping(&fakeConnections{})
 	rules.noReset = errors.New("no module nft_reject_inet")
@@ -221,7 +225,7 @@ func TestKernelWithoutResets(t *testing.T) {
 	}
 }
 
-// TestUnreadTable: an error is logged once; a kernel that tracks nothing is none.
+// TestTableReadErrorIsLoggedOnce also checks that ErrAbsent is not logged.
 func TestUnreadTable(t *testing.T) {
 	m := &fakeConnections{err: errors.New("injected")}
 	k, _, log := keeping(m)
@@ -239,7 +243,8 @@ func TestUnreadTable(t *testing.T) {
 	}
 }
 
-// TestKernelWithoutConnections: a kernel that does not show its connections stops no DEL, and is named once; another error does.
+// TestEndToleratesOnlyAbsentTable checks that End succeeds, with one warning, if the kernel does not expose its table,
+// and returns any other error.
 func TestKernelWithoutConnections(t *testing.T) {
 	m := &fakeConnections{err: conntrack.ErrAbsent}
 	k, _, log := keeping(m)

@@ -9,13 +9,13 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// mostNamed bounds how many pods are named at once.
+// maxPodsListed limits the number of pods named in the problems or in one log message.
 const mostNamed = 8
 
 // Problems returns Diagnostics as text.
 func (l *Limiter) Problems() []string { return agentapi.ProblemTexts(l.Diagnostics()) }
 
-// Diagnostics returns who is limited, that the table is nearly full, and what the kernel lacks.
+// Diagnostics returns the current problems: rate-limited pods, a nearly full table, and missing kernel features.
 func (l *Limiter) Diagnostics() []agentapi.Problem {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -26,7 +26,8 @@ func (l *Limiter) Diagnostics() []agentapi.Problem {
 	return all
 }
 
-// Full says that the table of connections has no room, where the kernel drops every new one of the node and its pods.
+// Full returns a message if the conntrack table is full, in which case the kernel drops all new connections of the node
+// and its pods. Otherwise it returns nil.
 func (l *Limiter) Full() []string {
 	count, capacity, err := l.table.Fill()
 	if err != nil || count < capacity {
@@ -42,7 +43,7 @@ func (l *Limiter) setProblems(problems []agentapi.Problem) {
 	l.problems = problems
 }
 
-// report sets the problems, and logs who was not limited before.
+// reportScan replaces the problems with those from j, and logs each newly limited pod.
 func (l *Limiter) report(j conntrack.Judgement) {
 	var problems []agentapi.Problem
 	rate := conntrack.PerSecond(l.capacity, len(j.Limited))
@@ -80,7 +81,7 @@ func (l *Limiter) report(j conntrack.Judgement) {
 	l.setProblems(problems)
 }
 
-// names returns a few of those of whom connections end.
+// evictedPodNames describes up to maxPodsListed of the pods whose entries are evicted.
 func (l *Limiter) names(end map[conntrack.Holder]int) []string {
 	var out []string
 	for h := range end {
@@ -92,7 +93,8 @@ func (l *Limiter) names(end map[conntrack.Holder]int) []string {
 	return out
 }
 
-// podAt names the pod at an address, which a pod of another node has if none of this node's has it.
+// describePod returns a description of the pod with IP addr. An IP without a local attachment is assumed to be on
+// another node.
 func (l *Limiter) podAt(addr netip.Addr) string {
 	for _, at := range l.attachments() {
 		if slices.Contains(at.Addresses, addr) {
