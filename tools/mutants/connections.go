@@ -26,17 +26,17 @@ func inConnections() []mutant {
 		},
 		{
 			name: "a kernel without limits is asked for them", file: keeper,
-			right: "if l.unable == nil {", wrong: "if true {",
-			pkg: keeping, test: "TestKernelWithoutLimits",
+			right: "if l.limitSupportErr == nil {", wrong: "if true {",
+			pkg: keeping, test: "TestEvictsWithoutKernelRateLimitSupport",
 		},
 		{
 			name: "the next pod at an address is limited as the last one was", file: keeper,
-			right: "\tl.dropGone()\n", wrong: "",
-			pkg: keeping, test: "TestLimitEndsWithItsPod",
+			right: "l.dropDeletedPodLimits()", wrong: "",
+			pkg: keeping, test: "TestLimitIsRemovedWithItsPod",
 		},
 		{
 			name: "nobody is limited", file: keeper, tags: inKernel,
-			right: "l.rules.SetLimits(limitsOf(j.Limited, l.capacity))", wrong: "",
+			right: "l.rules.SetLimits(rateLimits(j.Limited, l.capacity))", wrong: "",
 			pkg: agent, test: "TestGreedyPodTakesNothingFromOthers/IPv4", says: "connections in a table for",
 		},
 		{

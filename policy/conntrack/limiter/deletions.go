@@ -7,18 +7,18 @@ import (
 )
 
 // batchDelay is how long a deletion waits for others to join it, if another deletion is already running.
-const gatherFor = 300 * time.Millisecond
+const batchDelay = 300 * time.Millisecond
 
 // deletionBatcher lets pods that are deleted concurrently share one scan of the conntrack table, which takes tens of
 // milliseconds of CPU time even if the table is empty. A deletion with no other in progress starts at once.
-type deletions struct {
+type deletionBatcher struct {
 	mu      sync.Mutex
 	running int
-	next    *deletion // the batch that has not started yet, or nil
+	pending *deletionBatch // the batch that has not started yet, or nil
 }
 
 // deletionBatch is one table scan, shared by all callers that joined it.
-type deletion struct {
+type deletionBatch struct {
 	addresses []netip.Addr
 	done      chan struct{}
 	err       error
@@ -26,30 +26,30 @@ type deletion struct {
 
 // delete removes the conntrack entries of addresses. It only joins a batch that has not started, because a running scan
 // may already have passed some of the entries.
-func (d *deletions) delete(table Table, addresses []netip.Addr) error {
+func (d *deletionBatcher) delete(table Table, addresses []netip.Addr) error {
 	d.mu.Lock()
-	if joined := d.next; joined != nil {
+	if joined := d.pending; joined != nil {
 		joined.addresses = append(joined.addresses, addresses...)
 		d.mu.Unlock()
 		<-joined.done
 		return joined.err
 	}
-	own := &deletion{addresses: append([]netip.Addr(nil), addresses...), done: make(chan struct{})}
+	batch := &deletionBatch{addresses: append([]netip.Addr(nil), addresses...), done: make(chan struct{})}
 	if d.running > 0 {
-		d.next = own
+		d.pending = batch
 		d.mu.Unlock()
-		time.Sleep(gatherFor)
+		time.Sleep(batchDelay)
 		d.mu.Lock()
-		d.next = nil
+		d.pending = nil
 	}
 	d.running++
 	d.mu.Unlock()
 
-	own.err = table.DeleteOf(own.addresses)
+	batch.err = table.DeleteOf(batch.addresses)
 
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.running--
-	close(own.done)
-	return own.err
+	close(batch.done)
+	return batch.err
 }

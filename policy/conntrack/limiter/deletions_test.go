@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-const walkTakes = 10 * time.Millisecond
+const scanDuration = 10 * time.Millisecond
 
 // slowTable makes DeleteOf take scanDuration and return its addresses as the error, so that a caller can identify the
 // batch that it joined.
@@ -19,31 +19,31 @@ type slowTable struct{ Table }
 
 func (slowTable) DeleteOf(all []netip.Addr) error {
 	err := errors.New(fmt.Sprint(all))
-	time.Sleep(walkTakes)
+	time.Sleep(scanDuration)
 	return err
 }
 
 // TestConcurrentDeletionsShareOneScan also checks that no caller joins a scan that has already started, and that a lone
 // deletion is not delayed.
-func TestPodsThatGoTogetherShareAWalk(t *testing.T) {
+func TestConcurrentDeletionsShareOneScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const second, fourth = walkTakes / 2, walkTakes + gatherFor
-		var d deletions
-		began := time.Now()
+		const second, fourth = scanDuration / 2, scanDuration + batchDelay
+		var d deletionBatcher
+		start := time.Now()
 		for _, pod := range []struct {
-			address, walk string
-			comes, begins time.Duration
+			address, wantBatch   string
+			calledAt, wantScanAt time.Duration
 		}{
 			{"::1", "[::1]", 0, 0},
-			{"::2", "[::2 ::3]", second, second + gatherFor},
-			{"::3", "[::2 ::3]", gatherFor, second + gatherFor},
-			{"::4", "[::4]", fourth, fourth + gatherFor},
+			{"::2", "[::2 ::3]", second, second + batchDelay},
+			{"::3", "[::2 ::3]", batchDelay, second + batchDelay},
+			{"::4", "[::4]", fourth, fourth + batchDelay},
 			{"::5", "[::5]", time.Minute, time.Minute},
 		} {
-			time.AfterFunc(pod.comes, func() {
+			time.AfterFunc(pod.calledAt, func() {
 				err := d.delete(slowTable{}, kithtest.Addrs(pod.address))
-				if got, want := time.Since(began), pod.begins+walkTakes; fmt.Sprint(err) != pod.walk || got != want {
-					t.Errorf("%s: walk %v ends at %s, want %s at %s", pod.address, err, got, pod.walk, want)
+				if got, want := time.Since(start), pod.wantScanAt+scanDuration; fmt.Sprint(err) != pod.wantBatch || got != want {
+					t.Errorf("%s: walk %v ends at %s, want %s at %s", pod.address, err, got, pod.wantBatch, want)
 				}
 			})
 		}

@@ -28,7 +28,7 @@ import (
 )
 
 // usagePollInterval is how often the conntrack table's usage is read. Each poll reads two sysctls.
-const fillEvery = time.Second
+const usagePollInterval = time.Second
 
 type (
 	// Table reads and deletes the kernel's conntrack entries.
@@ -53,23 +53,23 @@ type (
 // Limiter rate-limits pods that exceed their share of the conntrack table, and evicts their excess entries. Only the
 // goroutine of Run may call Step.
 type Limiter struct {
-	log         *slog.Logger
-	table       Table
-	rules       Rules
-	attachments func() []cni.Attachment
-	canReset    func() error // probes the kernel once and caches the result
-	absent      sync.Once
-	deletions   deletions
+	log            *slog.Logger
+	table          Table
+	rules          Rules
+	attachments    func() []cni.Attachment
+	canReset       func() error // probes the kernel once and caches the result
+	warnAbsentOnce sync.Once
+	deletions      deletionBatcher
 
-	watch    conntrack.Watch
-	capacity int
-	unable   error  // non-nil if the kernel does not support rate limits
-	logged   string // text of the last error, to avoid logging it repeatedly
+	state           conntrack.Watch
+	capacity        int
+	limitSupportErr error  // non-nil if the kernel does not support rate limits
+	lastErrorText   string // text of the last error, to avoid logging it repeatedly
 
-	mu       sync.Mutex
-	network  compile.Network
-	problems []agentapi.Problem
-	gone     []netip.Addr // IPs of the pods deleted since the last step
+	mu         sync.Mutex
+	network    compile.Network
+	problems   []agentapi.Problem
+	deletedIPs []netip.Addr // IPs of the pods deleted since the last step
 }
 
 // New returns a Limiter. attachments is used to look up the names of local pods for problems and logs.
@@ -83,7 +83,7 @@ func (l *Limiter) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case now := <-task.Beat(fillEvery):
+		case now := <-task.Beat(usagePollInterval):
 			l.logError(l.Step(now))
 		}
 	}
@@ -95,10 +95,10 @@ func (l *Limiter) logError(err error) {
 	if err != nil && !errors.Is(err, conntrack.ErrAbsent) {
 		text = err.Error()
 	}
-	if text != "" && text != l.logged {
+	if text != "" && text != l.lastErrorText {
 		l.log.Error("conntrack limiter failed", "error", err)
 	}
-	l.logged = text
+	l.lastErrorText = text
 }
 
 // SetNetwork updates the cluster's pod CIDRs and node IPs.
@@ -114,7 +114,7 @@ func (l *Limiter) SetNetwork(n compile.Network) {
 func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 	err := l.deletions.delete(l.table, addresses)
 	if errors.Is(err, conntrack.ErrAbsent) {
-		l.absent.Do(func() {
+		l.warnAbsentOnce.Do(func() {
 			l.log.Warn("cannot delete the conntrack entries of deleted pods; load the kernel module nf_conntrack_netlink", "error", err)
 		})
 		return nil
@@ -122,7 +122,7 @@ func (l *Limiter) End(_ context.Context, addresses []netip.Addr) error {
 	if err == nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.gone = append(l.gone, addresses...)
+		l.deletedIPs = append(l.deletedIPs, addresses...)
 	}
 	return err
 }
@@ -137,41 +137,41 @@ func (l *Limiter) Step(now time.Time) error {
 		return err
 	}
 	l.capacity = capacity
-	l.dropGone()
-	switch l.watch.Due(count, capacity, now) {
+	l.dropDeletedPodLimits()
+	switch l.state.Due(count, capacity, now) {
 	case conntrack.Look:
-		return l.look(now)
+		return l.scanAndEvict(now)
 	case conntrack.Release:
 		l.log.Info("conntrack table usage is back to normal; rate limits removed", "connections", count, "capacity", capacity)
-		l.watch = l.watch.Released()
+		l.state = l.state.Released()
 		l.rules.SetLimits(nil)
 	case conntrack.Rest:
 	}
-	if len(l.watch.Limited) == 0 && count*100 <= conntrack.HighWater*capacity {
+	if len(l.state.Limited) == 0 && count*100 <= conntrack.HighWater*capacity {
 		l.setProblems(nil)
 	}
 	return nil
 }
 
 // dropDeletedPodLimits removes the rate limits of the pods deleted since the last step.
-func (l *Limiter) dropGone() {
+func (l *Limiter) dropDeletedPodLimits() {
 	l.mu.Lock()
-	gone := l.gone
-	l.gone = nil
+	gone := l.deletedIPs
+	l.deletedIPs = nil
 	l.mu.Unlock()
-	before := len(l.watch.Limited)
+	before := len(l.state.Limited)
 	if before == 0 || len(gone) == 0 {
 		return
 	}
-	if l.watch = l.watch.Without(gone); len(l.watch.Limited) < before {
-		l.rules.SetLimits(limitsOf(l.watch.Limited, l.capacity))
+	if l.state = l.state.Without(gone); len(l.state.Limited) < before {
+		l.rules.SetLimits(rateLimits(l.state.Limited, l.capacity))
 	}
 }
 
 // scanAndEvict scans the table to count entries per pod, and updates the rate limits. If entries must be evicted, a
 // second scan selects them.
-func (l *Limiter) look(now time.Time) error {
-	addresses, err := l.addresses()
+func (l *Limiter) scanAndEvict(now time.Time) error {
+	addresses, err := l.buildAddresses()
 	if err != nil {
 		return err
 	}
@@ -179,14 +179,14 @@ func (l *Limiter) look(now time.Time) error {
 	if err := l.table.Each(func(c conntrack.Connection, _ func() conntrack.Name) { census.Count(c) }); err != nil {
 		return err
 	}
-	j := census.Judge(l.capacity, l.watch, now)
+	j := census.Judge(l.capacity, l.state, now)
 	if len(j.Limited) > 0 {
-		l.unable = l.rules.CanLimit()
+		l.limitSupportErr = l.rules.CanLimit()
 	}
-	l.report(j)
-	l.watch = l.watch.Looked(j, now)
-	if l.unable == nil {
-		l.rules.SetLimits(limitsOf(j.Limited, l.capacity))
+	l.reportScan(j)
+	l.state = l.state.Looked(j, now)
+	if l.limitSupportErr == nil {
+		l.rules.SetLimits(rateLimits(j.Limited, l.capacity))
 	}
 	if len(j.End) == 0 {
 		return nil
@@ -195,13 +195,13 @@ func (l *Limiter) look(now time.Time) error {
 	if err := l.table.Each(picked.Offer); err != nil {
 		return err
 	}
-	ended, err := l.table.Delete(picked.Picked())
-	l.log.Warn("conntrack table was nearly full; evicted entries of the pods with the most connections", "connections", ended,
-		"of", l.names(j.End))
+	evicted, err := l.table.Delete(picked.Picked())
+	l.log.Warn("conntrack table was nearly full; evicted entries of the pods with the most connections", "connections", evicted,
+		"of", l.evictedPodNames(j.End))
 	return err
 }
 
-func (l *Limiter) addresses() (conntrack.Addresses, error) {
+func (l *Limiter) buildAddresses() (conntrack.Addresses, error) {
 	own, err := l.table.Own()
 	if err != nil {
 		return conntrack.Addresses{}, err
@@ -221,7 +221,7 @@ func (l *Limiter) addresses() (conntrack.Addresses, error) {
 }
 
 // rateLimits converts the limited owners to the compiler's rate limits.
-func limitsOf(limited []conntrack.Excess, capacity int) []compile.Limit {
+func rateLimits(limited []conntrack.Excess, capacity int) []compile.Limit {
 	rate := uint32(conntrack.PerSecond(capacity, len(limited)))
 	var out []compile.Limit
 	for _, x := range limited {

@@ -18,58 +18,58 @@ import (
 )
 
 // fakeTable is an in-memory conntrack table.
-type fakeConnections struct {
-	all      []conntrack.Connection
+type fakeTable struct {
+	entries  []conntrack.Connection
 	capacity int
 	err      error
-	walks    int
+	scans    int
 	deleted  int
 }
 
-func (m *fakeConnections) Fill() (int, int, error) { return len(m.all), m.capacity, m.err }
+func (m *fakeTable) Fill() (int, int, error) { return len(m.entries), m.capacity, m.err }
 
-func (m *fakeConnections) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
-	m.walks++
-	for _, c := range m.all {
+func (m *fakeTable) Each(do func(conntrack.Connection, func() conntrack.Name)) error {
+	m.scans++
+	for _, c := range m.entries {
 		do(c, func() conntrack.Name { return conntrack.Name{} })
 	}
 	return nil
 }
 
-func (m *fakeConnections) Delete(names []conntrack.Name) (int, error) {
+func (m *fakeTable) Delete(names []conntrack.Name) (int, error) {
 	m.deleted += len(names)
-	m.all = m.all[len(names):]
+	m.entries = m.entries[len(names):]
 	return len(names), nil
 }
 
-func (m *fakeConnections) Own() ([]netip.Addr, error) {
+func (m *fakeTable) Own() ([]netip.Addr, error) {
 	return []netip.Addr{netip.MustParseAddr("192.0.2.1")}, nil
 }
 
-func (m *fakeConnections) open(count int, from, to string) {
+func (m *fakeTable) addConnections(count int, from, to string) {
 	for range count {
-		m.all = append(m.all, conntrack.Connection{
+		m.entries = append(m.entries, conntrack.Connection{
 			Opener: netip.MustParseAddr(from), Answerer: netip.MustParseAddr(to), Answered: true,
 			Class: conntrack.Class{Protocol: 6, State: 3, Answered: true}, Rest: time.Hour,
 		})
 	}
 }
 
-func (m *fakeConnections) DeleteOf([]netip.Addr) error { return m.err }
+func (m *fakeTable) DeleteOf([]netip.Addr) error { return m.err }
 
 // fakeRules records the most recent rate limits.
 type fakeRules struct {
-	limited           []compile.Limit
-	noLimits, noReset error
-	asked             int // number of calls to CanReset
+	limited            []compile.Limit
+	limitErr, resetErr error
+	resetProbes        int // number of calls to CanReset
 }
 
 func (r *fakeRules) SetLimits(all []compile.Limit) { r.limited = all }
-func (r *fakeRules) CanLimit() error               { return r.noLimits }
-func (r *fakeRules) CanReset() error               { r.asked++; return r.noReset }
+func (r *fakeRules) CanLimit() error               { return r.limitErr }
+func (r *fakeRules) CanReset() error               { r.resetProbes++; return r.resetErr }
 
 // newTestLimiter returns a Limiter for m with a capacity of 1,000 entries, together with its fake rules and its log.
-func keeping(m *fakeConnections) (k *Limiter, rules *fakeRules, log *bytes.Buffer) {
+func newTestLimiter(m *fakeTable) (k *Limiter, rules *fakeRules, log *bytes.Buffer) {
 	rules, log = new(fakeRules), new(bytes.Buffer)
 	m.capacity = 1000
 	here := []cni.Attachment{{Pod: cni.Pod{Namespace: "shop", Name: "greedy"}, Addresses: kithtest.Addrs("10.244.1.5")}}
@@ -80,7 +80,7 @@ func keeping(m *fakeConnections) (k *Limiter, rules *fakeRules, log *bytes.Buffe
 	return k, rules, log
 }
 
-func mustKeep(t *testing.T, err error) {
+func mustSucceed(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -89,16 +89,16 @@ func mustKeep(t *testing.T, err error) {
 
 // TestGreedyPodIsLimitedUntilUsageDrops checks that a pod above its share is rate-limited, loses its excess entries and
 // is reported, until usage falls.
-func TestKeepsRoom(t *testing.T) {
-	m, now := &fakeConnections{}, time.Now()
-	k, rules, log := keeping(m)
-	m.open(800, "10.244.1.5", "203.0.113.1")
-	mustKeep(t, k.Step(now))
-	if m.walks+m.deleted > 0 || len(k.Problems()) > 0 {
-		t.Fatalf("at the high water: %d walks, %d deleted, problems %q", m.walks, m.deleted, k.Problems())
+func TestGreedyPodIsLimitedUntilUsageDrops(t *testing.T) {
+	m, now := &fakeTable{}, time.Now()
+	k, rules, log := newTestLimiter(m)
+	m.addConnections(800, "10.244.1.5", "203.0.113.1")
+	mustSucceed(t, k.Step(now))
+	if m.scans+m.deleted > 0 || len(k.Problems()) > 0 {
+		t.Fatalf("at the high water: %d walks, %d deleted, problems %q", m.scans, m.deleted, k.Problems())
 	}
-	m.open(50, "10.244.2.9", "10.244.1.6")
-	mustKeep(t, k.Step(now))
+	m.addConnections(50, "10.244.2.9", "10.244.1.6")
+	mustSucceed(t, k.Step(now))
 	want := []compile.Limit{{Address: netip.MustParseAddr("10.244.1.5"), PerSecond: 1}}
 	if fmt.Sprint(rules.limited) != fmt.Sprint(want) || m.deleted != 150 {
 		t.Errorf("limited %v, want %v; %d deleted", rules.limited, want, m.deleted)
@@ -106,32 +106,32 @@ func TestKeepsRoom(t *testing.T) {
 	if all := k.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod shop/greedy (10.244.1.5) opened 800 of the 1000 connections") {
 		t.Errorf("problems %q", all)
 	}
-	walks := m.walks
+	walks := m.scans
 	for range 10 {
-		mustKeep(t, k.Step(now.Add(time.Hour)))
+		mustSucceed(t, k.Step(now.Add(time.Hour)))
 	}
-	if m.walks != walks || strings.Count(log.String(), "pod exceeds its share") != 1 {
-		t.Errorf("%d walks more, log:\n%s", m.walks-walks, log)
+	if m.scans != walks || strings.Count(log.String(), "pod exceeds its share") != 1 {
+		t.Errorf("%d walks more, log:\n%s", m.scans-walks, log)
 	}
-	m.all = m.all[:500]
-	mustKeep(t, k.Step(now.Add(time.Hour)))
+	m.entries = m.entries[:500]
+	mustSucceed(t, k.Step(now.Add(time.Hour)))
 	if len(rules.limited)+len(k.Problems()) > 0 {
 		t.Errorf("with room again: limited %v, problems %q", rules.limited, k.Problems())
 	}
 }
 
 // TestLimitIsRemovedWithItsPod checks that the limit on a deleted pod's IP is removed while table usage is still high.
-func TestLimitEndsWithItsPod(t *testing.T) {
-	m, now := &fakeConnections{}, time.Now()
-	k, rules, _ := keeping(m)
-	m.open(450, "10.244.1.5", "203.0.113.1")
-	m.open(450, "10.244.1.7", "203.0.113.1")
-	mustKeep(t, k.Step(now))
+func TestLimitIsRemovedWithItsPod(t *testing.T) {
+	m, now := &fakeTable{}, time.Now()
+	k, rules, _ := newTestLimiter(m)
+	m.addConnections(450, "10.244.1.5", "203.0.113.1")
+	m.addConnections(450, "10.244.1.7", "203.0.113.1")
+	mustSucceed(t, k.Step(now))
 	if len(rules.limited) != 2 {
 		t.Fatalf("limited %v", rules.limited)
 	}
-	mustKeep(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
-	mustKeep(t, k.Step(now.Add(time.Second)))
+	mustSucceed(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
+	mustSucceed(t, k.Step(now.Add(time.Second)))
 	if len(rules.limited) != 1 || rules.limited[0].Address != netip.MustParseAddr("10.244.1.7") {
 		t.Errorf("limited %v", rules.limited)
 	}
@@ -139,22 +139,22 @@ func TestLimitEndsWithItsPod(t *testing.T) {
 
 // TestNodeFillingTableLimitsNoPod checks that no pod is limited if none exceeds its share, and that the problem advises
 // raising nf_conntrack_max.
-func TestTableOfTheNode(t *testing.T) {
-	m, now := &fakeConnections{}, time.Now()
-	k, rules, _ := keeping(m)
-	m.open(900, "192.0.2.1", "10.244.1.5")
-	m.open(20, "203.0.113.1", "10.244.2.6")
+func TestNodeFillingTableLimitsNoPod(t *testing.T) {
+	m, now := &fakeTable{}, time.Now()
+	k, rules, _ := newTestLimiter(m)
+	m.addConnections(900, "192.0.2.1", "10.244.1.5")
+	m.addConnections(20, "203.0.113.1", "10.244.2.6")
 	for n := range 29 {
-		mustKeep(t, k.Step(now.Add(time.Duration(n)*time.Second)))
+		mustSucceed(t, k.Step(now.Add(time.Duration(n)*time.Second)))
 	}
-	if m.walks != 1 || len(rules.limited)+m.deleted > 0 {
-		t.Errorf("%d walks, limited %v, %d deleted", m.walks, rules.limited, m.deleted)
+	if m.scans != 1 || len(rules.limited)+m.deleted > 0 {
+		t.Errorf("%d walks, limited %v, %d deleted", m.scans, rules.limited, m.deleted)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "raise net.netfilter.nf_conntrack_max") {
 		t.Errorf("problems %q", all)
 	}
-	m.all = m.all[:10]
-	mustKeep(t, k.Step(now))
+	m.entries = m.entries[:10]
+	mustSucceed(t, k.Step(now))
 	if all := k.Problems(); len(all) > 0 {
 		t.Errorf("with room again: %q", all)
 	}
@@ -162,11 +162,11 @@ func TestTableOfTheNode(t *testing.T) {
 
 // TestExternalConnectionsAreChargedToServerPod checks that the server pod is limited and reported for connections from
 // outside the cluster.
-func TestServerPays(t *testing.T) {
-	m := &fakeConnections{}
-	k, rules, _ := keeping(m)
-	m.open(900, "203.0.113.1", "10.244.2.6")
-	mustKeep(t, k.Step(time.Now()))
+func TestExternalConnectionsAreChargedToServerPod(t *testing.T) {
+	m := &fakeTable{}
+	k, rules, _ := newTestLimiter(m)
+	m.addConnections(900, "203.0.113.1", "10.244.2.6")
+	mustSucceed(t, k.Step(time.Now()))
 	if len(rules.limited) != 1 || rules.limited[0].Side != compile.Answers || m.deleted != 200 {
 		t.Errorf("limited %v, %d deleted", rules.limited, m.deleted)
 	}
@@ -177,12 +177,12 @@ func TestServerPays(t *testing.T) {
 
 // TestEvictsWithoutKernelRateLimitSupport checks that no limit is written, since it would fail the whole nftables
 // transaction. Entries are still evicted, and a problem names the missing module.
-func TestKernelWithoutLimits(t *testing.T) {
-	m := &fakeConnections{}
-	k, rules, _ := keeping(m)
-	rules.noLimits = errors.New("no module nft_limit")
-	m.open(900, "10.244.1.5", "203.0.113.1")
-	mustKeep(t, k.Step(time.Now()))
+func TestEvictsWithoutKernelRateLimitSupport(t *testing.T) {
+	m := &fakeTable{}
+	k, rules, _ := newTestLimiter(m)
+	rules.limitErr = errors.New("no module nft_limit")
+	m.addConnections(900, "10.244.1.5", "203.0.113.1")
+	mustSucceed(t, k.Step(time.Now()))
 	if len(rules.limited) > 0 || m.deleted != 200 {
 		t.Errorf("limited %v, %d deleted", rules.limited, m.deleted)
 	}
@@ -191,13 +191,13 @@ func TestKernelWithoutLimits(t *testing.T) {
 	}
 }
 
-func TestFull(t *testing.T) {
-	m := &fakeConnections{all: make([]conntrack.Connection, 999)}
-	k, _, _ := keeping(m)
+func TestFullReportsOnlyTableAtCapacity(t *testing.T) {
+	m := &fakeTable{entries: make([]conntrack.Connection, 999)}
+	k, _, _ := newTestLimiter(m)
 	if full := k.Full(); full != nil {
 		t.Errorf("with room for one more: %q", full)
 	}
-	m.all = append(m.all, conntrack.Connection{})
+	m.entries = append(m.entries, conntrack.Connection{})
 	if full := k.Full(); len(full) != 1 || !strings.Contains(full[0], "it has 1000 of 1000 entries, and new connections are dropped") {
 		t.Errorf("without room: %q", full)
 	}
@@ -209,16 +209,16 @@ func TestFull(t *testing.T) {
 
 // TestMissingResetSupportIsProbedOnceAndReported checks that CanReset caches its result and that a problem names the
 // missing module.
-func TestKernelWithoutResets(t *testing.T) {
-	k, rules, _ := keeping(&fakeConnections{})
-	rules.noReset = errors.New("no module nft_reject_inet")
+func TestMissingResetSupportIsProbedOnceAndReported(t *testing.T) {
+	k, rules, _ := newTestLimiter(&fakeTable{})
+	rules.resetErr = errors.New("no module nft_reject_inet")
 	for range 2 {
 		if k.CanReset() {
 			t.Error("the kernel can reset")
 		}
 	}
-	if rules.asked != 1 {
-		t.Errorf("asked %d times", rules.asked)
+	if rules.resetProbes != 1 {
+		t.Errorf("asked %d times", rules.resetProbes)
 	}
 	if all := k.Problems(); len(all) != 1 || !strings.Contains(all[0], "no module nft_reject_inet") {
 		t.Errorf("problems %q", all)
@@ -226,9 +226,9 @@ func TestKernelWithoutResets(t *testing.T) {
 }
 
 // TestTableReadErrorIsLoggedOnce also checks that ErrAbsent is not logged.
-func TestUnreadTable(t *testing.T) {
-	m := &fakeConnections{err: errors.New("injected")}
-	k, _, log := keeping(m)
+func TestTableReadErrorIsLoggedOnce(t *testing.T) {
+	m := &fakeTable{err: errors.New("injected")}
+	k, _, log := newTestLimiter(m)
 	for range 3 {
 		k.logError(k.Step(time.Now()))
 	}
@@ -245,11 +245,11 @@ func TestUnreadTable(t *testing.T) {
 
 // TestEndToleratesOnlyAbsentTable checks that End succeeds, with one warning, if the kernel does not expose its table,
 // and returns any other error.
-func TestKernelWithoutConnections(t *testing.T) {
-	m := &fakeConnections{err: conntrack.ErrAbsent}
-	k, _, log := keeping(m)
+func TestEndToleratesOnlyAbsentTable(t *testing.T) {
+	m := &fakeTable{err: conntrack.ErrAbsent}
+	k, _, log := newTestLimiter(m)
 	for range 3 {
-		mustKeep(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
+		mustSucceed(t, k.End(t.Context(), kithtest.Addrs("10.244.1.5")))
 	}
 	if n := strings.Count(log.String(), "nf_conntrack_netlink"); n != 1 {
 		t.Errorf("logged %d times", n)

@@ -10,7 +10,7 @@ import (
 )
 
 // maxPodsListed limits the number of pods named in the problems or in one log message.
-const mostNamed = 8
+const maxPodsListed = 8
 
 // Problems returns Diagnostics as text.
 func (l *Limiter) Problems() []string { return agentapi.ProblemTexts(l.Diagnostics()) }
@@ -21,7 +21,7 @@ func (l *Limiter) Diagnostics() []agentapi.Problem {
 	defer l.mu.Unlock()
 	all := slices.Clone(l.problems)
 	if err := l.canReset(); err != nil {
-		all = append(all, missingFeature(err, "TCP connections that lose their conntrack entry hang instead of being reset."))
+		all = append(all, missingFeatureProblem(err, "TCP connections that lose their conntrack entry hang instead of being reset."))
 	}
 	return all
 }
@@ -44,31 +44,31 @@ func (l *Limiter) setProblems(problems []agentapi.Problem) {
 }
 
 // reportScan replaces the problems with those from j, and logs each newly limited pod.
-func (l *Limiter) report(j conntrack.Judgement) {
+func (l *Limiter) reportScan(j conntrack.Judgement) {
 	var problems []agentapi.Problem
 	rate := conntrack.PerSecond(l.capacity, len(j.Limited))
 	for i, x := range j.Limited {
 		p := agentapi.Problem{
 			Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
-			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", l.podAt(x.Address), verbOf(x.Side), x.Held, l.capacity),
+			Detail: fmt.Sprintf("%s %s %d of the %d connections that fit in this node's conntrack table", l.describePod(x.Address), verbForSide(x.Side), x.Held, l.capacity),
 			Effect: fmt.Sprintf("Until it has fewer, its new connections are limited to %d per second, and its longest-idle ones are evicted.", rate),
 			Remedy: "If the pod needs them, raise net.netfilter.nf_conntrack_max on the node.",
 		}
-		if !slices.ContainsFunc(l.watch.Limited, func(before conntrack.Excess) bool { return before.Holder == x.Holder }) {
+		if !slices.ContainsFunc(l.state.Limited, func(before conntrack.Excess) bool { return before.Holder == x.Holder }) {
 			l.log.Warn("pod exceeds its share of the conntrack table", "problem", p.String())
 		}
-		if i < mostNamed {
+		if i < maxPodsListed {
 			problems = append(problems, p)
 		}
 	}
-	if more := len(j.Limited) - mostNamed; more > 0 {
+	if more := len(j.Limited) - maxPodsListed; more > 0 {
 		problems = append(problems, agentapi.Problem{
 			Code: agentapi.CodeConntrackPodLimited, Severity: agentapi.SeverityWarning,
 			Detail: fmt.Sprintf("%d more pods exceed their share of the conntrack table", more),
 		})
 	}
-	if l.unable != nil {
-		problems = append(problems, missingFeature(l.unable, "New connections are not rate-limited."))
+	if l.limitSupportErr != nil {
+		problems = append(problems, missingFeatureProblem(l.limitSupportErr, "New connections are not rate-limited."))
 	}
 	if len(j.Limited) == 0 {
 		problems = append(problems, agentapi.Problem{
@@ -82,20 +82,20 @@ func (l *Limiter) report(j conntrack.Judgement) {
 }
 
 // evictedPodNames describes up to maxPodsListed of the pods whose entries are evicted.
-func (l *Limiter) names(end map[conntrack.Holder]int) []string {
+func (l *Limiter) evictedPodNames(evictions map[conntrack.Holder]int) []string {
 	var out []string
-	for h := range end {
-		if len(out) == mostNamed {
+	for h := range evictions {
+		if len(out) == maxPodsListed {
 			break
 		}
-		out = append(out, l.podAt(h.Address))
+		out = append(out, l.describePod(h.Address))
 	}
 	return out
 }
 
 // describePod returns a description of the pod with IP addr. An IP without a local attachment is assumed to be on
 // another node.
-func (l *Limiter) podAt(addr netip.Addr) string {
+func (l *Limiter) describePod(addr netip.Addr) string {
 	for _, at := range l.attachments() {
 		if slices.Contains(at.Addresses, addr) {
 			return fmt.Sprintf("pod %s/%s (%s)", at.Pod.Namespace, at.Pod.Name, addr)
@@ -104,14 +104,14 @@ func (l *Limiter) podAt(addr netip.Addr) string {
 	return fmt.Sprintf("pod %s on another node", addr)
 }
 
-func verbOf(s conntrack.Side) string {
+func verbForSide(s conntrack.Side) string {
 	if s == conntrack.Answers {
 		return "serves"
 	}
 	return "opened"
 }
 
-func missingFeature(err error, effect string) agentapi.Problem {
+func missingFeatureProblem(err error, effect string) agentapi.Problem {
 	return agentapi.Problem{
 		Code: agentapi.CodeKernelFeatureMissing, Severity: agentapi.SeverityWarning,
 		Detail: err.Error(),
