@@ -87,7 +87,7 @@ func TestResultGolden(t *testing.T) {
 	}
 }
 
-// The result must reach runtimes that speak older versions.
+// TestResultConvertsToOlderCNIVersions checks that runtimes which use an older CNI version get a complete result.
 func TestResultConverts(t *testing.T) {
 	w := newWorld()
 	result, err := Add(t.Context(), w.deps(), request("a"))

@@ -1,23 +1,21 @@
-// Package cni models the CNI plugin of a node: what the container runtime asks (Call, parsed to a
-// Request), what the node keeps about each answer (Attachment), and the five operations of the CNI
-// specification 1.1.0 as plain functions: Add, Del, Check, GC and Status.
+// Package cni implements the five operations of CNI specification 1.1.0 as plain functions: Add, Del, Check, GC and
+// Status. A Call is the container runtime's invocation, a Request is its parsed form, and an Attachment is the node's
+// record of one pod interface.
 //
-// Input is a Request and the Deps through which the operations act: addresses, records, links, gate,
-// connections.
-// Output is a result of the specification's result type, or an error that ToError turns into one of
-// the specification's error codes. Damages compares the records with what the kernel has of host sides.
+// Each operation acts through Deps: IP allocation, attachment records, veths, the policy gate and conntrack. It returns
+// a CNI result, or an error that ToError converts to a CNI error code. Damages compares the records with the kernel's
+// state of the host-side veths.
 //
 // Invariants:
-//   - an attachment is recorded, with its addresses, before the kernel changes, and its record goes
-//     only after its gate is closed, its link is gone and the kernel has forgotten its connections: a
-//     crash between two steps leaks nothing that DEL or GC cannot find;
-//   - an Add that fails undoes all it did, or leaves the record for DEL and GC to finish;
-//   - everything of an attachment but its addresses and MTU follows from its Key, until a chained plugin
-//     or the pod sets another MAC address;
-//   - Del and GC succeed on what is gone already.
+//   - An attachment and its IPs are recorded before the kernel is changed. The record is deleted only after its gate is
+//     closed and its veth and conntrack entries are deleted, so a crash leaks nothing that DEL or GC cannot find.
+//   - A failed Add rolls back all its changes, or leaves the record for DEL and GC to clean up.
+//   - An attachment's host interface name and MAC addresses are derived from its Key, until a chained plugin or the pod
+//     sets another MAC address.
+//   - Del and GC succeed if the attachment is already deleted.
 //
-// Out of scope: sockets, files and the kernel (the packages below this one), locking (callers see to
-// it that operations of one container never overlap and that GC runs alone), and policy.
+// Out of scope: sockets, files and the kernel (see the subpackages), network policy, and locking. Callers must
+// serialize the operations of one container, and run GC exclusively.
 package cni
 
 import (
@@ -27,30 +25,30 @@ import (
 	"net/netip"
 )
 
-// HostPrefix begins the name of the host side of every attachment's veth.
+// HostPrefix is the name prefix of every host-side veth.
 const HostPrefix = "kith-"
 
-// HostMAC returns the hardware address of the host side of every attachment's veth. It is the same
-// everywhere, so that a pod's permanent neighbour entry for its gateway never changes.
+// HostMAC returns the MAC address of every host-side veth. It is a constant, so that a pod's permanent neighbor entry
+// for its gateway never changes.
 func HostMAC() MAC { return MAC{0x02, 'k', 'i', 't', 'h', 1} }
 
-// MAC is a 48-bit hardware address. It is comparable and prints in the usual form.
+// MAC is a 48-bit Ethernet address. Unlike net.HardwareAddr, it is comparable.
 type MAC [6]byte
 
-// Key identifies an attachment: the pair that the specification says is unique on a node.
+// Key identifies an attachment. The CNI specification guarantees that the pair is unique on a node.
 type Key struct {
 	ContainerID string `json:"containerID"`
 	IfName      string `json:"ifname"`
 }
 
-// Pod names the pod that an attachment belongs to.
+// Pod identifies the pod that an attachment belongs to.
 type Pod struct {
 	Namespace string `json:"namespace"`
 	Name      string `json:"name"`
 	UID       string `json:"uid,omitempty"`
 }
 
-// Attachment is one pod interface: the record of it that the node keeps.
+// Attachment is the node's record of one pod interface.
 type Attachment struct {
 	Key
 	// Network is the name of the network configuration.
@@ -62,11 +60,11 @@ type Attachment struct {
 	PodMAC        MAC          `json:"podMAC"`
 	MTU           int          `json:"mtu"`
 	Addresses     []netip.Addr `json:"addresses"`
-	// Complete says that ADD finished: policy was in the kernel and the gate was opened.
+	// Complete is set once ADD has finished: the pod's policies are in the kernel and its traffic is unblocked.
 	Complete bool `json:"complete,omitempty"`
 }
 
-// NewAttachment returns what a request's attachment is before it has addresses.
+// NewAttachment returns the attachment for a request, without IPs.
 func NewAttachment(r Request, mtu int) Attachment {
 	a := attachmentOf(r.Key)
 	a.Network, a.Netns, a.Pod, a.MTU = r.Config.Name, r.Netns, r.Pod, mtu
@@ -88,8 +86,8 @@ func (k Key) String() string { return k.ContainerID + "/" + k.IfName }
 
 func (k Key) digest() [sha256.Size]byte { return sha256.Sum256([]byte(k.String())) }
 
-// podMAC takes other digits of the digest than the interface name does, and makes the address a
-// locally administered unicast one.
+// podMAC derives a locally administered unicast MAC address from bytes of the hash that the interface name does not
+// use.
 func (k Key) podMAC() MAC {
 	sum := k.digest()
 	m := MAC(sum[8:14])
@@ -102,10 +100,10 @@ func (m MAC) String() string {
 	return fmt.Sprintf("%02x:%02x:%02x:%02x:%02x:%02x", m[0], m[1], m[2], m[3], m[4], m[5])
 }
 
-// MarshalText is String, for JSON.
+// MarshalText implements encoding.TextMarshaler, in the format of String.
 func (m MAC) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
 
-// UnmarshalText reads what MarshalText wrote.
+// UnmarshalText parses six colon-separated pairs of hex digits.
 func (m *MAC) UnmarshalText(text []byte) error {
 	s := string(text)
 	if len(s) != 17 {

@@ -6,30 +6,31 @@ import (
 	"net/netip"
 )
 
-// ErrNoInterface says that an attachment's host side is not there.
+// ErrNoInterface means that an attachment's host-side veth does not exist.
 var ErrNoInterface = errors.New("the interface is gone")
 
-// Setting is one of the kernel's settings of an interface: what must be in the file Name of its folder for Family, ipv4 or
-// ipv6.
+// Setting is a required per-interface sysctl: net.FAMILY.conf.INTERFACE.NAME must equal Value. Family is "ipv4" or
+// "ipv6".
 type Setting struct {
 	Family string
 	Name   string
 	Value  string
-	// Or, if not empty, is another value that does as well.
+	// Or, if not empty, is a second acceptable value.
 	Or string
-	// Optional settings may be missing, as where the kernel has no IPv6.
+	// Optional means that the sysctl may not exist, as on a kernel without IPv6.
 	Optional bool
 }
 
-// Path is where the setting is, below the folder of all families.
+// Path returns the sysctl's path relative to /proc/sys/net.
 func (s Setting) Path(interfaceName string) string {
 	return s.Family + "/conf/" + interfaceName + "/" + s.Name
 }
 
-// HostSettings returns the settings of the attachment's host side, in the order in which they can be written. A pod must
-// not name the way of its packets, whatever the node's administrator allows elsewhere. The host side neither needs IPv6
-// addresses nor may it learn any, also if no pod has IPv6. systemd sets every new interface's reverse path filter to loose,
-// which keeps nothing out.
+// HostSettings returns the sysctls of the attachment's host-side veth, in the order in which they must be written.
+//
+// Source routing is disabled whatever the node's default is. IPv6 address generation and router advertisements are
+// disabled even if no pod uses IPv6, because the host side must have no address. A loose rp_filter (2) is accepted
+// because systemd sets it on every new interface, and it drops no pod traffic.
 func (a Attachment) HostSettings() []Setting {
 	const v4, v6 = "ipv4", "ipv6"
 	settings := []Setting{
@@ -51,29 +52,29 @@ func (a Attachment) HostSettings() []Setting {
 		Setting{Family: v6, Name: "accept_source_route", Value: "0", Optional: true})
 }
 
-// HostSide is what the kernel has of one attachment's host side.
+// HostSide is the kernel's state of one attachment's host-side veth.
 type HostSide struct {
 	Up  bool
 	MAC MAC
-	// Settings are the values by Setting.Path; those that the kernel does not have are missing.
+	// Settings maps Setting.Path to the sysctl's value. Sysctls that do not exist are omitted.
 	Settings map[string]string
-	// Routes are the addresses that have a route of their own into the interface.
+	// Routes is the set of IPs that have a host route (/32 or /128) through the interface.
 	Routes map[netip.Addr]bool
-	// Neighbours are the hardware addresses of the permanent neighbours.
+	// Neighbours maps the IP of each permanent neighbor entry to its MAC address.
 	Neighbours map[netip.Addr]MAC
 }
 
-// Damage is what is not as ADD left it of one attachment's host side.
+// Damage describes how an attachment's host-side veth differs from the state that ADD created.
 type Damage struct {
 	Attachment Attachment
-	// Gone says that there is no host side at all. It is not made again: who removes a pod's interface may want that.
+	// Gone means that the veth does not exist. It is not recreated, because an operator may have deleted it on purpose.
 	Gone bool
-	// Differences has a sentence for each other thing.
+	// Differences describes each mismatch of an existing veth.
 	Differences []string
 }
 
-// Damages compares the host sides of attachments with what the kernel has, by name of the interface. Attachments whose ADD has
-// not ended are left to it.
+// Damages compares attachments with the kernel's host-side veths, which are keyed by interface name. It skips
+// attachments whose ADD has not finished.
 func Damages(attachments []Attachment, has map[string]HostSide) []Damage {
 	var all []Damage
 	for _, a := range attachments {

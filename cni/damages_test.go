@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// kept is an attachment that is complete, and its host side as it must be.
+// healthyAttachment returns a complete attachment and its undamaged host side.
 func kept() (Attachment, HostSide) {
 	a := NewAttachment(Request{Key: Key{ContainerID: "c", IfName: "eth0"}, Pod: Pod{Namespace: "ns", Name: "a"}}, 1420)
 	a.Complete = true
@@ -64,7 +64,7 @@ func TestHostSideIsGone(t *testing.T) {
 	}
 }
 
-// TestIPv4AloneNeedsNoIPv6Settings: where the kernel has no IPv6, nothing is missing of a pod without.
+// TestIPv4OnlyPodNeedsNoIPv6Sysctls checks that a kernel without IPv6 is not reported as damage to an IPv4-only pod.
 func TestIPv4AloneNeedsNoIPv6Settings(t *testing.T) {
 	a, side := kept()
 	a.Addresses = a.Addresses[:1]

@@ -7,23 +7,23 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 )
 
-// Portmap and Bandwidth are the names of our copies of the reference plugins. A node may have others under their own
-// names, as old as its distribution: those stay unused.
+// Portmap and Bandwidth are the binary names of Kith's copies of the CNI reference plugins. A node may also have copies
+// under the standard names, but those may be outdated and are not used.
 const (
 	Portmap   = "kith-portmap"
 	Bandwidth = "kith-bandwidth"
 )
 
-// Delegate is a plugin that kith-cni asks for the pods that want what it does, and for no others.
+// Delegate is a CNI plugin that kith-cni calls only for pods that use its feature.
 type Delegate struct {
 	Name string
-	// For is what a pod wants of it, as a person calls it.
+	// For is the human-readable name of the feature, such as "host ports".
 	For string
-	// Runtime is what the runtime says that the pod wants, by capability.
+	// Runtime is the plugin's runtimeConfig: the runtime's arguments for the pod, keyed by capability.
 	Runtime map[string]json.RawMessage
 }
 
-// DelegateConf returns the network configuration for the delegate, with the result of what came before it; nil: none.
+// DelegateConf returns the network configuration to pass to d. prev is the previous plugin's result, or nil.
 func (c NetConf) DelegateConf(d Delegate, prev *types100.Result) ([]byte, error) {
 	conf := struct {
 		CNIVersion    string                     `json:"cniVersion"`
@@ -46,13 +46,14 @@ func (c NetConf) DelegateConf(d Delegate, prev *types100.Result) ([]byte, error)
 	return data, nil
 }
 
-// runtimeConf is what the runtime says of the pod, as far as a delegate is asked for it.
+// runtimeConf is the part of the CNI runtimeConfig that Kith passes on to delegate plugins.
 type runtimeConf struct {
 	PortMappings json.RawMessage `json:"portMappings"`
 	Bandwidth    json.RawMessage `json:"bandwidth"`
 }
 
-// delegates are those that the pod wants, in the order of ADD. What cannot be read is wanted: the delegate refuses it.
+// delegates returns the plugins that the pod needs, in ADD order. Malformed arguments count as needed, so that the
+// delegate rejects them.
 func (r runtimeConf) delegates() []Delegate {
 	var all []Delegate
 	if r.wantsPorts() {

@@ -42,7 +42,7 @@ func (all ReservedPorts) Setting(p HostPort) string {
 	return ""
 }
 
-// check returns an error if the configuration maps a reserved port.
+// checkHostPorts returns an error if the configuration maps a reserved port.
 func (all ReservedPorts) check(conf NetConf) error {
 	for _, d := range conf.Delegates {
 		var mappings []struct {
@@ -50,7 +50,7 @@ func (all ReservedPorts) check(conf NetConf) error {
 			Protocol string
 		}
 		if json.Unmarshal(d.Runtime["portMappings"], &mappings) != nil {
-			continue // another delegate, or mappings that portmap will reject
+			continue // not the portmap delegate, or malformed mappings that portmap will reject
 		}
 		for _, m := range mappings {
 			port := HostPort{Protocol: m.Protocol, Port: m.HostPort}

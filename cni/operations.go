@@ -10,17 +10,17 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 )
 
-// Addresses gives attachments their addresses. What Allocate gives is on disk when it returns.
+// Addresses allocates pod IPs. An allocation is on disk when Allocate returns.
 type Addresses interface {
-	// Allocate records the attachment, with an address of each of the node's families, and returns it so.
+	// Allocate assigns one IP of each of the node's families, records the attachment and returns it with the IPs set.
 	Allocate(Attachment) (Attachment, error)
-	// Release forgets the attachment and frees its addresses. It succeeds if there is none.
+	// Release deletes the attachment's record and frees its IPs. It succeeds if there is no record.
 	Release(Key) error
-	// Available returns why no address could be allocated now, or nil.
+	// Available returns the reason why no IP could be allocated now, or nil.
 	Available() error
 }
 
-// Records is what the node knows of its attachments; Addresses writes them.
+// Records gives access to the attachment records that Addresses creates.
 type Records interface {
 	Get(Key) (Attachment, bool)
 	List() []Attachment
@@ -28,68 +28,71 @@ type Records interface {
 	Commit(Key) error
 }
 
-// Links is the kernel's side of attachments.
+// Links manages the veth pairs of attachments.
 type Links interface {
-	// Create makes veth, addresses, routes and neighbours. The pod gets its addresses last, after open has returned: who finds
-	// them finds a pod whose gate is open. An error of open is Create's.
+	// Create sets up the veth pair with its IPs, routes and neighbor entries. It assigns the pod's IPs last, after open
+	// has returned, so that the pod is never reachable before its policies apply. If open fails, Create returns that
+	// error.
 	Create(ctx context.Context, a Attachment, open func() error) error
 	// Check compares the kernel with the attachment and returns every difference.
 	Check(context.Context, Attachment) error
-	// Delete removes the veth with this host side. It succeeds if there is none.
+	// Delete deletes the veth pair with the given host-side name. It succeeds if there is none.
 	Delete(ctx context.Context, hostInterface string) error
-	// List returns the host sides of all attachments' veths.
+	// List returns the host-side names of all pod veths.
 	List(context.Context) ([]string, error)
-	// SandboxExists says whether a network namespace is still at this path.
+	// SandboxExists reports whether a network namespace still exists at the path.
 	SandboxExists(netns string) bool
 }
 
-// Gate lets an attachment's packets pass, or not.
+// Gate blocks an attachment's traffic until the pod's network policies are applied.
 type Gate interface {
-	// Prepare begins to find out what is said of a pod now, and returns at once: its link is made meanwhile. The function that it
-	// returns opens the pod's attachment. That returns when the pod's own policy is in the kernel and its veth is open.
+	// Prepare starts to fetch the pod's current state in the background, so that the veth can be created meanwhile. The
+	// returned function unblocks the attachment. It returns once the pod's policies are in the kernel and its traffic
+	// can pass.
 	Prepare(context.Context, Pod) (open func(Attachment) error)
-	// Close returns when no packet of the attachment passes. It succeeds if it was never open. The
-	// attachment has no addresses when its record was lost.
+	// Close blocks all traffic of the attachment before it returns. It succeeds if the gate was never opened. The
+	// attachment has no IPs if its record was lost.
 	Close(context.Context, Attachment) error
-	// Check returns why the attachment is not open, or nil.
+	// Check returns the reason why the attachment's traffic is blocked, or nil.
 	Check(context.Context, Attachment) error
 }
 
-// Connections is what the kernel remembers of the connections of addresses.
+// Connections gives access to the kernel's conntrack table.
 type Connections interface {
-	// End forgets all that one of the addresses opened or answers: the next pod there must not go on with it.
+	// End deletes all conntrack entries with one of the IPs as client or server, so that the next pod with that IP does
+	// not inherit them.
 	End(context.Context, []netip.Addr) error
 }
 
-// Deps is what the operations act through.
+// Deps holds the dependencies of the CNI operations.
 type Deps struct {
 	Addresses   Addresses
 	Records     Records
 	Links       Links
 	Gate        Gate
 	Connections Connections
-	// ReservedPorts are refused as host ports.
+	// ReservedPorts lists the ports that ADD rejects as host ports.
 	ReservedPorts ReservedPorts
-	// Ready returns why the agent could not serve an ADD now, or nil.
+	// Ready returns the reason why the agent cannot serve an ADD now, or nil.
 	Ready func(context.Context) error
 	// MTU returns the MTU of new attachments.
 	MTU func() int
-	// Passed, if there is one, is called after each step of an Add that went well.
+	// Passed, if not nil, is called after each successful step of Add.
 	Passed func(Step)
-	// AdoptMAC, if there is one, updates the record and the node to the MAC address that the pod's interface has now.
+	// AdoptMAC, if not nil, updates the record and the node to use the current MAC address of the pod's interface.
 	AdoptMAC func(context.Context, Attachment) error
 }
 
-// Step is a part of Add.
+// Step is a phase of Add, for latency metrics.
 type Step string
 
-// The steps, in their order.
+// The steps of Add, in order.
 const (
-	StepAllocate Step = "allocate" // addresses, and their record on disk
-	StepLink     Step = "link"     // the veth, and its host side
-	StepPolicy   Step = "policy"   // what the API server has not answered meanwhile, and the pod's rules
-	StepSandbox  Step = "sandbox"  // the pod's side, until it carries packets
-	StepCommit   Step = "commit"   // the complete record on disk
+	StepAllocate Step = "allocate" // allocate IPs and write the record to disk
+	StepLink     Step = "link"     // create the veth pair and configure its host side
+	StepPolicy   Step = "policy"   // wait for the API server, and apply the pod's policies
+	StepSandbox  Step = "sandbox"  // configure the pod side and wait until it is up
+	StepCommit   Step = "commit"   // mark the record complete on disk
 )
 
 func (d Deps) pass(s Step) {
@@ -98,22 +101,22 @@ func (d Deps) pass(s Step) {
 	}
 }
 
-// ErrUnavailable marks errors that pass with time: they become "try again later".
+// ErrUnavailable marks transient errors. ToError converts them to the CNI code "try again later".
 var ErrUnavailable = errors.New("not available now")
 
-// ErrExhausted is wrapped by what Addresses return when a family has no free address. It passes with time.
+// ErrExhausted is wrapped by the errors of Addresses when an IP family has no free address. It is transient.
 var ErrExhausted = fmt.Errorf("addresses exhausted: %w", ErrUnavailable)
 
-// CodeMismatch is the error code of a CHECK that found the attachment not as ADD left it.
+// CodeMismatch is the CNI error code for a CHECK that finds the attachment changed since ADD.
 const CodeMismatch uint = 100
 
 func isTransient(err error) bool {
 	return errors.Is(err, ErrUnavailable) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-// Add makes the request's attachment and returns when its packets may pass. A record of an Add that
-// never finished is cleaned away first; one of an Add that did is an error. An agent that is not
-// ready makes nothing.
+// Add creates the request's attachment and returns once its traffic can pass. It first cleans up after an earlier Add
+// for the same key that did not finish. It fails without changing anything if the attachment already exists or the
+// agent is not ready.
 func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	if err := d.Ready(ctx); err != nil {
 		return nil, types.NewError(types.ErrTryAgainLater, "the node is not ready", err.Error())
@@ -136,7 +139,7 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	}
 	d.pass(StepAllocate)
 	if err := attach(ctx, d, a, open); err != nil {
-		// The caller may have given up; what was begun must still be undone.
+		// Roll back even if the caller has canceled ctx.
 		undo := detach(context.WithoutCancel(ctx), d, a)
 		return nil, errors.Join(err, undo)
 	}
@@ -163,9 +166,9 @@ func attach(ctx context.Context, d Deps, a Attachment, open func(Attachment) err
 	return nil
 }
 
-// detach keeps the record, and so the addresses, unless gate, link and connections are surely gone: an
-// address in new hands must not meet the old pod's leftovers. Connections end last: no packet makes new
-// ones then.
+// detach deletes an attachment. It keeps the record, and so the IPs, until the gate is closed and the veth and
+// conntrack entries are deleted, so that the next pod with those IPs inherits no state. Conntrack entries are deleted
+// after the veth, when no packet can create new ones.
 func detach(ctx context.Context, d Deps, a Attachment) error {
 	var errs []error
 	if err := d.Gate.Close(ctx, a); err != nil {
@@ -188,7 +191,7 @@ func detach(ctx context.Context, d Deps, a Attachment) error {
 	return nil
 }
 
-// Del removes the request's attachment. It succeeds if there is nothing left of it.
+// Del deletes the attachment with key k. It succeeds if the attachment does not exist.
 func Del(ctx context.Context, d Deps, k Key) error {
 	a, ok := d.Records.Get(k)
 	if !ok {
@@ -197,8 +200,8 @@ func Del(ctx context.Context, d Deps, k Key) error {
 	return detach(ctx, d, a)
 }
 
-// GC removes every attachment of the request's network that the runtime does not call valid, and
-// every veth of no attachment. It goes on after an error and returns all of them.
+// GC deletes every attachment of the request's network that the runtime does not list as valid, and every pod veth that
+// has no attachment. It continues after an error, and returns all errors.
 func GC(ctx context.Context, d Deps, r Request) error {
 	keep := map[string]bool{}
 	for _, k := range r.Config.ValidAttachments {
@@ -228,9 +231,11 @@ func GC(ctx context.Context, d Deps, r Request) error {
 	return errors.Join(errs...)
 }
 
-// Status returns nil if the agent serves ADD, else error 50 with the reason, or what Ready returned if that is an error of the
-// specification (51: existing pods suffer too). A node without a free address serves: the specification would have it fail, but then
-// the kubelet says that the whole node is not ready, and after five minutes Kubernetes evicts all its pods. ADD alone fails there.
+// Status returns nil if the agent can serve ADD, and otherwise CNI error 50 with the reason. A CNI error from Ready is
+// returned unchanged (51 means that existing pods are affected too).
+//
+// Contrary to the specification, IP exhaustion fails only ADD. If STATUS failed, the kubelet would mark the node
+// NotReady, and Kubernetes would evict all its pods after five minutes.
 func Status(ctx context.Context, d Deps) error {
 	err := d.Ready(ctx)
 	if err == nil {
@@ -249,16 +254,16 @@ func Status(ctx context.Context, d Deps) error {
 	return nil
 }
 
-// Orphans is what Reconcile found.
+// Orphans lists the mismatches between records and kernel that Reconcile found.
 type Orphans struct {
-	// Released are attachments whose link and sandbox are both gone: they were forgotten.
+	// Released lists the attachments that were deleted because neither their veth nor their sandbox exists.
 	Released []Attachment
-	// Unknown are host sides of veths without a record: left for GC and DEL.
+	// Unknown lists the host-side veths that have no record. They are left for GC and DEL.
 	Unknown []string
 }
 
-// Reconcile compares records and kernel, as the agent does when it starts. It forgets only what is
-// provably dead: no link and no sandbox.
+// Reconcile compares the records with the kernel when the agent starts. It releases an attachment only if both its veth
+// and its sandbox no longer exist.
 func Reconcile(ctx context.Context, d Deps) (Orphans, error) {
 	links, err := d.Links.List(ctx)
 	if err != nil {

@@ -13,11 +13,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// world is a node in memory: what there is, what was called, and which calls fail.
+// fakeNode implements Deps in memory. It records calls, and can make them fail.
 type world struct {
 	records   map[Key]Attachment
 	links     map[string]bool
-	connected map[netip.Addr]bool // addresses of which the kernel remembers connections
+	connected map[netip.Addr]bool // IPs that have conntrack entries
 	open      map[Key]bool
 	sandboxes map[string]bool
 	calls     []string
@@ -25,7 +25,7 @@ type world struct {
 	wrong     map[string]error
 	notReady  error
 	full      bool
-	inherited bool // an attachment was given an address with connections of another
+	inherited bool // an IP was allocated while it still had another pod's conntrack entries
 }
 
 var errInjected = errors.New("injected")
@@ -50,7 +50,7 @@ func (w *world) deps() Deps {
 	}
 }
 
-// call notes a call and returns the error it must fail with.
+// recordCall logs a call and returns the error injected for it, if any.
 func (w *world) call(what string) error {
 	w.calls = append(w.calls, what)
 	if w.fail[len(w.calls)] {
@@ -114,7 +114,7 @@ func (w *world) Commit(k Key) error {
 type fakeLinks struct{ w *world }
 
 func (l fakeLinks) Create(_ context.Context, a Attachment, open func() error) error {
-	// A real Create that fails may leave the pair.
+	// Like the real Create, leave the veth pair behind on failure.
 	l.w.links[a.HostInterface] = true
 	if err := l.w.call("create"); err != nil {
 		return err
@@ -238,7 +238,8 @@ func TestAddThatFailsLeavesNothing(t *testing.T) {
 	}
 }
 
-// When the undoing fails too, the record stays, so that DEL or GC or a second ADD can finish.
+// TestFailedRollbackIsCompletedByLaterOperation checks that the record is kept if the rollback of a failed Add also
+// fails, so that DEL, GC or a second ADD can clean up.
 func TestWhatCannotBeUndoneIsFinishedLater(t *testing.T) {
 	finish := map[string]func(Deps, Request) error{
 		"DEL": func(d Deps, r Request) error { return Del(context.Background(), d, r.Key) },
@@ -311,7 +312,8 @@ func TestAddAfterACrash(t *testing.T) {
 	}
 }
 
-// TestConnectionsEndWithTheirPod: when its link is gone and before its addresses are free. A retried DEL ends them, too.
+// TestDelDeletesConntrackEntriesBeforeFreeingIPs checks that Del deletes conntrack entries after the veth and before it
+// releases the IPs.
 func TestConnectionsEndWithTheirPod(t *testing.T) {
 	w := newWorld()
 	if _, err := Add(t.Context(), w.deps(), request("a")); err != nil {
@@ -435,8 +437,9 @@ func TestStatus(t *testing.T) {
 	}{
 		"ready":     {func(*world) {}, 0},
 		"not ready": {func(w *world) { w.notReady = errInjected }, 50},
-		"full":      {func(w *world) { w.full = true }, 0}, // else Kubernetes would evict all pods of the node
-		"degraded":  {func(w *world) { w.notReady = types.NewError(types.ErrLimitedConnectivity, "mesh down", "") }, 51},
+		// a failure would make Kubernetes evict all pods of the node
+		"full":     {func(w *world) { w.full = true }, 0},
+		"degraded": {func(w *world) { w.notReady = types.NewError(types.ErrLimitedConnectivity, "mesh down", "") }, 51},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {

@@ -13,16 +13,16 @@ import (
 	"github.com/containernetworking/cni/pkg/utils"
 )
 
-// DefaultSocket is where the agent listens when the network configuration does not say otherwise.
+// DefaultSocket is the agent's socket path if the network configuration specifies none.
 const DefaultSocket = "/run/kith/agent.sock"
 
-// PendingDir is the folder, beside the socket, of the DELs that wait for an agent that is away.
+// PendingDir is the directory, next to the socket, that stores DELs received while the agent is down.
 const PendingDir = "pending-del"
 
 // Command is a CNI operation that the agent serves.
 type Command string
 
-// The operations of the specification (VERSION needs no agent).
+// The CNI operations. VERSION is missing because the plugin handles it without the agent.
 const (
 	CommandAdd    Command = "ADD"
 	CommandDel    Command = "DEL"
@@ -31,8 +31,8 @@ const (
 	CommandStatus Command = "STATUS"
 )
 
-// Call is a plugin call as the runtime made it: environment and standard input, not yet read. It is
-// what the plugin sends to the agent.
+// Call is an unparsed plugin invocation: the CNI environment variables and standard input. The plugin sends it to the
+// agent.
 type Call struct {
 	Command     Command         `json:"command"`
 	ContainerID string          `json:"containerID,omitempty"`
@@ -40,35 +40,35 @@ type Call struct {
 	IfName      string          `json:"ifName,omitempty"`
 	Args        string          `json:"args,omitempty"`
 	Config      json.RawMessage `json:"config"`
-	// AddError is set in the DEL that undoes an ADD which failed in the plugin after the agent's part had succeeded.
+	// AddError is set in the DEL that rolls back an ADD which succeeded in the agent but then failed in the plugin.
 	AddError string `json:"addError,omitempty"`
 }
 
-// Request is a Call that has been read and found valid.
+// Request is a parsed and validated Call.
 type Request struct {
 	Command Command
 	Key
 	Netns string
 	Pod   Pod
-	// InfraContainerID is what the kubelet calls the sandbox; usually the container ID again.
+	// InfraContainerID is the kubelet's ID of the sandbox. It usually equals ContainerID.
 	InfraContainerID string
 	Config           NetConf
-	AddError         string // of the Call
+	AddError         string // copied from Call.AddError
 }
 
-// NetConf is the network configuration that the runtime hands to the plugin.
+// NetConf is the network configuration that the runtime passes to the plugin.
 type NetConf struct {
 	CNIVersion string
 	Name       string
 	Type       string
-	// Socket is where the agent listens.
+	// Socket is the path of the agent's Unix socket.
 	Socket string
-	// PrevResult is the result of the plugin before this one (ADD) or of the whole ADD (CHECK, DEL).
+	// PrevResult is the result of the previous plugin (ADD) or of the whole chain (CHECK, DEL).
 	PrevResult *types100.Result
-	// ValidAttachments is the list that GC must keep. Listed tells an empty list from an absent one.
+	// ValidAttachments lists the attachments that GC must keep. Listed distinguishes an empty list from an absent one.
 	ValidAttachments []Key
 	Listed           bool
-	// Delegates are the plugins that the pod wants besides, in the order of ADD.
+	// Delegates lists the additional plugins that the pod needs, in ADD order.
 	Delegates []Delegate
 }
 
@@ -80,11 +80,11 @@ type rawConf struct {
 	PrevResult json.RawMessage `json:"prevResult"`
 	Runtime    runtimeConf     `json:"runtimeConfig"`
 	Valid      json.RawMessage `json:"cni.dev/valid-attachments"`
-	// Valid under the name that the specification had by mistake before.
+	// ValidOld is Valid under the key that the specification originally used by mistake.
 	ValidOld json.RawMessage `json:"cni.dev/attachments"`
 }
 
-// ParseConf reads a network configuration. Errors are of type *types.Error and name the field.
+// ParseConf parses a network configuration. Errors are of type *types.Error and name the invalid field.
 func ParseConf(data []byte) (NetConf, error) {
 	var raw rawConf
 	if err := json.Unmarshal(data, &raw); err != nil {
@@ -148,7 +148,7 @@ func (c *NetConf) readValidAttachments(raw json.RawMessage) error {
 	return nil
 }
 
-// Parse reads the call. Errors are of type *types.Error and name the field or variable.
+// Parse parses and validates the call. Errors are of type *types.Error and name the invalid field or variable.
 func (c Call) Parse() (Request, error) {
 	conf, err := ParseConf(c.Config)
 	if err != nil {
@@ -197,7 +197,7 @@ func (c Call) parseAttachment(r Request) (Request, error) {
 	return r, nil
 }
 
-// Validate says whether the key is one that the specification allows.
+// Validate returns an error if the CNI specification does not allow the container ID or interface name.
 func (k Key) Validate() error {
 	if k.ContainerID == "" {
 		return invalidEnv("CNI_CONTAINERID", "is missing")
@@ -214,7 +214,7 @@ func (k Key) Validate() error {
 	return nil
 }
 
-// maxContainerID is far above what runtimes use (64) and keeps records small.
+// maxContainerID limits the length of a container ID, to keep records small. Runtimes use 64 characters.
 const maxContainerID = 512
 
 func parseArgs(s string) (map[string]string, error) {
@@ -240,8 +240,8 @@ func invalidConf(field, why string) error {
 	return types.NewError(types.ErrInvalidNetworkConfig, field+": invalid", field+" "+why)
 }
 
-// ToError returns err as an error of the specification: itself if it is one, else one whose code
-// follows from what is wrapped in it.
+// ToError converts err to a CNI error. It keeps the code of a wrapped *types.Error, maps transient errors to "try again
+// later", and maps all others to "internal error".
 func ToError(err error) *types.Error {
 	var spec *types.Error
 	switch {

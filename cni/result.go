@@ -12,7 +12,7 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 )
 
-// Result returns the attachment as the specification's result, added to prev if there is one.
+// Result returns the CNI result for the attachment, appended to a copy of prev if that is not nil.
 func Result(a Attachment, prev *types100.Result) *types100.Result {
 	r := &types100.Result{}
 	if prev != nil {
@@ -32,8 +32,8 @@ func Result(a Attachment, prev *types100.Result) *types100.Result {
 	return r
 }
 
-// Gateway returns the address through which a pod with this address reaches everything. It is the
-// same for every pod; no interface has the IPv4 one.
+// Gateway returns the default gateway of a pod with the given IP. It is the same for all pods of an IP family. The IPv4
+// gateway is not assigned to any interface.
 func Gateway(pod netip.Addr) netip.Addr {
 	if pod.Is4() {
 		return netip.AddrFrom4([4]byte{169, 254, 1, 1})
@@ -41,7 +41,7 @@ func Gateway(pod netip.Addr) netip.Addr {
 	return netip.AddrFrom16([16]byte{0: 0xfe, 1: 0x80, 15: 1})
 }
 
-// Single returns the prefix that holds this address only.
+// Single returns the /32 or /128 prefix of addr.
 func Single(addr netip.Addr) netip.Prefix { return netip.PrefixFrom(addr, addr.BitLen()) }
 
 func defaultRoute(addr netip.Addr) netip.Prefix {
@@ -55,8 +55,8 @@ func ipNet(p netip.Prefix) net.IPNet {
 	return net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// Check returns every way in which the attachment is not as ADD left it: against the record, the
-// result that the runtime kept, the kernel and the gate.
+// Check implements CNI CHECK. It compares the attachment's record with the request, the runtime's cached result, the
+// kernel and the gate, and returns an error that lists every mismatch.
 func Check(ctx context.Context, d Deps, r Request) error {
 	a, ok := d.Records.Get(r.Key)
 	if !ok || !a.Complete {
@@ -95,13 +95,13 @@ func announcesOtherMAC(prev *types100.Result, a Attachment) bool {
 	})
 }
 
-// knownMAC reports whether a result's MAC address is absent, the current one, or the one that ADD assigned.
+// isExpectedMAC reports whether a result's MAC address is absent, the current one, or the one that ADD assigned.
 func knownMAC(mac string, a Attachment) bool {
 	return mac == "" || strings.EqualFold(mac, a.PodMAC.String()) || mac == a.Key.podMAC().String()
 }
 
-// missingIn returns what of the attachment the result lacks. Plugins later in the chain may have
-// added to the result, or changed routes, so only what is ours and must be there is compared.
+// prevResultMismatches lists the attachment's interface, MAC address and IPs that prev lacks. It ignores additions and
+// routes, which later plugins in the chain may have changed.
 func missingIn(prev *types100.Result, a Attachment) []string {
 	var wrong []string
 	pod := -1
