@@ -14,35 +14,35 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func TestCheck(t *testing.T) {
+func TestCheckDetectsChangesSinceAdd(t *testing.T) {
 	tests := map[string]struct {
-		change func(*world, *Request)
-		code   uint
-		says   string
+		change      func(*fakeNode, *Request)
+		wantCode    uint
+		wantMessage string
 	}{
-		"as made":   {func(*world, *Request) {}, 0, ""},
-		"no record": {func(w *world, _ *Request) { w.records = nil }, types.ErrUnknownContainer, "a/eth0"},
-		"unfinished": {func(w *world, r *Request) {
+		"as made":   {func(*fakeNode, *Request) {}, 0, ""},
+		"no record": {func(w *fakeNode, _ *Request) { w.records = nil }, types.ErrUnknownContainer, "a/eth0"},
+		"unfinished": {func(w *fakeNode, r *Request) {
 			a := w.records[r.Key]
 			a.Complete = false
 			w.records[r.Key] = a
 		}, types.ErrUnknownContainer, "a/eth0"},
-		"other sandbox": {func(_ *world, r *Request) { r.Netns = "/run/netns/other" }, CodeMismatch, "CNI_NETNS is /run/netns/other"},
-		"kernel":        {func(w *world, _ *Request) { w.wrong["check link"] = errInjected }, CodeMismatch, "injected"},
-		"gate":          {func(w *world, _ *Request) { w.wrong["check gate"] = errInjected }, CodeMismatch, "injected"},
-		"result without interface": {func(_ *world, r *Request) { r.Config.PrevResult.Interfaces = nil },
+		"other sandbox": {func(_ *fakeNode, r *Request) { r.Netns = "/run/netns/other" }, CodeMismatch, "CNI_NETNS is /run/netns/other"},
+		"kernel":        {func(w *fakeNode, _ *Request) { w.errorsByCall["check link"] = errInjected }, CodeMismatch, "injected"},
+		"gate":          {func(w *fakeNode, _ *Request) { w.errorsByCall["check gate"] = errInjected }, CodeMismatch, "injected"},
+		"result without interface": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.Interfaces = nil },
 			CodeMismatch, "prevResult has no interface eth0"},
-		"result without address": {func(_ *world, r *Request) { r.Config.PrevResult.IPs = r.Config.PrevResult.IPs[:1] },
+		"result without address": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.IPs = r.Config.PrevResult.IPs[:1] },
 			CodeMismatch, "prevResult has no address fd00::2"},
-		"result with other MAC": {func(_ *world, r *Request) { r.Config.PrevResult.Interfaces[1].Mac = "02:00:00:00:00:09" },
+		"result with other MAC": {func(_ *fakeNode, r *Request) { r.Config.PrevResult.Interfaces[1].Mac = "02:00:00:00:00:09" },
 			CodeMismatch, "02:00:00:00:00:09"},
-		"result with more": {func(_ *world, r *Request) {
+		"result with more": {func(_ *fakeNode, r *Request) {
 			r.Config.PrevResult.Interfaces = append(r.Config.PrevResult.Interfaces, &types100.Interface{Name: "ifb0"})
 		}, 0, ""},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			w, r := newWorld(), request("a")
+			w, r := newFakeNode(), addRequest("a")
 			result, err := Add(t.Context(), w.deps(), r)
 			if err != nil {
 				t.Fatal(err)
@@ -50,12 +50,12 @@ func TestCheck(t *testing.T) {
 			r.Config.PrevResult = result
 			tt.change(w, &r)
 			err = Check(t.Context(), w.deps(), r)
-			expectError(t, err, tt.code, tt.says)
+			expectError(t, err, tt.wantCode, tt.wantMessage)
 		})
 	}
 }
 
-func expectError(t *testing.T, err error, code uint, says string) {
+func expectError(t *testing.T, err error, code uint, wantMessage string) {
 	t.Helper()
 	got := ToError(err)
 	switch {
@@ -63,13 +63,13 @@ func expectError(t *testing.T, err error, code uint, says string) {
 		t.Errorf("error %v", got)
 	case code != 0 && got == nil:
 		t.Errorf("no error, want code %d", code)
-	case code != 0 && (got.Code != code || !strings.Contains(got.Error(), says)):
-		t.Errorf("error %d %v, want %d with %q", got.Code, got, code, says)
+	case code != 0 && (got.Code != code || !strings.Contains(got.Error(), wantMessage)):
+		t.Errorf("error %d %v, want %d with %q", got.Code, got, code, wantMessage)
 	}
 }
 
-func TestResultGolden(t *testing.T) {
-	a := NewAttachment(request("a"), 1420)
+func TestResultMatchesGoldenFiles(t *testing.T) {
+	a := NewAttachment(addRequest("a"), 1420)
 	a.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")}
 	prev := &types100.Result{
 		Interfaces: []*types100.Interface{{Name: "lo", Sandbox: a.Netns}},
@@ -88,9 +88,9 @@ func TestResultGolden(t *testing.T) {
 }
 
 // TestResultConvertsToOlderCNIVersions checks that runtimes which use an older CNI version get a complete result.
-func TestResultConverts(t *testing.T) {
-	w := newWorld()
-	result, err := Add(t.Context(), w.deps(), request("a"))
+func TestResultConvertsToOlderCNIVersions(t *testing.T) {
+	w := newFakeNode()
+	result, err := Add(t.Context(), w.deps(), addRequest("a"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,16 +107,16 @@ func TestResultConverts(t *testing.T) {
 		if err != nil {
 			t.Fatalf("version %s: %v", version, err)
 		}
-		if missing := missingIn(conf.PrevResult, w.records[request("a").Key]); missing != nil {
+		if missing := prevResultMismatches(conf.PrevResult, w.records[addRequest("a").Key]); missing != nil {
 			t.Errorf("version %s: %v", version, missing)
 		}
 	}
 }
 
-func TestAttachmentIsLocalAndDistinct(t *testing.T) {
+func TestAttachmentsGetUniqueNamesAndLocallyAdministeredMACs(t *testing.T) {
 	seen := map[string]bool{}
 	for _, id := range []string{"a", "b", "c", "d"} {
-		a := NewAttachment(request(id), 1420)
+		a := NewAttachment(addRequest(id), 1420)
 		if len(a.HostInterface) != 15 || a.PodMAC[0]&3 != 2 || a.HostMAC[0]&3 != 2 {
 			t.Errorf("%+v", a)
 		}
@@ -127,7 +127,7 @@ func TestAttachmentIsLocalAndDistinct(t *testing.T) {
 	}
 }
 
-func TestMACText(t *testing.T) {
+func TestMACTextRoundTripsAndRejectsMalformedInput(t *testing.T) {
 	m := MAC{0x02, 0xab, 0, 1, 2, 0xff}
 	var back MAC
 	if err := back.UnmarshalText([]byte(m.String())); err != nil || back != m {
@@ -140,14 +140,14 @@ func TestMACText(t *testing.T) {
 	}
 }
 
-func TestToError(t *testing.T) {
-	spec := types.NewError(types.ErrInvalidNetNS, "msg", "details")
+func TestToErrorMapsErrorsToCNICodes(t *testing.T) {
+	cniErr := types.NewError(types.ErrInvalidNetNS, "msg", "details")
 	tests := map[string]struct {
 		err  error
 		code uint
 	}{
-		"of the specification": {spec, types.ErrInvalidNetNS},
-		"wrapped":              {errors.Join(errInjected, spec), types.ErrInvalidNetNS},
+		"of the specification": {cniErr, types.ErrInvalidNetNS},
+		"wrapped":              {errors.Join(errInjected, cniErr), types.ErrInvalidNetNS},
 		"transient":            {errors.Join(errInjected, ErrUnavailable), types.ErrTryAgainLater},
 		"other":                {errInjected, types.ErrInternal},
 	}

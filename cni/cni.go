@@ -66,30 +66,30 @@ type Attachment struct {
 
 // NewAttachment returns the attachment for a request, without IPs.
 func NewAttachment(r Request, mtu int) Attachment {
-	a := attachmentOf(r.Key)
+	a := attachmentForKey(r.Key)
 	a.Network, a.Netns, a.Pod, a.MTU = r.Config.Name, r.Netns, r.Pod, mtu
 	return a
 }
 
-func attachmentOf(k Key) Attachment {
+func attachmentForKey(k Key) Attachment {
 	return Attachment{Key: k, HostInterface: k.HostInterface(), HostMAC: HostMAC(), PodMAC: k.podMAC()}
 }
 
 // HostInterface returns the name of the host side of the attachment's veth.
 func (k Key) HostInterface() string {
-	sum := k.digest()
+	sum := k.hash()
 	return HostPrefix + hex.EncodeToString(sum[:5])
 }
 
 // String returns containerID/ifName.
 func (k Key) String() string { return k.ContainerID + "/" + k.IfName }
 
-func (k Key) digest() [sha256.Size]byte { return sha256.Sum256([]byte(k.String())) }
+func (k Key) hash() [sha256.Size]byte { return sha256.Sum256([]byte(k.String())) }
 
 // podMAC derives a locally administered unicast MAC address from bytes of the hash that the interface name does not
 // use.
 func (k Key) podMAC() MAC {
-	sum := k.digest()
+	sum := k.hash()
 	m := MAC(sum[8:14])
 	m[0] = m[0]&^0x01 | 0x02
 	return m

@@ -56,16 +56,16 @@ type runtimeConf struct {
 // delegate rejects them.
 func (r runtimeConf) delegates() []Delegate {
 	var all []Delegate
-	if r.wantsPorts() {
+	if r.needsPortmap() {
 		all = append(all, Delegate{Portmap, "host ports", map[string]json.RawMessage{"portMappings": r.PortMappings}})
 	}
-	if r.wantsLimits() {
+	if r.needsBandwidth() {
 		all = append(all, Delegate{Bandwidth, "bandwidth limits", map[string]json.RawMessage{"bandwidth": r.Bandwidth}})
 	}
 	return all
 }
 
-func (r runtimeConf) wantsPorts() bool {
+func (r runtimeConf) needsPortmap() bool {
 	if len(r.PortMappings) == 0 {
 		return false
 	}
@@ -73,7 +73,7 @@ func (r runtimeConf) wantsPorts() bool {
 	return json.Unmarshal(r.PortMappings, &ports) != nil || len(ports) > 0
 }
 
-func (r runtimeConf) wantsLimits() bool {
+func (r runtimeConf) needsBandwidth() bool {
 	if len(r.Bandwidth) == 0 {
 		return false
 	}

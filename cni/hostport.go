@@ -43,7 +43,7 @@ func (all ReservedPorts) Setting(p HostPort) string {
 }
 
 // checkHostPorts returns an error if the configuration maps a reserved port.
-func (all ReservedPorts) check(conf NetConf) error {
+func (all ReservedPorts) checkHostPorts(conf NetConf) error {
 	for _, d := range conf.Delegates {
 		var mappings []struct {
 			HostPort uint16

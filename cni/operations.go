@@ -95,7 +95,7 @@ const (
 	StepCommit   Step = "commit"   // mark the record complete on disk
 )
 
-func (d Deps) pass(s Step) {
+func (d Deps) reportStep(s Step) {
 	if d.Passed != nil {
 		d.Passed(s)
 	}
@@ -121,7 +121,7 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	if err := d.Ready(ctx); err != nil {
 		return nil, types.NewError(types.ErrTryAgainLater, "the node is not ready", err.Error())
 	}
-	if err := d.ReservedPorts.check(r.Config); err != nil {
+	if err := d.ReservedPorts.checkHostPorts(r.Config); err != nil {
 		return nil, err
 	}
 	if old, ok := d.Records.Get(r.Key); ok {
@@ -137,7 +137,7 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 	if err != nil {
 		return nil, fmt.Errorf("allocate addresses for %s: %w", r.Key, err)
 	}
-	d.pass(StepAllocate)
+	d.reportStep(StepAllocate)
 	if err := attach(ctx, d, a, open); err != nil {
 		// Roll back even if the caller has canceled ctx.
 		undo := detach(context.WithoutCancel(ctx), d, a)
@@ -148,21 +148,21 @@ func Add(ctx context.Context, d Deps, r Request) (*types100.Result, error) {
 
 func attach(ctx context.Context, d Deps, a Attachment, open func(Attachment) error) error {
 	err := d.Links.Create(ctx, a, func() error {
-		d.pass(StepLink)
+		d.reportStep(StepLink)
 		if err := open(a); err != nil {
 			return err
 		}
-		d.pass(StepPolicy)
+		d.reportStep(StepPolicy)
 		return nil
 	})
 	if err != nil {
 		return fmt.Errorf("create and open link of %s: %w", a.Key, err)
 	}
-	d.pass(StepSandbox)
+	d.reportStep(StepSandbox)
 	if err := d.Records.Commit(a.Key); err != nil {
 		return fmt.Errorf("record %s: %w", a.Key, err)
 	}
-	d.pass(StepCommit)
+	d.reportStep(StepCommit)
 	return nil
 }
 
@@ -195,7 +195,7 @@ func detach(ctx context.Context, d Deps, a Attachment) error {
 func Del(ctx context.Context, d Deps, k Key) error {
 	a, ok := d.Records.Get(k)
 	if !ok {
-		a = attachmentOf(k)
+		a = attachmentForKey(k)
 	}
 	return detach(ctx, d, a)
 }
@@ -244,9 +244,9 @@ func Status(ctx context.Context, d Deps) error {
 	if errors.Is(err, ErrExhausted) {
 		return nil
 	}
-	var spec *types.Error
-	if errors.As(err, &spec) {
-		return spec
+	var cniErr *types.Error
+	if errors.As(err, &cniErr) {
+		return cniErr
 	}
 	if err != nil {
 		return types.NewError(types.ErrPluginNotAvailable, "kith cannot serve ADD", err.Error())

@@ -14,85 +14,85 @@ import (
 )
 
 // fakeNode implements Deps in memory. It records calls, and can make them fail.
-type world struct {
-	records   map[Key]Attachment
-	links     map[string]bool
-	connected map[netip.Addr]bool // IPs that have conntrack entries
-	open      map[Key]bool
-	sandboxes map[string]bool
-	calls     []string
-	fail      map[int]bool
-	wrong     map[string]error
-	notReady  error
-	full      bool
-	inherited bool // an IP was allocated while it still had another pod's conntrack entries
+type fakeNode struct {
+	records            map[Key]Attachment
+	links              map[string]bool
+	conntrackIPs       map[netip.Addr]bool // IPs that have conntrack entries
+	openGates          map[Key]bool
+	sandboxes          map[string]bool
+	calls              []string
+	failCallNumbers    map[int]bool
+	errorsByCall       map[string]error
+	readyErr           error
+	exhausted          bool
+	inheritedConntrack bool // an IP was allocated while it still had another pod's conntrack entries
 }
 
 var errInjected = errors.New("injected")
 
-func newWorld() *world {
-	return &world{
-		records:   map[Key]Attachment{},
-		links:     map[string]bool{},
-		connected: map[netip.Addr]bool{},
-		open:      map[Key]bool{},
-		sandboxes: map[string]bool{"/run/netns/a": true},
-		fail:      map[int]bool{},
-		wrong:     map[string]error{},
+func newFakeNode() *fakeNode {
+	return &fakeNode{
+		records:         map[Key]Attachment{},
+		links:           map[string]bool{},
+		conntrackIPs:    map[netip.Addr]bool{},
+		openGates:       map[Key]bool{},
+		sandboxes:       map[string]bool{"/run/netns/a": true},
+		failCallNumbers: map[int]bool{},
+		errorsByCall:    map[string]error{},
 	}
 }
 
-func (w *world) deps() Deps {
+func (w *fakeNode) deps() Deps {
 	return Deps{
 		Addresses: w, Records: w, Links: fakeLinks{w}, Gate: fakeGate{w}, Connections: fakeConnections{w},
-		Ready: func(context.Context) error { return w.notReady },
+		Ready: func(context.Context) error { return w.readyErr },
 		MTU:   func() int { return 1420 },
 	}
 }
 
 // recordCall logs a call and returns the error injected for it, if any.
-func (w *world) call(what string) error {
+func (w *fakeNode) recordCall(what string) error {
 	w.calls = append(w.calls, what)
-	if w.fail[len(w.calls)] {
+	if w.failCallNumbers[len(w.calls)] {
 		return errInjected
 	}
-	return w.wrong[what]
+	return w.errorsByCall[what]
 }
 
-func (w *world) Allocate(a Attachment) (Attachment, error) {
-	if err := w.call("allocate"); err != nil {
+func (w *fakeNode) Allocate(a Attachment) (Attachment, error) {
+	if err := w.recordCall("allocate"); err != nil {
 		return Attachment{}, err
 	}
 	a.Addresses = []netip.Addr{netip.AddrFrom4([4]byte{10, 1, 0, byte(2 + len(w.records))}), netip.AddrFrom16([16]byte{0: 0xfd, 15: byte(2 + len(w.records))})}
 	w.records[a.Key] = a
 	for _, addr := range a.Addresses {
-		w.inherited = w.inherited || w.connected[addr]
-		w.connected[addr] = true
+		w.inheritedConntrack = w.inheritedConntrack || w.conntrackIPs[addr]
+		w.conntrackIPs[addr] = true
 	}
 	return a, nil
 }
 
-func (w *world) Release(k Key) error {
-	if err := w.call("release"); err != nil {
+func (w *fakeNode) Release(k Key) error {
+	if err := w.recordCall("release"); err != nil {
 		return err
 	}
 	delete(w.records, k)
 	return nil
 }
 
-func (w *world) Available() error {
-	if w.full {
+func (w *fakeNode) Available() error {
+	if w.exhausted {
 		return fmt.Errorf("10.1.0.0/28: %w", ErrExhausted)
 	}
 	return nil
 }
 
-func (w *world) Get(k Key) (Attachment, bool) {
+func (w *fakeNode) Get(k Key) (Attachment, bool) {
 	a, ok := w.records[k]
 	return a, ok
 }
 
-func (w *world) List() []Attachment {
+func (w *fakeNode) List() []Attachment {
 	var all []Attachment
 	for _, a := range w.records {
 		all = append(all, a)
@@ -101,8 +101,8 @@ func (w *world) List() []Attachment {
 	return all
 }
 
-func (w *world) Commit(k Key) error {
-	if err := w.call("commit"); err != nil {
+func (w *fakeNode) Commit(k Key) error {
+	if err := w.recordCall("commit"); err != nil {
 		return err
 	}
 	a := w.records[k]
@@ -111,86 +111,86 @@ func (w *world) Commit(k Key) error {
 	return nil
 }
 
-type fakeLinks struct{ w *world }
+type fakeLinks struct{ node *fakeNode }
 
 func (l fakeLinks) Create(_ context.Context, a Attachment, open func() error) error {
 	// Like the real Create, leave the veth pair behind on failure.
-	l.w.links[a.HostInterface] = true
-	if err := l.w.call("create"); err != nil {
+	l.node.links[a.HostInterface] = true
+	if err := l.node.recordCall("create"); err != nil {
 		return err
 	}
 	if err := open(); err != nil {
 		return err
 	}
-	return l.w.call("address")
+	return l.node.recordCall("address")
 }
 
-func (l fakeLinks) Check(context.Context, Attachment) error { return l.w.call("check link") }
+func (l fakeLinks) Check(context.Context, Attachment) error { return l.node.recordCall("check link") }
 
 func (l fakeLinks) Delete(_ context.Context, name string) error {
-	if err := l.w.call("delete"); err != nil {
+	if err := l.node.recordCall("delete"); err != nil {
 		return err
 	}
-	delete(l.w.links, name)
+	delete(l.node.links, name)
 	return nil
 }
 
 func (l fakeLinks) List(context.Context) ([]string, error) {
 	var names []string
-	for name := range l.w.links {
+	for name := range l.node.links {
 		names = append(names, name)
 	}
 	slices.Sort(names)
-	return names, l.w.call("list links")
+	return names, l.node.recordCall("list links")
 }
 
-func (l fakeLinks) SandboxExists(netns string) bool { return l.w.sandboxes[netns] }
+func (l fakeLinks) SandboxExists(netns string) bool { return l.node.sandboxes[netns] }
 
-type fakeConnections struct{ w *world }
+type fakeConnections struct{ node *fakeNode }
 
 func (c fakeConnections) End(_ context.Context, addresses []netip.Addr) error {
-	if len(c.w.links) > 0 && len(c.w.records) == 1 {
+	if len(c.node.links) > 0 && len(c.node.records) == 1 {
 		return errors.New("packets may still make connections")
 	}
-	if err := c.w.call("end connections"); err != nil {
+	if err := c.node.recordCall("end connections"); err != nil {
 		return err
 	}
 	for _, a := range addresses {
-		delete(c.w.connected, a)
+		delete(c.node.conntrackIPs, a)
 	}
 	return nil
 }
 
-type fakeGate struct{ w *world }
+type fakeGate struct{ node *fakeNode }
 
 func (g fakeGate) Prepare(ctx context.Context, _ Pod) func(Attachment) error {
 	return func(a Attachment) error {
-		g.w.open[a.Key] = true
-		return errors.Join(g.w.call("open"), ctx.Err())
+		g.node.openGates[a.Key] = true
+		return errors.Join(g.node.recordCall("open"), ctx.Err())
 	}
 }
 
 func (g fakeGate) Close(ctx context.Context, a Attachment) error {
-	if err := errors.Join(g.w.call("close"), ctx.Err()); err != nil {
+	if err := errors.Join(g.node.recordCall("close"), ctx.Err()); err != nil {
 		return err
 	}
-	delete(g.w.open, a.Key)
+	delete(g.node.openGates, a.Key)
 	return nil
 }
 
-func (g fakeGate) Check(context.Context, Attachment) error { return g.w.call("check gate") }
+func (g fakeGate) Check(context.Context, Attachment) error { return g.node.recordCall("check gate") }
 
-func (w *world) empty(t *testing.T) {
+func (w *fakeNode) expectEmpty(t *testing.T) {
 	t.Helper()
-	if len(w.records)+len(w.links)+len(w.open)+len(w.connected) > 0 {
-		t.Errorf("left: records %v, links %v, open %v, connections of %v", w.records, w.links, w.open, w.connected)
+	if len(w.records)+len(w.links)+len(w.openGates)+len(w.conntrackIPs) > 0 {
+		t.Errorf("left: records %v, links %v, open %v, connections of %v", w.records, w.links, w.openGates, w.conntrackIPs)
 	}
-	if w.inherited {
+	if w.inheritedConntrack {
 		t.Error("an address was given while there were connections of the pod that had it")
 	}
 }
 
-func request(container string) Request {
+func addRequest(container string) Request {
 	return Request{
 		Command: CommandAdd, Key: Key{ContainerID: container, IfName: "eth0"}, Netns: "/run/netns/" + container,
 		Pod: Pod{Namespace: "ns", Name: container}, Config: NetConf{CNIVersion: "1.1.0", Name: "kith"},
@@ -198,10 +198,10 @@ func request(container string) Request {
 }
 
 func TestAddDoesStepsInOrder(t *testing.T) {
-	w := newWorld()
+	w := newFakeNode()
 	d := w.deps()
 	d.Passed = func(s Step) { w.calls = append(w.calls, "passed "+string(s)) }
-	if _, err := Add(t.Context(), d, request("a")); err != nil {
+	if _, err := Add(t.Context(), d, addRequest("a")); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"allocate", "passed allocate", "create", "passed link", "open", "passed policy", "address", "passed sandbox", "commit", "passed commit"}
@@ -210,21 +210,21 @@ func TestAddDoesStepsInOrder(t *testing.T) {
 	}
 }
 
-func TestAddWaitsForTheNode(t *testing.T) {
-	w := newWorld()
-	w.notReady = types.NewError(types.ErrLimitedConnectivity, "mesh down", "")
-	_, err := Add(t.Context(), w.deps(), request("a"))
+func TestAddFailsWithTryAgainWhenNotReady(t *testing.T) {
+	w := newFakeNode()
+	w.readyErr = types.NewError(types.ErrLimitedConnectivity, "mesh down", "")
+	_, err := Add(t.Context(), w.deps(), addRequest("a"))
 	expectError(t, err, types.ErrTryAgainLater, "mesh down")
 	if w.calls != nil {
 		t.Errorf("calls: %v", w.calls)
 	}
 }
 
-func TestAddThatFailsLeavesNothing(t *testing.T) {
+func TestFailedAddRollsBack(t *testing.T) {
 	for n := 1; ; n++ {
-		w := newWorld()
-		w.fail[n] = true
-		_, err := Add(t.Context(), w.deps(), request("a"))
+		w := newFakeNode()
+		w.failCallNumbers[n] = true
+		_, err := Add(t.Context(), w.deps(), addRequest("a"))
 		if err == nil {
 			if n != 6 {
 				t.Errorf("Add makes %d calls", n-1)
@@ -234,16 +234,16 @@ func TestAddThatFailsLeavesNothing(t *testing.T) {
 		if !errors.Is(err, errInjected) {
 			t.Errorf("call %d fails: %v", n, err)
 		}
-		w.empty(t)
+		w.expectEmpty(t)
 	}
 }
 
 // TestFailedRollbackIsCompletedByLaterOperation checks that the record is kept if the rollback of a failed Add also
 // fails, so that DEL, GC or a second ADD can clean up.
-func TestWhatCannotBeUndoneIsFinishedLater(t *testing.T) {
+func TestFailedRollbackIsCompletedByLaterOperation(t *testing.T) {
 	finish := map[string]func(Deps, Request) error{
 		"DEL": func(d Deps, r Request) error { return Del(context.Background(), d, r.Key) },
-		"GC":  func(d Deps, r Request) error { return GC(context.Background(), d, gcAll()) },
+		"GC":  func(d Deps, r Request) error { return GC(context.Background(), d, gcAllRequest()) },
 		"ADD and DEL": func(d Deps, r Request) error {
 			if _, err := Add(context.Background(), d, r); err != nil {
 				return err
@@ -255,55 +255,55 @@ func TestWhatCannotBeUndoneIsFinishedLater(t *testing.T) {
 		for n := 1; n <= 5; n++ {
 			for m := n + 1; m <= n+4; m++ {
 				t.Run(fmt.Sprintf("%s after calls %d and %d failed", name, n, m), func(t *testing.T) {
-					w := newWorld()
-					w.fail[n], w.fail[m] = true, true
-					if _, err := Add(t.Context(), w.deps(), request("a")); err == nil {
+					w := newFakeNode()
+					w.failCallNumbers[n], w.failCallNumbers[m] = true, true
+					if _, err := Add(t.Context(), w.deps(), addRequest("a")); err == nil {
 						t.Fatal("Add succeeded")
 					}
-					if len(w.links)+len(w.open) > 0 && len(w.records) == 0 {
+					if len(w.links)+len(w.openGates) > 0 && len(w.records) == 0 {
 						t.Error("the record went before what it is about")
 					}
-					w.fail = nil
-					if err := do(w.deps(), request("a")); err != nil {
+					w.failCallNumbers = nil
+					if err := do(w.deps(), addRequest("a")); err != nil {
 						t.Fatal(err)
 					}
-					w.empty(t)
+					w.expectEmpty(t)
 				})
 			}
 		}
 	}
 }
 
-func TestAddUndoesWhenItsCallerGivesUp(t *testing.T) {
-	w := newWorld()
+func TestCanceledAddRollsBack(t *testing.T) {
+	w := newFakeNode()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	_, err := Add(ctx, w.deps(), request("a"))
+	_, err := Add(ctx, w.deps(), addRequest("a"))
 	if got := ToError(err); got == nil || got.Code != types.ErrTryAgainLater {
 		t.Errorf("error %v, want code 11", err)
 	}
-	w.empty(t)
+	w.expectEmpty(t)
 }
 
-func TestAddTwice(t *testing.T) {
-	w := newWorld()
-	if _, err := Add(t.Context(), w.deps(), request("a")); err != nil {
+func TestSecondAddFailsAndKeepsAttachment(t *testing.T) {
+	w := newFakeNode()
+	if _, err := Add(t.Context(), w.deps(), addRequest("a")); err != nil {
 		t.Fatal(err)
 	}
 	before := w.List()
-	if _, err := Add(t.Context(), w.deps(), request("a")); err == nil {
+	if _, err := Add(t.Context(), w.deps(), addRequest("a")); err == nil {
 		t.Error("the second Add succeeded")
 	}
-	if diff := cmp.Diff(before, w.List(), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" || !w.open[request("a").Key] {
+	if diff := cmp.Diff(before, w.List(), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); diff != "" || !w.openGates[addRequest("a").Key] {
 		t.Errorf("the second Add changed the first: %s", diff)
 	}
 }
 
-func TestAddAfterACrash(t *testing.T) {
-	w := newWorld()
-	a := NewAttachment(request("a"), 1420)
+func TestAddCleansUpUnfinishedAttachment(t *testing.T) {
+	w := newFakeNode()
+	a := NewAttachment(addRequest("a"), 1420)
 	w.records[a.Key], w.links[a.HostInterface] = a, true
-	if _, err := Add(t.Context(), w.deps(), request("a")); err != nil {
+	if _, err := Add(t.Context(), w.deps(), addRequest("a")); err != nil {
 		t.Fatal(err)
 	}
 	want := []string{"close", "delete", "release", "allocate", "create", "open", "address", "commit"}
@@ -314,69 +314,69 @@ func TestAddAfterACrash(t *testing.T) {
 
 // TestDelDeletesConntrackEntriesBeforeFreeingIPs checks that Del deletes conntrack entries after the veth and before it
 // releases the IPs.
-func TestConnectionsEndWithTheirPod(t *testing.T) {
-	w := newWorld()
-	if _, err := Add(t.Context(), w.deps(), request("a")); err != nil {
+func TestDelDeletesConntrackEntriesBeforeFreeingIPs(t *testing.T) {
+	w := newFakeNode()
+	if _, err := Add(t.Context(), w.deps(), addRequest("a")); err != nil {
 		t.Fatal(err)
 	}
 	w.calls = nil
-	if err := Del(t.Context(), w.deps(), request("a").Key); err != nil {
+	if err := Del(t.Context(), w.deps(), addRequest("a").Key); err != nil {
 		t.Fatal(err)
 	}
 	if diff := cmp.Diff([]string{"close", "delete", "end connections", "release"}, w.calls); diff != "" {
 		t.Error(diff)
 	}
-	w.empty(t)
+	w.expectEmpty(t)
 }
 
 func TestDelIsIdempotent(t *testing.T) {
-	w := newWorld()
-	if _, err := Add(t.Context(), w.deps(), request("a")); err != nil {
+	w := newFakeNode()
+	if _, err := Add(t.Context(), w.deps(), addRequest("a")); err != nil {
 		t.Fatal(err)
 	}
 	for range 3 {
-		if err := Del(t.Context(), w.deps(), request("a").Key); err != nil {
+		if err := Del(t.Context(), w.deps(), addRequest("a").Key); err != nil {
 			t.Fatal(err)
 		}
-		w.empty(t)
+		w.expectEmpty(t)
 	}
 }
 
-func TestDelThatFailsCanBeRepeated(t *testing.T) {
+func TestFailedDelCanBeRetried(t *testing.T) {
 	for n := 1; n <= 4; n++ {
-		w := newWorld()
-		if _, err := Add(t.Context(), w.deps(), request("a")); err != nil {
+		w := newFakeNode()
+		if _, err := Add(t.Context(), w.deps(), addRequest("a")); err != nil {
 			t.Fatal(err)
 		}
-		w.calls, w.fail[n] = nil, true
-		if err := Del(t.Context(), w.deps(), request("a").Key); !errors.Is(err, errInjected) {
+		w.calls, w.failCallNumbers[n] = nil, true
+		if err := Del(t.Context(), w.deps(), addRequest("a").Key); !errors.Is(err, errInjected) {
 			t.Errorf("call %d fails: %v", n, err)
 		}
 		if len(w.records) != 1 {
 			t.Errorf("call %d fails: the address is free", n)
 		}
-		w.fail = nil
-		if err := Del(t.Context(), w.deps(), request("a").Key); err != nil {
+		w.failCallNumbers = nil
+		if err := Del(t.Context(), w.deps(), addRequest("a").Key); err != nil {
 			t.Fatal(err)
 		}
-		w.empty(t)
+		w.expectEmpty(t)
 	}
 }
 
 func TestDelWithoutRecordRemovesTheLink(t *testing.T) {
-	w := newWorld()
-	w.links[request("a").HostInterface()] = true
-	if err := Del(t.Context(), w.deps(), request("a").Key); err != nil {
+	w := newFakeNode()
+	w.links[addRequest("a").HostInterface()] = true
+	if err := Del(t.Context(), w.deps(), addRequest("a").Key); err != nil {
 		t.Fatal(err)
 	}
-	w.empty(t)
+	w.expectEmpty(t)
 }
 
-func gcWorld(t *testing.T) *world {
+func nodeWithThreePodsAndStrayVeth(t *testing.T) *fakeNode {
 	t.Helper()
-	w := newWorld()
+	w := newFakeNode()
 	for _, id := range []string{"a", "b", "c"} {
-		if _, err := Add(t.Context(), w.deps(), request(id)); err != nil {
+		if _, err := Add(t.Context(), w.deps(), addRequest(id)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -385,77 +385,77 @@ func gcWorld(t *testing.T) *world {
 	return w
 }
 
-func gcAll() Request { return Request{Command: CommandGC, Config: NetConf{Name: "kith"}} }
+func gcAllRequest() Request { return Request{Command: CommandGC, Config: NetConf{Name: "kith"}} }
 
 func TestGCKeepsOtherNetworks(t *testing.T) {
-	w := gcWorld(t)
-	r := gcAll()
+	w := nodeWithThreePodsAndStrayVeth(t)
+	r := gcAllRequest()
 	r.Config.Name = "other"
 	if err := GC(t.Context(), w.deps(), r); err != nil {
 		t.Fatal(err)
 	}
-	if len(w.records) != 3 || len(w.links) != 3 || len(w.open) != 3 {
-		t.Errorf("left: records %v, links %v, open %v", w.records, w.links, w.open)
+	if len(w.records) != 3 || len(w.links) != 3 || len(w.openGates) != 3 {
+		t.Errorf("left: records %v, links %v, open %v", w.records, w.links, w.openGates)
 	}
 }
 
-func TestGCKeepsTheValidOnly(t *testing.T) {
-	w := gcWorld(t)
-	r := Request{Command: CommandGC, Config: NetConf{Name: "kith", ValidAttachments: []Key{request("b").Key, {ContainerID: "x", IfName: "eth0"}}}}
+func TestGCKeepsOnlyValidAttachments(t *testing.T) {
+	w := nodeWithThreePodsAndStrayVeth(t)
+	r := Request{Command: CommandGC, Config: NetConf{Name: "kith", ValidAttachments: []Key{addRequest("b").Key, {ContainerID: "x", IfName: "eth0"}}}}
 	if err := GC(t.Context(), w.deps(), r); err != nil {
 		t.Fatal(err)
 	}
-	b := request("b").Key
-	if len(w.records) != 1 || len(w.links) != 1 || !w.links[b.HostInterface()] || !w.open[b] {
-		t.Errorf("left: records %v, links %v, open %v", w.records, w.links, w.open)
+	b := addRequest("b").Key
+	if len(w.records) != 1 || len(w.links) != 1 || !w.links[b.HostInterface()] || !w.openGates[b] {
+		t.Errorf("left: records %v, links %v, open %v", w.records, w.links, w.openGates)
 	}
 }
 
-func TestGCGoesOnAfterErrors(t *testing.T) {
+func TestGCContinuesAfterErrors(t *testing.T) {
 	for n := 1; n <= 11; n++ {
-		w := gcWorld(t)
-		w.fail[n] = true
-		err := GC(t.Context(), w.deps(), gcAll())
+		w := nodeWithThreePodsAndStrayVeth(t)
+		w.failCallNumbers[n] = true
+		err := GC(t.Context(), w.deps(), gcAllRequest())
 		if !errors.Is(err, errInjected) {
 			t.Errorf("call %d fails: %v", n, err)
 		}
 		if len(w.records) > 1 {
 			t.Errorf("call %d fails: %d records left", n, len(w.records))
 		}
-		w.fail = nil
-		if err := GC(t.Context(), w.deps(), gcAll()); err != nil {
+		w.failCallNumbers = nil
+		if err := GC(t.Context(), w.deps(), gcAllRequest()); err != nil {
 			t.Fatal(err)
 		}
-		w.empty(t)
+		w.expectEmpty(t)
 	}
 }
 
-func TestStatus(t *testing.T) {
+func TestStatusCodeReflectsAgentReadiness(t *testing.T) {
 	tests := map[string]struct {
-		change func(*world)
-		code   uint
+		change   func(*fakeNode)
+		wantCode uint
 	}{
-		"ready":     {func(*world) {}, 0},
-		"not ready": {func(w *world) { w.notReady = errInjected }, 50},
+		"ready":     {func(*fakeNode) {}, 0},
+		"not ready": {func(w *fakeNode) { w.readyErr = errInjected }, 50},
 		// a failure would make Kubernetes evict all pods of the node
-		"full":     {func(w *world) { w.full = true }, 0},
-		"degraded": {func(w *world) { w.notReady = types.NewError(types.ErrLimitedConnectivity, "mesh down", "") }, 51},
+		"full":     {func(w *fakeNode) { w.exhausted = true }, 0},
+		"degraded": {func(w *fakeNode) { w.readyErr = types.NewError(types.ErrLimitedConnectivity, "mesh down", "") }, 51},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld()
+			w := newFakeNode()
 			tt.change(w)
 			got := ToError(Status(t.Context(), w.deps()))
-			if got == nil && tt.code != 0 || got != nil && got.Code != tt.code {
-				t.Errorf("got %v, want code %d", got, tt.code)
+			if got == nil && tt.wantCode != 0 || got != nil && got.Code != tt.wantCode {
+				t.Errorf("got %v, want code %d", got, tt.wantCode)
 			}
 		})
 	}
 }
 
-func TestReconcileForgetsOnlyTheDead(t *testing.T) {
-	w := newWorld()
-	linked, sandboxed, dead := NewAttachment(request("linked"), 1), NewAttachment(request("a"), 1), NewAttachment(request("dead"), 1)
+func TestReconcileReleasesOnlyAttachmentsWithoutVethAndSandbox(t *testing.T) {
+	w := newFakeNode()
+	linked, sandboxed, dead := NewAttachment(addRequest("linked"), 1), NewAttachment(addRequest("a"), 1), NewAttachment(addRequest("dead"), 1)
 	for _, a := range []Attachment{linked, sandboxed, dead} {
 		w.records[a.Key] = a
 	}

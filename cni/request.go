@@ -205,8 +205,8 @@ func (k Key) Validate() error {
 	if err := utils.ValidateContainerID(k.ContainerID); err != nil {
 		return invalidEnv("CNI_CONTAINERID", err.Error())
 	}
-	if len(k.ContainerID) > maxContainerID {
-		return invalidEnv("CNI_CONTAINERID", fmt.Sprintf("is longer than %d characters", maxContainerID))
+	if len(k.ContainerID) > maxContainerIDLen {
+		return invalidEnv("CNI_CONTAINERID", fmt.Sprintf("is longer than %d characters", maxContainerIDLen))
 	}
 	if err := utils.ValidateInterfaceName(k.IfName); err != nil {
 		return invalidEnv("CNI_IFNAME", err.Error())
@@ -214,8 +214,8 @@ func (k Key) Validate() error {
 	return nil
 }
 
-// maxContainerID limits the length of a container ID, to keep records small. Runtimes use 64 characters.
-const maxContainerID = 512
+// maxContainerIDLen limits the length of a container ID, to keep records small. Runtimes use 64 characters.
+const maxContainerIDLen = 512
 
 func parseArgs(s string) (map[string]string, error) {
 	args := map[string]string{}
@@ -232,26 +232,26 @@ func parseArgs(s string) (map[string]string, error) {
 	return args, nil
 }
 
-func invalidEnv(name, why string) error {
-	return types.NewError(types.ErrInvalidEnvironmentVariables, name+": invalid", name+" "+why)
+func invalidEnv(name, reason string) error {
+	return types.NewError(types.ErrInvalidEnvironmentVariables, name+": invalid", name+" "+reason)
 }
 
-func invalidConf(field, why string) error {
-	return types.NewError(types.ErrInvalidNetworkConfig, field+": invalid", field+" "+why)
+func invalidConf(field, reason string) error {
+	return types.NewError(types.ErrInvalidNetworkConfig, field+": invalid", field+" "+reason)
 }
 
 // ToError converts err to a CNI error. It keeps the code of a wrapped *types.Error, maps transient errors to "try again
 // later", and maps all others to "internal error".
 func ToError(err error) *types.Error {
-	var spec *types.Error
+	var cniErr *types.Error
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &spec):
-		if err == error(spec) {
-			return spec
+	case errors.As(err, &cniErr):
+		if err == error(cniErr) {
+			return cniErr
 		}
-		return types.NewError(spec.Code, err.Error(), "")
+		return types.NewError(cniErr.Code, err.Error(), "")
 	case isTransient(err):
 		return types.NewError(types.ErrTryAgainLater, "try again later", err.Error())
 	default:

@@ -17,7 +17,7 @@ func validCall(command Command) Call {
 	}
 }
 
-func TestParse(t *testing.T) {
+func TestParseFillsRequestFromCall(t *testing.T) {
 	got, err := validCall(CommandAdd).Parse()
 	if err != nil {
 		t.Fatal(err)
@@ -36,14 +36,14 @@ func TestParse(t *testing.T) {
 	}
 }
 
-func TestParseRefuses(t *testing.T) {
+func TestParseRejectsInvalidCalls(t *testing.T) {
 	const env, conf, decoding = types.ErrInvalidEnvironmentVariables, types.ErrInvalidNetworkConfig, types.ErrDecodingFailure
 	config := func(s string) func(*Call) { return func(c *Call) { c.Config = []byte(s) } }
 	tests := map[string]struct {
-		command Command
-		change  func(*Call)
-		code    uint
-		says    string
+		command     Command
+		change      func(*Call)
+		wantCode    uint
+		wantMessage string
 	}{
 		"command":           {"VERSION", func(*Call) {}, env, "CNI_COMMAND"},
 		"no container":      {CommandAdd, func(c *Call) { c.ContainerID = "" }, env, "CNI_CONTAINERID"},
@@ -71,12 +71,12 @@ func TestParseRefuses(t *testing.T) {
 			c := validCall(tt.command)
 			tt.change(&c)
 			_, err := c.Parse()
-			expectError(t, err, tt.code, tt.says)
+			expectError(t, err, tt.wantCode, tt.wantMessage)
 		})
 	}
 }
 
-func TestParseAccepts(t *testing.T) {
+func TestParseAcceptsMinimalCalls(t *testing.T) {
 	tests := map[string]Call{
 		"DEL without sandbox, pod and result": {Command: CommandDel, ContainerID: "abc", IfName: "eth0",
 			Config: []byte(`{"cniVersion":"0.3.1","name":"k"}`)},

@@ -63,47 +63,47 @@ func Check(ctx context.Context, d Deps, r Request) error {
 		return types.NewError(types.ErrUnknownContainer, "unknown attachment", r.Key.String())
 	}
 	// CRI-O sends CHECK right after the ADD of the last plugin, which may have set the MAC address.
-	if d.AdoptMAC != nil && announcesOtherMAC(r.Config.PrevResult, a) {
+	if d.AdoptMAC != nil && resultHasOtherMAC(r.Config.PrevResult, a) {
 		if err := d.AdoptMAC(ctx, a); err != nil {
 			return fmt.Errorf("check %s: %w", r.Key, err)
 		}
 		a, _ = d.Records.Get(r.Key)
 	}
-	var wrong []string
+	var mismatches []string
 	if a.Netns != r.Netns {
-		wrong = append(wrong, fmt.Sprintf("CNI_NETNS is %s, the attachment's is %s", r.Netns, a.Netns))
+		mismatches = append(mismatches, fmt.Sprintf("CNI_NETNS is %s, the attachment's is %s", r.Netns, a.Netns))
 	}
-	wrong = append(wrong, missingIn(r.Config.PrevResult, a)...)
+	mismatches = append(mismatches, prevResultMismatches(r.Config.PrevResult, a)...)
 	if err := d.Links.Check(ctx, a); err != nil {
-		wrong = append(wrong, err.Error())
+		mismatches = append(mismatches, err.Error())
 	}
 	if err := d.Gate.Check(ctx, a); err != nil {
-		wrong = append(wrong, err.Error())
+		mismatches = append(mismatches, err.Error())
 	}
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("check %s: %w", r.Key, err)
 	}
-	if len(wrong) > 0 {
-		return types.NewError(CodeMismatch, "attachment has changed since ADD", strings.Join(wrong, "; "))
+	if len(mismatches) > 0 {
+		return types.NewError(CodeMismatch, "attachment has changed since ADD", strings.Join(mismatches, "; "))
 	}
 	return nil
 }
 
-func announcesOtherMAC(prev *types100.Result, a Attachment) bool {
+func resultHasOtherMAC(prev *types100.Result, a Attachment) bool {
 	return slices.ContainsFunc(prev.Interfaces, func(iface *types100.Interface) bool {
-		return iface.Name == a.IfName && iface.Sandbox == a.Netns && !knownMAC(iface.Mac, a)
+		return iface.Name == a.IfName && iface.Sandbox == a.Netns && !isExpectedMAC(iface.Mac, a)
 	})
 }
 
 // isExpectedMAC reports whether a result's MAC address is absent, the current one, or the one that ADD assigned.
-func knownMAC(mac string, a Attachment) bool {
+func isExpectedMAC(mac string, a Attachment) bool {
 	return mac == "" || strings.EqualFold(mac, a.PodMAC.String()) || mac == a.Key.podMAC().String()
 }
 
 // prevResultMismatches lists the attachment's interface, MAC address and IPs that prev lacks. It ignores additions and
 // routes, which later plugins in the chain may have changed.
-func missingIn(prev *types100.Result, a Attachment) []string {
-	var wrong []string
+func prevResultMismatches(prev *types100.Result, a Attachment) []string {
+	var mismatches []string
 	pod := -1
 	for i, iface := range prev.Interfaces {
 		if iface.Name == a.IfName && iface.Sandbox == a.Netns {
@@ -113,15 +113,15 @@ func missingIn(prev *types100.Result, a Attachment) []string {
 	if pod < 0 {
 		return []string{fmt.Sprintf("prevResult has no interface %s in %s", a.IfName, a.Netns)}
 	}
-	if mac := prev.Interfaces[pod].Mac; !knownMAC(mac, a) {
-		wrong = append(wrong, fmt.Sprintf("prevResult has hardware address %s, the attachment's is %s", mac, a.PodMAC))
+	if mac := prev.Interfaces[pod].Mac; !isExpectedMAC(mac, a) {
+		mismatches = append(mismatches, fmt.Sprintf("prevResult has hardware address %s, the attachment's is %s", mac, a.PodMAC))
 	}
 	for _, addr := range a.Addresses {
 		if !hasAddress(prev, pod, addr) {
-			wrong = append(wrong, fmt.Sprintf("prevResult has no address %s on %s", addr, a.IfName))
+			mismatches = append(mismatches, fmt.Sprintf("prevResult has no address %s on %s", addr, a.IfName))
 		}
 	}
-	return wrong
+	return mismatches
 }
 
 func hasAddress(prev *types100.Result, pod int, addr netip.Addr) bool {

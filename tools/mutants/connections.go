@@ -7,7 +7,7 @@ func inConnections() []mutant {
 		{
 			name: "a pod's connections outlive it", file: "cni/operations.go",
 			right: "if len(a.Addresses) > 0 {\n\t\tif err := d.Connections.End", wrong: "if false {\n\t\tif err := d.Connections.End",
-			pkg: "./cni", test: "TestConnectionsEndWithTheirPod",
+			pkg: "./cni", test: "TestDelDeletesConntrackEntriesBeforeFreeingIPs",
 		},
 		{
 			name: "a pod's connections outlive it, in the kernel", file: keeper, tags: inKernel,

@@ -193,7 +193,7 @@ func inLives() []mutant {
 			pkg: enforcing, test: "TestNodeIsClosedFirstAndStaysSo",
 		},
 		{
-			name: "pods name the way of their packets", file: "cni/damages.go", tags: inKernel,
+			name: "pods name the way of their packets", file: "cni/hostside.go", tags: inKernel,
 			right: "\t\t{Family: v4, Name: \"accept_source_route\", Value: \"0\"},\n", wrong: "",
 			pkg: "./cni/veth", test: "TestPodsNameNoWay", says: "ipv4: the pod's interface has accept_source_route=1",
 		},

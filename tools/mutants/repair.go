@@ -10,9 +10,9 @@ func inRepair() []mutant {
 			pkg: pkg, test: "TestRepairRevivesNobody",
 		},
 		{
-			name: "an interface is put right amid its ADD", file: "cni/damages.go",
+			name: "an interface is put right amid its ADD", file: "cni/hostside.go",
 			right: "if !a.Complete {", wrong: "if false {",
-			pkg: "./cni", test: "TestDamages/ADD_is_running",
+			pkg: "./cni", test: "TestDamagesReportsEachHostSideDifference/ADD_is_running",
 		},
 		{
 			name: "an interface is put right amid an operation", file: "cni/server/locks.go",

@@ -75,15 +75,15 @@ type Damage struct {
 
 // Damages compares attachments with the kernel's host-side veths, which are keyed by interface name. It skips
 // attachments whose ADD has not finished.
-func Damages(attachments []Attachment, has map[string]HostSide) []Damage {
+func Damages(attachments []Attachment, hostSides map[string]HostSide) []Damage {
 	var all []Damage
 	for _, a := range attachments {
 		if !a.Complete {
 			continue
 		}
-		side, there := has[a.HostInterface]
-		d := Damage{Attachment: a, Gone: !there}
-		if there {
+		side, exists := hostSides[a.HostInterface]
+		d := Damage{Attachment: a, Gone: !exists}
+		if exists {
 			d.Differences = side.differences(a)
 		}
 		if d.Gone || len(d.Differences) > 0 {
@@ -104,10 +104,10 @@ func (h HostSide) differences(a Attachment) []string {
 	}
 	for _, want := range a.HostSettings() {
 		path := want.Path(a.HostInterface)
-		switch now, there := h.Settings[path]; {
-		case !there && !want.Optional:
+		switch now, exists := h.Settings[path]; {
+		case !exists && !want.Optional:
 			add("net/%s is missing", path)
-		case there && now != want.Value && (want.Or == "" || now != want.Or):
+		case exists && now != want.Value && (want.Or == "" || now != want.Or):
 			add("net/%s is %s, not %s", path, now, want.Value)
 		}
 	}
@@ -115,7 +115,7 @@ func (h HostSide) differences(a Attachment) []string {
 		if !h.Routes[addr] {
 			add("the route to %s is missing", addr)
 		}
-		if mac, there := h.Neighbours[addr]; !there {
+		if mac, exists := h.Neighbours[addr]; !exists {
 			add("the permanent neighbour %s is missing", addr)
 		} else if mac != a.PodMAC {
 			add("the neighbour %s has hardware address %s, not %s", addr, mac, a.PodMAC)

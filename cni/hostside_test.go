@@ -9,7 +9,7 @@ import (
 )
 
 // healthyAttachment returns a complete attachment and its undamaged host side.
-func kept() (Attachment, HostSide) {
+func healthyAttachment() (Attachment, HostSide) {
 	a := NewAttachment(Request{Key: Key{ContainerID: "c", IfName: "eth0"}, Pod: Pod{Namespace: "ns", Name: "a"}}, 1420)
 	a.Complete = true
 	a.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")}
@@ -23,11 +23,11 @@ func kept() (Attachment, HostSide) {
 	return a, side
 }
 
-func TestDamages(t *testing.T) {
+func TestDamagesReportsEachHostSideDifference(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")
 	tests := map[string]struct {
-		damage func(a *Attachment, h *HostSide)
-		says   []string
+		damage          func(a *Attachment, h *HostSide)
+		wantDifferences []string
 	}{
 		"nothing":        {func(*Attachment, *HostSide) {}, nil},
 		"down":           {func(_ *Attachment, h *HostSide) { h.Up = false }, []string{"the interface is down"}},
@@ -43,30 +43,30 @@ func TestDamages(t *testing.T) {
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			a, side := kept()
+			a, side := healthyAttachment()
 			tt.damage(&a, &side)
 			damages := Damages([]Attachment{a}, map[string]HostSide{a.HostInterface: side})
 			var got []string
 			for _, d := range damages {
 				got = append(got, d.Differences...)
 			}
-			if !slices.EqualFunc(got, tt.says, func(got, want string) bool { return strings.Contains(got, want) }) {
-				t.Errorf("got %q, want %q", got, tt.says)
+			if !slices.EqualFunc(got, tt.wantDifferences, func(got, want string) bool { return strings.Contains(got, want) }) {
+				t.Errorf("got %q, want %q", got, tt.wantDifferences)
 			}
 		})
 	}
 }
 
-func TestHostSideIsGone(t *testing.T) {
-	a, _ := kept()
+func TestDamagesReportsMissingVeth(t *testing.T) {
+	a, _ := healthyAttachment()
 	if got := Damages([]Attachment{a}, nil); len(got) != 1 || !got[0].Gone || len(got[0].Differences) != 0 {
 		t.Errorf("got %+v", got)
 	}
 }
 
 // TestIPv4OnlyPodNeedsNoIPv6Sysctls checks that a kernel without IPv6 is not reported as damage to an IPv4-only pod.
-func TestIPv4AloneNeedsNoIPv6Settings(t *testing.T) {
-	a, side := kept()
+func TestIPv4OnlyPodNeedsNoIPv6Sysctls(t *testing.T) {
+	a, side := healthyAttachment()
 	a.Addresses = a.Addresses[:1]
 	maps.DeleteFunc(side.Settings, func(path, _ string) bool { return strings.HasPrefix(path, "ipv6/") })
 	if got := Damages([]Attachment{a}, map[string]HostSide{a.HostInterface: side}); len(got) != 0 {
