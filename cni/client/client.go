@@ -1,10 +1,9 @@
-// Package client is the plugin's side of the agent's socket: it sends one cni.Call and returns the
-// reply.
+// Package client is the CNI plugin's client for the agent's socket. It sends one cni.Call and returns the reply.
 //
-// When the agent is away, ADD and CHECK and GC fail with "try again later" within the dial limit,
-// STATUS fails with "not available", and DEL is recorded for the agent to finish and succeeds.
+// If the agent is down, ADD, CHECK and GC fail with "try again later" within the dial timeout, and STATUS fails with
+// "not available". DEL succeeds, and is recorded for the agent to complete later.
 //
-// Out of scope: reading the environment, and printing.
+// Out of scope: reading the environment and printing the result.
 package client
 
 import (
@@ -28,25 +27,25 @@ import (
 
 const (
 	dialLimit = 500 * time.Millisecond
-	// callLimit is above the agent's own limit, so that the agent's reason is what the runtime sees.
+	// callTimeout exceeds the agent's own timeout, so that the runtime sees the agent's error message.
 	callLimit = 90 * time.Second
 	delLimit  = 30 * time.Second
 	maxReply  = 4 << 20
 )
 
-// Pending is where DELs wait for an agent that is away.
+// Pending stores DELs until the agent is running again.
 type Pending interface {
 	Put(cni.Key) error
 	Remove(cni.Key) error
 }
 
-// Agent is the agent behind a socket.
+// Agent is a client of the agent that listens on Socket.
 type Agent struct {
 	Socket  string
 	Pending Pending
 }
 
-// Add asks for an attachment.
+// Add sends an ADD and returns the CNI result.
 func (a Agent) Add(ctx context.Context, c cni.Call) (*types100.Result, error) {
 	data, err := a.call(ctx, c, callLimit)
 	if err != nil {
@@ -59,19 +58,19 @@ func (a Agent) Add(ctx context.Context, c cni.Call) (*types100.Result, error) {
 	return &result, nil
 }
 
-// Check asks whether an attachment is as it was made.
+// Check sends a CHECK, which fails if the attachment has changed since ADD.
 func (a Agent) Check(ctx context.Context, c cni.Call) error {
 	_, err := a.call(ctx, c, callLimit)
 	return err
 }
 
-// GC asks to remove what is not valid any more.
+// GC sends a GC, which deletes the attachments that the call does not list as valid.
 func (a Agent) GC(ctx context.Context, c cni.Call) error {
 	_, err := a.call(ctx, c, callLimit)
 	return err
 }
 
-// Status asks whether an ADD could be served.
+// Status sends a STATUS, which fails if the agent cannot serve ADD.
 func (a Agent) Status(ctx context.Context, c cni.Call) error {
 	_, err := a.call(ctx, c, delLimit)
 	if away, ok := err.(*awayError); ok {
@@ -80,7 +79,7 @@ func (a Agent) Status(ctx context.Context, c cni.Call) error {
 	return err
 }
 
-// Del asks to remove an attachment, now or when the agent is back.
+// Del sends a DEL. If the agent does not reply, Del records the request in Pending and succeeds.
 func (a Agent) Del(ctx context.Context, c cni.Call) error {
 	_, err := a.call(ctx, c, delLimit)
 	away, ok := err.(*awayError)
@@ -88,12 +87,13 @@ func (a Agent) Del(ctx context.Context, c cni.Call) error {
 		return err
 	}
 	key := cni.Key{ContainerID: c.ContainerID, IfName: c.IfName}
-	// On a full disk, the DEL of a stopped agent needs no record: the runtime removes the sandbox and with it the veth, and the
-	// next agent releases such attachments when it starts.
+	// If the disk is full and the agent is stopped, the record is not needed: the runtime deletes the sandbox and with
+	// it the veth, and the next agent releases such attachments at startup.
 	if err := a.Pending.Put(key); err != nil && !(isDiskFull(err) && away.stopped()) {
 		return types.NewError(types.ErrTryAgainLater, "the kith agent is not available", err.Error())
 	}
-	// An agent that started between the call and the record may have looked for records before.
+	// Retry once: an agent that started after the first call may have listed the pending DELs before this one was
+	// recorded.
 	if _, err := a.call(ctx, c, delLimit); err != nil {
 		if _, ok := err.(*awayError); ok {
 			return nil
@@ -107,17 +107,17 @@ func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
-// awayError says that the agent did not reply. It becomes "try again later".
+// unavailableError means that the agent did not reply. It unwraps to the CNI error "try again later".
 type awayError struct{ cause error }
 
 func (e *awayError) Error() string { return "the kith agent is not available: " + e.cause.Error() }
 
-// stopped reports whether no agent listens, as opposed to one that is slow.
+// agentStopped reports whether nothing listens on the socket, as opposed to a slow agent.
 func (e *awayError) stopped() bool {
 	return errors.Is(e.cause, syscall.ENOENT) || errors.Is(e.cause, syscall.ECONNREFUSED)
 }
 
-// Unwrap gives the error its code.
+// Unwrap returns the equivalent CNI error, which carries the error code.
 func (e *awayError) Unwrap() error {
 	return types.NewError(types.ErrTryAgainLater, "the kith agent is not available", e.cause.Error())
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// pendingDels is a folder in memory, which may start an agent when something is put.
+// fakePending is an in-memory Pending. Tests use onPut to start an agent at the moment a DEL is recorded.
 type pendingDels struct {
 	keys  map[cni.Key]bool
 	onPut func()
@@ -48,7 +48,7 @@ func call(command cni.Command) cni.Call {
 	return cni.Call{Command: command, ContainerID: "abc", IfName: "eth0", Config: json.RawMessage(`{}`)}
 }
 
-// serve answers on the agent's socket until the test ends.
+// serveAgent serves h on the agent's socket until the test ends.
 func serve(t *testing.T, a Agent, h http.HandlerFunc) {
 	t.Helper()
 	l, err := net.Listen("unix", a.Socket)
@@ -60,7 +60,7 @@ func serve(t *testing.T, a Agent, h http.HandlerFunc) {
 	t.Cleanup(func() { _ = srv.Close() })
 }
 
-// do makes a call and returns the code of its error, 0 if there is none.
+// callForCode runs a CNI command and returns its error code, or 0 on success.
 func do(t *testing.T, a Agent, command cni.Command) uint {
 	t.Helper()
 	var err error
@@ -107,7 +107,7 @@ func TestAgentAway(t *testing.T) {
 			a, p := newAgent(t)
 			prepare(t, a)
 			for command, want := range codes {
-				quickest := time.Hour // the machine may be busy with other things
+				quickest := time.Hour // use the fastest of several runs, because the machine may be busy
 				for range 4 {
 					start := time.Now()
 					if got := do(t, a, command); got != want {
@@ -159,7 +159,8 @@ func TestReplies(t *testing.T) {
 	}
 }
 
-// The agent may start, and look for pending DELs, just before this one is put.
+// TestDelReachesAnAgentThatStartsMeanwhile covers an agent that starts and lists the pending DELs just before the DEL
+// is recorded.
 func TestDelReachesAnAgentThatStartsMeanwhile(t *testing.T) {
 	a, p := newAgent(t)
 	got := make(chan cni.Call, 1)
@@ -186,7 +187,8 @@ func TestDelThatCannotBeRecordedFails(t *testing.T) {
 	}
 }
 
-// An agent that drops the connection may keep running, and would then never learn of the DEL.
+// TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped checks that an unrecorded DEL fails if the agent only dropped the
+// connection. That agent may keep running, and would never learn of the DEL.
 func TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped(t *testing.T) {
 	a, p := newAgent(t)
 	p.err = syscall.ENOSPC
