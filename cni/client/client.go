@@ -26,11 +26,11 @@ import (
 )
 
 const (
-	dialLimit = 500 * time.Millisecond
+	dialTimeout = 500 * time.Millisecond
 	// callTimeout exceeds the agent's own timeout, so that the runtime sees the agent's error message.
-	callLimit = 90 * time.Second
-	delLimit  = 30 * time.Second
-	maxReply  = 4 << 20
+	callTimeout         = 90 * time.Second
+	delAndStatusTimeout = 30 * time.Second
+	maxReplyBytes       = 4 << 20
 )
 
 // Pending stores DELs until the agent is running again.
@@ -47,7 +47,7 @@ type Agent struct {
 
 // Add sends an ADD and returns the CNI result.
 func (a Agent) Add(ctx context.Context, c cni.Call) (*types100.Result, error) {
-	data, err := a.call(ctx, c, callLimit)
+	data, err := a.call(ctx, c, callTimeout)
 	if err != nil {
 		return nil, err
 	}
@@ -60,42 +60,42 @@ func (a Agent) Add(ctx context.Context, c cni.Call) (*types100.Result, error) {
 
 // Check sends a CHECK, which fails if the attachment has changed since ADD.
 func (a Agent) Check(ctx context.Context, c cni.Call) error {
-	_, err := a.call(ctx, c, callLimit)
+	_, err := a.call(ctx, c, callTimeout)
 	return err
 }
 
 // GC sends a GC, which deletes the attachments that the call does not list as valid.
 func (a Agent) GC(ctx context.Context, c cni.Call) error {
-	_, err := a.call(ctx, c, callLimit)
+	_, err := a.call(ctx, c, callTimeout)
 	return err
 }
 
 // Status sends a STATUS, which fails if the agent cannot serve ADD.
 func (a Agent) Status(ctx context.Context, c cni.Call) error {
-	_, err := a.call(ctx, c, delLimit)
-	if away, ok := err.(*awayError); ok {
-		return types.NewError(types.ErrPluginNotAvailable, "the kith agent is not available", away.cause.Error())
+	_, err := a.call(ctx, c, delAndStatusTimeout)
+	if unavailable, ok := err.(*unavailableError); ok {
+		return types.NewError(types.ErrPluginNotAvailable, "the kith agent is not available", unavailable.cause.Error())
 	}
 	return err
 }
 
 // Del sends a DEL. If the agent does not reply, Del records the request in Pending and succeeds.
 func (a Agent) Del(ctx context.Context, c cni.Call) error {
-	_, err := a.call(ctx, c, delLimit)
-	away, ok := err.(*awayError)
+	_, err := a.call(ctx, c, delAndStatusTimeout)
+	unavailable, ok := err.(*unavailableError)
 	if !ok {
 		return err
 	}
 	key := cni.Key{ContainerID: c.ContainerID, IfName: c.IfName}
 	// If the disk is full and the agent is stopped, the record is not needed: the runtime deletes the sandbox and with
 	// it the veth, and the next agent releases such attachments at startup.
-	if err := a.Pending.Put(key); err != nil && !(isDiskFull(err) && away.stopped()) {
+	if err := a.Pending.Put(key); err != nil && !(isDiskFull(err) && unavailable.agentStopped()) {
 		return types.NewError(types.ErrTryAgainLater, "the kith agent is not available", err.Error())
 	}
 	// Retry once: an agent that started after the first call may have listed the pending DELs before this one was
 	// recorded.
-	if _, err := a.call(ctx, c, delLimit); err != nil {
-		if _, ok := err.(*awayError); ok {
+	if _, err := a.call(ctx, c, delAndStatusTimeout); err != nil {
+		if _, ok := err.(*unavailableError); ok {
 			return nil
 		}
 		return err
@@ -108,22 +108,24 @@ func isDiskFull(err error) bool {
 }
 
 // unavailableError means that the agent did not reply. It unwraps to the CNI error "try again later".
-type awayError struct{ cause error }
+type unavailableError struct{ cause error }
 
-func (e *awayError) Error() string { return "the kith agent is not available: " + e.cause.Error() }
+func (e *unavailableError) Error() string {
+	return "the kith agent is not available: " + e.cause.Error()
+}
 
 // agentStopped reports whether nothing listens on the socket, as opposed to a slow agent.
-func (e *awayError) stopped() bool {
+func (e *unavailableError) agentStopped() bool {
 	return errors.Is(e.cause, syscall.ENOENT) || errors.Is(e.cause, syscall.ECONNREFUSED)
 }
 
 // Unwrap returns the equivalent CNI error, which carries the error code.
-func (e *awayError) Unwrap() error {
+func (e *unavailableError) Unwrap() error {
 	return types.NewError(types.ErrTryAgainLater, "the kith agent is not available", e.cause.Error())
 }
 
-func (a Agent) call(ctx context.Context, c cni.Call, limit time.Duration) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, limit)
+func (a Agent) call(ctx context.Context, c cni.Call, timeout time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	body, err := json.Marshal(c)
 	if err != nil {
@@ -137,24 +139,24 @@ func (a Agent) call(ctx context.Context, c cni.Call, limit time.Duration) ([]byt
 	transport := &http.Transport{DialContext: a.dial, DisableKeepAlives: true}
 	resp, err := transport.RoundTrip(req)
 	if err != nil {
-		return nil, &awayError{cause: err}
+		return nil, &unavailableError{cause: err}
 	}
 	defer func() { _ = resp.Body.Close() }()
-	data, err := io.ReadAll(io.LimitReader(resp.Body, maxReply))
+	data, err := io.ReadAll(io.LimitReader(resp.Body, maxReplyBytes))
 	if err != nil {
-		return nil, &awayError{cause: err}
+		return nil, &unavailableError{cause: err}
 	}
 	if resp.StatusCode == http.StatusOK {
 		return data, nil
 	}
-	var spec types.Error
-	if err := json.Unmarshal(data, &spec); err != nil || spec.Code == 0 {
+	var cniErr types.Error
+	if err := json.Unmarshal(data, &cniErr); err != nil || cniErr.Code == 0 {
 		return nil, types.NewError(types.ErrInternal, "the kith agent replied "+resp.Status, string(data))
 	}
-	return nil, &spec
+	return nil, &cniErr
 }
 
 func (a Agent) dial(ctx context.Context, _, _ string) (net.Conn, error) {
-	d := net.Dialer{Timeout: dialLimit}
+	d := net.Dialer{Timeout: dialTimeout}
 	return d.DialContext(ctx, "unix", a.Socket)
 }

@@ -17,13 +17,13 @@ import (
 )
 
 // fakePending is an in-memory Pending. Tests use onPut to start an agent at the moment a DEL is recorded.
-type pendingDels struct {
+type fakePending struct {
 	keys  map[cni.Key]bool
 	onPut func()
 	err   error
 }
 
-func (p *pendingDels) Put(k cni.Key) error {
+func (p *fakePending) Put(k cni.Key) error {
 	if p.err != nil {
 		return p.err
 	}
@@ -34,22 +34,22 @@ func (p *pendingDels) Put(k cni.Key) error {
 	return nil
 }
 
-func (p *pendingDels) Remove(k cni.Key) error {
+func (p *fakePending) Remove(k cni.Key) error {
 	delete(p.keys, k)
 	return nil
 }
 
-func newAgent(t *testing.T) (Agent, *pendingDels) {
-	p := &pendingDels{keys: map[cni.Key]bool{}}
+func newAgent(t *testing.T) (Agent, *fakePending) {
+	p := &fakePending{keys: map[cni.Key]bool{}}
 	return Agent{Socket: filepath.Join(t.TempDir(), "agent.sock"), Pending: p}, p
 }
 
-func call(command cni.Command) cni.Call {
+func newCall(command cni.Command) cni.Call {
 	return cni.Call{Command: command, ContainerID: "abc", IfName: "eth0", Config: json.RawMessage(`{}`)}
 }
 
 // serveAgent serves h on the agent's socket until the test ends.
-func serve(t *testing.T, a Agent, h http.HandlerFunc) {
+func serveAgent(t *testing.T, a Agent, h http.HandlerFunc) {
 	t.Helper()
 	l, err := net.Listen("unix", a.Socket)
 	if err != nil {
@@ -61,33 +61,33 @@ func serve(t *testing.T, a Agent, h http.HandlerFunc) {
 }
 
 // callForCode runs a CNI command and returns its error code, or 0 on success.
-func do(t *testing.T, a Agent, command cni.Command) uint {
+func callForCode(t *testing.T, a Agent, command cni.Command) uint {
 	t.Helper()
 	var err error
 	switch command {
 	case cni.CommandAdd:
-		_, err = a.Add(t.Context(), call(command))
+		_, err = a.Add(t.Context(), newCall(command))
 	case cni.CommandDel:
-		err = a.Del(t.Context(), call(command))
+		err = a.Del(t.Context(), newCall(command))
 	case cni.CommandCheck:
-		err = a.Check(t.Context(), call(command))
+		err = a.Check(t.Context(), newCall(command))
 	case cni.CommandGC:
-		err = a.GC(t.Context(), call(command))
+		err = a.GC(t.Context(), newCall(command))
 	case cni.CommandStatus:
-		err = a.Status(t.Context(), call(command))
+		err = a.Status(t.Context(), newCall(command))
 	}
 	if err == nil {
 		return 0
 	}
-	var spec *types.Error
-	if !errors.As(err, &spec) {
+	var cniErr *types.Error
+	if !errors.As(err, &cniErr) {
 		t.Fatalf("%s: %v is not an error of the specification", command, err)
 	}
-	return spec.Code
+	return cniErr.Code
 }
 
-func TestAgentAway(t *testing.T) {
-	away := map[string]func(t *testing.T, a Agent){
+func TestOnlyDelSucceedsWhileAgentIsDown(t *testing.T) {
+	unavailable := map[string]func(t *testing.T, a Agent){
 		"no socket": func(*testing.T, Agent) {},
 		"dead socket": func(t *testing.T, a Agent) {
 			l, err := net.ListenUnix("unix", &net.UnixAddr{Name: a.Socket})
@@ -98,11 +98,11 @@ func TestAgentAway(t *testing.T) {
 			_ = l.Close()
 		},
 		"dies while it works": func(t *testing.T, a Agent) {
-			serve(t, a, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+			serveAgent(t, a, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
 		},
 	}
 	codes := map[cni.Command]uint{cni.CommandAdd: 11, cni.CommandCheck: 11, cni.CommandGC: 11, cni.CommandStatus: 50, cni.CommandDel: 0}
-	for name, prepare := range away {
+	for name, prepare := range unavailable {
 		t.Run(name, func(t *testing.T) {
 			a, p := newAgent(t)
 			prepare(t, a)
@@ -110,7 +110,7 @@ func TestAgentAway(t *testing.T) {
 				quickest := time.Hour // use the fastest of several runs, because the machine may be busy
 				for range 4 {
 					start := time.Now()
-					if got := do(t, a, command); got != want {
+					if got := callForCode(t, a, command); got != want {
 						t.Errorf("%s: code %d, want %d", command, got, want)
 					}
 					quickest = min(quickest, time.Since(start))
@@ -126,11 +126,11 @@ func TestAgentAway(t *testing.T) {
 	}
 }
 
-func TestReplies(t *testing.T) {
+func TestAgentRepliesMapToCNIErrorCodes(t *testing.T) {
 	tests := map[string]struct {
-		status int
-		body   string
-		code   uint
+		status   int
+		body     string
+		wantCode uint
 	}{
 		"result":        {200, `{"cniVersion":"1.1.0","ips":[{"address":"10.1.0.2/32"}]}`, 0},
 		"broken result": {200, `{`, types.ErrDecodingFailure},
@@ -141,18 +141,18 @@ func TestReplies(t *testing.T) {
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			a, p := newAgent(t)
-			serve(t, a, func(w http.ResponseWriter, _ *http.Request) {
+			serveAgent(t, a, func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(tt.status)
 				_, _ = w.Write([]byte(tt.body))
 			})
-			if got := do(t, a, cni.CommandAdd); got != tt.code {
+			if got := callForCode(t, a, cni.CommandAdd); got != tt.wantCode {
 				t.Errorf("ADD: code %d", got)
 			}
-			want := tt.code
+			want := tt.wantCode
 			if tt.status == 200 {
 				want = 0
 			}
-			if got := do(t, a, cni.CommandDel); got != want || len(p.keys) != 0 {
+			if got := callForCode(t, a, cni.CommandDel); got != want || len(p.keys) != 0 {
 				t.Errorf("DEL: code %d, pending %v", got, p.keys)
 			}
 		})
@@ -165,13 +165,13 @@ func TestDelReachesAnAgentThatStartsMeanwhile(t *testing.T) {
 	a, p := newAgent(t)
 	got := make(chan cni.Call, 1)
 	p.onPut = func() {
-		serve(t, a, func(_ http.ResponseWriter, r *http.Request) {
+		serveAgent(t, a, func(_ http.ResponseWriter, r *http.Request) {
 			var c cni.Call
 			_ = json.NewDecoder(r.Body).Decode(&c)
 			got <- c
 		})
 	}
-	if err := a.Del(context.Background(), call(cni.CommandDel)); err != nil {
+	if err := a.Del(context.Background(), newCall(cni.CommandDel)); err != nil {
 		t.Fatal(err)
 	}
 	if c := <-got; c.ContainerID != "abc" || len(p.keys) != 0 {
@@ -182,7 +182,7 @@ func TestDelReachesAnAgentThatStartsMeanwhile(t *testing.T) {
 func TestDelThatCannotBeRecordedFails(t *testing.T) {
 	a, p := newAgent(t)
 	p.err = errors.New("no space")
-	if got := do(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
+	if got := callForCode(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
 		t.Errorf("code %d", got)
 	}
 }
@@ -192,22 +192,22 @@ func TestDelThatCannotBeRecordedFails(t *testing.T) {
 func TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped(t *testing.T) {
 	a, p := newAgent(t)
 	p.err = syscall.ENOSPC
-	if err := a.Del(t.Context(), call(cni.CommandDel)); err != nil {
+	if err := a.Del(t.Context(), newCall(cni.CommandDel)); err != nil {
 		t.Errorf("without an agent: got %v, want success", err)
 	}
-	serve(t, a, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
-	if got := do(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
+	serveAgent(t, a, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) })
+	if got := callForCode(t, a, cni.CommandDel); got != types.ErrTryAgainLater {
 		t.Errorf("with an agent that does not reply: got code %d, want %d", got, types.ErrTryAgainLater)
 	}
 }
 
-func TestAddWaitsForAnAgentThatIsThere(t *testing.T) {
+func TestAddWaitsForSlowAgent(t *testing.T) {
 	a, _ := newAgent(t)
-	serve(t, a, func(w http.ResponseWriter, _ *http.Request) {
-		time.Sleep(2 * dialLimit)
+	serveAgent(t, a, func(w http.ResponseWriter, _ *http.Request) {
+		time.Sleep(2 * dialTimeout)
 		_, _ = w.Write([]byte(`{"cniVersion":"1.1.0"}`))
 	})
-	if got := do(t, a, cni.CommandAdd); got != 0 {
+	if got := callForCode(t, a, cni.CommandAdd); got != 0 {
 		t.Errorf("code %d", got)
 	}
 }

@@ -47,7 +47,7 @@ func inFullDisk() []mutant {
 		},
 		{
 			name: "DEL without an agent fails on a full disk", file: "cni/client/client.go",
-			right: "isDiskFull(err) && away.stopped()", wrong: "false && away.stopped()",
+			right: "isDiskFull(err) && unavailable.agentStopped()", wrong: "false && unavailable.agentStopped()",
 			pkg: "./cni/client", test: "TestDelSucceedsOnAFullDiskOnlyIfTheAgentIsStopped",
 		},
 	}
