@@ -1,11 +1,12 @@
-// Package conflist puts on the node what the container runtime reads: the plugins' binaries, and the
-// network configuration list that names them.
+// Package conflist installs the files that the container runtime needs: the CNI plugin binaries, and the network
+// configuration list that refers to them.
 //
-// Invariants: a file is replaced in one step or not at all; one that is right already is not touched;
-// other programs' files, and their plugins in Kith's list, are kept.
+// Invariants:
+//   - Files are replaced atomically, and only if their content differs.
+//   - Other programs' files, and their plugins in Kith's list, are preserved.
 //
-// Out of scope: when to do so. The list makes the runtime call the node ready, so it is to be written
-// only when the agent can serve.
+// The caller decides when to write the list. Its presence makes the runtime report the node as ready, so it must be
+// written only once the agent can serve requests.
 package conflist
 
 import (
@@ -19,14 +20,15 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// FileName sorts before what other providers use: the runtime takes the first.
+// FileName is the name of Kith's list. It sorts before those of other CNI plugins, because the runtime uses the first
+// file.
 const FileName = "05-kith.conflist"
 
 const pluginType = "kith-cni"
 
-// The versions of the specification that the list speaks. A runtime of before 1.1.0 (containerd 1.x, CRI-O up to 1.30,
-// cri-dockerd) reads the first alone, and refuses results of any that it does not know. One that knows cniVersions takes
-// the newest there that it knows.
+// The CNI versions that the list declares. Runtimes that predate CNI 1.1.0 (containerd 1.x, CRI-O up to 1.30,
+// cri-dockerd) read only cniVersion, and reject results in a version that they do not know. Newer runtimes pick the
+// highest version in cniVersions that they support.
 const (
 	oldestVersion = "1.0.0"
 	newestVersion = "1.1.0"
@@ -36,8 +38,8 @@ type list struct {
 	CNIVersion  string   `json:"cniVersion"`
 	CNIVersions []string `json:"cniVersions"`
 	Name        string   `json:"name"`
-	// DisableCheck keeps runtimes from calling CHECK. CRI-O does for every pod when it starts, and takes one for gone
-	// that is not answered for, as while the agent is upgraded: its pods would be recreated.
+	// DisableCheck stops runtimes from calling CHECK. CRI-O checks every pod when it starts, and would recreate all
+	// pods if the agent were down at that moment, as during an upgrade.
 	DisableCheck bool     `json:"disableCheck"`
 	Plugins      []plugin `json:"plugins"`
 }
@@ -48,8 +50,9 @@ type plugin struct {
 	Capabilities map[string]bool `json:"capabilities"`
 }
 
-// Render returns the list for an agent at this socket. It has one plugin, which asks others for the pods that want
-// them: a plugin of the list is asked for every pod, and where one fails at DEL, those before it are not asked.
+// Render returns the configuration list for an agent that listens on socket. The list has only kith-cni, which calls
+// portmap and bandwidth itself for the pods that need them. As list entries they would run for every pod, and their
+// failure during DEL would stop the runtime from calling kith-cni.
 func Render(socket string) ([]byte, error) {
 	kith := plugin{Type: pluginType, Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
 	if socket != cni.DefaultSocket {
@@ -68,13 +71,14 @@ func Render(socket string) ([]byte, error) {
 	return append(data, '\n'), nil
 }
 
-// Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there are kept.
+// Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there
+// are kept.
 func Write(dir, socket string) error {
 	_, _, err := update(dir, socket, nil)
 	return err
 }
 
-// update is Write with a list to start from if the file is missing or damaged. It returns the file's content.
+// updateList is like Write, but starts from fallback if the file is missing or invalid. It returns the file's content.
 func update(dir, socket string, fallback []byte) (data []byte, changed bool, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, false, fmt.Errorf("create CNI configuration directory: %w", err)
@@ -97,7 +101,7 @@ func update(dir, socket string, fallback []byte) (data []byte, changed bool, err
 	return data, true, nil
 }
 
-// Install copies a plugin's binary into the runtime's folder under a name, in place of an older one.
+// Install copies a plugin binary to dir under the given name, replacing any different version.
 func Install(binary, dir, name string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return fmt.Errorf("create CNI plugin directory: %w", err)
@@ -121,8 +125,7 @@ func executable(path string) bool {
 	return err == nil && info.Mode().Perm() == 0o755
 }
 
-// InstallMissing copies a plugin's binary unless the runtime's folder has one of the name: it is for
-// plugins that are not ours alone.
+// InstallMissing is like Install, but keeps an existing file. It is for plugins that other software may also use.
 func InstallMissing(binary, dir, name string) error {
 	_, err := os.Stat(filepath.Join(dir, name))
 	if err == nil {
@@ -134,8 +137,8 @@ func InstallMissing(binary, dir, name string) error {
 	return Install(binary, dir, name)
 }
 
-// InstallAll copies the plugins that lie beside this process's binary, those that the network configuration names under names of
-// our own. A runtime's loopback may be there already, put there by a distribution: it stays.
+// InstallAll copies the plugins from the directory of the running executable to dir. portmap and bandwidth get
+// Kith-specific names. An existing loopback plugin, such as the distribution's, is kept.
 func InstallAll(dir string) error {
 	self, err := os.Executable()
 	if err != nil {
@@ -150,8 +153,7 @@ func InstallAll(dir string) error {
 	return InstallMissing(filepath.Join(from, "loopback"), dir, "loopback")
 }
 
-// replace writes beside the file and renames. The other name begins with a dot and has no suffix that
-// the runtime looks for.
+// replaceFile writes a file atomically. The temporary file is hidden, and has no extension that the runtime would load.
 func replace(path string, data []byte, mode os.FileMode) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".new-*")
 	if errors.Is(err, os.ErrPermission) {

@@ -32,8 +32,8 @@ func TestRenderGolden(t *testing.T) {
 	}
 }
 
-// TestOldReferencePluginsAreNotAsked: a runtime asks each plugin of the list whether it knows the list's version. Those
-// that a distribution has put there may be older.
+// TestListValidatesDespiteOldReferencePlugins checks that the list does not refer to a distribution's outdated portmap
+// and bandwidth. A runtime requires every listed plugin to support the list's CNI version.
 func TestOldReferencePluginsAreNotAsked(t *testing.T) {
 	src, dir := t.TempDir(), t.TempDir()
 	plugin := func(path, versions string) {

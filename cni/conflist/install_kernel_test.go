@@ -30,7 +30,8 @@ func withCapabilities(mask uint32, do func() error) error {
 	return <-done
 }
 
-// Kubespray gives the CNI directories and their files to the user kube.
+// TestInstallInOtherUsersDirectoryNeedsDACOverride covers Kubespray, where the user kube owns the CNI directories and
+// their files.
 func TestDirectoryOfAnotherUser(t *testing.T) {
 	dir, binary := t.TempDir(), filepath.Join(t.TempDir(), "plugin")
 	installed := filepath.Join(dir, "kith-cni")

@@ -17,23 +17,25 @@ import (
 )
 
 const (
-	// settle lets another writer finish, and limits the rate of a conflict with a program that keeps removing the file.
+	// settleDelay follows each inotify event. It lets another writer finish, and limits the rate of rewrites if another
+	// program keeps deleting the file.
 	settle = 200 * time.Millisecond
-	// retry applies after an error, and while inotify is unavailable.
+	// retryDelay is the wait after an error, and the polling interval while inotify is unavailable.
 	retry = 5 * time.Second
 )
 
-// Keeper keeps Kith's entry in the runtime's directory, and reports files that take precedence over it.
+// Keeper reconciles Kith's list in the runtime's configuration directory, and reports files that take precedence over
+// it.
 type Keeper struct {
 	Log         *slog.Logger
 	Dir, Socket string
 
-	last     []byte // the last valid list, which has the chained plugins if the file is lost
+	last     []byte // used to restore chained plugins if the file is deleted or corrupted
 	mu       sync.Mutex
 	problems []agentapi.Problem
 }
 
-// Run writes the list and reconciles it after each change of the directory, until ctx ends.
+// Run writes the list, and reconciles it after each change in the directory, until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	for warned := false; ctx.Err() == nil; {
 		err := k.watch(ctx)
@@ -51,7 +53,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 	return nil
 }
 
-// watch reconciles once and waits for the next change. Watching anew each time also follows a directory that was recreated.
+// reconcileAndWait reconciles once and waits for the next change. It creates a new inotify watch on each call, so that
+// it follows a recreated directory.
 func (k *Keeper) watch(ctx context.Context) error {
 	if err := os.MkdirAll(k.Dir, 0o755); err != nil {
 		return err
@@ -121,7 +124,8 @@ func (k *Keeper) reconcile() (ok bool) {
 	return err == nil
 }
 
-// saveIfInvalid keeps a copy of a list that is about to be replaced. Leaving it in place would make the Node NotReady.
+// saveIfInvalid backs up an invalid list before it is overwritten. The list cannot stay in place, because it would make
+// the Node NotReady.
 func (k *Keeper) saveIfInvalid(path string) {
 	data, err := readFile(path)
 	if err != nil || len(data) == 0 || decode(data) != nil {

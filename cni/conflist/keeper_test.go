@@ -20,7 +20,7 @@ import (
 
 const withMesh = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"plugins":[{"type":"kith-cni"},{"type":"mesh","id":9007199254740993}]}`
 
-// mergeCases maps an existing file to the version and the plugins that a runtime must find afterwards.
+// mergeCases maps the content of an existing file to the CNI version and plugin types that the merged list must have.
 var mergeCases = map[string]string{
 	``:                        "1.1.0 kith-cni",
 	`{"plugins":[null,3,{}]}`: "1.1.0 kith-cni",
@@ -63,7 +63,8 @@ func TestMerge(t *testing.T) {
 	}
 }
 
-// Any input becomes a list that calls Kith and is not rewritten again, even after another program has reformatted it.
+// FuzzMerge checks that any input merges to a list that calls Kith, and that the result is not rewritten again even
+// after another program has reformatted it.
 func FuzzMerge(f *testing.F) {
 	for existing := range mergeCases {
 		f.Add([]byte(existing))

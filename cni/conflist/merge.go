@@ -15,10 +15,10 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// maxSize limits a network configuration file. Real ones have a few kilobytes.
+// maxConfigBytes limits the size of a network configuration file. Real ones have a few kilobytes.
 const maxSize = 1 << 20
 
-// object is a decoded JSON object. Other programs' fields pass through it unchanged.
+// jsonObject is a decoded JSON object. It is untyped so that other programs' fields are preserved.
 type object = map[string]any
 
 func readFile(path string) ([]byte, error) {
@@ -39,7 +39,7 @@ func readFile(path string) ([]byte, error) {
 	return io.ReadAll(io.LimitReader(f, maxSize))
 }
 
-// decode returns nil unless data starts with a JSON object.
+// decodeObject returns the JSON object at the start of data, or nil if there is none.
 func decode(data []byte) object {
 	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(data, []byte("\ufeff"))))
 	decoder.UseNumber()
@@ -50,8 +50,8 @@ func decode(data []byte) object {
 	return o
 }
 
-// merge returns the existing list with Kith's entry and settings replaced. It returns existing itself if only the formatting would
-// change, so that Kith and another installer do not trigger each other's watches forever.
+// merge returns the existing list with Kith's entry and settings replaced. It returns existing itself if only the
+// formatting would change, so that Kith and another installer do not trigger each other's watches forever.
 func merge(existing []byte, socket string) ([]byte, error) {
 	rendered, err := Render(socket)
 	if err != nil {
@@ -63,7 +63,8 @@ func merge(existing []byte, socket string) ([]byte, error) {
 	chain := replaceEntry(plugins(old), plugins(ours)[0])
 	merged["plugins"] = chain
 	if len(chain) > 1 {
-		// A runtime picks the newest of cniVersions without consulting the plugins, and many of them do not support 1.1.0.
+		// A runtime picks the newest of cniVersions without consulting the plugins, and many of them do not support
+		// 1.1.0.
 		delete(merged, "cniVersions")
 		if version := old["cniVersion"]; version == "0.3.1" || version == "0.4.0" {
 			merged["cniVersion"] = version
@@ -87,8 +88,9 @@ func plugins(list object) []any {
 	return all
 }
 
-// replaceEntry puts Kith's entry where the old one was, or first. It drops the delegates that the first release listed separately,
-// and entries without a type, for which a runtime rejects the whole list.
+// replaceKithEntry puts Kith's entry in the position of the old one, or first. It drops kith-portmap and
+// kith-bandwidth, which the first release listed separately, and entries without a type, for which a runtime rejects
+// the whole list.
 func replaceEntry(chain []any, ours any) []any {
 	var others []any
 	position := 0

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// shadowing returns the files that must be removed before the runtime calls Kith. A runtime uses the first file in name order.
+// shadowingFiles returns the configuration files that must be removed before the runtime will call Kith. A runtime uses
+// the first file in name order.
 func shadowing(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	var paths []string
@@ -25,8 +26,8 @@ func shadowing(dir string) ([]string, error) {
 	return paths, err
 }
 
-// callsKith reports whether a configuration contains Kith's entry at any depth, or may refer to it as Multus's clusterNetwork. That
-// is a file, a directory, or a name that only Multus can resolve.
+// callsKith reports whether a configuration contains Kith's entry at any depth, or may refer to it as Multus's
+// clusterNetwork. That is a file, a directory, or a name that only Multus can resolve.
 func callsKith(value any) bool {
 	switch v := value.(type) {
 	case []any:
