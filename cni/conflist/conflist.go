@@ -30,21 +30,21 @@ const pluginType = "kith-cni"
 // cri-dockerd) read only cniVersion, and reject results in a version that they do not know. Newer runtimes pick the
 // highest version in cniVersions that they support.
 const (
-	oldestVersion = "1.0.0"
-	newestVersion = "1.1.0"
+	oldestCNIVersion = "1.0.0"
+	newestCNIVersion = "1.1.0"
 )
 
-type list struct {
+type configList struct {
 	CNIVersion  string   `json:"cniVersion"`
 	CNIVersions []string `json:"cniVersions"`
 	Name        string   `json:"name"`
 	// DisableCheck stops runtimes from calling CHECK. CRI-O checks every pod when it starts, and would recreate all
 	// pods if the agent were down at that moment, as during an upgrade.
-	DisableCheck bool     `json:"disableCheck"`
-	Plugins      []plugin `json:"plugins"`
+	DisableCheck bool           `json:"disableCheck"`
+	Plugins      []pluginConfig `json:"plugins"`
 }
 
-type plugin struct {
+type pluginConfig struct {
 	Type         string          `json:"type"`
 	Socket       string          `json:"socket,omitempty"`
 	Capabilities map[string]bool `json:"capabilities"`
@@ -54,16 +54,16 @@ type plugin struct {
 // portmap and bandwidth itself for the pods that need them. As list entries they would run for every pod, and their
 // failure during DEL would stop the runtime from calling kith-cni.
 func Render(socket string) ([]byte, error) {
-	kith := plugin{Type: pluginType, Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
+	kith := pluginConfig{Type: pluginType, Capabilities: map[string]bool{"portMappings": true, "bandwidth": true}}
 	if socket != cni.DefaultSocket {
 		kith.Socket = socket
 	}
-	data, err := json.MarshalIndent(list{
-		CNIVersion:   oldestVersion,
-		CNIVersions:  []string{oldestVersion, newestVersion},
+	data, err := json.MarshalIndent(configList{
+		CNIVersion:   oldestCNIVersion,
+		CNIVersions:  []string{oldestCNIVersion, newestCNIVersion},
 		Name:         "kith",
 		DisableCheck: true,
-		Plugins:      []plugin{kith},
+		Plugins:      []pluginConfig{kith},
 	}, "", "  ")
 	if err != nil {
 		return nil, fmt.Errorf("encode network configuration: %w", err)
@@ -74,12 +74,12 @@ func Render(socket string) ([]byte, error) {
 // Write writes Kith's entry into the list in the runtime's directory. Plugins that other programs have chained there
 // are kept.
 func Write(dir, socket string) error {
-	_, _, err := update(dir, socket, nil)
+	_, _, err := updateList(dir, socket, nil)
 	return err
 }
 
 // updateList is like Write, but starts from fallback if the file is missing or invalid. It returns the file's content.
-func update(dir, socket string, fallback []byte) (data []byte, changed bool, err error) {
+func updateList(dir, socket string, fallback []byte) (data []byte, changed bool, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, false, fmt.Errorf("create CNI configuration directory: %w", err)
 	}
@@ -89,13 +89,13 @@ func update(dir, socket string, fallback []byte) (data []byte, changed bool, err
 		return nil, false, fmt.Errorf("read CNI configuration: %w", err)
 	}
 	base := old
-	if decode(old) == nil {
+	if decodeObject(old) == nil {
 		base = fallback
 	}
 	if data, err = merge(base, socket); err != nil || bytes.Equal(old, data) {
 		return data, false, err
 	}
-	if err := replace(path, data, 0o644); err != nil {
+	if err := replaceFile(path, data, 0o644); err != nil {
 		return nil, false, fmt.Errorf("write CNI configuration: %w", err)
 	}
 	return data, true, nil
@@ -111,16 +111,16 @@ func Install(binary, dir, name string) error {
 		return fmt.Errorf("install plugin %s: %w", name, err)
 	}
 	path := filepath.Join(dir, name)
-	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) && executable(path) {
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) && isExecutable(path) {
 		return nil
 	}
-	if err := replace(path, data, 0o755); err != nil {
+	if err := replaceFile(path, data, 0o755); err != nil {
 		return fmt.Errorf("install plugin %s: %w", name, err)
 	}
 	return nil
 }
 
-func executable(path string) bool {
+func isExecutable(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode().Perm() == 0o755
 }
@@ -154,7 +154,7 @@ func InstallAll(dir string) error {
 }
 
 // replaceFile writes a file atomically. The temporary file is hidden, and has no extension that the runtime would load.
-func replace(path string, data []byte, mode os.FileMode) error {
+func replaceFile(path string, data []byte, mode os.FileMode) error {
 	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+".new-*")
 	if errors.Is(err, os.ErrPermission) {
 		return fmt.Errorf("%w: if root does not own the directory, the container needs the capability DAC_OVERRIDE", err)

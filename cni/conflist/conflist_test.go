@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func TestRenderGolden(t *testing.T) {
+func TestRenderMatchesGoldenFiles(t *testing.T) {
 	for name, socket := range map[string]string{"default": cni.DefaultSocket, "socket": "/run/other.sock"} {
 		got, err := Render(socket)
 		if err != nil {
@@ -34,7 +34,7 @@ func TestRenderGolden(t *testing.T) {
 
 // TestListValidatesDespiteOldReferencePlugins checks that the list does not refer to a distribution's outdated portmap
 // and bandwidth. A runtime requires every listed plugin to support the list's CNI version.
-func TestOldReferencePluginsAreNotAsked(t *testing.T) {
+func TestListValidatesDespiteOldReferencePlugins(t *testing.T) {
 	src, dir := t.TempDir(), t.TempDir()
 	plugin := func(path, versions string) {
 		script := fmt.Sprintf("#!/bin/sh\necho '{\"cniVersion\":\"1.0.0\",\"supportedVersions\":[%s]}'\n", versions)
@@ -65,7 +65,7 @@ func TestOldReferencePluginsAreNotAsked(t *testing.T) {
 	}
 }
 
-func names(t *testing.T, dir string) []string {
+func dirEntryNames(t *testing.T, dir string) []string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -78,7 +78,7 @@ func names(t *testing.T, dir string) []string {
 	return all
 }
 
-func TestWrite(t *testing.T) {
+func TestWriteIsIdempotentAndKeepsOtherFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "net.d")
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
@@ -104,7 +104,7 @@ func TestWrite(t *testing.T) {
 	if second, err := os.Stat(path); err != nil || !os.SameFile(first, second) {
 		t.Error("what was right was written again")
 	}
-	if diff := cmp.Diff([]string{FileName, "10-other.conflist"}, names(t, dir)); diff != "" {
+	if diff := cmp.Diff([]string{FileName, "10-other.conflist"}, dirEntryNames(t, dir)); diff != "" {
 		t.Error(diff)
 	}
 	if data, _ := os.ReadFile(other); string(data) != "theirs" {
@@ -112,7 +112,7 @@ func TestWrite(t *testing.T) {
 	}
 }
 
-func TestInstall(t *testing.T) {
+func TestInstallReplacesOnlyOutdatedKithBinaries(t *testing.T) {
 	src, dir := t.TempDir(), filepath.Join(t.TempDir(), "bin")
 	for _, name := range []string{"kith-cni", "portmap"} {
 		if err := os.WriteFile(filepath.Join(src, name), []byte("ours"), 0o600); err != nil {
@@ -147,7 +147,7 @@ func TestInstall(t *testing.T) {
 	if info, err := os.Stat(filepath.Join(dir, "kith-cni")); err != nil || info.Mode().Perm() != 0o755 {
 		t.Errorf("%v %v", info.Mode(), err)
 	}
-	if diff := cmp.Diff([]string{"kith-cni", cni.Portmap, "portmap"}, names(t, dir)); diff != "" {
+	if diff := cmp.Diff([]string{"kith-cni", cni.Portmap, "portmap"}, dirEntryNames(t, dir)); diff != "" {
 		t.Error(diff)
 	}
 	before, err := os.Stat(filepath.Join(dir, "kith-cni"))

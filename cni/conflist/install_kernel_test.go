@@ -32,7 +32,7 @@ func withCapabilities(mask uint32, do func() error) error {
 
 // TestInstallInOtherUsersDirectoryNeedsDACOverride covers Kubespray, where the user kube owns the CNI directories and
 // their files.
-func TestDirectoryOfAnotherUser(t *testing.T) {
+func TestInstallInOtherUsersDirectoryNeedsDACOverride(t *testing.T) {
 	dir, binary := t.TempDir(), filepath.Join(t.TempDir(), "plugin")
 	installed := filepath.Join(dir, "kith-cni")
 	if err := errors.Join(os.WriteFile(binary, []byte("new"), 0o755), os.WriteFile(installed, []byte("old"), 0o755),

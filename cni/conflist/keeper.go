@@ -19,9 +19,9 @@ import (
 const (
 	// settleDelay follows each inotify event. It lets another writer finish, and limits the rate of rewrites if another
 	// program keeps deleting the file.
-	settle = 200 * time.Millisecond
+	settleDelay = 200 * time.Millisecond
 	// retryDelay is the wait after an error, and the polling interval while inotify is unavailable.
-	retry = 5 * time.Second
+	retryDelay = 5 * time.Second
 )
 
 // Keeper reconciles Kith's list in the runtime's configuration directory, and reports files that take precedence over
@@ -30,15 +30,15 @@ type Keeper struct {
 	Log         *slog.Logger
 	Dir, Socket string
 
-	last     []byte // used to restore chained plugins if the file is deleted or corrupted
-	mu       sync.Mutex
-	problems []agentapi.Problem
+	lastValidList []byte // used to restore chained plugins if the file is deleted or corrupted
+	mu            sync.Mutex
+	problems      []agentapi.Problem
 }
 
 // Run writes the list, and reconciles it after each change in the directory, until ctx is canceled.
 func (k *Keeper) Run(ctx context.Context) error {
 	for warned := false; ctx.Err() == nil; {
-		err := k.watch(ctx)
+		err := k.reconcileAndWait(ctx)
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
@@ -48,14 +48,14 @@ func (k *Keeper) Run(ctx context.Context) error {
 			warned = true
 		}
 		k.reconcile()
-		sleep(ctx, retry)
+		sleep(ctx, retryDelay)
 	}
 	return nil
 }
 
 // reconcileAndWait reconciles once and waits for the next change. It creates a new inotify watch on each call, so that
 // it follows a recreated directory.
-func (k *Keeper) watch(ctx context.Context) error {
+func (k *Keeper) reconcileAndWait(ctx context.Context) error {
 	if err := os.MkdirAll(k.Dir, 0o755); err != nil {
 		return err
 	}
@@ -70,11 +70,11 @@ func (k *Keeper) watch(ctx context.Context) error {
 	}
 	defer context.AfterFunc(ctx, func() { _ = events.Close() })()
 	if !k.reconcile() {
-		sleep(ctx, retry)
+		sleep(ctx, retryDelay)
 		return nil
 	}
 	_, err = events.Read(make([]byte, 4096))
-	sleep(ctx, settle)
+	sleep(ctx, settleDelay)
 	return err
 }
 
@@ -86,16 +86,16 @@ func sleep(ctx context.Context, d time.Duration) {
 }
 
 func (k *Keeper) reconcile() (ok bool) {
-	own := filepath.Join(k.Dir, FileName)
-	k.saveIfInvalid(own)
-	list, changed, errWrite := update(k.Dir, k.Socket, k.last)
+	listPath := filepath.Join(k.Dir, FileName)
+	k.saveIfInvalid(listPath)
+	list, changed, errWrite := updateList(k.Dir, k.Socket, k.lastValidList)
 	if errWrite == nil {
-		k.last = list
+		k.lastValidList = list
 	}
 	if changed {
-		k.Log.Info("wrote CNI configuration", "file", own)
+		k.Log.Info("wrote CNI configuration", "file", listPath)
 	}
-	paths, errList := shadowing(k.Dir)
+	paths, errList := shadowingFiles(k.Dir)
 	var problems []agentapi.Problem
 	for _, path := range paths {
 		problems = append(problems, agentapi.Problem{
@@ -108,7 +108,7 @@ func (k *Keeper) reconcile() (ok bool) {
 	err := errors.Join(errWrite, errList)
 	if err != nil {
 		problems = append(problems, agentapi.Problem{
-			Code: agentapi.CodeCNIConfigNotWritten, Severity: agentapi.SeverityError, Object: "file " + own, Detail: err.Error(),
+			Code: agentapi.CodeCNIConfigNotWritten, Severity: agentapi.SeverityError, Object: "file " + listPath, Detail: err.Error(),
 			Effect: "New pods may fail to start.",
 			Remedy: "Check the file and cni.confDir. If the directory was deleted, restart Kith's pod on this node.",
 		})
@@ -128,11 +128,11 @@ func (k *Keeper) reconcile() (ok bool) {
 // the Node NotReady.
 func (k *Keeper) saveIfInvalid(path string) {
 	data, err := readFile(path)
-	if err != nil || len(data) == 0 || decode(data) != nil {
+	if err != nil || len(data) == 0 || decodeObject(data) != nil {
 		return
 	}
 	k.Log.Warn("CNI configuration is not a JSON object and will be replaced; check the copy for chained plugins to add again",
-		"file", path, "copy", path+".invalid", "error", replace(path+".invalid", data, 0o600))
+		"file", path, "copy", path+".invalid", "error", replaceFile(path+".invalid", data, 0o600))
 }
 
 // Diagnostics returns the problems that the last reconciliation found.

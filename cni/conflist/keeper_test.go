@@ -18,21 +18,21 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-const withMesh = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"plugins":[{"type":"kith-cni"},{"type":"mesh","id":9007199254740993}]}`
+const listWithMeshPlugin = `{"cniVersion":"1.0.0","cniVersions":["1.0.0","1.1.0"],"plugins":[{"type":"kith-cni"},{"type":"mesh","id":9007199254740993}]}`
 
 // mergeCases maps the content of an existing file to the CNI version and plugin types that the merged list must have.
 var mergeCases = map[string]string{
 	``:                        "1.1.0 kith-cni",
 	`{"plugins":[null,3,{}]}`: "1.1.0 kith-cni",
 	`{"cniVersion":"0.4.0","plugins":[{"type":"kith-cni"}]}`: "1.1.0 kith-cni",
-	withMesh:            "1.0.0 kith-cni mesh",
-	"\ufeff" + withMesh: "1.0.0 kith-cni mesh",
-	`{"cniVersion":"0.4.0","plugins":[{"type":"old"}]}`:                                                                     "0.4.0 kith-cni old",
-	`{"plugins":[{"type":"a"},{"type":"kith-cni"},{"type":"b"}]}`:                                                           "1.0.0 a kith-cni b",
+	listWithMeshPlugin:                                            "1.0.0 kith-cni mesh",
+	"\ufeff" + listWithMeshPlugin:                                 "1.0.0 kith-cni mesh",
+	`{"cniVersion":"0.4.0","plugins":[{"type":"old"}]}`:           "0.4.0 kith-cni old",
+	`{"plugins":[{"type":"a"},{"type":"kith-cni"},{"type":"b"}]}`: "1.0.0 a kith-cni b",
 	`{"cniVersion":"1.1.0","plugins":[{"type":"kith-cni"},{"type":"kith-portmap"},{"type":"kith-bandwidth"},{"type":"b"}]}`: "1.0.0 kith-cni b",
 }
 
-func summary(data []byte) string {
+func versionAndPlugins(data []byte) string {
 	list, err := libcni.NetworkConfFromBytes(data)
 	if err != nil {
 		return err.Error()
@@ -44,7 +44,7 @@ func summary(data []byte) string {
 	return text
 }
 
-func put(t *testing.T, path, text string) {
+func writeAtomically(t *testing.T, path, text string) {
 	t.Helper()
 	if err := os.WriteFile(path+".new", []byte(text), 0o644); err != nil {
 		t.Fatal(err)
@@ -54,10 +54,10 @@ func put(t *testing.T, path, text string) {
 	}
 }
 
-func TestMerge(t *testing.T) {
+func TestMergeKeepsChainedPluginsAndCompatibleVersion(t *testing.T) {
 	for existing, want := range mergeCases {
 		got, err := merge([]byte(existing), cni.DefaultSocket)
-		if err != nil || summary(got) != want || existing == withMesh && !bytes.Contains(got, []byte("9007199254740993")) {
+		if err != nil || versionAndPlugins(got) != want || existing == listWithMeshPlugin && !bytes.Contains(got, []byte("9007199254740993")) {
 			t.Errorf("%s became %s, want %s: %v", existing, got, want, err)
 		}
 	}
@@ -75,7 +75,7 @@ func FuzzMerge(f *testing.F) {
 			return
 		}
 		var compact bytes.Buffer
-		if err != nil || json.Compact(&compact, merged) != nil || !callsKith(plugins(decode(merged))) {
+		if err != nil || json.Compact(&compact, merged) != nil || !callsKith(pluginEntries(decodeObject(merged))) {
 			t.Fatalf("got %s: %v", merged, err)
 		}
 		if again, err := merge(compact.Bytes(), cni.DefaultSocket); err != nil || !bytes.Equal(again, compact.Bytes()) {
@@ -86,7 +86,7 @@ func FuzzMerge(f *testing.F) {
 
 func TestUnreadableListIsReported(t *testing.T) {
 	large, fifo := t.TempDir(), t.TempDir()
-	put(t, filepath.Join(large, FileName), strings.Repeat(" ", maxSize+1))
+	writeAtomically(t, filepath.Join(large, FileName), strings.Repeat(" ", maxConfigBytes+1))
 	if err := syscall.Mkfifo(filepath.Join(fifo, FileName), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -99,7 +99,7 @@ func TestUnreadableListIsReported(t *testing.T) {
 	}
 }
 
-func TestShadowing(t *testing.T) {
+func TestShadowingFilesListsEarlierConfigsThatBypassKith(t *testing.T) {
 	for _, c := range []struct {
 		name, text string
 		want       int
@@ -108,29 +108,29 @@ func TestShadowing(t *testing.T) {
 		{"00-broken.json", `{`, 1},
 		{"05-cilium.conflist.bak", `{}`, 0},
 		{"10-flannel.conflist", `{}`, 0},
-		{"00-multus.conf", `{"type":"multus","delegates":[` + withMesh + `]}`, 0},
+		{"00-multus.conf", `{"type":"multus","delegates":[` + listWithMeshPlugin + `]}`, 0},
 		{"00-multus.conf", `{"type":"multus","delegates":[{"type":"calico"}]}`, 1},
 		{"00-multus.conf", `{"type":"multus-shim","clusterNetwork":"/host/etc/cni/net.d/05-kith.conflist"}`, 0},
 		{"00-multus.conf", `{"type":"multus-shim","clusterNetwork":"/host/etc/cni/net.d/10-calico.conflist"}`, 1},
 		{"00-multus.conf", `{"type":"multus","clusterNetwork":"kith"}`, 0},
 	} {
 		dir := t.TempDir()
-		put(t, filepath.Join(dir, c.name), c.text)
-		if got, err := shadowing(dir); err != nil || len(got) != c.want {
+		writeAtomically(t, filepath.Join(dir, c.name), c.text)
+		if got, err := shadowingFiles(dir); err != nil || len(got) != c.want {
 			t.Errorf("%s %s: got %v, want %d files: %v", c.name, c.text, got, c.want, err)
 		}
 	}
 }
 
-func TestKeeper(t *testing.T) {
+func TestKeeperRestoresListAndReportsShadowingFiles(t *testing.T) {
 	k := &Keeper{Log: slog.New(slog.DiscardHandler), Dir: t.TempDir(), Socket: cni.DefaultSocket}
 	done := make(chan error)
 	go func() { done <- k.Run(t.Context()) }()
 	t.Cleanup(func() { <-done })
-	own, other := filepath.Join(k.Dir, FileName), filepath.Join(k.Dir, "05-cilium.conflist")
+	listPath, other := filepath.Join(k.Dir, FileName), filepath.Join(k.Dir, "05-cilium.conflist")
 	await := func(what, want string) {
 		t.Helper()
-		kithtest.Eventually(t, what, func() bool { data, _ := os.ReadFile(own); return summary(data) == want })
+		kithtest.Eventually(t, what, func() bool { data, _ := os.ReadFile(listPath); return versionAndPlugins(data) == want })
 	}
 	remove := func(path string) {
 		if err := os.Remove(path); err != nil {
@@ -138,18 +138,18 @@ func TestKeeper(t *testing.T) {
 		}
 	}
 	await("the list is written", "1.1.0 kith-cni")
-	put(t, own, withMesh)
+	writeAtomically(t, listPath, listWithMeshPlugin)
 	await("the version is lowered", "1.0.0 kith-cni mesh")
-	remove(own)
+	remove(listPath)
 	await("the deleted list is restored", "1.0.0 kith-cni mesh")
-	put(t, own, "{")
+	writeAtomically(t, listPath, "{")
 	await("the damaged list is restored", "1.0.0 kith-cni mesh")
-	if saved, err := os.ReadFile(own + ".invalid"); string(saved) != "{" {
+	if saved, err := os.ReadFile(listPath + ".invalid"); string(saved) != "{" {
 		t.Errorf("the copy of the damaged list has %q: %v", saved, err)
 	}
-	put(t, own, `{"plugins":[{"type":"kith-cni"}]}`)
+	writeAtomically(t, listPath, `{"plugins":[{"type":"kith-cni"}]}`)
 	await("a removed plugin stays removed", "1.1.0 kith-cni")
-	put(t, other, "{}")
+	writeAtomically(t, other, "{}")
 	kithtest.Eventually(t, "the other file is reported", func() bool { return strings.Contains(fmt.Sprint(k.Diagnostics()), other) })
 	remove(other)
 	kithtest.Eventually(t, "the problem clears", func() bool { return len(k.Diagnostics()) == 0 })

@@ -16,10 +16,10 @@ import (
 )
 
 // maxConfigBytes limits the size of a network configuration file. Real ones have a few kilobytes.
-const maxSize = 1 << 20
+const maxConfigBytes = 1 << 20
 
 // jsonObject is a decoded JSON object. It is untyped so that other programs' fields are preserved.
-type object = map[string]any
+type jsonObject = map[string]any
 
 func readFile(path string) ([]byte, error) {
 	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // opening a FIFO must not block
@@ -33,17 +33,17 @@ func readFile(path string) ([]byte, error) {
 		return nil, err
 	case !info.Mode().IsRegular():
 		return nil, fmt.Errorf("%s is not a regular file", path)
-	case info.Size() > maxSize:
+	case info.Size() > maxConfigBytes:
 		return nil, fmt.Errorf("%s exceeds the limit of 1 MiB", path)
 	}
-	return io.ReadAll(io.LimitReader(f, maxSize))
+	return io.ReadAll(io.LimitReader(f, maxConfigBytes))
 }
 
 // decodeObject returns the JSON object at the start of data, or nil if there is none.
-func decode(data []byte) object {
+func decodeObject(data []byte) jsonObject {
 	decoder := json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(data, []byte("\ufeff"))))
 	decoder.UseNumber()
-	var o object
+	var o jsonObject
 	if decoder.Decode(&o) != nil {
 		return nil
 	}
@@ -57,10 +57,10 @@ func merge(existing []byte, socket string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	old, ours, merged := decode(existing), decode(rendered), object{}
+	old, ours, merged := decodeObject(existing), decodeObject(rendered), jsonObject{}
 	maps.Copy(merged, old)
 	maps.Copy(merged, ours)
-	chain := replaceEntry(plugins(old), plugins(ours)[0])
+	chain := replaceKithEntry(pluginEntries(old), pluginEntries(ours)[0])
 	merged["plugins"] = chain
 	if len(chain) > 1 {
 		// A runtime picks the newest of cniVersions without consulting the plugins, and many of them do not support
@@ -77,13 +77,13 @@ func merge(existing []byte, socket string) ([]byte, error) {
 		return rendered, nil
 	}
 	data, err := json.MarshalIndent(merged, "", "  ")
-	if err == nil && len(data) >= maxSize {
+	if err == nil && len(data) >= maxConfigBytes {
 		err = errors.New("the updated list would exceed the limit of 1 MiB")
 	}
 	return append(data, '\n'), err
 }
 
-func plugins(list object) []any {
+func pluginEntries(list jsonObject) []any {
 	all, _ := list["plugins"].([]any)
 	return all
 }
@@ -91,11 +91,11 @@ func plugins(list object) []any {
 // replaceKithEntry puts Kith's entry in the position of the old one, or first. It drops kith-portmap and
 // kith-bandwidth, which the first release listed separately, and entries without a type, for which a runtime rejects
 // the whole list.
-func replaceEntry(chain []any, ours any) []any {
+func replaceKithEntry(chain []any, ours any) []any {
 	var others []any
 	position := 0
 	for _, entry := range chain {
-		fields, _ := entry.(object)
+		fields, _ := entry.(jsonObject)
 		switch kind, _ := fields["type"].(string); kind {
 		case pluginType:
 			position = len(others)

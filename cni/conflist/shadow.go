@@ -10,7 +10,7 @@ import (
 
 // shadowingFiles returns the configuration files that must be removed before the runtime will call Kith. A runtime uses
 // the first file in name order.
-func shadowing(dir string) ([]string, error) {
+func shadowingFiles(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)
 	var paths []string
 	for _, e := range entries {
@@ -18,7 +18,7 @@ func shadowing(dir string) ([]string, error) {
 			continue
 		}
 		path := filepath.Join(dir, e.Name())
-		if data, err := readFile(path); err == nil && callsKith(decode(data)) {
+		if data, err := readFile(path); err == nil && callsKith(decodeObject(data)) {
 			break
 		}
 		paths = append(paths, path)
@@ -32,7 +32,7 @@ func callsKith(value any) bool {
 	switch v := value.(type) {
 	case []any:
 		return slices.ContainsFunc(v, callsKith)
-	case object:
+	case jsonObject:
 		if network, _ := v["clusterNetwork"].(string); network != "" {
 			isFile := strings.Contains(filepath.Ext(network), "conf") || filepath.Ext(network) == ".json"
 			return !isFile || filepath.Base(network) == FileName

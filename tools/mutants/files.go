@@ -25,8 +25,8 @@ func inFiles() []mutant {
 		},
 		{
 			name: "a list of CNI 1.1.0 alone", file: "cni/conflist/conflist.go",
-			right: "oldestVersion = \"1.0.0\"", wrong: "oldestVersion = \"1.1.0\"",
-			pkg: "./cni/conflist", test: "TestRenderGolden",
+			right: `oldestCNIVersion = "1.0.0"`, wrong: `oldestCNIVersion = "1.1.0"`,
+			pkg: "./cni/conflist", test: "TestRenderMatchesGoldenFiles",
 		},
 		{
 			name: "the agent is not asked where a delegate fails", file: "cmd/kith-cni/main.go",
