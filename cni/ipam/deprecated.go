@@ -2,7 +2,7 @@ package ipam
 
 import "github.com/kithnet/kith/cni"
 
-// ErrExhausted is wrapped by the error for a family without a free address.
+// ErrExhausted is wrapped by the error for an IP family that has no free address.
 //
 // Deprecated: use cni.ErrExhausted.
 var ErrExhausted = cni.ErrExhausted

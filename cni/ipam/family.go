@@ -8,20 +8,20 @@ import (
 	"strings"
 )
 
-// maxFreed is how many freed addresses of a family wait while others were never used. More, and the
-// one freed longest ago comes before the next never used one.
+// maxFreed limits the queue of freed IPs per family. Beyond it, the oldest freed IP is reused before any never-used
+// one.
 const maxFreed = 1024
 
-// family is the CIDRs of one address family, in the order they are used up.
+// familyPool is the node's pod CIDRs of one IP family, in allocation order.
 type family struct {
 	name   string
 	ranges []addressRange
 }
 
-// addressRange is the usable addresses of a CIDR.
+// addressRange is the allocatable part of one pod CIDR.
 type addressRange struct {
 	cidr netip.Prefix
-	// cursor is the next address to look at for one never used; all before it were seen.
+	// cursor is where the search for a never-used IP starts. All earlier IPs have been allocated at least once.
 	cursor netip.Addr
 }
 
@@ -45,11 +45,10 @@ func newFamilies(cidrs []netip.Prefix) (v4, v6 family, err error) {
 	return v4, v6, nil
 }
 
-// first returns the first address that pods may have: the CIDR's own and the node's mesh address,
-// which is the one after it, come before.
+// firstPodIP returns the lowest allocatable IP of p. It follows the network address and the node's mesh IP.
 func first(p netip.Prefix) netip.Addr { return p.Addr().Next().Next() }
 
-// holds says whether pods may have this address.
+// isAllocatable reports whether addr is in the range and is not the network, mesh or broadcast address.
 func (r addressRange) holds(addr netip.Addr) bool {
 	if !addr.IsValid() || !r.cidr.Contains(addr) || addr.Less(first(r.cidr)) {
 		return false
@@ -58,7 +57,7 @@ func (r addressRange) holds(addr netip.Addr) bool {
 	return !broadcast
 }
 
-// next returns the address to use next, other than those to skip.
+// nextIP returns the next IP to allocate that is not in skip, or false if the pool is exhausted.
 func (f *family) next(st *state, skip []netip.Addr) (netip.Addr, bool) {
 	freed, waiting := f.oldestFreed(st, skip)
 	if waiting > maxFreed {
@@ -72,7 +71,7 @@ func (f *family) next(st *state, skip []netip.Addr) (netip.Addr, bool) {
 	return freed, waiting > 0
 }
 
-// oldestFreed returns the address freed longest ago, and how many wait.
+// oldestFreed returns the pool's least recently freed IP and the number of its freed IPs, ignoring those in skip.
 func (f *family) oldestFreed(st *state, skip []netip.Addr) (oldest netip.Addr, waiting int) {
 	for _, addr := range st.freed.order {
 		if !f.holds(addr) || slices.Contains(skip, addr) {
@@ -99,7 +98,7 @@ func (r *addressRange) neverUsed(st *state, skip []netip.Addr) (netip.Addr, bool
 	for r.holds(r.cursor) && st.seen(r.cursor) {
 		r.cursor = r.cursor.Next()
 	}
-	// The cursor stays before skipped addresses, which become free without a Release.
+	// The cursor does not advance past skipped IPs, because they can become free without a Release.
 	for addr := r.cursor; r.holds(addr); addr = addr.Next() {
 		if !st.seen(addr) && !slices.Contains(skip, addr) {
 			return addr, true
@@ -108,7 +107,7 @@ func (r *addressRange) neverUsed(st *state, skip []netip.Addr) (netip.Addr, bool
 	return netip.Addr{}, false
 }
 
-// usage returns the family's CIDRs and how many of their addresses are in use.
+// describeUsage formats the pool's CIDRs, and the number of IPs in use in each, for an error message.
 func (f *family) usage(st *state) string {
 	parts := make([]string, len(f.ranges))
 	for i, r := range f.ranges {
@@ -117,7 +116,7 @@ func (f *family) usage(st *state) string {
 	return f.name + " " + strings.Join(parts, ", ")
 }
 
-// used returns how many addresses of the range pods have.
+// countUsed returns the number of allocated IPs in the range.
 func (r addressRange) used(st *state) int {
 	used := 0
 	for addr := range st.used {
@@ -137,7 +136,7 @@ func (r addressRange) sizeText() string {
 
 func (r addressRange) bits() int { return r.cidr.Addr().BitLen() - r.cidr.Bits() }
 
-// size returns how many addresses pods may have.
+// size returns the number of allocatable IPs.
 func (r addressRange) size() float64 {
 	reserved := 2.0
 	if r.cidr.Addr().Is4() {

@@ -13,11 +13,11 @@ import (
 const (
 	fileName = "addresses"
 	lockName = "lock"
-	// maxFile is many times what a node with all its addresses in use writes between rewrites.
+	// maxJournalBytes is far above the size that the journal of a full node reaches between compactions.
 	maxFile = 64 << 20
 )
 
-// file is a journal on disk, held by this process alone.
+// journalFile is the journal on disk. A file lock keeps other processes from opening it.
 type file struct {
 	path string
 	f    *os.File
@@ -69,7 +69,7 @@ func (f *file) append(line []byte) error {
 	return unix.Fdatasync(int(f.f.Fd()))
 }
 
-// rewrite replaces the journal in one step.
+// rewrite atomically replaces the journal with data.
 func (f *file) rewrite(data []byte) error {
 	tmp := f.path + ".tmp"
 	next, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY|os.O_APPEND, 0o600)

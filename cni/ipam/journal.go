@@ -10,9 +10,10 @@ import (
 	"strconv"
 )
 
-// The journal is lines: eight hex digits, the CRC-32C of the rest; a space; a JSON entry; a newline.
-// The first line is a header with the format's version. A last line that is incomplete or does not
-// fit its checksum is one whose write was cut short, and does not count. Any other fault is damage.
+// formatVersion is the version in the journal's header, which is its first line.
+//
+// Each line has the CRC-32C of a JSON entry as eight hex digits, a space, the entry and a newline. A last line that is
+// incomplete or fails its checksum is a torn write, and is ignored. Any other invalid line is corruption.
 
 const formatVersion = 1
 
@@ -45,14 +46,14 @@ func decode(line []byte) (entry, error) {
 	return e.entry(), nil
 }
 
-// parse returns what a journal says.
+// parseJournal replays a journal and returns the resulting state.
 func parse(data []byte) (*state, error) {
 	st := newState()
 	for n := 1; len(data) > 0; n++ {
 		line, rest, whole := bytes.Cut(data, []byte("\n"))
 		e, err := decode(line)
 		torn := !whole || errors.Is(err, errChecksum) && len(rest) == 0
-		// The header was in place before the file had its name: it cannot be torn.
+		// The header cannot be torn, because it was written before the file was renamed into place.
 		if torn && n > 1 {
 			return st, nil
 		}
@@ -81,7 +82,7 @@ func (st *state) read(e entry, n int) error {
 	return nil
 }
 
-// encode returns the shortest journal that says what st is.
+// encode returns the shortest journal that replays to st.
 func (st *state) encode() ([]byte, error) {
 	entries := []entry{{Op: opHeader, Version: formatVersion}}
 	for addrs := range slices.Chunk(st.freed.order, 256) {

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// history is a journal with every kind of line, and the state after each of them.
+// sampleJournal returns a journal with every kind of entry, the end offset of each line, and the state after each line.
 func history(t testing.TB) (data []byte, ends []int, states []*state) {
 	t.Helper()
 	a, b := attachment("a"), attachment("b")
@@ -50,7 +50,7 @@ func compare(t *testing.T, want, got *state) {
 	}
 }
 
-// A crash may cut the last write anywhere: what was acknowledged before it must be there.
+// TestTruncatedJournalKeepsCompleteLines checks that a crash at any byte of the last write loses no acknowledged entry.
 func TestCutAnywhere(t *testing.T) {
 	data, ends, states := history(t)
 	for n := ends[0]; n <= len(data); n++ {
@@ -91,7 +91,8 @@ func TestCutFileOpensAndGoesOn(t *testing.T) {
 
 func TestDamageIsRefused(t *testing.T) {
 	data, ends, _ := history(t)
-	// Without the newline before it, the last line is longer, and still a last line that does not fit.
+	// Stop before the newline that precedes the last line. Corrupting it merges two lines into one, which looks like a
+	// torn write.
 	for n := range ends[len(ends)-2] - 1 {
 		bad := bytes.Clone(data)
 		bad[n] ^= 0x04
@@ -152,7 +153,8 @@ func TestNonsenseIsRefused(t *testing.T) {
 	}
 }
 
-// What encode writes, parse reads, and the order of reuse survives.
+// TestCompactedJournalPreservesState checks that a compacted journal replays to the same state, including the order of
+// IP reuse.
 func TestRewriteKeepsAll(t *testing.T) {
 	_, _, states := history(t)
 	want := states[len(states)-1]

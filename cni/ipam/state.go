@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// The operations of a journal line.
+// The values of journalEntry.Op.
 const (
 	opHeader = "kith-ipam"
 	opPut    = "put"
@@ -17,17 +17,17 @@ const (
 	opQueue  = "queue"
 )
 
-// entry is one line of the journal.
+// journalEntry is one line of the journal.
 type entry struct {
 	Op         string
 	Version    int
 	Attachment *cni.Attachment
 	Key        *cni.Key
-	// Addresses are free ones, the longest free first.
+	// Addresses lists freed IPs for opQueue, least recently freed first.
 	Addresses []netip.Addr
 }
 
-// state is what the journal says: every entry is checked, then applied.
+// allocationState is the result of replaying the journal. Each entry is validated before it is applied.
 type state struct {
 	records map[cni.Key]cni.Attachment
 	links   map[string]cni.Key
@@ -99,7 +99,7 @@ func (st *state) checkFree(addr netip.Addr) error {
 	return nil
 }
 
-// apply changes the state by an entry that check has passed.
+// apply updates the state with an entry that has passed validate.
 func (st *state) apply(e entry) {
 	switch e.Op {
 	case opPut:
@@ -142,13 +142,13 @@ func (st *state) list() []cni.Attachment {
 	return all
 }
 
-// seen says whether an address was ever given out, as far as is known.
+// wasAllocated reports whether addr is in use or in the queue of freed IPs.
 func (st *state) seen(addr netip.Addr) bool {
 	_, used := st.used[addr]
 	return used || st.freed.waiting[addr]
 }
 
-// queue is addresses in the order they were freed.
+// freedQueue holds freed IPs, least recently freed first.
 type queue struct {
 	order   []netip.Addr
 	waiting map[netip.Addr]bool

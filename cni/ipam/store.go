@@ -1,22 +1,20 @@
-// Package ipam models the addresses of one node: which of the node's pod CIDRs' addresses are in use,
-// by which attachment, and in which order the free ones come next.
+// Package ipam allocates pod IPs from the node's pod CIDRs, and stores the attachments that use them.
 //
-// Input is the CIDR list and the calls of package cni (Store satisfies its Addresses and Records);
-// output is attachments with addresses, one of each family that the CIDRs have.
+// Store implements cni.Addresses and cni.Records. Each attachment gets one IP of each family that the node has a CIDR
+// for.
 //
 // Invariants:
-//   - what a method changed is on disk when it returns; a change that was not acknowledged is either
-//     wholly there or not at all after a crash. Only Release and SetPodMAC also succeed if the disk cannot
-//     be written, and nothing is allocated until they are saved;
-//   - an address is in use by one attachment only, and never the first (network), the second (the
-//     node's mesh address) or the last IPv4 (broadcast) of its CIDR;
-//   - addresses never used come first, then the one freed longest ago: the address freed last is
-//     reused last, over restarts too. To bound memory, no more than maxFreed addresses wait so;
-//   - memory follows the addresses in use, not the size of the CIDRs;
-//   - one process at a time has a store open.
+//   - A change is on disk when its method returns, and a crash never leaves it partly applied. Only Release and
+//     SetPodMAC succeed if the disk cannot be written, and no IP is allocated until they are saved.
+//   - An IP belongs to at most one attachment. The first IP of a CIDR (network), the second (the node's mesh IP) and
+//     the last IPv4 address (broadcast) are never allocated.
+//   - Never-used IPs are allocated first, and then the least recently freed one, even across restarts. To bound memory,
+//     freed IPs are reused earlier once there are more than maxFreed.
+//   - Memory use depends on the number of IPs in use, not on the size of the CIDRs.
+//   - Only one process at a time can open a store.
 //
-// On disk a store is one file of checksummed lines, see journal.go. Out of scope: the kernel, and
-// whether an attachment is still alive.
+// On disk, a store is one journal of checksummed lines (see journal.go). Out of scope: the kernel, and whether an
+// attachment's pod still exists.
 package ipam
 
 import (
@@ -30,7 +28,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// ErrNoCIDRs is wrapped by Allocate and Available when the node has no CIDR yet. It passes with time.
+// ErrNoCIDRs is returned by Allocate and Available while the node has no pod CIDR. It is transient.
 var ErrNoCIDRs = fmt.Errorf("the node has no pod CIDR yet: %w", cni.ErrUnavailable)
 
 // Store holds the attachments of a node and the addresses they use. It is safe for concurrent use.
@@ -40,25 +38,25 @@ type Store struct {
 	state *state
 	v4    family
 	v6    family
-	// stale says that the file may not hold what state does, and must be rewritten first.
+	// needsRewrite means that the journal may not match state, and must be rewritten before the next append.
 	stale bool
 	lines int
 	skip  func(cni.Pod) []netip.Addr
-	// writeErr is the last failed write, until the file is rewritten.
+	// writeErr is the error of the last failed write. A successful rewrite clears it.
 	writeErr   error
 	tombstones Tombstones
-	unsaved    []cni.Key // the keys in tombstones
+	unsaved    []cni.Key // keys that currently have a tombstone
 }
 
-// disk is where a store's lines are; what it has accepted survives a crash.
+// journalWriter writes the journal. A write that has returned without an error survives a crash.
 type disk interface {
 	append(line []byte) error
 	rewrite(data []byte) error
 	close() error
 }
 
-// Open opens the store in this folder and makes it if there is none. The store has no CIDRs until
-// SetCIDRs. It fails, naming file and line, if anything but the end of the file is damaged.
+// Open opens or creates the store in dir. The store has no CIDRs until SetCIDRs is called. If any line but the last is
+// corrupt, Open fails with the file name and line number.
 func Open(dir string) (*Store, error) {
 	f, data, err := openFile(dir)
 	if err != nil {
@@ -69,8 +67,9 @@ func Open(dir string) (*Store, error) {
 		return nil, errors.Join(fmt.Errorf("open address store %s: %w", f.path, err), f.close())
 	}
 	s := newStore(f, st)
-	// A torn last line must go before anything is appended to it. A full disk must not keep the agent from starting: what
-	// is there is known, and the next change rewrites the file or fails.
+	// Rewrite the journal to drop a torn last line before anything is appended. A full disk must not stop the agent
+	// from starting, so this may fail for an existing journal: its state is loaded, and the next change retries the
+	// rewrite.
 	if err := s.rewrite(); err != nil && data == nil {
 		return nil, errors.Join(fmt.Errorf("open address store: %w", err), f.close())
 	}
@@ -81,15 +80,15 @@ func newStore(d disk, st *state) *Store {
 	return &Store{disk: d, state: st, v4: family{name: "IPv4"}, v6: family{name: "IPv6"}}
 }
 
-// Close gives the store up to other processes.
+// Close closes the journal and releases its lock.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.disk.close()
 }
 
-// SetCIDRs says which CIDRs addresses come from, each family in this order. Attachments keep the
-// addresses they have, whatever the CIDRs.
+// SetCIDRs sets the pod CIDRs. Within a family, they are used in the given order. Existing attachments keep their IPs
+// even if those are outside the new CIDRs.
 func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
 	v4, v6, err := newFamilies(cidrs)
 	if err != nil {
@@ -101,15 +100,15 @@ func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
 	return nil
 }
 
-// Skip sets a function that returns addresses which a pod must not get even if no attachment has them, such as those of pods that
-// another CNI plugin started. The function must not call the store.
+// Skip sets a function that returns addresses which a pod must not get even if no attachment has them, such as those of
+// pods that another CNI plugin started. The function must not call the store.
 func (s *Store) Skip(addresses func(cni.Pod) []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.skip = addresses
 }
 
-// Allocate gives the attachment an address of each family and records it.
+// Allocate assigns one IP of each family to the attachment and records it.
 func (s *Store) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -146,7 +145,7 @@ func (s *Store) choose(pod cni.Pod) ([]netip.Addr, error) {
 	return addrs, nil
 }
 
-// Available returns why Allocate would fail now, or nil.
+// Available returns the reason why no IP is available now, or nil.
 func (s *Store) Available() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,7 +160,8 @@ func (s *Store) Commit(k cni.Key) error {
 	return s.change(entry{Op: opCommit, Key: &k})
 }
 
-// Release forgets an attachment and frees its addresses. It succeeds on a full disk, where the kubelet evicts pods to free space.
+// Release deletes an attachment and frees its IPs. It succeeds even on a full disk, when the kubelet evicts pods to
+// free space.
 func (s *Store) Release(k cni.Key) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -174,7 +174,7 @@ func (s *Store) Release(k cni.Key) error {
 	return nil
 }
 
-// Get returns an attachment.
+// Get returns the attachment with key k, and whether it exists.
 func (s *Store) Get(k cni.Key) (cni.Attachment, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -190,7 +190,7 @@ func (s *Store) List() []cni.Attachment {
 	return s.state.list()
 }
 
-// Usage returns the usage of each family that the node has CIDRs of.
+// Usage returns the used and free IPs of each family for which the node has a CIDR.
 func (s *Store) Usage() []cni.Usage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -209,7 +209,8 @@ func (s *Store) Usage() []cni.Usage {
 	return all
 }
 
-// change makes one change: checked, then on disk, then in memory.
+// appendEntry validates e, writes it to the journal and then applies it in memory. It compacts a journal that has grown
+// long.
 func (s *Store) change(e entry) error {
 	if err := s.state.check(e); err != nil {
 		return err
@@ -230,7 +231,7 @@ func (s *Store) change(e entry) error {
 	s.state.apply(e)
 	s.lines++
 	if s.lines > 1024+2*len(s.state.records) {
-		// The change is safe already: a failure here must not fail it, the next change tries again.
+		// The entry is already durable, so ignore a failed compaction. The next change retries it.
 		s.stale = true
 		_ = s.rewrite()
 	}

@@ -38,7 +38,7 @@ func open(t *testing.T, dir string, cidrs ...string) *Store {
 	return s
 }
 
-// reopen is what a start after SIGKILL is: the file as it was, nothing of memory.
+// reopenStore simulates a restart after SIGKILL: the new store has only what is in the file.
 func reopen(t *testing.T, s *Store, dir string, cidrs ...string) *Store {
 	t.Helper()
 	if err := s.Close(); err != nil {
@@ -47,7 +47,7 @@ func reopen(t *testing.T, s *Store, dir string, cidrs ...string) *Store {
 	return open(t, dir, cidrs...)
 }
 
-// memory is a disk in memory, for tests with many writes.
+// memoryJournal is an in-memory journalWriter, for tests with many writes.
 type memory struct{ data []byte }
 
 func (m *memory) append(line []byte) error  { m.data = append(m.data, line...); return nil }
@@ -177,7 +177,7 @@ func TestCIDRsMayChange(t *testing.T) {
 		t.Error(got)
 	}
 	release(t, s, "a")
-	// The node has other CIDRs now: what was freed of the old ones must not come back.
+	// IPs that were freed from a CIDR that the node no longer has must not be reused.
 	s = reopen(t, s, dir, "10.3.0.0/30")
 	if got := allocate(t, s, "c"); got != "10.3.0.2" {
 		t.Error(got)
@@ -255,7 +255,7 @@ func TestOneProcessAtATime(t *testing.T) {
 	}
 }
 
-// Whatever the order of operations and restarts, the store is what a simple model says.
+// TestRandomOperationsMatchModel compares the store with a map after random allocations, releases and restarts.
 func TestRandomOrders(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
@@ -307,7 +307,8 @@ func compareWithModel(t *testing.T, s *Store, live map[string]string) {
 	}
 }
 
-// failingDisk fails a call if fail says so; as on a real disk, the failed call may have written its data.
+// failingJournal fails a write when shouldFail returns true. As on a real disk, a failed append may still have written
+// some or all of its data.
 type failingDisk struct {
 	disk
 	fail  func() bool
@@ -358,13 +359,14 @@ func TestDiskErrors(t *testing.T) {
 	}
 }
 
-// TestFullDiskOpens holds that an agent starts on a full disk with what it had: it gives no address until there is room.
+// TestStoreOpensOnFullDisk checks that a store opens with its attachments on a full disk, and allocates no IP until
+// there is free space.
 func TestFullDiskOpens(t *testing.T) {
 	dir := t.TempDir()
 	s := open(t, dir, "10.1.0.0/26")
 	held := allocate(t, s, "a")
 	full := filepath.Join(dir, fileName+".tmp")
-	if err := os.Mkdir(full, 0o700); err != nil { // what is to be written first, cannot
+	if err := os.Mkdir(full, 0o700); err != nil { // a directory at the temporary file's path makes rewrites fail
 		t.Fatal(err)
 	}
 	s = reopen(t, s, dir, "10.1.0.0/26")

@@ -7,16 +7,17 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// Tombstones stores the keys of released attachments that the journal still lists because it could not be written. It should be
-// on another file system, and need not survive a reboot: that ends every sandbox, so cni.Reconcile releases the records again.
+// Tombstones stores the keys of released attachments that the journal still lists because it could not be written. It
+// should be on another file system, and need not survive a reboot: that ends every sandbox, so cni.Reconcile releases
+// the records again.
 type Tombstones interface {
 	Put(cni.Key) error
 	List() ([]cni.Key, error)
 	Remove(cni.Key) error
 }
 
-// UseTombstones repeats the releases that an earlier process could not save, and records later ones in t. It must be called before
-// any other method. After an error the store is still usable.
+// UseTombstones repeats the releases that an earlier process could not save, and records later ones in t. It must be
+// called before any other method. After an error the store is still usable.
 func (s *Store) UseTombstones(t Tombstones) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -34,17 +35,18 @@ func (s *Store) UseTombstones(t Tombstones) error {
 	return err
 }
 
-// releaseInMemory frees an attachment whose release could not be written. This cannot give an IP to two pods: the journal is
-// stale, so it is rewritten before the next allocation is recorded.
+// releaseInMemory frees an attachment whose release could not be written. This cannot give an IP to two pods: the
+// journal is stale, so it is rewritten before the next allocation is recorded.
 func (s *Store) releaseInMemory(k cni.Key) {
 	s.state.apply(entry{Op: opFree, Key: &k})
-	// Without a tombstone, the next process has the record until the sandbox has ended.
+	// If the tombstone cannot be written either, a restarted agent keeps the record until the sandbox is deleted.
 	if s.tombstones != nil && s.tombstones.Put(k) == nil {
 		s.unsaved = append(s.unsaved, k)
 	}
 }
 
-// removeTombstones must succeed before anything is allocated, or a tombstone could release a new attachment with the same key.
+// removeTombstones must succeed before anything is allocated, or a tombstone could release a new attachment with the
+// same key.
 func (s *Store) removeTombstones() error {
 	var errs []error
 	for _, k := range s.unsaved {
@@ -57,7 +59,8 @@ func (s *Store) removeTombstones() error {
 	return nil
 }
 
-// SetPodMAC records that the pod's interface has another MAC address. The change takes effect even if it cannot be written yet.
+// SetPodMAC records that the pod's interface has another MAC address. The change takes effect even if it cannot be
+// written yet.
 func (s *Store) SetPodMAC(k cni.Key, mac cni.MAC) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +75,8 @@ func (s *Store) SetPodMAC(k cni.Key, mac cni.MAC) error {
 	return nil
 }
 
-// WriteError returns why the journal could not be written, or nil if it is up to date. Allocate fails while the cause persists.
+// WriteError returns why the journal could not be written, or nil if it is up to date. Allocate fails while the cause
+// persists.
 func (s *Store) WriteError() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

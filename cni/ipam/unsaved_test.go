@@ -17,7 +17,7 @@ func (s tombstoneSet) Put(k cni.Key) error      { s[k] = true; return nil }
 func (s tombstoneSet) Remove(k cni.Key) error   { delete(s, k); return nil }
 func (s tombstoneSet) List() ([]cni.Key, error) { return slices.Collect(maps.Keys(s)), nil }
 
-// restartOn does what Open does, on a disk that may be full.
+// restartOn simulates Open on a disk that may be full.
 func restartOn(t *testing.T, d *failingDisk, tombstones Tombstones) *Store {
 	t.Helper()
 	st, err := parse(d.disk.(*memory).data)
@@ -35,7 +35,8 @@ func restartOn(t *testing.T, d *failingDisk, tombstones Tombstones) *Store {
 	return s
 }
 
-// The CIDR has fewer IPs than there are keys, and keys are reused, so a lost release or a stale tombstone shows in the model.
+// TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP uses fewer IPs than keys, and reuses keys, so that a lost release
+// or a stale tombstone makes the store differ from the model.
 func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 	for seed := range uint64(100) {
 		rng, full, tombstones := rand.New(rand.NewPCG(seed, 2)), false, tombstoneSet{}
