@@ -11,31 +11,31 @@ import (
 )
 
 const (
-	fileName = "addresses"
-	lockName = "lock"
+	journalFileName = "addresses"
+	lockFileName    = "lock"
 	// maxJournalBytes is far above the size that the journal of a full node reaches between compactions.
-	maxFile = 64 << 20
+	maxJournalBytes = 64 << 20
 )
 
 // journalFile is the journal on disk. A file lock keeps other processes from opening it.
-type file struct {
-	path string
-	f    *os.File
-	lock *os.File
+type journalFile struct {
+	path   string
+	handle *os.File
+	lock   *os.File
 }
 
-func openFile(dir string) (*file, []byte, error) {
+func openJournal(dir string) (*journalFile, []byte, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, nil, fmt.Errorf("create directory: %w", err)
 	}
-	lock, err := os.OpenFile(filepath.Join(dir, lockName), os.O_CREATE|os.O_RDWR, 0o600)
+	lock, err := os.OpenFile(filepath.Join(dir, lockFileName), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, nil, fmt.Errorf("open lock: %w", err)
 	}
 	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("lock %s (is another agent running?): %w", lock.Name(), err), lock.Close())
 	}
-	f := &file{path: filepath.Join(dir, fileName), lock: lock}
+	f := &journalFile{path: filepath.Join(dir, journalFileName), lock: lock}
 	data, err := readBounded(f.path)
 	if err != nil {
 		return nil, nil, errors.Join(err, f.close())
@@ -52,25 +52,25 @@ func readBounded(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read: %w", err)
 	}
 	defer func() { _ = f.Close() }()
-	data, err := io.ReadAll(io.LimitReader(f, maxFile+1))
+	data, err := io.ReadAll(io.LimitReader(f, maxJournalBytes+1))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
-	if len(data) > maxFile {
-		return nil, fmt.Errorf("read %s: longer than %d bytes", path, maxFile)
+	if len(data) > maxJournalBytes {
+		return nil, fmt.Errorf("read %s: longer than %d bytes", path, maxJournalBytes)
 	}
 	return data, nil
 }
 
-func (f *file) append(line []byte) error {
-	if _, err := f.f.Write(line); err != nil {
+func (f *journalFile) append(line []byte) error {
+	if _, err := f.handle.Write(line); err != nil {
 		return err
 	}
-	return unix.Fdatasync(int(f.f.Fd()))
+	return unix.Fdatasync(int(f.handle.Fd()))
 }
 
 // rewrite atomically replaces the journal with data.
-func (f *file) rewrite(data []byte) error {
+func (f *journalFile) rewrite(data []byte) error {
 	tmp := f.path + ".tmp"
 	next, err := os.OpenFile(tmp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
@@ -79,14 +79,14 @@ func (f *file) rewrite(data []byte) error {
 	if err := f.replace(next, data); err != nil {
 		return errors.Join(err, next.Close(), os.Remove(tmp))
 	}
-	if f.f != nil {
-		_ = f.f.Close()
+	if f.handle != nil {
+		_ = f.handle.Close()
 	}
-	f.f = next
+	f.handle = next
 	return nil
 }
 
-func (f *file) replace(next *os.File, data []byte) error {
+func (f *journalFile) replace(next *os.File, data []byte) error {
 	if _, err := next.Write(data); err != nil {
 		return err
 	}
@@ -107,10 +107,10 @@ func syncDir(dir string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-func (f *file) close() error {
+func (f *journalFile) close() error {
 	err := f.lock.Close()
-	if f.f != nil {
-		err = errors.Join(err, f.f.Close())
+	if f.handle != nil {
+		err = errors.Join(err, f.handle.Close())
 	}
 	return err
 }

@@ -23,42 +23,42 @@ func checksum(data []byte) uint32 {
 	return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli))
 }
 
-func encode(e entry) ([]byte, error) {
-	body, err := json.Marshal(e.stored())
+func encodeLine(e journalEntry) ([]byte, error) {
+	body, err := json.Marshal(e.toV1())
 	if err != nil {
 		return nil, fmt.Errorf("encode %s: %w", e.Op, err)
 	}
 	return fmt.Appendf(nil, "%08x %s\n", checksum(body), body), nil
 }
 
-func decode(line []byte) (entry, error) {
+func decodeLine(line []byte) (journalEntry, error) {
 	if len(line) < 10 || line[8] != ' ' {
-		return entry{}, errChecksum
+		return journalEntry{}, errChecksum
 	}
 	sum, err := strconv.ParseUint(string(line[:8]), 16, 32)
 	if err != nil || uint32(sum) != checksum(line[9:]) {
-		return entry{}, errChecksum
+		return journalEntry{}, errChecksum
 	}
 	var e entryV1
 	if err := json.Unmarshal(line[9:], &e); err != nil {
-		return entry{}, fmt.Errorf("decode: %w", err)
+		return journalEntry{}, fmt.Errorf("decode: %w", err)
 	}
-	return e.entry(), nil
+	return e.toEntry(), nil
 }
 
 // parseJournal replays a journal and returns the resulting state.
-func parse(data []byte) (*state, error) {
+func parseJournal(data []byte) (*allocationState, error) {
 	st := newState()
 	for n := 1; len(data) > 0; n++ {
-		line, rest, whole := bytes.Cut(data, []byte("\n"))
-		e, err := decode(line)
-		torn := !whole || errors.Is(err, errChecksum) && len(rest) == 0
+		line, rest, terminated := bytes.Cut(data, []byte("\n"))
+		e, err := decodeLine(line)
+		torn := !terminated || errors.Is(err, errChecksum) && len(rest) == 0
 		// The header cannot be torn, because it was written before the file was renamed into place.
 		if torn && n > 1 {
 			return st, nil
 		}
 		if err == nil {
-			err = st.read(e, n)
+			err = st.replayEntry(e, n)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("line %d is damaged: %w", n, err)
@@ -68,14 +68,14 @@ func parse(data []byte) (*state, error) {
 	return st, nil
 }
 
-func (st *state) read(e entry, n int) error {
+func (st *allocationState) replayEntry(e journalEntry, n int) error {
 	if n == 1 {
 		if e.Op != opHeader || e.Version != formatVersion {
 			return fmt.Errorf("not an address store of version %d", formatVersion)
 		}
 		return nil
 	}
-	if err := st.check(e); err != nil {
+	if err := st.validate(e); err != nil {
 		return err
 	}
 	st.apply(e)
@@ -83,17 +83,17 @@ func (st *state) read(e entry, n int) error {
 }
 
 // encode returns the shortest journal that replays to st.
-func (st *state) encode() ([]byte, error) {
-	entries := []entry{{Op: opHeader, Version: formatVersion}}
+func (st *allocationState) encode() ([]byte, error) {
+	entries := []journalEntry{{Op: opHeader, Version: formatVersion}}
 	for addrs := range slices.Chunk(st.freed.order, 256) {
-		entries = append(entries, entry{Op: opQueue, Addresses: addrs})
+		entries = append(entries, journalEntry{Op: opQueue, Addresses: addrs})
 	}
 	for _, a := range st.list() {
-		entries = append(entries, entry{Op: opPut, Attachment: &a})
+		entries = append(entries, journalEntry{Op: opPut, Attachment: &a})
 	}
 	var data []byte
 	for _, e := range entries {
-		line, err := encode(e)
+		line, err := encodeLine(e)
 		if err != nil {
 			return nil, err
 		}

@@ -16,12 +16,12 @@ import (
 )
 
 // sampleJournal returns a journal with every kind of entry, the end offset of each line, and the state after each line.
-func history(t testing.TB) (data []byte, ends []int, states []*state) {
+func sampleJournal(t testing.TB) (data []byte, ends []int, states []*allocationState) {
 	t.Helper()
-	a, b := attachment("a"), attachment("b")
+	a, b := newAttachment("a"), newAttachment("b")
 	a.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.2"), netip.MustParseAddr("fd00::2")}
 	b.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.3")}
-	for i, e := range []entry{
+	for i, e := range []journalEntry{
 		{Op: opHeader, Version: formatVersion},
 		{Op: opQueue, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
 		{Op: opPut, Attachment: &a},
@@ -29,12 +29,12 @@ func history(t testing.TB) (data []byte, ends []int, states []*state) {
 		{Op: opCommit, Key: &a.Key},
 		{Op: opFree, Key: &b.Key},
 	} {
-		line, err := encode(e)
+		line, err := encodeLine(e)
 		if err != nil {
 			t.Fatal(err)
 		}
 		data = append(data, line...)
-		st, err := parse(data)
+		st, err := parseJournal(data)
 		if err != nil {
 			t.Fatalf("line %d: %v", i+1, err)
 		}
@@ -43,16 +43,16 @@ func history(t testing.TB) (data []byte, ends []int, states []*state) {
 	return data, ends, states
 }
 
-func compare(t *testing.T, want, got *state) {
+func expectEqualState(t *testing.T, want, got *allocationState) {
 	t.Helper()
-	if diff := cmp.Diff(want, got, cmp.AllowUnexported(state{}, queue{}), cmpopts.EquateComparable(netip.Addr{}), cmpopts.EquateEmpty()); diff != "" {
+	if diff := cmp.Diff(want, got, cmp.AllowUnexported(allocationState{}, freedQueue{}), cmpopts.EquateComparable(netip.Addr{}), cmpopts.EquateEmpty()); diff != "" {
 		t.Error(diff)
 	}
 }
 
 // TestTruncatedJournalKeepsCompleteLines checks that a crash at any byte of the last write loses no acknowledged entry.
-func TestCutAnywhere(t *testing.T) {
-	data, ends, states := history(t)
+func TestTruncatedJournalKeepsCompleteLines(t *testing.T) {
+	data, ends, states := sampleJournal(t)
 	for n := ends[0]; n <= len(data); n++ {
 		whole := 0
 		for whole+1 < len(ends) && ends[whole+1] <= n {
@@ -63,45 +63,45 @@ func TestCutAnywhere(t *testing.T) {
 			if name == "garbage" && n != ends[whole] {
 				continue
 			}
-			got, err := parse(append(bytes.Clone(data[:n]), tail...))
+			got, err := parseJournal(append(bytes.Clone(data[:n]), tail...))
 			if err != nil {
 				t.Fatalf("cut at %d, then %s: %v", n, name, err)
 			}
-			compare(t, states[whole], got)
+			expectEqualState(t, states[whole], got)
 		}
 	}
 }
 
-func TestCutFileOpensAndGoesOn(t *testing.T) {
-	data, _, _ := history(t)
+func TestStoreWithTornLastLineOpensAndAcceptsWrites(t *testing.T) {
+	data, _, _ := sampleJournal(t)
 	dir := t.TempDir()
-	path := filepath.Join(dir, fileName)
+	path := filepath.Join(dir, journalFileName)
 	if err := os.WriteFile(path, data[:len(data)-7], 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := open(t, dir, "10.1.0.0/24")
+	s := openStore(t, dir, "10.1.0.0/24")
 	if n := len(s.List()); n != 2 {
 		t.Errorf("%d attachments", n)
 	}
-	release(t, s, "b")
-	if n := len(reopen(t, s, dir).List()); n != 1 {
+	mustRelease(t, s, "b")
+	if n := len(reopenStore(t, s, dir).List()); n != 1 {
 		t.Errorf("%d attachments", n)
 	}
 }
 
-func TestDamageIsRefused(t *testing.T) {
-	data, ends, _ := history(t)
+func TestCorruptJournalIsRejected(t *testing.T) {
+	data, ends, _ := sampleJournal(t)
 	// Stop before the newline that precedes the last line. Corrupting it merges two lines into one, which looks like a
 	// torn write.
 	for n := range ends[len(ends)-2] - 1 {
 		bad := bytes.Clone(data)
 		bad[n] ^= 0x04
-		if _, err := parse(bad); err == nil || !strings.Contains(err.Error(), "line ") {
+		if _, err := parseJournal(bad); err == nil || !strings.Contains(err.Error(), "line ") {
 			t.Fatalf("byte %d changed: %v", n, err)
 		}
 	}
 	dir := t.TempDir()
-	path := filepath.Join(dir, fileName)
+	path := filepath.Join(dir, journalFileName)
 	data[ends[2]+3] ^= 0xff
 	if err := os.WriteFile(path, data, 0o600); err != nil {
 		t.Fatal(err)
@@ -115,14 +115,14 @@ func TestDamageIsRefused(t *testing.T) {
 	}
 }
 
-func TestNonsenseIsRefused(t *testing.T) {
-	data, _, _ := history(t)
-	a, taken, link := attachment("a"), attachment("c"), attachment("d")
+func TestInconsistentJournalEntriesAreRejected(t *testing.T) {
+	data, _, _ := sampleJournal(t)
+	a, taken, link := newAttachment("a"), newAttachment("c"), newAttachment("d")
 	taken.Addresses = []netip.Addr{netip.MustParseAddr("fd00::2")}
 	link.HostInterface = a.HostInterface
-	twice := attachment("e")
+	twice := newAttachment("e")
 	twice.Addresses = []netip.Addr{netip.MustParseAddr("10.1.0.7"), netip.MustParseAddr("10.1.0.7")}
-	for name, e := range map[string]entry{
+	for name, e := range map[string]journalEntry{
 		"unknown operation":     {Op: "move"},
 		"second header":         {Op: opHeader, Version: formatVersion},
 		"attachment twice":      {Op: opPut, Attachment: &a},
@@ -137,17 +137,17 @@ func TestNonsenseIsRefused(t *testing.T) {
 		"used address is free":  {Op: opQueue, Addresses: taken.Addresses},
 		"free address is free":  {Op: opQueue, Addresses: []netip.Addr{netip.MustParseAddr("10.1.0.9")}},
 	} {
-		line, err := encode(e)
+		line, err := encodeLine(e)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := parse(append(bytes.Clone(data), line...)); err == nil || !strings.Contains(err.Error(), "line 7") {
+		if _, err := parseJournal(append(bytes.Clone(data), line...)); err == nil || !strings.Contains(err.Error(), "line 7") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	future, _ := encode(entry{Op: opHeader, Version: formatVersion + 1})
+	future, _ := encodeLine(journalEntry{Op: opHeader, Version: formatVersion + 1})
 	for _, bad := range [][]byte{future, []byte("x"), []byte("x\n"), make([]byte, 100)} {
-		if _, err := parse(bad); err == nil || !strings.Contains(err.Error(), "line 1") {
+		if _, err := parseJournal(bad); err == nil || !strings.Contains(err.Error(), "line 1") {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
@@ -155,8 +155,8 @@ func TestNonsenseIsRefused(t *testing.T) {
 
 // TestCompactedJournalPreservesState checks that a compacted journal replays to the same state, including the order of
 // IP reuse.
-func TestRewriteKeepsAll(t *testing.T) {
-	_, _, states := history(t)
+func TestCompactedJournalPreservesState(t *testing.T) {
+	_, _, states := sampleJournal(t)
 	want := states[len(states)-1]
 	for i := range 1000 {
 		want.freed.push(netip.AddrFrom4([4]byte{10, 9, byte(i >> 8), byte(i)}))
@@ -165,21 +165,21 @@ func TestRewriteKeepsAll(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := parse(short)
+	got, err := parseJournal(short)
 	if err != nil {
 		t.Fatal(err)
 	}
-	compare(t, want, got)
+	expectEqualState(t, want, got)
 }
 
 func FuzzParse(f *testing.F) {
-	data, ends, _ := history(f)
+	data, ends, _ := sampleJournal(f)
 	f.Add(data)
 	f.Add(data[:ends[2]+5])
 	f.Add([]byte{})
 	f.Add(fmt.Appendf(nil, "%08x x\n", checksum([]byte("x"))))
 	f.Fuzz(func(t *testing.T, data []byte) {
-		st, err := parse(data)
+		st, err := parseJournal(data)
 		if err != nil {
 			return
 		}
@@ -187,10 +187,10 @@ func FuzzParse(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		back, err := parse(again)
+		back, err := parseJournal(again)
 		if err != nil {
 			t.Fatalf("what was read cannot be written: %v", err)
 		}
-		compare(t, st, back)
+		expectEqualState(t, st, back)
 	})
 }

@@ -42,7 +42,7 @@ type attachmentV1 struct {
 	Complete      bool         `json:"complete,omitempty"`
 }
 
-func (e entry) stored() entryV1 {
+func (e journalEntry) toV1() entryV1 {
 	s := entryV1{Op: e.Op, Version: e.Version, Key: (*keyV1)(e.Key), Addresses: e.Addresses}
 	if a := e.Attachment; a != nil {
 		s.Attachment = &attachmentV1{
@@ -53,8 +53,8 @@ func (e entry) stored() entryV1 {
 	return s
 }
 
-func (s entryV1) entry() entry {
-	e := entry{Op: s.Op, Version: s.Version, Key: (*cni.Key)(s.Key), Addresses: s.Addresses}
+func (s entryV1) toEntry() journalEntry {
+	e := journalEntry{Op: s.Op, Version: s.Version, Key: (*cni.Key)(s.Key), Addresses: s.Addresses}
 	if a := s.Attachment; a != nil {
 		e.Attachment = &cni.Attachment{
 			Key: cni.Key(a.keyV1), Network: a.Network, Netns: a.Netns, Pod: cni.Pod(a.Pod), HostInterface: a.HostInterface,

@@ -34,19 +34,19 @@ func writeHistory(t *testing.T, dir string) {
 	}
 }
 
-func TestReleasedJournals(t *testing.T) {
+func TestJournalFormatIsCompatibleWithReleases(t *testing.T) {
 	dir := t.TempDir()
 	writeHistory(t, dir)
-	written, err := os.ReadFile(filepath.Join(dir, fileName))
+	written, err := os.ReadFile(filepath.Join(dir, journalFileName))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for release, network := range map[string]string{"4c741f4": "", "81b3b15": "kith", "75ce8d8": "kith", "c242c0ec": "kith"} {
-		data, err := os.ReadFile(filepath.Join("testdata/released", release, fileName))
+		data, err := os.ReadFile(filepath.Join("testdata/released", release, journalFileName))
 		if err != nil {
 			t.Fatal(err)
 		}
-		st, err := parse(data)
+		st, err := parseJournal(data)
 		if err != nil {
 			t.Fatalf("%s: %v", release, err)
 		}

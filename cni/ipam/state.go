@@ -18,7 +18,7 @@ const (
 )
 
 // journalEntry is one line of the journal.
-type entry struct {
+type journalEntry struct {
 	Op         string
 	Version    int
 	Attachment *cni.Attachment
@@ -28,26 +28,26 @@ type entry struct {
 }
 
 // allocationState is the result of replaying the journal. Each entry is validated before it is applied.
-type state struct {
-	records map[cni.Key]cni.Attachment
-	links   map[string]cni.Key
-	used    map[netip.Addr]cni.Key
-	freed   queue
+type allocationState struct {
+	records        map[cni.Key]cni.Attachment
+	keyByInterface map[string]cni.Key
+	keyByIP        map[netip.Addr]cni.Key
+	freed          freedQueue
 }
 
-func newState() *state {
-	return &state{
-		records: map[cni.Key]cni.Attachment{},
-		links:   map[string]cni.Key{},
-		used:    map[netip.Addr]cni.Key{},
-		freed:   queue{waiting: map[netip.Addr]bool{}},
+func newState() *allocationState {
+	return &allocationState{
+		records:        map[cni.Key]cni.Attachment{},
+		keyByInterface: map[string]cni.Key{},
+		keyByIP:        map[netip.Addr]cni.Key{},
+		freed:          freedQueue{members: map[netip.Addr]bool{}},
 	}
 }
 
-func (st *state) check(e entry) error {
+func (st *allocationState) validate(e journalEntry) error {
 	switch e.Op {
 	case opPut:
-		return st.checkPut(e.Attachment)
+		return st.validatePut(e.Attachment)
 	case opCommit, opFree:
 		if e.Key == nil {
 			return fmt.Errorf("%s without a key", e.Op)
@@ -58,7 +58,7 @@ func (st *state) check(e entry) error {
 		return nil
 	case opQueue:
 		for _, addr := range e.Addresses {
-			if err := st.checkFree(addr); err != nil {
+			if err := st.validateFreedIP(addr); err != nil {
 				return err
 			}
 		}
@@ -68,18 +68,18 @@ func (st *state) check(e entry) error {
 	}
 }
 
-func (st *state) checkPut(a *cni.Attachment) error {
+func (st *allocationState) validatePut(a *cni.Attachment) error {
 	if a == nil || a.Validate() != nil {
 		return fmt.Errorf("put without a valid attachment")
 	}
 	if _, ok := st.records[a.Key]; ok {
 		return fmt.Errorf("put of %s: the attachment already exists", a.Key)
 	}
-	if other, ok := st.links[a.HostInterface]; ok {
+	if other, ok := st.keyByInterface[a.HostInterface]; ok {
 		return fmt.Errorf("put of %s: interface %s belongs to %s", a.Key, a.HostInterface, other)
 	}
 	for i, addr := range a.Addresses {
-		if other, ok := st.used[addr]; ok {
+		if other, ok := st.keyByIP[addr]; ok {
 			return fmt.Errorf("put of %s: address %s is in use by %s", a.Key, addr, other)
 		}
 		if !addr.IsValid() || slices.Contains(a.Addresses[:i], addr) {
@@ -89,18 +89,18 @@ func (st *state) checkPut(a *cni.Attachment) error {
 	return nil
 }
 
-func (st *state) checkFree(addr netip.Addr) error {
-	if other, ok := st.used[addr]; ok {
+func (st *allocationState) validateFreedIP(addr netip.Addr) error {
+	if other, ok := st.keyByIP[addr]; ok {
 		return fmt.Errorf("free address %s is in use by %s", addr, other)
 	}
-	if !addr.IsValid() || st.freed.waiting[addr] {
+	if !addr.IsValid() || st.freed.members[addr] {
 		return fmt.Errorf("free address %s is invalid or duplicated", addr)
 	}
 	return nil
 }
 
 // apply updates the state with an entry that has passed validate.
-func (st *state) apply(e entry) {
+func (st *allocationState) apply(e journalEntry) {
 	switch e.Op {
 	case opPut:
 		st.put(*e.Attachment)
@@ -111,9 +111,9 @@ func (st *state) apply(e entry) {
 	case opFree:
 		a := st.records[*e.Key]
 		delete(st.records, *e.Key)
-		delete(st.links, a.HostInterface)
+		delete(st.keyByInterface, a.HostInterface)
 		for _, addr := range a.Addresses {
-			delete(st.used, addr)
+			delete(st.keyByIP, addr)
 			st.freed.push(addr)
 		}
 	case opQueue:
@@ -123,16 +123,16 @@ func (st *state) apply(e entry) {
 	}
 }
 
-func (st *state) put(a cni.Attachment) {
+func (st *allocationState) put(a cni.Attachment) {
 	st.records[a.Key] = a
-	st.links[a.HostInterface] = a.Key
+	st.keyByInterface[a.HostInterface] = a.Key
 	for _, addr := range a.Addresses {
-		st.used[addr] = a.Key
+		st.keyByIP[addr] = a.Key
 		st.freed.remove(addr)
 	}
 }
 
-func (st *state) list() []cni.Attachment {
+func (st *allocationState) list() []cni.Attachment {
 	all := make([]cni.Attachment, 0, len(st.records))
 	for _, a := range st.records {
 		a.Addresses = slices.Clone(a.Addresses)
@@ -143,27 +143,27 @@ func (st *state) list() []cni.Attachment {
 }
 
 // wasAllocated reports whether addr is in use or in the queue of freed IPs.
-func (st *state) seen(addr netip.Addr) bool {
-	_, used := st.used[addr]
-	return used || st.freed.waiting[addr]
+func (st *allocationState) wasAllocated(addr netip.Addr) bool {
+	_, used := st.keyByIP[addr]
+	return used || st.freed.members[addr]
 }
 
 // freedQueue holds freed IPs, least recently freed first.
-type queue struct {
+type freedQueue struct {
 	order   []netip.Addr
-	waiting map[netip.Addr]bool
+	members map[netip.Addr]bool
 }
 
-func (q *queue) push(addr netip.Addr) {
-	if !q.waiting[addr] {
+func (q *freedQueue) push(addr netip.Addr) {
+	if !q.members[addr] {
 		q.order = append(q.order, addr)
-		q.waiting[addr] = true
+		q.members[addr] = true
 	}
 }
 
-func (q *queue) remove(addr netip.Addr) {
-	if q.waiting[addr] {
-		delete(q.waiting, addr)
+func (q *freedQueue) remove(addr netip.Addr) {
+	if q.members[addr] {
+		delete(q.members, addr)
 		i := slices.Index(q.order, addr)
 		q.order = slices.Delete(q.order, i, i+1)
 	}

@@ -33,23 +33,23 @@ var ErrNoCIDRs = fmt.Errorf("the node has no pod CIDR yet: %w", cni.ErrUnavailab
 
 // Store holds the attachments of a node and the addresses they use. It is safe for concurrent use.
 type Store struct {
-	mu    sync.Mutex
-	disk  disk
-	state *state
-	v4    family
-	v6    family
+	mu      sync.Mutex
+	journal journalWriter
+	state   *allocationState
+	v4      familyPool
+	v6      familyPool
 	// needsRewrite means that the journal may not match state, and must be rewritten before the next append.
-	stale bool
-	lines int
-	skip  func(cni.Pod) []netip.Addr
+	needsRewrite  bool
+	appendedLines int
+	skippedIPs    func(cni.Pod) []netip.Addr
 	// writeErr is the error of the last failed write. A successful rewrite clears it.
-	writeErr   error
-	tombstones Tombstones
-	unsaved    []cni.Key // keys that currently have a tombstone
+	writeErr       error
+	tombstones     Tombstones
+	tombstonedKeys []cni.Key // keys that currently have a tombstone
 }
 
 // journalWriter writes the journal. A write that has returned without an error survives a crash.
-type disk interface {
+type journalWriter interface {
 	append(line []byte) error
 	rewrite(data []byte) error
 	close() error
@@ -58,11 +58,11 @@ type disk interface {
 // Open opens or creates the store in dir. The store has no CIDRs until SetCIDRs is called. If any line but the last is
 // corrupt, Open fails with the file name and line number.
 func Open(dir string) (*Store, error) {
-	f, data, err := openFile(dir)
+	f, data, err := openJournal(dir)
 	if err != nil {
 		return nil, fmt.Errorf("open address store: %w", err)
 	}
-	st, err := parse(data)
+	st, err := parseJournal(data)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("open address store %s: %w", f.path, err), f.close())
 	}
@@ -70,27 +70,27 @@ func Open(dir string) (*Store, error) {
 	// Rewrite the journal to drop a torn last line before anything is appended. A full disk must not stop the agent
 	// from starting, so this may fail for an existing journal: its state is loaded, and the next change retries the
 	// rewrite.
-	if err := s.rewrite(); err != nil && data == nil {
+	if err := s.rewriteJournal(); err != nil && data == nil {
 		return nil, errors.Join(fmt.Errorf("open address store: %w", err), f.close())
 	}
 	return s, nil
 }
 
-func newStore(d disk, st *state) *Store {
-	return &Store{disk: d, state: st, v4: family{name: "IPv4"}, v6: family{name: "IPv6"}}
+func newStore(d journalWriter, st *allocationState) *Store {
+	return &Store{journal: d, state: st, v4: familyPool{name: "IPv4"}, v6: familyPool{name: "IPv6"}}
 }
 
 // Close closes the journal and releases its lock.
 func (s *Store) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.disk.close()
+	return s.journal.close()
 }
 
 // SetCIDRs sets the pod CIDRs. Within a family, they are used in the given order. Existing attachments keep their IPs
 // even if those are outside the new CIDRs.
 func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
-	v4, v6, err := newFamilies(cidrs)
+	v4, v6, err := newFamilyPools(cidrs)
 	if err != nil {
 		return err
 	}
@@ -105,37 +105,37 @@ func (s *Store) SetCIDRs(cidrs []netip.Prefix) error {
 func (s *Store) Skip(addresses func(cni.Pod) []netip.Addr) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.skip = addresses
+	s.skippedIPs = addresses
 }
 
 // Allocate assigns one IP of each family to the attachment and records it.
 func (s *Store) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	addrs, err := s.choose(a.Pod)
+	addrs, err := s.chooseIPs(a.Pod)
 	if err != nil {
 		return cni.Attachment{}, err
 	}
 	a.Addresses = addrs
-	if err := s.change(entry{Op: opPut, Attachment: &a}); err != nil {
+	if err := s.appendEntry(journalEntry{Op: opPut, Attachment: &a}); err != nil {
 		return cni.Attachment{}, err
 	}
 	a.Addresses = slices.Clone(addrs)
 	return a, nil
 }
 
-func (s *Store) choose(pod cni.Pod) ([]netip.Addr, error) {
+func (s *Store) chooseIPs(pod cni.Pod) ([]netip.Addr, error) {
 	var addrs, skip []netip.Addr
-	if s.skip != nil {
-		skip = s.skip(pod)
+	if s.skippedIPs != nil {
+		skip = s.skippedIPs(pod)
 	}
-	for _, f := range []*family{&s.v4, &s.v6} {
+	for _, f := range []*familyPool{&s.v4, &s.v6} {
 		if len(f.ranges) == 0 {
 			continue
 		}
-		addr, ok := f.next(s.state, skip)
+		addr, ok := f.nextIP(s.state, skip)
 		if !ok {
-			return nil, fmt.Errorf("%s: %w", f.usage(s.state), cni.ErrExhausted)
+			return nil, fmt.Errorf("%s: %w", f.describeUsage(s.state), cni.ErrExhausted)
 		}
 		addrs = append(addrs, addr)
 	}
@@ -149,7 +149,7 @@ func (s *Store) choose(pod cni.Pod) ([]netip.Addr, error) {
 func (s *Store) Available() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	_, err := s.choose(cni.Pod{})
+	_, err := s.chooseIPs(cni.Pod{})
 	return err
 }
 
@@ -157,7 +157,7 @@ func (s *Store) Available() error {
 func (s *Store) Commit(k cni.Key) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.change(entry{Op: opCommit, Key: &k})
+	return s.appendEntry(journalEntry{Op: opCommit, Key: &k})
 }
 
 // Release deletes an attachment and frees its IPs. It succeeds even on a full disk, when the kubelet evicts pods to
@@ -168,7 +168,7 @@ func (s *Store) Release(k cni.Key) error {
 	if _, ok := s.state.records[k]; !ok {
 		return nil
 	}
-	if err := s.change(entry{Op: opFree, Key: &k}); err != nil {
+	if err := s.appendEntry(journalEntry{Op: opFree, Key: &k}); err != nil {
 		s.releaseInMemory(k)
 	}
 	return nil
@@ -195,13 +195,13 @@ func (s *Store) Usage() []cni.Usage {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []cni.Usage
-	for _, f := range []*family{&s.v4, &s.v6} {
+	for _, f := range []*familyPool{&s.v4, &s.v6} {
 		if len(f.ranges) == 0 {
 			continue
 		}
 		u := cni.Usage{Family: f.name}
 		for _, r := range f.ranges {
-			used := float64(r.used(s.state))
+			used := float64(r.countUsed(s.state))
 			u.Used, u.Free = u.Used+used, u.Free+r.size()-used
 		}
 		all = append(all, u)
@@ -211,46 +211,46 @@ func (s *Store) Usage() []cni.Usage {
 
 // appendEntry validates e, writes it to the journal and then applies it in memory. It compacts a journal that has grown
 // long.
-func (s *Store) change(e entry) error {
-	if err := s.state.check(e); err != nil {
+func (s *Store) appendEntry(e journalEntry) error {
+	if err := s.state.validate(e); err != nil {
 		return err
 	}
-	if s.stale {
-		if err := s.rewrite(); err != nil {
+	if s.needsRewrite {
+		if err := s.rewriteJournal(); err != nil {
 			return err
 		}
 	}
-	line, err := encode(e)
+	line, err := encodeLine(e)
 	if err != nil {
 		return err
 	}
-	if err := s.disk.append(line); err != nil {
-		s.stale, s.writeErr = true, fmt.Errorf("write address store: %w", err)
+	if err := s.journal.append(line); err != nil {
+		s.needsRewrite, s.writeErr = true, fmt.Errorf("write address store: %w", err)
 		return s.writeErr
 	}
 	s.state.apply(e)
-	s.lines++
-	if s.lines > 1024+2*len(s.state.records) {
+	s.appendedLines++
+	if s.appendedLines > 1024+2*len(s.state.records) {
 		// The entry is already durable, so ignore a failed compaction. The next change retries it.
-		s.stale = true
-		_ = s.rewrite()
+		s.needsRewrite = true
+		_ = s.rewriteJournal()
 	}
 	return nil
 }
 
-func (s *Store) rewrite() error {
+func (s *Store) rewriteJournal() error {
 	data, err := s.state.encode()
 	if err != nil {
 		return err
 	}
-	if err = s.disk.rewrite(data); err == nil {
+	if err = s.journal.rewrite(data); err == nil {
 		err = s.removeTombstones()
 	}
 	if err != nil {
-		s.stale, s.writeErr = true, fmt.Errorf("rewrite address store: %w", err)
+		s.needsRewrite, s.writeErr = true, fmt.Errorf("rewrite address store: %w", err)
 		return s.writeErr
 	}
-	s.stale, s.writeErr, s.lines = false, nil, 0
+	s.needsRewrite, s.writeErr, s.appendedLines = false, nil, 0
 	return nil
 }
 

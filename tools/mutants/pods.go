@@ -36,7 +36,7 @@ func inFullDisk() []mutant {
 			pkg: pkg, test: test,
 		},
 		{
-			name: "a restart on a full disk revives a deleted attachment", file: "cni/ipam/unsaved.go",
+			name: "a restart on a full disk revives a deleted attachment", file: "cni/ipam/tombstones.go",
 			right: "s.tombstones != nil && s.tombstones.Put(k) == nil", wrong: "false",
 			pkg: pkg, test: test,
 		},

@@ -18,14 +18,14 @@ func (s tombstoneSet) Remove(k cni.Key) error   { delete(s, k); return nil }
 func (s tombstoneSet) List() ([]cni.Key, error) { return slices.Collect(maps.Keys(s)), nil }
 
 // restartOn simulates Open on a disk that may be full.
-func restartOn(t *testing.T, d *failingDisk, tombstones Tombstones) *Store {
+func restartOn(t *testing.T, d *failingJournal, tombstones Tombstones) *Store {
 	t.Helper()
-	st, err := parse(d.disk.(*memory).data)
+	st, err := parseJournal(d.journalWriter.(*memoryJournal).data)
 	if err != nil {
 		t.Fatal(err)
 	}
 	s := newStore(d, st)
-	_ = s.rewrite()
+	_ = s.rewriteJournal()
 	if err := s.SetCIDRs(kithtest.Prefixes("10.1.0.0/29")); err != nil {
 		t.Fatal(err)
 	}
@@ -40,7 +40,7 @@ func restartOn(t *testing.T, d *failingDisk, tombstones Tombstones) *Store {
 func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 	for seed := range uint64(100) {
 		rng, full, tombstones := rand.New(rand.NewPCG(seed, 2)), false, tombstoneSet{}
-		disk := &failingDisk{disk: &memory{}, fail: func() bool { return full }}
+		disk := &failingJournal{journalWriter: &memoryJournal{}, shouldFail: func() bool { return full }}
 		s, live := restartOn(t, disk, tombstones), map[string]string{}
 		for range 100 {
 			id := fmt.Sprint("c", rng.IntN(8))
@@ -50,12 +50,12 @@ func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 			case step == 1:
 				s = restartOn(t, disk, tombstones)
 			case live[id] != "":
-				release(t, s, id)
+				mustRelease(t, s, id)
 				delete(live, id)
 			case !full && len(live) < 5:
-				live[id] = allocate(t, s, id)
+				live[id] = mustAllocate(t, s, id)
 			default:
-				if a, err := s.Allocate(attachment(id)); err == nil {
+				if a, err := s.Allocate(newAttachment(id)); err == nil {
 					t.Fatalf("seed %d: got %v with a full disk or CIDR, want an error", seed, a.Addresses)
 				}
 			}
@@ -66,14 +66,14 @@ func TestFullDiskAndRestartsNeitherLoseNorDuplicateAnIP(t *testing.T) {
 
 func TestWriteErrorLastsUntilAFlushSucceeds(t *testing.T) {
 	full, tombstones := false, tombstoneSet{}
-	disk := &failingDisk{disk: &memory{}, fail: func() bool { return full }}
+	disk := &failingJournal{journalWriter: &memoryJournal{}, shouldFail: func() bool { return full }}
 	s := restartOn(t, disk, tombstones)
-	allocate(t, s, "a")
-	allocate(t, s, "b")
+	mustAllocate(t, s, "a")
+	mustAllocate(t, s, "b")
 	full = true
-	release(t, s, "a")
+	mustRelease(t, s, "a")
 	mac := cni.MAC{2, 0, 0, 0, 0, 9}
-	if err := s.SetPodMAC(attachment("b").Key, mac); err != nil || s.Flush() == nil || s.WriteError() == nil {
+	if err := s.SetPodMAC(newAttachment("b").Key, mac); err != nil || s.Flush() == nil || s.WriteError() == nil {
 		t.Fatalf("on a full disk: got %v from SetPodMAC and write error %v, want only a write error", err, s.WriteError())
 	}
 	full = false

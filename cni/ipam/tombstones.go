@@ -25,12 +25,12 @@ func (s *Store) UseTombstones(t Tombstones) error {
 	keys, err := t.List()
 	for _, k := range keys {
 		if _, ok := s.state.records[k]; ok {
-			s.state.apply(entry{Op: opFree, Key: &k})
+			s.state.apply(journalEntry{Op: opFree, Key: &k})
 		}
 	}
-	if s.unsaved = keys; len(keys) > 0 {
-		s.stale = true
-		_ = s.rewrite() // WriteError reports a failure
+	if s.tombstonedKeys = keys; len(keys) > 0 {
+		s.needsRewrite = true
+		_ = s.rewriteJournal() // WriteError reports a failure
 	}
 	return err
 }
@@ -38,10 +38,10 @@ func (s *Store) UseTombstones(t Tombstones) error {
 // releaseInMemory frees an attachment whose release could not be written. This cannot give an IP to two pods: the
 // journal is stale, so it is rewritten before the next allocation is recorded.
 func (s *Store) releaseInMemory(k cni.Key) {
-	s.state.apply(entry{Op: opFree, Key: &k})
+	s.state.apply(journalEntry{Op: opFree, Key: &k})
 	// If the tombstone cannot be written either, a restarted agent keeps the record until the sandbox is deleted.
 	if s.tombstones != nil && s.tombstones.Put(k) == nil {
-		s.unsaved = append(s.unsaved, k)
+		s.tombstonedKeys = append(s.tombstonedKeys, k)
 	}
 }
 
@@ -49,13 +49,13 @@ func (s *Store) releaseInMemory(k cni.Key) {
 // same key.
 func (s *Store) removeTombstones() error {
 	var errs []error
-	for _, k := range s.unsaved {
+	for _, k := range s.tombstonedKeys {
 		errs = append(errs, s.tombstones.Remove(k))
 	}
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}
-	s.unsaved = nil
+	s.tombstonedKeys = nil
 	return nil
 }
 
@@ -71,7 +71,7 @@ func (s *Store) SetPodMAC(k cni.Key, mac cni.MAC) error {
 	a.PodMAC = mac
 	s.state.records[k] = a
 	// Version 1 of the journal has no entry that updates an attachment.
-	_ = s.rewrite() // WriteError reports a failure
+	_ = s.rewriteJournal() // WriteError reports a failure
 	return nil
 }
 
@@ -87,8 +87,8 @@ func (s *Store) WriteError() error {
 func (s *Store) Flush() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.stale {
+	if !s.needsRewrite {
 		return nil
 	}
-	return s.rewrite()
+	return s.rewriteJournal()
 }

@@ -13,7 +13,7 @@ import (
 const maxFreed = 1024
 
 // familyPool is the node's pod CIDRs of one IP family, in allocation order.
-type family struct {
+type familyPool struct {
 	name   string
 	ranges []addressRange
 }
@@ -25,32 +25,32 @@ type addressRange struct {
 	cursor netip.Addr
 }
 
-func newFamilies(cidrs []netip.Prefix) (v4, v6 family, err error) {
-	v4, v6 = family{name: "IPv4"}, family{name: "IPv6"}
+func newFamilyPools(cidrs []netip.Prefix) (v4, v6 familyPool, err error) {
+	v4, v6 = familyPool{name: "IPv4"}, familyPool{name: "IPv6"}
 	for i, p := range cidrs {
 		if !p.IsValid() || p != p.Masked() || p.Addr().Is4In6() {
-			return family{}, family{}, fmt.Errorf("pod CIDR %s: not a network", p)
+			return familyPool{}, familyPool{}, fmt.Errorf("pod CIDR %s: not a network", p)
 		}
 		for _, other := range cidrs[:i] {
 			if p.Overlaps(other) {
-				return family{}, family{}, fmt.Errorf("pod CIDR %s: overlaps %s", p, other)
+				return familyPool{}, familyPool{}, fmt.Errorf("pod CIDR %s: overlaps %s", p, other)
 			}
 		}
 		f := &v6
 		if p.Addr().Is4() {
 			f = &v4
 		}
-		f.ranges = append(f.ranges, addressRange{cidr: p, cursor: first(p)})
+		f.ranges = append(f.ranges, addressRange{cidr: p, cursor: firstPodIP(p)})
 	}
 	return v4, v6, nil
 }
 
 // firstPodIP returns the lowest allocatable IP of p. It follows the network address and the node's mesh IP.
-func first(p netip.Prefix) netip.Addr { return p.Addr().Next().Next() }
+func firstPodIP(p netip.Prefix) netip.Addr { return p.Addr().Next().Next() }
 
 // isAllocatable reports whether addr is in the range and is not the network, mesh or broadcast address.
-func (r addressRange) holds(addr netip.Addr) bool {
-	if !addr.IsValid() || !r.cidr.Contains(addr) || addr.Less(first(r.cidr)) {
+func (r addressRange) isAllocatable(addr netip.Addr) bool {
+	if !addr.IsValid() || !r.cidr.Contains(addr) || addr.Less(firstPodIP(r.cidr)) {
 		return false
 	}
 	broadcast := addr.Is4() && !r.cidr.Contains(addr.Next())
@@ -58,13 +58,13 @@ func (r addressRange) holds(addr netip.Addr) bool {
 }
 
 // nextIP returns the next IP to allocate that is not in skip, or false if the pool is exhausted.
-func (f *family) next(st *state, skip []netip.Addr) (netip.Addr, bool) {
+func (f *familyPool) nextIP(st *allocationState, skip []netip.Addr) (netip.Addr, bool) {
 	freed, waiting := f.oldestFreed(st, skip)
 	if waiting > maxFreed {
 		return freed, true
 	}
 	for i := range f.ranges {
-		if addr, ok := f.ranges[i].neverUsed(st, skip); ok {
+		if addr, ok := f.ranges[i].nextNeverUsed(st, skip); ok {
 			return addr, true
 		}
 	}
@@ -72,9 +72,9 @@ func (f *family) next(st *state, skip []netip.Addr) (netip.Addr, bool) {
 }
 
 // oldestFreed returns the pool's least recently freed IP and the number of its freed IPs, ignoring those in skip.
-func (f *family) oldestFreed(st *state, skip []netip.Addr) (oldest netip.Addr, waiting int) {
+func (f *familyPool) oldestFreed(st *allocationState, skip []netip.Addr) (oldest netip.Addr, waiting int) {
 	for _, addr := range st.freed.order {
-		if !f.holds(addr) || slices.Contains(skip, addr) {
+		if !f.isAllocatable(addr) || slices.Contains(skip, addr) {
 			continue
 		}
 		if waiting == 0 {
@@ -85,22 +85,22 @@ func (f *family) oldestFreed(st *state, skip []netip.Addr) (oldest netip.Addr, w
 	return oldest, waiting
 }
 
-func (f *family) holds(addr netip.Addr) bool {
+func (f *familyPool) isAllocatable(addr netip.Addr) bool {
 	for _, r := range f.ranges {
-		if r.holds(addr) {
+		if r.isAllocatable(addr) {
 			return true
 		}
 	}
 	return false
 }
 
-func (r *addressRange) neverUsed(st *state, skip []netip.Addr) (netip.Addr, bool) {
-	for r.holds(r.cursor) && st.seen(r.cursor) {
+func (r *addressRange) nextNeverUsed(st *allocationState, skip []netip.Addr) (netip.Addr, bool) {
+	for r.isAllocatable(r.cursor) && st.wasAllocated(r.cursor) {
 		r.cursor = r.cursor.Next()
 	}
 	// The cursor does not advance past skipped IPs, because they can become free without a Release.
-	for addr := r.cursor; r.holds(addr); addr = addr.Next() {
-		if !st.seen(addr) && !slices.Contains(skip, addr) {
+	for addr := r.cursor; r.isAllocatable(addr); addr = addr.Next() {
+		if !st.wasAllocated(addr) && !slices.Contains(skip, addr) {
 			return addr, true
 		}
 	}
@@ -108,19 +108,19 @@ func (r *addressRange) neverUsed(st *state, skip []netip.Addr) (netip.Addr, bool
 }
 
 // describeUsage formats the pool's CIDRs, and the number of IPs in use in each, for an error message.
-func (f *family) usage(st *state) string {
+func (f *familyPool) describeUsage(st *allocationState) string {
 	parts := make([]string, len(f.ranges))
 	for i, r := range f.ranges {
-		parts[i] = fmt.Sprintf("%s (%d of %s in use)", r.cidr, r.used(st), r.sizeText())
+		parts[i] = fmt.Sprintf("%s (%d of %s in use)", r.cidr, r.countUsed(st), r.sizeText())
 	}
 	return f.name + " " + strings.Join(parts, ", ")
 }
 
 // countUsed returns the number of allocated IPs in the range.
-func (r addressRange) used(st *state) int {
+func (r addressRange) countUsed(st *allocationState) int {
 	used := 0
-	for addr := range st.used {
-		if r.holds(addr) {
+	for addr := range st.keyByIP {
+		if r.isAllocatable(addr) {
 			used++
 		}
 	}
@@ -128,13 +128,13 @@ func (r addressRange) used(st *state) int {
 }
 
 func (r addressRange) sizeText() string {
-	if bits := r.bits(); bits >= 53 {
+	if bits := r.hostBits(); bits >= 53 {
 		return fmt.Sprintf("2^%d", bits)
 	}
 	return fmt.Sprint(int64(r.size()))
 }
 
-func (r addressRange) bits() int { return r.cidr.Addr().BitLen() - r.cidr.Bits() }
+func (r addressRange) hostBits() int { return r.cidr.Addr().BitLen() - r.cidr.Bits() }
 
 // size returns the number of allocatable IPs.
 func (r addressRange) size() float64 {
@@ -142,5 +142,5 @@ func (r addressRange) size() float64 {
 	if r.cidr.Addr().Is4() {
 		reserved = 3
 	}
-	return max(0, math.Exp2(float64(r.bits()))-reserved)
+	return max(0, math.Exp2(float64(r.hostBits()))-reserved)
 }
