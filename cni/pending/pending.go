@@ -1,11 +1,13 @@
-// Package pending models the DELs that a runtime asked for while the agent was away: one small file
-// each, in a folder that only root can enter. The plugin puts them there; the agent finishes them.
+// Package pending stores the DELs that the runtime requested while the agent was down. The CNI plugin writes one small
+// file for each, in a directory that only root can access, and the agent completes them later.
 //
-// Invariants: a file is either whole or not there; its name follows from its key, so a DEL asked for
-// twice is there once; there are never more than maxFiles; a file whose name and content do not fit
-// is reported and never followed.
+// Invariants:
+//   - Files are written atomically.
+//   - A file's name is derived from its key, so a repeated DEL is stored once.
+//   - There are at most maxFiles files.
+//   - A file whose name does not match its content is reported and never acted on.
 //
-// Out of scope: doing the DELs.
+// Out of scope: executing the DELs.
 package pending
 
 import (
@@ -23,19 +25,20 @@ import (
 )
 
 const (
-	// maxFiles is more than the pods of a node.
+	// maxFiles limits the number of pending DELs. It exceeds the number of pods on a node.
 	maxFiles = 1024
 	maxSize  = 4096
 	suffix   = ".json"
 )
 
-// recordV1 is the content of a file. The plugin that writes it and the agent that reads it may be of different releases.
+// recordV1 is the JSON content of a file. The plugin that writes it and the agent that reads it may be from different
+// releases.
 type recordV1 struct {
 	ContainerID string `json:"containerID"`
 	IfName      string `json:"ifname"`
 }
 
-// Folder is a folder of pending DELs. It need not exist yet.
+// Folder is the path of a directory of pending DELs. The directory need not exist yet.
 type Folder string
 
 // Put records that the attachment is to be deleted.
@@ -79,13 +82,13 @@ func (f Folder) write(path string, data []byte) error {
 	return nil
 }
 
-// Has says whether a DEL of the attachment is pending.
+// Has reports whether a DEL of the attachment is pending.
 func (f Folder) Has(k cni.Key) bool {
 	_, err := os.Lstat(f.path(k))
 	return err == nil
 }
 
-// Remove forgets a pending DEL. It succeeds if there is none.
+// Remove deletes a pending DEL. It succeeds if there is none.
 func (f Folder) Remove(k cni.Key) error {
 	if err := os.Remove(f.path(k)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove pending DEL of %s: %w", k, err)
@@ -93,7 +96,7 @@ func (f Folder) Remove(k cni.Key) error {
 	return nil
 }
 
-// List returns the pending DELs, and an error for each file that is none.
+// List returns the pending DELs, and an error for each invalid file.
 func (f Folder) List() ([]cni.Key, error) {
 	names, err := f.names()
 	if err != nil {
