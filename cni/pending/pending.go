@@ -26,9 +26,9 @@ import (
 
 const (
 	// maxFiles limits the number of pending DELs. It exceeds the number of pods on a node.
-	maxFiles = 1024
-	maxSize  = 4096
-	suffix   = ".json"
+	maxFiles     = 1024
+	maxFileBytes = 4096
+	fileSuffix   = ".json"
 )
 
 // recordV1 is the JSON content of a file. The plugin that writes it and the agent that reads it may be from different
@@ -49,7 +49,7 @@ func (f Folder) Put(k cni.Key) error {
 	if err := os.MkdirAll(string(f), 0o700); err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
-	names, err := f.names()
+	names, err := f.listFileNames()
 	if err != nil {
 		return fmt.Errorf("record pending DEL of %s: %w", k, err)
 	}
@@ -98,14 +98,14 @@ func (f Folder) Remove(k cni.Key) error {
 
 // List returns the pending DELs, and an error for each invalid file.
 func (f Folder) List() ([]cni.Key, error) {
-	names, err := f.names()
+	names, err := f.listFileNames()
 	if err != nil {
 		return nil, fmt.Errorf("list pending DELs: %w", err)
 	}
 	var keys []cni.Key
 	var errs []error
 	for _, name := range names {
-		k, err := f.read(name)
+		k, err := f.readKey(name)
 		if errors.Is(err, os.ErrNotExist) {
 			continue
 		}
@@ -118,13 +118,13 @@ func (f Folder) List() ([]cni.Key, error) {
 	return keys, errors.Join(errs...)
 }
 
-func (f Folder) read(name string) (cni.Key, error) {
+func (f Folder) readKey(name string) (cni.Key, error) {
 	file, err := os.Open(filepath.Join(string(f), name))
 	if err != nil {
 		return cni.Key{}, err
 	}
 	defer func() { _ = file.Close() }()
-	data, err := io.ReadAll(io.LimitReader(file, maxSize))
+	data, err := io.ReadAll(io.LimitReader(file, maxFileBytes))
 	if err != nil {
 		return cni.Key{}, err
 	}
@@ -142,7 +142,7 @@ func (f Folder) read(name string) (cni.Key, error) {
 	return k, nil
 }
 
-func (f Folder) names() ([]string, error) {
+func (f Folder) listFileNames() ([]string, error) {
 	entries, err := os.ReadDir(string(f))
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
@@ -152,7 +152,7 @@ func (f Folder) names() ([]string, error) {
 	}
 	var names []string
 	for _, e := range entries {
-		if e.Type().IsRegular() && strings.HasSuffix(e.Name(), suffix) {
+		if e.Type().IsRegular() && strings.HasSuffix(e.Name(), fileSuffix) {
 			names = append(names, e.Name())
 		}
 	}
@@ -163,5 +163,5 @@ func (f Folder) path(k cni.Key) string { return filepath.Join(string(f), fileNam
 
 func fileName(k cni.Key) string {
 	sum := sha256.Sum256([]byte(k.ContainerID + "/" + k.IfName))
-	return hex.EncodeToString(sum[:]) + suffix
+	return hex.EncodeToString(sum[:]) + fileSuffix
 }

@@ -11,7 +11,7 @@ import (
 
 // TestFileFormatIsCompatibleWithReleases compares with the file in testdata/v1, which commits 4c741f4, 81b3b15, 75ce8d8
 // and c242c0ec all wrote. Never regenerate it.
-func TestReleasedFormat(t *testing.T) {
+func TestFileFormatIsCompatibleWithReleases(t *testing.T) {
 	key, released, current := cni.Key{ContainerID: "abc", IfName: "eth0"}, Folder("testdata/v1"), Folder(t.TempDir())
 	if got, err := released.List(); err != nil || !slices.Equal(got, []cni.Key{key}) {
 		t.Errorf("read %v: %v", got, err)
