@@ -13,9 +13,11 @@ import (
 )
 
 const (
-	// podPause is the minimum time between two passes. It is shorter than a container takes to start after its ADD.
+	// minPodPassInterval is the minimum time between two passes. It is shorter than the time from a pod's ADD to the
+	// start of its containers.
 	podPause = 100 * time.Millisecond
-	// podGrace is how long a pod's interface may be unusable before it is reported, since reconfiguring it takes several steps.
+	// podGracePeriod is how long a pod's interface may be unusable before it is reported, since reconfiguring it takes
+	// several steps.
 	podGrace = 5 * time.Second
 )
 
@@ -32,8 +34,8 @@ type PodChanges interface {
 	TakeChanged() func(hostInterface string) bool
 }
 
-// PodRepairer keeps a pod connected when a chained CNI plugin or the pod itself sets its interface's MAC address, or takes the
-// interface down and up. It never reverts such a change.
+// PodRepairer keeps a pod connected when a chained CNI plugin or the pod itself changes its interface's MAC address, or
+// sets the interface down and up. It never reverts such a change.
 type PodRepairer struct {
 	Log     *slog.Logger
 	Links   PodLinks
@@ -49,11 +51,11 @@ type PodRepairer struct {
 type podState struct {
 	repairs undone
 	retry   bool
-	problem string // why the pod has no network
+	problem string // why the pod has no network; empty if it has
 	since   time.Time
 }
 
-// Run inspects all attachments, and then those that change, until ctx ends. hold is as for Repairer.Run.
+// Run inspects all attachments, and then those that change, until ctx is canceled. tryLock is as for Repairer.Run.
 func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, hold func(cni.Key) (release func(), free bool)) error {
 	for changed := func(string) bool { return true }; ; changed = changes.TakeChanged() {
 		start := time.Now()
@@ -75,7 +77,8 @@ func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, hold func(cni
 	}
 }
 
-// pass reports whether an attachment must be inspected again without a further event.
+// inspectChanged inspects the attachments that have changed or need a retry. It reports whether any must be inspected
+// again without a further event.
 func (r *PodRepairer) pass(ctx context.Context, changed func(string) bool, hold func(cni.Key) (func(), bool)) (retry bool) {
 	pods := map[cni.Key]podState{}
 	for _, a := range r.Records.List() {
@@ -125,7 +128,8 @@ func (r *PodRepairer) inspect(ctx context.Context, k cni.Key, previous podState)
 	return state
 }
 
-// AdoptMAC makes the node use the current MAC address of the pod's interface. The caller must exclude other CNI operations on it.
+// AdoptMAC makes the node use the current MAC address of the pod's interface. The caller must exclude other CNI
+// operations on it.
 func (r *PodRepairer) AdoptMAC(ctx context.Context, a cni.Attachment) error {
 	side, err := r.Links.ReadPodSide(a)
 	if err != nil || !side.Up || side.MAC == a.PodMAC {

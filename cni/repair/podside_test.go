@@ -16,7 +16,7 @@ import (
 // fakePod is one attachment and its pod's interface.
 type fakePod struct {
 	*worn
-	stateMu sync.Mutex // the repairer wakes by timers, which do not order its accesses after the test's
+	stateMu sync.Mutex // guards state, because the repairer's timers do not synchronize with the test goroutine
 	state   fakePodState
 }
 
@@ -51,7 +51,7 @@ func (p *fakePod) setMAC(a cni.Attachment) error {
 	return nil
 }
 
-// change sets the pod's interface, and returns the reported problems after d.
+// changeAndWait sets the state of the pod's interface, waits for d, and returns the reported problems.
 func (p *fakePod) change(r *PodRepairer, side cni.PodSide, d time.Duration) (details string) {
 	p.update(func(s *fakePodState) { s.side = side })
 	p.changed.Notify()

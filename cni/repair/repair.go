@@ -1,16 +1,15 @@
-// Package repair puts right what others on the node undo of pods' interfaces and of forwarding: a controller.
+// Package repair restores pod veths and the node's forwarding sysctls after another process has changed them.
 //
-// Input: signals that something may have changed, the host sides as they are (SidesReader), and the attachments (Records). Output:
-// host sides and sysctls as pods need them (Links), and problems in words.
+// A Repairer waits for change notifications, reads the host-side veths (SidesReader), compares them with the
+// attachments (Records), and restores them (Links). It reports what it cannot fix as problems. PodRepairer does the
+// same for the pod side, where it adopts a new MAC address instead of reverting it.
 //
 // Invariants:
-//   - nothing is read without an event, but to try again what failed;
-//   - an attachment that ends gets nothing back: whether it is still there is asked while no CNI operation can end it;
-//   - who changes the same thing again and again is named, and answered ever more slowly.
+//   - The kernel's state is read only after an event, or to retry a repair.
+//   - A deleted attachment is never restored: its record is checked under a lock that excludes CNI operations.
+//   - An object that keeps being changed is reported, and repaired with exponential backoff.
 //
-// PodRepairer does the same for the pod's end, where it follows a new MAC address instead of reverting it.
-//
-// Out of scope: what a host side must be (cni.Damages), and who changed it.
+// Out of scope: the desired state of a veth (see cni.Damages), and which process changed it.
 package repair
 
 import (
@@ -32,63 +31,64 @@ import (
 )
 
 const (
-	// pause and longestPause are between two readings of all host sides: what changes meanwhile is read together. In
-	// between a pause is pauseShare times what the last reading took, for nodes with many pods that come and go.
+	// The delay between two passes is passDelayFactor times the duration of the last pass, clamped to this range. That
+	// batches changes, and limits CPU use on nodes with high pod churn.
 	pause, longestPause = time.Second, 2 * time.Second
 	pauseShare          = 10
-	// often is how often the same thing is put right at once. Then somebody puts it wrong, and pauses grow.
+	// repairsBeforeBackoff is how many times an object is repaired immediately. After that, another process is assumed
+	// to be fighting the repairs.
 	often = 10
-	// longestRest is the longest of these pauses.
+	// maxBackoff is the longest delay between two repairs of one object.
 	longestRest = 30 * time.Second
-	// rememberedFor is how long it is remembered, and said, that something was put right.
+	// historyTTL is how long an object's repair count is kept, and reported, after its last repair.
 	rememberedFor = 10 * time.Minute
 )
 
-// Links is the node's end of pods' interfaces.
+// Links restores host-side veths and the node's forwarding sysctls.
 type Links interface {
 	Restore(context.Context, cni.Attachment) error
 	SandboxExists(netns string) bool
-	// Forwarding reports whether the node forwards IPv4, and IPv6, of itself.
+	// Forwarding reports whether the node-wide forwarding sysctls for IPv4 and IPv6 are on.
 	Forwarding() (ipv4, ipv6 bool, err error)
 	ForwardIPv4() error
 	ForwardIPv6() error
 }
 
-// SidesReader reads host sides, and signals when one may have changed.
+// SidesReader reads the host-side veths, and signals when one may have changed.
 type SidesReader interface {
 	Read(context.Context) (map[string]cni.HostSide, error)
 	Changed() <-chan struct{}
 }
 
-// Records is what the node knows of its attachments.
+// Records gives read access to the node's attachments.
 type Records interface {
 	Get(cni.Key) (cni.Attachment, bool)
 	List() []cni.Attachment
 }
 
-// Repairer puts right, by event, what others change.
+// Repairer restores host-side veths and forwarding sysctls when it is notified of a change.
 type Repairer struct {
 	log     *slog.Logger
 	links   Links
 	records Records
 	hold    func(cni.Key) (release func(), free bool)
 	ended   task.Signal
-	ipv6    atomic.Bool // pods have IPv6
+	ipv6    atomic.Bool // the node has an IPv6 pod CIDR
 
 	mu   sync.Mutex
-	seen map[string]undone // by what it is of
+	seen map[string]undone // keyed by sysctl name or objectName
 }
 
-// undone is what was not as it must be of one thing.
+// repairHistory tracks the repairs of one veth or sysctl.
 type undone struct {
-	attachment cni.Key // none: of the node
+	attachment cni.Key // zero for a node-wide sysctl
 	times      int
 	last       time.Time
-	// problem is what is not put right, empty if all is.
+	// problem describes damage that has not been repaired. It is empty if there is none.
 	problem string
 }
 
-// due is when the thing may be put right again.
+// nextAllowed returns the earliest time of the next repair, or the zero time if there is no backoff.
 func (r undone) due() time.Time {
 	if r.times < often {
 		return time.Time{}
@@ -96,15 +96,16 @@ func (r undone) due() time.Time {
 	return r.last.Add(min(time.Second<<min(r.times-often, 10), longestRest))
 }
 
-// New returns a Repairer of the attachments in records.
+// New returns a Repairer for the attachments in records.
 func New(log *slog.Logger, links Links, records Records) *Repairer {
 	return &Repairer{log: log, links: links, records: records, seen: map[string]undone{}}
 }
 
-// Ended says that a CNI operation has ended: what had to wait for it is looked at again.
+// Ended notifies r that a CNI operation has finished, so that repairs which it blocked are retried.
 func (r *Repairer) Ended() { r.ended.Notify() }
 
-// Forward turns on IPv6 forwarding, and keeps it on, if pods have IPv6. A node on which they have none keeps its own setting.
+// Forward enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the node's setting
+// is left alone.
 func (r *Repairer) Forward(podCIDRs []netip.Prefix) error {
 	if !slices.ContainsFunc(podCIDRs, func(cidr netip.Prefix) bool { return cidr.Addr().Is6() }) {
 		return nil
@@ -113,7 +114,8 @@ func (r *Repairer) Forward(podCIDRs []netip.Prefix) error {
 	return r.links.ForwardIPv6()
 }
 
-// Run keeps host sides and forwarding right until ctx ends. hold keeps CNI operations on an attachment waiting, unless one runs.
+// Run repairs host-side veths and forwarding until ctx is canceled. tryLock blocks CNI operations on an attachment
+// until release is called, and returns false if one is in progress.
 func (r *Repairer) Run(ctx context.Context, sides SidesReader, hold func(cni.Key) (release func(), free bool)) error {
 	r.hold = hold
 	changed, ended := sides.Changed(), r.ended.Subscribe()
@@ -139,7 +141,8 @@ func (r *Repairer) Run(ctx context.Context, sides SidesReader, hold func(cni.Key
 	}
 }
 
-// pass puts right what is wrong, and returns when to try again what waits or failed.
+// repairAll repairs forwarding and all damaged veths. It returns when to retry delayed or failed repairs, or the zero
+// time.
 func (r *Repairer) pass(ctx context.Context, sides SidesReader) (again time.Time) {
 	later := func(at time.Time) {
 		if !at.IsZero() && (again.IsZero() || at.Before(again)) {
@@ -151,7 +154,7 @@ func (r *Repairer) pass(ctx context.Context, sides SidesReader) (again time.Time
 	if r.ipv6.Load() {
 		later(r.forward(forwarding{"net.ipv6.conf.all.forwarding", ipv6, r.links.ForwardIPv6}, err))
 	}
-	records := r.records.List() // first: what is complete now has its interface since before
+	records := r.records.List() // list first, so that every complete attachment had its veth before Read
 	has, err := sides.Read(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
@@ -168,14 +171,15 @@ func (r *Repairer) pass(ctx context.Context, sides SidesReader) (again time.Time
 	return again
 }
 
-// forwarding is the node's of one family.
+// forwardingSysctl is the node-wide forwarding setting of one IP family.
 type forwarding struct {
-	name string // of the setting
+	name string // such as net.ipv4.ip_forward
 	on   bool
 	set  func() error
 }
 
-// forward puts forwarding right. err says why it is not known whether it is.
+// repairForwarding enables f if it is off, and returns when to check it again. err is the error from reading the
+// sysctl, if any.
 func (r *Repairer) forward(f forwarding, err error) (again time.Time) {
 	if err == nil && f.on {
 		r.right(f.name)
@@ -190,8 +194,8 @@ func (r *Repairer) forward(f forwarding, err error) (again time.Time) {
 	return r.note(f.name, cni.Key{}, f.name+" is 0, not 1", err)
 }
 
-// restore puts one host side right. Whether the attachment is still there is asked while no operation can end it: its
-// route must not come back after its DEL.
+// repairVeth restores one host-side veth, and returns when to check it again. It rereads the record under the
+// attachment's lock, so that a route is never restored after the pod's DEL.
 func (r *Repairer) restore(ctx context.Context, d cni.Damage) (again time.Time) {
 	name := nameOf(d.Attachment)
 	if due := r.get(name).due(); time.Now().Before(due) {
@@ -214,7 +218,8 @@ func (r *Repairer) restore(ctx context.Context, d cni.Damage) (again time.Time) 
 	return r.note(name, a.Key, strings.Join(d.Differences, "; "), err)
 }
 
-// miss notes that a pod has no interface any more. That of a sandbox which has ended goes by itself, before its DEL.
+// recordMissingVeth reports that a pod's veth was deleted. It does nothing if the sandbox is gone too, because the
+// kernel then deletes the veth before the DEL arrives.
 func (r *Repairer) miss(name string, a cni.Attachment) {
 	if !r.links.SandboxExists(a.Netns) {
 		return
@@ -230,7 +235,7 @@ func (r *Repairer) miss(name string, a cni.Attachment) {
 	}
 }
 
-// right notes that something is as it must be.
+// clearProblem marks an object as healthy, but keeps its repair count.
 func (r *Repairer) right(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -240,7 +245,7 @@ func (r *Repairer) right(name string) {
 	}
 }
 
-// note remembers that something was put right, or that it could not be, and says when to look again.
+// recordRepair records and logs a repair attempt, and returns when to check the object again.
 func (r *Repairer) note(name string, of cni.Key, what string, err error) (again time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -266,7 +271,8 @@ func (r *Repairer) get(name string) undone {
 	return r.seen[name]
 }
 
-// forget drops what was put right long ago, and all of attachments that are gone; what is no more wrong is no problem.
+// pruneHistory clears the problems of veths that are no longer damaged. It deletes the history of deleted attachments,
+// and of healthy objects after historyTTL.
 func (r *Repairer) forget(damages []cni.Damage) {
 	wrong, known := map[string]bool{}, map[cni.Key]bool{{}: true}
 	for _, d := range damages {
@@ -288,7 +294,7 @@ func (r *Repairer) forget(damages []cni.Damage) {
 	}
 }
 
-// Diagnostics returns what is not as pods need it, or does not stay so, sorted.
+// Diagnostics returns a problem for each object that could not be repaired or keeps being changed, sorted by name.
 func (r *Repairer) Diagnostics() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,18 +17,18 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// worn is a node's host sides and records, in memory.
+// fakeNode implements Links, SidesReader and Records in memory.
 type worn struct {
 	mu       sync.Mutex
 	sides    map[string]cni.HostSide
 	records  map[cni.Key]cni.Attachment
-	off      map[bool]bool // not forwarded: IPv4 (false), IPv6 (true)
-	ended    bool          // there is no sandbox
-	err      error         // of Restore
+	off      map[bool]bool // keyed by family: false for IPv4, true for IPv6
+	ended    bool
+	err      error // returned by Restore, ForwardIPv4 and ForwardIPv6
 	restored []time.Time
 	changed  task.Signal
-	busy     bool // an operation runs
-	ends     bool // a DEL ends before the attachment is held
+	busy     bool // a CNI operation holds the attachment's lock
+	ends     bool // simulate a DEL that finishes just before the lock is taken
 	passes   int
 }
 
@@ -85,7 +85,7 @@ func (w *worn) forward(ipv6 bool) error {
 	return of(w, func() error { w.off[ipv6] = false; return w.err })
 }
 
-// of asks, or changes, a node that is looked at meanwhile.
+// withLock returns the result of calling f with w.mu held.
 func of[T any](w *worn, what func() T) T {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -123,7 +123,7 @@ func (w *worn) hold(k cni.Key) (func(), bool) {
 	return func() {}, !w.busy
 }
 
-// wear takes the attachment's interface down, as others would.
+// setLinkDown simulates another process setting the attachment's veth down.
 func (w *worn) wear(a cni.Attachment) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -139,13 +139,13 @@ func wornPod() cni.Attachment {
 	return a
 }
 
-// letPass returns after some time, when the Repairer has also done what is due at its very end.
+// advanceTime sleeps for d, and then waits until the Repairer has finished all work that is due by then.
 func letPass(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
-// keepingUp runs a Repairer over the node within a bubble of its own time.
+// withRepairer runs test in a synctest bubble, with a running Repairer and a node that has one pod.
 func keepingUp(t *testing.T, test func(t *testing.T, u *Repairer, w *worn, a cni.Attachment)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -207,7 +207,7 @@ func TestRepairForwards(t *testing.T) {
 	})
 }
 
-// TestRepairRevivesNobody: an attachment whose DEL ends between reading and restoring gets nothing back.
+// TestDeletedAttachmentIsNotRestored covers a DEL that finishes between the detection of damage and its repair.
 func TestRepairRevivesNobody(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		w.do(func() { w.ends = true })
@@ -219,7 +219,6 @@ func TestRepairRevivesNobody(t *testing.T) {
 	})
 }
 
-// TestRepairWaitsForOperations: while one runs on the attachment nothing is put right; when it has ended, it is.
 func TestRepairWaitsForOperations(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		w.do(func() { w.busy = true })
@@ -237,7 +236,7 @@ func TestRepairWaitsForOperations(t *testing.T) {
 	})
 }
 
-// TestRepairDoesNotFight: who changes the same thing again and again is named, and costs little.
+// TestRepeatedChangesAreReportedAndRateLimited covers another process that keeps undoing the repair.
 func TestRepairDoesNotFight(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		for range 600 {
@@ -257,7 +256,8 @@ func TestRepairDoesNotFight(t *testing.T) {
 	})
 }
 
-// TestRepairSaysWhatItCannot: what cannot be put right is a problem until it is right, or its pod is gone.
+// TestFailedRepairIsReportedUntilResolved checks that a failed repair is a problem until a retry succeeds or the pod is
+// deleted.
 func TestRepairSaysWhatItCannot(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		w.do(func() { w.err = errors.New("read-only file system") })
@@ -267,7 +267,7 @@ func TestRepairSaysWhatItCannot(t *testing.T) {
 			t.Errorf("problems: %q", p)
 		}
 		w.do(func() { w.err = nil })
-		letPass(time.Minute) // it is tried again without an event
+		letPass(time.Minute) // the repair is retried without an event
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "keeps changing") {
 			t.Errorf("problems after: %q", p)
 		}
@@ -280,7 +280,6 @@ func TestRepairSaysWhatItCannot(t *testing.T) {
 	})
 }
 
-// TestRepairMissesAnInterface: an interface that somebody removed is said, unless the sandbox has ended.
 func TestRepairMissesAnInterface(t *testing.T) {
 	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
 		for _, ended := range []bool{true, false} {
