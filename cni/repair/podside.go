@@ -15,10 +15,10 @@ import (
 const (
 	// minPodPassInterval is the minimum time between two passes. It is shorter than the time from a pod's ADD to the
 	// start of its containers.
-	podPause = 100 * time.Millisecond
+	minPodPassInterval = 100 * time.Millisecond
 	// podGracePeriod is how long a pod's interface may be unusable before it is reported, since reconfiguring it takes
 	// several steps.
-	podGrace = 5 * time.Second
+	podGracePeriod = 5 * time.Second
 )
 
 // PodLinks reads the pods' ends of veths, and restores both ends.
@@ -49,24 +49,24 @@ type PodRepairer struct {
 
 // podState is the result of the last inspection of one attachment.
 type podState struct {
-	repairs undone
-	retry   bool
-	problem string // why the pod has no network; empty if it has
-	since   time.Time
+	repairs      repairHistory
+	needsRetry   bool
+	problem      string // why the pod has no network; empty if it has
+	problemSince time.Time
 }
 
 // Run inspects all attachments, and then those that change, until ctx is canceled. tryLock is as for Repairer.Run.
-func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, hold func(cni.Key) (release func(), free bool)) error {
+func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, tryLock func(cni.Key) (release func(), locked bool)) error {
 	for changed := func(string) bool { return true }; ; changed = changes.TakeChanged() {
 		start := time.Now()
 		var retry <-chan time.Time
-		if r.pass(ctx, changed, hold) {
-			retry = time.After(pause)
+		if r.inspectChanged(ctx, changed, tryLock) {
+			retry = time.After(minPassInterval)
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(min(max(pauseShare*time.Since(start), podPause), longestPause)):
+		case <-time.After(min(max(passDelayFactor*time.Since(start), minPodPassInterval), maxPassInterval)):
 		}
 		select {
 		case <-ctx.Done():
@@ -79,18 +79,18 @@ func (r *PodRepairer) Run(ctx context.Context, changes PodChanges, hold func(cni
 
 // inspectChanged inspects the attachments that have changed or need a retry. It reports whether any must be inspected
 // again without a further event.
-func (r *PodRepairer) pass(ctx context.Context, changed func(string) bool, hold func(cni.Key) (func(), bool)) (retry bool) {
+func (r *PodRepairer) inspectChanged(ctx context.Context, changed func(string) bool, tryLock func(cni.Key) (func(), bool)) (retry bool) {
 	pods := map[cni.Key]podState{}
 	for _, a := range r.Records.List() {
 		state := r.pods[a.Key] // only this goroutine writes the field
-		if a.Complete && (state.retry || changed(a.HostInterface)) {
-			state.retry = true
-			if release, free := hold(a.Key); free {
+		if a.Complete && (state.needsRetry || changed(a.HostInterface)) {
+			state.needsRetry = true
+			if release, locked := tryLock(a.Key); locked {
 				state = r.inspect(ctx, a.Key, state)
 				release()
 			}
 		}
-		pods[a.Key], retry = state, retry || state.retry
+		pods[a.Key], retry = state, retry || state.needsRetry
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -103,12 +103,12 @@ func (r *PodRepairer) inspect(ctx context.Context, k cni.Key, previous podState)
 	if !exists || !a.Complete {
 		return podState{}
 	}
-	now, state := time.Now(), podState{repairs: previous.repairs, since: previous.since}
+	now, state := time.Now(), podState{repairs: previous.repairs, problemSince: previous.problemSince}
 	if previous.problem == "" {
-		state.since = now
+		state.problemSince = now
 	}
-	if now.Sub(state.repairs.last) > rememberedFor {
-		state.repairs = undone{}
+	if now.Sub(state.repairs.lastRepair) > historyTTL {
+		state.repairs = repairHistory{}
 	}
 	side, err := r.Links.ReadPodSide(a)
 	switch {
@@ -116,14 +116,14 @@ func (r *PodRepairer) inspect(ctx context.Context, k cni.Key, previous podState)
 	case !side.Up:
 		state.problem = "its interface " + a.IfName + " was set down inside the pod"
 	case side.MAC == a.PodMAC && !side.GatewayLost:
-	case now.Before(state.repairs.due()):
-		state.problem, state.retry = "its interface "+a.IfName+" keeps changing inside the pod, so the repair is delayed", true
+	case now.Before(state.repairs.nextAllowed()):
+		state.problem, state.needsRetry = "its interface "+a.IfName+" keeps changing inside the pod, so the repair is delayed", true
 	default:
-		state.repairs.times, state.repairs.last = state.repairs.times+1, now
-		err = r.adopt(ctx, a, side.MAC)
+		state.repairs.count, state.repairs.lastRepair = state.repairs.count+1, now
+		err = r.applyMAC(ctx, a, side.MAC)
 	}
 	if err != nil {
-		state.problem, state.retry = fmt.Sprintf("its interface could not be checked or repaired: %v", err), true
+		state.problem, state.needsRetry = fmt.Sprintf("its interface could not be checked or repaired: %v", err), true
 	}
 	return state
 }
@@ -135,10 +135,10 @@ func (r *PodRepairer) AdoptMAC(ctx context.Context, a cni.Attachment) error {
 	if err != nil || !side.Up || side.MAC == a.PodMAC {
 		return err
 	}
-	return r.adopt(ctx, a, side.MAC)
+	return r.applyMAC(ctx, a, side.MAC)
 }
 
-func (r *PodRepairer) adopt(ctx context.Context, a cni.Attachment, mac cni.MAC) error {
+func (r *PodRepairer) applyMAC(ctx context.Context, a cni.Attachment, mac cni.MAC) error {
 	if mac != a.PodMAC {
 		a.PodMAC = mac
 		if err := r.SetMAC(a); err != nil {
@@ -146,7 +146,7 @@ func (r *PodRepairer) adopt(ctx context.Context, a cni.Attachment, mac cni.MAC) 
 		}
 	}
 	err := errors.Join(r.Links.Restore(ctx, a), r.Links.RestoreGateway(a))
-	r.Log.Info("pod interface changed inside the pod", "object", nameOf(a), "mac", mac.String(), "repaired", err == nil, "error", err)
+	r.Log.Info("pod interface changed inside the pod", "object", objectName(a), "mac", mac.String(), "repaired", err == nil, "error", err)
 	return err
 }
 
@@ -157,7 +157,7 @@ func (r *PodRepairer) Diagnostics() []agentapi.Problem {
 	defer r.mu.Unlock()
 	var out []agentapi.Problem
 	for _, a := range attachments {
-		if state := r.pods[a.Key]; state.problem != "" && time.Since(state.since) >= podGrace {
+		if state := r.pods[a.Key]; state.problem != "" && time.Since(state.problemSince) >= podGracePeriod {
 			out = append(out, agentapi.Problem{
 				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: "pod " + a.Pod.Namespace + "/" + a.Pod.Name,
 				Detail: state.problem, Effect: "The pod may have no network.", Remedy: "Delete the pod so that it is recreated.",

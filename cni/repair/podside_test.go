@@ -15,16 +15,16 @@ import (
 
 // fakePod is one attachment and its pod's interface.
 type fakePod struct {
-	*worn
+	*fakeNode
 	stateMu sync.Mutex // guards state, because the repairer's timers do not synchronize with the test goroutine
 	state   fakePodState
 }
 
 type fakePodState struct {
-	record  cni.Attachment
-	side    cni.PodSide
-	failure error
-	repairs int
+	record     cni.Attachment
+	side       cni.PodSide
+	restoreErr error
+	repairs    int
 }
 
 func (p *fakePod) update(change func(*fakePodState)) fakePodState {
@@ -34,16 +34,16 @@ func (p *fakePod) update(change func(*fakePodState)) fakePodState {
 	return p.state
 }
 
-func (p *fakePod) now() fakePodState { return p.update(func(*fakePodState) {}) }
+func (p *fakePod) snapshot() fakePodState { return p.update(func(*fakePodState) {}) }
 
-func (p *fakePod) Get(cni.Key) (cni.Attachment, bool)              { return p.now().record, true }
-func (p *fakePod) List() []cni.Attachment                          { return []cni.Attachment{p.now().record} }
-func (p *fakePod) ReadPodSide(cni.Attachment) (cni.PodSide, error) { return p.now().side, nil }
+func (p *fakePod) Get(cni.Key) (cni.Attachment, bool)              { return p.snapshot().record, true }
+func (p *fakePod) List() []cni.Attachment                          { return []cni.Attachment{p.snapshot().record} }
+func (p *fakePod) ReadPodSide(cni.Attachment) (cni.PodSide, error) { return p.snapshot().side, nil }
 func (p *fakePod) Restore(context.Context, cni.Attachment) error   { return nil }
 func (p *fakePod) TakeChanged() func(string) bool                  { return func(string) bool { return true } }
 
 func (p *fakePod) RestoreGateway(cni.Attachment) error {
-	return p.update(func(s *fakePodState) { s.repairs, s.side.GatewayLost = s.repairs+1, s.failure != nil }).failure
+	return p.update(func(s *fakePodState) { s.repairs, s.side.GatewayLost = s.repairs+1, s.restoreErr != nil }).restoreErr
 }
 
 func (p *fakePod) setMAC(a cni.Attachment) error {
@@ -52,10 +52,10 @@ func (p *fakePod) setMAC(a cni.Attachment) error {
 }
 
 // changeAndWait sets the state of the pod's interface, waits for d, and returns the reported problems.
-func (p *fakePod) change(r *PodRepairer, side cni.PodSide, d time.Duration) (details string) {
+func (p *fakePod) changeAndWait(r *PodRepairer, side cni.PodSide, d time.Duration) (details string) {
 	p.update(func(s *fakePodState) { s.side = side })
 	p.changed.Notify()
-	letPass(d)
+	advanceTime(d)
 	for _, problem := range r.Diagnostics() {
 		details += problem.Detail
 	}
@@ -64,12 +64,12 @@ func (p *fakePod) change(r *PodRepairer, side cni.PodSide, d time.Duration) (det
 
 func withPodRepairer(t *testing.T, test func(*testing.T, *PodRepairer, *fakePod)) {
 	synctest.Test(t, func(t *testing.T) {
-		a := wornPod()
-		p := &fakePod{worn: newWorn(a), state: fakePodState{record: a, side: cni.PodSide{Up: true, MAC: a.PodMAC}}}
+		a := testAttachment()
+		p := &fakePod{fakeNode: newFakeNode(a), state: fakePodState{record: a, side: cni.PodSide{Up: true, MAC: a.PodMAC}}}
 		r := &PodRepairer{Log: slog.New(slog.DiscardHandler), Links: p, Records: p, SetMAC: p.setMAC}
 		changes := subscribedPod{p, p.changed.Subscribe()}
-		go func() { _ = r.Run(t.Context(), changes, p.hold) }()
-		letPass(time.Second)
+		go func() { _ = r.Run(t.Context(), changes, p.tryLock) }()
+		advanceTime(time.Second)
 		test(t, r, p)
 	})
 }
@@ -85,20 +85,20 @@ func (s subscribedPod) Changed() <-chan struct{} { return s.signal }
 func TestPodWithoutNetworkIsReportedUntilItIsRepaired(t *testing.T) {
 	withPodRepairer(t, func(t *testing.T, r *PodRepairer, p *fakePod) {
 		mac := cni.MAC{2, 0, 0, 0, 0, 9}
-		if got := p.change(r, cni.PodSide{MAC: mac}, time.Second); got != "" {
+		if got := p.changeAndWait(r, cni.PodSide{MAC: mac}, time.Second); got != "" {
 			t.Errorf("down for a second: got %q, want no problem", got)
 		}
-		if got := p.change(r, cni.PodSide{MAC: mac}, podGrace); !strings.Contains(got, "set down") {
+		if got := p.changeAndWait(r, cni.PodSide{MAC: mac}, podGracePeriod); !strings.Contains(got, "set down") {
 			t.Errorf("down for longer: got %q, want a problem", got)
 		}
-		p.update(func(s *fakePodState) { s.failure = errors.New("no buffer space") })
-		if got := p.change(r, cni.PodSide{Up: true, MAC: mac, GatewayLost: true}, time.Second); !strings.Contains(got, "no buffer space") {
+		p.update(func(s *fakePodState) { s.restoreErr = errors.New("no buffer space") })
+		if got := p.changeAndWait(r, cni.PodSide{Up: true, MAC: mac, GatewayLost: true}, time.Second); !strings.Contains(got, "no buffer space") {
 			t.Errorf("failed repair: got %q, want its error", got)
 		}
-		p.update(func(s *fakePodState) { s.failure = nil })
-		letPass(2 * pause)
-		if got := r.Diagnostics(); len(got) > 0 || p.now().record.PodMAC != mac || p.now().side.GatewayLost {
-			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.now().record.PodMAC, p.now().side, mac)
+		p.update(func(s *fakePodState) { s.restoreErr = nil })
+		advanceTime(2 * minPassInterval)
+		if got := r.Diagnostics(); len(got) > 0 || p.snapshot().record.PodMAC != mac || p.snapshot().side.GatewayLost {
+			t.Errorf("got problems %v, record %s and %+v, want a repaired pod with %s", got, p.snapshot().record.PodMAC, p.snapshot().side, mac)
 		}
 	})
 }
@@ -106,13 +106,13 @@ func TestPodWithoutNetworkIsReportedUntilItIsRepaired(t *testing.T) {
 func TestPodThatKeepsChangingItsMACAddressIsRateLimited(t *testing.T) {
 	withPodRepairer(t, func(t *testing.T, r *PodRepairer, p *fakePod) {
 		for i := range byte(200) {
-			p.change(r, cni.PodSide{Up: true, MAC: cni.MAC{2, 0, 0, 0, 0, i}, GatewayLost: true}, podPause)
+			p.changeAndWait(r, cni.PodSide{Up: true, MAC: cni.MAC{2, 0, 0, 0, 0, i}, GatewayLost: true}, minPodPassInterval)
 		}
-		if p.now().repairs > 2*often {
-			t.Errorf("got %d repairs, want at most %d", p.now().repairs, 2*often)
+		if p.snapshot().repairs > 2*repairsBeforeBackoff {
+			t.Errorf("got %d repairs, want at most %d", p.snapshot().repairs, 2*repairsBeforeBackoff)
 		}
-		if letPass(2 * longestRest); p.now().record.PodMAC != p.now().side.MAC {
-			t.Errorf("got %s, want the last address %s", p.now().record.PodMAC, p.now().side.MAC)
+		if advanceTime(2 * maxBackoff); p.snapshot().record.PodMAC != p.snapshot().side.MAC {
+			t.Errorf("got %s, want the last address %s", p.snapshot().record.PodMAC, p.snapshot().side.MAC)
 		}
 	})
 }

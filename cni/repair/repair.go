@@ -33,15 +33,15 @@ import (
 const (
 	// The delay between two passes is passDelayFactor times the duration of the last pass, clamped to this range. That
 	// batches changes, and limits CPU use on nodes with high pod churn.
-	pause, longestPause = time.Second, 2 * time.Second
-	pauseShare          = 10
+	minPassInterval, maxPassInterval = time.Second, 2 * time.Second
+	passDelayFactor                  = 10
 	// repairsBeforeBackoff is how many times an object is repaired immediately. After that, another process is assumed
 	// to be fighting the repairs.
-	often = 10
+	repairsBeforeBackoff = 10
 	// maxBackoff is the longest delay between two repairs of one object.
-	longestRest = 30 * time.Second
+	maxBackoff = 30 * time.Second
 	// historyTTL is how long an object's repair count is kept, and reported, after its last repair.
-	rememberedFor = 10 * time.Minute
+	historyTTL = 10 * time.Minute
 )
 
 // Links restores host-side veths and the node's forwarding sysctls.
@@ -68,41 +68,41 @@ type Records interface {
 
 // Repairer restores host-side veths and forwarding sysctls when it is notified of a change.
 type Repairer struct {
-	log     *slog.Logger
-	links   Links
-	records Records
-	hold    func(cni.Key) (release func(), free bool)
-	ended   task.Signal
-	ipv6    atomic.Bool // the node has an IPv6 pod CIDR
+	log            *slog.Logger
+	links          Links
+	records        Records
+	tryLock        func(cni.Key) (release func(), locked bool)
+	operationEnded task.Signal
+	hasIPv6Pods    atomic.Bool // the node has an IPv6 pod CIDR
 
-	mu   sync.Mutex
-	seen map[string]undone // keyed by sysctl name or objectName
+	mu      sync.Mutex
+	history map[string]repairHistory // keyed by sysctl name or objectName
 }
 
 // repairHistory tracks the repairs of one veth or sysctl.
-type undone struct {
+type repairHistory struct {
 	attachment cni.Key // zero for a node-wide sysctl
-	times      int
-	last       time.Time
+	count      int
+	lastRepair time.Time
 	// problem describes damage that has not been repaired. It is empty if there is none.
 	problem string
 }
 
 // nextAllowed returns the earliest time of the next repair, or the zero time if there is no backoff.
-func (r undone) due() time.Time {
-	if r.times < often {
+func (r repairHistory) nextAllowed() time.Time {
+	if r.count < repairsBeforeBackoff {
 		return time.Time{}
 	}
-	return r.last.Add(min(time.Second<<min(r.times-often, 10), longestRest))
+	return r.lastRepair.Add(min(time.Second<<min(r.count-repairsBeforeBackoff, 10), maxBackoff))
 }
 
 // New returns a Repairer for the attachments in records.
 func New(log *slog.Logger, links Links, records Records) *Repairer {
-	return &Repairer{log: log, links: links, records: records, seen: map[string]undone{}}
+	return &Repairer{log: log, links: links, records: records, history: map[string]repairHistory{}}
 }
 
 // Ended notifies r that a CNI operation has finished, so that repairs which it blocked are retried.
-func (r *Repairer) Ended() { r.ended.Notify() }
+func (r *Repairer) Ended() { r.operationEnded.Notify() }
 
 // Forward enables IPv6 forwarding, and keeps it enabled, if one of the pod CIDRs is IPv6. Otherwise the node's setting
 // is left alone.
@@ -110,26 +110,26 @@ func (r *Repairer) Forward(podCIDRs []netip.Prefix) error {
 	if !slices.ContainsFunc(podCIDRs, func(cidr netip.Prefix) bool { return cidr.Addr().Is6() }) {
 		return nil
 	}
-	r.ipv6.Store(true)
+	r.hasIPv6Pods.Store(true)
 	return r.links.ForwardIPv6()
 }
 
 // Run repairs host-side veths and forwarding until ctx is canceled. tryLock blocks CNI operations on an attachment
 // until release is called, and returns false if one is in progress.
-func (r *Repairer) Run(ctx context.Context, sides SidesReader, hold func(cni.Key) (release func(), free bool)) error {
-	r.hold = hold
-	changed, ended := sides.Changed(), r.ended.Subscribe()
+func (r *Repairer) Run(ctx context.Context, sides SidesReader, tryLock func(cni.Key) (release func(), locked bool)) error {
+	r.tryLock = tryLock
+	changed, ended := sides.Changed(), r.operationEnded.Subscribe()
 	for {
-		began := time.Now()
-		again := r.pass(ctx, sides)
+		start := time.Now()
+		retryAt := r.repairAll(ctx, sides)
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(min(max(pauseShare*time.Since(began), pause), longestPause)):
+		case <-time.After(min(max(passDelayFactor*time.Since(start), minPassInterval), maxPassInterval)):
 		}
 		var retry <-chan time.Time
-		if !again.IsZero() {
-			retry = time.After(time.Until(again))
+		if !retryAt.IsZero() {
+			retry = time.After(time.Until(retryAt))
 		}
 		select {
 		case <-ctx.Done():
@@ -143,153 +143,153 @@ func (r *Repairer) Run(ctx context.Context, sides SidesReader, hold func(cni.Key
 
 // repairAll repairs forwarding and all damaged veths. It returns when to retry delayed or failed repairs, or the zero
 // time.
-func (r *Repairer) pass(ctx context.Context, sides SidesReader) (again time.Time) {
-	later := func(at time.Time) {
-		if !at.IsZero() && (again.IsZero() || at.Before(again)) {
-			again = at
+func (r *Repairer) repairAll(ctx context.Context, sides SidesReader) (retryAt time.Time) {
+	scheduleRetry := func(at time.Time) {
+		if !at.IsZero() && (retryAt.IsZero() || at.Before(retryAt)) {
+			retryAt = at
 		}
 	}
 	ipv4, ipv6, err := r.links.Forwarding()
-	later(r.forward(forwarding{"net.ipv4.ip_forward", ipv4, r.links.ForwardIPv4}, err))
-	if r.ipv6.Load() {
-		later(r.forward(forwarding{"net.ipv6.conf.all.forwarding", ipv6, r.links.ForwardIPv6}, err))
+	scheduleRetry(r.repairForwarding(forwardingSysctl{"net.ipv4.ip_forward", ipv4, r.links.ForwardIPv4}, err))
+	if r.hasIPv6Pods.Load() {
+		scheduleRetry(r.repairForwarding(forwardingSysctl{"net.ipv6.conf.all.forwarding", ipv6, r.links.ForwardIPv6}, err))
 	}
 	records := r.records.List() // list first, so that every complete attachment had its veth before Read
-	has, err := sides.Read(ctx)
+	hostSides, err := sides.Read(ctx)
 	if err != nil {
 		if ctx.Err() == nil {
 			r.log.Error("failed to read the state of pod interfaces", "error", err)
 		}
-		later(time.Now().Add(longestRest))
-		return again
+		scheduleRetry(time.Now().Add(maxBackoff))
+		return retryAt
 	}
-	damages := cni.Damages(records, has)
-	r.forget(damages)
+	damages := cni.Damages(records, hostSides)
+	r.pruneHistory(damages)
 	for _, d := range damages {
-		later(r.restore(ctx, d))
+		scheduleRetry(r.repairVeth(ctx, d))
 	}
-	return again
+	return retryAt
 }
 
 // forwardingSysctl is the node-wide forwarding setting of one IP family.
-type forwarding struct {
-	name string // such as net.ipv4.ip_forward
-	on   bool
-	set  func() error
+type forwardingSysctl struct {
+	name    string // such as net.ipv4.ip_forward
+	enabled bool
+	enable  func() error
 }
 
 // repairForwarding enables f if it is off, and returns when to check it again. err is the error from reading the
 // sysctl, if any.
-func (r *Repairer) forward(f forwarding, err error) (again time.Time) {
-	if err == nil && f.on {
-		r.right(f.name)
+func (r *Repairer) repairForwarding(f forwardingSysctl, err error) (retryAt time.Time) {
+	if err == nil && f.enabled {
+		r.clearProblem(f.name)
 		return time.Time{}
 	}
-	if due := r.get(f.name).due(); time.Now().Before(due) {
+	if due := r.historyOf(f.name).nextAllowed(); time.Now().Before(due) {
 		return due
 	}
 	if err == nil {
-		err = f.set()
+		err = f.enable()
 	}
-	return r.note(f.name, cni.Key{}, f.name+" is 0, not 1", err)
+	return r.recordRepair(f.name, cni.Key{}, f.name+" is 0, not 1", err)
 }
 
 // repairVeth restores one host-side veth, and returns when to check it again. It rereads the record under the
 // attachment's lock, so that a route is never restored after the pod's DEL.
-func (r *Repairer) restore(ctx context.Context, d cni.Damage) (again time.Time) {
-	name := nameOf(d.Attachment)
-	if due := r.get(name).due(); time.Now().Before(due) {
+func (r *Repairer) repairVeth(ctx context.Context, d cni.Damage) (retryAt time.Time) {
+	name := objectName(d.Attachment)
+	if due := r.historyOf(name).nextAllowed(); time.Now().Before(due) {
 		return due
 	}
-	release, free := r.hold(d.Attachment.Key)
-	if !free {
+	release, locked := r.tryLock(d.Attachment.Key)
+	if !locked {
 		return time.Time{}
 	}
 	defer release()
-	a, there := r.records.Get(d.Attachment.Key)
-	if !there || !a.Complete {
+	a, exists := r.records.Get(d.Attachment.Key)
+	if !exists || !a.Complete {
 		return time.Time{}
 	}
 	err := r.links.Restore(ctx, a)
 	if errors.Is(err, cni.ErrNoInterface) {
-		r.miss(name, a)
+		r.recordMissingVeth(name, a)
 		return time.Time{}
 	}
-	return r.note(name, a.Key, strings.Join(d.Differences, "; "), err)
+	return r.recordRepair(name, a.Key, strings.Join(d.Differences, "; "), err)
 }
 
 // recordMissingVeth reports that a pod's veth was deleted. It does nothing if the sandbox is gone too, because the
 // kernel then deletes the veth before the DEL arrives.
-func (r *Repairer) miss(name string, a cni.Attachment) {
+func (r *Repairer) recordMissingVeth(name string, a cni.Attachment) {
 	if !r.links.SandboxExists(a.Netns) {
 		return
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.seen[name].problem == "" {
+	if r.history[name].problem == "" {
 		r.log.Warn("pod interface was removed; the pod has no network until it is recreated", "object", name)
 	}
-	r.seen[name] = undone{
-		attachment: a.Key, last: time.Now(),
+	r.history[name] = repairHistory{
+		attachment: a.Key, lastRepair: time.Now(),
 		problem: "another process removed its interface",
 	}
 }
 
 // clearProblem marks an object as healthy, but keeps its repair count.
-func (r *Repairer) right(name string) {
+func (r *Repairer) clearProblem(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if n, there := r.seen[name]; there {
+	if n, exists := r.history[name]; exists {
 		n.problem = ""
-		r.seen[name] = n
+		r.history[name] = n
 	}
 }
 
 // recordRepair records and logs a repair attempt, and returns when to check the object again.
-func (r *Repairer) note(name string, of cni.Key, what string, err error) (again time.Time) {
+func (r *Repairer) recordRepair(name string, key cni.Key, change string, err error) (retryAt time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	n := r.seen[name]
-	n.attachment, n.times, n.last, n.problem = of, n.times+1, time.Now(), ""
+	n := r.history[name]
+	n.attachment, n.count, n.lastRepair, n.problem = key, n.count+1, time.Now(), ""
 	if err != nil {
-		n.problem = fmt.Sprintf("%s, and the repair failed: %v", what, err)
+		n.problem = fmt.Sprintf("%s, and the repair failed: %v", change, err)
 	}
-	r.seen[name] = n
-	r.log.Warn("another process changed the pod network configuration", "object", name, "change", what, "repaired", err == nil, "error", err)
-	if again = n.last.Add(pause); err != nil {
-		again = n.last.Add(time.Second)
+	r.history[name] = n
+	r.log.Warn("another process changed the pod network configuration", "object", name, "change", change, "repaired", err == nil, "error", err)
+	if retryAt = n.lastRepair.Add(minPassInterval); err != nil {
+		retryAt = n.lastRepair.Add(time.Second)
 	}
-	if due := n.due(); again.Before(due) {
-		again = due
+	if due := n.nextAllowed(); retryAt.Before(due) {
+		retryAt = due
 	}
-	return again
+	return retryAt
 }
 
-func (r *Repairer) get(name string) undone {
+func (r *Repairer) historyOf(name string) repairHistory {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.seen[name]
+	return r.history[name]
 }
 
 // pruneHistory clears the problems of veths that are no longer damaged. It deletes the history of deleted attachments,
 // and of healthy objects after historyTTL.
-func (r *Repairer) forget(damages []cni.Damage) {
-	wrong, known := map[string]bool{}, map[cni.Key]bool{{}: true}
+func (r *Repairer) pruneHistory(damages []cni.Damage) {
+	damaged, known := map[string]bool{}, map[cni.Key]bool{{}: true}
 	for _, d := range damages {
-		wrong[nameOf(d.Attachment)] = true
+		damaged[objectName(d.Attachment)] = true
 	}
 	for _, a := range r.records.List() {
 		known[a.Key] = true
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for name, n := range r.seen {
-		if n.attachment != (cni.Key{}) && !wrong[name] {
+	for name, n := range r.history {
+		if n.attachment != (cni.Key{}) && !damaged[name] {
 			n.problem = ""
-			r.seen[name] = n
+			r.history[name] = n
 		}
-		if !known[n.attachment] || n.problem == "" && time.Since(n.last) > rememberedFor {
-			delete(r.seen, name)
+		if !known[n.attachment] || n.problem == "" && time.Since(n.lastRepair) > historyTTL {
+			delete(r.history, name)
 		}
 	}
 }
@@ -299,8 +299,8 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	var out []agentapi.Problem
-	for _, name := range slices.Sorted(maps.Keys(r.seen)) {
-		switch n := r.seen[name]; {
+	for _, name := range slices.Sorted(maps.Keys(r.history)) {
+		switch n := r.history[name]; {
 		case n.problem != "":
 			p := agentapi.Problem{
 				Code: agentapi.CodePodNetworkDamaged, Severity: agentapi.SeverityError, Object: name, Detail: n.problem,
@@ -310,10 +310,10 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 				p.Object, p.Effect, p.Remedy = "sysctl "+name, "The node does not forward pod traffic.", "Set it to 1 on the node."
 			}
 			out = append(out, p)
-		case n.times > often && time.Since(n.last) < rememberedFor:
+		case n.count > repairsBeforeBackoff && time.Since(n.lastRepair) < historyTTL:
 			out = append(out, agentapi.Problem{
 				Code: agentapi.CodePodNetworkContended, Severity: agentapi.SeverityWarning, Object: name,
-				Detail: fmt.Sprintf("another process keeps changing its network configuration (%d times)", n.times),
+				Detail: fmt.Sprintf("another process keeps changing its network configuration (%d times)", n.count),
 				Effect: "Pod traffic is interrupted until each repair.",
 				Remedy: "See the agent's log for the change, and exclude the kith* interfaces from other network managers " +
 					"(systemd-networkd: ManageForeignRoutes=no; NetworkManager: unmanaged-devices; sysctl files).",
@@ -326,6 +326,6 @@ func (r *Repairer) Diagnostics() []agentapi.Problem {
 // Problems returns Diagnostics as text.
 func (r *Repairer) Problems() []string { return agentapi.ProblemTexts(r.Diagnostics()) }
 
-func nameOf(a cni.Attachment) string {
+func objectName(a cni.Attachment) string {
 	return fmt.Sprintf("pod %s/%s (%s)", a.Pod.Namespace, a.Pod.Name, a.HostInterface)
 }

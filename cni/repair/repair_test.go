@@ -18,27 +18,27 @@ import (
 )
 
 // fakeNode implements Links, SidesReader and Records in memory.
-type worn struct {
-	mu       sync.Mutex
-	sides    map[string]cni.HostSide
-	records  map[cni.Key]cni.Attachment
-	off      map[bool]bool // keyed by family: false for IPv4, true for IPv6
-	ended    bool
-	err      error // returned by Restore, ForwardIPv4 and ForwardIPv6
-	restored []time.Time
-	changed  task.Signal
-	busy     bool // a CNI operation holds the attachment's lock
-	ends     bool // simulate a DEL that finishes just before the lock is taken
-	passes   int
+type fakeNode struct {
+	mu               sync.Mutex
+	hostSides        map[string]cni.HostSide
+	records          map[cni.Key]cni.Attachment
+	forwardingOff    map[bool]bool // keyed by family: false for IPv4, true for IPv6
+	sandboxGone      bool
+	repairErr        error // returned by Restore, ForwardIPv4 and ForwardIPv6
+	restoreTimes     []time.Time
+	changed          task.Signal
+	operationRunning bool // a CNI operation holds the attachment's lock
+	deleteOnLock     bool // simulate a DEL that finishes just before the lock is taken
+	readCount        int
 }
 
-func newWorn(a cni.Attachment) *worn {
-	w := &worn{sides: map[string]cni.HostSide{}, records: map[cni.Key]cni.Attachment{a.Key: a}, off: map[bool]bool{}}
-	w.sides[a.HostInterface] = sideOf(a)
+func newFakeNode(a cni.Attachment) *fakeNode {
+	w := &fakeNode{hostSides: map[string]cni.HostSide{}, records: map[cni.Key]cni.Attachment{a.Key: a}, forwardingOff: map[bool]bool{}}
+	w.hostSides[a.HostInterface] = healthyHostSide(a)
 	return w
 }
 
-func sideOf(a cni.Attachment) cni.HostSide {
+func healthyHostSide(a cni.Attachment) cni.HostSide {
 	h := cni.HostSide{Up: true, MAC: a.HostMAC, Settings: map[string]string{}, Routes: map[netip.Addr]bool{}, Neighbours: map[netip.Addr]cni.MAC{}}
 	for _, s := range a.HostSettings() {
 		h.Settings[s.Path(a.HostInterface)] = s.Value
@@ -49,61 +49,63 @@ func sideOf(a cni.Attachment) cni.HostSide {
 	return h
 }
 
-func (w *worn) Read(context.Context) (map[string]cni.HostSide, error) {
+func (w *fakeNode) Read(context.Context) (map[string]cni.HostSide, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.passes++
-	return maps.Clone(w.sides), nil
+	w.readCount++
+	return maps.Clone(w.hostSides), nil
 }
 
-func (w *worn) Changed() <-chan struct{} { return w.changed.Subscribe() }
+func (w *fakeNode) Changed() <-chan struct{} { return w.changed.Subscribe() }
 
-func (w *worn) Restore(_ context.Context, a cni.Attachment) error {
+func (w *fakeNode) Restore(_ context.Context, a cni.Attachment) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.restored = append(w.restored, time.Now())
-	if w.err != nil {
-		return w.err
+	w.restoreTimes = append(w.restoreTimes, time.Now())
+	if w.repairErr != nil {
+		return w.repairErr
 	}
-	if _, there := w.sides[a.HostInterface]; !there {
+	if _, exists := w.hostSides[a.HostInterface]; !exists {
 		return cni.ErrNoInterface
 	}
-	w.sides[a.HostInterface] = sideOf(a)
+	w.hostSides[a.HostInterface] = healthyHostSide(a)
 	return nil
 }
 
-func (w *worn) SandboxExists(string) bool { return !of(w, func() bool { return w.ended }) }
-func (w *worn) Forwarding() (ipv4, ipv6 bool, err error) {
+func (w *fakeNode) SandboxExists(string) bool {
+	return !withLock(w, func() bool { return w.sandboxGone })
+}
+func (w *fakeNode) Forwarding() (ipv4, ipv6 bool, err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return !w.off[false], !w.off[true], nil
+	return !w.forwardingOff[false], !w.forwardingOff[true], nil
 }
-func (w *worn) ForwardIPv4() error { return w.forward(false) }
-func (w *worn) ForwardIPv6() error { return w.forward(true) }
+func (w *fakeNode) ForwardIPv4() error { return w.enableForwarding(false) }
+func (w *fakeNode) ForwardIPv6() error { return w.enableForwarding(true) }
 
-func (w *worn) forward(ipv6 bool) error {
-	return of(w, func() error { w.off[ipv6] = false; return w.err })
+func (w *fakeNode) enableForwarding(ipv6 bool) error {
+	return withLock(w, func() error { w.forwardingOff[ipv6] = false; return w.repairErr })
 }
 
 // withLock returns the result of calling f with w.mu held.
-func of[T any](w *worn, what func() T) T {
+func withLock[T any](w *fakeNode, f func() T) T {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return what()
+	return f()
 }
 
-func (w *worn) do(what func()) { of(w, func() bool { what(); return true }) }
+func (w *fakeNode) update(f func()) { withLock(w, func() bool { f(); return true }) }
 
-func (w *worn) times() int { return of(w, func() int { return len(w.restored) }) }
+func (w *fakeNode) restoreCount() int { return withLock(w, func() int { return len(w.restoreTimes) }) }
 
-func (w *worn) Get(k cni.Key) (cni.Attachment, bool) {
+func (w *fakeNode) Get(k cni.Key) (cni.Attachment, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	a, there := w.records[k]
-	return a, there
+	a, exists := w.records[k]
+	return a, exists
 }
 
-func (w *worn) List() []cni.Attachment {
+func (w *fakeNode) List() []cni.Attachment {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var all []cni.Attachment
@@ -113,49 +115,49 @@ func (w *worn) List() []cni.Attachment {
 	return all
 }
 
-func (w *worn) hold(k cni.Key) (func(), bool) {
+func (w *fakeNode) tryLock(k cni.Key) (func(), bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.ends {
-		w.ends = false
+	if w.deleteOnLock {
+		w.deleteOnLock = false
 		delete(w.records, k)
 	}
-	return func() {}, !w.busy
+	return func() {}, !w.operationRunning
 }
 
 // setLinkDown simulates another process setting the attachment's veth down.
-func (w *worn) wear(a cni.Attachment) {
+func (w *fakeNode) setLinkDown(a cni.Attachment) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	side := sideOf(a)
+	side := healthyHostSide(a)
 	side.Up = false
-	w.sides[a.HostInterface] = side
+	w.hostSides[a.HostInterface] = side
 	w.changed.Notify()
 }
 
-func wornPod() cni.Attachment {
+func testAttachment() cni.Attachment {
 	a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "c", IfName: "eth0"}, Pod: cni.Pod{Namespace: "ns", Name: "a"}}, 1420)
 	a.Addresses, a.Complete = []netip.Addr{netip.MustParseAddr("10.1.0.2")}, true
 	return a
 }
 
 // advanceTime sleeps for d, and then waits until the Repairer has finished all work that is due by then.
-func letPass(d time.Duration) {
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 // withRepairer runs test in a synctest bubble, with a running Repairer and a node that has one pod.
-func keepingUp(t *testing.T, test func(t *testing.T, u *Repairer, w *worn, a cni.Attachment)) {
+func withRepairer(t *testing.T, test func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		a := wornPod()
-		w := newWorn(a)
+		a := testAttachment()
+		w := newFakeNode(a)
 		u := New(slog.New(slog.DiscardHandler), w, w)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error, 1)
-		go func() { done <- u.Run(ctx, w, w.hold) }()
-		letPass(time.Second)
+		go func() { done <- u.Run(ctx, w, w.tryLock) }()
+		advanceTime(time.Second)
 		test(t, u, w, a)
 		cancel()
 		if err := <-done; err != nil {
@@ -164,18 +166,18 @@ func keepingUp(t *testing.T, test func(t *testing.T, u *Repairer, w *worn, a cni
 	})
 }
 
-func TestRepairPutsRight(t *testing.T) {
-	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
-		passes := func() int { return of(w, func() int { return w.passes }) }
+func TestVethIsRestoredOnEventWithoutPolling(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
+		passes := func() int { return withLock(w, func() int { return w.readCount }) }
 		before := passes()
-		letPass(time.Hour)
+		advanceTime(time.Hour)
 		if n := passes() - before; n != 0 {
 			t.Errorf("%d readings without an event", n)
 		}
-		w.wear(a)
-		letPass(time.Second)
-		if w.times() != 1 || of(w, func() bool { return !w.sides[a.HostInterface].Up }) {
-			t.Errorf("put right %d times within a second", w.times())
+		w.setLinkDown(a)
+		advanceTime(time.Second)
+		if w.restoreCount() != 1 || withLock(w, func() bool { return !w.hostSides[a.HostInterface].Up }) {
+			t.Errorf("put right %d times within a second", w.restoreCount())
 		}
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("problems: %q", p)
@@ -183,12 +185,12 @@ func TestRepairPutsRight(t *testing.T) {
 	})
 }
 
-func TestRepairForwards(t *testing.T) {
-	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, _ cni.Attachment) {
-		off := func(ipv6 bool) bool { return of(w, func() bool { return w.off[ipv6] }) }
-		w.do(func() { w.off[false], w.off[true] = true, true })
+func TestForwardingIsReenabledOnlyForPodIPFamilies(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, _ cni.Attachment) {
+		off := func(ipv6 bool) bool { return withLock(w, func() bool { return w.forwardingOff[ipv6] }) }
+		w.update(func() { w.forwardingOff[false], w.forwardingOff[true] = true, true })
 		w.changed.Notify()
-		letPass(time.Second)
+		advanceTime(time.Second)
 		if off(false) {
 			t.Error("the node does not forward IPv4")
 		}
@@ -198,9 +200,9 @@ func TestRepairForwards(t *testing.T) {
 		if err := u.Forward(kithtest.Prefixes("10.1.0.0/24", "fd00:1::/64")); err != nil {
 			t.Error(err)
 		}
-		w.do(func() { w.off[true] = true })
+		w.update(func() { w.forwardingOff[true] = true })
 		w.changed.Notify()
-		letPass(time.Second)
+		advanceTime(time.Second)
 		if off(true) {
 			t.Error("the node does not forward IPv6")
 		}
@@ -208,48 +210,48 @@ func TestRepairForwards(t *testing.T) {
 }
 
 // TestDeletedAttachmentIsNotRestored covers a DEL that finishes between the detection of damage and its repair.
-func TestRepairRevivesNobody(t *testing.T) {
-	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
-		w.do(func() { w.ends = true })
-		w.wear(a)
-		letPass(time.Second)
-		if of(w, func() bool { return w.ends }) || w.times() > 0 {
-			t.Errorf("restored after its DEL %d times", w.times())
+func TestDeletedAttachmentIsNotRestored(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
+		w.update(func() { w.deleteOnLock = true })
+		w.setLinkDown(a)
+		advanceTime(time.Second)
+		if withLock(w, func() bool { return w.deleteOnLock }) || w.restoreCount() > 0 {
+			t.Errorf("restored after its DEL %d times", w.restoreCount())
 		}
 	})
 }
 
-func TestRepairWaitsForOperations(t *testing.T) {
-	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
-		w.do(func() { w.busy = true })
-		w.wear(a)
-		letPass(time.Minute)
-		if w.times() > 0 {
+func TestRepairWaitsForRunningCNIOperation(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
+		w.update(func() { w.operationRunning = true })
+		w.setLinkDown(a)
+		advanceTime(time.Minute)
+		if w.restoreCount() > 0 {
 			t.Error("restored while an operation ran")
 		}
-		w.do(func() { w.busy = false })
+		w.update(func() { w.operationRunning = false })
 		u.Ended()
-		letPass(time.Second)
-		if w.times() != 1 {
+		advanceTime(time.Second)
+		if w.restoreCount() != 1 {
 			t.Error("not restored after the operation")
 		}
 	})
 }
 
 // TestRepeatedChangesAreReportedAndRateLimited covers another process that keeps undoing the repair.
-func TestRepairDoesNotFight(t *testing.T) {
-	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
+func TestRepeatedChangesAreReportedAndRateLimited(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
 		for range 600 {
-			w.wear(a)
-			letPass(time.Second)
+			w.setLinkDown(a)
+			advanceTime(time.Second)
 		}
-		if n := w.times(); n < often || n > 40 {
+		if n := w.restoreCount(); n < repairsBeforeBackoff || n > 40 {
 			t.Errorf("put right %d times in ten minutes", n)
 		}
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "pod ns/a ("+a.HostInterface+"): another process keeps changing") {
 			t.Errorf("problems: %q", p)
 		}
-		letPass(rememberedFor + longestRest + time.Second)
+		advanceTime(historyTTL + maxBackoff + time.Second)
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("problems long after: %q", p)
 		}
@@ -258,42 +260,42 @@ func TestRepairDoesNotFight(t *testing.T) {
 
 // TestFailedRepairIsReportedUntilResolved checks that a failed repair is a problem until a retry succeeds or the pod is
 // deleted.
-func TestRepairSaysWhatItCannot(t *testing.T) {
-	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
-		w.do(func() { w.err = errors.New("read-only file system") })
-		w.wear(a)
-		letPass(time.Minute)
+func TestFailedRepairIsReportedUntilResolved(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
+		w.update(func() { w.repairErr = errors.New("read-only file system") })
+		w.setLinkDown(a)
+		advanceTime(time.Minute)
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "the interface is down, and the repair failed: read-only file system") {
 			t.Errorf("problems: %q", p)
 		}
-		w.do(func() { w.err = nil })
-		letPass(time.Minute) // the repair is retried without an event
+		w.update(func() { w.repairErr = nil })
+		advanceTime(time.Minute) // the repair is retried without an event
 		if p := u.Problems(); len(p) != 1 || !strings.Contains(p[0], "keeps changing") {
 			t.Errorf("problems after: %q", p)
 		}
-		w.do(func() { delete(w.records, a.Key) })
+		w.update(func() { delete(w.records, a.Key) })
 		u.Ended()
-		letPass(time.Second)
+		advanceTime(time.Second)
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("problems of a pod that is gone: %q", p)
 		}
 	})
 }
 
-func TestRepairMissesAnInterface(t *testing.T) {
-	keepingUp(t, func(t *testing.T, u *Repairer, w *worn, a cni.Attachment) {
+func TestMissingVethIsReportedOnlyIfSandboxExists(t *testing.T) {
+	withRepairer(t, func(t *testing.T, u *Repairer, w *fakeNode, a cni.Attachment) {
 		for _, ended := range []bool{true, false} {
-			w.do(func() { w.ended = ended; delete(w.sides, a.HostInterface) })
+			w.update(func() { w.sandboxGone = ended; delete(w.hostSides, a.HostInterface) })
 			w.changed.Notify()
-			letPass(time.Second)
+			advanceTime(time.Second)
 			p := u.Problems()
-			if said := len(p) == 1 && strings.Contains(p[0], "removed its interface"); said == ended {
+			if reported := len(p) == 1 && strings.Contains(p[0], "removed its interface"); reported == ended {
 				t.Errorf("sandbox ended %v: problems: %q", ended, p)
 			}
 		}
-		w.do(func() { delete(w.records, a.Key) })
+		w.update(func() { delete(w.records, a.Key) })
 		u.Ended()
-		letPass(time.Second)
+		advanceTime(time.Second)
 		if p := u.Problems(); len(p) > 0 {
 			t.Errorf("problems of a pod that is gone: %q", p)
 		}

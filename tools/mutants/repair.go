@@ -6,8 +6,8 @@ func inRepair() []mutant {
 	return []mutant{
 		{
 			name: "a deleted pod's route comes back", file: file,
-			right: "if !there || !a.Complete {", wrong: "if a = d.Attachment; false && there {",
-			pkg: pkg, test: "TestRepairRevivesNobody",
+			right: "if !exists || !a.Complete {", wrong: "if a = d.Attachment; false && exists {",
+			pkg: pkg, test: "TestDeletedAttachmentIsNotRestored",
 		},
 		{
 			name: "an interface is put right amid its ADD", file: "cni/hostside.go",
@@ -31,8 +31,8 @@ func inRepair() []mutant {
 		},
 		{
 			name: "two programs undo each other as fast as they can", file: file,
-			right: "if r.times < often {", wrong: "if true {",
-			pkg: pkg, test: "TestRepairDoesNotFight",
+			right: "if r.count < repairsBeforeBackoff {", wrong: "if true {",
+			pkg: pkg, test: "TestRepeatedChangesAreReportedAndRateLimited",
 		},
 	}
 }
