@@ -21,14 +21,15 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// node is a node in memory. Open calls what gate holds for the container.
+// fakeNode holds the in-memory state behind the fake cni.Deps. Opening a container's gate calls its entry in gateHooks,
+// if any.
 type node struct {
 	mu      sync.Mutex
 	records map[cni.Key]cni.Attachment
 	links   map[string]bool
 	pending map[cni.Key]bool
 	gate    map[string]func(context.Context) error
-	// running counts operations per container, to see overlaps.
+	// running counts the operations in progress per container, to detect overlaps.
 	running  map[string]int
 	overlaps int
 	closeErr error
@@ -183,7 +184,7 @@ func (n *node) server(limit time.Duration) *Server {
 	})
 }
 
-// start serves on a socket until the test ends, and returns the socket.
+// startServer serves on a temporary socket until the test ends, and returns the socket's path.
 func start(t *testing.T, s *Server) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "run", "agent.sock")

@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// TestHold: who holds a container keeps its operations waiting, is not let in while one runs or a DEL is pending, and hears
-// when that is over.
+// TestTryHoldExcludesOperations checks that TryHold blocks a container's operations, fails while one is running or a
+// DEL is pending, and that Ended is called after each operation.
 func TestHold(t *testing.T) {
 	n := newNode()
 	ended := make(chan struct{}, 10)

@@ -9,10 +9,11 @@ import (
 	"golang.org/x/sync/semaphore"
 )
 
-// locks lets one operation per container run, or one alone.
+// operationLocks allows one operation per container at a time, or one exclusive operation (GC).
 type locks struct {
+	// global is a cancelable reader-writer lock: a container operation takes one unit, and GC takes all.
 	everyone *semaphore.Weighted
-	// ended is called after each operation.
+	// onUnlock is called after each operation.
 	ended func()
 	mu    sync.Mutex
 	busy  map[string]*containerLock
@@ -27,7 +28,7 @@ func newLocks(ended func()) *locks {
 	return &locks{everyone: semaphore.NewWeighted(math.MaxInt64), ended: ended, busy: map[string]*containerLock{}}
 }
 
-// container waits until nothing else runs for this container, and returns how to let go.
+// lockContainer waits until no other operation runs for the container, and locks it.
 func (l *locks) container(ctx context.Context, id string) (unlock func(), err error) {
 	if err := l.everyone.Acquire(ctx, 1); err != nil {
 		return nil, fmt.Errorf("wait for GC to end: %w", err)
@@ -43,7 +44,8 @@ func (l *locks) container(ctx context.Context, id string) (unlock func(), err er
 	return func() { l.release(id, lock); l.ended() }, nil
 }
 
-// try is container for who will not wait, and is no operation.
+// tryLockContainer is a non-blocking lockContainer. Its unlock does not call onUnlock, because the caller is not a CNI
+// operation.
 func (l *locks) try(id string) (unlock func(), free bool) {
 	if !l.everyone.TryAcquire(1) {
 		return nil, false
@@ -65,7 +67,7 @@ func (l *locks) release(id string, lock *containerLock) {
 	l.everyone.Release(1)
 }
 
-// all waits until nothing runs, and keeps everything from running until let go.
+// lockAll waits for all running operations, and blocks new ones until unlock is called.
 func (l *locks) all(ctx context.Context) (unlock func(), err error) {
 	if err := l.everyone.Acquire(ctx, math.MaxInt64); err != nil {
 		return nil, fmt.Errorf("wait for other operations to end: %w", err)

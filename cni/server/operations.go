@@ -42,7 +42,7 @@ func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 		return nil, err
 	}
 	defer unlock()
-	// A DEL that was asked for before this ADD is about the attachment before this one.
+	// A pending DEL refers to the previous attachment with this key, so complete it first.
 	if s.Pending.Has(r.Key) {
 		if err := cni.Del(ctx, s.Deps, r.Key); err != nil {
 			return nil, fmt.Errorf("finish pending DEL: %w", err)

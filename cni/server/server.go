@@ -1,14 +1,16 @@
-// Package server serves the CNI operations to the plugin, over HTTP on a Unix socket.
+// Package server serves CNI operations to the plugin, over HTTP on a Unix socket.
 //
-// A request is POST /cni/<operation in lower case> with a cni.Call as JSON; the reply is the result
-// (ADD) or nothing with status 200, or an error of the specification as JSON with another status.
+// A request is POST /cni/<lowercase operation> with a JSON cni.Call. A successful reply has status 200, with the CNI
+// result for ADD. Any other status comes with a JSON CNI error.
 //
-// Invariants: operations of one container never overlap, and none runs while TryHold holds it; GC runs
-// alone; an operation whose client has gone, or that takes longer than the limit, is cancelled (and an
-// ADD undone); DELs that the plugin left while the agent was away are finished before anything is
-// served, and looked for from time to time after. The socket is accessible to root only.
+// Invariants:
+//   - Operations on one container never overlap, and none runs while TryHold locks it. GC runs exclusively.
+//   - An operation is canceled, and an ADD rolled back, if its client disconnects or it times out.
+//   - DELs that the plugin recorded while the agent was down are completed before any request is served. The server
+//     also checks for them periodically.
+//   - Only root can access the socket.
 //
-// Out of scope: what the operations do, and whether the agent is ready for them.
+// Out of scope: the operations themselves (package cni), and the agent's readiness.
 package server
 
 import (
@@ -32,47 +34,48 @@ import (
 
 const (
 	maxBody = 4 << 20
-	// DefaultLimit is how long an operation may take: an ADD waits for the pod's policy.
+	// DefaultLimit is the default timeout of an operation. It is long because ADD waits for the pod's policies.
 	DefaultLimit  = 60 * time.Second
 	drainInterval = 30 * time.Second
 	shutdownLimit = 5 * time.Second
 )
 
-// Pending is the DELs that the plugin left while the agent was away.
+// Pending holds the DELs that the plugin recorded while the agent was down.
 type Pending interface {
 	List() ([]cni.Key, error)
 	Has(cni.Key) bool
 	Remove(cni.Key) error
 }
 
-// Options is what a Server needs.
+// Options configures a Server.
 type Options struct {
 	Deps    cni.Deps
 	Pending Pending
 	Log     *slog.Logger
-	// Limit bounds each operation; DefaultLimit if zero.
+	// Limit is the timeout of each operation. Zero means DefaultLimit.
 	Limit time.Duration
-	// Ended, if there is one, is called after each operation on attachments.
+	// Ended, if not nil, is called after each ADD, DEL, CHECK and GC has released its lock.
 	Ended func()
-	// Done, if there is one, is called after each operation with the time it took, and its error.
+	// Done, if not nil, is called after each operation with its duration and error.
 	Done func(cni.Command, time.Duration, error)
-	// Stepped, if there is one, is called after each step of an ADD with the time it took.
+	// Stepped, if not nil, is called after each step of an ADD with the step's duration.
 	Stepped func(cni.Step, time.Duration)
-	// Adding, if there is one, is called when an ADD starts, and the function that it returns with the result. An ADD that fails
-	// later, in the plugin, is reported a second time with that error.
+	// Adding, if not nil, is called when an ADD starts. The function that it returns is called with the ADD's error. An
+	// ADD that then fails in the plugin is reported a second time, with that error.
 	Adding func(cni.Pod) (finished func(error))
-	// Started, if there is one, delays every ADD until it is closed. The kubelet would repeat a refused ADD only after 10 to 15 seconds.
+	// Started, if not nil, delays every ADD until it is closed. Rejecting the ADD instead would be slower, because the
+	// kubelet retries only after 10 to 15 seconds.
 	Started <-chan struct{}
 }
 
-// Server serves the operations.
+// Server is the agent's HTTP server for CNI operations.
 type Server struct {
 	Options
 	mux   *http.ServeMux
 	locks *locks
 }
 
-// New returns a server. It does nothing before Serve.
+// New returns a Server, which is idle until Serve is called.
 func New(o Options) *Server {
 	if o.Limit == 0 {
 		o.Limit = DefaultLimit
@@ -98,8 +101,8 @@ func New(o Options) *Server {
 // Handle mounts another handler on the same socket. It must be called before Serve.
 func (s *Server) Handle(pattern string, h http.Handler) { s.mux.Handle(pattern, h) }
 
-// TryHold keeps operations on an attachment's container waiting until release is called. It is not free while one runs, or a
-// DEL is pending; Ended is called when that is over.
+// TryHold blocks operations on an attachment's container until release is called. It returns false if an operation is
+// running or a DEL is pending. Options.Ended signals when to try again.
 func (s *Server) TryHold(k cni.Key) (release func(), free bool) {
 	release, free = s.locks.try(k.ContainerID)
 	if free && s.Pending.Has(k) {
@@ -109,8 +112,8 @@ func (s *Server) TryHold(k cni.Key) (release func(), free bool) {
 	return release, free
 }
 
-// Listen opens the socket, in a folder that only root may enter. A socket that nobody serves any more
-// is replaced; one that somebody does is an error.
+// Listen creates the Unix socket, in a directory that only root can access. It replaces a stale socket, and fails if
+// another process is listening.
 func Listen(path string) (net.Listener, error) {
 	dir := filepath.Dir(path)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
@@ -138,10 +141,10 @@ func Listen(path string) (net.Listener, error) {
 	return l, nil
 }
 
-// Serve finishes pending DELs and then serves until ctx is done. It closes the listener.
+// Serve completes pending DELs, and then serves requests until ctx is canceled. It closes the listener.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	// The listener is open already: a plugin that found it closed has left its DEL by now, and one
-	// that finds it open waits in the queue until the pending ones are done.
+	// The listener is already open, so no DEL is missed: a plugin that failed to connect has recorded its DEL by now,
+	// and later connections wait in the backlog.
 	s.drain(ctx)
 	srv := &http.Server{
 		Handler:           s.mux,
@@ -163,7 +166,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	}
 }
 
-// shutDown lets running operations, whose contexts are done, undo what they began.
+// shutDown gives running operations, whose contexts are already canceled, time to roll back.
 func shutDown(srv *http.Server) error {
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownLimit)
 	defer cancel()
@@ -199,7 +202,7 @@ func (s *Server) finish(ctx context.Context, k cni.Key) error {
 		return err
 	}
 	defer unlock()
-	// An ADD or DEL may have come in between, and made it void.
+	// An ADD or DEL may have completed the pending DEL while this call waited for the lock.
 	if !s.Pending.Has(k) {
 		return nil
 	}
@@ -237,7 +240,7 @@ func (s *Server) report(r cni.Request, took time.Duration, err error) {
 	case err == nil:
 		log.Debug("cni operation done")
 	case r.Command == cni.CommandStatus:
-		// Runtimes ask every few seconds; the agent itself says once why it is not ready.
+		// Runtimes poll STATUS every few seconds, and the agent already logs once why it is not ready.
 		log.Debug("cni operation failed", "error", err)
 	default:
 		log.Error("cni operation failed", "error", err)
@@ -250,6 +253,6 @@ func reply(w http.ResponseWriter, result any, err *types.Error) {
 		w.WriteHeader(http.StatusUnprocessableEntity)
 		result = err
 	}
-	// The client may have gone; the operation's outcome is recorded in any case.
+	// Ignore the error: the client may have disconnected, and the outcome is already logged.
 	_ = json.NewEncoder(w).Encode(result)
 }

@@ -36,7 +36,7 @@ func TestListen(t *testing.T) {
 	if _, err := Listen(path); err == nil || !strings.Contains(err.Error(), "another agent") {
 		t.Errorf("a second agent: %v", err)
 	}
-	// A killed agent leaves its socket.
+	// Simulate a killed agent, which leaves its socket file behind.
 	l.(interface{ SetUnlinkOnClose(bool) }).SetUnlinkOnClose(false)
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
@@ -175,7 +175,8 @@ func TestMoreHandlers(t *testing.T) {
 	}
 }
 
-// block makes ADDs of this container wait until their context is done, and says when one does.
+// blockAdd makes the container's ADDs block until their context is canceled. The returned channel receives when an ADD
+// blocks.
 func (n *node) block(id string) (waiting chan struct{}) {
 	waiting = make(chan struct{}, 1)
 	n.gate[id] = func(ctx context.Context) error {
@@ -236,7 +237,8 @@ func TestAddIsUndone(t *testing.T) {
 	}
 }
 
-// TestAddIsUndoneAfterTheLimit has no socket: a busy machine could use the limit up before the gate is reached.
+// TestTimedOutAddRollsBack uses a fake clock and no socket, because on a busy machine the timeout could expire before
+// the ADD reaches the gate.
 func TestAddIsUndoneAfterTheLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode()
@@ -270,7 +272,7 @@ func TestOperationsOfOneContainerNeverOverlap(t *testing.T) {
 			for range 20 {
 				id := fmt.Sprint("c", rng.IntN(3))
 				command := []cni.Command{cni.CommandAdd, cni.CommandDel, cni.CommandGC}[rng.IntN(3)]
-				// ADD of what is there fails, and so it must.
+				// Ignore errors: an ADD of an existing attachment is expected to fail.
 				_, _ = post(context.Background(), socket, "/cni/"+strings.ToLower(string(command)), call(command, id))
 			}
 		})
@@ -304,7 +306,7 @@ func TestPendingDelsAreFinishedFirst(t *testing.T) {
 	a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "a", IfName: "eth0"}}, 1420)
 	n.records[a.Key], n.links[a.HostInterface], n.pending[a.Key] = a, true, true
 	socket := start(t, n.server(0))
-	// The reply to anything comes after the pending DELs.
+	// Any reply implies that the pending DELs are complete.
 	if _, err := post(t.Context(), socket, "/cni/del", call(cni.CommandDel, "other")); err != nil {
 		t.Fatal(err)
 	}
@@ -329,7 +331,8 @@ func TestPendingDelThatFailsIsKept(t *testing.T) {
 	}
 }
 
-// A DEL left behind is about the attachment before: a new one must not be deleted by it later.
+// TestPendingDelDoesNotDeleteNewerAttachment checks that ADD completes a pending DEL for the same key, which would
+// otherwise delete the new attachment later.
 func TestAddMakesAnOlderDelVoid(t *testing.T) {
 	n := newNode()
 	s := n.server(0)
