@@ -23,50 +23,50 @@ import (
 
 // fakeNode holds the in-memory state behind the fake cni.Deps. Opening a container's gate calls its entry in gateHooks,
 // if any.
-type node struct {
-	mu      sync.Mutex
-	records map[cni.Key]cni.Attachment
-	links   map[string]bool
-	pending map[cni.Key]bool
-	gate    map[string]func(context.Context) error
+type fakeNode struct {
+	mu        sync.Mutex
+	records   map[cni.Key]cni.Attachment
+	links     map[string]bool
+	pending   map[cni.Key]bool
+	gateHooks map[string]func(context.Context) error
 	// running counts the operations in progress per container, to detect overlaps.
 	running  map[string]int
 	overlaps int
 	closeErr error
-	notReady error
+	readyErr error
 }
 
-func newNode() *node {
-	return &node{
+func newFakeNode() *fakeNode {
+	return &fakeNode{
 		records: map[cni.Key]cni.Attachment{}, links: map[string]bool{}, pending: map[cni.Key]bool{},
-		gate: map[string]func(context.Context) error{}, running: map[string]int{},
+		gateHooks: map[string]func(context.Context) error{}, running: map[string]int{},
 	}
 }
 
-func (n *node) Allocate(a cni.Attachment) (cni.Attachment, error) {
+func (n *fakeNode) Allocate(a cni.Attachment) (cni.Attachment, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.records[a.Key] = a
 	return a, nil
 }
 
-func (n *node) Release(k cni.Key) error {
+func (n *fakeNode) Release(k cni.Key) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	delete(n.records, k)
 	return nil
 }
 
-func (n *node) Available() error { return nil }
+func (n *fakeNode) Available() error { return nil }
 
-func (n *node) Get(k cni.Key) (cni.Attachment, bool) {
+func (n *fakeNode) Get(k cni.Key) (cni.Attachment, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	a, ok := n.records[k]
 	return a, ok
 }
 
-func (n *node) List() []cni.Attachment {
+func (n *fakeNode) List() []cni.Attachment {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var all []cni.Attachment
@@ -76,49 +76,49 @@ func (n *node) List() []cni.Attachment {
 	return all
 }
 
-func (n *node) Commit(cni.Key) error { return nil }
+func (n *fakeNode) Commit(cni.Key) error { return nil }
 
-func (n *node) left() int {
+func (n *fakeNode) leftoverCount() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return len(n.records) + len(n.links) + len(n.pending)
 }
 
-type links struct{ *node }
+type fakeLinks struct{ *fakeNode }
 
-func (l links) Create(_ context.Context, a cni.Attachment, open func() error) error {
+func (l fakeLinks) Create(_ context.Context, a cni.Attachment, open func() error) error {
 	l.mu.Lock()
 	l.links[a.HostInterface] = true
 	l.mu.Unlock()
 	return open()
 }
 
-func (l links) Check(context.Context, cni.Attachment) error { return nil }
+func (l fakeLinks) Check(context.Context, cni.Attachment) error { return nil }
 
-func (l links) Delete(_ context.Context, name string) error {
+func (l fakeLinks) Delete(_ context.Context, name string) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.links, name)
 	return nil
 }
 
-func (l links) List(context.Context) ([]string, error) { return nil, nil }
-func (l links) SandboxExists(string) bool              { return true }
+func (l fakeLinks) List(context.Context) ([]string, error) { return nil, nil }
+func (l fakeLinks) SandboxExists(string) bool              { return true }
 
-type connections struct{}
+type fakeConnections struct{}
 
-func (connections) End(context.Context, []netip.Addr) error { return nil }
+func (fakeConnections) End(context.Context, []netip.Addr) error { return nil }
 
-type gate struct{ *node }
+type fakeGate struct{ *fakeNode }
 
-func (g gate) Prepare(ctx context.Context, _ cni.Pod) func(cni.Attachment) error {
+func (g fakeGate) Prepare(ctx context.Context, _ cni.Pod) func(cni.Attachment) error {
 	return func(a cni.Attachment) error { return g.open(ctx, a) }
 }
 
-func (g gate) open(ctx context.Context, a cni.Attachment) error {
-	defer g.enter(a.ContainerID)()
+func (g fakeGate) open(ctx context.Context, a cni.Attachment) error {
+	defer g.trackOperation(a.ContainerID)()
 	g.mu.Lock()
-	hook := g.gate[a.ContainerID]
+	hook := g.gateHooks[a.ContainerID]
 	g.mu.Unlock()
 	if hook != nil {
 		return hook(ctx)
@@ -126,14 +126,14 @@ func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	return nil
 }
 
-func (g gate) Close(_ context.Context, a cni.Attachment) error {
-	defer g.enter(a.ContainerID)()
+func (g fakeGate) Close(_ context.Context, a cni.Attachment) error {
+	defer g.trackOperation(a.ContainerID)()
 	return g.closeErr
 }
 
-func (g gate) Check(context.Context, cni.Attachment) error { return nil }
+func (g fakeGate) Check(context.Context, cni.Attachment) error { return nil }
 
-func (g gate) enter(id string) (leave func()) {
+func (g fakeGate) trackOperation(id string) (leave func()) {
 	g.mu.Lock()
 	g.running[id]++
 	if g.running[id] > 1 {
@@ -148,9 +148,9 @@ func (g gate) enter(id string) (leave func()) {
 	}
 }
 
-type pendingDels struct{ *node }
+type fakePending struct{ *fakeNode }
 
-func (p pendingDels) List() ([]cni.Key, error) {
+func (p fakePending) List() ([]cni.Key, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	var keys []cni.Key
@@ -160,32 +160,32 @@ func (p pendingDels) List() ([]cni.Key, error) {
 	return keys, errors.New("one more is damaged")
 }
 
-func (p pendingDels) Has(k cni.Key) bool {
+func (p fakePending) Has(k cni.Key) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.pending[k]
 }
 
-func (p pendingDels) Remove(k cni.Key) error {
+func (p fakePending) Remove(k cni.Key) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	delete(p.pending, k)
 	return nil
 }
 
-func (n *node) server(limit time.Duration) *Server {
+func (n *fakeNode) newServer(limit time.Duration) *Server {
 	return New(Options{
 		Deps: cni.Deps{
-			Addresses: n, Records: n, Links: links{n}, Gate: gate{n}, Connections: connections{},
-			Ready: func(context.Context) error { return n.notReady },
+			Addresses: n, Records: n, Links: fakeLinks{n}, Gate: fakeGate{n}, Connections: fakeConnections{},
+			Ready: func(context.Context) error { return n.readyErr },
 			MTU:   func() int { return 1420 },
 		},
-		Pending: pendingDels{n}, Log: slog.New(slog.DiscardHandler), Limit: limit,
+		Pending: fakePending{n}, Log: slog.New(slog.DiscardHandler), Limit: limit,
 	})
 }
 
 // startServer serves on a temporary socket until the test ends, and returns the socket's path.
-func start(t *testing.T, s *Server) string {
+func startServer(t *testing.T, s *Server) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "run", "agent.sock")
 	l, err := Listen(path)
@@ -204,7 +204,7 @@ func start(t *testing.T, s *Server) string {
 	return path
 }
 
-func call(command cni.Command, id string) cni.Call {
+func newCall(command cni.Command, id string) cni.Call {
 	return cni.Call{
 		Command: command, ContainerID: id, IfName: "eth0", Netns: "/run/netns/" + id,
 		Args:   "K8S_POD_NAMESPACE=ns;K8S_POD_NAME=" + id,
@@ -234,9 +234,9 @@ func post(ctx context.Context, socket, path string, body any) ([]byte, error) {
 	if err != nil || resp.StatusCode == http.StatusOK {
 		return reply, err
 	}
-	var spec types.Error
-	if err := json.Unmarshal(reply, &spec); err != nil {
+	var cniErr types.Error
+	if err := json.Unmarshal(reply, &cniErr); err != nil {
 		return nil, fmt.Errorf("%s: %s", resp.Status, reply)
 	}
-	return nil, &spec
+	return nil, &cniErr
 }

@@ -10,10 +10,10 @@ import (
 
 // TestTryHoldExcludesOperations checks that TryHold blocks a container's operations, fails while one is running or a
 // DEL is pending, and that Ended is called after each operation.
-func TestHold(t *testing.T) {
-	n := newNode()
+func TestTryHoldExcludesOperations(t *testing.T) {
+	n := newFakeNode()
 	ended := make(chan struct{}, 10)
-	s := n.server(0)
+	s := n.newServer(0)
 	s = New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Ended: func() { ended <- struct{}{} }})
 	await := func() {
 		t.Helper()
@@ -23,20 +23,20 @@ func TestHold(t *testing.T) {
 			t.Fatal("nothing is heard of the end")
 		}
 	}
-	socket := start(t, s)
+	socket := startServer(t, s)
 	key := cni.Key{ContainerID: "a", IfName: "eth0"}
-	opens, goes := make(chan struct{}), make(chan struct{})
-	n.gate["a"] = func(context.Context) error { close(opens); <-goes; return nil }
+	gateReached, proceed := make(chan struct{}), make(chan struct{})
+	n.gateHooks["a"] = func(context.Context) error { close(gateReached); <-proceed; return nil }
 	added := make(chan error, 1)
 	go func() {
-		_, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "a"))
+		_, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a"))
 		added <- err
 	}()
-	<-opens
+	<-gateReached
 	if _, free := s.TryHold(key); free {
 		t.Error("held during ADD")
 	}
-	close(goes)
+	close(proceed)
 	await()
 	if err := <-added; err != nil {
 		t.Fatal(err)
@@ -47,8 +47,8 @@ func TestHold(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := s.del(ctx, cni.Request{Key: key}); err == nil || n.left() == 0 {
-		t.Errorf("DEL while it is held: %v, left %d", err, n.left())
+	if _, err := s.del(ctx, cni.Request{Key: key}); err == nil || n.leftoverCount() == 0 {
+		t.Errorf("DEL while it is held: %v, left %d", err, n.leftoverCount())
 	}
 	release()
 	n.mu.Lock()
@@ -57,8 +57,8 @@ func TestHold(t *testing.T) {
 	if _, free := s.TryHold(key); free {
 		t.Fatal("held though a DEL is pending")
 	}
-	if _, err := s.del(t.Context(), cni.Request{Key: key}); err != nil || n.left() != 0 {
-		t.Errorf("DEL: %v, left %d", err, n.left())
+	if _, err := s.del(t.Context(), cni.Request{Key: key}); err != nil || n.leftoverCount() != 0 {
+		t.Errorf("DEL: %v, left %d", err, n.leftoverCount())
 	}
 	await()
 }

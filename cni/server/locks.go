@@ -10,88 +10,88 @@ import (
 )
 
 // operationLocks allows one operation per container at a time, or one exclusive operation (GC).
-type locks struct {
+type operationLocks struct {
 	// global is a cancelable reader-writer lock: a container operation takes one unit, and GC takes all.
-	everyone *semaphore.Weighted
+	global *semaphore.Weighted
 	// onUnlock is called after each operation.
-	ended func()
-	mu    sync.Mutex
-	busy  map[string]*containerLock
+	onUnlock    func()
+	mu          sync.Mutex
+	byContainer map[string]*containerLock
 }
 
 type containerLock struct {
-	held  chan struct{}
-	users int
+	held     chan struct{}
+	refCount int
 }
 
-func newLocks(ended func()) *locks {
-	return &locks{everyone: semaphore.NewWeighted(math.MaxInt64), ended: ended, busy: map[string]*containerLock{}}
+func newOperationLocks(onUnlock func()) *operationLocks {
+	return &operationLocks{global: semaphore.NewWeighted(math.MaxInt64), onUnlock: onUnlock, byContainer: map[string]*containerLock{}}
 }
 
 // lockContainer waits until no other operation runs for the container, and locks it.
-func (l *locks) container(ctx context.Context, id string) (unlock func(), err error) {
-	if err := l.everyone.Acquire(ctx, 1); err != nil {
+func (l *operationLocks) lockContainer(ctx context.Context, id string) (unlock func(), err error) {
+	if err := l.global.Acquire(ctx, 1); err != nil {
 		return nil, fmt.Errorf("wait for GC to end: %w", err)
 	}
-	lock := l.use(id)
+	lock := l.acquireRef(id)
 	select {
 	case lock.held <- struct{}{}:
 	case <-ctx.Done():
-		l.leave(id, lock)
-		l.everyone.Release(1)
+		l.releaseRef(id, lock)
+		l.global.Release(1)
 		return nil, fmt.Errorf("wait for another operation of container %s: %w", id, ctx.Err())
 	}
-	return func() { l.release(id, lock); l.ended() }, nil
+	return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil
 }
 
 // tryLockContainer is a non-blocking lockContainer. Its unlock does not call onUnlock, because the caller is not a CNI
 // operation.
-func (l *locks) try(id string) (unlock func(), free bool) {
-	if !l.everyone.TryAcquire(1) {
+func (l *operationLocks) tryLockContainer(id string) (unlock func(), free bool) {
+	if !l.global.TryAcquire(1) {
 		return nil, false
 	}
-	lock := l.use(id)
+	lock := l.acquireRef(id)
 	select {
 	case lock.held <- struct{}{}:
 	default:
-		l.leave(id, lock)
-		l.everyone.Release(1)
+		l.releaseRef(id, lock)
+		l.global.Release(1)
 		return nil, false
 	}
-	return func() { l.release(id, lock) }, true
+	return func() { l.unlockContainer(id, lock) }, true
 }
 
-func (l *locks) release(id string, lock *containerLock) {
+func (l *operationLocks) unlockContainer(id string, lock *containerLock) {
 	<-lock.held
-	l.leave(id, lock)
-	l.everyone.Release(1)
+	l.releaseRef(id, lock)
+	l.global.Release(1)
 }
 
 // lockAll waits for all running operations, and blocks new ones until unlock is called.
-func (l *locks) all(ctx context.Context) (unlock func(), err error) {
-	if err := l.everyone.Acquire(ctx, math.MaxInt64); err != nil {
+func (l *operationLocks) lockAll(ctx context.Context) (unlock func(), err error) {
+	if err := l.global.Acquire(ctx, math.MaxInt64); err != nil {
 		return nil, fmt.Errorf("wait for other operations to end: %w", err)
 	}
-	return func() { l.everyone.Release(math.MaxInt64); l.ended() }, nil
+	return func() { l.global.Release(math.MaxInt64); l.onUnlock() }, nil
 }
 
-func (l *locks) use(id string) *containerLock {
+func (l *operationLocks) acquireRef(id string) *containerLock {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lock, ok := l.busy[id]
+	lock, ok := l.byContainer[id]
 	if !ok {
 		lock = &containerLock{held: make(chan struct{}, 1)}
-		l.busy[id] = lock
+		l.byContainer[id] = lock
 	}
-	lock.users++
+	lock.refCount++
 	return lock
 }
 
-func (l *locks) leave(id string, lock *containerLock) {
+func (l *operationLocks) releaseRef(id string, lock *containerLock) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lock.users--
-	if lock.users == 0 {
-		delete(l.busy, id)
+	lock.refCount--
+	if lock.refCount == 0 {
+		delete(l.byContainer, id)
 	}
 }

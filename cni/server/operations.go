@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func read(body io.Reader, command cni.Command) (cni.Request, error) {
+func parseRequest(body io.Reader, command cni.Command) (cni.Request, error) {
 	var call cni.Call
 	if err := json.NewDecoder(body).Decode(&call); err != nil {
 		return cni.Request{Command: command}, types.NewError(types.ErrDecodingFailure, "decode call", err.Error())
@@ -37,7 +37,7 @@ func (s *Server) add(ctx context.Context, r cni.Request) (_ any, err error) {
 			return nil, fmt.Errorf("wait for the agent to start: %w", ctx.Err())
 		}
 	}
-	unlock, err := s.locks.container(ctx, r.ContainerID)
+	unlock, err := s.locks.lockContainer(ctx, r.ContainerID)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (s *Server) del(ctx context.Context, r cni.Request) (any, error) {
 	if r.AddError != "" {
 		s.Adding(r.Pod)(errors.New(r.AddError))
 	}
-	unlock, err := s.locks.container(ctx, r.ContainerID)
+	unlock, err := s.locks.lockContainer(ctx, r.ContainerID)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func (s *Server) del(ctx context.Context, r cni.Request) (any, error) {
 }
 
 func (s *Server) check(ctx context.Context, r cni.Request) (any, error) {
-	unlock, err := s.locks.container(ctx, r.ContainerID)
+	unlock, err := s.locks.lockContainer(ctx, r.ContainerID)
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (s *Server) check(ctx context.Context, r cni.Request) (any, error) {
 }
 
 func (s *Server) gc(ctx context.Context, r cni.Request) (any, error) {
-	unlock, err := s.locks.all(ctx)
+	unlock, err := s.locks.lockAll(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -33,11 +33,11 @@ import (
 )
 
 const (
-	maxBody = 4 << 20
+	maxBodyBytes = 4 << 20
 	// DefaultLimit is the default timeout of an operation. It is long because ADD waits for the pod's policies.
-	DefaultLimit  = 60 * time.Second
-	drainInterval = 30 * time.Second
-	shutdownLimit = 5 * time.Second
+	DefaultLimit       = 60 * time.Second
+	pendingDelInterval = 30 * time.Second
+	shutdownTimeout    = 5 * time.Second
 )
 
 // Pending holds the DELs that the plugin recorded while the agent was down.
@@ -72,7 +72,7 @@ type Options struct {
 type Server struct {
 	Options
 	mux   *http.ServeMux
-	locks *locks
+	locks *operationLocks
 }
 
 // New returns a Server, which is idle until Serve is called.
@@ -89,12 +89,12 @@ func New(o Options) *Server {
 	if o.Adding == nil {
 		o.Adding = func(cni.Pod) func(error) { return func(error) {} }
 	}
-	s := &Server{Options: o, mux: http.NewServeMux(), locks: newLocks(o.Ended)}
-	s.operation("add", cni.CommandAdd, s.add)
-	s.operation("del", cni.CommandDel, s.del)
-	s.operation("check", cni.CommandCheck, s.check)
-	s.operation("gc", cni.CommandGC, s.gc)
-	s.operation("status", cni.CommandStatus, s.status)
+	s := &Server{Options: o, mux: http.NewServeMux(), locks: newOperationLocks(o.Ended)}
+	s.handleOperation("add", cni.CommandAdd, s.add)
+	s.handleOperation("del", cni.CommandDel, s.del)
+	s.handleOperation("check", cni.CommandCheck, s.check)
+	s.handleOperation("gc", cni.CommandGC, s.gc)
+	s.handleOperation("status", cni.CommandStatus, s.status)
 	return s
 }
 
@@ -104,7 +104,7 @@ func (s *Server) Handle(pattern string, h http.Handler) { s.mux.Handle(pattern, 
 // TryHold blocks operations on an attachment's container until release is called. It returns false if an operation is
 // running or a DEL is pending. Options.Ended signals when to try again.
 func (s *Server) TryHold(k cni.Key) (release func(), free bool) {
-	release, free = s.locks.try(k.ContainerID)
+	release, free = s.locks.tryLockContainer(k.ContainerID)
 	if free && s.Pending.Has(k) {
 		release()
 		return nil, false
@@ -145,7 +145,7 @@ func Listen(path string) (net.Listener, error) {
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	// The listener is already open, so no DEL is missed: a plugin that failed to connect has recorded its DEL by now,
 	// and later connections wait in the backlog.
-	s.drain(ctx)
+	s.finishPendingDels(ctx)
 	srv := &http.Server{
 		Handler:           s.mux,
 		ReadHeaderTimeout: 5 * time.Second,
@@ -158,8 +158,8 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		select {
 		case err := <-done:
 			return fmt.Errorf("serve %s: %w", l.Addr(), err)
-		case <-task.Beat(drainInterval):
-			s.drain(ctx)
+		case <-task.Beat(pendingDelInterval):
+			s.finishPendingDels(ctx)
 		case <-ctx.Done():
 			return shutDown(srv)
 		}
@@ -168,7 +168,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 
 // shutDown gives running operations, whose contexts are already canceled, time to roll back.
 func shutDown(srv *http.Server) error {
-	ctx, cancel := context.WithTimeout(context.Background(), shutdownLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 	defer cancel()
 	if err := srv.Shutdown(ctx); err != nil {
 		return errors.Join(fmt.Errorf("shut down: %w", err), srv.Close())
@@ -176,13 +176,13 @@ func shutDown(srv *http.Server) error {
 	return nil
 }
 
-func (s *Server) drain(ctx context.Context) {
+func (s *Server) finishPendingDels(ctx context.Context) {
 	keys, err := s.Pending.List()
 	if err != nil {
 		s.Log.Error("failed to list pending DELs", "error", err)
 	}
 	for _, k := range keys {
-		err := s.finish(ctx, k)
+		err := s.finishPendingDel(ctx, k)
 		if ctx.Err() != nil {
 			return
 		}
@@ -194,10 +194,10 @@ func (s *Server) drain(ctx context.Context) {
 	}
 }
 
-func (s *Server) finish(ctx context.Context, k cni.Key) error {
+func (s *Server) finishPendingDel(ctx context.Context, k cni.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, s.Limit)
 	defer cancel()
-	unlock, err := s.locks.container(ctx, k.ContainerID)
+	unlock, err := s.locks.lockContainer(ctx, k.ContainerID)
 	if err != nil {
 		return err
 	}
@@ -212,26 +212,26 @@ func (s *Server) finish(ctx context.Context, k cni.Key) error {
 	return s.Pending.Remove(k)
 }
 
-func (s *Server) operation(name string, command cni.Command, do func(context.Context, cni.Request) (any, error)) {
+func (s *Server) handleOperation(name string, command cni.Command, do func(context.Context, cni.Request) (any, error)) {
 	s.mux.HandleFunc("POST /cni/"+name, func(w http.ResponseWriter, r *http.Request) {
 		start := time.Now()
 		ctx, cancel := context.WithTimeout(r.Context(), s.Limit)
 		defer cancel()
-		req, err := read(http.MaxBytesReader(w, r.Body, maxBody), command)
+		req, err := parseRequest(http.MaxBytesReader(w, r.Body, maxBodyBytes), command)
 		var result any
 		if err == nil {
 			result, err = do(ctx, req)
 		}
-		took := time.Since(start)
-		s.report(req, took, err)
-		s.Done(command, took, err)
-		reply(w, result, cni.ToError(err))
+		elapsed := time.Since(start)
+		s.logOperation(req, elapsed, err)
+		s.Done(command, elapsed, err)
+		writeReply(w, result, cni.ToError(err))
 	})
 }
 
-func (s *Server) report(r cni.Request, took time.Duration, err error) {
+func (s *Server) logOperation(r cni.Request, elapsed time.Duration, err error) {
 	log := s.Log.With("command", r.Command, "attachment", r.Key.String(),
-		"pod", r.Pod.Namespace+"/"+r.Pod.Name, "took", took)
+		"pod", r.Pod.Namespace+"/"+r.Pod.Name, "took", elapsed)
 	switch {
 	case err == nil && r.Command == cni.CommandAdd:
 		log.Info("pod attached")
@@ -247,7 +247,7 @@ func (s *Server) report(r cni.Request, took time.Duration, err error) {
 	}
 }
 
-func reply(w http.ResponseWriter, result any, err *types.Error) {
+func writeReply(w http.ResponseWriter, result any, err *types.Error) {
 	w.Header().Set("Content-Type", "application/json")
 	if err != nil {
 		w.WriteHeader(http.StatusUnprocessableEntity)

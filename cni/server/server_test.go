@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func TestListen(t *testing.T) {
+func TestListenIsRootOnlyAndReplacesOnlyStaleSocket(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "run", "agent.sock")
 	l, err := Listen(path)
 	if err != nil {
@@ -48,51 +48,51 @@ func TestListen(t *testing.T) {
 	_ = l.Close()
 }
 
-func TestOperations(t *testing.T) {
-	n := newNode()
-	s := n.server(0)
+func TestDelAndGCRemoveAddedAttachment(t *testing.T) {
+	n := newFakeNode()
+	s := n.newServer(0)
 	done := make(chan string, 10)
-	socket := start(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Done: func(c cni.Command, took time.Duration, err error) {
-		done <- fmt.Sprintf("%s %t %v", c, took > 0, err)
+	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Done: func(c cni.Command, elapsed time.Duration, err error) {
+		done <- fmt.Sprintf("%s %t %v", c, elapsed > 0, err)
 	}}))
-	reply, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "a"))
-	if heard := <-done; heard != "ADD true <nil>" {
-		t.Errorf("ADD is done: %s", heard)
+	reply, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a"))
+	if got := <-done; got != "ADD true <nil>" {
+		t.Errorf("ADD is done: %s", got)
 	}
 	if err != nil || !strings.Contains(string(reply), `"sandbox":"/run/netns/a"`) {
 		t.Errorf("ADD: %s %v", reply, err)
 	}
 	for _, command := range []cni.Command{cni.CommandDel, cni.CommandDel, cni.CommandGC} {
-		reply, err := post(t.Context(), socket, "/cni/"+strings.ToLower(string(command)), call(command, "a"))
-		if err != nil || n.left() != 0 {
-			t.Errorf("%s: %s %v, left %d", command, reply, err, n.left())
+		reply, err := post(t.Context(), socket, "/cni/"+strings.ToLower(string(command)), newCall(command, "a"))
+		if err != nil || n.leftoverCount() != 0 {
+			t.Errorf("%s: %s %v, left %d", command, reply, err, n.leftoverCount())
 		}
 	}
-	if _, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "a")); err != nil {
+	if _, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a")); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := post(t.Context(), socket, "/cni/gc", call(cni.CommandGC, "")); err != nil || n.left() != 0 {
-		t.Errorf("GC: %v, left %d", err, n.left())
+	if _, err := post(t.Context(), socket, "/cni/gc", newCall(cni.CommandGC, "")); err != nil || n.leftoverCount() != 0 {
+		t.Errorf("GC: %v, left %d", err, n.leftoverCount())
 	}
 }
 
 func TestAddResultsAreReportedIncludingFailuresInThePlugin(t *testing.T) {
-	s, results := newNode().server(0), make(chan string, 10)
+	s, results := newFakeNode().newServer(0), make(chan string, 10)
 	s.Deps.Ready = func(context.Context) error {
 		if len(s.Deps.Records.List()) > 0 {
 			return errors.New("broken")
 		}
 		return nil
 	}
-	socket := start(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Adding: func(p cni.Pod) func(error) {
+	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Adding: func(p cni.Pod) func(error) {
 		return func(err error) { results <- fmt.Sprint(p.Name, ": ", err) }
 	}}))
-	undo := call(cni.CommandDel, "a")
+	undo := newCall(cni.CommandDel, "a")
 	undo.AddError = "portmap is missing"
 	for _, step := range []struct {
 		call cni.Call
 		want string
-	}{{call(cni.CommandAdd, "a"), "a: <nil>"}, {call(cni.CommandAdd, "b"), "broken"}, {undo, "a: portmap is missing"}} {
+	}{{newCall(cni.CommandAdd, "a"), "a: <nil>"}, {newCall(cni.CommandAdd, "b"), "broken"}, {undo, "a: portmap is missing"}} {
 		_, err := post(t.Context(), socket, "/cni/"+strings.ToLower(string(step.call.Command)), step.call)
 		if len(results) != 1 {
 			t.Fatalf("%s (%v): got %d results, want 1", step.call.Command, err, len(results))
@@ -104,7 +104,7 @@ func TestAddResultsAreReportedIncludingFailuresInThePlugin(t *testing.T) {
 }
 
 func TestOnlyAddWaitsForTheAgentToStart(t *testing.T) {
-	s, started, adding := newNode().server(0), make(chan struct{}), make(chan struct{})
+	s, started, adding := newFakeNode().newServer(0), make(chan struct{}), make(chan struct{})
 	s.Deps.Ready = func(context.Context) error {
 		select {
 		case <-started:
@@ -113,17 +113,17 @@ func TestOnlyAddWaitsForTheAgentToStart(t *testing.T) {
 			return cni.ErrUnavailable
 		}
 	}
-	socket := start(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Started: started, Adding: func(cni.Pod) func(error) {
+	socket := startServer(t, New(Options{Deps: s.Deps, Pending: s.Pending, Log: s.Log, Started: started, Adding: func(cni.Pod) func(error) {
 		close(adding)
 		return func(error) {}
 	}}))
 	added := make(chan error, 1)
-	go func() { _, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "a")); added <- err }()
+	go func() { _, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a")); added <- err }()
 	<-adding
-	if _, err := post(t.Context(), socket, "/cni/del", call(cni.CommandDel, "b")); err != nil {
+	if _, err := post(t.Context(), socket, "/cni/del", newCall(cni.CommandDel, "b")); err != nil {
 		t.Errorf("DEL during startup: got %v, want success", err)
 	}
-	if _, err := post(t.Context(), socket, "/cni/status", call(cni.CommandStatus, "")); err == nil {
+	if _, err := post(t.Context(), socket, "/cni/status", newCall(cni.CommandStatus, "")); err == nil {
 		t.Error("STATUS during startup: got success, want an error")
 	}
 	close(started)
@@ -132,54 +132,54 @@ func TestOnlyAddWaitsForTheAgentToStart(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
-	n := newNode()
-	n.notReady = errors.New("not yet")
-	socket := start(t, n.server(0))
-	huge := call(cni.CommandAdd, "a")
-	huge.Args += ";X=" + strings.Repeat("x", maxBody)
+func TestFailedRequestsReturnCNIErrorCodes(t *testing.T) {
+	n := newFakeNode()
+	n.readyErr = errors.New("not yet")
+	socket := startServer(t, n.newServer(0))
+	huge := newCall(cni.CommandAdd, "a")
+	huge.Args += ";X=" + strings.Repeat("x", maxBodyBytes)
 	tests := map[string]struct {
-		path string
-		body any
-		code uint
+		path     string
+		body     any
+		wantCode uint
 	}{
-		"not ready":        {"/cni/status", call(cni.CommandStatus, ""), types.ErrPluginNotAvailable},
-		"ADD too early":    {"/cni/add", call(cni.CommandAdd, "a"), types.ErrTryAgainLater},
-		"another command":  {"/cni/del", call(cni.CommandAdd, "a"), types.ErrInvalidEnvironmentVariables},
+		"not ready":        {"/cni/status", newCall(cni.CommandStatus, ""), types.ErrPluginNotAvailable},
+		"ADD too early":    {"/cni/add", newCall(cni.CommandAdd, "a"), types.ErrTryAgainLater},
+		"another command":  {"/cni/del", newCall(cni.CommandAdd, "a"), types.ErrInvalidEnvironmentVariables},
 		"no call":          {"/cni/add", "x", types.ErrDecodingFailure},
-		"invalid call":     {"/cni/add", call(cni.CommandAdd, ""), types.ErrInvalidEnvironmentVariables},
+		"invalid call":     {"/cni/add", newCall(cni.CommandAdd, ""), types.ErrInvalidEnvironmentVariables},
 		"too long":         {"/cni/add", huge, types.ErrDecodingFailure},
-		"CHECK without":    {"/cni/check", call(cni.CommandCheck, "a"), types.ErrInvalidNetworkConfig},
+		"CHECK without":    {"/cni/check", newCall(cni.CommandCheck, "a"), types.ErrInvalidNetworkConfig},
 		"wrong network":    {"/cni/gc", cni.Call{Command: cni.CommandGC, Config: []byte(`{}`)}, types.ErrInvalidNetworkConfig},
 		"no configuration": {"/cni/gc", cni.Call{Command: cni.CommandGC}, types.ErrInvalidNetworkConfig},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
 			_, err := post(t.Context(), socket, tt.path, tt.body)
-			var spec *types.Error
-			if !errors.As(err, &spec) || spec.Code != tt.code {
-				t.Errorf("error %v, want code %d", err, tt.code)
+			var cniErr *types.Error
+			if !errors.As(err, &cniErr) || cniErr.Code != tt.wantCode {
+				t.Errorf("error %v, want code %d", err, tt.wantCode)
 			}
 		})
 	}
-	if n.left() != 0 {
+	if n.leftoverCount() != 0 {
 		t.Error("something was left")
 	}
 }
 
-func TestMoreHandlers(t *testing.T) {
-	s := newNode().server(0)
+func TestHandleServesExtraRouteOnSocket(t *testing.T) {
+	s := newFakeNode().newServer(0)
 	s.Handle("POST /status", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("fine")) }))
-	if got, err := post(t.Context(), start(t, s), "/status", nil); string(got) != "fine" {
+	if got, err := post(t.Context(), startServer(t, s), "/status", nil); string(got) != "fine" {
 		t.Errorf("%s %v", got, err)
 	}
 }
 
 // blockAdd makes the container's ADDs block until their context is canceled. The returned channel receives when an ADD
 // blocks.
-func (n *node) block(id string) (waiting chan struct{}) {
+func (n *fakeNode) blockAdd(id string) (waiting chan struct{}) {
 	waiting = make(chan struct{}, 1)
-	n.gate[id] = func(ctx context.Context) error {
+	n.gateHooks[id] = func(ctx context.Context) error {
 		waiting <- struct{}{}
 		<-ctx.Done()
 		return ctx.Err()
@@ -187,29 +187,29 @@ func (n *node) block(id string) (waiting chan struct{}) {
 	return waiting
 }
 
-func TestAddIsUndone(t *testing.T) {
+func TestInterruptedAddRollsBack(t *testing.T) {
 	tests := map[string]struct {
-		end    func(client, agent context.CancelFunc)
-		replys bool
+		interrupt func(client, agent context.CancelFunc)
+		wantReply bool
 	}{
 		"when the client goes":      {func(client, _ context.CancelFunc) { client() }, false},
 		"when the agent shuts down": {func(_, agent context.CancelFunc) { agent() }, true},
 	}
 	for name, tt := range tests {
 		t.Run(name, func(t *testing.T) {
-			n := newNode()
-			waiting := n.block("a")
+			n := newFakeNode()
+			waiting := n.blockAdd("a")
 			l, err := Listen(filepath.Join(t.TempDir(), "agent.sock"))
 			if err != nil {
 				t.Fatal(err)
 			}
 			agentCtx, agent := context.WithCancel(t.Context())
 			served := make(chan error, 1)
-			go func() { served <- n.server(0).Serve(agentCtx, l) }()
+			go func() { served <- n.newServer(0).Serve(agentCtx, l) }()
 			clientCtx, client := context.WithCancel(t.Context())
 			replied := make(chan error, 1)
 			go func() {
-				_, err := post(clientCtx, l.Addr().String(), "/cni/add", call(cni.CommandAdd, "a"))
+				_, err := post(clientCtx, l.Addr().String(), "/cni/add", newCall(cni.CommandAdd, "a"))
 				replied <- err
 			}()
 			select {
@@ -217,15 +217,15 @@ func TestAddIsUndone(t *testing.T) {
 			case err := <-replied:
 				t.Fatalf("ADD did not wait: %v", err)
 			}
-			tt.end(client, agent)
-			var spec *types.Error
-			if err := <-replied; tt.replys && (!errors.As(err, &spec) || spec.Code != types.ErrTryAgainLater) {
+			tt.interrupt(client, agent)
+			var cniErr *types.Error
+			if err := <-replied; tt.wantReply && (!errors.As(err, &cniErr) || cniErr.Code != types.ErrTryAgainLater) {
 				t.Errorf("reply %v, want code 11", err)
 			}
-			for deadline := time.Now().Add(time.Minute); n.left() > 0 && time.Now().Before(deadline); {
+			for deadline := time.Now().Add(time.Minute); n.leftoverCount() > 0 && time.Now().Before(deadline); {
 				time.Sleep(time.Millisecond)
 			}
-			if n.left() > 0 {
+			if n.leftoverCount() > 0 {
 				t.Error("something was left")
 			}
 			client()
@@ -239,32 +239,32 @@ func TestAddIsUndone(t *testing.T) {
 
 // TestTimedOutAddRollsBack uses a fake clock and no socket, because on a busy machine the timeout could expire before
 // the ADD reaches the gate.
-func TestAddIsUndoneAfterTheLimit(t *testing.T) {
+func TestTimedOutAddRollsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode()
-		waiting := n.block("a")
-		body, err := json.Marshal(call(cni.CommandAdd, "a"))
+		n := newFakeNode()
+		waiting := n.blockAdd("a")
+		body, err := json.Marshal(newCall(cni.CommandAdd, "a"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		w, begin := httptest.NewRecorder(), time.Now()
-		n.server(time.Minute).mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/cni/add", bytes.NewReader(body)))
-		if took := time.Since(begin); len(waiting) != 1 || took < time.Minute || took > time.Minute+time.Second {
-			t.Errorf("ADD waited %d times, and %v in all", len(waiting), took)
+		w, start := httptest.NewRecorder(), time.Now()
+		n.newServer(time.Minute).mux.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/cni/add", bytes.NewReader(body)))
+		if elapsed := time.Since(start); len(waiting) != 1 || elapsed < time.Minute || elapsed > time.Minute+time.Second {
+			t.Errorf("ADD waited %d times, and %v in all", len(waiting), elapsed)
 		}
 		var reply types.Error
 		if err := json.Unmarshal(w.Body.Bytes(), &reply); err != nil || reply.Code != types.ErrTryAgainLater {
 			t.Errorf("reply %s, want code 11", w.Body)
 		}
-		if n.left() > 0 {
+		if n.leftoverCount() > 0 {
 			t.Error("something was left")
 		}
 	})
 }
 
 func TestOperationsOfOneContainerNeverOverlap(t *testing.T) {
-	n := newNode()
-	socket := start(t, n.server(0))
+	n := newFakeNode()
+	socket := startServer(t, n.newServer(0))
 	var group sync.WaitGroup
 	for worker := range 8 {
 		group.Go(func() {
@@ -273,7 +273,7 @@ func TestOperationsOfOneContainerNeverOverlap(t *testing.T) {
 				id := fmt.Sprint("c", rng.IntN(3))
 				command := []cni.Command{cni.CommandAdd, cni.CommandDel, cni.CommandGC}[rng.IntN(3)]
 				// Ignore errors: an ADD of an existing attachment is expected to fail.
-				_, _ = post(context.Background(), socket, "/cni/"+strings.ToLower(string(command)), call(command, id))
+				_, _ = post(context.Background(), socket, "/cni/"+strings.ToLower(string(command)), newCall(command, id))
 			}
 		})
 	}
@@ -283,18 +283,18 @@ func TestOperationsOfOneContainerNeverOverlap(t *testing.T) {
 	}
 }
 
-func TestOneContainerDoesNotHoldUpAnother(t *testing.T) {
-	n := newNode()
-	waiting := n.block("slow")
-	socket := start(t, n.server(0))
+func TestSlowAddDoesNotBlockOtherContainers(t *testing.T) {
+	n := newFakeNode()
+	waiting := n.blockAdd("slow")
+	socket := startServer(t, n.newServer(0))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		_, _ = post(ctx, socket, "/cni/add", call(cni.CommandAdd, "slow"))
+		_, _ = post(ctx, socket, "/cni/add", newCall(cni.CommandAdd, "slow"))
 	}()
 	<-waiting
-	if _, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "quick")); err != nil {
+	if _, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "quick")); err != nil {
 		t.Error(err)
 	}
 	cancel()
@@ -302,53 +302,53 @@ func TestOneContainerDoesNotHoldUpAnother(t *testing.T) {
 }
 
 func TestPendingDelsAreFinishedFirst(t *testing.T) {
-	n := newNode()
+	n := newFakeNode()
 	a := cni.NewAttachment(cni.Request{Key: cni.Key{ContainerID: "a", IfName: "eth0"}}, 1420)
 	n.records[a.Key], n.links[a.HostInterface], n.pending[a.Key] = a, true, true
-	socket := start(t, n.server(0))
+	socket := startServer(t, n.newServer(0))
 	// Any reply implies that the pending DELs are complete.
-	if _, err := post(t.Context(), socket, "/cni/del", call(cni.CommandDel, "other")); err != nil {
+	if _, err := post(t.Context(), socket, "/cni/del", newCall(cni.CommandDel, "other")); err != nil {
 		t.Fatal(err)
 	}
-	if n.left() != 0 {
-		t.Errorf("left %d", n.left())
+	if n.leftoverCount() != 0 {
+		t.Errorf("left %d", n.leftoverCount())
 	}
 }
 
 func TestPendingDelThatFailsIsKept(t *testing.T) {
-	n := newNode()
+	n := newFakeNode()
 	k := cni.Key{ContainerID: "a", IfName: "eth0"}
 	n.pending[k], n.closeErr = true, errors.New("injected")
-	s := n.server(0)
-	s.drain(t.Context())
-	if n.left() != 1 {
+	s := n.newServer(0)
+	s.finishPendingDels(t.Context())
+	if n.leftoverCount() != 1 {
 		t.Error("forgotten")
 	}
 	n.closeErr = nil
-	s.drain(t.Context())
-	if n.left() != 0 {
+	s.finishPendingDels(t.Context())
+	if n.leftoverCount() != 0 {
 		t.Error("not finished")
 	}
 }
 
 // TestPendingDelDoesNotDeleteNewerAttachment checks that ADD completes a pending DEL for the same key, which would
 // otherwise delete the new attachment later.
-func TestAddMakesAnOlderDelVoid(t *testing.T) {
-	n := newNode()
-	s := n.server(0)
-	socket := start(t, s)
+func TestPendingDelDoesNotDeleteNewerAttachment(t *testing.T) {
+	n := newFakeNode()
+	s := n.newServer(0)
+	socket := startServer(t, s)
 	k := cni.Key{ContainerID: "a", IfName: "eth0"}
-	if _, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "a")); err != nil {
+	if _, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a")); err != nil {
 		t.Fatal(err)
 	}
 	n.mu.Lock()
 	n.pending[k] = true
 	n.mu.Unlock()
-	if _, err := post(t.Context(), socket, "/cni/add", call(cni.CommandAdd, "a")); err != nil {
+	if _, err := post(t.Context(), socket, "/cni/add", newCall(cni.CommandAdd, "a")); err != nil {
 		t.Fatal(err)
 	}
-	s.drain(t.Context())
-	if _, ok := n.Get(k); !ok || (pendingDels{n}).Has(k) {
+	s.finishPendingDels(t.Context())
+	if _, ok := n.Get(k); !ok || (fakePending{n}).Has(k) {
 		t.Error("the new attachment is gone")
 	}
 }

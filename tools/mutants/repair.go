@@ -16,7 +16,7 @@ func inRepair() []mutant {
 		},
 		{
 			name: "an interface is put right amid an operation", file: "cni/server/locks.go",
-			right: "\tcase lock.held <- struct{}{}:\n\tdefault:\n\t\tl.leave(id, lock)\n\t\tl.everyone.Release(1)\n\t\treturn nil, false\n", wrong: "\tcase lock.held <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true\n",
+			right: "case lock.held <- struct{}{}:\n\tdefault:\n\t\tl.releaseRef(id, lock)\n\t\tl.global.Release(1)\n\t\treturn nil, false", wrong: "case lock.held <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true",
 			pkg: "./cni/server", test: "TestHold", says: "held during ADD",
 		},
 		{
@@ -26,7 +26,7 @@ func inRepair() []mutant {
 		},
 		{
 			name: "nobody looks again when an operation has ended", file: "cni/server/locks.go",
-			right: "return func() { l.release(id, lock); l.ended() }, nil", wrong: "return func() { l.release(id, lock) }, nil",
+			right: "return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil", wrong: "return func() { l.unlockContainer(id, lock) }, nil",
 			pkg: "./cni/server", test: "TestHold", waits: true, says: "nothing is heard",
 		},
 		{
