@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 )
 
-// BenchmarkRead is what an event costs on a node with 250 pods, and with another router's 100,000 routes besides.
+// BenchmarkRead measures Watch.Read on a node with 250 pods, with and without 100,000 routes from a routing daemon.
 func BenchmarkRead(b *testing.B) {
 	for _, routes := range []int{0, 100_000} {
 		b.Run(fmt.Sprintf("%d routes of others", routes), func(b *testing.B) {

@@ -16,12 +16,12 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// differences collects what is not as it must be.
+// differences collects descriptions of mismatches between the kernel and an attachment.
 type differences []string
 
 func (d *differences) add(format string, args ...any) { *d = append(*d, fmt.Sprintf(format, args...)) }
 
-// Check returns every way in which the kernel differs from what Create made.
+// Check returns an error that lists every difference between the kernel's state and what Create set up.
 func (l *Links) Check(_ context.Context, a cni.Attachment) error {
 	var diff differences
 	var pod netlink.Link
@@ -46,7 +46,8 @@ func (l *Links) Check(_ context.Context, a cni.Attachment) error {
 
 // checkPeer compares the peer's namespace as well as its index, because an index is unique only within a namespace.
 func checkPeer(diff *differences, host, pod *netlink.LinkAttrs, sandbox ns.NetNS) {
-	// Reading the host side assigned an ID to its peer's namespace. Any other namespace may have none, which is reported as -1.
+	// Reading the host side assigned an ID to its peer's namespace. Any other namespace may have none, which is
+	// reported as -1.
 	id, err := netlink.GetNetNsIdByFd(int(sandbox.Fd()))
 	if err != nil {
 		diff.add("namespace ID of the sandbox: %v", err)
@@ -55,7 +56,7 @@ func checkPeer(diff *differences, host, pod *netlink.LinkAttrs, sandbox ns.NetNS
 	}
 }
 
-// checkHost returns the host side, or nil if there is none.
+// checkHost checks the host-side veth and returns it, or nil if it does not exist.
 func checkHost(diff *differences, a cni.Attachment) netlink.Link {
 	link, err := netlink.LinkByName(a.HostInterface)
 	if err != nil {
@@ -70,7 +71,8 @@ func checkHost(diff *differences, a cni.Attachment) netlink.Link {
 	return link
 }
 
-// checkPod returns the pod side, or nil if there is none.
+// checkPod checks the pod-side veth and returns it, or nil if it does not exist. It must run in the pod's network
+// namespace.
 func checkPod(diff *differences, a cni.Attachment) netlink.Link {
 	link, err := netlink.LinkByName(a.IfName)
 	if err != nil {
@@ -143,7 +145,8 @@ func checkRoute(diff *differences, link netlink.Link, want *netlink.Route) {
 	}
 }
 
-// prefixOf reads the several forms in which netlink tells a default route as one.
+// routeDestination formats a route's destination. It returns "default" for both of netlink's forms of a default route:
+// nil and a zero-length prefix.
 func prefixOf(dst *net.IPNet) string {
 	if dst == nil {
 		return "default"

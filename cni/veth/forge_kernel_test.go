@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestForgedNeighboursChangeNothing has a pod say of its own, of another pod's, of its gateway's and of the node's
-// address that they are at another MAC, by ARP and by neighbour advertisements. Nobody learns it.
+// TestForgedARPAndNDPDoNotChangeNeighborEntries makes a pod announce a false MAC address for its own IP, another pod's,
+// its gateway's and the node's. No neighbor entry of the node or the other pod may change.
 func TestForgedNeighboursChangeNothing(t *testing.T) {
 	l := node(t)
 	liar := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
@@ -43,7 +43,7 @@ func TestForgedNeighboursChangeNothing(t *testing.T) {
 	}
 }
 
-// received counts the packets that come out of an interface from now on.
+// rxPacketCounter returns a function that counts the packets that the interface has received since this call.
 func received(t *testing.T, name string) func() uint64 {
 	t.Helper()
 	count := func() uint64 {
@@ -57,7 +57,7 @@ func received(t *testing.T, name string) func() uint64 {
 	return func() uint64 { return count() - first }
 }
 
-// send puts frames on the wire of a sandbox.
+// sendFromSandbox sends raw Ethernet frames on eth0 of the network namespace at path.
 func send(t *testing.T, path string, frames [][]byte) {
 	t.Helper()
 	if err := ns.WithNetNSPath(path, func(ns.NetNS) error { return sendFrames(frames) }); err != nil {
@@ -83,7 +83,7 @@ func sendFrames(frames [][]byte) error {
 	return nil
 }
 
-// forged says that an address is where nobody is.
+// forgedAdvertisement returns an ARP reply or neighbor advertisement that maps addr to an unused MAC address.
 func forged(addr netip.Addr, from net.HardwareAddr) []byte {
 	nowhere := []byte{2, 0, 0, 0, 0, 0x99}
 	if addr.Is4() {

@@ -12,8 +12,9 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// What the kernel's header of sock_diag has: a request and an answer begin with the family, and name a socket behind eight or
-// four bytes by its own port, the other one, and its own address.
+// Sizes, field offsets and values of struct inet_diag_req_v2 (request) and struct inet_diag_msg (reply), from
+// include/uapi/linux/inet_diag.h. Both start with the address family. Their socket ID, at offset 8 and 4 respectively,
+// starts with the local port, the remote port and the local address.
 const (
 	sizeOfRequest   = 56
 	requestStates   = 4
@@ -21,13 +22,13 @@ const (
 	answerPort      = 4
 	answerAddress   = 8
 	answerInterface = 40      // idiag_if: the interface to which the socket is bound, or 0
-	stateListen     = 1 << 10 // of TCP
-	stateNoPeer     = 1 << 7  // of UDP
-	sockDiagRequest = 20      // SOCK_DIAG_BY_FAMILY
+	stateListen     = 1 << 10 // bit of TCP_LISTEN
+	stateNoPeer     = 1 << 7  // bit of TCP_CLOSE, the state of an unconnected UDP socket
+	sockDiagRequest = 20      // netlink message type SOCK_DIAG_BY_FAMILY
 )
 
-// Listening reports whether a socket in an attachment's sandbox waits for what is sent to an address and port: for TCP or UDP. An
-// attachment without a sandbox stands for the node's own network. The kernel is asked for the sockets of this port alone.
+// Listening reports whether a TCP or UDP socket in the attachment's sandbox is listening on the given address and port.
+// If a.Netns is empty, it checks the host network namespace. It queries sock_diag for that port only.
 func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (bool, error) {
 	onNode := a.Netns == ""
 	if onNode {
@@ -64,7 +65,8 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 	return false, unknown
 }
 
-// errBoundToInterface means that the result depends on the interface on which the packet arrives, which node encryption changes.
+// errBoundToInterface means that the result depends on the interface on which the packet arrives, which node encryption
+// changes.
 var errBoundToInterface = errors.New("the only listening socket is bound to one of the node's interfaces")
 
 func boundToInterface(socket []byte) bool {
@@ -83,7 +85,8 @@ func requestSockets(family, protocol uint8, port uint16) []byte {
 	return b
 }
 
-// takes tells whether a socket is bound to an address and port, or to all addresses.
+// listensOn reports whether the socket in a sock_diag reply is bound to the port of to, and to its IP or the wildcard
+// address.
 func takes(socket []byte, to netip.AddrPort) bool {
 	if len(socket) < answerAddress+16 || binary.BigEndian.Uint16(socket[answerPort:]) != to.Port() {
 		return false
@@ -92,6 +95,6 @@ func takes(socket []byte, to netip.AddrPort) bool {
 	if socket[0] == unix.AF_INET {
 		own = netip.AddrFrom4([4]byte(socket[answerAddress:]))
 	}
-	// One of IPv6 that is bound to none takes IPv4, too, as good as always.
+	// Assume that an IPv6 wildcard socket also accepts IPv4, as it does unless IPV6_V6ONLY is set.
 	return own == to.Addr() || own.IsUnspecified() && (own.Is6() || to.Addr().Is4())
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// TestListening: a socket is found by its port, its protocol, and the address that it is bound to.
 func TestListening(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")

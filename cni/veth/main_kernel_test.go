@@ -15,7 +15,7 @@ import (
 
 const inside = "KITH_TEST_NAMESPACE"
 
-// TestMain runs the tests in a process of their own, in network and mount namespaces of its own.
+// TestMain re-executes the tests in new network and mount namespaces.
 func TestMain(m *testing.M) {
 	if os.Getenv(inside) != "" {
 		os.Exit(m.Run())
@@ -30,7 +30,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// node makes the process's own namespace one like a node's: addresses to send from, and forwarding.
+// setUpNode configures the test's network namespace like a node, with node IPs and forwarding.
 func node(t *testing.T) *Links {
 	t.Helper()
 	run(t, "ip", "link", "set", "lo", "up")
@@ -47,7 +47,7 @@ func node(t *testing.T) *Links {
 	return l
 }
 
-// sandbox is one whose loopback is up.
+// newSandbox creates a network namespace with its loopback up, and returns its path.
 func sandbox(t *testing.T) string {
 	t.Helper()
 	path := kithtest.Sandbox(t)

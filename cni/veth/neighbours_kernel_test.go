@@ -20,15 +20,15 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// invented is how many addresses a pod makes up. The kernel has one table of neighbours for all network namespaces, of
-// 1,024 by default: a test must not fill it.
+// spoofedIPCount is the number of unused IPs in a flood. It stays well below 1,024, the default size of the neighbor
+// table, which all network namespaces share.
 const invented = 200
 
-// TestPodsFillNoNeighbourTable has a pod ask and answer for neighbours under addresses that nobody has, by every message that
-// makes the kernel remember its sender somewhere. The node remembers none.
+// TestPodCannotFillNodeNeighborTable makes a pod send, from unused IPs, every ARP and NDP message that can create a
+// neighbor entry. The node must create none.
 func TestPodsFillNoNeighbourTable(t *testing.T) {
 	l := node(t)
-	// Where the node learns neighbours from answers that it did not ask for, a pod still teaches it none.
+	// This must hold even if the node accepts unsolicited ARP replies.
 	run(t, "sysctl", "-qw", "net.ipv4.conf.all.arp_accept=1")
 	defer run(t, "sysctl", "-qw", "net.ipv4.conf.all.arp_accept=0")
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
@@ -39,8 +39,8 @@ func TestPodsFillNoNeighbourTable(t *testing.T) {
 	}
 }
 
-// TestPodsOfBeforeFillNoNeighbourTable: so is it with pods of an agent that did not know of this, once the new one has
-// started, and their own neighbours are as they were.
+// TestIgnoreARPProtectsNeighborTableFromLegacyVeths covers veths that an older agent created without NOARP. IgnoreARP
+// must stop them from creating neighbor entries, and keep their permanent entries.
 func TestPodsOfBeforeFillNoNeighbourTable(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2")
@@ -55,13 +55,13 @@ func TestPodsOfBeforeFillNoNeighbourTable(t *testing.T) {
 	if after := run(t, "ip", "neigh"); after != before {
 		t.Errorf("neighbours were\n%sand are\n%s", before, after)
 	}
-	// Their neighbour discovery ends at the guard's table, as that of all pods.
+	// Send only ARP. The nftables guard, which this test lacks, drops NDP from all pods.
 	arp := messages(a)
 	maps.DeleteFunc(arp, func(name string, _ func(int) []byte) bool { return !strings.Contains(name, "ARP") })
 	flood(t, a, arp)
 }
 
-// messages are what makes a kernel remember who sent it, each under an invented address.
+// neighborMessages returns, by message type, a builder of the nth spoofed frame that could create a neighbor entry.
 func messages(a cni.Attachment) map[string]func(n int) []byte {
 	mac := net.HardwareAddr(a.PodMAC[:])
 	return map[string]func(n int) []byte{
@@ -75,7 +75,7 @@ func messages(a cni.Attachment) map[string]func(n int) []byte {
 	}
 }
 
-// flood sends what a pod with raw sockets can, and looks what the node remembers.
+// expectFloodIgnored sends each type of frame from the pod, and checks that the node creates no neighbor entries.
 func flood(t *testing.T, a cni.Attachment, messages map[string]func(n int) []byte) {
 	t.Helper()
 	for name, message := range messages {
@@ -97,8 +97,8 @@ func flood(t *testing.T, a cni.Attachment, messages map[string]func(n int) []byt
 	}
 }
 
-// waiting counts an interface's neighbours that hold places in the table. Permanent ones do not count there, and those
-// that need not be asked for give way at once.
+// countDynamicNeighbors counts the interface's entries that use capacity in the neighbor table. Permanent entries are
+// exempt from the limit, and NOARP entries can be evicted immediately.
 func waiting(t *testing.T, name string) int {
 	t.Helper()
 	link, err := netlink.LinkByName(name)
@@ -114,8 +114,8 @@ func waiting(t *testing.T, name string) int {
 	}))
 }
 
-// TestPodWithoutRightsFillsNoNeighbourTable has a process without any capability send past the pod's routes to addresses
-// that nobody has: the kernel would ask for each of them on the pod's interface, and remember in the same table.
+// TestUnprivilegedPodCannotFillNeighborTable sends to unused on-link IPs, which needs no capability. Without NOARP, the
+// kernel would try to resolve each of them, and add entries to the table that all namespaces share.
 func TestPodWithoutRightsFillsNoNeighbourTable(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
@@ -139,7 +139,7 @@ func TestPodWithoutRightsFillsNoNeighbourTable(t *testing.T) {
 	}
 }
 
-// sayToNobody sends to invented addresses as if they were on the interface's link.
+// sendToUnusedIPs sends UDP packets to unused IPs as if they were on the device's link.
 func sayToNobody(device string) error {
 	link, err := netlink.LinkByName(device)
 	if err != nil {
@@ -175,13 +175,14 @@ func nobody6(network string, n int) netip.Addr {
 	return netip.AddrFrom16(addr)
 }
 
-// arp says that the sender is at an address, or asks for another one.
+// arpFrame returns a broadcast ARP request (operation 1) or reply (operation 2).
 func arp(operation byte, mac net.HardwareAddr, sender, target netip.Addr) []byte {
 	frame := slices.Concat([]byte{255, 255, 255, 255, 255, 255}, mac, []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, operation})
 	return slices.Concat(frame, mac, sender.AsSlice(), make([]byte, 6), target.AsSlice())
 }
 
-// discovery is a message of neighbour discovery to all nodes, or for the node's address, under a source.
+// ndpFrame returns a router solicitation (ICMPv6 type 133), a router advertisement (134) or a neighbor solicitation for
+// the node's IP (135), addressed to all nodes.
 func discovery(kind byte, mac net.HardwareAddr, source netip.Addr) []byte {
 	everybody := netip.MustParseAddr("ff02::1")
 	message := []byte{kind, 0, 0, 0}
@@ -200,7 +201,6 @@ func discovery(kind byte, mac net.HardwareAddr, source netip.Addr) []byte {
 	return slices.Concat([]byte{0x33, 0x33, 0, 0, 0, 1}, mac, []byte{0x86, 0xdd}, header, message)
 }
 
-// TestNoAddressIsAskedForOnALink holds that neither side of a veth speaks ARP.
 func TestNoAddressIsAskedForOnALink(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2")

@@ -38,7 +38,8 @@ func hostRoute(link netlink.Link, addr netip.Addr) *netlink.Route {
 	}
 }
 
-// podAddress has no duplicate detection: nobody else is on the link, and the pod wants to use it now.
+// podAddress returns the netlink address for a pod IP. It disables duplicate address detection, because the link has no
+// other host and the IP must be usable immediately.
 func podAddress(addr netip.Addr) *netlink.Addr {
 	flags := 0
 	if addr.Is6() {
@@ -47,7 +48,8 @@ func podAddress(addr netip.Addr) *netlink.Addr {
 	return &netlink.Addr{IPNet: ipNet(cni.Single(addr)), Flags: flags, Scope: int(netlink.SCOPE_UNIVERSE)}
 }
 
-// podRoutes returns the routes of a pod with this address, in the order they can be added.
+// podRoutes returns the link-scope route to the pod's gateway and the default route, in the order in which they must be
+// added.
 func podRoutes(link netlink.Link, addr netip.Addr) []*netlink.Route {
 	gw := cni.Gateway(addr)
 	onLink := &netlink.Route{

@@ -18,14 +18,14 @@ import (
 // notificationInterval limits the CPU time that a pod with NET_ADMIN can take by changing its interfaces in a loop.
 const notificationInterval = time.Millisecond
 
-// PodWatch signals changes of the pods' ends of veths, of which the host side gets no notification. It uses one socket on the
-// host, because a socket inside a sandbox would keep its network namespace alive.
+// PodWatch signals changes of the pods' ends of veths, of which the host side gets no notification. It uses one socket
+// on the host, because a socket inside a sandbox would keep its network namespace alive.
 type PodWatch struct {
 	events *linkwatch.Watcher
 
 	mu        sync.Mutex
 	changed   map[int]bool // by interface index of the host side
-	overflows uint64       // at the last TakeChanged
+	overflows uint64       // the watcher's overflow count at the last TakeChanged
 }
 
 // WatchPods starts to queue changes, which are signaled once Run runs. It needs CAP_NET_BROADCAST.
@@ -41,10 +41,10 @@ func (l *Links) WatchPods() (*PodWatch, error) {
 	return &PodWatch{events: events, changed: map[int]bool{}}, nil
 }
 
-// Run reads notifications until ctx ends, which closes the watch.
+// Run reads notifications until ctx is canceled, and then closes the watch.
 func (w *PodWatch) Run(ctx context.Context) error { return w.events.Run(ctx, w.record) }
 
-// Changed receives when TakeChanged has something new. It is for one consumer.
+// Changed returns a channel that receives when TakeChanged has new changes. It supports only one consumer.
 func (w *PodWatch) Changed() <-chan struct{} { return w.events.Changed() }
 
 func (w *PodWatch) record(m linkwatch.Message) bool {

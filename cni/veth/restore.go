@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// Restore makes the host side of an attachment as Create left it. It makes no interface: without one the error is
-// cni.ErrNoInterface.
+// Restore returns an attachment's host-side veth to the state that Create set up. It does not recreate a missing veth,
+// but returns cni.ErrNoInterface.
 func (l *Links) Restore(_ context.Context, a cni.Attachment) error {
 	link, err := netlink.LinkByName(a.HostInterface)
 	var gone netlink.LinkNotFoundError
@@ -36,8 +36,8 @@ func (l *Links) Restore(_ context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// restore changes what empties other things first: an interface that was down has no routes, one that had another hardware
-// address or spoke ARP no neighbours.
+// restoreHostSide sets routes and neighbor entries last, because the kernel flushes routes when a link goes down, and
+// neighbor entries when its MAC address or ARP flag changes.
 func (l *Links) restore(link netlink.Link, a cni.Attachment) error {
 	if err := l.sysctls.setHost(a); err != nil {
 		return err
@@ -60,7 +60,7 @@ func (l *Links) restore(link netlink.Link, a cni.Attachment) error {
 	return setWays(link, a)
 }
 
-// setWays sets the neighbour and the route of each of the pod's addresses.
+// setHostRoutesAndNeighbors sets a permanent neighbor entry and a host route for each of the pod's IPs.
 func setWays(link netlink.Link, a cni.Attachment) error {
 	for _, addr := range a.Addresses {
 		if err := netlink.NeighSet(neighbour(link, addr, a.PodMAC)); err != nil {
@@ -73,7 +73,8 @@ func setWays(link netlink.Link, a cni.Attachment) error {
 	return nil
 }
 
-// Forwarding reports whether the node forwards IPv4, and IPv6, of itself: single interfaces may differ.
+// Forwarding reports whether the node-wide forwarding sysctls for IPv4 and IPv6 are on. Individual interfaces may
+// differ.
 func (l *Links) Forwarding() (ipv4, ipv6 bool, err error) {
 	four, err := l.sysctls.get("ipv4/ip_forward")
 	if err != nil {
@@ -86,7 +87,7 @@ func (l *Links) Forwarding() (ipv4, ipv6 bool, err error) {
 	return four != "0", six != "0", err
 }
 
-// Read returns what the kernel has of all host sides, by name. What changes in the meantime is signalled.
+// Read returns the state of all host-side veths, keyed by name. A change during the call is signaled on Changed.
 func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 	var links []netlink.Link
 	err := uninterrupted(ctx, func() (err error) { links, err = netlink.LinkList(); return err })
@@ -101,7 +102,8 @@ func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 			sides[name] = w.side(link)
 		}
 	}
-	// Whose neighbours are watched must be known before they are read, or a change between the two is missed.
+	// Publish the interface indexes before reading routes and neighbors, or a change between the two steps would be
+	// missed.
 	watched := maps.Clone(names)
 	w.ours.Store(&watched)
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
@@ -115,7 +117,7 @@ func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 	return sides, nil
 }
 
-// uninterrupted repeats a listing for as long as what it lists changes meanwhile.
+// retryInterruptedDump repeats a netlink dump until no concurrent change interrupts it, or ctx is canceled.
 func uninterrupted(ctx context.Context, list func() error) error {
 	err := list()
 	for errors.Is(err, netlink.ErrDumpInterrupted) && ctx.Err() == nil {
@@ -124,7 +126,7 @@ func uninterrupted(ctx context.Context, list func() error) error {
 	return err
 }
 
-// side is all that belongs to the interface itself.
+// readLinkState returns a veth's flags, MAC address and sysctls, without routes and neighbor entries.
 func (w *Watch) side(link netlink.Link) cni.HostSide {
 	h := cni.HostSide{
 		Up:       link.Attrs().Flags&net.FlagUp != 0,
@@ -140,7 +142,8 @@ func (w *Watch) side(link netlink.Link) cni.HostSide {
 	return h
 }
 
-// readRoutes has the kernel pick routes of the protocol that host routes have: the node may have a million others.
+// readRoutes adds the host routes of each veth to sides. It lets the kernel filter by routing protocol, because the
+// node may have a million other routes.
 func (w *Watch) readRoutes(ctx context.Context, family int, names map[int]string, sides map[string]cni.HostSide) error {
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: unix.RTPROT_BOOT, Type: unix.RTN_UNICAST}
 	mask := netlink.RT_FILTER_TABLE | netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE
@@ -149,7 +152,7 @@ func (w *Watch) readRoutes(ctx context.Context, family int, names map[int]string
 		routes, err = w.handle.RouteListFiltered(family, filter, mask)
 		return err
 	})
-	if errors.Is(err, unix.ENOENT) { // no main table, as long as nobody needed one
+	if errors.Is(err, unix.ENOENT) { // the kernel creates the main table only with its first route
 		return nil
 	}
 	if err != nil {

@@ -18,18 +18,18 @@ import (
 	"github.com/kithnet/kith/internal/linkwatch"
 )
 
-// hang bounds what must happen, however busy the machine is.
+// eventTimeout is long enough for an expected event even on a busy machine.
 const hang = 20 * time.Second
 
-// watched is the host sides of a node, with someone who watches.
+// watchFixture is a node with a running Watch.
 type watched struct {
 	*testing.T
 	links *Links
 	watch *Watch
 }
 
-// watching hears only some kinds of messages of those that are heard: others, such as the kernel's late ones about an
-// interface that came up, would be signals, too.
+// startWatch runs a Watch that subscribes only to the given rtnetlink groups. Otherwise unrelated notifications, such
+// as late ones about a link coming up, could be mistaken for the expected event.
 func watching(t *testing.T, l *Links, only ...uint) watched {
 	t.Helper()
 	w, err := l.watch(slices.DeleteFunc(groups(), func(g uint) bool { return !slices.Contains(only, g) }))
@@ -48,7 +48,7 @@ func watching(t *testing.T, l *Links, only ...uint) watched {
 	return watched{t, l, w}
 }
 
-// damages reads the kernel and compares.
+// readDamages reads the host-side veths and compares them with the attachments.
 func (w watched) damages(all ...cni.Attachment) []cni.Damage {
 	w.Helper()
 	sides, err := w.watch.Read(w.Context())
@@ -61,8 +61,8 @@ func (w watched) damages(all ...cni.Attachment) []cni.Damage {
 	return cni.Damages(all, sides)
 }
 
-// settle reads until nothing more is signalled of what was done before: the kernel says things in their order, so that
-// after the signal of a change made now nothing older comes.
+// drainEvents consumes change signals until there has been none for 100 ms. Notifications arrive in order, so a later
+// signal belongs to a later change.
 func (w watched) settle(a cni.Attachment) {
 	w.Helper()
 	w.damages(a)
@@ -76,7 +76,7 @@ func (w watched) settle(a cni.Attachment) {
 	}
 }
 
-// await fails unless a change is signalled and then found.
+// awaitDamage waits until a signaled change shows up as damage, and returns it.
 func (w watched) await(a cni.Attachment) []cni.Damage {
 	w.Helper()
 	end := time.After(hang)
@@ -92,8 +92,8 @@ func (w watched) await(a cni.Attachment) []cni.Damage {
 	}
 }
 
-// TestWhatOthersChangeIsPutRight has a node's other programs undo each thing of a pod's host side. Each is signalled, found,
-// and put right, and the pod is reached as before.
+// TestHostSideChangesAreDetectedAndRestored changes each property of a host-side veth. The change must be signaled and
+// detected, and the pod must be reachable again after Restore.
 func TestWhatOthersChangeIsPutRight(t *testing.T) {
 	const link, neigh, route4, route6 = unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE
 	for _, tt := range []struct {
@@ -147,7 +147,6 @@ func TestWhatOthersChangeIsPutRight(t *testing.T) {
 	}
 }
 
-// TestForwardingIsWatched: the kernel says that a node forwards no more.
 func TestForwardingIsWatched(t *testing.T) {
 	for _, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		t.Run(name, func(t *testing.T) {
@@ -172,7 +171,6 @@ func TestForwardingIsWatched(t *testing.T) {
 	}
 }
 
-// TestRemovedInterfaceStaysRemoved: what an administrator removed is missed, and is not made again.
 func TestRemovedInterfaceStaysRemoved(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2")
@@ -191,7 +189,6 @@ func TestRemovedInterfaceStaysRemoved(t *testing.T) {
 	}
 }
 
-// TestRestoreChangesNothingThatIsRight: where all is right, neighbours and routes are the same after.
 func TestRestoreChangesNothingThatIsRight(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
@@ -205,7 +202,8 @@ func TestRestoreChangesNothingThatIsRight(t *testing.T) {
 	}
 }
 
-// TestInterfaceThatComesBack: one that was renamed is gone, and put right when it has its name again.
+// TestRenamedVethIsRestoredWhenRenamedBack checks that a renamed veth counts as missing, and can be restored once it
+// has its original name.
 func TestInterfaceThatComesBack(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
@@ -225,7 +223,8 @@ func TestInterfaceThatComesBack(t *testing.T) {
 	}
 }
 
-// TestPodsMakeNoWork: a pod that takes its own end down and up, as often as it likes, has nothing read.
+// TestPodSideFlapsDoNotSignalHostWatch checks that a pod cannot trigger reads of the host sides by setting its own
+// interface down and up.
 func TestPodsMakeNoWork(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
@@ -246,7 +245,7 @@ func TestPodsMakeNoWork(t *testing.T) {
 			}
 			if m.Header.Type == unix.RTM_NEWLINK && (binary.NativeEndian.Uint32(m.Data[8:])&unix.IFF_LOWER_UP != 0) == (to == "up") {
 				seen = true
-				time.AfterFunc(50*time.Millisecond, cancel) // notifications about neighbors follow
+				time.AfterFunc(50*time.Millisecond, cancel) // wait for the neighbor notifications that follow
 			}
 			return false
 		})
@@ -257,7 +256,6 @@ func TestPodsMakeNoWork(t *testing.T) {
 	}
 }
 
-// TestOtherInterfacesStay: Restore touches nothing that has only the name of a host side.
 func TestOtherInterfacesStay(t *testing.T) {
 	l := node(t)
 	a := attachment("a", "", "10.1.0.2")

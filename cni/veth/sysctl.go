@@ -14,12 +14,12 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// sysctls writes settings of the network namespace that the calling thread is in.
+// sysctls reads and writes the network sysctls of the calling thread's network namespace.
 type sysctls struct {
 	root string
 }
 
-// setting is a file below net/, and what must be in it.
+// sysctlSetting is a path relative to /proc/sys/net, and its desired value.
 type setting struct {
 	path  string
 	value string
@@ -48,7 +48,8 @@ func (s sysctls) setPod(a cni.Attachment) error {
 		setting{"ipv6/conf/all/disable_ipv6", "0"},
 		setting{"ipv6/conf/default/disable_ipv6", "0"},
 		setting{v6 + "/disable_ipv6", "0"},
-		setting{v6 + "/keep_addr_on_down", "1"})) // as IPv4 does; some tools set the interface down to change its MAC address
+		// match IPv4, because some tools set the interface down to change its MAC address
+		setting{v6 + "/keep_addr_on_down", "1"}))
 }
 
 func hasIPv6(a cni.Attachment) bool {
@@ -60,8 +61,9 @@ func hasIPv6(a cni.Attachment) bool {
 	return false
 }
 
-// IgnoreARP keeps the node from answering, and so from remembering, what pods ask by ARP whose interfaces still speak it:
-// those of agents before NOARP. Turning ARP off where packets flow would forget the permanent neighbours for an instant.
+// IgnoreARP sets arp_ignore on all pod veths, so that the node neither replies to ARP requests from pods nor creates
+// neighbor entries for them. It is for veths that an older agent created without NOARP. Setting NOARP on a live veth
+// would briefly flush its permanent neighbor entries.
 func (l *Links) IgnoreARP(ctx context.Context) error {
 	names, err := l.List(ctx)
 	if err != nil {
@@ -74,13 +76,13 @@ func (l *Links) IgnoreARP(ctx context.Context) error {
 	return failed
 }
 
-// ForwardIPv4 makes the node forward IPv4.
+// ForwardIPv4 enables IPv4 forwarding on the node.
 func (l *Links) ForwardIPv4() error {
 	return l.sysctls.set([]setting{{"ipv4/ip_forward", "1"}})
 }
 
-// ForwardIPv6 makes the node forward IPv6. Interfaces that took their addresses and routes from
-// router advertisements go on doing so, which a forwarding node otherwise would not.
+// ForwardIPv6 enables IPv6 forwarding on the node. It first changes accept_ra from 1 to 2 on each interface, because a
+// forwarding node would otherwise ignore the router advertisements that provide its addresses and routes.
 func (l *Links) ForwardIPv6() error {
 	const forwarding = "ipv6/conf/all/forwarding"
 	if now, err := l.sysctls.get(forwarding); err != nil || now == "1" {
@@ -105,8 +107,8 @@ func (l *Links) ForwardIPv6() error {
 	return l.sysctls.set([]setting{{forwarding, "1"}})
 }
 
-// get reads several for each pod whenever one comes or goes. By package os each takes three times as many system calls, and wakes the
-// threads that wait for sockets.
+// get returns a sysctl's value. It runs several times per pod whenever any pod is added or deleted, so it uses raw
+// system calls: package os needs three times as many, and wakes the network poller.
 func (s sysctls) get(path string) (string, error) {
 	fd, err := unix.Open(filepath.Join(s.root, "net", path), unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -121,7 +123,8 @@ func (s sysctls) get(path string) (string, error) {
 	return strings.TrimSpace(string(data[:n])), nil
 }
 
-// set writes only what differs, so that it works where all is right and nothing may be written.
+// set writes only the sysctls whose values differ, so that it succeeds on a read-only /proc/sys that is already
+// correct.
 func (s sysctls) set(settings []setting) error {
 	for _, want := range settings {
 		if now, err := s.get(want.path); err == nil && now == want.value {

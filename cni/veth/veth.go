@@ -1,21 +1,19 @@
-// Package veth makes, compares and removes the kernel's side of attachments: a veth pair of which one
-// side is in the pod's network namespace, and the addresses, routes and neighbours on both sides.
+// Package veth creates, checks and deletes the veth pair of a cni.Attachment, with the IPs, routes and neighbor entries
+// on both ends. Links implements cni.Links, in the network namespace of the process.
 //
-// Input is cni.Attachment; output is the kernel's state. Links satisfies the Links interface of
-// package cni. There is no bridge and no ARP: the pod's gateway is a link-local address with a
-// permanent neighbour entry that points at the host side, whose hardware address never changes; the
-// host has a route and a permanent neighbour entry for each of the pod's addresses. Both sides are
-// NOARP: the kernel has one table of neighbours for all network namespaces, and neither what a pod
-// says on its link nor whom it looks for there may take the places in it.
+// There is no bridge and no ARP. The pod's gateway is a link-local IP with a permanent neighbor entry for the host
+// side's fixed MAC address. The host has a route and a permanent neighbor entry for each pod IP. Both ends are NOARP,
+// because all network namespaces share one neighbor table, and a pod must not be able to fill it.
 //
-// Watch reads what the kernel has of all host sides, and signals when somebody may have changed one;
-// Restore makes one as Create left it.
+// Watch reads the state of all host-side veths, and signals when one may have changed. Restore repairs one.
 //
-// Invariants: Create leaves nothing outside the pair, so that Delete of the pair undoes all of it;
-// Create fails if the pod has an interface of the name already; Delete succeeds if there is no pair,
-// and touches only veths with the name of an attachment's host side; Restore makes no interface.
+// Invariants:
+//   - Everything that Create sets up belongs to the veth pair, so deleting the pair undoes all of it.
+//   - Create fails if the pod already has an interface with the requested name.
+//   - Delete succeeds if the pair does not exist, and deletes only veths with a Kith host-side name.
+//   - Restore never creates an interface.
 //
-// Links works in the network namespace of the process. Out of scope: whether packets may pass.
+// Out of scope: packet filtering.
 package veth
 
 import (
@@ -35,17 +33,16 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-// Links is the veths of this node's attachments. It has no state but the kernel's.
+// Links manages the veth pairs of this node's attachments. All of its state is in the kernel.
 type Links struct {
 	sysctls sysctls
 }
 
-// New returns the node's links. procSys is where the kernel's settings can be written, /proc/sys if
-// the process may write there.
+// New returns a Links that writes sysctls under procSys, which is /proc/sys or a writable mount of it.
 func New(procSys string) *Links { return &Links{sysctls: sysctls{root: procSys}} }
 
-// Create makes the attachment's veth with all that belongs to it, and returns when it carries packets. It calls open when all is there
-// but the pod's side, and goes on after that. After an error something may be left for Delete.
+// Create sets up the attachment's veth pair and returns once it can carry packets. It calls open after configuring the
+// host side and before configuring the pod side. After an error, the caller must call Delete to clean up.
 func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error) error {
 	sandbox, err := openSandbox(a.Netns)
 	if err != nil {
@@ -77,8 +74,8 @@ func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error)
 	return nil
 }
 
-// await asks until the answer is yes. What an interface that is set up needs to carry packets, and an IPv6 address to
-// receive them, the kernel does at its leisure.
+// pollUntil calls ready every millisecond until it returns true or an error. The kernel brings a link up, and makes an
+// IPv6 address usable, asynchronously.
 func await(ctx context.Context, ready func() (bool, error)) error {
 	for {
 		if done, err := ready(); done || err != nil {
@@ -180,7 +177,7 @@ func (l *Links) setUpPod(a cni.Attachment) error {
 	return nil
 }
 
-// Delete removes the pair with this host side, and with it all that Create made.
+// Delete deletes the veth pair with the given host-side name, and with it everything that Create set up.
 func (l *Links) Delete(_ context.Context, hostInterface string) error {
 	link, err := netlink.LinkByName(hostInterface)
 	var gone netlink.LinkNotFoundError
@@ -194,14 +191,14 @@ func (l *Links) Delete(_ context.Context, hostInterface string) error {
 		return fmt.Errorf("delete %s: not the host side of an attachment", hostInterface)
 	}
 	err = netlink.LinkDel(link)
-	// The pair goes by itself when its sandbox does, also between look-up and here.
+	// The kernel deletes the pair together with its sandbox, possibly after the lookup above.
 	if err != nil && !errors.Is(err, errNoDevice) {
 		return fmt.Errorf("delete %s: %w", hostInterface, err)
 	}
 	return nil
 }
 
-// List returns the host sides of all attachments' veths.
+// List returns the host-side names of all pod veths.
 func (l *Links) List(ctx context.Context) ([]string, error) {
 	links, err := netlink.LinkList()
 	for errors.Is(err, netlink.ErrDumpInterrupted) && ctx.Err() == nil {
@@ -224,7 +221,7 @@ func isHostSide(link netlink.Link) bool {
 	return link.Type() == "veth" && strings.HasPrefix(name, cni.HostPrefix) && len(name) == len(cni.HostPrefix)+10
 }
 
-// SandboxExists says whether a network namespace is at this path. It says no only if it is sure.
+// SandboxExists reports whether there is a network namespace at the path. It returns true if it cannot tell.
 func (l *Links) SandboxExists(netns string) bool {
 	err := ns.IsNSorErr(netns)
 	var gone ns.NSPathNotExistErr

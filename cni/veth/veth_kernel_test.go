@@ -27,10 +27,10 @@ func attachment(id, netns string, addrs ...string) cni.Attachment {
 	return a
 }
 
-// noGate stands for a gate that opens at once.
+// noGate is an open callback for Create that succeeds immediately.
 func noGate() error { return nil }
 
-// TestAddressComesWithAnOpenGate: nobody finds a pod before its policy holds, and then at once.
+// TestPodGetsNoIPsUntilGateOpens checks that a pod is not reachable before its policies are applied.
 func TestAddressComesWithAnOpenGate(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
@@ -87,7 +87,8 @@ func TestPodsReachEachOtherAndTheNode(t *testing.T) {
 	}
 }
 
-// TestAddressIsUsableAtOnce asks what the kernel may do later than it says, so it asks often.
+// TestPodIsReachableWhenCreateReturns repeats its check, because it tests for a race with the kernel's asynchronous
+// link setup.
 func TestAddressIsUsableAtOnce(t *testing.T) {
 	l := node(t)
 	var took []time.Duration
@@ -104,7 +105,7 @@ func TestAddressIsUsableAtOnce(t *testing.T) {
 		}
 	}
 	slices.Sort(took)
-	// The machine may be busy with other things: not all need be quick, but most.
+	// Check only the median, because the machine may be busy.
 	if took[len(took)/2] > time.Second {
 		t.Errorf("Create took %v", took)
 	}
@@ -120,7 +121,8 @@ func TestIPv6IsSwitchedOnWhereItIsOff(t *testing.T) {
 	run(t, "ping", "-c1", "-W20", "fd00::2")
 }
 
-// TestPodsNameNoWay: a pod's packets go where they are routed, though the node takes source routes elsewhere.
+// TestSourceRoutingIsDisabledOnPodVeths checks that host-side veths reject source routes even if the node's default
+// accepts them.
 func TestPodsNameNoWay(t *testing.T) {
 	l := node(t)
 	run(t, "sysctl", "-qw", "net.ipv4.conf.all.accept_source_route=1", "net.ipv4.conf.default.accept_source_route=1", "net.ipv6.conf.default.accept_source_route=1")
@@ -202,7 +204,8 @@ func TestCheckFindsAnotherPeer(t *testing.T) {
 	}
 }
 
-// Interface indexes are unique only within a namespace.
+// TestCheckFindsAnotherPairWithTheSameIndexes checks that Check compares the peer's namespace, because interface
+// indexes are unique only within a namespace.
 func TestCheckFindsAnotherPairWithTheSameIndexes(t *testing.T) {
 	l := node(t)
 	a := attachment("a", sandbox(t), "10.1.0.2")

@@ -15,19 +15,19 @@ import (
 	"github.com/kithnet/kith/internal/linkwatch"
 )
 
-// Watch reads the host sides of attachments, and signals when somebody may have changed one, or the node's forwarding.
-// It belongs to the network namespace it was made in.
+// Watch reads the host-side veths, and signals when one of them or the node's forwarding sysctls may have changed. It
+// is bound to the network namespace in which it was created.
 type Watch struct {
 	links  *Links
 	handle *netlink.Handle
 	events *linkwatch.Watcher
-	ours   atomic.Pointer[map[int]string] // the host sides as last read
+	ours   atomic.Pointer[map[int]string] // host-side veth names by interface index, as of the last Read
 }
 
-// Watch begins to watch; what happens from now on is signalled once Run runs.
+// Watch subscribes to rtnetlink notifications. Changes from this point on are signaled once Run is called.
 func (l *Links) Watch() (*Watch, error) { return l.watch(groups()) }
 
-// groups are the kinds of messages that are heard.
+// watchedGroups returns the rtnetlink multicast groups that a Watch subscribes to.
 func groups() []uint {
 	return []uint{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,
@@ -39,7 +39,7 @@ func (l *Links) watch(groups []uint) (*Watch, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open rtnetlink: %w", err)
 	}
-	// Without it the kernel filters nothing, as kernels before 4.20 do in any case.
+	// Strict checking makes the kernel apply dump filters. Kernels before 4.20 lack it, and return unfiltered dumps.
 	_ = handle.SetStrictCheck(true)
 	events, err := linkwatch.Open(groups...)
 	if err != nil {
@@ -49,20 +49,22 @@ func (l *Links) watch(groups []uint) (*Watch, error) {
 	return &Watch{links: l, handle: handle, events: events}, nil
 }
 
-// Changed receives after somebody, this process included, may have changed a host side. It is for one consumer.
+// Changed returns a channel that receives after any process, including this one, may have changed a host-side veth. It
+// supports only one consumer.
 func (w *Watch) Changed() <-chan struct{} { return w.events.Changed() }
 
-// Close gives back sockets.
+// Close closes the netlink sockets.
 func (w *Watch) Close() error {
 	w.handle.Close()
 	return w.events.Close()
 }
 
-// Run reads the kernel's messages until ctx ends.
+// Run reads rtnetlink notifications until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error { return w.events.Run(ctx, w.about) }
 
-// about reports whether a message may be about a host side. The kernel says nothing of the routes that an interface loses
-// when it goes down, and nothing of the route that another one replaces, but of the other, which may lead anywhere.
+// isRelevant reports whether a notification may concern a host-side veth. The kernel sends no notification for routes
+// that are flushed when a link goes down. For a replaced route it reports only the new one, which may use any
+// interface.
 func (w *Watch) about(m linkwatch.Message) bool {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
@@ -79,7 +81,8 @@ func (w *Watch) about(m linkwatch.Message) bool {
 	return false
 }
 
-// aboutLink passes over what a pod can bring about as often as it likes by taking its own end down and up.
+// isRelevantLinkChange reports whether a host-side veth was added, deleted, renamed, set down or given another MAC
+// address. It ignores carrier changes, which a pod can cause at will by setting its own end down and up.
 func (w *Watch) aboutLink(m linkwatch.Message) bool {
 	name, known := m.LinkName(), w.name(m.Index())
 	if !strings.HasPrefix(name, cni.HostPrefix) && known == "" {
@@ -91,7 +94,7 @@ func (w *Watch) aboutLink(m linkwatch.Message) bool {
 	return m.Header.Type == unix.RTM_DELLINK || name != known || !isUp || mac != want
 }
 
-// name is that of the host side with this number, as last read.
+// hostSideName returns the name of the host-side veth with the given index as of the last Read, or "".
 func (w *Watch) name(index int) string {
 	if ours := w.ours.Load(); ours != nil {
 		return (*ours)[index]
@@ -101,14 +104,14 @@ func (w *Watch) name(index int) string {
 
 func (w *Watch) has(index int) bool { return w.name(index) != "" }
 
-// ofOnePod reports whether a message may be about a pod's neighbour. The node makes others for its own multicast, and drops
-// them when the pod's end goes down.
+// mayBePodNeighbor reports whether a neighbor notification may concern a pod IP. It excludes the multicast and
+// link-local entries that the kernel creates by itself and flushes when the pod's end goes down.
 func ofOnePod(m linkwatch.Message) bool {
 	addr, _ := netip.AddrFromSlice(m.Attribute(unix.NDA_DST))
 	return !addr.IsMulticast() && !addr.IsLinkLocalUnicast()
 }
 
-// ofOneAddress reports whether a message is about a route to a single address.
+// isHostRoute reports whether a route message has a /32 or /128 destination.
 func ofOneAddress(data []byte) bool {
 	if len(data) < unix.SizeofRtMsg {
 		return false

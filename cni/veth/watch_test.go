@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/internal/linkwatch"
 )
 
-// FuzzMessages: no message of the kernel ends the agent.
+// FuzzMessages checks that no rtnetlink message makes the watch panic.
 func FuzzMessages(f *testing.F) {
 	w := &Watch{}
 	w.ours.Store(&map[int]string{7: "kith-0123456789"})
