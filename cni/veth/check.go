@@ -66,7 +66,7 @@ func checkHost(diff *differences, a cni.Attachment) netlink.Link {
 	checkLink(diff, link, a.HostMAC)
 	for _, addr := range a.Addresses {
 		checkRoute(diff, link, hostRoute(link, addr))
-		checkNeighbour(diff, link, neighbour(link, addr, a.PodMAC))
+		checkNeighbour(diff, link, permanentNeighbor(link, addr, a.PodMAC))
 	}
 	return link
 }
@@ -82,7 +82,7 @@ func checkPod(diff *differences, a cni.Attachment) netlink.Link {
 	checkLink(diff, link, a.PodMAC)
 	for _, addr := range a.Addresses {
 		checkAddress(diff, link, addr)
-		checkNeighbour(diff, link, neighbour(link, cni.Gateway(addr), a.HostMAC))
+		checkNeighbour(diff, link, permanentNeighbor(link, cni.Gateway(addr), a.HostMAC))
 		for _, route := range podRoutes(link, addr) {
 			checkRoute(diff, link, route)
 		}
@@ -138,16 +138,16 @@ func checkRoute(diff *differences, link netlink.Link, want *netlink.Route) {
 		return
 	}
 	same := func(got netlink.Route) bool {
-		return prefixOf(got.Dst) == prefixOf(want.Dst) && got.Gw.Equal(want.Gw) && got.Type <= 1
+		return routeDestination(got.Dst) == routeDestination(want.Dst) && got.Gw.Equal(want.Gw) && got.Type <= 1
 	}
 	if !slices.ContainsFunc(routes, same) {
-		diff.add("interface %s has no route to %s", link.Attrs().Name, prefixOf(want.Dst))
+		diff.add("interface %s has no route to %s", link.Attrs().Name, routeDestination(want.Dst))
 	}
 }
 
 // routeDestination formats a route's destination. It returns "default" for both of netlink's forms of a default route:
 // nil and a zero-length prefix.
-func prefixOf(dst *net.IPNet) string {
+func routeDestination(dst *net.IPNet) string {
 	if dst == nil {
 		return "default"
 	}

@@ -17,34 +17,34 @@ import (
 
 // TestForgedARPAndNDPDoNotChangeNeighborEntries makes a pod announce a false MAC address for its own IP, another pod's,
 // its gateway's and the node's. No neighbor entry of the node or the other pod may change.
-func TestForgedNeighboursChangeNothing(t *testing.T) {
-	l := node(t)
-	liar := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	other := attachment("b", sandbox(t), "10.1.0.3", "fd00::3")
-	create(t, l, liar)
-	create(t, l, other)
-	before := run(t, "ip", "neigh") + within(t, other.Netns, "ip", "neigh")
-	received := received(t, liar.HostInterface)
+func TestForgedARPAndNDPDoNotChangeNeighborEntries(t *testing.T) {
+	l := setUpNode(t)
+	forger := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	other := newAttachment("b", newSandbox(t), "10.1.0.3", "fd00::3")
+	mustCreate(t, l, forger)
+	mustCreate(t, l, other)
+	before := run(t, "ip", "neigh") + runInNetns(t, other.Netns, "ip", "neigh")
+	received := rxPacketCounter(t, forger.HostInterface)
 	var frames [][]byte
 	for _, addr := range []string{"10.1.0.2", "10.1.0.3", "169.254.1.1", "192.0.2.1", "fd00::2", "fd00::3", "fe80::1", "2001:db8::1"} {
-		frames = append(frames, forged(netip.MustParseAddr(addr), net.HardwareAddr(liar.PodMAC[:])))
+		frames = append(frames, forgedAdvertisement(netip.MustParseAddr(addr), net.HardwareAddr(forger.PodMAC[:])))
 	}
-	send(t, liar.Netns, frames)
+	sendFromSandbox(t, forger.Netns, frames)
 	for end := time.Now().Add(20 * time.Second); received() < uint64(len(frames)); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the frames do not reach the node")
 		}
 	}
-	for _, addr := range slices.Concat(liar.Addresses, other.Addresses) {
+	for _, addr := range slices.Concat(forger.Addresses, other.Addresses) {
 		run(t, "ping", "-c1", "-W20", addr.String())
 	}
-	if after := run(t, "ip", "neigh") + within(t, other.Netns, "ip", "neigh"); after != before {
+	if after := run(t, "ip", "neigh") + runInNetns(t, other.Netns, "ip", "neigh"); after != before {
 		t.Errorf("neighbours were\n%sand are\n%s", before, after)
 	}
 }
 
 // rxPacketCounter returns a function that counts the packets that the interface has received since this call.
-func received(t *testing.T, name string) func() uint64 {
+func rxPacketCounter(t *testing.T, name string) func() uint64 {
 	t.Helper()
 	count := func() uint64 {
 		link, err := netlink.LinkByName(name)
@@ -58,7 +58,7 @@ func received(t *testing.T, name string) func() uint64 {
 }
 
 // sendFromSandbox sends raw Ethernet frames on eth0 of the network namespace at path.
-func send(t *testing.T, path string, frames [][]byte) {
+func sendFromSandbox(t *testing.T, path string, frames [][]byte) {
 	t.Helper()
 	if err := ns.WithNetNSPath(path, func(ns.NetNS) error { return sendFrames(frames) }); err != nil {
 		t.Fatal(err)
@@ -84,22 +84,22 @@ func sendFrames(frames [][]byte) error {
 }
 
 // forgedAdvertisement returns an ARP reply or neighbor advertisement that maps addr to an unused MAC address.
-func forged(addr netip.Addr, from net.HardwareAddr) []byte {
-	nowhere := []byte{2, 0, 0, 0, 0, 0x99}
+func forgedAdvertisement(addr netip.Addr, from net.HardwareAddr) []byte {
+	unusedMAC := []byte{2, 0, 0, 0, 0, 0x99}
 	if addr.Is4() {
 		frame := slices.Concat([]byte{255, 255, 255, 255, 255, 255}, from, []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, 2})
-		return slices.Concat(frame, nowhere, addr.AsSlice(), from, addr.AsSlice())
+		return slices.Concat(frame, unusedMAC, addr.AsSlice(), from, addr.AsSlice())
 	}
-	everybody := netip.MustParseAddr("ff02::1")
+	allNodes := netip.MustParseAddr("ff02::1")
 	const override = 0x20
-	message := slices.Concat([]byte{136, 0, 0, 0, override, 0, 0, 0}, addr.AsSlice(), []byte{2, 1}, nowhere)
-	pseudo := slices.Concat(addr.AsSlice(), everybody.AsSlice(), []byte{0, 0, 0, byte(len(message)), 0, 0, 0, 58}, message)
-	binary.BigEndian.PutUint16(message[2:], checksum(pseudo))
-	header := slices.Concat([]byte{0x60, 0, 0, 0, 0, byte(len(message)), 58, 255}, addr.AsSlice(), everybody.AsSlice())
+	message := slices.Concat([]byte{136, 0, 0, 0, override, 0, 0, 0}, addr.AsSlice(), []byte{2, 1}, unusedMAC)
+	pseudo := slices.Concat(addr.AsSlice(), allNodes.AsSlice(), []byte{0, 0, 0, byte(len(message)), 0, 0, 0, 58}, message)
+	binary.BigEndian.PutUint16(message[2:], internetChecksum(pseudo))
+	header := slices.Concat([]byte{0x60, 0, 0, 0, 0, byte(len(message)), 58, 255}, addr.AsSlice(), allNodes.AsSlice())
 	return slices.Concat([]byte{0x33, 0x33, 0, 0, 0, 1}, from, []byte{0x86, 0xdd}, header, message)
 }
 
-func checksum(b []byte) uint16 {
+func internetChecksum(b []byte) uint16 {
 	var sum uint32
 	for i := 0; i+1 < len(b); i += 2 {
 		sum += uint32(binary.BigEndian.Uint16(b[i:]))

@@ -16,15 +16,15 @@ import (
 // include/uapi/linux/inet_diag.h. Both start with the address family. Their socket ID, at offset 8 and 4 respectively,
 // starts with the local port, the remote port and the local address.
 const (
-	sizeOfRequest   = 56
-	requestStates   = 4
-	requestPort     = 8
-	answerPort      = 4
-	answerAddress   = 8
-	answerInterface = 40      // idiag_if: the interface to which the socket is bound, or 0
-	stateListen     = 1 << 10 // bit of TCP_LISTEN
-	stateNoPeer     = 1 << 7  // bit of TCP_CLOSE, the state of an unconnected UDP socket
-	sockDiagRequest = 20      // netlink message type SOCK_DIAG_BY_FAMILY
+	diagRequestSize      = 56
+	requestStatesOffset  = 4
+	requestPortOffset    = 8
+	replyPortOffset      = 4
+	replyAddressOffset   = 8
+	replyInterfaceOffset = 40      // idiag_if: the interface to which the socket is bound, or 0
+	stateListen          = 1 << 10 // bit of TCP_LISTEN
+	stateUnconnected     = 1 << 7  // bit of TCP_CLOSE, the state of an unconnected UDP socket
+	sockDiagByFamily     = 20      // netlink message type SOCK_DIAG_BY_FAMILY
 )
 
 // Listening reports whether a TCP or UDP socket in the attachment's sandbox is listening on the given address and port.
@@ -46,16 +46,16 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 	defer func() { _ = conn.Close() }()
 	var unknown error
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
-		answers, err := conn.Execute(netlink.Message{
-			Header: netlink.Header{Type: sockDiagRequest, Flags: netlink.Request | netlink.Dump}, Data: requestSockets(family, protocol, to.Port()),
+		replies, err := conn.Execute(netlink.Message{
+			Header: netlink.Header{Type: sockDiagByFamily, Flags: netlink.Request | netlink.Dump}, Data: newDiagRequest(family, protocol, to.Port()),
 		})
 		if err != nil {
 			return false, fmt.Errorf("list sockets in %s: %w", a.Netns, err)
 		}
-		for _, answer := range answers {
+		for _, reply := range replies {
 			switch {
-			case !takes(answer.Data, to):
-			case onNode && boundToInterface(answer.Data):
+			case !listensOn(reply.Data, to):
+			case onNode && boundToInterface(reply.Data):
 				unknown = errBoundToInterface
 			default:
 				return true, nil
@@ -70,31 +70,31 @@ func (l *Links) Listening(a cni.Attachment, protocol uint8, to netip.AddrPort) (
 var errBoundToInterface = errors.New("the only listening socket is bound to one of the node's interfaces")
 
 func boundToInterface(socket []byte) bool {
-	return len(socket) >= answerInterface+4 && binary.NativeEndian.Uint32(socket[answerInterface:]) != 0
+	return len(socket) >= replyInterfaceOffset+4 && binary.NativeEndian.Uint32(socket[replyInterfaceOffset:]) != 0
 }
 
-func requestSockets(family, protocol uint8, port uint16) []byte {
-	b := make([]byte, sizeOfRequest)
+func newDiagRequest(family, protocol uint8, port uint16) []byte {
+	b := make([]byte, diagRequestSize)
 	b[0], b[1] = family, protocol
 	states := uint32(stateListen)
 	if protocol == unix.IPPROTO_UDP {
-		states = stateNoPeer
+		states = stateUnconnected
 	}
-	binary.NativeEndian.PutUint32(b[requestStates:], states)
-	binary.BigEndian.PutUint16(b[requestPort:], port)
+	binary.NativeEndian.PutUint32(b[requestStatesOffset:], states)
+	binary.BigEndian.PutUint16(b[requestPortOffset:], port)
 	return b
 }
 
 // listensOn reports whether the socket in a sock_diag reply is bound to the port of to, and to its IP or the wildcard
 // address.
-func takes(socket []byte, to netip.AddrPort) bool {
-	if len(socket) < answerAddress+16 || binary.BigEndian.Uint16(socket[answerPort:]) != to.Port() {
+func listensOn(socket []byte, to netip.AddrPort) bool {
+	if len(socket) < replyAddressOffset+16 || binary.BigEndian.Uint16(socket[replyPortOffset:]) != to.Port() {
 		return false
 	}
-	own := netip.AddrFrom16([16]byte(socket[answerAddress:])).Unmap()
+	local := netip.AddrFrom16([16]byte(socket[replyAddressOffset:])).Unmap()
 	if socket[0] == unix.AF_INET {
-		own = netip.AddrFrom4([4]byte(socket[answerAddress:]))
+		local = netip.AddrFrom4([4]byte(socket[replyAddressOffset:]))
 	}
 	// Assume that an IPv6 wildcard socket also accepts IPv4, as it does unless IPV6_V6ONLY is set.
-	return own == to.Addr() || own.IsUnspecified() && (own.Is6() || to.Addr().Is4())
+	return local == to.Addr() || local.IsUnspecified() && (local.Is6() || to.Addr().Is4())
 }

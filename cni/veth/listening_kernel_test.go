@@ -15,10 +15,10 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func TestListening(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	create(t, l, a)
+func TestListeningMatchesPortProtocolAndBoundAddress(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
 	open := func(network, address string) {
 		err := ns.WithNetNSPath(a.Netns, func(ns.NetNS) (err error) {
 			var socket io.Closer
@@ -65,7 +65,7 @@ func TestListening(t *testing.T) {
 }
 
 func TestListenerBoundToANodeInterfaceIsUnknown(t *testing.T) {
-	l := node(t)
+	l := setUpNode(t)
 	socket, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		t.Fatal(err)

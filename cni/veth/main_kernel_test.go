@@ -13,15 +13,15 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-const inside = "KITH_TEST_NAMESPACE"
+const inNamespaceEnv = "KITH_TEST_NAMESPACE"
 
 // TestMain re-executes the tests in new network and mount namespaces.
 func TestMain(m *testing.M) {
-	if os.Getenv(inside) != "" {
+	if os.Getenv(inNamespaceEnv) != "" {
 		os.Exit(m.Run())
 	}
 	cmd := exec.Command("/proc/self/exe", os.Args[1:]...)
-	cmd.Env = append(os.Environ(), inside+"=1")
+	cmd.Env = append(os.Environ(), inNamespaceEnv+"=1")
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNET | syscall.CLONE_NEWNS, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Run(); err != nil {
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 }
 
 // setUpNode configures the test's network namespace like a node, with node IPs and forwarding.
-func node(t *testing.T) *Links {
+func setUpNode(t *testing.T) *Links {
 	t.Helper()
 	run(t, "ip", "link", "set", "lo", "up")
 	for _, addr := range []string{"192.0.2.1/32", "2001:db8::1/128"} {
@@ -48,10 +48,10 @@ func node(t *testing.T) *Links {
 }
 
 // newSandbox creates a network namespace with its loopback up, and returns its path.
-func sandbox(t *testing.T) string {
+func newSandbox(t *testing.T) string {
 	t.Helper()
 	path := kithtest.Sandbox(t)
-	within(t, path, "ip", "link", "set", "lo", "up")
+	runInNetns(t, path, "ip", "link", "set", "lo", "up")
 	return path
 }
 
@@ -64,7 +64,7 @@ func run(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-func within(t *testing.T, netns string, args ...string) string {
+func runInNetns(t *testing.T, netns string, args ...string) string {
 	t.Helper()
 	return run(t, append([]string{"nsenter", "--net=" + netns}, args...)...)
 }

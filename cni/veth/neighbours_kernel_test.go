@@ -22,18 +22,18 @@ import (
 
 // spoofedIPCount is the number of unused IPs in a flood. It stays well below 1,024, the default size of the neighbor
 // table, which all network namespaces share.
-const invented = 200
+const spoofedIPCount = 200
 
 // TestPodCannotFillNodeNeighborTable makes a pod send, from unused IPs, every ARP and NDP message that can create a
 // neighbor entry. The node must create none.
-func TestPodsFillNoNeighbourTable(t *testing.T) {
-	l := node(t)
+func TestPodCannotFillNodeNeighborTable(t *testing.T) {
+	l := setUpNode(t)
 	// This must hold even if the node accepts unsolicited ARP replies.
 	run(t, "sysctl", "-qw", "net.ipv4.conf.all.arp_accept=1")
 	defer run(t, "sysctl", "-qw", "net.ipv4.conf.all.arp_accept=0")
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	create(t, l, a)
-	flood(t, a, messages(a))
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
+	expectFloodIgnored(t, a, neighborMessages(a))
 	for _, addr := range a.Addresses {
 		run(t, "ping", "-c1", "-W20", addr.String())
 	}
@@ -41,10 +41,10 @@ func TestPodsFillNoNeighbourTable(t *testing.T) {
 
 // TestIgnoreARPProtectsNeighborTableFromLegacyVeths covers veths that an older agent created without NOARP. IgnoreARP
 // must stop them from creating neighbor entries, and keep their permanent entries.
-func TestPodsOfBeforeFillNoNeighbourTable(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2")
-	create(t, l, a)
+func TestIgnoreARPProtectsNeighborTableFromLegacyVeths(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2")
+	mustCreate(t, l, a)
 	run(t, "ip", "link", "set", a.HostInterface, "arp", "on")
 	run(t, "sysctl", "-qw", "net.ipv4.conf."+a.HostInterface+".arp_ignore=0")
 	run(t, "ip", "neigh", "replace", "10.1.0.2", "dev", a.HostInterface, "lladdr", a.PodMAC.String(), "nud", "permanent")
@@ -56,42 +56,42 @@ func TestPodsOfBeforeFillNoNeighbourTable(t *testing.T) {
 		t.Errorf("neighbours were\n%sand are\n%s", before, after)
 	}
 	// Send only ARP. The nftables guard, which this test lacks, drops NDP from all pods.
-	arp := messages(a)
+	arp := neighborMessages(a)
 	maps.DeleteFunc(arp, func(name string, _ func(int) []byte) bool { return !strings.Contains(name, "ARP") })
-	flood(t, a, arp)
+	expectFloodIgnored(t, a, arp)
 }
 
 // neighborMessages returns, by message type, a builder of the nth spoofed frame that could create a neighbor entry.
-func messages(a cni.Attachment) map[string]func(n int) []byte {
+func neighborMessages(a cni.Attachment) map[string]func(n int) []byte {
 	mac := net.HardwareAddr(a.PodMAC[:])
 	return map[string]func(n int) []byte{
-		"ARP requests":             func(n int) []byte { return arp(1, mac, nobody4(n), netip.MustParseAddr("192.0.2.1")) },
-		"ARP replies":              func(n int) []byte { return arp(2, mac, nobody4(n), netip.MustParseAddr("192.0.2.1")) },
-		"gratuitous ARP":           func(n int) []byte { return arp(1, mac, nobody4(n), nobody4(n)) },
-		"neighbour solicitations":  func(n int) []byte { return discovery(135, mac, nobody6("fd99::", n)) },
-		"neighbour advertisements": func(n int) []byte { return forged(nobody6("fd99::", n), mac) },
-		"router solicitations":     func(n int) []byte { return discovery(133, mac, nobody6("fd99::", n)) },
-		"router advertisements":    func(n int) []byte { return discovery(134, mac, nobody6("fe80::", n)) },
+		"ARP requests":             func(n int) []byte { return arpFrame(1, mac, unusedIPv4(n), netip.MustParseAddr("192.0.2.1")) },
+		"ARP replies":              func(n int) []byte { return arpFrame(2, mac, unusedIPv4(n), netip.MustParseAddr("192.0.2.1")) },
+		"gratuitous ARP":           func(n int) []byte { return arpFrame(1, mac, unusedIPv4(n), unusedIPv4(n)) },
+		"neighbour solicitations":  func(n int) []byte { return ndpFrame(135, mac, unusedIPv6("fd99::", n)) },
+		"neighbour advertisements": func(n int) []byte { return forgedAdvertisement(unusedIPv6("fd99::", n), mac) },
+		"router solicitations":     func(n int) []byte { return ndpFrame(133, mac, unusedIPv6("fd99::", n)) },
+		"router advertisements":    func(n int) []byte { return ndpFrame(134, mac, unusedIPv6("fe80::", n)) },
 	}
 }
 
 // expectFloodIgnored sends each type of frame from the pod, and checks that the node creates no neighbor entries.
-func flood(t *testing.T, a cni.Attachment, messages map[string]func(n int) []byte) {
+func expectFloodIgnored(t *testing.T, a cni.Attachment, messages map[string]func(n int) []byte) {
 	t.Helper()
 	for name, message := range messages {
 		var frames [][]byte
-		for n := range invented {
+		for n := range spoofedIPCount {
 			frames = append(frames, message(n))
 		}
-		received := received(t, a.HostInterface)
-		send(t, a.Netns, frames)
+		received := rxPacketCounter(t, a.HostInterface)
+		sendFromSandbox(t, a.Netns, frames)
 		for end := time.Now().Add(20 * time.Second); received() < uint64(len(frames)); time.Sleep(10 * time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatal("the frames do not reach the node")
 			}
 		}
-		if got := waiting(t, a.HostInterface); got != 0 {
-			t.Errorf("%d %s under invented addresses: the node remembers %d neighbours", invented, name, got)
+		if got := countDynamicNeighbors(t, a.HostInterface); got != 0 {
+			t.Errorf("%d %s under invented addresses: the node remembers %d neighbours", spoofedIPCount, name, got)
 		}
 		run(t, "ip", "neigh", "flush", "dev", a.HostInterface)
 	}
@@ -99,7 +99,7 @@ func flood(t *testing.T, a cni.Attachment, messages map[string]func(n int) []byt
 
 // countDynamicNeighbors counts the interface's entries that use capacity in the neighbor table. Permanent entries are
 // exempt from the limit, and NOARP entries can be evicted immediately.
-func waiting(t *testing.T, name string) int {
+func countDynamicNeighbors(t *testing.T, name string) int {
 	t.Helper()
 	link, err := netlink.LinkByName(name)
 	if err != nil {
@@ -116,15 +116,15 @@ func waiting(t *testing.T, name string) int {
 
 // TestUnprivilegedPodCannotFillNeighborTable sends to unused on-link IPs, which needs no capability. Without NOARP, the
 // kernel would try to resolve each of them, and add entries to the table that all namespaces share.
-func TestPodWithoutRightsFillsNoNeighbourTable(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	create(t, l, a)
+func TestUnprivilegedPodCannotFillNeighborTable(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
 	var got int
 	err := ns.WithNetNSPath(a.Netns, func(ns.NetNS) error {
-		err := sayToNobody(a.IfName)
+		err := sendToUnusedIPs(a.IfName)
 		if err == nil {
-			got = waiting(t, a.IfName)
+			got = countDynamicNeighbors(t, a.IfName)
 		}
 		return err
 	})
@@ -135,56 +135,56 @@ func TestPodWithoutRightsFillsNoNeighbourTable(t *testing.T) {
 		t.Errorf("the kernel waits for %d neighbours of the pod", got)
 	}
 	for _, addr := range []string{"192.0.2.1", "2001:db8::1"} {
-		within(t, a.Netns, "ping", "-c1", "-W20", addr)
+		runInNetns(t, a.Netns, "ping", "-c1", "-W20", addr)
 	}
 }
 
 // sendToUnusedIPs sends UDP packets to unused IPs as if they were on the device's link.
-func sayToNobody(device string) error {
+func sendToUnusedIPs(device string) error {
 	link, err := netlink.LinkByName(device)
 	if err != nil {
 		return err
 	}
-	four, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	fd4, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(four)
-	six, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
+	defer unix.Close(fd4)
+	fd6, err := unix.Socket(unix.AF_INET6, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		return err
 	}
-	defer unix.Close(six)
+	defer unix.Close(fd6)
 	err = errors.Join(
-		unix.BindToDevice(four, device),
-		unix.SetsockoptInt(four, unix.SOL_SOCKET, unix.SO_DONTROUTE, 1),
+		unix.BindToDevice(fd4, device),
+		unix.SetsockoptInt(fd4, unix.SOL_SOCKET, unix.SO_DONTROUTE, 1),
 	)
-	for n := range invented {
-		to4 := &unix.SockaddrInet4{Port: 9, Addr: nobody4(n).As4()}
-		to6 := &unix.SockaddrInet6{Port: 9, Addr: nobody6("fe80::", n).As16(), ZoneId: uint32(link.Attrs().Index)}
-		err = errors.Join(err, unix.Sendto(four, []byte("kith"), 0, to4), unix.Sendto(six, []byte("kith"), 0, to6))
+	for n := range spoofedIPCount {
+		to4 := &unix.SockaddrInet4{Port: 9, Addr: unusedIPv4(n).As4()}
+		to6 := &unix.SockaddrInet6{Port: 9, Addr: unusedIPv6("fe80::", n).As16(), ZoneId: uint32(link.Attrs().Index)}
+		err = errors.Join(err, unix.Sendto(fd4, []byte("kith"), 0, to4), unix.Sendto(fd6, []byte("kith"), 0, to6))
 	}
 	return err
 }
 
-func nobody4(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 66, byte(n >> 8), byte(n)}) }
+func unusedIPv4(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 66, byte(n >> 8), byte(n)}) }
 
-func nobody6(network string, n int) netip.Addr {
+func unusedIPv6(network string, n int) netip.Addr {
 	addr := netip.MustParseAddr(network).As16()
 	binary.BigEndian.PutUint16(addr[14:], uint16(n)+0x100)
 	return netip.AddrFrom16(addr)
 }
 
 // arpFrame returns a broadcast ARP request (operation 1) or reply (operation 2).
-func arp(operation byte, mac net.HardwareAddr, sender, target netip.Addr) []byte {
+func arpFrame(operation byte, mac net.HardwareAddr, sender, target netip.Addr) []byte {
 	frame := slices.Concat([]byte{255, 255, 255, 255, 255, 255}, mac, []byte{8, 6, 0, 1, 8, 0, 6, 4, 0, operation})
 	return slices.Concat(frame, mac, sender.AsSlice(), make([]byte, 6), target.AsSlice())
 }
 
 // ndpFrame returns a router solicitation (ICMPv6 type 133), a router advertisement (134) or a neighbor solicitation for
 // the node's IP (135), addressed to all nodes.
-func discovery(kind byte, mac net.HardwareAddr, source netip.Addr) []byte {
-	everybody := netip.MustParseAddr("ff02::1")
+func ndpFrame(kind byte, mac net.HardwareAddr, source netip.Addr) []byte {
+	allNodes := netip.MustParseAddr("ff02::1")
 	message := []byte{kind, 0, 0, 0}
 	switch kind {
 	case 133:
@@ -195,18 +195,18 @@ func discovery(kind byte, mac net.HardwareAddr, source netip.Addr) []byte {
 		message = slices.Concat(message, []byte{0, 0, 0, 0}, netip.MustParseAddr("2001:db8::1").AsSlice())
 	}
 	message = slices.Concat(message, []byte{1, 1}, mac)
-	pseudo := slices.Concat(source.AsSlice(), everybody.AsSlice(), []byte{0, 0, 0, byte(len(message)), 0, 0, 0, 58}, message)
-	binary.BigEndian.PutUint16(message[2:], checksum(pseudo))
-	header := slices.Concat([]byte{0x60, 0, 0, 0, 0, byte(len(message)), 58, 255}, source.AsSlice(), everybody.AsSlice())
+	pseudo := slices.Concat(source.AsSlice(), allNodes.AsSlice(), []byte{0, 0, 0, byte(len(message)), 0, 0, 0, 58}, message)
+	binary.BigEndian.PutUint16(message[2:], internetChecksum(pseudo))
+	header := slices.Concat([]byte{0x60, 0, 0, 0, 0, byte(len(message)), 58, 255}, source.AsSlice(), allNodes.AsSlice())
 	return slices.Concat([]byte{0x33, 0x33, 0, 0, 0, 1}, mac, []byte{0x86, 0xdd}, header, message)
 }
 
-func TestNoAddressIsAskedForOnALink(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2")
-	create(t, l, a)
+func TestBothVethEndsHaveARPDisabled(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2")
+	mustCreate(t, l, a)
 	for where, out := range map[string]string{
-		"host": run(t, "ip", "link", "show", a.HostInterface), "pod": within(t, a.Netns, "ip", "link", "show", a.IfName),
+		"host": run(t, "ip", "link", "show", a.HostInterface), "pod": runInNetns(t, a.Netns, "ip", "link", "show", a.IfName),
 	} {
 		if !strings.Contains(out, "NOARP") {
 			t.Errorf("the %s side speaks ARP: %s", where, out)

@@ -40,7 +40,7 @@ func (l *Links) ReadPodSide(a cni.Attachment) (cni.PodSide, error) {
 func (l *Links) RestoreGateway(a cni.Attachment) error {
 	return l.withPodLink(a, func(link netlink.Link, addresses []netip.Addr) error {
 		for _, addr := range addresses {
-			if err := netlink.NeighSet(neighbour(link, cni.Gateway(addr), a.HostMAC)); err != nil {
+			if err := netlink.NeighSet(permanentNeighbor(link, cni.Gateway(addr), a.HostMAC)); err != nil {
 				return fmt.Errorf("set neighbor %s: %w", cni.Gateway(addr), err)
 			}
 			for _, route := range podRoutes(link, addr) {

@@ -10,7 +10,7 @@ import (
 )
 
 func TestReadPodSideIgnoresInterfacesThatAVMTookOver(t *testing.T) {
-	l, mac := node(t), cni.MAC{2, 0, 0, 0, 0, 9}
+	l, mac := setUpNode(t), cni.MAC{2, 0, 0, 0, 0, 9}
 	for script, want := range map[string]cni.PodSide{
 		"true":                  {Up: true, MAC: mac, GatewayLost: true},
 		"ip link set eth0 down": {MAC: mac, GatewayLost: true},
@@ -19,9 +19,9 @@ func TestReadPodSideIgnoresInterfacesThatAVMTookOver(t *testing.T) {
 		"ip link add br0 type bridge; ip link set eth0 master br0": {Unmanaged: true},
 	} {
 		t.Run(script, func(t *testing.T) {
-			a := attachment("pod", sandbox(t), "10.1.0.2", "fd00::2")
-			create(t, l, a)
-			within(t, a.Netns, "sh", "-ec", "ip link set eth0 address "+mac.String()+"; "+script)
+			a := newAttachment("pod", newSandbox(t), "10.1.0.2", "fd00::2")
+			mustCreate(t, l, a)
+			runInNetns(t, a.Netns, "sh", "-ec", "ip link set eth0 address "+mac.String()+"; "+script)
 			if got, err := l.ReadPodSide(a); err != nil || got != want {
 				t.Errorf("got %+v and error %v, want %+v", got, err, want)
 			}
@@ -30,13 +30,13 @@ func TestReadPodSideIgnoresInterfacesThatAVMTookOver(t *testing.T) {
 }
 
 func TestRestoreGatewayLeavesADeletedDefaultRouteDeleted(t *testing.T) {
-	l, a := node(t), attachment("vpn", sandbox(t), "10.1.0.2")
-	create(t, l, a)
-	within(t, a.Netns, "sh", "-ec", "ip route del default; ip link set eth0 address 02:00:00:00:00:09")
+	l, a := setUpNode(t), newAttachment("vpn", newSandbox(t), "10.1.0.2")
+	mustCreate(t, l, a)
+	runInNetns(t, a.Netns, "sh", "-ec", "ip route del default; ip link set eth0 address 02:00:00:00:00:09")
 	if err := l.RestoreGateway(a); err != nil {
 		t.Fatal(err)
 	}
-	if got := within(t, a.Netns, "sh", "-ec", "ip route; ip neigh"); strings.Contains(got, "default") || !strings.Contains(got, "PERMANENT") {
+	if got := runInNetns(t, a.Netns, "sh", "-ec", "ip route; ip neigh"); strings.Contains(got, "default") || !strings.Contains(got, "PERMANENT") {
 		t.Errorf("got\n%swant the gateway's neighbor entry and no default route", got)
 	}
 }

@@ -42,12 +42,12 @@ func (l *Links) WatchPods() (*PodWatch, error) {
 }
 
 // Run reads notifications until ctx is canceled, and then closes the watch.
-func (w *PodWatch) Run(ctx context.Context) error { return w.events.Run(ctx, w.record) }
+func (w *PodWatch) Run(ctx context.Context) error { return w.events.Run(ctx, w.recordChange) }
 
 // Changed returns a channel that receives when TakeChanged has new changes. It supports only one consumer.
 func (w *PodWatch) Changed() <-chan struct{} { return w.events.Changed() }
 
-func (w *PodWatch) record(m linkwatch.Message) bool {
+func (w *PodWatch) recordChange(m linkwatch.Message) bool {
 	time.Sleep(notificationInterval)
 	if m.Header.Type != unix.RTM_NEWLINK || m.Attribute(unix.IFLA_LINK_NETNSID) == nil || strings.HasPrefix(m.LinkName(), cni.HostPrefix) {
 		return false

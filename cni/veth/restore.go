@@ -20,8 +20,8 @@ import (
 // but returns cni.ErrNoInterface.
 func (l *Links) Restore(_ context.Context, a cni.Attachment) error {
 	link, err := netlink.LinkByName(a.HostInterface)
-	var gone netlink.LinkNotFoundError
-	if errors.As(err, &gone) {
+	var notFound netlink.LinkNotFoundError
+	if errors.As(err, &notFound) {
 		return fmt.Errorf("restore %s: %w", a.HostInterface, cni.ErrNoInterface)
 	}
 	if err != nil {
@@ -30,7 +30,7 @@ func (l *Links) Restore(_ context.Context, a cni.Attachment) error {
 	if !isHostSide(link) {
 		return fmt.Errorf("restore %s: not the host side of an attachment", a.HostInterface)
 	}
-	if err := l.restore(link, a); err != nil {
+	if err := l.restoreHostSide(link, a); err != nil {
 		return fmt.Errorf("restore %s: %w", a.HostInterface, err)
 	}
 	return nil
@@ -38,8 +38,8 @@ func (l *Links) Restore(_ context.Context, a cni.Attachment) error {
 
 // restoreHostSide sets routes and neighbor entries last, because the kernel flushes routes when a link goes down, and
 // neighbor entries when its MAC address or ARP flag changes.
-func (l *Links) restore(link netlink.Link, a cni.Attachment) error {
-	if err := l.sysctls.setHost(a); err != nil {
+func (l *Links) restoreHostSide(link netlink.Link, a cni.Attachment) error {
+	if err := l.sysctls.configureHostSide(a); err != nil {
 		return err
 	}
 	if !bytes.Equal(link.Attrs().HardwareAddr, a.HostMAC[:]) {
@@ -57,13 +57,13 @@ func (l *Links) restore(link netlink.Link, a cni.Attachment) error {
 			return fmt.Errorf("set up: %w", err)
 		}
 	}
-	return setWays(link, a)
+	return setHostRoutesAndNeighbors(link, a)
 }
 
 // setHostRoutesAndNeighbors sets a permanent neighbor entry and a host route for each of the pod's IPs.
-func setWays(link netlink.Link, a cni.Attachment) error {
+func setHostRoutesAndNeighbors(link netlink.Link, a cni.Attachment) error {
 	for _, addr := range a.Addresses {
-		if err := netlink.NeighSet(neighbour(link, addr, a.PodMAC)); err != nil {
+		if err := netlink.NeighSet(permanentNeighbor(link, addr, a.PodMAC)); err != nil {
 			return fmt.Errorf("set neighbour %s: %w", addr, err)
 		}
 		if err := netlink.RouteReplace(hostRoute(link, addr)); err != nil {
@@ -76,21 +76,21 @@ func setWays(link netlink.Link, a cni.Attachment) error {
 // Forwarding reports whether the node-wide forwarding sysctls for IPv4 and IPv6 are on. Individual interfaces may
 // differ.
 func (l *Links) Forwarding() (ipv4, ipv6 bool, err error) {
-	four, err := l.sysctls.get("ipv4/ip_forward")
+	value4, err := l.sysctls.get("ipv4/ip_forward")
 	if err != nil {
 		return false, false, err
 	}
-	six, err := l.sysctls.get("ipv6/conf/all/forwarding")
+	value6, err := l.sysctls.get("ipv6/conf/all/forwarding")
 	if errors.Is(err, os.ErrNotExist) { // a kernel without IPv6
-		return four != "0", false, nil
+		return value4 != "0", false, nil
 	}
-	return four != "0", six != "0", err
+	return value4 != "0", value6 != "0", err
 }
 
 // Read returns the state of all host-side veths, keyed by name. A change during the call is signaled on Changed.
 func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 	var links []netlink.Link
-	err := uninterrupted(ctx, func() (err error) { links, err = netlink.LinkList(); return err })
+	err := retryInterruptedDump(ctx, func() (err error) { links, err = netlink.LinkList(); return err })
 	if err != nil {
 		return nil, fmt.Errorf("list interfaces: %w", err)
 	}
@@ -99,13 +99,13 @@ func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 		if isHostSide(link) {
 			name := link.Attrs().Name
 			names[link.Attrs().Index] = name
-			sides[name] = w.side(link)
+			sides[name] = w.readLinkState(link)
 		}
 	}
 	// Publish the interface indexes before reading routes and neighbors, or a change between the two steps would be
 	// missed.
 	watched := maps.Clone(names)
-	w.ours.Store(&watched)
+	w.namesByIndex.Store(&watched)
 	for _, family := range []int{unix.AF_INET, unix.AF_INET6} {
 		if err := w.readRoutes(ctx, family, names, sides); err != nil {
 			return nil, fmt.Errorf("list routes: %w", err)
@@ -118,7 +118,7 @@ func (w *Watch) Read(ctx context.Context) (map[string]cni.HostSide, error) {
 }
 
 // retryInterruptedDump repeats a netlink dump until no concurrent change interrupts it, or ctx is canceled.
-func uninterrupted(ctx context.Context, list func() error) error {
+func retryInterruptedDump(ctx context.Context, list func() error) error {
 	err := list()
 	for errors.Is(err, netlink.ErrDumpInterrupted) && ctx.Err() == nil {
 		err = list()
@@ -127,7 +127,7 @@ func uninterrupted(ctx context.Context, list func() error) error {
 }
 
 // readLinkState returns a veth's flags, MAC address and sysctls, without routes and neighbor entries.
-func (w *Watch) side(link netlink.Link) cni.HostSide {
+func (w *Watch) readLinkState(link netlink.Link) cni.HostSide {
 	h := cni.HostSide{
 		Up:       link.Attrs().Flags&net.FlagUp != 0,
 		Settings: map[string]string{}, Routes: map[netip.Addr]bool{}, Neighbours: map[netip.Addr]cni.MAC{},
@@ -148,7 +148,7 @@ func (w *Watch) readRoutes(ctx context.Context, family int, names map[int]string
 	filter := &netlink.Route{Table: unix.RT_TABLE_MAIN, Protocol: unix.RTPROT_BOOT, Type: unix.RTN_UNICAST}
 	mask := netlink.RT_FILTER_TABLE | netlink.RT_FILTER_PROTOCOL | netlink.RT_FILTER_TYPE
 	var routes []netlink.Route
-	err := uninterrupted(ctx, func() (err error) {
+	err := retryInterruptedDump(ctx, func() (err error) {
 		routes, err = w.handle.RouteListFiltered(family, filter, mask)
 		return err
 	})
@@ -174,7 +174,7 @@ func (w *Watch) readRoutes(ctx context.Context, family int, names map[int]string
 
 func readNeighbours(ctx context.Context, family int, names map[int]string, sides map[string]cni.HostSide) error {
 	var all []netlink.Neigh
-	err := uninterrupted(ctx, func() (err error) { all, err = netlink.NeighList(0, family); return err })
+	err := retryInterruptedDump(ctx, func() (err error) { all, err = netlink.NeighList(0, family); return err })
 	if err != nil {
 		return err
 	}

@@ -19,10 +19,10 @@ import (
 )
 
 // eventTimeout is long enough for an expected event even on a busy machine.
-const hang = 20 * time.Second
+const eventTimeout = 20 * time.Second
 
 // watchFixture is a node with a running Watch.
-type watched struct {
+type watchFixture struct {
 	*testing.T
 	links *Links
 	watch *Watch
@@ -30,9 +30,9 @@ type watched struct {
 
 // startWatch runs a Watch that subscribes only to the given rtnetlink groups. Otherwise unrelated notifications, such
 // as late ones about a link coming up, could be mistaken for the expected event.
-func watching(t *testing.T, l *Links, only ...uint) watched {
+func startWatch(t *testing.T, l *Links, only ...uint) watchFixture {
 	t.Helper()
-	w, err := l.watch(slices.DeleteFunc(groups(), func(g uint) bool { return !slices.Contains(only, g) }))
+	w, err := l.watchGroups(slices.DeleteFunc(watchedGroups(), func(g uint) bool { return !slices.Contains(only, g) }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,11 +45,11 @@ func watching(t *testing.T, l *Links, only ...uint) watched {
 			t.Error(err)
 		}
 	})
-	return watched{t, l, w}
+	return watchFixture{t, l, w}
 }
 
 // readDamages reads the host-side veths and compares them with the attachments.
-func (w watched) damages(all ...cni.Attachment) []cni.Damage {
+func (w watchFixture) readDamages(all ...cni.Attachment) []cni.Damage {
 	w.Helper()
 	sides, err := w.watch.Read(w.Context())
 	if err != nil {
@@ -63,13 +63,13 @@ func (w watched) damages(all ...cni.Attachment) []cni.Damage {
 
 // drainEvents consumes change signals until there has been none for 100 ms. Notifications arrive in order, so a later
 // signal belongs to a later change.
-func (w watched) settle(a cni.Attachment) {
+func (w watchFixture) drainEvents(a cni.Attachment) {
 	w.Helper()
-	w.damages(a)
+	w.readDamages(a)
 	for {
 		select {
 		case <-w.watch.Changed():
-			w.damages(a)
+			w.readDamages(a)
 		case <-time.After(100 * time.Millisecond):
 			return
 		}
@@ -77,13 +77,13 @@ func (w watched) settle(a cni.Attachment) {
 }
 
 // awaitDamage waits until a signaled change shows up as damage, and returns it.
-func (w watched) await(a cni.Attachment) []cni.Damage {
+func (w watchFixture) awaitDamage(a cni.Attachment) []cni.Damage {
 	w.Helper()
-	end := time.After(hang)
+	end := time.After(eventTimeout)
 	for {
 		select {
 		case <-w.watch.Changed():
-			if d := w.damages(a); len(d) > 0 {
+			if d := w.readDamages(a); len(d) > 0 {
 				return d
 			}
 		case <-end:
@@ -94,11 +94,11 @@ func (w watched) await(a cni.Attachment) []cni.Damage {
 
 // TestHostSideChangesAreDetectedAndRestored changes each property of a host-side veth. The change must be signaled and
 // detected, and the pod must be reachable again after Restore.
-func TestWhatOthersChangeIsPutRight(t *testing.T) {
+func TestHostSideChangesAreDetectedAndRestored(t *testing.T) {
 	const link, neigh, route4, route6 = unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE
 	for _, tt := range []struct {
-		by            uint
-		command, says string
+		rtnetlinkGroup          uint
+		command, wantDifference string
 	}{
 		{link, "ip link set HOST down", "the interface is down"},
 		{link, "ip link set HOST address 02:00:00:00:00:09", "hardware address is 02:00:00:00:00:09"},
@@ -118,20 +118,20 @@ func TestWhatOthersChangeIsPutRight(t *testing.T) {
 		{route6, "sysctl -qw net.ipv6.conf.HOST.disable_ipv6=1", "disable_ipv6 is 1, not 0"},
 	} {
 		t.Run(tt.command, func(t *testing.T) {
-			l := node(t)
-			a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-			create(t, l, a)
-			w := watching(t, l, tt.by)
-			w.settle(a)
+			l := setUpNode(t)
+			a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+			mustCreate(t, l, a)
+			w := startWatch(t, l, tt.rtnetlinkGroup)
+			w.drainEvents(a)
 			run(t, strings.Fields(strings.ReplaceAll(tt.command, "HOST", a.HostInterface))...)
-			found := w.await(a)
-			if says := strings.Join(found[0].Differences, "; "); !strings.Contains(says, tt.says) {
-				t.Errorf("found %q, want %q", says, tt.says)
+			found := w.awaitDamage(a)
+			if got := strings.Join(found[0].Differences, "; "); !strings.Contains(got, tt.wantDifference) {
+				t.Errorf("found %q, want %q", got, tt.wantDifference)
 			}
 			if err := l.Restore(t.Context(), a); err != nil {
 				t.Fatal(err)
 			}
-			if found := w.damages(a); len(found) > 0 {
+			if found := w.readDamages(a); len(found) > 0 {
 				t.Errorf("after it was put right: %+v", found)
 			}
 			if err := l.Check(t.Context(), a); err != nil {
@@ -147,15 +147,15 @@ func TestWhatOthersChangeIsPutRight(t *testing.T) {
 	}
 }
 
-func TestForwardingIsWatched(t *testing.T) {
+func TestDisablingForwardingSignalsWatch(t *testing.T) {
 	for _, name := range []string{"net.ipv4.ip_forward", "net.ipv6.conf.all.forwarding"} {
 		t.Run(name, func(t *testing.T) {
-			l := node(t)
-			w := watching(t, l, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
+			l := setUpNode(t)
+			w := startWatch(t, l, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF)
 			run(t, "sysctl", "-qw", name+"=0")
 			select {
 			case <-w.watch.Changed():
-			case <-time.After(hang):
+			case <-time.After(eventTimeout):
 				t.Fatal("nothing is signalled")
 			}
 			if four, six, err := l.Forwarding(); err != nil || four && six {
@@ -171,14 +171,14 @@ func TestForwardingIsWatched(t *testing.T) {
 	}
 }
 
-func TestRemovedInterfaceStaysRemoved(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2")
-	create(t, l, a)
-	w := watching(t, l, unix.RTNLGRP_LINK)
-	w.settle(a)
+func TestDeletedVethIsReportedButNotRecreated(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2")
+	mustCreate(t, l, a)
+	w := startWatch(t, l, unix.RTNLGRP_LINK)
+	w.drainEvents(a)
 	run(t, "ip", "link", "del", a.HostInterface)
-	if found := w.await(a); !found[0].Gone {
+	if found := w.awaitDamage(a); !found[0].Gone {
 		t.Errorf("found %+v", found)
 	}
 	if err := l.Restore(t.Context(), a); !errors.Is(err, cni.ErrNoInterface) {
@@ -189,10 +189,10 @@ func TestRemovedInterfaceStaysRemoved(t *testing.T) {
 	}
 }
 
-func TestRestoreChangesNothingThatIsRight(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	create(t, l, a)
+func TestRestoreLeavesHealthyVethUnchanged(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
 	before := run(t, "ip", "neigh") + run(t, "ip", "route") + run(t, "ip", "-6", "route")
 	if err := l.Restore(t.Context(), a); err != nil {
 		t.Fatal(err)
@@ -204,18 +204,18 @@ func TestRestoreChangesNothingThatIsRight(t *testing.T) {
 
 // TestRenamedVethIsRestoredWhenRenamedBack checks that a renamed veth counts as missing, and can be restored once it
 // has its original name.
-func TestInterfaceThatComesBack(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	create(t, l, a)
-	w := watching(t, l, unix.RTNLGRP_LINK)
-	w.settle(a)
+func TestRenamedVethIsRestoredWhenRenamedBack(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
+	w := startWatch(t, l, unix.RTNLGRP_LINK)
+	w.drainEvents(a)
 	run(t, "ip", "link", "set", a.HostInterface, "down")
 	run(t, "ip", "link", "set", a.HostInterface, "name", "renamed")
-	for found := w.await(a); !found[0].Gone; found = w.await(a) {
+	for found := w.awaitDamage(a); !found[0].Gone; found = w.awaitDamage(a) {
 	}
 	run(t, "ip", "link", "set", "renamed", "name", a.HostInterface)
-	if found := w.await(a); found[0].Gone {
+	if found := w.awaitDamage(a); found[0].Gone {
 		t.Errorf("found %+v", found)
 	}
 	if err := errors.Join(l.Restore(t.Context(), a), l.Check(t.Context(), a)); err != nil {
@@ -225,22 +225,22 @@ func TestInterfaceThatComesBack(t *testing.T) {
 
 // TestPodSideFlapsDoNotSignalHostWatch checks that a pod cannot trigger reads of the host sides by setting its own
 // interface down and up.
-func TestPodsMakeNoWork(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	create(t, l, a)
-	w := watching(t, l)
-	w.damages(a)
+func TestPodSideFlapsDoNotSignalHostWatch(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
+	w := startWatch(t, l)
+	w.readDamages(a)
 	for _, to := range []string{"down", "up", "down", "up"} {
-		events, err := linkwatch.Open(groups()...)
+		events, err := linkwatch.Open(watchedGroups()...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		within(t, a.Netns, "ip", "link", "set", "eth0", to)
-		ctx, cancel := context.WithTimeout(t.Context(), hang)
+		runInNetns(t, a.Netns, "ip", "link", "set", "eth0", to)
+		ctx, cancel := context.WithTimeout(t.Context(), eventTimeout)
 		seen := false
 		err = events.Run(ctx, func(m linkwatch.Message) bool {
-			if w.watch.about(m) {
+			if w.watch.isRelevant(m) {
 				t.Errorf("%s: a message of type %d has all read", to, m.Header.Type)
 			}
 			if m.Header.Type == unix.RTM_NEWLINK && (binary.NativeEndian.Uint32(m.Data[8:])&unix.IFF_LOWER_UP != 0) == (to == "up") {
@@ -256,9 +256,9 @@ func TestPodsMakeNoWork(t *testing.T) {
 	}
 }
 
-func TestOtherInterfacesStay(t *testing.T) {
-	l := node(t)
-	a := attachment("a", "", "10.1.0.2")
+func TestRestoreRejectsNonVethWithSameName(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", "", "10.1.0.2")
 	run(t, "ip", "link", "add", a.HostInterface, "type", "bridge")
 	t.Cleanup(func() { _ = exec.Command("ip", "link", "del", a.HostInterface).Run() })
 	if err := l.Restore(t.Context(), a); err == nil {

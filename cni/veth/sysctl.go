@@ -20,36 +20,36 @@ type sysctls struct {
 }
 
 // sysctlSetting is a path relative to /proc/sys/net, and its desired value.
-type setting struct {
+type sysctlSetting struct {
 	path  string
 	value string
 }
 
-func (s sysctls) setHost(a cni.Attachment) error {
+func (s sysctls) configureHostSide(a cni.Attachment) error {
 	for _, want := range a.HostSettings() {
 		set := s.set
 		if want.Optional {
-			set = s.setIfThere
+			set = s.setIfExists
 		}
-		if err := set([]setting{{want.Path(a.HostInterface), want.Value}}); err != nil {
+		if err := set([]sysctlSetting{{want.Path(a.HostInterface), want.Value}}); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s sysctls) setPod(a cni.Attachment) error {
+func (s sysctls) configurePodSide(a cni.Attachment) error {
 	v6 := "ipv6/conf/" + a.IfName
-	settings := []setting{{v6 + "/accept_ra", "0"}, {v6 + "/accept_dad", "0"}, {v6 + "/dad_transmits", "0"}}
+	settings := []sysctlSetting{{v6 + "/accept_ra", "0"}, {v6 + "/accept_dad", "0"}, {v6 + "/dad_transmits", "0"}}
 	if !hasIPv6(a) {
-		return s.setIfThere(settings)
+		return s.setIfExists(settings)
 	}
 	return s.set(append(settings,
-		setting{"ipv6/conf/all/disable_ipv6", "0"},
-		setting{"ipv6/conf/default/disable_ipv6", "0"},
-		setting{v6 + "/disable_ipv6", "0"},
+		sysctlSetting{"ipv6/conf/all/disable_ipv6", "0"},
+		sysctlSetting{"ipv6/conf/default/disable_ipv6", "0"},
+		sysctlSetting{v6 + "/disable_ipv6", "0"},
 		// match IPv4, because some tools set the interface down to change its MAC address
-		setting{v6 + "/keep_addr_on_down", "1"}))
+		sysctlSetting{v6 + "/keep_addr_on_down", "1"}))
 }
 
 func hasIPv6(a cni.Attachment) bool {
@@ -71,14 +71,14 @@ func (l *Links) IgnoreARP(ctx context.Context) error {
 	}
 	var failed error
 	for _, name := range names {
-		failed = errors.Join(failed, l.sysctls.setIfThere([]setting{{"ipv4/conf/" + name + "/arp_ignore", "8"}}))
+		failed = errors.Join(failed, l.sysctls.setIfExists([]sysctlSetting{{"ipv4/conf/" + name + "/arp_ignore", "8"}}))
 	}
 	return failed
 }
 
 // ForwardIPv4 enables IPv4 forwarding on the node.
 func (l *Links) ForwardIPv4() error {
-	return l.sysctls.set([]setting{{"ipv4/ip_forward", "1"}})
+	return l.sysctls.set([]sysctlSetting{{"ipv4/ip_forward", "1"}})
 }
 
 // ForwardIPv6 enables IPv6 forwarding on the node. It first changes accept_ra from 1 to 2 on each interface, because a
@@ -100,11 +100,11 @@ func (l *Links) ForwardIPv6() error {
 		if now, err := l.sysctls.get(ra); err != nil || now != "1" {
 			continue
 		}
-		if err := l.sysctls.setIfThere([]setting{{ra, "2"}}); err != nil {
+		if err := l.sysctls.setIfExists([]sysctlSetting{{ra, "2"}}); err != nil {
 			return err
 		}
 	}
-	return l.sysctls.set([]setting{{forwarding, "1"}})
+	return l.sysctls.set([]sysctlSetting{{forwarding, "1"}})
 }
 
 // get returns a sysctl's value. It runs several times per pod whenever any pod is added or deleted, so it uses raw
@@ -125,7 +125,7 @@ func (s sysctls) get(path string) (string, error) {
 
 // set writes only the sysctls whose values differ, so that it succeeds on a read-only /proc/sys that is already
 // correct.
-func (s sysctls) set(settings []setting) error {
+func (s sysctls) set(settings []sysctlSetting) error {
 	for _, want := range settings {
 		if now, err := s.get(want.path); err == nil && now == want.value {
 			continue
@@ -138,9 +138,9 @@ func (s sysctls) set(settings []setting) error {
 	return nil
 }
 
-func (s sysctls) setIfThere(settings []setting) error {
+func (s sysctls) setIfExists(settings []sysctlSetting) error {
 	for _, one := range settings {
-		err := s.set([]setting{one})
+		err := s.set([]sysctlSetting{one})
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

@@ -49,7 +49,7 @@ func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error)
 		return err
 	}
 	defer func() { _ = sandbox.Close() }()
-	if err := addPair(a, sandbox); err != nil {
+	if err := addVethPair(a, sandbox); err != nil {
 		return err
 	}
 	if err := ctx.Err(); err != nil {
@@ -64,10 +64,10 @@ func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error)
 	if err := sandbox.Do(func(ns.NetNS) error { return l.setUpPod(a) }); err != nil {
 		return fmt.Errorf("pod side %s in %s: %w", a.IfName, a.Netns, err)
 	}
-	if err := await(ctx, func() (bool, error) { return carries(a.HostInterface) }); err != nil {
+	if err := pollUntil(ctx, func() (bool, error) { return isOperUp(a.HostInterface) }); err != nil {
 		return fmt.Errorf("host side %s: %w", a.HostInterface, err)
 	}
-	err = sandbox.Do(func(ns.NetNS) error { return await(ctx, func() (bool, error) { return usable(a) }) })
+	err = sandbox.Do(func(ns.NetNS) error { return pollUntil(ctx, func() (bool, error) { return isPodSideReady(a) }) })
 	if err != nil {
 		return fmt.Errorf("pod side %s in %s: %w", a.IfName, a.Netns, err)
 	}
@@ -76,7 +76,7 @@ func (l *Links) Create(ctx context.Context, a cni.Attachment, open func() error)
 
 // pollUntil calls ready every millisecond until it returns true or an error. The kernel brings a link up, and makes an
 // IPv6 address usable, asynchronously.
-func await(ctx context.Context, ready func() (bool, error)) error {
+func pollUntil(ctx context.Context, ready func() (bool, error)) error {
 	for {
 		if done, err := ready(); done || err != nil {
 			return err
@@ -89,12 +89,12 @@ func await(ctx context.Context, ready func() (bool, error)) error {
 	}
 }
 
-func carries(name string) (bool, error) {
+func isOperUp(name string) (bool, error) {
 	link, err := netlink.LinkByName(name)
 	return err == nil && link.Attrs().OperState == netlink.OperUp, err
 }
 
-func usable(a cni.Attachment) (bool, error) {
+func isPodSideReady(a cni.Attachment) (bool, error) {
 	for _, addr := range a.Addresses {
 		routes, err := netlink.RouteGet(addr.AsSlice())
 		if err != nil {
@@ -104,7 +104,7 @@ func usable(a cni.Attachment) (bool, error) {
 			return false, nil
 		}
 	}
-	return carries(a.IfName)
+	return isOperUp(a.IfName)
 }
 
 func openSandbox(path string) (ns.NetNS, error) {
@@ -115,7 +115,7 @@ func openSandbox(path string) (ns.NetNS, error) {
 	return sandbox, nil
 }
 
-func addPair(a cni.Attachment, sandbox ns.NetNS) error {
+func addVethPair(a cni.Attachment, sandbox ns.NetNS) error {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU, attrs.HardwareAddr = a.HostInterface, a.MTU, a.HostMAC[:]
 	pair := netlink.NewVeth(attrs)
@@ -132,7 +132,7 @@ func (l *Links) setUpHost(a cni.Attachment) error {
 	if err != nil {
 		return err
 	}
-	if err := l.sysctls.setHost(a); err != nil {
+	if err := l.sysctls.configureHostSide(a); err != nil {
 		return err
 	}
 	if err := netlink.LinkSetARPOff(link); err != nil {
@@ -141,7 +141,7 @@ func (l *Links) setUpHost(a cni.Attachment) error {
 	if err := netlink.LinkSetUp(link); err != nil {
 		return fmt.Errorf("set up: %w", err)
 	}
-	return setWays(link, a)
+	return setHostRoutesAndNeighbors(link, a)
 }
 
 func (l *Links) setUpPod(a cni.Attachment) error {
@@ -149,7 +149,7 @@ func (l *Links) setUpPod(a cni.Attachment) error {
 	if err != nil {
 		return err
 	}
-	if err := l.sysctls.setPod(a); err != nil {
+	if err := l.sysctls.configurePodSide(a); err != nil {
 		return err
 	}
 	if err := netlink.LinkSetARPOff(link); err != nil {
@@ -165,7 +165,7 @@ func (l *Links) setUpPod(a cni.Attachment) error {
 	}
 	for _, addr := range a.Addresses {
 		gw := cni.Gateway(addr)
-		if err := netlink.NeighSet(neighbour(link, gw, a.HostMAC)); err != nil {
+		if err := netlink.NeighSet(permanentNeighbor(link, gw, a.HostMAC)); err != nil {
 			return fmt.Errorf("set neighbour %s: %w", gw, err)
 		}
 		for _, route := range podRoutes(link, addr) {
@@ -180,8 +180,8 @@ func (l *Links) setUpPod(a cni.Attachment) error {
 // Delete deletes the veth pair with the given host-side name, and with it everything that Create set up.
 func (l *Links) Delete(_ context.Context, hostInterface string) error {
 	link, err := netlink.LinkByName(hostInterface)
-	var gone netlink.LinkNotFoundError
-	if errors.As(err, &gone) {
+	var notFound netlink.LinkNotFoundError
+	if errors.As(err, &notFound) {
 		return nil
 	}
 	if err != nil {
@@ -224,9 +224,9 @@ func isHostSide(link netlink.Link) bool {
 // SandboxExists reports whether there is a network namespace at the path. It returns true if it cannot tell.
 func (l *Links) SandboxExists(netns string) bool {
 	err := ns.IsNSorErr(netns)
-	var gone ns.NSPathNotExistErr
+	var notFound ns.NSPathNotExistErr
 	var other ns.NSPathNotNSErr
-	return !errors.As(err, &gone) && !errors.As(err, &other)
+	return !errors.As(err, &notFound) && !errors.As(err, &other)
 }
 
 func ipNet(p netip.Prefix) *net.IPNet {

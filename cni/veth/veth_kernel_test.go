@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/cni"
 )
 
-func attachment(id, netns string, addrs ...string) cni.Attachment {
+func newAttachment(id, netns string, addrs ...string) cni.Attachment {
 	a := cni.NewAttachment(cni.Request{
 		Key: cni.Key{ContainerID: id, IfName: "eth0"}, Netns: netns, Pod: cni.Pod{Namespace: "ns", Name: id},
 	}, 1400)
@@ -31,26 +31,26 @@ func attachment(id, netns string, addrs ...string) cni.Attachment {
 func noGate() error { return nil }
 
 // TestPodGetsNoIPsUntilGateOpens checks that a pod is not reachable before its policies are applied.
-func TestAddressComesWithAnOpenGate(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
+func TestPodGetsNoIPsUntilGateOpens(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
 	err := l.Create(t.Context(), a, func() error {
-		if out := within(t, a.Netns, "ip", "-brief", "addr", "show", "dev", a.IfName); strings.Contains(out, "10.1.0.2") || strings.Contains(out, "fd00::2") {
+		if out := runInNetns(t, a.Netns, "ip", "-brief", "addr", "show", "dev", a.IfName); strings.Contains(out, "10.1.0.2") || strings.Contains(out, "fd00::2") {
 			t.Errorf("the pod has addresses while its gate is closed: %s", out)
 		}
-		return errClosed
+		return errGateClosed
 	})
-	if !errors.Is(err, errClosed) {
+	if !errors.Is(err, errGateClosed) {
 		t.Errorf("the gate does not open, and Create says %v", err)
 	}
-	if out := within(t, a.Netns, "ip", "-brief", "addr", "show", "dev", a.IfName); strings.Contains(out, "10.1.0.2") {
+	if out := runInNetns(t, a.Netns, "ip", "-brief", "addr", "show", "dev", a.IfName); strings.Contains(out, "10.1.0.2") {
 		t.Errorf("the gate did not open, and the pod has addresses: %s", out)
 	}
 }
 
-var errClosed = errors.New("closed")
+var errGateClosed = errors.New("closed")
 
-func create(t *testing.T, l *Links, a cni.Attachment) {
+func mustCreate(t *testing.T, l *Links, a cni.Attachment) {
 	t.Helper()
 	if err := l.Create(t.Context(), a, noGate); err != nil {
 		t.Fatal(err)
@@ -59,11 +59,11 @@ func create(t *testing.T, l *Links, a cni.Attachment) {
 }
 
 func TestPodsReachEachOtherAndTheNode(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	b := attachment("b", sandbox(t), "10.1.0.3", "fd00::3")
-	create(t, l, a)
-	create(t, l, b)
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	b := newAttachment("b", newSandbox(t), "10.1.0.3", "fd00::3")
+	mustCreate(t, l, a)
+	mustCreate(t, l, b)
 	for _, one := range []cni.Attachment{a, b} {
 		if err := l.Check(t.Context(), one); err != nil {
 			t.Error(err)
@@ -71,32 +71,32 @@ func TestPodsReachEachOtherAndTheNode(t *testing.T) {
 	}
 	for _, addr := range b.Addresses {
 		run(t, "ping", "-c1", "-W20", addr.String())
-		within(t, a.Netns, "ping", "-c1", "-W20", addr.String())
+		runInNetns(t, a.Netns, "ping", "-c1", "-W20", addr.String())
 	}
 	for _, addr := range []string{"192.0.2.1", "2001:db8::1"} {
-		within(t, a.Netns, "ping", "-c1", "-W20", addr)
+		runInNetns(t, a.Netns, "ping", "-c1", "-W20", addr)
 	}
-	neighbours := run(t, "ip", "neigh") + within(t, a.Netns, "ip", "neigh")
+	neighbours := run(t, "ip", "neigh") + runInNetns(t, a.Netns, "ip", "neigh")
 	for line := range strings.Lines(neighbours) {
 		if !strings.Contains(line, "PERMANENT") {
 			t.Errorf("a neighbour was resolved: %s", line)
 		}
 	}
-	if out := within(t, a.Netns, "ip", "-6", "addr"); strings.Contains(out, "tentative") {
+	if out := runInNetns(t, a.Netns, "ip", "-6", "addr"); strings.Contains(out, "tentative") {
 		t.Error(out)
 	}
 }
 
 // TestPodIsReachableWhenCreateReturns repeats its check, because it tests for a race with the kernel's asynchronous
 // link setup.
-func TestAddressIsUsableAtOnce(t *testing.T) {
-	l := node(t)
-	var took []time.Duration
+func TestPodIsReachableWhenCreateReturns(t *testing.T) {
+	l := setUpNode(t)
+	var durations []time.Duration
 	for range 20 {
-		a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
+		a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
 		start := time.Now()
-		create(t, l, a)
-		took = append(took, time.Since(start))
+		mustCreate(t, l, a)
+		durations = append(durations, time.Since(start))
 		for _, addr := range a.Addresses {
 			run(t, "ping", "-c1", "-W20", addr.String())
 		}
@@ -104,30 +104,30 @@ func TestAddressIsUsableAtOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	slices.Sort(took)
+	slices.Sort(durations)
 	// Check only the median, because the machine may be busy.
-	if took[len(took)/2] > time.Second {
-		t.Errorf("Create took %v", took)
+	if durations[len(durations)/2] > time.Second {
+		t.Errorf("Create took %v", durations)
 	}
 }
 
-func TestIPv6IsSwitchedOnWhereItIsOff(t *testing.T) {
-	l := node(t)
-	ns := sandbox(t)
-	within(t, ns, "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1", "net.ipv6.conf.default.disable_ipv6=1")
+func TestCreateEnablesIPv6IfDisabledByDefault(t *testing.T) {
+	l := setUpNode(t)
+	ns := newSandbox(t)
+	runInNetns(t, ns, "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1", "net.ipv6.conf.default.disable_ipv6=1")
 	run(t, "sysctl", "-qw", "net.ipv6.conf.default.disable_ipv6=1")
 	defer run(t, "sysctl", "-qw", "net.ipv6.conf.default.disable_ipv6=0")
-	create(t, l, attachment("a", ns, "10.1.0.2", "fd00::2"))
+	mustCreate(t, l, newAttachment("a", ns, "10.1.0.2", "fd00::2"))
 	run(t, "ping", "-c1", "-W20", "fd00::2")
 }
 
 // TestSourceRoutingIsDisabledOnPodVeths checks that host-side veths reject source routes even if the node's default
 // accepts them.
-func TestPodsNameNoWay(t *testing.T) {
-	l := node(t)
+func TestSourceRoutingIsDisabledOnPodVeths(t *testing.T) {
+	l := setUpNode(t)
 	run(t, "sysctl", "-qw", "net.ipv4.conf.all.accept_source_route=1", "net.ipv4.conf.default.accept_source_route=1", "net.ipv6.conf.default.accept_source_route=1")
-	a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-	create(t, l, a)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+	mustCreate(t, l, a)
 	for _, family := range []string{"ipv4", "ipv6"} {
 		if got := strings.TrimSpace(run(t, "sysctl", "-n", "net."+family+".conf."+a.HostInterface+".accept_source_route")); got != "0" {
 			t.Errorf("%s: the pod's interface has accept_source_route=%s", family, got)
@@ -135,12 +135,12 @@ func TestPodsNameNoWay(t *testing.T) {
 	}
 }
 
-func TestIPv4AloneNeedsNoIPv6(t *testing.T) {
-	l := node(t)
-	ns := sandbox(t)
-	within(t, ns, "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1", "net.ipv6.conf.default.disable_ipv6=1")
-	a := attachment("a", ns, "10.1.0.2")
-	create(t, l, a)
+func TestIPv4OnlyPodWorksWithIPv6Disabled(t *testing.T) {
+	l := setUpNode(t)
+	ns := newSandbox(t)
+	runInNetns(t, ns, "sysctl", "-qw", "net.ipv6.conf.all.disable_ipv6=1", "net.ipv6.conf.default.disable_ipv6=1")
+	a := newAttachment("a", ns, "10.1.0.2")
+	mustCreate(t, l, a)
 	run(t, "ping", "-c1", "-W20", "10.1.0.2")
 	if err := l.Check(t.Context(), a); err != nil {
 		t.Error(err)
@@ -149,7 +149,7 @@ func TestIPv4AloneNeedsNoIPv6(t *testing.T) {
 
 func TestCheckFindsEachChange(t *testing.T) {
 	host, pod := "host", "pod"
-	tests := []struct{ where, command, says string }{
+	tests := []struct{ side, command, wantErr string }{
 		{pod, "ip addr del 10.1.0.2/32 dev eth0", "no address 10.1.0.2/32"},
 		{pod, "ip addr del fd00::2/128 dev eth0", "no address fd00::2/128"},
 		{pod, "ip route del default", "no route to default"},
@@ -169,20 +169,20 @@ func TestCheckFindsEachChange(t *testing.T) {
 		{host, "ip neigh del 10.1.0.2 dev HOST", "no permanent neighbour 10.1.0.2"},
 		{host, "ip neigh replace fd00::2 dev HOST lladdr 02:00:00:00:00:09 nud permanent", "no permanent neighbour fd00::2"},
 	}
-	l := node(t)
+	l := setUpNode(t)
 	for _, tt := range tests {
 		t.Run(tt.command, func(t *testing.T) {
-			a := attachment("a", sandbox(t), "10.1.0.2", "fd00::2")
-			create(t, l, a)
+			a := newAttachment("a", newSandbox(t), "10.1.0.2", "fd00::2")
+			mustCreate(t, l, a)
 			t.Cleanup(func() { _ = l.Delete(context.Background(), a.HostInterface) })
 			args := strings.Fields(strings.ReplaceAll(tt.command, "HOST", a.HostInterface))
-			if tt.where == pod {
-				within(t, a.Netns, args...)
+			if tt.side == pod {
+				runInNetns(t, a.Netns, args...)
 			} else {
 				run(t, args...)
 			}
 			err := l.Check(t.Context(), a)
-			if want := strings.ReplaceAll(tt.says, "HOST", a.HostInterface); err == nil || !strings.Contains(err.Error(), want) {
+			if want := strings.ReplaceAll(tt.wantErr, "HOST", a.HostInterface); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("error %v, want %q", err, want)
 			}
 			if strings.Contains(tt.command, "blackhole") {
@@ -192,12 +192,12 @@ func TestCheckFindsEachChange(t *testing.T) {
 	}
 }
 
-func TestCheckFindsAnotherPeer(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2")
-	create(t, l, a)
-	within(t, a.Netns, "ip", "link", "set", "eth0", "name", "old")
-	within(t, a.Netns, "ip", "link", "add", "eth0", "address", a.PodMAC.String(), "type", "veth", "peer", "other")
+func TestCheckDetectsReplacedPodInterface(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2")
+	mustCreate(t, l, a)
+	runInNetns(t, a.Netns, "ip", "link", "set", "eth0", "name", "old")
+	runInNetns(t, a.Netns, "ip", "link", "add", "eth0", "address", a.PodMAC.String(), "type", "veth", "peer", "other")
 	err := l.Check(t.Context(), a)
 	if err == nil || !strings.Contains(err.Error(), "is not the peer of") {
 		t.Errorf("error %v", err)
@@ -207,40 +207,40 @@ func TestCheckFindsAnotherPeer(t *testing.T) {
 // TestCheckFindsAnotherPairWithTheSameIndexes checks that Check compares the peer's namespace, because interface
 // indexes are unique only within a namespace.
 func TestCheckFindsAnotherPairWithTheSameIndexes(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2")
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2")
 	const podIndex = 1000
-	within(t, a.Netns, "ip", "link", "add", "eth0", "index", fmt.Sprint(podIndex), "type", "veth", "peer", "other", "index", fmt.Sprint(podIndex+1))
-	run(t, "ip", "link", "add", a.HostInterface, "index", fmt.Sprint(podIndex+1), "type", "veth", "peer", "eth0", "index", fmt.Sprint(podIndex), "netns", sandbox(t))
+	runInNetns(t, a.Netns, "ip", "link", "add", "eth0", "index", fmt.Sprint(podIndex), "type", "veth", "peer", "other", "index", fmt.Sprint(podIndex+1))
+	run(t, "ip", "link", "add", a.HostInterface, "index", fmt.Sprint(podIndex+1), "type", "veth", "peer", "eth0", "index", fmt.Sprint(podIndex), "netns", newSandbox(t))
 	if err := l.Check(t.Context(), a); err == nil || !strings.Contains(err.Error(), "is not the peer of") {
 		t.Errorf("error %v", err)
 	}
 }
 
-func TestCreateRefusesAnInterfaceThatIsThere(t *testing.T) {
-	l := node(t)
-	a := attachment("a", sandbox(t), "10.1.0.2")
-	within(t, a.Netns, "ip", "link", "add", "eth0", "type", "veth", "peer", "other")
-	before := within(t, a.Netns, "ip", "link")
+func TestCreateFailsIfPodInterfaceExists(t *testing.T) {
+	l := setUpNode(t)
+	a := newAttachment("a", newSandbox(t), "10.1.0.2")
+	runInNetns(t, a.Netns, "ip", "link", "add", "eth0", "type", "veth", "peer", "other")
+	before := runInNetns(t, a.Netns, "ip", "link")
 	if err := l.Create(t.Context(), a, noGate); err == nil {
 		t.Error("created")
 	}
-	if after := within(t, a.Netns, "ip", "link"); after != before {
+	if after := runInNetns(t, a.Netns, "ip", "link"); after != before {
 		t.Errorf("the other interface was touched: %s", after)
 	}
 	if names, _ := l.List(t.Context()); len(names) != 0 {
 		t.Errorf("left: %v", names)
 	}
-	if err := l.Create(t.Context(), attachment("b", "/nowhere", "10.1.0.3"), noGate); err == nil {
+	if err := l.Create(t.Context(), newAttachment("b", "/nowhere", "10.1.0.3"), noGate); err == nil {
 		t.Error("created in no namespace")
 	}
 }
 
-func TestDeleteAndList(t *testing.T) {
-	l := node(t)
-	a, b := attachment("a", sandbox(t), "10.1.0.2"), attachment("b", sandbox(t), "10.1.0.3")
-	create(t, l, a)
-	create(t, l, b)
+func TestDeleteAndListIgnoreNonPodInterfaces(t *testing.T) {
+	l := setUpNode(t)
+	a, b := newAttachment("a", newSandbox(t), "10.1.0.2"), newAttachment("b", newSandbox(t), "10.1.0.3")
+	mustCreate(t, l, a)
+	mustCreate(t, l, b)
 	for _, args := range []string{"link add kith-not-ours type veth peer kithnot", "link add kith-0123456789 type bridge"} {
 		run(t, append([]string{"ip"}, strings.Fields(args)...)...)
 	}
@@ -266,19 +266,19 @@ func TestDeleteAndList(t *testing.T) {
 	if out := run(t, "ip", "route"); strings.Contains(out, "10.1.0.2") || !strings.Contains(out, "10.1.0.3") {
 		t.Error(out)
 	}
-	if out := within(t, a.Netns, "ip", "link"); strings.Contains(out, "eth0") {
+	if out := runInNetns(t, a.Netns, "ip", "link"); strings.Contains(out, "eth0") {
 		t.Error(out)
 	}
 }
 
-func TestSandboxExists(t *testing.T) {
+func TestSandboxExistsOnlyForNetworkNamespacePaths(t *testing.T) {
 	l := New("/proc/sys")
 	file := filepath.Join(t.TempDir(), "left-over")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]bool{
-		sandbox(t): true, "/proc/self/ns/net": true, file: false, "/nowhere/netns": false, "/proc/0/ns/net": false,
+		newSandbox(t): true, "/proc/self/ns/net": true, file: false, "/nowhere/netns": false, "/proc/0/ns/net": false,
 	} {
 		if got := l.SandboxExists(path); got != want {
 			t.Errorf("%s: %v", path, got)
@@ -287,7 +287,7 @@ func TestSandboxExists(t *testing.T) {
 }
 
 func TestForwardingKeepsRouterAdvertisements(t *testing.T) {
-	node(t)
+	setUpNode(t)
 	run(t, "sysctl", "-qw", "net.ipv6.conf.all.forwarding=0")
 	run(t, "ip", "link", "add", "uplink", "type", "veth", "peer", "uplink-peer")
 	defer run(t, "ip", "link", "del", "uplink")

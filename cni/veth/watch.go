@@ -18,23 +18,23 @@ import (
 // Watch reads the host-side veths, and signals when one of them or the node's forwarding sysctls may have changed. It
 // is bound to the network namespace in which it was created.
 type Watch struct {
-	links  *Links
-	handle *netlink.Handle
-	events *linkwatch.Watcher
-	ours   atomic.Pointer[map[int]string] // host-side veth names by interface index, as of the last Read
+	links        *Links
+	handle       *netlink.Handle
+	events       *linkwatch.Watcher
+	namesByIndex atomic.Pointer[map[int]string] // host-side veth names by interface index, as of the last Read
 }
 
 // Watch subscribes to rtnetlink notifications. Changes from this point on are signaled once Run is called.
-func (l *Links) Watch() (*Watch, error) { return l.watch(groups()) }
+func (l *Links) Watch() (*Watch, error) { return l.watchGroups(watchedGroups()) }
 
 // watchedGroups returns the rtnetlink multicast groups that a Watch subscribes to.
-func groups() []uint {
+func watchedGroups() []uint {
 	return []uint{
 		unix.RTNLGRP_LINK, unix.RTNLGRP_NEIGH, unix.RTNLGRP_IPV4_ROUTE, unix.RTNLGRP_IPV6_ROUTE, unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,
 	}
 }
 
-func (l *Links) watch(groups []uint) (*Watch, error) {
+func (l *Links) watchGroups(groups []uint) (*Watch, error) {
 	handle, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, fmt.Errorf("open rtnetlink: %w", err)
@@ -60,31 +60,31 @@ func (w *Watch) Close() error {
 }
 
 // Run reads rtnetlink notifications until ctx is canceled.
-func (w *Watch) Run(ctx context.Context) error { return w.events.Run(ctx, w.about) }
+func (w *Watch) Run(ctx context.Context) error { return w.events.Run(ctx, w.isRelevant) }
 
 // isRelevant reports whether a notification may concern a host-side veth. The kernel sends no notification for routes
 // that are flushed when a link goes down. For a replaced route it reports only the new one, which may use any
 // interface.
-func (w *Watch) about(m linkwatch.Message) bool {
+func (w *Watch) isRelevant(m linkwatch.Message) bool {
 	switch m.Header.Type {
 	case unix.RTM_NEWLINK, unix.RTM_DELLINK:
-		return w.aboutLink(m)
+		return w.isRelevantLinkChange(m)
 	case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:
-		return w.has(m.Index()) && ofOnePod(m)
+		return w.isHostSideIndex(m.Index()) && mayBePodNeighbor(m)
 	case unix.RTM_DELROUTE:
-		return w.has(m.Index())
+		return w.isHostSideIndex(m.Index())
 	case unix.RTM_NEWROUTE:
-		return m.Header.Flags&unix.NLM_F_REPLACE != 0 && ofOneAddress(m.Data)
+		return m.Header.Flags&unix.NLM_F_REPLACE != 0 && isHostRoute(m.Data)
 	case unix.RTM_NEWNETCONF:
-		return m.Index() == linkwatch.AllLinks || w.has(m.Index())
+		return m.Index() == linkwatch.AllLinks || w.isHostSideIndex(m.Index())
 	}
 	return false
 }
 
 // isRelevantLinkChange reports whether a host-side veth was added, deleted, renamed, set down or given another MAC
 // address. It ignores carrier changes, which a pod can cause at will by setting its own end down and up.
-func (w *Watch) aboutLink(m linkwatch.Message) bool {
-	name, known := m.LinkName(), w.name(m.Index())
+func (w *Watch) isRelevantLinkChange(m linkwatch.Message) bool {
+	name, known := m.LinkName(), w.hostSideName(m.Index())
 	if !strings.HasPrefix(name, cni.HostPrefix) && known == "" {
 		return false
 	}
@@ -95,24 +95,24 @@ func (w *Watch) aboutLink(m linkwatch.Message) bool {
 }
 
 // hostSideName returns the name of the host-side veth with the given index as of the last Read, or "".
-func (w *Watch) name(index int) string {
-	if ours := w.ours.Load(); ours != nil {
+func (w *Watch) hostSideName(index int) string {
+	if ours := w.namesByIndex.Load(); ours != nil {
 		return (*ours)[index]
 	}
 	return ""
 }
 
-func (w *Watch) has(index int) bool { return w.name(index) != "" }
+func (w *Watch) isHostSideIndex(index int) bool { return w.hostSideName(index) != "" }
 
 // mayBePodNeighbor reports whether a neighbor notification may concern a pod IP. It excludes the multicast and
 // link-local entries that the kernel creates by itself and flushes when the pod's end goes down.
-func ofOnePod(m linkwatch.Message) bool {
+func mayBePodNeighbor(m linkwatch.Message) bool {
 	addr, _ := netip.AddrFromSlice(m.Attribute(unix.NDA_DST))
 	return !addr.IsMulticast() && !addr.IsLinkLocalUnicast()
 }
 
 // isHostRoute reports whether a route message has a /32 or /128 destination.
-func ofOneAddress(data []byte) bool {
+func isHostRoute(data []byte) bool {
 	if len(data) < unix.SizeofRtMsg {
 		return false
 	}

@@ -12,7 +12,7 @@ import (
 // FuzzMessages checks that no rtnetlink message makes the watch panic.
 func FuzzMessages(f *testing.F) {
 	w := &Watch{}
-	w.ours.Store(&map[int]string{7: "kith-0123456789"})
+	w.namesByIndex.Store(&map[int]string{7: "kith-0123456789"})
 	types := []uint16{
 		unix.RTM_NEWLINK, unix.RTM_DELLINK, unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH, unix.RTM_NEWROUTE, unix.RTM_DELROUTE, unix.RTM_NEWNETCONF,
 	}
@@ -20,7 +20,7 @@ func FuzzMessages(f *testing.F) {
 	f.Add(make([]byte, 64))
 	f.Fuzz(func(_ *testing.T, data []byte) {
 		for _, kind := range types {
-			w.about(linkwatch.Message{Header: syscall.NlMsghdr{Type: kind, Flags: unix.NLM_F_REPLACE}, Data: data})
+			w.isRelevant(linkwatch.Message{Header: syscall.NlMsghdr{Type: kind, Flags: unix.NLM_F_REPLACE}, Data: data})
 		}
 	})
 }

@@ -195,27 +195,27 @@ func inLives() []mutant {
 		{
 			name: "pods name the way of their packets", file: "cni/hostside.go", tags: inKernel,
 			right: "\t\t{Family: v4, Name: \"accept_source_route\", Value: \"0\"},\n", wrong: "",
-			pkg: "./cni/veth", test: "TestPodsNameNoWay", says: "ipv4: the pod's interface has accept_source_route=1",
+			pkg: "./cni/veth", test: "TestSourceRoutingIsDisabledOnPodVeths", says: "ipv4: the pod's interface has accept_source_route=1",
 		},
 		{
 			name: "the node remembers whom a pod invents", file: "cni/veth/veth.go", tags: inKernel,
-			right: "setHost(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "setHost(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
-			pkg: "./cni/veth", test: "TestPodsFillNoNeighbourTable", says: "ARP requests under invented addresses: the node remembers 200 neighbours",
+			right: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configureHostSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
+			pkg: "./cni/veth", test: "TestPodCannotFillNodeNeighborTable", says: "ARP requests under invented addresses: the node remembers 200 neighbours",
 		},
 		{
 			name: "the node remembers whom an older pod invents", file: "cni/veth/sysctl.go", tags: inKernel,
 			right: `"/arp_ignore", "8"`, wrong: `"/arp_ignore", "0"`,
-			pkg: "./cni/veth", test: "TestPodsOfBeforeFillNoNeighbourTable", says: "the node remembers 200 neighbours",
+			pkg: "./cni/veth", test: "TestIgnoreARPProtectsNeighborTableFromLegacyVeths", says: "the node remembers 200 neighbours",
 		},
 		{
 			name: "a pod asks for neighbours by the hundred", file: "cni/veth/veth.go", tags: inKernel,
-			right: "setPod(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "setPod(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
-			pkg: "./cni/veth", test: "TestPodWithoutRightsFillsNoNeighbourTable", says: "waits for 400 neighbours",
+			right: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := netlink.LinkSetARPOff(link)", wrong: "configurePodSide(a); err != nil {\n\t\treturn err\n\t}\n\tif err := error(nil)",
+			pkg: "./cni/veth", test: "TestUnprivilegedPodCannotFillNeighborTable", says: "waits for 400 neighbours",
 		},
 		{
-			name: "neighbours that pods can change", file: "cni/veth/objects.go", tags: inKernel,
+			name: "neighbours that pods can change", file: "cni/veth/netlink_objects.go", tags: inKernel,
 			right: "netlink.NUD_PERMANENT", wrong: "netlink.NUD_REACHABLE",
-			pkg: "./cni/veth", test: "TestForgedNeighboursChangeNothing", waits: true,
+			pkg: "./cni/veth", test: "TestForgedARPAndNDPDoNotChangeNeighborEntries", waits: true,
 		},
 		{
 			name: "a preshared key that the device does not get", file: "overlay/wireguard/peers.go", tags: inKernel,

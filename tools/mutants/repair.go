@@ -43,28 +43,28 @@ func inUndone() []mutant {
 	return []mutant{
 		{
 			name: "a neighbour that goes is not noticed", file: kernel, tags: inKernel,
-			right: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn w.has(m.Index()) && ofOnePod(m)", wrong: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn false",
-			pkg: veth, test: "TestWhatOthersChangeIsPutRight/ip_neigh_del_10.1.0.2_dev_HOST", waits: true, says: "nothing is signalled",
+			right: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn w.isHostSideIndex(m.Index()) && mayBePodNeighbor(m)", wrong: "case unix.RTM_NEWNEIGH, unix.RTM_DELNEIGH:\n\t\treturn false",
+			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_neigh_del_10.1.0.2_dev_HOST", waits: true, says: "nothing is signalled",
 		},
 		{
 			name: "a pod has the node read all as often as it likes", file: kernel, tags: inKernel,
 			right: "return m.Header.Type == unix.RTM_DELLINK ||", wrong: "return true ||",
-			pkg: veth, test: "TestPodsMakeNoWork", says: "has all read",
+			pkg: veth, test: "TestPodSideFlapsDoNotSignalHostWatch", says: "has all read",
 		},
 		{
 			name: "a route that is replaced is not noticed", file: kernel, tags: inKernel,
-			right: "return m.Header.Flags&unix.NLM_F_REPLACE != 0 && ofOneAddress(m.Data)", wrong: "return false",
-			pkg: veth, test: "TestWhatOthersChangeIsPutRight/ip_route_replace_10.1.0.2_dev_lo", waits: true, says: "nothing is signalled",
+			right: "return m.Header.Flags&unix.NLM_F_REPLACE != 0 && isHostRoute(m.Data)", wrong: "return false",
+			pkg: veth, test: "TestHostSideChangesAreDetectedAndRestored/ip_route_replace_10.1.0.2_dev_lo", waits: true, says: "nothing is signalled",
 		},
 		{
 			name: "a node that forwards no more is not noticed", file: kernel, tags: inKernel,
 			right: "unix.RTNLGRP_IPV4_NETCONF, unix.RTNLGRP_IPV6_NETCONF,\n", wrong: "unix.RTNLGRP_IPV6_NETCONF,\n",
-			pkg: veth, test: "TestForwardingIsWatched", waits: true, says: "nothing is signalled",
+			pkg: veth, test: "TestDisablingForwardingSignalsWatch", waits: true, says: "nothing is signalled",
 		},
 		{
 			name: "a removed interface is another's of its name", file: "cni/veth/restore.go", tags: inKernel,
-			right: "if !isHostSide(link) {\n\t\treturn fmt.Errorf(\"restore", wrong: "if false {\n\t\treturn fmt.Errorf(\"restore",
-			pkg: veth, test: "TestOtherInterfacesStay", says: "restored a bridge",
+			right: "if !isHostSide(link) {\n\t\treturn fmt.Errorf(\"restore %s: not the host side of an attachment\"", wrong: "if false {\n\t\treturn fmt.Errorf(\"restore %s: not the host side of an attachment\"",
+			pkg: veth, test: "TestRestoreRejectsNonVethWithSameName", says: "restored a bridge",
 		},
 		{
 			name: "nobody hears of the mesh's settings", file: "overlay/wireguard/watch.go", tags: inKernel,

@@ -19,7 +19,7 @@ func familyOf(addr netip.Addr) int {
 	return unix.AF_INET6
 }
 
-func neighbour(link netlink.Link, addr netip.Addr, mac cni.MAC) *netlink.Neigh {
+func permanentNeighbor(link netlink.Link, addr netip.Addr, mac cni.MAC) *netlink.Neigh {
 	return &netlink.Neigh{
 		LinkIndex:    link.Attrs().Index,
 		Family:       familyOf(addr),
@@ -58,12 +58,12 @@ func podRoutes(link netlink.Link, addr netip.Addr) []*netlink.Route {
 		Scope:     netlink.SCOPE_LINK,
 		Dst:       ipNet(cni.Single(gw)),
 	}
-	all := &netlink.Route{
+	defaultRoute := &netlink.Route{
 		LinkIndex: link.Attrs().Index,
 		Family:    familyOf(addr),
 		Dst:       &net.IPNet{IP: make(net.IP, addr.BitLen()/8), Mask: net.CIDRMask(0, addr.BitLen())},
 		Gw:        gw.AsSlice(),
 		Flags:     int(netlink.FLAG_ONLINK),
 	}
-	return []*netlink.Route{onLink, all}
+	return []*netlink.Route{onLink, defaultRoute}
 }
