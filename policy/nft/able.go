@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// CanLimit returns why this kernel has no rules with limits, or nil.
+// CanLimit returns an error if the kernel does not support rate limits in nftables rules.
 func CanLimit() error {
 	if err := try(&expr.Limit{Type: expr.LimitTypePkts, Rate: 1, Unit: expr.LimitTimeSecond, Burst: 1, Over: true}); err != nil {
 		return fmt.Errorf("nftables rate limits are unavailable (kernel option CONFIG_NFT_LIMIT, module nft_limit): %w", err)
@@ -17,7 +17,7 @@ func CanLimit() error {
 	return nil
 }
 
-// CanReset returns why this kernel has no rules that answer with a TCP reset, or nil.
+// CanReset returns an error if the kernel does not support rules that reject a packet with a TCP reset.
 func CanReset() error {
 	if err := try(&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}); err != nil {
 		return fmt.Errorf("nftables reject rules are unavailable (kernel option CONFIG_NFT_REJECT_INET, module nft_reject_inet): %w", err)
@@ -25,10 +25,10 @@ func CanReset() error {
 	return nil
 }
 
-// CanReport returns why this kernel has no rules that report packets, or nil.
+// CanReport returns an error if the kernel does not support rules that log packets to NFLOG.
 func CanReport() error {
 	if err := CanLimit(); err != nil {
-		return err // every rule that reports has a limit
+		return err // every logging rule is rate-limited
 	}
 	if err := try(report("probe")); err != nil {
 		return fmt.Errorf("packet logging is unavailable (kernel options CONFIG_NFT_LOG and CONFIG_NETFILTER_NETLINK_LOG, modules nft_log and nfnetlink_log): %w", err)
@@ -36,8 +36,8 @@ func CanReport() error {
 	return nil
 }
 
-// try has the kernel judge a rule. A transaction with an expression that the kernel does not have would fail whole, with the
-// policies in it.
+// probeExpr returns an error if the kernel rejects a rule with the expression e. Callers check first because one
+// unsupported expression would fail a whole transaction, including its policies.
 func try(e expr.Any) error {
 	s, err := dial(0)
 	if err != nil {
@@ -47,8 +47,8 @@ func try(e expr.Any) error {
 	return s.probe(ruleProbe(nftables.Chain{Name: "probe"}, e))
 }
 
-// judge has the kernel judge a transaction and take it back, so that nobody hears of it: at its end stands the deletion of a
-// table that is not there. It returns what else was refused.
+// dryRun has the kernel validate the transaction that write builds, without committing it or notifying listeners. It
+// forces a rollback by ending the batch with the deletion of a nonexistent table, and returns the first other error.
 func (s *socket) judge(write func(*nftables.Conn)) error {
 	conn, err := encoder(s)
 	if err != nil {

@@ -12,12 +12,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// errUnread is returned by Apply while the kernel's table is unknown.
+// errMustReadFirst is returned by Apply while the state of the kernel's table is unknown.
 var errUnread = errors.New("the table must be read first")
 
-// Apply writes a transaction, and returns when it is in effect. Objects that it deletes may stay in the kernel, unused, until the
-// packets in flight have drained; Read and Close wait for that. After an error, the old or the new ruleset is in effect, and the
-// caller must Read before the next Apply.
+// Apply writes a transaction, and returns when it is in effect. Objects that it deletes may stay in the kernel, unused,
+// until the packets in flight have drained; Read and Close wait for that. After an error, the old or the new ruleset is
+// in effect, and the caller must Read before the next Apply.
 func (t *Table) Apply(ctx context.Context, tx ruleset.Transaction) error {
 	if tx.Empty() {
 		return nil
@@ -53,8 +53,9 @@ func (t *Table) apply(ctx context.Context, tx ruleset.Transaction) error {
 	return nil
 }
 
-// cleanUp deletes retired objects in the background, so that a drain delays no write. A failure means that another process changed
-// the table; the Read that follows its notification finds the objects that are left.
+// deleteRetiredInBackground deletes retired objects once the packets in flight have drained, so that the wait delays no
+// write. A failure means that another process changed the table; the Read that follows its notification finds the
+// remaining objects.
 func (t *Table) cleanUp() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,8 +77,8 @@ func (t *Table) cleanUp() {
 	t.cleaning = false
 }
 
-// settle deletes the retired objects now, and discards the planner. Objects that it fails to delete are unused, and show up as a
-// difference after the next Read.
+// deleteRetiredNow waits for a drain, deletes the retired objects, and discards the planner. Objects that it fails to
+// delete are unused, and show up as a difference after the next Read.
 func (t *Table) settle() {
 	if t.planner == nil {
 		return
@@ -88,7 +89,8 @@ func (t *Table) settle() {
 	t.planner = nil
 }
 
-// drain waits for the packets that predate the last write. It joins the background drain if that started after the write.
+// drain waits for the packets that predate the last write. It joins the background drain if that started after the
+// write.
 func (t *Table) drain() error {
 	if t.sharedDrain != nil {
 		return t.sharedDrain()
@@ -96,13 +98,15 @@ func (t *Table) drain() error {
 	return Drain()
 }
 
-// Drain returns when every packet that was in a netfilter hook at the time of the call has left it: it waits for an RCU grace period.
+// Drain returns when every packet that was in a netfilter hook at the time of the call has left it: it waits for an RCU
+// grace period.
 func Drain() error {
 	const membarrierGlobal = 1 // MEMBARRIER_CMD_GLOBAL
 	if _, _, errno := unix.Syscall(unix.SYS_MEMBARRIER, membarrierGlobal, 0, 0); errno == 0 {
 		return nil
 	}
-	// Kernels with nohz_full refuse that call. A rolled-back transaction also waits, but blocks other users of nftables meanwhile.
+	// Kernels with nohz_full reject MEMBARRIER_CMD_GLOBAL. A rolled-back transaction also waits for a grace period, but
+	// blocks other users of nftables meanwhile.
 	if err := try(&expr.Counter{}); err != nil {
 		return fmt.Errorf("wait for packets in netfilter hooks: %w", err)
 	}

@@ -7,13 +7,13 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
-// attribute is one netlink attribute; data is a part of the message that it was read from.
+// attribute is one netlink attribute. Its data aliases the message that it was parsed from.
 type attribute struct {
 	typ  uint16
 	data []byte
 }
 
-// attributes reads a sequence of netlink attributes. What is cut short is left out.
+// attributes parses a sequence of netlink attributes, omitting a truncated one.
 func attributes(b []byte) []attribute {
 	var out []attribute
 	for a := range nfnetlink.Attributes(b) {
@@ -22,7 +22,7 @@ func attributes(b []byte) []attribute {
 	return out
 }
 
-// text is a string attribute without its end.
+// text returns a string attribute without its NUL terminator.
 func text(b []byte) string {
 	s, _, _ := bytes.Cut(b, []byte{0})
 	return string(s)

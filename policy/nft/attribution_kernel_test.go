@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// deniedRecord sends until a denial is recorded, and returns the first such record.
+// awaitDeniedRecord calls send until a denial is recorded, and returns the first such record.
 func (a audited) deniedRecord(send func()) (record string) {
 	a.Helper()
 	a.until("a denial is recorded", func() bool {
@@ -29,8 +29,9 @@ func (a audited) deniedRecord(send func()) (record string) {
 	return record
 }
 
-// TestRepliesOfACutConnection: after a policy cuts a connection, the server's packets are dropped, and recorded as that connection.
-// Taken for a connection to the client's port, which the policies allow, they would raise KernelDisagrees.
+// TestRepliesOfDeniedConnectionAreAttributedToIt checks that after a policy denies an open connection, the server's
+// packets are dropped and recorded as part of that connection. If they were recorded as a connection to the client's
+// port, which the policies allow, they would raise the problem KernelDisagrees.
 func TestRepliesOfACutConnection(t *testing.T) {
 	for _, kind := range []string{"data", "ICMP error"} {
 		t.Run(kind, func(t *testing.T) {
@@ -61,8 +62,8 @@ func TestRepliesOfACutConnection(t *testing.T) {
 	}
 }
 
-// TestDeniedHairpinIsExplained: a pod that reaches itself through a Service is subject to ClusterNetworkPolicies, also where the
-// kernel's report does not name the Service.
+// TestDeniedHairpinIsExplained checks that a ClusterNetworkPolicy applies to a pod that reaches itself through a
+// Service, and that the flow record names the policy even though the kernel's log entry omits the Service.
 func TestDeniedHairpinIsExplained(t *testing.T) {
 	deny := isolates("pod0", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
 	deny.Tier, deny.Name, deny.Namespace, deny.Namespaces = policy.Admin, "closed", "", labels.Everything()

@@ -36,25 +36,25 @@ func (t *Table) write(ctx context.Context, tx ruleset.Transaction) error {
 	return nil
 }
 
-// change is the addition or deletion of one element.
+// elementOp is the addition or deletion of one set element.
 type change struct {
 	delete bool
 	ruleset.ElementChange
 }
 
-// writer puts the parts of a transaction into batches.
+// batchWriter encodes a transaction into netlink batches that stay below the table's size limit.
 type writer struct {
 	*Table
-	size int // of the batch, about
-	// list are elements of one set that are added or deleted together: in one message, which the kernel finds the set
-	// for only once.
+	size int // estimated bytes in the current batch
+	// pendingElements are consecutive additions to, or deletions from, one set. They are sent in one message, so that
+	// the kernel looks the set up only once.
 	list     []nftables.SetElement
 	listSize int
 	listOf   change
 }
 
-// transaction writes tx, and starts a new batch whenever one is full. It creates objects before what refers to them, and deletes them
-// after it.
+// writeTransaction writes tx, and starts a new batch whenever one is full. It creates objects before anything that
+// refers to them, and deletes them last.
 func (w *writer) transaction(ctx context.Context, tx ruleset.Transaction) error {
 	if err := w.structure(ctx, tx); err != nil {
 		return err
@@ -83,8 +83,8 @@ func (w *writer) transaction(ctx context.Context, tx ruleset.Transaction) error 
 	return w.flush(ctx)
 }
 
-// byUse returns the sets with the most frequently changed ones first. The kernel finds a set by walking the table's sets in the order
-// of their creation.
+// sortByChangeFrequency returns the sets with the most frequently changed ones first. The kernel finds a set by walking
+// the table's sets in the order of their creation.
 func byUse(sets []ruleset.SetSpec) []ruleset.SetSpec {
 	rank := func(s ruleset.SetSpec) int {
 		if s.Data != ruleset.TypeNone || s.Key[0] == ruleset.TypeIfName {
@@ -148,7 +148,8 @@ func (w *writer) change(ctx context.Context, c change) error {
 	return nil
 }
 
-// closeList ends the message that elements were put into. Every other message must wait for it.
+// flushElements encodes the pending elements as one message. To keep the order, it must be called before any other
+// message is added to the batch.
 func (w *writer) closeList() error {
 	if len(w.list) == 0 {
 		return nil
@@ -162,7 +163,7 @@ func (w *writer) closeList() error {
 	return err
 }
 
-// rules sets the whole contents of a chain. It is never cut.
+// replaceRules replaces all rules of a chain. It never splits a chain across batches.
 func (w *writer) rules(ctx context.Context, c ruleset.Chain) error {
 	if err := w.makeRoom(ctx, sizeOfRules(c)); err != nil {
 		return err
@@ -179,8 +180,8 @@ func (w *writer) rules(ctx context.Context, c ruleset.Chain) error {
 	return nil
 }
 
-// deletions empties the chains first, since they may refer to each other and to the sets, whose elements may refer
-// to chains.
+// deleteSetsAndChains flushes the chains, deletes the sets, and then deletes the chains. This order is needed because
+// chains may refer to each other and to sets, and map elements may refer to chains.
 func (w *writer) deletions(ctx context.Context, tx ruleset.Transaction) error {
 	flushChain := func(name string) { w.conn.FlushChain(&nftables.Chain{Table: w.kernel, Name: name}) }
 	deleteChain := func(name string) { w.conn.DelChain(&nftables.Chain{Table: w.kernel, Name: name}) }
@@ -199,7 +200,7 @@ func (w *writer) deletions(ctx context.Context, tx ruleset.Transaction) error {
 	return nil
 }
 
-// makeRoom sends the batch if it would be too full with so much more.
+// reserve accounts for size more bytes, and first sends the current batch if they would not fit.
 func (w *writer) makeRoom(ctx context.Context, size int) error {
 	if w.size > 0 && w.size+size > w.limit {
 		if err := w.flush(ctx); err != nil {
@@ -210,7 +211,7 @@ func (w *writer) makeRoom(ctx context.Context, size int) error {
 	return nil
 }
 
-// flush sends the batch.
+// flush sends the current batch to the kernel.
 func (w *writer) flush(ctx context.Context) error {
 	w.size = 0
 	if err := errors.Join(ctx.Err(), w.closeList()); err != nil {

@@ -14,14 +14,16 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// BenchmarkPolicies is what a packet, a new connection and a pod's start take on a node where so many policies select a pod.
+// BenchmarkPolicies measures the cost of a packet, a new connection and a pod start as the number of policies that
+// select a pod grows.
 func BenchmarkPolicies(b *testing.B) {
 	for _, n := range []int{10, 100, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) { benchmarkCrowd(b, 1000, n) })
 	}
 }
 
-// BenchmarkPods is the same with so many pods in the cluster.
+// BenchmarkPods measures the cost of a packet, a new connection and a pod start as the number of pods in the cluster
+// grows.
 func BenchmarkPods(b *testing.B) {
 	for _, n := range []int{10, 100, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) { benchmarkCrowd(b, n, 100) })
@@ -56,7 +58,7 @@ func benchmarkCrowd(b *testing.B, pods, policies int) {
 	}
 }
 
-// perConnection is the processor's time for the first packet of a connection, with the socket that it needs.
+// cpuPerConnection returns the CPU time for the first packet of a connection, including the creation of its socket.
 func (l *lab) perConnection(from, to end) time.Duration {
 	const burst = 200
 	target := net.UDPAddrFromAddrPort(netip.AddrPortFrom(to.addresses[0], 80))

@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// crowd is a ruleset in the compiler's shape, with so many identities and so many chains of policies.
+// largeRuleset returns a ruleset shaped like the compiler's output, with the given numbers of pod identities and policy
+// chains.
 func crowd(pods, policies int) ruleset.Ruleset {
 	r := everything()
 	for i := range pods {
@@ -37,8 +38,8 @@ func podAddress(i int) ruleset.Key {
 	return ruleset.Key{Low: string([]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})}
 }
 
-// BenchmarkElement is what a pod with known labels costs on a node where it does not run: its identity comes, and
-// goes.
+// BenchmarkElement measures adding and deleting one identity map element, which is the cost of a remote pod with known
+// labels.
 func BenchmarkElement(b *testing.B) {
 	const pods, policies = 10000, 1000
 	table := openTable(b, kithtest.NewNamespace(b))
@@ -64,7 +65,7 @@ func reportPercentiles(b *testing.B, took []time.Duration) {
 	b.ReportMetric(float64(took[len(took)*99/100])/1e3, "p99-µs")
 }
 
-// BenchmarkLoad is the first start: the whole table from nothing.
+// BenchmarkLoad measures writing the whole table into an empty kernel, as on an agent's first start.
 func BenchmarkLoad(b *testing.B) {
 	want := crowd(10000, 1000)
 	tx := ruleset.Diff(ruleset.Ruleset{}, want)
@@ -79,7 +80,7 @@ func BenchmarkLoad(b *testing.B) {
 	}
 }
 
-// BenchmarkResync is reading everything and finding nothing to write.
+// BenchmarkResync measures reading and diffing a table that needs no change.
 func BenchmarkResync(b *testing.B) {
 	table := openTable(b, kithtest.NewNamespace(b))
 	want := crowd(10000, 1000)

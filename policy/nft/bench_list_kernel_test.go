@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// list is networks that do not touch, and last the lab's pods.
+// cidrPeers returns n ipBlock peers: non-adjacent /24 networks, followed by the CIDR of the lab's pods.
 func list(n int) []policy.Peer {
 	var out []policy.Peer
 	for i := range n - 1 {
@@ -22,8 +22,8 @@ func list(n int) []policy.Peer {
 	return append(out, policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("10.244.0.0/16")}})
 }
 
-// BenchmarkHalveList halves a list of 10,000 networks at one port, and makes it whole again: from the event to the changed
-// kernel.
+// BenchmarkHalveList halves a rule with 10,000 CIDRs and one port, and restores it. It measures the time from the
+// policy event until the kernel has the change.
 func BenchmarkHalveList(b *testing.B) {
 	l, c := compiled(b, 100, 10)
 	put := func(n int) time.Duration {
@@ -44,8 +44,8 @@ func BenchmarkHalveList(b *testing.B) {
 	b.ReportMetric(float64(fill[len(fill)/2].Microseconds())/1e3, "ms/fill")
 }
 
-// BenchmarkPacketOfLists compares, turn by turn in one run, one flow under a rule of one network and port, one look-up; under
-// long lists of both, which are two; and under 200 rules of which each has ports of its own.
+// BenchmarkPacketOfLists compares the per-packet cost of one flow, in alternating turns, under three policies: one CIDR
+// and port (one lookup), long lists of both (two lookups), and 200 rules with distinct ports.
 func BenchmarkPacketOfLists(b *testing.B) {
 	ports := func(first, n int) []policy.Port {
 		out := []policy.Port{port(identity.UDP, 80)}

@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// crowded is the lab's cluster with many more remote pods, and many policies on the same subject, pod0: each lets one
-// kind of pod reach one port. The last lets pod1 in.
+// largeCluster returns the lab's cluster with additional remote pods, and policies that all select pod0. Each policy
+// allows one app label to reach one port, and the last one allows pod1.
 func (l *lab) crowded(pods, policies int) policy.Cluster {
 	const kinds = 200
 	c := l.cluster()
@@ -44,7 +44,7 @@ func (l *lab) crowded(pods, policies int) policy.Cluster {
 	return c
 }
 
-// stream is a UDP flow that never ends.
+// dialUDP opens a UDP connection to port 80 that stays open until the test ends.
 func (l *lab) stream(from, to end) net.Conn {
 	l.Helper()
 	var conn net.Conn
@@ -55,8 +55,8 @@ func (l *lab) stream(from, to end) net.Conn {
 	return conn
 }
 
-// perPacket sends a burst and gives the processor's time for one packet, from the sender's call to the receiver's
-// socket: a veth delivers within the call. The time on the clock would also hold what else the machine does.
+// cpuPerPacket sends a burst and returns the CPU time per packet. This covers the path from the send call to the
+// receiver's socket, because a veth delivers synchronously. Wall time would include other load on the machine.
 func perPacket(b testing.TB, conn net.Conn) time.Duration {
 	const burst = 1000
 	word := make([]byte, 64)
@@ -77,7 +77,7 @@ func threadTime(b testing.TB) time.Duration {
 	return time.Duration(t.Nano())
 }
 
-// BenchmarkPacket compares, turn by turn in one run, the same flow under few and under many policies.
+// BenchmarkPacket compares the per-packet cost of one flow under 10 and 10,000 policies, in alternating turns.
 func BenchmarkPacket(b *testing.B) {
 	var few, many []time.Duration
 	l10, l10000 := newLab(b), newLab(b)
@@ -106,7 +106,7 @@ func BenchmarkPacket(b *testing.B) {
 	b.ReportMetric(float64(m)/float64(f), "ratio")
 }
 
-// compiled is a compiler full of pods and policies, and the table that follows it.
+// newLoadedLab returns a compiler with the given numbers of pods and policies, and a lab whose table has its ruleset.
 func compiled(b *testing.B, pods, policies int) (*lab, *compile.Compiler) {
 	b.Helper()
 	l := newLab(b)
@@ -122,7 +122,8 @@ func compiled(b *testing.B, pods, policies int) (*lab, *compile.Compiler) {
 	return l, c
 }
 
-// BenchmarkPod is a pod with known labels that comes and goes on another node: from the event to the changed kernel.
+// BenchmarkPod measures the time from the creation or deletion of a remote pod with known labels until the kernel has
+// the change.
 func BenchmarkPod(b *testing.B) {
 	l, c := compiled(b, 10000, 1000)
 	pod := identity.Pod{Namespace: "even", Name: "new", UID: "new", Labels: map[string]string{"app": "crowd7"}, Addresses: addrs("10.200.255.1")}
@@ -142,8 +143,7 @@ func BenchmarkPod(b *testing.B) {
 	reportPercentiles(b, took)
 }
 
-// BenchmarkLocalPod is a replica that comes and goes on this node, under the policies of another that stays: its
-// veth opens and closes.
+// BenchmarkLocalPod measures attaching and detaching a local pod that shares its policies with another local replica.
 func BenchmarkLocalPod(b *testing.B) {
 	l, c := compiled(b, 10000, 1000)
 	pod, replica := l.attachments()[2], l.cluster().Pods[2]

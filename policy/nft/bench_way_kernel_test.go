@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// others makes what a node has without Kith: connection tracking, and the chains of a Service's address translation.
+// addKubeProxyChains creates what a node has even without Kith: conntrack, and NAT chains for Services.
 func (l *lab) others() {
 	l.Helper()
 	conn, table := l.foreign("others")
@@ -34,12 +34,12 @@ func (l *lab) others() {
 	must(l, "make what others have", conn.Flush())
 }
 
-// road is the way between two pods of a node, under one table.
+// benchPath is the path between two pods of one node under one ruleset, with the timings measured on it.
 type road struct {
 	name   string
 	lab    *lab
-	packet held // UDP
-	stream held // TCP
+	packet held
+	stream held
 	took   map[string][]time.Duration
 }
 
@@ -55,7 +55,7 @@ func newRoad(b *testing.B, name string, prepare func(*lab)) *road {
 	return r
 }
 
-// listens is a TCP socket that takes connections.
+// listenTCP returns the descriptor of a listening TCP socket.
 func (l *lab) listens(at end, address netip.AddrPort) int {
 	l.Helper()
 	fd := l.socket(at, unix.SOCK_STREAM, address)
@@ -63,7 +63,7 @@ func (l *lab) listens(at end, address netip.AddrPort) int {
 	return fd
 }
 
-// holdStream opens a TCP connection.
+// connectTCP opens a TCP connection, and returns both of its nonblocking sockets.
 func (l *lab) holdStream(f flow) held {
 	l.Helper()
 	to := netip.AddrPortFrom(f.Destination, f.Port)
@@ -81,7 +81,7 @@ func (l *lab) holdStream(f flow) held {
 	return h
 }
 
-// connects is the time of a TCP handshake.
+// timeHandshake returns the CPU time of one TCP handshake.
 func (r *road) connects(b *testing.B) time.Duration {
 	const n = 30
 	f := r.stream.flow
@@ -103,7 +103,7 @@ func (r *road) connects(b *testing.B) time.Duration {
 	}) / n
 }
 
-// echoes is the time of a packet and its answer.
+// timeRoundTrip returns the CPU time of one UDP packet and its reply.
 func (r *road) echoes(b *testing.B) time.Duration {
 	const n = 50
 	word := make([]byte, 64)
@@ -127,7 +127,7 @@ func (r *road) echoes(b *testing.B) time.Duration {
 	}) / n
 }
 
-// streams is the time of sixteen megabytes.
+// timeBulkTransfer returns the CPU time of sending 16 MiB over TCP.
 func (r *road) streams(b *testing.B) time.Duration {
 	const size = 16 << 20
 	chunk := make([]byte, 128<<10)
@@ -159,9 +159,9 @@ func threadTook(b *testing.B, do func()) time.Duration {
 	return threadTime(b) - start
 }
 
-// BenchmarkWay compares, in alternating turns, the CPU time between two pods of a node: without Kith, with pods that no policy isolates,
-// with two isolated pods, and with those two and no fast path. KITH_TABLE names a file with another table to compare, such as the one
-// that an older agent left (nft list table inet kith).
+// BenchmarkWay compares, in alternating turns, the CPU time between two pods of a node: without Kith, with pods that no
+// policy isolates, with two isolated pods, and with those two and no fast path. KITH_TABLE names a file with another
+// table to compare, such as the one that an older agent left (nft list table inet kith).
 func BenchmarkWay(b *testing.B) {
 	isolated := func(l *lab) {
 		ports := []policy.Port{port(identity.UDP, 80), port(identity.TCP, 80), port(identity.TCP, 90)}
@@ -187,7 +187,7 @@ func BenchmarkWay(b *testing.B) {
 			}
 		}
 	}
-	// Whatever else the machine does only adds: the lower quartile has least of it.
+	// Other load on the machine only adds time, so the lower quartile is the least disturbed.
 	quartile := func(ds []time.Duration) float64 {
 		slices.Sort(ds)
 		return float64(ds[len(ds)/4])

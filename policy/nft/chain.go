@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// maxComment is what the nft tool takes as a comment.
+// maxCommentLen is the longest rule comment, in bytes, that the nft tool accepts.
 const maxComment = 127
 
 var hooks = [...]string{
@@ -19,7 +19,7 @@ var hooks = [...]string{
 	unix.NF_INET_LOCAL_OUT: "output", unix.NF_INET_POST_ROUTING: "postrouting",
 }
 
-// kernelChain is a chain as the library writes it.
+// encodeChain converts a chain to its google/nftables representation.
 func kernelChain(table *nftables.Table, c ruleset.ChainSpec) (*nftables.Chain, error) {
 	chain := &nftables.Chain{Table: table, Name: c.Name}
 	if c.Hook == nil {
@@ -36,7 +36,7 @@ func kernelChain(table *nftables.Table, c ruleset.ChainSpec) (*nftables.Chain, e
 	return chain, nil
 }
 
-// kernelRule is a rule as the library writes it.
+// encodeRule converts a rule to its google/nftables representation.
 func kernelRule(chain *nftables.Chain, rule ruleset.Rule, specs map[string]ruleset.SetSpec) (*nftables.Rule, error) {
 	exprs, err := exprsOf(rule, specs)
 	if err != nil {
@@ -52,7 +52,8 @@ func kernelRule(chain *nftables.Chain, rule ruleset.Rule, specs map[string]rules
 	return out, nil
 }
 
-// parseChain reads a chain. One that is not as the language has it gets a hook that no chain of ours has.
+// parseChain parses the attributes of a chain message. Package ruleset cannot express a drop policy or an unknown hook,
+// so such a chain gets a hook that differs from every hook of the compiler.
 func parseChain(b []byte) (table string, c ruleset.ChainSpec) {
 	typ, policy := "", uint32(nftables.ChainPolicyAccept)
 	for _, a := range attributes(b) {
@@ -91,7 +92,7 @@ func parseHook(b []byte) *ruleset.Hook {
 	return h
 }
 
-// parseRule reads a rule and the chain that it is in.
+// parseRule parses the attributes of a rule message, and returns the rule and the name of its chain.
 func parseRule(b []byte, specs map[string]ruleset.SetSpec) (chain string, rule ruleset.Rule) {
 	var exprs, userData []byte
 	for _, a := range attributes(b) {

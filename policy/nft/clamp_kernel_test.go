@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestSegmentsFitTheRoute opens connections both ways over a route of a small MTU: both ends send segments that fit.
-// A route that grows again changes nothing about what the ends themselves asked for.
+// TestMSSIsClampedToRouteMTU checks that both ends of a connection, opened in either direction, send segments that fit
+// the route's MTU. A route MTU above the interface's does not raise the MSS that the ends announced.
 func TestSegmentsFitTheRoute(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -37,7 +37,7 @@ func TestSegmentsFitTheRoute(t *testing.T) {
 	})
 }
 
-// narrow sets the MTU of the route into the mesh.
+// setMeshRouteMTU sets the MTU of the route into the mesh.
 func (l *lab) narrow(family, mtu int) {
 	l.Helper()
 	must(l, "set route's MTU", l.router.handle.RouteReplace(&netlink.Route{
@@ -45,7 +45,7 @@ func (l *lab) narrow(family, mtu int) {
 	}))
 }
 
-// segment is how many bytes of data an end puts into a packet.
+// maxSegmentSize returns the MSS that a TCP connection sends with.
 func segment(t testing.TB, conn net.Conn) int {
 	t.Helper()
 	raw, err := conn.(*net.TCPConn).SyscallConn()

@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// fromEnv is a number from the environment, for longer runs and for running a failure again.
+// intFromEnv returns the integer in an environment variable, or fallback if it is unset. Tests use it for longer runs
+// and to reproduce a failure.
 func fromEnv(t testing.TB, name string, otherwise int) int {
 	t.Helper()
 	s := os.Getenv(name)
@@ -27,8 +28,8 @@ func fromEnv(t testing.TB, name string, otherwise int) int {
 	return n
 }
 
-// TestKernelDecidesAsThePolicySays compares what real packets meet with the specification, on clusters made at
-// random. KITH_CLUSTERS says how many, KITH_SEED from which seed.
+// TestKernelVerdictsMatchReferenceEvaluator compares the fate of real packets with policy.Decide on random clusters.
+// KITH_CLUSTERS sets the number of clusters, and KITH_SEED the first seed.
 func TestKernelDecidesAsThePolicySays(t *testing.T) {
 	const flowsEach = 60
 	l := newLab(t)
@@ -47,7 +48,7 @@ func TestKernelDecidesAsThePolicySays(t *testing.T) {
 			met.count(l.allows(c, f))
 		}
 		if len(wrong) > 0 {
-			pods := len(c.Pods) // without its pod an attachment is closed, which is another matter
+			pods := len(c.Pods) // shrinking must keep the pods: an attachment without its pod drops everything
 			c = random.Shrink(c, func(c policy.Cluster) bool {
 				l.enforce(c, l.attachments())
 				return len(c.Pods) == pods && len(l.mismatches(wrong[:1], func(f flow) bool { return l.allows(c, f) })) > 0
@@ -58,7 +59,8 @@ func TestKernelDecidesAsThePolicySays(t *testing.T) {
 	t.Logf("%d flows are allowed, %d are denied, from seed %d", met.allowed, met.denied, seed)
 }
 
-// allows is the specification as far as this node has to do with it: the other node decides for its own pods.
+// referenceAllows reports whether policy.Decide allows a flow in the directions that this node enforces. The other node
+// enforces the policies of its own pods.
 func (l *lab) allows(c policy.Cluster, f flow) bool {
 	v := policy.Decide(c, f.Flow)
 	return (v.Egress.Allowed || !l.local(f.Source)) && (v.Ingress.Allowed || !l.local(f.Destination))

@@ -23,11 +23,13 @@ func (l *lab) input(c policy.Cluster) compile.Input {
 	return compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: l.attachments(), Network: l.network()}
 }
 
-// printed is the table as the nft tool shows it, after it has read it back from there as well.
+// listAndReload returns the output of "nft list ruleset", after checking that it loads into a new namespace and lists
+// identically there.
 func printed(t testing.TB, ns netns.NsHandle) string {
 	t.Helper()
 	shown := nftTool(t, ns, "", "--stateless", "list", "ruleset")
-	runTool(t, "nft", ns, "", "list", "ruleset") // the machine's own prints it in any case
+	// the host's nft must be able to list it too, whatever KITH_NFT selects
+	runTool(t, "nft", ns, "", "list", "ruleset")
 	again := kithtest.NewNamespace(t)
 	nftTool(t, again, shown, "-f", "-")
 	if diff := cmp.Diff(shown, nftTool(t, again, "", "--stateless", "list", "ruleset")); diff != "" {
@@ -54,7 +56,8 @@ func TestCompiledRulesetsPrintAndLoad(t *testing.T) {
 	}
 }
 
-// TestGoldenRulesets takes the compiler's golden files by the tool's hands and gives them back.
+// TestGoldenRulesetsRoundTrip loads each of the compiler's golden files with the nft tool, copies the table to another
+// namespace with Read and Apply, and checks that the copy prints as the golden file.
 func TestGoldenRulesets(t *testing.T) {
 	nftTool(t, kithtest.NewNamespace(t), "", "--version")
 	files, err := filepath.Glob("../compile/testdata/*.nft")
@@ -77,8 +80,8 @@ func TestGoldenRulesets(t *testing.T) {
 	}
 }
 
-// TestTableOfAnOlderAgent: an agent whose sets have other names finds the rules of one before it (testdata/older.nft), and makes them its
-// own: none of the old names is left.
+// TestUpgradeRemovesOldSetNames checks that an agent converts the table of an older version (testdata/older.nft), whose
+// sets have other names, and leaves none of the old sets behind.
 func TestTableOfAnOlderAgent(t *testing.T) {
 	nftTool(t, kithtest.NewNamespace(t), "", "--version")
 	older, err := os.ReadFile("testdata/older.nft")
@@ -106,7 +109,8 @@ func textOf(t testing.TB, ns netns.NsHandle) string {
 	return have.String()
 }
 
-// TestEventsReachTheKernel follows the compiler event by event, without ever reading between.
+// TestIncrementalCommitsKeepKernelInSync applies the compiler's transaction for each of 150 random events, and checks
+// that the kernel's table equals the compiler's ruleset.
 func TestEventsReachTheKernel(t *testing.T) {
 	l := newLab(t)
 	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
@@ -129,7 +133,7 @@ func TestEventsReachTheKernel(t *testing.T) {
 	sameRuleset(t, l.table, c.Ruleset())
 }
 
-// event is something that happens to a cluster.
+// applyEvent applies one random cluster event to the compiler.
 func (r chance) event(l *lab, c *compile.Compiler) {
 	now := r.cluster(l)
 	pod := pick(r, now.Pods...)

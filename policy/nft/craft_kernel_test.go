@@ -9,17 +9,17 @@ import (
 	"net/netip"
 )
 
-// packet is an IP packet to be made by hand.
+// ipPacket is an IPv4 or IPv6 packet that a test builds field by field.
 type packet struct {
 	source, destination netip.Addr
 	protocol            uint8
 	hops                uint8
-	options             []byte // IPv4's
-	offset              uint16 // of an IPv4 fragment, with its flags
+	options             []byte // IPv4 only
+	offset              uint16 // IPv4 flags and fragment offset
 	payload             []byte
 }
 
-// bytes makes the packet, with its header's checksum.
+// marshal returns the packet in wire format, with the IPv4 header checksum.
 func (p packet) bytes() []byte {
 	hops := p.hops
 	if hops == 0 {
@@ -40,19 +40,19 @@ func (p packet) bytes() []byte {
 	return append(b, p.payload...)
 }
 
-// withOptions is the packet with IPv4 options, whose length is a multiple of four.
+// withOptions returns a copy of p with IPv4 options, whose length must be a multiple of four.
 func (p packet) withOptions(options []byte) packet {
 	p.options = options
 	return p
 }
 
-// fragment is a part of an IPv4 packet, with its flags and offset.
+// withFragmentOffset returns a copy of p with the given IPv4 flags and fragment offset.
 func (p packet) fragment(offset uint16) packet {
 	p.offset = offset
 	return p
 }
 
-// frame puts the packet into an Ethernet frame.
+// ethernetFrame returns the packet with an Ethernet header.
 func (p packet) frame(source, destination net.HardwareAddr) []byte {
 	b := append(append([]byte{}, destination...), source...)
 	if p.source.Is6() {
@@ -63,7 +63,8 @@ func (p packet) frame(source, destination net.HardwareAddr) []byte {
 	return append(b, p.bytes()...)
 }
 
-// sealed fills in a checksum over the payload and the addresses, which lies at an offset.
+// withChecksum computes the transport checksum over the pseudo-header and the payload, and stores it at an offset of
+// the payload.
 func (p packet) sealed(offset int) packet {
 	pseudo := append(append([]byte{}, p.source.AsSlice()...), p.destination.AsSlice()...)
 	pseudo = binary.BigEndian.AppendUint32(pseudo, uint32(len(p.payload)))
@@ -104,7 +105,7 @@ func udpPacket(f flow, sourcePort uint16, word string) packet {
 	return packet{source: f.Source, destination: f.Destination, protocol: 17, payload: append(append(b, 0, 0), word...)}.sealed(6)
 }
 
-// sctpPacket is the INIT that opens an association; the word rides in a parameter behind it.
+// sctpPacket returns an SCTP INIT packet that carries marker in a trailing parameter.
 func sctpPacket(f flow, sourcePort uint16, word string) packet {
 	for len(word)%4 != 0 {
 		word += "."
@@ -122,7 +123,7 @@ func sctpPacket(f flow, sourcePort uint16, word string) packet {
 	return packet{source: f.Source, destination: f.Destination, protocol: 132, payload: b}
 }
 
-// icmpMessage is an ICMP message with a word behind its eight bytes of header.
+// icmpMessage returns an ICMP or ICMPv6 message with marker after its eight-byte header.
 func icmpMessage(f flow, typ byte, word []byte) []byte {
 	b := append([]byte{typ, 0, 0, 0, 0x12, 0x34, 0, 1}, word...)
 	if f.Source.Is6() {

@@ -13,14 +13,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// What x/sys does not have of the kernel's header.
+// Extended ACK attributes from linux/netlink.h that x/sys/unix lacks.
 const (
 	errorMessage = 1 // NLMSGERR_ATTR_MSG
 	errorOffset  = 2 // NLMSGERR_ATTR_OFFS
 )
 
-// encode drops the messages that the library has kept of a transaction that failed. The library makes the messages and our
-// socket takes them to the kernel. WithTestDial is the only way that v0.3.0 has for that; doc.go says what for.
+// resetEncoder replaces the google/nftables connection, which discards the messages queued for a failed transaction.
+// The library only encodes messages, and t.socket sends them. WithTestDial is the only hook that v0.3.0 offers for
+// this; see the package documentation.
 func (t *Table) encode() (err error) {
 	t.conn, err = encoder(t.socket)
 	return err
@@ -30,15 +31,16 @@ func encoder(s *socket) (*nftables.Conn, error) {
 	return nftables.New(nftables.AsLasting(), nftables.WithTestDial(s.deliver))
 }
 
-// refusal is why the kernel did not take a message.
+// messageError is the kernel's response to one message of a batch.
 type refusal struct {
-	index  int // of the message in its batch; 0: the batch as a whole
+	index  int // position of the message in its batch, or 0 for the batch as a whole
 	errno  unix.Errno
 	detail string
-	offset int // of the attribute at fault in the message; 0: none
+	offset int // byte offset of the offending attribute in the message, or 0 if unknown
 }
 
-// failure is why a batch is not in the kernel: what the kernel refused, or what kept the batch from it.
+// batchError explains why a batch was not committed: the kernel rejected some messages, or the exchange itself failed
+// (cause).
 type failure struct {
 	batch   []netlink.Message
 	refused []refusal
@@ -47,8 +49,8 @@ type failure struct {
 
 func (f *failure) Error() string { return fmt.Sprintf("refused: %v; not sent: %v", f.refused, f.cause) }
 
-// deliver takes a batch of the library to the kernel. The library then waits for an answer to each message, with
-// nothing to send: it gets none, since silence is success.
+// sendForLibrary is the transport of google/nftables: it sends a batch that the library encoded. The library then calls
+// it again with an empty batch for each acknowledgment that it expects, and treats the empty result as success.
 func (s *socket) deliver(batch []netlink.Message) ([]netlink.Message, error) {
 	if len(batch) == 0 {
 		return nil, nil
@@ -57,10 +59,10 @@ func (s *socket) deliver(batch []netlink.Message) ([]netlink.Message, error) {
 	if err == nil && len(refused) == 0 {
 		return nil, nil
 	}
-	return batch[:1], &failure{batch, refused, err} // with a message, so that the library sees the error only once
+	return batch[:1], &failure{batch, refused, err} // returning a message makes the library report the error only once
 }
 
-// transact sends a batch, which has a beginning and an end, and gives what the kernel refused of it.
+// transact sends a batch, including its begin and end messages, and returns the messages that the kernel rejected.
 func (s *socket) transact(batch []netlink.Message) ([]refusal, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -72,7 +74,8 @@ func (s *socket) transact(batch []netlink.Message) ([]refusal, error) {
 		putRight(batch[i])
 		batch[i].Header.Flags &^= netlink.Echo | netlink.Acknowledge
 	}
-	batch[len(batch)-2].Header.Flags |= netlink.Acknowledge // one is enough: the kernel reports errors unasked
+	// one ACK suffices: the kernel reports errors without the flag
+	batch[len(batch)-2].Header.Flags |= netlink.Acknowledge
 	if err := s.send(batch); err != nil {
 		return nil, fmt.Errorf("send %d messages to the kernel: %w", len(batch), err)
 	}
@@ -83,8 +86,8 @@ func (s *socket) transact(batch []netlink.Message) ([]refusal, error) {
 	return refused, err
 }
 
-// refusals reads the answers to a batch whose messages are numbered from first on, until that to the last, if there
-// is one.
+// readMessageErrors collects the kernel's errors for a batch whose sequence numbers start at first. It stops at the
+// response to the message with the index last, or when the socket is empty.
 func (s *socket) refusals(first uint32, last int) ([]refusal, error) {
 	var refused []refusal
 	for answered := false; ; {
@@ -131,7 +134,7 @@ func parseRefusal(r reply, first uint32) (refusal, bool) {
 	return f, true
 }
 
-// verbs say what a message does, by its type.
+// operationNames describes each message type in error messages.
 var verbs = [...]string{
 	unix.NFT_MSG_NEWTABLE: "create table", unix.NFT_MSG_DELTABLE: "delete table",
 	unix.NFT_MSG_NEWCHAIN: "create chain", unix.NFT_MSG_DELCHAIN: "delete chain",
@@ -139,7 +142,8 @@ var verbs = [...]string{
 	unix.NFT_MSG_NEWSETELEM: "add to set", unix.NFT_MSG_DELSETELEM: "delete from set",
 }
 
-// explain makes an error of what the library's Flush gave. The first refusal tells why; those behind it often follow.
+// describeFlushError turns an error of the library's Flush into one that names the rejected object. It reports only the
+// first rejected message, because later ones usually fail as a consequence.
 func (t *Table) explain(err error) error {
 	var f *failure
 	if !errors.As(err, &f) {
@@ -162,8 +166,8 @@ func (t *Table) explain(err error) error {
 	return fmt.Errorf("%s: %w%s", t.subject(m, first.offset), first.errno, more)
 }
 
-// oversize is the cause of a failure, and what to do if the batch was too large: that is one chain with very many rules,
-// since all else is cut, and what makes so many is names.
+// describeSendError returns the cause of f, with a remedy if the batch was too large. Batches are split everywhere
+// except within a chain, so one chain must have too many rules, and only domain names produce that many.
 func (t *Table) oversize(f *failure) error {
 	if !errors.Is(f.cause, unix.EMSGSIZE) {
 		return f.cause
@@ -184,7 +188,8 @@ func (t *Table) oversize(f *failure) error {
 	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: %w", transition.Original(most), by, rules[most], f.cause)
 }
 
-// subject says what a message does, and to what: it returns a rule whole, and of elements the one at an offset.
+// describeMessage returns the operation of a message and its object: the whole rule, or the set and the element at
+// offset.
 func (t *Table) subject(m netlink.Message, offset int) string {
 	if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
 		chain, rule := parseRule(m.Data[sizeofNfgenmsg:], t.sets)
@@ -192,14 +197,14 @@ func (t *Table) subject(m netlink.Message, offset int) string {
 	}
 	name := ruleset.Table
 	for _, a := range attributes(m.Data[sizeofNfgenmsg:]) {
-		if a.typ == 2 && text(a.data) != "" { // what it is about comes second everywhere, after the table
+		if a.typ == 2 && text(a.data) != "" { // attribute 1 is always the table, and attribute 2 the object's name
 			name = text(a.data)
 		}
 	}
 	return verbs[m.Header.Type&0xff] + " " + name + t.elementAt(m, name, offset)
 }
 
-// elementAt names the element of a set that lies at an offset of a message.
+// describeElementAt describes the set element at a byte offset of a message, or returns "" if there is none.
 func (t *Table) elementAt(m netlink.Message, set string, offset int) string {
 	at := offset - unix.SizeofNlMsghdr
 	kind := m.Header.Type & 0xff

@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// detachment returns the transactions that remove and restore the attachment of pod0 under the policies.
+// detachTransactions returns the transactions that remove and restore the attachment of pod0 under the policies.
 func (l *lab) detachment(policies ...policy.Policy) (detach, attach ruleset.Transaction) {
 	c := l.cluster()
 	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()}
@@ -28,7 +28,7 @@ func (l *lab) detachment(policies ...policy.Policy) (detach, attach ruleset.Tran
 	return ruleset.Diff(with, without), ruleset.Diff(without, with)
 }
 
-// detachAfterPrerouting removes pod0 from all but the anti-spoofing sets. Every packet then meets the rules as one does that
+// detachAfterPrerouting removes pod0 from all but the anti-spoofing sets. Every packet then behaves like one that
 // passed the prerouting hook just before the transaction.
 func (l *lab) detachAfterPrerouting(policies ...policy.Policy) {
 	l.Helper()
@@ -93,8 +93,8 @@ func TestIPVSDropsPacketsInFlight(t *testing.T) {
 	})
 }
 
-// TestDetachUnderTraffic races real transactions against a pod that sends denied packets. A long chain of another table keeps
-// most packets between the prerouting and forward hooks.
+// TestDetachUnderTrafficLeaksNoPacket races real transactions against a pod that sends denied packets. A long chain of
+// another table keeps most packets between the prerouting and forward hooks.
 func TestDetachUnderTraffic(t *testing.T) {
 	const rounds, delayRules = 100, 200
 	l := newLab(t)

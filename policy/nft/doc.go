@@ -1,30 +1,45 @@
-// Package nft keeps the one nftables table that the kernel enforces policy with.
+// Package nft reads, writes and watches the nftables table inet kith, with which the kernel enforces policy.
 //
-// It models the table inet kith as the agent's own: what Read returns is the table as the kernel has it, in the
-// language of package ruleset, so that ruleset.Diff can tell what is missing; Apply writes such a difference; Watch
-// tells when somebody else has changed the table.
+// Read returns the kernel's table as a ruleset.Ruleset, so that ruleset.Diff can compare it with the desired one. Apply
+// writes the resulting ruleset.Transaction. Watch signals when another process has changed the table.
 //
-// Input is a ruleset.Transaction, output a ruleset.Ruleset. What must hold:
-//
-//   - Read(Apply(x)) equals x, rule for rule and element for element. What the language cannot say (somebody's hand
-//     in our table) is read as a rule, set or chain that equals nothing the compiler makes, so the next difference
-//     removes it.
-//   - A transaction takes effect at once, whatever its size, and a packet in flight gets the verdict of the old or the new
+// Invariants:
+//   - After Apply, Read returns exactly the rules and elements that were written. Anything that package ruleset cannot
+//     express, such as another process's rule, is read as a rule, set or chain that equals nothing the compiler
+//     produces, so the next diff removes it.
+//   - A transaction of any size takes effect atomically: a packet in flight gets the verdict of the old or the new
 //     ruleset. This takes several commits, which package transition plans.
-//   - An error names the set, chain or element at fault. After an error the caller reads and diffs again: some commits
-//     may already be in the kernel.
-//   - What is written prints with `nft list ruleset` and loads again from that print, but for the table's flags: it belongs
-//     to this process where the kernel knows owners (see owner.go).
+//   - An error names the offending set, chain or element. After an error the caller must read and diff again, because
+//     some commits may already be in the kernel.
+//   - The output of "nft list ruleset" loads again unchanged, except for the table's flags: this process owns the table
+//     if the kernel supports that (see owner.go).
 //
-// Writing goes through google/nftables: it makes the messages of rules (expr.*), chains, sets and elements. A socket
-// of ours delivers them, since v0.3.0 asks for an answer to every message, of which a few thousand overrun a socket,
-// does not say which message was refused, and cannot write two things that we need (see fixup.go).
+// Out of scope: the contents of the table (package compile), and other tables. Stateful objects and flowtables that
+// another process adds to the table are left alone: they have no effect until a rule refers to them, and the next diff
+// removes that rule.
 //
-// Reading decodes the kernel's listings here, into the library's expressions: the library's own reader loses byte
-// order conversions, the directions of connection keys and the key types of verdict maps, without which a rule looks
-// like its neighbour, and does not notice when somebody's change interrupts a listing.
+// # Use of google/nftables
 //
-// Out of scope: deciding what belongs in the table (package ruleset), and any other table.
-// Stateful objects and flowtables that somebody puts into our table are left alone: they do nothing until
-// a rule names them, and that rule is a difference.
+// The library, pinned at v0.3.0, encodes the messages for rules, chains, sets and elements. This package receives them
+// through the library's test hook (WithTestDial), patches them, and sends them on its own socket, because v0.3.0
+// requests an ACK for every message, of which a few thousand overflow the socket; does not report which message was
+// rejected; and cannot encode everything that Kith needs (see fixup.go).
+//
+// This package also decodes the kernel's dumps itself, into the library's expression types. The library's decoder drops
+// byte order conversions, the directions of conntrack keys and the key types of verdict maps, which makes different
+// rules look equal. It also ignores that a concurrent transaction interrupted a dump.
+//
+// These pull requests of github.com/google/nftables were merged after v0.3.0. A release that contains them would remove
+// the following workarounds:
+//   - 310 adds the conntrack keys NFT_CT_SRC_IP and NFT_CT_SRC_IP6, and encodes their direction. It removes
+//     withPlaceholderKeys and the key replacement in patchConntrackExpr (fixup.go), and the constants ctSourceIP and
+//     ctSourceIP6 (rule.go).
+//   - 317 encodes and decodes NFTA_CT_DIRECTION as one byte instead of four. It removes the rest of patchConntrackExpr
+//     and thus, together with 310, all of patchRuleMessage (fixup.go), as well as parseConntrackExpr (expr_read.go).
+//   - 332 encodes table flags. It removes nothing in fixup.go, but the patching in ownership.patchFlags (owner.go). It
+//     takes the owner's port ID from the library's connection, which has no real socket here.
+//   - 336 stops requesting an ACK for every message. It removes nothing in fixup.go, but the clearing of the
+//     Acknowledge flags in socket.transact (send_batch.go), and so one of the reasons for a separate socket.
+//
+// None of them removes patchSetMessage (fixup.go).
 package nft

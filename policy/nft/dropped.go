@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Dropped counts the packets that chains of the table have dropped, as long as those chains stay as they are. One that is not
-// there has dropped none.
+// Dropped returns, for each chain, the sum of its rules' packet counters. The counters restart when a chain is
+// rewritten. A chain that does not exist has the count zero.
 func Dropped(chains []string, opts ...Option) (map[string]uint64, error) {
 	var o options
 	for _, opt := range opts {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// appendElement appends one element as the library writes it: a plain interval is two elements, where it begins and
-// the first key behind it.
+// appendElement appends one element in its google/nftables representation. An interval of a single field becomes two
+// elements: its first key, and the first key after it.
 func appendElement(list []nftables.SetElement, spec ruleset.SetSpec, c change) []nftables.SetElement {
 	e := nftables.SetElement{Key: []byte(kernelKey(spec, c.Key.Low))}
 	switch {
@@ -31,8 +31,9 @@ func appendElement(list []nftables.SetElement, spec ruleset.SetSpec, c change) [
 	return list
 }
 
-// kernelKey changes a key between network byte order and what the kernel holds. It is its own inverse. Sets without
-// intervals hold a classid in the machine's order; with intervals a rule swaps it first, so that sizes compare.
+// convertKeyByteOrder converts a key between network byte order and the kernel's representation, in either direction.
+// Sets without intervals store a classid in native byte order. Sets with intervals store it in network byte order, so
+// that ranges compare correctly, and the rule swaps the bytes before the lookup.
 func kernelKey(spec ruleset.SetSpec, key string) string {
 	if spec.Interval || !slices.Contains(spec.Key, ruleset.TypeClassID) || native32(1)[0] == 0 {
 		return key
@@ -47,7 +48,7 @@ func kernelKey(spec ruleset.SetSpec, key string) string {
 	return string(b)
 }
 
-// next is the key after a key, if there is one.
+// nextKey returns key plus one, as a big-endian number, or false on overflow.
 func next(key string) (string, bool) {
 	b := []byte(key)
 	for i := len(b) - 1; i >= 0; i-- {
@@ -59,7 +60,7 @@ func next(key string) (string, bool) {
 	return "", false
 }
 
-// previous is the key before one that is not zero.
+// previousKey returns key minus one, as a big-endian number. The key must not be zero.
 func previous(key string) string {
 	b := []byte(key)
 	for i := len(b) - 1; i >= 0; i-- {
@@ -71,8 +72,8 @@ func previous(key string) string {
 	return string(b)
 }
 
-// shownElement is an element as the kernel shows it; end marks the first key behind an interval, all the element for
-// every key, which has none itself.
+// rawElement is a set element as the kernel dumps it. isIntervalEnd marks the first key after an interval, and
+// isCatchAll marks the element "*", which has no key.
 type shownElement struct {
 	key      ruleset.Key
 	value    ruleset.Value
@@ -115,7 +116,7 @@ func parseElement(spec ruleset.SetSpec, b []byte) shownElement {
 	return e
 }
 
-// padded guards the code above against a key that is shorter than its set says.
+// padKey extends a key that is shorter than its set's key length, so that slicing it by field cannot panic.
 func padded(spec ruleset.SetSpec, key string) string {
 	if n := keyLen(spec.Key); len(key) < n {
 		return key + strings.Repeat("\x00", n-len(key))
@@ -123,7 +124,8 @@ func padded(spec ruleset.SetSpec, key string) string {
 	return key
 }
 
-// elementsOf joins what the kernel shows into elements: a plain interval is two entries there.
+// mergeElements converts dumped elements to those of package ruleset. The kernel stores an interval of a single field
+// as two entries, which it merges.
 func elementsOf(spec ruleset.SetSpec, in []shownElement) map[ruleset.Key]ruleset.Value {
 	out := make(map[ruleset.Key]ruleset.Value, len(in))
 	if !isPlainInterval(spec) {

@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// errorPacket is an ICMP error about a packet, with a word behind what it quotes.
+// icmpErrorPacket returns an ICMP destination-unreachable error that quotes a packet, followed by marker.
 func errorPacket(from, to netip.Addr, quoted packet, word string) packet {
 	f := flow{Flow: policy.Flow{Source: from, Destination: to, Protocol: icmp}}
 	typ := byte(3)
@@ -35,7 +35,8 @@ func errorPacket(from, to netip.Addr, quoted packet, word string) packet {
 	return p
 }
 
-// talk is a connection that the router has seen both ways, and a packet of each direction as its receiver sees it.
+// trackedConn is a connection that the router's conntrack has seen in both directions. It holds one packet of each
+// direction, as the receiver sees it.
 type talk struct {
 	there, back packet
 }
@@ -58,8 +59,9 @@ func (l *lab) talk(f flow, port uint16) talk {
 	return c
 }
 
-// TestErrorsComeFromEndsOfTheirConnection: an error that quotes a packet of a connection passes if its sender is an end of
-// it, or a router that can be on the way. Others would send their payload past every policy.
+// TestICMPErrorsPassOnlyFromEndpointsOrRouters checks that an ICMP error that quotes a connection passes only if its
+// sender is an endpoint of that connection or a possible router on its path. Any other sender could use the error's
+// payload to bypass all policies.
 func TestErrorsComeFromEndsOfTheirConnection(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -96,8 +98,8 @@ func TestErrorsComeFromEndsOfTheirConnection(t *testing.T) {
 	})
 }
 
-// TestCutConnectionsHaveNoErrors: policy decides an error as the connection that it speaks of. After a cut, its ends would
-// else go on to talk by quoting each other.
+// TestICMPErrorsOfDeniedConnectionsAreDropped checks that an ICMP error gets the verdict of the connection that it
+// quotes. Otherwise the endpoints of a newly denied connection could keep communicating through errors.
 func TestCutConnectionsHaveNoErrors(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -136,8 +138,8 @@ func TestCutConnectionsHaveNoErrors(t *testing.T) {
 	})
 }
 
-// TestErrorsOfRoutersOutside: a connection that left under the node's address hears of routers on its way, and so does a
-// client of a node port of a pod's closed port.
+// TestICMPErrorsCrossNAT checks that an error from an external router reaches a masqueraded pod, and that a pod's
+// port-unreachable error reaches a NodePort client.
 func TestErrorsOfRoutersOutside(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -151,7 +153,7 @@ func TestErrorsOfRoutersOutside(t *testing.T) {
 		if left == nil {
 			t.Fatal("nothing leaves")
 		}
-		port := binary.BigEndian.Uint16(left[14+[]int{20, 40}[family]:]) // that masquerading gave it
+		port := binary.BigEndian.Uint16(left[14+[]int{20, 40}[family]:]) // the source port after masquerading
 		seen := f
 		seen.Source = ownNode[family]
 		router := outsiders[2+family]
@@ -176,8 +178,8 @@ func TestErrorsOfRoutersOutside(t *testing.T) {
 	})
 }
 
-// TestPodsSayNothingOfTheirNodesConnections: a pod that tells its node that packets to another must be small would narrow
-// the tunnel of everybody.
+// TestPodsCannotSendICMPErrorsAboutNodeConnections checks that the node drops a pod's ICMP error about a connection
+// that the pod is not part of. Such an error could lower the tunnel's path MTU for all pods.
 func TestPodsSayNothingOfTheirNodesConnections(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)

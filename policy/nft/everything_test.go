@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// everything is a ruleset with every type, expression and verdict of the language.
+// fullRuleset returns a ruleset that uses every type, expression and verdict of package ruleset.
 func everything() ruleset.Ruleset {
 	r := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	setsOfEverything(r)
@@ -182,7 +182,7 @@ func putChain(r ruleset.Ruleset, name string, hook *ruleset.Hook, rules ...[]rul
 	r.Chains[name] = c
 }
 
-// exact is the key of an element without intervals; fields of a concatenation are padded.
+// exactKey returns the key of an element without intervals. The fields of a concatenation are padded to four bytes.
 func exact(fields ...string) ruleset.Key {
 	if len(fields) == 1 {
 		return ruleset.Key{Low: fields[0]}

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// parseExprs reads the expressions of a rule as the kernel shows them. One that is not known is nil; one that changes
-// nothing is left out: the nft tool swaps the bytes of single bytes.
+// parseExprs parses the expression list of a dumped rule. An unknown expression becomes nil. A byte order conversion of
+// a single byte, which the nft tool emits, has no effect and is omitted.
 func parseExprs(b []byte) []expr.Any {
 	var out []expr.Any
 	eachExpr(b, func(name string, data []byte) {
@@ -20,7 +20,7 @@ func parseExprs(b []byte) []expr.Any {
 	return out
 }
 
-// eachExpr hands on the expressions of a rule, one after the other.
+// forEachExpr calls do with the name and attributes of each expression in a rule's expression list.
 func eachExpr(b []byte, do func(name string, data []byte)) {
 	for _, elem := range attributes(b) {
 		name, data := "", []byte(nil)
@@ -63,7 +63,7 @@ func parseExpr(name string, b []byte) expr.Any {
 	case "log":
 		return unmarshal(&expr.Log{}, b)
 	case "counter":
-		return &expr.Counter{} // what it has counted is nobody's wish
+		return &expr.Counter{} // counter values are not part of the desired state
 	case "ct":
 		return operandsOf(b).ct()
 	case "byteorder":
@@ -83,8 +83,8 @@ func unmarshal(e expr.Any, b []byte) expr.Any {
 	return e
 }
 
-// operands are the attributes of an expression that google/nftables v0.3.0 cannot read, or of an element, by their
-// type.
+// operands holds the attributes of a set element, or of an expression that google/nftables v0.3.0 cannot decode,
+// indexed by attribute type.
 type operands [16][]byte
 
 func operandsOf(b []byte) *operands {
@@ -106,7 +106,8 @@ func (v *operands) nested(typ int) string {
 	return ""
 }
 
-// ct is here because the library wants four bytes for a direction that has one.
+// parseConntrackExpr decodes a ct expression. The library's decoder expects four bytes for the direction, which has
+// one.
 func (v *operands) ct() expr.Any {
 	e := expr.Ct{Key: expr.CtKey(number(v[unix.NFTA_CT_KEY])), Register: number(v[unix.NFTA_CT_DREG])}
 	if register := v[unix.NFTA_CT_SREG]; register != nil {
@@ -118,7 +119,7 @@ func (v *operands) ct() expr.Any {
 	return &e
 }
 
-// byteorder is here because the library does not read it.
+// parseByteorderExpr decodes a byteorder expression, which the library cannot.
 func (v *operands) byteorder() expr.Any {
 	return &expr.Byteorder{
 		SourceRegister: number(v[unix.NFTA_BYTEORDER_SREG]), DestRegister: number(v[unix.NFTA_BYTEORDER_DREG]),
@@ -127,12 +128,13 @@ func (v *operands) byteorder() expr.Any {
 	}
 }
 
-// rt is here because the library does not read it.
+// parseRouteExpr decodes an rt expression, which the library cannot.
 func (v *operands) rt() expr.Any {
 	return &expr.Rt{Register: number(v[unix.NFTA_RT_DREG]), Key: expr.RtKey(number(v[unix.NFTA_RT_KEY]))}
 }
 
-// immediate is here because a verdict is read as here in a map's elements too, which the library does not read.
+// parseImmediateExpr decodes an immediate expression. It shares parseVerdict with map elements, whose verdicts the
+// library does not decode.
 func (v *operands) immediate() expr.Any {
 	if register := number(v[unix.NFTA_IMMEDIATE_DREG]); register != unix.NFT_REG_VERDICT {
 		return &expr.Immediate{Register: register, Data: []byte(v.nested(unix.NFTA_IMMEDIATE_DATA))}

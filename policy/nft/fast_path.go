@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// CanMark returns why this kernel's rules cannot use conntrack marks, or nil.
+// CanMark returns an error if the kernel does not support conntrack marks in nftables rules.
 func CanMark() error {
 	if err := try(&expr.Ct{Key: expr.CtKeyMARK, Register: firstRegister}); err != nil {
 		return fmt.Errorf("conntrack marks are unavailable (kernel option CONFIG_NF_CONNTRACK_MARK): %w", err)
@@ -29,7 +29,7 @@ func (w *ruleWriter) setConnMark(e ruleset.SetConnMark) {
 	w.add(&expr.Immediate{Register: firstRegister, Data: []byte(native32(e.Value))}, &expr.Ct{Key: expr.CtKeyMARK, SourceRegister: true, Register: firstRegister})
 }
 
-// connMark reads a comparison of the conntrack mark.
+// readConnMark decodes a comparison of the conntrack mark.
 func (r *ruleReader) connMark() ruleset.Expr {
 	e := ruleset.ConnMark{Mask: math.MaxUint32}
 	r.take(1)

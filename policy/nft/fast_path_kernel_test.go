@@ -19,15 +19,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// smallMask has seven generations.
+// smallMask is a conntrack mark mask with room for only seven stamp generations, so that they wrap around quickly.
 const smallMask fastpath.Mask = 0x00f00000
 
-// toPod1 opens a UDP connection from pod0.
+// connectPod0ToPod1 opens a UDP connection from pod0 to a port of pod1.
 func (l *lab) toPod1(family int, port uint16) held {
 	return l.hold(l.between(l.pods[0].end, l.pods[1].end, family, identity.UDP, port), 20000+port)
 }
 
-// unrelated is a policy that changes the table for each n, and does not affect pod0 and pod1.
+// unrelatedPolicy returns a policy that changes the table for each n, and does not affect pod0 and pod1.
 func unrelated(n int) policy.Policy {
 	return isolates("pod3", policy.Ingress, only("pod2", port(identity.UDP, uint16(1000+n))))
 }
@@ -37,8 +37,8 @@ func (l *lab) compiled(policies ...policy.Policy) ruleset.Ruleset {
 	return compile.Compile(compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()})
 }
 
-// TestFastPathSkipsEvaluation writes a denial without suspending the fast path, which the enforcer never does. Only the stamp can then
-// deliver a packet.
+// TestFastPathSkipsEvaluation writes a denial without suspending the fast path, which the enforcer never does. Only the
+// stamp can then deliver a packet.
 func TestFastPathSkipsEvaluation(t *testing.T) {
 	services := addrs("10.96.0.10", "fd00:96::10")
 	families(t, func(t *testing.T, family int) {
@@ -62,7 +62,8 @@ func TestFastPathSkipsEvaluation(t *testing.T) {
 	})
 }
 
-// TestFastPathKeepsTheGuards: a stamp admits neither a spoofed packet nor one outside the tunnel.
+// TestFastPathKeepsTheGuards checks that a stamped connection can carry neither a spoofed packet nor one that leaves
+// outside the tunnel.
 func TestFastPathKeepsTheGuards(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -87,7 +88,8 @@ func TestFastPathKeepsTheGuards(t *testing.T) {
 	})
 }
 
-// TestInterruptedWriteSuspendsTheFastPath: a transaction of several batches fails before it reaches the rules.
+// TestInterruptedWriteSuspendsTheFastPath checks that the fast path is already off when a transaction of several
+// batches fails midway.
 func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
 	l := newLab(t, BatchLimit(32<<10))
 	var tx ruleset.Transaction
@@ -107,7 +109,8 @@ func TestInterruptedWriteSuspendsTheFastPath(t *testing.T) {
 	}
 }
 
-// TestStampNeedsOneGeneration stands in for a packet that another table queues between the egress and ingress chains across a change.
+// TestStampNeedsOneGeneration checks that a connection is not stamped if its egress and ingress verdicts come from
+// different generations. This happens when another table queues a packet between the two chains during a change.
 func TestStampNeedsOneGeneration(t *testing.T) {
 	l := newLab(t)
 	l.under()
@@ -121,7 +124,8 @@ func TestStampNeedsOneGeneration(t *testing.T) {
 	}
 }
 
-// TestConnectionsThatAreNeverStamped: their verdict can change without a change of the table, or differs by direction.
+// TestConnectionsThatAreNeverStamped checks that a connection stays off the fast path if its verdict can change without
+// a change of the table, or differs by direction.
 func TestConnectionsThatAreNeverStamped(t *testing.T) {
 	everything := policy.Rule{AllPeers: true, AllPorts: true}
 	scheduled := func(pod string, d policy.Direction) policy.Policy {
@@ -155,7 +159,8 @@ func TestConnectionsThatAreNeverStamped(t *testing.T) {
 	})
 }
 
-// TestGenerationWrapAround: a denied connection keeps its last stamp, and must stay cut when that generation is used again.
+// TestGenerationWrapAroundKeepsDenials checks that a denied connection, which keeps its last stamp, stays denied when
+// that generation is reused.
 func TestGenerationWrapAround(t *testing.T) {
 	l := newLab(t)
 	a := l.startAgent(smallMask)
@@ -178,12 +183,13 @@ func TestGenerationWrapAround(t *testing.T) {
 	l.expectTraffic("after the denial", true, conns...)
 }
 
-// TestFastPathAcrossRestarts: the generation stays while the policies do, and no stamp of an earlier agent admits a denied connection.
+// TestFastPathAcrossRestarts checks that a restart keeps the generation if the policies are unchanged, and that no
+// stamp of an earlier agent admits a denied connection.
 func TestFastPathAcrossRestarts(t *testing.T) {
 	l := newLab(t)
 	a := l.startAgent(smallMask)
 	idle := l.toPod1(0, 80)
-	l.expectTraffic("under the first agent", true, idle) // and keeps the stamp of the first generation
+	l.expectTraffic("under the first agent", true, idle) // idle keeps the stamp of the first generation
 	before := a.apply(unrelated(0))
 	active := l.toPod1(0, 81)
 	l.expectTraffic("under the first agent", true, active)
@@ -203,8 +209,8 @@ func TestFastPathAcrossRestarts(t *testing.T) {
 	}
 }
 
-// TestForeignMarks: another table saves and restores whole marks, and marks some connections itself. Its marks stay as they are, also
-// when the stamps are cleared, and none of them admits a denied connection.
+// TestForeignMarksArePreservedAndAdmitNothing adds a table that saves and restores whole marks, and marks some
+// connections itself. Its marks must survive the clearing of stamps, and none of them may admit a denied connection.
 func TestForeignMarks(t *testing.T) {
 	marks := map[uint16]uint32{81: 0x1, 82: smallMask.Stamp(2) | 0x80}
 	l := newLab(t)
@@ -228,7 +234,7 @@ func TestForeignMarks(t *testing.T) {
 			t.Errorf("the connection to port %d has mark %#x, want %#x", port, got, marks[port])
 		}
 	}
-	// Without its own bit, the second mark would be a stamp.
+	// Clear the other table's bit 0x80, which turns the mark of port 82 into a valid stamp.
 	nftTool(t, l.router.ns, "", "add", "rule", "inet", "other", "restore", "udp", "dport", "82", "ct", "mark", "set", "ct", "mark", "and", "0xffffff7f")
 	for n := range int(smallMask.Last()) {
 		g := a.apply(isolates("pod0", policy.Egress), unrelated(n))

@@ -12,12 +12,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// A probe adds objects to a table that is never committed.
+// A featureProbe adds objects that need a kernel feature to a table that is never committed.
 type probe func(*nftables.Conn, *nftables.Table) error
 
 // requirement is a kernel feature without which the table cannot be loaded.
 type requirement struct {
-	name  string // what an operator must provide
+	name  string // the kernel option or version to name in the error
 	probe probe
 }
 
@@ -47,7 +47,7 @@ func ruleProbe(chain nftables.Chain, exprs ...expr.Any) probe {
 	}
 }
 
-// probe returns why the kernel refuses a table with the objects of all probes, or nil.
+// runProbes returns an error if the kernel rejects a table with the objects of all probes.
 func (s *socket) probe(all ...probe) error {
 	var encoding error
 	refused := s.judge(func(conn *nftables.Conn) {
@@ -59,7 +59,7 @@ func (s *socket) probe(all ...probe) error {
 	return errors.Join(encoding, refused)
 }
 
-// require returns one error that names every requirement the kernel does not meet, or nil.
+// checkRequirements returns one error that names every requirement the kernel does not meet, or nil.
 func (s *socket) require(all []requirement) error {
 	var probes []probe
 	for _, r := range all {
@@ -91,8 +91,8 @@ func lacks(features string, cause error) error {
 	return fmt.Errorf("the kernel lacks %s; load the modules on the host, or use a kernel that has these features: %w", features, cause)
 }
 
-// Unsupported returns the optional expressions that the kernel refuses. Recent kernels do not let rules change packet headers
-// in a user namespace (rootless kind, LXC).
+// Unsupported returns the optional expressions that the kernel refuses. Recent kernels do not let rules change packet
+// headers in a user namespace (rootless kind, LXC).
 func (t *Table) Unsupported() []ruleset.Expr {
 	var refused []ruleset.Expr
 	for _, e := range []ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}} {

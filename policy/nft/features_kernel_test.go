@@ -21,8 +21,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestUserNamespace: in rootless kind or LXC, the kernel refuses forced socket buffers and perhaps rules that change headers.
-// Policies are enforced and flows are recorded all the same.
+// TestUserNamespace checks that policies are enforced and flows are recorded in a user namespace (rootless kind, LXC),
+// where the kernel refuses forced socket buffer sizes and may reject rules that change headers.
 func TestUserNamespace(t *testing.T) {
 	const inside = "KITH_IN_USER_NAMESPACE"
 	if os.Getenv(inside) == "" {
@@ -59,7 +59,8 @@ func TestUserNamespace(t *testing.T) {
 	}
 }
 
-// manyRules is more than a small send buffer takes of a rule whose size is underestimated.
+// rulesetWithManyRules returns more rules than fit in a small send buffer, of a kind whose encoded size is
+// underestimated.
 func manyRules() ruleset.Ruleset {
 	r := ruleset.Ruleset{Sets: compile.NewCompiler().Ruleset().Sets, Chains: map[string]*ruleset.Chain{}}
 	lookup := ruleset.Lookup{Fields: []ruleset.Field{ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource}, Set: ruleset.SetPods4}
@@ -69,8 +70,8 @@ func manyRules() ruleset.Ruleset {
 	return r
 }
 
-// TestMissingFeaturesAreNamed: one error names all that the kernel refuses, and nothing else. The kernel answers a lookup in a
-// missing set as it does an expression whose module is missing, with ENOENT.
+// TestErrorNamesAllMissingFeatures checks that one error names every rejected feature and no other. A lookup in a
+// nonexistent set stands in for a missing module: the kernel returns ENOENT for both.
 func TestMissingFeaturesAreNamed(t *testing.T) {
 	refused := ruleProbe(nftables.Chain{Name: "plain"}, &expr.Lookup{SourceRegister: firstRegister, SetName: "missing"})
 	err := openTable(t, kithtest.NewNamespace(t)).reader.require(append(requirements(), requirement{"CONFIG_A", refused}, requirement{"CONFIG_B", refused}))

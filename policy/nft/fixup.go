@@ -11,17 +11,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Three things google/nftables v0.3.0 cannot write, so something that it can stands in, and the message is put right
-// before it goes to the kernel. What follows goes when the library can.
-//
-// `ct original ip saddr`: the library leaves out the direction of the keys that name an address of one family, without
-// which the kernel refuses them, and gives other keys' direction four bytes instead of one.
-//
-// The byte order of a map's data, without which the nft tool prints it the wrong way round: the order of its keys
-// stands in, which for addresses says nothing.
-//
-// Where in a packet the bytes of a set's keys are, without which the nft tool does not load what it has printed: a comment
-// stands in.
+// google/nftables v0.3.0 cannot encode three things that Kith needs. For each, Kith has it encode a placeholder of the
+// same size, and patches the message before sending it. The package documentation lists the upstream fixes.
+//   - "ct original ip saddr": the library omits the direction of the family-specific address keys, which the kernel
+//     requires, and encodes the direction of other keys in four bytes instead of one. The placeholders are the two keys
+//     below.
+//   - The byte order of a map's data, without which the nft tool prints the values reversed. The placeholder is the
+//     byte order of the keys, which is irrelevant for addresses.
+//   - The "typeof" of a set with raw payload keys, without which the nft tool cannot load its own output. The
+//     placeholder is a comment.
 
 const (
 	standInIP  = expr.CtKeySRC
@@ -44,7 +42,7 @@ func standIns(exprs []expr.Any) []expr.Any {
 	return out
 }
 
-// putRight replaces the stand-ins in a message that the library made.
+// patchMessage replaces the placeholders in a message that the library encoded.
 func putRight(m netlink.Message) {
 	switch m.Header.Type {
 	case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE:
@@ -90,8 +88,9 @@ func putRuleRight(b []byte) {
 	}
 }
 
-// putDirectionRight changes an expression in its place. It has three attributes of eight bytes, the key, the register
-// and the direction, if it is one that has a direction.
+// patchConntrackExpr restores the key of a ct expression in place, and shortens its direction to one byte. An
+// expression with a direction has three attributes of eight bytes each: key, register and direction. Others are left
+// unchanged.
 func putDirectionRight(b []byte) {
 	const key, direction, length = 4, 16, 24
 	if len(b) != length {

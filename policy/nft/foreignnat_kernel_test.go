@@ -16,8 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestDNATDoesNotCaptureMeshTraffic: a hostPort or an external IP on one of the mesh's ports diverts neither what the node receives
-// nor what it sends. Other ports are translated as usual.
+// TestDNATDoesNotCaptureMeshTraffic checks that a hostPort or an external IP on one of the mesh's ports diverts neither
+// the node's incoming nor its outgoing packets. Other ports are translated as usual.
 func TestDNATDoesNotCaptureMeshTraffic(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -59,7 +59,8 @@ func TestDNATDoesNotCaptureMeshTraffic(t *testing.T) {
 	})
 }
 
-// TestAdministratorsSNAT: a rule at the usual priorities chooses a pod's egress address, but does not apply inside the mesh.
+// TestCustomSNATAppliesOnlyOutsideMesh checks that an administrator's SNAT rule at the usual priorities sets a pod's
+// egress address, but does not apply to traffic inside the mesh.
 func TestAdministratorsSNAT(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)

@@ -18,17 +18,18 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// ends says whether who writes now hears that his connection is over. (Who reads only, does not: nothing is sent to him.)
+// closesAfterWrite writes to conn, and reports whether the connection is then closed or reset before the deadline. An
+// endpoint that only reads would not notice, because nothing is sent to it.
 func ends(t testing.TB, conn net.Conn) bool {
 	t.Helper()
 	must(t, "set deadline", conn.SetDeadline(time.Now().Add(late)))
 	_, _ = conn.Write([]byte("anybody?"))
-	_, err := io.Copy(io.Discard, conn) // what was written before, and then the end
+	_, err := io.Copy(io.Discard, conn) // read earlier data, up to the reset or EOF
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// TestForgottenConnectionsEnd: a connection of a pod that policies select, though they allow it, ends when the kernel's table
-// has lost it: the end that writes next gets a reset, and then the other end. It does not hang.
+// TestConnectionsLostByConntrackAreReset checks that an allowed connection of an isolated pod does not hang when
+// conntrack loses its entry: the endpoint that writes first gets a reset, and then the other one does.
 func TestForgottenConnectionsEnd(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -72,8 +73,8 @@ func TestForgottenConnectionsEnd(t *testing.T) {
 	})
 }
 
-// TestResetsEndNothingElse: a segment that belongs to no connection, forged or not, is answered to its sender alone, and says
-// nothing about connections that are open.
+// TestStraySegmentsDoNotResetOpenConnections checks that a TCP segment without a connection, forged or not, does not
+// affect open connections, and that a stray reset is dropped.
 func TestResetsEndNothingElse(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)

@@ -79,8 +79,8 @@ func TestPodAddressesNeverOnTheUnderlay(t *testing.T) {
 	})
 }
 
-// TestUnderlayDoesNotReachPods: what comes from outside comes by a port of a node or a Service, unless pods show
-// themselves there.
+// TestUnderlayDoesNotReachPods checks that traffic from the underlay reaches a pod only through a NodePort or a
+// Service, unless its source is exempt from masquerading and thus sees pod IPs.
 func TestUnderlayDoesNotReachPods(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -120,8 +120,8 @@ func TestUnderlayDoesNotReachPods(t *testing.T) {
 	})
 }
 
-// TestConnectionsToANodeThatIsGone: what a pod said to the pods of a node that is gone does not follow the default route
-// under the pod's own address.
+// TestPacketsToDeletedNodeDoNotLeakToUnderlay checks that a connection to a pod of a deleted node does not follow the
+// default route with the pod's source IP.
 func TestConnectionsToANodeThatIsGone(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -148,8 +148,8 @@ func TestConnectionsToANodeThatIsGone(t *testing.T) {
 	})
 }
 
-// TestNodeIsOnlyItself has a process of the node send to the node under other addresses, which needs no more than a raw
-// socket and comes by lo: to what listens for other nodes in the mesh it must not speak as one.
+// TestNodeCannotSpoofSourcesOverLoopback checks that a process on the node cannot impersonate another node or a pod
+// towards the node's mesh IP. Such packets need only a raw socket, and arrive on lo.
 func TestNodeIsOnlyItself(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -176,7 +176,7 @@ func TestNodeIsOnlyItself(t *testing.T) {
 	})
 }
 
-// forge sends a packet of the router's with its header as it is.
+// sendWithIPHeader sends a packet from the router through a raw socket, with its IP header unchanged.
 func (l *lab) forge(p packet) {
 	l.Helper()
 	kithtest.Inside(l, l.router.ns, func() {
@@ -193,7 +193,8 @@ func (l *lab) forge(p packet) {
 	})
 }
 
-// TestMeshLeadsToThisNodesPodsOnly: what comes out of the tunnel is for a pod of this node, or for its mesh address.
+// TestTunnelReachesOnlyLocalPodsAndMeshIP checks that packets from the tunnel are delivered only to this node's pods
+// and its mesh IP.
 func TestMeshLeadsToThisNodesPodsOnly(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -219,7 +220,7 @@ func TestMeshLeadsToThisNodesPodsOnly(t *testing.T) {
 	})
 }
 
-// sourceSeen is under which address a flow shows itself to the other end.
+// sourceSeenByServer opens a TCP connection, and returns the client IP that the server sees.
 func (l *lab) sourceSeen(f flow) netip.Addr {
 	l.Helper()
 	c := l.call(f)
@@ -252,8 +253,8 @@ func TestMasquerade(t *testing.T) {
 	})
 }
 
-// TestNodesSeeNodes: where pods show their own addresses, to all or to a range that has the nodes in it, other nodes still see
-// this node: they drop what bears a pod's address and comes by the underlay.
+// TestTrafficToNodesIsAlwaysMasqueraded checks that pod traffic to another node's IP is masqueraded even if a
+// no-masquerade CIDR contains that IP. The other node would drop a pod's source IP on the underlay.
 func TestNodesSeeNodes(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -276,8 +277,8 @@ func TestNodesSeeNodes(t *testing.T) {
 	})
 }
 
-// TestPodsKeepTheirAddressByANodePort: kube-proxy masquerades what comes by a node port. A remote pod sees the address of the
-// pod all the same, in whichever order kube-proxy and Kith made their chains.
+// TestPodSourceIPSurvivesNodePort checks that a remote pod sees the client pod's IP although kube-proxy masquerades
+// NodePort traffic, whether kube-proxy or Kith created its chains first.
 func TestPodsKeepTheirAddressByANodePort(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		for _, first := range []string{"kube-proxy", "kith"} {
@@ -374,7 +375,7 @@ func TestNeighbourMessagesOfPods(t *testing.T) {
 		source netip.Addr
 		want   expected
 	}{
-		// By a solicitation of routers, too, the kernel remembers the sender.
+		// The kernel also learns a neighbor entry from a router solicitation.
 		{routerSolicitation, local, false}, {routerSolicitation, remoteMesh[1], false},
 		{advertisement, local, false}, {advertisement, pod.addresses[1], false}, {redirect, local, false}, {redirect, pod.addresses[1], false},
 		{solicitation, local, true}, {solicitation, netip.IPv6Unspecified(), true}, {solicitation, l.pods[1].addresses[1], false},
@@ -410,7 +411,7 @@ func TestPodReachesItselfThroughAService(t *testing.T) {
 		a := l.another("service", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 		a.redirect(identity.TCP, service, netip.AddrPortFrom(pod.addresses[family], 80))
 		must(t, "make service", a.conn.Flush())
-		// A service hides a pod from itself, or the pod takes its own answer for a forgery.
+		// kube-proxy masquerades hairpin traffic, because the pod would drop a packet with its own source IP.
 		h := l.another("hairpin", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, 90)
 		h.rule(append(destination(pod.addresses[family]), &expr.Ct{Key: expr.CtKeySTATUS, Register: 1},
 			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 4, Mask: []byte(native32(statusTranslated)), Xor: make([]byte, 4)},

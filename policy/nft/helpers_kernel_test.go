@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// shared leaves the table to everybody: for what others change.
+// withoutOwner opens the table without the owner flag, so that a test can change it from another process.
 func shared() Option { return func(o *options) { o.shared = true } }
 
-// owns says whether the table is this process's alone, as far as it knows.
+// isOwner reports whether this process owned the table at its last read or write.
 func (t *Table) owns() bool {
 	t.socket.mu.Lock()
 	defer t.socket.mu.Unlock()
@@ -29,7 +29,7 @@ func openTable(t testing.TB, ns netns.NsHandle, opts ...Option) *Table {
 	return table
 }
 
-// generation is the number of the last transaction in the namespace.
+// kernelGeneration returns the nftables generation ID, which every commit in the namespace increments.
 func generation(t testing.TB, table *Table) uint32 {
 	t.Helper()
 	out, err := table.reader.list(unix.NFT_MSG_GETGEN, 0)

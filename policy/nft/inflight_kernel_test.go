@@ -24,8 +24,8 @@ import (
 // floodCount is the number of datagrams that a flood has sent and delivered on one connection.
 type floodCount struct{ sent, delivered int }
 
-// flood sends on two connections as fast as it can, until the returned function is called. It limits the datagrams in transit on the
-// allowed one, so that only the rules can lose any.
+// startFlood sends on two connections as fast as it can, until the returned function is called. It limits the datagrams
+// in transit on the allowed one, so that only the rules can lose any.
 func (l *lab) flood(denied, allowed held) (stop func() (ofDenied, ofAllowed floodCount)) {
 	const maxInTransit = 64
 	var ofDenied, ofAllowed floodCount
@@ -58,7 +58,7 @@ func (l *lab) flood(denied, allowed held) (stop func() (ofDenied, ofAllowed floo
 		cancel()
 		sender.Wait()
 		must(l, "drain", Drain())
-		// A datagram that follows the flood is delivered after it.
+		// Send one more datagram: once it has arrived, so have all earlier ones.
 		send(allowed, &ofAllowed)
 		for range 200 {
 			if receive(allowed, &ofAllowed); ofAllowed.delivered == ofAllowed.sent {
@@ -74,7 +74,7 @@ func (l *lab) flood(denied, allowed held) (stop func() (ofDenied, ofAllowed floo
 // floodCase changes a cluster back and forth. In both states pod1 may reach pod0, and pod2 may not.
 type floodCase struct {
 	name   string
-	weight int // the cost of a change, relative to one in place
+	weight int // relative cost of one change; divides the number of commits
 	modify func(c *policy.Cluster, state string)
 }
 
@@ -124,7 +124,8 @@ func floodCases() []floodCase {
 	}
 }
 
-// TestCommitsUnderFlood checks that no commit delivers a packet that both states deny. KITH_COMMITS sets the number of changes per case.
+// TestCommitsUnderFloodLeakNoPacket checks that no commit delivers a packet that both states deny. KITH_COMMITS sets
+// the number of changes per case.
 func TestCommitsUnderFlood(t *testing.T) {
 	for _, c := range floodCases() {
 		t.Run(c.name, func(t *testing.T) {
@@ -146,7 +147,8 @@ func TestCommitsUnderFlood(t *testing.T) {
 			stop, commits := l.flood(denied, allowed), fromEnv(t, "KITH_COMMITS", 200)/c.weight
 			for i := range commits {
 				must(t, "apply", l.table.Apply(t.Context(), changes[i%2]))
-				// After a pause the retired chains are usually deleted, so the next change creates them. Otherwise it revives them.
+				// After a pause the retired chains are usually deleted, so the next change creates them. Otherwise it
+				// revives them.
 				if i%2 == 0 {
 					must(t, "drain", errors.Join(Drain(), Drain()))
 				}
@@ -156,7 +158,8 @@ func TestCommitsUnderFlood(t *testing.T) {
 			if ofDenied.delivered > 0 || ofDenied.sent == 0 {
 				t.Errorf("got %d of %d denied packets delivered, want none", ofDenied.delivered, ofDenied.sent)
 			}
-			// Before Linux 6.17, a lookup that is preempted can miss a map element that is being replaced. Such a packet reaches no verdict.
+			// Before Linux 6.17, a lookup that is preempted can miss a map element that is being replaced. Such a
+			// packet reaches no verdict.
 			counted, err := NewTally(InNamespace(int(l.router.ns))).Read()
 			must(t, "read the counters", err)
 			missed := 0
@@ -185,7 +188,8 @@ func (c cancelAfter) Err() error {
 	return nil
 }
 
-// TestInterruptedUpdateKeepsVerdicts stops an update through copies after each commit, as a crash would, and lets the next write finish it.
+// TestInterruptedUpdateKeepsVerdicts interrupts an update that works on copies of sets and chains after each commit, as
+// a crash would. The verdicts must stay the same, and the next write must finish the update.
 func TestInterruptedUpdateKeepsVerdicts(t *testing.T) {
 	l := newLab(t, BatchLimit(32<<10))
 	l.perPacket = true

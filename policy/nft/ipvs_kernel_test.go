@@ -23,7 +23,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// virtual is a Service's address in IPVS, for what is really at another.
+// serviceIPFor returns the IPVS Service IP whose backend is the pod IP a.
 func virtual(a netip.Addr) netip.Addr {
 	b := a.As16()
 	if a.Is4() {
@@ -33,8 +33,8 @@ func virtual(a netip.Addr) netip.Addr {
 	return netip.AddrFrom16(b)
 }
 
-// openVirtual reaches all pods' ports by IPVS as kube-proxy would set it up: Services, whose addresses the node has, and
-// ports of the node.
+// addIPVSServices exposes every pod's ports through IPVS as kube-proxy would: as Services, whose IPs are on kube-ipvs0,
+// and for local pods also as NodePorts.
 func (l *lab) openVirtual() {
 	l.Helper()
 	handle, err := ipvs.New(fmt.Sprintf("/proc/self/fd/%d", int(l.router.ns)))
@@ -67,7 +67,7 @@ func (l *lab) openVirtual() {
 	}
 }
 
-// balance has one address and port lead to another.
+// addVirtualServer adds IPVS services for TCP and UDP at from, with the single backend to.
 func (l *lab) balance(handle *ipvs.Handle, from, to netip.AddrPort) {
 	l.Helper()
 	family, netmask := uint16(unix.AF_INET), uint32(0xffffffff)
@@ -86,8 +86,8 @@ func (l *lab) balance(handle *ipvs.Handle, from, to netip.AddrPort) {
 	}
 }
 
-// byIPVS are the flows that this node can balance, each sent by a Service or a port of the node. What the node itself sends
-// to a remote pod leaves by the mesh under the mesh's address.
+// viaIPVS returns the flows that this node's IPVS can balance, each addressed to a Service IP or NodePort. Traffic from
+// the node itself to a remote pod leaves through the mesh with the mesh IP.
 func (l *lab) byIPVS(flows []flow) []flow {
 	var out []flow
 	for _, f := range flows {
@@ -104,7 +104,8 @@ func (l *lab) byIPVS(flows []flow) []flow {
 	return out
 }
 
-// reaches says whether the first packet of a flow comes to the real server: what comes back meets the policies elsewhere.
+// reachesBackend reports whether the first packet of a flow arrives at the IPVS backend. It ignores replies, which
+// other chains evaluate.
 func (l *lab) reaches(f flow, want expected) bool {
 	l.Helper()
 	f.Destination, f.Port = f.by.Addr(), f.by.Port()
@@ -115,7 +116,7 @@ func (l *lab) reaches(f flow, want expected) bool {
 	return l.carriesPacket(f, want.patience(), kind)
 }
 
-// withIPVS makes sure that the kernel has IPVS. Where KITH_IPVS is "required", one without is an error.
+// requireIPVS skips the test if the kernel has no IPVS, or fails it if KITH_IPVS is "required".
 func withIPVS(t *testing.T) {
 	t.Helper()
 	if _, err := netlink.GenlFamilyGet("IPVS"); err == nil {
@@ -127,8 +128,8 @@ func withIPVS(t *testing.T) {
 	t.Skip("NOT CHECKED here: kube-proxy's mode ipvs, which needs a kernel with ip_vs; stage guest has one")
 }
 
-// TestIPVSIsNoWayRound: what IPVS forwards never sees the forward hook, and meets the same policies all the same, those for
-// who sends and those for who receives.
+// TestIPVSDoesNotBypassPolicies checks that egress and ingress policies apply to traffic that IPVS forwards, although
+// it never traverses the forward hook.
 func TestIPVSIsNoWayRound(t *testing.T) {
 	withIPVS(t)
 	const flowsEach, wordsEach = 150, 30
@@ -158,7 +159,8 @@ func TestIPVSIsNoWayRound(t *testing.T) {
 	t.Logf("%d flows are allowed, %d are denied, from seed %d", met.allowed, met.denied, seed)
 }
 
-// TestIPVSIsCut: a connection by IPVS ends when a policy denies it, on its way there too.
+// TestPolicyTerminatesOpenIPVSConnection checks that a new denial also drops the client's packets on an open IPVS
+// connection.
 func TestIPVSIsCut(t *testing.T) {
 	withIPVS(t)
 	families(t, func(t *testing.T, family int) {
@@ -188,8 +190,8 @@ func TestIPVSIsCut(t *testing.T) {
 	})
 }
 
-// TestIPVSBesideTheNodesOwn: a ClusterNetworkPolicy for what a pod sends decides by the real server, not by the Service's
-// address, which the node has as one of its own.
+// TestIPVSEgressPolicyMatchesBackendNotServiceIP checks that an egress ClusterNetworkPolicy matches the IPVS backend,
+// although the Service IP is a local address of the node.
 func TestIPVSBesideTheNodesOwn(t *testing.T) {
 	withIPVS(t)
 	families(t, func(t *testing.T, family int) {

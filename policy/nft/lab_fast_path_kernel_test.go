@@ -46,12 +46,12 @@ func (l *lab) clearMarks(mask uint32) (remaining []uint32, err error) {
 	return remaining, err
 }
 
-// enforcerOptions are the agent's, with the fast path on.
+// enforcerOptions returns the options that the agent gives its enforcer, with the fast path on.
 func (l *lab) enforcerOptions(mask fastpath.Mask) enforce.Options {
 	return enforce.Options{Unsupported: l.table.Unsupported(), FastPath: enforce.FastPath{Mask: uint32(mask), Drain: Drain, Clear: l.clearMarks}}
 }
 
-// markOf returns the conntrack mark of a connection.
+// conntrackMark returns the conntrack mark of a connection.
 func (l *lab) markOf(h held) uint32 {
 	l.Helper()
 	local, err := unix.Getsockname(h.client)
@@ -74,7 +74,8 @@ func (l *lab) markOf(h held) uint32 {
 	return 0
 }
 
-// expectTraffic sends a packet in each direction of the connections, twice.
+// expectTraffic sends a packet in each direction of the connections, twice, and fails the test unless each is delivered
+// or dropped as wanted.
 func (l *lab) expectTraffic(when string, want bool, conns ...held) {
 	l.Helper()
 	for range 2 {
@@ -94,7 +95,8 @@ type labAgent struct {
 	stop     func()
 }
 
-// startAgent returns when the policies are in the kernel and the fast path is on.
+// startAgent starts an enforcer on the lab's table, and returns when the policies are in the kernel and the fast path
+// is on.
 func (l *lab) startAgent(mask fastpath.Mask, policies ...policy.Policy) *labAgent {
 	l.Helper()
 	must(l, "close the table", l.table.Close())
@@ -120,7 +122,7 @@ func (l *lab) startAgent(mask fastpath.Mask, policies ...policy.Policy) *labAgen
 	return a
 }
 
-// apply replaces the policies, waits for the fast path, and returns its generation.
+// applyPolicies replaces the policies, waits for the fast path, and returns its generation.
 func (a *labAgent) apply(policies ...policy.Policy) fastpath.Generation {
 	a.Helper()
 	must(a, "apply the policies", a.enforcer.Await(a.Context(), func(c *compile.Compiler) { c.ReplacePolicies(policies) }, func(*compile.Compiler) bool { return true }))
@@ -134,7 +136,7 @@ func (a *labAgent) apply(policies ...policy.Policy) fastpath.Generation {
 	return fastpath.Suspended
 }
 
-// generation returns the generation in the kernel.
+// stampGeneration returns the fast path's current generation in the kernel.
 func (a *labAgent) generation() fastpath.Generation {
 	a.Helper()
 	reader, err := OpenReader(InNamespace(int(a.router.ns)))
@@ -153,7 +155,7 @@ func (a *labAgent) generation() fastpath.Generation {
 	return a.mask.Current(found)
 }
 
-// foreign begins a table of somebody else.
+// addForeignTable queues the creation of a table that is not Kith's. The caller must flush the connection.
 func (l *lab) foreign(name string) (*nftables.Conn, *nftables.Table) {
 	l.Helper()
 	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.ns)))
@@ -161,7 +163,7 @@ func (l *lab) foreign(name string) (*nftables.Conn, *nftables.Table) {
 	return conn, conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: name})
 }
 
-// toService leads packets for a Service's address to a server, as kube-proxy does.
+// addServiceDNAT translates a Service IP to a server's IP, as kube-proxy does.
 func (l *lab) toService(service, server netip.Addr) {
 	l.Helper()
 	conn, table := l.foreign("services")

@@ -24,30 +24,30 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// lab is one node and what surrounds it, each in a network namespace: pods on veths, the mesh (which bears the
-// addresses of another node and its pods, behind kith0), and a machine on the underlay.
+// lab is a test network of namespaces around one node, the router: pods on veths, a mesh namespace behind kith0 that
+// has the IPs of another node and its pods, and an external host on the underlay.
 type lab struct {
 	testing.TB
 	table                 *Table
 	taught                bool
-	perPacket             bool                  // the fast path stays off
-	generations           []fastpath.Generation // unused
+	perPacket             bool                  // keep the fast path off, so that policies evaluate every packet
+	generations           []fastpath.Generation // stamp generations that have not been used yet
 	router, mesh, outside *place
-	pods                  []*place // on this node
-	remotes               []end    // in the mesh
+	pods                  []*place // local pods
+	remotes               []end    // pods of the other node, all in the mesh namespace
 }
 
-// place is a namespace with the links in it.
+// labHost is a network namespace of the lab, and its veth pair to the router.
 type place struct {
 	ns     netns.NsHandle
 	handle *netlink.Handle
-	link   string // towards the router
-	veth   string // the router's end of it
+	link   string // name of this namespace's end of the veth pair
+	veth   string // name of the router's end of the veth pair
 	mac    net.HardwareAddr
 	end
 }
 
-// end is where connections start and arrive: a pod, a node, a machine.
+// endpoint is the source or destination of a connection: a pod, a node or an external host.
 type end struct {
 	name      string
 	ns        netns.NsHandle
@@ -93,8 +93,8 @@ func newLab(t testing.TB, opts ...Option) *lab {
 	return l
 }
 
-// await waits until every link carries and every address receives: the kernel does both at its leisure, and most tests
-// send a packet once.
+// awaitNetworkReady waits until every link is up and every address is local. The kernel does both asynchronously, and
+// most tests send a packet only once.
 func (l *lab) await() {
 	l.Helper()
 	for _, p := range append([]*place{l.mesh, l.outside}, l.pods...) {
@@ -157,7 +157,7 @@ func (l *lab) forwarding() {
 	}
 }
 
-// wire joins the router to a place by a veth pair.
+// connectToRouter joins a host to the router with a veth pair.
 func (l *lab) wire(p *place, routerEnd, placeEnd string, n byte) {
 	l.Helper()
 	p.link, p.veth, p.mac = placeEnd, routerEnd, net.HardwareAddr{2, 0, 0, 0, 1, n}
@@ -193,7 +193,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// route sends a prefix out of a link; via may be the zero Addr.
+// addRoute routes a prefix out of a link, through the gateway via unless that is the zero Addr.
 func (l *lab) route(p *place, link string, to netip.Prefix, via netip.Addr) {
 	l.Helper()
 	r := &netlink.Route{LinkIndex: l.find(p, link).Attrs().Index, Dst: ipNet(to), Scope: netlink.SCOPE_LINK}
@@ -260,7 +260,7 @@ func (l *lab) addPod(i int) {
 	l.pods = append(l.pods, p)
 }
 
-// ends are all that can open or take a connection.
+// endpoints returns the router, the other node and the external host, followed by the local and remote pods.
 func (l *lab) ends() []end {
 	out := []end{l.router.end, l.mesh.end, l.outside.end}
 	for _, p := range l.pods {
@@ -269,7 +269,7 @@ func (l *lab) ends() []end {
 	return append(out, l.remotes...)
 }
 
-// local says whether an address is that of a pod of this node.
+// isLocalPodIP reports whether a belongs to a pod of this node.
 func (l *lab) local(a netip.Addr) bool {
 	for _, p := range l.pods {
 		for _, have := range p.addresses {
@@ -288,7 +288,7 @@ func (l *lab) network() compile.Network {
 	}}
 }
 
-// attachments are those of all pods, opened.
+// attachments returns the attachments of all local pods.
 func (l *lab) attachments() []compile.Attachment {
 	var out []compile.Attachment
 	for _, p := range l.pods {
@@ -300,7 +300,7 @@ func (l *lab) attachments() []compile.Attachment {
 	return out
 }
 
-// namespaceOf puts the pods with even numbers into one namespace and the others into another.
+// namespaceOf returns the Kubernetes namespace of a lab pod: "even" or "odd", by its number.
 func namespaceOf(pod string) string {
 	if strings.HasSuffix(pod, "0") || strings.HasSuffix(pod, "2") {
 		return "even"
@@ -308,7 +308,7 @@ func namespaceOf(pod string) string {
 	return "odd"
 }
 
-// cluster is the lab's pods with the labels app=<name>, without policies.
+// cluster returns the lab's nodes, namespaces and pods, without policies. Each pod has the label app=<name>.
 func (l *lab) cluster() policy.Cluster {
 	c := policy.Cluster{Nodes: l.network().Nodes}
 	for _, n := range []string{"even", "odd"} {
@@ -322,12 +322,12 @@ func (l *lab) cluster() policy.Cluster {
 	return c
 }
 
-// enforce puts a cluster's policies into the kernel, as the agent does.
+// enforce compiles a cluster's policies and writes them to the kernel, as the agent does.
 func (l *lab) enforce(c policy.Cluster, attachments []compile.Attachment) {
 	l.Helper()
 	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: attachments, Network: l.network()}
 	if l.taught {
-		converge(l, l.table, compile.Compile(in)) // the sets of domains are empty then
+		converge(l, l.table, compile.Compile(in)) // without policies, which deletes the learned DNS sets
 	}
 	in.Policies = c.Policies
 	compiler := compile.CompilerOf(in)

@@ -13,19 +13,20 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// SetWriter puts what pods are answered into the sets that learn, beside the Table that keeps all else, whose socket it shares: a
-// batch of either goes at a time, in the kernel, too. One goroutine may use it at a time.
+// SetWriter adds and deletes elements of the sets that hold IPs learned from DNS responses. It may be used concurrently
+// with its Table, whose socket it shares, so their batches are serialized. Only one goroutine may use a SetWriter at a
+// time.
 type SetWriter struct {
 	conn   *nftables.Conn
 	socket *socket
 	table  *nftables.Table
 }
 
-// atOnce is how many elements one message takes.
+// maxElementsPerMessage limits the number of set elements in one netlink message.
 const atOnce = 256
 
-// Learn adds elements, each for so long, from now on. They are there when it returns without an error; with one, those of
-// a set that could not take all of its own may not be, and those of all other sets are.
+// Learn adds elements with the given timeouts, and restarts the timeouts of those that exist. If it returns an error,
+// elements may be missing from the sets that the error names; all other sets are complete.
 func (p *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -43,7 +44,7 @@ func (p *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChang
 	return errors.Join(failed...)
 }
 
-// Forget deletes elements. They are gone when it returns, and so they may have been before, by time or with their set.
+// Forget deletes elements. It is not an error if an element has expired or its set no longer exists.
 func (p *SetWriter) Forget(elements []ruleset.ElementChange) error {
 	bySet := map[string][]nftables.SetElement{}
 	for _, e := range elements {
@@ -62,7 +63,7 @@ func learned(e ruleset.ElementChange, lifetime time.Duration) nftables.SetElemen
 	return nftables.SetElement{Key: []byte(e.Key.Low), Timeout: lifetime}
 }
 
-// write does something to elements of one set, some at a time, until it fails.
+// writeInChunks calls do for chunks of one set's elements, and commits each chunk. It stops at the first error.
 func (p *SetWriter) write(name string, elements []nftables.SetElement, do func(*nftables.Set, []nftables.SetElement) error) error {
 	set := &nftables.Set{Table: p.table, Name: name, HasTimeout: true}
 	for some := range slices.Chunk(elements, atOnce) {
@@ -78,12 +79,13 @@ func (p *SetWriter) write(name string, elements []nftables.SetElement, do func(*
 	return nil
 }
 
-// The messages add, delete and add again: not in all kernels does adding an element that is there restart its timeout.
+// queueRefresh queues messages that add, delete and add the elements again, because on some kernels adding an existing
+// element does not restart its timeout.
 func (p *SetWriter) anew(set *nftables.Set, elements []nftables.SetElement) error {
 	return errors.Join(p.without(set, elements), p.conn.SetAddElements(set, elements))
 }
 
-// without adds before it deletes: to delete what is not there fails.
+// queueDelete queues messages that add and then delete the elements, because deleting a missing element fails.
 func (p *SetWriter) without(set *nftables.Set, elements []nftables.SetElement) error {
 	return errors.Join(p.conn.SetAddElements(set, elements), p.conn.SetDeleteElements(set, elements))
 }

@@ -24,7 +24,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// onlyNamed lets a pod reach a port of what a domain stands for, and nothing else.
+// allowOnlyDomain returns a policy that restricts a pod's egress to the given ports of the IPs that a domain resolves
+// to.
 func onlyNamed(pod string, d policy.Domain, ports ...policy.Port) policy.Policy {
 	all := func(cidr string) policy.Peer {
 		return policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix(cidr)}}
@@ -46,9 +47,9 @@ func lasting(told []ruleset.ElementChange, lifetime time.Duration) map[ruleset.E
 	return out
 }
 
-// TestNamesAreLearned: a pod reaches the addresses that name servers answered it, at the ports of the rule; when the answer
-// expires, no new connection opens and the open ones go on, whatever agent comes next; when no rule names the domain any
-// more, they end.
+// TestFQDNRuleAllowsLearnedIPs checks that a pod reaches the IPs that DNS returned to it, on the rule's ports. After
+// the record expires, new connections are denied and open ones continue, also across an agent restart. They are
+// terminated when no rule names the domain any more.
 func TestNamesAreLearned(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -100,7 +101,8 @@ func TestNamesAreLearned(t *testing.T) {
 	})
 }
 
-// TestLearningIsNoForeignChange, but what others do to a set is.
+// TestWatchIgnoresOwnSetWriter checks that Watch ignores elements from the table's own SetWriter, but reports those
+// from another process.
 func TestLearningIsNoForeignChange(t *testing.T) {
 	l := newLab(t, shared())
 	l.under(onlyNamed("pod0", "a.example"))
@@ -122,8 +124,8 @@ func TestLearningIsNoForeignChange(t *testing.T) {
 	}
 }
 
-// TestFullSetDeniesNothing: where the set of open connections is full, a pod reaches the addresses that name servers answered
-// it all the same, and connections in that set go on.
+// TestFullActiveSetDeniesNothing checks that when the set of a domain's open connections is full, a pod still reaches
+// newly learned IPs, and the connections in that set continue.
 func TestFullSetDeniesNothing(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -147,8 +149,7 @@ func TestFullSetDeniesNothing(t *testing.T) {
 	})
 }
 
-// fill puts addresses that nobody has into the set of open connections that belongs to a set of answers, until it takes no
-// more.
+// fillActiveSet adds unused IPs to the set of open connections that belongs to like's DNS set, until it is full.
 func fill(t *testing.T, p *SetWriter, like ruleset.ElementChange) {
 	t.Helper()
 	like.Set = strings.Replace(like.Set, "dns", "active", 1)
@@ -177,12 +178,13 @@ func fill(t *testing.T, p *SetWriter, like ruleset.ElementChange) {
 	}
 }
 
-// TestFullSetKeepsNothingFromOthers: what one domain's set has no room for, no other set misses.
+// TestFullSetDoesNotBlockOtherSets checks that Learn still writes the other domains' sets when one domain's set is
+// full.
 func TestFullSetKeepsNothingFromOthers(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	pod, rest := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
 	full, others := compile.AnswerElement("full.example", pod, rest), []ruleset.ElementChange{}
-	for i := range 20 { // whichever is written first
+	for i := range 20 { // enough sets that some are written after the full one, in any map order
 		others = append(others, compile.AnswerElement(policy.Domain(fmt.Sprintf("x%d.example", i)), pod, rest))
 	}
 	want := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
@@ -195,7 +197,7 @@ func TestFullSetKeepsNothingFromOthers(t *testing.T) {
 		lists, err := table.reader.dump(unix.NFT_MSG_GETSETELEM,
 			named(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), named(unix.NFTA_SET_ELEM_LIST_SET, e.Set))
 		must(t, "list", err)
-		// While the kernel makes a set's table larger or smaller, its walk may come to an element twice (rhashtable.c).
+		// While the kernel resizes a set's hash table, a dump may return an element twice (lib/rhashtable.c).
 		keys := map[string]bool{}
 		for _, b := range lists {
 			for _, held := range parseElements(want.Sets[e.Set].SetSpec, b) {

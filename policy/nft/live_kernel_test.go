@@ -25,7 +25,7 @@ const (
 	late = 5 * time.Second
 )
 
-// expected is whether something should pass. What should gets all the time that a busy machine may need.
+// shouldPass is whether a packet is expected to arrive. If so, the test waits long enough for a busy machine.
 type expected bool
 
 func (e expected) patience() time.Duration {
@@ -35,7 +35,7 @@ func (e expected) patience() time.Duration {
 	return soon
 }
 
-// isolates is a policy on one pod that allows only what its rules say.
+// isolatingPolicy returns a NetworkPolicy that isolates one pod in a direction, and allows only the given rules.
 func isolates(pod string, d policy.Direction, rules ...policy.Rule) policy.Policy {
 	p := policy.Policy{Namespace: namespaceOf(pod), Name: pod + "-" + d.String(), Subject: parse("app=" + pod)}
 	r := policy.Rules(rules)
@@ -47,7 +47,7 @@ func isolates(pod string, d policy.Direction, rules ...policy.Rule) policy.Polic
 	return p
 }
 
-// only is a rule for one other pod, for all ports or for some.
+// allowPod returns a rule that allows one peer pod on the given ports, or on all ports if there are none.
 func only(pod string, ports ...policy.Port) policy.Rule {
 	return policy.Rule{
 		Peers: []policy.Peer{{Namespaces: labels.Everything(), Pods: parse("app=" + pod)}}, AllPorts: len(ports) == 0, Ports: ports,
@@ -58,7 +58,7 @@ func port(protocol identity.Protocol, n uint16) policy.Port {
 	return policy.Port{Protocol: protocol, First: n, Last: n}
 }
 
-// under puts policies into the kernel, with every attachment open.
+// enforcePolicies writes the policies to the kernel, with all local pods attached.
 func (l *lab) under(policies ...policy.Policy) {
 	l.Helper()
 	c := l.cluster()
@@ -66,15 +66,15 @@ func (l *lab) under(policies ...policy.Policy) {
 	l.enforce(c, l.attachments())
 }
 
-// call is a TCP connection with both its ends in hand.
+// tcpConn is an open TCP connection with both its client and its server socket.
 type call struct {
 	flow
 	client, server net.Conn
 	opened         time.Time
 }
 
-// patience is how long a word may take. Words that were denied go first when they are allowed: TCP tries them again after
-// pauses that double, so that the next may be as far off as the first try is in the past.
+// timeout returns how long to wait for data. Data that was denied earlier must be retransmitted first, and TCP's
+// exponential backoff can delay that by up to the connection's age.
 func (c call) patience(want expected) time.Duration {
 	if want {
 		return late + time.Since(c.opened)
@@ -100,7 +100,7 @@ func (l *lab) call(f flow) call {
 	return c
 }
 
-// carries says in which directions what is written now arrives.
+// probeDirections writes on both sockets, and reports whether the data reaches the server and the client.
 func (l *lab) carries(c call, want expected) (there, back bool) {
 	l.Helper()
 	word := newWord()
@@ -145,7 +145,7 @@ func TestPoliciesReachLiveConnections(t *testing.T) {
 	})
 }
 
-// forget empties the router's table of connections.
+// flushConntrack empties the router's conntrack table.
 func (l *lab) forget() {
 	l.Helper()
 	must(l, "flush connections", l.router.handle.ConntrackTableFlush(netlink.ConntrackTable))
@@ -165,7 +165,7 @@ func TestSubjectsStayClosedWithoutConntrack(t *testing.T) {
 		l.wantCarried(in, "after its entry went", false)
 		l.wantCarried(out, "after its entry went", false)
 		l.wantCarried(unpoliced, "after its entry went", true)
-		// Turned round: the first packet after the loss is the answer.
+		// Repeat with a server packet as the first one after the flush.
 		l.forget()
 		word := newWord()
 		if l.seen(in.from, word, soon, func() { _, _ = in.server.Write([]byte(word)) }) {
@@ -175,7 +175,7 @@ func TestSubjectsStayClosedWithoutConntrack(t *testing.T) {
 	})
 }
 
-// notrack keeps UDP to a port out of connection tracking.
+// addNotrackRule exempts UDP packets to a port from conntrack.
 func (l *lab) notrack(port byte) {
 	l.Helper()
 	a := l.another("untracked", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, -310)
@@ -185,7 +185,7 @@ func (l *lab) notrack(port byte) {
 	must(l, "make untracked", a.conn.Flush())
 }
 
-// carriesPacket says whether a packet made by hand arrives.
+// deliversPacket injects the packet that build returns, and reports whether it arrives at the flow's destination.
 func (l *lab) carriesPacket(f flow, patience time.Duration, make func(flow, string) packet) bool {
 	l.Helper()
 	word := newWord()

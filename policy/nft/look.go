@@ -10,10 +10,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Reader looks single things up in the table, beside its owner. One goroutine may use it at a time.
+// Reader queries individual chains and set elements of the table without owning it. Only one goroutine may use it at a
+// time.
 type Reader struct{ socket *socket }
 
-// OpenReader connects to the kernel.
+// OpenReader opens a netlink socket for reading the table.
 func OpenReader(opts ...Option) (*Reader, error) {
 	var o options
 	for _, opt := range opts {
@@ -26,11 +27,11 @@ func OpenReader(opts ...Option) (*Reader, error) {
 	return &Reader{s}, nil
 }
 
-// Close ends the connection.
+// Close closes the netlink socket.
 func (r *Reader) Close() error { return r.socket.conn.Close() }
 
-// Look gives the table to a function, and again if it was changed meanwhile: what the function found in the end is of one
-// generation. A table that is not there, or switched off, has no chains.
+// Look calls look with a View of the table, and calls it again if a transaction was committed meanwhile, so that the
+// last call sees one consistent generation. A missing or dormant table has no chains.
 func (r *Reader) Look(look func(*View) error) error {
 	for range attempts {
 		before, err := r.generation()
@@ -49,7 +50,7 @@ func (r *Reader) Look(look func(*View) error) error {
 	return errInterrupted
 }
 
-// generation is the number of the last transaction in the namespace.
+// generation returns the nftables generation ID, which every commit in the namespace increments.
 func (r *Reader) generation() (uint32, error) {
 	out, err := r.socket.list(unix.NFT_MSG_GETGEN, 0)
 	if err != nil || len(out) == 0 {
@@ -63,8 +64,8 @@ func (r *Reader) generation() (uint32, error) {
 	return 0, errors.New("read generation of nftables: the response has no generation ID")
 }
 
-// View is the table as it is looked at: chains and sets by name are known, and rules and elements are asked for one by one. So
-// what a look costs does not grow with what the sets hold.
+// View gives access to the table during Reader.Look. It holds the base chains and the set specs, and fetches rules and
+// elements on demand, so its cost does not grow with the size of the sets.
 type View struct {
 	socket *socket
 	bases  []ruleset.ChainSpec
@@ -106,10 +107,11 @@ func (r *Reader) view() (*View, error) {
 	return v, nil
 }
 
-// Bases returns the chains in which the kernel begins.
+// Bases returns the base chains, which are those attached to a netfilter hook.
 func (v *View) Bases() []ruleset.ChainSpec { return append([]ruleset.ChainSpec(nil), v.bases...) }
 
-// Rules returns the rules of a chain. One that the language cannot say is an error: nobody here knows what it does.
+// Rules returns the rules of a chain. A rule that package ruleset cannot express is an error, because its effect is
+// unknown.
 func (v *View) Rules(chain string) ([]ruleset.Rule, error) {
 	rules, err := v.socket.dump(unix.NFT_MSG_GETRULE, named(unix.NFTA_RULE_TABLE, ruleset.Table), named(unix.NFTA_RULE_CHAIN, chain))
 	if err != nil {
@@ -129,13 +131,13 @@ func (v *View) Rules(chain string) ([]ruleset.Rule, error) {
 	return out, nil
 }
 
-// Set returns what a set is like.
+// Set returns the spec of a set, or false if the set is missing or has a type that package ruleset cannot express.
 func (v *View) Set(name string) (ruleset.SetSpec, bool) {
 	s, ok := v.sets[name]
 	return s, ok && len(s.Key) > 0
 }
 
-// Find has the kernel look a key up.
+// Find looks a key up in the kernel's set, and returns its value and whether it was found.
 func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
 	value, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NFTA_DATA_VALUE, Data: []byte(kernelKey(set, key))}})
 	for _, typ := range []uint16{unix.NFTA_SET_ELEM_KEY, unix.NFTA_LIST_ELEM} {
@@ -162,5 +164,6 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	return ruleset.Value{}, false, nil
 }
 
-// Full returns false: whether a set that learns has room changes no verdict, and to count its elements would cost.
+// Full always returns false. Whether a learned set is full changes no verdict, and counting its elements would be
+// expensive.
 func (v *View) Full(string) bool { return false }

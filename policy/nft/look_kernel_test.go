@@ -25,8 +25,8 @@ func openReader(t testing.TB, ns int) *Reader {
 	return r
 }
 
-// TestLooksFindWhatIsThere: each flow fares by the kernel's table, of which only what it meets is asked for, as it does by the
-// ruleset that was written.
+// TestSimulationOnViewMatchesWrittenRuleset checks that simulating a flow against a View of the kernel's table gives
+// the same verdict as simulating it against the ruleset that was written.
 func TestLooksFindWhatIsThere(t *testing.T) {
 	for seed := range uint64(12) {
 		ns := kithtest.NewNamespace(t)
@@ -58,7 +58,8 @@ func TestLooksFindWhatIsThere(t *testing.T) {
 	}
 }
 
-// TestLooksAreOfOneGeneration: a look begins again when the table changes under it. Without a table there is nothing to see.
+// TestLookRetriesAfterConcurrentCommit checks that Look starts again when the table changes during the callback, and
+// that a missing table has no chains.
 func TestLooksAreOfOneGeneration(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns), openReader(t, int(ns))
@@ -81,7 +82,8 @@ func TestLooksAreOfOneGeneration(t *testing.T) {
 	}
 }
 
-// TestLooksKnowTheirRules: a rule that nobody here can read is no rule that passes everything.
+// TestViewRejectsForeignRules checks that a rule that cannot be decoded is an error, instead of being treated as one
+// that passes everything.
 func TestLooksKnowTheirRules(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns, shared()), openReader(t, int(ns))
@@ -93,7 +95,7 @@ func TestLooksKnowTheirRules(t *testing.T) {
 	}
 }
 
-// BenchmarkLook is what it costs an agent to say what becomes of a flow, beside 50,000 pods.
+// BenchmarkLook measures simulating one flow against the kernel's table in a cluster of 50,000 pods.
 func BenchmarkLook(b *testing.B) {
 	ns := kithtest.NewNamespace(b)
 	table, reader := openTable(b, ns), openReader(b, int(ns))

@@ -12,7 +12,7 @@ import (
 // labelBits is the size of the kernel's bitmap of conntrack labels (NF_CT_LABELS_MAX_SIZE).
 const labelBits = 128
 
-// CanLabel returns why this kernel's rules cannot use conntrack labels, or nil.
+// CanLabel returns an error if the kernel does not support conntrack labels in nftables rules.
 func CanLabel() error {
 	if err := try(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}); err != nil {
 		return fmt.Errorf("conntrack labels are unavailable (kernel option CONFIG_NF_CONNTRACK_LABELS): %w", err)
@@ -20,14 +20,15 @@ func CanLabel() error {
 	return nil
 }
 
-// labelBitmap returns the bitmap with one label, as an array of 64-bit words in native byte order.
+// labelBitmap returns the conntrack label bitmap with one bit set, as an array of 64-bit words in native byte order.
 func labelBitmap(bit uint8) string {
 	var bitmap [labelBits / 8]byte
 	binary.NativeEndian.PutUint64(bitmap[bit%labelBits/64*8:], 1<<(bit%64))
 	return string(bitmap[:])
 }
 
-// labelOf returns the label of a bitmap. For any other bitmap it returns a label that encodes differently, which ruleOf detects.
+// labelFromBitmap returns the bit that is set in a conntrack label bitmap. Unless exactly one is set, it returns a
+// label that encodes differently, so decodeRule treats the rule as foreign.
 func labelOf(bitmap []byte) uint8 {
 	for bit := range uint8(labelBits) {
 		if labelBitmap(bit) == string(bitmap) {
@@ -37,7 +38,7 @@ func labelOf(bitmap []byte) uint8 {
 	return 0
 }
 
-// marks writes an expression about packet marks or conntrack labels.
+// addMarkExpr encodes an expression that matches or sets a packet mark or a conntrack label.
 func (w *ruleWriter) marks(e ruleset.Expr) {
 	mark := &expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}
 	switch e := e.(type) {
@@ -58,7 +59,7 @@ func (w *ruleWriter) marks(e ruleset.Expr) {
 	}
 }
 
-// mark reads a comparison or a change of the packet's mark.
+// readPacketMark decodes a comparison or a change of the packet mark.
 func (r *ruleReader) mark() ruleset.Expr {
 	bits, ok := r.at(1).(*expr.Bitwise)
 	if !ok || len(bits.Mask) != 4 || len(bits.Xor) != 4 {
@@ -83,7 +84,7 @@ func (r *ruleReader) mark() ruleset.Expr {
 	return e
 }
 
-// connLabel reads a test of a conntrack label.
+// readConnLabel decodes a test of a conntrack label.
 func (r *ruleReader) connLabel() ruleset.Expr {
 	bits, ok := r.at(1).(*expr.Bitwise)
 	if !ok {

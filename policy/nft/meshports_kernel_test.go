@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// arrivesAt says whether a UDP packet or the first of a TCP connection, made by hand, comes to an end's address and port.
+// deliversFirstPacket injects a UDP packet or a TCP SYN, and reports whether it arrives at the flow's destination.
 func (l *lab) arrivesAt(f flow, want expected) bool {
 	l.Helper()
 	word := newWord()
@@ -31,8 +31,9 @@ func (l *lab) arrivesAt(f flow, want expected) bool {
 	return l.seen(f.to, word, want.patience(), say)
 }
 
-// TestPodsDoNotReachTheMeshsPorts: what nodes hear of each other comes from nodes, whatever the policies are and also by a
-// Service; what pods send to the same ports elsewhere, and to other ports of nodes, arrives.
+// TestPodsCannotReachMeshPorts checks that pods cannot reach the gossip, WireGuard, probe and announcement ports of
+// nodes, whatever the policies, and not through a Service either. Other ports of nodes, and the same ports of other
+// hosts, stay reachable.
 func TestPodsDoNotReachTheMeshsPorts(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -86,7 +87,8 @@ func TestPodsDoNotReachTheMeshsPorts(t *testing.T) {
 	})
 }
 
-// TestPodsDoNotReachTheLoopback: kube-proxy may set route_localnet, and then what a pod sends to 127.0.0.1 would arrive.
+// TestPodsCannotReachNodeLoopback checks that a pod's packets to 127.0.0.0/8 are dropped even with route_localnet,
+// which kube-proxy may set.
 func TestPodsDoNotReachTheLoopback(t *testing.T) {
 	l := newLab(t)
 	l.under()
@@ -99,7 +101,7 @@ func TestPodsDoNotReachTheLoopback(t *testing.T) {
 			t.Errorf("%s: arrives %v, want %v", address, got, want)
 		}
 	}
-	// A container runtime publishes a port on the node's loopback: nothing but the node reaches it.
+	// A port that a container runtime publishes on the node's loopback must be reachable only from the node.
 	server := l.pods[1].end
 	a := l.another("runtime", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 	for _, address := range []string{"127.0.0.1", "10.96.0.77"} {
@@ -115,8 +117,8 @@ func TestPodsDoNotReachTheLoopback(t *testing.T) {
 	}
 }
 
-// TestPodsDoNotChooseTheirWay: a node forwards no packet that names the way it shall take, or a pod would show policies
-// one destination and reach another.
+// TestSourceRoutedPacketsAreDropped checks that the node forwards no source-routed packet, with which a pod could
+// present one destination to the policies and reach another.
 func TestPodsDoNotChooseTheirWay(t *testing.T) {
 	l := newLab(t)
 	l.under()
@@ -148,7 +150,8 @@ func TestPodsDoNotChooseTheirWay(t *testing.T) {
 	}
 }
 
-// TestFragmentsDoNotReachTheMeshsPorts: a packet in pieces, whose second has no port, is one packet.
+// TestFragmentsCannotReachMeshPorts checks that a fragmented packet is filtered as a whole, although its second
+// fragment has no port.
 func TestFragmentsDoNotReachTheMeshsPorts(t *testing.T) {
 	l := newLab(t)
 	l.under()

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// another is a table beside ours in the router, as kube-proxy has one.
+// foreignChain is a base chain in a separate table of the router, like those of kube-proxy.
 type another struct {
 	conn  *nftables.Conn
 	table *nftables.Table
@@ -36,7 +36,7 @@ func (a another) rule(exprs ...expr.Any) {
 	a.conn.AddRule(&nftables.Rule{Table: a.table, Chain: a.chain, Exprs: exprs})
 }
 
-// family matches the packet's family and destination address.
+// matchDestination returns expressions that match the packet's family and destination address.
 func destination(to netip.Addr) []expr.Any {
 	family, offset, length := byte(unix.NFPROTO_IPV4), uint32(16), uint32(4)
 	if to.Is6() {
@@ -50,7 +50,7 @@ func destination(to netip.Addr) []expr.Any {
 	}
 }
 
-// redirect rewrites the destination of what comes for an address and port.
+// addDNAT queues a rule that translates the destination from to the destination to.
 func (a another) redirect(protocol identity.Protocol, from, to netip.AddrPort) {
 	family := uint32(unix.NFPROTO_IPV4)
 	if to.Addr().Is6() {
@@ -69,7 +69,7 @@ func (a another) redirect(protocol identity.Protocol, from, to netip.AddrPort) {
 
 const firstNodePort = 20000
 
-// nodePort is where a pod's port can be reached from outside: by the router's address.
+// nodePort returns the NodePort address through which an external host reaches a local pod's port.
 func (l *lab) nodePort(pod netip.Addr, port uint16) netip.AddrPort {
 	for i, p := range l.pods {
 		for family, a := range p.addresses {
@@ -84,7 +84,7 @@ func (l *lab) nodePort(pod netip.Addr, port uint16) netip.AddrPort {
 	return netip.AddrPort{}
 }
 
-// openNodePorts makes every pod's ports reachable from outside.
+// addNodePorts exposes every local pod's ports as NodePorts.
 func (l *lab) openNodePorts() {
 	l.Helper()
 	a := l.another("nodeports", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)

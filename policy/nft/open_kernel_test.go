@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// held is a connection with both its sockets in hand: a veth delivers within the call that sends, so that nobody waits.
+// socketPair is a connection with the descriptors of its client and server sockets. They can be nonblocking, because a
+// veth delivers a packet within the send call.
 type held struct {
 	flow
 	client, server int
@@ -29,7 +30,7 @@ func addressOf(a netip.AddrPort) unix.Sockaddr {
 	return &unix.SockaddrInet6{Port: int(a.Port()), Addr: a.Addr().As16()}
 }
 
-// socket is one that does not block, in an end's namespace and bound to an address there.
+// bindSocket returns a socket that is bound to an address in an endpoint's namespace.
 func (l *lab) socket(at end, kind int, address netip.AddrPort) int {
 	l.Helper()
 	family, fd := unix.AF_INET, 0
@@ -46,7 +47,7 @@ func (l *lab) socket(at end, kind int, address netip.AddrPort) int {
 	return fd
 }
 
-// hold opens a UDP connection from a port of its own.
+// connectUDP connects a UDP client, bound to the source port from, and its server to each other.
 func (l *lab) hold(f flow, from uint16) held {
 	l.Helper()
 	client, server := netip.AddrPortFrom(f.Source, from), netip.AddrPortFrom(f.Destination, f.Port)
@@ -57,7 +58,7 @@ func (l *lab) hold(f flow, from uint16) held {
 	return h
 }
 
-// delivers says whether a packet from one socket reaches the other. One that should has all the time that it needs.
+// isDelivered reports whether a packet from one socket reaches the other. It waits for the packet only if want is true.
 func delivers(t testing.TB, from, to int, want bool) bool {
 	t.Helper()
 	word, b := []byte(newWord()), make([]byte, 64)
@@ -76,8 +77,9 @@ func delivers(t testing.TB, from, to int, want bool) bool {
 	}
 }
 
-// TestOpenConnectionsFollowEachChange changes all policies again and again, and after each change every open connection carries
-// packets in both directions, or none, as the specification says. KITH_SEQUENCES says how many changes, KITH_SEED from which seed.
+// TestOpenConnectionsFollowEachChange repeatedly replaces all policies. After each change, every open connection must
+// carry packets in both directions or in neither, as policy.Decide specifies. KITH_SEQUENCES sets the number of
+// changes, and KITH_SEED the seed.
 func TestOpenConnectionsFollowEachChange(t *testing.T) {
 	l := newLab(t)
 	l.under()
@@ -119,8 +121,8 @@ func TestOpenConnectionsFollowEachChange(t *testing.T) {
 	t.Logf("%d connections, from seed %d: %d times open, %d times cut", len(conns), seed, met.allowed, met.denied)
 }
 
-// TestCutIsOneTransaction: with the transaction that brings a policy an open connection ends, in both directions and in each
-// family, and goes on with the one that takes the policy away.
+// TestDenialAppliesToOpenConnectionImmediately checks that the transaction that adds a policy blocks an open connection
+// in both directions, and that the transaction that removes the policy unblocks it.
 func TestCutIsOneTransaction(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)

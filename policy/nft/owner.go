@@ -12,9 +12,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The flags of a table that belongs to a socket: nobody else changes it, and `nft flush ruleset` passes it by. When its owner
-// ends it stays, and the next one may take it over, or anybody change it (NFT_TABLE_F_OWNER, Linux 5.12; NFT_TABLE_F_PERSIST,
-// Linux 6.9: without it, the kernel would delete the table with its owner).
+// Table flags and related constants. Only the owning socket can change a table with NFT_TABLE_F_OWNER (Linux 5.12), and
+// "nft flush ruleset" skips it. With NFT_TABLE_F_PERSIST (Linux 6.9), the table outlives its owner instead of being
+// deleted; another socket may then adopt it, and until then any process may change it.
 const (
 	flagDormant = 1
 	flagOwner   = 2
@@ -27,16 +27,17 @@ const (
 	sizeOfFlag = 4
 )
 
-// ErrOwned is that the table belongs to another process.
+// ErrOwned is returned when another process owns the table.
 var ErrOwned = errors.New("the table is owned by another process, such as a previous agent that is still running: stop that process")
 
-// ownership is which flags a socket gives its table.
+// ownership holds the table flags that a socket must send.
 type ownership struct {
-	fresh uint32 // a table that it makes: those of an owner, or none where the kernel has no such tables
-	found uint32 // the one that is there; as fresh if there is none
+	fresh uint32 // for a table that the socket creates: owner and persist, or 0 if the kernel lacks them
+	found uint32 // for the existing table; equal to createFlags if there is none
 }
 
-// flags puts the flags into the messages of a batch that make the table. The library writes none, and writes them last.
+// patchFlags writes the flags into a batch's NEWTABLE messages. The library always encodes the flags as zero, in the
+// last attribute.
 func (o *ownership) flags(batch []netlink.Message) {
 	flags := o.found
 	for _, m := range batch {
@@ -49,7 +50,7 @@ func (o *ownership) flags(batch []netlink.Message) {
 	}
 }
 
-// written notes what a batch that the kernel took has made of the table.
+// recordCommit updates the flags after the kernel has committed a batch that may have recreated the table.
 func (o *ownership) written(batch []netlink.Message) {
 	for _, m := range batch {
 		if m.Header.Type == delTable {
@@ -58,7 +59,7 @@ func (o *ownership) written(batch []netlink.Message) {
 	}
 }
 
-// canOwn finds out whether the kernel has tables with these flags.
+// probeOwnership enables the owner and persist flags if the kernel supports them.
 func (s *socket) canOwn() error {
 	s.own = ownership{flagsOfOwn, flagsOfOwn}
 	err := s.judge(func(conn *nftables.Conn) {
@@ -72,14 +73,15 @@ func (s *socket) canOwn() error {
 	return err
 }
 
-// absent notes that there is no table.
+// recordNoTable records that the table does not exist.
 func (s *socket) absent() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.own.found = s.own.fresh
 }
 
-// found notes the flags of the table that is there. It says whether that has lost its owner, and is to be made again as ours.
+// recordTableFlags records the flags of the existing table. It reports whether the table has lost its owner and must be
+// adopted.
 func (s *socket) found(flags uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -90,7 +92,8 @@ func (s *socket) found(flags uint32) bool {
 	return orphan
 }
 
-// take finds out whose the table is, which is there, and takes it over if its owner has ended.
+// adoptIfOrphaned inspects the attributes of the existing table. It takes ownership if the previous owner has exited,
+// and returns ErrOwned if another process still owns the table.
 func (t *Table) take(shown []byte) error {
 	var flags, owner uint32
 	for _, a := range attributes(shown) {

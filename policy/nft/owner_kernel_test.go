@@ -24,7 +24,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// tryTool gives commands to the nft tool, which may refuse them.
+// runNftIgnoringErrors passes commands to the nft tool, and only logs the result, because the kernel may reject them.
 func tryTool(t testing.TB, l *lab, commands string) {
 	t.Helper()
 	kithtest.Inside(t, l.router.ns, func() {
@@ -35,7 +35,8 @@ func tryTool(t testing.TB, l *lab, commands string) {
 	})
 }
 
-// needOwnedTables skips a test on kernels without NFT_TABLE_F_PERSIST. It goes by the version, so that a broken probe fails the test.
+// requireOwnedTables skips a test on kernels without NFT_TABLE_F_PERSIST. It checks the kernel version instead of
+// probing, so that a broken probe fails the test.
 func needOwnedTables(t *testing.T) {
 	t.Helper()
 	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
@@ -48,7 +49,7 @@ func needOwnedTables(t *testing.T) {
 	}
 }
 
-// mustOwn makes sure that the table has this process as its owner.
+// mustOwn fails the test unless this process owns the table.
 func mustOwn(t testing.TB, table *Table) {
 	t.Helper()
 	mustRead(t, table)
@@ -57,7 +58,8 @@ func mustOwn(t testing.TB, table *Table) {
 	}
 }
 
-// TestNobodyOpensTheTable: while we live, nothing that others do to all tables, or to ours, lets a denied packet through.
+// TestOtherProcessesCannotChangeOwnedTable checks that while the owner is running, no nft command against its table or
+// the whole ruleset lets a denied packet through.
 func TestNobodyOpensTheTable(t *testing.T) {
 	needOwnedTables(t)
 	nftTool(t, kithtest.NewNamespace(t), "", "--version")
@@ -104,7 +106,8 @@ func TestNobodyOpensTheTable(t *testing.T) {
 	})
 }
 
-// TestTableOfAnotherProcess is left alone, with an error that says so, until that process ends.
+// TestTableOwnedByAnotherProcessReturnsErrOwned checks that a table is neither read nor changed while another process
+// owns it, and is adopted after that process exits.
 func TestTableOfAnotherProcess(t *testing.T) {
 	needOwnedTables(t)
 	ns := kithtest.NewNamespace(t)
@@ -123,8 +126,8 @@ func TestTableOfAnotherProcess(t *testing.T) {
 	converge(t, second, ruleset.Ruleset{})
 }
 
-// TestTableWithoutOwner: a table of a process or a kernel that has no owners is written as it is, and belongs to its writer
-// once he has recreated it.
+// TestUnownedTableIsOwnedOnceRecreated checks that a table created without an owner is updated in place, and becomes
+// owned only when it is recreated.
 func TestTableWithoutOwner(t *testing.T) {
 	needOwnedTables(t)
 	ns := kithtest.NewNamespace(t)
@@ -148,7 +151,7 @@ func TestTableWithoutOwner(t *testing.T) {
 	mustOwn(t, table)
 }
 
-// TestQuestionsChangeNothing: to find out what the kernel can do makes no change that anybody hears of.
+// TestFeatureProbesCommitNothing checks that probing for kernel features leaves the nftables generation unchanged.
 func TestQuestionsChangeNothing(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns)

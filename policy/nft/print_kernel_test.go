@@ -15,8 +15,8 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// nftTool runs the nft tool in a namespace. Where a machine is to do without it, the environment says so:
-// KITH_NFT=absent. It may also name another than the machine's: new kernels refuse what nft 1.0.6 makes of our printed rules.
+// runNft runs the nft tool in a namespace, and returns its output. KITH_NFT=absent skips the test. Any other value
+// names the binary to use, because new kernels reject what nft 1.0.6 generates from Kith's printed rules.
 func nftTool(t testing.TB, ns netns.NsHandle, stdin string, args ...string) string {
 	t.Helper()
 	if os.Getenv("KITH_NFT") == "absent" {
@@ -51,7 +51,8 @@ func TestToolPrintsAndLoadsTheTable(t *testing.T) {
 	want := everything()
 	converge(t, table, want)
 	printed := nftTool(t, ns, "", "--stateless", "list", "ruleset")
-	runTool(t, "nft", ns, "", "list", "ruleset") // the machine's own prints it in any case
+	// the host's nft must be able to list it too, whatever KITH_NFT selects
+	runTool(t, "nft", ns, "", "list", "ruleset")
 	nftTool(t, other, printed, "-f", "-")
 	if diff := cmp.Diff(printed, nftTool(t, other, "", "--stateless", "list", "ruleset")); diff != "" {
 		t.Errorf("the print loads to another print:\n%s", diff)

@@ -22,10 +22,10 @@ import (
 
 const icmp, icmp6 identity.Protocol = 1, 58
 
-// ports are where every end listens.
+// echoPorts are the ports on which every endpoint runs an echo server.
 var ports = []uint16{80, 81, 5000, 5003, 8080}
 
-// serve makes every end echo on every port, TCP and UDP.
+// startEchoServers starts TCP and UDP echo servers on every port of every endpoint.
 func (l *lab) serve() {
 	for _, e := range l.ends() {
 		kithtest.Inside(l, e.ns, func() {
@@ -73,18 +73,18 @@ func (l *lab) serveUDP(at netip.AddrPort) {
 	}()
 }
 
-// flow is a probe: who opens which connection.
+// testFlow is a connection that a test attempts between two endpoints.
 type flow struct {
 	from, to end
 	policy.Flow
-	by netip.AddrPort // where it is sent instead of to its destination
+	by netip.AddrPort // if valid, the Service or NodePort address to dial instead of the destination
 }
 
 func (f flow) String() string {
 	return fmt.Sprintf("%s %s → %s %s, protocol %s port %d", f.from.name, f.Source, f.to.name, f.Destination, f.Protocol, f.Port)
 }
 
-// passes says whether a flow gets an answer.
+// connects reports whether a flow gets a reply or, for SCTP, whether its first packet arrives.
 func (l *lab) passes(f flow, patience time.Duration) bool {
 	var passed bool
 	kithtest.Inside(l, f.from.ns, func() {
@@ -100,7 +100,7 @@ func (l *lab) passes(f flow, patience time.Duration) bool {
 	return passed
 }
 
-// exchange sends a word and wants it back.
+// dialAndEcho opens a connection, and reports whether the server echoes data on it.
 func exchange(f flow, patience time.Duration) bool {
 	conn, err := dialFlow(f, patience)
 	if err != nil {
@@ -123,7 +123,7 @@ func dialFlow(f flow, patience time.Duration) (net.Conn, error) {
 	return d.DialContext(context.Background(), network, to.String())
 }
 
-// talks says whether a word comes back on an open connection.
+// echoes reports whether the server echoes data on an open connection.
 func talks(conn net.Conn, patience time.Duration) bool {
 	word, b := []byte("kith and kin"), make([]byte, 12)
 	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
@@ -136,7 +136,7 @@ func talks(conn net.Conn, patience time.Duration) bool {
 	return err == nil && bytes.Equal(b, word)
 }
 
-// echo pings.
+// ping reports whether an ICMP echo request gets a reply.
 func echo(f flow, patience time.Duration) bool {
 	network, request, answer := "ip4:icmp", byte(8), byte(0)
 	if f.Protocol == icmp6 {
@@ -163,8 +163,8 @@ func echo(f flow, patience time.Duration) bool {
 	}
 }
 
-// mismatches probes all flows side by side and gives those that do not end as wanted. What should have passed gets
-// more time before it counts: this machine may be busy.
+// findMismatches probes all flows concurrently, and returns those whose result differs from want. A flow that should
+// pass is retried with longer timeouts, because the machine may be busy.
 func (l *lab) mismatches(flows []flow, want func(flow) bool) []flow {
 	const patience = 400 * time.Millisecond
 	var mu sync.Mutex
@@ -190,11 +190,11 @@ func (l *lab) mismatches(flows []flow, want func(flow) bool) []flow {
 		}()
 	}
 	group.Wait()
-	// What should pass and did not, while forty at a time were asked on a machine that may be slow, is asked alone.
+	// Concurrent probes can overload a slow machine, so retry each remaining flow that should pass on its own.
 	return slices.DeleteFunc(wrong, func(f flow) bool { return want(f) && l.passes(f, late) })
 }
 
-// between makes a flow between the first addresses of a family.
+// newFlow returns a flow between the endpoints' first addresses of a family (0 for IPv4, 1 for IPv6).
 func (l *lab) between(from, to end, family int, protocol identity.Protocol, port uint16) flow {
 	if protocol == icmp && family == 1 {
 		protocol = icmp6
@@ -202,7 +202,7 @@ func (l *lab) between(from, to end, family int, protocol identity.Protocol, port
 	return flow{from: from, to: to, Flow: policy.Flow{Source: from.addresses[family], Destination: to.addresses[family], Protocol: protocol, Port: port}}
 }
 
-// families runs a test for IPv4 and for IPv6.
+// forEachIPFamily runs test as a subtest for IPv4 (family 0) and IPv6 (family 1).
 func families(t *testing.T, test func(t *testing.T, family int)) {
 	t.Helper()
 	for family, name := range []string{"IPv4", "IPv6"} {

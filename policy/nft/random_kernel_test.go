@@ -14,12 +14,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// chance makes small clusters at random.
+// randomGenerator generates small random clusters and flows.
 type chance struct{ *rand.Rand }
 
 func (r chance) one(percent int) bool { return r.IntN(100) < percent }
 
-// kinds counts the flows that a test made at random, by what the specification says of them.
+// verdictCounts counts a test's random flows by their expected verdict.
 type kinds struct{ allowed, denied int }
 
 func (k *kinds) count(allowed bool) {
@@ -30,13 +30,14 @@ func (k *kinds) count(allowed bool) {
 	}
 }
 
-// wantMore says whether a test that met so many clusters goes on: until it met the least number, and flows of both kinds. Some
-// clusters have only one kind, and a few of these can come in a row.
+// needMoreClusters reports whether a test that has checked done clusters must continue. It must check at least minimum,
+// and see both allowed and denied flows; several clusters in a row can have only one kind.
 func (k *kinds) wantMore(met, least int) bool { return met < least || k.allowed == 0 || k.denied == 0 }
 
 func pick[T any](r chance, from ...T) T { return from[r.IntN(len(from))] }
 
-// cluster gives the lab's pods labels and named ports, and policies. Of some remote pods nobody has heard yet.
+// cluster returns the lab's cluster with random labels, named ports, policies and DNS answers. It omits some remote
+// pods, as if their events had not arrived yet.
 func (r chance) cluster(l *lab) policy.Cluster {
 	c := l.cluster()
 	c.Pods = slices.DeleteFunc(c.Pods, func(p identity.Pod) bool { return !l.local(p.Addresses[0]) && r.one(20) })
@@ -110,7 +111,8 @@ func (r chance) rules(t policy.Tier, d policy.Direction) *policy.Rules {
 	return &rules
 }
 
-// lengthen makes some rules long: of ports, networks and holes more than are entered with each other.
+// maybeEnlargeRule sometimes adds many ports, CIDRs or exceptions to a rule, more than the compiler combines into one
+// set.
 func (r chance) lengthen(rule *policy.Rule) {
 	if r.one(10) {
 		for i := range uint16(10) {
@@ -192,7 +194,7 @@ func (r chance) port() policy.Port {
 	return policy.Port{Protocol: protocol, First: n, Last: n}
 }
 
-// flows are connections between ends of which one at least is a pod of this node.
+// flows returns random connections in which at least one endpoint is a local pod.
 func (r chance) flows(l *lab, count int) []flow {
 	ends := l.ends()
 	var out []flow
@@ -210,7 +212,7 @@ func (r chance) flows(l *lab, count int) []flow {
 			f.Port = 0
 		}
 		if from.ns == l.outside.ns && l.local(f.Destination) {
-			// Pods have no addresses outside: what comes from there comes to a port of the node.
+			// Pod IPs are not reachable from outside, so external clients use a NodePort.
 			f.Protocol, f.Port = pick(r, identity.TCP, identity.UDP), pick(r, ports...)
 			f.by = l.nodePort(f.Destination, f.Port)
 		}
@@ -221,7 +223,7 @@ func (r chance) flows(l *lab, count int) []flow {
 	return out
 }
 
-// address is one of an end's addresses of a family; they alternate.
+// address returns a random address of an endpoint in a family. An endpoint's addresses alternate between IPv4 and IPv6.
 func (r chance) address(e end, family int) netip.Addr {
 	return e.addresses[2*r.IntN(len(e.addresses)/2)+family]
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// loaded returns the ruleset in a file of nft's syntax.
+// loadRulesetFile loads a file with the nft tool, and returns the resulting ruleset.
 func loaded(t *testing.T, file string) ruleset.Ruleset {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
@@ -23,8 +23,8 @@ func loaded(t *testing.T, file string) ruleset.Ruleset {
 	return mustRead(t, openTable(t, ns, shared()))
 }
 
-// TestTablesOfReleases: an upgrade from each release keeps the table, with its filter hooks and the
-// addresses learned from DNS. A rollback keeps the table, too.
+// TestUpgradeAndRollbackDoNotReplaceTable checks that an upgrade from each release keeps the table, and thus its filter
+// hooks and the IPs learned from DNS. A rollback keeps the table too.
 func TestTablesOfReleases(t *testing.T) {
 	current := loaded(t, "../compile/testdata/domains.nft")
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
@@ -43,7 +43,8 @@ func TestTablesOfReleases(t *testing.T) {
 	}
 }
 
-// TestOldNftTool: nft 0.9.8 (Debian 11) parses the sets of all tables for every command, so Kith's must not crash it.
+// TestOldNftToolListsTable checks that Kith's sets do not crash nft 0.9.8 (Debian 11), which parses the sets of all
+// tables for every command.
 func TestOldNftTool(t *testing.T) {
 	old := os.Getenv("KITH_OLD_NFT")
 	if old == "" {

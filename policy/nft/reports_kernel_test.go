@@ -22,8 +22,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestDeniedPacketsAreRecorded: what each kind of policy drops has a record that names it, also on a connection that was allowed
-// before, which has a record, too.
+// TestDeniedPacketsAreRecorded checks that a packet dropped by each kind of policy produces a flow record that names
+// the policy. This includes a connection that was first allowed, which is recorded both times.
 func TestDeniedPacketsAreRecorded(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		l := newLab(t)
@@ -74,7 +74,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 				return strings.Contains(strings.Join(all, "\n")+"\n", text)
 			})
 		}
-		time.Sleep(200 * time.Millisecond) // until the socket hears
+		time.Sleep(200 * time.Millisecond) // wait for the observer to subscribe
 		enforce()
 		open := l.call(l.between(l.pods[3].end, l.pods[1].end, family, identity.TCP, 4321))
 		over := isolates("pod2", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})

@@ -13,34 +13,32 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// A rule's first field is loaded into register 1; that is also where a single value is compared.
+// firstRegister receives the first field of a lookup key, and any single value that is compared.
 const firstRegister = unix.NFT_REG_1
 
 const (
-	tcpFlags      = 13 // offset in the TCP header
+	tcpFlags      = 13 // offset of the flags in the TCP header
 	flagsOfSYN    = "\x02"
 	flagsOfSYNACK = "\x12"
 	flagOfReset   = "\x04"
-	flagsCompared = "\x17" // fin, syn, rst, ack
-	optionMSS     = 2      // TCP's option: kind, length, then the size in two bytes
+	flagsCompared = "\x17" // FIN, SYN, RST and ACK
+	optionMSS     = 2      // kind of the TCP option; its layout is kind, length, two-byte size
 	ethernet      = "\x01\x00"
 )
 
-// What neither x/sys nor google/nftables has of the kernel's header: the connection keys that name an address of one
-// family.
+// Conntrack keys for the source address of one IP family, which neither x/sys/unix nor google/nftables defines.
 const (
 	ctSourceIP  expr.CtKey = 19 // NFT_CT_SRC_IP
 	ctSourceIP6 expr.CtKey = 21 // NFT_CT_SRC_IP6
 )
 
-// The bits of a connection's status that rules ask for: IPS_CONFIRMED and IPS_DST_NAT.
+// The conntrack status bits that rules test: IPS_CONFIRMED and IPS_DST_NAT.
 const (
 	statusConfirmed  = 1 << 3
 	statusTranslated = 1 << 5
 )
 
-// loads tell how the kernel loads each field; the register is filled in. iifname and so on are of the packet's
-// metadata, th is whatever transport header there is.
+// fieldLoads maps each field to the expression that loads it, without the destination register, which loadField sets.
 var loads = [...]any{
 	ruleset.InInterface:        expr.Meta{Key: expr.MetaKeyIIFNAME},
 	ruleset.OutInterface:       expr.Meta{Key: expr.MetaKeyOIFNAME},
@@ -68,9 +66,8 @@ var verdicts = [...]expr.VerdictKind{
 	ruleset.Jump: expr.VerdictJump, ruleset.Goto: expr.VerdictGoto,
 }
 
-// ruleWriter turns a rule's expressions into the kernel's. It remembers what earlier ones have already made sure of:
-// in a table of family inet, a field of one family must follow a check of the family, as the nft tool makes and
-// expects it.
+// ruleWriter encodes a rule's expressions as kernel expressions. In a table of family inet, the nft tool emits and
+// expects a family check before a family-specific field, so the writer tracks which checks it has already added.
 type ruleWriter struct {
 	specs  map[string]ruleset.SetSpec
 	out    []expr.Any
@@ -189,12 +186,12 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 	return nil
 }
 
-// report reports a packet to the listener of our group.
+// nflogExpr returns an expression that logs a packet to Kith's NFLOG group, with note as the prefix.
 func report(note string) *expr.Log {
 	return &expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX, Group: ruleset.LogGroup, Data: []byte(note)}
 }
 
-// status compares a bit of the connection's status with zero.
+// matchConnStatus compares a bit of the conntrack status with zero.
 func (w *ruleWriter) status(bit uint32, op ruleset.Op) {
 	w.add(&expr.Ct{Key: expr.CtKeySTATUS, Register: firstRegister}, mask(native32(bit)), compare(op, native32(0)))
 }
@@ -203,13 +200,13 @@ func (w *ruleWriter) protocol(number uint8) {
 	w.add(load(ruleset.L4Proto, firstRegister), compare(ruleset.Equal, string([]byte{number})))
 }
 
-// flags compares some of a TCP packet's flags.
+// matchTCPFlags compares the masked flags of a TCP packet with value.
 func (w *ruleWriter) flags(compared string, op ruleset.Op, value string) {
 	w.protocol(unix.IPPROTO_TCP)
 	w.add(transport(tcpFlags), mask(compared), compare(op, value))
 }
 
-// clamp looks at every packet with SYN, the answer too.
+// clampMSS lowers the MSS option to fit the route, in every packet with the SYN flag, including SYN-ACK.
 func (w *ruleWriter) clamp() {
 	w.flags(flagsOfSYN, ruleset.NotEqual, "\x00")
 	w.add(&expr.Rt{Key: expr.RtTCPMSS, Register: firstRegister})
@@ -231,7 +228,7 @@ func (w *ruleWriter) icmp(e ruleset.ICMPType) error {
 	return nil
 }
 
-// key loads a concatenation of fields for a look-up.
+// loadKey loads the fields of a set's key into consecutive registers for a lookup.
 func (w *ruleWriter) key(fields []ruleset.Field, set string) error {
 	spec, ok := w.specs[set]
 	if !ok {
@@ -263,8 +260,8 @@ func (w *ruleWriter) key(fields []ruleset.Field, set string) error {
 	return nil
 }
 
-// needFamily makes sure that the packet is of a family. Behind a check of the link layer that is the Ethernet type's
-// business, else the packet's own.
+// requireFamily adds a check of the packet's IP family, unless the rule already has it. After a check for Ethernet it
+// matches the EtherType, and otherwise meta nfproto.
 func (w *ruleWriter) needFamily(family byte) {
 	if w.family == family {
 		return
@@ -306,19 +303,19 @@ func load(f ruleset.Field, register uint32) expr.Any {
 	}
 }
 
-// swap is the change of byte order that a field of the machine's order needs before it can be compared by size in a
-// concatenation with intervals. (For the single byte of l4proto some nft tools make one as well; some kernels refuse it.)
+// toNetworkOrder converts a 32-bit register to network byte order, which range comparisons in a concatenated set need.
+// Some nft versions also emit a conversion for the single byte of l4proto, but some kernels reject that.
 func swap(register uint32) expr.Any {
 	return &expr.Byteorder{SourceRegister: register, DestRegister: register, Op: expr.ByteorderHton, Len: 4, Size: 4}
 }
 
-// bind translates an address of the packet to itself.
+// natToSelf translates an address of the packet to itself, which keeps later NAT rules from changing it.
 func (w *ruleWriter) bind(kind expr.NATType, f ruleset.Field) {
 	w.needFamily(familyOf(f))
 	w.add(load(f, firstRegister), translate(kind, familyOf(f)))
 }
 
-// translate rewrites the source or the destination to the address in the first register.
+// natExpr returns an expression that rewrites the source or destination to the address in the first register.
 func translate(kind expr.NATType, family byte) *expr.NAT {
 	return &expr.NAT{Type: kind, Family: uint32(family), RegAddrMin: firstRegister, RegAddrMax: firstRegister}
 }
@@ -347,7 +344,7 @@ func transport(offset uint32) expr.Any {
 	return &expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 1, DestRegister: firstRegister}
 }
 
-// destinationOctet loads the first byte of an IPv4 destination.
+// loadFirstDestinationOctet returns an expression that loads the first byte of the IPv4 destination.
 func destinationOctet() *expr.Payload {
 	return &expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 1, DestRegister: firstRegister}
 }
@@ -364,7 +361,8 @@ func kernelVerdict(v ruleset.Verdict) *expr.Verdict {
 	return &expr.Verdict{Kind: verdicts[v.Kind], Chain: v.Chain}
 }
 
-// interfaceName is what the kernel compares: the whole name with its end, or only the part before the *.
+// encodeInterfaceName returns the bytes that the kernel compares: the NUL-padded name, or only the prefix of a name
+// that ends in "*".
 func interfaceName(name string) string {
 	if prefix, ok := strings.CutSuffix(name, "*"); ok {
 		return prefix
@@ -372,7 +370,8 @@ func interfaceName(name string) string {
 	return name + strings.Repeat("\x00", unix.IFNAMSIZ-len(name))
 }
 
-// register is the number of the register that starts at a 32-bit word of the register file, as the kernel shows it.
+// registerAt returns the number of the register that starts at a 32-bit word of the register file. Like the kernel's
+// dumps, it prefers the numbers of the 128-bit registers.
 func register(word int) uint32 {
 	if word%4 == 0 {
 		return unix.NFT_REG_1 + uint32(word/4)

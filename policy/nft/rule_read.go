@@ -14,11 +14,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// foreign is the comment of a rule that the language cannot say. No rule of the compiler bears it.
+// foreignRuleComment marks a rule that package ruleset cannot express. No compiled rule has this comment.
 const foreign = "not ours"
 
-// ruleOf reads a rule back. The check at the end makes it exact: a rule that the writer would not have written
-// just so is foreign.
+// decodeRule converts kernel expressions to a rule. It encodes the result again, and returns a foreign rule unless that
+// reproduces the input exactly, so the decoding methods need not validate every operand.
 func ruleOf(in []expr.Any, comment string, specs map[string]ruleset.SetSpec) ruleset.Rule {
 	r := ruleReader{in: in}
 	rule := ruleset.Rule{Exprs: r.exprs(), Comment: comment}
@@ -29,7 +29,7 @@ func ruleOf(in []expr.Any, comment string, specs map[string]ruleset.SetSpec) rul
 	return rule
 }
 
-// ruleReader reads the language's expressions from the kernel's, left to right.
+// ruleReader decodes kernel expressions into those of package ruleset, from left to right.
 type ruleReader struct {
 	in     []expr.Any
 	failed bool
@@ -46,7 +46,7 @@ func (r *ruleReader) exprs() []ruleset.Expr {
 	return out
 }
 
-// at is the i-th expression from here, or none.
+// peek returns the i-th remaining expression, or nil.
 func (r *ruleReader) at(i int) expr.Any {
 	if i < len(r.in) {
 		return r.in[i]
@@ -54,10 +54,11 @@ func (r *ruleReader) at(i int) expr.Any {
 	return nil
 }
 
-// take moves on by n expressions.
+// skip consumes n expressions.
 func (r *ruleReader) take(n int) { r.in = r.in[min(n, len(r.in)):] }
 
-// dependency skips a check that the writer puts before fields of one family.
+// skipFamilyCheck consumes a family or link type check that ruleWriter adds before some fields, and reports whether
+// there was one.
 func (r *ruleReader) dependency() bool {
 	switch e := r.at(0).(type) {
 	case *expr.Meta:
@@ -121,7 +122,7 @@ func (r *ruleReader) expr() ruleset.Expr {
 	return r.lookup()
 }
 
-// limit reads a limit, and what is reported within it.
+// readLimit decodes a rate limit, and the log expression that may follow it.
 func (r *ruleReader) limit(e *expr.Limit) ruleset.Expr {
 	log, reports := r.at(1).(*expr.Log)
 	if !reports {
@@ -132,7 +133,7 @@ func (r *ruleReader) limit(e *expr.Limit) ruleset.Expr {
 	return ruleset.Report{Note: string(log.Data), PerSecond: uint32(e.Rate), Burst: e.Burst}
 }
 
-// immediate reads a constant and what is done with it.
+// readImmediate decodes a constant and the expression that uses it.
 func (r *ruleReader) immediate(e *expr.Immediate) ruleset.Expr {
 	to, isAddress := netip.AddrFromSlice(e.Data)
 	first, _ := r.at(1).(*expr.Immediate)
@@ -180,7 +181,7 @@ func (r *ruleReader) comparison(cmp *expr.Cmp) ruleset.Expr {
 	return r.fail()
 }
 
-// protocol reads a protocol match, or what the writer puts behind one.
+// readProtocolMatch decodes a protocol match, and the TCP flags, MSS clamp or ICMP type that may follow it.
 func (r *ruleReader) protocol(number byte) ruleset.Expr {
 	behind, ok := r.at(2).(*expr.Payload)
 	code, compared := r.at(3).(*expr.Cmp)
@@ -216,7 +217,7 @@ func (r *ruleReader) clamps() bool {
 	return ok
 }
 
-// status reads which bit of a connection's status is asked for.
+// readConnStatus decodes a test of a conntrack status bit.
 func (r *ruleReader) status() ruleset.Expr {
 	bit, ok := r.at(1).(*expr.Bitwise)
 	r.take(3)
@@ -235,7 +236,7 @@ func (r *ruleReader) state() ruleset.Expr {
 	return ruleset.State{States: ruleset.CTState(fromNative32(string(mask.Mask)))}
 }
 
-// lookup reads the loads of a key and what is done with it.
+// readKeyUse decodes the loads of a key, and the lookup, set update or NAT that uses it.
 func (r *ruleReader) lookup() ruleset.Expr {
 	fields := r.fields()
 	in, ok := r.at(0).(*expr.Lookup)
@@ -274,7 +275,7 @@ func (r *ruleReader) fields() []ruleset.Field {
 	return out
 }
 
-// fieldOf tells which field an expression loads, into whatever register.
+// fieldLoadedBy returns the field that an expression loads, into any register.
 func fieldOf(e expr.Any) (ruleset.Field, bool) {
 	var load any
 	switch e := e.(type) {
@@ -296,7 +297,7 @@ func (r *ruleReader) fail() ruleset.Expr {
 	return ruleset.Verdict{}
 }
 
-// verdictOf is no verdict if it is none of the language's.
+// decodeVerdict converts a kernel verdict. It returns the zero Verdict for one that package ruleset cannot express.
 func verdictOf(v *expr.Verdict) ruleset.Verdict {
 	for kind := ruleset.Accept; int(kind) < len(verdicts); kind++ {
 		if verdicts[kind] == v.Kind {
@@ -313,7 +314,7 @@ func nameOf(compared []byte) string {
 	return strings.TrimRight(string(compared), "\x00")
 }
 
-// firstByte is what a comparison of one byte compares with.
+// firstComparedByte returns the first byte of a comparison's operand, or 0 if e is not a comparison.
 func firstByte(e expr.Any) byte {
 	if cmp, ok := e.(*expr.Cmp); ok && len(cmp.Data) > 0 {
 		return cmp.Data[0]
@@ -321,8 +322,8 @@ func firstByte(e expr.Any) byte {
 	return 0
 }
 
-// parseComment reads the comment from a rule's user data: a sequence of type, length, value. (The reader in package
-// userdata would fall over data that is cut short.)
+// parseComment returns the comment in a rule's user data, which is a sequence of type, length and value. The parser in
+// package userdata would panic on truncated data.
 func parseComment(data []byte) string {
 	for len(data) >= 2 {
 		typ, n := userdata.Type(data[0]), int(data[1])

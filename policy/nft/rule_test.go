@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// specsOf are the sets that rules refer to.
+// setSpecsByName returns the specs of a ruleset's sets.
 func specsOf(r ruleset.Ruleset) map[string]ruleset.SetSpec {
 	specs := map[string]ruleset.SetSpec{}
 	for name, s := range r.Sets {
@@ -78,7 +78,7 @@ func TestRulesThatCannotBeWritten(t *testing.T) {
 	}
 }
 
-// wireOf is what the library makes of a table, put right for the kernel.
+// encodeMessages returns the patched netlink messages that would write r to an empty kernel.
 func wireOf(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
 	tb.Helper()
 	var sent []netlink.Message
@@ -100,7 +100,8 @@ func wireOf(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
 	return sent
 }
 
-// TestMessagesReadAsWritten covers what the library and we make of a rule together, and what we read of it.
+// TestRulesRoundTripThroughNetlinkMessages checks that every rule parses back unchanged from the patched message that
+// the library encoded.
 func TestMessagesReadAsWritten(t *testing.T) {
 	r := everything()
 	got := map[string][]ruleset.Rule{}
@@ -117,7 +118,7 @@ func TestMessagesReadAsWritten(t *testing.T) {
 	}
 }
 
-// FuzzParse feeds the readers with bytes that no kernel would give: they must come back.
+// FuzzParse checks that the parsers neither panic nor hang on arbitrary bytes.
 func FuzzParse(f *testing.F) {
 	r := everything()
 	specs := specsOf(r)

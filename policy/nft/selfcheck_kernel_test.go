@@ -29,7 +29,7 @@ import (
 	"github.com/kithnet/kith/policy/selfcheck"
 )
 
-// audited is a lab whose table is kept, recorded and checked as an agent does it.
+// observedLab is a lab that runs an enforcer, a flow observer and the self-check, wired as in the agent.
 type audited struct {
 	*lab
 	enforcer *enforce.Enforcer
@@ -101,7 +101,7 @@ func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited 
 	return a
 }
 
-// records returns what was recorded so far, as text.
+// flowRecords returns the flows recorded so far, as text.
 func (a audited) records() (all []string) {
 	must(a, "read records", a.observer.Read(a.Context(), flows.Query{}, func(some []flows.Record) error {
 		for _, r := range some {
@@ -112,7 +112,7 @@ func (a audited) records() (all []string) {
 	return all
 }
 
-// says waits until a problem is named.
+// awaitMessage calls meanwhile until one of the strings that problems returns contains want.
 func (a audited) says(problems func() []string, want string, meanwhile func()) {
 	a.Helper()
 	a.until(want, func() bool {
@@ -121,8 +121,8 @@ func (a audited) says(problems func() []string, want string, meanwhile func()) {
 	})
 }
 
-// TestWrongElementIsNoticed: an element that our own socket took out, so that nobody hears of it, is noticed by the first connection
-// that gets through, and comes back.
+// TestSelfCheckRestoresMissingElement deletes an element through the table's own socket, so that Watch misses it. The
+// first connection that wrongly passes must trigger a problem report and a repair.
 func TestWrongElementIsNoticed(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		a := newAudited(t, []policy.Policy{isolates("pod0", policy.Ingress)})
@@ -145,7 +145,8 @@ func TestWrongElementIsNoticed(t *testing.T) {
 	})
 }
 
-// TestHandInTheTableIsNoticed: where the kernel let others write into the table, they are named at once.
+// TestExternalChangesAreReportedAsProblems checks that each change that another process makes to an unowned table is
+// reported.
 func TestHandInTheTableIsNoticed(t *testing.T) {
 	a := newAudited(t, []policy.Policy{isolates("pod0", policy.Ingress)}, shared())
 	for _, harm := range [][2]string{
@@ -160,8 +161,8 @@ func TestHandInTheTableIsNoticed(t *testing.T) {
 	}
 }
 
-// TestNoFalseAlarms: connections of all kinds come while pods and policies change at random, and the kernel always does what it was
-// asked for: nothing is said, whatever the records are like.
+// TestSelfCheckRaisesNoFalseAlarms checks that no problem is reported when connections are opened while pods and
+// policies change at random.
 func TestNoFalseAlarms(t *testing.T) {
 	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
 	a := newAudited(t, nil)

@@ -13,14 +13,14 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// What x/sys does not have of the kernel's header.
+// Constants from linux/netfilter/nf_tables.h that x/sys/unix lacks.
 const (
 	setConcat     = nftables.NFT_SET_CONCAT
 	setElemKeyEnd = nftables.NFTA_SET_ELEM_KEY_END
 	setElemAll    = 0x2 // NFT_SET_ELEM_CATCHALL
 )
 
-// datatype is the nft tool's description of a type.
+// nftDatatype returns the nft tool's datatype for t.
 func datatype(t ruleset.Type) nftables.SetDatatype {
 	switch t {
 	case ruleset.TypeIfName:
@@ -61,7 +61,7 @@ func typeOf(number uint32) ruleset.Type {
 	return ruleset.TypeNone
 }
 
-// kernelSet is a set as the library writes it.
+// encodeSet converts a set to its google/nftables representation.
 func kernelSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) {
 	set := &nftables.Set{
 		Table: table, Name: s.Name, Interval: s.Interval, Concatenation: isConcatOfIntervals(s),
@@ -81,20 +81,21 @@ func kernelSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) 
 			return nil, fmt.Errorf("create set %s: %w", s.Name, err)
 		}
 	case s.Key[0] == ruleset.TypeClassID || s.Key[0] == ruleset.TypeIfName || s.Data == ruleset.TypeClassID:
-		set.KeyByteOrder = binaryutil.NativeEndian // of the data, if there is some: see fixup.go
+		set.KeyByteOrder = binaryutil.NativeEndian // for a map, patchSetMessage turns this into the data's byte order
 	default:
 		set.KeyByteOrder = binaryutil.BigEndian
 	}
 	if s.Key[0] == ruleset.TypeQuoted4 || s.Key[0] == ruleset.TypeQuoted6 {
-		set.Comment = strings.Repeat("?", sizeOfTypeOf-3) // see fixup.go
+		set.Comment = strings.Repeat("?", sizeOfTypeOf-3) // placeholder for "typeof"; see fixup.go
 	}
 	return set, nil
 }
 
-// isConcatOfIntervals tells the sets in which the kernel compares intervals field by field.
+// isConcatOfIntervals reports whether a set has several key fields with ranges, which the kernel compares field by
+// field.
 func isConcatOfIntervals(s ruleset.SetSpec) bool { return s.Interval && len(s.Key) > 1 }
 
-// keyLen is a key's length: fields of a concatenation fill whole words.
+// keyLen returns the length of a key in bytes. Each field of a concatenation is padded to four bytes.
 func keyLen(key []ruleset.Type) (n int) {
 	if len(key) == 1 {
 		return key[0].Size()
@@ -121,14 +122,15 @@ func setFlags(s ruleset.SetSpec) (flags uint32) {
 	return flags
 }
 
-// shownSet is a set as the kernel shows it. Anonymous sets belong to a rule and go with it.
+// rawSet is a set as the kernel dumps it. An anonymous set belongs to one rule, and is deleted with it.
 type shownSet struct {
 	table     string
 	spec      ruleset.SetSpec
 	anonymous bool
 }
 
-// parseSet reads a set. One that the language cannot say has no key type.
+// parseSet parses the attributes of a set message. A set that package ruleset cannot express gets a spec without key
+// types.
 func parseSet(b []byte) shownSet {
 	var s shownSet
 	var flags, key, data, length uint32

@@ -2,9 +2,9 @@ package nft
 
 import "github.com/kithnet/kith/policy/ruleset"
 
-// About how many bytes of messages things take. A batch must be cut before it fills the socket's buffer, which leaves
-// room for error. A list of elements must be cut before it is longer than the 16 bits of its length can say, which the
-// library does not look at: an element's size is therefore never too small.
+// Estimated sizes of encoded objects, in bytes. Batches are limited to half of the socket's buffer, so these may be
+// inexact. An element list, however, must fit in an attribute's 16-bit length, which the library does not check, so
+// sizeOfElement must never underestimate.
 const (
 	sizeOfSet      = 400
 	sizeOfChain    = 200
@@ -36,7 +36,7 @@ func sizeOfRules(c ruleset.Chain) int {
 	return n
 }
 
-// sizeOfElement counts the headers of an element, its key, its data and what each is padded with.
+// sizeOfElement returns an upper bound for an encoded element: its headers, key, data and padding.
 func sizeOfElement(e ruleset.ElementChange) int {
 	const key, end, verdict = 28, 24, 24
 	n := key + len(e.Key.Low)

@@ -13,21 +13,22 @@ import (
 
 const (
 	socketBuffer = 8 << 20
-	// attempts is how often a listing is begun again when somebody's transaction, in whatever table, interrupts it.
+	// maxDumpAttempts is how often a dump is attempted when concurrent transactions, in any table, keep interrupting
+	// it.
 	attempts = 50
-	// sizeofNfgenmsg is how much comes before the attributes of a message: the family, a version, a resource.
+	// sizeofNfgenmsg is the size of the header that precedes a message's attributes: family, version and resource ID.
 	sizeofNfgenmsg = 4
 )
 
-// socket is a netlink socket that speaks to nftables. The kernel works a message off while it is being sent, so
-// answers are there when sending returns.
+// socket is a netlink socket for nftables. The kernel processes a message synchronously, so its responses are queued by
+// the time the send call returns.
 type socket struct {
 	conn *netlink.Conn
 	raw  syscall.RawConn
 	port uint32
 	buf  []byte
 
-	mu  sync.Mutex // one batch goes at a time
+	mu  sync.Mutex // serializes batches
 	seq uint32
 	out []byte
 	own ownership
@@ -66,8 +67,8 @@ func (s *socket) setUp() error {
 	return nil
 }
 
-// batchLimit returns the largest batch to attempt. A batch must fit the send buffer, which net.core.wmem_max caps in a user
-// namespace. Half of the buffer is a margin, because the sizes of messages are estimates.
+// batchLimit returns the largest batch to attempt. A batch must fit the send buffer, which net.core.wmem_max caps in a
+// user namespace. Half of the buffer is a margin, because the sizes of messages are estimates.
 func (s *socket) batchLimit() (int, error) {
 	var size int
 	var err error
@@ -75,8 +76,8 @@ func (s *socket) batchLimit() (int, error) {
 	return size / 2, errors.Join(cerr, err)
 }
 
-// send numbers the messages and sends them as one. It does without the methods of conn, which start a goroutine each
-// time: that costs as much as all the rest of a small batch.
+// send assigns sequence numbers to the messages, and sends them in one datagram. It avoids the methods of s.conn, which
+// start a goroutine per call and so double the cost of a small batch.
 func (s *socket) send(messages []netlink.Message) error {
 	s.out = s.out[:0]
 	for i := range messages {
@@ -97,7 +98,7 @@ func (s *socket) send(messages []netlink.Message) error {
 	return errors.Join(werr, err)
 }
 
-// receive reads what one call gives. Nothing there is no error: it gives nothing.
+// receive returns the next datagram without blocking, or nil if there is none.
 func (s *socket) receive() ([]byte, error) {
 	var n int
 	var err error
@@ -111,7 +112,7 @@ func (s *socket) receive() ([]byte, error) {
 	return s.buf[:max(n, 0)], errors.Join(rerr, err)
 }
 
-// reply is one message from the kernel.
+// kernelMessage is one netlink message from the kernel.
 type reply struct {
 	typ   uint16
 	flags netlink.HeaderFlags
@@ -133,7 +134,7 @@ func replies(b []byte) []reply {
 	return out
 }
 
-// drain throws away what an earlier exchange left.
+// discardPending discards responses that are left over from an earlier request.
 func (s *socket) drain() error {
 	for {
 		b, err := s.receive()
@@ -148,7 +149,7 @@ func (s *socket) drain() error {
 
 var errInterrupted = errors.New("concurrent nftables transactions repeatedly interrupted the dump")
 
-// dump lists what the kernel has of one kind, narrowed down by attributes.
+// dump returns all objects of a message type that match the filter attributes. It retries an interrupted dump.
 func (s *socket) dump(typ uint16, narrow ...netlink.Attribute) ([][]byte, error) {
 	err := errInterrupted
 	for range attempts {
@@ -197,7 +198,7 @@ func (s *socket) list(typ uint16, flags netlink.HeaderFlags, narrow ...netlink.A
 	}
 }
 
-// ended says whether a reply is the last of a listing, and with what error.
+// isEndOfDump reports whether r ends a dump, and returns the error that it carries.
 func ended(r reply) (bool, error) {
 	if r.typ != unix.NLMSG_DONE && r.typ != unix.NLMSG_ERROR {
 		return false, nil

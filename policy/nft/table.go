@@ -15,14 +15,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// defaultBatch is how much goes into one atomic batch: some 50,000 addresses, or 250 chains' rules.
+// defaultBatchBytes is the size limit of one atomic batch: about 50,000 addresses, or the rules of 250 chains.
 const defaultBatch = 2 << 20
 
-// Table is the table inet kith of one network namespace. One goroutine may use it at a time; Watch runs beside it.
+// Table is the table inet kith of one network namespace. Only one goroutine may use it at a time, apart from the one
+// that Watch starts.
 type Table struct {
-	conn   *nftables.Conn // makes the messages that socket sends
+	conn   *nftables.Conn // encodes the messages that socket sends
 	kernel *nftables.Table
-	socket *socket // all that is written goes by it, since it owns the table
+	socket *socket // owns the table, so all writes go through it
 	reader *socket
 	events *socket
 	writer *SetWriter
@@ -32,11 +33,11 @@ type Table struct {
 	mu sync.Mutex
 	// planner is nil while the kernel's table is unknown: before the first Read, and after an error.
 	planner     *transition.Planner
-	cleaning    bool         // the goroutine is running
-	sharedDrain func() error // its current drain, or nil if there has been a write since that started
-	// sets are the sets that the kernel has.
+	cleaning    bool         // the goroutine that deletes retired objects is running
+	sharedDrain func() error // that goroutine's current drain, or nil if there has been a write since it started
+	// sets holds the specs of the sets in the kernel, by name.
 	sets map[string]ruleset.SetSpec
-	// replace says that the table must go before anything can hold in it.
+	// mustReplace is set when the table is dormant, so the next Apply must delete and recreate it.
 	replace bool
 }
 
@@ -46,17 +47,17 @@ type Option func(*options)
 type options struct {
 	namespace int
 	limit     int
-	shared    bool // the table is everybody's, as with kernels that know no owners
+	shared    bool // create the table without an owner, as on kernels that lack the feature
 }
 
-// InNamespace works in the network namespace of an open file instead of the process's own.
+// InNamespace selects the network namespace that the file descriptor fd refers to, instead of the process's own.
 func InNamespace(fd int) Option { return func(o *options) { o.namespace = fd } }
 
-// BatchLimit sets after how many bytes of messages, about, a transaction is cut into several batches.
+// BatchLimit sets the approximate size in bytes above which a transaction is split into several batches.
 func BatchLimit(bytes int) Option { return func(o *options) { o.limit = bytes } }
 
-// Open connects to the kernel. Changes that others make from now on are what Watch tells. If the kernel lacks a required
-// feature, the error names its configuration option.
+// Open connects to the kernel. Watch reports the changes that other processes make from this point on. If the kernel
+// lacks a required feature, the error names its configuration option.
 func Open(opts ...Option) (*Table, error) {
 	o := options{limit: defaultBatch}
 	for _, opt := range opts {
@@ -94,7 +95,7 @@ func (t *Table) open(o options) (err error) {
 	return errors.Join(err, t.encode())
 }
 
-// fitBatches lowers the size of batches to what the socket can send.
+// limitBatchToSendBuffer lowers the batch size limit to what the socket can send.
 func (t *Table) fitBatches() error {
 	limit, err := t.socket.batchLimit()
 	if err != nil {
@@ -104,10 +105,11 @@ func (t *Table) fitBatches() error {
 	return nil
 }
 
-// SetWriter returns who puts into the table's sets what pods are answered. It works beside the Table, until that is closed.
+// SetWriter returns the writer for sets of IPs learned from DNS. It may be used concurrently with the Table, until that
+// is closed.
 func (t *Table) SetWriter() *SetWriter { return t.writer }
 
-// Close ends the connection and Watch. The table stays.
+// Close closes the sockets and stops Watch. The table stays in the kernel.
 func (t *Table) Close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -121,8 +123,8 @@ func (t *Table) Close() error {
 	return errors.Join(errs...)
 }
 
-// Read gives the table as the kernel has it. No table, or one that is switched off, is an empty ruleset. A table whose owner
-// has ended is taken over; that of another is ErrOwned.
+// Read returns the kernel's table. A missing or dormant table is an empty ruleset. Read adopts a table whose owner has
+// exited, and returns ErrOwned if another process owns it.
 func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -156,7 +158,7 @@ func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 	return have, nil
 }
 
-// readTable says whether there is a table that is switched on.
+// readTable reports whether the table exists and is not dormant.
 func (t *Table) readTable() (bool, error) {
 	tables, err := t.reader.list(unix.NFT_MSG_GETTABLE, 0, named(unix.NFTA_TABLE_NAME, ruleset.Table))
 	if errors.Is(err, unix.ENOENT) || err == nil && len(tables) == 0 {
@@ -188,7 +190,8 @@ func (t *Table) readSets(ctx context.Context, have ruleset.Ruleset) (map[string]
 			return nil, fmt.Errorf("list elements of %s: %w", set.spec.Name, err)
 		}
 		if slices.ContainsFunc(elements, func(e shownElement) bool { return e.all }) {
-			set.spec, elements = ruleset.SetSpec{Name: set.spec.Name}, nil // the language cannot say it, nor delete it
+			// package ruleset can neither express nor delete a catch-all
+			set.spec, elements = ruleset.SetSpec{Name: set.spec.Name}, nil
 		}
 		specs[set.spec.Name] = set.spec
 		have.Sets[set.spec.Name] = &ruleset.Set{SetSpec: set.spec, Elements: elementsOf(set.spec, elements)}

@@ -26,7 +26,7 @@ func mustRead(t testing.TB, table *Table) ruleset.Ruleset {
 	return have
 }
 
-// converge makes the table what is wanted, as the agent does.
+// reconcileTable reads the table, applies the difference to want as the agent does, and returns that transaction.
 func converge(t testing.TB, table *Table, want ruleset.Ruleset) ruleset.Transaction {
 	t.Helper()
 	tx := ruleset.Diff(mustRead(t, table), want)
@@ -67,7 +67,7 @@ func TestKernelRemovesWhatIsNotWanted(t *testing.T) {
 	sameRuleset(t, table, want)
 }
 
-// elements is a transaction that makes a set of many addresses.
+// rulesetWithElements returns a ruleset with one map of n addresses, and the transaction that creates it.
 func elements(n int) (ruleset.Ruleset, ruleset.Transaction) {
 	r := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	putSet(r, "many", set{key: types{ruleset.TypeIPv4Addr}, data: ruleset.TypeClassID}, podAddress(0), ruleset.Value{Priority: 1})
@@ -154,7 +154,8 @@ func TestErrorLeavesTheOldState(t *testing.T) {
 	}
 }
 
-// TestChainThatIsTooLong: the error names the chain, and what to do.
+// TestOversizedChainErrorNamesChainAndRemedy checks the error for a chain that does not fit in one batch, and that the
+// rules in effect stay unchanged.
 func TestChainThatIsTooLong(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
 	converge(t, table, everything())
@@ -169,7 +170,7 @@ func TestChainThatIsTooLong(t *testing.T) {
 		t.Errorf("got %v, want %s", err, want)
 	}
 	left := ruleset.Diff(mustRead(t, table), everything())
-	left.DeleteChains, left.DeleteSets = nil, nil // what was prepared for the update is unused
+	left.DeleteChains, left.DeleteSets = nil, nil // objects prepared for the failed update are unused
 	if !left.Empty() {
 		t.Errorf("the failed update changed the rules in effect:\n%s", left)
 	}

@@ -13,16 +13,16 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Tally reads what the rules of the table count, from one reading to the next: a rule that is written again begins with zero,
-// and nothing is counted twice. It works beside a Table, and only reads.
+// Tally reads the increments of the table's rule counters between calls. A rewritten rule restarts at zero, and no
+// packet is counted twice. Tally only reads, and may be used concurrently with a Table.
 type Tally struct {
 	namespace int
 
 	mu   sync.Mutex
-	seen map[ruleID]uint64 // packets at the last reading; a rule that has counted nothing is not there
+	seen map[ruleID]uint64 // packet counts at the last Read; rules with a count of zero are omitted
 }
 
-// ruleID is a rule, as long as nobody writes it again.
+// ruleID identifies a rule until it is rewritten.
 type ruleID struct {
 	chain  string
 	handle uint64
@@ -37,8 +37,8 @@ func NewTally(opts ...Option) *Tally {
 	return &Tally{namespace: o.namespace}
 }
 
-// Read returns what was counted since the call before; the first one returns all that the rules have counted. What a rule counts
-// between a reading and its end is lost. A table that is not there has counted nothing.
+// Read returns the packets counted since the previous call; the first call returns the totals. Packets that a rule
+// counts between the last Read and its deletion are lost. A missing table has no counts.
 func (t *Tally) Read() ([]ruleset.Counted, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -56,7 +56,7 @@ func (t *Tally) Read() ([]ruleset.Counted, error) {
 		seen[id] = count
 		before := t.seen[id]
 		if before > count {
-			before = 0 // the table is another one
+			before = 0 // the table was recreated, and the handle reused
 		}
 		if count > before {
 			out = append(out, ruleset.Counted{Chain: transition.Original(id.chain), Sets: setsOf(exprs), Packets: count - before})
@@ -79,7 +79,8 @@ func (t *Tally) list() (rules [][]byte, err error) {
 	return rules, err
 }
 
-// parseCounter reads of a rule what it has counted. Most rules count nothing: of these nothing else is read.
+// parseCounter returns a rule's ID, packet count and encoded expressions. Most rules have no counter, and are skipped
+// without parsing.
 func parseCounter(b []byte) (id ruleID, packets uint64, exprs []byte) {
 	if !bytes.Contains(b, []byte("counter\x00")) {
 		return ruleID{}, 0, nil

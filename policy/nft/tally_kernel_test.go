@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// causes reads a Tally and returns for which of some causes packets were dropped.
+// readDropsByCause reads a Tally, and returns the nonzero drop counts of the given causes.
 func causes(t *testing.T, tally *Tally, of ...compile.Cause) map[compile.Cause]uint64 {
 	t.Helper()
 	counted, err := tally.Read()
@@ -36,7 +36,8 @@ func causes(t *testing.T, tally *Tally, of ...compile.Cause) map[compile.Cause]u
 	return out
 }
 
-// TestTally: each packet that rules drop is counted once, with its cause, also after the rules were written again.
+// TestTallyCountsEachDropOnce checks that each dropped packet is counted once, with its cause, also after the rules
+// were rewritten.
 func TestTally(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		s := newSizes(t, family)
@@ -65,7 +66,8 @@ func TestTally(t *testing.T) {
 	})
 }
 
-// TestTallyKnowsForgeries: the rules of one chain count by themselves what a pod forges, and what IPv6 says on every link.
+// TestTallySeparatesSpoofedFromLinkLocalDrops checks that one chain counts a pod's spoofed packets separately from the
+// link-local packets that IPv6 sends on every link.
 func TestTallyKnowsForgeries(t *testing.T) {
 	s := newSizes(t, 1)
 	tally := NewTally(InNamespace(int(s.router.ns)))

@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack/kernel"
 )
 
-// defaultLab is a lab with the fast path, whose pod0 is selected by a policy that allows everything.
+// newAllowAllLab returns a lab with the fast path on, whose pod0 is selected by a policy that allows everything.
 func defaultLab(t *testing.T) *lab {
 	t.Helper()
 	l := newLab(t)
@@ -28,7 +28,7 @@ func defaultLab(t *testing.T) *lab {
 	return l
 }
 
-// scaledSegment is a segment that announces the largest window, 1 GiB.
+// maxWindowSegment returns a TCP segment that announces the largest window, 1 GiB.
 func scaledSegment(f flow, flags byte, seq, acknowledged uint32, word string) packet {
 	const windowScale14 = "\x01\x03\x03\x0e"
 	p := tcpPacket(f, f.Port, flags, windowScale14+word)
@@ -38,12 +38,13 @@ func scaledSegment(f flow, flags byte, seq, acknowledged uint32, word string) pa
 	return p.sealed(16)
 }
 
-// TestResetAfterALongTransfer: a pod that aborts a connection after more than 2 GiB gets its RST through. If conntrack has not seen
-// the transfer, the RST's sequence number looks old, and the peer hangs. Segments that skip half a window stand in for the data.
+// TestResetPassesAfterLongTransfer checks that a pod's RST is delivered after more than 2 GiB of data. If conntrack has
+// not seen the transfer, the RST's sequence number looks old, and the peer hangs. Segments that skip half a window
+// stand in for the data.
 func TestResetAfterALongTransfer(t *testing.T) {
 	l := defaultLab(t)
 	client, server := l.pods[0], l.pods[1]
-	for _, p := range []*place{client, server} { // their own TCP stacks must not answer
+	for _, p := range []*place{client, server} { // their own TCP stacks must not respond
 		l.sysctl(p, "0", "ipv4/ip_forward")
 		must(t, "remove the address", p.handle.AddrDel(l.find(p, p.link), &netlink.Addr{IPNet: ipNet(single(p.addresses[0]))}))
 	}
@@ -69,7 +70,8 @@ func TestResetAfterALongTransfer(t *testing.T) {
 	send(client, server, rst|ack)
 }
 
-// redirectToIFB passes a pod's packets through an IFB device, as the bandwidth plugin does for kubernetes.io/egress-bandwidth.
+// redirectToIFB passes a pod's packets through an IFB device, as the bandwidth plugin does for
+// kubernetes.io/egress-bandwidth.
 func (l *lab) redirectToIFB(pod *place) {
 	l.Helper()
 	h, ifb := l.router.handle, &netlink.Ifb{LinkAttrs: netlink.LinkAttrs{Name: "bwp0", TxQLen: 1000}}
@@ -87,8 +89,9 @@ func (l *lab) redirectToIFB(pod *place) {
 	}))
 }
 
-// TestIdleConnectionWithBandwidthLimit: an idle connection keeps conntrack's timeout of five days. If only one direction bypasses
-// conntrack, the other's data looks unacknowledged, the entry expires after 300 s, and the next segment is answered with a reset.
+// TestBandwidthLimitKeepsEstablishedTimeout checks that an idle connection through an IFB device keeps conntrack's
+// timeout of five days. If only one direction bypasses conntrack, the other's data looks unacknowledged, the entry
+// expires after 300 s, and the next segment gets a reset.
 func TestIdleConnectionWithBandwidthLimit(t *testing.T) {
 	l := defaultLab(t)
 	l.redirectToIFB(l.pods[0])

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// keyText is an element's key for a person to read.
+// formatKey formats a set element's key for error messages.
 func keyText(spec ruleset.SetSpec, key ruleset.Key) string {
 	var fields []string
 	at := 0

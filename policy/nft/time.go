@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// metaTime is the node's clock, in nanoseconds since 1970 (NFT_META_TIME_NS), which google/nftables does not have.
+// metaKeyTime is NFT_META_TIME_NS, the node's clock in nanoseconds since 1970, which google/nftables does not define.
 const metaTime expr.MetaKey = 30
 
 func (w *ruleWriter) before(e ruleset.Before) {
@@ -21,7 +21,7 @@ func (w *ruleWriter) before(e ruleset.Before) {
 	)
 }
 
-// before reads back what the writer above makes.
+// readTimeBefore decodes the expressions that matchTimeBefore encodes.
 func (r *ruleReader) before() ruleset.Expr {
 	cmp, ok := r.at(2).(*expr.Cmp)
 	if !ok || len(cmp.Data) != 8 {

@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestKernelKnowsTheTime: a rule holds until its time, by the kernel's own clock, and nobody writes anything for that.
+// TestTimedRuleExpiresWithoutWrite checks that a rule with a deadline stops matching by the kernel's clock, without
+// another transaction.
 func TestKernelKnowsTheTime(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns)

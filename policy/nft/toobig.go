@@ -10,12 +10,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// What rules need to judge errors that a packet was too large, and to keep packets whole.
+// Header values and offsets for the rules that filter ICMP packet-too-big errors and keep path MTU probes unfragmented.
 const (
-	fragmentationNeeded = "\x03\x04"     // type and code
-	ecnBits, ect1       = "\x03", "\x01" // of the second byte of an IPv4 header
-	dontFragment        = "\x40\x00"     // flags and offset of an IPv4 header
-	firstFragment       = "\x20\x00"     // likewise
+	fragmentationNeeded = "\x03\x04"     // ICMP type and code
+	ecnBits, ect1       = "\x03", "\x01" // mask and value in the second byte of the IPv4 header
+	dontFragment        = "\x40\x00"     // IPv4 flags and fragment offset: DF
+	firstFragment       = "\x20\x00"     // IPv4 flags and fragment offset: MF, offset 0
 	offsetOfECN         = 1
 	offsetOfFlags       = 6
 	offsetOfChecksum    = 10
@@ -50,12 +50,12 @@ func (w *ruleWriter) tooBig(e ruleset.Expr) {
 	}
 }
 
-// markedWhole matches an IPv4 packet that is to stay whole.
+// matchECT1 matches an IPv4 packet with the ECN codepoint ECT(1), which marks a packet that must not be fragmented.
 func (w *ruleWriter) markedWhole() {
 	w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfECN, Len: 1, DestRegister: firstRegister}, mask(ecnBits), compare(ruleset.Equal, ect1))
 }
 
-// claimed loads the size that an error says to fit.
+// loadReportedMTU returns an expression that loads the MTU field of an ICMP or ICMPv6 packet-too-big error.
 func claimed(protocol uint8) *expr.Payload {
 	p := &expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: 6, Len: 2, DestRegister: firstRegister}
 	if protocol == unix.IPPROTO_ICMPV6 {
@@ -64,7 +64,8 @@ func claimed(protocol uint8) *expr.Payload {
 	return p
 }
 
-// tooBig reads back what the writer above makes, if that is what is there.
+// readPathMTUExpr decodes the expressions that addPathMTUExpr encodes. It returns false if the next expression is of
+// another kind.
 func (r *ruleReader) tooBig() (ruleset.Expr, bool) {
 	load, ok := r.at(0).(*expr.Payload)
 	if !ok {
@@ -89,16 +90,17 @@ func (r *ruleReader) tooBig() (ruleset.Expr, bool) {
 	return nil, false
 }
 
-// The nft tool shows a set of bytes only if it is said where in a packet they are: "typeof @th,192,32".
+// Constants for a set's "typeof" user data. The nft tool can show a set of raw bytes only if that gives their position
+// in the packet, as in "typeof @th,192,32".
 const (
-	typeInteger    = 4 // in the nft tool's count of types
+	typeInteger    = 4 // the nft tool's number for the datatype integer
 	sizeOfTypeOf   = 40
-	payloadExpr    = 7 // in the nft tool's count of expressions
+	payloadExpr    = 7 // the nft tool's number for a payload expression
 	transportLayer = 3
 )
 
-// typeOfKey is the user data that says so of a set, by the length of its keys in bytes. It never describes a map's data:
-// nft 0.9.8 crashes on "typeof … : verdict" in any table.
+// typeofUserData returns the "typeof" user data of a set whose keys are quoted destination addresses of the given
+// length in bytes. It never describes a map's data: nft 0.9.8 crashes on "typeof … : verdict" in any table.
 func typeOfKey(length uint32) []byte {
 	offset := uint32(24 * 8)
 	if length == 16 {
@@ -112,7 +114,7 @@ func typeOfKey(length uint32) []byte {
 	return userdata.Append(nil, userdata.NFTNL_UDATA_SET_KEY_TYPEOF, key)
 }
 
-// appendNumber appends a number in the machine's order.
+// appendUserDataUint32 appends a user data attribute with a value in native byte order.
 func appendNumber(b []byte, typ userdata.Type, v uint32) []byte {
 	return userdata.Append(b, typ, []byte(native32(v)))
 }

@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// tooBig is an ICMP error that says that a packet was too large.
+// tooBigPacket returns an ICMP or ICMPv6 packet-too-big error that reports the MTU size.
 func tooBig(from, to netip.Addr, quoted packet, size int) packet {
 	f := flow{Flow: policy.Flow{Source: from, Destination: to, Protocol: icmp}}
 	typ := byte(3)
@@ -36,12 +36,13 @@ func tooBig(from, to netip.Addr, quoted packet, size int) packet {
 	return p
 }
 
-// behind puts something between the header and the error: options, or the header of a fragment that is none.
+// withExtraHeader inserts IPv4 options, or an IPv6 extension header of the type next, before the payload. A fragment
+// header describes an unfragmented packet.
 func (p packet) behind(next byte) packet {
 	if p.source.Is4() {
 		return p.withOptions([]byte{1, 1, 1, 0})
 	}
-	extension := []byte{p.protocol, 0, 1, 4, 0, 0, 0, 0} // padding
+	extension := []byte{p.protocol, 0, 1, 4, 0, 0, 0, 0} // PadN option
 	if next == unix.IPPROTO_FRAGMENT {
 		extension = []byte{p.protocol, 0, 0, 0, 0, 0, 0, 9}
 	}
@@ -49,12 +50,12 @@ func (p packet) behind(next byte) packet {
 	return p
 }
 
-// sizes is a node that sends to others without a word about what becomes of its packets, as the kernel's WireGuard does.
+// pathMTULab is a lab whose node has an unconnected UDP socket on the WireGuard port, as kernel WireGuard does.
 type sizes struct {
 	*lab
 	compiler      *compile.Compiler
 	family        int
-	proved, other netip.Addr // nodes that it sends to
+	proved, other netip.Addr // two peer nodes: the one under test, and a control whose errors are accepted
 }
 
 func newSizes(t *testing.T, family int) *sizes {
@@ -78,7 +79,8 @@ func (s *sizes) prove(all ...ruleset.Proof) {
 	sameRuleset(s, s.table, s.compiler.Ruleset())
 }
 
-// TestForgedSizesBehindHeaders: so is it where an error's header is longer than it need be.
+// TestForgedMTUBehindExtraHeadersIsIgnored checks that a packet-too-big error below the confirmed path MTU is dropped
+// even with IPv4 options or IPv6 extension headers.
 func TestForgedSizesBehindHeaders(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		s := newSizes(t, family)
@@ -103,7 +105,7 @@ func TestForgedSizesBehindHeaders(t *testing.T) {
 	})
 }
 
-// learned is the size that the kernel believes to fit on the way to an address; none: zero.
+// cachedMTU returns the path MTU that the kernel has cached for an address, or zero.
 func (s *sizes) learned(to netip.Addr) int {
 	s.Helper()
 	routes, err := s.router.handle.RouteGet(to.AsSlice())
@@ -111,7 +113,7 @@ func (s *sizes) learned(to netip.Addr) int {
 	return routes[0].MTU
 }
 
-// said has a place say that what the node has sent to another was too large.
+// sendTooBig sends a packet-too-big error from a host to the node.
 func (s *sizes) said(by *place, quoted packet, size int) {
 	s.Helper()
 	s.inject(by, s.toRouter(by, tooBig(by.addresses[s.family], ownNode[s.family], quoted, size)))
@@ -126,7 +128,9 @@ func (s *sizes) echo(to netip.Addr) packet {
 	return icmpPacket(f, []byte{8, 128}[s.family], "")
 }
 
-// believed says whether the kernel has taken an error's word: one of another address, which it believes, comes behind it.
+// acceptsTooBig sends a packet-too-big error, and reports whether the kernel changed the target's path MTU. To know
+// that the error was processed, it then sends one with controlMTU for the control address, and waits for that to take
+// effect.
 func (s *sizes) believed(by *place, quoted packet, size, behind int) bool {
 	s.Helper()
 	before := s.learned(s.proved)
@@ -138,8 +142,8 @@ func (s *sizes) believed(by *place, quoted packet, size, behind int) bool {
 	return s.learned(s.proved) != before
 }
 
-// TestForgedSizesAreNotBelieved: as long as it is proved that packets of a size arrive at a node, the kernel does not believe
-// by whomever, and about whatever, that they do not. What is proved no more, it believes.
+// TestTooBigBelowConfirmedMTUIsIgnored checks that while a path MTU is confirmed, no ICMP error can lower it, whatever
+// packet the error quotes. Errors are accepted again once the confirmation is withdrawn.
 func TestForgedSizesAreNotBelieved(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		s := newSizes(t, family)
@@ -169,8 +173,8 @@ func TestForgedSizesAreNotBelieved(t *testing.T) {
 	})
 }
 
-// TestDroppedSizesAreCounted: ICMP errors that claim a smaller size are counted, also where the kernel learns nothing from
-// them: they are a reason to probe the way.
+// TestDroppedTooBigErrorsAreCounted checks that dropped packet-too-big errors are counted, because they are a reason to
+// probe the path again.
 func TestDroppedSizesAreCounted(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		s := newSizes(t, family)
@@ -194,8 +198,8 @@ func TestDroppedSizesAreCounted(t *testing.T) {
 	})
 }
 
-// TestOtherErrorsArrive: an error that bears no size reaches the node's own sockets, whatever is proved of where the packet was
-// for.
+// TestOtherICMPErrorsReachNodeSockets checks that a confirmed path MTU does not block ICMP errors other than
+// packet-too-big.
 func TestOtherErrorsArrive(t *testing.T) {
 	families(t, func(t *testing.T, family int) {
 		s := newSizes(t, family)
@@ -214,7 +218,8 @@ func TestOtherErrorsArrive(t *testing.T) {
 	})
 }
 
-// TestMarkedPacketsStayWhole: of what WireGuard sends, routers cut nothing that bears the mark, and all else as before.
+// TestOnlyMarkedProbesGetDontFragment checks that the DF bit is set on WireGuard packets with the ECT(1) mark, and on
+// no others.
 func TestMarkedPacketsStayWhole(t *testing.T) {
 	s := newSizes(t, 0)
 	for name, c := range map[string]struct {
@@ -235,7 +240,8 @@ func TestMarkedPacketsStayWhole(t *testing.T) {
 	}
 }
 
-// TestCutProbesDoNotArrive: WireGuard gets no marked packet that came in pieces, and all others as before.
+// TestFragmentedProbesAreDropped checks that WireGuard packets with the ECT(1) mark are dropped if they arrive
+// fragmented, and that no others are.
 func TestCutProbesDoNotArrive(t *testing.T) {
 	s := newSizes(t, 0)
 	const fits, isCut = 1000, 3000
@@ -269,7 +275,7 @@ func TestCutProbesDoNotArrive(t *testing.T) {
 	}
 }
 
-// mark sends a packet that may be cut from a port.
+// sendWithECN sends a UDP packet with an ECN codepoint and without the DF bit from a port of the node.
 func (s *sizes) mark(port, ecn int, word string) {
 	s.Helper()
 	kithtest.Inside(s, s.router.ns, func() {

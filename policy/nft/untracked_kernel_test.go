@@ -16,10 +16,11 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// nodeLocal is where NodeLocal DNSCache listens on every node.
+// nodeLocalDNSIP is the address on which NodeLocal DNSCache listens on every node.
 const nodeLocal = "169.254.20.10"
 
-// addNodeLocal gives the node that address. (Where the kernel has dummy interfaces, it is on one.)
+// addNodeLocalDNSIP adds nodeLocalDNSIP to the node's loopback interface. A real node has it on a dummy interface,
+// which not every test kernel supports.
 func (l *lab) addNodeLocal() {
 	l.Helper()
 	a := netip.MustParseAddr(nodeLocal)
@@ -28,7 +29,7 @@ func (l *lab) addNodeLocal() {
 	l.await()
 }
 
-// trackNothing keeps what pods and their node say to each other out of connection tracking.
+// notrackPodToNode exempts traffic between pods and their node from conntrack, in both directions.
 func (l *lab) trackNothing() {
 	l.Helper()
 	veths := []byte("kith-")
@@ -39,7 +40,8 @@ func (l *lab) trackNothing() {
 		also []expr.Any
 	}{
 		{"there", nftables.ChainHookPrerouting, expr.MetaKeyIIFNAME, []expr.Any{
-			&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagDADDR: true}, &expr.Cmp{Register: 1, Data: []byte{2, 0, 0, 0}}, // local
+			// RTN_LOCAL
+			&expr.Fib{Register: 1, ResultADDRTYPE: true, FlagDADDR: true}, &expr.Cmp{Register: 1, Data: []byte{2, 0, 0, 0}},
 		}},
 		{"back", nftables.ChainHookOutput, expr.MetaKeyOIFNAME, nil},
 	} {
@@ -49,7 +51,7 @@ func (l *lab) trackNothing() {
 	}
 }
 
-// toNode are flows from pods to all addresses of their node.
+// flowsToNode returns random flows from local pods to the addresses of their node.
 func (r chance) toNode(l *lab, count int) []flow {
 	var out []flow
 	for len(out) < count {
@@ -71,8 +73,8 @@ func (r chance) toNode(l *lab, count int) []flow {
 	return out
 }
 
-// TestOwnNodeWithoutConnections: what pods send to their own node is decided as the specification says, whether connection
-// tracking sees it or not.
+// TestPodToNodeVerdictsWithAndWithoutConntrack checks that traffic from pods to their own node gets the verdict of
+// policy.Decide, whether or not conntrack sees it.
 func TestOwnNodeWithoutConnections(t *testing.T) {
 	const flowsEach = 40
 	l := newLab(t)
@@ -107,8 +109,8 @@ func TestOwnNodeWithoutConnections(t *testing.T) {
 	}
 }
 
-// TestNodeLocalNameServer: a pod under a ClusterNetworkPolicy for what it sends has name service from its own node, as that
-// policy says of the name server's address.
+// TestEgressPolicyAppliesToNodeLocalDNS checks that an egress ClusterNetworkPolicy allows or denies a pod's untracked
+// traffic to NodeLocal DNSCache by that server's address.
 func TestNodeLocalNameServer(t *testing.T) {
 	l := newLab(t)
 	l.addNodeLocal()

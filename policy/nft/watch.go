@@ -13,11 +13,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// portOffset is where a netlink message says on whose behalf the kernel sends it.
+// portIDOffset is the offset of nlmsg_pid in a netlink header. In a notification, it identifies the socket that made
+// the change.
 const portOffset = 12
 
-// listen joins the group that hears of every transaction. What our own socket does, by its port, is filtered out in the
-// kernel already: a large transaction of ours would overrun the buffer. One notice is about one sender only.
+// subscribe joins the nftables multicast group. A BPF filter drops the notifications caused by the socket ownPortID,
+// because a large transaction would overflow the buffer. Checking a datagram's first message suffices, since all its
+// messages have the same sender.
 func listen(s *socket, own uint32) error {
 	filter, err := bpf.Assemble([]bpf.Instruction{
 		bpf.LoadAbsolute{Off: portOffset, Size: 4},
@@ -31,8 +33,9 @@ func listen(s *socket, own uint32) error {
 	return errors.Join(s.conn.SetBPF(filter), s.conn.JoinGroup(unix.NFNLGRP_NFTABLES))
 }
 
-// Watch returns a channel that receives after somebody else has changed our table, or may have: after it, read and compare.
-// Several changes may bring one value. The channel closes when ctx ends or the Table is closed. Call it once.
+// Watch returns a channel that receives a value when another process has changed the table, or may have. The caller
+// should then read and diff. Several changes may be coalesced. The channel is closed when ctx is done or the Table is
+// closed. Call Watch only once.
 func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 	changed := make(chan struct{}, 1)
 	stop := context.AfterFunc(ctx, func() { _ = t.events.conn.SetReadDeadline(time.Unix(0, 1)) })
@@ -57,8 +60,8 @@ func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 	return changed
 }
 
-// aboutUs says whether a notice is about our table. In every kind of notice the first attribute is the table's name;
-// in that of a new generation, which every transaction ends with, it is a number.
+// concernsKithTable reports whether any notification is about the table inet kith. The first attribute of every
+// notification is the table's name, except in NEWGEN, which ends each transaction and starts with a number.
 func aboutUs(messages []netlink.Message) bool {
 	for _, m := range messages {
 		if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN || len(m.Data) < sizeofNfgenmsg || m.Data[0] != unix.NFPROTO_INET {

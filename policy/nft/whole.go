@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Print writes the table as text that the nft tool loads, and then what its rules have counted. It works beside the table's owner,
-// and changes nothing. What name servers answered is left out.
+// Print writes the table in nft syntax, followed by the rules' packet counts as comments. It only reads, so it works
+// while another process owns the table. IPs learned from DNS are omitted.
 func Print(ctx context.Context, w io.Writer) error { return printTable(ctx, w) }
 
 func printTable(ctx context.Context, w io.Writer, opts ...Option) error {

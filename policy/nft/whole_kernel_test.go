@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestPrintIsWhatWasWritten, read beside the table's owner, who goes on as before. Without a table it says so.
+// TestPrintMatchesAppliedRuleset checks that Print shows the applied ruleset without disturbing the table's owner, and
+// returns an error if there is no table.
 func TestPrintIsWhatWasWritten(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns)

@@ -16,7 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// packetSocket is a socket on the link layer of every link of a place.
+// packetSocket returns an AF_PACKET socket that captures on all links of an endpoint's namespace.
 func packetSocket(t testing.TB, p end) int {
 	t.Helper()
 	var fd int
@@ -30,7 +30,7 @@ func packetSocket(t testing.TB, p end) int {
 
 func big(v uint16) uint16 { return v<<8 | v>>8 }
 
-// inject puts a frame on the wire of a place towards the router.
+// inject sends an Ethernet frame from a host to the router.
 func (l *lab) inject(p *place, frame []byte) {
 	l.Helper()
 	fd := packetSocket(l, p.end)
@@ -39,13 +39,14 @@ func (l *lab) inject(p *place, frame []byte) {
 	must(l, "inject", unix.Sendto(fd, frame, 0, to))
 }
 
-// seen says whether a word comes to an end while something is done.
+// capturesMarker runs do, and reports whether a frame that contains marker arrives at an endpoint.
 func (l *lab) seen(at end, word string, patience time.Duration, do func()) bool {
 	l.Helper()
 	return l.frame(at, word, patience, do) != nil
 }
 
-// frame is the frame with a word that comes to an end while something is done; none: nil.
+// captureFrame runs do, and returns the first incoming frame at an endpoint that contains marker, or nil after the
+// timeout.
 func (l *lab) frame(at end, word string, patience time.Duration, do func()) []byte {
 	l.Helper()
 	fd := packetSocket(l, at)
@@ -66,7 +67,7 @@ func (l *lab) frame(at end, word string, patience time.Duration, do func()) []by
 	return nil
 }
 
-// place finds where an end is wired.
+// hostOf returns the host whose namespace contains an endpoint.
 func (l *lab) place(e end) *place {
 	for _, p := range append([]*place{l.router, l.mesh, l.outside}, l.pods...) {
 		if p.ns == e.ns {
@@ -77,7 +78,7 @@ func (l *lab) place(e end) *place {
 	return nil
 }
 
-// toRouter frames a packet as the place would, honestly.
+// frameToRouter wraps a packet in an Ethernet frame from a host's real MAC address to the router's.
 func (l *lab) toRouter(p *place, pkt packet) []byte {
 	router := l.find(l.router, p.veth).Attrs().HardwareAddr
 	return pkt.frame(p.mac, router)
@@ -85,7 +86,8 @@ func (l *lab) toRouter(p *place, pkt packet) []byte {
 
 func newWord() string { return fmt.Sprintf("word-%016x", rand.Uint64()) }
 
-// arrives sends one SCTP packet made by hand, since not every machine has SCTP sockets, and looks for it.
+// deliversSCTP injects an SCTP INIT packet, and reports whether it arrives. It builds the packet itself because not
+// every kernel has SCTP sockets.
 func (l *lab) arrives(f flow, patience time.Duration) bool {
 	word := newWord()
 	pkt := sctpPacket(f, uint16(30000+rand.IntN(20000)), word)
@@ -99,7 +101,8 @@ func (l *lab) arrives(f flow, patience time.Duration) bool {
 	return l.seen(f.to, word, patience, send)
 }
 
-// delivered says whether a word comes to the router's own protocols: what its wire sees is not yet let in.
+// deliversToNode runs do, and reports whether marker reaches a raw IP socket of the router. A packet socket would also
+// see packets that the input hook drops.
 func (l *lab) delivered(f flow, word string, patience time.Duration, do func()) bool {
 	var conn net.PacketConn
 	var err error
@@ -129,7 +132,8 @@ func rawNetwork(f flow) string {
 	return fmt.Sprintf("ip4:%d", f.Protocol)
 }
 
-// sendRaw sends a payload from the router itself. That it may not is one way to be denied.
+// sendRaw sends a payload from the router through a raw IP socket. It ignores EPERM, which means that the output hook
+// dropped the packet.
 func (l *lab) sendRaw(f flow, payload []byte) {
 	kithtest.Inside(l, f.from.ns, func() {
 		conn, err := net.DialIP(rawNetwork(f), &net.IPAddr{IP: f.Source.AsSlice()}, &net.IPAddr{IP: f.Destination.AsSlice()})
