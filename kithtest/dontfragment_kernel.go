@@ -40,7 +40,7 @@ func RulesSetDF(t testing.TB) (can bool) {
 		}
 	})
 	if !can {
-		t.Log("THIS KERNEL LETS NO RULE SET DF: only the receiver keeps a probe that was cut from counting (TestCutProbesDoNotArrive)")
+		t.Log("THIS KERNEL LETS NO RULE SET DF: only the receiver keeps a probe that was cut from counting (TestFragmentedProbesAreDropped)")
 	}
 	return can
 }

@@ -18,14 +18,14 @@ func Addresses(sets []string, opts ...Option) (ages map[netip.Addr]time.Duration
 	for _, opt := range opts {
 		opt(&o)
 	}
-	s, err := dial(o.namespace)
+	s, err := dial(o.namespaceFD)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.conn.Close()) }()
 	ages = map[netip.Addr]time.Duration{}
 	for _, set := range sets {
-		messages, err := s.dump(unix.NFT_MSG_GETSETELEM, named(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), named(unix.NFTA_SET_ELEM_LIST_SET, set))
+		messages, err := s.dump(unix.NFT_MSG_GETSETELEM, stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set))
 		if err != nil && !errors.Is(err, unix.ENOENT) {
 			return nil, fmt.Errorf("read set %s: %w", set, err)
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 // errMustReadFirst is returned by Apply while the state of the kernel's table is unknown.
-var errUnread = errors.New("the table must be read first")
+var errMustReadFirst = errors.New("the table must be read first")
 
 // Apply writes a transaction, and returns when it is in effect. Objects that it deletes may stay in the kernel, unused,
 // until the packets in flight have drained; Read and Close wait for that. After an error, the old or the new ruleset is
@@ -28,21 +28,21 @@ func (t *Table) Apply(ctx context.Context, tx ruleset.Transaction) error {
 		t.planner = nil
 		return fmt.Errorf("write table %s: %w", ruleset.Table, err)
 	}
-	if _, pending := t.planner.Pending(); pending && !t.cleaning {
-		t.cleaning = true
-		go t.cleanUp()
+	if _, pending := t.planner.Pending(); pending && !t.cleanupRunning {
+		t.cleanupRunning = true
+		go t.deleteRetiredInBackground()
 	}
 	return nil
 }
 
 func (t *Table) apply(ctx context.Context, tx ruleset.Transaction) error {
 	if t.planner == nil {
-		return errUnread
+		return errMustReadFirst
 	}
-	tx.Replace = tx.Replace || t.replace
+	tx.Replace = tx.Replace || t.mustReplace
 	for _, step := range t.planner.Plan(tx) {
 		if step.Drain {
-			if err := t.drain(); err != nil {
+			if err := t.drainPackets(); err != nil {
 				return err
 			}
 		}
@@ -56,7 +56,7 @@ func (t *Table) apply(ctx context.Context, tx ruleset.Transaction) error {
 // deleteRetiredInBackground deletes retired objects once the packets in flight have drained, so that the wait delays no
 // write. A failure means that another process changed the table; the Read that follows its notification finds the
 // remaining objects.
-func (t *Table) cleanUp() {
+func (t *Table) deleteRetiredInBackground() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for t.planner != nil {
@@ -74,24 +74,24 @@ func (t *Table) cleanUp() {
 			t.planner = nil
 		}
 	}
-	t.cleaning = false
+	t.cleanupRunning = false
 }
 
 // deleteRetiredNow waits for a drain, deletes the retired objects, and discards the planner. Objects that it fails to
 // delete are unused, and show up as a difference after the next Read.
-func (t *Table) settle() {
+func (t *Table) deleteRetiredNow() {
 	if t.planner == nil {
 		return
 	}
-	if epoch, pending := t.planner.Pending(); pending && t.drain() == nil {
+	if epoch, pending := t.planner.Pending(); pending && t.drainPackets() == nil {
 		_ = t.write(context.Background(), t.planner.Release(epoch))
 	}
 	t.planner = nil
 }
 
-// drain waits for the packets that predate the last write. It joins the background drain if that started after the
-// write.
-func (t *Table) drain() error {
+// drainPackets waits for the packets that predate the last write. It joins the background drain if that started after
+// the write.
+func (t *Table) drainPackets() error {
 	if t.sharedDrain != nil {
 		return t.sharedDrain()
 	}
@@ -107,7 +107,7 @@ func Drain() error {
 	}
 	// Kernels with nohz_full reject MEMBARRIER_CMD_GLOBAL. A rolled-back transaction also waits for a grace period, but
 	// blocks other users of nftables meanwhile.
-	if err := try(&expr.Counter{}); err != nil {
+	if err := probeExpr(&expr.Counter{}); err != nil {
 		return fmt.Errorf("wait for packets in netfilter hooks: %w", err)
 	}
 	return nil

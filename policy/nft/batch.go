@@ -19,16 +19,16 @@ func (t *Table) write(ctx context.Context, tx ruleset.Transaction) error {
 	t.sharedDrain = nil
 	if tx.Replace {
 		clear(t.sets)
-		t.conn.AddTable(t.kernel)
-		t.conn.DelTable(t.kernel)
-		t.conn.AddTable(t.kernel)
+		t.conn.AddTable(t.nftTable)
+		t.conn.DelTable(t.nftTable)
+		t.conn.AddTable(t.nftTable)
 	}
 	for _, s := range tx.AddSets {
 		t.sets[s.Name] = s
 	}
-	w := writer{Table: t}
-	if err := w.transaction(ctx, tx); err != nil {
-		return errors.Join(err, t.encode())
+	w := batchWriter{Table: t}
+	if err := w.writeTransaction(ctx, tx); err != nil {
+		return errors.Join(err, t.resetEncoder())
 	}
 	for _, name := range tx.DeleteSets {
 		delete(t.sets, name)
@@ -37,47 +37,47 @@ func (t *Table) write(ctx context.Context, tx ruleset.Transaction) error {
 }
 
 // elementOp is the addition or deletion of one set element.
-type change struct {
+type elementOp struct {
 	delete bool
 	ruleset.ElementChange
 }
 
 // batchWriter encodes a transaction into netlink batches that stay below the table's size limit.
-type writer struct {
+type batchWriter struct {
 	*Table
-	size int // estimated bytes in the current batch
+	batchSize int // estimated bytes in the current batch
 	// pendingElements are consecutive additions to, or deletions from, one set. They are sent in one message, so that
 	// the kernel looks the set up only once.
-	list     []nftables.SetElement
-	listSize int
-	listOf   change
+	pendingElements []nftables.SetElement
+	pendingSize     int
+	pendingOp       elementOp
 }
 
 // writeTransaction writes tx, and starts a new batch whenever one is full. It creates objects before anything that
 // refers to them, and deletes them last.
-func (w *writer) transaction(ctx context.Context, tx ruleset.Transaction) error {
-	if err := w.structure(ctx, tx); err != nil {
+func (w *batchWriter) writeTransaction(ctx context.Context, tx ruleset.Transaction) error {
+	if err := w.addSetsAndChains(ctx, tx); err != nil {
 		return err
 	}
 	for _, e := range tx.DeleteElements {
-		if err := w.change(ctx, change{delete: true, ElementChange: e}); err != nil {
+		if err := w.queueElement(ctx, elementOp{delete: true, ElementChange: e}); err != nil {
 			return err
 		}
 	}
 	for _, e := range tx.AddElements {
-		if err := w.change(ctx, change{ElementChange: e}); err != nil {
+		if err := w.queueElement(ctx, elementOp{ElementChange: e}); err != nil {
 			return err
 		}
 	}
-	if err := w.closeList(); err != nil {
+	if err := w.flushElements(); err != nil {
 		return err
 	}
 	for _, c := range tx.SetRules {
-		if err := w.rules(ctx, c); err != nil {
+		if err := w.replaceRules(ctx, c); err != nil {
 			return err
 		}
 	}
-	if err := w.deletions(ctx, tx); err != nil {
+	if err := w.deleteSetsAndChains(ctx, tx); err != nil {
 		return err
 	}
 	return w.flush(ctx)
@@ -85,7 +85,7 @@ func (w *writer) transaction(ctx context.Context, tx ruleset.Transaction) error 
 
 // sortByChangeFrequency returns the sets with the most frequently changed ones first. The kernel finds a set by walking
 // the table's sets in the order of their creation.
-func byUse(sets []ruleset.SetSpec) []ruleset.SetSpec {
+func sortByChangeFrequency(sets []ruleset.SetSpec) []ruleset.SetSpec {
 	rank := func(s ruleset.SetSpec) int {
 		if s.Data != ruleset.TypeNone || s.Key[0] == ruleset.TypeIfName {
 			return 0
@@ -97,15 +97,15 @@ func byUse(sets []ruleset.SetSpec) []ruleset.SetSpec {
 	return out
 }
 
-func (w *writer) structure(ctx context.Context, tx ruleset.Transaction) error {
+func (w *batchWriter) addSetsAndChains(ctx context.Context, tx ruleset.Transaction) error {
 	if len(tx.AddSets)+len(tx.AddChains) > 0 {
-		w.conn.AddTable(w.kernel)
+		w.conn.AddTable(w.nftTable)
 	}
-	for _, spec := range byUse(tx.AddSets) {
-		if err := w.makeRoom(ctx, sizeOfSet); err != nil {
+	for _, spec := range sortByChangeFrequency(tx.AddSets) {
+		if err := w.reserve(ctx, sizeOfSet); err != nil {
 			return err
 		}
-		set, err := kernelSet(w.kernel, spec)
+		set, err := encodeSet(w.nftTable, spec)
 		if err != nil {
 			return err
 		}
@@ -114,10 +114,10 @@ func (w *writer) structure(ctx context.Context, tx ruleset.Transaction) error {
 		}
 	}
 	for _, spec := range tx.AddChains {
-		if err := w.makeRoom(ctx, sizeOfChain); err != nil {
+		if err := w.reserve(ctx, sizeOfChain); err != nil {
 			return err
 		}
-		chain, err := kernelChain(w.kernel, spec)
+		chain, err := encodeChain(w.nftTable, spec)
 		if err != nil {
 			return err
 		}
@@ -126,9 +126,9 @@ func (w *writer) structure(ctx context.Context, tx ruleset.Transaction) error {
 	return nil
 }
 
-func (w *writer) change(ctx context.Context, c change) error {
+func (w *batchWriter) queueElement(ctx context.Context, c elementOp) error {
 	size := sizeOfElement(c.ElementChange)
-	if err := w.makeRoom(ctx, size); err != nil {
+	if err := w.reserve(ctx, size); err != nil {
 		return err
 	}
 	spec, ok := w.sets[c.Set]
@@ -138,40 +138,40 @@ func (w *writer) change(ctx context.Context, c change) error {
 	if n := keyLen(spec.Key); len(c.Key.Low) != n || spec.Interval && len(c.Key.High) != n {
 		return fmt.Errorf("set %s: a key has %d and %d bytes, not %d", c.Set, len(c.Key.Low), len(c.Key.High), n)
 	}
-	if w.listOf.Set != c.Set || w.listOf.delete != c.delete || w.listSize+size > maxList {
-		if err := w.closeList(); err != nil {
+	if w.pendingOp.Set != c.Set || w.pendingOp.delete != c.delete || w.pendingSize+size > maxElementListBytes {
+		if err := w.flushElements(); err != nil {
 			return err
 		}
 	}
-	w.list, w.listOf = appendElement(w.list, spec, c), c
-	w.listSize += size
+	w.pendingElements, w.pendingOp = appendElement(w.pendingElements, spec, c), c
+	w.pendingSize += size
 	return nil
 }
 
 // flushElements encodes the pending elements as one message. To keep the order, it must be called before any other
 // message is added to the batch.
-func (w *writer) closeList() error {
-	if len(w.list) == 0 {
+func (w *batchWriter) flushElements() error {
+	if len(w.pendingElements) == 0 {
 		return nil
 	}
-	set, write := &nftables.Set{Table: w.kernel, Name: w.listOf.Set}, w.conn.SetAddElements
-	if w.listOf.delete {
+	set, write := &nftables.Set{Table: w.nftTable, Name: w.pendingOp.Set}, w.conn.SetAddElements
+	if w.pendingOp.delete {
 		write = w.conn.SetDeleteElements
 	}
-	err := write(set, w.list)
-	w.list, w.listSize = w.list[:0], 0
+	err := write(set, w.pendingElements)
+	w.pendingElements, w.pendingSize = w.pendingElements[:0], 0
 	return err
 }
 
 // replaceRules replaces all rules of a chain. It never splits a chain across batches.
-func (w *writer) rules(ctx context.Context, c ruleset.Chain) error {
-	if err := w.makeRoom(ctx, sizeOfRules(c)); err != nil {
+func (w *batchWriter) replaceRules(ctx context.Context, c ruleset.Chain) error {
+	if err := w.reserve(ctx, sizeOfRules(c)); err != nil {
 		return err
 	}
-	chain := &nftables.Chain{Table: w.kernel, Name: c.Name}
+	chain := &nftables.Chain{Table: w.nftTable, Name: c.Name}
 	w.conn.FlushChain(chain)
 	for _, r := range c.Rules {
-		rule, err := kernelRule(chain, r, w.sets)
+		rule, err := encodeRule(chain, r, w.sets)
 		if err != nil {
 			return err
 		}
@@ -182,16 +182,16 @@ func (w *writer) rules(ctx context.Context, c ruleset.Chain) error {
 
 // deleteSetsAndChains flushes the chains, deletes the sets, and then deletes the chains. This order is needed because
 // chains may refer to each other and to sets, and map elements may refer to chains.
-func (w *writer) deletions(ctx context.Context, tx ruleset.Transaction) error {
-	flushChain := func(name string) { w.conn.FlushChain(&nftables.Chain{Table: w.kernel, Name: name}) }
-	deleteChain := func(name string) { w.conn.DelChain(&nftables.Chain{Table: w.kernel, Name: name}) }
-	deleteSet := func(name string) { w.conn.DelSet(&nftables.Set{Table: w.kernel, Name: name}) }
+func (w *batchWriter) deleteSetsAndChains(ctx context.Context, tx ruleset.Transaction) error {
+	flushChain := func(name string) { w.conn.FlushChain(&nftables.Chain{Table: w.nftTable, Name: name}) }
+	deleteChain := func(name string) { w.conn.DelChain(&nftables.Chain{Table: w.nftTable, Name: name}) }
+	deleteSet := func(name string) { w.conn.DelSet(&nftables.Set{Table: w.nftTable, Name: name}) }
 	for _, step := range []struct {
 		names []string
 		do    func(string)
 	}{{tx.DeleteChains, flushChain}, {tx.DeleteSets, deleteSet}, {tx.DeleteChains, deleteChain}} {
 		for _, name := range step.names {
-			if err := w.makeRoom(ctx, sizeOfDeletion); err != nil {
+			if err := w.reserve(ctx, sizeOfDeletion); err != nil {
 				return err
 			}
 			step.do(name)
@@ -201,25 +201,25 @@ func (w *writer) deletions(ctx context.Context, tx ruleset.Transaction) error {
 }
 
 // reserve accounts for size more bytes, and first sends the current batch if they would not fit.
-func (w *writer) makeRoom(ctx context.Context, size int) error {
-	if w.size > 0 && w.size+size > w.limit {
+func (w *batchWriter) reserve(ctx context.Context, size int) error {
+	if w.batchSize > 0 && w.batchSize+size > w.maxBatchBytes {
 		if err := w.flush(ctx); err != nil {
 			return err
 		}
 	}
-	w.size += size
+	w.batchSize += size
 	return nil
 }
 
 // flush sends the current batch to the kernel.
-func (w *writer) flush(ctx context.Context) error {
-	w.size = 0
-	if err := errors.Join(ctx.Err(), w.closeList()); err != nil {
+func (w *batchWriter) flush(ctx context.Context) error {
+	w.batchSize = 0
+	if err := errors.Join(ctx.Err(), w.flushElements()); err != nil {
 		return err
 	}
 	if err := w.conn.Flush(); err != nil {
-		return w.explain(err)
+		return w.describeFlushError(err)
 	}
-	w.replace = false
+	w.mustReplace = false
 	return nil
 }

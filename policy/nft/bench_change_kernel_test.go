@@ -17,15 +17,15 @@ import (
 func BenchmarkChange(b *testing.B) {
 	for _, policies := range []int{1, 100, 1000} {
 		b.Run(fmt.Sprint(policies), func(b *testing.B) {
-			l, c := compiled(b, 1000, policies)
-			created, edited := isolates("pod0", policy.Ingress, only("pod2")), isolates("pod0", policy.Ingress, only("pod3"))
+			l, c := newLoadedLab(b, 1000, policies)
+			created, edited := isolatingPolicy("pod0", policy.Ingress, allowPod("pod2")), isolatingPolicy("pod0", policy.Ingress, allowPod("pod3"))
 			client := l.cluster().Pods[1]
 			relabeled := client
 			relabeled.Labels = maps.Clone(client.Labels)
 			relabeled.Labels["canary"] = "true"
 			changes := []struct {
-				name string
-				make func()
+				name  string
+				apply func()
 			}{
 				{"create", func() { c.PutPolicy(created) }},
 				{"edit", func() { c.PutPolicy(edited) }},
@@ -38,7 +38,7 @@ func BenchmarkChange(b *testing.B) {
 				for _, change := range changes {
 					time.Sleep(50 * time.Millisecond)
 					start := time.Now()
-					change.make()
+					change.apply()
 					must(b, "apply", l.table.Apply(b.Context(), c.Commit()))
 					elapsed[change.name] = append(elapsed[change.name], time.Since(start))
 				}

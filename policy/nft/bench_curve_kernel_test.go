@@ -18,7 +18,7 @@ import (
 // select a pod grows.
 func BenchmarkPolicies(b *testing.B) {
 	for _, n := range []int{10, 100, 1000, 10_000} {
-		b.Run(fmt.Sprint(n), func(b *testing.B) { benchmarkCrowd(b, 1000, n) })
+		b.Run(fmt.Sprint(n), func(b *testing.B) { benchmarkAtScale(b, 1000, n) })
 	}
 }
 
@@ -26,16 +26,16 @@ func BenchmarkPolicies(b *testing.B) {
 // grows.
 func BenchmarkPods(b *testing.B) {
 	for _, n := range []int{10, 100, 1000, 10_000} {
-		b.Run(fmt.Sprint(n), func(b *testing.B) { benchmarkCrowd(b, n, 100) })
+		b.Run(fmt.Sprint(n), func(b *testing.B) { benchmarkAtScale(b, n, 100) })
 	}
 }
 
-func benchmarkCrowd(b *testing.B, pods, policies int) {
-	l, c := compiled(b, pods, policies)
-	l.serve()
-	from, to := l.pods[1].end, l.pods[0].end
-	flow := l.stream(from, to)
-	if !talks(flow, late) {
+func benchmarkAtScale(b *testing.B, pods, policies int) {
+	l, c := newLoadedLab(b, pods, policies)
+	l.startEchoServers()
+	from, to := l.pods[1].endpoint, l.pods[0].endpoint
+	flow := l.dialUDP(from, to)
+	if !echoes(flow, longTimeout) {
 		b.Fatalf("the flow under %d policies does not pass", policies)
 	}
 	pod, replica := l.attachments()[2], l.cluster().Pods[2]
@@ -44,7 +44,7 @@ func benchmarkCrowd(b *testing.B, pods, policies int) {
 	must(b, "apply", l.table.Apply(b.Context(), c.Commit()))
 	var packet, connection, start []time.Duration
 	for b.Loop() {
-		packet, connection = append(packet, perPacket(b, flow)), append(connection, l.perConnection(from, to))
+		packet, connection = append(packet, cpuPerPacket(b, flow)), append(connection, l.cpuPerConnection(from, to))
 		c.DeleteAttachment(pod.Interface)
 		must(b, "apply", l.table.Apply(b.Context(), c.Commit()))
 		began := time.Now()
@@ -59,14 +59,14 @@ func benchmarkCrowd(b *testing.B, pods, policies int) {
 }
 
 // cpuPerConnection returns the CPU time for the first packet of a connection, including the creation of its socket.
-func (l *lab) perConnection(from, to end) time.Duration {
+func (l *lab) cpuPerConnection(from, to endpoint) time.Duration {
 	const burst = 200
 	target := net.UDPAddrFromAddrPort(netip.AddrPortFrom(to.addresses[0], 80))
-	var took time.Duration
+	var elapsed time.Duration
 	kithtest.Inside(l, from.ns, func() {
 		runtime.LockOSThread()
 		defer runtime.UnlockOSThread()
-		began := threadTime(l)
+		start := threadCPUTime(l)
 		for range burst {
 			conn, err := net.DialUDP("udp", nil, target)
 			must(l, "dial", err)
@@ -74,7 +74,7 @@ func (l *lab) perConnection(from, to end) time.Duration {
 			must(l, "send", err)
 			conn.Close()
 		}
-		took = (threadTime(l) - began) / burst
+		elapsed = (threadCPUTime(l) - start) / burst
 	})
-	return took
+	return elapsed
 }

@@ -15,10 +15,10 @@ import (
 
 // largeRuleset returns a ruleset shaped like the compiler's output, with the given numbers of pod identities and policy
 // chains.
-func crowd(pods, policies int) ruleset.Ruleset {
-	r := everything()
+func largeRuleset(pods, policies int) ruleset.Ruleset {
+	r := fullRuleset()
 	for i := range pods {
-		r.Sets["identity4"].Elements[podAddress(i)] = ruleset.Value{Priority: uint32(i + 1)}
+		r.Sets["identity4"].Elements[podIPKey(i)] = ruleset.Value{Priority: uint32(i + 1)}
 	}
 	for i := range policies {
 		name := fmt.Sprintf("in_%016x", i)
@@ -34,7 +34,7 @@ func crowd(pods, policies int) ruleset.Ruleset {
 	return r
 }
 
-func podAddress(i int) ruleset.Key {
+func podIPKey(i int) ruleset.Key {
 	return ruleset.Key{Low: string([]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})}
 }
 
@@ -43,31 +43,31 @@ func podAddress(i int) ruleset.Key {
 func BenchmarkElement(b *testing.B) {
 	const pods, policies = 10000, 1000
 	table := openTable(b, kithtest.NewNamespace(b))
-	converge(b, table, crowd(pods, policies))
-	e := []ruleset.ElementChange{{Set: "identity4", Key: podAddress(pods), Value: ruleset.Value{Priority: 7}}}
+	reconcileTable(b, table, largeRuleset(pods, policies))
+	e := []ruleset.ElementChange{{Set: "identity4", Key: podIPKey(pods), Value: ruleset.Value{Priority: 7}}}
 	add, remove := ruleset.Transaction{AddElements: e}, ruleset.Transaction{DeleteElements: e}
-	var took []time.Duration
+	var elapsed []time.Duration
 	for b.Loop() {
 		for _, tx := range []ruleset.Transaction{add, remove} {
 			start := time.Now()
 			if err := table.Apply(b.Context(), tx); err != nil {
 				b.Fatal(err)
 			}
-			took = append(took, time.Since(start))
+			elapsed = append(elapsed, time.Since(start))
 		}
 	}
-	reportPercentiles(b, took)
+	reportPercentiles(b, elapsed)
 }
 
-func reportPercentiles(b *testing.B, took []time.Duration) {
-	slices.Sort(took)
-	b.ReportMetric(float64(took[len(took)/2])/1e3, "p50-µs")
-	b.ReportMetric(float64(took[len(took)*99/100])/1e3, "p99-µs")
+func reportPercentiles(b *testing.B, elapsed []time.Duration) {
+	slices.Sort(elapsed)
+	b.ReportMetric(float64(elapsed[len(elapsed)/2])/1e3, "p50-µs")
+	b.ReportMetric(float64(elapsed[len(elapsed)*99/100])/1e3, "p99-µs")
 }
 
 // BenchmarkLoad measures writing the whole table into an empty kernel, as on an agent's first start.
 func BenchmarkLoad(b *testing.B) {
-	want := crowd(10000, 1000)
+	want := largeRuleset(10000, 1000)
 	tx := ruleset.Diff(ruleset.Ruleset{}, want)
 	for b.Loop() {
 		b.StopTimer()
@@ -83,15 +83,15 @@ func BenchmarkLoad(b *testing.B) {
 // BenchmarkResync measures reading and diffing a table that needs no change.
 func BenchmarkResync(b *testing.B) {
 	table := openTable(b, kithtest.NewNamespace(b))
-	want := crowd(10000, 1000)
-	converge(b, table, want)
-	before := generation(b, table)
+	want := largeRuleset(10000, 1000)
+	reconcileTable(b, table, want)
+	before := kernelGeneration(b, table)
 	for b.Loop() {
-		if tx := converge(b, table, want); !tx.Empty() {
+		if tx := reconcileTable(b, table, want); !tx.Empty() {
 			b.Fatalf("a resync would write %d objects", tx.Size())
 		}
 	}
-	if after := generation(b, table); after != before {
+	if after := kernelGeneration(b, table); after != before {
 		b.Fatalf("the resync wrote: generation %d was %d", after, before)
 	}
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // cidrPeers returns n ipBlock peers: non-adjacent /24 networks, followed by the CIDR of the lab's pods.
-func list(n int) []policy.Peer {
+func cidrPeers(n int) []policy.Peer {
 	var out []policy.Peer
 	for i := range n - 1 {
 		out = append(out, policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(i >> 7), byte(i << 1), 0}), 24)}})
@@ -25,9 +25,9 @@ func list(n int) []policy.Peer {
 // BenchmarkHalveList halves a rule with 10,000 CIDRs and one port, and restores it. It measures the time from the
 // policy event until the kernel has the change.
 func BenchmarkHalveList(b *testing.B) {
-	l, c := compiled(b, 100, 10)
+	l, c := newLoadedLab(b, 100, 10)
 	put := func(n int) time.Duration {
-		p := isolates("pod0", policy.Egress, policy.Rule{Peers: list(n), Ports: []policy.Port{port(identity.TCP, 443)}})
+		p := isolatingPolicy("pod0", policy.Egress, policy.Rule{Peers: cidrPeers(n), Ports: []policy.Port{singlePort(identity.TCP, 443)}})
 		start := time.Now()
 		c.PutPolicy(p)
 		must(b, "apply", l.table.Apply(b.Context(), c.Commit()))
@@ -48,40 +48,40 @@ func BenchmarkHalveList(b *testing.B) {
 // and port (one lookup), long lists of both (two lookups), and 200 rules with distinct ports.
 func BenchmarkPacketOfLists(b *testing.B) {
 	ports := func(first, n int) []policy.Port {
-		out := []policy.Port{port(identity.UDP, 80)}
+		out := []policy.Port{singlePort(identity.UDP, 80)}
 		for i := range n {
-			out = append(out, port(identity.UDP, uint16(first+2*i)))
+			out = append(out, singlePort(identity.UDP, uint16(first+2*i)))
 		}
 		return out
 	}
 	rules := map[string]policy.Rules{
-		"one":   {{Peers: list(1), Ports: ports(0, 0)}},
-		"lists": {{Peers: list(10_000), Ports: ports(1001, 2000)}},
+		"one":   {{Peers: cidrPeers(1), Ports: ports(0, 0)}},
+		"lists": {{Peers: cidrPeers(10_000), Ports: ports(1001, 2000)}},
 	}
 	for i := range 200 {
-		rules["classes"] = append(rules["classes"], policy.Rule{Peers: list(2 + i)[i:], Ports: ports(1001+20*i, 9)[min(1, 199-i):]})
+		rules["classes"] = append(rules["classes"], policy.Rule{Peers: cidrPeers(2 + i)[i:], Ports: ports(1001+20*i, 9)[min(1, 199-i):]})
 	}
-	flows, took := map[string]net.Conn{}, map[string][]time.Duration{}
+	flows, elapsed := map[string]net.Conn{}, map[string][]time.Duration{}
 	for name, rule := range rules {
 		l := newLab(b)
-		l.perPacket = true
-		l.serve()
+		l.fastPathOff = true
+		l.startEchoServers()
 		cluster := l.cluster()
-		cluster.Policies = []policy.Policy{isolates("pod0", policy.Ingress, rule...)}
+		cluster.Policies = []policy.Policy{isolatingPolicy("pod0", policy.Ingress, rule...)}
 		l.enforce(cluster, l.attachments())
-		flows[name] = l.stream(l.pods[1].end, l.pods[0].end)
-		if !talks(flows[name], late) {
+		flows[name] = l.dialUDP(l.pods[1].endpoint, l.pods[0].endpoint)
+		if !echoes(flows[name], longTimeout) {
 			b.Fatalf("%s: the flow does not pass", name)
 		}
 	}
 	for b.Loop() {
 		for name := range rules {
-			took[name] = append(took[name], perPacket(b, flows[name]))
+			elapsed[name] = append(elapsed[name], cpuPerPacket(b, flows[name]))
 		}
 	}
 	median := func(name string) float64 {
-		slices.Sort(took[name])
-		return float64(took[name][len(took[name])/2])
+		slices.Sort(elapsed[name])
+		return float64(elapsed[name][len(elapsed[name])/2])
 	}
 	b.ReportMetric(median("one"), "ns/packet-one")
 	b.ReportMetric(median("lists"), "ns/packet-lists")

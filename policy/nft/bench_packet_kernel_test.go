@@ -22,7 +22,7 @@ import (
 
 // largeCluster returns the lab's cluster with additional remote pods, and policies that all select pod0. Each policy
 // allows one app label to reach one port, and the last one allows pod1.
-func (l *lab) crowded(pods, policies int) policy.Cluster {
+func (l *lab) largeCluster(pods, policies int) policy.Cluster {
 	const kinds = 200
 	c := l.cluster()
 	c.Nodes[1].PodCIDRs = append(slices.Clone(c.Nodes[1].PodCIDRs), netip.MustParsePrefix("10.200.0.0/16"))
@@ -34,9 +34,9 @@ func (l *lab) crowded(pods, policies int) policy.Cluster {
 		})
 	}
 	for i := range policies {
-		p := isolates("pod0", policy.Ingress, only(fmt.Sprintf("crowd%d", i%kinds), port(identity.UDP, uint16(1000+i))))
+		p := isolatingPolicy("pod0", policy.Ingress, allowPod(fmt.Sprintf("crowd%d", i%kinds), singlePort(identity.UDP, uint16(1000+i))))
 		if i == policies-1 {
-			p = isolates("pod0", policy.Ingress, only("pod1", port(identity.UDP, 80)))
+			p = isolatingPolicy("pod0", policy.Ingress, allowPod("pod1", singlePort(identity.UDP, 80)))
 		}
 		p.Name = fmt.Sprintf("policy%05d", i)
 		c.Policies = append(c.Policies, p)
@@ -45,11 +45,11 @@ func (l *lab) crowded(pods, policies int) policy.Cluster {
 }
 
 // dialUDP opens a UDP connection to port 80 that stays open until the test ends.
-func (l *lab) stream(from, to end) net.Conn {
+func (l *lab) dialUDP(from, to endpoint) net.Conn {
 	l.Helper()
 	var conn net.Conn
 	var err error
-	kithtest.Inside(l, from.ns, func() { conn, err = dialFlow(l.between(from, to, 0, identity.UDP, 80), late) })
+	kithtest.Inside(l, from.ns, func() { conn, err = dialFlow(l.newFlow(from, to, 0, identity.UDP, 80), longTimeout) })
 	must(l, "dial", err)
 	l.Cleanup(func() { conn.Close() })
 	return conn
@@ -57,21 +57,21 @@ func (l *lab) stream(from, to end) net.Conn {
 
 // cpuPerPacket sends a burst and returns the CPU time per packet. This covers the path from the send call to the
 // receiver's socket, because a veth delivers synchronously. Wall time would include other load on the machine.
-func perPacket(b testing.TB, conn net.Conn) time.Duration {
+func cpuPerPacket(b testing.TB, conn net.Conn) time.Duration {
 	const burst = 1000
-	word := make([]byte, 64)
+	marker := make([]byte, 64)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	start := threadTime(b)
+	start := threadCPUTime(b)
 	for range burst {
-		if _, err := conn.Write(word); err != nil {
+		if _, err := conn.Write(marker); err != nil {
 			b.Fatal(err)
 		}
 	}
-	return (threadTime(b) - start) / burst
+	return (threadCPUTime(b) - start) / burst
 }
 
-func threadTime(b testing.TB) time.Duration {
+func threadCPUTime(b testing.TB) time.Duration {
 	var t unix.Timespec
 	must(b, "read the thread's time", unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t))
 	return time.Duration(t.Nano())
@@ -86,17 +86,17 @@ func BenchmarkPacket(b *testing.B) {
 		lab *lab
 		n   int
 	}{{l10, 10}, {l10000, 10000}} {
-		c.lab.perPacket = true
-		c.lab.serve()
-		c.lab.enforce(c.lab.crowded(500, c.n), c.lab.attachments())
-		flows[i] = c.lab.stream(c.lab.pods[1].end, c.lab.pods[0].end)
-		if !talks(flows[i], late) {
+		c.lab.fastPathOff = true
+		c.lab.startEchoServers()
+		c.lab.enforce(c.lab.largeCluster(500, c.n), c.lab.attachments())
+		flows[i] = c.lab.dialUDP(c.lab.pods[1].endpoint, c.lab.pods[0].endpoint)
+		if !echoes(flows[i], longTimeout) {
 			b.Fatalf("the flow under %d policies does not pass", c.n)
 		}
 	}
 	for b.Loop() {
-		few = append(few, perPacket(b, flows[0]))
-		many = append(many, perPacket(b, flows[1]))
+		few = append(few, cpuPerPacket(b, flows[0]))
+		many = append(many, cpuPerPacket(b, flows[1]))
 	}
 	slices.Sort(few)
 	slices.Sort(many)
@@ -107,10 +107,10 @@ func BenchmarkPacket(b *testing.B) {
 }
 
 // newLoadedLab returns a compiler with the given numbers of pods and policies, and a lab whose table has its ruleset.
-func compiled(b *testing.B, pods, policies int) (*lab, *compile.Compiler) {
+func newLoadedLab(b *testing.B, pods, policies int) (*lab, *compile.Compiler) {
 	b.Helper()
 	l := newLab(b)
-	in := l.input(l.crowded(pods, policies))
+	in := l.compilerInput(l.largeCluster(pods, policies))
 	c := compile.NewCompiler()
 	c.SetNetwork(in.Network)
 	c.ReplaceNamespaces(in.Namespaces)
@@ -125,9 +125,9 @@ func compiled(b *testing.B, pods, policies int) (*lab, *compile.Compiler) {
 // BenchmarkPod measures the time from the creation or deletion of a remote pod with known labels until the kernel has
 // the change.
 func BenchmarkPod(b *testing.B) {
-	l, c := compiled(b, 10000, 1000)
-	pod := identity.Pod{Namespace: "even", Name: "new", UID: "new", Labels: map[string]string{"app": "crowd7"}, Addresses: addrs("10.200.255.1")}
-	var took []time.Duration
+	l, c := newLoadedLab(b, 10000, 1000)
+	pod := identity.Pod{Namespace: "even", Name: "new", UID: "new", Labels: map[string]string{"app": "crowd7"}, Addresses: parseAddrs("10.200.255.1")}
+	var elapsed []time.Duration
 	for b.Loop() {
 		for _, do := range []func(){func() { c.PutPod(pod) }, func() { c.DeletePod(pod.Key()) }} {
 			start := time.Now()
@@ -137,20 +137,20 @@ func BenchmarkPod(b *testing.B) {
 				b.Fatalf("a pod is not one element: %s", tx)
 			}
 			must(b, "apply", l.table.Apply(b.Context(), tx))
-			took = append(took, time.Since(start))
+			elapsed = append(elapsed, time.Since(start))
 		}
 	}
-	reportPercentiles(b, took)
+	reportPercentiles(b, elapsed)
 }
 
 // BenchmarkLocalPod measures attaching and detaching a local pod that shares its policies with another local replica.
 func BenchmarkLocalPod(b *testing.B) {
-	l, c := compiled(b, 10000, 1000)
+	l, c := newLoadedLab(b, 10000, 1000)
 	pod, replica := l.attachments()[2], l.cluster().Pods[2]
 	replica.Labels = l.cluster().Pods[0].Labels
 	c.PutPod(replica)
 	must(b, "apply", l.table.Apply(b.Context(), c.Commit()))
-	var took, applied []time.Duration
+	var elapsed, applied []time.Duration
 	for b.Loop() {
 		for _, do := range []func(){func() { c.DeleteAttachment(pod.Interface) }, func() { c.PutAttachment(pod) }} {
 			start := time.Now()
@@ -158,10 +158,10 @@ func BenchmarkLocalPod(b *testing.B) {
 			tx := c.Commit()
 			compiled := time.Now()
 			must(b, "apply", l.table.Apply(b.Context(), tx))
-			took, applied = append(took, time.Since(start)), append(applied, time.Since(compiled))
+			elapsed, applied = append(elapsed, time.Since(start)), append(applied, time.Since(compiled))
 		}
 	}
-	reportPercentiles(b, took)
+	reportPercentiles(b, elapsed)
 	slices.Sort(applied)
 	b.ReportMetric(float64(applied[len(applied)/2])/1e3, "kernel-p50-µs")
 }

@@ -12,20 +12,20 @@ import (
 )
 
 // maxCommentLen is the longest rule comment, in bytes, that the nft tool accepts.
-const maxComment = 127
+const maxCommentLen = 127
 
-var hooks = [...]string{
+var hookNames = [...]string{
 	unix.NF_INET_PRE_ROUTING: "prerouting", unix.NF_INET_LOCAL_IN: "input", unix.NF_INET_FORWARD: "forward",
 	unix.NF_INET_LOCAL_OUT: "output", unix.NF_INET_POST_ROUTING: "postrouting",
 }
 
 // encodeChain converts a chain to its google/nftables representation.
-func kernelChain(table *nftables.Table, c ruleset.ChainSpec) (*nftables.Chain, error) {
+func encodeChain(table *nftables.Table, c ruleset.ChainSpec) (*nftables.Chain, error) {
 	chain := &nftables.Chain{Table: table, Name: c.Name}
 	if c.Hook == nil {
 		return chain, nil
 	}
-	number := slices.Index(hooks[:], c.Hook.Name)
+	number := slices.Index(hookNames[:], c.Hook.Name)
 	if number < 0 {
 		return nil, fmt.Errorf("create chain %s: there is no hook %q", c.Name, c.Hook.Name)
 	}
@@ -37,15 +37,15 @@ func kernelChain(table *nftables.Table, c ruleset.ChainSpec) (*nftables.Chain, e
 }
 
 // encodeRule converts a rule to its google/nftables representation.
-func kernelRule(chain *nftables.Chain, rule ruleset.Rule, specs map[string]ruleset.SetSpec) (*nftables.Rule, error) {
-	exprs, err := exprsOf(rule, specs)
+func encodeRule(chain *nftables.Chain, rule ruleset.Rule, specs map[string]ruleset.SetSpec) (*nftables.Rule, error) {
+	exprs, err := encodeExprs(rule, specs)
 	if err != nil {
 		return nil, fmt.Errorf("add rule to chain %s: %w", chain.Name, err)
 	}
-	if len(rule.Comment) > maxComment {
-		return nil, fmt.Errorf("add rule to chain %s: the comment has %d bytes; %d are allowed", chain.Name, len(rule.Comment), maxComment)
+	if len(rule.Comment) > maxCommentLen {
+		return nil, fmt.Errorf("add rule to chain %s: the comment has %d bytes; %d are allowed", chain.Name, len(rule.Comment), maxCommentLen)
 	}
-	out := &nftables.Rule{Table: chain.Table, Chain: chain, Exprs: standIns(exprs)}
+	out := &nftables.Rule{Table: chain.Table, Chain: chain, Exprs: withPlaceholderKeys(exprs)}
 	if rule.Comment != "" {
 		out.UserData = userdata.AppendString(nil, userdata.TypeComment, rule.Comment)
 	}
@@ -83,8 +83,8 @@ func parseHook(b []byte) *ruleset.Hook {
 	h := &ruleset.Hook{Name: "unknown"}
 	for _, a := range attributes(b) {
 		switch n := number(a.data); {
-		case a.typ == unix.NFTA_HOOK_HOOKNUM && int(n) < len(hooks):
-			h.Name = hooks[n]
+		case a.typ == unix.NFTA_HOOK_HOOKNUM && int(n) < len(hookNames):
+			h.Name = hookNames[n]
 		case a.typ == unix.NFTA_HOOK_PRIORITY:
 			h.Priority = int32(n)
 		}
@@ -105,5 +105,5 @@ func parseRule(b []byte, specs map[string]ruleset.SetSpec) (chain string, rule r
 			userData = a.data
 		}
 	}
-	return chain, ruleOf(parseExprs(exprs), parseComment(userData), specs)
+	return chain, decodeRule(parseExprs(exprs), parseComment(userData), specs)
 }

@@ -19,37 +19,37 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-func (l *lab) input(c policy.Cluster) compile.Input {
+func (l *lab) compilerInput(c policy.Cluster) compile.Input {
 	return compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: l.attachments(), Network: l.network()}
 }
 
 // listAndReload returns the output of "nft list ruleset", after checking that it loads into a new namespace and lists
 // identically there.
-func printed(t testing.TB, ns netns.NsHandle) string {
+func listAndReload(t testing.TB, ns netns.NsHandle) string {
 	t.Helper()
-	shown := nftTool(t, ns, "", "--stateless", "list", "ruleset")
+	shown := runNft(t, ns, "", "--stateless", "list", "ruleset")
 	// the host's nft must be able to list it too, whatever KITH_NFT selects
-	runTool(t, "nft", ns, "", "list", "ruleset")
+	runInNamespace(t, "nft", ns, "", "list", "ruleset")
 	again := kithtest.NewNamespace(t)
-	nftTool(t, again, shown, "-f", "-")
-	if diff := cmp.Diff(shown, nftTool(t, again, "", "--stateless", "list", "ruleset")); diff != "" {
+	runNft(t, again, shown, "-f", "-")
+	if diff := cmp.Diff(shown, runNft(t, again, "", "--stateless", "list", "ruleset")); diff != "" {
 		t.Errorf("the print loads to another print:\n%s", diff)
 	}
 	return shown
 }
 
 func TestCompiledRulesetsPrintAndLoad(t *testing.T) {
-	l := newLab(t, shared())
-	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	for i := range fromEnv(t, "KITH_CLUSTERS", 8) {
-		r := chance{rand.New(rand.NewPCG(uint64(seed+i), 2))}
-		want := compile.Compile(l.input(r.cluster(l)))
-		converge(t, l.table, want)
-		sameRuleset(t, l.table, want)
-		shown := printed(t, l.router.ns)
+	l := newLab(t, withoutOwner())
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	for i := range intFromEnv(t, "KITH_CLUSTERS", 8) {
+		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 2))}
+		want := compile.Compile(l.compilerInput(r.cluster(l)))
+		reconcileTable(t, l.table, want)
+		checkKernelRuleset(t, l.table, want)
+		shown := listAndReload(t, l.router.ns)
 		other := kithtest.NewNamespace(t)
-		nftTool(t, other, want.String(), "-f", "-")
-		sameRuleset(t, openTable(t, other, shared()), want)
+		runNft(t, other, want.String(), "-f", "-")
+		checkKernelRuleset(t, openTable(t, other, withoutOwner()), want)
 		if t.Failed() {
 			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1\n%s", seed+i, shown)
 		}
@@ -58,8 +58,8 @@ func TestCompiledRulesetsPrintAndLoad(t *testing.T) {
 
 // TestGoldenRulesetsRoundTrip loads each of the compiler's golden files with the nft tool, copies the table to another
 // namespace with Read and Apply, and checks that the copy prints as the golden file.
-func TestGoldenRulesets(t *testing.T) {
-	nftTool(t, kithtest.NewNamespace(t), "", "--version")
+func TestGoldenRulesetsRoundTrip(t *testing.T) {
+	runNft(t, kithtest.NewNamespace(t), "", "--version")
 	files, err := filepath.Glob("../compile/testdata/*.nft")
 	must(t, "find golden files", err)
 	if len(files) == 0 {
@@ -70,79 +70,79 @@ func TestGoldenRulesets(t *testing.T) {
 			golden, err := os.ReadFile(file)
 			must(t, "read", err)
 			byTool, byUs := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
-			nftTool(t, byTool, string(golden), "-f", "-")
-			converge(t, openTable(t, byUs, shared()), mustRead(t, openTable(t, byTool, shared())))
-			if diff := cmp.Diff(string(golden), textOf(t, byUs)); diff != "" {
+			runNft(t, byTool, string(golden), "-f", "-")
+			reconcileTable(t, openTable(t, byUs, withoutOwner()), mustRead(t, openTable(t, byTool, withoutOwner())))
+			if diff := cmp.Diff(string(golden), readRulesetText(t, byUs)); diff != "" {
 				t.Errorf("what came back (+) is not the golden file (-):\n%s", diff)
 			}
-			printed(t, byUs)
+			listAndReload(t, byUs)
 		})
 	}
 }
 
 // TestUpgradeRemovesOldSetNames checks that an agent converts the table of an older version (testdata/older.nft), whose
 // sets have other names, and leaves none of the old sets behind.
-func TestTableOfAnOlderAgent(t *testing.T) {
-	nftTool(t, kithtest.NewNamespace(t), "", "--version")
+func TestUpgradeRemovesOldSetNames(t *testing.T) {
+	runNft(t, kithtest.NewNamespace(t), "", "--version")
 	older, err := os.ReadFile("testdata/older.nft")
 	must(t, "read the older table", err)
 	golden, err := os.ReadFile("../compile/testdata/domains.nft")
 	must(t, "read the golden file", err)
 	ns, other := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
-	nftTool(t, ns, string(older), "-f", "-")
-	nftTool(t, other, string(golden), "-f", "-")
-	if textOf(t, ns) == textOf(t, other) {
+	runNft(t, ns, string(older), "-f", "-")
+	runNft(t, other, string(golden), "-f", "-")
+	if readRulesetText(t, ns) == readRulesetText(t, other) {
 		t.Fatal("the older table has the names of today: nothing is tested")
 	}
-	converge(t, openTable(t, ns, shared()), mustRead(t, openTable(t, other, shared())))
-	if diff := cmp.Diff(string(golden), textOf(t, ns)); diff != "" {
+	reconcileTable(t, openTable(t, ns, withoutOwner()), mustRead(t, openTable(t, other, withoutOwner())))
+	if diff := cmp.Diff(string(golden), readRulesetText(t, ns)); diff != "" {
 		t.Errorf("after the upgrade the table is (+), not (-):\n%s", diff)
 	}
-	if sets := strings.Count(nftTool(t, ns, "", "list", "ruleset"), "\tset "); sets != strings.Count(string(golden), "\tset ") {
+	if sets := strings.Count(runNft(t, ns, "", "list", "ruleset"), "\tset "); sets != strings.Count(string(golden), "\tset ") {
 		t.Errorf("%d sets are left", sets)
 	}
 }
 
-func textOf(t testing.TB, ns netns.NsHandle) string {
+func readRulesetText(t testing.TB, ns netns.NsHandle) string {
 	t.Helper()
-	have := mustRead(t, openTable(t, ns, shared()))
+	have := mustRead(t, openTable(t, ns, withoutOwner()))
 	return have.String()
 }
 
 // TestIncrementalCommitsKeepKernelInSync applies the compiler's transaction for each of 150 random events, and checks
 // that the kernel's table equals the compiler's ruleset.
-func TestEventsReachTheKernel(t *testing.T) {
+func TestIncrementalCommitsKeepKernelInSync(t *testing.T) {
 	l := newLab(t)
-	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	r := chance{rand.New(rand.NewPCG(uint64(seed), 3))}
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	r := randomGenerator{rand.New(rand.NewPCG(uint64(seed), 3))}
 	c := compile.NewCompiler()
 	mustRead(t, l.table)
 	for i := range 150 {
-		r.event(l, c)
+		r.applyEvent(l, c)
 		tx := c.Commit()
 		if err := l.table.Apply(t.Context(), tx); err != nil {
 			t.Fatalf("KITH_SEED=%d, event %d: %v\n%s", seed, i, err, tx)
 		}
 		if i%10 == 0 {
-			sameRuleset(t, l.table, c.Ruleset())
+			checkKernelRuleset(t, l.table, c.Ruleset())
 		}
 		if t.Failed() {
 			t.Fatalf("KITH_SEED=%d, event %d\n%s", seed, i, tx)
 		}
 	}
-	sameRuleset(t, l.table, c.Ruleset())
+	checkKernelRuleset(t, l.table, c.Ruleset())
 }
 
 // applyEvent applies one random cluster event to the compiler.
-func (r chance) event(l *lab, c *compile.Compiler) {
+func (r randomGenerator) applyEvent(l *lab, c *compile.Compiler) {
 	now := r.cluster(l)
-	pod := pick(r, now.Pods...)
-	attachment := pick(r, l.attachments()...)
+	pod := pickRandom(r, now.Pods...)
+	attachment := pickRandom(r, l.attachments()...)
 	switch r.IntN(12) {
 	case 0:
 		c.DeletePod(pod.Key())
 	case 1:
-		c.DeletePolicy(policy.Name{Namespace: pick(r, "even", "odd", ""), Name: pick(r, "policy0", "policy1", "policy2")})
+		c.DeletePolicy(policy.Name{Namespace: pickRandom(r, "even", "odd", ""), Name: pickRandom(r, "policy0", "policy1", "policy2")})
 	case 2:
 		c.DeleteAttachment(attachment.Interface)
 	case 3:
@@ -154,10 +154,10 @@ func (r chance) event(l *lab, c *compile.Compiler) {
 	case 6, 7:
 		c.PutAttachment(attachment)
 	case 8:
-		c.PutNamespace(pick(r, now.Namespaces...))
+		c.PutNamespace(pickRandom(r, now.Namespaces...))
 	case 9:
 		c.PutPod(pod)
 	default:
-		c.PutPolicy(pick(r, now.Policies...))
+		c.PutPolicy(pickRandom(r, now.Policies...))
 	}
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // detachTransactions returns the transactions that remove and restore the attachment of pod0 under the policies.
-func (l *lab) detachment(policies ...policy.Policy) (detach, attach ruleset.Transaction) {
+func (l *lab) detachTransactions(policies ...policy.Policy) (detach, attach ruleset.Transaction) {
 	c := l.cluster()
 	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Policies: policies, Attachments: l.attachments(), Network: l.network()}
 	with := compile.Compile(in)
@@ -32,7 +32,7 @@ func (l *lab) detachment(policies ...policy.Policy) (detach, attach ruleset.Tran
 // passed the prerouting hook just before the transaction.
 func (l *lab) detachAfterPrerouting(policies ...policy.Policy) {
 	l.Helper()
-	detach, _ := l.detachment(policies...)
+	detach, _ := l.detachTransactions(policies...)
 	detach.DeleteElements = slices.DeleteFunc(detach.DeleteElements, func(e ruleset.ElementChange) bool {
 		return e.Set == ruleset.SetPods4 || e.Set == ruleset.SetPods6
 	})
@@ -41,53 +41,53 @@ func (l *lab) detachAfterPrerouting(policies ...policy.Policy) {
 
 // TestDetachDropsPacketsInFlight checks each path on which a packet could find its pod's policies removed.
 func TestDetachDropsPacketsInFlight(t *testing.T) {
-	families(t, func(t *testing.T, family int) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
-		l.perPacket = true
-		policies := []policy.Policy{isolates("pod0", policy.Egress, only("nobody")), isolates("pod2", policy.Ingress, only("pod0"))}
-		l.under(policies[1:]...)
-		pod := l.pods[0].end
-		var sent []held
-		for i, to := range []end{l.remotes[0], l.pods[1].end, l.pods[2].end, l.router.end} {
-			sent = append(sent, l.hold(l.between(pod, to, family, identity.UDP, 80), uint16(20000+i)))
+		l.fastPathOff = true
+		policies := []policy.Policy{isolatingPolicy("pod0", policy.Egress, allowPod("nobody")), isolatingPolicy("pod2", policy.Ingress, allowPod("pod0"))}
+		l.enforcePolicies(policies[1:]...)
+		pod := l.pods[0].endpoint
+		var sent []socketPair
+		for i, to := range []endpoint{l.remotePods[0], l.pods[1].endpoint, l.pods[2].endpoint, l.router.endpoint} {
+			sent = append(sent, l.connectUDP(l.newFlow(pod, to, family, identity.UDP, 80), uint16(20000+i)))
 		}
-		received := l.hold(l.between(l.remotes[0], pod, family, identity.UDP, 80), 20000)
+		received := l.connectUDP(l.newFlow(l.remotePods[0], pod, family, identity.UDP, 80), 20000)
 		l.expectTraffic("before the policy", true, append(sent, received)...)
 
-		l.under(policies...)
+		l.enforcePolicies(policies...)
 		l.detachAfterPrerouting(policies...)
 		for _, h := range sent {
-			if delivers(t, h.client, h.server, false) {
+			if isDelivered(t, h.client, h.server, false) {
 				t.Errorf("%s delivers a request", h)
 			}
 		}
-		if delivers(t, received.server, received.client, false) {
+		if isDelivered(t, received.server, received.client, false) {
 			t.Errorf("%s delivers a reply", received)
 		}
 	})
 }
 
 func TestIPVSDropsPacketsInFlight(t *testing.T) {
-	withIPVS(t)
-	families(t, func(t *testing.T, family int) {
+	requireIPVS(t)
+	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
-		l.serve()
-		l.openVirtual()
-		var flows []flow
-		for _, to := range []end{l.remotes[0], l.pods[1].end} {
-			flows = append(flows, l.between(l.pods[0].end, to, family, identity.UDP, 80))
+		l.startEchoServers()
+		l.addIPVSServices()
+		var flows []testFlow
+		for _, to := range []endpoint{l.remotePods[0], l.pods[1].endpoint} {
+			flows = append(flows, l.newFlow(l.pods[0].endpoint, to, family, identity.UDP, 80))
 		}
-		check := func(want expected) {
-			for _, f := range l.byIPVS(flows) {
-				if got := l.reaches(f, want); got != bool(want) {
+		check := func(want shouldPass) {
+			for _, f := range l.viaIPVS(flows) {
+				if got := l.reachesBackend(f, want); got != bool(want) {
 					t.Errorf("%s reaches the server: %t, want %t", f, got, want)
 				}
 			}
 		}
-		l.under()
+		l.enforcePolicies()
 		check(true)
-		denied := isolates("pod0", policy.Egress)
-		l.under(denied)
+		denied := isolatingPolicy("pod0", policy.Egress)
+		l.enforcePolicies(denied)
 		l.detachAfterPrerouting(denied)
 		check(false)
 	})
@@ -95,22 +95,22 @@ func TestIPVSDropsPacketsInFlight(t *testing.T) {
 
 // TestDetachUnderTrafficLeaksNoPacket races real transactions against a pod that sends denied packets. A long chain of
 // another table keeps most packets between the prerouting and forward hooks.
-func TestDetachUnderTraffic(t *testing.T) {
+func TestDetachUnderTrafficLeaksNoPacket(t *testing.T) {
 	const rounds, delayRules = 100, 200
 	l := newLab(t)
-	l.perPacket = true
-	conn, table := l.foreign("slow")
+	l.fastPathOff = true
+	conn, table := l.addForeignTable("slow")
 	chain := conn.AddChain(&nftables.Chain{Table: table, Name: "delay", Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityFilter})
 	for range delayRules {
 		conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: slices.Repeat([]expr.Any{&expr.Counter{}}, 20)})
 		must(t, "add a rule", conn.Flush())
 	}
-	l.under()
-	h := l.hold(l.between(l.pods[0].end, l.remotes[0], 0, identity.UDP, 80), 20000)
+	l.enforcePolicies()
+	h := l.connectUDP(l.newFlow(l.pods[0].endpoint, l.remotePods[0], 0, identity.UDP, 80), 20000)
 	l.expectTraffic("before the policy", true, h)
-	denied := isolates("pod0", policy.Egress)
-	l.under(denied)
-	detach, attach := l.detachment(denied)
+	denied := isolatingPolicy("pod0", policy.Egress)
+	l.enforcePolicies(denied)
+	detach, attach := l.detachTransactions(denied)
 
 	var done atomic.Bool
 	var sent atomic.Int64
@@ -127,7 +127,7 @@ func TestDetachUnderTraffic(t *testing.T) {
 	for range rounds {
 		for _, transaction := range []ruleset.Transaction{detach, attach} {
 			before := sent.Load()
-			l.until("the pod sends", func() bool { return sent.Load() > before })
+			l.waitUntil("the pod sends", func() bool { return sent.Load() > before })
 			must(t, "apply", l.table.Apply(t.Context(), transaction))
 		}
 	}

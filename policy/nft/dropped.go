@@ -18,7 +18,7 @@ func Dropped(chains []string, opts ...Option) (map[string]uint64, error) {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	conn, err := nftables.New(nftables.WithNetNSFd(o.namespace))
+	conn, err := nftables.New(nftables.WithNetNSFd(o.namespaceFD))
 	if err != nil {
 		return nil, fmt.Errorf("open nftables: %w", err)
 	}

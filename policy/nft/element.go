@@ -12,20 +12,20 @@ import (
 
 // appendElement appends one element in its google/nftables representation. An interval of a single field becomes two
 // elements: its first key, and the first key after it.
-func appendElement(list []nftables.SetElement, spec ruleset.SetSpec, c change) []nftables.SetElement {
-	e := nftables.SetElement{Key: []byte(kernelKey(spec, c.Key.Low))}
+func appendElement(list []nftables.SetElement, spec ruleset.SetSpec, c elementOp) []nftables.SetElement {
+	e := nftables.SetElement{Key: []byte(convertKeyByteOrder(spec, c.Key.Low))}
 	switch {
 	case c.delete:
 	case spec.Data == ruleset.TypeVerdict:
-		e.VerdictData = kernelVerdict(c.Value.Verdict)
+		e.VerdictData = encodeVerdict(c.Value.Verdict)
 	case spec.Data == ruleset.TypeClassID:
-		e.Val = []byte(native32(c.Value.Priority))
+		e.Val = []byte(nativeEndian32(c.Value.Priority))
 	}
 	if isConcatOfIntervals(spec) {
-		e.KeyEnd = []byte(kernelKey(spec, c.Key.High))
+		e.KeyEnd = []byte(convertKeyByteOrder(spec, c.Key.High))
 	}
 	list = append(list, e)
-	if end, ok := next(c.Key.High); ok && isPlainInterval(spec) {
+	if end, ok := nextKey(c.Key.High); ok && isPlainInterval(spec) {
 		list = append(list, nftables.SetElement{Key: []byte(end), IntervalEnd: true})
 	}
 	return list
@@ -34,8 +34,8 @@ func appendElement(list []nftables.SetElement, spec ruleset.SetSpec, c change) [
 // convertKeyByteOrder converts a key between network byte order and the kernel's representation, in either direction.
 // Sets without intervals store a classid in native byte order. Sets with intervals store it in network byte order, so
 // that ranges compare correctly, and the rule swaps the bytes before the lookup.
-func kernelKey(spec ruleset.SetSpec, key string) string {
-	if spec.Interval || !slices.Contains(spec.Key, ruleset.TypeClassID) || native32(1)[0] == 0 {
+func convertKeyByteOrder(spec ruleset.SetSpec, key string) string {
+	if spec.Interval || !slices.Contains(spec.Key, ruleset.TypeClassID) || nativeEndian32(1)[0] == 0 {
 		return key
 	}
 	b, at := []byte(key), 0
@@ -43,13 +43,13 @@ func kernelKey(spec ruleset.SetSpec, key string) string {
 		if t == ruleset.TypeClassID {
 			slices.Reverse(b[at : at+4])
 		}
-		at += 4 * words(t)
+		at += 4 * sizeInWords(t)
 	}
 	return string(b)
 }
 
 // nextKey returns key plus one, as a big-endian number, or false on overflow.
-func next(key string) (string, bool) {
+func nextKey(key string) (string, bool) {
 	b := []byte(key)
 	for i := len(b) - 1; i >= 0; i-- {
 		b[i]++
@@ -61,7 +61,7 @@ func next(key string) (string, bool) {
 }
 
 // previousKey returns key minus one, as a big-endian number. The key must not be zero.
-func previous(key string) string {
+func previousKey(key string) string {
 	b := []byte(key)
 	for i := len(b) - 1; i >= 0; i-- {
 		b[i]--
@@ -74,14 +74,14 @@ func previous(key string) string {
 
 // rawElement is a set element as the kernel dumps it. isIntervalEnd marks the first key after an interval, and
 // isCatchAll marks the element "*", which has no key.
-type shownElement struct {
-	key      ruleset.Key
-	value    ruleset.Value
-	end, all bool
+type rawElement struct {
+	key                       ruleset.Key
+	value                     ruleset.Value
+	isIntervalEnd, isCatchAll bool
 }
 
-func parseElements(spec ruleset.SetSpec, b []byte) []shownElement {
-	var out []shownElement
+func parseElements(spec ruleset.SetSpec, b []byte) []rawElement {
+	var out []rawElement
 	for _, list := range attributes(b) {
 		if list.typ != unix.NFTA_SET_ELEM_LIST_ELEMENTS {
 			continue
@@ -93,10 +93,10 @@ func parseElements(spec ruleset.SetSpec, b []byte) []shownElement {
 	return out
 }
 
-func parseElement(spec ruleset.SetSpec, b []byte) shownElement {
-	var e shownElement
+func parseElement(spec ruleset.SetSpec, b []byte) rawElement {
+	var e rawElement
 	v := operandsOf(b)
-	e.key.Low = kernelKey(spec, padded(spec, v.nested(unix.NFTA_SET_ELEM_KEY)))
+	e.key.Low = convertKeyByteOrder(spec, padKey(spec, v.nested(unix.NFTA_SET_ELEM_KEY)))
 	if isConcatOfIntervals(spec) {
 		e.key.High = e.key.Low
 		if high := v.nested(setElemKeyEnd); high != "" {
@@ -104,20 +104,20 @@ func parseElement(spec ruleset.SetSpec, b []byte) shownElement {
 		}
 	}
 	flags := number(v[unix.NFTA_SET_ELEM_FLAGS])
-	e.end, e.all = flags&unix.NFT_SET_ELEM_INTERVAL_END != 0, flags&setElemAll != 0
+	e.isIntervalEnd, e.isCatchAll = flags&unix.NFT_SET_ELEM_INTERVAL_END != 0, flags&setElemCatchAll != 0
 	switch spec.Data {
 	case ruleset.TypeVerdict:
-		e.value.Verdict = verdictOf(parseVerdict(v[unix.NFTA_SET_ELEM_DATA]))
+		e.value.Verdict = decodeVerdict(parseVerdict(v[unix.NFTA_SET_ELEM_DATA]))
 	case ruleset.TypeClassID:
 		if p := v.nested(unix.NFTA_SET_ELEM_DATA); len(p) == 4 {
-			e.value.Priority = fromNative32(p)
+			e.value.Priority = parseNativeEndian32(p)
 		}
 	}
 	return e
 }
 
 // padKey extends a key that is shorter than its set's key length, so that slicing it by field cannot panic.
-func padded(spec ruleset.SetSpec, key string) string {
+func padKey(spec ruleset.SetSpec, key string) string {
 	if n := keyLen(spec.Key); len(key) < n {
 		return key + strings.Repeat("\x00", n-len(key))
 	}
@@ -126,7 +126,7 @@ func padded(spec ruleset.SetSpec, key string) string {
 
 // mergeElements converts dumped elements to those of package ruleset. The kernel stores an interval of a single field
 // as two entries, which it merges.
-func elementsOf(spec ruleset.SetSpec, in []shownElement) map[ruleset.Key]ruleset.Value {
+func mergeElements(spec ruleset.SetSpec, in []rawElement) map[ruleset.Key]ruleset.Value {
 	out := make(map[ruleset.Key]ruleset.Value, len(in))
 	if !isPlainInterval(spec) {
 		for _, e := range in {
@@ -134,22 +134,22 @@ func elementsOf(spec ruleset.SetSpec, in []shownElement) map[ruleset.Key]ruleset
 		}
 		return out
 	}
-	slices.SortFunc(in, func(a, b shownElement) int {
-		if c := strings.Compare(a.key.Low, b.key.Low); c != 0 || a.end == b.end {
+	slices.SortFunc(in, func(a, b rawElement) int {
+		if c := strings.Compare(a.key.Low, b.key.Low); c != 0 || a.isIntervalEnd == b.isIntervalEnd {
 			return c
 		}
-		if a.end {
+		if a.isIntervalEnd {
 			return -1
 		}
 		return 1
 	})
 	for i, e := range in {
-		if e.end {
+		if e.isIntervalEnd {
 			continue
 		}
 		e.key.High = strings.Repeat("\xff", len(e.key.Low))
 		if i+1 < len(in) {
-			e.key.High = previous(in[i+1].key.Low)
+			e.key.High = previousKey(in[i+1].key.Low)
 		}
 		out[e.key] = e.value
 	}

@@ -11,7 +11,7 @@ import (
 // a single byte, which the nft tool emits, has no effect and is omitted.
 func parseExprs(b []byte) []expr.Any {
 	var out []expr.Any
-	eachExpr(b, func(name string, data []byte) {
+	forEachExpr(b, func(name string, data []byte) {
 		e := parseExpr(name, data)
 		if swap, ok := e.(*expr.Byteorder); !ok || swap.Len != 1 {
 			out = append(out, e)
@@ -21,7 +21,7 @@ func parseExprs(b []byte) []expr.Any {
 }
 
 // forEachExpr calls do with the name and attributes of each expression in a rule's expression list.
-func eachExpr(b []byte, do func(name string, data []byte)) {
+func forEachExpr(b []byte, do func(name string, data []byte)) {
 	for _, elem := range attributes(b) {
 		name, data := "", []byte(nil)
 		for _, a := range attributes(elem.data) {
@@ -39,44 +39,44 @@ func eachExpr(b []byte, do func(name string, data []byte)) {
 func parseExpr(name string, b []byte) expr.Any {
 	switch name {
 	case "meta":
-		return unmarshal(&expr.Meta{}, b)
+		return unmarshalExpr(&expr.Meta{}, b)
 	case "payload":
-		return unmarshal(&expr.Payload{}, b)
+		return unmarshalExpr(&expr.Payload{}, b)
 	case "cmp":
-		return unmarshal(&expr.Cmp{}, b)
+		return unmarshalExpr(&expr.Cmp{}, b)
 	case "bitwise":
-		return unmarshal(&expr.Bitwise{}, b)
+		return unmarshalExpr(&expr.Bitwise{}, b)
 	case "lookup":
-		return unmarshal(&expr.Lookup{}, b)
+		return unmarshalExpr(&expr.Lookup{}, b)
 	case "dynset":
-		return unmarshal(&expr.Dynset{}, b)
+		return unmarshalExpr(&expr.Dynset{}, b)
 	case "exthdr":
-		return unmarshal(&expr.Exthdr{}, b)
+		return unmarshalExpr(&expr.Exthdr{}, b)
 	case "masq":
-		return unmarshal(&expr.Masq{}, b)
+		return unmarshalExpr(&expr.Masq{}, b)
 	case "nat":
-		return unmarshal(&expr.NAT{}, b)
+		return unmarshalExpr(&expr.NAT{}, b)
 	case "reject":
-		return unmarshal(&expr.Reject{}, b)
+		return unmarshalExpr(&expr.Reject{}, b)
 	case "limit":
-		return unmarshal(&expr.Limit{}, b)
+		return unmarshalExpr(&expr.Limit{}, b)
 	case "log":
-		return unmarshal(&expr.Log{}, b)
+		return unmarshalExpr(&expr.Log{}, b)
 	case "counter":
 		return &expr.Counter{} // counter values are not part of the desired state
 	case "ct":
-		return operandsOf(b).ct()
+		return operandsOf(b).parseConntrackExpr()
 	case "byteorder":
-		return operandsOf(b).byteorder()
+		return operandsOf(b).parseByteorderExpr()
 	case "immediate":
-		return operandsOf(b).immediate()
+		return operandsOf(b).parseImmediateExpr()
 	case "rt":
-		return operandsOf(b).rt()
+		return operandsOf(b).parseRouteExpr()
 	}
 	return nil
 }
 
-func unmarshal(e expr.Any, b []byte) expr.Any {
+func unmarshalExpr(e expr.Any, b []byte) expr.Any {
 	if err := expr.Unmarshal(unix.NFPROTO_INET, b, e); err != nil {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (v *operands) nested(typ int) string {
 
 // parseConntrackExpr decodes a ct expression. The library's decoder expects four bytes for the direction, which has
 // one.
-func (v *operands) ct() expr.Any {
+func (v *operands) parseConntrackExpr() expr.Any {
 	e := expr.Ct{Key: expr.CtKey(number(v[unix.NFTA_CT_KEY])), Register: number(v[unix.NFTA_CT_DREG])}
 	if register := v[unix.NFTA_CT_SREG]; register != nil {
 		e.SourceRegister, e.Register = true, number(register)
@@ -120,7 +120,7 @@ func (v *operands) ct() expr.Any {
 }
 
 // parseByteorderExpr decodes a byteorder expression, which the library cannot.
-func (v *operands) byteorder() expr.Any {
+func (v *operands) parseByteorderExpr() expr.Any {
 	return &expr.Byteorder{
 		SourceRegister: number(v[unix.NFTA_BYTEORDER_SREG]), DestRegister: number(v[unix.NFTA_BYTEORDER_DREG]),
 		Op:  expr.ByteorderOp(number(v[unix.NFTA_BYTEORDER_OP])),
@@ -129,13 +129,13 @@ func (v *operands) byteorder() expr.Any {
 }
 
 // parseRouteExpr decodes an rt expression, which the library cannot.
-func (v *operands) rt() expr.Any {
+func (v *operands) parseRouteExpr() expr.Any {
 	return &expr.Rt{Register: number(v[unix.NFTA_RT_DREG]), Key: expr.RtKey(number(v[unix.NFTA_RT_KEY]))}
 }
 
 // parseImmediateExpr decodes an immediate expression. It shares parseVerdict with map elements, whose verdicts the
 // library does not decode.
-func (v *operands) immediate() expr.Any {
+func (v *operands) parseImmediateExpr() expr.Any {
 	if register := number(v[unix.NFTA_IMMEDIATE_DREG]); register != unix.NFT_REG_VERDICT {
 		return &expr.Immediate{Register: register, Data: []byte(v.nested(unix.NFTA_IMMEDIATE_DATA))}
 	}

@@ -13,24 +13,24 @@ import (
 )
 
 // A featureProbe adds objects that need a kernel feature to a table that is never committed.
-type probe func(*nftables.Conn, *nftables.Table) error
+type featureProbe func(*nftables.Conn, *nftables.Table) error
 
-// requirement is a kernel feature without which the table cannot be loaded.
-type requirement struct {
+// kernelRequirement is a kernel feature without which the table cannot be loaded.
+type kernelRequirement struct {
 	name  string // the kernel option or version to name in the error
-	probe probe
+	probe featureProbe
 }
 
-func requirements() []requirement {
+func kernelRequirements() []kernelRequirement {
 	plain := nftables.Chain{Name: "plain"}
 	nat := nftables.Chain{Name: "nat", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPostrouting, Priority: nftables.ChainPriorityNATSource}
-	return []requirement{
+	return []kernelRequirement{
 		{"CONFIG_NFT_CT (modules nf_conntrack, nft_ct)", ruleProbe(plain, &expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister})},
 		{"CONFIG_NFT_COUNTER (module nft_counter)", ruleProbe(plain, &expr.Counter{})},
-		{"CONFIG_NFT_NAT (modules nft_nat, nft_chain_nat)", ruleProbe(nat, load(ruleset.IPSource, firstRegister), translate(expr.NATTypeSourceNAT, unix.NFPROTO_IPV4))},
+		{"CONFIG_NFT_NAT (modules nft_nat, nft_chain_nat)", ruleProbe(nat, loadField(ruleset.IPSource, firstRegister), natExpr(expr.NATTypeSourceNAT, unix.NFPROTO_IPV4))},
 		{"CONFIG_NFT_MASQ (module nft_masq)", ruleProbe(plain, &expr.Masq{})},
 		{"sets of concatenated ranges (Linux 5.6 or newer)", func(conn *nftables.Conn, table *nftables.Table) error {
-			set, err := kernelSet(table, ruleset.SpecOf(ruleset.SetHome4))
+			set, err := encodeSet(table, ruleset.SpecOf(ruleset.SetHome4))
 			if err != nil {
 				return err
 			}
@@ -39,7 +39,7 @@ func requirements() []requirement {
 	}
 }
 
-func ruleProbe(chain nftables.Chain, exprs ...expr.Any) probe {
+func ruleProbe(chain nftables.Chain, exprs ...expr.Any) featureProbe {
 	return func(conn *nftables.Conn, table *nftables.Table) error {
 		chain.Table = table
 		conn.AddRule(&nftables.Rule{Table: table, Chain: conn.AddChain(&chain), Exprs: exprs})
@@ -48,9 +48,9 @@ func ruleProbe(chain nftables.Chain, exprs ...expr.Any) probe {
 }
 
 // runProbes returns an error if the kernel rejects a table with the objects of all probes.
-func (s *socket) probe(all ...probe) error {
+func (s *socket) runProbes(all ...featureProbe) error {
 	var encoding error
-	refused := s.judge(func(conn *nftables.Conn) {
+	refused := s.dryRun(func(conn *nftables.Conn) {
 		table := conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "kith_probe"})
 		for _, p := range all {
 			encoding = errors.Join(encoding, p(conn, table))
@@ -60,34 +60,34 @@ func (s *socket) probe(all ...probe) error {
 }
 
 // checkRequirements returns one error that names every requirement the kernel does not meet, or nil.
-func (s *socket) require(all []requirement) error {
-	var probes []probe
+func (s *socket) checkRequirements(all []kernelRequirement) error {
+	var probes []featureProbe
 	for _, r := range all {
 		probes = append(probes, r.probe)
 	}
-	if s.probe(probes...) == nil { // all at once first: each rollback waits for an RCU grace period
+	if s.runProbes(probes...) == nil { // all at once first: each rollback waits for an RCU grace period
 		return nil
 	}
-	switch err := s.probe(); {
+	switch err := s.runProbes(); {
 	case errors.Is(err, unix.EPERM):
 		return fmt.Errorf("nftables requires the capability NET_ADMIN in the node's network namespace: %w", err)
 	case err != nil:
-		return lacks("CONFIG_NF_TABLES or CONFIG_NF_TABLES_INET (module nf_tables)", err)
+		return missingFeatureError("CONFIG_NF_TABLES or CONFIG_NF_TABLES_INET (module nf_tables)", err)
 	}
 	var missing []string
 	var cause error
 	for _, r := range all {
-		if err := s.probe(r.probe); err != nil {
+		if err := s.runProbes(r.probe); err != nil {
 			missing, cause = append(missing, r.name), err
 		}
 	}
 	if cause != nil {
-		return lacks(strings.Join(missing, ", "), cause)
+		return missingFeatureError(strings.Join(missing, ", "), cause)
 	}
 	return nil
 }
 
-func lacks(features string, cause error) error {
+func missingFeatureError(features string, cause error) error {
 	return fmt.Errorf("the kernel lacks %s; load the modules on the host, or use a kernel that has these features: %w", features, cause)
 }
 
@@ -96,8 +96,8 @@ func lacks(features string, cause error) error {
 func (t *Table) Unsupported() []ruleset.Expr {
 	var refused []ruleset.Expr
 	for _, e := range []ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}} {
-		exprs, err := exprsOf(ruleset.Rule{Exprs: []ruleset.Expr{e}}, nil)
-		if err != nil || t.reader.probe(ruleProbe(nftables.Chain{Name: "optional"}, exprs...)) != nil {
+		exprs, err := encodeExprs(ruleset.Rule{Exprs: []ruleset.Expr{e}}, nil)
+		if err != nil || t.readSocket.runProbes(ruleProbe(nftables.Chain{Name: "optional"}, exprs...)) != nil {
 			refused = append(refused, e)
 		}
 	}

@@ -38,43 +38,45 @@ func TestUserNamespace(t *testing.T) {
 		must(t, "run in a user namespace", err)
 		return
 	}
-	a := newAudited(t, []policy.Policy{isolates("pod0", policy.Ingress)})
-	t.Logf("unsupported: %v; batches of %d bytes", openTable(t, kithtest.NewNamespace(t)).Unsupported(), a.table.limit)
-	a.says(a.records, "odd/pod3 → odd/pod1:80 TCP  allowed", func() { a.passes(a.between(a.pods[3].end, a.pods[1].end, 0, identity.TCP, 80), late) })
-	a.deniedRecord(func() {
-		if a.passes(a.between(a.pods[3].end, a.pods[0].end, 0, identity.TCP, 80), soon) {
+	a := newObservedLab(t, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
+	t.Logf("unsupported: %v; batches of %d bytes", openTable(t, kithtest.NewNamespace(t)).Unsupported(), a.table.maxBatchBytes)
+	a.awaitMessage(a.flowRecords, "odd/pod3 → odd/pod1:80 TCP  allowed", func() {
+		a.connects(a.newFlow(a.pods[3].endpoint, a.pods[1].endpoint, 0, identity.TCP, 80), longTimeout)
+	})
+	a.awaitDeniedRecord(func() {
+		if a.connects(a.newFlow(a.pods[3].endpoint, a.pods[0].endpoint, 0, identity.TCP, 80), shortTimeout) {
 			t.Fatal("the policy is not enforced")
 		}
 	})
 	table := openTable(t, kithtest.NewNamespace(t))
 	const commonWmemMax = 212992 // this host's net.core.wmem_max may be larger
-	if table.limit > commonWmemMax {
+	if table.maxBatchBytes > commonWmemMax {
 		must(t, "shrink the send buffer", table.socket.conn.SetWriteBuffer(commonWmemMax))
-		must(t, "fit batches", table.fitBatches())
+		must(t, "fit batches", table.limitBatchToSendBuffer())
 	}
-	large, _ := elements(20000)
-	for _, want := range []ruleset.Ruleset{large, manyRules()} {
-		converge(t, table, want)
-		sameRuleset(t, table, want)
+	large, _ := rulesetWithElements(20000)
+	for _, want := range []ruleset.Ruleset{large, rulesetWithManyRules()} {
+		reconcileTable(t, table, want)
+		checkKernelRuleset(t, table, want)
 	}
 }
 
 // rulesetWithManyRules returns more rules than fit in a small send buffer, of a kind whose encoded size is
 // underestimated.
-func manyRules() ruleset.Ruleset {
+func rulesetWithManyRules() ruleset.Ruleset {
 	r := ruleset.Ruleset{Sets: compile.NewCompiler().Ruleset().Sets, Chains: map[string]*ruleset.Chain{}}
 	lookup := ruleset.Lookup{Fields: []ruleset.Field{ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource}, Set: ruleset.SetPods4}
 	for i := range 150 {
-		putChain(r, fmt.Sprintf("c%d", i), nil, slices.Repeat([]e{{lookup}}, 10)...)
+		putChain(r, fmt.Sprintf("c%d", i), nil, slices.Repeat([]exprList{{lookup}}, 10)...)
 	}
 	return r
 }
 
 // TestErrorNamesAllMissingFeatures checks that one error names every rejected feature and no other. A lookup in a
 // nonexistent set stands in for a missing module: the kernel returns ENOENT for both.
-func TestMissingFeaturesAreNamed(t *testing.T) {
+func TestErrorNamesAllMissingFeatures(t *testing.T) {
 	refused := ruleProbe(nftables.Chain{Name: "plain"}, &expr.Lookup{SourceRegister: firstRegister, SetName: "missing"})
-	err := openTable(t, kithtest.NewNamespace(t)).reader.require(append(requirements(), requirement{"CONFIG_A", refused}, requirement{"CONFIG_B", refused}))
+	err := openTable(t, kithtest.NewNamespace(t)).readSocket.checkRequirements(append(kernelRequirements(), kernelRequirement{"CONFIG_A", refused}, kernelRequirement{"CONFIG_B", refused}))
 	if err == nil || !strings.HasPrefix(err.Error(), "the kernel lacks CONFIG_A, CONFIG_B; ") {
 		t.Errorf("got %v", err)
 	}

@@ -22,37 +22,37 @@ import (
 //     placeholder is a comment.
 
 const (
-	standInIP  = expr.CtKeySRC
-	standInIP6 = expr.CtKeyDST
+	placeholderKeyIPv4 = expr.CtKeySRC
+	placeholderKeyIPv6 = expr.CtKeyDST
 )
 
-func standIns(exprs []expr.Any) []expr.Any {
+func withPlaceholderKeys(exprs []expr.Any) []expr.Any {
 	out := make([]expr.Any, len(exprs))
 	for i, e := range exprs {
 		out[i] = e
 		if ct, ok := e.(*expr.Ct); ok && (ct.Key == ctSourceIP || ct.Key == ctSourceIP6) {
-			standIn := *ct
-			standIn.Key = standInIP
+			placeholder := *ct
+			placeholder.Key = placeholderKeyIPv4
 			if ct.Key == ctSourceIP6 {
-				standIn.Key = standInIP6
+				placeholder.Key = placeholderKeyIPv6
 			}
-			out[i] = &standIn
+			out[i] = &placeholder
 		}
 	}
 	return out
 }
 
 // patchMessage replaces the placeholders in a message that the library encoded.
-func putRight(m netlink.Message) {
+func patchMessage(m netlink.Message) {
 	switch m.Header.Type {
 	case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE:
-		putRuleRight(m.Data[sizeofNfgenmsg:])
+		patchRuleMessage(m.Data[sizeofNfgenmsg:])
 	case unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWSET:
-		putMapRight(m.Data[sizeofNfgenmsg:])
+		patchSetMessage(m.Data[sizeofNfgenmsg:])
 	}
 }
 
-func putMapRight(b []byte) {
+func patchSetMessage(b []byte) {
 	classID := false
 	var key, length uint32
 	for _, a := range attributes(b) {
@@ -62,10 +62,10 @@ func putMapRight(b []byte) {
 		case unix.NFTA_SET_KEY_LEN:
 			length = number(a.data)
 		case unix.NFTA_SET_DATA_TYPE:
-			classID = typeOf(number(a.data)) == ruleset.TypeClassID
+			classID = decodeType(number(a.data)) == ruleset.TypeClassID
 		case unix.NFTA_SET_USERDATA:
-			if at := len(a.data) - sizeOfTypeOf; key == typeInteger && at >= 0 {
-				copy(a.data[at:], typeOfKey(length))
+			if at := len(a.data) - typeofUserDataLen; key == nftTypeInteger && at >= 0 {
+				copy(a.data[at:], typeofUserData(length))
 			}
 			if classID && len(a.data) > 0 && a.data[0] == byte(userdata.NFTNL_UDATA_SET_KEYBYTEORDER) {
 				a.data[0] = byte(userdata.NFTNL_UDATA_SET_DATABYTEORDER)
@@ -74,7 +74,7 @@ func putMapRight(b []byte) {
 	}
 }
 
-func putRuleRight(b []byte) {
+func patchRuleMessage(b []byte) {
 	for _, a := range attributes(b) {
 		if a.typ != unix.NFTA_RULE_EXPRESSIONS {
 			continue
@@ -82,7 +82,7 @@ func putRuleRight(b []byte) {
 		for _, elem := range attributes(a.data) {
 			e := attributes(elem.data)
 			if len(e) == 2 && text(e[0].data) == "ct" {
-				putDirectionRight(e[1].data)
+				patchConntrackExpr(e[1].data)
 			}
 		}
 	}
@@ -91,15 +91,15 @@ func putRuleRight(b []byte) {
 // patchConntrackExpr restores the key of a ct expression in place, and shortens its direction to one byte. An
 // expression with a direction has three attributes of eight bytes each: key, register and direction. Others are left
 // unchanged.
-func putDirectionRight(b []byte) {
+func patchConntrackExpr(b []byte) {
 	const key, direction, length = 4, 16, 24
 	if len(b) != length {
 		return
 	}
 	switch expr.CtKey(binary.BigEndian.Uint32(b[key:])) {
-	case standInIP:
+	case placeholderKeyIPv4:
 		binary.BigEndian.PutUint32(b[key:], uint32(ctSourceIP))
-	case standInIP6:
+	case placeholderKeyIPv6:
 		binary.BigEndian.PutUint32(b[key:], uint32(ctSourceIP6))
 	}
 	binary.NativeEndian.PutUint16(b[direction:], unix.SizeofNlAttr+1)

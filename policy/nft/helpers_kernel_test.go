@@ -10,13 +10,13 @@ import (
 )
 
 // withoutOwner opens the table without the owner flag, so that a test can change it from another process.
-func shared() Option { return func(o *options) { o.shared = true } }
+func withoutOwner() Option { return func(o *options) { o.unowned = true } }
 
 // isOwner reports whether this process owned the table at its last read or write.
-func (t *Table) owns() bool {
+func (t *Table) isOwner() bool {
 	t.socket.mu.Lock()
 	defer t.socket.mu.Unlock()
-	return t.socket.own.fresh != 0 && t.socket.own.found == t.socket.own.fresh
+	return t.socket.ownership.createFlags != 0 && t.socket.ownership.currentFlags == t.socket.ownership.createFlags
 }
 
 func openTable(t testing.TB, ns netns.NsHandle, opts ...Option) *Table {
@@ -30,9 +30,9 @@ func openTable(t testing.TB, ns netns.NsHandle, opts ...Option) *Table {
 }
 
 // kernelGeneration returns the nftables generation ID, which every commit in the namespace increments.
-func generation(t testing.TB, table *Table) uint32 {
+func kernelGeneration(t testing.TB, table *Table) uint32 {
 	t.Helper()
-	out, err := table.reader.list(unix.NFT_MSG_GETGEN, 0)
+	out, err := table.readSocket.request(unix.NFT_MSG_GETGEN, 0)
 	if err != nil || len(out) != 1 {
 		t.Fatalf("read generation: %v, %d answers", err, len(out))
 	}

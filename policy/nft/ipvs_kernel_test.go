@@ -24,7 +24,7 @@ import (
 )
 
 // serviceIPFor returns the IPVS Service IP whose backend is the pod IP a.
-func virtual(a netip.Addr) netip.Addr {
+func serviceIPFor(a netip.Addr) netip.Addr {
 	b := a.As16()
 	if a.Is4() {
 		return netip.AddrFrom4([4]byte{10, 96, b[14], b[15]})
@@ -35,32 +35,32 @@ func virtual(a netip.Addr) netip.Addr {
 
 // addIPVSServices exposes every pod's ports through IPVS as kube-proxy would: as Services, whose IPs are on kube-ipvs0,
 // and for local pods also as NodePorts.
-func (l *lab) openVirtual() {
+func (l *lab) addIPVSServices() {
 	l.Helper()
 	handle, err := ipvs.New(fmt.Sprintf("/proc/self/fd/%d", int(l.router.ns)))
 	must(l, "open IPVS", err)
 	l.Cleanup(handle.Close)
-	l.sysctl(l.router, "1", "ipv4/vs/conntrack")
+	l.setSysctls(l.router, "1", "ipv4/vs/conntrack")
 	must(l, "add kube-ipvs0", l.router.handle.LinkAdd(&netlink.Dummy{LinkAttrs: netlink.LinkAttrs{Name: "kube-ipvs0"}}))
-	ends := slices.Clone(l.remotes)
+	ends := slices.Clone(l.remotePods)
 	for _, p := range l.pods {
-		ends = append(ends, p.end)
+		ends = append(ends, p.endpoint)
 	}
 	for _, e := range ends {
 		for _, a := range e.addresses {
-			l.address(l.router, "kube-ipvs0", single(virtual(a)))
-			for _, port := range ports {
-				l.balance(handle, netip.AddrPortFrom(virtual(a), port), netip.AddrPortFrom(a, port))
-				if l.local(a) {
-					l.balance(handle, l.nodePort(a, port), netip.AddrPortFrom(a, port))
+			l.addAddress(l.router, "kube-ipvs0", hostPrefix(serviceIPFor(a)))
+			for _, port := range echoPorts {
+				l.addVirtualServer(handle, netip.AddrPortFrom(serviceIPFor(a), port), netip.AddrPortFrom(a, port))
+				if l.isLocalPodIP(a) {
+					l.addVirtualServer(handle, l.nodePort(a, port), netip.AddrPortFrom(a, port))
 				}
 			}
 		}
 	}
 	for _, e := range ends {
 		for _, a := range e.addresses {
-			l.until("the node has "+virtual(a).String(), func() bool {
-				routes, err := l.router.handle.RouteGet(virtual(a).AsSlice())
+			l.waitUntil("the node has "+serviceIPFor(a).String(), func() bool {
+				routes, err := l.router.handle.RouteGet(serviceIPFor(a).AsSlice())
 				return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
 			})
 		}
@@ -68,7 +68,7 @@ func (l *lab) openVirtual() {
 }
 
 // addVirtualServer adds IPVS services for TCP and UDP at from, with the single backend to.
-func (l *lab) balance(handle *ipvs.Handle, from, to netip.AddrPort) {
+func (l *lab) addVirtualServer(handle *ipvs.Handle, from, to netip.AddrPort) {
 	l.Helper()
 	family, netmask := uint16(unix.AF_INET), uint32(0xffffffff)
 	if from.Addr().Is6() {
@@ -88,16 +88,16 @@ func (l *lab) balance(handle *ipvs.Handle, from, to netip.AddrPort) {
 
 // viaIPVS returns the flows that this node's IPVS can balance, each addressed to a Service IP or NodePort. Traffic from
 // the node itself to a remote pod leaves through the mesh with the mesh IP.
-func (l *lab) byIPVS(flows []flow) []flow {
-	var out []flow
+func (l *lab) viaIPVS(flows []testFlow) []testFlow {
+	var out []testFlow
 	for _, f := range flows {
 		switch {
 		case f.Protocol != identity.TCP && f.Protocol != identity.UDP, f.from.ns == l.mesh.ns:
 			continue
-		case f.to.ns == l.outside.ns || f.to.ns == l.router.ns || f.Destination == remoteMesh[0] || f.Destination == remoteMesh[1]:
+		case f.to.ns == l.outside.ns || f.to.ns == l.router.ns || f.Destination == remoteMeshIPs[0] || f.Destination == remoteMeshIPs[1]:
 			continue
-		case !f.by.IsValid():
-			f.by = netip.AddrPortFrom(virtual(f.Destination), f.Port)
+		case !f.via.IsValid():
+			f.via = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
 		}
 		out = append(out, f)
 	}
@@ -106,18 +106,20 @@ func (l *lab) byIPVS(flows []flow) []flow {
 
 // reachesBackend reports whether the first packet of a flow arrives at the IPVS backend. It ignores replies, which
 // other chains evaluate.
-func (l *lab) reaches(f flow, want expected) bool {
+func (l *lab) reachesBackend(f testFlow, want shouldPass) bool {
 	l.Helper()
-	f.Destination, f.Port = f.by.Addr(), f.by.Port()
-	kind := func(f flow, word string) packet { return udpPacket(f, uint16(1024+rand.IntN(60000)), word) }
+	f.Destination, f.Port = f.via.Addr(), f.via.Port()
+	kind := func(f testFlow, marker string) ipPacket { return udpPacket(f, uint16(1024+rand.IntN(60000)), marker) }
 	if f.Protocol == identity.TCP {
-		kind = func(f flow, word string) packet { return tcpPacket(f, uint16(1024+rand.IntN(60000)), syn, word) }
+		kind = func(f testFlow, marker string) ipPacket {
+			return tcpPacket(f, uint16(1024+rand.IntN(60000)), tcpSYN, marker)
+		}
 	}
-	return l.carriesPacket(f, want.patience(), kind)
+	return l.deliversPacket(f, want.timeout(), kind)
 }
 
 // requireIPVS skips the test if the kernel has no IPVS, or fails it if KITH_IPVS is "required".
-func withIPVS(t *testing.T) {
+func requireIPVS(t *testing.T) {
 	t.Helper()
 	if _, err := netlink.GenlFamilyGet("IPVS"); err == nil {
 		return
@@ -130,60 +132,60 @@ func withIPVS(t *testing.T) {
 
 // TestIPVSDoesNotBypassPolicies checks that egress and ingress policies apply to traffic that IPVS forwards, although
 // it never traverses the forward hook.
-func TestIPVSIsNoWayRound(t *testing.T) {
-	withIPVS(t)
+func TestIPVSDoesNotBypassPolicies(t *testing.T) {
+	requireIPVS(t)
 	const flowsEach, wordsEach = 150, 30
 	l := newLab(t)
-	l.serve()
-	l.openVirtual()
-	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	clusters := fromEnv(t, "KITH_CLUSTERS", 4)
-	var met kinds
-	for i := 0; met.wantMore(i, clusters); i++ {
-		r := chance{rand.New(rand.NewPCG(uint64(seed+i), 1))}
+	l.startEchoServers()
+	l.addIPVSServices()
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	clusters := intFromEnv(t, "KITH_CLUSTERS", 4)
+	var counts verdictCounts
+	for i := 0; counts.needMoreClusters(i, clusters); i++ {
+		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}
 		c := r.cluster(l)
 		l.enforce(c, l.attachments())
-		flows := l.byIPVS(r.flows(l, flowsEach))
-		wrong := l.mismatches(flows, func(f flow) bool { return l.allows(c, f) })
+		flows := l.viaIPVS(r.flows(l, flowsEach))
+		mismatched := l.findMismatches(flows, func(f testFlow) bool { return l.referenceAllows(c, f) })
 		for _, f := range flows[:min(wordsEach, len(flows))] {
-			want := l.allows(c, f)
-			if f.from.ns != l.router.ns && l.reaches(f, expected(want)) != want {
-				wrong = append(wrong, f)
+			want := l.referenceAllows(c, f)
+			if f.from.ns != l.router.ns && l.reachesBackend(f, shouldPass(want)) != want {
+				mismatched = append(mismatched, f)
 			}
-			met.count(want)
+			counts.count(want)
 		}
-		if len(wrong) > 0 {
-			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1: %s", seed+i, explain(c, wrong))
+		if len(mismatched) > 0 {
+			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1: %s", seed+i, describeMismatches(c, mismatched))
 		}
 	}
-	t.Logf("%d flows are allowed, %d are denied, from seed %d", met.allowed, met.denied, seed)
+	t.Logf("%d flows are allowed, %d are denied, from seed %d", counts.allowed, counts.denied, seed)
 }
 
 // TestPolicyTerminatesOpenIPVSConnection checks that a new denial also drops the client's packets on an open IPVS
 // connection.
 func TestIPVSIsCut(t *testing.T) {
-	withIPVS(t)
-	families(t, func(t *testing.T, family int) {
+	requireIPVS(t)
+	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
-		l.serve()
-		l.openVirtual()
-		for name, f := range map[string]flow{
-			"who sends":    l.between(l.pods[0].end, l.remotes[0], family, identity.TCP, 80),
-			"who receives": l.between(l.pods[1].end, l.pods[2].end, family, identity.TCP, 80),
+		l.startEchoServers()
+		l.addIPVSServices()
+		for name, f := range map[string]testFlow{
+			"who sends":    l.newFlow(l.pods[0].endpoint, l.remotePods[0], family, identity.TCP, 80),
+			"who receives": l.newFlow(l.pods[1].endpoint, l.pods[2].endpoint, family, identity.TCP, 80),
 		} {
-			l.under()
-			f.by = netip.AddrPortFrom(virtual(f.Destination), f.Port)
+			l.enforcePolicies()
+			f.via = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
 			var conn net.Conn
 			var err error
-			kithtest.Inside(t, f.from.ns, func() { conn, err = dialFlow(f, late) })
+			kithtest.Inside(t, f.from.ns, func() { conn, err = dialFlow(f, longTimeout) })
 			must(t, "dial", err)
 			defer conn.Close()
-			if !talks(conn, late) {
+			if !echoes(conn, longTimeout) {
 				t.Fatalf("%s: does not pass without policies", name)
 			}
-			l.under(isolates("pod0", policy.Egress), isolates("pod2", policy.Ingress))
-			word := newWord()
-			if l.seen(f.to, word, soon, func() { _, _ = conn.Write([]byte(word)) }) {
+			l.enforcePolicies(isolatingPolicy("pod0", policy.Egress), isolatingPolicy("pod2", policy.Ingress))
+			marker := newMarker()
+			if l.capturesMarker(f.to, marker, shortTimeout, func() { _, _ = conn.Write([]byte(marker)) }) {
 				t.Errorf("%s: goes on though it is denied", name)
 			}
 		}
@@ -192,20 +194,20 @@ func TestIPVSIsCut(t *testing.T) {
 
 // TestIPVSEgressPolicyMatchesBackendNotServiceIP checks that an egress ClusterNetworkPolicy matches the IPVS backend,
 // although the Service IP is a local address of the node.
-func TestIPVSBesideTheNodesOwn(t *testing.T) {
-	withIPVS(t)
-	families(t, func(t *testing.T, family int) {
+func TestIPVSEgressPolicyMatchesBackendNotServiceIP(t *testing.T) {
+	requireIPVS(t)
+	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
-		l.serve()
-		l.openVirtual()
-		f := l.between(l.pods[0].end, l.pods[1].end, family, identity.TCP, 80)
-		f.by = netip.AddrPortFrom(virtual(f.Destination), f.Port)
-		deny := isolates("pod0", policy.Egress, policy.Rule{
-			Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: single(f.by.Addr())}}}, AllPorts: true,
+		l.startEchoServers()
+		l.addIPVSServices()
+		f := l.newFlow(l.pods[0].endpoint, l.pods[1].endpoint, family, identity.TCP, 80)
+		f.via = netip.AddrPortFrom(serviceIPFor(f.Destination), f.Port)
+		deny := isolatingPolicy("pod0", policy.Egress, policy.Rule{
+			Action: policy.Deny, Peers: []policy.Peer{{Block: &policy.Block{CIDR: hostPrefix(f.via.Addr())}}}, AllPorts: true,
 		})
 		deny.Tier, deny.Namespace, deny.Namespaces = policy.Admin, "", labels.Everything()
-		l.under(deny)
-		if !l.passes(f, late) {
+		l.enforcePolicies(deny)
+		if !l.connects(f, longTimeout) {
 			t.Error("a rule about the Service's address denies what goes to the real server")
 		}
 	})

@@ -24,21 +24,23 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-func defaultMask() fastpath.Mask { return fastpath.Mask(config.Default().Policy.ConntrackMarkMask) }
+func defaultStampMask() fastpath.Mask {
+	return fastpath.Mask(config.Default().Policy.ConntrackMarkMask)
+}
 
 // resumeFastPath writes the next generation at once, so that every test of the lab also tests the fast path.
 func (l *lab) resumeFastPath() {
 	l.Helper()
-	if l.perPacket {
+	if l.fastPathOff {
 		return
 	}
-	if len(l.generations) == 0 {
-		remaining, err := l.clearMarks(uint32(defaultMask()))
+	if len(l.unusedGenerations) == 0 {
+		remaining, err := l.clearMarks(uint32(defaultStampMask()))
 		must(l, "clear the stamps", err)
-		l.generations = defaultMask().Unused(remaining)
+		l.unusedGenerations = defaultStampMask().Unused(remaining)
 	}
-	must(l, "resume the fast path", l.table.Apply(l.Context(), ruleset.Transaction{SetRules: defaultMask().Chains(l.generations[0])}))
-	l.generations = l.generations[1:]
+	must(l, "resume the fast path", l.table.Apply(l.Context(), ruleset.Transaction{SetRules: defaultStampMask().Chains(l.unusedGenerations[0])}))
+	l.unusedGenerations = l.unusedGenerations[1:]
 }
 
 func (l *lab) clearMarks(mask uint32) (remaining []uint32, err error) {
@@ -52,7 +54,7 @@ func (l *lab) enforcerOptions(mask fastpath.Mask) enforce.Options {
 }
 
 // conntrackMark returns the conntrack mark of a connection.
-func (l *lab) markOf(h held) uint32 {
+func (l *lab) conntrackMark(h socketPair) uint32 {
 	l.Helper()
 	local, err := unix.Getsockname(h.client)
 	must(l, "read the client's port", err)
@@ -76,11 +78,11 @@ func (l *lab) markOf(h held) uint32 {
 
 // expectTraffic sends a packet in each direction of the connections, twice, and fails the test unless each is delivered
 // or dropped as wanted.
-func (l *lab) expectTraffic(when string, want bool, conns ...held) {
+func (l *lab) expectTraffic(when string, want bool, conns ...socketPair) {
 	l.Helper()
 	for range 2 {
 		for _, h := range conns {
-			if there, back := delivers(l, h.client, h.server, want), delivers(l, h.server, h.client, want); there != want || back != want {
+			if there, back := isDelivered(l, h.client, h.server, want), isDelivered(l, h.server, h.client, want); there != want || back != want {
 				l.Fatalf("%s: %s delivers requests: %t, replies: %t, want %t", when, h, there, back, want)
 			}
 		}
@@ -118,17 +120,17 @@ func (l *lab) startAgent(mask fastpath.Mask, policies ...policy.Policy) *labAgen
 		c.ReplaceAttachments(l.attachments())
 	})
 	a.enforcer.Complete()
-	a.apply(policies...)
+	a.applyPolicies(policies...)
 	return a
 }
 
 // applyPolicies replaces the policies, waits for the fast path, and returns its generation.
-func (a *labAgent) apply(policies ...policy.Policy) fastpath.Generation {
+func (a *labAgent) applyPolicies(policies ...policy.Policy) fastpath.Generation {
 	a.Helper()
 	must(a, "apply the policies", a.enforcer.Await(a.Context(), func(c *compile.Compiler) { c.ReplacePolicies(policies) }, func(*compile.Compiler) bool { return true }))
 	// The pause before the stamps are cleared again grows with the machine's load.
 	for deadline := time.Now().Add(3 * time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if g := a.generation(); g != fastpath.Suspended {
+		if g := a.stampGeneration(); g != fastpath.Suspended {
 			return g
 		}
 	}
@@ -137,7 +139,7 @@ func (a *labAgent) apply(policies ...policy.Policy) fastpath.Generation {
 }
 
 // stampGeneration returns the fast path's current generation in the kernel.
-func (a *labAgent) generation() fastpath.Generation {
+func (a *labAgent) stampGeneration() fastpath.Generation {
 	a.Helper()
 	reader, err := OpenReader(InNamespace(int(a.router.ns)))
 	must(a, "open a reader", err)
@@ -156,7 +158,7 @@ func (a *labAgent) generation() fastpath.Generation {
 }
 
 // addForeignTable queues the creation of a table that is not Kith's. The caller must flush the connection.
-func (l *lab) foreign(name string) (*nftables.Conn, *nftables.Table) {
+func (l *lab) addForeignTable(name string) (*nftables.Conn, *nftables.Table) {
 	l.Helper()
 	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.ns)))
 	must(l, "connect", err)
@@ -164,9 +166,9 @@ func (l *lab) foreign(name string) (*nftables.Conn, *nftables.Table) {
 }
 
 // addServiceDNAT translates a Service IP to a server's IP, as kube-proxy does.
-func (l *lab) toService(service, server netip.Addr) {
+func (l *lab) addServiceDNAT(service, server netip.Addr) {
 	l.Helper()
-	conn, table := l.foreign("services")
+	conn, table := l.addForeignTable("services")
 	chain := conn.AddChain(&nftables.Chain{Table: table, Name: "all", Type: nftables.ChainTypeNAT, Hooknum: nftables.ChainHookPrerouting, Priority: nftables.ChainPriorityNATDest})
 	protocol, offset, family := byte(unix.NFPROTO_IPV4), uint32(16), uint32(unix.NFPROTO_IPV4)
 	if server.Is6() {

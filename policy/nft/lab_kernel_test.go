@@ -29,48 +29,48 @@ import (
 type lab struct {
 	testing.TB
 	table                 *Table
-	taught                bool
-	perPacket             bool                  // keep the fast path off, so that policies evaluate every packet
-	generations           []fastpath.Generation // stamp generations that have not been used yet
-	router, mesh, outside *place
-	pods                  []*place // local pods
-	remotes               []end    // pods of the other node, all in the mesh namespace
+	hasLearnedIPs         bool
+	fastPathOff           bool                  // keep the fast path off, so that policies evaluate every packet
+	unusedGenerations     []fastpath.Generation // stamp generations that have not been used yet
+	router, mesh, outside *labHost
+	pods                  []*labHost // local pods
+	remotePods            []endpoint // pods of the other node, all in the mesh namespace
 }
 
 // labHost is a network namespace of the lab, and its veth pair to the router.
-type place struct {
-	ns     netns.NsHandle
-	handle *netlink.Handle
-	link   string // name of this namespace's end of the veth pair
-	veth   string // name of the router's end of the veth pair
-	mac    net.HardwareAddr
-	end
+type labHost struct {
+	ns         netns.NsHandle
+	handle     *netlink.Handle
+	linkName   string // name of this namespace's end of the veth pair
+	routerVeth string // name of the router's end of the veth pair
+	mac        net.HardwareAddr
+	endpoint
 }
 
 // endpoint is the source or destination of a connection: a pod, a node or an external host.
-type end struct {
+type endpoint struct {
 	name      string
 	ns        netns.NsHandle
 	addresses []netip.Addr
 }
 
 const (
-	podCount, remoteCount = 4, 3
-	outLink               = "out0"
-	gateway4, gateway6    = "169.254.1.1", "fe80::1"
+	podCount, remotePodCount = 4, 3
+	underlayLink             = "out0"
+	gateway4, gateway6       = "169.254.1.1", "fe80::1"
 )
 
 var (
-	ownCIDRs    = []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:1::/64")}
-	remoteCIDRs = []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24"), netip.MustParsePrefix("fd00:2::/64")}
-	ownMesh     = addrs("10.244.1.1", "fd00:1::1")
-	remoteMesh  = addrs("10.244.2.1", "fd00:2::1")
-	ownNode     = addrs("192.0.2.1", "2001:db8::1")
-	remoteNode  = addrs("192.0.2.2", "2001:db8::2")
-	outsiders   = addrs("192.0.2.9", "2001:db8::9", "192.0.2.130", "2001:db8:0:1::9")
+	localPodCIDRs  = []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:1::/64")}
+	remotePodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24"), netip.MustParsePrefix("fd00:2::/64")}
+	localMeshIPs   = parseAddrs("10.244.1.1", "fd00:1::1")
+	remoteMeshIPs  = parseAddrs("10.244.2.1", "fd00:2::1")
+	localNodeIPs   = parseAddrs("192.0.2.1", "2001:db8::1")
+	remoteNodeIPs  = parseAddrs("192.0.2.2", "2001:db8::2")
+	externalIPs    = parseAddrs("192.0.2.9", "2001:db8::9", "192.0.2.130", "2001:db8:0:1::9")
 )
 
-func addrs(s ...string) []netip.Addr {
+func parseAddrs(s ...string) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range s {
 		out = append(out, netip.MustParseAddr(a))
@@ -80,54 +80,54 @@ func addrs(s ...string) []netip.Addr {
 
 func newLab(t testing.TB, opts ...Option) *lab {
 	t.Helper()
-	l := &lab{TB: t, router: newPlace(t, "router"), mesh: newPlace(t, "mesh"), outside: newPlace(t, "outside")}
-	l.router.addresses = append(append([]netip.Addr{}, ownMesh...), ownNode...)
+	l := &lab{TB: t, router: newLabHost(t, "router"), mesh: newLabHost(t, "mesh"), outside: newLabHost(t, "outside")}
+	l.router.addresses = append(append([]netip.Addr{}, localMeshIPs...), localNodeIPs...)
 	l.table = openTable(t, l.router.ns, opts...)
-	l.forwarding()
+	l.enableForwarding()
 	l.connectOutside()
 	l.connectMesh()
 	for i := range podCount {
 		l.addPod(i)
 	}
-	l.await()
+	l.awaitNetworkReady()
 	return l
 }
 
 // awaitNetworkReady waits until every link is up and every address is local. The kernel does both asynchronously, and
 // most tests send a packet only once.
-func (l *lab) await() {
+func (l *lab) awaitNetworkReady() {
 	l.Helper()
-	for _, p := range append([]*place{l.mesh, l.outside}, l.pods...) {
-		l.until(p.link+" of "+p.name+" is up", func() bool {
-			return l.find(p, p.link).Attrs().OperState == netlink.OperUp && l.find(l.router, p.veth).Attrs().OperState == netlink.OperUp
+	for _, p := range append([]*labHost{l.mesh, l.outside}, l.pods...) {
+		l.waitUntil(p.linkName+" of "+p.name+" is up", func() bool {
+			return l.linkByName(p, p.linkName).Attrs().OperState == netlink.OperUp && l.linkByName(l.router, p.routerVeth).Attrs().OperState == netlink.OperUp
 		})
 	}
-	for _, e := range l.ends() {
+	for _, e := range l.endpoints() {
 		for _, a := range e.addresses {
-			l.until(e.name+" has "+a.String(), func() bool {
-				routes, err := l.place(e).handle.RouteGet(a.AsSlice())
+			l.waitUntil(e.name+" has "+a.String(), func() bool {
+				routes, err := l.hostOf(e).handle.RouteGet(a.AsSlice())
 				return err == nil && len(routes) > 0 && routes[0].Type == unix.RTN_LOCAL
 			})
 		}
 	}
 }
 
-func (l *lab) until(what string, holds func() bool) {
+func (l *lab) waitUntil(what string, condition func() bool) {
 	l.Helper()
-	for end := time.Now().Add(12 * late); !holds(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(12 * longTimeout); !condition(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			l.Fatalf("not after %s: %s", 12*late, what)
+			l.Fatalf("not after %s: %s", 12*longTimeout, what)
 		}
 	}
 }
 
-func newPlace(t testing.TB, name string) *place {
+func newLabHost(t testing.TB, name string) *labHost {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
 	h, err := netlink.NewHandleAt(ns, unix.NETLINK_ROUTE, unix.NETLINK_NETFILTER)
 	must(t, "open netlink", err)
 	t.Cleanup(h.Close)
-	p := &place{ns: ns, handle: h, end: end{name: name, ns: ns}}
+	p := &labHost{ns: ns, handle: h, endpoint: endpoint{name: name, ns: ns}}
 	lo, err := h.LinkByName("lo")
 	must(t, "find lo", err)
 	must(t, "set lo up", h.LinkSetUp(lo))
@@ -141,7 +141,7 @@ func must(t testing.TB, what string, err error) {
 	}
 }
 
-func (l *lab) sysctl(p *place, value string, keys ...string) {
+func (l *lab) setSysctls(p *labHost, value string, keys ...string) {
 	l.Helper()
 	kithtest.Inside(l, p.ns, func() {
 		for _, k := range keys {
@@ -150,127 +150,127 @@ func (l *lab) sysctl(p *place, value string, keys ...string) {
 	})
 }
 
-func (l *lab) forwarding() {
-	l.sysctl(l.router, "1", "ipv4/ip_forward", "ipv6/conf/all/forwarding")
-	for _, p := range []*place{l.router, l.outside, l.mesh} {
-		l.sysctl(p, "0", "ipv4/conf/all/rp_filter", "ipv4/conf/default/rp_filter", "ipv6/conf/default/accept_dad", "ipv4/icmp_ratelimit")
+func (l *lab) enableForwarding() {
+	l.setSysctls(l.router, "1", "ipv4/ip_forward", "ipv6/conf/all/forwarding")
+	for _, p := range []*labHost{l.router, l.outside, l.mesh} {
+		l.setSysctls(p, "0", "ipv4/conf/all/rp_filter", "ipv4/conf/default/rp_filter", "ipv6/conf/default/accept_dad", "ipv4/icmp_ratelimit")
 	}
 }
 
 // connectToRouter joins a host to the router with a veth pair.
-func (l *lab) wire(p *place, routerEnd, placeEnd string, n byte) {
+func (l *lab) connectToRouter(p *labHost, routerEnd, hostEnd string, n byte) {
 	l.Helper()
-	p.link, p.veth, p.mac = placeEnd, routerEnd, net.HardwareAddr{2, 0, 0, 0, 1, n}
+	p.linkName, p.routerVeth, p.mac = hostEnd, routerEnd, net.HardwareAddr{2, 0, 0, 0, 1, n}
 	must(l, "add "+routerEnd, l.router.handle.LinkAdd(&netlink.Veth{
-		LinkAttrs: netlink.LinkAttrs{Name: routerEnd, HardwareAddr: routerMAC(n)}, PeerName: placeEnd,
+		LinkAttrs: netlink.LinkAttrs{Name: routerEnd, HardwareAddr: routerMAC(n)}, PeerName: hostEnd,
 		PeerHardwareAddr: p.mac, PeerNamespace: netlink.NsFd(p.ns),
 	}))
 	for _, e := range []struct {
-		place *place
-		link  string
-	}{{l.router, routerEnd}, {p, placeEnd}} {
-		must(l, "set up "+e.link, e.place.handle.LinkSetUp(l.find(e.place, e.link)))
+		host *labHost
+		link string
+	}{{l.router, routerEnd}, {p, hostEnd}} {
+		must(l, "set up "+e.link, e.host.handle.LinkSetUp(l.linkByName(e.host, e.link)))
 	}
 }
 
 func routerMAC(n byte) net.HardwareAddr { return net.HardwareAddr{2, 0, 0, 0, 0, n} }
 
-func (l *lab) find(p *place, name string) netlink.Link {
+func (l *lab) linkByName(p *labHost, name string) netlink.Link {
 	l.Helper()
 	link, err := p.handle.LinkByName(name)
 	must(l, "find "+name, err)
 	return link
 }
 
-func (l *lab) address(p *place, link string, a netip.Prefix) {
+func (l *lab) addAddress(p *labHost, link string, a netip.Prefix) {
 	l.Helper()
-	must(l, "add "+a.String(), p.handle.AddrAdd(l.find(p, link), &netlink.Addr{IPNet: ipNet(a), Flags: unix.IFA_F_NODAD}))
+	must(l, "add "+a.String(), p.handle.AddrAdd(l.linkByName(p, link), &netlink.Addr{IPNet: ipNet(a), Flags: unix.IFA_F_NODAD}))
 }
 
-func single(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
+func hostPrefix(a netip.Addr) netip.Prefix { return netip.PrefixFrom(a, a.BitLen()) }
 
 func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
 // addRoute routes a prefix out of a link, through the gateway via unless that is the zero Addr.
-func (l *lab) route(p *place, link string, to netip.Prefix, via netip.Addr) {
+func (l *lab) addRoute(p *labHost, link string, to netip.Prefix, via netip.Addr) {
 	l.Helper()
-	r := &netlink.Route{LinkIndex: l.find(p, link).Attrs().Index, Dst: ipNet(to), Scope: netlink.SCOPE_LINK}
+	r := &netlink.Route{LinkIndex: l.linkByName(p, link).Attrs().Index, Dst: ipNet(to), Scope: netlink.SCOPE_LINK}
 	if via.IsValid() {
 		r.Gw, r.Flags, r.Scope = via.AsSlice(), int(netlink.FLAG_ONLINK), netlink.SCOPE_UNIVERSE
 	}
 	must(l, fmt.Sprintf("route %s by %s", to, link), p.handle.RouteReplace(r))
 }
 
-func (l *lab) neighbour(p *place, link string, a netip.Addr, mac net.HardwareAddr) {
+func (l *lab) addNeighbor(p *labHost, link string, a netip.Addr, mac net.HardwareAddr) {
 	l.Helper()
 	must(l, "add neighbour "+a.String(), p.handle.NeighSet(&netlink.Neigh{
-		LinkIndex: l.find(p, link).Attrs().Index, State: netlink.NUD_PERMANENT, IP: a.AsSlice(), HardwareAddr: mac,
+		LinkIndex: l.linkByName(p, link).Attrs().Index, State: netlink.NUD_PERMANENT, IP: a.AsSlice(), HardwareAddr: mac,
 	}))
 }
 
 func (l *lab) connectOutside() {
-	l.wire(l.outside, outLink, "eth0", 200)
-	l.outside.addresses = outsiders
-	l.address(l.router, outLink, netip.PrefixFrom(ownNode[0], 24))
-	l.address(l.router, outLink, netip.PrefixFrom(ownNode[1], 64))
-	for i, a := range outsiders {
-		l.address(l.outside, "eth0", netip.PrefixFrom(a, []int{24, 64, 24, 64}[i]))
-		l.route(l.router, outLink, single(a), netip.Addr{})
+	l.connectToRouter(l.outside, underlayLink, "eth0", 200)
+	l.outside.addresses = externalIPs
+	l.addAddress(l.router, underlayLink, netip.PrefixFrom(localNodeIPs[0], 24))
+	l.addAddress(l.router, underlayLink, netip.PrefixFrom(localNodeIPs[1], 64))
+	for i, a := range externalIPs {
+		l.addAddress(l.outside, "eth0", netip.PrefixFrom(a, []int{24, 64, 24, 64}[i]))
+		l.addRoute(l.router, underlayLink, hostPrefix(a), netip.Addr{})
 	}
-	for i, p := range ownCIDRs {
-		l.route(l.outside, "eth0", p, ownNode[i])
+	for i, p := range localPodCIDRs {
+		l.addRoute(l.outside, "eth0", p, localNodeIPs[i])
 	}
 }
 
 func (l *lab) connectMesh() {
-	l.wire(l.mesh, compile.Devices[0], "eth0", 201)
+	l.connectToRouter(l.mesh, compile.Devices[0], "eth0", 201)
 	for f := range 2 {
-		l.address(l.router, compile.Devices[0], single(ownMesh[f]))
-		l.address(l.mesh, "eth0", single(remoteMesh[f]))
-		l.route(l.router, compile.Devices[0], remoteCIDRs[f], netip.Addr{})
-		l.neighbour(l.router, compile.Devices[0], remoteMesh[f], l.mesh.mac)
-		l.neighbour(l.mesh, "eth0", ownMesh[f], routerMAC(201))
-		l.route(l.mesh, "eth0", ownCIDRs[f], ownMesh[f])
+		l.addAddress(l.router, compile.Devices[0], hostPrefix(localMeshIPs[f]))
+		l.addAddress(l.mesh, "eth0", hostPrefix(remoteMeshIPs[f]))
+		l.addRoute(l.router, compile.Devices[0], remotePodCIDRs[f], netip.Addr{})
+		l.addNeighbor(l.router, compile.Devices[0], remoteMeshIPs[f], l.mesh.mac)
+		l.addNeighbor(l.mesh, "eth0", localMeshIPs[f], routerMAC(201))
+		l.addRoute(l.mesh, "eth0", localPodCIDRs[f], localMeshIPs[f])
 	}
-	l.mesh.addresses = remoteMesh
-	for i := range remoteCount {
-		r := end{name: fmt.Sprintf("remote%d", i), ns: l.mesh.ns, addresses: addrs(fmt.Sprintf("10.244.2.%d", 10+i), fmt.Sprintf("fd00:2::%d", 10+i))}
+	l.mesh.addresses = remoteMeshIPs
+	for i := range remotePodCount {
+		r := endpoint{name: fmt.Sprintf("remote%d", i), ns: l.mesh.ns, addresses: parseAddrs(fmt.Sprintf("10.244.2.%d", 10+i), fmt.Sprintf("fd00:2::%d", 10+i))}
 		for _, a := range r.addresses {
-			l.address(l.mesh, "eth0", single(a))
-			l.neighbour(l.router, compile.Devices[0], a, l.mesh.mac)
+			l.addAddress(l.mesh, "eth0", hostPrefix(a))
+			l.addNeighbor(l.router, compile.Devices[0], a, l.mesh.mac)
 		}
-		l.remotes = append(l.remotes, r)
+		l.remotePods = append(l.remotePods, r)
 	}
 }
 
 func (l *lab) addPod(i int) {
-	p := newPlace(l, fmt.Sprintf("pod%d", i))
-	l.sysctl(p, "0", "ipv6/conf/default/accept_dad")
-	l.wire(p, fmt.Sprintf("kith-%010x", i), "eth0", byte(i))
-	p.addresses = addrs(fmt.Sprintf("10.244.1.%d", 10+i), fmt.Sprintf("fd00:1::%d", 10+i))
-	for f, gw := range addrs(gateway4, gateway6) {
-		l.address(p, "eth0", single(p.addresses[f]))
-		l.route(l.router, p.veth, single(p.addresses[f]), netip.Addr{})
-		l.neighbour(l.router, p.veth, p.addresses[f], p.mac)
-		l.neighbour(p, "eth0", gw, routerMAC(byte(i)))
-		l.route(p, "eth0", []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}[f], gw)
+	p := newLabHost(l, fmt.Sprintf("pod%d", i))
+	l.setSysctls(p, "0", "ipv6/conf/default/accept_dad")
+	l.connectToRouter(p, fmt.Sprintf("kith-%010x", i), "eth0", byte(i))
+	p.addresses = parseAddrs(fmt.Sprintf("10.244.1.%d", 10+i), fmt.Sprintf("fd00:1::%d", 10+i))
+	for f, gw := range parseAddrs(gateway4, gateway6) {
+		l.addAddress(p, "eth0", hostPrefix(p.addresses[f]))
+		l.addRoute(l.router, p.routerVeth, hostPrefix(p.addresses[f]), netip.Addr{})
+		l.addNeighbor(l.router, p.routerVeth, p.addresses[f], p.mac)
+		l.addNeighbor(p, "eth0", gw, routerMAC(byte(i)))
+		l.addRoute(p, "eth0", []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}[f], gw)
 	}
 	l.pods = append(l.pods, p)
 }
 
 // endpoints returns the router, the other node and the external host, followed by the local and remote pods.
-func (l *lab) ends() []end {
-	out := []end{l.router.end, l.mesh.end, l.outside.end}
+func (l *lab) endpoints() []endpoint {
+	out := []endpoint{l.router.endpoint, l.mesh.endpoint, l.outside.endpoint}
 	for _, p := range l.pods {
-		out = append(out, p.end)
+		out = append(out, p.endpoint)
 	}
-	return append(out, l.remotes...)
+	return append(out, l.remotePods...)
 }
 
 // isLocalPodIP reports whether a belongs to a pod of this node.
-func (l *lab) local(a netip.Addr) bool {
+func (l *lab) isLocalPodIP(a netip.Addr) bool {
 	for _, p := range l.pods {
 		for _, have := range p.addresses {
 			if have == a {
@@ -283,8 +283,8 @@ func (l *lab) local(a netip.Addr) bool {
 
 func (l *lab) network() compile.Network {
 	return compile.Network{Node: "own", Resets: true, Reports: true, Ports: compile.Ports{Gossip: 7946, WireGuard: 51820, Probe: 7947, Announce: 7948}, Nodes: []policy.Node{
-		{Name: "own", Labels: map[string]string{"node": "own"}, PodCIDRs: ownCIDRs, Addresses: ownNode, Mesh: ownMesh},
-		{Name: "remote", Labels: map[string]string{"node": "remote"}, PodCIDRs: remoteCIDRs, Addresses: remoteNode, Mesh: remoteMesh},
+		{Name: "own", Labels: map[string]string{"node": "own"}, PodCIDRs: localPodCIDRs, Addresses: localNodeIPs, Mesh: localMeshIPs},
+		{Name: "remote", Labels: map[string]string{"node": "remote"}, PodCIDRs: remotePodCIDRs, Addresses: remoteNodeIPs, Mesh: remoteMeshIPs},
 	}}
 }
 
@@ -293,7 +293,7 @@ func (l *lab) attachments() []compile.Attachment {
 	var out []compile.Attachment
 	for _, p := range l.pods {
 		out = append(out, compile.Attachment{
-			Pod: identity.PodKey{Namespace: namespaceOf(p.name), Name: p.name}, Interface: p.veth,
+			Pod: identity.PodKey{Namespace: namespaceOf(p.name), Name: p.name}, Interface: p.routerVeth,
 			MAC: ruleset.MAC(p.mac), Addresses: p.addresses,
 		})
 	}
@@ -314,7 +314,7 @@ func (l *lab) cluster() policy.Cluster {
 	for _, n := range []string{"even", "odd"} {
 		c.Namespaces = append(c.Namespaces, identity.Namespace{Name: n, Labels: map[string]string{"team": n}})
 	}
-	for _, e := range l.ends()[3:] {
+	for _, e := range l.endpoints()[3:] {
 		c.Pods = append(c.Pods, identity.Pod{
 			Namespace: namespaceOf(e.name), Name: e.name, UID: e.name, Labels: map[string]string{"app": e.name}, Addresses: e.addresses,
 		})
@@ -326,13 +326,13 @@ func (l *lab) cluster() policy.Cluster {
 func (l *lab) enforce(c policy.Cluster, attachments []compile.Attachment) {
 	l.Helper()
 	in := compile.Input{Pods: c.Pods, Namespaces: c.Namespaces, Attachments: attachments, Network: l.network()}
-	if l.taught {
-		converge(l, l.table, compile.Compile(in)) // without policies, which deletes the learned DNS sets
+	if l.hasLearnedIPs {
+		reconcileTable(l, l.table, compile.Compile(in)) // without policies, which deletes the learned DNS sets
 	}
 	in.Policies = c.Policies
 	compiler := compile.CompilerOf(in)
-	converge(l, l.table, compiler.Ruleset())
-	l.taught = len(c.Answers) > 0
+	reconcileTable(l, l.table, compiler.Ruleset())
+	l.hasLearnedIPs = len(c.Answers) > 0
 	l.resumeFastPath()
-	must(l, "learn", l.table.SetWriter().Learn(l.Context(), lasting(compiler.Lessons(c.Answers), time.Hour)))
+	must(l, "learn", l.table.SetWriter().Learn(l.Context(), withLifetime(compiler.Lessons(c.Answers), time.Hour)))
 }

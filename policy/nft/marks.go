@@ -14,7 +14,7 @@ const labelBits = 128
 
 // CanLabel returns an error if the kernel does not support conntrack labels in nftables rules.
 func CanLabel() error {
-	if err := try(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}); err != nil {
+	if err := probeExpr(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}); err != nil {
 		return fmt.Errorf("conntrack labels are unavailable (kernel option CONFIG_NF_CONNTRACK_LABELS): %w", err)
 	}
 	return nil
@@ -29,7 +29,7 @@ func labelBitmap(bit uint8) string {
 
 // labelFromBitmap returns the bit that is set in a conntrack label bitmap. Unless exactly one is set, it returns a
 // label that encodes differently, so decodeRule treats the rule as foreign.
-func labelOf(bitmap []byte) uint8 {
+func labelFromBitmap(bitmap []byte) uint8 {
 	for bit := range uint8(labelBits) {
 		if labelBitmap(bit) == string(bitmap) {
 			return bit
@@ -39,36 +39,36 @@ func labelOf(bitmap []byte) uint8 {
 }
 
 // addMarkExpr encodes an expression that matches or sets a packet mark or a conntrack label.
-func (w *ruleWriter) marks(e ruleset.Expr) {
+func (w *ruleWriter) addMarkExpr(e ruleset.Expr) {
 	mark := &expr.Meta{Key: expr.MetaKeyMARK, Register: firstRegister}
 	switch e := e.(type) {
 	case ruleset.Arrived:
-		w.marks(ruleset.Mark{Mask: ruleset.ArrivedBit, Value: ruleset.ArrivedBit})
+		w.addMarkExpr(ruleset.Mark{Mask: ruleset.ArrivedBit, Value: ruleset.ArrivedBit})
 	case ruleset.SetArrived:
-		w.marks(ruleset.SetMark{Mask: ruleset.ArrivedBit, Value: ruleset.ArrivedBit})
+		w.addMarkExpr(ruleset.SetMark{Mask: ruleset.ArrivedBit, Value: ruleset.ArrivedBit})
 	case ruleset.Mark:
-		w.add(mark, mask(native32(e.Mask)), compare(ruleset.Equal, native32(e.Value)))
+		w.add(mark, maskExpr(nativeEndian32(e.Mask)), compareExpr(ruleset.Equal, nativeEndian32(e.Value)))
 	case ruleset.SetMark:
-		replace := mask(native32(^e.Mask))
-		replace.Xor = []byte(native32(e.Value))
+		replace := maskExpr(nativeEndian32(^e.Mask))
+		replace.Xor = []byte(nativeEndian32(e.Value))
 		w.add(mark, replace, &expr.Meta{Key: expr.MetaKeyMARK, SourceRegister: true, Register: firstRegister})
 	case ruleset.ConnLabel:
-		w.add(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}, mask(labelBitmap(e.Bit)), compare(ruleset.NotEqual, string(make([]byte, labelBits/8))))
+		w.add(&expr.Ct{Key: expr.CtKeyLABELS, Register: firstRegister}, maskExpr(labelBitmap(e.Bit)), compareExpr(ruleset.NotEqual, string(make([]byte, labelBits/8))))
 	case ruleset.AddConnLabel:
 		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(labelBitmap(e.Bit))}, &expr.Ct{Key: expr.CtKeyLABELS, SourceRegister: true, Register: firstRegister})
 	}
 }
 
 // readPacketMark decodes a comparison or a change of the packet mark.
-func (r *ruleReader) mark() ruleset.Expr {
-	bits, ok := r.at(1).(*expr.Bitwise)
+func (r *ruleReader) readPacketMark() ruleset.Expr {
+	bits, ok := r.peek(1).(*expr.Bitwise)
 	if !ok || len(bits.Mask) != 4 || len(bits.Xor) != 4 {
 		return r.fail()
 	}
-	cmp, compares := r.at(2).(*expr.Cmp)
-	r.take(3)
+	cmp, compares := r.peek(2).(*expr.Cmp)
+	r.skip(3)
 	if !compares {
-		e := ruleset.SetMark{Mask: ^fromNative32(string(bits.Mask)), Value: fromNative32(string(bits.Xor))}
+		e := ruleset.SetMark{Mask: ^parseNativeEndian32(string(bits.Mask)), Value: parseNativeEndian32(string(bits.Xor))}
 		if e.Mask == ruleset.ArrivedBit {
 			return ruleset.SetArrived{}
 		}
@@ -77,7 +77,7 @@ func (r *ruleReader) mark() ruleset.Expr {
 	if len(cmp.Data) != 4 {
 		return r.fail()
 	}
-	e := ruleset.Mark{Mask: fromNative32(string(bits.Mask)), Value: fromNative32(string(cmp.Data))}
+	e := ruleset.Mark{Mask: parseNativeEndian32(string(bits.Mask)), Value: parseNativeEndian32(string(cmp.Data))}
 	if e.Mask == ruleset.ArrivedBit {
 		return ruleset.Arrived{}
 	}
@@ -85,11 +85,11 @@ func (r *ruleReader) mark() ruleset.Expr {
 }
 
 // readConnLabel decodes a test of a conntrack label.
-func (r *ruleReader) connLabel() ruleset.Expr {
-	bits, ok := r.at(1).(*expr.Bitwise)
+func (r *ruleReader) readConnLabel() ruleset.Expr {
+	bits, ok := r.peek(1).(*expr.Bitwise)
 	if !ok {
 		return r.fail()
 	}
-	r.take(3)
-	return ruleset.ConnLabel{Bit: labelOf(bits.Mask)}
+	r.skip(3)
+	return ruleset.ConnLabel{Bit: labelFromBitmap(bits.Mask)}
 }

@@ -14,17 +14,17 @@ import (
 )
 
 // foreignChain is a base chain in a separate table of the router, like those of kube-proxy.
-type another struct {
+type foreignChain struct {
 	conn  *nftables.Conn
 	table *nftables.Table
 	chain *nftables.Chain
 }
 
-func (l *lab) another(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority int32) another {
+func (l *lab) addForeignChain(name string, kind nftables.ChainType, hook *nftables.ChainHook, priority int32) foreignChain {
 	l.Helper()
 	conn, err := nftables.New(nftables.WithNetNSFd(int(l.router.ns)))
 	must(l, "open nftables", err)
-	a := another{conn: conn}
+	a := foreignChain{conn: conn}
 	a.table = conn.AddTable(&nftables.Table{Name: name, Family: nftables.TableFamilyINet})
 	a.chain = conn.AddChain(&nftables.Chain{
 		Name: "chain", Table: a.table, Type: kind, Hooknum: hook, Priority: nftables.ChainPriorityRef(nftables.ChainPriority(priority)),
@@ -32,12 +32,12 @@ func (l *lab) another(name string, kind nftables.ChainType, hook *nftables.Chain
 	return a
 }
 
-func (a another) rule(exprs ...expr.Any) {
+func (a foreignChain) addRule(exprs ...expr.Any) {
 	a.conn.AddRule(&nftables.Rule{Table: a.table, Chain: a.chain, Exprs: exprs})
 }
 
 // matchDestination returns expressions that match the packet's family and destination address.
-func destination(to netip.Addr) []expr.Any {
+func matchDestination(to netip.Addr) []expr.Any {
 	family, offset, length := byte(unix.NFPROTO_IPV4), uint32(16), uint32(4)
 	if to.Is6() {
 		family, offset, length = unix.NFPROTO_IPV6, 24, 16
@@ -51,12 +51,12 @@ func destination(to netip.Addr) []expr.Any {
 }
 
 // addDNAT queues a rule that translates the destination from to the destination to.
-func (a another) redirect(protocol identity.Protocol, from, to netip.AddrPort) {
+func (a foreignChain) addDNAT(protocol identity.Protocol, from, to netip.AddrPort) {
 	family := uint32(unix.NFPROTO_IPV4)
 	if to.Addr().Is6() {
 		family = unix.NFPROTO_IPV6
 	}
-	a.rule(append(destination(from.Addr()),
+	a.addRule(append(matchDestination(from.Addr()),
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 		&expr.Cmp{Register: 1, Data: []byte{byte(protocol)}},
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
@@ -73,9 +73,9 @@ const firstNodePort = 20000
 func (l *lab) nodePort(pod netip.Addr, port uint16) netip.AddrPort {
 	for i, p := range l.pods {
 		for family, a := range p.addresses {
-			for n, have := range ports {
+			for n, have := range echoPorts {
 				if a == pod && have == port {
-					return netip.AddrPortFrom(ownNode[family], firstNodePort+uint16(100*i+n))
+					return netip.AddrPortFrom(localNodeIPs[family], firstNodePort+uint16(100*i+n))
 				}
 			}
 		}
@@ -85,14 +85,14 @@ func (l *lab) nodePort(pod netip.Addr, port uint16) netip.AddrPort {
 }
 
 // addNodePorts exposes every local pod's ports as NodePorts.
-func (l *lab) openNodePorts() {
+func (l *lab) addNodePorts() {
 	l.Helper()
-	a := l.another("nodeports", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
+	a := l.addForeignChain("nodeports", nftables.ChainTypeNAT, nftables.ChainHookPrerouting, -100)
 	for _, p := range l.pods {
 		for _, address := range p.addresses {
-			for _, port := range ports {
+			for _, port := range echoPorts {
 				for _, protocol := range []identity.Protocol{identity.TCP, identity.UDP} {
-					a.redirect(protocol, l.nodePort(address, port), netip.AddrPortFrom(address, port))
+					a.addDNAT(protocol, l.nodePort(address, port), netip.AddrPortFrom(address, port))
 				}
 			}
 		}

@@ -16,15 +16,15 @@ import (
 // "nft flush ruleset" skips it. With NFT_TABLE_F_PERSIST (Linux 6.9), the table outlives its owner instead of being
 // deleted; another socket may then adopt it, and until then any process may change it.
 const (
-	flagDormant = 1
-	flagOwner   = 2
-	flagPersist = 4
-	flagsOfOwn  = flagOwner | flagPersist
+	flagDormant     = 1
+	flagOwner       = 2
+	flagPersist     = 4
+	ownedTableFlags = flagOwner | flagPersist
 
-	attrOwner  = 7 // NFTA_TABLE_OWNER
-	newTable   = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE
-	delTable   = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELTABLE
-	sizeOfFlag = 4
+	attrTableOwner = 7 // NFTA_TABLE_OWNER
+	msgNewTable    = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE
+	msgDelTable    = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_DELTABLE
+	sizeOfFlags    = 4
 )
 
 // ErrOwned is returned when another process owns the table.
@@ -32,88 +32,88 @@ var ErrOwned = errors.New("the table is owned by another process, such as a prev
 
 // ownership holds the table flags that a socket must send.
 type ownership struct {
-	fresh uint32 // for a table that the socket creates: owner and persist, or 0 if the kernel lacks them
-	found uint32 // for the existing table; equal to createFlags if there is none
+	createFlags  uint32 // for a table that the socket creates: owner and persist, or 0 if the kernel lacks them
+	currentFlags uint32 // for the existing table; equal to createFlags if there is none
 }
 
 // patchFlags writes the flags into a batch's NEWTABLE messages. The library always encodes the flags as zero, in the
 // last attribute.
-func (o *ownership) flags(batch []netlink.Message) {
-	flags := o.found
+func (o *ownership) patchFlags(batch []netlink.Message) {
+	flags := o.currentFlags
 	for _, m := range batch {
 		switch m.Header.Type {
-		case newTable:
-			binary.BigEndian.PutUint32(m.Data[len(m.Data)-sizeOfFlag:], flags)
-		case delTable:
-			flags = o.fresh
+		case msgNewTable:
+			binary.BigEndian.PutUint32(m.Data[len(m.Data)-sizeOfFlags:], flags)
+		case msgDelTable:
+			flags = o.createFlags
 		}
 	}
 }
 
 // recordCommit updates the flags after the kernel has committed a batch that may have recreated the table.
-func (o *ownership) written(batch []netlink.Message) {
+func (o *ownership) recordCommit(batch []netlink.Message) {
 	for _, m := range batch {
-		if m.Header.Type == delTable {
-			o.found = o.fresh
+		if m.Header.Type == msgDelTable {
+			o.currentFlags = o.createFlags
 		}
 	}
 }
 
 // probeOwnership enables the owner and persist flags if the kernel supports them.
-func (s *socket) canOwn() error {
-	s.own = ownership{flagsOfOwn, flagsOfOwn}
-	err := s.judge(func(conn *nftables.Conn) {
+func (s *socket) probeOwnership() error {
+	s.ownership = ownership{ownedTableFlags, ownedTableFlags}
+	err := s.dryRun(func(conn *nftables.Conn) {
 		conn.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "kith_probe"})
 	})
-	var no unix.Errno
-	if errors.As(err, &no) {
-		s.own = ownership{}
+	var errno unix.Errno
+	if errors.As(err, &errno) {
+		s.ownership = ownership{}
 		return nil
 	}
 	return err
 }
 
 // recordNoTable records that the table does not exist.
-func (s *socket) absent() {
+func (s *socket) recordNoTable() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.own.found = s.own.fresh
+	s.ownership.currentFlags = s.ownership.createFlags
 }
 
 // recordTableFlags records the flags of the existing table. It reports whether the table has lost its owner and must be
 // adopted.
-func (s *socket) found(flags uint32) bool {
+func (s *socket) recordTableFlags(flags uint32) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	orphan := s.own.fresh != 0 && flags == flagPersist
-	if s.own.found = flags; orphan {
-		s.own.found = s.own.fresh
+	orphan := s.ownership.createFlags != 0 && flags == flagPersist
+	if s.ownership.currentFlags = flags; orphan {
+		s.ownership.currentFlags = s.ownership.createFlags
 	}
 	return orphan
 }
 
 // adoptIfOrphaned inspects the attributes of the existing table. It takes ownership if the previous owner has exited,
 // and returns ErrOwned if another process still owns the table.
-func (t *Table) take(shown []byte) error {
+func (t *Table) adoptIfOrphaned(attrs []byte) error {
 	var flags, owner uint32
-	for _, a := range attributes(shown) {
+	for _, a := range attributes(attrs) {
 		switch a.typ {
 		case unix.NFTA_TABLE_FLAGS:
 			flags = number(a.data)
-		case attrOwner:
+		case attrTableOwner:
 			owner = number(a.data)
 		}
 	}
-	t.replace = flags&flagDormant != 0
-	if owner != 0 && owner != t.socket.port {
+	t.mustReplace = flags&flagDormant != 0
+	if owner != 0 && owner != t.socket.portID {
 		return fmt.Errorf("%w (its netlink port, usually its PID, is %d)", ErrOwned, owner)
 	}
-	if !t.socket.found(flags & flagsOfOwn) {
+	if !t.socket.recordTableFlags(flags & ownedTableFlags) {
 		return nil
 	}
-	t.conn.AddTable(t.kernel)
+	t.conn.AddTable(t.nftTable)
 	if err := t.conn.Flush(); err != nil {
-		return fmt.Errorf("take table %s over: %w", ruleset.Table, errors.Join(t.explain(err), t.encode()))
+		return fmt.Errorf("take table %s over: %w", ruleset.Table, errors.Join(t.describeFlushError(err), t.resetEncoder()))
 	}
 	return nil
 }

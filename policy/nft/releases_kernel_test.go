@@ -16,36 +16,36 @@ import (
 )
 
 // loadRulesetFile loads a file with the nft tool, and returns the resulting ruleset.
-func loaded(t *testing.T, file string) ruleset.Ruleset {
+func loadRulesetFile(t *testing.T, file string) ruleset.Ruleset {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
-	nftTool(t, ns, "", "-f", file)
-	return mustRead(t, openTable(t, ns, shared()))
+	runNft(t, ns, "", "-f", file)
+	return mustRead(t, openTable(t, ns, withoutOwner()))
 }
 
 // TestUpgradeAndRollbackDoNotReplaceTable checks that an upgrade from each release keeps the table, and thus its filter
 // hooks and the IPs learned from DNS. A rollback keeps the table too.
-func TestTablesOfReleases(t *testing.T) {
-	current := loaded(t, "../compile/testdata/domains.nft")
+func TestUpgradeAndRollbackDoNotReplaceTable(t *testing.T) {
+	current := loadRulesetFile(t, "../compile/testdata/domains.nft")
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		t.Run(release, func(t *testing.T) {
 			ns := kithtest.NewNamespace(t)
-			nftTool(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))
+			runNft(t, ns, "", "-f", filepath.Join("testdata", "release-"+release+".nft"))
 			table := openTable(t, ns)
 			if ruleset.Diff(current, mustRead(t, table)).Replace {
 				t.Error("a rollback replaces the table")
 			}
-			if converge(t, table, current).Replace {
+			if reconcileTable(t, table, current).Replace {
 				t.Error("the upgrade replaces the table")
 			}
-			sameRuleset(t, table, current)
+			checkKernelRuleset(t, table, current)
 		})
 	}
 }
 
 // TestOldNftToolListsTable checks that Kith's sets do not crash nft 0.9.8 (Debian 11), which parses the sets of all
 // tables for every command.
-func TestOldNftTool(t *testing.T) {
+func TestOldNftToolListsTable(t *testing.T) {
 	old := os.Getenv("KITH_OLD_NFT")
 	if old == "" {
 		t.Skip("NOT CHECKED here: set KITH_OLD_NFT to the path of nft 0.9.8")
@@ -57,16 +57,16 @@ func TestOldNftTool(t *testing.T) {
 		t.Cleanup(func() { dnsTable.Close() })
 	})
 	proved := compile.NewCompiler()
-	proved.SetProved([]ruleset.Proof{{Address: remoteNode[0], Size: 1500}, {Address: remoteNode[1], Size: 1400}})
-	all := []ruleset.Ruleset{proved.Ruleset(), everything()}
+	proved.SetProved([]ruleset.Proof{{Address: remoteNodeIPs[0], Size: 1500}, {Address: remoteNodeIPs[1], Size: 1400}})
+	all := []ruleset.Ruleset{proved.Ruleset(), fullRuleset()}
 	for _, name := range []string{"domains", "tiers", "ranges", "blocks", "named-port"} {
-		all = append(all, loaded(t, "../compile/testdata/"+name+".nft"))
+		all = append(all, loadRulesetFile(t, "../compile/testdata/"+name+".nft"))
 	}
 	table := openTable(t, ns)
 	for _, want := range all {
-		converge(t, table, want)
-		runTool(t, old, ns, "add table ip host\nadd chain ip host c\nadd rule ip host c tcp dport 22 accept\n", "-f", "-")
-		if out := runTool(t, old, ns, "", "list", "ruleset"); !strings.Contains(out, "table inet kith {") || !strings.Contains(out, "tcp dport 22") {
+		reconcileTable(t, table, want)
+		runInNamespace(t, old, ns, "add table ip host\nadd chain ip host c\nadd rule ip host c tcp dport 22 accept\n", "-f", "-")
+		if out := runInNamespace(t, old, ns, "", "list", "ruleset"); !strings.Contains(out, "table inet kith {") || !strings.Contains(out, "tcp dport 22") {
 			t.Fatalf("incomplete listing:\n%s", out)
 		}
 	}

@@ -17,13 +17,13 @@ import (
 const firstRegister = unix.NFT_REG_1
 
 const (
-	tcpFlags      = 13 // offset of the flags in the TCP header
-	flagsOfSYN    = "\x02"
-	flagsOfSYNACK = "\x12"
-	flagOfReset   = "\x04"
-	flagsCompared = "\x17" // FIN, SYN, RST and ACK
-	optionMSS     = 2      // kind of the TCP option; its layout is kind, length, two-byte size
-	ethernet      = "\x01\x00"
+	tcpFlagsOffset   = 13 // offset of the flags in the TCP header
+	tcpFlagsSYN      = "\x02"
+	tcpFlagsSYNACK   = "\x12"
+	tcpFlagRST       = "\x04"
+	tcpFlagsMask     = "\x17" // FIN, SYN, RST and ACK
+	tcpOptionMSS     = 2      // kind of the TCP option; its layout is kind, length, two-byte size
+	linkTypeEthernet = "\x01\x00"
 )
 
 // Conntrack keys for the source address of one IP family, which neither x/sys/unix nor google/nftables defines.
@@ -34,12 +34,12 @@ const (
 
 // The conntrack status bits that rules test: IPS_CONFIRMED and IPS_DST_NAT.
 const (
-	statusConfirmed  = 1 << 3
-	statusTranslated = 1 << 5
+	statusConfirmed = 1 << 3
+	statusDNAT      = 1 << 5
 )
 
 // fieldLoads maps each field to the expression that loads it, without the destination register, which loadField sets.
-var loads = [...]any{
+var fieldLoads = [...]any{
 	ruleset.InInterface:        expr.Meta{Key: expr.MetaKeyIIFNAME},
 	ruleset.OutInterface:       expr.Meta{Key: expr.MetaKeyOIFNAME},
 	ruleset.EtherSource:        expr.Payload{Base: expr.PayloadBaseLLHeader, Offset: 6, Len: 6},
@@ -61,7 +61,7 @@ var loads = [...]any{
 	ruleset.QuotedDestination6: expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: 32, Len: 16},
 }
 
-var verdicts = [...]expr.VerdictKind{
+var kernelVerdictKinds = [...]expr.VerdictKind{
 	ruleset.Accept: expr.VerdictAccept, ruleset.Drop: expr.VerdictDrop, ruleset.Return: expr.VerdictReturn,
 	ruleset.Jump: expr.VerdictJump, ruleset.Goto: expr.VerdictGoto,
 }
@@ -69,16 +69,16 @@ var verdicts = [...]expr.VerdictKind{
 // ruleWriter encodes a rule's expressions as kernel expressions. In a table of family inet, the nft tool emits and
 // expects a family check before a family-specific field, so the writer tracks which checks it has already added.
 type ruleWriter struct {
-	specs  map[string]ruleset.SetSpec
-	out    []expr.Any
-	family byte
-	ether  bool
+	setSpecs        map[string]ruleset.SetSpec
+	out             []expr.Any
+	checkedFamily   byte
+	checkedEthernet bool
 }
 
-func exprsOf(rule ruleset.Rule, specs map[string]ruleset.SetSpec) ([]expr.Any, error) {
-	w := ruleWriter{specs: specs}
+func encodeExprs(rule ruleset.Rule, specs map[string]ruleset.SetSpec) ([]expr.Any, error) {
+	w := ruleWriter{setSpecs: specs}
 	for _, e := range rule.Exprs {
-		if err := w.expr(e); err != nil {
+		if err := w.addExpr(e); err != nil {
 			return nil, fmt.Errorf("%s: %w", e, err)
 		}
 	}
@@ -87,78 +87,78 @@ func exprsOf(rule ruleset.Rule, specs map[string]ruleset.SetSpec) ([]expr.Any, e
 
 func (w *ruleWriter) add(e ...expr.Any) { w.out = append(w.out, e...) }
 
-func (w *ruleWriter) expr(e ruleset.Expr) error {
+func (w *ruleWriter) addExpr(e ruleset.Expr) error {
 	switch e := e.(type) {
 	case ruleset.Interface:
 		if len(e.Name) >= unix.IFNAMSIZ {
 			return fmt.Errorf("the name is longer than %d bytes", unix.IFNAMSIZ-1)
 		}
-		w.add(load(e.Field, firstRegister), compare(e.Op, interfaceName(e.Name)))
+		w.add(loadField(e.Field, firstRegister), compareExpr(e.Op, encodeInterfaceName(e.Name)))
 	case ruleset.State:
-		w.add(&expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister}, mask(native32(uint32(e.States))), compare(ruleset.NotEqual, native32(0)))
+		w.add(&expr.Ct{Key: expr.CtKeySTATE, Register: firstRegister}, maskExpr(nativeEndian32(uint32(e.States))), compareExpr(ruleset.NotEqual, nativeEndian32(0)))
 	case ruleset.Translated:
-		w.status(statusTranslated, ruleset.NotEqual)
+		w.matchConnStatus(statusDNAT, ruleset.NotEqual)
 	case ruleset.Unconfirmed:
-		w.status(statusConfirmed, ruleset.Equal)
+		w.matchConnStatus(statusConfirmed, ruleset.Equal)
 	case ruleset.Direction:
-		w.add(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: firstRegister}, compare(ruleset.Equal, string([]byte{byte(e.Of)})))
+		w.add(&expr.Ct{Key: expr.CtKeyDIRECTION, Register: firstRegister}, compareExpr(ruleset.Equal, string([]byte{byte(e.Of)})))
 	case ruleset.Protocol:
-		w.protocol(e.Number)
+		w.matchProtocol(e.Number)
 	case ruleset.NotSYN:
-		w.flags(flagsCompared, ruleset.NotEqual, flagsOfSYN)
+		w.matchTCPFlags(tcpFlagsMask, ruleset.NotEqual, tcpFlagsSYN)
 	case ruleset.SYNACK:
-		w.flags(flagsCompared, ruleset.Equal, flagsOfSYNACK)
+		w.matchTCPFlags(tcpFlagsMask, ruleset.Equal, tcpFlagsSYNACK)
 	case ruleset.ResetFlag:
-		w.flags(flagOfReset, ruleset.NotEqual, "\x00")
+		w.matchTCPFlags(tcpFlagRST, ruleset.NotEqual, "\x00")
 	case ruleset.ClampMSS:
-		w.clamp()
+		w.clampMSS()
 	case ruleset.ICMPType:
-		return w.icmp(e)
+		return w.matchICMPType(e)
 	case ruleset.Arrived, ruleset.SetArrived, ruleset.Mark, ruleset.SetMark, ruleset.ConnLabel, ruleset.AddConnLabel:
-		w.marks(e)
+		w.addMarkExpr(e)
 	case ruleset.FragmentationNeeded, ruleset.Claims, ruleset.KeepWhole, ruleset.NotWhole:
-		w.tooBig(e)
+		w.addPathMTUExpr(e)
 	case ruleset.ToLoopback:
-		w.needFamily(unix.NFPROTO_IPV4)
-		w.add(destinationOctet(), compare(ruleset.Equal, "\x7f"))
+		w.requireFamily(unix.NFPROTO_IPV4)
+		w.add(loadFirstDestinationOctet(), compareExpr(ruleset.Equal, "\x7f"))
 	case ruleset.ConnMark:
-		w.connMark(e)
+		w.matchConnMark(e)
 	case ruleset.Before:
-		w.before(e)
+		w.matchTimeBefore(e)
 	case ruleset.PriorityIsNone:
-		w.add(load(ruleset.Priority, firstRegister), compare(ruleset.Equal, native32(0)))
+		w.add(loadField(ruleset.Priority, firstRegister), compareExpr(ruleset.Equal, nativeEndian32(0)))
 	case ruleset.Lookup:
-		if err := w.key(e.Fields, e.Set); err != nil {
+		if err := w.loadKey(e.Fields, e.Set); err != nil {
 			return err
 		}
 		w.add(&expr.Lookup{SourceRegister: firstRegister, SetName: e.Set, Invert: e.Op == ruleset.NotEqual})
 	case ruleset.VerdictMap:
-		if err := w.key(e.Fields, e.Map); err != nil {
+		if err := w.loadKey(e.Fields, e.Map); err != nil {
 			return err
 		}
 		w.add(&expr.Lookup{SourceRegister: firstRegister, SetName: e.Map, IsDestRegSet: true, DestRegister: unix.NFT_REG_VERDICT})
 	default:
-		return w.action(e)
+		return w.addAction(e)
 	}
 	return nil
 }
 
-func (w *ruleWriter) action(e ruleset.Expr) error {
+func (w *ruleWriter) addAction(e ruleset.Expr) error {
 	setPriority := &expr.Meta{Key: expr.MetaKeyPRIORITY, SourceRegister: true, Register: firstRegister}
 	switch e := e.(type) {
 	case ruleset.PriorityMap:
-		if err := w.key([]ruleset.Field{e.Field}, e.Map); err != nil {
+		if err := w.loadKey([]ruleset.Field{e.Field}, e.Map); err != nil {
 			return err
 		}
 		w.add(&expr.Lookup{SourceRegister: firstRegister, SetName: e.Map, IsDestRegSet: true, DestRegister: firstRegister}, setPriority)
 	case ruleset.PriorityNone:
-		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(native32(0))}, setPriority)
+		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(nativeEndian32(0))}, setPriority)
 	case ruleset.PriorityUnknown:
-		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(native32(ruleset.Unknown))}, setPriority)
+		w.add(&expr.Immediate{Register: firstRegister, Data: []byte(nativeEndian32(ruleset.Unknown))}, setPriority)
 	case ruleset.SetConnMark:
 		w.setConnMark(e)
 	case ruleset.Update:
-		if err := w.key(e.Fields, e.Set); err != nil {
+		if err := w.loadKey(e.Fields, e.Set); err != nil {
 			return err
 		}
 		w.add(&expr.Dynset{SrcRegKey: firstRegister, SetName: e.Set, Operation: unix.NFT_DYNSET_OP_UPDATE})
@@ -169,17 +169,17 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 	case ruleset.Beyond:
 		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst, Over: true})
 	case ruleset.Report:
-		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst}, report(e.Note))
+		w.add(&expr.Limit{Type: expr.LimitTypePkts, Rate: uint64(e.PerSecond), Unit: expr.LimitTimeSecond, Burst: e.Burst}, nflogExpr(e.Note))
 	case ruleset.Masquerade:
 		w.add(&expr.Masq{FullyRandom: true})
 	case ruleset.SourceNAT:
-		w.add(sourceNAT(e)...)
+		w.add(sourceNATExprs(e)...)
 	case ruleset.KeepSource:
-		w.bind(expr.NATTypeSourceNAT, e.Field)
+		w.natToSelf(expr.NATTypeSourceNAT, e.Field)
 	case ruleset.KeepDestination:
-		w.bind(expr.NATTypeDestNAT, e.Field)
+		w.natToSelf(expr.NATTypeDestNAT, e.Field)
 	case ruleset.Verdict:
-		w.add(kernelVerdict(e))
+		w.add(encodeVerdict(e))
 	default:
 		return fmt.Errorf("unsupported expression %T", e)
 	}
@@ -187,98 +187,98 @@ func (w *ruleWriter) action(e ruleset.Expr) error {
 }
 
 // nflogExpr returns an expression that logs a packet to Kith's NFLOG group, with note as the prefix.
-func report(note string) *expr.Log {
+func nflogExpr(note string) *expr.Log {
 	return &expr.Log{Key: 1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX, Group: ruleset.LogGroup, Data: []byte(note)}
 }
 
 // matchConnStatus compares a bit of the conntrack status with zero.
-func (w *ruleWriter) status(bit uint32, op ruleset.Op) {
-	w.add(&expr.Ct{Key: expr.CtKeySTATUS, Register: firstRegister}, mask(native32(bit)), compare(op, native32(0)))
+func (w *ruleWriter) matchConnStatus(bit uint32, op ruleset.Op) {
+	w.add(&expr.Ct{Key: expr.CtKeySTATUS, Register: firstRegister}, maskExpr(nativeEndian32(bit)), compareExpr(op, nativeEndian32(0)))
 }
 
-func (w *ruleWriter) protocol(number uint8) {
-	w.add(load(ruleset.L4Proto, firstRegister), compare(ruleset.Equal, string([]byte{number})))
+func (w *ruleWriter) matchProtocol(number uint8) {
+	w.add(loadField(ruleset.L4Proto, firstRegister), compareExpr(ruleset.Equal, string([]byte{number})))
 }
 
 // matchTCPFlags compares the masked flags of a TCP packet with value.
-func (w *ruleWriter) flags(compared string, op ruleset.Op, value string) {
-	w.protocol(unix.IPPROTO_TCP)
-	w.add(transport(tcpFlags), mask(compared), compare(op, value))
+func (w *ruleWriter) matchTCPFlags(compared string, op ruleset.Op, value string) {
+	w.matchProtocol(unix.IPPROTO_TCP)
+	w.add(loadTransportByte(tcpFlagsOffset), maskExpr(compared), compareExpr(op, value))
 }
 
 // clampMSS lowers the MSS option to fit the route, in every packet with the SYN flag, including SYN-ACK.
-func (w *ruleWriter) clamp() {
-	w.flags(flagsOfSYN, ruleset.NotEqual, "\x00")
+func (w *ruleWriter) clampMSS() {
+	w.matchTCPFlags(tcpFlagsSYN, ruleset.NotEqual, "\x00")
 	w.add(&expr.Rt{Key: expr.RtTCPMSS, Register: firstRegister})
 	w.add(&expr.Byteorder{SourceRegister: firstRegister, DestRegister: firstRegister, Op: expr.ByteorderHton, Len: 2, Size: 2})
-	w.add(&expr.Exthdr{SourceRegister: firstRegister, Op: expr.ExthdrOpTcpopt, Type: optionMSS, Offset: 2, Len: 2})
+	w.add(&expr.Exthdr{SourceRegister: firstRegister, Op: expr.ExthdrOpTcpopt, Type: tcpOptionMSS, Offset: 2, Len: 2})
 }
 
-func (w *ruleWriter) icmp(e ruleset.ICMPType) error {
+func (w *ruleWriter) matchICMPType(e ruleset.ICMPType) error {
 	switch e.Protocol {
 	case unix.IPPROTO_ICMP:
-		w.needFamily(unix.NFPROTO_IPV4)
+		w.requireFamily(unix.NFPROTO_IPV4)
 	case unix.IPPROTO_ICMPV6:
-		w.needFamily(unix.NFPROTO_IPV6)
+		w.requireFamily(unix.NFPROTO_IPV6)
 	default:
 		return fmt.Errorf("protocol %d has no ICMP types", e.Protocol)
 	}
-	w.protocol(e.Protocol)
-	w.add(transport(0), compare(ruleset.Equal, string([]byte{e.Type})))
+	w.matchProtocol(e.Protocol)
+	w.add(loadTransportByte(0), compareExpr(ruleset.Equal, string([]byte{e.Type})))
 	return nil
 }
 
 // loadKey loads the fields of a set's key into consecutive registers for a lookup.
-func (w *ruleWriter) key(fields []ruleset.Field, set string) error {
-	spec, ok := w.specs[set]
+func (w *ruleWriter) loadKey(fields []ruleset.Field, set string) error {
+	spec, ok := w.setSpecs[set]
 	if !ok {
 		return fmt.Errorf("there is no set %s", set)
 	}
 	if len(fields) != len(spec.Key) {
 		return fmt.Errorf("set %s has %d fields in its key, not %d", set, len(spec.Key), len(fields))
 	}
-	if slices.Contains(fields, ruleset.EtherSource) && !w.ether {
-		w.add(&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: firstRegister}, compare(ruleset.Equal, ethernet))
-		w.ether = true
+	if slices.Contains(fields, ruleset.EtherSource) && !w.checkedEthernet {
+		w.add(&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: firstRegister}, compareExpr(ruleset.Equal, linkTypeEthernet))
+		w.checkedEthernet = true
 	}
 	for _, f := range fields {
-		if family := familyOf(f); family != 0 {
-			w.needFamily(family)
+		if family := familyOfField(f); family != 0 {
+			w.requireFamily(family)
 		}
 	}
-	word := 0
+	offsetWords := 0
 	for i, f := range fields {
 		if f.Type() != spec.Key[i] {
 			return fmt.Errorf("field %d of set %s is of type %s, not %s", i+1, set, spec.Key[i], f.Type())
 		}
-		w.add(load(f, register(word)))
+		w.add(loadField(f, registerAt(offsetWords)))
 		if f.Type() == ruleset.TypeClassID && isConcatOfIntervals(spec) {
-			w.add(swap(register(word)))
+			w.add(toNetworkOrder(registerAt(offsetWords)))
 		}
-		word += words(f.Type())
+		offsetWords += sizeInWords(f.Type())
 	}
 	return nil
 }
 
 // requireFamily adds a check of the packet's IP family, unless the rule already has it. After a check for Ethernet it
 // matches the EtherType, and otherwise meta nfproto.
-func (w *ruleWriter) needFamily(family byte) {
-	if w.family == family {
+func (w *ruleWriter) requireFamily(family byte) {
+	if w.checkedFamily == family {
 		return
 	}
-	w.family = family
-	if !w.ether {
-		w.add(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: firstRegister}, compare(ruleset.Equal, string([]byte{family})))
+	w.checkedFamily = family
+	if !w.checkedEthernet {
+		w.add(&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: firstRegister}, compareExpr(ruleset.Equal, string([]byte{family})))
 		return
 	}
 	ethertype := "\x08\x00"
 	if family == unix.NFPROTO_IPV6 {
 		ethertype = "\x86\xdd"
 	}
-	w.add(&expr.Payload{Base: expr.PayloadBaseLLHeader, Offset: 12, Len: 2, DestRegister: firstRegister}, compare(ruleset.Equal, ethertype))
+	w.add(&expr.Payload{Base: expr.PayloadBaseLLHeader, Offset: 12, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, ethertype))
 }
 
-func familyOf(f ruleset.Field) byte {
+func familyOfField(f ruleset.Field) byte {
 	switch f {
 	case ruleset.IPSource, ruleset.IPDestination:
 		return unix.NFPROTO_IPV4
@@ -288,8 +288,8 @@ func familyOf(f ruleset.Field) byte {
 	return 0
 }
 
-func load(f ruleset.Field, register uint32) expr.Any {
-	switch l := loads[f].(type) {
+func loadField(f ruleset.Field, register uint32) expr.Any {
+	switch l := fieldLoads[f].(type) {
 	case expr.Payload:
 		l.DestRegister = register
 		return &l
@@ -305,24 +305,24 @@ func load(f ruleset.Field, register uint32) expr.Any {
 
 // toNetworkOrder converts a 32-bit register to network byte order, which range comparisons in a concatenated set need.
 // Some nft versions also emit a conversion for the single byte of l4proto, but some kernels reject that.
-func swap(register uint32) expr.Any {
+func toNetworkOrder(register uint32) expr.Any {
 	return &expr.Byteorder{SourceRegister: register, DestRegister: register, Op: expr.ByteorderHton, Len: 4, Size: 4}
 }
 
 // natToSelf translates an address of the packet to itself, which keeps later NAT rules from changing it.
-func (w *ruleWriter) bind(kind expr.NATType, f ruleset.Field) {
-	w.needFamily(familyOf(f))
-	w.add(load(f, firstRegister), translate(kind, familyOf(f)))
+func (w *ruleWriter) natToSelf(kind expr.NATType, f ruleset.Field) {
+	w.requireFamily(familyOfField(f))
+	w.add(loadField(f, firstRegister), natExpr(kind, familyOfField(f)))
 }
 
 // natExpr returns an expression that rewrites the source or destination to the address in the first register.
-func translate(kind expr.NATType, family byte) *expr.NAT {
+func natExpr(kind expr.NATType, family byte) *expr.NAT {
 	return &expr.NAT{Type: kind, Family: uint32(family), RegAddrMin: firstRegister, RegAddrMax: firstRegister}
 }
 
-func sourceNAT(e ruleset.SourceNAT) []expr.Any {
+func sourceNATExprs(e ruleset.SourceNAT) []expr.Any {
 	address := &expr.Immediate{Register: firstRegister, Data: e.To.AsSlice()}
-	nat := translate(expr.NATTypeSourceNAT, familyOfAddr(e.To))
+	nat := natExpr(expr.NATTypeSourceNAT, familyOfAddr(e.To))
 	if e.FirstPort == 0 {
 		return []expr.Any{address, nat}
 	}
@@ -340,30 +340,30 @@ func familyOfAddr(a netip.Addr) byte {
 	return unix.NFPROTO_IPV4
 }
 
-func transport(offset uint32) expr.Any {
+func loadTransportByte(offset uint32) expr.Any {
 	return &expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 1, DestRegister: firstRegister}
 }
 
 // loadFirstDestinationOctet returns an expression that loads the first byte of the IPv4 destination.
-func destinationOctet() *expr.Payload {
+func loadFirstDestinationOctet() *expr.Payload {
 	return &expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: 16, Len: 1, DestRegister: firstRegister}
 }
 
-func mask(bits string) *expr.Bitwise {
+func maskExpr(bits string) *expr.Bitwise {
 	return &expr.Bitwise{SourceRegister: firstRegister, DestRegister: firstRegister, Len: uint32(len(bits)), Mask: []byte(bits), Xor: make([]byte, len(bits))}
 }
 
-func compare(op ruleset.Op, data string) expr.Any {
+func compareExpr(op ruleset.Op, data string) expr.Any {
 	return &expr.Cmp{Op: expr.CmpOp(op), Register: firstRegister, Data: []byte(data)}
 }
 
-func kernelVerdict(v ruleset.Verdict) *expr.Verdict {
-	return &expr.Verdict{Kind: verdicts[v.Kind], Chain: v.Chain}
+func encodeVerdict(v ruleset.Verdict) *expr.Verdict {
+	return &expr.Verdict{Kind: kernelVerdictKinds[v.Kind], Chain: v.Chain}
 }
 
 // encodeInterfaceName returns the bytes that the kernel compares: the NUL-padded name, or only the prefix of a name
 // that ends in "*".
-func interfaceName(name string) string {
+func encodeInterfaceName(name string) string {
 	if prefix, ok := strings.CutSuffix(name, "*"); ok {
 		return prefix
 	}
@@ -372,11 +372,11 @@ func interfaceName(name string) string {
 
 // registerAt returns the number of the register that starts at a 32-bit word of the register file. Like the kernel's
 // dumps, it prefers the numbers of the 128-bit registers.
-func register(word int) uint32 {
-	if word%4 == 0 {
-		return unix.NFT_REG_1 + uint32(word/4)
+func registerAt(offsetWords int) uint32 {
+	if offsetWords%4 == 0 {
+		return unix.NFT_REG_1 + uint32(offsetWords/4)
 	}
-	return unix.NFT_REG32_00 + uint32(word)
+	return unix.NFT_REG32_00 + uint32(offsetWords)
 }
 
-func words(t ruleset.Type) int { return (t.Size() + 3) / 4 }
+func sizeInWords(t ruleset.Type) int { return (t.Size() + 3) / 4 }

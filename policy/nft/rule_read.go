@@ -15,52 +15,52 @@ import (
 )
 
 // foreignRuleComment marks a rule that package ruleset cannot express. No compiled rule has this comment.
-const foreign = "not ours"
+const foreignRuleComment = "not ours"
 
 // decodeRule converts kernel expressions to a rule. It encodes the result again, and returns a foreign rule unless that
 // reproduces the input exactly, so the decoding methods need not validate every operand.
-func ruleOf(in []expr.Any, comment string, specs map[string]ruleset.SetSpec) ruleset.Rule {
-	r := ruleReader{in: in}
-	rule := ruleset.Rule{Exprs: r.exprs(), Comment: comment}
-	again, err := exprsOf(rule, specs)
+func decodeRule(in []expr.Any, comment string, specs map[string]ruleset.SetSpec) ruleset.Rule {
+	r := ruleReader{remaining: in}
+	rule := ruleset.Rule{Exprs: r.readAll(), Comment: comment}
+	again, err := encodeExprs(rule, specs)
 	if r.failed || err != nil || !reflect.DeepEqual(again, in) {
-		return ruleset.Rule{Comment: foreign}
+		return ruleset.Rule{Comment: foreignRuleComment}
 	}
 	return rule
 }
 
 // ruleReader decodes kernel expressions into those of package ruleset, from left to right.
 type ruleReader struct {
-	in     []expr.Any
-	failed bool
+	remaining []expr.Any
+	failed    bool
 }
 
-func (r *ruleReader) exprs() []ruleset.Expr {
+func (r *ruleReader) readAll() []ruleset.Expr {
 	var out []ruleset.Expr
-	for len(r.in) > 0 && !r.failed {
-		if r.dependency() {
+	for len(r.remaining) > 0 && !r.failed {
+		if r.skipFamilyCheck() {
 			continue
 		}
-		out = append(out, r.expr())
+		out = append(out, r.readExpr())
 	}
 	return out
 }
 
 // peek returns the i-th remaining expression, or nil.
-func (r *ruleReader) at(i int) expr.Any {
-	if i < len(r.in) {
-		return r.in[i]
+func (r *ruleReader) peek(i int) expr.Any {
+	if i < len(r.remaining) {
+		return r.remaining[i]
 	}
 	return nil
 }
 
 // skip consumes n expressions.
-func (r *ruleReader) take(n int) { r.in = r.in[min(n, len(r.in)):] }
+func (r *ruleReader) skip(n int) { r.remaining = r.remaining[min(n, len(r.remaining)):] }
 
 // skipFamilyCheck consumes a family or link type check that ruleWriter adds before some fields, and reports whether
 // there was one.
-func (r *ruleReader) dependency() bool {
-	switch e := r.at(0).(type) {
+func (r *ruleReader) skipFamilyCheck() bool {
+	switch e := r.peek(0).(type) {
 	case *expr.Meta:
 		if e.Key != expr.MetaKeyNFPROTO && e.Key != expr.MetaKeyIIFTYPE {
 			return false
@@ -72,177 +72,177 @@ func (r *ruleReader) dependency() bool {
 	default:
 		return false
 	}
-	r.take(2)
+	r.skip(2)
 	return true
 }
 
-func (r *ruleReader) expr() ruleset.Expr {
-	switch e := r.at(0).(type) {
+func (r *ruleReader) readExpr() ruleset.Expr {
+	switch e := r.peek(0).(type) {
 	case *expr.Verdict:
-		r.take(1)
-		return verdictOf(e)
+		r.skip(1)
+		return decodeVerdict(e)
 	case *expr.Counter:
-		r.take(1)
+		r.skip(1)
 		return ruleset.Counter{}
 	case *expr.Limit:
-		return r.limit(e)
+		return r.readLimit(e)
 	case *expr.Reject:
-		r.take(1)
+		r.skip(1)
 		return ruleset.Reset{}
 	case *expr.Masq:
-		r.take(1)
+		r.skip(1)
 		return ruleset.Masquerade{}
 	case *expr.Immediate:
-		return r.immediate(e)
+		return r.readImmediate(e)
 	case *expr.Meta:
 		switch e.Key {
 		case expr.MetaKeyMARK:
-			return r.mark()
-		case metaTime:
-			return r.before()
+			return r.readPacketMark()
+		case metaKeyTime:
+			return r.readTimeBefore()
 		}
 	case *expr.Ct:
 		switch e.Key {
 		case expr.CtKeySTATE:
-			return r.state()
+			return r.readConnState()
 		case expr.CtKeySTATUS:
-			return r.status()
+			return r.readConnStatus()
 		case expr.CtKeyMARK:
-			return r.connMark()
+			return r.readConnMark()
 		case expr.CtKeyLABELS:
-			return r.connLabel()
+			return r.readConnLabel()
 		}
 	}
-	if e, ok := r.tooBig(); ok {
+	if e, ok := r.readPathMTUExpr(); ok {
 		return e
 	}
-	if cmp, ok := r.at(1).(*expr.Cmp); ok {
-		return r.comparison(cmp)
+	if cmp, ok := r.peek(1).(*expr.Cmp); ok {
+		return r.readComparison(cmp)
 	}
-	return r.lookup()
+	return r.readKeyUse()
 }
 
 // readLimit decodes a rate limit, and the log expression that may follow it.
-func (r *ruleReader) limit(e *expr.Limit) ruleset.Expr {
-	log, reports := r.at(1).(*expr.Log)
+func (r *ruleReader) readLimit(e *expr.Limit) ruleset.Expr {
+	log, reports := r.peek(1).(*expr.Log)
 	if !reports {
-		r.take(1)
+		r.skip(1)
 		return ruleset.Beyond{PerSecond: uint32(e.Rate), Burst: e.Burst}
 	}
-	r.take(2)
+	r.skip(2)
 	return ruleset.Report{Note: string(log.Data), PerSecond: uint32(e.Rate), Burst: e.Burst}
 }
 
 // readImmediate decodes a constant and the expression that uses it.
-func (r *ruleReader) immediate(e *expr.Immediate) ruleset.Expr {
+func (r *ruleReader) readImmediate(e *expr.Immediate) ruleset.Expr {
 	to, isAddress := netip.AddrFromSlice(e.Data)
-	first, _ := r.at(1).(*expr.Immediate)
-	if last, _ := r.at(2).(*expr.Immediate); first != nil && last != nil && len(first.Data) == 2 && len(last.Data) == 2 {
-		r.take(4)
+	first, _ := r.peek(1).(*expr.Immediate)
+	if last, _ := r.peek(2).(*expr.Immediate); first != nil && last != nil && len(first.Data) == 2 && len(last.Data) == 2 {
+		r.skip(4)
 		return ruleset.SourceNAT{To: to, FirstPort: binary.BigEndian.Uint16(first.Data), LastPort: binary.BigEndian.Uint16(last.Data)}
 	}
-	_, nat := r.at(1).(*expr.NAT)
-	_, marks := r.at(1).(*expr.Ct)
-	r.take(2)
+	_, nat := r.peek(1).(*expr.NAT)
+	_, marks := r.peek(1).(*expr.Ct)
+	r.skip(2)
 	if marks && len(e.Data) == 4 {
-		return ruleset.SetConnMark{Value: fromNative32(string(e.Data))}
+		return ruleset.SetConnMark{Value: parseNativeEndian32(string(e.Data))}
 	}
 	if marks {
-		return ruleset.AddConnLabel{Bit: labelOf(e.Data)}
+		return ruleset.AddConnLabel{Bit: labelFromBitmap(e.Data)}
 	}
 	if nat && isAddress {
 		return ruleset.SourceNAT{To: to}
 	}
-	if string(e.Data) == native32(ruleset.Unknown) {
+	if string(e.Data) == nativeEndian32(ruleset.Unknown) {
 		return ruleset.PriorityUnknown{}
 	}
 	return ruleset.PriorityNone{}
 }
 
-func (r *ruleReader) comparison(cmp *expr.Cmp) ruleset.Expr {
-	if ct, ok := r.at(0).(*expr.Ct); ok && ct.Key == expr.CtKeyDIRECTION {
-		r.take(2)
-		return ruleset.Direction{Of: ruleset.CTDirection(firstByte(cmp))}
+func (r *ruleReader) readComparison(cmp *expr.Cmp) ruleset.Expr {
+	if ct, ok := r.peek(0).(*expr.Ct); ok && ct.Key == expr.CtKeyDIRECTION {
+		r.skip(2)
+		return ruleset.Direction{Of: ruleset.CTDirection(firstComparedByte(cmp))}
 	}
-	if reflect.DeepEqual(r.at(0), destinationOctet()) {
-		r.take(2)
+	if reflect.DeepEqual(r.peek(0), loadFirstDestinationOctet()) {
+		r.skip(2)
 		return ruleset.ToLoopback{}
 	}
-	switch f, _ := fieldOf(r.at(0)); f {
+	switch f, _ := fieldLoadedBy(r.peek(0)); f {
 	case ruleset.InInterface, ruleset.OutInterface:
-		r.take(2)
-		return ruleset.Interface{Field: f, Op: ruleset.Op(cmp.Op), Name: nameOf(cmp.Data)}
+		r.skip(2)
+		return ruleset.Interface{Field: f, Op: ruleset.Op(cmp.Op), Name: decodeInterfaceName(cmp.Data)}
 	case ruleset.L4Proto:
-		return r.protocol(firstByte(cmp))
+		return r.readProtocolMatch(firstComparedByte(cmp))
 	case ruleset.Priority:
-		r.take(2)
+		r.skip(2)
 		return ruleset.PriorityIsNone{}
 	}
 	return r.fail()
 }
 
 // readProtocolMatch decodes a protocol match, and the TCP flags, MSS clamp or ICMP type that may follow it.
-func (r *ruleReader) protocol(number byte) ruleset.Expr {
-	behind, ok := r.at(2).(*expr.Payload)
-	code, compared := r.at(3).(*expr.Cmp)
+func (r *ruleReader) readProtocolMatch(number byte) ruleset.Expr {
+	controlMTU, ok := r.peek(2).(*expr.Payload)
+	code, compared := r.peek(3).(*expr.Cmp)
 	switch {
-	case ok && behind.Offset == tcpFlags && r.clamps():
-		r.take(8)
+	case ok && controlMTU.Offset == tcpFlagsOffset && r.isMSSClamp():
+		r.skip(8)
 		return ruleset.ClampMSS{}
-	case ok && behind.Offset == tcpFlags:
-		bits, _ := r.at(3).(*expr.Bitwise)
-		flags := firstByte(r.at(4))
-		r.take(5)
-		if bits != nil && string(bits.Mask) == flagOfReset {
+	case ok && controlMTU.Offset == tcpFlagsOffset:
+		bits, _ := r.peek(3).(*expr.Bitwise)
+		flags := firstComparedByte(r.peek(4))
+		r.skip(5)
+		if bits != nil && string(bits.Mask) == tcpFlagRST {
 			return ruleset.ResetFlag{}
 		}
-		if flags == flagsOfSYNACK[0] {
+		if flags == tcpFlagsSYNACK[0] {
 			return ruleset.SYNACK{}
 		}
 		return ruleset.NotSYN{}
 	case ok && compared && string(code.Data) == fragmentationNeeded:
-		r.take(4)
+		r.skip(4)
 		return ruleset.FragmentationNeeded{}
-	case ok && behind.Len == 1:
-		e := ruleset.ICMPType{Protocol: number, Type: firstByte(r.at(3))}
-		r.take(4)
+	case ok && controlMTU.Len == 1:
+		e := ruleset.ICMPType{Protocol: number, Type: firstComparedByte(r.peek(3))}
+		r.skip(4)
 		return e
 	}
-	r.take(2)
+	r.skip(2)
 	return ruleset.Protocol{Number: number}
 }
 
-func (r *ruleReader) clamps() bool {
-	_, ok := r.at(5).(*expr.Rt)
+func (r *ruleReader) isMSSClamp() bool {
+	_, ok := r.peek(5).(*expr.Rt)
 	return ok
 }
 
 // readConnStatus decodes a test of a conntrack status bit.
-func (r *ruleReader) status() ruleset.Expr {
-	bit, ok := r.at(1).(*expr.Bitwise)
-	r.take(3)
-	if ok && string(bit.Mask) == native32(statusConfirmed) {
+func (r *ruleReader) readConnStatus() ruleset.Expr {
+	bit, ok := r.peek(1).(*expr.Bitwise)
+	r.skip(3)
+	if ok && string(bit.Mask) == nativeEndian32(statusConfirmed) {
 		return ruleset.Unconfirmed{}
 	}
 	return ruleset.Translated{}
 }
 
-func (r *ruleReader) state() ruleset.Expr {
-	mask, ok := r.at(1).(*expr.Bitwise)
+func (r *ruleReader) readConnState() ruleset.Expr {
+	mask, ok := r.peek(1).(*expr.Bitwise)
 	if !ok || len(mask.Mask) != 4 {
 		return r.fail()
 	}
-	r.take(3)
-	return ruleset.State{States: ruleset.CTState(fromNative32(string(mask.Mask)))}
+	r.skip(3)
+	return ruleset.State{States: ruleset.CTState(parseNativeEndian32(string(mask.Mask)))}
 }
 
 // readKeyUse decodes the loads of a key, and the lookup, set update or NAT that uses it.
-func (r *ruleReader) lookup() ruleset.Expr {
-	fields := r.fields()
-	in, ok := r.at(0).(*expr.Lookup)
-	update, updates := r.at(0).(*expr.Dynset)
-	translation, nat := r.at(0).(*expr.NAT)
-	r.take(1)
+func (r *ruleReader) readKeyUse() ruleset.Expr {
+	fields := r.readFields()
+	in, ok := r.peek(0).(*expr.Lookup)
+	update, updates := r.peek(0).(*expr.Dynset)
+	translation, nat := r.peek(0).(*expr.NAT)
+	r.skip(1)
 	switch {
 	case nat && len(fields) == 1 && translation.Type == expr.NATTypeDestNAT:
 		return ruleset.KeepDestination{Field: fields[0]}
@@ -259,24 +259,24 @@ func (r *ruleReader) lookup() ruleset.Expr {
 	case in.DestRegister == unix.NFT_REG_VERDICT:
 		return ruleset.VerdictMap{Fields: fields, Map: in.SetName}
 	}
-	r.take(1)
+	r.skip(1)
 	return ruleset.PriorityMap{Field: fields[0], Map: in.SetName}
 }
 
-func (r *ruleReader) fields() []ruleset.Field {
+func (r *ruleReader) readFields() []ruleset.Field {
 	var out []ruleset.Field
-	for f, ok := fieldOf(r.at(0)); ok; f, ok = fieldOf(r.at(0)) {
+	for f, ok := fieldLoadedBy(r.peek(0)); ok; f, ok = fieldLoadedBy(r.peek(0)) {
 		out = append(out, f)
-		r.take(1)
-		if _, swapped := r.at(0).(*expr.Byteorder); swapped {
-			r.take(1)
+		r.skip(1)
+		if _, swapped := r.peek(0).(*expr.Byteorder); swapped {
+			r.skip(1)
 		}
 	}
 	return out
 }
 
 // fieldLoadedBy returns the field that an expression loads, into any register.
-func fieldOf(e expr.Any) (ruleset.Field, bool) {
+func fieldLoadedBy(e expr.Any) (ruleset.Field, bool) {
 	var load any
 	switch e := e.(type) {
 	case *expr.Meta:
@@ -288,7 +288,7 @@ func fieldOf(e expr.Any) (ruleset.Field, bool) {
 		p.DestRegister = 0
 		load = p
 	}
-	f := slices.Index(loads[:], load)
+	f := slices.Index(fieldLoads[:], load)
 	return ruleset.Field(f), f >= 0
 }
 
@@ -298,16 +298,16 @@ func (r *ruleReader) fail() ruleset.Expr {
 }
 
 // decodeVerdict converts a kernel verdict. It returns the zero Verdict for one that package ruleset cannot express.
-func verdictOf(v *expr.Verdict) ruleset.Verdict {
-	for kind := ruleset.Accept; int(kind) < len(verdicts); kind++ {
-		if verdicts[kind] == v.Kind {
+func decodeVerdict(v *expr.Verdict) ruleset.Verdict {
+	for kind := ruleset.Accept; int(kind) < len(kernelVerdictKinds); kind++ {
+		if kernelVerdictKinds[kind] == v.Kind {
 			return ruleset.Verdict{Kind: kind, Chain: v.Chain}
 		}
 	}
 	return ruleset.Verdict{}
 }
 
-func nameOf(compared []byte) string {
+func decodeInterfaceName(compared []byte) string {
 	if len(compared) < unix.IFNAMSIZ {
 		return string(compared) + "*"
 	}
@@ -315,7 +315,7 @@ func nameOf(compared []byte) string {
 }
 
 // firstComparedByte returns the first byte of a comparison's operand, or 0 if e is not a comparison.
-func firstByte(e expr.Any) byte {
+func firstComparedByte(e expr.Any) byte {
 	if cmp, ok := e.(*expr.Cmp); ok && len(cmp.Data) > 0 {
 		return cmp.Data[0]
 	}
@@ -329,7 +329,7 @@ func parseComment(data []byte) string {
 		typ, n := userdata.Type(data[0]), int(data[1])
 		data = data[2:]
 		if n > len(data) {
-			return foreign
+			return foreignRuleComment
 		}
 		if typ == userdata.TypeComment {
 			return text(data[:n])

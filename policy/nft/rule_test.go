@@ -14,7 +14,7 @@ import (
 )
 
 // setSpecsByName returns the specs of a ruleset's sets.
-func specsOf(r ruleset.Ruleset) map[string]ruleset.SetSpec {
+func setSpecsByName(r ruleset.Ruleset) map[string]ruleset.SetSpec {
 	specs := map[string]ruleset.SetSpec{}
 	for name, s := range r.Sets {
 		specs[name] = s.SetSpec
@@ -22,56 +22,56 @@ func specsOf(r ruleset.Ruleset) map[string]ruleset.SetSpec {
 	return specs
 }
 
-func TestRulesReadAsWritten(t *testing.T) {
-	r := everything()
-	specs := specsOf(r)
+func TestRulesRoundTripThroughKernelExprs(t *testing.T) {
+	r := fullRuleset()
+	specs := setSpecsByName(r)
 	for name, c := range r.Chains {
 		for i, rule := range c.Rules {
-			exprs, err := exprsOf(rule, specs)
+			exprs, err := encodeExprs(rule, specs)
 			if err != nil {
 				t.Errorf("%s rule %d: %v", name, i, err)
 				continue
 			}
-			if diff := cmp.Diff(rule, ruleOf(exprs, rule.Comment, specs)); diff != "" {
+			if diff := cmp.Diff(rule, decodeRule(exprs, rule.Comment, specs)); diff != "" {
 				t.Errorf("%s rule %d (-written +read):\n%s", name, i, diff)
 			}
 		}
 	}
 }
 
-func TestForeignRulesEqualNothing(t *testing.T) {
-	specs := specsOf(everything())
+func TestUnknownExprSequencesDecodeAsForeign(t *testing.T) {
+	specs := setSpecsByName(fullRuleset())
 	drop := &expr.Verdict{Kind: expr.VerdictDrop}
 	lookup := func(set string) expr.Any { return &expr.Lookup{SourceRegister: 1, SetName: set} }
 	for name, in := range map[string][]expr.Any{
 		"unknown expression":        {nil, drop},
-		"another register":          {load(ruleset.InInterface, 2), compare(ruleset.Equal, "kith-"), drop},
-		"a dependency for nothing":  {&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compare(ruleset.Equal, "\x02"), drop},
-		"a set that is not there":   {load(ruleset.L4Proto, 1), lookup("nowhere"), drop},
-		"a key of another type":     {load(ruleset.L4Proto, 1), lookup("opened"), drop},
-		"a key not swapped":         {load(ruleset.Priority, 1), load(ruleset.L4Proto, 9), load(ruleset.DestinationPort, 10), lookup("in_1_range")},
-		"no comparison":             {load(ruleset.InInterface, 1)},
-		"a comparison of nothing":   {compare(ruleset.Equal, "x")},
-		"a mask that is cut":        {&expr.Ct{Key: expr.CtKeySTATE, Register: 1}, mask("x"), drop},
-		"a name that is too long":   {load(ruleset.InInterface, 1), compare(ruleset.Equal, strings.Repeat("x", 20)), drop},
+		"another register":          {loadField(ruleset.InInterface, 2), compareExpr(ruleset.Equal, "kith-"), drop},
+		"a dependency for nothing":  {&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, compareExpr(ruleset.Equal, "\x02"), drop},
+		"a set that is not there":   {loadField(ruleset.L4Proto, 1), lookup("nowhere"), drop},
+		"a key of another type":     {loadField(ruleset.L4Proto, 1), lookup("opened"), drop},
+		"a key not swapped":         {loadField(ruleset.Priority, 1), loadField(ruleset.L4Proto, 9), loadField(ruleset.DestinationPort, 10), lookup("in_1_range")},
+		"no comparison":             {loadField(ruleset.InInterface, 1)},
+		"a comparison of nothing":   {compareExpr(ruleset.Equal, "x")},
+		"a mask that is cut":        {&expr.Ct{Key: expr.CtKeySTATE, Register: 1}, maskExpr("x"), drop},
+		"a name that is too long":   {loadField(ruleset.InInterface, 1), compareExpr(ruleset.Equal, strings.Repeat("x", 20)), drop},
 		"a verdict that is unknown": {&expr.Verdict{Kind: expr.VerdictQueue}},
 		"the connection's source":   {&expr.Ct{Key: expr.CtKeySRC, Register: 1}, lookup("subjects4"), drop},
 	} {
-		if got := ruleOf(in, "", specs); got.Comment != foreign {
+		if got := decodeRule(in, "", specs); got.Comment != foreignRuleComment {
 			t.Errorf("%s: read as %v", name, got)
 		}
 	}
 }
 
-func TestRulesThatCannotBeWritten(t *testing.T) {
-	specs := specsOf(everything())
+func TestEncodingInvalidRulesFails(t *testing.T) {
+	specs := setSpecsByName(fullRuleset())
 	for want, e := range map[string]ruleset.Expr{
 		`ip saddr @nowhere: there is no set nowhere`:                                         ruleset.Lookup{Fields: []ruleset.Field{ruleset.IPSource}, Set: "nowhere"},
 		`ip saddr @self4: set self4 has 2 fields in its key, not 1`:                          ruleset.Lookup{Fields: []ruleset.Field{ruleset.IPSource}, Set: "self4"},
 		`ip6 saddr @subjects4: field 1 of set subjects4 is of type ipv4_addr, not ipv6_addr`: ruleset.Lookup{Fields: []ruleset.Field{ruleset.IP6Source}, Set: "subjects4"},
 		`icmp type 3: protocol 6 has no ICMP types`:                                          ruleset.ICMPType{Protocol: 6, Type: 3},
 	} {
-		_, err := exprsOf(ruleset.Rule{Exprs: []ruleset.Expr{e}}, specs)
+		_, err := encodeExprs(ruleset.Rule{Exprs: []ruleset.Expr{e}}, specs)
 		if err == nil || err.Error() != want {
 			t.Errorf("got %v, want %s", err, want)
 		}
@@ -79,12 +79,12 @@ func TestRulesThatCannotBeWritten(t *testing.T) {
 }
 
 // encodeMessages returns the patched netlink messages that would write r to an empty kernel.
-func wireOf(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
+func encodeMessages(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
 	tb.Helper()
 	var sent []netlink.Message
 	conn, err := nftables.New(nftables.AsLasting(), nftables.WithTestDial(func(batch []netlink.Message) ([]netlink.Message, error) {
 		for _, m := range batch {
-			putRight(m)
+			patchMessage(m)
 		}
 		sent = append(sent, batch...)
 		return nil, nil
@@ -93,8 +93,8 @@ func wireOf(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
 		tb.Fatal(err)
 	}
 	kernel := &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}
-	w := writer{Table: &Table{conn: conn, kernel: kernel, limit: defaultBatch, sets: specsOf(r)}}
-	if err := w.transaction(tb.Context(), ruleset.Diff(ruleset.Ruleset{}, r)); err != nil {
+	w := batchWriter{Table: &Table{conn: conn, nftTable: kernel, maxBatchBytes: defaultBatchBytes, sets: setSpecsByName(r)}}
+	if err := w.writeTransaction(tb.Context(), ruleset.Diff(ruleset.Ruleset{}, r)); err != nil {
 		tb.Fatal(err)
 	}
 	return sent
@@ -102,12 +102,12 @@ func wireOf(tb testing.TB, r ruleset.Ruleset) []netlink.Message {
 
 // TestRulesRoundTripThroughNetlinkMessages checks that every rule parses back unchanged from the patched message that
 // the library encoded.
-func TestMessagesReadAsWritten(t *testing.T) {
-	r := everything()
+func TestRulesRoundTripThroughNetlinkMessages(t *testing.T) {
+	r := fullRuleset()
 	got := map[string][]ruleset.Rule{}
-	for _, m := range wireOf(t, r) {
+	for _, m := range encodeMessages(t, r) {
 		if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
-			chain, rule := parseRule(m.Data[sizeofNfgenmsg:], specsOf(r))
+			chain, rule := parseRule(m.Data[sizeofNfgenmsg:], setSpecsByName(r))
 			got[chain] = append(got[chain], rule)
 		}
 	}
@@ -120,9 +120,9 @@ func TestMessagesReadAsWritten(t *testing.T) {
 
 // FuzzParse checks that the parsers neither panic nor hang on arbitrary bytes.
 func FuzzParse(f *testing.F) {
-	r := everything()
-	specs := specsOf(r)
-	for _, m := range wireOf(f, r) {
+	r := fullRuleset()
+	specs := setSpecsByName(r)
+	for _, m := range encodeMessages(f, r) {
 		f.Add(m.Data[sizeofNfgenmsg:])
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -130,12 +130,12 @@ func FuzzParse(f *testing.F) {
 		parseSet(b)
 		parseChain(b)
 		for _, s := range specs {
-			elementsOf(s, parseElements(s, b))
+			mergeElements(s, parseElements(s, b))
 		}
-		for _, r := range replies(b) {
-			parseRefusal(r, 0)
+		for _, r := range splitMessages(b) {
+			parseMessageError(r, 0)
 		}
 		parseComment(b)
-		putRight(netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE}, Data: append(make([]byte, sizeofNfgenmsg), b...)})
+		patchMessage(netlink.Message{Header: netlink.Header{Type: unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWRULE}, Data: append(make([]byte, sizeofNfgenmsg), b...)})
 	})
 }

@@ -30,17 +30,17 @@ import (
 )
 
 // observedLab is a lab that runs an enforcer, a flow observer and the self-check, wired as in the agent.
-type audited struct {
+type observedLab struct {
 	*lab
 	enforcer *enforce.Enforcer
 	checker  *selfcheck.Checker
 	observer *observe.Observer
 }
 
-func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited {
+func newObservedLab(t *testing.T, policies []policy.Policy, opts ...Option) observedLab {
 	l := newLab(t, opts...)
-	l.serve()
-	a := audited{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultMask()))}
+	l.startEchoServers()
+	a := observedLab{lab: l, enforcer: enforce.New(slog.New(slog.DiscardHandler), l.table, l.enforcerOptions(defaultStampMask()))}
 	node := passage.Node{
 		Network: l.network,
 		Pods: func() (all []passage.Pod) {
@@ -102,7 +102,7 @@ func newAudited(t *testing.T, policies []policy.Policy, opts ...Option) audited 
 }
 
 // flowRecords returns the flows recorded so far, as text.
-func (a audited) records() (all []string) {
+func (a observedLab) flowRecords() (all []string) {
 	must(a, "read records", a.observer.Read(a.Context(), flows.Query{}, func(some []flows.Record) error {
 		for _, r := range some {
 			all = append(all, r.String())
@@ -113,9 +113,9 @@ func (a audited) records() (all []string) {
 }
 
 // awaitMessage calls meanwhile until one of the strings that problems returns contains want.
-func (a audited) says(problems func() []string, want string, meanwhile func()) {
+func (a observedLab) awaitMessage(problems func() []string, want string, meanwhile func()) {
 	a.Helper()
-	a.until(want, func() bool {
+	a.waitUntil(want, func() bool {
 		meanwhile()
 		return strings.Contains(strings.Join(problems(), "\n"), want)
 	})
@@ -123,32 +123,32 @@ func (a audited) says(problems func() []string, want string, meanwhile func()) {
 
 // TestSelfCheckRestoresMissingElement deletes an element through the table's own socket, so that Watch misses it. The
 // first connection that wrongly passes must trigger a problem report and a repair.
-func TestWrongElementIsNoticed(t *testing.T) {
-	families(t, func(t *testing.T, family int) {
-		a := newAudited(t, []policy.Policy{isolates("pod0", policy.Ingress)})
+func TestSelfCheckRestoresMissingElement(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		a := newObservedLab(t, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)})
 		pod := a.pods[0]
-		f := a.between(a.pods[3].end, pod.end, family, identity.TCP, 80)
-		if a.passes(f, soon) {
+		f := a.newFlow(a.pods[3].endpoint, pod.endpoint, family, identity.TCP, 80)
+		if a.connects(f, shortTimeout) {
 			t.Fatal("the pod is open")
 		}
-		conn, err := encoder(a.table.socket)
+		conn, err := newEncoder(a.table.socket)
 		must(t, "open", err)
-		set := &nftables.Set{Table: a.table.kernel, Name: []string{ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6}[family]}
+		set := &nftables.Set{Table: a.table.nftTable, Name: []string{ruleset.SetIsolatedIngress4, ruleset.SetIsolatedIngress6}[family]}
 		must(t, "delete", conn.SetDeleteElements(set, []nftables.SetElement{{Key: pod.addresses[family].AsSlice()}}))
 		must(t, "delete", conn.Flush())
-		if !a.passes(f, late) {
+		if !a.connects(f, longTimeout) {
 			t.Fatal("the wrong element does not open the pod")
 		}
-		a.says(a.checker.Problems, "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.passes(f, soon) })
-		a.says(a.enforcer.Problems, "of set "+set.Name+" was deleted", func() {})
-		a.until("the pod is closed again", func() bool { return !a.passes(f, soon) })
+		a.awaitMessage(a.checker.Problems, "the kernel allowed odd/pod3 → even/pod0:80 TCP at ingress, but the policies deny it", func() { a.connects(f, shortTimeout) })
+		a.awaitMessage(a.enforcer.Problems, "of set "+set.Name+" was deleted", func() {})
+		a.waitUntil("the pod is closed again", func() bool { return !a.connects(f, shortTimeout) })
 	})
 }
 
 // TestExternalChangesAreReportedAsProblems checks that each change that another process makes to an unowned table is
 // reported.
-func TestHandInTheTableIsNoticed(t *testing.T) {
-	a := newAudited(t, []policy.Policy{isolates("pod0", policy.Ingress)}, shared())
+func TestExternalChangesAreReportedAsProblems(t *testing.T) {
+	a := newObservedLab(t, []policy.Policy{isolatingPolicy("pod0", policy.Ingress)}, withoutOwner())
 	for _, harm := range [][2]string{
 		{"add element inet kith subjects4 { 10.9.9.9 }", "element 10.9.9.9 of set subjects4 was added"},
 		{"add element inet kith identity4 { 10.9.9.9 : 0:7 }", "element 10.9.9.9 : 0:7 of map identity4 was added"},
@@ -156,17 +156,17 @@ func TestHandInTheTableIsNoticed(t *testing.T) {
 		{"add chain inet kith mine", "chain mine was added"},
 		{"delete table inet kith", "the whole table was deleted"},
 	} {
-		nftTool(t, a.router.ns, harm[0], "-f", "-")
-		a.says(a.enforcer.Problems, harm[1], func() {})
+		runNft(t, a.router.ns, harm[0], "-f", "-")
+		a.awaitMessage(a.enforcer.Problems, harm[1], func() {})
 	}
 }
 
 // TestSelfCheckRaisesNoFalseAlarms checks that no problem is reported when connections are opened while pods and
 // policies change at random.
-func TestNoFalseAlarms(t *testing.T) {
-	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	a := newAudited(t, nil)
-	r := chance{rand.New(rand.NewPCG(uint64(seed), 4))}
+func TestSelfCheckRaisesNoFalseAlarms(t *testing.T) {
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	a := newObservedLab(t, nil)
+	r := randomGenerator{rand.New(rand.NewPCG(uint64(seed), 4))}
 	before := a.cluster()
 	for range 8 {
 		c := r.cluster(a.lab)
@@ -174,7 +174,7 @@ func TestNoFalseAlarms(t *testing.T) {
 		probed := make(chan struct{})
 		go func() {
 			defer close(probed)
-			a.mismatches(flows, func(flow) bool { return false })
+			a.findMismatches(flows, func(testFlow) bool { return false })
 		}()
 		for _, p := range before.Pods {
 			a.enforcer.Update(func(now *compile.Compiler) { now.DeletePod(p.Key()) })
@@ -189,10 +189,10 @@ func TestNoFalseAlarms(t *testing.T) {
 			a.enforcer.Update(func(now *compile.Compiler) { now.PutPolicy(p) })
 		}
 		<-probed
-		a.mismatches(flows, func(flow) bool { return false })
+		a.findMismatches(flows, func(testFlow) bool { return false })
 		before = c
 	}
-	time.Sleep(late)
+	time.Sleep(longTimeout)
 	if all := a.checker.State(); all.Disagreements > 0 {
 		t.Errorf("seed %d: %d disagreements: %s", seed, all.Disagreements, strings.Join(a.checker.Problems(), "\n"))
 		for _, k := range all.Kept {

@@ -15,13 +15,13 @@ import (
 
 // Constants from linux/netfilter/nf_tables.h that x/sys/unix lacks.
 const (
-	setConcat     = nftables.NFT_SET_CONCAT
-	setElemKeyEnd = nftables.NFTA_SET_ELEM_KEY_END
-	setElemAll    = 0x2 // NFT_SET_ELEM_CATCHALL
+	setFlagConcat   = nftables.NFT_SET_CONCAT
+	setElemKeyEnd   = nftables.NFTA_SET_ELEM_KEY_END
+	setElemCatchAll = 0x2 // NFT_SET_ELEM_CATCHALL
 )
 
 // nftDatatype returns the nft tool's datatype for t.
-func datatype(t ruleset.Type) nftables.SetDatatype {
+func nftDatatype(t ruleset.Type) nftables.SetDatatype {
 	switch t {
 	case ruleset.TypeIfName:
 		return nftables.TypeIFName
@@ -49,9 +49,9 @@ func datatype(t ruleset.Type) nftables.SetDatatype {
 	return nftables.TypeInvalid
 }
 
-func typeOf(number uint32) ruleset.Type {
+func decodeType(number uint32) ruleset.Type {
 	for t := ruleset.TypeIfName; t < ruleset.TypeVerdict; t++ {
-		if d := datatype(t); d.GetNFTMagic() == number {
+		if d := nftDatatype(t); d.GetNFTMagic() == number {
 			return t
 		}
 	}
@@ -62,10 +62,10 @@ func typeOf(number uint32) ruleset.Type {
 }
 
 // encodeSet converts a set to its google/nftables representation.
-func kernelSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) {
+func encodeSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) {
 	set := &nftables.Set{
 		Table: table, Name: s.Name, Interval: s.Interval, Concatenation: isConcatOfIntervals(s),
-		IsMap: s.Data != ruleset.TypeNone, KeyType: datatype(s.Key[0]), DataType: datatype(s.Data),
+		IsMap: s.Data != ruleset.TypeNone, KeyType: nftDatatype(s.Key[0]), DataType: nftDatatype(s.Data),
 	}
 	if s.Learned {
 		set.HasTimeout, set.Timeout, set.Dynamic, set.Size = true, ruleset.ActiveFor, true, ruleset.LearnedSize
@@ -74,7 +74,7 @@ func kernelSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) 
 	case len(s.Key) > 1:
 		fields := make([]nftables.SetDatatype, len(s.Key))
 		for i, t := range s.Key {
-			fields[i] = datatype(t)
+			fields[i] = nftDatatype(t)
 		}
 		var err error
 		if set.KeyType, err = nftables.ConcatSetType(fields...); err != nil {
@@ -86,7 +86,7 @@ func kernelSet(table *nftables.Table, s ruleset.SetSpec) (*nftables.Set, error) 
 		set.KeyByteOrder = binaryutil.BigEndian
 	}
 	if s.Key[0] == ruleset.TypeQuoted4 || s.Key[0] == ruleset.TypeQuoted6 {
-		set.Comment = strings.Repeat("?", sizeOfTypeOf-3) // placeholder for "typeof"; see fixup.go
+		set.Comment = strings.Repeat("?", typeofUserDataLen-3) // placeholder for "typeof"; see fixup.go
 	}
 	return set, nil
 }
@@ -101,7 +101,7 @@ func keyLen(key []ruleset.Type) (n int) {
 		return key[0].Size()
 	}
 	for _, t := range key {
-		n += 4 * words(t)
+		n += 4 * sizeInWords(t)
 	}
 	return n
 }
@@ -111,7 +111,7 @@ func setFlags(s ruleset.SetSpec) (flags uint32) {
 		flags |= unix.NFT_SET_INTERVAL
 	}
 	if isConcatOfIntervals(s) {
-		flags |= setConcat
+		flags |= setFlagConcat
 	}
 	if s.Data != ruleset.TypeNone {
 		flags |= unix.NFT_SET_MAP
@@ -123,7 +123,7 @@ func setFlags(s ruleset.SetSpec) (flags uint32) {
 }
 
 // rawSet is a set as the kernel dumps it. An anonymous set belongs to one rule, and is deleted with it.
-type shownSet struct {
+type rawSet struct {
 	table     string
 	spec      ruleset.SetSpec
 	anonymous bool
@@ -131,8 +131,8 @@ type shownSet struct {
 
 // parseSet parses the attributes of a set message. A set that package ruleset cannot express gets a spec without key
 // types.
-func parseSet(b []byte) shownSet {
-	var s shownSet
+func parseSet(b []byte) rawSet {
+	var s rawSet
 	var flags, key, data, length uint32
 	for _, a := range attributes(b) {
 		switch a.typ {
@@ -151,7 +151,7 @@ func parseSet(b []byte) shownSet {
 		}
 	}
 	s.anonymous = flags&unix.NFT_SET_ANONYMOUS != 0
-	spec := ruleset.SetSpec{Name: s.spec.Name, Key: typesOf(key), Data: typeOf(data), Interval: flags&unix.NFT_SET_INTERVAL != 0, Learned: flags&unix.NFT_SET_EVAL != 0}
+	spec := ruleset.SetSpec{Name: s.spec.Name, Key: decodeKeyTypes(key), Data: decodeType(data), Interval: flags&unix.NFT_SET_INTERVAL != 0, Learned: flags&unix.NFT_SET_EVAL != 0}
 	if length == 16 && slices.Equal(spec.Key, []ruleset.Type{ruleset.TypeQuoted4}) {
 		spec.Key[0] = ruleset.TypeQuoted6
 	}
@@ -161,18 +161,18 @@ func parseSet(b []byte) shownSet {
 	return s
 }
 
-func typesOf(number uint32) []ruleset.Type {
+func decodeKeyTypes(number uint32) []ruleset.Type {
 	var key []ruleset.Type
 	for ; number != 0; number >>= nftables.SetConcatTypeBits {
-		key = append(key, typeOf(number&nftables.SetConcatTypeMask))
+		key = append(key, decodeType(number&nftables.SetConcatTypeMask))
 	}
 	slices.Reverse(key)
 	return key
 }
 
-func native32(v uint32) string { return string(binary.NativeEndian.AppendUint32(nil, v)) }
+func nativeEndian32(v uint32) string { return string(binary.NativeEndian.AppendUint32(nil, v)) }
 
-func fromNative32(s string) uint32 { return binary.NativeEndian.Uint32([]byte(s)) }
+func parseNativeEndian32(s string) uint32 { return binary.NativeEndian.Uint32([]byte(s)) }
 
 // isPlainInterval reports whether a set holds ranges of a single field.
 func isPlainInterval(s ruleset.SetSpec) bool { return s.Interval && len(s.Key) == 1 }

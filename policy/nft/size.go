@@ -6,15 +6,15 @@ import "github.com/kithnet/kith/policy/ruleset"
 // inexact. An element list, however, must fit in an attribute's 16-bit length, which the library does not check, so
 // sizeOfElement must never underestimate.
 const (
-	sizeOfSet      = 400
-	sizeOfChain    = 200
-	sizeOfDeletion = 120
-	sizeOfRule     = 100
-	sizeOfExpr     = 160
-	maxList        = 60000
+	sizeOfSet           = 400
+	sizeOfChain         = 200
+	sizeOfDeletion      = 120
+	sizeOfRule          = 100
+	sizeOfExpr          = 160
+	maxElementListBytes = 60000
 )
 
-func sizeOf(tx ruleset.Transaction) int {
+func sizeOfTransaction(tx ruleset.Transaction) int {
 	n := sizeOfSet*len(tx.AddSets) + sizeOfChain*len(tx.AddChains) + sizeOfDeletion*(2*len(tx.DeleteChains)+len(tx.DeleteSets))
 	for _, c := range tx.SetRules {
 		n += sizeOfRules(c)

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	socketBuffer = 8 << 20
+	socketBufferBytes = 8 << 20
 	// maxDumpAttempts is how often a dump is attempted when concurrent transactions, in any table, keep interrupting
 	// it.
-	attempts = 50
+	maxDumpAttempts = 50
 	// sizeofNfgenmsg is the size of the header that precedes a message's attributes: family, version and resource ID.
 	sizeofNfgenmsg = 4
 )
@@ -23,26 +23,26 @@ const (
 // socket is a netlink socket for nftables. The kernel processes a message synchronously, so its responses are queued by
 // the time the send call returns.
 type socket struct {
-	conn *netlink.Conn
-	raw  syscall.RawConn
-	port uint32
-	buf  []byte
+	conn       *netlink.Conn
+	raw        syscall.RawConn
+	portID     uint32
+	receiveBuf []byte
 
-	mu  sync.Mutex // serializes batches
-	seq uint32
-	out []byte
-	own ownership
+	mu        sync.Mutex // serializes batches
+	seq       uint32
+	sendBuf   []byte
+	ownership ownership
 }
 
 func dial(ns int) (*socket, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, &netlink.Config{NetNS: ns})
 	if errors.Is(err, unix.EPROTONOSUPPORT) {
-		return nil, lacks("CONFIG_NETFILTER_NETLINK (module nfnetlink)", err)
+		return nil, missingFeatureError("CONFIG_NETFILTER_NETLINK (module nfnetlink)", err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open netfilter socket: %w", err)
 	}
-	s := &socket{conn: conn, buf: make([]byte, 1<<16)}
+	s := &socket{conn: conn, receiveBuf: make([]byte, 1<<16)}
 	if err := s.setUp(); err != nil {
 		return nil, errors.Join(fmt.Errorf("set up netfilter socket: %w", err), conn.Close())
 	}
@@ -50,7 +50,7 @@ func dial(ns int) (*socket, error) {
 }
 
 func (s *socket) setUp() error {
-	if err := errors.Join(s.conn.SetReadBuffer(socketBuffer), s.conn.SetWriteBuffer(socketBuffer),
+	if err := errors.Join(s.conn.SetReadBuffer(socketBufferBytes), s.conn.SetWriteBuffer(socketBufferBytes),
 		s.conn.SetOption(netlink.ExtendedAcknowledge, true), s.conn.SetOption(netlink.CapAcknowledge, true)); err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (s *socket) setUp() error {
 	if cerr := raw.Control(func(fd uintptr) { address, err = unix.Getsockname(int(fd)) }); cerr != nil || err != nil {
 		return errors.Join(cerr, err)
 	}
-	s.port = address.(*unix.SockaddrNetlink).Pid
+	s.portID = address.(*unix.SockaddrNetlink).Pid
 	return nil
 }
 
@@ -79,20 +79,20 @@ func (s *socket) batchLimit() (int, error) {
 // send assigns sequence numbers to the messages, and sends them in one datagram. It avoids the methods of s.conn, which
 // start a goroutine per call and so double the cost of a small batch.
 func (s *socket) send(messages []netlink.Message) error {
-	s.out = s.out[:0]
+	s.sendBuf = s.sendBuf[:0]
 	for i := range messages {
 		h := &messages[i].Header
 		s.seq++
 		h.Sequence = s.seq
-		s.out = binary.NativeEndian.AppendUint32(s.out, uint32(unix.SizeofNlMsghdr+len(messages[i].Data)))
-		s.out = binary.NativeEndian.AppendUint16(s.out, uint16(h.Type))
-		s.out = binary.NativeEndian.AppendUint16(s.out, uint16(h.Flags))
-		s.out = binary.NativeEndian.AppendUint32(s.out, h.Sequence)
-		s.out = append(append(s.out, 0, 0, 0, 0), messages[i].Data...)
+		s.sendBuf = binary.NativeEndian.AppendUint32(s.sendBuf, uint32(unix.SizeofNlMsghdr+len(messages[i].Data)))
+		s.sendBuf = binary.NativeEndian.AppendUint16(s.sendBuf, uint16(h.Type))
+		s.sendBuf = binary.NativeEndian.AppendUint16(s.sendBuf, uint16(h.Flags))
+		s.sendBuf = binary.NativeEndian.AppendUint32(s.sendBuf, h.Sequence)
+		s.sendBuf = append(append(s.sendBuf, 0, 0, 0, 0), messages[i].Data...)
 	}
 	var err error
 	werr := s.raw.Write(func(fd uintptr) bool {
-		err = unix.Sendto(int(fd), s.out, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK})
+		err = unix.Sendto(int(fd), s.sendBuf, 0, &unix.SockaddrNetlink{Family: unix.AF_NETLINK})
 		return !errors.Is(err, unix.EAGAIN)
 	})
 	return errors.Join(werr, err)
@@ -103,31 +103,31 @@ func (s *socket) receive() ([]byte, error) {
 	var n int
 	var err error
 	rerr := s.raw.Read(func(fd uintptr) bool {
-		n, _, err = unix.Recvfrom(int(fd), s.buf, unix.MSG_DONTWAIT)
+		n, _, err = unix.Recvfrom(int(fd), s.receiveBuf, unix.MSG_DONTWAIT)
 		return true
 	})
 	if errors.Is(err, unix.EAGAIN) {
 		return nil, rerr
 	}
-	return s.buf[:max(n, 0)], errors.Join(rerr, err)
+	return s.receiveBuf[:max(n, 0)], errors.Join(rerr, err)
 }
 
 // kernelMessage is one netlink message from the kernel.
-type reply struct {
+type kernelMessage struct {
 	typ   uint16
 	flags netlink.HeaderFlags
 	seq   uint32
 	data  []byte
 }
 
-func replies(b []byte) []reply {
-	var out []reply
+func splitMessages(b []byte) []kernelMessage {
+	var out []kernelMessage
 	for len(b) >= unix.SizeofNlMsghdr {
 		n := int(binary.NativeEndian.Uint32(b))
 		if n < unix.SizeofNlMsghdr || n > len(b) {
 			break
 		}
-		out = append(out, reply{binary.NativeEndian.Uint16(b[4:]), netlink.HeaderFlags(binary.NativeEndian.Uint16(b[6:])),
+		out = append(out, kernelMessage{binary.NativeEndian.Uint16(b[4:]), netlink.HeaderFlags(binary.NativeEndian.Uint16(b[6:])),
 			binary.NativeEndian.Uint32(b[8:]), b[unix.SizeofNlMsghdr:n]})
 		b = b[min(len(b), (n+3)&^3):]
 	}
@@ -135,7 +135,7 @@ func replies(b []byte) []reply {
 }
 
 // discardPending discards responses that are left over from an earlier request.
-func (s *socket) drain() error {
+func (s *socket) discardPending() error {
 	for {
 		b, err := s.receive()
 		if err != nil && !errors.Is(err, unix.ENOBUFS) {
@@ -147,25 +147,25 @@ func (s *socket) drain() error {
 	}
 }
 
-var errInterrupted = errors.New("concurrent nftables transactions repeatedly interrupted the dump")
+var errDumpInterrupted = errors.New("concurrent nftables transactions repeatedly interrupted the dump")
 
 // dump returns all objects of a message type that match the filter attributes. It retries an interrupted dump.
-func (s *socket) dump(typ uint16, narrow ...netlink.Attribute) ([][]byte, error) {
-	err := errInterrupted
-	for range attempts {
+func (s *socket) dump(typ uint16, filter ...netlink.Attribute) ([][]byte, error) {
+	err := errDumpInterrupted
+	for range maxDumpAttempts {
 		var out [][]byte
-		if out, err = s.list(typ, netlink.Dump, narrow...); !errors.Is(err, errInterrupted) {
+		if out, err = s.request(typ, netlink.Dump, filter...); !errors.Is(err, errDumpInterrupted) {
 			return out, err
 		}
 	}
 	return nil, err
 }
 
-func (s *socket) list(typ uint16, flags netlink.HeaderFlags, narrow ...netlink.Attribute) ([][]byte, error) {
-	if err := s.drain(); err != nil {
+func (s *socket) request(typ uint16, flags netlink.HeaderFlags, filter ...netlink.Attribute) ([][]byte, error) {
+	if err := s.discardPending(); err != nil {
 		return nil, err
 	}
-	data, err := netlink.MarshalAttributes(narrow)
+	data, err := netlink.MarshalAttributes(filter)
 	if err != nil {
 		return nil, err
 	}
@@ -182,13 +182,13 @@ func (s *socket) list(typ uint16, flags netlink.HeaderFlags, narrow ...netlink.A
 		if b == nil {
 			return out, nil
 		}
-		for _, r := range replies(b) {
+		for _, r := range splitMessages(b) {
 			interrupted = interrupted || r.flags&netlink.DumpInterrupted != 0
-			switch done, err := ended(r); {
+			switch done, err := isEndOfDump(r); {
 			case err != nil:
 				return nil, err
 			case done && interrupted:
-				return nil, errInterrupted
+				return nil, errDumpInterrupted
 			case done:
 				return out, nil
 			case len(r.data) >= sizeofNfgenmsg:
@@ -199,7 +199,7 @@ func (s *socket) list(typ uint16, flags netlink.HeaderFlags, narrow ...netlink.A
 }
 
 // isEndOfDump reports whether r ends a dump, and returns the error that it carries.
-func ended(r reply) (bool, error) {
+func isEndOfDump(r kernelMessage) (bool, error) {
 	if r.typ != unix.NLMSG_DONE && r.typ != unix.NLMSG_ERROR {
 		return false, nil
 	}

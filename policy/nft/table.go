@@ -16,54 +16,54 @@ import (
 )
 
 // defaultBatchBytes is the size limit of one atomic batch: about 50,000 addresses, or the rules of 250 chains.
-const defaultBatch = 2 << 20
+const defaultBatchBytes = 2 << 20
 
 // Table is the table inet kith of one network namespace. Only one goroutine may use it at a time, apart from the one
 // that Watch starts.
 type Table struct {
-	conn   *nftables.Conn // encodes the messages that socket sends
-	kernel *nftables.Table
-	socket *socket // owns the table, so all writes go through it
-	reader *socket
-	events *socket
-	writer *SetWriter
-	limit  int
+	conn          *nftables.Conn // encodes the messages that socket sends
+	nftTable      *nftables.Table
+	socket        *socket // owns the table, so all writes go through it
+	readSocket    *socket
+	eventSocket   *socket
+	setWriter     *SetWriter
+	maxBatchBytes int
 
 	// mu guards conn and the fields below against the goroutine that deletes retired objects.
 	mu sync.Mutex
 	// planner is nil while the kernel's table is unknown: before the first Read, and after an error.
-	planner     *transition.Planner
-	cleaning    bool         // the goroutine that deletes retired objects is running
-	sharedDrain func() error // that goroutine's current drain, or nil if there has been a write since it started
+	planner        *transition.Planner
+	cleanupRunning bool         // the goroutine that deletes retired objects is running
+	sharedDrain    func() error // that goroutine's current drain, or nil if there has been a write since it started
 	// sets holds the specs of the sets in the kernel, by name.
 	sets map[string]ruleset.SetSpec
 	// mustReplace is set when the table is dormant, so the next Apply must delete and recreate it.
-	replace bool
+	mustReplace bool
 }
 
 // Option changes how a Table is opened.
 type Option func(*options)
 
 type options struct {
-	namespace int
-	limit     int
-	shared    bool // create the table without an owner, as on kernels that lack the feature
+	namespaceFD   int
+	maxBatchBytes int
+	unowned       bool // create the table without an owner, as on kernels that lack the feature
 }
 
 // InNamespace selects the network namespace that the file descriptor fd refers to, instead of the process's own.
-func InNamespace(fd int) Option { return func(o *options) { o.namespace = fd } }
+func InNamespace(fd int) Option { return func(o *options) { o.namespaceFD = fd } }
 
 // BatchLimit sets the approximate size in bytes above which a transaction is split into several batches.
-func BatchLimit(bytes int) Option { return func(o *options) { o.limit = bytes } }
+func BatchLimit(bytes int) Option { return func(o *options) { o.maxBatchBytes = bytes } }
 
 // Open connects to the kernel. Watch reports the changes that other processes make from this point on. If the kernel
 // lacks a required feature, the error names its configuration option.
 func Open(opts ...Option) (*Table, error) {
-	o := options{limit: defaultBatch}
+	o := options{maxBatchBytes: defaultBatchBytes}
 	for _, opt := range opts {
 		opt(&o)
 	}
-	t := &Table{limit: o.limit, kernel: &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}}
+	t := &Table{maxBatchBytes: o.maxBatchBytes, nftTable: &nftables.Table{Name: ruleset.Table, Family: nftables.TableFamilyINet}}
 	if err := t.open(o); err != nil {
 		return nil, errors.Join(err, t.Close())
 	}
@@ -71,51 +71,51 @@ func Open(opts ...Option) (*Table, error) {
 }
 
 func (t *Table) open(o options) (err error) {
-	for _, s := range []**socket{&t.socket, &t.reader, &t.events} {
-		if *s, err = dial(o.namespace); err != nil {
+	for _, s := range []**socket{&t.socket, &t.readSocket, &t.eventSocket} {
+		if *s, err = dial(o.namespaceFD); err != nil {
 			return err
 		}
 	}
-	if err := t.reader.require(requirements()); err != nil {
+	if err := t.readSocket.checkRequirements(kernelRequirements()); err != nil {
 		return err
 	}
-	if err := t.fitBatches(); err != nil {
+	if err := t.limitBatchToSendBuffer(); err != nil {
 		return err
 	}
-	if err := listen(t.events, t.socket.port); err != nil {
+	if err := subscribe(t.eventSocket, t.socket.portID); err != nil {
 		return fmt.Errorf("subscribe to nftables events: %w", err)
 	}
-	if !o.shared {
-		if err := t.socket.canOwn(); err != nil {
+	if !o.unowned {
+		if err := t.socket.probeOwnership(); err != nil {
 			return fmt.Errorf("probe support for owned tables: %w", err)
 		}
 	}
-	t.writer = &SetWriter{socket: t.socket, table: t.kernel}
-	t.writer.conn, err = encoder(t.socket)
-	return errors.Join(err, t.encode())
+	t.setWriter = &SetWriter{socket: t.socket, table: t.nftTable}
+	t.setWriter.conn, err = newEncoder(t.socket)
+	return errors.Join(err, t.resetEncoder())
 }
 
 // limitBatchToSendBuffer lowers the batch size limit to what the socket can send.
-func (t *Table) fitBatches() error {
+func (t *Table) limitBatchToSendBuffer() error {
 	limit, err := t.socket.batchLimit()
 	if err != nil {
 		return fmt.Errorf("read the size of the netfilter socket's send buffer: %w", err)
 	}
-	t.limit = min(t.limit, limit)
+	t.maxBatchBytes = min(t.maxBatchBytes, limit)
 	return nil
 }
 
 // SetWriter returns the writer for sets of IPs learned from DNS. It may be used concurrently with the Table, until that
 // is closed.
-func (t *Table) SetWriter() *SetWriter { return t.writer }
+func (t *Table) SetWriter() *SetWriter { return t.setWriter }
 
 // Close closes the sockets and stops Watch. The table stays in the kernel.
 func (t *Table) Close() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.settle()
+	t.deleteRetiredNow()
 	var errs []error
-	for _, s := range []*socket{t.socket, t.reader, t.events} {
+	for _, s := range []*socket{t.socket, t.readSocket, t.eventSocket} {
 		if s != nil {
 			errs = append(errs, s.conn.Close())
 		}
@@ -128,16 +128,16 @@ func (t *Table) Close() error {
 func (t *Table) Read(ctx context.Context) (ruleset.Ruleset, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.settle()
+	t.deleteRetiredNow()
 	have, err := t.read(ctx)
 	if err == nil {
-		t.planner = transition.New(have, func(tx ruleset.Transaction) bool { return sizeOf(tx) <= t.limit })
+		t.planner = transition.New(have, func(tx ruleset.Transaction) bool { return sizeOfTransaction(tx) <= t.maxBatchBytes })
 	}
 	return have, err
 }
 
 func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
-	t.replace, t.sharedDrain = false, nil
+	t.mustReplace, t.sharedDrain = false, nil
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	enforced, err := t.readTable()
 	if err != nil {
@@ -160,19 +160,19 @@ func (t *Table) read(ctx context.Context) (ruleset.Ruleset, error) {
 
 // readTable reports whether the table exists and is not dormant.
 func (t *Table) readTable() (bool, error) {
-	tables, err := t.reader.list(unix.NFT_MSG_GETTABLE, 0, named(unix.NFTA_TABLE_NAME, ruleset.Table))
+	tables, err := t.readSocket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, ruleset.Table))
 	if errors.Is(err, unix.ENOENT) || err == nil && len(tables) == 0 {
-		t.socket.absent()
+		t.socket.recordNoTable()
 		return false, nil
 	}
 	if err == nil {
-		err = t.take(tables[0])
+		err = t.adoptIfOrphaned(tables[0])
 	}
-	return !t.replace, err
+	return !t.mustReplace, err
 }
 
 func (t *Table) readSets(ctx context.Context, have ruleset.Ruleset) (map[string]ruleset.SetSpec, error) {
-	sets, err := t.reader.dump(unix.NFT_MSG_GETSET, named(unix.NFTA_SET_TABLE, ruleset.Table))
+	sets, err := t.readSocket.dump(unix.NFT_MSG_GETSET, stringAttribute(unix.NFTA_SET_TABLE, ruleset.Table))
 	if err != nil {
 		return nil, fmt.Errorf("list sets: %w", err)
 	}
@@ -189,26 +189,26 @@ func (t *Table) readSets(ctx context.Context, have ruleset.Ruleset) (map[string]
 		if err != nil {
 			return nil, fmt.Errorf("list elements of %s: %w", set.spec.Name, err)
 		}
-		if slices.ContainsFunc(elements, func(e shownElement) bool { return e.all }) {
+		if slices.ContainsFunc(elements, func(e rawElement) bool { return e.isCatchAll }) {
 			// package ruleset can neither express nor delete a catch-all
 			set.spec, elements = ruleset.SetSpec{Name: set.spec.Name}, nil
 		}
 		specs[set.spec.Name] = set.spec
-		have.Sets[set.spec.Name] = &ruleset.Set{SetSpec: set.spec, Elements: elementsOf(set.spec, elements)}
+		have.Sets[set.spec.Name] = &ruleset.Set{SetSpec: set.spec, Elements: mergeElements(set.spec, elements)}
 	}
 	return specs, nil
 }
 
-func (t *Table) readElements(spec ruleset.SetSpec) ([]shownElement, error) {
+func (t *Table) readElements(spec ruleset.SetSpec) ([]rawElement, error) {
 	if len(spec.Key) == 0 || spec.Learned {
 		return nil, nil
 	}
-	lists, err := t.reader.dump(unix.NFT_MSG_GETSETELEM,
-		named(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), named(unix.NFTA_SET_ELEM_LIST_SET, spec.Name))
+	lists, err := t.readSocket.dump(unix.NFT_MSG_GETSETELEM,
+		stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table), stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, spec.Name))
 	if err != nil {
 		return nil, err
 	}
-	var elements []shownElement
+	var elements []rawElement
 	for _, b := range lists {
 		elements = append(elements, parseElements(spec, b)...)
 	}
@@ -216,7 +216,7 @@ func (t *Table) readElements(spec ruleset.SetSpec) ([]shownElement, error) {
 }
 
 func (t *Table) readChains(have ruleset.Ruleset, specs map[string]ruleset.SetSpec) error {
-	chains, err := t.reader.dump(unix.NFT_MSG_GETCHAIN, named(unix.NFTA_CHAIN_TABLE, ruleset.Table))
+	chains, err := t.readSocket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, ruleset.Table))
 	if err != nil {
 		return fmt.Errorf("list chains: %w", err)
 	}
@@ -225,7 +225,7 @@ func (t *Table) readChains(have ruleset.Ruleset, specs map[string]ruleset.SetSpe
 			have.Chains[c.Name] = &ruleset.Chain{ChainSpec: c}
 		}
 	}
-	rules, err := t.reader.dump(unix.NFT_MSG_GETRULE, named(unix.NFTA_RULE_TABLE, ruleset.Table))
+	rules, err := t.readSocket.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, ruleset.Table))
 	if err != nil {
 		return fmt.Errorf("list rules: %w", err)
 	}
@@ -238,6 +238,6 @@ func (t *Table) readChains(have ruleset.Ruleset, specs map[string]ruleset.SetSpe
 	return nil
 }
 
-func named(typ uint16, name string) netlink.Attribute {
+func stringAttribute(typ uint16, name string) netlink.Attribute {
 	return netlink.Attribute{Type: typ, Data: []byte(name + "\x00")}
 }

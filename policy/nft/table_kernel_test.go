@@ -27,7 +27,7 @@ func mustRead(t testing.TB, table *Table) ruleset.Ruleset {
 }
 
 // reconcileTable reads the table, applies the difference to want as the agent does, and returns that transaction.
-func converge(t testing.TB, table *Table, want ruleset.Ruleset) ruleset.Transaction {
+func reconcileTable(t testing.TB, table *Table, want ruleset.Ruleset) ruleset.Transaction {
 	t.Helper()
 	tx := ruleset.Diff(mustRead(t, table), want)
 	if err := table.Apply(t.Context(), tx); err != nil {
@@ -36,7 +36,7 @@ func converge(t testing.TB, table *Table, want ruleset.Ruleset) ruleset.Transact
 	return tx
 }
 
-func sameRuleset(t testing.TB, table *Table, want ruleset.Ruleset) {
+func checkKernelRuleset(t testing.TB, table *Table, want ruleset.Ruleset) {
 	t.Helper()
 	have := mustRead(t, table)
 	if tx := ruleset.Diff(have, want); tx.Empty() && !tx.Replace {
@@ -45,100 +45,100 @@ func sameRuleset(t testing.TB, table *Table, want ruleset.Ruleset) {
 	t.Errorf("the kernel has (+) what is not wanted (-):\n%s", cmp.Diff(want, have, cmpopts.EquateEmpty()))
 }
 
-func TestKernelHasWhatWasWritten(t *testing.T) {
+func TestReadReturnsAppliedRuleset(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
-	want := everything()
-	converge(t, table, want)
-	sameRuleset(t, table, want)
-	before := generation(t, table)
-	if tx := converge(t, table, want); !tx.Empty() {
+	want := fullRuleset()
+	reconcileTable(t, table, want)
+	checkKernelRuleset(t, table, want)
+	before := kernelGeneration(t, table)
+	if tx := reconcileTable(t, table, want); !tx.Empty() {
 		t.Errorf("a second run would write %+v", tx)
 	}
-	if after := generation(t, table); after != before {
+	if after := kernelGeneration(t, table); after != before {
 		t.Errorf("a second run made generation %d of %d", after, before)
 	}
 }
 
-func TestKernelRemovesWhatIsNotWanted(t *testing.T) {
+func TestApplyDeletesUnwantedObjects(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
-	converge(t, table, everything())
+	reconcileTable(t, table, fullRuleset())
 	want := ruleset.Ruleset{}
-	converge(t, table, want)
-	sameRuleset(t, table, want)
+	reconcileTable(t, table, want)
+	checkKernelRuleset(t, table, want)
 }
 
 // rulesetWithElements returns a ruleset with one map of n addresses, and the transaction that creates it.
-func elements(n int) (ruleset.Ruleset, ruleset.Transaction) {
+func rulesetWithElements(n int) (ruleset.Ruleset, ruleset.Transaction) {
 	r := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
-	putSet(r, "many", set{key: types{ruleset.TypeIPv4Addr}, data: ruleset.TypeClassID}, podAddress(0), ruleset.Value{Priority: 1})
+	putSet(r, "many", setShape{key: keyTypes{ruleset.TypeIPv4Addr}, data: ruleset.TypeClassID}, podIPKey(0), ruleset.Value{Priority: 1})
 	for i := range n {
-		r.Sets["many"].Elements[podAddress(i)] = ruleset.Value{Priority: uint32(i + 1)}
+		r.Sets["many"].Elements[podIPKey(i)] = ruleset.Value{Priority: uint32(i + 1)}
 	}
 	return r, ruleset.Diff(ruleset.Ruleset{}, r)
 }
 
-func TestSmallTransactionsAreOneGeneration(t *testing.T) {
+func TestSmallTransactionIsOneCommit(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
-	before := generation(t, table)
-	converge(t, table, everything())
-	if got := generation(t, table) - before; got != 1 {
+	before := kernelGeneration(t, table)
+	reconcileTable(t, table, fullRuleset())
+	if got := kernelGeneration(t, table) - before; got != 1 {
 		t.Errorf("%d generations, want 1", got)
 	}
 }
 
-func TestLargeTransactionsAreCut(t *testing.T) {
+func TestLargeTransactionIsSplitIntoBatches(t *testing.T) {
 	const count, limit = 20000, 64 << 10
 	table := openTable(t, kithtest.NewNamespace(t), BatchLimit(limit))
-	want, _ := elements(count)
-	before := generation(t, table)
-	converge(t, table, want)
-	if got := generation(t, table) - before; got < 5 || got > 30 {
+	want, _ := rulesetWithElements(count)
+	before := kernelGeneration(t, table)
+	reconcileTable(t, table, want)
+	if got := kernelGeneration(t, table) - before; got < 5 || got > 30 {
 		t.Errorf("%d elements took %d batches", count, got)
 	}
-	sameRuleset(t, table, want)
+	checkKernelRuleset(t, table, want)
 	for k, v := range want.Sets["many"].Elements {
 		want.Sets["many"].Elements[k] = ruleset.Value{Priority: v.Priority + 1}
 	}
-	converge(t, table, want)
-	sameRuleset(t, table, want)
+	reconcileTable(t, table, want)
+	checkKernelRuleset(t, table, want)
 	want.Sets["many"].Elements = nil
-	converge(t, table, want)
-	sameRuleset(t, table, want)
+	reconcileTable(t, table, want)
+	checkKernelRuleset(t, table, want)
 }
 
-func TestCutTransactionsEndTheSame(t *testing.T) {
+func TestTinyBatchesProduceSameRuleset(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t), BatchLimit(512))
-	converge(t, table, everything())
-	sameRuleset(t, table, everything())
-	converge(t, table, ruleset.Ruleset{})
-	sameRuleset(t, table, ruleset.Ruleset{})
-	converge(t, table, everything())
-	reshaped := everything()
-	reshaped.Sets["names"].Key = types{ruleset.TypeIfName}
+	reconcileTable(t, table, fullRuleset())
+	checkKernelRuleset(t, table, fullRuleset())
+	reconcileTable(t, table, ruleset.Ruleset{})
+	checkKernelRuleset(t, table, ruleset.Ruleset{})
+	reconcileTable(t, table, fullRuleset())
+	reshaped := fullRuleset()
+	reshaped.Sets["names"].Key = keyTypes{ruleset.TypeIfName}
 	reshaped.Sets["names"].Elements = nil
 	delete(reshaped.Chains, "guard")
-	if tx := converge(t, table, reshaped); !tx.Replace {
+	if tx := reconcileTable(t, table, reshaped); !tx.Replace {
 		t.Errorf("a set of another type is not replaced: %+v", tx)
 	}
-	sameRuleset(t, table, reshaped)
+	checkKernelRuleset(t, table, reshaped)
 }
 
-func TestErrorLeavesTheOldState(t *testing.T) {
+func TestFailedApplyKeepsOldRuleset(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
-	want := everything()
-	converge(t, table, want)
+	want := fullRuleset()
+	reconcileTable(t, table, want)
 	for name, c := range map[string]struct {
 		tx   ruleset.Transaction
 		want string
 	}{
 		"element": {ruleset.Transaction{
-			AddElements:    []ruleset.ElementChange{{Set: "identity4", Key: podAddress(1), Value: ruleset.Value{Priority: 0x89abcdef}}},
-			DeleteElements: []ruleset.ElementChange{{Set: "pods4", Key: exact("kith-nowhere\x00\x00\x00\x00", "\x02\x00\x00\x00\x00\x09", ip("10.1.0.9"))}},
+			AddElements:    []ruleset.ElementChange{{Set: "identity4", Key: podIPKey(1), Value: ruleset.Value{Priority: 0x89abcdef}}},
+			DeleteElements: []ruleset.ElementChange{{Set: "pods4", Key: exactKey("kith-nowhere\x00\x00\x00\x00", "\x02\x00\x00\x00\x00\x09", ipBytes("10.1.0.9"))}},
 		}, "write table kith: delete from set pods4 element kith-nowhere . 02:00:00:00:00:09 . 10.1.0.9: no such file or directory"},
 		"no chain": {ruleset.Transaction{
-			AddElements: []ruleset.ElementChange{{Set: "identity4", Key: podAddress(1)}},
+			AddElements: []ruleset.ElementChange{{Set: "identity4", Key: podIPKey(1)}},
 			SetRules: []ruleset.Chain{{ChainSpec: ruleset.ChainSpec{Name: "allowed"}, Rules: []ruleset.Rule{
-				{Exprs: e{ruleset.Verdict{Kind: ruleset.Jump, Chain: "nowhere"}}}}}},
+				{Exprs: exprList{ruleset.Verdict{Kind: ruleset.Jump, Chain: "nowhere"}}}}}},
 		}, "write table kith: add rule to chain allowed_copy0: jump nowhere: no such file or directory"},
 		"no set":    {ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "nowhere"}}}, "write table kith: there is no set nowhere"},
 		"short key": {ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "pods4"}}}, "write table kith: set pods4: a key has 0 and 0 bytes, not 28"},
@@ -147,21 +147,21 @@ func TestErrorLeavesTheOldState(t *testing.T) {
 		if err == nil || err.Error() != c.want {
 			t.Errorf("%s: got %v, want %s", name, err, c.want)
 		}
-		if err := table.Apply(t.Context(), c.tx); !errors.Is(err, errUnread) {
+		if err := table.Apply(t.Context(), c.tx); !errors.Is(err, errMustReadFirst) {
 			t.Errorf("%s: after an error, without reading: %v", name, err)
 		}
-		sameRuleset(t, table, want)
+		checkKernelRuleset(t, table, want)
 	}
 }
 
 // TestOversizedChainErrorNamesChainAndRemedy checks the error for a chain that does not fit in one batch, and that the
 // rules in effect stay unchanged.
-func TestChainThatIsTooLong(t *testing.T) {
+func TestOversizedChainErrorNamesChainAndRemedy(t *testing.T) {
 	table := openTable(t, kithtest.NewNamespace(t))
-	converge(t, table, everything())
+	reconcileTable(t, table, fullRuleset())
 	c := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: "names"}}
-	rule := ruleset.Rule{Exprs: e{ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}}, Comment: "much"}
-	for range socketBuffer * 2 / 100 {
+	rule := ruleset.Rule{Exprs: exprList{ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}}, Comment: "much"}
+	for range socketBufferBytes * 2 / 100 {
 		c.Rules = append(c.Rules, rule)
 	}
 	err := table.Apply(t.Context(), ruleset.Transaction{SetRules: []ruleset.Chain{c, {ChainSpec: ruleset.ChainSpec{Name: "allowed"}, Rules: []ruleset.Rule{rule}}}})
@@ -169,18 +169,18 @@ func TestChainThatIsTooLong(t *testing.T) {
 	if !errors.Is(err, unix.EMSGSIZE) || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %s", err, want)
 	}
-	left := ruleset.Diff(mustRead(t, table), everything())
+	left := ruleset.Diff(mustRead(t, table), fullRuleset())
 	left.DeleteChains, left.DeleteSets = nil, nil // objects prepared for the failed update are unused
 	if !left.Empty() {
 		t.Errorf("the failed update changed the rules in effect:\n%s", left)
 	}
 }
 
-func TestOneAnothersHandIsADifference(t *testing.T) {
+func TestExternalChangesAreDetectedAndReverted(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
-	table := openTable(t, ns, shared())
-	want := everything()
-	converge(t, table, want)
+	table := openTable(t, ns, withoutOwner())
+	want := fullRuleset()
+	reconcileTable(t, table, want)
 	for name, commands := range map[string]string{
 		"rule in our chain":      "add rule inet kith forward tcp dport { 22, 23 } log accept",
 		"rule before ours":       "insert rule inet kith in_1 accept",
@@ -199,12 +199,12 @@ func TestOneAnothersHandIsADifference(t *testing.T) {
 		"everything deleted":     "flush ruleset",
 	} {
 		t.Run(name, func(t *testing.T) {
-			nftTool(t, ns, commands, "-f", "-")
-			tx := converge(t, table, want)
+			runNft(t, ns, commands, "-f", "-")
+			tx := reconcileTable(t, table, want)
 			if tx.Empty() != (name == "another's table") {
 				t.Errorf("the difference is %+v", tx)
 			}
-			sameRuleset(t, table, want)
+			checkKernelRuleset(t, table, want)
 		})
 	}
 }

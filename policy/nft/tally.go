@@ -18,8 +18,8 @@ import (
 type Tally struct {
 	namespace int
 
-	mu   sync.Mutex
-	seen map[ruleID]uint64 // packet counts at the last Read; rules with a count of zero are omitted
+	mu         sync.Mutex
+	lastCounts map[ruleID]uint64 // packet counts at the last Read; rules with a count of zero are omitted
 }
 
 // ruleID identifies a rule until it is rewritten.
@@ -34,7 +34,7 @@ func NewTally(opts ...Option) *Tally {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	return &Tally{namespace: o.namespace}
+	return &Tally{namespace: o.namespaceFD}
 }
 
 // Read returns the packets counted since the previous call; the first call returns the totals. Packets that a rule
@@ -42,11 +42,11 @@ func NewTally(opts ...Option) *Tally {
 func (t *Tally) Read() ([]ruleset.Counted, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	rules, err := t.list()
+	rules, err := t.dumpRules()
 	if err != nil {
 		return nil, fmt.Errorf("read the counters of table %s: %w", ruleset.Table, err)
 	}
-	seen := make(map[ruleID]uint64, len(t.seen))
+	seen := make(map[ruleID]uint64, len(t.lastCounts))
 	var out []ruleset.Counted
 	for _, b := range rules {
 		id, count, exprs := parseCounter(b)
@@ -54,25 +54,25 @@ func (t *Tally) Read() ([]ruleset.Counted, error) {
 			continue
 		}
 		seen[id] = count
-		before := t.seen[id]
+		before := t.lastCounts[id]
 		if before > count {
 			before = 0 // the table was recreated, and the handle reused
 		}
 		if count > before {
-			out = append(out, ruleset.Counted{Chain: transition.Original(id.chain), Sets: setsOf(exprs), Packets: count - before})
+			out = append(out, ruleset.Counted{Chain: transition.Original(id.chain), Sets: lookedUpSets(exprs), Packets: count - before})
 		}
 	}
-	t.seen = seen
+	t.lastCounts = seen
 	return out, nil
 }
 
-func (t *Tally) list() (rules [][]byte, err error) {
+func (t *Tally) dumpRules() (rules [][]byte, err error) {
 	s, err := dial(t.namespace)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, s.conn.Close()) }()
-	rules, err = s.dump(unix.NFT_MSG_GETRULE, named(unix.NFTA_RULE_TABLE, ruleset.Table))
+	rules, err = s.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, ruleset.Table))
 	if errors.Is(err, unix.ENOENT) {
 		return nil, nil
 	}
@@ -95,7 +95,7 @@ func parseCounter(b []byte) (id ruleID, packets uint64, exprs []byte) {
 			exprs = a.data
 		}
 	}
-	eachExpr(exprs, func(name string, data []byte) {
+	forEachExpr(exprs, func(name string, data []byte) {
 		if name == "counter" {
 			packets += long(operandsOf(data)[unix.NFTA_COUNTER_PACKETS])
 		}
@@ -103,8 +103,8 @@ func parseCounter(b []byte) (id ruleID, packets uint64, exprs []byte) {
 	return id, packets, exprs
 }
 
-func setsOf(exprs []byte) (sets []string) {
-	eachExpr(exprs, func(name string, data []byte) {
+func lookedUpSets(exprs []byte) (sets []string) {
+	forEachExpr(exprs, func(name string, data []byte) {
 		if name == "lookup" {
 			sets = append(sets, transition.Original(text(operandsOf(data)[unix.NFTA_LOOKUP_SET])))
 		}

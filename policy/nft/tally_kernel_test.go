@@ -16,7 +16,7 @@ import (
 )
 
 // readDropsByCause reads a Tally, and returns the nonzero drop counts of the given causes.
-func causes(t *testing.T, tally *Tally, of ...compile.Cause) map[compile.Cause]uint64 {
+func readDropsByCause(t *testing.T, tally *Tally, of ...compile.Cause) map[compile.Cause]uint64 {
 	t.Helper()
 	counted, err := tally.Read()
 	must(t, "read counters", err)
@@ -38,25 +38,25 @@ func causes(t *testing.T, tally *Tally, of ...compile.Cause) map[compile.Cause]u
 
 // TestTallyCountsEachDropOnce checks that each dropped packet is counted once, with its cause, also after the rules
 // were rewritten.
-func TestTally(t *testing.T) {
-	families(t, func(t *testing.T, family int) {
-		s := newSizes(t, family)
-		proof := ruleset.Proof{Address: s.proved, Size: 1500}
+func TestTallyCountsEachDropOnce(t *testing.T) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
+		s := newPathMTULab(t, family)
+		proof := ruleset.Proof{Address: s.targetIP, Size: 1500}
 		tally := NewTally(InNamespace(int(s.router.ns)))
-		causes(t, tally)
-		behind := 1450
+		readDropsByCause(t, tally)
+		controlMTU := 1450
 		for round := range 3 {
-			s.prove(ruleset.Proof{Address: s.other, Size: 1280})
-			s.prove(proof, ruleset.Proof{Address: s.other, Size: 1280})
+			s.setConfirmedMTUs(ruleset.Proof{Address: s.controlIP, Size: 1280})
+			s.setConfirmedMTUs(proof, ruleset.Proof{Address: s.controlIP, Size: 1280})
 			for range 1 + round {
-				behind--
-				s.believed(s.outside, s.quoted(s.proved, 51820), 1300, behind)
+				controlMTU--
+				s.acceptsTooBig(s.outside, s.quotedUDP(s.targetIP, 51820), 1300, controlMTU)
 			}
 			want := map[compile.Cause]uint64{compile.ICMPError: uint64(1 + round)}
-			if diff := cmp.Diff(want, causes(t, tally, compile.ICMPError)); diff != "" {
+			if diff := cmp.Diff(want, readDropsByCause(t, tally, compile.ICMPError)); diff != "" {
 				t.Errorf("round %d (-want +got):\n%s", round, diff)
 			}
-			if again := causes(t, tally, compile.ICMPError); len(again) > 0 {
+			if again := readDropsByCause(t, tally, compile.ICMPError); len(again) > 0 {
 				t.Errorf("round %d: counted again: %v", round, again)
 			}
 		}
@@ -68,20 +68,20 @@ func TestTally(t *testing.T) {
 
 // TestTallySeparatesSpoofedFromLinkLocalDrops checks that one chain counts a pod's spoofed packets separately from the
 // link-local packets that IPv6 sends on every link.
-func TestTallyKnowsForgeries(t *testing.T) {
-	s := newSizes(t, 1)
+func TestTallySeparatesSpoofedFromLinkLocalDrops(t *testing.T) {
+	s := newPathMTULab(t, 1)
 	tally := NewTally(InNamespace(int(s.router.ns)))
-	causes(t, tally)
+	readDropsByCause(t, tally)
 	pod := s.pods[0]
 	for source, count := range map[netip.Addr]int{s.pods[1].addresses[1]: 2, netip.MustParseAddr("fe80::77"): 5} {
 		for range count {
-			f := flow{Flow: policy.Flow{Source: source, Destination: s.outside.addresses[1], Protocol: identity.UDP, Port: 9}}
-			s.inject(pod, s.toRouter(pod, udpPacket(f, 9, "")))
+			f := testFlow{Flow: policy.Flow{Source: source, Destination: s.outside.addresses[1], Protocol: identity.UDP, Port: 9}}
+			s.inject(pod, s.frameToRouter(pod, udpPacket(f, 9, "")))
 		}
 	}
 	got := map[compile.Cause]uint64{}
-	s.until("both are counted", func() bool {
-		for cause, n := range causes(t, tally, compile.Spoofed, compile.LinkLocal) {
+	s.waitUntil("both are counted", func() bool {
+		for cause, n := range readDropsByCause(t, tally, compile.Spoofed, compile.LinkLocal) {
 			got[cause] += n
 		}
 		return got[compile.Spoofed] >= 2 && got[compile.LinkLocal] >= 5

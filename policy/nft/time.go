@@ -10,23 +10,23 @@ import (
 )
 
 // metaKeyTime is NFT_META_TIME_NS, the node's clock in nanoseconds since 1970, which google/nftables does not define.
-const metaTime expr.MetaKey = 30
+const metaKeyTime expr.MetaKey = 30
 
-func (w *ruleWriter) before(e ruleset.Before) {
+func (w *ruleWriter) matchTimeBefore(e ruleset.Before) {
 	at := binary.BigEndian.AppendUint64(nil, uint64(e.Second)*uint64(time.Second))
 	w.add(
-		&expr.Meta{Key: metaTime, Register: firstRegister},
+		&expr.Meta{Key: metaKeyTime, Register: firstRegister},
 		&expr.Byteorder{SourceRegister: firstRegister, DestRegister: firstRegister, Op: expr.ByteorderHton, Len: 8, Size: 8},
 		&expr.Cmp{Op: expr.CmpOpLt, Register: firstRegister, Data: at},
 	)
 }
 
 // readTimeBefore decodes the expressions that matchTimeBefore encodes.
-func (r *ruleReader) before() ruleset.Expr {
-	cmp, ok := r.at(2).(*expr.Cmp)
+func (r *ruleReader) readTimeBefore() ruleset.Expr {
+	cmp, ok := r.peek(2).(*expr.Cmp)
 	if !ok || len(cmp.Data) != 8 {
 		return r.fail()
 	}
-	r.take(3)
+	r.skip(3)
 	return ruleset.Before{Second: int64(binary.BigEndian.Uint64(cmp.Data) / uint64(time.Second))}
 }

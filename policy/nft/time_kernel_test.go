@@ -15,7 +15,7 @@ import (
 
 // TestTimedRuleExpiresWithoutWrite checks that a rule with a deadline stops matching by the kernel's clock, without
 // another transaction.
-func TestKernelKnowsTheTime(t *testing.T) {
+func TestTimedRuleExpiresWithoutWrite(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns)
 	var from, to *net.UDPConn
@@ -32,8 +32,8 @@ func TestKernelKnowsTheTime(t *testing.T) {
 	end := time.Now().Truncate(time.Second).Add(2 * time.Second)
 	r := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	putChain(r, "input", &ruleset.Hook{Type: "filter", Name: "input", Priority: 0},
-		e{ruleset.Before{Second: end.Unix()}, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}})
-	converge(t, table, r)
+		exprList{ruleset.Before{Second: end.Unix()}, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop}})
+	reconcileTable(t, table, r)
 	for {
 		sent := time.Now()
 		_, err := from.Write([]byte("x"))

@@ -17,27 +17,27 @@ import (
 )
 
 // nodeLocalDNSIP is the address on which NodeLocal DNSCache listens on every node.
-const nodeLocal = "169.254.20.10"
+const nodeLocalDNSIP = "169.254.20.10"
 
 // addNodeLocalDNSIP adds nodeLocalDNSIP to the node's loopback interface. A real node has it on a dummy interface,
 // which not every test kernel supports.
-func (l *lab) addNodeLocal() {
+func (l *lab) addNodeLocalDNSIP() {
 	l.Helper()
-	a := netip.MustParseAddr(nodeLocal)
-	l.address(l.router, "lo", single(a))
+	a := netip.MustParseAddr(nodeLocalDNSIP)
+	l.addAddress(l.router, "lo", hostPrefix(a))
 	l.router.addresses = append(l.router.addresses, a)
-	l.await()
+	l.awaitNetworkReady()
 }
 
 // notrackPodToNode exempts traffic between pods and their node from conntrack, in both directions.
-func (l *lab) trackNothing() {
+func (l *lab) notrackPodToNode() {
 	l.Helper()
 	veths := []byte("kith-")
-	for _, way := range []struct {
-		name string
-		hook *nftables.ChainHook
-		key  expr.MetaKey
-		also []expr.Any
+	for _, direction := range []struct {
+		name         string
+		hook         *nftables.ChainHook
+		key          expr.MetaKey
+		extraMatches []expr.Any
 	}{
 		{"there", nftables.ChainHookPrerouting, expr.MetaKeyIIFNAME, []expr.Any{
 			// RTN_LOCAL
@@ -45,27 +45,27 @@ func (l *lab) trackNothing() {
 		}},
 		{"back", nftables.ChainHookOutput, expr.MetaKeyOIFNAME, nil},
 	} {
-		a := l.another(way.name, nftables.ChainTypeFilter, way.hook, -310)
-		a.rule(append(append([]expr.Any{&expr.Meta{Key: way.key, Register: 1}, &expr.Cmp{Register: 1, Data: veths}}, way.also...), &expr.Notrack{})...)
-		must(l, "make "+way.name, a.conn.Flush())
+		a := l.addForeignChain(direction.name, nftables.ChainTypeFilter, direction.hook, -310)
+		a.addRule(append(append([]expr.Any{&expr.Meta{Key: direction.key, Register: 1}, &expr.Cmp{Register: 1, Data: veths}}, direction.extraMatches...), &expr.Notrack{})...)
+		must(l, "make "+direction.name, a.conn.Flush())
 	}
 }
 
 // flowsToNode returns random flows from local pods to the addresses of their node.
-func (r chance) toNode(l *lab, count int) []flow {
-	var out []flow
+func (r randomGenerator) flowsToNode(l *lab, count int) []testFlow {
+	var out []testFlow
 	for len(out) < count {
-		pod, to := pick(r, l.pods...), pick(r, l.router.addresses...)
-		f := flow{from: pod.end, to: l.router.end, Flow: policy.Flow{
-			Source: pod.addresses[0], Destination: to, Protocol: pick(r, identity.TCP, identity.UDP, icmp), Port: pick(r, ports...),
+		pod, to := pickRandom(r, l.pods...), pickRandom(r, l.router.addresses...)
+		f := testFlow{from: pod.endpoint, to: l.router.endpoint, Flow: policy.Flow{
+			Source: pod.addresses[0], Destination: to, Protocol: pickRandom(r, identity.TCP, identity.UDP, protoICMP), Port: pickRandom(r, echoPorts...),
 		}}
 		if to.Is6() {
 			f.Source = pod.addresses[1]
 		}
-		if f.Protocol == icmp {
+		if f.Protocol == protoICMP {
 			f.Port = 0
 			if to.Is6() {
-				f.Protocol = icmp6
+				f.Protocol = protoICMPv6
 			}
 		}
 		out = append(out, f)
@@ -75,69 +75,69 @@ func (r chance) toNode(l *lab, count int) []flow {
 
 // TestPodToNodeVerdictsWithAndWithoutConntrack checks that traffic from pods to their own node gets the verdict of
 // policy.Decide, whether or not conntrack sees it.
-func TestOwnNodeWithoutConnections(t *testing.T) {
+func TestPodToNodeVerdictsWithAndWithoutConntrack(t *testing.T) {
 	const flowsEach = 40
 	l := newLab(t)
-	l.addNodeLocal()
-	l.serve()
-	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	l.addNodeLocalDNSIP()
+	l.startEchoServers()
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
 	for _, tracked := range []string{"tracked", "untracked"} {
 		if tracked == "untracked" {
-			l.trackNothing()
+			l.notrackPodToNode()
 		}
-		clusters := fromEnv(t, "KITH_CLUSTERS", 6)
-		var met kinds
-		for i := 0; met.wantMore(i, clusters); i++ {
-			r := chance{rand.New(rand.NewPCG(uint64(seed+i), 1))}
+		clusters := intFromEnv(t, "KITH_CLUSTERS", 6)
+		var counts verdictCounts
+		for i := 0; counts.needMoreClusters(i, clusters); i++ {
+			r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}
 			c := r.cluster(l)
 			for range 3 {
 				p := r.policy("out")
-				p.Tier, p.Namespace, p.Namespaces, p.Egress = pick(r, policy.Admin, policy.Baseline), "", labels.Everything(), r.rules(policy.Admin, policy.Egress)
+				p.Tier, p.Namespace, p.Namespaces, p.Egress = pickRandom(r, policy.Admin, policy.Baseline), "", labels.Everything(), r.rules(policy.Admin, policy.Egress)
 				p.Name += string(rune('a' + len(c.Policies)))
 				c.Policies = append(c.Policies, p)
 			}
 			l.enforce(c, l.attachments())
-			flows := r.toNode(l, flowsEach)
-			if wrong := l.mismatches(flows, func(f flow) bool { return l.allows(c, f) }); len(wrong) > 0 {
-				t.Fatalf("%s, KITH_SEED=%d KITH_CLUSTERS=1: %s", tracked, seed+i, explain(c, wrong))
+			flows := r.flowsToNode(l, flowsEach)
+			if mismatched := l.findMismatches(flows, func(f testFlow) bool { return l.referenceAllows(c, f) }); len(mismatched) > 0 {
+				t.Fatalf("%s, KITH_SEED=%d KITH_CLUSTERS=1: %s", tracked, seed+i, describeMismatches(c, mismatched))
 			}
 			for _, f := range flows {
-				met.count(l.allows(c, f))
+				counts.count(l.referenceAllows(c, f))
 			}
 		}
-		t.Logf("%s: %d flows are allowed, %d are denied, from seed %d", tracked, met.allowed, met.denied, seed)
+		t.Logf("%s: %d flows are allowed, %d are denied, from seed %d", tracked, counts.allowed, counts.denied, seed)
 	}
 }
 
 // TestEgressPolicyAppliesToNodeLocalDNS checks that an egress ClusterNetworkPolicy allows or denies a pod's untracked
 // traffic to NodeLocal DNSCache by that server's address.
-func TestNodeLocalNameServer(t *testing.T) {
+func TestEgressPolicyAppliesToNodeLocalDNS(t *testing.T) {
 	l := newLab(t)
-	l.addNodeLocal()
-	l.serve()
-	l.trackNothing()
-	everybody := policy.Rule{AllPeers: true, AllPorts: true}
-	at := policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.MustParseAddr(nodeLocal), 32)}}}, AllPorts: true}
+	l.addNodeLocalDNSIP()
+	l.startEchoServers()
+	l.notrackPodToNode()
+	allowAll := policy.Rule{AllPeers: true, AllPorts: true}
+	at := policy.Rule{Peers: []policy.Peer{{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.MustParseAddr(nodeLocalDNSIP), 32)}}}, AllPorts: true}
 	deny := func(r policy.Rule) policy.Rule { r.Action = policy.Deny; return r }
 	for _, tt := range []struct {
 		name  string
 		rules []policy.Rule
-		want  expected
+		want  shouldPass
 	}{
-		{"accept all", []policy.Rule{everybody}, true},
+		{"accept all", []policy.Rule{allowAll}, true},
 		{"no rule", nil, true},
 		{"deny its address", []policy.Rule{deny(at)}, false},
-		{"deny all but its address", []policy.Rule{at, deny(everybody)}, true},
-		{"deny all", []policy.Rule{deny(everybody)}, false},
+		{"deny all but its address", []policy.Rule{at, deny(allowAll)}, true},
+		{"deny all", []policy.Rule{deny(allowAll)}, false},
 	} {
 		for _, tier := range []policy.Tier{policy.Admin, policy.Baseline} {
-			p := isolates("pod0", policy.Egress, tt.rules...)
+			p := isolatingPolicy("pod0", policy.Egress, tt.rules...)
 			p.Tier, p.Namespace, p.Namespaces = tier, "", labels.Everything()
-			l.under(p)
+			l.enforcePolicies(p)
 			for _, protocol := range []identity.Protocol{identity.UDP, identity.TCP} {
-				f := l.between(l.pods[0].end, l.router.end, 0, protocol, ports[0])
-				f.Destination = netip.MustParseAddr(nodeLocal)
-				if got := l.passes(f, tt.want.patience()); got != bool(tt.want) {
+				f := l.newFlow(l.pods[0].endpoint, l.router.endpoint, 0, protocol, echoPorts[0])
+				f.Destination = netip.MustParseAddr(nodeLocalDNSIP)
+				if got := l.connects(f, tt.want.timeout()); got != bool(tt.want) {
 					t.Errorf("%s, tier %s, protocol %s: answered %t", tt.name, tier, protocol, got)
 				}
 			}

@@ -15,15 +15,15 @@ import (
 
 // portIDOffset is the offset of nlmsg_pid in a netlink header. In a notification, it identifies the socket that made
 // the change.
-const portOffset = 12
+const portIDOffset = 12
 
 // subscribe joins the nftables multicast group. A BPF filter drops the notifications caused by the socket ownPortID,
 // because a large transaction would overflow the buffer. Checking a datagram's first message suffices, since all its
 // messages have the same sender.
-func listen(s *socket, own uint32) error {
+func subscribe(s *socket, ownPortID uint32) error {
 	filter, err := bpf.Assemble([]bpf.Instruction{
-		bpf.LoadAbsolute{Off: portOffset, Size: 4},
-		bpf.JumpIf{Cond: bpf.JumpEqual, Val: binary.BigEndian.Uint32([]byte(native32(own))), SkipFalse: 1},
+		bpf.LoadAbsolute{Off: portIDOffset, Size: 4},
+		bpf.JumpIf{Cond: bpf.JumpEqual, Val: binary.BigEndian.Uint32([]byte(nativeEndian32(ownPortID))), SkipFalse: 1},
 		bpf.RetConstant{Val: 0},
 		bpf.RetConstant{Val: ^uint32(0)},
 	})
@@ -38,17 +38,17 @@ func listen(s *socket, own uint32) error {
 // closed. Call Watch only once.
 func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 	changed := make(chan struct{}, 1)
-	stop := context.AfterFunc(ctx, func() { _ = t.events.conn.SetReadDeadline(time.Unix(0, 1)) })
+	stop := context.AfterFunc(ctx, func() { _ = t.eventSocket.conn.SetReadDeadline(time.Unix(0, 1)) })
 	go func() {
 		defer close(changed)
 		defer stop()
 		for ctx.Err() == nil {
-			messages, err := t.events.conn.Receive()
+			messages, err := t.eventSocket.conn.Receive()
 			lost := errors.Is(err, unix.ENOBUFS)
 			if err != nil && !lost {
 				return
 			}
-			if !lost && !aboutUs(messages) {
+			if !lost && !concernsKithTable(messages) {
 				continue
 			}
 			select {
@@ -62,7 +62,7 @@ func (t *Table) Watch(ctx context.Context) <-chan struct{} {
 
 // concernsKithTable reports whether any notification is about the table inet kith. The first attribute of every
 // notification is the table's name, except in NEWGEN, which ends each transaction and starts with a number.
-func aboutUs(messages []netlink.Message) bool {
+func concernsKithTable(messages []netlink.Message) bool {
 	for _, m := range messages {
 		if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWGEN || len(m.Data) < sizeofNfgenmsg || m.Data[0] != unix.NFPROTO_INET {
 			continue

@@ -12,61 +12,61 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-func tells(changed <-chan struct{}, patience time.Duration) bool {
+func receivesWithin(changed <-chan struct{}, timeout time.Duration) bool {
 	select {
 	case _, ok := <-changed:
 		return ok
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		return false
 	}
 }
 
-func TestWatchTellsWhatOthersDo(t *testing.T) {
+func TestWatchReportsOnlyOtherProcessesChanges(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
-	table, other := openTable(t, ns, shared()), openTable(t, ns, shared())
+	table, other := openTable(t, ns, withoutOwner()), openTable(t, ns, withoutOwner())
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	changed := table.Watch(ctx)
-	want, _ := elements(20000)
-	converge(t, table, want)
-	if tells(changed, soon) {
+	want, _ := rulesetWithElements(20000)
+	reconcileTable(t, table, want)
+	if receivesWithin(changed, shortTimeout) {
 		t.Error("a notice of what we did ourselves")
 	}
 	mustRead(t, other)
-	one := ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "many", Key: podAddress(20001)}}}
+	one := ruleset.Transaction{AddElements: []ruleset.ElementChange{{Set: "many", Key: podIPKey(20001)}}}
 	if err := other.Apply(ctx, one); err != nil {
 		t.Fatal(err)
 	}
-	if !tells(changed, late) {
+	if !receivesWithin(changed, longTimeout) {
 		t.Error("no notice of another's element")
 	}
-	converge(t, other, ruleset.Ruleset{})
-	if !tells(changed, late) {
+	reconcileTable(t, other, ruleset.Ruleset{})
+	if !receivesWithin(changed, longTimeout) {
 		t.Error("no notice that sets and chains went")
 	}
-	for tells(changed, soon) {
+	for receivesWithin(changed, shortTimeout) {
 	}
 	cancel()
 	select {
 	case <-changed:
-	case <-time.After(late):
+	case <-time.After(longTimeout):
 		t.Error("the channel does not close when the context ends")
 	}
 }
 
-func TestWatchTellsOfTheTool(t *testing.T) {
+func TestWatchReportsFlushButNotOtherTables(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
-	table := openTable(t, ns, shared())
+	table := openTable(t, ns, withoutOwner())
 	changed := table.Watch(t.Context())
-	converge(t, table, everything())
-	nftTool(t, ns, "add table inet other; add set inet other s { type mark; }", "-f", "-")
-	if tells(changed, soon) {
+	reconcileTable(t, table, fullRuleset())
+	runNft(t, ns, "add table inet other; add set inet other s { type mark; }", "-f", "-")
+	if receivesWithin(changed, shortTimeout) {
 		t.Error("a notice of another table")
 	}
-	nftTool(t, ns, "", "flush", "ruleset")
-	if !tells(changed, late) {
+	runNft(t, ns, "", "flush", "ruleset")
+	if !receivesWithin(changed, longTimeout) {
 		t.Error("no notice that the table went")
 	}
-	converge(t, table, everything())
-	sameRuleset(t, table, everything())
+	reconcileTable(t, table, fullRuleset())
+	checkKernelRuleset(t, table, fullRuleset())
 }

@@ -178,7 +178,7 @@ func TestKernelPackages(t *testing.T) {
 		t.Errorf("got %q, %v", packages, err)
 	}
 	tests, err := kernelTests(root, packages)
-	if err != nil || !strings.Contains(tests, "TestKernelDecidesAsThePolicySays") || strings.Contains(tests, "TestCutOpensNothing") {
+	if err != nil || !strings.Contains(tests, "TestKernelVerdictsMatchReferenceEvaluator") || strings.Contains(tests, "TestCutOpensNothing") {
 		t.Errorf("want the kernel tests and no unit test: %s (%v)", tests, err)
 	}
 }

@@ -30,15 +30,15 @@ const guestTests = "^(" +
 	"TestLargePeerChangesApplyAtOnce|" +
 	"TestHubRelays|" +
 	"TestForgedSizesCutNoTunnel|" +
-	"TestMarkedPacketsStayWhole|" +
+	"TestOnlyMarkedProbesGetDontFragment|" +
 	"TestIPVS.*|" +
 	"TestFastPath.*|" +
-	"TestGenerationWrapAround|" +
-	"TestResetAfterALongTransfer|" +
-	"TestIdleConnectionWithBandwidthLimit|" +
+	"TestGenerationWrapAroundKeepsDenials|" +
+	"TestResetPassesAfterLongTransfer|" +
+	"TestBandwidthLimitKeepsEstablishedTimeout|" +
 	"TestRebootedNodeReachesItsPeer|" +
 	"TestForeignRuleExposesNoNodeTraffic|" +
-	"TestCommitsUnderFlood" +
+	"TestCommitsUnderFloodLeakNoPacket" +
 	")$"
 
 // standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.

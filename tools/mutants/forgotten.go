@@ -2,7 +2,7 @@ package main
 
 // inForgotten let connections hang that the kernel's table has lost, or end others.
 func inForgotten() []mutant {
-	const file, pkg, test = "policy/compile/static.go", "./policy/nft", "TestForgottenConnectionsEnd/IPv4"
+	const file, pkg, test = "policy/compile/static.go", "./policy/nft", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{
 		{
 			name: "a lost connection hangs", file: "policy/compile/forgotten.go", tags: inKernel,
@@ -21,12 +21,12 @@ func inForgotten() []mutant {
 		{
 			name: "no name service from the node's own cache", file: "policy/compile/forgotten.go", tags: inKernel,
 			right: "\t\tto(untracked, ruleset.State{States: ruleset.StateUntracked}),\n", wrong: "",
-			pkg: pkg, test: "TestNodeLocalNameServer", says: "accept all",
+			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "accept all",
 		},
 		{
 			name: "what is not tracked is not judged", file: "policy/compile/untracked.go", tags: inKernel,
 			right: "untrackedDispatcher().enter()", wrong: "nil",
-			pkg: pkg, test: "TestNodeLocalNameServer", says: "deny its address, tier Admin",
+			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "deny its address, tier Admin",
 		},
 	}
 }

@@ -7,38 +7,38 @@ func inGuard() []mutant {
 		{
 			name: "a pod sends under any address", file: file, tags: inKernel,
 			right: "accept(isIn(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "accept(isIn(ruleset.SetOpened, ruleset.InInterface)),",
-			pkg: pkg, test: "TestPodsSendUnderTheirOwnAddresses/IPv4", says: "another pod's: passes true",
+			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv4", says: "another pod's: passes true",
 		},
 		{
 			name: "a pod sends under another MAC", file: file, tags: inKernel,
 			right: "accept(isIn(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetOwn6, ruleset.IP6Source)),",
-			pkg: pkg, test: "TestPodsSendUnderTheirOwnAddresses/IPv6", says: "its own, another MAC: passes true",
+			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv6", says: "its own, another MAC: passes true",
 		},
 		{
 			name: "a pod reaches its node's loopback", file: file, tags: inKernel,
 			right: "\t\t\t\tto(fromPod, ruleset.ToLoopback{}, in(veths)),\n", wrong: "",
-			pkg: pkg, test: "TestPodsDoNotReachTheLoopback", says: "127.0.0.1: arrives true",
+			pkg: pkg, test: "TestPodsCannotReachNodeLoopback", says: "127.0.0.1: arrives true",
 		},
 		{
 			name: "pods show themselves to nodes", file: file, tags: inKernel,
 			right: "\t\trule(isIn(ruleset.SetOwn4, ruleset.IPSource), isIn(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),\n", wrong: "",
-			pkg: pkg, test: "TestNodesSeeNodes", says: "a node sees 10.244.1.10",
+			pkg: pkg, test: "TestTrafficToNodesIsAlwaysMasqueraded", says: "a node sees 10.244.1.10",
 		},
 		{
 			name: "router advertisements of a pod, under its own address", file: file, tags: inKernel,
 			right: "drop(ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),\n", wrong: "",
-			pkg: pkg, test: "TestNeighbourMessagesOfPods", says: "ICMPv6 type 134",
+			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 134",
 		},
 		{
 			name: "redirects of a pod", file: file, tags: inKernel,
 			right: "drop(ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),\n", wrong: "",
-			pkg: pkg, test: "TestNeighbourMessagesOfPods", says: "ICMPv6 type 137",
+			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 137",
 		},
 		{
 			name: "neighbour messages under another pod's address", file: file, tags: inKernel,
 			right: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
 			wrong: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
-			pkg:   pkg, test: "TestNeighbourMessagesOfPods", says: "ICMPv6 type 135",
+			pkg:   pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 135",
 		},
 		{
 			name: "a closed attachment passes what is for it", file: file,
@@ -48,14 +48,14 @@ func inGuard() []mutant {
 		{
 			name: "segments that do not fit the way", file: file, tags: inKernel,
 			right: "\t\t\trule(ruleset.ClampMSS{}),\n", wrong: "",
-			pkg: pkg, test: "TestSegmentsFitTheRoute/IPv6",
+			pkg: pkg, test: "TestMSSIsClampedToRouteMTU/IPv6",
 		},
 	}
 }
 
 // inErrors let ICMP errors carry what policies deny.
 func inErrors() []mutant {
-	const file, pkg, test = "policy/compile/errors.go", "./policy/nft", "TestErrorsComeFromEndsOfTheirConnection/IPv4"
+	const file, pkg, test = "policy/compile/errors.go", "./policy/nft", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
 	return []mutant{
 		{
 			name: "a pod's error about any connection", file: file, tags: inKernel,
@@ -75,12 +75,12 @@ func inErrors() []mutant {
 		{
 			name: "an error about a connection that policy has cut", file: file, tags: inKernel,
 			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "accept(t)",
-			pkg: pkg, test: "TestCutConnectionsHaveNoErrors/IPv4", says: "passes true, want false",
+			pkg: pkg, test: "TestICMPErrorsOfDeniedConnectionsAreDropped/IPv4", says: "passes true, want false",
 		},
 		{
 			name: "an error is not asked for its connection's port", file: "policy/compile/rules.go", tags: inKernel,
 			right: "{ruleset.Protocol{Number: 1}, ruleset.ConnProtocol, ruleset.ServerPort, true, false},", wrong: "{ruleset.Protocol{Number: 1}, ruleset.L4Proto, ruleset.SourcePort, true, false},",
-			pkg: pkg, test: "TestErrorsAboutAllowedConnectionsPass/IPv4",
+			pkg: pkg, test: "TestICMPErrorsOfAllowedConnectionsPass/IPv4",
 		},
 		{
 			name: "a node's error about others' connections", file: file,
@@ -92,7 +92,7 @@ func inErrors() []mutant {
 
 // inMeshPorts let pods speak where nodes hear each other.
 func inMeshPorts() []mutant {
-	const file, pkg, test = "policy/compile/static.go", "./policy/nft", "TestPodsDoNotReachTheMeshsPorts/IPv4"
+	const file, pkg, test = "policy/compile/static.go", "./policy/nft", "TestPodsCannotReachMeshPorts/IPv4"
 	const ports = "isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),\n"
 	return []mutant{
 		{
@@ -149,7 +149,7 @@ func inBorders() []mutant {
 		{
 			name: "packets without translation leave the cluster", file: file, tags: inKernel,
 			right: "\t\t\t\tdrop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),\n", wrong: "",
-			pkg: pkg, test: "TestConnectionsToANodeThatIsGone/IPv4", says: "a packet of the connection left by the underlay",
+			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", says: "a packet of the connection left by the underlay",
 		},
 		{
 			name: "the underlay delivers to pods", file: file, tags: inKernel,
@@ -159,22 +159,22 @@ func inBorders() []mutant {
 		{
 			name: "a node port launders a pod's address", file: file, tags: inKernel,
 			right: "rule(isIn(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", wrong: "accept(isIn(ruleset.SetOwn4, ruleset.IPSource))",
-			pkg: pkg, test: "TestPodsKeepTheirAddressByANodePort/IPv4", says: "a pod is seen as",
+			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "a pod is seen as",
 		},
 		{
 			name: "a node port launders a pod's address, by the order of registration", file: file, tags: inKernel,
 			right: "prioritySourceNAT  = 99", wrong: "prioritySourceNAT  = 100",
-			pkg: pkg, test: "TestPodsKeepTheirAddressByANodePort/IPv4", says: "first: a pod is seen as",
+			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "first: a pod is seen as",
 		},
 		{
 			name: "a process of the node speaks as another node", file: file, tags: inKernel,
 			right: "accept(in(\"lo\"), isIn(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\taccept(in(\"lo\"), isIn(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: "accept(in(\"lo\")),",
-			pkg: pkg, test: "TestNodeIsOnlyItself", says: "as another node's: arrives true",
+			pkg: pkg, test: "TestNodeCannotSpoofSourcesOverLoopback", says: "as another node's: arrives true",
 		},
 		{
 			name: "the mesh leads through this node to others", file: file, tags: inKernel,
 			right: "accept(isIn(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdrop(),", wrong: "accept(isIn(ruleset.SetOwn6, ruleset.IP6Destination)),",
-			pkg: pkg, test: "TestMeshLeadsToThisNodesPodsOnly", says: "the node's address: reached true",
+			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", says: "the node's address: reached true",
 		},
 	}
 }

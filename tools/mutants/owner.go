@@ -6,16 +6,16 @@ func inOwner() []mutant {
 	return []mutant{
 		{
 			name: "anybody may flush the table", file: file, tags: inKernel,
-			right: "flagsOfOwn  = flagOwner | flagPersist", wrong: "flagsOfOwn  = flagPersist", pkg: pkg, test: "TestNobodyOpensTheTable/IPv4", says: "a denied packet arrived",
+			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagPersist", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived",
 		},
 		{
 			name: "the table goes with its owner", file: file, tags: inKernel,
-			right: "flagsOfOwn  = flagOwner | flagPersist", wrong: "flagsOfOwn  = flagOwner", pkg: pkg, test: "TestNobodyOpensTheTable/IPv4", says: "a denied packet arrived after the owner's end",
+			right: "ownedTableFlags = flagOwner | flagPersist", wrong: "ownedTableFlags  = flagOwner", pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "a denied packet arrived after the owner's end",
 		},
 		{
 			name: "nobody takes over what an agent left", file: file, tags: inKernel,
-			right: "if !t.socket.found(flags & flagsOfOwn) {", wrong: "if t.socket.found(flags & flagsOfOwn); true {",
-			pkg: pkg, test: "TestNobodyOpensTheTable/IPv4", says: "the next owner's table went with all others",
+			right: "if !t.socket.recordTableFlags(flags & ownedTableFlags) {", wrong: "if t.socket.recordTableFlags(flags & ownedTableFlags); true {",
+			pkg: pkg, test: "TestOtherProcessesCannotChangeOwnedTable/IPv4", says: "the next owner's table went with all others",
 		},
 	}
 }

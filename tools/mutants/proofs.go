@@ -7,17 +7,17 @@ func inProofs() []mutant {
 		{
 			name: "the kernel hears of IPv4 sizes below what is proved", file: frame, tags: inKernel,
 			right: "\t\tcall(ruleset.MapProved4, ruleset.FragmentationNeeded{}),\n", wrong: "",
-			pkg: nft, test: "TestForgedSizesAreNotBelieved/IPv4", says: "1500 bytes are proved: of",
+			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "1500 bytes are proved: of",
 		},
 		{
 			name: "the kernel hears of IPv6 sizes below what is proved", file: frame, tags: inKernel,
 			right: "\t\tcall(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),\n", wrong: "",
-			pkg: nft, test: "TestForgedSizesAreNotBelieved/IPv6", says: "1500 bytes are proved: of",
+			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "1500 bytes are proved: of",
 		},
 		{
-			name: "who says what is proved is not heard", file: "policy/nft/toobig.go", tags: inKernel,
+			name: "who says what is proved is not heard", file: "policy/nft/path_mtu.go", tags: inKernel,
 			right: "&expr.Cmp{Op: expr.CmpOpLt,", wrong: "&expr.Cmp{Op: expr.CmpOpLte,",
-			pkg: nft, test: "TestForgedSizesAreNotBelieved/IPv4",
+			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4",
 		},
 		{
 			name: "what is proved no more keeps errors away", file: "policy/compile/proved.go",
@@ -32,7 +32,7 @@ func inProofs() []mutant {
 		{
 			name: "a probe that came in pieces proves its size", file: "policy/compile/proved.go", tags: inKernel,
 			right: "Priority: priorityPieces", wrong: "Priority: priorityRaw",
-			pkg: nft, test: "TestCutProbesDoNotArrive", says: "a probe in pieces arrives",
+			pkg: nft, test: "TestFragmentedProbesAreDropped", says: "a probe in pieces arrives",
 		},
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 // TestSizesBelowWhatIsProved: at input, of what came to this node from outside, an error ends that says less than what is proved
-// of where its packet was for. (The kernel says the same: TestForgedSizesAreNotBelieved.)
+// of where its packet was for. (The kernel says the same: TestTooBigBelowConfirmedMTUIsIgnored.)
 func TestSizesBelowWhatIsProved(t *testing.T) {
 	c := compile.NewCompiler()
 	four, six := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2")

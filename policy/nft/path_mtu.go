@@ -21,25 +21,25 @@ const (
 	offsetOfChecksum    = 10
 )
 
-func (w *ruleWriter) tooBig(e ruleset.Expr) {
+func (w *ruleWriter) addPathMTUExpr(e ruleset.Expr) {
 	switch e := e.(type) {
 	case ruleset.FragmentationNeeded:
-		w.needFamily(unix.NFPROTO_IPV4)
-		w.protocol(unix.IPPROTO_ICMP)
-		w.add(&expr.Payload{Base: expr.PayloadBaseTransportHeader, Len: 2, DestRegister: firstRegister}, compare(ruleset.Equal, fragmentationNeeded))
+		w.requireFamily(unix.NFPROTO_IPV4)
+		w.matchProtocol(unix.IPPROTO_ICMP)
+		w.add(&expr.Payload{Base: expr.PayloadBaseTransportHeader, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, fragmentationNeeded))
 	case ruleset.Claims:
-		load, size := claimed(e.Protocol), binary.BigEndian.AppendUint16(nil, e.Size)
+		load, size := loadReportedMTU(e.Protocol), binary.BigEndian.AppendUint16(nil, e.Size)
 		if load.Len == 4 {
 			size = append([]byte{0, 0}, size...)
 		}
 		w.add(load, &expr.Cmp{Op: expr.CmpOpLt, Register: firstRegister, Data: size})
 	case ruleset.NotWhole:
-		w.needFamily(unix.NFPROTO_IPV4)
-		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfFlags, Len: 2, DestRegister: firstRegister}, compare(ruleset.Equal, firstFragment))
-		w.markedWhole()
+		w.requireFamily(unix.NFPROTO_IPV4)
+		w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfFlags, Len: 2, DestRegister: firstRegister}, compareExpr(ruleset.Equal, firstFragment))
+		w.matchECT1()
 	case ruleset.KeepWhole:
-		w.needFamily(unix.NFPROTO_IPV4)
-		w.markedWhole()
+		w.requireFamily(unix.NFPROTO_IPV4)
+		w.matchECT1()
 		w.add(
 			&expr.Immediate{Register: firstRegister, Data: []byte(dontFragment)},
 			&expr.Payload{
@@ -51,12 +51,12 @@ func (w *ruleWriter) tooBig(e ruleset.Expr) {
 }
 
 // matchECT1 matches an IPv4 packet with the ECN codepoint ECT(1), which marks a packet that must not be fragmented.
-func (w *ruleWriter) markedWhole() {
-	w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfECN, Len: 1, DestRegister: firstRegister}, mask(ecnBits), compare(ruleset.Equal, ect1))
+func (w *ruleWriter) matchECT1() {
+	w.add(&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: offsetOfECN, Len: 1, DestRegister: firstRegister}, maskExpr(ecnBits), compareExpr(ruleset.Equal, ect1))
 }
 
 // loadReportedMTU returns an expression that loads the MTU field of an ICMP or ICMPv6 packet-too-big error.
-func claimed(protocol uint8) *expr.Payload {
+func loadReportedMTU(protocol uint8) *expr.Payload {
 	p := &expr.Payload{Base: expr.PayloadBaseTransportHeader, Offset: 6, Len: 2, DestRegister: firstRegister}
 	if protocol == unix.IPPROTO_ICMPV6 {
 		p.Offset, p.Len = 4, 4
@@ -66,25 +66,25 @@ func claimed(protocol uint8) *expr.Payload {
 
 // readPathMTUExpr decodes the expressions that addPathMTUExpr encodes. It returns false if the next expression is of
 // another kind.
-func (r *ruleReader) tooBig() (ruleset.Expr, bool) {
-	load, ok := r.at(0).(*expr.Payload)
+func (r *ruleReader) readPathMTUExpr() (ruleset.Expr, bool) {
+	load, ok := r.peek(0).(*expr.Payload)
 	if !ok {
 		return nil, false
 	}
-	if cmp, ok := r.at(1).(*expr.Cmp); ok && cmp.Op == expr.CmpOpLt && len(cmp.Data) >= 2 {
+	if cmp, ok := r.peek(1).(*expr.Cmp); ok && cmp.Op == expr.CmpOpLt && len(cmp.Data) >= 2 {
 		e := ruleset.Claims{Protocol: unix.IPPROTO_ICMP, Size: binary.BigEndian.Uint16(cmp.Data[len(cmp.Data)-2:])}
 		if load.Len == 4 {
 			e.Protocol = unix.IPPROTO_ICMPV6
 		}
-		r.take(2)
+		r.skip(2)
 		return e, true
 	}
 	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == offsetOfECN {
-		r.take(5)
+		r.skip(5)
 		return ruleset.KeepWhole{}, true
 	}
 	if load.Base == expr.PayloadBaseNetworkHeader && load.Offset == offsetOfFlags {
-		r.take(5)
+		r.skip(5)
 		return ruleset.NotWhole{}, true
 	}
 	return nil, false
@@ -93,28 +93,28 @@ func (r *ruleReader) tooBig() (ruleset.Expr, bool) {
 // Constants for a set's "typeof" user data. The nft tool can show a set of raw bytes only if that gives their position
 // in the packet, as in "typeof @th,192,32".
 const (
-	typeInteger    = 4 // the nft tool's number for the datatype integer
-	sizeOfTypeOf   = 40
-	payloadExpr    = 7 // the nft tool's number for a payload expression
-	transportLayer = 3
+	nftTypeInteger         = 4 // the nft tool's number for the datatype integer
+	typeofUserDataLen      = 40
+	nftExprPayload         = 7 // the nft tool's number for a payload expression
+	nftBaseTransportHeader = 3
 )
 
 // typeofUserData returns the "typeof" user data of a set whose keys are quoted destination addresses of the given
 // length in bytes. It never describes a map's data: nft 0.9.8 crashes on "typeof … : verdict" in any table.
-func typeOfKey(length uint32) []byte {
+func typeofUserData(length uint32) []byte {
 	offset := uint32(24 * 8)
 	if length == 16 {
 		offset = 32 * 8
 	}
 	var payload []byte
-	for i, v := range []uint32{0, 0, transportLayer, offset, 8 * length} {
-		payload = appendNumber(payload, userdata.Type(i), v)
+	for i, v := range []uint32{0, 0, nftBaseTransportHeader, offset, 8 * length} {
+		payload = appendUserDataUint32(payload, userdata.Type(i), v)
 	}
-	key := userdata.Append(appendNumber(nil, 0, payloadExpr), 1, payload)
+	key := userdata.Append(appendUserDataUint32(nil, 0, nftExprPayload), 1, payload)
 	return userdata.Append(nil, userdata.NFTNL_UDATA_SET_KEY_TYPEOF, key)
 }
 
 // appendUserDataUint32 appends a user data attribute with a value in native byte order.
-func appendNumber(b []byte, typ userdata.Type, v uint32) []byte {
-	return userdata.Append(b, typ, []byte(native32(v)))
+func appendUserDataUint32(b []byte, typ userdata.Type, v uint32) []byte {
+	return userdata.Append(b, typ, []byte(nativeEndian32(v)))
 }

@@ -20,7 +20,7 @@ func OpenReader(opts ...Option) (*Reader, error) {
 	for _, opt := range opts {
 		opt(&o)
 	}
-	s, err := dial(o.namespace)
+	s, err := dial(o.namespaceFD)
 	if err != nil {
 		return nil, err
 	}
@@ -33,12 +33,12 @@ func (r *Reader) Close() error { return r.socket.conn.Close() }
 // Look calls look with a View of the table, and calls it again if a transaction was committed meanwhile, so that the
 // last call sees one consistent generation. A missing or dormant table has no chains.
 func (r *Reader) Look(look func(*View) error) error {
-	for range attempts {
+	for range maxDumpAttempts {
 		before, err := r.generation()
 		if err != nil {
 			return err
 		}
-		v, err := r.view()
+		v, err := r.newView()
 		if err == nil {
 			err = look(v)
 		}
@@ -47,12 +47,12 @@ func (r *Reader) Look(look func(*View) error) error {
 			return errors.Join(err, gerr)
 		}
 	}
-	return errInterrupted
+	return errDumpInterrupted
 }
 
 // generation returns the nftables generation ID, which every commit in the namespace increments.
 func (r *Reader) generation() (uint32, error) {
-	out, err := r.socket.list(unix.NFT_MSG_GETGEN, 0)
+	out, err := r.socket.request(unix.NFT_MSG_GETGEN, 0)
 	if err != nil || len(out) == 0 {
 		return 0, fmt.Errorf("read generation of nftables: %w", err)
 	}
@@ -67,14 +67,14 @@ func (r *Reader) generation() (uint32, error) {
 // View gives access to the table during Reader.Look. It holds the base chains and the set specs, and fetches rules and
 // elements on demand, so its cost does not grow with the size of the sets.
 type View struct {
-	socket *socket
-	bases  []ruleset.ChainSpec
-	sets   map[string]ruleset.SetSpec
+	socket     *socket
+	baseChains []ruleset.ChainSpec
+	sets       map[string]ruleset.SetSpec
 }
 
-func (r *Reader) view() (*View, error) {
+func (r *Reader) newView() (*View, error) {
 	v := &View{socket: r.socket, sets: map[string]ruleset.SetSpec{}}
-	tables, err := r.socket.list(unix.NFT_MSG_GETTABLE, 0, named(unix.NFTA_TABLE_NAME, ruleset.Table))
+	tables, err := r.socket.request(unix.NFT_MSG_GETTABLE, 0, stringAttribute(unix.NFTA_TABLE_NAME, ruleset.Table))
 	if errors.Is(err, unix.ENOENT) || err == nil && len(tables) == 0 {
 		return v, nil
 	}
@@ -86,16 +86,16 @@ func (r *Reader) view() (*View, error) {
 			return v, nil
 		}
 	}
-	chains, err := r.socket.dump(unix.NFT_MSG_GETCHAIN, named(unix.NFTA_CHAIN_TABLE, ruleset.Table))
+	chains, err := r.socket.dump(unix.NFT_MSG_GETCHAIN, stringAttribute(unix.NFTA_CHAIN_TABLE, ruleset.Table))
 	if err != nil {
 		return nil, fmt.Errorf("list chains: %w", err)
 	}
 	for _, b := range chains {
 		if table, c := parseChain(b); table == ruleset.Table && c.Hook != nil {
-			v.bases = append(v.bases, c)
+			v.baseChains = append(v.baseChains, c)
 		}
 	}
-	sets, err := r.socket.dump(unix.NFT_MSG_GETSET, named(unix.NFTA_SET_TABLE, ruleset.Table))
+	sets, err := r.socket.dump(unix.NFT_MSG_GETSET, stringAttribute(unix.NFTA_SET_TABLE, ruleset.Table))
 	if err != nil {
 		return nil, fmt.Errorf("list sets: %w", err)
 	}
@@ -108,12 +108,12 @@ func (r *Reader) view() (*View, error) {
 }
 
 // Bases returns the base chains, which are those attached to a netfilter hook.
-func (v *View) Bases() []ruleset.ChainSpec { return append([]ruleset.ChainSpec(nil), v.bases...) }
+func (v *View) Bases() []ruleset.ChainSpec { return append([]ruleset.ChainSpec(nil), v.baseChains...) }
 
 // Rules returns the rules of a chain. A rule that package ruleset cannot express is an error, because its effect is
 // unknown.
 func (v *View) Rules(chain string) ([]ruleset.Rule, error) {
-	rules, err := v.socket.dump(unix.NFT_MSG_GETRULE, named(unix.NFTA_RULE_TABLE, ruleset.Table), named(unix.NFTA_RULE_CHAIN, chain))
+	rules, err := v.socket.dump(unix.NFT_MSG_GETRULE, stringAttribute(unix.NFTA_RULE_TABLE, ruleset.Table), stringAttribute(unix.NFTA_RULE_CHAIN, chain))
 	if err != nil {
 		return nil, fmt.Errorf("list rules of chain %s: %w", chain, err)
 	}
@@ -123,7 +123,7 @@ func (v *View) Rules(chain string) ([]ruleset.Rule, error) {
 		if name != chain {
 			continue
 		}
-		if len(rule.Exprs) == 0 && rule.Comment == foreign {
+		if len(rule.Exprs) == 0 && rule.Comment == foreignRuleComment {
 			return nil, fmt.Errorf("rule %d of chain %s was not written by this version of Kith", len(out), chain)
 		}
 		out = append(out, rule)
@@ -139,7 +139,7 @@ func (v *View) Set(name string) (ruleset.SetSpec, bool) {
 
 // Find looks a key up in the kernel's set, and returns its value and whether it was found.
 func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
-	value, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NFTA_DATA_VALUE, Data: []byte(kernelKey(set, key))}})
+	value, err := netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NFTA_DATA_VALUE, Data: []byte(convertKeyByteOrder(set, key))}})
 	for _, typ := range []uint16{unix.NFTA_SET_ELEM_KEY, unix.NFTA_LIST_ELEM} {
 		if err == nil {
 			value, err = netlink.MarshalAttributes([]netlink.Attribute{{Type: unix.NLA_F_NESTED | typ, Data: value}})
@@ -148,8 +148,8 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	if err != nil {
 		return ruleset.Value{}, false, err
 	}
-	found, err := v.socket.list(unix.NFT_MSG_GETSETELEM, 0, named(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table),
-		named(unix.NFTA_SET_ELEM_LIST_SET, set.Name), netlink.Attribute{Type: unix.NLA_F_NESTED | unix.NFTA_SET_ELEM_LIST_ELEMENTS, Data: value})
+	found, err := v.socket.request(unix.NFT_MSG_GETSETELEM, 0, stringAttribute(unix.NFTA_SET_ELEM_LIST_TABLE, ruleset.Table),
+		stringAttribute(unix.NFTA_SET_ELEM_LIST_SET, set.Name), netlink.Attribute{Type: unix.NLA_F_NESTED | unix.NFTA_SET_ELEM_LIST_ELEMENTS, Data: value})
 	if errors.Is(err, unix.ENOENT) {
 		return ruleset.Value{}, false, nil
 	}
@@ -158,7 +158,7 @@ func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	}
 	for _, b := range found {
 		for _, e := range parseElements(set, b) {
-			return e.value, !e.end, nil
+			return e.value, !e.isIntervalEnd, nil
 		}
 	}
 	return ruleset.Value{}, false, nil

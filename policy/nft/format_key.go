@@ -11,22 +11,22 @@ import (
 )
 
 // formatKey formats a set element's key for error messages.
-func keyText(spec ruleset.SetSpec, key ruleset.Key) string {
+func formatKey(spec ruleset.SetSpec, key ruleset.Key) string {
 	var fields []string
 	at := 0
 	for _, t := range spec.Key {
 		end := at + t.Size()
-		s := fieldText(t, key.Low[at:end])
+		s := formatField(t, key.Low[at:end])
 		if key.High != "" && key.High[at:end] != key.Low[at:end] {
-			s += "-" + fieldText(t, key.High[at:end])
+			s += "-" + formatField(t, key.High[at:end])
 		}
 		fields = append(fields, s)
-		at += 4 * words(t)
+		at += 4 * sizeInWords(t)
 	}
 	return strings.Join(fields, " . ")
 }
 
-func fieldText(t ruleset.Type, field string) string {
+func formatField(t ruleset.Type, field string) string {
 	b := []byte(field)
 	switch t {
 	case ruleset.TypeIfName:

@@ -27,7 +27,7 @@ func openReader(t testing.TB, ns int) *Reader {
 
 // TestSimulationOnViewMatchesWrittenRuleset checks that simulating a flow against a View of the kernel's table gives
 // the same verdict as simulating it against the ruleset that was written.
-func TestLooksFindWhatIsThere(t *testing.T) {
+func TestSimulationOnViewMatchesWrittenRuleset(t *testing.T) {
 	for seed := range uint64(12) {
 		ns := kithtest.NewNamespace(t)
 		table, reader := openTable(t, ns), openReader(t, int(ns))
@@ -36,7 +36,7 @@ func TestLooksFindWhatIsThere(t *testing.T) {
 		in := sim.Input(c, c.Nodes[0].Name)
 		compiler := compile.CompilerOf(in)
 		want := compiler.Ruleset()
-		converge(t, table, want)
+		reconcileTable(t, table, want)
 		network := compile.Network{Node: c.Nodes[0].Name, Nodes: c.Nodes}
 		for range 60 {
 			f := random.Flow(r, c)
@@ -60,7 +60,7 @@ func TestLooksFindWhatIsThere(t *testing.T) {
 
 // TestLookRetriesAfterConcurrentCommit checks that Look starts again when the table changes during the callback, and
 // that a missing table has no chains.
-func TestLooksAreOfOneGeneration(t *testing.T) {
+func TestLookRetriesAfterConcurrentCommit(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table, reader := openTable(t, ns), openReader(t, int(ns))
 	if err := reader.Look(func(v *View) error {
@@ -74,7 +74,7 @@ func TestLooksAreOfOneGeneration(t *testing.T) {
 	looks := 0
 	if err := reader.Look(func(v *View) error {
 		if looks++; looks == 1 {
-			converge(t, table, compile.Compile(compile.Input{}))
+			reconcileTable(t, table, compile.Compile(compile.Input{}))
 		}
 		return nil
 	}); err != nil || looks != 2 {
@@ -84,11 +84,11 @@ func TestLooksAreOfOneGeneration(t *testing.T) {
 
 // TestViewRejectsForeignRules checks that a rule that cannot be decoded is an error, instead of being treated as one
 // that passes everything.
-func TestLooksKnowTheirRules(t *testing.T) {
+func TestViewRejectsForeignRules(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
-	table, reader := openTable(t, ns, shared()), openReader(t, int(ns))
-	converge(t, table, compile.Compile(compile.Input{}))
-	nftTool(t, ns, "", "insert", "rule", "inet", "kith", "forward_egress", "ip", "ttl", "7", "drop")
+	table, reader := openTable(t, ns, withoutOwner()), openReader(t, int(ns))
+	reconcileTable(t, table, compile.Compile(compile.Input{}))
+	runNft(t, ns, "", "insert", "rule", "inet", "kith", "forward_egress", "ip", "ttl", "7", "drop")
 	err := reader.Look(func(v *View) error { _, err := v.Rules("forward_egress"); return err })
 	if err == nil || !strings.Contains(err.Error(), "rule 0 of chain forward_egress was not written by this version of Kith") {
 		t.Error(err)
@@ -104,7 +104,7 @@ func BenchmarkLook(b *testing.B) {
 	in := sim.Input(c, c.Nodes[0].Name)
 	want := compile.Compile(in)
 	for i := range 50_000 {
-		want.Sets[ruleset.MapIdentity4].Elements[podAddress(i)] = ruleset.Value{Priority: 1}
+		want.Sets[ruleset.MapIdentity4].Elements[podIPKey(i)] = ruleset.Value{Priority: 1}
 	}
 	if err := table.Apply(context.Background(), ruleset.Diff(mustRead(b, table), want)); err != nil {
 		b.Fatal(err)

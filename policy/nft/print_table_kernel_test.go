@@ -13,12 +13,12 @@ import (
 
 // TestPrintMatchesAppliedRuleset checks that Print shows the applied ruleset without disturbing the table's owner, and
 // returns an error if there is no table.
-func TestPrintIsWhatWasWritten(t *testing.T) {
+func TestPrintMatchesAppliedRuleset(t *testing.T) {
 	ns := kithtest.NewNamespace(t)
 	table := openTable(t, ns)
-	want := everything()
+	want := fullRuleset()
 	for _, round := range []string{"first", "again"} {
-		converge(t, table, want)
+		reconcileTable(t, table, want)
 		var got strings.Builder
 		must(t, "print "+round, printTable(t.Context(), &got, InNamespace(int(ns))))
 		if diff := cmp.Diff(want.String(), got.String()); diff != "" {

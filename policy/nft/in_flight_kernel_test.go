@@ -26,16 +26,16 @@ type floodCount struct{ sent, delivered int }
 
 // startFlood sends on two connections as fast as it can, until the returned function is called. It limits the datagrams
 // in transit on the allowed one, so that only the rules can lose any.
-func (l *lab) flood(denied, allowed held) (stop func() (ofDenied, ofAllowed floodCount)) {
+func (l *lab) startFlood(denied, allowed socketPair) (stop func() (ofDenied, ofAllowed floodCount)) {
 	const maxInTransit = 64
 	var ofDenied, ofAllowed floodCount
 	buffer := make([]byte, 64)
-	send := func(h held, count *floodCount) {
+	send := func(h socketPair, count *floodCount) {
 		if _, err := unix.Write(h.client, buffer); err == nil {
 			count.sent++
 		}
 	}
-	receive := func(h held, count *floodCount) {
+	receive := func(h socketPair, count *floodCount) {
 		for _, err := unix.Read(h.server, buffer); err == nil; _, err = unix.Read(h.server, buffer) {
 			count.delivered++
 		}
@@ -94,8 +94,8 @@ func floodCases() []floodCase {
 	}
 	return []floodCase{
 		{"SecondPolicy", 1, func(c *policy.Cluster, state string) {
-			c.Policies = []policy.Policy{isolates("pod0", policy.Ingress, only("pod1"))}
-			if second := isolates("pod0", policy.Ingress, only("pod3")); state == "b" {
+			c.Policies = []policy.Policy{isolatingPolicy("pod0", policy.Ingress, allowPod("pod1"))}
+			if second := isolatingPolicy("pod0", policy.Ingress, allowPod("pod3")); state == "b" {
 				second.Name = "second"
 				c.Policies = append(c.Policies, second)
 			}
@@ -116,9 +116,9 @@ func floodCases() []floodCase {
 			}
 		}},
 		{"DenialChangesDirection", 1, func(c *policy.Cluster, state string) {
-			c.Policies = []policy.Policy{isolates("pod0", policy.Ingress, only("pod1"))}
+			c.Policies = []policy.Policy{isolatingPolicy("pod0", policy.Ingress, allowPod("pod1"))}
 			if state == "b" {
-				c.Policies = []policy.Policy{isolates("pod2", policy.Egress)}
+				c.Policies = []policy.Policy{isolatingPolicy("pod2", policy.Egress)}
 			}
 		}},
 	}
@@ -126,25 +126,25 @@ func floodCases() []floodCase {
 
 // TestCommitsUnderFloodLeakNoPacket checks that no commit delivers a packet that both states deny. KITH_COMMITS sets
 // the number of changes per case.
-func TestCommitsUnderFlood(t *testing.T) {
+func TestCommitsUnderFloodLeakNoPacket(t *testing.T) {
 	for _, c := range floodCases() {
 		t.Run(c.name, func(t *testing.T) {
 			l := newLab(t)
-			l.perPacket = true
-			l.under()
-			denied := l.hold(l.between(l.pods[2].end, l.pods[0].end, 0, identity.UDP, 80), 20000)
-			allowed := l.hold(l.between(l.pods[1].end, l.pods[0].end, 0, identity.UDP, 81), 20001)
+			l.fastPathOff = true
+			l.enforcePolicies()
+			denied := l.connectUDP(l.newFlow(l.pods[2].endpoint, l.pods[0].endpoint, 0, identity.UDP, 80), 20000)
+			allowed := l.connectUDP(l.newFlow(l.pods[1].endpoint, l.pods[0].endpoint, 0, identity.UDP, 81), 20001)
 			l.expectTraffic("before the policies", true, denied, allowed)
 			var rulesets [2]ruleset.Ruleset
 			for i, state := range []string{"a", "b"} {
 				cluster := l.cluster()
 				c.modify(&cluster, state)
-				rulesets[i] = compile.Compile(l.input(cluster))
+				rulesets[i] = compile.Compile(l.compilerInput(cluster))
 			}
-			converge(t, l.table, rulesets[0])
+			reconcileTable(t, l.table, rulesets[0])
 			changes := [2]ruleset.Transaction{ruleset.Diff(rulesets[0], rulesets[1]), ruleset.Diff(rulesets[1], rulesets[0])}
 
-			stop, commits := l.flood(denied, allowed), fromEnv(t, "KITH_COMMITS", 200)/c.weight
+			stop, commits := l.startFlood(denied, allowed), intFromEnv(t, "KITH_COMMITS", 200)/c.weight
 			for i := range commits {
 				must(t, "apply", l.table.Apply(t.Context(), changes[i%2]))
 				// After a pause the retired chains are usually deleted, so the next change creates them. Otherwise it
@@ -175,14 +175,14 @@ func TestCommitsUnderFlood(t *testing.T) {
 	}
 }
 
-// cancelAfter is a context that is canceled after a number of commits: Apply checks it once before each.
-type cancelAfter struct {
+// cancelAfterCommits is a context that is canceled after a number of commits: Apply checks it once before each.
+type cancelAfterCommits struct {
 	context.Context
-	commits *int
+	remaining *int
 }
 
-func (c cancelAfter) Err() error {
-	if *c.commits--; *c.commits < 0 {
+func (c cancelAfterCommits) Err() error {
+	if *c.remaining--; *c.remaining < 0 {
 		return context.Canceled
 	}
 	return nil
@@ -192,22 +192,22 @@ func (c cancelAfter) Err() error {
 // a crash would. The verdicts must stay the same, and the next write must finish the update.
 func TestInterruptedUpdateKeepsVerdicts(t *testing.T) {
 	l := newLab(t, BatchLimit(32<<10))
-	l.perPacket = true
-	l.under()
-	denied := l.hold(l.between(l.pods[2].end, l.pods[0].end, 0, identity.UDP, 80), 20000)
-	allowed := l.hold(l.between(l.pods[1].end, l.pods[0].end, 0, identity.UDP, 81), 20001)
+	l.fastPathOff = true
+	l.enforcePolicies()
+	denied := l.connectUDP(l.newFlow(l.pods[2].endpoint, l.pods[0].endpoint, 0, identity.UDP, 80), 20000)
+	allowed := l.connectUDP(l.newFlow(l.pods[1].endpoint, l.pods[0].endpoint, 0, identity.UDP, 81), 20001)
 	l.expectTraffic("before the policies", true, denied, allowed)
 	compiled := func(state string) ruleset.Ruleset {
 		cluster := l.cluster()
 		floodCases()[2].modify(&cluster, state)
-		return compile.Compile(l.input(cluster))
+		return compile.Compile(l.compilerInput(cluster))
 	}
 	for limit := 0; ; limit++ {
-		converge(t, l.table, compiled("a"))
-		sameRuleset(t, l.table, compiled("a"))
+		reconcileTable(t, l.table, compiled("a"))
+		checkKernelRuleset(t, l.table, compiled("a"))
 		var err error
 		for attempt := range 4 {
-			err = l.table.Apply(cancelAfter{t.Context(), new(limit)}, ruleset.Diff(mustRead(t, l.table), compiled("b")))
+			err = l.table.Apply(cancelAfterCommits{t.Context(), new(limit)}, ruleset.Diff(mustRead(t, l.table), compiled("b")))
 			if err != nil && !errors.Is(err, context.Canceled) {
 				t.Fatal(err)
 			}

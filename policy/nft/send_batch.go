@@ -15,24 +15,24 @@ import (
 
 // Extended ACK attributes from linux/netlink.h that x/sys/unix lacks.
 const (
-	errorMessage = 1 // NLMSGERR_ATTR_MSG
-	errorOffset  = 2 // NLMSGERR_ATTR_OFFS
+	extAckMessage = 1 // NLMSGERR_ATTR_MSG
+	extAckOffset  = 2 // NLMSGERR_ATTR_OFFS
 )
 
 // resetEncoder replaces the google/nftables connection, which discards the messages queued for a failed transaction.
 // The library only encodes messages, and t.socket sends them. WithTestDial is the only hook that v0.3.0 offers for
 // this; see the package documentation.
-func (t *Table) encode() (err error) {
-	t.conn, err = encoder(t.socket)
+func (t *Table) resetEncoder() (err error) {
+	t.conn, err = newEncoder(t.socket)
 	return err
 }
 
-func encoder(s *socket) (*nftables.Conn, error) {
-	return nftables.New(nftables.AsLasting(), nftables.WithTestDial(s.deliver))
+func newEncoder(s *socket) (*nftables.Conn, error) {
+	return nftables.New(nftables.AsLasting(), nftables.WithTestDial(s.sendForLibrary))
 }
 
 // messageError is the kernel's response to one message of a batch.
-type refusal struct {
+type messageError struct {
 	index  int // position of the message in its batch, or 0 for the batch as a whole
 	errno  unix.Errno
 	detail string
@@ -41,17 +41,19 @@ type refusal struct {
 
 // batchError explains why a batch was not committed: the kernel rejected some messages, or the exchange itself failed
 // (cause).
-type failure struct {
-	batch   []netlink.Message
-	refused []refusal
-	cause   error
+type batchError struct {
+	batch    []netlink.Message
+	rejected []messageError
+	cause    error
 }
 
-func (f *failure) Error() string { return fmt.Sprintf("refused: %v; not sent: %v", f.refused, f.cause) }
+func (f *batchError) Error() string {
+	return fmt.Sprintf("refused: %v; not sent: %v", f.rejected, f.cause)
+}
 
 // sendForLibrary is the transport of google/nftables: it sends a batch that the library encoded. The library then calls
 // it again with an empty batch for each acknowledgment that it expects, and treats the empty result as success.
-func (s *socket) deliver(batch []netlink.Message) ([]netlink.Message, error) {
+func (s *socket) sendForLibrary(batch []netlink.Message) ([]netlink.Message, error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}
@@ -59,19 +61,20 @@ func (s *socket) deliver(batch []netlink.Message) ([]netlink.Message, error) {
 	if err == nil && len(refused) == 0 {
 		return nil, nil
 	}
-	return batch[:1], &failure{batch, refused, err} // returning a message makes the library report the error only once
+	// returning a message makes the library report the error only once
+	return batch[:1], &batchError{batch, refused, err}
 }
 
 // transact sends a batch, including its begin and end messages, and returns the messages that the kernel rejected.
-func (s *socket) transact(batch []netlink.Message) ([]refusal, error) {
+func (s *socket) transact(batch []netlink.Message) ([]messageError, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.drain(); err != nil {
+	if err := s.discardPending(); err != nil {
 		return nil, err
 	}
-	s.own.flags(batch)
+	s.ownership.patchFlags(batch)
 	for i := range batch {
-		putRight(batch[i])
+		patchMessage(batch[i])
 		batch[i].Header.Flags &^= netlink.Echo | netlink.Acknowledge
 	}
 	// one ACK suffices: the kernel reports errors without the flag
@@ -79,17 +82,17 @@ func (s *socket) transact(batch []netlink.Message) ([]refusal, error) {
 	if err := s.send(batch); err != nil {
 		return nil, fmt.Errorf("send %d messages to the kernel: %w", len(batch), err)
 	}
-	refused, err := s.refusals(batch[0].Header.Sequence, len(batch)-2)
+	refused, err := s.readMessageErrors(batch[0].Header.Sequence, len(batch)-2)
 	if err == nil && len(refused) == 0 {
-		s.own.written(batch)
+		s.ownership.recordCommit(batch)
 	}
 	return refused, err
 }
 
 // readMessageErrors collects the kernel's errors for a batch whose sequence numbers start at first. It stops at the
 // response to the message with the index last, or when the socket is empty.
-func (s *socket) refusals(first uint32, last int) ([]refusal, error) {
-	var refused []refusal
+func (s *socket) readMessageErrors(first uint32, last int) ([]messageError, error) {
+	var refused []messageError
 	for answered := false; ; {
 		b, err := s.receive()
 		if err != nil {
@@ -101,8 +104,8 @@ func (s *socket) refusals(first uint32, last int) ([]refusal, error) {
 		if b == nil {
 			return refused, nil
 		}
-		for _, r := range replies(b) {
-			f, ok := parseRefusal(r, first)
+		for _, r := range splitMessages(b) {
+			f, ok := parseMessageError(r, first)
 			answered = answered || ok
 			if ok && f.errno != 0 {
 				refused = append(refused, f)
@@ -114,20 +117,20 @@ func (s *socket) refusals(first uint32, last int) ([]refusal, error) {
 	}
 }
 
-func parseRefusal(r reply, first uint32) (refusal, bool) {
+func parseMessageError(r kernelMessage, first uint32) (messageError, bool) {
 	const fixed = 4 + unix.SizeofNlMsghdr
 	if r.typ != unix.NLMSG_ERROR || len(r.data) < fixed || r.seq < first {
-		return refusal{}, false
+		return messageError{}, false
 	}
-	f := refusal{index: int(r.seq - first), errno: unix.Errno(-int32(binary.NativeEndian.Uint32(r.data)))}
+	f := messageError{index: int(r.seq - first), errno: unix.Errno(-int32(binary.NativeEndian.Uint32(r.data)))}
 	if r.flags&netlink.AcknowledgeTLVs == 0 {
 		return f, true
 	}
 	for _, a := range attributes(r.data[fixed:]) {
 		switch {
-		case a.typ == errorMessage:
+		case a.typ == extAckMessage:
 			f.detail = text(a.data)
-		case a.typ == errorOffset && len(a.data) == 4:
+		case a.typ == extAckOffset && len(a.data) == 4:
 			f.offset = int(binary.NativeEndian.Uint32(a.data))
 		}
 	}
@@ -135,7 +138,7 @@ func parseRefusal(r reply, first uint32) (refusal, bool) {
 }
 
 // operationNames describes each message type in error messages.
-var verbs = [...]string{
+var operationNames = [...]string{
 	unix.NFT_MSG_NEWTABLE: "create table", unix.NFT_MSG_DELTABLE: "delete table",
 	unix.NFT_MSG_NEWCHAIN: "create chain", unix.NFT_MSG_DELCHAIN: "delete chain",
 	unix.NFT_MSG_NEWSET: "create set", unix.NFT_MSG_DELSET: "delete set", unix.NFT_MSG_DELRULE: "empty chain",
@@ -144,16 +147,16 @@ var verbs = [...]string{
 
 // describeFlushError turns an error of the library's Flush into one that names the rejected object. It reports only the
 // first rejected message, because later ones usually fail as a consequence.
-func (t *Table) explain(err error) error {
-	var f *failure
+func (t *Table) describeFlushError(err error) error {
+	var f *batchError
 	if !errors.As(err, &f) {
 		return err
 	}
 	if f.cause != nil {
-		return t.oversize(f)
+		return t.describeSendError(f)
 	}
-	first, more := f.refused[0], ""
-	if n := len(f.refused); n > 1 {
+	first, more := f.rejected[0], ""
+	if n := len(f.rejected); n > 1 {
 		more = fmt.Sprintf(", and %d more", n-1)
 	}
 	if first.detail != "" {
@@ -163,34 +166,34 @@ func (t *Table) explain(err error) error {
 		return fmt.Errorf("commit %d messages: %w%s", len(f.batch)-2, first.errno, more)
 	}
 	m := f.batch[first.index]
-	return fmt.Errorf("%s: %w%s", t.subject(m, first.offset), first.errno, more)
+	return fmt.Errorf("%s: %w%s", t.describeMessage(m, first.offset), first.errno, more)
 }
 
 // describeSendError returns the cause of f, with a remedy if the batch was too large. Batches are split everywhere
 // except within a chain, so one chain must have too many rules, and only domain names produce that many.
-func (t *Table) oversize(f *failure) error {
+func (t *Table) describeSendError(f *batchError) error {
 	if !errors.Is(f.cause, unix.EMSGSIZE) {
 		return f.cause
 	}
-	rules, most, by := map[string]int{}, "", ""
+	rules, longest, policies := map[string]int{}, "", ""
 	for _, m := range f.batch {
 		if m.Header.Type != unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
 			continue
 		}
 		chain, rule := parseRule(m.Data[sizeofNfgenmsg:], t.sets)
-		if rules[chain]++; rules[chain] > rules[most] {
-			most, by = chain, ""
+		if rules[chain]++; rules[chain] > rules[longest] {
+			longest, policies = chain, ""
 		}
-		if chain == most && rule.Comment != "" {
-			by = " (" + rule.Comment + ")"
+		if chain == longest && rule.Comment != "" {
+			policies = " (" + rule.Comment + ")"
 		}
 	}
-	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: %w", transition.Original(most), by, rules[most], f.cause)
+	return fmt.Errorf("chain %s%s has %d rules, more than fit in one netlink batch: use fewer domain names in its policies or, in a user namespace, raise net.core.wmem_max: %w", transition.Original(longest), policies, rules[longest], f.cause)
 }
 
 // describeMessage returns the operation of a message and its object: the whole rule, or the set and the element at
 // offset.
-func (t *Table) subject(m netlink.Message, offset int) string {
+func (t *Table) describeMessage(m netlink.Message, offset int) string {
 	if m.Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWRULE {
 		chain, rule := parseRule(m.Data[sizeofNfgenmsg:], t.sets)
 		return fmt.Sprintf("add rule to chain %s: %s", chain, rule)
@@ -201,11 +204,11 @@ func (t *Table) subject(m netlink.Message, offset int) string {
 			name = text(a.data)
 		}
 	}
-	return verbs[m.Header.Type&0xff] + " " + name + t.elementAt(m, name, offset)
+	return operationNames[m.Header.Type&0xff] + " " + name + t.describeElementAt(m, name, offset)
 }
 
 // describeElementAt describes the set element at a byte offset of a message, or returns "" if there is none.
-func (t *Table) elementAt(m netlink.Message, set string, offset int) string {
+func (t *Table) describeElementAt(m netlink.Message, set string, offset int) string {
 	at := offset - unix.SizeofNlMsghdr
 	kind := m.Header.Type & 0xff
 	spec, ok := t.sets[set]
@@ -216,5 +219,5 @@ func (t *Table) elementAt(m netlink.Message, set string, offset int) string {
 	if len(elem) == 0 || len(operandsOf(elem[0].data)[unix.NFTA_SET_ELEM_KEY]) == 0 {
 		return ""
 	}
-	return " element " + keyText(spec, parseElement(spec, elem[0].data).key)
+	return " element " + formatKey(spec, parseElement(spec, elem[0].data).key)
 }

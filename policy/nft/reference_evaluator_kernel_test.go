@@ -17,11 +17,11 @@ import (
 
 // intFromEnv returns the integer in an environment variable, or fallback if it is unset. Tests use it for longer runs
 // and to reproduce a failure.
-func fromEnv(t testing.TB, name string, otherwise int) int {
+func intFromEnv(t testing.TB, name string, fallback int) int {
 	t.Helper()
 	s := os.Getenv(name)
 	if s == "" {
-		return otherwise
+		return fallback
 	}
 	n, err := strconv.Atoi(s)
 	must(t, "read "+name, err)
@@ -30,45 +30,45 @@ func fromEnv(t testing.TB, name string, otherwise int) int {
 
 // TestKernelVerdictsMatchReferenceEvaluator compares the fate of real packets with policy.Decide on random clusters.
 // KITH_CLUSTERS sets the number of clusters, and KITH_SEED the first seed.
-func TestKernelDecidesAsThePolicySays(t *testing.T) {
+func TestKernelVerdictsMatchReferenceEvaluator(t *testing.T) {
 	const flowsEach = 60
 	l := newLab(t)
-	l.serve()
-	l.openNodePorts()
-	seed := fromEnv(t, "KITH_SEED", int(time.Now().Unix()))
-	clusters := fromEnv(t, "KITH_CLUSTERS", 8)
-	var met kinds
-	for i := 0; met.wantMore(i, clusters); i++ {
-		r := chance{rand.New(rand.NewPCG(uint64(seed+i), 1))}
+	l.startEchoServers()
+	l.addNodePorts()
+	seed := intFromEnv(t, "KITH_SEED", int(time.Now().Unix()))
+	clusters := intFromEnv(t, "KITH_CLUSTERS", 8)
+	var counts verdictCounts
+	for i := 0; counts.needMoreClusters(i, clusters); i++ {
+		r := randomGenerator{rand.New(rand.NewPCG(uint64(seed+i), 1))}
 		c := r.cluster(l)
 		l.enforce(c, l.attachments())
 		flows := r.flows(l, flowsEach)
-		wrong := l.mismatches(flows, func(f flow) bool { return l.allows(c, f) })
+		mismatched := l.findMismatches(flows, func(f testFlow) bool { return l.referenceAllows(c, f) })
 		for _, f := range flows {
-			met.count(l.allows(c, f))
+			counts.count(l.referenceAllows(c, f))
 		}
-		if len(wrong) > 0 {
+		if len(mismatched) > 0 {
 			pods := len(c.Pods) // shrinking must keep the pods: an attachment without its pod drops everything
 			c = random.Shrink(c, func(c policy.Cluster) bool {
 				l.enforce(c, l.attachments())
-				return len(c.Pods) == pods && len(l.mismatches(wrong[:1], func(f flow) bool { return l.allows(c, f) })) > 0
+				return len(c.Pods) == pods && len(l.findMismatches(mismatched[:1], func(f testFlow) bool { return l.referenceAllows(c, f) })) > 0
 			})
-			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1, shrunk for the first flow: %s", seed+i, explain(c, wrong))
+			t.Fatalf("KITH_SEED=%d KITH_CLUSTERS=1, shrunk for the first flow: %s", seed+i, describeMismatches(c, mismatched))
 		}
 	}
-	t.Logf("%d flows are allowed, %d are denied, from seed %d", met.allowed, met.denied, seed)
+	t.Logf("%d flows are allowed, %d are denied, from seed %d", counts.allowed, counts.denied, seed)
 }
 
 // referenceAllows reports whether policy.Decide allows a flow in the directions that this node enforces. The other node
 // enforces the policies of its own pods.
-func (l *lab) allows(c policy.Cluster, f flow) bool {
+func (l *lab) referenceAllows(c policy.Cluster, f testFlow) bool {
 	v := policy.Decide(c, f.Flow)
-	return (v.Egress.Allowed || !l.local(f.Source)) && (v.Ingress.Allowed || !l.local(f.Destination))
+	return (v.Egress.Allowed || !l.isLocalPodIP(f.Source)) && (v.Ingress.Allowed || !l.isLocalPodIP(f.Destination))
 }
 
-func explain(c policy.Cluster, wrong []flow) string {
+func describeMismatches(c policy.Cluster, mismatched []testFlow) string {
 	var s strings.Builder
-	for _, f := range wrong {
+	for _, f := range mismatched {
 		v := policy.Decide(c, f.Flow)
 		fmt.Fprintf(&s, "%s: specified %v (egress: %s; ingress: %s), met otherwise\n", f, v.Allowed, v.Egress.Reason, v.Ingress.Reason)
 	}

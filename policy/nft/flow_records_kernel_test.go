@@ -25,9 +25,9 @@ import (
 // TestDeniedPacketsAreRecorded checks that a packet dropped by each kind of policy produces a flow record that names
 // the policy. This includes a connection that was first allowed, which is recorded both times.
 func TestDeniedPacketsAreRecorded(t *testing.T) {
-	families(t, func(t *testing.T, family int) {
+	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
-		l.serve()
+		l.startEchoServers()
 		kithtest.Inside(t, l.router.ns, func() { must(t, "report", CanReport()) })
 		var known atomic.Pointer[policy.Cluster]
 		enforce := func(policies ...policy.Policy) {
@@ -63,7 +63,7 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		recorded := func(text string) {
 			t.Helper()
 			var all []string
-			l.until("a record that has "+text, func() bool {
+			l.waitUntil("a record that has "+text, func() bool {
 				all = nil
 				must(t, "read", o.Read(ctx, flows.Query{}, func(some []flows.Record) error {
 					for _, r := range some {
@@ -76,20 +76,20 @@ func TestDeniedPacketsAreRecorded(t *testing.T) {
 		}
 		time.Sleep(200 * time.Millisecond) // wait for the observer to subscribe
 		enforce()
-		open := l.call(l.between(l.pods[3].end, l.pods[1].end, family, identity.TCP, 4321))
-		over := isolates("pod2", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
+		open := l.openTCP(l.newFlow(l.pods[3].endpoint, l.pods[1].endpoint, family, identity.TCP, 4321))
+		over := isolatingPolicy("pod2", policy.Ingress, policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true})
 		over.Tier, over.Name, over.Namespace, over.Namespaces = policy.Admin, "closed", "", labels.Everything()
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at egress\n")
 		recorded("odd/pod3 → odd/pod1:4321 TCP  allowed at ingress\n")
-		enforce(isolates("pod0", policy.Ingress), isolates("pod1", policy.Ingress), over)
+		enforce(isolatingPolicy("pod0", policy.Ingress), isolatingPolicy("pod1", policy.Ingress), over)
 		for _, to := range []int{0, 2} {
-			if l.passes(l.between(l.pods[3].end, l.pods[to].end, family, identity.TCP, 80), expected(false).patience()) {
+			if l.connects(l.newFlow(l.pods[3].endpoint, l.pods[to].endpoint, family, identity.TCP, 80), shouldPass(false).timeout()) {
 				t.Errorf("pod%d is open", to)
 			}
 		}
 		recorded("odd/pod3 → even/pod0:80 TCP  denied at ingress: no rule of even/pod0-ingress allows it")
 		recorded("odd/pod3 → even/pod2:80 TCP  denied at ingress by closed")
-		l.wantCarried(open, "after the policy", false)
+		l.checkDelivery(open, "after the policy", false)
 		recorded("odd/pod3 → odd/pod1:4321 TCP  denied at ingress: no rule of odd/pod1-ingress allows it")
 	})
 }

@@ -17,7 +17,7 @@ import (
 
 // runNft runs the nft tool in a namespace, and returns its output. KITH_NFT=absent skips the test. Any other value
 // names the binary to use, because new kernels reject what nft 1.0.6 generates from Kith's printed rules.
-func nftTool(t testing.TB, ns netns.NsHandle, stdin string, args ...string) string {
+func runNft(t testing.TB, ns netns.NsHandle, stdin string, args ...string) string {
 	t.Helper()
 	if os.Getenv("KITH_NFT") == "absent" {
 		t.Skip("NOT CHECKED here: what needs the nft tool, which this machine is to do without")
@@ -26,10 +26,10 @@ func nftTool(t testing.TB, ns netns.NsHandle, stdin string, args ...string) stri
 	if program == "" {
 		program = "nft"
 	}
-	return runTool(t, program, ns, stdin, args...)
+	return runInNamespace(t, program, ns, stdin, args...)
 }
 
-func runTool(t testing.TB, program string, ns netns.NsHandle, stdin string, args ...string) string {
+func runInNamespace(t testing.TB, program string, ns netns.NsHandle, stdin string, args ...string) string {
 	t.Helper()
 	path, err := exec.LookPath(program)
 	must(t, "find the nft tool (apt-get install nftables)", err)
@@ -45,19 +45,19 @@ func runTool(t testing.TB, program string, ns netns.NsHandle, stdin string, args
 	return out.String()
 }
 
-func TestToolPrintsAndLoadsTheTable(t *testing.T) {
+func TestNftToolListsAndReloadsTable(t *testing.T) {
 	ns, other := kithtest.NewNamespace(t), kithtest.NewNamespace(t)
-	table, copied := openTable(t, ns, shared()), openTable(t, other, shared())
-	want := everything()
-	converge(t, table, want)
-	printed := nftTool(t, ns, "", "--stateless", "list", "ruleset")
+	table, copied := openTable(t, ns, withoutOwner()), openTable(t, other, withoutOwner())
+	want := fullRuleset()
+	reconcileTable(t, table, want)
+	printed := runNft(t, ns, "", "--stateless", "list", "ruleset")
 	// the host's nft must be able to list it too, whatever KITH_NFT selects
-	runTool(t, "nft", ns, "", "list", "ruleset")
-	nftTool(t, other, printed, "-f", "-")
-	if diff := cmp.Diff(printed, nftTool(t, other, "", "--stateless", "list", "ruleset")); diff != "" {
+	runInNamespace(t, "nft", ns, "", "list", "ruleset")
+	runNft(t, other, printed, "-f", "-")
+	if diff := cmp.Diff(printed, runNft(t, other, "", "--stateless", "list", "ruleset")); diff != "" {
 		t.Errorf("the print loads to another print:\n%s", diff)
 	}
-	sameRuleset(t, copied, want)
+	checkKernelRuleset(t, copied, want)
 	if t.Failed() || testing.Verbose() {
 		t.Log(printed)
 	}

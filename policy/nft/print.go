@@ -21,7 +21,7 @@ func printTable(ctx context.Context, w io.Writer, opts ...Option) error {
 		return err
 	}
 	defer func() { _ = r.Close() }()
-	t := &Table{reader: r.socket}
+	t := &Table{readSocket: r.socket}
 	have := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	specs, err := t.readSets(ctx, have)
 	if errors.Is(err, unix.ENOENT) {

@@ -23,7 +23,7 @@ type SetWriter struct {
 }
 
 // maxElementsPerMessage limits the number of set elements in one netlink message.
-const atOnce = 256
+const maxElementsPerMessage = 256
 
 // Learn adds elements with the given timeouts, and restarts the timeouts of those that exist. If it returns an error,
 // elements may be missing from the sets that the error names; all other sets are complete.
@@ -33,11 +33,11 @@ func (p *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChang
 	}
 	bySet := map[string][]nftables.SetElement{}
 	for e, lifetime := range elements {
-		bySet[e.Set] = append(bySet[e.Set], learned(e, lifetime))
+		bySet[e.Set] = append(bySet[e.Set], expiringElement(e, lifetime))
 	}
 	var failed []error
 	for name, some := range bySet {
-		if err := p.write(name, some, p.anew); err != nil {
+		if err := p.writeInChunks(name, some, p.queueRefresh); err != nil {
 			failed = append(failed, fmt.Errorf("add %d elements to set %s: %w", len(some), name, err))
 		}
 	}
@@ -48,31 +48,31 @@ func (p *SetWriter) Learn(ctx context.Context, elements map[ruleset.ElementChang
 func (p *SetWriter) Forget(elements []ruleset.ElementChange) error {
 	bySet := map[string][]nftables.SetElement{}
 	for _, e := range elements {
-		bySet[e.Set] = append(bySet[e.Set], learned(e, ruleset.ActiveFor))
+		bySet[e.Set] = append(bySet[e.Set], expiringElement(e, ruleset.ActiveFor))
 	}
 	var failed []error
 	for name, some := range bySet {
-		if err := p.write(name, some, p.without); err != nil && !errors.Is(err, unix.ENOENT) {
+		if err := p.writeInChunks(name, some, p.queueDelete); err != nil && !errors.Is(err, unix.ENOENT) {
 			failed = append(failed, fmt.Errorf("delete %d elements of set %s: %w", len(some), name, err))
 		}
 	}
 	return errors.Join(failed...)
 }
 
-func learned(e ruleset.ElementChange, lifetime time.Duration) nftables.SetElement {
+func expiringElement(e ruleset.ElementChange, lifetime time.Duration) nftables.SetElement {
 	return nftables.SetElement{Key: []byte(e.Key.Low), Timeout: lifetime}
 }
 
 // writeInChunks calls do for chunks of one set's elements, and commits each chunk. It stops at the first error.
-func (p *SetWriter) write(name string, elements []nftables.SetElement, do func(*nftables.Set, []nftables.SetElement) error) error {
+func (p *SetWriter) writeInChunks(name string, elements []nftables.SetElement, do func(*nftables.Set, []nftables.SetElement) error) error {
 	set := &nftables.Set{Table: p.table, Name: name, HasTimeout: true}
-	for some := range slices.Chunk(elements, atOnce) {
+	for some := range slices.Chunk(elements, maxElementsPerMessage) {
 		err := do(set, some)
 		if err == nil {
 			err = p.flush()
 		}
 		if err != nil {
-			p.conn, _ = encoder(p.socket)
+			p.conn, _ = newEncoder(p.socket)
 			return err
 		}
 	}
@@ -81,20 +81,20 @@ func (p *SetWriter) write(name string, elements []nftables.SetElement, do func(*
 
 // queueRefresh queues messages that add, delete and add the elements again, because on some kernels adding an existing
 // element does not restart its timeout.
-func (p *SetWriter) anew(set *nftables.Set, elements []nftables.SetElement) error {
-	return errors.Join(p.without(set, elements), p.conn.SetAddElements(set, elements))
+func (p *SetWriter) queueRefresh(set *nftables.Set, elements []nftables.SetElement) error {
+	return errors.Join(p.queueDelete(set, elements), p.conn.SetAddElements(set, elements))
 }
 
 // queueDelete queues messages that add and then delete the elements, because deleting a missing element fails.
-func (p *SetWriter) without(set *nftables.Set, elements []nftables.SetElement) error {
+func (p *SetWriter) queueDelete(set *nftables.Set, elements []nftables.SetElement) error {
 	return errors.Join(p.conn.SetAddElements(set, elements), p.conn.SetDeleteElements(set, elements))
 }
 
 func (p *SetWriter) flush() error {
 	err := p.conn.Flush()
-	var f *failure
+	var f *batchError
 	if errors.As(err, &f) && f.cause == nil {
-		return f.refused[0].errno
+		return f.rejected[0].errno
 	}
 	return err
 }
