@@ -14,21 +14,22 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// cell is a cell of the matrix in JSON.
+// jsonCell is the JSON and YAML form of one cell of the connectivity matrix.
 type cell struct {
-	From     string    `json:"from"`
-	To       string    `json:"to"`
-	Port     uint16    `json:"port"`
-	Protocol string    `json:"protocol"`
-	Family   string    `json:"family,omitempty"`  // only where the two of a pair differ
-	Hairpin  bool      `json:"hairpin,omitempty"` // by a Service that leads back to the pod: only where that differs
+	From     string `json:"from"`
+	To       string `json:"to"`
+	Port     uint16 `json:"port"`
+	Protocol string `json:"protocol"`
+	Family   string `json:"family,omitempty"` // set only if IPv4 and IPv6 have different verdicts
+	// a pod reaching itself through a Service; set only if that verdict differs
+	Hairpin  bool      `json:"hairpin,omitempty"`
 	Verdict  string    `json:"verdict,omitempty"`
-	Expected string    `json:"expected,omitempty"` // only of a cell that differs: allow, deny or none
+	Expected string    `json:"expected,omitempty"` // set only on a mismatch with --expect: allow, deny or none
 	Ingress  *decision `json:"ingress,omitempty"`
 	Egress   *decision `json:"egress,omitempty"`
 }
 
-// decision is one end's part. Tier, policy and rule are null where none decided.
+// jsonDecision is the ingress or egress decision of a cell. Tier, Policy and Rule are null if no tier or rule decided.
 type decision struct {
 	Verdict string  `json:"verdict"`
 	Tier    *string `json:"tier"`
@@ -58,7 +59,7 @@ func newDecision(d policy.Decision) decision {
 	return out
 }
 
-// writeCells writes a list of cells for programs, one after the other: there may be many.
+// writeCells writes cells as a JSON or YAML list. It streams them, because a matrix can be very large.
 func writeCells(w io.Writer, format output.Format, cells iter.Seq[cell]) error {
 	if format == "yaml" {
 		return output.Buffered(w, func(out io.Writer) error { return writeYAML(out, cells) })
@@ -66,7 +67,7 @@ func writeCells(w io.Writer, format output.Format, cells iter.Seq[cell]) error {
 	return output.Buffered(w, func(out io.Writer) error { return writeJSON(out, cells) })
 }
 
-// writeJSON writes each cell in a line of its own.
+// writeJSON writes a JSON array with one cell per line.
 func writeJSON(out io.Writer, cells iter.Seq[cell]) error {
 	separator := "[\n"
 	for c := range cells {
@@ -86,7 +87,7 @@ func writeJSON(out io.Writer, cells iter.Seq[cell]) error {
 	return err
 }
 
-// writeYAML writes lists of one cell each, which together are one list.
+// writeYAML writes each cell as a one-element YAML list. Concatenated, they form a single list.
 func writeYAML(out io.Writer, cells iter.Seq[cell]) error {
 	empty := true
 	for c := range cells {

@@ -64,7 +64,8 @@ func (f Pair) cells(found manifest.Manifests) ([]matrix.Cell, error) {
 	return cells, nil
 }
 
-// oneEnd is the pod of a name, in a namespace if it names none, or with an address, or the address.
+// resolveEndpoint returns the endpoint for text, which is an IP address or a pod name. A pod name without a namespace
+// is looked up in namespace.
 func oneEnd(text, namespace string, found manifest.Manifests) (matrix.End, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
 		return endAt(a.Unmap(), found)
@@ -98,7 +99,7 @@ func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
 	return nil
 }
 
-// shownEnd is a pod's name with the address that was used.
+// formatEndpoint returns the endpoint's name, followed by the IP address that was evaluated.
 func shownEnd(e matrix.End, a netip.Addr) string {
 	if e.Name == a.String() {
 		return e.Name

@@ -15,21 +15,21 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// expectation is the table that a person keeps: lines of which the last that matches a cell says what it must be.
+// expectation is a parsed --expect file. The last line that matches a cell gives the cell's expected verdict.
 type expectation struct {
 	file  string
 	lines []expectedLine
-	exact map[[4]string]int // the last line for a cell that is named whole: from, to, port, family
-	wide  []int             // the lines with a *
-	ports Ports             // all that are named
-	used  []bool            // lines that matched
+	exact map[[4]string]int // index of the last line without wildcards, by from, to, port and family
+	wide  []int             // indexes of the lines that have a wildcard or a family
+	ports Ports             // all ports that the lines name
+	used  []bool            // whether each line has matched a cell
 }
 
 type expectedLine struct {
 	number  int
 	text    string
 	verdict string
-	matches [4]func(string) bool // from, to, port, family
+	matches [4]func(string) bool // matchers for from, to, port and family
 }
 
 func readExpectation(file string) (*expectation, error) {
@@ -54,7 +54,7 @@ func parseExpectation(file string, data []byte) (*expectation, error) {
 	return e, nil
 }
 
-// parseLines reads lines FROM TO PORT allow|deny, with IPv4 or IPv6 behind where the two differ.
+// parseLines parses lines of the form "FROM TO PORT allow|deny", optionally followed by IPv4 or IPv6.
 func (e *expectation) parseLines(data []byte) error {
 	number := 0
 	for text := range strings.Lines(string(data)) {
@@ -77,7 +77,7 @@ func (e *expectation) parseLines(data []byte) error {
 	return nil
 }
 
-// parseJSON reads what -o json writes: a list of cells, or cells one after the other.
+// parseJSON parses the output of -o json: either a list of cells or a sequence of cell objects.
 func (e *expectation) parseJSON(data []byte) error {
 	dec := json.NewDecoder(bytes.NewReader(data))
 	for {
@@ -106,7 +106,7 @@ func (e *expectation) parseJSON(data []byte) error {
 			if family == "" {
 				family = "*"
 			}
-			// Cells have no lines of their own; the object itself says where to look.
+			// JSON cells have no line number, so errors identify them by their content.
 			if err := e.add(0, [4]string{c.From, c.To, fmt.Sprintf("%d/%s", c.Port, c.Protocol), family}, c.Verdict); err != nil {
 				return err
 			}
@@ -114,7 +114,7 @@ func (e *expectation) parseJSON(data []byte) error {
 	}
 }
 
-// cellMistake says what is wrong with a cell, without the program's own types.
+// describeCellError describes a JSON decoding error without mentioning Go types.
 func cellMistake(err error) string {
 	var wrong *json.UnmarshalTypeError
 	if !errors.As(err, &wrong) {
@@ -156,7 +156,7 @@ func (e *expectation) add(number int, where [4]string, verdict string) error {
 	return nil
 }
 
-// at is where a line stands.
+// position returns the location of l in the file, for messages.
 func (e *expectation) at(l expectedLine) string {
 	if l.number == 0 {
 		return fmt.Sprintf("%s: cell %s", e.file, l.text)
@@ -164,7 +164,7 @@ func (e *expectation) at(l expectedLine) string {
 	return fmt.Sprintf("%s:%d", e.file, l.number)
 }
 
-// of is the line that says what a cell must be, or nil.
+// lineFor returns the last line that matches c, or nil if none does. It marks every matching line as used.
 func (e *expectation) of(c matrix.Cell) *expectedLine {
 	p := matrix.Port{Protocol: c.Flow.Protocol, Number: c.Flow.Port}
 	where := [4]string{c.From.Name, c.To.Name, p.String(), c.Family}
@@ -192,8 +192,8 @@ func (l expectedLine) match(where [4]string) bool {
 	return true
 }
 
-// compare prints the cells that are not as expected and says whether there are any. A line that no cell matches
-// differs, too, unless flags chose only some of the cells.
+// compare prints the cells whose verdict differs from the expectation, and reports whether there are any. A line that
+// matches no cell also counts as a difference, unless flags selected only part of the matrix.
 func (c Printer) compare(f Query, q question, e *expectation) (different bool, err error) {
 	all, differ := 0, 0
 	differences := func(yield func(cell, string) bool) {
@@ -238,7 +238,7 @@ func (c Printer) compare(f Query, q question, e *expectation) (different bool, e
 	return differ > 0, nil
 }
 
-// printDifferences prints each when it is found: there may be many.
+// printDifferences prints each difference as it is found, because there can be very many.
 func (c Printer) printDifferences(all iter.Seq2[cell, string]) error {
 	if c.Format.Structured() {
 		return writeCells(c.Out, c.Format, func(yield func(cell) bool) {
@@ -257,7 +257,7 @@ func (c Printer) printDifferences(all iter.Seq2[cell, string]) error {
 	})
 }
 
-// cell is the cell that a line expects.
+// expectedCell returns the cell that the line expects.
 func (l expectedLine) cell() cell {
 	fields := strings.Fields(l.text)
 	out := cell{From: fields[0], To: fields[1], Expected: l.verdict}

@@ -13,10 +13,10 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// maxGrid bounds the cells of a table: what is larger nobody reads.
+// maxGridCells is the maximum number of cells in a table. A larger one would be unreadable.
 const maxGrid = 250_000
 
-// grid is the matrix for people: pods that no policy can tell apart share a row and a column.
+// grid is the matrix as a human-readable table. Pods that no policy distinguishes share a row and a column.
 type grid struct {
 	matrix   *matrix.Matrix
 	from, to []matrix.Group
@@ -27,7 +27,8 @@ func newGrid(q question, width int) grid {
 	return grid{matrix: q.matrix, from: q.matrix.Groups(q.from, q.to), to: q.matrix.Groups(q.to, q.from), width: width}
 }
 
-// printGrids prints a grid for each port, ports with equal grids together, and then why the denied are.
+// printGrids prints a table for each port, followed by the reasons for the denials. Ports with identical tables share
+// one.
 func printGrids(w io.Writer, q question, width int) error {
 	g := newGrid(q, width)
 	if size := len(g.from) * len(g.to) * len(q.ports); size > maxGrid {
@@ -54,7 +55,7 @@ func printGrids(w io.Writer, q question, width int) error {
 	return nil
 }
 
-// body is the marks of a port, row by row.
+// symbolRows returns the verdict symbols for port p, row by row, and adds the reasons for denials to r.
 func (g grid) body(p matrix.Port, r *reasons) [][]string {
 	rows := make([][]string, len(g.from))
 	for i := range g.from {
@@ -71,7 +72,8 @@ func (g grid) body(p matrix.Port, r *reasons) [][]string {
 	return rows
 }
 
-// between asks about a member of each group: where both begin with the same pod about two of them, if there are two.
+// representativeCells evaluates one member of each group. If both groups start with the same pod, it uses two different
+// pods where possible.
 func (g grid) between(from, to *matrix.Group, p matrix.Port) []matrix.Cell {
 	src, dst := &from.Ends[0], &to.Ends[0]
 	if same := src.Name == dst.Name; same && len(to.Ends) > 1 {
@@ -96,8 +98,8 @@ func mark(cells []matrix.Cell) string {
 	return "✗"
 }
 
-// print prints the marks with their rows' and columns' names; where the names of the columns need too much room,
-// numbers stand for them.
+// print writes the verdict symbols with row and column names. If the column names do not fit the width, it numbers the
+// columns and prints a legend.
 func (g grid) print(w io.Writer, body [][]string) {
 	const corner = `from \ to`
 	first := len(corner)
@@ -129,7 +131,8 @@ func (g grid) print(w io.Writer, body [][]string) {
 	}
 }
 
-// rowNames returns names of at most a width. A shortened name starts with a number, under which the legend has the full name.
+// rowNames returns the row names, shortened to width. A shortened name starts with a number that refers to its full
+// name in the legend.
 func (g grid) rowNames(w io.Writer, width int) (names []string) {
 	last := len(g.to)
 	for _, row := range g.from {
@@ -148,7 +151,7 @@ func (g grid) rowNames(w io.Writer, width int) (names []string) {
 	return names
 }
 
-// title is a group's name, with how many it has.
+// groupTitle returns the group's name, followed by its size if it has more than one member.
 func title(g matrix.Group) string {
 	if len(g.Ends) == 1 {
 		return g.Name
@@ -156,7 +159,8 @@ func title(g matrix.Group) string {
 	return fmt.Sprintf("%s (%d)", g.Name, len(g.Ends))
 }
 
-// fit is the end of the columns that have room.
+// lastFittingColumn returns the end index (exclusive) of the columns from start that fit into width. It includes at
+// least one column.
 func fit(heads []string, begin, room int) int {
 	end := begin
 	for end < len(heads) && room >= 2+utf8.RuneCountInString(heads[end]) {
@@ -175,7 +179,7 @@ func printRow(w io.Writer, first int, name string, heads, cells []string) {
 	fmt.Fprintln(w, strings.TrimRight(b.String(), " "))
 }
 
-// reasons are why flows are denied, each with the pairs that it denies.
+// denyReasons collects the reasons for denied flows, each with the pairs that it applies to.
 type reasons struct {
 	all   []*reason
 	texts map[string]*reason
@@ -223,7 +227,7 @@ func (r *reasons) note(text, from, to string, p matrix.Port) {
 	}
 }
 
-// print prints each reason and below it whom it denies.
+// print writes each reason, followed by the sources and destinations that it denies.
 func (r reasons) print(w io.Writer, width int) {
 	for _, each := range r.all {
 		wrap(w, "", "✗ "+each.text, width)
@@ -233,7 +237,8 @@ func (r reasons) print(w io.Writer, width int) {
 	}
 }
 
-// lines are the pairs, put together: all destinations of a source, then all sources with the same destinations.
+// lines formats the denied pairs compactly: it merges the destinations of each source, and then the sources that have
+// the same destinations.
 func (r *reason) lines() []string {
 	type group struct {
 		ports    string
@@ -264,7 +269,7 @@ func (r *reason) lines() []string {
 	return lines
 }
 
-// wrap prints words in lines that fit, each with a beginning.
+// printWrapped word-wraps text at width, and starts each line with indent.
 func wrap(w io.Writer, begin, text string, width int) {
 	line := begin
 	for _, word := range strings.Fields(text) {

@@ -13,8 +13,9 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestGridIsTheList: whatever sources and destinations are chosen, a mark of the table is what the list says of every
-// two pods of its row and column; of a pod and itself only where there are no two.
+// TestGridAgreesWithCellList checks, for random sources and destinations, that each symbol of the table equals the
+// listed verdict for every pair of pods in its row and column. A pod is compared with itself only if there is no other
+// pair.
 func TestGridIsTheList(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	onlyFrom, onlyTo := 0, 0
@@ -47,7 +48,8 @@ func TestGridIsTheList(t *testing.T) {
 	}
 }
 
-// whole is a cluster's matrix, and its ends: the pods that have their addresses alone, and one outside.
+// matrixAndEndpoints returns a cluster's matrix and its endpoints: the pods whose IPs no other pod shares, and one
+// external IP.
 func whole(c policy.Cluster) (*matrix.Matrix, []matrix.End) {
 	m := matrix.New(c)
 	var all []matrix.End
@@ -60,14 +62,14 @@ func whole(c policy.Cluster) (*matrix.Matrix, []matrix.End) {
 	return m, append(all, matrix.End{Name: "203.0.113.7", Addresses: []netip.Addr{netip.MustParseAddr("203.0.113.7")}})
 }
 
-// some are about half of the ends, in any order.
+// randomSubset returns a random non-empty subset of all, in random order.
 func some(r *rand.Rand, all []matrix.End) []matrix.End {
 	all = slices.Clone(all)
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all[:1+r.IntN(len(all))]
 }
 
-// memberPairs are all of two groups' members: of a pod with itself only where there are no others.
+// memberPairs returns all pairs of members of two groups. It pairs a pod with itself only if there is no other pair.
 func memberPairs(from, to matrix.Group) [][2]string {
 	var two, one [][2]string
 	for _, a := range from.Ends {

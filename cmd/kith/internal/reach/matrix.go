@@ -31,7 +31,7 @@ type Printer struct {
 	Format     output.Format
 }
 
-// question is what a matrix is asked for.
+// resolvedQuery is a Query whose selectors and ports have been resolved against a cluster.
 type question struct {
 	matrix   *matrix.Matrix
 	from, to []matrix.End
@@ -62,8 +62,8 @@ func (c Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 	return c.compare(f, q, expected)
 }
 
-// nobody is why a matrix of manifests without pods cannot be made. Policies alone are read and have no mistake then,
-// which is what a person who gives nothing else may want to know.
+// noPodsError returns the error for manifests that contain no pods. If the user passed only policies and no other
+// flags, it returns an onlyPoliciesError, because the user may just want to know that they are valid.
 func (f *Query) nobody(found manifest.Manifests, expected *expectation) error {
 	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
 	if policies == 0 || expected != nil || len(f.From)+len(f.To) > 0 {
@@ -72,14 +72,14 @@ func (f *Query) nobody(found manifest.Manifests, expected *expectation) error {
 	return policiesAlone(policies)
 }
 
-// policiesAlone is how many policies there are, and nothing that they hold for.
+// onlyPoliciesError reports that the input has valid policies but no pods. Its value is the number of policies.
 type policiesAlone int
 
 func (n policiesAlone) Error() string {
 	return fmt.Sprintf("the input contains no pods or workloads, so the matrix is empty; valid policies: %d", int(n))
 }
 
-// question resolves the selectors and ports of a query.
+// resolveQuery resolves the selectors and ports of a query.
 func (c Printer) question(found manifest.Manifests, f *Query, expected *expectation) (q question, err error) {
 	if len(found.Ends) == 0 {
 		return question{}, f.nobody(found, expected)
@@ -100,7 +100,7 @@ func (c Printer) question(found manifest.Manifests, f *Query, expected *expectat
 	return q, nil
 }
 
-// scope has a matrix of a cluster ask about the pods of one namespace, as kubectl does, unless the flags say otherwise.
+// applyNamespace limits both ends of the query to f.Namespace, as kubectl does, unless --from or --to is given.
 func (f *Query) scope(found manifest.Manifests) error {
 	namespace := f.Namespace
 	if namespace == "" || len(f.From)+len(f.To) > 0 {
@@ -113,7 +113,7 @@ func (f *Query) scope(found manifest.Manifests) error {
 	return nil
 }
 
-// defaultPorts are those of the expectation, or else those that policies name.
+// defaultPorts returns the ports that the expectation names, or else those that the policies name, or else TCP port 80.
 func (c Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Ports {
 	if expected != nil && len(expected.ports) > 0 {
 		return expected.ports
@@ -126,7 +126,7 @@ func (c Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Por
 	return ports
 }
 
-// nothing prints a matrix without a cell.
+// printEmpty prints an empty matrix.
 func (c Printer) nothing() error {
 	if c.Format.Structured() {
 		return writeCells(c.Out, c.Format, func(func(cell) bool) {})

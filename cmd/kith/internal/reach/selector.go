@@ -15,15 +15,15 @@ import (
 	"github.com/kithnet/kith/policy/matrix"
 )
 
-// Selectors is a flag of selectors.
+// Selectors is the value of a repeatable flag that selects pods or IP addresses.
 type Selectors []string
 
 func (l *Selectors) String() string { return strings.Join(*l, " ") }
 
-// Type is the value's name in a list of flags.
+// Type returns the placeholder for the flag's value in help text.
 func (l *Selectors) Type() string { return "pods" }
 
-// Set adds selectors: with commas between them, where they are no label selectors that need a comma.
+// Set adds a comma-separated list of selectors. A label selector is added whole, because it may itself contain commas.
 func (l *Selectors) Set(s string) error {
 	if strings.ContainsAny(s, "=!() ") {
 		*l = append(*l, s)
@@ -38,7 +38,7 @@ func (l *Selectors) Set(s string) error {
 	return nil
 }
 
-// ends are the ends that one of the selectors selects, all pods without any.
+// endpoints returns the endpoints that match any of the selectors, or all pods if there are no selectors.
 func (l Selectors) ends(found manifest.Manifests) ([]matrix.End, error) {
 	if len(l) == 0 {
 		return found.Ends, nil
@@ -82,7 +82,7 @@ func selectEnds(text string, found manifest.Manifests) ([]matrix.End, error) {
 	return []matrix.End{e}, err
 }
 
-// host is the pod of a name on its node's network.
+// hostNetworkPod returns the endpoint of the named hostNetwork pod.
 func host(name string, found manifest.Manifests) (matrix.End, error) {
 	for _, e := range found.Hosts {
 		if e.Name == name && len(e.Addresses) == 0 {
@@ -94,8 +94,8 @@ func host(name string, found manifest.Manifests) (matrix.End, error) {
 	return matrix.End{}, fmt.Errorf("%s: there is no such pod", name)
 }
 
-// endAt is the pod with an address, or the address alone. That of a Service is none that policies see: what they say of
-// it would be wrong of the pods behind it.
+// endpointForIP returns the pod that has IP a, or else an external endpoint. It rejects a Service IP, because policies
+// see only the backend pods' IPs, and a verdict for the Service IP would be misleading.
 func endAt(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
 	for _, e := range found.Ends {
 		if slices.Contains(e.Addresses, a) || slices.Contains(e.Twin, a) {
@@ -113,8 +113,8 @@ func endAt(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
 	return matrix.End{Name: a.String(), Addresses: []netip.Addr{a}}, nil
 }
 
-// parseSelector reads a selector of pods. A namespace's name has no dot, as the beginning of a label's key has, and a
-// pod's no sign that a label selector needs.
+// parseSelector parses NAMESPACE, NAMESPACE/POD or [NAMESPACE/]LABELSELECTOR. The forms are unambiguous, because a
+// namespace cannot contain the dot of a label key's prefix, and a pod name cannot contain a selector operator.
 func parseSelector(text string) (func(matrix.End) bool, error) {
 	namespace, rest, slash := strings.Cut(text, "/")
 	if strings.ContainsAny(namespace, ".=!,() ") {
@@ -135,7 +135,7 @@ func parseSelector(text string) (func(matrix.End) bool, error) {
 	return func(e matrix.End) bool { return matches(e.Name) }, nil
 }
 
-// glob matches texts in which * stands for any text.
+// glob returns a matcher for pattern, in which * matches any text.
 func glob(pattern string) func(string) bool {
 	if !strings.Contains(pattern, "*") {
 		return func(s string) bool { return s == pattern }
@@ -143,7 +143,7 @@ func glob(pattern string) func(string) bool {
 	return regexp.MustCompile("^" + strings.ReplaceAll(regexp.QuoteMeta(pattern), `\*`, ".*") + "$").MatchString
 }
 
-// Ports is a flag of ports, separated by commas.
+// Ports is the value of a flag that takes a comma-separated list of ports.
 type Ports []matrix.Port
 
 func (l *Ports) String() string {
@@ -154,10 +154,10 @@ func (l *Ports) String() string {
 	return strings.Join(words, ", ")
 }
 
-// Type is the value's name in a list of flags.
+// Type returns the placeholder for the flag's value in help text.
 func (l *Ports) Type() string { return "ports" }
 
-// Set adds ports.
+// Set adds a comma-separated list of ports, skipping duplicates.
 func (l *Ports) Set(s string) error {
 	for _, word := range strings.Split(s, ",") {
 		p, err := matrix.ParsePort(word)
@@ -171,7 +171,8 @@ func (l *Ports) Set(s string) error {
 	return nil
 }
 
-// Namespaces returns the namespaces that a user must be able to read for the query; none if it needs all of them.
+// Namespaces returns the namespaces that the user must be able to read for the query. It returns nil if the query needs
+// all namespaces.
 func (f *Query) Namespaces() (all []string) {
 	for _, text := range slices.Concat(f.From, f.To) {
 		namespace, _, _ := strings.Cut(text, "/")
