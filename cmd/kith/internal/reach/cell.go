@@ -15,22 +15,22 @@ import (
 )
 
 // jsonCell is the JSON and YAML form of one cell of the connectivity matrix.
-type cell struct {
+type jsonCell struct {
 	From     string `json:"from"`
 	To       string `json:"to"`
 	Port     uint16 `json:"port"`
 	Protocol string `json:"protocol"`
 	Family   string `json:"family,omitempty"` // set only if IPv4 and IPv6 have different verdicts
 	// a pod reaching itself through a Service; set only if that verdict differs
-	Hairpin  bool      `json:"hairpin,omitempty"`
-	Verdict  string    `json:"verdict,omitempty"`
-	Expected string    `json:"expected,omitempty"` // set only on a mismatch with --expect: allow, deny or none
-	Ingress  *decision `json:"ingress,omitempty"`
-	Egress   *decision `json:"egress,omitempty"`
+	Hairpin  bool          `json:"hairpin,omitempty"`
+	Verdict  string        `json:"verdict,omitempty"`
+	Expected string        `json:"expected,omitempty"` // set only on a mismatch with --expect: allow, deny or none
+	Ingress  *jsonDecision `json:"ingress,omitempty"`
+	Egress   *jsonDecision `json:"egress,omitempty"`
 }
 
 // jsonDecision is the ingress or egress decision of a cell. Tier, Policy and Rule are null if no tier or rule decided.
-type decision struct {
+type jsonDecision struct {
 	Verdict string  `json:"verdict"`
 	Tier    *string `json:"tier"`
 	Policy  *string `json:"policy"`
@@ -38,17 +38,17 @@ type decision struct {
 	Reason  string  `json:"reason"`
 }
 
-func newCell(c matrix.Cell) cell {
+func newCell(c matrix.Cell) jsonCell {
 	v := c.Verdict()
 	ingress, egress := newDecision(v.Ingress), newDecision(v.Egress)
-	return cell{
+	return jsonCell{
 		From: c.From.Name, To: c.To.Name, Port: c.Flow.Port, Protocol: c.Flow.Protocol.String(), Family: c.Family,
 		Hairpin: c.Flow.Hairpin, Verdict: output.Verdict(c.Allowed).String(), Ingress: &ingress, Egress: &egress,
 	}
 }
 
-func newDecision(d policy.Decision) decision {
-	out := decision{Verdict: output.Verdict(d.Allowed).String(), Reason: d.Reason}
+func newDecision(d policy.Decision) jsonDecision {
+	out := jsonDecision{Verdict: output.Verdict(d.Allowed).String(), Reason: d.Reason}
 	if d.Tier != "" {
 		out.Tier = &d.Tier
 	}
@@ -60,7 +60,7 @@ func newDecision(d policy.Decision) decision {
 }
 
 // writeCells writes cells as a JSON or YAML list. It streams them, because a matrix can be very large.
-func writeCells(w io.Writer, format output.Format, cells iter.Seq[cell]) error {
+func writeCells(w io.Writer, format output.Format, cells iter.Seq[jsonCell]) error {
 	if format == "yaml" {
 		return output.Buffered(w, func(out io.Writer) error { return writeYAML(out, cells) })
 	}
@@ -68,7 +68,7 @@ func writeCells(w io.Writer, format output.Format, cells iter.Seq[cell]) error {
 }
 
 // writeJSON writes a JSON array with one cell per line.
-func writeJSON(out io.Writer, cells iter.Seq[cell]) error {
+func writeJSON(out io.Writer, cells iter.Seq[jsonCell]) error {
 	separator := "[\n"
 	for c := range cells {
 		text, err := json.Marshal(c)
@@ -88,10 +88,10 @@ func writeJSON(out io.Writer, cells iter.Seq[cell]) error {
 }
 
 // writeYAML writes each cell as a one-element YAML list. Concatenated, they form a single list.
-func writeYAML(out io.Writer, cells iter.Seq[cell]) error {
+func writeYAML(out io.Writer, cells iter.Seq[jsonCell]) error {
 	empty := true
 	for c := range cells {
-		text, err := yaml.Marshal([]cell{c})
+		text, err := yaml.Marshal([]jsonCell{c})
 		if err != nil {
 			return fmt.Errorf("write cell: %w", err)
 		}
@@ -111,7 +111,7 @@ func writeYAML(out io.Writer, cells iter.Seq[cell]) error {
 func writeList(w io.Writer, cells iter.Seq[matrix.Cell]) error {
 	return output.Buffered(w, func(out io.Writer) error {
 		for c := range cells {
-			if _, err := io.WriteString(out, line(c)+"\n"); err != nil {
+			if _, err := io.WriteString(out, listLine(c)+"\n"); err != nil {
 				return fmt.Errorf("write: %w", err)
 			}
 		}
@@ -119,7 +119,7 @@ func writeList(w io.Writer, cells iter.Seq[matrix.Cell]) error {
 	})
 }
 
-func line(c matrix.Cell) string {
+func listLine(c matrix.Cell) string {
 	p := matrix.Port{Protocol: c.Flow.Protocol, Number: c.Flow.Port}
 	return strings.TrimSpace(strings.Join([]string{c.From.Name, c.To.Name, p.String(), output.Verdict(c.Allowed).String(), c.Family}, " "))
 }

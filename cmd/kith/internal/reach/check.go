@@ -41,11 +41,11 @@ func (c Printer) Check(found manifest.Manifests, f Pair) error {
 
 func (f Pair) cells(found manifest.Manifests) ([]matrix.Cell, error) {
 	m := matrix.New(found.Cluster)
-	from, err := oneEnd(f.From, f.Namespace, found)
+	from, err := resolveEndpoint(f.From, f.Namespace, found)
 	if err != nil {
 		return nil, fmt.Errorf("--from %w", err)
 	}
-	to, err := oneEnd(f.To, f.Namespace, found)
+	to, err := resolveEndpoint(f.To, f.Namespace, found)
 	if err != nil {
 		return nil, fmt.Errorf("--to %w", err)
 	}
@@ -66,9 +66,9 @@ func (f Pair) cells(found manifest.Manifests) ([]matrix.Cell, error) {
 
 // resolveEndpoint returns the endpoint for text, which is an IP address or a pod name. A pod name without a namespace
 // is looked up in namespace.
-func oneEnd(text, namespace string, found manifest.Manifests) (matrix.End, error) {
+func resolveEndpoint(text, namespace string, found manifest.Manifests) (matrix.End, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
-		return endAt(a.Unmap(), found)
+		return endpointForIP(a.Unmap(), found)
 	}
 	if !strings.Contains(text, "/") {
 		text = namespace + "/" + text
@@ -78,7 +78,7 @@ func oneEnd(text, namespace string, found manifest.Manifests) (matrix.End, error
 			return e, nil
 		}
 	}
-	return host(text, found)
+	return hostNetworkPod(text, found)
 }
 
 func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
@@ -86,7 +86,7 @@ func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
 		return format.Write(w, newCell(cell))
 	}
 	v, port := cell.Verdict(), matrix.Port{Protocol: cell.Flow.Protocol, Number: cell.Flow.Port}
-	fmt.Fprintf(w, "%s: %s → %s %s", output.Verdict(cell.Allowed), shownEnd(*cell.From, cell.Flow.Source), shownEnd(*cell.To, cell.Flow.Destination), port)
+	fmt.Fprintf(w, "%s: %s → %s %s", output.Verdict(cell.Allowed), formatEndpoint(*cell.From, cell.Flow.Source), formatEndpoint(*cell.To, cell.Flow.Destination), port)
 	if cell.Family != "" {
 		fmt.Fprintf(w, " over %s", cell.Family)
 	}
@@ -100,7 +100,7 @@ func printCheck(w io.Writer, format output.Format, cell matrix.Cell) error {
 }
 
 // formatEndpoint returns the endpoint's name, followed by the IP address that was evaluated.
-func shownEnd(e matrix.End, a netip.Addr) string {
+func formatEndpoint(e matrix.End, a netip.Addr) string {
 	if e.Name == a.String() {
 		return e.Name
 	}

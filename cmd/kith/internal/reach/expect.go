@@ -17,19 +17,19 @@ import (
 
 // expectation is a parsed --expect file. The last line that matches a cell gives the cell's expected verdict.
 type expectation struct {
-	file  string
-	lines []expectedLine
-	exact map[[4]string]int // index of the last line without wildcards, by from, to, port and family
-	wide  []int             // indexes of the lines that have a wildcard or a family
-	ports Ports             // all ports that the lines name
-	used  []bool            // whether each line has matched a cell
+	file         string
+	lines        []expectedLine
+	exactLines   map[[4]string]int // index of the last line without wildcards, by from, to, port and family
+	patternLines []int             // indexes of the lines that have a wildcard or a family
+	ports        Ports             // all ports that the lines name
+	lineUsed     []bool            // whether each line has matched a cell
 }
 
 type expectedLine struct {
-	number  int
-	text    string
-	verdict string
-	matches [4]func(string) bool // matchers for from, to, port and family
+	number   int
+	text     string
+	verdict  string
+	matchers [4]func(string) bool // matchers for from, to, port and family
 }
 
 func readExpectation(file string) (*expectation, error) {
@@ -41,7 +41,7 @@ func readExpectation(file string) (*expectation, error) {
 }
 
 func parseExpectation(file string, data []byte) (*expectation, error) {
-	e := &expectation{file: file, exact: map[[4]string]int{}}
+	e := &expectation{file: file, exactLines: map[[4]string]int{}}
 	parse := e.parseLines
 	if begin := bytes.TrimSpace(data); len(begin) > 0 && (begin[0] == '[' || begin[0] == '{') {
 		parse = e.parseJSON
@@ -50,7 +50,7 @@ func parseExpectation(file string, data []byte) (*expectation, error) {
 		return nil, err
 	}
 	slices.SortFunc(e.ports, matrix.Port.Compare)
-	e.used = make([]bool, len(e.lines))
+	e.lineUsed = make([]bool, len(e.lines))
 	return e, nil
 }
 
@@ -94,12 +94,12 @@ func (e *expectation) parseJSON(data []byte) error {
 		if err != nil {
 			return fmt.Errorf("%s:%d: %w", e.file, number, err)
 		}
-		var cells []cell
+		var cells []jsonCell
 		if raw[0] != '[' {
 			raw = slices.Concat([]byte("["), raw, []byte("]"))
 		}
 		if err := json.Unmarshal(raw, &cells); err != nil {
-			return fmt.Errorf("%s:%d: %s", e.file, number, cellMistake(err))
+			return fmt.Errorf("%s:%d: %s", e.file, number, describeCellError(err))
 		}
 		for _, c := range cells {
 			family := c.Family
@@ -115,29 +115,29 @@ func (e *expectation) parseJSON(data []byte) error {
 }
 
 // describeCellError describes a JSON decoding error without mentioning Go types.
-func cellMistake(err error) string {
-	var wrong *json.UnmarshalTypeError
-	if !errors.As(err, &wrong) {
+func describeCellError(err error) string {
+	var typeErr *json.UnmarshalTypeError
+	if !errors.As(err, &typeErr) {
 		return err.Error()
 	}
-	if wrong.Field == "" {
-		return fmt.Sprintf("is a %s, want cells as -o json writes them", wrong.Value)
+	if typeErr.Field == "" {
+		return fmt.Sprintf("is a %s, want cells as -o json writes them", typeErr.Value)
 	}
-	return fmt.Sprintf("%s: a %s is not valid here", wrong.Field, wrong.Value)
+	return fmt.Sprintf("%s: a %s is not valid here", typeErr.Field, typeErr.Value)
 }
 
 func (e *expectation) add(number int, where [4]string, verdict string) error {
 	l := expectedLine{number: number, text: strings.TrimSuffix(strings.Join(where[:], " "), " *"), verdict: verdict}
 	if len(strings.Fields(strings.Join(where[:3], " "))) != 3 {
-		return fmt.Errorf("%s: from, to and port are required and cannot contain spaces", e.at(l))
+		return fmt.Errorf("%s: from, to and port are required and cannot contain spaces", e.position(l))
 	}
 	if verdict != "allow" && verdict != "deny" {
-		return fmt.Errorf("%s: %q is not allow or deny", e.at(l), verdict)
+		return fmt.Errorf("%s: %q is not allow or deny", e.position(l), verdict)
 	}
 	if !strings.Contains(where[2], "*") {
 		p, err := matrix.ParsePort(where[2])
 		if err != nil {
-			return fmt.Errorf("%s: %w", e.at(l), err)
+			return fmt.Errorf("%s: %w", e.position(l), err)
 		}
 		where[2] = p.String()
 		if !slices.Contains(e.ports, p) {
@@ -145,11 +145,11 @@ func (e *expectation) add(number int, where [4]string, verdict string) error {
 		}
 	}
 	if where[3] == "*" && !strings.Contains(where[0]+where[1]+where[2], "*") {
-		e.exact[where] = len(e.lines)
+		e.exactLines[where] = len(e.lines)
 	} else {
-		e.wide = append(e.wide, len(e.lines))
+		e.patternLines = append(e.patternLines, len(e.lines))
 		for i := range where {
-			l.matches[i] = glob(where[i])
+			l.matchers[i] = glob(where[i])
 		}
 	}
 	e.lines = append(e.lines, l)
@@ -157,7 +157,7 @@ func (e *expectation) add(number int, where [4]string, verdict string) error {
 }
 
 // position returns the location of l in the file, for messages.
-func (e *expectation) at(l expectedLine) string {
+func (e *expectation) position(l expectedLine) string {
 	if l.number == 0 {
 		return fmt.Sprintf("%s: cell %s", e.file, l.text)
 	}
@@ -165,16 +165,16 @@ func (e *expectation) at(l expectedLine) string {
 }
 
 // lineFor returns the last line that matches c, or nil if none does. It marks every matching line as used.
-func (e *expectation) of(c matrix.Cell) *expectedLine {
+func (e *expectation) lineFor(c matrix.Cell) *expectedLine {
 	p := matrix.Port{Protocol: c.Flow.Protocol, Number: c.Flow.Port}
 	where := [4]string{c.From.Name, c.To.Name, p.String(), c.Family}
 	found := -1
-	if i, ok := e.exact[[4]string{where[0], where[1], where[2], "*"}]; ok {
-		e.used[i], found = true, i
+	if i, ok := e.exactLines[[4]string{where[0], where[1], where[2], "*"}]; ok {
+		e.lineUsed[i], found = true, i
 	}
-	for _, i := range e.wide {
+	for _, i := range e.patternLines {
 		if e.lines[i].match(where) {
-			e.used[i], found = true, max(found, i)
+			e.lineUsed[i], found = true, max(found, i)
 		}
 	}
 	if found < 0 {
@@ -184,7 +184,7 @@ func (e *expectation) of(c matrix.Cell) *expectedLine {
 }
 
 func (l expectedLine) match(where [4]string) bool {
-	for i, matches := range l.matches {
+	for i, matches := range l.matchers {
 		if !matches(where[i]) {
 			return false
 		}
@@ -194,19 +194,19 @@ func (l expectedLine) match(where [4]string) bool {
 
 // compare prints the cells whose verdict differs from the expectation, and reports whether there are any. A line that
 // matches no cell also counts as a difference, unless flags selected only part of the matrix.
-func (c Printer) compare(f Query, q question, e *expectation) (different bool, err error) {
+func (c Printer) compare(f Query, q resolvedQuery, e *expectation) (different bool, err error) {
 	all, differ := 0, 0
-	differences := func(yield func(cell, string) bool) {
+	differences := func(yield func(jsonCell, string) bool) {
 		for each := range q.cells() {
 			all++
-			l := e.of(each)
+			l := e.lineFor(each)
 			if l != nil && l.verdict == output.Verdict(each.Allowed).String() {
 				continue
 			}
 			out, where := newCell(each), e.file+" has no line for it"
 			out.Expected = "none"
 			if l != nil {
-				out.Expected, where = l.verdict, e.at(*l)
+				out.Expected, where = l.verdict, e.position(*l)
 			}
 			if differ++; !yield(out, where) {
 				return
@@ -216,10 +216,10 @@ func (c Printer) compare(f Query, q question, e *expectation) (different bool, e
 			return
 		}
 		for i, l := range e.lines {
-			if e.used[i] {
+			if e.lineUsed[i] {
 				continue
 			}
-			if differ++; !yield(l.cell(), e.at(l)) {
+			if differ++; !yield(l.expectedCell(), e.position(l)) {
 				return
 			}
 		}
@@ -239,9 +239,9 @@ func (c Printer) compare(f Query, q question, e *expectation) (different bool, e
 }
 
 // printDifferences prints each difference as it is found, because there can be very many.
-func (c Printer) printDifferences(all iter.Seq2[cell, string]) error {
+func (c Printer) printDifferences(all iter.Seq2[jsonCell, string]) error {
 	if c.Format.Structured() {
-		return writeCells(c.Out, c.Format, func(yield func(cell) bool) {
+		return writeCells(c.Out, c.Format, func(yield func(jsonCell) bool) {
 			for each := range all {
 				if !yield(each) {
 					return
@@ -258,16 +258,16 @@ func (c Printer) printDifferences(all iter.Seq2[cell, string]) error {
 }
 
 // expectedCell returns the cell that the line expects.
-func (l expectedLine) cell() cell {
+func (l expectedLine) expectedCell() jsonCell {
 	fields := strings.Fields(l.text)
-	out := cell{From: fields[0], To: fields[1], Expected: l.verdict}
+	out := jsonCell{From: fields[0], To: fields[1], Expected: l.verdict}
 	if p, err := matrix.ParsePort(fields[2]); err == nil {
 		out.Port, out.Protocol = p.Number, p.Protocol.String()
 	}
 	return out
 }
 
-func printDifference(w io.Writer, c cell, where string) {
+func printDifference(w io.Writer, c jsonCell, where string) {
 	fmt.Fprintf(w, "%s → %s", c.From, c.To)
 	if c.Protocol != "" {
 		fmt.Fprintf(w, " %d/%s", c.Port, c.Protocol)
@@ -281,7 +281,7 @@ func printDifference(w io.Writer, c cell, where string) {
 	default:
 		fmt.Fprintf(w, ": is %s, expected %s (%s)\n", c.Verdict, c.Expected, where)
 	}
-	for _, d := range []*decision{c.Egress, c.Ingress} {
+	for _, d := range []*jsonDecision{c.Egress, c.Ingress} {
 		fmt.Fprintf(w, "    %s\n", d.Reason)
 	}
 }

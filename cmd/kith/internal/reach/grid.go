@@ -14,7 +14,7 @@ import (
 )
 
 // maxGridCells is the maximum number of cells in a table. A larger one would be unreadable.
-const maxGrid = 250_000
+const maxGridCells = 250_000
 
 // grid is the matrix as a human-readable table. Pods that no policy distinguishes share a row and a column.
 type grid struct {
@@ -23,22 +23,22 @@ type grid struct {
 	width    int
 }
 
-func newGrid(q question, width int) grid {
+func newGrid(q resolvedQuery, width int) grid {
 	return grid{matrix: q.matrix, from: q.matrix.Groups(q.from, q.to), to: q.matrix.Groups(q.to, q.from), width: width}
 }
 
 // printGrids prints a table for each port, followed by the reasons for the denials. Ports with identical tables share
 // one.
-func printGrids(w io.Writer, q question, width int) error {
+func printGrids(w io.Writer, q resolvedQuery, width int) error {
 	g := newGrid(q, width)
-	if size := len(g.from) * len(g.to) * len(q.ports); size > maxGrid {
+	if size := len(g.from) * len(g.to) * len(q.ports); size > maxGridCells {
 		return fmt.Errorf("a table of %d cells is too large: select pods with --from and --to, or use -o list or json", size)
 	}
-	reasons := newReasons()
+	reasons := newDenyReasons()
 	var titles []string
 	var bodies [][][]string
 	for _, p := range q.ports {
-		body := g.body(p, reasons)
+		body := g.symbolRows(p, reasons)
 		same := slices.IndexFunc(bodies, func(b [][]string) bool { return slices.EqualFunc(b, body, slices.Equal[[]string]) })
 		if same >= 0 {
 			titles[same] += ", " + p.String()
@@ -56,12 +56,12 @@ func printGrids(w io.Writer, q question, width int) error {
 }
 
 // symbolRows returns the verdict symbols for port p, row by row, and adds the reasons for denials to r.
-func (g grid) body(p matrix.Port, r *reasons) [][]string {
+func (g grid) symbolRows(p matrix.Port, r *denyReasons) [][]string {
 	rows := make([][]string, len(g.from))
 	for i := range g.from {
 		for j := range g.to {
-			cells := g.between(&g.from[i], &g.to[j], p)
-			rows[i] = append(rows[i], mark(cells))
+			cells := g.representativeCells(&g.from[i], &g.to[j], p)
+			rows[i] = append(rows[i], verdictSymbol(cells))
 			for _, cell := range cells {
 				if !cell.Allowed {
 					r.add(cell, g.from[i].Name, g.to[j].Name, p)
@@ -74,7 +74,7 @@ func (g grid) body(p matrix.Port, r *reasons) [][]string {
 
 // representativeCells evaluates one member of each group. If both groups start with the same pod, it uses two different
 // pods where possible.
-func (g grid) between(from, to *matrix.Group, p matrix.Port) []matrix.Cell {
+func (g grid) representativeCells(from, to *matrix.Group, p matrix.Port) []matrix.Cell {
 	src, dst := &from.Ends[0], &to.Ends[0]
 	if same := src.Name == dst.Name; same && len(to.Ends) > 1 {
 		dst = &to.Ends[1]
@@ -84,7 +84,7 @@ func (g grid) between(from, to *matrix.Group, p matrix.Port) []matrix.Cell {
 	return g.matrix.Between(src, dst, p)
 }
 
-func mark(cells []matrix.Cell) string {
+func verdictSymbol(cells []matrix.Cell) string {
 	switch {
 	case len(cells) == 0:
 		return "-"
@@ -104,12 +104,12 @@ func (g grid) print(w io.Writer, body [][]string) {
 	const corner = `from \ to`
 	first := len(corner)
 	for _, row := range g.from {
-		first = max(first, utf8.RuneCountInString(title(row)))
+		first = max(first, utf8.RuneCountInString(groupTitle(row)))
 	}
 	heads := make([]string, len(g.to))
 	total := first
 	for i, column := range g.to {
-		heads[i] = title(column)
+		heads[i] = groupTitle(column)
 		total += 2 + utf8.RuneCountInString(heads[i])
 	}
 	if total > g.width {
@@ -121,13 +121,13 @@ func (g grid) print(w io.Writer, body [][]string) {
 		first = min(first, max(g.width-len("  "+strings.Join(heads, "  ")), g.width/2, len(corner)))
 	}
 	names := g.rowNames(w, first)
-	for begin := 0; begin < len(heads); {
-		end := fit(heads, begin, g.width-first)
-		printRow(w, first, corner, heads[begin:end], heads[begin:end])
+	for start := 0; start < len(heads); {
+		end := lastFittingColumn(heads, start, g.width-first)
+		printRow(w, first, corner, heads[start:end], heads[start:end])
 		for i := range g.from {
-			printRow(w, first, names[i], heads[begin:end], body[i][begin:end])
+			printRow(w, first, names[i], heads[start:end], body[i][start:end])
 		}
-		begin = end
+		start = end
 	}
 }
 
@@ -136,9 +136,9 @@ func (g grid) print(w io.Writer, body [][]string) {
 func (g grid) rowNames(w io.Writer, width int) (names []string) {
 	last := len(g.to)
 	for _, row := range g.from {
-		name := title(row)
+		name := groupTitle(row)
 		if len(name) > width {
-			number := 1 + slices.IndexFunc(g.to, func(column matrix.Group) bool { return title(column) == name })
+			number := 1 + slices.IndexFunc(g.to, func(column matrix.Group) bool { return groupTitle(column) == name })
 			if number == 0 {
 				last++
 				number = last
@@ -152,7 +152,7 @@ func (g grid) rowNames(w io.Writer, width int) (names []string) {
 }
 
 // groupTitle returns the group's name, followed by its size if it has more than one member.
-func title(g matrix.Group) string {
+func groupTitle(g matrix.Group) string {
 	if len(g.Ends) == 1 {
 		return g.Name
 	}
@@ -161,13 +161,13 @@ func title(g matrix.Group) string {
 
 // lastFittingColumn returns the end index (exclusive) of the columns from start that fit into width. It includes at
 // least one column.
-func fit(heads []string, begin, room int) int {
-	end := begin
-	for end < len(heads) && room >= 2+utf8.RuneCountInString(heads[end]) {
-		room -= 2 + utf8.RuneCountInString(heads[end])
+func lastFittingColumn(heads []string, start, width int) int {
+	end := start
+	for end < len(heads) && width >= 2+utf8.RuneCountInString(heads[end]) {
+		width -= 2 + utf8.RuneCountInString(heads[end])
 		end++
 	}
-	return max(end, begin+1)
+	return max(end, start+1)
 }
 
 func printRow(w io.Writer, first int, name string, heads, cells []string) {
@@ -180,15 +180,15 @@ func printRow(w io.Writer, first int, name string, heads, cells []string) {
 }
 
 // denyReasons collects the reasons for denied flows, each with the pairs that it applies to.
-type reasons struct {
-	all   []*reason
-	texts map[string]*reason
+type denyReasons struct {
+	all    []*denyReason
+	byText map[string]*denyReason
 }
 
-type reason struct {
-	text  string
-	pairs []*deniedPair
-	known map[[2]string]*deniedPair
+type denyReason struct {
+	text      string
+	pairs     []*deniedPair
+	pairIndex map[[2]string]*deniedPair
 }
 
 type deniedPair struct {
@@ -196,30 +196,30 @@ type deniedPair struct {
 	ports    Ports
 }
 
-func newReasons() *reasons { return &reasons{texts: map[string]*reason{}} }
+func newDenyReasons() *denyReasons { return &denyReasons{byText: map[string]*denyReason{}} }
 
-func (r *reasons) add(c matrix.Cell, from, to string, p matrix.Port) {
+func (r *denyReasons) add(c matrix.Cell, from, to string, p matrix.Port) {
 	_, source, _ := strings.Cut(from, "/")
 	_, destination, _ := strings.Cut(to, "/")
 	v := c.VerdictAs(source, destination)
 	for _, d := range []policy.Decision{v.Egress, v.Ingress} {
 		if !d.Allowed {
-			r.note(d.Reason, from, to, p)
+			r.addPair(d.Reason, from, to, p)
 		}
 	}
 }
 
-func (r *reasons) note(text, from, to string, p matrix.Port) {
-	found := r.texts[text]
+func (r *denyReasons) addPair(text, from, to string, p matrix.Port) {
+	found := r.byText[text]
 	if found == nil {
-		found = &reason{text: text, known: map[[2]string]*deniedPair{}}
-		r.texts[text] = found
+		found = &denyReason{text: text, pairIndex: map[[2]string]*deniedPair{}}
+		r.byText[text] = found
 		r.all = append(r.all, found)
 	}
-	pair := found.known[[2]string{from, to}]
+	pair := found.pairIndex[[2]string{from, to}]
 	if pair == nil {
 		pair = &deniedPair{from: from, to: to}
-		found.known[[2]string{from, to}] = pair
+		found.pairIndex[[2]string{from, to}] = pair
 		found.pairs = append(found.pairs, pair)
 	}
 	if !slices.Contains(pair.ports, p) {
@@ -228,18 +228,18 @@ func (r *reasons) note(text, from, to string, p matrix.Port) {
 }
 
 // print writes each reason, followed by the sources and destinations that it denies.
-func (r reasons) print(w io.Writer, width int) {
+func (r denyReasons) print(w io.Writer, width int) {
 	for _, each := range r.all {
-		wrap(w, "", "✗ "+each.text, width)
+		printWrapped(w, "", "✗ "+each.text, width)
 		for _, line := range each.lines() {
-			wrap(w, "    ", line, width)
+			printWrapped(w, "    ", line, width)
 		}
 	}
 }
 
 // lines formats the denied pairs compactly: it merges the destinations of each source, and then the sources that have
 // the same destinations.
-func (r *reason) lines() []string {
+func (r *denyReason) lines() []string {
 	type group struct {
 		ports    string
 		from, to []string
@@ -270,12 +270,12 @@ func (r *reason) lines() []string {
 }
 
 // printWrapped word-wraps text at width, and starts each line with indent.
-func wrap(w io.Writer, begin, text string, width int) {
-	line := begin
+func printWrapped(w io.Writer, indent, text string, width int) {
+	line := indent
 	for _, word := range strings.Fields(text) {
-		if len(line) > len(begin) && len(line)+len(word) > width {
+		if len(line) > len(indent) && len(line)+len(word) > width {
 			fmt.Fprintln(w, strings.TrimRight(line, " "))
-			line = begin + "    "
+			line = indent + "    "
 		}
 		line += word + " "
 	}

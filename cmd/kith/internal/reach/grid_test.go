@@ -16,15 +16,15 @@ import (
 // TestGridAgreesWithCellList checks, for random sources and destinations, that each symbol of the table equals the
 // listed verdict for every pair of pods in its row and column. A pod is compared with itself only if there is no other
 // pair.
-func TestGridIsTheList(t *testing.T) {
+func TestGridAgreesWithCellList(t *testing.T) {
 	port := matrix.Port{Protocol: identity.TCP, Number: 80}
 	onlyFrom, onlyTo := 0, 0
 	for seed := range uint64(150) {
 		r := random.New(seed)
-		m, all := whole(random.Replicated(r))
-		q := question{matrix: m, from: some(r, all), to: some(r, all), ports: []matrix.Port{port}}
+		m, all := matrixAndEndpoints(random.Replicated(r))
+		q := resolvedQuery{matrix: m, from: randomSubset(r, all), to: randomSubset(r, all), ports: []matrix.Port{port}}
 		g := newGrid(q, output.DefaultWidth)
-		body := g.body(port, newReasons())
+		body := g.symbolRows(port, newDenyReasons())
 		listed := map[[2]string][]matrix.Cell{}
 		for c := range q.cells() {
 			pair := [2]string{c.From.Name, c.To.Name}
@@ -36,7 +36,7 @@ func TestGridIsTheList(t *testing.T) {
 					onlyFrom, onlyTo = onlyFrom+len(row.Ends)-1, onlyTo+len(column.Ends)-1
 				}
 				for _, pair := range memberPairs(row, column) {
-					if want := mark(listed[pair]); body[i][j] != want {
+					if want := verdictSymbol(listed[pair]); body[i][j] != want {
 						t.Fatalf("seed %d: %s to %s is %s, but %s to %s is %s", seed, row.Name, column.Name, body[i][j], pair[0], pair[1], want)
 					}
 				}
@@ -50,7 +50,7 @@ func TestGridIsTheList(t *testing.T) {
 
 // matrixAndEndpoints returns a cluster's matrix and its endpoints: the pods whose IPs no other pod shares, and one
 // external IP.
-func whole(c policy.Cluster) (*matrix.Matrix, []matrix.End) {
+func matrixAndEndpoints(c policy.Cluster) (*matrix.Matrix, []matrix.End) {
 	m := matrix.New(c)
 	var all []matrix.End
 	for _, p := range c.Pods {
@@ -63,7 +63,7 @@ func whole(c policy.Cluster) (*matrix.Matrix, []matrix.End) {
 }
 
 // randomSubset returns a random non-empty subset of all, in random order.
-func some(r *rand.Rand, all []matrix.End) []matrix.End {
+func randomSubset(r *rand.Rand, all []matrix.End) []matrix.End {
 	all = slices.Clone(all)
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all[:1+r.IntN(len(all))]

@@ -32,13 +32,13 @@ type Printer struct {
 }
 
 // resolvedQuery is a Query whose selectors and ports have been resolved against a cluster.
-type question struct {
+type resolvedQuery struct {
 	matrix   *matrix.Matrix
 	from, to []matrix.End
 	ports    []matrix.Port
 }
 
-func (q question) cells() iter.Seq[matrix.Cell] { return q.matrix.Cells(q.from, q.to, q.ports) }
+func (q resolvedQuery) cells() iter.Seq[matrix.Cell] { return q.matrix.Cells(q.from, q.to, q.ports) }
 
 // Matrix prints the matrix or, with an expectation, the cells that differ from it.
 func (c Printer) Matrix(found manifest.Manifests, f Query) (different bool, err error) {
@@ -48,10 +48,10 @@ func (c Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 			return false, err
 		}
 	}
-	q, err := c.question(found, &f, expected)
-	if alone := policiesAlone(0); errors.As(err, &alone) {
+	q, err := c.resolveQuery(found, &f, expected)
+	if alone := onlyPoliciesError(0); errors.As(err, &alone) {
 		fmt.Fprintln(c.Notes, "note:", alone)
-		return false, c.nothing()
+		return false, c.printEmpty()
 	}
 	switch {
 	case err != nil:
@@ -64,34 +64,34 @@ func (c Printer) Matrix(found manifest.Manifests, f Query) (different bool, err 
 
 // noPodsError returns the error for manifests that contain no pods. If the user passed only policies and no other
 // flags, it returns an onlyPoliciesError, because the user may just want to know that they are valid.
-func (f *Query) nobody(found manifest.Manifests, expected *expectation) error {
+func (f *Query) noPodsError(found manifest.Manifests, expected *expectation) error {
 	policies := len(found.Cluster.Policies) + len(found.Cluster.Audited)
 	if policies == 0 || expected != nil || len(f.From)+len(f.To) > 0 {
 		return errors.New("the manifests contain no pods or workloads to evaluate")
 	}
-	return policiesAlone(policies)
+	return onlyPoliciesError(policies)
 }
 
 // onlyPoliciesError reports that the input has valid policies but no pods. Its value is the number of policies.
-type policiesAlone int
+type onlyPoliciesError int
 
-func (n policiesAlone) Error() string {
+func (n onlyPoliciesError) Error() string {
 	return fmt.Sprintf("the input contains no pods or workloads, so the matrix is empty; valid policies: %d", int(n))
 }
 
 // resolveQuery resolves the selectors and ports of a query.
-func (c Printer) question(found manifest.Manifests, f *Query, expected *expectation) (q question, err error) {
+func (c Printer) resolveQuery(found manifest.Manifests, f *Query, expected *expectation) (q resolvedQuery, err error) {
 	if len(found.Ends) == 0 {
-		return question{}, f.nobody(found, expected)
+		return resolvedQuery{}, f.noPodsError(found, expected)
 	}
-	if err := f.scope(found); err != nil {
-		return question{}, err
+	if err := f.applyNamespace(found); err != nil {
+		return resolvedQuery{}, err
 	}
-	q = question{matrix: matrix.New(found.Cluster), ports: f.Ports}
-	if q.from, err = f.From.ends(found); err != nil {
+	q = resolvedQuery{matrix: matrix.New(found.Cluster), ports: f.Ports}
+	if q.from, err = f.From.endpoints(found); err != nil {
 		return q, fmt.Errorf("--from %w", err)
 	}
-	if q.to, err = f.To.ends(found); err != nil {
+	if q.to, err = f.To.endpoints(found); err != nil {
 		return q, fmt.Errorf("--to %w", err)
 	}
 	if len(q.ports) == 0 {
@@ -101,7 +101,7 @@ func (c Printer) question(found manifest.Manifests, f *Query, expected *expectat
 }
 
 // applyNamespace limits both ends of the query to f.Namespace, as kubectl does, unless --from or --to is given.
-func (f *Query) scope(found manifest.Manifests) error {
+func (f *Query) applyNamespace(found manifest.Manifests) error {
 	namespace := f.Namespace
 	if namespace == "" || len(f.From)+len(f.To) > 0 {
 		return nil
@@ -127,17 +127,17 @@ func (c Printer) defaultPorts(cluster policy.Cluster, expected *expectation) Por
 }
 
 // printEmpty prints an empty matrix.
-func (c Printer) nothing() error {
+func (c Printer) printEmpty() error {
 	if c.Format.Structured() {
-		return writeCells(c.Out, c.Format, func(func(cell) bool) {})
+		return writeCells(c.Out, c.Format, func(func(jsonCell) bool) {})
 	}
 	return nil
 }
 
-func (c Printer) printMatrix(q question) error {
+func (c Printer) printMatrix(q resolvedQuery) error {
 	switch {
 	case c.Format.Structured():
-		return writeCells(c.Out, c.Format, func(yield func(cell) bool) {
+		return writeCells(c.Out, c.Format, func(yield func(jsonCell) bool) {
 			for each := range q.cells() {
 				if !yield(newCell(each)) {
 					return

@@ -39,14 +39,14 @@ func (l *Selectors) Set(s string) error {
 }
 
 // endpoints returns the endpoints that match any of the selectors, or all pods if there are no selectors.
-func (l Selectors) ends(found manifest.Manifests) ([]matrix.End, error) {
+func (l Selectors) endpoints(found manifest.Manifests) ([]matrix.End, error) {
 	if len(l) == 0 {
 		return found.Ends, nil
 	}
 	var out []matrix.End
 	seen := map[string]bool{}
 	for _, text := range l {
-		selected, err := selectEnds(text, found)
+		selected, err := selectEndpoints(text, found)
 		if err != nil {
 			return nil, err
 		}
@@ -60,9 +60,9 @@ func (l Selectors) ends(found manifest.Manifests) ([]matrix.End, error) {
 	return out, nil
 }
 
-func selectEnds(text string, found manifest.Manifests) ([]matrix.End, error) {
+func selectEndpoints(text string, found manifest.Manifests) ([]matrix.End, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
-		e, err := endAt(a.Unmap(), found)
+		e, err := endpointForIP(a.Unmap(), found)
 		return []matrix.End{e}, err
 	}
 	matches, err := parseSelector(text)
@@ -78,12 +78,12 @@ func selectEnds(text string, found manifest.Manifests) ([]matrix.End, error) {
 	if len(out) > 0 {
 		return out, nil
 	}
-	e, err := host(text, found)
+	e, err := hostNetworkPod(text, found)
 	return []matrix.End{e}, err
 }
 
 // hostNetworkPod returns the endpoint of the named hostNetwork pod.
-func host(name string, found manifest.Manifests) (matrix.End, error) {
+func hostNetworkPod(name string, found manifest.Manifests) (matrix.End, error) {
 	for _, e := range found.Hosts {
 		if e.Name == name && len(e.Addresses) == 0 {
 			return e, fmt.Errorf("%s: uses hostNetwork, and its node's IP is unknown", name)
@@ -96,7 +96,7 @@ func host(name string, found manifest.Manifests) (matrix.End, error) {
 
 // endpointForIP returns the pod that has IP a, or else an external endpoint. It rejects a Service IP, because policies
 // see only the backend pods' IPs, and a verdict for the Service IP would be misleading.
-func endAt(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
+func endpointForIP(a netip.Addr, found manifest.Manifests) (matrix.End, error) {
 	for _, e := range found.Ends {
 		if slices.Contains(e.Addresses, a) || slices.Contains(e.Twin, a) {
 			e.Addresses, e.Twin = []netip.Addr{a}, nil
