@@ -6,10 +6,11 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// fields are those of an API object.
+// jsonObject is an API object, or a part of one, in unstructured form.
 type fields = map[string]any
 
-// clusterObjectOf returns the API's form of a ClusterNetworkPolicy. Its rules must list their peers, and blocks must have no exceptions.
+// toClusterNetworkPolicy converts p to a ClusterNetworkPolicy object. The rules of p must list their peers, and its IP
+// blocks must have no exceptions.
 func clusterObjectOf(p policy.Policy) fields {
 	spec := fields{"tier": p.Tier.String(), "priority": p.Priority, "subject": clusterPeer(policy.Peer{Namespaces: p.Namespaces, Pods: p.Subject})}
 	if p.Ingress != nil {

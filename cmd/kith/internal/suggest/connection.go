@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// ForConnection returns the NetworkPolicy that allows one end of a connection.
+// ForConnection returns a NetworkPolicy that allows a connection at one of its ends, ingress or egress.
 func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 	name := s.Peer.Name
 	peer := policy.Peer{

@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/policy/least"
 )
 
-// printed returns policies as kubectl apply reads them.
+// renderPolicies renders policies as JSON or YAML for kubectl apply.
 func printed(all []least.Policy, format output.Format) ([]byte, error) {
 	objects := []any{}
 	for _, p := range all {
@@ -44,7 +44,7 @@ func apiObject(p policy.Policy) any {
 	return clusterObjectOf(p)
 }
 
-// Manifests renders policies as YAML, each below the same comment.
+// Manifests renders policies as YAML documents, each preceded by comment.
 func Manifests(all []policy.Policy, comment string) ([]byte, error) {
 	var objects []any
 	for _, p := range all {
@@ -53,7 +53,7 @@ func Manifests(all []policy.Policy, comment string) ([]byte, error) {
 	return documents(objects, slices.Repeat([]least.Policy{{For: comment}}, len(all)))
 }
 
-// documents renders API objects as YAML, with the comments of the corresponding policies.
+// yamlDocuments renders API objects as YAML. The comments of objects[i] are taken from all[i].
 func documents(objects []any, all []least.Policy) ([]byte, error) {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
@@ -71,14 +71,15 @@ func documents(objects []any, all []least.Policy) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// written returns a policy in the order in which people write its fields, with comments.
+// commentedYAML returns the API object o as a YAML node, with its fields in the conventional order and with comments
+// from p.
 func written(o any, p least.Policy) (*yaml.Node, error) {
 	text, err := json.Marshal(o)
 	if err != nil {
 		return nil, fmt.Errorf("write policy: %w", err)
 	}
 	var document yaml.Node
-	if err := yaml.Unmarshal(text, &document); err != nil { // JSON is YAML
+	if err := yaml.Unmarshal(text, &document); err != nil { // JSON is a subset of YAML
 		return nil, fmt.Errorf("write policy: %w", err)
 	}
 	root := document.Content[0]
@@ -103,15 +104,15 @@ func written(o any, p least.Policy) (*yaml.Node, error) {
 	return root, nil
 }
 
-// tidy gives a node and all below it the style and order of a person.
+// normalizeStyle recursively converts n to block style, and sorts its keys in the conventional order of a manifest.
 func tidy(n *yaml.Node) {
 	n.Style = 0
 	if n.Tag == "!!str" {
-		// Encoding the string itself quotes what YAML 1.1, which kubectl reads, takes for a boolean or a number.
+		// Re-encoding quotes the strings that kubectl, which reads YAML 1.1, would parse as a boolean or a number.
 		_ = n.Encode(n.Value)
 	}
 	if n.Tag == "!!str" {
-		_ = n.Encode(n.Value) // quotes what kubectl would read as a boolean, such as "yes"; a string always encodes
+		_ = n.Encode(n.Value) // quotes strings such as "yes"; encoding a string cannot fail
 	}
 	if n.Kind == yaml.MappingNode {
 		order := []string{
@@ -136,7 +137,7 @@ func tidy(n *yaml.Node) {
 	}
 }
 
-// field returns the value of a key, or an empty node.
+// mappingValue returns the value of key in the YAML mapping n, or an empty node if the key is absent.
 func field(n *yaml.Node, key string) *yaml.Node {
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Value == key {
@@ -146,7 +147,7 @@ func field(n *yaml.Node, key string) *yaml.Node {
 	return &yaml.Node{}
 }
 
-// objectOf returns the API's form of a NetworkPolicy.
+// toNetworkPolicy converts p to a NetworkPolicy object.
 func objectOf(p policy.Policy) networkingv1.NetworkPolicy {
 	o := networkingv1.NetworkPolicy{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
@@ -182,7 +183,7 @@ func peersOf(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
 		default:
 			peer.NamespaceSelector, peer.PodSelector = selectorOf(p.Namespaces), selectorOf(p.Pods)
 			if p.Pods.Empty() {
-				peer.PodSelector = nil // all, as without one
+				peer.PodSelector = nil // an absent podSelector also selects all pods
 			}
 		}
 		all = append(all, peer)
@@ -206,7 +207,7 @@ func portsOf(r policy.Rule) (all []networkingv1.NetworkPolicyPort) {
 	return all
 }
 
-// selectorOf returns the API's form of a selector.
+// toLabelSelector converts s to the API's LabelSelector type.
 func selectorOf(s labels.Selector) *metav1.LabelSelector {
 	var out metav1.LabelSelector
 	requirements, _ := s.Requirements()

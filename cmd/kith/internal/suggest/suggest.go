@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/least"
 )
 
-// Generate returns what is suggested, and its text, of which the specification has said that it allows what it must.
+// Generate returns the suggested policies and their manifests. It parses the manifests again, and verifies with the
+// reference evaluator that they allow the recorded connections.
 func Generate(q least.Question, format output.Format) (least.Result, []byte, error) {
 	result, err := least.Suggest(q)
 	if err != nil {
@@ -33,7 +34,8 @@ func Generate(q least.Question, format output.Format) (least.Result, []byte, err
 	return result, text, result.Check(again.Cluster.Policies)
 }
 
-// CompleteRecords loads flows and fails if a node does not respond, because the policies would deny that node's traffic.
+// CompleteRecords loads flows and fails if a node does not respond, because the policies would deny that node's
+// traffic.
 func CompleteRecords(ctx context.Context, k *cluster.Client, source cluster.FlowSource) ([]flow.Record, error) {
 	records, missing, err := source.Records(ctx, k)
 	if err == nil && len(missing) > 0 {
@@ -42,7 +44,8 @@ func CompleteRecords(ctx context.Context, k *cluster.Client, source cluster.Flow
 	return records, err
 }
 
-// Explain says what the policies were made of, and what they leave out.
+// Explain writes a summary of the flows that the policies were generated from, and lists the flows that they do not
+// allow. Each line starts with prefix.
 func Explain(to io.Writer, prefix string, r least.Result) {
 	for _, note := range r.Notes {
 		fmt.Fprintln(to, prefix+"note: "+note)
