@@ -33,14 +33,14 @@ func ForConnection(s why.Suggestion) networkingv1.NetworkPolicy {
 	} else {
 		p.Name, p.Ingress = s.Pod.Name+"-from-"+name, &policy.Rules{rule}
 	}
-	return objectOf(p)
+	return toNetworkPolicy(p)
 }
 
 // YAML renders NetworkPolicies as documents that each begin with a separator.
 func YAML(policies []networkingv1.NetworkPolicy) (string, error) {
 	var out strings.Builder
 	for _, p := range policies {
-		text, err := documents([]any{p}, []least.Policy{{}})
+		text, err := yamlDocuments([]any{p}, []least.Policy{{}})
 		if err != nil {
 			return "", err
 		}

@@ -21,7 +21,7 @@ import (
 )
 
 // renderPolicies renders policies as JSON or YAML for kubectl apply.
-func printed(all []least.Policy, format output.Format) ([]byte, error) {
+func renderPolicies(all []least.Policy, format output.Format) ([]byte, error) {
 	objects := []any{}
 	for _, p := range all {
 		objects = append(objects, apiObject(p.Policy))
@@ -34,14 +34,14 @@ func printed(all []least.Policy, format output.Format) ([]byte, error) {
 		text, err := json.MarshalIndent(list, "", "  ")
 		return append(text, '\n'), err
 	}
-	return documents(objects, all)
+	return yamlDocuments(objects, all)
 }
 
 func apiObject(p policy.Policy) any {
 	if p.Tier == policy.NetworkPolicy {
-		return objectOf(p)
+		return toNetworkPolicy(p)
 	}
-	return clusterObjectOf(p)
+	return toClusterNetworkPolicy(p)
 }
 
 // Manifests renders policies as YAML documents, each preceded by comment.
@@ -50,17 +50,17 @@ func Manifests(all []policy.Policy, comment string) ([]byte, error) {
 	for _, p := range all {
 		objects = append(objects, apiObject(p))
 	}
-	return documents(objects, slices.Repeat([]least.Policy{{For: comment}}, len(all)))
+	return yamlDocuments(objects, slices.Repeat([]least.Policy{{For: comment}}, len(all)))
 }
 
 // yamlDocuments renders API objects as YAML. The comments of objects[i] are taken from all[i].
-func documents(objects []any, all []least.Policy) ([]byte, error) {
+func yamlDocuments(objects []any, all []least.Policy) ([]byte, error) {
 	var out bytes.Buffer
 	encoder := yaml.NewEncoder(&out)
 	encoder.SetIndent(2)
 	encoder.CompactSeqIndent()
 	for i, o := range objects {
-		n, err := written(o, all[i])
+		n, err := commentedYAML(o, all[i])
 		if err != nil {
 			return nil, err
 		}
@@ -73,7 +73,7 @@ func documents(objects []any, all []least.Policy) ([]byte, error) {
 
 // commentedYAML returns the API object o as a YAML node, with its fields in the conventional order and with comments
 // from p.
-func written(o any, p least.Policy) (*yaml.Node, error) {
+func commentedYAML(o any, p least.Policy) (*yaml.Node, error) {
 	text, err := json.Marshal(o)
 	if err != nil {
 		return nil, fmt.Errorf("write policy: %w", err)
@@ -83,7 +83,7 @@ func written(o any, p least.Policy) (*yaml.Node, error) {
 		return nil, fmt.Errorf("write policy: %w", err)
 	}
 	root := document.Content[0]
-	tidy(root)
+	normalizeStyle(root)
 	root.HeadComment = p.For
 	for _, direction := range []policy.Direction{policy.Ingress, policy.Egress} {
 		rules := p.In(direction)
@@ -97,7 +97,7 @@ func written(o any, p least.Policy) (*yaml.Node, error) {
 				policy.Ingress: "\nNo recorded ingress traffic needs a rule.", policy.Egress: "\nNo recorded egress traffic needs a rule.",
 			}[direction]
 		}
-		for i, item := range field(field(root, "spec"), direction.String()).Content {
+		for i, item := range mappingValue(mappingValue(root, "spec"), direction.String()).Content {
 			item.HeadComment = (*rules)[i].Name
 		}
 	}
@@ -105,7 +105,7 @@ func written(o any, p least.Policy) (*yaml.Node, error) {
 }
 
 // normalizeStyle recursively converts n to block style, and sorts its keys in the conventional order of a manifest.
-func tidy(n *yaml.Node) {
+func normalizeStyle(n *yaml.Node) {
 	n.Style = 0
 	if n.Tag == "!!str" {
 		// Re-encoding quotes the strings that kubectl, which reads YAML 1.1, would parse as a boolean or a number.
@@ -133,12 +133,12 @@ func tidy(n *yaml.Node) {
 		}
 	}
 	for _, below := range n.Content {
-		tidy(below)
+		normalizeStyle(below)
 	}
 }
 
 // mappingValue returns the value of key in the YAML mapping n, or an empty node if the key is absent.
-func field(n *yaml.Node, key string) *yaml.Node {
+func mappingValue(n *yaml.Node, key string) *yaml.Node {
 	for i := 0; i+1 < len(n.Content); i += 2 {
 		if n.Content[i].Value == key {
 			return n.Content[i+1]
@@ -148,28 +148,28 @@ func field(n *yaml.Node, key string) *yaml.Node {
 }
 
 // toNetworkPolicy converts p to a NetworkPolicy object.
-func objectOf(p policy.Policy) networkingv1.NetworkPolicy {
+func toNetworkPolicy(p policy.Policy) networkingv1.NetworkPolicy {
 	o := networkingv1.NetworkPolicy{
 		TypeMeta:   metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"},
 		ObjectMeta: metav1.ObjectMeta{Namespace: p.Namespace, Name: p.Name},
-		Spec:       networkingv1.NetworkPolicySpec{PodSelector: *selectorOf(p.Subject)},
+		Spec:       networkingv1.NetworkPolicySpec{PodSelector: *toLabelSelector(p.Subject)},
 	}
 	if p.Ingress != nil {
 		o.Spec.PolicyTypes = append(o.Spec.PolicyTypes, networkingv1.PolicyTypeIngress)
 		for _, r := range *p.Ingress {
-			o.Spec.Ingress = append(o.Spec.Ingress, networkingv1.NetworkPolicyIngressRule{From: peersOf(r), Ports: portsOf(r)})
+			o.Spec.Ingress = append(o.Spec.Ingress, networkingv1.NetworkPolicyIngressRule{From: toAPIPeers(r), Ports: toAPIPorts(r)})
 		}
 	}
 	if p.Egress != nil {
 		o.Spec.PolicyTypes = append(o.Spec.PolicyTypes, networkingv1.PolicyTypeEgress)
 		for _, r := range *p.Egress {
-			o.Spec.Egress = append(o.Spec.Egress, networkingv1.NetworkPolicyEgressRule{To: peersOf(r), Ports: portsOf(r)})
+			o.Spec.Egress = append(o.Spec.Egress, networkingv1.NetworkPolicyEgressRule{To: toAPIPeers(r), Ports: toAPIPorts(r)})
 		}
 	}
 	return o
 }
 
-func peersOf(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
+func toAPIPeers(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
 	for _, p := range r.Peers {
 		var peer networkingv1.NetworkPolicyPeer
 		switch {
@@ -179,9 +179,9 @@ func peersOf(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
 				peer.IPBlock.Except = append(peer.IPBlock.Except, e.String())
 			}
 		case p.OwnNamespace:
-			peer.PodSelector = selectorOf(p.Pods)
+			peer.PodSelector = toLabelSelector(p.Pods)
 		default:
-			peer.NamespaceSelector, peer.PodSelector = selectorOf(p.Namespaces), selectorOf(p.Pods)
+			peer.NamespaceSelector, peer.PodSelector = toLabelSelector(p.Namespaces), toLabelSelector(p.Pods)
 			if p.Pods.Empty() {
 				peer.PodSelector = nil // an absent podSelector also selects all pods
 			}
@@ -191,7 +191,7 @@ func peersOf(r policy.Rule) (all []networkingv1.NetworkPolicyPeer) {
 	return all
 }
 
-func portsOf(r policy.Rule) (all []networkingv1.NetworkPolicyPort) {
+func toAPIPorts(r policy.Rule) (all []networkingv1.NetworkPolicyPort) {
 	for _, p := range r.Ports {
 		protocol, port := corev1.Protocol(p.Protocol.String()), intstr.FromInt32(int32(p.First))
 		if p.Name != "" {
@@ -208,7 +208,7 @@ func portsOf(r policy.Rule) (all []networkingv1.NetworkPolicyPort) {
 }
 
 // toLabelSelector converts s to the API's LabelSelector type.
-func selectorOf(s labels.Selector) *metav1.LabelSelector {
+func toLabelSelector(s labels.Selector) *metav1.LabelSelector {
 	var out metav1.LabelSelector
 	requirements, _ := s.Requirements()
 	for _, r := range requirements {

@@ -23,7 +23,7 @@ func Generate(q least.Question, format output.Format) (least.Result, []byte, err
 	if err != nil {
 		return result, nil, err
 	}
-	text, err := printed(result.Policies, format)
+	text, err := renderPolicies(result.Policies, format)
 	if err != nil || len(result.Policies) == 0 {
 		return result, text, err
 	}
