@@ -23,7 +23,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// readme is the first file of an archive.
+// readme is the content of README.txt, the first file of an archive.
 const readme = `This archive was created by "kith sysdump". All files are text.
 
 missing.txt         items that could not be collected, with the reason
@@ -48,10 +48,10 @@ Review before sharing: the names, labels and IP addresses of pods, nodes and Ser
 CIDRs and domain names; and the logs of Kith's containers. You can edit or delete any file and repack the archive with tar.
 `
 
-// Archive is the file that is written, by several goroutines at once.
+// Archive is a sysdump tarball that is being written. It is safe for concurrent use.
 type Archive struct {
 	folder  string
-	version string // of the CLI
+	version string // the CLI's version
 	now     time.Time
 	say     io.Writer
 
@@ -64,7 +64,8 @@ type Archive struct {
 	broken  error
 }
 
-// Create creates an archive, by default kith-sysdump-TIME.tar.gz. Missing items are reported to say.
+// Create creates an archive at path, by default kith-sysdump-TIME.tar.gz. Items that cannot be collected are reported
+// to warnings.
 func Create(path, version string, say io.Writer) (*Archive, error) {
 	now := time.Now()
 	folder := "kith-sysdump-" + now.Format("20060102-150405")
@@ -85,7 +86,7 @@ func Create(path, version string, say io.Writer) (*Archive, error) {
 // Path returns the absolute path of the archive.
 func (a *Archive) Path() string { return a.file.Name() }
 
-// add writes a file.
+// addFile adds a file to the archive.
 func (a *Archive) add(name string, text []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -103,7 +104,7 @@ func (a *Archive) put(name string, text []byte) {
 	}
 }
 
-// miss says that something is not there.
+// noteMissing records and prints that an item could not be collected.
 func (a *Archive) miss(what string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -112,7 +113,8 @@ func (a *Archive) miss(what string, err error) {
 	fmt.Fprintln(a.say, "missing:", line)
 }
 
-// Close completes the file. One that is of no use, or that could not be written, is removed.
+// Close completes the archive. It deletes the file and returns an error if ctx is done, a write failed, or nothing was
+// collected.
 func (a *Archive) Close(ctx context.Context) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -136,7 +138,7 @@ func (a *Archive) Close(ctx context.Context) error {
 	return nil
 }
 
-// status adds what `kith status` and `kith version` show.
+// addStatus adds the output of `kith status` and `kith version`.
 func (a *Archive) status(nodes []cluster.NodeStatus) {
 	if len(nodes) == 0 {
 		return
@@ -157,7 +159,7 @@ func (a *Archive) status(nodes []cluster.NodeStatus) {
 	}
 }
 
-// inventory adds what a node holds.
+// addInventory adds the files that describe a node's kernel state. err is the error from fetching them, if any.
 func (a *Archive) inventory(node string, all agentapi.Inventory, err error) {
 	if err != nil {
 		a.miss(node+": kernel state", err)
@@ -176,16 +178,17 @@ func (a *Archive) inventory(node string, all agentapi.Inventory, err error) {
 	}
 }
 
-// plainFile reports whether a name leads nowhere else when the archive is unpacked: a node that was taken over may say any.
+// isSafeFileName reports whether name stays inside its directory when the archive is unpacked. A compromised node could
+// send any name.
 func plainFile(name string) bool {
 	odd := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.' }
 	return name != "" && name[0] != '.' && !strings.ContainsFunc(name, odd)
 }
 
-// mostFlows is how many of a node's records an archive has.
+// maxFlowRecords is the maximum number of flow records per node in an archive.
 const mostFlows = 5000
 
-// flows adds the records that a node has.
+// addFlows adds the flow records of a node, which read supplies.
 func (a *Archive) flows(node string, read func(func(flow.Record) error) error) {
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)

@@ -2,7 +2,7 @@ package sysdump
 
 import "testing"
 
-// TestPlainFile: no node says where a file of an unpacked archive lands.
+// TestUnsafeFileNamesAreRejected checks that a node cannot choose where a file ends up when the archive is unpacked.
 func TestPlainFile(t *testing.T) {
 	for name, want := range map[string]bool{
 		"table.nft": true, "conntrack-2.txt": true, "": false, "../../.bashrc": false, ".profile": false, "a/b": false, "a\x1b": false, "..": false,

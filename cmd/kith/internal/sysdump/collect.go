@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/policy/flow/stream"
 )
 
-// CollectLocal collects from the agent on this node.
+// CollectLocal adds the status, kernel state and flow records of this node's agent to the archive.
 func CollectLocal(ctx context.Context, socket string, timeout time.Duration, a *Archive) {
 	limited, cancel := cluster.WithTimeout(ctx, timeout)
 	defer cancel()
@@ -34,7 +34,7 @@ func CollectLocal(ctx context.Context, socket string, timeout time.Duration, a *
 	}
 	a.status(nodes)
 	if err != nil {
-		return // nor does it say the rest
+		return // the remaining requests would fail too
 	}
 	inventory, err := client.Inventory(ctx, socket)
 	a.inventory(name, inventory, err)
@@ -43,7 +43,8 @@ func CollectLocal(ctx context.Context, socket string, timeout time.Duration, a *
 	})
 }
 
-// Collect gathers from the whole cluster. A node that does not answer costs the others nothing but time, and that is bounded.
+// Collect adds the state of the whole cluster to the archive. A node that does not respond causes only a bounded delay,
+// and does not affect the data of other nodes.
 func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 	agents, err := k.Agents(ctx)
 	if err != nil {
@@ -71,16 +72,16 @@ func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 	}
 }
 
-// mostLines is how many lines of a container's log an archive has, the newest.
+// maxLogLines is the number of most recent lines that are collected from each container's log.
 const mostLines = 10_000
 
-// dumpNode adds what there is of a node, and returns its status.
+// dumpNode adds a node's logs, kernel state and flow records to the archive, and returns the node's status.
 func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agent) (status cluster.NodeStatus) {
 	var group errgroup.Group
 	group.Go(func() error {
 		status = k.AgentStatus(ctx, g)
 		if status.Error != "" {
-			return errors.New(status.Error) // and the agent is asked nothing more
+			return errors.New(status.Error) // skip the remaining requests to this agent
 		}
 		group.Go(func() error {
 			var inventory agentapi.Inventory
@@ -112,7 +113,8 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 	return status
 }
 
-// standby is the name and label of the optional DaemonSet that runs wireguard-go across agent rollouts.
+// standbyDaemonSet is the name and label of the optional DaemonSet that keeps wireguard-go running across agent
+// rollouts.
 const standby = "kith-wireguard"
 
 func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
@@ -130,10 +132,10 @@ func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
 			})
 		}
 	}
-	_ = group.Wait() // no function returns an error
+	_ = group.Wait() // the goroutines always return nil
 }
 
-// containerLog names a log. suffix distinguishes the files of containers with the same name.
+// containerLog identifies a log to collect. suffix distinguishes the files of containers that have the same name.
 type containerLog struct {
 	pod               *corev1.Pod
 	container, suffix string
@@ -148,7 +150,7 @@ func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, l containerLog)
 	}
 	text, err := k.API.CoreV1().Pods(k.Namespace).GetLogs(l.pod.Name, &o).DoRaw(ctx)
 	if o.Previous && apierrors.IsBadRequest(err) {
-		return // there is none: the kubelet has removed that container, as it does with init containers after a reboot
+		return // the kubelet has removed the previous container, as it does with init containers after a reboot
 	}
 	if err != nil {
 		a.miss(node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))

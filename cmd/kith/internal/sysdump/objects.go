@@ -14,12 +14,13 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// listed is a kind of objects, and which of their fields are of use. No other field is written: there may be secrets in it.
+// resourceDump describes a resource to collect and the fields to keep. All other fields are dropped, because they may
+// contain secrets.
 type listed struct {
 	file     string
 	resource cluster.Resource
 	fields   []string
-	// names are those that are wanted, as flow.Glob has them; empty: all.
+	// namePattern selects objects by name, in the syntax of flow.Glob. If it is empty, all objects are collected.
 	names string
 }
 
@@ -53,7 +54,7 @@ func resources(k *cluster.Client) []listed {
 	}
 }
 
-// dumpObjects adds what of the API's objects decides what Kith does.
+// dumpObjects adds the API objects that affect Kith's behavior to the archive.
 func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 	all := resources(k)
 	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
@@ -76,10 +77,11 @@ func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 			return nil
 		})
 	}
-	_ = group.Wait() // nobody returns an error
+	_ = group.Wait() // the goroutines always return nil
 }
 
-// reduce leaves of a list in JSON what may be shown, as YAML.
+// redact converts a JSON list to YAML, keeping only the selected objects, the allowed fields and Kith's own
+// annotations.
 func (l listed) reduce(text []byte) ([]byte, error) {
 	var list struct {
 		APIVersion string           `json:"apiVersion"`
@@ -112,7 +114,7 @@ func (l listed) reduce(text []byte) ([]byte, error) {
 	return yaml.Marshal(map[string]any{"apiVersion": list.APIVersion, "kind": list.Kind, "items": items})
 }
 
-// tree has fields by name, each with those below it; one without any stands for all that it has.
+// fieldTree is a set of field paths. A leaf selects its field with all subfields.
 type tree map[string]tree
 
 func (t tree) add(path []string) {
@@ -125,7 +127,7 @@ func (t tree) add(path []string) {
 	t[path[0]].add(path[1:])
 }
 
-// prune leaves of a value the fields of the tree.
+// prune returns value with only the fields that t selects.
 func (t tree) prune(value any) any {
 	if len(t) == 0 {
 		return value
@@ -145,5 +147,5 @@ func (t tree) prune(value any) any {
 		}
 		return out
 	}
-	return nil // the tree wants something below it
+	return nil // a scalar has none of the subfields that t selects
 }
