@@ -50,26 +50,26 @@ CIDRs and domain names; and the logs of Kith's containers. You can edit or delet
 
 // Archive is a sysdump tarball that is being written. It is safe for concurrent use.
 type Archive struct {
-	folder  string
-	version string // the CLI's version
-	now     time.Time
-	say     io.Writer
+	rootDir  string
+	version  string // the CLI's version
+	now      time.Time
+	warnings io.Writer
 
-	mu      sync.Mutex
-	file    *os.File
-	zip     *gzip.Writer
-	tar     *tar.Writer
-	files   int
-	missing []string
-	broken  error
+	mu        sync.Mutex
+	file      *os.File
+	zip       *gzip.Writer
+	tar       *tar.Writer
+	fileCount int
+	missing   []string
+	writeErr  error
 }
 
 // Create creates an archive at path, by default kith-sysdump-TIME.tar.gz. Items that cannot be collected are reported
 // to warnings.
-func Create(path, version string, say io.Writer) (*Archive, error) {
+func Create(path, version string, warnings io.Writer) (*Archive, error) {
 	now := time.Now()
-	folder := "kith-sysdump-" + now.Format("20060102-150405")
-	path, err := filepath.Abs(cmp.Or(path, folder+".tar.gz"))
+	rootDir := "kith-sysdump-" + now.Format("20060102-150405")
+	path, err := filepath.Abs(cmp.Or(path, rootDir+".tar.gz"))
 	if err != nil {
 		return nil, err
 	}
@@ -78,8 +78,8 @@ func Create(path, version string, say io.Writer) (*Archive, error) {
 		return nil, err
 	}
 	zip := gzip.NewWriter(file)
-	a := &Archive{folder: folder, version: version, now: now, say: say, file: file, zip: zip, tar: tar.NewWriter(zip)}
-	a.put("README.txt", []byte(readme))
+	a := &Archive{rootDir: rootDir, version: version, now: now, warnings: warnings, file: file, zip: zip, tar: tar.NewWriter(zip)}
+	a.writeFileLocked("README.txt", []byte(readme))
 	return a, nil
 }
 
@@ -87,30 +87,30 @@ func Create(path, version string, say io.Writer) (*Archive, error) {
 func (a *Archive) Path() string { return a.file.Name() }
 
 // addFile adds a file to the archive.
-func (a *Archive) add(name string, text []byte) {
+func (a *Archive) addFile(name string, text []byte) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.files++
-	a.put(name, text)
+	a.fileCount++
+	a.writeFileLocked(name, text)
 }
 
-func (a *Archive) put(name string, text []byte) {
-	if a.broken != nil {
+func (a *Archive) writeFileLocked(name string, text []byte) {
+	if a.writeErr != nil {
 		return
 	}
-	a.broken = a.tar.WriteHeader(&tar.Header{Name: a.folder + "/" + name, Mode: 0o644, Size: int64(len(text)), ModTime: a.now})
-	if a.broken == nil {
-		_, a.broken = a.tar.Write(text)
+	a.writeErr = a.tar.WriteHeader(&tar.Header{Name: a.rootDir + "/" + name, Mode: 0o644, Size: int64(len(text)), ModTime: a.now})
+	if a.writeErr == nil {
+		_, a.writeErr = a.tar.Write(text)
 	}
 }
 
 // noteMissing records and prints that an item could not be collected.
-func (a *Archive) miss(what string, err error) {
+func (a *Archive) noteMissing(what string, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	line := fmt.Sprintf("%s: %v", what, err)
 	a.missing = append(a.missing, line)
-	fmt.Fprintln(a.say, "missing:", line)
+	fmt.Fprintln(a.warnings, "missing:", line)
 }
 
 // Close completes the archive. It deletes the file and returns an error if ctx is done, a write failed, or nothing was
@@ -122,14 +122,14 @@ func (a *Archive) Close(ctx context.Context) error {
 	if len(a.missing) > 0 {
 		text = strings.Join(a.missing, "\n") + "\n"
 	}
-	a.put("missing.txt", []byte(text))
-	err := errors.Join(a.broken, a.tar.Close(), a.zip.Close(), a.file.Close())
+	a.writeFileLocked("missing.txt", []byte(text))
+	err := errors.Join(a.writeErr, a.tar.Close(), a.zip.Close(), a.file.Close())
 	switch {
 	case ctx.Err() != nil:
 		err = errors.New("interrupted before the archive was complete")
 	case err != nil:
 		err = fmt.Errorf("write %s: %w", a.file.Name(), err)
-	case a.files == 0:
+	case a.fileCount == 0:
 		err = errors.New("nothing could be collected: on a node, kith sysdump --local works without the API server")
 	}
 	if err != nil {
@@ -139,7 +139,7 @@ func (a *Archive) Close(ctx context.Context) error {
 }
 
 // addStatus adds the output of `kith status` and `kith version`.
-func (a *Archive) status(nodes []cluster.NodeStatus) {
+func (a *Archive) addStatus(nodes []cluster.NodeStatus) {
 	if len(nodes) == 0 {
 		return
 	}
@@ -153,49 +153,49 @@ func (a *Archive) status(nodes []cluster.NodeStatus) {
 	} {
 		var text bytes.Buffer
 		if err := print(&text); err != nil {
-			a.miss(name, err)
+			a.noteMissing(name, err)
 		}
-		a.add(name, text.Bytes())
+		a.addFile(name, text.Bytes())
 	}
 }
 
 // addInventory adds the files that describe a node's kernel state. err is the error from fetching them, if any.
-func (a *Archive) inventory(node string, all agentapi.Inventory, err error) {
+func (a *Archive) addInventory(node string, all agentapi.Inventory, err error) {
 	if err != nil {
-		a.miss(node+": kernel state", err)
+		a.noteMissing(node+": kernel state", err)
 	}
 	for _, p := range all.Parts {
-		if !plainFile(p.File) {
-			a.miss(node, fmt.Errorf("skipped a file with the unsafe name %q", p.File))
+		if !isSafeFileName(p.File) {
+			a.noteMissing(node, fmt.Errorf("skipped a file with the unsafe name %q", p.File))
 			continue
 		}
 		if p.Missing != "" {
-			a.miss(node+": "+p.File, errors.New(p.Missing))
+			a.noteMissing(node+": "+p.File, errors.New(p.Missing))
 		}
 		if p.Text != "" {
-			a.add("nodes/"+node+"/"+p.File, []byte(p.Text))
+			a.addFile("nodes/"+node+"/"+p.File, []byte(p.Text))
 		}
 	}
 }
 
 // isSafeFileName reports whether name stays inside its directory when the archive is unpacked. A compromised node could
 // send any name.
-func plainFile(name string) bool {
+func isSafeFileName(name string) bool {
 	odd := func(r rune) bool { return (r < 'a' || r > 'z') && (r < '0' || r > '9') && r != '-' && r != '.' }
 	return name != "" && name[0] != '.' && !strings.ContainsFunc(name, odd)
 }
 
 // maxFlowRecords is the maximum number of flow records per node in an archive.
-const mostFlows = 5000
+const maxFlowRecords = 5000
 
 // addFlows adds the flow records of a node, which read supplies.
-func (a *Archive) flows(node string, read func(func(flow.Record) error) error) {
+func (a *Archive) addFlows(node string, read func(func(flow.Record) error) error) {
 	var text bytes.Buffer
 	e := json.NewEncoder(&text)
 	if err := read(func(r flow.Record) error { return e.Encode(r) }); err != nil {
-		a.miss(node+": flow records", err)
+		a.noteMissing(node+": flow records", err)
 	}
 	if text.Len() > 0 {
-		a.add("nodes/"+node+"/flows.json", text.Bytes())
+		a.addFile("nodes/"+node+"/flows.json", text.Bytes())
 	}
 }

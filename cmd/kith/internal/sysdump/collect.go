@@ -25,21 +25,21 @@ func CollectLocal(ctx context.Context, socket string, timeout time.Duration, a *
 	report, err := client.Status(limited, socket)
 	name := report.Node
 	if err != nil {
-		a.miss("status", err)
+		a.noteMissing("status", err)
 		name = "this-node"
 	}
 	nodes := []cluster.NodeStatus{{Node: name, Report: &report}}
 	if err != nil {
 		nodes[0].Report, nodes[0].Error = nil, err.Error()
 	}
-	a.status(nodes)
+	a.addStatus(nodes)
 	if err != nil {
 		return // the remaining requests would fail too
 	}
 	inventory, err := client.Inventory(ctx, socket)
-	a.inventory(name, inventory, err)
-	a.flows(name, func(do func(flow.Record) error) error {
-		return stream.Read(ctx, socket, flow.Query{Last: mostFlows}, do)
+	a.addInventory(name, inventory, err)
+	a.addFlows(name, func(do func(flow.Record) error) error {
+		return stream.Read(ctx, socket, flow.Query{Last: maxFlowRecords}, do)
 	})
 }
 
@@ -48,7 +48,7 @@ func CollectLocal(ctx context.Context, socket string, timeout time.Duration, a *
 func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 	agents, err := k.Agents(ctx)
 	if err != nil {
-		a.miss("nodes: status, logs and kernel state", err)
+		a.noteMissing("nodes: status, logs and kernel state", err)
 	}
 	var group errgroup.Group
 	group.Go(func() error { dumpObjects(ctx, k, a); return nil })
@@ -64,16 +64,16 @@ func Collect(ctx context.Context, k *cluster.Client, a *Archive) {
 			})
 		}
 		err := each.Wait()
-		a.status(nodes)
+		a.addStatus(nodes)
 		return err
 	})
 	if err := group.Wait(); err != nil {
-		a.miss("remaining items", err)
+		a.noteMissing("remaining items", err)
 	}
 }
 
 // maxLogLines is the number of most recent lines that are collected from each container's log.
-const mostLines = 10_000
+const maxLogLines = 10_000
 
 // dumpNode adds a node's logs, kernel state and flow records to the archive, and returns the node's status.
 func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agent) (status cluster.NodeStatus) {
@@ -86,11 +86,11 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 		group.Go(func() error {
 			var inventory agentapi.Inventory
 			err := k.RunOnAgent(ctx, g, &inventory, "sysdump", "--asked")
-			a.inventory(g.Node, inventory, err)
+			a.addInventory(g.Node, inventory, err)
 			return nil
 		})
-		a.flows(g.Node, func(do func(flow.Record) error) error {
-			return k.Records(ctx, g, flow.Query{Last: mostFlows}, do)
+		a.addFlows(g.Node, func(do func(flow.Record) error) error {
+			return k.Records(ctx, g, flow.Query{Last: maxFlowRecords}, do)
 		})
 		return nil
 	})
@@ -108,19 +108,19 @@ func dumpNode(ctx context.Context, k *cluster.Client, a *Archive, g cluster.Agen
 		}
 	}
 	if err := group.Wait(); err != nil {
-		a.miss(g.Node+": agent is not responding", err)
+		a.noteMissing(g.Node+": agent is not responding", err)
 	}
 	return status
 }
 
 // standbyDaemonSet is the name and label of the optional DaemonSet that keeps wireguard-go running across agent
 // rollouts.
-const standby = "kith-wireguard"
+const standbyDaemonSet = "kith-wireguard"
 
 func dumpStandbyLogs(ctx context.Context, k *cluster.Client, a *Archive) {
-	pods, err := k.OwnPods(ctx, "app.kubernetes.io/name="+standby)
+	pods, err := k.OwnPods(ctx, "app.kubernetes.io/name="+standbyDaemonSet)
 	if err != nil {
-		a.miss("logs of DaemonSet "+standby, err)
+		a.noteMissing("logs of DaemonSet "+standbyDaemonSet, err)
 	}
 	var group errgroup.Group
 	group.SetLimit(cluster.Concurrency)
@@ -143,7 +143,7 @@ type containerLog struct {
 }
 
 func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, l containerLog) {
-	o := corev1.PodLogOptions{Container: l.container, Previous: l.previous, TailLines: new(int64(mostLines))}
+	o := corev1.PodLogOptions{Container: l.container, Previous: l.previous, TailLines: new(int64(maxLogLines))}
 	node, name := l.pod.Spec.NodeName, "log-"+l.container+l.suffix
 	if o.Previous {
 		name += "-previous"
@@ -153,8 +153,8 @@ func dumpLog(ctx context.Context, k *cluster.Client, a *Archive, l containerLog)
 		return // the kubelet has removed the previous container, as it does with init containers after a reboot
 	}
 	if err != nil {
-		a.miss(node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))
+		a.noteMissing(node+": "+name, cluster.RequestError("get", cluster.NewResource("", "pods/log").In(k.Namespace), err))
 		return
 	}
-	a.add("nodes/"+node+"/"+name+".txt", text)
+	a.addFile("nodes/"+node+"/"+name+".txt", text)
 }

@@ -16,15 +16,15 @@ import (
 
 // resourceDump describes a resource to collect and the fields to keep. All other fields are dropped, because they may
 // contain secrets.
-type listed struct {
+type resourceDump struct {
 	file     string
 	resource cluster.Resource
 	fields   []string
 	// namePattern selects objects by name, in the syntax of flow.Glob. If it is empty, all objects are collected.
-	names string
+	namePattern string
 }
 
-func resources(k *cluster.Client) []listed {
+func resourcesToDump(k *cluster.Client) []resourceDump {
 	const admission = "admissionregistration.k8s.io"
 	container := []string{"name", "image", "command", "args", "ports", "resources", "securityContext", "volumeMounts"}
 	template := []string{"spec.updateStrategy", "spec.template.spec.nodeSelector", "spec.template.spec.affinity", "spec.template.spec.tolerations",
@@ -32,7 +32,7 @@ func resources(k *cluster.Client) []listed {
 	for _, field := range container {
 		template = append(template, "spec.template.spec.containers."+field, "spec.template.spec.initContainers."+field)
 	}
-	return []listed{
+	return []resourceDump{
 		{file: "cluster/namespaces", resource: cluster.Namespaces, fields: []string{"status.phase"}},
 		{file: "cluster/nodes", resource: cluster.Nodes, fields: []string{"spec.podCIDR", "spec.podCIDRs", "spec.taints", "spec.unschedulable",
 			"status.addresses", "status.conditions", "status.nodeInfo", "status.capacity"}},
@@ -44,36 +44,36 @@ func resources(k *cluster.Client) []listed {
 			"spec.externalIPs", "spec.externalName", "spec.ipFamilies", "spec.internalTrafficPolicy", "spec.externalTrafficPolicy",
 			"spec.publishNotReadyAddresses", "spec.sessionAffinity", "status.loadBalancer"}},
 		{file: "cluster/endpointslices", resource: cluster.EndpointSlices, fields: []string{"addressType", "endpoints", "ports"}},
-		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), fields: []string{"data"}, names: "kith"},
-		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), fields: template, names: cluster.DaemonSet},
-		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), fields: template, names: standby},
-		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), fields: []string{"spec.nodeName", "status"}, names: "kith-*"},
+		{file: "kith/configmap", resource: cluster.NewResource("", "configmaps").In(k.Namespace), fields: []string{"data"}, namePattern: "kith"},
+		{file: "kith/daemonset", resource: cluster.DaemonSets.In(k.Namespace), fields: template, namePattern: cluster.DaemonSet},
+		{file: "kith/daemonset-wireguard", resource: cluster.DaemonSets.In(k.Namespace), fields: template, namePattern: standbyDaemonSet},
+		{file: "kith/pods", resource: cluster.Pods.In(k.Namespace), fields: []string{"spec.nodeName", "status"}, namePattern: "kith-*"},
 		{file: "kith/events", resource: cluster.NewResource("", "events").In(k.Namespace), fields: []string{"involvedObject", "reason", "message", "type", "count", "firstTimestamp", "lastTimestamp", "eventTime"}},
-		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), fields: []string{"spec", "status"}, names: "kith-*"},
-		{file: "kith/admissionpolicybindings", resource: cluster.NewResource(admission, "validatingadmissionpolicybindings"), fields: []string{"spec"}, names: "kith-*"},
+		{file: "kith/admissionpolicies", resource: cluster.NewResource(admission, "validatingadmissionpolicies"), fields: []string{"spec", "status"}, namePattern: "kith-*"},
+		{file: "kith/admissionpolicybindings", resource: cluster.NewResource(admission, "validatingadmissionpolicybindings"), fields: []string{"spec"}, namePattern: "kith-*"},
 	}
 }
 
 // dumpObjects adds the API objects that affect Kith's behavior to the archive.
 func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
-	all := resources(k)
+	all := resourcesToDump(k)
 	if r, served, err := k.ServedClusterPolicies(ctx); err != nil {
-		a.miss("cluster/clusternetworkpolicies", err)
+		a.noteMissing("cluster/clusternetworkpolicies", err)
 	} else if served {
-		all = append(all, listed{file: "cluster/clusternetworkpolicies", resource: r, fields: []string{"spec", "status"}})
+		all = append(all, resourceDump{file: "cluster/clusternetworkpolicies", resource: r, fields: []string{"spec", "status"}})
 	}
 	var group errgroup.Group
 	for _, l := range all {
 		group.Go(func() error {
 			text, err := k.List(ctx, l.resource)
 			if err == nil {
-				text, err = l.reduce(text)
+				text, err = l.redact(text)
 			}
 			if err != nil {
-				a.miss(l.file, err)
+				a.noteMissing(l.file, err)
 				return nil
 			}
-			a.add(l.file+".yaml", text)
+			a.addFile(l.file+".yaml", text)
 			return nil
 		})
 	}
@@ -82,7 +82,7 @@ func dumpObjects(ctx context.Context, k *cluster.Client, a *Archive) {
 
 // redact converts a JSON list to YAML, keeping only the selected objects, the allowed fields and Kith's own
 // annotations.
-func (l listed) reduce(text []byte) ([]byte, error) {
+func (l resourceDump) redact(text []byte) ([]byte, error) {
 	var list struct {
 		APIVersion string           `json:"apiVersion"`
 		Kind       string           `json:"kind"`
@@ -91,12 +91,12 @@ func (l listed) reduce(text []byte) ([]byte, error) {
 	if err := json.Unmarshal(text, &list); err != nil {
 		return nil, fmt.Errorf("decode the API response: %w", err)
 	}
-	wanted := tree{}
+	wanted := fieldTree{}
 	for _, field := range append([]string{"apiVersion", "kind", "metadata.name", "metadata.namespace", "metadata.uid", "metadata.labels", "metadata.generation",
 		"metadata.creationTimestamp", "metadata.deletionTimestamp", "metadata.ownerReferences", "metadata.annotations"}, l.fields...) {
 		wanted.add(strings.Split(field, "."))
 	}
-	items, matches := []any{}, flow.Glob(cmp.Or(l.names, "*"))
+	items, matches := []any{}, flow.Glob(cmp.Or(l.namePattern, "*"))
 	for _, item := range list.Items {
 		metadata, _ := item["metadata"].(map[string]any)
 		if name, _ := metadata["name"].(string); !matches(name) {
@@ -115,20 +115,20 @@ func (l listed) reduce(text []byte) ([]byte, error) {
 }
 
 // fieldTree is a set of field paths. A leaf selects its field with all subfields.
-type tree map[string]tree
+type fieldTree map[string]fieldTree
 
-func (t tree) add(path []string) {
+func (t fieldTree) add(path []string) {
 	if len(path) == 0 {
 		return
 	}
 	if t[path[0]] == nil {
-		t[path[0]] = tree{}
+		t[path[0]] = fieldTree{}
 	}
 	t[path[0]].add(path[1:])
 }
 
 // prune returns value with only the fields that t selects.
-func (t tree) prune(value any) any {
+func (t fieldTree) prune(value any) any {
 	if len(t) == 0 {
 		return value
 	}
