@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// agents queries the agents of a cluster, whose DaemonSet it locates once.
+// agentClient queries the agents of a cluster. It looks up their DaemonSet only once.
 type agents struct {
 	client *cluster.Client
 	locate func() (*appsv1.DaemonSet, error)
@@ -28,7 +28,7 @@ func newAgents(ctx context.Context, k *cluster.Client) agents {
 	return agents{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
 }
 
-// run executes `kith why --local` on a node.
+// runLocalWhy runs `kith why --local` on the node that ask names, and decodes its output into response.
 func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...string) error {
 	set, err := a.locate()
 	if err != nil {
@@ -50,7 +50,8 @@ func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...str
 	return patient.RunOnAgent(ctx, agent, response, append(args, flags...)...)
 }
 
-// follow queries all agents on a path. One that does not respond is in the result with the reason.
+// checkPath queries all agents on a connection's path in parallel. An agent that does not respond appears in the result
+// with its error.
 func (a agents) follow(ctx context.Context, j why.Journey) why.Result {
 	asks := j.Asks()
 	answers := make([]why.Answer, len(asks))
@@ -92,15 +93,15 @@ func (a agents) probe(ctx context.Context, j why.Journey) (result agentapi.Probe
 	return result
 }
 
-// LocalReport is what `kith why --local -o json` prints: what the kernel does, what the agent reports of its node, and the last records
-// of such a connection.
+// LocalReport is the output of `kith why --local -o json`: the kernel's verdict for a flow, the agent's status report,
+// and the latest matching flow records.
 type LocalReport struct {
 	agentapi.Passage
 	Report *agentapi.Report `json:"report,omitempty"`
 	Flows  []flow.Record    `json:"flows,omitempty"`
 }
 
-// Verdict is what this node alone does with the flow.
+// Verdict returns the verdict for the flow, considering only this node.
 func (r LocalReport) Verdict() why.Verdict {
 	v := why.Passes
 	for _, c := range r.Checks {
@@ -124,7 +125,7 @@ func checkVerdict(c agentapi.Check) why.Verdict {
 	return why.Unclear
 }
 
-// ProbeVerdict is what a probe proves.
+// ProbeVerdict converts the outcome of a probe to a verdict.
 func ProbeVerdict(p agentapi.Probe) why.Verdict {
 	switch p.Outcome {
 	case agentapi.ProbeConnected:
@@ -135,10 +136,11 @@ func ProbeVerdict(p agentapi.Probe) why.Verdict {
 	return why.Unclear
 }
 
-// lastOfNode is how many records a node is asked for.
+// recentFlowLimit is the number of recent flow records that are requested from a node.
 const lastOfNode = 4
 
-// Local asks the agent of this node all that it knows of a flow. Only what the kernel does must be known.
+// Local queries this node's agent about a flow. Only the kernel's verdict is required: the status report and the flow
+// records are omitted if they are unavailable.
 func Local(ctx context.Context, socket string, f agentapi.Flow) (said LocalReport, err error) {
 	if said.Passage, err = client.Passage(ctx, socket, f); err != nil {
 		return said, err
@@ -149,6 +151,7 @@ func Local(ctx context.Context, socket string, f agentapi.Flow) (said LocalRepor
 	q := flow.Query{Last: lastOfNode, Filter: flow.Filter{
 		From: []string{f.Source.String(), said.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
 	}}
-	_ = stream.Read(ctx, socket, q, func(r flow.Record) error { said.Flows = append(said.Flows, r); return nil }) // it may record nothing
+	// flow recording may be disabled
+	_ = stream.Read(ctx, socket, q, func(r flow.Record) error { said.Flows = append(said.Flows, r); return nil })
 	return said, nil
 }

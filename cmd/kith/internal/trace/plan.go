@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// plan finds the path of a connection. It reads only the objects that the connection depends on. If that is denied, it reads all
-// that the user may list.
+// planPath computes the path of a connection. It reads only the objects that the connection depends on. If that is
+// forbidden, it falls back to everything that the user may list.
 func plan(ctx context.Context, k *cluster.Client, q why.Question) (cluster.Snapshot, why.Journey, error) {
 	s, j, err := planSelected(ctx, k, q)
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
@@ -70,11 +70,12 @@ func planPermitted(ctx context.Context, k *cluster.Client, q why.Question) (s cl
 	return s, j, err
 }
 
-// readPermitted reads the namespaces of both ends, or else that of one. It then also returns the other end.
+// readPermitted reads the namespaces of both endpoints. If the user may read only one of them, it reads that one, and
+// also returns the endpoint that it could not read.
 func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (cluster.Snapshot, *why.Target, error) {
 	ends := slices.DeleteFunc([]*why.Target{&q.From, &q.To}, func(t *why.Target) bool { return t.Address.IsValid() || t.Kind == "Node" })
 	if len(ends) == 0 {
-		ends = append(ends, &q.From) // it has the default namespace
+		ends = append(ends, &q.From) // q.From carries the default namespace
 	}
 	s, denied := k.SnapshotWithServices(ctx, ends[0].Namespace, ends[len(ends)-1].Namespace)
 	if !apierrors.IsForbidden(denied) || ends[0].Namespace == ends[len(ends)-1].Namespace {
@@ -83,7 +84,7 @@ func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (clu
 	for i, other := range ends {
 		domain := other.Kind == "" && strings.Contains(other.Name, ".")
 		if other == &q.To && !domain && (other.Kind == "Service" || q.Port.Name != "" || q.Port == why.Port{}) {
-			continue // the pod's port is unknown too
+			continue // its port cannot be resolved without reading its namespace
 		}
 		s, err := k.SnapshotWithServices(ctx, ends[1-i].Namespace)
 		if err == nil && domain {
@@ -95,7 +96,7 @@ func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (clu
 	return s, nil, denied
 }
 
-// resolve asks this machine's name server, if a target is a domain name.
+// resolveDomain looks up t with this machine's DNS resolver, if t is a domain name.
 func resolve(ctx context.Context, world why.World, t *why.Target) error {
 	name, ask := world.Domain(*t)
 	if !ask {

@@ -24,13 +24,13 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// objectServer lists the objects of the example cluster by namespace and selectors.
+// objectServer is a fake API server that lists the objects of the example cluster by namespace and selectors.
 type objectServer struct {
 	Items       []unstructured.Unstructured
-	only        string // the one namespace that may be read, if set
+	only        string // if set, the only namespace that may be read
 	listedAll   atomic.Bool
-	noWorkloads bool         // workloads may not be read, as with the ClusterRole kith-policy-reader
-	podsSent    atomic.Int64 // not counting metadata
+	noWorkloads bool         // forbids reading workloads, as the ClusterRole kith-policy-reader does
+	podsSent    atomic.Int64 // number of full Pod objects served, not counting metadata-only lists
 }
 
 func (s *objectServer) client(t *testing.T) *cluster.Client {
@@ -105,7 +105,7 @@ func printed(r why.Result, err error) string {
 	return out.String()
 }
 
-// eachQuestion visits connections between every kind of endpoint, including names that do not exist.
+// forEachQuery calls visit with connections between every kind of endpoint, including names that do not exist.
 func eachQuestion(t *testing.T, visit func(name string, q why.Question)) {
 	for _, from := range []string{"deploy/web", "den/thief", "svc/api", "node/node-1", "10.244.2.7", "203.0.113.7", "thief"} {
 		for _, to := range []string{
@@ -125,7 +125,7 @@ func planned(_ cluster.Snapshot, j why.Journey, err error) string {
 	return printed(j.Arrive(make([]why.Answer, len(j.Asks())), time.Time{}), err)
 }
 
-// webDeployment owns a pod of the example cluster.
+// webDeployment returns a Deployment that owns a pod of the example cluster.
 func webDeployment() unstructured.Unstructured {
 	return unstructured.Unstructured{Object: map[string]any{
 		"apiVersion": "apps/v1", "kind": "Deployment", "metadata": map[string]any{"namespace": "shop", "name": "web"},
@@ -133,7 +133,8 @@ func webDeployment() unstructured.Unstructured {
 	}}
 }
 
-// TestSelectionIsEnough: the selected objects give the same result or error as the whole cluster, without a list of all pods.
+// TestSelectedObjectsGiveSameResultAsFullCluster checks that the selected objects give the same result or error as the
+// whole cluster, without listing all pods.
 func TestSelectionIsEnough(t *testing.T) {
 	for _, server := range []*objectServer{{}, {noWorkloads: true}} {
 		k := server.client(t)
@@ -148,7 +149,8 @@ func TestSelectionIsEnough(t *testing.T) {
 	}
 }
 
-// TestUnrelatedPodsAreNotRead: other pods, even in the same namespace, do not add to the pods that a trace reads.
+// TestUnrelatedPodsAreNotRead checks that unrelated pods, even in the same namespace, do not increase the number of
+// pods that a trace reads.
 func TestUnrelatedPodsAreNotRead(t *testing.T) {
 	podsRead := func(unrelated int) map[string]int64 {
 		server, counts := new(objectServer), map[string]int64{}
@@ -165,7 +167,7 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 			"spec": map[string]any{"selector": map[string]any{"matchExpressions": []any{map[string]any{"key": "x", "operator": "DoesNotExist"}}}},
 		}})
 		eachQuestion(t, func(name string, q why.Question) {
-			_, _ = Run(t.Context(), k, q) // TestSelectionIsEnough compares the results
+			_, _ = Run(t.Context(), k, q) // TestSelectedObjectsGiveSameResultAsFullCluster checks the results
 			counts[name] = server.podsSent.Swap(0)
 		})
 		return counts
@@ -175,7 +177,8 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 	}
 }
 
-// TestNamespaceAdmin: a user who may read one namespace gets the verdict of its policies, and the missing permissions.
+// TestNamespaceAdminGetsPartialVerdict checks that a user who may read only one namespace gets the verdict of its
+// policies, and a list of the missing permissions.
 func TestNamespaceAdmin(t *testing.T) {
 	k := (&objectServer{only: "shop"}).client(t)
 	for _, tt := range []struct{ from, to, sign, want string }{

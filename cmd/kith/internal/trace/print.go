@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// sign is a verdict in one letter.
+// verdictSymbol returns the one-character symbol for a verdict.
 func sign(v why.Verdict) string {
 	switch v {
 	case why.Passes:
@@ -24,7 +24,7 @@ func sign(v why.Verdict) string {
 	return "?"
 }
 
-// Print draws the way of a connection, a line for each station, with its reasons below.
+// Print writes the path of a connection, with one line per hop and the details below each.
 func Print(w io.Writer, r why.Result) {
 	fmt.Fprintf(w, "%s %s → %s %s\n", sign(r.Verdict), r.From, r.To, Outcome(r))
 	for _, s := range r.Stations {
@@ -59,7 +59,7 @@ func Print(w io.Writer, r why.Result) {
 	}
 }
 
-// Outcome is what becomes of the connection.
+// Outcome describes the overall verdict for the connection, with its cause.
 func Outcome(r why.Result) string {
 	ends := verdictText(r.Verdict)
 	last := r.Stations[len(r.Stations)-1]
@@ -77,7 +77,7 @@ func Outcome(r why.Result) string {
 	return ends
 }
 
-// Summary is a station in a line. Policies decide on a node.
+// Summary returns the one-line description of a hop. For a policy hop, it includes the node that enforces the policy.
 func Summary(s why.Station) string {
 	if s.Policy != nil {
 		return s.Node + ": " + s.Says
@@ -85,7 +85,7 @@ func Summary(s why.Station) string {
 	return s.Says
 }
 
-// Details are the lines below a station.
+// Details returns the explanatory lines that are printed below a hop.
 func Details(s why.Station) []string {
 	var lines []string
 	if s.Policy != nil && s.Policy.Nearest != nil {
@@ -100,13 +100,15 @@ func Details(s why.Station) []string {
 		}
 	}
 	lines = append(lines, s.Notes...)
-	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) { // else it waits for a name server's answer, as a note says
+	// otherwise the rule awaits a DNS response, which a note explains
+	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) {
 		lines = append(lines, "Kith's nftables table "+does(s.Kernel.DroppedBy))
 	}
 	return lines
 }
 
-// does says what a kernel does with a connection, of which a rule may drop the packets.
+// describeKernelVerdict describes what the kernel does with a connection. droppedBy names the rule that drops it, or is
+// empty if it is accepted.
 func does(droppedBy string) string {
 	if droppedBy == "" {
 		return "accepts it"
@@ -114,7 +116,7 @@ func does(droppedBy string) string {
 	return "drops it: " + droppedBy
 }
 
-// Alarm says that a node's kernel does not do what the policies say.
+// Alarm returns the warning for a hop whose kernel verdict differs from the policies.
 func Alarm(s why.Station) string {
 	if s.Kernel.Passes {
 		return fmt.Sprintf("The kernel of %s allows traffic that the policies deny. Run `kith status` to check the node.", s.Node)
@@ -122,7 +124,7 @@ func Alarm(s why.Station) string {
 	return fmt.Sprintf("The kernel of %s drops traffic that the policies allow. Run `kith status` to check the node.", s.Node)
 }
 
-// PrintLocal says what this node's kernel does.
+// PrintLocal writes this node's verdict and checks for a flow.
 func PrintLocal(w io.Writer, said LocalReport) {
 	fmt.Fprintf(w, "Kith's nftables table on this node %s\n", does(said.DroppedBy))
 	for _, c := range said.Checks {
@@ -139,7 +141,7 @@ func PrintLocal(w io.Writer, said LocalReport) {
 	}
 }
 
-// PrintSuggestions writes policies as kubectl apply reads them.
+// PrintSuggestions writes the suggested policies as YAML for kubectl apply.
 func PrintSuggestions(w io.Writer, all []networkingv1.NetworkPolicy) error {
 	if len(all) == 0 {
 		return nil
@@ -176,7 +178,7 @@ func allowedByPolicies(r why.Result) bool {
 	return allowed == 2 && (r.At == why.Egress || r.At == why.Ingress)
 }
 
-// printProbe shows a real connection attempt, and where it contradicts the prediction.
+// printProbe writes the result of a real connection attempt, and whether it matches the prediction.
 func printProbe(w io.Writer, p why.Probe) {
 	attempt := "not sent"
 	if f := p.Flow; f.Source.IsValid() {

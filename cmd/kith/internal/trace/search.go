@@ -24,7 +24,7 @@ func workloadResource(kind string) cluster.Resource {
 	return cluster.NewResource("apps", strings.ToLower(kind)+"s")
 }
 
-// ownedBy matches the pods whose owner's name begins with a workload's.
+// ownedBy returns a predicate for the pods whose owner's name starts with the name of workload t.
 func ownedBy(t why.Target) func(why.Pod) bool {
 	return func(p why.Pod) bool { return strings.HasPrefix(p.OwnerName, t.Name) }
 }
@@ -33,7 +33,8 @@ func ownedBy(t why.Target) func(why.Pod) bool {
 func (s *selection) addWorkload(ctx context.Context, t why.Target) error {
 	var selector labels.Set
 	list := s.client.Dynamic(workloadResource(t.Kind).In(t.Namespace)).List
-	_ = cluster.EachItem(ctx, list, byName(t.Name), func(u *unstructured.Unstructured) error { // the search below covers a failure
+	// on failure, the search below finds the pods
+	_ = cluster.EachItem(ctx, list, byName(t.Name), func(u *unstructured.Unstructured) error {
 		selector, _, _ = unstructured.NestedStringMap(u.Object, "spec", "selector", "matchLabels")
 		return nil
 	})
@@ -50,7 +51,7 @@ func (s *selection) addWorkload(ctx context.Context, t why.Target) error {
 	return s.addPods(ctx, t.Namespace, byLabels(selector), ownedBy(t))
 }
 
-// search reads only metadata, and returns the names, labels and owners of the pods that match.
+// searchPodMetadata lists only pod metadata, and returns the names, labels and owners of the pods that match.
 func (s *selection) search(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) (found []why.Pod, err error) {
 	err = s.client.EachMetadata(ctx, cluster.Pods.In(namespace), selector, func(o *metav1.PartialObjectMetadata) error {
 		if p := podOf(&corev1.Pod{ObjectMeta: o.ObjectMeta}); keep(p) {
@@ -61,8 +62,8 @@ func (s *selection) search(ctx context.Context, namespace string, selector metav
 	return found, err
 }
 
-// explainMissing returns the error for an endpoint that does not exist, with the similar names that the whole cluster would suggest.
-// It returns nil if the endpoint has just been created.
+// explainMissing returns the error for an endpoint that does not exist, with the same suggestions of similar names as a
+// full read of the cluster would give. It returns nil if the endpoint has been created in the meantime.
 func (s *selection) explainMissing(ctx context.Context, w why.World, q why.Question) (err error) {
 	missing := q.To
 	if _, err := w.Plan(why.Question{From: q.From, To: q.From}); errors.Is(err, why.ErrNobody) {
@@ -70,7 +71,7 @@ func (s *selection) explainMissing(ctx context.Context, w why.World, q why.Quest
 	}
 	var similar []why.Pod
 	switch missing.Kind {
-	case "Node": // all are known
+	case "Node": // all nodes have already been read
 	case "Service":
 		err = s.client.EachMetadata(ctx, cluster.Services, byName(missing.Name), func(o *metav1.PartialObjectMetadata) error {
 			w.Services = append(w.Services, serviceOf(&corev1.Service{ObjectMeta: o.ObjectMeta}, nil))
@@ -94,7 +95,8 @@ func (s *selection) explainMissing(ctx context.Context, w why.World, q why.Quest
 	return nil
 }
 
-// similarPods returns the pods with the target's name in any namespace, and those in its namespace whose names begin with it.
+// similarPods returns the pods with the target's name in any namespace, and those in its namespace whose names begin
+// with it.
 func (s *selection) similarPods(ctx context.Context, t why.Target) ([]why.Pod, error) {
 	begins := func(p why.Pod) bool { return strings.HasPrefix(p.Name, t.Name) }
 	elsewhere, errElsewhere := s.search(ctx, "", byName(t.Name), begins)

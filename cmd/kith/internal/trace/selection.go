@@ -21,13 +21,13 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// selection collects the objects that one connection depends on: its pods with their namespaces and policies, its Service, and
-// the nodes. It never lists all pods.
+// objectSelection collects the objects that one connection depends on: its pods with their namespaces and policies, its
+// Service, and the nodes. It never lists all pods.
 type selection struct {
 	client    *cluster.Client
 	nodes     []corev1.Node
-	pods      map[string]corev1.Pod // all by NAMESPACE/NAME
-	inUse     map[netip.Addr]bool   // the IPs of those that are running
+	pods      map[string]corev1.Pod // keyed by NAMESPACE/NAME
+	inUse     map[netip.Addr]bool   // IPs of the selected pods that are running
 	services  map[string]corev1.Service
 	endpoints []discoveryv1.EndpointSlice
 }
@@ -40,7 +40,8 @@ func newSelection(ctx context.Context, k *cluster.Client) (*selection, error) {
 	})
 }
 
-// each visits the objects that match a selector. Typed clients use protocol buffers, which cost a fraction of JSON.
+// forEachObject calls visit for the objects that match selector. It takes a typed client's List method, because typed
+// clients use protocol buffers, which are much cheaper to decode than JSON.
 func each[L, T runtime.Object](ctx context.Context, r cluster.Resource, list func(context.Context, metav1.ListOptions) (L, error), selector metav1.ListOptions, visit func(T) error) error {
 	return cluster.EachItem(ctx, func(ctx context.Context, o metav1.ListOptions) (L, error) {
 		page, err := list(ctx, o)
@@ -58,7 +59,7 @@ func byLabels(set labels.Set) metav1.ListOptions {
 	return metav1.ListOptions{LabelSelector: set.String()}
 }
 
-// addTarget reads whatever a target may name, and resolves it if it is a domain name.
+// addTarget reads every object that t might refer to, and resolves t if it is a domain name.
 func (s *selection) addTarget(ctx context.Context, t *why.Target, port why.Port) (err error) {
 	switch {
 	case t.Address.IsValid():
@@ -89,7 +90,8 @@ func (s *selection) addTarget(ctx context.Context, t *why.Target, port why.Port)
 	return err
 }
 
-// names returns enough of a world to tell pods and Services from domain names.
+// knownNames returns a cluster snapshot with only the selected pods and Services, which suffices to distinguish their
+// names from domain names.
 func (s *selection) names() (w why.World) {
 	for _, o := range s.pods {
 		w.Pods = append(w.Pods, podOf(&o))
@@ -100,7 +102,7 @@ func (s *selection) names() (w why.World) {
 	return w
 }
 
-// addPods adds the pods that match a selector and, unless it is nil, a filter.
+// addPods adds the pods that match selector and, if it is not nil, keep.
 func (s *selection) addPods(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) error {
 	return each(ctx, cluster.Pods.In(namespace), s.client.API.CoreV1().Pods(namespace).List, selector, func(o *corev1.Pod) error {
 		if p := podOf(o); keep == nil || keep(p) {
@@ -156,7 +158,7 @@ func (s *selection) addServiceAt(ctx context.Context, a netip.Addr) error {
 	})
 }
 
-// addNodePort adds the pod or Service that has a port of a node.
+// addNodePort adds the pods with that hostPort on the node, and the Services with that NodePort.
 func (s *selection) addNodePort(ctx context.Context, node string, port why.Port) error {
 	if port.Number == 0 {
 		return nil
@@ -170,7 +172,8 @@ func (s *selection) addNodePort(ctx context.Context, node string, port why.Port)
 		}))
 }
 
-// addPodAt adds the pods with an IP. It searches by node where it can, because status.podIP has only a pod's first IP.
+// addPodAt adds the pods that have IP a. It lists by node where it can, because the field status.podIP holds only a
+// pod's first IP.
 func (s *selection) addPodAt(ctx context.Context, a netip.Addr) error {
 	if s.inUse[a] || s.nodeWith(a) != "" {
 		return nil

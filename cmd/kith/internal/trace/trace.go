@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// ExplainFailure is what `kith why` says of a connection, in one line; empty if it knows of nothing that stops it.
+// ExplainFailure returns a one-line explanation of why a connection fails, as `kith why` would give it. It returns ""
+// if it finds no cause.
 func ExplainFailure(ctx context.Context, k *cluster.Client, from, to string) string {
 	namespace, _, _ := strings.Cut(from, "/")
 	q, err := Parse(from, to, namespace)
@@ -56,15 +57,15 @@ func Run(ctx context.Context, k *cluster.Client, q why.Question) (r Report, err 
 	return r, nil
 }
 
-// maxPaths limits the pods of a Service or workload whose paths are checked on the nodes.
+// maxPaths is the maximum number of pods of a Service or workload whose paths are checked on the nodes.
 const maxPaths = 8
 
-// followAlternatives checks the paths to the destination's other pods, and reports the worst.
+// checkAlternativePaths checks the paths to the destination's other pods, and keeps the worst result.
 func (r *Report) followAlternatives(ctx context.Context) {
 	others := r.journey.Alternatives()
 	results := make([]why.Result, min(len(others), maxPaths-1))
 	var group errgroup.Group
-	group.SetLimit(2) // an agent accepts few requests at a time
+	group.SetLimit(2) // an agent accepts only a few concurrent requests
 	for i := range results {
 		group.Go(func() error { results[i] = r.agents.follow(ctx, others[i]); return nil })
 	}
@@ -87,7 +88,7 @@ func (r *Report) Attempt(ctx context.Context) {
 	r.Result = r.journey.Probed(r.Result, r.agents.probe(ctx, r.journey))
 }
 
-// Report is what `kith why -o json` prints.
+// Report is the result of a trace, as printed by `kith why -o json`.
 type Report struct {
 	why.Result
 	Suggested []networkingv1.NetworkPolicy `json:"suggested,omitempty"`
@@ -103,8 +104,8 @@ func (r *Report) Suggest() (err error) {
 	return err
 }
 
-// Allowing returns the policies that would allow a connection. They are read like those of the cluster, and the specification
-// decides again with them, before anybody sees them.
+// Allowing returns NetworkPolicies that would allow the connection. Before returning them, it parses them like the
+// cluster's own policies, and verifies the verdict with the reference evaluator.
 func Allowing(with cluster.Snapshot, j why.Journey) ([]networkingv1.NetworkPolicy, error) {
 	suggestions, err := j.Suggest()
 	if err != nil || len(suggestions) == 0 {

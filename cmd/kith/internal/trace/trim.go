@@ -5,7 +5,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// coreKind returns the type of an object, which typed lists omit from their items.
+// coreKind returns the TypeMeta for a kind of the core API group. Typed lists omit it from their items.
 func coreKind(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 
 // trimNode drops the large fields that a trace does not use.

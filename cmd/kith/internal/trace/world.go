@@ -20,7 +20,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// World reads the lists on which policies depend, and those of Services and EndpointSlices.
+// World converts a snapshot of API objects, including Services and EndpointSlices, into the cluster model that package
+// why evaluates.
 func World(s cluster.Snapshot) (w why.World, err error) {
 	found, err := manifest.Read(manifest.Live(s.Manifests()))
 	if err != nil {
@@ -40,7 +41,7 @@ func World(s cluster.Snapshot) (w why.World, err error) {
 			return w, fmt.Errorf("decode the API server's response: %w", err)
 		}
 	}
-	_ = json.Unmarshal(s.ServiceCIDRs, &ranges) // absent where nobody says
+	_ = json.Unmarshal(s.ServiceCIDRs, &ranges) // empty if the API server does not serve ServiceCIDRs
 	for _, r := range ranges.Items {
 		for _, text := range r.Spec.CIDRs {
 			if cidr, err := netip.ParsePrefix(text); err == nil {
@@ -64,7 +65,7 @@ func World(s cluster.Snapshot) (w why.World, err error) {
 		w.Pods = append(w.Pods, p)
 		waiting[p.PodKey] = len(p.Addresses) == 0
 	}
-	// What manifests lack is filled in; a cluster lacks nothing: a pod without an address has none.
+	// manifest.Read invents IPs for pods that lack one. In a live cluster, such a pod really has no IP, so drop it.
 	w.Cluster.Pods = slices.DeleteFunc(w.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
 	for i := range services.Items {
 		w.Services = append(w.Services, serviceOf(&services.Items[i], endpoints.Items))
@@ -72,7 +73,7 @@ func World(s cluster.Snapshot) (w why.World, err error) {
 	return w, nil
 }
 
-// nodesOf returns what pods reveal about their nodes, for a user who may not list Nodes.
+// nodesFromPods infers the nodes from their pods, for a user who may not list Nodes.
 func nodesOf(pods []corev1.Pod) (nodes []policy.Node) {
 	for _, o := range pods {
 		p := podOf(&o)
@@ -95,7 +96,8 @@ func nodesOf(pods []corev1.Pod) (nodes []policy.Node) {
 	return nodes
 }
 
-// unfit is what a node's conditions say against it. All but Ready are there for what must not be.
+// unhealthyConditions describes a node's abnormal conditions. Ready should be true, and every other condition should
+// not be.
 func unfit(o *corev1.Node) string {
 	var all []string
 	for _, c := range o.Status.Conditions {
@@ -142,7 +144,7 @@ func hostPortOf(port corev1.ContainerPort) why.HostPort {
 	return p
 }
 
-// trouble says why a pod cannot be reached; empty if it has an address and has not ended.
+// unreachableReason explains why a pod cannot be reached. It returns "" if the pod has an IP and has not terminated.
 func trouble(o *corev1.Pod) string {
 	switch {
 	case o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed:
@@ -158,7 +160,8 @@ func trouble(o *corev1.Pod) string {
 	return "has no IP address: " + cmp.Or(unready(o), "it is "+cmp.Or(string(o.Status.Phase), "not started"))
 }
 
-// unready says which container of a pod does not run, and why; empty if the pod does not tell.
+// containerFailure describes the first container of a pod that is waiting or has failed. It returns "" if the pod's
+// status shows none.
 func unready(o *corev1.Pod) string {
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
 		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
@@ -171,7 +174,8 @@ func unready(o *corev1.Pod) string {
 	return ""
 }
 
-// addAddress adds what is an address; a Service without one has None.
+// appendIP appends the IP in text to all, unless it is a duplicate or is not an IP, such as the "None" of a headless
+// Service.
 func addAddress(all []netip.Addr, text string) []netip.Addr {
 	a, err := netip.ParseAddr(text)
 	if err != nil || slices.Contains(all, a.Unmap()) {
@@ -242,7 +246,8 @@ func Backends(slice discoveryv1.EndpointSlice) []why.Backend {
 	return all
 }
 
-// first is the address that counts: "consumers should only use the first".
+// firstAddress returns the first address of an endpoint, which is the only one that the EndpointSlice API requires
+// consumers to use.
 func first(addresses []string) string {
 	if len(addresses) == 0 {
 		return ""
