@@ -19,17 +19,17 @@ import (
 )
 
 // agentClient queries the agents of a cluster. It looks up their DaemonSet only once.
-type agents struct {
+type agentClient struct {
 	client *cluster.Client
 	locate func() (*appsv1.DaemonSet, error)
 }
 
-func newAgents(ctx context.Context, k *cluster.Client) agents {
-	return agents{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
+func newAgentClient(ctx context.Context, k *cluster.Client) agentClient {
+	return agentClient{k, sync.OnceValues(func() (*appsv1.DaemonSet, error) { return k.Locate(ctx) })}
 }
 
 // runLocalWhy runs `kith why --local` on the node that ask names, and decodes its output into response.
-func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...string) error {
+func (a agentClient) runLocalWhy(ctx context.Context, ask why.Ask, response any, flags ...string) error {
 	set, err := a.locate()
 	if err != nil {
 		return err
@@ -42,17 +42,17 @@ func (a agents) run(ctx context.Context, ask why.Ask, response any, flags ...str
 	if f.Port != 0 {
 		port = fmt.Sprintf("%d/%s", f.Port, identity.Protocol(f.Protocol))
 	}
-	patient := *a.client
-	if patient.Timeout > 0 && slices.Contains(flags, "--probe") {
-		patient.Timeout += agentapi.ProbeTimeout
+	withProbeTimeout := *a.client
+	if withProbeTimeout.Timeout > 0 && slices.Contains(flags, "--probe") {
+		withProbeTimeout.Timeout += agentapi.ProbeTimeout
 	}
 	args := []string{"why", "--local", "-o", "json", f.Source.String(), "[" + f.Destination.String() + "]:" + port}
-	return patient.RunOnAgent(ctx, agent, response, append(args, flags...)...)
+	return withProbeTimeout.RunOnAgent(ctx, agent, response, append(args, flags...)...)
 }
 
 // checkPath queries all agents on a connection's path in parallel. An agent that does not respond appears in the result
 // with its error.
-func (a agents) follow(ctx context.Context, j why.Journey) why.Result {
+func (a agentClient) checkPath(ctx context.Context, j why.Journey) why.Result {
 	asks := j.Asks()
 	answers := make([]why.Answer, len(asks))
 	var group sync.WaitGroup
@@ -63,15 +63,15 @@ func (a agents) follow(ctx context.Context, j why.Journey) why.Result {
 	return j.Arrive(answers, time.Now())
 }
 
-func (a agents) query(ctx context.Context, ask why.Ask) why.Answer {
+func (a agentClient) query(ctx context.Context, ask why.Ask) why.Answer {
 	var flags []string
 	if ask.Flow.Via.IsValid() {
 		flags = []string{"--via", ask.Flow.Via.String()}
 	}
 	var report LocalReport
-	err := a.run(ctx, ask, &report, flags...)
+	err := a.runLocalWhy(ctx, ask, &report, flags...)
 	if cluster.UnknownFlag(err) {
-		err = a.run(ctx, ask, &report)
+		err = a.runLocalWhy(ctx, ask, &report)
 	}
 	if err != nil {
 		return why.Answer{Error: err.Error()}
@@ -79,10 +79,10 @@ func (a agents) query(ctx context.Context, ask why.Ask) why.Answer {
 	return why.Answer{Report: report.Report, Passage: &report.Passage, Flows: report.Flows}
 }
 
-func (a agents) probe(ctx context.Context, j why.Journey) (result agentapi.Probe) {
+func (a agentClient) probe(ctx context.Context, j why.Journey) (result agentapi.Probe) {
 	ask, err := j.ProbeRequest()
 	if err == nil {
-		err = a.run(ctx, ask, &result, "--probe")
+		err = a.runLocalWhy(ctx, ask, &result, "--probe")
 	}
 	if cluster.UnknownFlag(err) {
 		err = fmt.Errorf("the agent on %s is too old for --probe; upgrade Kith", ask.Node)
@@ -137,21 +137,21 @@ func ProbeVerdict(p agentapi.Probe) why.Verdict {
 }
 
 // recentFlowLimit is the number of recent flow records that are requested from a node.
-const lastOfNode = 4
+const recentFlowLimit = 4
 
 // Local queries this node's agent about a flow. Only the kernel's verdict is required: the status report and the flow
 // records are omitted if they are unavailable.
-func Local(ctx context.Context, socket string, f agentapi.Flow) (said LocalReport, err error) {
-	if said.Passage, err = client.Passage(ctx, socket, f); err != nil {
-		return said, err
+func Local(ctx context.Context, socket string, f agentapi.Flow) (local LocalReport, err error) {
+	if local.Passage, err = client.Passage(ctx, socket, f); err != nil {
+		return local, err
 	}
 	if report, err := client.Status(ctx, socket); err == nil {
-		said.Report = &report
+		local.Report = &report
 	}
-	q := flow.Query{Last: lastOfNode, Filter: flow.Filter{
-		From: []string{f.Source.String(), said.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
+	q := flow.Query{Last: recentFlowLimit, Filter: flow.Filter{
+		From: []string{f.Source.String(), local.Source.String()}, To: []string{f.Destination.String()}, Port: f.Port, Protocol: fmt.Sprint(f.Protocol),
 	}}
 	// flow recording may be disabled
-	_ = stream.Read(ctx, socket, q, func(r flow.Record) error { said.Flows = append(said.Flows, r); return nil })
-	return said, nil
+	_ = stream.Read(ctx, socket, q, func(r flow.Record) error { local.Flows = append(local.Flows, r); return nil })
+	return local, nil
 }

@@ -17,15 +17,15 @@ import (
 
 // planPath computes the path of a connection. It reads only the objects that the connection depends on. If that is
 // forbidden, it falls back to everything that the user may list.
-func plan(ctx context.Context, k *cluster.Client, q why.Question) (cluster.Snapshot, why.Journey, error) {
-	s, j, err := planSelected(ctx, k, q)
+func planPath(ctx context.Context, k *cluster.Client, q why.Question) (cluster.Snapshot, why.Journey, error) {
+	s, j, err := planFromSelectedObjects(ctx, k, q)
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
-		return planPermitted(ctx, k, q)
+		return planFromPermittedObjects(ctx, k, q)
 	}
 	return s, j, err
 }
 
-func planSelected(ctx context.Context, k *cluster.Client, q why.Question) (s cluster.Snapshot, j why.Journey, err error) {
+func planFromSelectedObjects(ctx context.Context, k *cluster.Client, q why.Question) (s cluster.Snapshot, j why.Journey, err error) {
 	selected, err := newSelection(ctx, k)
 	if err != nil {
 		return s, j, err
@@ -49,7 +49,7 @@ func planSelected(ctx context.Context, k *cluster.Client, q why.Question) (s clu
 	return s, j, err
 }
 
-func planPermitted(ctx context.Context, k *cluster.Client, q why.Question) (s cluster.Snapshot, j why.Journey, err error) {
+func planFromPermittedObjects(ctx context.Context, k *cluster.Client, q why.Question) (s cluster.Snapshot, j why.Journey, err error) {
 	s, unreadable, err := readPermitted(ctx, k, &q)
 	if err != nil {
 		return s, j, err
@@ -61,7 +61,7 @@ func planPermitted(ctx context.Context, k *cluster.Client, q why.Question) (s cl
 	if unreadable != nil {
 		world, *unreadable = world.WithUnreadable(*unreadable)
 	}
-	if err = errors.Join(resolve(ctx, world, &q.From), resolve(ctx, world, &q.To)); err == nil {
+	if err = errors.Join(resolveDomain(ctx, world, &q.From), resolveDomain(ctx, world, &q.To)); err == nil {
 		j, err = world.Plan(q)
 	}
 	if errors.Is(err, why.ErrNobody) && len(s.Unchecked) > 0 {
@@ -97,7 +97,7 @@ func readPermitted(ctx context.Context, k *cluster.Client, q *why.Question) (clu
 }
 
 // resolveDomain looks up t with this machine's DNS resolver, if t is a domain name.
-func resolve(ctx context.Context, world why.World, t *why.Target) error {
+func resolveDomain(ctx context.Context, world why.World, t *why.Target) error {
 	name, ask := world.Domain(*t)
 	if !ask {
 		return nil

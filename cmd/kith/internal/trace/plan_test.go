@@ -26,11 +26,11 @@ import (
 
 // objectServer is a fake API server that lists the objects of the example cluster by namespace and selectors.
 type objectServer struct {
-	Items       []unstructured.Unstructured
-	only        string // if set, the only namespace that may be read
-	listedAll   atomic.Bool
-	noWorkloads bool         // forbids reading workloads, as the ClusterRole kith-policy-reader does
-	podsSent    atomic.Int64 // number of full Pod objects served, not counting metadata-only lists
+	Items            []unstructured.Unstructured
+	allowedNamespace string // if set, the only namespace that may be read
+	listedAllPods    atomic.Bool
+	forbidWorkloads  bool         // forbids reading workloads, as the ClusterRole kith-policy-reader does
+	podsSent         atomic.Int64 // number of full Pod objects served, not counting metadata-only lists
 }
 
 func (s *objectServer) client(t *testing.T) *cluster.Client {
@@ -61,11 +61,11 @@ func (s *objectServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !strings.Contains(r.URL.Path, "/v1/"):
 		http.NotFound(w, r)
 		return
-	case s.only != "" && namespace != s.only, s.noWorkloads && strings.HasPrefix(r.URL.Path, "/apis/apps/"):
+	case s.allowedNamespace != "" && namespace != s.allowedNamespace, s.forbidWorkloads && strings.HasPrefix(r.URL.Path, "/apis/apps/"):
 		http.Error(w, "", http.StatusForbidden)
 		return
 	case r.URL.Path == "/api/v1/pods" && byField.Empty() && !onlyMetadata:
-		s.listedAll.Store(true)
+		s.listedAllPods.Store(true)
 	}
 	w.Header().Set("Content-Type", "application/json")
 	items := []any{}
@@ -96,7 +96,7 @@ func (s *objectServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(list)
 }
 
-func printed(r why.Result, err error) string {
+func formatResult(r why.Result, err error) string {
 	if err != nil {
 		return err.Error()
 	}
@@ -106,7 +106,7 @@ func printed(r why.Result, err error) string {
 }
 
 // forEachQuery calls visit with connections between every kind of endpoint, including names that do not exist.
-func eachQuestion(t *testing.T, visit func(name string, q why.Question)) {
+func forEachQuery(t *testing.T, visit func(name string, q why.Question)) {
 	for _, from := range []string{"deploy/web", "den/thief", "svc/api", "node/node-1", "10.244.2.7", "203.0.113.7", "thief"} {
 		for _, to := range []string{
 			"api-0:8080", "svc/api:80", "api.shop:80", "svc/late", "node/node-1:30080", "10.244.2.7:8080", "10.244.2.99:80", "10.96.0.99:80",
@@ -121,8 +121,8 @@ func eachQuestion(t *testing.T, visit func(name string, q why.Question)) {
 	}
 }
 
-func planned(_ cluster.Snapshot, j why.Journey, err error) string {
-	return printed(j.Arrive(make([]why.Answer, len(j.Asks())), time.Time{}), err)
+func formatPlan(_ cluster.Snapshot, j why.Journey, err error) string {
+	return formatResult(j.Arrive(make([]why.Answer, len(j.Asks())), time.Time{}), err)
 }
 
 // webDeployment returns a Deployment that owns a pod of the example cluster.
@@ -135,15 +135,15 @@ func webDeployment() unstructured.Unstructured {
 
 // TestSelectedObjectsGiveSameResultAsFullCluster checks that the selected objects give the same result or error as the
 // whole cluster, without listing all pods.
-func TestSelectionIsEnough(t *testing.T) {
-	for _, server := range []*objectServer{{}, {noWorkloads: true}} {
+func TestSelectedObjectsGiveSameResultAsFullCluster(t *testing.T) {
+	for _, server := range []*objectServer{{}, {forbidWorkloads: true}} {
 		k := server.client(t)
 		server.Items = append(server.Items, webDeployment())
-		eachQuestion(t, func(name string, q why.Question) {
-			want := planned(planPermitted(t.Context(), k, q))
-			server.listedAll.Store(false)
-			if got := planned(plan(t.Context(), k, q)); got != want || server.listedAll.Load() {
-				t.Errorf("%s (listed all pods: %v):\n%s\nwant\n%s", name, server.listedAll.Load(), got, want)
+		forEachQuery(t, func(name string, q why.Question) {
+			want := formatPlan(planFromPermittedObjects(t.Context(), k, q))
+			server.listedAllPods.Store(false)
+			if got := formatPlan(planPath(t.Context(), k, q)); got != want || server.listedAllPods.Load() {
+				t.Errorf("%s (listed all pods: %v):\n%s\nwant\n%s", name, server.listedAllPods.Load(), got, want)
 			}
 		})
 	}
@@ -166,7 +166,7 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 			"apiVersion": "apps/v1", "kind": "DaemonSet", "metadata": map[string]any{"namespace": "kith-system", "name": "kith"},
 			"spec": map[string]any{"selector": map[string]any{"matchExpressions": []any{map[string]any{"key": "x", "operator": "DoesNotExist"}}}},
 		}})
-		eachQuestion(t, func(name string, q why.Question) {
+		forEachQuery(t, func(name string, q why.Question) {
 			_, _ = Run(t.Context(), k, q) // TestSelectedObjectsGiveSameResultAsFullCluster checks the results
 			counts[name] = server.podsSent.Swap(0)
 		})
@@ -179,8 +179,8 @@ func TestUnrelatedPodsAreNotRead(t *testing.T) {
 
 // TestNamespaceAdminGetsPartialVerdict checks that a user who may read only one namespace gets the verdict of its
 // policies, and a list of the missing permissions.
-func TestNamespaceAdmin(t *testing.T) {
-	k := (&objectServer{only: "shop"}).client(t)
+func TestNamespaceAdminGetsPartialVerdict(t *testing.T) {
+	k := (&objectServer{allowedNamespace: "shop"}).client(t)
 	for _, tt := range []struct{ from, to, sign, want string }{
 		{"shop/deploy/web", "shop/api-0:443", "✗", "shop/api-from-web"},
 		{"shop/deploy/web", "shop/svc/api:80", "?", "the policies allow it, but node node-1 was not checked"},
@@ -195,7 +195,7 @@ func TestNamespaceAdmin(t *testing.T) {
 			t.Fatal(err)
 		}
 		r, err := Run(t.Context(), k, q)
-		got := printed(r.Result, err)
+		got := formatResult(r.Result, err)
 		if !strings.HasPrefix(got, tt.sign) || !strings.Contains(got, tt.want) || !strings.Contains(got, "missing RBAC permission") || strings.Contains(got, "✓") {
 			t.Errorf("%s → %s: want %s and %q:\n%s", tt.from, tt.to, tt.sign, tt.want, got)
 		}

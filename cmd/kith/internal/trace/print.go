@@ -14,7 +14,7 @@ import (
 )
 
 // verdictSymbol returns the one-character symbol for a verdict.
-func sign(v why.Verdict) string {
+func verdictSymbol(v why.Verdict) string {
 	switch v {
 	case why.Passes:
 		return "✓"
@@ -26,7 +26,7 @@ func sign(v why.Verdict) string {
 
 // Print writes the path of a connection, with one line per hop and the details below each.
 func Print(w io.Writer, r why.Result) {
-	fmt.Fprintf(w, "%s %s → %s %s\n", sign(r.Verdict), r.From, r.To, Outcome(r))
+	fmt.Fprintf(w, "%s %s → %s %s\n", verdictSymbol(r.Verdict), r.From, r.To, Outcome(r))
 	for _, s := range r.Stations {
 		if s.Kernel != nil && s.Kernel.Differs {
 			fmt.Fprintf(w, "!!! %s\n", Alarm(s))
@@ -34,7 +34,7 @@ func Print(w io.Writer, r why.Result) {
 	}
 	fmt.Fprintln(w)
 	for _, s := range r.Stations {
-		fmt.Fprintf(w, "  %s %-8s %s\n", sign(s.Verdict), s.Kind, Summary(s))
+		fmt.Fprintf(w, "  %s %-8s %s\n", verdictSymbol(s.Verdict), s.Kind, Summary(s))
 		for _, line := range Details(s) {
 			fmt.Fprintf(w, "%13s%s\n", "", line)
 		}
@@ -61,20 +61,20 @@ func Print(w io.Writer, r why.Result) {
 
 // Outcome describes the overall verdict for the connection, with its cause.
 func Outcome(r why.Result) string {
-	ends := verdictText(r.Verdict)
+	text := verdictText(r.Verdict)
 	last := r.Stations[len(r.Stations)-1]
 	switch {
 	case r.Probe != nil && r.Probe.Outcome == agentapi.ProbeConnected:
-		ends += ": a real connection succeeded"
+		text += ": a real connection succeeded"
 	case r.Verdict == why.Passes && last.Kind == why.Destination && last.Node == "":
-		ends = "leaves the cluster"
+		text = "leaves the cluster"
 	case r.Verdict == why.Unclear && allowedByPolicies(r):
-		return ends + ": the policies allow it, but " + r.Cause
+		return text + ": the policies allow it, but " + r.Cause
 	}
 	if r.Cause != "" {
-		ends += ": " + r.Cause
+		text += ": " + r.Cause
 	}
-	return ends
+	return text
 }
 
 // Summary returns the one-line description of a hop. For a policy hop, it includes the node that enforces the policy.
@@ -102,14 +102,14 @@ func Details(s why.Station) []string {
 	lines = append(lines, s.Notes...)
 	// otherwise the rule awaits a DNS response, which a note explains
 	if s.Kernel != nil && (s.Kernel.Passes || s.Verdict != why.Passes) {
-		lines = append(lines, "Kith's nftables table "+does(s.Kernel.DroppedBy))
+		lines = append(lines, "Kith's nftables table "+describeKernelVerdict(s.Kernel.DroppedBy))
 	}
 	return lines
 }
 
 // describeKernelVerdict describes what the kernel does with a connection. droppedBy names the rule that drops it, or is
 // empty if it is accepted.
-func does(droppedBy string) string {
+func describeKernelVerdict(droppedBy string) string {
 	if droppedBy == "" {
 		return "accepts it"
 	}
@@ -125,18 +125,18 @@ func Alarm(s why.Station) string {
 }
 
 // PrintLocal writes this node's verdict and checks for a flow.
-func PrintLocal(w io.Writer, said LocalReport) {
-	fmt.Fprintf(w, "Kith's nftables table on this node %s\n", does(said.DroppedBy))
-	for _, c := range said.Checks {
-		fmt.Fprintf(w, "%s %-11s %s\n", sign(checkVerdict(c)), c.Kind, c.Detail)
+func PrintLocal(w io.Writer, local LocalReport) {
+	fmt.Fprintf(w, "Kith's nftables table on this node %s\n", describeKernelVerdict(local.DroppedBy))
+	for _, c := range local.Checks {
+		fmt.Fprintf(w, "%s %-11s %s\n", verdictSymbol(checkVerdict(c)), c.Kind, c.Detail)
 	}
-	for _, o := range said.Obstacles {
+	for _, o := range local.Obstacles {
 		fmt.Fprintln(w, o)
 	}
-	if said.Listening != nil && !*said.Listening {
+	if local.Listening != nil && !*local.Listening {
 		fmt.Fprintln(w, "no process listens on the port")
 	}
-	for _, r := range said.Flows {
+	for _, r := range local.Flows {
 		fmt.Fprintln(w, r)
 	}
 }
@@ -184,7 +184,7 @@ func printProbe(w io.Writer, p why.Probe) {
 	if f := p.Flow; f.Source.IsValid() {
 		attempt = fmt.Sprintf("%s → %s %s", f.Source, f.Destination, why.Port{Number: f.Port, Protocol: identity.Protocol(f.Protocol)})
 	}
-	fmt.Fprintf(w, "\n  %s %-8s %s: %s\n", sign(ProbeVerdict(p.Probe)), why.Probing, attempt, p.Detail)
+	fmt.Fprintf(w, "\n  %s %-8s %s: %s\n", verdictSymbol(ProbeVerdict(p.Probe)), why.Probing, attempt, p.Detail)
 	switch {
 	case p.Differs && p.Predicted == why.Stops:
 		fmt.Fprintf(w, "%13sthis differs from the prediction at %q: %s\n", "", p.PredictedAt, p.PredictedCause)

@@ -30,7 +30,7 @@ func ownedBy(t why.Target) func(why.Pod) bool {
 }
 
 // addWorkload adds a workload's pods. If its selector is unknown, it uses the labels that those pods have in common.
-func (s *selection) addWorkload(ctx context.Context, t why.Target) error {
+func (s *objectSelection) addWorkload(ctx context.Context, t why.Target) error {
 	var selector labels.Set
 	list := s.client.Dynamic(workloadResource(t.Kind).In(t.Namespace)).List
 	// on failure, the search below finds the pods
@@ -39,7 +39,7 @@ func (s *selection) addWorkload(ctx context.Context, t why.Target) error {
 		return nil
 	})
 	if len(selector) == 0 {
-		pods, err := s.search(ctx, t.Namespace, metav1.ListOptions{}, ownedBy(t))
+		pods, err := s.searchPodMetadata(ctx, t.Namespace, metav1.ListOptions{}, ownedBy(t))
 		if err != nil || len(pods) == 0 {
 			return err
 		}
@@ -52,9 +52,9 @@ func (s *selection) addWorkload(ctx context.Context, t why.Target) error {
 }
 
 // searchPodMetadata lists only pod metadata, and returns the names, labels and owners of the pods that match.
-func (s *selection) search(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) (found []why.Pod, err error) {
+func (s *objectSelection) searchPodMetadata(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) (found []why.Pod, err error) {
 	err = s.client.EachMetadata(ctx, cluster.Pods.In(namespace), selector, func(o *metav1.PartialObjectMetadata) error {
-		if p := podOf(&corev1.Pod{ObjectMeta: o.ObjectMeta}); keep(p) {
+		if p := convertPod(&corev1.Pod{ObjectMeta: o.ObjectMeta}); keep(p) {
 			found = append(found, p)
 		}
 		return nil
@@ -64,7 +64,7 @@ func (s *selection) search(ctx context.Context, namespace string, selector metav
 
 // explainMissing returns the error for an endpoint that does not exist, with the same suggestions of similar names as a
 // full read of the cluster would give. It returns nil if the endpoint has been created in the meantime.
-func (s *selection) explainMissing(ctx context.Context, w why.World, q why.Question) (err error) {
+func (s *objectSelection) explainMissing(ctx context.Context, w why.World, q why.Question) (err error) {
 	missing := q.To
 	if _, err := w.Plan(why.Question{From: q.From, To: q.From}); errors.Is(err, why.ErrNobody) {
 		missing = q.From
@@ -74,13 +74,13 @@ func (s *selection) explainMissing(ctx context.Context, w why.World, q why.Quest
 	case "Node": // all nodes have already been read
 	case "Service":
 		err = s.client.EachMetadata(ctx, cluster.Services, byName(missing.Name), func(o *metav1.PartialObjectMetadata) error {
-			w.Services = append(w.Services, serviceOf(&corev1.Service{ObjectMeta: o.ObjectMeta}, nil))
+			w.Services = append(w.Services, convertService(&corev1.Service{ObjectMeta: o.ObjectMeta}, nil))
 			return nil
 		})
 	case "", "Pod":
 		similar, err = s.similarPods(ctx, missing)
 	default:
-		similar, err = s.workloadElsewhere(ctx, missing)
+		similar, err = s.workloadPodsInAnyNamespace(ctx, missing)
 	}
 	if err != nil {
 		return err
@@ -97,15 +97,15 @@ func (s *selection) explainMissing(ctx context.Context, w why.World, q why.Quest
 
 // similarPods returns the pods with the target's name in any namespace, and those in its namespace whose names begin
 // with it.
-func (s *selection) similarPods(ctx context.Context, t why.Target) ([]why.Pod, error) {
+func (s *objectSelection) similarPods(ctx context.Context, t why.Target) ([]why.Pod, error) {
 	begins := func(p why.Pod) bool { return strings.HasPrefix(p.Name, t.Name) }
-	elsewhere, errElsewhere := s.search(ctx, "", byName(t.Name), begins)
-	longer, errLonger := s.search(ctx, t.Namespace, metav1.ListOptions{}, begins)
+	elsewhere, errElsewhere := s.searchPodMetadata(ctx, "", byName(t.Name), begins)
+	longer, errLonger := s.searchPodMetadata(ctx, t.Namespace, metav1.ListOptions{}, begins)
 	return append(elsewhere, longer...), cmp.Or(errElsewhere, errLonger)
 }
 
-// workloadElsewhere returns the pods of workloads with the target's name in any namespace.
-func (s *selection) workloadElsewhere(ctx context.Context, t why.Target) (found []why.Pod, err error) {
+// workloadPodsInAnyNamespace returns the pods of workloads with the target's name in any namespace.
+func (s *objectSelection) workloadPodsInAnyNamespace(ctx context.Context, t why.Target) (found []why.Pod, err error) {
 	var namespaces []string
 	err = s.client.EachMetadata(ctx, workloadResource(t.Kind), byName(t.Name), func(o *metav1.PartialObjectMetadata) error {
 		namespaces = append(namespaces, o.Namespace)
@@ -115,7 +115,7 @@ func (s *selection) workloadElsewhere(ctx context.Context, t why.Target) (found 
 		namespaces = []string{metav1.NamespaceAll} // the user may read pods, but not workloads
 	}
 	for _, namespace := range namespaces {
-		pods, err := s.search(ctx, namespace, metav1.ListOptions{}, ownedBy(t))
+		pods, err := s.searchPodMetadata(ctx, namespace, metav1.ListOptions{}, ownedBy(t))
 		if err != nil {
 			return nil, err
 		}

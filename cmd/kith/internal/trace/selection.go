@@ -23,18 +23,18 @@ import (
 
 // objectSelection collects the objects that one connection depends on: its pods with their namespaces and policies, its
 // Service, and the nodes. It never lists all pods.
-type selection struct {
-	client    *cluster.Client
-	nodes     []corev1.Node
-	pods      map[string]corev1.Pod // keyed by NAMESPACE/NAME
-	inUse     map[netip.Addr]bool   // IPs of the selected pods that are running
-	services  map[string]corev1.Service
-	endpoints []discoveryv1.EndpointSlice
+type objectSelection struct {
+	client        *cluster.Client
+	nodes         []corev1.Node
+	pods          map[string]corev1.Pod // keyed by NAMESPACE/NAME
+	runningPodIPs map[netip.Addr]bool   // IPs of the selected pods that are running
+	services      map[string]corev1.Service
+	endpoints     []discoveryv1.EndpointSlice
 }
 
-func newSelection(ctx context.Context, k *cluster.Client) (*selection, error) {
-	s := &selection{client: k, pods: map[string]corev1.Pod{}, inUse: map[netip.Addr]bool{}, services: map[string]corev1.Service{}}
-	return s, each(ctx, cluster.Nodes, k.API.CoreV1().Nodes().List, metav1.ListOptions{}, func(n *corev1.Node) error {
+func newSelection(ctx context.Context, k *cluster.Client) (*objectSelection, error) {
+	s := &objectSelection{client: k, pods: map[string]corev1.Pod{}, runningPodIPs: map[netip.Addr]bool{}, services: map[string]corev1.Service{}}
+	return s, forEachObject(ctx, cluster.Nodes, k.API.CoreV1().Nodes().List, metav1.ListOptions{}, func(n *corev1.Node) error {
 		s.nodes = append(s.nodes, trimNode(n))
 		return nil
 	})
@@ -42,7 +42,7 @@ func newSelection(ctx context.Context, k *cluster.Client) (*selection, error) {
 
 // forEachObject calls visit for the objects that match selector. It takes a typed client's List method, because typed
 // clients use protocol buffers, which are much cheaper to decode than JSON.
-func each[L, T runtime.Object](ctx context.Context, r cluster.Resource, list func(context.Context, metav1.ListOptions) (L, error), selector metav1.ListOptions, visit func(T) error) error {
+func forEachObject[L, T runtime.Object](ctx context.Context, r cluster.Resource, list func(context.Context, metav1.ListOptions) (L, error), selector metav1.ListOptions, visit func(T) error) error {
 	return cluster.EachItem(ctx, func(ctx context.Context, o metav1.ListOptions) (L, error) {
 		page, err := list(ctx, o)
 		return page, cluster.RequestError("list", r, err)
@@ -60,7 +60,7 @@ func byLabels(set labels.Set) metav1.ListOptions {
 }
 
 // addTarget reads every object that t might refer to, and resolves t if it is a domain name.
-func (s *selection) addTarget(ctx context.Context, t *why.Target, port why.Port) (err error) {
+func (s *objectSelection) addTarget(ctx context.Context, t *why.Target, port why.Port) (err error) {
 	switch {
 	case t.Address.IsValid():
 		return s.addAddress(ctx, t.Address, port)
@@ -81,7 +81,7 @@ func (s *selection) addTarget(ctx context.Context, t *why.Target, port why.Port)
 	if err != nil {
 		return err
 	}
-	if err := resolve(ctx, s.names(), t); err != nil {
+	if err := resolveDomain(ctx, s.knownNames(), t); err != nil {
 		return err
 	}
 	for _, a := range t.Resolved {
@@ -92,23 +92,23 @@ func (s *selection) addTarget(ctx context.Context, t *why.Target, port why.Port)
 
 // knownNames returns a cluster snapshot with only the selected pods and Services, which suffices to distinguish their
 // names from domain names.
-func (s *selection) names() (w why.World) {
+func (s *objectSelection) knownNames() (w why.World) {
 	for _, o := range s.pods {
-		w.Pods = append(w.Pods, podOf(&o))
+		w.Pods = append(w.Pods, convertPod(&o))
 	}
 	for _, o := range s.services {
-		w.Services = append(w.Services, serviceOf(&o, nil))
+		w.Services = append(w.Services, convertService(&o, nil))
 	}
 	return w
 }
 
 // addPods adds the pods that match selector and, if it is not nil, keep.
-func (s *selection) addPods(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) error {
-	return each(ctx, cluster.Pods.In(namespace), s.client.API.CoreV1().Pods(namespace).List, selector, func(o *corev1.Pod) error {
-		if p := podOf(o); keep == nil || keep(p) {
+func (s *objectSelection) addPods(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Pod) bool) error {
+	return forEachObject(ctx, cluster.Pods.In(namespace), s.client.API.CoreV1().Pods(namespace).List, selector, func(o *corev1.Pod) error {
+		if p := convertPod(o); keep == nil || keep(p) {
 			s.pods[p.String()] = trimPod(o)
 			for _, a := range p.Addresses {
-				s.inUse[a] = s.inUse[a] || p.Trouble == ""
+				s.runningPodIPs[a] = s.runningPodIPs[a] || p.Trouble == ""
 			}
 		}
 		return nil
@@ -116,9 +116,9 @@ func (s *selection) addPods(ctx context.Context, namespace string, selector meta
 }
 
 // addServices adds Services with their EndpointSlices and pods.
-func (s *selection) addServices(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Service) bool) error {
-	return each(ctx, cluster.Services.In(namespace), s.client.API.CoreV1().Services(namespace).List, selector, func(o *corev1.Service) error {
-		service := serviceOf(o, nil)
+func (s *objectSelection) addServices(ctx context.Context, namespace string, selector metav1.ListOptions, keep func(why.Service) bool) error {
+	return forEachObject(ctx, cluster.Services.In(namespace), s.client.API.CoreV1().Services(namespace).List, selector, func(o *corev1.Service) error {
+		service := convertService(o, nil)
 		if _, added := s.services[service.String()]; added || keep != nil && !keep(service) {
 			return nil
 		}
@@ -130,7 +130,7 @@ func (s *selection) addServices(ctx context.Context, namespace string, selector 
 		}
 		owned := byLabels(labels.Set{discoveryv1.LabelServiceName: o.Name})
 		list := s.client.API.DiscoveryV1().EndpointSlices(o.Namespace).List
-		return each(ctx, cluster.EndpointSlices.In(o.Namespace), list, owned, func(slice *discoveryv1.EndpointSlice) error {
+		return forEachObject(ctx, cluster.EndpointSlices.In(o.Namespace), list, owned, func(slice *discoveryv1.EndpointSlice) error {
 			s.endpoints = append(s.endpoints, *slice)
 			for _, b := range Backends(*slice) {
 				if err := s.addPodAt(ctx, b.Address); err != nil {
@@ -142,24 +142,24 @@ func (s *selection) addServices(ctx context.Context, namespace string, selector 
 	})
 }
 
-func (s *selection) addAddress(ctx context.Context, a netip.Addr, port why.Port) error {
-	if node := s.nodeWith(a); node != "" {
+func (s *objectSelection) addAddress(ctx context.Context, a netip.Addr, port why.Port) error {
+	if node := s.nodeWithIP(a); node != "" {
 		return cmp.Or(s.addNodePort(ctx, node, port), s.addServiceAt(ctx, a))
 	}
-	if err := s.addPodAt(ctx, a); err != nil || s.inUse[a] {
+	if err := s.addPodAt(ctx, a); err != nil || s.runningPodIPs[a] {
 		return err
 	}
 	return s.addServiceAt(ctx, a)
 }
 
-func (s *selection) addServiceAt(ctx context.Context, a netip.Addr) error {
+func (s *objectSelection) addServiceAt(ctx context.Context, a netip.Addr) error {
 	return s.addServices(ctx, "", metav1.ListOptions{}, func(o why.Service) bool {
 		return slices.Contains(o.Addresses, a) || slices.Contains(o.Outer, a)
 	})
 }
 
 // addNodePort adds the pods with that hostPort on the node, and the Services with that NodePort.
-func (s *selection) addNodePort(ctx context.Context, node string, port why.Port) error {
+func (s *objectSelection) addNodePort(ctx context.Context, node string, port why.Port) error {
 	if port.Number == 0 {
 		return nil
 	}
@@ -174,8 +174,8 @@ func (s *selection) addNodePort(ctx context.Context, node string, port why.Port)
 
 // addPodAt adds the pods that have IP a. It lists by node where it can, because the field status.podIP holds only a
 // pod's first IP.
-func (s *selection) addPodAt(ctx context.Context, a netip.Addr) error {
-	if s.inUse[a] || s.nodeWith(a) != "" {
+func (s *objectSelection) addPodAt(ctx context.Context, a netip.Addr) error {
+	if s.runningPodIPs[a] || s.nodeWithIP(a) != "" {
 		return nil
 	}
 	selector := byField("status.podIP", a.String())
@@ -189,7 +189,7 @@ func (s *selection) addPodAt(ctx context.Context, a netip.Addr) error {
 	return s.addPods(ctx, "", selector, func(p why.Pod) bool { return slices.Contains(p.Addresses, a) })
 }
 
-func (s *selection) nodeWith(a netip.Addr) string {
+func (s *objectSelection) nodeWithIP(a netip.Addr) string {
 	for _, n := range s.nodes {
 		if slices.ContainsFunc(n.Status.Addresses, func(own corev1.NodeAddress) bool { return own.Address == a.String() }) {
 			return n.Name
@@ -199,7 +199,7 @@ func (s *selection) nodeWith(a netip.Addr) string {
 }
 
 // snapshot completes the selection with the namespaces and policies of its pods.
-func (s *selection) snapshot(ctx context.Context) (out cluster.Snapshot, err error) {
+func (s *objectSelection) snapshot(ctx context.Context) (out cluster.Snapshot, err error) {
 	var namespaces []corev1.Namespace
 	var policies []cluster.Resource
 	pods := sortedValues(s.pods)
@@ -211,7 +211,7 @@ func (s *selection) snapshot(ctx context.Context) (out cluster.Snapshot, err err
 				namespaces = append(namespaces, *n)
 				return nil
 			}
-			if err := each(ctx, cluster.Namespaces, s.client.API.CoreV1().Namespaces().List, byName(p.Namespace), add); err != nil {
+			if err := forEachObject(ctx, cluster.Namespaces, s.client.API.CoreV1().Namespaces().List, byName(p.Namespace), add); err != nil {
 				return out, err
 			}
 		}

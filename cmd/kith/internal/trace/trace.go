@@ -47,12 +47,12 @@ func Parse(from, to, namespace string) (q why.Question, err error) {
 
 // Run plans the path of a connection from the cluster's objects and queries the agents along it.
 func Run(ctx context.Context, k *cluster.Client, q why.Question) (r Report, err error) {
-	if r.snapshot, r.journey, err = plan(ctx, k, q); err != nil {
+	if r.snapshot, r.plannedPath, err = planPath(ctx, k, q); err != nil {
 		return r, err
 	}
-	r.agents = newAgents(ctx, k)
-	if r.Result = r.agents.follow(ctx, r.journey); r.Verdict == why.Passes {
-		r.followAlternatives(ctx)
+	r.agents = newAgentClient(ctx, k)
+	if r.Result = r.agents.checkPath(ctx, r.plannedPath); r.Verdict == why.Passes {
+		r.checkAlternativePaths(ctx)
 	}
 	return r, nil
 }
@@ -61,13 +61,13 @@ func Run(ctx context.Context, k *cluster.Client, q why.Question) (r Report, err 
 const maxPaths = 8
 
 // checkAlternativePaths checks the paths to the destination's other pods, and keeps the worst result.
-func (r *Report) followAlternatives(ctx context.Context) {
-	others := r.journey.Alternatives()
+func (r *Report) checkAlternativePaths(ctx context.Context) {
+	others := r.plannedPath.Alternatives()
 	results := make([]why.Result, min(len(others), maxPaths-1))
 	var group errgroup.Group
 	group.SetLimit(2) // an agent accepts only a few concurrent requests
 	for i := range results {
-		group.Go(func() error { results[i] = r.agents.follow(ctx, others[i]); return nil })
+		group.Go(func() error { results[i] = r.agents.checkPath(ctx, others[i]); return nil })
 	}
 	_ = group.Wait() // failures are in the results
 	verified := 1
@@ -75,7 +75,7 @@ func (r *Report) followAlternatives(ctx context.Context) {
 		if result.Verdict == why.Passes {
 			verified++
 		} else if r.Verdict != why.Stops {
-			r.Result, r.journey = result, others[i]
+			r.Result, r.plannedPath = result, others[i]
 		}
 	}
 	if r.Others != "" {
@@ -85,7 +85,7 @@ func (r *Report) followAlternatives(ctx context.Context) {
 
 // Attempt makes a real connection from the source, and adds the outcome to the report.
 func (r *Report) Attempt(ctx context.Context) {
-	r.Result = r.journey.Probed(r.Result, r.agents.probe(ctx, r.journey))
+	r.Result = r.plannedPath.Probed(r.Result, r.agents.probe(ctx, r.plannedPath))
 }
 
 // Report is the result of a trace, as printed by `kith why -o json`.
@@ -93,14 +93,14 @@ type Report struct {
 	why.Result
 	Suggested []networkingv1.NetworkPolicy `json:"suggested,omitempty"`
 
-	snapshot cluster.Snapshot
-	journey  why.Journey
-	agents   agents
+	snapshot    cluster.Snapshot
+	plannedPath why.Journey
+	agents      agentClient
 }
 
 // Suggest fills in Suggested with the policies that would allow the connection.
 func (r *Report) Suggest() (err error) {
-	r.Suggested, err = Allowing(r.snapshot, r.journey)
+	r.Suggested, err = Allowing(r.snapshot, r.plannedPath)
 	return err
 }
 

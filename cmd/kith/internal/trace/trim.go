@@ -15,7 +15,7 @@ func trimNode(n *corev1.Node) corev1.Node {
 		Status: corev1.NodeStatus{Addresses: n.Status.Addresses},
 	}
 	out.ManagedFields = nil
-	if unfit(n) != "" {
+	if unhealthyConditions(n) != "" {
 		out.Status.Conditions = n.Status.Conditions
 	}
 	return out
@@ -31,7 +31,7 @@ func trimPod(p *corev1.Pod) corev1.Pod {
 		},
 	}
 	out.ManagedFields = nil
-	if unready(p) == "" {
+	if containerFailure(p) == "" {
 		out.Status.InitContainerStatuses, out.Status.ContainerStatuses = nil, nil
 	}
 	return out

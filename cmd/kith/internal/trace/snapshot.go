@@ -53,30 +53,30 @@ func World(s cluster.Snapshot) (w why.World, err error) {
 		return !strings.Contains(text, "NetworkPolicies")
 	})}
 	if s.Nodes == nil {
-		w.Cluster.Nodes = nodesOf(pods.Items)
+		w.Cluster.Nodes = nodesFromPods(pods.Items)
 	}
 	w.Unfit = map[string]string{}
 	for i := range nodes.Items {
-		w.Unfit[nodes.Items[i].Name] = unfit(&nodes.Items[i])
+		w.Unfit[nodes.Items[i].Name] = unhealthyConditions(&nodes.Items[i])
 	}
 	waiting := map[identity.PodKey]bool{}
 	for i := range pods.Items {
-		p := podOf(&pods.Items[i])
+		p := convertPod(&pods.Items[i])
 		w.Pods = append(w.Pods, p)
 		waiting[p.PodKey] = len(p.Addresses) == 0
 	}
 	// manifest.Read invents IPs for pods that lack one. In a live cluster, such a pod really has no IP, so drop it.
 	w.Cluster.Pods = slices.DeleteFunc(w.Cluster.Pods, func(p identity.Pod) bool { return waiting[p.Key()] })
 	for i := range services.Items {
-		w.Services = append(w.Services, serviceOf(&services.Items[i], endpoints.Items))
+		w.Services = append(w.Services, convertService(&services.Items[i], endpoints.Items))
 	}
 	return w, nil
 }
 
 // nodesFromPods infers the nodes from their pods, for a user who may not list Nodes.
-func nodesOf(pods []corev1.Pod) (nodes []policy.Node) {
+func nodesFromPods(pods []corev1.Pod) (nodes []policy.Node) {
 	for _, o := range pods {
-		p := podOf(&o)
+		p := convertPod(&o)
 		if p.Trouble != "" {
 			continue
 		}
@@ -85,7 +85,7 @@ func nodesOf(pods []corev1.Pod) (nodes []policy.Node) {
 			i, nodes = len(nodes), append(nodes, policy.Node{Name: p.Node})
 		}
 		for _, ip := range o.Status.HostIPs {
-			nodes[i].Addresses = addAddress(nodes[i].Addresses, ip.IP)
+			nodes[i].Addresses = appendIP(nodes[i].Addresses, ip.IP)
 		}
 		for _, a := range p.Addresses {
 			if !p.HostNetwork {
@@ -98,7 +98,7 @@ func nodesOf(pods []corev1.Pod) (nodes []policy.Node) {
 
 // unhealthyConditions describes a node's abnormal conditions. Ready should be true, and every other condition should
 // not be.
-func unfit(o *corev1.Node) string {
+func unhealthyConditions(o *corev1.Node) string {
 	var all []string
 	for _, c := range o.Status.Conditions {
 		if (c.Status == corev1.ConditionTrue) != (c.Type == corev1.NodeReady) {
@@ -108,36 +108,36 @@ func unfit(o *corev1.Node) string {
 	return strings.Join(all, "; ")
 }
 
-func podOf(o *corev1.Pod) why.Pod {
+func convertPod(o *corev1.Pod) why.Pod {
 	p := why.Pod{
 		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Labels: o.Labels,
-		Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork, Trouble: trouble(o), Unready: unready(o),
+		Node: o.Spec.NodeName, HostNetwork: o.Spec.HostNetwork, Trouble: unreachableReason(o), Unready: containerFailure(o),
 	}
 	if owner := metav1.GetControllerOf(o); owner != nil {
 		p.OwnerKind, p.OwnerName = owner.Kind, owner.Name
 	}
 	for _, ip := range o.Status.PodIPs {
-		p.Addresses = addAddress(p.Addresses, ip.IP)
+		p.Addresses = appendIP(p.Addresses, ip.IP)
 	}
 	if len(p.Addresses) == 0 {
-		p.Addresses = addAddress(nil, o.Status.PodIP)
+		p.Addresses = appendIP(nil, o.Status.PodIP)
 	}
 	for _, c := range o.Status.Conditions {
 		p.Ready = p.Ready || c.Type == corev1.PodReady && c.Status == corev1.ConditionTrue
 	}
 	for _, c := range slices.Concat(o.Spec.InitContainers, o.Spec.Containers) {
 		for _, port := range c.Ports {
-			p.Ports = append(p.Ports, identity.NamedPort{Name: port.Name, Protocol: protocolOf(port.Protocol), Number: uint16(port.ContainerPort)})
+			p.Ports = append(p.Ports, identity.NamedPort{Name: port.Name, Protocol: convertProtocol(port.Protocol), Number: uint16(port.ContainerPort)})
 			if port.HostPort != 0 {
-				p.HostPorts = append(p.HostPorts, hostPortOf(port))
+				p.HostPorts = append(p.HostPorts, convertHostPort(port))
 			}
 		}
 	}
 	return p
 }
 
-func hostPortOf(port corev1.ContainerPort) why.HostPort {
-	p := why.HostPort{Protocol: protocolOf(port.Protocol), Number: uint16(port.HostPort), Target: uint16(port.ContainerPort)}
+func convertHostPort(port corev1.ContainerPort) why.HostPort {
+	p := why.HostPort{Protocol: convertProtocol(port.Protocol), Number: uint16(port.HostPort), Target: uint16(port.ContainerPort)}
 	if a, err := netip.ParseAddr(port.HostIP); err == nil && !a.IsUnspecified() {
 		p.Address = a.Unmap()
 	}
@@ -145,7 +145,7 @@ func hostPortOf(port corev1.ContainerPort) why.HostPort {
 }
 
 // unreachableReason explains why a pod cannot be reached. It returns "" if the pod has an IP and has not terminated.
-func trouble(o *corev1.Pod) string {
+func unreachableReason(o *corev1.Pod) string {
 	switch {
 	case o.Status.Phase == corev1.PodSucceeded || o.Status.Phase == corev1.PodFailed:
 		return fmt.Sprintf("has terminated: %s", cmp.Or(o.Status.Reason, string(o.Status.Phase)))
@@ -157,12 +157,12 @@ func trouble(o *corev1.Pod) string {
 			return "is not scheduled: " + cmp.Or(c.Message, c.Reason)
 		}
 	}
-	return "has no IP address: " + cmp.Or(unready(o), "it is "+cmp.Or(string(o.Status.Phase), "not started"))
+	return "has no IP address: " + cmp.Or(containerFailure(o), "it is "+cmp.Or(string(o.Status.Phase), "not started"))
 }
 
 // containerFailure describes the first container of a pod that is waiting or has failed. It returns "" if the pod's
 // status shows none.
-func unready(o *corev1.Pod) string {
+func containerFailure(o *corev1.Pod) string {
 	for _, c := range slices.Concat(o.Status.InitContainerStatuses, o.Status.ContainerStatuses) {
 		if w := c.State.Waiting; w != nil && w.Reason != "" && w.Reason != "PodInitializing" {
 			return fmt.Sprintf("its container %s is waiting: %s", c.Name, w.Reason)
@@ -176,7 +176,7 @@ func unready(o *corev1.Pod) string {
 
 // appendIP appends the IP in text to all, unless it is a duplicate or is not an IP, such as the "None" of a headless
 // Service.
-func addAddress(all []netip.Addr, text string) []netip.Addr {
+func appendIP(all []netip.Addr, text string) []netip.Addr {
 	a, err := netip.ParseAddr(text)
 	if err != nil || slices.Contains(all, a.Unmap()) {
 		return all
@@ -184,7 +184,7 @@ func addAddress(all []netip.Addr, text string) []netip.Addr {
 	return append(all, a.Unmap())
 }
 
-func protocolOf(p corev1.Protocol) identity.Protocol {
+func convertProtocol(p corev1.Protocol) identity.Protocol {
 	switch p {
 	case corev1.ProtocolUDP:
 		return identity.UDP
@@ -194,7 +194,7 @@ func protocolOf(p corev1.Protocol) identity.Protocol {
 	return identity.TCP
 }
 
-func serviceOf(o *corev1.Service, endpoints []discoveryv1.EndpointSlice) why.Service {
+func convertService(o *corev1.Service, endpoints []discoveryv1.EndpointSlice) why.Service {
 	s := why.Service{
 		PodKey: identity.PodKey{Namespace: o.Namespace, Name: o.Name}, Selector: o.Spec.Selector,
 		Headless:      o.Spec.ClusterIP == corev1.ClusterIPNone,
@@ -205,17 +205,17 @@ func serviceOf(o *corev1.Service, endpoints []discoveryv1.EndpointSlice) why.Ser
 		s.External = o.Spec.ExternalName
 	}
 	for _, ip := range append([]string{o.Spec.ClusterIP}, o.Spec.ClusterIPs...) {
-		s.Addresses = addAddress(s.Addresses, ip)
+		s.Addresses = appendIP(s.Addresses, ip)
 	}
 	for _, ip := range o.Spec.ExternalIPs {
-		s.Outer = addAddress(s.Outer, ip)
+		s.Outer = appendIP(s.Outer, ip)
 	}
 	for _, ingress := range o.Status.LoadBalancer.Ingress {
-		s.Outer = addAddress(s.Outer, ingress.IP)
+		s.Outer = appendIP(s.Outer, ingress.IP)
 	}
 	for _, p := range o.Spec.Ports {
 		port := why.ServicePort{
-			Name: p.Name, Protocol: protocolOf(p.Protocol), Number: uint16(p.Port), Target: p.TargetPort.String(), Node: uint16(p.NodePort),
+			Name: p.Name, Protocol: convertProtocol(p.Protocol), Number: uint16(p.Port), Target: p.TargetPort.String(), Node: uint16(p.NodePort),
 		}
 		if port.Target == "0" || port.Target == "" {
 			port.Target = fmt.Sprint(p.Port)
@@ -235,7 +235,7 @@ func Backends(slice discoveryv1.EndpointSlice) []why.Backend {
 	var all []why.Backend
 	for _, e := range slice.Endpoints {
 		for _, port := range slice.Ports {
-			for _, address := range addAddress(nil, first(e.Addresses)) {
+			for _, address := range appendIP(nil, firstAddress(e.Addresses)) {
 				all = append(all, why.Backend{
 					Port: deref(port.Name), Address: address, Number: uint16(deref(port.Port)), Node: deref(e.NodeName),
 					Ready: e.Conditions.Ready == nil || *e.Conditions.Ready,
@@ -248,7 +248,7 @@ func Backends(slice discoveryv1.EndpointSlice) []why.Backend {
 
 // firstAddress returns the first address of an endpoint, which is the only one that the EndpointSlice API requires
 // consumers to use.
-func first(addresses []string) string {
+func firstAddress(addresses []string) string {
 	if len(addresses) == 0 {
 		return ""
 	}
