@@ -14,19 +14,21 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// trialPlan is when policies on trial lapse. The nodes' clocks decide; decide and lapse are by this machine's.
+// trialPlan holds the deadlines of a trial. Policies expire by the nodes' clocks, whereas confirmBy and firstExpiry are
+// in this machine's time.
 type trialPlan struct {
-	since  time.Time // by the slowest node's clock, before any policy was applied
-	until  time.Time // by the nodes' clocks
-	decide time.Time // until then, somebody may keep them
-	lapse  time.Time // when they expire on the first node
+	since  time.Time // start of the trial by the slowest node's clock, before any policy was applied
+	until  time.Time // expiry time, by the nodes' clocks
+	decide time.Time // deadline for confirming the policies
+	lapse  time.Time // when the policies expire on the node with the fastest clock
 	notes  []string
 }
 
-// tolerable is by how much clocks may differ before anybody hears of it.
+// clockSkewWarning is the difference between node clocks above which the user is warned.
 const tolerable = 5 * time.Second
 
-// planTrial takes what each node's clock was ahead by.
+// planTrial computes the deadlines of a trial of length confirm. ahead maps each node to the offset of its clock from
+// this machine's.
 func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Duration) (trialPlan, error) {
 	names := make([]string, 0, len(ahead))
 	for name := range ahead {
@@ -47,7 +49,8 @@ func planTrial(now time.Time, confirm time.Duration, ahead map[string]time.Durat
 	return p, nil
 }
 
-// planFor asks all nodes what time it is. One that does not answer, or does not know of policies that lapse, must not get any.
+// planFromNodeClocks reads every node's clock and plans the trial. It fails if a node does not respond, or its agent
+// does not support policy expiry.
 func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (trialPlan, error) {
 	begin := time.Now()
 	nodes, err := k.Reports(ctx, cluster.Automatic)
@@ -65,7 +68,7 @@ func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (tri
 		clocks = append(clocks, n.Report.Audit.Clock)
 		ahead[n.Node] = n.Report.Audit.Clock.Sub(begin)
 		if took := time.Since(begin); ahead[n.Node] > 0 {
-			ahead[n.Node] = max(0, ahead[n.Node]-took) // its answer took a part of that
+			ahead[n.Node] = max(0, ahead[n.Node]-took) // up to this much of the offset is request latency
 		}
 	}
 	if len(ahead) == 0 {
@@ -76,19 +79,21 @@ func planFor(ctx context.Context, k *cluster.Client, confirm time.Duration) (tri
 	return plan, err
 }
 
-// judgement is what decides whether policies are kept: what is seen, and what a person answers.
+// confirmation decides whether to keep the policies on trial, from the observed problems and the user's answer.
 type judgement struct {
 	plan    trialPlan
-	ready   readiness // as it was before
+	ready   readiness // readiness before the trial
 	signs   <-chan string
-	answers <-chan bool // closed if nobody can answer
-	quiet   bool        // without an answer, keep them if there was no sign
-	// verify returns the problems that signs may have missed. A stream that is late or stalled is as silent as a quiet cluster.
+	answers <-chan bool // closed if standard input has no answer
+	quiet   bool        // without an answer, keep the policies if no problem was observed
+	// verify returns the problems that the problems channel may have missed. A delayed or stalled flow stream looks the
+	// same as a cluster without denials.
 	verify func() []string
 	say    func(string)
 }
 
-// wait shows signs of trouble until somebody answers or it is time to decide.
+// wait prints problems until the user answers or the deadline passes. It returns whether to keep the policies, and the
+// number of problems.
 func (j judgement) wait(ctx context.Context) (keep bool, signs int) {
 	end := time.NewTimer(time.Until(j.plan.decide))
 	defer end.Stop()
@@ -117,7 +122,7 @@ func (j judgement) wait(ctx context.Context) (keep bool, signs int) {
 	}
 }
 
-// readAnswer reads a person's answer.
+// readAnswer reads a yes or no from in. The channel is closed without a value if there is no input.
 func readAnswer(in io.Reader) <-chan bool {
 	said := make(chan bool, 1)
 	if in == nil {
@@ -128,7 +133,7 @@ func readAnswer(in io.Reader) <-chan bool {
 		defer close(said)
 		line, err := bufio.NewReader(in).ReadString('\n')
 		if err != nil && strings.TrimSpace(line) == "" {
-			return // nobody is there
+			return // no interactive user
 		}
 		said <- slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(line)))
 	}()

@@ -20,7 +20,7 @@ type Options struct {
 	Duration time.Duration
 	// KeepIfQuiet confirms the policies without a prompt if no problem was observed.
 	KeepIfQuiet bool
-	In          io.Reader // the user's confirmation; may be nil
+	In          io.Reader // supplies the user's confirmation; may be nil
 	Out, Err    io.Writer
 }
 
@@ -62,12 +62,13 @@ func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
 	return o.judge(ctx, t, judgement{plan: plan, ready: ready})
 }
 
-// judge shows what becomes of the cluster, and keeps the policies if somebody says so.
+// awaitConfirmation prints the problems observed during the trial, and makes the policies permanent if they are
+// confirmed.
 func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
 	j.signs, j.quiet, j.say = t.watch(watching, j.ready, j.plan.since), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
-	if o.KeepIfQuiet { // standard input is a script's
+	if o.KeepIfQuiet { // non-interactive: do not read standard input
 		j.verify = t.verifier(watching, j.plan)
 	} else {
 		j.answers = readAnswer(o.In)
@@ -79,7 +80,7 @@ func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, err
 		return Unconfirmed, nil
 	}
 	var unaware []string
-	if !o.KeepIfQuiet { // otherwise verify has checked this
+	if !o.KeepIfQuiet { // with KeepIfQuiet, verify has already checked this
 		unaware = t.unaware(ctx, min(deliveryLimit, time.Until(j.plan.decide)))
 	}
 	if err := t.keep(ctx); err != nil {
@@ -93,10 +94,10 @@ func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, err
 	return Confirmed, nil
 }
 
-// clock is a time of today as the person's own clock shows it.
+// formatLocalTime formats at as a time of day in the local time zone.
 func clock(at time.Time) string { return at.Local().Format("15:04:05") }
 
-// toTry reads the policies of the files.
+// readPolicies reads the policies to try from the manifests, sorted by name.
 func (o Options) toTry() ([]*tried, error) {
 	o.Source.Keep = true
 	found, err := manifest.Read(o.Source)

@@ -21,32 +21,34 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// lastApplied is where kubectl apply looks for what it applied last: it takes away what is there and not in a manifest any more.
+// lastAppliedAnnotation is where kubectl apply records the last applied manifest. kubectl removes the fields that are
+// recorded there but absent from the new manifest.
 const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
 
 const (
-	// Suffix ends the name under which the new version of a policy is tried.
+	// Suffix is appended to a policy's name to name the copy that holds the new version during a trial.
 	Suffix = "-trial"
-	// trialKey is an annotation on what a trial has made, or lets wait. Who has a time without it has it from somebody else.
+	// trialAnnotation marks the policies that a trial has created or suspended. An enforcement window on a policy
+	// without it was set by the user or another tool.
 	trialKey = "kith.network/trial"
 )
 
-// trial is policies that lapse unless they are kept.
+// trial is a set of policies that expire unless they are confirmed.
 type trial struct {
 	*cluster.Client
-	until   time.Time // by the nodes' clocks
+	until   time.Time // expiry time, by the nodes' clocks
 	objects []*tried
 	out     io.Writer
 }
 
-// tried is one of them.
+// trialPolicy is one policy of a trial.
 type tried struct {
 	key      policy.Name
 	manifest unstructured.Unstructured
 	resource cluster.Resource
-	as       policy.Name // under which it is tried; none: it changes nothing
-	spec     any         // of the object with the policy's own name, during the trial
-	freed    bool        // from its namespace's audit mode, by an annotation that the manifest does not have
+	as       policy.Name // name of the object that holds the new version; zero if the policy is unchanged
+	spec     any         // spec that the object named key must keep during the trial
+	freed    bool        // the trial added an annotation to override the namespace's audit mode
 }
 
 func newTried(key policy.Name, text []byte) (*tried, error) {
@@ -57,7 +59,7 @@ func newTried(key policy.Name, text []byte) (*tried, error) {
 	delete(o.manifest.Object, "status")
 	o.resource = cluster.ClusterNetworkPolicies(o.manifest.GroupVersionKind().Version)
 	if key.Namespace != "" {
-		o.manifest.SetAPIVersion("networking.k8s.io/v1") // which a list may say for it
+		o.manifest.SetAPIVersion("networking.k8s.io/v1") // an item of a list may omit its type
 		o.manifest.SetKind("NetworkPolicy")
 		o.manifest.SetNamespace(key.Namespace)
 		o.resource = cluster.NetworkPolicies.In(key.Namespace)
@@ -73,8 +75,8 @@ func newTried(key policy.Name, text []byte) (*tried, error) {
 	return o, nil
 }
 
-// applied returns a copy that bears itself, as kubectl apply leaves an object. So kubectl apply enforces for good what has lapsed, and does
-// not put back into audit mode what was freed of it.
+// withLastApplied returns a copy of u with the last-applied annotation, as kubectl apply would set it. A later kubectl
+// apply then removes the expiry time, and does not remove the override of audit mode.
 func (o *tried) applied(u unstructured.Unstructured) (*unstructured.Unstructured, error) {
 	out := annotated(u, lastApplied, "")
 	recorded := out
@@ -88,7 +90,7 @@ func (o *tried) applied(u unstructured.Unstructured) (*unstructured.Unstructured
 	return annotated(*out, lastApplied, string(text)+"\n"), nil
 }
 
-// names are those of the policies that are tried, as records have them.
+// trialNames returns the names of the objects on trial, as they appear in flow records.
 func (t *trial) names() (all []string) {
 	for _, o := range t.objects {
 		if o.as != (policy.Name{}) {
@@ -98,7 +100,7 @@ func (t *trial) names() (all []string) {
 	return all
 }
 
-// begin applies all, each for the same time.
+// start applies all policies with the same expiry time.
 func (t *trial) begin(ctx context.Context) error {
 	for _, o := range t.objects {
 		err := t.leaveAudit(ctx, o)
@@ -115,14 +117,14 @@ func (t *trial) begin(ctx context.Context) error {
 	return nil
 }
 
-// leaveAudit has a policy say itself that it is enforced, where its Namespace puts all into audit mode.
+// overrideAuditMode annotates the policy as enforced if its Namespace is in audit mode.
 func (t *trial) leaveAudit(ctx context.Context, o *tried) error {
 	if o.key.Namespace == "" {
 		return nil
 	}
 	n, err := t.Dynamic(cluster.Namespaces).Get(ctx, o.key.Namespace, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return nil // to make the policy fails, and says so
+		return nil // creating the policy will fail with a clear error
 	}
 	if err == nil && policy.Audits(n.GetAnnotations()[identity.ModeKey]) {
 		o.freed = o.manifest.GetAnnotations()[identity.ModeKey] == ""
@@ -132,13 +134,15 @@ func (t *trial) leaveAudit(ctx context.Context, o *tried) error {
 	return err
 }
 
-// idle reports whether a policy that is there is in audit mode: by itself, or by its Namespace where the new one says that it is not.
+// wasAudited reports whether the existing policy old is in audit mode, either by its own annotation, or through its
+// Namespace if the new version overrides that.
 func (o *tried) idle(old *unstructured.Unstructured) bool {
 	mode := old.GetAnnotations()[identity.ModeKey]
 	return policy.Audits(mode) || mode == "" && o.manifest.GetAnnotations()[identity.ModeKey] != ""
 }
 
-// try applies a policy for a time. One that is there waits meanwhile: its own time begins again when that of the new version ends.
+// applyTemporarily applies a policy until the trial's expiry time. If the policy already exists, the new version goes
+// into a copy, and the existing one is suspended until that copy expires.
 func (t *trial) try(ctx context.Context, o *tried) error {
 	policies, until := t.Dynamic(o.resource), t.until.Format(time.RFC3339)
 	old, err := policies.Get(ctx, o.key.Name, metav1.GetOptions{})
@@ -187,7 +191,8 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 	return err
 }
 
-// alone applies a policy of which there is no older version.
+// applyInPlace applies a policy under its own name, when there is no earlier version to return to. how describes the
+// change in the output.
 func (t *trial) alone(ctx context.Context, o *tried, how string) error {
 	until := t.until.Format(time.RFC3339)
 	if err := t.putApplied(ctx, o, *annotated(o.manifest, policy.UntilKey, until)); err != nil {
@@ -202,7 +207,7 @@ func (t *trial) alone(ctx context.Context, o *tried, how string) error {
 	return nil
 }
 
-// unchanged returns an error if somebody else has changed the policy since the trial began.
+// checkUnmodified returns an error if another client has changed the policy's spec since the trial started.
 func (o *tried) unchanged(now *unstructured.Unstructured) error {
 	if !reflect.DeepEqual(now.Object["spec"], o.spec) {
 		return errors.New("it was modified during the trial")
@@ -218,7 +223,7 @@ func (t *trial) putApplied(ctx context.Context, o *tried, u unstructured.Unstruc
 	return t.Put(ctx, o.resource, whole)
 }
 
-// keep has all enforced for good.
+// makePermanent removes the expiry time from all policies, and replaces suspended policies with their new versions.
 func (t *trial) keep(ctx context.Context) error {
 	for _, o := range t.objects {
 		if o.as == (policy.Name{}) {
@@ -253,10 +258,11 @@ func (t *trial) keep(ctx context.Context) error {
 	return nil
 }
 
-// deliveryLimit is how long a confirmation waits for nodes that have not received the trial's policies yet.
+// deliveryTimeout is how long a confirmation waits for nodes that have not received the trial's policies yet.
 const deliveryLimit = 5 * time.Second
 
-// unaware returns the nodes that do not know of the trial within a time limit, and so enforce none of it.
+// awaitDelivery waits up to limit for all nodes to receive the trial's policies. It returns the nodes that have not,
+// and therefore do not enforce them.
 func (t *trial) unaware(ctx context.Context, limit time.Duration) []string {
 	for end := time.Now().Add(limit); ; {
 		names := t.unawareNow(ctx)
@@ -284,7 +290,8 @@ func (t *trial) unawareNow(ctx context.Context) (names []string) {
 	return names
 }
 
-// heard waits until all nodes have heard that the policies are kept, and returns those that had not when their time was over.
+// awaitPermanent waits until all nodes report that the policies no longer expire. It returns the nodes that have not
+// done so by end.
 func (t *trial) heard(ctx context.Context, end time.Time) (late []string) {
 	concerned := t.names()
 	for _, o := range t.objects {
@@ -315,7 +322,8 @@ func (t *trial) heard(ctx context.Context, end time.Time) (late []string) {
 	}
 }
 
-// onTrial reports whether a node takes one of the policies for one with a term.
+// hasEnforcementWindow reports whether terms, from a node's report, include an enforcement window for any of the named
+// policies.
 func onTrial(terms []agentapi.Term, names []string) bool {
 	return slices.ContainsFunc(terms, func(term agentapi.Term) bool { return slices.Contains(names, term.Policy) })
 }
@@ -330,7 +338,7 @@ func merged(old, with map[string]string) map[string]string {
 	return out
 }
 
-// annotated returns a copy with an annotation, or without it if it is to be empty.
+// withAnnotation returns a copy of u with the annotation set to value, or removed if value is empty.
 func annotated(u unstructured.Unstructured, key, value string) *unstructured.Unstructured {
 	out := u.DeepCopy()
 	all := merged(out.GetAnnotations(), map[string]string{key: value})

@@ -23,13 +23,14 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestPlanTrial: the first node to lapse is how long somebody may keep policies, whatever this machine's clock says.
+// TestPlanTrialFollowsFastestNodeClock checks that the confirmation deadline follows from the first node on which the
+// policies expire, regardless of this machine's clock.
 func TestPlanTrial(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for _, tt := range []struct {
-		ahead                string // of n1, n2, n3
+		ahead                string // clock offsets of n1, n2 and n3
 		confirm              time.Duration
-		until, decide, lapse time.Duration // after now
+		until, decide, lapse time.Duration // relative to now
 		says                 string
 	}{
 		{"0s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, ""},
@@ -53,11 +54,12 @@ func TestPlanTrial(t *testing.T) {
 	}
 }
 
-// TestJudgement: who keeps policies on trial, and when.
+// TestPoliciesAreKeptOnlyIfConfirmedOrQuiet checks whether and when policies are kept, for each combination of answer
+// and observed problems.
 func TestJudgement(t *testing.T) {
 	for _, tt := range []struct {
 		name   string
-		answer string // after a minute
+		answer string // given after one minute
 		signs  int
 		quiet  bool
 		keep   bool
@@ -88,7 +90,8 @@ func TestJudgement(t *testing.T) {
 	}
 }
 
-// TestSilenceIsVerified: streams that reported nothing confirm the policies only if the nodes' records agree.
+// TestQuietTrialIsVerifiedAgainstRecords checks that flow streams that reported nothing confirm the policies only if
+// the nodes' stored records agree.
 func TestSilenceIsVerified(t *testing.T) {
 	policies, agents := []string{"shop/api"}, []cluster.Agent{{Node: "n1"}, {Node: "n2"}}
 	denied := func(by string) flow.Record {
@@ -97,8 +100,8 @@ func TestSilenceIsVerified(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		records []flow.Record
-		failed  error  // of n2
-		want    string // in the only problem; empty if the policies are kept
+		failed  error  // n2's error
+		want    string // substring of the only problem; empty if the policies are kept
 	}{
 		{name: "no records"},
 		{name: "denied by another policy", records: []flow.Record{denied("shop/web")}},
@@ -116,7 +119,7 @@ func TestSilenceIsVerified(t *testing.T) {
 	}
 }
 
-// objects is an API server that keeps what it is given.
+// fakeAPIServer is an API server that stores objects by URL path.
 type objects map[string]*unstructured.Unstructured
 
 func (all objects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -149,8 +152,8 @@ func (all objects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(u.Object)
 }
 
-// TestTrialOfPolicies: a new policy lapses; of one that exists the new version lapses, and the old one comes back by itself. What is kept is
-// as if it had been applied.
+// TestTrialExpiresNewVersionAndRestoresOld checks that a new policy expires, that the old version of an existing policy
+// resumes when the new one expires, and that a confirmed policy looks as if kubectl had applied it.
 func TestTrialOfPolicies(t *testing.T) {
 	api := objects{}
 	server := httptest.NewServer(api)
@@ -248,7 +251,8 @@ func TestTrialOfPolicies(t *testing.T) {
 	}
 }
 
-// TestTrialTakesNothingFromOthers: a trial neither ends nor replaces what somebody else has set, and does not say that it kept what is gone.
+// TestTrialPreservesChangesByOthers checks that a trial does not overwrite enforcement windows, names or changes from
+// other clients, and does not report a deleted policy as kept.
 func TestTrialTakesNothingFromOthers(t *testing.T) {
 	const at = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
 	object := func(name, app, key, value string) *unstructured.Unstructured {
@@ -262,7 +266,7 @@ func TestTrialTakesNothingFromOthers(t *testing.T) {
 		name      string
 		there     []*unstructured.Unstructured
 		meanwhile func(objects)
-		begins    string // the error
+		begins    string // substring of the expected error
 		ends      string
 	}{
 		{name: "its own enforcement period", there: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, begins: "its own enforcement period"},
@@ -308,7 +312,8 @@ func TestTrialTakesNothingFromOthers(t *testing.T) {
 	}
 }
 
-// TestDenies: what a trial is blamed for, also where its new version only allows less, and another policy isolates.
+// TestDenialsAreAttributedToTrialPolicies checks which denials count against a trial, including those where the new
+// version merely allows less and another policy isolates the pod.
 func TestDenies(t *testing.T) {
 	names := []string{"shop/api-trial"}
 	for _, tt := range []struct {
@@ -327,7 +332,7 @@ func TestDenies(t *testing.T) {
 	}
 }
 
-// fails says whether an error has a text, or is none if that is empty.
+// errorMatches reports whether err contains text or, if text is empty, whether err is nil.
 func fails(err error, text string) bool {
 	if text == "" {
 		return err == nil

@@ -17,16 +17,17 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// lookAtReadiness is how often pods and nodes are looked at while policies are on trial.
+// readinessPollInterval is how often the readiness of pods and nodes is read during a trial.
 const lookAtReadiness = 3 * time.Second
 
-// readiness is which nodes and pods are ready.
+// readiness records which nodes and pods are ready.
 type readiness struct {
 	ready map[string]bool
-	err   error // the API server's
+	err   error // error from the API server
 }
 
-// places are the lists of the pods that the policies may be for or about: those of their namespaces, or all.
+// watchedResources returns the resources whose readiness the trial watches: the Nodes, and the pods in the policies'
+// namespaces. A cluster-wide policy selects all pods.
 func (t *trial) places() []cluster.Resource {
 	all := []cluster.Resource{cluster.Nodes}
 	for _, o := range t.objects {
@@ -61,7 +62,8 @@ func readReadiness(ctx context.Context, k *cluster.Client, places []cluster.Reso
 	return readiness{ready: ready}
 }
 
-// worse says what was ready before, and is there and not ready now, or that the API server does not answer.
+// regressionsSince describes the nodes and pods that were ready in before and still exist but are no longer ready, or
+// the API server's failure to respond.
 func (r readiness) worse(than readiness) (signs []string) {
 	if r.err != nil {
 		return []string{fmt.Sprintf("the API server is not responding: %v", r.err)}
@@ -74,8 +76,8 @@ func (r readiness) worse(than readiness) (signs []string) {
 	return signs
 }
 
-// watch returns signs of trouble as they come, each once, until ctx ends: what the policies deny, who is not ready any more, and who does
-// not answer.
+// watchProblems streams problems, each once, until ctx is done: flows that the policies deny, nodes and pods that stop
+// being ready, and agents that do not respond.
 func (t *trial) watch(ctx context.Context, before readiness, since time.Time) <-chan string {
 	signs := make(chan string)
 	tell := func(text string) {
@@ -104,8 +106,8 @@ func (t *trial) watch(ctx context.Context, before readiness, since time.Time) <-
 	return signs
 }
 
-// watchDenied reports what the policies deny. It includes the records from before its streams are open, because the nodes
-// enforce the policies first.
+// watchDenied reports the flows that the policies deny. It also requests the records from before its streams open,
+// because the nodes start enforcing the policies earlier.
 func (t *trial) watchDenied(ctx context.Context, since time.Time, tell func(string)) {
 	agents, err := t.Agents(ctx)
 	if err != nil {
@@ -124,8 +126,8 @@ func (t *trial) watchDenied(ctx context.Context, since time.Time, tell func(stri
 	})
 }
 
-// verifier returns the check that precedes an automatic confirmation: every node enforced the policies for at least half of the
-// observation time, and returns its complete records of denied flows.
+// verifier returns the check that precedes an automatic confirmation. It requires that every node enforced the policies
+// for at least half of the observation time, and returns complete records that contain no denial by them.
 func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
 	unaware := make(chan []string, 1)
 	go func() { unaware <- t.unaware(ctx, time.Until(plan.decide)/2) }()
@@ -142,7 +144,7 @@ func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
 	}
 }
 
-// recordedProblems returns what the policies denied, and the agents whose records are unavailable.
+// recordedProblems describes the flows that the policies denied, and the agents whose records are unavailable.
 func recordedProblems(policies []string, records []flow.Record, agents []cluster.Agent, failed []error) (problems []string) {
 	for i, err := range failed {
 		if err != nil {
@@ -158,13 +160,14 @@ func recordedProblems(policies []string, records []flow.Record, agents []cluster
 	return problems
 }
 
-// denials selects the records to report: one for each two workloads and port, and one for each node that lost records.
+// denialFilter selects the records to report: one for each pair of workloads and port, and one for each node that lost
+// records.
 type denials struct {
 	policies []string
 	known    map[string]bool
 }
 
-// add reports whether a record is a new problem. A lost record may be a denial by one of the policies.
+// add reports whether r is a new problem. Lost records count, because they may include a denial by one of the policies.
 func (d denials) add(r flow.Record) bool {
 	key := r.Node
 	if r.Lost == 0 {
@@ -177,7 +180,8 @@ func (d denials) add(r flow.Record) bool {
 	return true
 }
 
-// denies reports whether one of the policies denied what a record is of, or the version that waits would allow it.
+// deniedByTrial reports whether one of the named policies denied the flow in r, or whether the suspended version of one
+// would have allowed it.
 func denies(r flow.Record, names []string) bool {
 	tried := func(name string) bool { return slices.Contains(names, name) }
 	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+Suffix) {
