@@ -36,57 +36,57 @@ const (
 
 // Run applies policies with an expiry time, reports their effects, and makes them permanent if they are confirmed.
 func Run(ctx context.Context, k *cluster.Client, o Options) (Outcome, error) {
-	objects, err := o.toTry()
+	objects, err := o.readPolicies()
 	if err != nil {
 		return Unchanged, err
 	}
-	plan, err := planFor(ctx, k, o.Duration)
+	plan, err := planFromNodeClocks(ctx, k, o.Duration)
 	if err != nil {
 		return Unchanged, err
 	}
-	t := &trial{Client: k, until: plan.until, objects: objects, out: o.Out}
-	ready := readReadiness(ctx, k, t.places())
+	t := &trial{Client: k, until: plan.until, policies: objects, out: o.Out}
+	ready := readReadiness(ctx, k, t.watchedResources())
 	if ready.err != nil {
 		return Unchanged, ready.err
 	}
 	for _, note := range plan.notes {
 		fmt.Fprintln(o.Err, "note: "+note)
 	}
-	err = t.begin(ctx)
+	err = t.start(ctx)
 	switch {
-	case len(t.names()) == 0:
+	case len(t.trialNames()) == 0:
 		return Unchanged, err
 	case err != nil:
 		return Unconfirmed, err
 	}
-	return o.judge(ctx, t, judgement{plan: plan, ready: ready})
+	return o.awaitConfirmation(ctx, t, confirmation{plan: plan, readyBefore: ready})
 }
 
 // awaitConfirmation prints the problems observed during the trial, and makes the policies permanent if they are
 // confirmed.
-func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, error) {
+func (o Options) awaitConfirmation(ctx context.Context, t *trial, j confirmation) (Outcome, error) {
 	watching, stop := context.WithCancel(ctx)
 	defer stop()
-	j.signs, j.quiet, j.say = t.watch(watching, j.ready, j.plan.since), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
+	j.problems, j.keepIfQuiet, j.report = t.watchProblems(watching, j.readyBefore, j.plan.since), o.KeepIfQuiet, func(text string) { fmt.Fprintln(o.Out, text) }
 	if o.KeepIfQuiet { // non-interactive: do not read standard input
 		j.verify = t.verifier(watching, j.plan)
 	} else {
 		j.answers = readAnswer(o.In)
-		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", clock(j.plan.decide), clock(j.plan.lapse))
+		fmt.Fprintf(o.Err, "Keep these policies? Confirm before %s, or they expire at %s. [y/N]\n", formatLocalTime(j.plan.confirmBy), formatLocalTime(j.plan.firstExpiry))
 	}
-	keep, signs := j.wait(ctx)
+	keep, problems := j.wait(ctx)
 	if !keep {
-		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", signs, clock(j.plan.lapse))
+		fmt.Fprintf(o.Out, "Not kept. Problems seen: %d. The policies remain enforced until they expire at %s.\n", problems, formatLocalTime(j.plan.firstExpiry))
 		return Unconfirmed, nil
 	}
 	var unaware []string
 	if !o.KeepIfQuiet { // with KeepIfQuiet, verify has already checked this
-		unaware = t.unaware(ctx, min(deliveryLimit, time.Until(j.plan.decide)))
+		unaware = t.awaitDelivery(ctx, min(deliveryTimeout, time.Until(j.plan.confirmBy)))
 	}
-	if err := t.keep(ctx); err != nil {
-		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s", err, clock(j.plan.lapse))
+	if err := t.makePermanent(ctx); err != nil {
+		return Unconfirmed, fmt.Errorf("%w; unconfirmed policies expire at %s", err, formatLocalTime(j.plan.firstExpiry))
 	}
-	late := append(t.heard(ctx, j.plan.lapse), unaware...)
+	late := append(t.awaitPermanent(ctx, j.plan.firstExpiry), unaware...)
 	if len(late) > 0 {
 		return Unconfirmed, fmt.Errorf("policies kept, but these nodes did not receive the confirmation in time and will not enforce them until they do: %s", strings.Join(late, ", "))
 	}
@@ -95,10 +95,10 @@ func (o Options) judge(ctx context.Context, t *trial, j judgement) (Outcome, err
 }
 
 // formatLocalTime formats at as a time of day in the local time zone.
-func clock(at time.Time) string { return at.Local().Format("15:04:05") }
+func formatLocalTime(at time.Time) string { return at.Local().Format("15:04:05") }
 
 // readPolicies reads the policies to try from the manifests, sorted by name.
-func (o Options) toTry() ([]*tried, error) {
+func (o Options) readPolicies() ([]*trialPolicy, error) {
 	o.Source.Keep = true
 	found, err := manifest.Read(o.Source)
 	if err != nil {
@@ -110,9 +110,9 @@ func (o Options) toTry() ([]*tried, error) {
 	if others := len(found.Ends) + len(found.Hosts); others > 0 {
 		fmt.Fprintln(o.Err, "note: only policies are applied; other objects in the files are ignored")
 	}
-	var all []*tried
+	var all []*trialPolicy
 	for name, text := range found.Sources {
-		o, err := newTried(name, text)
+		o, err := newTrialPolicy(name, text)
 		if err != nil {
 			return nil, err
 		}
@@ -121,6 +121,6 @@ func (o Options) toTry() ([]*tried, error) {
 	if len(all) == 0 {
 		return nil, errors.New("the files contain no policies")
 	}
-	slices.SortFunc(all, func(a, b *tried) int { return strings.Compare(a.key.String(), b.key.String()) })
+	slices.SortFunc(all, func(a, b *trialPolicy) int { return strings.Compare(a.key.String(), b.key.String()) })
 	return all, nil
 }

@@ -23,36 +23,36 @@ import (
 
 // lastAppliedAnnotation is where kubectl apply records the last applied manifest. kubectl removes the fields that are
 // recorded there but absent from the new manifest.
-const lastApplied = "kubectl.kubernetes.io/last-applied-configuration"
+const lastAppliedAnnotation = "kubectl.kubernetes.io/last-applied-configuration"
 
 const (
 	// Suffix is appended to a policy's name to name the copy that holds the new version during a trial.
 	Suffix = "-trial"
 	// trialAnnotation marks the policies that a trial has created or suspended. An enforcement window on a policy
 	// without it was set by the user or another tool.
-	trialKey = "kith.network/trial"
+	trialAnnotation = "kith.network/trial"
 )
 
 // trial is a set of policies that expire unless they are confirmed.
 type trial struct {
 	*cluster.Client
-	until   time.Time // expiry time, by the nodes' clocks
-	objects []*tried
-	out     io.Writer
+	until    time.Time // expiry time, by the nodes' clocks
+	policies []*trialPolicy
+	out      io.Writer
 }
 
 // trialPolicy is one policy of a trial.
-type tried struct {
-	key      policy.Name
-	manifest unstructured.Unstructured
-	resource cluster.Resource
-	as       policy.Name // name of the object that holds the new version; zero if the policy is unchanged
-	spec     any         // spec that the object named key must keep during the trial
-	freed    bool        // the trial added an annotation to override the namespace's audit mode
+type trialPolicy struct {
+	key            policy.Name
+	manifest       unstructured.Unstructured
+	resource       cluster.Resource
+	trialName      policy.Name // name of the object that holds the new version; zero if the policy is unchanged
+	expectedSpec   any         // spec that the object named key must keep during the trial
+	overridesAudit bool        // the trial added an annotation to override the namespace's audit mode
 }
 
-func newTried(key policy.Name, text []byte) (*tried, error) {
-	o := &tried{key: key}
+func newTrialPolicy(key policy.Name, text []byte) (*trialPolicy, error) {
+	o := &trialPolicy{key: key}
 	if err := yaml.Unmarshal(text, &o.manifest.Object); err != nil {
 		return nil, fmt.Errorf("read policy %s: %w", key, err)
 	}
@@ -77,38 +77,38 @@ func newTried(key policy.Name, text []byte) (*tried, error) {
 
 // withLastApplied returns a copy of u with the last-applied annotation, as kubectl apply would set it. A later kubectl
 // apply then removes the expiry time, and does not remove the override of audit mode.
-func (o *tried) applied(u unstructured.Unstructured) (*unstructured.Unstructured, error) {
-	out := annotated(u, lastApplied, "")
+func (o *trialPolicy) withLastApplied(u unstructured.Unstructured) (*unstructured.Unstructured, error) {
+	out := withAnnotation(u, lastAppliedAnnotation, "")
 	recorded := out
-	if o.freed {
-		recorded = annotated(*out, identity.ModeKey, "")
+	if o.overridesAudit {
+		recorded = withAnnotation(*out, identity.ModeKey, "")
 	}
 	text, err := json.Marshal(recorded.Object)
 	if err != nil {
 		return nil, fmt.Errorf("write policy %s: %w", u.GetName(), err)
 	}
-	return annotated(*out, lastApplied, string(text)+"\n"), nil
+	return withAnnotation(*out, lastAppliedAnnotation, string(text)+"\n"), nil
 }
 
 // trialNames returns the names of the objects on trial, as they appear in flow records.
-func (t *trial) names() (all []string) {
-	for _, o := range t.objects {
-		if o.as != (policy.Name{}) {
-			all = append(all, o.as.String())
+func (t *trial) trialNames() (all []string) {
+	for _, o := range t.policies {
+		if o.trialName != (policy.Name{}) {
+			all = append(all, o.trialName.String())
 		}
 	}
 	return all
 }
 
 // start applies all policies with the same expiry time.
-func (t *trial) begin(ctx context.Context) error {
-	for _, o := range t.objects {
-		err := t.leaveAudit(ctx, o)
+func (t *trial) start(ctx context.Context) error {
+	for _, o := range t.policies {
+		err := t.overrideAuditMode(ctx, o)
 		if err == nil {
-			err = t.try(ctx, o)
+			err = t.applyTemporarily(ctx, o)
 		}
 		switch {
-		case err != nil && len(t.names()) > 0:
+		case err != nil && len(t.trialNames()) > 0:
 			return fmt.Errorf("apply policy %s: %w; the policies above expire at %s by the nodes' clocks", o.key, err, t.until.Format(time.RFC3339))
 		case err != nil:
 			return fmt.Errorf("apply policy %s: %w", o.key, err)
@@ -118,7 +118,7 @@ func (t *trial) begin(ctx context.Context) error {
 }
 
 // overrideAuditMode annotates the policy as enforced if its Namespace is in audit mode.
-func (t *trial) leaveAudit(ctx context.Context, o *tried) error {
+func (t *trial) overrideAuditMode(ctx context.Context, o *trialPolicy) error {
 	if o.key.Namespace == "" {
 		return nil
 	}
@@ -127,8 +127,8 @@ func (t *trial) leaveAudit(ctx context.Context, o *tried) error {
 		return nil // creating the policy will fail with a clear error
 	}
 	if err == nil && policy.Audits(n.GetAnnotations()[identity.ModeKey]) {
-		o.freed = o.manifest.GetAnnotations()[identity.ModeKey] == ""
-		o.manifest = *annotated(o.manifest, identity.ModeKey, "enforce")
+		o.overridesAudit = o.manifest.GetAnnotations()[identity.ModeKey] == ""
+		o.manifest = *withAnnotation(o.manifest, identity.ModeKey, "enforce")
 		fmt.Fprintf(t.out, "%s gets %s=enforce: its namespace is in audit mode\n", o.key, identity.ModeKey)
 	}
 	return err
@@ -136,18 +136,18 @@ func (t *trial) leaveAudit(ctx context.Context, o *tried) error {
 
 // wasAudited reports whether the existing policy old is in audit mode, either by its own annotation, or through its
 // Namespace if the new version overrides that.
-func (o *tried) idle(old *unstructured.Unstructured) bool {
+func (o *trialPolicy) wasAudited(old *unstructured.Unstructured) bool {
 	mode := old.GetAnnotations()[identity.ModeKey]
 	return policy.Audits(mode) || mode == "" && o.manifest.GetAnnotations()[identity.ModeKey] != ""
 }
 
 // applyTemporarily applies a policy until the trial's expiry time. If the policy already exists, the new version goes
 // into a copy, and the existing one is suspended until that copy expires.
-func (t *trial) try(ctx context.Context, o *tried) error {
+func (t *trial) applyTemporarily(ctx context.Context, o *trialPolicy) error {
 	policies, until := t.Dynamic(o.resource), t.until.Format(time.RFC3339)
 	old, err := policies.Get(ctx, o.key.Name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
-		return t.alone(ctx, o, "created")
+		return t.applyInPlace(ctx, o, "created")
 	}
 	if err != nil {
 		return err
@@ -158,32 +158,32 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 		return err
 	}
 	switch a := old.GetAnnotations(); {
-	case a[trialKey] == "" && a[policy.FromKey]+a[policy.UntilKey] != "":
+	case a[trialAnnotation] == "" && a[policy.FromKey]+a[policy.UntilKey] != "":
 		return errors.New("it has its own enforcement period, which a trial would overwrite: remove the enforce-from and enforce-until annotations, or use kubectl apply")
 	case a[policy.UntilKey] != "":
-		return t.alone(ctx, o, "replaced (the previous version was not confirmed)")
+		return t.applyInPlace(ctx, o, "replaced (the previous version was not confirmed)")
 	}
-	if !o.idle(old) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
+	if !o.wasAudited(old) && reflect.DeepEqual(old.Object["spec"], next.Object["spec"]) {
 		fmt.Fprintf(t.out, "%s unchanged\n", o.key)
 		return nil
 	}
 	as := policy.Name{Namespace: o.key.Namespace, Name: o.key.Name + Suffix}
-	copied := annotated(o.manifest, policy.UntilKey, until)
+	copied := withAnnotation(o.manifest, policy.UntilKey, until)
 	copied.SetName(as.Name)
 	other, err := policies.Get(ctx, as.Name, metav1.GetOptions{})
-	if err == nil && other.GetAnnotations()[trialKey] == "" {
+	if err == nil && other.GetAnnotations()[trialAnnotation] == "" {
 		return fmt.Errorf("the trial needs the name %s, which another policy uses: rename that policy", as)
 	}
 	if err == nil || apierrors.IsNotFound(err) {
-		err = t.putApplied(ctx, o, *copied)
+		err = t.putTrialObject(ctx, o, *copied)
 	}
 	if err != nil {
 		return err
 	}
-	o.as, o.spec = as, old.Object["spec"]
+	o.trialName, o.expectedSpec = as, old.Object["spec"]
 	err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
-		*u = *annotated(*annotated(*u, policy.FromKey, until), trialKey, "waits")
-		return o.unchanged(u)
+		*u = *withAnnotation(*withAnnotation(*u, policy.FromKey, until), trialAnnotation, "waits")
+		return o.checkUnmodified(u)
 	})
 	if err == nil {
 		fmt.Fprintf(t.out, "%s is enforced until %s; %s is suspended until then\n", as, until, o.key)
@@ -193,30 +193,30 @@ func (t *trial) try(ctx context.Context, o *tried) error {
 
 // applyInPlace applies a policy under its own name, when there is no earlier version to return to. how describes the
 // change in the output.
-func (t *trial) alone(ctx context.Context, o *tried, how string) error {
+func (t *trial) applyInPlace(ctx context.Context, o *trialPolicy, how string) error {
 	until := t.until.Format(time.RFC3339)
-	if err := t.putApplied(ctx, o, *annotated(o.manifest, policy.UntilKey, until)); err != nil {
+	if err := t.putTrialObject(ctx, o, *withAnnotation(o.manifest, policy.UntilKey, until)); err != nil {
 		return err
 	}
 	made, err := t.Dynamic(o.resource).Get(ctx, o.key.Name, metav1.GetOptions{})
 	if err != nil {
 		return err
 	}
-	o.as, o.spec = o.key, made.Object["spec"]
+	o.trialName, o.expectedSpec = o.key, made.Object["spec"]
 	fmt.Fprintf(t.out, "%s %s, enforced until %s\n", o.key, how, until)
 	return nil
 }
 
 // checkUnmodified returns an error if another client has changed the policy's spec since the trial started.
-func (o *tried) unchanged(now *unstructured.Unstructured) error {
-	if !reflect.DeepEqual(now.Object["spec"], o.spec) {
+func (o *trialPolicy) checkUnmodified(now *unstructured.Unstructured) error {
+	if !reflect.DeepEqual(now.Object["spec"], o.expectedSpec) {
 		return errors.New("it was modified during the trial")
 	}
 	return nil
 }
 
-func (t *trial) putApplied(ctx context.Context, o *tried, u unstructured.Unstructured) error {
-	whole, err := o.applied(*annotated(u, trialKey, "lapses"))
+func (t *trial) putTrialObject(ctx context.Context, o *trialPolicy, u unstructured.Unstructured) error {
+	whole, err := o.withLastApplied(*withAnnotation(u, trialAnnotation, "lapses"))
 	if err != nil {
 		return err
 	}
@@ -224,29 +224,29 @@ func (t *trial) putApplied(ctx context.Context, o *tried, u unstructured.Unstruc
 }
 
 // makePermanent removes the expiry time from all policies, and replaces suspended policies with their new versions.
-func (t *trial) keep(ctx context.Context) error {
-	for _, o := range t.objects {
-		if o.as == (policy.Name{}) {
+func (t *trial) makePermanent(ctx context.Context) error {
+	for _, o := range t.policies {
+		if o.trialName == (policy.Name{}) {
 			continue
 		}
-		kept, err := o.applied(o.manifest)
+		kept, err := o.withLastApplied(o.manifest)
 		if err != nil {
 			return err
 		}
 		err = t.Edit(ctx, o.resource, o.key.Name, func(u *unstructured.Unstructured) error {
-			if err := o.unchanged(u); err != nil {
+			if err := o.checkUnmodified(u); err != nil {
 				return err
 			}
-			for _, key := range []string{policy.FromKey, policy.UntilKey, trialKey, identity.ModeKey} {
-				*u = *annotated(*u, key, "")
+			for _, key := range []string{policy.FromKey, policy.UntilKey, trialAnnotation, identity.ModeKey} {
+				*u = *withAnnotation(*u, key, "")
 			}
 			u.Object["spec"] = kept.Object["spec"]
-			u.SetLabels(merged(u.GetLabels(), kept.GetLabels()))
-			u.SetAnnotations(merged(u.GetAnnotations(), kept.GetAnnotations()))
+			u.SetLabels(mergeMaps(u.GetLabels(), kept.GetLabels()))
+			u.SetAnnotations(mergeMaps(u.GetAnnotations(), kept.GetAnnotations()))
 			return nil
 		})
-		if err == nil && o.as != o.key {
-			if err = t.Dynamic(o.resource).Delete(ctx, o.as.Name, metav1.DeleteOptions{}); apierrors.IsNotFound(err) {
+		if err == nil && o.trialName != o.key {
+			if err = t.Dynamic(o.resource).Delete(ctx, o.trialName.Name, metav1.DeleteOptions{}); apierrors.IsNotFound(err) {
 				err = nil
 			}
 		}
@@ -259,13 +259,13 @@ func (t *trial) keep(ctx context.Context) error {
 }
 
 // deliveryTimeout is how long a confirmation waits for nodes that have not received the trial's policies yet.
-const deliveryLimit = 5 * time.Second
+const deliveryTimeout = 5 * time.Second
 
 // awaitDelivery waits up to limit for all nodes to receive the trial's policies. It returns the nodes that have not,
 // and therefore do not enforce them.
-func (t *trial) unaware(ctx context.Context, limit time.Duration) []string {
+func (t *trial) awaitDelivery(ctx context.Context, limit time.Duration) []string {
 	for end := time.Now().Add(limit); ; {
-		names := t.unawareNow(ctx)
+		names := t.nodesWithoutPolicies(ctx)
 		if len(names) == 0 || !time.Now().Before(end) {
 			return names
 		}
@@ -277,13 +277,13 @@ func (t *trial) unaware(ctx context.Context, limit time.Duration) []string {
 	}
 }
 
-func (t *trial) unawareNow(ctx context.Context) (names []string) {
+func (t *trial) nodesWithoutPolicies(ctx context.Context) (names []string) {
 	nodes, err := t.Reports(ctx, cluster.Automatic)
 	if err != nil {
 		return []string{err.Error()}
 	}
 	for _, n := range nodes {
-		if n.Report == nil || slices.ContainsFunc(t.names(), func(name string) bool { return !onTrial(n.Report.Audit.Terms, []string{name}) }) {
+		if n.Report == nil || slices.ContainsFunc(t.trialNames(), func(name string) bool { return !hasEnforcementWindow(n.Report.Audit.Terms, []string{name}) }) {
 			names = append(names, n.Node)
 		}
 	}
@@ -292,9 +292,9 @@ func (t *trial) unawareNow(ctx context.Context) (names []string) {
 
 // awaitPermanent waits until all nodes report that the policies no longer expire. It returns the nodes that have not
 // done so by end.
-func (t *trial) heard(ctx context.Context, end time.Time) (late []string) {
-	concerned := t.names()
-	for _, o := range t.objects {
+func (t *trial) awaitPermanent(ctx context.Context, end time.Time) (late []string) {
+	concerned := t.trialNames()
+	for _, o := range t.policies {
 		concerned = append(concerned, o.key.String())
 	}
 	keeps := map[string]bool{}
@@ -305,7 +305,7 @@ func (t *trial) heard(ctx context.Context, end time.Time) (late []string) {
 			late = []string{err.Error()}
 		}
 		for _, n := range nodes {
-			if n.Report != nil && n.Report.Audit.Clock.Before(t.until) && !onTrial(n.Report.Audit.Terms, concerned) {
+			if n.Report != nil && n.Report.Audit.Clock.Before(t.until) && !hasEnforcementWindow(n.Report.Audit.Terms, concerned) {
 				keeps[n.Node] = true
 			}
 			if !keeps[n.Node] {
@@ -324,11 +324,11 @@ func (t *trial) heard(ctx context.Context, end time.Time) (late []string) {
 
 // hasEnforcementWindow reports whether terms, from a node's report, include an enforcement window for any of the named
 // policies.
-func onTrial(terms []agentapi.Term, names []string) bool {
+func hasEnforcementWindow(terms []agentapi.Term, names []string) bool {
 	return slices.ContainsFunc(terms, func(term agentapi.Term) bool { return slices.Contains(names, term.Policy) })
 }
 
-func merged(old, with map[string]string) map[string]string {
+func mergeMaps(old, with map[string]string) map[string]string {
 	out := map[string]string{}
 	for _, m := range []map[string]string{old, with} {
 		for k, v := range m {
@@ -339,9 +339,9 @@ func merged(old, with map[string]string) map[string]string {
 }
 
 // withAnnotation returns a copy of u with the annotation set to value, or removed if value is empty.
-func annotated(u unstructured.Unstructured, key, value string) *unstructured.Unstructured {
+func withAnnotation(u unstructured.Unstructured, key, value string) *unstructured.Unstructured {
 	out := u.DeepCopy()
-	all := merged(out.GetAnnotations(), map[string]string{key: value})
+	all := mergeMaps(out.GetAnnotations(), map[string]string{key: value})
 	if value == "" {
 		delete(all, key)
 	}

@@ -25,13 +25,13 @@ import (
 
 // TestPlanTrialFollowsFastestNodeClock checks that the confirmation deadline follows from the first node on which the
 // policies expire, regardless of this machine's clock.
-func TestPlanTrial(t *testing.T) {
+func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for _, tt := range []struct {
 		ahead                string // clock offsets of n1, n2 and n3
 		confirm              time.Duration
 		until, decide, lapse time.Duration // relative to now
-		says                 string
+		wantNote             string
 	}{
 		{"0s 0s 0s", 5 * time.Minute, 5 * time.Minute, 270 * time.Second, 5 * time.Minute, ""},
 		{"0s 0s 30s", 5 * time.Minute, 5 * time.Minute, 240 * time.Second, 270 * time.Second, "expire on n3 30s before they do on n1"},
@@ -44,47 +44,47 @@ func TestPlanTrial(t *testing.T) {
 			ahead[fmt.Sprint("n", i+1)], _ = time.ParseDuration(text)
 		}
 		p, err := planTrial(now, tt.confirm, ahead)
-		says := strings.Join(p.notes, "\n")
+		note := strings.Join(p.notes, "\n")
 		if err != nil {
-			says = err.Error()
+			note = err.Error()
 		}
-		if p.until.Sub(now) != tt.until || p.decide.Sub(now) != tt.decide || p.lapse.Sub(now) != tt.lapse || !strings.Contains(says, tt.says) || tt.says == "" && says != "" {
-			t.Errorf("%s: until %v, decide %v, lapse %v, %q", tt.ahead, p.until.Sub(now), p.decide.Sub(now), p.lapse.Sub(now), says)
+		if p.until.Sub(now) != tt.until || p.confirmBy.Sub(now) != tt.decide || p.firstExpiry.Sub(now) != tt.lapse || !strings.Contains(note, tt.wantNote) || tt.wantNote == "" && note != "" {
+			t.Errorf("%s: until %v, decide %v, lapse %v, %q", tt.ahead, p.until.Sub(now), p.confirmBy.Sub(now), p.firstExpiry.Sub(now), note)
 		}
 	}
 }
 
 // TestPoliciesAreKeptOnlyIfConfirmedOrQuiet checks whether and when policies are kept, for each combination of answer
 // and observed problems.
-func TestJudgement(t *testing.T) {
+func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
 	for _, tt := range []struct {
-		name   string
-		answer string // given after one minute
-		signs  int
-		quiet  bool
-		keep   bool
-		after  time.Duration
+		name     string
+		answer   string // given after one minute
+		problems int
+		quiet    bool
+		keep     bool
+		after    time.Duration
 	}{
 		{"yes", "y\n", 0, false, true, time.Minute}, {"no", "\n", 0, true, false, time.Minute}, {"yes, though", "yes\n", 2, true, true, time.Minute},
 		{"nobody", "", 0, false, false, 4 * time.Minute}, {"quiet", "", 0, true, true, 4 * time.Minute}, {"not quiet", "", 1, true, false, 4 * time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			begin, signs, answers := time.Now(), make(chan string), make(chan bool, 1)
+			start, problems, answers := time.Now(), make(chan string), make(chan bool, 1)
 			go func() {
-				for range tt.signs {
-					signs <- "denied"
+				for range tt.problems {
+					problems <- "denied"
 				}
 				time.Sleep(time.Minute)
-				if yes, said := <-readAnswer(strings.NewReader(tt.answer)); said {
+				if yes, answered := <-readAnswer(strings.NewReader(tt.answer)); answered {
 					answers <- yes
 				}
 				close(answers)
 			}()
-			j := judgement{plan: trialPlan{decide: begin.Add(4 * time.Minute)}, signs: signs, answers: answers, quiet: tt.quiet, say: func(string) {}}
+			j := confirmation{plan: trialPlan{confirmBy: start.Add(4 * time.Minute)}, problems: problems, answers: answers, keepIfQuiet: tt.quiet, report: func(string) {}}
 			j.verify = func() []string { return nil }
 			keep, seen := j.wait(t.Context())
-			if keep != tt.keep || seen != tt.signs || time.Since(begin) != tt.after {
-				t.Errorf("%s: kept %t, %d signs, after %v", tt.name, keep, seen, time.Since(begin))
+			if keep != tt.keep || seen != tt.problems || time.Since(start) != tt.after {
+				t.Errorf("%s: kept %t, %d signs, after %v", tt.name, keep, seen, time.Since(start))
 			}
 		})
 	}
@@ -92,7 +92,7 @@ func TestJudgement(t *testing.T) {
 
 // TestQuietTrialIsVerifiedAgainstRecords checks that flow streams that reported nothing confirm the policies only if
 // the nodes' stored records agree.
-func TestSilenceIsVerified(t *testing.T) {
+func TestQuietTrialIsVerifiedAgainstRecords(t *testing.T) {
 	policies, agents := []string{"shop/api"}, []cluster.Agent{{Node: "n1"}, {Node: "n2"}}
 	denied := func(by string) flow.Record {
 		return flow.Record{Node: "n1", Verdict: flow.Denied, Protocol: "TCP", Why: &flow.Why{IsolatedBy: []string{by}}}
@@ -110,7 +110,7 @@ func TestSilenceIsVerified(t *testing.T) {
 		{name: "no response", failed: context.DeadlineExceeded, want: "cannot observe denied flows on n2"},
 	} {
 		var printed []string
-		j := judgement{plan: trialPlan{decide: time.Now()}, quiet: true, say: func(text string) { printed = append(printed, text) }}
+		j := confirmation{plan: trialPlan{confirmBy: time.Now()}, keepIfQuiet: true, report: func(text string) { printed = append(printed, text) }}
 		j.verify = func() []string { return recordedProblems(policies, tt.records, agents, []error{nil, tt.failed}) }
 		keep, problems := j.wait(t.Context())
 		if keep != (tt.want == "") || problems != len(printed) || problems > 1 || !strings.Contains(strings.Join(printed, ""), tt.want) {
@@ -120,9 +120,9 @@ func TestSilenceIsVerified(t *testing.T) {
 }
 
 // fakeAPIServer is an API server that stores objects by URL path.
-type objects map[string]*unstructured.Unstructured
+type fakeAPIServer map[string]*unstructured.Unstructured
 
-func (all objects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (all fakeAPIServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	refuse := func(code int, reason metav1.StatusReason) {
 		w.WriteHeader(code)
@@ -134,12 +134,12 @@ func (all objects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodPost {
 		at = path.Join(at, u.GetName())
 	}
-	_, there := all[at]
+	_, exists := all[at]
 	switch {
-	case r.Method == http.MethodPost && there:
+	case r.Method == http.MethodPost && exists:
 		refuse(http.StatusConflict, metav1.StatusReasonAlreadyExists)
 		return
-	case r.Method != http.MethodPost && !there:
+	case r.Method != http.MethodPost && !exists:
 		refuse(http.StatusNotFound, metav1.StatusReasonNotFound)
 		return
 	case r.Method == http.MethodDelete:
@@ -154,8 +154,8 @@ func (all objects) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // TestTrialExpiresNewVersionAndRestoresOld checks that a new policy expires, that the old version of an existing policy
 // resumes when the new one expires, and that a confirmed policy looks as if kubectl had applied it.
-func TestTrialOfPolicies(t *testing.T) {
-	api := objects{}
+func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
+	api := fakeAPIServer{}
 	server := httptest.NewServer(api)
 	defer server.Close()
 	k, err := cluster.New(&rest.Config{Host: server.URL}, 0)
@@ -163,23 +163,23 @@ func TestTrialOfPolicies(t *testing.T) {
 		t.Fatal(err)
 	}
 	until := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
-	begin := func(manifests ...string) (*trial, string) {
+	startTrial := func(manifests ...string) (*trial, string) {
 		var out strings.Builder
 		tr := &trial{Client: k, until: until, out: &out}
 		for _, text := range manifests {
 			name, spec, _ := strings.Cut(text, " ")
-			o, err := newTried(policy.Name{Namespace: "shop", Name: name}, fmt.Appendf(nil, "metadata: {name: %s, labels: {v: x}}\nspec: {podSelector: {matchLabels: {app: %s}}}", name, spec))
+			o, err := newTrialPolicy(policy.Name{Namespace: "shop", Name: name}, fmt.Appendf(nil, "metadata: {name: %s, labels: {v: x}}\nspec: {podSelector: {matchLabels: {app: %s}}}", name, spec))
 			if err != nil {
 				t.Fatal(err)
 			}
-			tr.objects = append(tr.objects, o)
+			tr.policies = append(tr.policies, o)
 		}
-		if err := tr.begin(context.Background()); err != nil {
+		if err := tr.start(context.Background()); err != nil {
 			t.Fatal(err)
 		}
 		return tr, out.String()
 	}
-	is := func(when string, want ...string) {
+	wantPolicies := func(when string, want ...string) {
 		t.Helper()
 		for _, text := range want {
 			name, rest, _ := strings.Cut(text, " ")
@@ -198,85 +198,85 @@ func TestTrialOfPolicies(t *testing.T) {
 		}
 	}
 	at := "2026-03-04T05:06:07Z"
-	begin("api one")
-	is("tried", "api one from= until="+at)
-	tr, _ := begin("api two")
-	is("replaced", "api two from= until="+at)
-	if err := tr.keep(context.Background()); err != nil {
+	startTrial("api one")
+	wantPolicies("tried", "api one from= until="+at)
+	tr, _ := startTrial("api two")
+	wantPolicies("replaced", "api two from= until="+at)
+	if err := tr.makePermanent(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	is("kept", "api two from= until=")
-	if tr, said := begin("api two"); len(tr.names()) > 0 || said != "shop/api unchanged\n" {
-		t.Errorf("again: %s", said)
+	wantPolicies("kept", "api two from= until=")
+	if tr, printed := startTrial("api two"); len(tr.trialNames()) > 0 || printed != "shop/api unchanged\n" {
+		t.Errorf("again: %s", printed)
 	}
-	begin("api three")
-	tr, said := begin("api four")
-	is("tried beside", "api two from="+at+" until=", "api-trial four from= until="+at)
-	if names := tr.names(); len(names) != 1 || names[0] != "shop/api-trial" || !strings.Contains(said, "shop/api is suspended") {
-		t.Errorf("%v, %s", names, said)
+	startTrial("api three")
+	tr, printed := startTrial("api four")
+	wantPolicies("tried beside", "api two from="+at+" until=", "api-trial four from= until="+at)
+	if names := tr.trialNames(); len(names) != 1 || names[0] != "shop/api-trial" || !strings.Contains(printed, "shop/api is suspended") {
+		t.Errorf("%v, %s", names, printed)
 	}
-	if err := tr.keep(context.Background()); err != nil {
+	if err := tr.makePermanent(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	is("kept instead", "api four from= until=")
+	wantPolicies("kept instead", "api four from= until=")
 	policies := "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
-	api[policies+"api"].SetAnnotations(merged(api[policies+"api"].GetAnnotations(), map[string]string{identity.ModeKey: "audit"}))
-	tr, _ = begin("api four")
-	is("out of audit mode", "api four from="+at+" until=", "api-trial four from= until="+at)
-	if !strings.Contains(api[policies+"api-trial"].GetAnnotations()[lastApplied], at) {
+	api[policies+"api"].SetAnnotations(mergeMaps(api[policies+"api"].GetAnnotations(), map[string]string{identity.ModeKey: "audit"}))
+	tr, _ = startTrial("api four")
+	wantPolicies("out of audit mode", "api four from="+at+" until=", "api-trial four from= until="+at)
+	if !strings.Contains(api[policies+"api-trial"].GetAnnotations()[lastAppliedAnnotation], at) {
 		t.Error("kubectl apply would leave a lapsed policy lapsed")
 	}
-	if err := tr.keep(context.Background()); err != nil {
+	if err := tr.makePermanent(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	is("kept, and enforced", "api four from= until=")
+	wantPolicies("kept, and enforced", "api four from= until=")
 	for _, u := range api {
 		a := u.GetAnnotations()
-		if !strings.Contains(a[lastApplied], `"app":"four"`) || strings.Contains(a[lastApplied], at) || a[identity.ModeKey] != "" {
+		if !strings.Contains(a[lastAppliedAnnotation], `"app":"four"`) || strings.Contains(a[lastAppliedAnnotation], at) || a[identity.ModeKey] != "" {
 			t.Errorf("kubectl apply would take something else for what was applied last, or the policy is in audit mode: %v", a)
 		}
 	}
 	api["/api/v1/namespaces/shop"] = &unstructured.Unstructured{Object: map[string]any{"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"annotations": map[string]any{identity.ModeKey: "audit"}}}}
-	tr, _ = begin("api four")
+	tr, _ = startTrial("api four")
 	delete(api, "/api/v1/namespaces/shop")
-	if err := tr.keep(context.Background()); err != nil {
+	if err := tr.makePermanent(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	is("kept in a namespace in audit mode", "api four from= until=")
+	wantPolicies("kept in a namespace in audit mode", "api four from= until=")
 	if mode := api[policies+"api"].GetAnnotations()[identity.ModeKey]; mode != "enforce" {
 		t.Errorf("in a namespace in audit mode, the kept policy says %q", mode)
 	}
-	if strings.Contains(api[policies+"api"].GetAnnotations()[lastApplied], identity.ModeKey) {
+	if strings.Contains(api[policies+"api"].GetAnnotations()[lastAppliedAnnotation], identity.ModeKey) {
 		t.Error("kubectl apply would put the kept policy back into audit mode")
 	}
 }
 
 // TestTrialPreservesChangesByOthers checks that a trial does not overwrite enforcement windows, names or changes from
 // other clients, and does not report a deleted policy as kept.
-func TestTrialTakesNothingFromOthers(t *testing.T) {
+func TestTrialPreservesChangesByOthers(t *testing.T) {
 	const at = "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
 	object := func(name, app, key, value string) *unstructured.Unstructured {
 		u := &unstructured.Unstructured{Object: map[string]any{"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": app}}}}}
 		u.SetName(name)
 		u.SetAPIVersion("networking.k8s.io/v1")
 		u.SetKind("NetworkPolicy")
-		return annotated(*u, key, value)
+		return withAnnotation(*u, key, value)
 	}
 	for _, tt := range []struct {
-		name      string
-		there     []*unstructured.Unstructured
-		meanwhile func(objects)
-		begins    string // substring of the expected error
-		ends      string
+		name         string
+		existing     []*unstructured.Unstructured
+		duringTrial  func(fakeAPIServer)
+		wantStartErr string // substring of the expected error
+		wantKeepErr  string
 	}{
-		{name: "its own enforcement period", there: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, begins: "its own enforcement period"},
-		{name: "another's name", there: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, begins: "shop/api-trial, which another policy uses"},
-		{name: "deleted", meanwhile: func(api objects) { delete(api, at+"api") }, ends: "the server says NotFound"},
-		{name: "changed", meanwhile: func(api objects) { api[at+"api"] = object("api", "third", "", "") }, ends: "modified during the trial"},
+		{name: "its own enforcement period", existing: []*unstructured.Unstructured{object("api", "old", policy.UntilKey, "2027-01-01T00:00:00Z")}, wantStartErr: "its own enforcement period"},
+		{name: "another's name", existing: []*unstructured.Unstructured{object("api", "old", "", ""), object("api-trial", "x", "", "")}, wantStartErr: "shop/api-trial, which another policy uses"},
+		{name: "deleted", duringTrial: func(api fakeAPIServer) { delete(api, at+"api") }, wantKeepErr: "the server says NotFound"},
+		{name: "changed", duringTrial: func(api fakeAPIServer) { api[at+"api"] = object("api", "third", "", "") }, wantKeepErr: "modified during the trial"},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			api := objects{}
-			for _, u := range tt.there {
+			api := fakeAPIServer{}
+			for _, u := range tt.existing {
 				api[at+u.GetName()] = u
 			}
 			server := httptest.NewServer(api)
@@ -285,36 +285,36 @@ func TestTrialTakesNothingFromOthers(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			o, err := newTried(policy.Name{Namespace: "shop", Name: "api"}, []byte("metadata: {name: api}\nspec: {podSelector: {matchLabels: {app: new}}}"))
+			o, err := newTrialPolicy(policy.Name{Namespace: "shop", Name: "api"}, []byte("metadata: {name: api}\nspec: {podSelector: {matchLabels: {app: new}}}"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			tr := &trial{Client: k, until: time.Unix(1_800_000_000, 0), out: io.Discard, objects: []*tried{o}}
-			if err := tr.begin(t.Context()); !fails(err, tt.begins) {
-				t.Errorf("begins with %v, want %q", err, tt.begins)
+			tr := &trial{Client: k, until: time.Unix(1_800_000_000, 0), out: io.Discard, policies: []*trialPolicy{o}}
+			if err := tr.start(t.Context()); !errorMatches(err, tt.wantStartErr) {
+				t.Errorf("begins with %v, want %q", err, tt.wantStartErr)
 			}
-			if tt.begins != "" {
-				for _, u := range tt.there {
+			if tt.wantStartErr != "" {
+				for _, u := range tt.existing {
 					if now := api[at+u.GetName()]; now != u {
 						t.Errorf("%s is %v now", u.GetName(), now)
 					}
 				}
 				return
 			}
-			tt.meanwhile(api)
-			if err := tr.keep(t.Context()); !fails(err, tt.ends) {
-				t.Errorf("ends with %v, want %q", err, tt.ends)
+			tt.duringTrial(api)
+			if err := tr.makePermanent(t.Context()); !errorMatches(err, tt.wantKeepErr) {
+				t.Errorf("ends with %v, want %q", err, tt.wantKeepErr)
 			}
 		})
 	}
-	if _, err := newTried(policy.Name{Name: "api"}, []byte("metadata: {name: api, annotations: {"+policy.FromKey+": x}}")); !fails(err, policy.FromKey) {
+	if _, err := newTrialPolicy(policy.Name{Name: "api"}, []byte("metadata: {name: api, annotations: {"+policy.FromKey+": x}}")); !errorMatches(err, policy.FromKey) {
 		t.Errorf("a manifest with its own enforcement period: %v", err)
 	}
 }
 
 // TestDenialsAreAttributedToTrialPolicies checks which denials count against a trial, including those where the new
 // version merely allows less and another policy isolates the pod.
-func TestDenies(t *testing.T) {
+func TestDenialsAreAttributedToTrialPolicies(t *testing.T) {
 	names := []string{"shop/api-trial"}
 	for _, tt := range []struct {
 		name string
@@ -326,14 +326,14 @@ func TestDenies(t *testing.T) {
 		{"which the old version would allow", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/api"}}}, true},
 		{"which another in audit mode would allow", flow.Record{Why: &flow.Why{}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/web"}}}, false},
 	} {
-		if got := denies(tt.r, names); got != tt.want {
+		if got := deniedByTrial(tt.r, names); got != tt.want {
 			t.Errorf("%s: %t", tt.name, got)
 		}
 	}
 }
 
 // errorMatches reports whether err contains text or, if text is empty, whether err is nil.
-func fails(err error, text string) bool {
+func errorMatches(err error, text string) bool {
 	if text == "" {
 		return err == nil
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 // readinessPollInterval is how often the readiness of pods and nodes is read during a trial.
-const lookAtReadiness = 3 * time.Second
+const readinessPollInterval = 3 * time.Second
 
 // readiness records which nodes and pods are ready.
 type readiness struct {
@@ -28,9 +28,9 @@ type readiness struct {
 
 // watchedResources returns the resources whose readiness the trial watches: the Nodes, and the pods in the policies'
 // namespaces. A cluster-wide policy selects all pods.
-func (t *trial) places() []cluster.Resource {
+func (t *trial) watchedResources() []cluster.Resource {
 	all := []cluster.Resource{cluster.Nodes}
-	for _, o := range t.objects {
+	for _, o := range t.policies {
 		if o.key.Namespace == "" {
 			return []cluster.Resource{cluster.Nodes, cluster.Pods}
 		}
@@ -42,10 +42,10 @@ func (t *trial) places() []cluster.Resource {
 }
 
 // readReadiness reads the Ready condition, which has the same form for nodes and pods.
-func readReadiness(ctx context.Context, k *cluster.Client, places []cluster.Resource) readiness {
+func readReadiness(ctx context.Context, k *cluster.Client, resources []cluster.Resource) readiness {
 	ready := map[string]bool{}
-	for _, place := range places {
-		err := k.Each(ctx, place, func(u *unstructured.Unstructured) error {
+	for _, resource := range resources {
+		err := k.Each(ctx, resource, func(u *unstructured.Unstructured) error {
 			name := strings.ToLower(u.GetKind()) + " " + path.Join(u.GetNamespace(), u.GetName())
 			conditions, _, err := unstructured.NestedSlice(u.Object, "status", "conditions")
 			for _, c := range conditions {
@@ -64,62 +64,62 @@ func readReadiness(ctx context.Context, k *cluster.Client, places []cluster.Reso
 
 // regressionsSince describes the nodes and pods that were ready in before and still exist but are no longer ready, or
 // the API server's failure to respond.
-func (r readiness) worse(than readiness) (signs []string) {
+func (r readiness) regressionsSince(before readiness) (problems []string) {
 	if r.err != nil {
 		return []string{fmt.Sprintf("the API server is not responding: %v", r.err)}
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.ready)) {
-		if !r.ready[name] && than.ready[name] {
-			signs = append(signs, name+" is no longer ready")
+		if !r.ready[name] && before.ready[name] {
+			problems = append(problems, name+" is no longer ready")
 		}
 	}
-	return signs
+	return problems
 }
 
 // watchProblems streams problems, each once, until ctx is done: flows that the policies deny, nodes and pods that stop
 // being ready, and agents that do not respond.
-func (t *trial) watch(ctx context.Context, before readiness, since time.Time) <-chan string {
-	signs := make(chan string)
-	tell := func(text string) {
+func (t *trial) watchProblems(ctx context.Context, before readiness, since time.Time) <-chan string {
+	problems := make(chan string)
+	report := func(text string) {
 		select {
-		case signs <- text:
+		case problems <- text:
 		case <-ctx.Done():
 		}
 	}
 	go func() {
 		known := map[string]bool{}
 		for {
-			for _, sign := range readReadiness(ctx, t.Client, t.places()).worse(before) {
+			for _, sign := range readReadiness(ctx, t.Client, t.watchedResources()).regressionsSince(before) {
 				if !known[sign] && ctx.Err() == nil {
 					known[sign] = true
-					tell(sign)
+					report(sign)
 				}
 			}
 			select {
 			case <-ctx.Done():
 				return
-			case <-time.After(lookAtReadiness):
+			case <-time.After(readinessPollInterval):
 			}
 		}
 	}()
-	go t.watchDenied(ctx, since, tell)
-	return signs
+	go t.watchDenied(ctx, since, report)
+	return problems
 }
 
 // watchDenied reports the flows that the policies deny. It also requests the records from before its streams open,
 // because the nodes start enforcing the policies earlier.
-func (t *trial) watchDenied(ctx context.Context, since time.Time, tell func(string)) {
+func (t *trial) watchDenied(ctx context.Context, since time.Time, report func(string)) {
 	agents, err := t.Agents(ctx)
 	if err != nil {
-		tell(fmt.Sprintf("cannot observe denied flows: %v", err))
+		report(fmt.Sprintf("cannot observe denied flows: %v", err))
 		return
 	}
-	seen := denials{policies: t.names(), known: map[string]bool{}}
+	seen := denialFilter{policies: t.trialNames(), reported: map[string]bool{}}
 	_ = t.Follow(ctx, agents, flow.Query{Since: since, Follow: true, Filter: flow.Filter{Verdict: flow.Denied}}, cluster.Follower{
-		Warn: tell,
+		Warn: report,
 		Take: func(r flow.Record) error {
 			if seen.add(r) {
-				tell(r.String())
+				report(r.String())
 			}
 			return nil
 		},
@@ -130,7 +130,7 @@ func (t *trial) watchDenied(ctx context.Context, since time.Time, tell func(stri
 // for at least half of the observation time, and returns complete records that contain no denial by them.
 func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
 	unaware := make(chan []string, 1)
-	go func() { unaware <- t.unaware(ctx, time.Until(plan.decide)/2) }()
+	go func() { unaware <- t.awaitDelivery(ctx, time.Until(plan.confirmBy)/2) }()
 	return func() []string {
 		if nodes := <-unaware; len(nodes) > 0 {
 			return []string{"these nodes did not report the policies in time, so their effect there is unknown: " + strings.Join(nodes, ", ")}
@@ -140,7 +140,7 @@ func (t *trial) verifier(ctx context.Context, plan trialPlan) func() []string {
 			return []string{fmt.Sprintf("cannot observe denied flows: %v", err)}
 		}
 		records, failed := t.AllRecords(ctx, agents, flow.Query{Since: plan.since, Filter: flow.Filter{Verdict: flow.Denied}})
-		return recordedProblems(t.names(), records, agents, failed)
+		return recordedProblems(t.trialNames(), records, agents, failed)
 	}
 }
 
@@ -151,7 +151,7 @@ func recordedProblems(policies []string, records []flow.Record, agents []cluster
 			problems = append(problems, fmt.Sprintf("cannot observe denied flows on %s: %v", agents[i].Node, err))
 		}
 	}
-	seen := denials{policies: policies, known: map[string]bool{}}
+	seen := denialFilter{policies: policies, reported: map[string]bool{}}
 	for _, r := range records {
 		if seen.add(r) {
 			problems = append(problems, r.String())
@@ -162,27 +162,27 @@ func recordedProblems(policies []string, records []flow.Record, agents []cluster
 
 // denialFilter selects the records to report: one for each pair of workloads and port, and one for each node that lost
 // records.
-type denials struct {
+type denialFilter struct {
 	policies []string
-	known    map[string]bool
+	reported map[string]bool
 }
 
 // add reports whether r is a new problem. Lost records count, because they may include a denial by one of the policies.
-func (d denials) add(r flow.Record) bool {
+func (d denialFilter) add(r flow.Record) bool {
 	key := r.Node
 	if r.Lost == 0 {
 		key = fmt.Sprint(output.PartyName(r.Source), output.PartyName(r.Destination), r.Destination.Port, r.Protocol)
 	}
-	if d.known[key] || r.Lost == 0 && !denies(r, d.policies) {
+	if d.reported[key] || r.Lost == 0 && !deniedByTrial(r, d.policies) {
 		return false
 	}
-	d.known[key] = true
+	d.reported[key] = true
 	return true
 }
 
 // deniedByTrial reports whether one of the named policies denied the flow in r, or whether the suspended version of one
 // would have allowed it.
-func denies(r flow.Record, names []string) bool {
+func deniedByTrial(r flow.Record, names []string) bool {
 	tried := func(name string) bool { return slices.Contains(names, name) }
 	if r.Audit != nil && r.Audit.Verdict == flow.Allowed && tried(r.Audit.Policy+Suffix) {
 		return true
