@@ -22,7 +22,7 @@ import (
 type Backend struct {
 	*cluster.Client
 	Name             string
-	DefaultNamespace string         // of what is named without one
+	DefaultNamespace string         // namespace of names and manifests that specify none
 	PodCIDRs         []netip.Prefix // for pods in manifests that have no IP
 	IncludeTests     bool           // also show the flows of deleted `kith test` namespaces
 }
@@ -53,14 +53,14 @@ func inventory(name string, world why.World) ui.Inventory {
 		if len(p.Addresses) > 0 {
 			pod.Address = p.Addresses[0].String()
 		}
-		if !p.HostNetwork { // to policies it is its node
+		if !p.HostNetwork { // policies treat a hostNetwork pod as its node
 			out.Pods = append(out.Pods, pod)
 		}
 	}
 	return out
 }
 
-// Mesh asks every agent.
+// Mesh returns the status reports of all agents, and the problems found in them.
 func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 	nodes, err := s.Reports(ctx, cluster.Automatic)
 	if err != nil {
@@ -77,7 +77,7 @@ func (s *Backend) Mesh(ctx context.Context) (ui.Mesh, error) {
 	return out, nil
 }
 
-// NodeReport is `kith status --node NODE`.
+// NodeReport returns one node's full status report, like `kith status --node NODE`.
 func (s *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) {
 	nodes, err := s.Reports(ctx, cluster.Full, node)
 	if err != nil {
@@ -86,10 +86,10 @@ func (s *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) 
 	return ui.Node{Node: node, Error: nodes[0].Error, Report: nodes[0].Report}, nil
 }
 
-// mostDenied bounds what one node is asked for what a policy has denied.
+// maxDeniedRecords is the maximum number of denied flow records that are requested from each node.
 const mostDenied = 1000
 
-// Denied is `kith flows --denied --policy NAME --since` midnight.
+// Denied returns the flows that a policy has denied since midnight, like `kith flows --denied --policy NAME`.
 func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
 	now := time.Now()
 	q := flow.Query{
@@ -103,7 +103,7 @@ func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error)
 	all, failed := s.AllRecords(ctx, agents, q)
 	out := ui.Denials{Records: []flow.Record{}, Silent: []string{}}
 	for _, r := range all {
-		// A name without a namespace is also asked for in all of them.
+		// The filter matches a name without a namespace in every namespace, so check for the exact name.
 		if r.Why != nil && (r.Policy == policy || slices.Contains(r.IsolatedBy, policy)) {
 			out.Records = append(out.Records, r)
 		}
@@ -117,13 +117,13 @@ func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error)
 }
 
 const (
-	// beginning is how many records of before the page begins with, from each node.
+	// initialRecords is the number of past flow records per node that a new stream starts with.
 	beginning = 500
-	// lookForNodes is how often other nodes than those that are followed are looked for.
+	// nodePollInterval is how often Follow checks whether nodes have been added or removed.
 	lookForNodes = time.Minute
 )
 
-// Follow is `kith flows --follow`, of the nodes that there are at any time.
+// Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes.
 func (s *Backend) Follow(ctx context.Context, take func(flow.Record), say func(string)) error {
 	q := flow.Query{Follow: true, Last: beginning}
 	by := cluster.Follower{Warn: say, Take: func(r flow.Record) error {
@@ -147,13 +147,13 @@ func (s *Backend) Follow(ctx context.Context, take func(flow.Record), say func(s
 			defer end()
 			s.awaitOthers(round, agents)
 		}()
-		_ = s.Client.Follow(round, agents, q, by) // take never fails
+		_ = s.Client.Follow(round, agents, q, by) // the Take callback never fails
 		end()
 	}
 	return nil
 }
 
-// awaitOthers returns when the cluster has other nodes than these, or ctx ends.
+// awaitNodeChange returns when the cluster's nodes differ from those of current, or when ctx is done.
 func (s *Backend) awaitOthers(ctx context.Context, than []cluster.Agent) {
 	for sleep(ctx, lookForNodes) {
 		now, err := s.Agents(ctx)
@@ -163,7 +163,7 @@ func (s *Backend) awaitOthers(ctx context.Context, than []cluster.Agent) {
 	}
 }
 
-// sleep reports whether the time has gone by before ctx ended.
+// sleep waits for d. It returns false if ctx is done first.
 func sleep(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Rehearse is `kith policy dry-run -f -`.
+// Rehearse evaluates the policies in manifests against the recorded flows, like `kith policy dry-run -f -`.
 func (s *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal, error) {
 	source := manifest.Source{
 		Paths: []string{"-"}, Stdin: strings.NewReader(manifests), StdinName: "policies", Namespace: s.DefaultNamespace, PodCIDRs: s.PodCIDRs,
@@ -27,7 +27,8 @@ func (s *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal,
 	return rehearsalInWords(r), nil
 }
 
-// Suggest is `kith policy suggest NS/WORKLOAD`, for the end that decides. What else there is to say is in comments above the policies.
+// Suggest generates policies for one direction of a workload, like `kith policy suggest NS/WORKLOAD`. Its notes are
+// YAML comments above the policies.
 func (s *Backend) Suggest(ctx context.Context, workload string, end flow.End) (string, error) {
 	snapshot, err := s.Snapshot(ctx)
 	if err != nil {

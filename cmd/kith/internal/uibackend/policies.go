@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// policiesInWords are a cluster's policies in the order in which they are asked, with the pods that they hold for.
+// describePolicies returns the cluster's policies in evaluation order, each with its rules as text and the pods that it
+// selects.
 func policiesInWords(c policy.Cluster) []ui.Policy {
 	namespaces := map[string]labels.Labels{}
 	for _, n := range c.Namespaces {
@@ -35,7 +36,8 @@ func policiesInWords(c policy.Cluster) []ui.Policy {
 	return out
 }
 
-// rulesInWords has a sentence for each rule, in their order; nil if the policy says nothing of the direction.
+// describeRules returns a sentence for each rule of p in direction d, in order. It returns nil if p does not apply to
+// that direction.
 func rulesInWords(p policy.Policy, d policy.Direction) []string {
 	rules := p.In(d)
 	if rules == nil {
@@ -103,7 +105,7 @@ func peerInWords(p policy.Policy, peer policy.Peer) string {
 	return fmt.Sprintf("pods%s %s", withLabels(peer.Pods), in)
 }
 
-// withLabels is a selector behind what it selects.
+// selectorSuffix returns s with a leading space, or "" if s is nil or empty.
 func withLabels(s labels.Selector) string {
 	if s == nil || s.Empty() {
 		return ""

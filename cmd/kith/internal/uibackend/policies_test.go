@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestPoliciesInWords: each kind of peer, port and action in a sentence.
+// TestDescribePoliciesMatchesGolden checks the sentences for each kind of peer, port and action.
 func TestPoliciesInWords(t *testing.T) {
 	found, err := manifest.Read(manifest.Source{Paths: []string{"testdata/policies.yaml"}})
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// Why is `kith why --suggest`.
+// Why traces a connection and, if it is blocked, suggests policies that would allow it, like `kith why --suggest`.
 func (s *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
 	q, err := trace.Parse(from, to, s.DefaultNamespace)
 	if err != nil {
