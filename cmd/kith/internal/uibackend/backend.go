@@ -37,15 +37,15 @@ func (s *Backend) Inventory(ctx context.Context) (ui.Inventory, error) {
 	if err != nil {
 		return ui.Inventory{}, err
 	}
-	out := inventory(s.Name, world)
+	out := buildInventory(s.Name, world)
 	if !s.IncludeTests {
 		out.HiddenWhenEmpty = flows.TestNamespaces
 	}
 	return out, nil
 }
 
-func inventory(name string, world why.World) ui.Inventory {
-	out := ui.Inventory{Cluster: name, Pods: []ui.Pod{}, Policies: policiesInWords(world.Cluster)}
+func buildInventory(name string, world why.World) ui.Inventory {
+	out := ui.Inventory{Cluster: name, Pods: []ui.Pod{}, Policies: describePolicies(world.Cluster)}
 	for _, p := range world.Pods {
 		pod := ui.Pod{
 			Namespace: p.Namespace, Name: p.Name, Workload: flow.Workload(p.Name, p.Labels), Node: p.Node, Trouble: p.Trouble, Ready: p.Ready,
@@ -87,13 +87,13 @@ func (s *Backend) NodeReport(ctx context.Context, node string) (ui.Node, error) 
 }
 
 // maxDeniedRecords is the maximum number of denied flow records that are requested from each node.
-const mostDenied = 1000
+const maxDeniedRecords = 1000
 
 // Denied returns the flows that a policy has denied since midnight, like `kith flows --denied --policy NAME`.
 func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error) {
 	now := time.Now()
 	q := flow.Query{
-		Since: time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location()), Last: mostDenied,
+		Since: time.Date(now.Year(), now.Month(), now.Day(), 0, 0, 0, 0, now.Location()), Last: maxDeniedRecords,
 		Filter: flow.Filter{Verdict: flow.Denied, Policy: policy},
 	}
 	agents, err := s.Agents(ctx)
@@ -118,15 +118,15 @@ func (s *Backend) Denied(ctx context.Context, policy string) (ui.Denials, error)
 
 const (
 	// initialRecords is the number of past flow records per node that a new stream starts with.
-	beginning = 500
+	initialRecords = 500
 	// nodePollInterval is how often Follow checks whether nodes have been added or removed.
-	lookForNodes = time.Minute
+	nodePollInterval = time.Minute
 )
 
 // Follow streams flow records like `kith flows --follow`, and restarts its streams when the set of nodes changes.
-func (s *Backend) Follow(ctx context.Context, take func(flow.Record), say func(string)) error {
-	q := flow.Query{Follow: true, Last: beginning}
-	by := cluster.Follower{Warn: say, Take: func(r flow.Record) error {
+func (s *Backend) Follow(ctx context.Context, take func(flow.Record), warn func(string)) error {
+	q := flow.Query{Follow: true, Last: initialRecords}
+	follower := cluster.Follower{Warn: warn, Take: func(r flow.Record) error {
 		q.Last, q.Since = 0, r.Time.Add(1)
 		take(r)
 		return nil
@@ -135,7 +135,7 @@ func (s *Backend) Follow(ctx context.Context, take func(flow.Record), say func(s
 		agents, err := s.Agents(ctx)
 		if err != nil {
 			if text := err.Error(); text != before && ctx.Err() == nil {
-				say(text)
+				warn(text)
 				before = text
 			}
 			sleep(ctx, cluster.RetryInterval)
@@ -145,19 +145,19 @@ func (s *Backend) Follow(ctx context.Context, take func(flow.Record), say func(s
 		round, end := context.WithCancel(ctx)
 		go func() {
 			defer end()
-			s.awaitOthers(round, agents)
+			s.awaitNodeChange(round, agents)
 		}()
-		_ = s.Client.Follow(round, agents, q, by) // the Take callback never fails
+		_ = s.Client.Follow(round, agents, q, follower) // the Take callback never fails
 		end()
 	}
 	return nil
 }
 
 // awaitNodeChange returns when the cluster's nodes differ from those of current, or when ctx is done.
-func (s *Backend) awaitOthers(ctx context.Context, than []cluster.Agent) {
-	for sleep(ctx, lookForNodes) {
+func (s *Backend) awaitNodeChange(ctx context.Context, current []cluster.Agent) {
+	for sleep(ctx, nodePollInterval) {
 		now, err := s.Agents(ctx)
-		if err == nil && !slices.EqualFunc(now, than, func(a, b cluster.Agent) bool { return a.Node == b.Node }) {
+		if err == nil && !slices.EqualFunc(now, current, func(a, b cluster.Agent) bool { return a.Node == b.Node }) {
 			return
 		}
 	}

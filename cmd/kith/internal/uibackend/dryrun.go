@@ -24,7 +24,7 @@ func (s *Backend) Rehearse(ctx context.Context, manifests string) (ui.Rehearsal,
 	if err != nil {
 		return ui.Rehearsal{}, err
 	}
-	return rehearsalInWords(r), nil
+	return describeDryRun(r), nil
 }
 
 // Suggest generates policies for one direction of a workload, like `kith policy suggest NS/WORKLOAD`. Its notes are
@@ -56,16 +56,16 @@ func (s *Backend) Suggest(ctx context.Context, workload string, end flow.End) (s
 	return out.String() + string(text), nil
 }
 
-func rehearsalInWords(r impact.Report) ui.Rehearsal {
+func describeDryRun(r impact.Report) ui.Rehearsal {
 	out := ui.Rehearsal{Says: r.Summary(), Parts: []ui.Part{}, Notes: r.Notes}
 	add := func(title string, lines []ui.Line) {
 		if len(lines) > 0 {
 			out.Parts = append(out.Parts, ui.Part{Title: title, Lines: lines})
 		}
 	}
-	add("Would be denied", connectionsInWords(why.Stops, r.Denied))
-	add("Would be allowed", connectionsInWords(why.Passes, r.Allowed))
-	add("Effect unknown", connectionsInWords(why.Unclear, r.Unsure))
+	add("Would be denied", describeConnections(why.Stops, r.Denied))
+	add("Would be allowed", describeConnections(why.Passes, r.Allowed))
+	add("Effect unknown", describeConnections(why.Unclear, r.Unsure))
 	var changes []ui.Line
 	for _, c := range r.Changes {
 		line := ui.Line{Verdict: why.Stops, Says: strings.Join(c.Subjects, ", ") + " " + c.Peer() + ": " + c.Ports}
@@ -87,7 +87,7 @@ func rehearsalInWords(r impact.Report) ui.Rehearsal {
 	return out
 }
 
-func connectionsInWords(v why.Verdict, all []impact.Connection) (lines []ui.Line) {
+func describeConnections(v why.Verdict, all []impact.Connection) (lines []ui.Line) {
 	for _, c := range all {
 		lines = append(lines, ui.Line{Verdict: v, Says: c.String(), Below: c.Details()})
 	}

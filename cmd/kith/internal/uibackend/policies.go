@@ -14,7 +14,7 @@ import (
 
 // describePolicies returns the cluster's policies in evaluation order, each with its rules as text and the pods that it
 // selects.
-func policiesInWords(c policy.Cluster) []ui.Policy {
+func describePolicies(c policy.Cluster) []ui.Policy {
 	namespaces := map[string]labels.Labels{}
 	for _, n := range c.Namespaces {
 		namespaces[n.Name] = n.LabelSet()
@@ -24,7 +24,7 @@ func policiesInWords(c policy.Cluster) []ui.Policy {
 		return slices.ContainsFunc(c.Audited, func(q policy.Policy) bool { return q.Key() == p.Key() })
 	}
 	for _, p := range slices.SortedFunc(slices.Values(c.AllEnforced().Policies), policy.Policy.Compare) {
-		words := ui.Policy{Name: p.Key().String(), Tier: p.Tier.String(), Audit: audited(p), Subjects: []string{}, Ingress: rulesInWords(p, policy.Ingress), Egress: rulesInWords(p, policy.Egress)}
+		words := ui.Policy{Name: p.Key().String(), Tier: p.Tier.String(), Audit: audited(p), Subjects: []string{}, Ingress: describeRules(p, policy.Ingress), Egress: describeRules(p, policy.Egress)}
 		for _, pod := range c.Pods {
 			if p.Selects(pod.Namespace, namespaces[pod.Namespace], labels.Set(pod.Labels)) {
 				words.Subjects = append(words.Subjects, pod.Key().String())
@@ -38,21 +38,21 @@ func policiesInWords(c policy.Cluster) []ui.Policy {
 
 // describeRules returns a sentence for each rule of p in direction d, in order. It returns nil if p does not apply to
 // that direction.
-func rulesInWords(p policy.Policy, d policy.Direction) []string {
+func describeRules(p policy.Policy, d policy.Direction) []string {
 	rules := p.In(d)
 	if rules == nil {
 		return nil
 	}
 	out := []string{}
 	for _, r := range *rules {
-		who := "all peers"
+		peers := "all peers"
 		if !r.AllPeers {
-			who = anyOf(r.Peers, func(peer policy.Peer) string { return peerInWords(p, peer) })
+			peers = joinWithOr(r.Peers, func(peer policy.Peer) string { return describePeer(p, peer) })
 		}
 		if !r.AllPorts {
-			who += ", port " + anyOf(r.Ports, portInWords)
+			peers += ", port " + joinWithOr(r.Ports, describePort)
 		}
-		text := map[policy.Action]string{policy.Accept: "allows ", policy.Deny: "denies ", policy.Pass: "passes to the next tier: "}[r.Action] + who
+		text := map[policy.Action]string{policy.Accept: "allows ", policy.Deny: "denies ", policy.Pass: "passes to the next tier: "}[r.Action] + peers
 		if r.Name != "" {
 			text = r.Name + ": " + text
 		}
@@ -61,7 +61,7 @@ func rulesInWords(p policy.Policy, d policy.Direction) []string {
 	return out
 }
 
-func anyOf[T any](all []T, word func(T) string) string {
+func joinWithOr[T any](all []T, word func(T) string) string {
 	var words []string
 	for _, v := range all {
 		words = append(words, word(v))
@@ -69,7 +69,7 @@ func anyOf[T any](all []T, word func(T) string) string {
 	return cmp.Or(strings.Join(words, " or "), "nothing")
 }
 
-func portInWords(p policy.Port) string {
+func describePort(p policy.Port) string {
 	switch {
 	case p.Name != "":
 		return fmt.Sprintf("%s/%s", p.Name, p.Protocol)
@@ -81,18 +81,18 @@ func portInWords(p policy.Port) string {
 	return fmt.Sprintf("%d-%d/%s", p.First, p.Last, p.Protocol)
 }
 
-func peerInWords(p policy.Policy, peer policy.Peer) string {
+func describePeer(p policy.Policy, peer policy.Peer) string {
 	switch {
 	case peer.Block != nil && len(peer.Block.Except) > 0:
 		return fmt.Sprintf("%s except %s", peer.Block.CIDR, strings.Trim(fmt.Sprint(peer.Block.Except), "[]"))
 	case peer.Block != nil:
 		return peer.Block.CIDR.String()
 	case peer.Nodes != nil:
-		return "nodes" + withLabels(peer.Nodes)
+		return "nodes" + selectorSuffix(peer.Nodes)
 	case len(peer.Domains) > 0:
 		return strings.Trim(fmt.Sprint(peer.Domains), "[]")
 	case peer.OwnNamespace:
-		return fmt.Sprintf("pods%s in %s", withLabels(peer.Pods), p.Namespace)
+		return fmt.Sprintf("pods%s in %s", selectorSuffix(peer.Pods), p.Namespace)
 	}
 	in := "in any namespace"
 	if peer.Namespaces == nil {
@@ -100,13 +100,13 @@ func peerInWords(p policy.Policy, peer policy.Peer) string {
 	} else if name, one := peer.Namespaces.RequiresExactMatch("kubernetes.io/metadata.name"); one {
 		in = "in " + name
 	} else if !peer.Namespaces.Empty() {
-		in = "in namespaces" + withLabels(peer.Namespaces)
+		in = "in namespaces" + selectorSuffix(peer.Namespaces)
 	}
-	return fmt.Sprintf("pods%s %s", withLabels(peer.Pods), in)
+	return fmt.Sprintf("pods%s %s", selectorSuffix(peer.Pods), in)
 }
 
 // selectorSuffix returns s with a leading space, or "" if s is nil or empty.
-func withLabels(s labels.Selector) string {
+func selectorSuffix(s labels.Selector) string {
 	if s == nil || s.Empty() {
 		return ""
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // TestDescribePoliciesMatchesGolden checks the sentences for each kind of peer, port and action.
-func TestPoliciesInWords(t *testing.T) {
+func TestDescribePoliciesMatchesGolden(t *testing.T) {
 	found, err := manifest.Read(manifest.Source{Paths: []string{"testdata/policies.yaml"}})
 	if err != nil {
 		t.Fatal(err)
@@ -18,7 +18,7 @@ func TestPoliciesInWords(t *testing.T) {
 	var out bytes.Buffer
 	lines := json.NewEncoder(&out)
 	lines.SetIndent("", "  ")
-	if err := lines.Encode(policiesInWords(found.Cluster)); err != nil {
+	if err := lines.Encode(describePolicies(found.Cluster)); err != nil {
 		t.Fatal(err)
 	}
 	kithtest.Golden(t, "testdata/policies.golden", out.String())

@@ -20,7 +20,7 @@ func (s *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
 	if err != nil {
 		return ui.Way{}, err
 	}
-	out := wayInWords(r.Result)
+	out := describeTrace(r.Result)
 	if r.Verdict != why.Stops {
 		return out, nil
 	}
@@ -31,7 +31,7 @@ func (s *Backend) Why(ctx context.Context, from, to string) (ui.Way, error) {
 	return out, err
 }
 
-func wayInWords(r why.Result) ui.Way {
+func describeTrace(r why.Result) ui.Way {
 	out := ui.Way{From: r.From, To: r.To, Verdict: r.Verdict, Says: trace.Outcome(r), Stations: []ui.Station{}}
 	if r.Others != "" {
 		out.Notes = append(out.Notes, "This is "+r.Others+".")
