@@ -17,7 +17,7 @@ func TestParseExpectationErrorsNameLineAndCause(t *testing.T) {
 		"80/TCP\nfrom \\ to  a\n":          `t:1: "80/TCP" is not`,
 	} {
 		if _, err := parseExpectation("t", []byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", text, err, want)
+			t.Errorf("%q: got %v, want %s", text, err, want)
 		}
 	}
 }

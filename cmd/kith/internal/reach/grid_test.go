@@ -44,7 +44,7 @@ func TestGridAgreesWithCellList(t *testing.T) {
 		}
 	}
 	if onlyFrom == 0 || onlyTo == 0 {
-		t.Errorf("a pod met its own group %d times as a source, %d times as a destination: too few", onlyTo, onlyFrom)
+		t.Errorf("a pod was paired with its own group %d times as a source and %d times as a destination, want both at least once", onlyTo, onlyFrom)
 	}
 }
 

@@ -8,7 +8,7 @@ func TestUnsafeFileNamesAreRejected(t *testing.T) {
 		"table.nft": true, "conntrack-2.txt": true, "": false, "../../.bashrc": false, ".profile": false, "a/b": false, "a\x1b": false, "..": false,
 	} {
 		if got := isSafeFileName(name); got != want {
-			t.Errorf("%q: %t", name, got)
+			t.Errorf("%q: got %t, want %t", name, got, want)
 		}
 	}
 }

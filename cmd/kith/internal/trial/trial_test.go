@@ -49,7 +49,7 @@ func TestPlanTrialFollowsFastestNodeClock(t *testing.T) {
 			note = err.Error()
 		}
 		if p.until.Sub(now) != tt.until || p.confirmBy.Sub(now) != tt.decide || p.firstExpiry.Sub(now) != tt.lapse || !strings.Contains(note, tt.wantNote) || tt.wantNote == "" && note != "" {
-			t.Errorf("%s: until %v, decide %v, lapse %v, %q", tt.ahead, p.until.Sub(now), p.confirmBy.Sub(now), p.firstExpiry.Sub(now), note)
+			t.Errorf("%+v: got until %v, confirm by %v, first expiry %v, note %q", tt, p.until.Sub(now), p.confirmBy.Sub(now), p.firstExpiry.Sub(now), note)
 		}
 	}
 }
@@ -65,8 +65,8 @@ func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
 		keep     bool
 		after    time.Duration
 	}{
-		{"yes", "y\n", 0, false, true, time.Minute}, {"no", "\n", 0, true, false, time.Minute}, {"yes, though", "yes\n", 2, true, true, time.Minute},
-		{"nobody", "", 0, false, false, 4 * time.Minute}, {"quiet", "", 0, true, true, 4 * time.Minute}, {"not quiet", "", 1, true, false, 4 * time.Minute},
+		{"yes", "y\n", 0, false, true, time.Minute}, {"no", "\n", 0, true, false, time.Minute}, {"yes despite problems", "yes\n", 2, true, true, time.Minute},
+		{"no answer", "", 0, false, false, 4 * time.Minute}, {"quiet", "", 0, true, true, 4 * time.Minute}, {"not quiet", "", 1, true, false, 4 * time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			start, problems, answers := time.Now(), make(chan string), make(chan bool, 1)
@@ -84,7 +84,7 @@ func TestPoliciesAreKeptOnlyIfConfirmedOrQuiet(t *testing.T) {
 			j.verify = func() []string { return nil }
 			keep, seen := j.wait(t.Context())
 			if keep != tt.keep || seen != tt.problems || time.Since(start) != tt.after {
-				t.Errorf("%s: kept %t, %d signs, after %v", tt.name, keep, seen, time.Since(start))
+				t.Errorf("%+v: got kept %t with %d problems after %v", tt, keep, seen, time.Since(start))
 			}
 		})
 	}
@@ -207,24 +207,24 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 	}
 	wantPolicies("kept", "api two from= until=")
 	if tr, printed := startTrial("api two"); len(tr.trialNames()) > 0 || printed != "shop/api unchanged\n" {
-		t.Errorf("again: %s", printed)
+		t.Errorf("reapplied: got %q, want the policy to be unchanged", printed)
 	}
 	startTrial("api three")
 	tr, printed := startTrial("api four")
-	wantPolicies("tried beside", "api two from="+at+" until=", "api-trial four from= until="+at)
+	wantPolicies("new version in a copy", "api two from="+at+" until=", "api-trial four from= until="+at)
 	if names := tr.trialNames(); len(names) != 1 || names[0] != "shop/api-trial" || !strings.Contains(printed, "shop/api is suspended") {
-		t.Errorf("%v, %s", names, printed)
+		t.Errorf("got names %v and output %q, want shop/api-trial and a suspended shop/api", names, printed)
 	}
 	if err := tr.makePermanent(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	wantPolicies("kept instead", "api four from= until=")
+	wantPolicies("new version confirmed", "api four from= until=")
 	policies := "/apis/networking.k8s.io/v1/namespaces/shop/networkpolicies/"
 	api[policies+"api"].SetAnnotations(mergeMaps(api[policies+"api"].GetAnnotations(), map[string]string{identity.ModeKey: "audit"}))
 	tr, _ = startTrial("api four")
 	wantPolicies("out of audit mode", "api four from="+at+" until=", "api-trial four from= until="+at)
 	if !strings.Contains(api[policies+"api-trial"].GetAnnotations()[lastAppliedAnnotation], at) {
-		t.Error("kubectl apply would leave a lapsed policy lapsed")
+		t.Error("the last-applied annotation lacks the expiry time, so kubectl apply would not remove it")
 	}
 	if err := tr.makePermanent(context.Background()); err != nil {
 		t.Fatal(err)
@@ -233,7 +233,7 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 	for _, u := range api {
 		a := u.GetAnnotations()
 		if !strings.Contains(a[lastAppliedAnnotation], `"app":"four"`) || strings.Contains(a[lastAppliedAnnotation], at) || a[identity.ModeKey] != "" {
-			t.Errorf("kubectl apply would take something else for what was applied last, or the policy is in audit mode: %v", a)
+			t.Errorf("got annotations %v, want the confirmed manifest as last applied, and no audit mode", a)
 		}
 	}
 	api["/api/v1/namespaces/shop"] = &unstructured.Unstructured{Object: map[string]any{"apiVersion": "v1", "kind": "Namespace", "metadata": map[string]any{"annotations": map[string]any{identity.ModeKey: "audit"}}}}
@@ -244,7 +244,7 @@ func TestTrialExpiresNewVersionAndRestoresOld(t *testing.T) {
 	}
 	wantPolicies("kept in a namespace in audit mode", "api four from= until=")
 	if mode := api[policies+"api"].GetAnnotations()[identity.ModeKey]; mode != "enforce" {
-		t.Errorf("in a namespace in audit mode, the kept policy says %q", mode)
+		t.Errorf("in a namespace in audit mode: got mode %q, want enforce", mode)
 	}
 	if strings.Contains(api[policies+"api"].GetAnnotations()[lastAppliedAnnotation], identity.ModeKey) {
 		t.Error("kubectl apply would put the kept policy back into audit mode")
@@ -291,19 +291,19 @@ func TestTrialPreservesChangesByOthers(t *testing.T) {
 			}
 			tr := &trial{Client: k, until: time.Unix(1_800_000_000, 0), out: io.Discard, policies: []*trialPolicy{o}}
 			if err := tr.start(t.Context()); !errorMatches(err, tt.wantStartErr) {
-				t.Errorf("begins with %v, want %q", err, tt.wantStartErr)
+				t.Errorf("start: got %v, want %q", err, tt.wantStartErr)
 			}
 			if tt.wantStartErr != "" {
 				for _, u := range tt.existing {
 					if now := api[at+u.GetName()]; now != u {
-						t.Errorf("%s is %v now", u.GetName(), now)
+						t.Errorf("%s was modified: %v", u.GetName(), now)
 					}
 				}
 				return
 			}
 			tt.duringTrial(api)
 			if err := tr.makePermanent(t.Context()); !errorMatches(err, tt.wantKeepErr) {
-				t.Errorf("ends with %v, want %q", err, tt.wantKeepErr)
+				t.Errorf("makePermanent: got %v, want %q", err, tt.wantKeepErr)
 			}
 		})
 	}
@@ -321,13 +321,13 @@ func TestDenialsAreAttributedToTrialPolicies(t *testing.T) {
 		r    flow.Record
 		want bool
 	}{
-		{"isolated by it", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny", "shop/api-trial"}}}, true},
-		{"by another", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}}, false},
-		{"which the old version would allow", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/api"}}}, true},
-		{"which another in audit mode would allow", flow.Record{Why: &flow.Why{}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/web"}}}, false},
+		{"isolated by the trial policy", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny", "shop/api-trial"}}}, true},
+		{"isolated by another policy", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}}, false},
+		{"allowed by the suspended version", flow.Record{Why: &flow.Why{IsolatedBy: []string{"shop/deny"}}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/api"}}}, true},
+		{"allowed by another policy in audit mode", flow.Record{Why: &flow.Why{}, Audit: &flow.Audit{Verdict: flow.Allowed, Why: flow.Why{Policy: "shop/web"}}}, false},
 	} {
 		if got := deniedByTrial(tt.r, names); got != tt.want {
-			t.Errorf("%s: %t", tt.name, got)
+			t.Errorf("%s: got %t, want %t", tt.name, got, tt.want)
 		}
 	}
 }
