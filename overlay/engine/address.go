@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// Address returns where this node has its place in the mesh: the address that the configuration chooses, or else its InternalIP,
-// or else the address that reaches the API server. Where there is none, Obstacle says why.
+// Address returns this node's underlay IP: the one that the configuration selects, or else its InternalIP, or else the
+// source IP of the route to the API server. Obstacle reports the error, if there is one.
 func (s *Self) Address() (netip.Addr, error) {
 	address, err := s.address()
 	s.SetObstacle(err)
@@ -28,10 +28,10 @@ func (s *Self) address() (netip.Addr, error) {
 	return s.internal(self)
 }
 
-// fallback returns the address of a Node without an InternalIP. An external cloud provider sets one only after its controller has
-// run, which may need the pod network. The address that is already claimed comes first, so that a node does not move when its
-// status is cleared or the API server is unavailable. Peers take the address from the signed claim, as with underlay.reaches, and
-// overlay.Grant refuses it if it belongs to another node.
+// fallbackAddress returns the underlay IP of a Node without an InternalIP. An external cloud provider sets one only
+// after its controller has run, which may need the pod network. The IP in the current claim is preferred, so that it
+// does not change when the status is cleared or the API server is unavailable. Peers take the IP from the signed claim,
+// as with underlay.reaches, and overlay.Grant rejects it if it belongs to another node.
 func (s *Self) fallback() (netip.Addr, error) {
 	here, err := s.Interfaces.Addresses()
 	if err != nil {
@@ -50,8 +50,8 @@ func (s *Self) fallback() (netip.Addr, error) {
 		"set the kubelet's --node-ip, or underlay.interface in Kith's configuration", s.Name, s.Choice.Family, servers)
 }
 
-// chosen returns the address that fits what the configuration says of the underlay. Of several it is the InternalIP, or that
-// which this node has claimed already.
+// configuredAddress returns the local IP that matches the underlay configuration. If several match, it prefers the
+// InternalIP, then the IP in this node's current claim.
 func (s *Self) chosen(self overlay.Node) (netip.Addr, error) {
 	choice, claimed := s.Choice, s.claimed()
 	if choice.Reaches != "" {
@@ -59,7 +59,7 @@ func (s *Self) chosen(self overlay.Node) (netip.Addr, error) {
 		switch {
 		case err == nil:
 			choice.Sources = sources(to, s.Interfaces.SourceTo)
-		case len(claimed) > 0 && !s.Nodes.HasSynced(): // without the API server a node goes on where it was
+		case len(claimed) > 0 && !s.Nodes.HasSynced(): // keep the previous IP while the API server is unavailable
 			choice.Sources = claimed
 		default:
 			return netip.Addr{}, err
@@ -73,7 +73,7 @@ func (s *Self) chosen(self overlay.Node) (netip.Addr, error) {
 	return choice.Pick(here, slices.Concat(self.InternalIPs, claimed))
 }
 
-// claimed returns the addresses at which this node has last said that it is.
+// claimedAddresses returns the endpoint IPs in this node's current claim.
 func (s *Self) claimed() []netip.Addr {
 	current, _ := s.Claim.Current()
 	var out []netip.Addr
@@ -83,7 +83,7 @@ func (s *Self) claimed() []netip.Addr {
 	return out
 }
 
-// addresses returns those of this node's interfaces.
+// interfaceAddresses returns the IPs of all local interfaces.
 func (s *Self) addresses() ([]netip.Addr, error) {
 	all, err := s.Interfaces.Addresses()
 	out := make([]netip.Addr, len(all))
@@ -93,7 +93,7 @@ func (s *Self) addresses() ([]netip.Addr, error) {
 	return out, err
 }
 
-// sources returns the addresses from which this node sends to others.
+// sourceAddresses returns the distinct source IPs of the routes to the given destinations.
 func sources(to []netip.Addr, source func(netip.Addr) (netip.Addr, error)) []netip.Addr {
 	var out []netip.Addr
 	for _, addr := range to {
@@ -104,8 +104,8 @@ func sources(to []netip.Addr, source func(netip.Addr) (netip.Addr, error)) []net
 	return out
 }
 
-// internal returns the node's InternalIP. Where that is not on any interface, as after a move that the API server has not heard
-// of, it is the address from which this node sends to the others.
+// internalAddress returns the node's InternalIP. If no interface has it, as when the IP has changed but the Node's
+// status has not, it returns the source IP of the route to the other nodes.
 func (s *Self) internal(self overlay.Node) (netip.Addr, error) {
 	family := s.Choice.Family
 	wanted := slices.DeleteFunc(slices.Clone(self.InternalIPs), func(ip netip.Addr) bool {
@@ -129,8 +129,8 @@ func (s *Self) internal(self overlay.Node) (netip.Addr, error) {
 	return netip.Addr{}, fmt.Errorf("no interface has %s, the InternalIP of node %s", wanted[0], s.Name)
 }
 
-// facing returns the address from which this node sends to the others. Where those say they are may be made up: then it can
-// be one that nobody else reaches this node by, its mesh address or that of its loopback.
+// sourceTowardPeers returns the source IP of the route to another node's underlay IP. It skips loopback and mesh IPs,
+// which peers cannot reach, and which a malicious node could cause to be chosen by advertising a false address.
 func facing(nodes []overlay.Node, self overlay.Node, family overlay.Family, source func(netip.Addr) (netip.Addr, error)) (netip.Addr, bool) {
 	for _, n := range nodes {
 		for _, ip := range n.Underlay() {

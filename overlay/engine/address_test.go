@@ -9,14 +9,16 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// TestMovedNodeFacesTheUnderlay: a node that has moved finds its own address, whatever another says of where it is.
+// TestSourceTowardPeersIgnoresBogusNodeIPs checks that a node whose IP has changed finds its new underlay IP even if a
+// peer advertises loopback, pod or unroutable addresses.
 func TestMovedNodeFacesTheUnderlay(t *testing.T) {
 	self := testNodes[0]
 	source := func(to netip.Addr) (netip.Addr, error) {
 		switch {
 		case to.IsLoopback():
 			return to, nil
-		case self.PodCIDRs[0].Overlaps(netip.PrefixFrom(to, 16)): // by the mesh, from this node's address there
+		// routed through the mesh, with this node's mesh IP as the source
+		case self.PodCIDRs[0].Overlaps(netip.PrefixFrom(to, 16)):
 			return overlay.MeshAddress(self.PodCIDRs[0]), nil
 		case to == netip.MustParseAddr("203.0.113.1"):
 			return netip.Addr{}, errors.New("no route")

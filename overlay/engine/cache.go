@@ -12,14 +12,14 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// CacheStore keeps the cache on disk. Without one, LoadCache returns the zero value.
+// CacheStore persists the mesh cache. LoadCache returns the zero value if nothing has been saved.
 type CacheStore interface {
 	LoadCache() (overlay.Cache, error)
 	SaveCache(overlay.Cache) error
 }
 
-// LoadCache returns what was cached, and lets its claims hold against older ones of the same nodes. If the file cannot be
-// used, LoadCache logs why and returns nothing.
+// LoadCache returns the saved mesh cache, and adds its claims to claims so that older claims of the same nodes are
+// rejected. If the file is unusable, it logs the reason and returns an empty cache.
 func LoadCache(log *slog.Logger, store CacheStore, claims *Claims) overlay.Cache {
 	cache, err := store.LoadCache()
 	if err != nil {
@@ -30,27 +30,27 @@ func LoadCache(log *slog.Logger, store CacheStore, claims *Claims) overlay.Cache
 	return cache
 }
 
-// Cache keeps on disk what this node needs to find its place in the mesh without the API server, and what it has heard of since:
-// Node objects may be behind. Its exported fields are set before Run.
+// Cache saves the state that this node needs to join the mesh without the API server. That includes the newest claims
+// from gossip, because the Node objects may be stale. Set the exported fields before calling Run.
 type Cache struct {
 	Log        *slog.Logger
 	Store      CacheStore
 	Nodes      *Nodes
 	Claims     *Claims
 	GossipKeys GossipKeys
-	// ServerPorts returns those of the API server. It may be nil.
+	// ServerPorts returns the API server's ports. It may be nil.
 	ServerPorts func() []uint16
 
 	changed task.Signal
 }
 
-// saveEvery spaces writes.
+// minSaveInterval is the minimum time between two writes of the cache file.
 const saveEvery = time.Second
 
-// Touch says that there may be more to keep.
+// Touch notifies Run that the state to save may have changed.
 func (c *Cache) Touch() { c.changed.Notify() }
 
-// Run saves what changes, until ctx ends.
+// Run saves the cache whenever its contents change, until ctx is canceled.
 func (c *Cache) Run(ctx context.Context) error {
 	var last overlay.Cache
 	logged := ""
@@ -79,7 +79,7 @@ func (c *Cache) Run(ctx context.Context) error {
 	}
 }
 
-// content returns what there is to keep, if there is.
+// snapshot returns the state to save, and false if the gossip keys or the Nodes are not known yet.
 func (c *Cache) content() (overlay.Cache, bool) {
 	keys, err := c.GossipKeys.Keys()
 	nodes := c.Claims.Published(c.Nodes.List())

@@ -27,8 +27,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestNodesAreCachedUntilTheAPIServerAnswers holds that an agent without an API server goes by what was cached, and
-// by that alone until the list is complete.
+// TestNodesUseCacheUntilInformerSyncs checks that Nodes serves the cached nodes while the API server is unavailable,
+// and replaces them once the informer has synced.
 func TestNodesAreCachedUntilTheAPIServerAnswers(t *testing.T) {
 	client := fake.NewClientset(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u3"}})
 	answers := make(chan struct{})
@@ -64,7 +64,7 @@ func TestNodesAreCachedUntilTheAPIServerAnswers(t *testing.T) {
 	}
 }
 
-// record is a node's claim, sealed.
+// signedClaim returns the node's claim, signed with the given epoch.
 func (n *laneNode) record(t *testing.T, epoch uint64) []byte {
 	t.Helper()
 	c := n.claim
@@ -77,7 +77,7 @@ func (n *laneNode) record(t *testing.T, epoch uint64) []byte {
 	return sealed
 }
 
-// annotated are the Node objects of an API server that has heard all.
+// annotatedNodes returns the nodes' Node objects, each annotated with a claim of the given epoch.
 func annotated(t *testing.T, all []*laneNode, epoch uint64) (nodes []overlay.Node) {
 	t.Helper()
 	for _, n := range all {
@@ -88,13 +88,13 @@ func annotated(t *testing.T, all []*laneNode, epoch uint64) (nodes []overlay.Nod
 	return nodes
 }
 
-// fixedKeys are gossip keys that do not change.
+// fixedKeys is a GossipKeys whose keys never change.
 type fixedKeys [][]byte
 
 func (k fixedKeys) Keys() ([][]byte, error)  { return k, nil }
 func (k fixedKeys) Changed() <-chan struct{} { return nil }
 
-// cacheOf is what n's agent has of the mesh after a start. No API server answers it.
+// startCache returns the Cache of n's agent as loaded from disk after a restart without an API server.
 func cacheOf(t *testing.T, n *laneNode) *Cache {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
@@ -108,8 +108,8 @@ func cacheOf(t *testing.T, n *laneNode) *Cache {
 	return &Cache{Log: log, Store: n.folder, Claims: claims, Nodes: nodes, GossipKeys: fixedKeys{{1}}}
 }
 
-// TestClaimsOnDiskHold holds that what was heard while the API server was away is cached, and holds after a restart
-// against Node objects that are behind: nothing changes in the kernel, and no secret is forgotten.
+// TestCachedClaimsOverrideStaleNodes checks that claims received during an API server outage are cached, and take
+// precedence over stale Node objects after a restart: the kernel state and the preshared keys do not change.
 func TestClaimsOnDiskHold(t *testing.T) {
 	all := laneNetwork(t, true, true)
 	now := time.Now()
@@ -149,8 +149,9 @@ func TestClaimsOnDiskHold(t *testing.T) {
 	}
 }
 
-// TestSigningKeysOutliveARestart holds that a node's key is not changed by what is written on its Node, neither live nor after
-// a restart of the agent, and that status names the node, and the command that accepts the new key, but no text of the Node's.
+// TestPinnedSigningKeySurvivesRestart checks that changing a Node's annotation does not replace its pinned signing key,
+// before or after an agent restart. The reported problem must name the node and the command that accepts the new key,
+// but must not quote an invalid annotation.
 func TestSigningKeysOutliveARestart(t *testing.T) {
 	all := laneNetwork(t, true, true)
 	victim, thief := all[1], laneNetwork(t, true, true)[1]
@@ -182,7 +183,7 @@ func TestSigningKeysOutliveARestart(t *testing.T) {
 			t.Errorf("%s: problems %s", when, said)
 		}
 		changed := a.Claims.Changed()
-		<-changed // what was claimed
+		<-changed // drain the notification for the earlier claims
 		a.Claims.Accept(map[string]claim.Acceptance{"n2": {UID: thief.node.UID, Key: thief.claim.Signing}})
 		select {
 		case <-changed:
@@ -195,9 +196,9 @@ func TestSigningKeysOutliveARestart(t *testing.T) {
 	}
 }
 
-// TestStatusDoesNotSayWhereANodeIs holds that a block decides a node's mesh address by the address at which others reach that
-// node, and not by what others than its agent write in its status; that the status is taken before a claim is known, and goes
-// on to say where else the node is.
+// TestClaimAddressOverridesNodeStatus checks that an ipBlock matches a node's mesh IP by the address in its claim, not
+// by its status, which other clients can write. The status applies until a claim is known, and afterwards supplies only
+// additional addresses.
 func TestStatusDoesNotSayWhereANodeIs(t *testing.T) {
 	all := laneNetwork(t, true, true)
 	a := cacheOf(t, all[0])
@@ -223,7 +224,7 @@ func TestStatusDoesNotSayWhereANodeIs(t *testing.T) {
 	if got, want := behind(), kithtest.Addrs("192.0.2.2", "192.0.2.2", "203.0.113.7", "2001:db8::2"); !slices.Equal(got, want) {
 		t.Errorf("with its claim %v, want %v", got, want)
 	}
-	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7") // all that is true is taken out
+	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7") // remove the real address from the status
 	if got := behind()[0]; got != kithtest.Addrs("192.0.2.2")[0] {
 		t.Errorf("blocks decide by %v", got)
 	}
@@ -233,8 +234,8 @@ func TestStatusDoesNotSayWhereANodeIs(t *testing.T) {
 	}
 }
 
-// TestFirstLookKnowsClaims: an agent without a cache grants no pod CIDR that covers where an older node is by its claim. What
-// it grants at its first look it would let nobody take back.
+// TestFirstGrantHonorsClaimedAddresses checks that an agent without a cache rejects a pod CIDR that covers an address
+// in an older node's claim. The first grant must get this right, because a granted CIDR is not revoked.
 func TestFirstLookKnowsClaims(t *testing.T) {
 	all := laneNetwork(t, true, true)
 	all[1].claim.Endpoints = []netip.AddrPort{netip.MustParseAddrPort("10.50.0.2:51820")}
@@ -270,7 +271,7 @@ func TestFirstLookKnowsClaims(t *testing.T) {
 	}
 }
 
-// waitUntilCached runs the cache until the disk has a node's record.
+// waitUntilCached runs the Cache until the saved file contains the given signed claim.
 func waitUntilCached(t *testing.T, a *Cache, record []byte) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

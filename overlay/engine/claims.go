@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// Claims lets gossip and the Engine share one store of claims, and logs what it rejects: each cause under each name once in a
-// while, whatever others send.
+// Claims wraps a claim.Store for concurrent use by gossip and the Engine. It logs rejected claims at most once a minute
+// per node and cause, so that peers cannot flood the log.
 type Claims struct {
 	log     *slog.Logger
 	changed task.Signal
@@ -21,7 +21,7 @@ type Claims struct {
 
 	mu     sync.Mutex
 	store  *claim.Store
-	logged map[claim.Rejection]time.Time // without details
+	logged map[claim.Rejection]time.Time // time of the last log line; the key's Detail is empty
 }
 
 const (
@@ -29,7 +29,7 @@ const (
 	maxLogged = 4096
 )
 
-// NewClaims returns an empty store. A claim names addresses, at which gossip comes from gossipPort.
+// NewClaims returns an empty store. A node's gossip must come from gossipPort on one of the IPs in its claim.
 func NewClaims(log *slog.Logger, gossipPort uint16) *Claims {
 	return &Claims{
 		log: log, now: time.Now,
@@ -37,10 +37,10 @@ func NewClaims(log *slog.Logger, gossipPort uint16) *Claims {
 	}
 }
 
-// Changed returns a new subscription to changes of claims.
+// Changed returns a new subscription to changes of the stored claims.
 func (c *Claims) Changed() <-chan struct{} { return c.changed.Subscribe() }
 
-// Verify judges what gossip brings.
+// Verify checks a claim received through gossip, and stores it if it is valid and newer.
 func (c *Claims) Verify(h claim.Heard) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,7 +56,7 @@ func (c *Claims) Verify(h claim.Heard) error {
 	return err
 }
 
-// Conflict counts a member that is alive at one address and heard of at another.
+// Conflict records that gossip reported a live member at a second address.
 func (c *Claims) Conflict(name string) {
 	r := claim.Rejection{Node: name, Cause: claim.AddressConflict, Detail: "it gossips from two addresses: its address changed, or two nodes have the same name"}
 	c.mu.Lock()
@@ -65,7 +65,7 @@ func (c *Claims) Conflict(name string) {
 	c.logRejection(r)
 }
 
-// SetNodes takes the list of all nodes, and returns every node's claim.
+// SetNodes updates the store with the current list of Nodes, and returns the verified claim of each node that has one.
 func (c *Claims) SetNodes(nodes []overlay.Node) []claim.Claim {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,26 +74,26 @@ func (c *Claims) SetNodes(nodes []overlay.Node) []claim.Claim {
 		c.logRejection(r)
 	}
 	if c.store.Revision() != before {
-		c.changed.Notify() // grants depend on claims
+		c.changed.Notify() // pod CIDR and address grants depend on claims
 	}
 	return c.store.Claims()
 }
 
-// FollowKeys lets each node's signing key change with its Node object.
+// FollowKeys disables signing key pinning, so that each node's key follows its Node annotation.
 func (c *Claims) FollowKeys() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.store.FollowKeys()
 }
 
-// Reached returns the nodes with where their claims say that others reach them.
+// Reached returns nodes with Reached set to the endpoint IPs in each node's claim.
 func (c *Claims) Reached(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return overlay.Reached(nodes, c.store)
 }
 
-// Accept takes which nodes may change to which signing keys.
+// Accept sets the new signing keys that administrators have accepted, by node name.
 func (c *Claims) Accept(all map[string]claim.Acceptance) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -101,7 +101,7 @@ func (c *Claims) Accept(all map[string]claim.Acceptance) {
 	c.changed.Notify()
 }
 
-// Problems says which nodes' signing keys have changed without anybody's word, and what to do.
+// Problems describes each signing key change that no administrator has accepted, with the remedy.
 func (c *Claims) Problems() []string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -112,14 +112,14 @@ func (c *Claims) Problems() []string {
 	return out
 }
 
-// Published returns the nodes with the claims that hold.
+// Published returns nodes with the signing key and claim annotations replaced by the verified ones in the store.
 func (c *Claims) Published(nodes []overlay.Node) []overlay.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return overlay.Published(nodes, c.store)
 }
 
-// Rejected returns what was rejected, by node and cause.
+// Rejected returns the counts of rejected claims, by node and cause.
 func (c *Claims) Rejected() []claim.Rejections {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -129,7 +129,7 @@ func (c *Claims) Rejected() []claim.Rejections {
 func (c *Claims) logRejection(r claim.Rejection) {
 	now, key := c.now(), claim.Rejection{Node: r.Node, Cause: r.Cause}
 	if r.Cause == claim.UnknownNode {
-		key.Node = "" // anybody can make up names
+		key.Node = "" // the sender chooses the name, so all unknown names share one rate limit
 	}
 	if last, ok := c.logged[key]; ok && now.Sub(last) < logEvery {
 		return

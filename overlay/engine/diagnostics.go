@@ -52,7 +52,8 @@ func Diagnose(p overlay.Problem) agentapi.Problem {
 	return d
 }
 
-// Diagnostics returns the unaccepted changes of signing keys, and the rejected claims that delays cannot explain.
+// Diagnostics returns a problem for each unaccepted signing key change, and for rejected claims that are not merely
+// stale.
 func (c *Claims) Diagnostics() []agentapi.Problem {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -77,8 +78,8 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 	return out
 }
 
-// changeProblem names a node and the command that accepts its new key. It does not quote an annotation that is not a valid key,
-// because an operator might paste it into a shell.
+// keyChangeProblem describes a changed signing key and the command that accepts it. It does not quote an annotation
+// that is not a valid key, because an operator might paste it into a shell.
 func changeProblem(c claim.KeyChange) agentapi.Problem {
 	p := agentapi.Problem{
 		Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning, Object: "node " + c.Node,
@@ -93,7 +94,8 @@ func changeProblem(c claim.KeyChange) agentapi.Problem {
 	return p
 }
 
-// UnreachablePeers reports the nodes that are alive but do not respond through the tunnel. port is that of lane 0.
+// UnreachablePeers returns a problem for each node that is alive in gossip but does not respond through the tunnel.
+// port is the UDP port of the first WireGuard device.
 func UnreachablePeers(paths []path.Path, port uint16) []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, p := range paths {
@@ -109,12 +111,12 @@ func UnreachablePeers(paths []path.Path, port uint16) []agentapi.Problem {
 	return out
 }
 
-// blockedAfter exceeds the probe interval plus the probe timeout, so an agent that has stopped misses a probe before its closed
-// gossip port counts as blocked.
+// gossipBlockedAfter is how long connections to a gossip port must fail before it is reported as blocked. It exceeds
+// the probe interval plus the probe timeout, so that a stopped agent misses a probe first and is not reported.
 const blockedAfter = 7 * time.Second
 
-// BlockedGossip reports the nodes whose agent kept responding to probes through the tunnel while connections to its gossip port
-// kept failing. An agent responds to probes only after it has opened that port.
+// BlockedGossip reports the nodes whose agent kept responding to probes through the tunnel while connections to its
+// gossip port kept failing. An agent responds to probes only after it has opened that port.
 func BlockedGossip(nodes []overlay.Node, paths []path.Path, failures map[netip.Addr]overlay.DialFailure, port uint16) []agentapi.Problem {
 	responsive := make(map[string]time.Time, len(paths))
 	for _, p := range paths {

@@ -1,20 +1,26 @@
-// Package engine keeps a node's place in the mesh. It is a controller: it waits for events, asks the pure packages what should be,
-// and has the edges do it.
+// Package engine is the controller that reconciles a node's WireGuard mesh. It waits for events, computes the desired
+// state with the pure overlay packages, and applies it through interfaces to the kernel, disk and network.
 //
-// Input: Nodes with their grants, gossip's members, the claims that hold, the state of the devices, and what probes through the
-// tunnel find. Output: the plan that the devices follow, this node's own claim, and what a person needs to know of all that.
+// Input: validated Nodes, gossip members, verified claims, the state of the WireGuard devices, and tunnel probe
+// results. Output: plans for the devices, this node's signed claim, and diagnostics for operators.
 //
-// A file for each part: Engine joins them; Lanes decides when keys change and which lane carries traffic, PathTracker who is probed,
-// Self where this node is and what it says of itself, Claims whose word holds, Nodes who the nodes are, Cache what outlives a
-// restart.
+// Components:
+//   - [Engine] runs the reconcile loop that connects the others.
+//   - [Lanes] rotates keys, negotiates preshared keys, and selects which of the two devices (lanes) carries each peer's
+//     traffic.
+//   - [PathTracker] selects the probe targets and reports confirmed path MTUs to the nftables rules.
+//   - [Self] determines this node's underlay IP and publishes its claim.
+//   - [Claims] stores the verified claims of all nodes.
+//   - [Nodes] lists the Nodes with their validated pod CIDRs and addresses.
+//   - [Cache] saves the state needed to restart without the API server.
 //
 // Invariants:
-//   - The guard's rules know a node's pod CIDRs before the devices lead there.
-//   - A mesh that stands stays: without the API server, without this node's own Node object, with a full disk.
-//   - A claim of this node is on disk before anybody hears of it, and its epoch is never used twice.
-//   - A preshared key is on disk before it is in a device.
-//   - Whatever others send, the log has a few lines of it, and the counts have all.
+//   - The nftables guard rules contain a node's pod CIDRs before any route to them is installed.
+//   - An established mesh keeps working if the API server is unavailable, the local Node is deleted, or the disk is
+//     full.
+//   - This node's claim is saved to disk before it is advertised, and an epoch is never reused.
+//   - A preshared key is saved to disk before it is installed in a device.
+//   - Log lines about invalid input from peers are rate-limited, but the counters include all of it.
 //
-// Out of scope: which claim holds (package claim), when keys change (package rotation), and how anything reaches the kernel, the
-// disk or another node.
+// Out of scope: verifying claims (package claim), the rotation algorithm (package rotation), and all I/O.
 package engine

@@ -16,98 +16,100 @@ import (
 )
 
 type (
-	// Device is the kernel's side of the mesh: both lanes, and the routes into them.
+	// Device reads and configures the kernel's mesh state: both WireGuard devices and their routes.
 	Device interface {
 		Read(context.Context) (overlay.Mesh, error)
 		Apply(context.Context, overlay.Plan) error
 		Changed() <-chan struct{}
 	}
-	// NodeLister lists all nodes with what they are granted.
+	// NodeLister lists all Nodes with their validated pod CIDRs and addresses.
 	NodeLister interface {
 		List() []overlay.Node
 		Changed() <-chan struct{}
 	}
-	// Membership is gossip's list of members.
+	// Membership is the gossip member list.
 	Membership interface {
 		Members() []overlay.Member
 		Changed() <-chan struct{}
 		SetSeeds(map[string][]netip.AddrPort)
 		Forget(name string)
 	}
-	// ClaimStore returns the claim of each node that holds.
+	// ClaimStore returns the newest verified claim of each node.
 	ClaimStore interface {
 		SetNodes([]overlay.Node) []claim.Claim
 		Changed() <-chan struct{}
 	}
-	// PathProber knows the packet size of the way to each node, and whose peer should be recreated.
+	// PathProber reports the path MTU to each node, and the nodes whose WireGuard peer should be recreated (Remake).
 	PathProber interface {
 		MTUs() map[string]int
 		Remake() []string
 		Changed() <-chan struct{}
 	}
-	// LaneSelector returns this node's keys and how to send to each node. What it returns beside an error holds, too: it is what
-	// the disk has.
+	// LaneSelector returns this node's public keys and how to send to each node. The results of Step are valid even if
+	// it also returns an error, and match the state on disk.
 	LaneSelector interface {
 		Step(context.Context, Observation) ([claim.Lanes]claim.Key, map[string]overlay.Path, error)
 		Changed() <-chan struct{}
 	}
 )
 
-// Engine keeps the devices as overlay.Compute wants them. It waits for events of all its sides, and applies differences. Its
-// exported fields are set before Run.
+// Engine reconciles the WireGuard devices with the result of overlay.Compute whenever one of its inputs changes. Set
+// the exported fields before calling Run.
 type Engine struct {
 	Log        *slog.Logger
 	Local      overlay.Local
-	GossipPort uint16 // of all nodes
+	GossipPort uint16 // the same on all nodes
 	Nodes      NodeLister
 	Members    Membership
 	Claims     ClaimStore
 	Device     Device
 	Paths      PathProber
 	Lanes      LaneSelector
-	// Guard returns when the rules know the nodes: what pods send to a new one must not leave in clear if its device fails.
+	// Guard blocks until the nftables guard rules contain all current nodes, so that pod traffic to a new node cannot
+	// leave unencrypted if configuring the device fails.
 	Guard func(context.Context)
-	// Changed is called after each attempt.
+	// Changed is called after each reconciliation, successful or not.
 	Changed func()
-	// Routing returns the configuration of node traffic and migration. It may be nil.
+	// Routing returns the configuration for traffic to node IPs and for migration. It may be nil.
 	Routing func() overlay.Routing
-	// NATEndpoints returns those that this node observes as a hub, and Advertise is called when State.Advertisement has changed.
-	// Both may be nil.
+	// NATEndpoints returns the peers' public endpoints that this node observes as a hub. Advertise is called when
+	// State.Advertisement has changed. Both may be nil.
 	NATEndpoints func() overlay.NATEndpoints
 	Advertise    func()
 
-	remake  []string  // nodes whose peers are still to be recreated
-	differs time.Time // since when the Node object has had another claim of this node than its own; zero: it has not
+	remake  []string  // nodes whose WireGuard peers still have to be recreated
+	differs time.Time // when the local Node's claim began to have outdated keys; zero if it is current
 
 	mu    sync.Mutex
 	state State
 }
 
-// roundTime is how long a claim of this node may take to its Node object and back.
+// claimPublishGrace is how long this node's new claim may take to be written to its Node and come back through the
+// watch.
 const roundTime = 30 * time.Second
 
-// State is where an Engine stands.
+// State is the result of a reconciliation.
 type State struct {
-	Mesh     overlay.Mesh // as it should be
-	Up       bool         // and is
-	Error    string       // why it is not, or what else fails, as a disk that keeps no secrets
+	Mesh     overlay.Mesh // the desired mesh
+	Up       bool         // the desired mesh has been applied
+	Error    string       // why the mesh is not up, or another failure, such as saving preshared keys
 	Problems []overlay.Problem
 
 	Sites         overlay.Sites
 	Advertisement Advertisement
 }
 
-// Advertisement is what a node publishes about node traffic, in the form of its annotations.
+// Advertisement holds the values of the node-traffic and nat-endpoints annotations that a node publishes.
 type Advertisement struct{ NodeTraffic, NATEndpoints string }
 
-// State returns where the Engine stands since its last attempt.
+// State returns the result of the last reconciliation.
 func (e *Engine) State() State {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.state
 }
 
-// Run keeps the mesh until ctx ends.
+// Run reconciles the mesh after every change, and retries failures with backoff, until ctx is canceled.
 func (e *Engine) Run(ctx context.Context) error {
 	var pauses task.Backoff
 	nodes, members, claims := e.Nodes.Changed(), e.Members.Changed(), e.Claims.Changed()
@@ -170,8 +172,8 @@ func (e *Engine) advertisement(nodes []overlay.Node) (a Advertisement) {
 	return a
 }
 
-// observe reads the devices, and asks how to send to each node now. A disk that keeps nothing more does not keep the mesh as
-// it was.
+// observe reads the devices into o and returns how to send to each node. A lane selection failure, such as a full disk,
+// is returned separately as lanesErr, because it must not stop the mesh from being updated.
 func (e *Engine) observe(ctx context.Context, o *Observation) (paths map[string]overlay.Path, unkept, err error) {
 	if o.have, err = e.Device.Read(ctx); err != nil {
 		return nil, nil, fmt.Errorf("read mesh device: %w", err)
@@ -183,7 +185,8 @@ func (e *Engine) observe(ctx context.Context, o *Observation) (paths map[string]
 	return paths, unkept, nil
 }
 
-// apply leaves the mesh alone while this node's own Node object is away: an established mesh stays as it is.
+// apply changes the devices from have to want. It does nothing while the local Node is missing, so that an established
+// mesh keeps working.
 func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[string]overlay.Path, problems []overlay.Problem) error {
 	for _, p := range problems {
 		if p.Kind == overlay.OwnNodeMissing {
@@ -202,7 +205,7 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 		plan.Steps = append(plan.Steps, want.Remake(node).Steps...)
 	}
 	if plan.Empty() {
-		e.remake = nil // they are nodes no more
+		e.remake = nil // any remaining entries are for deleted nodes
 		return nil
 	}
 	e.Guard(ctx)
@@ -214,7 +217,8 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 	return nil
 }
 
-// lasting leaves out the difference that each change of keys makes until this node's new claim is on its Node object.
+// dropTransientProblems removes the OwnKeyDiffers problem until it has lasted for claimPublishGrace. Every key rotation
+// causes it briefly, until the new claim reaches the Node object.
 func (e *Engine) lasting(problems []overlay.Problem, now time.Time) []overlay.Problem {
 	differs := func(p overlay.Problem) bool { return p.Kind == overlay.OwnKeyDiffers }
 	switch {
@@ -229,7 +233,7 @@ func (e *Engine) lasting(problems []overlay.Problem, now time.Time) []overlay.Pr
 	return slices.DeleteFunc(problems, differs)
 }
 
-// seed makes the Node list the second source of gossip addresses, and forgets members without a Node.
+// syncGossipSeeds gives gossip the Nodes' addresses to join, and removes dead members that have no Node.
 func (e *Engine) seed(nodes []overlay.Node, members []overlay.Member) {
 	known := map[string]bool{}
 	seeds := map[string][]netip.AddrPort{}
@@ -250,7 +254,7 @@ func (e *Engine) seed(nodes []overlay.Node, members []overlay.Member) {
 	}
 }
 
-// publish sets the state, and logs what is new in it.
+// setState stores the state, and logs the problems and errors that are new.
 func (e *Engine) publish(now State, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

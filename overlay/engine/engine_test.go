@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// fakeSides stands for the API server's nodes, gossip's members and the kernel's device.
+// fakeInputs is the shared state behind the fakes of the Engine's dependencies.
 type fakeSides struct {
 	mu                         sync.Mutex
 	nodes                      []overlay.Node
@@ -29,8 +29,8 @@ type fakeSides struct {
 	have                       overlay.Mesh
 	nodeEvent, member, touched chan struct{}
 	spoken                     chan struct{}
-	unkept                     error // of the lanes
-	refused                    error // of the device
+	unkept                     error // returned by fakeLanes.Step
+	refused                    error // returned by fakeDevice.Apply
 }
 
 func newFakeSides() *fakeSides {
@@ -70,7 +70,7 @@ func (f fakeMembers) Forget(name string) {
 }
 func (f fakeClaims) Changed() <-chan struct{} { return f.spoken }
 
-// SetNodes returns a claim of every node, with its number as the key.
+// SetNodes returns a claim for every node, with keys derived from the digit in its name.
 func (f fakeClaims) SetNodes(nodes []overlay.Node) (out []claim.Claim) {
 	for _, n := range nodes {
 		out = append(out, claim.Claim{Node: n.Name, Keys: [claim.Lanes]claim.Key{{n.Name[1] - '0'}, {n.Name[1] - '0' + 10}}})
@@ -111,7 +111,7 @@ func testEngine(f *fakeSides) *Engine {
 	}
 }
 
-// TestMeshRestoredByEvent holds that a device changed by hand is brought back without polling.
+// TestDeviceEventTriggersReconcile checks that an external change to a device is reverted without polling.
 func TestMeshRestoredByEvent(t *testing.T) {
 	f := newFakeSides()
 	f.nodes = testNodes
@@ -144,7 +144,7 @@ func TestMeshRestoredByEvent(t *testing.T) {
 	}
 }
 
-// TestMeshStaysWithoutOwnNode holds that an established mesh is left alone while the node's own object is away.
+// TestMeshIsUntouchedWithoutLocalNode checks that no plan is applied while the local Node object is missing.
 func TestMeshStaysWithoutOwnNode(t *testing.T) {
 	f := newFakeSides()
 	f.nodes = testNodes[1:]
@@ -154,11 +154,12 @@ func TestMeshStaysWithoutOwnNode(t *testing.T) {
 	}
 }
 
-// TestNodeListIsTheSecondSource holds that gossip hears of every node's address, and forgets the dead without a Node.
+// TestNodesSeedGossipAndPruneDeadMembers checks that gossip is seeded with the other Nodes' addresses, and that dead
+// members without a Node are removed.
 func TestNodeListIsTheSecondSource(t *testing.T) {
 	f := newFakeSides()
 	f.nodes = slices.Clone(testNodes)
-	for range 1000 { // those after the first few are not looked for
+	for range 1000 { // only the first eight addresses become seeds
 		f.nodes[1].InternalIPs = append(kithtest.Addrs("192.0.2.2"), f.nodes[1].InternalIPs...)
 	}
 	f.members = []overlay.Member{{Name: "n1", Alive: true}, {Name: "n2"}, {Name: "n3"}, {Name: "n4", Alive: true}}
@@ -173,7 +174,7 @@ func TestNodeListIsTheSecondSource(t *testing.T) {
 	}
 }
 
-// TestGossipLooksWhereClaimsSay holds that a node whose claim names another network than its status is looked for there first.
+// TestGossipSeedsPreferClaimedAddress checks that the address in a node's claim is tried before the one in its status.
 func TestGossipLooksWhereClaimsSay(t *testing.T) {
 	f := newFakeSides()
 	f.nodes = slices.Clone(testNodes)
@@ -186,7 +187,7 @@ func TestGossipLooksWhereClaimsSay(t *testing.T) {
 	}
 }
 
-// TestDeadMemberKeepsItsPeer holds that what gossip says of a member's life changes nothing in the mesh.
+// TestDeadMemberKeepsItsPeer checks that a member's liveness in gossip does not affect the plan.
 func TestDeadMemberKeepsItsPeer(t *testing.T) {
 	var plans [][]string
 	for _, alive := range []bool{true, false} {
@@ -203,7 +204,8 @@ func TestDeadMemberKeepsItsPeer(t *testing.T) {
 	}
 }
 
-// TestChangeOfKeysIsNoProblem: a claim that is not on its Node object yet is a problem only if it stays so.
+// TestKeyMismatchIsReportedOnlyIfPersistent checks that an outdated claim on the local Node is a problem only after
+// claimPublishGrace.
 func TestChangeOfKeysIsNoProblem(t *testing.T) {
 	m, start := testEngine(newFakeSides()), time.Unix(1000, 0)
 	other := overlay.Problem{Kind: overlay.NoPodCIDR, Node: "n"}
@@ -236,7 +238,8 @@ func texts[T interface{ String() string }](all []T) (out []string) {
 	return out
 }
 
-// TestGuardKnowsFirst holds that the devices wait for the guard's rules, and that nobody waits when nothing changes.
+// TestGuardRunsBeforePlanIsApplied checks that the Engine waits for the guard rules before it changes the devices, and
+// does not wait if the plan is empty.
 func TestGuardKnowsFirst(t *testing.T) {
 	f := newFakeSides()
 	f.nodes = testNodes

@@ -14,7 +14,8 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// reaches says that what a node sends to another arrives: both have one secret on the lane, and have shaken hands with it.
+// canReach reports whether n's packets would arrive at o: on the lane that n's route uses, both have the same preshared
+// key and have completed a handshake.
 func (n *laneNode) reaches(o *laneNode) bool {
 	for _, r := range n.have.Routes {
 		if r.CIDR == o.node.PodCIDRs[0] {
@@ -26,7 +27,7 @@ func (n *laneNode) reaches(o *laneNode) bool {
 	return false
 }
 
-// mustReach plays rounds until all nodes reach all others, for so long at most.
+// awaitFullMesh runs rounds until every node can reach every other, and fails the test after limit.
 func mustReach(t *testing.T, all []*laneNode, now *time.Time, limit time.Duration) {
 	t.Helper()
 	for end := now.Add(limit); now.Before(end); {
@@ -48,8 +49,8 @@ func mustReach(t *testing.T, all []*laneNode, now *time.Time, limit time.Duratio
 	t.Fatalf("not all reach all after %s", limit)
 }
 
-// TestFullDiskKeepsTheMesh holds that an agent that can keep nothing more still brings back a mesh that its device has
-// lost, takes a new node in, and goes on once there is room.
+// TestMeshSurvivesFullDisk checks that an agent that cannot save preshared keys still restores a lost device and adds a
+// new node, and resumes negotiating keys once the disk has space.
 func TestFullDiskKeepsTheMesh(t *testing.T) {
 	all := laneNetwork(t, true, true, true)
 	now := time.Now()
@@ -86,8 +87,8 @@ func TestFullDiskKeepsTheMesh(t *testing.T) {
 	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
-// TestMeshGoesOnWithAnErrorOfLanes holds that what the lanes say is applied beside their error, which is logged once and takes no node
-// down.
+// TestLanesErrorDoesNotBlockReconcile checks that the plan is applied even if Lanes.Step returns an error, that the
+// mesh stays up, and that the error is logged once.
 func TestMeshGoesOnWithAnErrorOfLanes(t *testing.T) {
 	f := newFakeSides()
 	f.nodes, f.unkept = testNodes, errors.New("no space left")
@@ -111,7 +112,8 @@ func TestMeshGoesOnWithAnErrorOfLanes(t *testing.T) {
 	}
 }
 
-// TestRecreationIsTriedAgain: the prober names a silent node once; if the device refuses, its peer is recreated with the next plan.
+// TestPeerRecreationIsRetried checks that the next plan recreates an unresponsive peer if the first attempt failed,
+// although the prober reports that peer only once.
 func TestRecreationIsTriedAgain(t *testing.T) {
 	f := newFakeSides()
 	f.nodes, f.stuck, f.refused = testNodes, []string{"n2"}, errors.New("no memory")
@@ -130,8 +132,8 @@ func TestRecreationIsTriedAgain(t *testing.T) {
 	}
 }
 
-// TestNodeMadeAnew holds that a Node that is deleted and registers again, its agent, keys and kernel as they were, is back
-// within seconds in both directions, though it alone still has secrets and handshakes.
+// TestRecreatedNodeReconnects checks that traffic resumes in both directions within seconds after a Node is deleted and
+// registered again. Its agent keeps running, so it still has preshared keys and sessions that its peer has discarded.
 func TestNodeMadeAnew(t *testing.T) {
 	for anew := range 2 {
 		all := laneNetwork(t, true, true)
@@ -152,7 +154,8 @@ func TestNodeMadeAnew(t *testing.T) {
 	}
 }
 
-// TestSecretsRefused holds the same of a node whose file of secrets is refused at its agent's start.
+// TestNodeWithCorruptPresharedKeysReconnects checks that traffic resumes within seconds after an agent restarts with an
+// unreadable preshared key file.
 func TestSecretsRefused(t *testing.T) {
 	for loser := range 2 {
 		all := laneNetwork(t, true, true)

@@ -7,26 +7,29 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// Between sites, preshared keys are negotiated through the tunnel. If one node loses its keys, no handshake completes and neither
-// node can ask for new ones, so the other node must discard its keys too. Silence is no reason to do so: an outage causes it, and
-// so can an attacker. The node therefore runs a trial: it briefly removes the key from one lane, and discards it only if a
-// handshake then completes.
+// Between sites, preshared keys are negotiated through the tunnel. If one node loses its keys, no handshake completes
+// and neither node can request new ones, so the other node must discard its keys too. An unresponsive peer is not
+// enough reason, because an outage or an attacker could be the cause. The node therefore runs a trial: it briefly
+// removes the key from one lane, and discards it only if a handshake then completes.
 //
-// The node with the lower name tries only lane 0 and the other only lane 1. Two nodes that both have their keys can thus never
-// complete a handshake without them.
+// The node with the lower name tries only lane 0 and the other only lane 1, so two nodes that both still have their
+// keys can never complete a handshake without them.
 
 const (
-	// confirmationWait is how long a received initiation may take to become a session, in addition to two round trips.
+	// confirmationWait is how long a received handshake initiation may take to become a session, in addition to two
+	// round trips.
 	confirmationWait = time.Second
-	// trialLength leaves time for the peer to reset its lane, in case the first initiation is lost or crosses the peer's.
+	// keyTrialDuration is how long a trial removes the preshared key. It leaves time for the peer to recreate its end
+	// of the lane, in case the first initiation is lost or crosses the peer's.
 	trialLength = 3 * time.Second
-	// A peer's initiations normally start a trial, but WireGuard sends none for five seconds after each of its responses. Current
-	// agents overcome that by resetting the lane. For older ones, trials repeat after a long outage.
+	// A peer's initiations normally start a trial, but WireGuard sends none for five seconds after each of its
+	// responses. Current agents avoid that by recreating the peer. For older agents, trials also start unprompted after
+	// a long outage, and then repeat.
 	blindTrialsAfter = rotation.RejectAfterTime + doubtAfter
 	blindTrialsEvery = 10 * time.Second
 )
 
-// keyTrial is the last trial with a node.
+// keyTrial is the state of the latest attempt to complete a handshake with a peer without the preshared key.
 type keyTrial struct {
 	started time.Time
 	running bool
@@ -39,14 +42,16 @@ func (l *Lanes) trialLane(o other) int {
 	return 1
 }
 
-// recoverKeys discards the preshared keys that a node in another site has lost, and restarts handshakes that do not complete.
+// recoverKeys discards the preshared keys that a node in another site has lost, and restarts handshakes that do not
+// complete.
 func (l *Lanes) recoverKeys(o other, seen Observation) {
 	trial, lane := &o.history.trial, l.trialLane(o)
 	switch {
 	case trial.running && o.keyless[lane]:
 		trial.running = false
-		// A key that never completed a handshake may just not have reached the peer, which says nothing about the other lane.
-		// Nor is the other lane's key lost if it has just completed one.
+		// Discard the other lane's key too, with two exceptions. If this lane's key never completed a handshake, it may
+		// simply not have reached the peer. And if the other lane has just completed a handshake, the peer still has
+		// that key.
 		if l.preshared.confirmed[o.pair(lane)] && !o.shook[1-lane].After(trial.started) {
 			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
 			o.history.lanes[1-lane].reset(seen.now)
@@ -67,11 +72,11 @@ func (l *Lanes) recoverKeys(o other, seen Observation) {
 	}
 }
 
-// restartHandshakes resets the lanes on which the peer's initiations lead to no session. The reset sends an initiation at once, so
-// the peer sees the same and runs its own trial.
+// restartHandshakes recreates the WireGuard peer on lanes where its initiations lead to no session, and starts a trial
+// if the peer is unresponsive. Recreating sends an initiation immediately, which prompts the peer to run its own trial.
 func (l *Lanes) restartHandshakes(o other, now time.Time) {
 	lanes, tried := &o.history.lanes, l.trialLane(o)
-	// Initiations that cross cancel each other, so the two nodes must not reset at the same time.
+	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
 	wait := time.Duration(1+tried)*confirmationWait + 2*o.probe.RoundTrip
 	unresponsive := o.probe.Responsive.IsZero()
 	var failing [claim.Lanes]bool
@@ -94,8 +99,9 @@ func (l *Lanes) restartHandshakes(o other, now time.Time) {
 	}
 }
 
-// abandoned reports whether the peer has lost the key of the only protected lane. Its probes then arrive although that lane has no
-// session, so it sends on the other one, which it would not do if it had the key.
+// peerAbandonedLane reports whether the peer has lost the preshared key of the only lane that has one. The evidence is
+// that its probes arrive although that lane has no session: it must be sending on the other lane, which it would not do
+// if it had the key.
 func (l *Lanes) abandoned(o other, lane int) bool {
 	needed := o.lane == lane || lane == o.preferredLane()
 	return needed && l.preshared.onlyProtected(o, lane) && !o.fresh[lane] && o.fresh[1-lane] &&

@@ -20,76 +20,77 @@ import (
 )
 
 type (
-	// Keyring has this node's WireGuard keys, one pair for each lane, on disk.
+	// Keyring stores this node's WireGuard key pairs, one per lane, on disk.
 	Keyring interface {
-		// Public returns the public halves, and the generation that they take part in.
+		// Public returns each lane's public key and the current key generation.
 		Public() ([claim.Lanes]claim.Key, uint32)
 		Label(generation uint32) error
-		// Renew gives the idle lane new keys, which begin the next generation.
+		// Renew replaces the idle lane's key pair, which starts the next generation.
 		Renew() error
 		Rotated() (time.Time, error)
 	}
-	// PeerLister returns the peers of both devices.
+	// PeerLister returns the status of the peers on both WireGuard devices.
 	PeerLister interface {
 		Peers(context.Context) ([]overlay.PeerStatus, error)
 	}
 )
 
-// LanesOptions is what Lanes needs.
+// LanesOptions configures [NewLanes].
 type LanesOptions struct {
 	Log      *slog.Logger
-	Self     preshared.Self // with its UID, and whether it agrees on preshared keys
+	Self     preshared.Self // this node's name, UID and signer, and whether preshared keys are enabled
 	Keys     Keyring
 	Claim    *OwnClaim
 	Peers    PeerLister
 	Messages Messenger
 	Secrets  SecretStore
-	// Every is the time from one generation of keys to the next; zero: only Rotate begins one.
+	// Every is the key rotation interval. If it is zero, this node starts a rotation only when Rotate is called.
 	Every time.Duration
-	// Port is WireGuard's for lane 0, and Probes returns the state of the paths. Only a cluster with several sites needs them.
+	// Port is the WireGuard port of lane 0, and Probes returns the probe results. Both are needed only in clusters with
+	// several sites.
 	Port   uint16
 	Probes func() []path.Path
 }
 
-// Lanes decides on which lane this node sends to each other node, when its keys change, and which preshared keys go with them.
-// The Engine asks it before each change of the devices.
+// Lanes manages the two WireGuard devices (lanes). It selects the lane that carries each peer's traffic, rotates this
+// node's keys, and negotiates preshared keys. The Engine calls Step in each reconciliation.
 type Lanes struct {
 	log       *slog.Logger
 	self      string
 	keys      Keyring
-	claim     func(func(*claim.Claim)) error // changes this node's
+	claim     func(func(*claim.Claim)) error // modifies and signs this node's claim
 	peers     PeerLister
 	inbox     *inbox
 	preshared *presharedKeys
 	rotation  *rotation.Rotation
 	sites     sitePaths
-	histories map[string]*pairHistory // by node
+	histories map[string]*pairHistory // by node name
 	every     time.Duration
 	again     *time.Timer
 	changed   task.Signal
 
 	mu     sync.Mutex
-	asked  uint32 // the generation that somebody asked for
+	asked  uint32 // the key generation requested through Rotate
 	status LanesStatus
 }
 
-// LanesStatus is where Lanes stands.
+// LanesStatus is a snapshot of the key rotation state and of each peer's lanes.
 type LanesStatus struct {
 	Generation, Settled uint32
 	Rotated, Next       time.Time
 	HeldBy              []string
-	Peers               map[string]PeerLanes // by node
-	// NATEndpoints are those of the nodes in other sites, if this node is a hub.
+	Peers               map[string]PeerLanes // by node name
+	// NATEndpoints are the observed public endpoints of nodes in other sites, if this node is a hub.
 	NATEndpoints overlay.NATEndpoints
 }
 
-// PeerLanes is how this node stands with another.
+// PeerLanes is the state of the lanes to one peer.
 type PeerLanes struct {
-	Lane      int // that this node sends on
+	Lane      int // the lane that this node sends on
 	Preshared [claim.Lanes]PresharedState
 }
 
-// Observation is what one decision rests on.
+// Observation is the snapshot of Nodes, members, claims and device state that one reconciliation is based on.
 type Observation struct {
 	now      time.Time
 	nodes    []overlay.Node
@@ -102,16 +103,17 @@ type Observation struct {
 }
 
 const (
-	// holdKeys is how long all nodes must have been settled before one gives a lane new keys.
+	// rekeyHoldTime is how long all nodes must have been settled in a key generation before one starts the next.
 	holdKeys = 3 * time.Second
-	// soon is the time from one look at the lanes to the next while something is under way, later otherwise.
+	// The time between calls to Step: short while a rotation, negotiation or handshake is in progress, and long
+	// otherwise.
 	soon  = 500 * time.Millisecond
 	later = 30 * time.Second
-	// messagesEvery is how often messages that came are a reason to look.
+	// messageBatchDelay is how long received messages are collected before they trigger a Step.
 	messagesEvery = 50 * time.Millisecond
 )
 
-// NewLanes begins with the keys and secrets that are on disk.
+// NewLanes returns a Lanes that starts from the WireGuard keys and preshared keys on disk.
 func NewLanes(o LanesOptions) *Lanes {
 	return &Lanes{
 		log: o.Log, self: o.Self.Name, keys: o.Keys, claim: o.Claim.Update, peers: o.Peers, every: o.Every,
@@ -121,7 +123,7 @@ func NewLanes(o LanesOptions) *Lanes {
 	}
 }
 
-// Rotate asks for new keys in the whole mesh, and returns the generation that they will be.
+// Rotate requests a key rotation, which all nodes follow, and returns the resulting generation.
 func (l *Lanes) Rotate() uint32 {
 	_, generation := l.keys.Public()
 	l.mu.Lock()
@@ -131,18 +133,18 @@ func (l *Lanes) Rotate() uint32 {
 	return l.asked
 }
 
-// Status returns where the lanes stand.
+// Status returns the state as of the last Step.
 func (l *Lanes) Status() LanesStatus {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.status
 }
 
-// Changed returns a new subscription to the times of the next Step.
+// Changed returns a new subscription that fires when Step should be called again.
 func (l *Lanes) Changed() <-chan struct{} { return l.changed.Subscribe() }
 
-// Run turns what comes from others, and the time, into signals. Messages are taken as they come, with one signal for all
-// that come within messagesEvery.
+// Run queues received messages and triggers Changed when the step timer expires, until ctx is canceled. Messages that
+// arrive within messageBatchDelay cause a single notification.
 func (l *Lanes) Run(ctx context.Context) error {
 	var batch <-chan time.Time
 	for {
@@ -162,11 +164,12 @@ func (l *Lanes) Run(ctx context.Context) error {
 	}
 }
 
-// Step takes what has come from others, decides, does what concerns the own keys, and returns those and how to send to
-// each node. With an error, too, all of that is on disk: what could not be kept there is not used.
+// Step processes received messages, advances key rotation and preshared key negotiation, and returns this node's public
+// keys and how to send to each node. The results are valid even with an error: they contain only keys that were saved
+// to disk.
 func (l *Lanes) Step(ctx context.Context, seen Observation) ([claim.Lanes]claim.Key, map[string]overlay.Path, error) {
 	paths, moving, err := l.step(ctx, seen)
-	// After an error it is the caller who tries again.
+	// After an error the caller retries with backoff, so the short timer is not needed.
 	if moving && err == nil {
 		l.again.Reset(soon)
 	} else {
@@ -215,7 +218,7 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	return paths, moving, errors.Join(unagreed, unsaid)
 }
 
-// path combines the decisions about one node.
+// buildPath combines the lane, preshared keys, endpoints and handshake decisions for one peer.
 func (l *Lanes) path(o other, sending int, crossing pairPath, now time.Time) overlay.Path {
 	p := overlay.Path{Lane: sending, Preshared: l.preshared.keys(o), Endpoints: crossing.endpoints, Greet: crossing.greet}
 	for lane, h := range o.history.lanes {
@@ -227,7 +230,8 @@ func (l *Lanes) path(o other, sending int, crossing pairPath, now time.Time) ove
 	return p
 }
 
-// stay leaves routes where they are: a node that could not say that it moves would move where others give new keys.
+// keepCurrentLanes overrides decided with the lane that each existing route uses. A node that failed to update its
+// claim must not move its routes, or peers could rekey the lane that it has moved to.
 func stay(decided map[string]int, others []other) map[string]int {
 	lanes := maps.Clone(decided)
 	for _, o := range others {
@@ -252,7 +256,7 @@ func (l *Lanes) input(seen Observation, others []other) rotation.Input {
 	return in
 }
 
-// due says that the schedule or somebody wants a new generation.
+// rotationDue reports whether the schedule or a call to Rotate requires a new key generation.
 func (l *Lanes) due(now time.Time, generation uint32) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -263,7 +267,8 @@ func (l *Lanes) due(now time.Time, generation uint32) bool {
 	return !next.IsZero() && now.After(next)
 }
 
-// next is when the schedule wants the next generation: nodes differ by up to a tenth, so that one goes first.
+// nextRotationTime returns when the next scheduled rotation is due, or zero if there is none. Each node shortens the
+// interval by up to 10%, so that one node starts first.
 func (l *Lanes) next(generation uint32) time.Time {
 	rotated, err := l.keys.Rotated()
 	if err != nil || l.every == 0 {
@@ -275,7 +280,7 @@ func (l *Lanes) next(generation uint32) time.Time {
 	return rotated.Add(l.every - l.every/10*time.Duration(h.Sum32()%1000)/1000)
 }
 
-// act changes the own keys on disk, then says so; the device follows in the same round.
+// applyKeyAction updates the keys on disk and then the claim. The Engine updates the device in the same reconciliation.
 func (l *Lanes) act(in rotation.Input, d rotation.Decision) error {
 	switch d.Action {
 	case rotation.Relabel:

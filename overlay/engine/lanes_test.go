@@ -19,8 +19,8 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// laneNode is a node whose kernel is a value. Handshakes come about where keys and secrets of both ends match, and one
-// end keeps the lane alive.
+// laneNode is a test node that runs a real Lanes against an in-memory device. A handshake completes on a lane if both
+// nodes have matching WireGuard and preshared keys and at least one has keepalives enabled.
 type laneNode struct {
 	*Lanes
 	node     overlay.Node
@@ -28,17 +28,18 @@ type laneNode struct {
 	have     overlay.Mesh
 	statuses map[claim.Key]time.Time
 	received chan []byte
-	post     [][]byte // arrives after the handshakes of this round
+	post     [][]byte // messages delivered after this round's handshakes
 	network  map[string]*laneNode
 	restart  func()
 	sign     claim.Signer
 	folder   disk.Folder
-	stopped  bool // its agent; its kernel goes on
-	silenced bool // gossip does not reach it
-	full     bool // its disk may fail
-	bad      int  // messages, and those for which there was no room
+	stopped  bool // the agent is stopped, but the device keeps working
+	silenced bool // gossip reports the node as dead
+	full     bool // errors from Step are expected
+	bad      int  // calls to BadMessage
 	overflow int
-	// If set, intercept takes the messages that the node sends, and delayed postpones handshakes.
+	// If set, intercept receives the node's messages instead of their recipients, and delayHandshake postpones a
+	// handshake by returning true.
 	intercept func(message []byte)
 	delayed   func() bool
 }
@@ -102,8 +103,8 @@ func laneNetwork(t *testing.T, willing ...bool) []*laneNode {
 	return all
 }
 
-// TestPresharedKeysGoByTheHeldKey holds that preshared keys are agreed on by the signing key that the other's claim was
-// verified with, whatever its Node object names.
+// TestPresharedKeysUsePinnedSigningKey checks that negotiation messages are verified with the key that verified the
+// peer's claim, even if its Node annotation has a different one.
 func TestPresharedKeysGoByTheHeldKey(t *testing.T) {
 	all := laneNetwork(t, true, true)
 	all[1].node.SigningKey = laneNetwork(t, true)[0].node.SigningKey
@@ -111,7 +112,7 @@ func TestPresharedKeysGoByTheHeldKey(t *testing.T) {
 	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
-// round lets every node take what has come, and makes its kernel what it wants.
+// runRound delivers pending messages, runs one Step on every node and applies the result, then simulates handshakes.
 func round(t *testing.T, all []*laneNode, now time.Time) {
 	t.Helper()
 	v := Observation{now: now}
@@ -158,7 +159,7 @@ func (n *laneNode) want(v Observation, keys [claim.Lanes]claim.Key, paths map[st
 	return want
 }
 
-// checkMoves holds that traffic moves only to a peer that is there, not to one that the same plan recreates.
+// checkRouteMoves fails the test if plan moves a route to a lane on which the same plan recreates the peer.
 func (n *laneNode) checkMoves(t *testing.T, all []*laneNode, plan overlay.Plan) {
 	t.Helper()
 	made := map[overlay.On]map[string]bool{{Lane: 0}: {}, {Lane: 1}: {}}
@@ -197,7 +198,8 @@ func (n *laneNode) peer(o *laneNode, lane int) (overlay.Peer, bool) {
 	return overlay.Peer{}, false
 }
 
-// until plays rounds until all nodes are settled in a generation and stand so with the lane's secret.
+// awaitSettled runs rounds until all nodes have settled in generation and each sending lane's preshared key is in state
+// want.
 func until(t *testing.T, all []*laneNode, now *time.Time, generation uint32, want PresharedState) {
 	t.Helper()
 	for range 400 {
@@ -230,7 +232,7 @@ func TestLanesRotateAndAgree(t *testing.T) {
 			t.Fatalf("generation %d asked for, want %d", got, g)
 		}
 		until(t, all, &now, g, PresharedAgreed)
-		// A restart finds on disk what was agreed on: nothing has to be asked for again.
+		// A restarted agent loads the preshared keys from disk, so nothing changes.
 		before := all[0].have
 		all[0].restart()
 		round(t, all, now)
@@ -264,7 +266,8 @@ func TestLanesWithoutPresharedKeys(t *testing.T) {
 	until(t, all, &now, claim.FirstGeneration+1, PresharedOff)
 }
 
-// TestLanesWithOneThatDeclines: the mesh works, and the one that wanted says so.
+// TestLanesReportDeclinedPresharedKey checks that the mesh settles if a peer has preshared keys disabled, and that the
+// other node reports them as declined.
 func TestLanesWithOneThatDeclines(t *testing.T) {
 	now := time.Now()
 	all := laneNetwork(t, true, false)
@@ -277,8 +280,8 @@ func TestLanesWithOneThatDeclines(t *testing.T) {
 	}
 }
 
-// TestLanesWaitForAStoppedAgent: the others take one generation without a node whose agent is stopped, and wait with the
-// next, which would take the lane that its kernel still sends on. The agent takes both when it goes on.
+// TestRotationWaitsForStoppedAgent checks that nodes complete one rotation without a stopped agent, but postpone the
+// second, which would rekey the lane that its device still sends on. The agent catches up when it resumes.
 func TestLanesWaitForAStoppedAgent(t *testing.T) {
 	all := laneNetwork(t, true, true, true)
 	now := time.Now()
@@ -307,7 +310,8 @@ func TestLanesWaitForAStoppedAgent(t *testing.T) {
 	until(t, all, &now, claim.FirstGeneration+2, PresharedAgreed)
 }
 
-// TestLanesAgreeAnew: a node that has forgotten all secrets, with its kernel, comes back.
+// TestLanesRenegotiateAfterStateLoss checks that a node reconnects after losing its preshared keys and its device
+// state.
 func TestLanesAgreeAnew(t *testing.T) {
 	all := laneNetwork(t, true, true)
 	now := time.Now()

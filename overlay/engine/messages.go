@@ -8,21 +8,22 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-// Messenger carries messages from one member to another, and counts those that were not taken.
+// Messenger exchanges preshared key negotiation messages with other members, and counts the rejected ones.
 type Messenger interface {
 	Send(to string, message []byte)
 	Received() <-chan []byte
-	// BadMessage counts one that is none, or is not from whom it says.
+	// BadMessage counts a message that is malformed or fails authentication.
 	BadMessage()
-	// InboxFull counts one for which there was no room.
+	// InboxFull counts a valid message that was dropped by the rate limit, or because a newer one is queued.
 	InboxFull()
 }
 
-// messagesAtOnce is how many messages one step takes at most.
+// maxMessagesPerStep is the maximum number of messages that one Lanes.Step processes.
 const messagesAtOnce = 64
 
-// inbox keeps the messages of other nodes until the lanes read them. It takes those that a known node has signed for this one;
-// each node has a pace and a few places of its own there: who floods takes nothing from the others.
+// inbox queues negotiation messages until Lanes.Step reads them. It accepts only messages that a known node has signed
+// for this one. Each sender has its own rate limit and one slot per message kind and lane, so a flood cannot displace
+// other senders.
 type inbox struct {
 	self  string
 	count Messenger
@@ -31,7 +32,7 @@ type inbox struct {
 	uid      string
 	senders  map[string]*sender
 	messages map[preshared.Heading]message
-	order    []preshared.Heading // as they came
+	order    []preshared.Heading // keys of messages, in order of arrival
 }
 
 type sender struct {
@@ -48,7 +49,7 @@ func newInbox(self, uid string, count Messenger) *inbox {
 	return &inbox{self: self, uid: uid, count: count, senders: map[string]*sender{}, messages: map[preshared.Heading]message{}}
 }
 
-// know takes who may write, and to whom: this node's UID, if there is one.
+// setSenders sets the nodes whose messages are accepted, and this node's UID unless uid is empty.
 func (b *inbox) know(uid string, others []other) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -67,7 +68,8 @@ func (b *inbox) know(uid string, others []other) {
 	}
 }
 
-// put takes a message, and reports whether there is one more to read.
+// enqueue verifies and queues a message, replacing an older one in the same slot. It reports whether the message was
+// accepted.
 func (b *inbox) put(text []byte, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -94,7 +96,7 @@ func (b *inbox) put(text []byte, now time.Time) bool {
 	return true
 }
 
-// take returns so many messages at most, the first first.
+// dequeue removes and returns up to limit messages, oldest first.
 func (b *inbox) take(most int) (texts [][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -107,7 +109,7 @@ func (b *inbox) take(most int) (texts [][]byte) {
 	return texts
 }
 
-// empty reports whether all is read.
+// isEmpty reports whether no messages are queued.
 func (b *inbox) empty() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()

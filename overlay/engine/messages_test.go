@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-// asks is a request that n has signed for another, as good as any but for lane keys that it does not have.
+// signedRequest returns a correctly signed preshared key request from n to o, for WireGuard keys that n does not have.
 func (n *laneNode) asks(t *testing.T, o *laneNode, at time.Time) []byte {
 	t.Helper()
 	self := preshared.Self{Name: n.node.Name, UID: n.node.UID, Sign: n.sign, Willing: true}
@@ -21,8 +21,8 @@ func (n *laneNode) asks(t *testing.T, o *laneNode, at time.Time) []byte {
 	return text
 }
 
-// TestFloodOfMessages: two nodes agree while a third sends both of them, before each letter of theirs, as many
-// as a hundred a second, some signed, some not.
+// TestNegotiationSurvivesMessageFlood checks that two nodes agree on preshared keys while a third floods both with
+// valid, forged and malformed messages.
 func TestFloodOfMessages(t *testing.T) {
 	all := laneNetwork(t, true, true, true)
 	a, b, c := all[0], all[1], all[2]
@@ -56,7 +56,8 @@ func TestFloodOfMessages(t *testing.T) {
 	}
 }
 
-// TestInbox: the newest letter of a kind stays, each node has its own pace, and letters are taken as they came.
+// TestInboxKeepsNewestAndLimitsEachSender checks that the inbox keeps the newest message of each kind, rate-limits each
+// sender separately, and returns messages in order of arrival.
 func TestInbox(t *testing.T) {
 	all := laneNetwork(t, true, true, true)
 	now := time.Now()
@@ -87,7 +88,8 @@ func TestInbox(t *testing.T) {
 	}
 }
 
-// TestNonsenseIsNoWork: what is no letter is read as fast as it comes, and makes the lanes do nothing.
+// TestMalformedMessagesDoNotTriggerStep checks that Run drains malformed messages without delay and without triggering
+// Changed.
 func TestNonsenseIsNoWork(t *testing.T) {
 	all := laneNetwork(t, true, true)
 	round(t, all, time.Now())
@@ -98,7 +100,7 @@ func TestNonsenseIsNoWork(t *testing.T) {
 		defer close(done)
 		a.Run(ctx)
 	}()
-	for range 1000 { // of which the agent before read twenty a second
+	for range 1000 { // far more than the channel's capacity
 		a.received <- []byte("nonsense")
 	}
 	cancel()

@@ -10,16 +10,17 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// NeighbourTable is the kernel's table of neighbours. Keep has those stay by which the node reaches these addresses.
+// NeighbourTable is the kernel's neighbor (ARP and NDP) table. Keep protects the entries of the next hops to the given
+// IPs from eviction.
 type NeighbourTable interface {
 	Keep(reached []netip.Addr) error
 }
 
-// keepEvery is how often the node's neighbours are looked at. What is kept stays in between.
+// neighborPinInterval is how often the set of pinned neighbor entries is updated. The entries stay pinned in between.
 const keepEvery = 30 * time.Second
 
-// KeepNeighbours sees to it, until ctx ends, that pods which send to many addresses of the node's own network take no place from the
-// neighbours by which the node reaches its gateways, other nodes, name servers and the API server.
+// KeepNeighbours pins the neighbor entries through which this node reaches its gateways, other nodes, DNS servers and
+// the API server, until ctx is canceled. Otherwise pods could evict them by sending to many IPs on the node's subnet.
 func KeepNeighbours(ctx context.Context, log *slog.Logger, table NeighbourTable, bounds *Bounds, nodes *Nodes) error {
 	logged := ""
 	for {
@@ -38,7 +39,7 @@ func KeepNeighbours(ctx context.Context, log *slog.Logger, table NeighbourTable,
 	}
 }
 
-// reachedOutside returns the addresses that a node must reach outside of the tunnel.
+// underlayDestinations returns the IPs that this node must be able to reach outside the tunnel.
 func reachedOutside(b overlay.Bounds, nodes []overlay.Node) []netip.Addr {
 	var out []netip.Addr
 	for _, r := range b.Reserved {

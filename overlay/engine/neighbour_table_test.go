@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// TestReachedOutside holds that a node's neighbours are those on the way to what no pod CIDR may take, and to other nodes.
+// TestUnderlayDestinationsAreReservedIPsAndPeers checks that the result has the reserved single IPs and the other
+// nodes' IPs, but no reserved ranges and not the local node.
 func TestReachedOutside(t *testing.T) {
 	b := overlay.Bounds{Self: "n1", Reserved: []overlay.Reserved{
 		overlay.Reserve(kithtest.Addrs("192.0.2.254")[0], "this node's gateway"), {Range: kithtest.Prefixes("198.51.100.0/24")[0]},

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// diagnoseNodeTraffic is Diagnose for node encryption, sites and migration.
+// diagnoseNodeTraffic completes the diagnostic d for problems with node encryption, sites and migration.
 func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem {
 	const unencrypted = "Traffic to its node IP is not encrypted."
 	switch p.Kind {
@@ -41,7 +41,8 @@ func diagnoseNodeTraffic(p overlay.Problem, d agentapi.Problem) agentapi.Problem
 	return d
 }
 
-// NodeRouteProblems reports the rules of other software that capture traffic to node addresses, or why they could not be checked.
+// NodeRouteProblems returns a problem for each routing rule of other software that captures traffic to node IPs, and
+// one for err if the check failed.
 func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agentapi.Problem) {
 	if err != nil {
 		out = append(out, agentapi.Problem{
@@ -67,11 +68,12 @@ func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agen
 	return out
 }
 
-// cleartextReported is how long an unencrypted packet is reported. It spans two looks of the writer of Events.
+// cleartextReportWindow is how long a received unencrypted packet is reported as a problem. It spans two polls of the
+// Kubernetes Event writer.
 const cleartextReported = 30 * time.Second
 
-// CleartextSenders reports the nodes from whose addresses unencrypted packets have recently arrived. ages has the time since the
-// last such packet for each address.
+// CleartextSenders returns a problem for each node from which unencrypted packets have recently arrived. ages maps a
+// source IP to the time since its last such packet.
 func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (out []agentapi.Problem) {
 	recent := func(a netip.Addr) bool { age, ok := ages[a]; return ok && age < cleartextReported }
 	for _, n := range nodes {
@@ -87,11 +89,12 @@ func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (
 	return out
 }
 
-// hubSilence is how long a hub may be unresponsive, for example while its agent restarts.
+// hubUnreachableAfter is how long a hub may be unresponsive, for example while its agent restarts, before it is
+// reported.
 const hubSilence = 10 * time.Second
 
-// UnreachableHubs reports the hubs in other sites that do not respond. Gossip cannot reveal them, because it crosses sites only
-// inside the tunnel.
+// UnreachableHubs returns a problem for each hub in another site that does not respond to probes. Gossip cannot detect
+// this, because it crosses sites only inside the tunnel.
 func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, p := range paths {
@@ -112,8 +115,8 @@ func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []ag
 	return out
 }
 
-// DescribePaths adds to each peer its site, its relay, and whether traffic to its node addresses uses the tunnel. tunnels
-// confirms that with the kernel, because rules of other software may precede Kith's.
+// DescribePaths fills in each peer's site, its relay, and whether traffic to its node IPs uses the tunnel. The tunnels
+// function confirms the last with a kernel route lookup, because rules of other software may precede Kith's.
 func DescribePaths(peers []agentapi.Peer, nodes []overlay.Node, state State, tunnels func(netip.Addr) bool) {
 	routed := state.Mesh.RoutedNodeAddresses()
 	byName := make(map[string]overlay.Node, len(nodes))

@@ -10,39 +10,41 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// NodeWatch follows the API server's Nodes. None is granted anything yet.
+// NodeWatch watches the API server's Nodes. Their pod CIDRs and addresses are not yet validated by overlay.Grant.
 type NodeWatch interface {
 	List() []overlay.Node
 	HasSynced() bool
 	WaitSynced(context.Context) error
 	Changed() <-chan struct{}
-	// Touch makes Changed receive, for who learns that the same Nodes now mean something else.
+	// Touch triggers Changed although no Node changed, for callers whose interpretation of the Nodes has changed.
 	Touch()
 }
 
-// Nodes are those that the API server lists or, as long as it has not answered since this agent started, those that were cached:
-// with what they are granted, never with what they ask for.
+// Nodes lists the cluster's Nodes with only the pod CIDRs and addresses that overlay.Grant has accepted. It uses the
+// nodes from the disk cache until the watch has synced.
 type Nodes struct {
 	watch  NodeWatch
 	cached []overlay.Node
 	bounds func() overlay.Bounds
 	claims *Claims
-	// These subscriptions invalidate granted. They precede all others, so whoever is woken by a change gets new grants.
+	// nodesChanged and claimsChanged invalidate granted. They are subscribed first, so a later subscriber that wakes up
+	// for the same change always gets fresh grants.
 	nodesChanged, claimsChanged <-chan struct{}
 
 	mu       sync.Mutex
-	granted  overlay.Grants           // at the last look
-	basis    *grantBasis              // of granted; nil before the first look
-	problems map[overlay.Problem]bool // that News has returned
+	granted  overlay.Grants           // the last result of overlay.Grant
+	basis    *grantBasis              // the inputs of granted; nil until it is first computed
+	problems map[overlay.Problem]bool // the problems as of the last call to News
 }
 
-// grantBasis is the input of a grant that has no change signal.
+// grantInputs holds the inputs of overlay.Grant that have no change notification, so that changes can be detected by
+// comparison.
 type grantBasis struct {
 	synced bool
 	bounds overlay.Bounds
 }
 
-// NewNodes begins with the cached nodes, as they were granted.
+// NewNodes returns a Nodes that starts with the cached nodes and their previous grants.
 func NewNodes(watch NodeWatch, cached []overlay.Node, bounds func() overlay.Bounds, claims *Claims) *Nodes {
 	return &Nodes{
 		watch: watch, cached: cached, bounds: bounds, claims: claims, granted: overlay.Grants{Nodes: cached},
@@ -50,10 +52,10 @@ func NewNodes(watch NodeWatch, cached []overlay.Node, bounds func() overlay.Boun
 	}
 }
 
-// List returns all nodes, with their grants.
+// List returns all nodes with their validated pod CIDRs and addresses.
 func (n *Nodes) List() []overlay.Node { return n.Grants().Nodes }
 
-// Get returns the node of a name, if there is one.
+// Get returns the named node and whether it exists.
 func (n *Nodes) Get(name string) (overlay.Node, bool) {
 	nodes := n.List()
 	i := slices.IndexFunc(nodes, func(node overlay.Node) bool { return node.Name == name })
@@ -63,8 +65,9 @@ func (n *Nodes) Get(name string) (overlay.Node, bool) {
 	return nodes[i], true
 }
 
-// Grants returns all nodes with what they are granted, and what was refused. Their claims are verified first: what was granted
-// once stays, so that at no look may a CIDR be granted that covers where another node is.
+// Grants returns all nodes with their validated pod CIDRs and addresses, and a problem for each rejected one. Claims
+// are verified first, because a granted CIDR is not revoked, and so must never cover an address in another node's
+// claim.
 func (n *Nodes) Grants() overlay.Grants {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -93,7 +96,7 @@ func received(signal <-chan struct{}) bool {
 	}
 }
 
-// News returns what was refused and was not at the last call.
+// News returns the validation problems that are new since the previous call.
 func (n *Nodes) News() []overlay.Problem {
 	problems := n.Grants().Problems
 	n.mu.Lock()
@@ -109,16 +112,16 @@ func (n *Nodes) News() []overlay.Problem {
 	return news
 }
 
-// Changed receives after List has changed.
+// Changed returns a new subscription that fires when the Nodes change.
 func (n *Nodes) Changed() <-chan struct{} { return n.watch.Changed() }
 
-// HasSynced reports whether the API server has answered since this agent started.
+// HasSynced reports whether the watch has received the initial list of Nodes from the API server.
 func (n *Nodes) HasSynced() bool { return n.watch.HasSynced() }
 
-// answerLimit is how long an agent with a cache waits for the API server.
+// cachedStartTimeout is how long an agent that has a cache waits for the API server at startup.
 const answerLimit = 5 * time.Second
 
-// Wait returns when nodes are known.
+// Wait blocks until the watch has synced. If there are cached nodes, it returns nil after at most cachedStartTimeout.
 func (n *Nodes) Wait(ctx context.Context) error {
 	if len(n.cached) == 0 {
 		return n.watch.WaitSynced(ctx)

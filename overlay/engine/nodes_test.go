@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// countingWatch is a NodeWatch that counts its lists.
+// countingWatch is a NodeWatch that counts calls to List.
 type countingWatch struct {
 	nodes   []overlay.Node
 	synced  bool
@@ -57,7 +57,7 @@ func TestGrantsFollowEveryInputAndNothingElse(t *testing.T) {
 		if len(granted) != step.granted {
 			t.Errorf("%s: %d nodes have a pod CIDR, want %d", step.name, len(granted), step.granted)
 		}
-		known.List() // new Nodes change the claims once more
+		known.List() // new Nodes also change the claims, which causes one more recomputation
 		before := watch.lists
 		if known.List(); watch.lists != before {
 			t.Errorf("%s: the grants are computed again without a change", step.name)

@@ -12,7 +12,7 @@ import (
 )
 
 type (
-	// OwnStore keeps this node's last claim over restarts. Without one, LoadOwn returns the zero value.
+	// OwnStore persists this node's last claim across restarts. LoadOwn returns the zero value if there is none.
 	OwnStore interface {
 		LoadOwn() (claim.Own, error)
 		SaveOwn(claim.Own) error
@@ -24,13 +24,14 @@ type (
 	}
 )
 
-// OwnClaim is what this node says of itself: one claim, signed again under a higher epoch whenever it changes, and on disk before
-// anybody hears of it.
+// OwnClaim manages this node's claim, the signed advertisement of its keys and endpoints. Each change is signed with a
+// higher epoch and saved to disk before subscribers are notified.
 type OwnClaim struct {
-	node    string
-	store   OwnStore
-	signer  Signer
-	prove   func(claim.Key) claim.Signer // with the private half of a lane's key; nil if there is none
+	node   string
+	store  OwnStore
+	signer Signer
+	// returns the signer for a WireGuard public key, or nil if this node lacks its private key
+	prove   func(claim.Key) claim.Signer
 	now     func() time.Time
 	changed task.Signal
 
@@ -39,8 +40,9 @@ type OwnClaim struct {
 	sealed []byte
 }
 
-// NewOwnClaim goes on where the claim in the store ends. If that cannot be used, it logs why and begins with none. prove returns
-// who signs with the private half of a lane's key, or nil if this node does not have it.
+// NewOwnClaim resumes from the claim in store. If that is unusable, it logs the reason and starts without a claim.
+// prove returns a signer that uses the private key of the given WireGuard public key, or nil if this node does not have
+// it.
 func NewOwnClaim(log *slog.Logger, node string, store OwnStore, signer Signer, prove func(claim.Key) claim.Signer) *OwnClaim {
 	o := &OwnClaim{
 		node: node, store: store, signer: signer, prove: prove, now: time.Now,
@@ -67,8 +69,8 @@ func (o *OwnClaim) resume() error {
 	return nil
 }
 
-// Update changes this node's claim. The epoch is not the caller's: it is always higher than the one before and, should the disk
-// have forgotten that, higher than it was.
+// Update applies change to this node's claim, then signs and saves it unless nothing changed. It sets the epoch itself:
+// higher than the previous one, and at least the current Unix time, so that it increases even after a disk loss.
 func (o *OwnClaim) Update(change func(*claim.Claim)) error {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -98,7 +100,7 @@ func (o *OwnClaim) Update(change func(*claim.Claim)) error {
 	return nil
 }
 
-// Current returns this node's claim and its signed form, which is nil before the first.
+// Current returns this node's claim and its signed encoding, which is nil if there is no claim yet.
 func (o *OwnClaim) Current() (claim.Claim, []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -108,7 +110,7 @@ func (o *OwnClaim) Current() (claim.Claim, []byte) {
 // Changed returns a new subscription to changes of the claim.
 func (o *OwnClaim) Changed() <-chan struct{} { return o.changed.Subscribe() }
 
-// SigningKey returns the key that the claim is verified with.
+// SigningKey returns the public key that verifies this node's claims.
 func (o *OwnClaim) SigningKey() claim.SigningKey { return o.signer.Public() }
 
 func equal(a, b claim.Claim) bool {

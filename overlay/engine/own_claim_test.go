@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/overlay/wireguard"
 )
 
-// ownClaim makes the claim of a node that has said where it is.
+// newTestOwnClaim returns an OwnClaim, stored in dir, that advertises key and the given endpoint.
 func ownClaim(t *testing.T, folder disk.Folder, key wireguard.PrivateKey, address string) *OwnClaim {
 	t.Helper()
 	signer, err := folder.LoadSigner()
@@ -54,8 +54,8 @@ func newTestKey(t *testing.T) wireguard.PrivateKey {
 	return key
 }
 
-// TestEpochsOnlyGrow holds that a claim changes its epoch when it changes and only then, over restarts, a lost disk, and
-// a clock that goes back.
+// TestEpochIncreasesOnlyWhenClaimChanges checks that a restart alone keeps the epoch, and that a change increases it
+// even after a disk loss or a backward clock step.
 func TestEpochsOnlyGrow(t *testing.T) {
 	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
 	first := ownClaim(t, folder, key, "192.0.2.1:51820")
@@ -85,7 +85,8 @@ func TestEpochsOnlyGrow(t *testing.T) {
 	}
 }
 
-// TestClaimIsOnDiskFirst holds that nobody hears of a claim that a restart would not know.
+// TestUnsavedClaimIsNotAdvertised checks that a claim that cannot be saved to disk neither becomes current nor notifies
+// subscribers.
 func TestClaimIsOnDiskFirst(t *testing.T) {
 	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
 	s := ownClaim(t, folder, key, "192.0.2.1:51820")
@@ -104,7 +105,8 @@ func TestClaimIsOnDiskFirst(t *testing.T) {
 	}
 }
 
-// TestTornClaimIsReplaced holds that a claim file that cannot be used is logged, not trusted, and does not stop the agent.
+// TestCorruptStoredClaimIsIgnored checks that an unreadable claim file is logged and ignored, and does not stop the
+// agent.
 func TestTornClaimIsReplaced(t *testing.T) {
 	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
 	ownClaim(t, folder, key, "192.0.2.1:51820")
@@ -123,7 +125,8 @@ func TestTornClaimIsReplaced(t *testing.T) {
 	}
 }
 
-// TestRejectionsAreCounted holds that what is rejected reaches the log, a few lines of it, and the status, all of it.
+// TestRejectedClaimsAreCountedButRarelyLogged checks that a flood of invalid claims causes only a few log lines, while
+// every rejection is counted.
 func TestRejectionsAreCounted(t *testing.T) {
 	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
 	s := ownClaim(t, folder, key, "192.0.2.1:51820")
@@ -138,7 +141,7 @@ func TestRejectionsAreCounted(t *testing.T) {
 	<-changed
 	bent := bytes.Clone(sealed)
 	epoch := bent[1:9]
-	binary.BigEndian.PutUint64(epoch, binary.BigEndian.Uint64(epoch)+1) // a higher one than was signed
+	binary.BigEndian.PutUint64(epoch, binary.BigEndian.Uint64(epoch)+1) // higher than the signed epoch
 	for i := range 1000 {
 		for _, name := range []string{"n1", fmt.Sprint("stranger", i)} {
 			if n.Verify(claim.Heard{Name: name, Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: bent}) == nil {

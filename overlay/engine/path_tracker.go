@@ -17,23 +17,26 @@ import (
 type (
 	// Prober sends probes to nodes through the tunnel.
 	Prober interface {
-		// Follow sets this node's own mesh addresses, and whom to probe.
+		// Follow sets this node's mesh IPs and the nodes to probe.
 		Follow(own []netip.Addr, to []path.Destination) error
 		Paths() []path.Path
 	}
-	// Rules keep ICMP errors from making smaller what is proved to arrive.
+	// Rules manages the nftables rules that drop ICMP errors reporting an MTU below a confirmed path MTU (a Proof).
 	Rules interface {
-		// Proved returns what they held for proved before this agent.
+		// Proved returns the confirmed path MTUs that the previous agent left in the rules.
 		Proved(context.Context) []Proof
 		SetProved([]Proof)
-		// Contradictions returns how many errors said less than each proof does. Proofs may share a count.
+		// Contradictions returns, for each Proof, the number of dropped ICMP errors that reported a lower MTU. Several
+		// Proofs may share one counter.
 		Contradictions([]Proof) (map[Proof]uint64, error)
 	}
-	// Carrier returns the largest packet that this node lets out to an endpoint, and the largest that is said to arrive there.
+	// Carrier returns two underlay MTUs for an endpoint: the limit of the local route, and the kernel's cached path
+	// MTU, which ICMP errors can lower.
 	Carrier func(endpoint netip.AddrPort) (limit, said int, err error)
 )
 
-// PathTracker has the way to each node probed, and tells the rules what is proved. Its exported fields are set before Run.
+// PathTracker gives the Prober its targets, and passes the confirmed path MTUs to the Rules. Set the exported fields
+// before calling Run.
 type PathTracker struct {
 	Log     *slog.Logger
 	Mesh    func() overlay.Mesh
@@ -42,19 +45,19 @@ type PathTracker struct {
 	Carrier Carrier
 	Prober  Prober
 	Rules   Rules
-	// Changed receives when the mesh may be another: a new node is probed at once.
+	// Changed fires when the mesh may have changed, so that a new node is probed immediately.
 	Changed <-chan struct{}
 
 	evidence *evidence
 }
 
-// trackEvery is how often the prober hears of the peers: how much has come from them has no event.
+// trackInterval is how often the peers are polled, because WireGuard sends no events for its byte counters.
 const trackEvery = 5 * time.Second
 
-// trackPause is the shortest time between two looks, however often the mesh changes.
+// minTrackInterval is the minimum time between two polls, however often the mesh changes.
 const trackPause = time.Second
 
-// Run tracks until ctx ends.
+// Run calls Track periodically and after each mesh change, until ctx is canceled.
 func (t *PathTracker) Run(ctx context.Context) error {
 	logged := ""
 	for {
@@ -79,8 +82,8 @@ func (t *PathTracker) Run(ctx context.Context) error {
 	}
 }
 
-// Track sets once whom to probe, and tells the rules what is proved if that is something else than before. It is for one
-// goroutine.
+// Track updates the probe targets, and updates the Rules if the confirmed path MTUs have changed. It is not safe for
+// concurrent use.
 func (t *PathTracker) Track(ctx context.Context) error {
 	if t.evidence == nil {
 		before := t.Rules.Proved(ctx)
@@ -105,8 +108,9 @@ func (t *PathTracker) Track(ctx context.Context) error {
 	return err
 }
 
-// targets are the peers that this node can send to, by the first mesh address that both have the family of. A node has a
-// peer on each lane; what this node sends goes by the route's.
+// probeTargets returns a target for each peer that shares an IP family with this node, addressed to its first mesh IP
+// in such a family. It combines the status of the peer's two WireGuard devices; the route decides which one the probes
+// use.
 func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Member, carries Carrier) []path.Destination {
 	names := namesOf(mesh)
 	received := map[string]int64{}
@@ -135,7 +139,7 @@ func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Me
 	return out
 }
 
-// reachable is the route to the first of a peer's pod CIDRs that this node has an address for.
+// firstUsableRoute returns the route to the first of cidrs for which this node has a source IP.
 func reachable(routes []overlay.Route, cidrs []netip.Prefix) (overlay.Route, bool) {
 	for _, cidr := range cidrs {
 		for _, r := range routes {
@@ -147,8 +151,8 @@ func reachable(routes []overlay.Route, cidrs []netip.Prefix) (overlay.Route, boo
 	return overlay.Route{}, false
 }
 
-// sizes are the largest packet that this node lets into the tunnel, and the largest that is said to arrive. The second is
-// a reason to probe; zero: nobody says.
+// probeSizes returns the largest packet that this node can send into the tunnel, and the largest that fits the kernel's
+// cached path MTU. The hint is only a reason to probe, not a limit, and is zero if unknown.
 func sizes(mtu int, endpoint netip.AddrPort, carries Carrier) (limit, hint int) {
 	if !endpoint.IsValid() {
 		return mtu, 0
@@ -160,7 +164,8 @@ func sizes(mtu int, endpoint netip.AddrPort, carries Carrier) (limit, hint int) 
 	return min(mtu, overlay.Fits(known, endpoint)), overlay.Fits(said, endpoint)
 }
 
-// doubt marks the targets whose peers are at the addresses.
+// markDoubted sets Doubted on each target whose WireGuard endpoint is in addresses, so that its path MTU is probed
+// again.
 func doubt(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh, addresses map[netip.Addr]bool) []path.Destination {
 	doubted := map[string]bool{}
 	names := namesOf(mesh)
@@ -175,7 +180,7 @@ func doubt(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh
 	return all
 }
 
-// namesOf are the nodes' names by their keys on each lane.
+// nodeNamesByKey maps the peers' public keys on both devices to their node names.
 func namesOf(mesh overlay.Mesh) map[claim.Key]string {
 	names := map[claim.Key]string{}
 	for _, lane := range mesh.Lanes {

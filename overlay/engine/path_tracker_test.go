@@ -31,7 +31,8 @@ type noPeers struct{}
 
 func (noPeers) Peers(context.Context) ([]overlay.PeerStatus, error) { return nil, nil }
 
-// TestTrackingRests holds that a new mesh is followed at once, and that one which stays costs a look every five seconds.
+// TestPathTrackerPollsOnChangeAndInterval checks that a mesh change updates the probe targets immediately, and that an
+// unchanged mesh is polled every five seconds.
 func TestTrackingRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

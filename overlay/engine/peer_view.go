@@ -12,19 +12,19 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// other is another node as a decision sees it.
+// peerView is the state of one remote node as of the current Lanes.Step.
 type other struct {
 	overlay.Node
 	party  preshared.Other
 	claim  claim.Claim
-	own    uint32 // this node's generation
+	own    uint32 // this node's key generation
 	alive  bool
-	remote bool // in another site
-	lane   int  // of its routes; -1: it has none
+	remote bool // the peer is in another site
+	lane   int  // the lane that the routes to the peer use, or -1 if there are none
 	have   [claim.Lanes]overlay.Preshared
-	shook  [claim.Lanes]time.Time // by the keys and the secret that the lane has
+	shook  [claim.Lanes]time.Time // last handshake with the lane's current WireGuard and preshared keys
 	fresh  [claim.Lanes]bool
-	// keyless reports that the device has completed a handshake without a preshared key.
+	// keylessSession is true for a lane that has completed a handshake without a preshared key.
 	keyless [claim.Lanes]bool
 	probe   path.Path
 	history *pairHistory
@@ -34,16 +34,16 @@ func (o other) pair(lane int) preshared.Pair {
 	return preshared.Pair{Own: o.party.Own[lane], Other: o.party.Keys[lane]}
 }
 
-// preferredLane is the lane of the newest generation that both nodes have.
+// preferredLane returns the lane of the newest key generation that both nodes have.
 func (o other) preferredLane() int { return int(min(o.own, o.claim.Generation) % claim.Lanes) }
 
-// steady reports whether gossip can reach the node. Between sites the tunnel must also have worked for a while, because after an
-// outage one lane recovers before the other.
+// stablyReachable reports whether gossip can reach the node. Between sites the tunnel must also have worked for a
+// while, because after an outage one lane recovers before the other.
 func (o other) steady(now time.Time) bool {
 	return o.alive && (!o.remote || !o.probe.Responsive.IsZero() && now.Sub(o.probe.Responsive) >= activeFor)
 }
 
-// probesByNode returns the probe results. There are none without LanesOptions.Probes.
+// probesByNode returns the probe results by node name, or nil if LanesOptions.Probes is not set.
 func (l *Lanes) probesByNode() map[string]path.Path {
 	if l.sites.probes == nil {
 		return nil
@@ -56,7 +56,8 @@ func (l *Lanes) probesByNode() map[string]path.Path {
 	return byNode
 }
 
-// others returns the nodes with a claim. A node with a recent handshake counts as alive, whatever gossip says.
+// buildPeerViews returns a view of each remote node that has a claim, oldest first. A node with a recent handshake
+// counts as alive, even if gossip reports it dead.
 func (l *Lanes) others(seen Observation) []other {
 	own, generation := l.keys.Public()
 	alive := make(map[string]bool, len(seen.members))
@@ -93,7 +94,7 @@ func (l *Lanes) others(seen Observation) []other {
 			}
 			o.party.InUse[lane] = o.lane == lane && o.fresh[lane] && !l.preshared.stranded(o, lane)
 		}
-		// Before both agents advertise sites, a request can arrive whose response cannot return.
+		// Until both agents advertise support for sites, a request can arrive whose response cannot be delivered.
 		if seen.sites.InOtherSite(n.Name) {
 			o.party.InUse = l.preshared.neededForGossip(o)
 		}

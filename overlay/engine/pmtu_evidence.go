@@ -12,23 +12,25 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// Proof is the largest packet that was seen to arrive whole, just now, at another node's address outside of the mesh.
+// Proof is a confirmed path MTU: the size of the largest underlay packet that recently reached a node's IP
+// unfragmented.
 type Proof struct {
 	Address netip.Addr
 	Size    uint16
 }
 
-// evidence is what is proved, and how much was said against it that the rules dropped.
+// pmtuEvidence tracks the confirmed path MTUs, and the counts of dropped ICMP errors that contradict them.
 type evidence struct {
 	proved  []Proof
-	dropped map[Proof]uint64     // at the last look
-	since   map[string]time.Time // when each node was first seen
-	turn    int                  // whose turn it is to be doubted
-	before  []Proof              // what was proved before this agent began
+	dropped map[Proof]uint64     // ICMP drop counters at the last poll
+	since   map[string]time.Time // by node name
+	turn    int                  // index in confirmed at which the next search for contradicted paths starts
+	before  []Proof              // confirmations left in the rules by the previous agent
 	began   time.Time
 }
 
-// still adds what was proved before this agent, as long as its own probes have had no time: a restart changes nothing.
+// mergeInherited adds the previous agent's confirmations to current until this agent's probes have had time to
+// complete, so that a restart does not change the rules. If both have an IP, the smaller size wins.
 func (e *evidence) still(now []Proof, at time.Time) []Proof {
 	if at.Sub(e.began) >= trial {
 		return now
@@ -51,10 +53,12 @@ func byAddress(a, b Proof) int {
 	return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Size, b.Size))
 }
 
-// mostDoubted bounds how many ways one look has probed for what is said: who forges one error could have all of them probed.
+// maxReprobesPerPoll limits the paths that one poll marks for probing. Paths share drop counters, so a single forged
+// ICMP error could otherwise trigger probes to every node.
 const mostDoubted = 64
 
-// doubts returns the addresses against whose proofs somebody may have spoken since the last time.
+// contradictedAddresses returns the IPs whose ICMP drop counter has increased since the previous call. It returns at
+// most maxReprobesPerPoll of them, and rotates through the rest in later calls.
 func (e *evidence) doubts(count func([]Proof) (map[Proof]uint64, error)) (map[netip.Addr]bool, error) {
 	before := e.dropped
 	now, err := count(e.proved)
@@ -77,15 +81,19 @@ func (e *evidence) doubts(count func([]Proof) (map[Proof]uint64, error)) (map[ne
 }
 
 const (
-	// fresh is how long a proof holds. The prober checks a known size more often, so that a few lost probes end none.
+	// confirmationTTL is how long a path MTU confirmation is valid. The prober renews it more often, so that a few lost
+	// probes do not let it expire.
 	fresh = 30 * time.Second
-	// patient is how long it holds while nothing at all comes back, as from a node that restarts.
+	// unresponsiveConfirmationTTL is how long a confirmation is valid while the node does not respond at all, as during
+	// a restart.
 	patient = 10 * time.Minute
-	// trial is how long the whole way to a node that was never heard is taken for proved, so that probes decide first.
+	// initialProbeGrace is how long the full MTU is assumed for a node that has not yet responded, so that probes can
+	// complete first.
 	trial = 20 * time.Second
 )
 
-// holds returns what is proved of a way, in the tunnel, where whole is the most that there is room for.
+// confirmedMTU returns the currently confirmed MTU inside the tunnel for p, or 0 if there is none. deviceMTU is the
+// WireGuard device's MTU.
 func holds(p path.Path, whole int, since, now time.Time) int {
 	switch {
 	case p.MTU == 0 && now.Sub(since) < trial:
@@ -98,7 +106,7 @@ func holds(p path.Path, whole int, since, now time.Time) int {
 	return 0
 }
 
-// meet notes who is seen for the first time, and forgets who is gone.
+// updateFirstSeen records when each node first appeared in paths, and forgets the nodes that are no longer there.
 func (e *evidence) meet(paths []path.Path, now time.Time) {
 	since := make(map[string]time.Time, len(paths))
 	for _, p := range paths {
@@ -110,9 +118,9 @@ func (e *evidence) meet(paths []path.Path, now time.Time) {
 	e.since = since
 }
 
-// proofs are the largest packets that have just arrived whole at the addresses where peers are. ICMP errors about such
-// packets are nobody's word against what was seen. A peer that is at two addresses, one for each lane, or at another than its
-// node's, proves nothing: it may say that it is where somebody else is.
+// currentProofs returns the confirmed underlay path MTU for each peer's IP. It omits a peer whose two devices have
+// endpoints at different IPs, or whose endpoint is not its node's address: that peer could be spoofing another host's
+// IP.
 func (e *evidence) proofs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths []path.Path, now time.Time) []Proof {
 	e.meet(paths, now)
 	at := map[claim.Key]netip.AddrPort{}

@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// TestRoutesFollowTheWays holds that a way's size reaches the route, and that a peer that is stuck is recreated.
+// TestPlanAppliesProbeResults checks that a probed path MTU is set on the route, and that a stalled peer is recreated.
 func TestRoutesFollowTheWays(t *testing.T) {
 	f := newFakeSides()
 	f.nodes = testNodes
@@ -38,8 +38,8 @@ func TestRoutesFollowTheWays(t *testing.T) {
 	}
 }
 
-// TestTargets holds that only peers with a family in common are probed, never beyond their route's MTU, and that what is
-// said to arrive is no limit.
+// TestProbeTargetsUseSharedFamilyAndRouteMTU checks that only peers with an IP family in common are probed, that the
+// route's MTU is the limit, and that the kernel's cached path MTU is only a hint.
 func TestTargets(t *testing.T) {
 	nodes := append(testNodes[:2:2],
 		overlay.Node{Name: "n3", PodCIDRs: kithtest.Prefixes("fd00:3::/64"), InternalIPs: kithtest.Addrs("192.0.2.3")},
@@ -63,7 +63,8 @@ func TestTargets(t *testing.T) {
 	}
 }
 
-// TestProofs: the rules hear of the address where a node is, and of the packet that carried the probe there.
+// TestProofsUseUnderlayAddressAndSize checks that a confirmation has the peer's underlay IP and the size of the
+// encapsulated probe, and that stale results and unexpected endpoints yield none.
 func TestProofs(t *testing.T) {
 	nodes := testNodes[:2:2]
 	local := testEngine(newFakeSides()).Local
@@ -114,10 +115,10 @@ func TestProofs(t *testing.T) {
 	}
 }
 
-// TestDoubts: who speaks against a proof has the way probed to all that share it, and what was said before there was any, or by
-// nobody, none.
+// TestDroppedICMPErrorTriggersReprobe checks that an increased drop counter marks every path that shares it. The first
+// reading, a counter reset and a failed read mark none.
 func TestDoubts(t *testing.T) {
-	type chain struct { // that proofs of one family and size share
+	type chain struct { // confirmations with the same family and size share a counter
 		is4  bool
 		size uint16
 	}
@@ -156,7 +157,7 @@ func TestDoubts(t *testing.T) {
 		case 2, 5:
 			counts[of(e.proved[0])]++
 			counts[of(e.proved[3])] += uint64(n / 5)
-		case 3: // the chain was recreated
+		case 3: // the nftables chain was recreated
 			counts[of(e.proved[0])] = 0
 		case 4:
 			fails = failing
@@ -167,7 +168,8 @@ func TestDoubts(t *testing.T) {
 	}
 }
 
-// TestDoubtedTargets: the target is the node whose peer, on any lane, is at the address.
+// TestMarkDoubtedMatchesEndpointOnEitherLane checks that a target is marked if its peer on either device has the given
+// IP.
 func TestDoubtedTargets(t *testing.T) {
 	nodes := testNodes[:2:2]
 	mesh, _ := overlay.Compute(testEngine(newFakeSides()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
@@ -181,7 +183,8 @@ func TestDoubtedTargets(t *testing.T) {
 	}
 }
 
-// TestProofsHold: a way is on trial before probes have decided, and what they proved outlives a silence, not an answer that says less.
+// TestConfirmedMTUExpiresUnlessRenewed checks that the full MTU is assumed until the first probes complete, and that a
+// confirmation lasts longer while the peer is unresponsive than while it responds without renewing it.
 func TestProofsHold(t *testing.T) {
 	begin := time.Unix(1e9, 0)
 	after := func(d time.Duration) time.Time { return begin.Add(d) }
@@ -207,7 +210,8 @@ func TestProofsHold(t *testing.T) {
 	}
 }
 
-// TestTrialIsNotRepeated: a node is on trial from when it is first seen, and again only if it was gone.
+// TestFirstSeenResetsOnlyAfterRemoval checks that a node's initial grace period restarts only if it disappears and
+// returns.
 func TestTrialIsNotRepeated(t *testing.T) {
 	var e evidence
 	begin := time.Unix(1e9, 0)
@@ -223,7 +227,8 @@ func TestTrialIsNotRepeated(t *testing.T) {
 	}
 }
 
-// TestDoubtsAreBounded: one error has a few ways probed of very many, each in its turn.
+// TestReprobesAreLimitedAndRotate checks that one poll marks at most maxReprobesPerPoll paths, and that later polls
+// reach the rest.
 func TestDoubtsAreBounded(t *testing.T) {
 	e, n := evidence{}, uint64(0)
 	for i := range 200 {
@@ -250,7 +255,8 @@ func TestDoubtsAreBounded(t *testing.T) {
 	}
 }
 
-// TestProofsOutliveTheAgent: what the kernel holds for proved when an agent starts stays until its own probes have had time.
+// TestInheritedProofsLastUntilProbesComplete checks that the previous agent's confirmations are kept for
+// initialProbeGrace after a restart.
 func TestProofsOutliveTheAgent(t *testing.T) {
 	proof := func(addr string, size uint16) Proof {
 		return Proof{Address: netip.MustParseAddr(addr), Size: size}

@@ -11,13 +11,13 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// SecretStore keeps preshared keys over restarts. Without any, LoadSecrets returns none.
+// SecretStore persists preshared keys across restarts. LoadSecrets returns nil if none are stored.
 type SecretStore interface {
 	LoadSecrets() ([]preshared.Secret, error)
 	SaveSecrets([]preshared.Secret) error
 }
 
-// presharedKeys agrees with each other node on a preshared key for each lane, while that is idle.
+// presharedKeys negotiates a WireGuard preshared key with each peer for each lane, while that lane is idle.
 type presharedKeys struct {
 	log        *slog.Logger
 	self       string
@@ -27,16 +27,16 @@ type presharedKeys struct {
 	agreements *preshared.Agreements
 
 	kept    []preshared.Secret
-	usable  map[preshared.Pair]overlay.Preshared // those that are kept
-	full    bool                                 // what was agreed on last could not be kept
-	lacking map[preshared.Pair]time.Time         // since when
+	usable  map[preshared.Pair]overlay.Preshared // the keys in saved, which are the only ones that may be installed
+	full    bool                                 // the latest keys could not be saved to disk
+	lacking map[preshared.Pair]time.Time         // when each lane began to need a new key
 	doubted map[preshared.Pair]time.Time
-	// confirmed are the lanes that have completed a handshake with a secret since this agent started, and stored those that had a
-	// secret at the start. Any other secret has never protected traffic.
+	// confirmed marks the lanes that have completed a handshake with a preshared key since this agent started, and
+	// loadedAtStart those that had a key on disk at startup. Any other key has never protected traffic.
 	confirmed, stored map[preshared.Pair]bool
 }
 
-// PresharedState says how two nodes stand with a lane's preshared key.
+// PresharedState is the negotiation state of the preshared key for one peer and lane.
 type PresharedState string
 
 const (
@@ -46,17 +46,18 @@ const (
 	PresharedOff      PresharedState = "off"
 )
 
-// asksAtOnce is how many nodes one step asks at most.
+// maxRequestsPerStep is the maximum number of key requests that one step sends.
 const asksAtOnce = 16
 
-// Two nodes that lack a secret: the first name asks at once, the other after a while. A secret with which no handshake
-// comes about is replaced.
+// If two nodes lack a key, the one with the lower name requests it immediately, and the other after
+// secondRequesterDelay. A key that completes no handshake for keyFailureTimeout is replaced.
 const (
 	secondAsks = 5 * time.Second
 	doubtAfter = 30 * time.Second
 )
 
-// requestLifetime exceeds the interval at which a node repeats a request.
+// requestLifetime is how long a peer's key request counts as pending. It exceeds the interval at which requests are
+// repeated.
 const requestLifetime = 5 * time.Second
 
 func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, messenger Messenger) *presharedKeys {
@@ -73,7 +74,8 @@ func newPresharedKeys(log *slog.Logger, self preshared.Self, store SecretStore, 
 	return k
 }
 
-// use lets what is on disk go into the device, and nothing else: a restart must not forget what the other end uses.
+// setSaved records the keys that are on disk. Only those may be installed, so that a restart cannot lose a key that the
+// peer uses.
 func (k *presharedKeys) use(kept []preshared.Secret) {
 	k.kept, k.usable = kept, make(map[preshared.Pair]overlay.Preshared, len(kept))
 	for _, s := range kept {
@@ -81,8 +83,8 @@ func (k *presharedKeys) use(kept []preshared.Secret) {
 	}
 }
 
-// step takes what has come, asks for what lacks, and keeps what is agreed on before it goes into the device. While that
-// cannot be kept, it agrees on nothing more.
+// step handles received messages, requests missing keys, and saves new keys so that they can be installed. While saving
+// fails, it negotiates no further keys.
 func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) error {
 	parties := make(map[string]preshared.Other, len(others))
 	all := make([]preshared.Other, 0, len(others))
@@ -109,7 +111,7 @@ func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) e
 			if failed && k.expendable(o, lane, now) {
 				k.discard(o, lane, "no handshake completes with it")
 			}
-			// A secret that is replaced stays in the device until the response arrives.
+			// A key that is being replaced stays in the device until the response arrives.
 			if replace := failed && k.willing && o.steady(now); !replace && !k.lacks(o, lane) {
 				continue
 			}
@@ -125,14 +127,16 @@ func (k *presharedKeys) step(now time.Time, others []other, messages [][]byte) e
 	return k.keep()
 }
 
-// yields reports whether the routes must move to a lane because the peer asks for the secret of the other one. A pending request
-// would keep them from moving, and two nodes that send on different lanes would wait for each other forever.
+// yieldsToPeerRequest reports whether this node must not request a key for lane, because the peer has requested one for
+// the lane in use and the routes must move here first. A pending request would block that move, and two nodes that send
+// on different lanes would deadlock.
 func (k *presharedKeys) yields(o other, lane int, now time.Time) bool {
 	return o.lane == 1-lane && o.fresh[lane] && o.fresh[o.lane] && k.requested(o, o.lane, now)
 }
 
-// expendable reports whether a secret that completes no handshake may be discarded without proof that the peer lacks it. For one
-// that may have protected traffic this is the last resort, for two nodes that have different secrets and cannot negotiate.
+// mayDiscard reports whether a key that completes no handshake may be discarded without proof that the peer lacks it.
+// For a key that may have protected traffic, this is a last resort after a long outage, in case the two nodes have
+// different keys and cannot negotiate.
 func (k *presharedKeys) expendable(o other, lane int, now time.Time) bool {
 	if !k.willing || !k.protects(o, lane) {
 		return true
@@ -153,17 +157,19 @@ func (k *presharedKeys) discard(o other, lane int, reason string) {
 	}
 }
 
-// protects reports whether a lane has a secret that may have protected traffic.
+// isProtected reports whether a lane has a preshared key that may have protected traffic.
 func (k *presharedKeys) protects(o other, lane int) bool {
 	return !k.key(o, lane).IsZero() && (k.confirmed[o.pair(lane)] || k.stored[o.pair(lane)])
 }
 
-// onlyProtected reports whether a lane has such a secret while that of the other lane is still to be negotiated.
+// isOnlyProtectedLane reports whether lane is protected by a preshared key while the other lane's key is still to be
+// negotiated.
 func (k *presharedKeys) onlyProtected(o other, lane int) bool {
 	return k.protects(o, lane) && !k.settled(o, 1-lane)
 }
 
-// since is for how long something has been so, given when it was so before; it is noted for the next time.
+// trackDuration returns how long a condition has been true for pair. It copies the start time from before to next, or
+// uses now if there is none.
 func since(before, next map[preshared.Pair]time.Time, pair preshared.Pair, now time.Time) time.Duration {
 	start, ok := before[pair]
 	if !ok {
@@ -188,25 +194,27 @@ func (k *presharedKeys) take(messages [][]byte, parties map[string]preshared.Oth
 	}
 }
 
-// stranded reports whether the peer has asked for the secret of a lane since its last handshake, so that the lane no longer works,
-// while the routes cannot move away because the other lane has no secret.
+// isStranded reports whether the routes are stuck on a broken lane: the peer has requested a new key for it since the
+// last handshake, and the other lane has no key to move to.
 func (k *presharedKeys) stranded(o other, lane int) bool {
 	return k.agreements.Wanted(o.party, lane).After(o.shook[lane]) && k.onlyProtected(o, lane)
 }
 
-// lacks says that a lane to a living node needs a secret. While their generations differ, one end is about to give the
-// lane of the later one new keys.
+// needsKey reports whether a lane to a live peer needs a preshared key. While the nodes' generations differ, it skips
+// the lane whose WireGuard key one of them is about to replace.
 func (k *presharedKeys) lacks(o other, lane int) bool {
 	ends := o.own != o.claim.Generation && lane != o.preferredLane()
-	// Generations that are further apart may stay so, and between sites the lane in use gets its secret through the other one.
+	// Generations more than one apart may never converge. Between sites, the other lane then needs a key too, because
+	// the negotiation for the lane in use travels through it.
 	if apart := max(o.own, o.claim.Generation) - min(o.own, o.claim.Generation); apart > 1 && o.remote && !k.settled(o, 1-lane) {
 		ends = false
 	}
 	return o.alive && !ends && !o.party.Keys[lane].IsZero() && !k.agreements.Settled(o.party, lane)
 }
 
-// doubts reports whether a secret completes no handshake although the peer can be reached: it may have another. Between sites
-// gossip needs the tunnel, so the evidence there is a response to a probe or a handshake initiation.
+// isKeyFailing reports whether an installed key completes no handshake although the peer is reachable, which suggests
+// that the peer has a different key. Between sites gossip needs the tunnel, so reachability is shown by a probe
+// response or a handshake initiation.
 func (k *presharedKeys) doubts(o other, lane int) bool {
 	reachable := o.alive
 	if h := &o.history.lanes[lane]; o.remote {
@@ -217,9 +225,9 @@ func (k *presharedKeys) doubts(o other, lane int) bool {
 	return reachable && !key.IsZero() && installed && k.settled(o, lane) && !o.fresh[lane]
 }
 
-// neededForGossip returns the lanes to another site whose secret must not change now. The negotiation travels through the tunnel
-// there, and a lane is down from the moment one end installs a secret until the other receives it. So a lane is free only while
-// the routes use the other one and have no reason to leave it.
+// lanesNeededForGossip returns the lanes to a node in another site whose preshared key must not change now. The
+// negotiation travels through the tunnel, and a lane is down from when one node installs a key until the other receives
+// it. A lane is therefore free only while the routes use the other one and have no reason to leave it.
 func (k *presharedKeys) neededForGossip(o other) (needed [claim.Lanes]bool) {
 	preferred := o.preferredLane()
 	for lane := range needed {
@@ -237,7 +245,7 @@ func (k *presharedKeys) ask(p preshared.Other, lane int, now time.Time) error {
 	return err
 }
 
-// keep writes what has changed.
+// saveIfChanged writes the negotiated keys to disk if they differ from the saved ones.
 func (k *presharedKeys) keep() error {
 	all := k.agreements.Secrets()
 	if slices.Equal(all, k.kept) {
@@ -252,7 +260,7 @@ func (k *presharedKeys) keep() error {
 	return err
 }
 
-// key is what the device may have.
+// savedKey returns the preshared key to install on a lane, or the zero key if none is saved.
 func (k *presharedKeys) key(o other, lane int) overlay.Preshared {
 	return k.usable[o.pair(lane)]
 }
@@ -264,32 +272,32 @@ func (k *presharedKeys) keys(o other) (out [claim.Lanes]overlay.Preshared) {
 	return out
 }
 
-// shook is when a lane to another node last proved to carry.
+// lastValidHandshake returns the lane's last handshake, or zero if that no longer shows that the lane works.
 func (k *presharedKeys) shook(o other, lane int, now time.Time) time.Time {
-	// What was agreed on just now is not in the device yet: its handshake is of what was before.
+	// A key that is being negotiated or is not installed yet invalidates the handshake made with the previous key.
 	if o.have[lane] != k.key(o, lane) || k.agreements.Asked(o.party, lane, now) {
 		return time.Time{}
 	}
-	// So is one before the other end asked for a secret, as it does when it has none: its Node was recreated, or its disk lost.
+	// So does a key request from the peer: it has lost its key, because its Node was recreated or its disk was lost.
 	if k.requested(o, lane, now) {
 		return time.Time{}
 	}
 	return o.shook[lane]
 }
 
-// requested reports whether the peer has asked for the secret of a lane in use since its last handshake. A lane that has no secret
-// still works, so there the request counts only while the peer repeats it.
+// peerRequestedKey reports whether the peer has requested a key for a lane in use since its last handshake. A lane
+// without a key still works, so there the request counts only while the peer repeats it.
 func (k *presharedKeys) requested(o other, lane int, now time.Time) bool {
 	wanted := k.agreements.Wanted(o.party, lane)
 	return !o.shook[lane].After(wanted) && (!k.key(o, lane).IsZero() || now.Sub(wanted) < requestLifetime)
 }
 
-// settled says that the device may have what was agreed on.
+// isSettled reports whether the negotiation for a lane has finished and its result has been saved.
 func (k *presharedKeys) settled(o other, lane int) bool {
 	return k.agreements.Settled(o.party, lane) && k.agreements.Key(o.party, lane) == k.key(o, lane)
 }
 
-// open says that there is something to agree on.
+// hasPendingWork reports whether any lane needs a key or has a failing one.
 func (k *presharedKeys) open(others []other) bool {
 	for _, o := range others {
 		for lane := range claim.Lanes {

@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// Members lists every Node with what gossip says of it, and every member that has no Node.
+// Members returns the gossip state of every Node, and of every member that has no Node, sorted by name.
 func Members(nodes []overlay.Node, seen []overlay.Member) []agentapi.Member {
 	all := map[string]agentapi.Member{}
 	for _, n := range nodes {
@@ -41,7 +41,7 @@ func Members(nodes []overlay.Node, seen []overlay.Member) []agentapi.Member {
 	return out
 }
 
-// Peers returns what the devices and the lanes say of each node.
+// Peers returns the WireGuard status of each peer on its sending lane, with byte counts for both lanes.
 func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]PeerLanes) []agentapi.Peer {
 	byKey := make(map[claim.Key]overlay.PeerStatus, len(statuses))
 	for _, s := range statuses {
@@ -64,10 +64,12 @@ func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]Pe
 	return out
 }
 
-// silentFor is how long a way is silent before a person is to hear of it: until then peers are recreated.
+// unresponsiveReportDelay is how long a node must be unresponsive before it is reported. Until then, recreating its
+// WireGuard peer may fix it.
 const silentFor = time.Minute
 
-// Silent says which nodes live, as gossip has it, and do not answer by the tunnel; empty if all do. No node's state says so.
+// Silent returns a message that lists the nodes that are alive in gossip but do not respond through the tunnel, or ""
+// if there are none. The member states alone do not reveal this.
 func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
 	var names []string
 	for _, p := range paths {
@@ -88,5 +90,5 @@ func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
 		"Check that firewalls between them allow WireGuard's UDP ports.", strings.Join(names, ", "), more)
 }
 
-// mostNamed is how many nodes a sentence names.
+// maxListedNodes is the maximum number of node names in a message.
 const mostNamed = 5

@@ -17,7 +17,8 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-// TestMembers: each Node and each member is there once, where gossip says that it is, or else where its Node does.
+// TestMembersMergesNodesAndGossip checks that each Node and member appears once, with its gossip address or else its
+// Node address.
 func TestMembers(t *testing.T) {
 	at := kithtest.Addrs("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9")
 	got := Members([]overlay.Node{{Name: "n2", InternalIPs: at[1:2]}, {Name: "n1", InternalIPs: at[:1]}, {Name: "n4"}}, []overlay.Member{
@@ -32,7 +33,8 @@ func TestMembers(t *testing.T) {
 	}
 }
 
-// TestPeers: a node's peer is shown on the lane that it is sent to on, with what came and went on both.
+// TestPeersReportsSendingLaneAndTotalBytes checks that a peer is shown with its sending lane's key and the byte counts
+// of both lanes.
 func TestPeers(t *testing.T) {
 	keys := [claim.Lanes]claim.Key{{1}, {2}}
 	var mesh overlay.Mesh
@@ -47,7 +49,8 @@ func TestPeers(t *testing.T) {
 	}
 }
 
-// TestSilentNodesAreNamed: only those that live and have been silent for long, and of many only some.
+// TestSilentListsLongUnresponsiveLiveNodes checks that only live nodes that have been unresponsive for a minute are
+// listed, and that a long list is truncated.
 func TestSilentNodesAreNamed(t *testing.T) {
 	now := time.Unix(1000, 0)
 	members := []overlay.Member{{Name: "dead"}}

@@ -13,29 +13,30 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// Bounds knows which addresses no pod CIDR may take. What it cannot find out binds nobody.
+// Bounds tracks the address ranges that pod CIDRs must stay within, and the reserved ranges that they must not overlap.
+// A range that it cannot determine imposes no restriction.
 type Bounds struct {
 	log        *slog.Logger
 	node       string
 	configured []netip.Prefix
 	reserved   func() ([]overlay.Reserved, error)
 
-	read chan struct{} // closed once the API server has responded
+	read chan struct{} // closed once the cluster's ranges have been read from the API server
 
 	mu      sync.Mutex
-	here    []overlay.Reserved // what this node must reach
+	here    []overlay.Reserved // this node's gateways and DNS servers
 	cluster overlay.ClusterAddresses
 }
 
-// NewBounds knows what this node must reach outside of the tunnel, as reserved returns it, and the pods' ranges if some are
-// configured.
+// NewBounds returns a Bounds for the named node. configured are the pod ranges from the configuration, if any. reserved
+// returns the addresses that the node must reach outside the tunnel.
 func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.Reserved, error)) *Bounds {
 	b := &Bounds{log: log, node: node, configured: configured, reserved: reserved, read: make(chan struct{})}
 	b.refresh()
 	return b
 }
 
-// Get returns the bounds as they are known now.
+// Get returns the currently known ranges.
 func (b *Bounds) Get() overlay.Bounds {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -49,7 +50,7 @@ func (b *Bounds) Get() overlay.Bounds {
 	return out
 }
 
-// Servers returns the addresses of the API server, as it says them.
+// Servers returns the API server's IPs from its EndpointSlice.
 func (b *Bounds) Servers() []netip.Addr {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -63,7 +64,7 @@ func (b *Bounds) ServerPorts() []uint16 {
 	return b.cluster.ServerPorts
 }
 
-// Wait returns once Run has read the cluster's addresses, or ctx has ended.
+// Wait blocks until Run has read the cluster's ranges, or ctx is canceled.
 func (b *Bounds) Wait(ctx context.Context) {
 	select {
 	case <-b.read:
@@ -81,7 +82,7 @@ func (b *Bounds) refresh() {
 	b.here = here
 }
 
-// SetCluster takes what the API server says, and reports whether it says something new.
+// SetCluster stores the ranges read from the API server, and reports whether they changed.
 func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -92,10 +93,11 @@ func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
 	return true
 }
 
-// refreshEvery is how often the API server is asked for the cluster's ranges, which seldom change.
+// clusterRangesInterval is how often the cluster's ranges, which rarely change, are read from the API server.
 const refreshEvery = time.Hour
 
-// Run asks the API server for the cluster's ranges, and has nodes granted again if they are others, until ctx ends.
+// Run periodically reads the cluster's ranges until ctx is canceled. When they change, it triggers a new validation of
+// all nodes.
 func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Context) (overlay.ClusterAddresses, error)) error {
 	if err := nodes.WaitSynced(ctx); err != nil {
 		return nil
@@ -119,8 +121,8 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 	}
 }
 
-// plausible leaves out kubeadm's range of pods where this node's own CIDR, or that of most nodes, is not in it: then it is
-// not what CIDRs are allocated from, and must refuse nobody.
+// dropUnusedPodRange removes kubeadm's pod range from c if this node's pod CIDR, or most nodes' CIDRs, lie outside it.
+// CIDRs are then evidently not allocated from that range, so it must not cause any to be rejected.
 func plausible(c overlay.ClusterAddresses, self string, nodes []overlay.Node) overlay.ClusterAddresses {
 	inside, outside := 0, 0
 	for _, n := range nodes {

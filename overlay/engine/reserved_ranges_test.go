@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// TestKubeadmsRangeMustBeTheClusters: kubeadm's configuration refuses nobody where CIDRs are not allocated from it.
+// TestUnusedKubeadmPodRangeIsIgnored checks that kubeadm's pod range is not enforced if the nodes' CIDRs are not
+// allocated from it.
 func TestKubeadmsRangeMustBeTheClusters(t *testing.T) {
 	configured := overlay.ClusterAddresses{Pods: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/12")}
 	for name, of := range map[string]struct {

@@ -17,16 +17,16 @@ import (
 // RouteChecker finds routes and routing rules that take precedence over those of a mesh.
 type RouteChecker interface {
 	Conflicts(overlay.Mesh) ([]overlay.RouteConflict, error)
-	// Changed receives when there may be a new conflict.
+	// Changed fires when there may be a new conflict.
 	Changed() <-chan struct{}
 }
 
-// RouteMonitor reports route conflicts. It does not repair them, because the routes and rules belong to other software. Its
-// exported fields are set before Run.
+// RouteMonitor reports routes and routing rules that override the mesh's routes. It does not repair them, because they
+// belong to other software. Set the exported fields before calling Run.
 type RouteMonitor struct {
 	Log   *slog.Logger
 	State func() State
-	// StateChanged receives when State may return something else.
+	// StateChanged fires when the result of State may have changed.
 	StateChanged <-chan struct{}
 
 	mu       sync.Mutex
@@ -34,9 +34,10 @@ type RouteMonitor struct {
 }
 
 const (
-	// routePause batches changes, and gives the Engine time to restore its own routes.
+	// routeCheckDelay batches changes, and gives the Engine time to restore its own routes.
 	routePause = time.Second
-	// recheckEvery applies only while there is a problem: IPv4 routes that vanish with their device cause no notification.
+	// conflictRecheckInterval is the polling interval while there is a problem. The kernel sends no notification for
+	// IPv4 routes that are removed along with their device.
 	recheckEvery = 3 * time.Second
 )
 
@@ -47,7 +48,7 @@ func (m *RouteMonitor) Diagnostics() []agentapi.Problem {
 	return slices.Clone(m.problems)
 }
 
-// Run checks after each change of the kernel's or the mesh's routes, until ctx ends.
+// Run checks for conflicts after each change to the kernel's or the mesh's routes, until ctx is canceled.
 func (m *RouteMonitor) Run(ctx context.Context, routes RouteChecker) error {
 	var checked overlay.Mesh
 	due := time.After(routePause)
@@ -72,7 +73,7 @@ func (m *RouteMonitor) Run(ctx context.Context, routes RouteChecker) error {
 	}
 }
 
-// routing returns the routes of the mesh, or none while they are not in the kernel.
+// appliedRoutes returns the mesh's pod routes, or none if the mesh is not up.
 func (m *RouteMonitor) routing() overlay.Mesh {
 	if s := m.State(); s.Up {
 		return overlay.Mesh{Routes: s.Mesh.PodRoutes(), Unreachable: s.Mesh.Unreachable}
@@ -80,7 +81,7 @@ func (m *RouteMonitor) routing() overlay.Mesh {
 	return overlay.Mesh{}
 }
 
-// check updates the diagnostics and reports whether there are any.
+// updateProblems checks for conflicts, stores them as diagnostics, and reports whether there are any.
 func (m *RouteMonitor) check(routes RouteChecker, mesh overlay.Mesh) bool {
 	var problems []agentapi.Problem
 	conflicts, err := routes.Conflicts(mesh)

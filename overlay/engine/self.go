@@ -14,57 +14,58 @@ import (
 )
 
 type (
-	// Interfaces says what addresses this node has.
+	// Interfaces provides the addresses of this node's network interfaces.
 	Interfaces interface {
 		Addresses() ([]overlay.Placed, error)
-		// SourceTo returns the address that packets to another bear.
+		// SourceTo returns the source IP that the kernel selects for a destination.
 		SourceTo(netip.Addr) (netip.Addr, error)
 	}
-	// Publisher writes on this node's Node object. It tries until it succeeds or ctx ends.
+	// Publisher writes annotations on the local Node. Publish retries until it succeeds or ctx is canceled.
 	Publisher interface {
 		Publish(context.Context, overlay.Publication) error
 	}
-	// Gossiper hands this node's claim to the other members, and encrypts with the cluster's keys.
+	// Gossiper distributes this node's signed claim (SetRecord), and encrypts gossip with the given keys (SetKeys).
 	Gossiper interface {
 		SetRecord(ctx context.Context, record []byte) error
 		SetKeys([][]byte) error
 	}
-	// GossipKeys are the cluster's.
+	// GossipKeys provides the cluster's gossip encryption keys.
 	GossipKeys interface {
 		Keys() ([][]byte, error)
 		Changed() <-chan struct{}
 	}
 )
 
-// Self is this node in the mesh: where it is, and what it says of itself. Its exported fields are set before the first call.
+// Self determines this node's underlay IP, and publishes its claim on its Node and through gossip. Set the exported
+// fields before calling any method.
 type Self struct {
 	Log        *slog.Logger
 	Name       string
-	Port       uint16 // WireGuard's, for the first lane
+	Port       uint16 // WireGuard port of the first device
 	Claim      *OwnClaim
 	Nodes      *Nodes
 	Interfaces Interfaces
-	// Choice is what the configuration says of this node's address. Targets returns the addresses that Choice.Reaches stands for.
+	// Choice is the configured rule for selecting the underlay IP. Targets resolves Choice.Reaches to IPs.
 	Choice  overlay.Choice
 	Targets func() ([]netip.Addr, error)
 	// APIServers returns the API server's addresses, for a Node without an InternalIP. It may be nil.
 	APIServers func() []netip.Addr
-	// OwnInterfaces is how the names of Kith's own interfaces begin: no address there is the underlay's.
+	// OwnInterfaces is the name prefix of Kith's interfaces, whose addresses are never used for the underlay.
 	OwnInterfaces string
-	// Advertisement returns what the mesh is ready for. Until it knows, the annotations keep their values, so that a restart does not
-	// turn encryption off. It may be nil.
+	// Advertisement returns the node traffic annotations to publish. While it returns false, they keep their current
+	// values, so that a restart does not turn encryption off. It may be nil.
 	Advertisement func() (Advertisement, bool)
 
 	obstacle atomic.Pointer[string]
 }
 
-// lookEvery is how often this node looks whether its address is still its own: interfaces change without its Node.
+// addressPollInterval is how often the interface addresses are checked, because they can change without a Node update.
 const lookEvery = 5 * time.Second
 
-// Node returns this node's own Node, if there is one.
+// Node returns the local Node and whether it exists.
 func (s *Self) Node() (overlay.Node, bool) { return s.Nodes.Get(s.Name) }
 
-// Obstacle returns what keeps this node from its place in the mesh, or from a new one; empty: nothing.
+// Obstacle returns the reason why this node cannot join the mesh or determine its current IP, or "" if there is none.
 func (s *Self) Obstacle() string {
 	if text := s.obstacle.Load(); text != nil {
 		return *text
@@ -72,7 +73,7 @@ func (s *Self) Obstacle() string {
 	return ""
 }
 
-// SetObstacle has Obstacle return an error's text.
+// SetObstacle sets the error that Obstacle reports. A nil error clears it.
 func (s *Self) SetObstacle(err error) {
 	text := ""
 	if err != nil {
@@ -81,7 +82,7 @@ func (s *Self) SetObstacle(err error) {
 	s.obstacle.Store(&text)
 }
 
-// Introduce makes this node's claim say who it is, which keys it has, and where it is to be found.
+// Introduce updates this node's claim with its Node UID, WireGuard keys and endpoint.
 func (s *Self) Introduce(keys Keyring, address netip.Addr) error {
 	self, ok := s.Node()
 	if !ok {
@@ -94,8 +95,8 @@ func (s *Self) Introduce(keys Keyring, address netip.Addr) error {
 	})
 }
 
-// Publish keeps this node's claim and addresses on its Node object, also after the object was recreated, until ctx ends. What it
-// cannot find out or keep on disk now, it tries again.
+// Publish keeps this node's claim and addresses up to date on its Node, even if the Node is recreated, until ctx is
+// canceled. It retries after failing to read the addresses or save the claim.
 func (s *Self) Publish(ctx context.Context, to Publisher) error {
 	nodes, claimed := s.Nodes.Changed(), s.Claim.Changed()
 	logged := ""
@@ -122,9 +123,9 @@ func (s *Self) Publish(ctx context.Context, to Publisher) error {
 	}
 }
 
-// publication returns what belongs on the Node object, if that and a claim are there.
+// buildPublication returns the annotations for the local Node. ok is false until both the Node and a claim exist.
 func (s *Self) publication() (p overlay.Publication, ok bool, err error) {
-	if !s.Nodes.HasSynced() { // what is cached may be of a Node before this one
+	if !s.Nodes.HasSynced() { // the cached Node may have been deleted and recreated since
 		return p, false, nil
 	}
 	current, signed := s.Claim.Current()
@@ -157,9 +158,9 @@ func (s *Self) publication() (p overlay.Publication, ok bool, err error) {
 	return p, true, nil
 }
 
-// Follow hands gossip this node's claim and the cluster's keys whenever they change, until ctx ends. A node that is no longer at
-// address starts its agent again, by an error: sockets and claims then bear the new address, and the kernel keeps what it has
-// meanwhile.
+// Follow passes this node's claim and the gossip keys to members whenever they change, until ctx is canceled. If the
+// node's IP is no longer address, it returns an error so that the agent restarts with new sockets and a new claim. The
+// kernel keeps the mesh during the restart.
 func (s *Self) Follow(ctx context.Context, address netip.Addr, members Gossiper, keys GossipKeys) error {
 	claimed, rekeyed := s.Claim.Changed(), keys.Changed()
 	logged := ""

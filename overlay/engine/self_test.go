@@ -15,8 +15,9 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// fakeInterfaces are those of a node with two networks, and a mesh device. Each network's addresses lead to its own.
-type fakeInterfaces map[string]string // names by addresses
+// fakeInterfaces is an Interfaces for a node with two /24 networks and a mesh device. Each network is reached from its
+// own IP.
+type fakeInterfaces map[string]string // maps an IP to its interface name
 
 func (f fakeInterfaces) Addresses() (out []overlay.Placed, err error) {
 	for _, address := range []string{"192.0.2.1", "10.50.0.2", "10.50.0.1", "10.244.1.1"} {
@@ -41,7 +42,7 @@ func twoNetworks() fakeInterfaces {
 	return fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1", "10.50.0.1": "eth1", "10.244.1.1": "kith0"}
 }
 
-// selfOf is a node that looks for its own address: its InternalIP is 192.0.2.1, and it has claimed 10.50.0.1.
+// newTestSelf returns a Self whose InternalIP is 192.0.2.1 and whose current claim has 10.50.0.1.
 func selfOf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Self {
 	t.Helper()
 	n := laneNetwork(t, true)[0]
@@ -60,8 +61,8 @@ func selfOf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Self {
 	}
 }
 
-// TestOwnAddressOfTwoNetworks: on a node with two networks each key leads to the address that it says; without any it is the
-// InternalIP. One that goes is not replaced by another network's.
+// TestAddressFollowsUnderlayConfig checks on a node with two networks that each underlay setting selects the matching
+// IP, that the default is the InternalIP, and that a removed IP is not replaced by one from the other network.
 func TestOwnAddressOfTwoNetworks(t *testing.T) {
 	for want, choices := range map[string][]overlay.Choice{
 		"192.0.2.1": {{}, {Interface: "eth0"}, {Interface: "eth.*"}, {CIDRs: kithtest.Prefixes("192.0.2.0/24")}, {Reaches: "192.0.2.7"}},
@@ -84,8 +85,8 @@ func TestOwnAddressOfTwoNetworks(t *testing.T) {
 	}
 }
 
-// TestWrongChoiceIsSaid: a node that has no address such as the configuration chooses takes no other, and its status names the
-// key, what there is, and the fix.
+// TestUnmatchedUnderlayConfigIsReported checks that a node without a matching IP selects none, and that Obstacle names
+// the setting and the remedy.
 func TestWrongChoiceIsSaid(t *testing.T) {
 	for key, choice := range map[string]overlay.Choice{
 		"underlay.interface nosuch":         {Interface: "nosuch"},
@@ -103,8 +104,8 @@ func TestWrongChoiceIsSaid(t *testing.T) {
 	}
 }
 
-// TestWithoutTheAPIServerANodeStays: a node whose place is that which leads to the API server goes on where it was while nobody says
-// where that is.
+// TestAddressUsesClaimWithoutAPIServer checks that a node configured with underlay.reaches: api-server keeps its
+// claimed IP while the API server's address is unknown.
 func TestWithoutTheAPIServerANodeStays(t *testing.T) {
 	s := selfOf(t, overlay.Choice{Reaches: "api-server"}, twoNetworks())
 	if got, err := s.Address(); err != nil || got.String() != "10.50.0.1" {
@@ -118,7 +119,7 @@ func TestWithoutTheAPIServerANodeStays(t *testing.T) {
 	}
 }
 
-// publisher hands on what is published.
+// chanPublisher is a Publisher that sends each publication on the channel.
 type publisher chan overlay.Publication
 
 func (p publisher) Publish(ctx context.Context, now overlay.Publication) error {
@@ -129,7 +130,7 @@ func (p publisher) Publish(ctx context.Context, now overlay.Publication) error {
 	return nil
 }
 
-// failingInterfaces cannot be listed at first, as while pods come and go.
+// failingInterfaces fails the first calls to Addresses, as can happen while pod interfaces are created or deleted.
 type failingInterfaces struct {
 	fakeInterfaces
 	failures int
@@ -142,7 +143,7 @@ func (f *failingInterfaces) Addresses() ([]overlay.Placed, error) {
 	return f.fakeInterfaces.Addresses()
 }
 
-// syncedNodes is a watch that has listed one Node.
+// syncedNodes is a synced NodeWatch with one Node.
 type syncedNodes struct {
 	NodeWatch
 	node overlay.Node
@@ -153,7 +154,8 @@ func (syncedNodes) HasSynced() bool                  { return true }
 func (syncedNodes) Changed() <-chan struct{}         { return nil }
 func (syncedNodes) WaitSynced(context.Context) error { return nil }
 
-// TestPublishingSurvivesAnError: a node that cannot list its addresses for once does not end its agent, and publishes later.
+// TestPublishRetriesAfterInterfaceError checks that Publish keeps running after it fails to list the addresses, and
+// publishes later.
 func TestPublishingSurvivesAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := selfOf(t, overlay.Choice{}, &failingInterfaces{fakeInterfaces: twoNetworks(), failures: 3})
@@ -175,7 +177,7 @@ func TestPublishingSurvivesAnError(t *testing.T) {
 	})
 }
 
-// TestNodeWithoutInternalIP covers a Node that an external cloud provider has not initialized yet.
+// TestAddressFallsBackWithoutInternalIP covers a Node that an external cloud provider has not initialized yet.
 func TestNodeWithoutInternalIP(t *testing.T) {
 	unclaimed := fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1"}
 	for name, c := range map[string]struct {

@@ -9,40 +9,45 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// WireGuard reports only the time of a peer's last handshake and a byte counter. A recent handshake does not prove that the other
-// end still has the session, and recreating a peer erases both values. This file keeps the history that decisions need.
+// WireGuard reports only the time of a peer's last handshake and a byte counter. A recent handshake does not prove that
+// the peer still has the session, and recreating a peer erases both values. This file keeps the history needed to tell
+// whether a session works. To "reset" a lane is to recreate its WireGuard peer, which forces a handshake.
 
 const (
-	// The byte counter reveals a handshake initiation, because transport messages are padded (WireGuard paper, sections 5.4.2 and
-	// 5.4.6). The MTU limits the padding of large packets, which can then cause a needless handshake, but no key trial.
+	// A handshake initiation can be recognized in the byte counter, because transport messages are padded to 16 bytes
+	// and initiations are not (WireGuard paper, sections 5.4.2 and 5.4.6). The MTU limits the padding of large packets,
+	// which may therefore be mistaken for an initiation. That can cause a needless handshake, but never a preshared key
+	// trial.
 	initiationSize   = 148
 	transportPadding = 16
 	minLimitedPacket = 576
 
-	// initiateAfter is how long the end that does not normally initiate on an idle lane waits for the other. The delay keeps the
-	// two initiations from crossing.
+	// secondInitiatorDelay is how long the node that does not normally initiate on an idle lane waits for its peer to
+	// do so. The delay keeps the two initiations from crossing.
 	initiateAfter = 2 * time.Second
-	// activeFor is how long a handshake or a received packet counts as evidence that the peer has the session.
+	// sessionEvidenceTTL is how long a handshake or a received packet counts as evidence that the peer has the session.
 	activeFor = 10 * time.Second
-	// evidenceWait is how long routes that are due to move wait for such evidence before the agent forces a handshake.
+	// sessionEvidenceWait is how long a pending route move waits for evidence of a working session before the agent
+	// forces a handshake.
 	evidenceWait = time.Second
-	// resetEvery limits how often a lane is reset, so that two ends on a slow path cannot interrupt each other forever.
+	// minResetInterval limits how often a lane is reset, so that two nodes on a slow path cannot interrupt each other's
+	// handshakes forever.
 	resetEvery = 3 * time.Second
 )
 
-// laneHistory is what this agent has observed of one lane to one node since either end changed its key.
+// laneHistory records the session activity on one lane to one node since either node last changed that lane's key.
 type laneHistory struct {
 	pair      preshared.Pair
-	observed  time.Time // when received and handshake were read
+	observed  time.Time // when received and handshake were last read from the device
 	received  int64
 	handshake time.Time
 
-	lastHandshake time.Time // survives recreating the peer; until the first one, when the observation began
-	missingSince  time.Time // since when the lane has had no usable handshake; zero: it has one
-	active        time.Time // when the session last worked
-	initiated     time.Time // when the peer last certainly sent an initiation
-	unanswered    time.Time // when an initiation arrived that no working session has followed; zero: none
-	awaitedSince  time.Time // since when the routes have been due to move here; zero: they are not
+	lastHandshake time.Time // survives recreating the peer; initially the time when this history was created
+	missingSince  time.Time // when the lane lost its session; zero while it has one
+	active        time.Time // when the session was last known to work
+	initiated     time.Time // when the peer last definitely sent a handshake initiation
+	unanswered    time.Time // arrival of an initiation that has not led to a working session; zero if none
+	awaitedSince  time.Time // since when the routes have been waiting to move to this lane; zero if they are not
 	resetAt       time.Time
 }
 
@@ -82,13 +87,13 @@ func observeSessions(before map[string]*pairHistory, seen Observation, others []
 }
 
 func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time) {
-	if received < h.received { // the peer was recreated
+	if received < h.received { // the counter restarted because the peer was recreated
 		h.received = 0
 	}
 	switch arrived := received - h.received; {
 	case handshake.After(h.handshake):
 		h.active, h.unanswered = handshake, time.Time{}
-		if h.resetAt.Equal(h.observed) { // an agent that is starved of CPU time must not reset the lane again and again
+		if h.resetAt.Equal(h.observed) { // count from now, so that a CPU-starved agent does not keep resetting the lane
 			h.active = now
 		}
 	case arrived == 0:
@@ -105,15 +110,16 @@ func (h *laneHistory) observe(now time.Time, received int64, handshake time.Time
 	h.observed, h.received, h.handshake = now, received, handshake
 }
 
-// reset records that the peer is recreated in this step, unless that happened too recently.
+// requestReset marks the WireGuard peer to be recreated in this step, unless it was reset less than minResetInterval
+// ago.
 func (h *laneHistory) reset(now time.Time) {
 	if now.Sub(h.resetAt) >= resetEvery {
 		h.resetAt, h.received, h.unanswered = now, 0, time.Time{}
 	}
 }
 
-// initiates reports whether this end requests handshakes even if the lane is idle. A node that has lost a session must do so,
-// because its peer cannot notice the loss on a lane that carries only keepalives.
+// shouldInitiate reports whether this node must initiate handshakes even if the lane is idle. A node that has lost a
+// session must do so, because its peer cannot notice the loss on a lane that carries only keepalives.
 func (o other) initiates(lane int, now time.Time) bool {
 	h := &o.history.lanes[lane]
 	return h.resetAt.Equal(now) || o.lacksSession(lane) && (now.Sub(h.missingSince) >= initiateAfter || now.Sub(h.resetAt) < resetEvery)
@@ -123,7 +129,8 @@ func (o other) lacksSession(lane int) bool {
 	return (o.alive || o.remote) && !o.fresh[lane] && !o.party.Keys[lane].IsZero()
 }
 
-// sessionsChanging reports whether a timer of this file or of key_recovery.go is about to expire for any node.
+// sessionTimersPending reports whether any peer is waiting for a handshake, lane reset, route move or key trial, so
+// that the next step must run soon.
 func sessionsChanging(others []other, now time.Time) bool {
 	for _, o := range others {
 		for lane, h := range o.history.lanes {
@@ -136,11 +143,13 @@ func sessionsChanging(others []other, now time.Time) bool {
 	return false
 }
 
-// restrictMoves hides the handshakes of the lanes that routes must not move to. in.Peers is in the order of others.
+// restrictMoves clears the handshake times of the lanes that routes must not move to, so that the rotation treats them
+// as down. in.Peers and peerViews must be in the same order.
 func (l *Lanes) restrictMoves(in rotation.Input, others []other) rotation.Input {
 	for i, o := range others {
 		p := &in.Peers[i]
-		// While one lane has a preshared key, an outage of that lane must not divert traffic to a lane that still lacks its key.
+		// While only one lane has a preshared key, an outage of that lane must not divert traffic to the unprotected
+		// one.
 		for lane := range claim.Lanes {
 			if l.preshared.onlyProtected(o, lane) {
 				p.Handshake[1-lane] = time.Time{}

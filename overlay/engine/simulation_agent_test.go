@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-// simNode is a machine: its disk, its kernel and, while that runs, its agent.
+// simNode is a simulated machine with a disk, a kernel, and an agent that is nil while stopped.
 type simNode struct {
 	sim     *simulation
 	index   int
@@ -26,22 +26,23 @@ type simNode struct {
 
 	disk    simDisk
 	powered bool
-	kernel  overlay.Mesh // without keys and peers, which are in lanes
+	kernel  overlay.Mesh // routes and links; keys and peers are in lanes
 	lanes   [claim.Lanes]*wgDevice
 	agent   *simAgent
 
-	// These count the overlapping faults that keep the machine off, its agent stopped, and its API requests waiting.
+	// The numbers of active faults that keep the machine off, its agent stopped, its Node watch stalled, and its
+	// annotations unpublished.
 	powerFaults, agentFaults, watchFaults, publishFaults int
 }
 
-// simDisk is /var/lib/kith. It implements Keyring and SecretStore.
+// simDisk simulates /var/lib/kith. It implements Keyring and SecretStore.
 type simDisk struct {
 	node       *simNode
 	signingKey ed25519.PrivateKey
 	keys       [claim.Lanes]claim.Key
 	generation uint32
 	secrets    []preshared.Secret
-	// The mesh cache, and the claims by node index. A claim without a Node name is absent.
+	// nodes and claims are the mesh cache. claims is indexed by node, and an entry with an empty Node name is absent.
 	nodes  []overlay.Node
 	claims []claim.Claim
 }
@@ -76,8 +77,8 @@ func (d *simDisk) Renew() error {
 	return nil
 }
 
-// simAgent runs the real Engine, Lanes, PathTracker and path.Table. Timers of the simulation replace their Run loops, and a model
-// replaces memberlist, the API client and the verification of claims.
+// simAgent runs the real Engine, Lanes, PathTracker and path.Table. Timers of the simulation replace their Run loops,
+// and a model replaces memberlist, the API client and the verification of claims.
 type simAgent struct {
 	*simNode
 	engine   *Engine
@@ -88,8 +89,8 @@ type simAgent struct {
 	tickTimer, reconcileTimer, trackTimer, gossipTimer simTimer
 
 	tracked time.Duration
-	version int             // of the API objects in the cache
-	acked   []time.Duration // by node index: when any member last heard from that node
+	version int             // version of the API objects in the cache
+	acked   []time.Duration // by node index: when any member last received a packet from that node
 	alive   []bool
 }
 
@@ -163,7 +164,7 @@ func (s *simulation) logger(node string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(s.trace, &slog.HandlerOptions{ReplaceAttr: elapsed})).With("agent", node)
 }
 
-// tick exchanges objects with the API server, and polls the timer of Lanes.
+// tick exchanges objects with the API server, and reconciles if the step timer of Lanes has expired.
 func (a *simAgent) tick() {
 	a.tickTimer.set(simTick)
 	a.sim.sync()
@@ -285,10 +286,10 @@ func (a *simAgent) sendGossip(to *simNode, receive func(*simNode, simPacket)) {
 	a.output(simPacket{src: netip.AddrPortFrom(a.address, simGossipPort+1), dst: netip.AddrPortFrom(to.address, simGossipPort), receive: receive})
 }
 
-// gossip probes the live members, and less often the dead ones. Both ends of an exchange share liveness and claims.
+// gossip probes the live members, and less often the dead ones. In each exchange, both nodes share liveness and claims.
 func (a *simAgent) gossip() {
 	a.gossipTimer.set(simGossipEvery)
-	// memberlist suspects a member for longer if no other member confirms the suspicion, as on a node that is cut off.
+	// memberlist suspects a member for longer if no other member confirms the suspicion, as on an isolated node.
 	suspicion := simSuspicion
 	if a.acked[a.index] = 0; a.sim.now-slices.Max(a.acked) > 2*simGossipEvery {
 		suspicion = a.sim.between(simSuspicion, 6*simSuspicion)
@@ -321,7 +322,7 @@ func (a *simAgent) learnFrom(remote *simAgent) {
 	}
 }
 
-// Send models a TCP connection, whose SYN is repeated after one and three seconds.
+// Send delivers a message over a simulated TCP connection, whose SYN is retransmitted after one and three seconds.
 func (a *simAgent) Send(to string, message []byte) {
 	delivered := false
 	deliver := func(n *simNode, _ simPacket) {
@@ -403,7 +404,7 @@ func (p *simProber) round() {
 	}
 }
 
-// simRules accepts path MTU confirmations. The simulated network sends no ICMP errors.
+// simRules is a Rules that does nothing, because the simulated network sends no ICMP errors.
 type simRules struct{}
 
 func (simRules) Proved(context.Context) []Proof                   { return nil }

@@ -14,26 +14,27 @@ import (
 )
 
 const (
-	// recoveryLimit is the time after the last fault from which no packet may be lost.
+	// recoveryLimit is how long after the last fault packets may still be lost.
 	recoveryLimit = 15 * time.Second
-	// keyRecoveryDelay is added between sites if a node has lost its preshared keys but not its WireGuard keys. A relayed pair then
-	// runs its key trial only after the one with the hub.
+	// keyRecoveryDelay extends recoveryLimit between sites if a node has lost its preshared keys but not its WireGuard
+	// keys. A relayed pair can recover its keys only after the node and the hub have recovered theirs.
 	keyRecoveryDelay = 10 * time.Second
-	// agreementLimit is the time after the last fault by which all lanes must have preshared keys and any rotation must be over.
+	// agreementLimit is the time after the last fault by which all lanes must have preshared keys and any rotation must
+	// be over.
 	agreementLimit = 90 * time.Second
 
 	simPacketEvery = time.Second
 )
 
-// topology has a word per site and a letter per node: H is a hub, n a node with a public address, p a node behind port-preserving
-// NAT, and s one behind symmetric NAT. The nodes are named n0, n1 and so on.
+// topology describes a cluster with one word per site and one letter per node: H is a hub, n a node with a public
+// address, p a node behind port-preserving NAT, and s one behind symmetric NAT. The nodes are named n0, n1 and so on.
 type topology string
 
 // simulation is a cluster on a virtual clock. A pod on each node sends packets to each other node.
 type simulation struct {
 	simClock
 	nodes      []*simNode
-	latency    time.Duration // between sites
+	latency    time.Duration // one-way latency between sites
 	linkFaults []*linkFault
 	flows      []*simFlow
 	api        struct {
@@ -42,10 +43,10 @@ type simulation struct {
 		version int
 	}
 	advertiseFrom time.Duration // agents are not ready to publish their annotations before this time
-	keys, epoch   uint64        // counters
+	keys, epoch   uint64        // counters that generate unique keys and epochs
 
 	repaired time.Duration // when the last fault ends
-	keysLost bool          // see keyRecoveryDelay
+	keysLost bool          // a node in a multi-site cluster lost its preshared keys; see keyRecoveryDelay
 	history  []string
 	failure  string
 }
@@ -53,9 +54,10 @@ type simulation struct {
 // simFlow is the pod traffic from one node to another.
 type simFlow struct {
 	from, to *simNode
-	arrived  bool          // the last packet
+	arrived  bool          // whether the last packet was delivered
 	lastLoss time.Duration // when the last lost packet was sent
-	// protected is the last session with a preshared key that carried the flow, from a packet sent at protectedSince.
+	// protected is the last session with a preshared key that carried the flow, and protectedSince is when its first
+	// packet was sent.
 	protected      *wgSession
 	protectedSince time.Duration
 }
@@ -147,7 +149,8 @@ func (s *simulation) sendPodPacket(f *simFlow) {
 	}})
 }
 
-// checkProtection fails if a flow loses its preshared key although both nodes still have the WireGuard keys that it belongs to.
+// checkProtection fails if a flow loses its preshared key although both nodes still have the WireGuard keys that it
+// belongs to.
 func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.Duration) {
 	if !session.preshared.IsZero() {
 		if f.protected != session && f.from.stores(session.preshared) && f.to.stores(session.preshared) {
@@ -156,13 +159,14 @@ func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.D
 		return
 	}
 	current := func(key claim.Key) bool { return slices.Contains(s.nodes[key[0]].disk.keys[:], key) }
-	// The documented last resort applies after three and a half minutes without a handshake.
+	// After three and a half minutes without a handshake, the agent may discard the key as a last resort.
 	if f.protected != nil && sent > f.protectedSince && s.now-f.protected.created < wgRejectAfter+doubtAfter-time.Second && current(f.protected.initiator) && current(f.protected.responder) {
 		s.fail("downgrade: %s sent pod traffic to %s without a preshared key", f.from.name, f.to.name)
 	}
 }
 
-// unsettled describes the first pair that lacks a preshared key or a key generation; it is empty if there is none.
+// describeUnsettled describes the first pair of nodes that lacks a preshared key or has an unfinished rotation, or
+// returns "".
 func (s *simulation) unsettled() string {
 	oldest, newest := s.nodes[0].disk.generation, s.nodes[0].disk.generation
 	for _, n := range s.nodes {
@@ -170,7 +174,8 @@ func (s *simulation) unsettled() string {
 	}
 	for _, f := range s.flows {
 		own, remote := f.from.disk.claims[f.from.index], f.to.disk.claims[f.to.index]
-		// A node that rotated twice on its own is followed by no peer. Its pairs then have a key only on the lane in use.
+		// Peers do not follow a node that rotated twice on its own. They then share a preshared key with it only on the
+		// lane in use.
 		common := min(own.Generation, remote.Generation)
 		if newest == oldest+1 || own.Settled < oldest {
 			return fmt.Sprintf("%s has generation %d and is settled in %d, %s has %d", f.from.name, own.Generation, own.Settled, f.to.name, remote.Generation)
@@ -188,8 +193,8 @@ func (s *simulation) unsettled() string {
 	return ""
 }
 
-// verifyRecovery runs until the mesh has settled after the last fault. It fails if a packet is lost later than limit after that
-// fault.
+// verifyRecovery runs until the mesh has settled after the last fault. It fails if a packet is lost later than limit
+// after that fault.
 func (s *simulation) verifyRecovery(limit time.Duration) {
 	s.runFor(max(0, s.repaired+limit+10*time.Second-s.now))
 	for s.unsettled() != "" && s.now < s.repaired+agreementLimit {
@@ -204,13 +209,14 @@ func (s *simulation) verifyRecovery(limit time.Duration) {
 	}
 }
 
-// simFault is something that goes wrong. begin returns the repair, or nil if none is needed.
+// simFault is an injectable failure. start begins it and returns a function that ends it, or nil if it is
+// instantaneous.
 type simFault struct {
 	name  string
 	begin func() (repair func())
 }
 
-// inject schedules a fault to begin after a delay, and its repair.
+// inject schedules f to start after delay and to end length later.
 func (s *simulation) inject(delay, length time.Duration, f simFault) {
 	s.repaired = max(s.repaired, s.now+delay+length)
 	s.history = append(s.history, fmt.Sprintf("%6.1f s to %6.1f s: %s", (s.now+delay).Seconds(), (s.now+delay+length).Seconds(), f.name))
@@ -231,7 +237,7 @@ func (s *simulation) dropPackets(name string, f linkFault) simFault {
 
 func (n *simNode) isEndpoint(from, to *simNode) bool { return from == n || to == n }
 
-// lineOutage cuts the node's site off, or the node itself if there is only one site.
+// lineOutage disconnects the node's site, or the node itself if there is only one site.
 func (n *simNode) lineOutage() simFault {
 	if n.site.name == "" {
 		return n.packetLoss(1)
@@ -267,7 +273,8 @@ func (n *simNode) agentRestart() simFault {
 	}}
 }
 
-// wireGuardCrash loses keys, peers and sessions. The routes stay, because wireguard-go's TUN devices are persistent.
+// wireGuardCrash restarts wireguard-go and the agent, losing the devices' keys, peers and sessions. The routes stay,
+// because the TUN devices are persistent.
 func (n *simNode) wireGuardCrash() simFault {
 	return simFault{"wireguard-go and the agent of " + n.name + " restart", func() func() {
 		n.lanes[0].clear()

@@ -11,15 +11,16 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// simClock is a discrete event loop for one goroutine. Events at the same time run in the order in which they were scheduled, so
-// a run depends only on its seed. It must run in a synctest bubble, whose clock the code under test reads.
+// simClock is a discrete event loop for one goroutine. Events at the same time run in the order in which they were
+// scheduled, so a run depends only on its seed. It must run in a synctest bubble, whose clock the code under test
+// reads.
 type simClock struct {
 	start  time.Time
 	now    time.Duration
 	events simEvents
 	serial uint64
 	random *rand.Rand
-	trace  io.Writer // nil: no trace
+	trace  io.Writer // nil disables tracing
 }
 
 type simEvent struct {
@@ -57,7 +58,7 @@ func (c *simClock) runFor(d time.Duration) {
 	c.now = end
 }
 
-// sync advances time.Now to the time of the current event, and returns it.
+// syncClock advances the synctest clock to the time of the current event, and returns that time.
 func (c *simClock) sync() time.Time {
 	now := c.start.Add(c.now)
 	time.Sleep(time.Until(now))
@@ -74,11 +75,11 @@ func (c *simClock) logf(format string, args ...any) {
 	}
 }
 
-// simTimer can be moved to a later time without scheduling another event.
+// simTimer is a resettable timer on a simClock. Postponing it does not queue another event.
 type simTimer struct {
 	clock            *simClock
 	expire           func()
-	deadline, queued time.Duration // zero: none
+	deadline, queued time.Duration // zero if unset
 }
 
 func (t *simTimer) pending() bool { return t.deadline != 0 }
@@ -93,7 +94,7 @@ func (t *simTimer) set(delay time.Duration) {
 	t.clock.after(t.deadline-t.clock.now, t.fire)
 }
 
-// setEarlier sets the timer unless it expires sooner.
+// setEarlier sets the timer, unless it is already set to expire sooner.
 func (t *simTimer) setEarlier(delay time.Duration) {
 	if !t.pending() || t.deadline > t.clock.now+delay {
 		t.set(delay)
@@ -124,10 +125,11 @@ const (
 // simPacket is an IP packet, on the underlay or inside a tunnel.
 type simPacket struct {
 	src, dst netip.AddrPort
-	// wireGuard is the payload for a WireGuard port. Any other packet has receive, which runs on the destination node.
+	// wireGuard is the payload of a packet to a WireGuard port. Other packets set receive instead, which runs on the
+	// destination node.
 	wireGuard *wgMessage
 	receive   func(*simNode, simPacket)
-	// session is the one that last decrypted the packet.
+	// session is the WireGuard session that last decrypted the packet.
 	session *wgSession
 }
 
@@ -180,11 +182,11 @@ func (s *simSite) lookup(now time.Duration, port uint16, remote netip.AddrPort) 
 	return nil
 }
 
-// linkFault drops a share of the underlay packets that it matches.
+// linkFault drops a fraction of the underlay packets that it matches.
 type linkFault struct {
 	matches func(from, to *simNode) bool
 	loss    float64
-	// only limits the fault to some WireGuard messages. It may be nil.
+	// messageFilter, if set, limits the fault to the WireGuard messages for which it returns true.
 	only func(*wgMessage) bool
 }
 
@@ -192,7 +194,8 @@ type linkFault struct {
 func (n *simNode) output(p simPacket) {
 	dst := p.dst.Addr()
 	for _, r := range n.kernel.Routes {
-		// Routing rules exempt WireGuard's packets from the tables of node addresses, and gossip within a site.
+		// As with the real routing rules, WireGuard's own packets and gossip within a site bypass the route tables for
+		// node IPs.
 		exempt := r.Table == overlay.LocalSiteTable || r.Table == overlay.RemoteSiteTable && p.wireGuard != nil
 		if exempt || !r.CIDR.Contains(dst) {
 			continue
@@ -240,7 +243,7 @@ func (s *simulation) transmit(from *simNode, p simPacket) {
 	s.after(latency, func() { to.input(p) })
 }
 
-// resolve translates a packet's addresses and returns its receiver, or nil if there is none.
+// resolveReceiver applies NAT to a packet and returns the node that receives it, or nil if there is none.
 func (s *simulation) resolve(from *simNode, p *simPacket) *simNode {
 	var to *simNode
 	for _, n := range s.nodes {

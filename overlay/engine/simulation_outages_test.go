@@ -9,13 +9,13 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-// install runs a new cluster until it has settled, and then up to a random point of WireGuard's rekey period.
+// runToSteadyState runs a new cluster until it has settled, and then to a random point in WireGuard's rekey period.
 func (s *simulation) install() {
 	s.verifyRecovery(recoveryLimit)
 	s.runFor(s.between(0, wgRekeyAfter))
 }
 
-// verifyKeysSurvive injects a fault, and fails if any node has other preshared keys after the recovery than before.
+// verifyKeysSurvive injects a fault, and fails if any node's preshared keys have changed after the recovery.
 func (s *simulation) verifyKeysSurvive(length time.Duration, f simFault, limit time.Duration) {
 	var before [][]preshared.Secret
 	for _, n := range s.nodes {
@@ -48,7 +48,8 @@ func TestHubRebootKeepsPresharedKeys(t *testing.T) {
 	})
 }
 
-// TestRestartedHubCallsItsPeers restarts a hub so quickly that its peers would keep their sessions for another 15 seconds.
+// TestRestartedHubInitiatesHandshakes reboots a hub so quickly that its peers would otherwise keep their stale sessions
+// for another 15 seconds.
 func TestRestartedHubCallsItsPeers(t *testing.T) {
 	forSeeds(t, 2, []topology{"H p s"}, func(s *simulation) {
 		s.install()
@@ -56,7 +57,8 @@ func TestRestartedHubCallsItsPeers(t *testing.T) {
 	})
 }
 
-// TestPacketLossKeepsPostQuantumProtection relies on checkProtection, which inspects every pod packet.
+// TestPacketLossKeepsPostQuantumProtection checks that no pod packet is sent without a preshared key during or after
+// packet loss. simulation.checkProtection makes the assertion for every packet.
 func TestPacketLossKeepsPostQuantumProtection(t *testing.T) {
 	for name, fault := range map[string]func(*simNode) simFault{
 		"all packets":       func(n *simNode) simFault { return n.packetLoss(1) },
@@ -73,7 +75,8 @@ func TestPacketLossKeepsPostQuantumProtection(t *testing.T) {
 	}
 }
 
-// TestBlockedTunnelRarelyRenegotiates blocks WireGuard but not gossip, so that no replacement key completes a handshake either.
+// TestBlockedTunnelRarelyRenegotiates checks that key renegotiation is rate-limited if WireGuard is blocked but gossip
+// is not, so that no replacement key completes a handshake either.
 func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
 	forSeeds(t, 1, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
@@ -90,7 +93,8 @@ func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
 	})
 }
 
-// TestOutageDuringRotationKeepsProtection interrupts gossip when the new lane has WireGuard keys, but no preshared key yet.
+// TestOutageDuringRotationKeepsProtection interrupts gossip when the new lane has WireGuard keys, but no preshared key
+// yet.
 func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn", "H p"}, func(s *simulation) {
 		s.install()
@@ -106,8 +110,9 @@ func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 	})
 }
 
-// TestDroppedResponsesCauseNoDowngrade makes each node see what a peer without preshared keys would cause: initiations arrive, and
-// no handshake completes. Handshakes without a preshared key are let through.
+// TestDroppedResponsesCauseNoDowngrade checks that an attacker cannot make nodes discard their preshared keys by
+// imitating a peer that lost them: initiations and sessions without a preshared key pass, and all other messages are
+// dropped.
 func TestDroppedResponsesCauseNoDowngrade(t *testing.T) {
 	forSeeds(t, 2, []topology{"H p", "s H"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
@@ -140,8 +145,9 @@ func TestLostPresharedKeysAreRenegotiated(t *testing.T) {
 	})
 }
 
-// TestRestartedAgentAvoidsStaleLane starts an agent whose routes are due to move to a lane with a recent handshake. Its peer has
-// lost that session, and does not initiate one because its agent stopped again.
+// TestRestartedAgentAvoidsStaleLane checks that a restarted agent does not move its routes to a lane that has a recent
+// handshake but no working session. The peer has lost that session, and does not initiate a new one because its agent
+// is stopped.
 func TestRestartedAgentAvoidsStaleLane(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
@@ -150,7 +156,7 @@ func TestRestartedAgentAvoidsStaleLane(t *testing.T) {
 		s.inject(0, time.Second, b.wireGuardCrash())
 		s.inject(2*time.Second, 13*time.Second, b.agentRestart())
 		s.runFor(time.Millisecond)
-		for _, n := range s.nodes { // as an interrupted rotation leaves them
+		for _, n := range s.nodes { // put the routes on the other lane, as after an interrupted rotation
 			n.kernel.Routes[0].Lane = 1 - n.kernel.Routes[0].Lane
 		}
 		s.verifyRecovery(0)

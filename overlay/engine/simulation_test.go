@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// simulate runs a scenario, and returns its failure with the sequence of faults; it is empty if the scenario passed.
+// simulate runs a scenario, and returns a description of its failure and the injected faults, or "" if it passed.
 func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scenario func(*simulation)) (failure string) {
 	synctest.Test(t, func(*testing.T) {
 		s := newSimulation(layout, seed, trace)
@@ -23,8 +23,8 @@ func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scena
 	return failure
 }
 
-// forSeeds runs a scenario with the seeds from 0 to count-1. KITH_MESH_SEEDS replaces the count, and KITH_MESH_SEED runs one
-// seed with a trace.
+// forSeeds runs a scenario with the seeds from 0 to count-1. KITH_MESH_SEEDS replaces the count, and KITH_MESH_SEED
+// runs one seed with a trace.
 func forSeeds(t *testing.T, count uint64, layouts []topology, scenario func(*simulation)) {
 	first, name, trace := uint64(0), t.Name(), io.Writer(nil)
 	if n, ok := numberFromEnv(t, "KITH_MESH_SEEDS"); ok {
@@ -103,8 +103,8 @@ func randomFaults(s *simulation) {
 	}
 }
 
-// TestMeshRecoversFromRandomFaults requires that, after the last fault, every pair carries traffic within 15 seconds and regains
-// its preshared keys, and that no pair loses the protection of a key that both nodes still have.
+// TestMeshRecoversFromRandomFaults requires that, after the last fault, every pair carries traffic within 15 seconds
+// and regains its preshared keys, and that no pair loses the protection of a key that both nodes still have.
 func TestMeshRecoversFromRandomFaults(t *testing.T) {
 	forSeeds(t, 50, allTopologies(), randomFaults)
 }
@@ -121,8 +121,8 @@ func TestSimulationIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestRareFaultSequences replays seeds that only long runs reach. A change of the simulation gives a seed another meaning; the
-// mutants of these cases then survive, and a long run with each mutant finds a new seed.
+// TestMeshRecoversFromRareFaultSequences replays seeds that only long runs reach. Changing the simulation changes what
+// a seed does, and the mutation tests for these cases then fail. To find a new seed, do a long run with each mutant.
 func TestRareFaultSequences(t *testing.T) {
 	layouts := allTopologies()
 	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882, "one lane lost": 1267} {

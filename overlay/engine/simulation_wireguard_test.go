@@ -34,12 +34,12 @@ const (
 type wgMessage struct {
 	kind       wgMessageType
 	from, to   claim.Key
-	initiation *wgMessage // that a response belongs to
+	initiation *wgMessage // in a response: the initiation that it replies to
 	session    *wgSession
 	payload    *simPacket // nil in a keepalive
 }
 
-// wgSession represents the keys that one handshake derives. Both ends refer to the same value.
+// wgSession represents the keys that one handshake derives. Both peers point to the same value.
 type wgSession struct {
 	created   time.Duration
 	initiator claim.Key
@@ -58,7 +58,8 @@ type wgDevice struct {
 type wgPeer struct {
 	overlay.Peer
 	device *wgDevice
-	// configured is the endpoint that the running agent last wrote, which wireguard.Device.Read returns in place of a roamed one.
+	// configuredEndpoint is the endpoint that the running agent last wrote. Like wireguard.Device.Read, the simulation
+	// returns it instead of a roamed endpoint.
 	configured netip.AddrPort
 
 	previous, current, next *wgSession
@@ -67,7 +68,7 @@ type wgPeer struct {
 	attempts                int
 	received                int64
 
-	lastSent, lastConsumed, lastHandshake                       time.Duration // zero: never
+	lastSent, lastConsumed, lastHandshake                       time.Duration // zero if it never happened
 	retransmit, newHandshake, passiveKeepalive, activeKeepalive simTimer
 }
 
@@ -126,7 +127,8 @@ func (d *wgDevice) setPeer(s overlay.SetPeer) {
 	if s.Endpoint.IsValid() {
 		p.Endpoint, p.configured = s.Endpoint, s.Endpoint
 	}
-	// Turning the keepalive on sends one. wireguard.Device uses that to greet an existing peer at a new endpoint.
+	// Enabling the persistent keepalive sends one immediately. wireguard.Device uses that to contact an existing peer
+	// at a new endpoint.
 	greets := s.Keepalive != nil && (*s.Keepalive > 0 && p.Keepalive == 0 || s.Endpoint.IsValid() && !s.New)
 	if s.Keepalive != nil {
 		p.Keepalive = *s.Keepalive
@@ -226,7 +228,7 @@ func (p *wgPeer) traversed() {
 	}
 }
 
-// authenticated records a valid message of a size, and roams to its source.
+// onAuthenticated records a valid message of size bytes, and updates the endpoint to its source (roaming).
 func (p *wgPeer) authenticated(from netip.AddrPort, size int64) {
 	p.Endpoint = from
 	p.received += size
@@ -248,7 +250,8 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 	}
 	switch m.kind {
 	case wgInitiation:
-		// An initiation does not depend on the preshared key. Consuming one discards the state of this end's own initiation.
+		// An initiation does not depend on the preshared key. Consuming one discards this device's own pending
+		// initiation.
 		if p.lastConsumed != 0 && p.now()-p.lastConsumed <= wgInitiationRate {
 			return
 		}
@@ -262,7 +265,7 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 		}
 		p.authenticated(from, 92)
 		if p.initiation = nil; p.next != nil {
-			p.current = p.next // it becomes the previous session
+			p.current = p.next // completeHandshake then makes it the previous session
 		}
 		p.completeHandshake(m.session)
 		p.sendKeepalive()
@@ -300,7 +303,7 @@ func (n *simNode) hasAddress(addr netip.Addr) bool {
 	return slices.Contains(n.kernel.Lanes[0].Addresses, addr) || slices.Contains(n.kernel.Lanes[1].Addresses, addr)
 }
 
-// simDevice is a node's kernel as a Device and a PeerLister.
+// simDevice implements Device and PeerLister on a simNode's kernel.
 type simDevice struct{ *simNode }
 
 func (simDevice) Changed() <-chan struct{} { return nil }
@@ -369,7 +372,7 @@ func (d simDevice) applyToLinks(step overlay.Step) error {
 		k.Lanes[s.Lane].MTU = s.MTU
 	case overlay.SetUp:
 		k.Lanes[s.Lane].Up = true
-		d.agent.reconcileSoon() // the kernel reports the link
+		d.agent.reconcileSoon() // the real kernel sends a link event
 	case overlay.AddAddress:
 		k.Lanes[s.Lane].Addresses = append(k.Lanes[s.Lane].Addresses, s.Addr)
 	case overlay.RemoveAddress:

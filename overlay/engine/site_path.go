@@ -10,60 +10,63 @@ import (
 )
 
 const (
-	// deadAfter exceeds the longest gap between packets of a working tunnel whose remote agent is down: a probe interval plus
-	// WireGuard's passive keepalive.
+	// pathDeadAfter is how long nothing must arrive before a path counts as dead. It exceeds the longest gap between
+	// packets on a working tunnel whose remote agent is down: a probe interval plus WireGuard's passive keepalive.
 	deadAfter = 16 * time.Second
-	// handshakeLimit is how long one lane may lack a handshake while the other has one. It allows for three attempts.
+	// laneHandshakeTimeout is how long one lane may lack a handshake while the other has one before its endpoint is
+	// replaced. It allows for three attempts.
 	handshakeLimit = 15 * time.Second
-	// hubTurn is how long each hub is tried for a peer that responds through none.
+	// hubAttemptDuration is how long each hub is tried in turn for a peer that does not respond through any.
 	hubTurn = 8 * time.Second
 
-	// Both ends of a pair try a direct path during the first punchWindow of every punchPeriod, by their own clocks. The pause
-	// exceeds the 30 seconds for which a Linux router keeps the conntrack entry of an unanswered packet.
+	// Both nodes try NAT hole punching during the first punchWindow of every punchPeriod, each by its own clock. The
+	// gap between windows exceeds the 30 seconds for which a Linux router keeps the conntrack entry of an unanswered
+	// packet.
 	punchPeriod = 45 * time.Second
 	punchWindow = 12 * time.Second
-	// After eagerPunches failures with the same candidates, only every rarePunches-th period is used.
+	// After eagerPunchAttempts failures with the same candidate endpoints, only one in punchBackoffPeriods periods is
+	// used.
 	eagerPunches = 3
 	rarePunches  = 10
 )
 
-// pairInput is what this node knows about a node in another site.
+// pairInput is the input of selectPath: the current state of the paths to one node in another site.
 type pairInput struct {
 	now time.Time
-	// public is the endpoint of lane 0 if the peer is a hub.
+	// hubEndpoint is the peer's public endpoint for lane 0, if the peer is a hub.
 	public netip.AddrPort
-	// relays lead to the peer through each hub. There are none if either node is a hub.
+	// relays are the peer's relay endpoints, one per hub. There are none if either node is a hub.
 	relays []relay
-	// candidates are the peer's NAT endpoints, as a hub observes them.
+	// candidates are the peer's public NAT endpoints, as observed by a hub.
 	candidates [claim.Lanes]netip.AddrPort
-	// remembered are the peer's last known endpoints if this node is a hub whose device has lost them. Without them the hub would
-	// have to wait until the peer gives up its session.
+	// lastKnown are the peer's previous endpoints, if this node is a hub whose device has lost them. Without them, the
+	// hub would have to wait until the peer's session times out.
 	remembered [claim.Lanes]netip.AddrPort
 	lanes      [claim.Lanes]laneInput
-	sending    int  // the lane of the routes; -1: there are none
+	sending    int  // the lane that the routes use, or -1 if there are none
 	preferred  int  // the lane of the current key generation
-	rotating   bool // keys are about to change
-	silent     bool // probes get no response
+	rotating   bool // a key rotation or preshared key negotiation is in progress
+	silent     bool // the peer does not respond to probes
 }
 
 type relay struct {
-	endpoint   netip.AddrPort // of lane 0
-	responsive bool           // the hub itself responds to this node
+	endpoint   netip.AddrPort // for lane 0
+	responsive bool           // the hub itself responds to this node's probes
 }
 
 type laneInput struct {
-	endpoint  netip.AddrPort // as the device has it now, after roaming
+	endpoint  netip.AddrPort // the device's current endpoint, after any roaming
 	received  int64
-	handshake bool // recent, and with the current keys
+	handshake bool // there is a recent handshake with the current keys
 }
 
 // pairState is what selectPath carries from one call to the next.
 type pairState struct {
 	last       [claim.Lanes]laneInput
-	heard      time.Time              // when bytes last arrived
-	handshaken [claim.Lanes]time.Time // when the lane was last seen with a handshake
-	trying     [claim.Lanes]bool      // its direct endpoint is not confirmed yet
-	tried      [claim.Lanes]bool      // in this window
+	heard      time.Time              // when bytes last arrived from the peer
+	handshaken [claim.Lanes]time.Time // when each lane was last seen with a session
+	trying     [claim.Lanes]bool      // the lane has a direct endpoint that is not confirmed yet
+	tried      [claim.Lanes]bool      // hole punching was attempted on the lane in the current window
 	attempts   int
 	candidates [claim.Lanes]netip.AddrPort
 }
@@ -72,14 +75,15 @@ type pairState struct {
 type pairPath struct {
 	endpoints [claim.Lanes]netip.AddrPort
 	greet     [claim.Lanes]bool
-	// avoid moves the routes off a lane so that its endpoint can change: on a busy lane, roaming would undo the change.
+	// avoidLane moves the routes off a lane so that its endpoint can change. On a busy lane, roaming would undo the
+	// change.
 	avoid [claim.Lanes]bool
 }
 
-// selectPath chooses the endpoints for a node in another site. It is a pure function.
+// selectPath chooses the WireGuard endpoints for a node in another site. It is a pure function.
 //
-// An endpoint that works is never replaced on a lane that carries traffic, whoever set it. The two ends need not agree: when a
-// packet from either arrives on a new path, WireGuard's roaming moves the other end there too.
+// A working endpoint is never replaced on a lane that carries traffic, even if it was set by roaming. The two nodes
+// need not agree: when a packet from either arrives on a new path, WireGuard's roaming moves the other there too.
 func selectPath(s pairState, in pairInput) (pairState, pairPath) {
 	s = s.observe(in)
 	var out pairPath
@@ -103,7 +107,7 @@ func (s pairState) observe(in pairInput) pairState {
 		if l.handshake || s.handshaken[lane].IsZero() {
 			s.handshaken[lane] = in.now
 		}
-		// A relayed packet would have moved the endpoint back, so these bytes came directly.
+		// A relayed packet would have roamed the endpoint back to the relay, so the new bytes arrived directly.
 		if arrived && direct(l.endpoint) && direct(s.last[lane].endpoint) {
 			s.trying[lane] = false
 		}
@@ -118,7 +122,8 @@ func direct(endpoint netip.AddrPort) bool {
 	return endpoint.IsValid() && !overlay.IsRelayAddress(endpoint.Addr())
 }
 
-// endpoint keeps a lane's endpoint unless it has failed.
+// selectEndpoint returns a lane's current endpoint if it works, and otherwise the hub endpoint, relay or last known
+// endpoint to try.
 func (s pairState) endpoint(in pairInput, lane int) netip.AddrPort {
 	current := in.lanes[lane].endpoint
 	dead := in.silent && in.now.Sub(s.heard) >= deadAfter
@@ -139,7 +144,7 @@ func (s pairState) endpoint(in pairInput, lane int) netip.AddrPort {
 	is := func(r relay) bool { return r.endpoint.Addr() == current.Addr() }
 	switch {
 	case dead:
-		// The peer may be unable to reach a hub that this node reaches.
+		// Cycle through the hubs, because the peer may be unable to reach one that this node reaches.
 		return laneOfEndpoint(usable[int(in.now.Unix()/int64(hubTurn/time.Second))%len(usable)].endpoint, lane)
 	case slices.ContainsFunc(usable, is), !in.silent && !unproven && slices.ContainsFunc(in.relays, is):
 		return current
@@ -147,7 +152,7 @@ func (s pairState) endpoint(in pairInput, lane int) netip.AddrPort {
 	return laneOfEndpoint(usable[0].endpoint, lane)
 }
 
-// usableRelays returns those whose hub responds, or all if none does.
+// usableRelays returns the relays whose hub responds, or all relays if none does.
 func (in pairInput) usableRelays() []relay {
 	responsive := slices.DeleteFunc(slices.Clone(in.relays), func(r relay) bool { return !r.responsive })
 	if len(responsive) == 0 {
@@ -162,7 +167,8 @@ func laneOfEndpoint(first netip.AddrPort, lane int) netip.AddrPort {
 
 func inPunchWindow(now time.Time) bool { return now.Sub(now.Truncate(punchPeriod)) < punchWindow }
 
-// punch tries the candidates on the idle lane. Once that lane is direct, the routes move there and the other lane is tried.
+// holePunch tries the peer's candidate endpoint on the idle lane. Once that lane is direct, the routes move there and
+// the other lane is tried.
 func (s pairState) punch(in pairInput, out pairPath) (pairState, pairPath) {
 	eager := s.attempts < eagerPunches || in.now.Truncate(rarePunches*punchPeriod).Equal(in.now.Truncate(punchPeriod))
 	open := inPunchWindow(in.now) && eager && !in.rotating && !in.silent && in.sending >= 0 &&
@@ -186,7 +192,8 @@ func (s pairState) punch(in pairInput, out pairPath) (pairState, pairPath) {
 			s.trying[lane] = false
 			out.endpoints[lane], out.greet[lane] = laneOfEndpoint(in.usableRelays()[0].endpoint, lane), true
 		}
-		// Each greeting keeps this end's NAT open, and lets the other end confirm the path.
+		// Keep sending keepalives during the window. They hold this node's NAT mapping open, and let the peer confirm
+		// the path.
 		out.greet[lane] = out.greet[lane] || s.tried[lane]
 	}
 	for lane := range claim.Lanes {

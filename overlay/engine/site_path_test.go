@@ -10,19 +10,20 @@ import (
 	"github.com/kithnet/kith/overlay/claim"
 )
 
-// natPair simulates two nodes behind NAT with WireGuard's roaming. Both send on their route's lane at every tick.
+// natPair simulates two nodes behind NAT, including WireGuard's roaming. At every tick, both send a packet on their
+// route's lane.
 type natPair struct {
 	now       time.Time
 	ends      [2]natEnd
 	punchable bool
-	reaches   [2][2]bool // by end and hub
+	reaches   [2][2]bool // indexed by node, then hub
 	lost      int
 }
 
 type natEnd struct {
 	state   pairState
 	lanes   [claim.Lanes]laneInput
-	opened  [claim.Lanes]time.Time // when it last sent directly
+	opened  [claim.Lanes]time.Time // when the node last sent directly, which opens its NAT mapping
 	sending int
 	skew    time.Duration
 	echoed  time.Time
@@ -101,7 +102,7 @@ func (p *natPair) directLanes() (n int) {
 	return n
 }
 
-// recovers requires that no packet is lost from 30 seconds after now.
+// verifyRecovery runs the simulation, and fails the test if a packet is lost after the first 30 seconds.
 func (p *natPair) recovers(t *testing.T, after string) {
 	t.Helper()
 	p.run(30 * time.Second)
@@ -114,7 +115,7 @@ func (p *natPair) recovers(t *testing.T, after string) {
 func TestHolePunchingLosesNoPacket(t *testing.T) {
 	for seed := range uint64(100) {
 		p := newNATPair(seed)
-		p.recovers(t, "the start") // the attempts of symmetric NATs fail
+		p.recovers(t, "the start") // hole punching fails at first, as with symmetric NATs
 		p.run(rarePunches * punchPeriod)
 		if p.punchable = true; p.ends[0].state.attempts > eagerPunches+2 {
 			t.Fatalf("seed %d: %d attempts, want them to become rare", seed, p.ends[0].state.attempts)
@@ -148,7 +149,7 @@ func TestWorkingEndpointIsKept(t *testing.T) {
 		"a hub's endpoint": {public: publicOf(1, 0)},
 		"a relay":          {relays: []relay{{relayTo(0, 1), true}}},
 	} {
-		// Only the peer's agent is down: probes fail, but its kernel still sends.
+		// Only the peer's agent is down: probes fail, but its kernel still sends packets.
 		var s pairState
 		for second := range int64(120) {
 			in.now, in.lanes, in.silent = time.Unix(1e9+second, 0), working, true

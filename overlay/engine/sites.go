@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/overlay/rotation"
 )
 
-// Between sites the lanes are inspected periodically, because WireGuard has no event for a roamed endpoint or a received packet.
+// Paths between sites are polled, because WireGuard sends no event for a roamed endpoint or a received packet. The
+// shorter interval applies while a peer is unresponsive.
 const (
 	sitesEvery       = 5 * time.Second
 	silentSitesEvery = time.Second
@@ -19,24 +20,24 @@ const (
 
 // sitePaths runs selectPath for each node in another site.
 type sitePaths struct {
-	port   uint16 // WireGuard's, for lane 0
+	port   uint16 // WireGuard port of lane 0
 	probes func() []path.Path
 	pairs  map[string]pairState
-	// observed are the endpoints that this node advertises if it is a hub.
+	// natEndpoints are the peers' public endpoints, which this node advertises if it is a hub.
 	observed overlay.NATEndpoints
-	// next is the time until the next step; zero if there is only one site.
+	// nextStepIn is the time until the next step is due, or zero if there is only one site.
 	next time.Duration
 }
 
-// siteView is what all pairs share in one step.
+// siteView is the state that is computed once per step and shared by all peers in other sites.
 type siteView struct {
 	overlay.Sites
 	selfIsHub  bool
 	silent     map[string]bool
-	responsive map[string]bool                         // hubs
-	lanes      map[netip.Prefix][claim.Lanes]laneInput // by the peer's pod CIDR, which outlives its keys
+	responsive map[string]bool                         // hubs that respond, by node name
+	lanes      map[netip.Prefix][claim.Lanes]laneInput // by the peer's pod CIDR, which is stable across key rotations
 	candidates overlay.NATEndpoints
-	// remembered are the endpoints that this hub last observed or, after a restart, last advertised.
+	// lastKnown are the endpoints that this hub last observed or, after a restart, last advertised.
 	remembered overlay.NATEndpoints
 }
 
@@ -67,8 +68,8 @@ func (s *sitePaths) step(self string, seen Observation, others []other, keys rot
 	return paths
 }
 
-// avoiding hides the handshakes of the lanes that the routes should leave. The rotation then moves the routes, and does not claim
-// to be settled meanwhile.
+// hideAvoidedLanes clears the handshake times of the lanes that the routes should leave. The rotation then moves the
+// routes, and does not advertise the node as settled in the meantime.
 func avoiding(in rotation.Input, paths map[string]pairPath) rotation.Input {
 	for i, p := range in.Peers {
 		for lane, avoid := range paths[p.Name].avoid {
@@ -80,7 +81,7 @@ func avoiding(in rotation.Input, paths map[string]pairPath) rotation.Input {
 	return in
 }
 
-// next returns how long the pair can wait for the next step.
+// nextStepDelay returns how long the peer's path can wait for the next step.
 func (s pairState) next(in pairInput) time.Duration {
 	switch {
 	case s.tried != [claim.Lanes]bool{}:
@@ -110,7 +111,7 @@ func (s *sitePaths) view(self string, seen Observation, others []other) siteView
 		}
 	}
 	v.candidates = overlay.NATEndpoints{}
-	for _, o := range slices.Backward(others) { // the oldest hub has the last word
+	for _, o := range slices.Backward(others) { // newest first, so that the oldest hub's endpoints win
 		if _, isHub := v.Hub(o.Name); !isHub || v.silent[o.Name] || !o.fresh[0] && !o.fresh[1] {
 			continue
 		}

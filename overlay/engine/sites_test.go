@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/overlay/preshared"
 )
 
-// connected reports whether the lane of n's routes to o has the same keys at both ends.
+// routeLaneKeysMatch reports whether n and o have matching keys on the lane that n's route uses.
 func (n *laneNode) connected(o *laneNode) bool {
 	lane := n.have.Routes[0].Lane
 	mine, ok := n.peer(o, lane)
@@ -29,11 +29,12 @@ func twoSites(t *testing.T) []*laneNode {
 	return all
 }
 
-// TestLostPresharedKeysAcrossSites leaves no lane, and so no gossip, on which a node could ask for new ones.
+// TestLostPresharedKeysRecoverAcrossSites checks that the tunnel recovers, but only after three minutes, when one node
+// has lost both preshared keys, so that no lane can carry a request for new ones.
 func TestLostPresharedKeysAcrossSites(t *testing.T) {
 	all, now := twoSites(t), time.Now()
 	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
-	for range 20 { // the second lane
+	for range 20 { // let the second lane negotiate its key too
 		now = now.Add(soon)
 		round(t, all, now)
 	}
@@ -57,7 +58,8 @@ func TestLostPresharedKeysAcrossSites(t *testing.T) {
 	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
-// TestPresharedKeysAcrossSites delivers messages late and only through the tunnel, which the negotiation must never break.
+// TestNegotiationAcrossSitesKeepsTunnelUp delays messages and handshakes at random, and checks that the negotiation
+// never breaks the tunnel that carries it.
 func TestPresharedKeysAcrossSites(t *testing.T) {
 	for seed := range uint64(30) {
 		random := rand.New(rand.NewPCG(seed, 0))
