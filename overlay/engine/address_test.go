@@ -11,7 +11,7 @@ import (
 
 // TestSourceTowardPeersIgnoresBogusNodeIPs checks that a node whose IP has changed finds its new underlay IP even if a
 // peer advertises loopback, pod or unroutable addresses.
-func TestMovedNodeFacesTheUnderlay(t *testing.T) {
+func TestSourceTowardPeersIgnoresBogusNodeIPs(t *testing.T) {
 	self := testNodes[0]
 	source := func(to netip.Addr) (netip.Addr, error) {
 		switch {
@@ -25,13 +25,13 @@ func TestMovedNodeFacesTheUnderlay(t *testing.T) {
 		}
 		return netip.MustParseAddr("192.0.2.77"), nil
 	}
-	liar := overlay.Node{Name: "n0", InternalIPs: kithtest.Addrs("127.0.0.9", "10.244.2.5", "203.0.113.1", "fd00:2::1")}
+	malicious := overlay.Node{Name: "n0", InternalIPs: kithtest.Addrs("127.0.0.9", "10.244.2.5", "203.0.113.1", "fd00:2::1")}
 	for name, want := range map[string]string{"among others": "192.0.2.77", "alone": ""} {
-		nodes := []overlay.Node{liar, self}
+		nodes := []overlay.Node{malicious, self}
 		if want != "" {
 			nodes = append(nodes, testNodes[1])
 		}
-		got, ok := facing(nodes, self, overlay.IPv4, source)
+		got, ok := sourceTowardPeers(nodes, self, overlay.IPv4, source)
 		if ok != (want != "") || (ok && got.String() != want) {
 			t.Errorf("a liar %s: %s, %t, want %q", name, got, ok, want)
 		}

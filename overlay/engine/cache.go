@@ -45,7 +45,7 @@ type Cache struct {
 }
 
 // minSaveInterval is the minimum time between two writes of the cache file.
-const saveEvery = time.Second
+const minSaveInterval = time.Second
 
 // Touch notifies Run that the state to save may have changed.
 func (c *Cache) Touch() { c.changed.Notify() }
@@ -62,25 +62,25 @@ func (c *Cache) Run(ctx context.Context) error {
 		case <-changed:
 		case <-rekeyed:
 		}
-		now, ok := c.content()
-		if !ok || reflect.DeepEqual(last, now) {
+		current, ok := c.snapshot()
+		if !ok || reflect.DeepEqual(last, current) {
 			continue
 		}
-		if err := c.Store.SaveCache(now); err == nil {
-			last, logged = now, ""
+		if err := c.Store.SaveCache(current); err == nil {
+			last, logged = current, ""
 		} else if err.Error() != logged {
 			logged = err.Error()
 			c.Log.Error("failed to write the mesh cache", "error", err)
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(saveEvery):
+		case <-time.After(minSaveInterval):
 		}
 	}
 }
 
 // snapshot returns the state to save, and false if the gossip keys or the Nodes are not known yet.
-func (c *Cache) content() (overlay.Cache, bool) {
+func (c *Cache) snapshot() (overlay.Cache, bool) {
 	keys, err := c.GossipKeys.Keys()
 	nodes := c.Claims.Published(c.Nodes.List())
 	slices.SortFunc(nodes, func(x, y overlay.Node) int { return cmp.Compare(x.Name, y.Name) })

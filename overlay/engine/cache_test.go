@@ -29,12 +29,12 @@ import (
 
 // TestNodesUseCacheUntilInformerSyncs checks that Nodes serves the cached nodes while the API server is unavailable,
 // and replaces them once the informer has synced.
-func TestNodesAreCachedUntilTheAPIServerAnswers(t *testing.T) {
+func TestNodesUseCacheUntilInformerSyncs(t *testing.T) {
 	client := fake.NewClientset(&corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "n3", UID: "u3"}})
-	answers := make(chan struct{})
+	apiAvailable := make(chan struct{})
 	client.PrependReactor("list", "nodes", func(ktesting.Action) (bool, runtime.Object, error) {
 		select {
-		case <-answers:
+		case <-apiAvailable:
 			return false, nil, nil
 		default:
 			return true, nil, errors.New("away")
@@ -55,7 +55,7 @@ func TestNodesAreCachedUntilTheAPIServerAnswers(t *testing.T) {
 	if err := known.Wait(ctx); err != nil || len(known.List()) != len(testNodes) {
 		t.Fatalf("%v, nodes %v", err, known.List())
 	}
-	close(answers)
+	close(apiAvailable)
 	if err := live.WaitSynced(ctx); err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func TestNodesAreCachedUntilTheAPIServerAnswers(t *testing.T) {
 }
 
 // signedClaim returns the node's claim, signed with the given epoch.
-func (n *laneNode) record(t *testing.T, epoch uint64) []byte {
+func (n *laneNode) signedClaim(t *testing.T, epoch uint64) []byte {
 	t.Helper()
 	c := n.claim
 	c.Epoch = epoch
@@ -78,11 +78,11 @@ func (n *laneNode) record(t *testing.T, epoch uint64) []byte {
 }
 
 // annotatedNodes returns the nodes' Node objects, each annotated with a claim of the given epoch.
-func annotated(t *testing.T, all []*laneNode, epoch uint64) (nodes []overlay.Node) {
+func annotatedNodes(t *testing.T, all []*laneNode, epoch uint64) (nodes []overlay.Node) {
 	t.Helper()
 	for _, n := range all {
 		node := n.node
-		node.Claim = base64.StdEncoding.EncodeToString(n.record(t, epoch))
+		node.Claim = base64.StdEncoding.EncodeToString(n.signedClaim(t, epoch))
 		nodes = append(nodes, node)
 	}
 	return nodes
@@ -95,7 +95,7 @@ func (k fixedKeys) Keys() ([][]byte, error)  { return k, nil }
 func (k fixedKeys) Changed() <-chan struct{} { return nil }
 
 // startCache returns the Cache of n's agent as loaded from disk after a restart without an API server.
-func cacheOf(t *testing.T, n *laneNode) *Cache {
+func startCache(t *testing.T, n *laneNode) *Cache {
 	t.Helper()
 	log := slog.New(slog.DiscardHandler)
 	live, err := overlaykube.New(fake.NewClientset(), n.node.Name, log)
@@ -103,44 +103,44 @@ func cacheOf(t *testing.T, n *laneNode) *Cache {
 		t.Fatal(err)
 	}
 	claims := NewClaims(log, 7946)
-	cached := LoadCache(log, n.folder, claims)
+	cached := LoadCache(log, n.stateDir, claims)
 	nodes := NewNodes(live, cached.Nodes, func() overlay.Bounds { return overlay.Bounds{Self: n.node.Name} }, claims)
-	return &Cache{Log: log, Store: n.folder, Claims: claims, Nodes: nodes, GossipKeys: fixedKeys{{1}}}
+	return &Cache{Log: log, Store: n.stateDir, Claims: claims, Nodes: nodes, GossipKeys: fixedKeys{{1}}}
 }
 
 // TestCachedClaimsOverrideStaleNodes checks that claims received during an API server outage are cached, and take
 // precedence over stale Node objects after a restart: the kernel state and the preshared keys do not change.
-func TestClaimsOnDiskHold(t *testing.T) {
-	all := laneNetwork(t, true, true)
+func TestCachedClaimsOverrideStaleNodes(t *testing.T) {
+	all := newLaneNodes(t, true, true)
 	now := time.Now()
-	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
-	old := annotated(t, all, 1)
-	if err := all[0].folder.SaveCache(overlay.Cache{Nodes: old, GossipKeys: [][]byte{{1}}}); err != nil {
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	old := annotatedNodes(t, all, 1)
+	if err := all[0].stateDir.SaveCache(overlay.Cache{Nodes: old, GossipKeys: [][]byte{{1}}}); err != nil {
 		t.Fatal(err)
 	}
-	a := cacheOf(t, all[0])
+	a := startCache(t, all[0])
 	a.Claims.SetNodes(a.Nodes.List())
 	all[1].Rotate()
-	until(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
+	awaitSettled(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
 	for _, n := range all {
 		from := netip.AddrPortFrom(n.node.InternalIPs[0], 7946)
-		if err := a.Claims.Verify(claim.Heard{Name: n.node.Name, Address: from, Record: n.record(t, 2)}); err != nil {
+		if err := a.Claims.Verify(claim.Heard{Name: n.node.Name, Address: from, Record: n.signedClaim(t, 2)}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	waitUntilCached(t, a, all[1].record(t, 2))
+	waitUntilCached(t, a, all[1].signedClaim(t, 2))
 
 	all[0].restart()
-	again := cacheOf(t, all[0])
-	o := Observation{now: now, nodes: old, claims: again.Claims.SetNodes(old), members: []overlay.Member{{Name: "n2", Alive: true}}, have: all[0].have}
+	again := startCache(t, all[0])
+	o := Observation{now: now, nodes: old, claims: again.Claims.SetNodes(old), members: []overlay.Member{{Name: "n2", Alive: true}}, deviceState: all[0].deviceState}
 	keys, paths, err := all[0].Step(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if plan := overlay.Diff(o.have, all[0].want(o, keys, paths)); !plan.Empty() {
+	if plan := overlay.Diff(o.deviceState, all[0].desiredMesh(o, keys, paths)); !plan.Empty() {
 		t.Errorf("a restart changes\n%s", plan)
 	}
-	if kept, err := all[0].folder.LoadSecrets(); err != nil || len(kept) != claim.Lanes {
+	if kept, err := all[0].stateDir.LoadSecrets(); err != nil || len(kept) != claim.Lanes {
 		t.Errorf("%d secrets on disk (%v)", len(kept), err)
 	}
 	old[1].UID = "reborn"
@@ -152,35 +152,35 @@ func TestClaimsOnDiskHold(t *testing.T) {
 // TestPinnedSigningKeySurvivesRestart checks that changing a Node's annotation does not replace its pinned signing key,
 // before or after an agent restart. The reported problem must name the node and the command that accepts the new key,
 // but must not quote an invalid annotation.
-func TestSigningKeysOutliveARestart(t *testing.T) {
-	all := laneNetwork(t, true, true)
-	victim, thief := all[1], laneNetwork(t, true, true)[1]
-	nodes := annotated(t, all, 1)
-	if err := all[0].folder.SaveCache(overlay.Cache{Nodes: nodes, GossipKeys: [][]byte{{1}}}); err != nil {
+func TestPinnedSigningKeySurvivesRestart(t *testing.T) {
+	all := newLaneNodes(t, true, true)
+	victim, thief := all[1], newLaneNodes(t, true, true)[1]
+	nodes := annotatedNodes(t, all, 1)
+	if err := all[0].stateDir.SaveCache(overlay.Cache{Nodes: nodes, GossipKeys: [][]byte{{1}}}); err != nil {
 		t.Fatal(err)
 	}
-	a := cacheOf(t, all[0])
+	a := startCache(t, all[0])
 	a.Claims.SetNodes(a.Nodes.List())
 	from := netip.AddrPortFrom(victim.node.InternalIPs[0], 7946)
-	if err := a.Claims.Verify(claim.Heard{Name: "n2", Address: from, Record: victim.record(t, 2)}); err != nil {
+	if err := a.Claims.Verify(claim.Heard{Name: "n2", Address: from, Record: victim.signedClaim(t, 2)}); err != nil {
 		t.Fatal(err)
 	}
-	waitUntilCached(t, a, victim.record(t, 2))
-	forged := annotated(t, []*laneNode{all[0], thief}, 9)
-	for when, a := range map[string]*Cache{"live": a, "after a restart": cacheOf(t, all[0])} {
+	waitUntilCached(t, a, victim.signedClaim(t, 2))
+	forged := annotatedNodes(t, []*laneNode{all[0], thief}, 9)
+	for when, a := range map[string]*Cache{"live": a, "after a restart": startCache(t, all[0])} {
 		claims := a.Claims.SetNodes(forged)
 		if len(claims) != 2 || claims[1].Epoch != 2 || claims[1].Keys != victim.claim.Keys {
 			t.Errorf("%s: claims %+v", when, claims)
 		}
-		said := strings.Join(a.Claims.Problems(), "\n")
-		if !strings.Contains(said, "kubectl kith mesh accept n2`") || !strings.Contains(said, thief.node.SigningKey) {
-			t.Errorf("%s: problems %s", when, said)
+		problems := strings.Join(a.Claims.Problems(), "\n")
+		if !strings.Contains(problems, "kubectl kith mesh accept n2`") || !strings.Contains(problems, thief.node.SigningKey) {
+			t.Errorf("%s: problems %s", when, problems)
 		}
 		odd := forged[1]
 		odd.SigningKey = "$(reboot)"
 		a.Claims.SetNodes([]overlay.Node{forged[0], odd})
-		if said := strings.Join(a.Claims.Problems(), "\n"); strings.Contains(said, "reboot") || !strings.Contains(said, "node n2") {
-			t.Errorf("%s: problems %s", when, said)
+		if problems := strings.Join(a.Claims.Problems(), "\n"); strings.Contains(problems, "reboot") || !strings.Contains(problems, "node n2") {
+			t.Errorf("%s: problems %s", when, problems)
 		}
 		changed := a.Claims.Changed()
 		<-changed // drain the notification for the earlier claims
@@ -199,20 +199,20 @@ func TestSigningKeysOutliveARestart(t *testing.T) {
 // TestClaimAddressOverridesNodeStatus checks that an ipBlock matches a node's mesh IP by the address in its claim, not
 // by its status, which other clients can write. The status applies until a claim is known, and afterwards supplies only
 // additional addresses.
-func TestStatusDoesNotSayWhereANodeIs(t *testing.T) {
-	all := laneNetwork(t, true, true)
-	a := cacheOf(t, all[0])
-	nodes := annotated(t, all, 1)
+func TestClaimAddressOverridesNodeStatus(t *testing.T) {
+	all := newLaneNodes(t, true, true)
+	a := startCache(t, all[0])
+	nodes := annotatedNodes(t, all, 1)
 	for i := range nodes {
 		nodes[i].Requested = nodes[i].PodCIDRs
 	}
 	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7", "192.0.2.2", "2001:db8::2")
-	behind := func() []netip.Addr {
+	nodeIPs := func() []netip.Addr {
 		granted := overlay.Grant(overlay.Bounds{Self: "n1"}, a.Claims.Reached(nodes), nil).Nodes
 		n := policy.Node{Addresses: granted[1].Addresses, Stated: granted[1].Stated, Mesh: overlay.MeshAddresses(granted[1].PodCIDRs)}
 		return slices.Concat([]netip.Addr{n.Behind(n.Mesh[0], policy.Accept)}, n.Addresses, n.Stated)
 	}
-	if got, want := behind(), kithtest.Addrs("203.0.113.7", "203.0.113.7", "2001:db8::2", "192.0.2.2"); !slices.Equal(got, want) {
+	if got, want := nodeIPs(), kithtest.Addrs("203.0.113.7", "203.0.113.7", "2001:db8::2", "192.0.2.2"); !slices.Equal(got, want) {
 		t.Errorf("without a claim %v, want %v", got, want)
 	}
 	a.Claims.SetNodes(nodes)
@@ -221,25 +221,25 @@ func TestStatusDoesNotSayWhereANodeIs(t *testing.T) {
 	default:
 		t.Error("nobody looks at what is granted again")
 	}
-	if got, want := behind(), kithtest.Addrs("192.0.2.2", "192.0.2.2", "203.0.113.7", "2001:db8::2"); !slices.Equal(got, want) {
+	if got, want := nodeIPs(), kithtest.Addrs("192.0.2.2", "192.0.2.2", "203.0.113.7", "2001:db8::2"); !slices.Equal(got, want) {
 		t.Errorf("with its claim %v, want %v", got, want)
 	}
 	nodes[1].InternalIPs = kithtest.Addrs("203.0.113.7") // remove the real address from the status
-	if got := behind()[0]; got != kithtest.Addrs("192.0.2.2")[0] {
+	if got := nodeIPs()[0]; got != kithtest.Addrs("192.0.2.2")[0] {
 		t.Errorf("blocks decide by %v", got)
 	}
 	nodes[1].UID = "reborn"
-	if got := behind()[0]; got != kithtest.Addrs("203.0.113.7")[0] {
+	if got := nodeIPs()[0]; got != kithtest.Addrs("203.0.113.7")[0] {
 		t.Errorf("the claim of the Node before decides: %v", got)
 	}
 }
 
 // TestFirstGrantHonorsClaimedAddresses checks that an agent without a cache rejects a pod CIDR that covers an address
 // in an older node's claim. The first grant must get this right, because a granted CIDR is not revoked.
-func TestFirstLookKnowsClaims(t *testing.T) {
-	all := laneNetwork(t, true, true)
+func TestFirstGrantHonorsClaimedAddresses(t *testing.T) {
+	all := newLaneNodes(t, true, true)
 	all[1].claim.Endpoints = []netip.AddrPort{netip.MustParseAddrPort("10.50.0.2:51820")}
-	older := annotated(t, all, 1)[1]
+	older := annotatedNodes(t, all, 1)[1]
 	thief := corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: "thief", UID: "t", CreationTimestamp: metav1.Unix(99, 0)},
 		Spec:       corev1.NodeSpec{PodCIDRs: []string{"10.50.0.0/24"}},

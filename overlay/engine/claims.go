@@ -19,21 +19,21 @@ type Claims struct {
 	changed task.Signal
 	now     func() time.Time
 
-	mu     sync.Mutex
-	store  *claim.Store
-	logged map[claim.Rejection]time.Time // time of the last log line; the key's Detail is empty
+	mu         sync.Mutex
+	store      *claim.Store
+	lastLogged map[claim.Rejection]time.Time // time of the last log line; the key's Detail is empty
 }
 
 const (
-	logEvery  = time.Minute
-	maxLogged = 4096
+	rejectionLogInterval = time.Minute
+	maxLoggedRejections  = 4096
 )
 
 // NewClaims returns an empty store. A node's gossip must come from gossipPort on one of the IPs in its claim.
 func NewClaims(log *slog.Logger, gossipPort uint16) *Claims {
 	return &Claims{
 		log: log, now: time.Now,
-		store: claim.NewStore(gossipPort), logged: map[claim.Rejection]time.Time{},
+		store: claim.NewStore(gossipPort), lastLogged: map[claim.Rejection]time.Time{},
 	}
 }
 
@@ -107,7 +107,7 @@ func (c *Claims) Problems() []string {
 	defer c.mu.Unlock()
 	var out []string
 	for _, change := range c.store.KeyChanges() {
-		out = append(out, changeProblem(change).String())
+		out = append(out, keyChangeProblem(change).String())
 	}
 	return out
 }
@@ -131,13 +131,13 @@ func (c *Claims) logRejection(r claim.Rejection) {
 	if r.Cause == claim.UnknownNode {
 		key.Node = "" // the sender chooses the name, so all unknown names share one rate limit
 	}
-	if last, ok := c.logged[key]; ok && now.Sub(last) < logEvery {
+	if last, ok := c.lastLogged[key]; ok && now.Sub(last) < rejectionLogInterval {
 		return
 	}
-	if len(c.logged) >= maxLogged {
-		clear(c.logged)
+	if len(c.lastLogged) >= maxLoggedRejections {
+		clear(c.lastLogged)
 	}
-	c.logged[key] = now
+	c.lastLogged[key] = now
 	level := slog.LevelWarn
 	if r.Cause.Stale() {
 		level = slog.LevelInfo

@@ -59,7 +59,7 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 	defer c.mu.Unlock()
 	var out []agentapi.Problem
 	for _, change := range c.store.KeyChanges() {
-		out = append(out, changeProblem(change))
+		out = append(out, keyChangeProblem(change))
 	}
 	for _, r := range c.store.Rejected() {
 		if r.Cause.Stale() {
@@ -80,7 +80,7 @@ func (c *Claims) Diagnostics() []agentapi.Problem {
 
 // keyChangeProblem describes a changed signing key and the command that accepts it. It does not quote an annotation
 // that is not a valid key, because an operator might paste it into a shell.
-func changeProblem(c claim.KeyChange) agentapi.Problem {
+func keyChangeProblem(c claim.KeyChange) agentapi.Problem {
 	p := agentapi.Problem{
 		Code: agentapi.CodeSigningKeyChanged, Severity: agentapi.SeverityWarning, Object: "node " + c.Node,
 		Detail: fmt.Sprintf("signing key %s does not match pinned key %s and is ignored", c.Key, c.Held),
@@ -113,7 +113,7 @@ func UnreachablePeers(paths []path.Path, port uint16) []agentapi.Problem {
 
 // gossipBlockedAfter is how long connections to a gossip port must fail before it is reported as blocked. It exceeds
 // the probe interval plus the probe timeout, so that a stopped agent misses a probe first and is not reported.
-const blockedAfter = 7 * time.Second
+const gossipBlockedAfter = 7 * time.Second
 
 // BlockedGossip reports the nodes whose agent kept responding to probes through the tunnel while connections to its
 // gossip port kept failing. An agent responds to probes only after it has opened that port.
@@ -128,7 +128,7 @@ func BlockedGossip(nodes []overlay.Node, paths []path.Path, failures map[netip.A
 		if since.IsZero() || len(n.Reached) == 0 {
 			continue
 		}
-		if f := failures[n.Reached[0]]; min(f.Last.Sub(f.First), f.Last.Sub(since)) >= blockedAfter {
+		if f := failures[n.Reached[0]]; min(f.Last.Sub(f.First), f.Last.Sub(since)) >= gossipBlockedAfter {
 			out = append(out, agentapi.Problem{
 				Code: agentapi.CodeGossipPortBlocked, Severity: agentapi.SeverityError, Object: "node " + n.Name,
 				Detail: fmt.Sprintf("gossip port %s is unreachable, although the agent responds through the tunnel", netip.AddrPortFrom(n.Reached[0], port)),

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/overlay/path"
 )
 
-func TestBlockedGossipIsNotARestart(t *testing.T) {
+func TestBlockedGossipIgnoresRestartingAgents(t *testing.T) {
 	at := func(second int64) time.Time { return time.Unix(1000+second, 0) }
 	nodes := []overlay.Node{{Name: "n2", Reached: kithtest.Addrs("192.0.2.2")}}
 	for name, c := range map[string]struct {
@@ -50,7 +50,7 @@ func (f *fakeRoutes) Conflicts(m overlay.Mesh) ([]overlay.RouteConflict, error) 
 	return []overlay.RouteConflict{{Rule: 5270, Table: 52, Route: "10.0.0.0/8 dev vpn0", CIDRs: m.Unreachable}}, nil
 }
 
-func TestRouteMonitorFollowsEvents(t *testing.T) {
+func TestRouteMonitorChecksOnlyAfterChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		routes, reconciled := &fakeRoutes{changed: make(chan struct{})}, make(chan struct{})
 		m := &RouteMonitor{Log: slog.New(slog.DiscardHandler), StateChanged: reconciled, State: func() State {

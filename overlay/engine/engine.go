@@ -77,8 +77,8 @@ type Engine struct {
 	NATEndpoints func() overlay.NATEndpoints
 	Advertise    func()
 
-	remake  []string  // nodes whose WireGuard peers still have to be recreated
-	differs time.Time // when the local Node's claim began to have outdated keys; zero if it is current
+	peersToRecreate  []string  // nodes whose WireGuard peers still have to be recreated
+	keyMismatchSince time.Time // when the local Node's claim began to have outdated keys; zero if it is current
 
 	mu    sync.Mutex
 	state State
@@ -86,7 +86,7 @@ type Engine struct {
 
 // claimPublishGrace is how long this node's new claim may take to be written to its Node and come back through the
 // watch.
-const roundTime = 30 * time.Second
+const claimPublishGrace = 30 * time.Second
 
 // State is the result of a reconciliation.
 type State struct {
@@ -111,15 +111,15 @@ func (e *Engine) State() State {
 
 // Run reconciles the mesh after every change, and retries failures with backoff, until ctx is canceled.
 func (e *Engine) Run(ctx context.Context) error {
-	var pauses task.Backoff
+	var backoff task.Backoff
 	nodes, members, claims := e.Nodes.Changed(), e.Members.Changed(), e.Claims.Changed()
 	device, paths, lanes := e.Device.Changed(), e.Paths.Changed(), e.Lanes.Changed()
 	var retry <-chan time.Time
 	for {
 		if err := e.reconcile(ctx); err != nil {
-			retry = time.After(pauses.Next())
+			retry = time.After(backoff.Next())
 		} else {
-			pauses.Reset()
+			backoff.Reset()
 			retry = nil
 		}
 		select {
@@ -139,22 +139,22 @@ func (e *Engine) Run(ctx context.Context) error {
 func (e *Engine) reconcile(ctx context.Context) error {
 	nodes, members := e.Nodes.List(), e.Members.Members()
 	claims := e.Claims.SetNodes(nodes)
-	e.seed(nodes, members)
+	e.syncGossipSeeds(nodes, members)
 	o := Observation{now: time.Now(), nodes: nodes, members: members, claims: claims, sites: overlay.NewSites(e.Local.Name, nodes)}
-	paths, unkept, err := e.observe(ctx, &o)
+	paths, lanesErr, err := e.observe(ctx, &o)
 	if e.Routing != nil {
 		e.Local.Routing = new(e.Routing())
-		e.Local.Routing.Current = o.have
+		e.Local.Routing.Current = o.deviceState
 	}
 	want, problems := overlay.Compute(e.Local, nodes, claims, paths)
-	problems = e.lasting(problems, o.now)
+	problems = e.dropTransientProblems(problems, o.now)
 	if err == nil {
-		err = e.apply(ctx, o.have.Roamed(want, paths), want, paths, problems)
+		err = e.apply(ctx, o.deviceState.Roamed(want, paths), want, paths, problems)
 	}
 	up := err == nil && len(want.Lanes[0].Addresses) > 0
-	err = errors.Join(err, unkept)
+	err = errors.Join(err, lanesErr)
 	before, advertisement := e.State().Advertisement, e.advertisement(nodes)
-	e.publish(State{Mesh: want, Problems: problems, Up: up, Sites: o.sites, Advertisement: advertisement}, err)
+	e.setState(State{Mesh: want, Problems: problems, Up: up, Sites: o.sites, Advertisement: advertisement}, err)
 	e.Changed()
 	if advertisement != before && e.Advertise != nil {
 		e.Advertise()
@@ -174,15 +174,15 @@ func (e *Engine) advertisement(nodes []overlay.Node) (a Advertisement) {
 
 // observe reads the devices into o and returns how to send to each node. A lane selection failure, such as a full disk,
 // is returned separately as lanesErr, because it must not stop the mesh from being updated.
-func (e *Engine) observe(ctx context.Context, o *Observation) (paths map[string]overlay.Path, unkept, err error) {
-	if o.have, err = e.Device.Read(ctx); err != nil {
+func (e *Engine) observe(ctx context.Context, o *Observation) (paths map[string]overlay.Path, lanesErr, err error) {
+	if o.deviceState, err = e.Device.Read(ctx); err != nil {
 		return nil, nil, fmt.Errorf("read mesh device: %w", err)
 	}
-	e.Local.Keys, paths, unkept = e.Lanes.Step(ctx, *o)
-	if unkept != nil {
-		unkept = fmt.Errorf("select lanes: %w", unkept)
+	e.Local.Keys, paths, lanesErr = e.Lanes.Step(ctx, *o)
+	if lanesErr != nil {
+		lanesErr = fmt.Errorf("select lanes: %w", lanesErr)
 	}
-	return paths, unkept, nil
+	return paths, lanesErr, nil
 }
 
 // apply changes the devices from have to want. It does nothing while the local Node is missing, so that an established
@@ -200,12 +200,12 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 	for _, node := range stuck {
 		e.Log.Warn("recreating the WireGuard peer of a node that is alive in gossip but unresponsive in the tunnel", "node", node)
 	}
-	e.remake = append(e.remake, stuck...)
-	for _, node := range e.remake {
+	e.peersToRecreate = append(e.peersToRecreate, stuck...)
+	for _, node := range e.peersToRecreate {
 		plan.Steps = append(plan.Steps, want.Remake(node).Steps...)
 	}
 	if plan.Empty() {
-		e.remake = nil // any remaining entries are for deleted nodes
+		e.peersToRecreate = nil // any remaining entries are for deleted nodes
 		return nil
 	}
 	e.Guard(ctx)
@@ -213,28 +213,28 @@ func (e *Engine) apply(ctx context.Context, have, want overlay.Mesh, paths map[s
 	if err := e.Device.Apply(ctx, plan); err != nil {
 		return fmt.Errorf("configure mesh device: %w", err)
 	}
-	e.remake = nil
+	e.peersToRecreate = nil
 	return nil
 }
 
 // dropTransientProblems removes the OwnKeyDiffers problem until it has lasted for claimPublishGrace. Every key rotation
 // causes it briefly, until the new claim reaches the Node object.
-func (e *Engine) lasting(problems []overlay.Problem, now time.Time) []overlay.Problem {
+func (e *Engine) dropTransientProblems(problems []overlay.Problem, now time.Time) []overlay.Problem {
 	differs := func(p overlay.Problem) bool { return p.Kind == overlay.OwnKeyDiffers }
 	switch {
 	case !slices.ContainsFunc(problems, differs):
-		e.differs = time.Time{}
-	case e.differs.IsZero():
-		e.differs = now
+		e.keyMismatchSince = time.Time{}
+	case e.keyMismatchSince.IsZero():
+		e.keyMismatchSince = now
 	}
-	if now.Sub(e.differs) >= roundTime {
+	if now.Sub(e.keyMismatchSince) >= claimPublishGrace {
 		return problems
 	}
 	return slices.DeleteFunc(problems, differs)
 }
 
 // syncGossipSeeds gives gossip the Nodes' addresses to join, and removes dead members that have no Node.
-func (e *Engine) seed(nodes []overlay.Node, members []overlay.Member) {
+func (e *Engine) syncGossipSeeds(nodes []overlay.Node, members []overlay.Member) {
 	known := map[string]bool{}
 	seeds := map[string][]netip.AddrPort{}
 	for _, n := range nodes {
@@ -255,22 +255,22 @@ func (e *Engine) seed(nodes []overlay.Node, members []overlay.Member) {
 }
 
 // setState stores the state, and logs the problems and errors that are new.
-func (e *Engine) publish(now State, err error) {
+func (e *Engine) setState(next State, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, p := range now.Problems {
+	for _, p := range next.Problems {
 		if !slices.Contains(e.state.Problems, p) {
 			e.Log.Warn("mesh problem", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 		}
 		if p.Kind == overlay.OwnNodeMissing {
-			now.Error = p.Detail
+			next.Error = p.Detail
 		}
 	}
 	if err != nil {
-		now.Error = err.Error()
-		if now.Error != e.state.Error {
+		next.Error = err.Error()
+		if next.Error != e.state.Error {
 			e.Log.Error("failed to reconcile the mesh", "error", err)
 		}
 	}
-	e.state = now
+	e.state = next
 }

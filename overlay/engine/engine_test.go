@@ -17,33 +17,33 @@ import (
 )
 
 // fakeInputs is the shared state behind the fakes of the Engine's dependencies.
-type fakeSides struct {
-	mu                         sync.Mutex
-	nodes                      []overlay.Node
-	members                    []overlay.Member
-	plans                      []string
-	seeds                      map[string][]netip.AddrPort
-	forgotten                  []string
-	mtus                       map[string]int
-	stuck                      []string
-	have                       overlay.Mesh
-	nodeEvent, member, touched chan struct{}
-	spoken                     chan struct{}
-	unkept                     error // returned by fakeLanes.Step
-	refused                    error // returned by fakeDevice.Apply
+type fakeInputs struct {
+	mu                                          sync.Mutex
+	nodes                                       []overlay.Node
+	members                                     []overlay.Member
+	plans                                       []string
+	seeds                                       map[string][]netip.AddrPort
+	removedMembers                              []string
+	mtus                                        map[string]int
+	stalledPeers                                []string
+	deviceState                                 overlay.Mesh
+	nodesChanged, membersChanged, deviceChanged chan struct{}
+	claimsChanged                               chan struct{}
+	lanesErr                                    error // returned by fakeLanes.Step
+	applyErr                                    error // returned by fakeDevice.Apply
 }
 
-func newFakeSides() *fakeSides {
-	return &fakeSides{nodeEvent: make(chan struct{}, 1), member: make(chan struct{}, 1), touched: make(chan struct{}, 1)}
+func newFakeInputs() *fakeInputs {
+	return &fakeInputs{nodesChanged: make(chan struct{}, 1), membersChanged: make(chan struct{}, 1), deviceChanged: make(chan struct{}, 1)}
 }
 
 type (
-	fakeNodes   struct{ *fakeSides }
-	fakeMembers struct{ *fakeSides }
-	fakeClaims  struct{ *fakeSides }
-	fakeDevice  struct{ *fakeSides }
-	fakeLanes   struct{ *fakeSides }
-	fakePaths   struct{ *fakeSides }
+	fakeNodes   struct{ *fakeInputs }
+	fakeMembers struct{ *fakeInputs }
+	fakeClaims  struct{ *fakeInputs }
+	fakeDevice  struct{ *fakeInputs }
+	fakeLanes   struct{ *fakeInputs }
+	fakePaths   struct{ *fakeInputs }
 )
 
 func (f fakeNodes) List() []overlay.Node {
@@ -51,13 +51,13 @@ func (f fakeNodes) List() []overlay.Node {
 	defer f.mu.Unlock()
 	return slices.Clone(f.nodes)
 }
-func (f fakeNodes) Changed() <-chan struct{} { return f.nodeEvent }
+func (f fakeNodes) Changed() <-chan struct{} { return f.nodesChanged }
 func (f fakeMembers) Members() []overlay.Member {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return slices.Clone(f.members)
 }
-func (f fakeMembers) Changed() <-chan struct{} { return f.member }
+func (f fakeMembers) Changed() <-chan struct{} { return f.membersChanged }
 func (f fakeMembers) SetSeeds(seeds map[string][]netip.AddrPort) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -66,9 +66,9 @@ func (f fakeMembers) SetSeeds(seeds map[string][]netip.AddrPort) {
 func (f fakeMembers) Forget(name string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.forgotten = append(f.forgotten, name)
+	f.removedMembers = append(f.removedMembers, name)
 }
-func (f fakeClaims) Changed() <-chan struct{} { return f.spoken }
+func (f fakeClaims) Changed() <-chan struct{} { return f.claimsChanged }
 
 // SetNodes returns a claim for every node, with keys derived from the digit in its name.
 func (f fakeClaims) SetNodes(nodes []overlay.Node) (out []claim.Claim) {
@@ -77,16 +77,16 @@ func (f fakeClaims) SetNodes(nodes []overlay.Node) (out []claim.Claim) {
 	}
 	return out
 }
-func (f fakeDevice) Changed() <-chan struct{}                   { return f.touched }
-func (f fakeDevice) Read(context.Context) (overlay.Mesh, error) { return f.have, nil }
+func (f fakeDevice) Changed() <-chan struct{}                   { return f.deviceChanged }
+func (f fakeDevice) Read(context.Context) (overlay.Mesh, error) { return f.deviceState, nil }
 func (f fakePaths) MTUs() map[string]int                        { return f.mtus }
 func (f fakePaths) Changed() <-chan struct{}                    { return nil }
-func (f fakePaths) Remake() []string                            { return f.stuck }
+func (f fakePaths) Remake() []string                            { return f.stalledPeers }
 func (f fakeDevice) Apply(_ context.Context, p overlay.Plan) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.plans = append(f.plans, p.String())
-	return f.refused
+	return f.applyErr
 }
 
 var (
@@ -98,11 +98,11 @@ var (
 )
 
 func (f fakeLanes) Step(context.Context, Observation) ([claim.Lanes]claim.Key, map[string]overlay.Path, error) {
-	return testKeys, nil, f.unkept
+	return testKeys, nil, f.lanesErr
 }
 func (fakeLanes) Changed() <-chan struct{} { return nil }
 
-func testEngine(f *fakeSides) *Engine {
+func newTestEngine(f *fakeInputs) *Engine {
 	return &Engine{
 		Log: slog.New(slog.DiscardHandler), GossipPort: 7946,
 		Local: overlay.Local{Name: "n1", Keys: testKeys, Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: 51820, UnderlayMTU: 1500},
@@ -112,13 +112,13 @@ func testEngine(f *fakeSides) *Engine {
 }
 
 // TestDeviceEventTriggersReconcile checks that an external change to a device is reverted without polling.
-func TestMeshRestoredByEvent(t *testing.T) {
-	f := newFakeSides()
+func TestDeviceEventTriggersReconcile(t *testing.T) {
+	f := newFakeInputs()
 	f.nodes = testNodes
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	done := make(chan error)
-	m := testEngine(f)
+	m := newTestEngine(f)
 	go func() { done <- m.Run(ctx) }()
 	for wait := 1; wait <= 2; wait++ {
 		for {
@@ -133,7 +133,7 @@ func TestMeshRestoredByEvent(t *testing.T) {
 			}
 			time.Sleep(time.Millisecond)
 		}
-		f.touched <- struct{}{}
+		f.deviceChanged <- struct{}{}
 	}
 	if !m.State().Up {
 		t.Errorf("state: %+v", m.State())
@@ -145,10 +145,10 @@ func TestMeshRestoredByEvent(t *testing.T) {
 }
 
 // TestMeshIsUntouchedWithoutLocalNode checks that no plan is applied while the local Node object is missing.
-func TestMeshStaysWithoutOwnNode(t *testing.T) {
-	f := newFakeSides()
+func TestMeshIsUntouchedWithoutLocalNode(t *testing.T) {
+	f := newFakeInputs()
 	f.nodes = testNodes[1:]
-	m := testEngine(f)
+	m := newTestEngine(f)
 	if err := m.reconcile(t.Context()); err != nil || len(f.plans) != 0 || m.State().Up {
 		t.Errorf("error %v, plans %v, up %v", err, f.plans, m.State().Up)
 	}
@@ -156,33 +156,33 @@ func TestMeshStaysWithoutOwnNode(t *testing.T) {
 
 // TestNodesSeedGossipAndPruneDeadMembers checks that gossip is seeded with the other Nodes' addresses, and that dead
 // members without a Node are removed.
-func TestNodeListIsTheSecondSource(t *testing.T) {
-	f := newFakeSides()
+func TestNodesSeedGossipAndPruneDeadMembers(t *testing.T) {
+	f := newFakeInputs()
 	f.nodes = slices.Clone(testNodes)
 	for range 1000 { // only the first eight addresses become seeds
 		f.nodes[1].InternalIPs = append(kithtest.Addrs("192.0.2.2"), f.nodes[1].InternalIPs...)
 	}
 	f.members = []overlay.Member{{Name: "n1", Alive: true}, {Name: "n2"}, {Name: "n3"}, {Name: "n4", Alive: true}}
-	if err := testEngine(f).reconcile(t.Context()); err != nil {
+	if err := newTestEngine(f).reconcile(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(slices.Repeat([]string{"192.0.2.2:7946"}, 8), texts(f.seeds["n2"])); diff != "" || len(f.seeds) != 1 {
+	if diff := cmp.Diff(slices.Repeat([]string{"192.0.2.2:7946"}, 8), toStrings(f.seeds["n2"])); diff != "" || len(f.seeds) != 1 {
 		t.Errorf("seeds (-want +got):\n%s", diff)
 	}
-	if diff := cmp.Diff([]string{"n3"}, f.forgotten); diff != "" {
+	if diff := cmp.Diff([]string{"n3"}, f.removedMembers); diff != "" {
 		t.Errorf("forgotten (-want +got):\n%s", diff)
 	}
 }
 
 // TestGossipSeedsPreferClaimedAddress checks that the address in a node's claim is tried before the one in its status.
-func TestGossipLooksWhereClaimsSay(t *testing.T) {
-	f := newFakeSides()
+func TestGossipSeedsPreferClaimedAddress(t *testing.T) {
+	f := newFakeInputs()
 	f.nodes = slices.Clone(testNodes)
 	f.nodes[1].Reached = kithtest.Addrs("10.50.0.2")
-	if err := testEngine(f).reconcile(t.Context()); err != nil {
+	if err := newTestEngine(f).reconcile(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff([]string{"10.50.0.2:7946", "192.0.2.2:7946"}, texts(f.seeds["n2"])); diff != "" {
+	if diff := cmp.Diff([]string{"10.50.0.2:7946", "192.0.2.2:7946"}, toStrings(f.seeds["n2"])); diff != "" {
 		t.Errorf("seeds (-want +got):\n%s", diff)
 	}
 }
@@ -191,10 +191,10 @@ func TestGossipLooksWhereClaimsSay(t *testing.T) {
 func TestDeadMemberKeepsItsPeer(t *testing.T) {
 	var plans [][]string
 	for _, alive := range []bool{true, false} {
-		f := newFakeSides()
+		f := newFakeInputs()
 		f.nodes = testNodes
 		f.members = []overlay.Member{{Name: "n1", Alive: true}, {Name: "n2", Alive: alive}}
-		if err := testEngine(f).reconcile(t.Context()); err != nil {
+		if err := newTestEngine(f).reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		plans = append(plans, f.plans)
@@ -206,32 +206,32 @@ func TestDeadMemberKeepsItsPeer(t *testing.T) {
 
 // TestKeyMismatchIsReportedOnlyIfPersistent checks that an outdated claim on the local Node is a problem only after
 // claimPublishGrace.
-func TestChangeOfKeysIsNoProblem(t *testing.T) {
-	m, start := testEngine(newFakeSides()), time.Unix(1000, 0)
+func TestKeyMismatchIsReportedOnlyIfPersistent(t *testing.T) {
+	m, start := newTestEngine(newFakeInputs()), time.Unix(1000, 0)
 	other := overlay.Problem{Kind: overlay.NoPodCIDR, Node: "n"}
 	differs := overlay.Problem{Kind: overlay.OwnKeyDiffers, Node: "n"}
 	for _, step := range []struct {
-		after  time.Duration
-		differ bool
-		told   bool
+		after        time.Duration
+		keysDiffer   bool
+		wantReported bool
 	}{
-		{0, true, false}, {roundTime - 1, true, false}, {roundTime, true, true}, {roundTime + 1, false, false},
-		{roundTime + 2, true, false}, {2*roundTime + 2, true, true},
+		{0, true, false}, {claimPublishGrace - 1, true, false}, {claimPublishGrace, true, true}, {claimPublishGrace + 1, false, false},
+		{claimPublishGrace + 2, true, false}, {2*claimPublishGrace + 2, true, true},
 	} {
 		problems, want := []overlay.Problem{other}, []overlay.Problem{other}
-		if step.differ {
+		if step.keysDiffer {
 			problems = append(problems, differs)
 		}
-		if step.told {
+		if step.wantReported {
 			want = append(want, differs)
 		}
-		if got := m.lasting(problems, start.Add(step.after)); !slices.Equal(got, want) {
+		if got := m.dropTransientProblems(problems, start.Add(step.after)); !slices.Equal(got, want) {
 			t.Errorf("after %s: %v, want %v", step.after, got, want)
 		}
 	}
 }
 
-func texts[T interface{ String() string }](all []T) (out []string) {
+func toStrings[T interface{ String() string }](all []T) (out []string) {
 	for _, v := range all {
 		out = append(out, v.String())
 	}
@@ -240,10 +240,10 @@ func texts[T interface{ String() string }](all []T) (out []string) {
 
 // TestGuardRunsBeforePlanIsApplied checks that the Engine waits for the guard rules before it changes the devices, and
 // does not wait if the plan is empty.
-func TestGuardKnowsFirst(t *testing.T) {
-	f := newFakeSides()
+func TestGuardRunsBeforePlanIsApplied(t *testing.T) {
+	f := newFakeInputs()
 	f.nodes = testNodes
-	e := testEngine(f)
+	e := newTestEngine(f)
 	waited := 0
 	e.Guard = func(context.Context) {
 		if len(f.plans) > 0 {
@@ -254,7 +254,7 @@ func TestGuardKnowsFirst(t *testing.T) {
 	if err := e.reconcile(t.Context()); err != nil || len(f.plans) != 1 || waited != 1 {
 		t.Errorf("error %v, plans %v, waited %d times", err, f.plans, waited)
 	}
-	f.have = e.State().Mesh
+	f.deviceState = e.State().Mesh
 	if err := e.reconcile(t.Context()); err != nil || len(f.plans) != 1 || waited != 1 {
 		t.Errorf("nothing changes: error %v, plans %v, waited %d times", err, f.plans, waited)
 	}

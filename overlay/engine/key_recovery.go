@@ -21,12 +21,12 @@ const (
 	confirmationWait = time.Second
 	// keyTrialDuration is how long a trial removes the preshared key. It leaves time for the peer to recreate its end
 	// of the lane, in case the first initiation is lost or crosses the peer's.
-	trialLength = 3 * time.Second
+	keyTrialDuration = 3 * time.Second
 	// A peer's initiations normally start a trial, but WireGuard sends none for five seconds after each of its
 	// responses. Current agents avoid that by recreating the peer. For older agents, trials also start unprompted after
 	// a long outage, and then repeat.
-	blindTrialsAfter = rotation.RejectAfterTime + doubtAfter
-	blindTrialsEvery = 10 * time.Second
+	unpromptedTrialsAfter   = rotation.RejectAfterTime + keyFailureTimeout
+	unpromptedTrialInterval = 10 * time.Second
 )
 
 // keyTrial is the state of the latest attempt to complete a handshake with a peer without the preshared key.
@@ -35,7 +35,7 @@ type keyTrial struct {
 	running bool
 }
 
-func (l *Lanes) trialLane(o other) int {
+func (l *Lanes) trialLane(o peerView) int {
 	if l.self < o.Name {
 		return 0
 	}
@@ -44,29 +44,29 @@ func (l *Lanes) trialLane(o other) int {
 
 // recoverKeys discards the preshared keys that a node in another site has lost, and restarts handshakes that do not
 // complete.
-func (l *Lanes) recoverKeys(o other, seen Observation) {
+func (l *Lanes) recoverKeys(o peerView, seen Observation) {
 	trial, lane := &o.history.trial, l.trialLane(o)
 	switch {
-	case trial.running && o.keyless[lane]:
+	case trial.running && o.keylessSession[lane]:
 		trial.running = false
 		// Discard the other lane's key too, with two exceptions. If this lane's key never completed a handshake, it may
 		// simply not have reached the peer. And if the other lane has just completed a handshake, the peer still has
 		// that key.
-		if l.preshared.confirmed[o.pair(lane)] && !o.shook[1-lane].After(trial.started) {
+		if l.preshared.confirmed[o.keyPair(lane)] && !o.lastHandshake[1-lane].After(trial.started) {
 			l.preshared.discard(o, 1-lane, "the node has lost its preshared keys")
-			o.history.lanes[1-lane].reset(seen.now)
+			o.history.lanes[1-lane].requestReset(seen.now)
 		}
 		l.preshared.discard(o, lane, "the node completed a handshake without it")
 	case trial.running:
-		trial.running = seen.now.Sub(trial.started) < trialLength
+		trial.running = seen.now.Sub(trial.started) < keyTrialDuration
 		if !trial.running {
 			o.history.lanes[lane].resetAt = seen.now
 		}
-	case o.remote:
+	case o.remoteSite:
 		l.restartHandshakes(o, seen.now)
 	}
 	for lane := range claim.Lanes {
-		if o.remote && !trial.running && l.abandoned(o, lane) {
+		if o.remoteSite && !trial.running && l.peerAbandonedLane(o, lane) {
 			l.preshared.discard(o, lane, "the node sends on the lane that has no preshared key")
 		}
 	}
@@ -74,27 +74,27 @@ func (l *Lanes) recoverKeys(o other, seen Observation) {
 
 // restartHandshakes recreates the WireGuard peer on lanes where its initiations lead to no session, and starts a trial
 // if the peer is unresponsive. Recreating sends an initiation immediately, which prompts the peer to run its own trial.
-func (l *Lanes) restartHandshakes(o other, now time.Time) {
-	lanes, tried := &o.history.lanes, l.trialLane(o)
+func (l *Lanes) restartHandshakes(o peerView, now time.Time) {
+	lanes, trialLane := &o.history.lanes, l.trialLane(o)
 	// Simultaneous initiations cancel each other, so the two nodes wait for different times.
-	wait := time.Duration(1+tried)*confirmationWait + 2*o.probe.RoundTrip
+	wait := time.Duration(1+trialLane)*confirmationWait + 2*o.probe.RoundTrip
 	unresponsive := o.probe.Responsive.IsZero()
 	var failing [claim.Lanes]bool
 	for lane, h := range lanes {
-		failing[lane] = !h.unanswered.IsZero() && now.Sub(h.unanswered) >= wait && (unresponsive || !o.fresh[lane])
+		failing[lane] = !h.unansweredSince.IsZero() && now.Sub(h.unansweredSince) >= wait && (unresponsive || !o.hasSession[lane])
 	}
 	overdue := false
-	if unresponsive && now.Sub(lanes[0].active) >= deadAfter && now.Sub(lanes[1].active) >= deadAfter {
-		overdue = now.Sub(lanes[tried].lastHandshake) >= blindTrialsAfter && now.Sub(o.history.trial.started) >= blindTrialsEvery
-		failing[tried] = failing[tried] || failing[1-tried] || overdue
+	if unresponsive && now.Sub(lanes[0].lastActive) >= pathDeadAfter && now.Sub(lanes[1].lastActive) >= pathDeadAfter {
+		overdue = now.Sub(lanes[trialLane].lastHandshake) >= unpromptedTrialsAfter && now.Sub(o.history.trial.started) >= unpromptedTrialInterval
+		failing[trialLane] = failing[trialLane] || failing[1-trialLane] || overdue
 	}
 	for lane := range lanes {
-		if failing[lane] && now.Sub(lanes[lane].resetAt) >= resetEvery+time.Duration(tried)*confirmationWait {
-			lanes[lane].reset(now)
+		if failing[lane] && now.Sub(lanes[lane].resetAt) >= minResetInterval+time.Duration(trialLane)*confirmationWait {
+			lanes[lane].requestReset(now)
 		}
 	}
-	called := now.Sub(lanes[0].initiated) < deadAfter || now.Sub(lanes[1].initiated) < deadAfter
-	if unresponsive && (called || overdue) && lanes[tried].resetAt.Equal(now) && !l.preshared.key(o, tried).IsZero() {
+	peerInitiated := now.Sub(lanes[0].lastInitiation) < pathDeadAfter || now.Sub(lanes[1].lastInitiation) < pathDeadAfter
+	if unresponsive && (peerInitiated || overdue) && lanes[trialLane].resetAt.Equal(now) && !l.preshared.savedKey(o, trialLane).IsZero() {
 		o.history.trial = keyTrial{started: now, running: true}
 	}
 }
@@ -102,8 +102,8 @@ func (l *Lanes) restartHandshakes(o other, now time.Time) {
 // peerAbandonedLane reports whether the peer has lost the preshared key of the only lane that has one. The evidence is
 // that its probes arrive although that lane has no session: it must be sending on the other lane, which it would not do
 // if it had the key.
-func (l *Lanes) abandoned(o other, lane int) bool {
-	needed := o.lane == lane || lane == o.preferredLane()
-	return needed && l.preshared.onlyProtected(o, lane) && !o.fresh[lane] && o.fresh[1-lane] &&
-		o.probe.Probed.Sub(o.history.lanes[lane].missingSince) > soon
+func (l *Lanes) peerAbandonedLane(o peerView, lane int) bool {
+	needed := o.routeLane == lane || lane == o.preferredLane()
+	return needed && l.preshared.isOnlyProtectedLane(o, lane) && !o.hasSession[lane] && o.hasSession[1-lane] &&
+		o.probe.Probed.Sub(o.history.lanes[lane].noSessionSince) > activeStepInterval
 }

@@ -55,23 +55,23 @@ type LanesOptions struct {
 // Lanes manages the two WireGuard devices (lanes). It selects the lane that carries each peer's traffic, rotates this
 // node's keys, and negotiates preshared keys. The Engine calls Step in each reconciliation.
 type Lanes struct {
-	log       *slog.Logger
-	self      string
-	keys      Keyring
-	claim     func(func(*claim.Claim)) error // modifies and signs this node's claim
-	peers     PeerLister
-	inbox     *inbox
-	preshared *presharedKeys
-	rotation  *rotation.Rotation
-	sites     sitePaths
-	histories map[string]*pairHistory // by node name
-	every     time.Duration
-	again     *time.Timer
-	changed   task.Signal
+	log              *slog.Logger
+	self             string
+	keys             Keyring
+	updateClaim      func(func(*claim.Claim)) error // modifies and signs this node's claim
+	peers            PeerLister
+	inbox            *inbox
+	preshared        *presharedKeys
+	rotation         *rotation.Rotation
+	sites            sitePaths
+	histories        map[string]*pairHistory // by node name
+	rotationInterval time.Duration
+	stepTimer        *time.Timer
+	changed          task.Signal
 
-	mu     sync.Mutex
-	asked  uint32 // the key generation requested through Rotate
-	status LanesStatus
+	mu                  sync.Mutex
+	requestedGeneration uint32 // the key generation requested through Rotate
+	status              LanesStatus
 }
 
 // LanesStatus is a snapshot of the key rotation state and of each peer's lanes.
@@ -92,32 +92,32 @@ type PeerLanes struct {
 
 // Observation is the snapshot of Nodes, members, claims and device state that one reconciliation is based on.
 type Observation struct {
-	now      time.Time
-	nodes    []overlay.Node
-	members  []overlay.Member
-	claims   []claim.Claim
-	have     overlay.Mesh
-	sites    overlay.Sites
-	statuses []overlay.PeerStatus
-	shook    map[claim.Key]time.Time
+	now            time.Time
+	nodes          []overlay.Node
+	members        []overlay.Member
+	claims         []claim.Claim
+	deviceState    overlay.Mesh
+	sites          overlay.Sites
+	peerStatuses   []overlay.PeerStatus
+	lastHandshakes map[claim.Key]time.Time
 }
 
 const (
 	// rekeyHoldTime is how long all nodes must have been settled in a key generation before one starts the next.
-	holdKeys = 3 * time.Second
+	rekeyHoldTime = 3 * time.Second
 	// The time between calls to Step: short while a rotation, negotiation or handshake is in progress, and long
 	// otherwise.
-	soon  = 500 * time.Millisecond
-	later = 30 * time.Second
+	activeStepInterval = 500 * time.Millisecond
+	idleStepInterval   = 30 * time.Second
 	// messageBatchDelay is how long received messages are collected before they trigger a Step.
-	messagesEvery = 50 * time.Millisecond
+	messageBatchDelay = 50 * time.Millisecond
 )
 
 // NewLanes returns a Lanes that starts from the WireGuard keys and preshared keys on disk.
 func NewLanes(o LanesOptions) *Lanes {
 	return &Lanes{
-		log: o.Log, self: o.Self.Name, keys: o.Keys, claim: o.Claim.Update, peers: o.Peers, every: o.Every,
-		rotation: rotation.New(holdKeys), again: time.NewTimer(soon), sites: sitePaths{port: o.Port, probes: o.Probes},
+		log: o.Log, self: o.Self.Name, keys: o.Keys, updateClaim: o.Claim.Update, peers: o.Peers, rotationInterval: o.Every,
+		rotation: rotation.New(rekeyHoldTime), stepTimer: time.NewTimer(activeStepInterval), sites: sitePaths{port: o.Port, probes: o.Probes},
 		inbox:     newInbox(o.Self.Name, o.Self.UID, o.Messages),
 		preshared: newPresharedKeys(o.Log, o.Self, o.Secrets, o.Messages),
 	}
@@ -128,9 +128,9 @@ func (l *Lanes) Rotate() uint32 {
 	_, generation := l.keys.Public()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.asked = max(l.asked, generation+1)
+	l.requestedGeneration = max(l.requestedGeneration, generation+1)
 	l.changed.Notify()
-	return l.asked
+	return l.requestedGeneration
 }
 
 // Status returns the state as of the last Step.
@@ -151,14 +151,14 @@ func (l *Lanes) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-l.again.C:
+		case <-l.stepTimer.C:
 			l.changed.Notify()
 		case <-batch:
 			batch = nil
 			l.changed.Notify()
 		case text := <-l.preshared.messenger.Received():
-			if l.inbox.put(text, time.Now()) && batch == nil {
-				batch = time.After(messagesEvery)
+			if l.inbox.enqueue(text, time.Now()) && batch == nil {
+				batch = time.After(messageBatchDelay)
 			}
 		}
 	}
@@ -171,9 +171,9 @@ func (l *Lanes) Step(ctx context.Context, seen Observation) ([claim.Lanes]claim.
 	paths, moving, err := l.step(ctx, seen)
 	// After an error the caller retries with backoff, so the short timer is not needed.
 	if moving && err == nil {
-		l.again.Reset(soon)
+		l.stepTimer.Reset(activeStepInterval)
 	} else {
-		l.again.Reset(cmp.Or(l.sites.next, later))
+		l.stepTimer.Reset(cmp.Or(l.sites.nextStepIn, idleStepInterval))
 	}
 	keys, _ := l.keys.Public()
 	return keys, paths, err
@@ -184,9 +184,9 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 	if err != nil {
 		l.log.Debug("failed to read WireGuard handshakes", "error", err)
 	}
-	seen.statuses, seen.shook = statuses, make(map[claim.Key]time.Time, len(statuses))
+	seen.peerStatuses, seen.lastHandshakes = statuses, make(map[claim.Key]time.Time, len(statuses))
 	for _, s := range statuses {
-		seen.shook[s.Key] = s.LastHandshake
+		seen.lastHandshakes[s.Key] = s.LastHandshake
 	}
 	uid := ""
 	for _, n := range seen.nodes {
@@ -195,34 +195,34 @@ func (l *Lanes) step(ctx context.Context, seen Observation) (map[string]overlay.
 			l.preshared.agreements.SetUID(uid)
 		}
 	}
-	others := l.others(seen)
-	l.histories = observeSessions(l.histories, seen, others)
-	for _, o := range others {
+	peerViews := l.buildPeerViews(seen)
+	l.histories = observeSessions(l.histories, seen, peerViews)
+	for _, o := range peerViews {
 		l.recoverKeys(o, seen)
 	}
-	l.inbox.know(uid, others)
-	unagreed := l.preshared.step(seen.now, others, l.inbox.take(messagesAtOnce))
-	in := l.input(seen, others)
-	crossing := l.sites.step(l.self, seen, others, in)
-	d := l.rotation.Decide(l.restrictMoves(avoiding(in, crossing), others))
-	unsaid := l.act(in, d)
-	if unsaid != nil {
-		d.Lanes = stay(d.Lanes, others)
+	l.inbox.setSenders(uid, peerViews)
+	presharedErr := l.preshared.step(seen.now, peerViews, l.inbox.dequeue(maxMessagesPerStep))
+	in := l.rotationInput(seen, peerViews)
+	interSite := l.sites.step(l.self, seen, peerViews, in)
+	d := l.rotation.Decide(l.restrictMoves(hideAvoidedLanes(in, interSite), peerViews))
+	keysErr := l.applyKeyAction(in, d)
+	if keysErr != nil {
+		d.Lanes = keepCurrentLanes(d.Lanes, peerViews)
 	}
-	l.publish(in, d, others)
-	paths := make(map[string]overlay.Path, len(others))
-	for _, o := range others {
-		paths[o.Name] = l.path(o, d.Lanes[o.Name], crossing[o.Name], seen.now)
+	l.updateStatus(in, d, peerViews)
+	paths := make(map[string]overlay.Path, len(peerViews))
+	for _, o := range peerViews {
+		paths[o.Name] = l.buildPath(o, d.Lanes[o.Name], interSite[o.Name], seen.now)
 	}
-	moving := d.Moving || l.preshared.open(others) || !l.inbox.empty() || sessionsChanging(others, seen.now)
-	return paths, moving, errors.Join(unagreed, unsaid)
+	moving := d.Moving || l.preshared.hasPendingWork(peerViews) || !l.inbox.isEmpty() || sessionTimersPending(peerViews, seen.now)
+	return paths, moving, errors.Join(presharedErr, keysErr)
 }
 
 // buildPath combines the lane, preshared keys, endpoints and handshake decisions for one peer.
-func (l *Lanes) path(o other, sending int, crossing pairPath, now time.Time) overlay.Path {
-	p := overlay.Path{Lane: sending, Preshared: l.preshared.keys(o), Endpoints: crossing.endpoints, Greet: crossing.greet}
+func (l *Lanes) buildPath(o peerView, sending int, interSite pairPath, now time.Time) overlay.Path {
+	p := overlay.Path{Lane: sending, Preshared: l.preshared.savedKeys(o), Endpoints: interSite.endpoints, Greet: interSite.sendKeepalive}
 	for lane, h := range o.history.lanes {
-		p.Reset[lane], p.Initiate[lane] = h.resetAt.Equal(now), o.initiates(lane, now)
+		p.Reset[lane], p.Initiate[lane] = h.resetAt.Equal(now), o.shouldInitiate(lane, now)
 	}
 	if o.history.trial.running {
 		p.Preshared[l.trialLane(o)] = overlay.Preshared{}
@@ -232,24 +232,24 @@ func (l *Lanes) path(o other, sending int, crossing pairPath, now time.Time) ove
 
 // keepCurrentLanes overrides decided with the lane that each existing route uses. A node that failed to update its
 // claim must not move its routes, or peers could rekey the lane that it has moved to.
-func stay(decided map[string]int, others []other) map[string]int {
+func keepCurrentLanes(decided map[string]int, peerViews []peerView) map[string]int {
 	lanes := maps.Clone(decided)
-	for _, o := range others {
-		if o.lane >= 0 {
-			lanes[o.Name] = o.lane
+	for _, o := range peerViews {
+		if o.routeLane >= 0 {
+			lanes[o.Name] = o.routeLane
 		}
 	}
 	return lanes
 }
 
-func (l *Lanes) input(seen Observation, others []other) rotation.Input {
+func (l *Lanes) rotationInput(seen Observation, peerViews []peerView) rotation.Input {
 	_, generation := l.keys.Public()
-	in := rotation.Input{Now: seen.now, Generation: generation, Due: l.due(seen.now, generation)}
-	for _, o := range others {
-		p := rotation.Peer{Name: o.Name, Alive: o.alive, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: o.lane}
+	in := rotation.Input{Now: seen.now, Generation: generation, Due: l.rotationDue(seen.now, generation)}
+	for _, o := range peerViews {
+		p := rotation.Peer{Name: o.Name, Alive: o.alive, Generation: o.claim.Generation, Settled: o.claim.Settled, Lane: o.routeLane}
 		for lane := range claim.Lanes {
-			p.Agreed[lane] = l.preshared.settled(o, lane)
-			p.Handshake[lane] = l.preshared.shook(o, lane, seen.now)
+			p.Agreed[lane] = l.preshared.isSettled(o, lane)
+			p.Handshake[lane] = l.preshared.lastValidHandshake(o, lane, seen.now)
 		}
 		in.Peers = append(in.Peers, p)
 	}
@@ -257,31 +257,31 @@ func (l *Lanes) input(seen Observation, others []other) rotation.Input {
 }
 
 // rotationDue reports whether the schedule or a call to Rotate requires a new key generation.
-func (l *Lanes) due(now time.Time, generation uint32) bool {
+func (l *Lanes) rotationDue(now time.Time, generation uint32) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.asked > generation {
+	if l.requestedGeneration > generation {
 		return true
 	}
-	next := l.next(generation)
+	next := l.nextRotationTime(generation)
 	return !next.IsZero() && now.After(next)
 }
 
 // nextRotationTime returns when the next scheduled rotation is due, or zero if there is none. Each node shortens the
 // interval by up to 10%, so that one node starts first.
-func (l *Lanes) next(generation uint32) time.Time {
+func (l *Lanes) nextRotationTime(generation uint32) time.Time {
 	rotated, err := l.keys.Rotated()
-	if err != nil || l.every == 0 {
+	if err != nil || l.rotationInterval == 0 {
 		return time.Time{}
 	}
 	h := fnv.New32a()
 	h.Write([]byte{byte(generation), byte(generation >> 8)})
 	h.Write([]byte(l.self))
-	return rotated.Add(l.every - l.every/10*time.Duration(h.Sum32()%1000)/1000)
+	return rotated.Add(l.rotationInterval - l.rotationInterval/10*time.Duration(h.Sum32()%1000)/1000)
 }
 
 // applyKeyAction updates the keys on disk and then the claim. The Engine updates the device in the same reconciliation.
-func (l *Lanes) act(in rotation.Input, d rotation.Decision) error {
+func (l *Lanes) applyKeyAction(in rotation.Input, d rotation.Decision) error {
 	switch d.Action {
 	case rotation.Relabel:
 		l.log.Info("advancing the key generation to match other nodes", "from", in.Generation, "to", d.Generation)
@@ -295,20 +295,20 @@ func (l *Lanes) act(in rotation.Input, d rotation.Decision) error {
 		}
 	}
 	keys, generation := l.keys.Public()
-	return l.claim(func(c *claim.Claim) { c.Keys, c.Generation, c.Settled = keys, generation, d.Settled })
+	return l.updateClaim(func(c *claim.Claim) { c.Keys, c.Generation, c.Settled = keys, generation, d.Settled })
 }
 
-func (l *Lanes) publish(in rotation.Input, d rotation.Decision, others []other) {
+func (l *Lanes) updateStatus(in rotation.Input, d rotation.Decision, peerViews []peerView) {
 	_, generation := l.keys.Public()
-	state := LanesStatus{Generation: generation, Settled: d.Settled, HeldBy: d.HeldBy, Peers: make(map[string]PeerLanes, len(others))}
+	state := LanesStatus{Generation: generation, Settled: d.Settled, HeldBy: d.HeldBy, Peers: make(map[string]PeerLanes, len(peerViews))}
 	state.Rotated, _ = l.keys.Rotated()
-	state.NATEndpoints = l.sites.observed
-	for _, o := range others {
-		state.Peers[o.Name] = PeerLanes{Lane: d.Lanes[o.Name], Preshared: l.preshared.states(o)}
+	state.NATEndpoints = l.sites.natEndpoints
+	for _, o := range peerViews {
+		state.Peers[o.Name] = PeerLanes{Lane: d.Lanes[o.Name], Preshared: l.preshared.laneStates(o)}
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	state.Next = l.next(generation)
+	state.Next = l.nextRotationTime(generation)
 	if len(d.HeldBy) > 0 && !slices.Equal(d.HeldBy, l.status.HeldBy) {
 		l.log.Info("key rotation is waiting for nodes", "generation", in.Generation+1, "nodes", d.HeldBy)
 	}

@@ -23,52 +23,52 @@ import (
 // nodes have matching WireGuard and preshared keys and at least one has keepalives enabled.
 type laneNode struct {
 	*Lanes
-	node     overlay.Node
-	claim    claim.Claim
-	have     overlay.Mesh
-	statuses map[claim.Key]time.Time
-	received chan []byte
-	post     [][]byte // messages delivered after this round's handshakes
-	network  map[string]*laneNode
-	restart  func()
-	sign     claim.Signer
-	folder   disk.Folder
-	stopped  bool // the agent is stopped, but the device keeps working
-	silenced bool // gossip reports the node as dead
-	full     bool // errors from Step are expected
-	bad      int  // calls to BadMessage
-	overflow int
+	node            overlay.Node
+	claim           claim.Claim
+	deviceState     overlay.Mesh
+	lastHandshakes  map[claim.Key]time.Time
+	received        chan []byte
+	pendingMessages [][]byte // messages delivered after this round's handshakes
+	network         map[string]*laneNode
+	restart         func()
+	sign            claim.Signer
+	stateDir        disk.Folder
+	agentStopped    bool // the agent is stopped, but the device keeps working
+	deadInGossip    bool // gossip reports the node as dead
+	diskFull        bool // errors from Step are expected
+	badMessages     int  // calls to BadMessage
+	droppedMessages int
 	// If set, intercept receives the node's messages instead of their recipients, and delayHandshake postpones a
 	// handshake by returning true.
-	intercept func(message []byte)
-	delayed   func() bool
+	intercept      func(message []byte)
+	delayHandshake func() bool
 }
 
-func (n *laneNode) BadMessage() { n.bad++ }
-func (n *laneNode) InboxFull()  { n.overflow++ }
+func (n *laneNode) BadMessage() { n.badMessages++ }
+func (n *laneNode) InboxFull()  { n.droppedMessages++ }
 
 func (n *laneNode) Send(to string, message []byte) {
 	if n.intercept != nil {
 		n.intercept(message)
 		return
 	}
-	n.network[to].post = append(n.network[to].post, message)
+	n.network[to].pendingMessages = append(n.network[to].pendingMessages, message)
 }
 func (n *laneNode) Received() <-chan []byte { return n.received }
 func (n *laneNode) Peers(context.Context) ([]overlay.PeerStatus, error) {
 	var out []overlay.PeerStatus
-	for key, at := range n.statuses {
+	for key, at := range n.lastHandshakes {
 		out = append(out, overlay.PeerStatus{Key: key, LastHandshake: at})
 	}
 	return out, nil
 }
 
-func laneNetwork(t *testing.T, willing ...bool) []*laneNode {
+func newLaneNodes(t *testing.T, presharedEnabled ...bool) []*laneNode {
 	t.Helper()
 	network := map[string]*laneNode{}
 	var all []*laneNode
-	for i, w := range willing {
-		n := &laneNode{received: make(chan []byte, 100), network: network, statuses: map[claim.Key]time.Time{}}
+	for i, w := range presharedEnabled {
+		n := &laneNode{received: make(chan []byte, 100), network: network, lastHandshakes: map[claim.Key]time.Time{}}
 		public, private, err := ed25519.GenerateKey(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -84,14 +84,14 @@ func laneNetwork(t *testing.T, willing ...bool) []*laneNode {
 		}
 		sign := func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(private, m)) }
 		n.sign = sign
-		n.folder = disk.Folder(t.TempDir())
+		n.stateDir = disk.Folder(t.TempDir())
 		n.restart = func() {
 			n.Lanes = &Lanes{
-				log: slog.New(slog.DiscardHandler), self: name, keys: keys, peers: n, rotation: rotation.New(holdKeys),
-				again: time.NewTimer(time.Hour),
-				inbox: newInbox(name, n.node.UID, n), claim: func(f func(*claim.Claim)) error { f(&n.claim); return nil },
+				log: slog.New(slog.DiscardHandler), self: name, keys: keys, peers: n, rotation: rotation.New(rekeyHoldTime),
+				stepTimer: time.NewTimer(time.Hour),
+				inbox:     newInbox(name, n.node.UID, n), updateClaim: func(f func(*claim.Claim)) error { f(&n.claim); return nil },
 			}
-			n.preshared = newPresharedKeys(n.log, preshared.Self{Name: name, UID: n.node.UID, Sign: sign, Willing: w}, n.folder, n)
+			n.preshared = newPresharedKeys(n.log, preshared.Self{Name: name, UID: n.node.UID, Sign: sign, Willing: w}, n.stateDir, n)
 		}
 		n.restart()
 		n.claim = claim.Claim{Node: name, UID: n.node.UID, Endpoints: []netip.AddrPort{netip.AddrPortFrom(n.node.InternalIPs[0], 51820)}}
@@ -105,62 +105,62 @@ func laneNetwork(t *testing.T, willing ...bool) []*laneNode {
 
 // TestPresharedKeysUsePinnedSigningKey checks that negotiation messages are verified with the key that verified the
 // peer's claim, even if its Node annotation has a different one.
-func TestPresharedKeysGoByTheHeldKey(t *testing.T) {
-	all := laneNetwork(t, true, true)
-	all[1].node.SigningKey = laneNetwork(t, true)[0].node.SigningKey
+func TestPresharedKeysUsePinnedSigningKey(t *testing.T) {
+	all := newLaneNodes(t, true, true)
+	all[1].node.SigningKey = newLaneNodes(t, true)[0].node.SigningKey
 	now := time.Now()
-	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }
 
 // runRound delivers pending messages, runs one Step on every node and applies the result, then simulates handshakes.
-func round(t *testing.T, all []*laneNode, now time.Time) {
+func runRound(t *testing.T, all []*laneNode, now time.Time) {
 	t.Helper()
 	v := Observation{now: now}
 	for _, n := range all {
 		v.nodes, v.claims = append(v.nodes, n.node), append(v.claims, n.claim)
-		v.members = append(v.members, overlay.Member{Name: n.node.Name, Alive: !n.stopped && !n.silenced})
+		v.members = append(v.members, overlay.Member{Name: n.node.Name, Alive: !n.agentStopped && !n.deadInGossip})
 	}
 	for _, n := range all {
-		if n.stopped {
+		if n.agentStopped {
 			continue
 		}
 		for len(n.received) > 0 {
-			n.inbox.put(<-n.received, now)
+			n.inbox.enqueue(<-n.received, now)
 		}
-		v.have, v.sites = n.have, overlay.NewSites(n.node.Name, v.nodes)
+		v.deviceState, v.sites = n.deviceState, overlay.NewSites(n.node.Name, v.nodes)
 		keys, paths, err := n.Step(t.Context(), v)
-		if err != nil && !n.full {
+		if err != nil && !n.diskFull {
 			t.Fatal(err)
 		}
-		want := n.want(v, keys, paths)
-		plan := overlay.Diff(n.have, want)
-		n.checkMoves(t, all, plan)
+		want := n.desiredMesh(v, keys, paths)
+		plan := overlay.Diff(n.deviceState, want)
+		n.checkRouteMoves(t, all, plan)
 		for _, step := range plan.Steps {
 			if s, ok := step.(overlay.RemovePeer); ok {
-				delete(n.statuses, s.Key)
+				delete(n.lastHandshakes, s.Key)
 			}
 		}
-		n.have = want
+		n.deviceState = want
 	}
 	for _, a := range all {
 		for _, b := range all {
-			a.shake(b, now)
+			a.tryHandshakes(b, now)
 		}
-		for _, message := range a.post {
+		for _, message := range a.pendingMessages {
 			a.received <- message
 		}
-		a.post = nil
+		a.pendingMessages = nil
 	}
 }
 
-func (n *laneNode) want(v Observation, keys [claim.Lanes]claim.Key, paths map[string]overlay.Path) overlay.Mesh {
+func (n *laneNode) desiredMesh(v Observation, keys [claim.Lanes]claim.Key, paths map[string]overlay.Path) overlay.Mesh {
 	local := overlay.Local{Name: n.node.Name, Keys: keys, ListenPort: 51820, UnderlayMTU: 1500, Keepalive: 10 * time.Second}
 	want, _ := overlay.Compute(local, v.nodes, v.claims, paths)
 	return want
 }
 
 // checkRouteMoves fails the test if plan moves a route to a lane on which the same plan recreates the peer.
-func (n *laneNode) checkMoves(t *testing.T, all []*laneNode, plan overlay.Plan) {
+func (n *laneNode) checkRouteMoves(t *testing.T, all []*laneNode, plan overlay.Plan) {
 	t.Helper()
 	made := map[overlay.On]map[string]bool{{Lane: 0}: {}, {Lane: 1}: {}}
 	for _, step := range plan.Steps {
@@ -170,7 +170,7 @@ func (n *laneNode) checkMoves(t *testing.T, all []*laneNode, plan overlay.Plan) 
 	}
 	for _, step := range plan.Steps {
 		s, ok := step.(overlay.SetRoute)
-		had := slices.ContainsFunc(n.have.Routes, func(r overlay.Route) bool { return ok && r.CIDR == s.Route.CIDR })
+		had := slices.ContainsFunc(n.deviceState.Routes, func(r overlay.Route) bool { return ok && r.CIDR == s.Route.CIDR })
 		for _, o := range all {
 			if had && o.node.PodCIDRs[0] == s.Route.CIDR && made[overlay.On{Lane: s.Route.Lane}][o.node.Name] {
 				t.Errorf("%s moves what it sends to %s to lane %d, where the peer is recreated:\n%s", n.node.Name, o.node.Name, s.Route.Lane, plan)
@@ -179,19 +179,19 @@ func (n *laneNode) checkMoves(t *testing.T, all []*laneNode, plan overlay.Plan) 
 	}
 }
 
-func (n *laneNode) shake(o *laneNode, now time.Time) {
+func (n *laneNode) tryHandshakes(o *laneNode, now time.Time) {
 	for lane := range claim.Lanes {
-		mine, ok := n.peer(o, lane)
-		theirs, known := o.peer(n, lane)
-		if ok && known && mine.Preshared == theirs.Preshared && mine.Keepalive+theirs.Keepalive > 0 && (n.delayed == nil || !n.delayed()) {
-			n.statuses[mine.Key] = now
+		mine, ok := n.findPeer(o, lane)
+		theirs, known := o.findPeer(n, lane)
+		if ok && known && mine.Preshared == theirs.Preshared && mine.Keepalive+theirs.Keepalive > 0 && (n.delayHandshake == nil || !n.delayHandshake()) {
+			n.lastHandshakes[mine.Key] = now
 		}
 	}
 }
 
-func (n *laneNode) peer(o *laneNode, lane int) (overlay.Peer, bool) {
-	for _, p := range n.have.Lanes[lane].Peers {
-		if p.Key == o.have.Lanes[lane].Key {
+func (n *laneNode) findPeer(o *laneNode, lane int) (overlay.Peer, bool) {
+	for _, p := range n.deviceState.Lanes[lane].Peers {
+		if p.Key == o.deviceState.Lanes[lane].Key {
 			return p, true
 		}
 	}
@@ -200,11 +200,11 @@ func (n *laneNode) peer(o *laneNode, lane int) (overlay.Peer, bool) {
 
 // awaitSettled runs rounds until all nodes have settled in generation and each sending lane's preshared key is in state
 // want.
-func until(t *testing.T, all []*laneNode, now *time.Time, generation uint32, want PresharedState) {
+func awaitSettled(t *testing.T, all []*laneNode, now *time.Time, generation uint32, want PresharedState) {
 	t.Helper()
 	for range 400 {
-		*now = now.Add(soon)
-		round(t, all, *now)
+		*now = now.Add(activeStepInterval)
+		runRound(t, all, *now)
 		done := true
 		for _, n := range all {
 			state := n.Status()
@@ -223,57 +223,57 @@ func until(t *testing.T, all []*laneNode, now *time.Time, generation uint32, wan
 	t.Fatalf("generation %d never ends with preshared keys %s", generation, want)
 }
 
-func TestLanesRotateAndAgree(t *testing.T) {
-	all := laneNetwork(t, true, true, true)
+func TestEachRotationNegotiatesPresharedKeys(t *testing.T) {
+	all := newLaneNodes(t, true, true, true)
 	now := time.Now()
-	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	for g := uint32(claim.FirstGeneration + 1); g < claim.FirstGeneration+6; g++ {
 		if got := all[int(g)%len(all)].Rotate(); got != g {
 			t.Fatalf("generation %d asked for, want %d", got, g)
 		}
-		until(t, all, &now, g, PresharedAgreed)
+		awaitSettled(t, all, &now, g, PresharedAgreed)
 		// A restarted agent loads the preshared keys from disk, so nothing changes.
-		before := all[0].have
+		before := all[0].deviceState
 		all[0].restart()
-		round(t, all, now)
-		if plan := overlay.Diff(before, all[0].have); !plan.Empty() {
+		runRound(t, all, now)
+		if plan := overlay.Diff(before, all[0].deviceState); !plan.Empty() {
 			t.Fatalf("a restart changes\n%s", plan)
 		}
 	}
 }
 
-func TestLanesBySchedule(t *testing.T) {
-	all := laneNetwork(t, true, true)
+func TestLanesRotateOnSchedule(t *testing.T) {
+	all := newLaneNodes(t, true, true)
 	now := time.Now()
-	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	for _, n := range all {
-		n.every = 10 * time.Minute
+		n.rotationInterval = 10 * time.Minute
 	}
 	now = now.Add(10 * time.Minute)
 	for _, n := range all {
-		for key := range n.statuses {
-			n.statuses[key] = now
+		for key := range n.lastHandshakes {
+			n.lastHandshakes[key] = now
 		}
 	}
-	until(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
+	awaitSettled(t, all, &now, claim.FirstGeneration+1, PresharedAgreed)
 }
 
-func TestLanesWithoutPresharedKeys(t *testing.T) {
+func TestLanesRotateWithoutPresharedKeys(t *testing.T) {
 	now := time.Now()
-	all := laneNetwork(t, false, false)
-	until(t, all, &now, claim.FirstGeneration, PresharedOff)
+	all := newLaneNodes(t, false, false)
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedOff)
 	all[0].Rotate()
-	until(t, all, &now, claim.FirstGeneration+1, PresharedOff)
+	awaitSettled(t, all, &now, claim.FirstGeneration+1, PresharedOff)
 }
 
 // TestLanesReportDeclinedPresharedKey checks that the mesh settles if a peer has preshared keys disabled, and that the
 // other node reports them as declined.
-func TestLanesWithOneThatDeclines(t *testing.T) {
+func TestLanesReportDeclinedPresharedKey(t *testing.T) {
 	now := time.Now()
-	all := laneNetwork(t, true, false)
+	all := newLaneNodes(t, true, false)
 	for range 40 {
-		now = now.Add(soon)
-		round(t, all, now)
+		now = now.Add(activeStepInterval)
+		runRound(t, all, now)
 	}
 	if p := all[0].Status().Peers["n2"]; p.Preshared[p.Lane] != PresharedDeclined || all[0].Status().Settled != claim.FirstGeneration {
 		t.Errorf("state %+v", all[0].Status())
@@ -282,45 +282,45 @@ func TestLanesWithOneThatDeclines(t *testing.T) {
 
 // TestRotationWaitsForStoppedAgent checks that nodes complete one rotation without a stopped agent, but postpone the
 // second, which would rekey the lane that its device still sends on. The agent catches up when it resumes.
-func TestLanesWaitForAStoppedAgent(t *testing.T) {
-	all := laneNetwork(t, true, true, true)
+func TestRotationWaitsForStoppedAgent(t *testing.T) {
+	all := newLaneNodes(t, true, true, true)
 	now := time.Now()
-	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
-	all[2].stopped = true
-	sent := all[2].have.Lanes[claim.FirstGeneration%claim.Lanes].Key
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	all[2].agentStopped = true
+	sent := all[2].deviceState.Lanes[claim.FirstGeneration%claim.Lanes].Key
 	for range 2 {
 		all[0].Rotate()
 		for range 60 {
-			now = now.Add(soon)
-			round(t, all, now)
+			now = now.Add(activeStepInterval)
+			runRound(t, all, now)
 		}
 	}
 	for _, n := range all[:2] {
 		if s := n.Status(); s.Generation != claim.FirstGeneration+1 || s.Peers["n3"].Lane != claim.FirstGeneration%claim.Lanes {
 			t.Errorf("%s: %+v", n.node.Name, s)
 		}
-		if _, ok := n.peer(all[2], claim.FirstGeneration%claim.Lanes); !ok || all[2].have.Lanes[claim.FirstGeneration%claim.Lanes].Key != sent {
+		if _, ok := n.findPeer(all[2], claim.FirstGeneration%claim.Lanes); !ok || all[2].deviceState.Lanes[claim.FirstGeneration%claim.Lanes].Key != sent {
 			t.Errorf("%s has lost the lane to the stopped node", n.node.Name)
 		}
 	}
 	if held := all[0].Status().HeldBy; !slices.Equal(held, []string{"n2", "n3"}) && !slices.Equal(held, []string{"n3"}) {
 		t.Errorf("waits for %v", held)
 	}
-	all[2].stopped = false
-	until(t, all, &now, claim.FirstGeneration+2, PresharedAgreed)
+	all[2].agentStopped = false
+	awaitSettled(t, all, &now, claim.FirstGeneration+2, PresharedAgreed)
 }
 
 // TestLanesRenegotiateAfterStateLoss checks that a node reconnects after losing its preshared keys and its device
 // state.
-func TestLanesAgreeAnew(t *testing.T) {
-	all := laneNetwork(t, true, true)
+func TestLanesRenegotiateAfterStateLoss(t *testing.T) {
+	all := newLaneNodes(t, true, true)
 	now := time.Now()
-	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 	all[1].restart()
 	all[1].preshared = newPresharedKeys(all[1].log, preshared.Self{
 		Name: "n2", UID: all[1].node.UID, Sign: all[1].sign, Willing: true,
 	}, disk.Folder(t.TempDir()), all[1])
-	all[1].have, all[1].statuses = overlay.Mesh{}, map[claim.Key]time.Time{}
+	all[1].deviceState, all[1].lastHandshakes = overlay.Mesh{}, map[claim.Key]time.Time{}
 	now = now.Add(4 * time.Minute)
-	until(t, all, &now, claim.FirstGeneration, PresharedAgreed)
+	awaitSettled(t, all, &now, claim.FirstGeneration, PresharedAgreed)
 }

@@ -17,14 +17,14 @@ type NeighbourTable interface {
 }
 
 // neighborPinInterval is how often the set of pinned neighbor entries is updated. The entries stay pinned in between.
-const keepEvery = 30 * time.Second
+const neighborPinInterval = 30 * time.Second
 
 // KeepNeighbours pins the neighbor entries through which this node reaches its gateways, other nodes, DNS servers and
 // the API server, until ctx is canceled. Otherwise pods could evict them by sending to many IPs on the node's subnet.
 func KeepNeighbours(ctx context.Context, log *slog.Logger, table NeighbourTable, bounds *Bounds, nodes *Nodes) error {
 	logged := ""
 	for {
-		err := table.Keep(reachedOutside(bounds.Get(), nodes.List()))
+		err := table.Keep(underlayDestinations(bounds.Get(), nodes.List()))
 		if err == nil {
 			logged = ""
 		} else if err.Error() != logged {
@@ -34,13 +34,13 @@ func KeepNeighbours(ctx context.Context, log *slog.Logger, table NeighbourTable,
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-task.Beat(keepEvery):
+		case <-task.Beat(neighborPinInterval):
 		}
 	}
 }
 
 // underlayDestinations returns the IPs that this node must be able to reach outside the tunnel.
-func reachedOutside(b overlay.Bounds, nodes []overlay.Node) []netip.Addr {
+func underlayDestinations(b overlay.Bounds, nodes []overlay.Node) []netip.Addr {
 	var out []netip.Addr
 	for _, r := range b.Reserved {
 		if r.Range.IsSingleIP() {

@@ -10,12 +10,12 @@ import (
 
 // TestUnderlayDestinationsAreReservedIPsAndPeers checks that the result has the reserved single IPs and the other
 // nodes' IPs, but no reserved ranges and not the local node.
-func TestReachedOutside(t *testing.T) {
+func TestUnderlayDestinationsAreReservedIPsAndPeers(t *testing.T) {
 	b := overlay.Bounds{Self: "n1", Reserved: []overlay.Reserved{
 		overlay.Reserve(kithtest.Addrs("192.0.2.254")[0], "this node's gateway"), {Range: kithtest.Prefixes("198.51.100.0/24")[0]},
 	}}
 	nodes := []overlay.Node{{Name: "n1", InternalIPs: kithtest.Addrs("192.0.2.1")}, {Name: "n2", InternalIPs: kithtest.Addrs("192.0.2.2", "2001:db8::2")}}
-	if got, want := reachedOutside(b, nodes), kithtest.Addrs("192.0.2.254", "192.0.2.2", "2001:db8::2"); !slices.Equal(got, want) {
+	if got, want := underlayDestinations(b, nodes), kithtest.Addrs("192.0.2.254", "192.0.2.2", "2001:db8::2"); !slices.Equal(got, want) {
 		t.Errorf("reached: %v, want %v", got, want)
 	}
 }

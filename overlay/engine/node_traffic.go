@@ -70,12 +70,12 @@ func NodeRouteProblems(conflicts []overlay.RouteConflict, err error) (out []agen
 
 // cleartextReportWindow is how long a received unencrypted packet is reported as a problem. It spans two polls of the
 // Kubernetes Event writer.
-const cleartextReported = 30 * time.Second
+const cleartextReportWindow = 30 * time.Second
 
 // CleartextSenders returns a problem for each node from which unencrypted packets have recently arrived. ages maps a
 // source IP to the time since its last such packet.
 func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (out []agentapi.Problem) {
-	recent := func(a netip.Addr) bool { age, ok := ages[a]; return ok && age < cleartextReported }
+	recent := func(a netip.Addr) bool { age, ok := ages[a]; return ok && age < cleartextReportWindow }
 	for _, n := range nodes {
 		if addresses := n.Vouched(); slices.ContainsFunc(addresses, recent) {
 			out = append(out, agentapi.Problem{
@@ -91,14 +91,14 @@ func CleartextSenders(nodes []overlay.Node, ages map[netip.Addr]time.Duration) (
 
 // hubUnreachableAfter is how long a hub may be unresponsive, for example while its agent restarts, before it is
 // reported.
-const hubSilence = 10 * time.Second
+const hubUnreachableAfter = 10 * time.Second
 
 // UnreachableHubs returns a problem for each hub in another site that does not respond to probes. Gossip cannot detect
 // this, because it crosses sites only inside the tunnel.
 func UnreachableHubs(sites overlay.Sites, paths []path.Path, now time.Time) []agentapi.Problem {
 	var out []agentapi.Problem
 	for _, p := range paths {
-		if hub, ok := sites.Hub(p.Node); ok && sites.Separates(p.Node) && !p.Silent.IsZero() && now.Sub(p.Silent) >= hubSilence {
+		if hub, ok := sites.Hub(p.Node); ok && sites.Separates(p.Node) && !p.Silent.IsZero() && now.Sub(p.Silent) >= hubUnreachableAfter {
 			out = append(out, agentapi.Problem{
 				Code: agentapi.CodeHubUnreachable, Severity: agentapi.SeverityWarning, Object: "node " + p.Node,
 				Detail: fmt.Sprintf("the hub does not respond at %s", hub.Endpoint), Effect: "Relayed traffic uses the other hubs.",

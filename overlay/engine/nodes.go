@@ -31,15 +31,15 @@ type Nodes struct {
 	// for the same change always gets fresh grants.
 	nodesChanged, claimsChanged <-chan struct{}
 
-	mu       sync.Mutex
-	granted  overlay.Grants           // the last result of overlay.Grant
-	basis    *grantBasis              // the inputs of granted; nil until it is first computed
-	problems map[overlay.Problem]bool // the problems as of the last call to News
+	mu               sync.Mutex
+	granted          overlay.Grants           // the last result of overlay.Grant
+	lastInputs       *grantInputs             // the inputs of granted; nil until it is first computed
+	reportedProblems map[overlay.Problem]bool // the problems as of the last call to News
 }
 
 // grantInputs holds the inputs of overlay.Grant that have no change notification, so that changes can be detected by
 // comparison.
-type grantBasis struct {
+type grantInputs struct {
 	synced bool
 	bounds overlay.Bounds
 }
@@ -71,23 +71,23 @@ func (n *Nodes) Get(name string) (overlay.Node, bool) {
 func (n *Nodes) Grants() overlay.Grants {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	basis := &grantBasis{n.watch.HasSynced(), n.bounds()}
-	if nodes, claims := received(n.nodesChanged), received(n.claimsChanged); nodes || claims || !reflect.DeepEqual(basis, n.basis) {
-		n.grant(basis)
+	inputs := &grantInputs{n.watch.HasSynced(), n.bounds()}
+	if nodes, claims := tryReceive(n.nodesChanged), tryReceive(n.claimsChanged); nodes || claims || !reflect.DeepEqual(inputs, n.lastInputs) {
+		n.recomputeGrants(inputs)
 	}
 	return overlay.Grants{Nodes: slices.Clone(n.granted.Nodes), Problems: slices.Clone(n.granted.Problems)}
 }
 
-func (n *Nodes) grant(basis *grantBasis) {
+func (n *Nodes) recomputeGrants(inputs *grantInputs) {
 	nodes := n.cached
-	if basis.synced {
+	if inputs.synced {
 		nodes = n.watch.List()
 		n.claims.SetNodes(nodes)
 	}
-	n.granted, n.basis = overlay.Grant(basis.bounds, n.claims.Reached(nodes), n.granted.Nodes), basis
+	n.granted, n.lastInputs = overlay.Grant(inputs.bounds, n.claims.Reached(nodes), n.granted.Nodes), inputs
 }
 
-func received(signal <-chan struct{}) bool {
+func tryReceive(signal <-chan struct{}) bool {
 	select {
 	case <-signal:
 		return true
@@ -104,11 +104,11 @@ func (n *Nodes) News() []overlay.Problem {
 	now := make(map[overlay.Problem]bool, len(problems))
 	var news []overlay.Problem
 	for _, p := range problems {
-		if now[p] = true; !n.problems[p] {
+		if now[p] = true; !n.reportedProblems[p] {
 			news = append(news, p)
 		}
 	}
-	n.problems = now
+	n.reportedProblems = now
 	return news
 }
 
@@ -119,14 +119,14 @@ func (n *Nodes) Changed() <-chan struct{} { return n.watch.Changed() }
 func (n *Nodes) HasSynced() bool { return n.watch.HasSynced() }
 
 // cachedStartTimeout is how long an agent that has a cache waits for the API server at startup.
-const answerLimit = 5 * time.Second
+const cachedStartTimeout = 5 * time.Second
 
 // Wait blocks until the watch has synced. If there are cached nodes, it returns nil after at most cachedStartTimeout.
 func (n *Nodes) Wait(ctx context.Context) error {
 	if len(n.cached) == 0 {
 		return n.watch.WaitSynced(ctx)
 	}
-	limited, cancel := context.WithTimeout(ctx, answerLimit)
+	limited, cancel := context.WithTimeout(ctx, cachedStartTimeout)
 	defer cancel()
 	if err := n.watch.WaitSynced(limited); err != nil {
 		return ctx.Err()

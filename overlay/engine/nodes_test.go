@@ -15,19 +15,19 @@ import (
 
 // countingWatch is a NodeWatch that counts calls to List.
 type countingWatch struct {
-	nodes   []overlay.Node
-	synced  bool
-	lists   int
-	changed task.Signal
+	nodes     []overlay.Node
+	synced    bool
+	listCalls int
+	changed   task.Signal
 }
 
-func (w *countingWatch) List() []overlay.Node           { w.lists++; return slices.Clone(w.nodes) }
+func (w *countingWatch) List() []overlay.Node           { w.listCalls++; return slices.Clone(w.nodes) }
 func (w *countingWatch) HasSynced() bool                { return w.synced }
 func (*countingWatch) WaitSynced(context.Context) error { return nil }
 func (w *countingWatch) Changed() <-chan struct{}       { return w.changed.Subscribe() }
 func (w *countingWatch) Touch()                         { w.changed.Notify() }
 
-func requesting(count int) (nodes []overlay.Node) {
+func nodesWithPodCIDRs(count int) (nodes []overlay.Node) {
 	for i := range count {
 		nodes = append(nodes, overlay.Node{
 			Name: fmt.Sprint("n", i), Requested: kithtest.Prefixes(fmt.Sprintf("10.%d.%d.0/24", 128+i/256, i%256)),
@@ -37,10 +37,10 @@ func requesting(count int) (nodes []overlay.Node) {
 	return nodes
 }
 
-func TestGrantsFollowEveryInputAndNothingElse(t *testing.T) {
-	watch, claims := &countingWatch{nodes: requesting(2)}, NewClaims(slog.New(slog.DiscardHandler), 7946)
+func TestGrantsAreRecomputedOnlyWhenInputsChange(t *testing.T) {
+	watch, claims := &countingWatch{nodes: nodesWithPodCIDRs(2)}, NewClaims(slog.New(slog.DiscardHandler), 7946)
 	var bounds overlay.Bounds
-	known := NewNodes(watch, requesting(1), func() overlay.Bounds { return bounds }, claims)
+	known := NewNodes(watch, nodesWithPodCIDRs(1), func() overlay.Bounds { return bounds }, claims)
 	for _, step := range []struct {
 		name    string
 		change  func()
@@ -48,9 +48,9 @@ func TestGrantsFollowEveryInputAndNothingElse(t *testing.T) {
 	}{
 		{"cache", func() {}, 1},
 		{"first list", func() { watch.synced = true }, 2},
-		{"new Node", func() { watch.nodes = requesting(3); watch.Touch() }, 3},
+		{"new Node", func() { watch.nodes = nodesWithPodCIDRs(3); watch.Touch() }, 3},
 		{"bounds", func() { bounds.Services = kithtest.Prefixes("10.128.0.0/24") }, 2},
-		{"claims", func() { watch.nodes = requesting(4); claims.Accept(nil) }, 3},
+		{"claims", func() { watch.nodes = nodesWithPodCIDRs(4); claims.Accept(nil) }, 3},
 	} {
 		step.change()
 		granted := slices.DeleteFunc(known.List(), func(n overlay.Node) bool { return len(n.PodCIDRs) == 0 })
@@ -58,15 +58,15 @@ func TestGrantsFollowEveryInputAndNothingElse(t *testing.T) {
 			t.Errorf("%s: %d nodes have a pod CIDR, want %d", step.name, len(granted), step.granted)
 		}
 		known.List() // new Nodes also change the claims, which causes one more recomputation
-		before := watch.lists
-		if known.List(); watch.lists != before {
+		before := watch.listCalls
+		if known.List(); watch.listCalls != before {
 			t.Errorf("%s: the grants are computed again without a change", step.name)
 		}
 	}
 }
 
 func BenchmarkListUnchangedNodes(b *testing.B) {
-	watch := &countingWatch{nodes: requesting(1000), synced: true}
+	watch := &countingWatch{nodes: nodesWithPodCIDRs(1000), synced: true}
 	known := NewNodes(watch, nil, func() overlay.Bounds { return overlay.Bounds{} }, NewClaims(slog.New(slog.DiscardHandler), 7946))
 	for b.Loop() {
 		known.List()

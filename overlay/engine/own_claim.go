@@ -31,13 +31,13 @@ type OwnClaim struct {
 	store  OwnStore
 	signer Signer
 	// returns the signer for a WireGuard public key, or nil if this node lacks its private key
-	prove   func(claim.Key) claim.Signer
-	now     func() time.Time
-	changed task.Signal
+	signerForKey func(claim.Key) claim.Signer
+	now          func() time.Time
+	changed      task.Signal
 
-	mu     sync.Mutex
-	claim  claim.Claim
-	sealed []byte
+	mu          sync.Mutex
+	claim       claim.Claim
+	signedBytes []byte
 }
 
 // NewOwnClaim resumes from the claim in store. If that is unusable, it logs the reason and starts without a claim.
@@ -45,15 +45,15 @@ type OwnClaim struct {
 // it.
 func NewOwnClaim(log *slog.Logger, node string, store OwnStore, signer Signer, prove func(claim.Key) claim.Signer) *OwnClaim {
 	o := &OwnClaim{
-		node: node, store: store, signer: signer, prove: prove, now: time.Now,
+		node: node, store: store, signer: signer, signerForKey: prove, now: time.Now,
 	}
-	if err := o.resume(); err != nil {
+	if err := o.loadStored(); err != nil {
 		log.Warn("ignoring the stored claim; signing a new one", "error", err)
 	}
 	return o
 }
 
-func (o *OwnClaim) resume() error {
+func (o *OwnClaim) loadStored() error {
 	own, err := o.store.LoadOwn()
 	if err != nil || own.Sealed == nil {
 		return err
@@ -65,7 +65,7 @@ func (o *OwnClaim) resume() error {
 	if o.claim, err = sealed.Verify(o.node, own.UID, o.signer.Public()); err != nil {
 		return err
 	}
-	o.sealed = own.Sealed
+	o.signedBytes = own.Sealed
 	return nil
 }
 
@@ -78,13 +78,13 @@ func (o *OwnClaim) Update(change func(*claim.Claim)) error {
 	next.Endpoints = slices.Clone(next.Endpoints)
 	change(&next)
 	next.Node, next.Epoch = o.node, o.claim.Epoch
-	if o.sealed != nil && equal(next, o.claim) {
+	if o.signedBytes != nil && claimsEqual(next, o.claim) {
 		return nil
 	}
 	next.Epoch = max(o.claim.Epoch+1, uint64(o.now().Unix()))
 	var lanes [claim.Lanes]claim.Signer
 	for lane, key := range next.Keys {
-		if lanes[lane] = o.prove(key); lanes[lane] == nil && !key.IsZero() {
+		if lanes[lane] = o.signerForKey(key); lanes[lane] == nil && !key.IsZero() {
 			return fmt.Errorf("claim key %s: this node has no private key for it", key)
 		}
 	}
@@ -95,7 +95,7 @@ func (o *OwnClaim) Update(change func(*claim.Claim)) error {
 	if err != nil {
 		return err
 	}
-	o.claim, o.sealed = next, sealed
+	o.claim, o.signedBytes = next, sealed
 	o.changed.Notify()
 	return nil
 }
@@ -104,7 +104,7 @@ func (o *OwnClaim) Update(change func(*claim.Claim)) error {
 func (o *OwnClaim) Current() (claim.Claim, []byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.claim, o.sealed
+	return o.claim, o.signedBytes
 }
 
 // Changed returns a new subscription to changes of the claim.
@@ -113,7 +113,7 @@ func (o *OwnClaim) Changed() <-chan struct{} { return o.changed.Subscribe() }
 // SigningKey returns the public key that verifies this node's claims.
 func (o *OwnClaim) SigningKey() claim.SigningKey { return o.signer.Public() }
 
-func equal(a, b claim.Claim) bool {
+func claimsEqual(a, b claim.Claim) bool {
 	return a.Node == b.Node && a.UID == b.UID && a.Epoch == b.Epoch && a.Keys == b.Keys &&
 		a.Generation == b.Generation && a.Settled == b.Settled && slices.Equal(a.Endpoints, b.Endpoints)
 }

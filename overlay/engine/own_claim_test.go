@@ -20,25 +20,25 @@ import (
 )
 
 // newTestOwnClaim returns an OwnClaim, stored in dir, that advertises key and the given endpoint.
-func ownClaim(t *testing.T, folder disk.Folder, key wireguard.PrivateKey, address string) *OwnClaim {
+func newTestOwnClaim(t *testing.T, dir disk.Folder, key wireguard.PrivateKey, address string) *OwnClaim {
 	t.Helper()
-	signer, err := folder.LoadSigner()
+	signer, err := dir.LoadSigner()
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := NewOwnClaim(slog.New(slog.DiscardHandler), "n1", folder, signer, func(k claim.Key) claim.Signer {
+	o := NewOwnClaim(slog.New(slog.DiscardHandler), "n1", dir, signer, func(k claim.Key) claim.Signer {
 		if k != key.Public() {
 			return nil
 		}
 		return key.Prove
 	})
-	if err := o.moveTo(key.Public(), address); err != nil {
+	if err := o.setEndpoint(key.Public(), address); err != nil {
 		t.Fatal(err)
 	}
 	return o
 }
 
-func (o *OwnClaim) moveTo(key claim.Key, address string) error {
+func (o *OwnClaim) setEndpoint(key claim.Key, address string) error {
 	return o.Update(func(c *claim.Claim) {
 		c.UID, c.Keys[0] = "u1", key
 		c.Endpoints = []netip.AddrPort{netip.MustParseAddrPort(address)}
@@ -56,28 +56,28 @@ func newTestKey(t *testing.T) wireguard.PrivateKey {
 
 // TestEpochIncreasesOnlyWhenClaimChanges checks that a restart alone keeps the epoch, and that a change increases it
 // even after a disk loss or a backward clock step.
-func TestEpochsOnlyGrow(t *testing.T) {
-	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
-	first := ownClaim(t, folder, key, "192.0.2.1:51820")
+func TestEpochIncreasesOnlyWhenClaimChanges(t *testing.T) {
+	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	first := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
 	claim, sealed := first.Current()
-	again := ownClaim(t, folder, key, "192.0.2.1:51820")
+	again := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
 	if _, same := again.Current(); !bytes.Equal(same, sealed) {
 		t.Error("a restart without a change makes another claim")
 	}
 	again.now = func() time.Time { return time.Unix(1, 0) }
-	if err := again.moveTo(key.Public(), "192.0.2.2:51820"); err != nil {
+	if err := again.setEndpoint(key.Public(), "192.0.2.2:51820"); err != nil {
 		t.Fatal(err)
 	}
 	moved, _ := again.Current()
 	if moved.Epoch != claim.Epoch+1 {
 		t.Errorf("epoch %d after %d, though the clock went back", moved.Epoch, claim.Epoch)
 	}
-	if err := os.Remove(filepath.Join(string(folder), "claim")); err != nil {
+	if err := os.Remove(filepath.Join(string(dir), "claim")); err != nil {
 		t.Fatal(err)
 	}
-	lost := ownClaim(t, folder, key, "192.0.2.3:51820")
+	lost := newTestOwnClaim(t, dir, key, "192.0.2.3:51820")
 	lost.now = func() time.Time { return time.Now().Add(time.Hour) }
-	if err := lost.moveTo(key.Public(), "192.0.2.4:51820"); err != nil {
+	if err := lost.setEndpoint(key.Public(), "192.0.2.4:51820"); err != nil {
 		t.Fatal(err)
 	}
 	if after, _ := lost.Current(); after.Epoch <= moved.Epoch {
@@ -87,36 +87,36 @@ func TestEpochsOnlyGrow(t *testing.T) {
 
 // TestUnsavedClaimIsNotAdvertised checks that a claim that cannot be saved to disk neither becomes current nor notifies
 // subscribers.
-func TestClaimIsOnDiskFirst(t *testing.T) {
-	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
-	s := ownClaim(t, folder, key, "192.0.2.1:51820")
+func TestUnsavedClaimIsNotAdvertised(t *testing.T) {
+	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	s := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
 	_, before := s.Current()
-	said := s.Changed()
-	<-said
+	changed := s.Changed()
+	<-changed
 	s.store = disk.Folder("/dev/null/no-folder")
-	if err := s.moveTo(key.Public(), "192.0.2.2:51820"); err == nil {
+	if err := s.setEndpoint(key.Public(), "192.0.2.2:51820"); err == nil {
 		t.Error("a claim that is not on disk is no error")
 	}
-	if _, after := s.Current(); !bytes.Equal(before, after) || len(said) > 0 {
+	if _, after := s.Current(); !bytes.Equal(before, after) || len(changed) > 0 {
 		t.Error("it is said all the same")
 	}
-	if err := s.moveTo(claim.Key{1}, "192.0.2.2:51820"); err == nil {
+	if err := s.setEndpoint(claim.Key{1}, "192.0.2.2:51820"); err == nil {
 		t.Error("a key that is not this node's is no error")
 	}
 }
 
 // TestCorruptStoredClaimIsIgnored checks that an unreadable claim file is logged and ignored, and does not stop the
 // agent.
-func TestTornClaimIsReplaced(t *testing.T) {
-	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
-	ownClaim(t, folder, key, "192.0.2.1:51820")
-	path := filepath.Join(string(folder), "claim")
+func TestCorruptStoredClaimIsIgnored(t *testing.T) {
+	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
+	path := filepath.Join(string(dir), "claim")
 	if err := os.Truncate(path, 100); err != nil {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer
-	signer, err := folder.LoadSigner()
-	s := NewOwnClaim(slog.New(slog.NewTextHandler(&log, nil)), "n1", folder, signer, nil)
+	signer, err := dir.LoadSigner()
+	s := NewOwnClaim(slog.New(slog.NewTextHandler(&log, nil)), "n1", dir, signer, nil)
 	if err != nil || !strings.Contains(log.String(), path) {
 		t.Errorf("%v, log %s", err, &log)
 	}
@@ -127,9 +127,9 @@ func TestTornClaimIsReplaced(t *testing.T) {
 
 // TestRejectedClaimsAreCountedButRarelyLogged checks that a flood of invalid claims causes only a few log lines, while
 // every rejection is counted.
-func TestRejectionsAreCounted(t *testing.T) {
-	folder, key := disk.Folder(t.TempDir()), newTestKey(t)
-	s := ownClaim(t, folder, key, "192.0.2.1:51820")
+func TestRejectedClaimsAreCountedButRarelyLogged(t *testing.T) {
+	dir, key := disk.Folder(t.TempDir()), newTestKey(t)
+	s := newTestOwnClaim(t, dir, key, "192.0.2.1:51820")
 	_, sealed := s.Current()
 	var log bytes.Buffer
 	n := NewClaims(slog.New(slog.NewTextHandler(&log, nil)), 7946)
@@ -139,12 +139,12 @@ func TestRejectionsAreCounted(t *testing.T) {
 	}
 	changed := n.Changed()
 	<-changed
-	bent := bytes.Clone(sealed)
-	epoch := bent[1:9]
+	tampered := bytes.Clone(sealed)
+	epoch := tampered[1:9]
 	binary.BigEndian.PutUint64(epoch, binary.BigEndian.Uint64(epoch)+1) // higher than the signed epoch
 	for i := range 1000 {
 		for _, name := range []string{"n1", fmt.Sprint("stranger", i)} {
-			if n.Verify(claim.Heard{Name: name, Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: bent}) == nil {
+			if n.Verify(claim.Heard{Name: name, Address: netip.MustParseAddrPort("192.0.2.1:7946"), Record: tampered}) == nil {
 				t.Fatal("taken")
 			}
 		}
@@ -163,7 +163,7 @@ func TestRejectionsAreCounted(t *testing.T) {
 	if len(changed) != 0 {
 		t.Error("lies are a change")
 	}
-	if err := s.moveTo(key.Public(), "192.0.2.9:51820"); err != nil {
+	if err := s.setEndpoint(key.Public(), "192.0.2.9:51820"); err != nil {
 		t.Fatal(err)
 	}
 	_, moved := s.Current()

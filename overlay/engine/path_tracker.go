@@ -48,14 +48,14 @@ type PathTracker struct {
 	// Changed fires when the mesh may have changed, so that a new node is probed immediately.
 	Changed <-chan struct{}
 
-	evidence *evidence
+	evidence *pmtuEvidence
 }
 
 // trackInterval is how often the peers are polled, because WireGuard sends no events for its byte counters.
-const trackEvery = 5 * time.Second
+const trackInterval = 5 * time.Second
 
 // minTrackInterval is the minimum time between two polls, however often the mesh changes.
-const trackPause = time.Second
+const minTrackInterval = time.Second
 
 // Run calls Track periodically and after each mesh change, until ctx is canceled.
 func (t *PathTracker) Run(ctx context.Context) error {
@@ -67,17 +67,17 @@ func (t *PathTracker) Run(ctx context.Context) error {
 			logged = err.Error()
 			t.Log.Warn("failed to probe the paths to other nodes", "error", err)
 		}
-		rested := time.After(trackPause)
+		minDelay := time.After(minTrackInterval)
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-t.Changed:
-		case <-task.Beat(trackEvery):
+		case <-task.Beat(trackInterval):
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-rested:
+		case <-minDelay:
 		}
 	}
 }
@@ -87,23 +87,23 @@ func (t *PathTracker) Run(ctx context.Context) error {
 func (t *PathTracker) Track(ctx context.Context) error {
 	if t.evidence == nil {
 		before := t.Rules.Proved(ctx)
-		t.evidence = &evidence{before: before, proved: before, began: time.Now()}
+		t.evidence = &pmtuEvidence{inherited: before, confirmed: before, agentStart: time.Now()}
 	}
-	seen, mesh := t.evidence, t.Mesh()
+	mtus, mesh := t.evidence, t.Mesh()
 	peers, err := t.Peers.Peers(ctx)
 	if err != nil {
 		return err
 	}
-	doubted, err := seen.doubts(t.Rules.Contradictions)
+	doubted, err := mtus.contradictedAddresses(t.Rules.Contradictions)
 	if err != nil {
 		t.Log.Debug("failed to read ICMP drop counters; path MTU changes may be detected late", "error", err)
 	}
-	all := targets(mesh, peers, t.Members(), t.Carrier)
-	err = t.Prober.Follow(mesh.OwnAddresses(), doubt(all, peers, mesh, doubted))
+	all := probeTargets(mesh, peers, t.Members(), t.Carrier)
+	err = t.Prober.Follow(mesh.OwnAddresses(), markDoubted(all, peers, mesh, doubted))
 	now := time.Now()
-	if proved := seen.still(seen.proofs(mesh, peers, t.Prober.Paths(), now), now); !slices.Equal(proved, seen.proved) {
+	if proved := mtus.mergeInherited(mtus.currentProofs(mesh, peers, t.Prober.Paths(), now), now); !slices.Equal(proved, mtus.confirmed) {
 		t.Rules.SetProved(proved)
-		seen.proved = proved
+		mtus.confirmed = proved
 	}
 	return err
 }
@@ -111,8 +111,8 @@ func (t *PathTracker) Track(ctx context.Context) error {
 // probeTargets returns a target for each peer that shares an IP family with this node, addressed to its first mesh IP
 // in such a family. It combines the status of the peer's two WireGuard devices; the route decides which one the probes
 // use.
-func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Member, carries Carrier) []path.Destination {
-	names := namesOf(mesh)
+func probeTargets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Member, underlayMTU Carrier) []path.Destination {
+	names := nodeNamesByKey(mesh)
 	received := map[string]int64{}
 	endpoints, session := map[string]netip.AddrPort{}, map[string]bool{}
 	for _, p := range peers {
@@ -129,8 +129,8 @@ func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Me
 	var out []path.Destination
 	routes := mesh.PodRoutes()
 	for _, p := range mesh.Lanes[0].Peers {
-		if route, ok := reachable(routes, p.AllowedIPs); ok {
-			limit, hint := sizes(route.MTU, endpoints[p.Name], carries)
+		if route, ok := firstUsableRoute(routes, p.AllowedIPs); ok {
+			limit, hint := probeSizes(route.MTU, endpoints[p.Name], underlayMTU)
 			out = append(out, path.Destination{Address: overlay.MeshAddress(route.CIDR), Target: path.Target{
 				Name: p.Name, Limit: limit, Hint: hint, Received: received[p.Name], Alive: alive[p.Name], NoSession: !session[p.Name],
 			}})
@@ -140,7 +140,7 @@ func targets(mesh overlay.Mesh, peers []overlay.PeerStatus, members []overlay.Me
 }
 
 // firstUsableRoute returns the route to the first of cidrs for which this node has a source IP.
-func reachable(routes []overlay.Route, cidrs []netip.Prefix) (overlay.Route, bool) {
+func firstUsableRoute(routes []overlay.Route, cidrs []netip.Prefix) (overlay.Route, bool) {
 	for _, cidr := range cidrs {
 		for _, r := range routes {
 			if r.CIDR == cidr && r.Src.IsValid() {
@@ -153,22 +153,22 @@ func reachable(routes []overlay.Route, cidrs []netip.Prefix) (overlay.Route, boo
 
 // probeSizes returns the largest packet that this node can send into the tunnel, and the largest that fits the kernel's
 // cached path MTU. The hint is only a reason to probe, not a limit, and is zero if unknown.
-func sizes(mtu int, endpoint netip.AddrPort, carries Carrier) (limit, hint int) {
+func probeSizes(mtu int, endpoint netip.AddrPort, underlayMTU Carrier) (limit, hint int) {
 	if !endpoint.IsValid() {
 		return mtu, 0
 	}
-	known, said, err := carries(endpoint)
+	routeMTU, cachedMTU, err := underlayMTU(endpoint)
 	if err != nil {
 		return mtu, 0
 	}
-	return min(mtu, overlay.Fits(known, endpoint)), overlay.Fits(said, endpoint)
+	return min(mtu, overlay.Fits(routeMTU, endpoint)), overlay.Fits(cachedMTU, endpoint)
 }
 
 // markDoubted sets Doubted on each target whose WireGuard endpoint is in addresses, so that its path MTU is probed
 // again.
-func doubt(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh, addresses map[netip.Addr]bool) []path.Destination {
+func markDoubted(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh, addresses map[netip.Addr]bool) []path.Destination {
 	doubted := map[string]bool{}
-	names := namesOf(mesh)
+	names := nodeNamesByKey(mesh)
 	for _, p := range peers {
 		if addresses[p.Endpoint.Addr().Unmap()] {
 			doubted[names[p.Key]] = true
@@ -181,7 +181,7 @@ func doubt(all []path.Destination, peers []overlay.PeerStatus, mesh overlay.Mesh
 }
 
 // nodeNamesByKey maps the peers' public keys on both devices to their node names.
-func namesOf(mesh overlay.Mesh) map[claim.Key]string {
+func nodeNamesByKey(mesh overlay.Mesh) map[claim.Key]string {
 	names := map[claim.Key]string{}
 	for _, lane := range mesh.Lanes {
 		for _, p := range lane.Peers {

@@ -13,34 +13,36 @@ import (
 )
 
 // peerView is the state of one remote node as of the current Lanes.Step.
-type other struct {
+type peerView struct {
 	overlay.Node
-	party  preshared.Other
-	claim  claim.Claim
-	own    uint32 // this node's key generation
-	alive  bool
-	remote bool // the peer is in another site
-	lane   int  // the lane that the routes to the peer use, or -1 if there are none
-	have   [claim.Lanes]overlay.Preshared
-	shook  [claim.Lanes]time.Time // last handshake with the lane's current WireGuard and preshared keys
-	fresh  [claim.Lanes]bool
+	presharedPeer   preshared.Other
+	claim           claim.Claim
+	localGeneration uint32 // this node's key generation
+	alive           bool
+	remoteSite      bool // the peer is in another site
+	routeLane       int  // the lane that the routes to the peer use, or -1 if there are none
+	installedPSK    [claim.Lanes]overlay.Preshared
+	lastHandshake   [claim.Lanes]time.Time // last handshake with the lane's current WireGuard and preshared keys
+	hasSession      [claim.Lanes]bool
 	// keylessSession is true for a lane that has completed a handshake without a preshared key.
-	keyless [claim.Lanes]bool
-	probe   path.Path
-	history *pairHistory
+	keylessSession [claim.Lanes]bool
+	probe          path.Path
+	history        *pairHistory
 }
 
-func (o other) pair(lane int) preshared.Pair {
-	return preshared.Pair{Own: o.party.Own[lane], Other: o.party.Keys[lane]}
+func (o peerView) keyPair(lane int) preshared.Pair {
+	return preshared.Pair{Own: o.presharedPeer.Own[lane], Other: o.presharedPeer.Keys[lane]}
 }
 
 // preferredLane returns the lane of the newest key generation that both nodes have.
-func (o other) preferredLane() int { return int(min(o.own, o.claim.Generation) % claim.Lanes) }
+func (o peerView) preferredLane() int {
+	return int(min(o.localGeneration, o.claim.Generation) % claim.Lanes)
+}
 
 // stablyReachable reports whether gossip can reach the node. Between sites the tunnel must also have worked for a
 // while, because after an outage one lane recovers before the other.
-func (o other) steady(now time.Time) bool {
-	return o.alive && (!o.remote || !o.probe.Responsive.IsZero() && now.Sub(o.probe.Responsive) >= activeFor)
+func (o peerView) stablyReachable(now time.Time) bool {
+	return o.alive && (!o.remoteSite || !o.probe.Responsive.IsZero() && now.Sub(o.probe.Responsive) >= sessionEvidenceTTL)
 }
 
 // probesByNode returns the probe results by node name, or nil if LanesOptions.Probes is not set.
@@ -58,7 +60,7 @@ func (l *Lanes) probesByNode() map[string]path.Path {
 
 // buildPeerViews returns a view of each remote node that has a claim, oldest first. A node with a recent handshake
 // counts as alive, even if gossip reports it dead.
-func (l *Lanes) others(seen Observation) []other {
+func (l *Lanes) buildPeerViews(seen Observation) []peerView {
 	own, generation := l.keys.Public()
 	alive := make(map[string]bool, len(seen.members))
 	for _, m := range seen.members {
@@ -68,54 +70,54 @@ func (l *Lanes) others(seen Observation) []other {
 	for _, c := range seen.claims {
 		claims[c.Node] = c
 	}
-	routes := make(map[netip.Prefix]int, len(seen.have.Routes))
-	for _, r := range seen.have.Routes {
+	routes := make(map[netip.Prefix]int, len(seen.deviceState.Routes))
+	for _, r := range seen.deviceState.Routes {
 		routes[r.CIDR] = r.Lane
 	}
-	peers, probes := seen.byKey(), l.probesByNode()
-	out := make([]other, 0, len(seen.nodes))
+	peers, probes := seen.peersByKey(), l.probesByNode()
+	out := make([]peerView, 0, len(seen.nodes))
 	for _, n := range seen.nodes {
 		c, claimed := claims[n.Name]
 		if n.Name == l.self || !claimed {
 			continue
 		}
-		o := other{Node: n, claim: c, own: generation, alive: alive[n.Name], remote: seen.sites.Separates(n.Name), lane: laneOf(n, routes)}
+		o := peerView{Node: n, claim: c, localGeneration: generation, alive: alive[n.Name], remoteSite: seen.sites.Separates(n.Name), routeLane: routeLaneOf(n, routes)}
 		o.probe = probes[n.Name]
-		o.party = preshared.Other{Name: n.Name, UID: n.UID, Own: own, Keys: c.Keys, Signing: c.Signing}
+		o.presharedPeer = preshared.Other{Name: n.Name, UID: n.UID, Own: own, Keys: c.Keys, Signing: c.Signing}
 		for lane, key := range c.Keys {
 			p, ok := peers[lane][key]
-			if !ok || seen.have.Lanes[lane].Key != own[lane] {
+			if !ok || seen.deviceState.Lanes[lane].Key != own[lane] {
 				continue
 			}
-			o.have[lane], o.keyless[lane] = p.Preshared, p.Preshared.IsZero() && !seen.shook[key].IsZero()
-			if p.Preshared == l.preshared.keys(o)[lane] {
-				o.shook[lane] = seen.shook[key]
-				o.fresh[lane] = !o.shook[lane].IsZero() && seen.now.Sub(o.shook[lane]) < rotation.RejectAfterTime
+			o.installedPSK[lane], o.keylessSession[lane] = p.Preshared, p.Preshared.IsZero() && !seen.lastHandshakes[key].IsZero()
+			if p.Preshared == l.preshared.savedKeys(o)[lane] {
+				o.lastHandshake[lane] = seen.lastHandshakes[key]
+				o.hasSession[lane] = !o.lastHandshake[lane].IsZero() && seen.now.Sub(o.lastHandshake[lane]) < rotation.RejectAfterTime
 			}
-			o.party.InUse[lane] = o.lane == lane && o.fresh[lane] && !l.preshared.stranded(o, lane)
+			o.presharedPeer.InUse[lane] = o.routeLane == lane && o.hasSession[lane] && !l.preshared.isStranded(o, lane)
 		}
 		// Until both agents advertise support for sites, a request can arrive whose response cannot be delivered.
 		if seen.sites.InOtherSite(n.Name) {
-			o.party.InUse = l.preshared.neededForGossip(o)
+			o.presharedPeer.InUse = l.preshared.lanesNeededForGossip(o)
 		}
-		o.alive = o.alive || o.fresh[0] || o.fresh[1]
+		o.alive = o.alive || o.hasSession[0] || o.hasSession[1]
 		out = append(out, o)
 	}
-	slices.SortFunc(out, func(a, b other) int { return a.Created.Compare(b.Created) })
+	slices.SortFunc(out, func(a, b peerView) int { return a.Created.Compare(b.Created) })
 	return out
 }
 
-func (o Observation) byKey() (out [claim.Lanes]map[claim.Key]overlay.Peer) {
+func (o Observation) peersByKey() (out [claim.Lanes]map[claim.Key]overlay.Peer) {
 	for lane := range out {
-		out[lane] = make(map[claim.Key]overlay.Peer, len(o.have.Lanes[lane].Peers))
-		for _, p := range o.have.Lanes[lane].Peers {
+		out[lane] = make(map[claim.Key]overlay.Peer, len(o.deviceState.Lanes[lane].Peers))
+		for _, p := range o.deviceState.Lanes[lane].Peers {
 			out[lane][p.Key] = p
 		}
 	}
 	return out
 }
 
-func laneOf(n overlay.Node, routes map[netip.Prefix]int) int {
+func routeLaneOf(n overlay.Node, routes map[netip.Prefix]int) int {
 	for _, cidr := range n.PodCIDRs {
 		if lane, ok := routes[cidr]; ok {
 			return lane

@@ -20,23 +20,23 @@ type Proof struct {
 }
 
 // pmtuEvidence tracks the confirmed path MTUs, and the counts of dropped ICMP errors that contradict them.
-type evidence struct {
-	proved  []Proof
-	dropped map[Proof]uint64     // ICMP drop counters at the last poll
-	since   map[string]time.Time // by node name
-	turn    int                  // index in confirmed at which the next search for contradicted paths starts
-	before  []Proof              // confirmations left in the rules by the previous agent
-	began   time.Time
+type pmtuEvidence struct {
+	confirmed  []Proof
+	dropCounts map[Proof]uint64     // ICMP drop counters at the last poll
+	firstSeen  map[string]time.Time // by node name
+	scanStart  int                  // index in confirmed at which the next search for contradicted paths starts
+	inherited  []Proof              // confirmations left in the rules by the previous agent
+	agentStart time.Time
 }
 
 // mergeInherited adds the previous agent's confirmations to current until this agent's probes have had time to
 // complete, so that a restart does not change the rules. If both have an IP, the smaller size wins.
-func (e *evidence) still(now []Proof, at time.Time) []Proof {
-	if at.Sub(e.began) >= trial {
-		return now
+func (e *pmtuEvidence) mergeInherited(current []Proof, at time.Time) []Proof {
+	if at.Sub(e.agentStart) >= initialProbeGrace {
+		return current
 	}
-	out := slices.Clone(now)
-	for _, p := range e.before {
+	out := slices.Clone(current)
+	for _, p := range e.inherited {
 		i := slices.IndexFunc(out, func(known Proof) bool { return known.Address == p.Address })
 		switch {
 		case i < 0:
@@ -45,92 +45,92 @@ func (e *evidence) still(now []Proof, at time.Time) []Proof {
 			out[i] = p
 		}
 	}
-	slices.SortFunc(out, byAddress)
+	slices.SortFunc(out, compareProofs)
 	return out
 }
 
-func byAddress(a, b Proof) int {
+func compareProofs(a, b Proof) int {
 	return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Size, b.Size))
 }
 
 // maxReprobesPerPoll limits the paths that one poll marks for probing. Paths share drop counters, so a single forged
 // ICMP error could otherwise trigger probes to every node.
-const mostDoubted = 64
+const maxReprobesPerPoll = 64
 
 // contradictedAddresses returns the IPs whose ICMP drop counter has increased since the previous call. It returns at
 // most maxReprobesPerPoll of them, and rotates through the rest in later calls.
-func (e *evidence) doubts(count func([]Proof) (map[Proof]uint64, error)) (map[netip.Addr]bool, error) {
-	before := e.dropped
-	now, err := count(e.proved)
+func (e *pmtuEvidence) contradictedAddresses(count func([]Proof) (map[Proof]uint64, error)) (map[netip.Addr]bool, error) {
+	before := e.dropCounts
+	now, err := count(e.confirmed)
 	if err != nil {
 		return nil, err
 	}
-	e.dropped = now
+	e.dropCounts = now
 	out := map[netip.Addr]bool{}
-	e.turn %= max(len(e.proved), 1)
-	for _, p := range slices.Concat(e.proved[e.turn:], e.proved[:e.turn]) {
+	e.scanStart %= max(len(e.confirmed), 1)
+	for _, p := range slices.Concat(e.confirmed[e.scanStart:], e.confirmed[:e.scanStart]) {
 		if last, known := before[p]; known && now[p] > last {
 			out[p.Address] = true
 		}
-		if len(out) == mostDoubted {
+		if len(out) == maxReprobesPerPoll {
 			break
 		}
 	}
-	e.turn += len(out)
+	e.scanStart += len(out)
 	return out, nil
 }
 
 const (
 	// confirmationTTL is how long a path MTU confirmation is valid. The prober renews it more often, so that a few lost
 	// probes do not let it expire.
-	fresh = 30 * time.Second
+	confirmationTTL = 30 * time.Second
 	// unresponsiveConfirmationTTL is how long a confirmation is valid while the node does not respond at all, as during
 	// a restart.
-	patient = 10 * time.Minute
+	unresponsiveConfirmationTTL = 10 * time.Minute
 	// initialProbeGrace is how long the full MTU is assumed for a node that has not yet responded, so that probes can
 	// complete first.
-	trial = 20 * time.Second
+	initialProbeGrace = 20 * time.Second
 )
 
 // confirmedMTU returns the currently confirmed MTU inside the tunnel for p, or 0 if there is none. deviceMTU is the
 // WireGuard device's MTU.
-func holds(p path.Path, whole int, since, now time.Time) int {
+func confirmedMTU(p path.Path, deviceMTU int, firstSeen, now time.Time) int {
 	switch {
-	case p.MTU == 0 && now.Sub(since) < trial:
-		return whole
-	case now.Sub(p.ProvedAt) < fresh:
+	case p.MTU == 0 && now.Sub(firstSeen) < initialProbeGrace:
+		return deviceMTU
+	case now.Sub(p.ProvedAt) < confirmationTTL:
 		return p.Proved
-	case !p.Silent.IsZero() && p.Silent.Sub(p.ProvedAt) < fresh && now.Sub(p.Silent) < patient:
+	case !p.Silent.IsZero() && p.Silent.Sub(p.ProvedAt) < confirmationTTL && now.Sub(p.Silent) < unresponsiveConfirmationTTL:
 		return p.Proved
 	}
 	return 0
 }
 
 // updateFirstSeen records when each node first appeared in paths, and forgets the nodes that are no longer there.
-func (e *evidence) meet(paths []path.Path, now time.Time) {
+func (e *pmtuEvidence) updateFirstSeen(paths []path.Path, now time.Time) {
 	since := make(map[string]time.Time, len(paths))
 	for _, p := range paths {
 		since[p.Node] = now
-		if first, known := e.since[p.Node]; known {
+		if first, known := e.firstSeen[p.Node]; known {
 			since[p.Node] = first
 		}
 	}
-	e.since = since
+	e.firstSeen = since
 }
 
 // currentProofs returns the confirmed underlay path MTU for each peer's IP. It omits a peer whose two devices have
 // endpoints at different IPs, or whose endpoint is not its node's address: that peer could be spoofing another host's
 // IP.
-func (e *evidence) proofs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths []path.Path, now time.Time) []Proof {
-	e.meet(paths, now)
+func (e *pmtuEvidence) currentProofs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths []path.Path, now time.Time) []Proof {
+	e.updateFirstSeen(paths, now)
 	at := map[claim.Key]netip.AddrPort{}
 	for _, p := range peers {
 		at[p.Key] = p.Endpoint
 	}
 	proved := map[string]int{}
-	whole := mesh.Lanes[0].MTU
+	deviceMTU := mesh.Lanes[0].MTU
 	for _, p := range paths {
-		proved[p.Node] = holds(p, whole, e.since[p.Node], now)
+		proved[p.Node] = confirmedMTU(p, deviceMTU, e.firstSeen[p.Node], now)
 	}
 	endpoints := map[string]netip.AddrPort{}
 	for _, lane := range mesh.Lanes {
@@ -148,10 +148,10 @@ func (e *evidence) proofs(mesh overlay.Mesh, peers []overlay.PeerStatus, paths [
 	var out []Proof
 	for name, size := range proved {
 		if endpoint, known := endpoints[name]; known && size > 0 {
-			size = overlay.Carries(size, whole, endpoint)
+			size = overlay.Carries(size, deviceMTU, endpoint)
 			out = append(out, Proof{Address: endpoint.Addr().Unmap(), Size: uint16(min(size, math.MaxUint16))})
 		}
 	}
-	slices.SortFunc(out, byAddress)
+	slices.SortFunc(out, compareProofs)
 	return out
 }

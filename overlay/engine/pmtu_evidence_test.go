@@ -20,12 +20,12 @@ import (
 )
 
 // TestPlanAppliesProbeResults checks that a probed path MTU is set on the route, and that a stalled peer is recreated.
-func TestRoutesFollowTheWays(t *testing.T) {
-	f := newFakeSides()
+func TestPlanAppliesProbeResults(t *testing.T) {
+	f := newFakeInputs()
 	f.nodes = testNodes
 	f.mtus = map[string]int{"n2": 1296}
-	m := testEngine(f)
-	for _, f.stuck = range [][]string{nil, {"n2"}} {
+	m := newTestEngine(f)
+	for _, f.stalledPeers = range [][]string{nil, {"n2"}} {
 		if err := m.reconcile(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -40,15 +40,15 @@ func TestRoutesFollowTheWays(t *testing.T) {
 
 // TestProbeTargetsUseSharedFamilyAndRouteMTU checks that only peers with an IP family in common are probed, that the
 // route's MTU is the limit, and that the kernel's cached path MTU is only a hint.
-func TestTargets(t *testing.T) {
+func TestProbeTargetsUseSharedFamilyAndRouteMTU(t *testing.T) {
 	nodes := append(testNodes[:2:2],
 		overlay.Node{Name: "n3", PodCIDRs: kithtest.Prefixes("fd00:3::/64"), InternalIPs: kithtest.Addrs("192.0.2.3")},
 		overlay.Node{Name: "n4", PodCIDRs: kithtest.Prefixes("10.244.4.0/24"), InternalIPs: kithtest.Addrs("192.0.2.4")})
-	local := testEngine(newFakeSides()).Local
+	local := newTestEngine(newFakeInputs()).Local
 	mesh, _ := overlay.Compute(local, nodes, fakeClaims{}.SetNodes(nodes[:3]), nil)
 	endpoint := netip.MustParseAddrPort("192.0.2.2:51820")
 	peers := []overlay.PeerStatus{{Key: claim.Key{2}, Endpoint: endpoint, ReceivedBytes: 7, LastHandshake: time.Now()}, {Lane: 1, Key: claim.Key{12}, ReceivedBytes: 10}}
-	got := targets(mesh, peers, []overlay.Member{{Name: "n2", Alive: true}, {Name: "n3"}}, func(got netip.AddrPort) (int, int, error) {
+	got := probeTargets(mesh, peers, []overlay.Member{{Name: "n2", Alive: true}, {Name: "n3"}}, func(got netip.AddrPort) (int, int, error) {
 		if got != endpoint {
 			t.Errorf("asked for the way to %s", got)
 		}
@@ -65,9 +65,9 @@ func TestTargets(t *testing.T) {
 
 // TestProofsUseUnderlayAddressAndSize checks that a confirmation has the peer's underlay IP and the size of the
 // encapsulated probe, and that stale results and unexpected endpoints yield none.
-func TestProofs(t *testing.T) {
+func TestProofsUseUnderlayAddressAndSize(t *testing.T) {
 	nodes := testNodes[:2:2]
-	local := testEngine(newFakeSides()).Local
+	local := newTestEngine(newFakeInputs()).Local
 	mesh, _ := overlay.Compute(local, nodes, fakeClaims{}.SetNodes(nodes), nil)
 	at := func(lane0, lane1 string) []overlay.PeerStatus {
 		peers := []overlay.PeerStatus{{Key: mesh.Lanes[0].Peers[0].Key}, {Lane: 1, Key: mesh.Lanes[1].Peers[0].Key}}
@@ -82,17 +82,17 @@ func TestProofs(t *testing.T) {
 	name := mesh.Lanes[0].Peers[0].Name
 	device := mesh.Lanes[0].MTU
 	for what, c := range map[string]struct {
-		peers  []overlay.PeerStatus
-		size   int
-		before time.Duration
-		want   []Proof
-		is     string
+		peers        []overlay.PeerStatus
+		size         int
+		age          time.Duration
+		want         []Proof
+		nodeEndpoint string
 	}{
 		"whole":                   {at("192.0.2.2:51820", "192.0.2.2:51821"), device, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: uint16(device + 60)}}, ""},
 		"padded":                  {at("192.0.2.2:51820", "192.0.2.2:51821"), 1281, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
 		"over IPv6":               {at("[2001:db8::2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1296 + 80}}, "[2001:db8::2]:51820"},
 		"mapped":                  {at("[::ffff:192.0.2.2]:51820", ""), 1296, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1296 + 60}}, ""},
-		"old":                     {at("192.0.2.2:51820", "192.0.2.2:51821"), device, fresh, nil, ""},
+		"old":                     {at("192.0.2.2:51820", "192.0.2.2:51821"), device, confirmationTTL, nil, ""},
 		"nothing proved":          {at("192.0.2.2:51820", "192.0.2.2:51821"), 0, 0, nil, ""},
 		"nowhere":                 {at("", ""), device, 0, nil, ""},
 		"at two addresses":        {at("192.0.2.2:51820", "192.0.2.7:51821"), device, 0, nil, ""},
@@ -100,15 +100,15 @@ func TestProofs(t *testing.T) {
 		"larger than a number is": {at("192.0.2.2:51820", ""), 65535, 0, []Proof{{Address: kithtest.Addrs("192.0.2.2")[0], Size: 65535}}, ""},
 		"where another is":        {at("198.51.100.7:51820", "198.51.100.7:51821"), device, 0, nil, ""},
 	} {
-		paths := []path.Path{{Node: name, MTU: device, Proved: c.size, ProvedAt: now.Add(-c.before)}, {Node: "unknown", Proved: device, ProvedAt: now}}
-		var e evidence
+		paths := []path.Path{{Node: name, MTU: device, Proved: c.size, ProvedAt: now.Add(-c.age)}, {Node: "unknown", Proved: device, ProvedAt: now}}
+		var e pmtuEvidence
 		for i := range mesh.Lanes {
 			mesh.Lanes[i].Peers[0].Endpoint = netip.MustParseAddrPort("192.0.2.2:51820")
-			if c.is != "" {
-				mesh.Lanes[i].Peers[0].Endpoint = netip.MustParseAddrPort(c.is)
+			if c.nodeEndpoint != "" {
+				mesh.Lanes[i].Peers[0].Endpoint = netip.MustParseAddrPort(c.nodeEndpoint)
 			}
 		}
-		got := e.proofs(mesh, c.peers, paths, now)
+		got := e.currentProofs(mesh, c.peers, paths, now)
 		if diff := cmp.Diff(c.want, got, cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 			t.Errorf("%s (-want +got):\n%s", what, diff)
 		}
@@ -117,13 +117,13 @@ func TestProofs(t *testing.T) {
 
 // TestDroppedICMPErrorTriggersReprobe checks that an increased drop counter marks every path that shares it. The first
 // reading, a counter reset and a failed read mark none.
-func TestDoubts(t *testing.T) {
-	type chain struct { // confirmations with the same family and size share a counter
+func TestDroppedICMPErrorTriggersReprobe(t *testing.T) {
+	type counterKey struct { // confirmations with the same family and size share a counter
 		is4  bool
 		size uint16
 	}
-	of := func(p Proof) chain { return chain{p.Address.Is4(), p.Size} }
-	counts := map[chain]uint64{}
+	of := func(p Proof) counterKey { return counterKey{p.Address.Is4(), p.Size} }
+	counts := map[counterKey]uint64{}
 	failing := errors.New("cannot count")
 	var fails error
 	count := func(all []Proof) (map[Proof]uint64, error) {
@@ -133,36 +133,36 @@ func TestDoubts(t *testing.T) {
 		}
 		return out, fails
 	}
-	ask := func(e *evidence) (out []string) {
+	poll := func(e *pmtuEvidence) (out []string) {
 		t.Helper()
-		doubted, err := e.doubts(count)
+		doubted, err := e.contradictedAddresses(count)
 		if !errors.Is(err, fails) {
 			t.Errorf("error %v", err)
 		}
-		for _, p := range e.proved {
+		for _, p := range e.confirmed {
 			if doubted[p.Address] {
 				out = append(out, p.Address.String())
 			}
 		}
 		return out
 	}
-	e := evidence{proved: []Proof{
+	e := pmtuEvidence{confirmed: []Proof{
 		{Address: kithtest.Addrs("192.0.2.2")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.3")[0], Size: 1500}, {Address: kithtest.Addrs("192.0.2.4")[0], Size: 1400},
 		{Address: kithtest.Addrs("2001:db8::2")[0], Size: 1500},
 	}}
-	counts[of(e.proved[0])] = 7
+	counts[of(e.confirmed[0])] = 7
 	for n, want := range []string{"", "", "192.0.2.2 192.0.2.3", "", "", "192.0.2.2 192.0.2.3 2001:db8::2", ""} {
 		fails = nil
 		switch n {
 		case 2, 5:
-			counts[of(e.proved[0])]++
-			counts[of(e.proved[3])] += uint64(n / 5)
+			counts[of(e.confirmed[0])]++
+			counts[of(e.confirmed[3])] += uint64(n / 5)
 		case 3: // the nftables chain was recreated
-			counts[of(e.proved[0])] = 0
+			counts[of(e.confirmed[0])] = 0
 		case 4:
 			fails = failing
 		}
-		if got := strings.Join(ask(&e), " "); got != want {
+		if got := strings.Join(poll(&e), " "); got != want {
 			t.Errorf("look %d: doubted %q, want %q", n, got, want)
 		}
 	}
@@ -170,41 +170,41 @@ func TestDoubts(t *testing.T) {
 
 // TestMarkDoubtedMatchesEndpointOnEitherLane checks that a target is marked if its peer on either device has the given
 // IP.
-func TestDoubtedTargets(t *testing.T) {
+func TestMarkDoubtedMatchesEndpointOnEitherLane(t *testing.T) {
 	nodes := testNodes[:2:2]
-	mesh, _ := overlay.Compute(testEngine(newFakeSides()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
+	mesh, _ := overlay.Compute(newTestEngine(newFakeInputs()).Local, nodes, fakeClaims{}.SetNodes(nodes), nil)
 	peers := []overlay.PeerStatus{{Key: mesh.Lanes[0].Peers[0].Key}, {Lane: 1, Key: mesh.Lanes[1].Peers[0].Key, Endpoint: netip.MustParseAddrPort("[::ffff:192.0.2.2]:51821")}}
 	all := []path.Destination{{Target: path.Target{Name: mesh.Lanes[0].Peers[0].Name}}, {Target: path.Target{Name: "another"}}}
-	for _, said := range []bool{true, false} {
-		got := doubt(all, peers, mesh, map[netip.Addr]bool{kithtest.Addrs("192.0.2.2")[0]: said})
-		if got[0].Doubted != said || got[1].Doubted {
-			t.Errorf("said %v: %+v", said, got)
+	for _, contradicted := range []bool{true, false} {
+		got := markDoubted(all, peers, mesh, map[netip.Addr]bool{kithtest.Addrs("192.0.2.2")[0]: contradicted})
+		if got[0].Doubted != contradicted || got[1].Doubted {
+			t.Errorf("said %v: %+v", contradicted, got)
 		}
 	}
 }
 
 // TestConfirmedMTUExpiresUnlessRenewed checks that the full MTU is assumed until the first probes complete, and that a
 // confirmation lasts longer while the peer is unresponsive than while it responds without renewing it.
-func TestProofsHold(t *testing.T) {
-	begin := time.Unix(1e9, 0)
-	after := func(d time.Duration) time.Time { return begin.Add(d) }
+func TestConfirmedMTUExpiresUnlessRenewed(t *testing.T) {
+	start := time.Unix(1e9, 0)
+	after := func(d time.Duration) time.Time { return start.Add(d) }
 	for what, c := range map[string]struct {
 		path path.Path
 		now  time.Duration
 		want int
 	}{
 		"never heard":                 {path.Path{}, 0, 1440},
-		"never heard, just before":    {path.Path{Silent: after(time.Second)}, trial - 1, 1440},
-		"never heard for long":        {path.Path{}, trial, 0},
+		"never heard, just before":    {path.Path{Silent: after(time.Second)}, initialProbeGrace - 1, 1440},
+		"never heard for long":        {path.Path{}, initialProbeGrace, 0},
 		"found by pieces":             {path.Path{MTU: 1440}, 0, 0},
-		"found to be less":            {path.Path{MTU: 1296, Proved: 1296, ProvedAt: begin}, time.Second, 1296},
-		"fresh":                       {path.Path{MTU: 1440, Proved: 1440, ProvedAt: begin}, fresh - 1, 1440},
-		"answers, and proves no more": {path.Path{MTU: 1440, Proved: 1440, ProvedAt: begin}, fresh, 0},
-		"silent":                      {path.Path{MTU: 1440, Proved: 1440, ProvedAt: begin, Silent: after(time.Second)}, fresh + patient/2, 1440},
-		"silent for ever":             {path.Path{MTU: 1440, Proved: 1440, ProvedAt: begin, Silent: after(time.Second)}, time.Second + patient, 0},
-		"silent later":                {path.Path{MTU: 1440, Proved: 1440, ProvedAt: begin, Silent: after(time.Hour)}, time.Hour, 0},
+		"found to be less":            {path.Path{MTU: 1296, Proved: 1296, ProvedAt: start}, time.Second, 1296},
+		"fresh":                       {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL - 1, 1440},
+		"answers, and proves no more": {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start}, confirmationTTL, 0},
+		"silent":                      {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, confirmationTTL + unresponsiveConfirmationTTL/2, 1440},
+		"silent for ever":             {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Second)}, time.Second + unresponsiveConfirmationTTL, 0},
+		"silent later":                {path.Path{MTU: 1440, Proved: 1440, ProvedAt: start, Silent: after(time.Hour)}, time.Hour, 0},
 	} {
-		if got := holds(c.path, 1440, begin, after(c.now)); got != c.want {
+		if got := confirmedMTU(c.path, 1440, start, after(c.now)); got != c.want {
 			t.Errorf("%s: %d are proved, want %d", what, got, c.want)
 		}
 	}
@@ -212,27 +212,27 @@ func TestProofsHold(t *testing.T) {
 
 // TestFirstSeenResetsOnlyAfterRemoval checks that a node's initial grace period restarts only if it disappears and
 // returns.
-func TestTrialIsNotRepeated(t *testing.T) {
-	var e evidence
-	begin := time.Unix(1e9, 0)
-	e.meet([]path.Path{{Node: "a"}}, begin)
-	e.meet([]path.Path{{Node: "a"}, {Node: "b"}}, begin.Add(trial))
-	if !e.since["a"].Equal(begin) || !e.since["b"].Equal(begin.Add(trial)) {
-		t.Errorf("seen since %v", e.since)
+func TestFirstSeenResetsOnlyAfterRemoval(t *testing.T) {
+	var e pmtuEvidence
+	start := time.Unix(1e9, 0)
+	e.updateFirstSeen([]path.Path{{Node: "a"}}, start)
+	e.updateFirstSeen([]path.Path{{Node: "a"}, {Node: "b"}}, start.Add(initialProbeGrace))
+	if !e.firstSeen["a"].Equal(start) || !e.firstSeen["b"].Equal(start.Add(initialProbeGrace)) {
+		t.Errorf("seen since %v", e.firstSeen)
 	}
-	e.meet([]path.Path{{Node: "b"}}, begin.Add(2*trial))
-	e.meet([]path.Path{{Node: "a"}, {Node: "b"}}, begin.Add(3*trial))
-	if !e.since["a"].Equal(begin.Add(3*trial)) || !e.since["b"].Equal(begin.Add(trial)) {
-		t.Errorf("seen since %v", e.since)
+	e.updateFirstSeen([]path.Path{{Node: "b"}}, start.Add(2*initialProbeGrace))
+	e.updateFirstSeen([]path.Path{{Node: "a"}, {Node: "b"}}, start.Add(3*initialProbeGrace))
+	if !e.firstSeen["a"].Equal(start.Add(3*initialProbeGrace)) || !e.firstSeen["b"].Equal(start.Add(initialProbeGrace)) {
+		t.Errorf("seen since %v", e.firstSeen)
 	}
 }
 
 // TestReprobesAreLimitedAndRotate checks that one poll marks at most maxReprobesPerPoll paths, and that later polls
 // reach the rest.
-func TestDoubtsAreBounded(t *testing.T) {
-	e, n := evidence{}, uint64(0)
+func TestReprobesAreLimitedAndRotate(t *testing.T) {
+	e, n := pmtuEvidence{}, uint64(0)
 	for i := range 200 {
-		e.proved = append(e.proved, Proof{Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Size: 1500})
+		e.confirmed = append(e.confirmed, Proof{Address: netip.AddrFrom4([4]byte{192, 0, 2, byte(i)}), Size: 1500})
 	}
 	count := func(all []Proof) (map[Proof]uint64, error) {
 		n++
@@ -244,26 +244,26 @@ func TestDoubtsAreBounded(t *testing.T) {
 	}
 	all := map[netip.Addr]bool{}
 	for range 5 {
-		some, err := e.doubts(count)
-		if err != nil || len(some) > mostDoubted {
+		some, err := e.contradictedAddresses(count)
+		if err != nil || len(some) > maxReprobesPerPoll {
 			t.Errorf("%d are doubted at once, error %v", len(some), err)
 		}
 		maps.Copy(all, some)
 	}
-	if len(all) != len(e.proved) {
-		t.Errorf("%d of %d had a turn", len(all), len(e.proved))
+	if len(all) != len(e.confirmed) {
+		t.Errorf("%d of %d had a turn", len(all), len(e.confirmed))
 	}
 }
 
 // TestInheritedProofsLastUntilProbesComplete checks that the previous agent's confirmations are kept for
 // initialProbeGrace after a restart.
-func TestProofsOutliveTheAgent(t *testing.T) {
+func TestInheritedProofsLastUntilProbesComplete(t *testing.T) {
 	proof := func(addr string, size uint16) Proof {
 		return Proof{Address: netip.MustParseAddr(addr), Size: size}
 	}
 	before := []Proof{proof("192.0.2.2", 1500), proof("192.0.2.3", 1400), proof("2001:db8::4", 1500)}
-	began := time.Now()
-	e := evidence{before: before, began: began}
+	start := time.Now()
+	e := pmtuEvidence{inherited: before, agentStart: start}
 	for _, tt := range []struct {
 		name  string
 		now   []Proof
@@ -274,9 +274,9 @@ func TestProofsOutliveTheAgent(t *testing.T) {
 		{"a node is on trial", []Proof{proof("192.0.2.3", 1500)}, time.Second, before},
 		{"less is found", []Proof{proof("192.0.2.2", 1300)}, time.Second, []Proof{proof("192.0.2.2", 1300), before[1], before[2]}},
 		{"another node", []Proof{proof("192.0.2.1", 1500)}, time.Second, append([]Proof{proof("192.0.2.1", 1500)}, before...)},
-		{"probes had time", []Proof{proof("192.0.2.3", 1500)}, trial, []Proof{proof("192.0.2.3", 1500)}},
+		{"probes had time", []Proof{proof("192.0.2.3", 1500)}, initialProbeGrace, []Proof{proof("192.0.2.3", 1500)}},
 	} {
-		if got := e.still(tt.now, began.Add(tt.after)); !slices.Equal(got, tt.want) {
+		if got := e.mergeInherited(tt.now, start.Add(tt.after)); !slices.Equal(got, tt.want) {
 			t.Errorf("%s: %v, want %v", tt.name, got, tt.want)
 		}
 	}

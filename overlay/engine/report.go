@@ -14,7 +14,7 @@ import (
 )
 
 // Members returns the gossip state of every Node, and of every member that has no Node, sorted by name.
-func Members(nodes []overlay.Node, seen []overlay.Member) []agentapi.Member {
+func Members(nodes []overlay.Node, members []overlay.Member) []agentapi.Member {
 	all := map[string]agentapi.Member{}
 	for _, n := range nodes {
 		m := agentapi.Member{Node: n.Name, State: agentapi.Unknown}
@@ -23,7 +23,7 @@ func Members(nodes []overlay.Node, seen []overlay.Member) []agentapi.Member {
 		}
 		all[n.Name] = m
 	}
-	for _, s := range seen {
+	for _, s := range members {
 		m := agentapi.Member{Node: s.Name, State: agentapi.Dead, Address: all[s.Name].Address}
 		if s.Alive {
 			m.State = agentapi.Alive
@@ -66,7 +66,7 @@ func Peers(mesh overlay.Mesh, statuses []overlay.PeerStatus, lanes map[string]Pe
 
 // unresponsiveReportDelay is how long a node must be unresponsive before it is reported. Until then, recreating its
 // WireGuard peer may fix it.
-const silentFor = time.Minute
+const unresponsiveReportDelay = time.Minute
 
 // Silent returns a message that lists the nodes that are alive in gossip but do not respond through the tunnel, or ""
 // if there are none. The member states alone do not reveal this.
@@ -74,7 +74,7 @@ func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
 	var names []string
 	for _, p := range paths {
 		lives := slices.ContainsFunc(members, func(m overlay.Member) bool { return m.Alive && m.Name == p.Node })
-		if lives && !p.Silent.IsZero() && now.Sub(p.Silent) >= silentFor {
+		if lives && !p.Silent.IsZero() && now.Sub(p.Silent) >= unresponsiveReportDelay {
 			names = append(names, p.Node)
 		}
 	}
@@ -83,12 +83,12 @@ func Silent(paths []path.Path, members []overlay.Member, now time.Time) string {
 	}
 	slices.Sort(names)
 	more := ""
-	if n := len(names) - mostNamed; n > 0 {
-		names, more = names[:mostNamed], fmt.Sprintf(" and %d more", n)
+	if n := len(names) - maxListedNodes; n > 0 {
+		names, more = names[:maxListedNodes], fmt.Sprintf(" and %d more", n)
 	}
 	return fmt.Sprintf("Pods here and on %s%s do not reach each other: the nodes are alive, but do not respond through the tunnel. "+
 		"Check that firewalls between them allow WireGuard's UDP ports.", strings.Join(names, ", "), more)
 }
 
 // maxListedNodes is the maximum number of node names in a message.
-const mostNamed = 5
+const maxListedNodes = 5

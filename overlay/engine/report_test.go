@@ -19,7 +19,7 @@ import (
 
 // TestMembersMergesNodesAndGossip checks that each Node and member appears once, with its gossip address or else its
 // Node address.
-func TestMembers(t *testing.T) {
+func TestMembersMergesNodesAndGossip(t *testing.T) {
 	at := kithtest.Addrs("192.0.2.1", "192.0.2.2", "192.0.2.3", "192.0.2.9")
 	got := Members([]overlay.Node{{Name: "n2", InternalIPs: at[1:2]}, {Name: "n1", InternalIPs: at[:1]}, {Name: "n4"}}, []overlay.Member{
 		{Name: "n1", Alive: true, Address: netip.AddrPortFrom(at[3], 7946)}, {Name: "n2"}, {Name: "n3", Alive: true, Address: netip.AddrPortFrom(at[2], 7946)},
@@ -35,7 +35,7 @@ func TestMembers(t *testing.T) {
 
 // TestPeersReportsSendingLaneAndTotalBytes checks that a peer is shown with its sending lane's key and the byte counts
 // of both lanes.
-func TestPeers(t *testing.T) {
+func TestPeersReportsSendingLaneAndTotalBytes(t *testing.T) {
 	keys := [claim.Lanes]claim.Key{{1}, {2}}
 	var mesh overlay.Mesh
 	for lane, key := range keys {
@@ -51,7 +51,7 @@ func TestPeers(t *testing.T) {
 
 // TestSilentListsLongUnresponsiveLiveNodes checks that only live nodes that have been unresponsive for a minute are
 // listed, and that a long list is truncated.
-func TestSilentNodesAreNamed(t *testing.T) {
+func TestSilentListsLongUnresponsiveLiveNodes(t *testing.T) {
 	now := time.Unix(1000, 0)
 	members := []overlay.Member{{Name: "dead"}}
 	paths := []path.Path{{Node: "dead", Silent: now.Add(-time.Hour)}, {Node: "unknown", Silent: now.Add(-time.Hour)}}
@@ -60,12 +60,12 @@ func TestSilentNodesAreNamed(t *testing.T) {
 		paths = append(paths, path.Path{Node: name, Silent: silent})
 	}
 	add("well", time.Time{})
-	add("since now", now.Add(-silentFor+1))
+	add("since now", now.Add(-unresponsiveReportDelay+1))
 	if got := Silent(paths, members, now); got != "" {
 		t.Errorf("nobody is silent for long: %s", got)
 	}
 	for _, name := range []string{"g", "f", "e", "d", "c", "b", "a"} {
-		add(name, now.Add(-silentFor))
+		add(name, now.Add(-unresponsiveReportDelay))
 	}
 	if got := Silent(paths, members, now); !strings.Contains(got, "on a, b, c, d, e and 2 more do not") {
 		t.Error(got)

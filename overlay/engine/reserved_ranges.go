@@ -16,23 +16,23 @@ import (
 // Bounds tracks the address ranges that pod CIDRs must stay within, and the reserved ranges that they must not overlap.
 // A range that it cannot determine imposes no restriction.
 type Bounds struct {
-	log        *slog.Logger
-	node       string
-	configured []netip.Prefix
-	reserved   func() ([]overlay.Reserved, error)
+	log                 *slog.Logger
+	node                string
+	configuredPodRanges []netip.Prefix
+	readLocalReserved   func() ([]overlay.Reserved, error)
 
-	read chan struct{} // closed once the cluster's ranges have been read from the API server
+	clusterRead chan struct{} // closed once the cluster's ranges have been read from the API server
 
-	mu      sync.Mutex
-	here    []overlay.Reserved // this node's gateways and DNS servers
-	cluster overlay.ClusterAddresses
+	mu            sync.Mutex
+	localReserved []overlay.Reserved // this node's gateways and DNS servers
+	cluster       overlay.ClusterAddresses
 }
 
 // NewBounds returns a Bounds for the named node. configured are the pod ranges from the configuration, if any. reserved
 // returns the addresses that the node must reach outside the tunnel.
 func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserved func() ([]overlay.Reserved, error)) *Bounds {
-	b := &Bounds{log: log, node: node, configured: configured, reserved: reserved, read: make(chan struct{})}
-	b.refresh()
+	b := &Bounds{log: log, node: node, configuredPodRanges: configured, readLocalReserved: reserved, clusterRead: make(chan struct{})}
+	b.refreshLocalReserved()
 	return b
 }
 
@@ -40,7 +40,7 @@ func NewBounds(log *slog.Logger, node string, configured []netip.Prefix, reserve
 func (b *Bounds) Get() overlay.Bounds {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	out := overlay.Bounds{Self: b.node, Within: b.configured, Services: b.cluster.Services, Reserved: slices.Clone(b.here)}
+	out := overlay.Bounds{Self: b.node, Within: b.configuredPodRanges, Services: b.cluster.Services, Reserved: slices.Clone(b.localReserved)}
 	if len(out.Within) == 0 {
 		out.Within = b.cluster.Pods
 	}
@@ -67,19 +67,19 @@ func (b *Bounds) ServerPorts() []uint16 {
 // Wait blocks until Run has read the cluster's ranges, or ctx is canceled.
 func (b *Bounds) Wait(ctx context.Context) {
 	select {
-	case <-b.read:
+	case <-b.clusterRead:
 	case <-ctx.Done():
 	}
 }
 
-func (b *Bounds) refresh() {
-	here, err := b.reserved()
+func (b *Bounds) refreshLocalReserved() {
+	local, err := b.readLocalReserved()
 	if err != nil {
 		b.log.Warn("failed to read the node's gateways or DNS servers; a pod CIDR that covers them will not be refused", "error", err)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.here = here
+	b.localReserved = local
 }
 
 // SetCluster stores the ranges read from the API server, and reports whether they changed.
@@ -94,7 +94,7 @@ func (b *Bounds) SetCluster(c overlay.ClusterAddresses) bool {
 }
 
 // clusterRangesInterval is how often the cluster's ranges, which rarely change, are read from the API server.
-const refreshEvery = time.Hour
+const clusterRangesInterval = time.Hour
 
 // Run periodically reads the cluster's ranges until ctx is canceled. When they change, it triggers a new validation of
 // all nodes.
@@ -102,28 +102,28 @@ func (b *Bounds) Run(ctx context.Context, nodes NodeWatch, read func(context.Con
 	if err := nodes.WaitSynced(ctx); err != nil {
 		return nil
 	}
-	responded := sync.OnceFunc(func() { close(b.read) })
+	responded := sync.OnceFunc(func() { close(b.clusterRead) })
 	for {
 		cluster, err := task.Retry(ctx, b.log, "cluster's address ranges", func() (overlay.ClusterAddresses, error) { return read(ctx) })
 		if err != nil {
 			return task.IgnoreCanceled(ctx, err)
 		}
-		b.refresh()
-		if b.SetCluster(plausible(cluster, b.node, nodes.List())) {
+		b.refreshLocalReserved()
+		if b.SetCluster(dropUnusedPodRange(cluster, b.node, nodes.List())) {
 			nodes.Touch()
 		}
 		responded()
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(refreshEvery):
+		case <-time.After(clusterRangesInterval):
 		}
 	}
 }
 
 // dropUnusedPodRange removes kubeadm's pod range from c if this node's pod CIDR, or most nodes' CIDRs, lie outside it.
 // CIDRs are then evidently not allocated from that range, so it must not cause any to be rejected.
-func plausible(c overlay.ClusterAddresses, self string, nodes []overlay.Node) overlay.ClusterAddresses {
+func dropUnusedPodRange(c overlay.ClusterAddresses, self string, nodes []overlay.Node) overlay.ClusterAddresses {
 	inside, outside := 0, 0
 	for _, n := range nodes {
 		for _, cidr := range n.Requested {

@@ -10,11 +10,11 @@ import (
 
 // TestUnusedKubeadmPodRangeIsIgnored checks that kubeadm's pod range is not enforced if the nodes' CIDRs are not
 // allocated from it.
-func TestKubeadmsRangeMustBeTheClusters(t *testing.T) {
+func TestUnusedKubeadmPodRangeIsIgnored(t *testing.T) {
 	configured := overlay.ClusterAddresses{Pods: kithtest.Prefixes("10.244.0.0/16"), Services: kithtest.Prefixes("10.96.0.0/12")}
 	for name, of := range map[string]struct {
-		cidrs []string
-		binds bool
+		cidrs        []string
+		wantEnforced bool
 	}{
 		"as it says":   {[]string{"10.244.1.0/24", "10.244.2.0/24", "8.8.8.0/24"}, true},
 		"this node's":  {[]string{"10.1.1.0/24", "10.244.2.0/24", "10.244.3.0/24"}, false},
@@ -26,8 +26,8 @@ func TestKubeadmsRangeMustBeTheClusters(t *testing.T) {
 			for i, cidr := range of.cidrs {
 				nodes = append(nodes, overlay.Node{Name: fmt.Sprint("n", i+1), Requested: kithtest.Prefixes(cidr)})
 			}
-			got := plausible(configured, "n1", nodes)
-			if binds := len(got.Pods) > 0; binds != of.binds || len(got.Services) != 1 {
+			got := dropUnusedPodRange(configured, "n1", nodes)
+			if enforced := len(got.Pods) > 0; enforced != of.wantEnforced || len(got.Services) != 1 {
 				t.Errorf("bounds %v", got)
 			}
 		})

@@ -35,10 +35,10 @@ type RouteMonitor struct {
 
 const (
 	// routeCheckDelay batches changes, and gives the Engine time to restore its own routes.
-	routePause = time.Second
+	routeCheckDelay = time.Second
 	// conflictRecheckInterval is the polling interval while there is a problem. The kernel sends no notification for
 	// IPv4 routes that are removed along with their device.
-	recheckEvery = 3 * time.Second
+	conflictRecheckInterval = 3 * time.Second
 )
 
 // Diagnostics returns the result of the last check.
@@ -51,7 +51,7 @@ func (m *RouteMonitor) Diagnostics() []agentapi.Problem {
 // Run checks for conflicts after each change to the kernel's or the mesh's routes, until ctx is canceled.
 func (m *RouteMonitor) Run(ctx context.Context, routes RouteChecker) error {
 	var checked overlay.Mesh
-	due := time.After(routePause)
+	due := time.After(routeCheckDelay)
 	for {
 		changed := false
 		select {
@@ -60,21 +60,21 @@ func (m *RouteMonitor) Run(ctx context.Context, routes RouteChecker) error {
 		case <-routes.Changed():
 			changed = true
 		case <-m.StateChanged:
-			changed = !reflect.DeepEqual(checked, m.routing())
+			changed = !reflect.DeepEqual(checked, m.appliedRoutes())
 		case <-due:
-			checked, due = m.routing(), nil
-			if m.check(routes, checked) {
-				due = time.After(recheckEvery)
+			checked, due = m.appliedRoutes(), nil
+			if m.updateProblems(routes, checked) {
+				due = time.After(conflictRecheckInterval)
 			}
 		}
 		if changed && due == nil {
-			due = time.After(routePause)
+			due = time.After(routeCheckDelay)
 		}
 	}
 }
 
 // appliedRoutes returns the mesh's pod routes, or none if the mesh is not up.
-func (m *RouteMonitor) routing() overlay.Mesh {
+func (m *RouteMonitor) appliedRoutes() overlay.Mesh {
 	if s := m.State(); s.Up {
 		return overlay.Mesh{Routes: s.Mesh.PodRoutes(), Unreachable: s.Mesh.Unreachable}
 	}
@@ -82,7 +82,7 @@ func (m *RouteMonitor) routing() overlay.Mesh {
 }
 
 // updateProblems checks for conflicts, stores them as diagnostics, and reports whether there are any.
-func (m *RouteMonitor) check(routes RouteChecker, mesh overlay.Mesh) bool {
+func (m *RouteMonitor) updateProblems(routes RouteChecker, mesh overlay.Mesh) bool {
 	var problems []agentapi.Problem
 	conflicts, err := routes.Conflicts(mesh)
 	if err != nil {

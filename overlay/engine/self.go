@@ -56,18 +56,18 @@ type Self struct {
 	// values, so that a restart does not turn encryption off. It may be nil.
 	Advertisement func() (Advertisement, bool)
 
-	obstacle atomic.Pointer[string]
+	lastError atomic.Pointer[string]
 }
 
 // addressPollInterval is how often the interface addresses are checked, because they can change without a Node update.
-const lookEvery = 5 * time.Second
+const addressPollInterval = 5 * time.Second
 
 // Node returns the local Node and whether it exists.
 func (s *Self) Node() (overlay.Node, bool) { return s.Nodes.Get(s.Name) }
 
 // Obstacle returns the reason why this node cannot join the mesh or determine its current IP, or "" if there is none.
 func (s *Self) Obstacle() string {
-	if text := s.obstacle.Load(); text != nil {
+	if text := s.lastError.Load(); text != nil {
 		return *text
 	}
 	return ""
@@ -79,7 +79,7 @@ func (s *Self) SetObstacle(err error) {
 	if err != nil {
 		text = err.Error()
 	}
-	s.obstacle.Store(&text)
+	s.lastError.Store(&text)
 }
 
 // Introduce updates this node's claim with its Node UID, WireGuard keys and endpoint.
@@ -106,9 +106,9 @@ func (s *Self) Publish(ctx context.Context, to Publisher) error {
 			return nil
 		case <-nodes:
 		case <-claimed:
-		case <-task.Beat(lookEvery):
+		case <-task.Beat(addressPollInterval):
 		}
-		p, ok, err := s.publication()
+		p, ok, err := s.buildPublication()
 		if err != nil && err.Error() != logged {
 			logged = err.Error()
 			s.Log.Error("failed to update this node's annotations", "error", err)
@@ -124,7 +124,7 @@ func (s *Self) Publish(ctx context.Context, to Publisher) error {
 }
 
 // buildPublication returns the annotations for the local Node. ok is false until both the Node and a claim exist.
-func (s *Self) publication() (p overlay.Publication, ok bool, err error) {
+func (s *Self) buildPublication() (p overlay.Publication, ok bool, err error) {
 	if !s.Nodes.HasSynced() { // the cached Node may have been deleted and recreated since
 		return p, false, nil
 	}
@@ -139,12 +139,12 @@ func (s *Self) publication() (p overlay.Publication, ok bool, err error) {
 		}
 		_, signed = s.Claim.Current()
 	}
-	here, err := s.addresses()
+	local, err := s.interfaceAddresses()
 	if err != nil {
 		return p, false, err
 	}
-	self.Reached = s.claimed()
-	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: self.Found(here)}
+	self.Reached = s.claimedAddresses()
+	p = overlay.Publication{SigningKey: s.Claim.SigningKey(), Claim: signed, Addresses: self.Found(local)}
 	p.NodeTraffic, p.Hub, p.NATEndpoints = self.NodeTraffic, self.Hub, self.NATEndpoints
 	if s.Advertisement != nil {
 		if a, known := s.Advertisement(); known {
@@ -181,7 +181,7 @@ func (s *Self) Follow(ctx context.Context, address netip.Addr, members Gossiper,
 			if err != nil {
 				s.Log.Error("failed to update the gossip keys", "error", err)
 			}
-		case <-task.Beat(lookEvery):
+		case <-task.Beat(addressPollInterval):
 			now, err := s.Address()
 			switch {
 			case err == nil && now != address:

@@ -43,13 +43,13 @@ func twoNetworks() fakeInterfaces {
 }
 
 // newTestSelf returns a Self whose InternalIP is 192.0.2.1 and whose current claim has 10.50.0.1.
-func selfOf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Self {
+func newTestSelf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Self {
 	t.Helper()
-	n := laneNetwork(t, true)[0]
-	cache := cacheOf(t, n)
+	n := newLaneNodes(t, true)[0]
+	cache := startCache(t, n)
 	cache.Nodes.cached = []overlay.Node{{Name: "n1", InternalIPs: kithtest.Addrs("192.0.2.1")}}
 	key := newTestKey(t)
-	own := ownClaim(t, n.folder, key, "10.50.0.1:51820")
+	own := newTestOwnClaim(t, n.stateDir, key, "10.50.0.1:51820")
 	return &Self{
 		Log: slog.New(slog.DiscardHandler), Name: "n1", Port: 51820, Claim: own, Nodes: cache.Nodes, Interfaces: interfaces, Choice: choice, OwnInterfaces: "kith",
 		Targets: func() ([]netip.Addr, error) {
@@ -63,14 +63,14 @@ func selfOf(t *testing.T, choice overlay.Choice, interfaces Interfaces) *Self {
 
 // TestAddressFollowsUnderlayConfig checks on a node with two networks that each underlay setting selects the matching
 // IP, that the default is the InternalIP, and that a removed IP is not replaced by one from the other network.
-func TestOwnAddressOfTwoNetworks(t *testing.T) {
+func TestAddressFollowsUnderlayConfig(t *testing.T) {
 	for want, choices := range map[string][]overlay.Choice{
 		"192.0.2.1": {{}, {Interface: "eth0"}, {Interface: "eth.*"}, {CIDRs: kithtest.Prefixes("192.0.2.0/24")}, {Reaches: "192.0.2.7"}},
 		"10.50.0.1": {{Interface: "eth1"}, {CIDRs: kithtest.Prefixes("10.50.0.0/16")}},
 		"10.50.0.2": {{Reaches: "10.50.0.9"}},
 	} {
 		for _, choice := range choices {
-			if got, err := selfOf(t, choice, twoNetworks()).Address(); err != nil || got.String() != want {
+			if got, err := newTestSelf(t, choice, twoNetworks()).Address(); err != nil || got.String() != want {
 				t.Errorf("%+v: %v, %v, want %s", choice, got, err, want)
 			}
 		}
@@ -79,7 +79,7 @@ func TestOwnAddressOfTwoNetworks(t *testing.T) {
 	delete(left, "10.50.0.1")
 	delete(left, "10.50.0.2")
 	for _, choice := range []overlay.Choice{{Interface: "eth1"}, {CIDRs: kithtest.Prefixes("10.0.0.0/8")}, {Reaches: "10.50.0.9"}} {
-		if got, err := selfOf(t, choice, left).Address(); err == nil {
+		if got, err := newTestSelf(t, choice, left).Address(); err == nil {
 			t.Errorf("%+v without that network: %v", choice, got)
 		}
 	}
@@ -87,27 +87,27 @@ func TestOwnAddressOfTwoNetworks(t *testing.T) {
 
 // TestUnmatchedUnderlayConfigIsReported checks that a node without a matching IP selects none, and that Obstacle names
 // the setting and the remedy.
-func TestWrongChoiceIsSaid(t *testing.T) {
+func TestUnmatchedUnderlayConfigIsReported(t *testing.T) {
 	for key, choice := range map[string]overlay.Choice{
 		"underlay.interface nosuch":         {Interface: "nosuch"},
 		"underlay.cidrs [203.0.113.0/24]":   {CIDRs: kithtest.Prefixes("203.0.113.0/24")},
 		"underlay.reaches 127.0.0.1":        {Reaches: "127.0.0.1"},
 		"underlay.family ipv4 and underlay": {Family: overlay.IPv4, Interface: "nosuch"},
 	} {
-		s := selfOf(t, choice, twoNetworks())
+		s := newTestSelf(t, choice, twoNetworks())
 		if address, err := s.Address(); err == nil {
 			t.Errorf("%s: this node is at %s", key, address)
 		}
-		if said := s.Obstacle(); !strings.Contains(said, key) || !strings.Contains(said, "change Kith's configuration") {
-			t.Errorf("%s: status says %s", key, said)
+		if obstacle := s.Obstacle(); !strings.Contains(obstacle, key) || !strings.Contains(obstacle, "change Kith's configuration") {
+			t.Errorf("%s: status says %s", key, obstacle)
 		}
 	}
 }
 
 // TestAddressUsesClaimWithoutAPIServer checks that a node configured with underlay.reaches: api-server keeps its
 // claimed IP while the API server's address is unknown.
-func TestWithoutTheAPIServerANodeStays(t *testing.T) {
-	s := selfOf(t, overlay.Choice{Reaches: "api-server"}, twoNetworks())
+func TestAddressUsesClaimWithoutAPIServer(t *testing.T) {
+	s := newTestSelf(t, overlay.Choice{Reaches: "api-server"}, twoNetworks())
 	if got, err := s.Address(); err != nil || got.String() != "10.50.0.1" {
 		t.Errorf("it is at %v, %v", got, err)
 	}
@@ -120,9 +120,9 @@ func TestWithoutTheAPIServerANodeStays(t *testing.T) {
 }
 
 // chanPublisher is a Publisher that sends each publication on the channel.
-type publisher chan overlay.Publication
+type chanPublisher chan overlay.Publication
 
-func (p publisher) Publish(ctx context.Context, now overlay.Publication) error {
+func (p chanPublisher) Publish(ctx context.Context, now overlay.Publication) error {
 	select {
 	case p <- now:
 	case <-ctx.Done():
@@ -156,12 +156,12 @@ func (syncedNodes) WaitSynced(context.Context) error { return nil }
 
 // TestPublishRetriesAfterInterfaceError checks that Publish keeps running after it fails to list the addresses, and
 // publishes later.
-func TestPublishingSurvivesAnError(t *testing.T) {
+func TestPublishRetriesAfterInterfaceError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := selfOf(t, overlay.Choice{}, &failingInterfaces{fakeInterfaces: twoNetworks(), failures: 3})
+		s := newTestSelf(t, overlay.Choice{}, &failingInterfaces{fakeInterfaces: twoNetworks(), failures: 3})
 		s.Nodes.watch = syncedNodes{node: overlay.Node{Name: "n1", UID: "u1", InternalIPs: kithtest.Addrs("192.0.2.1")}}
 		ctx, cancel := context.WithCancel(t.Context())
-		published, done := make(publisher), make(chan error, 1)
+		published, done := make(chanPublisher), make(chan error, 1)
 		go func() { done <- s.Publish(ctx, published) }()
 		select {
 		case p := <-published:
@@ -178,7 +178,7 @@ func TestPublishingSurvivesAnError(t *testing.T) {
 }
 
 // TestAddressFallsBackWithoutInternalIP covers a Node that an external cloud provider has not initialized yet.
-func TestNodeWithoutInternalIP(t *testing.T) {
+func TestAddressFallsBackWithoutInternalIP(t *testing.T) {
 	unclaimed := fakeInterfaces{"192.0.2.1": "eth0", "10.50.0.2": "eth1"}
 	for name, c := range map[string]struct {
 		interfaces   fakeInterfaces
@@ -191,7 +191,7 @@ func TestNodeWithoutInternalIP(t *testing.T) {
 		"wrong family":              {unclaimed, overlay.IPv6, "10.50.0.9", "--node-ip"},
 		"route through the mesh":    {fakeInterfaces{"10.50.0.2": "kith0"}, overlay.Auto, "10.50.0.9", "--node-ip"},
 	} {
-		s := selfOf(t, overlay.Choice{Family: c.family}, c.interfaces)
+		s := newTestSelf(t, overlay.Choice{Family: c.family}, c.interfaces)
 		s.Nodes.cached = []overlay.Node{{Name: "n1"}}
 		s.APIServers = func() []netip.Addr { return kithtest.Addrs(c.server) }
 		if got, err := s.Address(); !strings.Contains(got.String()+s.Obstacle(), c.want) {

@@ -57,11 +57,11 @@ func (n *simNode) formatDisk() {
 
 // newKey returns a unique key whose first byte is the node's index.
 func (n *simNode) newKey() claim.Key {
-	n.sim.keys++
-	return claim.Key{byte(n.index), byte(n.sim.keys), byte(n.sim.keys >> 8)}
+	n.sim.keyCounter++
+	return claim.Key{byte(n.index), byte(n.sim.keyCounter), byte(n.sim.keyCounter >> 8)}
 }
 
-func (n *simNode) stores(key overlay.Preshared) bool {
+func (n *simNode) hasStoredKey(key overlay.Preshared) bool {
 	return slices.ContainsFunc(n.disk.secrets, func(s preshared.Secret) bool { return s.Key == key })
 }
 
@@ -81,49 +81,49 @@ func (d *simDisk) Renew() error {
 // and a model replaces memberlist, the API client and the verification of claims.
 type simAgent struct {
 	*simNode
-	engine   *Engine
-	selector *Lanes
-	tracker  *PathTracker
-	prober   simProber
+	engine       *Engine
+	laneSelector *Lanes
+	tracker      *PathTracker
+	prober       simProber
 
 	tickTimer, reconcileTimer, trackTimer, gossipTimer simTimer
 
-	tracked time.Duration
-	version int             // version of the API objects in the cache
-	acked   []time.Duration // by node index: when any member last received a packet from that node
-	alive   []bool
+	lastTracked time.Duration
+	version     int             // version of the API objects in the cache
+	lastAck     []time.Duration // by node index: when any member last received a packet from that node
+	alive       []bool
 }
 
 const (
-	simTick        = 250 * time.Millisecond
-	simGossipEvery = 2 * time.Second
-	simRejoinEvery = 5 * time.Second
-	simSuspicion   = 8 * time.Second
+	simTick             = 250 * time.Millisecond
+	simGossipInterval   = 2 * time.Second
+	simRejoinInterval   = 5 * time.Second
+	simSuspicionTimeout = 8 * time.Second
 )
 
 func (n *simNode) startAgent() {
-	n.sim.sync()
+	n.sim.syncClock()
 	clock, log := &n.sim.simClock, n.sim.logger(n.name)
-	a := &simAgent{simNode: n, version: -1, acked: make([]time.Duration, len(n.sim.nodes)), alive: make([]bool, len(n.sim.nodes))}
+	a := &simAgent{simNode: n, version: -1, lastAck: make([]time.Duration, len(n.sim.nodes)), alive: make([]bool, len(n.sim.nodes))}
 	n.agent = a
 	a.prober = simProber{agent: a, table: path.New(path.Defaults())}
-	a.prober.timer = simTimer{clock: clock, expire: a.prober.round}
-	a.tickTimer, a.reconcileTimer = simTimer{clock: clock, expire: a.tick}, simTimer{clock: clock, expire: a.reconcile}
-	a.trackTimer, a.gossipTimer = simTimer{clock: clock, expire: a.track}, simTimer{clock: clock, expire: a.gossip}
+	a.prober.timer = simTimer{clock: clock, onExpire: a.prober.sendDueProbes}
+	a.tickTimer, a.reconcileTimer = simTimer{clock: clock, onExpire: a.tick}, simTimer{clock: clock, onExpire: a.reconcile}
+	a.trackTimer, a.gossipTimer = simTimer{clock: clock, onExpire: a.runTracker}, simTimer{clock: clock, onExpire: a.gossip}
 	sign := func(m []byte) claim.Signature { return claim.Signature(ed25519.Sign(n.disk.signingKey, m)) }
-	a.selector = NewLanes(LanesOptions{
+	a.laneSelector = NewLanes(LanesOptions{
 		Log: log, Self: preshared.Self{Name: n.name, UID: n.name, Sign: sign, Willing: true}, Keys: &n.disk, Peers: simDevice{n},
 		Messages: a, Secrets: &n.disk, Port: simWireGuardPort, Probes: a.prober.Paths,
 	})
-	a.selector.claim = a.updateClaim
+	a.laneSelector.updateClaim = a.updateClaim
 	a.engine = &Engine{
-		Log: log, GossipPort: simGossipPort, Nodes: a, Members: a, Claims: a, Device: simDevice{n}, Paths: &a.prober, Lanes: a.selector,
+		Log: log, GossipPort: simGossipPort, Nodes: a, Members: a, Claims: a, Device: simDevice{n}, Paths: &a.prober, Lanes: a.laneSelector,
 		Local: overlay.Local{
 			Name: n.name, Devices: [claim.Lanes]string{"kith0", "kith1"}, ListenPort: simWireGuardPort, UnderlayMTU: 1500, Keepalive: 10 * time.Second,
 		},
-		Guard: func(context.Context) {}, Changed: func() { a.trackTimer.setEarlier(a.tracked + trackPause - clock.now) },
+		Guard: func(context.Context) {}, Changed: func() { a.trackTimer.setEarlier(a.lastTracked + minTrackInterval - clock.now) },
 		Routing:      func() overlay.Routing { return overlay.Routing{GossipPort: simGossipPort} },
-		NATEndpoints: func() overlay.NATEndpoints { return a.selector.Status().NATEndpoints },
+		NATEndpoints: func() overlay.NATEndpoints { return a.laneSelector.Status().NATEndpoints },
 	}
 	a.tracker = &PathTracker{
 		Log: log, Mesh: func() overlay.Mesh { return a.engine.State().Mesh }, Members: a.Members, Peers: simDevice{n},
@@ -133,7 +133,7 @@ func (n *simNode) startAgent() {
 		c.Node, c.UID, c.Signing = n.name, n.name, claim.SigningKey(n.disk.signingKey.Public().(ed25519.PublicKey))
 		c.Keys, c.Generation, c.Endpoints = n.disk.keys, n.disk.generation, []netip.AddrPort{netip.AddrPortFrom(n.address, simWireGuardPort)}
 	})
-	a.tickTimer.set(n.sim.between(0, simTick))
+	a.tickTimer.set(n.sim.randomDuration(0, simTick))
 	a.gossipTimer.set(2 * simTick)
 }
 
@@ -146,7 +146,7 @@ func (n *simNode) stopAgent() {
 	n.agent = nil
 	for _, lane := range n.lanes {
 		for _, p := range lane.peers {
-			p.configured = netip.AddrPort{}
+			p.configuredEndpoint = netip.AddrPort{}
 		}
 	}
 }
@@ -167,20 +167,20 @@ func (s *simulation) logger(node string) *slog.Logger {
 // tick exchanges objects with the API server, and reconciles if the step timer of Lanes has expired.
 func (a *simAgent) tick() {
 	a.tickTimer.set(simTick)
-	a.sim.sync()
+	a.sim.syncClock()
 	if a.sim.reachesAPI(a.simNode) {
-		a.publish()
-		a.watch()
+		a.publishToAPI()
+		a.syncFromAPI()
 	}
 	select {
-	case <-a.selector.again.C:
+	case <-a.laneSelector.stepTimer.C:
 		a.reconcileTimer.stop()
 		a.reconcile()
 	default:
 	}
 }
 
-func (a *simAgent) publish() {
+func (a *simAgent) publishToAPI() {
 	if a.publishFaults > 0 {
 		return
 	}
@@ -197,7 +197,7 @@ func (a *simAgent) publish() {
 	}
 }
 
-func (a *simAgent) watch() {
+func (a *simAgent) syncFromAPI() {
 	if api := &a.sim.api; a.watchFaults == 0 && a.version != api.version {
 		a.version, a.disk.nodes = api.version, slices.Clone(api.nodes)
 		a.mergeClaims(api.claims)
@@ -216,9 +216,9 @@ func (a *simAgent) mergeClaims(claims []claim.Claim) {
 
 func (a *simAgent) updateClaim(change func(*claim.Claim)) error {
 	next := a.disk.claims[a.index]
-	if change(&next); !equal(next, a.disk.claims[a.index]) {
-		a.sim.epoch++
-		next.Epoch = a.sim.epoch
+	if change(&next); !claimsEqual(next, a.disk.claims[a.index]) {
+		a.sim.epochCounter++
+		next.Epoch = a.sim.epochCounter
 		a.disk.claims[a.index] = next
 		a.sim.logf("%s claims generation %d, settled %d", a.name, next.Generation, next.Settled)
 	}
@@ -227,12 +227,12 @@ func (a *simAgent) updateClaim(change func(*claim.Claim)) error {
 
 func (a *simAgent) reconcileSoon() {
 	if !a.reconcileTimer.pending() {
-		a.reconcileTimer.set(a.sim.between(time.Millisecond, 20*time.Millisecond))
+		a.reconcileTimer.set(a.sim.randomDuration(time.Millisecond, 20*time.Millisecond))
 	}
 }
 
 func (a *simAgent) reconcile() {
-	if a.sim.sync(); len(a.disk.nodes) == 0 {
+	if a.sim.syncClock(); len(a.disk.nodes) == 0 {
 		return
 	}
 	if err := a.engine.reconcile(context.Background()); err != nil {
@@ -240,10 +240,10 @@ func (a *simAgent) reconcile() {
 	}
 }
 
-func (a *simAgent) track() {
-	a.sim.sync()
-	a.tracked = a.sim.now
-	a.trackTimer.set(max(trackPause, trackEvery-a.sim.now%trackEvery))
+func (a *simAgent) runTracker() {
+	a.sim.syncClock()
+	a.lastTracked = a.sim.now
+	a.trackTimer.set(max(minTrackInterval, trackInterval-a.sim.now%trackInterval))
 	if err := a.tracker.Track(context.Background()); err != nil {
 		a.sim.fail("%s: track: %v", a.name, err)
 	}
@@ -288,34 +288,34 @@ func (a *simAgent) sendGossip(to *simNode, receive func(*simNode, simPacket)) {
 
 // gossip probes the live members, and less often the dead ones. In each exchange, both nodes share liveness and claims.
 func (a *simAgent) gossip() {
-	a.gossipTimer.set(simGossipEvery)
+	a.gossipTimer.set(simGossipInterval)
 	// memberlist suspects a member for longer if no other member confirms the suspicion, as on an isolated node.
-	suspicion := simSuspicion
-	if a.acked[a.index] = 0; a.sim.now-slices.Max(a.acked) > 2*simGossipEvery {
-		suspicion = a.sim.between(simSuspicion, 6*simSuspicion)
+	suspicion := simSuspicionTimeout
+	if a.lastAck[a.index] = 0; a.sim.now-slices.Max(a.lastAck) > 2*simGossipInterval {
+		suspicion = a.sim.randomDuration(simSuspicionTimeout, 6*simSuspicionTimeout)
 	}
 	for i, n := range a.sim.nodes {
-		if a.alive[i] && a.sim.now-a.acked[i] > suspicion {
+		if a.alive[i] && a.sim.now-a.lastAck[i] > suspicion {
 			a.alive[i] = false
 			a.reconcileSoon()
 		}
-		rejoins := a.sim.now%simRejoinEvery < simGossipEvery || a.acked[i] == 0
-		if i != a.index && len(a.disk.nodes) > 0 && (a.alive[i] && (i > a.index || a.sim.now-a.acked[i] > simGossipEvery) || !a.alive[i] && rejoins) {
+		rejoins := a.sim.now%simRejoinInterval < simGossipInterval || a.lastAck[i] == 0
+		if i != a.index && len(a.disk.nodes) > 0 && (a.alive[i] && (i > a.index || a.sim.now-a.lastAck[i] > simGossipInterval) || !a.alive[i] && rejoins) {
 			a.roundTrip(n, func(remote *simAgent) {
 				if remote.simNode.agent == remote {
-					a.learnFrom(remote)
-					remote.learnFrom(a)
+					a.mergeGossipState(remote)
+					remote.mergeGossipState(a)
 				}
 			})
 		}
 	}
 }
 
-func (a *simAgent) learnFrom(remote *simAgent) {
-	remote.acked[remote.index] = a.sim.now
+func (a *simAgent) mergeGossipState(remote *simAgent) {
+	remote.lastAck[remote.index] = a.sim.now
 	a.mergeClaims(remote.disk.claims)
-	for i, at := range remote.acked {
-		if a.acked[i] = max(a.acked[i], at); i != a.index && !a.alive[i] && at != 0 && a.sim.now-at < simSuspicion {
+	for i, at := range remote.lastAck {
+		if a.lastAck[i] = max(a.lastAck[i], at); i != a.index && !a.alive[i] && at != 0 && a.sim.now-at < simSuspicionTimeout {
 			a.alive[i] = true
 			a.reconcileSoon()
 		}
@@ -326,9 +326,9 @@ func (a *simAgent) learnFrom(remote *simAgent) {
 func (a *simAgent) Send(to string, message []byte) {
 	delivered := false
 	deliver := func(n *simNode, _ simPacket) {
-		if !delivered && n.agent != nil && n.agent.selector.inbox.put(message, a.sim.sync()) {
+		if !delivered && n.agent != nil && n.agent.laneSelector.inbox.enqueue(message, a.sim.syncClock()) {
 			a.sim.logf("%s receives message kind %d for lane %d from %s", n.name, message[1], message[2], a.name)
-			n.agent.reconcileTimer.setEarlier(messagesEvery)
+			n.agent.reconcileTimer.setEarlier(messageBatchDelay)
 		}
 		delivered = true
 	}
@@ -344,12 +344,12 @@ func (a *simAgent) Send(to string, message []byte) {
 
 // simProber is probe.Prober without sockets.
 type simProber struct {
-	agent   *simAgent
-	table   *path.Table
-	timer   simTimer
-	targets []path.Destination
-	mtus    map[string]int
-	stuck   []string
+	agent        *simAgent
+	table        *path.Table
+	timer        simTimer
+	targets      []path.Destination
+	mtus         map[string]int
+	stalledPeers []string
 }
 
 func (p *simProber) Changed() <-chan struct{} { return nil }
@@ -357,8 +357,8 @@ func (p *simProber) Paths() []path.Path       { return p.table.Paths() }
 func (p *simProber) MTUs() map[string]int     { return p.mtus }
 
 func (p *simProber) Remake() []string {
-	stuck := slices.DeleteFunc(p.stuck, func(node string) bool { return !p.table.Stalled(node) })
-	p.stuck = nil
+	stuck := slices.DeleteFunc(p.stalledPeers, func(node string) bool { return !p.table.Stalled(node) })
+	p.stalledPeers = nil
 	return stuck
 }
 
@@ -373,8 +373,8 @@ func (p *simProber) Follow(_ []netip.Addr, to []path.Destination) error {
 	return nil
 }
 
-func (p *simProber) round() {
-	a, now := p.agent, p.agent.sim.sync()
+func (p *simProber) sendDueProbes() {
+	a, now := p.agent, p.agent.sim.syncClock()
 	probes, next := p.table.Due(now)
 	p.timer.set(next.Sub(now))
 	for _, probe := range probes {
@@ -398,7 +398,7 @@ func (p *simProber) round() {
 			mtus[known.Node] = known.MTU
 		}
 	}
-	if p.stuck = append(p.stuck, stuck...); len(stuck) > 0 || !maps.Equal(mtus, p.mtus) {
+	if p.stalledPeers = append(p.stalledPeers, stuck...); len(stuck) > 0 || !maps.Equal(mtus, p.mtus) {
 		p.mtus = mtus
 		a.reconcileSoon()
 	}

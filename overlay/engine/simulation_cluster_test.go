@@ -23,7 +23,7 @@ const (
 	// be over.
 	agreementLimit = 90 * time.Second
 
-	simPacketEvery = time.Second
+	simPacketInterval = time.Second
 )
 
 // topology describes a cluster with one word per site and one letter per node: H is a hub, n a node with a public
@@ -42,13 +42,13 @@ type simulation struct {
 		claims  []claim.Claim
 		version int
 	}
-	advertiseFrom time.Duration // agents are not ready to publish their annotations before this time
-	keys, epoch   uint64        // counters that generate unique keys and epochs
+	advertiseFrom            time.Duration // agents are not ready to publish their annotations before this time
+	keyCounter, epochCounter uint64        // counters that generate unique keys and epochs
 
-	repaired time.Duration // when the last fault ends
-	keysLost bool          // a node in a multi-site cluster lost its preshared keys; see keyRecoveryDelay
-	history  []string
-	failure  string
+	lastFaultEnd time.Duration // when the last fault ends
+	keysLost     bool          // a node in a multi-site cluster lost its preshared keys; see keyRecoveryDelay
+	faultLog     []string
+	failure      string
 }
 
 // simFlow is the pod traffic from one node to another.
@@ -64,8 +64,8 @@ type simFlow struct {
 
 func newSimulation(layout topology, seed uint64, trace io.Writer) *simulation {
 	s := &simulation{simClock: simClock{start: time.Now(), random: rand.New(rand.NewPCG(seed, 0)), trace: trace}}
-	s.start = s.start.Add(s.between(0, rarePunches*punchPeriod))
-	s.latency = s.between(time.Millisecond, 60*time.Millisecond)
+	s.start = s.start.Add(s.randomDuration(0, punchBackoffPeriods*punchPeriod))
+	s.latency = s.randomDuration(time.Millisecond, 60*time.Millisecond)
 	sites := strings.Fields(string(layout))
 	for i, letters := range sites {
 		site := &simSite{nat: map[byte]natKind{'p': portPreservingNAT, 's': symmetricNAT}[letters[0]]}
@@ -85,15 +85,15 @@ func newSimulation(layout topology, seed uint64, trace io.Writer) *simulation {
 		for _, to := range without(s.nodes, from) {
 			flow := &simFlow{from: from, to: to}
 			s.flows = append(s.flows, flow)
-			s.after(s.between(0, simPacketEvery), func() { s.sendPodPacket(flow) })
+			s.after(s.randomDuration(0, simPacketInterval), func() { s.sendPodPacket(flow) })
 		}
 	}
-	s.history = []string{fmt.Sprintf("topology %q, latency %s", layout, s.latency.Round(time.Millisecond))}
+	s.faultLog = []string{fmt.Sprintf("topology %q, latency %s", layout, s.latency.Round(time.Millisecond))}
 	for _, n := range s.nodes {
 		n.agentFaults++
-		start := s.between(time.Millisecond, 3*time.Second)
-		s.repaired = max(s.repaired, start)
-		s.after(start, func() { n.agentFaults--; n.resume() })
+		start := s.randomDuration(time.Millisecond, 3*time.Second)
+		s.lastFaultEnd = max(s.lastFaultEnd, start)
+		s.after(start, func() { n.agentFaults--; n.resumeIfFaultFree() })
 	}
 	return s
 }
@@ -120,8 +120,8 @@ func (s *simulation) addNode(site *simSite, letter rune) {
 	s.nodes, s.api.nodes = append(s.nodes, n), append(s.api.nodes, object)
 }
 
-// resume powers the node on and starts its agent, unless another fault prevents it.
-func (n *simNode) resume() {
+// resumeIfFaultFree powers the node on and starts its agent, unless another fault prevents it.
+func (n *simNode) resumeIfFaultFree() {
 	if n.powered = n.powerFaults == 0; n.powered && n.agentFaults == 0 && n.agent == nil {
 		n.startAgent()
 	}
@@ -137,14 +137,14 @@ func (s *simulation) fail(format string, args ...any) {
 func (s *simulation) sendPodPacket(f *simFlow) {
 	sent := s.now
 	f.arrived = false
-	s.after(simPacketEvery, func() {
+	s.after(simPacketInterval, func() {
 		if !f.arrived {
 			f.lastLoss = sent
 		}
 		s.sendPodPacket(f)
 	})
 	f.from.output(simPacket{dst: netip.AddrPortFrom(overlay.MeshAddress(f.to.podCIDR).Next(), 0), receive: func(_ *simNode, p simPacket) {
-		f.arrived = f.arrived || s.now-sent < simPacketEvery
+		f.arrived = f.arrived || s.now-sent < simPacketInterval
 		s.checkProtection(f, p.session, sent)
 	}})
 }
@@ -153,21 +153,21 @@ func (s *simulation) sendPodPacket(f *simFlow) {
 // belongs to.
 func (s *simulation) checkProtection(f *simFlow, session *wgSession, sent time.Duration) {
 	if !session.preshared.IsZero() {
-		if f.protected != session && f.from.stores(session.preshared) && f.to.stores(session.preshared) {
+		if f.protected != session && f.from.hasStoredKey(session.preshared) && f.to.hasStoredKey(session.preshared) {
 			f.protected, f.protectedSince = session, sent
 		}
 		return
 	}
 	current := func(key claim.Key) bool { return slices.Contains(s.nodes[key[0]].disk.keys[:], key) }
 	// After three and a half minutes without a handshake, the agent may discard the key as a last resort.
-	if f.protected != nil && sent > f.protectedSince && s.now-f.protected.created < wgRejectAfter+doubtAfter-time.Second && current(f.protected.initiator) && current(f.protected.responder) {
+	if f.protected != nil && sent > f.protectedSince && s.now-f.protected.created < wgRejectAfter+keyFailureTimeout-time.Second && current(f.protected.initiator) && current(f.protected.responder) {
 		s.fail("downgrade: %s sent pod traffic to %s without a preshared key", f.from.name, f.to.name)
 	}
 }
 
 // describeUnsettled describes the first pair of nodes that lacks a preshared key or has an unfinished rotation, or
 // returns "".
-func (s *simulation) unsettled() string {
+func (s *simulation) describeUnsettled() string {
 	oldest, newest := s.nodes[0].disk.generation, s.nodes[0].disk.generation
 	for _, n := range s.nodes {
 		oldest, newest = min(oldest, n.disk.generation), max(newest, n.disk.generation)
@@ -196,15 +196,15 @@ func (s *simulation) unsettled() string {
 // verifyRecovery runs until the mesh has settled after the last fault. It fails if a packet is lost later than limit
 // after that fault.
 func (s *simulation) verifyRecovery(limit time.Duration) {
-	s.runFor(max(0, s.repaired+limit+10*time.Second-s.now))
-	for s.unsettled() != "" && s.now < s.repaired+agreementLimit {
+	s.runFor(max(0, s.lastFaultEnd+limit+10*time.Second-s.now))
+	for s.describeUnsettled() != "" && s.now < s.lastFaultEnd+agreementLimit {
 		s.runFor(5 * time.Second)
 	}
 	last := slices.MaxFunc(s.flows, func(a, b *simFlow) int { return int(a.lastLoss - b.lastLoss) })
-	if outage := last.lastLoss - s.repaired; outage > limit {
+	if outage := last.lastLoss - s.lastFaultEnd; outage > limit {
 		s.fail("outage: %s lost a packet to %s %.1f s after the last fault, want none after %s", last.from.name, last.to.name, outage.Seconds(), limit)
 	}
-	if problem := s.unsettled(); problem != "" {
+	if problem := s.describeUnsettled(); problem != "" {
 		s.fail("unsettled: %s", problem)
 	}
 }
@@ -213,16 +213,16 @@ func (s *simulation) verifyRecovery(limit time.Duration) {
 // instantaneous.
 type simFault struct {
 	name  string
-	begin func() (repair func())
+	start func() (repair func())
 }
 
 // inject schedules f to start after delay and to end length later.
 func (s *simulation) inject(delay, length time.Duration, f simFault) {
-	s.repaired = max(s.repaired, s.now+delay+length)
-	s.history = append(s.history, fmt.Sprintf("%6.1f s to %6.1f s: %s", (s.now+delay).Seconds(), (s.now+delay+length).Seconds(), f.name))
+	s.lastFaultEnd = max(s.lastFaultEnd, s.now+delay+length)
+	s.faultLog = append(s.faultLog, fmt.Sprintf("%6.1f s to %6.1f s: %s", (s.now+delay).Seconds(), (s.now+delay+length).Seconds(), f.name))
 	s.after(delay, func() {
 		s.logf("FAULT %s", f.name)
-		if repair := f.begin(); repair != nil {
+		if repair := f.start(); repair != nil {
 			s.after(length, func() { s.logf("REPAIR %s", f.name); repair() })
 		}
 	})
@@ -252,7 +252,7 @@ func (n *simNode) packetLoss(share float64) simFault {
 
 func (n *simNode) wireGuardBlocked() simFault {
 	all := func(*wgMessage) bool { return true }
-	return n.sim.dropPackets("a firewall drops WireGuard at "+n.name, linkFault{matches: n.isEndpoint, loss: 1, only: all})
+	return n.sim.dropPackets("a firewall drops WireGuard at "+n.name, linkFault{matches: n.isEndpoint, loss: 1, messageFilter: all})
 }
 
 func (n *simNode) partition(peer *simNode) simFault {
@@ -269,7 +269,7 @@ func (n *simNode) agentRestart() simFault {
 	return simFault{"the agent of " + n.name + " restarts", func() func() {
 		n.agentFaults++
 		n.stopAgent()
-		return func() { n.agentFaults--; n.resume() }
+		return func() { n.agentFaults--; n.resumeIfFaultFree() }
 	}}
 }
 
@@ -279,7 +279,7 @@ func (n *simNode) wireGuardCrash() simFault {
 	return simFault{"wireguard-go and the agent of " + n.name + " restart", func() func() {
 		n.lanes[0].clear()
 		n.lanes[1].clear()
-		return n.agentRestart().begin()
+		return n.agentRestart().start()
 	}}
 }
 
@@ -287,7 +287,7 @@ func (n *simNode) reboot() simFault {
 	return simFault{n.name + " reboots", func() func() {
 		n.powerFaults++
 		n.powered, n.kernel = false, overlay.Mesh{}
-		restart := n.wireGuardCrash().begin()
+		restart := n.wireGuardCrash().start()
 		return func() { n.powerFaults--; restart() }
 	}}
 }
@@ -295,7 +295,7 @@ func (n *simNode) reboot() simFault {
 // diskLoss gives the node new keys. The simulated peers accept its new signing key, as with holdSigningKeys: false.
 func (n *simNode) diskLoss() simFault {
 	return simFault{n.name + " reboots with an empty disk", func() func() {
-		repair := n.reboot().begin()
+		repair := n.reboot().start()
 		n.formatDisk()
 		return repair
 	}}
@@ -303,7 +303,7 @@ func (n *simNode) diskLoss() simFault {
 
 func (n *simNode) presharedKeyLoss() simFault {
 	return simFault{"the agent of " + n.name + " restarts without its preshared keys", func() func() {
-		restart := n.agentRestart().begin()
+		restart := n.agentRestart().start()
 		return func() {
 			n.stopAgent()
 			n.disk.secrets, n.sim.keysLost = nil, n.site.name != ""
@@ -320,7 +320,7 @@ func (n *simNode) presharedKeyLoss() simFault {
 func (n *simNode) keyRotation() simFault {
 	return simFault{n.name + " starts a key rotation", func() func() {
 		if n.agent != nil {
-			n.agent.selector.Rotate()
+			n.agent.laneSelector.Rotate()
 			n.agent.reconcileSoon()
 		}
 		return nil

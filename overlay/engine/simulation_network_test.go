@@ -15,25 +15,25 @@ import (
 // scheduled, so a run depends only on its seed. It must run in a synctest bubble, whose clock the code under test
 // reads.
 type simClock struct {
-	start  time.Time
-	now    time.Duration
-	events simEvents
-	serial uint64
-	random *rand.Rand
-	trace  io.Writer // nil disables tracing
+	start        time.Time
+	now          time.Duration
+	events       simEvents
+	nextSequence uint64
+	random       *rand.Rand
+	trace        io.Writer // nil disables tracing
 }
 
 type simEvent struct {
-	at     time.Duration
-	serial uint64
-	run    func()
+	at       time.Duration
+	sequence uint64
+	run      func()
 }
 
 type simEvents []*simEvent
 
 func (q simEvents) Len() int { return len(q) }
 func (q simEvents) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].serial < q[j].serial
+	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].sequence < q[j].sequence
 }
 func (q simEvents) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q *simEvents) Push(e any)   { *q = append(*q, e.(*simEvent)) }
@@ -44,8 +44,8 @@ func (q *simEvents) Pop() any {
 }
 
 func (c *simClock) after(delay time.Duration, run func()) {
-	c.serial++
-	heap.Push(&c.events, &simEvent{c.now + max(delay, 0), c.serial, run})
+	c.nextSequence++
+	heap.Push(&c.events, &simEvent{c.now + max(delay, 0), c.nextSequence, run})
 }
 
 func (c *simClock) runFor(d time.Duration) {
@@ -59,13 +59,13 @@ func (c *simClock) runFor(d time.Duration) {
 }
 
 // syncClock advances the synctest clock to the time of the current event, and returns that time.
-func (c *simClock) sync() time.Time {
+func (c *simClock) syncClock() time.Time {
 	now := c.start.Add(c.now)
 	time.Sleep(time.Until(now))
 	return now
 }
 
-func (c *simClock) between(low, high time.Duration) time.Duration {
+func (c *simClock) randomDuration(low, high time.Duration) time.Duration {
 	return low + time.Duration(c.random.Int64N(int64(high-low)+1))
 }
 
@@ -77,9 +77,9 @@ func (c *simClock) logf(format string, args ...any) {
 
 // simTimer is a resettable timer on a simClock. Postponing it does not queue another event.
 type simTimer struct {
-	clock            *simClock
-	expire           func()
-	deadline, queued time.Duration // zero if unset
+	clock               *simClock
+	onExpire            func()
+	deadline, queuedFor time.Duration // zero if unset
 }
 
 func (t *simTimer) pending() bool { return t.deadline != 0 }
@@ -87,10 +87,10 @@ func (t *simTimer) stop()         { t.deadline = 0 }
 
 func (t *simTimer) set(delay time.Duration) {
 	t.deadline = t.clock.now + max(delay, 1)
-	if t.queued != 0 && t.queued <= t.deadline {
+	if t.queuedFor != 0 && t.queuedFor <= t.deadline {
 		return
 	}
-	t.queued = t.deadline
+	t.queuedFor = t.deadline
 	t.clock.after(t.deadline-t.clock.now, t.fire)
 }
 
@@ -102,14 +102,14 @@ func (t *simTimer) setEarlier(delay time.Duration) {
 }
 
 func (t *simTimer) fire() {
-	if t.queued != t.clock.now {
+	if t.queuedFor != t.clock.now {
 		return
 	}
-	t.queued = 0
+	t.queuedFor = 0
 	switch {
 	case t.deadline == t.clock.now:
 		t.deadline = 0
-		t.expire()
+		t.onExpire()
 	case t.pending():
 		t.set(t.deadline - t.clock.now)
 	}
@@ -153,29 +153,29 @@ type natMapping struct {
 	node           *simNode
 	inside, remote netip.AddrPort
 	port           uint16
-	used           time.Duration
+	lastUsed       time.Duration
 }
 
 // masquerade returns the public source of a packet that leaves the site.
 func (s *simSite) masquerade(from *simNode, p simPacket) netip.AddrPort {
 	now := from.sim.now
 	for i := range s.mappings {
-		if m := &s.mappings[i]; m.inside == p.src && m.remote == p.dst && now-m.used < simNATTimeout {
-			m.used = now
+		if m := &s.mappings[i]; m.inside == p.src && m.remote == p.dst && now-m.lastUsed < simNATTimeout {
+			m.lastUsed = now
 			return netip.AddrPortFrom(s.public, m.port)
 		}
 	}
 	port := p.src.Port()
-	for taken := s.nat == symmetricNAT; taken || s.lookup(now, port, p.dst) != nil; taken = false {
+	for taken := s.nat == symmetricNAT; taken || s.findMapping(now, port, p.dst) != nil; taken = false {
 		port = uint16(1024 + from.sim.random.IntN(30000))
 	}
-	s.mappings = append(s.mappings, natMapping{node: from, inside: p.src, remote: p.dst, port: port, used: now})
+	s.mappings = append(s.mappings, natMapping{node: from, inside: p.src, remote: p.dst, port: port, lastUsed: now})
 	return netip.AddrPortFrom(s.public, port)
 }
 
-func (s *simSite) lookup(now time.Duration, port uint16, remote netip.AddrPort) *natMapping {
+func (s *simSite) findMapping(now time.Duration, port uint16, remote netip.AddrPort) *natMapping {
 	for i := range s.mappings {
-		if m := &s.mappings[i]; m.port == port && m.remote == remote && now-m.used < simNATTimeout {
+		if m := &s.mappings[i]; m.port == port && m.remote == remote && now-m.lastUsed < simNATTimeout {
 			return m
 		}
 	}
@@ -187,7 +187,7 @@ type linkFault struct {
 	matches func(from, to *simNode) bool
 	loss    float64
 	// messageFilter, if set, limits the fault to the WireGuard messages for which it returns true.
-	only func(*wgMessage) bool
+	messageFilter func(*wgMessage) bool
 }
 
 // output routes a packet as the node's kernel does: into a lane if a mesh route matches, otherwise onto the underlay.
@@ -227,12 +227,12 @@ func (n *simNode) input(p simPacket) {
 
 // transmit carries a packet over the underlay, through the NAT routers of both sites.
 func (s *simulation) transmit(from *simNode, p simPacket) {
-	to := s.resolve(from, &p)
+	to := s.resolveReceiver(from, &p)
 	if to == nil {
 		return
 	}
 	for _, f := range s.linkFaults {
-		if (f.only == nil || p.wireGuard != nil && f.only(p.wireGuard)) && f.matches(from, to) && s.random.Float64() < f.loss {
+		if (f.messageFilter == nil || p.wireGuard != nil && f.messageFilter(p.wireGuard)) && f.matches(from, to) && s.random.Float64() < f.loss {
 			return
 		}
 	}
@@ -244,7 +244,7 @@ func (s *simulation) transmit(from *simNode, p simPacket) {
 }
 
 // resolveReceiver applies NAT to a packet and returns the node that receives it, or nil if there is none.
-func (s *simulation) resolve(from *simNode, p *simPacket) *simNode {
+func (s *simulation) resolveReceiver(from *simNode, p *simPacket) *simNode {
 	var to *simNode
 	for _, n := range s.nodes {
 		if n.address == p.dst.Addr() && (n.site == from.site || n.site.nat == noNAT) {
@@ -259,8 +259,8 @@ func (s *simulation) resolve(from *simNode, p *simPacket) *simNode {
 	}
 	for _, n := range s.nodes {
 		if to == nil && n.site != from.site && n.site.public == p.dst.Addr() {
-			if m := n.site.lookup(s.now, p.dst.Port(), p.src); m != nil {
-				to, p.dst, m.used = m.node, m.inside, s.now
+			if m := n.site.findMapping(s.now, p.dst.Port(), p.src); m != nil {
+				to, p.dst, m.lastUsed = m.node, m.inside, s.now
 			}
 		}
 	}
@@ -270,7 +270,7 @@ func (s *simulation) resolve(from *simNode, p *simPacket) *simNode {
 // reachesAPI reports whether a node can use the API server, which runs on the first node's network.
 func (s *simulation) reachesAPI(n *simNode) bool {
 	for _, f := range s.linkFaults {
-		if server := s.nodes[0]; n != server && f.loss > 0.8 && f.only == nil && (f.matches(n, server) || f.matches(server, n)) {
+		if server := s.nodes[0]; n != server && f.loss > 0.8 && f.messageFilter == nil && (f.matches(n, server) || f.matches(server, n)) {
 			return false
 		}
 	}

@@ -10,9 +10,9 @@ import (
 )
 
 // runToSteadyState runs a new cluster until it has settled, and then to a random point in WireGuard's rekey period.
-func (s *simulation) install() {
+func (s *simulation) runToSteadyState() {
 	s.verifyRecovery(recoveryLimit)
-	s.runFor(s.between(0, wgRekeyAfter))
+	s.runFor(s.randomDuration(0, wgRekeyAfter))
 }
 
 // verifyKeysSurvive injects a fault, and fails if any node's preshared keys have changed after the recovery.
@@ -30,11 +30,11 @@ func (s *simulation) verifyKeysSurvive(length time.Duration, f simFault, limit t
 	}
 }
 
-func TestLineOutageEndsWithTheLine(t *testing.T) {
+func TestTrafficResumesAfterSiteOutage(t *testing.T) {
 	for _, length := range []time.Duration{25 * time.Second, 50 * time.Second, 120 * time.Second, 300 * time.Second} {
 		t.Run(fmt.Sprint(length.Seconds()), func(t *testing.T) {
 			forSeeds(t, 3, []topology{"H p s", "s p H", "H pp"}, func(s *simulation) {
-				s.install()
+				s.runToSteadyState()
 				s.verifyKeysSurvive(length, s.nodes[1].lineOutage(), recoveryLimit)
 			})
 		})
@@ -43,16 +43,16 @@ func TestLineOutageEndsWithTheLine(t *testing.T) {
 
 func TestHubRebootKeepsPresharedKeys(t *testing.T) {
 	forSeeds(t, 4, []topology{"H p s"}, func(s *simulation) {
-		s.install()
-		s.verifyKeysSurvive(s.between(45*time.Second, 90*time.Second), s.nodes[0].reboot(), recoveryLimit)
+		s.runToSteadyState()
+		s.verifyKeysSurvive(s.randomDuration(45*time.Second, 90*time.Second), s.nodes[0].reboot(), recoveryLimit)
 	})
 }
 
 // TestRestartedHubInitiatesHandshakes reboots a hub so quickly that its peers would otherwise keep their stale sessions
 // for another 15 seconds.
-func TestRestartedHubCallsItsPeers(t *testing.T) {
+func TestRestartedHubInitiatesHandshakes(t *testing.T) {
 	forSeeds(t, 2, []topology{"H p s"}, func(s *simulation) {
-		s.install()
+		s.runToSteadyState()
 		s.verifyKeysSurvive(time.Second, s.nodes[0].reboot(), 7*time.Second)
 	})
 }
@@ -67,7 +67,7 @@ func TestPacketLossKeepsPostQuantumProtection(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			forSeeds(t, 6, []topology{"H p", "nn", "H p s"}, func(s *simulation) {
-				s.install()
+				s.runToSteadyState()
 				s.inject(0, 45*time.Second, fault(s.nodes[1]))
 				s.verifyRecovery(recoveryLimit)
 			})
@@ -87,7 +87,7 @@ func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
 			numbers[s.nodes[0].disk.secrets[0].Number] = true
 		}
 		if len(numbers) > 8 {
-			s.fail("got %d preshared keys for one lane in two minutes, want about one per %s", len(numbers), doubtAfter)
+			s.fail("got %d preshared keys for one lane in two minutes, want about one per %s", len(numbers), keyFailureTimeout)
 		}
 		s.verifyRecovery(recoveryLimit)
 	})
@@ -97,11 +97,11 @@ func TestBlockedTunnelRarelyRenegotiates(t *testing.T) {
 // yet.
 func TestOutageDuringRotationKeepsProtection(t *testing.T) {
 	forSeeds(t, 4, []topology{"nn", "H p"}, func(s *simulation) {
-		s.install()
+		s.runToSteadyState()
 		a, b := s.nodes[0], s.nodes[1]
 		generation := a.disk.generation
 		s.inject(0, 0, a.keyRotation())
-		for s.now < s.repaired+time.Minute && (a.disk.generation == generation || b.disk.generation == generation) {
+		for s.now < s.lastFaultEnd+time.Minute && (a.disk.generation == generation || b.disk.generation == generation) {
 			s.runFor(time.Millisecond)
 		}
 		s.inject(0, 45*time.Second, b.wireGuardBlocked())
@@ -117,12 +117,12 @@ func TestDroppedResponsesCauseNoDowngrade(t *testing.T) {
 	forSeeds(t, 2, []topology{"H p", "s H"}, func(s *simulation) {
 		s.verifyRecovery(recoveryLimit)
 		protected := func(m *wgMessage) bool { return m.kind != wgInitiation && !m.session.preshared.IsZero() }
-		fault := s.dropPackets("only initiations and unprotected sessions pass", linkFault{matches: s.nodes[1].isEndpoint, loss: 1, only: protected})
+		fault := s.dropPackets("only initiations and unprotected sessions pass", linkFault{matches: s.nodes[1].isEndpoint, loss: 1, messageFilter: protected})
 		s.verifyKeysSurvive(2*time.Minute, fault, recoveryLimit)
 	})
 }
 
-func TestFirstInstallationAcrossSites(t *testing.T) {
+func TestFirstInstallationConvergesAcrossSites(t *testing.T) {
 	forSeeds(t, 8, []topology{"s H", "H p s", "s p H", "H p"}, func(s *simulation) {
 		s.inject(0, 12*time.Second, s.slowReadiness())
 		s.runFor(12 * time.Second)
@@ -139,7 +139,7 @@ func TestFirstInstallationAcrossSites(t *testing.T) {
 
 func TestLostPresharedKeysAreRenegotiated(t *testing.T) {
 	forSeeds(t, 9, []topology{"H p s", "nn", "s H"}, func(s *simulation) {
-		s.install()
+		s.runToSteadyState()
 		s.inject(0, time.Second, s.nodes[s.random.IntN(len(s.nodes))].presharedKeyLoss())
 		s.verifyRecovery(recoveryLimit)
 	})

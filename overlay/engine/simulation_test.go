@@ -17,7 +17,7 @@ func simulate(t *testing.T, layout topology, seed uint64, trace io.Writer, scena
 	synctest.Test(t, func(*testing.T) {
 		s := newSimulation(layout, seed, trace)
 		if scenario(s); s.failure != "" {
-			failure = fmt.Sprintf("seed %d: %s\n\t%s", seed, s.failure, strings.Join(s.history, "\n\t"))
+			failure = fmt.Sprintf("seed %d: %s\n\t%s", seed, s.failure, strings.Join(s.faultLog, "\n\t"))
 		}
 	})
 	return failure
@@ -82,21 +82,21 @@ func (s *simulation) randomFault() (f simFault, length time.Duration) {
 		n.agentRestart(), n.wireGuardCrash(), n.reboot(), n.diskLoss(), n.presharedKeyLoss(), n.lateWatch(), n.lateAnnotations(),
 	}
 	longest := []time.Duration{3, 3, 10, 10, 10, 10, 30, 30, 30, 30, 60, 60, 60, 60, 120, 320}[s.random.IntN(16)] * time.Second
-	return lasting[s.random.IntN(len(lasting))], s.between(longest/4, longest)
+	return lasting[s.random.IntN(len(lasting))], s.randomDuration(longest/4, longest)
 }
 
 // randomFaults injects up to six faults, which may overlap each other and the installation.
 func randomFaults(s *simulation) {
 	if s.random.IntN(3) == 0 {
-		s.inject(0, s.between(0, 20*time.Second), s.slowReadiness())
+		s.inject(0, s.randomDuration(0, 20*time.Second), s.slowReadiness())
 	}
-	at := s.between(0, 40*time.Second)
+	at := s.randomDuration(0, 40*time.Second)
 	for range s.random.IntN(7) {
 		f, length := s.randomFault()
 		s.inject(at, length, f)
-		at += s.between(0, []time.Duration{5 * time.Second, 20 * time.Second, length + 5*time.Second}[s.random.IntN(3)])
+		at += s.randomDuration(0, []time.Duration{5 * time.Second, 20 * time.Second, length + 5*time.Second}[s.random.IntN(3)])
 	}
-	if s.runFor(s.repaired - s.now); s.keysLost {
+	if s.runFor(s.lastFaultEnd - s.now); s.keysLost {
 		s.verifyRecovery(recoveryLimit + keyRecoveryDelay)
 	} else {
 		s.verifyRecovery(recoveryLimit)
@@ -123,7 +123,7 @@ func TestSimulationIsDeterministic(t *testing.T) {
 
 // TestMeshRecoversFromRareFaultSequences replays seeds that only long runs reach. Changing the simulation changes what
 // a seed does, and the mutation tests for these cases then fail. To find a new seed, do a long run with each mutant.
-func TestRareFaultSequences(t *testing.T) {
+func TestMeshRecoversFromRareFaultSequences(t *testing.T) {
 	layouts := allTopologies()
 	for name, seed := range map[string]uint64{"stale request": 5792, "generations apart": 9293, "last resort": 2882, "one lane lost": 1267} {
 		if failure := simulate(t, layouts[seed%uint64(len(layouts))], seed, nil, randomFaults); failure != "" {

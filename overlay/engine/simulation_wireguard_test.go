@@ -60,11 +60,11 @@ type wgPeer struct {
 	device *wgDevice
 	// configuredEndpoint is the endpoint that the running agent last wrote. Like wireguard.Device.Read, the simulation
 	// returns it instead of a roamed endpoint.
-	configured netip.AddrPort
+	configuredEndpoint netip.AddrPort
 
 	previous, current, next *wgSession
 	initiation              *wgMessage // awaiting a response
-	staged                  []*simPacket
+	stagedPackets           []*simPacket
 	attempts                int
 	received                int64
 
@@ -81,12 +81,12 @@ func (d *wgDevice) peer(key claim.Key) *wgPeer {
 	return nil
 }
 
-func (d *wgDevice) add(key claim.Key, preshared overlay.Preshared) *wgPeer {
+func (d *wgDevice) addPeer(key claim.Key, preshared overlay.Preshared) *wgPeer {
 	p, clock := &wgPeer{Peer: overlay.Peer{Key: key, Preshared: preshared}, device: d}, &d.node.sim.simClock
-	p.retransmit = simTimer{clock: clock, expire: p.retry}
-	p.newHandshake = simTimer{clock: clock, expire: func() { p.attempts = 0; p.initiate() }}
-	p.passiveKeepalive = simTimer{clock: clock, expire: p.sendKeepalive}
-	p.activeKeepalive = simTimer{clock: clock, expire: func() {
+	p.retransmit = simTimer{clock: clock, onExpire: p.retryHandshake}
+	p.newHandshake = simTimer{clock: clock, onExpire: func() { p.attempts = 0; p.initiate() }}
+	p.passiveKeepalive = simTimer{clock: clock, onExpire: p.sendKeepalive}
+	p.activeKeepalive = simTimer{clock: clock, onExpire: func() {
 		if p.Keepalive > 0 {
 			p.sendKeepalive()
 		}
@@ -95,7 +95,7 @@ func (d *wgDevice) add(key claim.Key, preshared overlay.Preshared) *wgPeer {
 	return p
 }
 
-func (d *wgDevice) remove(key claim.Key) {
+func (d *wgDevice) removePeer(key claim.Key) {
 	if p := d.peer(key); p != nil {
 		for _, t := range []*simTimer{&p.retransmit, &p.newHandshake, &p.passiveKeepalive, &p.activeKeepalive} {
 			t.stop()
@@ -106,12 +106,12 @@ func (d *wgDevice) remove(key claim.Key) {
 
 func (d *wgDevice) clear() {
 	for len(d.peers) > 0 {
-		d.remove(d.peers[0].Key)
+		d.removePeer(d.peers[0].Key)
 	}
 	d.key = claim.Key{}
 }
 
-func (d *wgDevice) disallow(cidrs []netip.Prefix) {
+func (d *wgDevice) removeAllowedIPs(cidrs []netip.Prefix) {
 	for _, p := range d.peers {
 		p.AllowedIPs = slices.DeleteFunc(slices.Clone(p.AllowedIPs), func(c netip.Prefix) bool { return slices.Contains(cidrs, c) })
 	}
@@ -120,12 +120,12 @@ func (d *wgDevice) disallow(cidrs []netip.Prefix) {
 func (d *wgDevice) setPeer(s overlay.SetPeer) {
 	p := d.peer(s.Key)
 	if p == nil {
-		p = d.add(s.Key, s.Preshared)
+		p = d.addPeer(s.Key, s.Preshared)
 	}
-	d.disallow(s.Allow)
+	d.removeAllowedIPs(s.Allow)
 	p.AllowedIPs = append(p.AllowedIPs, s.Allow...)
 	if s.Endpoint.IsValid() {
-		p.Endpoint, p.configured = s.Endpoint, s.Endpoint
+		p.Endpoint, p.configuredEndpoint = s.Endpoint, s.Endpoint
 	}
 	// Enabling the persistent keepalive sends one immediately. wireguard.Device uses that to contact an existing peer
 	// at a new endpoint.
@@ -139,14 +139,14 @@ func (d *wgDevice) setPeer(s overlay.SetPeer) {
 	p.sendStaged()
 }
 
-func (p *wgPeer) allows(addr netip.Addr) bool {
+func (p *wgPeer) allowsIP(addr netip.Addr) bool {
 	return slices.ContainsFunc(p.AllowedIPs, func(c netip.Prefix) bool { return c.Contains(addr) })
 }
 
 func (d *wgDevice) transmit(packet simPacket) {
 	for _, p := range d.peers {
-		if p.allows(packet.dst.Addr()) {
-			p.staged = append(p.staged[max(0, len(p.staged)+1-wgMaxStaged):], &packet)
+		if p.allowsIP(packet.dst.Addr()) {
+			p.stagedPackets = append(p.stagedPackets[max(0, len(p.stagedPackets)+1-wgMaxStaged):], &packet)
 			p.sendStaged()
 			return
 		}
@@ -155,17 +155,17 @@ func (d *wgDevice) transmit(packet simPacket) {
 
 func (p *wgPeer) now() time.Duration { return p.device.node.sim.now }
 
-func (p *wgPeer) jitter() time.Duration { return p.device.node.sim.between(0, wgMaxJitter) }
+func (p *wgPeer) jitter() time.Duration { return p.device.node.sim.randomDuration(0, wgMaxJitter) }
 
 func (p *wgPeer) sendKeepalive() {
-	if len(p.staged) == 0 {
-		p.staged = append(p.staged, nil)
+	if len(p.stagedPackets) == 0 {
+		p.stagedPackets = append(p.stagedPackets, nil)
 	}
 	p.sendStaged()
 }
 
 func (p *wgPeer) sendStaged() {
-	if len(p.staged) == 0 {
+	if len(p.stagedPackets) == 0 {
 		return
 	}
 	if p.current == nil || p.now()-p.current.created >= wgRejectAfter {
@@ -173,13 +173,13 @@ func (p *wgPeer) sendStaged() {
 		p.initiate()
 		return
 	}
-	for _, packet := range p.staged {
+	for _, packet := range p.stagedPackets {
 		p.send(&wgMessage{kind: wgTransport, session: p.current, payload: packet})
 		if packet != nil && !p.newHandshake.pending() {
 			p.newHandshake.set(wgKeepaliveTimeout + wgRekeyTimeout + p.jitter())
 		}
 	}
-	p.staged = p.staged[:0]
+	p.stagedPackets = p.stagedPackets[:0]
 	if p.current.initiator == p.device.key && p.now()-p.current.created > wgRekeyAfter {
 		p.initiate()
 	}
@@ -194,9 +194,9 @@ func (p *wgPeer) initiate() {
 	p.retransmit.set(wgRekeyTimeout + p.jitter())
 }
 
-func (p *wgPeer) retry() {
+func (p *wgPeer) retryHandshake() {
 	if p.attempts++; p.attempts > wgMaxAttempts {
-		p.staged = nil
+		p.stagedPackets = nil
 		p.passiveKeepalive.stop()
 		return
 	}
@@ -206,7 +206,7 @@ func (p *wgPeer) retry() {
 func (p *wgPeer) send(m *wgMessage) {
 	m.from, m.to = p.device.key, p.Key
 	p.passiveKeepalive.stop()
-	p.traversed()
+	p.restartKeepaliveTimer()
 	if m.kind != wgTransport {
 		p.logf([]string{"sends an initiation", "sends a response"}[m.kind])
 	}
@@ -222,18 +222,18 @@ func (p *wgPeer) logf(event string) {
 	}
 }
 
-func (p *wgPeer) traversed() {
+func (p *wgPeer) restartKeepaliveTimer() {
 	if p.Keepalive > 0 {
 		p.activeKeepalive.set(p.Keepalive)
 	}
 }
 
 // onAuthenticated records a valid message of size bytes, and updates the endpoint to its source (roaming).
-func (p *wgPeer) authenticated(from netip.AddrPort, size int64) {
+func (p *wgPeer) onAuthenticated(from netip.AddrPort, size int64) {
 	p.Endpoint = from
 	p.received += size
 	p.newHandshake.stop()
-	p.traversed()
+	p.restartKeepaliveTimer()
 }
 
 func (p *wgPeer) completeHandshake(session *wgSession) {
@@ -255,7 +255,7 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 		if p.lastConsumed != 0 && p.now()-p.lastConsumed <= wgInitiationRate {
 			return
 		}
-		p.authenticated(from, 148)
+		p.onAuthenticated(from, 148)
 		p.lastConsumed, p.lastSent, p.initiation = p.now(), p.now(), nil
 		p.previous, p.next = nil, &wgSession{created: p.now(), initiator: m.from, responder: d.key, preshared: p.Preshared}
 		p.send(&wgMessage{kind: wgResponse, initiation: m, session: p.next})
@@ -263,7 +263,7 @@ func (d *wgDevice) receive(from netip.AddrPort, m *wgMessage) {
 		if m.initiation != p.initiation || m.session.preshared != p.Preshared {
 			return
 		}
-		p.authenticated(from, 92)
+		p.onAuthenticated(from, 92)
 		if p.initiation = nil; p.next != nil {
 			p.current = p.next // completeHandshake then makes it the previous session
 		}
@@ -278,7 +278,7 @@ func (p *wgPeer) receiveTransport(from netip.AddrPort, m *wgMessage) {
 	if m.session != p.current && m.session != p.previous && m.session != p.next || p.now()-m.session.created >= wgRejectAfter {
 		return
 	}
-	p.authenticated(from, 32)
+	p.onAuthenticated(from, 32)
 	if m.session == p.next {
 		p.completeHandshake(m.session)
 		p.sendStaged()
@@ -293,7 +293,7 @@ func (p *wgPeer) receiveTransport(from netip.AddrPort, m *wgMessage) {
 	if !p.passiveKeepalive.pending() {
 		p.passiveKeepalive.set(wgKeepaliveTimeout)
 	}
-	if packet := *m.payload; p.allows(packet.src.Addr()) {
+	if packet := *m.payload; p.allowsIP(packet.src.Addr()) {
 		packet.session = m.session
 		p.device.node.input(packet)
 	}
@@ -314,8 +314,8 @@ func (d simDevice) Read(context.Context) (overlay.Mesh, error) {
 	for i, lane := range d.lanes {
 		mesh.Lanes[i].Key, mesh.Lanes[i].Peers = lane.key, make([]overlay.Peer, len(lane.peers))
 		for j, p := range lane.peers {
-			if mesh.Lanes[i].Peers[j] = p.Peer; p.configured.IsValid() {
-				mesh.Lanes[i].Peers[j].Endpoint = p.configured
+			if mesh.Lanes[i].Peers[j] = p.Peer; p.configuredEndpoint.IsValid() {
+				mesh.Lanes[i].Peers[j].Endpoint = p.configuredEndpoint
 			}
 		}
 	}
@@ -345,9 +345,9 @@ func (d simDevice) Apply(_ context.Context, plan overlay.Plan) error {
 			d.sim.logf("%s %s", d.name, step)
 			d.lanes[s.Lane].setPeer(s)
 		case overlay.RemovePeer:
-			d.lanes[s.Lane].remove(s.Key)
+			d.lanes[s.Lane].removePeer(s.Key)
 		case overlay.DropAllowed:
-			d.lanes[s.Lane].disallow(s.CIDRs)
+			d.lanes[s.Lane].removeAllowedIPs(s.CIDRs)
 		default:
 			if err := d.applyToLinks(step); err != nil {
 				return err

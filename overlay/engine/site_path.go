@@ -12,12 +12,12 @@ import (
 const (
 	// pathDeadAfter is how long nothing must arrive before a path counts as dead. It exceeds the longest gap between
 	// packets on a working tunnel whose remote agent is down: a probe interval plus WireGuard's passive keepalive.
-	deadAfter = 16 * time.Second
+	pathDeadAfter = 16 * time.Second
 	// laneHandshakeTimeout is how long one lane may lack a handshake while the other has one before its endpoint is
 	// replaced. It allows for three attempts.
-	handshakeLimit = 15 * time.Second
+	laneHandshakeTimeout = 15 * time.Second
 	// hubAttemptDuration is how long each hub is tried in turn for a peer that does not respond through any.
-	hubTurn = 8 * time.Second
+	hubAttemptDuration = 8 * time.Second
 
 	// Both nodes try NAT hole punching during the first punchWindow of every punchPeriod, each by its own clock. The
 	// gap between windows exceeds the 30 seconds for which a Linux router keeps the conntrack entry of an unanswered
@@ -26,27 +26,27 @@ const (
 	punchWindow = 12 * time.Second
 	// After eagerPunchAttempts failures with the same candidate endpoints, only one in punchBackoffPeriods periods is
 	// used.
-	eagerPunches = 3
-	rarePunches  = 10
+	eagerPunchAttempts  = 3
+	punchBackoffPeriods = 10
 )
 
 // pairInput is the input of selectPath: the current state of the paths to one node in another site.
 type pairInput struct {
 	now time.Time
 	// hubEndpoint is the peer's public endpoint for lane 0, if the peer is a hub.
-	public netip.AddrPort
+	hubEndpoint netip.AddrPort
 	// relays are the peer's relay endpoints, one per hub. There are none if either node is a hub.
 	relays []relay
 	// candidates are the peer's public NAT endpoints, as observed by a hub.
 	candidates [claim.Lanes]netip.AddrPort
 	// lastKnown are the peer's previous endpoints, if this node is a hub whose device has lost them. Without them, the
 	// hub would have to wait until the peer's session times out.
-	remembered [claim.Lanes]netip.AddrPort
-	lanes      [claim.Lanes]laneInput
-	sending    int  // the lane that the routes use, or -1 if there are none
-	preferred  int  // the lane of the current key generation
-	rotating   bool // a key rotation or preshared key negotiation is in progress
-	silent     bool // the peer does not respond to probes
+	lastKnown     [claim.Lanes]netip.AddrPort
+	lanes         [claim.Lanes]laneInput
+	sendingLane   int  // the lane that the routes use, or -1 if there are none
+	preferredLane int  // the lane of the current key generation
+	rotating      bool // a key rotation or preshared key negotiation is in progress
+	unresponsive  bool // the peer does not respond to probes
 }
 
 type relay struct {
@@ -55,29 +55,29 @@ type relay struct {
 }
 
 type laneInput struct {
-	endpoint  netip.AddrPort // the device's current endpoint, after any roaming
-	received  int64
-	handshake bool // there is a recent handshake with the current keys
+	endpoint      netip.AddrPort // the device's current endpoint, after any roaming
+	receivedBytes int64
+	hasSession    bool // there is a recent handshake with the current keys
 }
 
 // pairState is what selectPath carries from one call to the next.
 type pairState struct {
-	last       [claim.Lanes]laneInput
-	heard      time.Time              // when bytes last arrived from the peer
-	handshaken [claim.Lanes]time.Time // when each lane was last seen with a session
-	trying     [claim.Lanes]bool      // the lane has a direct endpoint that is not confirmed yet
-	tried      [claim.Lanes]bool      // hole punching was attempted on the lane in the current window
-	attempts   int
-	candidates [claim.Lanes]netip.AddrPort
+	previousLanes   [claim.Lanes]laneInput
+	lastReceived    time.Time              // when bytes last arrived from the peer
+	lastSessionAt   [claim.Lanes]time.Time // when each lane was last seen with a session
+	unconfirmed     [claim.Lanes]bool      // the lane has a direct endpoint that is not confirmed yet
+	punchedInWindow [claim.Lanes]bool      // hole punching was attempted on the lane in the current window
+	failedPunches   int
+	candidates      [claim.Lanes]netip.AddrPort
 }
 
 // pairPath is the result of selectPath.
 type pairPath struct {
-	endpoints [claim.Lanes]netip.AddrPort
-	greet     [claim.Lanes]bool
+	endpoints     [claim.Lanes]netip.AddrPort
+	sendKeepalive [claim.Lanes]bool
 	// avoidLane moves the routes off a lane so that its endpoint can change. On a busy lane, roaming would undo the
 	// change.
-	avoid [claim.Lanes]bool
+	avoidLane [claim.Lanes]bool
 }
 
 // selectPath chooses the WireGuard endpoints for a node in another site. It is a pure function.
@@ -88,68 +88,68 @@ func selectPath(s pairState, in pairInput) (pairState, pairPath) {
 	s = s.observe(in)
 	var out pairPath
 	for lane, l := range in.lanes {
-		out.endpoints[lane] = s.endpoint(in, lane)
-		out.greet[lane] = out.endpoints[lane] != l.endpoint
+		out.endpoints[lane] = s.selectEndpoint(in, lane)
+		out.sendKeepalive[lane] = out.endpoints[lane] != l.endpoint
 	}
 	if len(in.relays) > 0 {
-		s, out = s.punch(in, out)
+		s, out = s.holePunch(in, out)
 	}
-	s.last = in.lanes
+	s.previousLanes = in.lanes
 	return s, out
 }
 
 func (s pairState) observe(in pairInput) pairState {
 	for lane, l := range in.lanes {
-		arrived := l.received > 0 && l.received != s.last[lane].received
-		if arrived || s.heard.IsZero() {
-			s.heard = in.now
+		arrived := l.receivedBytes > 0 && l.receivedBytes != s.previousLanes[lane].receivedBytes
+		if arrived || s.lastReceived.IsZero() {
+			s.lastReceived = in.now
 		}
-		if l.handshake || s.handshaken[lane].IsZero() {
-			s.handshaken[lane] = in.now
+		if l.hasSession || s.lastSessionAt[lane].IsZero() {
+			s.lastSessionAt[lane] = in.now
 		}
 		// A relayed packet would have roamed the endpoint back to the relay, so the new bytes arrived directly.
-		if arrived && direct(l.endpoint) && direct(s.last[lane].endpoint) {
-			s.trying[lane] = false
+		if arrived && isDirectEndpoint(l.endpoint) && isDirectEndpoint(s.previousLanes[lane].endpoint) {
+			s.unconfirmed[lane] = false
 		}
 	}
 	if in.candidates != s.candidates {
-		s.candidates, s.attempts = in.candidates, 0
+		s.candidates, s.failedPunches = in.candidates, 0
 	}
 	return s
 }
 
-func direct(endpoint netip.AddrPort) bool {
+func isDirectEndpoint(endpoint netip.AddrPort) bool {
 	return endpoint.IsValid() && !overlay.IsRelayAddress(endpoint.Addr())
 }
 
 // selectEndpoint returns a lane's current endpoint if it works, and otherwise the hub endpoint, relay or last known
 // endpoint to try.
-func (s pairState) endpoint(in pairInput, lane int) netip.AddrPort {
+func (s pairState) selectEndpoint(in pairInput, lane int) netip.AddrPort {
 	current := in.lanes[lane].endpoint
-	dead := in.silent && in.now.Sub(s.heard) >= deadAfter
-	unproven := !in.lanes[lane].handshake && (!in.lanes[1-lane].handshake || in.now.Sub(s.handshaken[lane]) >= handshakeLimit)
-	if direct(current) && !dead && !unproven {
+	dead := in.unresponsive && in.now.Sub(s.lastReceived) >= pathDeadAfter
+	unproven := !in.lanes[lane].hasSession && (!in.lanes[1-lane].hasSession || in.now.Sub(s.lastSessionAt[lane]) >= laneHandshakeTimeout)
+	if isDirectEndpoint(current) && !dead && !unproven {
 		return current
 	}
-	if in.public.IsValid() {
-		return laneOfEndpoint(in.public, lane)
+	if in.hubEndpoint.IsValid() {
+		return endpointForLane(in.hubEndpoint, lane)
 	}
 	if len(in.relays) == 0 {
-		if direct(current) {
+		if isDirectEndpoint(current) {
 			return current
 		}
-		return in.remembered[lane]
+		return in.lastKnown[lane]
 	}
 	usable := in.usableRelays()
 	is := func(r relay) bool { return r.endpoint.Addr() == current.Addr() }
 	switch {
 	case dead:
 		// Cycle through the hubs, because the peer may be unable to reach one that this node reaches.
-		return laneOfEndpoint(usable[int(in.now.Unix()/int64(hubTurn/time.Second))%len(usable)].endpoint, lane)
-	case slices.ContainsFunc(usable, is), !in.silent && !unproven && slices.ContainsFunc(in.relays, is):
+		return endpointForLane(usable[int(in.now.Unix()/int64(hubAttemptDuration/time.Second))%len(usable)].endpoint, lane)
+	case slices.ContainsFunc(usable, is), !in.unresponsive && !unproven && slices.ContainsFunc(in.relays, is):
 		return current
 	}
-	return laneOfEndpoint(usable[0].endpoint, lane)
+	return endpointForLane(usable[0].endpoint, lane)
 }
 
 // usableRelays returns the relays whose hub responds, or all relays if none does.
@@ -161,7 +161,7 @@ func (in pairInput) usableRelays() []relay {
 	return responsive
 }
 
-func laneOfEndpoint(first netip.AddrPort, lane int) netip.AddrPort {
+func endpointForLane(first netip.AddrPort, lane int) netip.AddrPort {
 	return netip.AddrPortFrom(first.Addr(), first.Port()+uint16(lane))
 }
 
@@ -169,35 +169,35 @@ func inPunchWindow(now time.Time) bool { return now.Sub(now.Truncate(punchPeriod
 
 // holePunch tries the peer's candidate endpoint on the idle lane. Once that lane is direct, the routes move there and
 // the other lane is tried.
-func (s pairState) punch(in pairInput, out pairPath) (pairState, pairPath) {
-	eager := s.attempts < eagerPunches || in.now.Truncate(rarePunches*punchPeriod).Equal(in.now.Truncate(punchPeriod))
-	open := inPunchWindow(in.now) && eager && !in.rotating && !in.silent && in.sending >= 0 &&
-		in.candidates[0].IsValid() && in.lanes[0].handshake && in.lanes[1].handshake
-	if !open && s.tried != [claim.Lanes]bool{} {
-		s.tried, s.attempts = [claim.Lanes]bool{}, s.attempts+1
+func (s pairState) holePunch(in pairInput, out pairPath) (pairState, pairPath) {
+	eager := s.failedPunches < eagerPunchAttempts || in.now.Truncate(punchBackoffPeriods*punchPeriod).Equal(in.now.Truncate(punchPeriod))
+	open := inPunchWindow(in.now) && eager && !in.rotating && !in.unresponsive && in.sendingLane >= 0 &&
+		in.candidates[0].IsValid() && in.lanes[0].hasSession && in.lanes[1].hasSession
+	if !open && s.punchedInWindow != [claim.Lanes]bool{} {
+		s.punchedInWindow, s.failedPunches = [claim.Lanes]bool{}, s.failedPunches+1
 	}
-	confirmed := func(lane int) bool { return direct(out.endpoints[lane]) && !s.trying[lane] }
+	confirmed := func(lane int) bool { return isDirectEndpoint(out.endpoints[lane]) && !s.unconfirmed[lane] }
 	if confirmed(0) && confirmed(1) {
-		s.attempts = 0
+		s.failedPunches = 0
 	}
 	for lane := range claim.Lanes {
 		switch {
 		case confirmed(lane):
-		case open && lane != in.sending && (in.sending == in.preferred || confirmed(in.sending)):
-			s.trying[lane], s.tried[lane] = true, true
-			if !direct(out.endpoints[lane]) {
+		case open && lane != in.sendingLane && (in.sendingLane == in.preferredLane || confirmed(in.sendingLane)):
+			s.unconfirmed[lane], s.punchedInWindow[lane] = true, true
+			if !isDirectEndpoint(out.endpoints[lane]) {
 				out.endpoints[lane] = in.candidates[lane]
 			}
-		case s.trying[lane]:
-			s.trying[lane] = false
-			out.endpoints[lane], out.greet[lane] = laneOfEndpoint(in.usableRelays()[0].endpoint, lane), true
+		case s.unconfirmed[lane]:
+			s.unconfirmed[lane] = false
+			out.endpoints[lane], out.sendKeepalive[lane] = endpointForLane(in.usableRelays()[0].endpoint, lane), true
 		}
 		// Keep sending keepalives during the window. They hold this node's NAT mapping open, and let the peer confirm
 		// the path.
-		out.greet[lane] = out.greet[lane] || s.tried[lane]
+		out.sendKeepalive[lane] = out.sendKeepalive[lane] || s.punchedInWindow[lane]
 	}
 	for lane := range claim.Lanes {
-		out.avoid[lane] = open && !confirmed(lane) && confirmed(1-lane)
+		out.avoidLane[lane] = open && !confirmed(lane) && confirmed(1-lane)
 	}
 	return s, out
 }

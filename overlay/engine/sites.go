@@ -14,8 +14,8 @@ import (
 // Paths between sites are polled, because WireGuard sends no event for a roamed endpoint or a received packet. The
 // shorter interval applies while a peer is unresponsive.
 const (
-	sitesEvery       = 5 * time.Second
-	silentSitesEvery = time.Second
+	sitePollInterval             = 5 * time.Second
+	unresponsiveSitePollInterval = time.Second
 )
 
 // sitePaths runs selectPath for each node in another site.
@@ -24,45 +24,46 @@ type sitePaths struct {
 	probes func() []path.Path
 	pairs  map[string]pairState
 	// natEndpoints are the peers' public endpoints, which this node advertises if it is a hub.
-	observed overlay.NATEndpoints
+	natEndpoints overlay.NATEndpoints
 	// nextStepIn is the time until the next step is due, or zero if there is only one site.
-	next time.Duration
+	nextStepIn time.Duration
 }
 
 // siteView is the state that is computed once per step and shared by all peers in other sites.
 type siteView struct {
 	overlay.Sites
-	selfIsHub  bool
-	silent     map[string]bool
-	responsive map[string]bool                         // hubs that respond, by node name
-	lanes      map[netip.Prefix][claim.Lanes]laneInput // by the peer's pod CIDR, which is stable across key rotations
+	selfIsHub      bool
+	unresponsive   map[string]bool
+	responsiveHubs map[string]bool // hubs that respond, by node name
+	// by the peer's pod CIDR, which is stable across key rotations
+	lanes      map[netip.Prefix][claim.Lanes]laneInput
 	candidates overlay.NATEndpoints
 	// lastKnown are the endpoints that this hub last observed or, after a restart, last advertised.
-	remembered overlay.NATEndpoints
+	lastKnown overlay.NATEndpoints
 }
 
-func (s *sitePaths) step(self string, seen Observation, others []other, keys rotation.Input) map[string]pairPath {
+func (s *sitePaths) step(self string, seen Observation, peerViews []peerView, keys rotation.Input) map[string]pairPath {
 	before := s.pairs
-	if !slices.ContainsFunc(others, func(o other) bool { return o.remote }) {
-		s.pairs, s.observed, s.next = nil, nil, 0
+	if !slices.ContainsFunc(peerViews, func(o peerView) bool { return o.remoteSite }) {
+		s.pairs, s.natEndpoints, s.nextStepIn = nil, nil, 0
 		return nil
 	}
-	v := s.view(self, seen, others)
+	v := s.buildView(self, seen, peerViews)
 	paths := map[string]pairPath{}
-	s.pairs, s.observed, s.next = map[string]pairState{}, overlay.NATEndpoints{}, sitesEvery
+	s.pairs, s.natEndpoints, s.nextStepIn = map[string]pairState{}, overlay.NATEndpoints{}, sitePollInterval
 	rotating := keys.Due || slices.ContainsFunc(keys.Peers, func(p rotation.Peer) bool { return p.Alive && p.Generation != keys.Generation })
-	for i, o := range others {
-		if !o.remote || len(o.PodCIDRs) == 0 {
+	for i, o := range peerViews {
+		if !o.remoteSite || len(o.PodCIDRs) == 0 {
 			continue
 		}
-		in := s.input(v, o, seen)
+		in := s.buildPairInput(v, o, seen)
 		in.rotating = rotating || keys.Peers[i].Agreed != [claim.Lanes]bool{true, true}
 		s.pairs[o.Name], paths[o.Name] = selectPath(before[o.Name], in)
-		if s.next = min(s.next, s.pairs[o.Name].next(in)); o.probe.Responsive.IsZero() {
-			s.next = min(s.next, silentSitesEvery)
+		if s.nextStepIn = min(s.nextStepIn, s.pairs[o.Name].nextStepDelay(in)); o.probe.Responsive.IsZero() {
+			s.nextStepIn = min(s.nextStepIn, unresponsiveSitePollInterval)
 		}
-		if at := paths[o.Name].endpoints; v.selfIsHub && !in.public.IsValid() && direct(at[0]) && direct(at[1]) {
-			s.observed[o.Name] = at
+		if at := paths[o.Name].endpoints; v.selfIsHub && !in.hubEndpoint.IsValid() && isDirectEndpoint(at[0]) && isDirectEndpoint(at[1]) {
+			s.natEndpoints[o.Name] = at
 		}
 	}
 	return paths
@@ -70,9 +71,9 @@ func (s *sitePaths) step(self string, seen Observation, others []other, keys rot
 
 // hideAvoidedLanes clears the handshake times of the lanes that the routes should leave. The rotation then moves the
 // routes, and does not advertise the node as settled in the meantime.
-func avoiding(in rotation.Input, paths map[string]pairPath) rotation.Input {
+func hideAvoidedLanes(in rotation.Input, paths map[string]pairPath) rotation.Input {
 	for i, p := range in.Peers {
-		for lane, avoid := range paths[p.Name].avoid {
+		for lane, avoid := range paths[p.Name].avoidLane {
 			if avoid {
 				in.Peers[i].Handshake[lane] = time.Time{}
 			}
@@ -82,40 +83,40 @@ func avoiding(in rotation.Input, paths map[string]pairPath) rotation.Input {
 }
 
 // nextStepDelay returns how long the peer's path can wait for the next step.
-func (s pairState) next(in pairInput) time.Duration {
+func (s pairState) nextStepDelay(in pairInput) time.Duration {
 	switch {
-	case s.tried != [claim.Lanes]bool{}:
-		return soon
+	case s.punchedInWindow != [claim.Lanes]bool{}:
+		return activeStepInterval
 	case len(in.relays) > 0:
 		return in.now.Truncate(punchPeriod).Add(punchPeriod).Sub(in.now)
 	}
-	return sitesEvery
+	return sitePollInterval
 }
 
-func (s *sitePaths) view(self string, seen Observation, others []other) siteView {
-	v := siteView{Sites: seen.sites, silent: map[string]bool{}, responsive: map[string]bool{}, lanes: map[netip.Prefix][claim.Lanes]laneInput{}}
+func (s *sitePaths) buildView(self string, seen Observation, peerViews []peerView) siteView {
+	v := siteView{Sites: seen.sites, unresponsive: map[string]bool{}, responsiveHubs: map[string]bool{}, lanes: map[netip.Prefix][claim.Lanes]laneInput{}}
 	_, v.selfIsHub = v.Hub(self)
-	for _, o := range others {
-		v.silent[o.Name] = !o.probe.Silent.IsZero()
+	for _, o := range peerViews {
+		v.unresponsive[o.Name] = !o.probe.Silent.IsZero()
 	}
-	if i := slices.IndexFunc(seen.nodes, func(n overlay.Node) bool { return n.Name == self }); v.selfIsHub && s.observed == nil {
-		v.remembered = overlay.ParseNATEndpoints(seen.nodes[i].NATEndpoints)
+	if i := slices.IndexFunc(seen.nodes, func(n overlay.Node) bool { return n.Name == self }); v.selfIsHub && s.natEndpoints == nil {
+		v.lastKnown = overlay.ParseNATEndpoints(seen.nodes[i].NATEndpoints)
 	} else {
-		v.remembered = s.observed
+		v.lastKnown = s.natEndpoints
 	}
-	for _, status := range seen.statuses {
+	for _, status := range seen.peerStatuses {
 		for _, cidr := range status.AllowedIPs {
 			both := v.lanes[cidr]
-			both[status.Lane] = laneInput{endpoint: status.Endpoint, received: status.ReceivedBytes}
+			both[status.Lane] = laneInput{endpoint: status.Endpoint, receivedBytes: status.ReceivedBytes}
 			v.lanes[cidr] = both
 		}
 	}
 	v.candidates = overlay.NATEndpoints{}
-	for _, o := range slices.Backward(others) { // newest first, so that the oldest hub's endpoints win
-		if _, isHub := v.Hub(o.Name); !isHub || v.silent[o.Name] || !o.fresh[0] && !o.fresh[1] {
+	for _, o := range slices.Backward(peerViews) { // newest first, so that the oldest hub's endpoints win
+		if _, isHub := v.Hub(o.Name); !isHub || v.unresponsive[o.Name] || !o.hasSession[0] && !o.hasSession[1] {
 			continue
 		}
-		v.responsive[o.Name] = true
+		v.responsiveHubs[o.Name] = true
 		for name, at := range overlay.ParseNATEndpoints(o.NATEndpoints) {
 			v.candidates[name] = at
 		}
@@ -123,25 +124,25 @@ func (s *sitePaths) view(self string, seen Observation, others []other) siteView
 	return v
 }
 
-func (s *sitePaths) input(v siteView, o other, seen Observation) pairInput {
-	in := pairInput{now: seen.now, lanes: v.lanes[o.PodCIDRs[0]], sending: o.lane, preferred: int(o.own % claim.Lanes), silent: v.silent[o.Name]}
+func (s *sitePaths) buildPairInput(v siteView, o peerView, seen Observation) pairInput {
+	in := pairInput{now: seen.now, lanes: v.lanes[o.PodCIDRs[0]], sendingLane: o.routeLane, preferredLane: int(o.localGeneration % claim.Lanes), unresponsive: v.unresponsive[o.Name]}
 	for lane := range in.lanes {
-		in.lanes[lane].handshake = o.fresh[lane]
+		in.lanes[lane].hasSession = o.hasSession[lane]
 	}
 	if hub, ok := v.Hub(o.Name); ok {
-		in.public = hub.Endpoint
+		in.hubEndpoint = hub.Endpoint
 		return in
 	}
 	if v.selfIsHub {
-		for lane, at := range v.remembered[o.Name] {
+		for lane, at := range v.lastKnown[o.Name] {
 			if !in.lanes[lane].endpoint.IsValid() && !overlay.InPodCIDR(at.Addr(), seen.nodes) {
-				in.remembered[lane] = at
+				in.lastKnown[lane] = at
 			}
 		}
 		return in
 	}
 	for _, hub := range v.Hubs {
-		in.relays = append(in.relays, relay{netip.AddrPortFrom(v.RelayAddress(hub, o.Name), s.port), v.responsive[hub.Name]})
+		in.relays = append(in.relays, relay{netip.AddrPortFrom(v.RelayAddress(hub, o.Name), s.port), v.responsiveHubs[hub.Name]})
 	}
 	if at := v.candidates[o.Name]; inPunchWindow(seen.now) && (overlay.InPodCIDR(at[0].Addr(), seen.nodes) || overlay.InPodCIDR(at[1].Addr(), seen.nodes)) {
 		return in

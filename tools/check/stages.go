@@ -86,21 +86,21 @@ func test(args ...string) []string { return append([]string{"go", "test", "-vet=
 
 // meshSimulations are the tests of overlay/engine that run on a virtual clock. They would take minutes under the race detector.
 const meshSimulations = "^(" +
-	"TestLineOutageEndsWithTheLine|" +
+	"TestTrafficResumesAfterSiteOutage|" +
 	"TestHubRebootKeepsPresharedKeys|" +
-	"TestRestartedHubCallsItsPeers|" +
+	"TestRestartedHubInitiatesHandshakes|" +
 	"TestPacketLossKeepsPostQuantumProtection|" +
 	"TestBlockedTunnelRarelyRenegotiates|" +
 	"TestOutageDuringRotationKeepsProtection|" +
 	"TestDroppedResponsesCauseNoDowngrade|" +
-	"TestFirstInstallationAcrossSites|" +
+	"TestFirstInstallationConvergesAcrossSites|" +
 	"TestLostPresharedKeysAreRenegotiated|" +
 	"TestRestartedAgentAvoidsStaleLane|" +
 	"TestRebootedNodeRestoresBothLanes|" +
 	"TestRotationsLoseNoSimulatedPacket|" +
 	"TestMeshRecoversFromRandomFaults|" +
 	"TestSimulationIsDeterministic|" +
-	"TestRareFaultSequences" +
+	"TestMeshRecoversFromRareFaultSequences" +
 	")$"
 
 func unit(ctx context.Context, r runner) error {

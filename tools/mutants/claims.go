@@ -64,12 +64,12 @@ func inOldClaims() []mutant {
 		{
 			name: "an epoch that is used again", file: "overlay/engine/own_claim.go",
 			right: "max(o.claim.Epoch+1, uint64(o.now().Unix()))", wrong: "uint64(o.now().Unix())",
-			pkg: engine, test: "TestEpochsOnlyGrow",
+			pkg: engine, test: "TestEpochIncreasesOnlyWhenClaimChanges",
 		},
 		{
 			name: "a claim heard before it is on disk", file: "overlay/engine/own_claim.go",
-			right: "if err == nil {\n\t\terr = o.store.SaveOwn", wrong: "o.claim, o.sealed = next, sealed\n\tif err == nil {\n\t\terr = o.store.SaveOwn",
-			pkg: engine, test: "TestClaimIsOnDiskFirst",
+			right: "if err == nil {\n\t\terr = o.store.SaveOwn", wrong: "o.claim, o.signedBytes = next, sealed\n\tif err == nil {\n\t\terr = o.store.SaveOwn",
+			pkg: engine, test: "TestUnsavedClaimIsNotAdvertised",
 		},
 	}
 }
@@ -86,7 +86,7 @@ func inSigningKeys() []mutant {
 		{
 			name: "a signing key that holds until a restart", file: file,
 			right: "(n.KeyHeld || s.accepts(n))", wrong: "s.accepts(n)",
-			pkg: "./overlay/engine", test: "TestSigningKeysOutliveARestart",
+			pkg: "./overlay/engine", test: "TestPinnedSigningKeySurvivesRestart",
 		},
 		{
 			name: "a signing key accepted for the Node object before", file: "overlay/claim/acceptance.go",
@@ -100,8 +100,8 @@ func inSigningKeys() []mutant {
 		},
 		{
 			name: "preshared keys agreed on with whom the Node object names", file: "overlay/engine/peer_view.go",
-			right: "\t\tout = append(out, o)\n", wrong: "\t\to.party.Signing, _ = claim.ParseSigningKey(n.SigningKey)\n\t\tout = append(out, o)\n",
-			pkg: "./overlay/engine", test: "TestPresharedKeysGoByTheHeldKey",
+			right: "out = append(out, o)", wrong: "o.presharedPeer.Signing, _ = claim.ParseSigningKey(n.SigningKey)\n\t\tout = append(out, o)",
+			pkg: "./overlay/engine", test: "TestPresharedKeysUsePinnedSigningKey",
 		},
 		{
 			name: "a new gossip key takes accepted signing keys away", file: "cmd/kith/internal/keys/gossip.go",

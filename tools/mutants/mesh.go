@@ -7,7 +7,7 @@ func inGrants() []mutant {
 		{
 			name: "blocks decide a node by its status alone", file: file,
 			right: "for _, addr := range n.Reached {", wrong: "for _, addr := range n.Reached[:0] {",
-			pkg: "./overlay/engine", test: "TestStatusDoesNotSayWhereANodeIs",
+			pkg: "./overlay/engine", test: "TestClaimAddressOverridesNodeStatus",
 		},
 		{
 			name: "a status vouches for itself", file: "overlay/address.go",
@@ -27,7 +27,7 @@ func inGrants() []mutant {
 		{
 			name: "pod CIDRs are granted before claims are judged", file: "overlay/engine/nodes.go",
 			right: "\t\tn.claims.SetNodes(nodes)\n", wrong: "",
-			pkg: "./overlay/engine", test: "TestFirstLookKnowsClaims",
+			pkg: "./overlay/engine", test: "TestFirstGrantHonorsClaimedAddresses",
 		},
 		{
 			name: "another's pod CIDR", file: file,
@@ -235,22 +235,22 @@ func inEngine() []mutant {
 		{
 			name: "the mesh is not put right when its device changes", file: "overlay/engine/engine.go",
 			right: "e.Device.Changed(), e.Paths", wrong: "make(chan struct{}), e.Paths",
-			pkg: "./overlay/engine", test: "TestMeshRestoredByEvent", waits: true,
+			pkg: "./overlay/engine", test: "TestDeviceEventTriggersReconcile", waits: true,
 		},
 		{
 			name: "the mesh is taken down while the own Node is away", file: "overlay/engine/engine.go",
 			right: "if p.Kind == overlay.OwnNodeMissing {\n\t\t\treturn nil", wrong: "if p.Kind == overlay.OwnNodeMissing && false {\n\t\t\treturn nil",
-			pkg: "./overlay/engine", test: "TestMeshStaysWithoutOwnNode",
+			pkg: "./overlay/engine", test: "TestMeshIsUntouchedWithoutLocalNode",
 		},
 		{
 			name: "routes wider than the way", file: "overlay/engine/engine.go",
 			right: "want.Within(e.Paths.MTUs(), have.Routes))", wrong: "want)",
-			pkg: "./overlay/engine", test: "TestRoutesFollowTheWays",
+			pkg: "./overlay/engine", test: "TestPlanAppliesProbeResults",
 		},
 		{
 			name: "the device before the guard", file: "overlay/engine/engine.go",
 			right: "\te.Guard(ctx)\n", wrong: "\tdefer e.Guard(ctx)\n",
-			pkg: "./overlay/engine", test: "TestGuardKnowsFirst",
+			pkg: "./overlay/engine", test: "TestGuardRunsBeforePlanIsApplied",
 		},
 		{
 			name: "pods of a Node that is gone are outsiders", file: "policy/compile/static.go",

@@ -6,27 +6,27 @@ func inOutages() []mutant {
 	return []mutant{
 		{
 			name: "silence between sites discards preshared keys", file: keys,
-			right: "reachable = o.probe.Silent.IsZero() || h.observed.Sub(h.initiated) < deadAfter", wrong: "reachable = h != nil",
-			pkg: pkg, test: "TestLineOutageEndsWithTheLine/300",
+			right: "reachable = o.probe.Silent.IsZero() || h.observedAt.Sub(h.lastInitiation) < pathDeadAfter", wrong: "reachable = h != nil",
+			pkg: pkg, test: "TestTrafficResumesAfterSiteOutage/300",
 		},
 		{
 			name: "a preshared key is discarded 30 seconds after its peer was recreated", file: keys,
-			right: "if failed && k.expendable(o, lane, now) {", wrong: "if failed {",
+			right: "if failed && k.mayDiscard(o, lane, now) {", wrong: "if failed {",
 			pkg: pkg, test: "TestPacketLossKeepsPostQuantumProtection",
 		},
 		{
 			name: "an outage diverts traffic to a lane without a preshared key", file: sessions,
-			right: "if l.preshared.onlyProtected(o, lane) {", wrong: "if false {",
+			right: "if l.preshared.isOnlyProtectedLane(o, lane) {", wrong: "if false {",
 			pkg: pkg, test: "TestOutageDuringRotationKeepsProtection",
 		},
 		{
 			name: "both lanes are negotiated at once before sites are advertised", file: "overlay/engine/peer_view.go",
-			right: "if seen.sites.InOtherSite(n.Name) {", wrong: "if o.remote {",
-			pkg: pkg, test: "TestFirstInstallationAcrossSites",
+			right: "if seen.sites.InOtherSite(n.Name) {", wrong: "if o.remoteSite {",
+			pkg: pkg, test: "TestFirstInstallationConvergesAcrossSites",
 		},
 		{
 			name: "routes move on the evidence of an old handshake", file: sessions,
-			right: "in.Now.Sub(h.active) < activeFor {", wrong: "in.Now.Sub(h.active) < rotation.RejectAfterTime {",
+			right: "in.Now.Sub(h.lastActive) < sessionEvidenceTTL {", wrong: "in.Now.Sub(h.lastActive) < rotation.RejectAfterTime {",
 			pkg: pkg, test: "TestRestartedAgentAvoidsStaleLane",
 		},
 		{
@@ -36,8 +36,8 @@ func inOutages() []mutant {
 		},
 		{
 			name: "a restarted hub waits to be called", file: "overlay/engine/site_path.go",
-			right: "return in.remembered[lane]", wrong: "return netip.AddrPort{}",
-			pkg: pkg, test: "TestRestartedHubCallsItsPeers",
+			right: "return in.lastKnown[lane]", wrong: "return netip.AddrPort{}",
+			pkg: pkg, test: "TestRestartedHubInitiatesHandshakes",
 		},
 	}
 }
@@ -58,28 +58,28 @@ func inKeyRecovery() []mutant {
 		},
 		{
 			name: "a replaced preshared key is replaced again at once", file: keys,
-			right: "installed && k.settled(o, lane) &&", wrong: "installed &&",
+			right: "installed && k.isSettled(o, lane) &&", wrong: "installed &&",
 			pkg: pkg, test: "TestBlockedTunnelRarelyRenegotiates",
 		},
 		{
 			name: "an old request keeps the routes off a working lane", file: keys,
 			right: "now.Sub(wanted) < requestLifetime", wrong: "now.Sub(wanted) < time.Hour",
-			pkg: pkg, test: "TestRareFaultSequences",
+			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},
 		{
 			name: "sites whose generations are far apart get no preshared key", file: keys,
-			right: "apart > 1 && o.remote", wrong: "apart > 99 && o.remote",
-			pkg: pkg, test: "TestRareFaultSequences",
+			right: "gap > 1 && o.remoteSite", wrong: "gap > 99 && o.remoteSite",
+			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},
 		{
 			name: "the last resort counts from the idle lane's handshake", file: keys,
 			right: "for lane, h := range o.history.lanes {", wrong: "for _, h := range o.history.lanes[lane : lane+1] {",
-			pkg: pkg, test: "TestRareFaultSequences",
+			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},
 		{
 			name: "a trial discards the other lane's working key", file: recovery,
-			right: " && !o.shook[1-lane].After(trial.started) {", wrong: " {",
-			pkg: pkg, test: "TestRareFaultSequences",
+			right: "&& !o.lastHandshake[1-lane].After(trial.started) {", wrong: "{",
+			pkg: pkg, test: "TestMeshRecoversFromRareFaultSequences",
 		},
 		{
 			name: "a late request leaves two nodes with different preshared keys", file: "overlay/preshared/preshared.go",

@@ -53,13 +53,13 @@ func inEvidence() []mutant {
 		},
 		{
 			name: "a proof holds for ever", file: "overlay/engine/pmtu_evidence.go",
-			right: "case now.Sub(p.ProvedAt) < fresh:", wrong: "case p.Proved > 0:",
-			pkg: "./overlay/engine", test: "TestProofsHold",
+			right: "case now.Sub(p.ProvedAt) < confirmationTTL:", wrong: "case p.Proved > 0:",
+			pkg: "./overlay/engine", test: "TestConfirmedMTUExpiresUnlessRenewed",
 		},
 		{
 			name: "a peer proves something of an address that is not its node's", file: "overlay/engine/pmtu_evidence.go",
 			right: ", endpoint.Addr().Unmap() != p.Endpoint.Addr().Unmap():", wrong: ":",
-			pkg: "./overlay/engine", test: "TestProofs", says: "where another is",
+			pkg: "./overlay/engine", test: "TestProofsUseUnderlayAddressAndSize", says: "where another is",
 		},
 		{
 			name: "doubts without end cost probes without end", file: "overlay/path/size.go",

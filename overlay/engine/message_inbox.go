@@ -19,99 +19,99 @@ type Messenger interface {
 }
 
 // maxMessagesPerStep is the maximum number of messages that one Lanes.Step processes.
-const messagesAtOnce = 64
+const maxMessagesPerStep = 64
 
 // inbox queues negotiation messages until Lanes.Step reads them. It accepts only messages that a known node has signed
 // for this one. Each sender has its own rate limit and one slot per message kind and lane, so a flood cannot displace
 // other senders.
 type inbox struct {
-	self  string
-	count Messenger
+	self     string
+	counters Messenger
 
-	mu       sync.Mutex
-	uid      string
-	senders  map[string]*sender
-	messages map[preshared.Heading]message
-	order    []preshared.Heading // keys of messages, in order of arrival
+	mu           sync.Mutex
+	uid          string
+	senders      map[string]*inboxSender
+	messages     map[preshared.Heading]queuedMessage
+	arrivalOrder []preshared.Heading // keys of messages, in order of arrival
 }
 
-type sender struct {
-	party  preshared.Other
-	budget claim.Budget
+type inboxSender struct {
+	identity  preshared.Other
+	rateLimit claim.Budget
 }
 
-type message struct {
-	number uint64
-	text   []byte
+type queuedMessage struct {
+	sequence uint64
+	payload  []byte
 }
 
 func newInbox(self, uid string, count Messenger) *inbox {
-	return &inbox{self: self, uid: uid, count: count, senders: map[string]*sender{}, messages: map[preshared.Heading]message{}}
+	return &inbox{self: self, uid: uid, counters: count, senders: map[string]*inboxSender{}, messages: map[preshared.Heading]queuedMessage{}}
 }
 
 // setSenders sets the nodes whose messages are accepted, and this node's UID unless uid is empty.
-func (b *inbox) know(uid string, others []other) {
+func (b *inbox) setSenders(uid string, peerViews []peerView) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if uid != "" {
 		b.uid = uid
 	}
 	before := b.senders
-	b.senders = make(map[string]*sender, len(others))
-	for _, o := range others {
+	b.senders = make(map[string]*inboxSender, len(peerViews))
+	for _, o := range peerViews {
 		s := before[o.Name]
 		if s == nil {
-			s = &sender{budget: claim.Budget{Burst: 16, PerSecond: 4}}
+			s = &inboxSender{rateLimit: claim.Budget{Burst: 16, PerSecond: 4}}
 		}
-		s.party = o.party
+		s.identity = o.presharedPeer
 		b.senders[o.Name] = s
 	}
 }
 
 // enqueue verifies and queues a message, replacing an older one in the same slot. It reports whether the message was
 // accepted.
-func (b *inbox) put(text []byte, now time.Time) bool {
+func (b *inbox) enqueue(text []byte, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	name, err := preshared.Sender(text)
 	from := b.senders[name]
 	if err != nil || from == nil {
-		b.count.BadMessage()
+		b.counters.BadMessage()
 		return false
 	}
-	about, number, err := preshared.Verify(text, b.self, b.uid, from.party)
+	heading, number, err := preshared.Verify(text, b.self, b.uid, from.identity)
 	if err != nil {
-		b.count.BadMessage()
+		b.counters.BadMessage()
 		return false
 	}
-	waiting, occupied := b.messages[about]
-	if waiting.number > number || !from.budget.Take(now) {
-		b.count.InboxFull()
+	waiting, occupied := b.messages[heading]
+	if waiting.sequence > number || !from.rateLimit.Take(now) {
+		b.counters.InboxFull()
 		return false
 	}
 	if !occupied {
-		b.order = append(b.order, about)
+		b.arrivalOrder = append(b.arrivalOrder, heading)
 	}
-	b.messages[about] = message{number: number, text: text}
+	b.messages[heading] = queuedMessage{sequence: number, payload: text}
 	return true
 }
 
 // dequeue removes and returns up to limit messages, oldest first.
-func (b *inbox) take(most int) (texts [][]byte) {
+func (b *inbox) dequeue(limit int) (texts [][]byte) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	now, later := b.order[:min(most, len(b.order))], b.order[min(most, len(b.order)):]
-	for _, about := range now {
-		texts = append(texts, b.messages[about].text)
-		delete(b.messages, about)
+	batch, rest := b.arrivalOrder[:min(limit, len(b.arrivalOrder))], b.arrivalOrder[min(limit, len(b.arrivalOrder)):]
+	for _, heading := range batch {
+		texts = append(texts, b.messages[heading].payload)
+		delete(b.messages, heading)
 	}
-	b.order = append([]preshared.Heading(nil), later...)
+	b.arrivalOrder = append([]preshared.Heading(nil), rest...)
 	return texts
 }
 
 // isEmpty reports whether no messages are queued.
-func (b *inbox) empty() bool {
+func (b *inbox) isEmpty() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return len(b.order) == 0
+	return len(b.arrivalOrder) == 0
 }
