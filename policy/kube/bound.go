@@ -7,7 +7,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Bound closes the rules with which a policy would come to more elements than the limit, and says which is the first.
+// Bound applies a size limit to p: rules that would exceed limit set elements fail closed (see
+// [policy.Policy.Bounded]). If there are any, it returns one problem, which names the first.
 func Bound(p policy.Policy, limit int) (policy.Policy, []Problem) {
 	bounded, closed := p.Bounded(limit)
 	if len(closed) == 0 {
@@ -32,7 +33,7 @@ func closes(r policy.Rule) string {
 	return "denies all"
 }
 
-// Bounded is the change with what Bound makes of the policy.
+// Bounded returns a copy of c with [Bound] applied to its policy, and any resulting problem added.
 func (c Change) Bounded(limit int) Change {
 	if c.Put == nil {
 		return c

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestBoundIsTold: a policy that is too large closes its rule, and the problem and the condition name rule and fix. What the
-// watch remembers of it stays as it is.
+// TestOversizedRuleFailsClosedAndIsReported checks that the problem and the Accepted condition name the rule and the
+// fix, and that the original Change is not modified.
 func TestBoundIsTold(t *testing.T) {
 	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}
 	rules := policy.Rules{

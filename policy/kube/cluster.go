@@ -23,12 +23,12 @@ import (
 )
 
 const (
-	askAgain   = time.Second      // after the API server did not answer
-	askForKind = 15 * time.Second // where it does not know the kind, and some more
+	askAgain   = time.Second      // delay after a failed list request
+	askForKind = 15 * time.Second // delay while the CRD is not installed, plus up to as much jitter
 )
 
-// ClusterWatch watches ClusterNetworkPolicies, as soon as the API server knows the kind: its definition may be missing,
-// and come later. As long as it does, there are none. Of the versions that are served it takes the newest (see served).
+// ClusterWatch watches ClusterNetworkPolicies in the newest API version that is served. If the CRD is not installed, it
+// reports no policies and starts watching once the CRD appears.
 type ClusterWatch struct {
 	served   *served
 	log      *slog.Logger
@@ -36,18 +36,18 @@ type ClusterWatch struct {
 	handler  cache.ResourceEventHandlerRegistration
 	sink     func(Change)
 	given    *deliveredVersions
-	known    map[string]meaning // of each object, when all of it could be read; only the handler uses it
-	absent   atomic.Bool        // the API server said that it does not know the kind
-	appeared chan struct{}      // signals that it does
+	known    map[string]meaning // last fully decoded version of each policy, by name; used only by the event handler
+	absent   atomic.Bool        // the API server reported that the CRD is not installed
+	appeared chan struct{}      // signaled when CatchUpAll finds that the CRD exists
 }
 
-// meaning is what an object meant.
+// decodedPolicy is the translation of a ClusterNetworkPolicy that matched the supported schema.
 type meaning struct {
 	uid    types.UID
 	policy policy.Policy
 }
 
-// NewCluster prepares the watch; Run starts it. sink is called from one goroutine.
+// NewCluster returns a ClusterWatch that calls sink, from a single goroutine, for each change. Run starts it.
 func NewCluster(client dynamic.Interface, log *slog.Logger, sink func(Change)) (*ClusterWatch, error) {
 	w := &ClusterWatch{
 		served: newServed(client), log: log, sink: sink, given: newDeliveredVersions(), known: map[string]meaning{}, appeared: make(chan struct{}, 1),
@@ -71,10 +71,12 @@ func NewCluster(client dynamic.Interface, log *slog.Logger, sink func(Change)) (
 	return w, nil
 }
 
-// put hands on what an object means, and its problems. Where a part of it has another form than is known here, what the
-// object meant before stays, as long as this watch knows it: a new definition must not close a cluster that runs. Where it
-// knows nothing, as after a restart, what is handed on closes (readObject). To wait until all objects can be read would
-// open nothing either, but keep the whole node from every other policy, and from new pods, for the sake of one object.
+// handleUpsert translates an added or updated object and passes it to the sink, with its problems.
+//
+// If part of the object does not match the supported schema, its previous version stays in effect, so that a CRD
+// upgrade cannot cut off a running cluster. If there is no previous version, as after a restart, the policy fails
+// closed (see translateUnstructured). Waiting until all objects can be decoded would also be safe, but one object would
+// then block all other policies and all new pods on the node.
 func (w *ClusterWatch) put(obj any) {
 	u, ok := obj.(*unstructured.Unstructured)
 	if !ok {
@@ -86,7 +88,7 @@ func (w *ClusterWatch) put(obj any) {
 	case len(unread) == 0:
 		w.known[u.GetName()] = meaning{u.GetUID(), p}
 	case known && before.uid == u.GetUID():
-		mode, term := p.Mode, p.Term // which are always read
+		mode, term := p.Mode, p.Term // mode and window come from annotations, which can always be read
 		p, problems = before.policy, unread
 		p.Mode, p.Term = mode, term
 		for i := range problems {
@@ -100,7 +102,7 @@ func (w *ClusterWatch) put(obj any) {
 	w.given.put("", u.GetName(), u.GetResourceVersion())
 }
 
-// Run watches until ctx is done.
+// Run watches until ctx is canceled.
 func (w *ClusterWatch) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
 		_, err := w.list(ctx, 1)
@@ -124,15 +126,15 @@ func (w *ClusterWatch) Run(ctx context.Context) error {
 	return nil
 }
 
-// HasSynced says whether the sink has been given every policy once, or there were none since the kind is not known.
+// HasSynced reports whether the sink has received the initial list of policies, or the CRD was found to be missing.
 func (w *ClusterWatch) HasSynced() bool { return w.handler.HasSynced() || w.absent.Load() }
 
-// CatchUp returns when the sink has been given all policies as the API server has them now.
+// CatchUp blocks until the sink has received every policy change that the API server has now. The pod is ignored.
 func (w *ClusterWatch) CatchUp(ctx context.Context, _ identity.PodKey) error {
 	return w.CatchUpAll(ctx)
 }
 
-// CatchUpAll is CatchUp: these policies are the cluster's.
+// CatchUpAll blocks until the sink has received the current version of every ClusterNetworkPolicy.
 func (w *ClusterWatch) CatchUpAll(ctx context.Context) error {
 	return w.given.catchUp(ctx, func(ctx context.Context) (inventories, error) {
 		list, err := w.list(ctx, 0)
@@ -154,11 +156,11 @@ func (w *ClusterWatch) CatchUpAll(ctx context.Context) error {
 	})
 }
 
-// fieldManager owns the conditions that Kith writes. Those of others stay.
+// fieldManager is the server-side apply owner of Kith's conditions. Conditions of other managers are preserved.
 const fieldManager = "kith"
 
-// SetStatus writes an object's conditions, unless the object has changed or is gone: the watch then brings what is to be
-// written instead.
+// SetStatus writes a policy's conditions. It returns nil without writing if the policy was changed or deleted since s
+// was computed, because the watch will then trigger a new write.
 func (w *ClusterWatch) SetStatus(ctx context.Context, s Status) error {
 	status, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&policyv1alpha2.ClusterNetworkPolicyStatus{Conditions: s.Conditions})
 	if err != nil {

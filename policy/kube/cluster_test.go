@@ -41,7 +41,7 @@ func object(t testing.TB, text string) *unstructured.Unstructured {
 	return &unstructured.Unstructured{Object: fields}
 }
 
-// fieldsOf has the types that the client has: whole numbers are int64.
+// decodeYAMLFields decodes YAML with the types that the dynamic client uses: integers become int64.
 func fieldsOf(text string) (map[string]any, error) {
 	raw, err := yaml.YAMLToJSON([]byte(text))
 	if err != nil {
@@ -52,12 +52,12 @@ func fieldsOf(text string) (map[string]any, error) {
 	return fields, err
 }
 
-// clusterClient is an API server that serves the older version alone.
+// v1alpha2Client returns a fake client that serves only the v1alpha2 API.
 func clusterClient(objects ...runtime.Object) *fake.FakeDynamicClient {
 	return servingClient(func(v string) bool { return v == clusterPolicies.Version }, objects...)
 }
 
-// servingClient is one that serves some versions.
+// clientServingVersions returns a fake client that serves the API versions for which serves returns true.
 func servingClient(serves func(version string) bool, objects ...runtime.Object) *fake.FakeDynamicClient {
 	const list = "ClusterNetworkPolicyList"
 	c := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{clusterPolicies: list, newerPolicies: list}, objects...)
@@ -76,7 +76,7 @@ func servingClient(serves func(version string) bool, objects ...runtime.Object) 
 	return c
 }
 
-// clusterWatch runs a watch on a fake API server that may not know the kind.
+// startClusterWatch runs a ClusterWatch against a fake client. List requests fail with NotFound while known is false.
 func clusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Object) (*ClusterWatch, *fake.FakeDynamicClient, chan Change) {
 	t.Helper()
 	client := clusterClient(objects...)
@@ -100,8 +100,8 @@ func clusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Object) (
 	return w, client, changes
 }
 
-// awaitWatches waits until a fake API server has so many watches. It forgets what happens between a list and its watch, which a
-// real one does not.
+// awaitWatches waits until a fake client has count watches. Unlike a real API server, the fake loses changes made
+// between a list and the following watch.
 func awaitWatches(t *testing.T, actions func() []clienttesting.Action, count int) {
 	t.Helper()
 	kithtest.Eventually(t, "all is watched", func() bool {
@@ -118,7 +118,8 @@ func awaitWatches(t *testing.T, actions func() []clienttesting.Action, count int
 const denyAll = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: a, uid: u1, generation: 7, resourceVersion: "1"},
   spec: {tier: Admin, priority: 5, subject: {namespaces: {}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]}}`
 
-// TestSetStatus holds that only the status is applied, to that very version of the object, and that one which is gone is no error.
+// TestSetStatusPatchesOnlyObservedVersion checks that only the status is applied, with the resource version as a
+// precondition, and that NotFound and Conflict are not errors.
 func TestSetStatus(t *testing.T) {
 	client := clusterClient()
 	w, err := NewCluster(client, slog.New(slog.DiscardHandler), func(Change) {})
@@ -173,7 +174,7 @@ func TestClusterWatch(t *testing.T) {
 		t.Errorf("first change is %+v", c)
 	}
 	kithtest.Eventually(t, "synced", w.HasSynced)
-	awaitWatches(t, client.Actions, 2) // the newer version is asked for, and is not there
+	awaitWatches(t, client.Actions, 2) // the first watch is for v1beta1, which is not served
 	bad := object(t, denyAll)
 	if err := unstructured.SetNestedField(bad.Object, "Log", "spec", "tier"); err != nil {
 		t.Fatal(err)
@@ -192,8 +193,8 @@ func TestClusterWatch(t *testing.T) {
 	}
 }
 
-// TestKindComesLater: without the definition of ClusterNetworkPolicies the agent goes on; when it comes, the watch begins,
-// and an ADD that sees policies before it does waits for them.
+// TestClusterWatchStartsWhenCRDAppears checks that the watch counts as synced without the CRD, and that CatchUp waits
+// for the policies once the CRD exists.
 func TestKindComesLater(t *testing.T) {
 	var known atomic.Bool
 	w, _, changes := clusterWatch(t, &known, object(t, denyAll))
@@ -215,7 +216,7 @@ func TestKindComesLater(t *testing.T) {
 	}
 }
 
-// TestClusterWatchWaitsForAnswer: no answer does not mean that there are no policies.
+// TestClusterWatchIsNotSyncedWhileListFails checks that a failed list is not mistaken for an empty one.
 func TestClusterWatchWaitsForAnswer(t *testing.T) {
 	client := clusterClient()
 	asked := make(chan struct{}, 100)
@@ -231,7 +232,7 @@ func TestClusterWatchWaitsForAnswer(t *testing.T) {
 	done := make(chan error)
 	go func() { done <- w.Run(ctx) }()
 	<-asked
-	<-asked // the first answer has been judged
+	<-asked // a second request proves that the first failure was handled
 	if w.HasSynced() {
 		t.Error("synced without an answer")
 	}

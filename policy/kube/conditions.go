@@ -15,36 +15,37 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Object is a ClusterNetworkPolicy as the API has it: which version of what is meant, what is wrong with it, and what its
-// status says.
+// Object holds what is needed to compute a ClusterNetworkPolicy's status: its identity, version, problems and current
+// conditions.
 type Object struct {
 	Name, UID  string
-	Version    string // the API's resourceVersion
+	Version    string // metadata.resourceVersion
 	Generation int64
 	Problems   []Problem
 	Conditions []metav1.Condition
-	Audited    bool // it is in audit mode, which no generation counts
+	Audited    bool // in audit mode; set by an annotation, so it does not change Generation
 	Term       policy.Term
 }
 
-// Status is what the conditions of an object, in that version, are to say.
+// Status is the conditions to write to a ClusterNetworkPolicy, provided that it still has the resource version Version.
 type Status struct {
 	Name, Version string
 	Conditions    []metav1.Condition
 }
 
-// The conditions of a ClusterNetworkPolicy.
+// The condition types that Kith sets on a ClusterNetworkPolicy.
 const (
-	ConditionAccepted = "Accepted" // every part of it is understood
-	ConditionEnforced = "Enforced" // the kernels of all nodes have it
+	ConditionAccepted = "Accepted" // the whole policy is valid and supported
+	ConditionEnforced = "Enforced" // all nodes have applied the policy
 )
 
 const (
-	maxProblem = 1000 // bytes of a condition's message that one problem may take
-	maxMessage = 8000 // the API allows 32768
+	maxProblem = 1000 // limit for one problem in a condition's message
+	maxMessage = 8000 // limit for the whole message; the API allows 32768
 )
 
-// Digest names a set of objects: nodes with the same digest have the same policies, in the same generations and modes.
+// Digest returns a hash of a set of policies. Nodes with equal digests have the same policies, with the same
+// generations, modes and enforcement windows.
 func Digest(objects []Object) string {
 	lines := make([]string, len(objects))
 	for i, o := range objects {
@@ -61,8 +62,8 @@ func Digest(objects []Object) string {
 	return hex.EncodeToString(sum[:8])
 }
 
-// Conditions returns what is to be written on those objects whose conditions do not say it yet, by name. digests is what
-// each node with an agent has in its kernel. now is when what changes now has changed.
+// Conditions returns the status updates, sorted by name, for the objects whose conditions are out of date. digests maps
+// each node that runs an agent to the Digest of its applied policies. now is used as the transition time.
 func Conditions(objects []Object, digests map[string]string, now time.Time) []Status {
 	enforced := enforcement(Digest(objects), digests)
 	var out []Status
@@ -93,7 +94,8 @@ func notEnforced(reason, why string) metav1.Condition {
 	}
 }
 
-// settle gives the conditions generation and time, and says whether that is news.
+// completeConditions fills in the observed generation and transition time of want, and reports whether it differs from
+// o's current conditions.
 func (o Object) settle(want []metav1.Condition, now time.Time) (news bool) {
 	for i := range want {
 		c := &want[i]

@@ -27,8 +27,8 @@ func before(c metav1.Condition) metav1.Condition {
 	return c
 }
 
-// TestConditions holds that an object's status says what is wrong with it and how many kernels have it, that a time
-// changes with its status alone, and that what is said already is not written again.
+// TestConditionsReportProblemsAndEnforcement also checks that the transition time changes only with the status, and
+// that up-to-date conditions are not written again.
 func TestConditions(t *testing.T) {
 	accepted := condition("Accepted", "True", "Accepted", "the policy is valid")
 	enforced := condition("Enforced", "True", "Enforced", "enforced on 2 of 2 nodes")
@@ -41,7 +41,7 @@ func TestConditions(t *testing.T) {
 		name     string
 		problems []Problem
 		have     []metav1.Condition
-		nodes    string // whether each has the policies
+		nodes    string // one letter per node: y if it has applied the policy, n if not
 		want     []metav1.Condition
 	}{
 		{"new", nil, nil, "yy", []metav1.Condition{accepted, enforced}},
@@ -71,7 +71,7 @@ func TestConditions(t *testing.T) {
 	}
 }
 
-// TestAuditIsNotEnforced: a policy in audit mode is not said to be enforced, and nodes differ that have it in another mode.
+// TestAuditedPolicyIsReportedAsNotEnforced also checks that the mode is part of the digest.
 func TestAuditIsNotEnforced(t *testing.T) {
 	o := Object{Name: "a", UID: "1", Generation: 2, Audited: true}
 	if c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, now)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {

@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/deploy"
 )
 
-// TestDefinitionIsOfTheTypes: each version of the installed definition of ClusterNetworkPolicies that is watched has the fields
-// that the agent reads, and no others: those of the experimental channel.
+// TestCRDSchemaMatchesGoTypes checks that the bundled ClusterNetworkPolicy CRD is from the experimental channel,
+// defines the watched versions, and has exactly the fields that the agent reads.
 func TestDefinitionIsOfTheTypes(t *testing.T) {
 	var d struct {
 		Metadata struct{ Annotations map[string]string }
@@ -49,7 +49,7 @@ func TestDefinitionIsOfTheTypes(t *testing.T) {
 	}
 }
 
-// ofType enters the fields of a type, and of all below it.
+// collectTypeFields adds the JSON paths of all fields of t, recursively, to into.
 func ofType(t reflect.Type, at string, into map[string]bool) {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice:
@@ -63,7 +63,7 @@ func ofType(t reflect.Type, at string, into map[string]bool) {
 	}
 }
 
-// ofSchema enters the fields of a schema, and of all below it.
+// collectSchemaFields adds the paths of all properties of an OpenAPI schema, recursively, to into.
 func ofSchema(schema map[string]any, at string, into map[string]bool) {
 	if items, ok := schema["items"].(map[string]any); ok {
 		ofSchema(items, at, into)

@@ -8,18 +8,19 @@ import (
 	"k8s.io/client-go/discovery"
 )
 
-// lastOrderAsk is the longest pause between questions for the API server's version.
+// maxVersionRetryDelay limits the backoff between requests for the API server's version.
 const lastOrderAsk = time.Hour
 
-// podsFirst reports whether a cluster deletes the pods of a namespace before its policies, as controllers do from 1.34 on, whatever their
-// configuration (KEP-5080). They are at most one minor version older than the API server.
+// deletesPodsFirst reports whether a cluster with this API server version deletes a namespace's pods before its
+// policies. The namespace controller always does so from 1.34 (KEP-5080), and it may be one minor version older than
+// the API server.
 func podsFirst(server string) bool {
 	v, err := version.ParseGeneric(server)
 	return err == nil && v.AtLeast(version.MajorMinor(1, 35))
 }
 
-// learnOrder returns when the API server has said its version, or ctx ends. It is asked once: who goes back by one version still has
-// controllers that know the order.
+// detectOrderedDeletion requests the API server's version until it succeeds or ctx is canceled, and returns the result
+// of deletesPodsFirst. One check is enough, because a cluster that is downgraded by one version still deletes in order.
 func learnOrder(ctx context.Context, server discovery.ServerVersionInterface) (ordered bool) {
 	for delay := firstAsk; ; delay = min(2*delay, lastOrderAsk) {
 		if v, err := server.ServerVersion(); err == nil {

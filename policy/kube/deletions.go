@@ -22,23 +22,27 @@ const (
 	lastAsk  = 5 * time.Second
 )
 
-// deferredDeletes holds a policy's deletion back until it is known why. Where its namespace ends, the API server may delete
-// policies before the pods that they isolate (CVE-2024-7598; KEP-5080 orders it since Kubernetes 1.33): there they stay
-// until the namespace is gone. While the API server does not answer, they stay too. Nobody is asked where the cluster keeps that order and
-// the watch of namespaces knows of no end: a namespace's controller begins 5 seconds after its end is written, which is what that watch
-// would have to be behind if the order failed.
+// deferredDeletes delays a policy's deletion until it is known whether its namespace is terminating.
+//
+// In a terminating namespace, policies may be deleted before the pods that they isolate (CVE-2024-7598, addressed by
+// KEP-5080 from Kubernetes 1.33). Such policies stay in effect until the namespace is gone. They also stay while the
+// API server is unreachable.
+//
+// The request is skipped if the cluster deletes pods first and the namespace watch shows the namespace as active. That
+// is safe unless the ordering fails and the watch also lags by more than the 5 seconds that the namespace controller
+// waits before it starts.
 type deferredDeletes struct {
 	client kubernetes.Interface
-	stays  func(namespace string) bool // the watch says that it is there, and nobody deletes it
-	leave  func(policy.Name)           // called under mu
-	stay   func(policy.Name)           // called under mu, for what stays until its namespace is gone
-	begun  chan string                 // namespaces to ask about
-	ended  chan struct{}               // closed when nobody asks any more
+	stays  func(namespace string) bool // reports whether the namespace watch shows it as present and not terminating
+	leave  func(policy.Name)           // applies a deletion; called with mu held
+	stay   func(policy.Name)           // reports a policy that is kept until its namespace is gone; called with mu held
+	begun  chan string                 // namespaces whose state must be checked
+	ended  chan struct{}               // closed when run returns
 
 	mu      sync.Mutex
-	ordered bool                // pods go before policies
-	held    map[string][]string // names of policies by namespace
-	ending  map[string]bool     // namespaces that are known to end
+	ordered bool                // the cluster deletes a namespace's pods before its policies
+	held    map[string][]string // names of policies with a deferred deletion, by namespace
+	ending  map[string]bool     // namespaces that are known to be terminating
 }
 
 func newDeferredDeletes(client kubernetes.Interface, stays func(string) bool, leave, stay func(policy.Name)) *deferredDeletes {
@@ -47,7 +51,7 @@ func newDeferredDeletes(client kubernetes.Interface, stays func(string) bool, le
 	}
 }
 
-// hold takes note of a deletion.
+// enqueue handles the deletion of policy n. It applies it at once if that is safe, and otherwise defers it.
 func (d *deferredDeletes) hold(n policy.Name) {
 	d.mu.Lock()
 	if d.ordered && d.stays(n.Namespace) {
@@ -70,12 +74,12 @@ func (d *deferredDeletes) hold(n policy.Name) {
 	}
 }
 
-// back does what is due for a policy that is there, again or still, instead of a deletion that was held.
+// cancelAndRun cancels any deferred deletion of policy n, which was added or updated, and calls do with mu held.
 func (d *deferredDeletes) back(n policy.Name, do func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if names := d.held[n.Namespace]; slices.Contains(names, n.Name) {
-		// The list stays, if empty: its namespace is being asked about.
+		// Keep the entry even if it becomes empty: it shows that a goroutine is checking this namespace.
 		d.held[n.Namespace] = slices.DeleteFunc(names, func(s string) bool { return s == n.Name })
 	}
 	do()
@@ -94,7 +98,7 @@ func (d *deferredDeletes) run(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
-			_ = asking.Wait() // never fails
+			_ = asking.Wait() // the goroutines never return an error
 			return
 		case namespace := <-d.begun:
 			asking.Go(func() error { d.settle(ctx, namespace); return nil })
@@ -102,7 +106,8 @@ func (d *deferredDeletes) run(ctx context.Context) {
 	}
 }
 
-// settle lets the policies of a namespace go, once it is known that the namespace stays or is gone.
+// resolveNamespace applies a namespace's deferred deletions once it is known to be active or gone. It retries with
+// backoff.
 func (d *deferredDeletes) settle(ctx context.Context, namespace string) {
 	delay := firstAsk
 	for d.waiting(namespace) && ctx.Err() == nil {
@@ -120,7 +125,8 @@ func (d *deferredDeletes) settle(ctx context.Context, namespace string) {
 	}
 }
 
-// end takes note that a namespace ends: its policies stay as they are, and nobody needs to wait for their deletion.
+// markTerminating records that a namespace is terminating. Its policies stay in effect, so CatchUp must not wait for
+// their deletion.
 func (d *deferredDeletes) end(namespace string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -136,7 +142,7 @@ func (d *deferredDeletes) names(namespace string) []string {
 	return slices.Clone(d.held[namespace])
 }
 
-// waiting says whether anything is held, and if not forgets the namespace.
+// hasPending reports whether namespace has deferred deletions. If not, it removes the namespace's state.
 func (d *deferredDeletes) waiting(namespace string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -148,7 +154,7 @@ func (d *deferredDeletes) waiting(namespace string) bool {
 	return true
 }
 
-// release lets go those of the names that are still held.
+// applyDeletions applies the deletions among names that are still deferred.
 func (d *deferredDeletes) release(namespace string, names []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -161,7 +167,7 @@ func (d *deferredDeletes) release(namespace string, names []string) {
 	})
 }
 
-// decided returns when the API server says that the namespace is not being deleted, or is gone.
+// awaitActiveOrGone returns nil once the API server shows that the namespace is not terminating or no longer exists.
 func (d *deferredDeletes) decided(ctx context.Context, namespace string) error {
 	spaces := d.client.CoreV1().Namespaces()
 	one := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, namespace).String()}

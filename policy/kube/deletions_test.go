@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// watched is a watch that has handed over policy a/b.
+// startWatchWithPolicy runs a Watch on a fake client, and returns after it has delivered the policy a/b.
 func watched(t *testing.T, objects ...runtime.Object) (*fake.Clientset, <-chan Change) {
 	t.Helper()
 	np := read(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}}}`)
@@ -45,7 +45,8 @@ func watched(t *testing.T, objects ...runtime.Object) (*fake.Clientset, <-chan C
 	return client, changes
 }
 
-// awaitWatch: the fake forgets what comes between a list and the watch that follows; the API server does not.
+// awaitWatch waits until resource is watched. Unlike a real API server, the fake loses changes made between a list and
+// the following watch.
 func awaitWatch(t *testing.T, client *fake.Clientset, resource string) {
 	t.Helper()
 	watching := func(a clienttesting.Action) bool { return a.Matches("watch", resource) }
@@ -70,8 +71,8 @@ func quiet(t *testing.T, changes <-chan Change) {
 	}
 }
 
-// TestPolicyOutlivesItsNamespacesPods is CVE-2024-7598: in a namespace that is deleted, the policies went before the
-// pods that they isolated.
+// TestPolicyStaysUntilTerminatingNamespaceIsGone covers CVE-2024-7598, in which a terminating namespace's policies were
+// deleted before the pods that they isolated.
 func TestPolicyOutlivesItsNamespacesPods(t *testing.T) {
 	client, changes := watched(t, namespace(true))
 	if err := client.NetworkingV1().NetworkPolicies("a").Delete(t.Context(), "b", metav1.DeleteOptions{}); err != nil {
@@ -109,7 +110,7 @@ func TestPolicyThatComesBackIsNotForgotten(t *testing.T) {
 func TestPolicyStaysWhileNobodySaysWhy(t *testing.T) {
 	client, changes := watched(t, namespace(false))
 	away := make(chan struct{})
-	client.Lock() // PrependReactor itself does not
+	client.Lock() // PrependReactor does not lock the fake client itself
 	client.PrependReactor("list", "namespaces", func(clienttesting.Action) (bool, runtime.Object, error) {
 		select {
 		case <-away:
@@ -129,8 +130,8 @@ func TestPolicyStaysWhileNobodySaysWhy(t *testing.T) {
 	}
 }
 
-// TestEndingNamespaceIsNotWaitedFor: policies that stay because their namespace ends, perhaps for ever, hold up nobody who
-// wants to know whether all policies are known.
+// TestCatchUpIgnoresPoliciesOfTerminatingNamespace checks that CatchUpIn does not wait for deferred deletions, because
+// a namespace may be terminating forever.
 func TestEndingNamespaceIsNotWaitedFor(t *testing.T) {
 	client := fake.NewClientset(namespace(true))
 	w, err := New(client, names(), func(c Change) { t.Errorf("%+v", c) })
@@ -151,8 +152,8 @@ func TestEndingNamespaceIsNotWaitedFor(t *testing.T) {
 	<-done
 }
 
-// TestOrderedDeletionsAreNotAskedAbout: where the cluster deletes a namespace's pods before its policies, a deletion in one that stays
-// passes at once. In one that ends it waits there, too, and so do all where the order is not known.
+// TestOrderedDeletionSkipsNamespaceCheck checks that a deletion is applied without a request only if the cluster
+// deletes pods before policies and the namespace is active.
 func TestOrderedDeletionsAreNotAskedAbout(t *testing.T) {
 	for name, c := range map[string]struct {
 		server string

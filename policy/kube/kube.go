@@ -1,13 +1,15 @@
-// Package kube is the edge between the API server's NetworkPolicy and ClusterNetworkPolicy objects and the policy model.
+// Package kube watches NetworkPolicies and ClusterNetworkPolicies, translates them to the model of package policy, and
+// writes the status conditions of ClusterNetworkPolicies. Translate, TranslateCluster and Conditions do no I/O.
 //
-// Input: a watch of all of them. Output: policies of the model, each with the problems found in it. Translate and
-// TranslateCluster, the step between, are pure. Invariant: what cannot be translated closes and never opens. The pods
-// that a policy selects stay subjects, a rule with a problem accepts nothing (or denies all, if it was not to accept), and
-// the problem names policy, field and fix. Only a ClusterNetworkPolicy that was understood and then gets a field of
-// another type keeps what it meant before, as long as the watch runs. A policy whose namespace is being deleted stays until
-// the namespace is gone. Conditions, pure too, is what the status of ClusterNetworkPolicies is to say.
+// Invariants:
+//   - Anything that cannot be translated fails closed. The selected pods stay subject to the policy, and an invalid
+//     rule matches nothing if it is an Accept rule, or denies everything otherwise. A Problem names the policy, field
+//     and fix.
+//   - As an exception, a ClusterNetworkPolicy that is updated with a field of an unexpected type keeps its previous
+//     version, as long as the watch runs.
+//   - The policies of a terminating namespace stay in effect until the namespace is gone.
 //
-// Out of scope: what a policy means (policy) and how it is enforced (policy/compile).
+// Out of scope: policy semantics (policy) and enforcement (policy/compile).
 package kube
 
 import (
@@ -28,29 +30,30 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Change is what became of one policy. Put is nil when it was deleted. Object is that of a ClusterNetworkPolicy.
+// Change is an addition, update or deletion of one policy. Put is nil for a deletion. Object is set only when a
+// ClusterNetworkPolicy is added or updated.
 type Change struct {
 	Name     policy.Name
-	UID      string // of the policy that was put
+	UID      string // UID of the added or updated policy
 	Put      *policy.Policy
 	Problems []Problem
 	Object   *Object
 }
 
-// Watch watches NetworkPolicies.
+// Watch watches the NetworkPolicies of all namespaces and delivers their translations to a sink.
 type Watch struct {
-	names    metadata.Getter // of NetworkPolicies
+	names    metadata.Getter // lists NetworkPolicy metadata
 	informer cache.SharedIndexInformer
 	handler  cache.ResourceEventHandlerRegistration
 	given    *deliveredVersions
 	leaving  *deferredDeletes
-	// Stays reports whether a namespace is there and nobody deletes it, as far as its watch has said. It is set before Run; without it each
-	// deletion waits for the API server's answer.
+	// Stays reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
+	// it is nil, every policy deletion waits for a request to the API server.
 	Stays func(namespace string) bool
 }
 
-// New prepares the watch; Run starts it. sink is called by one goroutine at a time. What there is in a namespace is asked of
-// names: whole policies, for every pod that starts, could be more than there is memory for.
+// New returns a Watch that calls sink for each change, from one goroutine at a time. Run starts it. CatchUp lists
+// policies through the metadata client names, because listing full objects for every pod start could exhaust memory.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
 	policies := paging.ListWatch(client, client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", compact)
 	w := &Watch{
@@ -86,7 +89,7 @@ func New(client kubernetes.Interface, names metadata.Interface, sink func(Change
 	return w, nil
 }
 
-// Run watches until ctx is done.
+// Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
 	var g errgroup.Group
 	g.Go(func() error { w.leaving.run(ctx); return nil })
@@ -94,15 +97,15 @@ func (w *Watch) Run(ctx context.Context) error {
 	return g.Wait()
 }
 
-// HasSynced says whether the sink has been given every policy once.
+// HasSynced reports whether the sink has received the initial list of policies.
 func (w *Watch) HasSynced() bool { return w.handler.HasSynced() }
 
-// CatchUp returns when the sink has been given all policies of the pod's namespace as the API server has them now.
+// CatchUp calls CatchUpIn for the pod's namespace.
 func (w *Watch) CatchUp(ctx context.Context, pod identity.PodKey) error {
 	return w.CatchUpIn(ctx, pod.Namespace)
 }
 
-// CatchUpIn returns when the sink has been given all policies of a namespace as the API server has them now.
+// CatchUpIn blocks until the sink has received the current version of every policy in namespace.
 func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
 	return w.given.catchUp(ctx, func(ctx context.Context) (inventories, error) {
 		now, err := w.take(ctx, namespace)
@@ -113,7 +116,7 @@ func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
 	})
 }
 
-// CatchUpAll returns when the sink has been given all policies of the cluster as the API server has them now.
+// CatchUpAll blocks until the sink has received the current version of every NetworkPolicy.
 func (w *Watch) CatchUpAll(ctx context.Context) error {
 	return w.given.catchUp(ctx, func(ctx context.Context) (inventories, error) {
 		now, err := w.take(ctx, metav1.NamespaceAll)
@@ -125,7 +128,7 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 // namesPerPage is large because metadata is small, and pod starts wait for these requests.
 const namesPerPage = 5000
 
-// take asks for what policies there are in a namespace.
+// listVersions lists the names and resource versions of the policies in namespace, which may be metav1.NamespaceAll.
 func (w *Watch) take(ctx context.Context, namespace string) (inventories, error) {
 	now := inventories{spaces: map[string]inventory{}}
 	var err error
@@ -146,7 +149,8 @@ func (w *Watch) take(ctx context.Context, namespace string) (inventories, error)
 	return now, nil
 }
 
-// compact replaces a policy with its translation, whose rules the cache then shares with the sink.
+// translateForCache is the informer's transform. It replaces a policy with its translation, so that the cache and the
+// sink share one copy of the rules.
 func compact(obj any) (any, error) {
 	obj, err := slim(obj)
 	np, ok := obj.(*networkingv1.NetworkPolicy)
@@ -157,7 +161,8 @@ func compact(obj any) (any, error) {
 	return paging.NewCompact(np, Change{Name: p.Key(), UID: string(np.UID), Put: &p, Problems: problems}), nil
 }
 
-// slim keeps what Translate reads, and of too many rules one more than it reads: this way it says so.
+// stripUnusedFields returns a copy of a policy with only the fields that Translate reads. It truncates oversized rule
+// lists, but leaves one excess rule so that Translate reports the problem.
 func slim(obj any) (any, error) {
 	np, ok := obj.(*networkingv1.NetworkPolicy)
 	if !ok {
@@ -174,7 +179,7 @@ func slim(obj any) (any, error) {
 	return slimmed, nil
 }
 
-// few is rules, or a copy of as many as may be kept, so that the others' memory is free.
+// truncateRules returns rules, or a copy of its first MaxRules+1 elements so that the rest can be garbage collected.
 func few[T any](rules []T) []T {
 	if len(rules) <= policy.MaxRules {
 		return rules

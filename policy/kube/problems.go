@@ -12,11 +12,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Problems are what could not be understood, of all policies. The zero value has none. Its methods may be called at the same time.
+// Problems tracks the current validation problems and expiry times of all policies. The zero value is ready to use, and
+// it is safe for concurrent use.
 type Problems struct {
 	mu  sync.Mutex
 	all map[policy.Name]refusal
-	// terms are the policies that are enforced until some time.
+	// expiries holds the enforced policies that have an end time.
 	terms map[policy.Name]lapse
 }
 
@@ -30,7 +31,7 @@ type refusal struct {
 	problems []Problem
 }
 
-// Replace says what is wrong with a policy now, and returns what was not wrong before.
+// Replace updates the problems of the policy in c, and returns those that are new.
 func (p *Problems) Replace(c Change) []Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -52,7 +53,7 @@ func (p *Problems) Replace(c Change) []Problem {
 	return slices.DeleteFunc(slices.Clone(c.Problems), func(q Problem) bool { return before[q] })
 }
 
-// List returns all of them, sorted.
+// List returns the messages of all current problems, sorted.
 func (p *Problems) List() []string {
 	var out []string
 	for _, r := range p.refusals() {
@@ -64,13 +65,14 @@ func (p *Problems) List() []string {
 	return out
 }
 
-// The reasons for which people are to hear of a policy.
+// Reasons for the Kubernetes Events about a policy.
 const (
-	Refused = "PolicyRefused" // it has problems
-	Lapsed  = "PolicyLapsed"  // its time is over
+	Refused = "PolicyRefused" // the policy has validation problems
+	Lapsed  = "PolicyLapsed"  // the policy's enforcement window has expired
 )
 
-// Each calls a function for each policy that has problems, in order, and then for each that has lapsed, with what a person is to hear of it.
+// Each calls do for each policy with problems, and then for each expired policy, both sorted by name. text is a
+// human-readable message.
 func (p *Problems) Each(do func(o policy.Name, uid, reason, text string)) {
 	all := p.refusals()
 	slices.SortFunc(all, func(a, b refusal) int {

@@ -7,7 +7,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestProblemsOfPolicies: each policy's are there once, as they are now.
+// TestProblemsReplaceKeepsLatestPerPolicy also checks that Replace returns only the new problems.
 func TestProblemsOfPolicies(t *testing.T) {
 	var p Problems
 	change := func(namespace, name, uid string, fields ...string) Change {

@@ -13,10 +13,14 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// readObject is TranslateCluster for an object of any form, as one of another release of the definition may have it. A
-// part of another form counts as one with a mistake in it: a rule closes; a policy whose tier, priority or subject is not
-// read is asked first of those that it may stand among, there accepts nothing, and denies what it passes; a direction
-// whose rules are no list denies all. unread are the problems of such parts alone, problems those and all others.
+// translateUnstructured is TranslateCluster for an object that may not match the supported schema, such as one from
+// another release of the CRD. A part that cannot be decoded is treated as invalid:
+//   - A rule fails closed.
+//   - If it is the tier, priority or subject, the policy gets the earliest position or widest scope that it could have.
+//     Its Accept rules then match nothing, and its Pass rules deny.
+//   - A direction whose rules are not a list denies everything.
+//
+// decodeProblems lists the parts that could not be decoded. problems includes them and all other problems.
 func readObject(u *unstructured.Unstructured) (p policy.Policy, unread, problems []Problem) {
 	r := reading{translation{policy: policy.Name{Name: u.GetName()}}}
 	cnp := policyv1alpha2.ClusterNetworkPolicy{Spec: r.spec(u.Object["spec"])}
@@ -32,7 +36,8 @@ func readObject(u *unstructured.Unstructured) (p policy.Policy, unread, problems
 	return p, r.problems, append(slices.Clone(r.problems), problems...)
 }
 
-// reading gathers the parts that are of another form. They stay empty.
+// specDecoder decodes a policy's spec field by field. A field that cannot be decoded stays zero and is recorded as a
+// problem.
 type reading struct{ translation }
 
 func (r *reading) unread(field string, err error) {
@@ -65,7 +70,8 @@ func part[T any](r *reading, fields map[string]any, name string) T {
 	return out
 }
 
-// parts keeps of a rule that is not read its place and its action: without peers it closes. One without an action denies.
+// decodeRules decodes a list of rules. A rule that cannot be decoded keeps only its index and action, and fails closed
+// because it has no peers. Without a valid action it denies everything.
 func parts[T any](r *reading, fields map[string]any, name string) []T {
 	list, err := decode[[]any](fields[name])
 	if err != nil {
@@ -83,7 +89,7 @@ func parts[T any](r *reading, fields map[string]any, name string) []T {
 	return rules
 }
 
-// decode is all of a value or, with an error, nothing of it.
+// decodeValue converts the unstructured value v to T. On error it returns the zero T, never a partial result.
 func decode[T any](v any) (T, error) {
 	var box struct {
 		Value T `json:"value"`
@@ -96,7 +102,7 @@ func decode[T any](v any) (T, error) {
 	return box.Value, nil
 }
 
-// readConditions leaves out those of another form: they are of others.
+// readConditions returns the status conditions of u. It skips malformed ones, which Kith did not write.
 func readConditions(u *unstructured.Unstructured) []metav1.Condition {
 	status, _ := u.Object["status"].(map[string]any)
 	list, _ := status["conditions"].([]any)

@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestUnreadPartsClose: a part of another form closes as a wrong value does, and the others keep their meaning.
+// TestUndecodableFieldsFailClosed checks that a field of the wrong type is treated like an invalid value, and that the
+// other fields keep their meaning.
 func TestUnreadPartsClose(t *testing.T) {
 	const (
 		head  = `metadata: {name: b}, spec: {tier: Baseline, priority: 7, subject: {pods: {podSelector: {matchLabels: {app: x}}}}`
@@ -64,9 +65,9 @@ func withPriority(t *testing.T, version string, priority any) *unstructured.Unst
 	return u
 }
 
-// TestUnreadObject: a policy of another form that is there when the agent starts denies what it denies, is reported as refused,
-// and keeps no ADD waiting. One that is known keeps its meaning. A good version heals, as does a deletion, after which
-// nothing is known.
+// TestUndecodablePolicyKeepsPreviousVersion checks that an undecodable policy keeps its last good version, or fails
+// closed if there is none: at startup, or after it was deleted or re-created. It is reported as refused and does not
+// block CatchUp.
 func TestUnreadObject(t *testing.T) {
 	var known atomic.Bool
 	known.Store(true)
@@ -102,7 +103,8 @@ func TestUnreadObject(t *testing.T) {
 	is("bad, and known", 5, 1)
 	update(withPriority(t, "4", int64(6)))
 	is("healed again", 6, 0)
-	for i, mode := range []string{"audit", "enforce"} { // an unread part keeps no policy in audit mode
+	// the mode annotation applies even if the spec cannot be decoded
+	for i, mode := range []string{"audit", "enforce"} {
 		u := withPriority(t, "4"+mode, any([]any{int64(6), "five"}[i]))
 		u.SetAnnotations(map[string]string{identity.ModeKey: mode})
 		update(u)
@@ -128,7 +130,6 @@ func TestUnreadObject(t *testing.T) {
 	is("bad after the deletion", 0, 1)
 }
 
-// TestConditionsOfOthers: a condition of another form does not hide ours.
 func TestConditionsOfOthers(t *testing.T) {
 	got := readConditions(object(t, `{status: {conditions: [{type: Accepted, status: "True"}, {type: 5}, later]}}`))
 	if d := cmp.Diff([]metav1.Condition{{Type: ConditionAccepted, Status: metav1.ConditionTrue}}, got); d != "" {
@@ -139,8 +140,8 @@ func TestConditionsOfOthers(t *testing.T) {
 	}
 }
 
-// FuzzReadObject: an object of whatever form is read, with a problem if it is not of ours, and without if it means the same
-// to who reads it whole.
+// FuzzReadObject checks that translateUnstructured reports a decoding problem exactly if the object does not match the
+// schema, and otherwise agrees with TranslateCluster.
 func FuzzReadObject(f *testing.F) {
 	f.Add(denyAll)
 	f.Add(`{spec: {tier: Admin, priority: 1.5, subject: {namespaces: {matchLabels: {a: 1}}}, egress: [{action: [], to: 5}, null, {to: [null]}]}}`)

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestRulesAreBounded: of a policy with very many rules, each of which takes three bytes to write, a bounded number is kept,
-// those behind allow nothing, and a problem says so.
+// TestRulesBeyondMaxRulesAreDropped checks that a policy with very many empty rules keeps only MaxRules per direction
+// in memory, and gets a problem.
 func TestRulesAreBounded(t *testing.T) {
 	np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "many"}}
 	np.Spec.Ingress = make([]networkingv1.NetworkPolicyIngressRule, 10*policy.MaxRules)

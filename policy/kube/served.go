@@ -16,15 +16,15 @@ import (
 // ClusterGroup is the API group of ClusterNetworkPolicies.
 const ClusterGroup = "policy.networking.k8s.io"
 
-// ClusterVersions are the versions of the kind that are known here, the newest first. Their schema is the same.
+// ClusterVersions returns the supported API versions of ClusterNetworkPolicy, newest first. They have the same schema.
 func ClusterVersions() []string { return []string{"v1beta1", "v1alpha2"} }
 
-// served is the kind in whatever version the API server serves. Its objects are the same in each, and so are their versions
-// and what a watch goes on from: who changes from one to another misses nothing.
+// versionedClient accesses ClusterNetworkPolicies in whichever API version is served. All versions share the same
+// objects and resource versions, so a watch can resume in another version without missing events.
 type served struct {
 	versions []schema.GroupVersion
 	clients  []dynamic.ResourceInterface
-	last     atomic.Int32 // which of them answered last
+	last     atomic.Int32 // index of the version that last succeeded
 }
 
 func newServed(client dynamic.Interface) *served {
@@ -37,7 +37,7 @@ func newServed(client dynamic.Interface) *served {
 	return s
 }
 
-// try does something in the version that answered last, and where that is not found, in the others.
+// withAnyVersion calls do with the version that last succeeded. If that returns NotFound, it tries the other versions.
 func (s *served) try(do func(dynamic.ResourceInterface, schema.GroupVersion) error) error {
 	last := int(s.last.Load())
 	err := do(s.clients[last], s.versions[last])
@@ -54,7 +54,7 @@ func (s *served) try(do func(dynamic.ResourceInterface, schema.GroupVersion) err
 	return err
 }
 
-// newest does something in the newest version that is found.
+// withNewestVersion calls do with each version, newest first, until it returns something other than NotFound.
 func (s *served) newest(do func(dynamic.ResourceInterface) error) (err error) {
 	for i, c := range s.clients {
 		if err = do(c); !apierrors.IsNotFound(err) {
@@ -67,8 +67,8 @@ func (s *served) newest(do func(dynamic.ResourceInterface) error) (err error) {
 	return err
 }
 
-// listWatch lists and watches the newest. When a definition changes, the API server ends all watches of the kind: the next one
-// begins in the version that is then the newest, where the last one ended, and with the objects that are there.
+// listWatch returns a ListerWatcher for the newest served version. The API server closes all watches when the CRD
+// changes, so the next watch picks the newest version again and resumes from the same resource version.
 func (s *served) listWatch(client any) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (list runtime.Object, err error) {

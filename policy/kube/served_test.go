@@ -15,12 +15,12 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// definitions is what an API server serves, and the watches that it ends when that changes.
+// fakeCRD models the API versions that a CRD serves. Changing them closes all watches, as the API server does.
 type definitions struct {
 	mu      sync.Mutex
 	served  map[string]bool
 	watches []watch.Interface
-	watched []string // the version of each
+	watched []string // API version of every watch started so far
 }
 
 func (d *definitions) serves(version string) bool {
@@ -42,7 +42,8 @@ func (d *definitions) serve(versions ...string) {
 	d.watches = nil
 }
 
-// watchedNow is the version of the watch that has begun since the definitions changed.
+// watchedVersion returns the API version of the current watch, or "" if none has started since the served versions
+// changed.
 func (d *definitions) watchedNow() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -52,8 +53,8 @@ func (d *definitions) watchedNow() string {
 	return d.watched[len(d.watched)-1]
 }
 
-// TestVersionsChange: the newest version that is served is watched, also when another one comes or goes; nothing that policies
-// mean is lost then, and who asks in between is answered.
+// TestClusterWatchFollowsNewestServedVersion checks that the watch switches versions as they are added and removed,
+// without dropping a policy or failing CatchUp.
 func TestVersionsChange(t *testing.T) {
 	older, newer := object(t, denyAll), object(t, denyAll)
 	newer.SetAPIVersion(ClusterGroup + "/" + newerPolicies.Version)
@@ -120,7 +121,6 @@ func TestVersionsChange(t *testing.T) {
 	}
 }
 
-// TestStatusInTheServedVersion: conditions are written in a version that is served.
 func TestStatusInTheServedVersion(t *testing.T) {
 	for _, version := range ClusterVersions() {
 		client := servingClient(func(v string) bool { return v == version })

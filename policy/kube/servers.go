@@ -16,7 +16,8 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// Where the cluster's names are served: kubeadm, kind and most distributions label the Service so, whatever serves them.
+// The namespace and label of the cluster's DNS Service. kubeadm, kind and most distributions use them regardless of the
+// DNS implementation.
 const (
 	dnsNamespace = metav1.NamespaceSystem
 	dnsLabel     = "k8s-app=kube-dns"
@@ -29,8 +30,8 @@ type NameServers struct {
 	slices   cache.SharedIndexInformer
 }
 
-// NewNameServers prepares the watch; Run starts it. changed is called after each change of what Addresses returns, by one
-// goroutine at a time: the last call sees the last change.
+// NewNameServers returns a watch of the DNS Service; Run starts it. It calls changed, from one goroutine at a time,
+// after each change that may affect Addresses.
 func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, error) {
 	f := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithNamespace(dnsNamespace),
 		informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.LabelSelector = dnsLabel }))
@@ -53,25 +54,25 @@ func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, 
 	return n, nil
 }
 
-// Run watches until ctx is done.
+// Run watches until ctx is canceled.
 func (n *NameServers) Run(ctx context.Context) error {
 	var g errgroup.Group
 	g.Go(func() error { n.services.RunWithContext(ctx); return nil })
 	g.Go(func() error { n.slices.RunWithContext(ctx); return nil })
 	if cache.WaitForCacheSync(ctx.Done(), n.hasSynced) {
-		n.changed() // there may be none
+		n.changed() // notify after the initial sync even if there were no objects
 	}
 	return g.Wait()
 }
 
 func (n *NameServers) hasSynced() bool { return n.services.HasSynced() && n.slices.HasSynced() }
 
-// Addresses are those that pods may ask, sorted; false: not known yet.
+// Addresses returns the sorted cluster IPs and endpoint IPs of the DNS Service, and whether the watch has synced.
 func (n *NameServers) Addresses() ([]netip.Addr, bool) {
 	var out []netip.Addr
 	add := func(texts ...string) {
 		for _, text := range texts {
-			if addr, err := netip.ParseAddr(text); err == nil { // a headless Service's is None
+			if addr, err := netip.ParseAddr(text); err == nil { // skips "None", the cluster IP of a headless Service
 				out = append(out, addr.Unmap())
 			}
 		}

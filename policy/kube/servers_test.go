@@ -12,8 +12,8 @@ import (
 	"k8s.io/client-go/kubernetes/fake"
 )
 
-// TestNameServers: the cluster's name servers are the addresses of the labelled Services and of what is behind them, as they
-// are now; a Service without an address has none; other Services do not count.
+// TestNameServersTrackDNSServiceAndEndpoints checks that Addresses follows changes to the DNS Service and its
+// EndpointSlices, and ignores the cluster IP of a headless Service.
 func TestNameServers(t *testing.T) {
 	meta := func(namespace, name, app string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"k8s-app": app}}

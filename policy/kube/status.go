@@ -11,18 +11,19 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// AppliedPolicies are the ClusterNetworkPolicies that the kernel's rules are made of, and the digest of those that the kernel
-// has. The zero value has none.
+// AppliedPolicies tracks the ClusterNetworkPolicies that this node's rules are compiled from, and the digest of those
+// that have been committed to the kernel. The zero value is ready to use.
 type AppliedPolicies struct {
 	mu     sync.Mutex
 	all    map[string]Object
-	taken  bool // something, since the kernel was written
+	taken  bool // a policy has changed since the last commit
 	kernel string
 
 	changed task.Signal
 }
 
-// Take takes in a change. It is called with the rest of the rules' input, so that a write has all that was taken before it.
+// Take records a change, and ignores NetworkPolicies. The caller must pass it together with the compiler's other input,
+// so that the next commit includes every change recorded before it.
 func (p *AppliedPolicies) Take(c Change) {
 	if c.Name.Namespace != "" {
 		return
@@ -40,7 +41,7 @@ func (p *AppliedPolicies) Take(c Change) {
 	p.changed.Notify()
 }
 
-// Written notes that the kernel has all that was taken.
+// Written records that all changes passed to Take have been committed to the kernel.
 func (p *AppliedPolicies) Written() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -50,28 +51,28 @@ func (p *AppliedPolicies) Written() {
 	}
 }
 
-// Changed returns a new subscription to changes of List and of Digest.
+// Changed returns a new channel that is signaled when the result of List or Digest changes.
 func (p *AppliedPolicies) Changed() <-chan struct{} { return p.changed.Subscribe() }
 
-// List returns what was taken, in no order.
+// List returns the current policies, in no particular order.
 func (p *AppliedPolicies) List() []Object {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Collect(maps.Values(p.all))
 }
 
-// Digest returns that of what the kernel has; empty: nothing is known of the kernel yet.
+// Digest returns the digest of the policies in the kernel, or "" before the first commit.
 func (p *AppliedPolicies) Digest() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.kernel
 }
 
-// publishEvery is how often it is looked at whether somebody has undone what was published.
+// republishInterval is how often the digest is published again, in case another client has overwritten it.
 const publishEvery = 5 * time.Second
 
-// Publish tells publish the digest of what the kernel has when that changes, and again and again until ctx ends: somebody may undo
-// what it has written. It ends with an error of publish.
+// Publish calls publish with the digest of the committed policies whenever it changes, and periodically in case it was
+// overwritten. It returns when ctx is canceled or publish fails.
 func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Context, string) error) error {
 	changed := p.Changed()
 	for {
@@ -80,7 +81,7 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 				return err
 			}
 		}
-		rested := time.After(settled) // all agents hear of what is published: many changes at once are one
+		rested := time.After(settled) // coalesce bursts of changes, because every agent receives each update
 		select {
 		case <-ctx.Done():
 			return nil
@@ -96,11 +97,13 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 }
 
 const (
-	// settled is how long what nodes enforce must stay the same before conditions say it.
+	// debounceDelay is how long the nodes' digests must be stable before conditions are written. It is also the minimum
+	// interval between published digests.
 	settled = time.Second
-	// rest is the time between two looks when the last found nothing new: this node may have become the one that writes conditions.
+	// idlePollInterval is the interval between polls while nothing changes. Polling detects that this node has become
+	// the status writer.
 	rest = 5 * time.Second
-	// lastWait is the longest pause after conditions could not be written.
+	// maxWriteRetryDelay limits the backoff after a failure to write conditions.
 	lastWait = 5 * time.Second
 )
 
@@ -112,17 +115,18 @@ type StatusWriter struct {
 	set      func(context.Context, Status) error
 
 	seen map[string]string
-	last string // the digest of the policies when looked at last
-	same bool   // the last look found nothing new
+	last string // digest of the policies at the last poll
+	same bool   // the last poll found no change
 }
 
-// NewStatusWriter makes one that writes by set. It asks for the policies, which are none as long as another node writes, and
-// for the digest of what each node enforces.
+// NewStatusWriter returns a StatusWriter that writes conditions with set. policies must return none while another node
+// is the writer. nodes returns each node's policy digest.
 func NewStatusWriter(log *slog.Logger, policies func() []Object, nodes func() map[string]string, set func(context.Context, Status) error) *StatusWriter {
 	return &StatusWriter{log: log, policies: policies, nodes: nodes, set: set}
 }
 
-// Run keeps the conditions true until ctx ends. It looks soon after it has received that policies, or what nodes enforce, may be others.
+// Run keeps the conditions up to date until ctx is canceled. A signal on policies or nodes triggers a poll after
+// debounceDelay.
 func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{}) {
 	for wait := settled; ; {
 		select {
@@ -150,7 +154,8 @@ func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{})
 	}
 }
 
-// look writes what is to be written, once nothing has changed since the last look.
+// poll writes any outdated conditions, but only if the policies and the nodes' digests are unchanged since the previous
+// poll.
 func (w *StatusWriter) look(ctx context.Context) error {
 	policies := w.policies()
 	if w.same = len(policies) == 0; w.same {

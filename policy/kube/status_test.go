@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestConditionsSettle holds that conditions are written when nothing has changed between two looks, and that what was
-// not written is tried again.
+// TestStatusWriterDebouncesAndRetries checks that conditions are written only if nothing changed between two polls, and
+// that a failed write is retried.
 func TestConditionsSettle(t *testing.T) {
 	object := Object{Name: "a", UID: "1", Generation: 1}
 	digest := Digest([]Object{object})
@@ -43,7 +43,7 @@ func TestConditionsSettle(t *testing.T) {
 	}
 }
 
-// TestStatusRests holds that conditions follow a change within three seconds, and that nothing to say costs next to no looks.
+// TestStatusWriterPollsRarelyWhenIdle also checks that conditions are written within three seconds of a change.
 func TestStatusRests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -71,7 +71,7 @@ func TestStatusRests(t *testing.T) {
 	})
 }
 
-// TestWrittenIsPublished holds that what the kernel has is published when it changes, not when it is looked at next.
+// TestPublishSendsDigestRightAfterCommit checks that a new digest does not wait for the periodic republish.
 func TestWrittenIsPublished(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())

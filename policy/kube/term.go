@@ -8,13 +8,13 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TermFields begins the fields where a policy says when it is enforced.
+// TermFields is the common prefix of the field paths of the enforce-from and enforce-until annotations.
 const TermFields = "metadata.annotations.kith.network/enforce-"
 
-// longestTime is how much of a time is read, in bytes.
+// maxTimestampBytes limits how much of a time annotation is cached and shown in a problem.
 const longestTime = 64
 
-// slimAnnotations keeps what Translate reads of them, and no more of each than people are shown.
+// relevantAnnotations returns only the annotations that Translate reads, truncated to the length that a problem shows.
 func slimAnnotations(all map[string]string) map[string]string {
 	var kept map[string]string
 	keep := func(key, text string) {
@@ -34,7 +34,8 @@ func slimAnnotations(all map[string]string) map[string]string {
 	return kept
 }
 
-// term reads from when and until when a policy is enforced. One that is not clear is enforced all the time.
+// enforcementWindow parses a policy's enforce-from and enforce-until annotations. If they are invalid, it records a
+// problem and returns the zero Term, so that the policy is always enforced.
 func (t *translation) term(annotations map[string]string) policy.Term {
 	understood := true
 	read := func(key string) time.Time {

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestTerms: a policy is enforced for a time where that is clearly said, and all the time where it is not.
+// TestTranslateParsesEnforcementWindow also checks that a policy with an invalid window is always enforced.
 func TestTerms(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2026, 3, 4, hour, 0, 0, 0, time.UTC) }
 	for _, tt := range []struct {
@@ -49,7 +49,8 @@ func TestTerms(t *testing.T) {
 	}
 }
 
-// TestLapsesAreSaid: people hear until when a policy is enforced, and since when it is not.
+// TestExpiryIsReportedInEventsAndConditions checks the messages before and after a policy's end time, and that the end
+// time is part of the digest.
 func TestLapsesAreSaid(t *testing.T) {
 	var p Problems
 	for name, until := range map[string]time.Time{"over": time.Now().Add(-time.Minute), "not-yet": time.Now().Add(time.Minute)} {

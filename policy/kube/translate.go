@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Problem is a part of a policy that cannot be understood, and what to do about it.
+// Problem is an invalid or unsupported field of a policy, with a suggested fix.
 type Problem struct {
 	Policy  policy.Name
 	Field   string
@@ -33,8 +33,8 @@ func (p Problem) Error() string {
 	return fmt.Sprintf("%s %s: %s: %s; %s", kind, p.Policy, p.Field, p.Message, p.Fix)
 }
 
-// Translate is the policy of the model that an API object means. Where there are problems, the result allows less than
-// the object may have meant, never more.
+// Translate converts a NetworkPolicy to the policy model. Invalid parts fail closed: the result may allow less than the
+// author intended, but never more.
 func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 	t := translation{policy: policy.Name{Namespace: np.Namespace, Name: np.Name}}
 	p := policy.Policy{Namespace: np.Namespace, Name: np.Name, Subject: t.subject(np.Spec.PodSelector)}
@@ -48,7 +48,8 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 	for i, r := range np.Spec.Egress[:len(out)] {
 		out[i] = t.rule(fmt.Sprintf("spec.egress[%d]", i), "to", r.To, r.Ports)
 	}
-	// Rules of a direction that the policy leaves out are without effect; the API server checks them all the same.
+	// Rules for a direction that is not in policyTypes have no effect. They were validated above, as the API server
+	// does.
 	if ingress {
 		p.Ingress = &in
 	}
@@ -62,10 +63,10 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 	return p, t.problems
 }
 
-// ModeField is where a policy says whether it is enforced.
+// ModeField is the field path of the annotation that selects audit or enforce mode.
 const ModeField = "metadata.annotations." + identity.ModeKey
 
-// mode: a policy that is not clearly in audit mode is enforced.
+// parseMode returns the mode in a policy's annotations. An invalid value is recorded as a problem and means Enforce.
 func (t *translation) mode(annotations map[string]string) policy.Mode {
 	text, said := identity.ModeOf(annotations)
 	if !said {
@@ -78,7 +79,8 @@ func (t *translation) mode(annotations map[string]string) policy.Mode {
 	return m
 }
 
-// count is how many of a direction's rules are read.
+// limitRuleCount returns how many of a direction's rules to translate, and records a problem if there are more than
+// MaxRules.
 func (t *translation) count(direction string, rules int) int {
 	if rules <= policy.MaxRules {
 		return rules
@@ -88,8 +90,8 @@ func (t *translation) count(direction string, rules int) int {
 	return policy.MaxRules
 }
 
-// allowNothing is for a policy that isolates more than it may have meant to: a rule would add to what other policies
-// allow to pods that it did not mean.
+// allowNothing makes every rule match nothing. It is used if the pod selector or policy types are invalid: the policy
+// then applies more widely than intended, and its rules could open access to pods that other policies isolate.
 func allowNothing(directions ...*policy.Rules) {
 	for _, rules := range directions {
 		if rules != nil {
@@ -98,7 +100,7 @@ func allowNothing(directions ...*policy.Rules) {
 	}
 }
 
-// translation gathers the problems of one policy.
+// translator converts the fields of one policy and collects their problems.
 type translation struct {
 	policy   policy.Name
 	problems []Problem
@@ -108,7 +110,7 @@ func (t *translation) problem(field, fix, format string, args ...any) {
 	t.problems = append(t.problems, Problem{t.policy, field, fmt.Sprintf(format, args...), fix})
 }
 
-// subject: when it cannot be known which pods are meant, it is all of the namespace.
+// subjectSelector converts spec.podSelector. An invalid selector selects all pods of the namespace.
 func (t *translation) subject(s metav1.LabelSelector) labels.Selector {
 	if sel, ok := t.selector("spec.podSelector", &s); ok {
 		return sel
@@ -116,9 +118,8 @@ func (t *translation) subject(s metav1.LabelSelector) labels.Selector {
 	return labels.Everything()
 }
 
-// types: "If this field is not specified, it will default based on the existence of ingress or egress rules; policies
-// that contain an egress section are assumed to affect egress, and all policies (whether or not they contain an
-// ingress section) are assumed to affect ingress."
+// policyTypes reports which directions a policy isolates. As in the API, an empty list means ingress, plus egress if
+// there are egress rules. An invalid type isolates both.
 func (t *translation) types(s networkingv1.NetworkPolicySpec) (ingress, egress bool) {
 	if len(s.PolicyTypes) == 0 {
 		return true, len(s.Egress) > 0
@@ -137,8 +138,8 @@ func (t *translation) types(s networkingv1.NetworkPolicySpec) (ingress, egress b
 	return ingress, egress
 }
 
-// rule: a rule with any problem becomes the zero Rule, which allows nothing. It keeps its place, so that the others
-// keep their index.
+// translateRule converts one rule. An invalid rule becomes the zero Rule, which allows nothing, so that later rules
+// keep their indexes.
 func (t *translation) rule(field, peers string, from []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) policy.Rule {
 	before := len(t.problems)
 	r := policy.Rule{AllPeers: len(from) == 0, AllPorts: len(ports) == 0}
@@ -165,8 +166,8 @@ func (t *translation) peer(field string, p networkingv1.NetworkPolicyPeer) polic
 		t.problem(field, "give it a podSelector, a namespaceSelector or an ipBlock", "the entry is empty")
 		return policy.Peer{}
 	}
-	// "If podSelector is not set, all pods in the namespaces selected; if namespaceSelector is not set, the pods of the
-	// policy's own namespace."
+	// Without a podSelector, the peer matches all pods of the selected namespaces. Without a namespaceSelector, it
+	// matches pods in the policy's own namespace.
 	peer := policy.Peer{OwnNamespace: p.NamespaceSelector == nil, Pods: labels.Everything()}
 	if p.PodSelector != nil {
 		peer.Pods, _ = t.selector(field+".podSelector", p.PodSelector)
@@ -186,7 +187,7 @@ func (t *translation) selector(field string, s *metav1.LabelSelector) (labels.Se
 	return sel, true
 }
 
-// wrongIn is the first part of a selector that is none alone.
+// invalidSelectorPath returns the field path suffix of the first invalid label or expression in s, or "".
 func wrongIn(s *metav1.LabelSelector) string {
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
 		if _, err := metav1.LabelSelectorAsSelector(&metav1.LabelSelector{MatchLabels: map[string]string{key: s.MatchLabels[key]}}); err != nil {

@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// clusterRule is a rule of either direction; an ingress peer is an egress peer with fewer fields.
+// clusterRule is a ClusterNetworkPolicy rule of either direction. It uses the egress peer type, which has all the
+// fields of an ingress peer.
 type clusterRule struct {
 	name      string
 	action    policyv1alpha2.ClusterNetworkPolicyRuleAction
@@ -21,10 +22,12 @@ type clusterRule struct {
 	protocols []policyv1alpha2.ClusterNetworkPolicyProtocol
 }
 
-// TranslateCluster is the policy of the model that a ClusterNetworkPolicy means. Where there are problems, the result
-// lets through less than the object may have meant, never more: "For Accept rules, fail closed means: treat the rule as
-// matching no traffic. For Deny and Pass rules, fail closed means: treat the rule as a 'Deny all' rule." A policy whose
-// subject or tier is in doubt holds for all pods that it may mean; there it accepts nothing, and denies what it passes.
+// TranslateCluster converts a ClusterNetworkPolicy to the policy model. Invalid rules fail closed, as the API
+// specifies: "For Accept rules, fail closed means: treat the rule as matching no traffic. For Deny and Pass rules, fail
+// closed means: treat the rule as a 'Deny all' rule."
+//
+// An invalid subject selects all pods, and an invalid tier means Admin. In both cases the policy's Accept rules match
+// nothing and its Pass rules deny.
 func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, []Problem) {
 	t := translation{policy: policy.Name{Name: cnp.Name}}
 	p := policy.Policy{Name: cnp.Name, Tier: t.tier(cnp.Spec.Tier), Priority: cnp.Spec.Priority}
@@ -51,6 +54,7 @@ func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, 
 	return p, t.problems
 }
 
+// makeDenyOnly makes Accept rules match nothing and turns Pass rules into Deny rules.
 func harden(rules *policy.Rules) {
 	if rules == nil {
 		return
@@ -76,7 +80,7 @@ func (t *translation) tier(tier policyv1alpha2.Tier) policy.Tier {
 	return policy.Admin
 }
 
-// clusterSubject: when it cannot be known which pods are meant, it is all.
+// clusterSubject converts spec.subject to a namespace and a pod selector. An invalid subject selects all pods.
 func (t *translation) clusterSubject(s policyv1alpha2.ClusterNetworkPolicySubject) (namespaces, pods labels.Selector) {
 	before := len(t.problems)
 	switch {
@@ -102,7 +106,8 @@ func (t *translation) namespacedPod(field string, p *policyv1alpha2.NamespacedPo
 	return namespaces, pods
 }
 
-// clusterRules: "CNPs with no ingress rules do not affect ingress traffic", and so with egress.
+// translateClusterRules converts the rules of one direction. It returns nil for an empty list, because such a policy
+// does not affect that direction.
 func (t *translation) clusterRules(field, peers string, from []clusterRule) *policy.Rules {
 	if len(from) == 0 {
 		return nil
@@ -114,7 +119,8 @@ func (t *translation) clusterRules(field, peers string, from []clusterRule) *pol
 	return &rules
 }
 
-// clusterRule keeps a rule with a problem in its place, closed.
+// translateClusterRule converts one rule. An invalid rule is replaced by its fail-closed form, so that later rules keep
+// their indexes.
 func (t *translation) clusterRule(field, peers string, r clusterRule) policy.Rule {
 	before := len(t.problems)
 	rule := policy.Rule{Name: r.name, Action: t.action(field+".action", r.action), AllPorts: len(r.protocols) == 0}
@@ -165,8 +171,8 @@ func (t *translation) action(field string, a policyv1alpha2.ClusterNetworkPolicy
 	return policy.Deny
 }
 
-// clusterPeer: "Exactly one of the fields must be set for a given peer. If an implementation sees no fields are set then
-// it can infer that the deployed CRD is of an incompatible version with an unknown field."
+// translateClusterPeer converts one peer, which must set exactly one field. The API specifies: "If an implementation
+// sees no fields are set then it can infer that the deployed CRD is of an incompatible version with an unknown field."
 func (t *translation) clusterPeer(field string, p policyv1alpha2.ClusterNetworkPolicyEgressPeer) []policy.Peer {
 	set := 0
 	for _, is := range []bool{p.Namespaces != nil, p.Pods != nil, p.Nodes != nil, len(p.Networks) > 0, len(p.DomainNames) > 0} {
@@ -196,10 +202,10 @@ func (t *translation) clusterPeer(field string, p policyv1alpha2.ClusterNetworkP
 	return peers
 }
 
-// maxDomain is how long a name may be: sets in the kernel bear it in theirs.
+// maxDomainLength limits a domain name's length, because it becomes part of the name of an nftables set.
 const maxDomain = 240
 
-// domainName is the API's pattern, without the characters that it has by mistake (A-z).
+// domainNamePattern is the API's validation pattern, without the punctuation that its range A-z includes by mistake.
 var domainName = regexp.MustCompile(`^([a-z0-9_]([-a-z0-9_]*[a-z0-9])?\.)+[a-z0-9_]([-a-z0-9_]*[a-z0-9])?$`)
 
 func (t *translation) domains(field string, names []policyv1alpha2.DomainName) []policy.Domain {
@@ -219,7 +225,8 @@ func (t *translation) peerSelector(field string, s *metav1.LabelSelector) labels
 	return sel
 }
 
-// clusterProtocol: a port name stands for the ports of that name, whatever their protocol.
+// translateClusterProtocol converts one entry of a rule's protocols. A named port matches that name in TCP, UDP and
+// SCTP.
 func (t *translation) clusterProtocol(field string, p policyv1alpha2.ClusterNetworkPolicyProtocol) []policy.Port {
 	var out []policy.Port
 	add := func(field string, protocol identity.Protocol, port *policyv1alpha2.Port) {
@@ -248,7 +255,8 @@ func (t *translation) clusterProtocol(field string, p policyv1alpha2.ClusterNetw
 	return out
 }
 
-// clusterPort: the API wants every field that there is to say something, so that an empty one says something unknown.
+// clusterPortRange converts a destinationPort. The API requires a number or a range, so an empty one must use an
+// unsupported field and is invalid.
 func (t *translation) clusterPort(field string, p *policyv1alpha2.Port) (first, last uint16) {
 	field += ".destinationPort"
 	switch {

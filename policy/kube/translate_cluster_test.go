@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// readCluster parses a ClusterNetworkPolicy as people write it.
+// parseClusterPolicy parses a ClusterNetworkPolicy from YAML.
 func readCluster(t testing.TB, text string) *policyv1alpha2.ClusterNetworkPolicy {
 	t.Helper()
 	cnp := &policyv1alpha2.ClusterNetworkPolicy{}
@@ -21,7 +21,6 @@ func readCluster(t testing.TB, text string) *policyv1alpha2.ClusterNetworkPolicy
 	return cnp
 }
 
-// TestTranslateCluster has every field that is supported once.
 func TestTranslateCluster(t *testing.T) {
 	p, problems := TranslateCluster(readCluster(t, `
 metadata: {name: all-fields}
@@ -64,8 +63,8 @@ func TestClusterDirectionWithoutRules(t *testing.T) {
 	}
 }
 
-// TestClusterProblemsClose: whatever is wrong in a rule, it accepts nothing if it was to accept, and denies all if it was
-// to deny or pass. Its neighbour keeps its place and meaning.
+// TestInvalidClusterRuleFailsClosed checks that an invalid Accept rule matches nothing, that an invalid Deny or Pass
+// rule denies everything, and that the next rule is unaffected.
 func TestClusterProblemsClose(t *testing.T) {
 	tests := []struct{ name, rule, field string }{
 		{"no peers", `to: []`, "spec.egress[0].to"},
@@ -113,8 +112,7 @@ spec: {tier: Admin, subject: {namespaces: {}}, egress: [{name: bad, action: `+ac
 	}
 }
 
-// TestClusterDoubtCloses: a policy of which it is not known whom it is for, or when it is asked, holds for all, and all
-// that it does is deny.
+// TestInvalidSubjectOrTierMakesPolicyDenyOnly checks that such a policy selects all pods and accepts or passes nothing.
 func TestClusterDoubtCloses(t *testing.T) {
 	const rules = `ingress: [{action: Accept, from: [{namespaces: {}}]}, {action: Pass, from: [{namespaces: {}}]}, {action: Deny, from: [{namespaces: {}}]}]`
 	for field, text := range map[string]string{
@@ -144,7 +142,8 @@ func TestClusterDoubtCloses(t *testing.T) {
 	}
 }
 
-// TestDomainsOnlyAccept: "DomainNames is only supported for Accept rules."
+// TestDomainNamesRequireAcceptAction checks that a Deny or Pass rule with domain names is invalid and denies
+// everything.
 func TestDomainsOnlyAccept(t *testing.T) {
 	for _, action := range []string{"Deny", "Pass"} {
 		p, problems := TranslateCluster(readCluster(t, `{spec: {tier: Admin, subject: {namespaces: {}}, egress: [{action: `+action+`, to: [{domainNames: [example.com]}]}]}}`))
@@ -162,7 +161,7 @@ func TestUnknownActionDenies(t *testing.T) {
 	}
 }
 
-// FuzzTranslateCluster: no object makes TranslateCluster fail or leaves something half understood.
+// FuzzTranslateCluster checks that TranslateCluster never panics and never returns a partly translated rule.
 func FuzzTranslateCluster(f *testing.F) {
 	f.Add(`{spec: {tier: Admin, priority: -1, subject: {namespaces: {}}, egress: [{action: Pass, to: [{networks: [::/0]}], protocols: [{destinationNamedPort: a}]}]}}`)
 	f.Add(`{spec: {tier: Baseline, subject: {pods: {}}, ingress: [{action: Deny, from: [{pods: {}}], protocols: [{tcp: {destinationPort: {range: {start: 1, end: 2}}}}]}]}}`)

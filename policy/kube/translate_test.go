@@ -20,7 +20,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// read parses a policy as people write it.
+// parseNetworkPolicy parses a NetworkPolicy from YAML.
 func read(t testing.TB, text string) *networkingv1.NetworkPolicy {
 	t.Helper()
 	np := &networkingv1.NetworkPolicy{}
@@ -30,7 +30,8 @@ func read(t testing.TB, text string) *networkingv1.NetworkPolicy {
 	return np
 }
 
-// TestRecipes translates policies as people write them, each a file of testdata.
+// TestTranslateMatchesGoldenFiles translates each example policy in testdata and compares the result with its golden
+// file.
 func TestRecipes(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) == 0 {
@@ -53,7 +54,7 @@ func TestRecipes(t *testing.T) {
 	}
 }
 
-// describe is a policy of the model for people.
+// describePolicy formats a translated policy as text for comparisons.
 func describe(p policy.Policy) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s on %s\n", p.Key(), words(p.Subject))
@@ -130,8 +131,8 @@ func ports(r policy.Rule) string {
 	return strings.Join(s, ", ")
 }
 
-// TestProblemsClose: whatever is wrong in a rule, the rule allows nothing, its neighbour still does, the pods stay
-// isolated, and the problem names policy, field and fix.
+// TestInvalidRuleAllowsNothing also checks that the next rule is unaffected, that the pods stay isolated, and that the
+// problem names the policy, field and fix.
 func TestProblemsClose(t *testing.T) {
 	tests := []struct{ name, rule, field string }{
 		{"endPort below port", `{ports: [{port: 90, endPort: 80}]}`, "spec.ingress[0].ports[0].endPort"},
@@ -171,7 +172,8 @@ func TestProblemsClose(t *testing.T) {
 	}
 }
 
-// TestRulesWithoutEffect: rules of a direction that policyTypes leave out do nothing, and are checked as the API server does.
+// TestRulesOutsidePolicyTypesAreValidatedButIgnored checks that rules for a direction missing from policyTypes have no
+// effect, but still produce problems.
 func TestRulesWithoutEffect(t *testing.T) {
 	p, problems := Translate(read(t, `{spec: {podSelector: {}, policyTypes: [Ingress], egress: [{}, {ports: [{port: 70000}]}]}}`))
 	if p.Ingress == nil || len(*p.Ingress) > 0 || p.Egress != nil {
@@ -196,8 +198,8 @@ func TestProblemsOfThePolicyItself(t *testing.T) {
 	}
 }
 
-// TestUnclearPolicyAddsNothing: a policy of which it is not known whom it isolates must not open pods that another one
-// isolates.
+// TestInvalidScopeDoesNotWidenAccess checks that a policy with an invalid pod selector or policy type allows no traffic
+// to pods that another policy isolates.
 func TestUnclearPolicyAddsNothing(t *testing.T) {
 	deny, problems := Translate(read(t, `{metadata: {name: deny, namespace: shop}, spec: {policyTypes: [Ingress, Egress]}}`))
 	if len(problems) > 0 {
@@ -225,8 +227,8 @@ func TestUnclearPolicyAddsNothing(t *testing.T) {
 	}
 }
 
-// FuzzTranslate: no policy makes Translate fail, none leaves something half understood, and one of which it is not clear
-// whom it isolates allows nothing.
+// FuzzTranslate checks that Translate never panics or returns a partly translated rule, and that a policy with an
+// invalid pod selector or policy type allows nothing.
 func FuzzTranslate(f *testing.F) {
 	files, _ := filepath.Glob("testdata/*.yaml")
 	for _, file := range files {
@@ -267,7 +269,7 @@ func FuzzTranslate(f *testing.F) {
 	})
 }
 
-// sound: nothing half understood is left in a rule.
+// checkRulesWellFormed fails the test if a rule has an incomplete peer or port, or combines "all" with a list.
 func sound(t *testing.T, rules policy.Rules) {
 	t.Helper()
 	for _, r := range rules {

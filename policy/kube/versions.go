@@ -16,19 +16,20 @@ const (
 	lastLook  = 2 * time.Second
 )
 
-// deliveredVersions remembers which version of each object the sink has been given, by namespace and name. Objects of the
-// cluster are in the namespace "".
+// deliveredVersions records the resource version of each object that the sink has received, by namespace and name.
+// Cluster-scoped objects use the namespace "".
 type deliveredVersions struct {
 	mu     sync.Mutex
 	spaces map[string]map[string]string
-	moved  chan struct{} // closed when anything changes
+	moved  chan struct{} // closed and replaced on every change
 }
 
 func newDeliveredVersions() *deliveredVersions {
 	return &deliveredVersions{spaces: map[string]map[string]string{}, moved: make(chan struct{})}
 }
 
-// put and delete come after the sink: who waits for them finds the change there.
+// put records a delivered version. Call put and delete only after the sink has returned, so that catchUp never returns
+// before the sink has the change.
 func (l *deliveredVersions) put(namespace, name, version string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -54,13 +55,15 @@ func (l *deliveredVersions) move() {
 	l.moved = make(chan struct{})
 }
 
-// inventory is what there is of a kind in a namespace: each object's version by name, and the version of the whole.
+// namespaceListing is the result of listing one namespace: each object's resource version by name, and the list's
+// resource version.
 type inventory struct {
 	versions map[string]string
 	version  string
 }
 
-// inventories are those of several namespaces. Where all are meant, a namespace without an inventory has no objects.
+// listResult holds the listings of one or more namespaces. If allNamespaces is set, a namespace without a listing has
+// no objects.
 type inventories struct {
 	spaces  map[string]inventory
 	version string
@@ -74,8 +77,8 @@ func (i inventories) of(namespace string) inventory {
 	return inventory{version: i.version}
 }
 
-// behind names an object that the sink does not yet have as the inventories say, or "". moved is closed when that may be
-// otherwise.
+// findStale returns the namespace/name of an object whose listed state has not been delivered yet, or "". The channel
+// is closed when the result may have changed.
 func (l *deliveredVersions) behind(now inventories) (object string, moved <-chan struct{}) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -95,7 +98,8 @@ func (l *deliveredVersions) behind(now inventories) (object string, moved <-chan
 	return "", l.moved
 }
 
-// late names an object of a namespace that has not been given as an inventory says, or "".
+// findStaleInNamespace returns the name of an object whose listed version or deletion has not been delivered yet, or
+// "".
 func late(given map[string]string, now inventory) string {
 	for name, version := range now.versions {
 		if older(given[name], version) {
@@ -115,8 +119,8 @@ func older(have, want string) bool {
 	return err != nil || order < 0
 }
 
-// catchUp returns when the sink has been given all that take finds. It takes again now and then: an object that went after
-// the first look is not waited for.
+// catchUp blocks until the sink has received everything that list returns. It lists again with backoff, so that it does
+// not wait forever for an object that was deleted after the first list.
 func (l *deliveredVersions) catchUp(ctx context.Context, take func(context.Context) (inventories, error)) error {
 	for patience := firstLook; ; patience = min(2*patience, lastLook) {
 		now, err := take(ctx)
@@ -133,7 +137,8 @@ func (l *deliveredVersions) catchUp(ctx context.Context, take func(context.Conte
 	}
 }
 
-// await returns what is still behind after some time.
+// awaitDelivery waits up to timeout for the listed state to be delivered. It returns the name of an object that is
+// still stale, or "".
 func (l *deliveredVersions) await(ctx context.Context, now inventories, patience time.Duration) (string, error) {
 	expired := time.After(patience)
 	for {

@@ -55,7 +55,8 @@ func TestBehind(t *testing.T) {
 	}
 }
 
-// server has objects of one namespace, by name and version, and a history of them.
+// fakeAPIServer holds the resource versions of one namespace's objects, and the history of changes for replay as watch
+// events.
 type server struct {
 	mu      sync.Mutex
 	version int
@@ -88,8 +89,8 @@ func (s *server) take(context.Context) (inventories, error) {
 	return now, nil
 }
 
-// TestCatchUp lets the watch be late by random times while the server changes: what was there when CatchUp was called
-// has always been given when it returns.
+// TestCatchUpWaitsForLaggingWatch delays watch events randomly while objects keep changing. When catchUp returns, the
+// delivered state must be at least as recent as the call.
 func TestCatchUp(t *testing.T) {
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
@@ -125,8 +126,8 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
-// agree says whether what was given is what the server had when asked or at some moment since: what came and went need
-// not be given.
+// deliveredIsRecent reports whether the first delivered changes of history give a state that the server had after
+// minChanges or more changes. Objects that were created and deleted in between need not be delivered.
 func agree(history []func(*deliveredVersions), given, asked int) bool {
 	have, server := newDeliveredVersions(), newDeliveredVersions()
 	for _, change := range history[:given] {
@@ -151,7 +152,8 @@ func TestCatchUpEnds(t *testing.T) {
 	}
 	pod := identity.PodKey{Namespace: "a", Name: "b"}
 	one := &metav1.PartialObjectMetadata{ObjectMeta: metav1.ObjectMeta{Namespace: "a", Name: "b", ResourceVersion: "7"}}
-	list := metav1.List{Items: []runtime.RawExtension{{Object: one}}} // as the fake client wants it
+	// the list type that the fake metadata client expects
+	list := metav1.List{Items: []runtime.RawExtension{{Object: one}}}
 	list.ResourceVersion = "8"
 	var refusal error
 	names.PrependReactor("list", "networkpolicies", func(kubetesting.Action) (bool, runtime.Object, error) {
@@ -178,7 +180,7 @@ func TestCatchUpEnds(t *testing.T) {
 	}
 }
 
-// names is an API server that is asked for names alone, and has none.
+// newFakeMetadataClient returns a fake metadata client without objects.
 func names() *metadatafake.FakeMetadataClient {
 	scheme := metadatafake.NewTestScheme()
 	if err := metav1.AddMetaToScheme(scheme); err != nil {
