@@ -40,8 +40,8 @@ const (
 )
 
 const (
-	maxProblem = 1000 // limit for one problem in a condition's message
-	maxMessage = 8000 // limit for the whole message; the API allows 32768
+	maxProblemBytes = 1000 // limit for one problem in a condition's message
+	maxMessageBytes = 8000 // limit for the whole message; the API allows 32768
 )
 
 // Digest returns a hash of a set of policies. Nodes with equal digests have the same policies, with the same
@@ -65,21 +65,21 @@ func Digest(objects []Object) string {
 // Conditions returns the status updates, sorted by name, for the objects whose conditions are out of date. digests maps
 // each node that runs an agent to the Digest of its applied policies. now is used as the transition time.
 func Conditions(objects []Object, digests map[string]string, now time.Time) []Status {
-	enforced := enforcement(Digest(objects), digests)
+	enforced := enforcedCondition(Digest(objects), digests)
 	var out []Status
 	for _, o := range objects {
-		want := []metav1.Condition{acceptance(o.Problems), enforced}
+		want := []metav1.Condition{acceptedCondition(o.Problems), enforced}
 		switch at := o.Term.Until.Format(time.RFC3339); {
 		case o.Audited:
-			want[1] = notEnforced("Audit", "in audit mode")
+			want[1] = notEnforcedCondition("Audit", "in audit mode")
 		case o.Term.Lapsed(now):
-			want[1] = notEnforced("Lapsed", "expired at "+at)
+			want[1] = notEnforcedCondition("Lapsed", "expired at "+at)
 		case !o.Term.Covers(now):
-			want[1] = notEnforced("Audit", "enforced from "+o.Term.From.Format(time.RFC3339))
+			want[1] = notEnforcedCondition("Audit", "enforced from "+o.Term.From.Format(time.RFC3339))
 		case !o.Term.Until.IsZero():
 			want[1].Message += ", until " + at
 		}
-		if o.settle(want, now) {
+		if o.completeConditions(want, now) {
 			out = append(out, Status{Name: o.Name, Version: o.Version, Conditions: want})
 		}
 	}
@@ -87,7 +87,7 @@ func Conditions(objects []Object, digests map[string]string, now time.Time) []St
 	return out
 }
 
-func notEnforced(reason, why string) metav1.Condition {
+func notEnforcedCondition(reason, why string) metav1.Condition {
 	return metav1.Condition{
 		Type: ConditionEnforced, Status: metav1.ConditionFalse, Reason: reason,
 		Message: why + ": it is not enforced, and kith flows --audit shows what it would decide",
@@ -96,7 +96,7 @@ func notEnforced(reason, why string) metav1.Condition {
 
 // completeConditions fills in the observed generation and transition time of want, and reports whether it differs from
 // o's current conditions.
-func (o Object) settle(want []metav1.Condition, now time.Time) (news bool) {
+func (o Object) completeConditions(want []metav1.Condition, now time.Time) (changed bool) {
 	for i := range want {
 		c := &want[i]
 		c.ObservedGeneration, c.LastTransitionTime = o.Generation, metav1.NewTime(now.Truncate(time.Second))
@@ -104,22 +104,22 @@ func (o Object) settle(want []metav1.Condition, now time.Time) (news bool) {
 		if have != nil && have.Status == c.Status {
 			c.LastTransitionTime = have.LastTransitionTime
 		}
-		news = news || have == nil || *have != *c
+		changed = changed || have == nil || *have != *c
 	}
-	return news
+	return changed
 }
 
-func acceptance(problems []Problem) metav1.Condition {
+func acceptedCondition(problems []Problem) metav1.Condition {
 	if len(problems) == 0 {
 		return metav1.Condition{Type: ConditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "the policy is valid"}
 	}
 	var message strings.Builder
 	for i, p := range problems {
 		line := fmt.Sprintf("%s: %s; %s", p.Field, p.Message, p.Fix)
-		if len(line) > maxProblem {
-			line = strings.ToValidUTF8(line[:maxProblem], "") + "..."
+		if len(line) > maxProblemBytes {
+			line = strings.ToValidUTF8(line[:maxProblemBytes], "") + "..."
 		}
-		if message.Len()+len(line) > maxMessage {
+		if message.Len()+len(line) > maxMessageBytes {
 			fmt.Fprintf(&message, "\nand %d more", len(problems)-i)
 			break
 		}
@@ -131,7 +131,7 @@ func acceptance(problems []Problem) metav1.Condition {
 	return metav1.Condition{Type: ConditionAccepted, Status: metav1.ConditionFalse, Reason: "Refused", Message: message.String()}
 }
 
-func enforcement(digest string, digests map[string]string) metav1.Condition {
+func enforcedCondition(digest string, digests map[string]string) metav1.Condition {
 	n := 0
 	for _, d := range digests {
 		if d == digest {

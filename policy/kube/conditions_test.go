@@ -11,29 +11,29 @@ import (
 )
 
 var (
-	long = time.Unix(1000, 0)
-	now  = time.Unix(2000, 500)
+	earlierTime = time.Unix(1000, 0)
+	testNow     = time.Unix(2000, 500)
 )
 
-func condition(kind, status, reason, message string) metav1.Condition {
+func newCondition(kind, status, reason, message string) metav1.Condition {
 	return metav1.Condition{
 		Type: kind, Status: metav1.ConditionStatus(status), Reason: reason, Message: message, ObservedGeneration: 2,
 		LastTransitionTime: metav1.NewTime(time.Unix(2000, 0)),
 	}
 }
 
-func before(c metav1.Condition) metav1.Condition {
-	c.LastTransitionTime = metav1.NewTime(long)
+func withEarlierTransition(c metav1.Condition) metav1.Condition {
+	c.LastTransitionTime = metav1.NewTime(earlierTime)
 	return c
 }
 
 // TestConditionsReportProblemsAndEnforcement also checks that the transition time changes only with the status, and
 // that up-to-date conditions are not written again.
-func TestConditions(t *testing.T) {
-	accepted := condition("Accepted", "True", "Accepted", "the policy is valid")
-	enforced := condition("Enforced", "True", "Enforced", "enforced on 2 of 2 nodes")
-	waiting := condition("Enforced", "False", "Waiting", "enforced on 1 of 2 nodes")
-	stale := before(accepted)
+func TestConditionsReportProblemsAndEnforcement(t *testing.T) {
+	accepted := newCondition("Accepted", "True", "Accepted", "the policy is valid")
+	enforced := newCondition("Enforced", "True", "Enforced", "enforced on 2 of 2 nodes")
+	waiting := newCondition("Enforced", "False", "Waiting", "enforced on 1 of 2 nodes")
+	stale := withEarlierTransition(accepted)
 	stale.ObservedGeneration = 1
 	problems := []Problem{{Field: "spec.tier", Message: "no tier", Fix: "use Admin"}, {Field: "spec.subject", Message: "empty", Fix: "set pods"}}
 	others := metav1.Condition{Type: "Audited", Status: metav1.ConditionTrue}
@@ -45,13 +45,13 @@ func TestConditions(t *testing.T) {
 		want     []metav1.Condition
 	}{
 		{"new", nil, nil, "yy", []metav1.Condition{accepted, enforced}},
-		{"said already, and something by others", nil, []metav1.Condition{before(enforced), others, before(accepted)}, "yy", nil},
-		{"not everywhere", nil, []metav1.Condition{before(accepted), before(enforced)}, "yn", []metav1.Condition{before(accepted), waiting}},
-		{"everywhere", nil, []metav1.Condition{before(accepted), before(waiting)}, "yy", []metav1.Condition{before(accepted), enforced}},
-		{"changed object", nil, []metav1.Condition{stale, before(enforced)}, "yy", []metav1.Condition{before(accepted), before(enforced)}},
-		{"nowhere yet", nil, nil, "", []metav1.Condition{accepted, condition("Enforced", "False", "Waiting", "enforced on 0 of 0 nodes")}},
-		{"problems", problems, []metav1.Condition{before(accepted), before(enforced)}, "yy", []metav1.Condition{
-			condition("Accepted", "False", "Refused", "spec.tier: no tier; use Admin\nspec.subject: empty; set pods"), before(enforced),
+		{"said already, and something by others", nil, []metav1.Condition{withEarlierTransition(enforced), others, withEarlierTransition(accepted)}, "yy", nil},
+		{"not everywhere", nil, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(enforced)}, "yn", []metav1.Condition{withEarlierTransition(accepted), waiting}},
+		{"everywhere", nil, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(waiting)}, "yy", []metav1.Condition{withEarlierTransition(accepted), enforced}},
+		{"changed object", nil, []metav1.Condition{stale, withEarlierTransition(enforced)}, "yy", []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(enforced)}},
+		{"nowhere yet", nil, nil, "", []metav1.Condition{accepted, newCondition("Enforced", "False", "Waiting", "enforced on 0 of 0 nodes")}},
+		{"problems", problems, []metav1.Condition{withEarlierTransition(accepted), withEarlierTransition(enforced)}, "yy", []metav1.Condition{
+			newCondition("Accepted", "False", "Refused", "spec.tier: no tier; use Admin\nspec.subject: empty; set pods"), withEarlierTransition(enforced),
 		}},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
@@ -64,7 +64,7 @@ func TestConditions(t *testing.T) {
 			if tt.want != nil {
 				want = []Status{{Name: "a", Version: "5", Conditions: tt.want}}
 			}
-			if diff := cmp.Diff(want, Conditions([]Object{o}, digests, now)); diff != "" {
+			if diff := cmp.Diff(want, Conditions([]Object{o}, digests, testNow)); diff != "" {
 				t.Error(diff)
 			}
 		})
@@ -72,9 +72,9 @@ func TestConditions(t *testing.T) {
 }
 
 // TestAuditedPolicyIsReportedAsNotEnforced also checks that the mode is part of the digest.
-func TestAuditIsNotEnforced(t *testing.T) {
+func TestAuditedPolicyIsReportedAsNotEnforced(t *testing.T) {
 	o := Object{Name: "a", UID: "1", Generation: 2, Audited: true}
-	if c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, now)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
+	if c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow)[0].Conditions[1]; c.Type != ConditionEnforced || c.Status != metav1.ConditionFalse || c.Reason != "Audit" {
 		t.Errorf("condition %+v", c)
 	}
 	if enforced := (Object{Name: "a", UID: "1", Generation: 2}); Digest([]Object{o}) == Digest([]Object{enforced}) {
@@ -82,15 +82,15 @@ func TestAuditIsNotEnforced(t *testing.T) {
 	}
 }
 
-func TestManyProblemsHaveABound(t *testing.T) {
+func TestAcceptedConditionMessageIsTruncated(t *testing.T) {
 	problems := slices.Repeat([]Problem{{Field: "spec", Message: strings.Repeat("ä", 5000), Fix: "shorten it"}}, 100)
-	message := acceptance(problems).Message
-	if len(message) > maxMessage+100 || !strings.HasSuffix(message, "\nand 93 more") || strings.ToValidUTF8(message, "") != message {
+	message := acceptedCondition(problems).Message
+	if len(message) > maxMessageBytes+100 || !strings.HasSuffix(message, "\nand 93 more") || strings.ToValidUTF8(message, "") != message {
 		t.Errorf("%d bytes: ...%s", len(message), message[len(message)-50:])
 	}
 }
 
-func TestDigest(t *testing.T) {
+func TestDigestDependsOnIdentityNotOrderOrStatus(t *testing.T) {
 	a, b := Object{Name: "a", UID: "1", Generation: 1}, Object{Name: "b", UID: "2", Generation: 1}
 	seen := map[string]bool{}
 	newer, another := a, a

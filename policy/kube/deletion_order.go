@@ -9,22 +9,22 @@ import (
 )
 
 // maxVersionRetryDelay limits the backoff between requests for the API server's version.
-const lastOrderAsk = time.Hour
+const maxVersionRetryDelay = time.Hour
 
 // deletesPodsFirst reports whether a cluster with this API server version deletes a namespace's pods before its
 // policies. The namespace controller always does so from 1.34 (KEP-5080), and it may be one minor version older than
 // the API server.
-func podsFirst(server string) bool {
+func deletesPodsFirst(server string) bool {
 	v, err := version.ParseGeneric(server)
 	return err == nil && v.AtLeast(version.MajorMinor(1, 35))
 }
 
 // detectOrderedDeletion requests the API server's version until it succeeds or ctx is canceled, and returns the result
 // of deletesPodsFirst. One check is enough, because a cluster that is downgraded by one version still deletes in order.
-func learnOrder(ctx context.Context, server discovery.ServerVersionInterface) (ordered bool) {
-	for delay := firstAsk; ; delay = min(2*delay, lastOrderAsk) {
+func detectOrderedDeletion(ctx context.Context, server discovery.ServerVersionInterface) (ordered bool) {
+	for delay := minRetryDelay; ; delay = min(2*delay, maxVersionRetryDelay) {
 		if v, err := server.ServerVersion(); err == nil {
-			return podsFirst(v.GitVersion)
+			return deletesPodsFirst(v.GitVersion)
 		}
 		select {
 		case <-ctx.Done():

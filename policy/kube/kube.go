@@ -42,11 +42,11 @@ type Change struct {
 
 // Watch watches the NetworkPolicies of all namespaces and delivers their translations to a sink.
 type Watch struct {
-	names    metadata.Getter // lists NetworkPolicy metadata
-	informer cache.SharedIndexInformer
-	handler  cache.ResourceEventHandlerRegistration
-	given    *deliveredVersions
-	leaving  *deferredDeletes
+	metadataClient metadata.Getter // lists NetworkPolicy metadata
+	informer       cache.SharedIndexInformer
+	handler        cache.ResourceEventHandlerRegistration
+	delivered      *deliveredVersions
+	deletions      *deferredDeletes
 	// Stays reports whether the namespace watch shows a namespace as present and not terminating. Set it before Run. If
 	// it is nil, every policy deletion waits for a request to the API server.
 	Stays func(namespace string) bool
@@ -55,22 +55,22 @@ type Watch struct {
 // New returns a Watch that calls sink for each change, from one goroutine at a time. Run starts it. CatchUp lists
 // policies through the metadata client names, because listing full objects for every pod start could exhaust memory.
 func New(client kubernetes.Interface, names metadata.Interface, sink func(Change)) (*Watch, error) {
-	policies := paging.ListWatch(client, client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", compact)
+	policies := paging.ListWatch(client, client.NetworkingV1().NetworkPolicies(metav1.NamespaceAll), "", translateForCache)
 	w := &Watch{
-		names: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), given: newDeliveredVersions(),
+		metadataClient: names.Resource(networkingv1.SchemeGroupVersion.WithResource("networkpolicies")), delivered: newDeliveredVersions(),
 		informer: cache.NewSharedIndexInformer(policies, &networkingv1.NetworkPolicy{}, 0, nil),
 	}
-	if err := w.informer.SetTransform(compact); err != nil {
+	if err := w.informer.SetTransform(translateForCache); err != nil {
 		return nil, fmt.Errorf("watch network policies: %w", err)
 	}
-	w.leaving = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, func(n policy.Name) {
+	w.deletions = newDeferredDeletes(client, func(namespace string) bool { return w.Stays != nil && w.Stays(namespace) }, func(n policy.Name) {
 		sink(Change{Name: n})
-		w.given.delete(n.Namespace, n.Name)
-	}, func(n policy.Name) { w.given.delete(n.Namespace, n.Name) })
+		w.delivered.delete(n.Namespace, n.Name)
+	}, func(n policy.Name) { w.delivered.delete(n.Namespace, n.Name) })
 	put := func(obj any) {
 		if np, ok := obj.(*paging.Compact[Change]); ok {
-			w.leaving.back(np.Value.Name, func() { sink(np.Value) })
-			w.given.put(np.Namespace, np.Name, np.ResourceVersion)
+			w.deletions.cancelAndRun(np.Value.Name, func() { sink(np.Value) })
+			w.delivered.put(np.Namespace, np.Name, np.ResourceVersion)
 		}
 	}
 	handler, err := w.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
@@ -78,7 +78,7 @@ func New(client kubernetes.Interface, names metadata.Interface, sink func(Change
 		UpdateFunc: func(_, obj any) { put(obj) },
 		DeleteFunc: func(obj any) {
 			if key, err := cache.DeletionHandlingObjectToName(obj); err == nil {
-				w.leaving.hold(policy.Name{Namespace: key.Namespace, Name: key.Name})
+				w.deletions.enqueue(policy.Name{Namespace: key.Namespace, Name: key.Name})
 			}
 		},
 	})
@@ -92,7 +92,7 @@ func New(client kubernetes.Interface, names metadata.Interface, sink func(Change
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
 	var g errgroup.Group
-	g.Go(func() error { w.leaving.run(ctx); return nil })
+	g.Go(func() error { w.deletions.run(ctx); return nil })
 	w.informer.RunWithContext(ctx)
 	return g.Wait()
 }
@@ -107,21 +107,21 @@ func (w *Watch) CatchUp(ctx context.Context, pod identity.PodKey) error {
 
 // CatchUpIn blocks until the sink has received the current version of every policy in namespace.
 func (w *Watch) CatchUpIn(ctx context.Context, namespace string) error {
-	return w.given.catchUp(ctx, func(ctx context.Context) (inventories, error) {
-		now, err := w.take(ctx, namespace)
+	return w.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
+		listed, err := w.listVersions(ctx, namespace)
 		if err == nil {
-			now.spaces = map[string]inventory{namespace: now.of(namespace)}
+			listed.byNamespace = map[string]namespaceListing{namespace: listed.forNamespace(namespace)}
 		}
-		return now, err
+		return listed, err
 	})
 }
 
 // CatchUpAll blocks until the sink has received the current version of every NetworkPolicy.
 func (w *Watch) CatchUpAll(ctx context.Context) error {
-	return w.given.catchUp(ctx, func(ctx context.Context) (inventories, error) {
-		now, err := w.take(ctx, metav1.NamespaceAll)
-		now.all = true
-		return now, err
+	return w.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
+		listed, err := w.listVersions(ctx, metav1.NamespaceAll)
+		listed.allNamespaces = true
+		return listed, err
 	})
 }
 
@@ -129,30 +129,30 @@ func (w *Watch) CatchUpAll(ctx context.Context) error {
 const namesPerPage = 5000
 
 // listVersions lists the names and resource versions of the policies in namespace, which may be metav1.NamespaceAll.
-func (w *Watch) take(ctx context.Context, namespace string) (inventories, error) {
-	now := inventories{spaces: map[string]inventory{}}
+func (w *Watch) listVersions(ctx context.Context, namespace string) (listResult, error) {
+	listed := listResult{byNamespace: map[string]namespaceListing{}}
 	var err error
-	now.version, err = paging.Each(ctx, w.names.Namespace(namespace), metav1.ListOptions{Limit: namesPerPage}, func(obj runtime.Object) error {
+	listed.version, err = paging.Each(ctx, w.metadataClient.Namespace(namespace), metav1.ListOptions{Limit: namesPerPage}, func(obj runtime.Object) error {
 		np := obj.(*metav1.PartialObjectMetadata)
-		if now.spaces[np.Namespace].versions == nil {
-			now.spaces[np.Namespace] = inventory{versions: map[string]string{}}
+		if listed.byNamespace[np.Namespace].versions == nil {
+			listed.byNamespace[np.Namespace] = namespaceListing{versions: map[string]string{}}
 		}
-		now.spaces[np.Namespace].versions[np.Name] = np.ResourceVersion
+		listed.byNamespace[np.Namespace].versions[np.Name] = np.ResourceVersion
 		return nil
 	})
 	if err != nil {
-		return inventories{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
+		return listResult{}, fmt.Errorf("list NetworkPolicies in namespace %q: %w", namespace, err)
 	}
-	for name, space := range now.spaces {
-		now.spaces[name] = inventory{space.versions, now.version}
+	for name, space := range listed.byNamespace {
+		listed.byNamespace[name] = namespaceListing{space.versions, listed.version}
 	}
-	return now, nil
+	return listed, nil
 }
 
 // translateForCache is the informer's transform. It replaces a policy with its translation, so that the cache and the
 // sink share one copy of the rules.
-func compact(obj any) (any, error) {
-	obj, err := slim(obj)
+func translateForCache(obj any) (any, error) {
+	obj, err := stripUnusedFields(obj)
 	np, ok := obj.(*networkingv1.NetworkPolicy)
 	if !ok {
 		return obj, err
@@ -163,24 +163,24 @@ func compact(obj any) (any, error) {
 
 // stripUnusedFields returns a copy of a policy with only the fields that Translate reads. It truncates oversized rule
 // lists, but leaves one excess rule so that Translate reports the problem.
-func slim(obj any) (any, error) {
+func stripUnusedFields(obj any) (any, error) {
 	np, ok := obj.(*networkingv1.NetworkPolicy)
 	if !ok {
 		return obj, nil
 	}
 	spec := np.Spec
-	spec.Ingress, spec.Egress = few(spec.Ingress), few(spec.Egress)
+	spec.Ingress, spec.Egress = truncateRules(spec.Ingress), truncateRules(spec.Egress)
 
 	slimmed := &networkingv1.NetworkPolicy{
 		ObjectMeta: metav1.ObjectMeta{Namespace: np.Namespace, Name: np.Name, UID: np.UID, ResourceVersion: np.ResourceVersion},
 		Spec:       spec,
 	}
-	slimmed.Annotations = slimAnnotations(np.Annotations)
+	slimmed.Annotations = relevantAnnotations(np.Annotations)
 	return slimmed, nil
 }
 
 // truncateRules returns rules, or a copy of its first MaxRules+1 elements so that the rest can be garbage collected.
-func few[T any](rules []T) []T {
+func truncateRules[T any](rules []T) []T {
 	if len(rules) <= policy.MaxRules {
 		return rules
 	}

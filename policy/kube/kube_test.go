@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-func next(t *testing.T, changes <-chan Change) Change {
+func nextChange(t *testing.T, changes <-chan Change) Change {
 	t.Helper()
 	select {
 	case c := <-changes:
@@ -24,12 +24,12 @@ func next(t *testing.T, changes <-chan Change) Change {
 	}
 }
 
-func TestWatch(t *testing.T) {
+func TestWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
-	np := read(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}, ingress: [{ports: [{port: 2, endPort: 1}]}]}}`)
+	np := parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}, ingress: [{ports: [{port: 2, endPort: 1}]}]}}`)
 	client := fake.NewClientset(np)
 	changes := make(chan Change, 10)
-	w, err := New(client, names(), func(c Change) { changes <- c })
+	w, err := New(client, newFakeMetadataClient(), func(c Change) { changes <- c })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func TestWatch(t *testing.T) {
 	}
 	done := make(chan error)
 	go func() { done <- w.Run(ctx) }()
-	c := next(t, changes)
+	c := nextChange(t, changes)
 	if c.Name.String() != "a/b" || c.Put == nil || len(c.Problems) != 1 {
 		t.Errorf("first change is %+v, want a/b with its problem", c)
 	}
@@ -50,7 +50,7 @@ func TestWatch(t *testing.T) {
 	if _, err := policies.Update(ctx, np, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if c := next(t, changes); c.Put == nil || len(c.Problems) != 0 || !(*c.Put.Ingress)[0].AllPeers {
+	if c := nextChange(t, changes); c.Put == nil || len(c.Problems) != 0 || !(*c.Put.Ingress)[0].AllPeers {
 		t.Errorf("after the update: %+v", c)
 	}
 	for text, want := range map[string]policy.Mode{"audit": policy.Audit, "audti": policy.Enforce} {
@@ -58,14 +58,14 @@ func TestWatch(t *testing.T) {
 		if _, err := policies.Update(ctx, np, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if c := next(t, changes); c.Put == nil || c.Put.Mode != want || (want == policy.Enforce) != (len(c.Problems) == 1 && c.Problems[0].Field == ModeField) {
+		if c := nextChange(t, changes); c.Put == nil || c.Put.Mode != want || (want == policy.Enforce) != (len(c.Problems) == 1 && c.Problems[0].Field == ModeField) {
 			t.Errorf("in mode %s: %+v", text, c)
 		}
 	}
 	if err := policies.Delete(ctx, "b", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if c := next(t, changes); c.Name.String() != "a/b" || c.Put != nil {
+	if c := nextChange(t, changes); c.Name.String() != "a/b" || c.Put != nil {
 		t.Errorf("after the deletion: %+v", c)
 	}
 	cancel()

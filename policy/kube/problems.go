@@ -15,18 +15,18 @@ import (
 // Problems tracks the current validation problems and expiry times of all policies. The zero value is ready to use, and
 // it is safe for concurrent use.
 type Problems struct {
-	mu  sync.Mutex
-	all map[policy.Name]refusal
+	mu       sync.Mutex
+	byPolicy map[policy.Name]policyProblems
 	// expiries holds the enforced policies that have an end time.
-	terms map[policy.Name]lapse
+	expiries map[policy.Name]policyExpiry
 }
 
-type lapse struct {
+type policyExpiry struct {
 	uid   string
 	until time.Time
 }
 
-type refusal struct {
+type policyProblems struct {
 	uid      string
 	problems []Problem
 }
@@ -35,20 +35,20 @@ type refusal struct {
 func (p *Problems) Replace(c Change) []Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	before := make(map[Problem]bool, len(p.all[c.Name].problems))
-	for _, q := range p.all[c.Name].problems {
+	before := make(map[Problem]bool, len(p.byPolicy[c.Name].problems))
+	for _, q := range p.byPolicy[c.Name].problems {
 		before[q] = true
 	}
-	if p.all == nil {
-		p.all, p.terms = map[policy.Name]refusal{}, map[policy.Name]lapse{}
+	if p.byPolicy == nil {
+		p.byPolicy, p.expiries = map[policy.Name]policyProblems{}, map[policy.Name]policyExpiry{}
 	}
-	delete(p.all, c.Name)
-	delete(p.terms, c.Name)
+	delete(p.byPolicy, c.Name)
+	delete(p.expiries, c.Name)
 	if c.Put != nil && c.Put.Mode != policy.Audit && !c.Put.Term.Until.IsZero() {
-		p.terms[c.Name] = lapse{c.UID, c.Put.Term.Until}
+		p.expiries[c.Name] = policyExpiry{c.UID, c.Put.Term.Until}
 	}
 	if len(c.Problems) > 0 {
-		p.all[c.Name] = refusal{c.UID, c.Problems}
+		p.byPolicy[c.Name] = policyProblems{c.UID, c.Problems}
 	}
 	return slices.DeleteFunc(slices.Clone(c.Problems), func(q Problem) bool { return before[q] })
 }
@@ -56,7 +56,7 @@ func (p *Problems) Replace(c Change) []Problem {
 // List returns the messages of all current problems, sorted.
 func (p *Problems) List() []string {
 	var out []string
-	for _, r := range p.refusals() {
+	for _, r := range p.copyProblems() {
 		for _, q := range r.problems {
 			out = append(out, q.Error())
 		}
@@ -74,8 +74,8 @@ const (
 // Each calls do for each policy with problems, and then for each expired policy, both sorted by name. text is a
 // human-readable message.
 func (p *Problems) Each(do func(o policy.Name, uid, reason, text string)) {
-	all := p.refusals()
-	slices.SortFunc(all, func(a, b refusal) int {
+	all := p.copyProblems()
+	slices.SortFunc(all, func(a, b policyProblems) int {
 		return cmp.Compare(a.problems[0].Policy.String(), b.problems[0].Policy.String())
 	})
 	for _, r := range all {
@@ -85,26 +85,26 @@ func (p *Problems) Each(do func(o policy.Name, uid, reason, text string)) {
 		}
 		do(r.problems[0].Policy, r.uid, Refused, strings.Join(text, "; "))
 	}
-	now, lapses := time.Now(), p.lapses()
-	for _, n := range slices.SortedFunc(maps.Keys(lapses), func(a, b policy.Name) int { return cmp.Compare(a.String(), b.String()) }) {
-		if at := lapses[n].until; !now.Before(at) {
-			do(n, lapses[n].uid, Lapsed, fmt.Sprintf("The policy expired at %s and is not enforced: remove its annotation %s to enforce it, or delete it",
+	now, expiries := time.Now(), p.copyExpiries()
+	for _, n := range slices.SortedFunc(maps.Keys(expiries), func(a, b policy.Name) int { return cmp.Compare(a.String(), b.String()) }) {
+		if at := expiries[n].until; !now.Before(at) {
+			do(n, expiries[n].uid, Lapsed, fmt.Sprintf("The policy expired at %s and is not enforced: remove its annotation %s to enforce it, or delete it",
 				at.Format(time.RFC3339), policy.UntilKey))
 		}
 	}
 }
 
-func (p *Problems) lapses() map[policy.Name]lapse {
+func (p *Problems) copyExpiries() map[policy.Name]policyExpiry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return maps.Clone(p.terms)
+	return maps.Clone(p.expiries)
 }
 
-func (p *Problems) refusals() []refusal {
+func (p *Problems) copyProblems() []policyProblems {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	out := make([]refusal, 0, len(p.all))
-	for _, r := range p.all {
+	out := make([]policyProblems, 0, len(p.byPolicy))
+	for _, r := range p.byPolicy {
 		out = append(out, r)
 	}
 	return out

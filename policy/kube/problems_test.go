@@ -8,7 +8,7 @@ import (
 )
 
 // TestProblemsReplaceKeepsLatestPerPolicy also checks that Replace returns only the new problems.
-func TestProblemsOfPolicies(t *testing.T) {
+func TestProblemsReplaceKeepsLatestPerPolicy(t *testing.T) {
 	var p Problems
 	change := func(namespace, name, uid string, fields ...string) Change {
 		c := Change{Name: policy.Name{Namespace: namespace, Name: name}, UID: uid}
@@ -18,24 +18,24 @@ func TestProblemsOfPolicies(t *testing.T) {
 		return c
 	}
 	for _, step := range []struct {
-		change   Change
-		news     int
-		all      []string
-		problems int
+		change    Change
+		wantNew   int
+		wantEach  []string
+		wantTotal int
 	}{
 		{change("shop", "b", "1", "x", "y"), 2, []string{"shop b 1 x: wrong; mend it; y: wrong; mend it"}, 2},
 		{change("shop", "b", "1", "y", "z"), 1, []string{"shop b 1 y: wrong; mend it; z: wrong; mend it"}, 2},
 		{change("", "a", "2", "x"), 1, []string{" a 2 x: wrong; mend it", "shop b 1 y: wrong; mend it; z: wrong; mend it"}, 3},
 		{change("shop", "b", ""), 0, []string{" a 2 x: wrong; mend it"}, 1},
 	} {
-		if news := p.Replace(step.change); len(news) != step.news {
-			t.Errorf("%s: news %v, want %d", step.change.Name, news, step.news)
+		if added := p.Replace(step.change); len(added) != step.wantNew {
+			t.Errorf("%s: news %v, want %d", step.change.Name, added, step.wantNew)
 		}
 		var got []string
 		p.Each(func(of policy.Name, uid, _, text string) {
 			got = append(got, of.Namespace+" "+of.Name+" "+uid+" "+text)
 		})
-		if !slices.Equal(got, step.all) || len(p.List()) != step.problems {
+		if !slices.Equal(got, step.wantEach) || len(p.List()) != step.wantTotal {
 			t.Errorf("%s: %q", step.change.Name, got)
 		}
 	}

@@ -12,11 +12,11 @@ import (
 
 // TestRulesBeyondMaxRulesAreDropped checks that a policy with very many empty rules keeps only MaxRules per direction
 // in memory, and gets a problem.
-func TestRulesAreBounded(t *testing.T) {
+func TestRulesBeyondMaxRulesAreDropped(t *testing.T) {
 	np := &networkingv1.NetworkPolicy{ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "many"}}
 	np.Spec.Ingress = make([]networkingv1.NetworkPolicyIngressRule, 10*policy.MaxRules)
 	np.Spec.Egress = make([]networkingv1.NetworkPolicyEgressRule, policy.MaxRules)
-	kept, err := slim(np)
+	kept, err := stripUnusedFields(np)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,10 +14,10 @@ import (
 // AppliedPolicies tracks the ClusterNetworkPolicies that this node's rules are compiled from, and the digest of those
 // that have been committed to the kernel. The zero value is ready to use.
 type AppliedPolicies struct {
-	mu     sync.Mutex
-	all    map[string]Object
-	taken  bool // a policy has changed since the last commit
-	kernel string
+	mu              sync.Mutex
+	byName          map[string]Object
+	dirty           bool // a policy has changed since the last commit
+	committedDigest string
 
 	changed task.Signal
 }
@@ -30,13 +30,13 @@ func (p *AppliedPolicies) Take(c Change) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.all == nil {
-		p.all = map[string]Object{}
+	if p.byName == nil {
+		p.byName = map[string]Object{}
 	}
-	p.taken = true
-	delete(p.all, c.Name.Name)
+	p.dirty = true
+	delete(p.byName, c.Name.Name)
 	if c.Object != nil {
-		p.all[c.Name.Name] = *c.Object
+		p.byName[c.Name.Name] = *c.Object
 	}
 	p.changed.Notify()
 }
@@ -45,8 +45,8 @@ func (p *AppliedPolicies) Take(c Change) {
 func (p *AppliedPolicies) Written() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.taken || p.kernel == "" {
-		p.kernel, p.taken = Digest(slices.Collect(maps.Values(p.all))), false
+	if p.dirty || p.committedDigest == "" {
+		p.committedDigest, p.dirty = Digest(slices.Collect(maps.Values(p.byName))), false
 		p.changed.Notify()
 	}
 }
@@ -58,18 +58,18 @@ func (p *AppliedPolicies) Changed() <-chan struct{} { return p.changed.Subscribe
 func (p *AppliedPolicies) List() []Object {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return slices.Collect(maps.Values(p.all))
+	return slices.Collect(maps.Values(p.byName))
 }
 
 // Digest returns the digest of the policies in the kernel, or "" before the first commit.
 func (p *AppliedPolicies) Digest() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.kernel
+	return p.committedDigest
 }
 
 // republishInterval is how often the digest is published again, in case another client has overwritten it.
-const publishEvery = 5 * time.Second
+const republishInterval = 5 * time.Second
 
 // Publish calls publish with the digest of the committed policies whenever it changes, and periodically in case it was
 // overwritten. It returns when ctx is canceled or publish fails.
@@ -81,17 +81,17 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 				return err
 			}
 		}
-		rested := time.After(settled) // coalesce bursts of changes, because every agent receives each update
+		cooldown := time.After(debounceDelay) // coalesce bursts of changes, because every agent receives each update
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-changed:
-		case <-task.Beat(publishEvery):
+		case <-task.Beat(republishInterval):
 		}
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-rested:
+		case <-cooldown:
 		}
 	}
 }
@@ -99,77 +99,77 @@ func (p *AppliedPolicies) Publish(ctx context.Context, publish func(context.Cont
 const (
 	// debounceDelay is how long the nodes' digests must be stable before conditions are written. It is also the minimum
 	// interval between published digests.
-	settled = time.Second
+	debounceDelay = time.Second
 	// idlePollInterval is the interval between polls while nothing changes. Polling detects that this node has become
 	// the status writer.
-	rest = 5 * time.Second
+	idlePollInterval = 5 * time.Second
 	// maxWriteRetryDelay limits the backoff after a failure to write conditions.
-	lastWait = 5 * time.Second
+	maxWriteRetryDelay = 5 * time.Second
 )
 
 // StatusWriter writes the conditions of ClusterNetworkPolicies.
 type StatusWriter struct {
-	log      *slog.Logger
-	policies func() []Object
-	nodes    func() map[string]string
-	set      func(context.Context, Status) error
+	log          *slog.Logger
+	listPolicies func() []Object
+	nodeDigests  func() map[string]string
+	setStatus    func(context.Context, Status) error
 
-	seen map[string]string
-	last string // digest of the policies at the last poll
-	same bool   // the last poll found no change
+	lastNodeDigests  map[string]string
+	lastPolicyDigest string // digest of the policies at the last poll
+	unchanged        bool   // the last poll found no change
 }
 
 // NewStatusWriter returns a StatusWriter that writes conditions with set. policies must return none while another node
 // is the writer. nodes returns each node's policy digest.
 func NewStatusWriter(log *slog.Logger, policies func() []Object, nodes func() map[string]string, set func(context.Context, Status) error) *StatusWriter {
-	return &StatusWriter{log: log, policies: policies, nodes: nodes, set: set}
+	return &StatusWriter{log: log, listPolicies: policies, nodeDigests: nodes, setStatus: set}
 }
 
 // Run keeps the conditions up to date until ctx is canceled. A signal on policies or nodes triggers a poll after
 // debounceDelay.
 func (w *StatusWriter) Run(ctx context.Context, policies, nodes <-chan struct{}) {
-	for wait := settled; ; {
+	for wait := debounceDelay; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-policies:
-			wait = settled
+			wait = debounceDelay
 			continue
 		case <-nodes:
-			wait = settled
+			wait = debounceDelay
 			continue
 		case <-task.Beat(wait):
 		}
-		err := w.look(ctx)
+		err := w.poll(ctx)
 		if err == nil || ctx.Err() != nil {
-			if wait = settled; w.same {
-				wait = rest
+			if wait = debounceDelay; w.unchanged {
+				wait = idlePollInterval
 			}
 			continue
 		}
-		if wait == settled {
+		if wait == debounceDelay {
 			w.log.Warn("failed to update ClusterNetworkPolicy conditions; retrying", "error", err)
 		}
-		wait = min(2*wait, lastWait)
+		wait = min(2*wait, maxWriteRetryDelay)
 	}
 }
 
 // poll writes any outdated conditions, but only if the policies and the nodes' digests are unchanged since the previous
 // poll.
-func (w *StatusWriter) look(ctx context.Context) error {
-	policies := w.policies()
-	if w.same = len(policies) == 0; w.same {
+func (w *StatusWriter) poll(ctx context.Context) error {
+	policies := w.listPolicies()
+	if w.unchanged = len(policies) == 0; w.unchanged {
 		return nil
 	}
-	nodes := w.nodes()
+	nodes := w.nodeDigests()
 	digest := Digest(policies)
-	w.same = digest == w.last && maps.Equal(nodes, w.seen)
-	w.last, w.seen = digest, nodes
-	if !w.same {
+	w.unchanged = digest == w.lastPolicyDigest && maps.Equal(nodes, w.lastNodeDigests)
+	w.lastPolicyDigest, w.lastNodeDigests = digest, nodes
+	if !w.unchanged {
 		return nil
 	}
 	for _, s := range Conditions(policies, nodes, time.Now()) {
-		if err := w.set(ctx, s); err != nil {
+		if err := w.setStatus(ctx, s); err != nil {
 			return err
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // TestStatusWriterDebouncesAndRetries checks that conditions are written only if nothing changed between two polls, and
 // that a failed write is retried.
-func TestConditionsSettle(t *testing.T) {
+func TestStatusWriterDebouncesAndRetries(t *testing.T) {
 	object := Object{Name: "a", UID: "1", Generation: 1}
 	digest := Digest([]Object{object})
 	policies, nodes := []Object{object}, map[string]string{"n": "old"}
@@ -22,42 +22,42 @@ func TestConditionsSettle(t *testing.T) {
 			writes = append(writes, s.Conditions[1].Message)
 			return refuse
 		})
-	look := func(what string, n int) {
+	poll := func(what string, n int) {
 		t.Helper()
-		if err := w.look(t.Context()); !errors.Is(err, refuse) || len(writes) != n {
+		if err := w.poll(t.Context()); !errors.Is(err, refuse) || len(writes) != n {
 			t.Errorf("%s: writes %q, error %v", what, writes, err)
 		}
 	}
-	look("first look", 0)
+	poll("first look", 0)
 	nodes = map[string]string{"n": digest}
-	look("a node changed", 0)
+	poll("a node changed", 0)
 	refuse = errors.New("away")
-	look("settled", 1)
-	look("again", 2)
+	poll("settled", 1)
+	poll("again", 2)
 	refuse = nil
-	look("the API is back", 3)
+	poll("the API is back", 3)
 	policies = nil
-	look("for another to write", 3)
+	poll("for another to write", 3)
 	if len(writes) > 0 && writes[0] != "enforced on 1 of 1 nodes" {
 		t.Errorf("writes %q", writes)
 	}
 }
 
 // TestStatusWriterPollsRarelyWhenIdle also checks that conditions are written within three seconds of a change.
-func TestStatusRests(t *testing.T) {
+func TestStatusWriterPollsRarelyWhenIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		object := Object{Name: "a", UID: "1", Generation: 1}
 		var policies []Object
-		looks, writes := 0, 0
-		w := NewStatusWriter(slog.New(slog.DiscardHandler), func() []Object { looks++; return policies },
+		polls, writes := 0, 0
+		w := NewStatusWriter(slog.New(slog.DiscardHandler), func() []Object { polls++; return policies },
 			func() map[string]string { return map[string]string{"n": "x"} }, func(context.Context, Status) error { writes++; return nil })
 		changed, done := make(chan struct{}), make(chan struct{})
 		go func() { w.Run(ctx, changed, nil); close(done) }()
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if looks > 13 {
-			t.Errorf("%d looks in a minute without policies", looks)
+		if polls > 13 {
+			t.Errorf("%d looks in a minute without policies", polls)
 		}
 		policies = []Object{object}
 		changed <- struct{}{}
@@ -72,7 +72,7 @@ func TestStatusRests(t *testing.T) {
 }
 
 // TestPublishSendsDigestRightAfterCommit checks that a new digest does not wait for the periodic republish.
-func TestWrittenIsPublished(t *testing.T) {
+func TestPublishSendsDigestRightAfterCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		var applied AppliedPolicies
@@ -84,7 +84,7 @@ func TestWrittenIsPublished(t *testing.T) {
 				return nil
 			})
 		}()
-		time.Sleep(settled)
+		time.Sleep(debounceDelay)
 		applied.Written()
 		synctest.Wait()
 		if len(published) != 1 || published[0] != applied.Digest() {

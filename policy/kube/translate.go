@@ -36,17 +36,17 @@ func (p Problem) Error() string {
 // Translate converts a NetworkPolicy to the policy model. Invalid parts fail closed: the result may allow less than the
 // author intended, but never more.
 func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
-	t := translation{policy: policy.Name{Namespace: np.Namespace, Name: np.Name}}
-	p := policy.Policy{Namespace: np.Namespace, Name: np.Name, Subject: t.subject(np.Spec.PodSelector)}
-	ingress, egress := t.types(np.Spec)
-	unclear := len(t.problems) > 0
-	in := make(policy.Rules, t.count("ingress", len(np.Spec.Ingress)))
+	t := translator{policyName: policy.Name{Namespace: np.Namespace, Name: np.Name}}
+	p := policy.Policy{Namespace: np.Namespace, Name: np.Name, Subject: t.subjectSelector(np.Spec.PodSelector)}
+	ingress, egress := t.policyTypes(np.Spec)
+	scopeInvalid := len(t.problems) > 0
+	in := make(policy.Rules, t.limitRuleCount("ingress", len(np.Spec.Ingress)))
 	for i, r := range np.Spec.Ingress[:len(in)] {
-		in[i] = t.rule(fmt.Sprintf("spec.ingress[%d]", i), "from", r.From, r.Ports)
+		in[i] = t.translateRule(fmt.Sprintf("spec.ingress[%d]", i), "from", r.From, r.Ports)
 	}
-	out := make(policy.Rules, t.count("egress", len(np.Spec.Egress)))
+	out := make(policy.Rules, t.limitRuleCount("egress", len(np.Spec.Egress)))
 	for i, r := range np.Spec.Egress[:len(out)] {
-		out[i] = t.rule(fmt.Sprintf("spec.egress[%d]", i), "to", r.To, r.Ports)
+		out[i] = t.translateRule(fmt.Sprintf("spec.egress[%d]", i), "to", r.To, r.Ports)
 	}
 	// Rules for a direction that is not in policyTypes have no effect. They were validated above, as the API server
 	// does.
@@ -56,10 +56,10 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 	if egress {
 		p.Egress = &out
 	}
-	if unclear {
+	if scopeInvalid {
 		allowNothing(p.Ingress, p.Egress)
 	}
-	p.Mode, p.Term = t.mode(np.Annotations), t.term(np.Annotations)
+	p.Mode, p.Term = t.parseMode(np.Annotations), t.enforcementWindow(np.Annotations)
 	return p, t.problems
 }
 
@@ -67,25 +67,25 @@ func Translate(np *networkingv1.NetworkPolicy) (policy.Policy, []Problem) {
 const ModeField = "metadata.annotations." + identity.ModeKey
 
 // parseMode returns the mode in a policy's annotations. An invalid value is recorded as a problem and means Enforce.
-func (t *translation) mode(annotations map[string]string) policy.Mode {
-	text, said := identity.ModeOf(annotations)
-	if !said {
+func (t *translator) parseMode(annotations map[string]string) policy.Mode {
+	text, present := identity.ModeOf(annotations)
+	if !present {
 		return policy.Unsaid
 	}
 	m, known := policy.ParseMode(text)
 	if !known {
-		t.problem(ModeField, "use audit or enforce, or remove the annotation", "%q is not a mode: the policy is enforced", text)
+		t.addProblem(ModeField, "use audit or enforce, or remove the annotation", "%q is not a mode: the policy is enforced", text)
 	}
 	return m
 }
 
 // limitRuleCount returns how many of a direction's rules to translate, and records a problem if there are more than
 // MaxRules.
-func (t *translation) count(direction string, rules int) int {
+func (t *translator) limitRuleCount(direction string, rules int) int {
 	if rules <= policy.MaxRules {
 		return rules
 	}
-	t.problem(fmt.Sprintf("spec.%s[%d]", direction, policy.MaxRules), "split it into several policies",
+	t.addProblem(fmt.Sprintf("spec.%s[%d]", direction, policy.MaxRules), "split it into several policies",
 		"a policy may have at most %d rules per direction: this rule and later ones allow nothing", policy.MaxRules)
 	return policy.MaxRules
 }
@@ -101,18 +101,18 @@ func allowNothing(directions ...*policy.Rules) {
 }
 
 // translator converts the fields of one policy and collects their problems.
-type translation struct {
-	policy   policy.Name
-	problems []Problem
+type translator struct {
+	policyName policy.Name
+	problems   []Problem
 }
 
-func (t *translation) problem(field, fix, format string, args ...any) {
-	t.problems = append(t.problems, Problem{t.policy, field, fmt.Sprintf(format, args...), fix})
+func (t *translator) addProblem(field, fix, format string, args ...any) {
+	t.problems = append(t.problems, Problem{t.policyName, field, fmt.Sprintf(format, args...), fix})
 }
 
 // subjectSelector converts spec.podSelector. An invalid selector selects all pods of the namespace.
-func (t *translation) subject(s metav1.LabelSelector) labels.Selector {
-	if sel, ok := t.selector("spec.podSelector", &s); ok {
+func (t *translator) subjectSelector(s metav1.LabelSelector) labels.Selector {
+	if sel, ok := t.parseSelector("spec.podSelector", &s); ok {
 		return sel
 	}
 	return labels.Everything()
@@ -120,7 +120,7 @@ func (t *translation) subject(s metav1.LabelSelector) labels.Selector {
 
 // policyTypes reports which directions a policy isolates. As in the API, an empty list means ingress, plus egress if
 // there are egress rules. An invalid type isolates both.
-func (t *translation) types(s networkingv1.NetworkPolicySpec) (ingress, egress bool) {
+func (t *translator) policyTypes(s networkingv1.NetworkPolicySpec) (ingress, egress bool) {
 	if len(s.PolicyTypes) == 0 {
 		return true, len(s.Egress) > 0
 	}
@@ -131,7 +131,7 @@ func (t *translation) types(s networkingv1.NetworkPolicySpec) (ingress, egress b
 		case networkingv1.PolicyTypeEgress:
 			egress = true
 		default:
-			t.problem(fmt.Sprintf("spec.policyTypes[%d]", i), "use Ingress or Egress", "%q is not a policy type: both directions are isolated", typ)
+			t.addProblem(fmt.Sprintf("spec.policyTypes[%d]", i), "use Ingress or Egress", "%q is not a policy type: both directions are isolated", typ)
 			ingress, egress = true, true
 		}
 	}
@@ -140,14 +140,14 @@ func (t *translation) types(s networkingv1.NetworkPolicySpec) (ingress, egress b
 
 // translateRule converts one rule. An invalid rule becomes the zero Rule, which allows nothing, so that later rules
 // keep their indexes.
-func (t *translation) rule(field, peers string, from []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) policy.Rule {
+func (t *translator) translateRule(field, peers string, from []networkingv1.NetworkPolicyPeer, ports []networkingv1.NetworkPolicyPort) policy.Rule {
 	before := len(t.problems)
 	r := policy.Rule{AllPeers: len(from) == 0, AllPorts: len(ports) == 0}
 	for i, p := range from {
-		r.Peers = append(r.Peers, t.peer(fmt.Sprintf("%s.%s[%d]", field, peers, i), p))
+		r.Peers = append(r.Peers, t.translatePeer(fmt.Sprintf("%s.%s[%d]", field, peers, i), p))
 	}
 	for i, p := range ports {
-		r.Ports = append(r.Ports, t.port(fmt.Sprintf("%s.ports[%d]", field, i), p))
+		r.Ports = append(r.Ports, t.translatePort(fmt.Sprintf("%s.ports[%d]", field, i), p))
 	}
 	if len(t.problems) > before {
 		return policy.Rule{}
@@ -155,40 +155,40 @@ func (t *translation) rule(field, peers string, from []networkingv1.NetworkPolic
 	return r
 }
 
-func (t *translation) peer(field string, p networkingv1.NetworkPolicyPeer) policy.Peer {
+func (t *translator) translatePeer(field string, p networkingv1.NetworkPolicyPeer) policy.Peer {
 	switch {
 	case p.IPBlock != nil && (p.PodSelector != nil || p.NamespaceSelector != nil):
-		t.problem(field, "split it into two entries", "one entry has both an ipBlock and a selector")
+		t.addProblem(field, "split it into two entries", "one entry has both an ipBlock and a selector")
 		return policy.Peer{}
 	case p.IPBlock != nil:
-		return policy.Peer{Block: t.block(field+".ipBlock", *p.IPBlock)}
+		return policy.Peer{Block: t.translateIPBlock(field+".ipBlock", *p.IPBlock)}
 	case p.PodSelector == nil && p.NamespaceSelector == nil:
-		t.problem(field, "give it a podSelector, a namespaceSelector or an ipBlock", "the entry is empty")
+		t.addProblem(field, "give it a podSelector, a namespaceSelector or an ipBlock", "the entry is empty")
 		return policy.Peer{}
 	}
 	// Without a podSelector, the peer matches all pods of the selected namespaces. Without a namespaceSelector, it
 	// matches pods in the policy's own namespace.
 	peer := policy.Peer{OwnNamespace: p.NamespaceSelector == nil, Pods: labels.Everything()}
 	if p.PodSelector != nil {
-		peer.Pods, _ = t.selector(field+".podSelector", p.PodSelector)
+		peer.Pods, _ = t.parseSelector(field+".podSelector", p.PodSelector)
 	}
 	if p.NamespaceSelector != nil {
-		peer.Namespaces, _ = t.selector(field+".namespaceSelector", p.NamespaceSelector)
+		peer.Namespaces, _ = t.parseSelector(field+".namespaceSelector", p.NamespaceSelector)
 	}
 	return peer
 }
 
-func (t *translation) selector(field string, s *metav1.LabelSelector) (labels.Selector, bool) {
+func (t *translator) parseSelector(field string, s *metav1.LabelSelector) (labels.Selector, bool) {
 	sel, err := metav1.LabelSelectorAsSelector(s)
 	if err != nil {
-		t.problem(field+wrongIn(s), "correct the selector", "%v", err)
+		t.addProblem(field+invalidSelectorPath(s), "correct the selector", "%v", err)
 		return nil, false
 	}
 	return sel, true
 }
 
 // invalidSelectorPath returns the field path suffix of the first invalid label or expression in s, or "".
-func wrongIn(s *metav1.LabelSelector) string {
+func invalidSelectorPath(s *metav1.LabelSelector) string {
 	for _, key := range slices.Sorted(maps.Keys(s.MatchLabels)) {
 		if _, err := metav1.LabelSelectorAsSelector(&metav1.LabelSelector{MatchLabels: map[string]string{key: s.MatchLabels[key]}}); err != nil {
 			return ".matchLabels." + key
@@ -202,53 +202,53 @@ func wrongIn(s *metav1.LabelSelector) string {
 	return ""
 }
 
-func (t *translation) block(field string, b networkingv1.IPBlock) *policy.Block {
-	out := &policy.Block{CIDR: t.prefix(field+".cidr", b.CIDR)}
+func (t *translator) translateIPBlock(field string, b networkingv1.IPBlock) *policy.Block {
+	out := &policy.Block{CIDR: t.parseCIDR(field+".cidr", b.CIDR)}
 	for i, e := range b.Except {
 		field := fmt.Sprintf("%s.except[%d]", field, i)
-		except := t.prefix(field, e)
+		except := t.parseCIDR(field, e)
 		if except.IsValid() && out.CIDR.IsValid() && !(out.CIDR.Bits() <= except.Bits() && out.CIDR.Contains(except.Addr())) {
-			t.problem(field, "use a subnet of "+b.CIDR, "%s is not within %s", e, b.CIDR)
+			t.addProblem(field, "use a subnet of "+b.CIDR, "%s is not within %s", e, b.CIDR)
 		}
 		out.Except = append(out.Except, except)
 	}
 	return out
 }
 
-func (t *translation) prefix(field, s string) netip.Prefix {
+func (t *translator) parseCIDR(field, s string) netip.Prefix {
 	p, err := netip.ParsePrefix(s)
 	if err != nil || p.Addr().Is4In6() {
-		t.problem(field, "write an address range like 10.0.0.0/8 or fd00::/8", "%q is not an address range", s)
+		t.addProblem(field, "write an address range like 10.0.0.0/8 or fd00::/8", "%q is not an address range", s)
 		return netip.Prefix{}
 	}
 	return p.Masked()
 }
 
-func (t *translation) port(field string, p networkingv1.NetworkPolicyPort) policy.Port {
+func (t *translator) translatePort(field string, p networkingv1.NetworkPolicyPort) policy.Port {
 	out := policy.Port{Protocol: identity.TCP}
 	if p.Protocol != nil {
-		out.Protocol = t.protocol(field+".protocol", *p.Protocol)
+		out.Protocol = t.parseProtocol(field+".protocol", *p.Protocol)
 	}
 	switch {
 	case p.Port == nil && p.EndPort != nil:
-		t.problem(field+".endPort", "set port to where the range begins", "there is an endPort and no port")
+		t.addProblem(field+".endPort", "set port to where the range begins", "there is an endPort and no port")
 	case p.Port == nil:
 		out.First, out.Last = 0, 65535
 	case p.Port.Type == intstr.String && p.EndPort != nil:
-		t.problem(field+".endPort", "give port as a number, or leave endPort out", "a range cannot begin with the name %q", p.Port.StrVal)
+		t.addProblem(field+".endPort", "give port as a number, or leave endPort out", "a range cannot begin with the name %q", p.Port.StrVal)
 	case p.Port.Type == intstr.String && p.Port.StrVal == "":
-		t.problem(field+".port", "give a port's name or number", "the name is empty")
+		t.addProblem(field+".port", "give a port's name or number", "the name is empty")
 	case p.Port.Type == intstr.String && len(validation.IsValidPortName(p.Port.StrVal)) > 0:
-		t.problem(field+".port", "give a number, or a name", "%q is not a valid port name: %s", p.Port.StrVal, validation.IsValidPortName(p.Port.StrVal)[0])
+		t.addProblem(field+".port", "give a number, or a name", "%q is not a valid port name: %s", p.Port.StrVal, validation.IsValidPortName(p.Port.StrVal)[0])
 	case p.Port.Type == intstr.String:
 		out.Name = p.Port.StrVal
 	default:
-		out.First, out.Last = t.portRange(field, p.Port.IntVal, p.EndPort)
+		out.First, out.Last = t.parsePortRange(field, p.Port.IntVal, p.EndPort)
 	}
 	return out
 }
 
-func (t *translation) protocol(field string, p corev1.Protocol) identity.Protocol {
+func (t *translator) parseProtocol(field string, p corev1.Protocol) identity.Protocol {
 	switch p {
 	case corev1.ProtocolTCP:
 		return identity.TCP
@@ -257,22 +257,22 @@ func (t *translation) protocol(field string, p corev1.Protocol) identity.Protoco
 	case corev1.ProtocolSCTP:
 		return identity.SCTP
 	}
-	t.problem(field, "use TCP, UDP or SCTP", "%q is not a protocol that a policy can name", p)
+	t.addProblem(field, "use TCP, UDP or SCTP", "%q is not a protocol that a policy can name", p)
 	return 0
 }
 
-func (t *translation) portRange(field string, first int32, end *int32) (uint16, uint16) {
+func (t *translator) parsePortRange(field string, first int32, end *int32) (uint16, uint16) {
 	last := first
 	if end != nil {
 		last = *end
 	}
 	switch {
 	case first < 1 || first > 65535:
-		t.problem(field+".port", "use 1 to 65535", "%d is not a port", first)
+		t.addProblem(field+".port", "use 1 to 65535", "%d is not a port", first)
 	case last > 65535:
-		t.problem(field+".endPort", "use at most 65535", "%d is not a port", last)
+		t.addProblem(field+".endPort", "use at most 65535", "%d is not a port", last)
 	case last < first:
-		t.problem(field+".endPort", fmt.Sprintf("use at least %d", first), "%d is below port %d", last, first)
+		t.addProblem(field+".endPort", fmt.Sprintf("use at least %d", first), "%d is below port %d", last, first)
 	default:
 		return uint16(first), uint16(last)
 	}

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// clusterRule is a ClusterNetworkPolicy rule of either direction. It uses the egress peer type, which has all the
-// fields of an ingress peer.
+// translateClusterRule is a ClusterNetworkPolicy rule of either direction. It uses the egress peer type, which has all
+// the fields of an ingress peer.
 type clusterRule struct {
 	name      string
 	action    policyv1alpha2.ClusterNetworkPolicyRuleAction
@@ -29,10 +29,10 @@ type clusterRule struct {
 // An invalid subject selects all pods, and an invalid tier means Admin. In both cases the policy's Accept rules match
 // nothing and its Pass rules deny.
 func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, []Problem) {
-	t := translation{policy: policy.Name{Name: cnp.Name}}
-	p := policy.Policy{Name: cnp.Name, Tier: t.tier(cnp.Spec.Tier), Priority: cnp.Spec.Priority}
+	t := translator{policyName: policy.Name{Name: cnp.Name}}
+	p := policy.Policy{Name: cnp.Name, Tier: t.parseTier(cnp.Spec.Tier), Priority: cnp.Spec.Priority}
 	p.Namespaces, p.Subject = t.clusterSubject(cnp.Spec.Subject)
-	doubt := len(t.problems) > 0
+	scopeInvalid := len(t.problems) > 0
 	var ingress, egress []clusterRule
 	for _, r := range cnp.Spec.Ingress {
 		rule := clusterRule{name: r.Name, action: r.Action, protocols: r.Protocols}
@@ -44,18 +44,18 @@ func TranslateCluster(cnp *policyv1alpha2.ClusterNetworkPolicy) (policy.Policy, 
 	for _, r := range cnp.Spec.Egress {
 		egress = append(egress, clusterRule{r.Name, r.Action, r.To, r.Protocols})
 	}
-	p.Ingress = t.clusterRules("spec.ingress", "from", ingress)
-	p.Egress = t.clusterRules("spec.egress", "to", egress)
-	if doubt {
-		harden(p.Ingress)
-		harden(p.Egress)
+	p.Ingress = t.translateClusterRules("spec.ingress", "from", ingress)
+	p.Egress = t.translateClusterRules("spec.egress", "to", egress)
+	if scopeInvalid {
+		makeDenyOnly(p.Ingress)
+		makeDenyOnly(p.Egress)
 	}
-	p.Mode, p.Term = t.mode(cnp.Annotations), t.term(cnp.Annotations)
+	p.Mode, p.Term = t.parseMode(cnp.Annotations), t.enforcementWindow(cnp.Annotations)
 	return p, t.problems
 }
 
 // makeDenyOnly makes Accept rules match nothing and turns Pass rules into Deny rules.
-func harden(rules *policy.Rules) {
+func makeDenyOnly(rules *policy.Rules) {
 	if rules == nil {
 		return
 	}
@@ -69,30 +69,30 @@ func harden(rules *policy.Rules) {
 	}
 }
 
-func (t *translation) tier(tier policyv1alpha2.Tier) policy.Tier {
+func (t *translator) parseTier(tier policyv1alpha2.Tier) policy.Tier {
 	switch tier {
 	case policyv1alpha2.AdminTier:
 		return policy.Admin
 	case policyv1alpha2.BaselineTier:
 		return policy.Baseline
 	}
-	t.problem("spec.tier", "use Admin or Baseline", "%q is not a tier: what the policy denies is denied before all others", tier)
+	t.addProblem("spec.tier", "use Admin or Baseline", "%q is not a tier: what the policy denies is denied before all others", tier)
 	return policy.Admin
 }
 
 // clusterSubject converts spec.subject to a namespace and a pod selector. An invalid subject selects all pods.
-func (t *translation) clusterSubject(s policyv1alpha2.ClusterNetworkPolicySubject) (namespaces, pods labels.Selector) {
+func (t *translator) clusterSubject(s policyv1alpha2.ClusterNetworkPolicySubject) (namespaces, pods labels.Selector) {
 	before := len(t.problems)
 	switch {
 	case s.Namespaces != nil && s.Pods != nil:
-		t.problem("spec.subject", "choose one", "namespaces and pods are both set")
+		t.addProblem("spec.subject", "choose one", "namespaces and pods are both set")
 	case s.Namespaces != nil:
-		namespaces, _ = t.selector("spec.subject.namespaces", s.Namespaces)
+		namespaces, _ = t.parseSelector("spec.subject.namespaces", s.Namespaces)
 		pods = labels.Everything()
 	case s.Pods != nil:
-		namespaces, pods = t.namespacedPod("spec.subject.pods", s.Pods)
+		namespaces, pods = t.namespacedPodSelectors("spec.subject.pods", s.Pods)
 	default:
-		t.problem("spec.subject", "set namespaces or pods", "the subject is empty, or uses an unsupported field")
+		t.addProblem("spec.subject", "set namespaces or pods", "the subject is empty, or uses an unsupported field")
 	}
 	if len(t.problems) > before {
 		return labels.Everything(), labels.Everything()
@@ -100,45 +100,45 @@ func (t *translation) clusterSubject(s policyv1alpha2.ClusterNetworkPolicySubjec
 	return namespaces, pods
 }
 
-func (t *translation) namespacedPod(field string, p *policyv1alpha2.NamespacedPod) (namespaces, pods labels.Selector) {
-	namespaces, _ = t.selector(field+".namespaceSelector", &p.NamespaceSelector)
-	pods, _ = t.selector(field+".podSelector", &p.PodSelector)
+func (t *translator) namespacedPodSelectors(field string, p *policyv1alpha2.NamespacedPod) (namespaces, pods labels.Selector) {
+	namespaces, _ = t.parseSelector(field+".namespaceSelector", &p.NamespaceSelector)
+	pods, _ = t.parseSelector(field+".podSelector", &p.PodSelector)
 	return namespaces, pods
 }
 
 // translateClusterRules converts the rules of one direction. It returns nil for an empty list, because such a policy
 // does not affect that direction.
-func (t *translation) clusterRules(field, peers string, from []clusterRule) *policy.Rules {
+func (t *translator) translateClusterRules(field, peers string, from []clusterRule) *policy.Rules {
 	if len(from) == 0 {
 		return nil
 	}
 	rules := make(policy.Rules, len(from))
 	for i, r := range from {
-		rules[i] = t.clusterRule(fmt.Sprintf("%s[%d]", field, i), peers, r)
+		rules[i] = t.translateClusterRule(fmt.Sprintf("%s[%d]", field, i), peers, r)
 	}
 	return &rules
 }
 
 // translateClusterRule converts one rule. An invalid rule is replaced by its fail-closed form, so that later rules keep
 // their indexes.
-func (t *translation) clusterRule(field, peers string, r clusterRule) policy.Rule {
+func (t *translator) translateClusterRule(field, peers string, r clusterRule) policy.Rule {
 	before := len(t.problems)
-	rule := policy.Rule{Name: r.name, Action: t.action(field+".action", r.action), AllPorts: len(r.protocols) == 0}
+	rule := policy.Rule{Name: r.name, Action: t.parseAction(field+".action", r.action), AllPorts: len(r.protocols) == 0}
 	if len(r.peers) == 0 {
-		t.problem(field+"."+peers, "add at least one peer", "the list is empty")
+		t.addProblem(field+"."+peers, "add at least one peer", "the list is empty")
 	}
 	for i, p := range r.peers {
-		rule.Peers = append(rule.Peers, t.clusterPeer(fmt.Sprintf("%s.%s[%d]", field, peers, i), p)...)
+		rule.Peers = append(rule.Peers, t.translateClusterPeer(fmt.Sprintf("%s.%s[%d]", field, peers, i), p)...)
 	}
 	for i, p := range r.protocols {
 		field := fmt.Sprintf("%s.protocols[%d]", field, i)
-		if p.DestinationNamedPort != "" && !podsOnly(rule.Peers) {
-			t.problem(field+".destinationNamedPort", "split it into two rules", "networks, nodes and domain names have no named ports")
+		if p.DestinationNamedPort != "" && !allPeersArePods(rule.Peers) {
+			t.addProblem(field+".destinationNamedPort", "split it into two rules", "networks, nodes and domain names have no named ports")
 		}
-		rule.Ports = append(rule.Ports, t.clusterProtocol(field, p)...)
+		rule.Ports = append(rule.Ports, t.translateClusterProtocol(field, p)...)
 	}
 	if len(t.problems) == before && rule.Action != policy.Accept && rule.NamesDomains() {
-		t.problem(field+".action", "use Accept, and deny the rest in a later rule", "domain names are only for rules that accept")
+		t.addProblem(field+".action", "use Accept, and deny the rest in a later rule", "domain names are only for rules that accept")
 	}
 	switch {
 	case len(t.problems) == before:
@@ -149,7 +149,7 @@ func (t *translation) clusterRule(field, peers string, r clusterRule) policy.Rul
 	return policy.Rule{Name: r.name, Action: policy.Deny, AllPeers: true, AllPorts: true}
 }
 
-func podsOnly(peers []policy.Peer) bool {
+func allPeersArePods(peers []policy.Peer) bool {
 	for _, p := range peers {
 		if !p.OfPods() {
 			return false
@@ -158,7 +158,7 @@ func podsOnly(peers []policy.Peer) bool {
 	return true
 }
 
-func (t *translation) action(field string, a policyv1alpha2.ClusterNetworkPolicyRuleAction) policy.Action {
+func (t *translator) parseAction(field string, a policyv1alpha2.ClusterNetworkPolicyRuleAction) policy.Action {
 	switch a {
 	case policyv1alpha2.ClusterNetworkPolicyRuleActionAccept:
 		return policy.Accept
@@ -167,13 +167,13 @@ func (t *translation) action(field string, a policyv1alpha2.ClusterNetworkPolicy
 	case policyv1alpha2.ClusterNetworkPolicyRuleActionPass:
 		return policy.Pass
 	}
-	t.problem(field, "use Accept, Deny or Pass", "%q is not an action", a)
+	t.addProblem(field, "use Accept, Deny or Pass", "%q is not an action", a)
 	return policy.Deny
 }
 
 // translateClusterPeer converts one peer, which must set exactly one field. The API specifies: "If an implementation
 // sees no fields are set then it can infer that the deployed CRD is of an incompatible version with an unknown field."
-func (t *translation) clusterPeer(field string, p policyv1alpha2.ClusterNetworkPolicyEgressPeer) []policy.Peer {
+func (t *translator) translateClusterPeer(field string, p policyv1alpha2.ClusterNetworkPolicyEgressPeer) []policy.Peer {
 	set := 0
 	for _, is := range []bool{p.Namespaces != nil, p.Pods != nil, p.Nodes != nil, len(p.Networks) > 0, len(p.DomainNames) > 0} {
 		if is {
@@ -182,55 +182,55 @@ func (t *translation) clusterPeer(field string, p policyv1alpha2.ClusterNetworkP
 	}
 	switch {
 	case set == 0:
-		t.problem(field, "set one field", "the entry is empty, or uses an unsupported field")
+		t.addProblem(field, "set one field", "the entry is empty, or uses an unsupported field")
 	case set > 1:
-		t.problem(field, "split it into several entries", "one entry sets several fields")
+		t.addProblem(field, "split it into several entries", "one entry sets several fields")
 	case p.Namespaces != nil:
 		return []policy.Peer{{Namespaces: t.peerSelector(field+".namespaces", p.Namespaces), Pods: labels.Everything()}}
 	case p.Pods != nil:
-		namespaces, pods := t.namespacedPod(field+".pods", p.Pods)
+		namespaces, pods := t.namespacedPodSelectors(field+".pods", p.Pods)
 		return []policy.Peer{{Namespaces: namespaces, Pods: pods}}
 	case p.Nodes != nil:
 		return []policy.Peer{{Nodes: t.peerSelector(field+".nodes", p.Nodes)}}
 	case len(p.DomainNames) > 0:
-		return []policy.Peer{{Domains: t.domains(field+".domainNames", p.DomainNames)}}
+		return []policy.Peer{{Domains: t.parseDomains(field+".domainNames", p.DomainNames)}}
 	}
 	var peers []policy.Peer
 	for i, cidr := range p.Networks {
-		peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: t.prefix(fmt.Sprintf("%s.networks[%d]", field, i), string(cidr))}})
+		peers = append(peers, policy.Peer{Block: &policy.Block{CIDR: t.parseCIDR(fmt.Sprintf("%s.networks[%d]", field, i), string(cidr))}})
 	}
 	return peers
 }
 
 // maxDomainLength limits a domain name's length, because it becomes part of the name of an nftables set.
-const maxDomain = 240
+const maxDomainLength = 240
 
 // domainNamePattern is the API's validation pattern, without the punctuation that its range A-z includes by mistake.
-var domainName = regexp.MustCompile(`^([a-z0-9_]([-a-z0-9_]*[a-z0-9])?\.)+[a-z0-9_]([-a-z0-9_]*[a-z0-9])?$`)
+var domainNamePattern = regexp.MustCompile(`^([a-z0-9_]([-a-z0-9_]*[a-z0-9])?\.)+[a-z0-9_]([-a-z0-9_]*[a-z0-9])?$`)
 
-func (t *translation) domains(field string, names []policyv1alpha2.DomainName) []policy.Domain {
+func (t *translator) parseDomains(field string, names []policyv1alpha2.DomainName) []policy.Domain {
 	out := make([]policy.Domain, len(names))
 	for i, name := range names {
 		out[i] = policy.MakeDomain(string(name))
 		below := strings.TrimPrefix(string(out[i]), "*.")
-		if len(below) > maxDomain || !domainName.MatchString(below) {
-			t.problem(fmt.Sprintf("%s[%d]", field, i), "use a name such as example.com or *.example.com", "%q is not a domain name", name)
+		if len(below) > maxDomainLength || !domainNamePattern.MatchString(below) {
+			t.addProblem(fmt.Sprintf("%s[%d]", field, i), "use a name such as example.com or *.example.com", "%q is not a domain name", name)
 		}
 	}
 	return out
 }
 
-func (t *translation) peerSelector(field string, s *metav1.LabelSelector) labels.Selector {
-	sel, _ := t.selector(field, s)
+func (t *translator) peerSelector(field string, s *metav1.LabelSelector) labels.Selector {
+	sel, _ := t.parseSelector(field, s)
 	return sel
 }
 
 // translateClusterProtocol converts one entry of a rule's protocols. A named port matches that name in TCP, UDP and
 // SCTP.
-func (t *translation) clusterProtocol(field string, p policyv1alpha2.ClusterNetworkPolicyProtocol) []policy.Port {
+func (t *translator) translateClusterProtocol(field string, p policyv1alpha2.ClusterNetworkPolicyProtocol) []policy.Port {
 	var out []policy.Port
 	add := func(field string, protocol identity.Protocol, port *policyv1alpha2.Port) {
-		first, last := t.clusterPort(field, port)
+		first, last := t.clusterPortRange(field, port)
 		out = append(out, policy.Port{Protocol: protocol, First: first, Last: last})
 	}
 	if p.TCP != nil {
@@ -250,26 +250,26 @@ func (t *translation) clusterProtocol(field string, p policyv1alpha2.ClusterNetw
 		}
 	}
 	if fields != 1 {
-		t.problem(field, "set one of tcp, udp, sctp and destinationNamedPort", "%d known fields are set", fields)
+		t.addProblem(field, "set one of tcp, udp, sctp and destinationNamedPort", "%d known fields are set", fields)
 	}
 	return out
 }
 
 // clusterPortRange converts a destinationPort. The API requires a number or a range, so an empty one must use an
 // unsupported field and is invalid.
-func (t *translation) clusterPort(field string, p *policyv1alpha2.Port) (first, last uint16) {
+func (t *translator) clusterPortRange(field string, p *policyv1alpha2.Port) (first, last uint16) {
 	field += ".destinationPort"
 	switch {
 	case p == nil:
-		t.problem(field, "set it", "there is no destinationPort")
+		t.addProblem(field, "set it", "there is no destinationPort")
 	case (p.Number == 0) == (p.Range == nil):
-		t.problem(field, "set number or range", "one of number and range must be set")
+		t.addProblem(field, "set number or range", "one of number and range must be set")
 	case p.Range == nil && (p.Number < 1 || p.Number > 65535):
-		t.problem(field+".number", "use 1 to 65535", "%d is not a port", p.Number)
+		t.addProblem(field+".number", "use 1 to 65535", "%d is not a port", p.Number)
 	case p.Range == nil:
 		return uint16(p.Number), uint16(p.Number)
 	case p.Range.Start < 1 || p.Range.End > 65535 || p.Range.Start >= p.Range.End:
-		t.problem(field+".range", "use 1 to 65535, and an end above the start", "%d to %d is not a range of ports", p.Range.Start, p.Range.End)
+		t.addProblem(field+".range", "use 1 to 65535, and an end above the start", "%d to %d is not a range of ports", p.Range.Start, p.Range.End)
 	default:
 		return uint16(p.Range.Start), uint16(p.Range.End)
 	}

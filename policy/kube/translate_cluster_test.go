@@ -12,7 +12,7 @@ import (
 )
 
 // parseClusterPolicy parses a ClusterNetworkPolicy from YAML.
-func readCluster(t testing.TB, text string) *policyv1alpha2.ClusterNetworkPolicy {
+func parseClusterPolicy(t testing.TB, text string) *policyv1alpha2.ClusterNetworkPolicy {
 	t.Helper()
 	cnp := &policyv1alpha2.ClusterNetworkPolicy{}
 	if err := yaml.Unmarshal([]byte(text), cnp); err != nil {
@@ -21,8 +21,8 @@ func readCluster(t testing.TB, text string) *policyv1alpha2.ClusterNetworkPolicy
 	return cnp
 }
 
-func TestTranslateCluster(t *testing.T) {
-	p, problems := TranslateCluster(readCluster(t, `
+func TestTranslateClusterConvertsEverySupportedField(t *testing.T) {
+	p, problems := TranslateCluster(parseClusterPolicy(t, `
 metadata: {name: all-fields}
 spec:
   tier: Baseline
@@ -40,8 +40,8 @@ spec:
 	if len(problems) > 0 {
 		t.Errorf("problems %v", problems)
 	}
-	if p.Key().String() != "all-fields" || p.Tier != policy.Baseline || p.Priority != 1000 || words(p.Namespaces) != "team=a" {
-		t.Errorf("policy %s, tier %s, priority %d, subject's namespaces %s", p.Key(), p.Tier, p.Priority, words(p.Namespaces))
+	if p.Key().String() != "all-fields" || p.Tier != policy.Baseline || p.Priority != 1000 || describeSelector(p.Namespaces) != "team=a" {
+		t.Errorf("policy %s, tier %s, priority %d, subject's namespaces %s", p.Key(), p.Tier, p.Priority, describeSelector(p.Namespaces))
 	}
 	want := `all-fields on app=bar
 ingress: isolated, 1 rules
@@ -51,21 +51,21 @@ egress: isolated, 3 rules
   1: nodes {os=linux} or 10.0.0.0/8 without [] or fd00::/8 without []; 80-80/TCP, 1-9/UDP, 65535-65535/SCTP
   2: Deny pods {everything} of namespaces {team=b}; web/TCP, web/UDP, web/SCTP
 `
-	if d := cmp.Diff(want, describe(p)); d != "" {
+	if d := cmp.Diff(want, describePolicy(p)); d != "" {
 		t.Errorf("(-want +got)\n%s", d)
 	}
 }
 
-func TestClusterDirectionWithoutRules(t *testing.T) {
-	p, problems := TranslateCluster(readCluster(t, `{spec: {tier: Admin, subject: {namespaces: {}}}}`))
-	if len(problems) > 0 || p.Ingress != nil || p.Egress != nil || words(p.Namespaces) != "everything" || words(p.Subject) != "everything" {
-		t.Errorf("problems %v in\n%s", problems, describe(p))
+func TestClusterPolicyWithoutRulesAffectsNoDirection(t *testing.T) {
+	p, problems := TranslateCluster(parseClusterPolicy(t, `{spec: {tier: Admin, subject: {namespaces: {}}}}`))
+	if len(problems) > 0 || p.Ingress != nil || p.Egress != nil || describeSelector(p.Namespaces) != "everything" || describeSelector(p.Subject) != "everything" {
+		t.Errorf("problems %v in\n%s", problems, describePolicy(p))
 	}
 }
 
 // TestInvalidClusterRuleFailsClosed checks that an invalid Accept rule matches nothing, that an invalid Deny or Pass
 // rule denies everything, and that the next rule is unaffected.
-func TestClusterProblemsClose(t *testing.T) {
+func TestInvalidClusterRuleFailsClosed(t *testing.T) {
 	tests := []struct{ name, rule, field string }{
 		{"no peers", `to: []`, "spec.egress[0].to"},
 		{"unknown peer", `to: [{namespaces: {}}, {planets: {}}]`, "spec.egress[0].to[1]"},
@@ -92,7 +92,7 @@ func TestClusterProblemsClose(t *testing.T) {
 	for _, tt := range tests {
 		for action, want := range map[string]policy.Rule{"Accept": {Name: "bad"}, "Deny": denyAll, "Pass": denyAll} {
 			t.Run(tt.name+" "+action, func(t *testing.T) {
-				p, problems := TranslateCluster(readCluster(t, `
+				p, problems := TranslateCluster(parseClusterPolicy(t, `
 metadata: {name: b}
 spec: {tier: Admin, subject: {namespaces: {}}, egress: [{name: bad, action: `+action+`, `+tt.rule+`}, {action: Accept, to: [{namespaces: {}}]}]}`))
 				if len(problems) != 1 || problems[0].Field != tt.field || problems[0].Fix == "" || problems[0].Policy.String() != "b" {
@@ -113,7 +113,7 @@ spec: {tier: Admin, subject: {namespaces: {}}, egress: [{name: bad, action: `+ac
 }
 
 // TestInvalidSubjectOrTierMakesPolicyDenyOnly checks that such a policy selects all pods and accepts or passes nothing.
-func TestClusterDoubtCloses(t *testing.T) {
+func TestInvalidSubjectOrTierMakesPolicyDenyOnly(t *testing.T) {
 	const rules = `ingress: [{action: Accept, from: [{namespaces: {}}]}, {action: Pass, from: [{namespaces: {}}]}, {action: Deny, from: [{namespaces: {}}]}]`
 	for field, text := range map[string]string{
 		"spec.subject":                      `{spec: {tier: Admin, subject: {planets: {}}, ` + rules + `}}`,
@@ -123,12 +123,12 @@ func TestClusterDoubtCloses(t *testing.T) {
 		"spec.subject.pods.podSelector (2)": `{spec: {tier: Baseline, subject: {pods: {podSelector: {matchLabels: {"a b": c}}}}, ` + rules + `}}`,
 	} {
 		t.Run(field, func(t *testing.T) {
-			p, problems := TranslateCluster(readCluster(t, text))
+			p, problems := TranslateCluster(parseClusterPolicy(t, text))
 			if len(problems) != 1 || problems[0].Fix == "" {
 				t.Errorf("problems %+v, want one", problems)
 			}
-			if words(p.Namespaces) != "everything" || words(p.Subject) != "everything" {
-				t.Errorf("subject %s of namespaces %s", words(p.Subject), words(p.Namespaces))
+			if describeSelector(p.Namespaces) != "everything" || describeSelector(p.Subject) != "everything" {
+				t.Errorf("subject %s of namespaces %s", describeSelector(p.Subject), describeSelector(p.Namespaces))
 			}
 			for i, r := range *p.Ingress {
 				if matches := r.AllPeers || len(r.Peers) > 0; matches && r.Action != policy.Deny {
@@ -144,9 +144,9 @@ func TestClusterDoubtCloses(t *testing.T) {
 
 // TestDomainNamesRequireAcceptAction checks that a Deny or Pass rule with domain names is invalid and denies
 // everything.
-func TestDomainsOnlyAccept(t *testing.T) {
+func TestDomainNamesRequireAcceptAction(t *testing.T) {
 	for _, action := range []string{"Deny", "Pass"} {
-		p, problems := TranslateCluster(readCluster(t, `{spec: {tier: Admin, subject: {namespaces: {}}, egress: [{action: `+action+`, to: [{domainNames: [example.com]}]}]}}`))
+		p, problems := TranslateCluster(parseClusterPolicy(t, `{spec: {tier: Admin, subject: {namespaces: {}}, egress: [{action: `+action+`, to: [{domainNames: [example.com]}]}]}}`))
 		r := (*p.Egress)[0]
 		if len(problems) != 1 || problems[0].Field != "spec.egress[0].action" || r.Action != policy.Deny || !r.AllPeers || !r.AllPorts {
 			t.Errorf("problems %v, rule %+v", problems, r)
@@ -154,8 +154,8 @@ func TestDomainsOnlyAccept(t *testing.T) {
 	}
 }
 
-func TestUnknownActionDenies(t *testing.T) {
-	p, problems := TranslateCluster(readCluster(t, `{spec: {tier: Admin, subject: {namespaces: {}}, ingress: [{action: Log, from: [{namespaces: {}}]}]}}`))
+func TestUnknownActionDeniesAllTraffic(t *testing.T) {
+	p, problems := TranslateCluster(parseClusterPolicy(t, `{spec: {tier: Admin, subject: {namespaces: {}}, ingress: [{action: Log, from: [{namespaces: {}}]}]}}`))
 	if r := (*p.Ingress)[0]; len(problems) != 1 || r.Action != policy.Deny || !r.AllPeers || !r.AllPorts {
 		t.Errorf("problems %v, rule %+v", problems, r)
 	}
@@ -181,12 +181,12 @@ func FuzzTranslateCluster(f *testing.F) {
 		}
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 			if rules := p.In(d); rules != nil {
-				sound(t, *rules)
+				checkRulesWellFormed(t, *rules)
 			}
 		}
 		policy.Decide(policy.Cluster{
-			Pods:       []identity.Pod{{Namespace: "a", Name: "x", Addresses: addresses("10.0.0.1")}},
+			Pods:       []identity.Pod{{Namespace: "a", Name: "x", Addresses: mustParseAddrs("10.0.0.1")}},
 			Namespaces: []identity.Namespace{{Name: "a"}}, Policies: []policy.Policy{p},
-		}, policy.Flow{Source: addresses("10.0.0.1")[0], Destination: addresses("10.0.0.2")[0], Protocol: identity.TCP, Port: 80})
+		}, policy.Flow{Source: mustParseAddrs("10.0.0.1")[0], Destination: mustParseAddrs("10.0.0.2")[0], Protocol: identity.TCP, Port: 80})
 	})
 }

@@ -21,7 +21,7 @@ import (
 )
 
 // parseNetworkPolicy parses a NetworkPolicy from YAML.
-func read(t testing.TB, text string) *networkingv1.NetworkPolicy {
+func parseNetworkPolicy(t testing.TB, text string) *networkingv1.NetworkPolicy {
 	t.Helper()
 	np := &networkingv1.NetworkPolicy{}
 	if err := yaml.Unmarshal([]byte(text), np); err != nil {
@@ -32,7 +32,7 @@ func read(t testing.TB, text string) *networkingv1.NetworkPolicy {
 
 // TestTranslateMatchesGoldenFiles translates each example policy in testdata and compares the result with its golden
 // file.
-func TestRecipes(t *testing.T) {
+func TestTranslateMatchesGoldenFiles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.yaml")
 	if err != nil || len(files) == 0 {
 		t.Fatalf("no recipes: %v", err)
@@ -44,8 +44,8 @@ func TestRecipes(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p, problems := Translate(read(t, string(text)))
-			got := describe(p)
+			p, problems := Translate(parseNetworkPolicy(t, string(text)))
+			got := describePolicy(p)
 			for _, problem := range problems {
 				got += problem.Error() + "\n"
 			}
@@ -55,9 +55,9 @@ func TestRecipes(t *testing.T) {
 }
 
 // describePolicy formats a translated policy as text for comparisons.
-func describe(p policy.Policy) string {
+func describePolicy(p policy.Policy) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s on %s\n", p.Key(), words(p.Subject))
+	fmt.Fprintf(&b, "%s on %s\n", p.Key(), describeSelector(p.Subject))
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 		rules := p.In(d)
 		if rules == nil {
@@ -70,13 +70,13 @@ func describe(p policy.Policy) string {
 			if r.Action != policy.Accept {
 				action = r.Action.String() + " "
 			}
-			fmt.Fprintf(&b, "  %d: %s%s; %s\n", i, action, peers(r), ports(r))
+			fmt.Fprintf(&b, "  %d: %s%s; %s\n", i, action, describePeers(r), describePorts(r))
 		}
 	}
 	return b.String()
 }
 
-func addresses(as ...string) []netip.Addr {
+func mustParseAddrs(as ...string) []netip.Addr {
 	out := make([]netip.Addr, len(as))
 	for i, a := range as {
 		out[i] = netip.MustParseAddr(a)
@@ -84,7 +84,7 @@ func addresses(as ...string) []netip.Addr {
 	return out
 }
 
-func words(s labels.Selector) string {
+func describeSelector(s labels.Selector) string {
 	switch {
 	case s == nil:
 		return "nothing"
@@ -94,7 +94,7 @@ func words(s labels.Selector) string {
 	return s.String()
 }
 
-func peers(r policy.Rule) string {
+func describePeers(r policy.Rule) string {
 	s := []string{}
 	if r.AllPeers {
 		s = append(s, "anybody")
@@ -106,17 +106,17 @@ func peers(r policy.Rule) string {
 		case len(p.Domains) > 0:
 			s = append(s, fmt.Sprint(p.Domains))
 		case p.Nodes != nil:
-			s = append(s, fmt.Sprintf("nodes {%s}", words(p.Nodes)))
+			s = append(s, fmt.Sprintf("nodes {%s}", describeSelector(p.Nodes)))
 		case p.OwnNamespace:
-			s = append(s, fmt.Sprintf("pods {%s} here", words(p.Pods)))
+			s = append(s, fmt.Sprintf("pods {%s} here", describeSelector(p.Pods)))
 		default:
-			s = append(s, fmt.Sprintf("pods {%s} of namespaces {%s}", words(p.Pods), words(p.Namespaces)))
+			s = append(s, fmt.Sprintf("pods {%s} of namespaces {%s}", describeSelector(p.Pods), describeSelector(p.Namespaces)))
 		}
 	}
 	return strings.Join(s, " or ")
 }
 
-func ports(r policy.Rule) string {
+func describePorts(r policy.Rule) string {
 	s := []string{}
 	if r.AllPorts {
 		s = append(s, "any port")
@@ -133,7 +133,7 @@ func ports(r policy.Rule) string {
 
 // TestInvalidRuleAllowsNothing also checks that the next rule is unaffected, that the pods stay isolated, and that the
 // problem names the policy, field and fix.
-func TestProblemsClose(t *testing.T) {
+func TestInvalidRuleAllowsNothing(t *testing.T) {
 	tests := []struct{ name, rule, field string }{
 		{"endPort below port", `{ports: [{port: 90, endPort: 80}]}`, "spec.ingress[0].ports[0].endPort"},
 		{"endPort of a name", `{ports: [{port: http, endPort: 80}]}`, "spec.ingress[0].ports[0].endPort"},
@@ -154,7 +154,7 @@ func TestProblemsClose(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			p, problems := Translate(read(t, "{metadata: {namespace: a, name: b}, spec: {ingress: ["+tt.rule+", {ports: [{port: 1}]}]}}"))
+			p, problems := Translate(parseNetworkPolicy(t, "{metadata: {namespace: a, name: b}, spec: {ingress: ["+tt.rule+", {ports: [{port: 1}]}]}}"))
 			if len(problems) != 1 || problems[0].Field != tt.field || problems[0].Fix == "" || problems[0].Policy.String() != "a/b" {
 				t.Errorf("problems %+v, want one of %s", problems, tt.field)
 			}
@@ -174,43 +174,43 @@ func TestProblemsClose(t *testing.T) {
 
 // TestRulesOutsidePolicyTypesAreValidatedButIgnored checks that rules for a direction missing from policyTypes have no
 // effect, but still produce problems.
-func TestRulesWithoutEffect(t *testing.T) {
-	p, problems := Translate(read(t, `{spec: {podSelector: {}, policyTypes: [Ingress], egress: [{}, {ports: [{port: 70000}]}]}}`))
+func TestRulesOutsidePolicyTypesAreValidatedButIgnored(t *testing.T) {
+	p, problems := Translate(parseNetworkPolicy(t, `{spec: {podSelector: {}, policyTypes: [Ingress], egress: [{}, {ports: [{port: 70000}]}]}}`))
 	if p.Ingress == nil || len(*p.Ingress) > 0 || p.Egress != nil {
-		t.Errorf("means %s", describe(p))
+		t.Errorf("means %s", describePolicy(p))
 	}
 	if len(problems) != 1 || problems[0].Field != "spec.egress[1].ports[0].port" {
 		t.Errorf("problems %v", problems)
 	}
-	p, problems = Translate(read(t, `{spec: {podSelector: {}, policyTypes: [Egress], ingress: [{}]}}`))
+	p, problems = Translate(parseNetworkPolicy(t, `{spec: {podSelector: {}, policyTypes: [Egress], ingress: [{}]}}`))
 	if p.Ingress != nil || p.Egress == nil || len(problems) > 0 {
-		t.Errorf("means %s, problems %v", describe(p), problems)
+		t.Errorf("means %s, problems %v", describePolicy(p), problems)
 	}
 }
 
-func TestProblemsOfThePolicyItself(t *testing.T) {
-	p, problems := Translate(read(t, `{spec: {podSelector: {matchExpressions: [{key: a, operator: Like}]}, policyTypes: [Ingres]}}`))
+func TestInvalidSelectorAndTypeIsolateAllPods(t *testing.T) {
+	p, problems := Translate(parseNetworkPolicy(t, `{spec: {podSelector: {matchExpressions: [{key: a, operator: Like}]}, policyTypes: [Ingres]}}`))
 	if len(problems) != 2 {
 		t.Errorf("problems %v, want two", problems)
 	}
-	if words(p.Subject) != "everything" || p.Ingress == nil || p.Egress == nil {
-		t.Errorf("subject %s, ingress %v, egress %v: want all pods isolated in both directions", words(p.Subject), p.Ingress, p.Egress)
+	if describeSelector(p.Subject) != "everything" || p.Ingress == nil || p.Egress == nil {
+		t.Errorf("subject %s, ingress %v, egress %v: want all pods isolated in both directions", describeSelector(p.Subject), p.Ingress, p.Egress)
 	}
 }
 
 // TestInvalidScopeDoesNotWidenAccess checks that a policy with an invalid pod selector or policy type allows no traffic
 // to pods that another policy isolates.
-func TestUnclearPolicyAddsNothing(t *testing.T) {
-	deny, problems := Translate(read(t, `{metadata: {name: deny, namespace: shop}, spec: {policyTypes: [Ingress, Egress]}}`))
+func TestInvalidScopeDoesNotWidenAccess(t *testing.T) {
+	deny, problems := Translate(parseNetworkPolicy(t, `{metadata: {name: deny, namespace: shop}, spec: {policyTypes: [Ingress, Egress]}}`))
 	if len(problems) > 0 {
 		t.Fatal(problems)
 	}
-	shop := identity.Pod{Namespace: "shop", Name: "api", Addresses: addresses("10.0.0.1")}
+	shop := identity.Pod{Namespace: "shop", Name: "api", Addresses: mustParseAddrs("10.0.0.1")}
 	for _, spec := range []string{
 		`podSelector: {matchLabels: {app: "bad value!"}}, policyTypes: [Ingress, Egress]`,
 		`podSelector: {matchLabels: {app: other}}, policyTypes: [Ingres]`,
 	} {
-		unclear, problems := Translate(read(t, `{metadata: {name: unclear, namespace: shop}, spec: {`+spec+`, ingress: [{}], egress: [{}]}}`))
+		unclear, problems := Translate(parseNetworkPolicy(t, `{metadata: {name: unclear, namespace: shop}, spec: {`+spec+`, ingress: [{}], egress: [{}]}}`))
 		if len(problems) != 1 {
 			t.Errorf("%s: problems %v", spec, problems)
 		}
@@ -246,7 +246,7 @@ func FuzzTranslate(f *testing.F) {
 		}
 		p, problems := Translate(np)
 		if p.Subject == nil || p.Ingress == nil && p.Egress == nil {
-			t.Fatalf("isolates nothing: %s", describe(p))
+			t.Fatalf("isolates nothing: %s", describePolicy(p))
 		}
 		for _, problem := range problems {
 			if problem.Field == "" || problem.Fix == "" {
@@ -258,19 +258,19 @@ func FuzzTranslate(f *testing.F) {
 		})
 		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 			if rules := p.In(d); rules != nil {
-				sound(t, *rules)
+				checkRulesWellFormed(t, *rules)
 				if unclear && slices.ContainsFunc(*rules, func(r policy.Rule) bool { return !reflect.DeepEqual(r, policy.Rule{}) }) {
-					t.Errorf("not clear for whom, and allows: %s", describe(p))
+					t.Errorf("not clear for whom, and allows: %s", describePolicy(p))
 				}
 			}
 		}
-		c := policy.Cluster{Pods: []identity.Pod{{Namespace: p.Namespace, Name: "x", Addresses: addresses("10.0.0.1")}}, Namespaces: []identity.Namespace{{Name: p.Namespace}}, Policies: []policy.Policy{p}}
+		c := policy.Cluster{Pods: []identity.Pod{{Namespace: p.Namespace, Name: "x", Addresses: mustParseAddrs("10.0.0.1")}}, Namespaces: []identity.Namespace{{Name: p.Namespace}}, Policies: []policy.Policy{p}}
 		policy.Decide(c, policy.Flow{Source: netip.MustParseAddr("10.0.0.2"), Destination: netip.MustParseAddr("10.0.0.1"), Protocol: identity.TCP, Port: 80})
 	})
 }
 
 // checkRulesWellFormed fails the test if a rule has an incomplete peer or port, or combines "all" with a list.
-func sound(t *testing.T, rules policy.Rules) {
+func checkRulesWellFormed(t *testing.T, rules policy.Rules) {
 	t.Helper()
 	for _, r := range rules {
 		if r.AllPeers && len(r.Peers) > 0 || r.AllPorts && len(r.Ports) > 0 {

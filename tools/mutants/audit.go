@@ -24,9 +24,9 @@ func inAudit() []mutant {
 			pkg: "./policy/enforce", test: "TestPolicyLapsesWithoutAPI", says: "connections pass: false",
 		},
 		{
-			name: "a time that nobody can read ends a policy", file: "policy/kube/term.go",
-			right: "if !understood {", wrong: "if !understood && false {",
-			pkg: "./policy/kube", test: "TestTerms", says: "no time",
+			name: "a time that nobody can read ends a policy", file: "policy/kube/enforcement_window.go",
+			right: "if !valid {", wrong: "if !valid && false {",
+			pkg: "./policy/kube", test: "TestTranslateParsesEnforcementWindow", says: "no time",
 		},
 		{
 			name: "a namespace's older mode comes back", file: "policy/enforce/label_barrier.go",

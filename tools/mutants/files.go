@@ -6,7 +6,7 @@ func inFiles() []mutant {
 		{
 			name: "rules of a direction that is left out hold all the same", file: "policy/kube/translate.go",
 			right: "\tif egress {\n\t\tp.Egress = &out", wrong: "\tif egress || len(out) > 0 {\n\t\tp.Egress = &out",
-			pkg: "./policy/kube", test: "TestRulesWithoutEffect",
+			pkg: "./policy/kube", test: "TestRulesOutsidePolicyTypesAreValidatedButIgnored",
 		},
 		{
 			name: "a pod's own address is taken for a Service's", file: "policy/decide.go",

@@ -67,8 +67,8 @@ func inOrderAndBound() []mutant {
 		},
 		{
 			name: "any number of rules is kept", file: "policy/kube/kube.go",
-			right: "spec.Ingress, spec.Egress = few(spec.Ingress), few(spec.Egress)", wrong: "",
-			pkg: "./policy/kube", test: "TestRulesAreBounded", says: "rules are kept",
+			right: "spec.Ingress, spec.Egress = truncateRules(spec.Ingress), truncateRules(spec.Egress)", wrong: "",
+			pkg: "./policy/kube", test: "TestRulesBeyondMaxRulesAreDropped", says: "rules are kept",
 		},
 		{
 			name: "every version of an object waits", file: "policy/enforce/pending_changes.go",

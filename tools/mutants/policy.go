@@ -14,9 +14,9 @@ func inPolicy() []mutant {
 			pkg: enforcing, test: "TestNothingIsWrittenBeforeInputIsComplete",
 		},
 		{
-			name: "CVE-2024-7598, policy gone before its pod", file: "policy/kube/deletions.go",
+			name: "CVE-2024-7598, policy gone before its pod", file: "policy/kube/deferred_deletes.go",
 			right: "n.DeletionTimestamp != nil", wrong: "false",
-			pkg: "./policy/kube", test: "TestPolicyOutlivesItsNamespacesPods", waits: true,
+			pkg: "./policy/kube", test: "TestPolicyStaysUntilTerminatingNamespaceIsGone", waits: true,
 		},
 		{
 			name: "CVE-2025-64715, a selector of nobody read as everybody", file: "policy/kube/translate.go",
@@ -25,7 +25,7 @@ func inPolicy() []mutant {
 		},
 		{
 			name: "an empty list of rules read as all open", file: "policy/kube/translate.go",
-			right: "\t\tp.Ingress = &in\n", wrong: "\t\tif len(in) == 0 {\n\t\t\tin = policy.Rules{{AllPeers: true, AllPorts: true}}\n\t\t}\n\t\tp.Ingress = &in\n",
+			right: "p.Ingress = &in", wrong: "if len(in) == 0 {\n\t\t\tin = policy.Rules{{AllPeers: true, AllPorts: true}}\n\t\t}\n\t\tp.Ingress = &in",
 			pkg: replays, test: "TestEmptyListIsNotAllowAll",
 		},
 		{
@@ -35,8 +35,8 @@ func inPolicy() []mutant {
 		},
 		{
 			name: "a policy of which it is not clear for whom it is opens others' pods", file: "policy/kube/translate.go",
-			right: "\tif unclear {", wrong: "\tif unclear && false {",
-			pkg: "./policy/kube", test: "TestUnclearPolicyAddsNothing",
+			right: "if scopeInvalid {", wrong: "if scopeInvalid && false {",
+			pkg: "./policy/kube", test: "TestInvalidScopeDoesNotWidenAccess",
 		},
 		{
 			name: "endPort ignored", file: "policy/kube/translate.go",
@@ -126,9 +126,9 @@ func inGuards() []mutant {
 func inDeletions() []mutant {
 	return []mutant{
 		{
-			name: "CVE-2024-7598, where the cluster keeps the order", file: "policy/kube/deletions.go",
-			right: "d.ordered && d.stays(n.Namespace)", wrong: "d.ordered",
-			pkg: "./policy/kube", test: "TestOrderedDeletionsAreNotAskedAbout",
+			name: "CVE-2024-7598, where the cluster keeps the order", file: "policy/kube/deferred_deletes.go",
+			right: "d.orderedDeletion && d.namespaceActive(n.Namespace)", wrong: "d.orderedDeletion",
+			pkg: "./policy/kube", test: "TestOrderedDeletionSkipsNamespaceCheck",
 		},
 	}
 }

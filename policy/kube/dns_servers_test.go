@@ -14,17 +14,17 @@ import (
 
 // TestNameServersTrackDNSServiceAndEndpoints checks that Addresses follows changes to the DNS Service and its
 // EndpointSlices, and ignores the cluster IP of a headless Service.
-func TestNameServers(t *testing.T) {
+func TestNameServersTrackDNSServiceAndEndpoints(t *testing.T) {
 	meta := func(namespace, name, app string) metav1.ObjectMeta {
 		return metav1.ObjectMeta{Namespace: namespace, Name: name, Labels: map[string]string{"k8s-app": app}}
 	}
-	behind := func(addresses ...string) *discoveryv1.EndpointSlice {
+	endpointSlice := func(addresses ...string) *discoveryv1.EndpointSlice {
 		return &discoveryv1.EndpointSlice{ObjectMeta: meta("kube-system", "dns-1", "kube-dns"), Endpoints: []discoveryv1.Endpoint{{Addresses: addresses}}}
 	}
 	client := fake.NewClientset(
 		&corev1.Service{ObjectMeta: meta("kube-system", "dns", "kube-dns"), Spec: corev1.ServiceSpec{ClusterIP: "10.96.0.10", ClusterIPs: []string{"10.96.0.10", "fd00:96::a"}}},
 		&corev1.Service{ObjectMeta: meta("kube-system", "headless", "kube-dns"), Spec: corev1.ServiceSpec{ClusterIP: "None"}},
-		behind("10.244.0.2", "10.244.1.2"))
+		endpointSlice("10.244.0.2", "10.244.1.2"))
 	changed := make(chan struct{}, 100)
 	n, err := NewNameServers(client, func() { changed <- struct{}{} })
 	if err != nil {
@@ -55,7 +55,7 @@ func TestNameServers(t *testing.T) {
 	}
 	await("10.96.0.10", "10.244.0.2", "10.244.1.2", "fd00:96::a")
 	awaitWatches(t, client.Actions, 2)
-	if _, err := client.DiscoveryV1().EndpointSlices("kube-system").Update(t.Context(), behind("10.244.2.2"), metav1.UpdateOptions{}); err != nil {
+	if _, err := client.DiscoveryV1().EndpointSlices("kube-system").Update(t.Context(), endpointSlice("10.244.2.2"), metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	await("10.96.0.10", "10.244.2.2", "fd00:96::a")

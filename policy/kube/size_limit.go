@@ -16,7 +16,7 @@ func Bound(p policy.Policy, limit int) (policy.Policy, []Problem) {
 	}
 	first := closed[0]
 	r := (*p.In(first.Direction))[first.Rule]
-	message := fmt.Sprintf("this rule needs %d elements, which takes the policy over the limit of %d: it %s", first.Elements, limit, closes(r))
+	message := fmt.Sprintf("this rule needs %d elements, which takes the policy over the limit of %d: it %s", first.Elements, limit, failClosedEffect(r))
 	if more := len(closed) - 1; more > 0 {
 		message += fmt.Sprintf(", and so do %d later rules", more)
 	}
@@ -26,7 +26,7 @@ func Bound(p policy.Policy, limit int) (policy.Policy, []Problem) {
 	}}
 }
 
-func closes(r policy.Rule) string {
+func failClosedEffect(r policy.Rule) string {
 	if r.Action == policy.Accept {
 		return "allows nothing"
 	}

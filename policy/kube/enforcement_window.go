@@ -12,10 +12,10 @@ import (
 const TermFields = "metadata.annotations.kith.network/enforce-"
 
 // maxTimestampBytes limits how much of a time annotation is cached and shown in a problem.
-const longestTime = 64
+const maxTimestampBytes = 64
 
 // relevantAnnotations returns only the annotations that Translate reads, truncated to the length that a problem shows.
-func slimAnnotations(all map[string]string) map[string]string {
+func relevantAnnotations(all map[string]string) map[string]string {
 	var kept map[string]string
 	keep := func(key, text string) {
 		if kept == nil {
@@ -23,12 +23,12 @@ func slimAnnotations(all map[string]string) map[string]string {
 		}
 		kept[key] = text
 	}
-	if mode, said := identity.ModeOf(all); said {
+	if mode, present := identity.ModeOf(all); present {
 		keep(identity.ModeKey, mode)
 	}
 	for _, key := range []string{policy.FromKey, policy.UntilKey} {
-		if text, said := all[key]; said {
-			keep(key, strings.Clone(text[:min(len(text), longestTime)]))
+		if text, present := all[key]; present {
+			keep(key, strings.Clone(text[:min(len(text), maxTimestampBytes)]))
 		}
 	}
 	return kept
@@ -36,27 +36,27 @@ func slimAnnotations(all map[string]string) map[string]string {
 
 // enforcementWindow parses a policy's enforce-from and enforce-until annotations. If they are invalid, it records a
 // problem and returns the zero Term, so that the policy is always enforced.
-func (t *translation) term(annotations map[string]string) policy.Term {
-	understood := true
+func (t *translator) enforcementWindow(annotations map[string]string) policy.Term {
+	valid := true
 	read := func(key string) time.Time {
-		text, said := annotations[key]
-		if !said {
+		text, present := annotations[key]
+		if !present {
 			return time.Time{}
 		}
 		at, ok := policy.ParseTime(text)
 		if !ok {
-			understood = false
-			text = strings.ToValidUTF8(text[:min(len(text), longestTime)], "")
-			t.problem("metadata.annotations."+key, "use a time such as 2026-01-31T16:00:00Z, or remove the annotation", "%q is not a time: the policy is enforced all the time", text)
+			valid = false
+			text = strings.ToValidUTF8(text[:min(len(text), maxTimestampBytes)], "")
+			t.addProblem("metadata.annotations."+key, "use a time such as 2026-01-31T16:00:00Z, or remove the annotation", "%q is not a time: the policy is enforced all the time", text)
 		}
 		return at
 	}
 	term := policy.Term{From: read(policy.FromKey), Until: read(policy.UntilKey)}
-	if !understood {
+	if !valid {
 		return policy.Term{}
 	}
 	if !term.Until.IsZero() && !term.From.Before(term.Until) {
-		t.problem("metadata.annotations."+policy.UntilKey, "use a later time, or remove the annotation", "the end time is not after the start time: the policy is enforced all the time")
+		t.addProblem("metadata.annotations."+policy.UntilKey, "use a later time, or remove the annotation", "the end time is not after the start time: the policy is enforced all the time")
 		return policy.Term{}
 	}
 	return term

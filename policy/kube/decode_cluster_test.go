@@ -18,7 +18,7 @@ import (
 
 // TestUndecodableFieldsFailClosed checks that a field of the wrong type is treated like an invalid value, and that the
 // other fields keep their meaning.
-func TestUnreadPartsClose(t *testing.T) {
+func TestUndecodableFieldsFailClosed(t *testing.T) {
 	const (
 		head  = `metadata: {name: b}, spec: {tier: Baseline, priority: 7, subject: {pods: {podSelector: {matchLabels: {app: x}}}}`
 		rules = `ingress: [{name: one, action: Accept, from: [{namespaces: {}}]}, {action: Pass, from: [{namespaces: {}}]}, {action: Deny, from: [{namespaces: {}}]}]`
@@ -41,14 +41,14 @@ func TestUnreadPartsClose(t *testing.T) {
 		{`{metadata: {name: b}, spec: later}`, "spec", all + shut},
 	} {
 		t.Run(tt.field, func(t *testing.T) {
-			p, unread, problems := readObject(object(t, tt.text))
-			if len(unread) != 1 || unread[0].Field != tt.field || unread[0].Fix == "" || unread[0].Policy.String() != "b" {
-				t.Errorf("unread %+v, want %s", unread, tt.field)
+			p, decodeProblems, problems := translateUnstructured(parseUnstructured(t, tt.text))
+			if len(decodeProblems) != 1 || decodeProblems[0].Field != tt.field || decodeProblems[0].Fix == "" || decodeProblems[0].Policy.String() != "b" {
+				t.Errorf("unread %+v, want %s", decodeProblems, tt.field)
 			}
-			if d := cmp.Diff(unread, problems); d != "" {
+			if d := cmp.Diff(decodeProblems, problems); d != "" {
 				t.Errorf("problems (-unread +all)\n%s", d)
 			}
-			if d := cmp.Diff(tt.want, describe(p)); d != "" {
+			if d := cmp.Diff(tt.want, describePolicy(p)); d != "" {
 				t.Errorf("(-want +got)\n%s", d)
 			}
 		})
@@ -57,7 +57,7 @@ func TestUnreadPartsClose(t *testing.T) {
 
 func withPriority(t *testing.T, version string, priority any) *unstructured.Unstructured {
 	t.Helper()
-	u := object(t, denyAll)
+	u := parseUnstructured(t, denyAllYAML)
 	u.SetResourceVersion(version)
 	if err := unstructured.SetNestedField(u.Object, priority, "spec", "priority"); err != nil {
 		t.Fatal(err)
@@ -68,19 +68,19 @@ func withPriority(t *testing.T, version string, priority any) *unstructured.Unst
 // TestUndecodablePolicyKeepsPreviousVersion checks that an undecodable policy keeps its last good version, or fails
 // closed if there is none: at startup, or after it was deleted or re-created. It is reported as refused and does not
 // block CatchUp.
-func TestUnreadObject(t *testing.T) {
+func TestUndecodablePolicyKeepsPreviousVersion(t *testing.T) {
 	var known atomic.Bool
 	known.Store(true)
-	w, client, changes := clusterWatch(t, &known, withPriority(t, "1", "five"))
+	w, client, changes := startClusterWatch(t, &known, withPriority(t, "1", "five"))
 	update := func(u *unstructured.Unstructured) {
 		t.Helper()
-		if _, err := client.Resource(clusterPolicies).Update(t.Context(), u, metav1.UpdateOptions{}); err != nil {
+		if _, err := client.Resource(v1alpha2Resource).Update(t.Context(), u, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	is := func(when string, priority int32, problems int) {
+	expectChange := func(when string, priority int32, problems int) {
 		t.Helper()
-		c := next(t, changes)
+		c := nextChange(t, changes)
 		if c.Put == nil || c.Put.Priority != priority || (*c.Put.Ingress)[0].Action != policy.Deny || len(c.Problems) != problems {
 			t.Fatalf("%s: %+v", when, c)
 		}
@@ -88,54 +88,54 @@ func TestUnreadObject(t *testing.T) {
 			t.Fatalf("%s: ADD: %v", when, err)
 		}
 		want := map[int]metav1.ConditionStatus{0: metav1.ConditionTrue, 1: metav1.ConditionFalse}[problems]
-		if accepted := Conditions([]Object{*c.Object}, nil, now)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
+		if accepted := Conditions([]Object{*c.Object}, nil, testNow)[0].Conditions[0]; accepted.Type != ConditionAccepted || accepted.Status != want {
 			t.Errorf("%s: condition %+v", when, accepted)
 		}
 		if problems > 0 && c.Problems[0].Field != "spec.priority" {
 			t.Errorf("%s: %+v", when, c.Problems)
 		}
 	}
-	is("bad at start", 0, 1)
+	expectChange("bad at start", 0, 1)
 	kithtest.Eventually(t, "synced", w.HasSynced)
 	update(withPriority(t, "2", int64(5)))
-	is("healed", 5, 0)
+	expectChange("healed", 5, 0)
 	update(withPriority(t, "3", "five"))
-	is("bad, and known", 5, 1)
+	expectChange("bad, and known", 5, 1)
 	update(withPriority(t, "4", int64(6)))
-	is("healed again", 6, 0)
+	expectChange("healed again", 6, 0)
 	// the mode annotation applies even if the spec cannot be decoded
 	for i, mode := range []string{"audit", "enforce"} {
 		u := withPriority(t, "4"+mode, any([]any{int64(6), "five"}[i]))
 		u.SetAnnotations(map[string]string{identity.ModeKey: mode})
 		update(u)
-		if c := next(t, changes); c.Put == nil || c.Put.Priority != 6 || c.Object.Audited != (mode == "audit") || c.Put.InAudit("") != c.Object.Audited {
+		if c := nextChange(t, changes); c.Put == nil || c.Put.Priority != 6 || c.Object.Audited != (mode == "audit") || c.Put.InAudit("") != c.Object.Audited {
 			t.Errorf("in mode %s: %+v", mode, c)
 		}
 	}
 	other := withPriority(t, "5", "five")
 	other.SetUID("u2")
 	update(other)
-	is("recreated under its name", 0, 1)
+	expectChange("recreated under its name", 0, 1)
 	update(withPriority(t, "6", int64(6)))
-	is("known again", 6, 0)
-	if err := client.Resource(clusterPolicies).Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
+	expectChange("known again", 6, 0)
+	if err := client.Resource(v1alpha2Resource).Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if c := next(t, changes); c.Name.String() != "a" || c.Put != nil || len(c.Problems) != 0 {
+	if c := nextChange(t, changes); c.Name.String() != "a" || c.Put != nil || len(c.Problems) != 0 {
 		t.Errorf("after the deletion: %+v", c)
 	}
-	if _, err := client.Resource(clusterPolicies).Create(t.Context(), withPriority(t, "7", "five"), metav1.CreateOptions{}); err != nil {
+	if _, err := client.Resource(v1alpha2Resource).Create(t.Context(), withPriority(t, "7", "five"), metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	is("bad after the deletion", 0, 1)
+	expectChange("bad after the deletion", 0, 1)
 }
 
-func TestConditionsOfOthers(t *testing.T) {
-	got := readConditions(object(t, `{status: {conditions: [{type: Accepted, status: "True"}, {type: 5}, later]}}`))
+func TestReadConditionsSkipsMalformedEntries(t *testing.T) {
+	got := readConditions(parseUnstructured(t, `{status: {conditions: [{type: Accepted, status: "True"}, {type: 5}, later]}}`))
 	if d := cmp.Diff([]metav1.Condition{{Type: ConditionAccepted, Status: metav1.ConditionTrue}}, got); d != "" {
 		t.Error(d)
 	}
-	if got := readConditions(object(t, `{status: later}`)); got != nil {
+	if got := readConditions(parseUnstructured(t, `{status: later}`)); got != nil {
 		t.Errorf("conditions %v", got)
 	}
 }
@@ -143,17 +143,17 @@ func TestConditionsOfOthers(t *testing.T) {
 // FuzzReadObject checks that translateUnstructured reports a decoding problem exactly if the object does not match the
 // schema, and otherwise agrees with TranslateCluster.
 func FuzzReadObject(f *testing.F) {
-	f.Add(denyAll)
+	f.Add(denyAllYAML)
 	f.Add(`{spec: {tier: Admin, priority: 1.5, subject: {namespaces: {matchLabels: {a: 1}}}, egress: [{action: [], to: 5}, null, {to: [null]}]}}`)
 	f.Fuzz(func(t *testing.T, text string) {
-		fields, err := fieldsOf(text)
+		fields, err := decodeYAMLFields(text)
 		if err != nil {
 			return
 		}
 		u := &unstructured.Unstructured{Object: fields}
-		p, unread, problems := readObject(u)
-		if p.Subject == nil || p.Namespaces == nil || len(unread) > len(problems) {
-			t.Fatalf("subject %v of %v, unread %v of %v", p.Subject, p.Namespaces, unread, problems)
+		p, decodeProblems, problems := translateUnstructured(u)
+		if p.Subject == nil || p.Namespaces == nil || len(decodeProblems) > len(problems) {
+			t.Fatalf("subject %v of %v, unread %v of %v", p.Subject, p.Namespaces, decodeProblems, problems)
 		}
 		spec, err := json.Marshal(map[string]any{"spec": u.Object["spec"]})
 		if err != nil {
@@ -161,15 +161,15 @@ func FuzzReadObject(f *testing.F) {
 		}
 		var cnp policyv1alpha2.ClusterNetworkPolicy
 		err = runtime.DefaultUnstructuredConverter.FromUnstructured(map[string]any{"spec": u.Object["spec"]}, &cnp)
-		if (err != nil) != (len(unread) > 0) {
-			t.Fatalf("%s: read whole: %v; unread %v", spec, err, unread)
+		if (err != nil) != (len(decodeProblems) > 0) {
+			t.Fatalf("%s: read whole: %v; unread %v", spec, err, decodeProblems)
 		}
 		if err != nil {
 			return
 		}
 		cnp.Name = u.GetName()
 		want, wantProblems := TranslateCluster(&cnp)
-		if d := cmp.Diff(describe(want), describe(p)); d != "" || len(wantProblems) != len(problems) {
+		if d := cmp.Diff(describePolicy(want), describePolicy(p)); d != "" || len(wantProblems) != len(problems) {
 			t.Errorf("%s: problems %v, want %v; (-want +got)\n%s", spec, problems, wantProblems, d)
 		}
 	})

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	firstAsk = 50 * time.Millisecond
-	lastAsk  = 5 * time.Second
+	minRetryDelay = 50 * time.Millisecond
+	maxRetryDelay = 5 * time.Second
 )
 
 // deferredDeletes delays a policy's deletion until it is known whether its namespace is terminating.
@@ -33,154 +33,156 @@ const (
 // waits before it starts.
 type deferredDeletes struct {
 	client kubernetes.Interface
-	stays  func(namespace string) bool // reports whether the namespace watch shows it as present and not terminating
-	leave  func(policy.Name)           // applies a deletion; called with mu held
-	stay   func(policy.Name)           // reports a policy that is kept until its namespace is gone; called with mu held
-	begun  chan string                 // namespaces whose state must be checked
-	ended  chan struct{}               // closed when run returns
+	// reports whether the namespace watch shows it as present and not terminating
+	namespaceActive func(namespace string) bool
+	onDelete        func(policy.Name) // applies a deletion; called with mu held
+	// reports a policy that is kept until its namespace is gone; called with mu held
+	onRetain      func(policy.Name)
+	checkRequests chan string   // namespaces whose state must be checked
+	stopped       chan struct{} // closed when run returns
 
-	mu      sync.Mutex
-	ordered bool                // the cluster deletes a namespace's pods before its policies
-	held    map[string][]string // names of policies with a deferred deletion, by namespace
-	ending  map[string]bool     // namespaces that are known to be terminating
+	mu              sync.Mutex
+	orderedDeletion bool                // the cluster deletes a namespace's pods before its policies
+	pending         map[string][]string // names of policies with a deferred deletion, by namespace
+	terminating     map[string]bool     // namespaces that are known to be terminating
 }
 
-func newDeferredDeletes(client kubernetes.Interface, stays func(string) bool, leave, stay func(policy.Name)) *deferredDeletes {
+func newDeferredDeletes(client kubernetes.Interface, namespaceActive func(string) bool, onDelete, onRetain func(policy.Name)) *deferredDeletes {
 	return &deferredDeletes{
-		client: client, stays: stays, leave: leave, stay: stay, ending: map[string]bool{}, begun: make(chan string), ended: make(chan struct{}), held: map[string][]string{},
+		client: client, namespaceActive: namespaceActive, onDelete: onDelete, onRetain: onRetain, terminating: map[string]bool{}, checkRequests: make(chan string), stopped: make(chan struct{}), pending: map[string][]string{},
 	}
 }
 
 // enqueue handles the deletion of policy n. It applies it at once if that is safe, and otherwise defers it.
-func (d *deferredDeletes) hold(n policy.Name) {
+func (d *deferredDeletes) enqueue(n policy.Name) {
 	d.mu.Lock()
-	if d.ordered && d.stays(n.Namespace) {
-		d.leave(n)
+	if d.orderedDeletion && d.namespaceActive(n.Namespace) {
+		d.onDelete(n)
 		d.mu.Unlock()
 		return
 	}
-	names := d.held[n.Namespace]
-	d.held[n.Namespace] = append(names, n.Name)
-	if d.ending[n.Namespace] {
-		d.stay(n)
+	names := d.pending[n.Namespace]
+	d.pending[n.Namespace] = append(names, n.Name)
+	if d.terminating[n.Namespace] {
+		d.onRetain(n)
 	}
 	d.mu.Unlock()
 	if len(names) > 0 {
 		return
 	}
 	select {
-	case d.begun <- n.Namespace:
-	case <-d.ended:
+	case d.checkRequests <- n.Namespace:
+	case <-d.stopped:
 	}
 }
 
 // cancelAndRun cancels any deferred deletion of policy n, which was added or updated, and calls do with mu held.
-func (d *deferredDeletes) back(n policy.Name, do func()) {
+func (d *deferredDeletes) cancelAndRun(n policy.Name, do func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if names := d.held[n.Namespace]; slices.Contains(names, n.Name) {
+	if names := d.pending[n.Namespace]; slices.Contains(names, n.Name) {
 		// Keep the entry even if it becomes empty: it shows that a goroutine is checking this namespace.
-		d.held[n.Namespace] = slices.DeleteFunc(names, func(s string) bool { return s == n.Name })
+		d.pending[n.Namespace] = slices.DeleteFunc(names, func(s string) bool { return s == n.Name })
 	}
 	do()
 }
 
 func (d *deferredDeletes) run(ctx context.Context) {
-	defer close(d.ended)
-	var asking errgroup.Group
-	asking.Go(func() error {
-		ordered := learnOrder(ctx, d.client.Discovery())
+	defer close(d.stopped)
+	var workers errgroup.Group
+	workers.Go(func() error {
+		ordered := detectOrderedDeletion(ctx, d.client.Discovery())
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.ordered = ordered
+		d.orderedDeletion = ordered
 		return nil
 	})
 	for {
 		select {
 		case <-ctx.Done():
-			_ = asking.Wait() // the goroutines never return an error
+			_ = workers.Wait() // the goroutines never return an error
 			return
-		case namespace := <-d.begun:
-			asking.Go(func() error { d.settle(ctx, namespace); return nil })
+		case namespace := <-d.checkRequests:
+			workers.Go(func() error { d.resolveNamespace(ctx, namespace); return nil })
 		}
 	}
 }
 
 // resolveNamespace applies a namespace's deferred deletions once it is known to be active or gone. It retries with
 // backoff.
-func (d *deferredDeletes) settle(ctx context.Context, namespace string) {
-	delay := firstAsk
-	for d.waiting(namespace) && ctx.Err() == nil {
-		names := d.names(namespace)
-		if err := d.decided(ctx, namespace); err == nil {
-			d.release(namespace, names)
-			delay = firstAsk
+func (d *deferredDeletes) resolveNamespace(ctx context.Context, namespace string) {
+	delay := minRetryDelay
+	for d.hasPending(namespace) && ctx.Err() == nil {
+		names := d.pendingNames(namespace)
+		if err := d.awaitActiveOrGone(ctx, namespace); err == nil {
+			d.applyDeletions(namespace, names)
+			delay = minRetryDelay
 			continue
 		}
 		select {
 		case <-ctx.Done():
 		case <-time.After(delay):
 		}
-		delay = min(2*delay, lastAsk)
+		delay = min(2*delay, maxRetryDelay)
 	}
 }
 
 // markTerminating records that a namespace is terminating. Its policies stay in effect, so CatchUp must not wait for
 // their deletion.
-func (d *deferredDeletes) end(namespace string) {
+func (d *deferredDeletes) markTerminating(namespace string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.ending[namespace] = true
-	for _, name := range d.held[namespace] {
-		d.stay(policy.Name{Namespace: namespace, Name: name})
+	d.terminating[namespace] = true
+	for _, name := range d.pending[namespace] {
+		d.onRetain(policy.Name{Namespace: namespace, Name: name})
 	}
 }
 
-func (d *deferredDeletes) names(namespace string) []string {
+func (d *deferredDeletes) pendingNames(namespace string) []string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Clone(d.held[namespace])
+	return slices.Clone(d.pending[namespace])
 }
 
 // hasPending reports whether namespace has deferred deletions. If not, it removes the namespace's state.
-func (d *deferredDeletes) waiting(namespace string) bool {
+func (d *deferredDeletes) hasPending(namespace string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.held[namespace]) == 0 {
-		delete(d.held, namespace)
-		delete(d.ending, namespace)
+	if len(d.pending[namespace]) == 0 {
+		delete(d.pending, namespace)
+		delete(d.terminating, namespace)
 		return false
 	}
 	return true
 }
 
 // applyDeletions applies the deletions among names that are still deferred.
-func (d *deferredDeletes) release(namespace string, names []string) {
+func (d *deferredDeletes) applyDeletions(namespace string, names []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.held[namespace] = slices.DeleteFunc(d.held[namespace], func(name string) bool {
+	d.pending[namespace] = slices.DeleteFunc(d.pending[namespace], func(name string) bool {
 		if !slices.Contains(names, name) {
 			return false
 		}
-		d.leave(policy.Name{Namespace: namespace, Name: name})
+		d.onDelete(policy.Name{Namespace: namespace, Name: name})
 		return true
 	})
 }
 
 // awaitActiveOrGone returns nil once the API server shows that the namespace is not terminating or no longer exists.
-func (d *deferredDeletes) decided(ctx context.Context, namespace string) error {
-	spaces := d.client.CoreV1().Namespaces()
+func (d *deferredDeletes) awaitActiveOrGone(ctx context.Context, namespace string) error {
+	namespaces := d.client.CoreV1().Namespaces()
 	one := metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, namespace).String()}
-	list, err := spaces.List(ctx, one)
+	list, err := namespaces.List(ctx, one)
 	if err != nil {
 		return fmt.Errorf("check whether namespace %s is terminating: %w", namespace, err)
 	}
 	if !slices.ContainsFunc(list.Items, func(n corev1.Namespace) bool { return n.Name == namespace && n.DeletionTimestamp != nil }) {
 		return nil
 	}
-	d.end(namespace)
+	d.markTerminating(namespace)
 	one.ResourceVersion = list.ResourceVersion
-	events, err := spaces.Watch(ctx, one)
+	events, err := namespaces.Watch(ctx, one)
 	if err != nil {
 		return fmt.Errorf("wait for deletion of namespace %s: %w", namespace, err)
 	}

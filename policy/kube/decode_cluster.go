@@ -21,14 +21,14 @@ import (
 //   - A direction whose rules are not a list denies everything.
 //
 // decodeProblems lists the parts that could not be decoded. problems includes them and all other problems.
-func readObject(u *unstructured.Unstructured) (p policy.Policy, unread, problems []Problem) {
-	r := reading{translation{policy: policy.Name{Name: u.GetName()}}}
-	cnp := policyv1alpha2.ClusterNetworkPolicy{Spec: r.spec(u.Object["spec"])}
+func translateUnstructured(u *unstructured.Unstructured) (p policy.Policy, decodeProblems, problems []Problem) {
+	r := specDecoder{translator{policyName: policy.Name{Name: u.GetName()}}}
+	cnp := policyv1alpha2.ClusterNetworkPolicy{Spec: r.decodeSpec(u.Object["spec"])}
 	cnp.Name, cnp.Annotations = u.GetName(), u.GetAnnotations()
 	p, problems = TranslateCluster(&cnp)
 	if slices.ContainsFunc(r.problems, func(q Problem) bool { return q.Field == "spec.priority" }) {
-		harden(p.Ingress)
-		harden(p.Egress)
+		makeDenyOnly(p.Ingress)
+		makeDenyOnly(p.Egress)
 	}
 	problems = slices.DeleteFunc(problems, func(q Problem) bool {
 		return slices.ContainsFunc(r.problems, func(part Problem) bool { return strings.HasPrefix(q.Field, part.Field) })
@@ -38,59 +38,59 @@ func readObject(u *unstructured.Unstructured) (p policy.Policy, unread, problems
 
 // specDecoder decodes a policy's spec field by field. A field that cannot be decoded stays zero and is recorded as a
 // problem.
-type reading struct{ translation }
+type specDecoder struct{ translator }
 
-func (r *reading) unread(field string, err error) {
-	r.problem(field, "use the schema of the CRD that is installed with Kith", "the field does not match the supported schema: %v", err)
+func (r *specDecoder) addSchemaProblem(field string, err error) {
+	r.addProblem(field, "use the schema of the CRD that is installed with Kith", "the field does not match the supported schema: %v", err)
 }
 
-func (r *reading) spec(v any) policyv1alpha2.ClusterNetworkPolicySpec {
-	fields, err := decode[map[string]any](v)
+func (r *specDecoder) decodeSpec(v any) policyv1alpha2.ClusterNetworkPolicySpec {
+	fields, err := decodeValue[map[string]any](v)
 	if err != nil {
-		r.unread("spec", err)
+		r.addSchemaProblem("spec", err)
 		return policyv1alpha2.ClusterNetworkPolicySpec{
 			Ingress: make([]policyv1alpha2.ClusterNetworkPolicyIngressRule, 1),
 			Egress:  make([]policyv1alpha2.ClusterNetworkPolicyEgressRule, 1),
 		}
 	}
 	return policyv1alpha2.ClusterNetworkPolicySpec{
-		Tier:     part[policyv1alpha2.Tier](r, fields, "tier"),
-		Priority: part[int32](r, fields, "priority"),
-		Subject:  part[policyv1alpha2.ClusterNetworkPolicySubject](r, fields, "subject"),
-		Ingress:  parts[policyv1alpha2.ClusterNetworkPolicyIngressRule](r, fields, "ingress"),
-		Egress:   parts[policyv1alpha2.ClusterNetworkPolicyEgressRule](r, fields, "egress"),
+		Tier:     decodeField[policyv1alpha2.Tier](r, fields, "tier"),
+		Priority: decodeField[int32](r, fields, "priority"),
+		Subject:  decodeField[policyv1alpha2.ClusterNetworkPolicySubject](r, fields, "subject"),
+		Ingress:  decodeRules[policyv1alpha2.ClusterNetworkPolicyIngressRule](r, fields, "ingress"),
+		Egress:   decodeRules[policyv1alpha2.ClusterNetworkPolicyEgressRule](r, fields, "egress"),
 	}
 }
 
-func part[T any](r *reading, fields map[string]any, name string) T {
-	out, err := decode[T](fields[name])
+func decodeField[T any](r *specDecoder, fields map[string]any, name string) T {
+	out, err := decodeValue[T](fields[name])
 	if err != nil {
-		r.unread("spec."+name, err)
+		r.addSchemaProblem("spec."+name, err)
 	}
 	return out
 }
 
 // decodeRules decodes a list of rules. A rule that cannot be decoded keeps only its index and action, and fails closed
 // because it has no peers. Without a valid action it denies everything.
-func parts[T any](r *reading, fields map[string]any, name string) []T {
-	list, err := decode[[]any](fields[name])
+func decodeRules[T any](r *specDecoder, fields map[string]any, name string) []T {
+	list, err := decodeValue[[]any](fields[name])
 	if err != nil {
-		r.unread("spec."+name, err)
+		r.addSchemaProblem("spec."+name, err)
 		return make([]T, 1)
 	}
 	rules := make([]T, len(list))
 	for i, v := range list {
-		if rules[i], err = decode[T](v); err != nil {
-			r.unread(fmt.Sprintf("spec.%s[%d]", name, i), err)
+		if rules[i], err = decodeValue[T](v); err != nil {
+			r.addSchemaProblem(fmt.Sprintf("spec.%s[%d]", name, i), err)
 			rule, _ := v.(map[string]any)
-			rules[i], _ = decode[T](map[string]any{"action": rule["action"]})
+			rules[i], _ = decodeValue[T](map[string]any{"action": rule["action"]})
 		}
 	}
 	return rules
 }
 
 // decodeValue converts the unstructured value v to T. On error it returns the zero T, never a partial result.
-func decode[T any](v any) (T, error) {
+func decodeValue[T any](v any) (T, error) {
 	var box struct {
 		Value T `json:"value"`
 	}
@@ -108,7 +108,7 @@ func readConditions(u *unstructured.Unstructured) []metav1.Condition {
 	list, _ := status["conditions"].([]any)
 	var out []metav1.Condition
 	for _, v := range list {
-		if c, err := decode[metav1.Condition](v); err == nil {
+		if c, err := decodeValue[metav1.Condition](v); err == nil {
 			out = append(out, c)
 		}
 	}

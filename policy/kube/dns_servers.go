@@ -25,9 +25,9 @@ const (
 
 // NameServers watches the cluster's DNS Service and its endpoints.
 type NameServers struct {
-	changed  func()
-	services cache.SharedIndexInformer
-	slices   cache.SharedIndexInformer
+	onChange       func()
+	services       cache.SharedIndexInformer
+	endpointSlices cache.SharedIndexInformer
 }
 
 // NewNameServers returns a watch of the DNS Service; Run starts it. It calls changed, from one goroutine at a time,
@@ -36,17 +36,17 @@ func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, 
 	f := informers.NewSharedInformerFactoryWithOptions(client, 0, informers.WithNamespace(dnsNamespace),
 		informers.WithTweakListOptions(func(o *metav1.ListOptions) { o.LabelSelector = dnsLabel }))
 	var mu sync.Mutex
-	n := &NameServers{services: f.Core().V1().Services().Informer(), slices: f.Discovery().V1().EndpointSlices().Informer()}
-	n.changed = func() {
+	n := &NameServers{services: f.Core().V1().Services().Informer(), endpointSlices: f.Discovery().V1().EndpointSlices().Informer()}
+	n.onChange = func() {
 		mu.Lock()
 		defer mu.Unlock()
 		changed()
 	}
-	for _, informer := range []cache.SharedIndexInformer{n.services, n.slices} {
+	for _, informer := range []cache.SharedIndexInformer{n.services, n.endpointSlices} {
 		if _, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-			AddFunc:    func(any) { n.changed() },
-			UpdateFunc: func(any, any) { n.changed() },
-			DeleteFunc: func(any) { n.changed() },
+			AddFunc:    func(any) { n.onChange() },
+			UpdateFunc: func(any, any) { n.onChange() },
+			DeleteFunc: func(any) { n.onChange() },
 		}); err != nil {
 			return nil, fmt.Errorf("watch DNS Services: %w", err)
 		}
@@ -58,14 +58,14 @@ func NewNameServers(client kubernetes.Interface, changed func()) (*NameServers, 
 func (n *NameServers) Run(ctx context.Context) error {
 	var g errgroup.Group
 	g.Go(func() error { n.services.RunWithContext(ctx); return nil })
-	g.Go(func() error { n.slices.RunWithContext(ctx); return nil })
+	g.Go(func() error { n.endpointSlices.RunWithContext(ctx); return nil })
 	if cache.WaitForCacheSync(ctx.Done(), n.hasSynced) {
-		n.changed() // notify after the initial sync even if there were no objects
+		n.onChange() // notify after the initial sync even if there were no objects
 	}
 	return g.Wait()
 }
 
-func (n *NameServers) hasSynced() bool { return n.services.HasSynced() && n.slices.HasSynced() }
+func (n *NameServers) hasSynced() bool { return n.services.HasSynced() && n.endpointSlices.HasSynced() }
 
 // Addresses returns the sorted cluster IPs and endpoint IPs of the DNS Service, and whether the watch has synced.
 func (n *NameServers) Addresses() ([]netip.Addr, bool) {
@@ -83,7 +83,7 @@ func (n *NameServers) Addresses() ([]netip.Addr, bool) {
 			add(s.Spec.ClusterIPs...)
 		}
 	}
-	for _, obj := range n.slices.GetStore().List() {
+	for _, obj := range n.endpointSlices.GetStore().List() {
 		if s, ok := obj.(*discoveryv1.EndpointSlice); ok {
 			for _, e := range s.Endpoints {
 				add(e.Addresses...)

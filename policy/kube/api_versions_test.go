@@ -16,20 +16,20 @@ import (
 )
 
 // fakeCRD models the API versions that a CRD serves. Changing them closes all watches, as the API server does.
-type definitions struct {
-	mu      sync.Mutex
-	served  map[string]bool
-	watches []watch.Interface
-	watched []string // API version of every watch started so far
+type fakeCRD struct {
+	mu            sync.Mutex
+	served        map[string]bool
+	watches       []watch.Interface
+	watchVersions []string // API version of every watch started so far
 }
 
-func (d *definitions) serves(version string) bool {
+func (d *fakeCRD) serves(version string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.served[version]
 }
 
-func (d *definitions) serve(versions ...string) {
+func (d *fakeCRD) setServedVersions(versions ...string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.served = map[string]bool{}
@@ -44,22 +44,22 @@ func (d *definitions) serve(versions ...string) {
 
 // watchedVersion returns the API version of the current watch, or "" if none has started since the served versions
 // changed.
-func (d *definitions) watchedNow() string {
+func (d *fakeCRD) watchedVersion() string {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if len(d.watches) == 0 {
 		return ""
 	}
-	return d.watched[len(d.watched)-1]
+	return d.watchVersions[len(d.watchVersions)-1]
 }
 
 // TestClusterWatchFollowsNewestServedVersion checks that the watch switches versions as they are added and removed,
 // without dropping a policy or failing CatchUp.
-func TestVersionsChange(t *testing.T) {
-	older, newer := object(t, denyAll), object(t, denyAll)
-	newer.SetAPIVersion(ClusterGroup + "/" + newerPolicies.Version)
-	d := &definitions{served: map[string]bool{clusterPolicies.Version: true}}
-	client := servingClient(d.serves, older, newer)
+func TestClusterWatchFollowsNewestServedVersion(t *testing.T) {
+	older, newer := parseUnstructured(t, denyAllYAML), parseUnstructured(t, denyAllYAML)
+	newer.SetAPIVersion(ClusterGroup + "/" + v1beta1Resource.Version)
+	d := &fakeCRD{served: map[string]bool{v1alpha2Resource.Version: true}}
+	client := clientServingVersions(d.serves, older, newer)
 	client.PrependWatchReactor("*", func(action clienttesting.Action) (bool, watch.Interface, error) {
 		version := action.GetResource().Version
 		if !d.serves(version) {
@@ -68,7 +68,7 @@ func TestVersionsChange(t *testing.T) {
 		w, err := client.Tracker().Watch(action.GetResource(), "")
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.watches, d.watched = append(d.watches, w), append(d.watched, version)
+		d.watches, d.watchVersions = append(d.watches, w), append(d.watchVersions, version)
 		return true, w, err
 	})
 	changes := make(chan Change, 100)
@@ -85,10 +85,10 @@ func TestVersionsChange(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	if c := next(t, changes); c.Put == nil {
+	if c := nextChange(t, changes); c.Put == nil {
 		t.Fatalf("first change is %+v", c)
 	}
-	kithtest.Eventually(t, "the first watch", func() bool { return d.watchedNow() != "" })
+	kithtest.Eventually(t, "the first watch", func() bool { return d.watchedVersion() != "" })
 	for i, step := range []struct {
 		serve []string
 		want  string
@@ -96,23 +96,23 @@ func TestVersionsChange(t *testing.T) {
 		{[]string{"v1alpha2"}, "v1alpha2"}, {[]string{"v1alpha2", "v1beta1"}, "v1beta1"}, {[]string{"v1beta1"}, "v1beta1"},
 		{[]string{"v1beta1", "v1alpha2"}, "v1beta1"}, {[]string{"v1alpha2"}, "v1alpha2"},
 	} {
-		d.serve(step.serve...)
+		d.setServedVersions(step.serve...)
 		if err := w.CatchUp(ctx, identity.PodKey{}); err != nil {
 			t.Errorf("%v: catch up: %v", step.serve, err)
 		}
-		kithtest.Eventually(t, step.want+" is watched", func() bool { return d.watchedNow() == step.want })
-		kind := newerPolicies
-		if step.want == clusterPolicies.Version {
-			kind = clusterPolicies
+		kithtest.Eventually(t, step.want+" is watched", func() bool { return d.watchedVersion() == step.want })
+		kind := v1beta1Resource
+		if step.want == v1alpha2Resource.Version {
+			kind = v1alpha2Resource
 		}
-		changed := object(t, denyAll)
+		changed := parseUnstructured(t, denyAllYAML)
 		changed.SetAPIVersion(kind.GroupVersion().String())
 		changed.SetGeneration(int64(i) + 100)
 		if _, err := client.Resource(kind).Update(ctx, changed, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		for seen := false; !seen; {
-			c := next(t, changes)
+			c := nextChange(t, changes)
 			if c.Put == nil {
 				t.Fatalf("%v: policy is taken away: %+v", step.serve, c)
 			}
@@ -121,16 +121,16 @@ func TestVersionsChange(t *testing.T) {
 	}
 }
 
-func TestStatusInTheServedVersion(t *testing.T) {
+func TestSetStatusUsesServedAPIVersion(t *testing.T) {
 	for _, version := range ClusterVersions() {
-		client := servingClient(func(v string) bool { return v == version })
+		client := clientServingVersions(func(v string) bool { return v == version })
 		var wrote []string
 		client.PrependReactor("patch", "*", func(action clienttesting.Action) (bool, runtime.Object, error) {
 			if action.GetResource().Version != version {
 				return false, nil, nil
 			}
 			wrote = append(wrote, string(action.(clienttesting.PatchActionImpl).Patch))
-			return true, object(t, denyAll), nil
+			return true, parseUnstructured(t, denyAllYAML), nil
 		})
 		w, err := NewCluster(client, slog.New(slog.DiscardHandler), func(Change) {})
 		if err != nil {

@@ -20,12 +20,12 @@ import (
 )
 
 // startWatchWithPolicy runs a Watch on a fake client, and returns after it has delivered the policy a/b.
-func watched(t *testing.T, objects ...runtime.Object) (*fake.Clientset, <-chan Change) {
+func startWatchWithPolicy(t *testing.T, objects ...runtime.Object) (*fake.Clientset, <-chan Change) {
 	t.Helper()
-	np := read(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}}}`)
+	np := parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}}}`)
 	client := fake.NewClientset(append(objects, np)...)
 	changes := make(chan Change, 10)
-	w, err := New(client, names(), func(c Change) { changes <- c })
+	w, err := New(client, newFakeMetadataClient(), func(c Change) { changes <- c })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,7 +38,7 @@ func watched(t *testing.T, objects ...runtime.Object) (*fake.Clientset, <-chan C
 			t.Error(err)
 		}
 	})
-	if c := next(t, changes); c.Put == nil {
+	if c := nextChange(t, changes); c.Put == nil {
 		t.Fatalf("%+v", c)
 	}
 	awaitWatch(t, client, "networkpolicies")
@@ -53,16 +53,16 @@ func awaitWatch(t *testing.T, client *fake.Clientset, resource string) {
 	kithtest.Eventually(t, "somebody watches "+resource, func() bool { return slices.ContainsFunc(client.Actions(), watching) })
 }
 
-func namespace(ending bool) *corev1.Namespace {
+func newNamespace(terminating bool) *corev1.Namespace {
 	n := &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a"}}
-	if ending {
+	if terminating {
 		n.DeletionTimestamp = &metav1.Time{Time: time.Unix(1, 0)}
 		n.Finalizers = []string{"kubernetes"}
 	}
 	return n
 }
 
-func quiet(t *testing.T, changes <-chan Change) {
+func expectNoChange(t *testing.T, changes <-chan Change) {
 	t.Helper()
 	select {
 	case c := <-changes:
@@ -73,42 +73,42 @@ func quiet(t *testing.T, changes <-chan Change) {
 
 // TestPolicyStaysUntilTerminatingNamespaceIsGone covers CVE-2024-7598, in which a terminating namespace's policies were
 // deleted before the pods that they isolated.
-func TestPolicyOutlivesItsNamespacesPods(t *testing.T) {
-	client, changes := watched(t, namespace(true))
+func TestPolicyStaysUntilTerminatingNamespaceIsGone(t *testing.T) {
+	client, changes := startWatchWithPolicy(t, newNamespace(true))
 	if err := client.NetworkingV1().NetworkPolicies("a").Delete(t.Context(), "b", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	awaitWatch(t, client, "namespaces")
-	quiet(t, changes)
+	expectNoChange(t, changes)
 	if err := client.CoreV1().Namespaces().Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if c := next(t, changes); c.Put != nil || c.Name.String() != "a/b" {
+	if c := nextChange(t, changes); c.Put != nil || c.Name.String() != "a/b" {
 		t.Errorf("%+v", c)
 	}
 }
 
-func TestPolicyThatComesBackIsNotForgotten(t *testing.T) {
-	client, changes := watched(t, namespace(true))
+func TestRecreatedPolicyCancelsDeferredDeletion(t *testing.T) {
+	client, changes := startWatchWithPolicy(t, newNamespace(true))
 	policies := client.NetworkingV1().NetworkPolicies("a")
 	if err := policies.Delete(t.Context(), "b", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	np := read(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}}}`)
+	np := parseNetworkPolicy(t, `{metadata: {namespace: a, name: b}, spec: {podSelector: {}}}`)
 	if _, err := policies.Create(t.Context(), np, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if c := next(t, changes); c.Put == nil {
+	if c := nextChange(t, changes); c.Put == nil {
 		t.Errorf("%+v", c)
 	}
 	if err := client.CoreV1().Namespaces().Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	quiet(t, changes)
+	expectNoChange(t, changes)
 }
 
-func TestPolicyStaysWhileNobodySaysWhy(t *testing.T) {
-	client, changes := watched(t, namespace(false))
+func TestDeletionIsDeferredWhileNamespaceListFails(t *testing.T) {
+	client, changes := startWatchWithPolicy(t, newNamespace(false))
 	away := make(chan struct{})
 	client.Lock() // PrependReactor does not lock the fake client itself
 	client.PrependReactor("list", "namespaces", func(clienttesting.Action) (bool, runtime.Object, error) {
@@ -123,27 +123,27 @@ func TestPolicyStaysWhileNobodySaysWhy(t *testing.T) {
 	if err := client.NetworkingV1().NetworkPolicies("a").Delete(t.Context(), "b", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	quiet(t, changes)
+	expectNoChange(t, changes)
 	close(away)
-	if c := next(t, changes); c.Put != nil {
+	if c := nextChange(t, changes); c.Put != nil {
 		t.Errorf("%+v", c)
 	}
 }
 
 // TestCatchUpIgnoresPoliciesOfTerminatingNamespace checks that CatchUpIn does not wait for deferred deletions, because
 // a namespace may be terminating forever.
-func TestEndingNamespaceIsNotWaitedFor(t *testing.T) {
-	client := fake.NewClientset(namespace(true))
-	w, err := New(client, names(), func(c Change) { t.Errorf("%+v", c) })
+func TestCatchUpIgnoresPoliciesOfTerminatingNamespace(t *testing.T) {
+	client := fake.NewClientset(newNamespace(true))
+	w, err := New(client, newFakeMetadataClient(), func(c Change) { t.Errorf("%+v", c) })
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	done := make(chan struct{})
-	go func() { w.leaving.run(ctx); close(done) }()
+	go func() { w.deletions.run(ctx); close(done) }()
 	for _, name := range []string{"b", "c"} {
-		w.given.put("a", name, "7")
-		w.leaving.hold(policy.Name{Namespace: "a", Name: name})
+		w.delivered.put("a", name, "7")
+		w.deletions.enqueue(policy.Name{Namespace: "a", Name: name})
 		if err := w.CatchUpIn(ctx, "a"); err != nil {
 			t.Errorf("with %s held: %v", name, err)
 		}
@@ -154,30 +154,30 @@ func TestEndingNamespaceIsNotWaitedFor(t *testing.T) {
 
 // TestOrderedDeletionSkipsNamespaceCheck checks that a deletion is applied without a request only if the cluster
 // deletes pods before policies and the namespace is active.
-func TestOrderedDeletionsAreNotAskedAbout(t *testing.T) {
+func TestOrderedDeletionSkipsNamespaceCheck(t *testing.T) {
 	for name, c := range map[string]struct {
-		server string
-		ends   bool
-		asked  bool
+		server      string
+		terminating bool
+		wantRequest bool
 	}{
 		"ordered": {"v1.35.0", false, false}, "ends": {"v1.35.0", true, true}, "not ordered": {"v1.34.9", false, true},
 		"of a cloud": {"v1.36.2-eks-1234", false, false}, "nobody knows": {"master", false, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			client := fake.NewClientset(namespace(c.ends))
+			client := fake.NewClientset(newNamespace(c.terminating))
 			client.Discovery().(*fakediscovery.FakeDiscovery).FakedServerVersion = &version.Info{GitVersion: c.server}
 			gone := make(chan policy.Name, 1)
-			d := newDeferredDeletes(client, func(string) bool { return !c.ends }, func(n policy.Name) { gone <- n }, func(policy.Name) {})
+			d := newDeferredDeletes(client, func(string) bool { return !c.terminating }, func(n policy.Name) { gone <- n }, func(policy.Name) {})
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan struct{})
 			go func() { d.run(ctx); close(done) }()
 			kithtest.Eventually(t, "the order is asked for", func() bool {
 				d.mu.Lock()
 				defer d.mu.Unlock()
-				return d.ordered || !podsFirst(c.server) && len(client.Actions()) > 0
+				return d.orderedDeletion || !deletesPodsFirst(c.server) && len(client.Actions()) > 0
 			})
-			d.hold(policy.Name{Namespace: "a", Name: "b"})
-			if c.ends {
+			d.enqueue(policy.Name{Namespace: "a", Name: "b"})
+			if c.terminating {
 				watching := func(a clienttesting.Action) bool { return a.Matches("watch", "namespaces") }
 				kithtest.Eventually(t, "the deletion waits", func() bool { return len(gone) > 0 || slices.ContainsFunc(client.Actions(), watching) })
 				if len(gone) > 0 {
@@ -186,9 +186,9 @@ func TestOrderedDeletionsAreNotAskedAbout(t *testing.T) {
 			} else if n := <-gone; n.Name != "b" {
 				t.Errorf("%s goes", n)
 			}
-			asked := slices.ContainsFunc(client.Actions(), func(a clienttesting.Action) bool { return a.Matches("list", "namespaces") })
-			if asked != c.asked {
-				t.Errorf("asked about the namespace: %t", asked)
+			requested := slices.ContainsFunc(client.Actions(), func(a clienttesting.Action) bool { return a.Matches("list", "namespaces") })
+			if requested != c.wantRequest {
+				t.Errorf("asked about the namespace: %t", requested)
 			}
 			cancel()
 			<-done

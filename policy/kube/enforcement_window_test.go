@@ -13,12 +13,12 @@ import (
 )
 
 // TestTranslateParsesEnforcementWindow also checks that a policy with an invalid window is always enforced.
-func TestTerms(t *testing.T) {
+func TestTranslateParsesEnforcementWindow(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2026, 3, 4, hour, 0, 0, 0, time.UTC) }
 	for _, tt := range []struct {
 		name, from, until string
 		want              policy.Term
-		refused           bool
+		wantProblem       bool
 	}{
 		{"nothing", "", "", policy.Term{}, false},
 		{"until", "", "2026-03-04T05:00:00Z", policy.Term{Until: at(5)}, false},
@@ -37,13 +37,13 @@ func TestTerms(t *testing.T) {
 				np.Annotations[key] = text
 			}
 		}
-		slimmed, err := slim(np)
+		slimmed, err := stripUnusedFields(np)
 		if err != nil {
 			t.Fatal(err)
 		}
 		p, problems := Translate(slimmed.(*networkingv1.NetworkPolicy))
 		cluster, _ := TranslateCluster(&policyv1alpha2.ClusterNetworkPolicy{ObjectMeta: np.ObjectMeta})
-		if p.Term != tt.want || cluster.Term != tt.want || tt.refused != (len(problems) == 1 && strings.HasPrefix(problems[0].Field, TermFields) && len(problems[0].Message) < 200) {
+		if p.Term != tt.want || cluster.Term != tt.want || tt.wantProblem != (len(problems) == 1 && strings.HasPrefix(problems[0].Field, TermFields) && len(problems[0].Message) < 200) {
 			t.Errorf("%s: %+v and %+v, want %+v; %v", tt.name, p.Term, cluster.Term, tt.want, problems)
 		}
 	}
@@ -51,19 +51,19 @@ func TestTerms(t *testing.T) {
 
 // TestExpiryIsReportedInEventsAndConditions checks the messages before and after a policy's end time, and that the end
 // time is part of the digest.
-func TestLapsesAreSaid(t *testing.T) {
+func TestExpiryIsReportedInEventsAndConditions(t *testing.T) {
 	var p Problems
 	for name, until := range map[string]time.Time{"over": time.Now().Add(-time.Minute), "not-yet": time.Now().Add(time.Minute)} {
 		p.Replace(Change{Name: policy.Name{Name: name}, UID: "1", Put: &policy.Policy{Name: name, Term: policy.Term{Until: until}}})
 	}
-	said := ""
-	p.Each(func(of policy.Name, uid, reason, text string) { said += of.Name + uid + reason + " " + text })
-	if !strings.HasPrefix(said, "over1PolicyLapsed The policy expired at ") || strings.Contains(said, "not-yet") {
-		t.Error(said)
+	reported := ""
+	p.Each(func(of policy.Name, uid, reason, text string) { reported += of.Name + uid + reason + " " + text })
+	if !strings.HasPrefix(reported, "over1PolicyLapsed The policy expired at ") || strings.Contains(reported, "not-yet") {
+		t.Error(reported)
 	}
-	o := Object{Name: "a", UID: "1", Generation: 2, Term: policy.Term{Until: now.Add(time.Minute)}}
+	o := Object{Name: "a", UID: "1", Generation: 2, Term: policy.Term{Until: testNow.Add(time.Minute)}}
 	for after, want := range map[time.Duration]string{0: "enforced on 1 of 1 nodes, until ", time.Minute: "expired at "} {
-		c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, now.Add(after))[0].Conditions[1]
+		c := Conditions([]Object{o}, map[string]string{"one": Digest([]Object{o})}, testNow.Add(after))[0].Conditions[1]
 		if !strings.HasPrefix(c.Message, want) || (c.Status == metav1.ConditionTrue) != (after == 0) {
 			t.Errorf("after %v: %+v", after, c)
 		}

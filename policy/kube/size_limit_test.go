@@ -14,7 +14,7 @@ import (
 
 // TestOversizedRuleFailsClosedAndIsReported checks that the problem and the Accepted condition name the rule and the
 // fix, and that the original Change is not modified.
-func TestBoundIsTold(t *testing.T) {
+func TestOversizedRuleFailsClosedAndIsReported(t *testing.T) {
 	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}
 	rules := policy.Rules{
 		{AllPeers: true, AllPorts: true, Action: policy.Pass},

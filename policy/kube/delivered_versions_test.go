@@ -22,20 +22,20 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-func TestBehind(t *testing.T) {
+func TestFindStaleComparesDeliveredWithListedVersions(t *testing.T) {
 	given := map[string]string{"b": "9", "c": "12"}
 	tests := []struct {
-		name string
-		now  inventory
-		want string
+		name   string
+		listed namespaceListing
+		want   string
 	}{
-		{"the same", inventory{map[string]string{"b": "9", "c": "12"}, "20"}, ""},
-		{"older than what was given", inventory{map[string]string{"b": "8", "c": "11"}, "12"}, ""},
-		{"another", inventory{map[string]string{"b": "9", "c": "12", "d": "13"}, "20"}, "d"},
-		{"a newer one", inventory{map[string]string{"b": "10", "c": "12"}, "20"}, "b"},
-		{"one is gone", inventory{map[string]string{"b": "9"}, "20"}, "c"},
-		{"one came later", inventory{map[string]string{"b": "9"}, "11"}, ""},
-		{"without a version", inventory{map[string]string{"b": ""}, "11"}, "b"},
+		{"the same", namespaceListing{map[string]string{"b": "9", "c": "12"}, "20"}, ""},
+		{"older than what was given", namespaceListing{map[string]string{"b": "8", "c": "11"}, "12"}, ""},
+		{"another", namespaceListing{map[string]string{"b": "9", "c": "12", "d": "13"}, "20"}, "d"},
+		{"a newer one", namespaceListing{map[string]string{"b": "10", "c": "12"}, "20"}, "b"},
+		{"one is gone", namespaceListing{map[string]string{"b": "9"}, "20"}, "c"},
+		{"one came later", namespaceListing{map[string]string{"b": "9"}, "11"}, ""},
+		{"without a version", namespaceListing{map[string]string{"b": ""}, "11"}, "b"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -48,7 +48,7 @@ func TestBehind(t *testing.T) {
 			if want != "" {
 				want = "a/" + want
 			}
-			if got, _ := l.behind(inventories{spaces: map[string]inventory{"a": tt.now}}); got != want {
+			if got, _ := l.findStale(listResult{byNamespace: map[string]namespaceListing{"a": tt.listed}}); got != want {
 				t.Errorf("%q is behind, want %q", got, want)
 			}
 		})
@@ -57,14 +57,14 @@ func TestBehind(t *testing.T) {
 
 // fakeAPIServer holds the resource versions of one namespace's objects, and the history of changes for replay as watch
 // events.
-type server struct {
+type fakeAPIServer struct {
 	mu      sync.Mutex
 	version int
 	objects map[string]string
 	history []func(*deliveredVersions)
 }
 
-func (s *server) change(r *rand.Rand) {
+func (s *fakeAPIServer) randomChange(r *rand.Rand) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.version++
@@ -78,46 +78,46 @@ func (s *server) change(r *rand.Rand) {
 	s.history = append(s.history, func(l *deliveredVersions) { l.put("a", name, version) })
 }
 
-func (s *server) take(context.Context) (inventories, error) {
+func (s *fakeAPIServer) listVersions(context.Context) (listResult, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	version := strconv.Itoa(s.version)
-	now := inventories{spaces: map[string]inventory{}, version: version, all: true}
+	now := listResult{byNamespace: map[string]namespaceListing{}, version: version, allNamespaces: true}
 	if len(s.objects) > 0 {
-		now.spaces["a"] = inventory{maps.Clone(s.objects), version}
+		now.byNamespace["a"] = namespaceListing{maps.Clone(s.objects), version}
 	}
 	return now, nil
 }
 
 // TestCatchUpWaitsForLaggingWatch delays watch events randomly while objects keep changing. When catchUp returns, the
 // delivered state must be at least as recent as the call.
-func TestCatchUp(t *testing.T) {
+func TestCatchUpWaitsForLaggingWatch(t *testing.T) {
 	for seed := range uint64(300) {
 		synctest.Test(t, func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 1))
-			s := &server{version: 8, objects: map[string]string{}}
+			s := &fakeAPIServer{version: 8, objects: map[string]string{}}
 			l := newDeliveredVersions()
 			for range r.IntN(12) {
-				s.change(r)
+				s.randomChange(r)
 			}
-			asked, given := len(s.history), 0
+			changesAtCall, delivered := len(s.history), 0
 			done := make(chan error, 1)
-			go func() { done <- l.catchUp(t.Context(), s.take) }()
+			go func() { done <- l.catchUp(t.Context(), s.listVersions) }()
 			for synctest.Wait(); ; synctest.Wait() {
 				select {
 				case err := <-done:
-					if err != nil || !agree(s.history, given, asked) {
-						t.Fatalf("seed %d: returned (%v) after %d of %d changes", seed, err, given, asked)
+					if err != nil || !deliveredIsRecent(s.history, delivered, changesAtCall) {
+						t.Fatalf("seed %d: returned (%v) after %d of %d changes", seed, err, delivered, changesAtCall)
 					}
 					return
 				default:
 				}
 				switch {
 				case r.IntN(4) == 0 && len(s.history) < 40:
-					s.change(r)
-				case given < len(s.history) && r.IntN(2) == 0:
-					s.history[given](l)
-					given++
+					s.randomChange(r)
+				case delivered < len(s.history) && r.IntN(2) == 0:
+					s.history[delivered](l)
+					delivered++
 				default:
 					time.Sleep(time.Duration(r.IntN(500)) * time.Millisecond)
 				}
@@ -128,13 +128,13 @@ func TestCatchUp(t *testing.T) {
 
 // deliveredIsRecent reports whether the first delivered changes of history give a state that the server had after
 // minChanges or more changes. Objects that were created and deleted in between need not be delivered.
-func agree(history []func(*deliveredVersions), given, asked int) bool {
+func deliveredIsRecent(history []func(*deliveredVersions), delivered, minChanges int) bool {
 	have, server := newDeliveredVersions(), newDeliveredVersions()
-	for _, change := range history[:given] {
+	for _, change := range history[:delivered] {
 		change(have)
 	}
 	for i := 0; ; i++ {
-		if i >= asked && cmp.Equal(have.spaces, server.spaces) {
+		if i >= minChanges && cmp.Equal(have.byNamespace, server.byNamespace) {
 			return true
 		}
 		if i == len(history) {
@@ -144,8 +144,8 @@ func agree(history []func(*deliveredVersions), given, asked int) bool {
 	}
 }
 
-func TestCatchUpEnds(t *testing.T) {
-	client, names := fake.NewClientset(), names()
+func TestCatchUpFailsOnTimeoutOrListError(t *testing.T) {
+	client, names := fake.NewClientset(), newFakeMetadataClient()
 	w, err := New(client, names, func(Change) {})
 	if err != nil {
 		t.Fatal(err)
@@ -167,12 +167,12 @@ func TestCatchUpEnds(t *testing.T) {
 	if err := w.CatchUp(ctx, pod); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("with a policy that the watch never brings: %v", err)
 	}
-	w.given.put("a", "b", "7")
+	w.delivered.put("a", "b", "7")
 	if err := w.CatchUp(t.Context(), pod); err != nil {
 		t.Errorf("with nothing behind: %v", err)
 	}
-	if asked := client.Actions(); len(asked) > 0 {
-		t.Errorf("whole policies are asked for: %v", asked)
+	if actions := client.Actions(); len(actions) > 0 {
+		t.Errorf("whole policies are asked for: %v", actions)
 	}
 	refusal = errors.New("away")
 	if err := w.CatchUp(t.Context(), pod); !errors.Is(err, refusal) {
@@ -181,7 +181,7 @@ func TestCatchUpEnds(t *testing.T) {
 }
 
 // newFakeMetadataClient returns a fake metadata client without objects.
-func names() *metadatafake.FakeMetadataClient {
+func newFakeMetadataClient() *metadatafake.FakeMetadataClient {
 	scheme := metadatafake.NewTestScheme()
 	if err := metav1.AddMetaToScheme(scheme); err != nil {
 		panic(err)

@@ -16,7 +16,7 @@ import (
 
 // TestCRDSchemaMatchesGoTypes checks that the bundled ClusterNetworkPolicy CRD is from the experimental channel,
 // defines the watched versions, and has exactly the fields that the agent reads.
-func TestDefinitionIsOfTheTypes(t *testing.T) {
+func TestCRDSchemaMatchesGoTypes(t *testing.T) {
 	var d struct {
 		Metadata struct{ Annotations map[string]string }
 		Spec     struct {
@@ -33,12 +33,12 @@ func TestDefinitionIsOfTheTypes(t *testing.T) {
 		t.Errorf("the definition's channel is %s: it has no nodes", channel)
 	}
 	read := map[string]bool{}
-	ofType(reflect.TypeFor[policyv1alpha2.ClusterNetworkPolicySpec](), "spec", read)
+	collectTypeFields(reflect.TypeFor[policyv1alpha2.ClusterNetworkPolicySpec](), "spec", read)
 	var versions []string
 	for _, v := range d.Spec.Versions {
 		versions = append(versions, v.Name)
 		defined := map[string]bool{}
-		ofSchema(v.Schema.OpenAPIV3Schema["properties"].(map[string]any)["spec"].(map[string]any), "spec", defined)
+		collectSchemaFields(v.Schema.OpenAPIV3Schema["properties"].(map[string]any)["spec"].(map[string]any), "spec", defined)
 		if diff := cmp.Diff(slices.Sorted(maps.Keys(read)), slices.Sorted(maps.Keys(defined))); diff != "" {
 			t.Errorf("%s (-read +defined):\n%s", v.Name, diff)
 		}
@@ -50,27 +50,27 @@ func TestDefinitionIsOfTheTypes(t *testing.T) {
 }
 
 // collectTypeFields adds the JSON paths of all fields of t, recursively, to into.
-func ofType(t reflect.Type, at string, into map[string]bool) {
+func collectTypeFields(t reflect.Type, at string, into map[string]bool) {
 	switch t.Kind() {
 	case reflect.Pointer, reflect.Slice:
-		ofType(t.Elem(), at, into)
+		collectTypeFields(t.Elem(), at, into)
 	case reflect.Struct:
 		for i := range t.NumField() {
 			name, _, _ := strings.Cut(t.Field(i).Tag.Get("json"), ",")
 			into[at+"."+name] = true
-			ofType(t.Field(i).Type, at+"."+name, into)
+			collectTypeFields(t.Field(i).Type, at+"."+name, into)
 		}
 	}
 }
 
 // collectSchemaFields adds the paths of all properties of an OpenAPI schema, recursively, to into.
-func ofSchema(schema map[string]any, at string, into map[string]bool) {
+func collectSchemaFields(schema map[string]any, at string, into map[string]bool) {
 	if items, ok := schema["items"].(map[string]any); ok {
-		ofSchema(items, at, into)
+		collectSchemaFields(items, at, into)
 	}
 	properties, _ := schema["properties"].(map[string]any)
 	for name, below := range properties {
 		into[at+"."+name] = true
-		ofSchema(below.(map[string]any), at+"."+name, into)
+		collectSchemaFields(below.(map[string]any), at+"."+name, into)
 	}
 }

@@ -21,14 +21,14 @@ func ClusterVersions() []string { return []string{"v1beta1", "v1alpha2"} }
 
 // versionedClient accesses ClusterNetworkPolicies in whichever API version is served. All versions share the same
 // objects and resource versions, so a watch can resume in another version without missing events.
-type served struct {
-	versions []schema.GroupVersion
-	clients  []dynamic.ResourceInterface
-	last     atomic.Int32 // index of the version that last succeeded
+type versionedClient struct {
+	versions    []schema.GroupVersion
+	clients     []dynamic.ResourceInterface
+	lastWorking atomic.Int32 // index of the version that last succeeded
 }
 
-func newServed(client dynamic.Interface) *served {
-	s := &served{}
+func newVersionedClient(client dynamic.Interface) *versionedClient {
+	s := &versionedClient{}
 	for _, version := range ClusterVersions() {
 		v := schema.GroupVersion{Group: ClusterGroup, Version: version}
 		s.versions = append(s.versions, v)
@@ -38,8 +38,8 @@ func newServed(client dynamic.Interface) *served {
 }
 
 // withAnyVersion calls do with the version that last succeeded. If that returns NotFound, it tries the other versions.
-func (s *served) try(do func(dynamic.ResourceInterface, schema.GroupVersion) error) error {
-	last := int(s.last.Load())
+func (s *versionedClient) withAnyVersion(do func(dynamic.ResourceInterface, schema.GroupVersion) error) error {
+	last := int(s.lastWorking.Load())
 	err := do(s.clients[last], s.versions[last])
 	for i := range s.clients {
 		if !apierrors.IsNotFound(err) {
@@ -47,7 +47,7 @@ func (s *served) try(do func(dynamic.ResourceInterface, schema.GroupVersion) err
 		}
 		if i != last {
 			if err = do(s.clients[i], s.versions[i]); err == nil {
-				s.last.Store(int32(i))
+				s.lastWorking.Store(int32(i))
 			}
 		}
 	}
@@ -55,11 +55,11 @@ func (s *served) try(do func(dynamic.ResourceInterface, schema.GroupVersion) err
 }
 
 // withNewestVersion calls do with each version, newest first, until it returns something other than NotFound.
-func (s *served) newest(do func(dynamic.ResourceInterface) error) (err error) {
+func (s *versionedClient) withNewestVersion(do func(dynamic.ResourceInterface) error) (err error) {
 	for i, c := range s.clients {
 		if err = do(c); !apierrors.IsNotFound(err) {
 			if err == nil {
-				s.last.Store(int32(i))
+				s.lastWorking.Store(int32(i))
 			}
 			return err
 		}
@@ -69,14 +69,14 @@ func (s *served) newest(do func(dynamic.ResourceInterface) error) (err error) {
 
 // listWatch returns a ListerWatcher for the newest served version. The API server closes all watches when the CRD
 // changes, so the next watch picks the newest version again and resumes from the same resource version.
-func (s *served) listWatch(client any) cache.ListerWatcher {
+func (s *versionedClient) listWatch(client any) cache.ListerWatcher {
 	return cache.ToListWatcherWithWatchListSemantics(&cache.ListWatch{
 		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (list runtime.Object, err error) {
-			err = s.newest(func(c dynamic.ResourceInterface) (err error) { list, err = c.List(ctx, o); return err })
+			err = s.withNewestVersion(func(c dynamic.ResourceInterface) (err error) { list, err = c.List(ctx, o); return err })
 			return list, err
 		},
 		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (w watch.Interface, err error) {
-			err = s.newest(func(c dynamic.ResourceInterface) (err error) { w, err = c.Watch(ctx, o); return err })
+			err = s.withNewestVersion(func(c dynamic.ResourceInterface) (err error) { w, err = c.Watch(ctx, o); return err })
 			return w, err
 		},
 	}, client)

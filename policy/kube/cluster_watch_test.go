@@ -28,13 +28,13 @@ import (
 )
 
 var (
-	clusterPolicies = schema.GroupVersionResource{Group: ClusterGroup, Version: "v1alpha2", Resource: "clusternetworkpolicies"}
-	newerPolicies   = schema.GroupVersionResource{Group: ClusterGroup, Version: "v1beta1", Resource: "clusternetworkpolicies"}
+	v1alpha2Resource = schema.GroupVersionResource{Group: ClusterGroup, Version: "v1alpha2", Resource: "clusternetworkpolicies"}
+	v1beta1Resource  = schema.GroupVersionResource{Group: ClusterGroup, Version: "v1beta1", Resource: "clusternetworkpolicies"}
 )
 
-func object(t testing.TB, text string) *unstructured.Unstructured {
+func parseUnstructured(t testing.TB, text string) *unstructured.Unstructured {
 	t.Helper()
-	fields, err := fieldsOf(text)
+	fields, err := decodeYAMLFields(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func object(t testing.TB, text string) *unstructured.Unstructured {
 }
 
 // decodeYAMLFields decodes YAML with the types that the dynamic client uses: integers become int64.
-func fieldsOf(text string) (map[string]any, error) {
+func decodeYAMLFields(text string) (map[string]any, error) {
 	raw, err := yaml.YAMLToJSON([]byte(text))
 	if err != nil {
 		return nil, err
@@ -53,14 +53,14 @@ func fieldsOf(text string) (map[string]any, error) {
 }
 
 // v1alpha2Client returns a fake client that serves only the v1alpha2 API.
-func clusterClient(objects ...runtime.Object) *fake.FakeDynamicClient {
-	return servingClient(func(v string) bool { return v == clusterPolicies.Version }, objects...)
+func v1alpha2Client(objects ...runtime.Object) *fake.FakeDynamicClient {
+	return clientServingVersions(func(v string) bool { return v == v1alpha2Resource.Version }, objects...)
 }
 
 // clientServingVersions returns a fake client that serves the API versions for which serves returns true.
-func servingClient(serves func(version string) bool, objects ...runtime.Object) *fake.FakeDynamicClient {
+func clientServingVersions(serves func(version string) bool, objects ...runtime.Object) *fake.FakeDynamicClient {
 	const list = "ClusterNetworkPolicyList"
-	c := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{clusterPolicies: list, newerPolicies: list}, objects...)
+	c := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), map[schema.GroupVersionResource]string{v1alpha2Resource: list, v1beta1Resource: list}, objects...)
 	missing := func(action clienttesting.Action) (bool, error) {
 		kind := action.GetResource()
 		return !serves(kind.Version), apierrors.NewNotFound(kind.GroupResource(), "")
@@ -77,11 +77,11 @@ func servingClient(serves func(version string) bool, objects ...runtime.Object) 
 }
 
 // startClusterWatch runs a ClusterWatch against a fake client. List requests fail with NotFound while known is false.
-func clusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Object) (*ClusterWatch, *fake.FakeDynamicClient, chan Change) {
+func startClusterWatch(t *testing.T, known *atomic.Bool, objects ...runtime.Object) (*ClusterWatch, *fake.FakeDynamicClient, chan Change) {
 	t.Helper()
-	client := clusterClient(objects...)
+	client := v1alpha2Client(objects...)
 	client.PrependReactor("list", "clusternetworkpolicies", func(clienttesting.Action) (bool, runtime.Object, error) {
-		return !known.Load(), nil, apierrors.NewNotFound(clusterPolicies.GroupResource(), "")
+		return !known.Load(), nil, apierrors.NewNotFound(v1alpha2Resource.GroupResource(), "")
 	})
 	changes := make(chan Change, 10)
 	w, err := NewCluster(client, slog.New(slog.NewTextHandler(io.Discard, nil)), func(c Change) { changes <- c })
@@ -115,21 +115,21 @@ func awaitWatches(t *testing.T, actions func() []clienttesting.Action, count int
 	})
 }
 
-const denyAll = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: a, uid: u1, generation: 7, resourceVersion: "1"},
+const denyAllYAML = `{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {name: a, uid: u1, generation: 7, resourceVersion: "1"},
   spec: {tier: Admin, priority: 5, subject: {namespaces: {}}, ingress: [{action: Deny, from: [{namespaces: {}}]}]}}`
 
 // TestSetStatusPatchesOnlyObservedVersion checks that only the status is applied, with the resource version as a
 // precondition, and that NotFound and Conflict are not errors.
-func TestSetStatus(t *testing.T) {
-	client := clusterClient()
+func TestSetStatusPatchesOnlyObservedVersion(t *testing.T) {
+	client := v1alpha2Client()
 	w, err := NewCluster(client, slog.New(slog.DiscardHandler), func(Change) {})
 	if err != nil {
 		t.Fatal(err)
 	}
 	patches := make(chan string, 10)
-	var answer error
+	var apiErr error
 	client.PrependReactor("patch", "clusternetworkpolicies", func(action clienttesting.Action) (bool, runtime.Object, error) {
-		if action.GetResource() != clusterPolicies {
+		if action.GetResource() != v1alpha2Resource {
 			return false, nil, nil
 		}
 		p, ok := action.(clienttesting.PatchActionImpl)
@@ -137,7 +137,7 @@ func TestSetStatus(t *testing.T) {
 			t.Errorf("action %+v", action)
 		}
 		patches <- string(p.Patch)
-		return true, object(t, denyAll), answer
+		return true, parseUnstructured(t, denyAllYAML), apiErr
 	})
 	status := Status{Name: "a", Version: "5", Conditions: []metav1.Condition{{
 		Type: ConditionAccepted, Status: metav1.ConditionTrue, Reason: "Accepted", Message: "m", ObservedGeneration: 3, LastTransitionTime: metav1.Unix(0, 0),
@@ -151,53 +151,53 @@ func TestSetStatus(t *testing.T) {
 		t.Error(diff)
 	}
 	for _, step := range []struct {
-		answer error
-		fails  bool
+		apiErr  error
+		wantErr bool
 	}{
-		{apierrors.NewNotFound(clusterPolicies.GroupResource(), "a"), false},
-		{apierrors.NewConflict(clusterPolicies.GroupResource(), "a", errors.New("changed")), false},
+		{apierrors.NewNotFound(v1alpha2Resource.GroupResource(), "a"), false},
+		{apierrors.NewConflict(v1alpha2Resource.GroupResource(), "a", errors.New("changed")), false},
 		{errors.New("away"), true},
 	} {
-		answer = step.answer
-		if err := w.SetStatus(t.Context(), status); (err != nil) != step.fails {
-			t.Errorf("API answers %v: %v", step.answer, err)
+		apiErr = step.apiErr
+		if err := w.SetStatus(t.Context(), status); (err != nil) != step.wantErr {
+			t.Errorf("API answers %v: %v", step.apiErr, err)
 		}
 	}
 }
 
-func TestClusterWatch(t *testing.T) {
+func TestClusterWatchDeliversAddUpdateAndDelete(t *testing.T) {
 	var known atomic.Bool
 	known.Store(true)
-	w, client, changes := clusterWatch(t, &known, object(t, denyAll))
-	c := next(t, changes)
+	w, client, changes := startClusterWatch(t, &known, parseUnstructured(t, denyAllYAML))
+	c := nextChange(t, changes)
 	if c.Name.String() != "a" || c.Put == nil || c.Object == nil || c.Object.Generation != 7 || c.Object.UID != "u1" || c.Object.Version != "1" || c.Put.Tier != policy.Admin || c.Put.Priority != 5 || len(c.Problems) != 0 {
 		t.Errorf("first change is %+v", c)
 	}
 	kithtest.Eventually(t, "synced", w.HasSynced)
 	awaitWatches(t, client.Actions, 2) // the first watch is for v1beta1, which is not served
-	bad := object(t, denyAll)
+	bad := parseUnstructured(t, denyAllYAML)
 	if err := unstructured.SetNestedField(bad.Object, "Log", "spec", "tier"); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := client.Resource(clusterPolicies).Update(t.Context(), bad, metav1.UpdateOptions{}); err != nil {
+	if _, err := client.Resource(v1alpha2Resource).Update(t.Context(), bad, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if c := next(t, changes); c.Put == nil || len(c.Problems) != 1 {
+	if c := nextChange(t, changes); c.Put == nil || len(c.Problems) != 1 {
 		t.Errorf("after the update: %+v", c)
 	}
-	if err := client.Resource(clusterPolicies).Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
+	if err := client.Resource(v1alpha2Resource).Delete(t.Context(), "a", metav1.DeleteOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	if c := next(t, changes); c.Name.String() != "a" || c.Put != nil {
+	if c := nextChange(t, changes); c.Name.String() != "a" || c.Put != nil {
 		t.Errorf("after the deletion: %+v", c)
 	}
 }
 
 // TestClusterWatchStartsWhenCRDAppears checks that the watch counts as synced without the CRD, and that CatchUp waits
 // for the policies once the CRD exists.
-func TestKindComesLater(t *testing.T) {
+func TestClusterWatchStartsWhenCRDAppears(t *testing.T) {
 	var known atomic.Bool
-	w, _, changes := clusterWatch(t, &known, object(t, denyAll))
+	w, _, changes := startClusterWatch(t, &known, parseUnstructured(t, denyAllYAML))
 	kithtest.Eventually(t, "synced without the kind", w.HasSynced)
 	if err := w.CatchUp(t.Context(), identity.PodKey{}); err != nil {
 		t.Errorf("ADD without the kind: %v", err)
@@ -217,11 +217,11 @@ func TestKindComesLater(t *testing.T) {
 }
 
 // TestClusterWatchIsNotSyncedWhileListFails checks that a failed list is not mistaken for an empty one.
-func TestClusterWatchWaitsForAnswer(t *testing.T) {
-	client := clusterClient()
-	asked := make(chan struct{}, 100)
+func TestClusterWatchIsNotSyncedWhileListFails(t *testing.T) {
+	client := v1alpha2Client()
+	listed := make(chan struct{}, 100)
 	client.PrependReactor("list", "*", func(clienttesting.Action) (bool, runtime.Object, error) {
-		asked <- struct{}{}
+		listed <- struct{}{}
 		return true, nil, errors.New("away")
 	})
 	w, err := NewCluster(client, slog.New(slog.NewTextHandler(io.Discard, nil)), func(Change) {})
@@ -231,8 +231,8 @@ func TestClusterWatchWaitsForAnswer(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- w.Run(ctx) }()
-	<-asked
-	<-asked // a second request proves that the first failure was handled
+	<-listed
+	<-listed // a second request proves that the first failure was handled
 	if w.HasSynced() {
 		t.Error("synced without an answer")
 	}

@@ -23,26 +23,27 @@ import (
 )
 
 const (
-	askAgain   = time.Second      // delay after a failed list request
-	askForKind = 15 * time.Second // delay while the CRD is not installed, plus up to as much jitter
+	listRetryDelay  = time.Second      // delay after a failed list request
+	crdPollInterval = 15 * time.Second // delay while the CRD is not installed, plus up to as much jitter
 )
 
 // ClusterWatch watches ClusterNetworkPolicies in the newest API version that is served. If the CRD is not installed, it
 // reports no policies and starts watching once the CRD appears.
 type ClusterWatch struct {
-	served   *served
-	log      *slog.Logger
-	informer cache.SharedIndexInformer
-	handler  cache.ResourceEventHandlerRegistration
-	sink     func(Change)
-	given    *deliveredVersions
-	known    map[string]meaning // last fully decoded version of each policy, by name; used only by the event handler
-	absent   atomic.Bool        // the API server reported that the CRD is not installed
-	appeared chan struct{}      // signaled when CatchUpAll finds that the CRD exists
+	api       *versionedClient
+	log       *slog.Logger
+	informer  cache.SharedIndexInformer
+	handler   cache.ResourceEventHandlerRegistration
+	sink      func(Change)
+	delivered *deliveredVersions
+	// last fully decoded version of each policy, by name; used only by the event handler
+	lastDecoded map[string]decodedPolicy
+	crdMissing  atomic.Bool   // the API server reported that the CRD is not installed
+	crdAppeared chan struct{} // signaled when CatchUpAll finds that the CRD exists
 }
 
 // decodedPolicy is the translation of a ClusterNetworkPolicy that matched the supported schema.
-type meaning struct {
+type decodedPolicy struct {
 	uid    types.UID
 	policy policy.Policy
 }
@@ -50,17 +51,17 @@ type meaning struct {
 // NewCluster returns a ClusterWatch that calls sink, from a single goroutine, for each change. Run starts it.
 func NewCluster(client dynamic.Interface, log *slog.Logger, sink func(Change)) (*ClusterWatch, error) {
 	w := &ClusterWatch{
-		served: newServed(client), log: log, sink: sink, given: newDeliveredVersions(), known: map[string]meaning{}, appeared: make(chan struct{}, 1),
+		api: newVersionedClient(client), log: log, sink: sink, delivered: newDeliveredVersions(), lastDecoded: map[string]decodedPolicy{}, crdAppeared: make(chan struct{}, 1),
 	}
-	w.informer = cache.NewSharedIndexInformer(w.served.listWatch(client), &unstructured.Unstructured{}, 0, cache.Indexers{})
+	w.informer = cache.NewSharedIndexInformer(w.api.listWatch(client), &unstructured.Unstructured{}, 0, cache.Indexers{})
 	handler, err := w.informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
-		AddFunc:    w.put,
-		UpdateFunc: func(_, obj any) { w.put(obj) },
+		AddFunc:    w.handleUpsert,
+		UpdateFunc: func(_, obj any) { w.handleUpsert(obj) },
 		DeleteFunc: func(obj any) {
 			if key, err := cache.DeletionHandlingObjectToName(obj); err == nil {
-				delete(w.known, key.Name)
+				delete(w.lastDecoded, key.Name)
 				sink(Change{Name: policy.Name{Name: key.Name}})
-				w.given.delete("", key.Name)
+				w.delivered.delete("", key.Name)
 			}
 		},
 	})
@@ -77,19 +78,19 @@ func NewCluster(client dynamic.Interface, log *slog.Logger, sink func(Change)) (
 // upgrade cannot cut off a running cluster. If there is no previous version, as after a restart, the policy fails
 // closed (see translateUnstructured). Waiting until all objects can be decoded would also be safe, but one object would
 // then block all other policies and all new pods on the node.
-func (w *ClusterWatch) put(obj any) {
+func (w *ClusterWatch) handleUpsert(obj any) {
 	u, ok := obj.(*unstructured.Unstructured)
 	if !ok {
 		return
 	}
-	p, unread, problems := readObject(u)
-	before, known := w.known[u.GetName()]
+	p, decodeProblems, problems := translateUnstructured(u)
+	before, known := w.lastDecoded[u.GetName()]
 	switch {
-	case len(unread) == 0:
-		w.known[u.GetName()] = meaning{u.GetUID(), p}
+	case len(decodeProblems) == 0:
+		w.lastDecoded[u.GetName()] = decodedPolicy{u.GetUID(), p}
 	case known && before.uid == u.GetUID():
 		mode, term := p.Mode, p.Term // mode and window come from annotations, which can always be read
-		p, problems = before.policy, unread
+		p, problems = before.policy, decodeProblems
 		p.Mode, p.Term = mode, term
 		for i := range problems {
 			problems[i].Message += ": the previous version of the policy remains in effect"
@@ -99,7 +100,7 @@ func (w *ClusterWatch) put(obj any) {
 		Name: u.GetName(), UID: string(u.GetUID()), Version: u.GetResourceVersion(), Generation: u.GetGeneration(),
 		Problems: problems, Conditions: readConditions(u), Audited: p.InAudit(""), Term: p.Term,
 	}})
-	w.given.put("", u.GetName(), u.GetResourceVersion())
+	w.delivered.put("", u.GetName(), u.GetResourceVersion())
 }
 
 // Run watches until ctx is canceled.
@@ -110,16 +111,16 @@ func (w *ClusterWatch) Run(ctx context.Context) error {
 			w.informer.RunWithContext(ctx)
 			return nil
 		}
-		wait := askAgain
+		wait := listRetryDelay
 		if apierrors.IsNotFound(err) {
-			w.absent.Store(true)
-			wait = askForKind + rand.N(askForKind)
+			w.crdMissing.Store(true)
+			wait = crdPollInterval + rand.N(crdPollInterval)
 		} else if ctx.Err() == nil {
 			w.log.Warn("failed to list ClusterNetworkPolicies", "error", err)
 		}
 		select {
 		case <-ctx.Done():
-		case <-w.appeared:
+		case <-w.crdAppeared:
 		case <-time.After(wait):
 		}
 	}
@@ -127,7 +128,7 @@ func (w *ClusterWatch) Run(ctx context.Context) error {
 }
 
 // HasSynced reports whether the sink has received the initial list of policies, or the CRD was found to be missing.
-func (w *ClusterWatch) HasSynced() bool { return w.handler.HasSynced() || w.absent.Load() }
+func (w *ClusterWatch) HasSynced() bool { return w.handler.HasSynced() || w.crdMissing.Load() }
 
 // CatchUp blocks until the sink has received every policy change that the API server has now. The pod is ignored.
 func (w *ClusterWatch) CatchUp(ctx context.Context, _ identity.PodKey) error {
@@ -136,23 +137,23 @@ func (w *ClusterWatch) CatchUp(ctx context.Context, _ identity.PodKey) error {
 
 // CatchUpAll blocks until the sink has received the current version of every ClusterNetworkPolicy.
 func (w *ClusterWatch) CatchUpAll(ctx context.Context) error {
-	return w.given.catchUp(ctx, func(ctx context.Context) (inventories, error) {
+	return w.delivered.catchUp(ctx, func(ctx context.Context) (listResult, error) {
 		list, err := w.list(ctx, 0)
 		if apierrors.IsNotFound(err) {
-			return inventories{}, nil
+			return listResult{}, nil
 		}
 		if err != nil {
-			return inventories{}, fmt.Errorf("list ClusterNetworkPolicies: %w", err)
+			return listResult{}, fmt.Errorf("list ClusterNetworkPolicies: %w", err)
 		}
 		select {
-		case w.appeared <- struct{}{}:
+		case w.crdAppeared <- struct{}{}:
 		default:
 		}
-		now := inventory{versions: map[string]string{}, version: list.GetResourceVersion()}
+		listed := namespaceListing{versions: map[string]string{}, version: list.GetResourceVersion()}
 		for _, cnp := range list.Items {
-			now.versions[cnp.GetName()] = cnp.GetResourceVersion()
+			listed.versions[cnp.GetName()] = cnp.GetResourceVersion()
 		}
-		return inventories{spaces: map[string]inventory{"": now}}, nil
+		return listResult{byNamespace: map[string]namespaceListing{"": listed}}, nil
 	})
 }
 
@@ -169,7 +170,7 @@ func (w *ClusterWatch) SetStatus(ctx context.Context, s Status) error {
 	object := &unstructured.Unstructured{Object: map[string]any{
 		"metadata": map[string]any{"name": s.Name, "resourceVersion": s.Version}, "status": status,
 	}}
-	err = w.served.try(func(c dynamic.ResourceInterface, version schema.GroupVersion) error {
+	err = w.api.withAnyVersion(func(c dynamic.ResourceInterface, version schema.GroupVersion) error {
 		object.SetGroupVersionKind(version.WithKind("ClusterNetworkPolicy"))
 		_, err := c.ApplyStatus(ctx, s.Name, object, metav1.ApplyOptions{FieldManager: fieldManager, Force: true})
 		return err
@@ -181,7 +182,7 @@ func (w *ClusterWatch) SetStatus(ctx context.Context, s Status) error {
 }
 
 func (w *ClusterWatch) list(ctx context.Context, limit int64) (list *unstructured.UnstructuredList, err error) {
-	err = w.served.try(func(c dynamic.ResourceInterface, _ schema.GroupVersion) (err error) {
+	err = w.api.withAnyVersion(func(c dynamic.ResourceInterface, _ schema.GroupVersion) (err error) {
 		list, err = c.List(ctx, metav1.ListOptions{Limit: limit})
 		return err
 	})

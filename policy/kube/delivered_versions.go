@@ -1,0 +1,157 @@
+package kube
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/resourceversion"
+
+	"github.com/kithnet/kith/policy"
+)
+
+const (
+	minRelistDelay = 100 * time.Millisecond
+	maxRelistDelay = 2 * time.Second
+)
+
+// deliveredVersions records the resource version of each object that the sink has received, by namespace and name.
+// Cluster-scoped objects use the namespace "".
+type deliveredVersions struct {
+	mu          sync.Mutex
+	byNamespace map[string]map[string]string
+	changed     chan struct{} // closed and replaced on every change
+}
+
+func newDeliveredVersions() *deliveredVersions {
+	return &deliveredVersions{byNamespace: map[string]map[string]string{}, changed: make(chan struct{})}
+}
+
+// put records a delivered version. Call put and delete only after the sink has returned, so that catchUp never returns
+// before the sink has the change.
+func (l *deliveredVersions) put(namespace, name, version string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.byNamespace[namespace] == nil {
+		l.byNamespace[namespace] = map[string]string{}
+	}
+	l.byNamespace[namespace][name] = version
+	l.notifyChanged()
+}
+
+func (l *deliveredVersions) delete(namespace, name string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.byNamespace[namespace], name)
+	if len(l.byNamespace[namespace]) == 0 {
+		delete(l.byNamespace, namespace)
+	}
+	l.notifyChanged()
+}
+
+func (l *deliveredVersions) notifyChanged() {
+	close(l.changed)
+	l.changed = make(chan struct{})
+}
+
+// namespaceListing is the result of listing one namespace: each object's resource version by name, and the list's
+// resource version.
+type namespaceListing struct {
+	versions map[string]string
+	version  string
+}
+
+// listResult holds the listings of one or more namespaces. If allNamespaces is set, a namespace without a listing has
+// no objects.
+type listResult struct {
+	byNamespace   map[string]namespaceListing
+	version       string
+	allNamespaces bool
+}
+
+func (i listResult) forNamespace(namespace string) namespaceListing {
+	if one, ok := i.byNamespace[namespace]; ok {
+		return one
+	}
+	return namespaceListing{version: i.version}
+}
+
+// findStale returns the namespace/name of an object whose listed state has not been delivered yet, or "". The channel
+// is closed when the result may have changed.
+func (l *deliveredVersions) findStale(listed listResult) (object string, changed <-chan struct{}) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for namespace, there := range listed.byNamespace {
+		if name := findStaleInNamespace(l.byNamespace[namespace], there); name != "" {
+			return namespace + "/" + name, l.changed
+		}
+	}
+	if !listed.allNamespaces {
+		return "", l.changed
+	}
+	for namespace, delivered := range l.byNamespace {
+		if name := findStaleInNamespace(delivered, listed.forNamespace(namespace)); name != "" {
+			return namespace + "/" + name, l.changed
+		}
+	}
+	return "", l.changed
+}
+
+// findStaleInNamespace returns the name of an object whose listed version or deletion has not been delivered yet, or
+// "".
+func findStaleInNamespace(delivered map[string]string, listed namespaceListing) string {
+	for name, version := range listed.versions {
+		if isOlderVersion(delivered[name], version) {
+			return name
+		}
+	}
+	for name, version := range delivered {
+		if _, there := listed.versions[name]; !there && isOlderVersion(version, listed.version) {
+			return name
+		}
+	}
+	return ""
+}
+
+func isOlderVersion(have, want string) bool {
+	order, err := resourceversion.CompareResourceVersion(have, want)
+	return err != nil || order < 0
+}
+
+// catchUp blocks until the sink has received everything that list returns. It lists again with backoff, so that it does
+// not wait forever for an object that was deleted after the first list.
+func (l *deliveredVersions) catchUp(ctx context.Context, list func(context.Context) (listResult, error)) error {
+	for timeout := minRelistDelay; ; timeout = min(2*timeout, maxRelistDelay) {
+		listed, err := list(ctx)
+		if err != nil {
+			return err
+		}
+		object, err := l.awaitDelivery(ctx, listed, timeout)
+		if err != nil {
+			return fmt.Errorf("%w: it has not delivered the current version of %s: %w", policy.ErrBehind, object, err)
+		}
+		if object == "" {
+			return nil
+		}
+	}
+}
+
+// awaitDelivery waits up to timeout for the listed state to be delivered. It returns the name of an object that is
+// still stale, or "".
+func (l *deliveredVersions) awaitDelivery(ctx context.Context, listed listResult, timeout time.Duration) (string, error) {
+	expired := time.After(timeout)
+	for {
+		object, changed := l.findStale(listed)
+		if object == "" {
+			return "", nil
+		}
+		select {
+		case <-changed:
+		case <-expired:
+			return object, nil
+		case <-ctx.Done():
+			return object, context.Cause(ctx)
+		}
+	}
+}
