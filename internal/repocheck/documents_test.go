@@ -249,7 +249,8 @@ func TestPorts(t *testing.T) {
 	mention := regexp.MustCompile(`(?i:\b(?:tcp|udp|ports?|portrange)\b[^\d.|;]{0,24}|ufw allow )(\d{4,5}(?:/TCP)?)(?:(?:\s+and\s+|[:-])(\d{4,5}))?`)
 	date := regexp.MustCompile(`\d{4}-\d\d-\d\dT`)
 	examples := map[string][]string{
-		"docs/install/upgrade.md":          {"7946"},                            // the former gossip port
+		"docs/install/upgrade.md":          {"7946"}, // the former gossip port
+		"CHANGELOG.md":                     {"7946"},
 		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"}, // the kubelet, and the limits of source port ranges
 		"docs/install/sites.md":            {"6443"},
 		"docs/install/talos.md":            {"51830"}, // avoids KubeSpan
