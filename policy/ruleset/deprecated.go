@@ -6,12 +6,12 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// HeldFor is ActiveFor in nft's syntax.
+// HeldFor is the timeout ActiveFor in nft syntax.
 //
 // Deprecated: Use ActiveFor.
 const HeldFor = "1h"
 
-// The maps of the Baseline tier in tables of earlier releases.
+// Names of the Baseline tier's verdict maps in tables written by earlier releases.
 //
 // Deprecated: MapAdminEgress4 and the related maps lead to both tiers.
 const (
@@ -21,17 +21,17 @@ const (
 	MapBaselineUntracked6 = "baselineuntracked6"
 )
 
-// VethPrefix begins the name of every pod's veth.
+// VethPrefix is the name prefix of the host end of every pod's veth pair.
 //
 // Deprecated: Use compile.VethPrefix.
 const VethPrefix = "kith-"
 
-// Devices are the mesh's interfaces.
+// Devices are the names of the two WireGuard devices.
 //
 // Deprecated: Use compile.Devices.
 var Devices = [...]string{"kith0", "kith1"}
 
-// Told returns the element that lets a pod reach an address of a domain.
+// Told returns the set element that allows a pod to reach an IP to which the domain resolved.
 //
 // Deprecated: Use compile.Compiler.Lessons.
 func Told(d policy.Domain, pod, address netip.Addr) ElementChange {

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Diff is what makes want out of have. Where a set or a chain is there under the same name but of another kind, it
-// cannot be changed in place: then Replace is set, and the transaction is the whole of want.
+// Diff returns the transaction that turns have into want. A set or base chain cannot change its type or hook in place.
+// If one would have to, Replace is set and the transaction creates all of want.
 func Diff(have, want Ruleset) Transaction {
 	if reshaped(have, want) {
 		t := Diff(Ruleset{}, want)
@@ -51,6 +51,7 @@ func (t *Transaction) elements(set string, was, is map[Key]Value) {
 	}
 }
 
+// needsReplace reports whether a set has another type, or a chain another hook, in want than in have.
 func reshaped(have, want Ruleset) bool {
 	for name, is := range want.Sets {
 		if was := have.Sets[name]; was != nil && !reflect.DeepEqual(was.SetSpec, is.SetSpec) {
@@ -65,13 +66,14 @@ func reshaped(have, want Ruleset) bool {
 	return false
 }
 
-// before is an element at the last commit.
+// elementState records whether a set element exists in one ruleset, and its value.
 type before struct {
 	had   bool
 	value Value
 }
 
-// chain notes what happens to a chain. Chains are never changed in place.
+// diffChain adds the operations that turn the chain was into the chain is. Either may be nil. If any rule differs, all
+// rules of the chain are replaced.
 func (t *Transaction) chain(name string, was, is *Chain) {
 	switch {
 	case is == nil && was != nil:
@@ -123,7 +125,7 @@ func compare(a, b string) int {
 	return 0
 }
 
-// compareElements puts what opens attachments last.
+// compareElements orders changes by set and key, except that elements which open a pod's interface come last.
 func compareElements(a, b ElementChange) int {
 	if a.Opens() != b.Opens() {
 		if a.Opens() {
@@ -137,7 +139,7 @@ func compareElements(a, b ElementChange) int {
 	return a.Key.Compare(b.Key)
 }
 
-// Compare orders keys.
+// Compare orders keys by their lower bound, and then by their upper bound.
 func (k Key) Compare(o Key) int {
 	if c := compare(k.Low, o.Low); c != 0 {
 		return c

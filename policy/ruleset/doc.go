@@ -1,9 +1,9 @@
-// Package ruleset has the nftables table as a value, in a small rule language.
+// Package ruleset represents Kith's nftables table as a Go value, using a small subset of the nftables rule language.
 //
-// Input: sets, maps and chains, as the compiler wants them or as the kernel has them. Output: the difference between two
-// rulesets, as a Transaction; both print as text that the nft tool loads.
+// Input: sets, maps and chains, from the compiler or read from the kernel. Output: the difference between two rulesets,
+// as a Transaction. Both print as text that the nft tool can load.
 //
-// Invariants: equal rulesets have an empty difference; what a set holds, and how, follows from its name (names.go).
+// Invariants: the difference between equal rulesets is empty. A set's type and flags follow from its name (see SpecOf).
 //
-// Out of scope: what the rules should say (policy/compile), and the kernel (policy/nft).
+// Out of scope: deciding which rules are needed (policy/compile), and talking to the kernel (policy/nft).
 package ruleset

@@ -5,25 +5,25 @@ import (
 	"net/netip"
 )
 
-// Part is one field of a key: a value, or a range with both ends.
+// Part is one field of a set key: a single value or an inclusive range.
 type Part struct{ low, high []byte }
 
-// AddrPart is an address.
+// AddrPart returns the key field for one IP address.
 func AddrPart(a netip.Addr) Part { return Part{a.AsSlice(), a.AsSlice()} }
 
-// RangePart is the addresses of a family from one to another, both included.
+// RangePart returns the key field for an inclusive range of IP addresses of one family.
 func RangePart(from, to netip.Addr) Part { return Part{from.AsSlice(), to.AsSlice()} }
 
-// NumberPart is an identity's number.
+// NumberPart returns the key field for an identity number.
 func NumberPart(n uint32) Part {
 	b := binary.BigEndian.AppendUint32(nil, n)
 	return Part{b, b}
 }
 
-// ProtocolPart is the number of a transport protocol.
+// ProtocolPart returns the key field for an IP protocol number.
 func ProtocolPart(p uint8) Part { return Part{[]byte{p}, []byte{p}} }
 
-// PortPart is ports, both ends included.
+// PortPart returns the key field for an inclusive range of ports.
 func PortPart(first, last uint16) Part {
 	return Part{binary.BigEndian.AppendUint16(nil, first), binary.BigEndian.AppendUint16(nil, last)}
 }
@@ -31,23 +31,23 @@ func PortPart(first, last uint16) Part {
 // MAC is an Ethernet address.
 type MAC [6]byte
 
-// MACPart is an Ethernet address.
+// MACPart returns the key field for an Ethernet address.
 func MACPart(m MAC) Part { return Part{m[:], m[:]} }
 
-// InterfacePart is the name of an interface.
+// InterfacePart returns the key field for an interface name, padded with zeros to IFNAMSIZ.
 func InterfacePart(name string) Part {
 	b := make([]byte, TypeIfName.Size())
 	copy(b, name)
 	return Part{b, b}
 }
 
-// ExactKey is the key of an element in a set without intervals.
+// ExactKey concatenates parts into a key for a set without the interval flag.
 func ExactKey(parts ...Part) Key {
 	k := IntervalKey(parts...)
 	return Key{Low: k.Low}
 }
 
-// IntervalKey is the key of an element in a set with intervals.
+// IntervalKey concatenates parts into a key for a set with the interval flag.
 func IntervalKey(parts ...Part) Key {
 	if len(parts) == 1 {
 		return Key{string(parts[0].low), string(parts[0].high)}
@@ -66,10 +66,10 @@ func pad(b []byte) []byte {
 	return b
 }
 
-// InterfaceKey is the key of an interface in a set of these.
+// InterfaceKey returns the key for a set of interface names.
 func InterfaceKey(name string) Key { return ExactKey(InterfacePart(name)) }
 
-// Split cuts a key into its fields, without the padding.
+// Split returns the fields of a concatenated key, without their padding.
 func (s SetSpec) Split(key string) []string {
 	if len(s.Key) == 1 {
 		return []string{key}

@@ -8,10 +8,11 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Type is the datatype of one field of a set key, in nft's names.
+// Type is the nftables data type of one field of a set key, or of a map's values.
 type Type uint8
 
-// The datatypes that the ruleset uses. TypeVerdict is only the data of a map.
+// The data types that Kith's sets use. TypeQuoted4 and TypeQuoted6 are the destination IP of the packet quoted in an
+// ICMP error. TypeVerdict is valid only for map values.
 const (
 	TypeNone Type = iota
 	TypeIfName
@@ -35,31 +36,32 @@ var types = [...]struct {
 	TypeClassID: {"classid", 4}, TypeQuoted4: {"@th,192,32", 4}, TypeQuoted6: {"@th,256,128", 16}, TypeVerdict: {"verdict", 0},
 }
 
-// String is the datatype's name in nft.
+// String returns the type's name in nft syntax.
 func (t Type) String() string { return types[t].name }
 
-// Size is the datatype's length in bytes, without the padding that a concatenation adds.
+// Size returns the type's length in bytes, without the padding that a concatenation adds.
 func (t Type) Size() int { return types[t].size }
 
-// Unknown is the priority of what nobody knows.
+// Unknown is the identity number of an IP in a pod CIDR whose pod this node does not know.
 const Unknown = identity.Unknown
 
-// ArrivedBit is the bit of a packet's mark that says that it arrived from outside of this node. A packet that this node
-// makes has a mark of its own.
+// ArrivedBit is set in the packet mark of packets that this node received. In the output hook it distinguishes packets
+// forwarded by IPVS from locally generated ones, whose mark does not have it.
 const ArrivedBit = 1 << 24
 
-// LogGroup is the number under which the kernel reports denied packets (nflog).
+// LogGroup is the NFLOG group to which denied packets are logged.
 const LogGroup = 7955
 
-// ReplyNote ends the note of a Report about a packet in its connection's reply direction. A kernel without
-// CONFIG_NETFILTER_NETLINK_GLUE_CT sends no conntrack entry with a report, and a reply would look like a connection to the client.
+// ReplyNote is the suffix of the log prefix for packets in their connection's reply direction. A kernel without
+// CONFIG_NETFILTER_NETLINK_GLUE_CT attaches no conntrack entry to an NFLOG message, so a reply would otherwise look
+// like a connection to the client.
 const ReplyNote = " reply"
 
-// Field is a value that a rule loads from a packet, its metadata or its connection.
+// Field is a value that a rule loads from a packet, its metadata or its conntrack entry.
 type Field uint8
 
-// The fields that rules look at. A connection's original source is who opened it; its reply source and server port are
-// the real server's, after destination NAT. An ICMP error has those of the connection that it speaks of.
+// The fields that rules match on. A connection's original source is the client. Its reply source and server port are
+// those of the server after DNAT. An ICMP error has the conntrack fields of the connection that it refers to.
 const (
 	InInterface Field = iota
 	OutInterface
@@ -78,8 +80,8 @@ const (
 	SourcePort
 	DestinationPort
 	Priority
-	QuotedDestination  // of the packet that an ICMP error quotes
-	QuotedDestination6 // of the packet that an ICMPv6 error quotes
+	QuotedDestination  // destination IP of the packet quoted in an ICMP error
+	QuotedDestination6 // destination IP of the packet quoted in an ICMPv6 error
 )
 
 var fields = [...]struct {
@@ -97,10 +99,10 @@ var fields = [...]struct {
 	QuotedDestination: {"@th,192,32", TypeQuoted4}, QuotedDestination6: {"@th,256,128", TypeQuoted6},
 }
 
-// String is the field as nft writes it.
+// String returns the field in nft syntax.
 func (f Field) String() string { return fields[f].text }
 
-// Type is the field's datatype.
+// Type returns the field's data type.
 func (f Field) Type() Type { return fields[f].typ }
 
 func joinFields(fs []Field) string {
@@ -111,63 +113,65 @@ func joinFields(fs []Field) string {
 	return strings.Join(s, " . ")
 }
 
-// Expr is one expression of a rule. The set is closed: the types below are all that the printer, the kernel edge
-// and the walker must know. An expression that looks at something the packet does not have (a port of an ICMP
-// packet, the connection of an untracked one) does not match, as in the kernel.
+// Expr is one expression of a rule. Only this package implements it, so the printer, the netlink encoder (policy/nft)
+// and the simulator (policy/ruleset/sim) can handle every type. As in the kernel, an expression does not match if the
+// packet lacks the field, such as the port of an ICMP packet or the conntrack entry of an untracked one.
 type Expr interface {
 	fmt.Stringer
 	expr()
 }
 
 type (
-	// Interface matches the name of an interface; a name that ends in * matches by its beginning.
+	// Interface matches an interface name. A Name that ends in * matches by prefix.
 	Interface struct {
 		Field Field
 		Op    Op
 		Name  string
 	}
-	// State matches a connection that is in one of the states.
+	// State matches packets whose conntrack state is one of States.
 	State struct{ States CTState }
-	// Translated matches packets of connections whose destination was rewritten, as a Service's.
+	// Translated matches packets of connections with DNAT, such as connections to a Service.
 	Translated struct{}
-	// Unconfirmed matches the packet that makes a connection: the kernel remembers the connection only once the packet
-	// has come through all chains. Later packets that nobody has answered yet are of state new, too, and do not match.
+	// Unconfirmed matches the packet that creates a conntrack entry, which the kernel confirms only after the packet
+	// has passed all hooks. Later packets of an unanswered connection also have the state new, but do not match.
 	Unconfirmed struct{}
-	// Beyond matches the packets beyond a rate. Each rule counts for itself.
+	// Beyond matches packets that exceed a rate limit. Each rule has its own token bucket.
 	Beyond struct{ PerSecond, Burst uint32 }
-	// Report reports packets to the listener of LogGroup, with a note, and ends the rule for those that are beyond the rate.
+	// Report logs packets to the NFLOG group LogGroup, with Note as the log prefix. Packets that exceed the rate limit
+	// do not match.
 	Report struct {
 		Note             string
 		PerSecond, Burst uint32
 	}
-	// Direction matches packets of one direction of their connection.
+	// Direction matches packets in the original or the reply direction of their connection.
 	Direction struct{ Of CTDirection }
 	// Protocol matches the transport protocol number.
 	Protocol struct{ Number uint8 }
-	// NotSYN matches TCP packets that are not the first of a handshake: (fin|syn|rst|ack) != syn.
+	// NotSYN matches TCP packets other than the initial SYN: (fin|syn|rst|ack) != syn.
 	NotSYN struct{}
-	// ClampMSS goes on behind packets that open a TCP connection, with the segment size they announce lowered to what
-	// the routes of both directions carry. It never raises it.
+	// ClampMSS matches TCP packets with the SYN flag, and lowers their MSS option to fit the route MTU of both
+	// directions. It never raises the MSS.
 	ClampMSS struct{}
-	// ResetFlag matches TCP packets that end a connection at once: tcp flags rst.
+	// ResetFlag matches TCP packets with the RST flag.
 	ResetFlag struct{}
 	// ICMPType matches the type of an ICMP (Protocol 1) or ICMPv6 (Protocol 58) message.
 	ICMPType struct {
 		Protocol uint8
 		Type     uint8
 	}
-	// FragmentationNeeded matches the ICMP error that says that a packet was too large. (That of ICMPv6 is ICMPType{58, 2}.)
+	// FragmentationNeeded matches the ICMP error "fragmentation needed". The ICMPv6 equivalent is ICMPType{58, 2}.
 	FragmentationNeeded struct{}
-	// Claims matches an error that a packet was too large, of ICMP (Protocol 1) or ICMPv6 (Protocol 58), if it says that
-	// packets must be smaller than Size. It asks for no more of the packet than that number.
+	// Claims matches an ICMP "fragmentation needed" (Protocol 1) or ICMPv6 "packet too big" (Protocol 58) error that
+	// reports an MTU below Size. It checks only the MTU field, so the rule must check the ICMP type separately.
 	Claims struct {
 		Protocol uint8
 		Size     uint16
 	}
-	// KeepWhole forbids routers to cut an IPv4 packet of this node in pieces, if it bears the mark for that: ECT(1).
-	// Since Linux 7.2 it changes nothing: rules may not write these flags (nft_nh_write_ok_ip4).
+	// KeepWhole sets the Don't Fragment flag on IPv4 packets whose ECN field is ECT(1), which marks path MTU probes.
+	// Since Linux 7.2 it has no effect, because rules may not write the fragment flags (nft_nh_write_ok_ip4).
 	KeepWhole struct{}
-	// NotWhole matches the first piece of an IPv4 packet that bears that mark, and was cut all the same.
+	// NotWhole matches the first fragment of an IPv4 packet whose ECN field is ECT(1): a path MTU probe that was
+	// fragmented.
 	NotWhole struct{}
 	// Lookup matches when the concatenation of Fields is (or is not) in a set.
 	Lookup struct {
@@ -175,67 +179,71 @@ type (
 		Op     Op
 		Set    string
 	}
-	// Update puts the concatenation of Fields into a set that learns, or restarts the timeout of its element.
+	// Update adds the concatenation of Fields to a dynamic set, or restarts the timeout of the existing element.
 	Update struct {
 		Fields []Field
 		Set    string
 	}
-	// VerdictMap applies the verdict that a map holds for the concatenation of Fields; none: goes on.
+	// VerdictMap looks up the concatenation of Fields in a verdict map and applies the verdict. If there is no such
+	// element, evaluation continues with the next rule.
 	VerdictMap struct {
 		Fields []Field
 		Map    string
 	}
-	// PriorityMap sets the packet's priority, our scratch register, to what a map holds for a field; none: the rule ends.
+	// PriorityMap looks up Field in a map and stores the result in the packet's priority, which Kith uses as a scratch
+	// register for the identity number. If there is no such element, the rule does not match.
 	PriorityMap struct {
 		Field Field
 		Map   string
 	}
-	// PriorityNone resets the packet's priority.
+	// PriorityNone sets the packet's priority to zero.
 	PriorityNone struct{}
-	// PriorityIsNone matches when the priority is not set.
+	// PriorityIsNone matches packets whose priority is zero.
 	PriorityIsNone struct{}
-	// PriorityUnknown sets the priority to the number of pods that nobody knows, which is no identity's.
+	// PriorityUnknown sets the packet's priority to Unknown, which is never the number of an identity.
 	PriorityUnknown struct{}
-	// SetArrived sets ArrivedBit in the packet's mark, and leaves all other bits.
+	// SetArrived sets ArrivedBit in the packet mark, and leaves the other bits unchanged.
 	SetArrived struct{}
 	// Arrived matches packets whose mark has ArrivedBit.
 	Arrived struct{}
 	// ToLoopback matches IPv4 packets for 127.0.0.0/8. It costs less than a set lookup.
 	ToLoopback struct{}
-	// ConnMark matches connections whose conntrack mark, masked, has a value.
+	// ConnMark matches connections whose conntrack mark, ANDed with Mask, equals Value.
 	ConnMark struct{ Mask, Value uint32 }
 	// SetConnMark replaces the conntrack mark.
 	SetConnMark struct{ Value uint32 }
-	// Reset drops a TCP packet and ends its connection at who sent it, as RFC 9293 §3.10.7.1 does for one that nobody knows.
-	// A reset is not answered.
+	// Reset drops a TCP segment and responds with a RST, as RFC 9293 §3.10.7.1 specifies for a connection that does not
+	// exist. A RST gets no response.
 	Reset struct{}
-	// Before matches until a time, in seconds since 1970, by the node's own clock.
+	// Before matches while the node's clock is before Second, a Unix time.
 	Before struct{ Second int64 }
 	// Counter counts packets and bytes.
 	Counter struct{}
-	// Masquerade rewrites the source to the address of the outgoing interface (nat chains only). The port is any that is free:
-	// two pods that choose the same at once would meet at the next one, and the second connection would be lost.
+	// Masquerade rewrites the source IP to that of the outgoing interface (nat chains only). The source port is random
+	// (fully-random). Otherwise two pods that use the same port at the same time would race for the next free one, and
+	// the second connection would be lost.
 	Masquerade struct{}
-	// KeepSource binds the source to itself, a field of the packet (nat chains only): no later chain rewrites it.
+	// KeepSource applies SNAT to the packet's own source IP, given as Field (nat chains only). This NAT binding
+	// prevents later chains from rewriting the source.
 	KeepSource struct{ Field Field }
-	// KeepDestination is KeepSource for the destination.
+	// KeepDestination applies DNAT to the packet's own destination IP, so that later chains cannot rewrite it.
 	KeepDestination struct{ Field Field }
-	// SourceNAT rewrites the source to an address of the packet's family (nat chains only). Unlike what is masqueraded,
-	// the connection goes on when its packets leave by another interface.
-	// With a port range, which needs a Protocol before it, the port is a random one from that range.
+	// SourceNAT rewrites the source IP to To, which must be of the packet's family (nat chains only). Unlike a
+	// masqueraded connection, this one survives a change of the outgoing interface. If FirstPort and LastPort are set,
+	// the source port is chosen at random from that range, and the rule must match a Protocol first.
 	SourceNAT struct {
 		To                  netip.Addr
 		FirstPort, LastPort uint16
 	}
 )
 
-// Equal says that both rewrite to the same address.
+// Equal reports whether both expressions have the same address and port range.
 func (e SourceNAT) Equal(other SourceNAT) bool { return e == other }
 
-// Op is how a match compares.
+// Op is the comparison operator of a match.
 type Op uint8
 
-// The comparisons.
+// The comparison operators.
 const (
 	Equal Op = iota
 	NotEqual
@@ -248,10 +256,10 @@ func (o Op) String() string {
 	return ""
 }
 
-// CTState is a set of connection states, with the kernel's bits (NF_CT_STATE_BIT).
+// CTState is a bit mask of conntrack states, with the kernel's values (NF_CT_STATE_BIT).
 type CTState uint32
 
-// The connection states that rules name.
+// The conntrack states that rules match on.
 const (
 	StateInvalid     CTState = 1
 	StateEstablished CTState = 2
@@ -260,19 +268,19 @@ const (
 	StateUntracked   CTState = 64
 )
 
-// CTDirection is a direction of a connection, with the kernel's numbers.
+// CTDirection is the direction of a packet in its connection, with the kernel's values.
 type CTDirection uint8
 
-// The directions.
+// The conntrack directions: Original is from client to server, and Reply from server to client.
 const (
 	Original CTDirection = 0
 	Reply    CTDirection = 1
 )
 
-// VerdictKind is what ends a rule.
+// VerdictKind is the type of an nftables verdict.
 type VerdictKind uint8
 
-// The verdicts.
+// The nftables verdicts. VerdictNone is the zero value, for elements that have no verdict.
 const (
 	VerdictNone VerdictKind = iota
 	Accept
@@ -282,7 +290,7 @@ const (
 	Goto
 )
 
-// Verdict ends a rule, or is the data of a verdict map. Chain is for Jump and Goto only.
+// Verdict is the last expression of a rule, or a value of a verdict map. Chain is set only for Jump and Goto.
 type Verdict struct {
 	Kind  VerdictKind
 	Chain string

@@ -2,11 +2,12 @@ package ruleset
 
 import "fmt"
 
-// The expressions that select the path of a connection between nodes.
+// Expressions that node encryption uses to route a connection between nodes inside or outside the tunnel.
 type (
-	// Mark matches packets whose mark, masked, has a value.
+	// Mark matches packets whose mark, ANDed with Mask, equals Value.
 	Mark struct{ Mask, Value uint32 }
-	// SetMark replaces the bits of Mask in the packet's mark. In a chain of type route, a change repeats the route lookup.
+	// SetMark replaces the bits of Mask in the packet's mark. In a chain of type route, a change repeats the route
+	// lookup.
 	SetMark struct{ Mask, Value uint32 }
 	// ConnLabel matches connections that have a conntrack label, numbered from 0 to 127.
 	ConnLabel struct{ Bit uint8 }

@@ -8,44 +8,45 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// The sets whose elements open an attachment. In a transaction their elements come last.
+// The sets whose elements open a pod's interface to traffic. Their elements come last in a transaction.
 const (
-	SetPods4  = "pods4"  // interface . Ethernet source . source
-	SetPods6  = "pods6"  // interface . Ethernet source . source
-	SetOpened = "opened" // interfaces towards which packets may go
+	SetPods4  = "pods4"  // host veth . source MAC . source IP that a local pod may send with
+	SetPods6  = "pods6"  // the same for IPv6
+	SetOpened = "opened" // host veths on which packets may be delivered
 )
 
-// The fixed sets and maps, beside those whose elements open an attachment.
+// The other sets and maps that every ruleset has. The suffix 4 or 6 is the IP family.
 const (
-	MapIdentity4  = "identity4" // address : identity, of those that a chain names
+	MapIdentity4  = "identity4" // pod IP : identity number, for the identities that rules select
 	MapIdentity6  = "identity6"
-	SetSelf4      = "self4" // a local pod's address . another of the same pod
+	SetSelf4      = "self4" // pairs of IPs that belong to the same local pod
 	SetSelf6      = "self6"
-	SetSubjects4  = "subjects4" // subjects of either direction
+	SetSubjects4  = "subjects4" // local pods that a policy selects, in either direction
 	SetSubjects6  = "subjects6"
-	SetCNPEgress4 = "cnpegress4" // subjects of ClusterNetworkPolicies for what they send, also to their own node
+	SetCNPEgress4 = "cnpegress4" // local pods with ClusterNetworkPolicy egress rules, which also cover their node
 	SetCNPEgress6 = "cnpegress6"
-	SetCluster4   = "cluster4" // the pod CIDRs of all nodes, and of those that are gone
+	SetCluster4   = "cluster4" // pod CIDRs of all nodes, including recently deleted ones
 	SetCluster6   = "cluster6"
-	SetHome4      = "home4" // the pod CIDR of a node . itself
+	SetHome4      = "home4" // pairs of IPs in the pod CIDR of the same node
 	SetHome6      = "home6"
-	SetMeshPorts  = "meshports" // protocol . port where nodes listen for each other
-	SetNodes4     = "nodes4"    // addresses of nodes, also in the mesh
+	SetMeshPorts  = "meshports" // protocol . port of Kith's node-to-node traffic
+	SetNodes4     = "nodes4"    // all IPs of all nodes, including mesh IPs
 	SetNodes6     = "nodes6"
-	SetMeshes4    = "meshes4" // nodes' mesh addresses
+	SetMeshes4    = "meshes4" // mesh IPs of all nodes
 	SetMeshes6    = "meshes6"
-	SetOwn4       = "own4" // the pod CIDRs of this node
+	SetOwn4       = "own4" // pod CIDRs of this node
 	SetOwn6       = "own6"
-	SetMesh4      = "mesh4" // this node's own mesh addresses
+	SetMesh4      = "mesh4" // mesh IPs of this node
 	SetMesh6      = "mesh6"
-	SetTunnels    = "tunnels"       // protocol . port that WireGuard sends from
-	SetNoMasq4    = "nomasquerade4" // destinations that see pods under their own addresses
+	SetTunnels    = "tunnels"       // protocol . port of the WireGuard devices
+	SetNoMasq4    = "nomasquerade4" // external destinations that pods reach without SNAT
 	SetNoMasq6    = "nomasquerade6"
-	SetLoopback   = "loopback4"  // of the node, which route_localnet lets in from outside
-	SetLinkLocal  = "linklocal6" // link-local and unspecified addresses
+	SetLoopback   = "loopback4"  // 127.0.0.0/8, which route_localnet makes reachable from other interfaces
+	SetLinkLocal  = "linklocal6" // IPv6 link-local addresses and the unspecified address
 )
 
-// The chains and sets of the fast path for established connections. The compiler leaves the chains empty, and the enforcer fills them.
+// The chains and sets of the fast path for established connections. The compiler leaves the chains empty, and the
+// enforcer fills them.
 const (
 	ChainFastPath     = "fast_path"     // accepts stamped connections
 	ChainStampEgress  = "stamp_egress"  // records that the client's policies accept a connection
@@ -54,19 +55,20 @@ const (
 	SetPerPacket6     = "perpacket6"
 )
 
-// The maps from a subject's IP to its entry chain.
+// The verdict maps from the IP of a local pod to the entry chain of its policies.
 const (
-	MapEgress4         = "egress4" // all tiers, by the client
+	MapEgress4         = "egress4" // all egress tiers, keyed by client IP
 	MapEgress6         = "egress6"
-	MapIngress4        = "ingress4" // all tiers, by the server
+	MapIngress4        = "ingress4" // all ingress tiers, keyed by server IP
 	MapIngress6        = "ingress6"
 	MapAdminEgress4    = "adminegress4" // the Admin and Baseline tiers, for connections to the subject's own node
 	MapAdminEgress6    = "adminegress6"
-	MapAdminUntracked4 = "adminuntracked4" // the same for untracked packets
+	MapAdminUntracked4 = "adminuntracked4" // like MapAdminEgress4, for untracked packets
 	MapAdminUntracked6 = "adminuntracked6"
 )
 
-// The sets of pod IPs that must reach a verdict in a direction. Each has the same keys as the map of its direction.
+// The sets of local pod IPs whose packets are dropped unless a policy chain gives a verdict. Each set has the same keys
+// as the verdict map of its direction.
 const (
 	SetIsolatedEgress4  = "isolatedegress4"
 	SetIsolatedEgress6  = "isolatedegress6"
@@ -74,68 +76,70 @@ const (
 	SetIsolatedIngress6 = "isolatedingress6"
 )
 
-// The chains that repeat the egress checks for traffic to a local pod. The two base chains are empty while the fast path is active.
+// The chains that repeat the egress checks for traffic to a local pod. The two base chains are empty while the fast
+// path is active.
 const (
 	ChainRecheck        = "recheck"
 	ChainRecheckForward = "forward_recheck"
 	ChainRecheckOutput  = "output_recheck"
 )
 
-// The maps that send the first packets of connections to their limits.
+// The verdict maps that send the first packet of a connection to a rate-limiting chain.
 const (
-	MapOpens4   = "opens4" // by who opens the connection
+	MapOpens4   = "opens4" // keyed by client IP
 	MapOpens6   = "opens6"
-	MapAnswers4 = "answers4" // by who answers it, where no pod opens it
+	MapAnswers4 = "answers4" // keyed by server IP, for connections whose client is not a pod
 	MapAnswers6 = "answers6"
 )
 
-// The chains that send ICMP errors that a packet was too large to the chain of what is proved, by the address that the packet
-// was for. Each size has a set of addresses, named like its chain (Proof.Chain). Earlier releases had verdict maps of these
-// names, but an address in a quoted packet needs a "typeof" key, and nft 0.9.8 crashes on a verdict map that has one.
+// The chains that check ICMP "too big" errors against the confirmed path MTU of the quoted packet's destination.
+// Despite the names they are not maps: each MTU has a set of IPs and a chain, both named by Proof.Chain. An IP in a
+// quoted packet needs a "typeof" key, and nft 0.9.8 crashes on a verdict map with such a key. Tables of earlier
+// releases may still contain verdict maps with these names.
 const (
 	MapProved4 = "proved4"
 	MapProved6 = "proved6"
 )
 
-// The sets of identities that a chain may have, by the end of their name. They change with the pods of the cluster, and so
-// have no intervals.
+// Name suffixes of a policy chain's sets of selected pods. Their elements change as pods come and go, so they are not
+// interval sets.
 const (
-	SetAny   = "_any"   // identity, for rules without ports; with a hash of ports behind it, for those of a class
+	SetAny   = "_any"   // identity, for rules without ports; followed by a hash of the ports, for a port class
 	SetPort  = "_port"  // identity . protocol . port
-	SetName4 = "_name4" // address . protocol . port: pods in a block that have a port of a name
+	SetName4 = "_name4" // IP . protocol . port, for named ports of pods in an ipBlock
 	SetName6 = "_name6"
 )
 
-// A list is a set of intervals that never changes: its name is a hash of what it holds. What a rule says of addresses
-// and ports is in lists, each of which all rules that say the same share. A rule that comes to say something else gets
-// another list, which is full before the rule names it: the kernel takes intervals out of a set so slowly that everybody
-// who uses nftables waits, and deletes a set at once.
+// Name prefixes of lists. A list is an immutable interval set whose name ends in a hash of its elements. Lists hold the
+// CIDRs and ports of policy rules, and rules with equal values share one. When a rule changes, a new list is filled
+// before the rule refers to it, and the old one is deleted. The reason is that the kernel deletes a whole set quickly,
+// but removes interval elements so slowly that it blocks all other users of nftables.
 const (
-	ListNet4   = "net4_" // addresses
+	ListNet4   = "net4_" // IP ranges
 	ListNet6   = "net6_"
-	ListBlock4 = "block4_" // address . protocol . port
+	ListBlock4 = "block4_" // IP range . protocol . port range
 	ListBlock6 = "block6_"
-	ListWays   = "ways_"  // port . protocol : chain
-	ListPorts  = "ports_" // port . protocol: the kernel is slow where many elements begin alike
+	ListWays   = "ways_"  // port range . protocol : jump to a port dispatch chain
+	ListPorts  = "ports_" // port range . protocol; port first, as the kernel is slow if many keys start alike
 )
 
-// The sets of a domain, by the beginning of their name: the domain itself follows, without the asterisk of a wildcard. Their
-// keys are a pod's address and one that a name server answered it. What they hold comes and goes without the compiler: it is
-// no part of a ruleset as a value.
+// Name prefixes of the dynamic sets of an FQDN rule. The domain follows, without the asterisk of a wildcard. The keys
+// are a pod's IP and an IP that DNS returned to that pod. The elements are added at run time and are not part of a
+// Ruleset.
 const (
-	SetDNS4    = "dns4_" // what answers say, as long as they are good
+	SetDNS4    = "dns4_" // IPs from DNS responses, until their TTL expires
 	SetDNS6    = "dns6_"
-	SetActive4 = "active4_" // where connections are open; ActiveFor counts from their last packet
+	SetActive4 = "active4_" // IPs with open connections, until ActiveFor after the last packet
 	SetActive6 = "active6_"
 )
 
-// What sets of domains hold at most, and for how long.
+// The maximum number of elements in a dynamic set, and their default timeout.
 const (
 	LearnedSize = 65535
 	ActiveFor   = time.Hour
 )
 
-// FixedSets are the sets that every ruleset has.
+// FixedSets returns the sets and maps that every ruleset has.
 func FixedSets() []SetSpec {
 	sets := []SetSpec{
 		{Name: SetOpened, Key: []Type{TypeIfName}},
@@ -176,7 +180,7 @@ func FixedSets() []SetSpec {
 	return sets
 }
 
-// SpecOf is the specification of one of our sets by its name.
+// SpecOf returns the type and flags of one of Kith's sets, derived from its name.
 func SpecOf(name string) SetSpec {
 	if spec, ok := learnedSpec(name); ok {
 		return spec
@@ -198,7 +202,7 @@ func SpecOf(name string) SetSpec {
 	return SetSpec{Name: name}
 }
 
-// chainSpec is the specification of one of a chain's sets by its name and the end of that.
+// policySetSpec returns the type of a policy chain's set, given its name and the suffix of that name.
 func chainSpec(name, end string) SetSpec {
 	s := SetSpec{Name: name, Key: []Type{TypeClassID}}
 	switch end {
@@ -212,7 +216,7 @@ func chainSpec(name, end string) SetSpec {
 	return s
 }
 
-// listSpec is the specification of a list by its name.
+// listSpec returns the type of an immutable list, or false if name has none of the List prefixes.
 func listSpec(name string) (SetSpec, bool) {
 	s := SetSpec{Name: name, Interval: true}
 	kind, _, _ := strings.Cut(name, "_")
@@ -235,7 +239,7 @@ func listSpec(name string) (SetSpec, bool) {
 	return s, true
 }
 
-// learnedSpec is the specification of a domain's set by its name.
+// learnedSpec returns the type of an FQDN rule's dynamic set, or false if name is not that of such a set.
 func learnedSpec(name string) (SetSpec, bool) {
 	for i, kind := range domainKinds {
 		if strings.HasPrefix(name, kind) {
@@ -246,13 +250,13 @@ func learnedSpec(name string) (SetSpec, bool) {
 	return SetSpec{}, false
 }
 
-// domainKinds are the kinds of sets of a domain, for IPv4 and IPv6 in turn.
+// domainSetPrefixes are the name prefixes of a domain's sets. IPv4 and IPv6 alternate.
 var domainKinds = [...]string{SetDNS4, SetDNS6, SetActive4, SetActive6}
 
-// DomainSet is the name of a domain's set of a kind.
+// DomainSet returns the name of one of a domain's sets. kind is a prefix such as SetDNS4.
 func DomainSet(kind string, d policy.Domain) string { return kind + strings.TrimPrefix(string(d), "*") }
 
-// DomainSets are the names of all sets of a domain.
+// DomainSets returns the names of all four sets of a domain.
 func DomainSets(d policy.Domain) []string {
 	var out []string
 	for _, kind := range domainKinds {
@@ -261,20 +265,21 @@ func DomainSets(d policy.Domain) []string {
 	return out
 }
 
-// titles begin the names of the chains of a tier for a direction, and so those of their sets.
+// chainPrefixes holds the name prefix of policy chains and their sets, by tier and direction.
 var titles = [...][2]string{
 	policy.NetworkPolicy: {policy.Ingress: "in_", policy.Egress: "eg_"},
 	policy.Admin:         {policy.Ingress: "admin_in_", policy.Egress: "admin_eg_"},
 	policy.Baseline:      {policy.Ingress: "baseline_in_", policy.Egress: "baseline_eg_"},
 }
 
-// actions stand in the names of sets behind the chain.
+// actionInfixes holds, by action, the text that follows the chain name in the name of a ClusterNetworkPolicy set.
 var actions = [...]string{policy.Accept: "_accept_", policy.Deny: "_deny_", policy.Pass: "_pass_"}
 
-// ChainName is the name of a chain of a tier for a direction, by a hash of what it stands for.
+// ChainName returns the name of a policy chain: the prefix for its tier and direction, followed by hash.
 func ChainName(t policy.Tier, d policy.Direction, hash string) string { return titles[t][d] + hash }
 
-// DeciderOf returns whose policies' chain has a name, or that of a part of it. The fixed chains have no such names.
+// DeciderOf returns the tier and direction that the name of a policy chain, or of one of its sets or subchains,
+// encodes. It returns false for other names.
 func DeciderOf(chain string) (t policy.Tier, d policy.Direction, ok bool) {
 	for tier, of := range titles {
 		for direction, title := range of {
@@ -286,17 +291,18 @@ func DeciderOf(chain string) (t policy.Tier, d policy.Direction, ok bool) {
 	return 0, 0, false
 }
 
-// PrefixOfSets begins the names of the sets that a chain has for rules of one action, by a hash of what these say.
+// PrefixOfSets returns the name prefix of the sets that a policy chain uses for a group of rules with one action. hash
+// identifies the rules.
 func PrefixOfSets(chain string, a policy.Action, hash string) string {
 	return chain + actions[a] + hash
 }
 
-// Opens says that the element opens an attachment: what denies must be in the kernel before.
+// Opens reports whether the element opens a pod's interface. The pod's policies must be in the kernel before it.
 func (c ElementChange) Opens() bool {
 	return c.Set == SetPods4 || c.Set == SetPods6 || c.Set == SetOpened
 }
 
-// Listed says that the element is of a list: whatever rule names the list means this element.
+// Listed reports whether the element belongs to an immutable list, which must be complete before any rule uses it.
 func (c ElementChange) Listed() bool {
 	for _, kind := range [...]string{ListNet4, ListNet6, ListBlock4, ListBlock6, ListPorts, ListWays} {
 		if strings.HasPrefix(c.Set, kind) {
@@ -306,13 +312,13 @@ func (c ElementChange) Listed() bool {
 	return false
 }
 
-// Restrains says that the element is of a set whose rules deny, or pass to those who may: it must be in the kernel before
-// what it is about, and go after it.
+// Restrains reports whether the element belongs to a set of Deny or Pass rules. Such an element must be added before
+// the traffic that it restricts becomes possible, and deleted afterward.
 func (c ElementChange) Restrains() bool {
 	return strings.Contains(c.Set, actions[policy.Deny]) || strings.Contains(c.Set, actions[policy.Pass])
 }
 
-// Decides says that the set is one chain's, whose rules accept or deny what is in it: they never pass it on.
+// Decides reports whether the set belongs to a policy chain and a match in it is final: Accept or Deny, but not Pass.
 func (s SetSpec) Decides() bool {
 	if strings.Contains(s.Name, actions[policy.Pass]) {
 		return false
@@ -322,10 +328,10 @@ func (s SetSpec) Decides() bool {
 	})
 }
 
-// Counted is packets that a rule has counted: most rules that count drop.
+// Counted is the packet counter of one rule. Most rules with a counter are drop rules.
 type Counted struct {
 	Chain string
-	// Sets are those that the rule looks at, in the order in which it does.
+	// Sets are the sets that the rule looks up, in order.
 	Sets    []string
 	Packets uint64
 }

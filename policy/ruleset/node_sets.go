@@ -2,8 +2,9 @@ package ruleset
 
 import "slices"
 
-// The sets of node encryption. A ruleset has them only while traffic to another node's address is routed into the mesh. They are
-// hash sets that change element by element, so a packet in flight always finds the elements that a transaction leaves alone.
+// The sets of node encryption. A ruleset has them only while traffic to another node's address is routed into the mesh.
+// They are hash sets that change element by element, so a packet in flight always finds the elements that a transaction
+// leaves alone.
 const (
 	SetTunneled4 = "tunneled4" // addresses of other nodes that are routed into the mesh
 	SetTunneled6 = "tunneled6"
@@ -11,7 +12,8 @@ const (
 	SetSameSite6 = "samesite6"
 	SetLocal4    = "local4" // this node's addresses that peers route into the mesh
 	SetLocal6    = "local6"
-	// SetCleartext4 and SetCleartext6 learn the tunneled addresses from which unencrypted packets arrive.
+	// SetCleartext4 and SetCleartext6 are dynamic sets that record the tunneled addresses from which unencrypted
+	// packets arrive.
 	SetCleartext4 = "cleartext4"
 	SetCleartext6 = "cleartext6"
 
@@ -33,5 +35,5 @@ func NodeTrafficSets() []SetSpec {
 	}
 }
 
-// namedSets are all sets whose names are constants.
+// namedSets returns all sets whose names are constants.
 func namedSets() []SetSpec { return slices.Concat(FixedSets(), NodeTrafficSets()) }

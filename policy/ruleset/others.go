@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// Undone says in words what somebody else has done to a table, of which have is what was read and t what takes it back. What own
-// writes, too, is left out: it was not in the table yet.
+// Undone describes, one line per object, the changes that another process made to the table. have is the table as read
+// from the kernel, and t is the transaction that repairs it. Objects that own changes are omitted: own holds Kith's
+// pending changes, which are not drift.
 func (t Transaction) Undone(have Ruleset, own Transaction) []string {
 	switch {
 	case len(have.Chains) == 0:
@@ -43,7 +44,7 @@ func (t Transaction) Undone(have Ruleset, own Transaction) []string {
 	return append(out, t.undoneElements(own, fresh)...)
 }
 
-// writes says whether a transaction has to do with a chain or a set.
+// touches reports whether the transaction adds, modifies or deletes the named chain or set.
 func (t Transaction) writes(object string) bool {
 	ofChain := func(c Chain) bool { return c.Name == object }
 	return slices.Contains(t.DeleteChains, object) || slices.Contains(t.DeleteSets, object) || slices.ContainsFunc(t.SetRules, ofChain) ||
@@ -51,7 +52,8 @@ func (t Transaction) writes(object string) bool {
 		slices.ContainsFunc(t.AddSets, func(s SetSpec) bool { return s.Name == object })
 }
 
-// undoneElements is Undone for the elements of sets that are there before and after.
+// describeElementDrift implements Undone for set elements. It skips elements that are missing because their whole set,
+// listed in recreated, was deleted.
 func (t Transaction) undoneElements(own Transaction, fresh map[string]bool) []string {
 	type place struct {
 		set string

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestUndone: what somebody else did is said by name, and what we are about to write is not taken for it.
+// TestUndoneDescribesOnlyExternalChanges checks that each change by another process is reported by object name, and
+// that Kith's own pending changes are not reported.
 func TestUndone(t *testing.T) {
 	key := func(last byte) Key { return Key{Low: string([]byte{10, 244, 1, last})} }
 	table := func(change func(Ruleset)) Ruleset {

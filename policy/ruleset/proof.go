@@ -9,13 +9,15 @@ import (
 	"strings"
 )
 
-// Proof is the largest packet that was seen to arrive whole, just now, at another node's address outside of the mesh.
+// Proof is a confirmed path MTU: the size of the largest probe that recently reached another node's underlay IP
+// unfragmented.
 type Proof struct {
 	Address netip.Addr
 	Size    uint16
 }
 
-// Proofs are what a ruleset holds for proved, as one that was read does.
+// Proofs returns the confirmed path MTUs that a ruleset contains, sorted by address. It also reads the verdict maps of
+// earlier releases.
 func (r Ruleset) Proofs() []Proof {
 	var out []Proof
 	for name, set := range r.Sets {
@@ -35,7 +37,8 @@ func (r Ruleset) Proofs() []Proof {
 	return out
 }
 
-// Chain is the chain at which errors end that say less than what is proved. Proofs of one size share it.
+// Chain returns the name of the chain that drops ICMP errors reporting an MTU below p.Size. Proofs with the same size
+// and IP family share the chain, and a set of the same name.
 func (p Proof) Chain() string {
 	if p.Address.Is4() {
 		return fmt.Sprintf("%s_%d", MapProved4, p.Size)
@@ -43,7 +46,8 @@ func (p Proof) Chain() string {
 	return fmt.Sprintf("%s_%d", MapProved6, p.Size)
 }
 
-// proofSpec returns the specification of the set of one size, or of the verdict map that earlier releases had instead.
+// pathMTUSetSpec returns the type of the set of IPs with one confirmed path MTU, or of the verdict map that earlier
+// releases used instead.
 func proofSpec(name string) (SetSpec, bool) {
 	s := SetSpec{Name: name}
 	kind, _, sized := strings.Cut(name, "_")

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// String is the ruleset as text that the nft tool loads, in a fixed order.
+// String returns the ruleset in a form that nft -f can load, with sets, elements and chains sorted.
 func (r Ruleset) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "table inet %s {\n", Table)
@@ -42,12 +42,12 @@ func (r Ruleset) String() string {
 	return b.String()
 }
 
-// String is the hook's declaration in a chain.
+// String returns the base chain declaration in nft syntax.
 func (h Hook) String() string {
 	return fmt.Sprintf("type %s hook %s priority %d; policy accept;", h.Type, h.Name, h.Priority)
 }
 
-// String is the rule in nft's words.
+// String returns the rule in nft syntax.
 func (r Rule) String() string {
 	s := make([]string, len(r.Exprs))
 	for i, e := range r.Exprs {
@@ -59,7 +59,7 @@ func (r Rule) String() string {
 	return strings.Join(s, " ")
 }
 
-// String is the transaction as commands for nft -f, for a table that is there.
+// String returns the transaction as commands for nft -f. They assume that the table exists.
 func (t Transaction) String() string {
 	var b strings.Builder
 	line := func(format string, args ...any) { fmt.Fprintf(&b, format+"\n", args...) }
@@ -104,6 +104,7 @@ func (s SetSpec) kind() string {
 	return "map"
 }
 
+// declarationLines returns the type, flags and timeout of the set in nft syntax.
 func (s SetSpec) properties() []string {
 	key := make([]string, len(s.Key))
 	for i, t := range s.Key {
@@ -136,7 +137,7 @@ func (s SetSpec) element(k Key, v Value) string {
 	return s.KeyText(k)
 }
 
-// KeyText is a key of the set as nft writes it.
+// KeyText returns a key of the set in nft syntax.
 func (s SetSpec) KeyText(k Key) string {
 	low := s.Split(k.Low)
 	high := low
@@ -153,7 +154,7 @@ func (s SetSpec) KeyText(k Key) string {
 	return strings.Join(out, " . ")
 }
 
-// text is a value as nft writes it.
+// formatValue returns the raw bytes v of a key field in nft syntax.
 func (t Type) text(v string) string {
 	switch t {
 	case TypeIfName:
@@ -175,4 +176,5 @@ func (t Type) text(v string) string {
 	return fmt.Sprintf("%x", v)
 }
 
+// formatClassID formats a packet priority as nft does, as a traffic control class ID (major:minor).
 func classID(n uint32) string { return fmt.Sprintf("%x:%x", n>>16, n&0xffff) }
