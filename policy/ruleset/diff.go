@@ -8,7 +8,7 @@ import (
 // Diff returns the transaction that turns have into want. A set or base chain cannot change its type or hook in place.
 // If one would have to, Replace is set and the transaction creates all of want.
 func Diff(have, want Ruleset) Transaction {
-	if reshaped(have, want) {
+	if needsReplace(have, want) {
 		t := Diff(Ruleset{}, want)
 		t.Replace = true
 		return t
@@ -20,7 +20,7 @@ func Diff(have, want Ruleset) Transaction {
 			was = &Set{}
 			t.AddSets = append(t.AddSets, is.SetSpec)
 		}
-		t.elements(name, was.Elements, is.Elements)
+		t.diffElements(name, was.Elements, is.Elements)
 	}
 	for name := range have.Sets {
 		if want.Sets[name] == nil {
@@ -28,31 +28,31 @@ func Diff(have, want Ruleset) Transaction {
 		}
 	}
 	for name, is := range want.Chains {
-		t.chain(name, have.Chains[name], is)
+		t.diffChain(name, have.Chains[name], is)
 	}
 	for name, was := range have.Chains {
 		if want.Chains[name] == nil {
-			t.chain(name, was, nil)
+			t.diffChain(name, was, nil)
 		}
 	}
 	t.sort()
 	return t
 }
 
-func (t *Transaction) elements(set string, was, is map[Key]Value) {
+func (t *Transaction) diffElements(set string, was, is map[Key]Value) {
 	for k, v := range is {
 		old, had := was[k]
-		t.element(ElementChange{Set: set, Key: k}, before{had, old}, before{true, v})
+		t.diffElement(ElementChange{Set: set, Key: k}, elementState{had, old}, elementState{true, v})
 	}
 	for k, v := range was {
 		if _, has := is[k]; !has {
-			t.element(ElementChange{Set: set, Key: k}, before{true, v}, before{})
+			t.diffElement(ElementChange{Set: set, Key: k}, elementState{true, v}, elementState{})
 		}
 	}
 }
 
 // needsReplace reports whether a set has another type, or a chain another hook, in want than in have.
-func reshaped(have, want Ruleset) bool {
+func needsReplace(have, want Ruleset) bool {
 	for name, is := range want.Sets {
 		if was := have.Sets[name]; was != nil && !reflect.DeepEqual(was.SetSpec, is.SetSpec) {
 			return true
@@ -67,14 +67,14 @@ func reshaped(have, want Ruleset) bool {
 }
 
 // elementState records whether a set element exists in one ruleset, and its value.
-type before struct {
-	had   bool
-	value Value
+type elementState struct {
+	exists bool
+	value  Value
 }
 
 // diffChain adds the operations that turn the chain was into the chain is. Either may be nil. If any rule differs, all
 // rules of the chain are replaced.
-func (t *Transaction) chain(name string, was, is *Chain) {
+func (t *Transaction) diffChain(name string, was, is *Chain) {
 	switch {
 	case is == nil && was != nil:
 		t.DeleteChains = append(t.DeleteChains, name)
@@ -92,31 +92,31 @@ func sameRules(a, b []Rule) bool {
 	return len(a) == 0 && len(b) == 0 || reflect.DeepEqual(a, b)
 }
 
-func (t *Transaction) element(c ElementChange, was, is before) {
+func (t *Transaction) diffElement(c ElementChange, was, is elementState) {
 	if was == is {
 		return
 	}
-	if was.had {
+	if was.exists {
 		c.Value = was.value
 		t.DeleteElements = append(t.DeleteElements, c)
 	}
-	if is.had {
+	if is.exists {
 		c.Value = is.value
 		t.AddElements = append(t.AddElements, c)
 	}
 }
 
 func (t *Transaction) sort() {
-	slices.SortFunc(t.AddSets, func(a, b SetSpec) int { return compare(a.Name, b.Name) })
-	slices.SortFunc(t.AddChains, func(a, b ChainSpec) int { return compare(a.Name, b.Name) })
+	slices.SortFunc(t.AddSets, func(a, b SetSpec) int { return compareStrings(a.Name, b.Name) })
+	slices.SortFunc(t.AddChains, func(a, b ChainSpec) int { return compareStrings(a.Name, b.Name) })
 	slices.SortFunc(t.DeleteElements, compareElements)
 	slices.SortFunc(t.AddElements, compareElements)
-	slices.SortFunc(t.SetRules, func(a, b Chain) int { return compare(a.Name, b.Name) })
+	slices.SortFunc(t.SetRules, func(a, b Chain) int { return compareStrings(a.Name, b.Name) })
 	slices.Sort(t.DeleteChains)
 	slices.Sort(t.DeleteSets)
 }
 
-func compare(a, b string) int {
+func compareStrings(a, b string) int {
 	if a < b {
 		return -1
 	} else if a > b {
@@ -134,15 +134,15 @@ func compareElements(a, b ElementChange) int {
 		return -1
 	}
 	if a.Set != b.Set {
-		return compare(a.Set, b.Set)
+		return compareStrings(a.Set, b.Set)
 	}
 	return a.Key.Compare(b.Key)
 }
 
 // Compare orders keys by their lower bound, and then by their upper bound.
 func (k Key) Compare(o Key) int {
-	if c := compare(k.Low, o.Low); c != 0 {
+	if c := compareStrings(k.Low, o.Low); c != 0 {
 		return c
 	}
-	return compare(k.High, o.High)
+	return compareStrings(k.High, o.High)
 }

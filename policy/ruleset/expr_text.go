@@ -80,7 +80,7 @@ func (PriorityNone) String() string { return "meta priority set 0" }
 
 func (PriorityIsNone) String() string { return "meta priority 0" }
 
-func (PriorityUnknown) String() string { return "meta priority set " + classID(Unknown) }
+func (PriorityUnknown) String() string { return "meta priority set " + formatClassID(Unknown) }
 
 func (SetArrived) String() string { return fmt.Sprintf("meta mark set meta mark | 0x%08x", ArrivedBit) }
 

@@ -54,12 +54,12 @@ func IntervalKey(parts ...Part) Key {
 	}
 	var low, high []byte
 	for _, p := range parts {
-		low, high = pad(append(low, p.low...)), pad(append(high, p.high...))
+		low, high = padToWord(append(low, p.low...)), padToWord(append(high, p.high...))
 	}
 	return Key{string(low), string(high)}
 }
 
-func pad(b []byte) []byte {
+func padToWord(b []byte) []byte {
 	for len(b)%4 != 0 {
 		b = append(b, 0)
 	}

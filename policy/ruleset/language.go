@@ -27,7 +27,7 @@ const (
 	TypeVerdict
 )
 
-var types = [...]struct {
+var typeInfo = [...]struct {
 	name string
 	size int
 }{
@@ -37,10 +37,10 @@ var types = [...]struct {
 }
 
 // String returns the type's name in nft syntax.
-func (t Type) String() string { return types[t].name }
+func (t Type) String() string { return typeInfo[t].name }
 
 // Size returns the type's length in bytes, without the padding that a concatenation adds.
-func (t Type) Size() int { return types[t].size }
+func (t Type) Size() int { return typeInfo[t].size }
 
 // Unknown is the identity number of an IP in a pod CIDR whose pod this node does not know.
 const Unknown = identity.Unknown
@@ -84,7 +84,7 @@ const (
 	QuotedDestination6 // destination IP of the packet quoted in an ICMPv6 error
 )
 
-var fields = [...]struct {
+var fieldInfo = [...]struct {
 	text string
 	typ  Type
 }{
@@ -100,10 +100,10 @@ var fields = [...]struct {
 }
 
 // String returns the field in nft syntax.
-func (f Field) String() string { return fields[f].text }
+func (f Field) String() string { return fieldInfo[f].text }
 
 // Type returns the field's data type.
-func (f Field) Type() Type { return fields[f].typ }
+func (f Field) Type() Type { return fieldInfo[f].typ }
 
 func joinFields(fs []Field) string {
 	s := make([]string, len(fs))
@@ -118,7 +118,7 @@ func joinFields(fs []Field) string {
 // packet lacks the field, such as the port of an ICMP packet or the conntrack entry of an untracked one.
 type Expr interface {
 	fmt.Stringer
-	expr()
+	isExpr()
 }
 
 type (
@@ -301,40 +301,40 @@ func (v Verdict) String() string {
 	return words[v.Kind] + v.Chain
 }
 
-func (Interface) expr()       {}
-func (State) expr()           {}
-func (Translated) expr()      {}
-func (Unconfirmed) expr()     {}
-func (Beyond) expr()          {}
-func (Report) expr()          {}
-func (Direction) expr()       {}
-func (Protocol) expr()        {}
-func (NotSYN) expr()          {}
-func (ClampMSS) expr()        {}
-func (ICMPType) expr()        {}
-func (Lookup) expr()          {}
-func (Update) expr()          {}
-func (VerdictMap) expr()      {}
-func (PriorityMap) expr()     {}
-func (PriorityNone) expr()    {}
-func (PriorityIsNone) expr()  {}
-func (PriorityUnknown) expr() {}
-func (SetArrived) expr()      {}
-func (Arrived) expr()         {}
-func (ToLoopback) expr()      {}
-func (ConnMark) expr()        {}
-func (SetConnMark) expr()     {}
-func (ResetFlag) expr()       {}
-func (Reset) expr()           {}
-func (Before) expr()          {}
-func (Counter) expr()         {}
-func (Masquerade) expr()      {}
-func (KeepSource) expr()      {}
-func (KeepDestination) expr() {}
-func (SourceNAT) expr()       {}
-func (Verdict) expr()         {}
+func (Interface) isExpr()       {}
+func (State) isExpr()           {}
+func (Translated) isExpr()      {}
+func (Unconfirmed) isExpr()     {}
+func (Beyond) isExpr()          {}
+func (Report) isExpr()          {}
+func (Direction) isExpr()       {}
+func (Protocol) isExpr()        {}
+func (NotSYN) isExpr()          {}
+func (ClampMSS) isExpr()        {}
+func (ICMPType) isExpr()        {}
+func (Lookup) isExpr()          {}
+func (Update) isExpr()          {}
+func (VerdictMap) isExpr()      {}
+func (PriorityMap) isExpr()     {}
+func (PriorityNone) isExpr()    {}
+func (PriorityIsNone) isExpr()  {}
+func (PriorityUnknown) isExpr() {}
+func (SetArrived) isExpr()      {}
+func (Arrived) isExpr()         {}
+func (ToLoopback) isExpr()      {}
+func (ConnMark) isExpr()        {}
+func (SetConnMark) isExpr()     {}
+func (ResetFlag) isExpr()       {}
+func (Reset) isExpr()           {}
+func (Before) isExpr()          {}
+func (Counter) isExpr()         {}
+func (Masquerade) isExpr()      {}
+func (KeepSource) isExpr()      {}
+func (KeepDestination) isExpr() {}
+func (SourceNAT) isExpr()       {}
+func (Verdict) isExpr()         {}
 
-func (FragmentationNeeded) expr() {}
-func (Claims) expr()              {}
-func (NotWhole) expr()            {}
-func (KeepWhole) expr()           {}
+func (FragmentationNeeded) isExpr() {}
+func (Claims) isExpr()              {}
+func (NotWhole) isExpr()            {}
+func (KeepWhole) isExpr()           {}

@@ -29,8 +29,8 @@ func (e AddConnLabel) String() string { return fmt.Sprintf("ct label set %d", e.
 
 func (SYNACK) String() string { return "tcp flags & (fin | syn | rst | ack) == syn | ack" }
 
-func (Mark) expr()         {}
-func (SetMark) expr()      {}
-func (ConnLabel) expr()    {}
-func (AddConnLabel) expr() {}
-func (SYNACK) expr()       {}
+func (Mark) isExpr()         {}
+func (SetMark) isExpr()      {}
+func (ConnLabel) isExpr()    {}
+func (AddConnLabel) isExpr() {}
+func (SYNACK) isExpr()       {}

@@ -188,11 +188,11 @@ func SpecOf(name string) SetSpec {
 	if spec, ok := listSpec(name); ok {
 		return spec
 	}
-	if spec, ok := proofSpec(name); ok {
+	if spec, ok := pathMTUSetSpec(name); ok {
 		return spec
 	}
 	if n := strings.LastIndexByte(name, '_'); n > 0 {
-		return chainSpec(name, name[n:])
+		return policySetSpec(name, name[n:])
 	}
 	for _, s := range namedSets() {
 		if s.Name == name {
@@ -203,9 +203,9 @@ func SpecOf(name string) SetSpec {
 }
 
 // policySetSpec returns the type of a policy chain's set, given its name and the suffix of that name.
-func chainSpec(name, end string) SetSpec {
+func policySetSpec(name, suffix string) SetSpec {
 	s := SetSpec{Name: name, Key: []Type{TypeClassID}}
-	switch end {
+	switch suffix {
 	case SetPort:
 		s.Key = []Type{TypeClassID, TypeInetProto, TypeInetService}
 	case SetName4:
@@ -241,7 +241,7 @@ func listSpec(name string) (SetSpec, bool) {
 
 // learnedSpec returns the type of an FQDN rule's dynamic set, or false if name is not that of such a set.
 func learnedSpec(name string) (SetSpec, bool) {
-	for i, kind := range domainKinds {
+	for i, kind := range domainSetPrefixes {
 		if strings.HasPrefix(name, kind) {
 			t := [...]Type{TypeIPv4Addr, TypeIPv6Addr}[i%2]
 			return SetSpec{Name: name, Key: []Type{t, t}, Learned: true}, true
@@ -251,7 +251,7 @@ func learnedSpec(name string) (SetSpec, bool) {
 }
 
 // domainSetPrefixes are the name prefixes of a domain's sets. IPv4 and IPv6 alternate.
-var domainKinds = [...]string{SetDNS4, SetDNS6, SetActive4, SetActive6}
+var domainSetPrefixes = [...]string{SetDNS4, SetDNS6, SetActive4, SetActive6}
 
 // DomainSet returns the name of one of a domain's sets. kind is a prefix such as SetDNS4.
 func DomainSet(kind string, d policy.Domain) string { return kind + strings.TrimPrefix(string(d), "*") }
@@ -259,31 +259,33 @@ func DomainSet(kind string, d policy.Domain) string { return kind + strings.Trim
 // DomainSets returns the names of all four sets of a domain.
 func DomainSets(d policy.Domain) []string {
 	var out []string
-	for _, kind := range domainKinds {
+	for _, kind := range domainSetPrefixes {
 		out = append(out, DomainSet(kind, d))
 	}
 	return out
 }
 
 // chainPrefixes holds the name prefix of policy chains and their sets, by tier and direction.
-var titles = [...][2]string{
+var chainPrefixes = [...][2]string{
 	policy.NetworkPolicy: {policy.Ingress: "in_", policy.Egress: "eg_"},
 	policy.Admin:         {policy.Ingress: "admin_in_", policy.Egress: "admin_eg_"},
 	policy.Baseline:      {policy.Ingress: "baseline_in_", policy.Egress: "baseline_eg_"},
 }
 
 // actionInfixes holds, by action, the text that follows the chain name in the name of a ClusterNetworkPolicy set.
-var actions = [...]string{policy.Accept: "_accept_", policy.Deny: "_deny_", policy.Pass: "_pass_"}
+var actionInfixes = [...]string{policy.Accept: "_accept_", policy.Deny: "_deny_", policy.Pass: "_pass_"}
 
 // ChainName returns the name of a policy chain: the prefix for its tier and direction, followed by hash.
-func ChainName(t policy.Tier, d policy.Direction, hash string) string { return titles[t][d] + hash }
+func ChainName(t policy.Tier, d policy.Direction, hash string) string {
+	return chainPrefixes[t][d] + hash
+}
 
 // DeciderOf returns the tier and direction that the name of a policy chain, or of one of its sets or subchains,
 // encodes. It returns false for other names.
 func DeciderOf(chain string) (t policy.Tier, d policy.Direction, ok bool) {
-	for tier, of := range titles {
-		for direction, title := range of {
-			if strings.HasPrefix(chain, title) {
+	for tier, prefixes := range chainPrefixes {
+		for direction, prefix := range prefixes {
+			if strings.HasPrefix(chain, prefix) {
 				return policy.Tier(tier), policy.Direction(direction), true
 			}
 		}
@@ -294,7 +296,7 @@ func DeciderOf(chain string) (t policy.Tier, d policy.Direction, ok bool) {
 // PrefixOfSets returns the name prefix of the sets that a policy chain uses for a group of rules with one action. hash
 // identifies the rules.
 func PrefixOfSets(chain string, a policy.Action, hash string) string {
-	return chain + actions[a] + hash
+	return chain + actionInfixes[a] + hash
 }
 
 // Opens reports whether the element opens a pod's interface. The pod's policies must be in the kernel before it.
@@ -315,15 +317,15 @@ func (c ElementChange) Listed() bool {
 // Restrains reports whether the element belongs to a set of Deny or Pass rules. Such an element must be added before
 // the traffic that it restricts becomes possible, and deleted afterward.
 func (c ElementChange) Restrains() bool {
-	return strings.Contains(c.Set, actions[policy.Deny]) || strings.Contains(c.Set, actions[policy.Pass])
+	return strings.Contains(c.Set, actionInfixes[policy.Deny]) || strings.Contains(c.Set, actionInfixes[policy.Pass])
 }
 
 // Decides reports whether the set belongs to a policy chain and a match in it is final: Accept or Deny, but not Pass.
 func (s SetSpec) Decides() bool {
-	if strings.Contains(s.Name, actions[policy.Pass]) {
+	if strings.Contains(s.Name, actionInfixes[policy.Pass]) {
 		return false
 	}
-	return slices.ContainsFunc(titles[:], func(of [2]string) bool {
+	return slices.ContainsFunc(chainPrefixes[:], func(of [2]string) bool {
 		return strings.HasPrefix(s.Name, of[policy.Ingress]) || strings.HasPrefix(s.Name, of[policy.Egress])
 	})
 }

@@ -17,11 +17,11 @@ func (r Ruleset) String() string {
 	fmt.Fprintf(&b, "table inet %s {\n", Table)
 	for _, name := range slices.Sorted(maps.Keys(r.Sets)) {
 		s := r.Sets[name]
-		fmt.Fprintf(&b, "\t%s %s {\n\t\t%s\n", s.kind(), name, strings.Join(s.properties(), "\n\t\t"))
+		fmt.Fprintf(&b, "\t%s %s {\n\t\t%s\n", s.nftKeyword(), name, strings.Join(s.declarationLines(), "\n\t\t"))
 		if len(s.Elements) > 0 {
 			b.WriteString("\t\telements = {\n")
 			for _, k := range slices.SortedFunc(maps.Keys(s.Elements), Key.Compare) {
-				fmt.Fprintf(&b, "\t\t\t%s,\n", s.element(k, s.Elements[k]))
+				fmt.Fprintf(&b, "\t\t\t%s,\n", s.formatElement(k, s.Elements[k]))
 			}
 			b.WriteString("\t\t}\n")
 		}
@@ -67,7 +67,7 @@ func (t Transaction) String() string {
 		line("delete table inet %s", Table)
 	}
 	for _, s := range t.AddSets {
-		line("add %s inet %s %s { %s; }", s.kind(), Table, s.Name, strings.Join(s.properties(), "; "))
+		line("add %s inet %s %s { %s; }", s.nftKeyword(), Table, s.Name, strings.Join(s.declarationLines(), "; "))
 	}
 	for _, c := range t.AddChains {
 		if c.Hook != nil {
@@ -77,10 +77,10 @@ func (t Transaction) String() string {
 		line("add chain inet %s %s", Table, c.Name)
 	}
 	for _, e := range t.DeleteElements {
-		line("delete element inet %s %s { %s }", Table, e.Set, SpecOf(e.Set).element(e.Key, e.Value))
+		line("delete element inet %s %s { %s }", Table, e.Set, SpecOf(e.Set).formatElement(e.Key, e.Value))
 	}
 	for _, e := range t.AddElements {
-		line("add element inet %s %s { %s }", Table, e.Set, SpecOf(e.Set).element(e.Key, e.Value))
+		line("add element inet %s %s { %s }", Table, e.Set, SpecOf(e.Set).formatElement(e.Key, e.Value))
 	}
 	for _, c := range t.SetRules {
 		line("flush chain inet %s %s", Table, c.Name)
@@ -97,7 +97,7 @@ func (t Transaction) String() string {
 	return b.String()
 }
 
-func (s SetSpec) kind() string {
+func (s SetSpec) nftKeyword() string {
 	if s.Data == TypeNone {
 		return "set"
 	}
@@ -105,16 +105,16 @@ func (s SetSpec) kind() string {
 }
 
 // declarationLines returns the type, flags and timeout of the set in nft syntax.
-func (s SetSpec) properties() []string {
+func (s SetSpec) declarationLines() []string {
 	key := make([]string, len(s.Key))
 	for i, t := range s.Key {
 		key[i] = t.String()
 	}
-	word := "type "
+	keyword := "type "
 	if s.Key[0] == TypeQuoted4 || s.Key[0] == TypeQuoted6 {
-		word = "typeof "
+		keyword = "typeof "
 	}
-	typ := word + strings.Join(key, " . ")
+	typ := keyword + strings.Join(key, " . ")
 	if s.Data != TypeNone {
 		typ += " : " + s.Data.String()
 	}
@@ -127,12 +127,12 @@ func (s SetSpec) properties() []string {
 	return []string{typ}
 }
 
-func (s SetSpec) element(k Key, v Value) string {
+func (s SetSpec) formatElement(k Key, v Value) string {
 	switch s.Data {
 	case TypeVerdict:
 		return s.KeyText(k) + " : " + v.Verdict.String()
 	case TypeClassID:
-		return s.KeyText(k) + " : " + classID(v.Priority)
+		return s.KeyText(k) + " : " + formatClassID(v.Priority)
 	}
 	return s.KeyText(k)
 }
@@ -146,16 +146,16 @@ func (s SetSpec) KeyText(k Key) string {
 	}
 	out := make([]string, len(low))
 	for i, l := range low {
-		out[i] = s.Key[i].text(l)
+		out[i] = s.Key[i].formatValue(l)
 		if high[i] != l {
-			out[i] += "-" + s.Key[i].text(high[i])
+			out[i] += "-" + s.Key[i].formatValue(high[i])
 		}
 	}
 	return strings.Join(out, " . ")
 }
 
 // formatValue returns the raw bytes v of a key field in nft syntax.
-func (t Type) text(v string) string {
+func (t Type) formatValue(v string) string {
 	switch t {
 	case TypeIfName:
 		return fmt.Sprintf("%q", strings.TrimRight(v, "\x00"))
@@ -171,10 +171,10 @@ func (t Type) text(v string) string {
 	case TypeInetService:
 		return fmt.Sprint(binary.BigEndian.Uint16([]byte(v)))
 	case TypeClassID:
-		return classID(binary.BigEndian.Uint32([]byte(v)))
+		return formatClassID(binary.BigEndian.Uint32([]byte(v)))
 	}
 	return fmt.Sprintf("%x", v)
 }
 
 // formatClassID formats a packet priority as nft does, as a traffic control class ID (major:minor).
-func classID(n uint32) string { return fmt.Sprintf("%x:%x", n>>16, n&0xffff) }
+func formatClassID(n uint32) string { return fmt.Sprintf("%x:%x", n>>16, n&0xffff) }

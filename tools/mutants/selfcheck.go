@@ -20,9 +20,9 @@ func inSelfCheck() []mutant {
 			pkg: "./policy/enforce", test: "TestWhatOthersDidIsSaid",
 		},
 		{
-			name: "what the agent is about to write passes for somebody else's change", file: "policy/ruleset/others.go",
-			right: "if !own.writes(object) {", wrong: "if true {",
-			pkg: "./policy/ruleset", test: "TestUndone",
+			name: "what the agent is about to write passes for somebody else's change", file: "policy/ruleset/drift.go",
+			right: "if !own.touches(object) {", wrong: "if true {",
+			pkg: "./policy/ruleset", test: "TestUndoneDescribesOnlyExternalChanges",
 		},
 		{
 			name: "a node says what another's pods were denied", file: "policy/observe/claims.go",

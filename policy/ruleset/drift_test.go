@@ -7,7 +7,7 @@ import (
 
 // TestUndoneDescribesOnlyExternalChanges checks that each change by another process is reported by object name, and
 // that Kith's own pending changes are not reported.
-func TestUndone(t *testing.T) {
+func TestUndoneDescribesOnlyExternalChanges(t *testing.T) {
 	key := func(last byte) Key { return Key{Low: string([]byte{10, 244, 1, last})} }
 	table := func(change func(Ruleset)) Ruleset {
 		r := Ruleset{Sets: map[string]*Set{}, Chains: map[string]*Chain{"forward": {ChainSpec: ChainSpec{Name: "forward"}, Rules: []Rule{{Exprs: []Expr{Counter{}}}}}}}
@@ -21,7 +21,7 @@ func TestUndone(t *testing.T) {
 	for _, tt := range []struct {
 		name             string
 		have, last, want func(Ruleset)
-		words            []string
+		wantLines        []string
 	}{
 		{"nothing", same, same, same, nil},
 		{"an element more", func(r Ruleset) { r.Sets[MapIdentity4].Elements[key(3)] = Value{Priority: 7} }, same, same, []string{"element 10.244.1.3 : 0:7 of map identity4 was added"}},
@@ -45,8 +45,8 @@ func TestUndone(t *testing.T) {
 		}, []string{"element 10.244.1.1 of set subjects4 was deleted"}},
 	} {
 		have, last, want := table(tt.have), table(tt.last), table(tt.want)
-		if got := Diff(have, want).Undone(have, Diff(last, want)); !slices.Equal(got, tt.words) {
-			t.Errorf("%s: %q, want %q", tt.name, got, tt.words)
+		if got := Diff(have, want).Undone(have, Diff(last, want)); !slices.Equal(got, tt.wantLines) {
+			t.Errorf("%s: %q, want %q", tt.name, got, tt.wantLines)
 		}
 	}
 }

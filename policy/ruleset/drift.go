@@ -16,36 +16,36 @@ func (t Transaction) Undone(have Ruleset, own Transaction) []string {
 		return []string{"chains or sets were recreated with a different type"}
 	}
 	var out []string
-	say := func(object, format string, args ...any) {
-		if !own.writes(object) {
+	report := func(object, format string, args ...any) {
+		if !own.touches(object) {
 			out = append(out, fmt.Sprintf(format, args...))
 		}
 	}
-	fresh := map[string]bool{}
+	recreated := map[string]bool{}
 	for _, c := range t.AddChains {
-		fresh[c.Name] = true
-		say(c.Name, "chain %s was deleted", c.Name)
+		recreated[c.Name] = true
+		report(c.Name, "chain %s was deleted", c.Name)
 	}
 	for _, name := range t.DeleteChains {
-		say(name, "chain %s was added", name)
+		report(name, "chain %s was added", name)
 	}
 	for _, c := range t.SetRules {
-		if !fresh[c.Name] {
-			say(c.Name, "the rules of chain %s were changed", c.Name)
+		if !recreated[c.Name] {
+			report(c.Name, "the rules of chain %s were changed", c.Name)
 		}
 	}
 	for _, s := range t.AddSets {
-		fresh[s.Name] = true
-		say(s.Name, "%s %s was deleted", s.kind(), s.Name)
+		recreated[s.Name] = true
+		report(s.Name, "%s %s was deleted", s.nftKeyword(), s.Name)
 	}
 	for _, name := range t.DeleteSets {
-		say(name, "set %s was added", name)
+		report(name, "set %s was added", name)
 	}
-	return append(out, t.undoneElements(own, fresh)...)
+	return append(out, t.describeElementDrift(own, recreated)...)
 }
 
 // touches reports whether the transaction adds, modifies or deletes the named chain or set.
-func (t Transaction) writes(object string) bool {
+func (t Transaction) touches(object string) bool {
 	ofChain := func(c Chain) bool { return c.Name == object }
 	return slices.Contains(t.DeleteChains, object) || slices.Contains(t.DeleteSets, object) || slices.ContainsFunc(t.SetRules, ofChain) ||
 		slices.ContainsFunc(t.AddChains, func(c ChainSpec) bool { return c.Name == object }) ||
@@ -54,39 +54,39 @@ func (t Transaction) writes(object string) bool {
 
 // describeElementDrift implements Undone for set elements. It skips elements that are missing because their whole set,
 // listed in recreated, was deleted.
-func (t Transaction) undoneElements(own Transaction, fresh map[string]bool) []string {
-	type place struct {
+func (t Transaction) describeElementDrift(own Transaction, recreated map[string]bool) []string {
+	type elementID struct {
 		set string
 		key Key
 	}
-	ours, deleted := map[place]bool{}, map[place]bool{}
+	ours, deleted := map[elementID]bool{}, map[elementID]bool{}
 	for _, changes := range [][]ElementChange{own.AddElements, own.DeleteElements} {
 		for _, e := range changes {
-			ours[place{e.Set, e.Key}] = true
+			ours[elementID{e.Set, e.Key}] = true
 		}
 	}
 	for _, e := range t.DeleteElements {
-		deleted[place{e.Set, e.Key}] = true
+		deleted[elementID{e.Set, e.Key}] = true
 	}
 	var out []string
-	say := func(e ElementChange, what string) {
-		if spec := SpecOf(e.Set); len(spec.Key) > 0 && !ours[place{e.Set, e.Key}] {
-			out = append(out, fmt.Sprintf("element %s of %s %s %s", spec.element(e.Key, e.Value), spec.kind(), e.Set, what))
+	report := func(e ElementChange, what string) {
+		if spec := SpecOf(e.Set); len(spec.Key) > 0 && !ours[elementID{e.Set, e.Key}] {
+			out = append(out, fmt.Sprintf("element %s of %s %s %s", spec.formatElement(e.Key, e.Value), spec.nftKeyword(), e.Set, what))
 		}
 	}
-	added := map[place]bool{}
+	added := map[elementID]bool{}
 	for _, e := range t.AddElements {
-		added[place{e.Set, e.Key}] = true
-		if !deleted[place{e.Set, e.Key}] && !fresh[e.Set] {
-			say(e, "was deleted")
+		added[elementID{e.Set, e.Key}] = true
+		if !deleted[elementID{e.Set, e.Key}] && !recreated[e.Set] {
+			report(e, "was deleted")
 		}
 	}
 	for _, e := range t.DeleteElements {
-		if added[place{e.Set, e.Key}] {
-			say(e, "replaced another")
+		if added[elementID{e.Set, e.Key}] {
+			report(e, "replaced another")
 			continue
 		}
-		say(e, "was added")
+		report(e, "was added")
 	}
 	return out
 }

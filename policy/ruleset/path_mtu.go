@@ -21,7 +21,7 @@ type Proof struct {
 func (r Ruleset) Proofs() []Proof {
 	var out []Proof
 	for name, set := range r.Sets {
-		if _, ok := proofSpec(name); !ok {
+		if _, ok := pathMTUSetSpec(name); !ok {
 			continue
 		}
 		for key, value := range set.Elements {
@@ -48,7 +48,7 @@ func (p Proof) Chain() string {
 
 // pathMTUSetSpec returns the type of the set of IPs with one confirmed path MTU, or of the verdict map that earlier
 // releases used instead.
-func proofSpec(name string) (SetSpec, bool) {
+func pathMTUSetSpec(name string) (SetSpec, bool) {
 	s := SetSpec{Name: name}
 	kind, _, sized := strings.Cut(name, "_")
 	switch kind {
