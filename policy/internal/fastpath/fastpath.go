@@ -1,13 +1,14 @@
 // Package fastpath builds the rules that let established connections skip policy evaluation.
 //
-// A connection that both the egress and the ingress chains accept gets a stamp in its conntrack mark. The stamp contains a generation,
-// and is valid only while the rest of the table stays unchanged. The three chains that use stamps are empty while the fast path is
-// suspended. Two more chains have rules only then: see recheckChains.
+// A connection that both the egress and the ingress chains accept gets a stamp in its conntrack mark. The stamp
+// contains a generation, and is valid only while the rest of the table stays unchanged. The three chains that use
+// stamps are empty while the fast path is suspended. Two more chains have rules only then: see recheckChains.
 //
-// Input: the mask of the conntrack mark, and a generation. Output: the contents of these chains.
+// Input: the mask of the conntrack mark, and a generation. Output: the rules of these five chains.
 //
-// Invariants: a mark with a bit outside the mask is never changed and never matches. A stamp takes two steps, egress and then ingress,
-// in the same generation, so a packet that another table queues between the two base chains cannot stamp a later generation.
+// Invariants: a mark with a bit outside the mask is never changed and never matches. A stamp takes two steps, egress
+// and then ingress, in the same generation, so a packet that another table queues between the two base chains cannot
+// stamp a later generation.
 //
 // Out of scope: when to suspend and resume (policy/enforce), and clearing stamps (policy/conntrack/kernel).
 package fastpath
@@ -22,7 +23,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Mask is a contiguous range of bits in the conntrack mark. The lowest bit records the ingress verdict, and the others the generation.
+// Mask is a contiguous range of bits in the conntrack mark. The lowest bit records the ingress verdict, and the others
+// the generation.
 type Mask uint32
 
 // Generation identifies one state of the table. It starts at 1.
@@ -71,13 +73,15 @@ func (m Mask) Chains(g Generation) []ruleset.Chain {
 	}
 	stamp := m.Stamp(g)
 	egressAccepted := stamp &^ m.ingressBit()
-	// An ICMP error shares the mark of its connection, but is related, not established.
+	// An ICMP error shares the conntrack mark of its connection, but its state is related, so it does not match.
 	chains[0].Rules = []ruleset.Rule{rule(markIs(stamp), ruleset.State{States: ruleset.StateEstablished}, ruleset.Verdict{Kind: ruleset.Accept})}
-	// The interface excludes what the node forwards for other software. It also leaves a connection that leaves the cluster unmarked
-	// until its first reply, because multi-uplink routers classify unmarked connections in the postrouting hook.
+	// Matching on the output interface excludes traffic that the node forwards for other software. It also leaves a
+	// connection to an external host unmarked until its first reply, because multi-uplink routers classify unmarked
+	// connections in the postrouting hook.
 	toPodOrMesh := ruleset.Interface{Field: ruleset.OutInterface, Name: "kith*"}
 	chains[1].Rules = []ruleset.Rule{rule(toPodOrMesh, ruleset.ConnMark{Mask: ^uint32(m)}, ruleset.SetConnMark{Value: egressAccepted})}
-	// The guard of the mesh's ports drops only the original direction, so a reply must not stamp such a connection.
+	// The rules that protect Kith's node-to-node ports drop only the original direction, so a reply must not stamp a
+	// connection to such a port.
 	notMeshPort := notIn(ruleset.SetMeshPorts, ruleset.ConnProtocol, ruleset.ServerPort)
 	for _, f := range []struct {
 		set            string
@@ -89,9 +93,9 @@ func (m Mask) Chains(g Generation) []ruleset.Chain {
 	return chains
 }
 
-// recheckChains repeat the egress checks for a packet that is about to enter a local pod. Without them, it could pass the egress
-// checks from before a commit and the ingress checks from after it, although both states deny it. They are needed only around a
-// commit, which is when the fast path is suspended.
+// recheckChains repeat the egress checks for a packet that is about to enter a local pod. Without them, it could pass
+// the egress checks from before a commit and the ingress checks from after it, although both states deny it. They are
+// needed only around a commit, which is when the fast path is suspended.
 func recheckChains(g Generation) []ruleset.Chain {
 	const afterIngress = 2
 	toPod := ruleset.Interface{Field: ruleset.OutInterface, Name: "kith-*"}
@@ -106,7 +110,8 @@ func recheckChains(g Generation) []ruleset.Chain {
 	return []ruleset.Chain{forward, output}
 }
 
-// Put sets the generation of a ruleset. A ruleset of a release without the fast path stays unchanged.
+// Put sets the fast path's chains in r to generation g. It skips chains that r lacks, as in the table of a release
+// without the fast path.
 func (m Mask) Put(r ruleset.Ruleset, g Generation) {
 	for _, c := range m.Chains(g) {
 		if r.Chains[c.Name] != nil {
@@ -115,7 +120,8 @@ func (m Mask) Put(r ruleset.Ruleset, g Generation) {
 	}
 }
 
-// Current returns the generation of a ruleset. It returns Suspended if the rules are for another mask, or were modified.
+// Current returns the generation of a ruleset. It returns Suspended if the rules are for another mask, or were
+// modified.
 func (m Mask) Current(r ruleset.Ruleset) Generation {
 	first := r.Chains[ruleset.ChainFastPath]
 	if first == nil || len(first.Rules) == 0 || len(first.Rules[0].Exprs) == 0 {
@@ -131,7 +137,8 @@ func (m Mask) Current(r ruleset.Ruleset) Generation {
 	return g
 }
 
-// Invalidates reports whether t may change a verdict. Only confirmed path MTUs are exempt: they filter ICMP errors for the node itself.
+// Invalidates reports whether t may change a verdict, and so invalidates all stamps. Only changes to confirmed path
+// MTUs are exempt, because they filter ICMP errors addressed to the node itself.
 func Invalidates(t ruleset.Transaction) bool {
 	names := slices.Concat(t.DeleteChains, t.DeleteSets)
 	for _, s := range t.AddSets {
