@@ -24,7 +24,7 @@ func inFastPath() []mutant {
 		kernel("a stamp overwrites a foreign mark", rules, " ruleset.ConnMark{Mask: ^uint32(m)},", "", "TestForeignMarksArePreservedAndAdmitNothing"),
 		kernel("clearing damages a foreign mark", marks, "if mark&^mask != 0 {", "if mark == 0 {", "TestForeignMarksArePreservedAndAdmitNothing"),
 		kernel("a generation that a foreign mark contains is used", enforcer, "Unused(remaining)", "Unused(remaining[:0])", "TestForeignMarksArePreservedAndAdmitNothing"),
-		kernel("the ingress verdict alone stamps a connection", rules, "rule(markIs(egressAccepted), ", "rule(", "TestStampNeedsOneGeneration"),
+		kernel("the ingress verdict alone stamps a connection", rules, "newRule(connMarkEquals(egressAccepted),", "newRule(", "TestStampNeedsOneGeneration"),
 		kernel("a reply stamps a connection to a mesh port", rules,
 			"ruleset.SetMeshPorts, ruleset.ConnProtocol", "ruleset.SetTunnels, ruleset.ConnProtocol", "TestConnectionsThatAreNeverStamped"),
 		kernel("stamps outlast a policy's term", "policy/compile/steady.go", "len(a.switchovers) == 0 && ", "", "TestConnectionsThatAreNeverStamped"),

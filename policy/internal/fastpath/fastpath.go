@@ -38,12 +38,14 @@ func (m Mask) ingressBit() uint32 { return uint32(m & -m) }
 // Last returns the highest generation that fits in the mask.
 func (m Mask) Last() Generation { return m.generationOf(math.MaxUint32) }
 
-func (m Mask) shift() int { return bits.TrailingZeros32(uint32(m)) + 1 }
+func (m Mask) generationShift() int { return bits.TrailingZeros32(uint32(m)) + 1 }
 
-func (m Mask) generationOf(mark uint32) Generation { return Generation(mark & uint32(m) >> m.shift()) }
+func (m Mask) generationOf(mark uint32) Generation {
+	return Generation(mark & uint32(m) >> m.generationShift())
+}
 
 // Stamp returns the mark of connections that skip evaluation in generation g.
-func (m Mask) Stamp(g Generation) uint32 { return uint32(g)<<m.shift() | m.ingressBit() }
+func (m Mask) Stamp(g Generation) uint32 { return uint32(g)<<m.generationShift() | m.ingressBit() }
 
 // Unused returns, in ascending order, the generations that none of the marks contains.
 func (m Mask) Unused(marks []uint32) []Generation {
@@ -74,21 +76,21 @@ func (m Mask) Chains(g Generation) []ruleset.Chain {
 	stamp := m.Stamp(g)
 	egressAccepted := stamp &^ m.ingressBit()
 	// An ICMP error shares the conntrack mark of its connection, but its state is related, so it does not match.
-	chains[0].Rules = []ruleset.Rule{rule(markIs(stamp), ruleset.State{States: ruleset.StateEstablished}, ruleset.Verdict{Kind: ruleset.Accept})}
+	chains[0].Rules = []ruleset.Rule{newRule(connMarkEquals(stamp), ruleset.State{States: ruleset.StateEstablished}, ruleset.Verdict{Kind: ruleset.Accept})}
 	// Matching on the output interface excludes traffic that the node forwards for other software. It also leaves a
 	// connection to an external host unmarked until its first reply, because multi-uplink routers classify unmarked
 	// connections in the postrouting hook.
 	toPodOrMesh := ruleset.Interface{Field: ruleset.OutInterface, Name: "kith*"}
-	chains[1].Rules = []ruleset.Rule{rule(toPodOrMesh, ruleset.ConnMark{Mask: ^uint32(m)}, ruleset.SetConnMark{Value: egressAccepted})}
+	chains[1].Rules = []ruleset.Rule{newRule(toPodOrMesh, ruleset.ConnMark{Mask: ^uint32(m)}, ruleset.SetConnMark{Value: egressAccepted})}
 	// The rules that protect Kith's node-to-node ports drop only the original direction, so a reply must not stamp a
 	// connection to such a port.
-	notMeshPort := notIn(ruleset.SetMeshPorts, ruleset.ConnProtocol, ruleset.ServerPort)
+	notMeshPort := notInSet(ruleset.SetMeshPorts, ruleset.ConnProtocol, ruleset.ServerPort)
 	for _, f := range []struct {
 		set            string
 		client, server ruleset.Field
 	}{{ruleset.SetPerPacket4, ruleset.OriginalSource, ruleset.ReplySource}, {ruleset.SetPerPacket6, ruleset.OriginalSource6, ruleset.ReplySource6}} {
 		chains[2].Rules = append(chains[2].Rules,
-			rule(markIs(egressAccepted), notIn(f.set, f.client), notIn(f.set, f.server), notMeshPort, ruleset.SetConnMark{Value: stamp}))
+			newRule(connMarkEquals(egressAccepted), notInSet(f.set, f.client), notInSet(f.set, f.server), notMeshPort, ruleset.SetConnMark{Value: stamp}))
 	}
 	return chains
 }
@@ -103,9 +105,9 @@ func recheckChains(g Generation) []ruleset.Chain {
 	forward := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainRecheckForward, Hook: &ruleset.Hook{Type: "filter", Name: "forward", Priority: afterIngress}}}
 	output := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ruleset.ChainRecheckOutput, Hook: &ruleset.Hook{Type: "filter", Name: "output", Priority: afterIngress}}}
 	if g == Suspended {
-		forward.Rules = []ruleset.Rule{rule(toPod, egress)}
+		forward.Rules = []ruleset.Rule{newRule(toPod, egress)}
 		// IPVS forwards through the output hook.
-		output.Rules = []ruleset.Rule{rule(ruleset.Arrived{}, toPod, ruleset.Direction{Of: ruleset.Original}, egress)}
+		output.Rules = []ruleset.Rule{newRule(ruleset.Arrived{}, toPod, ruleset.Direction{Of: ruleset.Original}, egress)}
 	}
 	return []ruleset.Chain{forward, output}
 }
@@ -150,11 +152,11 @@ func Invalidates(t ruleset.Transaction) bool {
 	for _, c := range t.SetRules {
 		names = append(names, c.Name)
 	}
-	decides := func(name string) bool {
+	affectsVerdicts := func(name string) bool {
 		return !strings.HasPrefix(name, ruleset.MapProved4) && !strings.HasPrefix(name, ruleset.MapProved6)
 	}
-	element := func(e ruleset.ElementChange) bool { return decides(e.Set) }
-	return slices.ContainsFunc(names, decides) || slices.ContainsFunc(t.AddElements, element) || slices.ContainsFunc(t.DeleteElements, element)
+	element := func(e ruleset.ElementChange) bool { return affectsVerdicts(e.Set) }
+	return slices.ContainsFunc(names, affectsVerdicts) || slices.ContainsFunc(t.AddElements, element) || slices.ContainsFunc(t.DeleteElements, element)
 }
 
 // Suspend returns t, extended so that it suspends the fast path.
@@ -167,10 +169,12 @@ func Suspend(t ruleset.Transaction) ruleset.Transaction {
 	return t
 }
 
-func rule(exprs ...ruleset.Expr) ruleset.Rule { return ruleset.Rule{Exprs: exprs} }
+func newRule(exprs ...ruleset.Expr) ruleset.Rule { return ruleset.Rule{Exprs: exprs} }
 
-func markIs(value uint32) ruleset.Expr { return ruleset.ConnMark{Mask: math.MaxUint32, Value: value} }
+func connMarkEquals(value uint32) ruleset.Expr {
+	return ruleset.ConnMark{Mask: math.MaxUint32, Value: value}
+}
 
-func notIn(set string, fields ...ruleset.Field) ruleset.Expr {
+func notInSet(set string, fields ...ruleset.Field) ruleset.Expr {
 	return ruleset.Lookup{Fields: fields, Op: ruleset.NotEqual, Set: set}
 }
