@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// copyMarker and a number end the name of a temporary copy.
+// copyMarker, followed by a number, is the name suffix of a temporary copy of a chain or set.
 const copyMarker = "_copy"
 
 // Original returns the name of the chain or set of which name is a temporary copy. It returns other names unchanged.
@@ -22,20 +22,22 @@ func Original(name string) string {
 
 // copyPlan holds the transactions of an update through copies, in the order in which they are written.
 type copyPlan struct {
-	prepare      ruleset.Transaction // the copies, and the new objects that need none
-	toCopies     ruleset.Transaction // base chains
+	prepare      ruleset.Transaction // creates the copies, and new objects that need no copy
+	toCopies     ruleset.Transaction // points the base chains at the copies
 	originals    ruleset.Transaction
-	toOriginals  ruleset.Transaction // base chains
+	toOriginals  ruleset.Transaction // points the base chains back at the originals
 	deleteCopies ruleset.Transaction
 
-	affected map[object]bool // changed, or referring to a changed object
+	affected map[object]bool // objects that change or refer to a changed object
 	suffix   string
 }
 
-// throughCopies plans tx so that the base chains' rules are the only change that a packet can see. Nothing may be retired.
+// planThroughCopies plans tx so that the only change a packet can see is that of the base chains' rules. All retired
+// objects must have been released first.
 func (p *Planner) throughCopies(tx ruleset.Transaction) []Step {
 	c := copyPlan{suffix: p.unusedSuffix()}
-	// Suspending the fast path changes no verdict. Done first, it spares copies of the policy chains, which all refer to a stamp chain.
+	// Suspending the fast path changes no verdict. Doing it first avoids copying the policy chains, which all refer to
+	// a stamp chain.
 	c.prepare.SetRules, tx.SetRules = partition(tx.SetRules, p.suspends)
 	c.toCopies.DeleteChains, c.originals.DeleteChains = partition(tx.DeleteChains, p.table.isBase)
 	changed := p.changedObjects(tx)
@@ -53,13 +55,14 @@ func (p *Planner) throughCopies(tx ruleset.Transaction) []Step {
 			c.copyChain(p.table.Chains[name])
 		}
 	}
-	// The base chains return in their own commit, because the new elements of an interval set become visible after new rules do.
+	// The base chains are pointed back in a separate commit, because the new elements of an interval set become visible
+	// later than new rules.
 	steps := []Step{{Transaction: c.prepare}, {Transaction: c.toCopies}, {true, c.originals}, {Transaction: c.toOriginals}, {true, c.deleteCopies}}
 	return slices.DeleteFunc(steps, func(s Step) bool { return s.Empty() && !s.Drain })
 }
 
-// abandonedCopies separates from tx the deletion of unused copies that a failed update left behind. They are deleted first, or each
-// retry of an update that keeps failing would leave more.
+// abandonedCopies separates from tx the deletion of unused copies that a failed update left behind. They are deleted
+// first, or each retry of an update that keeps failing would leave more.
 func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest ruleset.Transaction) {
 	used := reachable(p.table.Ruleset)
 	isAbandoned := func(kind objectKind) func(string) bool {
@@ -70,7 +73,7 @@ func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest rules
 	return abandoned, tx
 }
 
-// suspends reports whether c empties a chain that writes or accepts stamps.
+// suspendsFastPath reports whether c empties a chain that writes or accepts fast path stamps.
 func (p *Planner) suspends(c ruleset.Chain) bool {
 	return len(c.Rules) == 0 && isFastPath(c.Name) && !p.table.isBase(c.Name)
 }
@@ -98,7 +101,8 @@ func (p *Planner) changedObjects(tx ruleset.Transaction) []object {
 	return changed
 }
 
-// distribute assigns the changes of tx to steps. New objects that refer to nothing changed are created first, and the copies use them.
+// distribute assigns each change of tx to a step of the plan. New objects that refer to nothing changed are created
+// first, and the copies use them.
 func (c *copyPlan) distribute(tx ruleset.Transaction, table mirror) {
 	stepOf := func(o object) *ruleset.Transaction {
 		switch {

@@ -8,10 +8,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// exposure lists the changes that a packet in flight can observe.
+// visibleChanges records the kinds of change in an update that a packet in flight can observe.
 type exposure struct {
 	attachments bool            // a pod is attached or detached
-	dispatch    bool            // a running pod gets another entry chain
+	dispatch    bool            // a running pod is mapped to another entry chain
 	identities  bool            // an IP gets an identity that changes its verdicts
 	edits       map[object]bool // policy chains and their sets that are modified in place
 }
@@ -43,7 +43,8 @@ func (e exposure) union(other exposure) exposure {
 	return all
 }
 
-// atomic reports whether a packet reads at most one of the changed objects in each direction, so that this read decides its verdict.
+// atomic reports whether a packet reads at most one of the changed objects in each direction. That single read then
+// decides whether it sees the old or the new ruleset.
 func (e exposure) atomic() bool {
 	if len(e.edits) == 0 {
 		return !e.dispatch || !e.identities
@@ -58,7 +59,7 @@ func (e exposure) atomic() bool {
 		isAdmin[tier == policy.Admin] = true
 		title := ruleset.ChainName(tier, direction, "")
 		hash, _, _ := strings.Cut(strings.TrimPrefix(o.name, title), "_")
-		o.name = strings.TrimSuffix(o.name, "_untracked") // a packet passes a chain or its variant for untracked packets
+		o.name = strings.TrimSuffix(o.name, "_untracked") // a packet passes either a chain or its untracked variant
 		if other, seen := edited[title+hash]; seen && other != o {
 			return false
 		}
@@ -67,8 +68,9 @@ func (e exposure) atomic() bool {
 	return len(isAdmin) == 1
 }
 
-// mayFollow reports whether a packet that sees some of the earlier changes and some of e still gets the verdict of a ruleset that was
-// in effect. A packet reads its entry chain before the identity, so one that sees a later entry chain also sees earlier identities.
+// mayFollow reports whether a packet that sees some of the earlier changes and some of e still gets the verdict of a
+// ruleset that was in effect. A packet reads its entry chain before the identity, so one that sees a later entry chain
+// also sees earlier identities.
 func (e exposure) mayFollow(earlier exposure) bool {
 	if !e.identities && len(e.edits)+len(earlier.edits) == 0 {
 		return true

@@ -7,17 +7,20 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// identityChanges holds the element changes of a transaction in identity maps and identity sets that exist before and after it.
+// identityChanges holds the element changes of a transaction in identity maps and identity sets that exist before and
+// after it.
 type identityChanges struct {
-	mapped, unmapped   []ruleset.ElementChange // IP to number
-	matched, unmatched []ruleset.ElementChange // numbers in the sets of policy chains
+	mapped, unmapped   []ruleset.ElementChange // elements added to and deleted from the maps from IP to identity number
+	matched, unmatched []ruleset.ElementChange // identity numbers added to and deleted from the sets of policy chains
 }
 
-// splitIdentities orders the changes of identity maps and sets so that only one of the two kinds is visible.
+// splitIdentities assigns the changes of identity maps and identity sets to phases, so that a packet can observe
+// changes in the maps or in the sets, but not in both.
 func (s *splitter) splitIdentities(c identityChanges) {
 	s.activate.AddElements = append(s.activate.AddElements, c.matched...)
 	if s.onlyUnusedNumbersChange(c) {
-		// Identities come and go. A number keeps its meaning while a packet can hold it, so the map lookup decides the verdict.
+		// Only identities were created or deleted. A number keeps its meaning while a packet can hold it, so the map
+		// lookup decides the verdict.
 		s.retire.DeleteElements = append(s.retire.DeleteElements, c.unmatched...)
 		s.splitMapped(c, c.numbers())
 	} else {
@@ -43,8 +46,8 @@ func (c identityChanges) numbers() map[uint32]bool {
 	return numbers
 }
 
-// onlyUnusedNumbersChange reports whether the sets gain only numbers to which no IP mapped before the transaction, and lose only
-// numbers to which none maps after it.
+// onlyUnusedNumbersChange reports whether the sets gain only numbers to which no IP mapped before the transaction, and
+// lose only numbers to which none maps after it.
 func (s *splitter) onlyUnusedNumbersChange(c identityChanges) bool {
 	delta := map[uint32]int{}
 	for _, e := range c.mapped {
@@ -53,7 +56,7 @@ func (s *splitter) onlyUnusedNumbersChange(c identityChanges) bool {
 	for _, e := range c.unmapped {
 		delta[s.table.Sets[e.Set].Elements[e.Key].Priority]--
 	}
-	// Unknown is never in a map, but any pod IP may have it.
+	// Unknown is never in an identity map, but any pod IP without an entry gets it.
 	inUse := func(e ruleset.ElementChange, delta map[uint32]int) bool {
 		return numberOf(e.Key) == ruleset.Unknown || s.table.addresses[numberOf(e.Key)]+delta[numberOf(e.Key)] > 0
 	}
@@ -61,9 +64,9 @@ func (s *splitter) onlyUnusedNumbersChange(c identityChanges) bool {
 		!slices.ContainsFunc(c.unmatched, func(e ruleset.ElementChange) bool { return inUse(e, delta) })
 }
 
-// splitMapped assigns the changes of identity maps. The compiler maps only the IPs that a rule matches, so a new policy adds IPs, and
-// a deleted one removes them. Such an IP is added before the policy and removed after it, which changes no verdict. The IPs of the numbers in
-// touched are never treated so.
+// splitMapChanges assigns the changes of identity maps to phases. The compiler maps only the IPs that a rule matches,
+// so a new policy adds IPs, and a deleted one removes them. Such an IP is added before the policy and removed after it,
+// which changes no verdict. IPs whose identity number is in touched always change in the activate phase.
 func (s *splitter) splitMapped(c identityChanges, touched map[uint32]bool) {
 	changes := map[elementID]int{}
 	for _, e := range slices.Concat(c.mapped, c.unmapped) {
@@ -97,8 +100,8 @@ func (s *splitter) splitMapped(c identityChanges, touched map[uint32]bool) {
 	}
 }
 
-// matchDelta returns, by identity number, how many more elements match it in the sets that rules use after the transaction than in
-// the kernel's sets now.
+// matchCountDelta returns, for each identity number, how the transaction changes the number of set elements that match
+// it. Sets that are deleted or retired count as removed.
 func (s *splitter) matchDelta(c identityChanges) map[uint32]int {
 	delta := map[uint32]int{}
 	for _, e := range c.matched {
@@ -126,8 +129,8 @@ func (s *splitter) matchDelta(c identityChanges) map[uint32]int {
 	return delta
 }
 
-// checkRetiredNumbers requires a drain if the transaction would make a retired element take effect: by mapping an IP to a number that
-// is retired from a set, or by matching the number of an IP that is retired from a map.
+// checkRetiredNumbers requires a drain if the transaction would make a retired element take effect: by mapping an IP to
+// a number that is retired from a set, or by matching the number of an IP that is retired from a map.
 func (s *splitter) checkRetiredNumbers() {
 	if len(s.retired.elements) == 0 {
 		return

@@ -7,14 +7,14 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// mirror is the kernel's table, with an index of its identity numbers.
+// tableMirror is an in-memory copy of the kernel's table, with reference counts for identity numbers.
 type mirror struct {
 	ruleset.Ruleset
-	matches   map[uint32]int // by identity number: the set elements that match it
-	addresses map[uint32]int // by identity number: the IPs that map to it
+	matches   map[uint32]int // number of set elements that match each identity number
+	addresses map[uint32]int // number of IPs that map to each identity number
 }
 
-// newMirror returns a mirror of a copy of r.
+// newTableMirror returns a mirror that is initialized with a copy of r.
 func newMirror(r ruleset.Ruleset) mirror {
 	m := mirror{matches: map[uint32]int{}, addresses: map[uint32]int{}}
 	m.Sets, m.Chains = make(map[string]*ruleset.Set, len(r.Sets)), make(map[string]*ruleset.Chain, len(r.Chains))
@@ -28,7 +28,8 @@ func newMirror(r ruleset.Ruleset) mirror {
 	return m
 }
 
-// apply makes the changes of tx. It skips those that the kernel would refuse, because the caller then discards the mirror.
+// apply makes the changes of tx. It skips those that the kernel would refuse, because the caller then discards the
+// mirror.
 func (m mirror) apply(tx ruleset.Transaction) {
 	for _, spec := range tx.AddSets {
 		if m.Sets[spec.Name] == nil {
@@ -98,7 +99,7 @@ func (m mirror) count(set ruleset.SetSpec, key ruleset.Key, value ruleset.Value,
 	}
 }
 
-// isBase reports whether the table has a base chain of that name.
+// isBaseChain reports whether the table has a base chain of that name.
 func (m mirror) isBase(name string) bool { return m.Chains[name] != nil && m.Chains[name].Hook != nil }
 
 // mapsIdentities reports whether a set maps IPs to identity numbers.
@@ -109,7 +110,7 @@ func matchesIdentities(set ruleset.SetSpec) bool {
 	return len(set.Key) > 0 && set.Key[0] == ruleset.TypeClassID
 }
 
-// numberOf returns the identity number with which a key starts.
+// identityNumberOf returns the identity number with which a key starts.
 func numberOf(key ruleset.Key) uint32 {
 	var number [4]byte
 	copy(number[:], key.Low)

@@ -14,21 +14,22 @@ type Step struct {
 	ruleset.Transaction
 }
 
-// Epoch numbers the updates of a Planner.
+// Epoch is the sequence number of an update planned by a Planner.
 type Epoch uint64
 
-// Planner plans the updates of one table. It assumes that the caller writes every step; after an error, the caller reads the table
-// and creates a new Planner. It is not safe for concurrent use.
+// Planner plans the updates of one table. It assumes that the caller writes every step; after an error, the caller
+// reads the table and creates a new Planner. It is not safe for concurrent use.
 type Planner struct {
 	fits    func(ruleset.Transaction) bool
-	table   mirror // includes the retired objects
+	table   mirror // the kernel's table, including retired objects
 	retired retired
 
-	epoch     Epoch              // of the latest update
-	undrained map[Epoch]exposure // the updates that a packet in flight may predate
+	epoch     Epoch              // sequence number of the latest update
+	undrained map[Epoch]exposure // updates that a packet still in flight may have started before
 }
 
-// New returns a Planner for a table with the given contents. fits reports whether a transaction can be written in one commit.
+// New returns a Planner for a table with the given contents. fits reports whether a transaction can be written in one
+// commit.
 func New(have ruleset.Ruleset, fits func(ruleset.Transaction) bool) *Planner {
 	return &Planner{fits: fits, table: newMirror(have), retired: newRetired(), undrained: map[Epoch]exposure{}}
 }
@@ -52,13 +53,14 @@ func (p *Planner) Plan(tx ruleset.Transaction) []Step {
 	return append(steps, p.inPlace(u)...)
 }
 
-// Pending reports whether earlier updates left work for after a drain. If so, the caller drains and then calls Release with the epoch.
+// Pending reports whether earlier updates left work that must wait for packets in flight. If so, the caller waits for
+// them to drain, and then calls Release with the returned epoch.
 func (p *Planner) Pending() (Epoch, bool) {
 	return p.epoch, len(p.undrained) > 0 || !p.retired.empty()
 }
 
-// Release records that no packet from before the given update is in flight. It returns the transaction that deletes what that update
-// and earlier ones retired.
+// Release records that no packet from before the given update is in flight. It returns the transaction that deletes
+// what that update and earlier ones retired.
 func (p *Planner) Release(drained Epoch) ruleset.Transaction {
 	maps.DeleteFunc(p.undrained, func(epoch Epoch, _ exposure) bool { return epoch <= drained })
 	tx := p.retired.take(drained)
@@ -72,12 +74,13 @@ func (p *Planner) inPlace(u update) []Step {
 	}
 	p.retired.remove(u.revived)
 	p.retired.add(u.retire, p.epoch)
-	// A packet that is delayed across two commits can find a chain's new rules, so it must not hold an identity from before the first.
+	// A packet that is delayed across both commits can see a chain's new rules, so it must not carry an identity that
+	// it looked up before the first commit.
 	drain := u.preparesIdentities && u.exposed.editsRules()
 	return p.record(Step{Transaction: u.prepare}, Step{drain, u.activate})
 }
 
-// record applies steps to the mirror, and returns those that do something.
+// recordSteps applies steps to the mirror, and returns those that write something or drain.
 func (p *Planner) record(steps ...Step) []Step {
 	var planned []Step
 	for _, s := range steps {
@@ -89,8 +92,8 @@ func (p *Planner) record(steps ...Step) []Step {
 	return planned
 }
 
-// create plans a table that is new or must be replaced. If that takes more than one commit, it starts with the fixed chains and the
-// address ranges, under which no pod passes traffic.
+// planCreation plans a table that is new or must be replaced. If that takes more than one commit, the first one writes
+// only the fixed chains and the address ranges, which let no pod traffic pass.
 func (p *Planner) create(tx ruleset.Transaction) []Step {
 	p.epoch++
 	p.table, p.retired = newMirror(ruleset.Ruleset{}), newRetired()
@@ -105,7 +108,8 @@ func (p *Planner) create(tx ruleset.Transaction) []Step {
 	return append(steps, p.throughCopies(ruleset.Diff(p.table.Ruleset, want.Ruleset))...)
 }
 
-// skeleton returns the part of r that is reachable without the elements of maps. Only sets of address ranges keep their elements.
+// closedSkeleton returns the part of r that is reachable without the elements of maps. Only sets of address ranges keep
+// their elements, so no pod's interface is open.
 func skeleton(r ruleset.Ruleset) ruleset.Ruleset {
 	part := ruleset.Ruleset{Sets: maps.Clone(r.Sets), Chains: maps.Clone(r.Chains)}
 	for name, set := range r.Sets {

@@ -14,13 +14,14 @@ const (
 	setKind
 )
 
-// object identifies a chain or a set.
+// objectID identifies a chain or a set.
 type object struct {
 	kind objectKind
 	name string
 }
 
-// reference returns the chain or set that an expression refers to, and a function that returns the expression with another name.
+// referenceOf returns the chain or set that an expression refers to, and a function that returns the expression with
+// another name.
 func reference(e ruleset.Expr) (target object, rename func(string) ruleset.Expr) {
 	switch e := e.(type) {
 	case ruleset.Lookup:
@@ -37,7 +38,8 @@ func reference(e ruleset.Expr) (target object, rename func(string) ruleset.Expr)
 	return object{}, nil
 }
 
-// eachReference calls visit for each reference in r: from a chain's rules to sets and chains, and from a verdict map to chains.
+// eachReference calls visit for each reference in r: from a chain's rules to sets and chains, and from a verdict map to
+// chains.
 func eachReference(r ruleset.Ruleset, visit func(from, to object)) {
 	for name, chain := range r.Chains {
 		for _, rule := range chain.Rules {
@@ -57,7 +59,7 @@ func eachReference(r ruleset.Ruleset, visit func(from, to object)) {
 	}
 }
 
-// redirect returns a copy of the rules in which each reference has the name that nameOf returns.
+// redirectRules returns a copy of the rules in which each reference has the name that nameOf returns.
 func redirect(rules []ruleset.Rule, nameOf func(object) string) []ruleset.Rule {
 	rules = slices.Clone(rules)
 	for i := range rules {

@@ -16,8 +16,8 @@ type elementID struct {
 
 func idOf(e ruleset.ElementChange) elementID { return elementID{e.Set, e.Key} }
 
-// retired holds the objects that the ruleset no longer contains but packets in flight may still use, each with the update that
-// removed it.
+// retiredObjects holds the objects that the ruleset no longer contains but that packets in flight may still use. Each
+// maps to the epoch of the update that removed it.
 type retired struct {
 	chains, sets map[string]Epoch
 	elements     map[elementID]Epoch
@@ -42,7 +42,7 @@ func (r retired) add(tx ruleset.Transaction, epoch Epoch) {
 	}
 }
 
-// remove cancels the deletion of the objects that tx adds.
+// revive cancels the deletion of the objects that tx adds.
 func (r retired) remove(tx ruleset.Transaction) {
 	for _, spec := range tx.AddChains {
 		delete(r.chains, spec.Name)
@@ -55,7 +55,7 @@ func (r retired) remove(tx ruleset.Transaction) {
 	}
 }
 
-// take removes the objects retired up to an epoch, and returns the transaction that deletes them.
+// takeUpTo removes the objects retired in or before an epoch, and returns the transaction that deletes them.
 func (r retired) take(upTo Epoch) ruleset.Transaction {
 	tx := ruleset.Transaction{DeleteChains: takeDue(r.chains, upTo), DeleteSets: takeDue(r.sets, upTo)}
 	slices.Sort(tx.DeleteChains)

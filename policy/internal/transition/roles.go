@@ -6,7 +6,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// role is how a set takes part in a verdict. It decides how the set's elements may change.
+// setRole classifies a set by its part in a packet's verdict, which determines how its elements may be updated.
 type role uint8
 
 const (
@@ -45,14 +45,15 @@ func roleOf(set ruleset.SetSpec) role {
 	return roleOther
 }
 
-// isPolicyChain reports whether a chain holds the rules of policies. The fixed chains of isolated pods are named like these.
+// isPolicyChain reports whether a chain holds the rules of policies. It excludes the fixed chains such as in_isolated,
+// which have the same name prefixes.
 func isPolicyChain(name string) bool {
 	_, _, ok := ruleset.DeciderOf(name)
 	return ok && !strings.Contains(name, "_isolated")
 }
 
-// isIndependentChain reports whether a chain's rules may be replaced in place: those of the fast path, of connection rate limits and
-// of confirmed path MTUs.
+// isIndependentChain reports whether a chain's rules may be replaced in place: those of the fast path, of connection
+// rate limits and of confirmed path MTUs.
 func isIndependentChain(name string) bool {
 	return isFastPath(name) || isPathMTU(name) || strings.HasPrefix(name, "limit_")
 }

@@ -6,10 +6,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// update is a transaction divided into the phases of an update in place.
+// phasedUpdate is a transaction divided into the phases of an in-place update: prepare, activate and retire.
 type update struct {
 	prepare, activate ruleset.Transaction
-	retire            ruleset.Transaction // deletions that wait for a drain
+	retire            ruleset.Transaction // deletions that wait until packets in flight have drained
 	revived           ruleset.Transaction // additions of retired objects, which are still in the kernel
 
 	exposed            exposure
@@ -18,12 +18,12 @@ type update struct {
 	needsCopies        bool // the transaction cannot be applied in place
 }
 
-// splitter divides one transaction. It does not modify the Planner.
+// updateSplitter divides one transaction into phases. It does not modify the Planner.
 type splitter struct {
 	*Planner
 	update
 	tx      ruleset.Transaction
-	newSets map[string]ruleset.SetSpec // includes revived sets
+	newSets map[string]ruleset.SetSpec // sets that tx adds, including retired ones that it revives
 }
 
 func (p *Planner) split(tx ruleset.Transaction) update {
@@ -77,7 +77,7 @@ func (s *splitter) splitChains() {
 }
 
 func (s *splitter) splitSets() {
-	missing := map[string]int{} // by revived set: its elements that the transaction does not add
+	missing := map[string]int{} // for each revived set, how many of its old elements tx does not add again
 	for _, spec := range s.tx.AddSets {
 		s.newSets[spec.Name] = spec
 		if _, retired := s.retired.sets[spec.Name]; !retired {
@@ -86,7 +86,7 @@ func (s *splitter) splitSets() {
 		}
 		s.revived.AddSets = append(s.revived.AddSets, spec)
 		missing[spec.Name] = len(s.table.Sets[spec.Name].Elements)
-		// The mirror does not know the elements of a learned set, and the caller expects an empty one.
+		// The mirror does not know the elements of a dynamic set, and the caller expects a new set to be empty.
 		s.needsDrain = s.needsDrain || spec.Learned || !reflect.DeepEqual(s.table.Sets[spec.Name].SetSpec, spec)
 	}
 	for _, e := range s.tx.AddElements {
@@ -103,7 +103,8 @@ func (s *splitter) splitSets() {
 	s.retire.DeleteSets = s.tx.DeleteSets
 }
 
-// splitElements assigns element changes to phases, except for those in existing identity maps and sets, which it returns.
+// splitElements assigns element changes to phases, except for those in existing identity maps and sets, which it
+// returns.
 func (s *splitter) splitElements() (changes identityChanges) {
 	toggled := s.toggledAddresses()
 	s.exposed.attachments = len(toggled) > 0
@@ -149,8 +150,9 @@ func (s *splitter) isRetired(e ruleset.ElementChange) bool {
 	return set || element
 }
 
-// toggledAddresses returns a nonzero value for each pod IP that the transaction attaches or detaches. The entry chains of these need no
-// ordering: rules check that the interface is open both before and after they evaluate its policies.
+// toggledAddresses returns a nonzero value for each pod IP that the transaction attaches or detaches. Changes to the
+// entry chains of such IPs need no ordering, because rules check that the interface is open both before and after they
+// evaluate its policies.
 func (s *splitter) toggledAddresses() map[string]int {
 	toggled := map[string]int{}
 	for delta, elements := range map[int][]ruleset.ElementChange{1: s.tx.AddElements, -1: s.tx.DeleteElements} {
