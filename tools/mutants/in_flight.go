@@ -5,7 +5,7 @@ func inFlight() []mutant {
 	const (
 		split, identities  = "policy/internal/transition/split.go", "policy/internal/transition/identities.go"
 		planner, copies    = "policy/internal/transition/planner.go", "policy/internal/transition/copies.go"
-		dispatch, exposure = "policy/compile/dispatch.go", "policy/internal/transition/exposure.go"
+		dispatch, exposure = "policy/compile/dispatch.go", "policy/internal/transition/visible_changes.go"
 	)
 	simulated := func(name, file, right, wrong, test string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./policy/ruleset/sim", test: test}
@@ -19,18 +19,18 @@ func inFlight() []mutant {
 		update("a set is filled in the commit that starts using it", split,
 			"s.prepare.AddElements = append(s.prepare.AddElements, e)", "s.activate.AddElements = append(s.activate.AddElements, e)", "OtherRange"),
 		update("sets are deleted without a drain", planner,
-			"return p.record(Step{Transaction: u.prepare}, Step{drain, u.activate})",
-			"return p.record(Step{Transaction: u.prepare}, Step{drain, u.activate}, Step{Transaction: p.retired.take(p.epoch)})", "SecondPolicy"),
+			"return p.recordSteps(Step{Transaction: u.prepare}, Step{drain, u.activate})",
+			"return p.recordSteps(Step{Transaction: u.prepare}, Step{drain, u.activate}, Step{Transaction: p.retired.takeUpTo(p.epoch)})", "SecondPolicy"),
 		update("an identity leaves a Deny set while a packet holds it", identities,
-			"s.retire.DeleteElements = append(s.retire.DeleteElements, c.unmatched...)",
-			"s.activate.DeleteElements = append(s.activate.DeleteElements, c.unmatched...)", "RelabelDenied"),
+			"s.retire.DeleteElements = append(s.retire.DeleteElements, c.setDeletes...)",
+			"s.activate.DeleteElements = append(s.activate.DeleteElements, c.setDeletes...)", "RelabelDenied"),
 		update("an IP loses its identity while an old chain matches it", identities,
 			"s.retire.DeleteElements = append(s.retire.DeleteElements, e)", "s.activate.DeleteElements = append(s.activate.DeleteElements, e)", "FirstAndLastPolicy"),
-		update("entry chains and identities change in one commit", exposure, "return !e.dispatch || !e.identities", "return true", "NamespaceDenied"),
-		update("an identity change overtakes a packet in an old chain", exposure, "if !e.identities && len(", "if len(", "LabelsAfterPolicyStillMatched"),
+		update("entry chains and identities change in one commit", exposure, "return !e.entryChainsChanged || !e.identitiesChanged", "return true", "NamespaceDenied"),
+		update("an identity change overtakes a packet in an old chain", exposure, "if !e.identitiesChanged && len(", "if len(", "LabelsAfterPolicyStillMatched"),
 		update("a retired IP keeps its identity for a new rule", identities, "\ts.checkRetiredNumbers()\n", "", "RelabelWhileUnmatched"),
-		update("an oversized update is split in place", split, " || !p.fits(s.activate)", "", "RelabelAllowed"),
-		update("the originals change without a drain", copies, "{true, c.originals}", "{false, c.originals}", "NamespaceDenied"),
+		update("an oversized update is split in place", split, "|| !p.fitsOneCommit(s.activate)", "", "RelabelAllowed"),
+		update("the originals change without a drain", copies, "{true, c.updateOriginals}", "{false, c.updateOriginals}", "NamespaceDenied"),
 		update("the copies are deleted without a drain", copies, "{true, c.deleteCopies}", "{false, c.deleteCopies}", "NamespaceAllowed"),
 		update("each tier reads the identity again", dispatch, "rules = append(rules, call(name))", "rules = append(rules, call(d.identify), call(name))", "RelabelAcrossTiers"),
 		update("old egress rules combine with new ingress rules", "policy/internal/fastpath/fastpath.go",
@@ -38,11 +38,11 @@ func inFlight() []mutant {
 		update("new rules meet an identity from before they were prepared", planner, "drain := u.preparesIdentities && ", "drain := false && ", "RangeToPods"),
 		update("two sets of a chain are edited in one commit", exposure, "seen && other != o", "seen && other != o && false", "EditMovesPeerBetweenSets"),
 		update("two tiers are edited in one commit", exposure, "return len(isAdmin) == 1", "return true", "EditBothTiers"),
-		update("an edit does not wait for an identity change", split, " || !s.exposed.mayFollow(earlier)", "", "EditAfterLabels"),
+		update("an edit does not wait for an identity change", split, "|| !s.visible.mayFollow(earlier)", "", "EditAfterLabels"),
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestNumberCollisionIsSafeInFlight"),
 		simulated("an isolated pod's packet without a verdict is accepted", dispatch, "rules = append(rules, noVerdict)", "", "TestIsolatedPodWithoutVerdictIsDropped"),
 		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesDoNotWait"),
-		simulated("a large new table opens pods before their policies", planner, "if p.fits(tx) {", "if true {", "TestLargeNewTableStartsClosed"),
+		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestLargeNewTableStartsClosed"),
 		{
 			name: "each failed update leaves more copies", file: copies, right: "Original(name) != name && ", wrong: "false && ",
 			pkg: "./policy/nft", test: "TestInterruptedUpdateKeepsVerdicts", tags: inKernel, says: "at most two",

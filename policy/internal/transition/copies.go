@@ -22,42 +22,42 @@ func Original(name string) string {
 
 // copyPlan holds the transactions of an update through copies, in the order in which they are written.
 type copyPlan struct {
-	prepare      ruleset.Transaction // creates the copies, and new objects that need no copy
-	toCopies     ruleset.Transaction // points the base chains at the copies
-	originals    ruleset.Transaction
-	toOriginals  ruleset.Transaction // points the base chains back at the originals
-	deleteCopies ruleset.Transaction
+	prepare         ruleset.Transaction // creates the copies, and new objects that need no copy
+	toCopies        ruleset.Transaction // points the base chains at the copies
+	updateOriginals ruleset.Transaction
+	toOriginals     ruleset.Transaction // points the base chains back at the originals
+	deleteCopies    ruleset.Transaction
 
-	affected map[object]bool // objects that change or refer to a changed object
-	suffix   string
+	affected   map[objectID]bool // objects that change or refer to a changed object
+	copySuffix string
 }
 
 // planThroughCopies plans tx so that the only change a packet can see is that of the base chains' rules. All retired
 // objects must have been released first.
-func (p *Planner) throughCopies(tx ruleset.Transaction) []Step {
-	c := copyPlan{suffix: p.unusedSuffix()}
+func (p *Planner) planThroughCopies(tx ruleset.Transaction) []Step {
+	c := copyPlan{copySuffix: p.unusedSuffix()}
 	// Suspending the fast path changes no verdict. Doing it first avoids copying the policy chains, which all refer to
 	// a stamp chain.
-	c.prepare.SetRules, tx.SetRules = partition(tx.SetRules, p.suspends)
-	c.toCopies.DeleteChains, c.originals.DeleteChains = partition(tx.DeleteChains, p.table.isBase)
+	c.prepare.SetRules, tx.SetRules = partition(tx.SetRules, p.suspendsFastPath)
+	c.toCopies.DeleteChains, c.updateOriginals.DeleteChains = partition(tx.DeleteChains, p.table.isBaseChain)
 	changed := p.changedObjects(tx)
 	p.table.apply(c.prepare)
 	p.table.apply(tx)
 	c.affected = dependents(p.table.Ruleset, changed)
 	c.distribute(tx, p.table)
 	for _, name := range slices.Sorted(maps.Keys(p.table.Sets)) {
-		if c.affected[object{setKind, name}] {
+		if c.affected[objectID{setKind, name}] {
 			c.copySet(p.table.Sets[name])
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.table.Chains)) {
-		if c.affected[object{chainKind, name}] {
+		if c.affected[objectID{chainKind, name}] {
 			c.copyChain(p.table.Chains[name])
 		}
 	}
 	// The base chains are pointed back in a separate commit, because the new elements of an interval set become visible
 	// later than new rules.
-	steps := []Step{{Transaction: c.prepare}, {Transaction: c.toCopies}, {true, c.originals}, {Transaction: c.toOriginals}, {true, c.deleteCopies}}
+	steps := []Step{{Transaction: c.prepare}, {Transaction: c.toCopies}, {true, c.updateOriginals}, {Transaction: c.toOriginals}, {true, c.deleteCopies}}
 	return slices.DeleteFunc(steps, func(s Step) bool { return s.Empty() && !s.Drain })
 }
 
@@ -66,7 +66,7 @@ func (p *Planner) throughCopies(tx ruleset.Transaction) []Step {
 func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest ruleset.Transaction) {
 	used := reachable(p.table.Ruleset)
 	isAbandoned := func(kind objectKind) func(string) bool {
-		return func(name string) bool { return Original(name) != name && !used[object{kind, name}] }
+		return func(name string) bool { return Original(name) != name && !used[objectID{kind, name}] }
 	}
 	abandoned.DeleteChains, tx.DeleteChains = partition(tx.DeleteChains, isAbandoned(chainKind))
 	abandoned.DeleteSets, tx.DeleteSets = partition(tx.DeleteSets, isAbandoned(setKind))
@@ -74,28 +74,28 @@ func (p *Planner) abandonedCopies(tx ruleset.Transaction) (abandoned, rest rules
 }
 
 // suspendsFastPath reports whether c empties a chain that writes or accepts fast path stamps.
-func (p *Planner) suspends(c ruleset.Chain) bool {
-	return len(c.Rules) == 0 && isFastPath(c.Name) && !p.table.isBase(c.Name)
+func (p *Planner) suspendsFastPath(c ruleset.Chain) bool {
+	return len(c.Rules) == 0 && isFastPathChain(c.Name) && !p.table.isBaseChain(c.Name)
 }
 
 // changedObjects returns the existing objects that tx modifies, and the base chains that it creates.
-func (p *Planner) changedObjects(tx ruleset.Transaction) []object {
-	var changed []object
+func (p *Planner) changedObjects(tx ruleset.Transaction) []objectID {
+	var changed []objectID
 	for _, elements := range [][]ruleset.ElementChange{tx.DeleteElements, tx.AddElements} {
 		for i, e := range elements {
 			if p.table.Sets[e.Set] != nil && (i == 0 || elements[i-1].Set != e.Set) {
-				changed = append(changed, object{setKind, e.Set})
+				changed = append(changed, objectID{setKind, e.Set})
 			}
 		}
 	}
 	for _, chain := range tx.SetRules {
 		if p.table.Chains[chain.Name] != nil {
-			changed = append(changed, object{chainKind, chain.Name})
+			changed = append(changed, objectID{chainKind, chain.Name})
 		}
 	}
 	for _, spec := range tx.AddChains {
 		if spec.Hook != nil {
-			changed = append(changed, object{chainKind, spec.Name})
+			changed = append(changed, objectID{chainKind, spec.Name})
 		}
 	}
 	return changed
@@ -103,64 +103,64 @@ func (p *Planner) changedObjects(tx ruleset.Transaction) []object {
 
 // distribute assigns each change of tx to a step of the plan. New objects that refer to nothing changed are created
 // first, and the copies use them.
-func (c *copyPlan) distribute(tx ruleset.Transaction, table mirror) {
-	stepOf := func(o object) *ruleset.Transaction {
+func (c *copyPlan) distribute(tx ruleset.Transaction, table tableMirror) {
+	stepOf := func(o objectID) *ruleset.Transaction {
 		switch {
-		case o.kind == chainKind && table.isBase(o.name):
+		case o.kind == chainKind && table.isBaseChain(o.name):
 			return &c.toCopies
 		case c.affected[o]:
-			return &c.originals
+			return &c.updateOriginals
 		}
 		return &c.prepare
 	}
 	for _, spec := range tx.AddSets {
-		step := stepOf(object{setKind, spec.Name})
+		step := stepOf(objectID{setKind, spec.Name})
 		step.AddSets = append(step.AddSets, spec)
 	}
 	for _, spec := range tx.AddChains {
-		step := stepOf(object{chainKind, spec.Name})
+		step := stepOf(objectID{chainKind, spec.Name})
 		step.AddChains = append(step.AddChains, spec)
 	}
 	for _, e := range tx.AddElements {
-		step := stepOf(object{setKind, e.Set})
+		step := stepOf(objectID{setKind, e.Set})
 		step.AddElements = append(step.AddElements, e)
 	}
 	for _, chain := range tx.SetRules {
-		if !table.isBase(chain.Name) {
-			step := stepOf(object{chainKind, chain.Name})
+		if !table.isBaseChain(chain.Name) {
+			step := stepOf(objectID{chainKind, chain.Name})
 			step.SetRules = append(step.SetRules, chain)
 		}
 	}
-	c.originals.DeleteElements, c.originals.DeleteSets = tx.DeleteElements, tx.DeleteSets
+	c.updateOriginals.DeleteElements, c.updateOriginals.DeleteSets = tx.DeleteElements, tx.DeleteSets
 }
 
-// nameOf returns the name under which packets use an object while the base chains point at the copies.
-func (c *copyPlan) nameOf(o object) string {
+// redirectedName returns the name under which packets use an object while the base chains point at the copies.
+func (c *copyPlan) redirectedName(o objectID) string {
 	if c.affected[o] {
-		return o.name + c.suffix
+		return o.name + c.copySuffix
 	}
 	return o.name
 }
 
 func (c *copyPlan) copySet(set *ruleset.Set) {
 	spec := set.SetSpec
-	spec.Name += c.suffix
+	spec.Name += c.copySuffix
 	c.prepare.AddSets = append(c.prepare.AddSets, spec)
 	for key, value := range set.Elements {
-		value.Verdict.Chain = c.nameOf(object{chainKind, value.Verdict.Chain})
+		value.Verdict.Chain = c.redirectedName(objectID{chainKind, value.Verdict.Chain})
 		c.prepare.AddElements = append(c.prepare.AddElements, ruleset.ElementChange{Set: spec.Name, Key: key, Value: value})
 	}
 	c.deleteCopies.DeleteSets = append(c.deleteCopies.DeleteSets, spec.Name)
 }
 
 func (c *copyPlan) copyChain(chain *ruleset.Chain) {
-	redirected := ruleset.Chain{ChainSpec: chain.ChainSpec, Rules: redirect(chain.Rules, c.nameOf)}
+	redirected := ruleset.Chain{ChainSpec: chain.ChainSpec, Rules: redirectRules(chain.Rules, c.redirectedName)}
 	if chain.Hook != nil {
 		c.toCopies.SetRules = append(c.toCopies.SetRules, redirected)
 		c.toOriginals.SetRules = append(c.toOriginals.SetRules, *chain)
 		return
 	}
-	redirected.Name += c.suffix
+	redirected.Name += c.copySuffix
 	c.prepare.AddChains = append(c.prepare.AddChains, redirected.ChainSpec)
 	c.prepare.SetRules = append(c.prepare.SetRules, redirected)
 	c.deleteCopies.DeleteChains = append(c.deleteCopies.DeleteChains, redirected.Name)

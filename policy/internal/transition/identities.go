@@ -10,105 +10,106 @@ import (
 // identityChanges holds the element changes of a transaction in identity maps and identity sets that exist before and
 // after it.
 type identityChanges struct {
-	mapped, unmapped   []ruleset.ElementChange // elements added to and deleted from the maps from IP to identity number
-	matched, unmatched []ruleset.ElementChange // identity numbers added to and deleted from the sets of policy chains
+	// elements added to and deleted from the maps from IP to identity number
+	mapAdds, mapDeletes []ruleset.ElementChange
+	setAdds, setDeletes []ruleset.ElementChange // identity numbers added to and deleted from the sets of policy chains
 }
 
 // splitIdentities assigns the changes of identity maps and identity sets to phases, so that a packet can observe
 // changes in the maps or in the sets, but not in both.
-func (s *splitter) splitIdentities(c identityChanges) {
-	s.activate.AddElements = append(s.activate.AddElements, c.matched...)
+func (s *updateSplitter) splitIdentities(c identityChanges) {
+	s.activate.AddElements = append(s.activate.AddElements, c.setAdds...)
 	if s.onlyUnusedNumbersChange(c) {
 		// Only identities were created or deleted. A number keeps its meaning while a packet can hold it, so the map
 		// lookup decides the verdict.
-		s.retire.DeleteElements = append(s.retire.DeleteElements, c.unmatched...)
-		s.splitMapped(c, c.numbers())
+		s.retire.DeleteElements = append(s.retire.DeleteElements, c.setDeletes...)
+		s.splitMapChanges(c, c.changedNumbers())
 	} else {
 		// A policy was edited, and the set lookup decides the verdict.
-		s.activate.DeleteElements = append(s.activate.DeleteElements, c.unmatched...)
-		for _, e := range slices.Concat(c.matched, c.unmatched) {
-			s.exposed.edit(object{setKind, e.Set})
+		s.activate.DeleteElements = append(s.activate.DeleteElements, c.setDeletes...)
+		for _, e := range slices.Concat(c.setAdds, c.setDeletes) {
+			s.visible.recordEdit(objectID{setKind, e.Set})
 			// A ClusterNetworkPolicy chain may look up a set more than once.
 			tier, _, ok := ruleset.DeciderOf(e.Set)
 			s.needsCopies = s.needsCopies || !ok || tier != policy.NetworkPolicy
 		}
-		s.splitMapped(c, nil)
+		s.splitMapChanges(c, nil)
 	}
 	s.checkRetiredNumbers()
 }
 
-// numbers returns the identity numbers that are added to or removed from sets.
-func (c identityChanges) numbers() map[uint32]bool {
+// changedNumbers returns the identity numbers that are added to or removed from sets.
+func (c identityChanges) changedNumbers() map[uint32]bool {
 	numbers := map[uint32]bool{}
-	for _, e := range slices.Concat(c.matched, c.unmatched) {
-		numbers[numberOf(e.Key)] = true
+	for _, e := range slices.Concat(c.setAdds, c.setDeletes) {
+		numbers[identityNumberOf(e.Key)] = true
 	}
 	return numbers
 }
 
 // onlyUnusedNumbersChange reports whether the sets gain only numbers to which no IP mapped before the transaction, and
 // lose only numbers to which none maps after it.
-func (s *splitter) onlyUnusedNumbersChange(c identityChanges) bool {
+func (s *updateSplitter) onlyUnusedNumbersChange(c identityChanges) bool {
 	delta := map[uint32]int{}
-	for _, e := range c.mapped {
+	for _, e := range c.mapAdds {
 		delta[e.Value.Priority]++
 	}
-	for _, e := range c.unmapped {
+	for _, e := range c.mapDeletes {
 		delta[s.table.Sets[e.Set].Elements[e.Key].Priority]--
 	}
 	// Unknown is never in an identity map, but any pod IP without an entry gets it.
 	inUse := func(e ruleset.ElementChange, delta map[uint32]int) bool {
-		return numberOf(e.Key) == ruleset.Unknown || s.table.addresses[numberOf(e.Key)]+delta[numberOf(e.Key)] > 0
+		return identityNumberOf(e.Key) == ruleset.Unknown || s.table.ipCounts[identityNumberOf(e.Key)]+delta[identityNumberOf(e.Key)] > 0
 	}
-	return !slices.ContainsFunc(c.matched, func(e ruleset.ElementChange) bool { return inUse(e, nil) }) &&
-		!slices.ContainsFunc(c.unmatched, func(e ruleset.ElementChange) bool { return inUse(e, delta) })
+	return !slices.ContainsFunc(c.setAdds, func(e ruleset.ElementChange) bool { return inUse(e, nil) }) &&
+		!slices.ContainsFunc(c.setDeletes, func(e ruleset.ElementChange) bool { return inUse(e, delta) })
 }
 
 // splitMapChanges assigns the changes of identity maps to phases. The compiler maps only the IPs that a rule matches,
 // so a new policy adds IPs, and a deleted one removes them. Such an IP is added before the policy and removed after it,
 // which changes no verdict. IPs whose identity number is in touched always change in the activate phase.
-func (s *splitter) splitMapped(c identityChanges, touched map[uint32]bool) {
+func (s *updateSplitter) splitMapChanges(c identityChanges, touched map[uint32]bool) {
 	changes := map[elementID]int{}
-	for _, e := range slices.Concat(c.mapped, c.unmapped) {
-		changes[idOf(e)]++
+	for _, e := range slices.Concat(c.mapAdds, c.mapDeletes) {
+		changes[elementIDOf(e)]++
 	}
 	// invisible reports whether no rule can distinguish the IP of e from one without an identity.
 	invisible := func(e ruleset.ElementChange, number uint32, delta map[uint32]int) bool {
-		matched := func(n uint32) bool { return s.table.matches[n]+delta[n] > 0 }
-		return changes[idOf(e)] == 1 && !touched[number] && !matched(number) && !matched(ruleset.Unknown)
+		matched := func(n uint32) bool { return s.table.matchCounts[n]+delta[n] > 0 }
+		return changes[elementIDOf(e)] == 1 && !touched[number] && !matched(number) && !matched(ruleset.Unknown)
 	}
-	for _, e := range c.mapped {
+	for _, e := range c.mapAdds {
 		if invisible(e, e.Value.Priority, nil) {
 			s.prepare.AddElements = append(s.prepare.AddElements, e)
 			s.preparesIdentities = true
 			continue
 		}
 		s.activate.AddElements = append(s.activate.AddElements, e)
-		s.exposed.identities = true
+		s.visible.identitiesChanged = true
 	}
-	if len(c.unmapped) == 0 {
+	if len(c.mapDeletes) == 0 {
 		return
 	}
-	delta := s.matchDelta(c)
-	for _, e := range c.unmapped {
+	delta := s.matchCountDelta(c)
+	for _, e := range c.mapDeletes {
 		if old, ok := s.table.Sets[e.Set].Elements[e.Key]; ok && invisible(e, old.Priority, delta) {
 			s.retire.DeleteElements = append(s.retire.DeleteElements, e)
 			continue
 		}
 		s.activate.DeleteElements = append(s.activate.DeleteElements, e)
-		s.exposed.identities = true
+		s.visible.identitiesChanged = true
 	}
 }
 
 // matchCountDelta returns, for each identity number, how the transaction changes the number of set elements that match
 // it. Sets that are deleted or retired count as removed.
-func (s *splitter) matchDelta(c identityChanges) map[uint32]int {
+func (s *updateSplitter) matchCountDelta(c identityChanges) map[uint32]int {
 	delta := map[uint32]int{}
-	for _, e := range c.matched {
-		delta[numberOf(e.Key)]++
+	for _, e := range c.setAdds {
+		delta[identityNumberOf(e.Key)]++
 	}
-	for _, e := range c.unmatched {
-		delta[numberOf(e.Key)]--
+	for _, e := range c.setDeletes {
+		delta[identityNumberOf(e.Key)]--
 	}
 	unused := slices.Clone(s.tx.DeleteSets)
 	for name := range s.retired.sets {
@@ -117,13 +118,13 @@ func (s *splitter) matchDelta(c identityChanges) map[uint32]int {
 	for _, name := range unused {
 		if set := s.table.Sets[name]; set != nil && matchesIdentities(set.SetSpec) {
 			for key := range set.Elements {
-				delta[numberOf(key)]--
+				delta[identityNumberOf(key)]--
 			}
 		}
 	}
 	for _, e := range s.tx.AddElements {
 		if matchesIdentities(s.newSets[e.Set]) {
-			delta[numberOf(e.Key)]++
+			delta[identityNumberOf(e.Key)]++
 		}
 	}
 	return delta
@@ -131,13 +132,13 @@ func (s *splitter) matchDelta(c identityChanges) map[uint32]int {
 
 // checkRetiredNumbers requires a drain if the transaction would make a retired element take effect: by mapping an IP to
 // a number that is retired from a set, or by matching the number of an IP that is retired from a map.
-func (s *splitter) checkRetiredNumbers() {
+func (s *updateSplitter) checkRetiredNumbers() {
 	if len(s.retired.elements) == 0 {
 		return
 	}
 	revived, nowMapped, nowMatched := map[elementID]bool{}, map[uint32]bool{}, map[uint32]bool{}
 	for _, e := range s.revived.AddElements {
-		revived[idOf(e)] = true
+		revived[elementIDOf(e)] = true
 	}
 	for _, e := range s.tx.AddElements {
 		spec := s.newSets[e.Set]
@@ -148,7 +149,7 @@ func (s *splitter) checkRetiredNumbers() {
 		case mapsIdentities(spec):
 			nowMapped[e.Value.Priority] = true
 		case matchesIdentities(spec):
-			nowMatched[numberOf(e.Key)] = true
+			nowMatched[identityNumberOf(e.Key)] = true
 		}
 	}
 	for id := range s.retired.elements {
@@ -157,7 +158,7 @@ func (s *splitter) checkRetiredNumbers() {
 		case mapsIdentities(set.SetSpec):
 			s.needsDrain = s.needsDrain || nowMatched[set.Elements[id.key].Priority] || nowMatched[ruleset.Unknown]
 		default:
-			s.needsDrain = s.needsDrain || nowMapped[numberOf(id.key)]
+			s.needsDrain = s.needsDrain || nowMapped[identityNumberOf(id.key)]
 		}
 	}
 }

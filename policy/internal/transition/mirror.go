@@ -8,21 +8,21 @@ import (
 )
 
 // tableMirror is an in-memory copy of the kernel's table, with reference counts for identity numbers.
-type mirror struct {
+type tableMirror struct {
 	ruleset.Ruleset
-	matches   map[uint32]int // number of set elements that match each identity number
-	addresses map[uint32]int // number of IPs that map to each identity number
+	matchCounts map[uint32]int // number of set elements that match each identity number
+	ipCounts    map[uint32]int // number of IPs that map to each identity number
 }
 
 // newTableMirror returns a mirror that is initialized with a copy of r.
-func newMirror(r ruleset.Ruleset) mirror {
-	m := mirror{matches: map[uint32]int{}, addresses: map[uint32]int{}}
+func newTableMirror(r ruleset.Ruleset) tableMirror {
+	m := tableMirror{matchCounts: map[uint32]int{}, ipCounts: map[uint32]int{}}
 	m.Sets, m.Chains = make(map[string]*ruleset.Set, len(r.Sets)), make(map[string]*ruleset.Chain, len(r.Chains))
 	maps.Copy(m.Chains, r.Chains)
 	for name, set := range r.Sets {
 		m.Sets[name] = &ruleset.Set{SetSpec: set.SetSpec, Elements: make(map[ruleset.Key]ruleset.Value, len(set.Elements))}
 		for key, value := range set.Elements {
-			m.put(m.Sets[name], key, value)
+			m.putElement(m.Sets[name], key, value)
 		}
 	}
 	return m
@@ -30,7 +30,7 @@ func newMirror(r ruleset.Ruleset) mirror {
 
 // apply makes the changes of tx. It skips those that the kernel would refuse, because the caller then discards the
 // mirror.
-func (m mirror) apply(tx ruleset.Transaction) {
+func (m tableMirror) apply(tx ruleset.Transaction) {
 	for _, spec := range tx.AddSets {
 		if m.Sets[spec.Name] == nil {
 			m.Sets[spec.Name] = &ruleset.Set{SetSpec: spec, Elements: map[ruleset.Key]ruleset.Value{}}
@@ -43,12 +43,12 @@ func (m mirror) apply(tx ruleset.Transaction) {
 	}
 	for _, e := range tx.DeleteElements {
 		if set := m.Sets[e.Set]; set != nil {
-			m.remove(set, e.Key)
+			m.removeElement(set, e.Key)
 		}
 	}
 	for _, e := range tx.AddElements {
 		if set := m.Sets[e.Set]; set != nil {
-			m.put(set, e.Key, e.Value)
+			m.putElement(set, e.Key, e.Value)
 		}
 	}
 	for _, c := range tx.SetRules {
@@ -64,33 +64,33 @@ func (m mirror) apply(tx ruleset.Transaction) {
 	}
 }
 
-func (m mirror) deleteSet(name string) {
+func (m tableMirror) deleteSet(name string) {
 	if set := m.Sets[name]; set != nil {
 		for key, value := range set.Elements {
-			m.count(set.SetSpec, key, value, -1)
+			m.adjustRefCount(set.SetSpec, key, value, -1)
 		}
 		delete(m.Sets, name)
 	}
 }
 
-func (m mirror) put(set *ruleset.Set, key ruleset.Key, value ruleset.Value) {
-	m.remove(set, key)
+func (m tableMirror) putElement(set *ruleset.Set, key ruleset.Key, value ruleset.Value) {
+	m.removeElement(set, key)
 	set.Elements[key] = value
-	m.count(set.SetSpec, key, value, 1)
+	m.adjustRefCount(set.SetSpec, key, value, 1)
 }
 
-func (m mirror) remove(set *ruleset.Set, key ruleset.Key) {
+func (m tableMirror) removeElement(set *ruleset.Set, key ruleset.Key) {
 	if value, ok := set.Elements[key]; ok {
 		delete(set.Elements, key)
-		m.count(set.SetSpec, key, value, -1)
+		m.adjustRefCount(set.SetSpec, key, value, -1)
 	}
 }
 
-func (m mirror) count(set ruleset.SetSpec, key ruleset.Key, value ruleset.Value, delta int) {
-	counts, number := m.addresses, value.Priority
+func (m tableMirror) adjustRefCount(set ruleset.SetSpec, key ruleset.Key, value ruleset.Value, delta int) {
+	counts, number := m.ipCounts, value.Priority
 	switch {
 	case matchesIdentities(set):
-		counts, number = m.matches, numberOf(key)
+		counts, number = m.matchCounts, identityNumberOf(key)
 	case !mapsIdentities(set):
 		return
 	}
@@ -100,7 +100,9 @@ func (m mirror) count(set ruleset.SetSpec, key ruleset.Key, value ruleset.Value,
 }
 
 // isBaseChain reports whether the table has a base chain of that name.
-func (m mirror) isBase(name string) bool { return m.Chains[name] != nil && m.Chains[name].Hook != nil }
+func (m tableMirror) isBaseChain(name string) bool {
+	return m.Chains[name] != nil && m.Chains[name].Hook != nil
+}
 
 // mapsIdentities reports whether a set maps IPs to identity numbers.
 func mapsIdentities(set ruleset.SetSpec) bool { return set.Data == ruleset.TypeClassID }
@@ -111,7 +113,7 @@ func matchesIdentities(set ruleset.SetSpec) bool {
 }
 
 // identityNumberOf returns the identity number with which a key starts.
-func numberOf(key ruleset.Key) uint32 {
+func identityNumberOf(key ruleset.Key) uint32 {
 	var number [4]byte
 	copy(number[:], key.Low)
 	return binary.BigEndian.Uint32(number[:])

@@ -20,37 +20,37 @@ type Epoch uint64
 // Planner plans the updates of one table. It assumes that the caller writes every step; after an error, the caller
 // reads the table and creates a new Planner. It is not safe for concurrent use.
 type Planner struct {
-	fits    func(ruleset.Transaction) bool
-	table   mirror // the kernel's table, including retired objects
-	retired retired
+	fitsOneCommit func(ruleset.Transaction) bool
+	table         tableMirror // the kernel's table, including retired objects
+	retired       retiredObjects
 
-	epoch     Epoch              // sequence number of the latest update
-	undrained map[Epoch]exposure // updates that a packet still in flight may have started before
+	epoch     Epoch                    // sequence number of the latest update
+	undrained map[Epoch]visibleChanges // updates that a packet still in flight may have started before
 }
 
 // New returns a Planner for a table with the given contents. fits reports whether a transaction can be written in one
 // commit.
 func New(have ruleset.Ruleset, fits func(ruleset.Transaction) bool) *Planner {
-	return &Planner{fits: fits, table: newMirror(have), retired: newRetired(), undrained: map[Epoch]exposure{}}
+	return &Planner{fitsOneCommit: fits, table: newTableMirror(have), retired: newRetiredObjects(), undrained: map[Epoch]visibleChanges{}}
 }
 
 // Plan returns the steps that apply tx. The new ruleset is in effect after the last one.
 func (p *Planner) Plan(tx ruleset.Transaction) []Step {
 	if tx.Replace || len(p.table.Chains)+len(p.table.Sets) == 0 {
-		return p.create(tx)
+		return p.planCreation(tx)
 	}
 	var steps []Step
-	u := p.split(tx)
+	u := p.splitIntoPhases(tx)
 	if epoch, pending := p.Pending(); pending && (u.needsCopies || u.needsDrain) {
 		steps = append(steps, Step{Drain: true, Transaction: p.Release(epoch)})
-		u = p.split(tx)
+		u = p.splitIntoPhases(tx)
 	}
 	p.epoch++
 	if u.needsCopies {
 		abandoned, rest := p.abandonedCopies(tx)
-		return slices.Concat(steps, p.record(Step{Drain: !abandoned.Empty(), Transaction: abandoned}), p.throughCopies(rest))
+		return slices.Concat(steps, p.recordSteps(Step{Drain: !abandoned.Empty(), Transaction: abandoned}), p.planThroughCopies(rest))
 	}
-	return append(steps, p.inPlace(u)...)
+	return append(steps, p.planInPlace(u)...)
 }
 
 // Pending reports whether earlier updates left work that must wait for packets in flight. If so, the caller waits for
@@ -62,26 +62,26 @@ func (p *Planner) Pending() (Epoch, bool) {
 // Release records that no packet from before the given update is in flight. It returns the transaction that deletes
 // what that update and earlier ones retired.
 func (p *Planner) Release(drained Epoch) ruleset.Transaction {
-	maps.DeleteFunc(p.undrained, func(epoch Epoch, _ exposure) bool { return epoch <= drained })
-	tx := p.retired.take(drained)
+	maps.DeleteFunc(p.undrained, func(epoch Epoch, _ visibleChanges) bool { return epoch <= drained })
+	tx := p.retired.takeUpTo(drained)
 	p.table.apply(tx)
 	return tx
 }
 
-func (p *Planner) inPlace(u update) []Step {
-	if !u.exposed.empty() {
-		p.undrained[p.epoch] = u.exposed
+func (p *Planner) planInPlace(u phasedUpdate) []Step {
+	if !u.visible.empty() {
+		p.undrained[p.epoch] = u.visible
 	}
-	p.retired.remove(u.revived)
+	p.retired.revive(u.revived)
 	p.retired.add(u.retire, p.epoch)
 	// A packet that is delayed across both commits can see a chain's new rules, so it must not carry an identity that
 	// it looked up before the first commit.
-	drain := u.preparesIdentities && u.exposed.editsRules()
-	return p.record(Step{Transaction: u.prepare}, Step{drain, u.activate})
+	drain := u.preparesIdentities && u.visible.editsRules()
+	return p.recordSteps(Step{Transaction: u.prepare}, Step{drain, u.activate})
 }
 
 // recordSteps applies steps to the mirror, and returns those that write something or drain.
-func (p *Planner) record(steps ...Step) []Step {
+func (p *Planner) recordSteps(steps ...Step) []Step {
 	var planned []Step
 	for _, s := range steps {
 		if s.Drain || !s.Empty() {
@@ -94,23 +94,23 @@ func (p *Planner) record(steps ...Step) []Step {
 
 // planCreation plans a table that is new or must be replaced. If that takes more than one commit, the first one writes
 // only the fixed chains and the address ranges, which let no pod traffic pass.
-func (p *Planner) create(tx ruleset.Transaction) []Step {
+func (p *Planner) planCreation(tx ruleset.Transaction) []Step {
 	p.epoch++
-	p.table, p.retired = newMirror(ruleset.Ruleset{}), newRetired()
-	if p.fits(tx) {
-		return p.record(Step{Transaction: tx})
+	p.table, p.retired = newTableMirror(ruleset.Ruleset{}), newRetiredObjects()
+	if p.fitsOneCommit(tx) {
+		return p.recordSteps(Step{Transaction: tx})
 	}
-	want := newMirror(ruleset.Ruleset{})
+	want := newTableMirror(ruleset.Ruleset{})
 	want.apply(tx)
-	closed := ruleset.Diff(ruleset.Ruleset{}, skeleton(want.Ruleset))
+	closed := ruleset.Diff(ruleset.Ruleset{}, closedSkeleton(want.Ruleset))
 	closed.Replace = tx.Replace
-	steps := p.record(Step{Transaction: closed})
-	return append(steps, p.throughCopies(ruleset.Diff(p.table.Ruleset, want.Ruleset))...)
+	steps := p.recordSteps(Step{Transaction: closed})
+	return append(steps, p.planThroughCopies(ruleset.Diff(p.table.Ruleset, want.Ruleset))...)
 }
 
 // closedSkeleton returns the part of r that is reachable without the elements of maps. Only sets of address ranges keep
 // their elements, so no pod's interface is open.
-func skeleton(r ruleset.Ruleset) ruleset.Ruleset {
+func closedSkeleton(r ruleset.Ruleset) ruleset.Ruleset {
 	part := ruleset.Ruleset{Sets: maps.Clone(r.Sets), Chains: maps.Clone(r.Chains)}
 	for name, set := range r.Sets {
 		if !set.Interval || len(set.Key) > 1 {
@@ -118,7 +118,7 @@ func skeleton(r ruleset.Ruleset) ruleset.Ruleset {
 		}
 	}
 	used := reachable(part)
-	maps.DeleteFunc(part.Sets, func(name string, _ *ruleset.Set) bool { return !used[object{setKind, name}] })
-	maps.DeleteFunc(part.Chains, func(name string, _ *ruleset.Chain) bool { return !used[object{chainKind, name}] })
+	maps.DeleteFunc(part.Sets, func(name string, _ *ruleset.Set) bool { return !used[objectID{setKind, name}] })
+	maps.DeleteFunc(part.Chains, func(name string, _ *ruleset.Chain) bool { return !used[objectID{chainKind, name}] })
 	return part
 }

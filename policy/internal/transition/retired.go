@@ -14,23 +14,23 @@ type elementID struct {
 	key ruleset.Key
 }
 
-func idOf(e ruleset.ElementChange) elementID { return elementID{e.Set, e.Key} }
+func elementIDOf(e ruleset.ElementChange) elementID { return elementID{e.Set, e.Key} }
 
 // retiredObjects holds the objects that the ruleset no longer contains but that packets in flight may still use. Each
 // maps to the epoch of the update that removed it.
-type retired struct {
+type retiredObjects struct {
 	chains, sets map[string]Epoch
 	elements     map[elementID]Epoch
 }
 
-func newRetired() retired {
-	return retired{chains: map[string]Epoch{}, sets: map[string]Epoch{}, elements: map[elementID]Epoch{}}
+func newRetiredObjects() retiredObjects {
+	return retiredObjects{chains: map[string]Epoch{}, sets: map[string]Epoch{}, elements: map[elementID]Epoch{}}
 }
 
-func (r retired) empty() bool { return len(r.chains)+len(r.sets)+len(r.elements) == 0 }
+func (r retiredObjects) empty() bool { return len(r.chains)+len(r.sets)+len(r.elements) == 0 }
 
 // add retires the objects that tx deletes.
-func (r retired) add(tx ruleset.Transaction, epoch Epoch) {
+func (r retiredObjects) add(tx ruleset.Transaction, epoch Epoch) {
 	for _, name := range tx.DeleteChains {
 		r.chains[name] = epoch
 	}
@@ -38,12 +38,12 @@ func (r retired) add(tx ruleset.Transaction, epoch Epoch) {
 		r.sets[name] = epoch
 	}
 	for _, e := range tx.DeleteElements {
-		r.elements[idOf(e)] = epoch
+		r.elements[elementIDOf(e)] = epoch
 	}
 }
 
 // revive cancels the deletion of the objects that tx adds.
-func (r retired) remove(tx ruleset.Transaction) {
+func (r retiredObjects) revive(tx ruleset.Transaction) {
 	for _, spec := range tx.AddChains {
 		delete(r.chains, spec.Name)
 	}
@@ -51,16 +51,16 @@ func (r retired) remove(tx ruleset.Transaction) {
 		delete(r.sets, spec.Name)
 	}
 	for _, e := range tx.AddElements {
-		delete(r.elements, idOf(e))
+		delete(r.elements, elementIDOf(e))
 	}
 }
 
 // takeUpTo removes the objects retired in or before an epoch, and returns the transaction that deletes them.
-func (r retired) take(upTo Epoch) ruleset.Transaction {
-	tx := ruleset.Transaction{DeleteChains: takeDue(r.chains, upTo), DeleteSets: takeDue(r.sets, upTo)}
+func (r retiredObjects) takeUpTo(upTo Epoch) ruleset.Transaction {
+	tx := ruleset.Transaction{DeleteChains: takeRetiredUpTo(r.chains, upTo), DeleteSets: takeRetiredUpTo(r.sets, upTo)}
 	slices.Sort(tx.DeleteChains)
 	slices.Sort(tx.DeleteSets)
-	for _, id := range takeDue(r.elements, upTo) {
+	for _, id := range takeRetiredUpTo(r.elements, upTo) {
 		if _, withSet := slices.BinarySearch(tx.DeleteSets, id.set); !withSet {
 			tx.DeleteElements = append(tx.DeleteElements, ruleset.ElementChange{Set: id.set, Key: id.key})
 		}
@@ -69,7 +69,7 @@ func (r retired) take(upTo Epoch) ruleset.Transaction {
 	return tx
 }
 
-func takeDue[K comparable](objects map[K]Epoch, upTo Epoch) []K {
+func takeRetiredUpTo[K comparable](objects map[K]Epoch, upTo Epoch) []K {
 	var due []K
 	maps.DeleteFunc(objects, func(k K, retiredAt Epoch) bool {
 		if retiredAt <= upTo {

@@ -7,40 +7,40 @@ import (
 )
 
 // phasedUpdate is a transaction divided into the phases of an in-place update: prepare, activate and retire.
-type update struct {
+type phasedUpdate struct {
 	prepare, activate ruleset.Transaction
 	retire            ruleset.Transaction // deletions that wait until packets in flight have drained
 	revived           ruleset.Transaction // additions of retired objects, which are still in the kernel
 
-	exposed            exposure
+	visible            visibleChanges
 	preparesIdentities bool // prepare adds IPs to the identity maps
 	needsDrain         bool // the transaction conflicts with a retired object, or with a packet that may be in flight
 	needsCopies        bool // the transaction cannot be applied in place
 }
 
 // updateSplitter divides one transaction into phases. It does not modify the Planner.
-type splitter struct {
+type updateSplitter struct {
 	*Planner
-	update
+	phasedUpdate
 	tx      ruleset.Transaction
 	newSets map[string]ruleset.SetSpec // sets that tx adds, including retired ones that it revives
 }
 
-func (p *Planner) split(tx ruleset.Transaction) update {
-	s := splitter{Planner: p, tx: tx, newSets: make(map[string]ruleset.SetSpec, len(tx.AddSets))}
+func (p *Planner) splitIntoPhases(tx ruleset.Transaction) phasedUpdate {
+	s := updateSplitter{Planner: p, tx: tx, newSets: make(map[string]ruleset.SetSpec, len(tx.AddSets))}
 	s.splitChains()
 	s.splitSets()
 	s.splitIdentities(s.splitElements())
-	var earlier exposure
+	var earlier visibleChanges
 	for _, e := range p.undrained {
 		earlier = earlier.union(e)
 	}
-	s.needsDrain = s.needsDrain || !s.exposed.mayFollow(earlier)
-	s.needsCopies = s.needsCopies || !s.exposed.atomic() || !p.fits(s.activate)
-	return s.update
+	s.needsDrain = s.needsDrain || !s.visible.mayFollow(earlier)
+	s.needsCopies = s.needsCopies || !s.visible.atomic() || !p.fitsOneCommit(s.activate)
+	return s.phasedUpdate
 }
 
-func (s *splitter) splitChains() {
+func (s *updateSplitter) splitChains() {
 	added := make(map[string]bool, len(s.tx.AddChains))
 	rules := make(map[string][]ruleset.Rule, len(s.tx.SetRules))
 	for _, c := range s.tx.SetRules {
@@ -62,7 +62,7 @@ func (s *splitter) splitChains() {
 		case !added[c.Name]:
 			s.activate.SetRules = append(s.activate.SetRules, c)
 			if isPolicyChain(c.Name) {
-				s.exposed.edit(object{chainKind, c.Name})
+				s.visible.recordEdit(objectID{chainKind, c.Name})
 			} else if !isIndependentChain(c.Name) {
 				s.needsCopies = true
 			}
@@ -71,12 +71,12 @@ func (s *splitter) splitChains() {
 		}
 	}
 	for _, name := range s.tx.DeleteChains {
-		s.needsCopies = s.needsCopies || s.table.Chains[name] == nil || s.table.isBase(name)
+		s.needsCopies = s.needsCopies || s.table.Chains[name] == nil || s.table.isBaseChain(name)
 	}
 	s.retire.DeleteChains = s.tx.DeleteChains
 }
 
-func (s *splitter) splitSets() {
+func (s *updateSplitter) splitSets() {
 	missing := map[string]int{} // for each revived set, how many of its old elements tx does not add again
 	for _, spec := range s.tx.AddSets {
 		s.newSets[spec.Name] = spec
@@ -105,9 +105,9 @@ func (s *splitter) splitSets() {
 
 // splitElements assigns element changes to phases, except for those in existing identity maps and sets, which it
 // returns.
-func (s *splitter) splitElements() (changes identityChanges) {
+func (s *updateSplitter) splitElements() (changes identityChanges) {
 	toggled := s.toggledAddresses()
-	s.exposed.attachments = len(toggled) > 0
+	s.visible.attachmentsChanged = len(toggled) > 0
 	assign := func(e ruleset.ElementChange, direct, toMaps, toSets *[]ruleset.ElementChange) {
 		role := roleOther
 		if set := s.table.Sets[e.Set]; set != nil {
@@ -121,11 +121,11 @@ func (s *splitter) splitElements() (changes identityChanges) {
 		default:
 			*direct = append(*direct, e)
 		}
-		s.exposed.dispatch = s.exposed.dispatch || role == roleDispatch && toggled[e.Key.Low] == 0
+		s.visible.entryChainsChanged = s.visible.entryChainsChanged || role == roleDispatch && toggled[e.Key.Low] == 0
 		s.needsCopies = s.needsCopies || role == roleOther
 	}
 	for _, e := range s.tx.DeleteElements {
-		assign(e, &s.activate.DeleteElements, &changes.unmapped, &changes.unmatched)
+		assign(e, &s.activate.DeleteElements, &changes.mapDeletes, &changes.setDeletes)
 	}
 	for _, e := range s.tx.AddElements {
 		_, isNew := s.newSets[e.Set]
@@ -137,23 +137,23 @@ func (s *splitter) splitElements() (changes identityChanges) {
 		case isNew:
 			s.prepare.AddElements = append(s.prepare.AddElements, e)
 		default:
-			assign(e, &s.activate.AddElements, &changes.mapped, &changes.matched)
+			assign(e, &s.activate.AddElements, &changes.mapAdds, &changes.setAdds)
 		}
 	}
 	return changes
 }
 
 // isRetired reports whether an element's key or its set is retired.
-func (s *splitter) isRetired(e ruleset.ElementChange) bool {
+func (s *updateSplitter) isRetired(e ruleset.ElementChange) bool {
 	_, set := s.retired.sets[e.Set]
-	_, element := s.retired.elements[idOf(e)]
+	_, element := s.retired.elements[elementIDOf(e)]
 	return set || element
 }
 
 // toggledAddresses returns a nonzero value for each pod IP that the transaction attaches or detaches. Changes to the
 // entry chains of such IPs need no ordering, because rules check that the interface is open both before and after they
 // evaluate its policies.
-func (s *splitter) toggledAddresses() map[string]int {
+func (s *updateSplitter) toggledAddresses() map[string]int {
 	toggled := map[string]int{}
 	for delta, elements := range map[int][]ruleset.ElementChange{1: s.tx.AddElements, -1: s.tx.DeleteElements} {
 		for _, e := range elements {

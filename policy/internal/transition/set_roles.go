@@ -7,11 +7,11 @@ import (
 )
 
 // setRole classifies a set by its part in a packet's verdict, which determines how its elements may be updated.
-type role uint8
+type setRole uint8
 
 const (
 	// roleOther is for sets that a packet may read together with others. They change only through copies.
-	roleOther role = iota
+	roleOther setRole = iota
 	// roleIndependent is for sets whose old and new elements are both safe with any policy state.
 	roleIndependent
 	// roleDispatch is for sets that select a local pod's entry chain by the pod's IP.
@@ -22,7 +22,7 @@ const (
 	roleIdentitySet
 )
 
-func roleOf(set ruleset.SetSpec) role {
+func roleOf(set ruleset.SetSpec) setRole {
 	switch set.Name {
 	case ruleset.SetOpened, ruleset.SetPods4, ruleset.SetPods6, ruleset.SetSelf4, ruleset.SetSelf6,
 		ruleset.SetPerPacket4, ruleset.SetPerPacket6, ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6:
@@ -35,7 +35,7 @@ func roleOf(set ruleset.SetSpec) role {
 		return roleDispatch
 	}
 	switch {
-	case isPathMTU(set.Name):
+	case isPathMTUObject(set.Name):
 		return roleIndependent
 	case mapsIdentities(set):
 		return roleIdentityMap
@@ -55,10 +55,10 @@ func isPolicyChain(name string) bool {
 // isIndependentChain reports whether a chain's rules may be replaced in place: those of the fast path, of connection
 // rate limits and of confirmed path MTUs.
 func isIndependentChain(name string) bool {
-	return isFastPath(name) || isPathMTU(name) || strings.HasPrefix(name, "limit_")
+	return isFastPathChain(name) || isPathMTUObject(name) || strings.HasPrefix(name, "limit_")
 }
 
-func isFastPath(name string) bool {
+func isFastPathChain(name string) bool {
 	switch name {
 	case ruleset.ChainFastPath, ruleset.ChainStampEgress, ruleset.ChainStampIngress, ruleset.ChainRecheckForward, ruleset.ChainRecheckOutput:
 		return true
@@ -66,6 +66,6 @@ func isFastPath(name string) bool {
 	return false
 }
 
-func isPathMTU(name string) bool {
+func isPathMTUObject(name string) bool {
 	return strings.HasPrefix(name, ruleset.MapProved4) || strings.HasPrefix(name, ruleset.MapProved6)
 }
