@@ -10,7 +10,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// addrRange is addresses of one family, both ends included.
+// addrRange is an inclusive range of IP addresses of one family.
 type addrRange struct{ from, to netip.Addr }
 
 func prefixRange(p netip.Prefix) addrRange {
@@ -23,20 +23,20 @@ func prefixRange(p netip.Prefix) addrRange {
 	return addrRange{p.Addr(), to}
 }
 
-// part is the range as a field of a key.
+// keyPart returns the range as one field of an nftables set key.
 func (r addrRange) part() ruleset.Part { return ruleset.RangePart(r.from, r.to) }
 
 func (r addrRange) contains(a netip.Addr) bool {
 	return a.BitLen() == r.from.BitLen() && r.from.Compare(a) <= 0 && a.Compare(r.to) <= 0
 }
 
-// within says whether one of the ranges, which are sorted and disjoint, contains an address.
+// rangesContain reports whether any of the ranges, which must be sorted and disjoint, contains a.
 func within(rs []addrRange, a netip.Addr) bool {
 	i, begins := slices.BinarySearchFunc(rs, a, func(r addrRange, a netip.Addr) int { return r.from.Compare(a) })
 	return begins || i > 0 && rs[i-1].contains(a)
 }
 
-// mergeRanges sorts, and joins what overlaps or touches: the kernel refuses intervals that overlap.
+// mergeRanges sorts rs in place and merges overlapping and adjacent ranges. The kernel rejects overlapping intervals.
 func mergeRanges(rs []addrRange) []addrRange {
 	slices.SortFunc(rs, func(a, b addrRange) int { return a.from.Compare(b.from) })
 	var out []addrRange
@@ -52,7 +52,7 @@ func mergeRanges(rs []addrRange) []addrRange {
 	return out
 }
 
-// touches says that b, which does not begin before a, begins within a or directly after it.
+// overlapsOrAdjoins reports whether b starts within a or directly after it. b must not start before a.
 func touches(a, b addrRange) bool {
 	if a.to.BitLen() != b.from.BitLen() {
 		return false
@@ -61,7 +61,7 @@ func touches(a, b addrRange) bool {
 	return !next.IsValid() || b.from.Compare(next) <= 0
 }
 
-// subtract takes holes out of a range.
+// subtractRanges returns the parts of r that are in none of the holes.
 func subtract(r addrRange, holes []addrRange) []addrRange {
 	var out []addrRange
 	for _, h := range mergeRanges(holes) {
@@ -79,7 +79,8 @@ func subtract(r addrRange, holes []addrRange) []addrRange {
 	return append(out, r)
 }
 
-// nodeRanges is the addresses of the nodes that a peer of a rule of an action selects.
+// nodeRanges returns the IPs of the nodes that a node peer selects. Which of a node's IPs count depends on the rule's
+// action.
 func nodeRanges(p policy.Peer, by policy.Action, nodes []policy.Node) []addrRange {
 	var out []addrRange
 	for _, n := range nodes {
@@ -92,7 +93,7 @@ func nodeRanges(p policy.Peer, by policy.Action, nodes []policy.Node) []addrRang
 	return out
 }
 
-// blockRanges is a block without its holes.
+// blockRanges returns the ranges of an ipBlock: its CIDR minus its exceptions.
 func blockRanges(b policy.Block) []addrRange {
 	if !b.CIDR.IsValid() {
 		return nil
@@ -104,8 +105,8 @@ func blockRanges(b policy.Block) []addrRange {
 	return subtract(prefixRange(b.CIDR), holes)
 }
 
-// withNodes puts the nodes' mesh addresses into the ranges of blocks, which are merged, or takes them out, as the nodes' own
-// addresses are.
+// alignMeshIPs adjusts the merged ranges of ipBlocks so that they contain a node's mesh IP exactly if they contain the
+// node's underlying IP.
 func withNodes(blocks []addrRange, by policy.Action, nodes []policy.Node) []addrRange {
 	var in, out []addrRange
 	for _, n := range nodes {
@@ -133,17 +134,18 @@ func withNodes(blocks []addrRange, by policy.Action, nodes []policy.Node) []addr
 	return in
 }
 
-// box is addresses and ports of a protocol: an element of an interval set over both.
+// addrPortRange is a range of IPs combined with a range of ports: one element of a concatenated interval set.
 type box struct {
 	addr addrRange
 	port portRange
 }
 
-// maxOverlap bounds what disjoint makes of boxes that overlap.
+// maxOverlap limits the work spent on splitting overlapping ranges, counted as overlaps summed over all pieces.
 const maxOverlap = 1 << 16
 
-// disjoint cuts boxes so that they cover the same and none overlaps another: the kernel refuses such elements, or not,
-// depending on their order. The work grows with the square of how much they overlap: it says no where that is too much.
+// makeDisjoint splits ranges so that they cover the same IPs and ports but do not overlap. Whether the kernel rejects
+// overlapping elements depends on their order. The work is quadratic in the amount of overlap, so makeDisjoint gives up
+// and returns false beyond maxOverlap.
 func disjoint(boxes []box) ([]box, bool) {
 	var out []box
 	work := 0
@@ -170,13 +172,14 @@ func protocolsOf(boxes []box) []uint8 {
 	return slices.Compact(ps)
 }
 
-// slabs cuts boxes of one protocol and family at every address at which one of them begins or ends, and joins the
-// ports within each slab, then neighbouring slabs with the same ports. It sorts boxes, and counts its work.
+// splitByAddress makes ranges of one protocol and IP family disjoint. It splits them at every IP where one starts or
+// ends, merges the ports within each piece, and then merges adjacent pieces with equal ports. It sorts boxes in place,
+// adds its cost to work, and returns false if that exceeds maxOverlap.
 func slabs(boxes []box, work *int) ([]box, bool) {
 	slices.SortFunc(boxes, func(a, b box) int { return a.addr.from.Compare(b.addr.from) })
-	var out, open []box // open: those that the slab at hand is within
+	var out, open []box // open holds the ranges that contain the current piece
 	var last []portRange
-	first := 0 // in out: where the last slab begins
+	first := 0 // index in out of the previous piece's first element
 	for _, r := range cuts(boxes) {
 		open = slices.DeleteFunc(open, func(b box) bool { return b.addr.to.Less(r.from) })
 		for len(boxes) > 0 && boxes[0].addr.from == r.from {
@@ -208,7 +211,7 @@ func portsOf(boxes []box) []portRange {
 	return mergePorts(ports)
 }
 
-// cuts is the ranges between the addresses at which boxes begin and end.
+// addressPieces returns the consecutive IP ranges between the points where any of the boxes starts or ends.
 func cuts(boxes []box) []addrRange {
 	var starts []netip.Addr
 	for _, b := range boxes {

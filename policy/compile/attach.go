@@ -10,31 +10,32 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// attached is an attachment and what of it is in the ruleset.
+// attachmentState is an Attachment together with the chains and elements that it contributes to the ruleset.
 type attached struct {
 	Attachment
 	ingress, egress way
-	switchovers     []switchover // when that changes
-	shared          []string     // the chains that lead to those of policies
+	switchovers     []switchover // upcoming changes of ingress and egress due to scheduled policies
+	shared          []string     // the entry chains and timed chains that it holds a reference to
 	elements        []ruleset.ElementChange
 }
 
-// way is the chains that decide one direction of a pod's traffic. Either may be nil.
+// tierChains holds the policy chains for one direction of a pod's traffic. Either may be nil.
 type way struct {
 	admin *chain
-	rest  *chain // of NetworkPolicies, or else of the Baseline tier
+	rest  *chain // the NetworkPolicy chain, or the Baseline chain if there is none
 }
 
 func (w way) bound() bool { return w.admin != nil || w.rest != nil }
 
-// ever says whether something holds for an attachment now or at one of its switchovers.
+// atAnyTime reports whether pred is true for the attachment's current chains, or for those after any scheduled
+// switchover.
 func (a *attached) ever(holds func(ingress, egress way) bool) bool {
 	return holds(a.ingress, a.egress) || slices.ContainsFunc(a.switchovers, func(t switchover) bool { return holds(t.ingress, t.egress) })
 }
 
 func isSubject(ingress, egress way) bool { return ingress.bound() || egress.bound() }
 
-// baseline is the rest where that is the Baseline tier.
+// baselineChain returns the chain of the Baseline tier, or nil if there is none or NetworkPolicies override it.
 func (w way) baseline() *chain {
 	if w.rest == nil || w.rest.tier != policy.Baseline {
 		return nil
@@ -42,7 +43,8 @@ func (w way) baseline() *chain {
 	return w.rest
 }
 
-// repin says again who has these addresses. Of several attachments that claim one, the first by name has it.
+// repinAddresses binds each address to the pod of the attachment that owns it, in the identity table. If several
+// attachments claim an address, the one whose interface name sorts first owns it.
 func (c *Compiler) repin(addresses []netip.Addr) {
 	for _, addr := range addresses {
 		claims := c.claims[addr]
@@ -59,7 +61,8 @@ func (c *Compiler) repin(addresses []netip.Addr) {
 	}
 }
 
-// attach brings an attachment that was cleared up to date. Its pod and the pod's namespace must be known for it to be open.
+// installAttachment adds the chains and elements of a cleared attachment to the ruleset. The interface stays closed
+// until its pod and the pod's namespace are known.
 func (c *Compiler) attach(a *attached) {
 	subject := c.table.Match(a.Pod, a.UID)
 	if subject == nil {
@@ -79,7 +82,7 @@ func (c *Compiler) attach(a *attached) {
 	}
 }
 
-// clear takes an attachment out of the ruleset.
+// clearAttachment removes an attachment's elements from the ruleset and releases its chains.
 func (c *Compiler) clear(a *attached) {
 	for _, e := range a.elements {
 		c.want.delete(e.Set, e.Key)
@@ -92,7 +95,7 @@ func (c *Compiler) clear(a *attached) {
 	a.ingress, a.egress, a.switchovers = way{}, way{}, nil
 }
 
-// chains are those that decide the attachment's traffic. Each may be nil.
+// chains returns the attachment's current and scheduled policy chains. Entries may be nil.
 func (a *attached) chains() []*chain {
 	all := []*chain{a.ingress.admin, a.ingress.rest, a.egress.admin, a.egress.rest}
 	for _, t := range a.switchovers {

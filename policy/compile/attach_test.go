@@ -23,8 +23,9 @@ func elements(r ruleset.Ruleset, set string) []string {
 	return out
 }
 
-// TestAttachmentWaitsForItsPod: nothing opens before pod and namespace are known, a pod of the same name is not it, and
-// its chains are in the transaction that opens it.
+// TestAttachmentOpensOnlyWhenPodIsKnown checks that an interface stays closed until its pod and namespace are known,
+// that a pod with the same name but another UID does not open it, and that the transaction which opens it also installs
+// its policies.
 func TestAttachmentWaitsForItsPod(t *testing.T) {
 	in := coffee()
 	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "deny", Subject: selector(t, "*"), Ingress: isolate()}}
@@ -71,7 +72,8 @@ func TestAttachmentWaitsForItsPod(t *testing.T) {
 	}
 }
 
-// TestLocalAddressNeedsNoStatus: peers on this node are known by their attachment, before the API tells their address.
+// TestLocalPodIPComesFromAttachment checks that a local pod is mapped to its identity before its IP appears in its
+// status.
 func TestLocalAddressNeedsNoStatus(t *testing.T) {
 	in := coffee()
 	in.Pods[2].Addresses = nil
@@ -85,7 +87,8 @@ func TestLocalAddressNeedsNoStatus(t *testing.T) {
 	}
 }
 
-// TestNamedPortInBlock: a block stands for the pods in it too, and a port name for what it means in each of them.
+// TestNamedPortResolvesPerPodInIPBlock checks that an ipBlock with a named port matches each pod in the block on that
+// pod's own port number.
 func TestNamedPortInBlock(t *testing.T) {
 	in := coffee()
 	in.Policies = []policy.Policy{{
@@ -126,7 +129,8 @@ func TestNamedPortInBlock(t *testing.T) {
 	}
 }
 
-// TestNothingStays: after everything went, the ruleset is that of a new compiler and nothing is remembered.
+// TestDeletingAllInputLeavesNoState checks that after all objects are deleted, the ruleset equals that of a new
+// Compiler and all indexes are empty.
 func TestNothingStays(t *testing.T) {
 	empty := NewCompiler().Ruleset().String()
 	for seed := range uint64(60) {
@@ -152,7 +156,8 @@ func TestNothingStays(t *testing.T) {
 	}
 }
 
-// TestRestOfTheWorldCostsNothing: a pod that no local rule names is not in the ruleset.
+// TestUnselectedPodAddsNoElements checks that a remote pod that no local rule selects is not in the ruleset, and that a
+// selected pod with a known identity adds exactly one element.
 func TestRestOfTheWorldCostsNothing(t *testing.T) {
 	in := coffee()
 	in.Policies = []policy.Policy{{
@@ -177,8 +182,8 @@ func TestRestOfTheWorldCostsNothing(t *testing.T) {
 	}
 }
 
-// TestAddressGoesToAnotherAttachment: two claim one address, and the one that has it loses it to the other, which must
-// not lose its place among the subjects by that.
+// TestAddressMovingBetweenAttachmentsKeepsPolicies checks that an IP stays subject to its policies when a second
+// attachment takes it over from the first.
 func TestAddressGoesToAnotherAttachment(t *testing.T) {
 	in := coffee()
 	in.Policies = []policy.Policy{{Namespace: "coffee", Name: "deny", Subject: selector(t, "*"), Ingress: isolate()}}
@@ -187,7 +192,7 @@ func TestAddressGoesToAnotherAttachment(t *testing.T) {
 	first.Interface = "kith-0000000001"
 	in.Attachments = []Attachment{first, second}
 	want := Compile(in)
-	for range 32 { // attachments are settled in no order
+	for range 32 { // attachments are processed in map order, so repeat
 		c := CompilerOf(Input{Pods: in.Pods, Namespaces: in.Namespaces, Policies: in.Policies, Attachments: in.Attachments[1:], Network: in.Network})
 		c.Commit()
 		c.PutAttachment(first)

@@ -8,12 +8,13 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// audits are the policies in audit mode. They are kept apart from all others, so that nothing of what is written can be made of them:
-// only Part returns them.
+// auditState holds the policies in audit mode. They are stored separately from enforced policies so that they can never
+// reach the ruleset. Only Part returns them.
 type audits struct {
-	policies map[string]map[policy.Name]policy.Policy // by namespace
-	modes    map[string]string                        // what Namespaces say of theirs, where they say something
-	ahead    map[string]bool                          // the namespaces of policies that ChangePolicy kept enforced
+	policies map[string]map[policy.Name]policy.Policy // keyed by namespace
+	modes    map[string]string                        // the mode of each Namespace that sets one
+	// namespaces in which ChangePolicy deferred a switch to audit mode
+	ahead map[string]bool
 }
 
 func newAudits() audits {
@@ -41,8 +42,9 @@ func (a audits) count() (n int) {
 	return n
 }
 
-// ChangePolicy is PutPolicy for one whose Namespace may say something else by now. If it is enforced, and nothing but its Namespace's mode
-// would end that, it stays enforced until SettleNamespace, and ChangePolicy reports that it waits.
+// ChangePolicy is PutPolicy for callers whose copy of the policy's Namespace may be stale. If the policy is currently
+// enforced and only the Namespace's mode would put it in audit mode, it stays enforced until SettleNamespace is called,
+// and ChangePolicy returns true.
 func (c *Compiler) ChangePolicy(p policy.Policy) (waits bool) {
 	_, enforced := c.policies[p.Key()]
 	if !enforced || p.Mode != policy.Unsaid || !p.InAudit(c.audits.modes[p.Namespace]) {
@@ -54,15 +56,15 @@ func (c *Compiler) ChangePolicy(p policy.Policy) (waits bool) {
 	return true
 }
 
-// SettleNamespace has the mode that is known of a namespace count for all policies in it.
+// SettleNamespace applies the namespace's current mode to the policies that ChangePolicy kept enforced.
 func (c *Compiler) SettleNamespace(name string) {
 	if c.audits.ahead[name] {
 		c.putAgain(name)
 	}
 }
 
-// setMode takes in what a Namespace says of its NetworkPolicies. Those that are enforced from now on are as if they were made now,
-// the others as if they were deleted.
+// setNamespaceMode records the default mode that a Namespace sets for its NetworkPolicies. Policies that become
+// enforced are compiled as if they were just created, and those that become audited as if they were deleted.
 func (c *Compiler) setMode(namespace, mode string) {
 	before := c.audits.modes[namespace]
 	c.audits.modes[namespace] = mode
@@ -85,7 +87,7 @@ func (c *Compiler) putAgain(namespace string) {
 	}
 }
 
-// setModes does so for exactly these Namespaces.
+// replaceNamespaceModes records the modes of the given Namespaces, and clears the modes of all others.
 func (c *Compiler) setModes(all []identity.Namespace) {
 	gone := maps.Clone(c.audits.modes)
 	for _, n := range all {

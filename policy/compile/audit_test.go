@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// withModes gives policies and namespaces all that they can say of their mode.
+// withRandomModes assigns a random mode, valid or not, to each namespace and policy of the cluster.
 func withModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 	for i := range c.Namespaces {
 		c.Namespaces[i].Mode = []string{"", "audit", "enforce", "other"}[r.IntN(4)]
@@ -25,8 +25,9 @@ func withModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 	return c
 }
 
-// TestAuditedPoliciesAreNotWritten: in whatever order policies, namespaces and their modes come and change, the table is that of the
-// enforced policies alone. What is said of two addresses is enough to decide as if all were enforced.
+// TestAuditedPoliciesAreNotWritten checks that the ruleset contains only enforced policies, whatever the order of
+// policy, namespace and mode changes. It also checks that Part returns enough to compute the verdict that audited
+// policies would give.
 func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 	audited, differ := 0, 0
 	for seed := range uint64(80) {
@@ -67,7 +68,7 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 			t.Fatalf("seed %d: counts %+v, want %d, %d of them audited", seed, n, len(in.Policies), len(apart.Audited))
 		}
 		audited += len(apart.Audited)
-		c.ReplaceAttachments(nil) // several pins of one address are not what the specification judges
+		c.ReplaceAttachments(nil) // the reference evaluator does not model several attachments with one IP
 		differ += auditsAsEnforced(t, c, apart, r)
 	}
 	if audited < 50 || differ < 50 {
@@ -75,7 +76,8 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 	}
 }
 
-// auditsAsEnforced compares what the policies in audit mode would decide with what they do decide when they are enforced.
+// checkAuditVerdicts checks, for random flows, that the verdict predicted for audited policies equals the verdict when
+// they are enforced. It returns how often that differs from the current verdict.
 func auditsAsEnforced(t *testing.T, c *Compiler, apart policy.Cluster, r *rand.Rand) (differ int) {
 	t.Helper()
 	enforced := apart.AllEnforced()

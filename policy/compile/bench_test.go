@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// bigCluster has 10,000 pods in 50 namespaces on 100 nodes, each third pod with labels of its own, and 1,000 policies
-// of which each selects pods of this node.
+// bigCluster returns 10,000 pods in 50 namespaces on 100 nodes, and 1,000 policies that select pods on the local node.
+// Every third pod has a unique label.
 func bigCluster(b testing.TB) Input {
 	in := Input{Network: Network{Node: "node0"}}
 	for n := range 100 {
@@ -73,7 +73,7 @@ func BenchmarkCompile(b *testing.B) {
 	b.ReportMetric(float64(c.Counts().Identities), "identities")
 }
 
-// loaded is a compiler that holds the big cluster.
+// bigClusterCompiler returns a Compiler that has committed bigCluster.
 func loaded(b *testing.B) *Compiler {
 	in := bigCluster(b)
 	c := NewCompiler()
@@ -101,7 +101,7 @@ func BenchmarkRemotePod(b *testing.B) {
 	}
 }
 
-// BenchmarkNewIdentity adds and removes a pod with labels not seen before.
+// BenchmarkNewIdentity adds and removes a remote pod whose labels create a new identity.
 func BenchmarkNewIdentity(b *testing.B) {
 	c := loaded(b)
 	for n := 0; b.Loop(); n++ {
@@ -115,7 +115,7 @@ func BenchmarkNewIdentity(b *testing.B) {
 	}
 }
 
-// BenchmarkLocalPod adds and removes a pod of this node under policies.
+// BenchmarkLocalPod adds and removes a local pod that policies select.
 func BenchmarkLocalPod(b *testing.B) {
 	c := loaded(b)
 	p := bigPod(7)
@@ -133,7 +133,7 @@ func BenchmarkLocalPod(b *testing.B) {
 	}
 }
 
-// BenchmarkPolicy changes a policy.
+// BenchmarkPolicy changes the egress rules of one of 1,000 policies.
 func BenchmarkPolicy(b *testing.B) {
 	c := loaded(b)
 	for n := 0; b.Loop(); n++ {
@@ -146,7 +146,8 @@ func BenchmarkPolicy(b *testing.B) {
 	}
 }
 
-// BenchmarkDistinctSelectors is the worst that labels can do: every policy names another one of as many identities.
+// BenchmarkDistinctSelectors compiles the worst case for selectors: 10,000 policies that each select a different one of
+// 10,000 identities.
 func BenchmarkDistinctSelectors(b *testing.B) {
 	const number = 10_000
 	in := bigCluster(b)
@@ -164,7 +165,7 @@ func BenchmarkDistinctSelectors(b *testing.B) {
 	}
 }
 
-// BenchmarkSoleUser adds and removes a pod of this node that alone stands under a thousand policies.
+// BenchmarkSoleUser adds and removes a local pod that is the only subject of 1,000 policies.
 func BenchmarkSoleUser(b *testing.B) {
 	in := bigCluster(b)
 	for i := range in.Policies {
@@ -192,7 +193,7 @@ func BenchmarkSoleUser(b *testing.B) {
 	}
 }
 
-// BenchmarkDisjoint cuts an address of each of 1,000 nodes with three ranges of ports.
+// BenchmarkDisjoint measures makeDisjoint on 1,000 node IPs with three port ranges each.
 func BenchmarkDisjoint(b *testing.B) {
 	var boxes []box
 	for i := range 1000 {
@@ -208,13 +209,13 @@ func BenchmarkDisjoint(b *testing.B) {
 	}
 }
 
-// BenchmarkCrossProduct is a policy of which one rule names 2,000 networks and 2,000 ports.
+// BenchmarkCrossProduct compiles one rule with 2,000 CIDRs and 2,000 ports.
 func BenchmarkCrossProduct(b *testing.B) { benchmarkRule(b, networks(2000), portsApart(2000)) }
 
-// BenchmarkLargestPolicy is about the largest that the API takes.
+// BenchmarkLargestPolicy compiles a policy of about the largest size that the API server accepts.
 func BenchmarkLargestPolicy(b *testing.B) { benchmarkRule(b, networks(9000), portsApart(9000)) }
 
-// BenchmarkHoles is a policy that takes 8,000 networks out of one.
+// BenchmarkHoles compiles an ipBlock with 8,000 exceptions.
 func BenchmarkHoles(b *testing.B) {
 	var holes []netip.Prefix
 	for _, p := range networks(8000) {
@@ -223,7 +224,7 @@ func BenchmarkHoles(b *testing.B) {
 	benchmarkRule(b, []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, []policy.Port{tcp(443, 443)})
 }
 
-// BenchmarkPortsOfIdentities is a policy that lets 10,000 pods of a few thousand identities to 2,000 ports.
+// BenchmarkPortsOfIdentities compiles one rule with 2,000 ports that selects 10,000 pods of a few thousand identities.
 func BenchmarkPortsOfIdentities(b *testing.B) {
 	benchmarkRule(b, []policy.Peer{{Namespaces: selector(b, "*"), Pods: selector(b, "*")}}, portsApart(2000))
 }
@@ -232,7 +233,7 @@ func benchmarkRule(b *testing.B, peers []policy.Peer, ports []policy.Port) {
 	benchmarkRules(b, []policy.Rule{{Peers: peers, Ports: ports}})
 }
 
-// benchmarkRules puts a policy with these rules on a pod of the big cluster.
+// benchmarkRules measures the time and memory to compile a policy with the given egress rules in bigCluster.
 func benchmarkRules(b *testing.B, rules []policy.Rule) {
 	in := bigCluster(b)
 	in.Policies = []policy.Policy{{Namespace: "ns0", Name: "one", Subject: selector(b, "*"), Egress: isolate()}}

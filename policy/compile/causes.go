@@ -7,24 +7,26 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Cause is why the table drops a packet, where it is not a policy that does.
+// Cause is the reason for a drop that no policy decided. It is the cause label of kith_guard_dropped_packets_total.
 type Cause string
 
-// The causes.
+// The drop causes. Each comment describes the dropped packet.
 const (
-	LeavesInClear Cause = "leaves-in-clear" // it was about to leave for another node or its pods outside the mesh
-	ComesInClear  Cause = "comes-in-clear"  // it is from or for a pod, and came beside the mesh
-	Untranslated  Cause = "untranslated"    // it was about to leave the cluster under a pod's address, since it is of no connection
-	Spoofed       Cause = "spoofed"         // a pod sent it under another's address, as a router, or to its node's loopback
-	LinkLocal     Cause = "link-local"      // what IPv6 says on every link, and nobody behind a pod's interface needs
-	NotOpen       Cause = "not-open"        // the pod's interface is not open yet, or not any more
-	NotHere       Cause = "not-here"        // it came out of the mesh, and is for no pod of this node
-	MeshPort      Cause = "mesh-port"       // it is for a port where only nodes hear each other
-	ICMPError     Cause = "icmp-error"      // an ICMP error that is not from an end of its connection, or is not true
-	CutProbe      Cause = "cut-probe"       // another node's probe of a size, which a router has cut in pieces
-	NoConnection  Cause = "no-connection"   // it belongs to no connection that policies could judge
-	Limited       Cause = "limited"         // it opens a connection beyond its pod's limit
-	OtherCause    Cause = "other"           // somebody else's rule in the table
+	LeavesInClear Cause = "leaves-in-clear" // for a remote pod or a tunneled node IP, but routed outside the tunnel
+	ComesInClear  Cause = "comes-in-clear"  // from or to a pod IP, but received outside the tunnel
+	Untranslated  Cause = "untranslated"    // about to leave the cluster with a pod's source IP, without SNAT
+	// sent by a pod with a forged source, as a router, or to the node's loopback
+	Spoofed   Cause = "spoofed"
+	LinkLocal Cause = "link-local" // routine IPv6 link-local traffic on a pod's interface
+	NotOpen   Cause = "not-open"   // from or to a pod whose interface is not open yet, or is already closed
+	NotHere   Cause = "not-here"   // received through the tunnel, but not for a local pod
+	MeshPort  Cause = "mesh-port"  // for a port reserved for Kith's node-to-node traffic
+	// an ICMP error from an invalid sender, or contradicting the confirmed path MTU
+	ICMPError    Cause = "icmp-error"
+	CutProbe     Cause = "cut-probe"     // another node's path MTU probe that arrived fragmented
+	NoConnection Cause = "no-connection" // has no valid conntrack entry, so policies cannot evaluate it
+	Limited      Cause = "limited"       // a new connection that exceeds a pod's rate limit
+	OtherCause   Cause = "other"         // matched a rule that another process added to the table
 )
 
 // Causes returns all causes.
@@ -34,7 +36,7 @@ func Causes() []Cause {
 	}
 }
 
-// causeOfChain is why most of the fixed chains drop.
+// causeOfChain maps the name of a fixed chain to the cause of its drops. CauseOf handles the exceptions.
 var causeOfChain = map[string]Cause{
 	"prerouting": ComesInClear, fromPod: Spoofed, fromMesh: NotHere, "postrouting": LeavesInClear, nodeLeaving: LeavesInClear, toPod: NotOpen,
 	"forward_egress": LinkLocal, "forward_ingress": NotOpen, byIPVSHere: NotOpen,
@@ -44,7 +46,7 @@ var causeOfChain = map[string]Cause{
 	unjudged: NoConnection, closed: NoConnection, lost: NoConnection, lostOwn: NoConnection,
 }
 
-// CauseOf returns why a rule drops that is in none of the policies' chains, by the sets that it looks at.
+// CauseOf returns the cause of a drop rule outside the policy chains, given its chain and the sets that it looks up.
 func CauseOf(chain string, sets []string) Cause {
 	looksAt := func(all ...string) bool {
 		return slices.ContainsFunc(all, func(set string) bool { return slices.Contains(sets, set) })

@@ -12,7 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestEveryDropHasACause: each rule that counts is a policy's, by the name of its chain, or has a cause; and each cause occurs.
+// TestEveryDropHasACause checks that each rule with a counter is either in a policy chain or has a Cause, and that
+// every Cause has a rule.
 func TestEveryDropHasACause(t *testing.T) {
 	in := labelled()
 	in.Policies = tiers(t)

@@ -13,32 +13,34 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// chain is the policies of one tier that hold for some local pods in one direction. All pods under the same policies
-// share it, as long as their own port names mean the same.
+// policyChain is the nftables chain for the policies of one tier and direction that select a local pod. Pods with the
+// same policies share it, provided that their named ports resolve to the same numbers.
 type chain struct {
 	name      string
 	tier      policy.Tier
 	direction policy.Direction
-	policies  []policy.Name // sorted
+	policies  []policy.Name // sorted by name
 	resolved  resolution
-	users     int // attachments
+	users     int // reference count, held by attachments
 	contents  []*content
-	reports   bool // what it denies
+	reports   bool // denied packets are logged to NFLOG
 }
 
-// addrPod is an address and whose it is.
+// podAddress is a pod IP and the identity of its pod.
 type addrPod struct {
 	addr     netip.Addr
 	identity *identity.Identity
 }
 
-// naming is an identity that some rule names, and so one that the kernel must know.
+// identityRef counts the rule groups that select an identity. While there are any, the identity's IPs must be in the
+// kernel's identity map.
 type naming struct {
 	number   uint32
 	contents int
 }
 
-// text is all that tells the chain from others of its tier and direction.
+// canonicalText returns the text that distinguishes the chain from others of its tier and direction. The chain's name
+// is a hash of it.
 func (ch *chain) text() string {
 	var b strings.Builder
 	for _, p := range ch.policies {
@@ -48,8 +50,8 @@ func (ch *chain) text() string {
 	return b.String()
 }
 
-// nameChain gives a chain its name, or finds the one that is the same. Two chains of which the hash is the same do not
-// share a name, nor each other's rules.
+// assignChainName sets ch.name, and returns the existing chain with the same policies, if any. A hash collision with a
+// different chain is resolved by hashing again with a counter.
 func (c *Compiler) nameChain(ch *chain) (known *chain) {
 	text := ch.text()
 	for n := 0; ; n++ {
@@ -61,7 +63,8 @@ func (c *Compiler) nameChain(ch *chain) (known *chain) {
 	}
 }
 
-// acquire finds or makes the chain of a tier for a subject at a time, nil when none of its policies holds for it.
+// acquireChain returns the chain with the policies of a tier and direction that apply to subject at the given time, and
+// increments its reference count. It creates the chain if necessary, and returns nil if no policy applies.
 func (c *Compiler) acquire(t policy.Tier, d policy.Direction, subject *identity.Identity, at time.Time) *chain {
 	holding := c.holding(t, d, subject, at)
 	if len(holding) == 0 {
@@ -88,7 +91,8 @@ func (c *Compiler) acquire(t policy.Tier, d policy.Direction, subject *identity.
 	return ch
 }
 
-// holding is the policies of a tier that hold for a pod in a direction at a time, by name.
+// applicablePolicies returns the policies of a tier and direction that apply to subject at the given time, sorted by
+// name.
 func (c *Compiler) holding(t policy.Tier, d policy.Direction, subject *identity.Identity, at time.Time) []policy.Policy {
 	namespace := ""
 	if t == policy.NetworkPolicy {
@@ -104,7 +108,8 @@ func (c *Compiler) holding(t policy.Tier, d policy.Direction, subject *identity.
 	return out
 }
 
-// release lets go of a chain. It stays until the end of recompute, because another may want it.
+// releaseChain decrements a chain's reference count. An unused chain is kept until the end of recompute, because
+// another attachment may acquire it.
 func (c *Compiler) release(ch *chain) {
 	if ch == nil {
 		return
@@ -114,7 +119,7 @@ func (c *Compiler) release(ch *chain) {
 	}
 }
 
-// drop takes a chain that nobody uses out of the ruleset.
+// deleteChain removes an unused chain and its sets from the ruleset.
 func (c *Compiler) drop(ch *chain) {
 	old := ch.contents
 	c.empty(ch)
@@ -132,7 +137,8 @@ func (c *Compiler) drop(ch *chain) {
 	}
 }
 
-// rebuild replaces what a chain contains after one of its policies, or the nodes, changed. What stays the same cancels out.
+// rebuildChain recompiles a chain after one of its policies or the nodes changed. Objects that are removed and added
+// again do not appear in the transaction.
 func (c *Compiler) rebuild(ch *chain) {
 	old := ch.contents
 	c.empty(ch)
@@ -140,7 +146,7 @@ func (c *Compiler) rebuild(ch *chain) {
 	c.deleteSets(old, ch.contents...)
 }
 
-// deleteSets deletes the sets of contents that others do not have.
+// deleteGroupSets deletes the sets of the rule groups in old, except for sets that a group in kept also uses.
 func (c *Compiler) deleteSets(of []*content, others ...*content) {
 	for _, x := range of {
 		for set := range x.sets {
@@ -151,7 +157,7 @@ func (c *Compiler) deleteSets(of []*content, others ...*content) {
 	}
 }
 
-// install puts a chain with all it needs into the ruleset.
+// installChain compiles a chain's policies, and adds the chain with its sets and subchains to the ruleset.
 func (c *Compiler) install(ch *chain) {
 	ch.contents, ch.reports = nil, c.network.Reports
 	for _, g := range c.runs(ch) {
@@ -159,7 +165,7 @@ func (c *Compiler) install(ch *chain) {
 		ch.contents = append(ch.contents, x)
 		c.fill(x)
 		if x.open {
-			break // nothing gets past it
+			break // the group matches every packet, so later rules are unreachable
 		}
 	}
 	for _, chain := range ch.both() {
@@ -194,7 +200,7 @@ func (c *Compiler) fill(x *content) {
 	}
 }
 
-// empty takes out of the ruleset what install put there, but for the sets and the chain themselves.
+// emptyChain reverts installChain, except that the chain and its own sets stay in the ruleset.
 func (c *Compiler) empty(ch *chain) {
 	for _, x := range ch.contents {
 		c.forget(x)
@@ -218,7 +224,7 @@ func (c *Compiler) empty(ch *chain) {
 	delete(c.byAddress, ch)
 }
 
-// chains are those of the content's ways, and the one that denies.
+// subchains returns the group's port dispatch chains and its chain for denied packets.
 func (x *content) chains() []ruleset.Chain {
 	var all []ruleset.Chain
 	if x.ways != nil {
@@ -230,7 +236,7 @@ func (x *content) chains() []ruleset.Chain {
 	return all
 }
 
-// members are the identities that the content names.
+// selectedIdentities returns the identities that the group's peers select.
 func (x *content) members() map[*identity.Identity]struct{} {
 	out := map[*identity.Identity]struct{}{}
 	for _, r := range x.peers {
@@ -241,7 +247,7 @@ func (x *content) members() map[*identity.Identity]struct{} {
 	return out
 }
 
-// contribute adds what an identity adds to a content, and makes the identity known to the kernel.
+// addIdentity adds an identity's elements to a group's sets, and schedules its IPs for the kernel's identity map.
 func (c *Compiler) contribute(x *content, id *identity.Identity) {
 	n := c.names[id]
 	if n == nil {
@@ -260,7 +266,7 @@ func (c *Compiler) contribute(x *content, id *identity.Identity) {
 	}
 }
 
-// withdraw takes away what contribute added.
+// removeIdentity reverts addIdentity.
 func (c *Compiler) withdraw(x *content, id *identity.Identity) {
 	n := c.names[id]
 	if n == nil {
@@ -279,6 +285,7 @@ func (c *Compiler) withdraw(x *content, id *identity.Identity) {
 	}
 }
 
+// addNamedPorts adds the named ports of a pod whose IP is in one of the group's ipBlocks.
 func (c *Compiler) name(x *content, p addrPod) {
 	items := x.namedItems(p)
 	if len(items) == 0 {

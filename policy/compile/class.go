@@ -11,20 +11,21 @@ import (
 )
 
 const (
-	maxBoxes    = 1024     // addresses with few ports of which each is entered with each port, for one class
-	maxAllBoxes = 8 * 1024 // for all classes of a content
+	maxBoxes    = 1024     // limit on IP ranges times port ranges that one class may expand to
+	maxAllBoxes = 8 * 1024 // the same limit, summed over all classes of a rule group
 )
 
-// grouping is the rules with the same ports while they are brought together.
+// pendingClass collects the rules that have the same ports while a portClass is being built.
 type grouping struct {
 	class
-	key   string // the ports
+	key   string // portsKey of ports
 	ports []portRange
-	all   []ranged // the addresses
-	size  int      // of all addresses with each port
+	all   []ranged // the IP ranges of the rules
+	size  int      // number of IP ranges times number of port ranges
 }
 
-// finish makes of what was taken from the rules the lists, the classes, and what each identity adds.
+// buildLookups turns the collected rules into lists, port classes, and the rules that generate each identity's
+// elements.
 func (b *builder) finish() {
 	groups := b.group()
 	b.finishPods(groups)
@@ -43,7 +44,7 @@ func (b *builder) finish() {
 	}
 }
 
-// group brings the addresses of rules with the same ports together.
+// groupBlocksByPorts merges the IP ranges of rules that have the same ports. The result is keyed by portsKey.
 func (b *builder) group() map[string]*grouping {
 	groups := map[string]*grouping{}
 	for _, r := range b.blocks {
@@ -66,7 +67,7 @@ func groupOf(groups map[string]*grouping, ports []portRange) *grouping {
 	return groups[key]
 }
 
-// portsKey tells ports from others.
+// portsKey encodes port ranges as a string, for use as a map key.
 func portsKey(ports []portRange) string {
 	b := make([]byte, 0, 5*len(ports))
 	for _, p := range ports {
@@ -84,7 +85,8 @@ func sorted(groups map[string]*grouping) []*grouping {
 	return out
 }
 
-// finishPods decides for each rule about pods whether its ports are few enough to be entered with each identity.
+// buildPodLookups decides how each rule with pod selectors is looked up. A rule with a few single ports gets one
+// element per identity and port, and any other rule with ports joins a port class.
 func (b *builder) finishPods(groups map[string]*grouping) {
 	b.bySet = map[*peerSet][]int{}
 	for i, r := range b.pods {
@@ -117,7 +119,7 @@ func (b *builder) finishPods(groups map[string]*grouping) {
 	}
 }
 
-// setOf is the set of a class, which no other class of the content has.
+// classSetSuffix returns the name suffix of a class's identity set. It is unique within the rule group.
 func (b *builder) setOf(g *grouping) string {
 	if g.pods != "" {
 		return g.pods
@@ -130,7 +132,8 @@ func (b *builder) setOf(g *grouping) string {
 	}
 }
 
-// finishBlocks takes out of the groups the addresses that are few and have few ports: they are entered with each port.
+// expandSmallClasses moves the IP ranges of classes with few ranges and ports into lists keyed by IP, protocol and
+// port, which need only one lookup.
 func (b *builder) finishBlocks(groups map[string]*grouping) {
 	var boxes []box
 	var taken []*grouping
@@ -158,7 +161,7 @@ func (b *builder) finishBlocks(groups map[string]*grouping) {
 	b.content.blocks = families{b.list(ruleset.ListBlock4, keys[0]), b.list(ruleset.ListBlock6, keys[1])}
 }
 
-// joined is all ranges as one.
+// unionRanges merges several lists of IP ranges into one.
 func joined(all []ranged) ranged {
 	if len(all) == 1 {
 		return all[0]
@@ -170,7 +173,7 @@ func joined(all []ranged) ranged {
 	return makeRanged(ranges)
 }
 
-// addresses are the lists of addresses.
+// addressLists returns the names of the IPv4 and IPv6 lists that hold the given ranges.
 func (b *builder) addresses(all []ranged) families {
 	r := joined(all)
 	return b.remember("addresses "+r.key, func() families {
@@ -179,7 +182,7 @@ func (b *builder) addresses(all []ranged) families {
 	})
 }
 
-// split makes keys, those of each family by themselves.
+// keysByFamily converts items to set keys, and returns the IPv4 keys at index 0 and the IPv6 keys at index 1.
 func split[T any](of []T, key func(T) (netip.Addr, ruleset.Key)) (keys [2][]ruleset.Key) {
 	for _, x := range of {
 		a, k := key(x)
@@ -189,7 +192,7 @@ func split[T any](of []T, key func(T) (netip.Addr, ruleset.Key)) (keys [2][]rule
 	return keys
 }
 
-// ports is the list of ports.
+// portList returns the name of the list that holds the given port ranges.
 func (b *builder) ports(ranges []portRange) string {
 	ranges = mergePorts(slices.Clone(ranges))
 	return b.remember("ports "+portsKey(ranges), func() families {
@@ -201,7 +204,8 @@ func (b *builder) ports(ranges []portRange) string {
 	}).four
 }
 
-// list is a list of the content, none without elements.
+// acquireList takes a reference to the list with the given keys for the rule group, and returns its name. It returns ""
+// if there are no keys.
 func (b *builder) list(kind string, keys []ruleset.Key) string {
 	if len(keys) == 0 {
 		return ""

@@ -11,15 +11,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Compiler keeps the wanted ruleset up to date, event by event, at a cost of what changes. Whatever the order of the
-// events, and however often each comes, the result is that of Compile. It is not safe for concurrent use.
+// Compiler maintains the desired ruleset incrementally, at a cost proportional to each change. The result equals that
+// of Compile, whatever the order of the calls and however often they are repeated. It is not safe for concurrent use.
 type Compiler struct {
 	table       *identity.Table
 	policies    map[policy.Name]policy.Policy
-	policiesIn  map[string]map[policy.Name]struct{} // by namespace
+	policiesIn  map[string]map[policy.Name]struct{} // policy names by namespace
 	subjects    subjectIndex
-	attachments map[string]*attached    // by interface
-	claims      map[netip.Addr][]string // the interfaces that claim an address, sorted: the first has it
+	attachments map[string]*attached    // keyed by host interface name
+	claims      map[netip.Addr][]string // the interfaces that claim each IP, sorted; the first one owns it
 	network     Network
 	limits      limits
 	proved      proved
@@ -30,33 +30,34 @@ type Compiler struct {
 	peers          peerIndex
 	chains         map[string]*chain
 	chainsOf       map[policy.Name][]*chain
-	byAddress      map[*chain]struct{} // chains with named blocks
+	byAddress      map[*chain]struct{} // chains with an ipBlock rule that has named ports
 	names          map[*identity.Identity]*naming
-	closing        int                   // contents that deny pods, and so what is not known
-	namesAll       bool                  // the kernel knows every identity, not only those that some rule names
-	domains        map[policy.Domain]int // how many contents name each
+	closing        int                   // number of rule groups that deny pods, and therefore also unknown pod IPs
+	namesAll       bool                  // the identity map holds all pod IPs, not only those that rules select
+	domains        map[policy.Domain]int // number of rule groups that use each domain
 	lists          map[string]*list
-	exceptionLists []string            // used by the guards
-	hash           func(string) string // of what names stand for
+	exceptionLists []string            // lists that the guard chains hold a reference to
+	hash           func(string) string // hashes an object's contents for its name; tests replace it
 	want           *desired
 	dirty          dirt
 }
 
-// dirt is what recompute has to look at again.
+// dirtyState records what has changed since the last recompute.
 type dirt struct {
-	policies    map[policy.Name]*policy.Policy // as they were; nil: there was none
+	policies    map[policy.Name]*policy.Policy // previous version of each changed policy; nil if it is new
 	attachments map[string]struct{}
-	departed    []*attached                     // still in the ruleset
-	renamed     map[*identity.Identity]struct{} // named now, or not any more
+	departed    []*attached                     // deleted attachments that are still in the ruleset
+	renamed     map[*identity.Identity]struct{} // identities that rules started or stopped selecting
 	unused      map[*chain]struct{}
-	idle        map[string]struct{} // lists
+	idle        map[string]struct{} // lists whose reference count dropped to zero
 	memo        memo
 	network     bool
 	limits      bool
 	proved      bool
 }
 
-// NewCompiler is empty: its ruleset has the fixed chains and sets, and lets no pod do anything.
+// NewCompiler returns a Compiler without input. Its ruleset has only the fixed chains and sets, which block all pod
+// traffic.
 func NewCompiler() *Compiler {
 	c := &Compiler{
 		table: identity.NewTable(), policies: map[policy.Name]policy.Policy{}, policiesIn: map[string]map[policy.Name]struct{}{},
@@ -72,35 +73,36 @@ func NewCompiler() *Compiler {
 	return c
 }
 
-// PutPod adds a pod or replaces what is known of it.
+// PutPod adds or updates a pod.
 func (c *Compiler) PutPod(p identity.Pod) { c.table.PutPod(p) }
 
-// DeletePod forgets a pod.
+// DeletePod removes a pod.
 func (c *Compiler) DeletePod(k identity.PodKey) { c.table.DeletePod(k) }
 
-// ReplacePods makes the pods exactly these.
+// ReplacePods replaces all pods with the given ones.
 func (c *Compiler) ReplacePods(pods []identity.Pod) { c.table.ReplacePods(pods) }
 
-// PutNamespace adds a namespace or changes its labels and its mode.
+// PutNamespace adds a namespace, or updates its labels and its audit mode.
 func (c *Compiler) PutNamespace(n identity.Namespace) {
 	c.table.PutNamespace(n)
 	c.setMode(n.Name, n.Mode)
 }
 
-// DeleteNamespace forgets a namespace.
+// DeleteNamespace removes a namespace.
 func (c *Compiler) DeleteNamespace(name string) {
 	c.table.DeleteNamespace(name)
 	c.setMode(name, "")
 }
 
-// ReplaceNamespaces makes the namespaces exactly these.
+// ReplaceNamespaces replaces all namespaces with the given ones.
 func (c *Compiler) ReplaceNamespaces(all []identity.Namespace) {
 	c.table.ReplaceNamespaces(all)
 	c.setModes(all)
 }
 
-// PutPolicy adds or replaces a policy. One in audit mode is as if it were deleted, but for Part. So is one whose term is over from the next
-// SetTime on: what it said last may be long ago.
+// PutPolicy adds or updates a policy. A policy in audit mode is left out of the ruleset, and is visible only through
+// Part. A policy whose enforcement window has ended is treated likewise, but only from the next SetTime on, because the
+// time from the last call may be stale.
 func (c *Compiler) PutPolicy(p policy.Policy) {
 	if p.InAudit(c.audits.modes[p.Namespace]) {
 		c.setAside(p)
@@ -130,7 +132,7 @@ func (c *Compiler) enforce(p policy.Policy) {
 	c.policiesIn[p.Namespace][p.Key()] = struct{}{}
 }
 
-// DeletePolicy forgets a policy.
+// DeletePolicy removes a policy, whether it is enforced or audited.
 func (c *Compiler) DeletePolicy(n policy.Name) {
 	c.audits.drop(n)
 	if _, had := c.terms.of[n]; had {
@@ -147,7 +149,7 @@ func (c *Compiler) DeletePolicy(n policy.Name) {
 	}
 }
 
-// ReplacePolicies makes the policies exactly these.
+// ReplacePolicies replaces all policies with the given ones.
 func (c *Compiler) ReplacePolicies(all []policy.Policy) {
 	clear(c.audits.policies)
 	clear(c.terms.of)
@@ -181,7 +183,7 @@ func (c *Compiler) PutAttachment(a Attachment) {
 	c.dirty.attachments[a.Interface] = struct{}{}
 }
 
-// DeleteAttachment closes the attachment on an interface and forgets it.
+// DeleteAttachment removes the attachment on the named host interface, which closes the interface to traffic.
 func (c *Compiler) DeleteAttachment(name string) {
 	a := c.attachments[name]
 	if a == nil {
@@ -195,7 +197,7 @@ func (c *Compiler) DeleteAttachment(name string) {
 	c.dirty.departed = append(c.dirty.departed, a)
 }
 
-// ReplaceAttachments makes the attachments exactly these.
+// ReplaceAttachments replaces all attachments with the given ones.
 func (c *Compiler) ReplaceAttachments(all []Attachment) {
 	keep := make(map[string]struct{}, len(all))
 	for _, a := range all {
@@ -211,7 +213,7 @@ func (c *Compiler) ReplaceAttachments(all []Attachment) {
 	}
 }
 
-// SetNetwork replaces what the guard and NAT chains need to know.
+// SetNetwork replaces the node addresses and settings from which the guard and NAT chains are built.
 func (c *Compiler) SetNetwork(n Network) {
 	if reflect.DeepEqual(c.network, n) {
 		return
@@ -220,13 +222,13 @@ func (c *Compiler) SetNetwork(n Network) {
 	c.dirty.network = true
 }
 
-// Ruleset is the whole wanted ruleset, a copy.
+// Ruleset returns a copy of the complete desired ruleset.
 func (c *Compiler) Ruleset() ruleset.Ruleset {
 	c.recompute()
 	return c.want.copy()
 }
 
-// Commit is the difference between the ruleset at the last Commit and now.
+// Commit returns the transaction that turns the ruleset of the previous Commit into the current one.
 func (c *Compiler) Commit() ruleset.Transaction {
 	c.recompute()
 	return c.want.commit()
@@ -238,18 +240,18 @@ func (c *Compiler) Opened(name string) bool {
 	return ok
 }
 
-// Claimed says whether the API gives any of an attachment's addresses to another pod.
+// Claimed reports whether the API server assigns any of the attachment's IPs to another pod.
 func (c *Compiler) Claimed(a Attachment) bool {
 	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.table.Claimed(addr, a.Pod) })
 }
 
-// Hint takes a node's word on whose its addresses are.
+// Hint records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
 func (c *Compiler) Hint(h identity.Hint) { c.table.Hint(h) }
 
-// DropHints forgets the words whose time is over.
+// DropHints removes the announcements that have expired.
 func (c *Compiler) DropHints(now time.Time) { c.table.DropHints(now) }
 
-// Unstated are the attachments of pods of which the API names no address yet.
+// Unstated returns the attachments whose pods have no IP in their status yet.
 func (c *Compiler) Unstated() []Attachment {
 	var out []Attachment
 	for _, a := range c.attachments {
@@ -260,15 +262,15 @@ func (c *Compiler) Unstated() []Attachment {
 	return out
 }
 
-// Counts says what the compiler holds. Opened are the attachments whose pods may talk, subjects those that a policy
-// isolates, elements those of all sets, but for what is learned. Audited are those of the policies that are in audit mode, or out of their
-// term.
+// Counts holds the number of objects in a Compiler. Audited counts the policies that are in audit mode or outside their
+// enforcement window, Opened the attachments that may pass traffic, Subjects the attachments that a policy selects, and
+// Elements the elements of all sets except dynamic ones.
 type Counts struct {
 	Pods, Namespaces, Identities, Policies, Audited int
 	Attachments, Opened, Subjects, Chains, Elements int
 }
 
-// Counts returns what the compiler holds since the last Commit.
+// Counts returns the object counts as of the last Commit.
 func (c *Compiler) Counts() Counts {
 	n := Counts{Policies: len(c.policies) + c.audits.count(), Audited: c.audits.count() + c.coming(), Attachments: len(c.attachments), Chains: len(c.chains), Elements: c.want.size}
 	n.Pods, n.Namespaces, n.Identities = c.table.Counts()

@@ -17,10 +17,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// event is one call that changes the input of a compiler.
+// inputEvent is one call that changes the input of a Compiler.
 type event func(*Compiler)
 
-// attachTo is an attachment for every pod with an address of the cluster's first node.
+// firstNodeAttachments returns an attachment for every pod that has an IP in the first node's pod CIDRs.
 func attachTo(c policy.Cluster) []Attachment {
 	var out []Attachment
 	for i, p := range c.Pods {
@@ -44,7 +44,8 @@ func inputOf(c policy.Cluster) Input {
 	}
 }
 
-// events tells a compiler an input, each thing first as something else, so that the last telling counts.
+// shuffledEvents returns calls that feed in to a Compiler in random order. Each object first gets a wrong version or a
+// deletion, and later its final version.
 func events(in Input, r *rand.Rand) []event {
 	var es []event
 	add := func(before, after event) {
@@ -91,8 +92,8 @@ func events(in Input, r *rand.Rand) []event {
 	return es
 }
 
-// TestEventOrder tells the same cluster in many orders, doubled and with something else before: the ruleset is that of
-// Compile, and so is the sum of the transactions.
+// TestIncrementalResultIsIndependentOfEventOrder feeds a cluster to a Compiler in random order, with duplicate and
+// superseded events. Both the final ruleset and the sum of the transactions must equal the result of Compile.
 func TestEventOrder(t *testing.T) {
 	for seed := range uint64(80) {
 		r := random.New(seed)
@@ -136,7 +137,6 @@ func TestEventOrder(t *testing.T) {
 	}
 }
 
-// TestDiff: what Diff says makes one ruleset of another.
 func TestDiff(t *testing.T) {
 	for seed := range uint64(60) {
 		r := random.New(seed)
@@ -148,7 +148,6 @@ func TestDiff(t *testing.T) {
 	}
 }
 
-// TestDiffReplaces what has another shape.
 func TestDiffReplaces(t *testing.T) {
 	want := Compile(coffee())
 	have := Compile(coffee())
@@ -162,7 +161,7 @@ func TestDiffReplaces(t *testing.T) {
 	}
 }
 
-// apply does to a ruleset what a kernel would, and fails where a kernel would refuse.
+// applyTransaction applies tx to r as the kernel would, and fails the test where the kernel would reject it.
 func apply(t *testing.T, r ruleset.Ruleset, tx ruleset.Transaction) {
 	t.Helper()
 	for _, s := range tx.AddSets {
@@ -204,7 +203,8 @@ func apply(t *testing.T, r ruleset.Ruleset, tx ruleset.Transaction) {
 	check(t, r)
 }
 
-// check that rules and elements name what is there, and that no intervals overlap.
+// checkConsistency fails the test if a rule or element refers to a missing object, or if the intervals of a set
+// overlap.
 func check(t *testing.T, r ruleset.Ruleset) {
 	t.Helper()
 	for _, c := range r.Chains {
@@ -240,7 +240,7 @@ func overlap(s ruleset.SetSpec, a, b ruleset.Key) bool {
 	return true
 }
 
-// counted counts how often it is asked.
+// countingSelector is a label selector that counts the calls to Matches.
 type counted struct {
 	labels.Selector
 	times *int
@@ -248,7 +248,8 @@ type counted struct {
 
 func (c counted) Matches(l labels.Labels) bool { *c.times++; return c.Selector.Matches(l) }
 
-// TestPolicyConcernsItsPods: a policy that changes is no reason to look at all policies of its namespace for all pods.
+// TestPolicyChangeEvaluatesFewSelectors checks that changing one policy does not evaluate every policy of its namespace
+// for every pod.
 func TestPolicyConcernsItsPods(t *testing.T) {
 	const policies = 300
 	in, times := coffee(), 0
@@ -272,7 +273,8 @@ func TestPolicyConcernsItsPods(t *testing.T) {
 	}
 }
 
-// TestRuleIsReadOnce: what a rule names is found out once, in however many chains its policy is.
+// TestNodeSelectorIsEvaluatedOncePerNode checks that a rule's peers are resolved once, however many chains contain its
+// policy.
 func TestRuleIsReadOnce(t *testing.T) {
 	in, times := coffee(), 0
 	everyone := policy.Policy{

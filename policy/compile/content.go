@@ -13,68 +13,70 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// few is how many ports a rule may have for each of its peers to be entered with each of them. With more, the peers are one
-// set and the ports another, and what the policy costs grows with their sum.
+// maxExpandedPorts is the largest number of ports for which a rule gets one element per peer and port. With more ports,
+// peers and ports go into separate sets, so that the number of elements is their sum and not their product.
 const few = 4
 
-// item is an element of one of a chain's sets.
+// groupElement is an element of one of a rule group's sets.
 type item struct {
-	set string // one of the names above
+	set string // suffix of the set's name, such as ruleset.SetAny
 	key ruleset.Key
 }
 
-// content is what neighbouring rules of one action in a chain come to, but for the identities that its peers select.
+// ruleGroup is the compiled form of consecutive policy rules with the same action in one chain. The elements for the
+// identities that its peers select are maintained separately, as pods change.
 type content struct {
 	action   policy.Action
-	accepts  string        // the chain for accepted connections
-	policies []policy.Name // whose rules they are
-	prefix   string        // of its sets' names
-	text     string        // what the prefix stands for
-	open     bool          // some rule matches everything
+	accepts  string        // the chain to which accepted packets go
+	policies []policy.Name // the policies that the rules come from
+	prefix   string        // name prefix of the group's sets
+	text     string        // the text whose hash is in setPrefix
+	open     bool          // some rule matches every peer and port
 	peers    []peerRule
-	bySet    map[*peerSet][]int // the peers that have a set
+	bySet    map[*peerSet][]int // indexes into podRules, by the peer sets that they use
 	named    []namedBlock
 	byName   []domainRule
-	depends  bool // on the nodes' addresses
+	depends  bool // the group must be rebuilt when node IPs or labels change
 	sets     map[string]struct{}
-	inBlock  map[netip.Addr][]item // what namedItems gave
+	inBlock  map[netip.Addr][]item // the current result of namedPortElements for each pod IP
 
-	nets     families // lists for rules without ports
-	blocks   families // lists for rules with few addresses and ports
-	openings string   // the list of ports for rules without peers; may be empty
+	nets     families // IP lists for rules without ports
+	blocks   families // IP and port lists for rules with few IP ranges and ports
+	openings string   // port list for rules that match any peer; empty if there are none
 	classes  []class
-	ways     *ways          // to the classes; none: they are asked for one after the other
-	denied   *ruleset.Chain // where what it denies ends; none: at once
-	lists    []string       // all that it has, one as often as it is used
+	ways     *ways          // selects classes by port; nil if they are checked in sequence
+	denied   *ruleset.Chain // logs and drops denied packets; nil if the rules drop directly
+	lists    []string       // the lists that the group uses, once per reference
 }
 
-// class is the rules with the same ports, where these are many: a peer and a port are looked up one after the other.
+// portClass combines the rules that have the same ports, if these are too many to expand per peer. A packet matches if
+// its port is in the class and its peer is in one of the class's sets.
 type class struct {
-	ports string // the list; empty where there are ways
-	pods  string // the set of identities; empty: no peer selects pods
+	ports string // name of the port list; empty if a portDispatch selects the class
+	pods  string // name suffix of the identity set; empty if no peer selects pods
 	nets  families
-	open  []portRange // the ports
+	open  []portRange
 }
 
-// peerRule is rules that name the same pods.
+// podSelectorRule combines the rules that select the same pods.
 type peerRule struct {
 	sets   []*peerSet
-	all    bool        // all ports
-	single []portRange // each of these ports, and
-	class  string      // those of a class, by its set; may be empty, and
-	names  nameSet     // what each pod means by these names
-	// The set of the class of every port of the names' protocols, where what is not known is denied: nobody knows what its
-	// ports are called.
+	all    bool
+	single []portRange // ports that get one element per identity
+	class  string      // name suffix of the identity set of its port class, if any
+	names  nameSet     // named ports, resolved for each selected identity
+	// unknownPodSet is set for Deny rules with named ports. It is the identity set of a class with every port of their
+	// protocols. Unknown pods are denied on all those ports, because their port names cannot be resolved.
 	unknown string
 }
 
-// namedBlock matches a named port of the pods that have an address in these ranges, which are sorted.
+// namedPortBlock matches named ports of the pods whose IPs are in the sorted ranges.
 type namedBlock struct {
 	ranges []addrRange
 	names  nameSet
 }
 
-// build makes a content of a run of rules. It enters the chain as user of the peer sets.
+// buildGroup compiles a run of rules into a ruleGroup, and registers the chain as a user of the peer sets.
 func (c *Compiler) build(ch *chain, g run) *content {
 	b := builder{compiler: c, chain: ch, content: content{action: g.action, accepts: ch.accepts(), sets: map[string]struct{}{}}}
 	for _, r := range g.rules {
@@ -103,7 +105,8 @@ func (c *Compiler) build(ch *chain, g run) *content {
 	return &b.content
 }
 
-// prefix is that of the sets of an action of the chain. Of its contents those share it that say the same.
+// groupSetPrefix returns the name prefix for the sets of a rule group. Groups of the chain share a prefix only if they
+// have the same action and text.
 func (ch *chain) prefix(a policy.Action, text string, hash func(string) string) string {
 	for n := 0; ; n++ {
 		prefix := ruleset.PrefixOfSets(ch.name, a, hash(fmt.Sprintf("%d\n%s", n, text)))
@@ -119,26 +122,27 @@ func (c *Compiler) leaveAll(sets []*peerSet, ch *chain) {
 	}
 }
 
-// builder makes a content of rules. Rules about the same peers become one, and then rules about the same ports.
+// groupBuilder compiles rules into a ruleGroup. It first merges rules with the same peers, and then rules with the same
+// ports.
 type builder struct {
 	content
 	compiler *Compiler
 	chain    *chain
 	pods     []podRule
-	podsOf   map[string]int // in pods, by the peers
+	podsOf   map[string]int // index into pendingPods, by the names of the peer sets
 	nets     []ranged
 	blocks   []blockRule
-	blocksOf map[string]int // in blocks, by the addresses
+	blocksOf map[string]int // index into pendingBlocks, by the key of the IP ranges
 	openings []portRange
 }
 
-// podRule is what rules say of some pods.
+// pendingPodRule collects the ports of all rules that select the same pods.
 type podRule struct {
 	sets []*peerSet
 	ports
 }
 
-// blockRule is what rules say of some addresses.
+// pendingBlockRule collects the ports of all rules that match the same IP ranges.
 type blockRule struct {
 	ranged
 	ports []portRange
@@ -166,7 +170,7 @@ func (b *builder) rule(p policy.Policy, r policy.Rule) {
 
 func withoutRanges(p ports) ports { return ports{names: p.names} }
 
-// rulePods takes the peers of a rule that select pods.
+// addPodPeers adds the peers of a rule that select pods.
 func (b *builder) rulePods(p policy.Policy, peers []policy.Peer, ports ports) {
 	var sets []*peerSet
 	for _, peer := range peers {
@@ -192,7 +196,8 @@ func (b *builder) rulePods(p policy.Policy, peers []policy.Peer, ports ports) {
 	r.all, r.ranges, r.names = r.all || ports.all, append(r.ranges, ports.ranges...), append(r.names, ports.names...)
 }
 
-// enter finds the place of a key, or enters one.
+// indexOrInsert returns the index stored for key. If there is none, it stores next and returns it with known set to
+// false.
 func enter(m *map[string]int, key string, at int) (place int, known bool) {
 	if *m == nil {
 		*m = map[string]int{}
@@ -203,7 +208,7 @@ func enter(m *map[string]int, key string, at int) (place int, known bool) {
 	return place, known
 }
 
-// ruleBlocks takes the peers of a rule that are addresses.
+// addBlockPeers adds the peers of a rule that are ipBlocks or node selectors.
 func (b *builder) ruleBlocks(peers []policy.Peer, ports ports) {
 	b.depends = b.depends || slices.ContainsFunc(peers, func(p policy.Peer) bool { return p.Block != nil || p.Nodes != nil })
 	r := b.compiler.ranged(peers, b.action)
@@ -229,7 +234,7 @@ func (b *builder) ruleBlocks(peers []policy.Peer, ports ports) {
 	}
 }
 
-// rangesKey tells ranges from others.
+// rangesKey encodes IP ranges as a string, for use as a map key.
 func rangesKey(ranges []addrRange) string {
 	b := make([]byte, 0, 33*len(ranges))
 	for _, r := range ranges {
@@ -243,7 +248,8 @@ func (r peerRule) selects(id *identity.Identity) bool {
 	return slices.ContainsFunc(r.sets, func(s *peerSet) bool { _, ok := s.members[id]; return ok })
 }
 
-// selecting are the rules that select an identity. Either all rules are looked at or all sets that have the identity.
+// rulesSelecting returns the indexes of the group's pod rules that select an identity. It iterates over the rules or
+// over the identity's peer sets, whichever are fewer.
 func (c *Compiler) selecting(x *content, id *identity.Identity) []int {
 	sets := c.peers.of[id]
 	var out []int
@@ -262,8 +268,8 @@ func (c *Compiler) selecting(x *content, id *identity.Identity) []int {
 	return slices.Compact(out)
 }
 
-// items is what an identity under a number adds to the chain's sets. It must be the same when it is taken away, so it
-// depends on nothing that changes in between.
+// identityElements returns the elements that an identity with the given number adds to a group's sets. The result is
+// computed again to remove them, so it must not depend on state that changes in between.
 func (c *Compiler) items(x *content, id *identity.Identity, number uint32) []item {
 	var items []item
 	for _, i := range c.selecting(x, id) {
@@ -276,7 +282,7 @@ func (c *Compiler) items(x *content, id *identity.Identity, number uint32) []ite
 	return items
 }
 
-// items is what the rule adds for a number and what its names stand for.
+// elements returns the rule's elements for an identity number, given the ports to which its named ports resolve.
 func (r peerRule) items(number uint32, named []portRange) []item {
 	if r.all {
 		return []item{{ruleset.SetAny, ruleset.ExactKey(ruleset.NumberPart(number))}}
@@ -291,7 +297,7 @@ func (r peerRule) items(number uint32, named []portRange) []item {
 	return items
 }
 
-// namedItems is what an address with an identity adds: the named ports of a pod that lies in a block.
+// namedPortElements returns the elements for the named ports of a pod whose IP is in one of the group's ipBlocks.
 func (x *content) namedItems(p addrPod) []item {
 	var items []item
 	for _, b := range x.named {
@@ -306,6 +312,7 @@ func (x *content) namedItems(p addrPod) []item {
 	return items
 }
 
+// byFamily returns v4 if a is an IPv4 address, and v6 otherwise.
 func byFamily[T any](a netip.Addr, v4, v6 T) T {
 	if a.Is4() {
 		return v4

@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// BenchmarkPoliciesOfANamespace changes one of many policies of a namespace, each of which is for pods of another label.
+// BenchmarkPoliciesOfANamespace changes one of many policies in a namespace, each of which selects different pods.
 func BenchmarkPoliciesOfANamespace(b *testing.B) {
 	for _, n := range []int{100, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -18,7 +18,7 @@ func BenchmarkPoliciesOfANamespace(b *testing.B) {
 	}
 }
 
-// BenchmarkPoliciesOfAPod changes one of many policies of one pod.
+// BenchmarkPoliciesOfAPod changes one of many policies that all select the same pod.
 func BenchmarkPoliciesOfAPod(b *testing.B) {
 	for _, n := range []int{10, 100, 1000, 5000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -27,7 +27,8 @@ func BenchmarkPoliciesOfAPod(b *testing.B) {
 	}
 }
 
-// benchmarkPolicies changes one of the policies of namespace ns0, of which so many pods run here. The first is alone.
+// benchmarkPolicies changes the first of many policies in a namespace with the given number of local pods. subject
+// returns each policy's pod selector. Only the first pod has the label "alone".
 func benchmarkPolicies(b *testing.B, policies int, subject func(int) string, pods int) {
 	in := bigCluster(b)
 	in.Policies, in.Attachments = nil, in.Attachments[:0]
@@ -58,8 +59,8 @@ func benchmarkPolicies(b *testing.B, policies int, subject func(int) string, pod
 	b.ReportMetric(float64(b.Elapsed().Microseconds())/1e3/float64(b.N), "ms/change")
 }
 
-// BenchmarkChainsOfAMonster changes a policy that is as large as its bound allows, on pods each of which besides has a policy
-// of its own.
+// BenchmarkChainsOfAMonster changes a policy of the maximum size that is part of 100 different chains, because each of
+// its 100 pods also has a policy of its own.
 func BenchmarkChainsOfAMonster(b *testing.B) {
 	in := bigCluster(b)
 	in.Policies, in.Attachments = nil, in.Attachments[:0]
@@ -80,7 +81,7 @@ func BenchmarkChainsOfAMonster(b *testing.B) {
 	b.ReportMetric(float64(b.Elapsed().Microseconds())/1e3/float64(b.N), "ms/change")
 }
 
-// BenchmarkLabelChurn gives many pods labels that no pod had before, at once, where policies look at them.
+// BenchmarkLabelChurn gives many pods new identities in one commit, while policies select them.
 func BenchmarkLabelChurn(b *testing.B) {
 	for _, n := range []int{1, 100, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -98,7 +99,7 @@ func BenchmarkLabelChurn(b *testing.B) {
 	}
 }
 
-// BenchmarkMonster puts a policy on a pod that is as large as its bound allows, in each of the ways in which it may be.
+// BenchmarkMonster compiles policies of the maximum size, in each shape that can reach the size limit.
 func BenchmarkMonster(b *testing.B) {
 	rules := func(n int, rule func(int) policy.Rule) (out []policy.Rule) {
 		for i := range n {

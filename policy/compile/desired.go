@@ -6,13 +6,14 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// desired is the ruleset being kept, with what each touched thing was at the last commit.
+// desiredRuleset is the ruleset being built. It remembers the state at the last commit of every object modified since,
+// so that commit needs to compare only those.
 type desired struct {
 	ruleset  ruleset.Ruleset
-	sets     map[string]*ruleset.SetSpec               // nil: there was none
-	chains   map[string]*ruleset.Chain                 // nil: there was none
-	elements map[string]map[ruleset.Key]*ruleset.Value // nil: there was none
-	size     int                                       // how many elements the ruleset has
+	sets     map[string]*ruleset.SetSpec               // modified sets as of the last commit; nil for a new one
+	chains   map[string]*ruleset.Chain                 // modified chains as of the last commit; nil for a new one
+	elements map[string]map[ruleset.Key]*ruleset.Value // modified elements as of the last commit; nil for a new one
+	size     int                                       // total number of elements in all sets
 }
 
 func newDesired() *desired {
@@ -33,7 +34,7 @@ func (w *desired) forget() {
 	w.sets, w.chains, w.elements = map[string]*ruleset.SetSpec{}, map[string]*ruleset.Chain{}, map[string]map[ruleset.Key]*ruleset.Value{}
 }
 
-// putSet makes a set where there is none.
+// putSet creates a set unless it exists.
 func (w *desired) putSet(s ruleset.SetSpec) {
 	if w.ruleset.Sets[s.Name] != nil {
 		return
@@ -74,7 +75,7 @@ func (w *desired) noteChain(name string) {
 	}
 }
 
-// put adds an element or changes its data.
+// putElement adds an element to a set, or changes its value.
 func (w *desired) put(set string, k ruleset.Key, v ruleset.Value) {
 	s := w.ruleset.Sets[set]
 	old, had := s.Elements[k]
@@ -101,7 +102,7 @@ func (w *desired) delete(set string, k ruleset.Key) {
 	w.size--
 }
 
-// note keeps an element as it was at the last commit.
+// saveOldElement records an element's state before its first modification since the last commit.
 func (w *desired) note(set string, k ruleset.Key) {
 	m := w.elements[set]
 	if m == nil {
@@ -117,7 +118,7 @@ func (w *desired) note(set string, k ruleset.Key) {
 	}
 }
 
-// fill makes the elements of a set exactly these.
+// replaceElements makes keys the only elements of a set.
 func (w *desired) fill(set string, keys []ruleset.Key) {
 	keep := make(map[ruleset.Key]struct{}, len(keys))
 	for _, k := range keys {
@@ -131,7 +132,7 @@ func (w *desired) fill(set string, keys []ruleset.Key) {
 	}
 }
 
-// commit is what changed since the last one: the difference between what was touched, as it was, and as it is.
+// commit returns the transaction for all changes since the previous commit.
 func (w *desired) commit() ruleset.Transaction {
 	was, is := emptyRuleset(), emptyRuleset()
 	for name, old := range w.chains {
@@ -153,7 +154,7 @@ func (w *desired) commit() ruleset.Transaction {
 	for name, elements := range w.elements {
 		s := w.ruleset.Sets[name]
 		if s == nil {
-			continue // its elements went with it
+			continue // deleting the set also deletes its elements
 		}
 		if is.Sets[name] == nil {
 			was.Sets[name], is.Sets[name] = emptySet(s.SetSpec), emptySet(s.SetSpec)

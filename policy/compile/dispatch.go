@@ -11,8 +11,8 @@ import (
 //
 //	set of isolated IPs → verdict map → entry chain (tiers_…): identity lookup, then each tier in order → accept or drop
 //
-// A commit may happen between any two lookups. The packet therefore reads the pod's entry chain once and the peer's identity once,
-// in that order, and policy/internal/transition relies on that.
+// A commit may happen between any two lookups. The packet therefore reads the pod's entry chain once and the peer's
+// identity once, in that order, and policy/internal/transition relies on that.
 
 // The chains that load the peer's identity number into the packet's priority.
 const (
@@ -21,20 +21,22 @@ const (
 	identifyDestination = "identify_destination" // for untracked packets
 )
 
-// dispatcher describes the lookup of a pod's entry chain for one kind of traffic. Arrays are indexed by IP family, IPv4 first.
+// dispatcher describes the lookup of a pod's entry chain for one kind of traffic. Arrays are indexed by IP family, IPv4
+// first.
 type dispatcher struct {
-	chain    string           // holds the verdict map lookup and the final drop
-	fields   [2]ruleset.Field // the pod's IP
+	chain    string           // name of the chain with the verdict map lookup and the final drop
+	fields   [2]ruleset.Field // the packet or conntrack field that holds the pod's IP
 	isolated [2]string
 	maps     [2]string
 	identify string
-	accept   ruleset.Rule // ends an entry chain whose tiers reach no decision
+	accept   ruleset.Rule // last rule of an entry chain, for packets that no tier decides
 	// tiers returns the policy chains in order of evaluation. Either may be nil.
 	tiers  func(ingress, egress way) [2]*chain
-	suffix string // of the policy chains' names
+	suffix string // appended to the names of the policy chains
 }
 
-// dispatcherChain names a dispatcher's chain like a NetworkPolicy chain, so that its drops count as denials in that direction.
+// dispatcherChain gives a dispatcher's chain the name prefix of a NetworkPolicy chain, so that the metrics count its
+// drops as policy denials in that direction.
 func dispatcherChain(d policy.Direction, name string) string {
 	return ruleset.ChainName(policy.NetworkPolicy, d, name)
 }
@@ -91,15 +93,15 @@ func dispatchers() []dispatcher {
 	return []dispatcher{egressDispatcher(), ingressDispatcher(), nodeDispatcher(), untrackedDispatcher()}
 }
 
-// enter returns the rules that evaluate an isolated pod's policies. Other packets continue after them.
+// entryRules returns the rules that jump to the policies of an isolated pod. Packets of other pods do not match them.
 func (d dispatcher) enter() []ruleset.Rule {
 	return []ruleset.Rule{call(d.chain, isIn(d.isolated[0], d.fields[0])), call(d.chain, isIn(d.isolated[1], d.fields[1]))}
 }
 
-// lookupChain drops an isolated pod's packet that reaches no verdict. Entry chains never return, so that happens only if the map
-// lookup fails: the element was removed by another process, or the kernel missed it while it was being replaced (fixed by Linux commit
-// b2f742c846ca, "restart set lookup on base_seq change"). The second set lookup lets the packet continue if a commit has just
-// ended the isolation.
+// lookupChain drops an isolated pod's packet that reaches no verdict. Entry chains never return, so that happens only
+// if the map lookup fails: the element was removed by another process, or the kernel missed it while it was being
+// replaced (fixed by Linux commit b2f742c846ca, "restart set lookup on base_seq change"). The second set lookup lets
+// the packet continue if a commit has just ended the isolation.
 func (d dispatcher) lookupChain() ruleset.Chain {
 	rules := []ruleset.Rule{decide(d.fields[0], d.maps[0]), decide(d.fields[1], d.maps[1])}
 	for family, set := range d.isolated {
@@ -110,8 +112,8 @@ func (d dispatcher) lookupChain() ruleset.Chain {
 	return regular(d.chain, rules)
 }
 
-// identifyChain loads the identity number of the IP in the given fields, or Unknown for a pod IP without one. It repeats a failed
-// lookup, which the kernel bug described at lookupChain may have caused.
+// identifyChain loads the identity number of the IP in the given fields, or Unknown for a pod IP without one. It
+// repeats a failed lookup, which the kernel bug described at lookupChain may have caused.
 func identifyChain(name string, four, six ruleset.Field) ruleset.Chain {
 	found := ruleset.Verdict{Kind: ruleset.Return}
 	lookup4 := rule(ruleset.PriorityMap{Field: four, Map: ruleset.MapIdentity4}, found)
@@ -138,8 +140,8 @@ func dispatchChains() []ruleset.Chain {
 	return chains
 }
 
-// entryChain returns the name of an attachment's entry chain for d, or "" if no policy ever applies. Pods with the same policies
-// share the chain.
+// entryChain returns the name of an attachment's entry chain for d, or "" if no policy ever applies. Pods with the same
+// policies share the chain.
 func (c *Compiler) entryChain(a *attached, d dispatcher) string {
 	rules := []ruleset.Rule{call(d.identify)}
 	for tier := range 2 {
@@ -150,7 +152,8 @@ func (c *Compiler) entryChain(a *attached, d dispatcher) string {
 	if len(rules) == 1 {
 		return ""
 	}
-	// A NetworkPolicy chain always reaches a verdict. Without a final accept, a packet that returns from one is dropped.
+	// A NetworkPolicy chain always reaches a verdict. Without a final accept, a packet that returns from one is
+	// dropped.
 	if rest := d.tiers(a.ingress, a.egress)[1]; rest == nil || rest.tier != policy.NetworkPolicy || len(a.switchovers) > 0 {
 		rules = append(rules, d.accept)
 	}

@@ -1,11 +1,13 @@
-// Package compile makes a node's nftables ruleset of policies, identities and the pods attached to the node.
+// Package compile builds a node's nftables ruleset from policies, identities and the pods attached to the node.
 //
-// Input: pods, namespaces, policies, attachments and the nodes' address ranges, at once (Compile) or event by event
-// (Compiler). Output: a ruleset.Ruleset, or a ruleset.Transaction, the difference to the one before.
+// Input: pods, namespaces, policies, attachments and the nodes' address ranges, all at once (Compile) or incrementally
+// (Compiler). Output: a ruleset.Ruleset, or a ruleset.Transaction with the changes since the previous one.
 //
-// Invariants: the order of events does not change the ruleset; no change, an empty Transaction; for every flow the
-// ruleset gives the verdict of policy.Decide (package sim holds it to that); an attachment is not opened before its
-// pod's chains are there. A pod with a known identity costs one element.
+// Invariants:
+//   - The ruleset does not depend on the order of events, and unchanged input yields an empty Transaction.
+//   - For every flow, the ruleset gives the same verdict as policy.Decide. The tests of policy/ruleset/sim check this.
+//   - A pod's interface is not opened before its policy chains exist.
+//   - A new pod with a known identity adds one map element per IP.
 //
-// Out of scope: the kernel (policy/nft).
+// Out of scope: talking to the kernel (policy/nft).
 package compile

@@ -9,12 +9,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// AnswerElement returns the element for an answer to a pod: the domain has this address. Both addresses are of one family.
+// AnswerElement returns the set element that allows a pod to reach an IP to which the domain resolved. Both IPs must be
+// of the same family.
 func AnswerElement(d policy.Domain, pod, address netip.Addr) ruleset.ElementChange {
 	return ruleset.ElementChange{Set: ruleset.DomainSet(byFamily(address, ruleset.SetDNS4, ruleset.SetDNS6), d), Key: ruleset.ExactKey(ruleset.AddrPart(pod), ruleset.AddrPart(address))}
 }
 
-// Lessons are the elements for answers, in the sets of those who listen.
+// Lessons returns the set elements to add for DNS answers that local pods with FQDN rules received.
 func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
 	listeners := c.Listeners()
@@ -28,14 +29,15 @@ func (c *Compiler) Lessons(answers []policy.Answer) []ruleset.ElementChange {
 	return out
 }
 
-// Listener is a pod of this node whose policies name domains.
+// Listener is a local pod with FQDN rules, whose DNS responses must be inspected.
 type Listener struct {
-	Interface string // tells a pod from the next one at its address
+	Interface string // host veth; distinguishes the pod from a later one with the same IP
 	Addresses []netip.Addr
-	Domains   []policy.Domain // sorted
+	Domains   []policy.Domain // the domains in its rules, sorted
 }
 
-// Lessons returns the elements for one answer to a listener, for all its addresses that could use it.
+// Lessons returns the set elements to add when the pod resolves name to address: one for each matching domain and each
+// pod IP of the same family.
 func (l Listener) Lessons(name policy.Domain, address netip.Addr) []ruleset.ElementChange {
 	var out []ruleset.ElementChange
 	for _, d := range l.Domains {
@@ -48,7 +50,7 @@ func (l Listener) Lessons(name policy.Domain, address netip.Addr) []ruleset.Elem
 	return out
 }
 
-// Listeners returns the pods whose name servers' answers matter since the last Commit, by each of their addresses.
+// Listeners returns the local pods that have FQDN rules as of the last Commit, keyed by each of their IPs.
 func (c *Compiler) Listeners() map[netip.Addr]Listener {
 	out := map[netip.Addr]Listener{}
 	if len(c.domains) == 0 {
@@ -68,7 +70,8 @@ func (c *Compiler) Listeners() map[netip.Addr]Listener {
 	return out
 }
 
-// domains are all that a pod's policies name, those that hold later included: pods ask for a name once, and remember the answer.
+// domains returns the domains in a pod's egress policies, including those scheduled for later. A pod may resolve a name
+// once and cache the answer until after such a policy takes effect.
 func (a *attached) domains() []policy.Domain {
 	all := append(a.egress.admin.domains(), a.egress.rest.domains()...)
 	for _, s := range a.switchovers {
@@ -77,7 +80,7 @@ func (a *attached) domains() []policy.Domain {
 	return slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-// domains are all that the chain's policies name.
+// domains returns the domains in the chain's rules. ch may be nil.
 func (ch *chain) domains() (out []policy.Domain) {
 	if ch == nil {
 		return nil
@@ -88,13 +91,13 @@ func (ch *chain) domains() (out []policy.Domain) {
 	return out
 }
 
-// domainRule matches some ports of what domains stand for.
+// domainRule matches connections to the IPs that some domains resolved to.
 type domainRule struct {
 	domains []policy.Domain
-	ports   string // the list of ports; empty: all
+	ports   string // name of the port list; empty for all ports
 }
 
-// ruleDomains takes the peers of a rule that are domain names.
+// addDomainPeers adds the peers of a rule that are domain names.
 func (b *builder) ruleDomains(peers []policy.Peer, ports ports) {
 	var r domainRule
 	for _, p := range peers {
@@ -109,7 +112,7 @@ func (b *builder) ruleDomains(peers []policy.Peer, ports ports) {
 	b.byName = append(b.byName, r)
 }
 
-// domains are those that the content's rules name.
+// domains returns the set of domains in the group's rules.
 func (x *content) domains() map[policy.Domain]struct{} {
 	out := map[policy.Domain]struct{}{}
 	for _, r := range x.byName {
@@ -120,7 +123,7 @@ func (x *content) domains() map[policy.Domain]struct{} {
 	return out
 }
 
-// learn makes the sets of the domains that a content is the first to name.
+// acquireDomainSets takes a reference to the dynamic sets of each domain in the group, and creates them on first use.
 func (c *Compiler) learn(x *content) {
 	for d := range x.domains() {
 		if c.domains[d]++; c.domains[d] > 1 {
@@ -132,7 +135,7 @@ func (c *Compiler) learn(x *content) {
 	}
 }
 
-// forget deletes the sets of the domains that a content is the last to name.
+// releaseDomainSets reverts acquireDomainSets, and deletes the sets of domains that no group uses any more.
 func (c *Compiler) forget(x *content) {
 	for d := range x.domains() {
 		if c.domains[d]--; c.domains[d] > 0 {
@@ -145,11 +148,13 @@ func (c *Compiler) forget(x *content) {
 	}
 }
 
-// rules accepts what name servers answered the subject, and goes on accepting what is open: "When the TTL for a DNS record
-// expires, the implementor should stop allowing new connections to that IP. Existing connection will still be allowed."
+// rules returns the rules that accept connections to IPs that DNS returned to the pod, and that keep accepting open
+// connections after the TTL, as the API requires: "When the TTL for a DNS record expires, the implementor should stop
+// allowing new connections to that IP. Existing connection will still be allowed."
 //
-// A rule ends where its Update finds the set full, so a rule of its own, before the one that accepts, remembers what is open:
-// a full set costs connections what comes after the TTL, and denies nothing before. To refresh what is held needs no room.
+// An Update that finds its set full ends the rule, so open connections are recorded in a separate rule before the
+// accepting one. A full set therefore denies nothing before the TTL expires. Refreshing an existing element needs no
+// free capacity.
 func (r domainRule) rules(x *content) []ruleset.Rule {
 	var rs []ruleset.Rule
 	for _, d := range r.domains {
@@ -170,7 +175,7 @@ func (r domainRule) rules(x *content) []ruleset.Rule {
 	return rs
 }
 
-// seen matches the rule's ports, in each view of packets that can have the field.
+// portMatches returns the alternative matches for the rule's ports: one for each kind of packet in the IP family of f.
 func (r domainRule) seen(f ruleset.Field) [][]ruleset.Expr {
 	if r.ports == "" {
 		return [][]ruleset.Expr{nil}

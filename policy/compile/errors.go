@@ -7,18 +7,19 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The chains that judge ICMP errors. Connection tracking calls an error RELATED by the packet that it quotes, and does not
-// look at its sender: without these chains, any pod could speak of any connection, with a payload of its own.
+// The chains that validate ICMP errors. Conntrack classifies an error as RELATED by the packet that it quotes, and
+// ignores the sender. Without these chains, any pod could send errors about any connection, with an arbitrary payload.
 const (
-	errors        = "errors"         // what is related to a connection; what it lets pass goes on to the connection's chains
-	podErrors     = "pod_errors"     // an error out of a veth
-	meshErrors    = "mesh_errors"    // an error out of the mesh
-	outerErrors   = "outer_errors"   // an error from elsewhere
-	errorKinds    = "error_kinds"    // the errors that say something
-	unknownErrors = "unknown_errors" // errors of pods about connections that this node does not know
+	// entry for RELATED packets; those that return continue to the connection's policies
+	errors        = "errors"
+	podErrors     = "pod_errors"     // errors from a local pod's veth
+	meshErrors    = "mesh_errors"    // errors from the WireGuard devices
+	outerErrors   = "outer_errors"   // errors from any other interface
+	errorKinds    = "error_kinds"    // lets only useful ICMP error types pass
+	unknownErrors = "unknown_errors" // errors from pods about connections without a conntrack entry
 )
 
-// icmpErrors are the types of ICMP errors, by protocol. Source quench and redirects are of no use to anybody.
+// icmpErrorTypes returns the ICMP and ICMPv6 error types. The useless ones are source quench and redirect.
 func icmpErrors() (known, useless []ruleset.ICMPType) {
 	of := func(protocol uint8, types ...uint8) (out []ruleset.ICMPType) {
 		for _, t := range types {
@@ -29,10 +30,14 @@ func icmpErrors() (known, useless []ruleset.ICMPType) {
 	return append(of(1, 3, 11, 12), of(58, 1, 2, 3, 4)...), of(1, 4, 5)
 }
 
-// errorChains let an error from a veth pass if its pod is an end of the connection that it speaks of: who opened it, or the
-// real server. From the mesh comes what the end's node has let out, and what the node itself says: an error is of the node
-// of one of the ends. From elsewhere come the errors of routers, for connections that leave the cluster.
-// Then policy decides the error as the connection: about one that it has cut, the ends say nothing to each other.
+// icmpErrorChains returns the chains that check the sender of an ICMP error against the connection that it refers to:
+//   - From a veth, the pod must be the connection's client or its server after DNAT.
+//   - From the mesh, the sender must be on the same node as the client or the server. That node has already checked its
+//     pods' errors.
+//   - From elsewhere, such as a router, the connection must have an endpoint outside the cluster.
+//
+// Policies then evaluate the error like a packet of the connection, so the endpoints of a denied connection cannot
+// exchange errors.
 func errorChains() []ruleset.Chain {
 	onEnd := func(chain, set4, set6 string) ruleset.Chain {
 		return regular(chain, []ruleset.Rule{
@@ -71,7 +76,8 @@ func errorChains() []ruleset.Chain {
 	}
 }
 
-// homes are pairs of addresses of one node. Where CIDRs overlap, the larger counts: intervals of pairs must not.
+// sameNodeKeys returns the elements that match two IPs from the same one of the given CIDRs. Where CIDRs overlap, only
+// the larger is used, because concatenated intervals must not overlap.
 func homes(nodes []netip.Prefix) (keys4, keys6 []ruleset.Key) {
 	ps := slices.Clone(nodes)
 	slices.SortFunc(ps, func(a, b netip.Prefix) int {

@@ -8,14 +8,15 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Exceptions are the traffic besides that of pods which the guards admit to the mesh, and the pod traffic that they admit outside
-// of it. The zero value adds no rule.
+// Exceptions configures traffic that the guard chains would otherwise drop: non-pod traffic inside the mesh, and pod
+// traffic outside it. The zero value adds no rule.
 type Exceptions struct {
-	// NodeAddresses are this node's addresses if it exchanges node traffic through the mesh.
+	// NodeAddresses are this node's IPs if node encryption is on, and empty otherwise.
 	NodeAddresses []netip.Addr
-	// FirstPort and LastPort limit the source ports of translated connections to other nodes' addresses.
+	// FirstPort and LastPort are the source port range for SNAT of connections to other nodes' IPs.
 	FirstPort, LastPort uint16
-	// FirstPrivilegedPort and LastPrivilegedPort replace them for source ports below 1024, which servers such as NFS require.
+	// FirstPrivilegedPort and LastPrivilegedPort are the SNAT port range for source ports below 1024, which servers
+	// such as NFS require.
 	FirstPrivilegedPort, LastPrivilegedPort uint16
 	// NodeGuard keeps traffic to other nodes' addresses in the mesh.
 	NodeGuard NodeGuard
@@ -32,7 +33,7 @@ type ipFamily struct {
 	list, cluster, nodes string
 	contains             func(netip.Addr) bool
 
-	tunneled, sameSite, local, cleartext string // only with a NodeGuard
+	tunneled, sameSite, local, cleartext string // sets that exist only with a NodeGuard
 }
 
 func ipFamilies() []ipFamily {
@@ -48,7 +49,7 @@ func ipFamilies() []ipFamily {
 	}
 }
 
-// exceptionRules collects the rules that precede those of each fixed chain, and the lists that they use.
+// exceptionRules collects the rules to prepend to each fixed chain, and the lists that they use.
 type exceptionRules struct {
 	compiler *Compiler
 	first    map[string][]ruleset.Rule
@@ -59,7 +60,7 @@ func (x *exceptionRules) add(chain string, rules ...ruleset.Rule) {
 	x.first[chain] = append(x.first[chain], rules...)
 }
 
-// list returns the name of a set with the prefixes of a family, and whether there are any.
+// prefixList returns the name of a list with those prefixes that are of family f, or false if there are none.
 func (x *exceptionRules) list(f ipFamily, prefixes []netip.Prefix) (string, bool) {
 	var ranges []addrRange
 	for _, p := range prefixes {
@@ -74,7 +75,7 @@ func (x *exceptionRules) list(f ipFamily, prefixes []netip.Prefix) (string, bool
 	return x.lists[len(x.lists)-1], true
 }
 
-// putGuards writes the fixed chains that can have exceptions. mesh are this node's mesh addresses.
+// putGuardChains writes the fixed chains that can have exceptions. mesh holds this node's mesh IPs.
 func (c *Compiler) putGuards(mesh []netip.Addr) {
 	x := exceptionRules{compiler: c, first: map[string][]ruleset.Rule{}}
 	x.relay()
@@ -93,9 +94,9 @@ func (c *Compiler) putGuards(mesh []netip.Addr) {
 	c.exceptionLists = x.lists
 }
 
-// nodeTraffic admits packets for this node's addresses from the mesh. What it sends to other nodes' addresses has its own address
-// as the source, as outside the tunnel. With the mesh address, a UDP server without a bound address would reply from its own mesh
-// address.
+// addNodeTrafficRules accepts packets from the mesh to this node's IPs. Packets that this node sends through the mesh
+// to other nodes' IPs get its node IP as their source, as they would outside the tunnel. If the source were the mesh
+// IP, a UDP server bound to the wildcard address would reply from its own mesh IP.
 func (x *exceptionRules) nodeTraffic(f ipFamily) {
 	e := x.compiler.network.Exceptions
 	own, ok := x.list(f, hostPrefixes(e.NodeAddresses))
@@ -103,7 +104,7 @@ func (x *exceptionRules) nodeTraffic(f ipFamily) {
 		return
 	}
 	x.add(fromMesh, accept(isIn(own, f.destination)))
-	x.add(meshOnly, rule(isIn(f.nodes, f.source), ruleset.Verdict{Kind: ruleset.Return})) // gossip between sites
+	x.add(meshOnly, rule(isIn(f.nodes, f.source), ruleset.Verdict{Kind: ruleset.Return})) // allows gossip between sites
 	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], notIn(f.destination, f.cluster)
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
 	withPrivilegedPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPrivilegedPort, LastPort: e.LastPrivilegedPort}
@@ -117,7 +118,8 @@ func (x *exceptionRules) nodeTraffic(f ipFamily) {
 	}
 }
 
-// relay admits only WireGuard packets between relay addresses, and only in the mesh.
+// addRelayRules accepts packets for relay addresses only if they are WireGuard packets between two relay addresses
+// inside the mesh.
 func (x *exceptionRules) relay() {
 	prefix := x.compiler.network.Exceptions.Relay
 	if !prefix.IsValid() {
@@ -136,7 +138,8 @@ func (x *exceptionRules) relay() {
 	x.add(meshOnly, rule(from, ruleset.Verdict{Kind: ruleset.Return}))
 }
 
-// previousPlugin admits the traffic of nodes that are not migrated yet on the previous plugin's interfaces.
+// addPreviousPluginRules accepts pod traffic of nodes that are not migrated yet, on the previous CNI plugin's
+// interfaces.
 func (x *exceptionRules) previousPlugin(f ipFamily) {
 	network := x.compiler.network
 	var pods, nodes []netip.Prefix
@@ -159,7 +162,8 @@ func (x *exceptionRules) previousPlugin(f ipFamily) {
 	}
 }
 
-// errorSources are the ranges within which a sender in the mesh may report ICMP errors for an end of a connection.
+// icmpErrorSourceRanges returns the ranges within which a sender in the mesh may report ICMP errors for an endpoint in
+// the same range: each node's pod CIDRs and, with node encryption, each node IP.
 func (n Network) errorSources() []netip.Prefix {
 	var out []netip.Prefix
 	for _, node := range n.Nodes {

@@ -7,7 +7,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// TestExceptionsGolden also requires that the lists of exceptions go with them. The kernel tests load the golden file.
+// TestExceptionsMatchGoldenAndAreRemovable checks the ruleset with all exceptions against a golden file, which the
+// kernel tests also load, and checks that removing the exceptions leaves no chain or list behind.
 func TestExceptionsGolden(t *testing.T) {
 	in := coffee()
 	plain := in.Network
@@ -29,7 +30,8 @@ func TestExceptionsGolden(t *testing.T) {
 	}
 }
 
-// TestNodeGuardChangesOnlyElements requires that a packet in flight never meets a rule whose set is new or deleted.
+// TestNodeGuardChangesOnlyElements checks that a change of tunneled IPs touches no rule or set, so that a packet in
+// flight never meets a rule whose set is new or deleted.
 func TestNodeGuardChangesOnlyElements(t *testing.T) {
 	in := coffee()
 	in.Network.Exceptions = Exceptions{

@@ -2,12 +2,13 @@ package compile
 
 import "github.com/kithnet/kith/policy/ruleset"
 
-// forgottenChains judge what belongs to no connection that could be judged: nobody knows who opened it. A pod that a
-// policy selects neither sends nor receives it, but see untracked.
+// noConnectionChains returns the chains for packets without a usable conntrack entry. Their client is unknown, so
+// policies cannot evaluate them, and they are dropped if a policy selects the source or destination pod. chainUntracked
+// is the exception.
 //
-// A TCP segment that would make a connection, and does not open one, is of a connection that the kernel's table has lost. Its
-// sender hears of it by a reset, if the kernel has those, and does not wait for ever (RFC 9293 §3.10.7.1). What the kernel
-// calls invalid may be of a connection that is open, such as a segment that comes late: a reset would end that.
+// A TCP segment in state new that is not a SYN belongs to a connection that conntrack has lost. If the kernel supports
+// it, the sender gets a RST so that it does not wait forever (RFC 9293 §3.10.7.1). Invalid packets get no RST: they may
+// belong to an open connection, as a late segment does, and a RST would terminate it.
 func forgottenChains(n Network) []ruleset.Chain {
 	first := []ruleset.Rule{
 		accept(ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}), accept(ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
@@ -21,7 +22,7 @@ func forgottenChains(n Network) []ruleset.Chain {
 	}
 }
 
-// end drops, and tells the sender if it can.
+// resetOrDrop returns a rule that rejects matching packets with a TCP RST, or drops them if the kernel cannot send one.
 func (n Network) end(es ...ruleset.Expr) ruleset.Rule {
 	if !n.Resets {
 		return drop(es...)
@@ -29,7 +30,7 @@ func (n Network) end(es ...ruleset.Expr) ruleset.Rule {
 	return rule(append(append([]ruleset.Expr{ruleset.Protocol{Number: 6}}, es...), ruleset.Counter{}, ruleset.Reset{})...)
 }
 
-// ends are rules for what is from or to an address of the sets.
+// fromOrToRules applies action to packets whose source or destination IP is in set4 or set6.
 func ends(act func(...ruleset.Expr) ruleset.Rule, set4, set6 string) []ruleset.Rule {
 	return []ruleset.Rule{
 		act(isIn(set4, ruleset.IPSource)), act(isIn(set4, ruleset.IPDestination)),

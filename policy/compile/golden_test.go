@@ -13,13 +13,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// golden compares text with a file of testdata.
+// checkGolden compares got with the named file in testdata.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	kithtest.Golden(t, filepath.Join("testdata", name), got)
 }
 
-// selector parses a selector; "*" is everything.
+// mustSelector parses a label selector. "*" selects everything.
 func selector(t testing.TB, s string) labels.Selector {
 	t.Helper()
 	if s == "*" {
@@ -48,7 +48,7 @@ func prefixes(ps ...string) []netip.Prefix {
 	return out
 }
 
-// twoNodes is a small dual-stack cluster; the first node is ours.
+// twoNodeNetwork returns a dual-stack cluster with two nodes, of which the first is the local one.
 func twoNodes() Network {
 	return Network{Node: "one", Resets: true, Reports: true, Nodes: []policy.Node{
 		{
@@ -62,7 +62,8 @@ func twoNodes() Network {
 	}}
 }
 
-// coffee is a namespace with a client on the other node and a server on ours.
+// coffeeCluster returns a cluster without policies. Namespace coffee has a client on the remote node and a server on
+// the local one, and namespace tea has another local pod.
 func coffee() Input {
 	pods := []identity.Pod{
 		{
@@ -94,6 +95,7 @@ func coffee() Input {
 	return Input{Pods: pods, Namespaces: namespaces, Attachments: attachments, Network: twoNodes()}
 }
 
+// isolate returns the rules for one direction of a policy. Without rules, that direction denies everything.
 func isolate(rules ...policy.Rule) *policy.Rules {
 	r := policy.Rules(rules)
 	return &r

@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Input is everything that a ruleset is made of.
+// Input is the complete input from which a ruleset is compiled.
 type Input struct {
 	Pods        []identity.Pod
 	Namespaces  []identity.Namespace
@@ -18,61 +18,63 @@ type Input struct {
 	Network     Network
 }
 
-// Attachment is a pod's network interface on this node. It is opened once its pod and the pod's namespace are known.
+// Attachment is a pod's network interface on this node. It is opened to traffic once its pod and the pod's namespace
+// are known.
 type Attachment struct {
 	Pod       identity.PodKey
-	UID       string      // of the pod; empty: any
-	Interface string      // the node's end of the veth
-	MAC       ruleset.MAC // the pod's end
+	UID       string      // the pod's UID; empty matches any
+	Interface string      // name of the host end of the veth pair
+	MAC       ruleset.MAC // MAC address of the pod's end
 	Addresses []netip.Addr
 }
 
-// Network is what the guard and NAT chains need to know.
+// Network holds the node addresses and settings from which the guard and NAT chains are built.
 type Network struct {
-	Node         string // which of Nodes is ours
+	Node         string // name of the local node in Nodes
 	Nodes        []policy.Node
-	Vacated      []netip.Prefix // pod CIDRs of nodes that are gone: their pods may be sent to for a while
-	NoMasquerade []netip.Prefix // destinations outside of the cluster that see pods under their own addresses
+	Vacated      []netip.Prefix // pod CIDRs of deleted nodes, which may still receive traffic for a while
+	NoMasquerade []netip.Prefix // external destinations that pods reach without SNAT
 	Ports        Ports
-	Resets       bool // the kernel can answer with a TCP reset: a connection that it forgot ends, and does not hang
-	Reports      bool // what policies deny is reported
+	Resets       bool // the kernel supports TCP reject, so connections lost by conntrack are reset
+	Reports      bool // packets that policies deny are logged to NFLOG
 	Exceptions   Exceptions
 }
 
-// Ports are where the mesh itself listens, on every node. Zero: nowhere.
+// Ports are the ports on which every node listens for Kith's node-to-node traffic. Zero means unused.
 type Ports struct {
 	Gossip    uint16 // UDP and TCP
-	WireGuard uint16 // UDP, of the first device; the second has the next
-	Probe     uint16 // UDP, on mesh addresses
-	Announce  uint16 // UDP, on mesh addresses
+	WireGuard uint16 // UDP port of the first device; the second uses the next port
+	Probe     uint16 // UDP, on mesh IPs
+	Announce  uint16 // UDP, on mesh IPs
 }
 
-// Side is an end of connections.
+// Side selects whether a Limit applies to an IP as the client or as the server of connections.
 type Side uint8
 
-// The sides. Of the connections that others than pods open, a pod is the end that answers.
+// Opens limits the connections that an IP opens. Answers limits the connections that clients other than pods open to
+// it.
 const (
 	Opens Side = iota
 	Answers
 )
 
-// Limit bounds how many connections an address may make in a second, besides what holds for all pods of this node.
+// Limit caps the new connections per second for one IP, in addition to the limit that SetRate sets for all local pods.
 type Limit struct {
 	Address   netip.Addr
 	Side      Side
 	PerSecond uint32
 }
 
-// VethPrefix is the beginning of the name of every pod's veth.
+// VethPrefix is the name prefix of the host end of every pod's veth pair.
 const VethPrefix = cni.HostPrefix
 
-// Devices are the mesh's interfaces.
+// Devices are the names of the two WireGuard devices.
 var Devices = [...]string{"kith0", "kith1"}
 
-// Compile is the ruleset for an input.
+// Compile returns the ruleset for the given input.
 func Compile(in Input) ruleset.Ruleset { return CompilerOf(in).Ruleset() }
 
-// CompilerOf is a compiler that has had an input.
+// CompilerOf returns a Compiler that is loaded with the given input.
 func CompilerOf(in Input) *Compiler {
 	c := NewCompiler()
 	c.SetNetwork(in.Network)

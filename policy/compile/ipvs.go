@@ -2,18 +2,20 @@ package compile
 
 import "github.com/kithnet/kith/policy/ruleset"
 
-// The chains for what a Service of the kernel's IP Virtual Server takes out of the input hook, and sends on by the output
-// hook: such a packet never sees the forward hook.
+// The chains for Service traffic in IPVS mode. IPVS takes a packet from the input hook and sends it on through the
+// output hook, so the packet never passes the forward hook.
 const (
-	byIPVS     = "by_ipvs"     // on its way to its sender's chains
-	byIPVSHere = "by_ipvs_for" // on its way to its receiver's
+	byIPVS     = "by_ipvs"     // leads to the client's egress policies
+	byIPVSHere = "by_ipvs_for" // leads to the server's ingress policies
 )
 
-// priorityOwn is behind IPVS in the input hook, which is at 98 and 99 (NF_IP_PRI_NAT_SRC - 2): what it takes never comes here.
+// priorityAfterIPVS is after the IPVS input hooks at 98 and 99 (NF_IP_PRI_NAT_SRC - 2), so a chain at this priority
+// never sees packets that IPVS forwards.
 const priorityOwn = 110
 
-// ipvsChains lead packets that IPVS forwards through the same chains as those that the node forwards. At the output hook
-// IPVS has chosen the real server and written it into the connection, as kube-proxy has it do (net.ipv4.vs.conntrack).
+// ipvsChains returns the chains that apply the same policies to packets forwarded by IPVS as to routed ones. By the
+// output hook, IPVS has chosen the backend and recorded it in the conntrack entry, because kube-proxy sets
+// net.ipv4.vs.conntrack.
 func ipvsChains() []ruleset.Chain {
 	reply := to(ownNode, ruleset.Direction{Of: ruleset.Reply})
 	return []ruleset.Chain{
@@ -38,13 +40,13 @@ func ipvsChains() []ruleset.Chain {
 	}
 }
 
-// dropDetachedSource is dropDetached for the output hook, where a packet has no input interface. The set self pairs the address of each
-// open attachment with itself.
+// dropDetachedSource is dropDetached for the output hook, where a packet has no input interface. It drops packets from
+// a local pod IP that is not paired with itself in the set self, as the IP of every open attachment is.
 func dropDetachedSource(source ruleset.Field, own, mesh, self string) ruleset.Rule {
 	return drop(isIn(own, source), notIn(source, mesh), ruleset.Lookup{Fields: []ruleset.Field{source, source}, Op: ruleset.NotEqual, Set: self})
 }
 
-// toReceivers returns the rules that evaluate the server's ingress policies.
+// ingressPolicyRules returns the rules that evaluate the server's ingress policies.
 func toReceivers() []ruleset.Rule {
 	return append(ingressDispatcher().enter(), dropDetached(), to(ruleset.ChainStampIngress))
 }

@@ -7,13 +7,14 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// demand is a label of which what a selector selects has one of a few values. The zero demand demands nothing.
+// requiredLabel is a label key that every object matching a selector must have, with one of the values. The zero value
+// requires nothing.
 type demand struct {
 	key    string
 	values []string
 }
 
-// demandOf is the demand of a selector that leaves the fewest values.
+// requiredLabelOf returns the selector's equality or "in" requirement with the fewest values.
 func demandOf(s labels.Selector) demand {
 	var best demand
 	requirements, _ := s.Requirements()
@@ -28,11 +29,11 @@ func demandOf(s labels.Selector) demand {
 	return best
 }
 
-// labelIndex finds the identities that have a label, and the peer sets that demand one, so that ten thousand policies
-// and ten thousand identities need not meet each other. It holds only the labels that some set demands.
+// labelIndex finds the identities that have a label, and the peer sets that require one, so that not every selector has
+// to be evaluated for every identity. It indexes only label keys that some peer set requires.
 type labelIndex struct {
-	identities map[string]map[string]map[*identity.Identity]struct{} // by key and value
-	sets       map[string]map[string]map[*peerSet]struct{}           // by key and value
+	identities map[string]map[string]map[*identity.Identity]struct{} // keyed by label key and value
+	sets       map[string]map[string]map[*peerSet]struct{}           // keyed by required label key and value
 }
 
 func newLabelIndex() labelIndex {
@@ -42,7 +43,7 @@ func newLabelIndex() labelIndex {
 	}
 }
 
-// meeting are the identities that meet a demand.
+// identitiesWith returns the identities that have the required label. It indexes the label key on first use.
 func (x *labelIndex) meeting(d demand, t *identity.Table) map[*identity.Identity]struct{} {
 	byValue := x.identities[d.key]
 	if byValue == nil {
@@ -64,21 +65,21 @@ func (x *labelIndex) meeting(d demand, t *identity.Table) map[*identity.Identity
 	return all
 }
 
-// note enters an identity under one of its labels.
+// indexIdentity indexes an identity under the given label key, if it has that label.
 func (x *labelIndex) note(key string, id *identity.Identity) {
 	if value, ok := id.Labels().Lookup(key); ok {
 		insert(x.identities[key], value, id)
 	}
 }
 
-// appear enters a new identity under the labels that are demanded.
+// addIdentity indexes a new identity under all label keys that peer sets require.
 func (x *labelIndex) appear(id *identity.Identity) {
 	for key := range x.identities {
 		x.note(key, id)
 	}
 }
 
-// disappear takes an identity out.
+// removeIdentity removes an identity from the index.
 func (x *labelIndex) disappear(id *identity.Identity) {
 	for key, byValue := range x.identities {
 		if value, ok := id.Labels().Lookup(key); ok {
@@ -87,7 +88,7 @@ func (x *labelIndex) disappear(id *identity.Identity) {
 	}
 }
 
-// enter files a set under what it demands.
+// addPeerSet indexes a peer set under the label that it requires.
 func (x *labelIndex) enter(s *peerSet) {
 	if x.sets[s.demand.key] == nil {
 		x.sets[s.demand.key] = map[string]map[*peerSet]struct{}{}
@@ -97,7 +98,8 @@ func (x *labelIndex) enter(s *peerSet) {
 	}
 }
 
-// leave takes a set out, and with the last that demands a label all that is known of that label.
+// removePeerSet removes a peer set from the index. If no other set requires its label key, the identities indexed under
+// that key are removed too.
 func (x *labelIndex) leave(s *peerSet) {
 	for _, v := range s.demand.values {
 		remove(x.sets[s.demand.key], v, s)
@@ -108,7 +110,7 @@ func (x *labelIndex) leave(s *peerSet) {
 	}
 }
 
-// demanding are the sets whose demand an identity meets.
+// peerSetsFor returns the peer sets whose required label the identity has.
 func (x *labelIndex) demanding(id *identity.Identity) []*peerSet {
 	var out []*peerSet
 	for key, byValue := range x.sets {

@@ -8,31 +8,31 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The chain for the first packet of a connection. What belongs to a connection that the kernel has never comes there.
+// chainMakers applies connection rate limits. Only the packet that creates a conntrack entry reaches it.
 const makers = "makers"
 
-// The beginnings of the names of chains that hold one limit each. Two that share a chain would share its budget.
+// Name prefixes of the chains that hold one rate limit each. IPs that share a chain share its token bucket.
 const (
-	limitPod     = "limit_"         // of a pod of this node, by its interface
-	limitOpens   = "limit_opens_"   // of who opens, by the address
-	limitAnswers = "limit_answers_" // of who answers
+	limitPod     = "limit_"         // default limit of a local pod; followed by its interface name
+	limitOpens   = "limit_opens_"   // limit of one client; followed by its IP in hex
+	limitAnswers = "limit_answers_" // limit of one server; followed by its IP in hex
 )
 
-// limits are those that are wanted, and what of them is in the ruleset.
+// rateLimits holds the configured connection rate limits, and the rules currently installed for them.
 type limits struct {
-	perPod uint32 // connections that a pod of this node may open in a second; 0: any number
+	perPod uint32 // new connections per second for each local pod; 0 means unlimited
 	some   map[Limit]struct{}
 	made   limitRules
 }
 
-// limitRules are chains with the rate of each, and the elements that send packets there.
+// limitRules holds the rate of each limiting chain, and the verdict map elements that jump to those chains.
 type limitRules struct {
 	chains   map[string]uint32
 	elements map[string]map[ruleset.Key]ruleset.Value
 }
 
-// limitChains drop what is beyond a limit before anything else judges it. Who answers is asked only of what no pod opened:
-// a pod pays for its own connections.
+// rateLimitChains returns the chain that sends new connections to their rate limit before policies evaluate them. The
+// server's limit applies only if the client is not a pod, because a pod's connections count against its own limit.
 func limitChains() []ruleset.Chain {
 	unless := func(es ...ruleset.Expr) ruleset.Rule {
 		return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Return})}
@@ -45,13 +45,13 @@ func limitChains() []ruleset.Chain {
 	})}
 }
 
-// SetRate bounds how many connections each pod of this node may open in a second; 0: any number.
+// SetRate limits the new connections per second of each local pod. Zero means unlimited.
 func (c *Compiler) SetRate(perPod uint32) {
 	c.dirty.limits = c.dirty.limits || c.limits.perPod != perPod
 	c.limits.perPod = perPod
 }
 
-// SetLimits makes the limits of single addresses exactly these.
+// SetLimits replaces all rate limits for individual IPs.
 func (c *Compiler) SetLimits(all []Limit) {
 	some := make(map[Limit]struct{}, len(all))
 	for _, l := range all {
@@ -61,7 +61,7 @@ func (c *Compiler) SetLimits(all []Limit) {
 	c.limits.some = some
 }
 
-// recomputeLimits makes the chains and elements of limits those that are wanted.
+// recomputeLimits updates the ruleset's rate-limiting chains and map elements.
 func (c *Compiler) recomputeLimits() {
 	pods := c.limits.perPod > 0 && len(c.dirty.attachments)+len(c.dirty.departed) > 0
 	if !pods && !c.dirty.limits {
@@ -91,7 +91,8 @@ func (c *Compiler) recomputeLimits() {
 	c.limits.made = want
 }
 
-// wantedLimits are those of all pods, and over them those of single addresses.
+// desiredLimitRules returns the rules for the default limit of each local pod, overridden by the limits for individual
+// IPs.
 func (c *Compiler) wantedLimits() limitRules {
 	out := limitRules{map[string]uint32{}, map[string]map[ruleset.Key]ruleset.Value{}}
 	if c.limits.perPod > 0 {

@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestLimits: each address that is limited has a chain, and so a budget, of its own; a pod's families share one.
+// TestEachRateLimitHasItsOwnChain checks that each limited IP gets its own chain, and so its own token bucket, and that
+// a pod's IPv4 and IPv6 addresses share the default one.
 func TestLimits(t *testing.T) {
 	in := coffee()
 	in.Attachments = append(in.Attachments, Attachment{Interface: "kith-0000000009", Addresses: addresses("10.244.1.99", "fd00:1::99")})
@@ -49,7 +50,8 @@ func chainsWith(c *Compiler, prefix string) []string {
 	return out
 }
 
-// TestLimitsDoNotDependOnOrder: whatever came first, the limits are the same; and the same limits again write nothing.
+// TestLimitsDoNotDependOnOrder checks that the order of calls does not affect the rate limits, and that setting the
+// same limits again writes nothing.
 func TestLimitsDoNotDependOnOrder(t *testing.T) {
 	some := []Limit{{Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 32}, {Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 3}}
 	first := NewCompiler()

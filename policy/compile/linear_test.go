@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// network is the nth of networks that do not touch.
+// nthCIDRPeer returns a peer for the nth of a series of /24 networks, no two of which are adjacent.
 func network(n int) policy.Peer {
 	return policy.Peer{Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{192, byte(n >> 7), byte(n << 1), 0}), 24)}}
 }
@@ -27,7 +27,7 @@ func networks(n int) []policy.Peer {
 	return out
 }
 
-// ports are ports that do not touch.
+// nonAdjacentPorts returns n TCP ports that cannot be merged into ranges.
 func portsApart(n int) []policy.Port {
 	out := make([]policy.Port, n)
 	for i := range out {
@@ -36,7 +36,7 @@ func portsApart(n int) []policy.Port {
 	return out
 }
 
-// strangers are pods elsewhere, each of another identity.
+// distinctRemotePods returns n remote pods, each with a different identity.
 func strangers(n int) []identity.Pod {
 	pods := make([]identity.Pod, n)
 	for i := range pods {
@@ -49,7 +49,8 @@ func strangers(n int) []identity.Pod {
 	return pods
 }
 
-// under is the small cluster with more pods, and one policy on all pods of its namespace.
+// clusterWithEgressRules returns coffeeCluster with additional pods, and one policy with the given egress rules. The
+// caller sets the policy's subject.
 func under(pods []identity.Pod, rules ...policy.Rule) Input {
 	in := coffee()
 	in.Pods = append(in.Pods, pods...)
@@ -65,8 +66,8 @@ func size(r ruleset.Ruleset) int {
 	return n
 }
 
-// TestPolicyCostsItsSum: what a policy comes to in the kernel grows with the sum of what it names, not with the product, and
-// the rules that a packet walks do not grow at all.
+// TestElementCountIsLinearInPeersAndPorts checks that a policy's number of elements grows with the sum of its peers and
+// ports, not their product, and that the number of rules per chain stays bounded.
 func TestPolicyCostsItsSum(t *testing.T) {
 	const many = 200
 	all := policy.Peer{OwnNamespace: true, Pods: selector(t, "*")}
@@ -108,7 +109,7 @@ func TestPolicyCostsItsSum(t *testing.T) {
 	}
 }
 
-// TestHolesInTheirOrder: taking holes out of a block makes one list, not one for each hole.
+// TestSubtractRangesDoesNotAllocatePerHole checks that subtracting many exceptions from a CIDR builds a single slice.
 func TestHolesInTheirOrder(t *testing.T) {
 	cost := func(n int) float64 {
 		holes := make([]addrRange, n)
@@ -123,8 +124,8 @@ func TestHolesInTheirOrder(t *testing.T) {
 	}
 }
 
-// TestIntervalsAreReplaced: of a set of intervals nothing is ever taken out: the kernel is slow there. What changes is
-// another set, and what stays the same is not written.
+// TestIntervalSetsAreReplacedNotEdited checks that a policy change replaces an interval set instead of deleting
+// elements from it, which is slow in the kernel.
 func TestIntervalsAreReplaced(t *testing.T) {
 	rule := func(n, ports int) policy.Rule { return policy.Rule{Peers: networks(n), Ports: portsApart(ports)} }
 	for name, change := range map[string][2]policy.Rule{
@@ -158,7 +159,7 @@ func TestIntervalsAreReplaced(t *testing.T) {
 	}
 }
 
-// TestListsAreShared: policies that name the same networks have one list of them, which goes with the last.
+// TestPoliciesWithEqualCIDRsShareOneList also checks that the list is deleted with the last policy that uses it.
 func TestListsAreShared(t *testing.T) {
 	in := coffee()
 	for i, name := range []string{"coffee", "tea"} {
@@ -189,15 +190,15 @@ func TestListsAreShared(t *testing.T) {
 	}
 }
 
-// TestHashesMayMeet: chains, lists and sets of which the hash is the same share nothing.
+// TestHashCollisionsDoNotChangeRules checks that chains, lists and sets whose name hashes collide stay separate.
 func TestHashesMayMeet(t *testing.T) {
-	many := bigCluster(t) // of chains and lists
+	many := bigCluster(t) // many chains and lists
 	many.Pods, many.Policies = many.Pods[:2000], many.Policies[:200]
 	for i := range many.Policies {
 		many.Policies[i].Egress = isolate(policy.Rule{Peers: networks(i%7 + 1), Ports: portsApart(i%5 + 4)})
 	}
 	sameWith(t, many, func(s string) string { return hash128(s)[:2] })
-	one := under(strangers(60)) // of chains, with many sets
+	one := under(strangers(60)) // few chains, with many sets
 	for i := range 60 {
 		own := policy.Peer{OwnNamespace: true, Pods: selector(t, fmt.Sprintf("stranger!=%d", i))}
 		far := policy.Peer{Namespaces: selector(t, "*"), Pods: own.Pods}
@@ -211,7 +212,8 @@ func TestHashesMayMeet(t *testing.T) {
 	sameWith(t, one, func(s string) string { return hash128(s)[:1] + fmt.Sprint(hash128(s)[1]%5) })
 }
 
-// sameWith compares what rules mean when names are hashes that meet with what they mean when these do not.
+// checkSameRulesWithHash checks that compiling with the given hash function yields the same rules as with the default
+// one, apart from object names.
 func sameWith(t *testing.T, in Input, hash func(string) string) {
 	t.Helper()
 	want := meanings(Compile(in))
@@ -232,10 +234,11 @@ func sameWith(t *testing.T, in Input, hash func(string) string) {
 
 var (
 	setName = regexp.MustCompile(`@\S+`)
-	sendsTo = regexp.MustCompile(`(goto|jump) \S+_\S+`) // but for the fixed chains
+	sendsTo = regexp.MustCompile(`(goto|jump) \S+_\S+`) // matches generated chain names, which contain an underscore
 )
 
-// meanings are the rules that each subject is sent to, with what their sets hold instead of the names.
+// expandedRulesBySubject returns, for each element of the fixed verdict maps, the expanded rules of the chain that it
+// jumps to.
 func meanings(r ruleset.Ruleset) map[string]string {
 	out := map[string]string{}
 	for name, s := range r.Sets {
@@ -248,7 +251,8 @@ func meanings(r ruleset.Ruleset) map[string]string {
 	return out
 }
 
-// meaning is the rules of a chain, and of those that it sends to.
+// expandChain returns a chain's rules as text, with set names replaced by their elements and jump targets by their
+// rules.
 func meaning(r ruleset.Ruleset, chain string) string {
 	var b strings.Builder
 	for _, rule := range r.Chains[chain].Rules {

@@ -10,24 +10,25 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// list is the elements of a list and how many contents have it.
+// sharedList is an immutable, reference-counted interval set or map that is named by a hash of its elements.
 type list struct {
 	keys   []ruleset.Key
-	values []ruleset.Value // none: it is no map
+	values []ruleset.Value // nil unless the list is a verdict map
 	users  int
 }
 
-// families are names of lists: of IPv4 addresses and of IPv6 addresses. Either may be empty: there is none.
+// familyLists holds the names of an IPv4 list and an IPv6 list. A name is empty if that family has no elements.
 type families struct{ four, six string }
 
-// hash128 is the hash that names are made of.
+// hash128 returns the first 128 bits of the SHA-256 of s in hex, for use in chain and set names.
 func hash128(s string) string {
 	sum := sha256.Sum256([]byte(s))
 	return hex.EncodeToString(sum[:16])
 }
 
-// useList finds or makes the list of a kind with these elements, which must be sorted, and returns its name. Two lists of
-// which the hash is the same do not share a name.
+// acquireList takes a reference to the list with the given name prefix and elements, creating it if necessary, and
+// returns its name. The keys must be sorted. A hash collision with a different list is resolved by hashing again with a
+// counter.
 func (c *Compiler) useList(kind string, keys []ruleset.Key, values []ruleset.Value) string {
 	var b strings.Builder
 	for _, k := range keys {
@@ -56,7 +57,8 @@ func (c *Compiler) useList(kind string, keys []ruleset.Key, values []ruleset.Val
 	return name
 }
 
-// leaveList lets go of a list. It stays until the end of recompute, because another content may want it.
+// releaseList drops a reference to a list. An unused list is kept until the end of recompute, because another rule
+// group may acquire it.
 func (c *Compiler) leaveList(name string) {
 	l := c.lists[name]
 	if l.users--; l.users == 0 {
@@ -64,7 +66,7 @@ func (c *Compiler) leaveList(name string) {
 	}
 }
 
-// dropLists deletes the lists that no content has.
+// deleteUnusedLists removes the lists without references from the ruleset.
 func (c *Compiler) dropLists() {
 	for name := range c.dirty.idle {
 		if l := c.lists[name]; l != nil && l.users == 0 {

@@ -2,19 +2,20 @@ package compile
 
 import "github.com/kithnet/kith/policy"
 
-// memo is what was found out of rules within one recompute: a policy may be in as many chains as there are pods here.
+// ruleCache caches results derived from policy rules for the duration of one recompute. One policy can be part of as
+// many chains as the node has pods.
 type memo struct {
 	ranges map[peersOf]ranged
-	lists  map[string]families // by what is in them
+	lists  map[string]families // list names, keyed by their contents
 }
 
-// peersOf is the peers of a rule, which do not change where they stand.
+// peerSliceID identifies a rule's peers by the address and length of their slice, which is never modified.
 type peersOf struct {
 	first  *policy.Peer
 	length int
 }
 
-// ranged is ranges, sorted and disjoint, and the key that tells them from others.
+// keyedRanges holds sorted, disjoint IP ranges and their rangesKey.
 type ranged struct {
 	ranges []addrRange
 	key    string
@@ -22,7 +23,8 @@ type ranged struct {
 
 func newMemo() memo { return memo{map[peersOf]ranged{}, map[string]families{}} }
 
-// ranged is the addresses of the peers of a rule of an action that are blocks or nodes.
+// peerRanges returns the IP ranges of a rule's ipBlock and node peers. Which of a node's IPs count depends on the
+// rule's action.
 func (c *Compiler) ranged(peers []policy.Peer, by policy.Action) ranged {
 	if len(peers) == 0 {
 		return ranged{}
@@ -53,7 +55,8 @@ func makeRanged(ranges []addrRange) ranged {
 	return ranged{ranges, rangesKey(ranges)}
 }
 
-// remember is the lists of which the content is known by a key. They are made if they are not there.
+// cachedLists takes a reference to the lists cached under key. On a cache miss it calls build, which takes the
+// references itself.
 func (b *builder) remember(key string, make func() families) families {
 	known, ok := b.compiler.dirty.memo.lists[key]
 	if !ok {

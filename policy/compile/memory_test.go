@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestMemoryPerPod holds everything that is kept of a remote pod, which a rule names, to less than a kilobyte.
+// TestMemoryPerRemotePodIsBelowOneKilobyte checks the heap that the Compiler retains for each remote pod that a rule
+// selects.
 func TestMemoryPerPod(t *testing.T) {
 	const pods, limit = 10_000, 1024
 	in := coffee()

@@ -9,15 +9,17 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The chains for what goes to a port where nodes listen for each other. A packet of a reply only has the number.
+// The chains for packets whose destination port is one of Kith's node-to-node ports. They let replies pass, whose
+// destination port is a client's ephemeral port that only happens to have the same number.
 const (
-	farPorts = "far_ports" // of some node
-	ownPorts = "own_ports" // of this node
-	meshOnly = "mesh_only" // of this node, out of the mesh
+	farPorts = "far_ports" // forwarded packets, dropped if addressed to any node
+	ownPorts = "own_ports" // packets to this node from a pod or through DNAT
+	meshOnly = "mesh_only" // packets to this node from the mesh, allowed only from mesh IPs
 )
 
-// portChains keep pods from the mesh's own ports, whatever the policies are: there a pod would speak as the node whose
-// address it is masqueraded behind. Nobody reaches these ports by a Service, and in the mesh only nodes do.
+// meshPortChains returns the chains that keep pods from reaching Kith's node-to-node ports, regardless of policy. After
+// masquerading, a pod's packets would appear to come from its node. The ports are also unreachable through a Service,
+// and inside the mesh only nodes may use them.
 func portChains() []ruleset.Chain {
 	reply := ruleset.Rule{Exprs: []ruleset.Expr{ruleset.Direction{Of: ruleset.Reply}, ruleset.Verdict{Kind: ruleset.Return}}}
 	return []ruleset.Chain{
@@ -31,8 +33,9 @@ func portChains() []ruleset.Chain {
 	}
 }
 
-// reservedPortChains keep other tables' DNAT rules, such as those of a hostPort or of a Service's external IP, from capturing
-// packets for the mesh's ports on a node's address. An accept would not stop a later NAT chain, but a NAT binding does.
+// reservedPortChains keep other tables' DNAT rules, such as those of a hostPort or of a Service's external IP, from
+// capturing packets for the mesh's ports on a node's address. An accept would not stop a later NAT chain, but a NAT
+// binding does.
 //
 // The source is not checked: a new node may send before this one knows it, and its conntrack entry would stay captured.
 func reservedPortChains() []ruleset.Chain {
@@ -47,7 +50,8 @@ func reservedPortChains() []ruleset.Chain {
 	}
 }
 
-// Reserved returns a function that reports whether the current ruleset exempts a destination from DNAT. Any goroutine may call it.
+// Reserved returns a function that reports whether the current ruleset exempts a destination from DNAT. Any goroutine
+// may call it.
 func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) bool {
 	ports, nodes := c.network.Ports.keys(), c.network.Nodes
 	return func(protocol uint8, to netip.AddrPort) bool {
@@ -56,7 +60,7 @@ func (c *Compiler) Reserved() func(protocol uint8, destination netip.AddrPort) b
 	}
 }
 
-// keys are the elements for the ports.
+// setKeys returns a protocol and port key for each port in use.
 func (p Ports) keys() []ruleset.Key {
 	var keys []ruleset.Key
 	for _, l := range []struct {

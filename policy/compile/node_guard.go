@@ -9,9 +9,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// NodeGuard describes the traffic to other nodes' addresses that the routing rules send into the mesh. The table drops such a
-// packet if it is about to leave on another interface, unless it is a reply to a connection that arrived outside the tunnel.
-// Without addresses it adds no rule.
+// NodeGuard describes the traffic to other nodes' addresses that the routing rules send into the mesh. The table drops
+// such a packet if it is about to leave on another interface, unless it is a reply to a connection that arrived outside
+// the tunnel. Without addresses it adds no rule.
 type NodeGuard struct {
 	// Addresses are those of other nodes that are routed into the mesh, and SameSite are the ones in this node's site.
 	Addresses, SameSite []netip.Addr
@@ -19,7 +19,7 @@ type NodeGuard struct {
 	ExemptPorts, SiteExemptPorts []ProtocolPort
 	// ExemptSources are local source addresses that peers would reject in the tunnel.
 	ExemptSources []netip.Prefix
-	// UnderlayMark are the bits of the packet mark that make a route lookup skip the mesh. At least two must be set.
+	// UnderlayMark holds the bits of the packet mark that make a route lookup skip the mesh. At least two must be set.
 	UnderlayMark uint32
 	// Labels reports that the kernel has conntrack labels. Without them, replies are routed like new connections.
 	Labels bool
@@ -31,7 +31,8 @@ type ProtocolPort struct {
 	Port     uint16
 }
 
-// Covers reports whether the guard drops a connection from a node's own address or a pod that is routed outside the tunnel.
+// Covers reports whether the guard would drop a connection to the destination, from this node's IP or from a pod, if it
+// were routed outside the tunnel.
 func (g NodeGuard) Covers(protocol uint8, to netip.AddrPort) bool {
 	port := ProtocolPort{protocol, to.Port()}
 	exempt := slices.Contains(g.ExemptPorts, port) || slices.Contains(g.SameSite, to.Addr()) && slices.Contains(g.SiteExemptPorts, port)
@@ -76,7 +77,7 @@ const (
 // CountsCleartext reports whether a chain's counters count unencrypted packets from peers. Such a chain drops nothing.
 func CountsCleartext(chain string) bool { return chain == nodeCleartext }
 
-// putNodeGuard writes the sets and chains of node encryption, or deletes them.
+// putNodeGuard writes the sets and chains of node encryption, or deletes them if no address is tunneled.
 func (x *exceptionRules) putNodeGuard() {
 	want, e := x.compiler.want, x.compiler.network.Exceptions
 	g := e.NodeGuard
@@ -134,13 +135,14 @@ const anyKithInterface = "kith*"
 
 // nodeGuardChains keep traffic to tunneled addresses in the tunnel.
 //
-// A local packet with a route outside the tunnel first gets a second lookup. That repairs routes that were chosen without protocol
-// and port (IPVS, raw sockets), or that a socket cached before the routing rules existed.
+// A local packet with a route outside the tunnel first gets a second route lookup. That repairs routes that were chosen
+// without protocol and port (IPVS, raw sockets), or that a socket cached before the routing rules existed.
 //
-// The guard names the packets that it drops, instead of dropping all: with br_netfilter, the postrouting hook also sees the frames
-// of bridged VMs, which this node does not route.
+// The guard drops specific packets instead of all remaining ones: with br_netfilter, the postrouting hook also sees the
+// frames of bridged VMs, which this node does not route.
 func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
-	// Without its highest bit the mark bypasses nothing. It keeps ArrivedBit, so it is no stamp if other software saves it to conntrack.
+	// Changing the mark forces a new route lookup. Without its highest bit, the mark does not bypass the mesh. It keeps
+	// ArrivedBit, so it cannot pass for a fast path stamp if other software saves it to conntrack.
 	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark))}
 	toPeer := func(chain string) []ruleset.Rule {
 		return perFamily(func(f ipFamily) ruleset.Rule { return to(chain, isIn(f.tunneled, f.destination)) })
@@ -165,7 +167,8 @@ func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 	}
 }
 
-// exemptRules accept what the routing rules leave outside the tunnel. peer is the field with the other node's address.
+// exemptRules accept the traffic that the routing rules leave outside the tunnel. peer returns the field with the other
+// node's address.
 func exemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	onPort := func(port ruleset.Field) []ruleset.Rule {
 		return append([]ruleset.Rule{accept(isIn(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {
@@ -177,12 +180,12 @@ func exemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	for kind := uint8(icmp6RouterAdvertisement); kind <= icmp6Redirect; kind++ {
 		rules = append(rules, accept(ruleset.ICMPType{Protocol: protocolICMPv6, Type: kind}))
 	}
-	// A pod's source port exempts nothing.
+	// For packets from pods, only the destination port can be exempt, so skip the source port rules.
 	fromPods := perFamily(func(f ipFamily) ruleset.Rule { return leave(isIn(f.cluster, f.source)) })
 	return slices.Concat(rules, fromPods, onPort(ruleset.SourcePort))
 }
 
-// leave returns to the calling chain.
+// returnRule returns a rule that sends matching packets back to the calling chain.
 func leave(exprs ...ruleset.Expr) ruleset.Rule {
 	return rule(append(exprs, ruleset.Verdict{Kind: ruleset.Return})...)
 }

@@ -6,8 +6,9 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Omit removes the rules that use an optional expression which the kernel refuses. The optional expressions are
-// ruleset.KeepWhole and ruleset.ClampMSS: they change headers and decide nothing. All others are ignored.
+// Omit removes the rules that use an optional expression which the kernel does not support. The optional expressions
+// are ruleset.KeepWhole and ruleset.ClampMSS, which modify headers but affect no verdict. Other expressions in
+// unsupported are ignored.
 func (c *Compiler) Omit(unsupported []ruleset.Expr) {
 	refused := func(e ruleset.Expr) bool {
 		switch e.(type) {

@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestOmitRemovesOnlyOptionalRules: the rules stay out when the network changes, and no rule that decides can be omitted.
+// TestOmitRemovesOnlyOptionalRules checks that rules which affect verdicts cannot be omitted, and that omitted rules
+// stay out when the network changes.
 func TestOmitRemovesOnlyOptionalRules(t *testing.T) {
 	c := CompilerOf(coffee())
 	want := slices.DeleteFunc(strings.Split(c.Ruleset().String(), "\n"), func(line string) bool {

@@ -7,8 +7,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Part returns what of the cluster a decision between addresses depends on: the pods that have them, the policies that select these
-// pods, and the nodes. What domain names stand for is not in it. It is not to be changed.
+// Part returns the subset of the cluster that policy.Decide needs for a flow between the given IPs: the pods with those
+// IPs, their namespaces, the policies that select them, and all nodes. It contains no DNS answers. The caller must not
+// modify the result.
 func (c *Compiler) Part(between ...netip.Addr) policy.Cluster {
 	part := policy.Cluster{Nodes: c.network.Nodes}
 	taken := map[policy.Name]struct{}{}

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestPartDecidesAsTheWhole: for any two addresses, what the compiler says of them is enough for the same decision.
+// TestPartGivesSameVerdictAsWholeCluster checks that policy.Decide gives the same result for Part of any two pod IPs as
+// for the complete cluster.
 func TestPartDecidesAsTheWhole(t *testing.T) {
 	denied := 0
 	for seed := range uint64(60) {

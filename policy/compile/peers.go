@@ -10,25 +10,27 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// peerSet is the identities that one selector of a rule selects. Rules of all policies that say the same share it, so
-// that a selector is evaluated once for each identity.
+// peerSet holds the identities that one peer of a policy rule selects. All rules with the same selectors share it, so
+// that the selectors are evaluated once per identity.
 type peerSet struct {
 	name       string
-	namespace  string          // the one namespace it looks at, or empty
-	namespaces labels.Selector // when namespace is empty
+	namespace  string          // the only namespace that it selects, or empty
+	namespaces labels.Selector // used if namespace is empty
 	pods       labels.Selector
-	demand     demand // of pods
+	demand     demand // a label that the pod selector requires
 	members    map[*identity.Identity]struct{}
 	users      map[*chain]int
 }
 
-// peerIndex finds the sets that a new identity may belong to, and the identities that a new set may have.
+// peerIndex keeps the members of all peer sets up to date. Its indexes find the sets that a new identity may belong to,
+// and the identities that a new set may contain.
 type peerIndex struct {
 	byName map[string]*peerSet
-	// Sets that demand no label of a pod: those of one namespace, and the others.
+	// byNamespace and clusterWide hold the sets that require no pod label: those limited to one namespace, and the
+	// others.
 	byNamespace map[string]map[*peerSet]struct{}
 	everywhere  map[*peerSet]struct{}
-	byLabel     labelIndex // all other sets
+	byLabel     labelIndex // sets that require a pod label
 	of          map[*identity.Identity][]*peerSet
 }
 
@@ -39,7 +41,8 @@ func newPeerIndex() peerIndex {
 	}
 }
 
-// selectorName tells "everything" and "nothing" apart, which print alike.
+// selectorKey returns a string that identifies a selector. Unlike String, it distinguishes labels.Everything from
+// labels.Nothing.
 func selectorName(s labels.Selector) string {
 	if s == nil {
 		return "nothing"
@@ -47,7 +50,8 @@ func selectorName(s labels.Selector) string {
 	return fmt.Sprintf("%t %s", s.Empty(), s)
 }
 
-// use finds or makes the set for a peer that selects pods, and enters the chain as its user.
+// acquire returns the set for a peer that selects pods, creating it if necessary, and registers ch as a user.
+// policyNamespace is the namespace of the peer's policy.
 func (x *peerIndex) use(own string, p policy.Peer, ch *chain, t *identity.Table) *peerSet {
 	s := &peerSet{namespaces: p.Namespaces, pods: p.Pods}
 	if p.OwnNamespace {
@@ -81,7 +85,8 @@ func (x *peerIndex) enter(s *peerSet) {
 	}
 }
 
-// populate finds a set's members: among the identities that meet its demand, or else in the namespaces that it selects.
+// findMembers fills a new set. It evaluates only the identities with the required label or, if there is none, those in
+// the selected namespaces.
 func (x *peerIndex) populate(s *peerSet, t *identity.Table) {
 	if s.demand.key != "" {
 		for id := range x.byLabel.meeting(s.demand, t) {
@@ -98,7 +103,7 @@ func (x *peerIndex) populate(s *peerSet, t *identity.Table) {
 	}
 }
 
-// consider enters an identity into a set if the set selects it.
+// addIfSelected adds an identity to a set if the set's selectors match it.
 func (x *peerIndex) consider(s *peerSet, id *identity.Identity) {
 	if s.selects(id) {
 		x.join(s, id)
@@ -119,7 +124,7 @@ func (x *peerIndex) join(s *peerSet, id *identity.Identity) {
 	x.of[id] = append(x.of[id], s)
 }
 
-// leave takes a chain off a set's users, and drops the set with the last.
+// release drops one of a chain's references to a set, and deletes the set once no chain uses it.
 func (x *peerIndex) leave(s *peerSet, ch *chain) {
 	if s.users[ch]--; s.users[ch] > 0 {
 		return
@@ -159,7 +164,7 @@ func (x *peerIndex) part(s *peerSet, id *identity.Identity) {
 	x.of[id] = sets
 }
 
-// appear finds the sets that a new identity belongs to.
+// addIdentity adds a new identity to all sets that select it.
 func (x *peerIndex) appear(id *identity.Identity) {
 	x.byLabel.appear(id)
 	for s := range x.candidates(id) {
@@ -167,7 +172,7 @@ func (x *peerIndex) appear(id *identity.Identity) {
 	}
 }
 
-// candidates are the sets that may select an identity, each once.
+// candidateSets yields each set that may select an identity, once.
 func (x *peerIndex) candidates(id *identity.Identity) iter.Seq[*peerSet] {
 	return func(yield func(*peerSet) bool) {
 		for _, sets := range []map[*peerSet]struct{}{x.byNamespace[id.Namespace()], x.everywhere} {
@@ -185,7 +190,7 @@ func (x *peerIndex) candidates(id *identity.Identity) iter.Seq[*peerSet] {
 	}
 }
 
-// disappear takes an identity out of all sets.
+// removeIdentity removes an identity from all sets.
 func (x *peerIndex) disappear(id *identity.Identity) {
 	x.byLabel.disappear(id)
 	for _, s := range x.of[id] {
@@ -194,7 +199,7 @@ func (x *peerIndex) disappear(id *identity.Identity) {
 	delete(x.of, id)
 }
 
-// users are the chains that name an identity.
+// chainsSelecting returns the chains with a rule that selects the identity.
 func (x *peerIndex) users(id *identity.Identity) map[*chain]struct{} {
 	out := map[*chain]struct{}{}
 	for _, s := range x.of[id] {

@@ -10,26 +10,26 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// portRange is ports of a protocol, both ends included.
+// portRange is an inclusive range of ports of one protocol.
 type portRange struct {
 	protocol    uint8
 	first, last uint16
 }
 
-// portName is a named port before it is known whose.
+// portName is a named port that is not yet resolved to a number.
 type portName struct {
 	protocol identity.Protocol
 	name     string
 }
 
-// ports is what a rule says about ports.
+// portSpec holds the ports of a policy rule.
 type ports struct {
 	all    bool
 	ranges []portRange
-	names  []portName // to be looked up in each destination
+	names  []portName // resolved separately for each destination pod
 }
 
-// mergePorts sorts, and joins what overlaps or touches.
+// mergePorts sorts ps in place and merges overlapping and adjacent ranges.
 func mergePorts(ps []portRange) []portRange {
 	slices.SortFunc(ps, comparePorts)
 	var out []portRange
@@ -43,12 +43,13 @@ func mergePorts(ps []portRange) []portRange {
 	return out
 }
 
-// comparePorts orders ports by where they begin.
+// comparePorts orders port ranges by protocol and first port.
 func comparePorts(a, b portRange) int {
 	return cmp.Or(cmp.Compare(a.protocol, b.protocol), cmp.Compare(a.first, b.first))
 }
 
-// singles takes the ports out that stand alone, each once: a hash set finds them faster than an interval set.
+// splitSinglePorts returns the distinct single ports that no range covers, and the merged ranges. Single ports can go
+// into a hash set, which is faster than an interval set.
 func singles(ps []portRange) (single, wide []portRange) {
 	for _, p := range ps {
 		if p.first != p.last {
@@ -57,7 +58,7 @@ func singles(ps []portRange) (single, wide []portRange) {
 	}
 	wide = mergePorts(wide)
 	for _, p := range ps {
-		// The one range that may cover p is the last that begins before it.
+		// Only the last range that starts at or before p can cover it.
 		i, begins := slices.BinarySearchFunc(wide, p, comparePorts)
 		if i--; begins || i >= 0 && wide[i].protocol == p.protocol && p.last <= wide[i].last {
 			continue
@@ -70,10 +71,10 @@ func singles(ps []portRange) (single, wide []portRange) {
 	return slices.Compact(single), wide
 }
 
-// resolution is what the named ports of some policies mean in one pod.
+// resolvedPortNames maps named ports to their numbers in one pod.
 type resolution map[portName][]uint16
 
-// resolve looks up every port name that rules for incoming connections use.
+// resolveIngressPortNames resolves the named ports in the policies' ingress rules against the subject pod.
 func resolve(subject *identity.Identity, isolating []policy.Policy) resolution {
 	var r resolution
 	for _, p := range isolating {
@@ -92,7 +93,7 @@ func resolve(subject *identity.Identity, isolating []policy.Policy) resolution {
 	return r
 }
 
-// String is the resolution in a fixed order. It is part of what a chain's name is a hash of.
+// String returns the names and numbers in sorted order. It is part of the text that is hashed for a chain's name.
 func (r resolution) String() string {
 	var s []string
 	for n, numbers := range r {
@@ -102,8 +103,8 @@ func (r resolution) String() string {
 	return strings.Join(s, " ")
 }
 
-// rulePorts splits a rule's ports into those known now and the names that each destination resolves itself. A nil
-// resolution, as for outgoing connections, resolves nothing.
+// portSpecOf splits a rule's ports into numeric ranges, including names resolved by known, and the names that must be
+// resolved for each destination. known is nil for egress rules.
 func rulePorts(r policy.Rule, known resolution) ports {
 	out := ports{all: r.AllPorts}
 	for _, p := range r.Ports {
@@ -125,7 +126,7 @@ func rulePorts(r policy.Rule, known resolution) ports {
 	return out
 }
 
-// nameSet is port names.
+// portNameSet is a set of named ports.
 type nameSet map[portName]struct{}
 
 func makeNames(names []portName) nameSet {
@@ -139,7 +140,7 @@ func makeNames(names []portName) nameSet {
 	return s
 }
 
-// allOf is every port of the protocols of names.
+// allPortsOfProtocols returns the full port range of each protocol that occurs in names.
 func allOf(names nameSet) []portRange {
 	var out []portRange
 	for n := range names {
@@ -148,7 +149,7 @@ func allOf(names nameSet) []portRange {
 	return out
 }
 
-// in is the ports that the names stand for in a pod with this identity.
+// resolve returns the ports that the names refer to in a pod with the given identity.
 func (s nameSet) in(destination *identity.Identity) []portRange {
 	if len(s) == 0 {
 		return nil

@@ -8,25 +8,26 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// proved is what is proved, and what of it is in the ruleset.
+// pathMTUState holds the confirmed path MTU of each peer IP, and the objects currently installed for them.
 type proved struct {
 	sizes map[netip.Addr]uint16
-	made  []string // the names of the sets, which are also those of their chains
+	made  []string // names of the installed sets, each of which has a chain of the same name
 }
 
 const pieces = "pieces"
 
-// piecesChain drops probes that a router has cut, as it may where the sender's kernel lets no rule set DF. An answer would prove a size
-// that does not fit the way, and the sender would drop the true errors about its own packets from then on.
+// fragmentedProbeChain drops path MTU probes that a router has fragmented, which can happen if the sender's kernel does
+// not let rules set the DF flag. A response would confirm an MTU that is too large for the path, and the sender would
+// then drop genuine ICMP errors about it.
 func piecesChain() ruleset.Chain {
 	return base(pieces, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityPieces}, []ruleset.Rule{
 		drop(ruleset.NotWhole{}, isIn(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)),
 	})
 }
 
-// SetProved makes what is proved exactly this. Errors that say less of these addresses end before the kernel believes them,
-// which would cut the tunnel's packets for ten minutes; all others it learns from as it always does. Of two proofs of one
-// address the smaller one counts.
+// SetProved replaces the confirmed path MTUs. ICMP errors that report a lower MTU for one of these IPs are dropped,
+// because the kernel would otherwise fragment the tunnel's packets for ten minutes. Other errors reach the kernel as
+// usual. If an IP occurs twice, the smaller MTU is used.
 func (c *Compiler) SetProved(all []ruleset.Proof) {
 	sizes := make(map[netip.Addr]uint16, len(all))
 	for _, p := range all {
@@ -38,7 +39,8 @@ func (c *Compiler) SetProved(all []ruleset.Proof) {
 	c.proved.sizes = sizes
 }
 
-// recomputeProved makes the chains and sets those of what is proved. All addresses with one size share a chain and a set.
+// recomputePathMTUs updates the chains and sets for the confirmed path MTUs. All IPs of one family with the same MTU
+// share a chain and a set.
 func (c *Compiler) recomputeProved() {
 	if !c.dirty.proved {
 		return

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestProvedIsTheLast: whatever was proved before, the ruleset is that of what is proved now, and the same again is no change.
+// TestSetProvedReplacesEarlierPathMTUs checks that the ruleset depends only on the last call of SetProved, and that
+// repeating the call writes nothing.
 func TestProvedIsTheLast(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	addrs := addresses("172.18.0.3", "172.18.0.4", "2001:db8::3", "2001:db8::4")
@@ -41,7 +42,7 @@ func TestProvedIsTheLast(t *testing.T) {
 	}
 }
 
-// TestSmallerProofCounts: of two nodes that are behind one address, the worse way.
+// TestSetProvedKeepsSmallerMTUOfSharedIP checks that the smaller MTU is used if two nodes are behind one IP.
 func TestSmallerProofCounts(t *testing.T) {
 	shared := netip.MustParseAddr("172.18.0.3")
 	for _, all := range [][]ruleset.Proof{{{Address: shared, Size: 1500}, {Address: shared, Size: 1400}}, {{Address: shared, Size: 1400}, {Address: shared, Size: 1500}}} {
@@ -54,7 +55,8 @@ func TestSmallerProofCounts(t *testing.T) {
 	}
 }
 
-// TestProofsOfAnEarlierRelease: an upgrade keeps the sizes in the verdict map that earlier releases wrote.
+// TestProofsReadsLegacyVerdictMap checks that an upgrade keeps the path MTUs that earlier releases stored in a verdict
+// map.
 func TestProofsOfAnEarlierRelease(t *testing.T) {
 	want := ruleset.Proof{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
 	found := ruleset.Ruleset{Sets: map[string]*ruleset.Set{"proved4": {Elements: map[ruleset.Key]ruleset.Value{

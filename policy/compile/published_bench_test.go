@@ -10,16 +10,17 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// published is a cluster of the shapes for which Antrea publishes times and memory (networkpolicy_controller_perf_test.go): in each
-// namespace, a policy for each kind of pods lets pods of that kind in.
+// clusterShape describes one of the clusters for which Antrea publishes time and memory figures
+// (networkpolicy_controller_perf_test.go). Each namespace runs several apps, and each app has policies that allow
+// ingress from its own pods.
 type published struct {
 	namespaces, kinds, replicas int
-	denyAll                     bool // one more policy isolates all pods of the namespace
-	policies                    int  // for each kind; they are alike
+	denyAll                     bool // add a default-deny ingress policy to each namespace
+	policies                    int  // number of identical policies per app
 }
 
-// BenchmarkPublished compiles them on a node that has 100 of the pods. Antrea computes them once for all nodes; each node of Kith
-// computes its own part, and has to know all pods for it.
+// BenchmarkPublished compiles Antrea's benchmark clusters on a node that runs 100 of the pods. Antrea computes the
+// policies once for all nodes, whereas each Kith node computes its own part and must know all pods to do so.
 func BenchmarkPublished(b *testing.B) {
 	for name, p := range map[string]published{
 		"25000 namespaces, 75000 policies, 100000 pods": {namespaces: 25_000, kinds: 2, replicas: 2, denyAll: true, policies: 1},
@@ -37,7 +38,7 @@ func BenchmarkPublished(b *testing.B) {
 			}
 			b.ReportMetric(b.Elapsed().Seconds()/float64(b.N), "s/compile")
 			b.ReportMetric((float64(heap())-float64(before))/1e6, "MB")
-			runtime.KeepAlive(in) // it was counted before
+			runtime.KeepAlive(in) // in is part of the baseline, so it must not be freed
 			if c.Counts().Identities == 0 {
 				b.Error("there are no identities")
 			}
@@ -63,7 +64,7 @@ func (p published) input(b *testing.B) Input {
 	return in
 }
 
-// kind adds the pods of one kind, and the policies for them.
+// addApp adds the pods and policies of the kth app of a namespace.
 func (p published) kind(b *testing.B, in *Input, namespace string, k int) {
 	key, value := fmt.Sprintf("app-%d", k), fmt.Sprintf("scale-%d", k)
 	same := selector(b, key+"="+value)
@@ -82,8 +83,8 @@ func (p published) kind(b *testing.B, in *Input, namespace string, k int) {
 	}
 }
 
-// BenchmarkPublishedUpdates has the shape in which Calico measures its sets (felix/labelindex): a pod of another node comes, and each of
-// many selectors in use takes it. It has the labels of other pods, or labels of its own.
+// BenchmarkPublishedUpdates mirrors Calico's label index benchmark (felix/labelindex): it adds a remote pod that many
+// active selectors match. The pod has either a known identity or a new one.
 func BenchmarkPublishedUpdates(b *testing.B) {
 	for _, selectors := range []int{10, 100, 1000, 10_000} {
 		in := published{namespaces: 1, kinds: 1, replicas: 1}.input(b)

@@ -17,9 +17,9 @@ func newDirt() dirt {
 	}
 }
 
-// recompute brings the wanted ruleset up to date with everything that happened. The order matters: identities first,
-// so that chains are right before attachments choose among them, and addresses last, when it is known which identities
-// any chain names.
+// recompute applies all pending changes to the desired ruleset. The order matters. Identities come first, so that
+// chains are up to date before attachments acquire them. The identity map comes last, once it is known which identities
+// the chains select.
 func (c *Compiler) recompute() {
 	changes := c.table.TakeChanges()
 	c.recomputeIdentities(changes)
@@ -50,8 +50,8 @@ func (c *Compiler) recompute() {
 	c.dirty = newDirt()
 }
 
-// recomputeIdentities takes out what went or has another number before it puts in what came: a number may have moved from
-// one to the other.
+// recomputeIdentities updates the policy sets for added, deleted and renumbered identities. It removes old elements
+// before it adds new ones, because a number may have moved from one identity to another.
 func (c *Compiler) recomputeIdentities(changes identity.Changes) {
 	for _, ids := range []map[*identity.Identity]struct{}{changes.Gone, changes.Renumbered} {
 		for id := range ids {
@@ -71,7 +71,7 @@ func (c *Compiler) recomputeIdentities(changes identity.Changes) {
 	}
 }
 
-// each does something with an identity and every content that may name it.
+// forEachGroup calls do for every rule group of the chains that select the identity.
 func (c *Compiler) each(id *identity.Identity, do func(*content, *identity.Identity)) {
 	for ch := range c.peers.users(id) {
 		for _, x := range ch.contents {
@@ -80,7 +80,7 @@ func (c *Compiler) each(id *identity.Identity, do func(*content, *identity.Ident
 	}
 }
 
-// note remembers a policy as it was before it changed.
+// markPolicy marks a policy as changed, and saves its version from before the first change.
 func (d *dirt) note(n policy.Name, policies map[policy.Name]policy.Policy) {
 	if _, noted := d.policies[n]; noted {
 		return
@@ -91,10 +91,11 @@ func (d *dirt) note(n policy.Name, policies map[policy.Name]policy.Policy) {
 	}
 }
 
-// manyPolicies is how many that change at once are not looked at one by one.
+// maxPolicyChecks is the number of changed policies above which an attachment is recomputed without checking whether
+// any of them affects it.
 const manyPolicies = 64
 
-// recomputeDirt marks the attachments whose pods changed, or of whose policies one.
+// markAffectedAttachments marks an attachment as dirty if its pod or one of its policies changed.
 func (c *Compiler) recomputeDirt(changes identity.Changes) {
 	byNamespace := map[string][]policy.Name{}
 	for p := range c.dirty.policies {
@@ -102,14 +103,15 @@ func (c *Compiler) recomputeDirt(changes identity.Changes) {
 	}
 	for name, a := range c.attachments {
 		_, pod := changes.Pods[a.Pod]
-		// A ClusterNetworkPolicy may be for any.
+		// ClusterNetworkPolicies have no namespace, and can select any pod.
 		if pod || c.concerned(a, byNamespace[""]) || c.concerned(a, byNamespace[a.Pod.Namespace]) {
 			c.dirty.attachments[name] = struct{}{}
 		}
 	}
 }
 
-// concerned says whether one of the policies, which changed, holds or held for an attachment's pod, or may have.
+// mayBeAffected reports whether one of the changed policies applies or applied to an attachment's pod. It may return
+// false positives.
 func (c *Compiler) concerned(a *attached, changed []policy.Name) bool {
 	if len(changed) > manyPolicies {
 		return true
@@ -129,7 +131,8 @@ func (c *Compiler) concerned(a *attached, changed []policy.Name) bool {
 	return false
 }
 
-// recomputeAttachments clears all before it attaches any: an address may have gone from one to another of them.
+// recomputeAttachments clears all dirty attachments before it installs any, because an IP may have moved from one to
+// another.
 func (c *Compiler) recomputeAttachments() {
 	for name := range c.dirty.attachments {
 		if a := c.attachments[name]; a != nil {
@@ -143,8 +146,8 @@ func (c *Compiler) recomputeAttachments() {
 	}
 }
 
-// staleChains are the chains of a policy that changed, when the nodes changed those with blocks, and those that report what they
-// should not, or do not what they should.
+// staleChains returns the chains that must be rebuilt: those with a changed policy and, if the Network changed, those
+// that depend on node IPs or have the wrong logging setting.
 func (c *Compiler) staleChains() map[*chain]struct{} {
 	stale := map[*chain]struct{}{}
 	for n, was := range c.dirty.policies {
@@ -165,13 +168,13 @@ func (c *Compiler) staleChains() map[*chain]struct{} {
 	return stale
 }
 
-// alike says that a policy says the same as before to a chain of a direction.
+// sameRulesIn reports whether two versions of a policy have the same tier, priority and rules in direction d.
 func alike(was, is policy.Policy, d policy.Direction) bool {
 	return was.Tier == is.Tier && was.Priority == is.Priority && reflect.DeepEqual(was.In(d), is.In(d))
 }
 
-// recomputeAddresses tells the kernel the identity of each address that may have another, or whose identity came to be
-// named or ceased to be.
+// recomputeAddresses updates the identity map and the named port elements for IPs whose identity changed, and the
+// identity map for identities that rules started or stopped selecting.
 func (c *Compiler) recomputeAddresses(changes identity.Changes) {
 	c.recomputeUnknown(changes)
 	for a := range changes.Addresses {

@@ -8,14 +8,16 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// How many packets each chain that denies reports in a second, in each direction: a flood costs who listens no more than that,
-// and hides nothing that other policies deny.
+// The rate limit for logging denied packets, in packets per second, for each denying chain and conntrack direction. It
+// bounds the load that a flood puts on the NFLOG listener, and keeps the flood from hiding the denials of other
+// policies.
 const (
 	reportRate  = 100
 	reportBurst = 200
 )
 
-// deny are the rules that drop all, and report some of it.
+// denyRules returns the rules that drop every packet on behalf of the given policies. If logging is on, they first log
+// the packet, subject to the rate limit.
 func (ch *chain) deny(by []policy.Name) []ruleset.Rule {
 	if !ch.reports {
 		return []ruleset.Rule{dropFor(by)}
@@ -30,9 +32,10 @@ func (ch *chain) deny(by []policy.Name) []ruleset.Rule {
 	return append(rules, dropFor(by))
 }
 
-// denied makes the chain to which the chain's next content sends what it denies, if that is reported: a limit ends its rule, and
-// the packet would go on. What is not denied never comes there. Its name is a hash of the policies, so that it never changes what
-// it stands for; contents of the same policies share it.
+// newDenyChain returns the chain that logs and drops the packets that a Deny group matches, or nil if the group does
+// not deny or logging is off. Logging needs a separate chain because a packet over the rate limit ends its rule, and
+// would escape a drop in the same rule. The chain's name is a hash of the policy names, so its meaning never changes,
+// and groups with the same policies share it.
 func (ch *chain) denied(does policy.Action, by []policy.Name, hash func(string) string) *ruleset.Chain {
 	if does != policy.Deny || !ch.reports {
 		return nil

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestWithoutReports: a kernel that cannot report gets the rules without it, also when it could before; and it denies the same.
+// TestDenyLoggingCanBeToggled checks that Network.Reports adds and removes all log rules, including in chains that
+// already exist.
 func TestWithoutReports(t *testing.T) {
 	in := labelled()
 	in.Policies = tiers(t)

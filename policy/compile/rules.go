@@ -8,11 +8,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// maxComment is what the kernel keeps of a rule's comment.
+// maxCommentLen is the maximum length of a rule comment, in bytes.
 const maxComment = 127
 
-// rules returns the chain's rules. They match the peer: the client for ingress, and the server after DNAT for egress. The entry chain
-// has loaded the peer's identity into the packet's priority. A NetworkPolicy chain ends with a drop, and the other tiers return.
+// rules returns the chain's rules. They match the peer: the client for ingress, and the server after DNAT for egress.
+// The entry chain has loaded the peer's identity into the packet's priority. A NetworkPolicy chain ends with a drop,
+// and the other tiers return.
 func (ch *chain) rules() []ruleset.Rule {
 	other4, other6 := ch.others()
 	var rs []ruleset.Rule
@@ -20,7 +21,7 @@ func (ch *chain) rules() []ruleset.Rule {
 		rs = append(rs, x.rules(other4, other6)...)
 	}
 	if ch.tier == policy.NetworkPolicy {
-		// A pod may always reach itself: asked last, since it seldom does.
+		// A pod may always connect to itself. That is rare, so it is checked last.
 		rs = append(rs,
 			to(ch.accepts(), isIn(ruleset.SetSelf4, ruleset.OriginalSource, ruleset.ReplySource)),
 			to(ch.accepts(), isIn(ruleset.SetSelf6, ruleset.OriginalSource6, ruleset.ReplySource6)))
@@ -29,7 +30,7 @@ func (ch *chain) rules() []ruleset.Rule {
 	return rs
 }
 
-// accepts returns the chain in which the connections end that this chain accepts.
+// acceptChainName returns the fixed chain to which this chain sends accepted packets.
 func (ch *chain) accepts() string {
 	if ch.direction == policy.Ingress {
 		return admitted
@@ -37,7 +38,7 @@ func (ch *chain) accepts() string {
 	return allowed
 }
 
-// others are where the other end's address stands.
+// peerIPFields returns the conntrack fields with the peer's IP: the server's for egress, and the client's for ingress.
 func (ch *chain) others() (four, six ruleset.Field) {
 	if ch.direction == policy.Egress {
 		return ruleset.ReplySource, ruleset.ReplySource6
@@ -45,15 +46,16 @@ func (ch *chain) others() (four, six ruleset.Field) {
 	return ruleset.OriginalSource, ruleset.OriginalSource6
 }
 
-// view is where a packet has the server's port, and by what it is known to be such a packet.
+// packetKind describes one kind of packet of a connection: how to match it, and which fields hold the protocol and the
+// server's port.
 type view struct {
 	when           ruleset.Expr
 	protocol, port ruleset.Field
-	four, six      bool // of which families it can be
+	four, six      bool // the IP families in which it occurs
 }
 
-// views are the packets that belong to a connection: those of each direction, and the ICMP errors that speak of it. Policy
-// decides all of them as the connection.
+// packetKinds returns the kinds of packet that belong to a connection: the original and reply directions, and related
+// ICMP and ICMPv6 errors. Policies give all of them the verdict of the connection.
 func views() []view {
 	return []view{
 		{ruleset.Direction{Of: ruleset.Original}, ruleset.L4Proto, ruleset.DestinationPort, true, true},
@@ -63,7 +65,7 @@ func views() []view {
 	}
 }
 
-// rules is the look-ups of a content.
+// rules returns the nftables rules of the group. peer4 and peer6 are the fields with the peer's IP.
 func (x *content) rules(other4, other6 ruleset.Field) []ruleset.Rule {
 	if x.open {
 		return []ruleset.Rule{x.act()}
@@ -86,7 +88,8 @@ func (x *content) rules(other4, other6 ruleset.Field) []ruleset.Rule {
 	return rs
 }
 
-// portRules is the look-ups that ask for a port. The port of a class is asked for first: it is seldom one of another class.
+// portRules returns the group's rules that match a port, for one kind of packet. A class's port is checked before its
+// peers, because classes rarely share ports.
 func (x *content) portRules(v view, other4, other6 ruleset.Field) []ruleset.Rule {
 	var rs []ruleset.Rule
 	in := func(set string, f ruleset.Field) {
@@ -115,12 +118,12 @@ func (x *content) portRules(v view, other4, other6 ruleset.Field) []ruleset.Rule
 	return rs
 }
 
-// in matches the packets of the view whose port is in a list.
+// matchPorts returns the expressions that match packets of this kind whose server port is in the named list.
 func (v view) in(ports string) []ruleset.Expr {
 	return []ruleset.Expr{v.when, isIn(ports, v.port, v.protocol)}
 }
 
-// sees says whether packets of the view can have the field.
+// hasField reports whether packets of this kind can be of the field's IP family.
 func (v view) sees(f ruleset.Field) bool {
 	switch f.Type() {
 	case ruleset.TypeIPv4Addr:
@@ -131,7 +134,7 @@ func (v view) sees(f ruleset.Field) bool {
 	return true
 }
 
-// set is the name of one of the content's sets, empty when it does not have it.
+// setName returns the full name of the group's set with the given suffix, or "" if the group has no such set.
 func (x *content) set(set string) string {
 	if _, ok := x.sets[set]; !ok {
 		return ""
@@ -143,7 +146,7 @@ func (x *content) namesPods() bool {
 	return x.set(ruleset.SetAny) != "" || x.set(ruleset.SetPort) != "" || slices.ContainsFunc(x.classes, func(c class) bool { return c.pods != "" })
 }
 
-// peers are the look-ups of the class, of which one must match beside its ports.
+// peerLookups returns the alternative lookups that match the class's peers.
 func (c class) peers(prefix string, other4, other6 ruleset.Field) []ruleset.Lookup {
 	var out []ruleset.Lookup
 	if c.pods != "" {
@@ -158,8 +161,8 @@ func (c class) peers(prefix string, other4, other6 ruleset.Field) []ruleset.Look
 	return out
 }
 
-// act does with what the expressions match what the content is for. What is denied is counted, under the names of the
-// policies.
+// actionRule returns a rule that applies the group's action to packets that match es. A denial is counted by a rule
+// whose comment names the policies.
 func (x *content) act(es ...ruleset.Expr) ruleset.Rule {
 	switch x.action {
 	case policy.Deny:
@@ -173,7 +176,7 @@ func (x *content) act(es ...ruleset.Expr) ruleset.Rule {
 	return to(x.accepts, es...)
 }
 
-// dropFor drops under the names of policies.
+// policyDropRule returns a drop rule whose comment names the given policies.
 func dropFor(policies []policy.Name, es ...ruleset.Expr) ruleset.Rule {
 	r := drop(es...)
 	r.Comment = comment(policies)
@@ -194,12 +197,12 @@ func comment(policies []policy.Name) string {
 	return b.String()[:min(b.Len(), maxComment)]
 }
 
-// base is a chain that the kernel enters by a hook.
+// baseChain returns a chain that is attached to a netfilter hook.
 func base(name string, at ruleset.Hook, rules []ruleset.Rule) ruleset.Chain {
 	return ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: name, Hook: &at}, Rules: rules}
 }
 
-// regular is a chain that only other chains reach.
+// regularChain returns a chain that is reached only by jump or goto.
 func regular(name string, rules []ruleset.Rule) ruleset.Chain {
 	return ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: name}, Rules: rules}
 }
@@ -218,7 +221,7 @@ func accept(es ...ruleset.Expr) ruleset.Rule {
 	return ruleset.Rule{Exprs: append(es, ruleset.Verdict{Kind: ruleset.Accept})}
 }
 
-// drop counts too: what is dropped should be seen.
+// dropRule returns a rule that counts and drops matching packets. The counters feed the drop metrics.
 func drop(es ...ruleset.Expr) ruleset.Rule {
 	return ruleset.Rule{Exprs: append(es, ruleset.Counter{}, ruleset.Verdict{Kind: ruleset.Drop})}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// run is rules of one action that stand next to each other: among themselves their order does not matter.
+// ruleRun is a sequence of consecutive policy rules with the same action. Their order within the run does not matter.
 type run struct {
 	action policy.Action
 	rules  []ruleOf
@@ -19,8 +19,8 @@ type ruleOf struct {
 	rule   policy.Rule
 }
 
-// runs cuts a chain's rules, in the order in which they are asked, where the action changes. The rules of all
-// NetworkPolicies are one run, also if there is none in it.
+// splitIntoRuns sorts a chain's rules into evaluation order, and splits them wherever the action changes. A
+// NetworkPolicy chain always has exactly one run, which may be empty.
 func (c *Compiler) runs(ch *chain) []run {
 	policies := make([]policy.Policy, len(ch.policies))
 	for i, name := range ch.policies {
@@ -47,13 +47,14 @@ func (c *Compiler) runs(ch *chain) []run {
 	return out
 }
 
-// idle says that a rule matches nothing.
+// matchesNothing reports whether a rule has no peers or no ports.
 func idle(r policy.Rule) bool {
 	return !r.AllPeers && len(r.Peers) == 0 || !r.AllPorts && len(r.Ports) == 0
 }
 
-// text is what the rules say of pods, and where named ports are looked for. Sets that bear a hash of it in their name never
-// change what they stand for: a changed policy fills new ones before its chain's rules change.
+// canonicalText describes the run's pod selectors and ports, and the ipBlocks in which it resolves named ports. Set
+// names contain a hash of this text, so a set never changes its meaning: a changed policy fills new sets before the
+// chain's rules switch to them.
 func (g run) text(named []namedBlock) string {
 	var b strings.Builder
 	for _, r := range g.rules {

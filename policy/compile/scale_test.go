@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// scaled is a compiler of a cluster of so many of each, with a policy on each namespace whose rule selects all pods.
+// scaledCompiler returns a Compiler for a cluster with the given numbers of nodes, namespaces, pods and local pods. Up
+// to 100 namespaces have a policy whose rule selects all pods.
 func scaled(b *testing.B, nodes, namespaces, pods, local int) *Compiler {
 	c := NewCompiler()
 	n := Network{Node: "node0"}
@@ -46,7 +47,7 @@ func scaledNode(i int) policy.Node {
 	}
 }
 
-// scaledPod has labels of its own.
+// scaledPod returns the ith pod of the cluster. Each pod has its own identity.
 func scaledPod(i, namespaces int) identity.Pod {
 	return identity.Pod{
 		Namespace: fmt.Sprintf("ns%d", i%namespaces), Name: fmt.Sprintf("pod-%d", i), UID: fmt.Sprintf("e0a1c5f2-0000-4000-8000-%012x", i),
@@ -55,7 +56,8 @@ func scaledPod(i, namespaces int) identity.Pod {
 	}
 }
 
-// benchmarkScale changes something again and again, and says what the whole keeps of memory.
+// benchmarkScale repeatedly applies and commits a change, and reports the time per change and the size of the live
+// heap.
 func benchmarkScale(b *testing.B, c *Compiler, change func(n int)) {
 	kept := heap()
 	for n := 0; b.Loop(); n++ {
@@ -67,7 +69,8 @@ func benchmarkScale(b *testing.B, c *Compiler, change func(n int)) {
 	runtime.KeepAlive(c)
 }
 
-// BenchmarkIdentities gives a pod labels that nobody had, among so many identities, where 10 policies here select all.
+// BenchmarkIdentities gives one pod a new identity, in clusters with different numbers of identities that 10 local
+// policies all select.
 func BenchmarkIdentities(b *testing.B) {
 	for _, n := range []int{1000, 10_000, 100_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -81,7 +84,7 @@ func BenchmarkIdentities(b *testing.B) {
 	}
 }
 
-// BenchmarkNamespaces gives one of so many namespaces, which share 10,000 pods, another label.
+// BenchmarkNamespaces relabels one namespace, with 10,000 pods spread over different numbers of namespaces.
 func BenchmarkNamespaces(b *testing.B) {
 	for _, n := range []int{10, 100, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -93,8 +96,8 @@ func BenchmarkNamespaces(b *testing.B) {
 	}
 }
 
-// BenchmarkNodes lets one of so many nodes come and go, where 10 policies here have a network each, and all pods of 1,000
-// identities.
+// BenchmarkNodes adds and removes one node in clusters of different sizes. Each of 10 local policies has an ipBlock and
+// selects 1,000 identities.
 func BenchmarkNodes(b *testing.B) {
 	for _, n := range []int{100, 1000, 5000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
@@ -112,7 +115,7 @@ func BenchmarkNodes(b *testing.B) {
 	}
 }
 
-// BenchmarkPodsOfANode starts and ends a pod of a node that has so many.
+// BenchmarkPodsOfANode attaches and detaches one pod on nodes with different numbers of pods.
 func BenchmarkPodsOfANode(b *testing.B) {
 	for _, n := range []int{10, 110, 500, 1000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// FuzzSelector: selectors that go by one name select the same, and interned labels are selected as a plain set is.
+// FuzzSelector checks that selectors with the same selectorKey match the same labels, and that interned labels match
+// like a labels.Set.
 func FuzzSelector(f *testing.F) {
 	f.Add("a=b", "a in (b)", "a=b,c=d")
 	f.Add("", "!a", "")

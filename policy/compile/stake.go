@@ -8,18 +8,18 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Stake is whose policies decide whether a change of labels opens what it would not open if all that was said before it
-// were known: the NetworkPolicies of these namespaces, and every ClusterNetworkPolicy.
+// Stake lists the policies that must be up to date before a label change is applied, because with stale ones the change
+// could widen access: the NetworkPolicies of Namespaces, and every ClusterNetworkPolicy.
 type Stake struct {
 	Namespaces []string // sorted
 }
 
-// PodStake says whether a pod with these labels and ports, instead of those that are known of it, may be allowed more by
-// the policies of this node's pods, as far as they are known. It may say yes where nothing opens, but never no where
-// something does.
+// PodStake reports whether replacing the known labels and named ports of a pod with those of p could widen access under
+// the current policies of local pods, and returns the policies that this depends on. It may return false positives, but
+// never false negatives.
 func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	is := c.table.Imagine(p)
-	// Without its namespace a pod has no identity. What the namespace brings is NamespaceStake's.
+	// A pod in an unknown namespace has no identity. NamespaceStake covers the moment when the namespace appears.
 	if is == nil || c.table.SameLabels(p) {
 		return Stake{}, false
 	}
@@ -43,7 +43,7 @@ func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
 	return Stake{slices.Sorted(maps.Keys(spaces))}, at
 }
 
-// NamespaceStake says the same of a namespace's labels, and of the mode that it gives to its policies.
+// NamespaceStake is PodStake for a change to a namespace's labels, or for a switch of its policies to audit mode.
 func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 	opens := policy.Audits(n.Mode) && !policy.Audits(c.audits.modes[n.Name])
 	if c.table.SameNamespace(n) && !opens {
@@ -57,27 +57,27 @@ func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
 	return Stake{slices.Sorted(maps.Keys(spaces))}, len(c.chains) > 0
 }
 
-// SameLabels says whether a pod with these labels and ports is known.
+// SameLabels reports whether the pod is already known with the same labels and named ports.
 func (c *Compiler) SameLabels(p identity.Pod) bool { return c.table.SameLabels(p) }
 
-// Known is what is known of a pod but for its addresses.
+// Known returns the stored version of a pod, without its IPs.
 func (c *Compiler) Known(k identity.PodKey) (identity.Pod, bool) { return c.table.Known(k) }
 
-// KnownNamespace is what is known of a namespace.
+// KnownNamespace returns the stored labels and mode of a namespace.
 func (c *Compiler) KnownNamespace(name string) (identity.Namespace, bool) {
 	n, known := c.table.KnownNamespace(name)
 	n.Mode = c.audits.modes[name]
 	return n, known
 }
 
-// recomputeChains makes the chains those of the policies and attachments that are known.
+// recomputeChains brings the policy chains up to date if policies or attachments have changed.
 func (c *Compiler) recomputeChains() {
 	if d := c.dirty; len(d.policies) > 0 || len(d.attachments) > 0 || len(d.departed) > 0 {
 		c.recompute()
 	}
 }
 
-// spaces enters the namespaces of a chain's policies.
+// addPolicyNamespaces adds the namespaces of the chain's NetworkPolicies to a set.
 func (ch *chain) spaces(in map[string]struct{}) {
 	for _, p := range ch.policies {
 		if ch.tier == policy.NetworkPolicy {
@@ -95,9 +95,9 @@ func (c *Compiler) isLocal(k identity.PodKey) bool {
 	return false
 }
 
-// subjectOpens says whether a subject may be allowed more as the one than as the other: it is under one policy less, or under
-// one more that accepts or passes on what those that it was under did not, or has other ports. Who is under no policy has
-// nothing to lose.
+// subjectMayGainAccess reports whether a local pod could gain access when its identity changes from was to is. That is
+// the case if it loses a policy, gains one that may allow more, or has different named ports. A pod that no policy
+// selected already had full access.
 func (c *Compiler) subjectOpens(was, is *identity.Identity) bool {
 	before, now := c.over(was), c.over(is)
 	if len(before) == 0 {
@@ -116,8 +116,8 @@ func (c *Compiler) subjectOpens(was, is *identity.Identity) bool {
 	return !slices.Equal(was.NamedPorts(), is.NamedPorts())
 }
 
-// mayAllow says whether a policy may allow something that others, which hold, do not. A NetworkPolicy adds to others of its
-// direction, and is asked instead of the Baseline tier.
+// mayAllowMore reports whether adding p to a pod's current policies, others, could allow more traffic. A NetworkPolicy
+// can, if it extends other NetworkPolicies of its direction or overrides the Baseline tier.
 func (c *Compiler) mayAllow(p policy.Policy, others map[policy.Name]struct{}) bool {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
 		switch {
@@ -137,7 +137,7 @@ func (c *Compiler) mayAllow(p policy.Policy, others map[policy.Name]struct{}) bo
 	return false
 }
 
-// over is the policies that hold for a pod.
+// policyNamesFor returns the names of all policies that currently apply to a pod.
 func (c *Compiler) over(subject *identity.Identity) map[policy.Name]struct{} {
 	out := map[policy.Name]struct{}{}
 	for _, t := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
@@ -150,7 +150,8 @@ func (c *Compiler) over(subject *identity.Identity) map[policy.Name]struct{} {
 	return out
 }
 
-// opening are the chains that may allow the one identity less than the other. Either may be nil.
+// chainsThatMayWiden returns the chains that may allow more traffic for a peer whose identity changes from was to is.
+// Either may be nil.
 func (x *peerIndex) opening(was, is *identity.Identity) map[*chain]struct{} {
 	before, now := x.selecting(was), x.selecting(is)
 	out := map[*chain]struct{}{}
@@ -167,22 +168,22 @@ func (x *peerIndex) opening(was, is *identity.Identity) map[*chain]struct{} {
 		}
 	}
 	if was != nil && is != nil && !slices.Equal(was.NamedPorts(), is.NamedPorts()) {
-		// What names ports means something else, though it selects both.
+		// Named ports now resolve differently, even in rules that select both identities.
 		add(before, nil, policy.Accept)
 		add(now, nil, policy.Deny)
 		return out
 	}
-	add(before, now, policy.Accept) // who is accepted no longer is not allowed more
-	add(now, before, policy.Deny)   // nor is who is denied from now on
+	add(before, now, policy.Accept) // leaving the set of an Accept rule cannot widen access
+	add(now, before, policy.Deny)   // joining the set of a Deny rule cannot widen access
 	return out
 }
 
-// names says whether a content of the chain that is for something else than an action has a set.
+// usesSetExceptFor reports whether the chain uses s in a rule group whose action is not ignored.
 func (ch *chain) names(s *peerSet, but policy.Action) bool {
 	return slices.ContainsFunc(ch.contents, func(x *content) bool { _, has := x.bySet[s]; return has && x.action != but })
 }
 
-// selecting are the sets that an identity belongs to, or would belong to.
+// setsSelecting returns the peer sets whose selectors match an identity, which need not be in the index.
 func (x *peerIndex) selecting(id *identity.Identity) map[*peerSet]struct{} {
 	out := map[*peerSet]struct{}{}
 	if id == nil {

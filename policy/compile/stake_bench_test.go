@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// BenchmarkPodStake: a pod of the cluster gets labels that nobody had, one of this node and one of another.
+// BenchmarkPodStake measures PodStake for a local and a remote pod whose labels would create a new identity.
 func BenchmarkPodStake(b *testing.B) {
 	for name, i := range map[string]int{"local": 0, "remote": 1} {
 		b.Run(name, func(b *testing.B) {

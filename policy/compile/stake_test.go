@@ -9,8 +9,9 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestOnePolicyMore: a pod that is isolated gets a label by which one more policy is for it. That is at stake unless this one
-// can only deny: a quarantine by a label waits for nobody.
+// TestPodStakeReportsOnlyPoliciesThatCanWidenAccess gives an isolated pod a label that makes one more policy select it.
+// PodStake must report that unless the policy can only restrict traffic, so that quarantining a pod by label is never
+// delayed.
 func TestOnePolicyMore(t *testing.T) {
 	everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
 	act := func(a policy.Action) *policy.Rules {

@@ -7,24 +7,24 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// The fixed chains that others reach.
+// Names of fixed chains.
 const (
-	allowed   = "allowed"   // a connection that an egress rule accepts: nothing else decides in its direction
-	admitted  = "admitted"  // the same for ingress
-	senders   = "senders"   // what is forwarded, on its way to its sender's chains
-	receivers = "receivers" // the same, on its way to its receiver's
-	ownNode   = "own_node"  // between this node and its pods
-	unjudged  = "unjudged"  // of these, packets without a connection that could be judged
-	closed    = "closed"    // of the others
-	lost      = "lost"      // segments of connections that the kernel's table has lost
-	lostOwn   = "lost_own"  // of these, between this node and its pods
-	fromPod   = "from_pod"  // what comes out of a veth
-	fromMesh  = "from_mesh" // what comes out of the mesh
-	toPod     = "to_pod"    // what is for a veth that is not open
+	allowed   = "allowed"   // final accept for packets that the egress policies allow
+	admitted  = "admitted"  // final accept for packets that the ingress policies allow
+	senders   = "senders"   // dispatches forwarded packets to the client's egress policies
+	receivers = "receivers" // dispatches forwarded packets to the server's ingress policies
+	ownNode   = "own_node"  // traffic between this node and its pods
+	unjudged  = "unjudged"  // invalid or untracked packets between this node and its pods
+	closed    = "closed"    // invalid or untracked packets that are forwarded
+	lost      = "lost"      // forwarded TCP segments of connections that conntrack has lost
+	lostOwn   = "lost_own"  // like chainLost, between this node and its pods
+	fromPod   = "from_pod"  // anti-spoofing checks for packets from a pod's veth
+	fromMesh  = "from_mesh" // packets from the WireGuard devices
+	toPod     = "to_pod"    // drops packets for a veth that is not open
 	meshNAT   = "mesh_nat"
 )
 
-// The ICMP types that rules name.
+// The ICMPv6 types that rules match on.
 const (
 	icmp6TooBig                = 2
 	icmp6RouterAdvertisement   = 134
@@ -33,20 +33,20 @@ const (
 	icmp6Redirect              = 137
 )
 
-// Where the base chains stand: the guards before connection tracking and after NAT. A chain that gets another priority needs
-// another name, or an upgrade replaces the whole table and loses the addresses learned from DNS.
+// Hook priorities of the base chains. The guards run before conntrack and after NAT. A chain that gets another priority
+// needs another name, or an upgrade replaces the whole table and loses the addresses learned from DNS.
 const (
-	priorityPieces     = -450 // before the kernel joins fragments, at -400
+	priorityPieces     = -450 // before the kernel reassembles fragments, at -400
 	priorityRaw        = -300
-	priorityReserved   = -190 // before others' DNAT at -100; NAT chains must come after conntrack, at -200
+	priorityReserved   = -190 // before other tables' DNAT at -100; NAT chains must come after conntrack, at -200
 	priorityFilter     = 0
 	priorityIngress    = 1
-	prioritySourceNAT  = 99  // before others' 100: of equals, who registered first is first
+	prioritySourceNAT  = 99  // before other tables' SNAT at 100; a tie would depend on registration order
 	priorityMasquerade = 140 // after administrators' SNAT rules: iptables has them at 100, firewalld at 110
 	priorityLast       = 150
 )
 
-// static makes the sets and chains that every ruleset has.
+// putFixedObjects adds the sets and chains that every ruleset has.
 func (w *desired) static() {
 	for _, s := range ruleset.FixedSets() {
 		w.putSet(s)
@@ -82,7 +82,7 @@ func isIn(set string, fs ...ruleset.Field) ruleset.Lookup {
 	return ruleset.Lookup{Fields: fs, Op: ruleset.Equal, Set: set}
 }
 
-// onMesh is a rule for each of the mesh's devices.
+// perMeshDevice returns one rule for each WireGuard device.
 func onMesh(on func(device string) ruleset.Rule) []ruleset.Rule {
 	var rules []ruleset.Rule
 	for _, device := range Devices {
@@ -91,30 +91,33 @@ func onMesh(on func(device string) ruleset.Rule) []ruleset.Rule {
 	return rules
 }
 
-// guardChains hold what is true with or without policies. Pod traffic enters and leaves this node by the mesh or by the
-// pod's own veth; a pod sends under its own addresses; an attachment that is not open passes nothing. What open pods send and
-// receive is nearly everything, and so the first rules of a chain let it pass: to load and compare an interface's name costs as
-// much as to look it up.
+// guardChains returns the chains that enforce three rules regardless of policy: pod traffic enters and leaves the node
+// only through the mesh or the pod's own veth, a pod sends only from its own addresses, and an interface that is not
+// open passes nothing. Nearly all packets belong to open pods, so the first rules accept those with one set lookup,
+// which costs no more than comparing an interface name.
 func guardChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
 	return []ruleset.Chain{
 		base("prerouting", ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityRaw}, slices.Concat(
 			[]ruleset.Rule{
-				// Before somebody's DNAT can lead it elsewhere: what is published on the node's loopback is the node's.
+				// Check this before another table's DNAT can redirect the packet: services on the loopback address are
+				// only for the node.
 				to(fromPod, ruleset.ToLoopback{}, in(veths)),
 				accept(isIn(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),
 				to(fromPod, in(veths)),
 			},
 			onMesh(func(device string) ruleset.Rule { return to(fromMesh, in(device)) }),
 			[]ruleset.Rule{
-				// The node to itself. A process of this node that forges another source is nobody's voice but its own.
+				// Traffic from the node to itself. A local process that forges another source IP is dropped like any
+				// other sender.
 				accept(in("lo"), isIn(ruleset.SetMesh4, ruleset.IPSource)),
 				accept(in("lo"), isIn(ruleset.SetMesh6, ruleset.IP6Source)),
-				accept(in("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}), // the kernel's own, see forgottenChains
+				// RSTs sent by noConnectionChains
+				accept(in("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),
 				drop(isIn(ruleset.SetCluster4, ruleset.IPSource)),
 				drop(isIn(ruleset.SetCluster6, ruleset.IP6Source)),
 				accept(in("lo")),
-				// Before DNAT: what comes by a port of a node or a Service bears another destination here.
+				// This runs before DNAT, so NodePort and Service traffic does not have a pod IP as its destination yet.
 				drop(isIn(ruleset.SetCluster4, ruleset.IPDestination), notIn(ruleset.IPSource, ruleset.SetNoMasq4)),
 				drop(isIn(ruleset.SetCluster6, ruleset.IP6Destination), notIn(ruleset.IP6Source, ruleset.SetNoMasq6)),
 			},
@@ -126,7 +129,8 @@ func guardChains() []ruleset.Chain {
 			accept(isIn(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),
 			accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation}),
 			accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),
-			// One drop would do: three count what is no forgery by themselves.
+			// A single drop would suffice. The first two rules count packets that are not spoofed under their own
+			// causes.
 			drop(notIn(ruleset.InInterface, ruleset.SetOpened)),
 			drop(isIn(ruleset.SetLinkLocal, ruleset.IP6Source)),
 			drop(),
@@ -144,7 +148,7 @@ func guardChains() []ruleset.Chain {
 				accept(out("lo")),
 				drop(isIn(ruleset.SetCluster4, ruleset.IPDestination)),
 				drop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),
-				// Whatever NAT did not take for masquerading, such as a packet that belongs to no connection.
+				// Drop pod packets that were not masqueraded, such as those without a conntrack entry.
 				drop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),
 				drop(isIn(ruleset.SetOwn6, ruleset.IP6Source), notIn(ruleset.IP6Destination, ruleset.SetNoMasq6)),
 			},
@@ -153,10 +157,10 @@ func guardChains() []ruleset.Chain {
 	}
 }
 
-// policyChains lead every forwarded packet through its sender's chains, and then through its receiver's: two base chains,
-// so that an accept in the one ends that one only. What a pod and its own node say to each other only the sender's
-// ClusterNetworkPolicies judge. What belongs to an open connection, which is nearly everything, takes the shortest way
-// there, and costs a pod that no policy isolates one look-up in each direction.
+// enforcementChains returns the chains that send every forwarded packet through the client's egress policies and then
+// the server's ingress policies. These are two base chains, so that an accept in the first does not skip the second.
+// Traffic between a pod and its own node is subject only to the pod's ClusterNetworkPolicy egress rules. Packets of
+// established connections take the shortest path, which is one lookup per direction for a pod that no policy selects.
 func policyChains() []ruleset.Chain {
 	veths := VethPrefix + "*"
 	return []ruleset.Chain{
@@ -177,11 +181,13 @@ func policyChains() []ruleset.Chain {
 		base("forward_ingress", ruleset.Hook{Type: "filter", Name: "forward", Priority: priorityIngress}, []ruleset.Rule{
 			call(ruleset.ChainFastPath),
 			call(errors, ruleset.State{States: ruleset.StateRelated}),
-			// Here too, and not only where packets leave, and before the policies: a packet that found none while the
-			// attachment was closed must not find it open where it leaves.
+			// The postrouting hook also checks that the interface is open, but this check must precede the policies.
+			// Otherwise a packet could find no policies while the interface is closed, and then find it open when it
+			// leaves.
 			to(receivers, isIn(ruleset.SetOpened, ruleset.OutInterface)),
 			drop(out(veths)),
-			// No node is behind a pod's veth: what goes from pod to pod of this node need not be asked.
+			// Packets between local pods have left this chain already. They need no such check, because no node is
+			// behind a veth.
 			call(farPorts, in(veths), isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),
 			to(receivers),
 		}),
@@ -192,7 +198,7 @@ func policyChains() []ruleset.Chain {
 			call(errorKinds, out(veths), ruleset.State{States: ruleset.StateRelated}),
 			accept(out(veths), ruleset.ResetFlag{}),
 			to(byIPVS, ruleset.Arrived{}),
-			// The node may say on behalf of any router what it likes.
+			// ICMP errors from the node itself always pass, because it may send them on behalf of any router.
 			accept(out(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 1}),
 			accept(out(veths), ruleset.State{States: ruleset.StateRelated}, ruleset.Protocol{Number: 58}),
 			to(ownNode, out(veths)),
@@ -208,13 +214,14 @@ func policyChains() []ruleset.Chain {
 	}
 }
 
-// dropDetached must follow the lookups of a pod's policies. One transaction closes an attachment and removes its policies, so a packet
-// that passed the prerouting hook just before it finds none. The postrouting hook does the same for packets to the pod.
+// dropDetached returns the rule that drops packets from a veth that is not open. It must follow the lookups of a pod's
+// policies: one transaction closes an attachment and removes its policies, so a packet that passed the prerouting hook
+// just before it finds none. The postrouting hook does the same for packets to the pod.
 func dropDetached() ruleset.Rule {
 	return drop(in(VethPrefix+"*"), notIn(ruleset.InInterface, ruleset.SetOpened))
 }
 
-// inputChain guards the node itself, and notes what arrived.
+// inputChain returns the base chain that protects the node itself, and that sets ArrivedBit on received packets.
 func inputChain() ruleset.Chain {
 	veths := VethPrefix + "*"
 	return base("input", ruleset.Hook{Type: "filter", Name: "input", Priority: priorityFilter}, slices.Concat([]ruleset.Rule{
@@ -232,10 +239,10 @@ func inputChain() ruleset.Chain {
 	}))
 }
 
-// natChain hides what the node sends into the mesh behind its mesh addresses.
-// A pod keeps its own into the mesh, also by a node port that kube-proxy would masquerade: an accept here
-// stops no later chain, but a source that is bound does. The mesh addresses are written out: a masqueraded connection would end when its packets change to another device
-// of the mesh.
+// meshNATChain returns the chain that rewrites the source of non-pod traffic into the mesh to this node's mesh IP. Pods
+// keep their source IP, even on NodePort connections that kube-proxy would masquerade: an accept would not stop a later
+// NAT chain, but a NAT binding to the same address does. The chain uses SNAT instead of masquerade, because a
+// masqueraded connection would end when its packets move to the other WireGuard device.
 func natChain(mesh []netip.Addr) ruleset.Chain {
 	rules := []ruleset.Rule{accept(out(VethPrefix + "*")), accept(out("lo"))}
 	for _, address := range mesh {
@@ -255,12 +262,14 @@ func natChain(mesh []netip.Addr) ruleset.Chain {
 	return base(meshNAT, ruleset.Hook{Type: "nat", Name: "postrouting", Priority: prioritySourceNAT}, rules)
 }
 
-// masqueradeChain hides what leaves the cluster behind the node's address, unless another table has translated its source.
+// masqueradeChain returns the chain that masquerades pod traffic leaving the cluster, unless another table has already
+// applied SNAT.
 func masqueradeChain() ruleset.Chain {
 	rules := []ruleset.Rule{accept(out(VethPrefix + "*")), accept(out("lo"))}
 	rules = append(rules, onMesh(func(device string) ruleset.Rule { return accept(out(device)) })...)
 	return base("egress_nat", ruleset.Hook{Type: "nat", Name: "postrouting", Priority: priorityMasquerade}, append(rules,
-		// Other nodes hear pods by the mesh alone, and so this node in their place, though pods may show themselves there.
+		// Other nodes accept pod source IPs only through the mesh, so traffic to a node IP is masqueraded even if
+		// NoMasquerade covers it.
 		rule(isIn(ruleset.SetOwn4, ruleset.IPSource), isIn(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),
 		rule(isIn(ruleset.SetOwn6, ruleset.IP6Source), isIn(ruleset.SetNodes6, ruleset.IP6Destination), ruleset.Masquerade{}),
 		rule(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetCluster4), notIn(ruleset.IPDestination, ruleset.SetNoMasq4), ruleset.Masquerade{}),
@@ -268,7 +277,7 @@ func masqueradeChain() ruleset.Chain {
 	))
 }
 
-// fillNetwork fills the sets of address ranges.
+// applyNetwork updates the fixed chains and the address and port sets that depend on the Network.
 func (c *Compiler) fillNetwork() {
 	var own []netip.Prefix
 	var mesh, meshes, all []netip.Addr

@@ -8,16 +8,19 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// fastPathChains returns the fast path in its suspended state, so that every packet is evaluated until the enforcer resumes it.
+// fastPathChains returns the fast path in its suspended state, so that every packet is evaluated until the enforcer
+// resumes it.
 func fastPathChains() []ruleset.Chain {
 	return fastpath.Mask(0).Chains(fastpath.Suspended)
 }
 
-// steady reports whether the verdicts for a pod change only with the table. Those of scheduled policies change with the clock. Those of
-// FQDN rules change with DNS responses, and each packet renews its connection's element (see domainRule).
+// canUseFastPath reports whether a pod's verdicts change only when the table does. Verdicts of scheduled policies
+// change with the clock. Verdicts of FQDN rules change with DNS responses, and each packet must renew its connection's
+// element (see domainRule).
 func (a *attached) steady() bool { return len(a.switchovers) == 0 && len(a.domains()) == 0 }
 
-// recomputePerPacket lists the pods that are not steady. It runs after the chains are rebuilt, because their domains may have changed.
+// recomputePerPacket fills the sets of pod IPs that must not use the fast path. It runs after the chains are rebuilt,
+// because their domains may have changed.
 func (c *Compiler) recomputePerPacket() {
 	var addresses []netip.Addr
 	if len(c.domains)+len(c.terms.of) > 0 {

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestSteady: the kernel must see each packet of pods whose policies end by the clock, or name domains. The last pod is in another
-// namespace than the policy.
+// TestSteadyExcludesScheduledAndFQDNPolicies checks that pods with scheduled policies or FQDN rules do not use the fast
+// path. The last pod is in another namespace than the policy, so it always does.
 func TestSteady(t *testing.T) {
 	in := coffee()
 	var all []string

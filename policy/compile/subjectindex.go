@@ -8,17 +8,19 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// subjectIndex holds the names of policies by a label that their subjects must have, so that a pod need not meet each policy of its
-// namespace.
+// subjectIndex holds policy names, keyed by a label that their subjects must have, so that a pod need not be matched
+// against every policy of its namespace.
 type subjectIndex map[subjectLabel][]string
 
-// subjectLabel is a label in the namespace of a policy, which is "" for the cluster's. Without a key it stands for any pod.
+// subjectLabel is a pod label in a policy's namespace, which is "" for a ClusterNetworkPolicy. An empty key stands for
+// any pod.
 type subjectLabel struct{ namespace, key, value string }
 
-// mostSubjectLabels bounds the memory of one policy in the index: one that allows more values meets each pod.
+// maxSubjectLabels limits the index entries of one policy. A policy whose selector allows more values is matched
+// against every pod.
 const mostSubjectLabels = 8
 
-// subjectLabels returns the labels of which each subject of a policy has exactly one.
+// subjectLabels returns the index keys of a policy. Each pod that the policy selects matches exactly one of them.
 func subjectLabels(p policy.Policy) []subjectLabel {
 	var d demand
 	if p.Subject != nil {
@@ -41,7 +43,7 @@ func (x subjectIndex) put(p policy.Policy) {
 	}
 }
 
-// delete takes a policy out, as it was put.
+// delete removes a policy from the index. p must be the version that was passed to put.
 func (x subjectIndex) delete(p policy.Policy) {
 	for _, l := range subjectLabels(p) {
 		if at, found := slices.BinarySearch(x[l], p.Name); found {
@@ -53,7 +55,8 @@ func (x subjectIndex) delete(p policy.Policy) {
 	}
 }
 
-// policiesOf returns the enforced policies of a namespace that select a pod, whatever their terms are, in no order.
+// policiesSelecting yields the enforced policies of a namespace that select a pod, in no particular order and
+// regardless of their enforcement windows.
 func (c *Compiler) policiesOf(namespace string, subject *identity.Identity) iter.Seq[policy.Policy] {
 	return func(yield func(policy.Policy) bool) {
 		under := func(l subjectLabel) bool {

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestIndexFindsEachPolicyOnce: while policies come, change their selectors and go, the index returns what asking each of them does.
+// TestSubjectIndexFindsEachPolicyOnce checks that the index returns the same policies as evaluating every selector,
+// while policies are added, changed and deleted.
 func TestIndexFindsEachPolicyOnce(t *testing.T) {
 	selectors := []string{"*", "app=a", "app=b", "app=", "app", "!app", "app!=a", "app in (a,b)", "app in (a,a)", "app notin (b)",
 		"app=a,tier=x", "app in (a,b),tier=x", "app in (a,b,c,d,e,f,g,h,i)"}

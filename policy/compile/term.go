@@ -12,26 +12,28 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// A policy may be enforced for a term only. The kernel ends and begins terms by itself, by the node's clock: a subject of such a policy
-// is sent to a chain that asks for the time, and goes on to the chains of the policies that hold then. So a policy lapses also where no
-// agent runs, or one that knows nothing but the table. The compiler hears of the time by SetTime, and then writes what is left.
+// A policy may have an enforcement window (policy.Term). The kernel starts and ends it by the node's clock: a pod with
+// such a policy is sent to a timed chain, which compares the time and continues with the policy chain for that period.
+// A policy therefore expires even if the agent is down or cannot reach the API server. SetTime informs the compiler of
+// the time, so that it can remove the parts that are over.
 //
-// Only chains change by themselves. Packets without a connection are closed for a pod that is a subject at any of these times.
+// Only chains switch by the clock, not sets. Packets without a conntrack entry are dropped for a pod that is a subject
+// in any of the periods.
 
-// terms are those of all policies that have one.
+// policySchedule holds the enforcement windows of all policies that have one.
 type terms struct {
-	now     time.Time // what SetTime said last
+	now     time.Time // the time of the last SetTime call
 	of      map[policy.Name]policy.Term
 	changes int
 }
 
-// switchover is from when on other chains decide an attachment's traffic.
+// switchover holds the chains that apply to an attachment from a given time on.
 type switchover struct {
 	at              time.Time
 	ingress, egress way
 }
 
-// shared is a chain that leads to those of policies, by the time or one after the other, and how often attachments are sent there.
+// sharedChain is a reference-counted entry chain or timed chain, which attachments with the same policies share.
 type shared struct {
 	text  string
 	users int
@@ -52,8 +54,8 @@ func (t *terms) delete(n policy.Name) {
 	t.changes++
 }
 
-// SetTime says what time it is. Whose term is over is from now on as in audit mode, and stays so until it is put again, whatever the clock
-// says later.
+// SetTime sets the current time. A policy whose enforcement window has ended is then treated as audited. It stays so
+// until it is put again, even if the clock goes back.
 func (c *Compiler) SetTime(now time.Time) {
 	c.terms.now = now
 	for n, t := range c.terms.of {
@@ -69,7 +71,8 @@ func (c *Compiler) SetTime(now time.Time) {
 	}
 }
 
-// NextSwitchover returns when a term ends or begins next, or zero.
+// NextSwitchover returns the next time at which an enforcement window starts or ends, or the zero time if there is
+// none.
 func (c *Compiler) NextSwitchover() (next time.Time) {
 	for _, t := range c.terms.of {
 		for _, end := range t.Ends() {
@@ -81,14 +84,15 @@ func (c *Compiler) NextSwitchover() (next time.Time) {
 	return next
 }
 
-// Terms returns those of all policies that have one.
+// Terms returns the enforcement windows of all policies that have one.
 func (c *Compiler) Terms() map[policy.Name]policy.Term { return maps.Clone(c.terms.of) }
 
-// TermChanges returns a number that changes with Terms.
+// TermChanges returns a counter that changes whenever the result of Terms does.
 func (c *Compiler) TermChanges() int { return c.terms.changes }
 
-// switchovers are the next times at which other policies hold for a subject: one by the cluster's policies, and one by its namespace's.
-// So a namespace puts off nothing that an administrator has set, and whatever it asks for, its pods have at most three times their chains.
+// switchoverTimes returns at most two times at which a pod's policies change: the next one due to
+// ClusterNetworkPolicies, and the next one due to its namespace's policies. A namespace therefore cannot delay a change
+// that an administrator scheduled, and a pod never needs more than three sets of chains.
 func (c *Compiler) switchovers(subject *identity.Identity) []time.Time {
 	if len(c.terms.of) == 0 {
 		return nil
@@ -111,7 +115,7 @@ func (c *Compiler) switchovers(subject *identity.Identity) []time.Time {
 	return slices.CompactFunc(all, time.Time.Equal)
 }
 
-// coming are the policies of which the term has not begun.
+// countOutsideWindow returns the number of enforced policies whose enforcement window does not cover the current time.
 func (c *Compiler) coming() (n int) {
 	for name := range c.terms.of {
 		if p, there := c.policies[name]; there && !p.Term.Covers(c.terms.now) {
@@ -121,8 +125,9 @@ func (c *Compiler) coming() (n int) {
 	return n
 }
 
-// target is the chain to which a part of an attachment's traffic is sent, empty for none: the one that decides, or where that changes with
-// time one that sends to each of them. Pick takes the part's chain, and end ends its name.
+// jumpTarget returns the name of the chain that evaluates one tier for an attachment, or "" if no policy applies. That
+// is the policy chain itself or, if it changes at a switchover, a timed chain that selects it by the clock. pick
+// selects the tier's chain, and suffix is appended to its name.
 func (c *Compiler) target(a *attached, pick func(ingress, egress way) *chain, end string) string {
 	name := func(ch *chain) string {
 		if ch == nil {
@@ -154,8 +159,9 @@ func (c *Compiler) target(a *attached, pick func(ingress, egress way) *chain, en
 	return c.useShared(a, "timed_", rules)
 }
 
-// useShared finds or makes the chain of such rules, whose name begins with the title. Two chains of which the hash is the same do not
-// share a name.
+// acquireSharedChain takes a reference to the chain with the given rules for an attachment, creating it if necessary.
+// It returns the name: prefix followed by a hash of the rules. A hash collision with a different chain is resolved by
+// hashing again with a counter.
 func (c *Compiler) useShared(a *attached, title string, rules []ruleset.Rule) string {
 	var b strings.Builder
 	for _, r := range rules {
@@ -178,7 +184,8 @@ func (c *Compiler) useShared(a *attached, title string, rules []ruleset.Rule) st
 	}
 }
 
-// leaveShared lets go of an attachment's chains that lead to those of policies.
+// releaseSharedChains drops an attachment's references to its entry chains and timed chains, and deletes those that
+// become unused.
 func (c *Compiler) leaveShared(a *attached) {
 	for _, name := range a.shared {
 		if c.shared[name].users--; c.shared[name].users == 0 {

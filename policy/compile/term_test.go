@@ -18,8 +18,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestTermsLeaveNothing: in whatever order policies with a term and the time come, once all terms have begun or are over the table is that
-// of the policies that are still enforced, and nothing in it asks for the time.
+// TestPastSchedulesLeaveNoTimedChains checks that once all enforcement windows have started or ended, the ruleset
+// contains only the policies still enforced and no timed chain, whatever the order of policy and clock events.
 func TestTermsLeaveNothing(t *testing.T) {
 	start, lapsed := time.Unix(1_800_000_000, 0), 0
 	for seed := range uint64(60) {
@@ -68,7 +68,7 @@ func TestTermsLeaveNothing(t *testing.T) {
 	}
 }
 
-// timed is how many chains ask for the time.
+// countTimedChains returns the number of chains that select policies by the clock.
 func timed(c *Compiler) (n int) {
 	for name := range c.shared {
 		if strings.HasPrefix(name, "timed_") {
@@ -78,8 +78,8 @@ func timed(c *Compiler) (n int) {
 	return n
 }
 
-// TestSwitchoversAreBounded: a pod's next times are one of the cluster's policies and one of its namespace's, and what it asked name servers
-// while the next policies did not hold yet counts.
+// TestPodHasAtMostTwoSwitchovers checks that a pod gets one switchover from ClusterNetworkPolicies and one from its
+// namespace, and that its DNS responses are already inspected for FQDN rules that start later.
 func TestSwitchoversAreBounded(t *testing.T) {
 	now, c := time.Unix(1_800_000_000, 0), NewCompiler()
 	c.SetTime(now)

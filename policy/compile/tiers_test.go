@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// tiers are ClusterNetworkPolicies with every action, and a NetworkPolicy between them.
+// tieredPolicies returns Admin and Baseline ClusterNetworkPolicies that use every action, and one NetworkPolicy.
 func tiers(t *testing.T) []policy.Policy {
 	everyone := selector(t, "*")
 	tea := policy.Peer{Namespaces: selector(t, "team=b"), Pods: everyone}
@@ -49,8 +49,8 @@ func TestTiersGolden(t *testing.T) {
 	golden(t, "tiers.nft", Compile(in).String())
 }
 
-// TestDomainsGolden: names have sets of their own, which two policies share, and rules that look there for the answers
-// to the pod.
+// TestFQDNRulesMatchGoldenAndShareSets checks the rules for domain names against golden files. Two policies share the
+// sets of a domain, and deleting both leaves nothing behind.
 func TestDomainsGolden(t *testing.T) {
 	in := labelled()
 	named := func(name string, priority int32, ports []policy.Port, domains ...policy.Domain) policy.Policy {
@@ -73,7 +73,8 @@ func TestDomainsGolden(t *testing.T) {
 	}
 }
 
-// TestListeners: those whose policies name domains, by each of their addresses, and no others.
+// TestListenersAreThePodsWithFQDNRules checks that Listeners returns exactly the pods with FQDN rules, under each of
+// their IPs, and that Lessons returns the matching elements.
 func TestListeners(t *testing.T) {
 	in := labelled()
 	in.Policies = []policy.Policy{{
@@ -104,8 +105,8 @@ func TestListeners(t *testing.T) {
 	}
 }
 
-// TestPriorityGolden: only the order of two policies changes. New sets are filled before the chain's rules change, the
-// old ones go after: nothing that is denied passes in between, also where the transaction is cut.
+// TestPriorityChangeMatchesGoldenTransaction swaps the order of two policies. New sets are filled before the chain's
+// rules change, and old ones are deleted afterward, so no denied packet passes even if the transaction is split.
 func TestPriorityGolden(t *testing.T) {
 	in := labelled()
 	in.Policies = tiers(t)
@@ -122,7 +123,7 @@ func TestPriorityGolden(t *testing.T) {
 	golden(t, "transaction/tiers-priority.nft", c.Commit().String())
 }
 
-// TestRuleAddedKeepsTheOtherSets: the sets of rules that stay are not written again.
+// TestRuleAddedKeepsTheOtherSets checks that adding a rule does not rewrite the sets of the existing rules.
 func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
 	in := labelled()
 	in.Policies = tiers(t)
@@ -141,7 +142,7 @@ func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
 	}
 }
 
-// TestRestrains: elements of sets that deny or pass restrain, those of sets that accept do not.
+// TestRestrainsIsFalseForAcceptSets checks that only elements of Deny and Pass sets are reported as restraining.
 func TestRestrains(t *testing.T) {
 	in := labelled()
 	in.Policies = tiers(t)

@@ -6,7 +6,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestTransactionGolden follows a pod's life, step by step.
+// TestPodLifecycleMatchesGoldenTransactions checks the transaction of each step as a pod is attached, its policies
+// change, and it is detached.
 func TestTransactionGolden(t *testing.T) {
 	in := coffee()
 	pay, veth := in.Pods[1], in.Attachments[0]

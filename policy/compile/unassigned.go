@@ -6,8 +6,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Unassigned returns the addresses that a table treats as pod CIDRs but that no node of the network has, as sorted prefixes.
-// The table merges adjacent CIDRs, so the prefixes need not be the ones that Nodes had.
+// Unassigned returns, as sorted prefixes, the addresses that the table treats as pod CIDRs but that belong to no node
+// in n. The table merges adjacent CIDRs, so the prefixes may differ from the CIDRs that the deleted Nodes had.
 func (n Network) Unassigned(table ruleset.Ruleset) []netip.Prefix {
 	var found, assigned []addrRange
 	for _, name := range []string{ruleset.SetCluster4, ruleset.SetCluster6} {

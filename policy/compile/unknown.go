@@ -8,11 +8,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// closes says whether the content denies pods. It then denies, too, what is in the cluster and may be any pod, since the
-// kernel has no identity for its address.
+// deniesPods reports whether the group has Deny rules that select pods. Such a group also denies pod CIDR addresses
+// without a known identity, because they could belong to any pod.
 func (x *content) closes() bool { return x.action == policy.Deny && x.namesPods() }
 
-// unknownItems is what Unknown adds to the sets of a content that closes: it is a member of all.
+// unknownPodElements returns the elements that make identity.Unknown match all of the group's pod rules.
 func (x *content) unknownItems() []item {
 	var items []item
 	for _, r := range x.peers {
@@ -24,7 +24,7 @@ func (x *content) unknownItems() []item {
 	return items
 }
 
-// close begins to count a content that closes.
+// addUnknownPodDenial makes a group that denies pods also deny identity.Unknown. It does nothing for other groups.
 func (c *Compiler) close(x *content) {
 	if !x.closes() {
 		return
@@ -35,7 +35,7 @@ func (c *Compiler) close(x *content) {
 	}
 }
 
-// unclose takes back what close did.
+// removeUnknownPodDenial reverts addUnknownPodDenial.
 func (c *Compiler) unclose(x *content) {
 	if !x.closes() {
 		return
@@ -46,7 +46,8 @@ func (c *Compiler) unclose(x *content) {
 	}
 }
 
-// denying are the chains that deny what is not known: who becomes known may be denied no longer.
+// chainsDenyingUnknownPods returns the chains that deny IPs without an identity. They may allow a pod more once it
+// becomes known.
 func (c *Compiler) denying() map[*chain]struct{} {
 	out := map[*chain]struct{}{}
 	if c.closing == 0 {
@@ -60,7 +61,8 @@ func (c *Compiler) denying() map[*chain]struct{} {
 	return out
 }
 
-// recomputeUnknown lets the kernel know the identity of every address while a content closes: one without is unknown.
+// recomputeUnknown schedules all pod IPs for the identity map while any group denies pods, because an unmapped pod IP
+// would be denied as unknown. It reverts that once no such group is left.
 func (c *Compiler) recomputeUnknown(changes identity.Changes) {
 	all := c.closing > 0
 	switch {

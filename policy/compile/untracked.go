@@ -7,25 +7,27 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Rules of others exempt some packets from connection tracking, such as those of NodeLocal DNSCache, which answers pods from
-// their own node. Such a packet has no connection that a rule could look at. One from a pod to its own node is decided as if
-// it opened a connection, by the addresses and ports that it bears; one from the node to its pods passes, as ever. Of one
-// that is forwarded nobody knows whether it asks or answers: it is closed for subjects, see forgottenChains.
+// chainUntracked handles packets that other software exempts from conntrack, as NodeLocal DNSCache does. An untracked
+// packet from a pod to its own node is evaluated like the first packet of a connection, by its own IPs and ports. One
+// from the node to its pods always passes. For a forwarded one it is unknown whether it is a request or a reply, so it
+// is dropped if a policy selects either pod: see noConnectionChains.
 const untracked = "untracked"
 
-// forUntracked ends the name of a chain that says of packets without a connection what another says of connections.
+// untrackedSuffix is appended to a chain's name for its variant that evaluates untracked packets.
 const forUntracked = "_untracked"
 
 func untrackedChain() ruleset.Chain {
 	return regular(untracked, untrackedDispatcher().enter())
 }
 
-// meetsNode says that the chain decides, too, what its subjects send to their own node.
+// appliesToOwnNode reports whether the chain also evaluates traffic from its pods to their own node, as
+// ClusterNetworkPolicy egress rules do.
 func (ch *chain) meetsNode() bool {
 	return ch.direction == policy.Egress && ch.tier != policy.NetworkPolicy
 }
 
-// both are the chain for connections and, if it needs one, that for packets without.
+// withUntrackedVariant returns the nftables chain for ch and, if it applies to the pod's own node, its variant for
+// untracked packets.
 func (ch *chain) both() []ruleset.Chain {
 	c := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ch.name}, Rules: ch.rules()}
 	if !ch.meetsNode() {
@@ -40,7 +42,7 @@ func (ch *chain) both() []ruleset.Chain {
 	return []ruleset.Chain{c, withoutConnections(c, ways)}
 }
 
-// makeUntracked makes the same ways for packets without a connection.
+// addUntrackedVariant adds a second verdict map and copies of the dispatch chains for untracked packets.
 func (w *ways) makeUntracked(b *builder, keys []ruleset.Key, values []ruleset.Value) {
 	for _, c := range slices.Clone(w.chains) {
 		w.chains = append(w.chains, withoutConnections(c, nil))
@@ -53,8 +55,8 @@ func (w *ways) makeUntracked(b *builder, keys []ruleset.Key, values []ruleset.Va
 	b.lists = append(b.lists, w.untracked)
 }
 
-// withoutConnections is a chain of the same rules for packets without a connection. Ways are the maps that it must ask
-// instead of others.
+// untrackedVariant returns a copy of c that evaluates untracked packets. untrackedMaps gives the replacement for each
+// port dispatch map.
 func withoutConnections(c ruleset.Chain, ways map[string]string) ruleset.Chain {
 	out := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: c.Name + forUntracked}}
 	for _, r := range c.Rules {
@@ -65,8 +67,9 @@ func withoutConnections(c ruleset.Chain, ways map[string]string) ruleset.Chain {
 	return out
 }
 
-// withoutConnection looks at the packet where the expressions look at its connection. It says no where they are for packets
-// that open none: answers, errors, and what belongs to a connection that is open.
+// untrackedExprs rewrites a rule's expressions to use packet fields instead of conntrack fields. It returns false if
+// the rule cannot match the first packet of a connection, because it is for replies, ICMP errors or established
+// connections.
 func withoutConnection(es []ruleset.Expr, ways map[string]string) ([]ruleset.Expr, bool) {
 	var out []ruleset.Expr
 	for _, e := range es {
@@ -93,7 +96,7 @@ func withoutConnection(es []ruleset.Expr, ways map[string]string) ([]ruleset.Exp
 	return out, true
 }
 
-// ofPacket is where a packet that opens a connection has what the field has of the connection.
+// packetField returns the packet field that corresponds to a conntrack field in the first packet of a connection.
 func ofPacket(f ruleset.Field) ruleset.Field {
 	switch f {
 	case ruleset.OriginalSource:

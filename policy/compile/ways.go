@@ -11,29 +11,30 @@ import (
 )
 
 const (
-	maxClasses = 4    // how many classes a packet is asked for one after the other
-	maxWays    = 4096 // how many rules the chains of a content's ports may have together
+	maxClasses = 4    // with more port classes than this, a verdict map selects them by port
+	maxWays    = 4096 // limit on the total rules in a group's port dispatch chains
 )
 
-// ways send a packet by its port to the one chain that asks for the classes with this port, where there are too many to ask
-// for all: what a packet costs must not grow with the number of policies.
+// portDispatch is a verdict map from a packet's port to a chain that checks only the port classes containing that port.
+// It is used when a rule group has many classes, so that the cost per packet does not grow with the number of policies.
 type ways struct {
-	ports     string // the map of ports to the chains
-	untracked string // that for packets without a connection; empty where nobody asks for it
+	ports     string // name of the verdict map
+	untracked string // name of the map for untracked packets; empty if not needed
 	chains    []ruleset.Chain
 }
 
-// portCut is ports that are of the same classes.
+// portSegment is a range of ports that all belong to the same classes.
 type portCut struct {
 	portRange
-	classes []int // sorted
+	classes []int // sorted indexes of the classes
 }
 
-// cutPorts cuts the ports of all classes where one of them begins or ends. It says no where that is too much.
+// segmentPorts splits the ports of all classes wherever a class's range starts or ends. It returns false if the work
+// exceeds maxOverlap.
 func cutPorts(classes []class) ([]portCut, bool) {
 	type bound struct {
 		protocol uint8
-		at       int // of the first port behind, where the class ends
+		at       int // first port of the range or, if isEnd, the first port after it
 		class    int
 		ends     bool
 	}
@@ -65,7 +66,8 @@ func cutPorts(classes []class) ([]portCut, bool) {
 	return out, true
 }
 
-// finishClasses makes the ways to many classes, or else the list of each class's ports.
+// buildClassLookups builds a portDispatch if the group has many classes. Otherwise, or if that fails, it builds a port
+// list for each class.
 func (b *builder) finishClasses() {
 	if len(b.classes) > maxClasses {
 		b.ways = b.makeWays()
@@ -77,8 +79,8 @@ func (b *builder) finishClasses() {
 	}
 }
 
-// makeWays makes the ways of a content, if they are not too many. One that passes to the next tier has none: from a chain
-// that was jumped to, that would come back.
+// buildPortDispatch returns the group's portDispatch, or nil if that would need too many rules. It also returns nil for
+// a Pass group, whose return verdict would leave only the dispatch chain, not the tier's chain.
 func (b *builder) makeWays() *ways {
 	cuts, ok := cutPorts(b.classes)
 	if !ok || b.action == policy.Pass {
@@ -108,7 +110,8 @@ func (b *builder) makeWays() *ways {
 	return w
 }
 
-// way is the chain that asks for some classes. Its name, which none of the others has, says what is in it.
+// buildDispatchChain returns the chain that checks the peers of the given classes. Its name contains a hash of its
+// rules, and differs from the names of others.
 func (b *builder) way(classes []int, others []ruleset.Chain) ruleset.Chain {
 	var c ruleset.Chain
 	var text strings.Builder

@@ -15,7 +15,7 @@ func inForgotten() []mutant {
 		},
 		{
 			name: "the node does not hear its own resets", file: file, tags: inKernel,
-			right: "\t\t\t\taccept(in(\"lo\"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}), // the kernel's own, see forgottenChains\n", wrong: "",
+			right: `accept(in("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
 			pkg: pkg, test: test, says: "the node, the",
 		},
 		{

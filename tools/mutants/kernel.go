@@ -139,11 +139,7 @@ func inBorders() []mutant {
 		},
 		{
 			name: "packets in clear while the mesh has no route", file: file, tags: inKernel,
-			right: `				drop(isIn(ruleset.SetCluster4, ruleset.IPDestination)),
-				drop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),
-				// Whatever NAT did not take for masquerading, such as a packet that belongs to no connection.
-				drop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),
-`,
+			right: "drop(isIn(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdrop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdrop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: replays, test: "TestNothingLeavesInClear/route_deleted", says: "with pod addresses on the cable",
 		},
 		{

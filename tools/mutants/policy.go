@@ -81,7 +81,7 @@ func inGuards() []mutant {
 		},
 		{
 			name: "ICMP bypass", file: "policy/compile/static.go",
-			right: "call(errors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// Here", wrong: "accept(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here",
+			right: "call(errors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\tto", wrong: "accept(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\tto",
 			pkg: replays, test: "TestICMPIsNoWayRound",
 		},
 		{
@@ -91,11 +91,7 @@ func inGuards() []mutant {
 		},
 		{
 			name: "CVE-2025-32793, an ending pod's packets in clear", file: "policy/compile/static.go",
-			right: `				drop(isIn(ruleset.SetCluster4, ruleset.IPDestination)),
-				drop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),
-				// Whatever NAT did not take for masquerading, such as a packet that belongs to no connection.
-				drop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),
-`,
+			right: "drop(isIn(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdrop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdrop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: replays, test: "TestEndingPodSendsNothingInClear",
 		},
 		{
