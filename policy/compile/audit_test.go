@@ -15,7 +15,7 @@ import (
 )
 
 // withRandomModes assigns a random mode, valid or not, to each namespace and policy of the cluster.
-func withModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
+func withRandomModes(c policy.Cluster, r *rand.Rand) policy.Cluster {
 	for i := range c.Namespaces {
 		c.Namespaces[i].Mode = []string{"", "audit", "enforce", "other"}[r.IntN(4)]
 	}
@@ -32,14 +32,14 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 	audited, differ := 0, 0
 	for seed := range uint64(80) {
 		r := random.New(seed)
-		cluster := withModes(random.Cluster(r), r)
+		cluster := withRandomModes(random.Cluster(r), r)
 		cluster.Answers = nil
-		in := inputOf(cluster)
+		in := firstNodeInput(cluster)
 		if len(in.Policies) == 0 || len(in.Attachments) == 0 {
 			continue
 		}
-		apart := cluster.SetAside(time.Time{})
-		enforced := inputOf(apart)
+		withAudited := cluster.SetAside(time.Time{})
+		enforced := firstNodeInput(withAudited)
 		enforced.Namespaces = nil
 		for _, n := range cluster.Namespaces {
 			enforced.Namespaces = append(enforced.Namespaces, identity.Namespace{Name: n.Name, Labels: n.Labels})
@@ -50,26 +50,26 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 		want := Compile(enforced)
 		c := NewCompiler()
 		kernel := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
-		for _, e := range events(in, r) {
+		for _, e := range shuffledEvents(in, r) {
 			e(c)
 			if r.IntN(3) > 0 {
-				apply(t, kernel, c.Commit())
+				applyTransaction(t, kernel, c.Commit())
 			}
 		}
 		if r.IntN(2) == 0 {
 			c.ReplaceNamespaces(in.Namespaces)
 			c.ReplacePolicies(in.Policies)
 		}
-		apply(t, kernel, c.Commit())
+		applyTransaction(t, kernel, c.Commit())
 		if d := cmp.Diff(strings.Split(want.String(), "\n"), strings.Split(kernel.String(), "\n")); d != "" {
 			t.Fatalf("seed %d: (-without what is audited +table):\n%s", seed, d)
 		}
-		if n := c.Counts(); n.Policies != len(in.Policies) || n.Audited != len(apart.Audited) {
-			t.Fatalf("seed %d: counts %+v, want %d, %d of them audited", seed, n, len(in.Policies), len(apart.Audited))
+		if n := c.Counts(); n.Policies != len(in.Policies) || n.Audited != len(withAudited.Audited) {
+			t.Fatalf("seed %d: counts %+v, want %d, %d of them audited", seed, n, len(in.Policies), len(withAudited.Audited))
 		}
-		audited += len(apart.Audited)
+		audited += len(withAudited.Audited)
 		c.ReplaceAttachments(nil) // the reference evaluator does not model several attachments with one IP
-		differ += auditsAsEnforced(t, c, apart, r)
+		differ += checkAuditVerdicts(t, c, withAudited, r)
 	}
 	if audited < 50 || differ < 50 {
 		t.Errorf("%d policies are audited, and decide %d times otherwise: this shows little", audited, differ)
@@ -78,16 +78,16 @@ func TestAuditedPoliciesAreNotWritten(t *testing.T) {
 
 // checkAuditVerdicts checks, for random flows, that the verdict predicted for audited policies equals the verdict when
 // they are enforced. It returns how often that differs from the current verdict.
-func auditsAsEnforced(t *testing.T, c *Compiler, apart policy.Cluster, r *rand.Rand) (differ int) {
+func checkAuditVerdicts(t *testing.T, c *Compiler, withAudited policy.Cluster, r *rand.Rand) (differ int) {
 	t.Helper()
-	enforced := apart.AllEnforced()
+	enforced := withAudited.AllEnforced()
 	for range 50 {
-		f := random.Flow(r, apart)
+		f := random.Flow(r, withAudited)
 		part := c.Part(f.Source, f.Destination)
 		for _, at := range []func(policy.Verdict) policy.Decision{
 			func(v policy.Verdict) policy.Decision { return v.Ingress }, func(v policy.Verdict) policy.Decision { return v.Egress },
 		} {
-			now, want := at(policy.Decide(apart, f)), at(policy.Decide(enforced, f))
+			now, want := at(policy.Decide(withAudited, f)), at(policy.Decide(enforced, f))
 			would, differs := part.Audit(f, at(policy.Decide(part, f)))
 			if would.Allowed != want.Allowed || differs != (now.Allowed != want.Allowed) {
 				t.Fatalf("%+v: would decide %+v, enforced it decides %+v", f, would, want)

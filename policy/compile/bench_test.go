@@ -26,19 +26,19 @@ func bigCluster(b testing.TB) Input {
 		in.Namespaces = append(in.Namespaces, identity.Namespace{Name: fmt.Sprintf("ns%d", n), Labels: map[string]string{"team": fmt.Sprint(n % 10)}})
 	}
 	for i := range 10_000 {
-		in.Pods = append(in.Pods, bigPod(i))
+		in.Pods = append(in.Pods, bigClusterPod(i))
 	}
 	for i := range 100 {
 		p := in.Pods[i*100]
 		in.Attachments = append(in.Attachments, Attachment{Pod: p.Key(), UID: p.UID, Interface: fmt.Sprintf("kith-%010x", i), Addresses: p.Addresses})
 	}
 	for i := range 1000 {
-		in.Policies = append(in.Policies, bigPolicy(b, i))
+		in.Policies = append(in.Policies, bigClusterPolicy(b, i))
 	}
 	return in
 }
 
-func bigPod(i int) identity.Pod {
+func bigClusterPod(i int) identity.Pod {
 	labels := map[string]string{"app": fmt.Sprintf("app%d", i%20), "tier": fmt.Sprint(i % 3), "pod-template-hash": fmt.Sprintf("%x", i%20)}
 	if i%3 == 0 {
 		labels["statefulset.kubernetes.io/pod-name"] = fmt.Sprintf("pod-%d", i)
@@ -51,13 +51,13 @@ func bigPod(i int) identity.Pod {
 	}
 }
 
-func bigPolicy(b testing.TB, i int) policy.Policy {
-	own := policy.Peer{OwnNamespace: true, Pods: selector(b, fmt.Sprintf("app in (app%d,app%d)", i%20, (i+7)%20))}
-	team := policy.Peer{Namespaces: selector(b, fmt.Sprintf("team=%d", i%10)), Pods: selector(b, fmt.Sprintf("app=app%d", i%20))}
-	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: prefixes("172.18.7.0/24")}}
+func bigClusterPolicy(b testing.TB, i int) policy.Policy {
+	own := policy.Peer{OwnNamespace: true, Pods: mustSelector(b, fmt.Sprintf("app in (app%d,app%d)", i%20, (i+7)%20))}
+	team := policy.Peer{Namespaces: mustSelector(b, fmt.Sprintf("team=%d", i%10)), Pods: mustSelector(b, fmt.Sprintf("app=app%d", i%20))}
+	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: mustPrefixes("172.18.7.0/24")}}
 	return policy.Policy{
-		Namespace: fmt.Sprintf("ns%d", i%50), Name: fmt.Sprintf("policy%d", i), Subject: selector(b, fmt.Sprintf("tier=%d", i/50%3)),
-		Ingress: isolate(policy.Rule{Peers: []policy.Peer{own, team}, Ports: []policy.Port{tcp(8080, 8080), tcp(9000, 9010)}}),
+		Namespace: fmt.Sprintf("ns%d", i%50), Name: fmt.Sprintf("policy%d", i), Subject: mustSelector(b, fmt.Sprintf("tier=%d", i/50%3)),
+		Ingress: isolate(policy.Rule{Peers: []policy.Peer{own, team}, Ports: []policy.Port{tcpPorts(8080, 8080), tcpPorts(9000, 9010)}}),
 		Egress:  isolate(policy.Rule{Peers: []policy.Peer{team, block}, AllPorts: true}),
 	}
 }
@@ -74,7 +74,7 @@ func BenchmarkCompile(b *testing.B) {
 }
 
 // bigClusterCompiler returns a Compiler that has committed bigCluster.
-func loaded(b *testing.B) *Compiler {
+func bigClusterCompiler(b *testing.B) *Compiler {
 	in := bigCluster(b)
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
@@ -88,9 +88,9 @@ func loaded(b *testing.B) *Compiler {
 
 // BenchmarkRemotePod adds and removes a pod with known labels on another node.
 func BenchmarkRemotePod(b *testing.B) {
-	c := loaded(b)
-	p := bigPod(7)
-	p.Name, p.UID, p.Addresses = "new", "new", addresses("10.101.0.250")
+	c := bigClusterCompiler(b)
+	p := bigClusterPod(7)
+	p.Name, p.UID, p.Addresses = "new", "new", mustAddrs("10.101.0.250")
 	for b.Loop() {
 		c.PutPod(p)
 		if c.Commit().Empty() {
@@ -103,10 +103,10 @@ func BenchmarkRemotePod(b *testing.B) {
 
 // BenchmarkNewIdentity adds and removes a remote pod whose labels create a new identity.
 func BenchmarkNewIdentity(b *testing.B) {
-	c := loaded(b)
+	c := bigClusterCompiler(b)
 	for n := 0; b.Loop(); n++ {
-		p := bigPod(7)
-		p.Name, p.UID, p.Addresses = "new", "new", addresses("10.101.0.250")
+		p := bigClusterPod(7)
+		p.Name, p.UID, p.Addresses = "new", "new", mustAddrs("10.101.0.250")
 		p.Labels["unique"] = fmt.Sprint(n)
 		c.PutPod(p)
 		c.Commit()
@@ -117,9 +117,9 @@ func BenchmarkNewIdentity(b *testing.B) {
 
 // BenchmarkLocalPod adds and removes a local pod that policies select.
 func BenchmarkLocalPod(b *testing.B) {
-	c := loaded(b)
-	p := bigPod(7)
-	p.Name, p.UID, p.Addresses = "new", "new", addresses("10.100.0.250")
+	c := bigClusterCompiler(b)
+	p := bigClusterPod(7)
+	p.Name, p.UID, p.Addresses = "new", "new", mustAddrs("10.100.0.250")
 	a := Attachment{Pod: p.Key(), UID: p.UID, Interface: "kith-new", Addresses: p.Addresses}
 	for b.Loop() {
 		c.PutPod(p)
@@ -135,9 +135,9 @@ func BenchmarkLocalPod(b *testing.B) {
 
 // BenchmarkPolicy changes the egress rules of one of 1,000 policies.
 func BenchmarkPolicy(b *testing.B) {
-	c := loaded(b)
+	c := bigClusterCompiler(b)
 	for n := 0; b.Loop(); n++ {
-		p := bigPolicy(b, 1)
+		p := bigClusterPolicy(b, 1)
 		if n%2 == 0 {
 			p.Egress = isolate()
 		}
@@ -154,10 +154,10 @@ func BenchmarkDistinctSelectors(b *testing.B) {
 	in.Policies = in.Policies[:0]
 	for i := range number {
 		in.Pods[i].Labels["number"] = fmt.Sprint(i)
-		peer := policy.Peer{OwnNamespace: true, Pods: selector(b, fmt.Sprintf("number=%d", i))}
+		peer := policy.Peer{OwnNamespace: true, Pods: mustSelector(b, fmt.Sprintf("number=%d", i))}
 		in.Policies = append(in.Policies, policy.Policy{
-			Namespace: in.Pods[i].Namespace, Name: fmt.Sprintf("policy%d", i), Subject: selector(b, fmt.Sprintf("tier=%d", i%3)),
-			Ingress: isolate(policy.Rule{Peers: []policy.Peer{peer}, Ports: []policy.Port{tcp(8080, 8080)}}),
+			Namespace: in.Pods[i].Namespace, Name: fmt.Sprintf("policy%d", i), Subject: mustSelector(b, fmt.Sprintf("tier=%d", i%3)),
+			Ingress: isolate(policy.Rule{Peers: []policy.Peer{peer}, Ports: []policy.Port{tcpPorts(8080, 8080)}}),
 		})
 	}
 	for b.Loop() {
@@ -169,7 +169,7 @@ func BenchmarkDistinctSelectors(b *testing.B) {
 func BenchmarkSoleUser(b *testing.B) {
 	in := bigCluster(b)
 	for i := range in.Policies {
-		in.Policies[i].Namespace, in.Policies[i].Subject = "ns0", selector(b, "alone")
+		in.Policies[i].Namespace, in.Policies[i].Subject = "ns0", mustSelector(b, "alone")
 	}
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
@@ -177,8 +177,8 @@ func BenchmarkSoleUser(b *testing.B) {
 	c.ReplacePods(in.Pods)
 	c.ReplacePolicies(in.Policies)
 	c.Commit()
-	p := bigPod(7)
-	p.Namespace, p.Name, p.UID, p.Addresses = "ns0", "new", "new", addresses("10.100.0.250")
+	p := bigClusterPod(7)
+	p.Namespace, p.Name, p.UID, p.Addresses = "ns0", "new", "new", mustAddrs("10.100.0.250")
 	p.Labels["alone"] = ""
 	a := Attachment{Pod: p.Key(), UID: p.UID, Interface: "kith-new", Addresses: p.Addresses}
 	for b.Loop() {
@@ -195,38 +195,38 @@ func BenchmarkSoleUser(b *testing.B) {
 
 // BenchmarkDisjoint measures makeDisjoint on 1,000 node IPs with three port ranges each.
 func BenchmarkDisjoint(b *testing.B) {
-	var boxes []box
+	var boxes []addrPortRange
 	for i := range 1000 {
 		addr := netip.AddrFrom4([4]byte{10, byte(i >> 8), byte(i), 1})
 		for _, first := range []uint16{100, 1000, 10_000} {
-			boxes = append(boxes, box{addrRange{addr, addr}, portRange{6, first, first + 9}})
+			boxes = append(boxes, addrPortRange{addrRange{addr, addr}, portRange{6, first, first + 9}})
 		}
 	}
 	for b.Loop() {
-		if cut, ok := disjoint(boxes); !ok || len(cut) != len(boxes) {
+		if cut, ok := makeDisjoint(boxes); !ok || len(cut) != len(boxes) {
 			b.Fatalf("%d boxes became %d", len(boxes), len(cut))
 		}
 	}
 }
 
 // BenchmarkCrossProduct compiles one rule with 2,000 CIDRs and 2,000 ports.
-func BenchmarkCrossProduct(b *testing.B) { benchmarkRule(b, networks(2000), portsApart(2000)) }
+func BenchmarkCrossProduct(b *testing.B) { benchmarkRule(b, cidrPeers(2000), nonAdjacentPorts(2000)) }
 
 // BenchmarkLargestPolicy compiles a policy of about the largest size that the API server accepts.
-func BenchmarkLargestPolicy(b *testing.B) { benchmarkRule(b, networks(9000), portsApart(9000)) }
+func BenchmarkLargestPolicy(b *testing.B) { benchmarkRule(b, cidrPeers(9000), nonAdjacentPorts(9000)) }
 
 // BenchmarkHoles compiles an ipBlock with 8,000 exceptions.
 func BenchmarkHoles(b *testing.B) {
 	var holes []netip.Prefix
-	for _, p := range networks(8000) {
+	for _, p := range cidrPeers(8000) {
 		holes = append(holes, p.Block.CIDR)
 	}
-	benchmarkRule(b, []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, []policy.Port{tcp(443, 443)})
+	benchmarkRule(b, []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.0.0/8"), Except: holes}}}, []policy.Port{tcpPorts(443, 443)})
 }
 
 // BenchmarkPortsOfIdentities compiles one rule with 2,000 ports that selects 10,000 pods of a few thousand identities.
 func BenchmarkPortsOfIdentities(b *testing.B) {
-	benchmarkRule(b, []policy.Peer{{Namespaces: selector(b, "*"), Pods: selector(b, "*")}}, portsApart(2000))
+	benchmarkRule(b, []policy.Peer{{Namespaces: mustSelector(b, "*"), Pods: mustSelector(b, "*")}}, nonAdjacentPorts(2000))
 }
 
 func benchmarkRule(b *testing.B, peers []policy.Peer, ports []policy.Port) {
@@ -236,7 +236,7 @@ func benchmarkRule(b *testing.B, peers []policy.Peer, ports []policy.Port) {
 // benchmarkRules measures the time and memory to compile a policy with the given egress rules in bigCluster.
 func benchmarkRules(b *testing.B, rules []policy.Rule) {
 	in := bigCluster(b)
-	in.Policies = []policy.Policy{{Namespace: "ns0", Name: "one", Subject: selector(b, "*"), Egress: isolate()}}
+	in.Policies = []policy.Policy{{Namespace: "ns0", Name: "one", Subject: mustSelector(b, "*"), Egress: isolate()}}
 	c := CompilerOf(in)
 	c.Commit()
 	var m runtime.MemStats

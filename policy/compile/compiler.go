@@ -14,137 +14,137 @@ import (
 // Compiler maintains the desired ruleset incrementally, at a cost proportional to each change. The result equals that
 // of Compile, whatever the order of the calls and however often they are repeated. It is not safe for concurrent use.
 type Compiler struct {
-	table       *identity.Table
-	policies    map[policy.Name]policy.Policy
-	policiesIn  map[string]map[policy.Name]struct{} // policy names by namespace
-	subjects    subjectIndex
-	attachments map[string]*attached    // keyed by host interface name
-	claims      map[netip.Addr][]string // the interfaces that claim each IP, sorted; the first one owns it
-	network     Network
-	limits      limits
-	proved      proved
-	audits      audits
-	terms       terms
-	shared      map[string]*shared
+	identities          *identity.Table
+	policies            map[policy.Name]policy.Policy
+	policiesByNamespace map[string]map[policy.Name]struct{} // policy names by namespace
+	subjects            subjectIndex
+	attachments         map[string]*attachmentState // keyed by host interface name
+	addressClaims       map[netip.Addr][]string     // the interfaces that claim each IP, sorted; the first one owns it
+	network             Network
+	limits              rateLimits
+	pathMTUs            pathMTUState
+	audits              auditState
+	schedule            policySchedule
+	sharedChains        map[string]*sharedChain
 
-	peers          peerIndex
-	chains         map[string]*chain
-	chainsOf       map[policy.Name][]*chain
-	byAddress      map[*chain]struct{} // chains with an ipBlock rule that has named ports
-	names          map[*identity.Identity]*naming
-	closing        int                   // number of rule groups that deny pods, and therefore also unknown pod IPs
-	namesAll       bool                  // the identity map holds all pod IPs, not only those that rules select
-	domains        map[policy.Domain]int // number of rule groups that use each domain
-	lists          map[string]*list
-	exceptionLists []string            // lists that the guard chains hold a reference to
-	hash           func(string) string // hashes an object's contents for its name; tests replace it
-	want           *desired
-	dirty          dirt
+	peers           peerIndex
+	chains          map[string]*policyChain
+	chainsByPolicy  map[policy.Name][]*policyChain
+	namedPortChains map[*policyChain]struct{} // chains with an ipBlock rule that has named ports
+	identityRefs    map[*identity.Identity]*identityRef
+	podDenyGroups   int                   // number of rule groups that deny pods, and therefore also unknown pod IPs
+	mapsAllPods     bool                  // the identity map holds all pod IPs, not only those that rules select
+	domainRefs      map[policy.Domain]int // number of rule groups that use each domain
+	lists           map[string]*sharedList
+	exceptionLists  []string            // lists that the guard chains hold a reference to
+	hash            func(string) string // hashes an object's contents for its name; tests replace it
+	desired         *desiredRuleset
+	dirty           dirtyState
 }
 
 // dirtyState records what has changed since the last recompute.
-type dirt struct {
-	policies    map[policy.Name]*policy.Policy // previous version of each changed policy; nil if it is new
-	attachments map[string]struct{}
-	departed    []*attached                     // deleted attachments that are still in the ruleset
-	renamed     map[*identity.Identity]struct{} // identities that rules started or stopped selecting
-	unused      map[*chain]struct{}
-	idle        map[string]struct{} // lists whose reference count dropped to zero
-	memo        memo
-	network     bool
-	limits      bool
-	proved      bool
+type dirtyState struct {
+	policies           map[policy.Name]*policy.Policy // previous version of each changed policy; nil if it is new
+	attachments        map[string]struct{}
+	deletedAttachments []*attachmentState              // deleted attachments that are still in the ruleset
+	remappedIdentities map[*identity.Identity]struct{} // identities that rules started or stopped selecting
+	unusedChains       map[*policyChain]struct{}
+	unusedLists        map[string]struct{} // lists whose reference count dropped to zero
+	cache              ruleCache
+	network            bool
+	limits             bool
+	pathMTUs           bool
 }
 
 // NewCompiler returns a Compiler without input. Its ruleset has only the fixed chains and sets, which block all pod
 // traffic.
 func NewCompiler() *Compiler {
 	c := &Compiler{
-		table: identity.NewTable(), policies: map[policy.Name]policy.Policy{}, policiesIn: map[string]map[policy.Name]struct{}{},
-		subjects: subjectIndex{}, attachments: map[string]*attached{}, claims: map[netip.Addr][]string{},
-		peers: newPeerIndex(), chains: map[string]*chain{}, chainsOf: map[policy.Name][]*chain{},
-		byAddress: map[*chain]struct{}{}, names: map[*identity.Identity]*naming{}, domains: map[policy.Domain]int{},
-		lists: map[string]*list{}, hash: hash128, audits: newAudits(),
-		terms: terms{of: map[policy.Name]policy.Term{}}, shared: map[string]*shared{},
-		want: newDesired(), dirty: newDirt(),
+		identities: identity.NewTable(), policies: map[policy.Name]policy.Policy{}, policiesByNamespace: map[string]map[policy.Name]struct{}{},
+		subjects: subjectIndex{}, attachments: map[string]*attachmentState{}, addressClaims: map[netip.Addr][]string{},
+		peers: newPeerIndex(), chains: map[string]*policyChain{}, chainsByPolicy: map[policy.Name][]*policyChain{},
+		namedPortChains: map[*policyChain]struct{}{}, identityRefs: map[*identity.Identity]*identityRef{}, domainRefs: map[policy.Domain]int{},
+		lists: map[string]*sharedList{}, hash: hash128, audits: newAuditState(),
+		schedule: policySchedule{windows: map[policy.Name]policy.Term{}}, sharedChains: map[string]*sharedChain{},
+		desired: newDesiredRuleset(), dirty: newDirtyState(),
 	}
 	c.dirty.network = true
-	c.want.static()
+	c.desired.putFixedObjects()
 	return c
 }
 
 // PutPod adds or updates a pod.
-func (c *Compiler) PutPod(p identity.Pod) { c.table.PutPod(p) }
+func (c *Compiler) PutPod(p identity.Pod) { c.identities.PutPod(p) }
 
 // DeletePod removes a pod.
-func (c *Compiler) DeletePod(k identity.PodKey) { c.table.DeletePod(k) }
+func (c *Compiler) DeletePod(k identity.PodKey) { c.identities.DeletePod(k) }
 
 // ReplacePods replaces all pods with the given ones.
-func (c *Compiler) ReplacePods(pods []identity.Pod) { c.table.ReplacePods(pods) }
+func (c *Compiler) ReplacePods(pods []identity.Pod) { c.identities.ReplacePods(pods) }
 
 // PutNamespace adds a namespace, or updates its labels and its audit mode.
 func (c *Compiler) PutNamespace(n identity.Namespace) {
-	c.table.PutNamespace(n)
-	c.setMode(n.Name, n.Mode)
+	c.identities.PutNamespace(n)
+	c.setNamespaceMode(n.Name, n.Mode)
 }
 
 // DeleteNamespace removes a namespace.
 func (c *Compiler) DeleteNamespace(name string) {
-	c.table.DeleteNamespace(name)
-	c.setMode(name, "")
+	c.identities.DeleteNamespace(name)
+	c.setNamespaceMode(name, "")
 }
 
 // ReplaceNamespaces replaces all namespaces with the given ones.
 func (c *Compiler) ReplaceNamespaces(all []identity.Namespace) {
-	c.table.ReplaceNamespaces(all)
-	c.setModes(all)
+	c.identities.ReplaceNamespaces(all)
+	c.replaceNamespaceModes(all)
 }
 
 // PutPolicy adds or updates a policy. A policy in audit mode is left out of the ruleset, and is visible only through
 // Part. A policy whose enforcement window has ended is treated likewise, but only from the next SetTime on, because the
 // time from the last call may be stale.
 func (c *Compiler) PutPolicy(p policy.Policy) {
-	if p.InAudit(c.audits.modes[p.Namespace]) {
-		c.setAside(p)
+	if p.InAudit(c.audits.namespaceModes[p.Namespace]) {
+		c.storeAudited(p)
 		return
 	}
-	c.enforce(p)
+	c.storeEnforced(p)
 }
 
-func (c *Compiler) setAside(p policy.Policy) {
+func (c *Compiler) storeAudited(p policy.Policy) {
 	c.DeletePolicy(p.Key())
 	c.audits.put(p)
-	c.terms.put(p)
+	c.schedule.put(p)
 }
 
-func (c *Compiler) enforce(p policy.Policy) {
-	c.audits.drop(p.Key())
-	c.terms.put(p)
-	c.dirty.note(p.Key(), c.policies)
+func (c *Compiler) storeEnforced(p policy.Policy) {
+	c.audits.delete(p.Key())
+	c.schedule.put(p)
+	c.dirty.markPolicy(p.Key(), c.policies)
 	if was, ok := c.policies[p.Key()]; ok {
 		c.subjects.delete(was)
 	}
 	c.subjects.put(p)
 	c.policies[p.Key()] = p
-	if c.policiesIn[p.Namespace] == nil {
-		c.policiesIn[p.Namespace] = map[policy.Name]struct{}{}
+	if c.policiesByNamespace[p.Namespace] == nil {
+		c.policiesByNamespace[p.Namespace] = map[policy.Name]struct{}{}
 	}
-	c.policiesIn[p.Namespace][p.Key()] = struct{}{}
+	c.policiesByNamespace[p.Namespace][p.Key()] = struct{}{}
 }
 
 // DeletePolicy removes a policy, whether it is enforced or audited.
 func (c *Compiler) DeletePolicy(n policy.Name) {
-	c.audits.drop(n)
-	if _, had := c.terms.of[n]; had {
-		c.terms.delete(n)
+	c.audits.delete(n)
+	if _, had := c.schedule.windows[n]; had {
+		c.schedule.delete(n)
 	}
 	if was, ok := c.policies[n]; ok {
 		c.subjects.delete(was)
-		c.dirty.note(n, c.policies)
+		c.dirty.markPolicy(n, c.policies)
 		delete(c.policies, n)
-		delete(c.policiesIn[n.Namespace], n)
-		if len(c.policiesIn[n.Namespace]) == 0 {
-			delete(c.policiesIn, n.Namespace)
+		delete(c.policiesByNamespace[n.Namespace], n)
+		if len(c.policiesByNamespace[n.Namespace]) == 0 {
+			delete(c.policiesByNamespace, n.Namespace)
 		}
 	}
 }
@@ -152,8 +152,8 @@ func (c *Compiler) DeletePolicy(n policy.Name) {
 // ReplacePolicies replaces all policies with the given ones.
 func (c *Compiler) ReplacePolicies(all []policy.Policy) {
 	clear(c.audits.policies)
-	clear(c.terms.of)
-	c.terms.changes++
+	clear(c.schedule.windows)
+	c.schedule.changeCount++
 	keep := make(map[policy.Name]struct{}, len(all))
 	for _, p := range all {
 		keep[p.Key()] = struct{}{}
@@ -173,13 +173,13 @@ func (c *Compiler) PutAttachment(a Attachment) {
 	}
 	c.DeleteAttachment(a.Interface)
 	a.Addresses = slices.Clone(a.Addresses)
-	c.attachments[a.Interface] = &attached{Attachment: a}
+	c.attachments[a.Interface] = &attachmentState{Attachment: a}
 	for _, addr := range a.Addresses {
-		claims := append(c.claims[addr], a.Interface)
+		claims := append(c.addressClaims[addr], a.Interface)
 		slices.Sort(claims)
-		c.claims[addr] = claims
+		c.addressClaims[addr] = claims
 	}
-	c.repin(a.Addresses)
+	c.repinAddresses(a.Addresses)
 	c.dirty.attachments[a.Interface] = struct{}{}
 }
 
@@ -191,10 +191,10 @@ func (c *Compiler) DeleteAttachment(name string) {
 	}
 	delete(c.attachments, name)
 	for _, addr := range a.Addresses {
-		c.claims[addr] = slices.DeleteFunc(c.claims[addr], func(s string) bool { return s == name })
+		c.addressClaims[addr] = slices.DeleteFunc(c.addressClaims[addr], func(s string) bool { return s == name })
 	}
-	c.repin(a.Addresses)
-	c.dirty.departed = append(c.dirty.departed, a)
+	c.repinAddresses(a.Addresses)
+	c.dirty.deletedAttachments = append(c.dirty.deletedAttachments, a)
 }
 
 // ReplaceAttachments replaces all attachments with the given ones.
@@ -225,37 +225,37 @@ func (c *Compiler) SetNetwork(n Network) {
 // Ruleset returns a copy of the complete desired ruleset.
 func (c *Compiler) Ruleset() ruleset.Ruleset {
 	c.recompute()
-	return c.want.copy()
+	return c.desired.clone()
 }
 
 // Commit returns the transaction that turns the ruleset of the previous Commit into the current one.
 func (c *Compiler) Commit() ruleset.Transaction {
 	c.recompute()
-	return c.want.commit()
+	return c.desired.commit()
 }
 
 // Opened reports whether the attachment on an interface is open in the ruleset of the last Commit.
 func (c *Compiler) Opened(name string) bool {
-	_, ok := c.want.ruleset.Sets[ruleset.SetOpened].Elements[ruleset.InterfaceKey(name)]
+	_, ok := c.desired.ruleset.Sets[ruleset.SetOpened].Elements[ruleset.InterfaceKey(name)]
 	return ok
 }
 
 // Claimed reports whether the API server assigns any of the attachment's IPs to another pod.
 func (c *Compiler) Claimed(a Attachment) bool {
-	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.table.Claimed(addr, a.Pod) })
+	return slices.ContainsFunc(a.Addresses, func(addr netip.Addr) bool { return c.identities.Claimed(addr, a.Pod) })
 }
 
 // Hint records a node's announcement of which pod has an IP, which may arrive before the pod's status does.
-func (c *Compiler) Hint(h identity.Hint) { c.table.Hint(h) }
+func (c *Compiler) Hint(h identity.Hint) { c.identities.Hint(h) }
 
 // DropHints removes the announcements that have expired.
-func (c *Compiler) DropHints(now time.Time) { c.table.DropHints(now) }
+func (c *Compiler) DropHints(now time.Time) { c.identities.DropHints(now) }
 
 // Unstated returns the attachments whose pods have no IP in their status yet.
 func (c *Compiler) Unstated() []Attachment {
 	var out []Attachment
 	for _, a := range c.attachments {
-		if !c.table.Stated(identity.Pin{Pod: a.Pod, UID: a.UID}) {
+		if !c.identities.Stated(identity.Pin{Pod: a.Pod, UID: a.UID}) {
 			out = append(out, a.Attachment)
 		}
 	}
@@ -272,11 +272,11 @@ type Counts struct {
 
 // Counts returns the object counts as of the last Commit.
 func (c *Compiler) Counts() Counts {
-	n := Counts{Policies: len(c.policies) + c.audits.count(), Audited: c.audits.count() + c.coming(), Attachments: len(c.attachments), Chains: len(c.chains), Elements: c.want.size}
-	n.Pods, n.Namespaces, n.Identities = c.table.Counts()
-	n.Opened = len(c.want.ruleset.Sets[ruleset.SetOpened].Elements)
+	n := Counts{Policies: len(c.policies) + c.audits.count(), Audited: c.audits.count() + c.countOutsideWindow(), Attachments: len(c.attachments), Chains: len(c.chains), Elements: c.desired.elementCount}
+	n.Pods, n.Namespaces, n.Identities = c.identities.Counts()
+	n.Opened = len(c.desired.ruleset.Sets[ruleset.SetOpened].Elements)
 	for _, a := range c.attachments {
-		if a.ingress.bound() || a.egress.bound() {
+		if a.ingress.hasPolicy() || a.egress.hasPolicy() {
 			n.Subjects++
 		}
 	}

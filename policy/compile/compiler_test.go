@@ -18,10 +18,10 @@ import (
 )
 
 // inputEvent is one call that changes the input of a Compiler.
-type event func(*Compiler)
+type inputEvent func(*Compiler)
 
 // firstNodeAttachments returns an attachment for every pod that has an IP in the first node's pod CIDRs.
-func attachTo(c policy.Cluster) []Attachment {
+func firstNodeAttachments(c policy.Cluster) []Attachment {
 	var out []Attachment
 	for i, p := range c.Pods {
 		a := Attachment{Pod: p.Key(), UID: p.UID, Interface: fmt.Sprintf("kith-%010x", i), MAC: ruleset.MAC{2, 5: byte(i)}}
@@ -37,34 +37,34 @@ func attachTo(c policy.Cluster) []Attachment {
 	return out
 }
 
-func inputOf(c policy.Cluster) Input {
+func firstNodeInput(c policy.Cluster) Input {
 	return Input{
-		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: attachTo(c),
+		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies, Attachments: firstNodeAttachments(c),
 		Network: Network{Node: c.Nodes[0].Name, Nodes: c.Nodes},
 	}
 }
 
 // shuffledEvents returns calls that feed in to a Compiler in random order. Each object first gets a wrong version or a
 // deletion, and later its final version.
-func events(in Input, r *rand.Rand) []event {
-	var es []event
-	add := func(before, after event) {
+func shuffledEvents(in Input, r *rand.Rand) []inputEvent {
+	var es []inputEvent
+	add := func(before, after inputEvent) {
 		at := r.IntN(len(es) + 1)
-		es = append(es[:at:at], append([]event{before}, es[at:]...)...)
+		es = append(es[:at:at], append([]inputEvent{before}, es[at:]...)...)
 		at += 1 + r.IntN(len(es)-at)
-		es = append(es[:at:at], append([]event{after}, es[at:]...)...)
+		es = append(es[:at:at], append([]inputEvent{after}, es[at:]...)...)
 	}
 	for _, p := range in.Pods {
 		old := p
 		old.Labels, old.Addresses = map[string]string{"app": "b"}, in.Pods[r.IntN(len(in.Pods))].Addresses
-		wrong := event(func(c *Compiler) { c.PutPod(old) })
+		wrong := inputEvent(func(c *Compiler) { c.PutPod(old) })
 		if r.IntN(3) == 0 {
 			wrong = func(c *Compiler) { c.DeletePod(p.Key()) }
 		}
 		add(wrong, func(c *Compiler) { c.PutPod(p) })
 	}
 	for _, n := range in.Namespaces {
-		wrong := event(func(c *Compiler) {
+		wrong := inputEvent(func(c *Compiler) {
 			c.PutNamespace(identity.Namespace{Name: n.Name, Labels: map[string]string{"team": "b"}})
 		})
 		if r.IntN(3) == 0 {
@@ -82,11 +82,11 @@ func events(in Input, r *rand.Rand) []event {
 		old.Addresses = in.Attachments[r.IntN(len(in.Attachments))].Addresses
 		add(func(c *Compiler) { c.PutAttachment(old) }, func(c *Compiler) { c.PutAttachment(a) })
 	}
-	gone := identity.Pod{Namespace: "ns0", Name: "gone", UID: "x", Labels: map[string]string{"app": "c"}, Addresses: in.Pods[0].Addresses}
-	add(func(c *Compiler) { c.PutPod(gone) }, func(c *Compiler) { c.DeletePod(gone.Key()) })
+	deletedPod := identity.Pod{Namespace: "ns0", Name: "gone", UID: "x", Labels: map[string]string{"app": "c"}, Addresses: in.Pods[0].Addresses}
+	add(func(c *Compiler) { c.PutPod(deletedPod) }, func(c *Compiler) { c.DeletePod(deletedPod.Key()) })
 	stray := policy.Policy{Namespace: "ns0", Name: "stray", Subject: in.Policies[0].Subject, Ingress: &policy.Rules{{AllPeers: true, AllPorts: true}}}
 	add(func(c *Compiler) { c.PutPolicy(stray) }, func(c *Compiler) { c.DeletePolicy(stray.Key()) })
-	lost := Attachment{Pod: gone.Key(), Interface: "kith-lost", Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.99")}}
+	lost := Attachment{Pod: deletedPod.Key(), Interface: "kith-lost", Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.99")}}
 	add(func(c *Compiler) { c.PutAttachment(lost) }, func(c *Compiler) { c.DeleteAttachment(lost.Interface) })
 	add(func(c *Compiler) { c.SetNetwork(Network{Node: "node2"}) }, func(c *Compiler) { c.SetNetwork(in.Network) })
 	return es
@@ -94,27 +94,27 @@ func events(in Input, r *rand.Rand) []event {
 
 // TestIncrementalResultIsIndependentOfEventOrder feeds a cluster to a Compiler in random order, with duplicate and
 // superseded events. Both the final ruleset and the sum of the transactions must equal the result of Compile.
-func TestEventOrder(t *testing.T) {
+func TestIncrementalResultIsIndependentOfEventOrder(t *testing.T) {
 	for seed := range uint64(80) {
 		r := random.New(seed)
 		cluster := random.Cluster(r)
-		in := inputOf(cluster)
+		in := firstNodeInput(cluster)
 		if len(in.Policies) == 0 || len(in.Attachments) == 0 {
 			continue
 		}
 		want := Compile(in)
 		c := NewCompiler()
 		kernel := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
-		for _, e := range events(in, r) {
+		for _, e := range shuffledEvents(in, r) {
 			e(c)
 			if r.IntN(3) == 0 {
 				e(c)
 			}
 			if r.IntN(3) > 0 {
-				apply(t, kernel, c.Commit())
+				applyTransaction(t, kernel, c.Commit())
 			}
 		}
-		apply(t, kernel, c.Commit())
+		applyTransaction(t, kernel, c.Commit())
 		if d := cmp.Diff(strings.Split(want.String(), "\n"), strings.Split(c.Ruleset().String(), "\n")); d != "" {
 			t.Fatalf("seed %d: event by event differs from Compile (-compile +events):\n%s", seed, d)
 		}
@@ -137,20 +137,20 @@ func TestEventOrder(t *testing.T) {
 	}
 }
 
-func TestDiff(t *testing.T) {
+func TestDiffTurnsOneRulesetIntoAnother(t *testing.T) {
 	for seed := range uint64(60) {
 		r := random.New(seed)
-		a, b := Compile(inputOf(random.Cluster(r))), Compile(inputOf(random.Cluster(r)))
-		apply(t, a, ruleset.Diff(a, b))
+		a, b := Compile(firstNodeInput(random.Cluster(r))), Compile(firstNodeInput(random.Cluster(r)))
+		applyTransaction(t, a, ruleset.Diff(a, b))
 		if d := cmp.Diff(b.String(), a.String()); d != "" {
 			t.Fatalf("seed %d: (-want +got)\n%s", seed, d)
 		}
 	}
 }
 
-func TestDiffReplaces(t *testing.T) {
-	want := Compile(coffee())
-	have := Compile(coffee())
+func TestDiffReplacesTableWhenSetTypeChanges(t *testing.T) {
+	want := Compile(coffeeCluster())
+	have := Compile(coffeeCluster())
 	have.Sets[ruleset.SetOwn4].Interval = false
 	tx := ruleset.Diff(have, want)
 	if !tx.Replace {
@@ -162,7 +162,7 @@ func TestDiffReplaces(t *testing.T) {
 }
 
 // applyTransaction applies tx to r as the kernel would, and fails the test where the kernel would reject it.
-func apply(t *testing.T, r ruleset.Ruleset, tx ruleset.Transaction) {
+func applyTransaction(t *testing.T, r ruleset.Ruleset, tx ruleset.Transaction) {
 	t.Helper()
 	for _, s := range tx.AddSets {
 		if r.Sets[s.Name] != nil {
@@ -200,12 +200,12 @@ func apply(t *testing.T, r ruleset.Ruleset, tx ruleset.Transaction) {
 	for _, name := range tx.DeleteSets {
 		delete(r.Sets, name)
 	}
-	check(t, r)
+	checkConsistency(t, r)
 }
 
 // checkConsistency fails the test if a rule or element refers to a missing object, or if the intervals of a set
 // overlap.
-func check(t *testing.T, r ruleset.Ruleset) {
+func checkConsistency(t *testing.T, r ruleset.Ruleset) {
 	t.Helper()
 	for _, c := range r.Chains {
 		for _, rule := range c.Rules {
@@ -222,7 +222,7 @@ func check(t *testing.T, r ruleset.Ruleset) {
 				t.Fatalf("set %s names chain %s", s.Name, v.Verdict.Chain)
 			}
 			for o := range s.Elements {
-				if s.Interval && o != k && overlap(s.SetSpec, k, o) {
+				if s.Interval && o != k && keysOverlap(s.SetSpec, k, o) {
 					t.Fatalf("set %s: %s and %s overlap", s.Name, s.KeyText(k), s.KeyText(o))
 				}
 			}
@@ -230,7 +230,7 @@ func check(t *testing.T, r ruleset.Ruleset) {
 	}
 }
 
-func overlap(s ruleset.SetSpec, a, b ruleset.Key) bool {
+func keysOverlap(s ruleset.SetSpec, a, b ruleset.Key) bool {
 	al, ah, bl, bh := s.Split(a.Low), s.Split(a.High), s.Split(b.Low), s.Split(b.High)
 	for i := range al {
 		if ah[i] < bl[i] || bh[i] < al[i] {
@@ -241,20 +241,20 @@ func overlap(s ruleset.SetSpec, a, b ruleset.Key) bool {
 }
 
 // countingSelector is a label selector that counts the calls to Matches.
-type counted struct {
+type countingSelector struct {
 	labels.Selector
-	times *int
+	calls *int
 }
 
-func (c counted) Matches(l labels.Labels) bool { *c.times++; return c.Selector.Matches(l) }
+func (c countingSelector) Matches(l labels.Labels) bool { *c.calls++; return c.Selector.Matches(l) }
 
 // TestPolicyChangeEvaluatesFewSelectors checks that changing one policy does not evaluate every policy of its namespace
 // for every pod.
-func TestPolicyConcernsItsPods(t *testing.T) {
+func TestPolicyChangeEvaluatesFewSelectors(t *testing.T) {
 	const policies = 300
-	in, times := coffee(), 0
+	in, times := coffeeCluster(), 0
 	for i := range policies {
-		subject := counted{selector(t, fmt.Sprintf("app=app%d", i)), &times}
+		subject := countingSelector{mustSelector(t, fmt.Sprintf("app=app%d", i)), &times}
 		in.Policies = append(in.Policies, policy.Policy{Namespace: "coffee", Name: fmt.Sprint(i), Subject: subject, Ingress: isolate()})
 	}
 	for i := range 50 {
@@ -275,11 +275,11 @@ func TestPolicyConcernsItsPods(t *testing.T) {
 
 // TestNodeSelectorIsEvaluatedOncePerNode checks that a rule's peers are resolved once, however many chains contain its
 // policy.
-func TestRuleIsReadOnce(t *testing.T) {
-	in, times := coffee(), 0
+func TestNodeSelectorIsEvaluatedOncePerNode(t *testing.T) {
+	in, times := coffeeCluster(), 0
 	everyone := policy.Policy{
-		Tier: policy.Admin, Name: "everyone", Namespaces: selector(t, "*"), Subject: selector(t, "*"),
-		Egress: isolate(policy.Rule{Peers: []policy.Peer{{Nodes: counted{selector(t, "*"), &times}}}, Ports: portsApart(100)}),
+		Tier: policy.Admin, Name: "everyone", Namespaces: mustSelector(t, "*"), Subject: mustSelector(t, "*"),
+		Egress: isolate(policy.Rule{Peers: []policy.Peer{{Nodes: countingSelector{mustSelector(t, "*"), &times}}}, Ports: nonAdjacentPorts(100)}),
 	}
 	in.Policies = []policy.Policy{everyone}
 	for i := range 50 {
@@ -287,7 +287,7 @@ func TestRuleIsReadOnce(t *testing.T) {
 		in.Pods = append(in.Pods, pod)
 		in.Attachments = append(in.Attachments, Attachment{Pod: pod.Key(), UID: pod.UID, Interface: fmt.Sprintf("kith-%d", i), Addresses: pod.Addresses})
 		in.Policies = append(in.Policies, policy.Policy{
-			Tier: policy.Admin, Name: fmt.Sprint(i), Namespaces: selector(t, "*"), Subject: selector(t, fmt.Sprintf("pod=%d", i)), Egress: isolate(),
+			Tier: policy.Admin, Name: fmt.Sprint(i), Namespaces: mustSelector(t, "*"), Subject: mustSelector(t, fmt.Sprintf("pod=%d", i)), Egress: isolate(),
 		})
 	}
 	c := CompilerOf(in)

@@ -8,17 +8,17 @@ import (
 
 // desiredRuleset is the ruleset being built. It remembers the state at the last commit of every object modified since,
 // so that commit needs to compare only those.
-type desired struct {
-	ruleset  ruleset.Ruleset
-	sets     map[string]*ruleset.SetSpec               // modified sets as of the last commit; nil for a new one
-	chains   map[string]*ruleset.Chain                 // modified chains as of the last commit; nil for a new one
-	elements map[string]map[ruleset.Key]*ruleset.Value // modified elements as of the last commit; nil for a new one
-	size     int                                       // total number of elements in all sets
+type desiredRuleset struct {
+	ruleset      ruleset.Ruleset
+	oldSets      map[string]*ruleset.SetSpec               // modified sets as of the last commit; nil for a new one
+	oldChains    map[string]*ruleset.Chain                 // modified chains as of the last commit; nil for a new one
+	oldElements  map[string]map[ruleset.Key]*ruleset.Value // modified elements as of the last commit; nil for a new one
+	elementCount int                                       // total number of elements in all sets
 }
 
-func newDesired() *desired {
-	w := &desired{ruleset: emptyRuleset()}
-	w.forget()
+func newDesiredRuleset() *desiredRuleset {
+	w := &desiredRuleset{ruleset: emptyRuleset()}
+	w.resetChanges()
 	return w
 }
 
@@ -30,66 +30,66 @@ func emptySet(s ruleset.SetSpec) *ruleset.Set {
 	return &ruleset.Set{SetSpec: s, Elements: map[ruleset.Key]ruleset.Value{}}
 }
 
-func (w *desired) forget() {
-	w.sets, w.chains, w.elements = map[string]*ruleset.SetSpec{}, map[string]*ruleset.Chain{}, map[string]map[ruleset.Key]*ruleset.Value{}
+func (w *desiredRuleset) resetChanges() {
+	w.oldSets, w.oldChains, w.oldElements = map[string]*ruleset.SetSpec{}, map[string]*ruleset.Chain{}, map[string]map[ruleset.Key]*ruleset.Value{}
 }
 
 // putSet creates a set unless it exists.
-func (w *desired) putSet(s ruleset.SetSpec) {
+func (w *desiredRuleset) putSet(s ruleset.SetSpec) {
 	if w.ruleset.Sets[s.Name] != nil {
 		return
 	}
-	if _, noted := w.sets[s.Name]; !noted {
-		w.sets[s.Name] = nil
+	if _, saved := w.oldSets[s.Name]; !saved {
+		w.oldSets[s.Name] = nil
 	}
 	w.ruleset.Sets[s.Name] = emptySet(s)
 }
 
-func (w *desired) deleteSet(name string) {
+func (w *desiredRuleset) deleteSet(name string) {
 	s := w.ruleset.Sets[name]
 	if s == nil {
 		return
 	}
 	for k := range s.Elements {
-		w.delete(name, k)
+		w.deleteElement(name, k)
 	}
-	if _, noted := w.sets[name]; !noted {
-		w.sets[name] = &s.SetSpec
+	if _, saved := w.oldSets[name]; !saved {
+		w.oldSets[name] = &s.SetSpec
 	}
 	delete(w.ruleset.Sets, name)
 }
 
-func (w *desired) putChain(c ruleset.Chain) {
-	w.noteChain(c.Name)
+func (w *desiredRuleset) putChain(c ruleset.Chain) {
+	w.saveOldChain(c.Name)
 	w.ruleset.Chains[c.Name] = &c
 }
 
-func (w *desired) deleteChain(name string) {
-	w.noteChain(name)
+func (w *desiredRuleset) deleteChain(name string) {
+	w.saveOldChain(name)
 	delete(w.ruleset.Chains, name)
 }
 
-func (w *desired) noteChain(name string) {
-	if _, noted := w.chains[name]; !noted {
-		w.chains[name] = w.ruleset.Chains[name]
+func (w *desiredRuleset) saveOldChain(name string) {
+	if _, saved := w.oldChains[name]; !saved {
+		w.oldChains[name] = w.ruleset.Chains[name]
 	}
 }
 
 // putElement adds an element to a set, or changes its value.
-func (w *desired) put(set string, k ruleset.Key, v ruleset.Value) {
+func (w *desiredRuleset) putElement(set string, k ruleset.Key, v ruleset.Value) {
 	s := w.ruleset.Sets[set]
 	old, had := s.Elements[k]
 	if had && old == v {
 		return
 	}
-	w.note(set, k)
+	w.saveOldElement(set, k)
 	s.Elements[k] = v
 	if !had {
-		w.size++
+		w.elementCount++
 	}
 }
 
-func (w *desired) delete(set string, k ruleset.Key) {
+func (w *desiredRuleset) deleteElement(set string, k ruleset.Key) {
 	s := w.ruleset.Sets[set]
 	if s == nil {
 		return
@@ -97,19 +97,19 @@ func (w *desired) delete(set string, k ruleset.Key) {
 	if _, had := s.Elements[k]; !had {
 		return
 	}
-	w.note(set, k)
+	w.saveOldElement(set, k)
 	delete(s.Elements, k)
-	w.size--
+	w.elementCount--
 }
 
 // saveOldElement records an element's state before its first modification since the last commit.
-func (w *desired) note(set string, k ruleset.Key) {
-	m := w.elements[set]
+func (w *desiredRuleset) saveOldElement(set string, k ruleset.Key) {
+	m := w.oldElements[set]
 	if m == nil {
 		m = map[ruleset.Key]*ruleset.Value{}
-		w.elements[set] = m
+		w.oldElements[set] = m
 	}
-	if _, noted := m[k]; noted {
+	if _, saved := m[k]; saved {
 		return
 	}
 	m[k] = nil
@@ -119,23 +119,23 @@ func (w *desired) note(set string, k ruleset.Key) {
 }
 
 // replaceElements makes keys the only elements of a set.
-func (w *desired) fill(set string, keys []ruleset.Key) {
+func (w *desiredRuleset) replaceElements(set string, keys []ruleset.Key) {
 	keep := make(map[ruleset.Key]struct{}, len(keys))
 	for _, k := range keys {
 		keep[k] = struct{}{}
-		w.put(set, k, ruleset.Value{})
+		w.putElement(set, k, ruleset.Value{})
 	}
 	for k := range w.ruleset.Sets[set].Elements {
 		if _, ok := keep[k]; !ok {
-			w.delete(set, k)
+			w.deleteElement(set, k)
 		}
 	}
 }
 
 // commit returns the transaction for all changes since the previous commit.
-func (w *desired) commit() ruleset.Transaction {
+func (w *desiredRuleset) commit() ruleset.Transaction {
 	was, is := emptyRuleset(), emptyRuleset()
-	for name, old := range w.chains {
+	for name, old := range w.oldChains {
 		if old != nil {
 			was.Chains[name] = old
 		}
@@ -143,7 +143,7 @@ func (w *desired) commit() ruleset.Transaction {
 			is.Chains[name] = c
 		}
 	}
-	for name, old := range w.sets {
+	for name, old := range w.oldSets {
 		if old != nil {
 			was.Sets[name] = emptySet(*old)
 		}
@@ -151,7 +151,7 @@ func (w *desired) commit() ruleset.Transaction {
 			is.Sets[name] = emptySet(s.SetSpec)
 		}
 	}
-	for name, elements := range w.elements {
+	for name, elements := range w.oldElements {
 		s := w.ruleset.Sets[name]
 		if s == nil {
 			continue // deleting the set also deletes its elements
@@ -168,11 +168,11 @@ func (w *desired) commit() ruleset.Transaction {
 			}
 		}
 	}
-	w.forget()
+	w.resetChanges()
 	return ruleset.Diff(was, is)
 }
 
-func (w *desired) copy() ruleset.Ruleset {
+func (w *desiredRuleset) clone() ruleset.Ruleset {
 	r := ruleset.Ruleset{Sets: make(map[string]*ruleset.Set, len(w.ruleset.Sets)), Chains: maps.Clone(w.ruleset.Chains)}
 	for name, s := range w.ruleset.Sets {
 		r.Sets[name] = &ruleset.Set{SetSpec: s.SetSpec, Elements: maps.Clone(s.Elements)}

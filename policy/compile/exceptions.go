@@ -29,11 +29,11 @@ type Exceptions struct {
 
 // ipFamily has the fields and fixed sets of one IP family.
 type ipFamily struct {
-	source, destination  ruleset.Field
-	list, cluster, nodes string
-	contains             func(netip.Addr) bool
+	source, destination              ruleset.Field
+	listPrefix, clusterSet, nodesSet string
+	contains                         func(netip.Addr) bool
 
-	tunneled, sameSite, local, cleartext string // sets that exist only with a NodeGuard
+	tunneledSet, sameSiteSet, localSet, cleartextSet string // sets that exist only with a NodeGuard
 }
 
 func ipFamilies() []ipFamily {
@@ -51,17 +51,17 @@ func ipFamilies() []ipFamily {
 
 // exceptionRules collects the rules to prepend to each fixed chain, and the lists that they use.
 type exceptionRules struct {
-	compiler *Compiler
-	first    map[string][]ruleset.Rule
-	lists    []string
+	compiler     *Compiler
+	rulesByChain map[string][]ruleset.Rule
+	lists        []string
 }
 
 func (x *exceptionRules) add(chain string, rules ...ruleset.Rule) {
-	x.first[chain] = append(x.first[chain], rules...)
+	x.rulesByChain[chain] = append(x.rulesByChain[chain], rules...)
 }
 
 // prefixList returns the name of a list with those prefixes that are of family f, or false if there are none.
-func (x *exceptionRules) list(f ipFamily, prefixes []netip.Prefix) (string, bool) {
+func (x *exceptionRules) prefixList(f ipFamily, prefixes []netip.Prefix) (string, bool) {
 	var ranges []addrRange
 	for _, p := range prefixes {
 		if f.contains(p.Addr()) {
@@ -71,25 +71,25 @@ func (x *exceptionRules) list(f ipFamily, prefixes []netip.Prefix) (string, bool
 	if len(ranges) == 0 {
 		return "", false
 	}
-	x.lists = append(x.lists, x.compiler.useList(f.list, rangeKeys(ranges), nil))
+	x.lists = append(x.lists, x.compiler.acquireList(f.listPrefix, rangeKeys(ranges), nil))
 	return x.lists[len(x.lists)-1], true
 }
 
 // putGuardChains writes the fixed chains that can have exceptions. mesh holds this node's mesh IPs.
-func (c *Compiler) putGuards(mesh []netip.Addr) {
-	x := exceptionRules{compiler: c, first: map[string][]ruleset.Rule{}}
-	x.relay()
+func (c *Compiler) putGuardChains(mesh []netip.Addr) {
+	x := exceptionRules{compiler: c, rulesByChain: map[string][]ruleset.Rule{}}
+	x.addRelayRules()
 	x.putNodeGuard()
 	for _, f := range ipFamilies() {
-		x.nodeTraffic(f)
-		x.previousPlugin(f)
+		x.addNodeTrafficRules(f)
+		x.addPreviousPluginRules(f)
 	}
-	for _, chain := range slices.Concat(guardChains(), portChains(), errorChains(), []ruleset.Chain{natChain(mesh)}) {
-		chain.Rules = append(x.first[chain.Name], chain.Rules...)
-		c.want.putChain(chain)
+	for _, chain := range slices.Concat(guardChains(), meshPortChains(), icmpErrorChains(), []ruleset.Chain{meshNATChain(mesh)}) {
+		chain.Rules = append(x.rulesByChain[chain.Name], chain.Rules...)
+		c.desired.putChain(chain)
 	}
 	for _, name := range c.exceptionLists {
-		c.leaveList(name)
+		c.releaseList(name)
 	}
 	c.exceptionLists = x.lists
 }
@@ -97,50 +97,51 @@ func (c *Compiler) putGuards(mesh []netip.Addr) {
 // addNodeTrafficRules accepts packets from the mesh to this node's IPs. Packets that this node sends through the mesh
 // to other nodes' IPs get its node IP as their source, as they would outside the tunnel. If the source were the mesh
 // IP, a UDP server bound to the wildcard address would reply from its own mesh IP.
-func (x *exceptionRules) nodeTraffic(f ipFamily) {
+func (x *exceptionRules) addNodeTrafficRules(f ipFamily) {
 	e := x.compiler.network.Exceptions
-	own, ok := x.list(f, hostPrefixes(e.NodeAddresses))
+	own, ok := x.prefixList(f, hostPrefixes(e.NodeAddresses))
 	if !ok {
 		return
 	}
-	x.add(fromMesh, accept(isIn(own, f.destination)))
-	x.add(meshOnly, rule(isIn(f.nodes, f.source), ruleset.Verdict{Kind: ruleset.Return})) // allows gossip between sites
-	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], notIn(f.destination, f.cluster)
+	x.add(chainFromMesh, acceptRule(inSet(own, f.destination)))
+	// allows gossip between sites
+	x.add(chainMeshOnly, newRule(inSet(f.nodesSet, f.source), ruleset.Verdict{Kind: ruleset.Return}))
+	address, toNode := e.NodeAddresses[slices.IndexFunc(e.NodeAddresses, f.contains)], notInSet(f.destination, f.clusterSet)
 	withPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPort, LastPort: e.LastPort}
 	withPrivilegedPort := ruleset.SourceNAT{To: address, FirstPort: e.FirstPrivilegedPort, LastPort: e.LastPrivilegedPort}
-	privileged := x.portRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
+	privileged := x.matchPortRange(ruleset.SourcePort, 1, 1023, identity.TCP, identity.UDP)
 	for _, device := range Devices {
-		x.add(meshNAT, rule(out(device), isIn(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
+		x.add(chainMeshNAT, newRule(outInterface(device), inSet(own, f.source), toNode, ruleset.KeepSource{Field: f.source}))
 		for _, protocol := range []ruleset.Protocol{{Number: 6}, {Number: 17}} {
-			x.add(meshNAT, rule(out(device), toNode, privileged, protocol, withPrivilegedPort), rule(out(device), toNode, protocol, withPort))
+			x.add(chainMeshNAT, newRule(outInterface(device), toNode, privileged, protocol, withPrivilegedPort), newRule(outInterface(device), toNode, protocol, withPort))
 		}
-		x.add(meshNAT, rule(out(device), toNode, ruleset.SourceNAT{To: address}))
+		x.add(chainMeshNAT, newRule(outInterface(device), toNode, ruleset.SourceNAT{To: address}))
 	}
 }
 
 // addRelayRules accepts packets for relay addresses only if they are WireGuard packets between two relay addresses
 // inside the mesh.
-func (x *exceptionRules) relay() {
+func (x *exceptionRules) addRelayRules() {
 	prefix := x.compiler.network.Exceptions.Relay
 	if !prefix.IsValid() {
 		return
 	}
-	set, _ := x.list(ipFamilies()[0], []netip.Prefix{prefix})
-	from, toRelay := isIn(set, ruleset.IPSource), isIn(set, ruleset.IPDestination)
+	set, _ := x.prefixList(ipFamilies()[0], []netip.Prefix{prefix})
+	from, toRelay := inSet(set, ruleset.IPSource), inSet(set, ruleset.IPDestination)
 	for _, device := range Devices {
-		x.add("prerouting", accept(toRelay, in(device), from, isIn(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
-		x.add("postrouting", accept(toRelay, out(device), from, ruleset.Protocol{Number: 17}))
+		x.add("prerouting", acceptRule(toRelay, inInterface(device), from, inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.DestinationPort)))
+		x.add("postrouting", acceptRule(toRelay, outInterface(device), from, ruleset.Protocol{Number: 17}))
 	}
 	// The node's own ICMP errors about relayed packets arrive on the loopback interface.
-	x.add("prerouting", to(fromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
-	x.add("postrouting", to(fromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
-	x.add(meshNAT, accept(toRelay))
-	x.add(meshOnly, rule(from, ruleset.Verdict{Kind: ruleset.Return}))
+	x.add("prerouting", gotoRule(chainFromMesh, toRelay, ruleset.Interface{Field: ruleset.InInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	x.add("postrouting", gotoRule(chainFromMesh, toRelay, ruleset.Interface{Field: ruleset.OutInterface, Op: ruleset.NotEqual, Name: "lo"}))
+	x.add(chainMeshNAT, acceptRule(toRelay))
+	x.add(chainMeshOnly, newRule(from, ruleset.Verdict{Kind: ruleset.Return}))
 }
 
 // addPreviousPluginRules accepts pod traffic of nodes that are not migrated yet, on the previous CNI plugin's
 // interfaces.
-func (x *exceptionRules) previousPlugin(f ipFamily) {
+func (x *exceptionRules) addPreviousPluginRules(f ipFamily) {
 	network := x.compiler.network
 	var pods, nodes []netip.Prefix
 	for _, n := range network.Nodes {
@@ -148,23 +149,23 @@ func (x *exceptionRules) previousPlugin(f ipFamily) {
 			pods, nodes = append(pods, n.PodCIDRs...), append(nodes, hostPrefixes(n.Addresses)...)
 		}
 	}
-	destinations, ok := x.list(f, pods)
+	destinations, ok := x.prefixList(f, pods)
 	if !ok {
 		return
 	}
-	sources, _ := x.list(f, slices.Concat(pods, nodes))
+	sources, _ := x.prefixList(f, slices.Concat(pods, nodes))
 	for _, name := range network.Exceptions.PreviousInterfaces {
-		x.add("prerouting", accept(isIn(sources, f.source), in(name)))
-		x.add("postrouting", accept(isIn(destinations, f.destination), out(name)))
+		x.add("prerouting", acceptRule(inSet(sources, f.source), inInterface(name)))
+		x.add("postrouting", acceptRule(inSet(destinations, f.destination), outInterface(name)))
 		for _, icmp := range []uint8{1, 58} {
-			x.add(errors, to(meshErrors, ruleset.Protocol{Number: icmp}, isIn(destinations, f.source), in(name)))
+			x.add(chainErrors, gotoRule(chainMeshErrors, ruleset.Protocol{Number: icmp}, inSet(destinations, f.source), inInterface(name)))
 		}
 	}
 }
 
 // icmpErrorSourceRanges returns the ranges within which a sender in the mesh may report ICMP errors for an endpoint in
 // the same range: each node's pod CIDRs and, with node encryption, each node IP.
-func (n Network) errorSources() []netip.Prefix {
+func (n Network) icmpErrorSourceRanges() []netip.Prefix {
 	var out []netip.Prefix
 	for _, node := range n.Nodes {
 		out = append(out, node.PodCIDRs...)

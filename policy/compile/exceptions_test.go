@@ -9,23 +9,23 @@ import (
 
 // TestExceptionsMatchGoldenAndAreRemovable checks the ruleset with all exceptions against a golden file, which the
 // kernel tests also load, and checks that removing the exceptions leaves no chain or list behind.
-func TestExceptionsGolden(t *testing.T) {
-	in := coffee()
+func TestExceptionsMatchGoldenAndAreRemovable(t *testing.T) {
+	in := coffeeCluster()
 	plain := in.Network
 	in.Network.Exceptions = Exceptions{
-		NodeAddresses: addresses("172.18.0.2", "fc00::2"), FirstPort: 10251, LastPort: 51819, Relay: netip.MustParsePrefix("248.0.0.0/6"),
+		NodeAddresses: mustAddrs("172.18.0.2", "fc00::2"), FirstPort: 10251, LastPort: 51819, Relay: netip.MustParsePrefix("248.0.0.0/6"),
 		FirstPrivilegedPort: 512, LastPrivilegedPort: 1023,
 		NodeGuard: NodeGuard{
-			Addresses: addresses("172.18.0.3", "fc00::3", "192.0.2.1"), SameSite: addresses("172.18.0.3", "fc00::3"),
+			Addresses: mustAddrs("172.18.0.3", "fc00::3", "192.0.2.1"), SameSite: mustAddrs("172.18.0.3", "fc00::3"),
 			ExemptPorts: []ProtocolPort{{6, 6443}, {17, 51820}}, SiteExemptPorts: []ProtocolPort{{6, 10250}},
 			ExemptSources: []netip.Prefix{netip.MustParsePrefix("172.18.0.99/32")}, UnderlayMark: 0x4b000000, Labels: true,
 		},
 		PreviousInterfaces: []string{"flannel.1"}, PreviousNodes: []string{"two"},
 	}
 	c := CompilerOf(in)
-	golden(t, "exceptions.nft", c.Ruleset().String())
+	checkGolden(t, "exceptions.nft", c.Ruleset().String())
 	c.SetNetwork(plain)
-	if d := cmp.Diff(Compile(coffee()).String(), c.Ruleset().String()); d != "" {
+	if d := cmp.Diff(Compile(coffeeCluster()).String(), c.Ruleset().String()); d != "" {
 		t.Errorf("after the exceptions were removed (-want +got):\n%s", d)
 	}
 }
@@ -33,13 +33,13 @@ func TestExceptionsGolden(t *testing.T) {
 // TestNodeGuardChangesOnlyElements checks that a change of tunneled IPs touches no rule or set, so that a packet in
 // flight never meets a rule whose set is new or deleted.
 func TestNodeGuardChangesOnlyElements(t *testing.T) {
-	in := coffee()
+	in := coffeeCluster()
 	in.Network.Exceptions = Exceptions{
-		NodeAddresses: addresses("172.18.0.2"), NodeGuard: NodeGuard{Addresses: addresses("172.18.0.3", "172.18.0.4"), UnderlayMark: 0x4b000000, Labels: true},
+		NodeAddresses: mustAddrs("172.18.0.2"), NodeGuard: NodeGuard{Addresses: mustAddrs("172.18.0.3", "172.18.0.4"), UnderlayMark: 0x4b000000, Labels: true},
 	}
 	c := CompilerOf(in)
 	c.Commit()
-	in.Network.Exceptions.NodeGuard.Addresses = addresses("172.18.0.3", "172.18.0.5")
+	in.Network.Exceptions.NodeGuard.Addresses = mustAddrs("172.18.0.3", "172.18.0.5")
 	c.SetNetwork(in.Network)
 	got := c.Commit()
 	if len(got.AddElements) != 1 || len(got.DeleteElements) != 1 || len(got.SetRules)+len(got.AddSets)+len(got.DeleteSets) > 0 {

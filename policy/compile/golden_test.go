@@ -14,13 +14,13 @@ import (
 )
 
 // checkGolden compares got with the named file in testdata.
-func golden(t *testing.T, name, got string) {
+func checkGolden(t *testing.T, name, got string) {
 	t.Helper()
 	kithtest.Golden(t, filepath.Join("testdata", name), got)
 }
 
 // mustSelector parses a label selector. "*" selects everything.
-func selector(t testing.TB, s string) labels.Selector {
+func mustSelector(t testing.TB, s string) labels.Selector {
 	t.Helper()
 	if s == "*" {
 		return labels.Everything()
@@ -32,7 +32,7 @@ func selector(t testing.TB, s string) labels.Selector {
 	return sel
 }
 
-func addresses(as ...string) []netip.Addr {
+func mustAddrs(as ...string) []netip.Addr {
 	out := make([]netip.Addr, len(as))
 	for i, a := range as {
 		out[i] = netip.MustParseAddr(a)
@@ -40,7 +40,7 @@ func addresses(as ...string) []netip.Addr {
 	return out
 }
 
-func prefixes(ps ...string) []netip.Prefix {
+func mustPrefixes(ps ...string) []netip.Prefix {
 	out := make([]netip.Prefix, len(ps))
 	for i, p := range ps {
 		out[i] = netip.MustParsePrefix(p)
@@ -49,36 +49,36 @@ func prefixes(ps ...string) []netip.Prefix {
 }
 
 // twoNodeNetwork returns a dual-stack cluster with two nodes, of which the first is the local one.
-func twoNodes() Network {
+func twoNodeNetwork() Network {
 	return Network{Node: "one", Resets: true, Reports: true, Nodes: []policy.Node{
 		{
-			Name: "one", PodCIDRs: prefixes("10.244.1.0/24", "fd00:1::/64"),
-			Addresses: addresses("172.18.0.2"), Mesh: addresses("10.244.1.1", "fd00:1::1"),
+			Name: "one", PodCIDRs: mustPrefixes("10.244.1.0/24", "fd00:1::/64"),
+			Addresses: mustAddrs("172.18.0.2"), Mesh: mustAddrs("10.244.1.1", "fd00:1::1"),
 		},
 		{
-			Name: "two", PodCIDRs: prefixes("10.244.2.0/24", "fd00:2::/64"),
-			Addresses: addresses("172.18.0.3"), Mesh: addresses("10.244.2.1", "fd00:2::1"),
+			Name: "two", PodCIDRs: mustPrefixes("10.244.2.0/24", "fd00:2::/64"),
+			Addresses: mustAddrs("172.18.0.3"), Mesh: mustAddrs("10.244.2.1", "fd00:2::1"),
 		},
 	}}
 }
 
 // coffeeCluster returns a cluster without policies. Namespace coffee has a client on the remote node and a server on
 // the local one, and namespace tea has another local pod.
-func coffee() Input {
+func coffeeCluster() Input {
 	pods := []identity.Pod{
 		{
 			Namespace: "coffee", Name: "shop", UID: "1", Labels: map[string]string{"app": "coffeeshop"},
-			Addresses: addresses("10.244.2.10", "fd00:2::10"),
+			Addresses: mustAddrs("10.244.2.10", "fd00:2::10"),
 		},
 		{
 			Namespace: "coffee", Name: "pay", UID: "2", Labels: map[string]string{"app": "payment-processor", "role": "api"},
 			Ports:     []identity.NamedPort{{Name: "my-http", Protocol: identity.TCP, Number: 8080}},
-			Addresses: addresses("10.244.1.10", "fd00:1::10"),
+			Addresses: mustAddrs("10.244.1.10", "fd00:1::10"),
 		},
 		{
 			Namespace: "tea", Name: "house", UID: "3", Labels: map[string]string{"app": "tea"},
 			Ports:     []identity.NamedPort{{Name: "my-http", Protocol: identity.TCP, Number: 9090}},
-			Addresses: addresses("10.244.1.11"),
+			Addresses: mustAddrs("10.244.1.11"),
 		},
 	}
 	attachments := []Attachment{
@@ -92,7 +92,7 @@ func coffee() Input {
 		},
 	}
 	namespaces := []identity.Namespace{{Name: "coffee", Labels: map[string]string{"team": "a"}}, {Name: "tea", Labels: map[string]string{"team": "b"}}}
-	return Input{Pods: pods, Namespaces: namespaces, Attachments: attachments, Network: twoNodes()}
+	return Input{Pods: pods, Namespaces: namespaces, Attachments: attachments, Network: twoNodeNetwork()}
 }
 
 // isolate returns the rules for one direction of a policy. Without rules, that direction denies everything.
@@ -101,16 +101,16 @@ func isolate(rules ...policy.Rule) *policy.Rules {
 	return &r
 }
 
-func tcp(first, last uint16) policy.Port {
+func tcpPorts(first, last uint16) policy.Port {
 	return policy.Port{Protocol: identity.TCP, First: first, Last: last}
 }
 
-func TestCompileGolden(t *testing.T) {
-	everyone := selector(t, "*")
-	shop := policy.Peer{OwnNamespace: true, Pods: selector(t, "app=coffeeshop")}
-	teamB := policy.Peer{Namespaces: selector(t, "team=b"), Pods: everyone}
+func TestNetworkPoliciesMatchGoldenRulesets(t *testing.T) {
+	everyone := mustSelector(t, "*")
+	shop := policy.Peer{OwnNamespace: true, Pods: mustSelector(t, "app=coffeeshop")}
+	teamB := policy.Peer{Namespaces: mustSelector(t, "team=b"), Pods: everyone}
 	httpPort := policy.Port{Protocol: identity.TCP, Name: "my-http"}
-	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: prefixes("172.18.1.0/24")}}
+	block := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("172.18.0.0/16"), Except: mustPrefixes("172.18.1.0/24")}}
 	tests := []struct {
 		name     string
 		policies []policy.Policy
@@ -119,7 +119,7 @@ func TestCompileGolden(t *testing.T) {
 		{"deny-all", []policy.Policy{{Namespace: "coffee", Name: "deny-all", Subject: everyone, Ingress: isolate()}}},
 		{"default-deny", []policy.Policy{{Namespace: "coffee", Name: "default-deny", Subject: everyone, Ingress: isolate(), Egress: isolate()}}},
 		{"api-allow", []policy.Policy{{
-			Namespace: "coffee", Name: "api-allow", Subject: selector(t, "app=payment-processor,role=api"),
+			Namespace: "coffee", Name: "api-allow", Subject: mustSelector(t, "app=payment-processor,role=api"),
 			Ingress: isolate(policy.Rule{Peers: []policy.Peer{shop}, AllPorts: true}),
 		}}},
 		{"named-port", []policy.Policy{{
@@ -130,12 +130,12 @@ func TestCompileGolden(t *testing.T) {
 		{"blocks", []policy.Policy{{
 			Namespace: "coffee", Name: "blocks", Subject: everyone,
 			Ingress: isolate(policy.Rule{Peers: []policy.Peer{block}, AllPorts: true}),
-			Egress:  isolate(policy.Rule{Peers: []policy.Peer{block}, Ports: []policy.Port{tcp(80, 80), tcp(8000, 9000)}}),
+			Egress:  isolate(policy.Rule{Peers: []policy.Peer{block}, Ports: []policy.Port{tcpPorts(80, 80), tcpPorts(8000, 9000)}}),
 		}}},
 		{"ranges", []policy.Policy{
 			{
 				Namespace: "coffee", Name: "ranges", Subject: everyone,
-				Ingress: isolate(policy.Rule{Peers: []policy.Peer{teamB}, Ports: []policy.Port{tcp(8000, 9000), tcp(80, 80)}}),
+				Ingress: isolate(policy.Rule{Peers: []policy.Peer{teamB}, Ports: []policy.Port{tcpPorts(8000, 9000), tcpPorts(80, 80)}}),
 			},
 			{
 				Namespace: "coffee", Name: "dns", Subject: everyone,
@@ -148,9 +148,9 @@ func TestCompileGolden(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			in := coffee()
+			in := coffeeCluster()
 			in.Policies = tt.policies
-			golden(t, tt.name+".nft", Compile(in).String())
+			checkGolden(t, tt.name+".nft", Compile(in).String())
 		})
 	}
 }

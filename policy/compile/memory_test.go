@@ -12,12 +12,12 @@ import (
 
 // TestMemoryPerRemotePodIsBelowOneKilobyte checks the heap that the Compiler retains for each remote pod that a rule
 // selects.
-func TestMemoryPerPod(t *testing.T) {
+func TestMemoryPerRemotePodIsBelowOneKilobyte(t *testing.T) {
 	const pods, limit = 10_000, 1024
-	in := coffee()
+	in := coffeeCluster()
 	in.Policies = []policy.Policy{{
-		Namespace: "coffee", Name: "all", Subject: selector(t, "*"),
-		Ingress: isolate(policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: selector(t, "*"), Pods: selector(t, "*")}}}),
+		Namespace: "coffee", Name: "all", Subject: mustSelector(t, "*"),
+		Ingress: isolate(policy.Rule{AllPorts: true, Peers: []policy.Peer{{Namespaces: mustSelector(t, "*"), Pods: mustSelector(t, "*")}}}),
 	}}
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
@@ -26,7 +26,7 @@ func TestMemoryPerPod(t *testing.T) {
 	c.ReplacePolicies(in.Policies)
 	c.ReplaceAttachments(in.Attachments)
 	c.Commit()
-	before := heap()
+	before := liveHeapBytes()
 	for i := range pods {
 		labels := map[string]string{"app": fmt.Sprint("app", i%50), "pod-template-hash": fmt.Sprint(i % 100)}
 		if i%5 == 0 {
@@ -40,7 +40,7 @@ func TestMemoryPerPod(t *testing.T) {
 	if tx := c.Commit(); len(tx.AddElements) < pods {
 		t.Errorf("%d elements for %d pods that a rule names", len(tx.AddElements), pods)
 	}
-	if got := (heap() - before) / pods; got > limit {
+	if got := (liveHeapBytes() - before) / pods; got > limit {
 		t.Errorf("%d bytes for each pod, want at most %d", got, limit)
 	} else {
 		t.Logf("%d bytes for each pod", got)
@@ -48,7 +48,7 @@ func TestMemoryPerPod(t *testing.T) {
 	runtime.KeepAlive(c)
 }
 
-func heap() uint64 {
+func liveHeapBytes() uint64 {
 	runtime.GC()
 	runtime.GC()
 	var m runtime.MemStats

@@ -55,18 +55,18 @@ func tunneledProtocols() []uint8 {
 //	output       120  node_output  → node_reroute → node_reply         the same for local packets, after all other chains
 //	postrouting   90  node_guard   → node_leaving → node_reply         drop, before SNAT, as the routing rules see the source
 const (
-	nodeArrival   = "node_arrival"
-	nodeFromPeer  = "node_from_peer"
-	nodeCleartext = "node_cleartext"
-	nodeRouting   = "node_routing"
-	nodeAdmit     = "node_admit"
-	nodeOutput    = "node_output"
-	nodeReroute   = "node_reroute"
-	nodeGuard     = "node_guard"
-	nodeLeaving   = "node_leaving"
-	nodeReply     = "node_reply"
-	nodeExemptIn  = "node_exempt_in"
-	nodeExemptOut = "node_exempt_out"
+	chainNodeArrival   = "node_arrival"
+	chainNodeFromPeer  = "node_from_peer"
+	chainNodeCleartext = "node_cleartext"
+	chainNodeRouting   = "node_routing"
+	chainNodeAdmit     = "node_admit"
+	chainNodeOutput    = "node_output"
+	chainNodeReroute   = "node_reroute"
+	chainNodeGuard     = "node_guard"
+	chainNodeLeaving   = "node_leaving"
+	chainNodeReply     = "node_reply"
+	chainNodeExemptIn  = "node_exempt_in"
+	chainNodeExemptOut = "node_exempt_out"
 
 	priorityNodeArrival = -140
 	priorityNodeRouting = -90
@@ -75,16 +75,16 @@ const (
 )
 
 // CountsCleartext reports whether a chain's counters count unencrypted packets from peers. Such a chain drops nothing.
-func CountsCleartext(chain string) bool { return chain == nodeCleartext }
+func CountsCleartext(chain string) bool { return chain == chainNodeCleartext }
 
 // putNodeGuard writes the sets and chains of node encryption, or deletes them if no address is tunneled.
 func (x *exceptionRules) putNodeGuard() {
-	want, e := x.compiler.want, x.compiler.network.Exceptions
+	want, e := x.compiler.desired, x.compiler.network.Exceptions
 	g := e.NodeGuard
 	if len(g.Addresses) == 0 {
-		if want.ruleset.Chains[nodeGuard] != nil {
+		if want.ruleset.Chains[chainNodeGuard] != nil {
 			for _, name := range []string{
-				nodeArrival, nodeFromPeer, nodeCleartext, nodeRouting, nodeAdmit, nodeOutput, nodeReroute, nodeGuard, nodeLeaving, nodeReply, nodeExemptIn, nodeExemptOut,
+				chainNodeArrival, chainNodeFromPeer, chainNodeCleartext, chainNodeRouting, chainNodeAdmit, chainNodeOutput, chainNodeReroute, chainNodeGuard, chainNodeLeaving, chainNodeReply, chainNodeExemptIn, chainNodeExemptOut,
 			} {
 				want.deleteChain(name)
 			}
@@ -100,16 +100,16 @@ func (x *exceptionRules) putNodeGuard() {
 	local := slices.DeleteFunc(slices.Clone(e.NodeAddresses), func(a netip.Addr) bool {
 		return slices.ContainsFunc(g.ExemptSources, func(p netip.Prefix) bool { return p.Contains(a) })
 	})
-	x.compiler.fillAddresses(ruleset.SetLocal4, ruleset.SetLocal6, local)
-	x.compiler.fillAddresses(ruleset.SetTunneled4, ruleset.SetTunneled6, g.Addresses)
-	x.compiler.fillAddresses(ruleset.SetSameSite4, ruleset.SetSameSite6, g.SameSite)
-	want.fill(ruleset.SetExemptPorts, protocolPortKeys(g.ExemptPorts))
-	want.fill(ruleset.SetSiteExemptPorts, protocolPortKeys(g.SiteExemptPorts))
+	x.compiler.fillAddressSets(ruleset.SetLocal4, ruleset.SetLocal6, local)
+	x.compiler.fillAddressSets(ruleset.SetTunneled4, ruleset.SetTunneled6, g.Addresses)
+	x.compiler.fillAddressSets(ruleset.SetSameSite4, ruleset.SetSameSite6, g.SameSite)
+	want.replaceElements(ruleset.SetExemptPorts, protocolPortKeys(g.ExemptPorts))
+	want.replaceElements(ruleset.SetSiteExemptPorts, protocolPortKeys(g.SiteExemptPorts))
 	var protocols []ruleset.Key
 	for _, number := range tunneledProtocols() {
 		protocols = append(protocols, ruleset.ExactKey(ruleset.ProtocolPart(number)))
 	}
-	want.fill(ruleset.SetTunneledProtocols, protocols)
+	want.replaceElements(ruleset.SetTunneledProtocols, protocols)
 	for _, chain := range slices.Concat(x.nodeGuardChains(g), x.replyPathChains(g)) {
 		want.putChain(chain)
 	}
@@ -145,25 +145,25 @@ func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 	// ArrivedBit, so it cannot pass for a fast path stamp if other software saves it to conntrack.
 	rerouted := ruleset.SetMark{Mask: g.UnderlayMark, Value: g.UnderlayMark &^ (1 << 31 >> bits.LeadingZeros32(g.UnderlayMark))}
 	toPeer := func(chain string) []ruleset.Rule {
-		return perFamily(func(f ipFamily) ruleset.Rule { return to(chain, isIn(f.tunneled, f.destination)) })
+		return perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chain, inSet(f.tunneledSet, f.destination)) })
 	}
-	permitted := []ruleset.Rule{accept(out(anyKithInterface)), call(nodeExemptOut), call(nodeReply)}
+	permitted := []ruleset.Rule{acceptRule(outInterface(anyKithInterface)), jumpRule(chainNodeExemptOut), jumpRule(chainNodeReply)}
 	exempt := exemptRules(func(f ipFamily) ruleset.Field { return f.destination })
 	for _, f := range ipFamilies() {
-		if sources, ok := x.list(f, g.ExemptSources); ok {
-			exempt = append(exempt, accept(isIn(sources, f.source)))
+		if sources, ok := x.prefixList(f, g.ExemptSources); ok {
+			exempt = append(exempt, acceptRule(inSet(sources, f.source)))
 		}
 	}
 	return []ruleset.Chain{
-		base(nodeOutput, ruleset.Hook{Type: "route", Name: "output", Priority: priorityNodeOutput}, toPeer(nodeReroute)),
-		regular(nodeReroute, []ruleset.Rule{call(nodeExemptOut), call(nodeReply), accept(out(anyKithInterface)), rule(rerouted)}),
-		base(nodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, toPeer(nodeLeaving)),
-		regular(nodeLeaving, slices.Concat(permitted,
-			[]ruleset.Rule{drop(ruleset.Mark(rerouted)), drop(ruleset.Translated{})},
-			perFamily(func(f ipFamily) ruleset.Rule { return drop(isIn(f.local, f.source)) }),
-			perFamily(func(f ipFamily) ruleset.Rule { return drop(isIn(f.cluster, f.source)) }),
+		baseChain(chainNodeOutput, ruleset.Hook{Type: "route", Name: "output", Priority: priorityNodeOutput}, toPeer(chainNodeReroute)),
+		regularChain(chainNodeReroute, []ruleset.Rule{jumpRule(chainNodeExemptOut), jumpRule(chainNodeReply), acceptRule(outInterface(anyKithInterface)), newRule(rerouted)}),
+		baseChain(chainNodeGuard, ruleset.Hook{Type: "filter", Name: "postrouting", Priority: priorityNodeGuard}, toPeer(chainNodeLeaving)),
+		regularChain(chainNodeLeaving, slices.Concat(permitted,
+			[]ruleset.Rule{dropRule(ruleset.Mark(rerouted)), dropRule(ruleset.Translated{})},
+			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(inSet(f.localSet, f.source)) }),
+			perFamily(func(f ipFamily) ruleset.Rule { return dropRule(inSet(f.clusterSet, f.source)) }),
 		)),
-		regular(nodeExemptOut, exempt),
+		regularChain(chainNodeExemptOut, exempt),
 	}
 }
 
@@ -171,21 +171,21 @@ func (x *exceptionRules) nodeGuardChains(g NodeGuard) []ruleset.Chain {
 // node's address.
 func exemptRules(peer func(ipFamily) ruleset.Field) []ruleset.Rule {
 	onPort := func(port ruleset.Field) []ruleset.Rule {
-		return append([]ruleset.Rule{accept(isIn(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {
-			return accept(isIn(ruleset.SetSiteExemptPorts, ruleset.L4Proto, port), isIn(f.sameSite, peer(f)))
+		return append([]ruleset.Rule{acceptRule(inSet(ruleset.SetExemptPorts, ruleset.L4Proto, port))}, perFamily(func(f ipFamily) ruleset.Rule {
+			return acceptRule(inSet(ruleset.SetSiteExemptPorts, ruleset.L4Proto, port), inSet(f.sameSiteSet, peer(f)))
 		})...)
 	}
-	rules := append(onPort(ruleset.DestinationPort), accept(notIn(ruleset.L4Proto, ruleset.SetTunneledProtocols)))
+	rules := append(onPort(ruleset.DestinationPort), acceptRule(notInSet(ruleset.L4Proto, ruleset.SetTunneledProtocols)))
 	// Neighbor discovery does not use the routing tables.
 	for kind := uint8(icmp6RouterAdvertisement); kind <= icmp6Redirect; kind++ {
-		rules = append(rules, accept(ruleset.ICMPType{Protocol: protocolICMPv6, Type: kind}))
+		rules = append(rules, acceptRule(ruleset.ICMPType{Protocol: protocolICMPv6, Type: kind}))
 	}
 	// For packets from pods, only the destination port can be exempt, so skip the source port rules.
-	fromPods := perFamily(func(f ipFamily) ruleset.Rule { return leave(isIn(f.cluster, f.source)) })
+	fromPods := perFamily(func(f ipFamily) ruleset.Rule { return returnRule(inSet(f.clusterSet, f.source)) })
 	return slices.Concat(rules, fromPods, onPort(ruleset.SourcePort))
 }
 
 // returnRule returns a rule that sends matching packets back to the calling chain.
-func leave(exprs ...ruleset.Expr) ruleset.Rule {
-	return rule(append(exprs, ruleset.Verdict{Kind: ruleset.Return})...)
+func returnRule(exprs ...ruleset.Expr) ruleset.Rule {
+	return newRule(append(exprs, ruleset.Verdict{Kind: ruleset.Return})...)
 }

@@ -17,8 +17,8 @@ func (c *Compiler) Omit(unsupported []ruleset.Expr) {
 		}
 		return false
 	}
-	for _, chain := range slices.Concat(policyChains(), ipvsChains()) {
+	for _, chain := range slices.Concat(enforcementChains(), ipvsChains()) {
 		chain.Rules = slices.DeleteFunc(chain.Rules, func(r ruleset.Rule) bool { return slices.ContainsFunc(r.Exprs, refused) })
-		c.want.putChain(chain)
+		c.desired.putChain(chain)
 	}
 }

@@ -11,14 +11,14 @@ import (
 // TestOmitRemovesOnlyOptionalRules checks that rules which affect verdicts cannot be omitted, and that omitted rules
 // stay out when the network changes.
 func TestOmitRemovesOnlyOptionalRules(t *testing.T) {
-	c := CompilerOf(coffee())
+	c := CompilerOf(coffeeCluster())
 	want := slices.DeleteFunc(strings.Split(c.Ruleset().String(), "\n"), func(line string) bool {
 		return strings.Contains(line, "frag-off set") || strings.Contains(line, "maxseg size set")
 	})
 	c.Omit([]ruleset.Expr{ruleset.KeepWhole{}, ruleset.ClampMSS{}, ruleset.Counter{}})
 	c.SetNetwork(Network{})
 	c.Commit()
-	c.SetNetwork(coffee().Network)
+	c.SetNetwork(coffeeCluster().Network)
 	if got := c.Ruleset().String(); got != strings.Join(want, "\n") {
 		t.Errorf("unexpected ruleset:\n%s", got)
 	}

@@ -13,31 +13,31 @@ import (
 // clusterShape describes one of the clusters for which Antrea publishes time and memory figures
 // (networkpolicy_controller_perf_test.go). Each namespace runs several apps, and each app has policies that allow
 // ingress from its own pods.
-type published struct {
-	namespaces, kinds, replicas int
-	denyAll                     bool // add a default-deny ingress policy to each namespace
-	policies                    int  // number of identical policies per app
+type clusterShape struct {
+	namespaces, apps, replicas int
+	denyAll                    bool // add a default-deny ingress policy to each namespace
+	policiesPerApp             int  // number of identical policies per app
 }
 
 // BenchmarkPublished compiles Antrea's benchmark clusters on a node that runs 100 of the pods. Antrea computes the
 // policies once for all nodes, whereas each Kith node computes its own part and must know all pods to do so.
 func BenchmarkPublished(b *testing.B) {
-	for name, p := range map[string]published{
-		"25000 namespaces, 75000 policies, 100000 pods": {namespaces: 25_000, kinds: 2, replicas: 2, denyAll: true, policies: 1},
-		"100 namespaces, 10100 policies, 100000 pods":   {namespaces: 100, kinds: 100, replicas: 10, denyAll: true, policies: 1},
-		"1 namespace, 10000 policies, 10000 pods":       {namespaces: 1, kinds: 1, replicas: 10_000, policies: 10_000},
-		"1 namespace, a policy for each of 10000 pods":  {namespaces: 1, kinds: 10_000, replicas: 1, policies: 1},
+	for name, p := range map[string]clusterShape{
+		"25000 namespaces, 75000 policies, 100000 pods": {namespaces: 25_000, apps: 2, replicas: 2, denyAll: true, policiesPerApp: 1},
+		"100 namespaces, 10100 policies, 100000 pods":   {namespaces: 100, apps: 100, replicas: 10, denyAll: true, policiesPerApp: 1},
+		"1 namespace, 10000 policies, 10000 pods":       {namespaces: 1, apps: 1, replicas: 10_000, policiesPerApp: 10_000},
+		"1 namespace, a policy for each of 10000 pods":  {namespaces: 1, apps: 10_000, replicas: 1, policiesPerApp: 1},
 	} {
 		b.Run(name, func(b *testing.B) {
 			in := p.input(b)
-			before := heap()
+			before := liveHeapBytes()
 			var c *Compiler
 			for b.Loop() {
 				c = CompilerOf(in)
 				c.Commit()
 			}
 			b.ReportMetric(b.Elapsed().Seconds()/float64(b.N), "s/compile")
-			b.ReportMetric((float64(heap())-float64(before))/1e6, "MB")
+			b.ReportMetric((float64(liveHeapBytes())-float64(before))/1e6, "MB")
 			runtime.KeepAlive(in) // in is part of the baseline, so it must not be freed
 			if c.Counts().Identities == 0 {
 				b.Error("there are no identities")
@@ -46,7 +46,7 @@ func BenchmarkPublished(b *testing.B) {
 	}
 }
 
-func (p published) input(b *testing.B) Input {
+func (p clusterShape) input(b *testing.B) Input {
 	in := Input{Network: Network{Node: "node0"}}
 	for i := range 1000 {
 		in.Network.Nodes = append(in.Network.Nodes, scaledNode(i))
@@ -55,20 +55,20 @@ func (p published) input(b *testing.B) Input {
 		namespace := fmt.Sprintf("ns%d", n)
 		in.Namespaces = append(in.Namespaces, identity.Namespace{Name: namespace, Labels: map[string]string{"app": namespace}})
 		if p.denyAll {
-			in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: "default-deny-all", Subject: selector(b, "*"), Ingress: isolate()})
+			in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: "default-deny-all", Subject: mustSelector(b, "*"), Ingress: isolate()})
 		}
-		for k := range p.kinds {
-			p.kind(b, &in, namespace, k)
+		for k := range p.apps {
+			p.addApp(b, &in, namespace, k)
 		}
 	}
 	return in
 }
 
 // addApp adds the pods and policies of the kth app of a namespace.
-func (p published) kind(b *testing.B, in *Input, namespace string, k int) {
+func (p clusterShape) addApp(b *testing.B, in *Input, namespace string, k int) {
 	key, value := fmt.Sprintf("app-%d", k), fmt.Sprintf("scale-%d", k)
-	same := selector(b, key+"="+value)
-	for i := range p.policies {
+	same := mustSelector(b, key+"="+value)
+	for i := range p.policiesPerApp {
 		in.Policies = append(in.Policies, policy.Policy{Namespace: namespace, Name: fmt.Sprintf("np-%d-%d", k, i), Subject: same,
 			Ingress: isolate(policy.Rule{Peers: []policy.Peer{{OwnNamespace: true, Pods: same}}, AllPorts: true})})
 	}
@@ -87,10 +87,10 @@ func (p published) kind(b *testing.B, in *Input, namespace string, k int) {
 // active selectors match. The pod has either a known identity or a new one.
 func BenchmarkPublishedUpdates(b *testing.B) {
 	for _, selectors := range []int{10, 100, 1000, 10_000} {
-		in := published{namespaces: 1, kinds: 1, replicas: 1}.input(b)
+		in := clusterShape{namespaces: 1, apps: 1, replicas: 1}.input(b)
 		for i := range selectors {
-			peer := policy.Peer{OwnNamespace: true, Pods: selector(b, fmt.Sprintf("app-0=scale-0,!without-%d", i))}
-			in.Policies = append(in.Policies, policy.Policy{Namespace: "ns0", Name: fmt.Sprintf("np-%d", i), Subject: selector(b, "*"),
+			peer := policy.Peer{OwnNamespace: true, Pods: mustSelector(b, fmt.Sprintf("app-0=scale-0,!without-%d", i))}
+			in.Policies = append(in.Policies, policy.Policy{Namespace: "ns0", Name: fmt.Sprintf("np-%d", i), Subject: mustSelector(b, "*"),
 				Ingress: isolate(policy.Rule{Peers: []policy.Peer{peer}, AllPorts: true})})
 		}
 		c := CompilerOf(in)

@@ -10,10 +10,10 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-func newDirt() dirt {
-	return dirt{
+func newDirtyState() dirtyState {
+	return dirtyState{
 		policies: map[policy.Name]*policy.Policy{}, attachments: map[string]struct{}{},
-		renamed: map[*identity.Identity]struct{}{}, unused: map[*chain]struct{}{}, idle: map[string]struct{}{}, memo: newMemo(),
+		remappedIdentities: map[*identity.Identity]struct{}{}, unusedChains: map[*policyChain]struct{}{}, unusedLists: map[string]struct{}{}, cache: newRuleCache(),
 	}
 }
 
@@ -21,33 +21,33 @@ func newDirt() dirt {
 // chains are up to date before attachments acquire them. The identity map comes last, once it is known which identities
 // the chains select.
 func (c *Compiler) recompute() {
-	changes := c.table.TakeChanges()
+	changes := c.identities.TakeChanges()
 	c.recomputeIdentities(changes)
 	stale := c.staleChains()
-	c.recomputeDirt(changes)
-	for _, a := range c.dirty.departed {
-		c.clear(a)
+	c.markAffectedAttachments(changes)
+	for _, a := range c.dirty.deletedAttachments {
+		c.clearAttachment(a)
 	}
 	c.recomputeAttachments()
 	for ch := range stale {
-		if ch.users > 0 {
-			c.rebuild(ch)
+		if ch.refCount > 0 {
+			c.rebuildChain(ch)
 		}
 	}
-	for ch := range c.dirty.unused {
-		if ch.users == 0 {
-			c.drop(ch)
+	for ch := range c.dirty.unusedChains {
+		if ch.refCount == 0 {
+			c.deleteChain(ch)
 		}
 	}
 	if c.dirty.network {
-		c.fillNetwork()
+		c.applyNetwork()
 	}
-	c.dropLists()
+	c.deleteUnusedLists()
 	c.recomputeAddresses(changes)
 	c.recomputePerPacket()
 	c.recomputeLimits()
-	c.recomputeProved()
-	c.dirty = newDirt()
+	c.recomputePathMTUs()
+	c.dirty = newDirtyState()
 }
 
 // recomputeIdentities updates the policy sets for added, deleted and renumbered identities. It removes old elements
@@ -55,34 +55,34 @@ func (c *Compiler) recompute() {
 func (c *Compiler) recomputeIdentities(changes identity.Changes) {
 	for _, ids := range []map[*identity.Identity]struct{}{changes.Gone, changes.Renumbered} {
 		for id := range ids {
-			c.each(id, c.withdraw)
+			c.forEachGroup(id, c.removeIdentity)
 		}
 	}
 	for id := range changes.Gone {
-		c.peers.disappear(id)
+		c.peers.removeIdentity(id)
 	}
 	for id := range changes.Appeared {
-		c.peers.appear(id)
+		c.peers.addIdentity(id)
 	}
 	for _, ids := range []map[*identity.Identity]struct{}{changes.Appeared, changes.Renumbered} {
 		for id := range ids {
-			c.each(id, c.contribute)
+			c.forEachGroup(id, c.addIdentity)
 		}
 	}
 }
 
 // forEachGroup calls do for every rule group of the chains that select the identity.
-func (c *Compiler) each(id *identity.Identity, do func(*content, *identity.Identity)) {
-	for ch := range c.peers.users(id) {
-		for _, x := range ch.contents {
+func (c *Compiler) forEachGroup(id *identity.Identity, do func(*ruleGroup, *identity.Identity)) {
+	for ch := range c.peers.chainsSelecting(id) {
+		for _, x := range ch.groups {
 			do(x, id)
 		}
 	}
 }
 
 // markPolicy marks a policy as changed, and saves its version from before the first change.
-func (d *dirt) note(n policy.Name, policies map[policy.Name]policy.Policy) {
-	if _, noted := d.policies[n]; noted {
+func (d *dirtyState) markPolicy(n policy.Name, policies map[policy.Name]policy.Policy) {
+	if _, saved := d.policies[n]; saved {
 		return
 	}
 	d.policies[n] = nil
@@ -93,10 +93,10 @@ func (d *dirt) note(n policy.Name, policies map[policy.Name]policy.Policy) {
 
 // maxPolicyChecks is the number of changed policies above which an attachment is recomputed without checking whether
 // any of them affects it.
-const manyPolicies = 64
+const maxPolicyChecks = 64
 
 // markAffectedAttachments marks an attachment as dirty if its pod or one of its policies changed.
-func (c *Compiler) recomputeDirt(changes identity.Changes) {
+func (c *Compiler) markAffectedAttachments(changes identity.Changes) {
 	byNamespace := map[string][]policy.Name{}
 	for p := range c.dirty.policies {
 		byNamespace[p.Namespace] = append(byNamespace[p.Namespace], p)
@@ -104,7 +104,7 @@ func (c *Compiler) recomputeDirt(changes identity.Changes) {
 	for name, a := range c.attachments {
 		_, pod := changes.Pods[a.Pod]
 		// ClusterNetworkPolicies have no namespace, and can select any pod.
-		if pod || c.concerned(a, byNamespace[""]) || c.concerned(a, byNamespace[a.Pod.Namespace]) {
+		if pod || c.mayBeAffected(a, byNamespace[""]) || c.mayBeAffected(a, byNamespace[a.Pod.Namespace]) {
 			c.dirty.attachments[name] = struct{}{}
 		}
 	}
@@ -112,13 +112,13 @@ func (c *Compiler) recomputeDirt(changes identity.Changes) {
 
 // mayBeAffected reports whether one of the changed policies applies or applied to an attachment's pod. It may return
 // false positives.
-func (c *Compiler) concerned(a *attached, changed []policy.Name) bool {
-	if len(changed) > manyPolicies {
+func (c *Compiler) mayBeAffected(a *attachmentState, changed []policy.Name) bool {
+	if len(changed) > maxPolicyChecks {
 		return true
 	}
-	subject := c.table.Match(a.Pod, a.UID)
+	subject := c.identities.Match(a.Pod, a.UID)
 	for _, n := range changed {
-		for _, ch := range c.chainsOf[n] {
+		for _, ch := range c.chainsByPolicy[n] {
 			if slices.Contains(a.chains(), ch) {
 				return true
 			}
@@ -136,31 +136,31 @@ func (c *Compiler) concerned(a *attached, changed []policy.Name) bool {
 func (c *Compiler) recomputeAttachments() {
 	for name := range c.dirty.attachments {
 		if a := c.attachments[name]; a != nil {
-			c.clear(a)
+			c.clearAttachment(a)
 		}
 	}
 	for name := range c.dirty.attachments {
 		if a := c.attachments[name]; a != nil {
-			c.attach(a)
+			c.installAttachment(a)
 		}
 	}
 }
 
 // staleChains returns the chains that must be rebuilt: those with a changed policy and, if the Network changed, those
 // that depend on node IPs or have the wrong logging setting.
-func (c *Compiler) staleChains() map[*chain]struct{} {
-	stale := map[*chain]struct{}{}
+func (c *Compiler) staleChains() map[*policyChain]struct{} {
+	stale := map[*policyChain]struct{}{}
 	for n, was := range c.dirty.policies {
-		is, there := c.policies[n]
-		for _, ch := range c.chainsOf[n] {
-			if !there || was == nil || !alike(*was, is, ch.direction) {
+		is, exists := c.policies[n]
+		for _, ch := range c.chainsByPolicy[n] {
+			if !exists || was == nil || !sameRulesIn(*was, is, ch.direction) {
 				stale[ch] = struct{}{}
 			}
 		}
 	}
 	if c.dirty.network {
 		for _, ch := range c.chains {
-			if ch.reports != c.network.Reports || slices.ContainsFunc(ch.contents, func(x *content) bool { return x.depends }) {
+			if ch.logsDenials != c.network.Reports || slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { return x.dependsOnNodes }) {
 				stale[ch] = struct{}{}
 			}
 		}
@@ -169,7 +169,7 @@ func (c *Compiler) staleChains() map[*chain]struct{} {
 }
 
 // sameRulesIn reports whether two versions of a policy have the same tier, priority and rules in direction d.
-func alike(was, is policy.Policy, d policy.Direction) bool {
+func sameRulesIn(was, is policy.Policy, d policy.Direction) bool {
 	return was.Tier == is.Tier && was.Priority == is.Priority && reflect.DeepEqual(was.In(d), is.In(d))
 }
 
@@ -179,17 +179,17 @@ func (c *Compiler) recomputeAddresses(changes identity.Changes) {
 	c.recomputeUnknown(changes)
 	for a := range changes.Addresses {
 		c.recomputeAddress(a)
-		for ch := range c.byAddress {
-			for _, x := range ch.contents {
-				c.unname(x, a)
-				if id := c.table.Lookup(a); id != nil {
-					c.name(x, addrPod{a, id})
+		for ch := range c.namedPortChains {
+			for _, x := range ch.groups {
+				c.removeNamedPorts(x, a)
+				if id := c.identities.Lookup(a); id != nil {
+					c.addNamedPorts(x, podAddress{a, id})
 				}
 			}
 		}
 	}
-	for id := range c.dirty.renamed {
-		for a := range c.table.Addresses(id) {
+	for id := range c.dirty.remappedIdentities {
+		for a := range c.identities.Addresses(id) {
 			c.recomputeAddress(a)
 		}
 	}
@@ -197,10 +197,10 @@ func (c *Compiler) recomputeAddresses(changes identity.Changes) {
 
 func (c *Compiler) recomputeAddress(a netip.Addr) {
 	set := byFamily(a, ruleset.MapIdentity4, ruleset.MapIdentity6)
-	id := c.table.Lookup(a)
-	if id != nil && (c.namesAll || c.names[id] != nil) {
-		c.want.put(set, ruleset.ExactKey(ruleset.AddrPart(a)), ruleset.Value{Priority: c.table.Number(id)})
+	id := c.identities.Lookup(a)
+	if id != nil && (c.mapsAllPods || c.identityRefs[id] != nil) {
+		c.desired.putElement(set, ruleset.ExactKey(ruleset.AddrPart(a)), ruleset.Value{Priority: c.identities.Number(id)})
 		return
 	}
-	c.want.delete(set, ruleset.ExactKey(ruleset.AddrPart(a)))
+	c.desired.deleteElement(set, ruleset.ExactKey(ruleset.AddrPart(a)))
 }

@@ -33,51 +33,51 @@ func (x *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 	var fromTunnel, toOtherAddress, requests, admit, reply []ruleset.Rule
 	if g.Labels {
 		label := func(bit uint8, exprs ...ruleset.Expr) ruleset.Rule {
-			return rule(slices.Concat([]ruleset.Expr{ruleset.Unconfirmed{}}, exprs, []ruleset.Expr{ruleset.AddConnLabel{Bit: bit}})...)
+			return newRule(slices.Concat([]ruleset.Expr{ruleset.Unconfirmed{}}, exprs, []ruleset.Expr{ruleset.AddConnLabel{Bit: bit}})...)
 		}
-		fromTunnel = []ruleset.Rule{rule(in(anyKithInterface), ruleset.AddConnLabel{Bit: labelTunneled})}
+		fromTunnel = []ruleset.Rule{newRule(inInterface(anyKithInterface), ruleset.AddConnLabel{Bit: labelTunneled})}
 		toOtherAddress = []ruleset.Rule{label(labelClearReply)}
 		requests = []ruleset.Rule{
-			accept(ruleset.NotSYN{}), label(labelClearSYN, ruleset.Protocol{Number: uint8(identity.TCP)}),
+			acceptRule(ruleset.NotSYN{}), label(labelClearSYN, ruleset.Protocol{Number: uint8(identity.TCP)}),
 			label(labelClearReply, ruleset.Protocol{Number: protocolICMP}), label(labelClearReply, ruleset.Protocol{Number: protocolICMPv6}),
-			label(labelClearReply, x.portRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
-				x.portRange(ruleset.DestinationPort, 1, firstEphemeralPort-1, identity.UDP)),
+			label(labelClearReply, x.matchPortRange(ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),
+				x.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1, identity.UDP)),
 		}
 		admit, reply = underlayRules(g.UnderlayMark)
 	}
 	return []ruleset.Chain{
-		base(nodeArrival, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeArrival},
-			perFamily(func(f ipFamily) ruleset.Rule { return to(nodeFromPeer, isIn(f.tunneled, f.source)) })),
-		regular(nodeFromPeer, slices.Concat(
+		baseChain(chainNodeArrival, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeArrival},
+			perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chainNodeFromPeer, inSet(f.tunneledSet, f.source)) })),
+		regularChain(chainNodeFromPeer, slices.Concat(
 			fromTunnel,
 			[]ruleset.Rule{
-				accept(in(anyKithInterface)), call(nodeExemptIn),
-				accept(ruleset.State{States: ruleset.StateInvalid | ruleset.StateRelated}),
+				acceptRule(inInterface(anyKithInterface)), jumpRule(chainNodeExemptIn),
+				acceptRule(ruleset.State{States: ruleset.StateInvalid | ruleset.StateRelated}),
 			},
-			perFamily(func(f ipFamily) ruleset.Rule { return to(nodeCleartext, isIn(f.local, f.destination)) }),
-			perFamily(func(f ipFamily) ruleset.Rule { return to(nodeCleartext, isIn(f.cluster, f.destination)) }),
+			perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chainNodeCleartext, inSet(f.localSet, f.destination)) }),
+			perFamily(func(f ipFamily) ruleset.Rule { return gotoRule(chainNodeCleartext, inSet(f.clusterSet, f.destination)) }),
 			toOtherAddress,
 		)),
-		regular(nodeCleartext, slices.Concat(
-			[]ruleset.Rule{rule(ruleset.Counter{})},
+		regularChain(chainNodeCleartext, slices.Concat(
+			[]ruleset.Rule{newRule(ruleset.Counter{})},
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return rule(ruleset.Update{Fields: []ruleset.Field{f.source}, Set: f.cleartext})
+				return newRule(ruleset.Update{Fields: []ruleset.Field{f.source}, Set: f.cleartextSet})
 			}),
 			requests,
 		)),
-		regular(nodeExemptIn, exemptRules(func(f ipFamily) ruleset.Field { return f.source })),
-		base(nodeRouting, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeRouting}, slices.Concat(
+		regularChain(chainNodeExemptIn, exemptRules(func(f ipFamily) ruleset.Field { return f.source })),
+		baseChain(chainNodeRouting, ruleset.Hook{Type: "filter", Name: "prerouting", Priority: priorityNodeRouting}, slices.Concat(
 			// A packet that arrives with this node's address as its source is forged, and must not count as the
 			// SYN-ACK.
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return to(nodeReply, isIn(f.tunneled, f.destination), notIn(f.source, f.local))
+				return gotoRule(chainNodeReply, inSet(f.tunneledSet, f.destination), notInSet(f.source, f.localSet))
 			}),
 			perFamily(func(f ipFamily) ruleset.Rule {
-				return to(nodeAdmit, isIn(f.tunneled, f.source), notIn(f.destination, f.tunneled))
+				return gotoRule(chainNodeAdmit, inSet(f.tunneledSet, f.source), notInSet(f.destination, f.tunneledSet))
 			}),
 		)),
-		regular(nodeAdmit, admit),
-		regular(nodeReply, reply),
+		regularChain(chainNodeAdmit, admit),
+		regularChain(chainNodeReply, reply),
 	}
 }
 
@@ -86,30 +86,30 @@ func (x *exceptionRules) replyPathChains(g NodeGuard) []ruleset.Chain {
 func underlayRules(mark uint32) (admit, reply []ruleset.Rule) {
 	underlay := ruleset.SetMark{Mask: mark, Value: mark}
 	tunneled, opened := ruleset.ConnLabel{Bit: labelTunneled}, ruleset.ConnLabel{Bit: labelClearSYN}
-	admit = []ruleset.Rule{accept(in(anyKithInterface)), accept(tunneled), call(nodeExemptIn), rule(underlay)}
+	admit = []ruleset.Rule{acceptRule(inInterface(anyKithInterface)), acceptRule(tunneled), jumpRule(chainNodeExemptIn), newRule(underlay)}
 	reply = []ruleset.Rule{
-		leave(ruleset.Direction{Of: ruleset.Original}),
-		leave(tunneled),
-		rule(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),
-		accept(ruleset.ConnLabel{Bit: labelClearReply}, underlay),
-		accept(opened, ruleset.ResetFlag{}, underlay), // connection refused
-		leave(ruleset.Translated{}),
+		returnRule(ruleset.Direction{Of: ruleset.Original}),
+		returnRule(tunneled),
+		newRule(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),
+		acceptRule(ruleset.ConnLabel{Bit: labelClearReply}, underlay),
+		acceptRule(opened, ruleset.ResetFlag{}, underlay), // connection refused
+		returnRule(ruleset.Translated{}),
 	}
 	// A connection that is older than these rules cannot get labels, because conntrack allocates them only for new
 	// entries. If its server has an address that peers do not route into the mesh, it arrived outside the tunnel, and
 	// peers would drop its replies inside.
 	fromOtherAddress := perFamily(func(f ipFamily) ruleset.Rule {
-		return accept(ruleset.Direction{Of: ruleset.Reply}, notIn(f.source, f.local), notIn(f.source, f.cluster), underlay)
+		return acceptRule(ruleset.Direction{Of: ruleset.Reply}, notInSet(f.source, f.localSet), notInSet(f.source, f.clusterSet), underlay)
 	})
 	return admit, append(reply, fromOtherAddress...)
 }
 
 // matchPortRange returns a lookup that matches the port field against an inclusive range, for the given protocols.
-func (x *exceptionRules) portRange(port ruleset.Field, first, last uint16, protocols ...identity.Protocol) ruleset.Lookup {
+func (x *exceptionRules) matchPortRange(port ruleset.Field, first, last uint16, protocols ...identity.Protocol) ruleset.Lookup {
 	var keys []ruleset.Key
 	for _, protocol := range protocols {
 		keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(first, last), ruleset.ProtocolPart(uint8(protocol))))
 	}
-	x.lists = append(x.lists, x.compiler.useList(ruleset.ListPorts, keys, nil))
-	return isIn(x.lists[len(x.lists)-1], port, ruleset.L4Proto)
+	x.lists = append(x.lists, x.compiler.acquireList(ruleset.ListPorts, keys, nil))
+	return inSet(x.lists[len(x.lists)-1], port, ruleset.L4Proto)
 }

@@ -36,16 +36,16 @@ func FuzzSelector(f *testing.F) {
 				t.Errorf("%q matches %v: plain %t, interned %t", s, m, s.Matches(plain), s.Matches(interned))
 			}
 		}
-		if selectorName(a) == selectorName(b) && a.Matches(plain) != b.Matches(plain) {
-			t.Errorf("%q and %q go by the name %q and do not match %v alike", one, other, selectorName(a), m)
+		if selectorKey(a) == selectorKey(b) && a.Matches(plain) != b.Matches(plain) {
+			t.Errorf("%q and %q go by the name %q and do not match %v alike", one, other, selectorKey(a), m)
 		}
 	})
 }
 
-func TestSelectorNames(t *testing.T) {
+func TestSelectorKeyDistinguishesNilNothingAndEverything(t *testing.T) {
 	names := map[string]bool{}
 	for _, s := range []labels.Selector{nil, labels.Nothing(), labels.Everything()} {
-		names[selectorName(s)] = true
+		names[selectorKey(s)] = true
 	}
 	if len(names) != 3 {
 		t.Errorf("no selector, nothing and everything share a name: %v", names)

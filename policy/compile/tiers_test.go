@@ -14,48 +14,48 @@ import (
 )
 
 // tieredPolicies returns Admin and Baseline ClusterNetworkPolicies that use every action, and one NetworkPolicy.
-func tiers(t *testing.T) []policy.Policy {
-	everyone := selector(t, "*")
-	tea := policy.Peer{Namespaces: selector(t, "team=b"), Pods: everyone}
+func tieredPolicies(t *testing.T) []policy.Policy {
+	everyone := mustSelector(t, "*")
+	tea := policy.Peer{Namespaces: mustSelector(t, "team=b"), Pods: everyone}
 	anybody := policy.Peer{Namespaces: everyone, Pods: everyone}
 	outside := policy.Peer{Block: &policy.Block{CIDR: netip.MustParsePrefix("203.0.113.0/24")}}
-	two := policy.Peer{Nodes: selector(t, "zone=b")}
+	two := policy.Peer{Nodes: mustSelector(t, "zone=b")}
 	dns := []policy.Port{{Protocol: identity.UDP, First: 53, Last: 53}}
 	return []policy.Policy{
 		{
 			Tier: policy.Admin, Name: "last", Priority: 20, Namespaces: everyone, Subject: everyone,
 			Ingress: isolate(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{tea}, AllPorts: true}),
-			Egress:  isolate(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{tea, outside}, AllPorts: true}, policy.Rule{}, policy.Rule{Action: policy.Deny, Peers: []policy.Peer{two}, Ports: []policy.Port{tcp(22, 22)}}),
+			Egress:  isolate(policy.Rule{Action: policy.Deny, Peers: []policy.Peer{tea, outside}, AllPorts: true}, policy.Rule{}, policy.Rule{Action: policy.Deny, Peers: []policy.Peer{two}, Ports: []policy.Port{tcpPorts(22, 22)}}),
 		},
 		{
-			Tier: policy.Admin, Name: "first", Priority: 10, Namespaces: selector(t, "team=a"), Subject: selector(t, "role=api"),
-			Ingress: isolate(policy.Rule{Action: policy.Pass, Peers: []policy.Peer{tea}, Ports: []policy.Port{tcp(80, 80)}}),
+			Tier: policy.Admin, Name: "first", Priority: 10, Namespaces: mustSelector(t, "team=a"), Subject: mustSelector(t, "role=api"),
+			Ingress: isolate(policy.Rule{Action: policy.Pass, Peers: []policy.Peer{tea}, Ports: []policy.Port{tcpPorts(80, 80)}}),
 			Egress:  isolate(policy.Rule{Action: policy.Accept, Peers: []policy.Peer{anybody}, Ports: dns}),
 		},
-		{Namespace: "coffee", Name: "between", Subject: selector(t, "role=api"), Ingress: isolate(policy.Rule{Peers: []policy.Peer{tea}, Ports: []policy.Port{tcp(80, 80)}})},
+		{Namespace: "coffee", Name: "between", Subject: mustSelector(t, "role=api"), Ingress: isolate(policy.Rule{Peers: []policy.Peer{tea}, Ports: []policy.Port{tcpPorts(80, 80)}})},
 		{Tier: policy.Baseline, Name: "else", Namespaces: everyone, Subject: everyone, Egress: isolate(policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}, policy.Rule{AllPeers: true, AllPorts: true})},
 	}
 }
 
-func labelled() Input {
-	in := coffee()
+func clusterWithNodeLabels() Input {
+	in := coffeeCluster()
 	in.Network.Nodes[1].Labels = map[string]string{"zone": "b"}
 	return in
 }
 
-func TestTiersGolden(t *testing.T) {
-	in := labelled()
-	in.Policies = tiers(t)
-	golden(t, "tiers.nft", Compile(in).String())
+func TestTieredPoliciesMatchGoldenRuleset(t *testing.T) {
+	in := clusterWithNodeLabels()
+	in.Policies = tieredPolicies(t)
+	checkGolden(t, "tiers.nft", Compile(in).String())
 }
 
 // TestFQDNRulesMatchGoldenAndShareSets checks the rules for domain names against golden files. Two policies share the
 // sets of a domain, and deleting both leaves nothing behind.
-func TestDomainsGolden(t *testing.T) {
-	in := labelled()
+func TestFQDNRulesMatchGoldenAndShareSets(t *testing.T) {
+	in := clusterWithNodeLabels()
 	named := func(name string, priority int32, ports []policy.Port, domains ...policy.Domain) policy.Policy {
 		return policy.Policy{
-			Tier: policy.Admin, Name: name, Priority: priority, Namespaces: labels.Everything(), Subject: selector(t, "role=api"),
+			Tier: policy.Admin, Name: name, Priority: priority, Namespaces: labels.Everything(), Subject: mustSelector(t, "role=api"),
 			Egress: &policy.Rules{{Peers: []policy.Peer{{Domains: domains}}, AllPorts: ports == nil, Ports: ports}},
 		}
 	}
@@ -63,22 +63,22 @@ func TestDomainsGolden(t *testing.T) {
 	in.Policies = []policy.Policy{named("some-ports", 1, web, "api.example.com", "*.example.org"), named("all-ports", 2, nil, "*.example.org")}
 	c := CompilerOf(in)
 	c.Commit()
-	golden(t, "domains.nft", c.Ruleset().String())
+	checkGolden(t, "domains.nft", c.Ruleset().String())
 	c.DeletePolicy(policy.Name{Name: "some-ports"})
-	golden(t, "transaction/domains-policy-deleted.nft", c.Commit().String())
+	checkGolden(t, "transaction/domains-policy-deleted.nft", c.Commit().String())
 	c.DeletePolicy(policy.Name{Name: "all-ports"})
 	c.Commit()
-	if d := cmp.Diff(Compile(labelled()).String(), c.Ruleset().String()); d != "" {
+	if d := cmp.Diff(Compile(clusterWithNodeLabels()).String(), c.Ruleset().String()); d != "" {
 		t.Errorf("something stays (-never there +deleted)\n%s", d)
 	}
 }
 
 // TestListenersAreThePodsWithFQDNRules checks that Listeners returns exactly the pods with FQDN rules, under each of
 // their IPs, and that Lessons returns the matching elements.
-func TestListeners(t *testing.T) {
-	in := labelled()
+func TestListenersAreThePodsWithFQDNRules(t *testing.T) {
+	in := clusterWithNodeLabels()
 	in.Policies = []policy.Policy{{
-		Tier: policy.Baseline, Name: "named", Namespaces: labels.Everything(), Subject: selector(t, "role=api"),
+		Tier: policy.Baseline, Name: "named", Namespaces: labels.Everything(), Subject: mustSelector(t, "role=api"),
 		Egress: &policy.Rules{{Peers: []policy.Peer{{Domains: []policy.Domain{"*.example.org", "example.org"}}}, AllPorts: true}},
 	}}
 	pay := in.Attachments[0].Addresses
@@ -107,9 +107,9 @@ func TestListeners(t *testing.T) {
 
 // TestPriorityChangeMatchesGoldenTransaction swaps the order of two policies. New sets are filled before the chain's
 // rules change, and old ones are deleted afterward, so no denied packet passes even if the transaction is split.
-func TestPriorityGolden(t *testing.T) {
-	in := labelled()
-	in.Policies = tiers(t)
+func TestPriorityChangeMatchesGoldenTransaction(t *testing.T) {
+	in := clusterWithNodeLabels()
+	in.Policies = tieredPolicies(t)
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
 	c.ReplaceNamespaces(in.Namespaces)
@@ -120,16 +120,16 @@ func TestPriorityGolden(t *testing.T) {
 	first := in.Policies[1]
 	first.Priority = 30
 	c.PutPolicy(first)
-	golden(t, "transaction/tiers-priority.nft", c.Commit().String())
+	checkGolden(t, "transaction/tiers-priority.nft", c.Commit().String())
 }
 
 // TestRuleAddedKeepsTheOtherSets checks that adding a rule does not rewrite the sets of the existing rules.
 func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
-	in := labelled()
-	in.Policies = tiers(t)
+	in := clusterWithNodeLabels()
+	in.Policies = tieredPolicies(t)
 	before := Compile(in)
 	last := in.Policies[0]
-	last.Egress = isolate(append([]policy.Rule{{Action: policy.Pass, AllPeers: true, Ports: []policy.Port{tcp(443, 443)}}}, *last.Egress...)...)
+	last.Egress = isolate(append([]policy.Rule{{Action: policy.Pass, AllPeers: true, Ports: []policy.Port{tcpPorts(443, 443)}}}, *last.Egress...)...)
 	in.Policies[0] = last
 	tx := ruleset.Diff(before, Compile(in))
 	if len(tx.DeleteElements)+len(tx.DeleteSets)+len(tx.DeleteChains) > 0 {
@@ -143,9 +143,9 @@ func TestRuleAddedKeepsTheOtherSets(t *testing.T) {
 }
 
 // TestRestrainsIsFalseForAcceptSets checks that only elements of Deny and Pass sets are reported as restraining.
-func TestRestrains(t *testing.T) {
-	in := labelled()
-	in.Policies = tiers(t)
+func TestRestrainsIsFalseForAcceptSets(t *testing.T) {
+	in := clusterWithNodeLabels()
+	in.Policies = tieredPolicies(t)
 	restrain, accept := 0, 0
 	for name, s := range Compile(in).Sets {
 		for k := range s.Elements {

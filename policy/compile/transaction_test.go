@@ -8,26 +8,26 @@ import (
 
 // TestPodLifecycleMatchesGoldenTransactions checks the transaction of each step as a pod is attached, its policies
 // change, and it is detached.
-func TestTransactionGolden(t *testing.T) {
-	in := coffee()
+func TestPodLifecycleMatchesGoldenTransactions(t *testing.T) {
+	in := coffeeCluster()
 	pay, veth := in.Pods[1], in.Attachments[0]
-	shop := policy.Peer{OwnNamespace: true, Pods: selector(t, "app=coffeeshop")}
+	shop := policy.Peer{OwnNamespace: true, Pods: mustSelector(t, "app=coffeeshop")}
 	first := policy.Policy{
-		Namespace: "coffee", Name: "first", Subject: selector(t, "role=api"),
-		Ingress: isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcp(80, 80)}}),
+		Namespace: "coffee", Name: "first", Subject: mustSelector(t, "role=api"),
+		Ingress: isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(80, 80)}}),
 	}
 	second := first
-	second.Name, second.Ingress = "second", isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcp(90, 99)}})
+	second.Name, second.Ingress = "second", isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(90, 99)}})
 	changed := first
-	changed.Ingress = isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcp(81, 81)}})
+	changed.Ingress = isolate(policy.Rule{Peers: []policy.Peer{shop}, Ports: []policy.Port{tcpPorts(81, 81)}})
 	c := NewCompiler()
 	c.SetNetwork(in.Network)
 	c.ReplaceNamespaces(in.Namespaces)
 	c.PutPod(in.Pods[0])
 	c.PutPod(pay)
 	steps := []struct {
-		name string
-		do   event
+		name  string
+		event inputEvent
 	}{
 		{"0-start", func(*Compiler) {}},
 		{"1-policy-without-subject", func(c *Compiler) { c.PutPolicy(first) }},
@@ -39,7 +39,7 @@ func TestTransactionGolden(t *testing.T) {
 		{"7-pod-detached", func(c *Compiler) { c.DeleteAttachment(veth.Interface) }},
 	}
 	for _, s := range steps {
-		s.do(c)
-		golden(t, "transaction/"+s.name+".nft", c.Commit().String())
+		s.event(c)
+		checkGolden(t, "transaction/"+s.name+".nft", c.Commit().String())
 	}
 }

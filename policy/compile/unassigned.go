@@ -32,7 +32,7 @@ func (n Network) Unassigned(table ruleset.Ruleset) []netip.Prefix {
 	assigned = mergeRanges(assigned)
 	var out []netip.Prefix
 	for _, r := range mergeRanges(found) {
-		for _, rest := range subtract(r, assigned) {
+		for _, rest := range subtractRanges(r, assigned) {
 			out = append(out, rest.prefixes()...)
 		}
 	}

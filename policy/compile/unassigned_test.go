@@ -17,7 +17,7 @@ func tableWithCIDRs(cidrs []netip.Prefix) ruleset.Ruleset {
 	return c.Ruleset()
 }
 
-func TestUnassignedIsTheDifference(t *testing.T) {
+func TestUnassignedReturnsTableCIDRsMinusNodeCIDRs(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	address := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{255, 255, 255, byte(i)}) }
 	some := func() (out []netip.Prefix) {
@@ -40,7 +40,7 @@ func TestUnassignedIsTheDifference(t *testing.T) {
 	}
 }
 
-func TestUnassignedOfUnusualTables(t *testing.T) {
+func TestUnassignedHandlesFullRangeAndMalformedElements(t *testing.T) {
 	everything := kithtest.Prefixes("0.0.0.0/0", "::/0")
 	if got := (Network{}).Unassigned(tableWithCIDRs(everything)); !slices.Equal(got, everything) {
 		t.Errorf("got %v, want %v", got, everything)

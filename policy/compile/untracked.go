@@ -11,56 +11,56 @@ import (
 // packet from a pod to its own node is evaluated like the first packet of a connection, by its own IPs and ports. One
 // from the node to its pods always passes. For a forwarded one it is unknown whether it is a request or a reply, so it
 // is dropped if a policy selects either pod: see noConnectionChains.
-const untracked = "untracked"
+const chainUntracked = "untracked"
 
 // untrackedSuffix is appended to a chain's name for its variant that evaluates untracked packets.
-const forUntracked = "_untracked"
+const untrackedSuffix = "_untracked"
 
 func untrackedChain() ruleset.Chain {
-	return regular(untracked, untrackedDispatcher().enter())
+	return regularChain(chainUntracked, untrackedDispatcher().entryRules())
 }
 
 // appliesToOwnNode reports whether the chain also evaluates traffic from its pods to their own node, as
 // ClusterNetworkPolicy egress rules do.
-func (ch *chain) meetsNode() bool {
+func (ch *policyChain) appliesToOwnNode() bool {
 	return ch.direction == policy.Egress && ch.tier != policy.NetworkPolicy
 }
 
 // withUntrackedVariant returns the nftables chain for ch and, if it applies to the pod's own node, its variant for
 // untracked packets.
-func (ch *chain) both() []ruleset.Chain {
+func (ch *policyChain) withUntrackedVariant() []ruleset.Chain {
 	c := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: ch.name}, Rules: ch.rules()}
-	if !ch.meetsNode() {
+	if !ch.appliesToOwnNode() {
 		return []ruleset.Chain{c}
 	}
-	ways := map[string]string{}
-	for _, x := range ch.contents {
-		if x.ways != nil {
-			ways[x.ways.ports] = x.ways.untracked
+	untrackedMaps := map[string]string{}
+	for _, x := range ch.groups {
+		if x.dispatch != nil {
+			untrackedMaps[x.dispatch.mapName] = x.dispatch.untrackedMapName
 		}
 	}
-	return []ruleset.Chain{c, withoutConnections(c, ways)}
+	return []ruleset.Chain{c, untrackedVariant(c, untrackedMaps)}
 }
 
 // addUntrackedVariant adds a second verdict map and copies of the dispatch chains for untracked packets.
-func (w *ways) makeUntracked(b *builder, keys []ruleset.Key, values []ruleset.Value) {
+func (w *portDispatch) addUntrackedVariant(b *groupBuilder, keys []ruleset.Key, values []ruleset.Value) {
 	for _, c := range slices.Clone(w.chains) {
-		w.chains = append(w.chains, withoutConnections(c, nil))
+		w.chains = append(w.chains, untrackedVariant(c, nil))
 	}
 	values = slices.Clone(values)
 	for i := range values {
-		values[i].Verdict.Chain += forUntracked
+		values[i].Verdict.Chain += untrackedSuffix
 	}
-	w.untracked = b.compiler.useList(ruleset.ListWays, keys, values)
-	b.lists = append(b.lists, w.untracked)
+	w.untrackedMapName = b.compiler.acquireList(ruleset.ListWays, keys, values)
+	b.lists = append(b.lists, w.untrackedMapName)
 }
 
 // untrackedVariant returns a copy of c that evaluates untracked packets. untrackedMaps gives the replacement for each
 // port dispatch map.
-func withoutConnections(c ruleset.Chain, ways map[string]string) ruleset.Chain {
-	out := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: c.Name + forUntracked}}
+func untrackedVariant(c ruleset.Chain, untrackedMaps map[string]string) ruleset.Chain {
+	out := ruleset.Chain{ChainSpec: ruleset.ChainSpec{Name: c.Name + untrackedSuffix}}
 	for _, r := range c.Rules {
-		if es, ok := withoutConnection(r.Exprs, ways); ok {
+		if es, ok := untrackedExprs(r.Exprs, untrackedMaps); ok {
 			out.Rules = append(out.Rules, ruleset.Rule{Exprs: es, Comment: r.Comment})
 		}
 	}
@@ -70,7 +70,7 @@ func withoutConnections(c ruleset.Chain, ways map[string]string) ruleset.Chain {
 // untrackedExprs rewrites a rule's expressions to use packet fields instead of conntrack fields. It returns false if
 // the rule cannot match the first packet of a connection, because it is for replies, ICMP errors or established
 // connections.
-func withoutConnection(es []ruleset.Expr, ways map[string]string) ([]ruleset.Expr, bool) {
+func untrackedExprs(es []ruleset.Expr, untrackedMaps map[string]string) ([]ruleset.Expr, bool) {
 	var out []ruleset.Expr
 	for _, e := range es {
 		switch x := e.(type) {
@@ -84,11 +84,11 @@ func withoutConnection(es []ruleset.Expr, ways map[string]string) ([]ruleset.Exp
 		case ruleset.Lookup:
 			x.Fields = slices.Clone(x.Fields)
 			for i, f := range x.Fields {
-				x.Fields[i] = ofPacket(f)
+				x.Fields[i] = packetField(f)
 			}
 			e = x
 		case ruleset.VerdictMap:
-			x.Map = ways[x.Map]
+			x.Map = untrackedMaps[x.Map]
 			e = x
 		}
 		out = append(out, e)
@@ -97,7 +97,7 @@ func withoutConnection(es []ruleset.Expr, ways map[string]string) ([]ruleset.Exp
 }
 
 // packetField returns the packet field that corresponds to a conntrack field in the first packet of a connection.
-func ofPacket(f ruleset.Field) ruleset.Field {
+func packetField(f ruleset.Field) ruleset.Field {
 	switch f {
 	case ruleset.OriginalSource:
 		return ruleset.IPSource

@@ -5,7 +5,7 @@ func inAudit() []mutant {
 	return []mutant{
 		{
 			name: "a policy in audit mode isolates", file: "policy/compile/compiler.go",
-			right: "if p.InAudit(c.audits.modes[p.Namespace]) {", wrong: "if p.InAudit(c.audits.modes[p.Namespace]) && false {",
+			right: "if p.InAudit(c.audits.namespaceModes[p.Namespace]) {", wrong: "if p.InAudit(c.audits.namespaceModes[p.Namespace]) && false {",
 			pkg: "./policy/compile", test: "TestAuditedPoliciesAreNotWritten", says: "of them audited",
 		},
 		{
@@ -19,8 +19,8 @@ func inAudit() []mutant {
 			pkg: "./policy", test: "TestInAuditRequiresExactAnnotation",
 		},
 		{
-			name: "a policy lapses only where an agent knows of it", file: "policy/compile/term.go",
-			right: "if len(c.terms.of) == 0 {\n\t\treturn nil\n\t}\n\tvar all []time.Time", wrong: "if true {\n\t\treturn nil\n\t}\n\tvar all []time.Time",
+			name: "a policy lapses only where an agent knows of it", file: "policy/compile/schedule.go",
+			right: "if len(c.schedule.windows) == 0 {\n\t\treturn nil\n\t}\n\tvar all []time.Time", wrong: "if true {\n\t\treturn nil\n\t}\n\tvar all []time.Time",
 			pkg: "./policy/enforce", test: "TestPolicyLapsesWithoutAPI", says: "connections pass: false",
 		},
 		{

@@ -40,18 +40,18 @@ func inConnections() []mutant {
 			pkg: agent, test: "TestGreedyPodTakesNothingFromOthers/IPv4", says: "connections in a table for",
 		},
 		{
-			name: "each packet that nobody answered counts as a connection", file: "policy/compile/static.go", tags: inKernel,
-			right: "call(makers, ruleset.Unconfirmed{}),\n\t\t\tcall(farPorts", wrong: "call(makers, ruleset.State{States: ruleset.StateNew}),\n\t\t\tcall(farPorts",
+			name: "each packet that nobody answered counts as a connection", file: "policy/compile/fixed_chains.go", tags: inKernel,
+			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t\t\tjumpRule(chainFarPorts", wrong: "jumpRule(chainMakers, ruleset.State{States: ruleset.StateNew}),\n\t\t\tjumpRule(chainFarPorts",
 			pkg: agent, test: "TestRatePerPod/IPv4", waits: true, says: "unanswered stream",
 		},
 		{
-			name: "what pods open to their own node has no limit", file: "policy/compile/static.go", tags: inKernel,
-			right: "\t\tcall(makers, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
+			name: "what pods open to their own node has no limit", file: "policy/compile/fixed_chains.go", tags: inKernel,
+			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
 			pkg: agent, test: "TestRatePerPod/IPv4", says: "connections opened",
 		},
 		{
-			name: "who answers pays for what pods open", file: "policy/compile/limits.go", tags: inKernel,
-			right: "\t\tunless(isIn(ruleset.SetCluster4, ruleset.IPSource), notIn(ruleset.IPSource, ruleset.SetMeshes4)),\n", wrong: "",
+			name: "who answers pays for what pods open", file: "policy/compile/rate_limits.go", tags: inKernel,
+			right: "returnIf(inSet(ruleset.SetCluster4, ruleset.IPSource), notInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
 			pkg: agent, test: "TestWhoAnswersPays/IPv4", waits: true, says: "a pod's connection",
 		},
 	}

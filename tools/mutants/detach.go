@@ -2,13 +2,13 @@ package main
 
 // inDetach are faults that deliver a packet which was in flight while its pod's attachment was removed.
 func inDetach() []mutant {
-	const static, ipvs = "policy/compile/static.go", "policy/compile/ipvs.go"
+	const static, ipvs = "policy/compile/fixed_chains.go", "policy/compile/ipvs.go"
 	inFlight := func(name, file, right, wrong, says string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, says: says, pkg: "./policy/nft", test: "TestDetachDropsPacketsInFlight/IPv4", tags: inKernel}
 	}
 	return []mutant{
 		inFlight("a detached pod reaches a pod without policies", ipvs, " dropDetached(),", "", "delivers a reply"),
-		inFlight("an ingress rule admits a detached pod", static, "{dropDetached(), call(", "{call(", "→ pod2"),
+		inFlight("an ingress rule admits a detached pod", static, "{dropDetached(), jumpRule(", "{jumpRule(", "→ pod2"),
 		inFlight("a detached pod reaches its node", static, ", []ruleset.Rule{dropDetached()}", "", "→ router"),
 	}
 }

@@ -2,30 +2,30 @@ package main
 
 // inForgotten let connections hang that the kernel's table has lost, or end others.
 func inForgotten() []mutant {
-	const file, pkg, test = "policy/compile/static.go", "./policy/nft", "TestConnectionsLostByConntrackAreReset/IPv4"
+	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/nft", "TestConnectionsLostByConntrackAreReset/IPv4"
 	return []mutant{
 		{
-			name: "a lost connection hangs", file: "policy/compile/forgotten.go", tags: inKernel,
+			name: "a lost connection hangs", file: "policy/compile/no_connection.go", tags: inKernel,
 			right: "\tif !n.Resets {\n", wrong: "\tif n.Node != \"\" {\n", pkg: pkg, test: test, says: "hangs",
 		},
 		{
 			name: "what is invalid ends a connection", file: file,
-			right: "call(closed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "call(lost, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
+			right: "jumpRule(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "jumpRule(chainLost, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
 			pkg: "./policy/ruleset/sim", test: "TestOnlyTheLostAreReset",
 		},
 		{
 			name: "the node does not hear its own resets", file: file, tags: inKernel,
-			right: `accept(in("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
+			right: `acceptRule(inInterface("lo"), ruleset.State{States: ruleset.StateRelated}, ruleset.ResetFlag{}),`, wrong: "",
 			pkg: pkg, test: test, says: "the node, the",
 		},
 		{
-			name: "no name service from the node's own cache", file: "policy/compile/forgotten.go", tags: inKernel,
-			right: "\t\tto(untracked, ruleset.State{States: ruleset.StateUntracked}),\n", wrong: "",
+			name: "no name service from the node's own cache", file: "policy/compile/no_connection.go", tags: inKernel,
+			right: "gotoRule(chainUntracked, ruleset.State{States: ruleset.StateUntracked}),", wrong: "",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "accept all",
 		},
 		{
 			name: "what is not tracked is not judged", file: "policy/compile/untracked.go", tags: inKernel,
-			right: "untrackedDispatcher().enter()", wrong: "nil",
+			right: "untrackedDispatcher().entryRules()", wrong: "nil",
 			pkg: pkg, test: "TestEgressPolicyAppliesToNodeLocalDNS", says: "deny its address, tier Admin",
 		},
 	}

@@ -32,7 +32,7 @@ func inFlight() []mutant {
 		update("an oversized update is split in place", split, "|| !p.fitsOneCommit(s.activate)", "", "RelabelAllowed"),
 		update("the originals change without a drain", copies, "{true, c.updateOriginals}", "{false, c.updateOriginals}", "NamespaceDenied"),
 		update("the copies are deleted without a drain", copies, "{true, c.deleteCopies}", "{false, c.deleteCopies}", "NamespaceAllowed"),
-		update("each tier reads the identity again", dispatch, "rules = append(rules, call(name))", "rules = append(rules, call(d.identify), call(name))", "RelabelAcrossTiers"),
+		update("each tier reads the identity again", dispatch, "rules = append(rules, jumpRule(name))", "rules = append(rules, jumpRule(d.identifyChain), jumpRule(name))", "RelabelAcrossTiers"),
 		update("old egress rules combine with new ingress rules", "policy/internal/fastpath/fastpath.go",
 			"forward.Rules = []ruleset.Rule{newRule(toPod, egress)}", "", "DenialMovesToEgress"),
 		update("new rules meet an identity from before they were prepared", planner, "drain := u.preparesIdentities && ", "drain := false && ", "RangeToPods"),

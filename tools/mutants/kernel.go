@@ -2,52 +2,52 @@ package main
 
 // inGuard take out a part of the guard that holds whatever the policies are. The kernel shows that it is missed.
 func inGuard() []mutant {
-	const file, pkg = "policy/compile/static.go", "./policy/nft"
+	const file, pkg = "policy/compile/fixed_chains.go", "./policy/nft"
 	return []mutant{
 		{
 			name: "a pod sends under any address", file: file, tags: inKernel,
-			right: "accept(isIn(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "accept(isIn(ruleset.SetOpened, ruleset.InInterface)),",
+			right: "acceptRule(inSet(ruleset.SetPods4, ruleset.InInterface, ruleset.EtherSource, ruleset.IPSource)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv4", says: "another pod's: passes true",
 		},
 		{
 			name: "a pod sends under another MAC", file: file, tags: inKernel,
-			right: "accept(isIn(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetOwn6, ruleset.IP6Source)),",
+			right: "acceptRule(inSet(ruleset.SetPods6, ruleset.InInterface, ruleset.EtherSource, ruleset.IP6Source)),", wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetOwn6, ruleset.IP6Source)),",
 			pkg: pkg, test: "TestPodsCannotSpoofSourceIPOrMAC/IPv6", says: "its own, another MAC: passes true",
 		},
 		{
 			name: "a pod reaches its node's loopback", file: file, tags: inKernel,
-			right: "\t\t\t\tto(fromPod, ruleset.ToLoopback{}, in(veths)),\n", wrong: "",
+			right: "gotoRule(chainFromPod, ruleset.ToLoopback{}, inInterface(veths)),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotReachNodeLoopback", says: "127.0.0.1: arrives true",
 		},
 		{
 			name: "pods show themselves to nodes", file: file, tags: inKernel,
-			right: "\t\trule(isIn(ruleset.SetOwn4, ruleset.IPSource), isIn(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),\n", wrong: "",
+			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), inSet(ruleset.SetNodes4, ruleset.IPDestination), ruleset.Masquerade{}),", wrong: "",
 			pkg: pkg, test: "TestTrafficToNodesIsAlwaysMasqueraded", says: "a node sees 10.244.1.10",
 		},
 		{
 			name: "router advertisements of a pod, under its own address", file: file, tags: inKernel,
-			right: "drop(ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),\n", wrong: "",
+			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6RouterAdvertisement}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 134",
 		},
 		{
 			name: "redirects of a pod", file: file, tags: inKernel,
-			right: "drop(ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),\n", wrong: "",
+			right: "dropRule(ruleset.ICMPType{Protocol: 58, Type: icmp6Redirect}),", wrong: "",
 			pkg: pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 137",
 		},
 		{
 			name: "neighbour messages under another pod's address", file: file, tags: inKernel,
-			right: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
-			wrong: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
+			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
+			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborSolicitation})",
 			pkg:   pkg, test: "TestPodsCannotSendRouterOrSpoofedNDPMessages", says: "ICMPv6 type 135",
 		},
 		{
 			name: "a closed attachment passes what is for it", file: file,
-			right: "regular(toPod, []ruleset.Rule{drop()})", wrong: "regular(toPod, []ruleset.Rule{accept()})",
+			right: "regularChain(chainToPod, []ruleset.Rule{dropRule()})", wrong: "regularChain(chainToPod, []ruleset.Rule{acceptRule()})",
 			pkg: "./policy/ruleset/sim", test: "TestGuards/to_a_closed_veth",
 		},
 		{
 			name: "segments that do not fit the way", file: file, tags: inKernel,
-			right: "\t\t\trule(ruleset.ClampMSS{}),\n", wrong: "",
+			right: "newRule(ruleset.ClampMSS{}),", wrong: "",
 			pkg: pkg, test: "TestMSSIsClampedToRouteMTU/IPv6",
 		},
 	}
@@ -55,36 +55,36 @@ func inGuard() []mutant {
 
 // inErrors let ICMP errors carry what policies deny.
 func inErrors() []mutant {
-	const file, pkg, test = "policy/compile/errors.go", "./policy/nft", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
+	const file, pkg, test = "policy/compile/icmp_errors.go", "./policy/nft", "TestICMPErrorsPassOnlyFromEndpointsOrRouters/IPv4"
 	return []mutant{
 		{
 			name: "a pod's error about any connection", file: file, tags: inKernel,
-			right: "to(podErrors, ruleset.Protocol{Number: protocol}", wrong: "to(errorKinds, ruleset.Protocol{Number: protocol}",
+			right: "gotoRule(chainPodErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
 			pkg: pkg, test: test, says: "a pod to an isolated pod: passes true",
 		},
 		{
 			name: "a stranger's error about a connection in the mesh", file: file,
-			right: "drop(isIn(ruleset.SetCluster4, ruleset.OriginalSource), isIn(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
+			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestErrorsFromAfar",
 		},
 		{
 			name: "a pod's error about no connection", file: file, tags: inKernel,
-			right: "unknown = append(unknown, drop(t))", wrong: "unknown = append(unknown, accept(t))",
+			right: "unknown = append(unknown, dropRule(t))", wrong: "unknown = append(unknown, acceptRule(t))",
 			pkg: pkg, test: test, says: "a pod to one of no policy, of nobody's: passes true",
 		},
 		{
 			name: "an error about a connection that policy has cut", file: file, tags: inKernel,
-			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "accept(t)",
+			right: "ruleset.Rule{Exprs: []ruleset.Expr{t, ruleset.Verdict{Kind: ruleset.Return}}}", wrong: "acceptRule(t)",
 			pkg: pkg, test: "TestICMPErrorsOfDeniedConnectionsAreDropped/IPv4", says: "passes true, want false",
 		},
 		{
-			name: "an error is not asked for its connection's port", file: "policy/compile/rules.go", tags: inKernel,
+			name: "an error is not asked for its connection's port", file: "policy/compile/policy_rules.go", tags: inKernel,
 			right: "{ruleset.Protocol{Number: 1}, ruleset.ConnProtocol, ruleset.ServerPort, true, false},", wrong: "{ruleset.Protocol{Number: 1}, ruleset.L4Proto, ruleset.SourcePort, true, false},",
 			pkg: pkg, test: "TestICMPErrorsOfAllowedConnectionsPass/IPv4",
 		},
 		{
 			name: "a node's error about others' connections", file: file,
-			right: "to(meshErrors, ruleset.Protocol{Number: protocol}", wrong: "to(errorKinds, ruleset.Protocol{Number: protocol}",
+			right: "gotoRule(chainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
 			pkg: "./policy/ruleset/sim", test: "TestErrorsFromAfar",
 		},
 	}
@@ -92,27 +92,27 @@ func inErrors() []mutant {
 
 // inMeshPorts let pods speak where nodes hear each other.
 func inMeshPorts() []mutant {
-	const file, pkg, test = "policy/compile/static.go", "./policy/nft", "TestPodsCannotReachMeshPorts/IPv4"
+	const file, pkg, test = "policy/compile/fixed_chains.go", "./policy/nft", "TestPodsCannotReachMeshPorts/IPv4"
 	const ports = "isIn(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),\n"
 	return []mutant{
 		{
 			name: "pods reach other nodes' mesh ports", file: file, tags: inKernel,
-			right: "\t\t\tcall(farPorts, in(veths), " + ports, wrong: "",
+			right: "jumpRule(chainFarPorts, inInterface(veths), inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to another node, UDP port 7946: arrives true",
 		},
 		{
 			name: "pods reach their node's mesh ports", file: file, tags: inKernel,
-			right: "\t\tcall(ownPorts, in(veths), " + ports, wrong: "",
+			right: "jumpRule(chainOwnPorts, inInterface(veths), inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "pod to its node, UDP port 7946: arrives true",
 		},
 		{
 			name: "a node port leads to the mesh's ports", file: file, tags: inKernel,
-			right: "\t\tcall(ownPorts, ruleset.Translated{}, " + ports, wrong: "",
+			right: "jumpRule(chainOwnPorts, ruleset.Translated{}, inSet(ruleset.SetMeshPorts, ruleset.L4Proto, ruleset.DestinationPort)),", wrong: "",
 			pkg: pkg, test: test, says: "stranger by a node port, UDP port 8001: arrives true",
 		},
 		{
 			name: "remote pods reach the mesh's ports", file: file, tags: inKernel,
-			right: "return call(meshOnly, in(device), ", wrong: `return call(meshOnly, in(device+"x"), `,
+			right: "return jumpRule(chainMeshOnly, inInterface(device),", wrong: `return jumpRule(chainMeshOnly, inInterface(device+"x"),`,
 			pkg: pkg, test: test, says: "remote pod, UDP port 7947: arrives true",
 		},
 	}
@@ -120,56 +120,56 @@ func inMeshPorts() []mutant {
 
 // inBorders let pods' packets in or out beside the mesh.
 func inBorders() []mutant {
-	const file, pkg = "policy/compile/static.go", "./policy/nft"
+	const file, pkg = "policy/compile/fixed_chains.go", "./policy/nft"
 	return []mutant{
 		{
 			name: "packets in clear from the underlay", file: file,
-			right: "\t\t\t\tdrop(isIn(ruleset.SetCluster4, ruleset.IPSource)),\n", wrong: "",
+			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuards/pod_in_clear_to_the_node",
 		},
 		{
 			name: "packets in clear from the underlay, IPv6", file: file,
-			right: "\t\t\t\tdrop(isIn(ruleset.SetCluster6, ruleset.IP6Source)),\n", wrong: "",
+			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestGuards/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
 			name: "packets in clear to the underlay, IPv6", file: file, tags: inKernel,
-			right: "\t\t\t\tdrop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),\n", wrong: "",
+			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),", wrong: "",
 			pkg: pkg, test: "TestPodAddressesNeverOnTheUnderlay/IPv6", says: "packet to a remote pod left by the underlay",
 		},
 		{
 			name: "packets in clear while the mesh has no route", file: file, tags: inKernel,
-			right: "drop(isIn(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdrop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdrop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: replays, test: "TestNothingLeavesInClear/route_deleted", says: "with pod addresses on the cable",
 		},
 		{
 			name: "packets without translation leave the cluster", file: file, tags: inKernel,
-			right: "\t\t\t\tdrop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),\n", wrong: "",
+			right: "dropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestPacketsToDeletedNodeDoNotLeakToUnderlay/IPv4", says: "a packet of the connection left by the underlay",
 		},
 		{
 			name: "the underlay delivers to pods", file: file, tags: inKernel,
-			right: "\t\t\t\tdrop(isIn(ruleset.SetCluster4, ruleset.IPDestination), notIn(ruleset.IPSource, ruleset.SetNoMasq4)),\n", wrong: "",
+			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination), notInSet(ruleset.IPSource, ruleset.SetNoMasq4)),", wrong: "",
 			pkg: pkg, test: "TestUnderlayDoesNotReachPods/IPv4", says: "a stranger: reaches a pod true",
 		},
 		{
 			name: "a node port launders a pod's address", file: file, tags: inKernel,
-			right: "rule(isIn(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", wrong: "accept(isIn(ruleset.SetOwn4, ruleset.IPSource))",
+			right: "newRule(inSet(ruleset.SetOwn4, ruleset.IPSource), ruleset.KeepSource{Field: ruleset.IPSource})", wrong: "acceptRule(inSet(ruleset.SetOwn4, ruleset.IPSource))",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "a pod is seen as",
 		},
 		{
 			name: "a node port launders a pod's address, by the order of registration", file: file, tags: inKernel,
-			right: "prioritySourceNAT  = 99", wrong: "prioritySourceNAT  = 100",
+			right: "prioritySourceNAT    = 99", wrong: "prioritySourceNAT  = 100",
 			pkg: pkg, test: "TestPodSourceIPSurvivesNodePort/IPv4", says: "first: a pod is seen as",
 		},
 		{
 			name: "a process of the node speaks as another node", file: file, tags: inKernel,
-			right: "accept(in(\"lo\"), isIn(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\taccept(in(\"lo\"), isIn(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: "accept(in(\"lo\")),",
+			right: "acceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh4, ruleset.IPSource)),\n\t\t\t\tacceptRule(inInterface(\"lo\"), inSet(ruleset.SetMesh6, ruleset.IP6Source)),", wrong: `acceptRule(inInterface("lo")),`,
 			pkg: pkg, test: "TestNodeCannotSpoofSourcesOverLoopback", says: "as another node's: arrives true",
 		},
 		{
 			name: "the mesh leads through this node to others", file: file, tags: inKernel,
-			right: "accept(isIn(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdrop(),", wrong: "accept(isIn(ruleset.SetOwn6, ruleset.IP6Destination)),",
+			right: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),\n\t\t\tdropRule(),", wrong: "acceptRule(inSet(ruleset.SetOwn6, ruleset.IP6Destination)),",
 			pkg: pkg, test: "TestTunnelReachesOnlyLocalPodsAndMeshIP", says: "the node's address: reached true",
 		},
 	}

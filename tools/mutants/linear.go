@@ -5,39 +5,39 @@ func inLists() []mutant {
 	const pkg = "./policy/compile"
 	return []mutant{
 		{
-			name: "each network with each port", file: "policy/compile/class.go",
-			right: "len(g.ports) > few || g.size > maxBoxes || len(boxes)+g.size > maxAllBoxes", wrong: "false",
-			pkg: pkg, test: "TestPolicyCostsItsSum", says: "networks and ports",
+			name: "each network with each port", file: "policy/compile/port_classes.go",
+			right: "len(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedPerClass || len(boxes)+g.expandedSize > maxExpandedPerGroup", wrong: "false",
+			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", says: "networks and ports",
 		},
 		{
-			name: "each identity with each port", file: "policy/compile/class.go",
-			right: "len(wide) == 0 && len(single) <= few", wrong: "len(wide) == 0",
-			pkg: pkg, test: "TestPolicyCostsItsSum", says: "identities and ports",
+			name: "each identity with each port", file: "policy/compile/port_classes.go",
+			right: "len(wide) == 0 && len(single) <= maxExpandedPorts", wrong: "len(wide) == 0",
+			pkg: pkg, test: "TestElementCountIsLinearInPeersAndPorts", says: "identities and ports",
 		},
 		{
-			name: "a block has nodes in it that it excepts", file: "policy/compile/addr.go",
+			name: "a block has nodes in it that it excepts", file: "policy/compile/ip_ranges.go",
 			right: "case contained && !covered:", wrong: "case contained && !covered && false:",
-			pkg: pkg, test: "TestBlockRanges/everything",
+			pkg: pkg, test: "TestBlockRangesApplyExceptionsAndMeshIPs/everything",
 		},
 		{
-			name: "two lists with one hash", file: "policy/compile/list.go",
+			name: "two lists with one hash", file: "policy/compile/shared_lists.go",
 			right: "slices.Equal(c.lists[name].keys, keys)", wrong: "slices.Equal(keys, keys)",
-			pkg: pkg, test: "TestHashesMayMeet",
+			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
-			name: "two chains with one hash", file: "policy/compile/chain.go",
-			right: "known == nil || known.text() == text", wrong: "true",
-			pkg: pkg, test: "TestHashesMayMeet",
+			name: "two chains with one hash", file: "policy/compile/policy_chains.go",
+			right: "known == nil || known.canonicalText() == text", wrong: "true",
+			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
-			name: "two classes of ports with one hash", file: "policy/compile/class.go",
-			right: "taken := b.sets[set]; !taken {", wrong: "taken := b.sets[set]; !taken || taken {",
-			pkg: pkg, test: "TestHashesMayMeet",
+			name: "two classes of ports with one hash", file: "policy/compile/port_classes.go",
+			right: "taken := b.setSuffixes[set]; !taken {", wrong: "taken := b.setSuffixes[set]; !taken || taken {",
+			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 		{
-			name: "two runs of rules with one hash", file: "policy/compile/content.go",
-			right: "x.prefix == prefix && x.text != text", wrong: "x.prefix == prefix && x.text != text && false",
-			pkg: pkg, test: "TestHashesMayMeet",
+			name: "two runs of rules with one hash", file: "policy/compile/rule_groups.go",
+			right: "x.setPrefix == prefix && x.prefixText != text", wrong: "x.setPrefix == prefix && x.prefixText != text && false",
+			pkg: pkg, test: "TestHashCollisionsDoNotChangeRules",
 		},
 	}
 }
@@ -46,12 +46,12 @@ func inLists() []mutant {
 func inOrderAndBound() []mutant {
 	return []mutant{
 		{
-			name: "all classes one after the other", file: "policy/compile/ways.go",
-			right: "if len(b.classes) > maxClasses {", wrong: "if false {",
-			pkg: "./policy/compile", test: "TestPolicyCostsItsSum", says: "a class for each: chain",
+			name: "all classes one after the other", file: "policy/compile/port_dispatch.go",
+			right: "if len(b.classes) > maxSequentialClasses {", wrong: "if false {",
+			pkg: "./policy/compile", test: "TestElementCountIsLinearInPeersAndPorts", says: "a class for each: chain",
 		},
 		{
-			name: "what passes to the next tier comes back", file: "policy/compile/ways.go",
+			name: "what passes to the next tier comes back", file: "policy/compile/port_dispatch.go",
 			right: "if !ok || b.action == policy.Pass {", wrong: "if !ok || false && b.action == policy.Pass {",
 			pkg: "./policy/ruleset/sim", test: "TestManyRulesOfPorts",
 		},

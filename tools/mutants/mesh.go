@@ -253,7 +253,7 @@ func inEngine() []mutant {
 			pkg: "./overlay/engine", test: "TestGuardRunsBeforePlanIsApplied",
 		},
 		{
-			name: "pods of a Node that is gone are outsiders", file: "policy/compile/static.go",
+			name: "pods of a Node that is gone are outsiders", file: "policy/compile/fixed_chains.go",
 			right: "slices.Concat(c.network.Vacated, nodes)", wrong: "slices.Concat(nodes)",
 			pkg: "./policy/ruleset/sim", test: "TestNodeThatIsGone",
 		},

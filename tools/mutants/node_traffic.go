@@ -19,22 +19,20 @@ func inNodeTraffic() []mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./overlay", test: test}
 	}
 	return []mutant{
-		kernel("node traffic has no guard", guard, "Priority: priorityNodeGuard}, toPeer(nodeLeaving))", "Priority: priorityNodeGuard}, nil)", foreignRule),
-		kernel("the guard misses a VPN's source address", guard, "drop(ruleset.Mark(rerouted)), ", "", foreignRule),
+		kernel("node traffic has no guard", guard, "Priority: priorityNodeGuard}, toPeer(chainNodeLeaving))", "Priority: priorityNodeGuard}, nil)", foreignRule),
+		kernel("the guard misses a VPN's source address", guard, "dropRule(ruleset.Mark(rerouted)),", "", foreignRule),
 		waiting("a foreign rule stays ahead of Kith's", routing, "r.Priority-shift", "r.Priority-0*shift", foreignRule),
 		kernel("a rule that captures node traffic is not reported", "overlay/wireguard/node_routes.go", "|| !preceded(rules)", "|| preceded(rules)", foreignRule),
-		waiting("a reply to a rebooted node enters the tunnel", replies, "rule(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),", "", rebooted),
+		waiting("a reply to a rebooted node enters the tunnel", replies, "newRule(opened, ruleset.SYNACK{}, ruleset.AddConnLabel{Bit: labelClearReply}),", "", rebooted),
 		waiting("strict rp_filter drops a rebooted node", "overlay/wireguard/node_routes.go", `"src_valid_mark"), "1")`, `"src_valid_mark"), "0")`, rebooted),
-		kernel("replies stay unencrypted after the agent starts", replies, "		leave(tunneled),\n", "", rebooted),
-		kernel("cleartext from a peer is not counted", replies, "[]ruleset.Rule{rule(ruleset.Counter{})},", "nil,", rebooted),
+		kernel("replies stay unencrypted after the agent starts", replies, "returnRule(tunneled),", "", rebooted),
+		kernel("cleartext from a peer is not counted", replies, "[]ruleset.Rule{newRule(ruleset.Counter{})},", "nil,", rebooted),
 		waiting("a reply from a floating address enters the tunnel", replies, "toOtherAddress = []ruleset.Rule{label(labelClearReply)}", "toOtherAddress = nil",
 			"TestUnreportedAddressesAreReachable"),
-		waiting("a forged SYN diverts an open connection", replies, "rule(opened, ruleset.SYNACK{}, ", "rule(opened, ", forged),
-		waiting("a forged datagram diverts a local client", replies, "ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),\n"+
-			"				x.portRange(ruleset.DestinationPort, 1, firstEphemeralPort-1,", "ruleset.SourcePort, 1, math.MaxUint16, identity.UDP),\n"+
-			"				x.portRange(ruleset.DestinationPort, 1, math.MaxUint16,", forged),
-		kernel("a privileged source port becomes unprivileged", "policy/compile/exceptions.go", "privileged, protocol, withPrivilegedPort), ",
-			"privileged, protocol, withPort), rule(out(device), toNode, privileged, protocol, withPrivilegedPort), ", "TestPrivilegedSourcePortStaysPrivileged"),
+		waiting("a forged SYN diverts an open connection", replies, "newRule(opened, ruleset.SYNACK{},", "newRule(opened,", forged),
+		waiting("a forged datagram diverts a local client", replies, "ruleset.SourcePort, firstEphemeralPort, math.MaxUint16, identity.UDP),\n\t\t\t\tx.matchPortRange(ruleset.DestinationPort, 1, firstEphemeralPort-1,", "ruleset.SourcePort, 1, math.MaxUint16, identity.UDP),\n\t\t\t\tx.matchPortRange(ruleset.DestinationPort, 1, math.MaxUint16,", forged),
+		kernel("a privileged source port becomes unprivileged", "policy/compile/exceptions.go", "privileged, protocol, withPrivilegedPort),",
+			"privileged, protocol, withPort), newRule(outInterface(device), toNode, privileged, protocol, withPrivilegedPort),", "TestPrivilegedSourcePortStaysPrivileged"),
 		unit("a rebooted node routes its API traffic into a closed tunnel", "overlay/node_traffic.go", "if c.routing.TunnelClosed && ", "if false && ",
 			"TestClosedTunnelDefersOnlyTheFirstNodeRoutes"),
 		unit("a closed tunnel removes node routes", "overlay/node_traffic.go", " && !c.routing.Current.routesNodeTraffic()", "", "TestClosedTunnelDefersOnlyTheFirstNodeRoutes"),

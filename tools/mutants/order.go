@@ -37,37 +37,37 @@ func inStakes() []mutant {
 	const pkg = enforcing
 	return []mutant{
 		{
-			name: "a peer's new labels wait for nobody", file: "policy/compile/stake.go",
+			name: "a peer's new labels wait for nobody", file: "policy/compile/label_changes.go",
 			right: "add(now, before, policy.Deny)", wrong: "add(before, now, policy.Deny)",
 			pkg: pkg, test: "TestPeersDoNotOvertakePolicies",
 		},
 		{
-			name: "a peer that is denied no longer waits for nobody", file: "policy/compile/stake.go",
+			name: "a peer that is denied no longer waits for nobody", file: "policy/compile/label_changes.go",
 			right: "add(before, now, policy.Accept)", wrong: "add(now, before, policy.Accept)",
 			pkg: "./policy/ruleset/sim", test: "TestWhoIsDeniedNoLongerIsAtStake",
 		},
 		{
-			name: "a subject's new labels wait for nobody", file: "policy/compile/stake.go",
+			name: "a subject's new labels wait for nobody", file: "policy/compile/label_changes.go",
 			right: "if len(before) == 0 {\n\t\treturn false", wrong: "if true {\n\t\treturn false",
 			pkg: pkg, test: "TestLabelsDoNotOvertakePolicies",
 		},
 		{
-			name: "a policy more never allows more", file: "policy/compile/stake.go",
-			right: "!already && c.mayAllow(c.policies[n], before)", wrong: "!already && false && c.mayAllow(c.policies[n], before)",
-			pkg: "./policy/compile", test: "TestOnePolicyMore",
+			name: "a policy more never allows more", file: "policy/compile/label_changes.go",
+			right: "!already && c.mayAllowMore(c.policies[n], before)", wrong: "!already && false && c.mayAllowMore(c.policies[n], before)",
+			pkg: "./policy/compile", test: "TestPodStakeReportsOnlyPoliciesThatCanWidenAccess",
 		},
 		{
-			name: "other named ports allow no more", file: "policy/compile/stake.go",
+			name: "other named ports allow no more", file: "policy/compile/label_changes.go",
 			right: "if was != nil && is != nil && !slices.Equal(was.NamedPorts(), is.NamedPorts()) {", wrong: "if false {",
 			pkg: "./policy/ruleset/sim", test: "TestNamedPortsAreAtStake",
 		},
 		{
-			name: "who becomes known has nothing at stake", file: "policy/compile/stake.go",
-			right: "maps.Copy(concerned, c.denying())", wrong: "_ = c.denying()",
+			name: "who becomes known has nothing at stake", file: "policy/compile/label_changes.go",
+			right: "maps.Copy(affected, c.chainsDenyingUnknownPods())", wrong: "_ = c.chainsDenyingUnknownPods()",
 			pkg: "./policy/ruleset/sim", test: "TestNothingIsAtStake",
 		},
 		{
-			name: "a namespace's new labels wait for nobody", file: "policy/compile/stake.go",
+			name: "a namespace's new labels wait for nobody", file: "policy/compile/label_changes.go",
 			right: "len(c.chains) > 0", wrong: "false",
 			pkg: "./policy/ruleset/sim", test: "TestNothingIsAtStake",
 		},

@@ -29,8 +29,8 @@ func inPolicy() []mutant {
 			pkg: replays, test: "TestEmptyListIsNotAllowAll",
 		},
 		{
-			name: "CVE-2023-39347, pod labels forge a namespace", file: "policy/compile/peers.go",
-			right: "selects(s.namespaces, id.NamespaceLabels())", wrong: "(selects(s.namespaces, id.NamespaceLabels()) || selects(s.namespaces, id.Labels()))",
+			name: "CVE-2023-39347, pod labels forge a namespace", file: "policy/compile/peer_index.go",
+			right: "selectorMatches(s.namespaceSelector, id.NamespaceLabels())", wrong: "(selectorMatches(s.namespaceSelector, id.NamespaceLabels()) || selectorMatches(s.namespaceSelector, id.Labels()))",
 			pkg: replays, test: "TestPodLabelsForgeNoNamespace",
 		},
 		{
@@ -54,7 +54,7 @@ func inPolicy() []mutant {
 			pkg: replays, test: "TestPrioritiesDoNotWrapRound",
 		},
 		{
-			name: "merged rules", file: "policy/compile/content.go",
+			name: "merged rules", file: "policy/compile/rule_groups.go",
 			right: "strings.Join(slices.Compact(names), \"\\n\\n\")", wrong: "\"\"",
 			pkg: replays, test: "TestRulesAreNotMerged",
 		},
@@ -69,50 +69,50 @@ func inPolicy() []mutant {
 func inGuards() []mutant {
 	return []mutant{
 		{
-			name: "CVE-2022-0567, one side's egress undoes another's ingress", file: "policy/compile/static.go",
-			right: "priorityIngress}, []ruleset.Rule{\n", wrong: "priorityIngress}, []ruleset.Rule{\naccept(isIn(ruleset.SetSubjects4, ruleset.OriginalSource)),\n",
+			name: "CVE-2022-0567, one side's egress undoes another's ingress", file: "policy/compile/fixed_chains.go",
+			right: "priorityIngress}, []ruleset.Rule{", wrong: "priorityIngress}, []ruleset.Rule{\nacceptRule(inSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
 			pkg: replays, test: "TestOneEndsYesIsNotTheOthers",
 		},
 		{
 			name: "same-node path not enforced", file: "policy/compile/ipvs.go",
-			right: "append(ingressDispatcher().enter(), ",
-			wrong: "append([]ruleset.Rule{call(ingressDispatcher().chain, in(Devices[0]))}, ",
+			right: "append(ingressDispatcher().entryRules(),",
+			wrong: "append([]ruleset.Rule{jumpRule(ingressDispatcher().chainName, inInterface(Devices[0]))},",
 			pkg:   replays, test: "TestSameNodeIsNoWayRound",
 		},
 		{
-			name: "ICMP bypass", file: "policy/compile/static.go",
-			right: "call(errors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\tto", wrong: "accept(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\tto",
+			name: "ICMP bypass", file: "policy/compile/fixed_chains.go",
+			right: "jumpRule(chainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\tgotoRule", wrong: "acceptRule(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\tgotoRule",
 			pkg: replays, test: "TestICMPIsNoWayRound",
 		},
 		{
-			name: "open connections are let be", file: "policy/compile/static.go",
-			right: "to(senders, ruleset.State{States: ruleset.StateEstablished}),", wrong: "accept(ruleset.State{States: ruleset.StateEstablished}),",
+			name: "open connections are let be", file: "policy/compile/fixed_chains.go",
+			right: "gotoRule(chainSenders, ruleset.State{States: ruleset.StateEstablished}),", wrong: "acceptRule(ruleset.State{States: ruleset.StateEstablished}),",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
-			name: "CVE-2025-32793, an ending pod's packets in clear", file: "policy/compile/static.go",
-			right: "drop(isIn(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdrop(isIn(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdrop(isIn(ruleset.SetOwn4, ruleset.IPSource), notIn(ruleset.IPDestination, ruleset.SetNoMasq4)),",
+			name: "CVE-2025-32793, an ending pod's packets in clear", file: "policy/compile/fixed_chains.go",
+			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
 			wrong: "", pkg: replays, test: "TestEndingPodSendsNothingInClear",
 		},
 		{
 			name: "who is under two tiers is asked only by the last", file: "policy/compile/dispatch.go",
-			right: "rules = append(rules, call(name))", wrong: "rules = append(rules[:1], call(name))",
+			right: "rules = append(rules, jumpRule(name))", wrong: "rules = append(rules[:1], jumpRule(name))",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
-			name: "an attachment opens between two chains", file: "policy/compile/static.go",
-			right: "\t\t\tdrop(out(veths)),\n", wrong: "",
+			name: "an attachment opens between two chains", file: "policy/compile/fixed_chains.go",
+			right: "dropRule(outInterface(veths)),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestOpeningIsOneStep",
 		},
 		{
-			name: "CVE-2020-10749, router advertisements of a pod", file: "policy/compile/static.go",
-			right: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
-			wrong: "accept(isIn(ruleset.SetOpened, ruleset.InInterface), isIn(ruleset.SetLinkLocal, ruleset.IP6Source)),",
+			name: "CVE-2020-10749, router advertisements of a pod", file: "policy/compile/fixed_chains.go",
+			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
+			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
 			pkg:   "./policy/ruleset/sim", test: "TestGuards",
 		},
 		{
-			name: "a full set of open connections denies what DNS answered", file: "policy/compile/domain.go",
-			right: "x.act(slices.Concat([]ruleset.Expr{answered}, p)...))", wrong: "x.act(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{again})...))",
+			name: "a full set of open connections denies what DNS answered", file: "policy/compile/fqdn_rules.go",
+			right: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))", wrong: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...))",
 			pkg: "./policy/ruleset/sim", test: "TestFullSetDeniesNothing",
 		},
 	}

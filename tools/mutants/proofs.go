@@ -2,16 +2,16 @@ package main
 
 // inProofs let forged ICMP errors cut the tunnel's packets although larger ones arrive.
 func inProofs() []mutant {
-	const frame, nft = "policy/compile/static.go", "./policy/nft"
+	const frame, nft = "policy/compile/fixed_chains.go", "./policy/nft"
 	return []mutant{
 		{
 			name: "the kernel hears of IPv4 sizes below what is proved", file: frame, tags: inKernel,
-			right: "\t\tcall(ruleset.MapProved4, ruleset.FragmentationNeeded{}),\n", wrong: "",
+			right: "jumpRule(ruleset.MapProved4, ruleset.FragmentationNeeded{}),", wrong: "",
 			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4", says: "1500 bytes are proved: of",
 		},
 		{
 			name: "the kernel hears of IPv6 sizes below what is proved", file: frame, tags: inKernel,
-			right: "\t\tcall(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),\n", wrong: "",
+			right: "jumpRule(ruleset.MapProved6, ruleset.ICMPType{Protocol: 58, Type: icmp6TooBig}),", wrong: "",
 			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv6", says: "1500 bytes are proved: of",
 		},
 		{
@@ -20,18 +20,18 @@ func inProofs() []mutant {
 			pkg: nft, test: "TestTooBigBelowConfirmedMTUIsIgnored/IPv4",
 		},
 		{
-			name: "what is proved no more keeps errors away", file: "policy/compile/proved.go",
-			right: "\t\t\tc.want.deleteSet(name)\n", wrong: "",
-			pkg: "./policy/compile", test: "TestProvedIsTheLast",
+			name: "what is proved no more keeps errors away", file: "policy/compile/path_mtu.go",
+			right: "c.desired.deleteSet(name)", wrong: "",
+			pkg: "./policy/compile", test: "TestSetProvedReplacesEarlierPathMTUs",
 		},
 		{
 			name: "routers cut probes of the kernel's WireGuard", file: frame,
-			right: "\t\t\trule(isIn(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),\n", wrong: "",
-			pkg: "./policy/compile", test: "TestCompileGolden", says: "frag-off set", // not every kernel shows it
+			right: "newRule(inSet(ruleset.SetTunnels, ruleset.L4Proto, ruleset.SourcePort), ruleset.KeepWhole{}),", wrong: "",
+			pkg: "./policy/compile", test: "TestNetworkPoliciesMatchGoldenRulesets", says: "frag-off set", // not every kernel shows it
 		},
 		{
-			name: "a probe that came in pieces proves its size", file: "policy/compile/proved.go", tags: inKernel,
-			right: "Priority: priorityPieces", wrong: "Priority: priorityRaw",
+			name: "a probe that came in pieces proves its size", file: "policy/compile/path_mtu.go", tags: inKernel,
+			right: "Priority: priorityBeforeDefrag", wrong: "Priority: priorityRaw",
 			pkg: nft, test: "TestFragmentedProbesAreDropped", says: "a probe in pieces arrives",
 		},
 	}

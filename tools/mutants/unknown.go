@@ -5,27 +5,27 @@ func inUnknown() []mutant {
 	return []mutant{
 		{
 			name: "what is not known is nobody", file: "policy/compile/dispatch.go",
-			right: "notIn(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "notIn(four, ruleset.SetNodes4)",
+			right: "notInSet(four, ruleset.SetNodes4), ruleset.PriorityUnknown{}", wrong: "notInSet(four, ruleset.SetNodes4)",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
 			name: "what no rule names is not known", file: "policy/compile/recompute.go",
-			right: "(c.namesAll || c.names[id] != nil)", wrong: "c.names[id] != nil",
+			right: "(c.mapsAllPods || c.identityRefs[id] != nil)", wrong: "c.identityRefs[id] != nil",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
 			name: "nodes are not known", file: "policy/compile/dispatch.go",
-			right: "notIn(four, ruleset.SetNodes4), ", wrong: "",
+			right: "notInSet(four, ruleset.SetNodes4),", wrong: "",
 			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
 		},
 		{
-			name: "an unknown pod has no named ports", file: "policy/compile/class.go",
-			right: "b.action == policy.Deny && !r.all && len(rule.names) > 0", wrong: "b.action == policy.Deny && false",
+			name: "an unknown pod has no named ports", file: "policy/compile/port_classes.go",
+			right: "b.action == policy.Deny && !r.all && len(rule.portNames) > 0", wrong: "b.action == policy.Deny && false",
 			pkg: "./policy/ruleset/sim", test: "TestUnknownPodHasNamedPorts",
 		},
 		{
-			name: "what a Node object alone names is accepted", file: "policy/compile/addr.go",
-			right: "slices.Concat(n.KnownBy(by), n.Mesh)", wrong: "slices.Concat(n.KnownBy(policy.Deny), n.Mesh)",
+			name: "what a Node object alone names is accepted", file: "policy/compile/ip_ranges.go",
+			right: "slices.Concat(n.KnownBy(action), n.Mesh)", wrong: "slices.Concat(n.KnownBy(policy.Deny), n.Mesh)",
 			pkg: "./policy/ruleset/sim", test: "TestStatedAddressesOpenNothing",
 		},
 		{

@@ -1,0 +1,43 @@
+package compile
+
+import (
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/random"
+)
+
+// TestPartGivesSameVerdictAsWholeCluster checks that policy.Decide gives the same result for Part of any two pod IPs as
+// for the complete cluster.
+func TestPartGivesSameVerdictAsWholeCluster(t *testing.T) {
+	denied := 0
+	for seed := range uint64(60) {
+		r := random.New(seed)
+		cluster := random.Cluster(r)
+		cluster.Answers = nil
+		c := CompilerOf(Input{
+			Pods: cluster.Pods, Namespaces: cluster.Namespaces, Policies: cluster.Policies, Network: Network{Node: "node1", Nodes: cluster.Nodes},
+		})
+		for _, from := range cluster.Pods {
+			for _, to := range cluster.Pods {
+				if len(from.Addresses)*len(to.Addresses) == 0 || from.Addresses[0].Is4() != to.Addresses[0].Is4() {
+					continue
+				}
+				f := policy.Flow{Source: from.Addresses[0], Destination: to.Addresses[0], Protocol: identity.TCP, Port: 80}
+				want := policy.Decide(cluster, f)
+				if d := cmp.Diff(want, policy.Decide(c.Part(f.Source, f.Destination), f)); d != "" {
+					t.Fatalf("seed %d, %+v (-whole +part):\n%s", seed, f, d)
+				}
+				if !want.Allowed {
+					denied++
+				}
+			}
+		}
+	}
+	if denied < 100 {
+		t.Errorf("only %d flows are denied", denied)
+	}
+}

@@ -1,0 +1,48 @@
+package compile
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/policy/internal/fastpath"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// fastPathChains returns the fast path in its suspended state, so that every packet is evaluated until the enforcer
+// resumes it.
+func fastPathChains() []ruleset.Chain {
+	return fastpath.Mask(0).Chains(fastpath.Suspended)
+}
+
+// canUseFastPath reports whether a pod's verdicts change only when the table does. Verdicts of scheduled policies
+// change with the clock. Verdicts of FQDN rules change with DNS responses, and each packet must renew its connection's
+// element (see domainRule).
+func (a *attachmentState) canUseFastPath() bool {
+	return len(a.switchovers) == 0 && len(a.domains()) == 0
+}
+
+// recomputePerPacket fills the sets of pod IPs that must not use the fast path. It runs after the chains are rebuilt,
+// because their domains may have changed.
+func (c *Compiler) recomputePerPacket() {
+	var addresses []netip.Addr
+	if len(c.domainRefs)+len(c.schedule.windows) > 0 {
+		for _, a := range c.attachments {
+			if !a.canUseFastPath() {
+				addresses = append(addresses, a.Addresses...)
+			}
+		}
+	}
+	c.fillAddressSets(ruleset.SetPerPacket4, ruleset.SetPerPacket6, addresses)
+}
+
+// Steady returns the interfaces of the pods whose connections may use the fast path, sorted.
+func (c *Compiler) Steady() []string {
+	var all []string
+	for name, a := range c.attachments {
+		if len(a.elements) > 0 && a.canUseFastPath() {
+			all = append(all, name)
+		}
+	}
+	slices.Sort(all)
+	return all
+}

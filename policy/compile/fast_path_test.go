@@ -1,0 +1,38 @@
+package compile
+
+import (
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// TestSteadyExcludesScheduledAndFQDNPolicies checks that pods with scheduled policies or FQDN rules do not use the fast
+// path. The last pod is in another namespace than the policy, so it always does.
+func TestSteadyExcludesScheduledAndFQDNPolicies(t *testing.T) {
+	in := coffeeCluster()
+	var all []string
+	for _, a := range in.Attachments {
+		all = append(all, a.Interface)
+	}
+	domain := policy.Rules{{Peers: []policy.Peer{{Domains: []policy.Domain{"api.example"}}}, AllPorts: true}}
+	for name, c := range map[string]struct {
+		policy policy.Policy
+		want   []string
+	}{
+		"a plain policy":          {policy.Policy{Ingress: &policy.Rules{}, Egress: &policy.Rules{}}, all},
+		"one with a term":         {policy.Policy{Ingress: &policy.Rules{}, Term: policy.Term{Until: time.Unix(1_800_000_000, 0)}}, all[1:]},
+		"one that names a domain": {policy.Policy{Egress: &domain}, all[1:]},
+	} {
+		c.policy.Namespace, c.policy.Name, c.policy.Subject = "coffee", "one", labels.Everything()
+		in.Policies = []policy.Policy{c.policy}
+		compiler := CompilerOf(in)
+		compiler.Commit()
+		if d := cmp.Diff(c.want, compiler.Steady()); d != "" {
+			t.Errorf("%s (-want +got):\n%s", name, d)
+		}
+	}
+}

@@ -1,0 +1,238 @@
+package compile
+
+import (
+	"net/netip"
+	"slices"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// addrRange is an inclusive range of IP addresses of one family.
+type addrRange struct{ from, to netip.Addr }
+
+func prefixRange(p netip.Prefix) addrRange {
+	p = p.Masked()
+	b := p.Addr().AsSlice()
+	for i := p.Bits(); i < len(b)*8; i++ {
+		b[i/8] |= 0x80 >> (i % 8)
+	}
+	to, _ := netip.AddrFromSlice(b)
+	return addrRange{p.Addr(), to}
+}
+
+// keyPart returns the range as one field of an nftables set key.
+func (r addrRange) keyPart() ruleset.Part { return ruleset.RangePart(r.from, r.to) }
+
+func (r addrRange) contains(a netip.Addr) bool {
+	return a.BitLen() == r.from.BitLen() && r.from.Compare(a) <= 0 && a.Compare(r.to) <= 0
+}
+
+// rangesContain reports whether any of the ranges, which must be sorted and disjoint, contains a.
+func rangesContain(rs []addrRange, a netip.Addr) bool {
+	i, found := slices.BinarySearchFunc(rs, a, func(r addrRange, a netip.Addr) int { return r.from.Compare(a) })
+	return found || i > 0 && rs[i-1].contains(a)
+}
+
+// mergeRanges sorts rs in place and merges overlapping and adjacent ranges. The kernel rejects overlapping intervals.
+func mergeRanges(rs []addrRange) []addrRange {
+	slices.SortFunc(rs, func(a, b addrRange) int { return a.from.Compare(b.from) })
+	var out []addrRange
+	for _, r := range rs {
+		if n := len(out); n > 0 && overlapsOrAdjoins(out[n-1], r) {
+			if out[n-1].to.Less(r.to) {
+				out[n-1].to = r.to
+			}
+			continue
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+// overlapsOrAdjoins reports whether b starts within a or directly after it. b must not start before a.
+func overlapsOrAdjoins(a, b addrRange) bool {
+	if a.to.BitLen() != b.from.BitLen() {
+		return false
+	}
+	next := a.to.Next()
+	return !next.IsValid() || b.from.Compare(next) <= 0
+}
+
+// subtractRanges returns the parts of r that are in none of the holes.
+func subtractRanges(r addrRange, holes []addrRange) []addrRange {
+	var out []addrRange
+	for _, h := range mergeRanges(holes) {
+		if h.from.BitLen() != r.from.BitLen() || h.to.Less(r.from) || r.to.Less(h.from) {
+			continue
+		}
+		if r.from.Less(h.from) {
+			out = append(out, addrRange{r.from, h.from.Prev()})
+		}
+		if !h.to.Less(r.to) {
+			return out
+		}
+		r.from = h.to.Next()
+	}
+	return append(out, r)
+}
+
+// nodeRanges returns the IPs of the nodes that a node peer selects. Which of a node's IPs count depends on the rule's
+// action.
+func nodeRanges(p policy.Peer, action policy.Action, nodes []policy.Node) []addrRange {
+	var out []addrRange
+	for _, n := range nodes {
+		if p.Nodes.Matches(labels.Set(n.Labels)) {
+			for _, a := range slices.Concat(n.KnownBy(action), n.Mesh) {
+				out = append(out, addrRange{a, a})
+			}
+		}
+	}
+	return out
+}
+
+// blockRanges returns the ranges of an ipBlock: its CIDR minus its exceptions.
+func blockRanges(b policy.Block) []addrRange {
+	if !b.CIDR.IsValid() {
+		return nil
+	}
+	holes := make([]addrRange, len(b.Except))
+	for i, e := range b.Except {
+		holes[i] = prefixRange(e)
+	}
+	return subtractRanges(prefixRange(b.CIDR), holes)
+}
+
+// alignMeshIPs adjusts the merged ranges of ipBlocks so that they contain a node's mesh IP exactly if they contain the
+// node's underlying IP.
+func alignMeshIPs(blocks []addrRange, action policy.Action, nodes []policy.Node) []addrRange {
+	var in, out []addrRange
+	for _, n := range nodes {
+		for _, mesh := range n.Mesh {
+			covered, contained := rangesContain(blocks, n.Behind(mesh, action)), rangesContain(blocks, mesh)
+			switch {
+			case covered && !contained:
+				in = append(in, addrRange{mesh, mesh})
+			case contained && !covered:
+				out = append(out, addrRange{mesh, mesh})
+			}
+		}
+	}
+	if len(out) == 0 {
+		return append(blocks, in...)
+	}
+	slices.SortFunc(out, func(a, b addrRange) int { return a.from.Compare(b.from) })
+	for _, r := range blocks {
+		mine := 0
+		for mine < len(out) && r.contains(out[mine].from) {
+			mine++
+		}
+		in, out = append(in, subtractRanges(r, out[:mine])...), out[mine:]
+	}
+	return in
+}
+
+// addrPortRange is a range of IPs combined with a range of ports: one element of a concatenated interval set.
+type addrPortRange struct {
+	addr addrRange
+	port portRange
+}
+
+// maxOverlap limits the work spent on splitting overlapping ranges, counted as overlaps summed over all pieces.
+const maxOverlap = 1 << 16
+
+// makeDisjoint splits ranges so that they cover the same IPs and ports but do not overlap. Whether the kernel rejects
+// overlapping elements depends on their order. The work is quadratic in the amount of overlap, so makeDisjoint gives up
+// and returns false beyond maxOverlap.
+func makeDisjoint(boxes []addrPortRange) ([]addrPortRange, bool) {
+	var out []addrPortRange
+	work := 0
+	for _, proto := range protocolsOf(boxes) {
+		for _, bitLen := range []int{32, 128} {
+			cut, ok := splitByAddress(slices.DeleteFunc(slices.Clone(boxes), func(b addrPortRange) bool {
+				return b.port.protocol != proto || b.addr.from.BitLen() != bitLen
+			}), &work)
+			if !ok {
+				return nil, false
+			}
+			out = append(out, cut...)
+		}
+	}
+	return out, true
+}
+
+func protocolsOf(boxes []addrPortRange) []uint8 {
+	var ps []uint8
+	for _, b := range boxes {
+		ps = append(ps, b.port.protocol)
+	}
+	slices.Sort(ps)
+	return slices.Compact(ps)
+}
+
+// splitByAddress makes ranges of one protocol and IP family disjoint. It splits them at every IP where one starts or
+// ends, merges the ports within each piece, and then merges adjacent pieces with equal ports. It sorts boxes in place,
+// adds its cost to work, and returns false if that exceeds maxOverlap.
+func splitByAddress(boxes []addrPortRange, work *int) ([]addrPortRange, bool) {
+	slices.SortFunc(boxes, func(a, b addrPortRange) int { return a.addr.from.Compare(b.addr.from) })
+	var out, open []addrPortRange // open holds the ranges that contain the current piece
+	var last []portRange
+	first := 0 // index in out of the previous piece's first element
+	for _, r := range addressPieces(boxes) {
+		open = slices.DeleteFunc(open, func(b addrPortRange) bool { return b.addr.to.Less(r.from) })
+		for len(boxes) > 0 && boxes[0].addr.from == r.from {
+			open, boxes = append(open, boxes[0]), boxes[1:]
+		}
+		if *work += len(open); *work > maxOverlap {
+			return nil, false
+		}
+		ports := mergedPortsOf(open)
+		if len(ports) > 0 && slices.Equal(ports, last) && overlapsOrAdjoins(out[first].addr, r) {
+			for i := first; i < len(out); i++ {
+				out[i].addr.to = r.to
+			}
+			continue
+		}
+		last, first = ports, len(out)
+		for _, p := range ports {
+			out = append(out, addrPortRange{r, p})
+		}
+	}
+	return out, true
+}
+
+func mergedPortsOf(boxes []addrPortRange) []portRange {
+	ports := make([]portRange, len(boxes))
+	for i, b := range boxes {
+		ports[i] = b.port
+	}
+	return mergePorts(ports)
+}
+
+// addressPieces returns the consecutive IP ranges between the points where any of the boxes starts or ends.
+func addressPieces(boxes []addrPortRange) []addrRange {
+	var starts []netip.Addr
+	for _, b := range boxes {
+		starts = append(starts, b.addr.from)
+		if next := b.addr.to.Next(); next.IsValid() {
+			starts = append(starts, next)
+		}
+	}
+	slices.SortFunc(starts, netip.Addr.Compare)
+	starts = slices.Compact(starts)
+	out := make([]addrRange, len(starts))
+	for i, s := range starts {
+		out[i] = addrRange{s, lastAddrOfFamily(s)}
+		if i+1 < len(starts) {
+			out[i].to = starts[i+1].Prev()
+		}
+	}
+	return out
+}
+
+func lastAddrOfFamily(a netip.Addr) netip.Addr {
+	p, _ := a.Prefix(0)
+	return prefixRange(p).to
+}

@@ -1,0 +1,198 @@
+package compile
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// Stake lists the policies that must be up to date before a label change is applied, because with stale ones the change
+// could widen access: the NetworkPolicies of Namespaces, and every ClusterNetworkPolicy.
+type Stake struct {
+	Namespaces []string // sorted
+}
+
+// PodStake reports whether replacing the known labels and named ports of a pod with those of p could widen access under
+// the current policies of local pods, and returns the policies that this depends on. It may return false positives, but
+// never false negatives.
+func (c *Compiler) PodStake(p identity.Pod) (Stake, bool) {
+	is := c.identities.Imagine(p)
+	// A pod in an unknown namespace has no identity. NamespaceStake covers the moment when the namespace appears.
+	if is == nil || c.identities.SameLabels(p) {
+		return Stake{}, false
+	}
+	c.recomputeChains()
+	was := c.identities.Match(p.Key(), p.UID)
+	affected := c.peers.chainsThatMayWiden(was, is)
+	if len(is.NamedPorts()) > 0 {
+		maps.Copy(affected, c.namedPortChains)
+	}
+	if was == nil {
+		maps.Copy(affected, c.chainsDenyingUnknownPods())
+	}
+	namespaces := map[string]struct{}{}
+	for ch := range affected {
+		ch.addPolicyNamespaces(namespaces)
+	}
+	mayWiden := len(affected) > 0
+	if was != nil && c.isLocalPod(p.Key()) && c.subjectMayGainAccess(was, is) {
+		namespaces[p.Namespace], mayWiden = struct{}{}, true
+	}
+	return Stake{slices.Sorted(maps.Keys(namespaces))}, mayWiden
+}
+
+// NamespaceStake is PodStake for a change to a namespace's labels, or for a switch of its policies to audit mode.
+func (c *Compiler) NamespaceStake(n identity.Namespace) (Stake, bool) {
+	startsAuditing := policy.Audits(n.Mode) && !policy.Audits(c.audits.namespaceModes[n.Name])
+	if c.identities.SameNamespace(n) && !startsAuditing {
+		return Stake{}, false
+	}
+	c.recomputeChains()
+	namespaces := map[string]struct{}{}
+	for _, ch := range c.chains {
+		ch.addPolicyNamespaces(namespaces)
+	}
+	return Stake{slices.Sorted(maps.Keys(namespaces))}, len(c.chains) > 0
+}
+
+// SameLabels reports whether the pod is already known with the same labels and named ports.
+func (c *Compiler) SameLabels(p identity.Pod) bool { return c.identities.SameLabels(p) }
+
+// Known returns the stored version of a pod, without its IPs.
+func (c *Compiler) Known(k identity.PodKey) (identity.Pod, bool) { return c.identities.Known(k) }
+
+// KnownNamespace returns the stored labels and mode of a namespace.
+func (c *Compiler) KnownNamespace(name string) (identity.Namespace, bool) {
+	n, known := c.identities.KnownNamespace(name)
+	n.Mode = c.audits.namespaceModes[name]
+	return n, known
+}
+
+// recomputeChains brings the policy chains up to date if policies or attachments have changed.
+func (c *Compiler) recomputeChains() {
+	if d := c.dirty; len(d.policies) > 0 || len(d.attachments) > 0 || len(d.deletedAttachments) > 0 {
+		c.recompute()
+	}
+}
+
+// addPolicyNamespaces adds the namespaces of the chain's NetworkPolicies to a set.
+func (ch *policyChain) addPolicyNamespaces(namespaces map[string]struct{}) {
+	for _, p := range ch.policies {
+		if ch.tier == policy.NetworkPolicy {
+			namespaces[p.Namespace] = struct{}{}
+		}
+	}
+}
+
+func (c *Compiler) isLocalPod(k identity.PodKey) bool {
+	for _, a := range c.attachments {
+		if a.Pod == k {
+			return true
+		}
+	}
+	return false
+}
+
+// subjectMayGainAccess reports whether a local pod could gain access when its identity changes from was to is. That is
+// the case if it loses a policy, gains one that may allow more, or has different named ports. A pod that no policy
+// selected already had full access.
+func (c *Compiler) subjectMayGainAccess(was, is *identity.Identity) bool {
+	before, now := c.policyNamesFor(was), c.policyNamesFor(is)
+	if len(before) == 0 {
+		return false
+	}
+	for n := range before {
+		if _, still := now[n]; !still {
+			return true
+		}
+	}
+	for n := range now {
+		if _, already := before[n]; !already && c.mayAllowMore(c.policies[n], before) {
+			return true
+		}
+	}
+	return !slices.Equal(was.NamedPorts(), is.NamedPorts())
+}
+
+// mayAllowMore reports whether adding p to a pod's current policies, others, could allow more traffic. A NetworkPolicy
+// can, if it extends other NetworkPolicies of its direction or overrides the Baseline tier.
+func (c *Compiler) mayAllowMore(p policy.Policy, others map[policy.Name]struct{}) bool {
+	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+		switch {
+		case p.In(d) == nil:
+		case p.Tier != policy.NetworkPolicy:
+			if slices.ContainsFunc(*p.In(d), func(r policy.Rule) bool { return r.Action != policy.Deny }) {
+				return true
+			}
+		default:
+			for n := range others {
+				if o := c.policies[n]; o.Tier != policy.Admin && o.In(d) != nil {
+					return true
+				}
+			}
+		}
+	}
+	return false
+}
+
+// policyNamesFor returns the names of all policies that currently apply to a pod.
+func (c *Compiler) policyNamesFor(subject *identity.Identity) map[policy.Name]struct{} {
+	out := map[policy.Name]struct{}{}
+	for _, t := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
+		for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
+			for _, p := range c.applicablePolicies(t, d, subject, c.schedule.now) {
+				out[p.Key()] = struct{}{}
+			}
+		}
+	}
+	return out
+}
+
+// chainsThatMayWiden returns the chains that may allow more traffic for a peer whose identity changes from was to is.
+// Either may be nil.
+func (x *peerIndex) chainsThatMayWiden(was, is *identity.Identity) map[*policyChain]struct{} {
+	before, now := x.setsSelecting(was), x.setsSelecting(is)
+	out := map[*policyChain]struct{}{}
+	add := func(sets, others map[*peerSet]struct{}, ignored policy.Action) {
+		for s := range sets {
+			if _, both := others[s]; both {
+				continue
+			}
+			for ch := range s.refsByChain {
+				if ch.usesSetExceptFor(s, ignored) {
+					out[ch] = struct{}{}
+				}
+			}
+		}
+	}
+	if was != nil && is != nil && !slices.Equal(was.NamedPorts(), is.NamedPorts()) {
+		// Named ports now resolve differently, even in rules that select both identities.
+		add(before, nil, policy.Accept)
+		add(now, nil, policy.Deny)
+		return out
+	}
+	add(before, now, policy.Accept) // leaving the set of an Accept rule cannot widen access
+	add(now, before, policy.Deny)   // joining the set of a Deny rule cannot widen access
+	return out
+}
+
+// usesSetExceptFor reports whether the chain uses s in a rule group whose action is not ignored.
+func (ch *policyChain) usesSetExceptFor(s *peerSet, ignored policy.Action) bool {
+	return slices.ContainsFunc(ch.groups, func(x *ruleGroup) bool { _, has := x.podRulesBySet[s]; return has && x.action != ignored })
+}
+
+// setsSelecting returns the peer sets whose selectors match an identity, which need not be in the index.
+func (x *peerIndex) setsSelecting(id *identity.Identity) map[*peerSet]struct{} {
+	out := map[*peerSet]struct{}{}
+	if id == nil {
+		return out
+	}
+	for s := range x.candidateSets(id) {
+		if s.selects(id) {
+			out[s] = struct{}{}
+		}
+	}
+	return out
+}

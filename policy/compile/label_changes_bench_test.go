@@ -1,0 +1,23 @@
+package compile
+
+import (
+	"fmt"
+	"testing"
+)
+
+// BenchmarkPodStake measures PodStake for a local and a remote pod whose labels would create a new identity.
+func BenchmarkPodStake(b *testing.B) {
+	for name, i := range map[string]int{"local": 0, "remote": 1} {
+		b.Run(name, func(b *testing.B) {
+			c, at, p := bigClusterCompiler(b), 0, bigClusterPod(i)
+			p.Labels["app"] = "app7"
+			for n := 0; b.Loop(); n++ {
+				p.Labels["n"] = fmt.Sprint(n)
+				if _, yes := c.PodStake(p); yes {
+					at++
+				}
+			}
+			b.ReportMetric(float64(at)/float64(b.N), "at-stake/op")
+		})
+	}
+}

@@ -1,0 +1,49 @@
+package compile
+
+import (
+	"maps"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/policy"
+)
+
+// TestPodStakeReportsOnlyPoliciesThatCanWidenAccess gives an isolated pod a label that makes one more policy select it.
+// PodStake must report that unless the policy can only restrict traffic, so that quarantining a pod by label is never
+// delayed.
+func TestPodStakeReportsOnlyPoliciesThatCanWidenAccess(t *testing.T) {
+	everyone := policy.Peer{Namespaces: labels.Everything(), Pods: labels.Everything()}
+	act := func(a policy.Action) *policy.Rules {
+		return isolate(policy.Rule{Action: a, Peers: []policy.Peer{everyone}, AllPorts: true})
+	}
+	adminPolicy := func(rules *policy.Rules) policy.Policy {
+		return policy.Policy{Name: "more", Namespaces: labels.Everything(), Subject: mustSelector(t, "more"), Tier: policy.Admin, Ingress: rules}
+	}
+	for name, c := range map[string]struct {
+		existing, added policy.Policy
+		want            bool
+	}{
+		"of the same direction":          {policy.Policy{Ingress: isolate()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: act(policy.Accept)}, true},
+		"of the other direction":         {policy.Policy{Ingress: isolate()}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Egress: act(policy.Accept)}, false},
+		"instead of the Baseline tier":   {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, policy.Policy{Namespace: "coffee", Name: "more", Subject: mustSelector(t, "more"), Ingress: isolate()}, true},
+		"of the Admin tier, that denies": {policy.Policy{Ingress: isolate()}, adminPolicy(act(policy.Deny)), false},
+		"that accepts":                   {policy.Policy{Ingress: isolate()}, adminPolicy(act(policy.Accept)), true},
+		"that passes on":                 {policy.Policy{Tier: policy.Baseline, Namespaces: labels.Everything(), Ingress: act(policy.Deny)}, adminPolicy(act(policy.Pass)), true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			in := coffeeCluster()
+			c.existing.Name, c.existing.Subject = "before", labels.Everything()
+			if c.existing.Tier == policy.NetworkPolicy {
+				c.existing.Namespace = "coffee"
+			}
+			in.Policies = []policy.Policy{c.existing, c.added}
+			p := in.Pods[1]
+			p.Labels = maps.Clone(p.Labels)
+			p.Labels["more"] = "yes"
+			if _, got := CompilerOf(in).PodStake(p); got != c.want {
+				t.Errorf("at stake: %t, want %t", got, c.want)
+			}
+		})
+	}
+}

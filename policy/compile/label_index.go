@@ -1,0 +1,138 @@
+package compile
+
+import (
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/selection"
+
+	"github.com/kithnet/kith/identity"
+)
+
+// requiredLabel is a label key that every object matching a selector must have, with one of the values. The zero value
+// requires nothing.
+type requiredLabel struct {
+	key    string
+	values []string
+}
+
+// requiredLabelOf returns the selector's equality or "in" requirement with the fewest values.
+func requiredLabelOf(s labels.Selector) requiredLabel {
+	var best requiredLabel
+	requirements, _ := s.Requirements()
+	for _, r := range requirements {
+		switch r.Operator() {
+		case selection.In, selection.Equals, selection.DoubleEquals:
+			if values := r.Values().UnsortedList(); best.key == "" || len(values) < len(best.values) {
+				best = requiredLabel{r.Key(), values}
+			}
+		}
+	}
+	return best
+}
+
+// labelIndex finds the identities that have a label, and the peer sets that require one, so that not every selector has
+// to be evaluated for every identity. It indexes only label keys that some peer set requires.
+type labelIndex struct {
+	identities map[string]map[string]map[*identity.Identity]struct{} // keyed by label key and value
+	peerSets   map[string]map[string]map[*peerSet]struct{}           // keyed by required label key and value
+}
+
+func newLabelIndex() labelIndex {
+	return labelIndex{
+		identities: map[string]map[string]map[*identity.Identity]struct{}{},
+		peerSets:   map[string]map[string]map[*peerSet]struct{}{},
+	}
+}
+
+// identitiesWith returns the identities that have the required label. It indexes the label key on first use.
+func (x *labelIndex) identitiesWith(d requiredLabel, t *identity.Table) map[*identity.Identity]struct{} {
+	byValue := x.identities[d.key]
+	if byValue == nil {
+		byValue = map[string]map[*identity.Identity]struct{}{}
+		x.identities[d.key] = byValue
+		for id := range t.Identities() {
+			x.indexIdentity(d.key, id)
+		}
+	}
+	if len(d.values) == 1 {
+		return byValue[d.values[0]]
+	}
+	all := map[*identity.Identity]struct{}{}
+	for _, v := range d.values {
+		for id := range byValue[v] {
+			all[id] = struct{}{}
+		}
+	}
+	return all
+}
+
+// indexIdentity indexes an identity under the given label key, if it has that label.
+func (x *labelIndex) indexIdentity(key string, id *identity.Identity) {
+	if value, ok := id.Labels().Lookup(key); ok {
+		insertInto(x.identities[key], value, id)
+	}
+}
+
+// addIdentity indexes a new identity under all label keys that peer sets require.
+func (x *labelIndex) addIdentity(id *identity.Identity) {
+	for key := range x.identities {
+		x.indexIdentity(key, id)
+	}
+}
+
+// removeIdentity removes an identity from the index.
+func (x *labelIndex) removeIdentity(id *identity.Identity) {
+	for key, byValue := range x.identities {
+		if value, ok := id.Labels().Lookup(key); ok {
+			removeFrom(byValue, value, id)
+		}
+	}
+}
+
+// addPeerSet indexes a peer set under the label that it requires.
+func (x *labelIndex) addPeerSet(s *peerSet) {
+	if x.peerSets[s.required.key] == nil {
+		x.peerSets[s.required.key] = map[string]map[*peerSet]struct{}{}
+	}
+	for _, v := range s.required.values {
+		insertInto(x.peerSets[s.required.key], v, s)
+	}
+}
+
+// removePeerSet removes a peer set from the index. If no other set requires its label key, the identities indexed under
+// that key are removed too.
+func (x *labelIndex) removePeerSet(s *peerSet) {
+	for _, v := range s.required.values {
+		removeFrom(x.peerSets[s.required.key], v, s)
+	}
+	if len(x.peerSets[s.required.key]) == 0 {
+		delete(x.peerSets, s.required.key)
+		delete(x.identities, s.required.key)
+	}
+}
+
+// peerSetsFor returns the peer sets whose required label the identity has.
+func (x *labelIndex) peerSetsFor(id *identity.Identity) []*peerSet {
+	var out []*peerSet
+	for key, byValue := range x.peerSets {
+		if value, ok := id.Labels().Lookup(key); ok {
+			for s := range byValue[value] {
+				out = append(out, s)
+			}
+		}
+	}
+	return out
+}
+
+func insertInto[T comparable](m map[string]map[T]struct{}, key string, v T) {
+	if m[key] == nil {
+		m[key] = map[T]struct{}{}
+	}
+	m[key][v] = struct{}{}
+}
+
+func removeFrom[T comparable](m map[string]map[T]struct{}, key string, v T) {
+	delete(m[key], v)
+	if len(m[key]) == 0 {
+		delete(m, key)
+	}
+}

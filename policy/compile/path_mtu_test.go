@@ -1,0 +1,68 @@
+package compile
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// TestSetProvedReplacesEarlierPathMTUs checks that the ruleset depends only on the last call of SetProved, and that
+// repeating the call writes nothing.
+func TestSetProvedReplacesEarlierPathMTUs(t *testing.T) {
+	random := rand.New(rand.NewPCG(1, 2))
+	addrs := mustAddrs("172.18.0.3", "172.18.0.4", "2001:db8::3", "2001:db8::4")
+	c := CompilerOf(coffeeCluster())
+	have := c.Ruleset()
+	c.Commit()
+	for range 200 {
+		var all []ruleset.Proof
+		for range random.IntN(5) {
+			all = append(all, ruleset.Proof{Address: addrs[random.IntN(len(addrs))], Size: []uint16{1280, 1400, 1500}[random.IntN(3)]})
+		}
+		c.SetProved(all)
+		tx := c.Commit()
+		fresh := CompilerOf(coffeeCluster())
+		fresh.SetProved(all)
+		want := fresh.Ruleset()
+		if got := ruleset.Diff(c.Ruleset(), want); !got.Empty() {
+			t.Fatalf("%v proved: not as if it were the first:\n%s", all, got)
+		}
+		if tx.Empty() != ruleset.Diff(have, want).Empty() {
+			t.Fatalf("%v proved: a write of\n%s", all, tx)
+		}
+		have = want
+		c.SetProved(all)
+		if again := c.Commit(); !again.Empty() {
+			t.Fatalf("%v proved twice:\n%s", all, again)
+		}
+	}
+}
+
+// TestSetProvedKeepsSmallerMTUOfSharedIP checks that the smaller MTU is used if two nodes are behind one IP.
+func TestSetProvedKeepsSmallerMTUOfSharedIP(t *testing.T) {
+	shared := netip.MustParseAddr("172.18.0.3")
+	for _, all := range [][]ruleset.Proof{{{Address: shared, Size: 1500}, {Address: shared, Size: 1400}}, {{Address: shared, Size: 1400}, {Address: shared, Size: 1500}}} {
+		c := CompilerOf(coffeeCluster())
+		c.SetProved(all)
+		text := c.Ruleset().String()
+		if !slices.Equal(c.Ruleset().Proofs(), []ruleset.Proof{{Address: shared, Size: 1400}}) || strings.Contains(text, "1500") {
+			t.Errorf("%v:\n%s", all, text)
+		}
+	}
+}
+
+// TestProofsReadsLegacyVerdictMap checks that an upgrade keeps the path MTUs that earlier releases stored in a verdict
+// map.
+func TestProofsReadsLegacyVerdictMap(t *testing.T) {
+	want := ruleset.Proof{Address: netip.MustParseAddr("172.18.0.3"), Size: 1400}
+	found := ruleset.Ruleset{Sets: map[string]*ruleset.Set{"proved4": {Elements: map[ruleset.Key]ruleset.Value{
+		ruleset.ExactKey(ruleset.AddrPart(want.Address)): {Verdict: ruleset.Verdict{Kind: ruleset.Jump, Chain: "proved4_1400"}},
+	}}}}
+	if got := found.Proofs(); !slices.Equal(got, []ruleset.Proof{want}) {
+		t.Errorf("got %v, want %v", got, want)
+	}
+}

@@ -1,0 +1,211 @@
+package compile
+
+import (
+	"fmt"
+	"iter"
+
+	"k8s.io/apimachinery/pkg/labels"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+)
+
+// peerSet holds the identities that one peer of a policy rule selects. All rules with the same selectors share it, so
+// that the selectors are evaluated once per identity.
+type peerSet struct {
+	name              string
+	namespace         string          // the only namespace that it selects, or empty
+	namespaceSelector labels.Selector // used if namespace is empty
+	podSelector       labels.Selector
+	required          requiredLabel // a label that the pod selector requires
+	members           map[*identity.Identity]struct{}
+	refsByChain       map[*policyChain]int
+}
+
+// peerIndex keeps the members of all peer sets up to date. Its indexes find the sets that a new identity may belong to,
+// and the identities that a new set may contain.
+type peerIndex struct {
+	byName map[string]*peerSet
+	// byNamespace and clusterWide hold the sets that require no pod label: those limited to one namespace, and the
+	// others.
+	byNamespace    map[string]map[*peerSet]struct{}
+	clusterWide    map[*peerSet]struct{}
+	byLabel        labelIndex // sets that require a pod label
+	setsByIdentity map[*identity.Identity][]*peerSet
+}
+
+func newPeerIndex() peerIndex {
+	return peerIndex{
+		byName: map[string]*peerSet{}, byNamespace: map[string]map[*peerSet]struct{}{},
+		clusterWide: map[*peerSet]struct{}{}, byLabel: newLabelIndex(), setsByIdentity: map[*identity.Identity][]*peerSet{},
+	}
+}
+
+// selectorKey returns a string that identifies a selector. Unlike String, it distinguishes labels.Everything from
+// labels.Nothing.
+func selectorKey(s labels.Selector) string {
+	if s == nil {
+		return "nothing"
+	}
+	return fmt.Sprintf("%t %s", s.Empty(), s)
+}
+
+// acquire returns the set for a peer that selects pods, creating it if necessary, and registers ch as a user.
+// policyNamespace is the namespace of the peer's policy.
+func (x *peerIndex) acquire(policyNamespace string, p policy.Peer, ch *policyChain, t *identity.Table) *peerSet {
+	s := &peerSet{namespaceSelector: p.Namespaces, podSelector: p.Pods}
+	if p.OwnNamespace {
+		s.namespace = policyNamespace
+		s.name = "in " + policyNamespace + "\n" + selectorKey(p.Pods)
+	} else {
+		s.name = "any " + selectorKey(p.Namespaces) + "\n" + selectorKey(p.Pods)
+	}
+	if known := x.byName[s.name]; known != nil {
+		known.refsByChain[ch]++
+		return known
+	}
+	if s.podSelector != nil {
+		s.required = requiredLabelOf(s.podSelector)
+	}
+	s.members, s.refsByChain = map[*identity.Identity]struct{}{}, map[*policyChain]int{ch: 1}
+	x.indexSet(s)
+	x.findMembers(s, t)
+	return s
+}
+
+func (x *peerIndex) indexSet(s *peerSet) {
+	x.byName[s.name] = s
+	switch {
+	case s.required.key != "":
+		x.byLabel.addPeerSet(s)
+	case s.namespace == "":
+		x.clusterWide[s] = struct{}{}
+	default:
+		insertInto(x.byNamespace, s.namespace, s)
+	}
+}
+
+// findMembers fills a new set. It evaluates only the identities with the required label or, if there is none, those in
+// the selected namespaces.
+func (x *peerIndex) findMembers(s *peerSet, t *identity.Table) {
+	if s.required.key != "" {
+		for id := range x.byLabel.identitiesWith(s.required, t) {
+			x.addIfSelected(s, id)
+		}
+		return
+	}
+	for name, nsLabels := range t.Namespaces() {
+		if s.namespace == name || s.namespace == "" && selectorMatches(s.namespaceSelector, nsLabels) {
+			for id := range t.IdentitiesIn(name) {
+				x.addIfSelected(s, id)
+			}
+		}
+	}
+}
+
+// addIfSelected adds an identity to a set if the set's selectors match it.
+func (x *peerIndex) addIfSelected(s *peerSet, id *identity.Identity) {
+	if s.selects(id) {
+		x.addMember(s, id)
+	}
+}
+
+func (s *peerSet) selects(id *identity.Identity) bool {
+	if s.namespace != "" && s.namespace != id.Namespace() || !selectorMatches(s.podSelector, id.Labels()) {
+		return false
+	}
+	return s.namespace != "" || selectorMatches(s.namespaceSelector, id.NamespaceLabels())
+}
+
+func selectorMatches(s labels.Selector, l labels.Labels) bool { return s != nil && s.Matches(l) }
+
+func (x *peerIndex) addMember(s *peerSet, id *identity.Identity) {
+	s.members[id] = struct{}{}
+	x.setsByIdentity[id] = append(x.setsByIdentity[id], s)
+}
+
+// release drops one of a chain's references to a set, and deletes the set once no chain uses it.
+func (x *peerIndex) release(s *peerSet, ch *policyChain) {
+	if s.refsByChain[ch]--; s.refsByChain[ch] > 0 {
+		return
+	}
+	delete(s.refsByChain, ch)
+	if len(s.refsByChain) > 0 {
+		return
+	}
+	delete(x.byName, s.name)
+	switch {
+	case s.required.key != "":
+		x.byLabel.removePeerSet(s)
+	case s.namespace == "":
+		delete(x.clusterWide, s)
+	default:
+		removeFrom(x.byNamespace, s.namespace, s)
+	}
+	for id := range s.members {
+		x.unlinkMember(s, id)
+	}
+}
+
+func (x *peerIndex) unlinkMember(s *peerSet, id *identity.Identity) {
+	sets := x.setsByIdentity[id]
+	for i := range sets {
+		if sets[i] == s {
+			sets[i] = sets[len(sets)-1]
+			sets[len(sets)-1] = nil
+			sets = sets[:len(sets)-1]
+			break
+		}
+	}
+	if len(sets) == 0 {
+		delete(x.setsByIdentity, id)
+		return
+	}
+	x.setsByIdentity[id] = sets
+}
+
+// addIdentity adds a new identity to all sets that select it.
+func (x *peerIndex) addIdentity(id *identity.Identity) {
+	x.byLabel.addIdentity(id)
+	for s := range x.candidateSets(id) {
+		x.addIfSelected(s, id)
+	}
+}
+
+// candidateSets yields each set that may select an identity, once.
+func (x *peerIndex) candidateSets(id *identity.Identity) iter.Seq[*peerSet] {
+	return func(yield func(*peerSet) bool) {
+		for _, sets := range []map[*peerSet]struct{}{x.byNamespace[id.Namespace()], x.clusterWide} {
+			for s := range sets {
+				if !yield(s) {
+					return
+				}
+			}
+		}
+		for _, s := range x.byLabel.peerSetsFor(id) {
+			if !yield(s) {
+				return
+			}
+		}
+	}
+}
+
+// removeIdentity removes an identity from all sets.
+func (x *peerIndex) removeIdentity(id *identity.Identity) {
+	x.byLabel.removeIdentity(id)
+	for _, s := range x.setsByIdentity[id] {
+		delete(s.members, id)
+	}
+	delete(x.setsByIdentity, id)
+}
+
+// chainsSelecting returns the chains with a rule that selects the identity.
+func (x *peerIndex) chainsSelecting(id *identity.Identity) map[*policyChain]struct{} {
+	out := map[*policyChain]struct{}{}
+	for _, s := range x.setsByIdentity[id] {
+		for ch := range s.refsByChain {
+			out[ch] = struct{}{}
+		}
+	}
+	return out
+}

@@ -1,0 +1,218 @@
+package compile
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+const (
+	maxExpandedPerClass = 1024     // limit on IP ranges times port ranges that one class may expand to
+	maxExpandedPerGroup = 8 * 1024 // the same limit, summed over all classes of a rule group
+)
+
+// pendingClass collects the rules that have the same ports while a portClass is being built.
+type pendingClass struct {
+	portClass
+	key          string // portsKey of ports
+	ports        []portRange
+	addrRanges   []keyedRanges // the IP ranges of the rules
+	expandedSize int           // number of IP ranges times number of port ranges
+}
+
+// buildLookups turns the collected rules into lists, port classes, and the rules that generate each identity's
+// elements.
+func (b *groupBuilder) buildLookups() {
+	groups := b.groupBlocksByPorts()
+	b.buildPodLookups(groups)
+	b.expandSmallClasses(groups)
+	for _, g := range sortedBySize(groups) {
+		if g.identitySet == "" && len(g.addrRanges) == 0 {
+			continue
+		}
+		g.portRanges = g.ports
+		g.classAddrLists = b.addressLists(g.addrRanges)
+		b.classes = append(b.classes, g.portClass)
+	}
+	b.ruleGroup.addrLists = b.addressLists(b.allPortsRanges)
+	if len(b.anyPeerPorts) > 0 {
+		b.ruleGroup.anyPeerPortList = b.portList(b.anyPeerPorts)
+	}
+}
+
+// groupBlocksByPorts merges the IP ranges of rules that have the same ports. The result is keyed by portsKey.
+func (b *groupBuilder) groupBlocksByPorts() map[string]*pendingClass {
+	groups := map[string]*pendingClass{}
+	for _, r := range b.pendingBlocks {
+		g := classForPorts(groups, r.ports)
+		g.addrRanges = append(g.addrRanges, r.keyedRanges)
+	}
+	for _, g := range groups {
+		g.addrRanges = []keyedRanges{unionRanges(g.addrRanges)}
+		g.expandedSize = len(g.addrRanges[0].ranges) * len(g.ports)
+	}
+	return groups
+}
+
+func classForPorts(groups map[string]*pendingClass, ports []portRange) *pendingClass {
+	ports = mergePorts(slices.Clone(ports))
+	key := portsKey(ports)
+	if groups[key] == nil {
+		groups[key] = &pendingClass{key: key, ports: ports}
+	}
+	return groups[key]
+}
+
+// portsKey encodes port ranges as a string, for use as a map key.
+func portsKey(ports []portRange) string {
+	b := make([]byte, 0, 5*len(ports))
+	for _, p := range ports {
+		b = append(b, p.protocol, byte(p.first>>8), byte(p.first), byte(p.last>>8), byte(p.last))
+	}
+	return string(b)
+}
+
+func sortedBySize(groups map[string]*pendingClass) []*pendingClass {
+	out := make([]*pendingClass, 0, len(groups))
+	for _, g := range groups {
+		out = append(out, g)
+	}
+	slices.SortFunc(out, func(a, b *pendingClass) int {
+		return cmp.Or(cmp.Compare(a.expandedSize, b.expandedSize), cmp.Compare(a.key, b.key))
+	})
+	return out
+}
+
+// buildPodLookups decides how each rule with pod selectors is looked up. A rule with a few single ports gets one
+// element per identity and port, and any other rule with ports joins a port class.
+func (b *groupBuilder) buildPodLookups(groups map[string]*pendingClass) {
+	b.podRulesBySet = map[*peerSet][]int{}
+	for i, r := range b.pendingPods {
+		rule := podSelectorRule{peerSets: r.peerSets, allPorts: r.all, portNames: newPortNameSet(r.names)}
+		single, wide := splitSinglePorts(r.ranges)
+		switch {
+		case r.all:
+			b.setSuffixes[ruleset.SetAny] = struct{}{}
+		case len(wide) == 0 && len(single) <= maxExpandedPorts:
+			rule.singlePorts = single
+		default:
+			g := classForPorts(groups, r.ranges)
+			g.identitySet = b.classSetSuffix(g)
+			rule.classSet = g.identitySet
+			b.setSuffixes[g.identitySet] = struct{}{}
+		}
+		if !r.all && len(rule.singlePorts)+len(rule.portNames) > 0 {
+			b.setSuffixes[ruleset.SetPort] = struct{}{}
+		}
+		if b.action == policy.Deny && !r.all && len(rule.portNames) > 0 {
+			g := classForPorts(groups, allPortsOfProtocols(rule.portNames))
+			g.identitySet = b.classSetSuffix(g)
+			rule.unknownPodSet = g.identitySet
+			b.setSuffixes[g.identitySet] = struct{}{}
+		}
+		b.podRules = append(b.podRules, rule)
+		for _, s := range r.peerSets {
+			b.podRulesBySet[s] = append(b.podRulesBySet[s], i)
+		}
+	}
+}
+
+// classSetSuffix returns the name suffix of a class's identity set. It is unique within the rule group.
+func (b *groupBuilder) classSetSuffix(g *pendingClass) string {
+	if g.identitySet != "" {
+		return g.identitySet
+	}
+	for n := 0; ; n++ {
+		set := ruleset.SetAny + "." + b.compiler.hash(fmt.Sprintf("%d\n%s", n, g.key))
+		if _, taken := b.setSuffixes[set]; !taken {
+			return set
+		}
+	}
+}
+
+// expandSmallClasses moves the IP ranges of classes with few ranges and ports into lists keyed by IP, protocol and
+// port, which need only one lookup.
+func (b *groupBuilder) expandSmallClasses(groups map[string]*pendingClass) {
+	var boxes []addrPortRange
+	var taken []*pendingClass
+	for _, g := range sortedBySize(groups) {
+		if len(g.addrRanges) == 0 || len(g.ports) > maxExpandedPorts || g.expandedSize > maxExpandedPerClass || len(boxes)+g.expandedSize > maxExpandedPerGroup {
+			continue
+		}
+		for _, r := range g.addrRanges[0].ranges {
+			for _, p := range g.ports {
+				boxes = append(boxes, addrPortRange{r, p})
+			}
+		}
+		taken = append(taken, g)
+	}
+	cut, ok := makeDisjoint(boxes)
+	if !ok {
+		return
+	}
+	for _, g := range taken {
+		g.addrRanges = nil
+	}
+	keys := keysByFamily(cut, func(x addrPortRange) (netip.Addr, ruleset.Key) {
+		return x.addr.from, ruleset.IntervalKey(x.addr.keyPart(), ruleset.ProtocolPart(x.port.protocol), ruleset.PortPart(x.port.first, x.port.last))
+	})
+	b.ruleGroup.addrPortLists = familyLists{b.acquireList(ruleset.ListBlock4, keys[0]), b.acquireList(ruleset.ListBlock6, keys[1])}
+}
+
+// unionRanges merges several lists of IP ranges into one.
+func unionRanges(all []keyedRanges) keyedRanges {
+	if len(all) == 1 {
+		return all[0]
+	}
+	var ranges []addrRange
+	for _, r := range all {
+		ranges = append(ranges, r.ranges...)
+	}
+	return newKeyedRanges(ranges)
+}
+
+// addressLists returns the names of the IPv4 and IPv6 lists that hold the given ranges.
+func (b *groupBuilder) addressLists(all []keyedRanges) familyLists {
+	r := unionRanges(all)
+	return b.cachedLists("addresses "+r.key, func() familyLists {
+		keys := keysByFamily(r.ranges, func(r addrRange) (netip.Addr, ruleset.Key) { return r.from, ruleset.IntervalKey(r.keyPart()) })
+		return familyLists{b.acquireList(ruleset.ListNet4, keys[0]), b.acquireList(ruleset.ListNet6, keys[1])}
+	})
+}
+
+// keysByFamily converts items to set keys, and returns the IPv4 keys at index 0 and the IPv6 keys at index 1.
+func keysByFamily[T any](items []T, key func(T) (netip.Addr, ruleset.Key)) (keys [2][]ruleset.Key) {
+	for _, x := range items {
+		a, k := key(x)
+		i := byFamily(a, 0, 1)
+		keys[i] = append(keys[i], k)
+	}
+	return keys
+}
+
+// portList returns the name of the list that holds the given port ranges.
+func (b *groupBuilder) portList(ranges []portRange) string {
+	ranges = mergePorts(slices.Clone(ranges))
+	return b.cachedLists("ports "+portsKey(ranges), func() familyLists {
+		var keys []ruleset.Key
+		for _, p := range ranges {
+			keys = append(keys, ruleset.IntervalKey(ruleset.PortPart(p.first, p.last), ruleset.ProtocolPart(p.protocol)))
+		}
+		return familyLists{ipv4: b.acquireList(ruleset.ListPorts, keys)}
+	}).ipv4
+}
+
+// acquireList takes a reference to the list with the given keys for the rule group, and returns its name. It returns ""
+// if there are no keys.
+func (b *groupBuilder) acquireList(kind string, keys []ruleset.Key) string {
+	if len(keys) == 0 {
+		return ""
+	}
+	name := b.compiler.acquireList(kind, keys, nil)
+	b.lists = append(b.lists, name)
+	return name
+}

@@ -1,0 +1,83 @@
+package compile
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// TestEachRateLimitHasItsOwnChain checks that each limited IP gets its own chain, and so its own token bucket, and that
+// a pod's IPv4 and IPv6 addresses share the default one.
+func TestEachRateLimitHasItsOwnChain(t *testing.T) {
+	in := coffeeCluster()
+	in.Attachments = append(in.Attachments, Attachment{Interface: "kith-0000000009", Addresses: mustAddrs("10.244.1.99", "fd00:1::99")})
+	c := CompilerOf(in)
+	c.Commit()
+	c.SetLimits([]Limit{
+		{Address: netip.MustParseAddr("10.244.1.99"), PerSecond: 32},
+		{Address: netip.MustParseAddr("10.244.2.10"), PerSecond: 32},
+		{Address: netip.MustParseAddr("fd00:1::99"), Side: Answers, PerSecond: 7},
+	})
+	checkGolden(t, "limits/some.txt", c.Commit().String())
+	c.SetRate(16)
+	checkGolden(t, "limits/all.txt", c.Commit().String())
+	c.DeleteAttachment("kith-0000000009")
+	checkGolden(t, "limits/gone.txt", c.Commit().String())
+	c.SetRate(0)
+	c.SetLimits(nil)
+	c.Commit()
+	if left := chainNamesWithPrefix(c, limitPodPrefix); len(left) > 0 {
+		t.Errorf("without limits there are the chains %v", left)
+	}
+	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6, ruleset.MapAnswers4, ruleset.MapAnswers6} {
+		if n := len(c.Ruleset().Sets[set].Elements); n > 0 {
+			t.Errorf("without limits %s has %d elements", set, n)
+		}
+	}
+}
+
+func chainNamesWithPrefix(c *Compiler, prefix string) []string {
+	var out []string
+	for name := range c.Ruleset().Chains {
+		if strings.HasPrefix(name, prefix) {
+			out = append(out, name)
+		}
+	}
+	slices.Sort(out)
+	return out
+}
+
+// TestLimitsDoNotDependOnOrder checks that the order of calls does not affect the rate limits, and that setting the
+// same limits again writes nothing.
+func TestLimitsDoNotDependOnOrder(t *testing.T) {
+	some := []Limit{{Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 32}, {Address: netip.MustParseAddr("10.244.1.10"), PerSecond: 3}}
+	first := NewCompiler()
+	first.SetLimits(some)
+	first.SetRate(100)
+	for _, a := range coffeeCluster().Attachments {
+		first.PutAttachment(a)
+	}
+	then := CompilerOf(coffeeCluster())
+	then.SetRate(100)
+	then.Commit()
+	slices.Reverse(some)
+	then.SetLimits(some)
+	for _, set := range []string{ruleset.MapOpens4, ruleset.MapOpens6} {
+		a, b := first.Ruleset().Sets[set], then.Ruleset().Sets[set]
+		if tx := ruleset.Diff(ruleset.Ruleset{Sets: map[string]*ruleset.Set{set: a}}, ruleset.Ruleset{Sets: map[string]*ruleset.Set{set: b}}); !tx.Empty() {
+			t.Errorf("%s differs:\n%s", set, tx)
+		}
+	}
+	if a, b := chainNamesWithPrefix(first, limitPodPrefix), chainNamesWithPrefix(then, limitPodPrefix); !slices.Equal(a, b) || len(a) != 3 {
+		t.Errorf("chains %v and %v", a, b)
+	}
+	then.Commit()
+	then.SetLimits(slices.Clone(some))
+	then.SetRate(100)
+	if tx := then.Commit(); !tx.Empty() {
+		t.Errorf("the same limits write\n%s", tx)
+	}
+}

@@ -1,0 +1,76 @@
+package compile
+
+import "github.com/kithnet/kith/policy"
+
+// ruleCache caches results derived from policy rules for the duration of one recompute. One policy can be part of as
+// many chains as the node has pods.
+type ruleCache struct {
+	ranges map[peerSliceID]keyedRanges
+	lists  map[string]familyLists // list names, keyed by their contents
+}
+
+// peerSliceID identifies a rule's peers by the address and length of their slice, which is never modified.
+type peerSliceID struct {
+	first  *policy.Peer
+	length int
+}
+
+// keyedRanges holds sorted, disjoint IP ranges and their rangesKey.
+type keyedRanges struct {
+	ranges []addrRange
+	key    string
+}
+
+func newRuleCache() ruleCache {
+	return ruleCache{map[peerSliceID]keyedRanges{}, map[string]familyLists{}}
+}
+
+// peerRanges returns the IP ranges of a rule's ipBlock and node peers. Which of a node's IPs count depends on the
+// rule's action.
+func (c *Compiler) peerRanges(peers []policy.Peer, action policy.Action) keyedRanges {
+	if len(peers) == 0 {
+		return keyedRanges{}
+	}
+	at := peerSliceID{&peers[0], len(peers)}
+	if known, ok := c.dirty.cache.ranges[at]; ok {
+		return known
+	}
+	var blocks, nodes []addrRange
+	for _, peer := range peers {
+		switch {
+		case peer.Block != nil:
+			blocks = append(blocks, blockRanges(*peer.Block)...)
+		case peer.Nodes != nil:
+			nodes = append(nodes, nodeRanges(peer, action, c.network.Nodes)...)
+		}
+	}
+	if len(blocks) > 0 {
+		blocks = alignMeshIPs(mergeRanges(blocks), action, c.network.Nodes)
+	}
+	r := newKeyedRanges(append(blocks, nodes...))
+	c.dirty.cache.ranges[at] = r
+	return r
+}
+
+func newKeyedRanges(ranges []addrRange) keyedRanges {
+	ranges = mergeRanges(ranges)
+	return keyedRanges{ranges, rangesKey(ranges)}
+}
+
+// cachedLists takes a reference to the lists cached under key. On a cache miss it calls build, which takes the
+// references itself.
+func (b *groupBuilder) cachedLists(key string, build func() familyLists) familyLists {
+	known, ok := b.compiler.dirty.cache.lists[key]
+	if !ok {
+		known = build()
+		b.compiler.dirty.cache.lists[key] = known
+		return known
+	}
+	for _, name := range []string{known.ipv4, known.ipv6} {
+		if name != "" {
+			b.compiler.lists[name].refCount++
+			b.lists = append(b.lists, name)
+		}
+	}
+	return known
+}

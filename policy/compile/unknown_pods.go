@@ -1,0 +1,79 @@
+package compile
+
+import (
+	"slices"
+
+	"github.com/kithnet/kith/identity"
+	"github.com/kithnet/kith/policy"
+	"github.com/kithnet/kith/policy/ruleset"
+)
+
+// deniesPods reports whether the group has Deny rules that select pods. Such a group also denies pod CIDR addresses
+// without a known identity, because they could belong to any pod.
+func (x *ruleGroup) deniesPods() bool { return x.action == policy.Deny && x.selectsPods() }
+
+// unknownPodElements returns the elements that make identity.Unknown match all of the group's pod rules.
+func (x *ruleGroup) unknownPodElements() []groupElement {
+	var elements []groupElement
+	for _, r := range x.podRules {
+		elements = append(elements, r.elements(identity.Unknown, nil)...)
+		if r.unknownPodSet != "" {
+			elements = append(elements, groupElement{r.unknownPodSet, ruleset.ExactKey(ruleset.NumberPart(identity.Unknown))})
+		}
+	}
+	return elements
+}
+
+// addUnknownPodDenial makes a group that denies pods also deny identity.Unknown. It does nothing for other groups.
+func (c *Compiler) addUnknownPodDenial(x *ruleGroup) {
+	if !x.deniesPods() {
+		return
+	}
+	c.podDenyGroups++
+	for _, i := range x.unknownPodElements() {
+		c.desired.putElement(x.setPrefix+i.setSuffix, i.key, ruleset.Value{})
+	}
+}
+
+// removeUnknownPodDenial reverts addUnknownPodDenial.
+func (c *Compiler) removeUnknownPodDenial(x *ruleGroup) {
+	if !x.deniesPods() {
+		return
+	}
+	c.podDenyGroups--
+	for _, i := range x.unknownPodElements() {
+		c.desired.deleteElement(x.setPrefix+i.setSuffix, i.key)
+	}
+}
+
+// chainsDenyingUnknownPods returns the chains that deny IPs without an identity. They may allow a pod more once it
+// becomes known.
+func (c *Compiler) chainsDenyingUnknownPods() map[*policyChain]struct{} {
+	out := map[*policyChain]struct{}{}
+	if c.podDenyGroups == 0 {
+		return out
+	}
+	for _, ch := range c.chains {
+		if slices.ContainsFunc(ch.groups, (*ruleGroup).deniesPods) {
+			out[ch] = struct{}{}
+		}
+	}
+	return out
+}
+
+// recomputeUnknown schedules all pod IPs for the identity map while any group denies pods, because an unmapped pod IP
+// would be denied as unknown. It reverts that once no such group is left.
+func (c *Compiler) recomputeUnknown(changes identity.Changes) {
+	all := c.podDenyGroups > 0
+	switch {
+	case all != c.mapsAllPods:
+		for id := range c.identities.Identities() {
+			c.dirty.remappedIdentities[id] = struct{}{}
+		}
+	case all:
+		for id := range changes.Renumbered {
+			c.dirty.remappedIdentities[id] = struct{}{}
+		}
+	}
+	c.mapsAllPods = all
+}
