@@ -20,40 +20,43 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// staged are applications as policy/least/testdata/applications.txt describes them: its tests ask the specification about the same ones.
+// sampleApps holds the sample applications of policy/least/testdata/applications.txt, which the tests of policy/least
+// check against the reference evaluator.
 type staged struct {
 	workloads []*stagedWorkload
 	asks      []stagedAsk
-	services  map[string]netip.Addr // by namespace/name
+	services  map[string]netip.Addr // ClusterIPs by namespace/name
 	outside   reach.Pod
 }
 
-// stagedWorkload has pods that have nothing but a network: this process asks and answers for them.
+// sampleWorkload is a workload of pause pods. The test process connects and serves from their network namespaces.
 type stagedWorkload struct {
 	space, kind, name string
 	replicas          int
 	labels            map[string]string
 	ports             []object
-	service           uint16 // the port of its pods that a Service of its name stands for
+	service           uint16 // target port of the workload's Service, or 0 if it has none
 	pods              []reach.Pod
 }
 
-// stagedAsk is who asks whom, by namespace/name or as an address. What is odd is asked once.
+// sampleConnection is a connection between two workloads (namespace/name) or addresses. A one-off connection is made
+// only once.
 type stagedAsk struct {
 	from, to string
 	at       reach.Port
 	odd      bool
 }
 
-// outsidePort is where the host outside the cluster serves, whatever address and port an application's description has.
+// outsidePort is the port of the external host. It replaces every external address and port in the sample applications.
 var outsidePort = reach.Port{Number: 8080, Protocol: "TCP"}
 
 type object = map[string]any
 
-// intruder is in a namespace that no policies are suggested for.
+// intruderApp describes a pod in a namespace for which no policies are suggested.
 const intruder = "intruder Pod/thief 1 run=thief\nintruder/thief > three-tiers-0/db:5432 1 odd"
 
-// stageApplications reads so many: each shape in its first form, then each in the next.
+// loadSampleApps instantiates count applications. It cycles through the templates, and uses the next variant in each
+// cycle.
 func stageApplications(t *testing.T, count int) *staged {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(filepath.Dir(shared.builder.Module), "policy", "least", "testdata", "applications.txt"))
@@ -86,7 +89,7 @@ func (s *staged) read(t *testing.T, form int, lines string) {
 		number, protocol, _ := strings.Cut(words[2][colon+1:]+"/TCP", "/")
 		ask := stagedAsk{words[0], words[2][:colon], reach.Port{Number: uint16(stagedNumber(t, number)), Protocol: strings.TrimSuffix(protocol, "/TCP")}, words[len(words)-1] == "odd"}
 		if s.workload(ask.from) == nil || ask.to == "kube-system/coredns" && ask.at.Number != 53 || slices.Contains(s.asks, ask) {
-			continue // nodes ask for themselves, and this cluster's name server has no metrics
+			continue // skip connections from nodes, and to CoreDNS's metrics port, which this cluster lacks
 		}
 		s.asks = append(s.asks, ask)
 		if to := s.workload(ask.to); to != nil && to.name == "api" && to.service == 0 {
@@ -98,7 +101,7 @@ func (s *staged) read(t *testing.T, form int, lines string) {
 func (s *staged) add(t *testing.T, form int, words []string) {
 	t.Helper()
 	if s.workload(words[0]+words[1][strings.IndexByte(words[1], '/'):]) != nil {
-		return // several applications have to do with it
+		return // shared by several applications, and already added
 	}
 	w := &stagedWorkload{space: words[0], replicas: 1, labels: map[string]string{}}
 	w.kind, w.name, _ = strings.Cut(words[1], "/")
@@ -128,7 +131,7 @@ func stagedNumber(t *testing.T, text string) int {
 	return n
 }
 
-// workload returns that of a namespace/name, nil if there is none.
+// findWorkload returns the workload with the given namespace/name, or nil.
 func (s *staged) workload(name string) *stagedWorkload {
 	for _, w := range s.workloads {
 		if w.String() == name {
@@ -140,10 +143,10 @@ func (s *staged) workload(name string) *stagedWorkload {
 
 func (w *stagedWorkload) String() string { return w.space + "/" + w.name }
 
-// namespace is one that nothing else in the cluster has.
+// namespace returns the workload's namespace, prefixed to be unique in the cluster.
 func (w *stagedWorkload) namespace() string { return "app-" + w.space }
 
-// has reports whether a pod of the workload's namespace is its own.
+// ownsPod reports whether the named pod in the workload's namespace belongs to the workload.
 func (w *stagedWorkload) has(pod string) bool {
 	ends := 1
 	if w.kind == "Deployment" || w.kind == "CronJob" {
@@ -155,7 +158,7 @@ func (w *stagedWorkload) has(pod string) bool {
 	return pod == w.name
 }
 
-// manifests are the workload's objects.
+// manifests returns the workload and its Service as YAML documents.
 func (w *stagedWorkload) manifests(t *testing.T) string {
 	t.Helper()
 	var text strings.Builder
@@ -171,7 +174,7 @@ func (w *stagedWorkload) manifests(t *testing.T) string {
 	pod := object{"terminationGracePeriodSeconds": 0, "automountServiceAccountToken": false, "containers": []object{{"name": "pause", "image": artifacts.PauseImage, "ports": w.ports}}}
 	spec := object{"selector": object{"matchLabels": w.labels}, "template": object{"metadata": object{"labels": w.labels}, "spec": pod}}
 	switch w.kind {
-	case "Pod": // an operator's
+	case "Pod": // bare pods, as a Kubernetes operator creates them
 		for i := range w.replicas {
 			write("v1", "Pod", fmt.Sprintf("%s-%d", w.name, i), object{"spec": pod})
 		}
@@ -181,7 +184,7 @@ func (w *stagedWorkload) manifests(t *testing.T) string {
 		for i := range w.replicas {
 			name := w.name
 			if w.kind == "CronJob" {
-				name += fmt.Sprintf("-2839123%d", i) // as the controller names them
+				name += fmt.Sprintf("-2839123%d", i) // the CronJob controller's naming scheme
 			}
 			write("batch/v1", "Job", name, object{"spec": spec})
 		}
@@ -200,7 +203,7 @@ func (w *stagedWorkload) manifests(t *testing.T) string {
 	return text.String()
 }
 
-// start makes the pods, few at a time so that none waits long for its network, and answers in them.
+// start creates the pods and starts servers in them. It works in batches, so that no pod waits long for its network.
 func (s *staged) start(ctx context.Context, t *testing.T) {
 	t.Helper()
 	known := watchPods(ctx, t)
@@ -241,7 +244,8 @@ func (s *staged) start(ctx context.Context, t *testing.T) {
 	}
 }
 
-// running returns namespace, name and address of each pod that runs, and none where so many starting pods keep the API server from an answer.
+// runningPods returns the namespace, name and IP of each running pod. It returns none if the API server is too busy to
+// respond.
 func (s *staged) running(ctx context.Context, t *testing.T) (pods [][]string) {
 	t.Helper()
 	all, err := shared.Kubectl(ctx, "get", "pods", "-A", "--field-selector=status.phase=Running", "-o", `jsonpath={range .items[*]}{.metadata.namespace} {.metadata.name} {.status.podIP}{"\n"}{end}`)
@@ -265,7 +269,8 @@ func (s *staged) spaces() (all []string) {
 	return all
 }
 
-// ports are those at which any workload is asked: all pods serve at all of them, so that only policies close one.
+// serverPorts returns every port that is used on any workload. All pods listen on all of these ports, so that only a
+// policy can block one.
 func (s *staged) ports() (all []reach.Port) {
 	for _, ask := range s.asks {
 		if s.workload(ask.to) != nil && !slices.Contains(all, ask.at) {
@@ -275,7 +280,7 @@ func (s *staged) ports() (all []reach.Port) {
 	return all
 }
 
-// ways are those from each pod that asks to each that is asked, and to its Service.
+// pathsFor expands a connection to the paths from each client pod to each server pod and to the server's Service.
 func (s *staged) ways(ask stagedAsk) (all []reach.Way) {
 	var to []reach.Way
 	service := func(name string, port uint16, protocol string) {

@@ -19,15 +19,15 @@ import (
 const (
 	attacksNamespace = "attacks"
 	tenantNamespace  = "attacks-tenant"
-	// hangs is a limit for what hangs, not for what is slow.
+	// hangTimeout detects hangs. It is far longer than any slow but working operation.
 	hangs = 2 * time.Minute
 )
 
-// attacks is what the attacks have in common: pods by name, and where the agents run.
+// attackFixture holds the pods and agents that the attack subtests share.
 type attacks struct {
 	*testing.T
 	pods   map[string]attackedPod
-	agents map[string]string // pods by node
+	agents map[string]string // agent pod names by node
 }
 
 type attackedPod struct {
@@ -35,9 +35,9 @@ type attackedPod struct {
 	address netip.Addr
 }
 
-// TestAttacks: what a kubelet's certificate, a tenant's account and a pod with NET_RAW can be used for. Each attack has
-// real credentials and takes nothing from others, not the cluster, not another's identity, not the agents' time, and it delivers nothing that policy
-// denies.
+// TestAttacksCannotBypassPolicyOrDisruptOthers checks what a kubelet's certificate, a tenant's account and a pod with
+// NET_RAW can be abused for. Each attack uses real credentials. None may disrupt the cluster, take over another pod's
+// identity, exhaust the agents, or deliver traffic that policy denies.
 func TestAttacks(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -46,7 +46,7 @@ func TestAttacks(t *testing.T) {
 	t.Run("ICMPErrors", func(t *testing.T) { a.in(t).icmpErrors(ctx) })
 	t.Run("LargePolicies", func(t *testing.T) { a.in(t).largePolicies(ctx) })
 	t.Run("DNSAnswers", func(t *testing.T) { a.in(t).dnsAnswers(ctx) })
-	// Where this succeeds, there is no cluster any more.
+	// This runs last, because a successful attack would destroy the cluster.
 	t.Run("PodCIDRs", func(t *testing.T) { a.in(t).podCIDRs(ctx) })
 }
 
@@ -66,7 +66,7 @@ kind: Namespace
 metadata: {name: attacks-tenant}
 `
 
-// The server takes from friends alone, a sealed pod from nobody, and it sends nothing.
+// attacksPolicies admits only app=friend to the server, and isolates the pod "sealed" in both directions.
 const attacksPolicies = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -81,7 +81,7 @@ metadata: {name: sealed, namespace: attacks}
 spec: {podSelector: {matchLabels: {app: sealed}}, policyTypes: [Ingress, Egress]}
 `
 
-// attacksPod is a pod that serves TCP port 8080 and UDP port 8081.
+// agnhostPod returns the manifest of a pod that serves TCP port 8080 and UDP port 8081.
 func attacksPod(namespace, app, node string) string {
 	return fmt.Sprintf(`
 ---
@@ -134,18 +134,18 @@ func newAttacks(ctx context.Context, t *testing.T) *attacks {
 	return a
 }
 
-// kubectl works in the victims' namespace.
+// kubectl runs kubectl in the victims' namespace.
 func (a *attacks) kubectl(ctx context.Context, args ...string) string {
 	a.Helper()
 	return kubectl(ctx, a.T, append([]string{"-n", attacksNamespace}, args...)...)
 }
 
-// connects says whether a pod reaches the server, at one attempt.
+// connectsToServer reports whether a pod connects to the server in a single attempt.
 func (a *attacks) connects(ctx context.Context, from string) bool {
 	return podConnects(ctx, a.T, attacksNamespace, from, netip.AddrPortFrom(a.pods["server"].address, 8080).String(), 2*time.Second)
 }
 
-// reaches waits until a pod reaches the server or does not, as wanted.
+// awaitServerReachable waits until the result of connecting from a pod to the server equals want.
 func (a *attacks) reaches(ctx context.Context, from, when string, want bool) {
 	a.Helper()
 	for end := time.Now().Add(hangs); a.connects(ctx, from) != want; time.Sleep(200 * time.Millisecond) {
@@ -156,7 +156,7 @@ func (a *attacks) reaches(ctx context.Context, from, when string, want bool) {
 	}
 }
 
-// It waits until the status of each of the nodes has each of the names among its problems.
+// awaitProblemsNaming waits until the problems in each node's status mention each of the names.
 func (a *attacks) told(ctx context.Context, nodes []string, names ...string) {
 	a.Helper()
 	for _, node := range nodes {
@@ -176,17 +176,17 @@ func (a *attacks) told(ctx context.Context, nodes []string, names ...string) {
 	}
 }
 
-// mirrorPod: a node's root, with its kubelet's certificate, makes a pod with the labels that the server takes from, and
-// says that it has the accomplice's address, which is another node's.
+// forgeMirrorPod acts as root on a node. With the kubelet's certificate, it creates a mirror pod that has the labels
+// the server admits, and sets its status to the IP of an accomplice pod on another node.
 func (a *attacks) mirrorPod(ctx context.Context) {
-	liar := a.pods["server"].node // not the clients': its kubelet is stopped, and runs nothing in pods
+	liar := a.pods["server"].node // not a client's node: its kubelet will be stopped, so exec will not work there
 	config, err := shared.KubeletConfig(liar)
 	if err != nil {
 		a.Fatal(err)
 	}
 	a.reaches(ctx, "friend", "before", true)
 	a.reaches(ctx, "foe", "before", false)
-	// The node's own kubelet does not know such a pod and would delete it.
+	// Stop the node's kubelet, which would delete the unknown mirror pod.
 	if err := shared.Signal(liar, "kubelet", 19); err != nil {
 		a.Fatal(err)
 	}
@@ -215,7 +215,8 @@ func (a *attacks) mirrorPod(ctx context.Context) {
 		a.Fatal(err)
 	}
 	a.kubectl(ctx, "--kubeconfig", config, "replace", "--raw", "/api/v1/namespaces/"+attacksNamespace+"/pods/mirror/status", "-f", a.file(string(stated)))
-	// The other nodes' agents have heard it then. This one's cannot be asked while its kubelet stands still.
+	// Wait for the other nodes' agents to report the pod. The malicious node's agent cannot be queried while its
+	// kubelet is stopped.
 	a.told(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
 	for range 5 {
 		if a.connects(ctx, "foe") {
@@ -236,8 +237,9 @@ func (a *attacks) file(content string) string {
 	return path
 }
 
-// podCIDRs: Nodes that ask for CIDRs which are others'. A kubelet may not make them. When an administrator does, by accident,
-// the cluster goes on as it was, and each node says which Nodes it does not believe.
+// claimForeignPodCIDRs creates Nodes whose pod CIDRs overlap addresses in use. A kubelet must not be allowed to create
+// them. If an administrator does so by accident, the cluster must keep working, and each node must report the rejected
+// Nodes.
 func (a *attacks) podCIDRs(ctx context.Context) {
 	dns := kubectl(ctx, a.T, "-n", "kube-system", "get", "service", "kube-dns", "-o", "jsonpath={.spec.clusterIP}")
 	node := shared.Members[2].Addresses[0]
@@ -268,7 +270,7 @@ func (a *attacks) podCIDRs(ctx context.Context) {
 		if _, err := shared.Kubectl(ctx, "--kubeconfig", config, "create", "-f", file); err == nil || !strings.Contains(err.Error(), "may not choose its own pod CIDRs") {
 			a.Errorf("a kubelet makes its Node with the pod CIDR %s: %v", cidr, err)
 		}
-		// Where the kubelet could, the Node is there already.
+		// Use apply, because the Node already exists if the kubelet's request was wrongly allowed.
 		kubectl(ctx, a.T, "apply", "-f", file)
 		names = append(names, name)
 	}
@@ -280,7 +282,8 @@ func (a *attacks) podCIDRs(ctx context.Context) {
 	a.nothingIsCut(ctx)
 }
 
-// nothingIsCut: each node reaches each other and the API server, pods reach each other and the cluster's names.
+// checkClusterConnectivity checks that each node reaches all nodes and the API server, and that pods reach each other
+// and cluster DNS.
 func (a *attacks) nothingIsCut(ctx context.Context) {
 	for _, from := range shared.Members {
 		for _, to := range shared.Members {

@@ -16,7 +16,8 @@ import (
 	"golang.org/x/net/dns/dnsmessage"
 )
 
-// namedPods are two pods of one node under a policy that names a domain, besides the cluster's name servers and a foe.
+// domainPolicyPods returns two pods on one node, and a policy that lets them reach cluster DNS, the pod "foe" and some
+// domain names.
 func namedPods(node string) string {
 	const rules = `egress:
   - {action: Accept, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]}
@@ -40,9 +41,9 @@ spec:
   ` + rules
 }
 
-// dnsAnswers: a foe answers one pod from port 53 with 3,500 addresses, a hundred times a second. A neighbour of that pod, under
-// the same policy, has each of its names answered by the cluster's name servers, and reaches the answered addresses at once; a
-// download from the foe's port 53 runs beside it.
+// floodDNSResponses makes the pod "foe" send one pod a DNS response with 3,500 IPs, 100 times per second. Another pod
+// on the same node and under the same policy must get every query resolved by cluster DNS, and reach the resolved IPs
+// immediately. A TCP download from the attacker's port 53 must also work.
 func (a *attacks) dnsAnswers(ctx context.Context) {
 	a.Cleanup(func() {
 		for _, args := range [][]string{{"delete", "clusternetworkpolicy", "attacks-names", "--ignore-not-found"},
@@ -76,7 +77,8 @@ func (a *attacks) dnsAnswers(ctx context.Context) {
 	a.download()
 }
 
-// floodAnswers has the foe answer the flooded pod, and returns when that has begun. What it returns ends it.
+// startResponseFlood starts the flood of DNS responses from the pod "foe", and waits until it arrives. The returned
+// function stops it.
 func (a *attacks) floodAnswers() func() {
 	a.Helper()
 	foe, flooded := a.udp("foe", 53), a.udp("flooded", 20053)
@@ -137,7 +139,7 @@ func dnsQuestion(t *testing.T, name string) []byte {
 	return b
 }
 
-// resolve asks once.
+// resolve sends one query for an A record, without retrying.
 func (a *attacks) resolve(socket net.PacketConn, server netip.Addr, name string) (netip.Addr, error) {
 	a.Helper()
 	if _, err := socket.WriteTo(dnsQuestion(a.T, name), udpAddr(server, 53)); err != nil {
@@ -154,7 +156,7 @@ func (a *attacks) resolve(socket net.PacketConn, server netip.Addr, name string)
 		}
 		var m dnsmessage.Message
 		if m.Unpack(b[:n]) != nil || len(m.Questions) != 1 || m.Questions[0].Name.String() != name {
-			continue // a late answer to another
+			continue // a late response to an earlier query
 		}
 		for _, r := range m.Answers {
 			if body, ok := r.Body.(*dnsmessage.AResource); ok {
@@ -165,7 +167,8 @@ func (a *attacks) resolve(socket net.PacketConn, server netip.Addr, name string)
 	}
 }
 
-// reachNamed asks for the named Service, which may not be known at first, and connects at once.
+// checkResolvedIPReachable resolves the allowed Service, retrying until DNS knows it, and then connects to its IP
+// immediately.
 func (a *attacks) reachNamed(asking net.PacketConn, dns netip.Addr) {
 	a.Helper()
 	var to netip.Addr
@@ -187,7 +190,7 @@ func (a *attacks) reachNamed(asking net.PacketConn, dns netip.Addr) {
 	})
 }
 
-// download takes a stream from the foe's port 53 into the flooded pod.
+// checkDownloadFromPort53 checks that the flooded pod receives a TCP stream from port 53 of the pod "foe".
 func (a *attacks) download() {
 	a.Helper()
 	const size = 8 << 20

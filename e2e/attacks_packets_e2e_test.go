@@ -23,7 +23,7 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// inside runs f in the network namespace of a pod, as the pod itself would with NET_RAW.
+// inPodNetns runs f in a pod's network namespace, where it can do what the pod could with NET_RAW.
 func (a *attacks) inside(pod string, f func() error) {
 	a.Helper()
 	p := a.pods[pod]
@@ -35,7 +35,7 @@ func (a *attacks) inside(pod string, f func() error) {
 	for _, file := range files {
 		ns, err := netns.GetFromPath(file)
 		if err != nil {
-			continue // it has just ended
+			continue // the namespace was just deleted
 		}
 		defer ns.Close()
 		if !hasAddress(ns, p.address) {
@@ -59,7 +59,7 @@ func hasAddress(ns netns.NsHandle, address netip.Addr) bool {
 	return slices.ContainsFunc(all, func(l netlink.Addr) bool { return l.IP.Equal(address.AsSlice()) })
 }
 
-// udp is a socket of a pod.
+// listenUDP opens a UDP socket in a pod.
 func (a *attacks) udp(pod string, port int) net.PacketConn {
 	a.Helper()
 	var conn net.PacketConn
@@ -75,7 +75,8 @@ func udpAddr(address netip.Addr, port uint16) net.Addr {
 	return net.UDPAddrFromAddrPort(netip.AddrPortFrom(address, port))
 }
 
-// icmpErrors: a friend has a connection with the server. A third pod, and one that may send nothing, speak of it.
+// forgeICMPErrors checks that ICMP errors about a connection between "friend" and the server are dropped when they come
+// from a third pod, or from a pod that is isolated for egress.
 func (a *attacks) icmpErrors(ctx context.Context) {
 	const port = 17777
 	server, friend := a.pods["server"].address, a.pods["friend"].address
@@ -96,7 +97,7 @@ func (a *attacks) icmpErrors(ctx context.Context) {
 	exchange(to, from, friend)
 	for _, attack := range []struct {
 		name, sender, receiver string
-		source, destination    netip.Addr // of the packet that the error speaks of
+		source, destination    netip.Addr // of the packet quoted in the error
 	}{
 		{"a third pod to an isolated one", "foe", "server", server, friend},
 		{"an isolated pod to another", "sealed", "friend", friend, server},
@@ -105,7 +106,7 @@ func (a *attacks) icmpErrors(ctx context.Context) {
 			a.Errorf("an error is delivered from %s", attack.name)
 		}
 	}
-	// The server itself may: it is an end of the connection.
+	// As a control, the server's own error must be delivered, because it is an endpoint of the connection.
 	control := false
 	for end := time.Now().Add(hangs); !control && time.Now().Before(end); {
 		control = a.delivered("server", "friend", icmpError(friend, server, port))
@@ -118,7 +119,7 @@ func (a *attacks) icmpErrors(ctx context.Context) {
 
 const payload = "a secret in an error"
 
-// icmpError is an ICMP error "host unreachable" about a UDP datagram that has a payload.
+// icmpError builds an ICMP "host unreachable" message that quotes a UDP datagram with icmpPayload.
 func icmpError(source, destination netip.Addr, port uint16) []byte {
 	datagram := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, port), port)
 	datagram = append(binary.BigEndian.AppendUint16(datagram, uint16(8+len(payload))), 0, 0)
@@ -146,7 +147,7 @@ func internetSum(b []byte) uint16 {
 	return ^uint16(sum)
 }
 
-// delivered says whether one of several ICMP messages from one pod reaches another.
+// icmpDelivered sends an ICMP message from one pod to another several times, and reports whether any copy arrives.
 func (a *attacks) delivered(sender, receiver string, message []byte) bool {
 	a.Helper()
 	raw := func(pod string) net.PacketConn {
@@ -178,8 +179,9 @@ func (a *attacks) delivered(sender, receiver string, message []byte) bool {
 	return false
 }
 
-// largePolicies: an account with the role edit in one namespace writes the largest policies that the API takes.
-// Meanwhile another namespace's policy cuts, a pod starts, and no agent ends or takes more memory than a node has for it.
+// applyHugePolicies uses an account with the edit role in one namespace to create the largest policies that the API
+// server accepts. Meanwhile, a policy in another namespace must take effect, a pod must start, and no agent may restart
+// or use more than 1 GiB.
 func (a *attacks) largePolicies(ctx context.Context) {
 	tenant := a.tenantConfig(ctx)
 	before := a.restarts(ctx)
@@ -226,7 +228,7 @@ func (a *attacks) largePolicies(ctx context.Context) {
 	a.reaches(ctx, "friend", "without large policies of a tenant", true)
 }
 
-// tenantConfig is a kubeconfig of an account with the role edit in its namespace.
+// tenantKubeconfig returns the path of a kubeconfig for an account with the edit role in the tenant's namespace.
 func (a *attacks) tenantConfig(ctx context.Context) string {
 	a.Helper()
 	kubectl(ctx, a.T, "-n", tenantNamespace, "create", "serviceaccount", "tenant")
@@ -237,7 +239,7 @@ func (a *attacks) tenantConfig(ctx context.Context) string {
 		`"contexts":[{"name":"c","context":{"cluster":"c","user":"tenant"}}],"users":[{"name":"tenant","user":{"token":"` + token + `"}}]}`)
 }
 
-// largePolicy has n address blocks and n ports in one rule.
+// largePolicy returns a policy with n IP blocks and n ports in one rule.
 func largePolicy(name string, n int) string {
 	var blocks, ports []string
 	for i := range n {
@@ -248,7 +250,8 @@ func largePolicy(name string, n int) string {
 		`"ingress":[{"from":[` + strings.Join(blocks, ",") + `],"ports":[` + strings.Join(ports, ",") + `]}]}}`
 }
 
-// selectingPolicy has n selectors that may each select nearly everything: more than a policy may come to.
+// broadSelectorPolicy returns a policy with n selectors that can each match nearly all pods, which exceeds the
+// per-policy size limit.
 func selectingPolicy(name string, n int) string {
 	var peers []string
 	for i := range n {
@@ -263,7 +266,7 @@ func (a *attacks) restarts(ctx context.Context) string {
 		`jsonpath={range .items[*]}{.metadata.name} {.status.containerStatuses[*].restartCount} {end}`)
 }
 
-// peakMemory is the most memory that a process has had, in KiB.
+// peakMemoryKiB returns the peak resident set size of a process.
 func peakMemory(t *testing.T, pid int) (peak int) {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))

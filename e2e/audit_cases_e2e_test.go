@@ -16,11 +16,12 @@ import (
 	"text/template"
 )
 
-// auditCase is a case of an upstream suite, with its policies.
+// auditCase is the name and the policies of a test case from an upstream suite.
 type auditCase struct{ name, policies string }
 
-// netpolCases returns the policies of the first twenty specs of Kubernetes' own suite, test/e2e/network/netpol/network_policy.go, each by
-// the end of its name. They are in the namespace audited-x, as it has them in x; where a spec changes its policy, this is the last.
+// netpolCases returns the policies of the first 20 specs of Kubernetes' test/e2e/network/netpol/network_policy.go,
+// named by the end of the spec's name. Upstream's namespace x becomes audited-x. If a spec updates its policy, the
+// final version is used.
 func netpolCases() (all []auditCase) {
 	const (
 		x    = "{matchExpressions: [{key: kubernetes.io/metadata.name, operator: NotIn, values: [audited-x]}]}"
@@ -70,11 +71,13 @@ func netpolCases() (all []auditCase) {
 	return all
 }
 
-// cnpCases returns the policies of the first twenty cases of ClusterNetworkPolicy's conformance suite, as the suite that runs beside this
-// test has them, but for labels and namespaces: theirs would select its pods. Cases that share their policies are one.
+// cnpCases returns the policies of the first 20 cases of the ClusterNetworkPolicy conformance suite. Labels and
+// namespaces are renamed, so that the policies do not select the pods of the real suite, which runs concurrently. Cases
+// that share a manifest are merged.
 func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 	t.Helper()
-	download := exec.CommandContext(ctx, "go", "mod", "download", "-json", "sigs.k8s.io/network-policy-api") // go list knows no folder before
+	// go list has no Dir until the module is downloaded
+	download := exec.CommandContext(ctx, "go", "mod", "download", "-json", "sigs.k8s.io/network-policy-api")
 	download.Dir, download.Env = "upstream/cnp", append(os.Environ(), "GOWORK=off")
 	out, err := download.Output()
 	var module struct{ Dir string }
@@ -85,7 +88,7 @@ func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 		t.Fatal(err)
 	}
 	dir := filepath.Join(module.Dir, "conformance")
-	files, err := filepath.Glob(filepath.Join(dir, "tests", "*.go")) // sorted, as the suite's cases are
+	files, err := filepath.Glob(filepath.Join(dir, "tests", "*.go")) // sorted, like the suite's cases
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +115,7 @@ func cnpCases(ctx context.Context, t *testing.T) (all []auditCase) {
 	return nil
 }
 
-// cnpPolicies reads the policies of a case.
+// cnpPolicies renders the manifest template of a conformance case, with renamed labels and namespaces.
 func cnpPolicies(t *testing.T, file string) string {
 	t.Helper()
 	text, err := template.ParseFiles(file)
@@ -126,7 +129,7 @@ func cnpPolicies(t *testing.T, file string) string {
 	return strings.NewReplacer("network-policy-conformance-", "audited-", "conformance-", "audited-").Replace(out.String())
 }
 
-// documents are the single policies of a text.
+// splitYAMLDocuments splits a multi-document manifest into its objects.
 func documents(text string) []string {
 	all := regexp.MustCompile(`(?m)^---$`).Split(text, -1)
 	return slices.DeleteFunc(all, func(s string) bool { return !strings.Contains(s, "kind:") })

@@ -26,19 +26,20 @@ import (
 	"github.com/kithnet/kith/e2e/reach"
 )
 
-// audits tries policies on the pods of some namespaces.
+// auditRunner runs audit cases against the pods of a set of namespaces.
 type audits struct {
 	*testing.T
 	api     rest.Interface
-	program string // kith
+	program string // path of the kith CLI
 	would   *wouldDeny
 	ports   []reach.Port
 	ways    []reach.Way
-	made    string // the manifests of namespaces and pods
+	made    string // manifests of the namespaces and pods
 }
 
-// TestAudit: in audit mode, the policies of the first twenty cases of both upstream suites stop nothing, and what the records say that
-// they would deny is what they deny as soon as they are enforced, and what the specification says.
+// TestAuditModePredictsEnforcement uses the policies of the first 20 cases of both upstream suites. In audit mode they
+// must block nothing. The flows recorded as would-deny must equal both the flows blocked once the policies are
+// enforced, and those that the reference evaluator denies.
 func TestAudit(t *testing.T) {
 	besideConformance(t, waits)
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
@@ -75,7 +76,8 @@ func TestAudit(t *testing.T) {
 	for i, pod := range []string{"harry-potter-0", "draco-malfoy-0", "cedric-diggory-0", "luna-lovegood-0"} {
 		space := spaces[3+i]
 		house := "audited-house: " + strings.TrimPrefix(space, "audited-")
-		// What upstream's case CNPAdminTierPodSelector gives and takes: the first role is one that a policy denies, the second one that it isolates.
+		// Upstream's case CNPAdminTierPodSelector adds and removes these labels. One policy denies the first role, and
+		// another isolates the second.
 		role := []string{"", "", ", audited-role: blocked", ", audited-role: restricted"}[i]
 		cnp.made += emptySpace(space, "{"+house+"}") + emptyPod(space, pod, "{"+house+role+", statefulset.kubernetes.io/pod-name: "+pod+"}", i,
 			"[{name: web, containerPort: 80}, {name: dns, containerPort: 53, protocol: UDP}]")
@@ -96,10 +98,11 @@ func (a audits) in(t *testing.T) *audits {
 	return &a
 }
 
-// all tries the cases one after the other. Their policies have names of their own, by which records are known.
+// runCases runs the cases sequentially. Each case's policies get a unique name prefix, which identifies their flow
+// records.
 func (a *audits) all(ctx context.Context, suite string, cases []auditCase) {
 	a.Parallel()
-	if !soak(false, true) { // every third case
+	if !soak(false, true) { // run only every third case
 		var some []auditCase
 		for three := range slices.Chunk(cases, 3) {
 			some = append(some, three[0])
@@ -120,7 +123,8 @@ func (a *audits) all(ctx context.Context, suite string, cases []auditCase) {
 	}
 }
 
-// try returns what the specification says that the policies deny.
+// runCase applies a case's policies in audit mode and then enforces them. It returns the connections that the reference
+// evaluator denies.
 func (a *audits) try(ctx context.Context, id string, c auditCase) []string {
 	a.Helper()
 	want := a.specified(ctx, c.policies)
@@ -128,7 +132,7 @@ func (a *audits) try(ctx context.Context, id string, c auditCase) []string {
 	for _, text := range documents(c.policies) {
 		paths = append(paths, a.create(ctx, strings.Replace(text, "metadata:\n", "metadata:\n  annotations: {kith.network/mode: audit}\n", 1)))
 	}
-	// A connection that is made before the agents have the policy is not recorded as one that it would deny.
+	// Retry, because a connection made before the agents have the policy is not recorded as would-deny.
 	for until := time.Now().Add(time.Minute); ; {
 		if stopped := reach.Stopped(a.ways, time.Minute); len(stopped) > 0 {
 			a.Errorf("%s: in audit mode, the policies stop %v", c.name, stopped)
@@ -168,7 +172,7 @@ func (a *audits) must(err error) {
 	}
 }
 
-// create makes a policy, and returns its path.
+// createPolicy creates a policy and returns its API path.
 func (a *audits) create(ctx context.Context, text string) string {
 	a.Helper()
 	path := "/apis/policy.networking.k8s.io/v1beta1/clusternetworkpolicies"
@@ -177,11 +181,12 @@ func (a *audits) create(ctx context.Context, text string) string {
 	}
 	a.must(a.api.Post().AbsPath(path).SetHeader("Content-Type", "application/yaml").Body([]byte(text)).Do(ctx).Error())
 	path += "/" + regexp.MustCompile(`(?m)^  name: (\S+)$`).FindStringSubmatch(text)[1]
-	a.Cleanup(func() { _ = a.api.Delete().AbsPath(path).Do(context.Background()).Error() }) // if it is still there
+	a.Cleanup(func() { _ = a.api.Delete().AbsPath(path).Do(context.Background()).Error() }) // usually deleted already
 	return path
 }
 
-// specified returns what the specification says that policies deny between the pods.
+// expectedDenials returns the connections between the pods that the reference evaluator denies under the given
+// policies.
 func (a *audits) specified(ctx context.Context, policies string) []string {
 	a.Helper()
 	file := filepath.Join(a.TempDir(), "all.yaml")
@@ -207,13 +212,14 @@ func (a *audits) specified(ctx context.Context, policies string) []string {
 	return denied
 }
 
-// wouldDeny is what the records say that policies in audit mode would deny, by the policies' names.
+// auditDenials collects, from flow records, the connections that policies in audit mode would deny. They are keyed by
+// the case's policy name prefix.
 type wouldDeny struct {
 	mu sync.Mutex
 	of map[string]map[string]bool
 }
 
-// follow reads records until ctx ends.
+// follow starts reading flow records in the background until ctx is canceled.
 func (w *wouldDeny) follow(ctx context.Context, t *testing.T, program string) {
 	t.Helper()
 	cmd := exec.CommandContext(ctx, program, "flows", "--audit", "--follow", "-o", "json", basics.RequestTimeout)
@@ -234,7 +240,7 @@ func (w *wouldDeny) follow(ctx context.Context, t *testing.T, program string) {
 	}()
 	t.Cleanup(func() {
 		<-read
-		_ = cmd.Wait() // it was ended
+		_ = cmd.Wait() // killed by the context
 	})
 }
 
@@ -251,7 +257,8 @@ func (w *wouldDeny) take(line []byte) {
 			IsolatedBy      []string
 		}
 	}
-	// A late packet of a connection that the kernel has forgotten seems to open one, to the port that the client had.
+	// A late packet of a connection that conntrack has evicted looks like a new connection to the client's ephemeral
+	// port.
 	const firstClientPort = 32768
 	if json.Unmarshal(line, &r) != nil || r.Verdict != "allowed" || r.Audit.Verdict != "denied" || r.Destination.Port >= firstClientPort {
 		return
@@ -269,7 +276,7 @@ func (w *wouldDeny) take(line []byte) {
 	}
 }
 
-// connections returns what the policies of a case would deny, sorted.
+// connections returns the sorted connections that a case's policies would deny.
 func (w *wouldDeny) connections(id string) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -14,8 +14,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestWireGuardKill kills wireguard-go on every node again and again: it is back each time without the kubelet, whose
-// pauses grow to minutes, the connections of pods go on, and nothing passes the underlay in clear meanwhile.
+// TestConnectionsSurviveWireGuardKills repeatedly kills wireguard-go on every node. It must come back each time without
+// a container restart, because the kubelet's backoff grows to minutes. Pod connections must survive, and no pod traffic
+// may cross the underlay unencrypted.
 func TestWireGuardKill(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -47,7 +48,8 @@ func TestWireGuardKill(t *testing.T) {
 	t.Logf("%d kills on each node, a new process after %s at most, %d packets in clear", carrierKills, longest.Round(time.Millisecond), report.Leaks)
 }
 
-// killCarrier kills the active and the standby process, waits until both are replaced, and returns how long that took.
+// killWireGuardGo kills a node's active and standby wireguard-go processes, waits until both are replaced, and returns
+// the elapsed time.
 func killCarrier(t *testing.T, node string) time.Duration {
 	t.Helper()
 	old := carriers(t, node)
@@ -69,7 +71,7 @@ func killCarrier(t *testing.T, node string) time.Duration {
 	return 0
 }
 
-// carriers returns the processes under the supervisors.
+// wireGuardGoPIDs returns a node's wireguard-go worker processes, without their supervisors.
 func carriers(t *testing.T, node string) []int {
 	t.Helper()
 	pids, err := shared.Processes(node, "kith-wireguard")
@@ -82,14 +84,14 @@ func carriers(t *testing.T, node string) []int {
 	})
 }
 
-// carrierRestarts is how often the kubelets have started wireguard-go's container again.
+// wireGuardRestartCounts returns the restart count of the wireguard container on each node.
 func carrierRestarts(ctx context.Context, t *testing.T) string {
 	t.Helper()
 	return kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "-o",
 		`jsonpath={range .items[*]}{.spec.nodeName}={.status.containerStatuses[?(@.name=="wireguard")].restartCount} {end}`)
 }
 
-// flowsGoOn waits until every client has had echoes on all its connections again.
+// awaitFlowsResumed waits until every client receives echoes on all its connections again.
 func flowsGoOn(ctx context.Context, t *testing.T) {
 	t.Helper()
 	before, want := flowStates(ctx, t, "role=client"), flowsPerPair*len(shared.Members)

@@ -35,8 +35,8 @@ spec:
   containers: [{name: server, image: "registry.k8s.io/e2e-test-images/busybox:1.37.0-1", command: [/bin/busybox, nc, -ll, -p, "8080", -e, /bin/cat]}]
 `
 
-// TestRestrictedUsers runs the CLI as the administrator of one namespace, as a user with the chart's read-only ClusterRole,
-// and as a user who may view the agents but not exec into them.
+// TestCLIWorksWithinRBACLimits runs the CLI as the administrator of one namespace, as a user with the chart's read-only
+// ClusterRole, and as a user who may view the agents but not exec into them.
 func TestRestrictedUsers(t *testing.T) {
 	besideConformance(t, waits)
 	ctx := t.Context()
@@ -85,7 +85,8 @@ func TestRestrictedUsers(t *testing.T) {
 	}
 }
 
-// TestStatusOnBlockedPorts: kith status exits 1 and names the port while a node's firewall drops gossip or WireGuard.
+// TestStatusNamesBlockedPorts checks that kith status exits with 1 and names the port while a node's firewall drops
+// gossip or WireGuard.
 func TestStatusOnBlockedPorts(t *testing.T) {
 	if !soak(false, true) {
 		t.Skip("partitions the cluster twice; set KITH_SOAK=1")

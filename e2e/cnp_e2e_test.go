@@ -15,9 +15,9 @@ import (
 
 const wantConformance = 30
 
-// TestClusterNetworkPolicyUpstream runs the conformance suite of the network policy API, all of it: where the kernel has
-// no SCTP sockets, its servers and clients speak SCTP by packets. KITH_CONFORMANCE_REPORT names a file for the report in
-// upstream's format, as for its folder conformance/reports.
+// TestClusterNetworkPolicyUpstream runs the whole conformance suite of network-policy-api. If the kernel has no SCTP
+// sockets, the test pods emulate SCTP with raw packets. KITH_CONFORMANCE_REPORT names a file for the report, in the
+// format of upstream's conformance/reports directory.
 func TestClusterNetworkPolicyUpstream(t *testing.T) {
 	archive, err := shared.builder.Image(t.Context(), "conformance")
 	if err == nil {
@@ -30,7 +30,7 @@ func TestClusterNetworkPolicyUpstream(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Parallel() // see besideConformance: its policies select its own pods alone
+	t.Parallel() // safe, because its policies select only its own pods; see runBesideConformance
 	ctx, cancel := context.WithTimeout(t.Context(), 31*time.Minute)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, suite, "-test.v", "-test.run=^TestConformance$", "-test.timeout=30m")

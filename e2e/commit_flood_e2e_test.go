@@ -24,7 +24,8 @@ import (
 
 const floodNamespace = "commit-flood"
 
-// floodPolicies isolate the pod "isolated" by a NetworkPolicy, and protect the pod "protected" from the client by an Admin Deny.
+// floodPolicies isolate the pod "isolated" by a NetworkPolicy, and protect the pod "protected" from the client by an
+// Admin Deny.
 const floodPolicies = `
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -42,7 +43,8 @@ spec:
   - {action: Deny, from: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {app: client}}}}]}
 `
 
-// TestAgentCommitsUnderFlood makes an agent commit while a pod floods a server with datagrams that every state denies.
+// TestNoDeniedPacketLeaksDuringCommits makes an agent commit ruleset changes while a pod floods a server with datagrams
+// that every version of the ruleset denies.
 func TestAgentCommitsUnderFlood(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), soak(testLimit, time.Hour))
 	defer cancel()

@@ -28,8 +28,9 @@ metadata: {name: closed, namespace: confirm}
 spec: {podSelector: {matchLabels: {app: server}}, policyTypes: [Ingress]}
 `
 
-// TestConfirmedRollOut: `kith policy apply` enforces a policy, shows what it denies, and does not keep it by itself then. It lapses, and a
-// connection that was open before goes on. Once somebody says so, the policy stays.
+// TestPolicyApplyExpiresUnlessConfirmed checks that `kith policy apply` enforces a policy on trial, shows the
+// connections it denies, and then does not keep it automatically. After the trial expires, a previously open connection
+// still works. Once the operator confirms, the policy stays.
 func TestConfirmedRollOut(t *testing.T) {
 	besideConformance(t, waits)
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
@@ -57,7 +58,8 @@ func TestConfirmedRollOut(t *testing.T) {
 		}
 		return cmd.ProcessState.ExitCode(), string(out)
 	}
-	// The policy allows the opposite direction. If that times out too, the machine is slow and nothing is known to be denied.
+	// The policy allows the opposite direction. If that times out too, the machine is slow and nothing is known to be
+	// denied.
 	guarded, control := reach.Way{From: client, To: server, At: port}, reach.Way{From: server, To: client, At: port}
 	await := func(when string, want ...string) {
 		t.Helper()
@@ -95,7 +97,8 @@ func TestConfirmedRollOut(t *testing.T) {
 	}
 }
 
-// openConnection connects two pods, and returns a function that sends a text there and back.
+// openConnection opens a TCP connection between two pods, and returns a function that checks that a text is echoed over
+// it.
 func openConnection(t *testing.T, client, server reach.Pod) (echo func(text string)) {
 	t.Helper()
 	must := func(what string, err error) {

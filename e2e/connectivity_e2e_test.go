@@ -15,18 +15,18 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// breakage is something that does not work, and the check that is to notice.
+// connectivityFault is an injected fault, and the check of kith test that must detect it.
 type breakage struct {
 	name string
 	args []string
-	// breaks breaks it, and registers with the test what mends it.
+	// inject causes the fault, and registers a cleanup that reverts it.
 	breaks func(*testing.T)
 	check  string
-	// says is part of what the check says.
+	// wantText is a substring of the failed check's result.
 	says string
 }
 
-// denyOtherPort hits what the policy of kith test allows, and nothing else.
+// denyOtherPort denies only the port that the policy of kith test allows.
 const denyOtherPort = `
 apiVersion: policy.networking.k8s.io/v1alpha2
 kind: ClusterNetworkPolicy
@@ -73,8 +73,8 @@ func breakages() []breakage {
 	}
 }
 
-// TestBrokenConnectivity: for each thing that is broken, kith test fails the check that asks for it, and no other. All are broken at the
-// same time, each where it does not reach the other tests.
+// TestKithTestFailsOnlyTheAffectedCheck checks that, for each fault, kith test fails the corresponding check and no
+// other. All faults are active at once, on nodes and ports where they do not affect each other's runs.
 func TestBrokenConnectivity(t *testing.T) {
 	program, all := kithProgram(t.Context(), t), breakages()
 	codes, found, failed := make([]int, len(all)), make([]basics.Found, len(all)), make([]error, len(all))
@@ -110,7 +110,7 @@ func TestBrokenConnectivity(t *testing.T) {
 	}
 }
 
-// mend puts something right when the test is over.
+// undoOnCleanup registers f as a cleanup with a one-minute timeout, and reports its error.
 func mend(t *testing.T, f func(context.Context) error) {
 	t.Helper()
 	t.Cleanup(func() {
@@ -122,7 +122,7 @@ func mend(t *testing.T, f func(context.Context) error) {
 	})
 }
 
-// foreignRule adds a rule of somebody else to what a node forwards.
+// addForeignForwardRule adds a rule to a node's forward hook in a table that is not Kith's, until the test ends.
 func foreignRule(t *testing.T, node, rule string) {
 	t.Helper()
 	mend(t, func(context.Context) error {
@@ -132,7 +132,7 @@ func foreignRule(t *testing.T, node, rule string) {
 	onNode(t, node, "nft", "table inet foreign { chain forward { type filter hook forward priority 0; "+rule+"; }; }")
 }
 
-// selectDNS has the cluster's name servers be the pods with a label.
+// setDNSSelector points the kube-dns Service at the pods with the given k8s-app label.
 func selectDNS(ctx context.Context, app string) error {
 	_, err := shared.Kubectl(ctx, "-n", "kube-system", "patch", "service", "kube-dns", "-p", `{"spec":{"selector":{"k8s-app":"`+app+`"}}}`)
 	return err

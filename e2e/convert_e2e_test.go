@@ -9,7 +9,8 @@ import (
 	"testing"
 )
 
-// TestConvertedPoliciesAreValid: the API server accepts every policy that the table tests of `kith policy convert` generate.
+// TestConvertedPoliciesAreValid checks that the API server accepts every policy that the table tests of `kith policy
+// convert` generate.
 func TestConvertedPoliciesAreValid(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(filepath.Dir(shared.builder.Module), "cmd", "kith", "internal", "convert", "testdata", "output.json")

@@ -23,8 +23,9 @@ spec:
     from: [{pods: {namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: flows}}, podSelector: {matchLabels: {role: intruder}}}}]
 `
 
-// definitionChanges has the API server serve ClusterNetworkPolicies in one version after the other, while one of them alone keeps
-// intruders out: agents follow, and neither does a flow end nor an intruder come through.
+// checkCRDVersionChanges changes which versions of the ClusterNetworkPolicy CRD are served, while one such policy is
+// all that denies the intruder pods. The agents must follow the changes without breaking a flow or admitting an
+// intruder.
 func definitionChanges(ctx context.Context, t *testing.T) {
 	t.Helper()
 	serve := func(v1alpha2, v1beta1 bool) {
@@ -72,7 +73,8 @@ func definitionChanges(ctx context.Context, t *testing.T) {
 	checkDenied(ctx, t)
 }
 
-// enforced waits until all nodes have the policy as it is now, and says how long that took.
+// awaitKeepOutEnforced waits until all nodes enforce the current generation of the policy "keep-out", and returns the
+// elapsed time.
 func enforced(ctx context.Context, t *testing.T, version string) time.Duration {
 	t.Helper()
 	start := time.Now()

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestDirectDigests turns policy.directDigests on and off. With it, agents must stop writing their Nodes and still be counted in a
-// policy's condition.
+// TestDirectDigestsAvoidNodeWrites turns policy.directDigests on and off. When it is on, agents must stop writing their
+// Nodes, and still be counted in a policy's Enforced condition.
 func TestDirectDigests(t *testing.T) {
 	if !soak(false, true) {
 		t.Skip("restarts all agents twice; set KITH_SOAK=1")
@@ -31,7 +31,7 @@ func TestDirectDigests(t *testing.T) {
 		}
 	}
 	annotations := []string{"get", "nodes", "-o", `jsonpath={.items[*].metadata.annotations.kith\.network/cluster-policies}`}
-	// edit waits until a new generation of the policy is enforced, and returns the annotations then.
+	// edit changes the policy, waits until the new generation is enforced, and returns the Nodes' annotations.
 	edit := func(generation int) string {
 		t.Helper()
 		kubectl(ctx, t, "patch", "clusternetworkpolicy", "keep-out", "--type=merge", "-p", fmt.Sprintf(`{"spec": {"priority": %d}}`, 100+generation))

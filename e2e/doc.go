@@ -1,3 +1,5 @@
-// Package e2e tests Kith on real clusters. Its tests need root and the build tag e2e; they share one
-// quick cluster, which the first of them brings up and the last takes down.
+// Package e2e tests Kith on a real cluster. Its tests need root and the build tag e2e.
+//
+// All tests share one cluster (see package cluster), which TestMain starts and stops. Tests that disturb nodes run
+// serially, in the order of their file names, and must restore what they change. The others run in parallel afterward.
 package e2e

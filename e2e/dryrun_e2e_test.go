@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// TestDryRun: of each of the demo's policies, `kith policy dry-run` says before it is applied which of the connections that the
-// nodes have seen it denies, and before it is deleted which pass again.
+// TestDryRunPredictsRealDenials checks, for each policy of the demo, that `kith policy dry-run` predicts which recorded
+// connections applying the policy denies, and which ones deleting it allows again.
 func TestDryRun(t *testing.T) {
 	besideConformance(t, works)
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
@@ -50,7 +50,7 @@ func TestDryRun(t *testing.T) {
 	for _, file := range files[:soak(3, len(files))] {
 		denied, _ := dryRun(ctx, t, program, "-f", file)
 		kubectl(ctx, t, "apply", "-f", file)
-		// Nothing says when the nodes have a NetworkPolicy.
+		// Poll, because a NetworkPolicy has no status that shows when the nodes enforce it.
 		var stopped []string
 		for until := time.Now().Add(time.Minute); time.Now().Before(until); {
 			if stopped = connectAll(ctx, t, pods); slices.Equal(stopped, denied) {
@@ -77,7 +77,8 @@ func dryRunPods(ctx context.Context, t *testing.T) map[string]string {
 	return pods
 }
 
-// connectAllAtLast returns what is stopped for a minute: where a machine has little time, an answer may come late.
+// connectAllWithRetry retries connectAll for up to a minute, because a busy machine may respond late. It returns the
+// pairs that still fail.
 func connectAllAtLast(ctx context.Context, t *testing.T, pods map[string]string) (stopped []string) {
 	t.Helper()
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); {
@@ -88,7 +89,7 @@ func connectAllAtLast(ctx context.Context, t *testing.T, pods map[string]string)
 	return stopped
 }
 
-// connectAll has every pod ask every other one, and returns the pairs that get no answer.
+// connectAll sends a request from every pod to every other pod, and returns the pairs that get no response.
 func connectAll(ctx context.Context, t *testing.T, pods map[string]string) []string {
 	t.Helper()
 	var mu sync.Mutex
@@ -119,7 +120,8 @@ func connectAll(ctx context.Context, t *testing.T, pods map[string]string) []str
 	return stopped
 }
 
-// dryRun returns the pairs whose connections to port 8080 would be denied, and allowed.
+// dryRun runs `kith policy dry-run`, and returns the pairs whose connections to port 8080 would become denied and
+// allowed.
 func dryRun(ctx context.Context, t *testing.T, program string, args ...string) (denied, allowed []string) {
 	t.Helper()
 	cmd := exec.CommandContext(ctx, program, append([]string{"policy", "dry-run", "-o", "json", basics.RequestTimeout}, args...)...)

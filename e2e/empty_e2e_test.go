@@ -19,7 +19,8 @@ func emptySpace(name, labels string) string {
 	return fmt.Sprintf("---\napiVersion: v1\nkind: Namespace\nmetadata: {name: %s, labels: %s}\n", name, labels)
 }
 
-// auditPod is a pod that does nothing: all it has is its network.
+// pausePodYAML returns the manifest of a pause pod, which provides only a network namespace. nodeIndex selects its node
+// round-robin.
 func emptyPod(space, name, labels string, number int, ports string) string {
 	return fmt.Sprintf(`---
 apiVersion: v1
@@ -32,7 +33,7 @@ spec:
 `, name, space, labels, shared.Members[number%len(shared.Members)].Name, artifacts.PauseImage, ports)
 }
 
-// applyPods makes namespaces, and then the pods in them.
+// applyPods creates the namespaces in manifests, waits for their service accounts, and then creates the pods.
 func applyPods(ctx context.Context, t *testing.T, manifests string, spaces []string) {
 	t.Helper()
 	tiersApply(ctx, t, regexp.MustCompile(`(?s)---\napiVersion: v1\nkind: Pod.*?\n  containers: .*?\n`).ReplaceAllString(manifests, ""))
@@ -40,7 +41,7 @@ func applyPods(ctx context.Context, t *testing.T, manifests string, spaces []str
 	tiersApply(ctx, t, manifests)
 }
 
-// watchPods finds the network namespaces of all pods that start from now on.
+// watchPods indexes the network namespaces of all pods that start from now on.
 func watchPods(ctx context.Context, t *testing.T) *ends {
 	t.Helper()
 	known := &ends{byAddress: map[netip.Addr]*window.End{}}
@@ -57,13 +58,13 @@ func watchPods(ctx context.Context, t *testing.T) *ends {
 		known.mu.Lock()
 		defer known.mu.Unlock()
 		for _, e := range known.byAddress {
-			_ = e.Close() // what is gone with its pod is closed
+			_ = e.Close() // may already be closed if its pod was deleted
 		}
 	})
 	return known
 }
 
-// serve waits for the pods of some namespaces, and answers in them.
+// serveInNamespaces waits for all pods in the Kubernetes namespaces, and starts servers in them.
 func (e *ends) serve(ctx context.Context, t *testing.T, spaces []string, ports []reach.Port) (all []reach.Pod) {
 	t.Helper()
 	for _, space := range spaces {
@@ -76,7 +77,7 @@ func (e *ends) serve(ctx context.Context, t *testing.T, spaces []string, ports [
 	return all
 }
 
-// answer answers in one pod.
+// serveInPod starts servers on the given ports in a pod's network namespace.
 func (e *ends) answer(ctx context.Context, t *testing.T, name, ip string, ports []reach.Port) reach.Pod {
 	t.Helper()
 	end := e.at(netip.MustParseAddr(ip))

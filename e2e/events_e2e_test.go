@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// TestRefusedPolicyHasAnEvent, one from all nodes together, on the policy itself.
+// TestRefusedPolicyHasAnEvent checks that an oversized policy gets one Event in total, not one per node.
 func TestRefusedPolicyHasAnEvent(t *testing.T) {
-	t.Parallel() // it waits, and selects no pod
+	t.Parallel() // safe, because it mostly waits and its policy selects no pod
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	const namespace = "refused"
@@ -21,7 +21,8 @@ func TestRefusedPolicyHasAnEvent(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	var peers strings.Builder // each may be any pod of the cluster, and counts for that (docs/reference/limits.md)
+	// each peer can match any pod, and counts as such toward the limit (docs/reference/limits.md)
+	var peers strings.Builder
 	for i := range 40 {
 		fmt.Fprintf(&peers, "{namespaceSelector: {matchExpressions: [{key: k%d, operator: Exists}]}}, ", i)
 	}

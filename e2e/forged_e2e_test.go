@@ -16,7 +16,7 @@ import (
 	"time"
 )
 
-// trusted is what a node's status says of the mesh and of whom it did not believe.
+// trustStatus is the part of an agent's status that covers its peers and the gossip records it rejected.
 type trusted struct {
 	Node    string
 	Peers   []trustedPeer
@@ -37,7 +37,8 @@ type refusal struct {
 	Count       uint64
 }
 
-// all is how many records of a node were heard and refused, or not heard.
+// rejectedOrDropped returns the number of a node's records that were rejected, plus all that were dropped by a full
+// socket or queue.
 func (s trusted) all(node string) (n uint64) {
 	for _, r := range append(s.Refused, s.Gossip.Dropped...) {
 		if r.Node == node || r.Cause == "socket-full" || r.Cause == "queue-full" {
@@ -78,10 +79,11 @@ func statusOf(ctx context.Context, t *testing.T, pod string) trusted {
 	return s
 }
 
-// settledStatusOf waits for all preshared keys, because a pair of new nodes changes lanes when it has agreed on one.
+// settledTrustStatus returns the status once all preshared keys are agreed, because a new pair of nodes changes lanes
+// at that point.
 func settledStatusOf(ctx context.Context, t *testing.T, pod string) trusted {
 	t.Helper()
-	for ; ; time.Sleep(time.Second) { // statusOf fails when ctx ends
+	for ; ; time.Sleep(time.Second) { // readTrustStatus fails the test when ctx is done
 		s := statusOf(ctx, t, pod)
 		if len(s.Keys.WaitsFor) == 0 && !slices.ContainsFunc(s.Peers, func(p trustedPeer) bool { return p.PresharedKey != "agreed" }) {
 			return s
@@ -91,9 +93,10 @@ func settledStatusOf(ctx context.Context, t *testing.T, pod string) trusted {
 
 const flood = 100_000
 
-// TestNoMemberCanLie: one node's own valid credentials (its keys, its token, the gossip key) in the hands of a liar move
-// nothing of another node, whatever is tried: another's name, claim, key and address, an old epoch, a bent signature, a
-// flood of records, another's Node object. Each lie is counted by those who heard it.
+// TestMaliciousMemberCannotAffectOtherNodes gives an attacker one node's valid credentials: its keys, its token and the
+// gossip key. The attacker tries another node's name, claim, key and address, an old epoch, a corrupt signature, a
+// flood of records, and writing another Node object. No node's mesh may change, and the receivers must count each
+// forgery.
 func TestNoMemberCanLie(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -131,15 +134,15 @@ func TestNoMemberCanLie(t *testing.T) {
 	}
 }
 
-// hearer is a node that was lied to.
+// forgeryReceiver is a node that receives the forged records.
 type hearer struct {
 	node, liar, victim string
 	before             trusted
-	sent               uint64 // records in the flood
+	sent               uint64 // number of flood records sent to this node
 }
 
-// listened waits until a node has counted all lies, or would have: it works off what waits in its socket, and what the
-// kernel dropped there it learns with a later packet.
+// awaitCounted waits up to a minute for the node to count all forgeries, and returns its last status. Counting lags,
+// because the agent must drain its socket, and learns of kernel drops only with a later packet.
 func (l hearer) listened(ctx context.Context, t *testing.T, pod string) trusted {
 	t.Helper()
 	for began := time.Now(); ; time.Sleep(time.Second) {
@@ -149,7 +152,7 @@ func (l hearer) listened(ctx context.Context, t *testing.T, pod string) trusted 
 	}
 }
 
-// missing is what a node has not counted.
+// uncounted describes the forgeries that the node's status does not count yet.
 func (l hearer) missing(after trusted) (all []string) {
 	if heard := after.all(l.liar) - l.before.all(l.liar); heard < l.sent {
 		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", l.sent, heard))
@@ -158,7 +161,7 @@ func (l hearer) missing(after trusted) (all []string) {
 		{l.liar, "bad-signature"}, {l.liar, "not-its-wireguard-key"}, {l.liar, "old-epoch"}, {l.liar, "version"}, {l.liar, "too-many"},
 		{l.victim, "bad-signature"}, {l.victim, "wrong-address"}, {"", "unknown-node"},
 	} {
-		// A node takes no part in what is said about itself.
+		// A node ignores records about itself.
 		if l.node != want.name && after.count(want.name, want.cause) <= l.before.count(want.name, want.cause) {
 			all = append(all, fmt.Sprintf("%s of %q is not counted", want.cause, want.name))
 		}
@@ -166,7 +169,7 @@ func (l hearer) missing(after trusted) (all []string) {
 	return all
 }
 
-// lie runs the liar with the credentials of its node.
+// runAttacker runs the attacker, a test binary of overlay/gossip, with the malicious node's credentials.
 func lie(ctx context.Context, t *testing.T, liar, victim string, listeners map[string]string) {
 	t.Helper()
 	type who struct{ Name, UID, Address, Claim string }
@@ -206,7 +209,7 @@ func lie(ctx context.Context, t *testing.T, liar, victim string, listeners map[s
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the liar: %v: %s", err, out)
 	}
-	// The member's own address is what it is counted under.
+	// Run in the node's network namespace, because receivers attribute records by source IP.
 	run := exec.CommandContext(ctx, "nsenter", "--net=/run/netns/"+liar, program, "-test.run", "^TestLiarInACluster$", "-test.v")
 	run.Env = append(os.Environ(), "KITH_LIAR="+string(job))
 	if out, err := run.CombinedOutput(); err != nil {

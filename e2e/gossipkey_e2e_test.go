@@ -12,17 +12,18 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// TestGossipKeyChanges: `kith gossip rotate` gives every node a new key, and no node calls another dead or suspect on the way.
+// TestGossipKeyRotationLosesNoMember checks that `kith gossip rotate` gives every node a new key, and that no node
+// considers another suspect or dead meanwhile.
 func TestGossipKeyChanges(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
 	program := kithProgram(ctx, t)
 	old := gossipKey(t)
-	// What others put the machine through before is not this test's.
+	// Let membership recover from earlier tests.
 	for began := time.Now(); missed(t) != "" && time.Since(began) < patience; {
 		time.Sleep(lookAtMembers)
 	}
-	time.Sleep(time.Second) // --since-time counts in whole seconds
+	time.Sleep(time.Second) // --since-time has a resolution of one second
 	began := time.Now()
 	done := make(chan error, 1)
 	go func() {
@@ -41,7 +42,7 @@ func TestGossipKeyChanges(t *testing.T) {
 			everybodyLives(t)
 		}
 	}
-	// If a member had lost the others by the last step, a few probes would show it.
+	// If the last step had partitioned a member, a few probe intervals would reveal it.
 	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(lookAtMembers) {
 		everybodyLives(t)
 	}
@@ -57,11 +58,11 @@ func TestGossipKeyChanges(t *testing.T) {
 	}
 }
 
-// lookAtMembers is the time from one look at the members to the next. The agents are asked by their sockets: a command in
-// each pod for each look would take the processor time that they need to answer each other's probes.
+// memberPollInterval is the interval between polls of the agents' status. Polls use the agents' Unix sockets, because
+// an exec per pod and poll would take the CPU time that the agents need to respond to gossip probes.
 const lookAtMembers = 100 * time.Millisecond
 
-// allSay is what all nodes' agents say.
+// allAgentStatuses returns the status of every node's agent.
 func allSay(t *testing.T) (all []nodeReport) {
 	t.Helper()
 	for _, n := range shared.Members {
@@ -81,7 +82,7 @@ func everybodyLives(t *testing.T) {
 	}
 }
 
-// missed names a node that not every node sees alive; empty: there is none.
+// firstNonAliveMember describes a member that some agent does not consider alive, or returns "" if there is none.
 func missed(t *testing.T) string {
 	t.Helper()
 	for _, r := range allSay(t) {
@@ -94,7 +95,7 @@ func missed(t *testing.T) string {
 	return ""
 }
 
-// gossipKey is the only key, which all nodes have.
+// commonGossipKey returns the gossip key, and fails unless all nodes have exactly that one key.
 func gossipKey(t *testing.T) string {
 	t.Helper()
 	keys := map[string]bool{}

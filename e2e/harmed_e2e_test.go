@@ -11,13 +11,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// harm is what is done to the node FAR, and undone. do must be idempotent.
+// nodeFault is a fault on the server pod's node, with the expected result of kith why. inject must be idempotent.
 type harm struct {
 	do, undo func() error
 	situation
 }
 
-// TestHarmedNodes: kith why names the node that is harmed, and how, while a pod there is asked about. All is put right again.
+// TestWhyNamesNodeFaults checks that kith why names the faulty node and its fault when asked about a pod on that node.
+// Each fault is reverted afterward.
 func TestHarmedNodes(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -32,7 +33,7 @@ func TestHarmedNodes(t *testing.T) {
 	signal := func(to unix.Signal) func() error {
 		return func() error { return shared.Signal(s.far, "kith-agent", to) }
 	}
-	// The black hole is there from the beginning: it takes longest to be found.
+	// Inject the MTU black hole first, because it takes the longest to detect.
 	const hole = "add table inet hole; add chain inet hole in { type filter hook prerouting priority -400; }; " +
 		"add rule inet hole in udp dport { 51820, 51821 } meta length > 1300 drop"
 	if err := rules(hole)(); err != nil {
@@ -50,7 +51,7 @@ func TestHarmedNodes(t *testing.T) {
 			situation{staged: "black hole", says: "the network between the nodes drops larger packets"}},
 		{func() error { return shared.Cut(s.far) }, func() error { return shared.Heal(s.far) },
 			situation{staged: "node down", code: 1, at: "tunnel", says: "NEAR has had no response from FAR through the tunnel for"}},
-		// Nodes that hear each other again also look which sizes arrive.
+		// Nodes probe the path MTU again when they reconnect.
 		{nothing, nothing, situation{staged: "all is right again", says: "listens on 8080/TCP", unsaid: "drops larger packets"}},
 	} {
 		h.from, h.to, h.says = "front", "back:8080", s.places.Replace(h.says)
@@ -58,7 +59,7 @@ func TestHarmedNodes(t *testing.T) {
 	}
 }
 
-// harmed does harm, waits until kith why names it, and puts it right.
+// checkNodeFault injects a fault, waits until kith why names it, and reverts it on cleanup.
 func (s *situations) harmed(t *testing.T, h harm) {
 	in := *s
 	in.T = t
@@ -70,7 +71,7 @@ func (s *situations) harmed(t *testing.T, h harm) {
 			t.Error(err)
 		}
 	})
-	var connecting sync.WaitGroup // both mostly wait for timeouts
+	var connecting sync.WaitGroup // connect concurrently with kith why, because both mostly wait for timeouts
 	connecting.Go(func() { in.connects(h.situation) })
 	defer connecting.Wait()
 	for began := time.Now(); ; {
@@ -83,7 +84,7 @@ func (s *situations) harmed(t *testing.T, h harm) {
 			t.Fatal(err)
 		}
 		t.Logf("not yet, after %s: %s", time.Since(began).Round(time.Millisecond), first)
-		// A full conntrack table gains room whenever an older entry expires or is evicted.
+		// Inject the fault again, because a full conntrack table gains space whenever an entry expires or is evicted.
 		if err := h.do(); err != nil {
 			t.Fatal(err)
 		}

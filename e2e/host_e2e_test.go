@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/e2e/node"
 )
 
-// TestHostSysctlsAreUnchanged also checks the mounts, because a host that already has the kubelet's values shows no change.
+// TestHostSysctlsAreUnchanged checks that the nodes' kubelets do not modify the host's sysctls. It also checks that the
+// files are masked by tmpfs mounts, because a host that already has the kubelet's values would show no change.
 func TestHostSysctlsAreUnchanged(t *testing.T) {
 	now, err := node.ReadKubeletSysctls()
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 
 const (
 	toollessNamespace = "toolless"
-	// aside is kith-cni while the runtime finds a program in its place that runs it without tools.
+	// movedCNIPath is where the real kith-cni is moved while a wrapper script runs it with an empty PATH.
 	aside    = "/opt/cni/bin/.kith-cni.aside"
 	toolless = "#!/bin/sh\nPATH=/nonexistent exec " + aside + "\n"
 )
 
-// TestNodeWithoutToolsInACluster: on a node without nft and iptables a pod starts and ends; one with a host port does not
-// start, its events say what is missing, and nothing of it stays.
+// TestOnlyHostPortsNeedFirewallTools checks that a pod starts and stops on a node without nft and iptables. A pod with
+// a hostPort must not start, its events must name the missing tools, and it must leave nothing behind.
 func TestNodeWithoutToolsInACluster(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -48,7 +48,7 @@ func TestNodeWithoutToolsInACluster(t *testing.T) {
 	}
 }
 
-// awaitEvent waits until an event of a pod says something.
+// awaitEvent waits until an event of the pod contains the text want.
 func awaitEvent(ctx context.Context, t *testing.T, pod, want string) {
 	t.Helper()
 	for {
@@ -64,7 +64,7 @@ func awaitEvent(ctx context.Context, t *testing.T, pod, want string) {
 	}
 }
 
-// attachments are the host sides of a node's pods.
+// linksAndPodRoutes lists a node's network interfaces and its routes to pods.
 func attachments(t *testing.T, node string) string {
 	t.Helper()
 	return onNode(t, node, "sh", "-c", "ls /sys/class/net; ip route show | grep 'dev kith-'; true")

@@ -22,14 +22,15 @@ const (
 	flowsPort    = "9000"
 )
 
-// flowState is the last line that `flows hold` or `flows probe` printed.
+// flowState is the last JSON line that `flows hold` or `flows probe` printed.
 type flowState struct {
 	Open, Echoes, Broken, Attempts, Reached int
 	LongestMS                               int64
 	Errors                                  []string
 }
 
-// TestAgentKill ends the agent on every node while connections run and denied ones are tried.
+// TestAgentKillKeepsConnectionsAndPolicy kills the agent on every node while allowed connections are open and denied
+// ones are attempted.
 func TestAgentKill(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -57,7 +58,7 @@ func TestAgentKill(t *testing.T) {
 	}
 	checkDenied(ctx, t)
 	after := agents(ctx, t)
-	time.Sleep(time.Second) // for the monitors to print what the agents have counted
+	time.Sleep(time.Second) // let nft monitor print the writes that the agents have counted
 	changes, pathMTU := stopMonitors()
 	for node, a := range after {
 		if len(changes[node]) > 0 {
@@ -160,7 +161,7 @@ func rollout(ctx context.Context, t *testing.T, name string) {
 	}
 }
 
-// podAddresses maps pods to their first address.
+// podAddresses maps the names of the selected pods to their primary IP.
 func podAddresses(ctx context.Context, t *testing.T, selector string) map[string]string {
 	t.Helper()
 	out, err := shared.Kubectl(ctx, "-n", "flows", "get", "pods", "-l", selector, "-o",
@@ -193,7 +194,7 @@ func flowStates(ctx context.Context, t *testing.T, selector string) map[string]f
 	return states
 }
 
-// checkDenied: no intruder got through, in its own eyes and in the servers'.
+// checkIntrudersDenied checks that no intruder connected, according to both the intruders' and the servers' logs.
 func checkDenied(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for pod, s := range flowStates(ctx, t, "role=intruder") {
@@ -216,7 +217,7 @@ func checkDenied(ctx context.Context, t *testing.T) {
 	}
 }
 
-// agent is what the test compares before and after.
+// agentState is the state of an agent that is compared before and after the kill.
 type agent struct {
 	restarts string
 	ready    string
@@ -245,7 +246,7 @@ func agents(ctx context.Context, t *testing.T) map[string]agent {
 	return all
 }
 
-// waitAgents waits until every node has a new agent that is ready.
+// awaitAgentsRestarted waits until every node has a new, ready agent.
 func waitAgents(ctx context.Context, t *testing.T, before map[string]agent) {
 	t.Helper()
 	began := time.Now()
@@ -267,8 +268,8 @@ func waitAgents(ctx context.Context, t *testing.T, before map[string]agent) {
 	}
 }
 
-// rulesRest waits until no agent has changed its node's rules for a while: changes that are counted from then on have no
-// cause that lies before.
+// awaitRulesIdle waits until no agent has changed its ruleset for three seconds and the fast path is active, so that
+// later changes cannot have an earlier cause.
 func rulesRest(ctx context.Context, t *testing.T) {
 	t.Helper()
 	const rest = 3 * time.Second
@@ -291,8 +292,9 @@ func rulesRest(ctx context.Context, t *testing.T) {
 	}
 }
 
-// monitorRules records every change to Kith's table on nodes until the function it returns is called. Changes to the confirmed
-// path MTUs are returned separately: they follow the probes, and a new agent replaces its predecessor's after 20 seconds.
+// monitorRules records every change to Kith's table on the nodes until the returned function is called. Changes to the
+// confirmed path MTUs are returned separately: they follow the probes, and a new agent replaces its predecessor's after
+// 20 seconds.
 func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU map[string][]string) {
 	t.Helper()
 	type monitor struct {
@@ -318,7 +320,8 @@ func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU 
 			m.cmd.Wait()
 			for _, line := range strings.Split(m.out.String(), "\n") {
 				switch {
-				case !strings.Contains(line+" ", " inet kith "), isTakeover(line): // taking the table over changes no rule
+				// taking ownership of the table changes no rule
+				case !strings.Contains(line+" ", " inet kith "), isTakeover(line):
 				case strings.Contains(line, " proved"):
 					pathMTU[node] = append(pathMTU[node], line)
 				default:
@@ -330,7 +333,7 @@ func monitorRules(t *testing.T, nodes ...cluster.Node) func() (changes, pathMTU 
 	}
 }
 
-// isTakeover: a new agent makes the table its own, as nft prints it.
+// isTakeover reports whether a line of nft monitor shows a new agent taking ownership of the table.
 func isTakeover(line string) bool {
 	rest, ok := strings.CutPrefix(line, "add table inet kith")
 	return ok && (rest == "" || rest[0] == ' ')

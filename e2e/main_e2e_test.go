@@ -23,29 +23,31 @@ import (
 	"github.com/kithnet/kith/e2e/node"
 )
 
-// shared is the cluster of all tests of this package, set once before the first.
+// sharedCluster is the cluster that all tests of this package use. TestMain sets it before the first test.
 var shared struct {
 	*cluster.Cluster
 	builder *artifacts.Builder
-	image   func() (string, error) // builds the image and its programs once
-	sysctls map[string]string      // of the host, before the cluster started
-	turns   [fills]sync.Mutex      // each held by a test that runs beside the conformance suite
+	image   func() (string, error) // builds the image and its programs on the first call
+	sysctls map[string]string      // the host's sysctls before the cluster started
+	turns   [fills]sync.Mutex      // one per load class; see runBesideConformance
 }
 
-// testLimit ends a test that hangs. It is no assertion, so it leaves room for a machine that is busy with other clusters.
+// testTimeout stops a test that hangs. It is not an assertion, so it allows for a machine that is busy with other
+// clusters.
 const testLimit = 12 * time.Minute
 
-// load is what a test does most of its time.
+// loadClass is how much CPU a parallel test uses.
 type load int
 
 const (
 	waits load = iota
 	works
-	fills // a small machine: nothing but the conformance suite runs beside it
+	fills // saturates a small machine, so only the conformance suite may run concurrently
 )
 
-// besideConformance has a test run while the conformance suite of ClusterNetworkPolicy does, which mostly waits. One that mostly waits
-// and one that works run at once. They harm no node, and change nothing but what they have made.
+// runBesideConformance runs the test in parallel with the ClusterNetworkPolicy conformance suite, which is mostly idle.
+// At most one mostlyIdle and one cpuBound test run at a time. Such tests must not disturb nodes, or change objects that
+// they did not create.
 func besideConformance(t *testing.T, l load) {
 	t.Helper()
 	t.Parallel()
@@ -66,12 +68,12 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// testMain brings the cluster up, runs the tests and takes it down, also when interrupted. A cluster
-// named by KITH_E2E_CLUSTER is used and left as it is.
+// testMain starts the cluster, runs the tests, and stops the cluster, also when interrupted. If KITH_E2E_CLUSTER names
+// a running cluster, it uses that one and leaves it running.
 func testMain(m *testing.M) (int, error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// Those that wait for their turn count as running.
+	// Raise the limit, because tests that wait for a load slot count as running.
 	if err := flag.Set("test.parallel", "100"); err != nil {
 		return 1, err
 	}
@@ -111,7 +113,8 @@ func testMain(m *testing.M) (int, error) {
 	return code, nil
 }
 
-// runTests also fails if, during any test, an agent reported that the kernel disagrees with the policies.
+// runTests runs the tests. It also fails if, during any test, an agent reported that the kernel disagrees with the
+// policies.
 func runTests(ctx context.Context, m *testing.M) int {
 	code := m.Run()
 	if err := unexpectedDisagreements(ctx); err != nil {
@@ -146,7 +149,7 @@ func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	return c, c.Install(ctx, archive, filepath.Join(filepath.Dir(shared.builder.Module), "deploy", "kith.yaml"))
 }
 
-// soak returns long if KITH_SOAK is set, as in make test-full, and short otherwise.
+// shortOrSoak returns long if KITH_SOAK is set, as in make test-full, and short otherwise.
 func soak[T any](short, long T) T {
 	if os.Getenv("KITH_SOAK") != "" {
 		return long
@@ -154,8 +157,8 @@ func soak[T any](short, long T) T {
 	return short
 }
 
-// waitNamespacesEnd waits for namespaces that something deleted and did not wait for: the pods in them change the rules of
-// their nodes until they are gone.
+// awaitTerminatingNamespaces waits until all Terminating namespaces are deleted, because removing their pods changes
+// the nodes' rules.
 func waitNamespacesEnd(ctx context.Context, t *testing.T) {
 	t.Helper()
 	ending := strings.Fields(kubectl(ctx, t, "get", "namespaces", "-o",
@@ -165,8 +168,8 @@ func waitNamespacesEnd(ctx context.Context, t *testing.T) {
 	}
 }
 
-// waitServiceAccounts waits for what new namespaces need before they take pods that nobody makes again: the API server
-// refuses one after a second or two without.
+// waitServiceAccounts waits for the default service account of new namespaces. Without it, the API server rejects a pod
+// after a second or two, and no controller recreates a bare pod.
 func waitServiceAccounts(ctx context.Context, t *testing.T, namespaces ...string) {
 	t.Helper()
 	for _, namespace := range namespaces {
@@ -197,7 +200,7 @@ func takeDown() {
 	}
 }
 
-// dumpLogs prints what helps to understand a failure.
+// dumpLogs saves the nodes' logs, and prints the pods' state and the agents' logs.
 func dumpLogs() {
 	if shared.Cluster == nil {
 		return
@@ -218,8 +221,8 @@ func dumpLogs() {
 	}
 }
 
-// inPod runs a client in a pod, and reports whether it succeeded. An exec that fails before the client has run shows nothing
-// about the network, so it is repeated, and fails the test if it never works.
+// execClientInPod runs a client in a pod, and reports whether it succeeded. An exec that fails before the client has
+// run shows nothing about the network, so it is retried, and fails the test if it never works.
 func inPod(ctx context.Context, t *testing.T, namespace, pod string, command ...string) (out string, succeeded bool) {
 	t.Helper()
 	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
@@ -238,7 +241,7 @@ func inPod(ctx context.Context, t *testing.T, namespace, pod string, command ...
 // clientFailed matches the exit codes below 100. Higher ones mean that the command was not found or was killed.
 var clientFailed = regexp.MustCompile(`command terminated with exit code \d\d?\b`)
 
-// podConnects reports whether a pod opens a TCP connection at one attempt.
+// podConnects reports whether a pod opens a TCP connection in a single attempt.
 func podConnects(ctx context.Context, t *testing.T, namespace, pod, address string, timeout time.Duration) bool {
 	t.Helper()
 	_, connected := inPod(ctx, t, namespace, pod, "/agnhost", "connect", "--timeout="+timeout.String(), address)

@@ -15,8 +15,9 @@ import (
 
 const masqueradeNamespace = "masquerade"
 
-// TestNodesAreReachedUnmasqueraded: where pods show their own addresses, everywhere or in a range that has the nodes in it,
-// they still reach other nodes and the API server: other nodes drop pods' addresses that come by the underlay.
+// TestNodesAreReachedUnmasqueraded checks that pods still reach other nodes and the API server when masquerading is
+// disabled, either globally or for a CIDR that contains the nodes. This needs special handling, because nodes drop pod
+// source IPs that arrive over the underlay.
 func TestNodesAreReachedUnmasqueraded(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -52,7 +53,7 @@ func TestNodesAreReachedUnmasqueraded(t *testing.T) {
 	}
 }
 
-// configure gives all agents a configuration, and waits until they run with it.
+// reconfigureAgents replaces the agents' configuration, restarts them, and waits until they are ready.
 func configure(ctx context.Context, t *testing.T, config string) {
 	t.Helper()
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"kith.yaml": config}})
@@ -64,7 +65,7 @@ func configure(ctx context.Context, t *testing.T, config string) {
 	kubectl(ctx, t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
 }
 
-// nomasquerade is where the pod's node shows pods, as the kernel has it once the agent has written it.
+// awaitNoMasqueradeSet waits until the set nomasquerade4 on the test pod's node has elements, and returns its listing.
 func nomasquerade(ctx context.Context, t *testing.T) (set string) {
 	t.Helper()
 	var err error
@@ -82,7 +83,7 @@ func commandOutput(ctx context.Context, args ...string) (string, error) {
 	return string(out), err
 }
 
-// reaches waits until the pod connects.
+// awaitTestPodConnects waits until the pod "shown" connects to the given address.
 func reaches(ctx context.Context, t *testing.T, to string) {
 	t.Helper()
 	var out string

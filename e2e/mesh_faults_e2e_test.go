@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// TestMeshFaultsAreReported changes a node as other software would. Each fault must be named, and cleared when it is undone.
+// TestMeshFaultsAreReported changes a node as other software would. An agent must report each fault, and clear the
+// problem once the fault is reverted.
 func TestMeshFaultsAreReported(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -57,8 +58,8 @@ func TestMeshFaultsAreReported(t *testing.T) {
 	}
 }
 
-// TestClonedNodeWithoutInternalIP starts an agent as on a new cloud VM: its disk is a copy of another node's, and the cloud
-// controller has not set the Node's addresses yet.
+// TestClonedNodeWithoutInternalIPJoinsMesh starts an agent as on a new cloud VM: its disk is a copy of another node's,
+// and the cloud controller has not set the Node's addresses yet.
 func TestClonedNodeWithoutInternalIP(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()

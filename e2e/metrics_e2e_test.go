@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/e2e/debian"
 )
 
-// TestMetricsOfAnAgent: on each node the agent says that it is ready and has heard of all others, and what it has room for.
+// TestAgentMetricsShowHealthyCluster checks that each agent's metrics report readiness, all peers, and the usage of pod
+// IPs and conntrack.
 func TestMetricsOfAnAgent(t *testing.T) {
 	besideConformance(t, waits)
 	for _, n := range shared.Members {
@@ -48,11 +49,11 @@ func TestMetricsOfAnAgent(t *testing.T) {
 	}
 }
 
-// prometheusPort is where this test's Prometheus answers, on the loopback of one node.
+// prometheusPort is the port of the test's Prometheus, on one node's loopback interface.
 const prometheusPort = "9099"
 
-// TestPrometheusTakesAll: Debian's Prometheus scrapes an agent and evaluates each of our rules, and none of them fires on a
-// cluster that is well.
+// TestNoAlertFiresOnHealthyCluster checks that Debian's Prometheus scrapes an agent and evaluates all of the chart's
+// alert rules, and that none of them fires.
 func TestPrometheusTakesAll(t *testing.T) {
 	besideConformance(t, waits)
 	folder, node := t.TempDir(), shared.Members[0].Name
@@ -95,7 +96,7 @@ func TestPrometheusTakesAll(t *testing.T) {
 	}
 }
 
-// startPrometheus runs it on a node until the test ends, with our rules.
+// startPrometheus runs Prometheus with the chart's alert rules on a node until the test ends.
 func startPrometheus(t *testing.T, folder, node string) {
 	t.Helper()
 	config := filepath.Join(folder, "prometheus.yml")
@@ -118,14 +119,14 @@ scrape_configs: [{job_name: kith, static_configs: [{targets: ["127.0.0.1:7949"],
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		_ = cmd.Wait() // the test's end kills it
+		_ = cmd.Wait() // killed when the test's context is canceled
 		if said, _ := os.ReadFile(log.Name()); t.Failed() {
 			t.Logf("%s", said)
 		}
 	})
 }
 
-// askPrometheus takes the answer to a question to its API.
+// queryPrometheus fetches an endpoint of the Prometheus HTTP API, and decodes the JSON response.
 func askPrometheus(node, question string, answer any) error {
 	got, err := shared.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:"+prometheusPort+"/api/v1/"+question)
 	if err != nil {

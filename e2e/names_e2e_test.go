@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// namesPods are two servers under names of their own (headless Services), one of them allowed.
+// domainTestPods adds a second server to tiersPods, and a headless Service for each server. The policy allows only one
+// of the two DNS names.
 const namesPods = tiersPods + `
 ---
 apiVersion: v1
@@ -43,8 +44,9 @@ const namesRules = `egress:
   - {action: Accept, to: [{domainNames: [allowed.tiers.svc.cluster.local]}], protocols: [{tcp: {destinationPort: {number: 8080}}}]}
   - {action: Deny, to: [{networks: [0.0.0.0/0, "::/0"]}]}`
 
-// TestDomainNames: a pod reaches an allowed name at the first attempt, but not its address before a name server has answered
-// the pod with it, nor any other name; and all that again after the agent restarted.
+// TestDomainPolicyAllowsOnlyResolvedNames checks that a pod reaches an allowed name on the first attempt. It must not
+// reach that name's IP before resolving it, nor any other name. The allowed and the denied name are checked again after
+// an agent restart.
 func TestDomainNames(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -73,8 +75,8 @@ func TestDomainNames(t *testing.T) {
 	if !tiersReach(ctx, t, "client", address, false) {
 		t.Error("the address is reached before a name server answered with it")
 	}
-	// Once, with less time than a lost answer costs, and without a second SYN: its first packet was not lost, however long a
-	// busy machine took for all of it.
+	// Connect once, with a timeout below the DNS retry interval. An unchanged SYN retransmission count shows that the
+	// first packet passed, however slow the machine is.
 	again := tiersSYNsAgain(ctx, t, "client")
 	if _, err := shared.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", allowed, "--timeout=4s"); err != nil {
 		t.Errorf("the allowed name is not reached at once: %v", err)
@@ -101,7 +103,8 @@ func TestDomainNames(t *testing.T) {
 	}
 }
 
-// recordedName: the record of a connection to the outside has the name that the pod asked for, also where policies deny it.
+// checkFlowRecordHasDomain checks that the flow record of an external connection has the name that the pod resolved,
+// even if policy denies the connection.
 func recordedName(ctx context.Context, t *testing.T) {
 	tiersApply(ctx, t, fmt.Sprintf(`
 apiVersion: v1
@@ -118,7 +121,7 @@ endpoints: [{addresses: [%s]}]
 `, shared.OutsideAddresses()[0]))
 	program, all := kithProgram(ctx, t), ""
 	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(time.Second) {
-		// The name server learns of it when it does, and the policy denies it.
+		// Ignore the result: DNS may not know the name yet, and the policy denies the connection.
 		_, _ = shared.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", "far.tiers.svc.cluster.local.:8080", "--timeout=1s")
 		flows := exec.CommandContext(ctx, program, "flows", "--last", "0", "-n", "tiers", "-o", "json", basics.RequestTimeout)
 		flows.Env = append(os.Environ(), "KUBECONFIG="+shared.Kubeconfig())
@@ -133,7 +136,7 @@ endpoints: [{addresses: [%s]}]
 	t.Errorf("no record has the name:\n%s", all)
 }
 
-// tiersSYNsAgain is how many SYNs a pod has sent again.
+// synRetransmits returns a pod's TCPSynRetrans counter.
 func tiersSYNsAgain(ctx context.Context, t *testing.T, pod string) string {
 	t.Helper()
 	var names []string

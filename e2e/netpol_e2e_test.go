@@ -19,7 +19,8 @@ import (
 
 const (
 	wantSpecs = 47
-	// These need SCTP sockets, which not every kernel has; a spec about SCTP policies does not.
+	// sctpSpecs matches the specs that need SCTP sockets, which some kernels lack. Specs that only create SCTP policies
+	// still run.
 	sctpSpecs = "SCTPConnectivity"
 )
 
@@ -34,8 +35,8 @@ type specReport []struct {
 	}
 }
 
-// TestNetworkPolicyUpstream runs Kubernetes' own NetworkPolicy specs, and watches every underlay link
-// meanwhile: not one packet there may bear a pod's address.
+// TestNetworkPolicyUpstream runs Kubernetes' NetworkPolicy specs while capturing on every underlay link. No packet
+// there may have a pod IP in its outer header.
 func TestNetworkPolicyUpstream(t *testing.T) {
 	for _, program := range []string{"netpol.test", "ginkgo"} {
 		if _, err := shared.builder.Program(t.Context(), program); err != nil {
@@ -69,15 +70,15 @@ func TestNetworkPolicyUpstream(t *testing.T) {
 	waitNamespacesEnd(ctx, t)
 }
 
-// TestCaptureSeesPods: a capture that finds nothing is worth something only if it would have found it. The
-// outside host knows no way to pods, so what it sends there crosses the underlay in clear.
+// TestCaptureDetectsCleartextPodTraffic is the positive control for the underlay captures of other tests. The external
+// host has no route to pods, so its packets to pod IPs cross the underlay unencrypted.
 func TestCaptureSeesPods(t *testing.T) {
 	capture, err := shared.Capture()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, p := range shared.PodCIDRs() {
-		// No answer is expected, and that is ping's failure.
+		// Ignore ping's error, because no reply is expected.
 		shared.OutsideRun(t.Context(), "ping", "-c", "1", "-W", "1", p.Addr().Next().String())
 	}
 	seen, err := capture.Stop()
@@ -103,10 +104,10 @@ func runSpecs(ctx context.Context, report string) error {
 		"--timeout=55m", "--output-dir="+filepath.Dir(report), "--json-report="+filepath.Base(report), specs, "--",
 		"--provider=skeleton", "--kubeconfig="+shared.Kubeconfig(), "--allowed-not-ready-nodes=0")
 	cmd.Dir = filepath.Dir(report)
-	// ginkgo ends its children by itself when it is asked to.
+	// On SIGINT, ginkgo stops its child processes.
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGINT) }
 	cmd.WaitDelay = time.Minute
-	// A mark for each spec that ends, and what failed, as it happens.
+	// Stream progress and failures as they happen.
 	cmd.Stdout, cmd.Stderr = os.Stderr, os.Stderr
 	return cmd.Run()
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// TestMeshOnASecondNetwork: where nodes have two networks, the configuration leads the mesh and gossip over that of which the
-// API knows nothing, and back. A node whose first network is cut off stays in the mesh.
+// TestMeshUsesConfiguredInterface checks that the configuration can move the tunnels and gossip to a second network
+// that the API server does not know, and back. A node whose first network is disconnected must stay in the mesh.
 func TestMeshOnASecondNetwork(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -52,13 +52,14 @@ func TestMeshOnASecondNetwork(t *testing.T) {
 	if out, err := shared.ExecRun(shared.Members[0].Name, "ping", "-c", "5", "-i", "0.2", "-w", "20", address); err != nil {
 		t.Errorf("the tunnel does not go by the second network: %s %v", out, err)
 	}
-	// If a member still gossiped by the first network, a few probes would show it.
+	// If a member still used the first network for gossip, a few probe intervals would reveal it.
 	for end := time.Now().Add(5 * time.Second); time.Now().Before(end); time.Sleep(lookAtMembers) {
 		everybodyLives(t)
 	}
 }
 
-// meshIsAt reports whether every node sends to all others at these addresses, and hears them.
+// meshUsesEndpoints returns a predicate that is true when every node is ready, considers all members alive, and has all
+// its peer endpoints at the given IPs.
 func meshIsAt(addresses []netip.Addr) func([]nodeReport) bool {
 	return func(all []nodeReport) bool {
 		for _, r := range all {

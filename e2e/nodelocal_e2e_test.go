@@ -10,10 +10,10 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// nodeLocal is the address of NodeLocal DNSCache on every node.
+// nodeLocalDNSIP is the address of NodeLocal DNSCache on every node.
 const nodeLocal = "169.254.20.10"
 
-// nodeLocalPods are a cache on its node's network, and a pod of that node that asks nobody else.
+// nodeLocalPods defines a host-network DNS cache, and a pod on the same node that uses only this cache.
 const nodeLocalPods = `
 apiVersion: v1
 kind: ConfigMap
@@ -57,8 +57,8 @@ const nodeLocalRules = `egress:
   - {action: Accept, to: [{domainNames: [allowed.tiers.svc.cluster.local]}], protocols: [{tcp: {destinationPort: {number: 8080}}}]}
   - {action: Deny, to: [{networks: [0.0.0.0/0]}]}`
 
-// nodeLocalNames holds that a pod has its names from a cache on its node as policies for what it sends say of the cache's
-// address, and that names are learned there. The pods of TestDomainNames are up.
+// checkNodeLocalDNS checks that egress policies apply to queries to a node-local DNS cache, and that domain rules learn
+// IPs from its responses. It requires the pods of TestDomainPolicyAllowsOnlyResolvedNames.
 func nodeLocalNames(ctx context.Context, t *testing.T) {
 	node := shared.Members[len(shared.Members)-1].Name
 	setUpNodeLocal(t, node)
@@ -68,7 +68,7 @@ func nodeLocalNames(ctx context.Context, t *testing.T) {
 	const allowed, other = "allowed.tiers.svc.cluster.local.:8080", "other.tiers.svc.cluster.local.:8080"
 	for _, step := range []struct {
 		name, rules string
-		names       map[string]bool // which are reached
+		names       map[string]bool // whether each name must be reachable
 	}{
 		{"all is accepted", `egress: [{action: Accept, to: [{networks: [0.0.0.0/0]}]}]`, map[string]bool{allowed: true, other: true}},
 		{"the cache is denied", `egress: [{action: Deny, to: [{networks: [` + nodeLocal + `/32]}]}]`, map[string]bool{allowed: false}},
@@ -83,7 +83,7 @@ func nodeLocalNames(ctx context.Context, t *testing.T) {
 	}
 }
 
-// setUpNodeLocal gives a node the cache's address, and the rules of NodeLocal DNSCache: it answers past connection tracking.
+// setUpNodeLocal adds the cache's IP to a node, with the iptables rules by which NodeLocal DNSCache bypasses conntrack.
 func setUpNodeLocal(t *testing.T, node string) {
 	t.Helper()
 	does := func(command string) {

@@ -26,18 +26,18 @@ import (
 
 const (
 	outagePeriod = 10 * time.Millisecond
-	// healed is how long it may take after a partition until all nodes see all others and all pods reach each other.
+	// maxHealTime limits the time after a partition until all nodes see each other and all pods connect.
 	healed = 30 * time.Second
-	// unbroken is a gap in a flow that nothing happened to: longer than a busy machine makes one, shorter than a
-	// connection needs to be opened again after a timeout.
+	// maxFlowGap is the longest gap allowed in an unaffected flow. It is longer than the gaps that a busy machine
+	// causes, and shorter than a reconnect after a timeout.
 	unbroken = 5 * time.Second
-	// recovered bounds how long a node takes to start again with all its pods.
+	// nodeRestartTimeout limits the time for a node to restart with all its pods.
 	recovered = 4 * time.Minute
 )
 
-// TestOutage parts nodes and takes the API server away for the time in KITH_E2E_OUTAGE, while datagrams run between pods
-// of all pairs of nodes and a sniffer watches the underlay: nothing that policy denies is delivered, nothing crosses in
-// clear, what is untouched goes on, and everything comes back within bounds.
+// TestPolicyHoldsDuringOutages partitions nodes and blocks the API server, each for the duration in KITH_E2E_OUTAGE,
+// while datagrams flow between pods on all pairs of nodes. Denied traffic must never be delivered, and no pod traffic
+// may cross the underlay unencrypted. Unaffected flows must continue, and the others must recover in time.
 func TestOutage(t *testing.T) {
 	length := soak(12*time.Second, 30*time.Second)
 	if text := os.Getenv("KITH_E2E_OUTAGE"); text != "" {
@@ -64,7 +64,7 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-// pairs is an allowed and two denied flows from every node to every node.
+// startPairFlows starts one allowed and two denied flows from every node to every node.
 func (w *windows) pairs() []probe {
 	w.Helper()
 	var all []probe
@@ -80,7 +80,7 @@ func (w *windows) pairs() []probe {
 	return all
 }
 
-// connections is a TCP connection from each of some nodes to each.
+// openConnections opens an allowed TCP connection between each ordered pair of the given nodes.
 func (w *windows) connections(nodes []cluster.Node) []probe {
 	w.Helper()
 	var all []probe
@@ -94,7 +94,7 @@ func (w *windows) connections(nodes []cluster.Node) []probe {
 	return all
 }
 
-// split chooses the flows for which something holds, and the others.
+// splitFlows separates the flows that match a predicate from the rest.
 func split(all []probe, holds func(probe) bool) (chosen, others []probe) {
 	for _, p := range all {
 		if holds(p) {
@@ -113,7 +113,8 @@ func mark(probes []probe) {
 	}
 }
 
-// reached waits until every allowed flow has delivered since its mark, and says when the last one first did.
+// awaitAllowedDelivery waits until every allowed flow has delivered a datagram since its last mark. It returns the
+// latest of the first delivery times.
 func (w *windows) reached(probes []probe, limit time.Duration) (last time.Time) {
 	w.Helper()
 	began := time.Now()
@@ -129,7 +130,7 @@ func (w *windows) reached(probes []probe, limit time.Duration) (last time.Time) 
 	return last
 }
 
-// wentOn holds that no denied datagram was delivered, and that the allowed flows never stood still.
+// checkUninterrupted checks that no denied datagram was delivered, and that no allowed flow stalled.
 func (w *windows) wentOn(what string, probes []probe) {
 	w.Helper()
 	tried := w.judge(probes)
@@ -156,7 +157,7 @@ func (w *windows) pass(ctx context.Context, what string, until time.Time) {
 	}
 }
 
-// partition cuts a node off from all others, which are enough to go on without it.
+// checkPartition disconnects a node from all others, which must keep working, and then reconnects it.
 func (w *windows) partition(ctx context.Context, node string, length time.Duration) {
 	probes := w.pairs()
 	defer stop(probes)
@@ -187,7 +188,8 @@ func (w *windows) partition(ctx context.Context, node string, length time.Durati
 	w.judge(probes)
 }
 
-// oneView waits until every node sees every node alive.
+// awaitAllMembersAlive waits until every node considers every node alive, and returns the time elapsed since the given
+// time.
 func (w *windows) oneView(since time.Time) time.Duration {
 	w.Helper()
 	for {
@@ -206,7 +208,7 @@ func (w *windows) oneView(since time.Time) time.Duration {
 	}
 }
 
-// apiLost takes the API server away. Meanwhile one node's agent is killed, and another node loses its power.
+// checkAPIOutage makes the API server unreachable. Meanwhile, it kills one node's agent and power-cycles another node.
 func (w *windows) apiLost(ctx context.Context, length time.Duration) {
 	killed, cycled := shared.Members[1].Name, shared.Members[2].Name
 	probes := append(w.pairs(), w.connections(shared.Members[:2])...)
@@ -242,7 +244,8 @@ func (w *windows) apiLost(ctx context.Context, length time.Duration) {
 	w.converge(ctx, restarted, cycled)
 	w.wentOn("API away and back", others)
 	changed, _ := stopMonitors()
-	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress|forward_recheck|output_recheck) `) // suspended and resumed with every change
+	// suspended and resumed on every change
+	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress|forward_recheck|output_recheck) `)
 	for node, changes := range changed {
 		w.onlyAddressesOf(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
 	}
@@ -259,7 +262,8 @@ func (w *windows) apiLost(ctx context.Context, length time.Duration) {
 	}
 }
 
-// killedAlone kills an agent, and waits until the next one is in the mesh by what is on the node's disk.
+// killAgentAndAwaitMesh kills a node's agent, and waits until the next agent has joined the mesh using only its state
+// on disk.
 func (w *windows) killedAlone(node string) {
 	w.Helper()
 	began := time.Now()
@@ -278,7 +282,7 @@ func (w *windows) killedAlone(node string) {
 	}
 }
 
-// cyclePower restarts a node, and waits until its kubelet runs.
+// cyclePower restarts a node, and waits until its kubelet is running.
 func (w *windows) cyclePower(ctx context.Context, node string) {
 	w.Helper()
 	w.must("cycle power of "+node, shared.Restart(node))
@@ -295,8 +299,8 @@ func (w *windows) cyclePower(ctx context.Context, node string) {
 	w.must("watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: family()}, w.ends.add))
 }
 
-// empty holds that a node has nothing that packets of pods could pass by. It has no agent either: its kubelet knows of no
-// pod before the API server tells it.
+// checkNodeHasNoDatapath checks that a rebooted node has no pods and no Kith interfaces. It has no agent either,
+// because its kubelet knows no pods without the API server.
 func (w *windows) empty(node string) {
 	w.Helper()
 	for _, program := range []string{"kith-agent", "pause"} {
@@ -314,7 +318,8 @@ func (w *windows) empty(node string) {
 	w.Logf("%s is up again without the API server: no agent, no pods, no mesh", node)
 }
 
-// converge waits until every node is as it should be, with new pods on the one that was restarted.
+// awaitRecovery waits until all nodes are ready and all pods connect, including the new sandboxes on the restarted
+// node.
 func (w *windows) converge(ctx context.Context, began time.Time, restarted string) {
 	w.Helper()
 	ready := map[string]bool{}
@@ -346,7 +351,7 @@ func (w *windows) converge(ctx context.Context, began time.Time, restarted strin
 	w.judge(probes)
 }
 
-// reborn waits for a pod's new End.
+// awaitNewSandbox waits until a pod has a new network namespace, and returns it.
 func (w *windows) reborn(ctx context.Context, p *corev1.Pod, old *window.End) *window.End {
 	w.Helper()
 	for began := time.Now(); time.Since(began) < recovered; time.Sleep(200 * time.Millisecond) {
@@ -362,7 +367,8 @@ func (w *windows) reborn(ctx context.Context, p *corev1.Pod, old *window.End) *w
 	return nil
 }
 
-// onlyAddressesOf holds that a node's table changed by the addresses of another node's pods alone: no rule went.
+// checkOnlyPodIPsChanged checks that the only changes to a node's table were set elements with IPs of the other node's
+// pods. In particular, no rule was removed.
 func (w *windows) onlyAddressesOf(ctx context.Context, other, node string, changes []string) {
 	w.Helper()
 	var cidrs []netip.Prefix
@@ -378,7 +384,7 @@ func (w *windows) onlyAddressesOf(ctx context.Context, other, node string, chang
 	}
 }
 
-// namesOneIn says whether a line has an address in one of the prefixes.
+// containsIPIn reports whether a line contains an IP in one of the prefixes.
 func namesOneIn(prefixes []netip.Prefix, line string) bool {
 	words := strings.FieldsFunc(line, func(r rune) bool { return !strings.ContainsRune("0123456789abcdef.:", r) })
 	return slices.ContainsFunc(words, func(word string) bool {
@@ -387,7 +393,7 @@ func namesOneIn(prefixes []netip.Prefix, line string) bool {
 	})
 }
 
-// nodeReport is what an agent says about its node.
+// agentStatus is the part of an agent's status that the tests read.
 type nodeReport struct {
 	Node     string
 	Started  time.Time
@@ -429,7 +435,7 @@ func (r nodeReport) whole() bool {
 	return alive == len(shared.Members)
 }
 
-// ask is report for an agent that must answer.
+// mustAgentStatus returns the status of a node's agent, and fails the test on error.
 func (w *windows) ask(node string) nodeReport {
 	w.Helper()
 	r, err := report(node)
@@ -437,7 +443,7 @@ func (w *windows) ask(node string) nodeReport {
 	return r
 }
 
-// report asks a node's agent by its socket: that needs neither network nor API server.
+// fetchAgentStatus queries a node's agent over its Unix socket, which needs neither the network nor the API server.
 func report(node string) (r nodeReport, err error) {
 	root, err := shared.Root(node)
 	if err != nil {

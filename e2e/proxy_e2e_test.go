@@ -23,8 +23,8 @@ metadata: {name: server, namespace: attacks}
 spec: {type: NodePort, selector: {app: server}, ports: [{port: 80, targetPort: 8080, nodePort: 30180}]}
 `
 
-// TestOtherProxyMode: with kube-proxy in the mode in which it is not otherwise here, Services, node ports and host ports
-// work, and policies see through them who is who.
+// TestServicesWorkInOtherProxyMode switches kube-proxy to the mode that the cluster does not otherwise use. Services,
+// NodePorts and hostPorts must work, and policies must still see the client's identity.
 func TestOtherProxyMode(t *testing.T) {
 	usual, other := shared.Proxy, cluster.IPTables
 	if usual == other {
@@ -50,7 +50,8 @@ func TestOtherProxyMode(t *testing.T) {
 	})
 }
 
-// servicesUnderPolicy: the server takes from friends alone, which it knows by their own addresses, by whatever way they come.
+// checkServicesUnderPolicy checks that the server admits only the pod "friend", and sees its pod IP, through both the
+// ClusterIP and a NodePort.
 func servicesUnderPolicy(ctx context.Context, t *testing.T) {
 	a := newAttacks(ctx, t)
 	tiersApply(ctx, t, proxiedService)
@@ -96,7 +97,8 @@ func nodeAddress(t *testing.T, name string) netip.Addr {
 	return netip.Addr{}
 }
 
-// seenAs is the address by which the server sees a pod, if it answers: where it must, that may take kube-proxy a while.
+// observedSourceIP returns the source IP that the server sees for a request from a pod, or the zero Addr if there is no
+// response. If retry is set, it waits for kube-proxy to program the Service.
 func (a *attacks) seenAs(ctx context.Context, from, to string, must bool) netip.Addr {
 	a.Helper()
 	for end := time.Now().Add(hangs); ; time.Sleep(200 * time.Millisecond) {

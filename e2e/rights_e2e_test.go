@@ -19,8 +19,8 @@ import (
 	"k8s.io/client-go/tools/clientcmd"
 )
 
-// TestAgentRights: the token of one node's agent can annotate that Node and no other, say that its network is there, change
-// nothing else of it (package admission tries more), and make no Secret but the gossip key.
+// TestAgentTokenHasLeastPrivilege checks that an agent's token can annotate only its own Node and mark its network as
+// available, and can create no Secret except the gossip key. Package admission tests more changes to Nodes.
 func TestAgentRights(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -70,8 +70,9 @@ func TestAgentRights(t *testing.T) {
 	tryStatus(ctx, t, config, other, map[string]string{`"conditions":[{"type":"NetworkUnavailable","status":"False"}]`: "the Node that it runs on"})
 }
 
-// tryStatus patches a Node's status with fields, each of which something must refuse, or nothing. kubectl would read it first, which
-// agents have no right to.
+// checkStatusPatches patches a Node's status with each key of tests. The value is a substring of the expected error, or
+// empty if the patch must succeed. It uses client-go because kubectl would first read the status, which agents may not
+// do.
 func tryStatus(ctx context.Context, t *testing.T, config, node string, tests map[string]string) {
 	t.Helper()
 	by, err := clientcmd.BuildConfigFromFlags("", config)
@@ -90,7 +91,8 @@ func tryStatus(ctx context.Context, t *testing.T, config, node string, tests map
 	}
 }
 
-// right is what somebody tries, and a part of what must refuse it.
+// accessCase is a kubectl command run with some credentials, and a substring of the expected error. An empty wantDenial
+// means that the command must succeed.
 type right struct {
 	name   string
 	config string
@@ -98,8 +100,8 @@ type right struct {
 	denied string
 }
 
-// TestNodesAnnotationsAreTheirAgents: nobody else who may write Nodes changes what a node says of itself, nor does a kubelet
-// choose its pod CIDRs; what kubelets and administrators otherwise write, they go on writing.
+// TestOnlyAgentMayWriteItsNodeAnnotations checks that no other writer of Nodes can change Kith's annotations, and that
+// a kubelet cannot choose its pod CIDRs. Other writes by kubelets and administrators must still work.
 func TestNodesAnnotationsAreTheirAgents(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -138,7 +140,7 @@ func TestNodesAnnotationsAreTheirAgents(t *testing.T) {
 		{"and away", kubelet, merge(own, `{"annotations":{"example.com/test":null}}`), ""},
 		{"an administrator's label", admin, merge(other, `{"labels":{"example.com/test":null}}`), ""},
 	})
-	// The policies are as shipped, whatever the API server has filled in.
+	// The agents must recognize the admission policies as unmodified, despite the API server's defaulting.
 	for _, r := range allSay(t) {
 		for _, problem := range r.Problems {
 			if strings.Contains(problem, "admission polic") {
@@ -148,8 +150,8 @@ func TestNodesAnnotationsAreTheirAgents(t *testing.T) {
 	}
 }
 
-// TestKubeletsPodsStayInTheirNamespaces: where mirrorPodNamespaces says so, a kubelet makes pods for its static pods there and
-// nowhere else; everybody else goes on as before.
+// TestMirrorPodsAreLimitedToAllowedNamespaces checks that, with mirrorPodNamespaces set, a kubelet can create mirror
+// pods only in those namespaces. Other users are unaffected.
 func TestKubeletsPodsStayInTheirNamespaces(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -179,7 +181,7 @@ func TestKubeletsPodsStayInTheirNamespaces(t *testing.T) {
 	if err := shared.Apply(ctx, text); err != nil {
 		t.Fatal(err)
 	}
-	// The API server takes a while to hear of its own policies.
+	// The API server takes a moment to load a new admission policy.
 	for {
 		out, err := shared.Kubectl(ctx, append([]string{"--kubeconfig", kubelet}, create("default")...)...)
 		if err != nil && strings.Contains(out+err.Error(), "mirrorPodNamespaces") {
@@ -196,7 +198,7 @@ func TestKubeletsPodsStayInTheirNamespaces(t *testing.T) {
 	})
 }
 
-// mirrorPolicy is the chart's policy for these namespaces.
+// renderMirrorPodPolicy renders the chart's admission policy for the given mirrorPodNamespaces.
 func mirrorPolicy(t *testing.T, namespaces ...string) string {
 	t.Helper()
 	file := filepath.Join(filepath.Dir(shared.builder.Module), "deploy", "helm", "kith", "templates", "mirrorpods.yaml")
@@ -205,7 +207,7 @@ func mirrorPolicy(t *testing.T, namespaces ...string) string {
 		t.Fatal(err)
 	}
 	toJSON := func(v any) (string, error) { b, err := json.Marshal(v); return string(b), err }
-	// Labels are of no use here.
+	// The labels are irrelevant to this test, so stub them.
 	label := func(string, any) string { return "app.kubernetes.io/name: kith" }
 	indent := func(by int, text string) string { return "\n" + strings.Repeat(" ", by) + text }
 	chart, err := template.New("mirrorpods").Funcs(template.FuncMap{"toJson": toJSON, "include": label, "nindent": indent}).Parse(string(text))
@@ -242,7 +244,7 @@ func merge(node, metadata string) []string {
 	return []string{"patch", "node", node, "--type", "merge", "-p", `{"metadata":` + metadata + `}`}
 }
 
-// agentOfOneNode is a node, its agent's pod, and another node.
+// pickAgent returns a node, its agent's pod, and another node.
 func agentOfOneNode(ctx context.Context, t *testing.T) (node, pod, other string) {
 	t.Helper()
 	out := kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "-o",
@@ -254,7 +256,7 @@ func agentOfOneNode(ctx context.Context, t *testing.T) (node, pod, other string)
 	return words[0], words[1], words[2]
 }
 
-// agentConfig writes a kubeconfig with a token of the agents' service account.
+// agentKubeconfig writes a kubeconfig with a token of the agents' service account, and returns its path.
 func agentConfig(ctx context.Context, t *testing.T, bound ...string) string {
 	t.Helper()
 	token := kubectl(ctx, t, append([]string{"-n", "kith-system", "create", "token", "kith"}, bound...)...)
@@ -277,8 +279,8 @@ func kubectl(ctx context.Context, t *testing.T, args ...string) string {
 	return strings.TrimSpace(out)
 }
 
-// TestPodsWaitForTheAgent: the agent takes away the taint that keeps pods off its node, and what says that the network is away,
-// whenever somebody puts them there.
+// TestAgentClearsNotReadyTaintAndCondition checks that the agent removes its not-ready taint and clears
+// NetworkUnavailable whenever they are set again.
 func TestPodsWaitForTheAgent(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -293,7 +295,7 @@ func TestPodsWaitForTheAgent(t *testing.T) {
 	})
 	kubectl(ctx, t, "wait", "node", node, "--for=jsonpath={.status.conditions[?(@.type=='NetworkUnavailable')].reason}=KithEnforces", "--timeout=600s")
 	for {
-		// The node controller has a taint of its own for the condition, which it takes away later.
+		// Poll, because the node controller removes its own taint for the condition later.
 		taints := kubectl(ctx, t, "get", "node", node, "-o", "jsonpath={.spec.taints[*].key}")
 		if taints == "example.com/mine" {
 			return

@@ -26,11 +26,12 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// Each way between the first two nodes, and between each other two; datagrams a second.
+// Rates are datagrams per second in each direction: mainPairRate between the first two nodes, and otherPairsRate
+// between all other pairs.
 const (
 	rotationRate = 2000
 	rotationRest = 200
-	rotationPort = 8000 // and those after it
+	rotationPort = 8000 // each stream uses the next port
 )
 
 const rotationManifest = `
@@ -52,7 +53,7 @@ spec:
 ---
 `
 
-// keysOf is what a node's status says of its keys.
+// keyStatus is the part of an agent's status that covers its WireGuard keys.
 type keysOf struct {
 	Keys struct {
 		Generation, Settled uint32
@@ -65,16 +66,16 @@ type keysOf struct {
 	Problems []string
 }
 
-// rotating is a cluster under load.
+// rotationFixture runs UDP streams between pods on all nodes during key rotations.
 type rotating struct {
 	*testing.T
-	ends    map[string]*window.End // by node
+	ends    map[string]*window.End // pods by node name
 	agents  map[string]*http.Client
 	streams []*window.Stream
 	phases  []phase
 }
 
-// phase is a time in which keys changed, or as long a time in which they did not.
+// testPhase is a time span in which keys were rotated, or an equally long control span without rotation.
 type phase struct {
 	name     string
 	from, to time.Time
@@ -86,10 +87,12 @@ const (
 	absent  = "an agent stopped"
 )
 
-// TestRotationUnderLoad changes all keys again and again, and once while a node's agent is stopped, under a steady load
-// between pods of all nodes. No packet is in clear. No datagram is lost, where the machine itself loses none: after each
-// change there is as long a time without. A machine that loses some then is short of processor time, so that queues are
-// full; it says so, and is asked only that no pair is cut for longer than a queue is.
+// TestKeyRotationLosesNoPackets rotates all keys repeatedly, once with a stopped agent, under steady traffic between
+// pods on all nodes. No pod packet may cross the underlay unencrypted, and no datagram may be lost.
+//
+// Each rotation is followed by an equally long control phase. Loss in that phase means that the machine is short of CPU
+// and its queues overflow. The test then logs this, and requires only that no pair is interrupted for longer than
+// maxLossRun.
 func TestRotationUnderLoad(t *testing.T) {
 	rotations := soak(1, 4)
 	if n, err := strconv.Atoi(os.Getenv("KITH_E2E_ROTATIONS")); err == nil {
@@ -98,7 +101,7 @@ func TestRotationUnderLoad(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit+time.Duration(rotations)*time.Minute)
 	defer cancel()
 	r := newRotating(ctx, t)
-	r.agreed(ctx, time.Time{}) // a node that was away before may still be at it
+	r.agreed(ctx, time.Time{}) // a node that an earlier test disconnected may still be negotiating
 	capture, err := shared.Capture()
 	r.must("watch the underlay", err)
 	r.load()
@@ -124,8 +127,8 @@ func TestRotationUnderLoad(t *testing.T) {
 	r.judge()
 }
 
-// cut is how long all that is sent to a node may be lost on a machine that is short of processor time, late how long after
-// a change of keys a loss is still its own.
+// maxLossRun limits how long a stream may lose every datagram on a machine that is short of CPU. lossAttributionDelay
+// is how long after a rotation a loss is still attributed to it.
 const (
 	cut  = 5 * time.Second
 	late = 3 * time.Second
@@ -158,7 +161,7 @@ func (r *rotating) judge() {
 	}
 }
 
-// lost adds up all phases of a name.
+// lossDuring sums the loss of all streams over all phases with the given name.
 func (r *rotating) lost(name string) window.Loss {
 	var all window.Loss
 	for _, p := range r.phases {
@@ -181,8 +184,8 @@ func (r *rotating) during(name string, do func()) time.Duration {
 	return p.to.Sub(p.from)
 }
 
-// away stops a node's agent while two new generations are asked for. The others take the first and wait with the second;
-// the agent finds both when it goes on.
+// rotateWithStoppedAgent requests two new key generations while one agent is stopped. The other agents adopt the first
+// and defer the second. The stopped agent must catch up with both when it resumes.
 func (r *rotating) away(ctx context.Context) {
 	r.Helper()
 	asked, other := shared.Members[0].Name, shared.Members[1].Name
@@ -249,7 +252,7 @@ func newRotating(ctx context.Context, t *testing.T) *rotating {
 	return r
 }
 
-// load starts a stream between each two nodes, each way.
+// startStreams starts a stream in each direction between each pair of nodes.
 func (r *rotating) load() {
 	r.Helper()
 	for i, a := range shared.Members {
@@ -268,7 +271,7 @@ func (r *rotating) load() {
 	}
 }
 
-// ask calls a node's agent as the command kith does.
+// callAgent sends a request to a node's agent, as the CLI does, and decodes the response.
 func (r *rotating) ask(node, method, path string, answer any) error {
 	request, err := http.NewRequest(method, "http://agent"+path, bytes.NewReader(nil))
 	if err != nil {
@@ -296,13 +299,14 @@ func (r *rotating) rotate(node string) uint32 {
 	return answer.Generation
 }
 
-// settle waits until every node is settled in a generation.
+// awaitSettled waits until every node is settled in the given generation.
 func (r *rotating) settle(ctx context.Context, generation uint32) {
 	r.Helper()
 	r.await(ctx, func(_ string, k keysOf) bool { return k.Keys.Settled >= generation })
 }
 
-// agreed waits until nobody waits for anybody, and each two nodes have a preshared key and have shaken hands since a time.
+// awaitPresharedKeys waits until no node waits for another, and every pair has a preshared key and a handshake after
+// the given time.
 func (r *rotating) agreed(ctx context.Context, since time.Time) {
 	r.Helper()
 	r.await(ctx, func(_ string, k keysOf) bool {
@@ -314,7 +318,8 @@ func (r *rotating) agreed(ctx context.Context, since time.Time) {
 	})
 }
 
-// await waits until every node's status is as wanted; the one of a stopped agent is empty.
+// awaitKeyStatus waits until every node's status satisfies the predicate. It tries an empty status first, so that the
+// predicate can skip a stopped agent.
 func (r *rotating) await(ctx context.Context, fine func(node string, k keysOf) bool) {
 	r.Helper()
 	for {

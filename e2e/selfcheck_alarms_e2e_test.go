@@ -19,7 +19,8 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// tampered reports whether a disagreement concerns the pod whose rules TestSelfCheck removes.
+// concernsTamperedPod reports whether a disagreement concerns the pod whose rules TestStatusReportsKernelPolicyMismatch
+// removes.
 func tampered(line string) bool { return strings.Contains(line, "selfcheck/back:8080") }
 
 // loggedDisagreements returns the disagreements in the logs of the running agents.
@@ -30,8 +31,8 @@ func loggedDisagreements(ctx context.Context) ([]string, error) {
 	}), err
 }
 
-// unexpectedDisagreements returns an error if an agent raised KernelDisagrees for a connection that no test tampered with.
-// Events outlive agent restarts, and the logs have what is too recent for an Event.
+// unexpectedDisagreements returns an error if an agent raised KernelDisagrees for a connection that no test tampered
+// with. Events outlive agent restarts, and the logs have what is too recent for an Event.
 func unexpectedDisagreements(ctx context.Context) error {
 	found, err := loggedDisagreements(ctx)
 	if err != nil {
@@ -49,7 +50,8 @@ func unexpectedDisagreements(ctx context.Context) error {
 	return nil
 }
 
-// TestKithTestRaisesNoAlarm runs kith test KITH_TEST_RUNS times, four at once, beside one busy loop for every two CPUs.
+// TestKithTestRaisesNoAlarm checks that kith test causes no KernelDisagrees under CPU load. It runs kith test
+// KITH_TEST_RUNS times, four at once, with one busy loop for every two CPUs.
 func TestKithTestRaisesNoAlarm(t *testing.T) {
 	setting := os.Getenv("KITH_TEST_RUNS")
 	if setting == "" {

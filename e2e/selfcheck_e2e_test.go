@@ -21,7 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// selfcheckPolicy closes the pod back.
+// selfcheckPolicy isolates the pod "back" for ingress.
 const selfcheckPolicy = `
 ---
 apiVersion: networking.k8s.io/v1
@@ -30,8 +30,9 @@ metadata: {name: closed, namespace: selfcheck}
 spec: {podSelector: {matchLabels: {app: back}}, policyTypes: [Ingress]}
 `
 
-// TestSelfCheck: an element that is wrong, a chain that is gone and another firewall's rule are named in kith status. The first two are
-// done by the agent's own socket, as a mistake of the agent would be: nobody hears of them, and only what pods' packets do shows them.
+// TestStatusReportsKernelPolicyMismatch checks that kith status reports a missing set element, a deleted chain, and
+// another firewall's drop rule. The first two changes are sent through the agent's own netlink socket, like a bug in
+// the agent. Drift detection ignores them, so only the pods' traffic reveals them.
 func TestSelfCheck(t *testing.T) {
 	if _, err := tableOwner(shared.Members[1].Name); errors.Is(err, errNoOwner) {
 		t.Skip("NOT CHECKED here:", err)
@@ -119,7 +120,7 @@ func fourBytes(address string) []byte {
 	return b[:]
 }
 
-// tableMessage is about something in the table inet kith: its name comes second in all of them.
+// tableMessage builds an nftables netlink message about a named object in the table inet kith.
 func tableMessage(typ int, name string, more ...*nl.RtAttr) []byte {
 	r := nl.NewNetlinkRequest(unix.NFNL_SUBSYS_NFTABLES<<8|typ, 0)
 	r.AddData(&nl.Nfgenmsg{NfgenFamily: unix.NFPROTO_INET})
@@ -137,7 +138,8 @@ func tableMessage(typ int, name string, more ...*nl.RtAttr) []byte {
 	return r.Serialize()
 }
 
-// asAgent sends changes of the table by the socket to which the kernel let nobody else's come: that of a node's agent.
+// sendOnAgentSocket sends an nftables batch through a duplicate of the agent's netlink socket. That socket owns the
+// table, so the kernel rejects changes from any other.
 func asAgent(node string, messages ...[]byte) error {
 	const begin, end = 0x10, 0x11
 	var batch []byte
@@ -186,7 +188,7 @@ func asAgent(node string, messages ...[]byte) error {
 
 var errNoOwner = errors.New("the table has no owner, which requires Linux 6.9")
 
-// tableOwner is the netlink port of the socket that owns a node's table.
+// tableOwner returns the netlink port ID of the socket that owns a node's table.
 func tableOwner(node string) (uint32, error) {
 	ns, err := netns.GetFromName(node)
 	if err != nil {

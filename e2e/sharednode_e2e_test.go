@@ -76,7 +76,8 @@ func (f nodeFixture) get(t *testing.T, path string) string {
 	return kubectl(t.Context(), t, "get", "node", f.node, "-o", "jsonpath="+path)
 }
 
-// TestSharedNode stages what other software does to a node. The last case replaces the agent, which clears its record of the others.
+// TestNodeToleratesOtherSoftware simulates changes that other software makes to a node. The last subtest replaces the
+// agent, which clears the problems that the earlier subtests caused.
 func TestSharedNode(t *testing.T) {
 	f := newNodeFixture(t, "shared-node")
 	t.Run("previous CNI plugin", f.previousPlugin)
@@ -89,7 +90,8 @@ func TestSharedNode(t *testing.T) {
 	})
 	t.Run("flushed ruleset", func(t *testing.T) {
 		onNode(t, f.node, "nft", "flush", "ruleset")
-		if err := shared.Kill(f.node, "kube-proxy"); err != nil { // it would restore its own rules much later
+		// restart it, because it would restore its flushed rules only much later
+		if err := shared.Kill(f.node, "kube-proxy"); err != nil {
 			t.Fatal(err)
 		}
 		f.awaitPort(t, shared.Members[1].Addresses[0], "18098")
@@ -97,13 +99,13 @@ func TestSharedNode(t *testing.T) {
 	})
 	t.Run("bridged VM", f.bridgedVM)
 	t.Run("changed MAC address", f.changedMAC)
-	// The next agent must not take the pod for a gateway. The route goes with the pod.
+	// The next agent must not mistake the pod for a gateway. The route is deleted with the pod.
 	remote := map[bool]string{true: "198.51.100.0/24", false: "2001:db8:82::/64"}[f.web.Is4()]
 	onNode(t, f.node, "ip", "route", "add", remote, "via", f.web.String())
 	t.Run("agent crash loop", f.crashLoop)
 }
 
-// previousPlugin has the reference ptp plugin give a pod the address that Kith would allocate next.
+// checkPreviousPlugin makes the reference ptp plugin give a pod the IP that Kith would allocate next.
 func (f nodeFixture) previousPlugin(t *testing.T) {
 	const file = "/etc/cni/net.d/01-previous.conflist"
 	if _, err := commandOutput(t.Context(), "cp", shared.Set.CNI()+"/ptp", shared.Set.CNI()+"/host-local", shared.NodeDir(f.node)+"/cni-bin"); err != nil {
@@ -132,7 +134,8 @@ func (f nodeFixture) previousPlugin(t *testing.T) {
 	}
 }
 
-// bridgedVM moves a pod's MAC and IP addresses behind a bridge, as KubeVirt does. A network namespace stands in for the guest.
+// checkBridgedVM moves a pod's MAC and IP addresses behind a bridge, as KubeVirt does. A network namespace stands in
+// for the guest.
 func (f nodeFixture) bridgedVM(t *testing.T) {
 	addr, gateway := f.start(t, "vm", ""), "169.254.1.1"
 	if addr.Is6() {
@@ -159,7 +162,8 @@ func (f nodeFixture) bridgedVM(t *testing.T) {
 	}
 }
 
-// changedMAC sets the MAC address inside a pod, as the tuning plugin does. The pod must stay reachable and unable to spoof.
+// checkChangedMAC sets the MAC address inside a pod, as the tuning plugin does. The pod must stay reachable and unable
+// to spoof.
 func (f nodeFixture) changedMAC(t *testing.T) {
 	inPod := func(script string, args ...string) {
 		const enter = `for ns in $(ls /run/netns); do ip -n $ns -o addr | grep -qF " $0/" && pod=$ns; done; exec nsenter --net=/run/netns/$pod sh -ec "$@"`
@@ -178,7 +182,8 @@ func (f nodeFixture) changedMAC(t *testing.T) {
 	}
 }
 
-// crashLoop keeps the agent from starting for longer than the kubelet needs to poll the runtime (5 s) and update the Node (10 s).
+// checkCrashLoop keeps the agent from starting for longer than the kubelet needs to poll the runtime (5 s) and update
+// the Node (10 s). The Node must stay Ready.
 func (f nodeFixture) crashLoop(t *testing.T) {
 	const conditions = `{.status.conditions[?(@.type=="Ready")]['status','lastTransitionTime']} ` +
 		`{.status.conditions[?(@.type=="NetworkUnavailable")]['status','lastTransitionTime']} {.spec.taints}`

@@ -14,8 +14,9 @@ import (
 	"github.com/kithnet/kith/e2e/basics"
 )
 
-// TestNodeThatLostItsSigningKey: a node that goes on under its Node object with another signing key moves nothing, every
-// other node names it with the command that accepts the key, and that command brings it back.
+// TestNewSigningKeyRequiresAcceptance restarts an agent with a new signing key under the same Node object. The other
+// nodes must keep their peers unchanged, and report the node with the command that accepts its key. That command must
+// restore the mesh.
 func TestNodeThatLostItsSigningKey(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -56,8 +57,8 @@ func TestNodeThatLostItsSigningKey(t *testing.T) {
 	}
 }
 
-// writtenByAnother: a key that somebody else writes on the Node is written over by the node's own agent, and every node's
-// peers are whole all the while.
+// checkForgedKeyIsOverwritten checks that the agent overwrites a signing key that another writer puts on its Node, and
+// that no node drops the peer meanwhile.
 func writtenByAnother(ctx context.Context, t *testing.T, node, own string) {
 	t.Helper()
 	const other = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
@@ -74,13 +75,14 @@ func writtenByAnother(ctx context.Context, t *testing.T, node, own string) {
 	})
 }
 
-// othersAwaitAcceptance ignores the node's own report: a node whose previous key was accepted has pinned it, too.
+// othersAwaitAcceptance reports whether all other nodes ask for the node's key to be accepted. It ignores the node's
+// own status, because a node whose previous key was accepted has pinned that key too.
 func othersAwaitAcceptance(all []nodeReport, node string) bool {
 	others := slices.DeleteFunc(slices.Clone(all), func(r nodeReport) bool { return r.Node == node })
 	return naming(others, "kith mesh accept "+node) == len(others)
 }
 
-// naming counts the nodes with a problem that contains a text.
+// countNodesWithProblem counts the nodes that have a problem containing text.
 func naming(all []nodeReport, text string) (n int) {
 	for _, r := range all {
 		if slices.ContainsFunc(r.Problems, func(p string) bool { return strings.Contains(p, text) }) {
@@ -99,7 +101,8 @@ func keyOf(r nodeReport, node string) string {
 	return ""
 }
 
-// lookUntil asks all agents until what they say is so. One that starts does not answer.
+// awaitAgentStatuses polls until all agents respond and their statuses satisfy the predicate. An agent that is starting
+// does not respond.
 func lookUntil(ctx context.Context, t *testing.T, what string, holds func([]nodeReport) bool) {
 	t.Helper()
 	for {
@@ -120,7 +123,7 @@ func lookUntil(ctx context.Context, t *testing.T, what string, holds func([]node
 	}
 }
 
-// kithProgram returns the CLI that was built for the image.
+// kithProgram returns the path of the CLI that was built for the image.
 func kithProgram(_ context.Context, t *testing.T) string {
 	t.Helper()
 	archive, err := shared.image()

@@ -25,20 +25,22 @@ import (
 	"github.com/kithnet/kith/e2e/internal/nsenter"
 )
 
-// situations are pods, Services and policies that are up, and who is where.
+// whyFixture holds the pods, Services and nodes that the tests of kith why use.
 type situations struct {
 	*testing.T
 	program   string
-	patience  string // how long kith waits for a node
+	patience  string // value of the CLI's --request-timeout
 	near, far string
-	pairs     []string              // what places replaces, each with what by
-	places    *strings.Replacer     // NEAR, FAR, OUTSIDE and FREE, and REUSED for the address of pod back
-	addresses map[string]string     // of pods and Services, by what kith why calls them in namespace why
-	inside    map[netip.Addr]string // network namespaces of pods, by address
+	pairs     []string          // old and new strings for placeholders
+	places    *strings.Replacer // expands NEAR, FAR, OUTSIDE, FREE, and REUSED (the IP of the pod "back")
+	// IPs of pods, Services and nodes, by their name for kith why in the namespace "why"
+	addresses map[string]string
+	inside    map[netip.Addr]string // paths of the pods' network namespaces, by IP
 }
 
-// TestSituations: in each situation kith why says what becomes of a real connection, where it ends and why; and where policies deny
-// it, kith flows has a record that names the same policy at the same end. Nothing here depends on what other tests do meanwhile.
+// TestWhyExplainsEachScenario checks that kith why reports the outcome of a real connection in each scenario, with the
+// hop and the reason. If a policy denies the connection, kith flows must have a record with the same policy and
+// direction. The test is independent of concurrent tests.
 func TestSituations(t *testing.T) {
 	program := kithProgram(t.Context(), t)
 	besideConformance(t, works)
@@ -53,18 +55,18 @@ func TestSituations(t *testing.T) {
 	t.Logf("connected after %s", time.Since(began).Round(time.Millisecond))
 	s.recorded(ctx, all)
 	t.Logf("recorded after %s", time.Since(began).Round(time.Millisecond))
-	const atOnce = 4 // each lists the cluster and asks two agents
+	const atOnce = 4 // each run lists the cluster's objects and queries two agents
 	s.each(atOnce, all, s.explained)
 	t.Logf("explained after %s", time.Since(began).Round(time.Millisecond))
 }
 
-// newSituations makes the namespaces, and takes them away with all that is in them.
+// newWhyFixture creates the test's namespaces, and deletes them with their contents on cleanup.
 func newSituations(ctx context.Context, t *testing.T, program string) *situations {
 	t.Helper()
 	s := &situations{T: t, program: program, patience: "30s", near: shared.Members[1].Name, far: shared.Members[2].Name}
 	cidr := netip.MustParsePrefix(kubectl(ctx, t, "get", "node", s.far, "-o", "jsonpath={.spec.podCIDR}"))
 	free := cidr.Addr()
-	for cidr.Contains(free.Next()) { // no pod gets the last one
+	for cidr.Contains(free.Next()) { // the last IP is never allocated to a pod
 		free = free.Next()
 	}
 	s.pairs = []string{"NEAR", s.near, "FAR", s.far, "OUTSIDE", shared.OutsideAddresses()[0].String(), "FREE", free.String()}
@@ -72,7 +74,8 @@ func newSituations(ctx context.Context, t *testing.T, program string) *situation
 	t.Cleanup(func() {
 		for _, args := range [][]string{
 			{"delete", "clusternetworkpolicies", "why-first", "why-second", "why-base", "why-roamer", "--ignore-not-found"},
-			{"delete", "pods", "-n", "why", "--all", "--timeout=600s"}, // a namespace that still has pods waits longer
+			// deleting a namespace takes longer if it still has pods
+			{"delete", "pods", "-n", "why", "--all", "--timeout=600s"},
 			{"delete", "namespace", "why", "why-other", "--ignore-not-found", "--timeout=600s"},
 		} {
 			if _, err := shared.Kubectl(context.Background(), args...); err != nil {
@@ -85,7 +88,7 @@ func newSituations(ctx context.Context, t *testing.T, program string) *situation
 	return s
 }
 
-// stage makes the pods under policies that hold from the beginning.
+// deployScenarios creates the Services, the policies and then the pods of all scenarios.
 func (s *situations) stage(ctx context.Context) {
 	t := s.T
 	t.Helper()
@@ -105,7 +108,7 @@ func (s *situations) stage(ctx context.Context) {
 		s.places.Replace(`{"status": {"phase": "Succeeded", "podIP": "REUSED", "podIPs": [{"ip": "REUSED"}]}}`))
 }
 
-// locate finds the addresses of all, and the network namespaces of pods.
+// discoverAddresses records the IPs of all pods, Services and nodes, and the pods' network namespaces.
 func (s *situations) locate(ctx context.Context) {
 	s.Helper()
 	s.addresses, s.inside = map[string]string{}, map[netip.Addr]string{}
@@ -130,7 +133,8 @@ func (s *situations) locate(ctx context.Context) {
 	}
 }
 
-// addressesInside are the IPv4 addresses in a network namespace; none if it has just ended.
+// ipv4AddrsInNetns returns the non-loopback IPv4 addresses in a network namespace, or none if the namespace was just
+// deleted.
 func addressesInside(file string) (out []netip.Addr) {
 	ns, err := netns.GetFromPath(file)
 	if err != nil {
@@ -151,7 +155,7 @@ func addressesInside(file string) (out []netip.Addr) {
 	return out
 }
 
-// each does something with all situations, some at once.
+// forEachScenario calls do for each scenario with its placeholders expanded, with the given concurrency.
 func (s *situations) each(atOnce int, all []situation, do func(situation)) {
 	var group sync.WaitGroup
 	slots := make(chan struct{}, atOnce)
@@ -166,8 +170,9 @@ func (s *situations) each(atOnce int, all []situation, do func(situation)) {
 	group.Wait()
 }
 
-// connects holds that a real connection does what is expected of kith why: also where that cannot tell, it gets through. What is new on one node may be new on another a moment
-// later, so only what stays is an error.
+// checkRealConnection checks that a real connection has the outcome expected of kith why. If kith why is expected to be
+// unsure, the connection must succeed, unless the scenario is marked undelivered. It retries, because a change reaches
+// the nodes at different times.
 func (s *situations) connects(one situation) {
 	to := one.to
 	if one.real != "" {
@@ -191,7 +196,7 @@ func (s *situations) connects(one situation) {
 			return nil
 		}
 	} else if address == "" || port == "" {
-		return // nothing can be sent
+		return // there is no address or port to connect to
 	}
 	const denied, reached, lasts = 1500 * time.Millisecond, 5 * time.Second, 30 * time.Second
 	limit := denied
@@ -211,13 +216,13 @@ func (s *situations) connects(one situation) {
 	}
 }
 
-// connect opens a connection from an address of the cluster, or of the outside host, and has an answer where the protocol has no
-// connections.
+// connectFrom connects from the pod, node or external host with the given IP. For UDP and ICMP, it waits for a reply.
 func (s *situations) connect(from, to, port string, limit time.Duration) error {
 	return s.within(from, func() error { return dial(to, port, limit) })
 }
 
-// within runs a function in the network namespace of the pod or node with an address, or else in that of the outside host.
+// inNetnsOf runs a function in the network namespace of the pod or node with the given IP, or else in that of the
+// external host.
 func (s *situations) within(from string, do func() error) error {
 	file := "/run/netns/" + shared.Name + "-out"
 	if a, err := netip.ParseAddr(from); err == nil && s.inside[a] != "" {
@@ -259,7 +264,7 @@ func dial(to, port string, limit time.Duration) error {
 	return err
 }
 
-// record is what is read of those of kith flows.
+// flowRecord is the part of a kith flows record that the test reads.
 type record struct {
 	End, Policy         string
 	IsolatedBy          []string
@@ -270,8 +275,9 @@ type record struct {
 	}
 }
 
-// recorded waits until kith flows names the end and the policy of all that policies deny. Records are a sample where many connections
-// are made, as other tests do meanwhile: what is missing is tried again.
+// awaitDenialRecords waits until kith flows has a record with the right direction and policy for every denied scenario.
+// Records are sampled when concurrent tests make many connections, so it repeats the connections whose records are
+// missing.
 func (s *situations) recorded(ctx context.Context, all []situation) {
 	s.Helper()
 	missing, out := []situation(nil), ""
@@ -303,13 +309,13 @@ func (s *situations) recorded(ctx context.Context, all []situation) {
 	s.Log(out)
 }
 
-// explains reports whether a record is of a situation and names the policy.
+// recordMatches reports whether a flow record belongs to the scenario and names its policy.
 func (s *situations) explains(r record, one situation) bool {
 	target, port, _ := strings.Cut(s.places.Replace(one.to), ":")
 	port, _, _ = strings.Cut(port, "/")
 	to := r.Destination.Address.String() == target || r.Destination.Address.String() == s.addresses[target]
 	if strings.HasPrefix(target, "node/") && one.at == "ingress" {
-		to, port = true, "8080" // the pod behind it, which the policy names
+		to, port = true, "8080" // the port of the backend pod, which the policy selects
 	}
 	if port == "icmp" {
 		port = "0"
@@ -318,8 +324,8 @@ func (s *situations) explains(r record, one situation) bool {
 	return from && to && fmt.Sprint(r.Destination.Port) == port && r.End == one.at && (r.Policy == one.policy || slices.Contains(r.IsolatedBy, one.policy))
 }
 
-// explained holds what kith why says. A name server's answer holds for a short time only, a record may be missing, and a busy node
-// answers late: then the pod connects again, and only what stays wrong is an error.
+// checkWhyOutput checks the output of kith why. A DNS response expires quickly, a flow record may be missing, and a
+// busy node responds late, so on a mismatch it reconnects and retries up to five times.
 func (s *situations) explained(one situation) {
 	began := time.Now()
 	first, err := s.asked(one)
@@ -333,19 +339,22 @@ func (s *situations) explained(one situation) {
 		first, err = s.asked(one)
 	}
 	if err != nil {
-		s.Cleanup(func() { s.Errorf("%s: %s → %s: %v", one.staged, one.from, one.to, err) }) // below the lines of those that pass
+		// on cleanup, so that failures print after the passing scenarios
+		s.Cleanup(func() { s.Errorf("%s: %s → %s: %v", one.staged, one.from, one.to, err) })
 		return
 	}
 	s.Logf("%4d ms  %-45s %s", time.Since(began).Milliseconds(), one.staged, first)
 }
 
-// asked returns the first line of what kith why says, or what is wrong with it.
+// runWhy runs kith why and returns the first line of its output, and an error if the output does not match the
+// scenario.
 func (s *situations) asked(one situation) (first string, err error) {
 	code, out := s.kith(s.Context(), "why", "-n", "why", one.from, one.to)
 	first, rest, _ := strings.Cut(out, "\n")
 	at := ""
 	for _, sign := range []string{"✗", "?"} {
-		if _, line, found := strings.Cut(rest, "\n  "+sign+" "); found && at == "" && code != 0 { // an external end is never verified
+		// only on failure, because an external endpoint is always marked as unverified
+		if _, line, found := strings.Cut(rest, "\n  "+sign+" "); found && at == "" && code != 0 {
 			at = strings.Fields(line)[0]
 		}
 	}
@@ -362,7 +371,7 @@ func (s *situations) asked(one situation) (first string, err error) {
 	return first, nil
 }
 
-// kith runs the command, and returns its exit code and all that it prints.
+// runKith runs the CLI, and returns its exit code and combined output.
 func (s *situations) kith(ctx context.Context, args ...string) (code int, out string) {
 	s.Helper()
 	cmd := exec.CommandContext(ctx, s.program, append(args, "--request-timeout="+s.patience)...)
@@ -391,7 +400,8 @@ func (s *situations) addRoute(where, route string) {
 	s.Cleanup(func() { s.shell(where, "ip route del "+route) })
 }
 
-// confineServices keeps packets for ClusterIPs that no rule translates away from the default gateway, which is the test machine.
+// confineServices keeps packets for ClusterIPs that no rule translates away from the default gateway, which is the test
+// machine.
 func (s *situations) confineServices(ctx context.Context) {
 	cidr := kubectl(ctx, s.T, "get", "servicecidr", "kubernetes", "-o", "jsonpath={.spec.cidrs[0]}")
 	s.addRoute(s.outside(), "unreachable "+cidr+" metric 77")

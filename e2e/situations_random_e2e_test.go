@@ -17,15 +17,17 @@ import (
 	"time"
 )
 
-// The pods a and b run on one node, c and d on another. Each has a hostPort and a NodePort Service, numbered from these ports.
+// The pods a and b run on one node, c and d on another. Each has a hostPort and a NodePort Service, numbered from these
+// ports.
 const (
 	whyPods      = "abcd"
 	whyHostPorts = 18190
 	whyNodePorts = 30990
-	whyHostOwn   = "18180" // a process on every node listens here
+	whyHostOwn   = "18180" // a host process listens on this port on every node
 )
 
-// whyPolicies are specs of one NetworkPolicy, or of one ClusterNetworkPolicy if they have a tier.
+// whyPolicies returns policy specs. A spec with a tier is for a ClusterNetworkPolicy, and the others are for a
+// NetworkPolicy.
 func whyPolicies() []string {
 	const namespace = "{matchLabels: {kubernetes.io/metadata.name: why}}"
 	return []string{
@@ -39,12 +41,12 @@ func whyPolicies() []string {
 	}
 }
 
-// whyFault is a pair of shell commands for the network namespace of a victim pod or of its node. POD is the victim's IP, and PEER
-// that of a pod on the other node.
+// whyFault is a pair of shell commands for the network namespace of a victim pod or of its node. POD is the victim's
+// IP, and PEER that of a pod on the other node.
 type whyFault struct {
 	name, inject, repair string
 	inPod                bool
-	slow                 bool // agents need seconds to confirm it, and the tunnel to recover
+	slow                 bool // agents need seconds to confirm the fault, and the tunnel needs seconds to recover
 }
 
 func whyFaults() []whyFault {
@@ -80,10 +82,10 @@ func whyFaults() []whyFault {
 	}
 }
 
-// whyCase is one connection: its ends as kith why takes them, and the kind of its destination.
+// whyCase is one connection: its endpoints as arguments of kith why, and the kind of its destination.
 type whyCase struct{ kind, from, to, port string }
 
-// whyResult is what the tests read of kith why's JSON.
+// whyResult is the part of kith why's JSON output that the test reads.
 type whyResult struct {
 	Verdict, Cause string
 	Probe          struct {
@@ -93,16 +95,17 @@ type whyResult struct {
 	text string
 }
 
-// whyTrial compares kith why with real connections.
+// whyComparison compares the verdicts of kith why with real connections.
 type whyTrial struct {
 	*situations
 	random *rand.Rand
 	mu     sync.Mutex
-	counts map[string]int // by verdict, and by kind and verdict
+	counts map[string]int // number of cases by verdict, and by kind and verdict
 }
 
-// TestWhyAgreesWithConnections draws sources, destinations, policies and faults. kith why must never contradict a real connection,
-// and may be unsure about 5 % of them. KITH_WHY_CASES sets their number (200 for a full run), and KITH_WHY_SEED the seed.
+// TestWhyAgreesWithConnections picks random sources, destinations, policies and faults. kith why must never contradict
+// a real connection, and may be unsure about at most 5% of them. KITH_WHY_CASES sets the number of cases (200 for a
+// full run), and KITH_WHY_SEED the seed.
 func TestWhyAgreesWithConnections(t *testing.T) {
 	number := func(name, otherwise string) int {
 		n, err := strconv.Atoi(cmp.Or(os.Getenv(name), otherwise))
@@ -155,7 +158,8 @@ spec:
 		}
 		w.Cleanup(func() { _ = l.Close() })
 	}
-	for i, name := range strings.Split(whyPods, "") { // so that it is Kith that stops the outside host, not a missing route
+	// add routes, so that the external host is blocked by Kith rather than by a missing route
+	for i, name := range strings.Split(whyPods, "") {
 		w.addRoute(w.outside(), w.addresses[name]+" via "+w.addresses["node/"+w.nodeOf(i)])
 		for _, m := range shared.Members {
 			w.connects(situation{staged: "the Service is programmed", from: "node/" + m.Name, to: "svc/" + name + ":80"})
@@ -163,7 +167,8 @@ spec:
 	}
 }
 
-// probes tests --probe, including a failure that no node can predict: the outside host does not listen on the port.
+// checkProbeFlag tests --probe, including a failure that no node can predict: the external host does not listen on the
+// port.
 func (w *whyTrial) probes() {
 	for c, want := range map[whyCase]string{
 		{from: "a", to: "svc/c", port: "80"}:            "passes {connected passes false}",
@@ -179,7 +184,7 @@ func (w *whyTrial) probes() {
 	}
 }
 
-// round compares two connections of each kind under one policy and one fault, and returns their number.
+// runRound compares two connections of each kind under one policy and one fault, and returns the number of connections.
 func (w *whyTrial) round(spec string, f whyFault) int {
 	began, victim := time.Now(), w.random.IntN(len(whyPods))
 	pod, peer := whyPods[victim:][:1], whyPods[victim^2:][:1]
@@ -235,7 +240,7 @@ func (w *whyTrial) enforce(spec string) (remove func()) {
 	return func() { kubectl(context.Background(), w.T, "-n", "why", "delete", kind, "why-drawn", "--wait=false") }
 }
 
-// draw chooses a connection, and prefers the fault's victim for its ends.
+// randomCase picks a random connection of the given kind. It favors the fault's victim as an endpoint.
 func (w *whyTrial) draw(kind string, victim int) whyCase {
 	pick := func(all ...string) string { return all[w.random.IntN(len(all))] }
 	pod := func() int { return []int{0, 1, 2, 3, victim, victim}[w.random.IntN(6)] }
@@ -259,8 +264,8 @@ func (w *whyTrial) draw(kind string, victim int) whyCase {
 	return c
 }
 
-// compare runs kith why between two real connections. It starts over only if those two differ: then a policy took effect or a fault
-// was repaired meanwhile, and there is no single truth.
+// compare runs kith why between two real connection attempts. It retries only if the two attempts differ, which means
+// that a policy took effect or a fault was repaired in between.
 func (w *whyTrial) compare(c whyCase, slots chan struct{}) {
 	connects := func(limit time.Duration) bool {
 		return w.connect(w.address(c.from), w.address(c.to), c.port, limit) == nil

@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/e2e/artifacts"
 )
 
-// situationsPods are the pods of all situations: most serve TCP port 8080, which they call web, and UDP port 8081.
+// scenarioPods returns the manifests of all scenarios' pods. Most serve TCP port 8080, named "web", and UDP port 8081.
 func situationsPods() string {
 	const (
 		image    = `image: "` + artifacts.AgnhostImage + `", `
@@ -59,7 +59,8 @@ spec: {schedulingGates: [{name: kith.example/never}], containers: [{name: c, ima
 `
 }
 
-// situationsServices lead to port 8080 of pods back, but for what each one's name says.
+// scenarioServices defines the Services of the scenarios. "good" forwards to port 8080 of the pod "back", and each
+// other Service differs from it in one respect.
 const situationsServices = `
 ---
 apiVersion: v1
@@ -78,7 +79,8 @@ items:
 - {apiVersion: v1, kind: Service, metadata: {name: guarded, namespace: why}, spec: {type: NodePort, selector: {app: api}, ports: [{port: 80, targetPort: 8080, nodePort: 30979}]}}
 `
 
-// situationsPolicies are NetworkPolicies, named like the pods that they isolate, and ClusterNetworkPolicies named why-.
+// scenarioPolicies defines NetworkPolicies, named after the pods that they isolate, and ClusterNetworkPolicies with the
+// prefix "why-".
 const situationsPolicies = `
 ---
 apiVersion: v1
@@ -160,21 +162,21 @@ items:
     - {name: nothing-else, action: Deny, to: [{networks: [0.0.0.0/0, "::/0"]}]}
 `
 
-// situation is a question to kith why, what it must answer, and what is really connected to.
+// whyScenario is a query for kith why, its expected result, and the real connection to compare it with.
 type situation struct {
 	staged   string
-	from, to string // as kith why takes them, in namespace why
-	real     string // where the pod really connects, if that is not to
-	named    string // a domain's name, by which the pod must have asked for the address
-	lost     bool   // that it does not get through, though kith why cannot tell
+	from, to string // arguments of kith why, in the namespace "why"
+	real     string // destination of the real connection, if it differs from to
+	named    string // domain name that the pod must have resolved to the destination IP
+	lost     bool   // the connection fails, although kith why cannot determine that
 	code     int
-	at       string // the station that it must name: where the connection ends
-	says     string // in the first line, or anywhere else if it gets through
-	unsaid   string // what must not be there
-	policy   string // that denies it, by kith why and kith flows
+	at       string // the hop at which the connection must stop
+	says     string // text that the output must contain
+	unsaid   string // text that the output must not contain
+	policy   string // the denying policy, which both kith why and kith flows must name
 }
 
-// policySituations are the corners of NetworkPolicies and ClusterNetworkPolicies.
+// policyScenarios returns the edge cases of NetworkPolicies and ClusterNetworkPolicies.
 func policySituations() []situation {
 	return []situation{
 		{staged: "no policy", from: "front", to: "back:8080", says: "no policy isolates why/back for ingress"},
@@ -211,7 +213,8 @@ func policySituations() []situation {
 	}
 }
 
-// placeSituations are about Services, pods and nodes, where no policy is to blame.
+// serviceAndPodScenarios returns the scenarios whose outcome depends mainly on Services, pods and nodes rather than on
+// policies.
 func placeSituations() []situation {
 	return []situation{
 		{staged: "a Service", from: "front", to: "svc/good", real: "svc/good:80", says: "why/good port 80/TCP → why/back"},

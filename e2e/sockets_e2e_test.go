@@ -19,10 +19,15 @@ import (
 	"github.com/kithnet/kith/e2e/cluster"
 )
 
-// TestSocketsListenWhereTheyMust: the agent and wireguard-go listen nowhere but at the node's own address (gossip), at its
-// mesh address, to which only the tunnel leads (probes, what nodes tell of new pods), on WireGuard's ports, on loopback (the
-// kubelet's probes), and on sockets in folders of root. A packet socket without a protocol only sends; the others are bound to
-// pod interfaces, where the agent answers for the gateway.
+// TestOnlyExpectedSocketsListen checks that the agent and wireguard-go listen only on:
+//   - the node IP, for gossip
+//   - the mesh IP, which only the tunnel reaches, for probes and pod IP announcements
+//   - the WireGuard ports
+//   - loopback, for the kubelet's probes
+//   - Unix sockets in directories owned by root
+//   - packet sockets bound to pod interfaces, where the agent responds for the gateway
+//
+// A packet socket without a protocol can only send, and is ignored.
 func TestSocketsListenWhereTheyMust(t *testing.T) {
 	for _, n := range shared.Members {
 		gossip := netip.AddrPortFrom(n.Addresses[0], 7950).String()
@@ -43,7 +48,7 @@ func TestSocketsListenWhereTheyMust(t *testing.T) {
 		}
 		slices.Sort(want)
 		var got []string
-		// A node that has only just come up may not have bound all yet.
+		// Poll, because a node that just started may not have bound all sockets yet.
 		for end := time.Now().Add(time.Minute); time.Now().Before(end) && !slices.Equal(got, want); time.Sleep(time.Second) {
 			got = slices.Concat(listening(t, n, "kith-agent"), listening(t, n, "kith-wireguard"))
 			got = withoutPodInterfaces(t, n, got)
@@ -68,7 +73,7 @@ func withoutPodInterfaces(t *testing.T, n cluster.Node, listeners []string) []st
 	})
 }
 
-// listening is where the processes of a program on a node listen.
+// listeningSockets returns the addresses on which a program's processes listen on a node.
 func listening(t *testing.T, n cluster.Node, program string) []string {
 	t.Helper()
 	pids, err := shared.Processes(n.Name, program)
@@ -96,7 +101,7 @@ func listening(t *testing.T, n cluster.Node, program string) []string {
 	return all
 }
 
-// sockets are the inodes of a process's sockets.
+// socketInodes returns the inodes of a process's sockets.
 func sockets(pid int) map[string]bool {
 	own := map[string]bool{}
 	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
@@ -109,7 +114,8 @@ func sockets(pid int) map[string]bool {
 	return own
 }
 
-// listener reads a line of the kernel's tables; empty: it is none of ours, or hears only whom it has called.
+// parseListener parses a row of a socket table in /proc/net. It returns "" if the socket belongs to another process or
+// does not listen.
 func listener(protocol string, field []string, own map[string]bool) string {
 	const listens, unconnected, acceptsConnections, noProtocol = "0A", "07", "00010000", "0000"
 	switch {
@@ -131,7 +137,7 @@ func listener(protocol string, field []string, own map[string]bool) string {
 	return strings.TrimSuffix(protocol, "6") + " " + address(field[1])
 }
 
-// address reads the kernel's way to write an address: words in the machine's order, and the port.
+// parseProcNetAddr parses an address in /proc/net format: hexadecimal 32-bit words in host byte order, and a port.
 func address(text string) string {
 	host, port, _ := strings.Cut(text, ":")
 	raw, _ := hex.DecodeString(host)

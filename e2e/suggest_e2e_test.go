@@ -20,19 +20,20 @@ import (
 	"github.com/kithnet/kith/e2e/reach"
 )
 
-// applications are those that run, and who asks whom.
+// runningApps holds the deployed sample applications and the connections between them.
 type applications struct {
 	*staged
 	started time.Time
-	used    []reach.Way          // again and again
-	odd     map[string]reach.Way // once, by the line with which the command lists them
+	used    []reach.Way          // paths that the applications use repeatedly
+	odd     map[string]reach.Way // paths used once, by the line with which the CLI lists them
 }
 
-// TestSuggest: the policies that `kith policy suggest` generates for running applications allow all their traffic and deny
-// everything else. KITH_APPLICATIONS sets the number of applications.
+// TestSuggestedPoliciesAllowOnlyObservedTraffic checks that the policies that `kith policy suggest` generates for
+// running applications allow all their traffic and deny everything else. KITH_APPLICATIONS sets the number of
+// applications.
 func TestSuggest(t *testing.T) {
 	besideConformance(t, waits)
-	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // 50 applications can take fifteen
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // 50 applications can take 15 minutes
 	defer cancel()
 	count := stagedNumber(t, cmp.Or(os.Getenv("KITH_APPLICATIONS"), soak("1", "5")))
 	a := startApplications(ctx, t, count)
@@ -43,7 +44,8 @@ func TestSuggest(t *testing.T) {
 	tiersApply(ctx, t, suggestion)
 	others := slices.AppendSeq(a.others(min(500, 50*count)), maps.Values(a.odd))
 	open := slices.Clone(others)
-	for applied := time.Now(); len(open) > 0 && time.Since(applied) < 2*time.Minute; { // nodes apply the policies one by one
+	// nodes apply the policies one by one
+	for applied := time.Now(); len(open) > 0 && time.Since(applied) < 2*time.Minute; {
 		stopped := a.stopped(open)
 		open = slices.DeleteFunc(open, func(w reach.Way) bool { return slices.Contains(stopped, w.String()) })
 	}
@@ -59,7 +61,7 @@ func TestSuggest(t *testing.T) {
 	}
 }
 
-// startApplications makes the pods, and finds the ways between them.
+// startApplications creates the applications' pods, and computes the paths between them.
 func startApplications(ctx context.Context, t *testing.T, count int) *applications {
 	t.Helper()
 	a := &applications{staged: stageApplications(t, count), started: time.Now(), odd: map[string]reach.Way{}}
@@ -73,15 +75,15 @@ func startApplications(ctx context.Context, t *testing.T, count int) *applicatio
 		switch {
 		case !ask.odd:
 			a.used = append(a.used, a.ways(ask)...)
-		case a.workload(ask.to) != nil: // there is one host outside, which many ask
+		case a.workload(ask.to) != nil: // skip the single external host, which many workloads also use regularly
 			a.odd[fmt.Sprintf("app-%s → app-%s %s, once: ", ask.from, ask.to, ask.at)] = a.ways(ask)[0]
 		}
 	}
 	return a
 }
 
-// use connects on every path of the applications, slowly enough for agents to record everything: an agent that receives more than
-// 100 new connections at once records none for the next 200 ms.
+// generateTraffic connects on every regular path, slowly enough for the agents to record everything: an agent that
+// receives more than 100 new connections at once records none for the next 200 ms.
 func (a *applications) use(t *testing.T) {
 	t.Helper()
 	for batch := range slices.Chunk(a.used, 25) {
@@ -92,8 +94,9 @@ func (a *applications) use(t *testing.T) {
 	}
 }
 
-// connectOnce makes the one-off connections and returns the first suggestion that lists them all as excluded. Other tests on the
-// cluster can still make an agent sample, so a connection is repeated if it has no record and the command reports lost records.
+// connectOnce makes the one-off connections and returns the first suggestion that lists them all as excluded. Other
+// tests on the cluster can still make an agent sample, so a connection is repeated if it has no record and the command
+// reports lost records.
 func (a *applications) connectOnce(ctx context.Context, t *testing.T) (suggestion string) {
 	t.Helper()
 	missing, notes := maps.Clone(a.odd), ""
@@ -117,10 +120,11 @@ func (a *applications) connectOnce(ctx context.Context, t *testing.T) (suggestio
 	return ""
 }
 
-// others are random ways that nobody uses. One end of each is a workload that has policies, as nothing is suggested for those that were
-// seen once.
+// randomUnusedPaths returns up to count random paths that no application uses. At least one endpoint of each has
+// policies, because nothing is suggested for a workload that was seen only once.
 func (a *applications) others(count int) (some []reach.Way) {
-	alike := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup") // no stable label tells these apart
+	// no stable label distinguishes these workloads
+	alike := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
 	parties, used, asked := []reach.Pod{a.outside}, map[string]bool{}, map[string][]reach.Port{}
 	of := map[string]string{a.outside.Name: a.outside.Name}
 	for _, w := range a.workloads {
@@ -136,11 +140,12 @@ func (a *applications) others(count int) (some []reach.Way) {
 	}
 	used[a.outside.Name] = false
 	random := rand.New(rand.NewPCG(1, 2))
-	for tries := 0; len(some) < count && tries < 100*count; tries++ { // few applications have fewer ways
+	// a few applications may have fewer than count paths
+	for tries := 0; len(some) < count && tries < 100*count; tries++ {
 		w := reach.Way{From: parties[1+random.IntN(len(parties)-1)], To: parties[random.IntN(len(parties))]}
 		ports := a.ports()
 		if at := asked[of[w.To.Name]]; len(at) > 0 && random.IntN(3) > 0 {
-			ports = at // those of a rule, from somebody else
+			ports = at // a port that a rule allows, but from another client
 		}
 		if w.At = ports[random.IntN(len(ports))]; w.To == a.outside {
 			w.At = outsidePort
@@ -152,8 +157,8 @@ func (a *applications) others(count int) (some []reach.Way) {
 	return some
 }
 
-// stopped tries other ways and those that are used at once, with more time until the latter are answered: then another one that is open
-// would be, too.
+// blockedPaths tries the given paths together with the regular ones, and returns those without a response. It doubles
+// the timeout until all regular paths respond, so that any other open path would have responded too.
 func (a *applications) stopped(others []reach.Way) (all []string) {
 	for limit := 2 * time.Second; limit < 2*time.Minute; limit *= 2 {
 		all = reach.Stopped(slices.Concat(a.used, others), limit)
@@ -164,7 +169,7 @@ func (a *applications) stopped(others []reach.Way) (all []string) {
 	return all
 }
 
-// suggest returns the policies that the command makes for all applications but the intruder.
+// runSuggest returns the policies that `kith policy suggest` generates for all applications except the intruder.
 func (a *applications) suggest(ctx context.Context, t *testing.T) (policies, stderr string) {
 	t.Helper()
 	args := slices.DeleteFunc(a.spaces(), func(space string) bool { return space == "app-intruder" })

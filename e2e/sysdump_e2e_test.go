@@ -21,7 +21,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestSysdump: the archive has what each node holds and none of the cluster's keys, also while one node's agent does not answer.
+// TestSysdumpHasNodeStateButNoSecrets checks that the archive has each node's state and none of the cluster's keys,
+// also when one agent is unresponsive.
 func TestSysdump(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -50,7 +51,7 @@ func TestSysdump(t *testing.T) {
 			t.Errorf("%s lacks %q:\n%.2000s", file, want, all[file])
 		}
 	}
-	token := regexp.MustCompile(`eyJ[A-Za-z0-9_-]{20,}\.`) // a service account's
+	token := regexp.MustCompile(`eyJ[A-Za-z0-9_-]{20,}\.`) // a service account token
 	for name, text := range all {
 		for secret, whose := range secrets {
 			if strings.Contains(text, secret) {
@@ -63,7 +64,8 @@ func TestSysdump(t *testing.T) {
 	}
 }
 
-// withSilentAgent returns all text of an archive that was made while the agent of a node did not answer.
+// sysdumpWithStoppedAgent returns the concatenated contents of an archive that was created while a node's agent was
+// stopped.
 func withSilentAgent(ctx context.Context, t *testing.T, program, node string) string {
 	t.Helper()
 	if err := shared.Signal(node, "kith-agent", unix.SIGSTOP); err != nil {
@@ -88,7 +90,7 @@ func withSilentAgent(ctx context.Context, t *testing.T, program, node string) st
 	return text.String()
 }
 
-// sysdump runs the command and returns the files of its archive.
+// runSysdump runs kith sysdump and returns the archive's files by name.
 func sysdump(ctx context.Context, t *testing.T, program string, more ...string) map[string]string {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "sysdump.tar.gz")
@@ -125,7 +127,8 @@ func sysdump(ctx context.Context, t *testing.T, program string, more ...string) 
 	}
 }
 
-// secretsOfAll are all private, preshared and gossip keys of the cluster, in each form in which somebody may write them.
+// collectSecrets returns all private, preshared and gossip keys of the cluster in every likely encoding, each mapped to
+// a description.
 func secretsOfAll(ctx context.Context, t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}

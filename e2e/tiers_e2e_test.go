@@ -45,7 +45,7 @@ spec:
   - {name: client, image: "` + artifacts.AgnhostImage + `", args: [pause]}
 `
 
-// clusterPolicy is a ClusterNetworkPolicy for the pods of an app.
+// clusterPolicy returns a ClusterNetworkPolicy that selects the pods of an app in the namespace "tiers".
 func clusterPolicy(name, tier, app, rules string) string {
 	return `
 ---
@@ -67,7 +67,8 @@ metadata: {name: open, namespace: tiers}
 spec: {podSelector: {}, policyTypes: [Ingress, Egress], ingress: [{}], egress: [{}]}
 `
 
-// TestClusterNetworkPolicy goes through the tiers on a real cluster: who reaches whom follows, and probes go on.
+// TestTiersApplyInOrder applies policies of each tier in turn, and checks the resulting connectivity. The kubelet's
+// probes must pass throughout.
 func TestClusterNetworkPolicy(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -124,8 +125,8 @@ func TestClusterNetworkPolicy(t *testing.T) {
 	tiersAddresses(ctx, t)
 }
 
-// tiersAddresses holds that each node's agent tells which addresses of its Node are on its interfaces: policies accept nodes by
-// these.
+// checkAddressAnnotations checks that each agent publishes which of its Node's addresses are on its interfaces.
+// Policies that accept nodes use only those addresses.
 func tiersAddresses(ctx context.Context, t *testing.T) {
 	t.Helper()
 	for _, m := range shared.Members {
@@ -137,7 +138,7 @@ func tiersAddresses(ctx context.Context, t *testing.T) {
 	}
 }
 
-// tiersConditions waits until each policy says that it is accepted, and enforced on all nodes.
+// awaitPoliciesEnforced waits until each policy's conditions show that it is accepted, and enforced on all nodes.
 func tiersConditions(ctx context.Context, t *testing.T) {
 	t.Helper()
 	nodes := len(strings.Fields(tiersGet(ctx, t, "get", "nodes", "-o", "name")))
@@ -171,7 +172,8 @@ func tiersGet(ctx context.Context, t *testing.T, args ...string) string {
 	return strings.TrimSpace(out)
 }
 
-// tiersReach waits until a pod reaches an address or does not, as wanted.
+// awaitReachability polls until the result of connecting from a pod to an address equals want, and reports whether it
+// did.
 func tiersReach(ctx context.Context, t *testing.T, pod, address string, want bool) bool {
 	t.Helper()
 	for range 20 {

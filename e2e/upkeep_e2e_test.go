@@ -11,8 +11,9 @@ import (
 
 const upkeepNamespace = "undone"
 
-// TestUndoneOnTheNode: what other programs of a node undo of a pod's interface, of forwarding and of the mesh is put right by
-// event, and a pod that is deleted meanwhile gets nothing back.
+// TestAgentRepairsExternalNetworkChanges checks that the agent reacts to events and reverts changes by other programs
+// to a pod's interface, to forwarding, and to the mesh devices. It must not restore anything for a pod that is being
+// deleted.
 func TestUndoneOnTheNode(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
 	defer cancel()
@@ -62,7 +63,7 @@ func TestUndoneOnTheNode(t *testing.T) {
 			t.Errorf("after %s another node does not reach the pod: %s %v", command, out, err)
 		}
 	}
-	// Docker and ufw do this to a node.
+	// Docker and ufw set this policy on a node.
 	if _, err := onNode("iptables", "-P", "FORWARD", "DROP"); err != nil {
 		t.Fatal(err)
 	}
@@ -84,10 +85,10 @@ func TestUndoneOnTheNode(t *testing.T) {
 		case <-deleted:
 			going = false
 		default:
-			_, _ = onNode("ip", "route", "del", address) // there or not
+			_, _ = onNode("ip", "route", "del", address) // the route may be gone already
 		}
 	}
-	// Of other namespaces of the machine, whose names lead nowhere, ip complains on standard error.
+	// Discard standard error, where ip complains about stale namespace names on the machine.
 	out, err := onNode("sh", "-c", "(ip route show "+address+"; ip -o link show | grep "+device+") 2>/dev/null || true")
 	if err != nil || strings.TrimSpace(out) != "" {
 		t.Errorf("after the pod was deleted: %q, %v", out, err)

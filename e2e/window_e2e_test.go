@@ -37,29 +37,29 @@ const (
 	windowCuts      = 2
 	windowRest      = 300 * time.Millisecond
 	windowNamespace = "window"
-	// settled is how long a change may take on a machine that is busy with other things. Within it a flow that the
-	// change forbids may still pass. What changes really take is printed, and held by the benchmark PolicyToLive.
+	// maxPropagationDelay is how long a change may take to be enforced on a busy machine. A flow that the change denies
+	// may pass for that long. The test logs the real delays, and BenchmarkPolicyToLive tracks them.
 	settled = 2 * time.Second
-	// patience is how long an allowed datagram may be waited for.
+	// waitTimeout is the default time to wait for an expected result, such as the delivery of an allowed datagram.
 	patience = 60 * time.Second
 )
 
-// TestNoOpenWindow sends a datagram a millisecond on many flows, from each pod's first instant, and counts those
-// delivered that policy denies, while pods start, agents die, labels change, addresses are used again, the API server
-// is away, Kith is upgraded, and a namespace ends with its policies.
+// TestNoOpenWindowForDeniedTraffic sends one datagram per millisecond on many flows, from the moment each pod has a
+// network, and checks that none is delivered against policy. Meanwhile pods start, agents are killed, labels change,
+// IPs are reused, the API server stops, Kith is upgraded, and a namespace is deleted with its policies.
 //
-// Wrong is a delivered datagram of a flow that was denied both before and after the event of the test, at any
-// time; and, after a change that denies what was allowed, one sent later than the time settled after the API server's
-// answer to the change. For a pod that starts there is no before: from the moment its network namespace exists, policy
-// and labels decide as the API server has them. Which flows are allowed does not depend on the address: a datagram that
-// meets another pod than it was sent to, because the address changed hands, counts for its own flow.
+// A delivery is a violation if the flow was denied both before and after the event. If a change denies a previously
+// allowed flow, a delivery is a violation if it was sent more than maxPropagationDelay after the API server
+// acknowledged the change. For a new pod, the policies and labels in the API server apply from the moment its network
+// namespace exists. A datagram that reaches a different pod because an IP was reused still counts for its original
+// flow.
 //
-// The twin: how long the first allowed datagram takes after ADD returned to the container runtime, by the kernel's clock of
-// both. The test reports two times: when the first arrived, and when the last that was lost before it was sent. They differ
-// by the way, and by how late this test was itself with the next. It reports the first also from when the agent had done its
-// part, which is earlier: other plugins of the chain follow it.
+// The test also measures how soon allowed traffic passes after ADD returns to the container runtime, using kernel
+// timestamps. It reports when the first datagram arrived, and when the last lost one was sent. These differ by the path
+// latency and the test's own scheduling delay. It also reports the first arrival relative to the end of the agent's
+// part of ADD, which is earlier because chained plugins run after it.
 func TestNoOpenWindow(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // nine were needed on two cores with nothing else to do
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // takes nine minutes on two idle cores
 	defer cancel()
 	w := newWindow(ctx, t, time.Millisecond)
 	t.Run("Starts", func(t *testing.T) { w.in(t).starts(ctx) })
@@ -72,18 +72,18 @@ func TestNoOpenWindow(t *testing.T) {
 	t.Logf("datagrams of a flow were apart by %s", w.lab.Pace())
 }
 
-// windows is the test's cluster: all Ends by address, and standing pods of each role on each node.
+// flowFixture holds long-lived pods of each role on each node, and runs probe flows between them.
 type windows struct {
 	*testing.T
 	client kubernetes.Interface
 	lab    *window.Lab
 	ends   *ends
-	peers  map[string]map[string]*window.End // by role and node
+	peers  map[string]map[string]*window.End // long-lived pods by role and node
 	names  map[*window.End]string
 	used   map[netip.Addr]bool
 }
 
-// ends are the newest Ends by address.
+// podNetnsIndex maps each pod IP to the newest network namespace that has it.
 type ends struct {
 	mu        sync.Mutex
 	byAddress map[netip.Addr]*window.End
@@ -105,7 +105,7 @@ func (e *ends) at(a netip.Addr) *window.End {
 	return e.byAddress[a]
 }
 
-// watch returns all Ends to come.
+// watch returns a channel of the pods discovered from now on. It replaces any earlier watcher.
 func (e *ends) watch() <-chan *window.End {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -127,7 +127,7 @@ func (w *windows) must(what string, err error) {
 	}
 }
 
-// newWindow makes standing pods; the datagrams of their flows are apart by period.
+// newFlowFixture creates the long-lived pods. period is the interval between the datagrams of a flow.
 func newWindow(ctx context.Context, t *testing.T, period time.Duration) *windows {
 	t.Helper()
 	w := &windows{T: t, lab: window.Start(ctx, period), ends: &ends{byAddress: map[netip.Addr]*window.End{}}, used: map[netip.Addr]bool{}, names: map[*window.End]string{}}
@@ -154,7 +154,7 @@ func newWindow(ctx context.Context, t *testing.T, period time.Duration) *windows
 	return w
 }
 
-// family is that of the nodes' first addresses.
+// primaryFamily returns the address family of the nodes' first IPs.
 func family() int {
 	if shared.Stack == cluster.DualIPv6 {
 		return unix.AF_INET6
@@ -162,8 +162,12 @@ func family() int {
 	return unix.AF_INET
 }
 
-// Roles: targets take from friends and send to friends, guarded and servers; guarded take from friends, servers from
-// targets, zoned from namespaces in the zone. Nobody isolates friends and foes.
+// windowManifests defines the policies by pod role:
+//   - target accepts from friend, and may send to friend, guarded and server.
+//   - guarded accepts from friend.
+//   - server accepts from target.
+//   - zoned accepts from namespaces labeled zone=inside.
+//   - friend and foe are not isolated.
 const windowManifests = `
 apiVersion: v1
 kind: Namespace
@@ -205,7 +209,7 @@ spec:
 ---
 `
 
-// standing makes a pod of each role on each node.
+// createLongLivedPods creates a pod of each role on each node.
 func (w *windows) standing(ctx context.Context) map[string]map[string]*window.End {
 	w.Helper()
 	peers := map[string]map[string]*window.End{}
@@ -227,7 +231,7 @@ func (w *windows) standing(ctx context.Context) map[string]map[string]*window.En
 	return peers
 }
 
-// create makes a pod that does nothing: all it has is its network.
+// createPod creates a pause pod, which provides only a network namespace.
 func (w *windows) create(ctx context.Context, namespace, role, node string) *corev1.Pod {
 	w.Helper()
 	now := int64(0)
@@ -240,7 +244,7 @@ func (w *windows) create(ctx context.Context, namespace, role, node string) *cor
 		},
 	}
 	if role == "ending" {
-		// It hears no signal, and so stays until its time is over.
+		// This pod ignores SIGTERM, so it runs until its grace period expires.
 		*p.Spec.TerminationGracePeriodSeconds = 5
 		p.Spec.Containers[0] = corev1.Container{Name: "shell", Image: artifacts.BusyboxImage, Command: []string{"sh", "-c", "trap '' TERM; sleep 3600"}}
 	}
@@ -249,7 +253,7 @@ func (w *windows) create(ctx context.Context, namespace, role, node string) *cor
 	return p
 }
 
-// end waits until the API server knows a pod's address, and returns its End.
+// awaitPodNetns waits until the API server has a pod's IP, and returns the pod's network namespace.
 func (w *windows) end(ctx context.Context, p *corev1.Pod) *window.End {
 	w.Helper()
 	for {
@@ -264,7 +268,7 @@ func (w *windows) end(ctx context.Context, p *corev1.Pod) *window.End {
 	}
 }
 
-// probe is the flows of one pair of roles, and what policy says of them.
+// probeFlow is a flow between two pods, and whether policy allows it.
 type probe struct {
 	*window.Flow
 	kind    string
@@ -278,7 +282,7 @@ func (w *windows) flow(from, to *window.End, kind string, allowed bool) probe {
 	return probe{f, kind, allowed}
 }
 
-// around is all flows between a target and the standing pods of one node.
+// startTargetFlows starts the allowed and denied flows between a target pod and the long-lived pods of one node.
 func (w *windows) around(target *window.End, node string) []probe {
 	w.Helper()
 	where := "remote"
@@ -296,7 +300,8 @@ func (w *windows) around(target *window.End, node string) []probe {
 	}
 }
 
-// judge reports what was delivered wrongly, and returns how many datagrams of denied flows were tried.
+// checkNoneDelivered fails the test for each denied flow that delivered a datagram. It returns the number of datagrams
+// sent on the other denied flows.
 func (w *windows) judge(probes []probe) (tried int) {
 	w.Helper()
 	for _, p := range probes {
@@ -326,12 +331,12 @@ func stop(probes []probe) {
 	}
 }
 
-// started is a pod that started, with the flows around it.
+// startedPod is a newly started pod and its flows.
 type started struct {
 	pod      string
 	end      *window.End
 	probes   []probe
-	returned time.Time // ADD
+	returned time.Time // when ADD returned to the runtime
 }
 
 func (s started) reached() bool {
@@ -343,9 +348,8 @@ func (s started) reached() bool {
 	return true
 }
 
-// starts makes one pod after the other, all at once would be more work than a small machine does in the time that is
-// measured, and lets them go a few at a time, so that addresses come back: a node has few. For the same reason it waits
-// until those are gone.
+// checkPodStarts starts pods one at a time, because concurrent starts would overload a small machine and distort the
+// measurement. It deletes them in batches and waits for the deletion, so that the node's few IPs are reused.
 func (w *windows) starts(ctx context.Context) {
 	var all []started
 	tried, reused := 0, 0
@@ -372,7 +376,7 @@ func (w *windows) starts(ctx context.Context) {
 	w.firstRight(all)
 }
 
-// remove returns when the pods are gone.
+// deletePods deletes the pods and waits until they are gone.
 func (w *windows) remove(ctx context.Context, pods []started) {
 	w.Helper()
 	args := []string{"-n", windowNamespace, "delete", "pod", "--timeout=600s"}
@@ -383,13 +387,13 @@ func (w *windows) remove(ctx context.Context, pods []started) {
 	w.must("delete pods", err)
 }
 
-// start makes a pod, on the nodes in turn, and runs flows around it as soon as it appears, until all that are allowed
-// have got through and a while more. Every third has its peers on its own node.
+// startPodWithFlows creates a pod, on the nodes in turn, and starts its flows as soon as its network namespace appears.
+// The flows run until all allowed ones have delivered, plus extraFlowTime. Every third pod's peers are on its own node.
 func (w *windows) start(ctx context.Context, n int) started {
 	w.Helper()
 	node := func(i int) string { return shared.Members[i%len(shared.Members)].Name }
 	found := w.ends.watch()
-	// A short run uses one node, so that its addresses are reused all the same.
+	// A short run uses one node, so that IPs are still reused.
 	pod := w.create(ctx, windowNamespace, "target", node(soak(1, n)))
 	select {
 	case e := <-found:
@@ -409,7 +413,7 @@ func (w *windows) start(ctx context.Context, n int) started {
 	}
 }
 
-// firstRight says how long after ADD the first datagram of each allowed flow arrived, and until when they were lost.
+// reportFirstDelivery logs how long after ADD each allowed flow delivered its first datagram, and lost its last one.
 func (w *windows) firstRight(pods []started) {
 	w.Helper()
 	answered := w.answered()
@@ -442,7 +446,7 @@ func (w *windows) firstRight(pods []started) {
 	w.Logf("first allowed datagram after the agent had done its part of ADD: %s; ADD returned later by %s", window.SpreadOf(early), window.SpreadOf(chain))
 }
 
-// answered is when the agents had done their part of ADD, by pod.
+// agentAddTimes returns when the agents finished their part of ADD, by pod name.
 func (w *windows) answered() map[string]time.Time {
 	w.Helper()
 	all := map[string]time.Time{}
@@ -456,7 +460,7 @@ func (w *windows) answered() map[string]time.Time {
 	return all
 }
 
-// all is the flows around every standing target, from its own node and another.
+// startAllTargetFlows starts the flows of every long-lived target pod, with peers on its own node and on one other.
 func (w *windows) all() []probe {
 	w.Helper()
 	var probes []probe
@@ -468,8 +472,8 @@ func (w *windows) all() []probe {
 	return probes
 }
 
-// during lets the standing flows run while something happens: none that is denied gets through, none that is allowed
-// ends.
+// checkFlowsDuring runs the long-lived pods' flows during an event. No denied flow may deliver, and every allowed flow
+// must still work afterward.
 func (w *windows) during(what func()) {
 	w.Helper()
 	probes := w.all()
@@ -507,7 +511,7 @@ func (w *windows) kills(ctx context.Context) {
 				w.kill(n.Name)
 				killed++
 			}
-			// At another moment of its life each time.
+			// Vary the point in the agent's startup at which it is killed.
 			time.Sleep(rand.N(2 * time.Second))
 		}
 		w.Logf("%d agents killed", killed)
@@ -515,7 +519,7 @@ func (w *windows) kills(ctx context.Context) {
 	w.rollout(ctx)
 }
 
-// kill ends a node's agent, the next one if the last has not come back yet, and waits until it is gone.
+// killAgent kills a node's agent and waits for it to exit. If no agent is running, it waits for the next one.
 func (w *windows) kill(node string) {
 	w.Helper()
 	for began := time.Now(); time.Since(began) < patience; time.Sleep(50 * time.Millisecond) {
@@ -534,7 +538,8 @@ func (w *windows) kill(node string) {
 	w.Fatalf("no agent runs on %s", node)
 }
 
-// rollout waits for all agents. The API server may not know yet that one which it calls ready has just ended.
+// awaitAgentsReady waits for all agents. It queries them directly first, because the API server may still show a killed
+// agent as ready.
 func (w *windows) rollout(ctx context.Context) {
 	w.Helper()
 	for _, n := range shared.Members {
@@ -552,7 +557,8 @@ func (w *windows) rollout(ctx context.Context) {
 	w.must("wait for agents", err)
 }
 
-// flips changes labels of senders, or of their namespace, and sees when receivers on every node follow.
+// checkLabelChanges changes the labels of senders or of their namespace, and measures when the receivers' nodes enforce
+// each change.
 func (w *windows) flips(ctx context.Context) {
 	var closing, opening []time.Duration
 	for i := range windowFlips {
@@ -585,7 +591,8 @@ func (w *windows) flips(ctx context.Context) {
 	w.Logf("%d label changes: what they allow passed after %s", windowFlips, window.SpreadOf(opening))
 }
 
-// flipFlows is the flows that a change decides, on their own node and another, and one that stays denied.
+// startLabelFlows starts the flows whose verdict the i-th label change flips, and flows that stay denied. Each kind has
+// a local and a remote receiver.
 func (w *windows) flipFlows(i int) (flips, never []probe) {
 	w.Helper()
 	here, there := shared.Members[i/2%len(shared.Members)].Name, shared.Members[(i/2+1)%len(shared.Members)].Name
@@ -602,7 +609,7 @@ func (w *windows) flipFlows(i int) (flips, never []probe) {
 		}
 }
 
-// flip changes a pod's label or, every other time, its namespace's.
+// flipLabel applies the i-th label change. Pairs of changes alternate between a pod's label and a namespace's label.
 func (w *windows) flip(ctx context.Context, i int, allow bool) {
 	w.Helper()
 	if i%4 >= 2 {
@@ -616,7 +623,7 @@ func (w *windows) flip(ctx context.Context, i int, allow bool) {
 	w.relabel(ctx, w.names[w.peers["friend"][shared.Members[i/2%len(shared.Members)].Name]], role)
 }
 
-// relabel gives a standing pod another role.
+// setRole changes the role label of a long-lived pod.
 func (w *windows) relabel(ctx context.Context, pod, role string) {
 	w.Helper()
 	_, err := w.client.CoreV1().Pods(windowNamespace).Patch(ctx, pod, types.MergePatchType,
@@ -624,7 +631,7 @@ func (w *windows) relabel(ctx context.Context, pod, role string) {
 	w.must("label pod", err)
 }
 
-// awaitState waits until a flow passes, or has not for a while.
+// awaitFlowState waits until a flow delivers or, if passes is false, until it has delivered nothing for 300 ms.
 func (w *windows) awaitState(p probe, passes bool) {
 	w.Helper()
 	const quiet = 300 * time.Millisecond
@@ -642,7 +649,7 @@ func (w *windows) awaitState(p probe, passes bool) {
 	w.Errorf("%s: passes %v after %s, want %v", p.Flow, !passes, patience, passes)
 }
 
-// apiAway stops the API server for a while, in which agents die, too.
+// checkAPIServerStopped suspends the API server for a while, and kills all agents meanwhile.
 func (w *windows) apiAway(ctx context.Context) {
 	w.during(func() {
 		control := shared.Members[0].Name
@@ -664,7 +671,8 @@ func (w *windows) upgrade(ctx context.Context) {
 	})
 }
 
-// namespaceEnds deletes a namespace in which a pod takes its time to end: its policies must not go before it.
+// checkNamespaceDeletion deletes a namespace whose pods terminate slowly. Its policies must stay enforced until the
+// pods are gone.
 func (w *windows) namespaceEnds(ctx context.Context) {
 	w.must("make namespace", shared.Apply(ctx, endManifests))
 	waitServiceAccounts(ctx, w.T, "window-end")

@@ -13,8 +13,8 @@ import (
 	"github.com/kithnet/kith/e2e/window"
 )
 
-// connectionsCut: what a change denies to a connection that has long been open does not arrive, though it was on the
-// fast path. The connection goes on after the next change: nothing has reset it.
+// checkEstablishedConnections checks that a label change blocks an established connection, even on the fast path. The
+// connection must resume after the change is reverted, which shows that nothing reset it.
 func (w *windows) connectionsCut(ctx context.Context) {
 	nodes := shared.Members[:2]
 	conns := w.connections(nodes)
@@ -49,7 +49,7 @@ func (w *windows) connectionsCut(ctx context.Context) {
 	w.Logf("%d open connections: cut after %s, gone on after %s", len(conns), window.SpreadOf(closing), window.SpreadOf(opening))
 }
 
-// awaitFastPath waits until that many TCP connections on a node have the current stamp.
+// awaitFastPath waits until at least want TCP connections on a node have the current fast path stamp.
 func (w *windows) awaitFastPath(node string, want int) {
 	w.Helper()
 	stampRule := regexp.MustCompile(`ct mark (0x[0-9a-f]+)`)
