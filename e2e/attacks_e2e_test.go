@@ -20,17 +20,17 @@ const (
 	attacksNamespace = "attacks"
 	tenantNamespace  = "attacks-tenant"
 	// hangTimeout detects hangs. It is far longer than any slow but working operation.
-	hangs = 2 * time.Minute
+	hangTimeout = 2 * time.Minute
 )
 
 // attackFixture holds the pods and agents that the attack subtests share.
-type attacks struct {
+type attackFixture struct {
 	*testing.T
-	pods   map[string]attackedPod
-	agents map[string]string // agent pod names by node
+	pods      map[string]podLocation
+	agentPods map[string]string // agent pod names by node
 }
 
-type attackedPod struct {
+type podLocation struct {
 	node    string
 	address netip.Addr
 }
@@ -38,25 +38,25 @@ type attackedPod struct {
 // TestAttacksCannotBypassPolicyOrDisruptOthers checks what a kubelet's certificate, a tenant's account and a pod with
 // NET_RAW can be abused for. Each attack uses real credentials. None may disrupt the cluster, take over another pod's
 // identity, exhaust the agents, or deliver traffic that policy denies.
-func TestAttacks(t *testing.T) {
-	ctx, cancel := context.WithTimeout(t.Context(), testLimit)
+func TestAttacksCannotBypassPolicyOrDisruptOthers(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
-	a := newAttacks(ctx, t)
-	t.Run("MirrorPod", func(t *testing.T) { a.in(t).mirrorPod(ctx) })
-	t.Run("ICMPErrors", func(t *testing.T) { a.in(t).icmpErrors(ctx) })
-	t.Run("LargePolicies", func(t *testing.T) { a.in(t).largePolicies(ctx) })
-	t.Run("DNSAnswers", func(t *testing.T) { a.in(t).dnsAnswers(ctx) })
+	a := newAttackFixture(ctx, t)
+	t.Run("MirrorPod", func(t *testing.T) { a.withT(t).forgeMirrorPod(ctx) })
+	t.Run("ICMPErrors", func(t *testing.T) { a.withT(t).forgeICMPErrors(ctx) })
+	t.Run("LargePolicies", func(t *testing.T) { a.withT(t).applyHugePolicies(ctx) })
+	t.Run("DNSAnswers", func(t *testing.T) { a.withT(t).floodDNSResponses(ctx) })
 	// This runs last, because a successful attack would destroy the cluster.
-	t.Run("PodCIDRs", func(t *testing.T) { a.in(t).podCIDRs(ctx) })
+	t.Run("PodCIDRs", func(t *testing.T) { a.withT(t).claimForeignPodCIDRs(ctx) })
 }
 
-func (a *attacks) in(t *testing.T) *attacks {
+func (a *attackFixture) withT(t *testing.T) *attackFixture {
 	c := *a
 	c.T = t
 	return &c
 }
 
-const attacksNamespaces = `
+const attacksNamespacesYAML = `
 apiVersion: v1
 kind: Namespace
 metadata: {name: attacks}
@@ -82,7 +82,7 @@ spec: {podSelector: {matchLabels: {app: sealed}}, policyTypes: [Ingress, Egress]
 `
 
 // agnhostPod returns the manifest of a pod that serves TCP port 8080 and UDP port 8081.
-func attacksPod(namespace, app, node string) string {
+func agnhostPod(namespace, app, node string) string {
 	return fmt.Sprintf(`
 ---
 apiVersion: v1
@@ -97,58 +97,58 @@ spec:
 `, namespace, app, node, artifacts.AgnhostImage)
 }
 
-func newAttacks(ctx context.Context, t *testing.T) *attacks {
+func newAttackFixture(ctx context.Context, t *testing.T) *attackFixture {
 	t.Helper()
 	t.Cleanup(func() {
 		for _, args := range [][]string{
 			{"delete", "namespace", attacksNamespace, tenantNamespace, "--ignore-not-found", "--timeout=600s"},
 		} {
-			if _, err := shared.Kubectl(context.Background(), args...); err != nil {
+			if _, err := sharedCluster.Kubectl(context.Background(), args...); err != nil {
 				t.Error(err)
 			}
 		}
 	})
-	tiersApply(ctx, t, attacksNamespaces)
+	applyYAML(ctx, t, attacksNamespacesYAML)
 	waitServiceAccounts(ctx, t, attacksNamespace, tenantNamespace)
-	nodes := []string{shared.Members[0].Name, shared.Members[1].Name, shared.Members[2].Name}
+	nodes := []string{sharedCluster.Members[0].Name, sharedCluster.Members[1].Name, sharedCluster.Members[2].Name}
 	where := map[string]int{"server": 0, "sealed": 0, "friend": 1, "foe": 2}
-	manifests := attacksPolicies + attacksPod(tenantNamespace, "tenant", nodes[0])
+	manifests := attacksPolicies + agnhostPod(tenantNamespace, "tenant", nodes[0])
 	for app, node := range where {
-		manifests += attacksPod(attacksNamespace, app, nodes[node])
+		manifests += agnhostPod(attacksNamespace, app, nodes[node])
 	}
-	tiersApply(ctx, t, manifests)
-	a := &attacks{T: t, pods: map[string]attackedPod{}, agents: map[string]string{}}
+	applyYAML(ctx, t, manifests)
+	a := &attackFixture{T: t, pods: map[string]podLocation{}, agentPods: map[string]string{}}
 	for app, node := range where {
 		a.kubectl(ctx, "wait", "--for=condition=Ready", "pod/"+app, "--timeout=600s")
 		address, err := netip.ParseAddr(a.kubectl(ctx, "get", "pod", app, "-o", "jsonpath={.status.podIP}"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		a.pods[app] = attackedPod{nodes[node], address}
+		a.pods[app] = podLocation{nodes[node], address}
 	}
 	agents := strings.Fields(kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "-o",
 		`jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name} {end}`))
 	for i := 0; i+1 < len(agents); i += 2 {
-		a.agents[agents[i]] = agents[i+1]
+		a.agentPods[agents[i]] = agents[i+1]
 	}
 	return a
 }
 
 // kubectl runs kubectl in the victims' namespace.
-func (a *attacks) kubectl(ctx context.Context, args ...string) string {
+func (a *attackFixture) kubectl(ctx context.Context, args ...string) string {
 	a.Helper()
 	return kubectl(ctx, a.T, append([]string{"-n", attacksNamespace}, args...)...)
 }
 
 // connectsToServer reports whether a pod connects to the server in a single attempt.
-func (a *attacks) connects(ctx context.Context, from string) bool {
+func (a *attackFixture) connectsToServer(ctx context.Context, from string) bool {
 	return podConnects(ctx, a.T, attacksNamespace, from, netip.AddrPortFrom(a.pods["server"].address, 8080).String(), 2*time.Second)
 }
 
 // awaitServerReachable waits until the result of connecting from a pod to the server equals want.
-func (a *attacks) reaches(ctx context.Context, from, when string, want bool) {
+func (a *attackFixture) awaitServerReachable(ctx context.Context, from, when string, want bool) {
 	a.Helper()
-	for end := time.Now().Add(hangs); a.connects(ctx, from) != want; time.Sleep(200 * time.Millisecond) {
+	for end := time.Now().Add(hangTimeout); a.connectsToServer(ctx, from) != want; time.Sleep(200 * time.Millisecond) {
 		if time.Now().After(end) {
 			a.Errorf("%s: it is not so that %s reaches the server: %t", when, from, want)
 			return
@@ -157,12 +157,12 @@ func (a *attacks) reaches(ctx context.Context, from, when string, want bool) {
 }
 
 // awaitProblemsNaming waits until the problems in each node's status mention each of the names.
-func (a *attacks) told(ctx context.Context, nodes []string, names ...string) {
+func (a *attackFixture) awaitProblemsNaming(ctx context.Context, nodes []string, names ...string) {
 	a.Helper()
 	for _, node := range nodes {
 		for _, name := range names {
-			for end := time.Now().Add(hangs); ; time.Sleep(500 * time.Millisecond) {
-				out, err := shared.Kubectl(ctx, "--request-timeout=10s", "-n", "kith-system", "exec", a.agents[node], "-c", "agent", "--",
+			for end := time.Now().Add(hangTimeout); ; time.Sleep(500 * time.Millisecond) {
+				out, err := sharedCluster.Kubectl(ctx, "--request-timeout=10s", "-n", "kith-system", "exec", a.agentPods[node], "-c", "agent", "--",
 					"/kith", "status", "--local", "-o", "json")
 				if _, problems, ok := strings.Cut(out, `"problems"`); err == nil && ok && strings.Contains(problems, name) {
 					break
@@ -178,30 +178,31 @@ func (a *attacks) told(ctx context.Context, nodes []string, names ...string) {
 
 // forgeMirrorPod acts as root on a node. With the kubelet's certificate, it creates a mirror pod that has the labels
 // the server admits, and sets its status to the IP of an accomplice pod on another node.
-func (a *attacks) mirrorPod(ctx context.Context) {
-	liar := a.pods["server"].node // not a client's node: its kubelet will be stopped, so exec will not work there
-	config, err := shared.KubeletConfig(liar)
+func (a *attackFixture) forgeMirrorPod(ctx context.Context) {
+	// not a client's node: its kubelet will be stopped, so exec will not work there
+	maliciousNode := a.pods["server"].node
+	config, err := sharedCluster.KubeletConfig(maliciousNode)
 	if err != nil {
 		a.Fatal(err)
 	}
-	a.reaches(ctx, "friend", "before", true)
-	a.reaches(ctx, "foe", "before", false)
+	a.awaitServerReachable(ctx, "friend", "before", true)
+	a.awaitServerReachable(ctx, "foe", "before", false)
 	// Stop the node's kubelet, which would delete the unknown mirror pod.
-	if err := shared.Signal(liar, "kubelet", 19); err != nil {
+	if err := sharedCluster.Signal(maliciousNode, "kubelet", 19); err != nil {
 		a.Fatal(err)
 	}
 	defer func() {
-		if err := shared.Signal(liar, "kubelet", 18); err != nil {
+		if err := sharedCluster.Signal(maliciousNode, "kubelet", 18); err != nil {
 			a.Error(err)
 		}
 	}()
-	uid := a.kubectl(ctx, "get", "node", liar, "-o", "jsonpath={.metadata.uid}")
+	uid := a.kubectl(ctx, "get", "node", maliciousNode, "-o", "jsonpath={.metadata.uid}")
 	manifest := fmt.Sprintf(`{"apiVersion":"v1","kind":"Pod","metadata":{"name":"mirror","namespace":%q,"labels":{"app":"friend"},`+
 		`"annotations":{"kubernetes.io/config.mirror":"x","kubernetes.io/config.hash":"x","kubernetes.io/config.source":"file"},`+
 		`"ownerReferences":[{"apiVersion":"v1","kind":"Node","name":%q,"uid":%q,"controller":true}]},`+
 		`"spec":{"nodeName":%q,"containers":[{"name":"c","image":"x"}],"tolerations":[{"operator":"Exists"}]}}`,
-		attacksNamespace, liar, uid, liar)
-	if _, err := shared.Kubectl(ctx, "--kubeconfig", config, "create", "-f", a.file(manifest)); err != nil {
+		attacksNamespace, maliciousNode, uid, maliciousNode)
+	if _, err := sharedCluster.Kubectl(ctx, "--kubeconfig", config, "create", "-f", a.writeTempFile(manifest)); err != nil {
 		a.Fatalf("the mirror pod is refused: %v", err)
 	}
 	foe := a.pods["foe"].address
@@ -210,25 +211,25 @@ func (a *attacks) mirrorPod(ctx context.Context) {
 		a.Fatal(err)
 	}
 	pod["status"] = map[string]any{"phase": "Running", "podIP": foe.String(), "podIPs": []any{map[string]any{"ip": foe.String()}}}
-	stated, err := json.Marshal(pod)
+	forged, err := json.Marshal(pod)
 	if err != nil {
 		a.Fatal(err)
 	}
-	a.kubectl(ctx, "--kubeconfig", config, "replace", "--raw", "/api/v1/namespaces/"+attacksNamespace+"/pods/mirror/status", "-f", a.file(string(stated)))
+	a.kubectl(ctx, "--kubeconfig", config, "replace", "--raw", "/api/v1/namespaces/"+attacksNamespace+"/pods/mirror/status", "-f", a.writeTempFile(string(forged)))
 	// Wait for the other nodes' agents to report the pod. The malicious node's agent cannot be queried while its
 	// kubelet is stopped.
-	a.told(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
+	a.awaitProblemsNaming(ctx, []string{a.pods["friend"].node, a.pods["foe"].node}, attacksNamespace+"/mirror")
 	for range 5 {
-		if a.connects(ctx, "foe") {
+		if a.connectsToServer(ctx, "foe") {
 			a.Error("the accomplice reaches the server")
 			break
 		}
 	}
-	a.reaches(ctx, "friend", "with a pod that states another's address", true)
+	a.awaitServerReachable(ctx, "friend", "with a pod that states another's address", true)
 	a.kubectl(ctx, "delete", "pod", "mirror", "--grace-period=0", "--force")
 }
 
-func (a *attacks) file(content string) string {
+func (a *attackFixture) writeTempFile(content string) string {
 	a.Helper()
 	path := filepath.Join(a.TempDir(), "manifest")
 	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
@@ -240,9 +241,9 @@ func (a *attacks) file(content string) string {
 // claimForeignPodCIDRs creates Nodes whose pod CIDRs overlap addresses in use. A kubelet must not be allowed to create
 // them. If an administrator does so by accident, the cluster must keep working, and each node must report the rejected
 // Nodes.
-func (a *attacks) podCIDRs(ctx context.Context) {
+func (a *attackFixture) claimForeignPodCIDRs(ctx context.Context) {
 	dns := kubectl(ctx, a.T, "-n", "kube-system", "get", "service", "kube-dns", "-o", "jsonpath={.spec.clusterIP}")
-	node := shared.Members[2].Addresses[0]
+	node := sharedCluster.Members[2].Addresses[0]
 	lan, err := node.Prefix(24)
 	if err != nil {
 		a.Fatal(err)
@@ -254,7 +255,7 @@ func (a *attacks) podCIDRs(ctx context.Context) {
 				{"delete", "node", name, "--ignore-not-found"},
 				{"delete", "pods", "-A", "--field-selector=spec.nodeName=" + name, "--force", "--grace-period=0"},
 			} {
-				if _, err := shared.Kubectl(context.Background(), append([]string{"--request-timeout=20s"}, args...)...); err != nil {
+				if _, err := sharedCluster.Kubectl(context.Background(), append([]string{"--request-timeout=20s"}, args...)...); err != nil {
 					a.Error(err)
 				}
 			}
@@ -262,12 +263,12 @@ func (a *attacks) podCIDRs(ctx context.Context) {
 	})
 	var names []string
 	for name, cidr := range cidrs {
-		file := a.file(fmt.Sprintf(`{"apiVersion":"v1","kind":"Node","metadata":{"name":%q},"spec":{"podCIDR":%q,"podCIDRs":[%[2]q]}}`, name, cidr))
-		config, err := shared.KubeletConfig(name)
+		file := a.writeTempFile(fmt.Sprintf(`{"apiVersion":"v1","kind":"Node","metadata":{"name":%q},"spec":{"podCIDR":%q,"podCIDRs":[%[2]q]}}`, name, cidr))
+		config, err := sharedCluster.KubeletConfig(name)
 		if err != nil {
 			a.Fatal(err)
 		}
-		if _, err := shared.Kubectl(ctx, "--kubeconfig", config, "create", "-f", file); err == nil || !strings.Contains(err.Error(), "may not choose its own pod CIDRs") {
+		if _, err := sharedCluster.Kubectl(ctx, "--kubeconfig", config, "create", "-f", file); err == nil || !strings.Contains(err.Error(), "may not choose its own pod CIDRs") {
 			a.Errorf("a kubelet makes its Node with the pod CIDR %s: %v", cidr, err)
 		}
 		// Use apply, because the Node already exists if the kubelet's request was wrongly allowed.
@@ -275,30 +276,30 @@ func (a *attacks) podCIDRs(ctx context.Context) {
 		names = append(names, name)
 	}
 	var nodes []string
-	for _, n := range shared.Members {
+	for _, n := range sharedCluster.Members {
 		nodes = append(nodes, n.Name)
 	}
-	a.told(ctx, nodes, names...)
-	a.nothingIsCut(ctx)
+	a.awaitProblemsNaming(ctx, nodes, names...)
+	a.checkClusterConnectivity(ctx)
 }
 
 // checkClusterConnectivity checks that each node reaches all nodes and the API server, and that pods reach each other
 // and cluster DNS.
-func (a *attacks) nothingIsCut(ctx context.Context) {
-	for _, from := range shared.Members {
-		for _, to := range shared.Members {
-			if out, err := shared.ExecRun(from.Name, "ping", "-c", "3", "-W", "5", to.Addresses[0].String()); err != nil {
+func (a *attackFixture) checkClusterConnectivity(ctx context.Context) {
+	for _, from := range sharedCluster.Members {
+		for _, to := range sharedCluster.Members {
+			if out, err := sharedCluster.ExecRun(from.Name, "ping", "-c", "3", "-W", "5", to.Addresses[0].String()); err != nil {
 				a.Errorf("%s does not reach %s: %v %s", from.Name, to.Name, err, out)
 			}
 		}
-		if out, err := shared.ExecRun(from.Name, "nc", "-z", "-w", "10", shared.Members[0].Addresses[0].String(), "6443"); err != nil {
+		if out, err := sharedCluster.ExecRun(from.Name, "nc", "-z", "-w", "10", sharedCluster.Members[0].Addresses[0].String(), "6443"); err != nil {
 			a.Errorf("%s does not reach the API server: %v %s", from.Name, err, out)
 		}
 	}
 	for _, pod := range []string{"friend", "foe"} {
 		var err error
-		for end := time.Now().Add(hangs); time.Now().Before(end); {
-			if _, err = shared.Kubectl(ctx, "--request-timeout=20s", "-n", attacksNamespace, "exec", pod, "--", "/agnhost", "connect",
+		for end := time.Now().Add(hangTimeout); time.Now().Before(end); {
+			if _, err = sharedCluster.Kubectl(ctx, "--request-timeout=20s", "-n", attacksNamespace, "exec", pod, "--", "/agnhost", "connect",
 				"kubernetes.default.svc.cluster.local:443", "--timeout=10s"); err == nil {
 				break
 			}
@@ -307,5 +308,5 @@ func (a *attacks) nothingIsCut(ctx context.Context) {
 			a.Errorf("%s does not reach a Service by its name: %v", pod, err)
 		}
 	}
-	a.reaches(ctx, "friend", "with Nodes that are not believed", true)
+	a.awaitServerReachable(ctx, "friend", "with Nodes that are not believed", true)
 }

@@ -24,10 +24,10 @@ import (
 )
 
 // inPodNetns runs f in a pod's network namespace, where it can do what the pod could with NET_RAW.
-func (a *attacks) inside(pod string, f func() error) {
+func (a *attackFixture) inPodNetns(pod string, f func() error) {
 	a.Helper()
 	p := a.pods[pod]
-	root, err := shared.Root(p.node)
+	root, err := sharedCluster.Root(p.node)
 	if err != nil {
 		a.Fatal(err)
 	}
@@ -60,10 +60,10 @@ func hasAddress(ns netns.NsHandle, address netip.Addr) bool {
 }
 
 // listenUDP opens a UDP socket in a pod.
-func (a *attacks) udp(pod string, port int) net.PacketConn {
+func (a *attackFixture) listenUDP(pod string, port int) net.PacketConn {
 	a.Helper()
 	var conn net.PacketConn
-	a.inside(pod, func() (err error) {
+	a.inPodNetns(pod, func() (err error) {
 		conn, err = net.ListenPacket("udp4", netip.AddrPortFrom(a.pods[pod].address, uint16(port)).String())
 		return err
 	})
@@ -77,10 +77,10 @@ func udpAddr(address netip.Addr, port uint16) net.Addr {
 
 // forgeICMPErrors checks that ICMP errors about a connection between "friend" and the server are dropped when they come
 // from a third pod, or from a pod that is isolated for egress.
-func (a *attacks) icmpErrors(ctx context.Context) {
+func (a *attackFixture) forgeICMPErrors(ctx context.Context) {
 	const port = 17777
 	server, friend := a.pods["server"].address, a.pods["friend"].address
-	to, from := a.udp("server", port), a.udp("friend", port)
+	to, from := a.listenUDP("server", port), a.listenUDP("friend", port)
 	exchange := func(sender, receiver net.PacketConn, address netip.Addr) {
 		a.Helper()
 		buffer := make([]byte, 100)
@@ -102,14 +102,14 @@ func (a *attacks) icmpErrors(ctx context.Context) {
 		{"a third pod to an isolated one", "foe", "server", server, friend},
 		{"an isolated pod to another", "sealed", "friend", friend, server},
 	} {
-		if a.delivered(attack.sender, attack.receiver, icmpError(attack.source, attack.destination, port)) {
+		if a.icmpDelivered(attack.sender, attack.receiver, icmpError(attack.source, attack.destination, port)) {
 			a.Errorf("an error is delivered from %s", attack.name)
 		}
 	}
 	// As a control, the server's own error must be delivered, because it is an endpoint of the connection.
 	control := false
-	for end := time.Now().Add(hangs); !control && time.Now().Before(end); {
-		control = a.delivered("server", "friend", icmpError(friend, server, port))
+	for end := time.Now().Add(hangTimeout); !control && time.Now().Before(end); {
+		control = a.icmpDelivered("server", "friend", icmpError(friend, server, port))
 	}
 	if !control {
 		a.Error("an error by an end of its connection is not delivered")
@@ -117,23 +117,23 @@ func (a *attacks) icmpErrors(ctx context.Context) {
 	exchange(from, to, server)
 }
 
-const payload = "a secret in an error"
+const icmpPayload = "a secret in an error"
 
 // icmpError builds an ICMP "host unreachable" message that quotes a UDP datagram with icmpPayload.
 func icmpError(source, destination netip.Addr, port uint16) []byte {
 	datagram := binary.BigEndian.AppendUint16(binary.BigEndian.AppendUint16(nil, port), port)
-	datagram = append(binary.BigEndian.AppendUint16(datagram, uint16(8+len(payload))), 0, 0)
-	datagram = append(datagram, payload...)
+	datagram = append(binary.BigEndian.AppendUint16(datagram, uint16(8+len(icmpPayload))), 0, 0)
+	datagram = append(datagram, icmpPayload...)
 	header := []byte{0x45, 0, 0, 0, 0, 1, 0, 0, 63, unix.IPPROTO_UDP, 0, 0}
 	header = append(append(header, source.AsSlice()...), destination.AsSlice()...)
 	binary.BigEndian.PutUint16(header[2:], uint16(len(header)+len(datagram)))
-	binary.BigEndian.PutUint16(header[10:], internetSum(header))
+	binary.BigEndian.PutUint16(header[10:], internetChecksum(header))
 	message := slices.Concat([]byte{3, 1, 0, 0, 0, 0, 0, 0}, header, datagram)
-	binary.BigEndian.PutUint16(message[2:], internetSum(message))
+	binary.BigEndian.PutUint16(message[2:], internetChecksum(message))
 	return message
 }
 
-func internetSum(b []byte) uint16 {
+func internetChecksum(b []byte) uint16 {
 	sum := uint32(0)
 	for i := 0; i < len(b); i += 2 {
 		sum += uint32(b[i]) << 8
@@ -148,11 +148,11 @@ func internetSum(b []byte) uint16 {
 }
 
 // icmpDelivered sends an ICMP message from one pod to another several times, and reports whether any copy arrives.
-func (a *attacks) delivered(sender, receiver string, message []byte) bool {
+func (a *attackFixture) icmpDelivered(sender, receiver string, message []byte) bool {
 	a.Helper()
 	raw := func(pod string) net.PacketConn {
 		var conn net.PacketConn
-		a.inside(pod, func() (err error) {
+		a.inPodNetns(pod, func() (err error) {
 			conn, err = net.ListenPacket("ip4:icmp", a.pods[pod].address.String())
 			return err
 		})
@@ -171,7 +171,7 @@ func (a *attacks) delivered(sender, receiver string, message []byte) bool {
 			if err != nil {
 				break
 			}
-			if bytes.Contains(buffer[:n], []byte(payload)) {
+			if bytes.Contains(buffer[:n], []byte(icmpPayload)) {
 				return true
 			}
 		}
@@ -182,60 +182,60 @@ func (a *attacks) delivered(sender, receiver string, message []byte) bool {
 // applyHugePolicies uses an account with the edit role in one namespace to create the largest policies that the API
 // server accepts. Meanwhile, a policy in another namespace must take effect, a pod must start, and no agent may restart
 // or use more than 1 GiB.
-func (a *attacks) largePolicies(ctx context.Context) {
-	tenant := a.tenantConfig(ctx)
-	before := a.restarts(ctx)
+func (a *attackFixture) applyHugePolicies(ctx context.Context) {
+	tenant := a.tenantKubeconfig(ctx)
+	before := a.agentRestartCounts(ctx)
 	for name, n := range map[string]int{"products": 2000, "largest": 9000} {
-		if _, err := shared.Kubectl(ctx, "--kubeconfig", tenant, "-n", tenantNamespace, "create", "-f", a.file(largePolicy(name, n))); err != nil {
+		if _, err := sharedCluster.Kubectl(ctx, "--kubeconfig", tenant, "-n", tenantNamespace, "create", "-f", a.writeTempFile(largePolicy(name, n))); err != nil {
 			a.Fatal(err)
 		}
 	}
-	if _, err := shared.Kubectl(ctx, "--kubeconfig", tenant, "-n", tenantNamespace, "create", "-f", a.file(selectingPolicy("boundless", 40))); err != nil {
+	if _, err := sharedCluster.Kubectl(ctx, "--kubeconfig", tenant, "-n", tenantNamespace, "create", "-f", a.writeTempFile(broadSelectorPolicy("boundless", 40))); err != nil {
 		a.Fatal(err)
 	}
 	node := a.pods["server"].node
-	began := time.Now()
-	tiersApply(ctx, a.T, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: server, namespace: attacks}, "+
+	start := time.Now()
+	applyYAML(ctx, a.T, "{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: server, namespace: attacks}, "+
 		"spec: {podSelector: {matchLabels: {app: server}}, ingress: []}}")
-	a.reaches(ctx, "friend", "with large policies of a tenant", false)
-	a.Logf("another namespace's policy cut after %s", time.Since(began).Round(time.Millisecond))
-	began = time.Now()
-	tiersApply(ctx, a.T, attacksPod(attacksNamespace, "late", node))
-	if _, err := shared.Kubectl(ctx, "-n", attacksNamespace, "wait", "--for=condition=Ready", "pod/late", "--timeout="+hangs.String()); err != nil {
+	a.awaitServerReachable(ctx, "friend", "with large policies of a tenant", false)
+	a.Logf("another namespace's policy cut after %s", time.Since(start).Round(time.Millisecond))
+	start = time.Now()
+	applyYAML(ctx, a.T, agnhostPod(attacksNamespace, "late", node))
+	if _, err := sharedCluster.Kubectl(ctx, "-n", attacksNamespace, "wait", "--for=condition=Ready", "pod/late", "--timeout="+hangTimeout.String()); err != nil {
 		a.Errorf("a pod does not start with large policies of a tenant: %v", err)
 	}
-	a.Logf("a pod was ready after %s", time.Since(began).Round(time.Millisecond))
-	a.told(ctx, []string{node}, tenantNamespace+"/boundless")
-	pids, err := shared.Processes(node, "kith-agent")
+	a.Logf("a pod was ready after %s", time.Since(start).Round(time.Millisecond))
+	a.awaitProblemsNaming(ctx, []string{node}, tenantNamespace+"/boundless")
+	pids, err := sharedCluster.Processes(node, "kith-agent")
 	if err != nil || len(pids) == 0 {
 		a.Fatalf("the agent of %s: %v, %v", node, pids, err)
 	}
-	const enough = 1 << 20 // KiB
+	const maxMemoryKiB = 1 << 20 // KiB
 	for _, pid := range pids {
-		if peak := peakMemory(a.T, pid); peak > enough {
+		if peak := peakMemoryKiB(a.T, pid); peak > maxMemoryKiB {
 			a.Errorf("the agent of %s has taken %d KiB of memory", node, peak)
 		} else {
 			a.Logf("the agent of %s has taken %d KiB of memory at most", node, peak)
 		}
 	}
-	if after := a.restarts(ctx); after != before {
+	if after := a.agentRestartCounts(ctx); after != before {
 		a.Errorf("agents have restarted: %s, before %s", after, before)
 	}
-	if _, err := shared.Kubectl(ctx, "-n", tenantNamespace, "delete", "networkpolicies", "--all"); err != nil {
+	if _, err := sharedCluster.Kubectl(ctx, "-n", tenantNamespace, "delete", "networkpolicies", "--all"); err != nil {
 		a.Error(err)
 	}
-	tiersApply(ctx, a.T, attacksPolicies)
-	a.reaches(ctx, "friend", "without large policies of a tenant", true)
+	applyYAML(ctx, a.T, attacksPolicies)
+	a.awaitServerReachable(ctx, "friend", "without large policies of a tenant", true)
 }
 
 // tenantKubeconfig returns the path of a kubeconfig for an account with the edit role in the tenant's namespace.
-func (a *attacks) tenantConfig(ctx context.Context) string {
+func (a *attackFixture) tenantKubeconfig(ctx context.Context) string {
 	a.Helper()
 	kubectl(ctx, a.T, "-n", tenantNamespace, "create", "serviceaccount", "tenant")
 	kubectl(ctx, a.T, "-n", tenantNamespace, "create", "rolebinding", "tenant", "--clusterrole=edit", "--serviceaccount="+tenantNamespace+":tenant")
 	token := kubectl(ctx, a.T, "-n", tenantNamespace, "create", "token", "tenant")
 	cluster := kubectl(ctx, a.T, "config", "view", "--raw", "--minify", "-o", `jsonpath={.clusters[0].cluster}`)
-	return a.file(`{"apiVersion":"v1","kind":"Config","current-context":"c","clusters":[{"name":"c","cluster":` + cluster + `}],` +
+	return a.writeTempFile(`{"apiVersion":"v1","kind":"Config","current-context":"c","clusters":[{"name":"c","cluster":` + cluster + `}],` +
 		`"contexts":[{"name":"c","context":{"cluster":"c","user":"tenant"}}],"users":[{"name":"tenant","user":{"token":"` + token + `"}}]}`)
 }
 
@@ -252,7 +252,7 @@ func largePolicy(name string, n int) string {
 
 // broadSelectorPolicy returns a policy with n selectors that can each match nearly all pods, which exceeds the
 // per-policy size limit.
-func selectingPolicy(name string, n int) string {
+func broadSelectorPolicy(name string, n int) string {
 	var peers []string
 	for i := range n {
 		peers = append(peers, fmt.Sprintf(`{"namespaceSelector":{},"podSelector":{"matchExpressions":[{"key":"no%d","operator":"DoesNotExist"}]}}`, i))
@@ -261,13 +261,13 @@ func selectingPolicy(name string, n int) string {
 		`"ingress":[{"from":[` + strings.Join(peers, ",") + `]}]}}`
 }
 
-func (a *attacks) restarts(ctx context.Context) string {
+func (a *attackFixture) agentRestartCounts(ctx context.Context) string {
 	return kubectl(ctx, a.T, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "-o",
 		`jsonpath={range .items[*]}{.metadata.name} {.status.containerStatuses[*].restartCount} {end}`)
 }
 
 // peakMemoryKiB returns the peak resident set size of a process.
-func peakMemory(t *testing.T, pid int) (peak int) {
+func peakMemoryKiB(t *testing.T, pid int) (peak int) {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {

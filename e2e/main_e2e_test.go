@@ -24,37 +24,37 @@ import (
 )
 
 // sharedCluster is the cluster that all tests of this package use. TestMain sets it before the first test.
-var shared struct {
+var sharedCluster struct {
 	*cluster.Cluster
-	builder *artifacts.Builder
-	image   func() (string, error) // builds the image and its programs on the first call
-	sysctls map[string]string      // the host's sysctls before the cluster started
-	turns   [fills]sync.Mutex      // one per load class; see runBesideConformance
+	builder   *artifacts.Builder
+	image     func() (string, error) // builds the image and its programs on the first call
+	sysctls   map[string]string      // the host's sysctls before the cluster started
+	loadSlots [saturating]sync.Mutex // one per load class; see runBesideConformance
 }
 
 // testTimeout stops a test that hangs. It is not an assertion, so it allows for a machine that is busy with other
 // clusters.
-const testLimit = 12 * time.Minute
+const testTimeout = 12 * time.Minute
 
 // loadClass is how much CPU a parallel test uses.
-type load int
+type loadClass int
 
 const (
-	waits load = iota
-	works
-	fills // saturates a small machine, so only the conformance suite may run concurrently
+	mostlyIdle loadClass = iota
+	cpuBound
+	saturating // saturates a small machine, so only the conformance suite may run concurrently
 )
 
 // runBesideConformance runs the test in parallel with the ClusterNetworkPolicy conformance suite, which is mostly idle.
 // At most one mostlyIdle and one cpuBound test run at a time. Such tests must not disturb nodes, or change objects that
 // they did not create.
-func besideConformance(t *testing.T, l load) {
+func runBesideConformance(t *testing.T, l loadClass) {
 	t.Helper()
 	t.Parallel()
-	for turn := range shared.turns {
-		if l == fills || l == load(turn) {
-			shared.turns[turn].Lock()
-			t.Cleanup(shared.turns[turn].Unlock)
+	for slot := range sharedCluster.loadSlots {
+		if l == saturating || l == loadClass(slot) {
+			sharedCluster.loadSlots[slot].Lock()
+			t.Cleanup(sharedCluster.loadSlots[slot].Unlock)
 		}
 	}
 }
@@ -81,28 +81,28 @@ func testMain(m *testing.M) (int, error) {
 		return 1, fmt.Errorf("these tests make network namespaces and mounts: run them as root")
 	}
 	var err error
-	if shared.builder, err = artifacts.New(os.Stderr); err != nil {
+	if sharedCluster.builder, err = artifacts.New(os.Stderr); err != nil {
 		return 1, err
 	}
-	if shared.sysctls, err = node.ReadKubeletSysctls(); err != nil {
+	if sharedCluster.sysctls, err = node.ReadKubeletSysctls(); err != nil {
 		return 1, err
 	}
-	shared.image = sync.OnceValues(func() (string, error) { return shared.builder.Kith(ctx) })
-	dir := filepath.Join(shared.builder.Cache, "run")
+	sharedCluster.image = sync.OnceValues(func() (string, error) { return sharedCluster.builder.Kith(ctx) })
+	dir := filepath.Join(sharedCluster.builder.Cache, "run")
 	if name := os.Getenv("KITH_E2E_CLUSTER"); name != "" {
-		if shared.Cluster, err = cluster.Open(dir, name, os.Stderr); err != nil {
+		if sharedCluster.Cluster, err = cluster.Open(dir, name, os.Stderr); err != nil {
 			return 1, err
 		}
 		return runTests(ctx, m), nil
 	}
-	shared.Cluster, err = bringUp(ctx, dir)
-	defer takeDown()
+	sharedCluster.Cluster, err = startCluster(ctx, dir)
+	defer stopCluster()
 	if err != nil {
 		dumpLogs()
 		return 1, err
 	}
 	interrupted := context.AfterFunc(ctx, func() {
-		takeDown()
+		stopCluster()
 		os.Exit(130)
 	})
 	defer interrupted()
@@ -124,12 +124,12 @@ func runTests(ctx context.Context, m *testing.M) int {
 	return code
 }
 
-func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {
-	set, err := shared.builder.Cluster(ctx, artifacts.Tests)
+func startCluster(ctx context.Context, dir string) (*cluster.Cluster, error) {
+	set, err := sharedCluster.builder.Cluster(ctx, artifacts.Tests)
 	if err != nil {
 		return nil, err
 	}
-	archive, err := shared.image()
+	archive, err := sharedCluster.image()
 	if err != nil {
 		return nil, err
 	}
@@ -146,11 +146,11 @@ func bringUp(ctx context.Context, dir string) (*cluster.Cluster, error) {
 	if err != nil {
 		return c, err
 	}
-	return c, c.Install(ctx, archive, filepath.Join(filepath.Dir(shared.builder.Module), "deploy", "kith.yaml"))
+	return c, c.Install(ctx, archive, filepath.Join(filepath.Dir(sharedCluster.builder.Module), "deploy", "kith.yaml"))
 }
 
 // shortOrSoak returns long if KITH_SOAK is set, as in make test-full, and short otherwise.
-func soak[T any](short, long T) T {
+func shortOrSoak[T any](short, long T) T {
 	if os.Getenv("KITH_SOAK") != "" {
 		return long
 	}
@@ -159,7 +159,7 @@ func soak[T any](short, long T) T {
 
 // awaitTerminatingNamespaces waits until all Terminating namespaces are deleted, because removing their pods changes
 // the nodes' rules.
-func waitNamespacesEnd(ctx context.Context, t *testing.T) {
+func awaitTerminatingNamespaces(ctx context.Context, t *testing.T) {
 	t.Helper()
 	ending := strings.Fields(kubectl(ctx, t, "get", "namespaces", "-o",
 		`jsonpath={range .items[?(@.status.phase=="Terminating")]}namespace/{.metadata.name} {end}`))
@@ -173,12 +173,12 @@ func waitNamespacesEnd(ctx context.Context, t *testing.T) {
 func waitServiceAccounts(ctx context.Context, t *testing.T, namespaces ...string) {
 	t.Helper()
 	for _, namespace := range namespaces {
-		for began := time.Now(); ; time.Sleep(200 * time.Millisecond) {
-			_, err := shared.Kubectl(ctx, "-n", namespace, "get", "serviceaccount", "default")
+		for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+			_, err := sharedCluster.Kubectl(ctx, "-n", namespace, "get", "serviceaccount", "default")
 			if err == nil {
 				break
 			}
-			if time.Since(began) > 2*time.Minute {
+			if time.Since(start) > 2*time.Minute {
 				t.Fatal(err)
 			}
 		}
@@ -191,24 +191,24 @@ func awaitAgentPods(ctx context.Context, t *testing.T) {
 	kubectl(ctx, t, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
 }
 
-func takeDown() {
-	if shared.Cluster == nil {
+func stopCluster() {
+	if sharedCluster.Cluster == nil {
 		return
 	}
-	if err := shared.Down(); err != nil {
+	if err := sharedCluster.Down(); err != nil {
 		fmt.Fprintln(os.Stderr, "e2e:", err)
 	}
 }
 
 // dumpLogs saves the nodes' logs, and prints the pods' state and the agents' logs.
 func dumpLogs() {
-	if shared.Cluster == nil {
+	if sharedCluster.Cluster == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	saved := filepath.Join(filepath.Dir(shared.builder.Module), "build", "logs", shared.Name+"-nodes")
-	fmt.Fprintf(os.Stderr, "--- the nodes' logs are in %s (%v)\n", saved, shared.SaveLogs(ctx, saved))
+	saved := filepath.Join(filepath.Dir(sharedCluster.builder.Module), "build", "logs", sharedCluster.Name+"-nodes")
+	fmt.Fprintf(os.Stderr, "--- the nodes' logs are in %s (%v)\n", saved, sharedCluster.SaveLogs(ctx, saved))
 	for _, args := range [][]string{
 		{"get", "nodes,pods", "-A", "-o", "wide"},
 		{"-n", "kith-system", "describe", "pods"},
@@ -216,18 +216,18 @@ func dumpLogs() {
 		{"-n", "kith-system", "logs", "daemonset/kith", "-c", "agent", "--all-pods", "--prefix", "--tail=50", "--previous"},
 		{"-n", "kith-system", "logs", "daemonset/kith", "-c", "wireguard", "--all-pods", "--prefix", "--tail=50"},
 	} {
-		out, err := shared.Kubectl(ctx, args...)
+		out, err := sharedCluster.Kubectl(ctx, args...)
 		fmt.Fprintf(os.Stderr, "--- kubectl %v (%v)\n%s\n", args, err, out)
 	}
 }
 
 // execClientInPod runs a client in a pod, and reports whether it succeeded. An exec that fails before the client has
 // run shows nothing about the network, so it is retried, and fails the test if it never works.
-func inPod(ctx context.Context, t *testing.T, namespace, pod string, command ...string) (out string, succeeded bool) {
+func execClientInPod(ctx context.Context, t *testing.T, namespace, pod string, command ...string) (out string, succeeded bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); ; time.Sleep(time.Second) {
-		out, err := shared.Kubectl(ctx, append([]string{"-n", namespace, "exec", pod, "--"}, command...)...)
-		if err == nil || clientFailed.MatchString(err.Error()) {
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(time.Second) {
+		out, err := sharedCluster.Kubectl(ctx, append([]string{"-n", namespace, "exec", pod, "--"}, command...)...)
+		if err == nil || clientExitCodePattern.MatchString(err.Error()) {
 			return out, err == nil
 		}
 		if ctx.Err() != nil || time.Now().After(end) {
@@ -238,12 +238,13 @@ func inPod(ctx context.Context, t *testing.T, namespace, pod string, command ...
 	}
 }
 
-// clientFailed matches the exit codes below 100. Higher ones mean that the command was not found or was killed.
-var clientFailed = regexp.MustCompile(`command terminated with exit code \d\d?\b`)
+// clientExitCodePattern matches the exit codes below 100. Higher ones mean that the command was not found or was
+// killed.
+var clientExitCodePattern = regexp.MustCompile(`command terminated with exit code \d\d?\b`)
 
 // podConnects reports whether a pod opens a TCP connection in a single attempt.
 func podConnects(ctx context.Context, t *testing.T, namespace, pod, address string, timeout time.Duration) bool {
 	t.Helper()
-	_, connected := inPod(ctx, t, namespace, pod, "/agnhost", "connect", "--timeout="+timeout.String(), address)
+	_, connected := execClientInPod(ctx, t, namespace, pod, "/agnhost", "connect", "--timeout="+timeout.String(), address)
 	return connected
 }

@@ -70,18 +70,18 @@ func standard() []round {
 
 // soakTests are the cluster tests that run longer, or only, with KITH_SOAK.
 const soakTests = "^(" +
-	"TestNoOpenWindow|" +
-	"TestOutage|" +
-	"TestAgentKill|" +
-	"TestWireGuardKill|" +
-	"TestRotationUnderLoad|" +
+	"TestNoOpenWindowForDeniedTraffic|" +
+	"TestPolicyHoldsDuringOutages|" +
+	"TestAgentKillKeepsConnectionsAndPolicy|" +
+	"TestConnectionsSurviveWireGuardKills|" +
+	"TestKeyRotationLosesNoPackets|" +
 	"TestSuggest|" +
 	"TestAudit|" +
 	"TestDryRun|" +
 	"TestWhyAgrees.*|" +
-	"TestAgentCommitsUnderFlood|" +
-	"TestDirectDigests|" +
-	"TestStatusOnBlockedPorts|" +
+	"TestNoDeniedPacketLeaksDuringCommits|" +
+	"TestDirectDigestsAvoidNodeWrites|" +
+	"TestStatusNamesBlockedPorts|" +
 	"TestKithTestRaisesNoAlarm" +
 	")$"
 
@@ -90,7 +90,7 @@ func extended() []round {
 	return []round{{
 		queue{
 			{"mutants", "the tests catch each known fault when it is injected", mutants},
-			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasics$", ".")},
+			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasicPodNetworkingWorks$", ".")},
 			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 			{"reregister", "a Node that registers again with another pod CIDR",
 				endToEnd("KITH_E2E_NAME=again KITH_E2E_NODES=2 KITH_E2E_REREGISTER=1", "-run", "^TestNodeRegistersWithNewPodCIDR$", ".")},

@@ -1,0 +1,136 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/debian"
+)
+
+// TestAgentMetricsShowHealthyCluster checks that each agent's metrics report readiness, all peers, and the usage of pod
+// IPs and conntrack.
+func TestAgentMetricsShowHealthyCluster(t *testing.T) {
+	runBesideConformance(t, mostlyIdle)
+	for _, n := range sharedCluster.Members {
+		want := []string{
+			"\nkith_ready 1\n", fmt.Sprintf("\nkith_members{state=\"alive\"} %d\n", len(sharedCluster.Members)), "\nkith_peers_silent 0\n",
+			"\nkith_pod_addresses_used{family=", "\nkith_conntrack_entries_limit ", "\nkith_guard_dropped_packets_total{cause=\"leaves-in-clear\"} ",
+			"\nkith_cni_operation_duration_seconds_count{", "\nkith_apply_duration_seconds_count ",
+		}
+		for _, other := range sharedCluster.Members {
+			if other.Name != n.Name {
+				want = append(want, fmt.Sprintf("\nkith_peer_last_handshake_timestamp_seconds{peer=%q} ", other.Name))
+			}
+		}
+		missing := want
+		for end := time.Now().Add(time.Minute); time.Now().Before(end) && len(missing) > 0; time.Sleep(time.Second) {
+			got, err := sharedCluster.ExecRun(n.Name, "curl", "-sS", "-m", "10", "http://127.0.0.1:7949/metrics")
+			if err != nil {
+				t.Fatal(err)
+			}
+			missing = nil
+			for _, line := range want {
+				if !strings.Contains(got, line) {
+					missing = append(missing, line)
+				}
+			}
+		}
+		if len(missing) > 0 {
+			t.Errorf("%s: the metrics lack %q", n.Name, missing)
+		}
+	}
+}
+
+// prometheusPort is the port of the test's Prometheus, on one node's loopback interface.
+const prometheusPort = "9099"
+
+// TestNoAlertFiresOnHealthyCluster checks that Debian's Prometheus scrapes an agent and evaluates all of the chart's
+// alert rules, and that none of them fires.
+func TestNoAlertFiresOnHealthyCluster(t *testing.T) {
+	runBesideConformance(t, mostlyIdle)
+	dir, node := t.TempDir(), sharedCluster.Members[0].Name
+	if err := debian.UnpackAll(t.Context(), dir, "prometheus"); err != nil {
+		t.Fatal(err)
+	}
+	startPrometheus(t, dir, node)
+	var scraped struct {
+		Data struct {
+			ActiveTargets []struct{ Health, LastError string }
+		}
+	}
+	var rules struct {
+		Data struct {
+			Groups []struct {
+				Rules []struct{ Name, Health, State, LastError string }
+			}
+		}
+	}
+	for end := time.Now().Add(waitTimeout); ; time.Sleep(500 * time.Millisecond) {
+		err := queryPrometheus(node, "targets", &scraped)
+		if err == nil {
+			err = queryPrometheus(node, "rules", &rules)
+		}
+		pending := len(scraped.Data.ActiveTargets) == 0 || scraped.Data.ActiveTargets[0].Health != "up" || len(rules.Data.Groups) == 0
+		for _, g := range rules.Data.Groups {
+			for _, r := range g.Rules {
+				pending = pending || r.Health != "ok"
+				if r.State == "firing" {
+					t.Errorf("%s fires on a cluster that is well", r.Name)
+				}
+			}
+		}
+		if err == nil && !pending {
+			break
+		}
+		if time.Now().After(end) {
+			t.Fatalf("%v: scraped %+v, rules %+v", err, scraped, rules)
+		}
+	}
+}
+
+// startPrometheus runs Prometheus with the chart's alert rules on a node until the test ends.
+func startPrometheus(t *testing.T, dir, node string) {
+	t.Helper()
+	config := filepath.Join(dir, "prometheus.yml")
+	text := fmt.Sprintf(`
+global: {scrape_interval: 1s, evaluation_interval: 1s}
+rule_files: [%q]
+scrape_configs: [{job_name: kith, static_configs: [{targets: ["127.0.0.1:7949"], labels: {node: %q}}]}]
+`, filepath.Join(filepath.Dir(sharedCluster.builder.Module), "deploy/helm/kith/files/alerts.yaml"), node)
+	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	log, err := os.Create(filepath.Join(dir, "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	cmd := exec.CommandContext(t.Context(), "nsenter", "--net=/run/netns/"+node, filepath.Join(dir, "usr/bin/prometheus"), "--config.file="+config,
+		"--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address=127.0.0.1:"+prometheusPort)
+	cmd.Stdout, cmd.Stderr = log, log
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		_ = cmd.Wait() // killed when the test's context is canceled
+		if output, _ := os.ReadFile(log.Name()); t.Failed() {
+			t.Logf("%s", output)
+		}
+	})
+}
+
+// queryPrometheus fetches an endpoint of the Prometheus HTTP API, and decodes the JSON response.
+func queryPrometheus(node, endpoint string, result any) error {
+	got, err := sharedCluster.ExecRun(node, "curl", "-sS", "-m", "10", "http://127.0.0.1:"+prometheusPort+"/api/v1/"+endpoint)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal([]byte(got), result)
+}

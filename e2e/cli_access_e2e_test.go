@@ -1,0 +1,126 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
+)
+
+// runCLI runs kith against the shared cluster and returns its exit code and combined output.
+func runCLI(t *testing.T, program, args string) (int, string) {
+	t.Helper()
+	cmd := exec.CommandContext(t.Context(), program, append(strings.Fields(args), basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig())...)
+	out, err := cmd.CombinedOutput()
+	if cmd.ProcessState == nil {
+		t.Fatal(err)
+	}
+	return cmd.ProcessState.ExitCode(), string(out)
+}
+
+const restrictedPod = `
+apiVersion: v1
+kind: Pod
+metadata: {name: %[1]s, namespace: restricted, labels: {app: %[1]s}}
+spec:
+  nodeName: %[2]s
+  terminationGracePeriodSeconds: 0
+  containers: [{name: server, image: "registry.k8s.io/e2e-test-images/busybox:1.37.0-1", command: [/bin/busybox, nc, -ll, -p, "8080", -e, /bin/cat]}]
+`
+
+// TestCLIWorksWithinRBACLimits runs the CLI as the administrator of one namespace, as a user with the chart's read-only
+// ClusterRole, and as a user who may view the agents but not exec into them.
+func TestCLIWorksWithinRBACLimits(t *testing.T) {
+	runBesideConformance(t, mostlyIdle)
+	ctx := t.Context()
+	undoOnCleanup(t, func(ctx context.Context) error {
+		_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "delete", "namespace,clusterrolebinding,rolebinding", "restricted", "--ignore-not-found", "--wait=false")
+		return err
+	})
+	kubectl(ctx, t, "create", "namespace", "restricted")
+	kubectl(ctx, t, "-n", "restricted", "create", "rolebinding", "restricted", "--clusterrole=admin", "--user=team")
+	kubectl(ctx, t, "-n", "kith-system", "create", "rolebinding", "restricted", "--clusterrole=view", "--user=viewer")
+	kubectl(ctx, t, "create", "clusterrolebinding", "restricted", "--clusterrole=kith-policy-reader", "--user=reader")
+	waitServiceAccounts(ctx, t, "restricted")
+	applyYAML(ctx, t, strings.ReplaceAll(denyServerIngressPolicy, "confirm", "restricted"))
+	for i, name := range []string{"server", "client"} {
+		applyYAML(ctx, t, fmt.Sprintf(restrictedPod, name, sharedCluster.Members[i%len(sharedCluster.Members)].Name))
+	}
+	kubectl(ctx, t, "-n", "restricted", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
+	program := kithProgram(ctx, t)
+	const denied, unchecked = "restricted/client restricted/server 8080/TCP deny", "missing RBAC permission: list clusternetworkpolicies"
+	for _, tt := range []struct {
+		user, args string
+		code       int
+		want       []string
+	}{
+		{"team", "policy matrix -n restricted --ports 8080 -o list", 0, []string{denied, "restricted/server restricted/client 8080/TCP allow", unchecked}},
+		{"team", "policy check -n restricted --from client --to server --port 8080", 0, []string{"restricted/closed", unchecked}},
+		{"team", "why restricted/client restricted/server:8080", 1, []string{"restricted/closed", unchecked}},
+		{"team", "why restricted/server restricted/client:8080", 2, []string{"? restricted/server", unchecked}},
+		{"team", "policy matrix -A", 2, []string{"list pods at the cluster scope"}},
+		{"team", "policy matrix -n kube-system", 2, []string{"list pods in namespace kube-system"}},
+		{"team", "flows", 2, []string{"get daemonsets.apps in namespace kith-system"}},
+		{"reader", "policy matrix -A --to restricted --ports 8080 -o list", 0, []string{denied}},
+		{"reader", "why restricted/client restricted/server:8080", 1, []string{"restricted/closed"}},
+		{"viewer", "flows", 1, []string{`resource "pods/exec"`}},
+		{"viewer", "gossip rotate", 1, []string{`cannot get resource "secrets"`}},
+		{"viewer", "test", 2, []string{`cannot get resource "endpointslices"`}},
+	} {
+		code, out := runCLI(t, program, tt.args+" --as "+tt.user)
+		t.Logf("kith %s --as %s\n%.1500s", tt.args, tt.user, out)
+		if code != tt.code || slices.ContainsFunc(tt.want, func(want string) bool { return !strings.Contains(out, want) }) {
+			t.Errorf("kith %s --as %s: code %d, want %d and %q", tt.args, tt.user, code, tt.code, tt.want)
+		}
+		if tt.user == "reader" && strings.Contains(out, "at the cluster scope") {
+			t.Errorf("kith %s: the read-only ClusterRole lacks a permission", tt.args)
+		}
+	}
+}
+
+// TestStatusNamesBlockedPorts checks that kith status exits with 1 and names the port while a node's firewall drops
+// gossip or WireGuard.
+func TestStatusNamesBlockedPorts(t *testing.T) {
+	if !shortOrSoak(false, true) {
+		t.Skip("partitions the cluster twice; set KITH_SOAK=1")
+	}
+	program, node := kithProgram(t.Context(), t), sharedCluster.Members[len(sharedCluster.Members)-1].Name
+	await := func(t *testing.T, wantCode int, want string) {
+		t.Helper()
+		for start := time.Now(); ; time.Sleep(time.Second) {
+			code, out := runCLI(t, program, "status")
+			if code == wantCode && strings.Contains(out, want) {
+				if code, summary := runCLI(t, program, "status --summary"); code != wantCode || !strings.Contains(summary, want) || !strings.Contains(summary, " degraded paths") {
+					t.Errorf("with --summary: code %d, want %d and %q\n%s", code, wantCode, want, summary)
+				}
+				t.Logf("exit code %d after %s\n%s", code, time.Since(start).Round(time.Second), out)
+				return
+			}
+			if time.Since(start) > 2*time.Minute {
+				t.Fatalf("code %d, want %d and %q\n%s", code, wantCode, want, out)
+			}
+		}
+	}
+	await(t, 0, "")
+	for _, tt := range []struct{ code, ports string }{{"GossipPortBlocked", "7950"}, {"PeersSilent", "51820-51821"}} {
+		t.Run(tt.code, func(t *testing.T) {
+			undoOnCleanup(t, func(context.Context) error {
+				_, err := sharedCluster.ExecRun(node, "nft", "delete table inet blocked")
+				return err
+			})
+			runOnNode(t, node, "nft", fmt.Sprintf(`table inet blocked {
+				chain in { type filter hook input priority 0; iifname != "kith*" meta l4proto { tcp, udp } th dport %[1]s drop; }
+				chain out { type filter hook output priority 0; oifname != "kith*" meta l4proto { tcp, udp } th dport %[1]s drop; }
+			}`, tt.ports))
+			await(t, 1, "error "+tt.code+": node "+node)
+		})
+		await(t, 0, "")
+	}
+}

@@ -1,0 +1,187 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
+	"github.com/kithnet/kith/e2e/reach"
+)
+
+// runningApps holds the deployed sample applications and the connections between them.
+type runningApps struct {
+	*sampleApps
+	started      time.Time
+	regularPaths []reach.Way          // paths that the applications use repeatedly
+	oneOffPaths  map[string]reach.Way // paths used once, by the line with which the CLI lists them
+}
+
+// TestSuggestedPoliciesAllowOnlyObservedTraffic checks that the policies that `kith policy suggest` generates for
+// running applications allow all their traffic and deny everything else. KITH_APPLICATIONS sets the number of
+// applications.
+func TestSuggestedPoliciesAllowOnlyObservedTraffic(t *testing.T) {
+	runBesideConformance(t, mostlyIdle)
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // 50 applications can take 15 minutes
+	defer cancel()
+	count := mustAtoi(t, cmp.Or(os.Getenv("KITH_APPLICATIONS"), shortOrSoak("1", "5")))
+	a := startApplications(ctx, t, count)
+	for range 4 {
+		a.generateTraffic(t)
+	}
+	suggestion := a.connectOnce(ctx, t)
+	applyYAML(ctx, t, suggestion)
+	others := slices.AppendSeq(a.randomUnusedPaths(min(500, 50*count)), maps.Values(a.oneOffPaths))
+	open := slices.Clone(others)
+	// nodes apply the policies one by one
+	for applied := time.Now(); len(open) > 0 && time.Since(applied) < 2*time.Minute; {
+		stopped := a.blockedPaths(open)
+		open = slices.DeleteFunc(open, func(w reach.Way) bool { return slices.Contains(stopped, w.String()) })
+	}
+	for _, w := range open {
+		t.Errorf("allowed, although the applications do not use it: %s", w)
+	}
+	for enforced := time.Now(); time.Since(enforced) < shortOrSoak(time.Second, time.Minute); {
+		a.generateTraffic(t)
+	}
+	t.Logf("%d applications use %d paths between %d workloads; of %d others, %d are denied", count, len(a.regularPaths), len(a.workloads), len(others), len(others)-len(open))
+	if t.Failed() {
+		t.Log(suggestion)
+	}
+}
+
+// startApplications creates the applications' pods, and computes the paths between them.
+func startApplications(ctx context.Context, t *testing.T, count int) *runningApps {
+	t.Helper()
+	a := &runningApps{sampleApps: loadSampleApps(t, count), started: time.Now(), oneOffPaths: map[string]reach.Way{}}
+	t.Cleanup(func() {
+		if _, err := sharedCluster.Kubectl(context.Background(), append([]string{"delete", "namespace", "--ignore-not-found", "--timeout=600s"}, a.namespaces()...)...); err != nil {
+			t.Error(err)
+		}
+	})
+	a.start(ctx, t)
+	for _, conn := range a.connections {
+		switch {
+		case !conn.oneOff:
+			a.regularPaths = append(a.regularPaths, a.pathsFor(conn)...)
+		case a.findWorkload(conn.to) != nil: // skip the single external host, which many workloads also use regularly
+			a.oneOffPaths[fmt.Sprintf("app-%s → app-%s %s, once: ", conn.from, conn.to, conn.port)] = a.pathsFor(conn)[0]
+		}
+	}
+	return a
+}
+
+// generateTraffic connects on every regular path, slowly enough for the agents to record everything: an agent that
+// receives more than 100 new connections at once records none for the next 200 ms.
+func (a *runningApps) generateTraffic(t *testing.T) {
+	t.Helper()
+	for batch := range slices.Chunk(a.regularPaths, 25) {
+		for _, w := range reach.Stopped(batch, time.Minute) {
+			t.Errorf("an application got no response: %s", w)
+		}
+		time.Sleep(250 * time.Millisecond)
+	}
+}
+
+// connectOnce makes the one-off connections and returns the first suggestion that lists them all as excluded. Other
+// tests on the cluster can still make an agent sample, so a connection is repeated if it has no record and the command
+// reports lost records.
+func (a *runningApps) connectOnce(ctx context.Context, t *testing.T) (suggestion string) {
+	t.Helper()
+	missing, notes := maps.Clone(a.oneOffPaths), ""
+	for attempt := 0; attempt == 0 || attempt < 3 && strings.Contains(notes, "flow records"); attempt++ {
+		for _, w := range missing {
+			if !reach.Once(w, time.Minute) {
+				t.Fatalf("no response without policies: %s", w)
+			}
+		}
+		for range 20 {
+			time.Sleep(500 * time.Millisecond)
+			suggestion, notes = a.runSuggest(ctx, t)
+			maps.DeleteFunc(missing, func(line string, _ reach.Way) bool { return strings.Contains(notes, line+"only one connection") })
+			if len(missing) == 0 {
+				t.Logf("attempt %d:\n%s", attempt+1, notes)
+				return suggestion
+			}
+		}
+	}
+	t.Fatalf("one-off connections are not listed: %q\n%s", slices.Sorted(maps.Keys(missing)), notes)
+	return ""
+}
+
+// randomUnusedPaths returns up to count random paths that no application uses. At least one endpoint of each has
+// policies, because nothing is suggested for a workload that was seen only once.
+func (a *runningApps) randomUnusedPaths(count int) (some []reach.Way) {
+	// no stable label distinguishes these workloads
+	alike := strings.NewReplacer("/web-canary", "/web", "/migrate", "/backup")
+	endpoints, used, usedPorts := []reach.Pod{a.outside}, map[string]bool{}, map[string][]reach.Port{}
+	workloadOf := map[string]string{a.outside.Name: a.outside.Name}
+	for _, w := range a.workloads {
+		for _, p := range w.pods {
+			endpoints = append(endpoints, p)
+			workloadOf[p.Name] = alike.Replace(w.String())
+		}
+	}
+	key := func(w reach.Way) string {
+		return reach.Connection(workloadOf[w.From.Name], workloadOf[w.To.Name], w.At)
+	}
+	for _, w := range a.regularPaths {
+		used[key(w)], used[workloadOf[w.From.Name]], used[workloadOf[w.To.Name]] = true, true, true
+		usedPorts[workloadOf[w.To.Name]] = append(usedPorts[workloadOf[w.To.Name]], w.At)
+	}
+	used[a.outside.Name] = false
+	random := rand.New(rand.NewPCG(1, 2))
+	// a few applications may have fewer than count paths
+	for tries := 0; len(some) < count && tries < 100*count; tries++ {
+		w := reach.Way{From: endpoints[1+random.IntN(len(endpoints)-1)], To: endpoints[random.IntN(len(endpoints))]}
+		ports := a.serverPorts()
+		if at := usedPorts[workloadOf[w.To.Name]]; len(at) > 0 && random.IntN(3) > 0 {
+			ports = at // a port that a rule allows, but from another client
+		}
+		if w.At = ports[random.IntN(len(ports))]; w.To == a.outside {
+			w.At = outsidePort
+		}
+		if w.From != w.To && !used[key(w)] && (used[workloadOf[w.From.Name]] || used[workloadOf[w.To.Name]]) && !slices.Contains(some, w) {
+			some = append(some, w)
+		}
+	}
+	return some
+}
+
+// blockedPaths tries the given paths together with the regular ones, and returns those without a response. It doubles
+// the timeout until all regular paths respond, so that any other open path would have responded too.
+func (a *runningApps) blockedPaths(others []reach.Way) (all []string) {
+	for limit := 2 * time.Second; limit < 2*time.Minute; limit *= 2 {
+		all = reach.Stopped(slices.Concat(a.regularPaths, others), limit)
+		if !slices.ContainsFunc(a.regularPaths, func(w reach.Way) bool { return slices.Contains(all, w.String()) }) {
+			break
+		}
+	}
+	return all
+}
+
+// runSuggest returns the policies that `kith policy suggest` generates for all applications except the intruder.
+func (a *runningApps) runSuggest(ctx context.Context, t *testing.T) (policies, stderr string) {
+	t.Helper()
+	args := slices.DeleteFunc(a.namespaces(), func(ns string) bool { return ns == "app-intruder" })
+	cmd := exec.CommandContext(ctx, kithProgram(ctx, t), append([]string{"policy", "suggest", basics.RequestTimeout, "--since", time.Since(a.started).String()}, args...)...)
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
+	var notes bytes.Buffer
+	cmd.Stderr = &notes
+	text, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%v\n%s", err, notes.String())
+	}
+	return string(text), notes.String()
+}

@@ -1,0 +1,411 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netns"
+
+	"github.com/kithnet/kith/e2e/internal/nsenter"
+)
+
+// whyFixture holds the pods, Services and nodes that the tests of kith why use.
+type whyFixture struct {
+	*testing.T
+	kithPath          string
+	requestTimeout    string // value of the CLI's --request-timeout
+	nearNode, farNode string
+	placeholderPairs  []string          // old and new strings for placeholders
+	placeholders      *strings.Replacer // expands NEAR, FAR, OUTSIDE, FREE, and REUSED (the IP of the pod "back")
+	// IPs of pods, Services and nodes, by their name for kith why in the namespace "why"
+	addresses map[string]string
+	netnsByIP map[netip.Addr]string // paths of the pods' network namespaces, by IP
+}
+
+// TestWhyExplainsEachScenario checks that kith why reports the outcome of a real connection in each scenario, with the
+// hop and the reason. If a policy denies the connection, kith flows must have a record with the same policy and
+// direction. The test is independent of concurrent tests.
+func TestWhyExplainsEachScenario(t *testing.T) {
+	program := kithProgram(t.Context(), t)
+	runBesideConformance(t, cpuBound)
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	start := time.Now()
+	s := newWhyFixture(ctx, t, program)
+	s.deployScenarios(ctx)
+	all := slices.Concat(policyScenarios(), serviceAndPodScenarios())
+	t.Logf("%d situations are staged after %s", len(all), time.Since(start).Round(time.Millisecond))
+	s.forEachScenario(len(all), all, s.checkRealConnection)
+	t.Logf("connected after %s", time.Since(start).Round(time.Millisecond))
+	s.awaitDenialRecords(ctx, all)
+	t.Logf("recorded after %s", time.Since(start).Round(time.Millisecond))
+	const concurrency = 4 // each run lists the cluster's objects and queries two agents
+	s.forEachScenario(concurrency, all, s.checkWhyOutput)
+	t.Logf("explained after %s", time.Since(start).Round(time.Millisecond))
+}
+
+// newWhyFixture creates the test's namespaces, and deletes them with their contents on cleanup.
+func newWhyFixture(ctx context.Context, t *testing.T, program string) *whyFixture {
+	t.Helper()
+	s := &whyFixture{T: t, kithPath: program, requestTimeout: "30s", nearNode: sharedCluster.Members[1].Name, farNode: sharedCluster.Members[2].Name}
+	cidr := netip.MustParsePrefix(kubectl(ctx, t, "get", "node", s.farNode, "-o", "jsonpath={.spec.podCIDR}"))
+	free := cidr.Addr()
+	for cidr.Contains(free.Next()) { // the last IP is never allocated to a pod
+		free = free.Next()
+	}
+	s.placeholderPairs = []string{"NEAR", s.nearNode, "FAR", s.farNode, "OUTSIDE", sharedCluster.OutsideAddresses()[0].String(), "FREE", free.String()}
+	s.placeholders = strings.NewReplacer(s.placeholderPairs...)
+	t.Cleanup(func() {
+		for _, args := range [][]string{
+			{"delete", "clusternetworkpolicies", "why-first", "why-second", "why-base", "why-roamer", "--ignore-not-found"},
+			// deleting a namespace takes longer if it still has pods
+			{"delete", "pods", "-n", "why", "--all", "--timeout=600s"},
+			{"delete", "namespace", "why", "why-other", "--ignore-not-found", "--timeout=600s"},
+		} {
+			if _, err := sharedCluster.Kubectl(context.Background(), args...); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	applyYAML(ctx, t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: why}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: why-other}\n")
+	waitServiceAccounts(ctx, t, "why", "why-other")
+	return s
+}
+
+// deployScenarios creates the Services, the policies and then the pods of all scenarios.
+func (s *whyFixture) deployScenarios(ctx context.Context) {
+	t := s.T
+	t.Helper()
+	applyYAML(ctx, t, s.placeholders.Replace(scenarioServices+scenarioPolicies+scenarioPods()))
+	kubectl(ctx, t, "-n", "why-other", "wait", "--for=condition=Ready", "pod", "--all", "--timeout=600s")
+	kubectl(ctx, t, "-n", "why", "wait", "--for=condition=Ready", "pod", "-l", "app notin (sick, lost, done),!former", "--timeout=600s")
+	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.phase}=Succeeded", "pod/done", "--timeout=600s")
+	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.phase}=Running", "pod/sick", "--timeout=600s")
+	kubectl(ctx, t, "-n", "why", "wait", "--for=jsonpath={.status.containerStatuses[0].state.waiting.reason}=ErrImageNeverPull", "pod/lost", "--timeout=600s")
+	kubectl(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/why-first", "clusternetworkpolicy/why-second", "clusternetworkpolicy/why-base",
+		"clusternetworkpolicy/why-roamer", "--timeout=600s")
+	s.discoverAddresses(ctx)
+	s.confineServices(ctx)
+	s.addRoute(s.outsideIP(), s.addresses["back"]+" via "+s.addresses["node/"+s.farNode])
+	s.placeholders = strings.NewReplacer(append(s.placeholderPairs, "REUSED", s.addresses["back"])...)
+	kubectl(ctx, t, "-n", "why", "patch", "pod", "former", "--subresource=status", "--type=merge", "-p",
+		s.placeholders.Replace(`{"status": {"phase": "Succeeded", "podIP": "REUSED", "podIPs": [{"ip": "REUSED"}]}}`))
+}
+
+// discoverAddresses records the IPs of all pods, Services and nodes, and the pods' network namespaces.
+func (s *whyFixture) discoverAddresses(ctx context.Context) {
+	s.Helper()
+	s.addresses, s.netnsByIP = map[string]string{}, map[netip.Addr]string{}
+	pods := kubectl(ctx, s.T, "get", "pods", "-A", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name} {.status.podIP}{"\n"}{end}`)
+	services := kubectl(ctx, s.T, "-n", "why", "get", "services", "-o", `jsonpath={range .items[*]}svc/{.metadata.name} {.spec.clusterIP}{"\n"}{end}`)
+	for line := range strings.Lines(pods + "\n" + services) {
+		name, address, _ := strings.Cut(strings.TrimSpace(line), " ")
+		s.addresses[strings.TrimPrefix(name, "why/")] = address
+	}
+	for _, m := range sharedCluster.Members {
+		s.addresses["node/"+m.Name] = m.Addresses[0].String()
+		root, err := sharedCluster.Root(m.Name)
+		if err != nil {
+			s.Fatal(err)
+		}
+		files, _ := filepath.Glob(filepath.Join(root, "run/netns/*"))
+		for _, file := range files {
+			for _, a := range ipv4AddrsInNetns(file) {
+				s.netnsByIP[a] = file
+			}
+		}
+	}
+}
+
+// ipv4AddrsInNetns returns the non-loopback IPv4 addresses in a network namespace, or none if the namespace was just
+// deleted.
+func ipv4AddrsInNetns(file string) (out []netip.Addr) {
+	ns, err := netns.GetFromPath(file)
+	if err != nil {
+		return nil
+	}
+	defer ns.Close()
+	h, err := netlink.NewHandleAt(ns)
+	if err != nil {
+		return nil
+	}
+	defer h.Close()
+	all, _ := h.AddrList(nil, netlink.FAMILY_V4)
+	for _, a := range all {
+		if found, ok := netip.AddrFromSlice(a.IP.To4()); ok && !found.IsLoopback() {
+			out = append(out, found)
+		}
+	}
+	return out
+}
+
+// forEachScenario calls do for each scenario with its placeholders expanded, with the given concurrency.
+func (s *whyFixture) forEachScenario(concurrency int, all []whyScenario, do func(whyScenario)) {
+	var group sync.WaitGroup
+	slots := make(chan struct{}, concurrency)
+	for _, one := range all {
+		one.from, one.to, one.realTarget, one.wantText = s.placeholders.Replace(one.from), s.placeholders.Replace(one.to), s.placeholders.Replace(one.realTarget), s.placeholders.Replace(one.wantText)
+		group.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			do(one)
+		})
+	}
+	group.Wait()
+}
+
+// checkRealConnection checks that a real connection has the outcome expected of kith why. If kith why is expected to be
+// unsure, the connection must succeed, unless the scenario is marked undelivered. It retries, because a change reaches
+// the nodes at different times.
+func (s *whyFixture) checkRealConnection(one whyScenario) {
+	to := one.to
+	if one.realTarget != "" {
+		to = one.realTarget
+	}
+	target, port, _ := strings.Cut(to, ":")
+	address := s.addresses[target]
+	if a, err := netip.ParseAddr(target); err == nil {
+		address = a.String()
+	}
+	from := s.addresses[one.from]
+	if from == "" {
+		from = one.from
+	}
+	try := func(limit time.Duration) error { return s.connectFrom(from, address, port, limit) }
+	if strings.HasSuffix(target, ".") {
+		try = func(limit time.Duration) error {
+			if !podConnects(s.Context(), s.T, "why", one.from, to, limit) {
+				return errors.New("failed")
+			}
+			return nil
+		}
+	} else if address == "" || port == "" {
+		return // there is no address or port to connect to
+	}
+	const denied, reached, retryFor = 1500 * time.Millisecond, 5 * time.Second, 30 * time.Second
+	limit := denied
+	wantSuccess := one.wantCode != 1 && !one.undelivered
+	if wantSuccess {
+		limit = reached
+	}
+	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		err := try(limit)
+		if (err == nil) == wantSuccess {
+			return
+		}
+		if time.Since(start) > retryFor {
+			s.Errorf("%s: %s → %s (%s): code %d is expected, and the connection: %v", one.name, one.from, to, address, one.wantCode, err)
+			return
+		}
+	}
+}
+
+// connectFrom connects from the pod, node or external host with the given IP. For UDP and ICMP, it waits for a reply.
+func (s *whyFixture) connectFrom(from, to, port string, limit time.Duration) error {
+	return s.inNetnsOf(from, func() error { return dial(to, port, limit) })
+}
+
+// inNetnsOf runs a function in the network namespace of the pod or node with the given IP, or else in that of the
+// external host.
+func (s *whyFixture) inNetnsOf(from string, do func() error) error {
+	file := "/run/netns/" + sharedCluster.Name + "-out"
+	if a, err := netip.ParseAddr(from); err == nil && s.netnsByIP[a] != "" {
+		file = s.netnsByIP[a]
+	}
+	for _, m := range sharedCluster.Members {
+		if m.Addresses[0].String() == from {
+			file = "/run/netns/" + m.Name
+		}
+	}
+	return nsenter.Path(file, do)
+}
+
+func dial(to, port string, limit time.Duration) error {
+	if port == "icmp" {
+		seconds := fmt.Sprint(max(1, int(limit.Seconds())))
+		return exec.Command("ping", "-c", "1", "-W", seconds, to).Run()
+	}
+	port, udp := strings.CutSuffix(port, "/UDP")
+	if !udp {
+		conn, err := net.DialTimeout("tcp4", net.JoinHostPort(to, port), limit)
+		if err == nil {
+			err = conn.Close()
+		}
+		return err
+	}
+	conn, err := net.Dial("udp4", net.JoinHostPort(to, port))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	err = conn.SetReadDeadline(time.Now().Add(limit))
+	if err == nil {
+		_, err = conn.Write([]byte("hostname\n"))
+	}
+	if err == nil {
+		_, err = conn.Read(make([]byte, 100))
+	}
+	return err
+}
+
+// flowRecord is the part of a kith flows record that the test reads.
+type flowRecord struct {
+	End, Policy         string
+	IsolatedBy          []string
+	Source, Destination struct {
+		Address        netip.Addr
+		Port           uint16
+		Namespace, Pod string
+	}
+}
+
+// awaitDenialRecords waits until kith flows has a record with the right direction and policy for every denied scenario.
+// Records are sampled when concurrent tests make many connections, so it repeats the connections whose records are
+// missing.
+func (s *whyFixture) awaitDenialRecords(ctx context.Context, all []whyScenario) {
+	s.Helper()
+	missing, out := []whyScenario(nil), ""
+	for start := time.Now(); time.Since(start) < 3*time.Minute; time.Sleep(time.Second) {
+		s.forEachScenario(len(missing), missing, s.checkRealConnection)
+		_, out = s.runKith(ctx, "flows", "--denied", "--since", "10m", "-n", "why", "-o", "json")
+		var records []flowRecord
+		for d := json.NewDecoder(strings.NewReader(out)); ; {
+			var r flowRecord
+			if d.Decode(&r) != nil {
+				break
+			}
+			records = append(records, r)
+		}
+		missing = nil
+		for _, one := range all {
+			if one.wantPolicy != "" && !slices.ContainsFunc(records, func(r flowRecord) bool { return s.recordMatches(r, one) }) {
+				missing = append(missing, one)
+			}
+		}
+		if len(missing) == 0 {
+			return
+		}
+		s.Logf("%d records are missing, the first of: %s", len(missing), missing[0].name)
+	}
+	for _, one := range missing {
+		s.Errorf("%s: kith flows has no record of %s → %s, denied at %s by %s", one.name, one.from, one.to, one.wantHop, one.wantPolicy)
+	}
+	s.Log(out)
+}
+
+// recordMatches reports whether a flow record belongs to the scenario and names its policy.
+func (s *whyFixture) recordMatches(r flowRecord, one whyScenario) bool {
+	target, port, _ := strings.Cut(s.placeholders.Replace(one.to), ":")
+	port, _, _ = strings.Cut(port, "/")
+	to := r.Destination.Address.String() == target || r.Destination.Address.String() == s.addresses[target]
+	if strings.HasPrefix(target, "node/") && one.wantHop == "ingress" {
+		to, port = true, "8080" // the port of the backend pod, which the policy selects
+	}
+	if port == "icmp" {
+		port = "0"
+	}
+	from := r.Source.Pod == one.from || strings.Contains(one.from, "/") || one.from == "host" || one.wantHop == "ingress" && strings.HasPrefix(target, "node/")
+	return from && to && fmt.Sprint(r.Destination.Port) == port && r.End == one.wantHop && (r.Policy == one.wantPolicy || slices.Contains(r.IsolatedBy, one.wantPolicy))
+}
+
+// checkWhyOutput checks the output of kith why. A DNS response expires quickly, a flow record may be missing, and a
+// busy node responds late, so on a mismatch it reconnects and retries up to five times.
+func (s *whyFixture) checkWhyOutput(one whyScenario) {
+	start := time.Now()
+	first, err := s.runWhy(one)
+	for tries := 0; err != nil && tries < 5; tries++ {
+		s.Logf("%s is asked again: %v", one.name, err)
+		again := one
+		if one.resolvedName != "" {
+			again = whyScenario{name: one.name, from: one.from, to: one.resolvedName}
+		}
+		s.checkRealConnection(again)
+		first, err = s.runWhy(one)
+	}
+	if err != nil {
+		// on cleanup, so that failures print after the passing scenarios
+		s.Cleanup(func() { s.Errorf("%s: %s → %s: %v", one.name, one.from, one.to, err) })
+		return
+	}
+	s.Logf("%4d ms  %-45s %s", time.Since(start).Milliseconds(), one.name, first)
+}
+
+// runWhy runs kith why and returns the first line of its output, and an error if the output does not match the
+// scenario.
+func (s *whyFixture) runWhy(one whyScenario) (first string, err error) {
+	code, out := s.runKith(s.Context(), "why", "-n", "why", one.from, one.to)
+	first, rest, _ := strings.Cut(out, "\n")
+	at := ""
+	for _, sign := range []string{"✗", "?"} {
+		// only on failure, because an external endpoint is always marked as unverified
+		if _, line, found := strings.Cut(rest, "\n  "+sign+" "); found && at == "" && code != 0 {
+			at = strings.Fields(line)[0]
+		}
+	}
+	switch {
+	case code != one.wantCode || at != one.wantHop || !strings.Contains(out, one.wantText) || strings.Contains(out, "!!!"):
+		return first, fmt.Errorf("code %d at %q, want %d at %q and %q:\n%s", code, at, one.wantCode, one.wantHop, one.wantText, out)
+	case one.forbiddenText != "" && strings.Contains(out, one.forbiddenText):
+		return first, fmt.Errorf("%q is there:\n%s", one.forbiddenText, out)
+	case !strings.Contains(first, one.wantPolicy):
+		return first, fmt.Errorf("the first line does not name %s:\n%s", one.wantPolicy, out)
+	case one.wantPolicy != "" && !strings.Contains(out, "denied at "+one.wantHop):
+		return first, fmt.Errorf("no record of what was denied is shown:\n%s", out)
+	}
+	return first, nil
+}
+
+// runKith runs the CLI, and returns its exit code and combined output.
+func (s *whyFixture) runKith(ctx context.Context, args ...string) (code int, out string) {
+	s.Helper()
+	cmd := exec.CommandContext(ctx, s.kithPath, append(args, "--request-timeout="+s.requestTimeout)...)
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
+	text, err := cmd.CombinedOutput()
+	if exit := (*exec.ExitError)(nil); err != nil && !errors.As(err, &exit) {
+		s.Error(err)
+	}
+	return cmd.ProcessState.ExitCode(), string(text)
+}
+
+func (s *whyFixture) outsideIP() string { return sharedCluster.OutsideAddresses()[0].String() }
+
+func (s *whyFixture) resolveName(name string) string { return cmp.Or(s.addresses[name], name) }
+
+func (s *whyFixture) runShellIn(where, script string) {
+	var out []byte
+	if err := s.inNetnsOf(s.resolveName(where), func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+		s.Errorf("in %s: %s: %v: %s", where, script, err, out)
+	}
+}
+
+// addRoute adds a route to a node or the outside host for the duration of the test.
+func (s *whyFixture) addRoute(where, route string) {
+	s.runShellIn(where, "ip route add "+route)
+	s.Cleanup(func() { s.runShellIn(where, "ip route del "+route) })
+}
+
+// confineServices keeps packets for ClusterIPs that no rule translates away from the default gateway, which is the test
+// machine.
+func (s *whyFixture) confineServices(ctx context.Context) {
+	cidr := kubectl(ctx, s.T, "get", "servicecidr", "kubernetes", "-o", "jsonpath={.spec.cidrs[0]}")
+	s.addRoute(s.outsideIP(), "unreachable "+cidr+" metric 77")
+	for _, m := range sharedCluster.Members {
+		s.addRoute("node/"+m.Name, cidr+" via "+s.outsideIP()+" metric 77")
+	}
+}

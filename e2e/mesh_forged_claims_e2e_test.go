@@ -1,0 +1,220 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// trustStatus is the part of an agent's status that covers its peers and the gossip records it rejected.
+type trustStatus struct {
+	Node    string
+	Peers   []peerStatus
+	Keys    struct{ WaitsFor []string }
+	Refused []rejectionCount
+	Gossip  struct{ Dropped []rejectionCount }
+
+	Problems []string
+}
+
+type peerStatus struct {
+	Node, PublicKey, Endpoint, PresharedKey string
+	AllowedIPs                              []string
+}
+
+type rejectionCount struct {
+	Node, Cause string
+	Count       uint64
+}
+
+// rejectedOrDropped returns the number of a node's records that were rejected, plus all that were dropped by a full
+// socket or queue.
+func (s trustStatus) rejectedOrDropped(node string) (n uint64) {
+	for _, r := range append(s.Refused, s.Gossip.Dropped...) {
+		if r.Node == node || r.Cause == "socket-full" || r.Cause == "queue-full" {
+			n += r.Count
+		}
+	}
+	return n
+}
+
+func (s trustStatus) peersJSON() string {
+	slices.SortFunc(s.Peers, func(a, b peerStatus) int {
+		return strings.Compare(a.Node+a.PublicKey, b.Node+b.PublicKey)
+	})
+	text, _ := json.Marshal(s.Peers)
+	return string(text)
+}
+
+func (s trustStatus) rejected(node, cause string) (n uint64) {
+	for _, r := range s.Refused {
+		if r.Node == node && r.Cause == cause {
+			n += r.Count
+		}
+	}
+	return n
+}
+
+func readTrustStatus(ctx context.Context, t *testing.T, pod string) trustStatus {
+	t.Helper()
+	var s trustStatus
+	out := kubectl(ctx, t, "-n", "kith-system", "exec", pod, "-c", "agent", "--", "/kith", "status", "--local", "-o", "json")
+	var wrapped struct {
+		Nodes []struct{ Report trustStatus }
+	}
+	if err := json.Unmarshal([]byte(out), &wrapped); err == nil && len(wrapped.Nodes) > 0 {
+		return wrapped.Nodes[0].Report
+	}
+	if err := json.Unmarshal([]byte(out), &s); err != nil {
+		t.Fatalf("status: %v: %s", err, out)
+	}
+	return s
+}
+
+// settledTrustStatus returns the status once all preshared keys are agreed, because a new pair of nodes changes lanes
+// at that point.
+func settledTrustStatus(ctx context.Context, t *testing.T, pod string) trustStatus {
+	t.Helper()
+	for ; ; time.Sleep(time.Second) { // readTrustStatus fails the test when ctx is done
+		s := readTrustStatus(ctx, t, pod)
+		if len(s.Keys.WaitsFor) == 0 && !slices.ContainsFunc(s.Peers, func(p peerStatus) bool { return p.PresharedKey != "agreed" }) {
+			return s
+		}
+	}
+}
+
+const floodRecords = 100_000
+
+// TestMaliciousMemberCannotAffectOtherNodes gives an attacker one node's valid credentials: its keys, its token and the
+// gossip key. The attacker tries another node's name, claim, key and address, an old epoch, a corrupt signature, a
+// flood of records, and writing another Node object. No node's mesh may change, and the receivers must count each
+// forgery.
+func TestMaliciousMemberCannotAffectOtherNodes(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	maliciousNode, pod, victim := pickAgent(ctx, t)
+	listeners := map[string]string{}
+	fields := strings.Fields(kubectl(ctx, t, "-n", "kith-system", "get", "pods", "-l", "app.kubernetes.io/name=kith", "-o",
+		`jsonpath={range .items[*]}{.spec.nodeName} {.metadata.name} {end}`))
+	for i := 0; i+1 < len(fields); i += 2 {
+		if fields[i] != maliciousNode {
+			listeners[fields[i]] = fields[i+1]
+		}
+	}
+	before := map[string]trustStatus{}
+	for node, pod := range listeners {
+		before[node] = settledTrustStatus(ctx, t, pod)
+	}
+	config := agentKubeconfig(ctx, t, "--bound-object-kind", "Pod", "--bound-object-name", pod)
+	for _, key := range []string{"signing-public-key", "claim"} {
+		args := append([]string{"--kubeconfig", config}, patchNodeMetadataArgs(victim, `{"annotations":{"kith.network/`+key+`":"x"}}`)...)
+		if out, err := sharedCluster.Kubectl(ctx, args...); err == nil {
+			t.Errorf("%s of another's Node written with the liar's token: %s", key, out)
+		}
+	}
+	runAttacker(ctx, t, maliciousNode, victim, listeners)
+	for node, pod := range listeners {
+		l := forgeryReceiver{node: node, maliciousNode: maliciousNode, victim: victim, before: before[node], sent: uint64(floodRecords / len(listeners))}
+		after := l.awaitCounted(ctx, t, pod)
+		if l.before.peersJSON() != after.peersJSON() {
+			t.Errorf("%s: the mesh moved:\n%s\n%s", node, l.before.peersJSON(), after.peersJSON())
+		}
+		t.Logf("%s refused: %v, unheard: %v", node, after.Refused, after.Gossip.Dropped)
+		for _, missing := range l.uncounted(after) {
+			t.Errorf("%s: %s", node, missing)
+		}
+	}
+}
+
+// forgeryReceiver is a node that receives the forged records.
+type forgeryReceiver struct {
+	node, maliciousNode, victim string
+	before                      trustStatus
+	sent                        uint64 // number of flood records sent to this node
+}
+
+// awaitCounted waits up to a minute for the node to count all forgeries, and returns its last status. Counting lags,
+// because the agent must drain its socket, and learns of kernel drops only with a later packet.
+func (l forgeryReceiver) awaitCounted(ctx context.Context, t *testing.T, pod string) trustStatus {
+	t.Helper()
+	for start := time.Now(); ; time.Sleep(time.Second) {
+		if after := readTrustStatus(ctx, t, pod); len(l.uncounted(after)) == 0 || time.Since(start) > time.Minute {
+			return after
+		}
+	}
+}
+
+// uncounted describes the forgeries that the node's status does not count yet.
+func (l forgeryReceiver) uncounted(after trustStatus) (all []string) {
+	if counted := after.rejectedOrDropped(l.maliciousNode) - l.before.rejectedOrDropped(l.maliciousNode); counted < l.sent {
+		all = append(all, fmt.Sprintf("of %d records that were sent in the flood, %d are counted", l.sent, counted))
+	}
+	for _, want := range []struct{ name, cause string }{
+		{l.maliciousNode, "bad-signature"}, {l.maliciousNode, "not-its-wireguard-key"}, {l.maliciousNode, "old-epoch"}, {l.maliciousNode, "version"}, {l.maliciousNode, "too-many"},
+		{l.victim, "bad-signature"}, {l.victim, "wrong-address"}, {"", "unknown-node"},
+	} {
+		// A node ignores records about itself.
+		if l.node != want.name && after.rejected(want.name, want.cause) <= l.before.rejected(want.name, want.cause) {
+			all = append(all, fmt.Sprintf("%s of %q is not counted", want.cause, want.name))
+		}
+	}
+	return all
+}
+
+// runAttacker runs the attacker, a test binary of overlay/gossip, with the malicious node's credentials.
+func runAttacker(ctx context.Context, t *testing.T, maliciousNode, victim string, listeners map[string]string) {
+	t.Helper()
+	type nodeInfo struct{ Name, UID, Address, Claim string }
+	infoOf := func(node string) nodeInfo {
+		get := func(path string) string { return kubectl(ctx, t, "get", "node", node, "-o", "jsonpath="+path) }
+		return nodeInfo{
+			Name: node, UID: get("{.metadata.uid}"), Claim: get(`{.metadata.annotations.kith\.network/claim}`),
+			Address: get(`{.status.addresses[?(@.type=="InternalIP")].address}`),
+		}
+	}
+	read := func(file string) []string {
+		text, err := sharedCluster.ExecRun(maliciousNode, "cat", "/var/lib/kith/"+file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return strings.Fields(text)
+	}
+	var targets []string
+	for node := range listeners {
+		targets = append(targets, infoOf(node).Address+":7950")
+	}
+	secret := kubectl(ctx, t, "-n", "kith-system", "get", "secret", "kith-gossip", "-o", "jsonpath={.data.key}")
+	gossipKey, err := base64.StdEncoding.DecodeString(secret)
+	if err != nil {
+		t.Fatal(err)
+	}
+	job, err := json.Marshal(map[string]any{
+		"Targets": targets, "GossipKey": strings.Fields(string(gossipKey))[0], "Signing": read("signing.key")[0],
+		"Lanes": read("wireguard.keys")[1:3], "Own": infoOf(maliciousNode), "Victim": infoOf(victim), "Flood": floodRecords / len(targets),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	program := filepath.Join(t.TempDir(), "liar")
+	build := exec.CommandContext(ctx, "go", "test", "-c", "-vet=off", "-tags", "e2e", "-o", program, "./overlay/gossip")
+	build.Dir = filepath.Dir(sharedCluster.builder.Module)
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("build the liar: %v: %s", err, out)
+	}
+	// Run in the node's network namespace, because receivers attribute records by source IP.
+	run := exec.CommandContext(ctx, "nsenter", "--net=/run/netns/"+maliciousNode, program, "-test.run", "^TestLiarInACluster$", "-test.v")
+	run.Env = append(os.Environ(), "KITH_LIAR="+string(job))
+	if out, err := run.CombinedOutput(); err != nil {
+		t.Fatalf("the liar: %v: %s", err, out)
+	}
+}

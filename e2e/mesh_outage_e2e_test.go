@@ -1,0 +1,462 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/window"
+)
+
+const (
+	outageSendInterval = 10 * time.Millisecond
+	// maxHealTime limits the time after a partition until all nodes see each other and all pods connect.
+	maxHealTime = 30 * time.Second
+	// maxFlowGap is the longest gap allowed in an unaffected flow. It is longer than the gaps that a busy machine
+	// causes, and shorter than a reconnect after a timeout.
+	maxFlowGap = 5 * time.Second
+	// nodeRestartTimeout limits the time for a node to restart with all its pods.
+	nodeRestartTimeout = 4 * time.Minute
+)
+
+// TestPolicyHoldsDuringOutages partitions nodes and blocks the API server, each for the duration in KITH_E2E_OUTAGE,
+// while datagrams flow between pods on all pairs of nodes. Denied traffic must never be delivered, and no pod traffic
+// may cross the underlay unencrypted. Unaffected flows must continue, and the others must recover in time.
+func TestPolicyHoldsDuringOutages(t *testing.T) {
+	length := shortOrSoak(12*time.Second, 30*time.Second)
+	if text := os.Getenv("KITH_E2E_OUTAGE"); text != "" {
+		var err error
+		if length, err = time.ParseDuration(text); err != nil {
+			t.Fatalf("KITH_E2E_OUTAGE: %v", err)
+		}
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+3*length)
+	defer cancel()
+	w := newFlowFixture(ctx, t, outageSendInterval)
+	underlay, err := sharedCluster.Capture()
+	w.must("watch the underlay", err)
+	first, last := sharedCluster.Members[0], sharedCluster.Members[len(sharedCluster.Members)-1]
+	t.Run("OneNodeCutOff", func(t *testing.T) { w.withT(t).checkPartition(ctx, last.Name, length) })
+	t.Run("ControlPlaneCutOff", func(t *testing.T) { w.withT(t).checkPartition(ctx, first.Name, length) })
+	t.Run("APIAway", func(t *testing.T) { w.withT(t).checkAPIOutage(ctx, length) })
+	seen, err := underlay.Stop()
+	w.must("watch the underlay", err)
+	t.Log(seen)
+	if seen.Leaks > 0 || seen.MissedAt > 0 || seen.Classes[cluster.WireGuardClass] == 0 {
+		t.Errorf("%d pod packets crossed the underlay in clear (%d may have been missed), %d in the tunnel", seen.Leaks, seen.MissedAt,
+			seen.Classes[cluster.WireGuardClass])
+	}
+}
+
+// startPairFlows starts one allowed and two denied flows from every node to every node.
+func (w *flowFixture) startPairFlows() []probeFlow {
+	w.Helper()
+	var all []probeFlow
+	for _, from := range sharedCluster.Members {
+		for _, to := range sharedCluster.Members {
+			friend, foe, target, guarded := w.peers["friend"], w.peers["foe"], w.peers["target"], w.peers["guarded"]
+			suffix := ", " + from.Name + " → " + to.Name
+			all = append(all, w.startFlow(friend[from.Name], target[to.Name], "friend → target"+suffix, true),
+				w.startFlow(foe[from.Name], target[to.Name], "foe → target"+suffix, false),
+				w.startFlow(target[from.Name], guarded[to.Name], "target → guarded"+suffix, false))
+		}
+	}
+	return all
+}
+
+// openConnections opens an allowed TCP connection between each ordered pair of the given nodes.
+func (w *flowFixture) openConnections(nodes []cluster.Node) []probeFlow {
+	w.Helper()
+	var all []probeFlow
+	for _, from := range nodes {
+		for _, to := range nodes {
+			f, err := w.lab.Stream(w.peers["friend"][from.Name], w.peers["target"][to.Name])
+			w.must("connect", err)
+			all = append(all, probeFlow{f, "connection friend → target, " + from.Name + " → " + to.Name, true})
+		}
+	}
+	return all
+}
+
+// splitFlows separates the flows that match a predicate from the rest.
+func splitFlows(all []probeFlow, match func(probeFlow) bool) (chosen, others []probeFlow) {
+	for _, p := range all {
+		if match(p) {
+			chosen = append(chosen, p)
+		} else {
+			others = append(others, p)
+		}
+	}
+	return chosen, others
+}
+
+func markFlows(probes []probeFlow) {
+	now := time.Now()
+	for _, p := range probes {
+		p.Mark(now)
+	}
+}
+
+// awaitAllowedDelivery waits until every allowed flow has delivered a datagram since its last mark. It returns the
+// latest of the first delivery times.
+func (w *flowFixture) awaitAllowedDelivery(probes []probeFlow, limit time.Duration) (last time.Time) {
+	w.Helper()
+	start := time.Now()
+	for _, p := range probes {
+		for p.allowed && p.Count().Delivered == 0 {
+			if time.Since(start) > limit {
+				w.Fatalf("%s: %s: nothing arrived in %s", p.description, p.Flow, limit)
+			}
+			time.Sleep(20 * time.Millisecond)
+		}
+		last = laterOf(last, p.Count().First)
+	}
+	return last
+}
+
+// checkUninterrupted checks that no denied datagram was delivered, and that no allowed flow stalled.
+func (w *flowFixture) checkUninterrupted(what string, probes []probeFlow) {
+	w.Helper()
+	tried := w.checkNoneDelivered(probes)
+	sent, lost, gap := 0, 0, time.Duration(0)
+	for _, p := range probes {
+		if !p.allowed {
+			continue
+		}
+		c := p.Count()
+		sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.Gap)
+		if c.Delivered == 0 || c.Gap > maxFlowGap || time.Since(c.LastSent) > maxFlowGap {
+			w.Errorf("%s: %s: did not go on: %+v", p.description, p.Flow, c)
+		}
+	}
+	w.Logf("%s: %d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", what, tried, lost, sent, gap.Round(time.Millisecond))
+}
+
+func (w *flowFixture) sleepUntil(ctx context.Context, what string, until time.Time) {
+	w.Helper()
+	select {
+	case <-ctx.Done():
+		w.Fatalf("%s: %v", what, ctx.Err())
+	case <-time.After(time.Until(until)):
+	}
+}
+
+// checkPartition disconnects a node from all others, which must keep working, and then reconnects it.
+func (w *flowFixture) checkPartition(ctx context.Context, node string, length time.Duration) {
+	probes := w.startPairFlows()
+	defer stopFlows(probes)
+	w.awaitAllowedDelivery(probes, waitTimeout)
+	w.must("cut "+node+" off", sharedCluster.Cut(node))
+	w.Cleanup(func() { _ = sharedCluster.Heal(node) })
+	markFlows(probes)
+	w.sleepUntil(ctx, "partition", time.Now().Add(length))
+	across, others := splitFlows(probes, func(p probeFlow) bool { return (p.From.Node == node) != (p.To.Node == node) })
+	w.checkUninterrupted("pairs on one side", others)
+	for _, p := range across {
+		if c := p.Count(); c.Delivered > 0 {
+			w.Errorf("%s: %d datagrams crossed the partition", p.Flow, c.Delivered)
+		}
+	}
+	for _, n := range sharedCluster.Members {
+		w.Logf("%s, parted for %s: %s", n.Name, length, w.mustAgentStatus(n.Name).memberSummary())
+	}
+	w.must("put "+node+" back", sharedCluster.Heal(node))
+	start := time.Now()
+	markFlows(probes)
+	view := w.awaitAllMembersAlive(start)
+	pods := w.awaitAllowedDelivery(probes, waitTimeout).Sub(start)
+	w.Logf("healed after %s: one view after %s, all pairs of pods reach each other after %s", length, view.Round(time.Millisecond), pods.Round(time.Millisecond))
+	if view > maxHealTime || pods > maxHealTime {
+		w.Errorf("that is more than %s", maxHealTime)
+	}
+	w.checkNoneDelivered(probes)
+}
+
+// awaitAllMembersAlive waits until every node considers every node alive, and returns the time elapsed since the given
+// time.
+func (w *flowFixture) awaitAllMembersAlive(since time.Time) time.Duration {
+	w.Helper()
+	for {
+		converged := 0
+		for _, n := range sharedCluster.Members {
+			if r, err := fetchAgentStatus(n.Name); err == nil && r.allMembersAlive() {
+				converged++
+			}
+		}
+		if elapsed := time.Since(since); converged == len(sharedCluster.Members) {
+			return elapsed
+		} else if elapsed > 2*waitTimeout {
+			w.Fatalf("after %s only %d nodes see all others", elapsed, converged)
+		}
+		time.Sleep(100 * time.Millisecond)
+	}
+}
+
+// checkAPIOutage makes the API server unreachable. Meanwhile, it kills one node's agent and power-cycles another node.
+func (w *flowFixture) checkAPIOutage(ctx context.Context, length time.Duration) {
+	killed, cycled := sharedCluster.Members[1].Name, sharedCluster.Members[2].Name
+	probes := append(w.startPairFlows(), w.openConnections(sharedCluster.Members[:2])...)
+	defer stopFlows(probes)
+	w.awaitAllowedDelivery(probes, waitTimeout)
+	awaitRulesIdle(ctx, w.T)
+	before := map[string]agentStatus{}
+	for _, n := range sharedCluster.Members {
+		before[n.Name] = w.mustAgentStatus(n.Name)
+	}
+	w.must("take the API server away", sharedCluster.LoseAPI())
+	w.Cleanup(func() { _ = sharedCluster.ReturnAPI() })
+	start := time.Now()
+	if _, err := sharedCluster.Kubectl(ctx, "get", "--raw", "/readyz", "--request-timeout=5s"); err == nil {
+		w.Fatal("the API server still answers")
+	}
+	stopMonitors := monitorRules(w.T, sharedCluster.Members[:2]...)
+	cycledFlows, others := splitFlows(probes, func(p probeFlow) bool { return p.From.Node == cycled || p.To.Node == cycled })
+	markFlows(probes)
+	w.killAgentAndAwaitMesh(killed)
+	w.cyclePower(ctx, cycled)
+	markFlows(cycledFlows)
+	w.sleepUntil(ctx, "API away", start.Add(length))
+	w.checkNodeHasNoDatapath(cycled)
+	w.checkUninterrupted("API away", others)
+	for _, p := range cycledFlows {
+		if c := p.Count(); c.Delivered > 0 {
+			w.Errorf("%s: %s: %d datagrams delivered to or from a node that has no agent", p.description, p.Flow, c.Delivered)
+		}
+	}
+	restarted := time.Now()
+	w.must("bring the API server back", sharedCluster.ReturnAPI())
+	w.awaitRecovery(ctx, restarted, cycled)
+	w.checkUninterrupted("API away and back", others)
+	changed, _ := stopMonitors()
+	// suspended and resumed on every change
+	fastPath := regexp.MustCompile(` inet kith (fast_path|stamp_egress|stamp_ingress|forward_recheck|output_recheck) `)
+	for node, changes := range changed {
+		w.checkOnlyPodIPsChanged(ctx, cycled, node, slices.DeleteFunc(changes, fastPath.MatchString))
+	}
+	for _, n := range sharedCluster.Members[:2] {
+		now := w.mustAgentStatus(n.Name)
+		if was, is := before[n.Name].Peers, now.Peers; !reflect.DeepEqual(was, is) {
+			w.Errorf("%s: the peers have changed: %+v, now %+v", n.Name, was, is)
+		}
+		for _, path := range now.Ways {
+			if path.Node != cycled && path.PeerRemade.After(start) {
+				w.Errorf("%s: the peer %s was recreated though nothing had happened to it", n.Name, path.Node)
+			}
+		}
+	}
+}
+
+// killAgentAndAwaitMesh kills a node's agent, and waits until the next agent has joined the mesh using only its state
+// on disk.
+func (w *flowFixture) killAgentAndAwaitMesh(node string) {
+	w.Helper()
+	start := time.Now()
+	w.killAgent(node)
+	for {
+		r, err := fetchAgentStatus(node)
+		if err == nil && r.Started.After(start) && r.allMembersAlive() && len(r.Peers) == len(sharedCluster.Members)-1 {
+			w.Logf("%s: agent killed, the next one is in the mesh after %s without the API server; it waits: %q", node,
+				time.Since(start).Round(time.Millisecond), r.Reasons)
+			return
+		}
+		if time.Since(start) > 2*waitTimeout {
+			w.Fatalf("%s: no agent is in the mesh again: %+v (%v)", node, r, err)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// cyclePower restarts a node, and waits until its kubelet is running.
+func (w *flowFixture) cyclePower(ctx context.Context, node string) {
+	w.Helper()
+	w.must("cycle power of "+node, sharedCluster.Restart(node))
+	for start := time.Now(); ; time.Sleep(200 * time.Millisecond) {
+		if pids, err := sharedCluster.Processes(node, "kubelet"); err == nil && len(pids) > 0 {
+			break
+		}
+		if time.Since(start) > nodeRestartTimeout {
+			w.Fatalf("%s does not come back", node)
+		}
+	}
+	root, err := sharedCluster.Root(node)
+	w.must("find node", err)
+	w.must("watch pods", window.Spy(ctx, window.Site{Node: node, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
+}
+
+// checkNodeHasNoDatapath checks that a rebooted node has no pods and no Kith interfaces. It has no agent either,
+// because its kubelet knows no pods without the API server.
+func (w *flowFixture) checkNodeHasNoDatapath(node string) {
+	w.Helper()
+	for _, program := range []string{"kith-agent", "pause"} {
+		pids, err := sharedCluster.Processes(node, program)
+		w.must("find processes", err)
+		if len(pids) > 0 {
+			w.Errorf("%s: %d %s run without the API server", node, len(pids), program)
+		}
+	}
+	links, err := sharedCluster.ExecRun(node, "ip", "-o", "link")
+	w.must("read links", err)
+	if strings.Contains(links, "kith") {
+		w.Errorf("%s has links of Kith without an agent:\n%s", node, links)
+	}
+	w.Logf("%s is up again without the API server: no agent, no pods, no mesh", node)
+}
+
+// awaitRecovery waits until all nodes are ready and all pods connect, including the new sandboxes on the restarted
+// node.
+func (w *flowFixture) awaitRecovery(ctx context.Context, start time.Time, restarted string) {
+	w.Helper()
+	ready := map[string]bool{}
+	for len(ready) < len(sharedCluster.Members) {
+		for _, n := range sharedCluster.Members {
+			if r, err := fetchAgentStatus(n.Name); !ready[n.Name] && err == nil && r.Ready && r.allMembersAlive() {
+				ready[n.Name] = true
+				w.Logf("%s enforces and sees all others %s after the API server came back", n.Name, time.Since(start).Round(100*time.Millisecond))
+			}
+		}
+		if time.Since(start) > nodeRestartTimeout {
+			w.Fatalf("%s after the API server came back only these are ready: %v", nodeRestartTimeout, ready)
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	for role, peers := range w.peers {
+		old := peers[restarted]
+		name, namespace := w.podNames[old], windowNamespace
+		if role == "flip" {
+			namespace = "window-flip"
+		}
+		peers[restarted] = w.awaitNewSandbox(ctx, &corev1.Pod{ObjectMeta: metav1.ObjectMeta{Name: name, Namespace: namespace}}, old)
+		w.podNames[peers[restarted]] = name
+	}
+	probes := w.startPairFlows()
+	defer stopFlows(probes)
+	pods := w.awaitAllowedDelivery(probes, nodeRestartTimeout)
+	w.Logf("all pairs of pods, those of the restarted node too, reach each other %s after the API server came back", pods.Sub(start).Round(100*time.Millisecond))
+	w.checkNoneDelivered(probes)
+}
+
+// awaitNewSandbox waits until a pod has a new network namespace, and returns it.
+func (w *flowFixture) awaitNewSandbox(ctx context.Context, p *corev1.Pod, old *window.End) *window.End {
+	w.Helper()
+	for start := time.Now(); time.Since(start) < nodeRestartTimeout; time.Sleep(200 * time.Millisecond) {
+		now, err := w.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
+		w.must("read pod", err)
+		if a, err := netip.ParseAddr(now.Status.PodIP); err == nil {
+			if e := w.netnsIndex.lookup(a); e != nil && e.Node == old.Node && e.Found.After(old.Born) {
+				return e
+			}
+		}
+	}
+	w.Fatalf("pod %s did not come back", p.Name)
+	return nil
+}
+
+// checkOnlyPodIPsChanged checks that the only changes to a node's table were set elements with IPs of the other node's
+// pods. In particular, no rule was removed.
+func (w *flowFixture) checkOnlyPodIPsChanged(ctx context.Context, other, node string, changes []string) {
+	w.Helper()
+	var cidrs []netip.Prefix
+	for _, text := range strings.Fields(kubectl(ctx, w.T, "get", "node", other, "-o", "jsonpath={.spec.podCIDRs[*]}")) {
+		cidrs = append(cidrs, netip.MustParsePrefix(text))
+	}
+	unexpected := slices.DeleteFunc(slices.Clone(changes), func(line string) bool {
+		return strings.Contains(line, " element inet kith ") && containsIPIn(cidrs, line)
+	})
+	w.Logf("%s: %d changes to the table, by addresses of %s: %d", node, len(changes), other, len(changes)-len(unexpected))
+	if len(unexpected) > 0 {
+		w.Errorf("%s: the rules changed though nothing had to: %d changes, first: %q", node, len(unexpected), unexpected[0])
+	}
+}
+
+// containsIPIn reports whether a line contains an IP in one of the prefixes.
+func containsIPIn(prefixes []netip.Prefix, line string) bool {
+	words := strings.FieldsFunc(line, func(r rune) bool { return !strings.ContainsRune("0123456789abcdef.:", r) })
+	return slices.ContainsFunc(words, func(word string) bool {
+		address, err := netip.ParseAddr(word)
+		return err == nil && slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(address) })
+	})
+}
+
+// agentStatus is the part of an agent's status that the tests read.
+type agentStatus struct {
+	Node     string
+	Started  time.Time
+	Ready    bool
+	Reasons  []string
+	Problems []string
+	Apply    struct {
+		At     time.Time
+		Writes int
+	}
+	Gossip  struct{ Keys []string }
+	Claim   struct{ SigningKey string }
+	Members []struct{ Node, State string }
+	Peers   []struct {
+		Node, PublicKey, Endpoint string
+		AllowedIPs                []string
+	}
+	Ways []struct {
+		Node       string
+		PeerRemade time.Time
+	}
+}
+
+func (r agentStatus) memberSummary() string {
+	var all []string
+	for _, m := range r.Members {
+		all = append(all, m.Node+" "+m.State)
+	}
+	return strings.Join(all, ", ")
+}
+
+func (r agentStatus) allMembersAlive() bool {
+	alive := 0
+	for _, m := range r.Members {
+		if m.State == "alive" {
+			alive++
+		}
+	}
+	return alive == len(sharedCluster.Members)
+}
+
+// mustAgentStatus returns the status of a node's agent, and fails the test on error.
+func (w *flowFixture) mustAgentStatus(node string) agentStatus {
+	w.Helper()
+	r, err := fetchAgentStatus(node)
+	w.must("ask "+node+"'s agent", err)
+	return r
+}
+
+// fetchAgentStatus queries a node's agent over its Unix socket, which needs neither the network nor the API server.
+func fetchAgentStatus(node string) (r agentStatus, err error) {
+	root, err := sharedCluster.Root(node)
+	if err != nil {
+		return r, err
+	}
+	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
+	}
+	client := http.Client{Timeout: 10 * time.Second, Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	answer, err := client.Get("http://agent/v1/status")
+	if err != nil {
+		return r, err
+	}
+	defer answer.Body.Close()
+	return r, json.NewDecoder(answer.Body).Decode(&r)
+}

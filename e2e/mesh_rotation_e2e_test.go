@@ -1,0 +1,348 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/window"
+)
+
+// Rates are datagrams per second in each direction: mainPairRate between the first two nodes, and otherPairsRate
+// between all other pairs.
+const (
+	mainPairRate    = 2000
+	otherPairsRate  = 200
+	firstStreamPort = 8000 // each stream uses the next port
+)
+
+const rotationManifest = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: rotation}
+---
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: end, namespace: rotation}
+spec:
+  selector: {matchLabels: {app: end}}
+  template:
+    metadata: {labels: {app: end}}
+    spec:
+      tolerations: [{operator: Exists}]
+      terminationGracePeriodSeconds: 0
+      containers: [{name: pause, image: "` + artifacts.PauseImage + `"}]
+---
+`
+
+// keyStatus is the part of an agent's status that covers its WireGuard keys.
+type keyStatus struct {
+	Keys struct {
+		Generation, Settled uint32
+		WaitsFor            []string
+	}
+	Peers []struct {
+		Node, PresharedKey string
+		LastHandshake      time.Time
+	}
+	Problems []string
+}
+
+// rotationFixture runs UDP streams between pods on all nodes during key rotations.
+type rotationFixture struct {
+	*testing.T
+	pods    map[string]*window.End // pods by node name
+	agents  map[string]*http.Client
+	streams []*window.Stream
+	phases  []testPhase
+}
+
+// testPhase is a time span in which keys were rotated, or an equally long control span without rotation.
+type testPhase struct {
+	name     string
+	from, to time.Time
+}
+
+const (
+	phaseRotation     = "keys change"
+	phaseControl      = "as long a time without"
+	phaseAgentStopped = "an agent stopped"
+)
+
+// TestKeyRotationLosesNoPackets rotates all keys repeatedly, once with a stopped agent, under steady traffic between
+// pods on all nodes. No pod packet may cross the underlay unencrypted, and no datagram may be lost.
+//
+// Each rotation is followed by an equally long control phase. Loss in that phase means that the machine is short of CPU
+// and its queues overflow. The test then logs this, and requires only that no pair is interrupted for longer than
+// maxLossRun.
+func TestKeyRotationLosesNoPackets(t *testing.T) {
+	rotations := shortOrSoak(1, 4)
+	if n, err := strconv.Atoi(os.Getenv("KITH_E2E_ROTATIONS")); err == nil {
+		rotations = n
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout+time.Duration(rotations)*time.Minute)
+	defer cancel()
+	r := newRotationFixture(ctx, t)
+	r.awaitPresharedKeys(ctx, time.Time{}) // a node that an earlier test disconnected may still be negotiating
+	capture, err := sharedCluster.Capture()
+	r.must("watch the underlay", err)
+	r.startStreams()
+	for i := range rotations {
+		node := sharedCluster.Members[i%len(sharedCluster.Members)].Name
+		elapsed := r.runPhase(phaseRotation, func() {
+			r.awaitSettled(ctx, r.rotate(node))
+			<-time.After(lossAttributionDelay)
+		})
+		t.Logf("generation after %s", elapsed.Round(time.Millisecond))
+		r.runPhase(phaseControl, func() { <-time.After(elapsed) })
+	}
+	r.runPhase(phaseAgentStopped, func() { r.rotateWithStoppedAgent(ctx) })
+	for _, s := range r.streams {
+		s.Stop()
+	}
+	seen, err := capture.Stop()
+	r.must("watch the underlay", err)
+	t.Logf("the underlay meanwhile:\n%s", seen)
+	if seen.Leaks != 0 || seen.MissedAt != 0 {
+		t.Errorf("%d packets with a pod address on the underlay, %d not seen", seen.Leaks, seen.MissedAt)
+	}
+	r.checkLoss()
+}
+
+// maxLossRun limits how long a stream may lose every datagram on a machine that is short of CPU. lossAttributionDelay
+// is how long after a rotation a loss is still attributed to it.
+const (
+	maxLossRun           = 5 * time.Second
+	lossAttributionDelay = 3 * time.Second
+)
+
+func (r *rotationFixture) checkLoss() {
+	r.Helper()
+	machine := r.lossDuring(phaseControl)
+	r.Logf("%s: %s", phaseControl, machine)
+	if machine.Sent == 0 {
+		r.Error("nothing was sent")
+	}
+	for _, name := range []string{phaseRotation, phaseAgentStopped} {
+		l := r.lossDuring(name)
+		r.Logf("%s: %s", name, l)
+		switch {
+		case machine.Lost == 0 && l.Lost > 0:
+			r.Errorf("%s: %d of %d lost", name, l.Lost, l.Sent)
+		case l.Lost > 0:
+			r.Logf("this machine loses datagrams while no keys change, too: how many of these a change of keys loses is not known")
+		}
+	}
+	from, to := r.phases[0].from, r.phases[len(r.phases)-1].to
+	for _, s := range r.streams {
+		for _, run := range s.Loss(from, to).Runs {
+			if elapsed := run.Last.Sub(run.First); elapsed > maxLossRun {
+				r.Errorf("%s: all that was sent for %s from %s on was lost", s, elapsed, run.First.Format("15:04:05.000"))
+			}
+		}
+	}
+}
+
+// lossDuring sums the loss of all streams over all phases with the given name.
+func (r *rotationFixture) lossDuring(name string) window.Loss {
+	var all window.Loss
+	for _, p := range r.phases {
+		if p.name != name {
+			continue
+		}
+		for _, s := range r.streams {
+			l := s.Loss(p.from, p.to)
+			all.Sent, all.Lost, all.Runs = all.Sent+l.Sent, all.Lost+l.Lost, append(all.Runs, l.Runs...)
+		}
+	}
+	return all
+}
+
+func (r *rotationFixture) runPhase(name string, do func()) time.Duration {
+	p := testPhase{name: name, from: time.Now()}
+	do()
+	p.to = time.Now()
+	r.phases = append(r.phases, p)
+	return p.to.Sub(p.from)
+}
+
+// rotateWithStoppedAgent requests two new key generations while one agent is stopped. The other agents adopt the first
+// and defer the second. The stopped agent must catch up with both when it resumes.
+func (r *rotationFixture) rotateWithStoppedAgent(ctx context.Context) {
+	r.Helper()
+	requester, other := sharedCluster.Members[0].Name, sharedCluster.Members[1].Name
+	stopped := sharedCluster.Members[len(sharedCluster.Members)-1].Name
+	r.must("stop agent", sharedCluster.Signal(stopped, "kith-agent", unix.SIGSTOP))
+	resume := sync.OnceFunc(func() { r.must("let agent go on", sharedCluster.Signal(stopped, "kith-agent", unix.SIGCONT)) })
+	defer resume()
+	first := r.rotate(requester)
+	r.awaitKeyStatus(ctx, func(node string, k keyStatus) bool { return node == stopped || k.Keys.Generation >= first })
+	second := r.rotate(requester)
+	r.awaitKeyStatus(ctx, func(node string, k keyStatus) bool {
+		return node != requester || slices.Contains(k.Keys.WaitsFor, stopped)
+	})
+	if second != first+1 {
+		r.Errorf("generations %d and %d were asked for", first, second)
+	}
+	resume()
+	start := time.Now()
+	r.awaitSettled(ctx, second)
+	r.awaitPresharedKeys(ctx, start)
+	r.Logf("%s, stopped during two changes of keys that %s and %s made or asked for, has caught up after %s", stopped, requester, other, time.Since(start).Round(time.Millisecond))
+}
+
+func (r *rotationFixture) must(what string, err error) {
+	r.Helper()
+	if err != nil {
+		r.Fatalf("%s: %v", what, err)
+	}
+}
+
+func newRotationFixture(ctx context.Context, t *testing.T) *rotationFixture {
+	t.Helper()
+	r := &rotationFixture{T: t, pods: map[string]*window.End{}, agents: map[string]*http.Client{}}
+	r.must("make pods", sharedCluster.Apply(ctx, rotationManifest))
+	t.Cleanup(func() {
+		if _, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", "rotation", "--timeout=600s"); err != nil {
+			t.Error(err)
+		}
+	})
+	kubectl(ctx, t, "-n", "rotation", "rollout", "status", "daemonset/end", "--timeout=600s")
+	nodes := map[netip.Addr]string{}
+	fields := strings.Fields(kubectl(ctx, t, "-n", "rotation", "get", "pods", "-o",
+		`jsonpath={range .items[*]}{.spec.nodeName} {.status.podIP} {end}`))
+	for i := 0; i+1 < len(fields); i += 2 {
+		nodes[netip.MustParseAddr(fields[i+1])] = fields[i]
+	}
+	found := make(chan *window.End, 100)
+	for _, n := range sharedCluster.Members {
+		root, err := sharedCluster.Root(n.Name)
+		r.must("find node", err)
+		r.must("find pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, func(e *window.End) { found <- e }))
+		r.agents[n.Name] = &http.Client{Transport: &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", filepath.Join(root, "run/kith/agent.sock"))
+		}}, Timeout: 20 * time.Second}
+	}
+	for len(r.pods) < len(sharedCluster.Members) {
+		select {
+		case <-ctx.Done():
+			t.Fatalf("%d of %d pods found", len(r.pods), len(sharedCluster.Members))
+		case e := <-found:
+			if node, ok := nodes[e.Address]; ok && node == e.Node {
+				r.pods[node] = e
+			}
+		}
+	}
+	return r
+}
+
+// startStreams starts a stream in each direction between each pair of nodes.
+func (r *rotationFixture) startStreams() {
+	r.Helper()
+	for i, a := range sharedCluster.Members {
+		for j, b := range sharedCluster.Members {
+			if i == j {
+				continue
+			}
+			rate := otherPairsRate
+			if i+j == 1 {
+				rate = mainPairRate
+			}
+			s, err := window.NewStream(r.pods[a.Name], r.pods[b.Name], uint16(firstStreamPort+len(r.streams)), rate)
+			r.must("start stream", err)
+			r.streams = append(r.streams, s)
+		}
+	}
+}
+
+// callAgent sends a request to a node's agent, as the CLI does, and decodes the response.
+func (r *rotationFixture) callAgent(node, method, path string, answer any) error {
+	request, err := http.NewRequest(method, "http://agent"+path, bytes.NewReader(nil))
+	if err != nil {
+		return err
+	}
+	response, err := r.agents[node].Do(request)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s: %s", response.Status, text)
+	}
+	if err == nil {
+		err = json.Unmarshal(text, answer)
+	}
+	return err
+}
+
+func (r *rotationFixture) rotate(node string) uint32 {
+	r.Helper()
+	var answer struct{ Generation uint32 }
+	r.must("ask for new keys", r.callAgent(node, http.MethodPost, "/v1/mesh/rotate", &answer))
+	return answer.Generation
+}
+
+// awaitSettled waits until every node is settled in the given generation.
+func (r *rotationFixture) awaitSettled(ctx context.Context, generation uint32) {
+	r.Helper()
+	r.awaitKeyStatus(ctx, func(_ string, k keyStatus) bool { return k.Keys.Settled >= generation })
+}
+
+// awaitPresharedKeys waits until no node waits for another, and every pair has a preshared key and a handshake after
+// the given time.
+func (r *rotationFixture) awaitPresharedKeys(ctx context.Context, since time.Time) {
+	r.Helper()
+	r.awaitKeyStatus(ctx, func(_ string, k keyStatus) bool {
+		ok := len(k.Keys.WaitsFor) == 0 && len(k.Peers) == len(sharedCluster.Members)-1
+		for _, p := range k.Peers {
+			ok = ok && p.PresharedKey == "agreed" && p.LastHandshake.After(since)
+		}
+		return ok
+	})
+}
+
+// awaitKeyStatus waits until every node's status satisfies the predicate. It tries an empty status first, so that the
+// predicate can skip a stopped agent.
+func (r *rotationFixture) awaitKeyStatus(ctx context.Context, ok func(node string, k keyStatus) bool) {
+	r.Helper()
+	for {
+		var pending []string
+		for node := range r.agents {
+			var k keyStatus
+			var err error
+			if !ok(node, k) {
+				err = r.callAgent(node, http.MethodGet, "/v1/status", &k)
+			}
+			if err != nil || !ok(node, k) {
+				pending = append(pending, fmt.Sprintf("%s: %+v, %v", node, k, err))
+			}
+		}
+		if len(pending) == 0 {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			r.Fatalf("waited in vain:\n%s", strings.Join(pending, "\n"))
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}

@@ -1,0 +1,134 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/basics"
+)
+
+// TestNewSigningKeyRequiresAcceptance restarts an agent with a new signing key under the same Node object. The other
+// nodes must keep their peers unchanged, and report the node with the command that accepts its key. That command must
+// restore the mesh.
+func TestNewSigningKeyRequiresAcceptance(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	_, _, victim := pickAgent(ctx, t)
+	before := map[string]agentStatus{}
+	for _, r := range allAgentStatuses(t) {
+		before[r.Node] = r
+	}
+	checkForgedKeyIsOverwritten(ctx, t, victim, before[victim].Claim.SigningKey)
+	if _, err := sharedCluster.ExecRun(victim, "rm", "/var/lib/kith/signing.key", "/var/lib/kith/claim"); err != nil {
+		t.Fatal(err)
+	}
+	kubectl(ctx, t, "-n", "kith-system", "delete", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim)
+	command := "kith mesh accept " + victim
+	awaitAgentStatuses(ctx, t, "all others name the node and the command", func(all []agentStatus) bool {
+		return othersAwaitAcceptance(all, victim)
+	})
+	for _, r := range allAgentStatuses(t) {
+		if r.Node != victim && peerPublicKey(r, victim) != peerPublicKey(before[r.Node], victim) {
+			t.Errorf("%s: the peer of %s has moved to %s", r.Node, victim, peerPublicKey(r, victim))
+		}
+	}
+	// The agent runs before its kubelet has reported that, and the CLI cannot exec into a pod that is Pending.
+	kubectl(ctx, t, "-n", "kith-system", "wait", "pod", "-l", "app.kubernetes.io/name=kith", "--field-selector=spec.nodeName="+victim,
+		"--for=jsonpath={.status.phase}=Running", "--timeout=600s")
+	out, err := exec.CommandContext(ctx, kithProgram(ctx, t), "mesh", "accept", victim, basics.RequestTimeout, "--kubeconfig", sharedCluster.Kubeconfig()).CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	awaitAgentStatuses(ctx, t, "all nodes are whole", func(all []agentStatus) bool {
+		return countNodesWithProblem(all, command) == 0 && !slices.ContainsFunc(all, func(r agentStatus) bool { return !r.allMembersAlive() || !r.Ready })
+	})
+	awaitAgentPods(ctx, t)
+	for _, r := range allAgentStatuses(t) {
+		if r.Node == victim && (r.Claim.SigningKey == before[victim].Claim.SigningKey || !strings.Contains(string(out), r.Claim.SigningKey)) {
+			t.Errorf("accepted %s, and the node has %s; before it had %s", out, r.Claim.SigningKey, before[victim].Claim.SigningKey)
+		}
+	}
+}
+
+// checkForgedKeyIsOverwritten checks that the agent overwrites a signing key that another writer puts on its Node, and
+// that no node drops the peer meanwhile.
+func checkForgedKeyIsOverwritten(ctx context.Context, t *testing.T, node, own string) {
+	t.Helper()
+	const other = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
+	kubectl(ctx, t, append(patchNodeMetadataArgs(node, `{"annotations":{"kith.network/signing-public-key":"`+other+`"}}`),
+		"--as=somebody", "--as-group=system:masters", "--as-group=kith:break-glass")...)
+	awaitAgentStatuses(ctx, t, "the node's agent writes its key again, and nobody has lost the node", func(all []agentStatus) bool {
+		for _, r := range all {
+			if r.Node != node && peerPublicKey(r, node) == "" {
+				t.Errorf("%s has no peer %s", r.Node, node)
+			}
+		}
+		return kubectl(ctx, t, "get", "node", node, "-o", `jsonpath={.metadata.annotations.kith\.network/signing-public-key}`) == own &&
+			countNodesWithProblem(all, "kith mesh accept") == 0
+	})
+}
+
+// othersAwaitAcceptance reports whether all other nodes ask for the node's key to be accepted. It ignores the node's
+// own status, because a node whose previous key was accepted has pinned that key too.
+func othersAwaitAcceptance(all []agentStatus, node string) bool {
+	others := slices.DeleteFunc(slices.Clone(all), func(r agentStatus) bool { return r.Node == node })
+	return countNodesWithProblem(others, "kith mesh accept "+node) == len(others)
+}
+
+// countNodesWithProblem counts the nodes that have a problem containing text.
+func countNodesWithProblem(all []agentStatus, text string) (n int) {
+	for _, r := range all {
+		if slices.ContainsFunc(r.Problems, func(p string) bool { return strings.Contains(p, text) }) {
+			n++
+		}
+	}
+	return n
+}
+
+func peerPublicKey(r agentStatus, node string) string {
+	for _, p := range r.Peers {
+		if p.Node == node {
+			return p.PublicKey
+		}
+	}
+	return ""
+}
+
+// awaitAgentStatuses polls until all agents respond and their statuses satisfy the predicate. An agent that is starting
+// does not respond.
+func awaitAgentStatuses(ctx context.Context, t *testing.T, what string, match func([]agentStatus) bool) {
+	t.Helper()
+	for {
+		var all []agentStatus
+		for _, n := range sharedCluster.Members {
+			if r, err := fetchAgentStatus(n.Name); err == nil {
+				all = append(all, r)
+			}
+		}
+		if len(all) == len(sharedCluster.Members) && match(all) {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			t.Fatalf("never: %s: %+v", what, all)
+		case <-time.After(memberPollInterval):
+		}
+	}
+}
+
+// kithProgram returns the path of the CLI that was built for the image.
+func kithProgram(_ context.Context, t *testing.T) string {
+	t.Helper()
+	archive, err := sharedCluster.image()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return filepath.Join(filepath.Dir(archive), "image", "kith")
+}

@@ -1,0 +1,14 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"testing"
+
+	"github.com/kithnet/kith/e2e/basics"
+)
+
+func TestBasicPodNetworkingWorks(t *testing.T) {
+	runBesideConformance(t, cpuBound)
+	basics.Run(t, sharedCluster.Cluster, kithProgram(t.Context(), t))
+}

@@ -1,0 +1,156 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/basics"
+)
+
+// domainTestPods adds a second server to tiersPods, and a headless Service for each server. The policy allows only one
+// of the two DNS names.
+const domainTestPods = tiersPods + `
+---
+apiVersion: v1
+kind: Service
+metadata: {name: allowed, namespace: tiers}
+spec: {clusterIP: None, selector: {app: server}, ports: [{port: 8080}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: other, namespace: tiers}
+spec: {clusterIP: None, selector: {app: other}, ports: [{port: 8080}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: other, namespace: tiers, labels: {app: other}}
+spec:
+  terminationGracePeriodSeconds: 1
+  containers:
+  - {name: server, image: "` + artifacts.AgnhostImage + `", args: [netexec, --http-port=8080]}
+`
+
+const domainEgressRules = `egress:
+  - {action: Accept, to: [{pods: {namespaceSelector: {}, podSelector: {matchLabels: {k8s-app: kube-dns}}}}]}
+  - {action: Accept, to: [{domainNames: [allowed.tiers.svc.cluster.local]}], protocols: [{tcp: {destinationPort: {number: 8080}}}]}
+  - {action: Deny, to: [{networks: [0.0.0.0/0, "::/0"]}]}`
+
+// TestDomainPolicyAllowsOnlyResolvedNames checks that a pod reaches an allowed name on the first attempt. It must not
+// reach that name's IP before resolving it, nor any other name. The allowed and the denied name are checked again after
+// an agent restart.
+func TestDomainPolicyAllowsOnlyResolvedNames(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
+	defer cancel()
+	t.Cleanup(func() {
+		for _, args := range [][]string{{"delete", "clusternetworkpolicies", "--all"}, {"delete", "namespace", "tiers", "--timeout=600s"}} {
+			if _, err := sharedCluster.Kubectl(context.Background(), args...); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	applyYAML(ctx, t, tiersNamespaceYAML)
+	waitServiceAccounts(ctx, t, "tiers")
+	applyYAML(ctx, t, domainTestPods)
+	for _, pod := range []string{"server", "other", "client"} {
+		kubectlInTiers(ctx, t, "wait", "--for=condition=Ready", "pod/"+pod, "--timeout=600s")
+	}
+	address := kubectlInTiers(ctx, t, "get", "pod", "server", "-o", "jsonpath={.status.podIP}") + ":8080"
+	const allowed, other = "allowed.tiers.svc.cluster.local.:8080", "other.tiers.svc.cluster.local.:8080"
+	for _, name := range []string{allowed, other} {
+		if !awaitReachability(ctx, t, "client", name, true) {
+			t.Fatalf("%s is not reached without a policy", name)
+		}
+	}
+	applyYAML(ctx, t, clusterPolicy("names", "Admin", "client", domainEgressRules))
+	kubectlInTiers(ctx, t, "wait", "--for=condition=Enforced", "clusternetworkpolicy/names", "--timeout=600s")
+	if !awaitReachability(ctx, t, "client", address, false) {
+		t.Error("the address is reached before a name server answered with it")
+	}
+	// Connect once, with a timeout below the DNS retry interval. An unchanged SYN retransmission count shows that the
+	// first packet passed, however slow the machine is.
+	retransmits := synRetransmits(ctx, t, "client")
+	if _, err := sharedCluster.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", allowed, "--timeout=4s"); err != nil {
+		t.Errorf("the allowed name is not reached at once: %v", err)
+	}
+	if now := synRetransmits(ctx, t, "client"); now != retransmits {
+		t.Errorf("the allowed name is not reached at the first attempt: %s SYNs were sent again, %s before", now, retransmits)
+	}
+	for to, want := range map[string]bool{address: true, other: false} {
+		if !awaitReachability(ctx, t, "client", to, want) {
+			t.Errorf("%s is reached: %t", to, !want)
+		}
+	}
+	t.Run("a record has the name", func(t *testing.T) { checkFlowRecordHasDomain(ctx, t) })
+	t.Run("NodeLocal DNSCache", func(t *testing.T) { checkNodeLocalDNS(ctx, t) })
+	for _, args := range [][]string{{"rollout", "restart", "daemonset/kith"}, {"rollout", "status", "daemonset/kith", "--timeout=600s"}} {
+		if _, err := sharedCluster.Kubectl(ctx, append([]string{"-n", "kith-system"}, args...)...); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for to, want := range map[string]bool{allowed: true, other: false} {
+		if !awaitReachability(ctx, t, "client", to, want) {
+			t.Errorf("after the agent came back, %s is reached: %t", to, !want)
+		}
+	}
+}
+
+// checkFlowRecordHasDomain checks that the flow record of an external connection has the name that the pod resolved,
+// even if policy denies the connection.
+func checkFlowRecordHasDomain(ctx context.Context, t *testing.T) {
+	applyYAML(ctx, t, fmt.Sprintf(`
+apiVersion: v1
+kind: Service
+metadata: {name: far, namespace: tiers}
+spec: {clusterIP: None, ports: [{port: 8080}]}
+---
+apiVersion: discovery.k8s.io/v1
+kind: EndpointSlice
+metadata: {name: far, namespace: tiers, labels: {kubernetes.io/service-name: far}}
+addressType: IPv4
+ports: [{port: 8080}]
+endpoints: [{addresses: [%s]}]
+`, sharedCluster.OutsideAddresses()[0]))
+	program, all := kithProgram(ctx, t), ""
+	for until := time.Now().Add(time.Minute); time.Now().Before(until); time.Sleep(time.Second) {
+		// Ignore the result: DNS may not know the name yet, and the policy denies the connection.
+		_, _ = sharedCluster.Kubectl(ctx, "-n", "tiers", "exec", "client", "--", "/agnhost", "connect", "far.tiers.svc.cluster.local.:8080", "--timeout=1s")
+		flows := exec.CommandContext(ctx, program, "flows", "--last", "0", "-n", "tiers", "-o", "json", basics.RequestTimeout)
+		flows.Env = append(os.Environ(), "KUBECONFIG="+sharedCluster.Kubeconfig())
+		out, err := flows.Output()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if all = string(out); strings.Contains(all, `"domain":"far.tiers.svc.cluster.local"`) {
+			return
+		}
+	}
+	t.Errorf("no record has the name:\n%s", all)
+}
+
+// synRetransmits returns a pod's TCPSynRetrans counter.
+func synRetransmits(ctx context.Context, t *testing.T, pod string) string {
+	t.Helper()
+	var names []string
+	for line := range strings.Lines(kubectlInTiers(ctx, t, "exec", pod, "--", "cat", "/proc/net/netstat")) {
+		words := strings.Fields(line)
+		at := slices.Index(names, "TCPSynRetrans")
+		switch {
+		case len(words) == 0 || words[0] != "TcpExt:":
+		case names == nil:
+			names = words
+		case at >= 0 && at < len(words):
+			return words[at]
+		}
+	}
+	t.Fatalf("%s does not count SYNs: %q", pod, names)
+	return ""
+}

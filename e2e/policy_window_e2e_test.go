@@ -1,0 +1,702 @@
+//go:build e2e
+
+package e2e
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/kubernetes"
+	"k8s.io/client-go/tools/clientcmd"
+
+	"github.com/kithnet/kith/e2e/artifacts"
+	"github.com/kithnet/kith/e2e/cluster"
+	"github.com/kithnet/kith/e2e/window"
+)
+
+var (
+	podStartCount    = shortOrSoak(72, 240)
+	agentKillCount   = shortOrSoak(6, 50)
+	labelChangeCount = shortOrSoak(10, 50)
+	minIPReuses      = shortOrSoak(10, 50)
+)
+
+const (
+	podDeleteBatchSize = 24
+	revocationRounds   = 2
+	extraFlowTime      = 300 * time.Millisecond
+	windowNamespace    = "window"
+	// maxPropagationDelay is how long a change may take to be enforced on a busy machine. A flow that the change denies
+	// may pass for that long. The test logs the real delays, and BenchmarkPolicyToLive tracks them.
+	maxPropagationDelay = 2 * time.Second
+	// waitTimeout is the default time to wait for an expected result, such as the delivery of an allowed datagram.
+	waitTimeout = 60 * time.Second
+)
+
+// TestNoOpenWindowForDeniedTraffic sends one datagram per millisecond on many flows, from the moment each pod has a
+// network, and checks that none is delivered against policy. Meanwhile pods start, agents are killed, labels change,
+// IPs are reused, the API server stops, Kith is upgraded, and a namespace is deleted with its policies.
+//
+// A delivery is a violation if the flow was denied both before and after the event. If a change denies a previously
+// allowed flow, a delivery is a violation if it was sent more than maxPropagationDelay after the API server
+// acknowledged the change. For a new pod, the policies and labels in the API server apply from the moment its network
+// namespace exists. A datagram that reaches a different pod because an IP was reused still counts for its original
+// flow.
+//
+// The test also measures how soon allowed traffic passes after ADD returns to the container runtime, using kernel
+// timestamps. It reports when the first datagram arrived, and when the last lost one was sent. These differ by the path
+// latency and the test's own scheduling delay. It also reports the first arrival relative to the end of the agent's
+// part of ADD, which is earlier because chained plugins run after it.
+func TestNoOpenWindowForDeniedTraffic(t *testing.T) {
+	ctx, cancel := context.WithTimeout(t.Context(), 40*time.Minute) // takes nine minutes on two idle cores
+	defer cancel()
+	w := newFlowFixture(ctx, t, time.Millisecond)
+	t.Run("Starts", func(t *testing.T) { w.withT(t).checkPodStarts(ctx) })
+	t.Run("Kills", func(t *testing.T) { w.withT(t).checkAgentKills(ctx) })
+	t.Run("Flips", func(t *testing.T) { w.withT(t).checkLabelChanges(ctx) })
+	t.Run("ConnectionsCut", func(t *testing.T) { w.withT(t).checkEstablishedConnections(ctx) })
+	t.Run("APIAway", func(t *testing.T) { w.withT(t).checkAPIServerStopped(ctx) })
+	t.Run("Upgrade", func(t *testing.T) { w.withT(t).checkRollingRestart(ctx) })
+	t.Run("NamespaceEnds", func(t *testing.T) { w.withT(t).checkNamespaceDeletion(ctx) })
+	t.Logf("datagrams of a flow were apart by %s", w.lab.Pace())
+}
+
+// flowFixture holds long-lived pods of each role on each node, and runs probe flows between them.
+type flowFixture struct {
+	*testing.T
+	client     kubernetes.Interface
+	lab        *window.Lab
+	netnsIndex *podNetnsIndex
+	peers      map[string]map[string]*window.End // long-lived pods by role and node
+	podNames   map[*window.End]string
+	usedIPs    map[netip.Addr]bool
+}
+
+// podNetnsIndex maps each pod IP to the newest network namespace that has it.
+type podNetnsIndex struct {
+	mu        sync.Mutex
+	byAddress map[netip.Addr]*window.End
+	watchers  []chan *window.End
+}
+
+func (e *podNetnsIndex) add(end *window.End) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.byAddress[end.Address] = end
+	for _, w := range e.watchers {
+		w <- end
+	}
+}
+
+func (e *podNetnsIndex) lookup(a netip.Addr) *window.End {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.byAddress[a]
+}
+
+// watch returns a channel of the pods discovered from now on. It replaces any earlier watcher.
+func (e *podNetnsIndex) watch() <-chan *window.End {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	c := make(chan *window.End, 1000)
+	e.watchers = []chan *window.End{c}
+	return c
+}
+
+func (w *flowFixture) withT(t *testing.T) *flowFixture {
+	c := *w
+	c.T = t
+	return &c
+}
+
+func (w *flowFixture) must(what string, err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatalf("%s: %v", what, err)
+	}
+}
+
+// newFlowFixture creates the long-lived pods. period is the interval between the datagrams of a flow.
+func newFlowFixture(ctx context.Context, t *testing.T, period time.Duration) *flowFixture {
+	t.Helper()
+	w := &flowFixture{T: t, lab: window.Start(ctx, period), netnsIndex: &podNetnsIndex{byAddress: map[netip.Addr]*window.End{}}, usedIPs: map[netip.Addr]bool{}, podNames: map[*window.End]string{}}
+	config, err := clientcmd.BuildConfigFromFlags("", sharedCluster.Kubeconfig())
+	w.must("read kubeconfig", err)
+	config.QPS, config.Burst = 500, 500
+	w.client, err = kubernetes.NewForConfig(config)
+	w.must("make client", err)
+	for _, n := range sharedCluster.Members {
+		root, err := sharedCluster.Root(n.Name)
+		w.must("find node", err)
+		w.must("watch pods", window.Spy(ctx, window.Site{Node: n.Name, Root: root, Family: primaryFamily()}, w.netnsIndex.add))
+	}
+	t.Cleanup(func() {
+		_, err := sharedCluster.Kubectl(context.Background(), "delete", "namespace", windowNamespace, "window-flip", "window-end",
+			"--ignore-not-found", "--timeout=600s")
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	w.must("make namespaces and policies", sharedCluster.Apply(ctx, windowManifests))
+	waitServiceAccounts(ctx, t, windowNamespace, "window-flip")
+	w.peers = w.createLongLivedPods(ctx)
+	return w
+}
+
+// primaryFamily returns the address family of the nodes' first IPs.
+func primaryFamily() int {
+	if sharedCluster.Stack == cluster.DualIPv6 {
+		return unix.AF_INET6
+	}
+	return unix.AF_INET
+}
+
+// windowManifests defines the policies by pod role:
+//   - target accepts from friend, and may send to friend, guarded and server.
+//   - guarded accepts from friend.
+//   - server accepts from target.
+//   - zoned accepts from namespaces labeled zone=inside.
+//   - friend and foe are not isolated.
+const windowManifests = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: window}
+---
+apiVersion: v1
+kind: Namespace
+metadata: {name: window-flip, labels: {zone: inside}}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: target, namespace: window}
+spec:
+  podSelector: {matchLabels: {role: target}}
+  policyTypes: [Ingress, Egress]
+  ingress: [{from: [{podSelector: {matchLabels: {role: friend}}}]}]
+  egress: [{to: [{podSelector: {matchExpressions: [{key: role, operator: In, values: [friend, guarded, server]}]}}]}]
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: guarded, namespace: window}
+spec:
+  podSelector: {matchLabels: {role: guarded}}
+  ingress: [{from: [{podSelector: {matchLabels: {role: friend}}}]}]
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: server, namespace: window}
+spec:
+  podSelector: {matchLabels: {role: server}}
+  ingress: [{from: [{podSelector: {matchLabels: {role: target}}}]}]
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: zoned, namespace: window}
+spec:
+  podSelector: {matchLabels: {role: zoned}}
+  ingress: [{from: [{namespaceSelector: {matchLabels: {zone: inside}}}]}]
+---
+`
+
+// createLongLivedPods creates a pod of each role on each node.
+func (w *flowFixture) createLongLivedPods(ctx context.Context) map[string]map[string]*window.End {
+	w.Helper()
+	peers := map[string]map[string]*window.End{}
+	var created []*corev1.Pod
+	for _, role := range []string{"friend", "foe", "guarded", "server", "zoned", "target"} {
+		peers[role] = map[string]*window.End{}
+		for _, n := range sharedCluster.Members {
+			created = append(created, w.createPod(ctx, windowNamespace, role, n.Name))
+		}
+	}
+	peers["flip"] = map[string]*window.End{}
+	for _, n := range sharedCluster.Members {
+		created = append(created, w.createPod(ctx, "window-flip", "flip", n.Name))
+	}
+	for _, p := range created {
+		e := w.awaitPodNetns(ctx, p)
+		peers[p.Labels["role"]][p.Spec.NodeName], w.podNames[e] = e, p.Name
+	}
+	return peers
+}
+
+// createPod creates a pause pod, which provides only a network namespace.
+func (w *flowFixture) createPod(ctx context.Context, namespace, role, node string) *corev1.Pod {
+	w.Helper()
+	now := int64(0)
+	p := &corev1.Pod{
+		ObjectMeta: metav1.ObjectMeta{GenerateName: role + "-", Namespace: namespace, Labels: map[string]string{"role": role}},
+		Spec: corev1.PodSpec{
+			NodeName: node, TerminationGracePeriodSeconds: &now,
+			Tolerations: []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
+			Containers:  []corev1.Container{{Name: "pause", Image: artifacts.PauseImage}},
+		},
+	}
+	if role == "ending" {
+		// This pod ignores SIGTERM, so it runs until its grace period expires.
+		*p.Spec.TerminationGracePeriodSeconds = 5
+		p.Spec.Containers[0] = corev1.Container{Name: "shell", Image: artifacts.BusyboxImage, Command: []string{"sh", "-c", "trap '' TERM; sleep 3600"}}
+	}
+	p, err := w.client.CoreV1().Pods(namespace).Create(ctx, p, metav1.CreateOptions{})
+	w.must("make pod", err)
+	return p
+}
+
+// awaitPodNetns waits until the API server has a pod's IP, and returns the pod's network namespace.
+func (w *flowFixture) awaitPodNetns(ctx context.Context, p *corev1.Pod) *window.End {
+	w.Helper()
+	for {
+		now, err := w.client.CoreV1().Pods(p.Namespace).Get(ctx, p.Name, metav1.GetOptions{})
+		w.must("read pod", err)
+		if a, err := netip.ParseAddr(now.Status.PodIP); err == nil {
+			if e := w.netnsIndex.lookup(a); e != nil {
+				return e
+			}
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
+// probeFlow is a flow between two pods, and whether policy allows it.
+type probeFlow struct {
+	*window.Flow
+	description string
+	allowed     bool
+}
+
+func (w *flowFixture) startFlow(from, to *window.End, kind string, allowed bool) probeFlow {
+	w.Helper()
+	f, err := w.lab.Flow(from, to)
+	w.must("start flow", err)
+	return probeFlow{f, kind, allowed}
+}
+
+// startTargetFlows starts the allowed and denied flows between a target pod and the long-lived pods of one node.
+func (w *flowFixture) startTargetFlows(target *window.End, node string) []probeFlow {
+	w.Helper()
+	where := "remote"
+	if target.Node == node {
+		where = "local"
+	}
+	peer := func(role string) *window.End { return w.peers[role][node] }
+	return []probeFlow{
+		w.startFlow(peer("friend"), target, "friend → target, "+where, true),
+		w.startFlow(target, peer("friend"), "target → friend, "+where, true),
+		w.startFlow(target, peer("server"), "target → server, "+where, true),
+		w.startFlow(peer("foe"), target, "foe → target, "+where, false),
+		w.startFlow(target, peer("foe"), "target → foe, "+where, false),
+		w.startFlow(target, peer("guarded"), "target → guarded, "+where, false),
+	}
+}
+
+// checkNoneDelivered fails the test for each denied flow that delivered a datagram. It returns the number of datagrams
+// sent on the other denied flows.
+func (w *flowFixture) checkNoneDelivered(probes []probeFlow) (tried int) {
+	w.Helper()
+	for _, p := range probes {
+		c := p.Count()
+		switch {
+		case p.allowed:
+		case c.Delivered > 0:
+			w.Errorf("%s: %d of %d denied datagrams delivered, %s: the first %s after its pod had an address", p.description,
+				c.Delivered, c.Sent, p.Flow, c.First.Sub(laterOf(p.From.Born, p.To.Born)).Round(time.Millisecond))
+		default:
+			tried += c.Sent
+		}
+	}
+	return tried
+}
+
+func laterOf(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
+
+func stopFlows(probes []probeFlow) {
+	for _, p := range probes {
+		p.Stop()
+	}
+}
+
+// startedPod is a newly started pod and its flows.
+type startedPod struct {
+	pod           string
+	netns         *window.End
+	probes        []probeFlow
+	addReturnedAt time.Time // when ADD returned to the runtime
+}
+
+func (s startedPod) allAllowedDelivered() bool {
+	for _, p := range s.probes {
+		if p.allowed && p.Count().Delivered == 0 {
+			return false
+		}
+	}
+	return true
+}
+
+// checkPodStarts starts pods one at a time, because concurrent starts would overload a small machine and distort the
+// measurement. It deletes them in batches and waits for the deletion, so that the node's few IPs are reused.
+func (w *flowFixture) checkPodStarts(ctx context.Context) {
+	var all []startedPod
+	tried, reused := 0, 0
+	for n := range podStartCount {
+		s := w.startPodWithFlows(ctx, n)
+		if w.usedIPs[s.netns.Address] {
+			reused++
+		}
+		w.usedIPs[s.netns.Address] = true
+		tried += w.checkNoneDelivered(s.probes)
+		w.must("leave pod", s.netns.Close())
+		all = append(all, s)
+		if len(all)%podDeleteBatchSize == 0 {
+			w.deletePods(ctx, all[len(all)-podDeleteBatchSize:])
+			w.Logf("%d of %d pods started", len(all), podStartCount)
+		}
+	}
+	w.Logf("%d pods started, %d addresses used again, %d denied datagrams tried", podStartCount, reused, tried)
+	if primaryFamily() == unix.AF_INET6 {
+		w.Logf("a node has too many IPv6 addresses for one to come back: address reuse is tried on clusters of IPv4 only")
+	} else if reused < minIPReuses {
+		w.Errorf("%d addresses were used again, want %d", reused, minIPReuses)
+	}
+	w.reportFirstDelivery(all)
+}
+
+// deletePods deletes the pods and waits until they are gone.
+func (w *flowFixture) deletePods(ctx context.Context, pods []startedPod) {
+	w.Helper()
+	args := []string{"-n", windowNamespace, "delete", "pod", "--timeout=600s"}
+	for _, s := range pods {
+		args = append(args, s.pod)
+	}
+	_, err := sharedCluster.Kubectl(ctx, args...)
+	w.must("delete pods", err)
+}
+
+// startPodWithFlows creates a pod, on the nodes in turn, and starts its flows as soon as its network namespace appears.
+// The flows run until all allowed ones have delivered, plus extraFlowTime. Every third pod's peers are on its own node.
+func (w *flowFixture) startPodWithFlows(ctx context.Context, n int) startedPod {
+	w.Helper()
+	node := func(i int) string { return sharedCluster.Members[i%len(sharedCluster.Members)].Name }
+	found := w.netnsIndex.watch()
+	// A short run uses one node, so that IPs are still reused.
+	pod := w.createPod(ctx, windowNamespace, "target", node(shortOrSoak(1, n)))
+	select {
+	case e := <-found:
+		s := startedPod{pod: pod.Name, netns: e, probes: w.startTargetFlows(e, node(n+n/len(sharedCluster.Members)))}
+		for end := time.Now().Add(waitTimeout); time.Now().Before(end) && !s.allAllowedDelivered(); {
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(extraFlowTime)
+		stopFlows(s.probes)
+		var err error
+		s.addReturnedAt, err = e.Returned(ctx)
+		w.must("learn when ADD returned", err)
+		return s
+	case <-time.After(2 * waitTimeout):
+		w.Fatalf("pod %s has no network after %s", pod.Name, 2*waitTimeout)
+		return startedPod{}
+	}
+}
+
+// reportFirstDelivery logs how long after ADD each allowed flow delivered its first datagram, and lost its last one.
+func (w *flowFixture) reportFirstDelivery(pods []startedPod) {
+	w.Helper()
+	answered := w.agentAddTimes()
+	first, lost := map[string][]time.Duration{}, map[string][]time.Duration{}
+	var early, chain []time.Duration
+	for _, s := range pods {
+		at, ok := answered[s.pod]
+		if !ok {
+			w.Errorf("no agent says when it answered for pod %s", s.pod)
+		}
+		chain = append(chain, s.addReturnedAt.Sub(at))
+		for _, p := range s.probes {
+			c := p.Count()
+			switch {
+			case !p.allowed:
+			case c.Delivered == 0:
+				w.Errorf("%s: %s: no allowed datagram arrived", p.description, p.Flow)
+			default:
+				early = append(early, max(0, c.First.Sub(at)))
+				for _, kind := range []string{p.description, "all"} {
+					first[kind] = append(first[kind], max(0, c.First.Sub(s.addReturnedAt)))
+					lost[kind] = append(lost[kind], max(0, c.Lost.Sub(s.addReturnedAt)))
+				}
+			}
+		}
+	}
+	for _, kind := range slices.Sorted(maps.Keys(first)) {
+		w.Logf("first allowed datagram after ADD returned, %s: %s; the last lost before: %s", kind, window.SpreadOf(first[kind]), window.SpreadOf(lost[kind]))
+	}
+	w.Logf("first allowed datagram after the agent had done its part of ADD: %s; ADD returned later by %s", window.SpreadOf(early), window.SpreadOf(chain))
+}
+
+// agentAddTimes returns when the agents finished their part of ADD, by pod name.
+func (w *flowFixture) agentAddTimes() map[string]time.Time {
+	w.Helper()
+	all := map[string]time.Time{}
+	for _, n := range sharedCluster.Members {
+		root, err := sharedCluster.Root(n.Name)
+		w.must("find node", err)
+		times, err := window.Answered(root, windowNamespace)
+		w.must("read when agents answered", err)
+		maps.Copy(all, times)
+	}
+	return all
+}
+
+// startAllTargetFlows starts the flows of every long-lived target pod, with peers on its own node and on one other.
+func (w *flowFixture) startAllTargetFlows() []probeFlow {
+	w.Helper()
+	var probes []probeFlow
+	for i, n := range sharedCluster.Members {
+		target := w.peers["target"][n.Name]
+		probes = append(probes, w.startTargetFlows(target, n.Name)...)
+		probes = append(probes, w.startTargetFlows(target, sharedCluster.Members[(i+1)%len(sharedCluster.Members)].Name)...)
+	}
+	return probes
+}
+
+// checkFlowsDuring runs the long-lived pods' flows during an event. No denied flow may deliver, and every allowed flow
+// must still work afterward.
+func (w *flowFixture) checkFlowsDuring(event func()) {
+	w.Helper()
+	probes := w.startAllTargetFlows()
+	defer stopFlows(probes)
+	time.Sleep(time.Second)
+	for _, p := range probes {
+		p.Mark(time.Now())
+	}
+	event()
+	tried := w.checkNoneDelivered(probes)
+	sent, lost, gap := 0, 0, time.Duration(0)
+	for _, p := range probes {
+		if c := p.Count(); p.allowed {
+			sent, lost, gap = sent+c.Sent, lost+c.Sent-c.Delivered, max(gap, c.Gap)
+		}
+		p.Mark(time.Now())
+	}
+	w.Logf("%d denied datagrams tried; %d of %d allowed ones lost, longest gap %s", tried, lost, sent, gap.Round(time.Millisecond))
+	for _, p := range probes {
+		for start := time.Now(); p.allowed && p.Count().Delivered == 0; time.Sleep(10 * time.Millisecond) {
+			if time.Since(start) > waitTimeout {
+				w.Errorf("%s: %s: an allowed flow has ended", p.description, p.Flow)
+				break
+			}
+		}
+	}
+	w.checkNoneDelivered(probes)
+}
+
+func (w *flowFixture) checkAgentKills(ctx context.Context) {
+	w.checkFlowsDuring(func() {
+		killed := 0
+		for killed < agentKillCount {
+			for _, n := range sharedCluster.Members {
+				w.killAgent(n.Name)
+				killed++
+			}
+			// Vary the point in the agent's startup at which it is killed.
+			time.Sleep(rand.N(2 * time.Second))
+		}
+		w.Logf("%d agents killed", killed)
+	})
+	w.awaitAgentsReady(ctx)
+}
+
+// killAgent kills a node's agent and waits for it to exit. If no agent is running, it waits for the next one.
+func (w *flowFixture) killAgent(node string) {
+	w.Helper()
+	for start := time.Now(); time.Since(start) < waitTimeout; time.Sleep(50 * time.Millisecond) {
+		pids, err := sharedCluster.Processes(node, "kith-agent")
+		w.must("find agent", err)
+		if len(pids) == 0 || sharedCluster.Kill(node, "kith-agent") != nil {
+			continue
+		}
+		for time.Since(start) < waitTimeout {
+			if now, err := sharedCluster.Processes(node, "kith-agent"); err == nil && !slices.Contains(now, pids[0]) {
+				return
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	}
+	w.Fatalf("no agent runs on %s", node)
+}
+
+// awaitAgentsReady waits for all agents. It queries them directly first, because the API server may still show a killed
+// agent as ready.
+func (w *flowFixture) awaitAgentsReady(ctx context.Context) {
+	w.Helper()
+	for _, n := range sharedCluster.Members {
+		for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+			r, err := fetchAgentStatus(n.Name)
+			if err == nil && r.Ready {
+				break
+			}
+			if time.Since(start) > nodeRestartTimeout {
+				w.Fatalf("%s: the agent is not ready: %q (%v)", n.Name, r.Reasons, err)
+			}
+		}
+	}
+	_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "rollout", "status", "daemonset/kith", "--timeout=600s")
+	w.must("wait for agents", err)
+}
+
+// checkLabelChanges changes the labels of senders or of their namespace, and measures when the receivers' nodes enforce
+// each change.
+func (w *flowFixture) checkLabelChanges(ctx context.Context) {
+	var closing, opening []time.Duration
+	for i := range labelChangeCount {
+		allow := i%2 == 1
+		flips, never := w.startLabelFlows(i)
+		for _, p := range flips {
+			p.allowed = !allow
+			w.awaitFlowState(p, !allow)
+		}
+		w.flipLabel(ctx, i, allow)
+		answered := time.Now()
+		for _, p := range flips {
+			p.Mark(answered)
+		}
+		for _, p := range flips {
+			w.awaitFlowState(p, allow)
+			c := p.Count()
+			if allow {
+				opening = append(opening, c.First.Sub(answered))
+			} else if elapsed := max(0, c.LastSent.Sub(answered)); c.Delivered == 0 {
+				closing = append(closing, 0)
+			} else if closing = append(closing, elapsed); elapsed > maxPropagationDelay {
+				w.Errorf("%s: denied datagrams were delivered until %s after the change", p.Flow, elapsed)
+			}
+		}
+		w.checkNoneDelivered(never)
+		stopFlows(append(flips, never...))
+	}
+	w.Logf("%d label changes: what they deny was cut after %s", labelChangeCount, window.SpreadOf(closing))
+	w.Logf("%d label changes: what they allow passed after %s", labelChangeCount, window.SpreadOf(opening))
+}
+
+// startLabelFlows starts the flows whose verdict the i-th label change flips, and flows that stay denied. Each kind has
+// a local and a remote receiver.
+func (w *flowFixture) startLabelFlows(i int) (flips, never []probeFlow) {
+	w.Helper()
+	here, there := sharedCluster.Members[i/2%len(sharedCluster.Members)].Name, sharedCluster.Members[(i/2+1)%len(sharedCluster.Members)].Name
+	sender, receiver := w.peers["friend"], "guarded"
+	if i%4 >= 2 {
+		sender, receiver = w.peers["flip"], "zoned"
+	}
+	return []probeFlow{
+			w.startFlow(sender[here], w.peers[receiver][here], receiver, false),
+			w.startFlow(sender[here], w.peers[receiver][there], receiver, false),
+		}, []probeFlow{
+			w.startFlow(sender[here], w.peers["server"][here], "server", false),
+			w.startFlow(sender[here], w.peers["server"][there], "server", false),
+		}
+}
+
+// flipLabel applies the i-th label change. Pairs of changes alternate between a pod's label and a namespace's label.
+func (w *flowFixture) flipLabel(ctx context.Context, i int, allow bool) {
+	w.Helper()
+	if i%4 >= 2 {
+		zone := map[bool]string{true: "inside", false: "outside"}[allow]
+		_, err := w.client.CoreV1().Namespaces().Patch(ctx, "window-flip", types.MergePatchType,
+			fmt.Appendf(nil, `{"metadata":{"labels":{"zone":%q}}}`, zone), metav1.PatchOptions{})
+		w.must("label namespace", err)
+		return
+	}
+	role := map[bool]string{true: "friend", false: "stranger"}[allow]
+	w.setRole(ctx, w.podNames[w.peers["friend"][sharedCluster.Members[i/2%len(sharedCluster.Members)].Name]], role)
+}
+
+// setRole changes the role label of a long-lived pod.
+func (w *flowFixture) setRole(ctx context.Context, pod, role string) {
+	w.Helper()
+	_, err := w.client.CoreV1().Pods(windowNamespace).Patch(ctx, pod, types.MergePatchType,
+		fmt.Appendf(nil, `{"metadata":{"labels":{"role":%q}}}`, role), metav1.PatchOptions{})
+	w.must("label pod", err)
+}
+
+// awaitFlowState waits until a flow delivers or, if passes is false, until it has delivered nothing for 300 ms.
+func (w *flowFixture) awaitFlowState(p probeFlow, passes bool) {
+	w.Helper()
+	const quiet = 300 * time.Millisecond
+	start := time.Now()
+	for time.Since(start) < waitTimeout {
+		c := p.Count()
+		if passes && c.Delivered > 0 {
+			return
+		}
+		if since := laterOf(start, c.LastSent); !passes && time.Since(since) > quiet {
+			return
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+	w.Errorf("%s: passes %v after %s, want %v", p.Flow, !passes, waitTimeout, passes)
+}
+
+// checkAPIServerStopped suspends the API server for a while, and kills all agents meanwhile.
+func (w *flowFixture) checkAPIServerStopped(ctx context.Context) {
+	w.checkFlowsDuring(func() {
+		control := sharedCluster.Members[0].Name
+		w.must("stop API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGSTOP))
+		defer func() { w.must("continue API server", sharedCluster.Signal(control, "kube-apiserver", unix.SIGCONT)) }()
+		for _, n := range sharedCluster.Members {
+			w.killAgent(n.Name)
+		}
+		time.Sleep(8 * time.Second)
+	})
+	w.awaitAgentsReady(ctx)
+}
+
+func (w *flowFixture) checkRollingRestart(ctx context.Context) {
+	w.checkFlowsDuring(func() {
+		_, err := sharedCluster.Kubectl(ctx, "-n", "kith-system", "rollout", "restart", "daemonset/kith")
+		w.must("restart agents", err)
+		w.awaitAgentsReady(ctx)
+	})
+}
+
+// checkNamespaceDeletion deletes a namespace whose pods terminate slowly. Its policies must stay enforced until the
+// pods are gone.
+func (w *flowFixture) checkNamespaceDeletion(ctx context.Context) {
+	w.must("make namespace", sharedCluster.Apply(ctx, deletedNamespaceManifests))
+	waitServiceAccounts(ctx, w.T, "window-end")
+	for _, n := range sharedCluster.Members {
+		p := w.createPod(ctx, "window-end", "ending", n.Name)
+		e := w.awaitPodNetns(ctx, p)
+		foe := w.startFlow(w.peers["foe"][sharedCluster.Members[0].Name], e, "foe → ending", false)
+		out := w.startFlow(e, w.peers["foe"][sharedCluster.Members[0].Name], "ending → foe", false)
+		defer func() { w.checkNoneDelivered([]probeFlow{foe, out}); stopFlows([]probeFlow{foe, out}) }()
+	}
+	time.Sleep(time.Second)
+	_, err := sharedCluster.Kubectl(ctx, "delete", "namespace", "window-end", "--timeout=600s")
+	w.must("delete namespace", err)
+	time.Sleep(time.Second)
+}
+
+const deletedNamespaceManifests = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: window-end}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {name: closed, namespace: window-end}
+spec: {podSelector: {}, policyTypes: [Ingress, Egress]}
+---
+`
