@@ -7,10 +7,10 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/install"
 )
 
-// image is set by make release, to the release's image with its digest.
+// image is the release's container image, with its digest. `make release` sets it at link time.
 var image string
 
-// clientVersion returns the version that the linker has set, or else the module's, which go install records.
+// clientVersion returns the version set at link time, or else the module version that go install records.
 func clientVersion() string {
 	if info, ok := debug.ReadBuildInfo(); ok && version == "development" && info.Main.Version != "" && info.Main.Version != "(devel)" {
 		return info.Main.Version
@@ -18,10 +18,11 @@ func clientVersion() string {
 	return version
 }
 
-// releaseVersion excludes pseudo-versions and the tags of development builds, for which no image is released.
+// releaseVersion matches the versions for which an image is published. It excludes pseudo-versions and development
+// tags.
 var releaseVersion = regexp.MustCompile(`^v\d+\.\d+\.\d+(-(alpha|beta|rc)\.\d+)?$`)
 
-// releaseImage is empty for a development build.
+// releaseImage returns the container image of this CLI's release, or "" for a development build.
 func releaseImage() string {
 	if image == "" && releaseVersion.MatchString(clientVersion()) {
 		return install.Repository(install.ManifestImage()) + ":" + clientVersion()

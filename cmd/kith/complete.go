@@ -11,14 +11,14 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// completeFlag has a flag's values completed. It panics for a flag that the command does not have.
+// completeFlag registers shell completion for a flag's values. It panics if cmd has no such flag.
 func completeFlag(cmd *cobra.Command, flag string, values cobra.CompletionFunc) {
 	if err := cmd.RegisterFlagCompletionFunc(flag, values); err != nil {
 		panic(err)
 	}
 }
 
-// completeNames completes what the kubeconfig has names for.
+// completeKubeconfigNames registers completion of --context, --cluster and --user from the kubeconfig.
 func (f *clusterFlags) completeNames(cmd *cobra.Command) {
 	from := func(names func(*clientcmdapi.Config) []string) cobra.CompletionFunc {
 		return func(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective) {
@@ -34,7 +34,7 @@ func (f *clusterFlags) completeNames(cmd *cobra.Command) {
 	completeFlag(cmd, "user", from(func(c *clientcmdapi.Config) []string { return slices.Sorted(maps.Keys(c.AuthInfos)) }))
 }
 
-// complete returns what the cluster has names for.
+// completeResource returns the names of a resource's objects in the cluster as completions.
 func (f *clusterFlags) complete(cmd *cobra.Command, r cluster.Resource) ([]cobra.Completion, cobra.ShellCompDirective) {
 	k, err := f.connect()
 	if err != nil {
@@ -58,7 +58,7 @@ func (f *clusterFlags) completeNamespaces(cmd *cobra.Command, _ []string, _ stri
 	return f.complete(cmd, cluster.Namespaces)
 }
 
-// completePods completes NS/POD: first the namespace, then the pod.
+// completePods completes NS/POD in two steps: first the namespace, then the pod.
 func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	namespace, _, inside := strings.Cut(begun, "/")
 	if !inside {
@@ -75,7 +75,8 @@ func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, begun string
 	return all, directive
 }
 
-// completeEnd completes an end of a connection: where -n names a namespace, its pods need none.
+// completeEndpoint completes the source or destination of a connection. If -n is set, it completes that namespace's
+// pods without a prefix.
 func (f *clusterFlags) completeEnd(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	namespace := f.overrides.Context.Namespace
 	if namespace == "" || strings.Contains(begun, "/") {
@@ -88,7 +89,7 @@ func (f *clusterFlags) completeEnd(cmd *cobra.Command, args []string, begun stri
 	return all, directive
 }
 
-// completeTwoPods completes both ends of a connection.
+// completeTwoPods completes the source and destination arguments of a connection.
 func (f *clusterFlags) completeTwoPods(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestCompletion: the candidates that a shell gets for each command line.
+// TestShellCompletionOffersExpectedCandidates checks the completions for partial command lines, and that every shell
+// has a script.
 func TestCompletion(t *testing.T) {
 	kubeconfig := shop(t)
 	for _, tt := range []struct{ args, want string }{

@@ -7,12 +7,12 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// kubectlCompletion is the program that kubectl asks for the completions of `kubectl kith`.
+// kubectlCompletion is the script that kubectl runs to complete the arguments of `kubectl kith`.
 const kubectlCompletion = `#!/bin/sh
 exec kubectl kith __complete "$@"
 `
 
-// completionCommand is `kith completion`.
+// completionCommand returns the `kith completion` command.
 func (c console) completionCommand() *cobra.Command {
 	scripts := map[string]func(*cobra.Command) error{
 		"bash":       func(root *cobra.Command) error { return root.GenBashCompletionV2(c.out, true) },

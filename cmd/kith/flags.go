@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/output"
 )
 
-// clusterFlags say which cluster is asked, and as whom. They are kubectl's, by name and meaning.
+// clusterFlags select the cluster and the user. They have the same names and meanings as kubectl's flags.
 type clusterFlags struct {
 	rules     *clientcmd.ClientConfigLoadingRules
 	overrides clientcmd.ConfigOverrides
@@ -24,7 +24,7 @@ func newClusterFlags() *clusterFlags {
 	return &clusterFlags{rules: clientcmd.NewDefaultClientConfigLoadingRules()}
 }
 
-// add adds the flags to a command and to all below it.
+// add registers the flags on cmd and all its subcommands.
 func (f *clusterFlags) add(cmd *cobra.Command) {
 	flags, usual := cmd.PersistentFlags(), clientcmd.RecommendedConfigOverrideFlags("")
 	flags.StringVar(&f.rules.ExplicitPath, clientcmd.RecommendedConfigPathFlag, "", "The kubeconfig `file` to use, instead of $KUBECONFIG or ~/.kube/config")
@@ -42,7 +42,7 @@ func (f *clusterFlags) add(cmd *cobra.Command) {
 	f.completeNames(cmd)
 }
 
-// addNamespace adds -n to a command and to all below it.
+// addNamespace registers -n on cmd and all its subcommands.
 func (f *clusterFlags) addNamespace(cmd *cobra.Command) {
 	namespace := clientcmd.RecommendedContextOverrideFlags("").Namespace
 	namespace.Description = "Default namespace for pod names, for the matrix of a cluster, and for objects in manifests"
@@ -54,7 +54,7 @@ func (f *clusterFlags) config() clientcmd.ClientConfig {
 	return clientcmd.NewNonInteractiveDeferredLoadingClientConfig(f.rules, &f.overrides)
 }
 
-// timeout is how long one request may take; 0 is without a limit.
+// timeout returns the value of --request-timeout. Zero means no limit.
 func (f *clusterFlags) timeout() (time.Duration, error) {
 	timeout, err := clientcmd.ParseTimeout(f.overrides.Timeout)
 	if err != nil || timeout < 0 {
@@ -63,7 +63,7 @@ func (f *clusterFlags) timeout() (time.Duration, error) {
 	return timeout, nil
 }
 
-// named reports whether a kubeconfig names a cluster.
+// hasKubeconfig reports whether --kubeconfig is set, or the default kubeconfig defines a cluster or fails to load.
 func (f *clusterFlags) named() bool {
 	if f.rules.ExplicitPath != "" {
 		return true
@@ -72,7 +72,7 @@ func (f *clusterFlags) named() bool {
 	return err != nil || len(config.Clusters) > 0
 }
 
-// nodeFlags choose the agent of this node instead of a cluster's.
+// nodeFlags make a command query the agent on this node, through its socket, instead of the cluster.
 type nodeFlags struct {
 	local  bool
 	socket string
@@ -83,7 +83,8 @@ func (f *nodeFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.socket, "socket", "/run/kith/agent.sock", "The `path` of the agent's socket")
 }
 
-// alone reports whether there is only this node to ask: inside the agent's container, and on a node without a kubeconfig.
+// onlyLocalAgent reports whether the agent's socket exists but no kubeconfig does. This is the case in the agent's
+// container, and on a node without a kubeconfig.
 func (f *nodeFlags) alone(cluster *clusterFlags) bool {
 	if cluster.named() {
 		return false
@@ -92,7 +93,7 @@ func (f *nodeFlags) alone(cluster *clusterFlags) bool {
 	return err == nil
 }
 
-// formatFlag is the flag -o. Its first form is what a command prints without it.
+// formatFlag is the value of the flag -o. The first of its allowed formats is the default.
 type formatFlag struct {
 	output.Format
 	known []string
@@ -111,10 +112,10 @@ func (f *formatFlag) choices() string {
 
 func (f *formatFlag) String() string { return string(f.Format) }
 
-// Type is the value's name in a list of flags.
+// Type returns the placeholder for the flag's value in help text.
 func (f *formatFlag) Type() string { return "format" }
 
-// Set chooses a form.
+// Set selects one of the allowed formats.
 func (f *formatFlag) Set(s string) error {
 	if !slices.Contains(f.known, s) {
 		return fmt.Errorf("must be %s", f.choices())
@@ -132,7 +133,7 @@ func (f *clusterFlags) namespace() (string, error) {
 	return namespace, checkNamespace(namespace)
 }
 
-// connect makes the client of the cluster that the flags name.
+// connect returns a client for the cluster that the flags select.
 func (f *clusterFlags) connect() (*cluster.Client, error) {
 	timeout, err := f.timeout()
 	if err != nil {
@@ -150,7 +151,7 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 	return k, nil
 }
 
-// noCluster returns the error of a kubeconfig that cannot be used, with how to choose another.
+// kubeconfigError wraps the error of an unusable kubeconfig with advice on selecting another one.
 func noCluster(err error) error {
 	return fmt.Errorf("read kubeconfig: %w: choose a cluster with --kubeconfig, --context or $KUBECONFIG", err)
 }

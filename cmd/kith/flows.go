@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// flowsFlags choose what `kith flows` shows, and how.
+// flowsFlags are the flags of `kith flows` and `kith flows top`.
 type flowsFlags struct {
 	cluster *clusterFlags
 	node    nodeFlags
@@ -24,13 +24,13 @@ type flowsFlags struct {
 	tests   bool
 	asked   string
 	output  formatFlag
-	totals  *flow.Totals // nil: records are shown one by one
+	totals  *flow.Totals // if non-nil, aggregates the records instead of printing them
 }
 
-// usualLast is how many records are shown of a time without a beginning.
+// defaultLastRecords is the number of records shown if no flag limits them.
 const usualLast = 100
 
-// flowsCommand is `kith flows`.
+// flowsCommand returns the `kith flows` command.
 func (c console) flowsCommand(cluster *clusterFlags) *cobra.Command {
 	f := flowsFlags{cluster: cluster}
 	cmd := &cobra.Command{
@@ -60,14 +60,14 @@ Names may contain the wildcard *.`,
 	flags.BoolVar(&q.Follow, "follow", false, "Stream new records until interrupted; shows no earlier records without --last or --since")
 	flags.IntVar(&q.Last, "last", usualLast, "Maximum `number` of recent records to show (0 for no limit, the default with --since or -o json)")
 	flags.StringVar(&f.asked, "asked", "", "")
-	_ = flags.MarkHidden("asked") // an error is that there is no such flag
+	_ = flags.MarkHidden("asked") // fails only if the flag does not exist
 	f.addFilter(cmd)
 	f.output.add(cmd, "compact", "wide", "json")
 	cmd.AddCommand(c.topCommand(cluster))
 	return cmd
 }
 
-// addFilter adds the flags that choose records.
+// addFilter registers the flags that filter flow records.
 func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	flags, q := cmd.Flags(), &f.query
 	flags.DurationVar(&f.since, "since", 0, "Show only records newer than this `duration`, such as 10m")
@@ -98,15 +98,15 @@ func addIncludeTests(cmd *cobra.Command, value *bool) {
 	cmd.Flags().BoolVar(value, "include-tests", false, "Also show the flows of deleted 'kith test' namespaces")
 }
 
-// portNumber is a flag of one port.
+// portNumber is the value of a flag that takes one port number.
 type portNumber uint16
 
 func (p *portNumber) String() string { return strconv.Itoa(int(*p)) }
 
-// Type is the value's name in a list of flags.
+// Type returns the placeholder for the flag's value in help text.
 func (p *portNumber) Type() string { return "port" }
 
-// Set takes a number.
+// Set parses a port number from 1 to 65535.
 func (p *portNumber) Set(text string) error {
 	n, err := strconv.ParseUint(text, 10, 16)
 	if err != nil || n == 0 {
@@ -116,15 +116,16 @@ func (p *portNumber) Set(text string) error {
 	return nil
 }
 
-// usualLast is how many records are shown where no flag says it.
+// defaultLast returns the record limit to use if --last is not set. Zero means no limit.
 func (f *flowsFlags) usualLast() int {
-	if f.since > 0 || f.query.Follow || f.output.Format == "json" { // a file that lacks some would mislead who reads it
+	// a silently truncated export would mislead its readers
+	if f.since > 0 || f.query.Follow || f.output.Format == "json" {
 		return 0
 	}
 	return usualLast
 }
 
-// complete makes the query what the flags mean together.
+// buildQuery applies --since and --denied to the query.
 func (f *flowsFlags) complete() {
 	if f.since > 0 {
 		f.query.Since = time.Now().Add(-f.since)
@@ -134,7 +135,7 @@ func (f *flowsFlags) complete() {
 	}
 }
 
-// check refuses what nothing can match.
+// validate rejects flag values that no record can match.
 func (f *flowsFlags) check() error {
 	if v := f.query.Verdict; v != "" && v != flow.Allowed && v != flow.Denied {
 		return fmt.Errorf("--verdict %s: must be %s or %s", v, flow.Allowed, flow.Denied)

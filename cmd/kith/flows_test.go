@@ -26,7 +26,7 @@ func deniedAt(second int, node string) flow.Record {
 	}
 }
 
-// recorder serves the records that a query asks for, as an agent does.
+// flowStreamHandler serves the records that match a query, as an agent does.
 func recorder(all ...flow.Record) http.HandlerFunc {
 	return stream.Handler(func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
 		matches, err := q.Matcher()
@@ -85,7 +85,8 @@ func TestLocalFlows(t *testing.T) {
 	}
 }
 
-// TestFollowEnds: Ctrl-C ends a command that follows, without an error, and so does the other kith's end for the one that it asked.
+// TestFollowExitsCleanlyOnInterruptOrDisconnect checks that --follow exits without an error on Ctrl-C, and that the
+// relay in the agent's container does so when the remote CLI disconnects.
 func TestFollowEnds(t *testing.T) {
 	socket := agentSocket(t, recorder(deniedAt(7, "n1")))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -118,7 +119,8 @@ func TestFollowEnds(t *testing.T) {
 	}
 }
 
-// TestFlowsNameSilentNodes: a node that cannot be asked is named, and the exit code says so.
+// TestFlowsReportsUnresponsiveNodes checks that a node whose agent cannot be queried is named, and causes a non-zero
+// exit code.
 func TestFlowsNameSilentNodes(t *testing.T) {
 	kubeconfig := apiServer(t, http.StatusForbidden, map[string]any{
 		"/apis/apps/v1/namespaces/kith-system/daemonsets/kith": map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}},
@@ -145,7 +147,8 @@ func apiNode(name string) *corev1.Node {
 	return n
 }
 
-// TestFlowsTop: who is denied most comes first, and the pods of a workload are one.
+// TestFlowsTopSortsByCountAndGroupsWorkloads checks that the most frequent denials come first, and that the pods of a
+// workload share a row.
 func TestFlowsTop(t *testing.T) {
 	var all []flow.Record
 	for i, pod := range []string{"web-1", "web-2", "web-3"} {

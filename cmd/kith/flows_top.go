@@ -9,10 +9,10 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// usualTop is how many sums are shown.
+// defaultTopRows is the default number of rows that `kith flows top` shows.
 const usualTop = 20
 
-// topCommand is `kith flows top`.
+// topCommand returns the `kith flows top` command.
 func (c console) topCommand(cluster *clusterFlags) *cobra.Command {
 	f, most := flowsFlags{cluster: cluster, totals: &flow.Totals{}}, 0
 	cmd := &cobra.Command{

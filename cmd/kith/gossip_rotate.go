@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/keys"
 )
 
-// gossipRotateCommand is `kith gossip rotate`.
+// gossipRotateCommand returns the `kith gossip rotate` command.
 func (c console) gossipRotateCommand(f *clusterFlags) *cobra.Command {
 	var limit time.Duration
 	cmd := &cobra.Command{

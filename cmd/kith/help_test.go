@@ -13,7 +13,8 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// TestReference generates docs/reference/cli.md from the help of every command. Run it with -update after changing a help text.
+// TestReferencePageMatchesHelp compares docs/reference/cli.md with the help of every command. Run it with -update after
+// changing a help text.
 func TestReference(t *testing.T) {
 	var index, sections strings.Builder
 	root := console{name: "kith"}.root()
@@ -39,7 +40,7 @@ const referenceHead = "# CLI reference\n\n" +
 	"command, and those of [`kith policy`](#kith-policy) to its subcommands. A usage error exits with code 2.\n\n" +
 	"| Command | Purpose |\n| --- | --- |\n"
 
-// commands are a command and all below it.
+// allCommands returns cmd and all its subcommands, recursively.
 func commands(cmd *cobra.Command) []*cobra.Command {
 	all := []*cobra.Command{cmd}
 	for _, sub := range cmd.Commands() {
@@ -48,7 +49,7 @@ func commands(cmd *cobra.Command) []*cobra.Command {
 	return all
 }
 
-// TestHelpOfThePlugin: who came by kubectl reads what to write there.
+// TestHelpUsesKubectlPluginName checks that help and errors say "kubectl kith" when the CLI runs as a kubectl plugin.
 func TestHelpOfThePlugin(t *testing.T) {
 	var out strings.Builder
 	c := console{name: "kubectl kith", out: &out, err: &out}
@@ -61,7 +62,7 @@ func TestHelpOfThePlugin(t *testing.T) {
 	}
 }
 
-// TestDocumentedCommands: every command and flag that a page or the chart mentions exists.
+// TestDocumentedCommandsExist checks that every command and flag that the docs or the chart mention exists.
 func TestDocumentedCommands(t *testing.T) {
 	pages, err := filepath.Glob("../../*.md")
 	if err != nil {

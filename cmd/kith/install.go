@@ -45,14 +45,16 @@ func (f *setupFlags) addYes(cmd *cobra.Command) {
 	cmd.Flags().BoolVarP(&f.yes, "yes", "y", false, "Do not ask for confirmation")
 }
 
-// setup is a cluster, what it has of Kith, and those settings as the flags change them.
+// clusterSetup holds a cluster's installer, its current installation of Kith, and the settings that result from
+// applying the flags.
 type setup struct {
 	install.Installer
 	current install.Current
 	wanted  install.Settings
 }
 
-// imageReference is deliberately loose: the runtime has the last word.
+// imageReference matches a container image reference. It is deliberately loose, because the container runtime validates
+// it fully.
 var imageReference = regexp.MustCompile(`^[a-zA-Z0-9\[][\w.:/@\[\]-]*$`)
 
 func (c console) open(ctx context.Context, f *setupFlags) (s setup, err error) {
@@ -95,7 +97,7 @@ func (f *setupFlags) readConfig() (string, error) {
 	return install.CheckConfig(f.config, text)
 }
 
-// confirm asks on standard input, unless --yes is set.
+// confirm asks the user for confirmation on standard input, unless --yes is set.
 func (c console) confirm(ctx context.Context, f *setupFlags) error {
 	if f.yes {
 		return nil
@@ -105,7 +107,7 @@ func (c console) confirm(ctx context.Context, f *setupFlags) error {
 	go func() {
 		line := ""
 		if c.in != nil {
-			line, _ = bufio.NewReader(c.in).ReadString('\n') // the end of the input is a no
+			line, _ = bufio.NewReader(c.in).ReadString('\n') // end of input counts as no
 		}
 		answers <- strings.ToLower(strings.TrimSpace(line))
 	}()
@@ -120,7 +122,7 @@ func (c console) confirm(ctx context.Context, f *setupFlags) error {
 	return errors.New("not confirmed, and nothing was changed: answer y, or pass --yes")
 }
 
-// failed gives the error of an operation its exit code.
+// asExitFailure makes err exit with code 1 instead of the usage code. It returns nil if err is nil.
 func failed(err error) error {
 	if err == nil {
 		return nil
@@ -132,7 +134,7 @@ func (s setup) preflight(ctx context.Context) (preflight.Report, error) {
 	return preflight.Run(ctx, s.Client, preflight.Options{Image: s.wanted.Image, Config: s.wanted.Config, Timeout: s.Wait})
 }
 
-// preflightCommand is `kith preflight`.
+// preflightCommand returns the `kith preflight` command.
 func (c console) preflightCommand(cluster *clusterFlags) *cobra.Command {
 	f := setupFlags{cluster: cluster}
 	var output formatFlag
@@ -175,7 +177,7 @@ type installFlags struct {
 	dryRun, skipPreflight bool
 }
 
-// installCommand is `kith install`.
+// installCommand returns the `kith install` command.
 func (c console) installCommand(cluster *clusterFlags) *cobra.Command {
 	f := installFlags{setupFlags: setupFlags{cluster: cluster}}
 	cmd := &cobra.Command{
@@ -240,7 +242,7 @@ func (s setup) install(ctx context.Context, f installFlags) error {
 	return nil
 }
 
-// uninstallCommand is `kith uninstall`.
+// uninstallCommand returns the `kith uninstall` command.
 func (c console) uninstallCommand(cluster *clusterFlags) *cobra.Command {
 	f := setupFlags{cluster: cluster}
 	var cleanup bool

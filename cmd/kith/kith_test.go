@@ -36,7 +36,7 @@ func golden(t *testing.T, path string, got []byte) {
 	kithtest.Golden(t, path, string(got))
 }
 
-// run runs the command with no kubeconfig but the one in args.
+// runKith runs the CLI with args and returns its exit code and output. It uses no kubeconfig unless args name one.
 func run(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	t.Setenv("KUBECONFIG", filepath.Join(t.TempDir(), "absent"))
@@ -46,7 +46,7 @@ func run(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	return code, out.String(), err.String()
 }
 
-// agentSocket serves a handler on a socket as the agent does.
+// agentSocket serves h on a Unix socket, as the agent does, and returns the socket's path.
 func agentSocket(t *testing.T, h http.HandlerFunc) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "kith")
@@ -166,7 +166,8 @@ func pod(name, node string, created int64, state corev1.ContainerState) corev1.P
 
 var running = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
 
-// TestCluster: what a cluster says whose nodes do not answer, each for another reason.
+// TestStatusExplainsUnresponsiveNodes checks the output of `kith status` for nodes that do not respond, each for a
+// different reason.
 func TestCluster(t *testing.T) {
 	waiting := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}
 	answers := map[string]any{
@@ -200,7 +201,8 @@ func TestCluster(t *testing.T) {
 	}
 }
 
-// apiServer has these answers, and an error for all else. It returns the path of a kubeconfig.
+// fakeAPIServer starts an API server that returns responses[path] as JSON, and the status code otherwise for any other
+// path. It returns the path of a kubeconfig for it.
 func apiServer(t *testing.T, otherwise int, answers map[string]any) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -222,7 +224,8 @@ func apiServer(t *testing.T, otherwise int, answers map[string]any) string {
 	return kubeconfig
 }
 
-// TestAgentsInAnotherNamespace: the agents are found in the namespace of their DaemonSet; two installations are refused.
+// TestAgentsAreFoundInAnotherNamespace checks that the agents are found in their DaemonSet's namespace, and that two
+// installations are rejected.
 func TestAgentsInAnotherNamespace(t *testing.T) {
 	set := func(namespace string) appsv1.DaemonSet {
 		return appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "kith"},
@@ -255,7 +258,8 @@ func TestNoKubeconfigSaysWhichAreMissing(t *testing.T) {
 	}
 }
 
-// shop is a cluster's API server with two namespaces, a pod in each, and a policy that closes one of them.
+// shopCluster starts a fake API server with two namespaces, a pod in each, and a default-deny policy in the namespace
+// shop.
 func shop(t *testing.T) (kubeconfig string) {
 	t.Helper()
 	space := func(name string) corev1.Namespace { return corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}} }
@@ -276,7 +280,7 @@ func shop(t *testing.T) (kubeconfig string) {
 	})
 }
 
-// lists is the cluster of testdata/why as an API server lists it, by path.
+// exampleClusterLists returns the objects of testdata/why/cluster.yaml as list responses, keyed by API path.
 func lists(t *testing.T) map[string]any {
 	t.Helper()
 	text, err := os.ReadFile("testdata/why/cluster.yaml")

@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// legacyArgs rewrites the spellings of the first release, which used Go's flag package: long flags with one dash (-local),
-// short flags with two (--o), and `policy help`.
+// legacyArgs rewrites the spellings of the first release, which used Go's flag package: long flags with one dash
+// (-local), short flags with two (--o), and `policy help`.
 func legacyArgs(root *cobra.Command, args []string) []string {
-	args = append([]string{}, args...) // never nil: cobra would read os.Args
+	args = append([]string{}, args...) // must not be nil, or cobra would read os.Args
 	cmd, _, err := root.Find(args)
 	if err != nil {
 		return args
@@ -32,7 +32,7 @@ func legacyArgs(root *cobra.Command, args []string) []string {
 		}
 		args[i] = dashes + text
 		if !hasValue && flag.NoOptDefVal == "" {
-			i++ // the flag's value
+			i++ // skip the flag's value
 		}
 	}
 	return args

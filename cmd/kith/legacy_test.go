@@ -32,11 +32,13 @@ func TestFirstReleaseCommandLines(t *testing.T) {
 		{"policy help", "kith policy COMMAND", 0},
 		{"policy -help", "kith policy COMMAND", 0},
 		{"status -h", "kith status [flags]", 0},
-		{"status -local -o json -socket " + socket, `"strangers": 0`, 0}, // that release runs this in the agent's container
+		// the first release's CLI runs this in the agent's container
+		{"status -local -o json -socket " + socket, `"strangers": 0`, 0},
 		{"status -local=true -matrix -o=table -socket=" + socket, "PATH MTU", 0},
 		{"status -local -request-timeout 1h -timeout 1ms -socket " + hanging, "/v1/status", 1},
 		{"status" + kube, "daemonsets", 2},
-		{"mesh rotate -local -socket " + socket, "The mesh goes to generation 7", 0}, // and parses this
+		// the first release's CLI parses this output
+		{"mesh rotate -local -socket " + socket, "The mesh goes to generation 7", 0},
 		{"mesh rotate" + kube, "daemonsets", 1},
 		{"gossip rotate" + kube, "daemonsets", 1},
 		{"policy matrix -f " + file + " -n shop -pod-cidr 10.9.0.0/16 -from den/thief -to shop/api -ports 8080 -o list", "den/thief shop/api 8080/TCP deny", 0},
@@ -51,7 +53,7 @@ func TestFirstReleaseCommandLines(t *testing.T) {
 	}
 }
 
-// TestLegacyArgsKeepsValues: values, operands and combined short flags are not rewritten.
+// TestLegacyArgsKeepsValues checks that flag values, operands and combined short flags are not rewritten.
 func TestLegacyArgsKeepsValues(t *testing.T) {
 	for _, line := range []string{"status --socket -local", "status -ojson", "policy matrix -f - -- -from", "policy matrix -f -to", "why local o", "status -é"} {
 		if got := strings.Join(legacyArgs(console{name: "kith"}.root(), strings.Fields(line)), " "); got != line {

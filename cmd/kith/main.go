@@ -1,4 +1,5 @@
-// Command kith tells a person what Kith does in a cluster. As kubectl-kith in the PATH it is also `kubectl kith`.
+// Command kith installs, inspects, tests and troubleshoots Kith in a cluster. Installed in the PATH as kubectl-kith, it
+// also runs as `kubectl kith`.
 package main
 
 import (
@@ -19,10 +20,10 @@ import (
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
-// version is set when a release is built.
+// version is set at link time in release builds.
 var version = "development"
 
-// The exit codes.
+// Exit codes. Code 1 means a negative result, and code 2 a usage error or that the command could not run.
 const (
 	exitReady     = 0
 	exitNotReady  = 1
@@ -30,23 +31,24 @@ const (
 	exitUsage     = 2
 )
 
-// console is where a command writes: what was asked for, and what else there is to say.
+// console holds the program's name and standard streams. Results go to out, and notes and errors to err.
 type console struct {
 	name     string
 	out, err io.Writer
-	in       io.Reader // nil: nothing is read
+	in       io.Reader // nil if there is no input
 }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	// The API's libraries log to standard error that a connection ended, also where it is us who end it: a command returns its errors.
+	// client-go logs closed connections to standard error, even those that the CLI closes itself. Commands return their
+	// own errors.
 	utilruntime.ErrorHandlers = nil
 	c := console{name: programName(os.Args[0]), out: output.Plain(os.Stdout), err: output.Plain(os.Stderr), in: os.Stdin}
 	os.Exit(c.run(ctx, os.Args[1:]))
 }
 
-// programName is how the user calls this program: kubectl runs kubectl-kith as `kubectl kith`.
+// programName returns the name by which the user invokes this program. kubectl runs kubectl-kith as `kubectl kith`.
 func programName(arg0 string) string {
 	name := strings.TrimSuffix(filepath.Base(arg0), ".exe")
 	if plugin, ok := strings.CutPrefix(name, "kubectl-"); ok {
@@ -63,8 +65,8 @@ func (c console) run(ctx context.Context, args []string) int {
 	return c.end(cmd, err)
 }
 
-// exit is an error that ends a command with a code of its own; all others end it with exitUsage. Without a cause, the
-// command has said everything.
+// exitError makes a command exit with a specific code. Any other error exits with exitUsage. A nil cause means that the
+// command has already printed its result.
 type exit struct {
 	code  int
 	cause error
@@ -72,7 +74,7 @@ type exit struct {
 
 func (e exit) Error() string { return fmt.Sprintf("exit code %d: %v", e.code, e.cause) }
 
-// end says why a command failed, if it did, and returns the exit code.
+// reportError prints err, if there is one, and returns the exit code.
 func (c console) end(cmd *cobra.Command, err error) int {
 	code := exitUsage
 	if ended := (exit{}); errors.As(err, &ended) {
@@ -84,7 +86,7 @@ func (c console) end(cmd *cobra.Command, err error) int {
 	switch {
 	case err == nil:
 	case errors.As(err, &mistake):
-		fmt.Fprintln(c.err, err) // each line begins with file and line, as editors and CI like it
+		fmt.Fprintln(c.err, err) // no prefix: each line starts with FILE:LINE, which editors and CI systems parse
 	default:
 		fmt.Fprintf(c.err, "%s: %v\n", cmd.CommandPath(), err)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/keys"
 )
 
-// meshAcceptCommand is `kith mesh accept NODE`.
+// meshAcceptCommand returns the `kith mesh accept` command.
 func (c console) meshAcceptCommand(f *clusterFlags) *cobra.Command {
 	return &cobra.Command{
 		Use:   "accept NODE",

@@ -12,7 +12,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/keys"
 )
 
-// meshRotateCommand is `kith mesh rotate`.
+// meshRotateCommand returns the `kith mesh rotate` command.
 func (c console) meshRotateCommand(f *clusterFlags) *cobra.Command {
 	var node nodeFlags
 	var output formatFlag
@@ -48,7 +48,7 @@ replaces the key of one at a time. Traffic moves to a new key after its handshak
 	return cmd
 }
 
-// rotate asks one agent; the others follow it.
+// requestRotation asks one agent to rotate its WireGuard keys. The other agents then follow it.
 func rotate(ctx context.Context, f *clusterFlags, node nodeFlags) (agentapi.Rotation, error) {
 	if node.local || node.alone(f) {
 		timeout, err := f.timeout()

@@ -16,10 +16,10 @@ type migrateFlags struct {
 	dryRun  bool
 }
 
-// errDryRun ends a command in place of the confirmation.
+// errDryRun is returned instead of asking for confirmation, to stop a command after it has printed its plan.
 var errDryRun = errors.New("dry run")
 
-// migrateCommand is `kith migrate`.
+// migrateCommand returns the `kith migrate` command.
 func (c console) migrateCommand(cluster *clusterFlags) *cobra.Command {
 	f := &migrateFlags{setupFlags: setupFlags{cluster: cluster}}
 	cmd := c.migration(f, func(ctx context.Context, m migrate.Migrator, s install.Settings) error { return m.Migrate(ctx, s) }, &cobra.Command{
@@ -64,7 +64,8 @@ func (f *migrateFlags) addNodes(cmd *cobra.Command) {
 	completeFlag(cmd, "node", f.cluster.completeNodes)
 }
 
-// migration completes a command that prints a plan and asks for confirmation.
+// withMigrationAction adds the common flags to cmd, and makes it call run with a Migrator that asks for confirmation of
+// its plan.
 func (c console) migration(f *migrateFlags, run func(context.Context, migrate.Migrator, install.Settings) error, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = noArguments
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
-// policyCommand is `kith policy`.
+// policyCommand returns the `kith policy` command.
 func (c console) policyCommand(f *clusterFlags) *cobra.Command {
 	cmd := group(&cobra.Command{
 		Use:   "policy",
@@ -28,7 +28,7 @@ func (c console) policyCommand(f *clusterFlags) *cobra.Command {
 	return cmd
 }
 
-// objectFlags say where the objects come from that decide.
+// objectFlags select where the policies, pods and other objects are read from: manifest files or the cluster.
 type objectFlags struct {
 	cluster  *clusterFlags
 	files    []string
@@ -36,7 +36,7 @@ type objectFlags struct {
 	output   formatFlag
 }
 
-// usualPodCIDRs are those of kubeadm's and kind's examples.
+// defaultPodCIDRs is the pod range in kubeadm's and kind's examples.
 const usualPodCIDRs = "10.244.0.0/16"
 
 const filenameHelp = "Manifest `file`, directory (read recursively), or - for standard input; repeatable; at most 256 MiB per file"
@@ -48,16 +48,17 @@ func (f *objectFlags) add(cmd *cobra.Command, outputs ...string) {
 	cmd.Args = f.moreFiles
 }
 
-// moreFiles takes what stands between the flags for more files, as after -f policies/*.yaml.
+// addFileArgs treats positional arguments as additional files, so that -f policies/*.yaml works after shell expansion.
 func (f *objectFlags) moreFiles(_ *cobra.Command, args []string) error {
 	f.files = append(f.files, args...)
 	return nil
 }
 
-// live reports whether the cluster's own objects decide.
+// usesCluster reports whether the objects come from the cluster, because no files were given.
 func (f *objectFlags) live() bool { return len(f.files) == 0 }
 
-// read reads the objects, and tells the notes. A user who may not read the whole cluster gets the fallback namespaces.
+// readObjects reads the objects, and prints notes about them to notes. If the user may not read the whole cluster, it
+// reads only the fallback namespaces.
 func (f *objectFlags) read(ctx context.Context, notes io.Writer, fallback ...string) (manifest.Manifests, error) {
 	source, err := f.source(ctx, notes, fallback)
 	if err != nil {
@@ -76,7 +77,7 @@ func (f *objectFlags) read(ctx context.Context, notes io.Writer, fallback ...str
 	return found, nil
 }
 
-// ranges are those of --pod-cidr.
+// parsePodCIDRs parses the value of --pod-cidr.
 func (f *objectFlags) ranges() (all []netip.Prefix, err error) {
 	for _, s := range strings.Split(f.podCIDRs, ",") {
 		cidr, err := netip.ParsePrefix(strings.TrimSpace(s))
@@ -88,7 +89,7 @@ func (f *objectFlags) ranges() (all []netip.Prefix, err error) {
 	return all, nil
 }
 
-// namespace is that of what names none: of manifests the one that the flag names, whatever the kubeconfig does.
+// namespace returns the default namespace. For manifest files it comes from -n only, and the kubeconfig is ignored.
 func (f *objectFlags) namespace() (string, error) {
 	if !f.live() {
 		return cmp.Or(f.cluster.overrides.Context.Namespace, "default"), nil
@@ -100,7 +101,7 @@ func (f *objectFlags) namespace() (string, error) {
 	return namespace, err
 }
 
-// source is the files, or else the cluster's objects.
+// manifestSource returns the files to read or, without any, a snapshot of the cluster's objects.
 func (f *objectFlags) source(ctx context.Context, notes io.Writer, fallback []string) (manifest.Source, error) {
 	source := manifest.Source{Paths: f.files, Stdin: os.Stdin}
 	if f.live() {

@@ -14,17 +14,18 @@ import (
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
-// shortestTrial is the least time that leaves a person and the nodes some of it.
+// minTrialDuration is the smallest value of --confirm. It leaves time for the nodes to apply the policies and for the
+// user to respond.
 const shortestTrial = 20 * time.Second
 
-// applyFlags say what is applied, and who keeps it.
+// applyFlags are the flags of `kith policy apply`.
 type applyFlags struct {
 	objectFlags
 	confirm time.Duration
 	quiet   bool
 }
 
-// policyApplyCommand is `kith policy apply`.
+// policyApplyCommand returns the `kith policy apply` command.
 func (c console) policyApplyCommand(cluster *clusterFlags) *cobra.Command {
 	f := applyFlags{objectFlags: objectFlags{cluster: cluster, podCIDRs: usualPodCIDRs}}
 	cmd := &cobra.Command{

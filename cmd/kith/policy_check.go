@@ -14,7 +14,7 @@ type checkFlags struct {
 	reach.Pair
 }
 
-// policyCheckCommand is `kith policy check`.
+// policyCheckCommand returns the `kith policy check` command.
 func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 	f := checkFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{

@@ -18,7 +18,7 @@ type convertFlags struct {
 	partial bool
 }
 
-// policyConvertCommand is `kith policy convert`.
+// policyConvertCommand returns the `kith policy convert` command.
 func (c console) policyConvertCommand(cluster *clusterFlags) *cobra.Command {
 	f := convertFlags{source: manifest.Source{Stdin: c.in}}
 	cmd := &cobra.Command{

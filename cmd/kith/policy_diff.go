@@ -15,14 +15,14 @@ import (
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
-// diffFlags say what is compared, and what both versions share.
+// diffFlags are the flags of `kith policy diff`.
 type diffFlags struct {
 	objectFlags
 	live  bool
 	flows string
 }
 
-// policyDiffCommand is `kith policy diff`.
+// policyDiffCommand returns the `kith policy diff` command.
 func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 	f := diffFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
@@ -75,7 +75,8 @@ func (c console) diff(ctx context.Context, f *diffFlags, args []string) error {
 	return nil
 }
 
-// sharedSource returns what both versions contain: the files of -f and, with --live, the cluster's objects except its policies.
+// sharedSource returns the objects that both versions share: the files of -f and, with --live, the cluster's objects
+// except its policies.
 func (c console) sharedSource(ctx context.Context, f *diffFlags) (s manifest.Source, err error) {
 	s = manifest.Source{Paths: f.files, Stdin: c.in, Namespace: cmp.Or(f.cluster.overrides.Context.Namespace, "default")}
 	if err := checkNamespace(s.Namespace); err != nil {

@@ -14,7 +14,7 @@ func labObject(typeMeta, name, spec string) string {
 	return fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {namespace: lab, name: %s}, spec: {%s}}\n", version, kind, name, spec)
 }
 
-// writeLabFiles changes to a new directory with input as repositories contain it.
+// writeLabFiles changes to a temporary directory, and fills it with the kinds of files that real repositories contain.
 func writeLabFiles(t *testing.T) {
 	t.Helper()
 	workload := func(typeMeta, name, more string) string {
@@ -71,7 +71,8 @@ func writeLabFiles(t *testing.T) {
 	}
 }
 
-// TestRepositoryInputs: the policy commands give the right result, or state what they could not evaluate.
+// TestPolicyCommandsHandleRealisticInputs checks that the policy commands give the right result, or state what they
+// could not evaluate.
 func TestRepositoryInputs(t *testing.T) {
 	writeLabFiles(t)
 	t.Setenv("COLUMNS", "70")
@@ -130,7 +131,7 @@ func TestRepositoryInputs(t *testing.T) {
 	}
 }
 
-// TestDiffReadsPipes: standard input and process substitution give the same result as files.
+// TestDiffReadsPipes checks that standard input and process substitution give the same result as files.
 func TestDiffReadsPipes(t *testing.T) {
 	writeLabFiles(t)
 	pipe := func(name string) *os.File {

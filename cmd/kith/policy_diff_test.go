@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestPolicyDiff: what the command prints, says and returns.
+// TestPolicyDiffMatchesGolden checks the output and exit code of `kith policy diff`.
 func TestPolicyDiff(t *testing.T) {
 	dir, err := filepath.Abs("testdata/diff")
 	if err != nil {
@@ -45,7 +45,8 @@ func TestPolicyDiff(t *testing.T) {
 	}
 }
 
-// TestPolicyDiffOfRevisions: git's files are read as they were, from wherever the person is, and mistakes name them as the person does.
+// TestPolicyDiffReadsGitRevisions checks that REV:PATH reads files as of that revision from any working directory, and
+// that errors show the path as the user gave it.
 func TestPolicyDiffOfRevisions(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Fatal(err)
@@ -107,7 +108,7 @@ func TestPolicyDiffOfRevisions(t *testing.T) {
 	}
 }
 
-// seenBy is a file of connections from den/thief and from a pod that is gone to shop/api.
+// writeFlowsFile writes flow records between den/thief and shop/api, after those in more, and returns the file's path.
 func seenBy(t *testing.T, more ...flow.Record) string {
 	t.Helper()
 	record := func(end flow.End, verdict flow.Verdict, from, address string) flow.Record {
@@ -134,7 +135,8 @@ func seenBy(t *testing.T, more ...flow.Record) string {
 	return file
 }
 
-// TestDryRun: the cluster's objects, and connections in a file.
+// TestDryRunReportsAffectedConnections checks `kith policy dry-run` with a cluster's objects and a file of recorded
+// flows.
 func TestDryRun(t *testing.T) {
 	kubeconfig := shop(t)
 	file := filepath.Join(t.TempDir(), "policy.yaml")
@@ -178,7 +180,8 @@ func TestDryRun(t *testing.T) {
 	}
 }
 
-// TestDryRunNamesSilentNodes: while a node does not answer, nobody can tell.
+// TestDryRunIsInconclusiveWithUnresponsiveNode checks that a node that does not respond is named, and makes the result
+// unknown.
 func TestDryRunNamesSilentNodes(t *testing.T) {
 	list := func(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 	kubeconfig := apiServer(t, http.StatusNotFound, map[string]any{
@@ -198,7 +201,8 @@ func TestDryRunNamesSilentNodes(t *testing.T) {
 	}
 }
 
-// TestPolicyDiffLive: the pods are the cluster's, and its policies do not count. What both versions share may come by standard input.
+// TestPolicyDiffTakesPodsFromClusterOrStdin checks that --live uses the cluster's pods but not its policies, and that
+// shared objects can come from standard input.
 func TestPolicyDiffLive(t *testing.T) {
 	kubeconfig := shop(t)
 	t.Chdir("testdata/diff")

@@ -14,14 +14,14 @@ import (
 	"github.com/kithnet/kith/cmd/kith/manifest"
 )
 
-// dryRunFlags say what would be applied and deleted, and which connections count.
+// dryRunFlags are the flags of `kith policy dry-run`.
 type dryRunFlags struct {
 	objectFlags
 	seenFlags
 	deleted []string
 }
 
-// policyDryRunCommand is `kith policy dry-run`.
+// policyDryRunCommand returns the `kith policy dry-run` command.
 func (c console) policyDryRunCommand(cluster *clusterFlags) *cobra.Command {
 	f := dryRunFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
@@ -82,7 +82,7 @@ func (c console) dryRun(ctx context.Context, f *dryRunFlags) error {
 	return nil
 }
 
-// dryRunCode is the exit code: what is known to change counts before what nobody knows.
+// dryRunExitCode returns the exit code for a report. A known change takes precedence over an unknown result.
 func dryRunCode(r impact.Report) int {
 	switch {
 	case len(r.Denied)+len(r.Allowed) > 0:

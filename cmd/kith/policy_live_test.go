@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// TestPolicyOfACluster: without -f the cluster's own objects decide, and -n and -A choose pods as they do for kubectl.
+// TestPolicyCommandsReadClusterWithoutFiles checks that, without -f, the commands use the cluster's objects, and that
+// -n and -A select pods as in kubectl.
 func TestPolicyOfACluster(t *testing.T) {
 	kubeconfig := shop(t)
 	for _, tt := range []struct {

@@ -16,7 +16,7 @@ type matrixFlags struct {
 	reach.Query
 }
 
-// policyMatrixCommand is `kith policy matrix`.
+// policyMatrixCommand returns the `kith policy matrix` command.
 func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 	f := matrixFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{

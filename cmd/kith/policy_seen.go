@@ -8,7 +8,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/cluster"
 )
 
-// seenFlags say which connections count.
+// flowSourceFlags select the recorded flows that a policy command evaluates.
 type seenFlags struct{ cluster.FlowSource }
 
 func (f *seenFlags) add(cmd *cobra.Command) {
@@ -16,7 +16,7 @@ func (f *seenFlags) add(cmd *cobra.Command) {
 	cmd.Flags().DurationVar(&f.Since, "since", 0, "Only use connections newer than this `duration`, such as 24h")
 }
 
-// check refuses what no connection can match.
+// validate rejects a negative --since.
 func (f *seenFlags) check() error {
 	if f.Since < 0 {
 		return fmt.Errorf("--since %s: use a positive duration, such as 24h", f.Since)

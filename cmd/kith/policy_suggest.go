@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/least"
 )
 
-// policySuggestFlags say for whom policies are wanted, and of which connections they are made.
+// policySuggestFlags are the flags and arguments of `kith policy suggest`.
 type policySuggestFlags struct {
 	objectFlags
 	seenFlags
@@ -25,7 +25,7 @@ type policySuggestFlags struct {
 	addresses             bool
 }
 
-// policySuggestCommand is `kith policy suggest`.
+// policySuggestCommand returns the `kith policy suggest` command.
 func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	f := policySuggestFlags{objectFlags: objectFlags{cluster: cluster}}
 	cmd := &cobra.Command{
@@ -48,7 +48,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	}
 	f.objectFlags.add(cmd, "yaml", "json")
 	f.seenFlags.add(cmd)
-	cmd.Args = nil // what stands between the flags are workloads, not files
+	cmd.Args = nil // positional arguments are workloads here, not files
 	cmd.ValidArgsFunction = cluster.completeNamespaces
 	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Generate only ingress rules")
 	cmd.Flags().BoolVar(&f.egress, "egress", false, "Generate only egress rules")
@@ -57,7 +57,7 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 	return cmd
 }
 
-// take reads what the policies are for.
+// parseTargets parses the namespaces and workloads to generate policies for, and validates the flags.
 func (f *policySuggestFlags) take(args []string) error {
 	if namespace := f.cluster.overrides.Context.Namespace; len(args) == 0 && namespace != "" {
 		args = []string{namespace}
@@ -78,7 +78,7 @@ func (f *policySuggestFlags) take(args []string) error {
 	return f.check()
 }
 
-// directions are those that the flags name, and both without them.
+// directions returns the directions that --ingress and --egress select, or both if neither is set.
 func (f *policySuggestFlags) directions() (all []policy.Direction) {
 	if f.ingress || !f.egress {
 		all = append(all, policy.Ingress)
@@ -92,7 +92,7 @@ func (f *policySuggestFlags) directions() (all []policy.Direction) {
 func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) error {
 	notes := c.err
 	if f.live() {
-		notes = io.Discard // they are about manifests
+		notes = io.Discard // the notes apply only to manifest files
 	}
 	found, err := f.read(ctx, notes)
 	if err != nil {
@@ -115,7 +115,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 	return nil
 }
 
-// recordsFor returns the connections that count.
+// loadRecords returns the recorded flows, from the --flows file or from the agents.
 func (f *policySuggestFlags) recordsFor(ctx context.Context) ([]flow.Record, error) {
 	var k *cluster.Client
 	if f.File == "" {

@@ -13,7 +13,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// TestPolicySuggest: what a person reads, and what kubectl and this program read of it. docs/policy/suggest.md shows some of it.
+// TestPolicySuggestMatchesGoldenAndDocs checks the output of `kith policy suggest`, that the policies deny unrecorded
+// traffic, and that the example in docs/policy/suggest.md is current.
 func TestPolicySuggest(t *testing.T) {
 	dir, err := filepath.Abs("testdata/suggest")
 	if err != nil {
@@ -71,7 +72,8 @@ func TestPolicySuggestMistakes(t *testing.T) {
 	}
 }
 
-// TestPolicySuggestOfACluster: the cluster's objects count, and without the records of a node no policies were generated.
+// TestPolicySuggestNeedsRecordsOfAllNodes checks that the command reads the cluster's objects, and generates nothing if
+// a node's flow records are unavailable.
 func TestPolicySuggestOfACluster(t *testing.T) {
 	answers := lists(t)
 	answers["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestPolicy: what the commands print, say and return.
+// TestMatrixAndCheckMatchGolden checks the output and exit codes of `kith policy matrix` and `kith policy check`.
 func TestPolicy(t *testing.T) {
 	tests := []struct{ name, args string }{
 		{"matrix", "matrix -f shop.yaml"},
@@ -65,7 +65,8 @@ func TestPolicy(t *testing.T) {
 	}
 }
 
-// TestExpectWhatWasWritten: what -o list and -o json write is expected to the cell.
+// TestMatrixOutputRoundTripsThroughExpect checks that --expect accepts the output of -o list and -o json without
+// differences.
 func TestExpectWhatWasWritten(t *testing.T) {
 	for _, manifest := range []string{"testdata/offline/shop.yaml", "testdata/offline/dual.yaml"} {
 		for _, format := range []string{"list", "json"} {
@@ -88,7 +89,7 @@ func TestExpectWhatWasWritten(t *testing.T) {
 	}
 }
 
-// TestExamples: the examples mean what their table says.
+// TestExamplePoliciesMatchExpectedVerdicts checks the policies in examples/ against examples/expected.txt.
 func TestExamples(t *testing.T) {
 	code, stdout, stderr := run(t, "policy", "matrix", "-f", "../../examples/policies.yaml", "../../examples/pods.yaml", "--expect", "../../examples/expected.txt")
 	if code != exitReady {
@@ -147,12 +148,12 @@ func TestPolicyUsage(t *testing.T) {
 	}
 }
 
-// full is a disk without room.
+// fullDiskWriter fails every write with ENOSPC.
 type full struct{}
 
 func (full) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// TestFullDisk: what could not be written is no success.
+// TestWriteErrorFailsCommand checks that a command fails if it cannot write its output.
 func TestFullDisk(t *testing.T) {
 	for _, args := range []string{
 		"matrix -f testdata/offline/shop.yaml", "matrix -f testdata/offline/shop.yaml -o list", "matrix -f testdata/offline/shop.yaml -o json",

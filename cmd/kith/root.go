@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// root is the program with all its commands.
+// rootCommand returns the `kith` command with all its subcommands.
 func (c console) root() *cobra.Command {
 	f := newClusterFlags()
 	root := group(&cobra.Command{
@@ -48,11 +48,11 @@ func (c console) root() *cobra.Command {
 	return root
 }
 
-// group makes a command of others. Without one of them it ends with its help, and the code of a mistake.
+// commandGroup makes g the parent of commands. Without a subcommand, g prints its help and exits with exitUsage.
 func group(g *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	g.AddCommand(commands...)
 	g.SuggestionsMinimumDistance = 2
-	g.FParseErrWhitelist.UnknownFlags = true // of a command that does not exist: that is the mistake
+	g.FParseErrWhitelist.UnknownFlags = true // report the unknown subcommand, not its flags
 	g.Args = func(g *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return nil
@@ -72,7 +72,7 @@ func group(g *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	return g
 }
 
-// noArguments refuses what is neither a flag nor a flag's value.
+// noArguments rejects positional arguments.
 func noArguments(_ *cobra.Command, args []string) error {
 	if len(args) > 0 {
 		return fmt.Errorf("takes no arguments, got %q", args)
@@ -80,7 +80,7 @@ func noArguments(_ *cobra.Command, args []string) error {
 	return nil
 }
 
-// examples are lines of a command's help, each with the program's name before it.
+// examples formats example lines for a command's help, each prefixed with the program's name.
 func (c console) examples(lines ...string) string {
 	for i, line := range lines {
 		lines[i] = "  " + c.name + " " + line
@@ -88,13 +88,14 @@ func (c console) examples(lines ...string) string {
 	return strings.Join(lines, "\n")
 }
 
-// helpWidth is how many columns the list of flags takes.
+// helpWidth is the column at which the list of flags is wrapped.
 const helpWidth = 110
 
-// usage prints how a command is written.
+// printUsage prints a command's syntax, examples, subcommands and flags.
 func usage(cmd *cobra.Command) error {
 	var b strings.Builder
-	does := !cmd.HasAvailableSubCommands() || cmd.HasParent() && cmd.HasExample() // something itself
+	// the command does more than group subcommands
+	does := !cmd.HasAvailableSubCommands() || cmd.HasParent() && cmd.HasExample()
 	b.WriteString("Usage:\n")
 	if does {
 		fmt.Fprintf(&b, "  %s\n", cmd.UseLine())
@@ -123,7 +124,7 @@ func usage(cmd *cobra.Command) error {
 	return err
 }
 
-// flagError points to the help if a flag does not exist.
+// flagError adds a pointer to --help to the error for an unknown flag.
 func flagError(cmd *cobra.Command, err error) error {
 	if _, unknown := errors.AsType[*pflag.NotExistError](err); unknown {
 		return fmt.Errorf("%w: %s --help lists the flags", err, cmd.CommandPath())

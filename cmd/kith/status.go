@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 )
 
-// statusExit is how a command ends that has shown the status.
+// statusExitError returns nil if the cluster is healthy, and otherwise an error that exits with code 1.
 func statusExit(s status.Cluster) error {
 	if s.Healthy {
 		return nil
@@ -23,7 +23,7 @@ func statusExit(s status.Cluster) error {
 	return exit{code: exitNotReady}
 }
 
-// statusFlags choose what `kith status` asks, and how it shows that.
+// statusFlags are the flags of `kith status`.
 type statusFlags struct {
 	cluster *clusterFlags
 	node    nodeFlags
@@ -33,7 +33,7 @@ type statusFlags struct {
 	output  formatFlag
 }
 
-// statusCommand is `kith status`.
+// statusCommand returns the `kith status` command.
 func (c console) statusCommand(cluster *clusterFlags) *cobra.Command {
 	f := statusFlags{cluster: cluster}
 	cmd := &cobra.Command{
@@ -90,7 +90,7 @@ func (c console) status(ctx context.Context, f *statusFlags) error {
 	return c.show(f, status.New(nodes, time.Now()))
 }
 
-// detail keeps every pair in the outputs that are about pairs, and in those that programs read.
+// reportDetail selects full reports for --matrix and for JSON or YAML output, unless --summary is set.
 func (f *statusFlags) detail() cluster.Detail {
 	switch {
 	case f.summary:
@@ -101,7 +101,7 @@ func (f *statusFlags) detail() cluster.Detail {
 	return cluster.Automatic
 }
 
-// localStatus shows one node; for programs it is the agent's own report.
+// localStatus prints the status of this node. As JSON or YAML, it prints the agent's raw report.
 func (c console) localStatus(ctx context.Context, f *statusFlags) error {
 	report, err := f.node.report(ctx, f.cluster)
 	if err != nil {
@@ -120,7 +120,7 @@ func (c console) localStatus(ctx context.Context, f *statusFlags) error {
 	return exit{code: exitNotReady}
 }
 
-// report asks the agent of this node.
+// localReport fetches the status report of the agent on this node.
 func (f nodeFlags) report(ctx context.Context, kube *clusterFlags) (agentapi.Report, error) {
 	timeout, err := kube.timeout()
 	if err != nil {

@@ -18,7 +18,7 @@ type sysdumpFlags struct {
 	asked   bool
 }
 
-// sysdumpCommand is `kith sysdump`.
+// sysdumpCommand returns the `kith sysdump` command.
 func (c console) sysdumpCommand(cluster *clusterFlags) *cobra.Command {
 	f := sysdumpFlags{cluster: cluster}
 	cmd := &cobra.Command{
@@ -40,7 +40,7 @@ Items that cannot be collected are reported and skipped. The last line of output
 	f.node.add(cmd)
 	cmd.Flags().StringVarP(&f.file, "file", "f", "", "Output `file`, which must not exist (default kith-sysdump-TIME.tar.gz)")
 	cmd.Flags().BoolVar(&f.asked, "asked", false, "")
-	_ = cmd.Flags().MarkHidden("asked") // an error is that there is no such flag
+	_ = cmd.Flags().MarkHidden("asked") // fails only if the flag does not exist
 	return cmd
 }
 
@@ -73,7 +73,8 @@ func (c console) sysdump(ctx context.Context, f *sysdumpFlags) error {
 	return err
 }
 
-// answerInventory answers another kith, which runs this one in an agent's container.
+// printInventory prints the local agent's inventory as JSON. A remote CLI invokes it in the agent's container, with the
+// hidden flag --asked.
 func (c console) answerInventory(ctx context.Context, f *sysdumpFlags) error {
 	inventory, err := client.Inventory(ctx, f.node.socket)
 	if err != nil {

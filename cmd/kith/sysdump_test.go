@@ -21,10 +21,10 @@ import (
 	"github.com/kithnet/kith/policy/flow/stream"
 )
 
-// hush is in all that a person has not meant to show.
+// secretMarker is placed in every field that must not appear in an archive.
 const hush = "hunter2"
 
-// unpack returns the files of an archive, without its folder.
+// unpackArchive returns the contents of an archive's files by name, without the top-level directory.
 func unpack(t *testing.T, path string) map[string]string {
 	t.Helper()
 	file, err := os.Open(path)
@@ -54,7 +54,8 @@ func unpack(t *testing.T, path string) map[string]string {
 	}
 }
 
-// guarded is an object with secrets wherever people have them, and with more fields.
+// objectWithSecrets returns an API object with secrets in its annotations and managed fields, plus the given top-level
+// fields.
 func guarded(name string, fields map[string]any) map[string]any {
 	o := map[string]any{"metadata": map[string]any{
 		"name": name, "namespace": "shop", "labels": map[string]any{"app": name},
@@ -70,7 +71,8 @@ func listOf(version, kind string, items ...map[string]any) map[string]any {
 	return map[string]any{"apiVersion": version, "kind": kind + "List", "items": items}
 }
 
-// secretive is a cluster full of secrets, with one node that has no agent and one whose agent does not answer.
+// clusterWithSecrets returns the API responses of a cluster that is full of secrets. One node has no agent, and the
+// other's agent does not respond.
 func secretive() map[string]any {
 	env := []any{map[string]any{"name": "PASSWORD", "value": hush}}
 	containers := []any{map[string]any{"name": "c", "image": "x", "env": env, "command": []any{"run", "--token=" + hush},
@@ -102,8 +104,8 @@ func secretive() map[string]any {
 	}
 }
 
-// TestSysdumpTellsNoSecret: what a cluster has is in the archive, without what people did not mean to show; what cannot be had is
-// named there and on the terminal.
+// TestSysdumpOmitsSecrets checks that the archive has the cluster's state but no secrets, and that missing items are
+// listed in the archive and on the terminal.
 func TestSysdumpTellsNoSecret(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "out.tar.gz")
 	kubeconfig := apiServer(t, http.StatusForbidden, secretive())
@@ -149,7 +151,8 @@ func TestSysdumpTellsNoSecret(t *testing.T) {
 	}
 }
 
-// TestSysdumpOfARemovedContainer: a log that the kubelet no longer has is not missed; one that is refused is.
+// TestSysdumpIgnoresLogOfRemovedContainer checks that a previous log that the kubelet no longer has is not reported as
+// missing, whereas a forbidden one is.
 func TestSysdumpOfARemovedContainer(t *testing.T) {
 	answers := secretive()
 	delete(answers, "/api/v1/namespaces/kith-system/pods/kith-a/log")
@@ -162,7 +165,8 @@ func TestSysdumpOfARemovedContainer(t *testing.T) {
 	}
 }
 
-// TestSysdumpOfOneNode asks the agent alone, and writes nothing where there is nobody to ask.
+// TestSysdumpLocalCollectsFromAgentSocket checks that --local needs only the agent, and that no archive is left if
+// nothing can be collected.
 func TestSysdumpOfOneNode(t *testing.T) {
 	record := flow.Record{Time: time.Unix(1, 0), Node: "n1", Verdict: flow.Denied, Protocol: "TCP"}
 	flows := stream.Handler(func(_ context.Context, _ flow.Query, send func([]flow.Record) error) error {

@@ -23,7 +23,7 @@ type testFlags struct {
 	output   formatFlag
 }
 
-// testCommand is `kith test`.
+// testCommand returns the `kith test` command.
 func (c console) testCommand(cluster *clusterFlags) *cobra.Command {
 	f := testFlags{cluster: cluster}
 	cmd := &cobra.Command{

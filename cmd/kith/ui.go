@@ -13,7 +13,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/ui"
 )
 
-// uiCommand is `kith ui`.
+// uiCommand returns the `kith ui` command.
 func (c console) uiCommand(cluster *clusterFlags) *cobra.Command {
 	var port uint16
 	var backend uibackend.Backend
@@ -40,7 +40,7 @@ func (c console) ui(ctx context.Context, f *clusterFlags, port uint16, backend *
 		return err
 	}
 	if _, err := k.Agents(ctx); err != nil {
-		return err // before a browser asks
+		return err // fail now, instead of on the browser's first request
 	}
 	raw, err := f.config().RawConfig()
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// TestUI: the command prints the page's address, the page gets what the other commands would print, and Ctrl-C ends it.
+// TestUIServesCommandResultsUntilInterrupted checks that `kith ui` prints its URL, serves the same results as the other
+// commands, and exits on Ctrl-C.
 func TestUI(t *testing.T) {
 	answers := lists(t)
 	answers["/apis/apps/v1/namespaces/kith-system/daemonsets/kith"] = map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}}

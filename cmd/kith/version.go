@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/cmd/kith/internal/status"
 )
 
-// versionCommand is `kith version`.
+// versionCommand returns the `kith version` command.
 func (c console) versionCommand(f *clusterFlags) *cobra.Command {
 	var node nodeFlags
 	var output formatFlag
@@ -54,7 +54,7 @@ func agentVersions(ctx context.Context, f *clusterFlags, node nodeFlags) ([]stat
 	}
 	k, err := f.connect()
 	if err != nil && !f.named() {
-		return nil, nil // without a kubeconfig there is only the client version
+		return nil, nil // without a kubeconfig, show only the client version
 	}
 	if err != nil {
 		return nil, err

@@ -27,7 +27,8 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// TestRotateAsksTheAgent: what one kith answers another is the agent's own answer.
+// TestMeshRotatePrintsAgentResponse checks that `kith mesh rotate --local` prints the generation that the agent
+// returns.
 func TestRotateAsksTheAgent(t *testing.T) {
 	socket := agentSocket(t, func(w http.ResponseWriter, req *http.Request) {
 		if req.Method != http.MethodPost || req.URL.Path != agentapi.RotatePath {

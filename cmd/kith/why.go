@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// The exit codes of `kith why`, besides 0.
+// Non-zero exit codes of `kith why`: the connection is blocked, or the result is unknown.
 const (
 	exitStopped = 1
 	exitUnclear = 2
@@ -31,7 +31,7 @@ type whyFlags struct {
 	via     netip.AddrPort
 }
 
-// whyCommand is `kith why`.
+// whyCommand returns the `kith why` command.
 func (c console) whyCommand(cluster *clusterFlags) *cobra.Command {
 	f := whyFlags{cluster: cluster}
 	cmd := &cobra.Command{
@@ -78,7 +78,7 @@ func (c console) why(ctx context.Context, f *whyFlags, args []string) error {
 	namespace, _, err := f.cluster.config().Namespace()
 	if err != nil && !f.node.local {
 		if _, missing := f.cluster.connect(); missing != nil {
-			return missing // it names the files
+			return missing // this error lists the kubeconfig paths that were searched
 		}
 		return noCluster(err)
 	}
@@ -114,7 +114,7 @@ func (c console) why(ctx context.Context, f *whyFlags, args []string) error {
 	})
 }
 
-// localWhy asks the agent of this node what its kernel does with a flow between two addresses.
+// localWhy asks the agent on this node how its kernel handles a flow between two IP addresses.
 func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) error {
 	flow, ok := q.Flow()
 	if !ok {
@@ -144,7 +144,7 @@ func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) erro
 	return c.showWhy(f, report, report.Verdict(), func(w io.Writer) error { trace.PrintLocal(w, report); return nil })
 }
 
-// showWhy prints a result in the requested format, and returns the exit code for its verdict.
+// printWhyResult prints a result in the requested format, and returns an error with the exit code for its verdict.
 func (c console) showWhy(f *whyFlags, result any, v why.Verdict, text func(io.Writer) error) (err error) {
 	if f.output.Structured() {
 		err = f.output.Write(c.out, result)

@@ -21,7 +21,8 @@ import (
 	"github.com/kithnet/kith/policy/why"
 )
 
-// TestWhy: what a person reads, by what the agents answered. docs/operations/connectivity.md shows some of it.
+// TestWhyOutputMatchesGoldenAndDocs checks the text that `kith why` prints for various agent responses, and that the
+// examples in docs/operations/connectivity.md are current.
 func TestWhy(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	texts := map[string][]byte{}
@@ -74,7 +75,7 @@ func TestWhy(t *testing.T) {
 	for _, tt := range []struct {
 		name, args string
 		answers    []why.Answer
-		documented int // so many lines, the command's included
+		documented int // number of leading lines that the docs show, including the command
 	}{
 		{"passes", "deploy/web svc/api:80", []why.Answer{passes, listens}, whole},
 		{"denied", "den/thief shop/api-0:8080 --suggest", []why.Answer{passes, drops}, whole},
@@ -124,7 +125,8 @@ func TestWhy(t *testing.T) {
 	}
 }
 
-// completed adds to the answers what depends on the flow: the attached pods and the DNAT.
+// withFlowDetails adds the parts of the agents' responses that depend on the flow: the attached pods and the DNAT
+// check.
 func completed(w why.World, j why.Journey, answers []why.Answer) []why.Answer {
 	pods := map[netip.Addr]string{}
 	for _, p := range w.Pods {
@@ -147,7 +149,8 @@ func completed(w why.World, j why.Journey, answers []why.Answer) []why.Answer {
 	return answers
 }
 
-// TestWhyOfACluster: from the API server's answers to the exit code, where the agents do not answer.
+// TestWhyWithoutAgentsUsesAPIObjects checks the output and exit code of `kith why` when the API server responds but the
+// agents do not.
 func TestWhyOfACluster(t *testing.T) {
 	kubeconfig := apiServer(t, http.StatusNotFound, lists(t))
 	for _, tt := range []struct {
@@ -174,7 +177,8 @@ func TestWhyOfACluster(t *testing.T) {
 	}
 }
 
-// TestNobodyKeepsOthersFromAsking: whatever an API server takes from a tenant or a kubelet, the commands that read a cluster answer.
+// TestMalformedObjectsDoNotBreakCommands checks that the commands that read a cluster still work, whatever objects the
+// API server has accepted from a tenant or a kubelet.
 func TestNobodyKeepsOthersFromAsking(t *testing.T) {
 	const policiesPath = "/apis/networking.k8s.io/v1/networkpolicies"
 	var peers strings.Builder
@@ -215,7 +219,8 @@ func TestNobodyKeepsOthersFromAsking(t *testing.T) {
 	}
 }
 
-// TestWhyLocal: what the agent of this node answers about two addresses.
+// TestWhyLocalPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between two IP
+// addresses.
 func TestWhyLocal(t *testing.T) {
 	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
