@@ -26,20 +26,20 @@ func newClusterFlags() *clusterFlags {
 
 // add registers the flags on cmd and all its subcommands.
 func (f *clusterFlags) add(cmd *cobra.Command) {
-	flags, usual := cmd.PersistentFlags(), clientcmd.RecommendedConfigOverrideFlags("")
+	flags, recommended := cmd.PersistentFlags(), clientcmd.RecommendedConfigOverrideFlags("")
 	flags.StringVar(&f.rules.ExplicitPath, clientcmd.RecommendedConfigPathFlag, "", "The kubeconfig `file` to use, instead of $KUBECONFIG or ~/.kube/config")
-	usual.Timeout.Default = "10s"
-	usual.Timeout.Description = "Timeout for each request to the API server or an agent (0 for no limit)"
+	recommended.Timeout.Default = "10s"
+	recommended.Timeout.Description = "Timeout for each request to the API server or an agent (0 for no limit)"
 	clientcmd.BindOverrideFlags(&f.overrides, flags, clientcmd.ConfigOverrideFlags{
 		AuthOverrideFlags: clientcmd.AuthOverrideFlags{
-			Token: usual.AuthOverrideFlags.Token, Impersonate: usual.AuthOverrideFlags.Impersonate, ImpersonateGroups: usual.AuthOverrideFlags.ImpersonateGroups,
+			Token: recommended.AuthOverrideFlags.Token, Impersonate: recommended.AuthOverrideFlags.Impersonate, ImpersonateGroups: recommended.AuthOverrideFlags.ImpersonateGroups,
 		},
 		ContextOverrideFlags: clientcmd.ContextOverrideFlags{
-			ClusterName: usual.ContextOverrideFlags.ClusterName, AuthInfoName: usual.ContextOverrideFlags.AuthInfoName,
+			ClusterName: recommended.ContextOverrideFlags.ClusterName, AuthInfoName: recommended.ContextOverrideFlags.AuthInfoName,
 		},
-		CurrentContext: usual.CurrentContext, Timeout: usual.Timeout,
+		CurrentContext: recommended.CurrentContext, Timeout: recommended.Timeout,
 	})
-	f.completeNames(cmd)
+	f.completeKubeconfigNames(cmd)
 }
 
 // addNamespace registers -n on cmd and all its subcommands.
@@ -64,7 +64,7 @@ func (f *clusterFlags) timeout() (time.Duration, error) {
 }
 
 // hasKubeconfig reports whether --kubeconfig is set, or the default kubeconfig defines a cluster or fails to load.
-func (f *clusterFlags) named() bool {
+func (f *clusterFlags) hasKubeconfig() bool {
 	if f.rules.ExplicitPath != "" {
 		return true
 	}
@@ -85,8 +85,8 @@ func (f *nodeFlags) add(cmd *cobra.Command) {
 
 // onlyLocalAgent reports whether the agent's socket exists but no kubeconfig does. This is the case in the agent's
 // container, and on a node without a kubeconfig.
-func (f *nodeFlags) alone(cluster *clusterFlags) bool {
-	if cluster.named() {
+func (f *nodeFlags) onlyLocalAgent(cluster *clusterFlags) bool {
+	if cluster.hasKubeconfig() {
 		return false
 	}
 	_, err := os.Stat(f.socket)
@@ -96,18 +96,18 @@ func (f *nodeFlags) alone(cluster *clusterFlags) bool {
 // formatFlag is the value of the flag -o. The first of its allowed formats is the default.
 type formatFlag struct {
 	output.Format
-	known []string
+	allowed []string
 }
 
 func (f *formatFlag) add(cmd *cobra.Command, known ...string) {
-	f.Format, f.known = output.Format(known[0]), known
+	f.Format, f.allowed = output.Format(known[0]), known
 	cmd.Flags().VarP(f, "output", "o", "Output `format`: "+f.choices())
 	completeFlag(cmd, "output", cobra.FixedCompletions(known, cobra.ShellCompDirectiveNoFileComp))
 }
 
 func (f *formatFlag) choices() string {
-	last := len(f.known) - 1
-	return strings.Join(f.known[:last], ", ") + " or " + f.known[last]
+	last := len(f.allowed) - 1
+	return strings.Join(f.allowed[:last], ", ") + " or " + f.allowed[last]
 }
 
 func (f *formatFlag) String() string { return string(f.Format) }
@@ -117,7 +117,7 @@ func (f *formatFlag) Type() string { return "format" }
 
 // Set selects one of the allowed formats.
 func (f *formatFlag) Set(s string) error {
-	if !slices.Contains(f.known, s) {
+	if !slices.Contains(f.allowed, s) {
 		return fmt.Errorf("must be %s", f.choices())
 	}
 	f.Format = output.Format(s)
@@ -146,13 +146,13 @@ func (f *clusterFlags) connect() (*cluster.Client, error) {
 	config.UserAgent = "kith/" + clientVersion()
 	k, err := cluster.New(config, timeout)
 	if err != nil {
-		return nil, noCluster(err)
+		return nil, kubeconfigError(err)
 	}
 	return k, nil
 }
 
 // kubeconfigError wraps the error of an unusable kubeconfig with advice on selecting another one.
-func noCluster(err error) error {
+func kubeconfigError(err error) error {
 	return fmt.Errorf("read kubeconfig: %w: choose a cluster with --kubeconfig, --context or $KUBECONFIG", err)
 }
 
@@ -162,7 +162,7 @@ func (f *clusterFlags) configError(err error) error {
 		return fmt.Errorf("no cluster is configured in %s: set --kubeconfig FILE or $KUBECONFIG",
 			strings.Join(f.rules.Precedence, ", "))
 	}
-	return noCluster(err)
+	return kubeconfigError(err)
 }
 
 // addAlias gives a flag a second name.

@@ -15,20 +15,20 @@ import (
 
 // flowsFlags are the flags of `kith flows` and `kith flows top`.
 type flowsFlags struct {
-	cluster *clusterFlags
-	node    nodeFlags
-	nodes   []string
-	query   flow.Query
-	since   time.Duration
-	denied  bool
-	tests   bool
-	asked   string
-	output  formatFlag
-	totals  *flow.Totals // if non-nil, aggregates the records instead of printing them
+	cluster      *clusterFlags
+	node         nodeFlags
+	nodes        []string
+	query        flow.Query
+	since        time.Duration
+	denied       bool
+	includeTests bool
+	relayQuery   string
+	output       formatFlag
+	totals       *flow.Totals // if non-nil, aggregates the records instead of printing them
 }
 
 // defaultLastRecords is the number of records shown if no flag limits them.
-const usualLast = 100
+const defaultLastRecords = 100
 
 // flowsCommand returns the `kith flows` command.
 func (c console) flowsCommand(cluster *clusterFlags) *cobra.Command {
@@ -50,16 +50,16 @@ Names may contain the wildcard *.`,
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("last") {
-				f.query.Last = f.usualLast()
+				f.query.Last = f.defaultLast()
 			}
-			f.complete()
-			return c.flows(cmd.Context(), &f)
+			f.buildQuery()
+			return c.runFlows(cmd.Context(), &f)
 		},
 	}
 	flags, q := cmd.Flags(), &f.query
 	flags.BoolVar(&q.Follow, "follow", false, "Stream new records until interrupted; shows no earlier records without --last or --since")
-	flags.IntVar(&q.Last, "last", usualLast, "Maximum `number` of recent records to show (0 for no limit, the default with --since or -o json)")
-	flags.StringVar(&f.asked, "asked", "", "")
+	flags.IntVar(&q.Last, "last", defaultLastRecords, "Maximum `number` of recent records to show (0 for no limit, the default with --since or -o json)")
+	flags.StringVar(&f.relayQuery, "asked", "", "")
 	_ = flags.MarkHidden("asked") // fails only if the flag does not exist
 	f.addFilter(cmd)
 	f.output.add(cmd, "compact", "wide", "json")
@@ -84,13 +84,13 @@ func (f *flowsFlags) addFilter(cmd *cobra.Command) {
 	flags.StringVar(&q.Policy, "policy", "", "Filter by `policy`: NAME or NS/NAME")
 	flags.BoolVar(&q.Not, "not", false, "Invert the combined filter of --namespace, --pod, --workload, --from, --to, --port, --protocol and --policy")
 	flags.StringSliceVar(&f.nodes, "node", nil, "Query only this `node` (repeatable)")
-	addIncludeTests(cmd, &f.tests)
+	addIncludeTests(cmd, &f.includeTests)
 	f.node.add(cmd)
 	completeFlag(cmd, "verdict", cobra.FixedCompletions([]string{string(flow.Allowed), string(flow.Denied)}, cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "namespace", f.cluster.completeNamespaces)
 	completeFlag(cmd, "pod", f.cluster.completePods)
-	completeFlag(cmd, "node", func(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-		return f.cluster.completeNodes(cmd, nil, begun)
+	completeFlag(cmd, "node", func(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+		return f.cluster.completeNodes(cmd, nil, prefix)
 	})
 }
 
@@ -117,16 +117,16 @@ func (p *portNumber) Set(text string) error {
 }
 
 // defaultLast returns the record limit to use if --last is not set. Zero means no limit.
-func (f *flowsFlags) usualLast() int {
+func (f *flowsFlags) defaultLast() int {
 	// a silently truncated export would mislead its readers
 	if f.since > 0 || f.query.Follow || f.output.Format == "json" {
 		return 0
 	}
-	return usualLast
+	return defaultLastRecords
 }
 
 // buildQuery applies --since and --denied to the query.
-func (f *flowsFlags) complete() {
+func (f *flowsFlags) buildQuery() {
 	if f.since > 0 {
 		f.query.Since = time.Now().Add(-f.since)
 	}
@@ -136,7 +136,7 @@ func (f *flowsFlags) complete() {
 }
 
 // validate rejects flag values that no record can match.
-func (f *flowsFlags) check() error {
+func (f *flowsFlags) validate() error {
 	if v := f.query.Verdict; v != "" && v != flow.Allowed && v != flow.Denied {
 		return fmt.Errorf("--verdict %s: must be %s or %s", v, flow.Allowed, flow.Denied)
 	}
@@ -147,22 +147,22 @@ func (f *flowsFlags) check() error {
 	return err
 }
 
-func (c console) flows(ctx context.Context, f *flowsFlags) error {
-	if f.asked != "" {
-		return flows.Relay(ctx, f.node.socket, f.asked, c.in, c.out)
+func (c console) runFlows(ctx context.Context, f *flowsFlags) error {
+	if f.relayQuery != "" {
+		return flows.Relay(ctx, f.node.socket, f.relayQuery, c.in, c.out)
 	}
-	if err := f.check(); err != nil {
+	if err := f.validate(); err != nil {
 		return err
 	}
-	if !f.node.local && f.node.alone(f.cluster) {
+	if !f.node.local && f.node.onlyLocalAgent(f.cluster) {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the flows of this node only.\n")
 		f.node.local = true
 	}
-	v := flows.View{Query: f.query, Nodes: f.nodes, Format: f.output.Format, IncludeTests: f.tests, Totals: f.totals, Out: c.out, Err: c.err}
+	v := flows.View{Query: f.query, Nodes: f.nodes, Format: f.output.Format, IncludeTests: f.includeTests, Totals: f.totals, Out: c.out, Err: c.err}
 	if f.node.local {
 		err := v.Local(ctx, f.node.socket)
 		if err != nil && ctx.Err() == nil {
-			return exit{exitNotReady, err}
+			return exitError{exitNotReady, err}
 		}
 		return nil
 	}
@@ -172,7 +172,7 @@ func (c console) flows(ctx context.Context, f *flowsFlags) error {
 	}
 	complete, err := v.Cluster(ctx, k)
 	if err == nil && !complete {
-		return exit{code: exitNotReady}
+		return exitError{code: exitNotReady}
 	}
 	return err
 }

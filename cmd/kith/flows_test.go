@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy/flow/stream"
 )
 
-func deniedAt(second int, node string) flow.Record {
+func deniedRecord(second int, node string) flow.Record {
 	return flow.Record{
 		Time: time.Date(2026, 3, 4, 5, 6, second, 0, time.UTC), Node: node, End: flow.Ingress, Verdict: flow.Denied, Protocol: "TCP", Count: 1,
 		Source:      flow.Party{Address: netip.MustParseAddr("10.244.1.5"), Port: 4000, Who: &flow.Who{Namespace: "shop", Pod: "web"}},
@@ -27,7 +27,7 @@ func deniedAt(second int, node string) flow.Record {
 }
 
 // flowStreamHandler serves the records that match a query, as an agent does.
-func recorder(all ...flow.Record) http.HandlerFunc {
+func flowStreamHandler(all ...flow.Record) http.HandlerFunc {
 	return stream.Handler(func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
 		matches, err := q.Matcher()
 		if err != nil {
@@ -47,8 +47,8 @@ func recorder(all ...flow.Record) http.HandlerFunc {
 	}).ServeHTTP
 }
 
-func TestLocalFlows(t *testing.T) {
-	socket := agentSocket(t, recorder(deniedAt(7, "n1"), flow.Record{Time: deniedAt(8, "").Time, Node: "n1", Verdict: flow.Denied, Lost: 3, Cause: "c"}))
+func TestLocalFlowsAppliesFiltersAndValidatesFlags(t *testing.T) {
+	socket := agentSocket(t, flowStreamHandler(deniedRecord(7, "n1"), flow.Record{Time: deniedRecord(8, "").Time, Node: "n1", Verdict: flow.Denied, Lost: 3, Cause: "c"}))
 	for _, tt := range []struct {
 		args           string
 		code           int
@@ -70,25 +70,25 @@ func TestLocalFlows(t *testing.T) {
 		{"--local --since -5m", 2, "", "--since -5m0s: must be a positive duration such as 10m"},
 		{"--local -o table", 2, "", "must be compact, wide or json"},
 	} {
-		code, stdout, stderr := run(t, append([]string{"flows", "--socket", socket}, strings.Fields(tt.args)...)...)
+		code, stdout, stderr := runKith(t, append([]string{"flows", "--socket", socket}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(stdout, tt.stdout) || !strings.Contains(stderr, tt.stderr) {
 			t.Errorf("%s: code %d, want %d\nstdout:\n%s\nstderr:\n%s", tt.args, code, tt.code, stdout, stderr)
 		}
 	}
 	for args, want := range map[string]bool{"--port 5432": true, "--protocol 6": true, "--protocol udp": false, "--port 5433": false, "--port 5432 --not": false, "--since 1s": false, "--workload Deployment/web": false, "--verdict allowed": false, "--verdict denied": true} {
-		if _, stdout, _ := run(t, append([]string{"flows", "--local", "--socket", socket}, strings.Fields(args)...)...); strings.Contains(stdout, "→") != want {
+		if _, stdout, _ := runKith(t, append([]string{"flows", "--local", "--socket", socket}, strings.Fields(args)...)...); strings.Contains(stdout, "→") != want {
 			t.Errorf("%s shows %s", args, stdout)
 		}
 	}
-	if code, _, stderr := run(t, "flows", "--local", "--socket", "/nowhere"); code != exitNotReady || !strings.Contains(stderr, "cannot reach the agent") {
+	if code, _, stderr := runKith(t, "flows", "--local", "--socket", "/nowhere"); code != exitNotReady || !strings.Contains(stderr, "cannot reach the agent") {
 		t.Errorf("nobody there: code %d, %s", code, stderr)
 	}
 }
 
 // TestFollowExitsCleanlyOnInterruptOrDisconnect checks that --follow exits without an error on Ctrl-C, and that the
 // relay in the agent's container does so when the remote CLI disconnects.
-func TestFollowEnds(t *testing.T) {
-	socket := agentSocket(t, recorder(deniedAt(7, "n1")))
+func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
+	socket := agentSocket(t, flowStreamHandler(deniedRecord(7, "n1")))
 	ctx, cancel := context.WithCancel(t.Context())
 	in, end := io.Pipe()
 	for name, c := range map[string]struct {
@@ -121,22 +121,22 @@ func TestFollowEnds(t *testing.T) {
 
 // TestFlowsReportsUnresponsiveNodes checks that a node whose agent cannot be queried is named, and causes a non-zero
 // exit code.
-func TestFlowsNameSilentNodes(t *testing.T) {
-	kubeconfig := apiServer(t, http.StatusForbidden, map[string]any{
+func TestFlowsReportsUnresponsiveNodes(t *testing.T) {
+	kubeconfig := fakeAPIServer(t, http.StatusForbidden, map[string]any{
 		"/apis/apps/v1/namespaces/kith-system/daemonsets/kith": map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}},
-		"/api/v1/namespaces/kith-system/pods":                  corev1.PodList{Items: []corev1.Pod{pod("kith-a", "n1", 1, running)}},
+		"/api/v1/namespaces/kith-system/pods":                  corev1.PodList{Items: []corev1.Pod{agentPod("kith-a", "n1", 1, runningState)}},
 		"/api/v1/nodes":                                        corev1.NodeList{Items: []corev1.Node{*apiNode("n1"), *apiNode("n3")}},
 	})
-	code, _, stderr := run(t, "flows", "--kubeconfig", kubeconfig)
+	code, _, stderr := runKith(t, "flows", "--kubeconfig", kubeconfig)
 	for _, want := range []string{"n1 is not responding: exec in pod kith-a: ", "n3 is not responding: there is no pod of DaemonSet kith-system/kith on this node"} {
 		if code != exitNotReady || !strings.Contains(stderr, want) {
 			t.Errorf("code %d, lacks %q:\n%s", code, want, stderr)
 		}
 	}
-	if _, _, stderr := run(t, "flows", "--node", "n[3", "--kubeconfig", kubeconfig); !strings.Contains(stderr, "there is no node n[3 with an agent") {
+	if _, _, stderr := runKith(t, "flows", "--node", "n[3", "--kubeconfig", kubeconfig); !strings.Contains(stderr, "there is no node n[3 with an agent") {
 		t.Error(stderr)
 	}
-	if _, _, stderr := run(t, "flows", "--node", "*3", "--node", "n3", "--kubeconfig", kubeconfig); strings.Contains(stderr, "n1") || strings.Count(stderr, "n3") != 1 {
+	if _, _, stderr := runKith(t, "flows", "--node", "*3", "--node", "n3", "--kubeconfig", kubeconfig); strings.Contains(stderr, "n1") || strings.Count(stderr, "n3") != 1 {
 		t.Errorf("one node: %s", stderr)
 	}
 }
@@ -149,30 +149,30 @@ func apiNode(name string) *corev1.Node {
 
 // TestFlowsTopSortsByCountAndGroupsWorkloads checks that the most frequent denials come first, and that the pods of a
 // workload share a row.
-func TestFlowsTop(t *testing.T) {
+func TestFlowsTopSortsByCountAndGroupsWorkloads(t *testing.T) {
 	var all []flow.Record
 	for i, pod := range []string{"web-1", "web-2", "web-3"} {
-		r := deniedAt(i, "n1")
+		r := deniedRecord(i, "n1")
 		r.Source.Who = &flow.Who{Namespace: "shop", Pod: pod, Workload: "Deployment/web"}
 		all = append(all, r)
 	}
-	often, allowed := deniedAt(9, "n1"), deniedAt(9, "n1")
+	often, allowed := deniedRecord(9, "n1"), deniedRecord(9, "n1")
 	often.Count, often.Source, often.Why = 7, flow.Party{Address: netip.MustParseAddr("fd00::1")}, &flow.Why{Policy: "no-db"}
 	allowed.Verdict, allowed.Count = flow.Allowed, 100
-	socket := agentSocket(t, recorder(append(all, often, allowed, flow.Record{Time: often.Time, Node: "n1", Lost: 3})...))
+	socket := agentSocket(t, flowStreamHandler(append(all, often, allowed, flow.Record{Time: often.Time, Node: "n1", Lost: 3})...))
 	for args, want := range map[string]string{
 		"":                     `7 \[fd00::1\] data/db-0:5432 TCP \w+ \d+ \S+ denied at ingress by no-db 3 shop/Deployment/web data/db-0:5432 TCP \w+ \d+ \S+ denied at ingress: no rule of data/default-deny allows it`,
 		"--most 1":             `7 \S+ data/db-0:5432 TCP \w+ \d+ \S+ denied at ingress by no-db`,
 		"--verdict allowed":    `100 shop/web data/db-0:5432 TCP \w+ \d+ \S+ allowed at ingress: .*`,
 		"--not --policy no-db": `3 shop/Deployment/web .*`,
 	} {
-		code, stdout, stderr := run(t, append([]string{"flows", "top", "--local", "--socket", socket}, strings.Fields(args)...)...)
+		code, stdout, stderr := runKith(t, append([]string{"flows", "top", "--local", "--socket", socket}, strings.Fields(args)...)...)
 		got := strings.Join(strings.Fields(stdout), " ")
 		if !regexp.MustCompile(`^COUNT FROM TO PROTOCOL LAST DECISION `+want+`$`).MatchString(got) || code != 0 || !strings.Contains(stderr, "3 records are missing") {
 			t.Errorf("%s: code %d\n%s%s", args, code, stdout, stderr)
 		}
 	}
-	if _, stdout, _ := run(t, "flows", "top", "--local", "--socket", socket, "-o", "json", "--policy", "nothing"); stdout != "[]\n" {
+	if _, stdout, _ := runKith(t, "flows", "top", "--local", "--socket", socket, "-o", "json", "--policy", "nothing"); stdout != "[]\n" {
 		t.Errorf("nothing in JSON: %q", stdout)
 	}
 }

@@ -10,11 +10,11 @@ import (
 )
 
 // defaultTopRows is the default number of rows that `kith flows top` shows.
-const usualTop = 20
+const defaultTopRows = 20
 
 // topCommand returns the `kith flows top` command.
 func (c console) topCommand(cluster *clusterFlags) *cobra.Command {
-	f, most := flowsFlags{cluster: cluster, totals: &flow.Totals{}}, 0
+	f, limit := flowsFlags{cluster: cluster, totals: &flow.Totals{}}, 0
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show the most frequently denied connections",
@@ -27,17 +27,17 @@ policy. By default, only denied flows are counted. The exit code is 1 if an agen
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if f.complete(); !f.query.Audit {
+			if f.buildQuery(); !f.query.Audit {
 				f.query.Verdict = cmp.Or(f.query.Verdict, flow.Denied)
 			}
-			err := c.flows(cmd.Context(), &f)
-			if printed := flows.PrintTop(c.out, c.err, f.totals, most, f.output.Format); printed != nil {
-				return printed
+			err := c.runFlows(cmd.Context(), &f)
+			if printErr := flows.PrintTop(c.out, c.err, f.totals, limit, f.output.Format); printErr != nil {
+				return printErr
 			}
 			return err
 		},
 	}
-	cmd.Flags().IntVar(&most, "limit", usualTop, "Maximum `number` of rows to show (0 for no limit)")
+	cmd.Flags().IntVar(&limit, "limit", defaultTopRows, "Maximum `number` of rows to show (0 for no limit)")
 	addAlias(cmd, "most", "limit")
 	f.addFilter(cmd)
 	f.output.add(cmd, "table", "json")

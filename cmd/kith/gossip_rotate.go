@@ -22,12 +22,12 @@ encrypts with it. If the command is interrupted, run it again to resume.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			k, err := f.connect()
 			if err != nil {
-				return exit{exitNotReady, err}
+				return exitError{exitNotReady, err}
 			}
 			ctx, cancel := cluster.WithTimeout(cmd.Context(), limit)
 			defer cancel()
 			if err := keys.RotateGossip(ctx, k, c.out); err != nil {
-				return exit{exitNotReady, err}
+				return exitError{exitNotReady, err}
 			}
 			return nil
 		},

@@ -47,7 +47,7 @@ func (f *setupFlags) addYes(cmd *cobra.Command) {
 
 // clusterSetup holds a cluster's installer, its current installation of Kith, and the settings that result from
 // applying the flags.
-type setup struct {
+type clusterSetup struct {
 	install.Installer
 	current install.Current
 	wanted  install.Settings
@@ -57,7 +57,7 @@ type setup struct {
 // it fully.
 var imageReference = regexp.MustCompile(`^[a-zA-Z0-9\[][\w.:/@\[\]-]*$`)
 
-func (c console) open(ctx context.Context, f *setupFlags) (s setup, err error) {
+func (c console) loadSetup(ctx context.Context, f *setupFlags) (s clusterSetup, err error) {
 	if f.timeout <= 0 {
 		return s, fmt.Errorf("--timeout %s: must be a positive duration such as 5m", f.timeout)
 	}
@@ -103,17 +103,17 @@ func (c console) confirm(ctx context.Context, f *setupFlags) error {
 		return nil
 	}
 	fmt.Fprint(c.out, "Continue? [y/N] ")
-	answers := make(chan string, 1)
+	responses := make(chan string, 1)
 	go func() {
 		line := ""
 		if c.in != nil {
 			line, _ = bufio.NewReader(c.in).ReadString('\n') // end of input counts as no
 		}
-		answers <- strings.ToLower(strings.TrimSpace(line))
+		responses <- strings.ToLower(strings.TrimSpace(line))
 	}()
 	select {
 	case <-ctx.Done():
-	case answer := <-answers:
+	case answer := <-responses:
 		if answer == "y" || answer == "yes" {
 			return nil
 		}
@@ -123,14 +123,14 @@ func (c console) confirm(ctx context.Context, f *setupFlags) error {
 }
 
 // asExitFailure makes err exit with code 1 instead of the usage code. It returns nil if err is nil.
-func failed(err error) error {
+func asExitFailure(err error) error {
 	if err == nil {
 		return nil
 	}
-	return exit{exitNotReady, err}
+	return exitError{exitNotReady, err}
 }
 
-func (s setup) preflight(ctx context.Context) (preflight.Report, error) {
+func (s clusterSetup) preflight(ctx context.Context) (preflight.Report, error) {
 	return preflight.Run(ctx, s.Client, preflight.Options{Image: s.wanted.Image, Config: s.wanted.Config, Timeout: s.Wait})
 }
 
@@ -149,7 +149,7 @@ The exit code is 0 if there are at most warnings, 1 if there is an error, and 2 
 		Example: c.examples("preflight --image registry.example.com/kith:TAG", "preflight --config kith.yaml -o json"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := c.open(cmd.Context(), &f)
+			s, err := c.loadSetup(cmd.Context(), &f)
 			if err != nil {
 				return err
 			}
@@ -161,7 +161,7 @@ The exit code is 0 if there are at most warnings, 1 if there is an error, and 2 
 				report.Print(c.out)
 			}
 			if err == nil && !report.Passed {
-				return exit{code: exitNotReady}
+				return exitError{code: exitNotReady}
 			}
 			return err
 		},
@@ -193,7 +193,7 @@ The exit code is 1 if the preflight reports an error or the agents do not become
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := c.open(cmd.Context(), &f.setupFlags)
+			s, err := c.loadSetup(cmd.Context(), &f.setupFlags)
 			if err != nil {
 				return err
 			}
@@ -201,7 +201,7 @@ The exit code is 1 if the preflight reports an error or the agents do not become
 			if release := releaseImage(); f.image == "" && release != "" && install.Repository(release) == install.Repository(s.wanted.Image.Name) {
 				s.wanted.Image.Name = release
 			}
-			return failed(s.install(cmd.Context(), f))
+			return asExitFailure(s.install(cmd.Context(), f))
 		},
 	}
 	f.addSettings(cmd)
@@ -211,7 +211,7 @@ The exit code is 1 if the preflight reports an error or the agents do not become
 	return cmd
 }
 
-func (s setup) install(ctx context.Context, f installFlags) error {
+func (s clusterSetup) install(ctx context.Context, f installFlags) error {
 	if err := s.current.Unmanaged("use helm upgrade"); err != nil {
 		return err
 	}
@@ -258,24 +258,24 @@ helm uninstall, pass the image and the configuration that they used.`,
 		Example: c.examples("uninstall", "uninstall --cleanup --yes"),
 		Args:    noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			s, err := c.open(cmd.Context(), &f)
+			s, err := c.loadSetup(cmd.Context(), &f)
 			if err != nil {
 				return err
 			}
-			warning, remove := keepWarning, s.Uninstall
+			warning, remove := uninstallWarning, s.Uninstall
 			if cleanup {
 				warning, remove = cleanupWarning, func(ctx context.Context) error { return s.Purge(ctx, s.wanted) }
 			} else if !s.current.Installed {
 				warning = "Kith has no agents in this cluster. This deletes any other objects that are left of its manifests."
 			}
 			if err := s.canUninstall(); err != nil {
-				return failed(err)
+				return asExitFailure(err)
 			}
 			s.Printf("%s", warning)
 			if err := c.confirm(cmd.Context(), &f); err != nil {
-				return failed(err)
+				return asExitFailure(err)
 			}
-			return failed(remove(cmd.Context()))
+			return asExitFailure(remove(cmd.Context()))
 		},
 	}
 	cmd.Flags().BoolVar(&cleanup, "cleanup", false, "Also remove everything that Kith left on the nodes and Node objects")
@@ -286,13 +286,13 @@ helm uninstall, pass the image and the configuration that they used.`,
 }
 
 const (
-	keepWarning = "This deletes Kith's agents. New pods cannot start, policy changes have no effect, and nodes that use wireguard-go\n" +
+	uninstallWarning = "This deletes Kith's agents. New pods cannot start, policy changes have no effect, and nodes that use wireguard-go\n" +
 		"lose their tunnels. Each node enforces its last rules until it reboots."
 	cleanupWarning = "This deletes Kith's agents, and its interfaces, routes, firewall rules and keys on every node.\n" +
 		"POLICY ENFORCEMENT ENDS, and all pods that use Kith lose their network until another CNI plugin recreates them."
 )
 
-func (s setup) canUninstall() error {
+func (s clusterSetup) canUninstall() error {
 	if s.current.Migrating {
 		return errors.New("a migration is in progress: run kith migrate rollback, or kith migrate finish first")
 	}

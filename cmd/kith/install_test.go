@@ -21,13 +21,13 @@ func TestSetupRejectsBadInput(t *testing.T) {
 		"migrate rolback":                             "takes no arguments",
 		"migrate finish":                              "no cluster is configured",
 	} {
-		if code, _, stderr := run(t, strings.Fields(args)...); code != exitUsage || !strings.Contains(stderr, want) {
+		if code, _, stderr := runKith(t, strings.Fields(args)...); code != exitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%s: code %d, want %q in: %s", args, code, want, stderr)
 		}
 	}
 }
 
-func TestConfirm(t *testing.T) {
+func TestConfirmAcceptsOnlyYes(t *testing.T) {
 	for answer, want := range map[string]bool{"y\n": true, "Yes\r\n": true, "\n": false, "": false, "yesterday\n": false} {
 		c := console{out: io.Discard, in: strings.NewReader(answer)}
 		if err := c.confirm(t.Context(), &setupFlags{}); (err == nil) != want {

@@ -22,7 +22,7 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func report(node string) agentapi.Report {
+func healthyReport(node string) agentapi.Report {
 	return agentapi.Report{Node: node, Version: "v1.2.3", Ready: true,
 		Device:     agentapi.Device{Name: "kith0", Kind: "kernel", MTU: 1440, Port: 51820, PublicKey: "k="},
 		Members:    []agentapi.Member{{Node: node, Address: netip.MustParseAddr("192.0.2.1"), State: agentapi.Alive}},
@@ -31,13 +31,13 @@ func report(node string) agentapi.Report {
 		Apply: agentapi.Apply{Duration: 1234567, Writes: 10, Transactions: 2}}
 }
 
-func golden(t *testing.T, path string, got []byte) {
+func checkGolden(t *testing.T, path string, got []byte) {
 	t.Helper()
 	kithtest.Golden(t, path, string(got))
 }
 
 // runKith runs the CLI with args and returns its exit code and output. It uses no kubeconfig unless args name one.
-func run(t *testing.T, args ...string) (code int, stdout, stderr string) {
+func runKith(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	t.Setenv("KUBECONFIG", filepath.Join(t.TempDir(), "absent"))
 	t.Setenv("HOME", t.TempDir())
@@ -65,7 +65,7 @@ func agentSocket(t *testing.T, h http.HandlerFunc) string {
 	return socket
 }
 
-func serve(r agentapi.Report) http.HandlerFunc {
+func statusHandler(r agentapi.Report) http.HandlerFunc {
 	return func(w http.ResponseWriter, req *http.Request) {
 		if req.Method != http.MethodGet || req.URL.Path != agentapi.StatusPath {
 			http.Error(w, "no", http.StatusNotFound)
@@ -75,15 +75,15 @@ func serve(r agentapi.Report) http.HandlerFunc {
 	}
 }
 
-func TestLocal(t *testing.T) {
-	unready := report("n2")
+func TestLocalStatusOutputAndExitCodes(t *testing.T) {
+	unready := healthyReport("n2")
 	unready.Ready, unready.Reasons = false, []string{"waits for policies"}
-	ready, waiting := agentSocket(t, serve(report("n1"))), agentSocket(t, serve(unready))
-	conflict := report("n3")
+	ready, waiting := agentSocket(t, statusHandler(healthyReport("n1"))), agentSocket(t, statusHandler(unready))
+	conflict := healthyReport("n3")
 	conflict.Diagnostics = []agentapi.Problem{{Code: agentapi.CodeRouteConflict, Severity: agentapi.SeverityError, Detail: "a route"}}
-	faulty := agentSocket(t, serve(conflict))
+	faulty := agentSocket(t, statusHandler(conflict))
 	broken := agentSocket(t, func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "oh\nno", http.StatusTeapot) })
-	silent := agentSocket(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
+	hanging := agentSocket(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 	tests := []struct {
 		name           string
 		args           string
@@ -92,7 +92,7 @@ func TestLocal(t *testing.T) {
 	}{
 		{"dead", "--local --socket /nowhere", 1, "", "request to the agent on this node failed: "},
 		{"broken", "--local --socket " + broken, 1, "", "418 I'm a teapot: oh\n"},
-		{"silent", "--local --request-timeout 50ms --socket " + silent, 1, "", "deadline exceeded"},
+		{"silent", "--local --request-timeout 50ms --socket " + hanging, 1, "", "deadline exceeded"},
 		{"table", "--local --socket " + ready, 0, "kith0 (kernel)", ""},
 		{"table of a node not ready", "--local --socket " + waiting, 1, "not ready: waits for policies\n  Seen on: n2", ""},
 		{"ready with an error", "--local --socket " + faulty, 1, "error RouteConflict: a route", ""},
@@ -106,7 +106,7 @@ func TestLocal(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			code, stdout, stderr := run(t, append([]string{"status"}, strings.Fields(tt.args)...)...)
+			code, stdout, stderr := runKith(t, append([]string{"status"}, strings.Fields(tt.args)...)...)
 			if code != tt.code || !strings.Contains(stdout, tt.stdout) || !strings.Contains(stderr, tt.stderr) {
 				t.Errorf("code %d, want %d\nstdout:\n%s\nstderr:\n%s", code, tt.code, stdout, stderr)
 			}
@@ -117,7 +117,7 @@ func TestLocal(t *testing.T) {
 	}
 }
 
-func TestUsage(t *testing.T) {
+func TestUsageErrorsExplainTheProblem(t *testing.T) {
 	tests := []struct {
 		args, stderr string
 		code         int
@@ -144,7 +144,7 @@ func TestUsage(t *testing.T) {
 		{"completion ksh", "expected bash, zsh, fish, powershell or kubectl", 2},
 	}
 	for _, tt := range tests {
-		code, _, stderr := run(t, strings.Fields(tt.args)...)
+		code, _, stderr := runKith(t, strings.Fields(tt.args)...)
 		if code != tt.code || !strings.Contains(stderr, tt.stderr) {
 			t.Errorf("kith %s: code %d, want %d, stderr:\n%s\nlacks %q", tt.args, code, tt.code, stderr, tt.stderr)
 		}
@@ -156,7 +156,7 @@ func TestUsage(t *testing.T) {
 	}
 }
 
-func pod(name, node string, created int64, state corev1.ContainerState) corev1.Pod {
+func agentPod(name, node string, created int64, state corev1.ContainerState) corev1.Pod {
 	p := corev1.Pod{}
 	p.Name, p.Spec.NodeName, p.CreationTimestamp = name, node, metav1.Unix(created, 0)
 	p.Status.Phase = corev1.PodRunning
@@ -164,55 +164,55 @@ func pod(name, node string, created int64, state corev1.ContainerState) corev1.P
 	return p
 }
 
-var running = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
+var runningState = corev1.ContainerState{Running: &corev1.ContainerStateRunning{}}
 
 // TestStatusExplainsUnresponsiveNodes checks the output of `kith status` for nodes that do not respond, each for a
 // different reason.
-func TestCluster(t *testing.T) {
+func TestStatusExplainsUnresponsiveNodes(t *testing.T) {
 	waiting := corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: "CrashLoopBackOff"}}
-	answers := map[string]any{
+	responses := map[string]any{
 		"/apis/apps/v1/namespaces/kith-system/daemonsets/kith": map[string]any{"spec": map[string]any{
 			"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}},
 		"/api/v1/namespaces/kith-system/pods": corev1.PodList{Items: []corev1.Pod{
-			pod("kith-a", "n1", 1, running), pod("kith-b", "n2", 1, waiting)}},
+			agentPod("kith-a", "n1", 1, runningState), agentPod("kith-b", "n2", 1, waiting)}},
 		"/api/v1/nodes": corev1.NodeList{Items: []corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "n3"}}}},
 	}
-	kubeconfig := apiServer(t, http.StatusForbidden, answers)
-	code, stdout, stderr := run(t, "status", "--kubeconfig", kubeconfig)
+	kubeconfig := fakeAPIServer(t, http.StatusForbidden, responses)
+	code, stdout, stderr := runKith(t, "status", "--kubeconfig", kubeconfig)
 	for _, want := range []string{"n1 is not responding: exec in pod kith-a: ", "n2 is not responding: pod kith-b: container agent is waiting: CrashLoopBackOff",
 		"n3 is not responding: there is no pod of DaemonSet kith-system/kith on this node"} {
 		if code != exitNotReady || !strings.Contains(stdout, want) {
 			t.Errorf("code %d, lacks %q:\n%s%s", code, want, stdout, stderr)
 		}
 	}
-	if _, stdout, _ := run(t, "status", "--node", "n2", "--kubeconfig", kubeconfig); !strings.Contains(stdout, "n2 is not") || strings.Contains(stdout, "n1") {
+	if _, stdout, _ := runKith(t, "status", "--node", "n2", "--kubeconfig", kubeconfig); !strings.Contains(stdout, "n2 is not") || strings.Contains(stdout, "n1") {
 		t.Errorf("with --node n2:\n%s", stdout)
 	}
-	if code, _, stderr := run(t, "status", "--node", "n9", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "node n9 does not exist") {
+	if code, _, stderr := runKith(t, "status", "--node", "n9", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "node n9 does not exist") {
 		t.Errorf("with an unknown node: code %d, %s", code, stderr)
 	}
-	delete(answers, "/api/v1/nodes")
-	if _, _, stderr := run(t, "status", "--kubeconfig", kubeconfig); !strings.Contains(stderr, "missing RBAC permission: list nodes") {
+	delete(responses, "/api/v1/nodes")
+	if _, _, stderr := runKith(t, "status", "--kubeconfig", kubeconfig); !strings.Contains(stderr, "missing RBAC permission: list nodes") {
 		t.Errorf("without permission to list nodes: %s", stderr)
 	}
-	clear(answers)
-	if code, _, stderr := run(t, "status", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "missing RBAC permission: get daemonsets.apps in namespace kith-system") {
+	clear(responses)
+	if code, _, stderr := runKith(t, "status", "--kubeconfig", kubeconfig); code != exitUsage || !strings.Contains(stderr, "missing RBAC permission: get daemonsets.apps in namespace kith-system") {
 		t.Errorf("without Kith: code %d, %s", code, stderr)
 	}
 }
 
 // fakeAPIServer starts an API server that returns responses[path] as JSON, and the status code otherwise for any other
 // path. It returns the path of a kubeconfig for it.
-func apiServer(t *testing.T, otherwise int, answers map[string]any) string {
+func fakeAPIServer(t *testing.T, otherwise int, responses map[string]any) string {
 	t.Helper()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		answer, ok := answers[r.URL.Path]
+		response, ok := responses[r.URL.Path]
 		if !ok {
 			http.Error(w, "not here", otherwise)
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(answer)
+		_ = json.NewEncoder(w).Encode(response)
 	}))
 	t.Cleanup(server.Close)
 	kubeconfig := filepath.Join(t.TempDir(), "config")
@@ -226,16 +226,16 @@ func apiServer(t *testing.T, otherwise int, answers map[string]any) string {
 
 // TestAgentsAreFoundInAnotherNamespace checks that the agents are found in their DaemonSet's namespace, and that two
 // installations are rejected.
-func TestAgentsInAnotherNamespace(t *testing.T) {
+func TestAgentsAreFoundInAnotherNamespace(t *testing.T) {
 	set := func(namespace string) appsv1.DaemonSet {
 		return appsv1.DaemonSet{ObjectMeta: metav1.ObjectMeta{Namespace: namespace, Name: "kith"},
 			Spec: appsv1.DaemonSetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "kith"}}}}
 	}
-	answers := map[string]any{
+	responses := map[string]any{
 		"/api/v1/namespaces/network/pods": corev1.PodList{},
 		"/api/v1/nodes":                   corev1.NodeList{Items: []corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "n3"}}}},
 	}
-	kubeconfig := apiServer(t, http.StatusNotFound, answers)
+	kubeconfig := fakeAPIServer(t, http.StatusNotFound, responses)
 	for _, step := range []struct {
 		sets []appsv1.DaemonSet
 		want string
@@ -244,15 +244,15 @@ func TestAgentsInAnotherNamespace(t *testing.T) {
 		{[]appsv1.DaemonSet{set("network"), set("other")}, "in the namespaces network and other: remove one"},
 		{nil, "Kith is not installed in this cluster"},
 	} {
-		answers["/apis/apps/v1/daemonsets"] = appsv1.DaemonSetList{Items: step.sets}
-		if code, stdout, stderr := run(t, "status", "--kubeconfig", kubeconfig); code == 0 || !strings.Contains(stdout+stderr, step.want) {
+		responses["/apis/apps/v1/daemonsets"] = appsv1.DaemonSetList{Items: step.sets}
+		if code, stdout, stderr := runKith(t, "status", "--kubeconfig", kubeconfig); code == 0 || !strings.Contains(stdout+stderr, step.want) {
 			t.Errorf("code %d, lacks %q:\n%s%s", code, step.want, stdout, stderr)
 		}
 	}
 }
 
-func TestNoKubeconfigSaysWhichAreMissing(t *testing.T) {
-	code, _, stderr := run(t, "status")
+func TestMissingKubeconfigErrorListsSearchedPaths(t *testing.T) {
+	code, _, stderr := runKith(t, "status")
 	if code != exitUsage || !strings.Contains(stderr, "/absent: set --kubeconfig FILE or $KUBECONFIG") {
 		t.Errorf("code %d\n%s", code, stderr)
 	}
@@ -260,7 +260,7 @@ func TestNoKubeconfigSaysWhichAreMissing(t *testing.T) {
 
 // shopCluster starts a fake API server with two namespaces, a pod in each, and a default-deny policy in the namespace
 // shop.
-func shop(t *testing.T) (kubeconfig string) {
+func shopCluster(t *testing.T) (kubeconfig string) {
 	t.Helper()
 	space := func(name string) corev1.Namespace { return corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name}} }
 	in := func(namespace, name, address string) corev1.Pod {
@@ -268,7 +268,7 @@ func shop(t *testing.T) (kubeconfig string) {
 	}
 	list := func(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
 	pods := []corev1.Pod{in("den", "thief", "10.244.1.2"), in("shop", "api", "10.244.1.3")}
-	return apiServer(t, http.StatusNotFound, map[string]any{
+	return fakeAPIServer(t, http.StatusNotFound, map[string]any{
 		"/api/v1/namespaces":           corev1.NamespaceList{TypeMeta: list("NamespaceList"), Items: []corev1.Namespace{space("den"), space("shop")}},
 		"/api/v1/nodes":                corev1.NodeList{TypeMeta: list("NodeList"), Items: []corev1.Node{{ObjectMeta: metav1.ObjectMeta{Name: "n-1"}}}},
 		"/api/v1/pods":                 corev1.PodList{TypeMeta: list("PodList"), Items: pods},
@@ -281,7 +281,7 @@ func shop(t *testing.T) (kubeconfig string) {
 }
 
 // exampleClusterLists returns the objects of testdata/why/cluster.yaml as list responses, keyed by API path.
-func lists(t *testing.T) map[string]any {
+func exampleClusterLists(t *testing.T) map[string]any {
 	t.Helper()
 	text, err := os.ReadFile("testdata/why/cluster.yaml")
 	if err != nil {

@@ -9,17 +9,17 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// TestFirstReleaseCommandLines runs every command and flag of release 81b3b15, with one dash and with two.
-func TestFirstReleaseCommandLines(t *testing.T) {
+// TestFirstReleaseCommandLinesStillWork runs every command and flag of release 81b3b15, with one dash and with two.
+func TestFirstReleaseCommandLinesStillWork(t *testing.T) {
 	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == agentapi.RotatePath {
 			_ = json.NewEncoder(w).Encode(agentapi.Rotation{Generation: 7})
 			return
 		}
-		serve(report("n1"))(w, r)
+		statusHandler(healthyReport("n1"))(w, r)
 	})
 	hanging := agentSocket(t, func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	kube := " -kubeconfig " + apiServer(t, http.StatusForbidden, nil) + " -context c -timeout 1m"
+	kube := " -kubeconfig " + fakeAPIServer(t, http.StatusForbidden, nil) + " -context c -timeout 1m"
 	const file = "testdata/offline/shop.yaml"
 	for _, tt := range []struct {
 		args, want string
@@ -46,7 +46,7 @@ func TestFirstReleaseCommandLines(t *testing.T) {
 		{"policy check -f " + file + " -from den/thief -to shop/api -port 8080 -o json", `"verdict": "deny"`, 0},
 	} {
 		for _, args := range []string{tt.args, strings.ReplaceAll(" "+tt.args, " -", " --")} {
-			if code, stdout, stderr := run(t, strings.Fields(args)...); code != tt.code || !strings.Contains(stdout+stderr, tt.want) {
+			if code, stdout, stderr := runKith(t, strings.Fields(args)...); code != tt.code || !strings.Contains(stdout+stderr, tt.want) {
 				t.Errorf("kith %s: code %d, want %d and %q\n%s%s", args, code, tt.code, tt.want, stdout, stderr)
 			}
 		}
@@ -56,7 +56,7 @@ func TestFirstReleaseCommandLines(t *testing.T) {
 // TestLegacyArgsKeepsValues checks that flag values, operands and combined short flags are not rewritten.
 func TestLegacyArgsKeepsValues(t *testing.T) {
 	for _, line := range []string{"status --socket -local", "status -ojson", "policy matrix -f - -- -from", "policy matrix -f -to", "why local o", "status -é"} {
-		if got := strings.Join(legacyArgs(console{name: "kith"}.root(), strings.Fields(line)), " "); got != line {
+		if got := strings.Join(legacyArgs(console{name: "kith"}.rootCommand(), strings.Fields(line)), " "); got != line {
 			t.Errorf("%q became %q", line, got)
 		}
 	}

@@ -59,33 +59,33 @@ func programName(arg0 string) string {
 
 // run runs a command and returns its exit code.
 func (c console) run(ctx context.Context, args []string) int {
-	root := c.root()
+	root := c.rootCommand()
 	root.SetArgs(legacyArgs(root, args))
 	cmd, err := root.ExecuteContextC(ctx)
-	return c.end(cmd, err)
+	return c.reportError(cmd, err)
 }
 
 // exitError makes a command exit with a specific code. Any other error exits with exitUsage. A nil cause means that the
 // command has already printed its result.
-type exit struct {
+type exitError struct {
 	code  int
 	cause error
 }
 
-func (e exit) Error() string { return fmt.Sprintf("exit code %d: %v", e.code, e.cause) }
+func (e exitError) Error() string { return fmt.Sprintf("exit code %d: %v", e.code, e.cause) }
 
 // reportError prints err, if there is one, and returns the exit code.
-func (c console) end(cmd *cobra.Command, err error) int {
+func (c console) reportError(cmd *cobra.Command, err error) int {
 	code := exitUsage
-	if ended := (exit{}); errors.As(err, &ended) {
-		code, err = ended.code, ended.cause
+	if withCode := (exitError{}); errors.As(err, &withCode) {
+		code, err = withCode.code, withCode.cause
 	} else if err == nil {
 		return exitReady
 	}
-	var mistake *manifest.Mistake
+	var invalid *manifest.Mistake
 	switch {
 	case err == nil:
-	case errors.As(err, &mistake):
+	case errors.As(err, &invalid):
 		fmt.Fprintln(c.err, err) // no prefix: each line starts with FILE:LINE, which editors and CI systems parse
 	default:
 		fmt.Fprintf(c.err, "%s: %v\n", cmd.CommandPath(), err)

@@ -26,11 +26,11 @@ a node has lost /var/lib/kith but kept its Node object.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			k, err := f.connect()
 			if err != nil {
-				return exit{exitNotReady, err}
+				return exitError{exitNotReady, err}
 			}
 			key, err := keys.Accept(cmd.Context(), k, args[0])
 			if err != nil {
-				return exit{exitNotReady, err}
+				return exitError{exitNotReady, err}
 			}
 			_, err = fmt.Fprintf(c.out, "Accepted %s as the signing key of node %s.\n", key, args[0])
 			return err

@@ -27,10 +27,10 @@ replaces the key of one at a time. Traffic moves to a new key after its handshak
 		),
 		Args: noArguments,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			wanted, err := rotate(cmd.Context(), f, node)
+			wanted, err := requestRotation(cmd.Context(), f, node)
 			switch {
 			case err != nil:
-				return exit{exitNotReady, err}
+				return exitError{exitNotReady, err}
 			case output.Structured():
 				return output.Write(c.out, wanted)
 			}
@@ -49,8 +49,8 @@ replaces the key of one at a time. Traffic moves to a new key after its handshak
 }
 
 // requestRotation asks one agent to rotate its WireGuard keys. The other agents then follow it.
-func rotate(ctx context.Context, f *clusterFlags, node nodeFlags) (agentapi.Rotation, error) {
-	if node.local || node.alone(f) {
+func requestRotation(ctx context.Context, f *clusterFlags, node nodeFlags) (agentapi.Rotation, error) {
+	if node.local || node.onlyLocalAgent(f) {
 		timeout, err := f.timeout()
 		if err != nil {
 			return agentapi.Rotation{}, err

@@ -22,7 +22,7 @@ var errDryRun = errors.New("dry run")
 // migrateCommand returns the `kith migrate` command.
 func (c console) migrateCommand(cluster *clusterFlags) *cobra.Command {
 	f := &migrateFlags{setupFlags: setupFlags{cluster: cluster}}
-	cmd := c.migration(f, func(ctx context.Context, m migrate.Migrator, s install.Settings) error { return m.Migrate(ctx, s) }, &cobra.Command{
+	cmd := c.withMigrationAction(f, func(ctx context.Context, m migrate.Migrator, s install.Settings) error { return m.Migrate(ctx, s) }, &cobra.Command{
 		Use:   "migrate",
 		Short: "Move a running cluster from flannel to Kith",
 		Long: `Replace flannel, or another CNI plugin that routes each Node's spec.podCIDR, one node at a time. After the
@@ -38,7 +38,7 @@ If the command fails or is interrupted, run it again to resume.`,
 	})
 	f.addSettings(cmd)
 	f.addNodes(cmd)
-	rollback := c.migration(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Rollback(ctx) }, &cobra.Command{
+	rollback := c.withMigrationAction(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Rollback(ctx) }, &cobra.Command{
 		Use:   "rollback",
 		Short: "Return migrated nodes to the previous CNI plugin",
 		Long: `Drain each migrated node, remove Kith from it and verify it. Without --node, also uninstall Kith. The previous
@@ -46,7 +46,7 @@ plugin must still be running.`,
 		Example: c.examples("migrate rollback", "migrate rollback --node worker-1"),
 	})
 	f.addNodes(rollback)
-	cmd.AddCommand(rollback, c.migration(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Finish(ctx) }, &cobra.Command{
+	cmd.AddCommand(rollback, c.withMigrationAction(f, func(ctx context.Context, m migrate.Migrator, _ install.Settings) error { return m.Finish(ctx) }, &cobra.Command{
 		Use:   "finish",
 		Short: "Remove what is left of the previous CNI plugin",
 		Long: `Once all nodes use Kith and you have deleted the previous plugin's DaemonSet, remove its routes, interfaces,
@@ -66,15 +66,15 @@ func (f *migrateFlags) addNodes(cmd *cobra.Command) {
 
 // withMigrationAction adds the common flags to cmd, and makes it call run with a Migrator that asks for confirmation of
 // its plan.
-func (c console) migration(f *migrateFlags, run func(context.Context, migrate.Migrator, install.Settings) error, cmd *cobra.Command) *cobra.Command {
+func (c console) withMigrationAction(f *migrateFlags, run func(context.Context, migrate.Migrator, install.Settings) error, cmd *cobra.Command) *cobra.Command {
 	cmd.Args = noArguments
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		s, err := c.open(cmd.Context(), &f.setupFlags)
+		s, err := c.loadSetup(cmd.Context(), &f.setupFlags)
 		if err != nil {
 			return err
 		}
 		if err := s.current.Unmanaged("kith migrate manages its own installation"); err != nil {
-			return failed(err)
+			return asExitFailure(err)
 		}
 		m := f.options
 		m.Installer, m.Current = s.Installer, s.current
@@ -85,7 +85,7 @@ func (c console) migration(f *migrateFlags, run func(context.Context, migrate.Mi
 			return c.confirm(cmd.Context(), &f.setupFlags)
 		}
 		if err := run(cmd.Context(), m, s.wanted); !errors.Is(err, errDryRun) {
-			return failed(err)
+			return asExitFailure(err)
 		}
 		return nil
 	}

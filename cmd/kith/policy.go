@@ -17,7 +17,7 @@ import (
 
 // policyCommand returns the `kith policy` command.
 func (c console) policyCommand(f *clusterFlags) *cobra.Command {
-	cmd := group(&cobra.Command{
+	cmd := commandGroup(&cobra.Command{
 		Use:   "policy",
 		Short: "Evaluate, test and roll out network policies",
 		Long: "Evaluate network policies and preview changes to them. With -f, matrix and check read manifests and do not contact a\n" +
@@ -37,34 +37,34 @@ type objectFlags struct {
 }
 
 // defaultPodCIDRs is the pod range in kubeadm's and kind's examples.
-const usualPodCIDRs = "10.244.0.0/16"
+const defaultPodCIDRs = "10.244.0.0/16"
 
 const filenameHelp = "Manifest `file`, directory (read recursively), or - for standard input; repeatable; at most 256 MiB per file"
 
 func (f *objectFlags) add(cmd *cobra.Command, outputs ...string) {
 	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, filenameHelp)
-	cmd.Flags().StringVar(&f.podCIDRs, "pod-cidr", usualPodCIDRs, "`CIDR` for the placeholder IPs of pods without status.podIP; one per IP family, comma-separated")
+	cmd.Flags().StringVar(&f.podCIDRs, "pod-cidr", defaultPodCIDRs, "`CIDR` for the placeholder IPs of pods without status.podIP; one per IP family, comma-separated")
 	f.output.add(cmd, outputs...)
-	cmd.Args = f.moreFiles
+	cmd.Args = f.addFileArgs
 }
 
 // addFileArgs treats positional arguments as additional files, so that -f policies/*.yaml works after shell expansion.
-func (f *objectFlags) moreFiles(_ *cobra.Command, args []string) error {
+func (f *objectFlags) addFileArgs(_ *cobra.Command, args []string) error {
 	f.files = append(f.files, args...)
 	return nil
 }
 
 // usesCluster reports whether the objects come from the cluster, because no files were given.
-func (f *objectFlags) live() bool { return len(f.files) == 0 }
+func (f *objectFlags) usesCluster() bool { return len(f.files) == 0 }
 
 // readObjects reads the objects, and prints notes about them to notes. If the user may not read the whole cluster, it
 // reads only the fallback namespaces.
-func (f *objectFlags) read(ctx context.Context, notes io.Writer, fallback ...string) (manifest.Manifests, error) {
-	source, err := f.source(ctx, notes, fallback)
+func (f *objectFlags) readObjects(ctx context.Context, notes io.Writer, fallback ...string) (manifest.Manifests, error) {
+	source, err := f.manifestSource(ctx, notes, fallback)
 	if err != nil {
 		return manifest.Manifests{}, err
 	}
-	if source.PodCIDRs, err = f.ranges(); err != nil {
+	if source.PodCIDRs, err = f.parsePodCIDRs(); err != nil {
 		return manifest.Manifests{}, err
 	}
 	found, err := manifest.Read(source)
@@ -78,7 +78,7 @@ func (f *objectFlags) read(ctx context.Context, notes io.Writer, fallback ...str
 }
 
 // parsePodCIDRs parses the value of --pod-cidr.
-func (f *objectFlags) ranges() (all []netip.Prefix, err error) {
+func (f *objectFlags) parsePodCIDRs() (all []netip.Prefix, err error) {
 	for _, s := range strings.Split(f.podCIDRs, ",") {
 		cidr, err := netip.ParsePrefix(strings.TrimSpace(s))
 		if err != nil {
@@ -91,20 +91,20 @@ func (f *objectFlags) ranges() (all []netip.Prefix, err error) {
 
 // namespace returns the default namespace. For manifest files it comes from -n only, and the kubeconfig is ignored.
 func (f *objectFlags) namespace() (string, error) {
-	if !f.live() {
+	if !f.usesCluster() {
 		return cmp.Or(f.cluster.overrides.Context.Namespace, "default"), nil
 	}
 	namespace, err := f.cluster.namespace()
-	if err != nil && !f.cluster.named() {
+	if err != nil && !f.cluster.hasKubeconfig() {
 		return "", fmt.Errorf("%w, or name manifests with -f", err)
 	}
 	return namespace, err
 }
 
 // manifestSource returns the files to read or, without any, a snapshot of the cluster's objects.
-func (f *objectFlags) source(ctx context.Context, notes io.Writer, fallback []string) (manifest.Source, error) {
+func (f *objectFlags) manifestSource(ctx context.Context, notes io.Writer, fallback []string) (manifest.Source, error) {
 	source := manifest.Source{Paths: f.files, Stdin: os.Stdin}
-	if f.live() {
+	if f.usesCluster() {
 		k, err := f.cluster.connect()
 		if err != nil {
 			return source, fmt.Errorf("%w, or name manifests with -f", err)

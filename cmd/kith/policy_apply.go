@@ -16,18 +16,18 @@ import (
 
 // minTrialDuration is the smallest value of --confirm. It leaves time for the nodes to apply the policies and for the
 // user to respond.
-const shortestTrial = 20 * time.Second
+const minTrialDuration = 20 * time.Second
 
 // applyFlags are the flags of `kith policy apply`.
 type applyFlags struct {
 	objectFlags
-	confirm time.Duration
-	quiet   bool
+	confirmTimeout time.Duration
+	yesIfQuiet     bool
 }
 
 // policyApplyCommand returns the `kith policy apply` command.
 func (c console) policyApplyCommand(cluster *clusterFlags) *cobra.Command {
-	f := applyFlags{objectFlags: objectFlags{cluster: cluster, podCIDRs: usualPodCIDRs}}
+	f := applyFlags{objectFlags: objectFlags{cluster: cluster, podCIDRs: defaultPodCIDRs}}
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE|DIR…",
 		Short: "Apply policies with automatic rollback unless confirmed",
@@ -44,22 +44,22 @@ applying them.`,
 			"policy apply -f policies/                                # prompt; roll back after 5 minutes",
 			"policy apply -f policies/ --confirm 2m --yes-if-quiet    # non-interactive",
 		),
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.policyApply(cmd.Context(), &f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyApply(cmd.Context(), &f) },
 	}
 	cmd.Flags().StringArrayVarP(&f.files, "filename", "f", nil, "Manifest `file`, directory (read recursively), or - for standard input (repeatable)")
-	cmd.Flags().DurationVar(&f.confirm, "confirm", 5*time.Minute, "The `duration` after which unconfirmed policies expire")
-	cmd.Flags().BoolVar(&f.quiet, "yes-if-quiet", false, "Confirm automatically before expiry if the policies denied nothing and no pod or node became unready")
-	cmd.Args = f.moreFiles
+	cmd.Flags().DurationVar(&f.confirmTimeout, "confirm", 5*time.Minute, "The `duration` after which unconfirmed policies expire")
+	cmd.Flags().BoolVar(&f.yesIfQuiet, "yes-if-quiet", false, "Confirm automatically before expiry if the policies denied nothing and no pod or node became unready")
+	cmd.Args = f.addFileArgs
 	return cmd
 }
 
-func (c console) policyApply(ctx context.Context, f *applyFlags) error {
+func (c console) runPolicyApply(ctx context.Context, f *applyFlags) error {
 	switch {
-	case f.live():
+	case f.usesCluster():
 		return errors.New("specify the policies to apply with -f")
-	case f.confirm < shortestTrial:
-		return fmt.Errorf("--confirm %s: must be at least %s; use kubectl apply to skip the confirmation", f.confirm, shortestTrial)
-	case slices.Contains(f.files, "-") && !f.quiet:
+	case f.confirmTimeout < minTrialDuration:
+		return fmt.Errorf("--confirm %s: must be at least %s; use kubectl apply to skip the confirmation", f.confirmTimeout, minTrialDuration)
+	case slices.Contains(f.files, "-") && !f.yesIfQuiet:
 		return errors.New("-f - uses standard input, which the confirmation prompt needs: add --yes-if-quiet, or specify a file")
 	}
 	k, err := f.cluster.connect()
@@ -72,10 +72,10 @@ func (c console) policyApply(ctx context.Context, f *applyFlags) error {
 	}
 	outcome, err := trial.Run(ctx, k, trial.Options{
 		Source:   manifest.Source{Paths: f.files, Stdin: os.Stdin, Namespace: namespace},
-		Duration: f.confirm, KeepIfQuiet: f.quiet, In: c.in, Out: c.out, Err: c.err,
+		Duration: f.confirmTimeout, KeepIfQuiet: f.yesIfQuiet, In: c.in, Out: c.out, Err: c.err,
 	})
 	if outcome == trial.Unconfirmed {
-		return exit{exitDifferent, err}
+		return exitError{exitDifferent, err}
 	}
 	return err
 }

@@ -25,18 +25,18 @@ func (c console) policyCheckCommand(cluster *clusterFlags) *cobra.Command {
 			"policy check -n shop --from web --to api --port 8080/TCP    # in the cluster",
 			"policy check -f policies/ -f pods.yaml --from shop/web --to 203.0.113.7 --port 443",
 		),
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.check(cmd.Context(), f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyCheck(cmd.Context(), f) },
 	}
 	f.add(cmd, "table", "json", "yaml")
 	cmd.Flags().StringVar(&f.From, "from", "", "Source `pod` (NS/POD) or IP")
 	cmd.Flags().StringVar(&f.To, "to", "", "Destination `pod` (NS/POD) or IP")
 	cmd.Flags().Var(&f.Ports, "port", "Destination `port`, such as 80/TCP")
-	completeFlag(cmd, "from", cluster.completeEnd)
-	completeFlag(cmd, "to", cluster.completeEnd)
+	completeFlag(cmd, "from", cluster.completeEndpoint)
+	completeFlag(cmd, "to", cluster.completeEndpoint)
 	return cmd
 }
 
-func (c console) check(ctx context.Context, f checkFlags) error {
+func (c console) runPolicyCheck(ctx context.Context, f checkFlags) error {
 	switch {
 	case f.From == "" || f.To == "":
 		return errors.New("--from and --to are required")
@@ -47,7 +47,7 @@ func (c console) check(ctx context.Context, f checkFlags) error {
 	if f.Namespace, err = f.namespace(); err != nil {
 		return err
 	}
-	found, err := f.read(ctx, c.err, f.Namespaces()...)
+	found, err := f.readObjects(ctx, c.err, f.Namespaces()...)
 	if err != nil {
 		return err
 	}

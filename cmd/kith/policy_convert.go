@@ -71,14 +71,14 @@ func (c console) convertPolicies(f convertFlags) error {
 	if r.Status == convert.NotConvertible {
 		fmt.Fprintln(c.err, "warning: without the policies that are not convertible, the others may allow more traffic; they are printed only with --partial")
 		if !f.partial {
-			return exit{code: exitDifferent}
+			return exitError{code: exitDifferent}
 		}
 	}
 	if _, err := c.out.Write(r.Manifests); err != nil {
 		return fmt.Errorf("write policies: %w", err)
 	}
 	if r.Status != convert.Exact {
-		return exit{code: exitDifferent}
+		return exitError{code: exitDifferent}
 	}
 	return nil
 }

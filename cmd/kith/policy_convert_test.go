@@ -7,7 +7,7 @@ import (
 
 // TestPolicyConvertSucceedsOnlyIfExact checks that the exit code is 0 only for exact conversions, and that incomplete
 // output requires --partial.
-func TestPolicyConvert(t *testing.T) {
+func TestPolicyConvertSucceedsOnlyIfExact(t *testing.T) {
 	api := labObject("cilium.io/v2 CiliumNetworkPolicy", "api", "endpointSelector: {}, egress: [{toEntities: [kube-apiserver]}]")
 	tiered := labObject("projectcalico.org/v3 NetworkPolicy", "tiered", "tier: security")
 	for _, tt := range []struct {

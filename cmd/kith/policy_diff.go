@@ -37,7 +37,7 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 			"policy diff main:policies policies -f workloads/ -o markdown # for a pull request",
 			"policy diff old.yaml new.yaml --live --flows flows.json      # for the pods of the cluster, and what they used",
 		),
-		RunE: func(cmd *cobra.Command, args []string) error { return c.diff(cmd.Context(), &f, args) },
+		RunE: func(cmd *cobra.Command, args []string) error { return c.runPolicyDiff(cmd.Context(), &f, args) },
 	}
 	f.add(cmd, "text", "markdown", "json", "yaml")
 	cmd.Flags().Lookup("filename").Usage = "Manifests that both versions share, such as workloads: a `file`, a directory or -; repeatable"
@@ -47,7 +47,7 @@ func (c console) policyDiffCommand(cluster *clusterFlags) *cobra.Command {
 	return cmd
 }
 
-func (c console) diff(ctx context.Context, f *diffFlags, args []string) error {
+func (c console) runPolicyDiff(ctx context.Context, f *diffFlags, args []string) error {
 	if len(args) != 2 {
 		return fmt.Errorf("specify two versions, OLD and NEW, got %q", args)
 	}
@@ -59,18 +59,18 @@ func (c console) diff(ctx context.Context, f *diffFlags, args []string) error {
 	if o.Shared, err = c.sharedSource(ctx, f); err != nil {
 		return err
 	}
-	shown, err := impact.Diff(ctx, o, c.err)
+	report, err := impact.Diff(ctx, o, c.err)
 	if err != nil {
 		return err
 	}
-	if err := output.Buffered(c.out, func(w io.Writer) error { return shown.Print(w, f.output.Format) }); err != nil {
+	if err := output.Buffered(c.out, func(w io.Writer) error { return report.Print(w, f.output.Format) }); err != nil {
 		return err
 	}
 	switch {
-	case shown.Changed():
-		return exit{code: exitDifferent}
-	case shown.Inconclusive():
-		return exit{code: exitUsage}
+	case report.Changed():
+		return exitError{code: exitDifferent}
+	case report.Inconclusive():
+		return exitError{code: exitUsage}
 	}
 	return nil
 }
@@ -82,7 +82,7 @@ func (c console) sharedSource(ctx context.Context, f *diffFlags) (s manifest.Sou
 	if err := checkNamespace(s.Namespace); err != nil {
 		return s, err
 	}
-	if s.PodCIDRs, err = f.ranges(); err != nil || !f.live {
+	if s.PodCIDRs, err = f.parsePodCIDRs(); err != nil || !f.live {
 		return s, err
 	}
 	k, err := f.cluster.connect()

@@ -73,7 +73,7 @@ func writeLabFiles(t *testing.T) {
 
 // TestPolicyCommandsHandleRealisticInputs checks that the policy commands give the right result, or state what they
 // could not evaluate.
-func TestRepositoryInputs(t *testing.T) {
+func TestPolicyCommandsHandleRealisticInputs(t *testing.T) {
 	writeLabFiles(t)
 	t.Setenv("COLUMNS", "70")
 	for _, tt := range []struct {
@@ -124,7 +124,7 @@ func TestRepositoryInputs(t *testing.T) {
 		{"matrix -f apps --expect huge", 2, "huge has 1024 MiB", ""},
 		{"suggest lab -f apps --flows huge", 2, "huge has 1024 MiB", ""},
 	} {
-		code, stdout, stderr := run(t, strings.Fields("policy "+tt.args)...)
+		code, stdout, stderr := runKith(t, strings.Fields("policy "+tt.args)...)
 		if all := stderr + stdout; code != tt.code || !strings.Contains(all, tt.want) || tt.not != "" && strings.Contains(all, tt.not) {
 			t.Errorf("%s: exit %d, want %d with %q and without %q\n%s", tt.args, code, tt.code, tt.want, tt.not, all)
 		}
@@ -148,7 +148,7 @@ func TestDiffReadsPipes(t *testing.T) {
 		_ = w.Close()
 		return r
 	}
-	_, want, _ := run(t, "policy", "diff", "deny", "one", "-f", "apps")
+	_, want, _ := runKith(t, "policy", "diff", "deny", "one", "-f", "apps")
 	var got, notes strings.Builder
 	c := console{name: "kith", in: pipe("one"), out: &got, err: &notes}
 	if code := c.run(t.Context(), []string{"policy", "diff", "deny", "-", "-f", fmt.Sprint("/dev/fd/", pipe("apps").Fd())}); code != exitDifferent || got.String() != want {

@@ -20,7 +20,7 @@ import (
 )
 
 // TestPolicyDiffMatchesGolden checks the output and exit code of `kith policy diff`.
-func TestPolicyDiff(t *testing.T) {
+func TestPolicyDiffMatchesGolden(t *testing.T) {
 	dir, err := filepath.Abs("testdata/diff")
 	if err != nil {
 		t.Fatal(err)
@@ -39,15 +39,15 @@ func TestPolicyDiff(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Chdir(dir)
-			code, stdout, stderr := run(t, append([]string{"policy", "diff"}, strings.Fields(args)...)...)
-			golden(t, filepath.Join(dir, name+".golden"), []byte(fmt.Sprintf("$ kith policy diff %s\n%s%sexit %d\n", args, stderr, stdout, code)))
+			code, stdout, stderr := runKith(t, append([]string{"policy", "diff"}, strings.Fields(args)...)...)
+			checkGolden(t, filepath.Join(dir, name+".golden"), []byte(fmt.Sprintf("$ kith policy diff %s\n%s%sexit %d\n", args, stderr, stdout, code)))
 		})
 	}
 }
 
 // TestPolicyDiffReadsGitRevisions checks that REV:PATH reads files as of that revision from any working directory, and
 // that errors show the path as the user gave it.
-func TestPolicyDiffOfRevisions(t *testing.T) {
+func TestPolicyDiffReadsGitRevisions(t *testing.T) {
 	if _, err := exec.LookPath("git"); err != nil {
 		t.Fatal(err)
 	}
@@ -83,33 +83,33 @@ func TestPolicyDiffOfRevisions(t *testing.T) {
 	write("deploy/inner/deny.yaml", deny)
 	for _, where := range []string{".", "deploy"} {
 		t.Chdir(filepath.Join(repository, where))
-		folder := filepath.Join(repository, "deploy")
+		manifestDir := filepath.Join(repository, "deploy")
 		for _, tt := range []struct {
 			args, want string
 			code       int
 		}{
-			{"main:deploy/ " + folder, "- from default/*, 0.0.0.0/0: all ports\n", exitDifferent},
+			{"main:deploy/ " + manifestDir, "- from default/*, 0.0.0.0/0: all ports\n", exitDifferent},
 			{"main:deploy main:deploy", "Nothing changes.", exitReady},
 			{"main:deploy/pods.yaml main:deploy", "Nothing changes.", exitReady},
-			{"wrong:deploy " + folder, "wrong:deploy/inner/wrong.yaml:4: ", exitUsage},
-			{"main:nothing " + folder, "note: main:nothing: the path does not exist in this revision", exitDifferent},
+			{"wrong:deploy " + manifestDir, "wrong:deploy/inner/wrong.yaml:4: ", exitUsage},
+			{"main:nothing " + manifestDir, "note: main:nothing: the path does not exist in this revision", exitDifferent},
 			{"main:nothing wrong:./nothing", "neither main:nothing nor wrong:./nothing exists", exitUsage},
-			{"nobody:deploy " + folder, "read nobody:deploy: git: ", exitUsage},
+			{"nobody:deploy " + manifestDir, "read nobody:deploy: git: ", exitUsage},
 		} {
-			code, stdout, stderr := run(t, append([]string{"policy", "diff"}, strings.Fields(tt.args)...)...)
+			code, stdout, stderr := runKith(t, append([]string{"policy", "diff"}, strings.Fields(tt.args)...)...)
 			if code != tt.code || !strings.Contains(stdout+stderr, tt.want) {
 				t.Errorf("in %s, %s: code %d, lacks %q\n%s%s", where, tt.args, code, tt.want, stdout, stderr)
 			}
 		}
 	}
 	t.Setenv("PATH", "")
-	if code, _, stderr := run(t, "policy", "diff", "main:deploy", "main:deploy"); code != exitUsage || !strings.Contains(stderr, "git was not found in PATH") {
+	if code, _, stderr := runKith(t, "policy", "diff", "main:deploy", "main:deploy"); code != exitUsage || !strings.Contains(stderr, "git was not found in PATH") {
 		t.Errorf("without git: code %d, %s", code, stderr)
 	}
 }
 
 // writeFlowsFile writes flow records between den/thief and shop/api, after those in more, and returns the file's path.
-func seenBy(t *testing.T, more ...flow.Record) string {
+func writeFlowsFile(t *testing.T, more ...flow.Record) string {
 	t.Helper()
 	record := func(end flow.End, verdict flow.Verdict, from, address string) flow.Record {
 		return flow.Record{
@@ -137,8 +137,8 @@ func seenBy(t *testing.T, more ...flow.Record) string {
 
 // TestDryRunReportsAffectedConnections checks `kith policy dry-run` with a cluster's objects and a file of recorded
 // flows.
-func TestDryRun(t *testing.T) {
-	kubeconfig := shop(t)
+func TestDryRunReportsAffectedConnections(t *testing.T) {
+	kubeconfig := shopCluster(t)
 	file := filepath.Join(t.TempDir(), "policy.yaml")
 	policy := networkingv1.NetworkPolicy{
 		TypeMeta: metav1.TypeMeta{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy"}, ObjectMeta: metav1.ObjectMeta{Namespace: "shop", Name: "no-way-out"},
@@ -155,23 +155,23 @@ func TestDryRun(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, stdout, _ := run(t, "policy", "dry-run", "--kubeconfig", kubeconfig, "--flows", seenBy(t), "-f", file, "--delete", "shop/closed")
-	golden(t, filepath.Join(dir, "dry-run.golden"), []byte(stdout))
+	_, stdout, _ := runKith(t, "policy", "dry-run", "--kubeconfig", kubeconfig, "--flows", writeFlowsFile(t), "-f", file, "--delete", "shop/closed")
+	checkGolden(t, filepath.Join(dir, "dry-run.golden"), []byte(stdout))
 	lost := flow.Record{Time: time.Date(2026, 3, 4, 5, 6, 8, 0, time.UTC), Node: "n-1", Lost: 3, Cause: "too much at once"}
 	for _, tt := range []struct {
 		args, flows string
 		code        int
 		want        []string
 	}{
-		{"-f " + file, seenBy(t), exitDifferent, []string{"Would be denied:\n  shop/api → den/thief 8080/TCP: 2 times, last at 2026-03-04T05:06:07Z\n      egress: no rule of shop/no-way-out allows it; before: no policy denies it\n", "Connections since 2026-03-04T05:06:07Z: 4."}},
-		{"--delete shop/closed", seenBy(t), exitDifferent, []string{"Would be allowed:\n  den/thief → shop/api 80/TCP: 2 times", "ingress: no policy denies it; before: no rule of shop/closed allows it"}},
-		{"--delete shop/closed --since 1h", seenBy(t), exitUsage, []string{"+ from all pods, 0.0.0.0/0: all ports (usage unknown)", "No connections were recorded, so usage is unknown."}},
-		{"--delete shop/open", seenBy(t), exitUsage, []string{"--delete shop/open: the cluster has no such policy"}},
-		{"--delete shop/closed -o json", seenBy(t, lost), exitDifferent, []string{`"from": "den/thief"`, `"n-1: 3 records are missing: too much at once"`}},
-		{"", seenBy(t), exitUsage, []string{"specify policies to apply with -f"}},
+		{"-f " + file, writeFlowsFile(t), exitDifferent, []string{"Would be denied:\n  shop/api → den/thief 8080/TCP: 2 times, last at 2026-03-04T05:06:07Z\n      egress: no rule of shop/no-way-out allows it; before: no policy denies it\n", "Connections since 2026-03-04T05:06:07Z: 4."}},
+		{"--delete shop/closed", writeFlowsFile(t), exitDifferent, []string{"Would be allowed:\n  den/thief → shop/api 80/TCP: 2 times", "ingress: no policy denies it; before: no rule of shop/closed allows it"}},
+		{"--delete shop/closed --since 1h", writeFlowsFile(t), exitUsage, []string{"+ from all pods, 0.0.0.0/0: all ports (usage unknown)", "No connections were recorded, so usage is unknown."}},
+		{"--delete shop/open", writeFlowsFile(t), exitUsage, []string{"--delete shop/open: the cluster has no such policy"}},
+		{"--delete shop/closed -o json", writeFlowsFile(t, lost), exitDifferent, []string{`"from": "den/thief"`, `"n-1: 3 records are missing: too much at once"`}},
+		{"", writeFlowsFile(t), exitUsage, []string{"specify policies to apply with -f"}},
 	} {
 		args := append([]string{"policy", "dry-run", "--kubeconfig", kubeconfig, "--flows", tt.flows}, strings.Fields(tt.args)...)
-		code, stdout, stderr := run(t, args...)
+		code, stdout, stderr := runKith(t, args...)
 		for _, want := range tt.want {
 			if code != tt.code || !strings.Contains(stdout+stderr, want) {
 				t.Errorf("%s: code %d, want %d, lacks %q\n%s%s", tt.args, code, tt.code, want, stdout, stderr)
@@ -182,9 +182,9 @@ func TestDryRun(t *testing.T) {
 
 // TestDryRunIsInconclusiveWithUnresponsiveNode checks that a node that does not respond is named, and makes the result
 // unknown.
-func TestDryRunNamesSilentNodes(t *testing.T) {
+func TestDryRunIsInconclusiveWithUnresponsiveNode(t *testing.T) {
 	list := func(kind string) metav1.TypeMeta { return metav1.TypeMeta{APIVersion: "v1", Kind: kind} }
-	kubeconfig := apiServer(t, http.StatusNotFound, map[string]any{
+	kubeconfig := fakeAPIServer(t, http.StatusNotFound, map[string]any{
 		"/api/v1/namespaces": corev1.NamespaceList{TypeMeta: list("NamespaceList")},
 		"/api/v1/nodes":      corev1.NodeList{TypeMeta: list("NodeList"), Items: []corev1.Node{*apiNode("n1")}},
 		"/api/v1/pods":       corev1.PodList{TypeMeta: list("PodList")},
@@ -195,7 +195,7 @@ func TestDryRunNamesSilentNodes(t *testing.T) {
 		"/apis/apps/v1/namespaces/kith-system/daemonsets/kith": map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}},
 		"/api/v1/namespaces/kith-system/pods":                  corev1.PodList{},
 	})
-	code, stdout, stderr := run(t, "policy", "dry-run", "--kubeconfig", kubeconfig, "--delete", "shop/closed")
+	code, stdout, stderr := runKith(t, "policy", "dry-run", "--kubeconfig", kubeconfig, "--delete", "shop/closed")
 	if code != exitUsage || !strings.Contains(stdout, "Flow records are incomplete: n1 is not responding: there is no pod of DaemonSet") {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
@@ -203,8 +203,8 @@ func TestDryRunNamesSilentNodes(t *testing.T) {
 
 // TestPolicyDiffTakesPodsFromClusterOrStdin checks that --live uses the cluster's pods but not its policies, and that
 // shared objects can come from standard input.
-func TestPolicyDiffLive(t *testing.T) {
-	kubeconfig := shop(t)
+func TestPolicyDiffTakesPodsFromClusterOrStdin(t *testing.T) {
+	kubeconfig := shopCluster(t)
 	t.Chdir("testdata/diff")
 	const want = "shop/api\n  - from all pods, 0.0.0.0/0: all ports\n"
 	closed := filepath.Join(t.TempDir(), "closed.yaml")
@@ -212,10 +212,10 @@ func TestPolicyDiffLive(t *testing.T) {
 	if err := os.WriteFile(closed, []byte(text), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if code, stdout, stderr := run(t, "policy", "diff", "none.yaml", closed, "--live", "--kubeconfig", kubeconfig); code != exitDifferent || !strings.Contains(stdout, want) {
+	if code, stdout, stderr := runKith(t, "policy", "diff", "none.yaml", closed, "--live", "--kubeconfig", kubeconfig); code != exitDifferent || !strings.Contains(stdout, want) {
 		t.Errorf("--live: code %d\n%s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := run(t, "policy", "diff", "none.yaml", closed, "--live", "-f", "-", "--kubeconfig", kubeconfig); code != exitDifferent {
+	if code, _, stderr := runKith(t, "policy", "diff", "none.yaml", closed, "--live", "-f", "-", "--kubeconfig", kubeconfig); code != exitDifferent {
 		t.Errorf("--live -f -: code %d\n%s", code, stderr)
 	}
 	var out, errors strings.Builder

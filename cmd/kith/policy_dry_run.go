@@ -17,7 +17,7 @@ import (
 // dryRunFlags are the flags of `kith policy dry-run`.
 type dryRunFlags struct {
 	objectFlags
-	seenFlags
+	flowSourceFlags
 	deleted []string
 }
 
@@ -35,19 +35,19 @@ func (c console) policyDryRunCommand(cluster *clusterFlags) *cobra.Command {
 			"policy dry-run --delete shop/allow-all --since 24h",
 			"policy dry-run -f policies/ --flows week.json      # written by kith flows --last 0 -o json",
 		),
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.dryRun(cmd.Context(), &f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyDryRun(cmd.Context(), &f) },
 	}
 	f.objectFlags.add(cmd, "text", "json", "yaml")
-	f.seenFlags.add(cmd)
+	f.flowSourceFlags.add(cmd)
 	cmd.Flags().StringArrayVar(&f.deleted, "delete", nil, "Simulate deleting this `policy`: NS/NAME, or the name of a ClusterNetworkPolicy; repeatable")
 	return cmd
 }
 
-func (c console) dryRun(ctx context.Context, f *dryRunFlags) error {
+func (c console) runPolicyDryRun(ctx context.Context, f *dryRunFlags) error {
 	if len(f.files)+len(f.deleted) == 0 {
 		return errors.New("specify policies to apply with -f, or policies to delete with --delete")
 	}
-	if err := f.check(); err != nil {
+	if err := f.validate(); err != nil {
 		return err
 	}
 	k, err := f.cluster.connect()
@@ -58,7 +58,7 @@ func (c console) dryRun(ctx context.Context, f *dryRunFlags) error {
 	if p.Apply.Namespace, err = f.cluster.namespace(); err != nil {
 		return err
 	}
-	if p.Apply.PodCIDRs, err = f.ranges(); err != nil {
+	if p.Apply.PodCIDRs, err = f.parsePodCIDRs(); err != nil {
 		return err
 	}
 	r, err := impact.DryRun(ctx, k, p, f.FlowSource)
@@ -76,14 +76,14 @@ func (c console) dryRun(ctx context.Context, f *dryRunFlags) error {
 	if err != nil {
 		return err
 	}
-	if code := dryRunCode(r); code != exitReady {
-		return exit{code: code}
+	if code := dryRunExitCode(r); code != exitReady {
+		return exitError{code: code}
 	}
 	return nil
 }
 
 // dryRunExitCode returns the exit code for a report. A known change takes precedence over an unknown result.
-func dryRunCode(r impact.Report) int {
+func dryRunExitCode(r impact.Report) int {
 	switch {
 	case len(r.Denied)+len(r.Allowed) > 0:
 		return exitDifferent

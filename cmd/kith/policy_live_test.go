@@ -7,8 +7,8 @@ import (
 
 // TestPolicyCommandsReadClusterWithoutFiles checks that, without -f, the commands use the cluster's objects, and that
 // -n and -A select pods as in kubectl.
-func TestPolicyOfACluster(t *testing.T) {
-	kubeconfig := shop(t)
+func TestPolicyCommandsReadClusterWithoutFiles(t *testing.T) {
+	kubeconfig := shopCluster(t)
 	for _, tt := range []struct {
 		args, want string
 		code       int
@@ -21,7 +21,7 @@ func TestPolicyOfACluster(t *testing.T) {
 		{"check --from den/thief --to shop/api --port 80", "shop/api is isolated for ingress by shop/closed", 0},
 	} {
 		args := append([]string{"policy", "--kubeconfig", kubeconfig}, strings.Fields(tt.args)...)
-		code, stdout, stderr := run(t, args...)
+		code, stdout, stderr := runKith(t, args...)
 		if code != tt.code || !strings.Contains(stdout+stderr, tt.want) {
 			t.Errorf("%s: code %d, lacks %q\n%s%s", tt.args, code, tt.want, stdout, stderr)
 		}

@@ -12,7 +12,7 @@ import (
 
 type matrixFlags struct {
 	objectFlags
-	everywhere bool
+	allNamespaces bool
 	reach.Query
 }
 
@@ -29,10 +29,10 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 			"policy matrix -f policies/ -f pods.yaml --to shop/api",
 			"policy matrix -f deploy/ --expect expected.txt       # in CI",
 		),
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.matrix(cmd.Context(), &f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runPolicyMatrix(cmd.Context(), &f) },
 	}
 	f.add(cmd, "table", "list", "json", "yaml")
-	cmd.Flags().BoolVarP(&f.everywhere, "all-namespaces", "A", false, "Include the pods of all namespaces (the default with -f)")
+	cmd.Flags().BoolVarP(&f.allNamespaces, "all-namespaces", "A", false, "Include the pods of all namespaces (the default with -f)")
 	cmd.Flags().Var(&f.From, "from", "Source "+selectorHelp)
 	cmd.Flags().Var(&f.To, "to", "Destination "+selectorHelp)
 	cmd.Flags().Var(&f.Ports, "ports", "Destination `ports`, such as 80/TCP,53/UDP (default: the ports in the policies)")
@@ -43,23 +43,23 @@ func (c console) policyMatrixCommand(cluster *clusterFlags) *cobra.Command {
 	return cmd
 }
 
-func (c console) matrix(ctx context.Context, f *matrixFlags) error {
+func (c console) runPolicyMatrix(ctx context.Context, f *matrixFlags) error {
 	if f.Expect != "" && f.output.Format == "list" {
 		return errors.New("--expect does not support -o list: use -o table, json or yaml")
 	}
-	if f.live() && !f.everywhere {
+	if f.usesCluster() && !f.allNamespaces {
 		var err error
 		if f.Namespace, err = f.namespace(); err != nil {
 			return err
 		}
 	}
-	found, err := f.read(ctx, c.err, f.Namespaces()...)
+	found, err := f.readObjects(ctx, c.err, f.Namespaces()...)
 	if err != nil {
 		return err
 	}
 	different, err := reach.Printer{Out: c.out, Notes: c.err, Format: f.output.Format}.Matrix(found, f.Query)
 	if err == nil && different {
-		return exit{code: exitDifferent}
+		return exitError{code: exitDifferent}
 	}
 	return err
 }

@@ -19,10 +19,10 @@ import (
 // policySuggestFlags are the flags and arguments of `kith policy suggest`.
 type policySuggestFlags struct {
 	objectFlags
-	seenFlags
-	targets               []least.Target
-	ingress, egress, rare bool
-	addresses             bool
+	flowSourceFlags
+	targets                      []least.Target
+	ingress, egress, includeRare bool
+	useAddresses                 bool
 }
 
 // policySuggestCommand returns the `kith policy suggest` command.
@@ -40,32 +40,32 @@ func (c console) policySuggestCommand(cluster *clusterFlags) *cobra.Command {
 			"policy suggest shop --flows week.json -f deploy/      # without a cluster; kith flows --last 0 -o json wrote the first file",
 		),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := f.take(args); err != nil {
+			if err := f.parseTargets(args); err != nil {
 				return err
 			}
 			return c.suggestPolicies(cmd.Context(), &f)
 		},
 	}
 	f.objectFlags.add(cmd, "yaml", "json")
-	f.seenFlags.add(cmd)
+	f.flowSourceFlags.add(cmd)
 	cmd.Args = nil // positional arguments are workloads here, not files
 	cmd.ValidArgsFunction = cluster.completeNamespaces
 	cmd.Flags().BoolVar(&f.ingress, "ingress", false, "Generate only ingress rules")
 	cmd.Flags().BoolVar(&f.egress, "egress", false, "Generate only egress rules")
-	cmd.Flags().BoolVar(&f.addresses, "addresses", false, "Use IPs instead of domain names, which require permission to create a ClusterNetworkPolicy")
-	cmd.Flags().BoolVar(&f.rare, "rare", false, "Also allow connections that were recorded only once")
+	cmd.Flags().BoolVar(&f.useAddresses, "addresses", false, "Use IPs instead of domain names, which require permission to create a ClusterNetworkPolicy")
+	cmd.Flags().BoolVar(&f.includeRare, "rare", false, "Also allow connections that were recorded only once")
 	return cmd
 }
 
 // parseTargets parses the namespaces and workloads to generate policies for, and validates the flags.
-func (f *policySuggestFlags) take(args []string) error {
+func (f *policySuggestFlags) parseTargets(args []string) error {
 	if namespace := f.cluster.overrides.Context.Namespace; len(args) == 0 && namespace != "" {
 		args = []string{namespace}
 	}
 	switch {
 	case len(args) == 0:
 		return errors.New("specify namespaces or workloads, such as shop or shop/web")
-	case !f.live() && f.File == "":
+	case !f.usesCluster() && f.File == "":
 		return errors.New("-f without --flows: manifests contain no traffic to generate policies from")
 	}
 	for _, text := range args {
@@ -75,7 +75,7 @@ func (f *policySuggestFlags) take(args []string) error {
 		}
 		f.targets = append(f.targets, least.Target{Namespace: namespace, Workload: workload})
 	}
-	return f.check()
+	return f.validate()
 }
 
 // directions returns the directions that --ingress and --egress select, or both if neither is set.
@@ -91,19 +91,19 @@ func (f *policySuggestFlags) directions() (all []policy.Direction) {
 
 func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) error {
 	notes := c.err
-	if f.live() {
+	if f.usesCluster() {
 		notes = io.Discard // the notes apply only to manifest files
 	}
-	found, err := f.read(ctx, notes)
+	found, err := f.readObjects(ctx, notes)
 	if err != nil {
 		return err
 	}
-	records, err := f.recordsFor(ctx)
+	records, err := f.loadRecords(ctx)
 	if err != nil {
 		return err
 	}
 	result, text, err := suggest.Generate(least.Question{
-		Cluster: found.Cluster, Records: records, Targets: f.targets, Directions: f.directions(), Rare: f.rare, ByAddress: f.addresses,
+		Cluster: found.Cluster, Records: records, Targets: f.targets, Directions: f.directions(), Rare: f.includeRare, ByAddress: f.useAddresses,
 	}, f.output.Format)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (c console) suggestPolicies(ctx context.Context, f *policySuggestFlags) err
 }
 
 // loadRecords returns the recorded flows, from the --flows file or from the agents.
-func (f *policySuggestFlags) recordsFor(ctx context.Context) ([]flow.Record, error) {
+func (f *policySuggestFlags) loadRecords(ctx context.Context) ([]flow.Record, error) {
 	var k *cluster.Client
 	if f.File == "" {
 		var err error

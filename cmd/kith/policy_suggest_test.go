@@ -15,7 +15,7 @@ import (
 
 // TestPolicySuggestMatchesGoldenAndDocs checks the output of `kith policy suggest`, that the policies deny unrecorded
 // traffic, and that the example in docs/policy/suggest.md is current.
-func TestPolicySuggest(t *testing.T) {
+func TestPolicySuggestMatchesGoldenAndDocs(t *testing.T) {
 	dir, err := filepath.Abs("testdata/suggest")
 	if err != nil {
 		t.Fatal(err)
@@ -36,8 +36,8 @@ func TestPolicySuggest(t *testing.T) {
 		{"nobody", "shop/wep"},
 	} {
 		args := "policy suggest " + tt.args + " --flows flows.json -f cluster.yaml"
-		code, stdout, stderr := run(t, strings.Fields(args)...)
-		golden(t, filepath.Join(dir, tt.name+".golden"), []byte(fmt.Sprintf("$ kith %s\n%s%sexit %d\n", args, stderr, stdout, code)))
+		code, stdout, stderr := runKith(t, strings.Fields(args)...)
+		checkGolden(t, filepath.Join(dir, tt.name+".golden"), []byte(fmt.Sprintf("$ kith %s\n%s%sexit %d\n", args, stderr, stdout, code)))
 		if tt.name == "nothing" || strings.HasPrefix(tt.args, "shop/backup") || code != 0 {
 			continue
 		}
@@ -52,13 +52,13 @@ func TestPolicySuggest(t *testing.T) {
 		if err := os.WriteFile(applied, []byte(stdout), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if code, out, stderr := run(t, "policy", "check", "-f", "cluster.yaml", "-f", applied, "--from", "kube-system/coredns-77-1", "--to", to, "--port", "22"); code != 0 || !strings.HasPrefix(out, "deny") && tt.name != "json" {
+		if code, out, stderr := runKith(t, "policy", "check", "-f", "cluster.yaml", "-f", applied, "--from", "kube-system/coredns-77-1", "--to", to, "--port", "22"); code != 0 || !strings.HasPrefix(out, "deny") && tt.name != "json" {
 			t.Errorf("%s: the policies do not deny what was not seen: %s%s", tt.name, out, stderr)
 		}
 	}
 }
 
-func TestPolicySuggestMistakes(t *testing.T) {
+func TestPolicySuggestRejectsBadArguments(t *testing.T) {
 	for args, want := range map[string]string{
 		"":                 "specify namespaces or workloads, such as shop or shop/web",
 		"shop/":            `"shop/": use NS or NS/WORKLOAD`,
@@ -66,7 +66,7 @@ func TestPolicySuggestMistakes(t *testing.T) {
 		"shop -f x.yaml":   "-f without --flows",
 		"shop --flows nowhere -f testdata/suggest/cluster.yaml": "read flows: open nowhere",
 	} {
-		if code, _, stderr := run(t, append([]string{"policy", "suggest"}, strings.Fields(args)...)...); code != exitUsage || !strings.Contains(stderr, want) {
+		if code, _, stderr := runKith(t, append([]string{"policy", "suggest"}, strings.Fields(args)...)...); code != exitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%s: code %d, lacks %q\n%s", args, code, want, stderr)
 		}
 	}
@@ -74,19 +74,19 @@ func TestPolicySuggestMistakes(t *testing.T) {
 
 // TestPolicySuggestNeedsRecordsOfAllNodes checks that the command reads the cluster's objects, and generates nothing if
 // a node's flow records are unavailable.
-func TestPolicySuggestOfACluster(t *testing.T) {
-	answers := lists(t)
-	answers["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}
-	answers["/apis/apps/v1/namespaces/kith-system/daemonsets/kith"] = appsv1.DaemonSet{
+func TestPolicySuggestNeedsRecordsOfAllNodes(t *testing.T) {
+	responses := exampleClusterLists(t)
+	responses["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}
+	responses["/apis/apps/v1/namespaces/kith-system/daemonsets/kith"] = appsv1.DaemonSet{
 		ObjectMeta: metav1.ObjectMeta{Namespace: "kith-system", Name: "kith"},
 		Spec:       appsv1.DaemonSetSpec{Selector: &metav1.LabelSelector{MatchLabels: map[string]string{"app": "kith"}}},
 	}
-	kubeconfig := apiServer(t, http.StatusNotFound, answers)
-	code, stdout, stderr := run(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig)
+	kubeconfig := fakeAPIServer(t, http.StatusNotFound, responses)
+	code, stdout, stderr := runKith(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig)
 	if code != exitUsage || stdout != "" || !strings.Contains(stderr, "node-1 is not responding: ") || !strings.Contains(stderr, "no policies were generated") {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
-	code, stdout, stderr = run(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig, "--flows", "testdata/suggest/flows.json")
+	code, stdout, stderr = runKith(t, "policy", "suggest", "shop", "--kubeconfig", kubeconfig, "--flows", "testdata/suggest/flows.json")
 	if code != exitReady || !strings.Contains(stdout, "kind: NetworkPolicy") {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}

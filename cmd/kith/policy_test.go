@@ -11,7 +11,7 @@ import (
 )
 
 // TestMatrixAndCheckMatchGolden checks the output and exit codes of `kith policy matrix` and `kith policy check`.
-func TestPolicy(t *testing.T) {
+func TestMatrixAndCheckMatchGolden(t *testing.T) {
 	tests := []struct{ name, args string }{
 		{"matrix", "matrix -f shop.yaml"},
 		{"matrix-ports", "matrix -f shop.yaml --ports 8080/TCP,53/UDP,80"},
@@ -59,18 +59,18 @@ func TestPolicy(t *testing.T) {
 				columns = "100"
 			}
 			t.Setenv("COLUMNS", columns)
-			code, stdout, stderr := run(t, append([]string{"policy"}, strings.Fields(args)...)...)
-			golden(t, path, []byte(fmt.Sprintf("$ kith policy %s\n%s%sexit %d\n", args, stderr, stdout, code)))
+			code, stdout, stderr := runKith(t, append([]string{"policy"}, strings.Fields(args)...)...)
+			checkGolden(t, path, []byte(fmt.Sprintf("$ kith policy %s\n%s%sexit %d\n", args, stderr, stdout, code)))
 		})
 	}
 }
 
 // TestMatrixOutputRoundTripsThroughExpect checks that --expect accepts the output of -o list and -o json without
 // differences.
-func TestExpectWhatWasWritten(t *testing.T) {
+func TestMatrixOutputRoundTripsThroughExpect(t *testing.T) {
 	for _, manifest := range []string{"testdata/offline/shop.yaml", "testdata/offline/dual.yaml"} {
 		for _, format := range []string{"list", "json"} {
-			_, stdout, _ := run(t, "policy", "matrix", "-f", manifest, "--ports", "80,8080,53/UDP", "-o", format)
+			_, stdout, _ := runKith(t, "policy", "matrix", "-f", manifest, "--ports", "80,8080,53/UDP", "-o", format)
 			if format == "json" {
 				var cells []map[string]any
 				if err := json.Unmarshal([]byte(stdout), &cells); err != nil {
@@ -81,7 +81,7 @@ func TestExpectWhatWasWritten(t *testing.T) {
 			if err := os.WriteFile(file, []byte(stdout), 0o644); err != nil {
 				t.Fatal(err)
 			}
-			code, stdout, _ := run(t, "policy", "matrix", "-f", manifest, "--expect", file)
+			code, stdout, _ := runKith(t, "policy", "matrix", "-f", manifest, "--expect", file)
 			if code != exitReady || !strings.Contains(stdout, " cells, 0 differ from ") {
 				t.Errorf("%s, %s: code %d\n%s", manifest, format, code, stdout)
 			}
@@ -90,21 +90,21 @@ func TestExpectWhatWasWritten(t *testing.T) {
 }
 
 // TestExamplePoliciesMatchExpectedVerdicts checks the policies in examples/ against examples/expected.txt.
-func TestExamples(t *testing.T) {
-	code, stdout, stderr := run(t, "policy", "matrix", "-f", "../../examples/policies.yaml", "../../examples/pods.yaml", "--expect", "../../examples/expected.txt")
+func TestExamplePoliciesMatchExpectedVerdicts(t *testing.T) {
+	code, stdout, stderr := runKith(t, "policy", "matrix", "-f", "../../examples/policies.yaml", "../../examples/pods.yaml", "--expect", "../../examples/expected.txt")
 	if code != exitReady {
 		t.Errorf("code %d\n%s%s", code, stdout, stderr)
 	}
 }
 
-func TestSelectors(t *testing.T) {
+func TestFromFlagSelectsExpectedPods(t *testing.T) {
 	const all = "den/thief shop/api shop/coffee-1 shop/coffee-2"
 	for selector, want := range map[string]string{
 		"shop": "shop/api shop/coffee-1 shop/coffee-2", "shop/*": "shop/api shop/coffee-1 shop/coffee-2", "shop/coffee-*": "shop/coffee-1 shop/coffee-2",
 		"app=coffee": "den/thief shop/coffee-1 shop/coffee-2", "shop/app=coffee": "shop/coffee-1 shop/coffee-2", "shop/api": "shop/api",
 		"den/proxy": "den/proxy", "app in (api)": "shop/api", "example.com/key!=x": all, "*": all, "shop/api,den/thief": "shop/api den/thief", "den,10.244.2.6,shop/api": "den/thief shop/api", "app in (api,coffee)": all, "*/*": all, "10.244.2.6": "den/thief", "203.0.113.7": "203.0.113.7",
 	} {
-		code, stdout, stderr := run(t, "policy", "matrix", "-f", "testdata/offline/shop.yaml", "--ports", "80", "--to", "shop/api", "-o", "list", "--from", selector)
+		code, stdout, stderr := runKith(t, "policy", "matrix", "-f", "testdata/offline/shop.yaml", "--ports", "80", "--to", "shop/api", "-o", "list", "--from", selector)
 		var got []string
 		for line := range strings.Lines(stdout) {
 			got = append(got, strings.Fields(line)[0])
@@ -115,7 +115,7 @@ func TestSelectors(t *testing.T) {
 	}
 }
 
-func TestPolicyUsage(t *testing.T) {
+func TestPolicyCommandsReportUsageErrors(t *testing.T) {
 	tests := []struct {
 		args, stderr string
 		code         int
@@ -141,7 +141,7 @@ func TestPolicyUsage(t *testing.T) {
 		{"check -f testdata/offline/shop.yaml --from a/b --to c/d", "--port is required", 2},
 	}
 	for _, tt := range tests {
-		code, _, stderr := run(t, append([]string{"policy"}, strings.Fields(tt.args)...)...)
+		code, _, stderr := runKith(t, append([]string{"policy"}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(stderr, tt.stderr) {
 			t.Errorf("kith policy %s: code %d, want %d, stderr:\n%s\nlacks %q", tt.args, code, tt.code, stderr, tt.stderr)
 		}
@@ -149,19 +149,19 @@ func TestPolicyUsage(t *testing.T) {
 }
 
 // fullDiskWriter fails every write with ENOSPC.
-type full struct{}
+type fullDiskWriter struct{}
 
-func (full) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
+func (fullDiskWriter) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
 // TestWriteErrorFailsCommand checks that a command fails if it cannot write its output.
-func TestFullDisk(t *testing.T) {
+func TestWriteErrorFailsCommand(t *testing.T) {
 	for _, args := range []string{
 		"matrix -f testdata/offline/shop.yaml", "matrix -f testdata/offline/shop.yaml -o list", "matrix -f testdata/offline/shop.yaml -o json",
 		"matrix -f testdata/offline/shop.yaml --expect testdata/offline/expected.txt", "matrix -f ../../examples/policies.yaml -o json",
 		"check -f testdata/offline/shop.yaml --from shop/api --to den/thief --port 80", "check -f testdata/offline/shop.yaml --from shop/api --to den/thief --port 80 -o json",
 	} {
 		var stderr strings.Builder
-		c := console{out: full{}, err: &stderr, name: "kith"}
+		c := console{out: fullDiskWriter{}, err: &stderr, name: "kith"}
 		if code := c.run(t.Context(), append([]string{"policy"}, strings.Fields(args)...)); code != exitUsage || !strings.Contains(stderr.String(), "no space left on device") {
 			t.Errorf("kith policy %s: code %d\n%s", args, code, stderr.String())
 		}

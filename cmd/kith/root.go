@@ -10,9 +10,9 @@ import (
 )
 
 // rootCommand returns the `kith` command with all its subcommands.
-func (c console) root() *cobra.Command {
+func (c console) rootCommand() *cobra.Command {
 	f := newClusterFlags()
-	root := group(&cobra.Command{
+	root := commandGroup(&cobra.Command{
 		Use:         "kith",
 		Annotations: map[string]string{cobra.CommandDisplayNameAnnotation: c.name},
 		Short:       "Install, inspect, test and troubleshoot the Kith pod network",
@@ -32,8 +32,8 @@ func (c console) root() *cobra.Command {
 		c.flowsCommand(f),
 		c.uiCommand(f),
 		c.policyCommand(f),
-		group(&cobra.Command{Use: "mesh", Short: "Manage the WireGuard and signing keys"}, c.meshRotateCommand(f), c.meshAcceptCommand(f)),
-		group(&cobra.Command{Use: "gossip", Short: "Manage the gossip encryption key"}, c.gossipRotateCommand(f)),
+		commandGroup(&cobra.Command{Use: "mesh", Short: "Manage the WireGuard and signing keys"}, c.meshRotateCommand(f), c.meshAcceptCommand(f)),
+		commandGroup(&cobra.Command{Use: "gossip", Short: "Manage the gossip encryption key"}, c.gossipRotateCommand(f)),
 		c.sysdumpCommand(f),
 		c.versionCommand(f),
 		c.completionCommand(),
@@ -41,7 +41,7 @@ func (c console) root() *cobra.Command {
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetOut(c.out)
 	root.SetErr(c.err)
-	root.SetUsageFunc(usage)
+	root.SetUsageFunc(printUsage)
 	root.SetFlagErrorFunc(flagError)
 	f.add(root)
 	addLegacyVersion(root)
@@ -49,7 +49,7 @@ func (c console) root() *cobra.Command {
 }
 
 // commandGroup makes g the parent of commands. Without a subcommand, g prints its help and exits with exitUsage.
-func group(g *cobra.Command, commands ...*cobra.Command) *cobra.Command {
+func commandGroup(g *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 	g.AddCommand(commands...)
 	g.SuggestionsMinimumDistance = 2
 	g.FParseErrWhitelist.UnknownFlags = true // report the unknown subcommand, not its flags
@@ -67,7 +67,7 @@ func group(g *cobra.Command, commands ...*cobra.Command) *cobra.Command {
 		if err := g.Help(); err != nil {
 			return err
 		}
-		return exit{code: exitUsage}
+		return exitError{code: exitUsage}
 	}
 	return g
 }
@@ -92,12 +92,12 @@ func (c console) examples(lines ...string) string {
 const helpWidth = 110
 
 // printUsage prints a command's syntax, examples, subcommands and flags.
-func usage(cmd *cobra.Command) error {
+func printUsage(cmd *cobra.Command) error {
 	var b strings.Builder
 	// the command does more than group subcommands
-	does := !cmd.HasAvailableSubCommands() || cmd.HasParent() && cmd.HasExample()
+	runnable := !cmd.HasAvailableSubCommands() || cmd.HasParent() && cmd.HasExample()
 	b.WriteString("Usage:\n")
-	if does {
+	if runnable {
 		fmt.Fprintf(&b, "  %s\n", cmd.UseLine())
 	}
 	if cmd.HasAvailableSubCommands() {
@@ -117,7 +117,7 @@ func usage(cmd *cobra.Command) error {
 	if cmd.HasAvailableLocalFlags() {
 		fmt.Fprintf(&b, "\nFlags:\n%s", cmd.LocalFlags().FlagUsagesWrapped(helpWidth))
 	}
-	if does && !cmd.DisableFlagsInUseLine {
+	if runnable && !cmd.DisableFlagsInUseLine {
 		fmt.Fprintf(&b, "\nGlobal flags:\n%s", cmd.InheritedFlags().FlagUsagesWrapped(helpWidth))
 	}
 	_, err := fmt.Fprint(cmd.OutOrStderr(), b.String())

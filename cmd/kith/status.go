@@ -16,11 +16,11 @@ import (
 )
 
 // statusExitError returns nil if the cluster is healthy, and otherwise an error that exits with code 1.
-func statusExit(s status.Cluster) error {
+func statusExitError(s status.Cluster) error {
 	if s.Healthy {
 		return nil
 	}
-	return exit{code: exitNotReady}
+	return exitError{code: exitNotReady}
 }
 
 // statusFlags are the flags of `kith status`.
@@ -56,7 +56,7 @@ cannot reach another one, or the gossip port is blocked. It is 2 if the agents c
 			"status --node worker-1 --matrix",
 		),
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.status(cmd.Context(), &f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runStatus(cmd.Context(), &f) },
 	}
 	cmd.Flags().BoolVar(&f.matrix, "matrix", false, "Show gossip state, handshake, latency, packet loss and path MTU for each pair of nodes")
 	cmd.Flags().BoolVar(&f.summary, "summary", false, "Count each node's peers and include only unhealthy ones, in any output format")
@@ -70,8 +70,8 @@ cannot reach another one, or the gossip port is blocked. It is 2 if the agents c
 	return cmd
 }
 
-func (c console) status(ctx context.Context, f *statusFlags) error {
-	if !f.node.local && len(f.nodes) == 0 && f.node.alone(f.cluster) {
+func (c console) runStatus(ctx context.Context, f *statusFlags) error {
+	if !f.node.local && len(f.nodes) == 0 && f.node.onlyLocalAgent(f.cluster) {
 		fmt.Fprintf(c.err, "No kubeconfig found: showing the status of this node only.\n\n")
 		f.node.local = true
 	}
@@ -83,15 +83,15 @@ func (c console) status(ctx context.Context, f *statusFlags) error {
 		return err
 	}
 	k.Warn = func(text string) { fmt.Fprintln(c.err, "warning: "+text) }
-	nodes, err := k.Reports(ctx, f.detail(), f.nodes...)
+	nodes, err := k.Reports(ctx, f.reportDetail(), f.nodes...)
 	if err != nil {
 		return err
 	}
-	return c.show(f, status.New(nodes, time.Now()))
+	return c.printStatus(f, status.New(nodes, time.Now()))
 }
 
 // reportDetail selects full reports for --matrix and for JSON or YAML output, unless --summary is set.
-func (f *statusFlags) detail() cluster.Detail {
+func (f *statusFlags) reportDetail() cluster.Detail {
 	switch {
 	case f.summary:
 		return cluster.Summarized
@@ -103,25 +103,25 @@ func (f *statusFlags) detail() cluster.Detail {
 
 // localStatus prints the status of this node. As JSON or YAML, it prints the agent's raw report.
 func (c console) localStatus(ctx context.Context, f *statusFlags) error {
-	report, err := f.node.report(ctx, f.cluster)
+	report, err := f.node.localReport(ctx, f.cluster)
 	if err != nil {
-		return exit{exitNotReady, err}
+		return exitError{exitNotReady, err}
 	}
 	if f.summary {
 		report = report.Summarize()
 	}
 	all := status.New([]cluster.NodeStatus{{Node: report.Node, Report: &report}}, time.Now())
 	if !f.output.Structured() || f.matrix {
-		return c.show(f, all)
+		return c.printStatus(f, all)
 	}
 	if err := f.output.Write(c.out, report); err != nil || report.Ready {
 		return err
 	}
-	return exit{code: exitNotReady}
+	return exitError{code: exitNotReady}
 }
 
 // localReport fetches the status report of the agent on this node.
-func (f nodeFlags) report(ctx context.Context, kube *clusterFlags) (agentapi.Report, error) {
+func (f nodeFlags) localReport(ctx context.Context, kube *clusterFlags) (agentapi.Report, error) {
 	timeout, err := kube.timeout()
 	if err != nil {
 		return agentapi.Report{}, err
@@ -131,7 +131,7 @@ func (f nodeFlags) report(ctx context.Context, kube *clusterFlags) (agentapi.Rep
 	return client.Status(ctx, f.socket)
 }
 
-func (c console) show(f *statusFlags, all status.Cluster) error {
+func (c console) printStatus(f *statusFlags, all status.Cluster) error {
 	var err error
 	switch {
 	case f.matrix && f.output.Structured():
@@ -146,5 +146,5 @@ func (c console) show(f *statusFlags, all status.Cluster) error {
 	if err != nil {
 		return err
 	}
-	return statusExit(all)
+	return statusExitError(all)
 }

@@ -12,10 +12,10 @@ import (
 )
 
 type sysdumpFlags struct {
-	cluster *clusterFlags
-	node    nodeFlags
-	file    string
-	asked   bool
+	cluster       *clusterFlags
+	node          nodeFlags
+	file          string
+	inventoryOnly bool
 }
 
 // sysdumpCommand returns the `kith sysdump` command.
@@ -35,25 +35,25 @@ Items that cannot be collected are reported and skipped. The last line of output
 			"sysdump --local    # this node only, without the API server",
 		),
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.sysdump(cmd.Context(), &f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runSysdump(cmd.Context(), &f) },
 	}
 	f.node.add(cmd)
 	cmd.Flags().StringVarP(&f.file, "file", "f", "", "Output `file`, which must not exist (default kith-sysdump-TIME.tar.gz)")
-	cmd.Flags().BoolVar(&f.asked, "asked", false, "")
+	cmd.Flags().BoolVar(&f.inventoryOnly, "asked", false, "")
 	_ = cmd.Flags().MarkHidden("asked") // fails only if the flag does not exist
 	return cmd
 }
 
-func (c console) sysdump(ctx context.Context, f *sysdumpFlags) error {
-	if f.asked {
-		return c.answerInventory(ctx, f)
+func (c console) runSysdump(ctx context.Context, f *sysdumpFlags) error {
+	if f.inventoryOnly {
+		return c.printInventory(ctx, f)
 	}
 	timeout, err := f.cluster.timeout()
 	if err != nil {
 		return err
 	}
 	collect := func(a *sysdump.Archive) { sysdump.CollectLocal(ctx, f.node.socket, timeout, a) }
-	if !f.node.local && !f.node.alone(f.cluster) {
+	if !f.node.local && !f.node.onlyLocalAgent(f.cluster) {
 		k, err := f.cluster.connect()
 		if err != nil {
 			return err
@@ -66,7 +66,7 @@ func (c console) sysdump(ctx context.Context, f *sysdumpFlags) error {
 	}
 	collect(a)
 	if err := a.Close(ctx); err != nil {
-		return exit{exitNotReady, err}
+		return exitError{exitNotReady, err}
 	}
 	fmt.Fprintf(c.err, "The archive contains names and IP addresses from your cluster. Read its README.txt before you share it.\n")
 	_, err = fmt.Fprintln(c.out, a.Path())
@@ -75,10 +75,10 @@ func (c console) sysdump(ctx context.Context, f *sysdumpFlags) error {
 
 // printInventory prints the local agent's inventory as JSON. A remote CLI invokes it in the agent's container, with the
 // hidden flag --asked.
-func (c console) answerInventory(ctx context.Context, f *sysdumpFlags) error {
+func (c console) printInventory(ctx context.Context, f *sysdumpFlags) error {
 	inventory, err := client.Inventory(ctx, f.node.socket)
 	if err != nil {
-		return exit{exitNotReady, err}
+		return exitError{exitNotReady, err}
 	}
 	return output.JSON.Write(c.out, inventory)
 }

@@ -22,10 +22,10 @@ import (
 )
 
 // secretMarker is placed in every field that must not appear in an archive.
-const hush = "hunter2"
+const secretMarker = "hunter2"
 
 // unpackArchive returns the contents of an archive's files by name, without the top-level directory.
-func unpack(t *testing.T, path string) map[string]string {
+func unpackArchive(t *testing.T, path string) map[string]string {
 	t.Helper()
 	file, err := os.Open(path)
 	if err != nil {
@@ -56,12 +56,12 @@ func unpack(t *testing.T, path string) map[string]string {
 
 // objectWithSecrets returns an API object with secrets in its annotations and managed fields, plus the given top-level
 // fields.
-func guarded(name string, fields map[string]any) map[string]any {
+func objectWithSecrets(name string, fields map[string]any) map[string]any {
 	o := map[string]any{"metadata": map[string]any{
 		"name": name, "namespace": "shop", "labels": map[string]any{"app": name},
 		"annotations": map[string]any{
-			"kubectl.kubernetes.io/last-applied-configuration": `{"env":"` + hush + `"}`, "example.com/token": hush, "kith.network/claim": "c"},
-		"managedFields": []any{map[string]any{"manager": hush}},
+			"kubectl.kubernetes.io/last-applied-configuration": `{"env":"` + secretMarker + `"}`, "example.com/token": secretMarker, "kith.network/claim": "c"},
+		"managedFields": []any{map[string]any{"manager": secretMarker}},
 	}}
 	maps.Copy(o, fields)
 	return o
@@ -73,15 +73,15 @@ func listOf(version, kind string, items ...map[string]any) map[string]any {
 
 // clusterWithSecrets returns the API responses of a cluster that is full of secrets. One node has no agent, and the
 // other's agent does not respond.
-func secretive() map[string]any {
-	env := []any{map[string]any{"name": "PASSWORD", "value": hush}}
-	containers := []any{map[string]any{"name": "c", "image": "x", "env": env, "command": []any{"run", "--token=" + hush},
+func clusterWithSecrets() map[string]any {
+	env := []any{map[string]any{"name": "PASSWORD", "value": secretMarker}}
+	containers := []any{map[string]any{"name": "c", "image": "x", "env": env, "command": []any{"run", "--token=" + secretMarker},
 		"ports": []any{map[string]any{"name": "web", "containerPort": 80}}}}
-	spec := map[string]any{"nodeName": "n1", "containers": containers, "volumes": []any{map[string]any{"name": hush}}}
+	spec := map[string]any{"nodeName": "n1", "containers": containers, "volumes": []any{map[string]any{"name": secretMarker}}}
 	ours := map[string]any{"name": "agent", "env": env, "args": []any{"--config=/etc/kith/kith.yaml"}}
-	set := guarded("kith", map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}},
-		"template": map[string]any{"spec": map[string]any{"containers": []any{ours}, "volumes": []any{map[string]any{"name": hush}}}}}})
-	agent := guarded("kith-a", map[string]any{"spec": map[string]any{"nodeName": "n1", "containers": []any{ours}},
+	set := objectWithSecrets("kith", map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}},
+		"template": map[string]any{"spec": map[string]any{"containers": []any{ours}, "volumes": []any{map[string]any{"name": secretMarker}}}}}})
+	agent := objectWithSecrets("kith-a", map[string]any{"spec": map[string]any{"nodeName": "n1", "containers": []any{ours}},
 		"status": map[string]any{"phase": "Running", "containerStatuses": []any{
 			map[string]any{"name": "agent", "restartCount": 1, "state": map[string]any{"running": map[string]any{}}}}}})
 	const own = "/namespaces/kith-system"
@@ -90,32 +90,32 @@ func secretive() map[string]any {
 		"/apis/apps/v1" + own + "/daemonsets":      listOf("apps/v1", "DaemonSet", set),
 		"/api/v1" + own + "/pods":                  listOf("v1", "Pod", agent),
 		"/api/v1" + own + "/pods/kith-a/log":       "node enforces and serves pods",
-		"/api/v1" + own + "/configmaps": listOf("v1", "ConfigMap", guarded("kith", map[string]any{"data": map[string]any{"kith.yaml": "masquerade: true"}}),
-			guarded("kith-others", map[string]any{"data": map[string]any{"x": hush}})),
-		"/api/v1" + own + "/secrets": listOf("v1", "Secret", guarded("kith-gossip", map[string]any{"data": hush})),
-		"/api/v1/secrets":            listOf("v1", "Secret", guarded("other", map[string]any{"data": hush})),
-		"/api/v1/namespaces":         listOf("v1", "Namespace", map[string]any{"metadata": map[string]any{"name": "shop", "annotations": map[string]any{"x": hush}}}),
-		"/api/v1/nodes": listOf("v1", "Node", guarded("n1", nil), guarded("n2", map[string]any{"spec": map[string]any{"providerID": hush,
+		"/api/v1" + own + "/configmaps": listOf("v1", "ConfigMap", objectWithSecrets("kith", map[string]any{"data": map[string]any{"kith.yaml": "masquerade: true"}}),
+			objectWithSecrets("kith-others", map[string]any{"data": map[string]any{"x": secretMarker}})),
+		"/api/v1" + own + "/secrets": listOf("v1", "Secret", objectWithSecrets("kith-gossip", map[string]any{"data": secretMarker})),
+		"/api/v1/secrets":            listOf("v1", "Secret", objectWithSecrets("other", map[string]any{"data": secretMarker})),
+		"/api/v1/namespaces":         listOf("v1", "Namespace", map[string]any{"metadata": map[string]any{"name": "shop", "annotations": map[string]any{"x": secretMarker}}}),
+		"/api/v1/nodes": listOf("v1", "Node", objectWithSecrets("n1", nil), objectWithSecrets("n2", map[string]any{"spec": map[string]any{"providerID": secretMarker,
 			"podCIDR": "10.1.2.0/24"}})),
-		"/api/v1/pods": listOf("v1", "Pod", agent, guarded("web", map[string]any{"spec": spec, "status": map[string]any{"phase": "Running", "podIP": "10.1.1.5",
-			"containerStatuses": []any{map[string]any{"state": map[string]any{"terminated": map[string]any{"message": hush}}}}}})),
+		"/api/v1/pods": listOf("v1", "Pod", agent, objectWithSecrets("web", map[string]any{"spec": spec, "status": map[string]any{"phase": "Running", "podIP": "10.1.1.5",
+			"containerStatuses": []any{map[string]any{"state": map[string]any{"terminated": map[string]any{"message": secretMarker}}}}}})),
 		"/apis/networking.k8s.io/v1/networkpolicies": listOf("networking.k8s.io/v1", "NetworkPolicy",
-			guarded("closed", map[string]any{"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": "web"}}}})),
+			objectWithSecrets("closed", map[string]any{"spec": map[string]any{"podSelector": map[string]any{"matchLabels": map[string]any{"app": "web"}}}})),
 	}
 }
 
 // TestSysdumpOmitsSecrets checks that the archive has the cluster's state but no secrets, and that missing items are
 // listed in the archive and on the terminal.
-func TestSysdumpTellsNoSecret(t *testing.T) {
+func TestSysdumpOmitsSecrets(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "out.tar.gz")
-	kubeconfig := apiServer(t, http.StatusForbidden, secretive())
-	code, stdout, stderr := run(t, "sysdump", "--file", file, "--kubeconfig", kubeconfig)
+	kubeconfig := fakeAPIServer(t, http.StatusForbidden, clusterWithSecrets())
+	code, stdout, stderr := runKith(t, "sysdump", "--file", file, "--kubeconfig", kubeconfig)
 	if code != exitReady || stdout != file+"\n" {
 		t.Fatalf("code %d, stdout %q\n%s", code, stdout, stderr)
 	}
-	all := unpack(t, file)
+	all := unpackArchive(t, file)
 	for name, text := range all {
-		if strings.Contains(text, hush) {
+		if strings.Contains(text, secretMarker) {
 			t.Errorf("%s has a secret:\n%s", name, text)
 		}
 	}
@@ -135,31 +135,31 @@ func TestSysdumpTellsNoSecret(t *testing.T) {
 			t.Errorf("nobody says %q:\n%s", want, stderr)
 		}
 	}
-	folder := t.TempDir()
+	manifestDir := t.TempDir()
 	for name, text := range all {
 		if name, ok := strings.CutPrefix(name, "cluster/"); ok {
-			if err := os.WriteFile(filepath.Join(folder, name), []byte(text), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(manifestDir, name), []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
-	if code, stdout, stderr := run(t, "policy", "matrix", "-f", folder, "-n", "shop"); code != 0 || !strings.Contains(stdout, "web") {
+	if code, stdout, stderr := runKith(t, "policy", "matrix", "-f", manifestDir, "-n", "shop"); code != 0 || !strings.Contains(stdout, "web") {
 		t.Errorf("the objects are no cluster: code %d\n%s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := run(t, "sysdump", "--file", file, "--kubeconfig", kubeconfig); code == exitReady || len(unpack(t, file)) != len(all) {
+	if code, _, stderr := runKith(t, "sysdump", "--file", file, "--kubeconfig", kubeconfig); code == exitReady || len(unpackArchive(t, file)) != len(all) {
 		t.Errorf("a file that exists was written over: %s", stderr)
 	}
 }
 
 // TestSysdumpIgnoresLogOfRemovedContainer checks that a previous log that the kubelet no longer has is not reported as
 // missing, whereas a forbidden one is.
-func TestSysdumpOfARemovedContainer(t *testing.T) {
-	answers := secretive()
-	delete(answers, "/api/v1/namespaces/kith-system/pods/kith-a/log")
+func TestSysdumpIgnoresLogOfRemovedContainer(t *testing.T) {
+	responses := clusterWithSecrets()
+	delete(responses, "/api/v1/namespaces/kith-system/pods/kith-a/log")
 	for status, missed := range map[int]bool{http.StatusBadRequest: false, http.StatusForbidden: true} {
 		file := filepath.Join(t.TempDir(), "out.tar.gz")
-		run(t, "sysdump", "--file", file, "--kubeconfig", apiServer(t, status, answers))
-		if missing := unpack(t, file)["missing.txt"]; strings.Contains(missing, "log-agent-previous:") != missed || !strings.Contains(missing, "log-agent:") {
+		runKith(t, "sysdump", "--file", file, "--kubeconfig", fakeAPIServer(t, status, responses))
+		if missing := unpackArchive(t, file)["missing.txt"]; strings.Contains(missing, "log-agent-previous:") != missed || !strings.Contains(missing, "log-agent:") {
 			t.Errorf("with status %d, missing is:\n%s", status, missing)
 		}
 	}
@@ -167,7 +167,7 @@ func TestSysdumpOfARemovedContainer(t *testing.T) {
 
 // TestSysdumpLocalCollectsFromAgentSocket checks that --local needs only the agent, and that no archive is left if
 // nothing can be collected.
-func TestSysdumpOfOneNode(t *testing.T) {
+func TestSysdumpLocalCollectsFromAgentSocket(t *testing.T) {
 	record := flow.Record{Time: time.Unix(1, 0), Node: "n1", Verdict: flow.Denied, Protocol: "TCP"}
 	flows := stream.Handler(func(_ context.Context, _ flow.Query, send func([]flow.Record) error) error {
 		return send([]flow.Record{record})
@@ -175,7 +175,7 @@ func TestSysdumpOfOneNode(t *testing.T) {
 	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case agentapi.StatusPath:
-			_ = json.NewEncoder(w).Encode(report("n1"))
+			_ = json.NewEncoder(w).Encode(healthyReport("n1"))
 		case agentapi.InventoryPath:
 			_ = json.NewEncoder(w).Encode(agentapi.Inventory{Parts: []agentapi.Part{{File: "table.txt", Text: "table inet kith"},
 				{File: "links.txt", Missing: "broken"}}})
@@ -184,11 +184,11 @@ func TestSysdumpOfOneNode(t *testing.T) {
 		}
 	})
 	file := filepath.Join(t.TempDir(), "out.tar.gz")
-	code, stdout, stderr := run(t, "sysdump", "--local", "--socket", socket, "--file", file)
+	code, stdout, stderr := runKith(t, "sysdump", "--local", "--socket", socket, "--file", file)
 	if code != exitReady || stdout != file+"\n" {
 		t.Fatalf("code %d\n%s%s", code, stdout, stderr)
 	}
-	all := unpack(t, file)
+	all := unpackArchive(t, file)
 	want := []string{"README.txt", "missing.txt", "nodes/n1/flows.json", "nodes/n1/table.txt", "status-matrix.txt", "status.json", "status.txt", "versions.txt"}
 	if got := slices.Sorted(maps.Keys(all)); !slices.Equal(got, want) {
 		t.Errorf("files %q", got)
@@ -197,7 +197,7 @@ func TestSysdumpOfOneNode(t *testing.T) {
 		t.Errorf("missing %s, flows %s", all["missing.txt"], all["nodes/n1/flows.json"])
 	}
 	none := filepath.Join(t.TempDir(), "none.tar.gz")
-	code, _, stderr = run(t, "sysdump", "--kubeconfig", apiServer(t, http.StatusServiceUnavailable, nil), "--file", none)
+	code, _, stderr = runKith(t, "sysdump", "--kubeconfig", fakeAPIServer(t, http.StatusServiceUnavailable, nil), "--file", none)
 	if _, err := os.Stat(none); code != exitNotReady || err == nil || !strings.Contains(stderr, "nothing could be collected: on a node, kith sysdump --local") {
 		t.Errorf("code %d, %v\n%s", code, err, stderr)
 	}

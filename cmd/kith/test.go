@@ -15,12 +15,12 @@ import (
 )
 
 type testFlags struct {
-	cluster  *clusterFlags
-	nodes    []string
-	only     []string
-	outside  []string
-	patience time.Duration
-	output   formatFlag
+	cluster       *clusterFlags
+	nodes         []string
+	onlyChecks    []string
+	externalHosts []string
+	checkTimeout  time.Duration
+	output        formatFlag
 }
 
 // testCommand returns the `kith test` command.
@@ -41,13 +41,13 @@ The exit code is 0 if all checks pass, 1 if a check fails, and 2 if the tests co
 			"test -o junit > kith.xml    # for CI",
 		),
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.test(cmd.Context(), &f) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.runConnectivityTest(cmd.Context(), &f) },
 	}
 	flags := cmd.Flags()
 	flags.StringSliceVar(&f.nodes, "node", nil, "Test only these `nodes`")
-	flags.StringSliceVar(&f.only, "only", nil, "Run only these `checks`: "+strings.Join(connectivity.Names(), ", "))
-	flags.StringSliceVar(&f.outside, "outside", nil, "External `HOST:PORT` that pods must be able to reach (default: the API server)")
-	flags.DurationVar(&f.patience, "timeout", 10*time.Second, "How long each check retries before it fails")
+	flags.StringSliceVar(&f.onlyChecks, "only", nil, "Run only these `checks`: "+strings.Join(connectivity.Names(), ", "))
+	flags.StringSliceVar(&f.externalHosts, "outside", nil, "External `HOST:PORT` that pods must be able to reach (default: the API server)")
+	flags.DurationVar(&f.checkTimeout, "timeout", 10*time.Second, "How long each check retries before it fails")
 	completeFlag(cmd, "only", cobra.FixedCompletions(connectivity.Names(), cobra.ShellCompDirectiveNoFileComp))
 	completeFlag(cmd, "node", cluster.completeNodes)
 	completeFlag(cmd, "outside", cobra.NoFileCompletions)
@@ -57,32 +57,32 @@ The exit code is 0 if all checks pass, 1 if a check fails, and 2 if the tests co
 	return cmd
 }
 
-func (f *testFlags) check() error {
-	for _, name := range f.only {
+func (f *testFlags) validate() error {
+	for _, name := range f.onlyChecks {
 		if !slices.Contains(connectivity.Names(), name) {
 			return fmt.Errorf("--only %s: must be one of %s", name, strings.Join(connectivity.Names(), ", "))
 		}
 	}
-	for _, host := range f.outside {
+	for _, host := range f.externalHosts {
 		if _, _, err := net.SplitHostPort(host); err != nil {
 			return fmt.Errorf("--outside %s: must be HOST:PORT", host)
 		}
 	}
-	if f.patience <= 0 {
-		return fmt.Errorf("--timeout %s: must be a positive duration such as 10s", f.patience)
+	if f.checkTimeout <= 0 {
+		return fmt.Errorf("--timeout %s: must be a positive duration such as 10s", f.checkTimeout)
 	}
 	return nil
 }
 
-func (c console) test(ctx context.Context, f *testFlags) error {
-	if err := f.check(); err != nil {
+func (c console) runConnectivityTest(ctx context.Context, f *testFlags) error {
+	if err := f.validate(); err != nil {
 		return err
 	}
 	k, err := f.cluster.connect()
 	if err != nil {
 		return err
 	}
-	options := connectivity.Options{Nodes: f.nodes, Only: f.only, Outside: f.outside, Patience: f.patience}
+	options := connectivity.Options{Nodes: f.nodes, Only: f.onlyChecks, Outside: f.externalHosts, Patience: f.checkTimeout}
 	options.Say = func(text string) { fmt.Fprintln(c.err, text) }
 	options.Done = func(connectivity.Result) {}
 	if f.output.Format == "table" {
@@ -96,7 +96,7 @@ func (c console) test(ctx context.Context, f *testFlags) error {
 		return err
 	}
 	if !report.Passed {
-		return exit{code: exitDifferent}
+		return exitError{code: exitDifferent}
 	}
 	return nil
 }

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTestUsage(t *testing.T) {
+func TestTestCommandRejectsBadFlags(t *testing.T) {
 	for args, want := range map[string]string{
 		"--only pods,podz":          "--only podz: must be one of pods, mtu,",
 		"--patience 0s":             "--timeout 0s: must be a positive duration",
@@ -13,7 +13,7 @@ func TestTestUsage(t *testing.T) {
 		"-o yaml":                   "must be table, json or junit",
 		"--kubeconfig /nowhere all": "takes no arguments",
 	} {
-		if code, _, stderr := run(t, append([]string{"test"}, strings.Fields(args)...)...); code != exitUsage || !strings.Contains(stderr, want) {
+		if code, _, stderr := runKith(t, append([]string{"test"}, strings.Fields(args)...)...); code != exitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%s: code %d, %s", args, code, stderr)
 		}
 	}

@@ -27,14 +27,14 @@ printed URL contains an access token: anyone on this machine who has the URL can
 			"ui --port 8080    # for remote access: ssh -L 8080:127.0.0.1:8080 MACHINE",
 		),
 		Args: noArguments,
-		RunE: func(cmd *cobra.Command, _ []string) error { return c.ui(cmd.Context(), cluster, port, &backend) },
+		RunE: func(cmd *cobra.Command, _ []string) error { return c.serveUI(cmd.Context(), cluster, port, &backend) },
 	}
 	cmd.Flags().Uint16Var(&port, "port", 0, "Local `port` to listen on (0 for any free port)")
 	addIncludeTests(cmd, &backend.IncludeTests)
 	return cmd
 }
 
-func (c console) ui(ctx context.Context, f *clusterFlags, port uint16, backend *uibackend.Backend) error {
+func (c console) serveUI(ctx context.Context, f *clusterFlags, port uint16, backend *uibackend.Backend) error {
 	k, err := f.connect()
 	if err != nil {
 		return err
@@ -44,11 +44,11 @@ func (c console) ui(ctx context.Context, f *clusterFlags, port uint16, backend *
 	}
 	raw, err := f.config().RawConfig()
 	if err != nil {
-		return noCluster(err)
+		return kubeconfigError(err)
 	}
 	namespace, _, err := f.config().Namespace()
 	if err != nil {
-		return noCluster(err)
+		return kubeconfigError(err)
 	}
 	name := f.overrides.CurrentContext
 	if name == "" {
@@ -59,7 +59,7 @@ func (c console) ui(ctx context.Context, f *clusterFlags, port uint16, backend *
 		return fmt.Errorf("start the web UI: %w", err)
 	}
 	backend.Client, backend.Name, backend.DefaultNamespace = k, name, namespace
-	backend.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(usualPodCIDRs)}
+	backend.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(defaultPodCIDRs)}
 	server := ui.New(backend)
 	fmt.Fprintf(c.out, "%s\n", server.URL(l.Addr()))
 	fmt.Fprintln(c.err, "Open this URL in a browser. Press Ctrl-C to stop.")

@@ -15,27 +15,27 @@ import (
 
 // TestUIServesCommandResultsUntilInterrupted checks that `kith ui` prints its URL, serves the same results as the other
 // commands, and exits on Ctrl-C.
-func TestUI(t *testing.T) {
-	answers := lists(t)
-	answers["/apis/apps/v1/namespaces/kith-system/daemonsets/kith"] = map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}}
-	answers["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}
+func TestUIServesCommandResultsUntilInterrupted(t *testing.T) {
+	responses := exampleClusterLists(t)
+	responses["/apis/apps/v1/namespaces/kith-system/daemonsets/kith"] = map[string]any{"spec": map[string]any{"selector": map[string]any{"matchLabels": map[string]any{"app": "kith"}}}}
+	responses["/api/v1/namespaces/kith-system/pods"] = corev1.PodList{}
 	// The UI's dry run must warn about a rejected policy, as the command does.
-	policies := answers["/apis/networking.k8s.io/v1/networkpolicies"].(map[string]any)
+	policies := responses["/apis/networking.k8s.io/v1/networkpolicies"].(map[string]any)
 	policies["items"] = append(policies["items"].([]any), json.RawMessage(
 		`{"metadata": {"namespace": "den", "name": "rejected"}, "spec": {"ingress": [{"ports": [{"port": 9, "endPort": 1}]}]}}`))
-	kubeconfig := apiServer(t, http.StatusNotFound, answers)
+	kubeconfig := fakeAPIServer(t, http.StatusNotFound, responses)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	out, lines := io.Pipe()
-	var said bytes.Buffer
+	var stderrBuf bytes.Buffer
 	code := make(chan int, 1)
 	go func() {
-		code <- console{name: "kith", out: lines, err: &said}.run(ctx, []string{"ui", "--kubeconfig", kubeconfig})
+		code <- console{name: "kith", out: lines, err: &stderrBuf}.run(ctx, []string{"ui", "--kubeconfig", kubeconfig})
 		_ = lines.Close()
 	}()
 	url, err := bufio.NewReader(out).ReadString('\n')
 	if err != nil {
-		t.Fatalf("%v: %s", err, &said)
+		t.Fatalf("%v: %s", err, &stderrBuf)
 	}
 	for path, want := range map[string][]string{
 		"":          {"<title>Kith</title>"},
@@ -45,12 +45,12 @@ func TestUI(t *testing.T) {
 		"why?from=shop/nobody&to=shop/api-0":        {"pod shop/nobody: not found"},
 		"denied?policy=shop/api-from-web":           {`"records":[]`, "node-2 is not responding"},
 	} {
-		answer, err := http.Get(strings.TrimSpace(url) + path)
+		response, err := http.Get(strings.TrimSpace(url) + path)
 		if err != nil {
 			t.Fatal(err)
 		}
-		text, err := io.ReadAll(answer.Body)
-		_ = answer.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		_ = response.Body.Close()
 		for _, part := range want {
 			if err != nil || !strings.Contains(string(text), part) {
 				t.Errorf("%s lacks %s: %v\n%s", path, part, err, text)
@@ -62,21 +62,21 @@ func TestUI(t *testing.T) {
 		"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: A}":                                                      "policies:",
 		"apiVersion: networking.k8s.io/v1\nkind: NetworkPolicy\nmetadata: {name: a}\nspec: {podSelector: {}}":                             `"notes":["den/rejected is not enforced`,
 	} {
-		answer, err := http.Post(strings.TrimSpace(url)+"rehearse", "text/plain", strings.NewReader(body))
+		response, err := http.Post(strings.TrimSpace(url)+"rehearse", "text/plain", strings.NewReader(body))
 		if err != nil {
 			t.Fatal(err)
 		}
-		text, err := io.ReadAll(answer.Body)
-		_ = answer.Body.Close()
+		text, err := io.ReadAll(response.Body)
+		_ = response.Body.Close()
 		if err != nil || !strings.Contains(string(text), want) {
 			t.Errorf("%s\nlacks %s: %v\n%s", body, want, err, text)
 		}
 	}
 	cancel()
 	if got := <-code; got != exitReady {
-		t.Errorf("code %d: %s", got, &said)
+		t.Errorf("code %d: %s", got, &stderrBuf)
 	}
-	if code, _, stderr := run(t, "ui", "--kubeconfig", apiServer(t, http.StatusNotFound, nil)); code != exitUsage || !strings.Contains(stderr, "DaemonSet kith-system/kith not found") {
+	if code, _, stderr := runKith(t, "ui", "--kubeconfig", fakeAPIServer(t, http.StatusNotFound, nil)); code != exitUsage || !strings.Contains(stderr, "DaemonSet kith-system/kith not found") {
 		t.Errorf("without Kith: code %d, %s", code, stderr)
 	}
 }

@@ -15,7 +15,7 @@ import (
 func (c console) versionCommand(f *clusterFlags) *cobra.Command {
 	var node nodeFlags
 	var output formatFlag
-	var alone bool
+	var clientOnly bool
 	cmd := &cobra.Command{
 		Use:   "version",
 		Short: "Show the client and agent versions",
@@ -26,34 +26,34 @@ does not respond.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v := status.Versions{Client: clientVersion()}
 			var err error
-			if !alone {
+			if !clientOnly {
 				v.Agents, err = agentVersions(cmd.Context(), f, node)
 			}
 			if writeErr := v.Write(c.out, output.Format); writeErr != nil {
 				return writeErr
 			}
 			if err != nil {
-				return exit{exitNotReady, fmt.Errorf("query the agents: %w", err)}
+				return exitError{exitNotReady, fmt.Errorf("query the agents: %w", err)}
 			}
-			return versionExit(v)
+			return versionExitError(v)
 		},
 	}
-	cmd.Flags().BoolVar(&alone, "client", false, "Show only the client version")
+	cmd.Flags().BoolVar(&clientOnly, "client", false, "Show only the client version")
 	node.add(cmd)
 	output.add(cmd, "table", "json", "yaml")
 	return cmd
 }
 
 func agentVersions(ctx context.Context, f *clusterFlags, node nodeFlags) ([]status.AgentVersion, error) {
-	if node.local || node.alone(f) {
-		report, err := node.report(ctx, f)
+	if node.local || node.onlyLocalAgent(f) {
+		report, err := node.localReport(ctx, f)
 		if err != nil {
 			return nil, err
 		}
 		return []status.AgentVersion{{Node: report.Node, Version: report.Version}}, nil
 	}
 	k, err := f.connect()
-	if err != nil && !f.named() {
+	if err != nil && !f.hasKubeconfig() {
 		return nil, nil // without a kubeconfig, show only the client version
 	}
 	if err != nil {
@@ -63,9 +63,9 @@ func agentVersions(ctx context.Context, f *clusterFlags, node nodeFlags) ([]stat
 	return status.VersionsOf(nodes), err
 }
 
-func versionExit(v status.Versions) error {
+func versionExitError(v status.Versions) error {
 	if slices.ContainsFunc(v.Agents, func(a status.AgentVersion) bool { return a.Error != "" }) {
-		return exit{code: exitNotReady}
+		return exitError{code: exitNotReady}
 	}
 	return nil
 }

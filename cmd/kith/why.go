@@ -18,8 +18,8 @@ import (
 
 // Non-zero exit codes of `kith why`: the connection is blocked, or the result is unknown.
 const (
-	exitStopped = 1
-	exitUnclear = 2
+	exitBlocked = 1
+	exitUnknown = 2
 )
 
 type whyFlags struct {
@@ -61,7 +61,7 @@ The exit code is 0 if the connection gets through, 1 if it is blocked, and 2 if 
 			}
 			return nil
 		},
-		RunE:              func(cmd *cobra.Command, args []string) error { return c.why(cmd.Context(), &f, args) },
+		RunE:              func(cmd *cobra.Command, args []string) error { return c.runWhy(cmd.Context(), &f, args) },
 		ValidArgsFunction: cluster.completeTwoPods,
 	}
 	cluster.addNamespace(cmd)
@@ -74,13 +74,13 @@ The exit code is 0 if the connection gets through, 1 if it is blocked, and 2 if 
 	return cmd
 }
 
-func (c console) why(ctx context.Context, f *whyFlags, args []string) error {
+func (c console) runWhy(ctx context.Context, f *whyFlags, args []string) error {
 	namespace, _, err := f.cluster.config().Namespace()
 	if err != nil && !f.node.local {
 		if _, missing := f.cluster.connect(); missing != nil {
 			return missing // this error lists the kubeconfig paths that were searched
 		}
-		return noCluster(err)
+		return kubeconfigError(err)
 	}
 	q, err := trace.Parse(args[0], args[1], namespace)
 	if err != nil {
@@ -96,21 +96,21 @@ func (c console) why(ctx context.Context, f *whyFlags, args []string) error {
 	if err != nil {
 		return err
 	}
-	shown, err := trace.Run(ctx, k, q)
+	report, err := trace.Run(ctx, k, q)
 	if err != nil {
 		return err
 	}
 	if f.probe {
-		shown.Attempt(ctx)
+		report.Attempt(ctx)
 	}
 	if f.suggest {
-		if err := shown.Suggest(); err != nil {
+		if err := report.Suggest(); err != nil {
 			fmt.Fprintf(c.err, "nothing to suggest: %v\n", err)
 		}
 	}
-	return c.showWhy(f, shown, shown.Verdict, func(w io.Writer) error {
-		trace.Print(w, shown.Result)
-		return trace.PrintSuggestions(w, shown.Suggested)
+	return c.printWhyResult(f, report, report.Verdict, func(w io.Writer) error {
+		trace.Print(w, report.Result)
+		return trace.PrintSuggestions(w, report.Suggested)
 	})
 }
 
@@ -132,7 +132,7 @@ func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) erro
 		if err != nil {
 			return err
 		}
-		return c.showWhy(f, p, trace.ProbeVerdict(p), func(w io.Writer) error {
+		return c.printWhyResult(f, p, trace.ProbeVerdict(p), func(w io.Writer) error {
 			_, err := fmt.Fprintf(w, "%s: %s\n", p.Outcome, p.Detail)
 			return err
 		})
@@ -141,11 +141,11 @@ func (c console) localWhy(ctx context.Context, f *whyFlags, q why.Question) erro
 	if err != nil {
 		return err
 	}
-	return c.showWhy(f, report, report.Verdict(), func(w io.Writer) error { trace.PrintLocal(w, report); return nil })
+	return c.printWhyResult(f, report, report.Verdict(), func(w io.Writer) error { trace.PrintLocal(w, report); return nil })
 }
 
 // printWhyResult prints a result in the requested format, and returns an error with the exit code for its verdict.
-func (c console) showWhy(f *whyFlags, result any, v why.Verdict, text func(io.Writer) error) (err error) {
+func (c console) printWhyResult(f *whyFlags, result any, v why.Verdict, text func(io.Writer) error) (err error) {
 	if f.output.Structured() {
 		err = f.output.Write(c.out, result)
 	} else {
@@ -155,9 +155,9 @@ func (c console) showWhy(f *whyFlags, result any, v why.Verdict, text func(io.Wr
 	case err != nil:
 		return err
 	case v == why.Stops:
-		return exit{code: exitStopped}
+		return exitError{code: exitBlocked}
 	case v == why.Unclear:
-		return exit{code: exitUnclear}
+		return exitError{code: exitUnknown}
 	}
 	return nil
 }

@@ -23,10 +23,10 @@ import (
 
 // TestWhyOutputMatchesGoldenAndDocs checks the text that `kith why` prints for various agent responses, and that the
 // examples in docs/operations/connectivity.md are current.
-func TestWhy(t *testing.T) {
+func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	texts := map[string][]byte{}
-	for path, list := range lists(t) {
+	for path, list := range exampleClusterLists(t) {
 		text, err := json.Marshal(list)
 		if err != nil {
 			t.Fatal(err)
@@ -42,7 +42,7 @@ func TestWhy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := report("node-1")
+	first := healthyReport("node-1")
 	first.Peers = []agentapi.Peer{{Node: "node-2", LastHandshake: now.Add(-40 * time.Second)}}
 	first.Device.MTU = 1420
 	first.Ways = []agentapi.Way{{Node: "node-2", RoundTrip: 310 * time.Microsecond, MTU: 1420}}
@@ -58,28 +58,28 @@ func TestWhy(t *testing.T) {
 		passed(agentapi.CheckRoute, "route (dev kith-b2047d5e18) and return route (dev kith0)"), sends[2], passed(agentapi.CheckDestination, inPod),
 	}
 	passes := why.Answer{Report: &first, Passage: &agentapi.Passage{Passes: true, Checks: sends, Encrypted: new(true)}}
-	listens := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(true), Checks: receives}}
-	deaf := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(false), Checks: receives}}
-	drops := why.Answer{Report: new(report("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true), Checks: receives}}
+	listens := why.Answer{Report: new(healthyReport("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(true), Checks: receives}}
+	notListening := why.Answer{Report: new(healthyReport("node-2")), Passage: &agentapi.Passage{Passes: true, Listening: new(false), Checks: receives}}
+	drops := why.Answer{Report: new(healthyReport("node-2")), Passage: &agentapi.Passage{DroppedBy: "node-2 forward in_ef6c2a8d5bcd2c01cfe81830f6e4be34: counter drop comment \"shop/api-from-web\"", Listening: new(true), Checks: receives}}
 	unanswered := agentapi.Passage{Passes: true, Encrypted: new(true), Checks: append(sends[:3:3], agentapi.Check{Kind: agentapi.CheckTunnel, Result: agentapi.CheckFailed, Detail: "node-2 does not respond to a ping through the tunnel"})}
-	away := why.Answer{Error: "exec in pod kith-x: no response within 10s"}
+	unreachable := why.Answer{Error: "exec in pod kith-x: no response within 10s"}
 	drops.Report.Peers = []agentapi.Peer{{Node: "node-1", LastHandshake: now}}
-	silent, fenced := report("node-1"), agentapi.Passage{Passes: true, Listening: new(true)}
+	silent, fenced := healthyReport("node-1"), agentapi.Passage{Passes: true, Listening: new(true)}
 	silent.Peers, silent.Ways = first.Peers, []agentapi.Way{{Node: "node-2", SilentSince: now.Add(-25 * time.Second)}}
 	fenced.Checks = []agentapi.Check{{Kind: agentapi.CheckFirewall, Result: agentapi.CheckFailed, Detail: "nftables chain inet fence FWD has policy drop, and no rule accepts the connection"}, receives[2]}
 	page, err := os.ReadFile("../../docs/operations/connectivity.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	const whole = 1000
+	const allLines = 1000
 	for _, tt := range []struct {
-		name, args string
-		answers    []why.Answer
-		documented int // number of leading lines that the docs show, including the command
+		name, args      string
+		answers         []why.Answer
+		documentedLines int // number of leading lines that the docs show, including the command
 	}{
-		{"passes", "deploy/web svc/api:80", []why.Answer{passes, listens}, whole},
-		{"denied", "den/thief shop/api-0:8080 --suggest", []why.Answer{passes, drops}, whole},
-		{"deaf", "deploy/web svc/api:admin", []why.Answer{passes, deaf}, whole},
+		{"passes", "deploy/web svc/api:80", []why.Answer{passes, listens}, allLines},
+		{"denied", "den/thief shop/api-0:8080 --suggest", []why.Answer{passes, drops}, allLines},
+		{"deaf", "deploy/web svc/api:admin", []why.Answer{passes, notListening}, allLines},
 		{"differs", "den/thief svc/api:80", []why.Answer{passes, listens}, 0},
 		{"port", "deploy/web api-0:443", []why.Answer{passes, drops}, 2},
 		{"nodeport", "203.0.113.7 node/node-1:30080", []why.Answer{passes, drops}, 2},
@@ -88,9 +88,9 @@ func TestWhy(t *testing.T) {
 		{"outside", "deploy/web 198.51.100.9:443", []why.Answer{passes}, 0},
 		{"gone", "deploy/web 10.96.0.99:80", []why.Answer{passes}, 0},
 		{"firewall", "deploy/web svc/api:80", []why.Answer{passes, {Report: listens.Report, Passage: &fenced}}, 2},
-		{"down", "deploy/web svc/api:80", []why.Answer{{Report: &silent, Passage: &unanswered}, away}, 2},
+		{"down", "deploy/web svc/api:80", []why.Answer{{Report: &silent, Passage: &unanswered}, unreachable}, 2},
 		{"probe", "deploy/web api-0:8080 --probe", []why.Answer{passes, listens}, 0},
-		{"silent", "deploy/web svc/api:80", []why.Answer{passes, away}, 2},
+		{"silent", "deploy/web svc/api:80", []why.Answer{passes, unreachable}, 2},
 	} {
 		args := strings.Fields(tt.args)
 		q := why.Question{}
@@ -103,7 +103,7 @@ func TestWhy(t *testing.T) {
 		}
 		var out bytes.Buffer
 		out.WriteString("$ kith why -n shop " + tt.args + "\n")
-		result := j.Arrive(completed(world, j, tt.answers), now)
+		result := j.Arrive(withFlowDetails(world, j, tt.answers), now)
 		if strings.HasSuffix(tt.args, "--probe") {
 			result = j.Probed(result, agentapi.Probe{Outcome: agentapi.ProbeFailed, Detail: "no response within 4s"})
 		}
@@ -117,9 +117,9 @@ func TestWhy(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		golden(t, "testdata/why/"+tt.name+".golden", out.Bytes())
+		checkGolden(t, "testdata/why/"+tt.name+".golden", out.Bytes())
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
-		if shown := strings.Join(lines[:min(tt.documented, len(lines))], "\n"); !strings.Contains(string(page), shown) {
+		if shown := strings.Join(lines[:min(tt.documentedLines, len(lines))], "\n"); !strings.Contains(string(page), shown) {
 			t.Errorf("docs/operations/connectivity.md does not show this as it is:\n%s", shown)
 		}
 	}
@@ -127,7 +127,7 @@ func TestWhy(t *testing.T) {
 
 // withFlowDetails adds the parts of the agents' responses that depend on the flow: the attached pods and the DNAT
 // check.
-func completed(w why.World, j why.Journey, answers []why.Answer) []why.Answer {
+func withFlowDetails(w why.World, j why.Journey, responses []why.Answer) []why.Answer {
 	pods := map[netip.Addr]string{}
 	for _, p := range w.Pods {
 		for _, a := range p.Addresses {
@@ -135,42 +135,42 @@ func completed(w why.World, j why.Journey, answers []why.Answer) []why.Answer {
 		}
 	}
 	for i, ask := range j.Asks() {
-		if answers[i].Passage == nil {
+		if responses[i].Passage == nil {
 			continue
 		}
-		p, f := *answers[i].Passage, ask.Flow
+		p, f := *responses[i].Passage, ask.Flow
 		p.SourcePod, p.DestinationPod = pods[f.Source], pods[f.Destination]
 		if f.Via.IsValid() {
 			detail := fmt.Sprintf("DNAT from %s to %s:%d", f.Via, f.Destination, f.Port)
 			p.Checks = append([]agentapi.Check{{Kind: agentapi.CheckNAT, Result: agentapi.CheckPassed, Detail: detail}}, p.Checks...)
 		}
-		answers[i].Passage = &p
+		responses[i].Passage = &p
 	}
-	return answers
+	return responses
 }
 
 // TestWhyWithoutAgentsUsesAPIObjects checks the output and exit code of `kith why` when the API server responds but the
 // agents do not.
-func TestWhyOfACluster(t *testing.T) {
-	kubeconfig := apiServer(t, http.StatusNotFound, lists(t))
+func TestWhyWithoutAgentsUsesAPIObjects(t *testing.T) {
+	kubeconfig := fakeAPIServer(t, http.StatusNotFound, exampleClusterLists(t))
 	for _, tt := range []struct {
 		args, want string
 		code       int
 	}{
-		{"den/thief shop/api-0:8080", "✗ ingress  node-2: shop/api-0 is isolated for ingress by shop/api-from-web", exitStopped},
-		{"den/thief shop/api-0:8080 -o json", `"verdict": "stops"`, exitStopped},
-		{"-n shop deploy/web 10.96.0.99:80", "no Service has the address 10.96.0.99", exitStopped},
-		{"-n shop deploy/web svc/api:80", "the policies allow it, but node node-1 was not checked: ", exitUnclear},
-		{"den/thief shop/api-0:8080 --suggest", "  ingress:\n  - from:\n    - namespaceSelector:\n        matchLabels:\n          kubernetes.io/metadata.name: den\n", exitStopped},
-		{"den/thief shop/api-0:8080 --suggest -o json", `"suggested": [`, exitStopped},
+		{"den/thief shop/api-0:8080", "✗ ingress  node-2: shop/api-0 is isolated for ingress by shop/api-from-web", exitBlocked},
+		{"den/thief shop/api-0:8080 -o json", `"verdict": "stops"`, exitBlocked},
+		{"-n shop deploy/web 10.96.0.99:80", "no Service has the address 10.96.0.99", exitBlocked},
+		{"-n shop deploy/web svc/api:80", "the policies allow it, but node node-1 was not checked: ", exitUnknown},
+		{"den/thief shop/api-0:8080 --suggest", "  ingress:\n  - from:\n    - namespaceSelector:\n        matchLabels:\n          kubernetes.io/metadata.name: den\n", exitBlocked},
+		{"den/thief shop/api-0:8080 --suggest -o json", `"suggested": [`, exitBlocked},
 		{"shop/nobody shop/api-0", "kith why: pod shop/nobody: not found", exitUsage},
 		{"shop/api-0", "a source and a destination, such as shop/web shop/api:8080", exitUsage},
 		{"shop/api-0 x/", `invalid endpoint "x/": use NS/POD`, exitUsage},
 		{"--local shop/a shop/b:80", "--local requires two IP addresses", exitUsage},
 		{"--via 10.96.0.1:80 shop/a shop/b:80", "--via requires --local", exitUsage},
-		{"203.0.113.7 node/node-1:30080 --probe", "? probe    not sent: the source is outside the cluster", exitStopped},
+		{"203.0.113.7 node/node-1:30080 --probe", "? probe    not sent: the source is outside the cluster", exitBlocked},
 	} {
-		code, stdout, stderr := run(t, append([]string{"why", "--kubeconfig", kubeconfig}, strings.Fields(tt.args)...)...)
+		code, stdout, stderr := runKith(t, append([]string{"why", "--kubeconfig", kubeconfig}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(stdout+stderr, tt.want) {
 			t.Errorf("%s: code %d, lacks %q\n%s%s", tt.args, code, tt.want, stdout, stderr)
 		}
@@ -179,7 +179,7 @@ func TestWhyOfACluster(t *testing.T) {
 
 // TestMalformedObjectsDoNotBreakCommands checks that the commands that read a cluster still work, whatever objects the
 // API server has accepted from a tenant or a kubelet.
-func TestNobodyKeepsOthersFromAsking(t *testing.T) {
+func TestMalformedObjectsDoNotBreakCommands(t *testing.T) {
 	const policiesPath = "/apis/networking.k8s.io/v1/networkpolicies"
 	var peers strings.Builder
 	for i := range 40 {
@@ -202,15 +202,15 @@ func TestNobodyKeepsOthersFromAsking(t *testing.T) {
 			if err := yaml.Unmarshal([]byte("{"+tt.object+"}"), &object); err != nil {
 				t.Fatal(err)
 			}
-			all := lists(t)
+			all := exampleClusterLists(t)
 			list := all[tt.path].(map[string]any)
 			list["items"] = append(list["items"].([]any), object)
-			kubeconfig := apiServer(t, http.StatusNotFound, all)
+			kubeconfig := fakeAPIServer(t, http.StatusNotFound, all)
 			for args, want := range map[string]string{
 				"why den/thief shop/api-0:8080":                                 tt.why,
 				"policy check --from den/thief --to shop/api-0 --port 8080/TCP": tt.note,
 			} {
-				code, stdout, stderr := run(t, append(strings.Fields(args), "--kubeconfig", kubeconfig)...)
+				code, stdout, stderr := runKith(t, append(strings.Fields(args), "--kubeconfig", kubeconfig)...)
 				if !strings.Contains(stdout, "no rule allows it") || !strings.Contains(stdout+stderr, want) || tt.why == "" && strings.Contains(stdout, "as written") {
 					t.Errorf("%s: code %d, want a denial and %q\n%s%s", args, code, want, stdout, stderr)
 				}
@@ -221,7 +221,7 @@ func TestNobodyKeepsOthersFromAsking(t *testing.T) {
 
 // TestWhyLocalPrintsAgentVerdict checks that `kith why --local` prints this node's verdict for a flow between two IP
 // addresses.
-func TestWhyLocal(t *testing.T) {
+func TestWhyLocalPrintsAgentVerdict(t *testing.T) {
 	socket := agentSocket(t, func(w http.ResponseWriter, r *http.Request) {
 		switch r.URL.Path {
 		case agentapi.StatusPath:
@@ -251,13 +251,13 @@ func TestWhyLocal(t *testing.T) {
 		code       int
 	}{
 		{"10.244.1.2 10.244.2.3:80", "on this node accepts it", 0},
-		{"10.244.1.2 10.244.2.3:81/UDP", "on this node drops it: a rule", exitStopped},
-		{"10.244.1.2 10.244.2.3:81/UDP", "\nanother firewall drops\n", exitStopped},
-		{"10.244.1.2 10.244.2.3:81/UDP", "17 of 10.244.1.1 to 10.244.2.3  denied at egress", exitStopped},
-		{"fd00::1 [fd00::2]:icmp -o json", `"passes": false`, exitStopped},
-		{"fd00::1 [fd00::2]:icmp -o json", `"node": "node-1"`, exitStopped},
+		{"10.244.1.2 10.244.2.3:81/UDP", "on this node drops it: a rule", exitBlocked},
+		{"10.244.1.2 10.244.2.3:81/UDP", "\nanother firewall drops\n", exitBlocked},
+		{"10.244.1.2 10.244.2.3:81/UDP", "17 of 10.244.1.1 to 10.244.2.3  denied at egress", exitBlocked},
+		{"fd00::1 [fd00::2]:icmp -o json", `"passes": false`, exitBlocked},
+		{"fd00::1 [fd00::2]:icmp -o json", `"node": "node-1"`, exitBlocked},
 	} {
-		code, stdout, stderr := run(t, append([]string{"why", "--local", "--socket", socket}, strings.Fields(tt.args)...)...)
+		code, stdout, stderr := runKith(t, append([]string{"why", "--local", "--socket", socket}, strings.Fields(tt.args)...)...)
 		if code != tt.code || !strings.Contains(stdout, tt.want) {
 			t.Errorf("%s: code %d, lacks %q\n%s%s", tt.args, code, tt.want, stdout, stderr)
 		}

@@ -77,7 +77,7 @@ const soakTests = "^(" +
 	"TestKeyRotationLosesNoPackets|" +
 	"TestSuggest|" +
 	"TestAudit|" +
-	"TestDryRun|" +
+	"TestDryRunReportsAffectedConnections|" +
 	"TestWhyAgrees.*|" +
 	"TestNoDeniedPacketLeaksDuringCommits|" +
 	"TestDirectDigestsAvoidNodeWrites|" +

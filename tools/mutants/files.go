@@ -21,7 +21,7 @@ func inFiles() []mutant {
 		{
 			name: "a tenant's policy keeps everybody from reading the cluster", file: "cmd/kith/manifest/live.go",
 			right: `!ok || m.Object == ""`, wrong: `!ok || m.Object != ""`,
-			pkg: "./cmd/kith", test: "TestNobodyKeepsOthersFromAsking",
+			pkg: "./cmd/kith", test: "TestMalformedObjectsDoNotBreakCommands",
 		},
 		{
 			name: "a list of CNI 1.1.0 alone", file: "cni/conflist/conflist.go",

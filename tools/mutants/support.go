@@ -17,12 +17,12 @@ func inSupport() []mutant {
 		{
 			name: "a bug report has all annotations", file: command,
 			right: `!strings.HasPrefix(name, "kith.network/")`, wrong: `name == ""`,
-			pkg: "./cmd/kith", test: "TestSysdumpTellsNoSecret",
+			pkg: "./cmd/kith", test: "TestSysdumpOmitsSecrets",
 		},
 		{
 			name: "a bug report has all fields", file: command,
 			right: "if len(t) == 0 {", wrong: "if len(t) >= 0 {",
-			pkg: "./cmd/kith", test: "TestSysdumpTellsNoSecret",
+			pkg: "./cmd/kith", test: "TestSysdumpOmitsSecrets",
 		},
 		{
 			name: "an event at each look", file: "events/events.go",

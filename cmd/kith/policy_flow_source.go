@@ -9,15 +9,15 @@ import (
 )
 
 // flowSourceFlags select the recorded flows that a policy command evaluates.
-type seenFlags struct{ cluster.FlowSource }
+type flowSourceFlags struct{ cluster.FlowSource }
 
-func (f *seenFlags) add(cmd *cobra.Command) {
+func (f *flowSourceFlags) add(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.File, "flows", "", "Read connections from a `file` written by kith flows -o json (at most 512 MiB) instead of from the agents")
 	cmd.Flags().DurationVar(&f.Since, "since", 0, "Only use connections newer than this `duration`, such as 24h")
 }
 
 // validate rejects a negative --since.
-func (f *seenFlags) check() error {
+func (f *flowSourceFlags) validate() error {
 	if f.Since < 0 {
 		return fmt.Errorf("--since %s: use a positive duration, such as 24h", f.Since)
 	}

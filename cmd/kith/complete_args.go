@@ -19,7 +19,7 @@ func completeFlag(cmd *cobra.Command, flag string, values cobra.CompletionFunc) 
 }
 
 // completeKubeconfigNames registers completion of --context, --cluster and --user from the kubeconfig.
-func (f *clusterFlags) completeNames(cmd *cobra.Command) {
+func (f *clusterFlags) completeKubeconfigNames(cmd *cobra.Command) {
 	from := func(names func(*clientcmdapi.Config) []string) cobra.CompletionFunc {
 		return func(*cobra.Command, []string, string) ([]cobra.Completion, cobra.ShellCompDirective) {
 			config, err := f.rules.Load()
@@ -35,7 +35,7 @@ func (f *clusterFlags) completeNames(cmd *cobra.Command) {
 }
 
 // completeResource returns the names of a resource's objects in the cluster as completions.
-func (f *clusterFlags) complete(cmd *cobra.Command, r cluster.Resource) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (f *clusterFlags) completeResource(cmd *cobra.Command, r cluster.Resource) ([]cobra.Completion, cobra.ShellCompDirective) {
 	k, err := f.connect()
 	if err != nil {
 		return nil, cobra.ShellCompDirectiveError
@@ -51,24 +51,24 @@ func (f *clusterFlags) completeNodes(cmd *cobra.Command, args []string, _ string
 	if len(args) > 0 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.complete(cmd, cluster.Nodes)
+	return f.completeResource(cmd, cluster.Nodes)
 }
 
 func (f *clusterFlags) completeNamespaces(cmd *cobra.Command, _ []string, _ string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	return f.complete(cmd, cluster.Namespaces)
+	return f.completeResource(cmd, cluster.Namespaces)
 }
 
 // completePods completes NS/POD in two steps: first the namespace, then the pod.
-func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
-	namespace, _, inside := strings.Cut(begun, "/")
+func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
+	namespace, _, inside := strings.Cut(prefix, "/")
 	if !inside {
-		all, directive := f.complete(cmd, cluster.Namespaces)
+		all, directive := f.completeResource(cmd, cluster.Namespaces)
 		for i := range all {
 			all[i] += "/"
 		}
 		return all, directive | cobra.ShellCompDirectiveNoSpace
 	}
-	all, directive := f.complete(cmd, cluster.Pods.In(namespace))
+	all, directive := f.completeResource(cmd, cluster.Pods.In(namespace))
 	for i := range all {
 		all[i] = namespace + "/" + all[i]
 	}
@@ -77,10 +77,10 @@ func (f *clusterFlags) completePods(cmd *cobra.Command, _ []string, begun string
 
 // completeEndpoint completes the source or destination of a connection. If -n is set, it completes that namespace's
 // pods without a prefix.
-func (f *clusterFlags) completeEnd(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (f *clusterFlags) completeEndpoint(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	namespace := f.overrides.Context.Namespace
-	if namespace == "" || strings.Contains(begun, "/") {
-		return f.completePods(cmd, args, begun)
+	if namespace == "" || strings.Contains(prefix, "/") {
+		return f.completePods(cmd, args, prefix)
 	}
 	all, directive := f.completePods(cmd, args, namespace+"/")
 	for i := range all {
@@ -90,9 +90,9 @@ func (f *clusterFlags) completeEnd(cmd *cobra.Command, args []string, begun stri
 }
 
 // completeTwoPods completes the source and destination arguments of a connection.
-func (f *clusterFlags) completeTwoPods(cmd *cobra.Command, args []string, begun string) ([]cobra.Completion, cobra.ShellCompDirective) {
+func (f *clusterFlags) completeTwoPods(cmd *cobra.Command, args []string, prefix string) ([]cobra.Completion, cobra.ShellCompDirective) {
 	if len(args) > 1 {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	return f.completeEnd(cmd, args, begun)
+	return f.completeEndpoint(cmd, args, prefix)
 }

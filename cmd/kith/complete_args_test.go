@@ -7,8 +7,8 @@ import (
 
 // TestShellCompletionOffersExpectedCandidates checks the completions for partial command lines, and that every shell
 // has a script.
-func TestCompletion(t *testing.T) {
-	kubeconfig := shop(t)
+func TestShellCompletionOffersExpectedCandidates(t *testing.T) {
+	kubeconfig := shopCluster(t)
 	for _, tt := range []struct{ args, want string }{
 		{"sta", "status\t"},
 		{"policy check --from ", "den/\nshop/\n:6\n"},
@@ -26,12 +26,12 @@ func TestCompletion(t *testing.T) {
 		{"completion ", "bash\nzsh\n"},
 	} {
 		args := append([]string{"__complete", "--kubeconfig", kubeconfig}, strings.Split(tt.args, " ")...)
-		if _, stdout, stderr := run(t, args...); !strings.HasPrefix(stdout, tt.want) {
+		if _, stdout, stderr := runKith(t, args...); !strings.HasPrefix(stdout, tt.want) {
 			t.Errorf("%q: %q, want %q\n%s", tt.args, stdout, tt.want, stderr)
 		}
 	}
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell", "kubectl"} {
-		if code, stdout, _ := run(t, "completion", shell); code != exitReady || !strings.Contains(stdout, "__complete") {
+		if code, stdout, _ := runKith(t, "completion", shell); code != exitReady || !strings.Contains(stdout, "__complete") {
 			t.Errorf("%s: code %d\n%s", shell, code, stdout)
 		}
 	}
