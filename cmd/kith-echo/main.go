@@ -1,5 +1,5 @@
-// Command kith-echo runs in the pods of `kith test`: as the server, and with the argument ask as the client, which reads its
-// questions from standard input.
+// Command kith-echo runs in the pods of `kith test`. By default it is the echo server. With the argument "ask" it is
+// the client, which reads its requests from standard input.
 package main
 
 import (
