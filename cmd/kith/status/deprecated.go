@@ -5,7 +5,7 @@ package status
 
 import "github.com/kithnet/kith/agentapi"
 
-// The agent's routes.
+// HTTP paths of the agent's API.
 const (
 	Path       = agentapi.StatusPath
 	RotatePath = agentapi.RotatePath
@@ -20,7 +20,7 @@ const (
 	Unknown = agentapi.Unknown
 )
 
-// The report and its parts.
+// The agent's status report and the types of its fields.
 type (
 	Report   = agentapi.Report
 	Device   = agentapi.Device
