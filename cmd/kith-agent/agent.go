@@ -50,8 +50,8 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// agent holds the parts of one node's agent. Each long-lived part is a task in one group: when one fails, all end,
-// and the process starts again with the kernel as it was.
+// agent holds the components of one node's agent. All long-lived components run as tasks of one group. If one fails,
+// all stop and the process restarts, while the kernel keeps its state.
 type agent struct {
 	log     *slog.Logger
 	cfg     config.Config
@@ -90,15 +90,15 @@ type agent struct {
 	mesh       task.Future[mesh]
 	announcer  *announce.Announcer
 	metrics    *metrics.Metrics
-	// connections keeps room in the kernel's table of them.
+	// conntrackLimiter keeps pods from filling the conntrack table.
 	connections *limiter.Limiter
 	firewalls   firewalls
 	flows       *observe.Observer
 	checker     *selfcheck.Checker
 	summary     events.Summary
 
-	nodesMu      sync.Mutex  // held while nodes are handed on: the newest are the last
-	readyChanged task.Signal // this node may have become ready
+	nodesMu      sync.Mutex  // serializes propagateNodes, so that the newest list is applied last
+	readyChanged task.Signal // notified when the node may have become ready
 	meshChanged  task.Signal
 }
 
@@ -182,13 +182,14 @@ func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, erro
 	return a, nil
 }
 
-// openNode opens what is on the node: state folder, keys, device, table.
+// openNode opens the node's local resources: the state directory, keys, WireGuard devices, IPAM journal and nftables
+// table.
 func (a *agent) openNode(procSys string) error {
 	err := os.MkdirAll(a.cfg.StateDir, 0o700)
 	if err != nil {
 		return fmt.Errorf("create state directory: %w", err)
 	}
-	// The kubelet may have made it, open to all.
+	// The kubelet may have created the directory with wider permissions.
 	if err := os.Chmod(a.cfg.StateDir, 0o700); err != nil {
 		return fmt.Errorf("restrict permissions of the state directory: %w", err)
 	}
@@ -227,13 +228,13 @@ func (a *agent) openNode(procSys string) error {
 	return a.links.ForwardIPv4()
 }
 
-// openCluster prepares the watches; nothing is asked of the API server yet.
+// openCluster creates the API clients and prepares the watches. It sends no requests.
 func (a *agent) openCluster() error {
 	rc, err := rest.InClusterConfig()
 	if err != nil {
 		return fmt.Errorf("find API server: %w", err)
 	}
-	// Every ADD asks for its pod, namespace and policies, and a node may start all its pods at once.
+	// Every CNI ADD fetches its pod, namespace and policies, and a node may start all its pods at once.
 	rc.QPS, rc.Burst = 100, 400
 	rc.UserAgent = "kith-agent/" + version
 	if err := reconnectPromptly(rc, a.log); err != nil {
@@ -243,7 +244,7 @@ func (a *agent) openCluster() error {
 	if err != nil {
 		return fmt.Errorf("create API client for ClusterNetworkPolicies: %w", err)
 	}
-	// Protocol buffers cost a fraction of JSON's garbage: a list of all pods is what the agent's memory peaks at.
+	// Protobuf allocates much less than JSON, and listing all pods determines the agent's peak memory.
 	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeProtobuf, runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON
 	if a.client, err = kubernetes.NewForConfig(rc); err != nil {
 		return fmt.Errorf("create API client: %w", err)
@@ -281,7 +282,8 @@ func (a *agent) openWatches(names metadata.Interface, resources dynamic.Interfac
 	}
 	a.store.Skip(a.pods.watch.AddressesOfOthers)
 	a.identities = identitykube.New(a.client, identitykube.Sink{
-		Pods:       func(c identity.PodChange) { a.input.Pods(c) }, // the input is made after its sources
+		// a closure, because input is created after its sources
+		Pods:       func(c identity.PodChange) { a.input.Pods(c) },
 		Namespaces: func(c identity.NamespaceChange) { a.input.Namespaces(c) },
 	})
 	if a.policies, err = policykube.New(a.client, names, a.policyChanged); err != nil {
@@ -329,14 +331,15 @@ func (a *agent) policyChanged(c policykube.Change) {
 	})
 }
 
-// learnBounds learns which addresses no pod CIDR may take.
+// discoverReservedRanges keeps track of the addresses that no pod CIDR may overlap, such as the Service CIDRs.
 func (a *agent) learnBounds(ctx context.Context) error {
 	return a.bounds.Run(ctx, a.nodes, func(ctx context.Context) (overlay.ClusterAddresses, error) {
 		return overlaykube.ReadCluster(ctx, a.client)
 	})
 }
 
-// handOnNodes hands the nodes, as granted, to all who need them: guard and masquerading, addresses for pods, the cache.
+// propagateNodes passes the current nodes, with their validated pod CIDRs, to everything that depends on them: the
+// guard and masquerading rules, IPAM and the disk cache.
 func (a *agent) handOnNodes() {
 	a.nodesMu.Lock()
 	defer a.nodesMu.Unlock()
@@ -376,7 +379,7 @@ func everywhere() []netip.Prefix {
 	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 }
 
-// network returns what the compiler needs to know of the nodes.
+// compilerNetwork converts nodes to the network description that the policy compiler takes.
 func network(self string, nodes []overlay.Node, noMasquerade []netip.Prefix) compile.Network {
 	n := compile.Network{Node: self, NoMasquerade: noMasquerade}
 	for _, node := range nodes {
@@ -388,7 +391,7 @@ func network(self string, nodes []overlay.Node, noMasquerade []netip.Prefix) com
 	return n
 }
 
-// namespace is where the agent's own objects are.
+// agentNamespace returns the Kubernetes namespace in which the agent runs.
 func namespace() string {
 	text, err := os.ReadFile("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy/enforce"
 )
 
-// TestEndedAttachmentsStayEnded: what ends while the agent starts, a DEL that waited for it or a pod that went with a
-// reboot, does not come back with the attachments of before.
+// TestAttachmentClosedDuringStartupStaysClosed checks that restoring the saved attachments does not revive one that
+// ends while the agent starts, through a deferred DEL or because a reboot removed the pod.
 func TestEndedAttachmentsStayEnded(t *testing.T) {
 	store, err := ipam.Open(filepath.Join(t.TempDir(), "ipam"))
 	if err != nil {

@@ -11,16 +11,17 @@ import (
 )
 
 const (
-	// followEvery is the interval at which expired hints are dropped and a failed Follow is retried.
+	// announcerPollInterval is the interval at which expired pod IP hints are dropped and a failed Follow is retried.
 	followEvery = 5 * time.Second
-	// startupEvery replaces it until the existing pods are announced.
+	// announcerStartupInterval replaces announcerPollInterval until the existing pods have been announced.
 	startupEvery = time.Second
-	// renewEvery lets an announcement survive several lost renewals.
+	// announcementRenewInterval is short enough for an announcement to survive several lost renewals.
 	renewEvery = announce.Lifetime / 6
 )
 
-// keepAnnouncer keeps the announcer's list of nodes current. Once after startup it announces the existing pods, because the
-// previous agent may have exited before it could. It also renews announcements until the API reports the IPs.
+// maintainAnnouncer keeps the announcer's list of nodes current. Once after startup it announces the existing pods,
+// because the previous agent may have exited before it could. It also renews announcements until the API reports the
+// IPs.
 func (a *agent) keepAnnouncer(ctx context.Context) error {
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
@@ -29,7 +30,7 @@ func (a *agent) keepAnnouncer(ctx context.Context) error {
 	follow, announced, failed := true, false, ""
 	for {
 		state := a.mesh.Get().engine.State()
-		if follow { // it lists all interfaces of the node
+		if follow { // Follow lists all of the node's interfaces, so call it only when needed
 			if err := a.announcer.Follow(state.Mesh.OwnAddresses(), others(state.Mesh)); err == nil {
 				failed = ""
 			} else if err.Error() != failed {
@@ -57,8 +58,8 @@ func (a *agent) keepAnnouncer(ctx context.Context) error {
 	}
 }
 
-// withheldNodes returns the nodes that are not probed for lack of a session. WireGuard would only queue their announcements, and
-// wireguard-go spends 64 KiB on each.
+// nodesWithoutSession returns the nodes that are not probed because they have no WireGuard session. WireGuard would
+// only queue announcements to them, and wireguard-go spends 64 KiB on each.
 func (m *mesh) withheldNodes() map[string]bool {
 	nodes := map[string]bool{}
 	for _, p := range m.prober.Paths() {
@@ -69,7 +70,8 @@ func (m *mesh) withheldNodes() map[string]bool {
 	return nodes
 }
 
-// others are the nodes that the mesh device vouches for: it takes their addresses from them alone.
+// announcerPeers returns the mesh's peers with their pod CIDRs. WireGuard accepts a peer's addresses only from that
+// peer, which authenticates its announcements.
 func others(mesh overlay.Mesh) []announce.Node {
 	var out []announce.Node
 	cidrs := mesh.PodCIDRs()

@@ -20,8 +20,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestHintsComeByTheMesh: through tunnel and guard, a node hears whose its neighbour's addresses are. It does not believe
-// a process of its own that uses the neighbour's address.
+// TestHintsAreAcceptedOnlyFromTheTunnel checks that a node receives its peer's pod IP announcements through the tunnel
+// and the guard, and ignores a local process that spoofs the peer's address.
 func TestHintsComeByTheMesh(t *testing.T) {
 	const port = 7948
 	l := newTunnel(t, tunnelMode(t))
@@ -70,7 +70,8 @@ func TestHintsComeByTheMesh(t *testing.T) {
 	}
 }
 
-// forgedSequence is that of a hint which the first node's own process sends as if it were the second node's.
+// forgedSequence is the sequence number of the hint that a process on the first node sends with the second node's
+// address.
 const forgedSequence = 1<<64 - 1
 
 func (t *tunnel) impersonate(port int) {

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/overlay"
 )
 
-// TestOthersAreThePeers holds that the announcer goes by what the mesh device lets a node send from.
+// TestAnnouncerPeersUseAllowedIPs checks that the announcer's nodes get the CIDRs from which WireGuard lets each peer
+// send.
 func TestOthersAreThePeers(t *testing.T) {
 	v4, v6 := netip.MustParsePrefix("10.3.0.0/24"), netip.MustParsePrefix("fd00:3::/64")
 	var mesh overlay.Mesh

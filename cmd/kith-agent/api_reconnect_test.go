@@ -20,7 +20,8 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// unreachableAPI refuses connections until a time, and then signals each request and leaves it pending.
+// unreachableAPI is a transport that refuses connections until a given time. Afterward it signals each request and
+// leaves it pending.
 type unreachableAPI struct {
 	until   time.Time
 	reached chan struct{}
@@ -62,7 +63,8 @@ func TestWatchResumesSoonAfterAPIOutage(t *testing.T) {
 	}
 }
 
-// CNI ADD and the label barrier depend on a prompt error.
+// TestListFailsAtOnceDuringAPIOutage checks that only watches are redialed. CNI ADD and the label barrier depend on a
+// prompt error from other requests.
 func TestListFailsAtOnceDuringAPIOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, _ := clientDuringOutage(t, time.Hour)

@@ -14,7 +14,8 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// TestPolicyTooLargeCloses: a policy beyond the configured bound is enforced without its rule, and the node says so.
+// TestOversizedPolicyRuleFailsClosed checks that a rule that exceeds policy.maxElements is left out of the ruleset and
+// reported as a problem.
 func TestPolicyTooLargeCloses(t *testing.T) {
 	if got := config.Default().Policy.MaxElements; got != policy.MaxElements {
 		t.Errorf("a policy may have %d elements where nothing is configured, for `kith policy` %d", got, policy.MaxElements)

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// written is called after each attempt to write the kernel's rules.
+// onRulesWritten is called after each attempt to write the nftables table.
 func (a *agent) written() {
 	if a.enforcer.Enforcement().Enforcing {
 		a.applied.Written()
@@ -19,7 +19,7 @@ func (a *agent) written() {
 	a.readyChanged.Notify()
 }
 
-// connectPeers routes the messages that other agents send through the tunnel.
+// routePeerMessages creates the digest exchange, and dispatches the messages that other agents send through the tunnel.
 func (a *agent) connectPeers() {
 	a.digests = &digests.Exchange{Node: a.node, Nodes: a.nodes, Direct: a.cfg.Policy.DirectDigests, Writer: a.conditionWriter, Send: a.sendToNode}
 	a.announcer.Note = func(n announce.Node, note []byte) {
@@ -29,8 +29,8 @@ func (a *agent) connectPeers() {
 	}
 }
 
-// conditionWriter returns the node whose agent writes conditions. A node that responds through the tunnel counts as alive, so that
-// agents agree on the writer even while gossip is partitioned.
+// conditionWriter returns the node whose agent writes conditions. A node that responds through the tunnel counts as
+// alive, so that agents agree on the writer even while gossip is partitioned.
 func (a *agent) conditionWriter() string {
 	m := a.mesh.Get()
 	if m == nil {
@@ -45,7 +45,7 @@ func (a *agent) conditionWriter() string {
 	return writer
 }
 
-// sendToNode sends a message through the tunnel, if there is one.
+// sendToNode sends a message to another agent through the tunnel. It does nothing if there is no tunnel to that node.
 func (a *agent) sendToNode(node string, message []byte) {
 	m := a.mesh.Get()
 	if m == nil {
@@ -58,7 +58,7 @@ func (a *agent) sendToNode(node string, message []byte) {
 	}
 }
 
-// publishEnforced reports which ClusterNetworkPolicies this node's kernel has.
+// publishPolicyDigest publishes a digest of the ClusterNetworkPolicies that this node's kernel enforces.
 func (a *agent) publishEnforced(ctx context.Context) error {
 	if err := a.nodes.WaitSynced(ctx); err != nil {
 		return nil
@@ -66,7 +66,8 @@ func (a *agent) publishEnforced(ctx context.Context) error {
 	return task.IgnoreCanceled(ctx, a.applied.Publish(ctx, a.digests.Publish))
 }
 
-// writeConditions keeps the conditions of all ClusterNetworkPolicies true, as long as it is this node that does.
+// writeConditions keeps the status conditions of all ClusterNetworkPolicies up to date while this agent is the elected
+// writer.
 func (a *agent) writeConditions(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -94,10 +95,10 @@ func (a *agent) writeConditions(ctx context.Context) error {
 	return nil
 }
 
-// first reports whether a node's name comes before those of all others that live: one writes what all know.
+// isFirstAlive reports whether node sorts before all other live members. That agent writes what all agents observe.
 func first(node string, members []overlay.Member) bool { return firstAlive(node, members) == node }
 
-// firstAlive returns the first name among a node and the live members.
+// firstAlive returns the name that sorts first among node and the live members.
 func firstAlive(node string, members []overlay.Member) string {
 	for _, m := range members {
 		if m.Alive {

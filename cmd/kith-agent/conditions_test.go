@@ -14,8 +14,8 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// TestOnlyWhatIsWrittenIsTold holds that the digest of what the kernel has changes after the write, not before it, and
-// not when the write was refused.
+// TestDigestChangesOnlyAfterSuccessfulWrite checks that the digest of the applied policies changes after the kernel
+// write, not before it, and not if the write fails.
 func TestOnlyWhatIsWrittenIsTold(t *testing.T) {
 	table := &fakeTable{}
 	a := &agent{log: slog.New(slog.DiscardHandler)}

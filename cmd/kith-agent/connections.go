@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/nft"
 )
 
-// watchConnections limits how many connections each pod opens in a second, if that is configured, and keeps room in the table.
+// limitConnections applies connections.newPerSecond to each pod if it is set, and keeps pods from filling the conntrack
+// table.
 func (a *agent) watchConnections(ctx context.Context) error {
 	if rate := a.cfg.Connections.NewPerSecond; rate > 0 {
 		if err := nft.CanLimit(); err != nil {
@@ -30,8 +31,8 @@ func (a *agent) watchConnections(ctx context.Context) error {
 	return a.connections.Run(ctx)
 }
 
-// reclaimMeshPorts deletes the conntrack entries with which a DNAT rule captured mesh traffic before the table reserved its ports.
-// Peers keep sending, so these entries would never expire.
+// reclaimMeshPorts deletes the conntrack entries with which a DNAT rule captured mesh traffic before the table reserved
+// its ports. Peers keep sending, so these entries would never expire.
 func (a *agent) reclaimMeshPorts(ctx context.Context) {
 	var reserved func(uint8, netip.AddrPort) bool
 	written := func(c *compile.Compiler) bool { reserved = c.Reserved(); return true }
@@ -43,7 +44,7 @@ func (a *agent) reclaimMeshPorts(ctx context.Context) {
 	}
 }
 
-// connectionRules has the enforcer hold the limits of those who hold too many connections.
+// conntrackLimitRules applies the conntrack limiter's per-pod limits through the enforcer.
 type connectionRules struct{ *agent }
 
 func (r connectionRules) SetLimits(all []compile.Limit) {
@@ -52,7 +53,8 @@ func (r connectionRules) SetLimits(all []compile.Limit) {
 func (connectionRules) CanLimit() error { return nft.CanLimit() }
 func (connectionRules) CanReset() error { return nft.CanReset() }
 
-// fastPath returns the enforcer's options for established connections.
+// fastPathOptions returns the enforcer's options for the fast path, on which established connections skip policy
+// evaluation.
 func (a *agent) fastPath(tracked kernel.Table) enforce.FastPath {
 	if !a.cfg.Policy.Offload {
 		return enforce.FastPath{}

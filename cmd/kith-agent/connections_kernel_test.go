@@ -34,10 +34,11 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// hang bounds what must happen, however busy the machine is.
+// generousTimeout limits the wait for something that must happen, even on a loaded machine.
 const hang = 30 * time.Second
 
-// street is a node with pods, each with both families, that come and go as the runtime asks.
+// podLab is a node in its own network namespace, with dual-stack pods that tests add and delete through the CNI
+// operations.
 type street struct {
 	testing.TB
 	node     *place
@@ -48,7 +49,7 @@ type street struct {
 	ends     cni.Connections
 }
 
-// addressesOf are those of a pod at a number.
+// hostAddrs returns the IPv4 and IPv6 addresses with the given host number in the node's pod CIDRs.
 func addressesOf(number byte) []netip.Addr {
 	return []netip.Addr{netip.AddrFrom4([4]byte{10, 244, 1, number}), netip.AddrFrom16([16]byte{0: 0xfd, 5: 1, 15: number})}
 }
@@ -89,7 +90,7 @@ func (s *street) network() compile.Network {
 	return compile.Network{Node: "own", Nodes: []policy.Node{{Name: "own", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:0:1::/64"), Mesh: addressesOf(1)}}, NoMasquerade: kithtest.Prefixes("192.0.2.0/24", "2001:db8::/64")}
 }
 
-// outside is a machine on the underlay, which sees pods under their own addresses.
+// addExternalHost connects a host on the underlay, which sees the pods' addresses without masquerading.
 func (s *street) outside() *place {
 	s.Helper()
 	p := newPlace(s.TB)
@@ -102,7 +103,8 @@ func (s *street) outside() *place {
 	return p
 }
 
-// connect gives the end of the cable addresses, with routes to the other end, and to what is behind that.
+// configureExternalLink assigns the local addresses to the interface out0. It adds routes to the peer's addresses, and
+// through the peer to the prefixes in viaPeer.
 func connect(own, other, behind []netip.Prefix) error {
 	link, err := netlink.LinkByName("out0")
 	if err != nil {
@@ -121,7 +123,8 @@ func connect(own, other, behind []netip.Prefix) error {
 	return errors.Join(errs...)
 }
 
-// TestWhoAnswersPays for what comes from outside, and not for what pods open.
+// TestServerLimitAppliesOnlyToExternalClients checks that a limit on a server pod applies to connections from outside
+// the cluster, and not to connections that pods open.
 func TestWhoAnswersPays(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
@@ -157,7 +160,7 @@ func TestWhoAnswersPays(t *testing.T) {
 	}
 }
 
-// load brings the kernel to what the compiler wants.
+// applyRuleset writes the compiler's current ruleset to the kernel.
 func (s *street) load() {
 	s.Helper()
 	have, err := s.table.Read(s.Context())
@@ -165,7 +168,8 @@ func (s *street) load() {
 	mustDo(s.TB, "write table", s.table.Apply(s.Context(), ruleset.Diff(have, s.compiler.Ruleset())))
 }
 
-// houses gives an attachment the addresses of a number, also when another has had them: it is cni.Addresses and cni.Records.
+// fixedIPAM implements cni.Addresses and cni.Records. It always allocates the addresses of one host number, even if
+// another pod just had them.
 type houses struct {
 	*street
 	number byte
@@ -210,7 +214,7 @@ func (s *street) deps(number byte) cni.Deps {
 	}
 }
 
-// add attaches a pod, and returns its place.
+// addPod attaches a pod with the given host number, and returns its network namespace.
 func (s *street) add(name string, number byte) *place {
 	s.Helper()
 	s.pods[name] = newPlace(s.TB)
@@ -226,7 +230,7 @@ func (s *street) del(name string) {
 	mustDo(s.TB, "DEL "+name, s.node.do(func() error { return cni.Del(s.Context(), s.deps(0), s.request(name).Key) }))
 }
 
-// socket is a UDP socket in a place. An address may be new there.
+// listenUDP opens a UDP socket in a network namespace. It retries, because a new address may not be usable yet.
 func (s *street) socket(p *place, at netip.AddrPort) *net.UDPConn {
 	s.Helper()
 	var conn *net.UDPConn
@@ -245,7 +249,7 @@ func (s *street) socket(p *place, at netip.AddrPort) *net.UDPConn {
 	}
 }
 
-// echo answers at a port, and counts what came.
+// startEchoServer echoes UDP datagrams, and returns a counter of the datagrams received.
 func (s *street) echo(p *place, at netip.AddrPort) *atomic.Int64 {
 	conn, came := s.socket(p, at), new(atomic.Int64)
 	go func() {
@@ -262,7 +266,7 @@ func (s *street) echo(p *place, at netip.AddrPort) *atomic.Int64 {
 	return came
 }
 
-// exchange says whether what a socket sends is answered within a time.
+// getsReply sends a datagram, and reports whether a reply arrives within the timeout.
 func exchange(conn *net.UDPConn, to netip.AddrPort, patience time.Duration) bool {
 	if _, err := conn.WriteToUDPAddrPort([]byte("hello"), to); err != nil {
 		return false
@@ -274,14 +278,14 @@ func exchange(conn *net.UDPConn, to netip.AddrPort, patience time.Duration) bool
 	return err == nil
 }
 
-// forgetful ends nothing, as before connections ended with their pod.
+// noopConnections leaves the conntrack entries of a deleted pod in place.
 type forgetful struct{}
 
 func (forgetful) End(context.Context, []netip.Addr) error { return nil }
 
-// TestNextPodInheritsNothing: what a pod had open by a domain name ends with it. The next pod at its address, of the same
-// labels, has no answer for the name, and does not go on with it from the same port. Where connections do not end, it does:
-// so the test knows that it would see it.
+// TestReusedPodIPInheritsNoConnections checks that a connection that an FQDN rule allowed ends with its pod. The next
+// pod with the same IP and labels has not resolved the name, and must not continue the connection from the same port.
+// As a control, the test first shows that it can if conntrack entries are not deleted.
 func TestNextPodInheritsNothing(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
@@ -289,7 +293,7 @@ func TestNextPodInheritsNothing(t *testing.T) {
 			s.compiler.PutPolicy(namedOnly())
 			server := netip.AddrPortFrom(addressesOf(9)[family], 5000)
 			s.echo(s.add("server", 9), server)
-			s.add("client0", 6) // keeps the rules that name the domain, and what they remember
+			s.add("client0", 6) // keeps the FQDN rules and their sets in the table
 			from := netip.AddrPortFrom(addressesOf(5)[family], 4000)
 			told := []ruleset.ElementChange{compile.AnswerElement("*.example", from.Addr(), server.Addr())}
 			had := func(pod string) {
@@ -319,7 +323,8 @@ func TestNextPodInheritsNothing(t *testing.T) {
 	}
 }
 
-// namedOnly lets clients reach what a domain name stands for, and nothing else.
+// allowOnlyDomainPolicy returns a policy that lets client pods reach the IPs that *.example resolves to, and nothing
+// else.
 func namedOnly() policy.Policy {
 	client, err := labels.Parse("app=client")
 	if err != nil {
@@ -337,7 +342,7 @@ func namedOnly() policy.Policy {
 	}
 }
 
-// streetRules loads limits at once.
+// immediateLimitRules writes the limiter's limits to the kernel synchronously.
 type streetRules struct {
 	connectionRules
 	*street
@@ -345,7 +350,8 @@ type streetRules struct {
 
 func (r streetRules) SetLimits(all []compile.Limit) { r.compiler.SetLimits(all); r.load() }
 
-// smallTable is the kernel's, with a capacity of its own: the kernel's is that of the whole machine.
+// smallConntrackTable is the kernel's conntrack table with a lower reported capacity. The real capacity is shared by
+// the whole machine.
 type smallTable struct {
 	kernel.Table
 	capacity int
@@ -356,8 +362,9 @@ func (s smallTable) Fill() (int, int, error) {
 	return count, s.capacity, err
 }
 
-// TestGreedyPodTakesNothingFromOthers: a pod opens several times as many connections as the table can hold. It never holds
-// so many that others find no room; all of a neighbour's and of the node's are opened, and none of them ends.
+// TestConntrackFloodDoesNotStarveOtherPods has a pod open several times as many connections as the conntrack table can
+// hold. The table must never fill up, and all connections of another pod and of the node must succeed and keep their
+// entries.
 func TestGreedyPodTakesNothingFromOthers(t *testing.T) {
 	const capacity, floods, bursts, burst = 2000, 30, 3, 100
 	for family, name := range []string{"IPv4", "IPv6"} {
@@ -389,7 +396,8 @@ func TestGreedyPodTakesNothingFromOthers(t *testing.T) {
 						}
 						return nil
 					}))
-					// What comes last is answered last, until it is limited, too.
+					// Wait for the flood to be processed: this datagram is sent last, so its reply comes last, unless
+					// the pod is already limited.
 					for end := time.Now().Add(hang); len(g.Problems()) == 0 && !exchange(last, accomplice, time.Second); {
 						if time.Now().After(end) {
 							t.Fatal("the flood is not answered")
@@ -430,7 +438,7 @@ func TestGreedyPodTakesNothingFromOthers(t *testing.T) {
 	}
 }
 
-// fling sends one packet from a port and does not wait.
+// sendDatagram sends one UDP datagram from the given address, without waiting for a reply.
 func fling(from, to netip.AddrPort) error {
 	conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(from))
 	if err != nil {
@@ -441,8 +449,9 @@ func fling(from, to netip.AddrPort) error {
 	return err
 }
 
-// TestRatePerPod: what a pod opens beyond its rate, to other pods and to its node, is dropped, and its neighbour opens all. A stream that nobody answers is
-// one connection, however many packets it has.
+// TestConnectionRateLimitIsPerPod checks that a pod's new connections above the rate limit are dropped, both to pods
+// and to its node, and that another pod is unaffected. A one-way UDP stream counts as one connection, however many
+// packets it has.
 func TestRatePerPod(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
@@ -462,7 +471,7 @@ func TestRatePerPod(t *testing.T) {
 					t.Fatalf("a packet of an unanswered stream is lost: %v", err)
 				}
 			}
-			s.socket(busy, netip.AddrPortFrom(addressesOf(2)[family], 9999)) // its address is there
+			s.socket(busy, netip.AddrPortFrom(addressesOf(2)[family], 9999)) // wait until the pod's address is usable
 			begin := time.Now()
 			mustDo(t, "open", busy.do(func() error {
 				node := netip.AddrPortFrom(addressesOf(1)[family], 5000)
@@ -486,7 +495,7 @@ func TestRatePerPod(t *testing.T) {
 					}
 				})
 			}))
-			// Router solicitations and the like are a few.
+			// Allow five more for router solicitations and similar traffic.
 			if most := rate + int(time.Since(begin).Seconds()*rate) + 5; opened > most && most < tries || opened < rate/2 {
 				t.Errorf("%d of %d connections opened, at most %d", opened, tries, most)
 			}

@@ -29,7 +29,8 @@ func (a *agent) diagnostics() []agentapi.Problem {
 	return all
 }
 
-// currentEvents returns an Event for each problem code. Only the first member of the mesh reports what all agents observe.
+// currentEvents returns an Event for each problem code. Problems that all agents observe are reported only by the first
+// live member of the mesh.
 func (a *agent) currentEvents() []events.Event {
 	m := a.mesh.Get()
 	leads := m != nil && first(a.node, m.gossip.Members())
@@ -52,7 +53,8 @@ func (a *agent) currentEvents() []events.Event {
 	return all
 }
 
-// clusterWide reports whether every agent observes a problem. An error about another node may affect only one pair of nodes.
+// isClusterWide reports whether every agent observes a problem. An error about another node does not count, because it
+// may affect only one pair of nodes.
 func clusterWide(p agentapi.Problem) bool {
 	return p.Code == agentapi.CodeAdmissionPolicyIneffective || p.Code == agentapi.CodePodIPUntrusted || p.Code == agentapi.CodePolicyModeInvalid ||
 		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")

@@ -18,7 +18,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// fakeTable takes what it is given, and keeps nothing.
+// fakeTable is an nftables table that discards all transactions, or fails them with applyErr.
 type fakeTable struct {
 	mu     sync.Mutex
 	refuse error
@@ -39,7 +39,7 @@ func (f *fakeTable) setRefuse(err error) {
 	f.refuse = err
 }
 
-// startEnforcer gives an agent an enforcer that runs until the test ends.
+// startEnforcer gives the agent an enforcer that runs until the test ends.
 func (a *agent) startEnforcer(t *testing.T, table *fakeTable) {
 	t.Helper()
 	a.enforcer = enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{Written: a.written})
@@ -55,7 +55,7 @@ func (a *agent) startEnforcer(t *testing.T, table *fakeTable) {
 	})
 }
 
-// compiled looks at what the enforcer has compiled of all that it was handed before.
+// withCompiler calls inspect with the enforcer's compiler, after all updates queued so far.
 func (a *agent) compiled(look func(*compile.Compiler)) {
 	done := make(chan struct{})
 	a.enforcer.Update(func(c *compile.Compiler) { look(c); close(done) })
@@ -67,7 +67,7 @@ var testAttachment = cni.Attachment{
 	HostInterface: "kith-0123456789", PodMAC: cni.MAC{2, 0, 0, 0, 0, 1}, Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.5")},
 }
 
-// putAttached makes a pod of this node known, which is isolated, and attached.
+// putIsolatedPod adds a local pod with an attachment, and a policy that isolates it.
 func putAttached(c *compile.Compiler) {
 	c.SetNetwork(compile.Network{Node: "n1", Nodes: []policy.Node{{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}}})
 	c.PutNamespace(identity.Namespace{Name: "shop"})

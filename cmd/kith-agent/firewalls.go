@@ -9,11 +9,11 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// ourInterfaces is the beginning of the names of pods' veths and of the mesh's devices.
+// kithInterfacePrefix starts the names of the pods' host-side veths and of the WireGuard devices.
 const ourInterfaces = "kith"
 
-// firewalls keeps the node's other firewalls from dropping pods' packets.
-// Before it is opened it knows of none.
+// otherFirewalls keeps the node's other firewalls from dropping pod traffic. Until open is called, it reports no
+// problems.
 type firewalls struct{ keeper *firewall.Keeper }
 
 func (f *firewalls) open() (err error) {
@@ -21,7 +21,8 @@ func (f *firewalls) open() (err error) {
 	return err
 }
 
-// setNetwork says where pods' addresses are: a firewall that names them lets them through.
+// setNetwork passes on the cluster's pod CIDRs. A firewall rule that accepts those CIDRs counts as allowing pod
+// traffic.
 func (f *firewalls) setNetwork(n compile.Network) {
 	if f.keeper == nil {
 		return
@@ -34,7 +35,7 @@ func (f *firewalls) setNetwork(n compile.Network) {
 	f.keeper.SetNetworks(all)
 }
 
-// Problems are the chains that drop pods' packets and that we cannot open.
+// Problems describes the chains that drop pod traffic and that the agent cannot fix.
 func (f *firewalls) Problems() []string {
 	if f.keeper == nil {
 		return nil
@@ -42,7 +43,7 @@ func (f *firewalls) Problems() []string {
 	return f.keeper.Problems()
 }
 
-// keepFirewalls opens what closes, and says what it cannot open.
+// keepFirewallsOpen allows pod traffic in other firewalls whenever they change, and logs those that it cannot fix.
 func (a *agent) keepFirewalls(ctx context.Context) error {
 	return a.firewalls.keeper.Run(ctx, func(problems []string, err error) {
 		switch {

@@ -13,14 +13,16 @@ import (
 	"github.com/kithnet/kith/policy/selfcheck"
 )
 
-// newFlows makes who records what policies do, as far as that is configured, and who looks again where they did something else.
+// newFlowRecorder creates the flow recorder, and the self-check that re-examines flows whose kernel verdict differs
+// from the policies.
 func (a *agent) newFlows() (*observe.Observer, *selfcheck.Checker) {
 	checker := selfcheck.New(selfcheck.Options{
 		Log: a.log, Node: a.node, Ask: a.enforcer.Ask, Written: a.enforcer.Written, Pass: a.passages().Pass, Compare: a.enforcer.Compare,
 	})
 	o := observe.Options{
 		Log: a.log, Node: a.node, Memory: a.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: a.enforcer.Ask, Differs: checker.Take, NameOf: a.names.NameOf,
-		Tell: func(pod netip.Addr, note []byte) { _ = a.announcer.Tell(pod, note) }, // who does not hear of it misses little
+		// best effort: the peer misses little if the message is lost
+		Tell: func(pod netip.Addr, note []byte) { _ = a.announcer.Tell(pod, note) },
 		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {
 			return hear.Denied(ctx, ruleset.LogGroup, take)
 		},

@@ -27,7 +27,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// proven are two nodes that probe the way between them, and the first one's rules.
+// pathMTULab is two nodes that probe the path between them. The first node's rules enforce the confirmed path MTU.
 type proven struct {
 	*tunnel
 	probers  [2]*probe.Prober
@@ -36,7 +36,7 @@ type proven struct {
 	provenRules
 }
 
-// provenRules keep what is proved until the test loads it.
+// recordedProofs stores the confirmed path MTUs until the test loads them into the kernel.
 type provenRules struct{ told []ruleset.Proof }
 
 func (*provenRules) Proved(context.Context) []engine.Proof { return nil }
@@ -71,7 +71,8 @@ func newProven(t *testing.T, family int) *proven {
 	return p
 }
 
-// look is what an agent does every few seconds: it tells the prober what is said, and the rules what is proved.
+// trackPaths does what an agent does every few seconds: it gives the prober the kernel's path MTU, and the rules the
+// confirmed one.
 func (p *proven) look(i int) {
 	p.Helper()
 	n := p.nodes[i]
@@ -84,7 +85,7 @@ func (p *proven) look(i int) {
 
 func (p *proven) end(number int) netip.Addr { return cableEnds(number)[p.family] }
 
-// said is what the first node's kernel believes to arrive at an address.
+// kernelPathMTU returns the path MTU to an address according to the first node's kernel.
 func (p *proven) said(to netip.Addr) (size int) {
 	p.Helper()
 	mustDo(p, "ask the kernel", p.nodes[0].do(func() (err error) {
@@ -94,8 +95,9 @@ func (p *proven) said(to netip.Addr) (size int) {
 	return size
 }
 
-// forge says on the cable that what the first node sends from WireGuard's port to an address is too large. Then it says so of an
-// address that nobody has, until the kernel believes it: it has heard the first by then.
+// forgeTooBig injects an ICMP error that reports the path MTU size for the first node's WireGuard packets to an
+// address. To know when the kernel has processed it, it then reports barrierSize for an unused address until the kernel
+// accepts that.
 func (p *proven) forge(to netip.Addr, size, behind int) {
 	p.Helper()
 	nobody := p.end(9)
@@ -106,7 +108,7 @@ func (p *proven) forge(to netip.Addr, size, behind int) {
 	})
 }
 
-// tooBig is the frame of an ICMP error.
+// tooBigFrame returns the Ethernet frame of an ICMP "fragmentation needed" or ICMPv6 "packet too big" error.
 func (p *proven) tooBig(to netip.Addr, size int) []byte {
 	p.Helper()
 	var mac net.HardwareAddr
@@ -155,7 +157,7 @@ func internetSum(b []byte) uint16 {
 	return ^uint16(sum)
 }
 
-// inject puts a frame on the cable, at the second node's end.
+// injectFrame sends a raw Ethernet frame from the second node's end of the underlay link.
 func (p *proven) inject(frame []byte) {
 	p.Helper()
 	mustDo(p, "inject", p.nodes[1].do(func() error {
@@ -172,7 +174,7 @@ func (p *proven) inject(frame []byte) {
 	}))
 }
 
-// pieces counts the pieces of packets that the first node has sent, and the packets that it refused to send.
+// fragmentCount counts the fragments that the first node has created, plus the packets that it failed to fragment.
 func (p *proven) pieces() (count int) {
 	p.Helper()
 	mustDo(p, "count pieces", p.nodes[0].do(func() error {
@@ -203,7 +205,7 @@ func (p *proven) pieces() (count int) {
 	return count
 }
 
-// fullPacket waits for one that fills the cable on its way to the second node.
+// awaitFullSizePacket returns the next packet of the underlay's full MTU that reaches the second node.
 func (p *proven) fullPacket() []byte {
 	p.Helper()
 	fd := p.openCable([]uint16{unix.ETH_P_IP, unix.ETH_P_IPV6}[p.family])
@@ -218,8 +220,8 @@ func (p *proven) fullPacket() []byte {
 	return full
 }
 
-// TestForgedSizesCutNoTunnel: the tunnel's packets leave whole, though somebody on the cable says that they are too large, as
-// soon as probes have come back that nobody could cut; and when nothing is proved any more, the kernel believes it again.
+// TestForgedICMPDoesNotFragmentTunnel checks that forged ICMP errors do not lower the tunnel's path MTU once
+// unfragmented probes have confirmed it, and that the kernel accepts such errors again when no path MTU is confirmed.
 func TestForgedSizesCutNoTunnel(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {

@@ -16,14 +16,14 @@ import (
 	"github.com/kithnet/kith/policy/enforce"
 )
 
-// believer takes every record for true.
+// acceptAllVerifier accepts every gossip claim.
 type believer struct{}
 
 func (believer) Verify(claim.Heard) error { return nil }
 func (believer) Conflict(string)          {}
 
-// TestTakenPortIsWaitedFor: a port that another process has does not end the agent. Status names port, cause and fix, and
-// gossip starts once the port is free.
+// TestJoinRetriesWhileGossipPortIsInUse checks that the agent keeps running while another process has the gossip port.
+// Status must name the port, the cause and the fix, and gossip must start once the port is free.
 func TestTakenPortIsWaitedFor(t *testing.T) {
 	at := kithtest.ReservePort(t)
 	other, err := net.ListenPacket("udp", at.String())
@@ -63,7 +63,8 @@ func TestTakenPortIsWaitedFor(t *testing.T) {
 	_ = g.Run(ctx) // closes the sockets
 }
 
-// TestReached: the API server is where it says that it is, once it has said so.
+// TestResolveReachesReturnsAPIServerOrLiteralAddress checks that "api-server" is an error until the API server's
+// addresses are known.
 func TestReached(t *testing.T) {
 	if got, err := reached(config.ReachesAPIServer, nil); err == nil || !strings.Contains(err.Error(), "underlay.reaches api-server") {
 		t.Errorf("before it has said: %v, %v", got, err)

@@ -24,8 +24,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// leaks are ways to lose the mesh under a pod that sends. Where the guard alone holds the pod's packets, a table without
-// it must show them on the cable: that is how the test knows that it would see them.
+// meshFaults break the mesh while a pod is sending. If onlyGuardPrevents is set, the pod's packets must appear on the
+// underlay once the guard is removed, which shows that the test would detect a leak.
 var leaks = []struct {
 	name    string
 	cause   func(*tunnel, *tunnelNode) error
@@ -53,14 +53,14 @@ var leaks = []struct {
 	}, false},
 	{"Node deleted", func(t *tunnel, n *tunnelNode) error {
 		left := network(n.api.Name, []overlay.Node{n.api}, nil)
-		left.Vacated = t.nodes[1].api.PodCIDRs // as policy/enforce keeps them
+		left.Vacated = t.nodes[1].api.PodCIDRs // as policy/enforce does for a deleted Node
 		if err := n.load(t.Context(), t.guards(left)); err != nil {
 			return err
 		}
 		if err := t.unroute(n); err != nil {
 			return err
 		}
-		sent := t.speak() // a connection from before would not be masqueraded
+		sent := t.speak() // use new connections, because an existing one would not be masqueraded
 		t.until("packets of new connections are sent", func() bool { return sent.Load() > 200 })
 		return nil
 	}, true},
@@ -72,8 +72,8 @@ var leaks = []struct {
 	}, false},
 }
 
-// TestNothingLeavesInClear takes the mesh away under a pod that sends to a remote one, in every way there is, while the
-// node has a default route that would take the packets.
+// TestPodTrafficNeverLeavesUnencrypted applies each of meshFaults while a pod sends to a remote pod, and the node has a
+// default route that would take the packets.
 func TestNothingLeavesInClear(t *testing.T) {
 	for _, leak := range leaks {
 		t.Run(leak.name, func(t *testing.T) {
@@ -102,7 +102,7 @@ func TestNothingLeavesInClear(t *testing.T) {
 	}
 }
 
-// sightings are packets of both families.
+// packetCounts counts IPv4 (index 0) and IPv6 (index 1) packets.
 type sightings [2]atomic.Int64
 
 const none = "0 packets of IPv4 and 0 of IPv6"
@@ -111,19 +111,19 @@ func (s *sightings) String() string {
 	return fmt.Sprintf("%d packets of IPv4 and %d of IPv6", s[0].Load(), s[1].Load())
 }
 
-// unroute takes the first node's routes to the second's pods away.
+// deleteMeshRoutes deletes n's routes to the second node's pod CIDRs.
 func (t *tunnel) unroute(n *tunnelNode) error {
 	return n.each(t.nodes[1].api.PodCIDRs, func(to netip.Prefix) error {
 		return netlink.RouteDel(&netlink.Route{Dst: ipNet(to), Scope: netlink.SCOPE_LINK})
 	})
 }
 
-// network is what the first node's agent knows of both.
+// network returns the first node's view of both nodes.
 func (t *tunnel) network() compile.Network {
 	return network(t.nodes[0].api.Name, []overlay.Node{t.nodes[0].api, t.nodes[1].api}, nil)
 }
 
-// guards is what the first node's agent would load without any policy.
+// guardRuleset returns the ruleset that the first node's agent would load without any policy.
 func (t *tunnel) guards(known compile.Network) ruleset.Ruleset {
 	n := t.nodes[0]
 	return compile.Compile(compile.Input{
@@ -134,7 +134,7 @@ func (t *tunnel) guards(known compile.Network) ruleset.Ruleset {
 	})
 }
 
-// links does something to both devices of the mesh.
+// forEachMeshDevice calls act for both WireGuard devices, in the node's network namespace.
 func (n *tunnelNode) links(act func(netlink.Link) error) error {
 	return n.do(func() error {
 		for _, name := range compile.Devices {
@@ -150,7 +150,7 @@ func (n *tunnelNode) links(act func(netlink.Link) error) error {
 	})
 }
 
-// each does something about prefixes of both families.
+// forEachPrefix calls act for each prefix, in the node's network namespace.
 func (n *tunnelNode) each(to []netip.Prefix, act func(netip.Prefix) error) error {
 	return n.do(func() error {
 		for _, p := range to {
@@ -164,7 +164,7 @@ func (n *tunnelNode) each(to []netip.Prefix, act func(netip.Prefix) error) error
 
 func defaultRoutes() []netip.Prefix { return kithtest.Prefixes("0.0.0.0/0", "::/0") }
 
-// onCable routes something to the second node over the cable.
+// underlayRoute returns a route to a prefix through the second node's underlay address.
 func onCable(to netip.Prefix) *netlink.Route {
 	family := 0
 	if to.Addr().Is6() {
@@ -182,8 +182,8 @@ func (t *tunnel) until(what string, holds func() bool) {
 	}
 }
 
-// chatter has the first node's pod send to the second's, in both families, for as long as the test lasts, and waits until
-// it is heard.
+// startPodTraffic makes the first node's pod send to the second node's pod in both IP families until the test ends. It
+// waits for packets to arrive, and returns a counter of the rounds sent.
 func (t *tunnel) chatter() *atomic.Int64 {
 	t.Helper()
 	var heard []*net.UDPConn
@@ -206,7 +206,8 @@ func (t *tunnel) chatter() *atomic.Int64 {
 
 const chatterPort = 9
 
-// speak has the first node's pod send to the second's by new connections.
+// startSending makes the first node's pod send to the second node's pod on new UDP sockets, and returns a counter of
+// the rounds sent.
 func (t *tunnel) speak() *atomic.Int64 {
 	t.Helper()
 	var conns []*net.UDPConn
@@ -235,7 +236,8 @@ func (t *tunnel) speak() *atomic.Int64 {
 	return &sent
 }
 
-// sniff counts the packets that reach the second node over the cable with a pod's address as their source or target.
+// countLeakedPackets counts the packets with a pod's source or destination address that reach the second node on the
+// underlay link.
 func (t *tunnel) sniff() *sightings {
 	t.Helper()
 	var seen sightings
@@ -259,8 +261,9 @@ func (t *tunnel) sniff() *sightings {
 	return &seen
 }
 
-// openCable is a socket at the second node's end of the cable. Until it is bound it hears nothing: with a protocol from
-// its start it would hear every device of the node, and so what leaves the tunnel.
+// openUnderlayCapture opens a packet socket on the second node's end of the underlay link. The protocol is set only by
+// bind: a socket created with a protocol would at first capture all devices, including decrypted packets from the
+// tunnel.
 func (t *tunnel) openCable(protocol uint16) (fd int) {
 	t.Helper()
 	mustDo(t, "sniff", t.nodes[1].do(func() error {
@@ -275,7 +278,7 @@ func (t *tunnel) openCable(protocol uint16) (fd int) {
 		if err := unix.SetsockoptTimeval(fd, unix.SOL_SOCKET, unix.SO_RCVTIMEO, &wait); err != nil {
 			return err
 		}
-		network := protocol<<8 | protocol>>8 // the order of its bytes
+		network := protocol<<8 | protocol>>8 // network byte order
 		return unix.Bind(fd, &unix.SockaddrLinklayer{Protocol: network, Ifindex: link.Attrs().Index})
 	}))
 	return fd

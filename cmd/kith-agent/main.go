@@ -1,12 +1,12 @@
-// Command kith-agent is Kith's part on every node: it keeps the node's place in the encrypted mesh, keeps the
-// kernel's rules as network policy asks for, and attaches pods for the CNI plugin.
+// Command kith-agent is Kith's node agent. It connects the node to the WireGuard mesh, enforces network policies with
+// nftables, and sets up pod networking for the CNI plugin.
 //
 // Usage:
 //
-//	kith-agent [-config FILE] [-proc-sys FOLDER]   run (the DaemonSet's main container)
+//	kith-agent [-config FILE] [-proc-sys DIR]      run the agent (the DaemonSet's main container)
 //	kith-agent install-cni [-config FILE] [-wait]  copy the CNI plugins to the node (its init container)
 //	kith-agent node TASK                           run a task of kith preflight, migrate or uninstall
-//	kith-agent version
+//	kith-agent version                             print the version
 package main
 
 import (

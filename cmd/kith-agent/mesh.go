@@ -25,7 +25,7 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// mesh is what an agent has of the mesh, once its node has joined.
+// joinedMesh holds the parts of the mesh that exist only after the node has joined gossip.
 type mesh struct {
 	gossip *gossip.Gossip
 	prober *probe.Prober
@@ -34,19 +34,19 @@ type mesh struct {
 	routes *engine.RouteMonitor
 
 	interfaces *wireguard.Interfaces
-	labelError func() error // asks the kernel once
+	labelError func() error // reports whether conntrack labels are unsupported; probes the kernel only once
 }
 
 const (
-	// keepalive keeps the way back open through stateful firewalls between nodes, and is what makes a peer shake hands
-	// with a node that has come back before anybody there sends.
+	// peerKeepalive is WireGuard's persistent keepalive interval. It keeps the return path open through stateful
+	// firewalls between nodes, and makes a peer handshake with a restarted node before that node sends anything.
 	keepalive = 10 * time.Second
-	// guardLimit is how long a change of the mesh waits for rules that know its nodes. A table that the kernel refuses must not
-	// keep nodes apart.
+	// guardTimeout is how long a mesh update waits for the nftables guard to cover its nodes. The wait is limited so
+	// that a table that the kernel rejects cannot partition the nodes.
 	guardLimit = 5 * time.Second
 )
 
-// keepMesh joins gossip and keeps the device, once this node's own address and the gossip key are known.
+// runMesh waits for this node's address and the gossip key, joins gossip, and then reconciles the WireGuard devices.
 func (a *agent) keepMesh(ctx context.Context) error {
 	if err := a.known.Wait(ctx); err != nil {
 		return nil
@@ -58,7 +58,7 @@ func (a *agent) keepMesh(ctx context.Context) error {
 	var local overlay.Local
 	var address netip.Addr
 	members, err := a.join(ctx, func() (_ *gossip.Gossip, err error) {
-		// This node may move while it tries.
+		// Look up the address on every attempt, because it may change meanwhile.
 		if local, address, err = a.local(); err != nil {
 			return nil, err
 		}
@@ -120,7 +120,7 @@ func (a *agent) newMesh(local overlay.Local, members *gossip.Gossip) *mesh {
 	return m
 }
 
-// checkRoutes watches for routes and rules that override the mesh's, until ctx ends.
+// checkRoutes watches for routes and routing rules that override the mesh's, until ctx is canceled.
 func (m *mesh) checkRoutes(ctx context.Context) error {
 	check, err := wireguard.OpenRouteCheck(ourInterfaces)
 	if err != nil {
@@ -132,8 +132,9 @@ func (m *mesh) checkRoutes(ctx context.Context) error {
 	return errors.Join(g.Wait(), check.Close())
 }
 
-// join starts gossip, again and again until it can: who else has its port may let it go, a full disk may get room, and pods go on
-// meanwhile by what the kernel has. Status says what is in the way.
+// joinGossip calls start until it succeeds, and reports the last error in the node's status. Retrying helps because
+// another process may release the port or a full disk may be cleaned up, and meanwhile pods keep working with the
+// kernel's existing state.
 func (a *agent) join(ctx context.Context, start func() (*gossip.Gossip, error)) (*gossip.Gossip, error) {
 	return task.Retry(ctx, a.log, "mesh membership", func() (*gossip.Gossip, error) {
 		g, err := start()
@@ -145,7 +146,7 @@ func (a *agent) join(ctx context.Context, start func() (*gossip.Gossip, error)) 
 	})
 }
 
-// local returns how this node takes part in the mesh, and its own address.
+// localSettings returns this node's mesh settings and its underlay address.
 func (a *agent) local() (overlay.Local, netip.Addr, error) {
 	address, err := a.self.Address()
 	if err != nil {
@@ -164,7 +165,8 @@ func (a *agent) local() (overlay.Local, netip.Addr, error) {
 	}, address, nil
 }
 
-// discardClonedState makes a node that was cloned from another node's disk generate its own keys. It runs before any are loaded.
+// discardClonedState makes a node that was cloned from another node's disk generate its own keys. It runs before any
+// are loaded.
 func (a *agent) discardClonedState() error {
 	cloned, err := a.folder.DiscardIfCloned(a.node, wireguard.KeyFile)
 	if cloned {
@@ -173,7 +175,7 @@ func (a *agent) discardClonedState() error {
 	return err
 }
 
-// newSelf returns this node as the configuration places it in the underlay.
+// newSelf creates the local node's mesh identity, with the underlay address selection from the configuration.
 func (a *agent) newSelf() (*engine.Self, error) {
 	u := a.cfg.Underlay
 	family, err := overlay.ParseFamily(string(u.Family))
@@ -189,7 +191,7 @@ func (a *agent) newSelf() (*engine.Self, error) {
 	}, nil
 }
 
-// reached returns the addresses that underlay.reaches stands for.
+// resolveReaches returns the addresses that the setting underlay.reaches refers to.
 func reached(target string, servers []netip.Addr) ([]netip.Addr, error) {
 	switch {
 	case target != config.ReachesAPIServer:
@@ -202,7 +204,7 @@ func reached(target string, servers []netip.Addr) ([]netip.Addr, error) {
 	return servers, nil
 }
 
-// guard returns when the kernel's rules know the nodes, or after guardLimit.
+// awaitGuardRules returns once the nftables guard covers the current nodes, or after guardTimeout.
 func (a *agent) guard(ctx context.Context) {
 	a.handOnNodes()
 	limited, cancel := context.WithTimeout(ctx, guardLimit)
@@ -212,7 +214,7 @@ func (a *agent) guard(ctx context.Context) {
 	}
 }
 
-// proofRules has the enforcer hold what the engine proves of the ways to other nodes.
+// pathMTURules applies the path MTUs that the engine has confirmed (its proofs) through the enforcer.
 type proofRules struct{ *agent }
 
 func (r proofRules) Proved(ctx context.Context) (out []engine.Proof) {

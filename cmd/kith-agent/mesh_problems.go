@@ -22,7 +22,7 @@ func (a *agent) meshDiagnostics() []agentapi.Problem {
 			Effect: "Agents ignore the invalid entry, and a node without a gossip key cannot join.", Remedy: "Correct the Secret.",
 		})
 	}
-	for _, detail := range a.admission.Problems() { // each includes its effect and remedy
+	for _, detail := range a.admission.Problems() { // each text includes its effect and remedy
 		out = append(out, agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, Detail: detail})
 	}
 	if m := a.mesh.Get(); m != nil {

@@ -5,7 +5,8 @@ import (
 	"github.com/kithnet/kith/policy/fqdn"
 )
 
-// nameServersChanged has the answers heard of those name servers that pods are to ask.
+// onDNSServersChanged tells the FQDN tracker which DNS servers' responses to trust: the cluster's, the configured ones
+// and the node's.
 func (a *agent) nameServersChanged() {
 	here, err := wireguard.NameServers()
 	if err != nil {

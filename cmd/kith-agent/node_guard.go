@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// nodeExceptions adds to x what the table needs for traffic between node addresses. routed are the addresses of other nodes that
-// have routes into the mesh.
+// addNodeTrafficExceptions adds to x the settings that the nftables table needs for traffic between node addresses.
+// routed contains the other nodes' addresses that are routed into the mesh.
 func nodeExceptions(x *compile.Exceptions, local overlay.Local, nodes []overlay.Node, routed map[netip.Addr]bool) {
 	routing := local.Routing
 	i := slices.IndexFunc(nodes, func(n overlay.Node) bool { return n.Name == local.Name })
@@ -40,8 +40,8 @@ func protocolPorts(ports []overlay.Port) (out []compile.ProtocolPort) {
 	return out
 }
 
-// routedNodeAddresses returns the node addresses that the mesh routes. Until the engine has run, they are those that the previous
-// agent guarded, so a restart does not lift the guard.
+// routedNodeAddresses returns the node addresses that are routed into the mesh. Until the engine has run, it returns
+// the addresses that the previous agent guarded, so that a restart does not lift the guard.
 func (a *agent) routedNodeAddresses() map[netip.Addr]bool {
 	if m := a.mesh.Get(); m != nil {
 		if mesh := m.engine.State().Mesh; mesh.Lanes[0].Device != "" {
@@ -64,7 +64,7 @@ func (a *agent) routedNodeAddresses() map[netip.Addr]bool {
 	return routed
 }
 
-// labelError returns why replies cannot follow the path of their request on this kernel, or nil.
+// labelError returns an error if the kernel lacks conntrack labels, which let replies follow the path of their request.
 func (a *agent) labelError() error {
 	if m := a.mesh.Get(); m != nil {
 		return m.labelError()
@@ -72,7 +72,7 @@ func (a *agent) labelError() error {
 	return nft.CanLabel()
 }
 
-// tunnelClosed reports whether the kernel has the deny-all table that an agent writes after a reboot.
+// isTunnelClosed reports whether the kernel still has the deny-all table that an agent writes after a reboot.
 func (a *agent) tunnelClosed() bool {
 	if a.enforcer.Enforcement().Enforcing {
 		return false
@@ -81,7 +81,7 @@ func (a *agent) tunnelClosed() bool {
 	return err == nil && len(own) == 0
 }
 
-// resumeNodeTraffic wakes the engine once the table accepts traffic from the tunnel.
+// resumeNodeTraffic wakes the mesh engine once the nftables table accepts traffic from the tunnel.
 func (a *agent) resumeNodeTraffic(ctx context.Context) error {
 	if a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
 		a.nodes.Touch()
@@ -89,7 +89,7 @@ func (a *agent) resumeNodeTraffic(ctx context.Context) error {
 	return nil
 }
 
-// followNodeRoutes updates the guard whenever the mesh routes other node addresses, until ctx ends.
+// followNodeRoutes updates the guard whenever the set of node addresses that are routed into the mesh changes.
 func (a *agent) followNodeRoutes(ctx context.Context, m *mesh) error {
 	changed := a.meshChanged.Subscribe()
 	var guarded map[netip.Addr]bool

@@ -29,8 +29,8 @@ import (
 
 const vpnTable = 51820
 
-// vpnRules adds or deletes, for both families, the rule with which wg-quick captures all traffic. Priority -1 leaves the choice to
-// the kernel. The table leads to the cable, except for pod IPs.
+// changeVPNRules adds or deletes, for both IP families, the routing rule with which wg-quick captures all traffic.
+// Priority -1 lets the kernel choose. The rule's table routes everything except pod IPs to the underlay.
 func (l nodeLab) vpnRules(change func(*netlink.Rule) error, priority int) {
 	l.Helper()
 	mustDo(l, "change the VPN's rules", l.client.each(defaultRoutes(), func(all netip.Prefix) error {
@@ -57,7 +57,8 @@ func (l nodeLab) routeProblems() (texts []string) {
 	return texts
 }
 
-// requireDropped sends the secret on each connection, and requires that the client's guard drops as many packets.
+// requireDropped sends plaintextMarker on each connection, and requires that the client's guard drops at least as many
+// packets and that none is readable on the underlay.
 func (l nodeLab) requireDropped(conns []net.Conn, readable func() int64) {
 	l.Helper()
 	guarded := func(chain string) bool { return compile.CauseOf(chain, nil) == compile.LeavesInClear }
@@ -81,7 +82,7 @@ func TestForeignRuleExposesNoNodeTraffic(t *testing.T) {
 		return slices.Concat(l.connect(l.client.place, l.server.api.Own, secret), l.connect(l.client.pod, l.server.api.Own, secret))
 	}
 	conns := connect()
-	// A source address that is not the node's, as wg-quick's interface has one.
+	// Also send from a source address that is not the node's, like the address of wg-quick's interface.
 	other := kithtest.Addrs("192.168.78.2", "fd00:78::2")
 	l.addAddresses(l.client, "lo", other)
 	for i, addr := range other {
@@ -126,7 +127,8 @@ func TestForeignRuleExposesNoNodeTraffic(t *testing.T) {
 	}
 }
 
-// TestLookupWithoutProtocolUsesTheTunnel uses a raw socket, whose route is looked up like that of IPVS.
+// TestLookupWithoutProtocolUsesTheTunnel sends from a raw socket, whose route lookup has no protocol or ports, like the
+// lookup of IPVS.
 func TestLookupWithoutProtocolUsesTheTunnel(t *testing.T) {
 	l := newNodeLab(t)
 	l.encrypt(l.client)
@@ -179,7 +181,7 @@ func TestIPVSToNodeAddressUsesTheTunnel(t *testing.T) {
 	}
 }
 
-// receive reads until a text arrives.
+// readUntil reads from conn until a message contains text.
 func (l nodeLab) receive(conn net.Conn, text string) {
 	l.Helper()
 	buffer := make([]byte, 200)
@@ -264,7 +266,8 @@ func TestFloatingAddressKeepsConnectionsFromBeforeTheGuard(t *testing.T) {
 	}
 }
 
-// TestForgedCleartextDivertsNoConnection has the client's node forge packets, so it has routes but no table.
+// TestForgedCleartextDivertsNoConnection checks that a forged unencrypted packet cannot make a node send a connection's
+// packets outside the tunnel. The client's node forges the packets, so it has routes but no nftables table.
 func TestForgedCleartextDivertsNoConnection(t *testing.T) {
 	l := newNodeLab(t)
 	l.route(l.client)

@@ -30,17 +30,19 @@ import (
 
 const (
 	secret = "readable-marker"
-	// echoPort is not exempt, and exemptPort is.
+	// Node encryption covers echoPort, but not exemptPort.
 	echoPort, exemptPort = 8443, 6443
 )
 
-// nodeLab is a tunnel whose nodes advertise encryptNodes and use strict reverse path filtering. Each node echoes on echoPort.
+// nodeLab is two nodes that advertise encryptNodes and use strict reverse path filtering. Each runs an echo server on
+// echoPort.
 type nodeLab struct {
 	*tunnel
 	server, client *tunnelNode
 }
 
-// newNodeLab returns a lab in which the server encrypts, and the client has neither routing rules nor a table, as after a reboot.
+// newNodeLab returns a lab in which the server encrypts, and the client has neither routing rules nor a table, as after
+// a reboot.
 func newNodeLab(t *testing.T) nodeLab {
 	tunnel := newTunnel(t, tunnelMode(t))
 	l := nodeLab{tunnel, tunnel.nodes[0], tunnel.nodes[1]}
@@ -73,7 +75,7 @@ func (l nodeLab) local(n *tunnelNode) overlay.Local {
 
 func (l nodeLab) apiNodes() []overlay.Node { return []overlay.Node{l.server.api, l.client.api} }
 
-// route applies a node's routes and routing rules.
+// applyRoutes applies a node's routes and routing rules.
 func (l nodeLab) route(n *tunnelNode) {
 	l.Helper()
 	n.mesh, _ = overlay.Compute(l.local(n), l.apiNodes(), []claim.Claim{l.server.claim(), l.client.claim()}, nil)
@@ -92,7 +94,7 @@ func (l nodeLab) route(n *tunnelNode) {
 	l.rename(n)
 }
 
-// encrypt configures a node as its agent would.
+// enableEncryption configures a node's routes and nftables table for encryptNodes, as its agent would.
 func (l nodeLab) encrypt(n *tunnelNode) {
 	l.Helper()
 	l.route(n)
@@ -113,7 +115,7 @@ func (l nodeLab) loadTable(n *tunnelNode, known compile.Network) {
 	})))
 }
 
-// counted returns the packets that a node's rules have counted in the chains that match.
+// countedPackets sums the packet counters of a node's rules in the chains that match.
 func (l nodeLab) counted(n *tunnelNode, matches func(chain string) bool) (packets uint64) {
 	all, err := nft.NewTally(nft.InNamespace(n.fd)).Read()
 	mustDo(l, "read counters", err)
@@ -125,7 +127,7 @@ func (l nodeLab) counted(n *tunnelNode, matches func(chain string) bool) (packet
 	return packets
 }
 
-// echo returns each TCP segment and UDP datagram, followed by a space and the client's address.
+// startEchoServer echoes each TCP segment and UDP datagram, followed by a space and the client's address.
 func (l nodeLab) echo(in *place, at netip.AddrPort) {
 	l.Helper()
 	streams, datagrams := l.listenTCP(in, at), l.listenUDP(in, at)
@@ -168,7 +170,7 @@ func (l nodeLab) listenUDP(in *place, at netip.AddrPort) (conn *net.UDPConn) {
 	return conn
 }
 
-// dial connects from a source port, or from any if it is zero.
+// dial connects from the given source port, or from an ephemeral port if it is zero.
 func (l nodeLab) dial(from *place, network string, port int, to netip.AddrPort) (conn net.Conn) {
 	l.Helper()
 	dialer := net.Dialer{Timeout: tunnelPatience, LocalAddr: &net.TCPAddr{Port: port}}
@@ -183,7 +185,7 @@ func (l nodeLab) dial(from *place, network string, port int, to netip.AddrPort) 
 	return conn
 }
 
-// exchange sends a text until it is echoed, and returns the source that the server saw.
+// requireEcho sends text until it is echoed, and returns the source address that the server saw.
 func (l nodeLab) exchange(conn net.Conn, text string) (source netip.AddrPort) {
 	l.Helper()
 	_, datagrams := conn.(*net.UDPConn)
@@ -202,7 +204,7 @@ func (l nodeLab) exchange(conn net.Conn, text string) (source netip.AddrPort) {
 	return source
 }
 
-// connect opens a TCP and a UDP connection to each address, and requires that they echo a text.
+// connectAndEcho opens a TCP and a UDP connection to each address, and requires that each echoes text.
 func (l nodeLab) connect(from *place, to []netip.Addr, text string) (all []net.Conn) {
 	l.Helper()
 	for _, addr := range to {
@@ -214,7 +216,8 @@ func (l nodeLab) connect(from *place, to []netip.Addr, text string) (all []net.C
 	return all
 }
 
-// watchCable returns a function that counts the packets with the secret that have crossed the cable since its last call.
+// watchUnderlay returns a function that counts the packets containing plaintextMarker that have crossed the underlay
+// link since its last call.
 func (l nodeLab) watchCable() func() int64 {
 	l.Helper()
 	fd := l.openCable(unix.ETH_P_ALL)
@@ -233,7 +236,7 @@ func (l nodeLab) watchCable() func() int64 {
 	}
 }
 
-// addChain adds a base chain with one rule at the prerouting hook, in a table of other software.
+// addForeignChain adds a prerouting base chain with one rule, in a table that belongs to other software.
 func (l nodeLab) addChain(n *tunnelNode, kind nftables.ChainType, priority nftables.ChainPriority, exprs ...expr.Any) {
 	l.Helper()
 	conn, err := nftables.New(nftables.WithNetNSFd(n.fd))
@@ -244,7 +247,7 @@ func (l nodeLab) addChain(n *tunnelNode, kind nftables.ChainType, priority nftab
 	mustDo(l, "add a foreign rule", conn.Flush())
 }
 
-// addHostPorts translates each address to that of the server's pod, as portmap does for one port.
+// addHostPorts adds DNAT from each address to the server's pod, as portmap does for a single port.
 func (l nodeLab) addHostPorts(addresses []netip.Addr) {
 	for i, addr := range addresses {
 		family := []byte{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6}[i]
@@ -257,7 +260,7 @@ func (l nodeLab) addHostPorts(addresses []netip.Addr) {
 	}
 }
 
-// overwriteMarks replaces the conntrack mark and the packet mark of everything that the server receives.
+// overwriteMarks replaces the conntrack mark and the packet mark of every packet that the server receives.
 func (l nodeLab) overwriteMarks(mark uint32) {
 	l.addChain(l.server, nftables.ChainTypeFilter, -150, &expr.Immediate{Register: 1, Data: binaryutil.NativeEndian.PutUint32(mark)},
 		&expr.Ct{Key: expr.CtKeyMARK, Register: 1, SourceRegister: true}, &expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true})
@@ -281,7 +284,8 @@ func hostPrefixes(addresses []netip.Addr) (out []netip.Prefix) {
 	return out
 }
 
-// forge sends a TCP or UDP packet from the client's node outside the tunnel. header lacks its ports and checksum.
+// forgeCleartext sends a TCP or UDP packet from the client's node outside the tunnel. header is the transport header
+// after the ports, with a zero checksum.
 func (l nodeLab) forge(protocol int, from, to netip.AddrPort, header []byte) {
 	l.Helper()
 	packet := slices.Concat(binaryutil.BigEndian.PutUint16(from.Port()), binaryutil.BigEndian.PutUint16(to.Port()), header)

@@ -2,13 +2,13 @@ package main
 
 import "github.com/kithnet/kith/policy"
 
-// provideNodeLabels gives the enforcer the Node labels that a policy selects by. It must run before the enforcer gets the policy,
-// or a Deny would briefly match no node. Keys stay in use until the agent restarts. p may be nil.
+// provideNodeLabels gives the enforcer the Node labels that a policy selects on. It must run before the enforcer gets
+// the policy, or a Deny would briefly match no node. Label keys stay in use until the agent restarts. p may be nil.
 func (a *agent) provideNodeLabels(p *policy.Policy) {
 	if p == nil {
 		return
 	}
-	// Before the Nodes are listed, gather hands them on.
+	// If the Nodes are not listed yet, awaitInitialSync propagates them later.
 	if keys := nodeLabelKeys(*p); len(keys) > 0 && a.nodes.UseLabels(keys...) && a.nodes.HasSynced() {
 		a.handOnNodes()
 	}

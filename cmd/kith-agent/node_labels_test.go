@@ -14,7 +14,8 @@ import (
 	policykube "github.com/kithnet/kith/policy/kube"
 )
 
-// TestPolicyArrivesWithItsNodeLabels runs no task that follows Nodes, so only the policy's arrival can bring the label.
+// TestPolicyArrivesWithItsNodeLabels checks that adding a policy also provides the Node labels that it selects on. No
+// task follows Nodes here, so nothing else could provide them.
 func TestPolicyArrivesWithItsNodeLabels(t *testing.T) {
 	database := apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24")
 	database.Labels = map[string]string{"role": "db", "unused": "x"}

@@ -33,7 +33,7 @@ import (
 	"github.com/kithnet/kith/policy/observe"
 )
 
-// apiNode is a Node as the API server has it, made at a time in seconds.
+// apiNode returns a Node object with a creation time in Unix seconds.
 func apiNode(name string, created int64, address string, cidrs ...string) *corev1.Node {
 	return &corev1.Node{
 		ObjectMeta: metav1.ObjectMeta{Name: name, CreationTimestamp: metav1.Unix(created, 0)},
@@ -42,7 +42,8 @@ func apiNode(name string, created int64, address string, cidrs ...string) *corev
 	}
 }
 
-// grantingAgent is the part of n1's agent that hands nodes to the rest, beside an API server that has these.
+// newAgentWithNodes returns a partial agent for node n1, enough for propagateNodes, with a fake API server that has the
+// given Nodes.
 func grantingAgent(t *testing.T, nodes ...*corev1.Node) *agent {
 	t.Helper()
 	client := fake.NewClientset()
@@ -84,14 +85,14 @@ func grantingAgent(t *testing.T, nodes ...*corev1.Node) *agent {
 	return a
 }
 
-// handed is what the enforcer was handed, compiled.
+// rulesetText returns the enforcer's compiled ruleset in nft syntax, after all updates queued so far.
 func (a *agent) handed() (table string) {
 	a.compiled(func(c *compile.Compiler) { table = c.Ruleset().String() })
 	return table
 }
 
-// TestNodeTakesNothingByItsCIDRs: whatever CIDR a new Node has that is somebody's, guard, masquerading, policy, addresses for
-// pods and mesh stay as they are, and the agent says why.
+// TestConflictingPodCIDRIsRejected checks that a new Node whose pod CIDR overlaps addresses in use changes neither the
+// nftables table nor the mesh's routes, and that the agent reports why.
 func TestNodeTakesNothingByItsCIDRs(t *testing.T) {
 	honest := []*corev1.Node{
 		apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"), apiNode("n3", 3, "192.0.2.3", "10.244.3.0/24"),
@@ -104,13 +105,13 @@ func TestNodeTakesNothingByItsCIDRs(t *testing.T) {
 	}
 	for _, cidr := range []string{
 		"0.0.0.0/0", "192.0.2.0/24", "192.0.2.3/32", "10.96.0.10/32", "169.254.169.254/32", "10.244.0.0/16", "10.244.1.128/25", "127.0.0.0/8",
-		"192.0.2.10/32", // the API server's
+		"192.0.2.10/32", // the API server's address
 	} {
 		t.Run(cidr, func(t *testing.T) {
 			a := grantingAgent(t, append(slices.Clone(honest), apiNode("x", 9, "192.0.2.9", cidr))...)
 			a.handOnNodes()
 			got := a.handed()
-			// The newcomer is a node, and known as one.
+			// Ignore the new node's own address, which is expected in the table.
 			got = strings.ReplaceAll(got, "\t\t\t192.0.2.9,\n", "")
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("the table changes: %s", diff)
@@ -134,8 +135,8 @@ func routed(m overlay.Mesh) (out []string) {
 	return out
 }
 
-// TestNodeComesBeforeTheMesh: a Node that comes while this one is not in the mesh yet, since the gossip key is missing, reaches the
-// guard's sets.
+// TestNewNodeIsGuardedBeforeMeshJoin checks that a new Node reaches the guard's sets even if this node has not joined
+// the mesh, for example because the gossip key is missing.
 func TestNodeComesBeforeTheMesh(t *testing.T) {
 	a := grantingAgent(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -145,7 +146,7 @@ func TestNodeComesBeforeTheMesh(t *testing.T) {
 	if err := a.client.(*fake.Clientset).Tracker().Add(n2); err != nil {
 		t.Fatal(err)
 	}
-	// The fake API server forgets what comes between its list and its watch.
+	// The fake API server loses events between its list and its watch, so keep updating the Node.
 	for began := time.Now(); !strings.Contains(a.handed(), "10.244.2.0-10.244.2.255"); time.Sleep(time.Millisecond) {
 		n2.Labels = map[string]string{"after": time.Since(began).String()}
 		if _, err := a.client.CoreV1().Nodes().Update(t.Context(), n2, metav1.UpdateOptions{}); err != nil {
@@ -161,7 +162,8 @@ func TestNodeComesBeforeTheMesh(t *testing.T) {
 	}
 }
 
-// TestOwnCIDRRefused: a node that is refused its pod CIDR gives none of its addresses to pods, and says why it does not serve.
+// TestRejectedLocalPodCIDRIsNotUsed checks that a node whose own pod CIDR is rejected allocates no pod IPs from it, and
+// reports why.
 func TestOwnCIDRRefused(t *testing.T) {
 	a := grantingAgent(t, apiNode("n1", 9, "192.0.2.1", "192.0.2.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
 	a.handOnNodes()
@@ -176,7 +178,8 @@ func TestOwnCIDRRefused(t *testing.T) {
 	}
 }
 
-// TestRefusedCIDRIsNotVacated: a CIDR that was granted before it was known whose it is does not stay the cluster's.
+// TestLaterRejectedCIDRIsNotRetained checks that a pod CIDR that was accepted before the Service CIDR was known leaves
+// the table once it is rejected, instead of being retained like the CIDR of a deleted Node.
 func TestRefusedCIDRIsNotVacated(t *testing.T) {
 	a := grantingAgent(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("x", 9, "192.0.2.9", "10.96.0.0/24"))
 	a.bounds.SetCluster(overlay.ClusterAddresses{})
@@ -191,8 +194,9 @@ func TestRefusedCIDRIsNotVacated(t *testing.T) {
 	}
 }
 
-// TestStatusOfAnothersAddress: a pod that states another node's address, or is on no node, has none of it, whether nodes or pods
-// are known first, and keeps no pod of this node waiting for an address.
+// TestPodStatusIPOutsideItsNodeIsIgnored checks that an IP in a pod's status is ignored if it belongs to another node
+// or the pod has no node, whether nodes or pods arrive first. Such an IP must not block a local pod that is allocated
+// it.
 func TestStatusOfAnothersAddress(t *testing.T) {
 	put := func(name, node, address string) identity.PodChange {
 		return identity.PodChange{Put: []identity.Pod{{Namespace: "a", Name: name, UID: name, Node: node, Labels: map[string]string{"name": name}, Addresses: kithtest.Addrs(address)}}}
@@ -231,7 +235,8 @@ func TestStatusOfAnothersAddress(t *testing.T) {
 	}
 }
 
-// TestNetwork: the rules know nodes by their vouched and stated addresses, their pod CIDRs, and their addresses in the mesh.
+// TestCompilerNetworkHasAllNodeAddresses checks that the compiler gets each node's verified and reported addresses, pod
+// CIDRs and mesh IPs.
 func TestNetwork(t *testing.T) {
 	nodes := []overlay.Node{
 		{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), Addresses: kithtest.Addrs("192.0.2.1")},
@@ -247,7 +252,8 @@ func TestNetwork(t *testing.T) {
 	}
 }
 
-// TestNodeIsTheSameOffline: `kith policy matrix` knows a Node by what the agent's rules know it by.
+// TestAgentAndCLITranslateNodeAlike checks that `kith policy matrix` derives the same policy.Node from a Node object as
+// the agent does.
 func TestNodeIsTheSameOffline(t *testing.T) {
 	const annotation = `, "annotations": {"kith.network/addresses": "%s192.0.2.1,2001:db8::1,198.51.100.1"}`
 	for annotations, of := range map[string]struct {

@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// passages takes flows through this node.
+// flowTracer returns the tracer that predicts this node's handling of a flow, for `kith why` and the self-check.
 func (a *agent) passages() passage.Node {
 	return passage.Node{
 		Network: a.currentNetwork,
@@ -30,7 +30,7 @@ func (a *agent) passages() passage.Node {
 	}
 }
 
-// inspector verifies and probes flows on this node.
+// flowInspector returns the inspector that checks routes and other firewalls for a flow, and sends probes.
 func (a *agent) inspector() inspect.Node {
 	return inspect.Node{Network: a.currentNetwork, Attachments: a.store.List, CheckLink: a.links.Check, ConntrackFull: a.connections.Full}
 }
@@ -45,7 +45,7 @@ func (a *agent) currentNetwork() compile.Network {
 	return n
 }
 
-// look opens the kernel's table for one question.
+// withKernelTable opens the nftables table for the duration of one query.
 func look(at func(sim.Table) error) (err error) {
 	table, err := nft.OpenReader()
 	if err != nil {

@@ -29,10 +29,11 @@ func (a *agent) openAttachments() (err error) {
 	return nil
 }
 
-// startupLimit is how long after the agent's start an ADD waits for it to become ready, instead of failing with the reason.
+// startupTimeout is how long after the agent's start a CNI ADD waits for the agent to become ready, instead of failing
+// with the reason.
 const startupLimit = 20 * time.Second
 
-// awaitStartup returns once the agent is ready, or startupLimit has passed.
+// awaitStartup returns once the agent is ready, or startupTimeout after it started.
 func (a *agent) awaitStartup(ctx context.Context) {
 	ctx, cancel := context.WithDeadline(ctx, a.started.Add(startupLimit))
 	defer cancel()
@@ -46,7 +47,8 @@ func (a *agent) awaitStartup(ctx context.Context) {
 	}
 }
 
-// flushJournal retries a failed write of the IPAM journal. It polls, because the kernel has no event for free disk space.
+// flushJournal retries a failed write of the IPAM journal. It polls, because the kernel has no event for free disk
+// space.
 func (a *agent) flushJournal(ctx context.Context) error {
 	return a.onPodChange(ctx, nil, func() time.Time {
 		if a.store.Flush() != nil {
@@ -65,7 +67,8 @@ func (a *agent) setPodMAC(at cni.Attachment) error {
 	return nil
 }
 
-// repairPodSides follows changes of the pods' own interfaces. hold excludes CNI operations on an attachment.
+// repairPodSides repairs the pod-side ends of the veths when they change. hold blocks CNI operations on an attachment
+// meanwhile.
 func (a *agent) repairPodSides(ctx context.Context, hold func(cni.Key) (release func(), free bool)) error {
 	watch, err := a.links.WatchPods()
 	if err != nil {
@@ -90,7 +93,7 @@ func (p *localPods) trackAdd(pod cni.Pod) func(error) {
 	}
 }
 
-// podDiagnostics returns why pods cannot start or have no network.
+// podDiagnostics returns the problems that keep pods from starting or leave them without a network.
 func (a *agent) podDiagnostics() []agentapi.Problem {
 	all := a.pods.repairer.Diagnostics()
 	if err := a.store.WriteError(); err != nil {

@@ -22,7 +22,8 @@ import (
 )
 
 const (
-	// podsPause is the minimum time between two passes over the node's pods, so that a burst of changes costs one pass.
+	// minPodPassInterval is the minimum time between two passes over the node's pods, so that a burst of changes costs
+	// one pass.
 	podsPause = 500 * time.Millisecond
 	podsRetry = 5 * time.Second
 )
@@ -73,7 +74,8 @@ func (a *agent) checkPods(ctx context.Context) error {
 	})
 }
 
-// answerForGateway serves virtual machines that are bridged to a pod's interface. It does not need the API server.
+// answerForGateway replies to the ARP and NDP requests of virtual machines that are bridged to a pod's interface. It
+// does not need the API server.
 func (a *agent) answerForGateway(ctx context.Context) error {
 	var responder gateway.Responder
 	defer responder.Close()
@@ -85,7 +87,8 @@ func (a *agent) answerForGateway(ctx context.Context) error {
 	})
 }
 
-// onPodChange calls pass at once, after each change or signal on also, and at the time that pass returns unless it is zero.
+// onPodChange calls pass immediately, after each pod change or signal on also, and at the time that pass returned
+// unless that is zero.
 func (a *agent) onPodChange(ctx context.Context, also <-chan struct{}, pass func() time.Time) error {
 	changed := a.pods.changed.Subscribe()
 	for ctx.Err() == nil {
@@ -119,7 +122,7 @@ func (a *agent) podCIDRs() []netip.Prefix {
 func reservedPorts(cfg config.Config) cni.ReservedPorts {
 	ports := cni.ReservedPorts{
 		{Protocol: "udp", Port: cfg.WireGuard.Port, Setting: "wireguard.port"},
-		{Protocol: "udp", Port: cfg.WireGuard.Port + 1, Setting: "wireguard.port"}, // the second lane
+		{Protocol: "udp", Port: cfg.WireGuard.Port + 1, Setting: "wireguard.port"}, // the second WireGuard device
 		{Protocol: "udp", Port: cfg.Gossip.Port, Setting: "gossip.port"},
 		{Protocol: "tcp", Port: cfg.Gossip.Port, Setting: "gossip.port"},
 		{Protocol: "udp", Port: cfg.Probe.Port, Setting: "probe.port"},

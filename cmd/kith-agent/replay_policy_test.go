@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// TestEmptyListIsNotAllowAll is CVE-2025-64715: a list that resolved to nothing was read as no restriction.
+// TestEmptyListIsNotAllowAll covers CVE-2025-64715, in which a list that resolved to nothing was treated as no
+// restriction.
 func TestEmptyListIsNotAllowAll(t *testing.T) {
 	for name, ingress := range map[string]string{
 		"no rules":               `[]`,
@@ -43,7 +44,8 @@ spec: {podSelector: {}, ingress: `+ingress+`}
 	}
 }
 
-// TestPodLabelsForgeNoNamespace is CVE-2023-39347: labels that a pod's owner may set changed what else the pod was.
+// TestPodLabelsCannotForgeNamespace covers CVE-2023-39347, in which labels that a pod's owner can set changed the
+// namespace that policies attributed to the pod.
 func TestPodLabelsForgeNoNamespace(t *testing.T) {
 	play(t, pods+`
 ---
@@ -74,7 +76,8 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {matchLabels: {tea
 `).denies("10.244.2.66 > 10.244.1.11 TCP 80", "10.244.2.66 > 10.244.1.10 TCP 80")
 }
 
-// TestOneEndsYesIsNotTheOthers is CVE-2022-0567: an egress policy of the sender switched the receiver's ingress off.
+// TestEgressAllowDoesNotBypassIngress covers CVE-2022-0567, in which the sender's egress policy disabled the receiver's
+// ingress policy.
 func TestOneEndsYesIsNotTheOthers(t *testing.T) {
 	play(t, pods+`
 ---
@@ -92,7 +95,7 @@ spec: {podSelector: {}, policyTypes: [Ingress]}
 `).denies("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.1.10 > 10.244.2.10 TCP 80", "fd00:1::10 > fd00:1::11 TCP 80")
 }
 
-// TestSameNodeIsNoWayRound: both pods are on one node, and their packets never leave it.
+// TestPolicyAppliesWithinOneNode checks traffic between two pods on the same node, whose packets never leave it.
 func TestSameNodeIsNoWayRound(t *testing.T) {
 	play(t, pods+`
 ---
@@ -102,7 +105,7 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{namespaceSelect
 `).denies("10.244.1.10 > 10.244.1.11 TCP 80", "fd00:1::10 > fd00:1::11 UDP 53")
 }
 
-// TestEndPortIsNotIgnored: KEP-2079, also by those that see the first port only.
+// TestEndPortIsNotIgnored checks that a port range (KEP-2079) matches all its ports, not only the first.
 func TestEndPortIsNotIgnored(t *testing.T) {
 	r := play(t, pods+`
 ---
@@ -114,7 +117,7 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{ports: [{port: 8000, en
 	r.denies("10.244.2.10 > 10.244.1.11 TCP 7999", "10.244.2.10 > 10.244.1.11 TCP 8101", "10.244.2.10 > 10.244.1.11 UDP 8050")
 }
 
-// TestExceptDoesNotLeak: what one block leaves out stays out, until another block of the rule has it.
+// TestExceptDoesNotLeak checks that the except ranges of an ipBlock stay denied, unless another policy allows them.
 func TestExceptDoesNotLeak(t *testing.T) {
 	const block = pods + `
 ---
@@ -133,7 +136,7 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{ipBlock: {cidr:
 `).allows("10.9.7.1 > 10.244.1.11 TCP 80")
 }
 
-// TestRulesAreNotMerged: whom one rule names and what another opens are not one permission.
+// TestRulesAreNotMerged checks that the peers of one rule do not get the ports of another.
 func TestRulesAreNotMerged(t *testing.T) {
 	r := play(t, pods+`
 ---
@@ -153,7 +156,7 @@ spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{ipBlock: {cidr:
 	r.denies("10.244.1.10 > 10.244.1.11 TCP 443", "10.244.2.10 > 10.244.1.11 TCP 80", "10.244.1.10 > 10.244.1.11 TCP 22", "203.0.113.1 > 10.244.1.11 TCP 80")
 }
 
-// TestICMPIsNoWayRound: a policy of ports leaves ICMP closed, one without ports opens it.
+// TestICMPIsAllowedOnlyByRulesWithoutPorts checks that even a rule for all TCP and UDP ports denies ICMP.
 func TestICMPIsNoWayRound(t *testing.T) {
 	r := play(t, pods+`
 ---
@@ -169,8 +172,8 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{podSelector: {
 	r.allows("10.244.1.11 > 10.244.1.10 ICMP 0")
 }
 
-// TestReusedAddressHasNoOldIdentity: a new pod with a gone one's address is only what it is itself, on its own node and
-// on others, in whichever order the events come.
+// TestReusedAddressHasNoOldIdentity checks that a new pod that reuses a deleted pod's IP does not inherit its identity
+// on a remote node, in whichever order the events arrive.
 func TestReusedAddressHasNoOldIdentity(t *testing.T) {
 	const policy = `
 ---
@@ -213,8 +216,8 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 	}
 }
 
-// TestEndingPodSendsNothingInClear is CVE-2025-32793: while a pod ended, what it still sent left the node in clear.
-// Whatever is known of it, its packets leave by the mesh or not at all.
+// TestTerminatingPodSendsNoCleartext covers CVE-2025-32793, in which a terminating pod's packets left the node
+// unencrypted. With or without an attachment, a pod's packets must leave through the mesh or be dropped.
 func TestEndingPodSendsNothingInClear(t *testing.T) {
 	r := play(t, pods)
 	in := sim.Input(r.cluster, "node1")
@@ -236,7 +239,8 @@ func TestEndingPodSendsNothingInClear(t *testing.T) {
 	}
 }
 
-// TestPrioritiesDoNotWrapRound is CVE-2026-25804: with many priorities, a rule came to stand where another belonged.
+// TestManyPrioritiesKeepTheirOrder covers CVE-2026-25804, in which a large number of priorities put a rule in the wrong
+// position.
 func TestPrioritiesDoNotWrapRound(t *testing.T) {
 	var manifests strings.Builder
 	manifests.WriteString(pods)

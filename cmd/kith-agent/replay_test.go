@@ -21,18 +21,19 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// The tests of this file play the mistakes of other policy engines again, from the manifests a person would apply to
-// what the nodes' rules do with the packets. The stage mutants of `make test` puts each into
-// Kith and sees its test fail.
+// This file has the fixture for known_bugs_test.go, which replays bugs of other policy engines from the manifests that
+// an operator would apply to the verdicts of the nodes' rules. The mutants stage of `make test` injects each bug into
+// Kith and checks that its test fails.
 
-// replay is a cluster of two nodes, 10.244.1.0/24 and 10.244.2.0/24 with fd00:1::/64 and fd00:2::/64.
+// simCluster is a simulated cluster of two nodes, with the pod CIDRs 10.244.1.0/24 and fd00:1::/64, and 10.244.2.0/24
+// and fd00:2::/64.
 type replay struct {
 	*testing.T
 	cluster policy.Cluster
 	paths   *sim.Paths
 }
 
-// play reads manifests: Namespaces, Pods, NetworkPolicies and ClusterNetworkPolicies.
+// newSimCluster builds a cluster from YAML manifests of Namespaces, Pods, NetworkPolicies and ClusterNetworkPolicies.
 func play(t *testing.T, manifests string) *replay {
 	t.Helper()
 	r := &replay{T: t}
@@ -96,7 +97,8 @@ func (r *replay) allows(flows ...string) { r.Helper(); r.expect(flows, true) }
 
 func (r *replay) denies(flows ...string) { r.Helper(); r.expect(flows, false) }
 
-// expect takes flows such as "10.244.1.10 > 10.244.2.10 TCP 80". Specification and rules must both say so.
+// expectVerdict checks that both the reference evaluator and the compiled rules give the wanted verdict for flows such
+// as "10.244.1.10 > 10.244.2.10 TCP 80".
 func (r *replay) expect(flows []string, want bool) {
 	r.Helper()
 	for _, text := range flows {
@@ -129,7 +131,7 @@ kind: Namespace
 metadata: {name: b, labels: {kubernetes.io/metadata.name: b, team: blue}}
 `
 
-// pods are web and db in namespace a, on one node, and web in namespace b, on the other.
+// podManifests defines the pods a/web and a/db on the first node, b/web on the second, and their namespaces.
 const pods = spaces + `
 ---
 kind: Pod

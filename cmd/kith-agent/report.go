@@ -20,7 +20,8 @@ import (
 	"github.com/kithnet/kith/policy/nft"
 )
 
-// notReady says why this node does not enforce and serve yet; empty: it does.
+// notReadyReasons returns why this node does not enforce policies or cannot start pods yet. It returns nil if the node
+// is ready.
 func (a *agent) notReady() []string {
 	var reasons []string
 	if e := a.enforcer.Enforcement(); !e.Enforcing {
@@ -40,7 +41,7 @@ func (a *agent) notReady() []string {
 	return reasons
 }
 
-// refusedCIDR says why this node was refused a pod CIDR, if it was.
+// podCIDRRejection returns why this node's pod CIDR was rejected, or "" if it was not.
 func (a *agent) refusedCIDR() string {
 	for _, p := range a.known.Grants().Problems {
 		if p.Node == a.node && p.Kind != overlay.AddressRefused && p.Kind != overlay.CIDRCoversReserved {
@@ -84,7 +85,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	return r
 }
 
-// reportTrust says what this node's word rests on, and whose it did not take.
+// reportTrust adds this node's signing key and gossip keys, and the claims that it rejected, to the report.
 func (a *agent) reportTrust(r *agentapi.Report) {
 	said, _ := a.self.Claim.Current()
 	r.Claim = agentapi.Claim{SigningKey: a.self.Claim.SigningKey().String(), Epoch: said.Epoch}
@@ -123,7 +124,7 @@ func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
 	}
 }
 
-// rotateHandler takes the wish for new keys in the whole mesh.
+// rotateHandler starts a WireGuard key rotation in the whole mesh.
 func (a *agent) rotateHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		m := a.mesh.Get()
@@ -138,7 +139,7 @@ func (a *agent) rotateHandler() http.Handler {
 	})
 }
 
-// inventoryHandler answers what this node holds, for `kith sysdump`.
+// inventoryHandler serves a dump of this node's state for `kith sysdump`.
 func (a *agent) inventoryHandler() http.Handler {
 	return inventory.Handler(a.log,
 		inventory.Source{File: "table.txt", Write: nft.Print},
@@ -148,7 +149,7 @@ func (a *agent) inventoryHandler() http.Handler {
 	)
 }
 
-// dropped names the nodes whose addresses something was dropped from.
+// gossipDropsByNode sums the dropped gossip traffic by cause and by the node that owns the source address.
 func dropped(nodes []overlay.Node, all []gossip.Dropped) []agentapi.Dropped {
 	names := map[netip.Addr]string{}
 	for _, n := range nodes {
@@ -156,7 +157,7 @@ func dropped(nodes []overlay.Node, all []gossip.Dropped) []agentapi.Dropped {
 			names[a] = n.Name
 		}
 	}
-	counts := map[agentapi.Dropped]uint64{} // without a count
+	counts := map[agentapi.Dropped]uint64{} // the keys' Count is zero
 	for _, u := range all {
 		counts[agentapi.Dropped{Node: names[u.From], Cause: string(u.Cause)}] += u.Count
 	}

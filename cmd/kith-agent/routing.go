@@ -10,10 +10,12 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// serverPortsLimit is how long an agent without a cache waits to learn the API server's port before it routes node traffic.
+// serverPortsTimeout is how long an agent without a disk cache waits to learn the API server's port before it routes
+// node traffic.
 const serverPortsLimit = 30 * time.Second
 
-// routing returns the configuration of node traffic and migration. The API server's port is always exempt.
+// routingConfig returns the configuration of node traffic and migration. The API server's port is always exempt from
+// encryption.
 func (a *agent) routing() overlay.Routing {
 	t := a.cfg.NodeTraffic
 	return overlay.Routing{
@@ -23,7 +25,7 @@ func (a *agent) routing() overlay.Routing {
 	}
 }
 
-// meshRouting is routing, with the state of the kernel that the routes for node traffic depend on.
+// routingWithKernelState returns routingConfig, plus the kernel state on which the routes for node traffic depend.
 func (a *agent) meshRouting() overlay.Routing {
 	r := a.routing()
 	if !r.AcceptsNodeTraffic(a.node, a.known.List()) {
@@ -37,7 +39,8 @@ func (a *agent) meshRouting() overlay.Routing {
 	return r
 }
 
-// awaitServerPorts keeps a node that lost its state from routing its API traffic into a tunnel that peers do not accept yet.
+// awaitServerPorts waits until the API server's ports are known. Otherwise a node that lost its state would route its
+// API traffic into a tunnel that peers do not accept yet.
 func (a *agent) awaitServerPorts(ctx context.Context) {
 	if a.known.HasSynced() && len(a.bounds.ServerPorts()) == 0 && a.routing().AcceptsNodeTraffic(a.node, a.known.List()) {
 		limited, cancel := context.WithTimeout(ctx, serverPortsLimit)
@@ -46,7 +49,7 @@ func (a *agent) awaitServerPorts(ctx context.Context) {
 	}
 }
 
-// exceptions returns what the guards must admit for the routing of these nodes.
+// guardExceptions returns the traffic that the nftables guard must admit for node encryption, migration and relays.
 func (a *agent) exceptions(nodes []overlay.Node) compile.Exceptions {
 	routing := a.routing()
 	x := compile.Exceptions{PreviousInterfaces: routing.Migration.Interfaces}
@@ -65,7 +68,8 @@ func (a *agent) exceptions(nodes []overlay.Node) compile.Exceptions {
 	return x
 }
 
-// advertisement returns what the mesh advertises, once the devices and nftables accept that traffic.
+// advertisement returns the routing features that this node advertises to its peers. It returns false until the devices
+// and nftables accept that traffic.
 func (a *agent) advertisement() (engine.Advertisement, bool) {
 	m := a.mesh.Get()
 	if m == nil || len(a.notReady()) > 0 {

@@ -21,7 +21,8 @@ import (
 	"github.com/kithnet/kith/policy/passage"
 )
 
-// resume hands the enforcer the attachments of before, ahead of all that may end one.
+// restoreAttachments gives the enforcer the attachments that the previous agent saved. It must run before anything that
+// can delete one.
 func (a *agent) resume() {
 	var all []compile.Attachment
 	for _, at := range a.store.List() {
@@ -32,7 +33,7 @@ func (a *agent) resume() {
 	a.enforcer.Update(func(c *compile.Compiler) { c.ReplaceAttachments(all) })
 }
 
-// gather waits until all watches are complete, and lets the enforcer write.
+// awaitInitialSync waits until all watches have synced, and then lets the enforcer write the table.
 func (a *agent) gather(ctx context.Context) error {
 	if err := a.nodes.WaitSynced(ctx); err != nil {
 		return nil
@@ -44,15 +45,16 @@ func (a *agent) gather(ctx context.Context) error {
 	if err := a.input.Complete(ctx); err != nil {
 		return err
 	}
-	// The first lists are garbage after the first write. The runtime would keep their memory for minutes.
+	// The initial lists are garbage after the first write, and the Go runtime would keep their memory for minutes.
 	if a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
 		debug.FreeOSMemory()
 	}
 	return nil
 }
 
-// followNodes hands on the nodes whenever they, or what is granted to them, change. What keeps this node from the mesh, a gossip key
-// that is missing or a port that is taken, does not keep new nodes from the guard: what pods send to theirs would leave in clear.
+// followNodes propagates the nodes whenever they or their validated pod CIDRs change. It runs independently of the
+// mesh, so that a missing gossip key or a port in use does not keep new nodes out of the guard, which would let traffic
+// to their pods leave unencrypted.
 func (a *agent) followNodes(ctx context.Context) error {
 	if err := a.known.Wait(ctx); err != nil {
 		return nil
@@ -69,7 +71,7 @@ func (a *agent) followNodes(ctx context.Context) error {
 	}
 }
 
-// serve answers the CNI plugin and the command kith on the agent's socket.
+// serveSocket serves the CNI plugin and the kith CLI on the agent's Unix socket.
 func (a *agent) serve(ctx context.Context) error {
 	deps := cni.Deps{
 		Addresses: a.store, Records: a.store, Links: a.links, Gate: enforce.NewGate(a.input, a.announcer, a.identities, a.policies, a.over), MTU: a.mtu,
@@ -124,7 +126,7 @@ func (a *agent) serve(ctx context.Context) error {
 	return g.Wait()
 }
 
-// mtu is what a pod's interface gets. Before the mesh is known there is none, and no pod is attached.
+// podMTU returns the MTU for pod interfaces. It returns zero before the mesh is up, when no pod can be attached.
 func (a *agent) mtu() int {
 	if m := a.mesh.Get(); m != nil {
 		return m.engine.State().Mesh.Lanes[0].MTU
@@ -132,7 +134,8 @@ func (a *agent) mtu() int {
 	return 0
 }
 
-// writeCNIConfig writes the CNI configuration, by which the node becomes Ready, when this node can serve, and then keeps it.
+// writeCNIConfig waits until the node is ready, then writes the CNI configuration, which makes the Node Ready, and
+// keeps it in place.
 func (a *agent) writeCNIConfig(ctx context.Context) error {
 	changed := a.readyChanged.Subscribe()
 	for {

@@ -34,16 +34,19 @@ const (
 	tunnelNamespace = "bench"
 	tunnelPort      = 5201
 	tunnelPolicies  = 1000
-	tunnelPairs     = 10 // rounds of each kind in one iteration
+	tunnelPairs     = 10 // rounds of each configuration in one benchmark iteration
 	tunnelWarmUp    = 300 * time.Millisecond
 	tunnelRound     = time.Second
 )
 
-// BenchmarkTunnelPolicy is one TCP stream from pod to pod through the tunnel by turns: on nodes without any rule (plain), on nodes
-// that track connections, as kube-proxy has every node do (tracked), and under 1,000 policies (policy). CPU seconds are those of
-// wireguard-go and of this process, which is both pods; machine CPU seconds are those of the whole machine, the only ones that hold what
-// the kernel's own threads do. What is kept is the median over neighbouring rounds, since a machine's speed drifts. The size of a packet
-// is what the sending node's tunnel takes at once, and the receiving pod gets: many segments, as long as nothing on the way parts them.
+// BenchmarkTunnelPolicy measures one TCP stream from pod to pod through the tunnel. It alternates between three
+// configurations: no rules (plain), conntrack only, as on every node with kube-proxy (tracked), and 1,000 policies
+// (policy).
+//
+// CPU seconds are those of wireguard-go and of this process, which runs both pods. Machine CPU seconds cover the whole
+// machine, and are the only figure that includes kernel threads. The "kept" metrics are medians of the ratios between
+// adjacent rounds, because a machine's speed drifts. Packet sizes are measured at the sending node's tunnel and at the
+// receiving pod. One packet holds many TCP segments unless something on the path segments it.
 func BenchmarkTunnelPolicy(b *testing.B) {
 	mode := tunnelMode(b)
 	b.Run(string(mode), func(b *testing.B) {
@@ -54,7 +57,7 @@ func BenchmarkTunnelPolicy(b *testing.B) {
 		var plain, tracked, policed []sample
 		for b.Loop() {
 			for i := range tunnelPairs {
-				// What drifts over time meets all alike.
+				// Rotate the order, so that drift affects all configurations equally.
 				for kind := range 3 {
 					switch (i + kind) % 3 {
 					case 0:
@@ -73,7 +76,8 @@ func BenchmarkTunnelPolicy(b *testing.B) {
 	})
 }
 
-// rulesets are what the two nodes' agents would load: both pods are subjects of every policy in both directions.
+// policyRulesets returns the rulesets that the two agents would load. Every policy selects both pods in both
+// directions.
 func (t *tunnel) rulesets() (out [2]ruleset.Ruleset) {
 	const kinds, crowd = 50, 500
 	everything := labels.Everything()
@@ -113,7 +117,7 @@ func tunnelPod(name, app string, addresses ...netip.Addr) identity.Pod {
 	}
 }
 
-// mustDeny checks that the rules are in the stream's way at all: another port is closed by them, and only by them.
+// requireRulesFilter checks that the rules are on the stream's path at all: they, and nothing else, block another port.
 func (t *tunnel) mustDeny(rules [2]ruleset.Ruleset) {
 	t.Helper()
 	t.load([2]ruleset.Ruleset{})
@@ -130,7 +134,8 @@ func isRefused(err error) bool {
 	return err != nil && strings.Contains(err.Error(), syscall.ECONNREFUSED.Error())
 }
 
-// track has both nodes track connections, for a table that looks at their state and decides nothing.
+// enableConntrack makes both nodes track connections, by adding a table that reads the conntrack state and has no
+// verdicts.
 func (t *tunnel) track() {
 	t.Helper()
 	t.tracking(func(c *nftables.Conn) {
@@ -175,7 +180,7 @@ func (t *tunnel) dial(port uint16, limit time.Duration) (conn net.Conn, err erro
 	return conn, err
 }
 
-// receive counts what arrives in the second node's pod.
+// startReceiver accepts connections in the second node's pod, and returns a counter of the bytes received.
 func (t *tunnel) receive() *atomic.Int64 {
 	t.Helper()
 	var listener net.Listener
@@ -209,10 +214,10 @@ func drain(conn net.Conn, received *atomic.Int64) {
 	}
 }
 
-// sample is one round.
+// roundResult is the measurement of one round: Gbit/s, CPU seconds per GB, and average packet sizes.
 type sample struct{ gbits, cpu, machine, sent, arrived float64 }
 
-// round streams for a while under these rules.
+// measureRound loads the rules, and measures a TCP stream for roundDuration.
 func (t *tunnel) round(received *atomic.Int64, rules [2]ruleset.Ruleset) sample {
 	t.Helper()
 	t.load(rules)
@@ -232,7 +237,7 @@ func (t *tunnel) round(received *atomic.Int64, rules [2]ruleset.Ruleset) sample 
 	before := t.usage(received)
 	time.Sleep(tunnelRound)
 	after := t.usage(received)
-	// What is still under way must not fall into the next round.
+	// Reset the connection, so that data in flight does not count toward the next round.
 	conn.(*net.TCPConn).SetLinger(0)
 	conn.Close()
 	<-sent
@@ -249,24 +254,24 @@ func (t *tunnel) round(received *atomic.Int64, rules [2]ruleset.Ruleset) sample 
 	}
 }
 
-// usage is what has been used and received until now.
+// usageSnapshot holds the cumulative CPU time and traffic at one instant.
 type usage struct {
 	at           time.Time
 	bytes        int64
 	cpu, machine time.Duration
-	sent         traffic // by the first node's tunnel
-	arrived      traffic // at the second node's pod
+	sent         traffic // sent by the first node's tunnel
+	arrived      traffic // delivered to the second node's pod
 }
 
-// traffic is what an interface has sent.
+// txCounters are the transmit counters of an interface.
 type traffic struct{ bytes, packets uint64 }
 
-// size is that of an average packet since before, in bytes.
+// avgPacketSize returns the average size in bytes of the packets sent since the counters had the values in before.
 func (t traffic) size(before traffic) float64 {
 	return float64(t.bytes-before.bytes) / float64(max(t.packets-before.packets, 1))
 }
 
-// sentBy is the traffic of those of a node's interfaces that have these names.
+// readTxCounters sums the transmit counters of the named interfaces of a node.
 func (n *tunnelNode) sentBy(b testing.TB, names ...string) (sum traffic) {
 	b.Helper()
 	mustDo(b, "read what is sent", n.do(func() error {
@@ -282,7 +287,7 @@ func (n *tunnelNode) sentBy(b testing.TB, names ...string) (sum traffic) {
 	return sum
 }
 
-// tick is the unit of processor time in /proc, on every architecture that Go knows.
+// clockTick is the unit of CPU time in /proc (USER_HZ), on every architecture that Go supports.
 const tick = 10 * time.Millisecond
 
 func (t *tunnel) usage(received *atomic.Int64) usage {
@@ -326,7 +331,7 @@ func (t *tunnel) report(b *testing.B, plain, tracked, policed []sample) {
 	}{{"plain", plain}, {"tracked", tracked}, {"policy", policed}}
 	for _, k := range kinds {
 		b.ReportMetric(median(k.all, gbits), k.name+"-Gbit/s")
-		// In the kernel, WireGuard's threads are nobody's.
+		// Kernel WireGuard runs in kernel threads, whose CPU time belongs to no process.
 		if t.mode == wireguard.Userspace {
 			b.ReportMetric(median(k.all, cpu), k.name+"-CPU-s/GB")
 		}
@@ -343,7 +348,7 @@ func (t *tunnel) report(b *testing.B, plain, tracked, policed []sample) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// ratio is the median of what one kind of round has of the other, in percent.
+// medianRatio returns the median ratio, in percent, of a metric between corresponding rounds of two configurations.
 func ratio(one, other []sample, of func(sample) float64) float64 {
 	var all []float64
 	for i := range one {

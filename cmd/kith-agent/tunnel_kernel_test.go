@@ -37,33 +37,33 @@ const (
 	tunnelPatience    = 60 * time.Second
 )
 
-// tunnel is two nodes joined by one cable, with a pod of both families on each. It lives in network namespaces that no name holds:
-// they go with the test.
+// tunnelLab is two nodes joined by a veth pair (the underlay link), each with one dual-stack pod. Its network
+// namespaces are unnamed, so they disappear with the test.
 type tunnel struct {
 	testing.TB
 	mode   wireguard.Mode
-	family int // of the cable that the tunnel goes over
+	family int // IP family of the underlay: 0 for IPv4, 1 for IPv6
 	nodes  [2]*tunnelNode
 
-	program string // kith-wireguard, once it is built
+	program string // path of kith-wireguard, once it is built
 }
 
-// place runs functions in a network namespace of its own.
+// testNetns runs functions on a thread in its own network namespace.
 type place struct {
 	work chan func()
 	path string
 	fd   int
 }
 
-// tunnelNode is a node with what an agent holds of it, and its pod.
+// tunnelNode is one node of a tunnelLab, with the state that its agent would hold, and its pod.
 type tunnelNode struct {
 	*place
 	api        overlay.Node
 	keys       *wireguard.Keyring
 	device     *wireguard.Device
 	mesh       overlay.Mesh
-	names      [claim.Lanes]string // the devices', while they are configured
-	process    int                 // wireguard-go's; 0 in the kernel
+	names      [claim.Lanes]string // the devices' names while they are being configured
+	process    int                 // process ID of wireguard-go; 0 with kernel WireGuard
 	table      *nft.Table
 	pod        *place
 	attachment cni.Attachment
@@ -74,7 +74,7 @@ func newPlace(b testing.TB) *place {
 	p := &place{work: make(chan func())}
 	ready := make(chan error)
 	go func() {
-		// Never unlocked: the thread ends with its namespace.
+		// The thread is never unlocked, so it exits together with its namespace.
 		runtime.LockOSThread()
 		err := unix.Unshare(unix.CLONE_NEWNET)
 		if err == nil {
@@ -108,13 +108,14 @@ func mustDo(b testing.TB, what string, err error) {
 	}
 }
 
-// newTunnel makes all of it as the agents would: mesh, pods, and empty tables.
+// newTunnelLab sets up both nodes over an IPv4 underlay as their agents would, with the mesh, pods and empty nftables
+// tables.
 func newTunnel(b testing.TB, mode wireguard.Mode) *tunnel {
 	b.Helper()
 	return newTunnelOver(b, mode, 0)
 }
 
-// newTunnelOver is one over IPv4 (0) or IPv6 (1).
+// newTunnelLabOver is like newTunnelLab, with an underlay of IPv4 (family 0) or IPv6 (family 1).
 func newTunnelOver(b testing.TB, mode wireguard.Mode, family int) *tunnel {
 	b.Helper()
 	t := &tunnel{TB: b, mode: mode, family: family}
@@ -138,7 +139,8 @@ func (t *tunnel) newNode(number int) *tunnelNode {
 	t.Helper()
 	n := &tunnelNode{place: newPlace(t.TB), pod: newPlace(t.TB), names: compile.Devices}
 	if t.mode == wireguard.Userspace {
-		// The control sockets of both nodes are in one folder. The devices get their real names afterwards.
+		// Both nodes' control sockets share one directory, so the devices start with unique names and are renamed
+		// later.
 		for i := range n.names {
 			n.names[i] = fmt.Sprintf("kt%08x", rand.Uint32())
 		}
@@ -189,7 +191,7 @@ func (t *tunnel) cable() {
 	}
 }
 
-// cableEnds are a node's addresses on the cable.
+// underlayAddrs returns a node's IPv4 and IPv6 addresses on the underlay link.
 func cableEnds(number int) []netip.Addr {
 	return kithtest.Addrs(fmt.Sprintf("172.31.0.%d", number), fmt.Sprintf("fd00:31::%d", number))
 }
@@ -198,7 +200,7 @@ func ipNet(p netip.Prefix) *net.IPNet {
 	return &net.IPNet{IP: p.Addr().AsSlice(), Mask: net.CIDRMask(p.Bits(), p.Addr().BitLen())}
 }
 
-// startProcess runs wireguard-go as the image has it.
+// startWireGuardGo builds kith-wireguard as for the image, and runs it in the node's namespace.
 func (t *tunnel) startProcess(n *tunnelNode) {
 	t.Helper()
 	if t.program == "" {
@@ -222,7 +224,7 @@ func (t *tunnel) startProcess(n *tunnelNode) {
 	})
 }
 
-// joinMesh applies plans until nothing is left to do, and gives the devices their names.
+// joinMesh applies mesh plans until none is left, and then gives the devices their real names.
 func (t *tunnel) joinMesh(n *tunnelNode) {
 	t.Helper()
 	mustDo(t.TB, "open device", n.do(func() (err error) {
@@ -255,7 +257,7 @@ func (n *tunnelNode) claim() claim.Claim {
 	return claim.Claim{Node: n.api.Name, Keys: keys}
 }
 
-// approach applies one plan and says whether there was one.
+// applyPlan applies one plan toward the wanted mesh, and reports whether the plan had any steps.
 func (n *tunnelNode) approach(ctx context.Context, want overlay.Mesh) (left bool, err error) {
 	err = n.do(func() error {
 		have, err := n.device.Read(ctx)
@@ -287,7 +289,7 @@ func (t *tunnel) rename(n *tunnelNode) {
 	}))
 }
 
-// load makes a node's table this; an empty ruleset leaves no hook.
+// loadRuleset replaces the node's nftables table with want. An empty ruleset leaves no hooks.
 func (n *tunnelNode) load(ctx context.Context, want ruleset.Ruleset) error {
 	have, err := n.table.Read(ctx)
 	if err != nil {
@@ -296,7 +298,7 @@ func (n *tunnelNode) load(ctx context.Context, want ruleset.Ruleset) error {
 	return n.table.Apply(ctx, ruleset.Diff(have, want))
 }
 
-// tunnelMode is who carries WireGuard here: the kernel where it can, unless the environment says otherwise.
+// wireGuardMode returns the implementation that KITH_WIREGUARD selects. By default it is the kernel's, if available.
 func tunnelMode(b testing.TB) wireguard.Mode {
 	b.Helper()
 	mode, err := wireguard.ParseMode(os.Getenv("KITH_WIREGUARD"))
