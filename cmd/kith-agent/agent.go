@@ -59,43 +59,43 @@ type agent struct {
 	started time.Time
 	client  kubernetes.Interface
 
-	folder     disk.Folder
-	keys       *wireguard.Keyring
-	signer     disk.Signer
-	claims     *engine.Claims
-	secret     *overlaykube.GossipKeys
-	known      *engine.Nodes
-	bounds     *engine.Bounds
-	cache      *engine.Cache
-	self       *engine.Self
-	admission  *overlaykube.AdmissionCheck
-	device     *wireguard.Device
-	links      *veth.Links
-	repairer   *repair.Repairer
-	conflist   *conflist.Keeper
-	pods       localPods
-	store      *ipam.Store
-	table      *nft.Table
-	nodes      *overlaykube.Nodes
-	identities *identitykube.Watch
-	policies   *policykube.Watch
-	over       *policykube.ClusterWatch
-	servers    *policykube.NameServers
-	problems   policykube.Problems
-	applied    policykube.AppliedPolicies
-	digests    *digests.Exchange
-	enforcer   *enforce.Enforcer
-	input      *enforce.Input
-	names      *fqdn.Tracker
-	mesh       task.Future[mesh]
-	announcer  *announce.Announcer
-	metrics    *metrics.Metrics
+	stateDir           disk.Folder
+	keys               *wireguard.Keyring
+	signer             disk.Signer
+	claims             *engine.Claims
+	gossipKeys         *overlaykube.GossipKeys
+	grantedNodes       *engine.Nodes
+	reservedRanges     *engine.Bounds
+	diskCache          *engine.Cache
+	self               *engine.Self
+	admissionCheck     *overlaykube.AdmissionCheck
+	device             *wireguard.Device
+	links              *veth.Links
+	hostRepairer       *repair.Repairer
+	conflist           *conflist.Keeper
+	pods               localPods
+	ipam               *ipam.Store
+	table              *nft.Table
+	nodeWatch          *overlaykube.Nodes
+	identityWatch      *identitykube.Watch
+	policyWatch        *policykube.Watch
+	clusterPolicyWatch *policykube.ClusterWatch
+	dnsServerWatch     *policykube.NameServers
+	policyProblems     policykube.Problems
+	appliedPolicies    policykube.AppliedPolicies
+	digests            *digests.Exchange
+	enforcer           *enforce.Enforcer
+	input              *enforce.Input
+	fqdnTracker        *fqdn.Tracker
+	joined             task.Future[joinedMesh]
+	announcer          *announce.Announcer
+	metrics            *metrics.Metrics
 	// conntrackLimiter keeps pods from filling the conntrack table.
-	connections *limiter.Limiter
-	firewalls   firewalls
-	flows       *observe.Observer
-	checker     *selfcheck.Checker
-	summary     events.Summary
+	conntrackLimiter *limiter.Limiter
+	firewalls        otherFirewalls
+	flows            *observe.Observer
+	selfCheck        *selfcheck.Checker
+	eventSummary     events.Summary
 
 	nodesMu      sync.Mutex  // serializes propagateNodes, so that the newest list is applied last
 	readyChanged task.Signal // notified when the node may have become ready
@@ -109,40 +109,40 @@ func run(ctx context.Context, log *slog.Logger, cfg config.Config, procSys strin
 	}
 	defer a.close()
 	log.Info("agent starting", "node", a.node, "version", version, "device", a.device.Kind())
-	a.resume()
+	a.restoreAttachments()
 	return task.Run(ctx, map[string]task.Func{"enforce policy": a.enforcer.Run}, map[string]task.Func{
-		"track DNS names":          a.names.Run,
-		"limit conntrack usage":    a.watchConnections,
-		"keep firewalls open":      a.keepFirewalls,
+		"track DNS names":          a.fqdnTracker.Run,
+		"limit conntrack usage":    a.limitConnections,
+		"keep firewalls open":      a.keepFirewallsOpen,
 		"record flows":             a.flows.Run,
-		"check the kernel":         a.checker.Run,
-		"watch nodes":              a.nodes.Run,
-		"watch identities":         a.identities.Run,
+		"check the kernel":         a.selfCheck.Run,
+		"watch nodes":              a.nodeWatch.Run,
+		"watch identities":         a.identityWatch.Run,
 		"watch local pods":         a.pods.watch.Run,
 		"check local pods":         a.checkPods,
 		"answer ARP and NDP":       a.answerForGateway,
-		"watch policies":           a.policies.Run,
-		"watch cluster policies":   a.over.Run,
-		"watch DNS servers":        a.servers.Run,
+		"watch policies":           a.policyWatch.Run,
+		"watch cluster policies":   a.clusterPolicyWatch.Run,
+		"watch DNS servers":        a.dnsServerWatch.Run,
 		"watch device":             a.device.Run,
-		"watch gossip key":         a.secret.Run,
-		"publish claim":            func(ctx context.Context) error { return a.self.Publish(ctx, a.nodes) },
-		"cache mesh":               a.cache.Run,
-		"check admission":          a.admission.Run,
-		"discover reserved ranges": a.learnBounds,
-		"gather input":             a.gather,
+		"watch gossip key":         a.gossipKeys.Run,
+		"publish claim":            func(ctx context.Context) error { return a.self.Publish(ctx, a.nodeWatch) },
+		"cache mesh":               a.diskCache.Run,
+		"check admission":          a.admissionCheck.Run,
+		"discover reserved ranges": a.discoverReservedRanges,
+		"gather input":             a.awaitInitialSync,
 		"follow nodes":             a.followNodes,
 		"order changes":            a.input.Run,
-		"keep mesh":                a.keepMesh,
-		"serve":                    a.serve,
-		"answer probes":            func(ctx context.Context) error { return a.metrics.ServeLocal(ctx, cfg.Health.Port, a.notReady) },
+		"keep mesh":                a.runMesh,
+		"serve":                    a.serveSocket,
+		"answer probes":            func(ctx context.Context) error { return a.metrics.ServeLocal(ctx, cfg.Health.Port, a.notReadyReasons) },
 		"serve metrics":            func(ctx context.Context) error { return a.metrics.Serve(ctx, cfg.Metrics.Address) },
 		"write CNI configuration":  a.writeCNIConfig,
-		"publish enforced":         a.publishEnforced,
+		"publish enforced":         a.publishPolicyDigest,
 		"write conditions":         a.writeConditions,
 		"write events":             events.Writer{Log: a.log, Client: a.client, Node: a.node, Look: a.currentEvents}.Run,
 		"mark node available": func(ctx context.Context) error {
-			return a.nodes.KeepUsable(ctx, a.notReady, a.readyChanged.Subscribe())
+			return a.nodeWatch.KeepUsable(ctx, a.notReadyReasons, a.readyChanged.Subscribe())
 		},
 	})
 }
@@ -150,7 +150,7 @@ func run(ctx context.Context, log *slog.Logger, cfg config.Config, procSys strin
 func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, error) {
 	a := &agent{
 		log: log, cfg: cfg, node: os.Getenv("NODE_NAME"), started: time.Now(), links: veth.New(procSys),
-		folder: disk.Folder(cfg.StateDir), claims: engine.NewClaims(log, cfg.Gossip.Port),
+		stateDir: disk.Folder(cfg.StateDir), claims: engine.NewClaims(log, cfg.Gossip.Port),
 	}
 	if a.node == "" {
 		return nil, errors.New("NODE_NAME is empty: set it to the name of the Node (fieldRef spec.nodeName)")
@@ -163,22 +163,22 @@ func newAgent(log *slog.Logger, cfg config.Config, procSys string) (*agent, erro
 		a.close()
 		return nil, err
 	}
-	a.names = fqdn.New(log, a.table.SetWriter(), func(hear dns.Hear, unheard func(dns.Unheard)) (fqdn.DNSTap, error) {
+	a.fqdnTracker = fqdn.New(log, a.table.SetWriter(), func(hear dns.Hear, unheard func(dns.Unheard)) (fqdn.DNSTap, error) {
 		return tap.Open(log, hear, unheard)
 	})
-	tracked := kernel.New("/proc/sys")
+	conntrack := kernel.New("/proc/sys")
 	a.metrics = metrics.New(metrics.Options{
-		Log: log, Pprof: cfg.Metrics.Pprof, Report: a.report, Addresses: a.store.Usage, Connections: tracked.Fill, Drops: nft.NewTally().Read,
+		Log: log, Pprof: cfg.Metrics.Pprof, Report: a.report, Addresses: a.ipam.Usage, Connections: conntrack.Fill, Drops: nft.NewTally().Read,
 	})
 	a.enforcer = enforce.New(log, a.table, enforce.Options{
-		Written: a.written, Applied: a.metrics.Applied, Names: a.names, FastPath: a.fastPath(tracked), Unsupported: a.table.Unsupported(),
+		Written: a.onRulesWritten, Applied: a.metrics.Applied, Names: a.fqdnTracker, FastPath: a.fastPathOptions(conntrack), Unsupported: a.table.Unsupported(),
 	})
-	a.flows, a.checker = a.newFlows()
-	sources := enforce.Sources{Policies: a.policies, ClusterPolicies: a.over, Namespaces: a.identities}
-	a.input = enforce.NewInput(log, a.enforcer, sources, func() int { return len(a.known.List()) })
-	a.connections = limiter.New(log, tracked, connectionRules{a}, a.store.List)
+	a.flows, a.selfCheck = a.newFlowRecorder()
+	sources := enforce.Sources{Policies: a.policyWatch, ClusterPolicies: a.clusterPolicyWatch, Namespaces: a.identityWatch}
+	a.input = enforce.NewInput(log, a.enforcer, sources, func() int { return len(a.grantedNodes.List()) })
+	a.conntrackLimiter = limiter.New(log, conntrack, conntrackLimitRules{a}, a.ipam.List)
 	a.announcer = announce.New(cfg.Announce.Port, compile.Devices[:], a.input.Hint)
-	a.connectPeers()
+	a.routePeerMessages()
 	return a, nil
 }
 
@@ -193,16 +193,16 @@ func (a *agent) openNode(procSys string) error {
 	if err := os.Chmod(a.cfg.StateDir, 0o700); err != nil {
 		return fmt.Errorf("restrict permissions of the state directory: %w", err)
 	}
-	if err := a.folder.Sweep(); err != nil {
+	if err := a.stateDir.Sweep(); err != nil {
 		a.log.Warn("cannot remove temporary files left by a crash; they may contain private keys", "error", err)
 	}
 	if err := a.discardClonedState(); err != nil {
 		return err
 	}
-	if a.keys, err = wireguard.LoadKeys(a.folder.File(wireguard.KeyFile)); err != nil {
+	if a.keys, err = wireguard.LoadKeys(a.stateDir.File(wireguard.KeyFile)); err != nil {
 		return err
 	}
-	if a.signer, err = a.folder.LoadSigner(); err != nil {
+	if a.signer, err = a.stateDir.LoadSigner(); err != nil {
 		return err
 	}
 	mode, err := wireguard.ParseMode(string(a.cfg.WireGuard.Implementation))
@@ -253,25 +253,25 @@ func (a *agent) openCluster() error {
 	if err != nil {
 		return fmt.Errorf("create API metadata client: %w", err)
 	}
-	if a.nodes, err = overlaykube.New(a.client, a.node, a.log); err != nil {
+	if a.nodeWatch, err = overlaykube.New(a.client, a.node, a.log); err != nil {
 		return err
 	}
-	a.nodes.UseLabels(overlay.SiteLabel)
+	a.nodeWatch.UseLabels(overlay.SiteLabel)
 	if !a.cfg.HoldSigningKeys {
 		a.claims.FollowKeys()
 	}
-	cached := engine.LoadCache(a.log, a.folder, a.claims)
-	a.bounds = engine.NewBounds(a.log, a.node, a.cfg.PodCIDRs, wireguard.Reserved)
-	a.bounds.SetCluster(overlay.ClusterAddresses{ServerPorts: cached.ServerPorts})
-	a.known = engine.NewNodes(a.nodes, cached.Nodes, a.bounds.Get, a.claims)
+	cached := engine.LoadCache(a.log, a.stateDir, a.claims)
+	a.reservedRanges = engine.NewBounds(a.log, a.node, a.cfg.PodCIDRs, wireguard.Reserved)
+	a.reservedRanges.SetCluster(overlay.ClusterAddresses{ServerPorts: cached.ServerPorts})
+	a.grantedNodes = engine.NewNodes(a.nodeWatch, cached.Nodes, a.reservedRanges.Get, a.claims)
 	if a.self, err = a.newSelf(); err != nil {
 		return err
 	}
-	if a.admission, err = overlaykube.NewAdmissionCheck(a.nodes, deploy.AdmissionPolicies(namespace())); err != nil {
+	if a.admissionCheck, err = overlaykube.NewAdmissionCheck(a.nodeWatch, deploy.AdmissionPolicies(agentNamespace())); err != nil {
 		return err
 	}
-	a.secret = overlaykube.NewGossipKeys(a.log, a.client, namespace(), cached.GossipKeys, a.claims.Accept)
-	a.cache = &engine.Cache{Log: a.log, Store: a.folder, Nodes: a.known, Claims: a.claims, GossipKeys: a.secret, ServerPorts: a.bounds.ServerPorts}
+	a.gossipKeys = overlaykube.NewGossipKeys(a.log, a.client, agentNamespace(), cached.GossipKeys, a.claims.Accept)
+	a.diskCache = &engine.Cache{Log: a.log, Store: a.stateDir, Nodes: a.grantedNodes, Claims: a.claims, GossipKeys: a.gossipKeys, ServerPorts: a.reservedRanges.ServerPorts}
 	return a.openWatches(names, resources)
 }
 
@@ -280,20 +280,20 @@ func (a *agent) openWatches(names metadata.Interface, resources dynamic.Interfac
 	if a.pods.watch, err = localpodkube.New(a.client, a.node, a.pods.changed.Notify); err != nil {
 		return err
 	}
-	a.store.Skip(a.pods.watch.AddressesOfOthers)
-	a.identities = identitykube.New(a.client, identitykube.Sink{
+	a.ipam.Skip(a.pods.watch.AddressesOfOthers)
+	a.identityWatch = identitykube.New(a.client, identitykube.Sink{
 		// a closure, because input is created after its sources
 		Pods:       func(c identity.PodChange) { a.input.Pods(c) },
 		Namespaces: func(c identity.NamespaceChange) { a.input.Namespaces(c) },
 	})
-	if a.policies, err = policykube.New(a.client, names, a.policyChanged); err != nil {
+	if a.policyWatch, err = policykube.New(a.client, names, a.onPolicyChange); err != nil {
 		return err
 	}
-	a.policies.Stays = a.identities.Stays
-	if a.over, err = policykube.NewCluster(resources, a.log, a.policyChanged); err != nil {
+	a.policyWatch.Stays = a.identityWatch.Stays
+	if a.clusterPolicyWatch, err = policykube.NewCluster(resources, a.log, a.onPolicyChange); err != nil {
 		return err
 	}
-	a.servers, err = policykube.NewNameServers(a.client, a.nameServersChanged)
+	a.dnsServerWatch, err = policykube.NewNameServers(a.client, a.onDNSServersChanged)
 	return err
 }
 
@@ -308,21 +308,21 @@ func (a *agent) close() {
 			a.log.Warn("failed to close the nftables connection", "error", err)
 		}
 	}
-	if a.store != nil {
-		if err := a.store.Close(); err != nil {
+	if a.ipam != nil {
+		if err := a.ipam.Close(); err != nil {
 			a.log.Warn("failed to close the IPAM journal", "error", err)
 		}
 	}
 }
 
-func (a *agent) policyChanged(c policykube.Change) {
+func (a *agent) onPolicyChange(c policykube.Change) {
 	c = c.Bounded(a.cfg.Policy.MaxElements)
-	for _, p := range a.problems.Replace(c) {
+	for _, p := range a.policyProblems.Replace(c) {
 		a.log.Warn("invalid policy: its pods stay isolated, and the invalid part allows no traffic", "error", p)
 	}
 	a.provideNodeLabels(c.Put)
 	a.enforcer.Put(c.Name, func(r *compile.Compiler) {
-		a.applied.Take(c)
+		a.appliedPolicies.Take(c)
 		if c.Put == nil {
 			r.DeletePolicy(c.Name)
 			return
@@ -332,55 +332,55 @@ func (a *agent) policyChanged(c policykube.Change) {
 }
 
 // discoverReservedRanges keeps track of the addresses that no pod CIDR may overlap, such as the Service CIDRs.
-func (a *agent) learnBounds(ctx context.Context) error {
-	return a.bounds.Run(ctx, a.nodes, func(ctx context.Context) (overlay.ClusterAddresses, error) {
+func (a *agent) discoverReservedRanges(ctx context.Context) error {
+	return a.reservedRanges.Run(ctx, a.nodeWatch, func(ctx context.Context) (overlay.ClusterAddresses, error) {
 		return overlaykube.ReadCluster(ctx, a.client)
 	})
 }
 
 // propagateNodes passes the current nodes, with their validated pod CIDRs, to everything that depends on them: the
 // guard and masquerading rules, IPAM and the disk cache.
-func (a *agent) handOnNodes() {
+func (a *agent) propagateNodes() {
 	a.nodesMu.Lock()
 	defer a.nodesMu.Unlock()
-	nodes := a.known.List()
-	for _, p := range a.known.News() {
+	nodes := a.grantedNodes.List()
+	for _, p := range a.grantedNodes.News() {
 		a.log.Warn("rejected a Node's pod CIDR or address", "kind", p.Kind, "node", p.Node, "problem", p.Detail)
 	}
-	n := network(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
-	n.Resets, n.Reports, n.Exceptions = a.connections.CanReset(), a.flows.Reports(), a.exceptions(nodes)
+	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
+	n.Resets, n.Reports, n.Exceptions = a.conntrackLimiter.CanReset(), a.flows.Reports(), a.guardExceptions(nodes)
 	n.Ports = compile.Ports{
 		Gossip: a.cfg.Gossip.Port, WireGuard: a.cfg.WireGuard.Port, Probe: a.cfg.Probe.Port, Announce: a.cfg.Announce.Port,
 	}
 	if !a.cfg.Masquerade {
-		n.NoMasquerade = everywhere()
+		n.NoMasquerade = allAddresses()
 	}
-	a.connections.SetNetwork(n)
+	a.conntrackLimiter.SetNetwork(n)
 	a.firewalls.setNetwork(n)
 	a.flows.SetNetwork(n)
-	fits := func(cidr netip.Prefix) bool { return a.bounds.Get().Fits(cidr, nodes) }
+	fits := func(cidr netip.Prefix) bool { return a.reservedRanges.Get().Fits(cidr, nodes) }
 	a.input.Network(n, fits)
 	for _, node := range n.Nodes {
 		if node.Name != a.node {
 			continue
 		}
-		if err := a.store.SetCIDRs(node.PodCIDRs); err != nil {
+		if err := a.ipam.SetCIDRs(node.PodCIDRs); err != nil {
 			a.log.Error("IPAM rejected the node's pod CIDRs", "error", err)
 		}
-		if err := a.repairer.Forward(node.PodCIDRs); err != nil {
+		if err := a.hostRepairer.Forward(node.PodCIDRs); err != nil {
 			a.log.Error("failed to enable IP forwarding", "error", err)
 		}
 	}
 	a.pods.changed.Notify()
-	a.cache.Touch()
+	a.diskCache.Touch()
 }
 
-func everywhere() []netip.Prefix {
+func allAddresses() []netip.Prefix {
 	return []netip.Prefix{netip.PrefixFrom(netip.IPv4Unspecified(), 0), netip.PrefixFrom(netip.IPv6Unspecified(), 0)}
 }
 
 // compilerNetwork converts nodes to the network description that the policy compiler takes.
-func network(self string, nodes []overlay.Node, noMasquerade []netip.Prefix) compile.Network {
+func compilerNetwork(self string, nodes []overlay.Node, noMasquerade []netip.Prefix) compile.Network {
 	n := compile.Network{Node: self, NoMasquerade: noMasquerade}
 	for _, node := range nodes {
 		n.Nodes = append(n.Nodes, policy.Node{
@@ -392,7 +392,7 @@ func network(self string, nodes []overlay.Node, noMasquerade []netip.Prefix) com
 }
 
 // agentNamespace returns the Kubernetes namespace in which the agent runs.
-func namespace() string {
+func agentNamespace() string {
 	text, err := os.ReadFile("/var/run/secrets/kubernetes.io/serviceaccount/namespace")
 	if err != nil {
 		return "kith-system"

@@ -14,7 +14,7 @@ import (
 
 // TestAttachmentClosedDuringStartupStaysClosed checks that restoring the saved attachments does not revive one that
 // ends while the agent starts, through a deferred DEL or because a reboot removed the pod.
-func TestEndedAttachmentsStayEnded(t *testing.T) {
+func TestAttachmentClosedDuringStartupStaysClosed(t *testing.T) {
 	store, err := ipam.Open(filepath.Join(t.TempDir(), "ipam"))
 	if err != nil {
 		t.Fatal(err)
@@ -30,9 +30,9 @@ func TestEndedAttachmentsStayEnded(t *testing.T) {
 	if err := store.Commit(at.Key); err != nil {
 		t.Fatal(err)
 	}
-	a := &agent{log: slog.New(slog.DiscardHandler), store: store}
+	a := &agent{log: slog.New(slog.DiscardHandler), ipam: store}
 	a.startEnforcer(t, &fakeTable{})
-	a.resume()
+	a.restoreAttachments()
 	gate := enforce.NewGate(a.input, announce.New(0, nil, nil))
 	if err := gate.Close(t.Context(), at); err != nil {
 		t.Fatal(err)

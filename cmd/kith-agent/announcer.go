@@ -12,26 +12,26 @@ import (
 
 const (
 	// announcerPollInterval is the interval at which expired pod IP hints are dropped and a failed Follow is retried.
-	followEvery = 5 * time.Second
+	announcerPollInterval = 5 * time.Second
 	// announcerStartupInterval replaces announcerPollInterval until the existing pods have been announced.
-	startupEvery = time.Second
+	announcerStartupInterval = time.Second
 	// announcementRenewInterval is short enough for an announcement to survive several lost renewals.
-	renewEvery = announce.Lifetime / 6
+	announcementRenewInterval = announce.Lifetime / 6
 )
 
 // maintainAnnouncer keeps the announcer's list of nodes current. Once after startup it announces the existing pods,
 // because the previous agent may have exited before it could. It also renews announcements until the API reports the
 // IPs.
-func (a *agent) keepAnnouncer(ctx context.Context) error {
+func (a *agent) maintainAnnouncer(ctx context.Context) error {
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
-	renewing.Go(func() { a.enforcer.RenewAnnouncements(ctx, a.announcer, renewEvery) })
+	renewing.Go(func() { a.enforcer.RenewAnnouncements(ctx, a.announcer, announcementRenewInterval) })
 	changed := a.meshChanged.Subscribe()
 	follow, announced, failed := true, false, ""
 	for {
-		state := a.mesh.Get().engine.State()
+		state := a.joined.Get().engine.State()
 		if follow { // Follow lists all of the node's interfaces, so call it only when needed
-			if err := a.announcer.Follow(state.Mesh.OwnAddresses(), others(state.Mesh)); err == nil {
+			if err := a.announcer.Follow(state.Mesh.OwnAddresses(), announcerPeers(state.Mesh)); err == nil {
 				failed = ""
 			} else if err.Error() != failed {
 				failed = err.Error()
@@ -42,9 +42,9 @@ func (a *agent) keepAnnouncer(ctx context.Context) error {
 			a.enforcer.AnnounceAgain(ctx, a.announcer)
 			announced = true
 		}
-		interval := followEvery
+		interval := announcerPollInterval
 		if !announced {
-			interval = startupEvery
+			interval = announcerStartupInterval
 		}
 		select {
 		case <-ctx.Done():
@@ -60,7 +60,7 @@ func (a *agent) keepAnnouncer(ctx context.Context) error {
 
 // nodesWithoutSession returns the nodes that are not probed because they have no WireGuard session. WireGuard would
 // only queue announcements to them, and wireguard-go spends 64 KiB on each.
-func (m *mesh) withheldNodes() map[string]bool {
+func (m *joinedMesh) nodesWithoutSession() map[string]bool {
 	nodes := map[string]bool{}
 	for _, p := range m.prober.Paths() {
 		if p.Withheld {
@@ -72,7 +72,7 @@ func (m *mesh) withheldNodes() map[string]bool {
 
 // announcerPeers returns the mesh's peers with their pod CIDRs. WireGuard accepts a peer's addresses only from that
 // peer, which authenticates its announcements.
-func others(mesh overlay.Mesh) []announce.Node {
+func announcerPeers(mesh overlay.Mesh) []announce.Node {
 	var out []announce.Node
 	cidrs := mesh.PodCIDRs()
 	for _, p := range mesh.Lanes[0].Peers {

@@ -22,21 +22,21 @@ import (
 
 // TestHintsAreAcceptedOnlyFromTheTunnel checks that a node receives its peer's pod IP announcements through the tunnel
 // and the guard, and ignores a local process that spoofs the peer's address.
-func TestHintsComeByTheMesh(t *testing.T) {
+func TestHintsAreAcceptedOnlyFromTheTunnel(t *testing.T) {
 	const port = 7948
-	l := newTunnel(t, tunnelMode(t))
-	mustDo(t, "load guard", l.nodes[0].load(t.Context(), l.guards(l.network())))
-	heard := make(chan identity.Hint, 100)
+	l := newTunnelLab(t, wireGuardMode(t))
+	mustDo(t, "load guard", l.nodes[0].loadRuleset(t.Context(), l.guardRuleset(l.network())))
+	received := make(chan identity.Hint, 100)
 	var announcers [2]*announce.Announcer
 	for i, n := range l.nodes {
-		other := l.nodes[1-i].api
+		other := l.nodes[1-i].apiNode
 		a := announce.New(port, compile.Devices[:], func(h identity.Hint) {
 			if i == 0 {
-				heard <- h
+				received <- h
 			}
 		})
 		mustDo(t, "follow", n.do(func() error {
-			return a.Follow(overlay.MeshAddresses(n.api.PodCIDRs), []announce.Node{
+			return a.Follow(overlay.MeshAddresses(n.apiNode.PodCIDRs), []announce.Node{
 				{Name: other.Name, Addresses: overlay.MeshAddresses(other.PodCIDRs), CIDRs: other.PodCIDRs},
 			})
 		}))
@@ -44,23 +44,23 @@ func TestHintsComeByTheMesh(t *testing.T) {
 		announcers[i] = a
 	}
 	n := l.nodes[1]
-	pin := identity.Pin{Pod: identity.PodKey{Namespace: tunnelNamespace, Name: n.api.Name}, UID: n.api.Name}
-	begin := time.Now()
+	pin := identity.Pin{Pod: identity.PodKey{Namespace: tunnelPodNamespace, Name: n.apiNode.Name}, UID: n.apiNode.Name}
+	start := time.Now()
 	mustDo(t, "say", announcers[1].Announce(pin, n.attachment.Addresses))
 	var packet identity.Hint
 	select {
-	case packet = <-heard:
-		t.Logf("heard after %s", time.Since(begin))
-	case <-time.After(tunnelPatience):
+	case packet = <-received:
+		t.Logf("heard after %s", time.Since(start))
+	case <-time.After(tunnelTimeout):
 		t.Fatal("nothing is heard")
 	}
-	if packet.Pin != pin || packet.Node != n.api.Name || !slices.Equal(packet.Addresses, n.attachment.Addresses) {
+	if packet.Pin != pin || packet.Node != n.apiNode.Name || !slices.Equal(packet.Addresses, n.attachment.Addresses) {
 		t.Errorf("heard %+v", packet)
 	}
-	l.impersonate(port)
+	l.sendSpoofedHint(port)
 	for end := time.After(2 * time.Second); ; {
 		select {
-		case h := <-heard:
+		case h := <-received:
 			if h.Sequence == forgedSequence {
 				t.Fatalf("a process of this node is believed: %+v", h)
 			}
@@ -74,10 +74,10 @@ func TestHintsComeByTheMesh(t *testing.T) {
 // address.
 const forgedSequence = 1<<64 - 1
 
-func (t *tunnel) impersonate(port int) {
+func (t *tunnelLab) sendSpoofedHint(port int) {
 	t.Helper()
-	from := net.UDPAddrFromAddrPort(netip.AddrPortFrom(overlay.MeshAddress(t.nodes[1].api.PodCIDRs[0]), uint16(port)))
-	to := net.UDPAddrFromAddrPort(netip.AddrPortFrom(overlay.MeshAddress(t.nodes[0].api.PodCIDRs[0]), uint16(port)))
+	from := net.UDPAddrFromAddrPort(netip.AddrPortFrom(overlay.MeshAddress(t.nodes[1].apiNode.PodCIDRs[0]), uint16(port)))
+	to := net.UDPAddrFromAddrPort(netip.AddrPortFrom(overlay.MeshAddress(t.nodes[0].apiNode.PodCIDRs[0]), uint16(port)))
 	forged := []byte("khnt\x01\x01\xff\xff\xff\xff\xff\xff\xff\xff\x00\x00\x00\x04")
 	forged = append(forged, t.nodes[1].attachment.Addresses[0].AsSlice()...)
 	mustDo(t.TB, "send as another node", t.nodes[0].do(func() error {

@@ -12,7 +12,7 @@ import (
 
 // TestAnnouncerPeersUseAllowedIPs checks that the announcer's nodes get the CIDRs from which WireGuard lets each peer
 // send.
-func TestOthersAreThePeers(t *testing.T) {
+func TestAnnouncerPeersUseAllowedIPs(t *testing.T) {
 	v4, v6 := netip.MustParsePrefix("10.3.0.0/24"), netip.MustParsePrefix("fd00:3::/64")
 	var mesh overlay.Mesh
 	mesh.Lanes[0].Peers = []overlay.Peer{{Name: "n3", AllowedIPs: []netip.Prefix{v4, v6}}, {Name: "n4"}}
@@ -23,7 +23,7 @@ func TestOthersAreThePeers(t *testing.T) {
 	equal := cmp.Options{
 		cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.Prefix) bool { return a == b }),
 	}
-	if d := cmp.Diff(want, others(mesh), equal); d != "" {
+	if d := cmp.Diff(want, announcerPeers(mesh), equal); d != "" {
 		t.Errorf("(-want +got)\n%s", d)
 	}
 }

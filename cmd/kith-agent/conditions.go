@@ -12,16 +12,16 @@ import (
 )
 
 // onRulesWritten is called after each attempt to write the nftables table.
-func (a *agent) written() {
+func (a *agent) onRulesWritten() {
 	if a.enforcer.Enforcement().Enforcing {
-		a.applied.Written()
+		a.appliedPolicies.Written()
 	}
 	a.readyChanged.Notify()
 }
 
 // routePeerMessages creates the digest exchange, and dispatches the messages that other agents send through the tunnel.
-func (a *agent) connectPeers() {
-	a.digests = &digests.Exchange{Node: a.node, Nodes: a.nodes, Direct: a.cfg.Policy.DirectDigests, Writer: a.conditionWriter, Send: a.sendToNode}
+func (a *agent) routePeerMessages() {
+	a.digests = &digests.Exchange{Node: a.node, Nodes: a.nodeWatch, Direct: a.cfg.Policy.DirectDigests, Writer: a.conditionWriter, Send: a.sendToNode}
 	a.announcer.Note = func(n announce.Node, note []byte) {
 		if !a.digests.Receive(n.Name, note) {
 			a.flows.Hear(n.Name, n.CIDRs, note)
@@ -32,7 +32,7 @@ func (a *agent) connectPeers() {
 // conditionWriter returns the node whose agent writes conditions. A node that responds through the tunnel counts as
 // alive, so that agents agree on the writer even while gossip is partitioned.
 func (a *agent) conditionWriter() string {
-	m := a.mesh.Get()
+	m := a.joined.Get()
 	if m == nil {
 		return a.node
 	}
@@ -47,7 +47,7 @@ func (a *agent) conditionWriter() string {
 
 // sendToNode sends a message to another agent through the tunnel. It does nothing if there is no tunnel to that node.
 func (a *agent) sendToNode(node string, message []byte) {
-	m := a.mesh.Get()
+	m := a.joined.Get()
 	if m == nil {
 		return
 	}
@@ -59,11 +59,11 @@ func (a *agent) sendToNode(node string, message []byte) {
 }
 
 // publishPolicyDigest publishes a digest of the ClusterNetworkPolicies that this node's kernel enforces.
-func (a *agent) publishEnforced(ctx context.Context) error {
-	if err := a.nodes.WaitSynced(ctx); err != nil {
+func (a *agent) publishPolicyDigest(ctx context.Context) error {
+	if err := a.nodeWatch.WaitSynced(ctx); err != nil {
 		return nil
 	}
-	return task.IgnoreCanceled(ctx, a.applied.Publish(ctx, a.digests.Publish))
+	return task.IgnoreCanceled(ctx, a.appliedPolicies.Publish(ctx, a.digests.Publish))
 }
 
 // writeConditions keeps the status conditions of all ClusterNetworkPolicies up to date while this agent is the elected
@@ -72,18 +72,18 @@ func (a *agent) writeConditions(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
 		return nil
-	case <-a.mesh.Done():
+	case <-a.joined.Done():
 	}
 	policies := func() []policykube.Object {
-		if a.applied.Digest() == "" || !a.digests.Writes() {
+		if a.appliedPolicies.Digest() == "" || !a.digests.Writes() {
 			return nil
 		}
-		return a.applied.List()
+		return a.appliedPolicies.List()
 	}
 	var forward sync.WaitGroup
 	defer forward.Wait()
 	forward.Go(func() {
-		for annotated := a.nodes.EnforcedChanged(); ; a.digests.Changed.Notify() {
+		for annotated := a.nodeWatch.EnforcedChanged(); ; a.digests.Changed.Notify() {
 			select {
 			case <-ctx.Done():
 				return
@@ -91,12 +91,14 @@ func (a *agent) writeConditions(ctx context.Context) error {
 			}
 		}
 	})
-	policykube.NewStatusWriter(a.log, policies, a.digests.Digests, a.over.SetStatus).Run(ctx, a.applied.Changed(), a.digests.Changed.Subscribe())
+	policykube.NewStatusWriter(a.log, policies, a.digests.Digests, a.clusterPolicyWatch.SetStatus).Run(ctx, a.appliedPolicies.Changed(), a.digests.Changed.Subscribe())
 	return nil
 }
 
 // isFirstAlive reports whether node sorts before all other live members. That agent writes what all agents observe.
-func first(node string, members []overlay.Member) bool { return firstAlive(node, members) == node }
+func isFirstAlive(node string, members []overlay.Member) bool {
+	return firstAlive(node, members) == node
+}
 
 // firstAlive returns the name that sorts first among node and the live members.
 func firstAlive(node string, members []overlay.Member) string {

@@ -16,7 +16,7 @@ import (
 
 // TestDigestChangesOnlyAfterSuccessfulWrite checks that the digest of the applied policies changes after the kernel
 // write, not before it, and not if the write fails.
-func TestOnlyWhatIsWrittenIsTold(t *testing.T) {
+func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	table := &fakeTable{}
 	a := &agent{log: slog.New(slog.DiscardHandler)}
 	a.startEnforcer(t, table)
@@ -27,39 +27,39 @@ func TestOnlyWhatIsWrittenIsTold(t *testing.T) {
 		}
 	}
 	one := policykube.Object{Name: "one", UID: "1", Generation: 1}
-	a.enforcer.Update(putAttached)
-	a.policyChanged(policykube.Change{Name: policy.Name{Namespace: "shop", Name: "one"}, Put: &policy.Policy{Namespace: "shop", Name: "one"}})
-	if got := a.applied.Digest(); got != "" {
+	a.enforcer.Update(putIsolatedPod)
+	a.onPolicyChange(policykube.Change{Name: policy.Name{Namespace: "shop", Name: "one"}, Put: &policy.Policy{Namespace: "shop", Name: "one"}})
+	if got := a.appliedPolicies.Digest(); got != "" {
 		t.Errorf("%s is published before the input was complete", got)
 	}
 	a.enforcer.Complete()
 	await(func(*compile.Compiler) {})
 	none := policykube.Digest(nil)
-	if got := a.applied.Digest(); got != none {
+	if got := a.appliedPolicies.Digest(); got != none {
 		t.Errorf("without policies: %s", got)
 	}
-	table.setRefuse(errors.New("no memory"))
+	table.setApplyError(errors.New("no memory"))
 	p := policy.Policy{Name: "one", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}}}
-	a.policyChanged(policykube.Change{Name: p.Key(), Put: &p, Object: &one})
+	a.onPolicyChange(policykube.Change{Name: p.Key(), Put: &p, Object: &one})
 	for a.enforcer.Enforcement().Apply.Error == "" {
 		time.Sleep(time.Millisecond)
 	}
-	if got := a.applied.Digest(); got != none || len(a.applied.List()) != 1 {
-		t.Errorf("refused by the kernel, and published: %s, %v", got, a.applied.List())
+	if got := a.appliedPolicies.Digest(); got != none || len(a.appliedPolicies.List()) != 1 {
+		t.Errorf("refused by the kernel, and published: %s, %v", got, a.appliedPolicies.List())
 	}
-	table.setRefuse(nil)
+	table.setApplyError(nil)
 	await(func(*compile.Compiler) {})
-	if got := a.applied.Digest(); got != policykube.Digest([]policykube.Object{one}) {
+	if got := a.appliedPolicies.Digest(); got != policykube.Digest([]policykube.Object{one}) {
 		t.Errorf("in the kernel, and not published: %s", got)
 	}
-	a.policyChanged(policykube.Change{Name: p.Key()})
+	a.onPolicyChange(policykube.Change{Name: p.Key()})
 	await(func(*compile.Compiler) {})
-	if got := a.applied.Digest(); got != none {
+	if got := a.appliedPolicies.Digest(); got != none {
 		t.Errorf("gone from the kernel, and still published: %s", got)
 	}
 }
 
-func TestOneWrites(t *testing.T) {
+func TestFirstLiveAgentIsWriter(t *testing.T) {
 	for _, tt := range []struct {
 		node    string
 		members []overlay.Member
@@ -70,7 +70,7 @@ func TestOneWrites(t *testing.T) {
 		{"b", []overlay.Member{{Name: "a", Alive: true}, {Name: "b", Alive: true}}, false},
 		{"b", []overlay.Member{{Name: "a"}, {Name: "b", Alive: true}}, true},
 	} {
-		if got := first(tt.node, tt.members); got != tt.want {
+		if got := isFirstAlive(tt.node, tt.members); got != tt.want {
 			t.Errorf("%s among %v: %t", tt.node, tt.members, got)
 		}
 	}

@@ -15,15 +15,15 @@ import (
 
 // diagnostics returns every current problem. Status, metrics and Events all derive from it.
 func (a *agent) diagnostics() []agentapi.Problem {
-	all := slices.Concat(a.conflist.Diagnostics(), a.pods.diagnostics(), a.repairer.Diagnostics(), a.firewalls.keeper.Diagnostics(),
+	all := slices.Concat(a.conflist.Diagnostics(), a.pods.diagnostics(), a.hostRepairer.Diagnostics(), a.firewalls.keeper.Diagnostics(),
 		a.podDiagnostics(), a.meshDiagnostics(), a.policyDiagnostics())
-	if err := a.store.Available(); errors.Is(err, cni.ErrExhausted) {
+	if err := a.ipam.Available(); errors.Is(err, cni.ErrExhausted) {
 		all = append(all, agentapi.Problem{
 			Code: agentapi.CodeNoFreeAddress, Severity: agentapi.SeverityError, Detail: err.Error(),
 			Effect: "New pods cannot start on this node.", Remedy: "Lower the kubelet's maxPods, or give nodes larger pod CIDRs.",
 		})
 	}
-	for _, text := range a.problems.List() {
+	for _, text := range a.policyProblems.List() {
 		all = append(all, agentapi.Problem{Code: agentapi.CodePolicyRefused, Severity: agentapi.SeverityWarning, Detail: text})
 	}
 	return all
@@ -32,21 +32,21 @@ func (a *agent) diagnostics() []agentapi.Problem {
 // currentEvents returns an Event for each problem code. Problems that all agents observe are reported only by the first
 // live member of the mesh.
 func (a *agent) currentEvents() []events.Event {
-	m := a.mesh.Get()
-	leads := m != nil && first(a.node, m.gossip.Members())
-	all := a.summary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
+	m := a.joined.Get()
+	isLeader := m != nil && isFirstAlive(a.node, m.gossip.Members())
+	all := a.eventSummary.OnNode(a.node, slices.DeleteFunc(a.diagnostics(), func(p agentapi.Problem) bool {
 		// Each policy and each disagreement gets its own Event below.
-		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || !leads && clusterWide(p)
+		return p.Code == agentapi.CodePolicyRefused || p.Code == agentapi.CodeKernelDisagrees || !isLeader && isClusterWide(p)
 	}))
-	for _, d := range a.checker.State().Kept {
+	for _, d := range a.selfCheck.State().Kept {
 		if time.Since(d.Last) < time.Hour {
 			all = append(all, events.OnNode(a.node, string(agentapi.CodeKernelDisagrees), fmt.Sprintf(
 				"The kernel %s %s → %s %s at %s, contrary to the policies. Run kith status for the rule and the reason.",
 				d.Kernel, d.Source, d.Destination, d.Protocol, d.End)))
 		}
 	}
-	if leads {
-		a.problems.Each(func(of policy.Name, uid, reason, text string) {
+	if isLeader {
+		a.policyProblems.Each(func(of policy.Name, uid, reason, text string) {
 			all = append(all, events.OnPolicy(of.Namespace, of.Name, uid, reason, text))
 		})
 	}
@@ -55,7 +55,7 @@ func (a *agent) currentEvents() []events.Event {
 
 // isClusterWide reports whether every agent observes a problem. An error about another node does not count, because it
 // may affect only one pair of nodes.
-func clusterWide(p agentapi.Problem) bool {
+func isClusterWide(p agentapi.Problem) bool {
 	return p.Code == agentapi.CodeAdmissionPolicyIneffective || p.Code == agentapi.CodePodIPUntrusted || p.Code == agentapi.CodePolicyModeInvalid ||
 		p.Severity == agentapi.SeverityWarning && strings.HasPrefix(p.Object, "node ")
 }

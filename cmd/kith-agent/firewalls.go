@@ -10,20 +10,20 @@ import (
 )
 
 // kithInterfacePrefix starts the names of the pods' host-side veths and of the WireGuard devices.
-const ourInterfaces = "kith"
+const kithInterfacePrefix = "kith"
 
 // otherFirewalls keeps the node's other firewalls from dropping pod traffic. Until open is called, it reports no
 // problems.
-type firewalls struct{ keeper *firewall.Keeper }
+type otherFirewalls struct{ keeper *firewall.Keeper }
 
-func (f *firewalls) open() (err error) {
-	f.keeper, err = firewall.Open(0, ourInterfaces)
+func (f *otherFirewalls) open() (err error) {
+	f.keeper, err = firewall.Open(0, kithInterfacePrefix)
 	return err
 }
 
 // setNetwork passes on the cluster's pod CIDRs. A firewall rule that accepts those CIDRs counts as allowing pod
 // traffic.
-func (f *firewalls) setNetwork(n compile.Network) {
+func (f *otherFirewalls) setNetwork(n compile.Network) {
 	if f.keeper == nil {
 		return
 	}
@@ -36,7 +36,7 @@ func (f *firewalls) setNetwork(n compile.Network) {
 }
 
 // Problems describes the chains that drop pod traffic and that the agent cannot fix.
-func (f *firewalls) Problems() []string {
+func (f *otherFirewalls) Problems() []string {
 	if f.keeper == nil {
 		return nil
 	}
@@ -44,7 +44,7 @@ func (f *firewalls) Problems() []string {
 }
 
 // keepFirewallsOpen allows pod traffic in other firewalls whenever they change, and logs those that it cannot fix.
-func (a *agent) keepFirewalls(ctx context.Context) error {
+func (a *agent) keepFirewallsOpen(ctx context.Context) error {
 	return a.firewalls.keeper.Run(ctx, func(problems []string, err error) {
 		switch {
 		case err != nil:

@@ -15,12 +15,12 @@ import (
 
 // newFlowRecorder creates the flow recorder, and the self-check that re-examines flows whose kernel verdict differs
 // from the policies.
-func (a *agent) newFlows() (*observe.Observer, *selfcheck.Checker) {
+func (a *agent) newFlowRecorder() (*observe.Observer, *selfcheck.Checker) {
 	checker := selfcheck.New(selfcheck.Options{
-		Log: a.log, Node: a.node, Ask: a.enforcer.Ask, Written: a.enforcer.Written, Pass: a.passages().Pass, Compare: a.enforcer.Compare,
+		Log: a.log, Node: a.node, Ask: a.enforcer.Ask, Written: a.enforcer.Written, Pass: a.flowTracer().Pass, Compare: a.enforcer.Compare,
 	})
 	o := observe.Options{
-		Log: a.log, Node: a.node, Memory: a.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: a.enforcer.Ask, Differs: checker.Take, NameOf: a.names.NameOf,
+		Log: a.log, Node: a.node, Memory: a.cfg.Flows.MemoryMiB << 20, Able: nft.CanReport, Ask: a.enforcer.Ask, Differs: checker.Take, NameOf: a.fqdnTracker.NameOf,
 		// best effort: the peer misses little if the message is lost
 		Tell: func(pod netip.Addr, note []byte) { _ = a.announcer.Tell(pod, note) },
 		Denied: func(ctx context.Context, take func([]flow.Sight, uint64)) error {

@@ -26,76 +26,76 @@ import (
 
 // meshFaults break the mesh while a pod is sending. If onlyGuardPrevents is set, the pod's packets must appear on the
 // underlay once the guard is removed, which shows that the test would detect a leak.
-var leaks = []struct {
-	name    string
-	cause   func(*tunnel, *tunnelNode) error
-	guarded bool
+var meshFaults = []struct {
+	name              string
+	inject            func(*tunnelLab, *tunnelNode) error
+	onlyGuardPrevents bool
 }{
-	{"device deleted", func(_ *tunnel, n *tunnelNode) error { return n.links(netlink.LinkDel) }, true},
-	{"device set down", func(_ *tunnel, n *tunnelNode) error { return n.links(netlink.LinkSetDown) }, true},
-	{"route deleted", func(t *tunnel, n *tunnelNode) error { return t.unroute(n) }, true},
-	{"route turned to the underlay", func(t *tunnel, n *tunnelNode) error {
-		return n.each(t.nodes[1].api.PodCIDRs, func(to netip.Prefix) error { return netlink.RouteReplace(onCable(to)) })
+	{"device deleted", func(_ *tunnelLab, n *tunnelNode) error { return n.forEachMeshDevice(netlink.LinkDel) }, true},
+	{"device set down", func(_ *tunnelLab, n *tunnelNode) error { return n.forEachMeshDevice(netlink.LinkSetDown) }, true},
+	{"route deleted", func(t *tunnelLab, n *tunnelNode) error { return t.deleteMeshRoutes(n) }, true},
+	{"route turned to the underlay", func(t *tunnelLab, n *tunnelNode) error {
+		return n.forEachPrefix(t.nodes[1].apiNode.PodCIDRs, func(to netip.Prefix) error { return netlink.RouteReplace(underlayRoute(to)) })
 	}, true},
-	{"more specific route to the underlay", func(t *tunnel, n *tunnelNode) error {
+	{"more specific route to the underlay", func(t *tunnelLab, n *tunnelNode) error {
 		var pods []netip.Prefix
 		for _, addr := range t.nodes[1].attachment.Addresses {
 			pods = append(pods, netip.PrefixFrom(addr, addr.BitLen()))
 		}
-		return n.each(pods, func(to netip.Prefix) error { return netlink.RouteReplace(onCable(to)) })
+		return n.forEachPrefix(pods, func(to netip.Prefix) error { return netlink.RouteReplace(underlayRoute(to)) })
 	}, true},
-	{"peer removed", func(t *tunnel, n *tunnelNode) error {
+	{"peer removed", func(t *tunnelLab, n *tunnelNode) error {
 		var plan overlay.Plan
 		for lane, key := range t.nodes[1].claim().Keys {
 			plan.Steps = append(plan.Steps, overlay.RemovePeer{On: overlay.On{Lane: lane}, Key: key})
 		}
 		return n.do(func() error { return n.device.Apply(t.Context(), plan) })
 	}, false},
-	{"Node deleted", func(t *tunnel, n *tunnelNode) error {
-		left := network(n.api.Name, []overlay.Node{n.api}, nil)
-		left.Vacated = t.nodes[1].api.PodCIDRs // as policy/enforce does for a deleted Node
-		if err := n.load(t.Context(), t.guards(left)); err != nil {
+	{"Node deleted", func(t *tunnelLab, n *tunnelNode) error {
+		left := compilerNetwork(n.apiNode.Name, []overlay.Node{n.apiNode}, nil)
+		left.Vacated = t.nodes[1].apiNode.PodCIDRs // as policy/enforce does for a deleted Node
+		if err := n.loadRuleset(t.Context(), t.guardRuleset(left)); err != nil {
 			return err
 		}
-		if err := t.unroute(n); err != nil {
+		if err := t.deleteMeshRoutes(n); err != nil {
 			return err
 		}
-		sent := t.speak() // use new connections, because an existing one would not be masqueraded
-		t.until("packets of new connections are sent", func() bool { return sent.Load() > 200 })
+		sent := t.startSending() // use new connections, because an existing one would not be masqueraded
+		t.waitUntil("packets of new connections are sent", func() bool { return sent.Load() > 200 })
 		return nil
 	}, true},
-	{"wireguard-go killed", func(t *tunnel, n *tunnelNode) error {
+	{"wireguard-go killed", func(t *tunnelLab, n *tunnelNode) error {
 		if t.mode == wireguard.Kernel {
 			return nil
 		}
-		return syscall.Kill(n.process, syscall.SIGKILL)
+		return syscall.Kill(n.wireGuardPID, syscall.SIGKILL)
 	}, false},
 }
 
 // TestPodTrafficNeverLeavesUnencrypted applies each of meshFaults while a pod sends to a remote pod, and the node has a
 // default route that would take the packets.
-func TestNothingLeavesInClear(t *testing.T) {
-	for _, leak := range leaks {
+func TestPodTrafficNeverLeavesUnencrypted(t *testing.T) {
+	for _, leak := range meshFaults {
 		t.Run(leak.name, func(t *testing.T) {
-			l := newTunnel(t, tunnelMode(t))
+			l := newTunnelLab(t, wireGuardMode(t))
 			n := l.nodes[0]
-			mustDo(t, "load guard", n.load(t.Context(), l.guards(l.network())))
-			mustDo(t, "add default routes", n.each(defaultRoutes(), func(to netip.Prefix) error { return netlink.RouteAdd(onCable(to)) }))
-			sent, seen := l.chatter(), l.sniff()
-			mustDo(t, leak.name, leak.cause(l, n))
+			mustDo(t, "load guard", n.loadRuleset(t.Context(), l.guardRuleset(l.network())))
+			mustDo(t, "add default routes", n.forEachPrefix(defaultRoutes(), func(to netip.Prefix) error { return netlink.RouteAdd(underlayRoute(to)) }))
+			sent, seen := l.startPodTraffic(), l.countLeakedPackets()
+			mustDo(t, leak.name, leak.inject(l, n))
 			before := sent.Load()
-			l.until("packets are sent", func() bool { return sent.Load() > before+200 })
-			if n := seen.String(); n != none {
+			l.waitUntil("packets are sent", func() bool { return sent.Load() > before+200 })
+			if n := seen.String(); n != noPackets {
 				t.Fatalf("%s with pod addresses on the cable", n)
 			}
-			mustDo(t, "take the guard out", n.load(t.Context(), ruleset.Ruleset{}))
-			if leak.guarded {
-				l.until("without the guard, they are on the cable", func() bool { return seen[0].Load() > 0 && seen[1].Load() > 0 })
+			mustDo(t, "take the guard out", n.loadRuleset(t.Context(), ruleset.Ruleset{}))
+			if leak.onlyGuardPrevents {
+				l.waitUntil("without the guard, they are on the cable", func() bool { return seen[0].Load() > 0 && seen[1].Load() > 0 })
 				return
 			}
 			before = sent.Load()
-			l.until("packets are sent", func() bool { return sent.Load() > before+200 })
-			if n := seen.String(); n != none {
+			l.waitUntil("packets are sent", func() bool { return sent.Load() > before+200 })
+			if n := seen.String(); n != noPackets {
 				t.Errorf("%s with pod addresses on the cable without the guard: say so above", n)
 			}
 		})
@@ -103,39 +103,39 @@ func TestNothingLeavesInClear(t *testing.T) {
 }
 
 // packetCounts counts IPv4 (index 0) and IPv6 (index 1) packets.
-type sightings [2]atomic.Int64
+type packetCounts [2]atomic.Int64
 
-const none = "0 packets of IPv4 and 0 of IPv6"
+const noPackets = "0 packets of IPv4 and 0 of IPv6"
 
-func (s *sightings) String() string {
+func (s *packetCounts) String() string {
 	return fmt.Sprintf("%d packets of IPv4 and %d of IPv6", s[0].Load(), s[1].Load())
 }
 
 // deleteMeshRoutes deletes n's routes to the second node's pod CIDRs.
-func (t *tunnel) unroute(n *tunnelNode) error {
-	return n.each(t.nodes[1].api.PodCIDRs, func(to netip.Prefix) error {
+func (t *tunnelLab) deleteMeshRoutes(n *tunnelNode) error {
+	return n.forEachPrefix(t.nodes[1].apiNode.PodCIDRs, func(to netip.Prefix) error {
 		return netlink.RouteDel(&netlink.Route{Dst: ipNet(to), Scope: netlink.SCOPE_LINK})
 	})
 }
 
 // network returns the first node's view of both nodes.
-func (t *tunnel) network() compile.Network {
-	return network(t.nodes[0].api.Name, []overlay.Node{t.nodes[0].api, t.nodes[1].api}, nil)
+func (t *tunnelLab) network() compile.Network {
+	return compilerNetwork(t.nodes[0].apiNode.Name, []overlay.Node{t.nodes[0].apiNode, t.nodes[1].apiNode}, nil)
 }
 
 // guardRuleset returns the ruleset that the first node's agent would load without any policy.
-func (t *tunnel) guards(known compile.Network) ruleset.Ruleset {
+func (t *tunnelLab) guardRuleset(known compile.Network) ruleset.Ruleset {
 	n := t.nodes[0]
 	return compile.Compile(compile.Input{
-		Pods:        []identity.Pod{tunnelPod(n.api.Name, "tunnel", n.attachment.Addresses...)},
-		Namespaces:  []identity.Namespace{{Name: tunnelNamespace}},
+		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
+		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
 		Attachments: []compile.Attachment{enforce.Attachment(n.attachment)},
 		Network:     known,
 	})
 }
 
 // forEachMeshDevice calls act for both WireGuard devices, in the node's network namespace.
-func (n *tunnelNode) links(act func(netlink.Link) error) error {
+func (n *tunnelNode) forEachMeshDevice(act func(netlink.Link) error) error {
 	return n.do(func() error {
 		for _, name := range compile.Devices {
 			link, err := netlink.LinkByName(name)
@@ -151,7 +151,7 @@ func (n *tunnelNode) links(act func(netlink.Link) error) error {
 }
 
 // forEachPrefix calls act for each prefix, in the node's network namespace.
-func (n *tunnelNode) each(to []netip.Prefix, act func(netip.Prefix) error) error {
+func (n *tunnelNode) forEachPrefix(to []netip.Prefix, act func(netip.Prefix) error) error {
 	return n.do(func() error {
 		for _, p := range to {
 			if err := act(p); err != nil {
@@ -165,55 +165,55 @@ func (n *tunnelNode) each(to []netip.Prefix, act func(netip.Prefix) error) error
 func defaultRoutes() []netip.Prefix { return kithtest.Prefixes("0.0.0.0/0", "::/0") }
 
 // underlayRoute returns a route to a prefix through the second node's underlay address.
-func onCable(to netip.Prefix) *netlink.Route {
+func underlayRoute(to netip.Prefix) *netlink.Route {
 	family := 0
 	if to.Addr().Is6() {
 		family = 1
 	}
-	return &netlink.Route{Dst: ipNet(to), Gw: cableEnds(2)[family].AsSlice()}
+	return &netlink.Route{Dst: ipNet(to), Gw: underlayAddrs(2)[family].AsSlice()}
 }
 
-func (t *tunnel) until(what string, holds func() bool) {
+func (t *tunnelLab) waitUntil(what string, condition func() bool) {
 	t.Helper()
-	for end := time.Now().Add(tunnelPatience); !holds(); time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(tunnelTimeout); !condition(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("after %s not: %s", tunnelPatience, what)
+			t.Fatalf("after %s not: %s", tunnelTimeout, what)
 		}
 	}
 }
 
 // startPodTraffic makes the first node's pod send to the second node's pod in both IP families until the test ends. It
 // waits for packets to arrive, and returns a counter of the rounds sent.
-func (t *tunnel) chatter() *atomic.Int64 {
+func (t *tunnelLab) startPodTraffic() *atomic.Int64 {
 	t.Helper()
-	var heard []*net.UDPConn
+	var listeners []*net.UDPConn
 	for _, addr := range t.nodes[1].attachment.Addresses {
 		mustDo(t, "listen", t.nodes[1].pod.do(func() error {
-			conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, chatterPort)))
-			heard = append(heard, conn)
+			conn, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, podTrafficPort)))
+			listeners = append(listeners, conn)
 			return err
 		}))
 	}
-	sent := t.speak()
-	for _, conn := range heard {
+	sent := t.startSending()
+	for _, conn := range listeners {
 		t.Cleanup(func() { conn.Close() })
-		_ = conn.SetReadDeadline(time.Now().Add(tunnelPatience))
+		_ = conn.SetReadDeadline(time.Now().Add(tunnelTimeout))
 		_, err := conn.Read(make([]byte, 100))
 		mustDo(t, "hear a packet through the tunnel", err)
 	}
 	return sent
 }
 
-const chatterPort = 9
+const podTrafficPort = 9
 
 // startSending makes the first node's pod send to the second node's pod on new UDP sockets, and returns a counter of
 // the rounds sent.
-func (t *tunnel) speak() *atomic.Int64 {
+func (t *tunnelLab) startSending() *atomic.Int64 {
 	t.Helper()
 	var conns []*net.UDPConn
 	for _, addr := range t.nodes[1].attachment.Addresses {
 		mustDo(t, "dial", t.nodes[0].pod.do(func() error {
-			conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, chatterPort)))
+			conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, podTrafficPort)))
 			conns = append(conns, conn)
 			return err
 		}))
@@ -238,17 +238,17 @@ func (t *tunnel) speak() *atomic.Int64 {
 
 // countLeakedPackets counts the packets with a pod's source or destination address that reach the second node on the
 // underlay link.
-func (t *tunnel) sniff() *sightings {
+func (t *tunnelLab) countLeakedPackets() *packetCounts {
 	t.Helper()
-	var seen sightings
+	var seen packetCounts
 	for family, protocol := range []uint16{unix.ETH_P_IP, unix.ETH_P_IPV6} {
-		fd := t.openCable(protocol)
+		fd := t.openUnderlayCapture(protocol)
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
 			packet := make([]byte, 2048)
 			for t.Context().Err() == nil {
-				if n, _, err := unix.Recvfrom(fd, packet, 0); err == nil && t.isPods(packet[:n]) {
+				if n, _, err := unix.Recvfrom(fd, packet, 0); err == nil && t.hasPodAddress(packet[:n]) {
 					seen[family].Add(1)
 				}
 			}
@@ -264,7 +264,7 @@ func (t *tunnel) sniff() *sightings {
 // openUnderlayCapture opens a packet socket on the second node's end of the underlay link. The protocol is set only by
 // bind: a socket created with a protocol would at first capture all devices, including decrypted packets from the
 // tunnel.
-func (t *tunnel) openCable(protocol uint16) (fd int) {
+func (t *tunnelLab) openUnderlayCapture(protocol uint16) (fd int) {
 	t.Helper()
 	mustDo(t, "sniff", t.nodes[1].do(func() error {
 		link, err := netlink.LinkByName("eth0")
@@ -284,7 +284,7 @@ func (t *tunnel) openCable(protocol uint16) (fd int) {
 	return fd
 }
 
-func (t *tunnel) isPods(packet []byte) bool {
+func (t *tunnelLab) hasPodAddress(packet []byte) bool {
 	at, size := []int{12, 16}, 4
 	if len(packet) >= 40 && packet[0]>>4 == 6 {
 		at, size = []int{8, 24}, 16
@@ -295,7 +295,7 @@ func (t *tunnel) isPods(packet []byte) bool {
 	for _, i := range at {
 		addr, _ := netip.AddrFromSlice(packet[i : i+size])
 		for _, n := range t.nodes {
-			if slices.ContainsFunc(n.api.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) }) {
+			if slices.ContainsFunc(n.apiNode.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(addr) }) {
 				return true
 			}
 		}

@@ -12,27 +12,27 @@ import (
 // meshDiagnostics returns the problems of the mesh and of the trust between its nodes.
 func (a *agent) meshDiagnostics() []agentapi.Problem {
 	out := a.claims.Diagnostics()
-	grants := a.known.Grants()
+	grants := a.grantedNodes.Grants()
 	for _, p := range grants.Problems {
 		out = append(out, engine.Diagnose(p))
 	}
-	if detail := a.secret.Problem(); detail != "" {
+	if detail := a.gossipKeys.Problem(); detail != "" {
 		out = append(out, agentapi.Problem{
 			Code: agentapi.CodeGossipKeyWanted, Severity: agentapi.SeverityWarning, Detail: detail,
 			Effect: "Agents ignore the invalid entry, and a node without a gossip key cannot join.", Remedy: "Correct the Secret.",
 		})
 	}
-	for _, detail := range a.admission.Problems() { // each text includes its effect and remedy
+	for _, detail := range a.admissionCheck.Problems() { // each text includes its effect and remedy
 		out = append(out, agentapi.Problem{Code: agentapi.CodeAdmissionPolicyIneffective, Severity: agentapi.SeverityWarning, Detail: detail})
 	}
-	if m := a.mesh.Get(); m != nil {
+	if m := a.joined.Get(); m != nil {
 		out = append(out, a.memberDiagnostics(m, grants.Nodes)...)
 	}
 	return out
 }
 
 // memberDiagnostics returns the problems that a node can have only after it has joined.
-func (a *agent) memberDiagnostics(m *mesh, nodes []overlay.Node) []agentapi.Problem {
+func (a *agent) memberDiagnostics(m *joinedMesh, nodes []overlay.Node) []agentapi.Problem {
 	state, paths := m.engine.State(), m.prober.Paths()
 	out := slices.Concat(m.routes.Diagnostics(), a.nodeTrafficDiagnostics(state, nodes), engine.UnreachablePeers(paths, a.cfg.WireGuard.Port),
 		engine.BlockedGossip(nodes, paths, m.gossip.DialFailures(), a.cfg.Gossip.Port), engine.UnreachableHubs(state.Sites, paths, time.Now()))
@@ -51,7 +51,7 @@ func (a *agent) memberDiagnostics(m *mesh, nodes []overlay.Node) []agentapi.Prob
 			Effect: "The node keeps advertising its previous address.", Remedy: "Check the node's interfaces.",
 		})
 	}
-	for _, d := range dropped(nodes, m.gossip.Dropped()) {
+	for _, d := range gossipDropsByNode(nodes, m.gossip.Dropped()) {
 		if d.Node != "" {
 			out = append(out, agentapi.Problem{
 				Code: agentapi.CodeGossipDropped, Severity: agentapi.SeverityWarning, Object: "node " + d.Node,

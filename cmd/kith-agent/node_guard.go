@@ -16,7 +16,7 @@ import (
 
 // addNodeTrafficExceptions adds to x the settings that the nftables table needs for traffic between node addresses.
 // routed contains the other nodes' addresses that are routed into the mesh.
-func nodeExceptions(x *compile.Exceptions, local overlay.Local, nodes []overlay.Node, routed map[netip.Addr]bool) {
+func addNodeTrafficExceptions(x *compile.Exceptions, local overlay.Local, nodes []overlay.Node, routed map[netip.Addr]bool) {
 	routing := local.Routing
 	i := slices.IndexFunc(nodes, func(n overlay.Node) bool { return n.Name == local.Name })
 	if i < 0 {
@@ -43,7 +43,7 @@ func protocolPorts(ports []overlay.Port) (out []compile.ProtocolPort) {
 // routedNodeAddresses returns the node addresses that are routed into the mesh. Until the engine has run, it returns
 // the addresses that the previous agent guarded, so that a restart does not lift the guard.
 func (a *agent) routedNodeAddresses() map[netip.Addr]bool {
-	if m := a.mesh.Get(); m != nil {
+	if m := a.joined.Get(); m != nil {
 		if mesh := m.engine.State().Mesh; mesh.Lanes[0].Device != "" {
 			return mesh.RoutedNodeAddresses()
 		}
@@ -55,7 +55,7 @@ func (a *agent) routedNodeAddresses() map[netip.Addr]bool {
 	}
 	if err != nil {
 		a.log.Warn("cannot read the guarded node addresses; guarding all until the mesh is up", "error", err)
-		for _, n := range a.known.List() {
+		for _, n := range a.grantedNodes.List() {
 			for _, addr := range n.Vouched() {
 				routed[addr] = true
 			}
@@ -66,14 +66,14 @@ func (a *agent) routedNodeAddresses() map[netip.Addr]bool {
 
 // labelError returns an error if the kernel lacks conntrack labels, which let replies follow the path of their request.
 func (a *agent) labelError() error {
-	if m := a.mesh.Get(); m != nil {
+	if m := a.joined.Get(); m != nil {
 		return m.labelError()
 	}
 	return nft.CanLabel()
 }
 
 // isTunnelClosed reports whether the kernel still has the deny-all table that an agent writes after a reboot.
-func (a *agent) tunnelClosed() bool {
+func (a *agent) isTunnelClosed() bool {
 	if a.enforcer.Enforcement().Enforcing {
 		return false
 	}
@@ -84,13 +84,13 @@ func (a *agent) tunnelClosed() bool {
 // resumeNodeTraffic wakes the mesh engine once the nftables table accepts traffic from the tunnel.
 func (a *agent) resumeNodeTraffic(ctx context.Context) error {
 	if a.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }) == nil {
-		a.nodes.Touch()
+		a.nodeWatch.Touch()
 	}
 	return nil
 }
 
 // followNodeRoutes updates the guard whenever the set of node addresses that are routed into the mesh changes.
-func (a *agent) followNodeRoutes(ctx context.Context, m *mesh) error {
+func (a *agent) followNodeRoutes(ctx context.Context, m *joinedMesh) error {
 	changed := a.meshChanged.Subscribe()
 	var guarded map[netip.Addr]bool
 	failure := ""
@@ -103,7 +103,7 @@ func (a *agent) followNodeRoutes(ctx context.Context, m *mesh) error {
 		routed := m.engine.State().Mesh.RoutedNodeAddresses()
 		if guarded == nil || !maps.Equal(routed, guarded) {
 			guarded = routed
-			a.handOnNodes()
+			a.propagateNodes()
 		}
 		if len(routed) == 0 {
 			continue

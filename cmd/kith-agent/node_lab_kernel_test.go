@@ -29,7 +29,7 @@ import (
 )
 
 const (
-	secret = "readable-marker"
+	plaintextMarker = "readable-marker"
 	// Node encryption covers echoPort, but not exemptPort.
 	echoPort, exemptPort = 8443, 6443
 )
@@ -37,17 +37,17 @@ const (
 // nodeLab is two nodes that advertise encryptNodes and use strict reverse path filtering. Each runs an echo server on
 // echoPort.
 type nodeLab struct {
-	*tunnel
+	*tunnelLab
 	server, client *tunnelNode
 }
 
 // newNodeLab returns a lab in which the server encrypts, and the client has neither routing rules nor a table, as after
 // a reboot.
 func newNodeLab(t *testing.T) nodeLab {
-	tunnel := newTunnel(t, tunnelMode(t))
+	tunnel := newTunnelLab(t, wireGuardMode(t))
 	l := nodeLab{tunnel, tunnel.nodes[0], tunnel.nodes[1]}
 	for i, n := range l.nodes {
-		n.api.Own, n.api.Addresses, n.api.NodeTraffic = cableEnds(i+1), cableEnds(i+1), overlay.FromAllNodes
+		n.apiNode.Own, n.apiNode.Addresses, n.apiNode.NodeTraffic = underlayAddrs(i+1), underlayAddrs(i+1), overlay.FromAllNodes
 		mustDo(t, "enable rp_filter", n.do(func() error {
 			lo, err := netlink.LinkByName("lo")
 			if err != nil {
@@ -55,68 +55,68 @@ func newNodeLab(t *testing.T) nodeLab {
 			}
 			return errors.Join(netlink.LinkSetUp(lo), os.WriteFile("/proc/sys/net/ipv4/conf/eth0/rp_filter", []byte("1"), 0))
 		}))
-		for _, addr := range n.api.Own {
-			l.echo(n.place, netip.AddrPortFrom(addr, echoPort))
+		for _, addr := range n.apiNode.Own {
+			l.startEchoServer(n.testNetns, netip.AddrPortFrom(addr, echoPort))
 		}
 	}
-	l.encrypt(l.server)
+	l.enableEncryption(l.server)
 	return l
 }
 
-func (l nodeLab) local(n *tunnelNode) overlay.Local {
+func (l nodeLab) localSettings(n *tunnelNode) overlay.Local {
 	keys, _ := n.keys.Public()
 	first, err := n.device.FirstForeignRules()
 	mustDo(l, "list rules", err)
 	return overlay.Local{
-		Name: n.api.Name, Keys: keys, Devices: n.names, ListenPort: 51820, UnderlayMTU: tunnelUnderlayMTU, Keepalive: keepalive,
+		Name: n.apiNode.Name, Keys: keys, Devices: n.deviceNames, ListenPort: 51820, UnderlayMTU: tunnelUnderlayMTU, Keepalive: peerKeepalive,
 		Routing: &overlay.Routing{EncryptNodes: true, ExemptPorts: []uint16{exemptPort}, GossipPort: 7950, FirstForeignRule: first},
 	}
 }
 
-func (l nodeLab) apiNodes() []overlay.Node { return []overlay.Node{l.server.api, l.client.api} }
+func (l nodeLab) apiNodes() []overlay.Node { return []overlay.Node{l.server.apiNode, l.client.apiNode} }
 
 // applyRoutes applies a node's routes and routing rules.
-func (l nodeLab) route(n *tunnelNode) {
+func (l nodeLab) applyRoutes(n *tunnelNode) {
 	l.Helper()
-	n.mesh, _ = overlay.Compute(l.local(n), l.apiNodes(), []claim.Claim{l.server.claim(), l.client.claim()}, nil)
+	n.mesh, _ = overlay.Compute(l.localSettings(n), l.apiNodes(), []claim.Claim{l.server.claim(), l.client.claim()}, nil)
 	mustDo(l, "restore the devices' names", n.do(func() error {
-		for i, name := range n.names {
+		for i, name := range n.deviceNames {
 			if link, err := netlink.LinkByName(compile.Devices[i]); err != nil || name != compile.Devices[i] && netlink.LinkSetName(link, name) != nil {
 				return errors.Join(errors.New(compile.Devices[i]), err)
 			}
 		}
 		return nil
 	}))
-	l.until("the mesh is applied", func() bool {
-		left, err := n.approach(l.Context(), n.mesh)
+	l.waitUntil("the mesh is applied", func() bool {
+		left, err := n.applyPlan(l.Context(), n.mesh)
 		return err == nil && !left
 	})
-	l.rename(n)
+	l.renameDevices(n)
 }
 
 // enableEncryption configures a node's routes and nftables table for encryptNodes, as its agent would.
-func (l nodeLab) encrypt(n *tunnelNode) {
+func (l nodeLab) enableEncryption(n *tunnelNode) {
 	l.Helper()
-	l.route(n)
-	known := network(n.api.Name, l.apiNodes(), nil)
-	nodeExceptions(&known.Exceptions, l.local(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
+	l.applyRoutes(n)
+	known := compilerNetwork(n.apiNode.Name, l.apiNodes(), nil)
+	addNodeTrafficExceptions(&known.Exceptions, l.localSettings(n), l.apiNodes(), n.mesh.RoutedNodeAddresses())
 	known.Exceptions.NodeGuard.Labels = true
 	l.loadTable(n, known)
-	mustDo(l, "set src_valid_mark", n.do(func() error { return n.device.ValidateSourcesByMark(n.device.Interfaces(), n.api.Own) }))
+	mustDo(l, "set src_valid_mark", n.do(func() error { return n.device.ValidateSourcesByMark(n.device.Interfaces(), n.apiNode.Own) }))
 }
 
 func (l nodeLab) loadTable(n *tunnelNode, known compile.Network) {
 	l.Helper()
-	mustDo(l, "load the table", n.load(l.Context(), compile.Compile(compile.Input{
-		Pods:        []identity.Pod{tunnelPod(n.api.Name, "tunnel", n.attachment.Addresses...)},
-		Namespaces:  []identity.Namespace{{Name: tunnelNamespace}},
+	mustDo(l, "load the table", n.loadRuleset(l.Context(), compile.Compile(compile.Input{
+		Pods:        []identity.Pod{tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...)},
+		Namespaces:  []identity.Namespace{{Name: tunnelPodNamespace}},
 		Attachments: []compile.Attachment{enforce.Attachment(n.attachment)},
 		Network:     known,
 	})))
 }
 
 // countedPackets sums the packet counters of a node's rules in the chains that match.
-func (l nodeLab) counted(n *tunnelNode, matches func(chain string) bool) (packets uint64) {
+func (l nodeLab) countedPackets(n *tunnelNode, matches func(chain string) bool) (packets uint64) {
 	all, err := nft.NewTally(nft.InNamespace(n.fd)).Read()
 	mustDo(l, "read counters", err)
 	for _, c := range all {
@@ -128,7 +128,7 @@ func (l nodeLab) counted(n *tunnelNode, matches func(chain string) bool) (packet
 }
 
 // startEchoServer echoes each TCP segment and UDP datagram, followed by a space and the client's address.
-func (l nodeLab) echo(in *place, at netip.AddrPort) {
+func (l nodeLab) startEchoServer(in *testNetns, at netip.AddrPort) {
 	l.Helper()
 	streams, datagrams := l.listenTCP(in, at), l.listenUDP(in, at)
 	go func() {
@@ -150,7 +150,7 @@ func (l nodeLab) echo(in *place, at netip.AddrPort) {
 	}()
 }
 
-func (l nodeLab) listenTCP(in *place, at netip.AddrPort) (listener *net.TCPListener) {
+func (l nodeLab) listenTCP(in *testNetns, at netip.AddrPort) (listener *net.TCPListener) {
 	l.Helper()
 	mustDo(l, "listen", in.do(func() (err error) {
 		listener, err = net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))
@@ -160,7 +160,7 @@ func (l nodeLab) listenTCP(in *place, at netip.AddrPort) (listener *net.TCPListe
 	return listener
 }
 
-func (l nodeLab) listenUDP(in *place, at netip.AddrPort) (conn *net.UDPConn) {
+func (l nodeLab) listenUDP(in *testNetns, at netip.AddrPort) (conn *net.UDPConn) {
 	l.Helper()
 	mustDo(l, "listen", in.do(func() (err error) {
 		conn, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
@@ -171,9 +171,9 @@ func (l nodeLab) listenUDP(in *place, at netip.AddrPort) (conn *net.UDPConn) {
 }
 
 // dial connects from the given source port, or from an ephemeral port if it is zero.
-func (l nodeLab) dial(from *place, network string, port int, to netip.AddrPort) (conn net.Conn) {
+func (l nodeLab) dial(from *testNetns, network string, port int, to netip.AddrPort) (conn net.Conn) {
 	l.Helper()
-	dialer := net.Dialer{Timeout: tunnelPatience, LocalAddr: &net.TCPAddr{Port: port}}
+	dialer := net.Dialer{Timeout: tunnelTimeout, LocalAddr: &net.TCPAddr{Port: port}}
 	if network == "udp" {
 		dialer.LocalAddr = &net.UDPAddr{Port: port}
 	}
@@ -186,11 +186,11 @@ func (l nodeLab) dial(from *place, network string, port int, to netip.AddrPort) 
 }
 
 // requireEcho sends text until it is echoed, and returns the source address that the server saw.
-func (l nodeLab) exchange(conn net.Conn, text string) (source netip.AddrPort) {
+func (l nodeLab) requireEcho(conn net.Conn, text string) (source netip.AddrPort) {
 	l.Helper()
 	_, datagrams := conn.(*net.UDPConn)
 	reply, sent := make([]byte, 200), false
-	l.until(fmt.Sprintf("%s %s echoes", conn.RemoteAddr().Network(), conn.RemoteAddr()), func() bool {
+	l.waitUntil(fmt.Sprintf("%s %s echoes", conn.RemoteAddr().Network(), conn.RemoteAddr()), func() bool {
 		if datagrams || !sent {
 			_, _ = io.WriteString(conn, text)
 		}
@@ -205,12 +205,12 @@ func (l nodeLab) exchange(conn net.Conn, text string) (source netip.AddrPort) {
 }
 
 // connectAndEcho opens a TCP and a UDP connection to each address, and requires that each echoes text.
-func (l nodeLab) connect(from *place, to []netip.Addr, text string) (all []net.Conn) {
+func (l nodeLab) connectAndEcho(from *testNetns, to []netip.Addr, text string) (all []net.Conn) {
 	l.Helper()
 	for _, addr := range to {
 		for _, network := range []string{"tcp", "udp"} {
 			all = append(all, l.dial(from, network, 0, netip.AddrPortFrom(addr, echoPort)))
-			l.exchange(all[len(all)-1], text)
+			l.requireEcho(all[len(all)-1], text)
 		}
 	}
 	return all
@@ -218,9 +218,9 @@ func (l nodeLab) connect(from *place, to []netip.Addr, text string) (all []net.C
 
 // watchUnderlay returns a function that counts the packets containing plaintextMarker that have crossed the underlay
 // link since its last call.
-func (l nodeLab) watchCable() func() int64 {
+func (l nodeLab) watchUnderlay() func() int64 {
 	l.Helper()
-	fd := l.openCable(unix.ETH_P_ALL)
+	fd := l.openUnderlayCapture(unix.ETH_P_ALL)
 	l.Cleanup(func() { unix.Close(fd) })
 	packet := make([]byte, 2048)
 	return func() (seen int64) {
@@ -229,7 +229,7 @@ func (l nodeLab) watchCable() func() int64 {
 			if err != nil {
 				return seen
 			}
-			if bytes.Contains(packet[:n], []byte(secret)) {
+			if bytes.Contains(packet[:n], []byte(plaintextMarker)) {
 				seen++
 			}
 		}
@@ -237,7 +237,7 @@ func (l nodeLab) watchCable() func() int64 {
 }
 
 // addForeignChain adds a prerouting base chain with one rule, in a table that belongs to other software.
-func (l nodeLab) addChain(n *tunnelNode, kind nftables.ChainType, priority nftables.ChainPriority, exprs ...expr.Any) {
+func (l nodeLab) addForeignChain(n *tunnelNode, kind nftables.ChainType, priority nftables.ChainPriority, exprs ...expr.Any) {
 	l.Helper()
 	conn, err := nftables.New(nftables.WithNetNSFd(n.fd))
 	mustDo(l, "open nftables", err)
@@ -251,7 +251,7 @@ func (l nodeLab) addChain(n *tunnelNode, kind nftables.ChainType, priority nftab
 func (l nodeLab) addHostPorts(addresses []netip.Addr) {
 	for i, addr := range addresses {
 		family := []byte{unix.NFPROTO_IPV4, unix.NFPROTO_IPV6}[i]
-		l.addChain(l.server, nftables.ChainTypeNAT, -100,
+		l.addForeignChain(l.server, nftables.ChainTypeNAT, -100,
 			&expr.Meta{Key: expr.MetaKeyNFPROTO, Register: 1}, &expr.Cmp{Register: 1, Data: []byte{family}},
 			&expr.Payload{Base: expr.PayloadBaseNetworkHeader, Offset: []uint32{16, 24}[i], Len: uint32(addr.BitLen() / 8), DestRegister: 1},
 			&expr.Cmp{Register: 1, Data: addr.AsSlice()},
@@ -262,13 +262,13 @@ func (l nodeLab) addHostPorts(addresses []netip.Addr) {
 
 // overwriteMarks replaces the conntrack mark and the packet mark of every packet that the server receives.
 func (l nodeLab) overwriteMarks(mark uint32) {
-	l.addChain(l.server, nftables.ChainTypeFilter, -150, &expr.Immediate{Register: 1, Data: binaryutil.NativeEndian.PutUint32(mark)},
+	l.addForeignChain(l.server, nftables.ChainTypeFilter, -150, &expr.Immediate{Register: 1, Data: binaryutil.NativeEndian.PutUint32(mark)},
 		&expr.Ct{Key: expr.CtKeyMARK, Register: 1, SourceRegister: true}, &expr.Meta{Key: expr.MetaKeyMARK, Register: 1, SourceRegister: true})
 }
 
 func (l nodeLab) addAddresses(n *tunnelNode, device string, addresses []netip.Addr) {
 	l.Helper()
-	mustDo(l, "add addresses", n.each(hostPrefixes(addresses), func(p netip.Prefix) error {
+	mustDo(l, "add addresses", n.forEachPrefix(hostPrefixes(addresses), func(p netip.Prefix) error {
 		link, err := netlink.LinkByName(device)
 		if err != nil {
 			return err
@@ -286,16 +286,16 @@ func hostPrefixes(addresses []netip.Addr) (out []netip.Prefix) {
 
 // forgeCleartext sends a TCP or UDP packet from the client's node outside the tunnel. header is the transport header
 // after the ports, with a zero checksum.
-func (l nodeLab) forge(protocol int, from, to netip.AddrPort, header []byte) {
+func (l nodeLab) forgeCleartext(protocol int, from, to netip.AddrPort, header []byte) {
 	l.Helper()
 	packet := slices.Concat(binaryutil.BigEndian.PutUint16(from.Port()), binaryutil.BigEndian.PutUint16(to.Port()), header)
 	pseudo := slices.Concat(from.Addr().AsSlice(), to.Addr().AsSlice(), []byte{0, byte(protocol), 0, byte(len(packet))}, packet)
-	copy(packet[map[int]int{unix.IPPROTO_TCP: 16, unix.IPPROTO_UDP: 6}[protocol]:], binaryutil.BigEndian.PutUint16(internetSum(pseudo)))
+	copy(packet[map[int]int{unix.IPPROTO_TCP: 16, unix.IPPROTO_UDP: 6}[protocol]:], binaryutil.BigEndian.PutUint16(internetChecksum(pseudo)))
 	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16()})
 	if to.Addr().Is4() {
 		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: to.Addr().As4()}
 	}
-	before := l.counted(l.server, compile.CountsCleartext)
+	before := l.countedPackets(l.server, compile.CountsCleartext)
 	mustDo(l, "forge a packet", l.client.do(func() error {
 		fd, err := unix.Socket(family, unix.SOCK_RAW|unix.SOCK_CLOEXEC, protocol)
 		if err != nil {
@@ -304,5 +304,5 @@ func (l nodeLab) forge(protocol int, from, to netip.AddrPort, header []byte) {
 		defer unix.Close(fd)
 		return errors.Join(unix.SetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_MARK, overlay.UnderlayMark), unix.Sendto(fd, packet, 0, address))
 	}))
-	l.until("the forged packet is counted", func() bool { return l.counted(l.server, compile.CountsCleartext) > before })
+	l.waitUntil("the forged packet is counted", func() bool { return l.countedPackets(l.server, compile.CountsCleartext) > before })
 }

@@ -9,8 +9,8 @@ func (a *agent) provideNodeLabels(p *policy.Policy) {
 		return
 	}
 	// If the Nodes are not listed yet, awaitInitialSync propagates them later.
-	if keys := nodeLabelKeys(*p); len(keys) > 0 && a.nodes.UseLabels(keys...) && a.nodes.HasSynced() {
-		a.handOnNodes()
+	if keys := nodeLabelKeys(*p); len(keys) > 0 && a.nodeWatch.UseLabels(keys...) && a.nodeWatch.HasSynced() {
+		a.propagateNodes()
 	}
 }
 

@@ -19,24 +19,24 @@ import (
 func TestPolicyArrivesWithItsNodeLabels(t *testing.T) {
 	database := apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24")
 	database.Labels = map[string]string{"role": "db", "unused": "x"}
-	a := grantingAgent(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), database)
-	a.nodes.UseLabels(overlay.SiteLabel)
-	a.handOnNodes()
-	a.compiled(func(c *compile.Compiler) {
+	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), database)
+	a.nodeWatch.UseLabels(overlay.SiteLabel)
+	a.propagateNodes()
+	a.withCompiler(func(c *compile.Compiler) {
 		c.PutNamespace(identity.Namespace{Name: "a"})
 		c.PutPod(identity.Pod{Namespace: "a", Name: "client"})
 		c.PutAttachment(compile.Attachment{Pod: identity.PodKey{Namespace: "a", Name: "client"}, Interface: "kith-1", Addresses: kithtest.Addrs("10.244.1.5")})
 	})
-	before := strings.Count(a.handed(), "192.0.2.2")
+	before := strings.Count(a.rulesetText(), "192.0.2.2")
 	deny := policy.Policy{
 		Tier: policy.Admin, Name: "deny", Namespaces: labels.Everything(), Subject: labels.Everything(),
 		Egress: &policy.Rules{{Action: policy.Deny, AllPorts: true, Peers: []policy.Peer{{Nodes: labels.SelectorFromSet(labels.Set{"role": "db"})}}}},
 	}
-	a.policyChanged(policykube.Change{Name: deny.Key(), Put: &deny})
-	if table := a.handed(); strings.Count(table, "192.0.2.2") <= before {
+	a.onPolicyChange(policykube.Change{Name: deny.Key(), Put: &deny})
+	if table := a.rulesetText(); strings.Count(table, "192.0.2.2") <= before {
 		t.Errorf("the policy does not match the labeled node:\n%s", table)
 	}
-	if node, _ := a.known.Get("n2"); len(node.Labels) != 1 {
+	if node, _ := a.grantedNodes.Get("n2"); len(node.Labels) != 1 {
 		t.Errorf("the mesh and its cache have the labels %v, want only role", node.Labels)
 	}
 }

@@ -44,7 +44,7 @@ func apiNode(name string, created int64, address string, cidrs ...string) *corev
 
 // newAgentWithNodes returns a partial agent for node n1, enough for propagateNodes, with a fake API server that has the
 // given Nodes.
-func grantingAgent(t *testing.T, nodes ...*corev1.Node) *agent {
+func newAgentWithNodes(t *testing.T, nodes ...*corev1.Node) *agent {
 	t.Helper()
 	client := fake.NewClientset()
 	for _, n := range nodes {
@@ -63,14 +63,14 @@ func grantingAgent(t *testing.T, nodes ...*corev1.Node) *agent {
 	}
 	a := &agent{
 		flows: observe.New(observe.Options{}),
-		log:   log, node: "n1", cfg: config.Default(), client: client, nodes: live, store: store, links: veth.New(t.TempDir()),
-		bounds: engine.NewBounds(log, "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil }),
-		claims: engine.NewClaims(log, 7946), cache: &engine.Cache{},
+		log:   log, node: "n1", cfg: config.Default(), client: client, nodeWatch: live, ipam: store, links: veth.New(t.TempDir()),
+		reservedRanges: engine.NewBounds(log, "n1", nil, func() ([]overlay.Reserved, error) { return nil, nil }),
+		claims:         engine.NewClaims(log, 7946), diskCache: &engine.Cache{},
 	}
-	a.repairer, a.connections = repair.New(log, a.links, store), limiter.New(log, nil, connectionRules{a}, store.List)
+	a.hostRepairer, a.conntrackLimiter = repair.New(log, a.links, store), limiter.New(log, nil, conntrackLimitRules{a}, store.List)
 	a.startEnforcer(t, &fakeTable{})
-	a.bounds.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12"), Servers: kithtest.Addrs("192.0.2.10")})
-	a.known = engine.NewNodes(live, nil, a.bounds.Get, a.claims)
+	a.reservedRanges.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12"), Servers: kithtest.Addrs("192.0.2.10")})
+	a.grantedNodes = engine.NewNodes(live, nil, a.reservedRanges.Get, a.claims)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- live.Run(ctx) }()
@@ -86,20 +86,20 @@ func grantingAgent(t *testing.T, nodes ...*corev1.Node) *agent {
 }
 
 // rulesetText returns the enforcer's compiled ruleset in nft syntax, after all updates queued so far.
-func (a *agent) handed() (table string) {
-	a.compiled(func(c *compile.Compiler) { table = c.Ruleset().String() })
+func (a *agent) rulesetText() (table string) {
+	a.withCompiler(func(c *compile.Compiler) { table = c.Ruleset().String() })
 	return table
 }
 
 // TestConflictingPodCIDRIsRejected checks that a new Node whose pod CIDR overlaps addresses in use changes neither the
 // nftables table nor the mesh's routes, and that the agent reports why.
-func TestNodeTakesNothingByItsCIDRs(t *testing.T) {
+func TestConflictingPodCIDRIsRejected(t *testing.T) {
 	honest := []*corev1.Node{
 		apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"), apiNode("n3", 3, "192.0.2.3", "10.244.3.0/24"),
 	}
-	without := grantingAgent(t, honest...)
-	without.handOnNodes()
-	want := without.handed()
+	without := newAgentWithNodes(t, honest...)
+	without.propagateNodes()
+	want := without.rulesetText()
 	if !strings.Contains(want, "10.244.3.0-10.244.3.255") {
 		t.Fatalf("the cluster's own CIDRs are not in the table:\n%s", want)
 	}
@@ -108,27 +108,27 @@ func TestNodeTakesNothingByItsCIDRs(t *testing.T) {
 		"192.0.2.10/32", // the API server's address
 	} {
 		t.Run(cidr, func(t *testing.T) {
-			a := grantingAgent(t, append(slices.Clone(honest), apiNode("x", 9, "192.0.2.9", cidr))...)
-			a.handOnNodes()
-			got := a.handed()
+			a := newAgentWithNodes(t, append(slices.Clone(honest), apiNode("x", 9, "192.0.2.9", cidr))...)
+			a.propagateNodes()
+			got := a.rulesetText()
 			// Ignore the new node's own address, which is expected in the table.
 			got = strings.ReplaceAll(got, "\t\t\t192.0.2.9,\n", "")
 			if diff := cmp.Diff(want, got); diff != "" {
 				t.Errorf("the table changes: %s", diff)
 			}
-			problems := a.known.Grants().Problems
+			problems := a.grantedNodes.Grants().Problems
 			if len(problems) != 1 || problems[0].Node != "x" || !strings.Contains(problems[0].Detail, "pod CIDR "+cidr+" refused: ") {
 				t.Errorf("problems %v", problems)
 			}
-			mesh, _ := overlay.Compute(overlay.Local{Name: "n1", ListenPort: 51820, UnderlayMTU: 1500}, a.known.List(), nil, nil)
-			if got := routed(mesh); !slices.Equal(got, []string{"10.244.2.0/24", "10.244.3.0/24"}) {
+			mesh, _ := overlay.Compute(overlay.Local{Name: "n1", ListenPort: 51820, UnderlayMTU: 1500}, a.grantedNodes.List(), nil, nil)
+			if got := routedCIDRs(mesh); !slices.Equal(got, []string{"10.244.2.0/24", "10.244.3.0/24"}) {
 				t.Errorf("routes %v", got)
 			}
 		})
 	}
 }
 
-func routed(m overlay.Mesh) (out []string) {
+func routedCIDRs(m overlay.Mesh) (out []string) {
 	for _, r := range m.Routes {
 		out = append(out, r.CIDR.String())
 	}
@@ -137,8 +137,8 @@ func routed(m overlay.Mesh) (out []string) {
 
 // TestNewNodeIsGuardedBeforeMeshJoin checks that a new Node reaches the guard's sets even if this node has not joined
 // the mesh, for example because the gossip key is missing.
-func TestNodeComesBeforeTheMesh(t *testing.T) {
-	a := grantingAgent(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
+func TestNewNodeIsGuardedBeforeMeshJoin(t *testing.T) {
+	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"))
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- a.followNodes(ctx) }()
@@ -147,13 +147,13 @@ func TestNodeComesBeforeTheMesh(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The fake API server loses events between its list and its watch, so keep updating the Node.
-	for began := time.Now(); !strings.Contains(a.handed(), "10.244.2.0-10.244.2.255"); time.Sleep(time.Millisecond) {
-		n2.Labels = map[string]string{"after": time.Since(began).String()}
+	for start := time.Now(); !strings.Contains(a.rulesetText(), "10.244.2.0-10.244.2.255"); time.Sleep(time.Millisecond) {
+		n2.Labels = map[string]string{"after": time.Since(start).String()}
 		if _, err := a.client.CoreV1().Nodes().Update(t.Context(), n2, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
-		if time.Since(began) > time.Minute {
-			t.Fatalf("the new node's pod CIDR is not in the table:\n%s", a.handed())
+		if time.Since(start) > time.Minute {
+			t.Fatalf("the new node's pod CIDR is not in the table:\n%s", a.rulesetText())
 		}
 	}
 	cancel()
@@ -164,32 +164,32 @@ func TestNodeComesBeforeTheMesh(t *testing.T) {
 
 // TestRejectedLocalPodCIDRIsNotUsed checks that a node whose own pod CIDR is rejected allocates no pod IPs from it, and
 // reports why.
-func TestOwnCIDRRefused(t *testing.T) {
-	a := grantingAgent(t, apiNode("n1", 9, "192.0.2.1", "192.0.2.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
-	a.handOnNodes()
-	if table := a.handed(); strings.Contains(table, "192.0.2.0-") {
+func TestRejectedLocalPodCIDRIsNotUsed(t *testing.T) {
+	a := newAgentWithNodes(t, apiNode("n1", 9, "192.0.2.1", "192.0.2.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+	a.propagateNodes()
+	if table := a.rulesetText(); strings.Contains(table, "192.0.2.0-") {
 		t.Errorf("the table has the CIDR:\n%s", table)
 	}
-	if got := a.refusedCIDR(); !strings.Contains(got, "pod CIDR 192.0.2.0/24 refused: ") {
+	if got := a.podCIDRRejection(); !strings.Contains(got, "pod CIDR 192.0.2.0/24 refused: ") {
 		t.Errorf("says %q", got)
 	}
-	if err := a.store.Available(); err == nil {
+	if err := a.ipam.Available(); err == nil {
 		t.Error("pods may have addresses")
 	}
 }
 
 // TestLaterRejectedCIDRIsNotRetained checks that a pod CIDR that was accepted before the Service CIDR was known leaves
 // the table once it is rejected, instead of being retained like the CIDR of a deleted Node.
-func TestRefusedCIDRIsNotVacated(t *testing.T) {
-	a := grantingAgent(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("x", 9, "192.0.2.9", "10.96.0.0/24"))
-	a.bounds.SetCluster(overlay.ClusterAddresses{})
-	a.handOnNodes()
-	if table := a.handed(); !strings.Contains(table, "10.96.0.0-10.96.0.255") {
+func TestLaterRejectedCIDRIsNotRetained(t *testing.T) {
+	a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("x", 9, "192.0.2.9", "10.96.0.0/24"))
+	a.reservedRanges.SetCluster(overlay.ClusterAddresses{})
+	a.propagateNodes()
+	if table := a.rulesetText(); !strings.Contains(table, "10.96.0.0-10.96.0.255") {
 		t.Fatalf("nothing is known of Services, and the CIDR is not granted:\n%s", table)
 	}
-	a.bounds.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12")})
-	a.handOnNodes()
-	if table := a.handed(); strings.Contains(table, "10.96.0.0-10.96.0.255") {
+	a.reservedRanges.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12")})
+	a.propagateNodes()
+	if table := a.rulesetText(); strings.Contains(table, "10.96.0.0-10.96.0.255") {
 		t.Errorf("the CIDR is the cluster's:\n%s", table)
 	}
 }
@@ -197,26 +197,26 @@ func TestRefusedCIDRIsNotVacated(t *testing.T) {
 // TestPodStatusIPOutsideItsNodeIsIgnored checks that an IP in a pod's status is ignored if it belongs to another node
 // or the pod has no node, whether nodes or pods arrive first. Such an IP must not block a local pod that is allocated
 // it.
-func TestStatusOfAnothersAddress(t *testing.T) {
+func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 	put := func(name, node, address string) identity.PodChange {
 		return identity.PodChange{Put: []identity.Pod{{Namespace: "a", Name: name, UID: name, Node: node, Labels: map[string]string{"name": name}, Addresses: kithtest.Addrs(address)}}}
 	}
 	pods := []identity.PodChange{put("honest", "n2", "10.244.2.5"), put("liar", "n1", "10.244.2.5"), put("nowhere", "", "10.244.2.6"), put("mirror", "n2", "10.244.1.7")}
 	for name, nodesFirst := range map[string]bool{"nodes first": true, "pods first": false} {
 		t.Run(name, func(t *testing.T) {
-			a := grantingAgent(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
+			a := newAgentWithNodes(t, apiNode("n1", 1, "192.0.2.1", "10.244.1.0/24"), apiNode("n2", 2, "192.0.2.2", "10.244.2.0/24"))
 			if nodesFirst {
-				a.handOnNodes()
-				a.handed()
+				a.propagateNodes()
+				a.rulesetText()
 			}
 			for _, p := range pods {
 				a.input.Pods(p)
 			}
 			if !nodesFirst {
-				a.handed()
-				a.handOnNodes()
+				a.rulesetText()
+				a.propagateNodes()
 			}
-			a.compiled(func(c *compile.Compiler) {
+			a.withCompiler(func(c *compile.Compiler) {
 				for address, claimed := range map[string]bool{"10.244.2.5": true, "10.244.2.6": false, "10.244.1.7": false} {
 					mine := compile.Attachment{Pod: identity.PodKey{Namespace: "a", Name: "mine"}, Addresses: kithtest.Addrs(address)}
 					if got := c.Claimed(mine); got != claimed {
@@ -237,12 +237,12 @@ func TestStatusOfAnothersAddress(t *testing.T) {
 
 // TestCompilerNetworkHasAllNodeAddresses checks that the compiler gets each node's verified and reported addresses, pod
 // CIDRs and mesh IPs.
-func TestNetwork(t *testing.T) {
+func TestCompilerNetworkHasAllNodeAddresses(t *testing.T) {
 	nodes := []overlay.Node{
 		{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24", "fd00:1::/64"), Addresses: kithtest.Addrs("192.0.2.1")},
 		{Name: "n2", PodCIDRs: kithtest.Prefixes("10.244.2.0/24"), Addresses: kithtest.Addrs("192.0.2.2"), Stated: kithtest.Addrs("198.51.100.2")},
 	}
-	got := network("n1", nodes, nil)
+	got := compilerNetwork("n1", nodes, nil)
 	want := []policy.Node{
 		{Name: "n1", PodCIDRs: nodes[0].PodCIDRs, Addresses: nodes[0].Addresses, Mesh: kithtest.Addrs("10.244.1.1", "fd00:1::1")},
 		{Name: "n2", PodCIDRs: nodes[1].PodCIDRs, Addresses: nodes[1].Addresses, Stated: nodes[1].Stated, Mesh: kithtest.Addrs("10.244.2.1")},
@@ -254,11 +254,11 @@ func TestNetwork(t *testing.T) {
 
 // TestAgentAndCLITranslateNodeAlike checks that `kith policy matrix` derives the same policy.Node from a Node object as
 // the agent does.
-func TestNodeIsTheSameOffline(t *testing.T) {
+func TestAgentAndCLITranslateNodeAlike(t *testing.T) {
 	const annotation = `, "annotations": {"kith.network/addresses": "%s192.0.2.1,2001:db8::1,198.51.100.1"}`
 	for annotations, of := range map[string]struct {
-		vouched int
-		claimed []netip.Addr
+		wantAddressCount int
+		claimedAddrs     []netip.Addr
 	}{``: {2, nil}, fmt.Sprintf(annotation, ""): {3, kithtest.Addrs("192.0.2.1")}, fmt.Sprintf(annotation, "10.50.0.1,"): {4, kithtest.Addrs("10.50.0.1")}} {
 		text := `{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1", "labels": {"zone": "z"}` + annotations + `},
 "spec": {"podCIDR": "10.244.1.0/24", "podCIDRs": ["10.244.1.0/24", "fd00:1::/64"]},
@@ -273,9 +273,9 @@ func TestNodeIsTheSameOffline(t *testing.T) {
 			t.Fatal(err)
 		}
 		seen := overlaykube.Node(&node)
-		seen.Reached = of.claimed
-		online := network("n1", overlay.Grant(overlay.Bounds{}, []overlay.Node{seen}, nil).Nodes, nil).Nodes
-		if diff := cmp.Diff(online, offline.Cluster.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || len(online[0].Addresses) != of.vouched {
+		seen.Reached = of.claimedAddrs
+		online := compilerNetwork("n1", overlay.Grant(overlay.Bounds{}, []overlay.Node{seen}, nil).Nodes, nil).Nodes
+		if diff := cmp.Diff(online, offline.Cluster.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || len(online[0].Addresses) != of.wantAddressCount {
 			t.Errorf("the agent knows it by %v (-agent +offline):\n%s", online[0].Addresses, diff)
 		}
 	}

@@ -18,28 +18,28 @@ import (
 
 // openAttachments opens the IPAM journal, and creates the repairers of its attachments.
 func (a *agent) openAttachments() (err error) {
-	if a.store, err = ipam.Open(filepath.Join(a.cfg.StateDir, "ipam")); err != nil {
+	if a.ipam, err = ipam.Open(filepath.Join(a.cfg.StateDir, "ipam")); err != nil {
 		return err
 	}
-	if err := a.store.UseTombstones(pending.Folder(filepath.Join(a.cfg.RunDir, "unsaved-del"))); err != nil {
+	if err := a.ipam.UseTombstones(pending.Folder(filepath.Join(a.cfg.RunDir, "unsaved-del"))); err != nil {
 		a.log.Warn("failed to read the DELs that the last agent could not save; their IPs stay in use until their sandboxes end", "error", err)
 	}
-	a.repairer = repair.New(a.log, a.links, a.store)
-	a.pods.repairer = &repair.PodRepairer{Log: a.log, Links: a.links, Records: a.store, SetMAC: a.setPodMAC}
+	a.hostRepairer = repair.New(a.log, a.links, a.ipam)
+	a.pods.repairer = &repair.PodRepairer{Log: a.log, Links: a.links, Records: a.ipam, SetMAC: a.setPodMAC}
 	return nil
 }
 
 // startupTimeout is how long after the agent's start a CNI ADD waits for the agent to become ready, instead of failing
 // with the reason.
-const startupLimit = 20 * time.Second
+const startupTimeout = 20 * time.Second
 
 // awaitStartup returns once the agent is ready, or startupTimeout after it started.
 func (a *agent) awaitStartup(ctx context.Context) {
-	ctx, cancel := context.WithDeadline(ctx, a.started.Add(startupLimit))
+	ctx, cancel := context.WithDeadline(ctx, a.started.Add(startupTimeout))
 	defer cancel()
 	changed := a.readyChanged.Subscribe()
 	defer a.readyChanged.Unsubscribe(changed)
-	for ctx.Err() == nil && len(a.notReady()) > 0 {
+	for ctx.Err() == nil && len(a.notReadyReasons()) > 0 {
 		select {
 		case <-ctx.Done():
 		case <-changed:
@@ -51,15 +51,15 @@ func (a *agent) awaitStartup(ctx context.Context) {
 // space.
 func (a *agent) flushJournal(ctx context.Context) error {
 	return a.onPodChange(ctx, nil, func() time.Time {
-		if a.store.Flush() != nil {
-			return time.Now().Add(podsRetry)
+		if a.ipam.Flush() != nil {
+			return time.Now().Add(podPassRetryDelay)
 		}
 		return time.Time{}
 	})
 }
 
 func (a *agent) setPodMAC(at cni.Attachment) error {
-	if err := a.store.SetPodMAC(at.Key, at.PodMAC); err != nil {
+	if err := a.ipam.SetPodMAC(at.Key, at.PodMAC); err != nil {
 		return err
 	}
 	a.enforcer.Update(func(c *compile.Compiler) { c.PutAttachment(enforce.Attachment(at)) })
@@ -96,7 +96,7 @@ func (p *localPods) trackAdd(pod cni.Pod) func(error) {
 // podDiagnostics returns the problems that keep pods from starting or leave them without a network.
 func (a *agent) podDiagnostics() []agentapi.Problem {
 	all := a.pods.repairer.Diagnostics()
-	if err := a.store.WriteError(); err != nil {
+	if err := a.ipam.WriteError(); err != nil {
 		all = append(all, agentapi.Problem{
 			Code: agentapi.CodeStateNotWritable, Severity: agentapi.SeverityError, Detail: err.Error(),
 			Effect: "New pods cannot start on this node. Running pods keep their network, and can be deleted.",

@@ -24,8 +24,8 @@ import (
 const (
 	// minPodPassInterval is the minimum time between two passes over the node's pods, so that a burst of changes costs
 	// one pass.
-	podsPause = 500 * time.Millisecond
-	podsRetry = 5 * time.Second
+	minPodPassInterval = 500 * time.Millisecond
+	podPassRetryDelay  = 5 * time.Second
 )
 
 // localPods is the state of the tasks that follow this node's pods.
@@ -53,10 +53,10 @@ func (a *agent) checkPods(ctx context.Context) error {
 	var checker localpod.Checker
 	var ports hostport.Restorer
 	return a.onPodChange(ctx, a.firewalls.keeper.Changed(), func() time.Time {
-		node := localpod.Node{Pods: a.pods.watch.List(), Attachments: a.store.List(), CIDRs: a.podCIDRs(), Reserved: reservedPorts(a.cfg)}
+		node := localpod.Node{Pods: a.pods.watch.List(), Attachments: a.ipam.List(), CIDRs: a.podCIDRs(), Reserved: reservedPorts(a.cfg)}
 		problems, next := checker.Check(node, time.Now())
 		if restored, err := ports.Sync(node.Forwards()); err != nil {
-			next = time.Now().Add(podsRetry)
+			next = time.Now().Add(podPassRetryDelay)
 			problems = append(problems, agentapi.Problem{
 				Code: agentapi.CodeHostPortsNotRestored, Severity: agentapi.SeverityWarning, Detail: err.Error(),
 				Effect: "Host ports on this node may not work.", Remedy: "Delete the pods that have a hostPort so that they are recreated.",
@@ -80,7 +80,7 @@ func (a *agent) answerForGateway(ctx context.Context) error {
 	var responder gateway.Responder
 	defer responder.Close()
 	return a.onPodChange(ctx, nil, func() time.Time {
-		if err := responder.Sync(a.store.List()); err != nil {
+		if err := responder.Sync(a.ipam.List()); err != nil {
 			a.log.Warn("cannot answer ARP and NDP for the gateway; only bridged virtual machines need this", "error", err)
 		}
 		return time.Time{}
@@ -104,14 +104,14 @@ func (a *agent) onPodChange(ctx context.Context, also <-chan struct{}, pass func
 		}
 		select {
 		case <-ctx.Done():
-		case <-time.After(podsPause):
+		case <-time.After(minPodPassInterval):
 		}
 	}
 	return nil
 }
 
 func (a *agent) podCIDRs() []netip.Prefix {
-	for _, n := range a.known.List() {
+	for _, n := range a.grantedNodes.List() {
 		if n.Name == a.node {
 			return n.PodCIDRs
 		}

@@ -22,7 +22,7 @@ import (
 
 // notReadyReasons returns why this node does not enforce policies or cannot start pods yet. It returns nil if the node
 // is ready.
-func (a *agent) notReady() []string {
+func (a *agent) notReadyReasons() []string {
 	var reasons []string
 	if e := a.enforcer.Enforcement(); !e.Enforcing {
 		reason := "policies are not loaded: waiting for the API server to list nodes, namespaces, pods and policies"
@@ -31,10 +31,10 @@ func (a *agent) notReady() []string {
 		}
 		reasons = append(reasons, reason)
 	}
-	if m := a.mesh.Get(); m == nil {
+	if m := a.joined.Get(); m == nil {
 		reasons = append(reasons, "mesh is not up: "+cmp.Or(a.self.Obstacle(), "waiting for this node's address and the gossip key"))
 	} else if s := m.engine.State(); !s.Up {
-		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.refusedCIDR(), "waiting for this node's pod CIDR (check that kube-controller-manager runs with --allocate-node-cidrs)"))
+		reasons = append(reasons, "mesh is not up: "+cmp.Or(s.Error, a.podCIDRRejection(), "waiting for this node's pod CIDR (check that kube-controller-manager runs with --allocate-node-cidrs)"))
 	} else if s.Mesh.NodeRoutesDeferred {
 		reasons = append(reasons, "traffic to other nodes' IPs is not encrypted yet: its routes are added after the policies")
 	}
@@ -42,8 +42,8 @@ func (a *agent) notReady() []string {
 }
 
 // podCIDRRejection returns why this node's pod CIDR was rejected, or "" if it was not.
-func (a *agent) refusedCIDR() string {
-	for _, p := range a.known.Grants().Problems {
+func (a *agent) podCIDRRejection() string {
+	for _, p := range a.grantedNodes.Grants().Problems {
 		if p.Node == a.node && p.Kind != overlay.AddressRefused && p.Kind != overlay.CIDRCoversReserved {
 			return p.Detail
 		}
@@ -65,9 +65,9 @@ func (a *agent) statusHandler() http.Handler {
 func (a *agent) report(ctx context.Context) agentapi.Report {
 	e := a.enforcer.Enforcement()
 	r := agentapi.Report{
-		Node: a.node, Version: version, Started: a.started, Reasons: a.notReady(), EncryptNodes: a.cfg.EncryptNodes,
+		Node: a.node, Version: version, Started: a.started, Reasons: a.notReadyReasons(), EncryptNodes: a.cfg.EncryptNodes,
 		Identities: e.Counts.Identities, Policies: e.Counts.Policies, Subjects: e.Counts.Subjects, Attachments: e.Counts.Attachments, Elements: e.Counts.Elements,
-		Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.checker.State(),
+		Apply: e.Apply, Diagnostics: a.diagnostics(), SelfCheck: a.selfCheck.State(),
 	}
 	r.Ready, r.SelfCheck.Undone, r.Audit.Policies = len(r.Reasons) == 0, e.Undone.Count, e.Counts.Audited
 	r.Audit.Denied, r.Audit.Allowed = a.flows.Audited()
@@ -78,7 +78,7 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 	r.Device = agentapi.Device{
 		Name: compile.Devices[0], Kind: string(a.device.Kind()), Port: int(a.cfg.WireGuard.Port), PublicKey: public[0].String(),
 	}
-	if m := a.mesh.Get(); m != nil {
+	if m := a.joined.Get(); m != nil {
 		a.reportMesh(ctx, &r, m)
 	}
 	r.Problems = agentapi.ProblemTexts(r.Diagnostics)
@@ -87,26 +87,26 @@ func (a *agent) report(ctx context.Context) agentapi.Report {
 
 // reportTrust adds this node's signing key and gossip keys, and the claims that it rejected, to the report.
 func (a *agent) reportTrust(r *agentapi.Report) {
-	said, _ := a.self.Claim.Current()
-	r.Claim = agentapi.Claim{SigningKey: a.self.Claim.SigningKey().String(), Epoch: said.Epoch}
+	current, _ := a.self.Claim.Current()
+	r.Claim = agentapi.Claim{SigningKey: a.self.Claim.SigningKey().String(), Epoch: current.Epoch}
 	for _, refused := range a.claims.Rejected() {
 		r.Refused = append(r.Refused, agentapi.Refused{Node: refused.Node, Cause: string(refused.Cause), Count: refused.Count})
 	}
-	if keys, err := a.secret.Keys(); err == nil {
+	if keys, err := a.gossipKeys.Keys(); err == nil {
 		for _, key := range keys {
 			r.Gossip.Keys = append(r.Gossip.Keys, agentapi.Fingerprint(key))
 		}
 	}
 }
 
-func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
+func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *joinedMesh) {
 	state := m.engine.State()
 	r.Device.MTU = state.Mesh.Lanes[0].MTU
 	r.Gossip.Undecryptable = m.gossip.Undecryptable()
-	nodes := a.known.List()
-	r.Gossip.Dropped = dropped(nodes, m.gossip.Dropped())
+	nodes := a.grantedNodes.List()
+	r.Gossip.Dropped = gossipDropsByNode(nodes, m.gossip.Dropped())
 	r.Gossip.Strangers, r.Gossip.Unheard = r.Gossip.Undecryptable, r.Gossip.Dropped
-	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), a.routing().Migration.Pending), m.gossip.Members())
+	r.Members = engine.Members(slices.DeleteFunc(slices.Clone(nodes), a.routingConfig().Migration.Pending), m.gossip.Members())
 	statuses, err := a.device.Peers(ctx)
 	if err != nil {
 		r.Diagnostics = append(r.Diagnostics, agentapi.Problem{Code: agentapi.CodeMeshUpdateFailed, Severity: agentapi.SeverityWarning, Detail: err.Error()})
@@ -127,7 +127,7 @@ func (a *agent) reportMesh(ctx context.Context, r *agentapi.Report, m *mesh) {
 // rotateHandler starts a WireGuard key rotation in the whole mesh.
 func (a *agent) rotateHandler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		m := a.mesh.Get()
+		m := a.joined.Get()
 		if m == nil {
 			http.Error(w, "this node has not joined the mesh yet", http.StatusServiceUnavailable)
 			return
@@ -144,13 +144,13 @@ func (a *agent) inventoryHandler() http.Handler {
 	return inventory.Handler(a.log,
 		inventory.Source{File: "table.txt", Write: nft.Print},
 		inventory.Source{File: "peers.txt", Write: a.device.Print},
-		inventory.JSON("pods.json", func(context.Context) ([]cni.Attachment, error) { return a.store.List(), nil }),
+		inventory.JSON("pods.json", func(context.Context) ([]cni.Attachment, error) { return a.ipam.List(), nil }),
 		inventory.Source{File: "metrics.txt", Write: a.metrics.Print},
 	)
 }
 
 // gossipDropsByNode sums the dropped gossip traffic by cause and by the node that owns the source address.
-func dropped(nodes []overlay.Node, all []gossip.Dropped) []agentapi.Dropped {
+func gossipDropsByNode(nodes []overlay.Node, all []gossip.Dropped) []agentapi.Dropped {
 	names := map[netip.Addr]string{}
 	for _, n := range nodes {
 		for _, a := range n.Underlay() {

@@ -23,9 +23,9 @@ import (
 
 // restoreAttachments gives the enforcer the attachments that the previous agent saved. It must run before anything that
 // can delete one.
-func (a *agent) resume() {
+func (a *agent) restoreAttachments() {
 	var all []compile.Attachment
-	for _, at := range a.store.List() {
+	for _, at := range a.ipam.List() {
 		if at.Complete {
 			all = append(all, enforce.Attachment(at))
 		}
@@ -34,12 +34,12 @@ func (a *agent) resume() {
 }
 
 // awaitInitialSync waits until all watches have synced, and then lets the enforcer write the table.
-func (a *agent) gather(ctx context.Context) error {
-	if err := a.nodes.WaitSynced(ctx); err != nil {
+func (a *agent) awaitInitialSync(ctx context.Context) error {
+	if err := a.nodeWatch.WaitSynced(ctx); err != nil {
 		return nil
 	}
-	a.handOnNodes()
-	if !cache.WaitForCacheSync(ctx.Done(), a.identities.HasSynced, a.policies.HasSynced, a.over.HasSynced, a.pods.watch.HasSynced) {
+	a.propagateNodes()
+	if !cache.WaitForCacheSync(ctx.Done(), a.identityWatch.HasSynced, a.policyWatch.HasSynced, a.clusterPolicyWatch.HasSynced, a.pods.watch.HasSynced) {
 		return nil
 	}
 	if err := a.input.Complete(ctx); err != nil {
@@ -56,12 +56,12 @@ func (a *agent) gather(ctx context.Context) error {
 // mesh, so that a missing gossip key or a port in use does not keep new nodes out of the guard, which would let traffic
 // to their pods leave unencrypted.
 func (a *agent) followNodes(ctx context.Context) error {
-	if err := a.known.Wait(ctx); err != nil {
+	if err := a.grantedNodes.Wait(ctx); err != nil {
 		return nil
 	}
-	nodes, claims := a.known.Changed(), a.claims.Changed()
+	nodes, claims := a.grantedNodes.Changed(), a.claims.Changed()
 	for {
-		a.handOnNodes()
+		a.propagateNodes()
 		select {
 		case <-ctx.Done():
 			return nil
@@ -72,12 +72,12 @@ func (a *agent) followNodes(ctx context.Context) error {
 }
 
 // serveSocket serves the CNI plugin and the kith CLI on the agent's Unix socket.
-func (a *agent) serve(ctx context.Context) error {
+func (a *agent) serveSocket(ctx context.Context) error {
 	deps := cni.Deps{
-		Addresses: a.store, Records: a.store, Links: a.links, Gate: enforce.NewGate(a.input, a.announcer, a.identities, a.policies, a.over), MTU: a.mtu,
-		Connections: a.connections, ReservedPorts: reservedPorts(a.cfg), AdoptMAC: a.pods.repairer.AdoptMAC,
+		Addresses: a.ipam, Records: a.ipam, Links: a.links, Gate: enforce.NewGate(a.input, a.announcer, a.identityWatch, a.policyWatch, a.clusterPolicyWatch), MTU: a.podMTU,
+		Connections: a.conntrackLimiter, ReservedPorts: reservedPorts(a.cfg), AdoptMAC: a.pods.repairer.AdoptMAC,
 		Ready: func(context.Context) error {
-			if reasons := a.notReady(); len(reasons) > 0 {
+			if reasons := a.notReadyReasons(); len(reasons) > 0 {
 				return fmt.Errorf("%w: %s", cni.ErrUnavailable, strings.Join(reasons, "; "))
 			}
 			return nil
@@ -87,8 +87,8 @@ func (a *agent) serve(ctx context.Context) error {
 	if err != nil {
 		a.log.Error("failed to reconcile attachments with the kernel; stale ones remain until CNI DEL, GC or the next agent start", "error", err)
 	}
-	for _, gone := range orphans.Released {
-		a.log.Info("released an attachment whose sandbox ended while the agent was not running", "attachment", gone.Key, "pod", gone.Pod.Namespace+"/"+gone.Pod.Name)
+	for _, released := range orphans.Released {
+		a.log.Info("released an attachment whose sandbox ended while the agent was not running", "attachment", released.Key, "pod", released.Pod.Namespace+"/"+released.Pod.Name)
 	}
 	for _, name := range orphans.Unknown {
 		a.log.Warn("veth has no IPAM record; leaving it for the runtime's CNI GC", "interface", name)
@@ -99,11 +99,11 @@ func (a *agent) serve(ctx context.Context) error {
 	started := make(chan struct{})
 	s := server.New(server.Options{
 		Deps: deps, Pending: pending.Folder(filepath.Join(a.cfg.RunDir, "pending-del")), Log: a.log, Started: started,
-		Ended: func() { a.repairer.Ended(); a.pods.changed.Notify() }, Done: a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd,
+		Ended: func() { a.hostRepairer.Ended(); a.pods.changed.Notify() }, Done: a.metrics.Operated, Stepped: a.metrics.Stepped, Adding: a.pods.trackAdd,
 	})
 	s.Handle("GET "+agentapi.StatusPath, a.statusHandler())
-	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.passages()))
-	s.Handle("POST "+agentapi.ProbePath, a.inspector().ProbeHandler(a.log))
+	s.Handle("GET "+agentapi.PassagePath, passage.Handler(a.flowTracer()))
+	s.Handle("POST "+agentapi.ProbePath, a.flowInspector().ProbeHandler(a.log))
 	s.Handle("GET "+agentapi.InventoryPath, a.inventoryHandler())
 	s.Handle("POST "+agentapi.RotatePath, a.rotateHandler())
 	s.Handle("GET "+stream.Path, stream.Handler(a.flows.Read))
@@ -111,15 +111,15 @@ func (a *agent) serve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	sides, err := a.links.Watch()
+	hostSides, err := a.links.Watch()
 	if err != nil {
 		return err
 	}
-	defer func() { _ = sides.Close() }()
+	defer func() { _ = hostSides.Close() }()
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return s.Serve(ctx, listener) })
-	g.Go(func() error { return sides.Run(ctx) })
-	g.Go(func() error { return a.repairer.Run(ctx, sides, s.TryHold) })
+	g.Go(func() error { return hostSides.Run(ctx) })
+	g.Go(func() error { return a.hostRepairer.Run(ctx, hostSides, s.TryHold) })
 	g.Go(func() error { return a.repairPodSides(ctx, s.TryHold) })
 	g.Go(func() error { return a.flushJournal(ctx) })
 	g.Go(func() error { a.awaitStartup(ctx); close(started); return nil })
@@ -127,8 +127,8 @@ func (a *agent) serve(ctx context.Context) error {
 }
 
 // podMTU returns the MTU for pod interfaces. It returns zero before the mesh is up, when no pod can be attached.
-func (a *agent) mtu() int {
-	if m := a.mesh.Get(); m != nil {
+func (a *agent) podMTU() int {
+	if m := a.joined.Get(); m != nil {
 		return m.engine.State().Mesh.Lanes[0].MTU
 	}
 	return 0
@@ -144,7 +144,7 @@ func (a *agent) writeCNIConfig(ctx context.Context) error {
 			return nil
 		case <-changed:
 		}
-		if len(a.notReady()) > 0 {
+		if len(a.notReadyReasons()) > 0 {
 			continue
 		}
 		a.log.Info("node is ready: policies are enforced and pods can start", "after", time.Since(a.started).Round(time.Millisecond))

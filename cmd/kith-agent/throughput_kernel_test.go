@@ -31,12 +31,12 @@ import (
 )
 
 const (
-	tunnelNamespace = "bench"
-	tunnelPort      = 5201
-	tunnelPolicies  = 1000
-	tunnelPairs     = 10 // rounds of each configuration in one benchmark iteration
-	tunnelWarmUp    = 300 * time.Millisecond
-	tunnelRound     = time.Second
+	tunnelPodNamespace = "bench"
+	streamPort         = 5201
+	benchPolicyCount   = 1000
+	roundsPerIteration = 10 // rounds of each configuration in one benchmark iteration
+	warmUpDuration     = 300 * time.Millisecond
+	roundDuration      = time.Second
 )
 
 // BenchmarkTunnelPolicy measures one TCP stream from pod to pod through the tunnel. It alternates between three
@@ -48,64 +48,64 @@ const (
 // adjacent rounds, because a machine's speed drifts. Packet sizes are measured at the sending node's tunnel and at the
 // receiving pod. One packet holds many TCP segments unless something on the path segments it.
 func BenchmarkTunnelPolicy(b *testing.B) {
-	mode := tunnelMode(b)
+	mode := wireGuardMode(b)
 	b.Run(string(mode), func(b *testing.B) {
-		t := newTunnel(b, mode)
-		received := t.receive()
-		rules := t.rulesets()
-		t.mustDeny(rules)
-		var plain, tracked, policed []sample
+		t := newTunnelLab(b, mode)
+		received := t.startReceiver()
+		rules := t.policyRulesets()
+		t.requireRulesFilter(rules)
+		var plain, tracked, policed []roundResult
 		for b.Loop() {
-			for i := range tunnelPairs {
+			for i := range roundsPerIteration {
 				// Rotate the order, so that drift affects all configurations equally.
 				for kind := range 3 {
 					switch (i + kind) % 3 {
 					case 0:
-						plain = append(plain, t.round(received, [2]ruleset.Ruleset{}))
+						plain = append(plain, t.measureRound(received, [2]ruleset.Ruleset{}))
 					case 1:
-						t.track()
-						tracked = append(tracked, t.round(received, [2]ruleset.Ruleset{}))
-						t.trackNot()
+						t.enableConntrack()
+						tracked = append(tracked, t.measureRound(received, [2]ruleset.Ruleset{}))
+						t.disableConntrack()
 					case 2:
-						policed = append(policed, t.round(received, rules))
+						policed = append(policed, t.measureRound(received, rules))
 					}
 				}
 			}
 		}
-		t.report(b, plain, tracked, policed)
+		t.reportMetrics(b, plain, tracked, policed)
 	})
 }
 
 // policyRulesets returns the rulesets that the two agents would load. Every policy selects both pods in both
 // directions.
-func (t *tunnel) rulesets() (out [2]ruleset.Ruleset) {
-	const kinds, crowd = 50, 500
+func (t *tunnelLab) policyRulesets() (out [2]ruleset.Ruleset) {
+	const otherAppCount, otherPodCount = 50, 500
 	everything := labels.Everything()
 	var policies []policy.Policy
-	for i := range tunnelPolicies {
-		app, port := fmt.Sprintf("crowd%d", i%kinds), uint16(10000+i)
+	for i := range benchPolicyCount {
+		app, port := fmt.Sprintf("crowd%d", i%otherAppCount), uint16(10000+i)
 		if i == 0 {
-			app, port = "tunnel", tunnelPort
+			app, port = "tunnel", streamPort
 		}
 		peer := policy.Peer{OwnNamespace: true, Pods: labels.SelectorFromSet(labels.Set{"app": app})}
 		rules := policy.Rules{{Peers: []policy.Peer{peer}, Ports: []policy.Port{{Protocol: identity.TCP, First: port, Last: port}}}}
 		policies = append(policies, policy.Policy{
-			Namespace: tunnelNamespace, Name: fmt.Sprintf("policy%d", i), Subject: everything, Ingress: &rules, Egress: &rules,
+			Namespace: tunnelPodNamespace, Name: fmt.Sprintf("policy%d", i), Subject: everything, Ingress: &rules, Egress: &rules,
 		})
 	}
-	nodes := []overlay.Node{t.nodes[0].api, t.nodes[1].api, {Name: "crowd", PodCIDRs: kithtest.Prefixes("10.245.0.0/16")}}
+	nodes := []overlay.Node{t.nodes[0].apiNode, t.nodes[1].apiNode, {Name: "crowd", PodCIDRs: kithtest.Prefixes("10.245.0.0/16")}}
 	var pods []identity.Pod
 	for _, n := range t.nodes {
-		pods = append(pods, tunnelPod(n.api.Name, "tunnel", n.attachment.Addresses...))
+		pods = append(pods, tunnelPod(n.apiNode.Name, "tunnel", n.attachment.Addresses...))
 	}
-	for i := range crowd {
+	for i := range otherPodCount {
 		name := fmt.Sprintf("crowd%d", i)
-		pods = append(pods, tunnelPod(name, fmt.Sprintf("crowd%d", i%kinds), netip.AddrFrom4([4]byte{10, 245, byte(i >> 8), byte(i)})))
+		pods = append(pods, tunnelPod(name, fmt.Sprintf("crowd%d", i%otherAppCount), netip.AddrFrom4([4]byte{10, 245, byte(i >> 8), byte(i)})))
 	}
 	for i, n := range t.nodes {
 		out[i] = compile.Compile(compile.Input{
-			Pods: pods, Namespaces: []identity.Namespace{{Name: tunnelNamespace}}, Policies: policies,
-			Attachments: []compile.Attachment{enforce.Attachment(n.attachment)}, Network: network(n.api.Name, nodes, nil),
+			Pods: pods, Namespaces: []identity.Namespace{{Name: tunnelPodNamespace}}, Policies: policies,
+			Attachments: []compile.Attachment{enforce.Attachment(n.attachment)}, Network: compilerNetwork(n.apiNode.Name, nodes, nil),
 		})
 	}
 	return out
@@ -113,19 +113,19 @@ func (t *tunnel) rulesets() (out [2]ruleset.Ruleset) {
 
 func tunnelPod(name, app string, addresses ...netip.Addr) identity.Pod {
 	return identity.Pod{
-		Namespace: tunnelNamespace, Name: name, UID: name, Labels: map[string]string{"app": app}, Addresses: addresses,
+		Namespace: tunnelPodNamespace, Name: name, UID: name, Labels: map[string]string{"app": app}, Addresses: addresses,
 	}
 }
 
 // requireRulesFilter checks that the rules are on the stream's path at all: they, and nothing else, block another port.
-func (t *tunnel) mustDeny(rules [2]ruleset.Ruleset) {
+func (t *tunnelLab) requireRulesFilter(rules [2]ruleset.Ruleset) {
 	t.Helper()
-	t.load([2]ruleset.Ruleset{})
-	if _, err := t.dial(tunnelPort+1, tunnelPatience); !isRefused(err) {
+	t.loadRulesets([2]ruleset.Ruleset{})
+	if _, err := t.dialPod(streamPort+1, tunnelTimeout); !isRefused(err) {
 		t.Fatalf("without rules the receiver's pod itself must refuse: %v", err)
 	}
-	t.load(rules)
-	if _, err := t.dial(tunnelPort+1, time.Second); err == nil || isRefused(err) {
+	t.loadRulesets(rules)
+	if _, err := t.dialPod(streamPort+1, time.Second); err == nil || isRefused(err) {
 		t.Fatalf("the rules let a connection pass that no policy allows: %v", err)
 	}
 }
@@ -136,9 +136,9 @@ func isRefused(err error) bool {
 
 // enableConntrack makes both nodes track connections, by adding a table that reads the conntrack state and has no
 // verdicts.
-func (t *tunnel) track() {
+func (t *tunnelLab) enableConntrack() {
 	t.Helper()
-	t.tracking(func(c *nftables.Conn) {
+	t.editNftables(func(c *nftables.Conn) {
 		table := c.AddTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "tracking"})
 		chain := c.AddChain(&nftables.Chain{
 			Name: "all", Table: table, Type: nftables.ChainTypeFilter, Hooknum: nftables.ChainHookForward, Priority: nftables.ChainPriorityFilter,
@@ -147,14 +147,14 @@ func (t *tunnel) track() {
 	})
 }
 
-func (t *tunnel) trackNot() {
+func (t *tunnelLab) disableConntrack() {
 	t.Helper()
-	t.tracking(func(c *nftables.Conn) {
+	t.editNftables(func(c *nftables.Conn) {
 		c.DelTable(&nftables.Table{Family: nftables.TableFamilyINet, Name: "tracking"})
 	})
 }
 
-func (t *tunnel) tracking(change func(*nftables.Conn)) {
+func (t *tunnelLab) editNftables(change func(*nftables.Conn)) {
 	t.Helper()
 	for _, n := range t.nodes {
 		conn, err := nftables.New(nftables.WithNetNSFd(n.fd))
@@ -164,14 +164,14 @@ func (t *tunnel) tracking(change func(*nftables.Conn)) {
 	}
 }
 
-func (t *tunnel) load(rules [2]ruleset.Ruleset) {
+func (t *tunnelLab) loadRulesets(rules [2]ruleset.Ruleset) {
 	t.Helper()
 	for i, n := range t.nodes {
-		mustDo(t.TB, "load rules", n.load(t.Context(), rules[i]))
+		mustDo(t.TB, "load rules", n.loadRuleset(t.Context(), rules[i]))
 	}
 }
 
-func (t *tunnel) dial(port uint16, limit time.Duration) (conn net.Conn, err error) {
+func (t *tunnelLab) dialPod(port uint16, limit time.Duration) (conn net.Conn, err error) {
 	to := netip.AddrPortFrom(t.nodes[1].attachment.Addresses[0], port)
 	err = t.nodes[0].pod.do(func() (err error) {
 		conn, err = (&net.Dialer{Timeout: limit}).Dial("tcp", to.String())
@@ -181,11 +181,11 @@ func (t *tunnel) dial(port uint16, limit time.Duration) (conn net.Conn, err erro
 }
 
 // startReceiver accepts connections in the second node's pod, and returns a counter of the bytes received.
-func (t *tunnel) receive() *atomic.Int64 {
+func (t *tunnelLab) startReceiver() *atomic.Int64 {
 	t.Helper()
 	var listener net.Listener
 	mustDo(t.TB, "listen", t.nodes[1].pod.do(func() (err error) {
-		listener, err = net.Listen("tcp", netip.AddrPortFrom(t.nodes[1].attachment.Addresses[0], tunnelPort).String())
+		listener, err = net.Listen("tcp", netip.AddrPortFrom(t.nodes[1].attachment.Addresses[0], streamPort).String())
 		return err
 	}))
 	t.Cleanup(func() { listener.Close() })
@@ -196,13 +196,13 @@ func (t *tunnel) receive() *atomic.Int64 {
 			if err != nil {
 				return
 			}
-			go drain(conn, received)
+			go countAndDiscard(conn, received)
 		}
 	}()
 	return received
 }
 
-func drain(conn net.Conn, received *atomic.Int64) {
+func countAndDiscard(conn net.Conn, received *atomic.Int64) {
 	defer conn.Close()
 	buf := make([]byte, 256<<10)
 	for {
@@ -215,13 +215,13 @@ func drain(conn net.Conn, received *atomic.Int64) {
 }
 
 // roundResult is the measurement of one round: Gbit/s, CPU seconds per GB, and average packet sizes.
-type sample struct{ gbits, cpu, machine, sent, arrived float64 }
+type roundResult struct{ gbitsPerSecond, processCPU, machineCPU, sentPacketSize, receivedPacketSize float64 }
 
 // measureRound loads the rules, and measures a TCP stream for roundDuration.
-func (t *tunnel) round(received *atomic.Int64, rules [2]ruleset.Ruleset) sample {
+func (t *tunnelLab) measureRound(received *atomic.Int64, rules [2]ruleset.Ruleset) roundResult {
 	t.Helper()
-	t.load(rules)
-	conn, err := t.dial(tunnelPort, tunnelPatience)
+	t.loadRulesets(rules)
+	conn, err := t.dialPod(streamPort, tunnelTimeout)
 	mustDo(t.TB, "open the stream", err)
 	sent := make(chan struct{})
 	go func() {
@@ -233,10 +233,10 @@ func (t *tunnel) round(received *atomic.Int64, rules [2]ruleset.Ruleset) sample 
 			}
 		}
 	}()
-	time.Sleep(tunnelWarmUp)
-	before := t.usage(received)
-	time.Sleep(tunnelRound)
-	after := t.usage(received)
+	time.Sleep(warmUpDuration)
+	before := t.readUsage(received)
+	time.Sleep(roundDuration)
+	after := t.readUsage(received)
 	// Reset the connection, so that data in flight does not count toward the next round.
 	conn.(*net.TCPConn).SetLinger(0)
 	conn.Close()
@@ -245,34 +245,34 @@ func (t *tunnel) round(received *atomic.Int64, rules [2]ruleset.Ruleset) sample 
 	if bytes == 0 {
 		t.Fatal("nothing arrived")
 	}
-	return sample{
-		gbits:   8 * bytes / float64(after.at.Sub(before.at).Nanoseconds()),
-		cpu:     (after.cpu - before.cpu).Seconds() / (bytes / 1e9),
-		machine: (after.machine - before.machine).Seconds() / (bytes / 1e9),
-		sent:    after.sent.size(before.sent),
-		arrived: after.arrived.size(before.arrived),
+	return roundResult{
+		gbitsPerSecond:     8 * bytes / float64(after.at.Sub(before.at).Nanoseconds()),
+		processCPU:         (after.processCPU - before.processCPU).Seconds() / (bytes / 1e9),
+		machineCPU:         (after.machineCPU - before.machineCPU).Seconds() / (bytes / 1e9),
+		sentPacketSize:     after.sent.avgPacketSize(before.sent),
+		receivedPacketSize: after.arrived.avgPacketSize(before.arrived),
 	}
 }
 
 // usageSnapshot holds the cumulative CPU time and traffic at one instant.
-type usage struct {
-	at           time.Time
-	bytes        int64
-	cpu, machine time.Duration
-	sent         traffic // sent by the first node's tunnel
-	arrived      traffic // delivered to the second node's pod
+type usageSnapshot struct {
+	at                     time.Time
+	bytes                  int64
+	processCPU, machineCPU time.Duration
+	sent                   txCounters // sent by the first node's tunnel
+	arrived                txCounters // delivered to the second node's pod
 }
 
 // txCounters are the transmit counters of an interface.
-type traffic struct{ bytes, packets uint64 }
+type txCounters struct{ bytes, packets uint64 }
 
 // avgPacketSize returns the average size in bytes of the packets sent since the counters had the values in before.
-func (t traffic) size(before traffic) float64 {
+func (t txCounters) avgPacketSize(before txCounters) float64 {
 	return float64(t.bytes-before.bytes) / float64(max(t.packets-before.packets, 1))
 }
 
 // readTxCounters sums the transmit counters of the named interfaces of a node.
-func (n *tunnelNode) sentBy(b testing.TB, names ...string) (sum traffic) {
+func (n *tunnelNode) readTxCounters(b testing.TB, names ...string) (sum txCounters) {
 	b.Helper()
 	mustDo(b, "read what is sent", n.do(func() error {
 		for _, name := range names {
@@ -288,28 +288,28 @@ func (n *tunnelNode) sentBy(b testing.TB, names ...string) (sum traffic) {
 }
 
 // clockTick is the unit of CPU time in /proc (USER_HZ), on every architecture that Go supports.
-const tick = 10 * time.Millisecond
+const clockTick = 10 * time.Millisecond
 
-func (t *tunnel) usage(received *atomic.Int64) usage {
+func (t *tunnelLab) readUsage(received *atomic.Int64) usageSnapshot {
 	t.Helper()
-	u := usage{at: time.Now(), bytes: received.Load()}
-	u.sent, u.arrived = t.nodes[0].sentBy(t.TB, compile.Devices[:]...), t.nodes[1].sentBy(t.TB, t.nodes[1].attachment.HostInterface)
+	u := usageSnapshot{at: time.Now(), bytes: received.Load()}
+	u.sent, u.arrived = t.nodes[0].readTxCounters(t.TB, compile.Devices[:]...), t.nodes[1].readTxCounters(t.TB, t.nodes[1].attachment.HostInterface)
 	var self unix.Rusage
 	mustDo(t.TB, "read own use", unix.Getrusage(unix.RUSAGE_SELF, &self))
-	u.cpu = time.Duration(self.Utime.Nano() + self.Stime.Nano())
+	u.processCPU = time.Duration(self.Utime.Nano() + self.Stime.Nano())
 	for _, n := range t.nodes {
-		if n.process == 0 {
+		if n.wireGuardPID == 0 {
 			continue
 		}
-		stat := readText(t.TB, fmt.Sprintf("/proc/%d/stat", n.process))
+		stat := readText(t.TB, fmt.Sprintf("/proc/%d/stat", n.wireGuardPID))
 		fields := strings.Fields(stat[strings.LastIndexByte(stat, ')')+1:])
-		u.cpu += time.Duration(number(t.TB, fields[11])+number(t.TB, fields[12])) * tick
+		u.processCPU += time.Duration(mustParseInt(t.TB, fields[11])+mustParseInt(t.TB, fields[12])) * clockTick
 	}
 	line, _, _ := strings.Cut(readText(t.TB, "/proc/stat"), "\n")
 	const idle, ioWait, guest = 3, 4, 8
 	for i, field := range strings.Fields(line)[1:] {
 		if i != idle && i != ioWait && i < guest {
-			u.machine += time.Duration(number(t.TB, field)) * tick
+			u.machineCPU += time.Duration(mustParseInt(t.TB, field)) * clockTick
 		}
 	}
 	return u
@@ -322,50 +322,50 @@ func readText(b testing.TB, path string) string {
 	return string(text)
 }
 
-func (t *tunnel) report(b *testing.B, plain, tracked, policed []sample) {
-	gbits := func(s sample) float64 { return s.gbits }
-	cpu := func(s sample) float64 { return s.cpu }
+func (t *tunnelLab) reportMetrics(b *testing.B, plain, tracked, policed []roundResult) {
+	gbits := func(s roundResult) float64 { return s.gbitsPerSecond }
+	cpu := func(s roundResult) float64 { return s.processCPU }
 	kinds := []struct {
 		name string
-		all  []sample
+		all  []roundResult
 	}{{"plain", plain}, {"tracked", tracked}, {"policy", policed}}
 	for _, k := range kinds {
-		b.ReportMetric(median(k.all, gbits), k.name+"-Gbit/s")
+		b.ReportMetric(medianMetric(k.all, gbits), k.name+"-Gbit/s")
 		// Kernel WireGuard runs in kernel threads, whose CPU time belongs to no process.
 		if t.mode == wireguard.Userspace {
-			b.ReportMetric(median(k.all, cpu), k.name+"-CPU-s/GB")
+			b.ReportMetric(medianMetric(k.all, cpu), k.name+"-CPU-s/GB")
 		}
-		b.ReportMetric(median(k.all, func(s sample) float64 { return s.machine }), k.name+"-machine-CPU-s/GB")
-		b.ReportMetric(median(k.all, func(s sample) float64 { return s.sent }), k.name+"-sent-B/packet")
-		b.ReportMetric(median(k.all, func(s sample) float64 { return s.arrived }), k.name+"-arrived-B/packet")
+		b.ReportMetric(medianMetric(k.all, func(s roundResult) float64 { return s.machineCPU }), k.name+"-machine-CPU-s/GB")
+		b.ReportMetric(medianMetric(k.all, func(s roundResult) float64 { return s.sentPacketSize }), k.name+"-sent-B/packet")
+		b.ReportMetric(medianMetric(k.all, func(s roundResult) float64 { return s.receivedPacketSize }), k.name+"-arrived-B/packet")
 	}
-	b.ReportMetric(ratio(policed, plain, gbits), "kept-%")
-	b.ReportMetric(ratio(policed, tracked, gbits), "kept-of-tracked-%")
+	b.ReportMetric(medianRatio(policed, plain, gbits), "kept-%")
+	b.ReportMetric(medianRatio(policed, tracked, gbits), "kept-of-tracked-%")
 	if t.mode == wireguard.Userspace {
-		b.ReportMetric(ratio(policed, plain, cpu), "CPU-of-plain-%")
-		b.ReportMetric(ratio(policed, tracked, cpu), "CPU-of-tracked-%")
+		b.ReportMetric(medianRatio(policed, plain, cpu), "CPU-of-plain-%")
+		b.ReportMetric(medianRatio(policed, tracked, cpu), "CPU-of-tracked-%")
 	}
 	b.ReportMetric(0, "ns/op")
 }
 
 // medianRatio returns the median ratio, in percent, of a metric between corresponding rounds of two configurations.
-func ratio(one, other []sample, of func(sample) float64) float64 {
+func medianRatio(one, other []roundResult, of func(roundResult) float64) float64 {
 	var all []float64
 	for i := range one {
 		all = append(all, 100*of(one[i])/of(other[i]))
 	}
-	return middle(all)
+	return medianValue(all)
 }
 
-func median(all []sample, of func(sample) float64) float64 {
+func medianMetric(all []roundResult, of func(roundResult) float64) float64 {
 	values := make([]float64, 0, len(all))
 	for _, s := range all {
 		values = append(values, of(s))
 	}
-	return middle(values)
+	return medianValue(values)
 }
 
-func middle(values []float64) float64 {
+func medianValue(values []float64) float64 {
 	slices.Sort(values)
 	n := len(values)
 	return (values[(n-1)/2] + values[n/2]) / 2

@@ -43,12 +43,12 @@ func TestPolicyKernelTestsPassInGuest(t *testing.T) {
 // its packets according to the kernel's cached path MTU. It also runs the node encryption tests.
 func TestAgentKernelTestsPassInGuest(t *testing.T) {
 	runPackage(t, "cmd/kith-agent", guest.Job{
-		Args: []string{"-test.run=TestForgedSizesCutNoTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
+		Args: []string{"-test.run=TestForgedICMPDoesNotFragmentTunnel|" + nodeGuardTests}, Env: []string{"KITH_WIREGUARD=kernel", "KITH_IPVS=required"},
 	})
 }
 
 // nodeGuardTests is a -test.run pattern for the agent's node encryption tests.
-const nodeGuardTests = "TestForeignRuleExposesNoNodeTraffic|" +
+const nodeGuardTests = "TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
 	"TestIPVSToNodeAddressUsesTheTunnel|" +
 	"TestRebootedNodeReachesItsPeer|" +
 	"TestUnreportedAddressesAreReachable|" +

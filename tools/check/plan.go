@@ -29,7 +29,7 @@ const guestTests = "^(" +
 	"TestKernelModeHasNoPeersAtStart|" +
 	"TestLargePeerChangesApplyAtOnce|" +
 	"TestHubRelays|" +
-	"TestForgedSizesCutNoTunnel|" +
+	"TestForgedICMPDoesNotFragmentTunnel|" +
 	"TestOnlyMarkedProbesGetDontFragment|" +
 	"TestIPVS.*|" +
 	"TestFastPath.*|" +
@@ -37,7 +37,7 @@ const guestTests = "^(" +
 	"TestResetPassesAfterLongTransfer|" +
 	"TestBandwidthLimitKeepsEstablishedTimeout|" +
 	"TestRebootedNodeReachesItsPeer|" +
-	"TestForeignRuleExposesNoNodeTraffic|" +
+	"TestForeignRoutingRuleDoesNotLeakNodeTraffic|" +
 	"TestCommitsUnderFloodLeakNoPacket" +
 	")$"
 

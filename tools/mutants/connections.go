@@ -12,7 +12,7 @@ func inConnections() []mutant {
 		{
 			name: "a pod's connections outlive it, in the kernel", file: keeper, tags: inKernel,
 			right: "l.deletions.delete(l.table, addresses)", wrong: "l.deletions.delete(l.table, nil)",
-			pkg: agent, test: "TestNextPodInheritsNothing/IPv4", says: "goes on with what the one before had open",
+			pkg: agent, test: "TestReusedPodIPInheritsNoConnections/IPv4", says: "goes on with what the one before had open",
 		},
 		{
 			name: "the kernel's filter is believed for IPv6", file: "policy/conntrack/kernel/table.go", tags: inKernel,
@@ -37,22 +37,22 @@ func inConnections() []mutant {
 		{
 			name: "nobody is limited", file: keeper, tags: inKernel,
 			right: "l.rules.SetLimits(rateLimits(j.Limited, l.capacity))", wrong: "",
-			pkg: agent, test: "TestGreedyPodTakesNothingFromOthers/IPv4", says: "connections in a table for",
+			pkg: agent, test: "TestConntrackFloodDoesNotStarveOtherPods/IPv4", says: "connections in a table for",
 		},
 		{
 			name: "each packet that nobody answered counts as a connection", file: "policy/compile/fixed_chains.go", tags: inKernel,
 			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t\t\tjumpRule(chainFarPorts", wrong: "jumpRule(chainMakers, ruleset.State{States: ruleset.StateNew}),\n\t\t\tjumpRule(chainFarPorts",
-			pkg: agent, test: "TestRatePerPod/IPv4", waits: true, says: "unanswered stream",
+			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", waits: true, says: "unanswered stream",
 		},
 		{
 			name: "what pods open to their own node has no limit", file: "policy/compile/fixed_chains.go", tags: inKernel,
 			right: "jumpRule(chainMakers, ruleset.Unconfirmed{}),\n\t}))", wrong: "\t}))",
-			pkg: agent, test: "TestRatePerPod/IPv4", says: "connections opened",
+			pkg: agent, test: "TestConnectionRateLimitIsPerPod/IPv4", says: "connections opened",
 		},
 		{
 			name: "who answers pays for what pods open", file: "policy/compile/rate_limits.go", tags: inKernel,
 			right: "returnIf(inSet(ruleset.SetCluster4, ruleset.IPSource), notInSet(ruleset.IPSource, ruleset.SetMeshes4)),", wrong: "",
-			pkg: agent, test: "TestWhoAnswersPays/IPv4", waits: true, says: "a pod's connection",
+			pkg: agent, test: "TestServerLimitAppliesOnlyToExternalClients/IPv4", waits: true, says: "a pod's connection",
 		},
 	}
 }

@@ -83,7 +83,7 @@ func inOrderAndBound() []mutant {
 		{
 			name: "the bound is not asked", file: "cmd/kith-agent/agent.go",
 			right: "c = c.Bounded(a.cfg.Policy.MaxElements)", wrong: "",
-			pkg: "./cmd/kith-agent", test: "TestPolicyTooLargeCloses",
+			pkg: "./cmd/kith-agent", test: "TestOversizedPolicyRuleFailsClosed",
 		},
 	}
 }

@@ -5,7 +5,7 @@ func inNodeTraffic() []mutant {
 	const (
 		guard, replies, routing = "policy/compile/node_guard.go", "policy/compile/reply_path.go", "overlay/routing.go"
 
-		foreignRule, rebooted, forged = "TestForeignRuleExposesNoNodeTraffic", "TestRebootedNodeReachesItsPeer", "TestForgedCleartextDivertsNoConnection"
+		foreignRule, rebooted, forged = "TestForeignRoutingRuleDoesNotLeakNodeTraffic", "TestRebootedNodeReachesItsPeer", "TestForgedCleartextDivertsNoConnection"
 	)
 	kernel := func(name, file, right, wrong, test string) mutant {
 		return mutant{name: name, file: file, right: right, wrong: wrong, pkg: "./cmd/kith-agent", test: test, tags: inKernel}

@@ -31,7 +31,7 @@ func inPolicy() []mutant {
 		{
 			name: "CVE-2023-39347, pod labels forge a namespace", file: "policy/compile/peer_index.go",
 			right: "selectorMatches(s.namespaceSelector, id.NamespaceLabels())", wrong: "(selectorMatches(s.namespaceSelector, id.NamespaceLabels()) || selectorMatches(s.namespaceSelector, id.Labels()))",
-			pkg: replays, test: "TestPodLabelsForgeNoNamespace",
+			pkg: replays, test: "TestPodLabelsCannotForgeNamespace",
 		},
 		{
 			name: "a policy of which it is not clear for whom it is opens others' pods", file: "policy/kube/translate.go",
@@ -51,7 +51,7 @@ func inPolicy() []mutant {
 		{
 			name: "CVE-2026-25804, priorities wrap round", file: "policy/policy.go",
 			right: "cmp.Compare(p.Priority, q.Priority)", wrong: "cmp.Compare(int8(p.Priority), int8(q.Priority))",
-			pkg: replays, test: "TestPrioritiesDoNotWrapRound",
+			pkg: replays, test: "TestManyPrioritiesKeepTheirOrder",
 		},
 		{
 			name: "merged rules", file: "policy/compile/rule_groups.go",
@@ -71,18 +71,18 @@ func inGuards() []mutant {
 		{
 			name: "CVE-2022-0567, one side's egress undoes another's ingress", file: "policy/compile/fixed_chains.go",
 			right: "priorityIngress}, []ruleset.Rule{", wrong: "priorityIngress}, []ruleset.Rule{\nacceptRule(inSet(ruleset.SetSubjects4, ruleset.OriginalSource)),",
-			pkg: replays, test: "TestOneEndsYesIsNotTheOthers",
+			pkg: replays, test: "TestEgressAllowDoesNotBypassIngress",
 		},
 		{
 			name: "same-node path not enforced", file: "policy/compile/ipvs.go",
 			right: "append(ingressDispatcher().entryRules(),",
 			wrong: "append([]ruleset.Rule{jumpRule(ingressDispatcher().chainName, inInterface(Devices[0]))},",
-			pkg:   replays, test: "TestSameNodeIsNoWayRound",
+			pkg:   replays, test: "TestPolicyAppliesWithinOneNode",
 		},
 		{
 			name: "ICMP bypass", file: "policy/compile/fixed_chains.go",
 			right: "jumpRule(chainErrors, ruleset.State{States: ruleset.StateRelated}),\n\t\t\t// The postrouting hook also checks that the interface is open, but this check must precede the policies.\n\t\t\t// Otherwise a packet could find no policies while the interface is closed, and then find it open when it\n\t\t\t// leaves.\n\t\t\tgotoRule", wrong: "acceptRule(ruleset.ICMPType{Protocol: 1, Type: 0}),\n\t\t\t// Here too, and not only where packets leave, and before the policies: a packet that found none while the\n\t\t\t// attachment was closed must not find it open where it leaves.\n\t\t\tgotoRule",
-			pkg: replays, test: "TestICMPIsNoWayRound",
+			pkg: replays, test: "TestICMPIsAllowedOnlyByRulesWithoutPorts",
 		},
 		{
 			name: "open connections are let be", file: "policy/compile/fixed_chains.go",
@@ -92,7 +92,7 @@ func inGuards() []mutant {
 		{
 			name: "CVE-2025-32793, an ending pod's packets in clear", file: "policy/compile/fixed_chains.go",
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
-			wrong: "", pkg: replays, test: "TestEndingPodSendsNothingInClear",
+			wrong: "", pkg: replays, test: "TestTerminatingPodSendsNoCleartext",
 		},
 		{
 			name: "who is under two tiers is asked only by the last", file: "policy/compile/dispatch.go",

@@ -13,7 +13,7 @@ func inScale() []mutant {
 		},
 		{
 			name: "a policy arrives without its Node labels", file: "cmd/kith-agent/node_labels.go",
-			right: "&& a.nodes.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent", test: "TestPolicyArrivesWithItsNodeLabels",
+			right: "&& a.nodeWatch.HasSynced() {", wrong: "&& false {", pkg: "./cmd/kith-agent", test: "TestPolicyArrivesWithItsNodeLabels",
 		},
 		{
 			name: "a policy overtakes Node labels", file: "policy/enforce/input.go",

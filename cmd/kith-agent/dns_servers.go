@@ -7,13 +7,13 @@ import (
 
 // onDNSServersChanged tells the FQDN tracker which DNS servers' responses to trust: the cluster's, the configured ones
 // and the node's.
-func (a *agent) nameServersChanged() {
-	here, err := wireguard.NameServers()
+func (a *agent) onDNSServersChanged() {
+	nodeServers, err := wireguard.NameServers()
 	if err != nil {
 		a.log.Warn("failed to find the node's DNS servers; FQDN policies ignore their responses", "error", err)
 	}
-	cluster, known := a.servers.Addresses()
-	a.names.SetServers(fqdn.Servers{
-		Known: known, Cluster: cluster, Configured: a.cfg.Policy.NameServers, Node: here,
+	cluster, known := a.dnsServerWatch.Addresses()
+	a.fqdnTracker.SetServers(fqdn.Servers{
+		Known: known, Cluster: cluster, Configured: a.cfg.Policy.NameServers, Node: nodeServers,
 	})
 }

@@ -24,30 +24,30 @@ func TestEmptyListIsNotAllowAll(t *testing.T) {
 		"a block all cut out of": `[{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.0.0.0/9, 10.128.0.0/9]}}]}]`,
 	} {
 		t.Run(name, func(t *testing.T) {
-			play(t, pods+`
+			newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: p}
 spec: {podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress], ingress: `+ingress+`}
-`).denies("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.2.10 > 10.244.1.11 TCP 80", "203.0.113.1 > 10.244.1.11 TCP 80", "fd00:2::10 > fd00:1::11 UDP 53")
+`).expectDenied("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.2.10 > 10.244.1.11 TCP 80", "203.0.113.1 > 10.244.1.11 TCP 80", "fd00:2::10 > fd00:1::11 UDP 53")
 		})
 	}
 	for name, ingress := range map[string]string{"an empty rule": `[{}]`, "empty lists in a rule": `[{from: [], ports: []}]`} {
 		t.Run(name, func(t *testing.T) {
-			play(t, pods+`
+			newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: p}
 spec: {podSelector: {}, ingress: `+ingress+`}
-`).allows("10.244.2.10 > 10.244.1.11 TCP 80", "203.0.113.1 > 10.244.1.11 ICMP 0")
+`).expectAllowed("10.244.2.10 > 10.244.1.11 TCP 80", "203.0.113.1 > 10.244.1.11 ICMP 0")
 		})
 	}
 }
 
 // TestPodLabelsCannotForgeNamespace covers CVE-2023-39347, in which labels that a pod's owner can set changed the
 // namespace that policies attributed to the pod.
-func TestPodLabelsForgeNoNamespace(t *testing.T) {
-	play(t, pods+`
+func TestPodLabelsCannotForgeNamespace(t *testing.T) {
+	newSimCluster(t, podManifests+`
 ---
 kind: Pod
 metadata:
@@ -73,13 +73,13 @@ spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{namespaceSelec
 kind: NetworkPolicy
 metadata: {namespace: a, name: by-both}
 spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {matchLabels: {team: red}}, podSelector: {matchLabels: {app: forger}}}]}]}
-`).denies("10.244.2.66 > 10.244.1.11 TCP 80", "10.244.2.66 > 10.244.1.10 TCP 80")
+`).expectDenied("10.244.2.66 > 10.244.1.11 TCP 80", "10.244.2.66 > 10.244.1.10 TCP 80")
 }
 
 // TestEgressAllowDoesNotBypassIngress covers CVE-2022-0567, in which the sender's egress policy disabled the receiver's
 // ingress policy.
-func TestOneEndsYesIsNotTheOthers(t *testing.T) {
-	play(t, pods+`
+func TestEgressAllowDoesNotBypassIngress(t *testing.T) {
+	newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: web-may-send}
@@ -92,53 +92,53 @@ spec: {podSelector: {matchLabels: {app: db}}, policyTypes: [Ingress]}
 kind: NetworkPolicy
 metadata: {namespace: b, name: web-takes-nothing}
 spec: {podSelector: {}, policyTypes: [Ingress]}
-`).denies("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.1.10 > 10.244.2.10 TCP 80", "fd00:1::10 > fd00:1::11 TCP 80")
+`).expectDenied("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.1.10 > 10.244.2.10 TCP 80", "fd00:1::10 > fd00:1::11 TCP 80")
 }
 
 // TestPolicyAppliesWithinOneNode checks traffic between two pods on the same node, whose packets never leave it.
-func TestSameNodeIsNoWayRound(t *testing.T) {
-	play(t, pods+`
+func TestPolicyAppliesWithinOneNode(t *testing.T) {
+	newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: p}
 spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{namespaceSelector: {matchLabels: {team: blue}}}]}]}
-`).denies("10.244.1.10 > 10.244.1.11 TCP 80", "fd00:1::10 > fd00:1::11 UDP 53")
+`).expectDenied("10.244.1.10 > 10.244.1.11 TCP 80", "fd00:1::10 > fd00:1::11 UDP 53")
 }
 
 // TestEndPortIsNotIgnored checks that a port range (KEP-2079) matches all its ports, not only the first.
 func TestEndPortIsNotIgnored(t *testing.T) {
-	r := play(t, pods+`
+	r := newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: p}
 spec: {podSelector: {matchLabels: {app: db}}, ingress: [{ports: [{port: 8000, endPort: 8100}]}]}
 `)
-	r.allows("10.244.2.10 > 10.244.1.11 TCP 8000", "10.244.2.10 > 10.244.1.11 TCP 8050", "10.244.2.10 > 10.244.1.11 TCP 8100")
-	r.denies("10.244.2.10 > 10.244.1.11 TCP 7999", "10.244.2.10 > 10.244.1.11 TCP 8101", "10.244.2.10 > 10.244.1.11 UDP 8050")
+	r.expectAllowed("10.244.2.10 > 10.244.1.11 TCP 8000", "10.244.2.10 > 10.244.1.11 TCP 8050", "10.244.2.10 > 10.244.1.11 TCP 8100")
+	r.expectDenied("10.244.2.10 > 10.244.1.11 TCP 7999", "10.244.2.10 > 10.244.1.11 TCP 8101", "10.244.2.10 > 10.244.1.11 UDP 8050")
 }
 
 // TestExceptDoesNotLeak checks that the except ranges of an ipBlock stay denied, unless another policy allows them.
 func TestExceptDoesNotLeak(t *testing.T) {
-	const block = pods + `
+	const block = podManifests + `
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: p}
 spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.244.2.0/25, 10.9.0.0/16]}}]}]}
 `
-	r := play(t, block)
-	r.allows("10.244.1.10 > 10.244.1.11 TCP 80", "10.8.255.255 > 10.244.1.11 TCP 80", "10.10.0.0 > 10.244.1.11 TCP 80")
-	r.denies("10.244.2.10 > 10.244.1.11 TCP 80", "10.9.0.0 > 10.244.1.11 TCP 80", "10.9.255.255 > 10.244.1.11 TCP 80", "11.0.0.0 > 10.244.1.11 TCP 80")
-	play(t, block+`
+	r := newSimCluster(t, block)
+	r.expectAllowed("10.244.1.10 > 10.244.1.11 TCP 80", "10.8.255.255 > 10.244.1.11 TCP 80", "10.10.0.0 > 10.244.1.11 TCP 80")
+	r.expectDenied("10.244.2.10 > 10.244.1.11 TCP 80", "10.9.0.0 > 10.244.1.11 TCP 80", "10.9.255.255 > 10.244.1.11 TCP 80", "11.0.0.0 > 10.244.1.11 TCP 80")
+	newSimCluster(t, block+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: q}
 spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{ipBlock: {cidr: 10.9.7.0/24}}]}]}
-`).allows("10.9.7.1 > 10.244.1.11 TCP 80")
+`).expectAllowed("10.9.7.1 > 10.244.1.11 TCP 80")
 }
 
 // TestRulesAreNotMerged checks that the peers of one rule do not get the ports of another.
 func TestRulesAreNotMerged(t *testing.T) {
-	r := play(t, pods+`
+	r := newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: p}
@@ -152,13 +152,13 @@ kind: NetworkPolicy
 metadata: {namespace: a, name: q}
 spec: {podSelector: {matchLabels: {app: db}}, ingress: [{from: [{ipBlock: {cidr: 203.0.113.0/24}}], ports: [{port: 22}]}]}
 `)
-	r.allows("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.2.10 > 10.244.1.11 TCP 443", "203.0.113.1 > 10.244.1.11 TCP 22")
-	r.denies("10.244.1.10 > 10.244.1.11 TCP 443", "10.244.2.10 > 10.244.1.11 TCP 80", "10.244.1.10 > 10.244.1.11 TCP 22", "203.0.113.1 > 10.244.1.11 TCP 80")
+	r.expectAllowed("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.2.10 > 10.244.1.11 TCP 443", "203.0.113.1 > 10.244.1.11 TCP 22")
+	r.expectDenied("10.244.1.10 > 10.244.1.11 TCP 443", "10.244.2.10 > 10.244.1.11 TCP 80", "10.244.1.10 > 10.244.1.11 TCP 22", "203.0.113.1 > 10.244.1.11 TCP 80")
 }
 
 // TestICMPIsAllowedOnlyByRulesWithoutPorts checks that even a rule for all TCP and UDP ports denies ICMP.
-func TestICMPIsNoWayRound(t *testing.T) {
-	r := play(t, pods+`
+func TestICMPIsAllowedOnlyByRulesWithoutPorts(t *testing.T) {
+	r := newSimCluster(t, podManifests+`
 ---
 kind: NetworkPolicy
 metadata: {namespace: a, name: p}
@@ -168,8 +168,8 @@ kind: NetworkPolicy
 metadata: {namespace: a, name: q}
 spec: {podSelector: {matchLabels: {app: web}}, ingress: [{from: [{podSelector: {matchLabels: {app: db}}}]}]}
 `)
-	r.denies("10.244.2.10 > 10.244.1.11 ICMP 0", "fd00:2::10 > fd00:1::11 ICMPv6 0", "10.244.2.10 > 10.244.1.10 ICMP 0")
-	r.allows("10.244.1.11 > 10.244.1.10 ICMP 0")
+	r.expectDenied("10.244.2.10 > 10.244.1.11 ICMP 0", "fd00:2::10 > fd00:1::11 ICMPv6 0", "10.244.2.10 > 10.244.1.10 ICMP 0")
+	r.expectAllowed("10.244.1.11 > 10.244.1.10 ICMP 0")
 }
 
 // TestReusedAddressHasNoOldIdentity checks that a new pod that reuses a deleted pod's IP does not inherit its identity
@@ -181,8 +181,8 @@ kind: NetworkPolicy
 metadata: {namespace: b, name: p}
 spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {matchLabels: {app: db}}}]}]}
 `
-	r := play(t, pods+policy)
-	r.allows("10.244.1.11 > 10.244.2.10 TCP 80")
+	r := newSimCluster(t, podManifests+policy)
+	r.expectAllowed("10.244.1.11 > 10.244.2.10 TCP 80")
 	in := sim.Input(r.cluster, "node2")
 	old := in.Pods[1]
 	fresh := identity.Pod{
@@ -218,8 +218,8 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 
 // TestTerminatingPodSendsNoCleartext covers CVE-2025-32793, in which a terminating pod's packets left the node
 // unencrypted. With or without an attachment, a pod's packets must leave through the mesh or be dropped.
-func TestEndingPodSendsNothingInClear(t *testing.T) {
-	r := play(t, pods)
+func TestTerminatingPodSendsNoCleartext(t *testing.T) {
+	r := newSimCluster(t, podManifests)
 	in := sim.Input(r.cluster, "node1")
 	for name, attachments := range map[string][]compile.Attachment{"attached": in.Attachments, "gone": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -241,9 +241,9 @@ func TestEndingPodSendsNothingInClear(t *testing.T) {
 
 // TestManyPrioritiesKeepTheirOrder covers CVE-2026-25804, in which a large number of priorities put a rule in the wrong
 // position.
-func TestPrioritiesDoNotWrapRound(t *testing.T) {
+func TestManyPrioritiesKeepTheirOrder(t *testing.T) {
 	var manifests strings.Builder
-	manifests.WriteString(pods)
+	manifests.WriteString(podManifests)
 	for priority := 0; priority <= 1000; priority += 8 {
 		action := "Deny"
 		if priority > 0 {
@@ -260,5 +260,5 @@ spec:
   ingress: [{action: %s, from: [{namespaces: {}}]}]
 `, priority, priority, action)
 	}
-	play(t, manifests.String()).denies("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.2.10 > 10.244.1.11 UDP 53", "fd00:2::10 > fd00:1::11 TCP 80")
+	newSimCluster(t, manifests.String()).expectDenied("10.244.1.10 > 10.244.1.11 TCP 80", "10.244.2.10 > 10.244.1.11 UDP 53", "fd00:2::10 > fd00:1::11 TCP 80")
 }

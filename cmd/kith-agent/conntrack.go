@@ -15,7 +15,7 @@ import (
 
 // limitConnections applies connections.newPerSecond to each pod if it is set, and keeps pods from filling the conntrack
 // table.
-func (a *agent) watchConnections(ctx context.Context) error {
+func (a *agent) limitConnections(ctx context.Context) error {
 	if rate := a.cfg.Connections.NewPerSecond; rate > 0 {
 		if err := nft.CanLimit(); err != nil {
 			a.log.Error("cannot enforce connections.newPerSecond", "error", err)
@@ -28,7 +28,7 @@ func (a *agent) watchConnections(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	cleanup.Go(func() { a.reclaimMeshPorts(ctx) })
-	return a.connections.Run(ctx)
+	return a.conntrackLimiter.Run(ctx)
 }
 
 // reclaimMeshPorts deletes the conntrack entries with which a DNAT rule captured mesh traffic before the table reserved
@@ -45,17 +45,17 @@ func (a *agent) reclaimMeshPorts(ctx context.Context) {
 }
 
 // conntrackLimitRules applies the conntrack limiter's per-pod limits through the enforcer.
-type connectionRules struct{ *agent }
+type conntrackLimitRules struct{ *agent }
 
-func (r connectionRules) SetLimits(all []compile.Limit) {
+func (r conntrackLimitRules) SetLimits(all []compile.Limit) {
 	r.enforcer.Update(func(c *compile.Compiler) { c.SetLimits(all) })
 }
-func (connectionRules) CanLimit() error { return nft.CanLimit() }
-func (connectionRules) CanReset() error { return nft.CanReset() }
+func (conntrackLimitRules) CanLimit() error { return nft.CanLimit() }
+func (conntrackLimitRules) CanReset() error { return nft.CanReset() }
 
 // fastPathOptions returns the enforcer's options for the fast path, on which established connections skip policy
 // evaluation.
-func (a *agent) fastPath(tracked kernel.Table) enforce.FastPath {
+func (a *agent) fastPathOptions(conntrack kernel.Table) enforce.FastPath {
 	if !a.cfg.Policy.Offload {
 		return enforce.FastPath{}
 	}
@@ -63,12 +63,12 @@ func (a *agent) fastPath(tracked kernel.Table) enforce.FastPath {
 		a.log.Info("policy.offload is unavailable; every packet is evaluated", "error", err)
 		return enforce.FastPath{}
 	}
-	return enforce.FastPath{Mask: a.cfg.Policy.ConntrackMarkMask, Drain: nft.Drain, Clear: tracked.ClearMarks}
+	return enforce.FastPath{Mask: a.cfg.Policy.ConntrackMarkMask, Drain: nft.Drain, Clear: conntrack.ClearMarks}
 }
 
 // policyDiagnostics returns the problems of policy enforcement, conntrack and flow recording.
 func (a *agent) policyDiagnostics() []agentapi.Problem {
 	return slices.Concat(
-		a.input.Diagnostics(), a.connections.Diagnostics(), a.names.Diagnostics(), a.flows.Diagnostics(), a.checker.Diagnostics(), a.enforcer.Diagnostics(),
+		a.input.Diagnostics(), a.conntrackLimiter.Diagnostics(), a.fqdnTracker.Diagnostics(), a.flows.Diagnostics(), a.selfCheck.Diagnostics(), a.enforcer.Diagnostics(),
 	)
 }

@@ -27,28 +27,28 @@ import (
 
 // simCluster is a simulated cluster of two nodes, with the pod CIDRs 10.244.1.0/24 and fd00:1::/64, and 10.244.2.0/24
 // and fd00:2::/64.
-type replay struct {
+type simCluster struct {
 	*testing.T
 	cluster policy.Cluster
 	paths   *sim.Paths
 }
 
 // newSimCluster builds a cluster from YAML manifests of Namespaces, Pods, NetworkPolicies and ClusterNetworkPolicies.
-func play(t *testing.T, manifests string) *replay {
+func newSimCluster(t *testing.T, manifests string) *simCluster {
 	t.Helper()
-	r := &replay{T: t}
+	r := &simCluster{T: t}
 	for i := 1; i <= 2; i++ {
 		node := overlay.Node{Name: fmt.Sprint("node", i), PodCIDRs: kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", i), fmt.Sprintf("fd00:%d::/64", i)), InternalIPs: kithtest.Addrs(fmt.Sprint("172.18.0.", i))}
-		r.cluster.Nodes = append(r.cluster.Nodes, network(node.Name, []overlay.Node{node}, nil).Nodes...)
+		r.cluster.Nodes = append(r.cluster.Nodes, compilerNetwork(node.Name, []overlay.Node{node}, nil).Nodes...)
 	}
 	for _, document := range strings.Split(manifests, "\n---\n") {
-		r.read([]byte(document))
+		r.addManifest([]byte(document))
 	}
 	r.paths = sim.Compile(r.cluster)
 	return r
 }
 
-func (r *replay) read(document []byte) {
+func (r *simCluster) addManifest(document []byte) {
 	r.Helper()
 	var kind metav1.TypeMeta
 	r.must(yaml.Unmarshal(document, &kind))
@@ -56,9 +56,9 @@ func (r *replay) read(document []byte) {
 	case "Namespace":
 		var n corev1.Namespace
 		r.must(yaml.UnmarshalStrict(document, &n))
-		space, err := identitykube.Namespace(&n)
+		namespace, err := identitykube.Namespace(&n)
 		r.must(err)
-		r.cluster.Namespaces = append(r.cluster.Namespaces, space)
+		r.cluster.Namespaces = append(r.cluster.Namespaces, namespace)
 	case "Pod":
 		var p corev1.Pod
 		r.must(yaml.UnmarshalStrict(document, &p))
@@ -86,23 +86,23 @@ func (r *replay) read(document []byte) {
 	}
 }
 
-func (r *replay) must(err error) {
+func (r *simCluster) must(err error) {
 	r.Helper()
 	if err != nil {
 		r.Fatal(err)
 	}
 }
 
-func (r *replay) allows(flows ...string) { r.Helper(); r.expect(flows, true) }
+func (r *simCluster) expectAllowed(flows ...string) { r.Helper(); r.expectVerdict(flows, true) }
 
-func (r *replay) denies(flows ...string) { r.Helper(); r.expect(flows, false) }
+func (r *simCluster) expectDenied(flows ...string) { r.Helper(); r.expectVerdict(flows, false) }
 
 // expectVerdict checks that both the reference evaluator and the compiled rules give the wanted verdict for flows such
 // as "10.244.1.10 > 10.244.2.10 TCP 80".
-func (r *replay) expect(flows []string, want bool) {
+func (r *simCluster) expectVerdict(flows []string, want bool) {
 	r.Helper()
 	for _, text := range flows {
-		flow := r.flow(text)
+		flow := r.parseFlow(text)
 		verdict := policy.Decide(r.cluster, flow)
 		delivered, trace, err := r.paths.Flow(flow)
 		if err != nil || delivered != want || verdict.Allowed != want {
@@ -111,7 +111,7 @@ func (r *replay) expect(flows []string, want bool) {
 	}
 }
 
-func (r *replay) flow(text string) policy.Flow {
+func (r *simCluster) parseFlow(text string) policy.Flow {
 	r.Helper()
 	var src, dst, protocol string
 	var f policy.Flow
@@ -123,7 +123,7 @@ func (r *replay) flow(text string) policy.Flow {
 	return f
 }
 
-const spaces = `
+const namespaceManifests = `
 kind: Namespace
 metadata: {name: a, labels: {kubernetes.io/metadata.name: a, team: red}}
 ---
@@ -132,7 +132,7 @@ metadata: {name: b, labels: {kubernetes.io/metadata.name: b, team: blue}}
 `
 
 // podManifests defines the pods a/web and a/db on the first node, b/web on the second, and their namespaces.
-const pods = spaces + `
+const podManifests = namespaceManifests + `
 ---
 kind: Pod
 metadata: {namespace: a, name: web, labels: {app: web}}

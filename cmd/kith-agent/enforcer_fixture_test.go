@@ -20,8 +20,8 @@ import (
 
 // fakeTable is an nftables table that discards all transactions, or fails them with applyErr.
 type fakeTable struct {
-	mu     sync.Mutex
-	refuse error
+	mu       sync.Mutex
+	applyErr error
 }
 
 func (f *fakeTable) Read(context.Context) (ruleset.Ruleset, error) { return ruleset.Ruleset{}, nil }
@@ -30,19 +30,19 @@ func (f *fakeTable) Watch(context.Context) <-chan struct{}         { return nil 
 func (f *fakeTable) Apply(context.Context, ruleset.Transaction) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.refuse
+	return f.applyErr
 }
 
-func (f *fakeTable) setRefuse(err error) {
+func (f *fakeTable) setApplyError(err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.refuse = err
+	f.applyErr = err
 }
 
 // startEnforcer gives the agent an enforcer that runs until the test ends.
 func (a *agent) startEnforcer(t *testing.T, table *fakeTable) {
 	t.Helper()
-	a.enforcer = enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{Written: a.written})
+	a.enforcer = enforce.New(slog.New(slog.DiscardHandler), table, enforce.Options{Written: a.onRulesWritten})
 	a.input = enforce.NewInput(slog.New(slog.DiscardHandler), a.enforcer, enforce.Sources{}, func() int { return 1 })
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
@@ -56,9 +56,9 @@ func (a *agent) startEnforcer(t *testing.T, table *fakeTable) {
 }
 
 // withCompiler calls inspect with the enforcer's compiler, after all updates queued so far.
-func (a *agent) compiled(look func(*compile.Compiler)) {
+func (a *agent) withCompiler(inspect func(*compile.Compiler)) {
 	done := make(chan struct{})
-	a.enforcer.Update(func(c *compile.Compiler) { look(c); close(done) })
+	a.enforcer.Update(func(c *compile.Compiler) { inspect(c); close(done) })
 	<-done
 }
 
@@ -68,7 +68,7 @@ var testAttachment = cni.Attachment{
 }
 
 // putIsolatedPod adds a local pod with an attachment, and a policy that isolates it.
-func putAttached(c *compile.Compiler) {
+func putIsolatedPod(c *compile.Compiler) {
 	c.SetNetwork(compile.Network{Node: "n1", Nodes: []policy.Node{{Name: "n1", PodCIDRs: kithtest.Prefixes("10.244.1.0/24")}}})
 	c.PutNamespace(identity.Namespace{Name: "shop"})
 	c.PutPolicy(policy.Policy{Namespace: "shop", Name: "deny-all", Subject: labels.Everything(), Ingress: &policy.Rules{}})

@@ -28,44 +28,44 @@ import (
 )
 
 // pathMTULab is two nodes that probe the path between them. The first node's rules enforce the confirmed path MTU.
-type proven struct {
-	*tunnel
+type pathMTULab struct {
+	*tunnelLab
 	probers  [2]*probe.Prober
 	compiler *compile.Compiler
 	trackers [2]*engine.PathTracker
-	provenRules
+	recordedProofs
 }
 
 // recordedProofs stores the confirmed path MTUs until the test loads them into the kernel.
-type provenRules struct{ told []ruleset.Proof }
+type recordedProofs struct{ proofs []ruleset.Proof }
 
-func (*provenRules) Proved(context.Context) []engine.Proof { return nil }
-func (*provenRules) Contradictions([]engine.Proof) (map[engine.Proof]uint64, error) {
+func (*recordedProofs) Proved(context.Context) []engine.Proof { return nil }
+func (*recordedProofs) Contradictions([]engine.Proof) (map[engine.Proof]uint64, error) {
 	return nil, nil
 }
-func (r *provenRules) SetProved(all []engine.Proof) {
-	r.told = nil
+func (r *recordedProofs) SetProved(all []engine.Proof) {
+	r.proofs = nil
 	for _, proof := range all {
-		r.told = append(r.told, ruleset.Proof(proof))
+		r.proofs = append(r.proofs, ruleset.Proof(proof))
 	}
 }
 
-func newProven(t *testing.T, family int) *proven {
+func newPathMTULab(t *testing.T, family int) *pathMTULab {
 	t.Helper()
-	p := &proven{tunnel: newTunnelOver(t, tunnelMode(t), family)}
+	p := &pathMTULab{tunnelLab: newTunnelLabOver(t, wireGuardMode(t), family)}
 	known := p.network()
 	known.Ports = compile.Ports{WireGuard: 51820, Probe: 7947}
 	p.compiler = compile.CompilerOf(compile.Input{Network: known})
 	for i := range p.nodes {
 		p.probers[i] = probe.New(7947, path.Config{
-			Interval: 500 * time.Millisecond, Timeout: 2 * time.Second, Check: time.Second, Raise: time.Minute, Patience: tunnelPatience,
+			Interval: 500 * time.Millisecond, Timeout: 2 * time.Second, Check: time.Second, Raise: time.Minute, Patience: tunnelTimeout,
 		})
-		n, rules := p.nodes[i], []engine.Rules{&p.provenRules, &provenRules{}}[i]
+		n, rules := p.nodes[i], []engine.Rules{&p.recordedProofs, &recordedProofs{}}[i]
 		p.trackers[i] = &engine.PathTracker{
 			Log: slog.New(slog.DiscardHandler), Mesh: func() overlay.Mesh { return n.mesh }, Members: func() []overlay.Member { return nil },
 			Peers: n.device, Carrier: n.device.Carrier(tunnelUnderlayMTU), Prober: p.probers[i], Rules: rules,
 		}
-		p.look(i)
+		p.trackPaths(i)
 		go func() { _ = p.probers[i].Run(t.Context()) }()
 	}
 	return p
@@ -73,20 +73,20 @@ func newProven(t *testing.T, family int) *proven {
 
 // trackPaths does what an agent does every few seconds: it gives the prober the kernel's path MTU, and the rules the
 // confirmed one.
-func (p *proven) look(i int) {
+func (p *pathMTULab) trackPaths(i int) {
 	p.Helper()
 	n := p.nodes[i]
 	mustDo(p, "look around", n.do(func() error { return p.trackers[i].Track(p.Context()) }))
 	if i == 0 {
-		p.compiler.SetProved(p.told)
-		mustDo(p, "load rules", n.load(p.Context(), p.compiler.Ruleset()))
+		p.compiler.SetProved(p.proofs)
+		mustDo(p, "load rules", n.loadRuleset(p.Context(), p.compiler.Ruleset()))
 	}
 }
 
-func (p *proven) end(number int) netip.Addr { return cableEnds(number)[p.family] }
+func (p *pathMTULab) underlayAddr(number int) netip.Addr { return underlayAddrs(number)[p.family] }
 
 // kernelPathMTU returns the path MTU to an address according to the first node's kernel.
-func (p *proven) said(to netip.Addr) (size int) {
+func (p *pathMTULab) kernelPathMTU(to netip.Addr) (size int) {
 	p.Helper()
 	mustDo(p, "ask the kernel", p.nodes[0].do(func() (err error) {
 		_, size, err = p.nodes[0].device.Carrier(9000)(netip.AddrPortFrom(to, 51820))
@@ -98,18 +98,18 @@ func (p *proven) said(to netip.Addr) (size int) {
 // forgeTooBig injects an ICMP error that reports the path MTU size for the first node's WireGuard packets to an
 // address. To know when the kernel has processed it, it then reports barrierSize for an unused address until the kernel
 // accepts that.
-func (p *proven) forge(to netip.Addr, size, behind int) {
+func (p *pathMTULab) forgeTooBig(to netip.Addr, size, barrierSize int) {
 	p.Helper()
-	nobody := p.end(9)
-	p.inject(p.tooBig(to, size))
-	p.until("the kernel believes what is said of nobody", func() bool {
-		p.inject(p.tooBig(nobody, behind))
-		return p.said(nobody) == behind
+	unusedAddr := p.underlayAddr(9)
+	p.injectFrame(p.tooBigFrame(to, size))
+	p.waitUntil("the kernel believes what is said of nobody", func() bool {
+		p.injectFrame(p.tooBigFrame(unusedAddr, barrierSize))
+		return p.kernelPathMTU(unusedAddr) == barrierSize
 	})
 }
 
 // tooBigFrame returns the Ethernet frame of an ICMP "fragmentation needed" or ICMPv6 "packet too big" error.
-func (p *proven) tooBig(to netip.Addr, size int) []byte {
+func (p *pathMTULab) tooBigFrame(to netip.Addr, size int) []byte {
 	p.Helper()
 	var mac net.HardwareAddr
 	mustDo(p, "find cable", p.nodes[0].do(func() error {
@@ -119,19 +119,19 @@ func (p *proven) tooBig(to netip.Addr, size int) []byte {
 		}
 		return err
 	}))
-	own, router := p.end(1), p.end(99)
+	own, router := p.underlayAddr(1), p.underlayAddr(99)
 	udp := []byte{0xca, 0x6c, 0xca, 0x6c, 5, 180, 0, 0}
 	ether := slices.Concat(mac, []byte{2, 0, 0, 0, 0, 0x99})
 	if own.Is4() {
 		icmp := binary.BigEndian.AppendUint32([]byte{3, 4, 0, 0}, uint32(size))
 		icmp = slices.Concat(icmp, ipHeader(own, to, 17, 1480), udp)
-		binary.BigEndian.PutUint16(icmp[2:], internetSum(icmp))
+		binary.BigEndian.PutUint16(icmp[2:], internetChecksum(icmp))
 		return slices.Concat(ether, []byte{8, 0}, ipHeader(router, own, 1, len(icmp)), icmp)
 	}
 	icmp := binary.BigEndian.AppendUint32([]byte{2, 0, 0, 0}, uint32(size))
 	icmp = slices.Concat(icmp, ipHeader(own, to, 17, 1460), udp)
 	pseudo := slices.Concat(router.AsSlice(), own.AsSlice(), []byte{0, 0, 0, byte(len(icmp)), 0, 0, 0, 58}, icmp)
-	binary.BigEndian.PutUint16(icmp[2:], internetSum(pseudo))
+	binary.BigEndian.PutUint16(icmp[2:], internetChecksum(pseudo))
 	return slices.Concat(ether, []byte{0x86, 0xdd}, ipHeader(router, own, 58, len(icmp)), icmp)
 }
 
@@ -142,11 +142,11 @@ func ipHeader(from, to netip.Addr, protocol byte, size int) []byte {
 	}
 	h := slices.Concat([]byte{0x45, 0, 0, 0, 0, 1, 0x40, 0, 64, protocol, 0, 0}, from.AsSlice(), to.AsSlice())
 	binary.BigEndian.PutUint16(h[2:], uint16(20+size))
-	binary.BigEndian.PutUint16(h[10:], internetSum(h))
+	binary.BigEndian.PutUint16(h[10:], internetChecksum(h))
 	return h
 }
 
-func internetSum(b []byte) uint16 {
+func internetChecksum(b []byte) uint16 {
 	var sum uint32
 	for i := 0; i+1 < len(b); i += 2 {
 		sum += uint32(binary.BigEndian.Uint16(b[i:]))
@@ -158,7 +158,7 @@ func internetSum(b []byte) uint16 {
 }
 
 // injectFrame sends a raw Ethernet frame from the second node's end of the underlay link.
-func (p *proven) inject(frame []byte) {
+func (p *pathMTULab) injectFrame(frame []byte) {
 	p.Helper()
 	mustDo(p, "inject", p.nodes[1].do(func() error {
 		link, err := netlink.LinkByName("eth0")
@@ -175,7 +175,7 @@ func (p *proven) inject(frame []byte) {
 }
 
 // fragmentCount counts the fragments that the first node has created, plus the packets that it failed to fragment.
-func (p *proven) pieces() (count int) {
+func (p *pathMTULab) fragmentCount() (count int) {
 	p.Helper()
 	mustDo(p, "count pieces", p.nodes[0].do(func() error {
 		six, err := os.ReadFile("/proc/thread-self/net/snmp6")
@@ -206,13 +206,13 @@ func (p *proven) pieces() (count int) {
 }
 
 // awaitFullSizePacket returns the next packet of the underlay's full MTU that reaches the second node.
-func (p *proven) fullPacket() []byte {
+func (p *pathMTULab) awaitFullSizePacket() []byte {
 	p.Helper()
-	fd := p.openCable([]uint16{unix.ETH_P_IP, unix.ETH_P_IPV6}[p.family])
+	fd := p.openUnderlayCapture([]uint16{unix.ETH_P_IP, unix.ETH_P_IPV6}[p.family])
 	defer unix.Close(fd)
 	b := make([]byte, 2048)
 	var full []byte
-	p.until("a packet that fills the cable", func() bool {
+	p.waitUntil("a packet that fills the cable", func() bool {
 		n, _, err := unix.Recvfrom(fd, b, 0)
 		full = b[:max(n, 0)]
 		return err == nil && n == tunnelUnderlayMTU
@@ -222,35 +222,35 @@ func (p *proven) fullPacket() []byte {
 
 // TestForgedICMPDoesNotFragmentTunnel checks that forged ICMP errors do not lower the tunnel's path MTU once
 // unfragmented probes have confirmed it, and that the kernel accepts such errors again when no path MTU is confirmed.
-func TestForgedSizesCutNoTunnel(t *testing.T) {
+func TestForgedICMPDoesNotFragmentTunnel(t *testing.T) {
 	for family, name := range []string{"IPv4", "IPv6"} {
 		t.Run(name, func(t *testing.T) {
-			p := newProven(t, family)
-			other := p.end(2)
-			whole := []ruleset.Proof{{Address: other, Size: tunnelUnderlayMTU}}
-			proved := func() bool { p.look(0); p.look(1); return slices.Equal(p.told, whole) }
-			p.until("packets that fill the cable are proved to arrive", proved)
-			if full := p.fullPacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.RulesSetDF(t)) {
+			p := newPathMTULab(t, family)
+			other := p.underlayAddr(2)
+			wantProofs := []ruleset.Proof{{Address: other, Size: tunnelUnderlayMTU}}
+			proved := func() bool { p.trackPaths(0); p.trackPaths(1); return slices.Equal(p.proofs, wantProofs) }
+			p.waitUntil("packets that fill the cable are proved to arrive", proved)
+			if full := p.awaitFullSizePacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.RulesSetDF(t)) {
 				t.Errorf("routers may cut a probe, and DF could have been set or it bears no mark: % x", full[:20])
 			}
-			before := p.pieces()
+			before := p.fragmentCount()
 			for n, size := range []int{1499, 1300, 1280, 576} {
-				p.forge(other, size, 1450-n)
-				if got := p.said(other); got != tunnelUnderlayMTU {
+				p.forgeTooBig(other, size, 1450-n)
+				if got := p.kernelPathMTU(other); got != tunnelUnderlayMTU {
 					t.Errorf("%d are said: the kernel takes the way for %d", size, got)
 				}
 			}
 			forged := time.Now()
-			p.until("a packet arrives whole that was sent behind all errors", func() bool {
+			p.waitUntil("a packet arrives whole that was sent behind all errors", func() bool {
 				return proved() && p.probers[0].Paths()[0].ProvedAt.After(forged)
 			})
-			if got := p.pieces(); got != before {
+			if got := p.fragmentCount(); got != before {
 				t.Errorf("%d packets were cut, or not sent", got-before)
 			}
 			p.compiler.SetProved(nil)
-			mustDo(t, "load rules", p.nodes[0].load(t.Context(), p.compiler.Ruleset()))
-			p.forge(other, 1400, 1440)
-			if got := p.said(other); got != 1400 {
+			mustDo(t, "load rules", p.nodes[0].loadRuleset(t.Context(), p.compiler.Ruleset()))
+			p.forgeTooBig(other, 1400, 1440)
+			if got := p.kernelPathMTU(other); got != 1400 {
 				t.Errorf("nothing is proved, 1400 are said: the kernel takes the way for %d", got)
 			}
 		})

@@ -16,7 +16,7 @@ import (
 
 // TestOversizedPolicyRuleFailsClosed checks that a rule that exceeds policy.maxElements is left out of the ruleset and
 // reported as a problem.
-func TestPolicyTooLargeCloses(t *testing.T) {
+func TestOversizedPolicyRuleFailsClosed(t *testing.T) {
 	if got := config.Default().Policy.MaxElements; got != policy.MaxElements {
 		t.Errorf("a policy may have %d elements where nothing is configured, for `kith policy` %d", got, policy.MaxElements)
 	}
@@ -27,13 +27,13 @@ func TestPolicyTooLargeCloses(t *testing.T) {
 		ports = append(ports, policy.Port{Protocol: identity.TCP, First: uint16(2*n + 1), Last: uint16(2*n + 1)})
 	}
 	p := policy.Policy{Namespace: "shop", Name: "large", Subject: labels.Everything(), Ingress: &policy.Rules{{AllPeers: true, Ports: ports}}}
-	a.policyChanged(policykube.Change{Name: p.Key(), Put: &p})
-	problems := a.problems.List()
+	a.onPolicyChange(policykube.Change{Name: p.Key(), Put: &p})
+	problems := a.policyProblems.List()
 	if len(problems) != 1 || !strings.Contains(problems[0], "shop/large: spec.ingress[0]") {
 		t.Errorf("problems: %v", problems)
 	}
-	a.compiled(func(c *compile.Compiler) {
-		putAttached(c)
+	a.withCompiler(func(c *compile.Compiler) {
+		putIsolatedPod(c)
 		for name, s := range c.Ruleset().Sets {
 			if strings.HasPrefix(name, "ports_") {
 				t.Errorf("the rule is there, with %d ports", len(s.Elements))

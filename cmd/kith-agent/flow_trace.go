@@ -12,45 +12,45 @@ import (
 )
 
 // flowTracer returns the tracer that predicts this node's handling of a flow, for `kith why` and the self-check.
-func (a *agent) passages() passage.Node {
+func (a *agent) flowTracer() passage.Node {
 	return passage.Node{
 		Network: a.currentNetwork,
 		Pods: func() (all []passage.Pod) {
-			for _, at := range a.store.List() {
+			for _, at := range a.ipam.List() {
 				all = append(all, passage.Pod{Attachment: at, Seen: enforce.Attachment(at)})
 			}
 			return all
 		},
-		Look:      look,
+		Look:      withKernelTable,
 		Firewalls: a.firewalls.Problems,
-		Full:      a.connections.Full,
+		Full:      a.conntrackLimiter.Full,
 		Listening: a.links.Listening,
-		Inspect:   a.inspector().InspectWithLimits,
+		Inspect:   a.flowInspector().InspectWithLimits,
 		Log:       a.log,
 	}
 }
 
 // flowInspector returns the inspector that checks routes and other firewalls for a flow, and sends probes.
-func (a *agent) inspector() inspect.Node {
-	return inspect.Node{Network: a.currentNetwork, Attachments: a.store.List, CheckLink: a.links.Check, ConntrackFull: a.connections.Full}
+func (a *agent) flowInspector() inspect.Node {
+	return inspect.Node{Network: a.currentNetwork, Attachments: a.ipam.List, CheckLink: a.links.Check, ConntrackFull: a.conntrackLimiter.Full}
 }
 
 func (a *agent) currentNetwork() compile.Network {
-	nodes := a.known.List()
-	n := network(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
+	nodes := a.grantedNodes.List()
+	n := compilerNetwork(a.node, nodes, a.cfg.NonMasqueradeCIDRs)
 	if !a.cfg.Masquerade {
-		n.NoMasquerade = everywhere()
+		n.NoMasquerade = allAddresses()
 	}
-	n.Exceptions = a.exceptions(nodes)
+	n.Exceptions = a.guardExceptions(nodes)
 	return n
 }
 
 // withKernelTable opens the nftables table for the duration of one query.
-func look(at func(sim.Table) error) (err error) {
+func withKernelTable(query func(sim.Table) error) (err error) {
 	table, err := nft.OpenReader()
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, table.Close()) }()
-	return table.Look(func(v *nft.View) error { return at(v) })
+	return table.Look(func(v *nft.View) error { return query(v) })
 }

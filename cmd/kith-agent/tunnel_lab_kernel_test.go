@@ -34,22 +34,22 @@ import (
 
 const (
 	tunnelUnderlayMTU = 1500
-	tunnelPatience    = 60 * time.Second
+	tunnelTimeout     = 60 * time.Second
 )
 
 // tunnelLab is two nodes joined by a veth pair (the underlay link), each with one dual-stack pod. Its network
 // namespaces are unnamed, so they disappear with the test.
-type tunnel struct {
+type tunnelLab struct {
 	testing.TB
 	mode   wireguard.Mode
 	family int // IP family of the underlay: 0 for IPv4, 1 for IPv6
 	nodes  [2]*tunnelNode
 
-	program string // path of kith-wireguard, once it is built
+	wireGuardBinary string // path of kith-wireguard, once it is built
 }
 
 // testNetns runs functions on a thread in its own network namespace.
-type place struct {
+type testNetns struct {
 	work chan func()
 	path string
 	fd   int
@@ -57,21 +57,21 @@ type place struct {
 
 // tunnelNode is one node of a tunnelLab, with the state that its agent would hold, and its pod.
 type tunnelNode struct {
-	*place
-	api        overlay.Node
-	keys       *wireguard.Keyring
-	device     *wireguard.Device
-	mesh       overlay.Mesh
-	names      [claim.Lanes]string // the devices' names while they are being configured
-	process    int                 // process ID of wireguard-go; 0 with kernel WireGuard
-	table      *nft.Table
-	pod        *place
-	attachment cni.Attachment
+	*testNetns
+	apiNode      overlay.Node
+	keys         *wireguard.Keyring
+	device       *wireguard.Device
+	mesh         overlay.Mesh
+	deviceNames  [claim.Lanes]string // the devices' names while they are being configured
+	wireGuardPID int                 // process ID of wireguard-go; 0 with kernel WireGuard
+	table        *nft.Table
+	pod          *testNetns
+	attachment   cni.Attachment
 }
 
-func newPlace(b testing.TB) *place {
+func newTestNetns(b testing.TB) *testNetns {
 	b.Helper()
-	p := &place{work: make(chan func())}
+	p := &testNetns{work: make(chan func())}
 	ready := make(chan error)
 	go func() {
 		// The thread is never unlocked, so it exits together with its namespace.
@@ -95,7 +95,7 @@ func newPlace(b testing.TB) *place {
 }
 
 // do runs f in the namespace and waits for it.
-func (p *place) do(f func() error) error {
+func (p *testNetns) do(f func() error) error {
 	done := make(chan error)
 	p.work <- func() { done <- f() }
 	return <-done
@@ -110,22 +110,22 @@ func mustDo(b testing.TB, what string, err error) {
 
 // newTunnelLab sets up both nodes over an IPv4 underlay as their agents would, with the mesh, pods and empty nftables
 // tables.
-func newTunnel(b testing.TB, mode wireguard.Mode) *tunnel {
+func newTunnelLab(b testing.TB, mode wireguard.Mode) *tunnelLab {
 	b.Helper()
-	return newTunnelOver(b, mode, 0)
+	return newTunnelLabOver(b, mode, 0)
 }
 
 // newTunnelLabOver is like newTunnelLab, with an underlay of IPv4 (family 0) or IPv6 (family 1).
-func newTunnelOver(b testing.TB, mode wireguard.Mode, family int) *tunnel {
+func newTunnelLabOver(b testing.TB, mode wireguard.Mode, family int) *tunnelLab {
 	b.Helper()
-	t := &tunnel{TB: b, mode: mode, family: family}
+	t := &tunnelLab{TB: b, mode: mode, family: family}
 	for i := range t.nodes {
 		t.nodes[i] = t.newNode(i + 1)
 	}
-	t.cable()
+	t.connectUnderlay()
 	for _, n := range t.nodes {
 		if mode == wireguard.Userspace {
-			t.startProcess(n)
+			t.startWireGuardGo(n)
 		}
 		t.joinMesh(n)
 		mustDo(b, "attach pod", n.do(func() error {
@@ -135,29 +135,29 @@ func newTunnelOver(b testing.TB, mode wireguard.Mode, family int) *tunnel {
 	return t
 }
 
-func (t *tunnel) newNode(number int) *tunnelNode {
+func (t *tunnelLab) newNode(number int) *tunnelNode {
 	t.Helper()
-	n := &tunnelNode{place: newPlace(t.TB), pod: newPlace(t.TB), names: compile.Devices}
+	n := &tunnelNode{testNetns: newTestNetns(t.TB), pod: newTestNetns(t.TB), deviceNames: compile.Devices}
 	if t.mode == wireguard.Userspace {
 		// Both nodes' control sockets share one directory, so the devices start with unique names and are renamed
 		// later.
-		for i := range n.names {
-			n.names[i] = fmt.Sprintf("kt%08x", rand.Uint32())
+		for i := range n.deviceNames {
+			n.deviceNames[i] = fmt.Sprintf("kt%08x", rand.Uint32())
 		}
 	}
 	var err error
 	n.keys, err = wireguard.LoadKeys(disk.Folder(t.TempDir()).File(wireguard.KeyFile))
 	mustDo(t.TB, "make keys", err)
-	n.api = overlay.Node{
+	n.apiNode = overlay.Node{
 		Name:        fmt.Sprintf("node%d", number),
 		PodCIDRs:    kithtest.Prefixes(fmt.Sprintf("10.244.%d.0/24", number), fmt.Sprintf("fd00:244:%d::/64", number)),
-		InternalIPs: cableEnds(number)[t.family:][:1], Addresses: cableEnds(number)[t.family:][:1],
+		InternalIPs: underlayAddrs(number)[t.family:][:1], Addresses: underlayAddrs(number)[t.family:][:1],
 	}
 	n.attachment = cni.NewAttachment(cni.Request{
-		Key: cni.Key{ContainerID: "pod-" + n.api.Name, IfName: "eth0"}, Netns: n.pod.path,
-		Pod: cni.Pod{Namespace: tunnelNamespace, Name: n.api.Name, UID: n.api.Name}, Config: cni.NetConf{Name: "kith"},
+		Key: cni.Key{ContainerID: "pod-" + n.apiNode.Name, IfName: "eth0"}, Netns: n.pod.path,
+		Pod: cni.Pod{Namespace: tunnelPodNamespace, Name: n.apiNode.Name, UID: n.apiNode.Name}, Config: cni.NetConf{Name: "kith"},
 	}, tunnelUnderlayMTU-60)
-	for _, cidr := range n.api.PodCIDRs {
+	for _, cidr := range n.apiNode.PodCIDRs {
 		n.attachment.Addresses = append(n.attachment.Addresses, overlay.MeshAddress(cidr).Next())
 	}
 	mustDo(t.TB, "forward", n.do(veth.New("/proc/sys").ForwardIPv4))
@@ -168,7 +168,7 @@ func (t *tunnel) newNode(number int) *tunnelNode {
 	return n
 }
 
-func (t *tunnel) cable() {
+func (t *tunnelLab) connectUnderlay() {
 	t.Helper()
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU = "eth0", tunnelUnderlayMTU
@@ -180,7 +180,7 @@ func (t *tunnel) cable() {
 			if err != nil {
 				return err
 			}
-			for i, addr := range cableEnds(number + 1) {
+			for i, addr := range underlayAddrs(number + 1) {
 				address := ipNet(netip.PrefixFrom(addr, []int{24, 64}[i]))
 				if err := netlink.AddrAdd(link, &netlink.Addr{IPNet: address, Flags: []int{0, unix.IFA_F_NODAD}[i]}); err != nil {
 					return err
@@ -192,7 +192,7 @@ func (t *tunnel) cable() {
 }
 
 // underlayAddrs returns a node's IPv4 and IPv6 addresses on the underlay link.
-func cableEnds(number int) []netip.Addr {
+func underlayAddrs(number int) []netip.Addr {
 	return kithtest.Addrs(fmt.Sprintf("172.31.0.%d", number), fmt.Sprintf("fd00:31::%d", number))
 }
 
@@ -201,82 +201,82 @@ func ipNet(p netip.Prefix) *net.IPNet {
 }
 
 // startWireGuardGo builds kith-wireguard as for the image, and runs it in the node's namespace.
-func (t *tunnel) startProcess(n *tunnelNode) {
+func (t *tunnelLab) startWireGuardGo(n *tunnelNode) {
 	t.Helper()
-	if t.program == "" {
-		t.program = filepath.Join(t.TempDir(), "kith-wireguard")
-		build := exec.Command("go", "build", "-o", t.program, "../kith-wireguard")
+	if t.wireGuardBinary == "" {
+		t.wireGuardBinary = filepath.Join(t.TempDir(), "kith-wireguard")
+		build := exec.Command("go", "build", "-o", t.wireGuardBinary, "../kith-wireguard")
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		if out, err := build.CombinedOutput(); err != nil {
 			t.Fatalf("build kith-wireguard: %v: %s", err, out)
 		}
 	}
-	cmd := exec.Command(t.program, "-devices", n.names[0]+","+n.names[1], "-carry")
+	cmd := exec.Command(t.wireGuardBinary, "-devices", n.deviceNames[0]+","+n.deviceNames[1], "-carry")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	mustDo(t.TB, "start kith-wireguard", n.do(cmd.Start))
-	n.process = cmd.Process.Pid
+	n.wireGuardPID = cmd.Process.Pid
 	t.Cleanup(func() {
 		cmd.Process.Kill()
 		cmd.Wait()
-		for _, name := range n.names {
+		for _, name := range n.deviceNames {
 			os.Remove(filepath.Join("/var/run/wireguard", name+".sock"))
 		}
 	})
 }
 
 // joinMesh applies mesh plans until none is left, and then gives the devices their real names.
-func (t *tunnel) joinMesh(n *tunnelNode) {
+func (t *tunnelLab) joinMesh(n *tunnelNode) {
 	t.Helper()
 	mustDo(t.TB, "open device", n.do(func() (err error) {
-		n.device, err = wireguard.Open(wireguard.Options{Names: n.names, Keys: n.keys, Mode: t.mode})
+		n.device, err = wireguard.Open(wireguard.Options{Names: n.deviceNames, Keys: n.keys, Mode: t.mode})
 		return err
 	}))
 	t.Cleanup(func() { n.device.Close() })
 	keys, _ := n.keys.Public()
 	want, problems := overlay.Compute(overlay.Local{
-		Name: n.api.Name, Keys: keys, Devices: n.names, ListenPort: 51820,
-		UnderlayMTU: tunnelUnderlayMTU, Keepalive: keepalive,
-	}, []overlay.Node{t.nodes[0].api, t.nodes[1].api}, []claim.Claim{t.nodes[0].claim(), t.nodes[1].claim()}, nil)
+		Name: n.apiNode.Name, Keys: keys, Devices: n.deviceNames, ListenPort: 51820,
+		UnderlayMTU: tunnelUnderlayMTU, Keepalive: peerKeepalive,
+	}, []overlay.Node{t.nodes[0].apiNode, t.nodes[1].apiNode}, []claim.Claim{t.nodes[0].claim(), t.nodes[1].claim()}, nil)
 	if len(problems) > 0 {
-		t.Fatalf("mesh of %s: %v", n.api.Name, problems)
+		t.Fatalf("mesh of %s: %v", n.apiNode.Name, problems)
 	}
 	n.mesh = want
 	var err error
-	for end := time.Now().Add(tunnelPatience); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
+	for end := time.Now().Add(tunnelTimeout); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		var left bool
-		if left, err = n.approach(t.Context(), want); err == nil && !left {
-			t.rename(n)
+		if left, err = n.applyPlan(t.Context(), want); err == nil && !left {
+			t.renameDevices(n)
 			return
 		}
 	}
-	t.Fatalf("the mesh of %s does not come up: %v", n.api.Name, err)
+	t.Fatalf("the mesh of %s does not come up: %v", n.apiNode.Name, err)
 }
 
 func (n *tunnelNode) claim() claim.Claim {
 	keys, _ := n.keys.Public()
-	return claim.Claim{Node: n.api.Name, Keys: keys}
+	return claim.Claim{Node: n.apiNode.Name, Keys: keys}
 }
 
 // applyPlan applies one plan toward the wanted mesh, and reports whether the plan had any steps.
-func (n *tunnelNode) approach(ctx context.Context, want overlay.Mesh) (left bool, err error) {
+func (n *tunnelNode) applyPlan(ctx context.Context, want overlay.Mesh) (changed bool, err error) {
 	err = n.do(func() error {
 		have, err := n.device.Read(ctx)
 		if err != nil {
 			return err
 		}
 		plan := overlay.Diff(have, want)
-		left = !plan.Empty()
+		changed = !plan.Empty()
 		return n.device.Apply(ctx, plan)
 	})
-	return left, err
+	return changed, err
 }
 
-func (t *tunnel) rename(n *tunnelNode) {
-	if n.names == compile.Devices {
+func (t *tunnelLab) renameDevices(n *tunnelNode) {
+	if n.deviceNames == compile.Devices {
 		return
 	}
 	mustDo(t.TB, "rename devices", n.do(func() error {
-		for i, name := range n.names {
+		for i, name := range n.deviceNames {
 			link, err := netlink.LinkByName(name)
 			if err != nil {
 				return err
@@ -290,7 +290,7 @@ func (t *tunnel) rename(n *tunnelNode) {
 }
 
 // loadRuleset replaces the node's nftables table with want. An empty ruleset leaves no hooks.
-func (n *tunnelNode) load(ctx context.Context, want ruleset.Ruleset) error {
+func (n *tunnelNode) loadRuleset(ctx context.Context, want ruleset.Ruleset) error {
 	have, err := n.table.Read(ctx)
 	if err != nil {
 		return err
@@ -299,7 +299,7 @@ func (n *tunnelNode) load(ctx context.Context, want ruleset.Ruleset) error {
 }
 
 // wireGuardMode returns the implementation that KITH_WIREGUARD selects. By default it is the kernel's, if available.
-func tunnelMode(b testing.TB) wireguard.Mode {
+func wireGuardMode(b testing.TB) wireguard.Mode {
 	b.Helper()
 	mode, err := wireguard.ParseMode(os.Getenv("KITH_WIREGUARD"))
 	if err == nil && mode == wireguard.Auto {
@@ -309,7 +309,7 @@ func tunnelMode(b testing.TB) wireguard.Mode {
 	return mode
 }
 
-func number(b testing.TB, text string) int64 {
+func mustParseInt(b testing.TB, text string) int64 {
 	b.Helper()
 	n, err := strconv.ParseInt(text, 10, 64)
 	mustDo(b, "read a number", err)
