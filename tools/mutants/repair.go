@@ -17,17 +17,17 @@ func inRepair() []mutant {
 		{
 			name: "an interface is put right amid an operation", file: "cni/server/locks.go",
 			right: "case lock.held <- struct{}{}:\n\tdefault:\n\t\tl.releaseRef(id, lock)\n\t\tl.global.Release(1)\n\t\treturn nil, false", wrong: "case lock.held <- struct{}{}:\n\tdefault:\n\t\treturn func() {}, true",
-			pkg: "./cni/server", test: "TestHold", says: "held during ADD",
+			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "held during ADD",
 		},
 		{
 			name: "an interface is put right whose DEL is pending", file: "cni/server/server.go",
 			right: "if free && s.Pending.Has(k) {", wrong: "if false {",
-			pkg: "./cni/server", test: "TestHold", says: "a DEL is pending",
+			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", says: "a DEL is pending",
 		},
 		{
 			name: "nobody looks again when an operation has ended", file: "cni/server/locks.go",
 			right: "return func() { l.unlockContainer(id, lock); l.onUnlock() }, nil", wrong: "return func() { l.unlockContainer(id, lock) }, nil",
-			pkg: "./cni/server", test: "TestHold", waits: true, says: "nothing is heard",
+			pkg: "./cni/server", test: "TestTryHoldExcludesOperations", waits: true, says: "nothing is heard",
 		},
 		{
 			name: "two programs undo each other as fast as they can", file: file,
