@@ -7,8 +7,9 @@ import (
 	"unique"
 )
 
-// Hint is what a node says of addresses of its own pod CIDRs before the API does: they are a pod's, or, with the zero Pin,
-// nobody's any more. Of what a node says of an address, the highest Sequence holds.
+// Hint is a node's announcement that it has assigned IPs from its pod CIDRs to the pod in Pin. It arrives before the
+// API server reports the IPs. A zero Pin means that the IPs were released. Among one node's hints for an IP, the
+// highest Sequence wins.
 type Hint struct {
 	Pin
 	Node      string
@@ -17,10 +18,10 @@ type Hint struct {
 	Until     time.Time
 }
 
-// maxHints bounds the addresses of which one node's word is kept.
+// maxHintsPerNode limits the number of IPs for which one node's hints are stored.
 const maxHints = 1024
 
-// word is the last that was said of an address.
+// addressHint is the latest hint for one IP.
 type word struct {
 	pin      Pin
 	node     unique.Handle[string]
@@ -28,9 +29,9 @@ type word struct {
 	until    time.Time
 }
 
-// Hint gives a pod addresses until its status names some, the pod is gone or ended, another Hint takes them, or the time is
-// over. It counts only for a pod that the API puts on that node under that UID. One that comes before its pod waits for it,
-// within bounds. As with addresses that pods state, the newest pod has an address.
+// Hint assigns IPs to a pod until its status lists IPs, the pod terminates or is deleted, a later hint reassigns them,
+// or the hint expires. It applies only if the API server shows the pod on that node with that UID. A hint that arrives
+// before its pod is stored, up to a limit per node. As with IPs from a pod's status, the newest pod wins a conflict.
 func (t *Table) Hint(h Hint) {
 	if h.Node == "" || (h.Pod == PodKey{}) != (h.UID == "") {
 		return
@@ -56,7 +57,7 @@ func (t *Table) Hint(h Hint) {
 	t.rehint(w.pin)
 }
 
-// DropHints forgets the hints whose time is over.
+// DropHints deletes the hints that have expired by now.
 func (t *Table) DropHints(now time.Time) {
 	for a, w := range t.words {
 		if !w.until.After(now) {
@@ -66,13 +67,13 @@ func (t *Table) DropHints(now time.Time) {
 	}
 }
 
-// Stated says whether a pod's status names addresses.
+// Stated reports whether the pod's status lists IPs.
 func (t *Table) Stated(p Pin) bool {
 	r := t.pods[p.Pod]
 	return r != nil && r.hasStatusIPs && r.uid == p.UID
 }
 
-// unsay forgets the last word on an address.
+// deleteHint deletes the stored hint for an IP.
 func (t *Table) unsay(a netip.Addr) {
 	w, known := t.words[a]
 	if !known {
@@ -88,7 +89,8 @@ func (t *Table) unsay(a netip.Addr) {
 	}
 }
 
-// clearHints makes the words on a pod say nobody. They stay, so that an older one that comes late does not count.
+// clearHints turns all hints for a pod into releases. They stay stored, so that a delayed hint with a lower sequence is
+// still rejected.
 func (t *Table) clearHints(p Pin) {
 	for _, a := range t.hinted[p] {
 		w := t.words[a]
@@ -98,7 +100,7 @@ func (t *Table) clearHints(p Pin) {
 	delete(t.hinted, p)
 }
 
-// hints are the addresses that a pod has by its node's word, in order.
+// hintedAddresses returns, sorted, the IPs that node has announced for the pod.
 func (t *Table) hints(p Pin, node unique.Handle[string]) []netip.Addr {
 	var out []netip.Addr
 	for _, a := range t.hinted[p] {
@@ -110,7 +112,7 @@ func (t *Table) hints(p Pin, node unique.Handle[string]) []netip.Addr {
 	return out
 }
 
-// rehint brings a pod's addresses up to date after what was said of it.
+// applyHints updates a pod's IPs from the stored hints, unless its status lists IPs.
 func (t *Table) rehint(p Pin) {
 	r := t.pods[p.Pod]
 	if r == nil || r.hasStatusIPs || r.uid != p.UID {

@@ -23,7 +23,7 @@ func hint(node, pod string, sequence uint64, addresses ...int) Hint {
 	return h
 }
 
-// pending is a pod on node n1 that has no address yet.
+// podOnN1 returns a pod on node n1 whose status has the given IPs, if any.
 func pending(name string, created int64, addresses ...int) Pod {
 	p := Pod{Namespace: "a", Name: name, UID: "uid-" + name, Created: time.Unix(created, 0), Labels: map[string]string{"app": name}, Node: "n1"}
 	for _, i := range addresses {
@@ -32,7 +32,8 @@ func pending(name string, created int64, addresses ...int) Pod {
 	return p
 }
 
-// TestNodeKnowsItsPodsAddressFirst: what a node says of an address counts for its own pod, and until somebody knows better.
+// TestHintAssignsIPUntilSuperseded checks that a node's hint applies only to its own pod, and only until the pod's
+// status, a later hint, deletion or expiry overrides it.
 func TestNodeKnowsItsPodsAddressFirst(t *testing.T) {
 	type do = func(*Table)
 	say := func(h Hint) do { return func(t *Table) { t.Hint(h) } }
@@ -42,7 +43,7 @@ func TestNodeKnowsItsPodsAddressFirst(t *testing.T) {
 	tests := []struct {
 		name  string
 		steps []do
-		want  string // who has address 1
+		want  string // app label of the pod that owns addr(1), or "" for none
 	}{
 		{"said after the pod", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1))}, "x"},
 		{"said before the pod", []do{say(hint("n1", "x", 1, 1)), put(pending("x", 1))}, "x"},
@@ -91,7 +92,7 @@ func TestNodeKnowsItsPodsAddressFirst(t *testing.T) {
 	}
 }
 
-// TestHintsDoNotDependOnOrder mixes what nodes say with what the API says. A pod's own events keep their order.
+// TestHintsDoNotDependOnOrder interleaves hints and API events at random. The events of each pod keep their order.
 func TestHintsDoNotDependOnOrder(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
@@ -111,7 +112,7 @@ func TestHintsDoNotDependOnOrder(t *testing.T) {
 			lines = append(lines, line)
 		}
 		for i := range 8 {
-			node := r.IntN(2) // each has two of the four addresses
+			node := r.IntN(2) // each node owns two of the four IPs
 			h := Hint{Node: fmt.Sprint("n", node), Sequence: uint64(i), Addresses: []netip.Addr{addr(2*node + r.IntN(2))}, Until: noon}
 			if k := r.IntN(6); k < 5 {
 				h.Pin = Pin{PodKey{fmt.Sprint("ns", r.IntN(3)), fmt.Sprint("pod", k)}, fmt.Sprint(k)}
@@ -130,7 +131,8 @@ func TestHintsDoNotDependOnOrder(t *testing.T) {
 	}
 }
 
-// mixed is what a table says after all lines, of which it takes the next event of one or another.
+// applyInterleaved applies the event sequences to a new table in a random interleaving, and returns a snapshot of the
+// table.
 func mixed(t *testing.T, lines [][]func(*Table), r *rand.Rand) map[string]string {
 	t.Helper()
 	var turns []int
@@ -152,7 +154,7 @@ func mixed(t *testing.T, lines [][]func(*Table), r *rand.Rand) map[string]string
 	return v
 }
 
-// TestHintsAreBounded: a node that says much takes nothing from others.
+// TestHintLimitIsPerNode checks that a node that floods hints cannot displace those of other nodes.
 func TestHintsAreBounded(t *testing.T) {
 	table := NewTable()
 	table.PutNamespace(Namespace{Name: "a"})

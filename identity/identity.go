@@ -1,15 +1,18 @@
-// Package identity models who a pod is to a policy: its namespace, the namespace's labels, its own labels and its
-// named ports. Equal in these, equal identity; names, addresses and nodes do not matter.
+// Package identity maps pods and their IPs to identities. An identity is everything that a policy can match about a
+// pod: its namespace, the namespace's labels, its own labels and its named ports. The pod's name, IPs and node are not
+// part of it.
 //
-// Input: pods and namespaces, one at a time and in any order (Table). Output: the identity of every address, and
-// what changed. Invariants: the order of events does not change the result; an identity has the same number on
-// every node that knows the same identities (Numbers); an address belongs to one pod at a time. A pod whose
-// namespace is not known has no identity.
+// A Table takes pod and namespace events, and returns the identity of each IP and what has changed. The API server
+// reports a pod's IP a second or more after the pod can send, so until then the Table uses a Hint from the pod's node.
 //
-// A pod's address is in the API a second or more after the pod can send. Until then its node's word counts (Hint).
+// Invariants:
+//   - The result does not depend on the order of events.
+//   - An identity has the same number on all nodes that know the same set of identities (see Numbers).
+//   - An IP belongs to one pod at a time.
+//   - A pod whose namespace is unknown has no identity.
 //
-// Out of scope: which pods have addresses at all (a pod on the host network, or one that ended, is given without),
-// and everything about policies.
+// Out of scope: policies, and deciding which pods have IPs. The caller passes host-network and terminated pods without
+// IPs.
 package identity
 
 import (
@@ -24,17 +27,17 @@ import (
 	"time"
 )
 
-// Protocol is a transport protocol's IP number.
+// Protocol is an IP protocol number.
 type Protocol uint8
 
-// The protocols that a port can have.
+// The protocols that Kubernetes allows for a port.
 const (
 	TCP  Protocol = 6
 	UDP  Protocol = 17
 	SCTP Protocol = 132
 )
 
-// String is the protocol as Kubernetes writes it.
+// String returns the protocol's name as Kubernetes spells it.
 func (p Protocol) String() string {
 	switch p {
 	case TCP:
@@ -54,13 +57,13 @@ type NamedPort struct {
 	Number   uint16
 }
 
-// PodKey names a pod.
+// PodKey identifies a pod by namespace and name.
 type PodKey struct{ Namespace, Name string }
 
-// String is namespace/name.
+// String returns namespace/name.
 func (k PodKey) String() string { return k.Namespace + "/" + k.Name }
 
-// Pod is a pod as it is given to a Table.
+// Pod holds the fields of a Kubernetes Pod that a Table needs.
 type Pod struct {
 	Namespace, Name string
 	UID             string
@@ -68,43 +71,45 @@ type Pod struct {
 	Labels          map[string]string
 	Ports           []NamedPort
 	Addresses       []netip.Addr
-	// Node is where the pod runs, if that node may say which addresses it has before Addresses do; else empty.
+	// Node is the pod's node, whose hints apply while Addresses is empty. It is empty if the pod cannot have a pod IP.
 	Node string
 }
 
-// Key names the pod.
+// Key returns the pod's namespace and name.
 func (p Pod) Key() PodKey { return PodKey{p.Namespace, p.Name} }
 
-// Newer says that p was created after q. It decides who owns an address that both claim: the older pod ended, and
-// the address was given out again before its last event came.
+// Newer reports whether p was created after q. The newer pod owns an IP that both list, because the IP was reallocated
+// before the older pod's last event arrived.
 func (p Pod) Newer(q Pod) bool {
 	return age{p.Created.UnixNano(), p.UID, p.Key()}.newer(age{q.Created.UnixNano(), q.UID, q.Key()})
 }
 
-// Namespace is a namespace as it is given to a Table.
+// Namespace holds the fields of a Kubernetes Namespace that Kith needs.
 type Namespace struct {
 	Name   string
 	Labels map[string]string
-	Mode   string // what ModeKey says there; no identity depends on it
-	Ends   bool   // it is being deleted; nor on this
+	Mode   string // value of the ModeKey annotation; not part of any identity
+	Ends   bool   // the namespace is terminating; not part of any identity
 }
 
-// ModeKey is the annotation that says whether a policy is enforced, or on a Namespace all NetworkPolicies in it.
+// ModeKey is the annotation that selects audit or enforce mode for a policy. On a Namespace, it applies to all
+// NetworkPolicies in it.
 const ModeKey = "kith.network/mode"
 
-// longestMode is how much of it is read, in bytes: an annotation may have 256 KiB, and a mode that nobody knows is shown to people.
+// maxModeBytes limits how much of the mode annotation is kept. An annotation can have 256 KiB, and an unknown mode is
+// quoted in status and logs.
 const longestMode = 32
 
-// ModeOf returns what annotations say of the mode, and whether they do.
+// ModeOf returns the value of the ModeKey annotation, truncated to 32 bytes, and whether the annotation exists.
 func ModeOf(annotations map[string]string) (mode string, said bool) {
 	mode, said = annotations[ModeKey]
 	return strings.Clone(mode[:min(len(mode), longestMode)]), said
 }
 
-// NameLabel is the label with which the API server marks every namespace with its own name.
+// NameLabel is the label that the API server sets on every namespace to the namespace's name.
 const NameLabel = "kubernetes.io/metadata.name"
 
-// LabelSet is the namespace's labels as a policy sees them: NameLabel is always its name.
+// LabelSet returns the namespace's labels for policy matching. NameLabel is always set to its name.
 func (n Namespace) LabelSet() Labels {
 	m := make(map[string]string, len(n.Labels)+1)
 	for k, v := range n.Labels {
@@ -114,16 +119,16 @@ func (n Namespace) LabelSet() Labels {
 	return MakeLabels(m)
 }
 
-// Key is an identity's canonical form, hashed: equal identities, equal keys, on every node.
+// Key is the SHA-256 hash of an identity's canonical encoding. Equal identities have equal keys on every node.
 type Key [sha256.Size]byte
 
-// Compare orders keys.
+// Compare compares two keys bytewise, and returns -1, 0 or 1.
 func (k Key) Compare(o Key) int { return bytes.Compare(k[:], o[:]) }
 
-// String is the key in short, for people.
+// String returns the first six bytes of the key in hex.
 func (k Key) String() string { return fmt.Sprintf("%x", k[:6]) }
 
-// Identity is who a pod is to a policy. It does not change once made.
+// Identity is the set of pod attributes that policies can match. It is immutable.
 type Identity struct {
 	namespace       string
 	namespaceLabels Labels
@@ -132,7 +137,7 @@ type Identity struct {
 	key             Key
 }
 
-// New makes the identity of a pod in its namespace.
+// New returns the identity of pod p in namespace ns.
 func New(ns Namespace, p Pod) *Identity {
 	return newIdentity(ns.Name, ns.LabelSet(), MakeLabels(p.Labels), canonicalPorts(p.Ports))
 }
@@ -143,28 +148,28 @@ func newIdentity(namespace string, nsLabels, labels Labels, ports []NamedPort) *
 	return i
 }
 
-// Namespace is the namespace's name.
+// Namespace returns the name of the pod's namespace.
 func (i *Identity) Namespace() string { return i.namespace }
 
-// NamespaceLabels are the namespace's labels.
+// NamespaceLabels returns the labels of the pod's namespace.
 func (i *Identity) NamespaceLabels() Labels { return i.namespaceLabels }
 
-// Labels are the pod's labels.
+// Labels returns the pod's labels.
 func (i *Identity) Labels() Labels { return i.labels }
 
-// Key is the canonical form, hashed.
+// Key returns the hash that uniquely identifies i.
 func (i *Identity) Key() Key { return i.key }
 
-// NamedPorts are the pod's, in order. They are not to be changed.
+// NamedPorts returns the pod's named ports, sorted. The caller must not modify them.
 func (i *Identity) NamedPorts() []NamedPort { return i.ports }
 
-// PortNumbers are the numbers that a port name of a protocol stands for in this pod, in order: several when several
-// containers use one name.
+// PortNumbers returns, sorted, the numbers that a named port resolves to in this pod. There can be several if
+// containers share a port name.
 func (i *Identity) PortNumbers(p Protocol, name string) []uint16 {
 	return PortNumbers(i.ports, p, name)
 }
 
-// PortNumbers are the numbers that a port name of a protocol stands for, in order.
+// PortNumbers returns, sorted, the numbers of the ports with the given protocol and name.
 func PortNumbers(ports []NamedPort, p Protocol, name string) []uint16 {
 	var n []uint16
 	for _, port := range ports {
@@ -176,10 +181,11 @@ func PortNumbers(ports []NamedPort, p Protocol, name string) []uint16 {
 	return slices.Compact(n)
 }
 
-// String is the identity for people: namespace and labels.
+// String returns the identity in human-readable form: namespace{labels}.
 func (i *Identity) String() string { return i.namespace + "{" + i.labels.String() + "}" }
 
-// sum hashes every part with its length, so that no two identities read the same.
+// computeKey hashes the identity. Each string has a length prefix, so that different identities never have the same
+// encoding.
 func (i *Identity) sum() Key {
 	b := appendString(make([]byte, 0, 512), i.namespace)
 	b = i.namespaceLabels.append(b)
@@ -196,7 +202,8 @@ func appendString(b []byte, s string) []byte {
 	return append(b, s...)
 }
 
-// canonicalPorts sorts the ports that have names and drops the others: no policy can tell them apart.
+// canonicalPorts returns the named ports, sorted and deduplicated. It drops unnamed ports, which policies cannot refer
+// to.
 func canonicalPorts(ports []NamedPort) []NamedPort {
 	out := make([]NamedPort, 0, len(ports))
 	for _, p := range ports {
@@ -218,7 +225,7 @@ func comparePorts(a, b NamedPort) int {
 	return int(a.Number) - int(b.Number)
 }
 
-// age orders the pods that claim one address.
+// podAge orders pods that list the same IP: by creation time, then UID, then name.
 type age struct {
 	created int64
 	uid     string

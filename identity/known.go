@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// Known is what the table holds of a pod but for its addresses, and whether it holds the pod.
+// Known returns the UID, labels and ports of a pod, without its IPs, and whether the table has the pod.
 func (t *Table) Known(k PodKey) (Pod, bool) {
 	r := t.pods[k]
 	if r == nil {
@@ -17,7 +17,7 @@ func (t *Table) Known(k PodKey) (Pod, bool) {
 	}, true
 }
 
-// At is the pod behind an address, with that address alone, and whether there is one.
+// At returns the pod that owns an IP, with only that IP in Addresses. It returns false if the IP has no identity.
 func (t *Table) At(a netip.Addr) (Pod, bool) {
 	k := t.pins[a].Pod
 	if _, pinned := t.pins[a]; !pinned {
@@ -31,14 +31,14 @@ func (t *Table) At(a netip.Addr) (Pod, bool) {
 	return p, known && t.Lookup(a) != nil
 }
 
-// SameLabels says whether the table has the pod under this UID with the same labels and ports.
+// SameLabels reports whether the table has p with the same UID, labels and named ports.
 func (t *Table) SameLabels(p Pod) bool {
 	r := t.pods[p.Key()]
 	return r != nil && r.uid == p.UID && slices.Equal(r.entry.id.labels, MakeLabels(p.Labels)) &&
 		slices.Equal(r.entry.id.ports, canonicalPorts(p.Ports))
 }
 
-// Imagine is the identity that a pod would have in its namespace as the table has that, or nil if it does not know it.
+// Imagine returns the identity that p would have if it were added to the table, or nil if its namespace is unknown.
 func (t *Table) Imagine(p Pod) *Identity {
 	s := t.spaces[p.Namespace]
 	if s == nil || !s.known {
@@ -47,13 +47,14 @@ func (t *Table) Imagine(p Pod) *Identity {
 	return newIdentity(p.Namespace, s.labels, MakeLabels(p.Labels), canonicalPorts(p.Ports))
 }
 
-// SameNamespace says whether a namespace with these labels changes no pod's identity: it has them already, or no pod.
+// SameNamespace reports whether putting n would leave every pod's identity unchanged, because the namespace already has
+// those labels or has no pods.
 func (t *Table) SameNamespace(n Namespace) bool {
 	s := t.spaces[n.Name]
 	return s == nil || s.known && slices.Equal(s.labels, n.LabelSet()) || len(s.entries) == 0
 }
 
-// KnownNamespace is what the table holds of a namespace, and whether it knows it.
+// KnownNamespace returns the name and labels of a namespace, and whether the table has it.
 func (t *Table) KnownNamespace(name string) (Namespace, bool) {
 	s := t.spaces[name]
 	if s == nil || !s.known {

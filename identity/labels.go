@@ -9,13 +9,13 @@ import (
 	"unique"
 )
 
-// Labels is an interned, sorted label set. It implements labels.Labels of k8s.io/apimachinery, so that selectors
-// match it. Ten thousand pods share their few hundred distinct words.
+// Labels is a sorted label set with interned strings, because thousands of pods share a few hundred distinct keys and
+// values. It implements labels.Labels of k8s.io/apimachinery, so selectors can match it.
 type Labels []label
 
 type label struct{ key, value unique.Handle[string] }
 
-// MakeLabels interns a label set.
+// MakeLabels converts a map to Labels.
 func MakeLabels(m map[string]string) Labels {
 	l := make(Labels, 0, len(m))
 	for _, k := range slices.Sorted(maps.Keys(m)) {
@@ -24,19 +24,19 @@ func MakeLabels(m map[string]string) Labels {
 	return l
 }
 
-// Has says whether the label exists.
+// Has reports whether the label exists.
 func (l Labels) Has(key string) bool {
 	_, ok := l.Lookup(key)
 	return ok
 }
 
-// Get is the label's value, or nothing.
+// Get returns the label's value, or "" if it does not exist.
 func (l Labels) Get(key string) string {
 	v, _ := l.Lookup(key)
 	return v
 }
 
-// Lookup is the label's value and whether the label exists.
+// Lookup returns the label's value and whether the label exists.
 func (l Labels) Lookup(key string) (string, bool) {
 	n, ok := slices.BinarySearchFunc(l, key, func(l label, key string) int { return strings.Compare(l.key.Value(), key) })
 	if !ok {
@@ -45,7 +45,7 @@ func (l Labels) Lookup(key string) (string, bool) {
 	return l[n].value.Value(), true
 }
 
-// All returns each key with its value.
+// All iterates over the keys and values in key order.
 func (l Labels) All() iter.Seq2[string, string] {
 	return func(yield func(string, string) bool) {
 		for _, one := range l {
@@ -56,7 +56,7 @@ func (l Labels) All() iter.Seq2[string, string] {
 	}
 }
 
-// Map is the labels as a map of their own.
+// Map returns the labels as a new map.
 func (l Labels) Map() map[string]string {
 	m := make(map[string]string, len(l))
 	for _, x := range l {
@@ -65,7 +65,7 @@ func (l Labels) Map() map[string]string {
 	return m
 }
 
-// String is key=value, separated by commas.
+// String returns the labels as comma-separated key=value pairs.
 func (l Labels) String() string {
 	s := make([]string, len(l))
 	for i, x := range l {

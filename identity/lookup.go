@@ -6,7 +6,7 @@ import (
 	"slices"
 )
 
-// Lookup is the identity behind an address, or nil.
+// Lookup returns the identity of the pod that owns an IP, or nil.
 func (t *Table) Lookup(a netip.Addr) *Identity {
 	if p, ok := t.pins[a]; ok {
 		return t.Match(p.Pod, p.UID)
@@ -14,16 +14,16 @@ func (t *Table) Lookup(a netip.Addr) *Identity {
 	return t.owner[a].identity()
 }
 
-// Claimed says whether any pod but this one has an address, as far as pods themselves say.
+// Claimed reports whether any pod other than but has the IP in its status or through a hint. Pins are ignored.
 func (t *Table) Claimed(a netip.Addr, but PodKey) bool {
 	other := func(r *record) bool { return r.key() != but }
 	return t.owner[a] != nil && other(t.owner[a]) || slices.ContainsFunc(t.contenders[a], other)
 }
 
-// Pod is the identity of a pod, or nil while pod or namespace are not known.
+// Pod returns a pod's identity, or nil while the pod or its namespace is unknown.
 func (t *Table) Pod(k PodKey) *Identity { return t.pods[k].identity() }
 
-// Match is the identity of the pod if it is the one with this UID, or nil. An empty UID is any.
+// Match returns the pod's identity if it has the given UID, and nil otherwise. An empty UID matches any.
 func (t *Table) Match(k PodKey, uid string) *Identity {
 	r := t.pods[k]
 	if r == nil || uid != "" && r.uid != "" && uid != r.uid {
@@ -32,10 +32,10 @@ func (t *Table) Match(k PodKey, uid string) *Identity {
 	return r.identity()
 }
 
-// Number is the identity's number, never 0; 0 for an identity that the table does not hold.
+// Number returns the identity's number, or 0 if the table does not have the identity.
 func (t *Table) Number(i *Identity) uint32 { return t.numbers.Of(i.key) }
 
-// Identities are all identities that a known pod has.
+// Identities iterates over the identities of all pods in known namespaces.
 func (t *Table) Identities() iter.Seq[*Identity] {
 	return func(yield func(*Identity) bool) {
 		for _, e := range t.entries {
@@ -46,7 +46,7 @@ func (t *Table) Identities() iter.Seq[*Identity] {
 	}
 }
 
-// Addresses are the addresses whose identity this is.
+// Addresses iterates over the IPs that have identity i.
 func (t *Table) Addresses(i *Identity) iter.Seq[netip.Addr] {
 	return func(yield func(netip.Addr) bool) {
 		e := t.entries[i.key]
@@ -68,7 +68,7 @@ func (t *Table) Addresses(i *Identity) iter.Seq[netip.Addr] {
 	}
 }
 
-// Counts says how many pods, namespaces and identities the table knows.
+// Counts returns the numbers of pods, namespaces and identities in the table.
 func (t *Table) Counts() (pods, namespaces, identities int) {
 	for _, s := range t.spaces {
 		if s.known {
@@ -87,14 +87,15 @@ func (t *Table) space(name string) *space {
 	return s
 }
 
-// dropSpace forgets a namespace that neither an object nor a pod names any more.
+// pruneNamespace deletes a namespace's state once it has neither a Namespace object nor pods.
 func (t *Table) dropSpace(s *space) {
 	if !s.known && len(s.entries) == 0 {
 		delete(t.spaces, s.name)
 	}
 }
 
-// entry finds or makes the identity. While the namespace is not known its identity is kept, but not shown.
+// ensureEntry returns the entry for an identity, creating it if needed. While the namespace is unknown, the entry is
+// stored but has no number and is not reported.
 func (t *Table) entry(s *space, labels Labels, ports []NamedPort) *entry {
 	id := newIdentity(s.name, s.labels, labels, ports)
 	if e := t.entries[id.key]; e != nil {
@@ -114,7 +115,7 @@ func (t *Table) join(r *record, e *entry) {
 	e.pods = append(e.pods, r)
 }
 
-// leave takes a pod out of its entry, and the entry out of the table when it was the last.
+// removeFromEntry removes a pod from its identity's entry, and deletes the entry if that was its last pod.
 func (t *Table) leave(r *record) {
 	e := r.entry
 	last := e.pods[len(e.pods)-1]
@@ -200,7 +201,7 @@ func compareAge(a, b *record) int {
 	return -1
 }
 
-// touch notes that a pod, and with it what is pinned to it, changed.
+// markPodChanged records a change of a pod and of the IPs pinned to it.
 func (t *Table) touch(k PodKey) {
 	t.changes.Pods[k] = struct{}{}
 	t.touchAddresses(t.pinned[k])
@@ -212,7 +213,7 @@ func (t *Table) touchAddresses(as []netip.Addr) {
 	}
 }
 
-// Namespaces are the known namespaces with their labels.
+// Namespaces iterates over the names and labels of the known namespaces.
 func (t *Table) Namespaces() iter.Seq2[string, Labels] {
 	return func(yield func(string, Labels) bool) {
 		for _, s := range t.spaces {
@@ -223,7 +224,7 @@ func (t *Table) Namespaces() iter.Seq2[string, Labels] {
 	}
 }
 
-// IdentitiesIn are the identities in a known namespace.
+// IdentitiesIn iterates over the identities in a namespace. It yields nothing if the namespace is unknown.
 func (t *Table) IdentitiesIn(namespace string) iter.Seq[*Identity] {
 	return func(yield func(*Identity) bool) {
 		s := t.spaces[namespace]

@@ -6,33 +6,34 @@ import (
 	"slices"
 )
 
-// Unknown is the number of no key: it stands for pods of which nobody knows the identity.
+// Unknown is the reserved number for pods whose identity is unknown. No key gets it.
 const Unknown uint32 = 0xffffffff
 
-// Numbers gives every key a number: a hash of the key, never 0 or Unknown. Where two keys hash to one number the
-// smaller key has it and the other goes on to its next hash, whichever came first, so that the numbers depend on the
-// set of keys alone.
+// Numbers assigns each key a unique 32-bit number, which is a hash of the key and is never 0 or Unknown. On a
+// collision, the smaller key keeps the number and the other moves to its next hash. The numbers therefore depend only
+// on the set of keys, not on the order of insertion.
 type Numbers struct {
 	owner   map[uint32]claim
-	waiting map[uint32][]claim // those who had to go on from a number, for when it is free again
+	waiting map[uint32][]claim // keys that lost a collision for a number, and may take it once it is free
 	number  map[Key]uint32
 }
 
-// claim is a key at its attempt-th number.
+// keyAttempt is a key with the index of one of its candidate numbers (see candidateNumber).
 type claim struct {
 	key     Key
 	attempt int
 }
 
-// NewNumbers is empty.
+// NewNumbers returns an empty Numbers.
 func NewNumbers() *Numbers {
 	return &Numbers{owner: map[uint32]claim{}, waiting: map[uint32][]claim{}, number: map[Key]uint32{}}
 }
 
-// Of is the key's number, or 0 when the key has none.
+// Of returns the key's number, or 0 if it has none.
 func (n *Numbers) Of(k Key) uint32 { return n.number[k] }
 
-// Add numbers a key. It returns the keys whose number is new, k among them, in no particular order.
+// Add assigns a number to k. It returns k and the keys that it displaced, in no particular order, or nil if k already
+// has a number.
 func (n *Numbers) Add(k Key) []Key {
 	if _, ok := n.number[k]; ok {
 		return nil
@@ -59,7 +60,7 @@ func (n *Numbers) Add(k Key) []Key {
 	}
 }
 
-// Remove frees a key's number. It returns the keys that move to another number because of it.
+// Remove frees k's number. It returns the keys that get another number as a result.
 func (n *Numbers) Remove(k Key) []Key {
 	num, ok := n.number[k]
 	if !ok {
@@ -91,7 +92,7 @@ func (n *Numbers) set(num uint32, c claim) {
 	n.number[c.key] = num
 }
 
-// next is the smallest key that waits for a number.
+// smallestDisplaced returns the smallest key that was displaced from num.
 func (n *Numbers) next(num uint32) (claim, bool) {
 	w := n.waiting[num]
 	if len(w) == 0 {
@@ -100,7 +101,7 @@ func (n *Numbers) next(num uint32) (claim, bool) {
 	return slices.MinFunc(w, func(a, b claim) int { return a.key.Compare(b.key) }), true
 }
 
-// leave takes a key out of every queue that it waits in.
+// forgetCollisions removes a key from the displaced lists of all its earlier candidate numbers.
 func (n *Numbers) leave(c claim) {
 	for a := range c.attempt {
 		n.stopWaiting(hash(c.key, a), c.key)
@@ -118,7 +119,8 @@ func (n *Numbers) stopWaiting(num uint32, k Key) {
 
 func usable(num uint32) bool { return num != 0 && num != Unknown }
 
-// hash is a key's attempt-th number: a word of the key, which is a hash already, and after its eight words a new hash.
+// candidateNumber returns the key's number for the given attempt. The first eight attempts use the 32-bit words of the
+// key, which is already a hash. Later ones hash the key with the attempt.
 func hash(k Key, attempt int) uint32 {
 	const words = sha256.Size / 4
 	if attempt < words {

@@ -9,7 +9,8 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-// crowded is a key whose first hashes are among very few numbers, 0 and 0xffffffff with them, so that keys collide.
+// collidingKey returns a key whose first eight candidate numbers come from a set of six, including the reserved 0 and
+// 0xffffffff, so that collisions are frequent.
 func crowded(r *rand.Rand) Key {
 	var k Key
 	for i := range 8 {

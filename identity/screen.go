@@ -7,19 +7,19 @@ import (
 	"slices"
 )
 
-// Screen decides which of the addresses that pods' statuses name count: those inside the pod CIDRs that the pod's own node
-// was granted. A kubelet may make a pod in any namespace with any labels, on its own node, and write any address into its
-// status. What was believed stays believed when the node goes: its pods outlive it by a while. It is not safe for
-// concurrent use.
+// Screen filters the IPs in pod statuses, and accepts only those inside the pod CIDRs of the pod's own node. This is
+// needed because a kubelet can create a pod with any namespace and labels on its node, and write any IP into its
+// status. Accepted IPs stay accepted when the node is deleted, because its pods may outlive it. A Screen is not safe
+// for concurrent use.
 type Screen struct {
-	homes   map[string][]netip.Prefix // by node
-	doubted map[PodKey]Pod            // as they came, those with an address that does not count
+	homes   map[string][]netip.Prefix // keyed by node name
+	doubted map[PodKey]Pod            // unfiltered pods that have at least one rejected IP
 }
 
-// NewScreen knows no node, and so believes nobody.
+// NewScreen returns a Screen that rejects all IPs until SetHomes is called.
 func NewScreen() *Screen { return &Screen{doubted: map[PodKey]Pod{}} }
 
-// Pod returns the pod with the addresses that count.
+// Pod returns p with only its accepted IPs.
 func (s *Screen) Pod(p Pod) Pod {
 	believed := slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool {
 		return !slices.ContainsFunc(s.homes[p.Node], func(home netip.Prefix) bool { return home.Contains(a) })
@@ -33,7 +33,7 @@ func (s *Screen) Pod(p Pod) Pod {
 	return p
 }
 
-// Pods returns all pods there are, with the addresses that count.
+// Pods filters the complete list of pods, and discards the state of all other pods.
 func (s *Screen) Pods(all []Pod) []Pod {
 	clear(s.doubted)
 	out := make([]Pod, len(all))
@@ -43,10 +43,11 @@ func (s *Screen) Pods(all []Pod) []Pod {
 	return out
 }
 
-// Forget forgets a pod.
+// Forget discards the state of a deleted pod.
 func (s *Screen) Forget(k PodKey) { delete(s.doubted, k) }
 
-// SetHomes takes the pod CIDRs of all nodes, and returns the pods of which other addresses may count now.
+// SetHomes sets the pod CIDRs of all nodes, keyed by node name. If they have changed, it filters the pods with rejected
+// IPs again and returns them.
 func (s *Screen) SetHomes(homes map[string][]netip.Prefix) []Pod {
 	if maps.EqualFunc(s.homes, homes, slices.Equal) {
 		return nil
@@ -59,7 +60,8 @@ func (s *Screen) SetHomes(homes map[string][]netip.Prefix) []Pod {
 	return out
 }
 
-// Doubted are the pods on known nodes of which an address does not count, as their statuses name them, by name.
+// Doubted returns the unfiltered pods that have a rejected IP, sorted by namespace and name. It omits pods whose node
+// has no known pod CIDRs yet.
 func (s *Screen) Doubted() []Pod {
 	var out []Pod
 	for _, p := range s.doubted {

@@ -26,8 +26,8 @@ func onNode(name, node string, addresses ...string) identity.Pod {
 	return p
 }
 
-// TestAddressesOutsideOfTheNodeDoNotCount: of the addresses in its status a pod has those that its own node was granted, and
-// none without a node; in any order of nodes and pods.
+// TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode also checks that the result is the same whether the node or the pod
+// arrives first.
 func TestAddressesOutsideOfTheNodeDoNotCount(t *testing.T) {
 	for name, of := range map[string]struct{ stated, counts identity.Pod }{
 		"its node's":              {onNode("p", "n1", "10.244.1.5", "fd00:1::5"), onNode("p", "n1", "10.244.1.5", "fd00:1::5")},
@@ -62,7 +62,8 @@ func TestAddressesOutsideOfTheNodeDoNotCount(t *testing.T) {
 	}
 }
 
-// TestDoubts: who is doubted is said while the pod is there, and not before its node is known.
+// TestDoubtedListsPodsWithRejectedIPs checks that a pod is listed only once its node is known, and until it is
+// corrected or deleted.
 func TestDoubts(t *testing.T) {
 	s := identity.NewScreen()
 	s.Pods([]identity.Pod{onNode("early", "n9", "10.244.9.5"), onNode("honest", "n1", "10.244.1.5"), onNode("liar", "n1", "10.244.2.5"), onNode("nowhere", "", "10.244.1.6")})
@@ -86,7 +87,7 @@ func TestDoubts(t *testing.T) {
 	}
 }
 
-// TestScreenedTableDoesNotDependOnOrder feeds a table nodes and pods in many orders.
+// TestScreenedTableDoesNotDependOnOrder feeds nodes and pods through a Screen into a Table in random orders.
 func TestScreenedTableDoesNotDependOnOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(9, 9))
 	pods := []identity.Pod{

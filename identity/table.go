@@ -7,24 +7,25 @@ import (
 	"unique"
 )
 
-// Table holds pods and namespaces and knows the identity of every pod and every address. Nothing in it depends on
-// the order of the events. It is not safe for concurrent use.
+// Table stores pods and namespaces, and maps each pod and IP to its identity. Its state does not depend on the order of
+// events. It is not safe for concurrent use.
 type Table struct {
 	pods       map[PodKey]*record
 	spaces     map[string]*space
 	entries    map[Key]*entry
 	owner      map[netip.Addr]*record
-	contenders map[netip.Addr][]*record // the pods that claim an address and do not own it
+	contenders map[netip.Addr][]*record // older pods that also list the IP
 	pins       map[netip.Addr]Pin
 	pinned     map[PodKey][]netip.Addr
 	words      map[netip.Addr]word
-	hinted     map[Pin][]netip.Addr          // the addresses whose word names a pod
-	spoken     map[unique.Handle[string]]int // how many words are each node's
+	hinted     map[Pin][]netip.Addr          // IPs whose latest hint names the pod
+	spoken     map[unique.Handle[string]]int // number of entries in hintByAddress per node
 	numbers    *Numbers
 	changes    Changes
 }
 
-// record is what is kept of a pod: a cluster has thousands, so it is small. Its namespace and labels are its entry's.
+// podRecord is the stored form of a pod. It is kept small, because a cluster has thousands: the namespace and labels
+// are in the shared identityEntry.
 type record struct {
 	name         string
 	uid          string
@@ -32,8 +33,8 @@ type record struct {
 	addresses    []netip.Addr
 	node         unique.Handle[string]
 	entry        *entry
-	index        int32 // in entry.pods
-	hasStatusIPs bool  // the addresses are of its status, not of hints
+	index        int32 // position in entry.pods
+	hasStatusIPs bool  // addresses come from the pod's status, not from hints
 }
 
 func (r *record) key() PodKey { return PodKey{r.entry.space.name, r.name} }
@@ -46,7 +47,7 @@ func (r *record) same(o *record) bool {
 	return r.uid == o.uid && r.created == o.created && r.node == o.node && r.hasStatusIPs == o.hasStatusIPs && slices.Equal(r.addresses, o.addresses)
 }
 
-// identity is nil while the pod's namespace is not known.
+// identity returns the pod's identity, or nil if r is nil or its namespace is unknown.
 func (r *record) identity() *Identity {
 	if r == nil || !r.entry.space.known {
 		return nil
@@ -54,14 +55,15 @@ func (r *record) identity() *Identity {
 	return r.entry.id
 }
 
-// entry is an identity with the pods that have it.
+// identityEntry is an identity and the pods that have it.
 type entry struct {
 	id    *Identity
 	space *space
 	pods  []*record
 }
 
-// space is a namespace, known or only named by pods.
+// namespaceState holds a namespace's identities. It also exists, with known unset, while pods refer to a namespace
+// whose object has not been seen.
 type space struct {
 	name    string
 	known   bool
@@ -69,22 +71,23 @@ type space struct {
 	entries map[*entry]struct{}
 }
 
-// Pin is a node's own knowledge about who has an address.
+// Pin identifies the pod to which a node has allocated an IP.
 type Pin struct {
 	Pod PodKey
-	UID string // empty: any
+	UID string // empty matches any UID
 }
 
-// Changes says what changed since it was last taken. What came and went in between is not in it.
+// Changes lists what has changed since the last TakeChanges. It omits identities that both appeared and disappeared in
+// that time.
 type Changes struct {
 	Appeared   map[*Identity]struct{}
 	Gone       map[*Identity]struct{}
-	Renumbered map[*Identity]struct{}  // neither appeared nor gone
-	Pods       map[PodKey]struct{}     // pods that appeared, went, or have another identity or UID
-	Addresses  map[netip.Addr]struct{} // addresses whose identity may be another
+	Renumbered map[*Identity]struct{}  // excludes identities in Appeared and Gone
+	Pods       map[PodKey]struct{}     // pods that were added, deleted or changed
+	Addresses  map[netip.Addr]struct{} // IPs whose identity may have changed
 }
 
-// NewTable is empty.
+// NewTable returns an empty Table.
 func NewTable() *Table {
 	return &Table{
 		pods: map[PodKey]*record{}, spaces: map[string]*space{}, entries: map[Key]*entry{},
@@ -109,7 +112,7 @@ func (t *Table) TakeChanges() Changes {
 	return c
 }
 
-// PutPod adds a pod or replaces what is known of it.
+// PutPod adds or updates a pod.
 func (t *Table) PutPod(p Pod) {
 	e := t.entry(t.space(p.Namespace), MakeLabels(p.Labels), canonicalPorts(p.Ports))
 	old := t.pods[p.Key()]
@@ -127,7 +130,8 @@ func (t *Table) PutPod(p Pod) {
 	t.touch(r.key())
 }
 
-// record is what is kept of a pod, with the addresses that its status names or else its node.
+// newPodRecord returns the record for p. It takes the IPs from the pod's status if that has any, and from hints
+// otherwise.
 func (t *Table) record(p Pod) *record {
 	r := &record{name: p.Name, uid: p.UID, created: p.Created.UnixNano(), node: unique.Make(p.Node), hasStatusIPs: len(p.Addresses) > 0}
 	pin := Pin{p.Key(), p.UID}
@@ -140,7 +144,7 @@ func (t *Table) record(p Pod) *record {
 	return r
 }
 
-// DeletePod forgets a pod.
+// DeletePod removes a pod.
 func (t *Table) DeletePod(k PodKey) {
 	r := t.pods[k]
 	if r == nil {
@@ -152,7 +156,7 @@ func (t *Table) DeletePod(k PodKey) {
 	t.touch(k)
 }
 
-// ReplacePods makes the pods exactly these.
+// ReplacePods replaces all pods in the table.
 func (t *Table) ReplacePods(pods []Pod) {
 	keep := make(map[PodKey]struct{}, len(pods))
 	for _, p := range pods {
@@ -178,7 +182,7 @@ func (t *Table) PutNamespace(n Namespace) {
 	t.relabel(s, labels)
 }
 
-// DeleteNamespace forgets a namespace. Pods still in it have no identity from then on.
+// DeleteNamespace removes a namespace. Pods that remain in it lose their identity.
 func (t *Table) DeleteNamespace(name string) {
 	if s := t.spaces[name]; s != nil && s.known {
 		t.relabel(s, nil)
@@ -186,7 +190,7 @@ func (t *Table) DeleteNamespace(name string) {
 	}
 }
 
-// ReplaceNamespaces makes the namespaces exactly these.
+// ReplaceNamespaces replaces all namespaces in the table.
 func (t *Table) ReplaceNamespaces(all []Namespace) {
 	keep := make(map[string]struct{}, len(all))
 	for _, n := range all {
@@ -200,8 +204,8 @@ func (t *Table) ReplaceNamespaces(all []Namespace) {
 	}
 }
 
-// relabel gives all pods of a namespace their new identity, or none when the namespace has no labels: one that is
-// known has its name's at least.
+// relabelNamespace recomputes the identities of all pods in a namespace. Empty labels mark the namespace as unknown,
+// since a known one always has NameLabel.
 func (t *Table) relabel(s *space, labels Labels) {
 	old := s.entries
 	if s.known {
@@ -224,8 +228,8 @@ func (t *Table) relabel(s *space, labels Labels) {
 	}
 }
 
-// Pin says that this node gave an address to a pod: it is that pod's whatever others say, and nobody's while the pod
-// is not known. A pod of the same name with another UID is not it.
+// Pin records that this node allocated an IP to a pod. The pin overrides pod statuses and hints. While that pod is
+// unknown, or known with another UID, the IP has no identity.
 func (t *Table) Pin(a netip.Addr, p Pin) {
 	if t.pins[a] == p {
 		return
@@ -236,7 +240,7 @@ func (t *Table) Pin(a netip.Addr, p Pin) {
 	t.changes.Addresses[a] = struct{}{}
 }
 
-// Unpin takes a Pin back.
+// Unpin removes the pin of an IP, if there is one.
 func (t *Table) Unpin(a netip.Addr) {
 	p, ok := t.pins[a]
 	if !ok {

@@ -29,7 +29,7 @@ func samplePod(r *rand.Rand) Pod {
 	return p
 }
 
-// view is everything that a table says, for comparison.
+// snapshotTable returns the results of all of a table's lookups, for comparison.
 func view(t *Table) map[string]string {
 	v := map[string]string{}
 	name := func(i *Identity) string {
@@ -93,7 +93,7 @@ func TestTableDoesNotDependOnOrder(t *testing.T) {
 	}
 }
 
-// follow keeps a picture by the changes alone.
+// expectChangesMatchTable updates seen from TakeChanges alone, and checks that it agrees with the table.
 func follow(t *testing.T, table *Table, seen map[netip.Addr]*Identity) {
 	t.Helper()
 	c := table.TakeChanges()
@@ -117,7 +117,7 @@ func follow(t *testing.T, table *Table, seen map[netip.Addr]*Identity) {
 	}
 }
 
-// emptied takes everything out and looks for what stays.
+// expectNoLeaks deletes all pods, namespaces and pins, and checks that the table has no state left.
 func emptied(t *testing.T, table *Table) {
 	t.Helper()
 	table.ReplacePods(nil)
@@ -187,7 +187,7 @@ func TestIdentityKeepsPartsApart(t *testing.T) {
 	}
 }
 
-// TestMemoryPerPod holds the table to its part of a kilobyte for each remote pod.
+// TestMemoryPerPodIsWithinBudget checks the table's share of the agent's budget of 1 KiB per remote pod.
 func TestMemoryPerPod(t *testing.T) {
 	const pods, limit = 10_000, 700
 	before := heap()
@@ -220,7 +220,8 @@ func heap() uint64 {
 	return m.HeapAlloc
 }
 
-// TestModeIsShort: an annotation fills neither status nor logs with it, and nothing becomes a mode by being cut.
+// TestModeOfTruncatesLongAnnotation checks that a huge annotation cannot flood status or logs, and that truncation does
+// not turn it into a valid mode.
 func TestModeIsShort(t *testing.T) {
 	for text, want := range map[string]string{"audit": "audit", "": "", strings.Repeat("audit", 50000): "auditauditauditauditauditauditau"} {
 		if got, said := ModeOf(map[string]string{ModeKey: text}); got != want || !said {

@@ -2,8 +2,8 @@ package identity
 
 import "maps"
 
-// WorkloadLabels returns a pod's labels without those by which Kubernetes' controllers tell apart the pods of one workload, or its
-// versions: what a person wrote.
+// WorkloadLabels returns a pod's labels without those that Kubernetes controllers add to distinguish the replicas or
+// revisions of a workload.
 func WorkloadLabels(all map[string]string) map[string]string {
 	out := maps.Clone(all)
 	for _, key := range []string{
