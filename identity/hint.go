@@ -19,14 +19,14 @@ type Hint struct {
 }
 
 // maxHintsPerNode limits the number of IPs for which one node's hints are stored.
-const maxHints = 1024
+const maxHintsPerNode = 1024
 
 // addressHint is the latest hint for one IP.
-type word struct {
+type addressHint struct {
 	pin      Pin
 	node     unique.Handle[string]
 	sequence uint64
-	until    time.Time
+	expires  time.Time
 }
 
 // Hint assigns IPs to a pod until its status lists IPs, the pod terminates or is deleted, a later hint reassigns them,
@@ -36,33 +36,33 @@ func (t *Table) Hint(h Hint) {
 	if h.Node == "" || (h.Pod == PodKey{}) != (h.UID == "") {
 		return
 	}
-	w := word{h.Pin, unique.Make(h.Node), h.Sequence, h.Until}
+	w := addressHint{h.Pin, unique.Make(h.Node), h.Sequence, h.Until}
 	if r := t.pods[h.Pod]; r != nil && r.hasStatusIPs && r.uid == h.UID {
 		w.pin = Pin{}
 	}
 	for _, a := range h.Addresses {
-		old, known := t.words[a]
+		old, known := t.hintByAddress[a]
 		same := known && old.node == w.node
-		if same && old.sequence >= w.sequence || !same && t.spoken[w.node] >= maxHints {
+		if same && old.sequence >= w.sequence || !same && t.hintCountByNode[w.node] >= maxHintsPerNode {
 			continue
 		}
-		t.unsay(a)
-		t.words[a] = w
-		t.spoken[w.node]++
+		t.deleteHint(a)
+		t.hintByAddress[a] = w
+		t.hintCountByNode[w.node]++
 		if w.pin != (Pin{}) {
-			t.hinted[w.pin] = append(t.hinted[w.pin], a)
+			t.hintedByPod[w.pin] = append(t.hintedByPod[w.pin], a)
 		}
-		t.rehint(old.pin)
+		t.applyHints(old.pin)
 	}
-	t.rehint(w.pin)
+	t.applyHints(w.pin)
 }
 
 // DropHints deletes the hints that have expired by now.
 func (t *Table) DropHints(now time.Time) {
-	for a, w := range t.words {
-		if !w.until.After(now) {
-			t.unsay(a)
-			t.rehint(w.pin)
+	for a, w := range t.hintByAddress {
+		if !w.expires.After(now) {
+			t.deleteHint(a)
+			t.applyHints(w.pin)
 		}
 	}
 }
@@ -74,37 +74,37 @@ func (t *Table) Stated(p Pin) bool {
 }
 
 // deleteHint deletes the stored hint for an IP.
-func (t *Table) unsay(a netip.Addr) {
-	w, known := t.words[a]
+func (t *Table) deleteHint(a netip.Addr) {
+	w, known := t.hintByAddress[a]
 	if !known {
 		return
 	}
-	delete(t.words, a)
-	if t.spoken[w.node]--; t.spoken[w.node] == 0 {
-		delete(t.spoken, w.node)
+	delete(t.hintByAddress, a)
+	if t.hintCountByNode[w.node]--; t.hintCountByNode[w.node] == 0 {
+		delete(t.hintCountByNode, w.node)
 	}
-	t.hinted[w.pin] = slices.DeleteFunc(t.hinted[w.pin], func(x netip.Addr) bool { return x == a })
-	if len(t.hinted[w.pin]) == 0 {
-		delete(t.hinted, w.pin)
+	t.hintedByPod[w.pin] = slices.DeleteFunc(t.hintedByPod[w.pin], func(x netip.Addr) bool { return x == a })
+	if len(t.hintedByPod[w.pin]) == 0 {
+		delete(t.hintedByPod, w.pin)
 	}
 }
 
 // clearHints turns all hints for a pod into releases. They stay stored, so that a delayed hint with a lower sequence is
 // still rejected.
 func (t *Table) clearHints(p Pin) {
-	for _, a := range t.hinted[p] {
-		w := t.words[a]
+	for _, a := range t.hintedByPod[p] {
+		w := t.hintByAddress[a]
 		w.pin = Pin{}
-		t.words[a] = w
+		t.hintByAddress[a] = w
 	}
-	delete(t.hinted, p)
+	delete(t.hintedByPod, p)
 }
 
 // hintedAddresses returns, sorted, the IPs that node has announced for the pod.
-func (t *Table) hints(p Pin, node unique.Handle[string]) []netip.Addr {
+func (t *Table) hintedAddresses(p Pin, node unique.Handle[string]) []netip.Addr {
 	var out []netip.Addr
-	for _, a := range t.hinted[p] {
-		if t.words[a].node == node {
+	for _, a := range t.hintedByPod[p] {
+		if t.hintByAddress[a].node == node {
 			out = append(out, a)
 		}
 	}
@@ -113,14 +113,14 @@ func (t *Table) hints(p Pin, node unique.Handle[string]) []netip.Addr {
 }
 
 // applyHints updates a pod's IPs from the stored hints, unless its status lists IPs.
-func (t *Table) rehint(p Pin) {
+func (t *Table) applyHints(p Pin) {
 	r := t.pods[p.Pod]
 	if r == nil || r.hasStatusIPs || r.uid != p.UID {
 		return
 	}
-	if addresses := t.hints(p, r.node); !slices.Equal(r.addresses, addresses) {
-		t.unclaim(r)
+	if addresses := t.hintedAddresses(p, r.node); !slices.Equal(r.addresses, addresses) {
+		t.releaseAddresses(r)
 		r.addresses = addresses
-		t.claim(r)
+		t.claimAddresses(r)
 	}
 }

@@ -10,10 +10,10 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var noon = time.Unix(1000, 0)
+var hintExpiry = time.Unix(1000, 0)
 
-func hint(node, pod string, sequence uint64, addresses ...int) Hint {
-	h := Hint{Node: node, Sequence: sequence, Until: noon}
+func newHint(node, pod string, sequence uint64, addresses ...int) Hint {
+	h := Hint{Node: node, Sequence: sequence, Until: hintExpiry}
 	if pod != "" {
 		h.Pin = Pin{PodKey{"a", pod}, "uid-" + pod}
 	}
@@ -24,7 +24,7 @@ func hint(node, pod string, sequence uint64, addresses ...int) Hint {
 }
 
 // podOnN1 returns a pod on node n1 whose status has the given IPs, if any.
-func pending(name string, created int64, addresses ...int) Pod {
+func podOnN1(name string, created int64, addresses ...int) Pod {
 	p := Pod{Namespace: "a", Name: name, UID: "uid-" + name, Created: time.Unix(created, 0), Labels: map[string]string{"app": name}, Node: "n1"}
 	for _, i := range addresses {
 		p.Addresses = append(p.Addresses, addr(i))
@@ -34,43 +34,43 @@ func pending(name string, created int64, addresses ...int) Pod {
 
 // TestHintAssignsIPUntilSuperseded checks that a node's hint applies only to its own pod, and only until the pod's
 // status, a later hint, deletion or expiry overrides it.
-func TestNodeKnowsItsPodsAddressFirst(t *testing.T) {
+func TestHintAssignsIPUntilSuperseded(t *testing.T) {
 	type do = func(*Table)
-	say := func(h Hint) do { return func(t *Table) { t.Hint(h) } }
+	announce := func(h Hint) do { return func(t *Table) { t.Hint(h) } }
 	put := func(p Pod) do { return func(t *Table) { t.PutPod(p) } }
-	ended, other, moved := pending("x", 1), pending("x", 1), pending("x", 1)
+	ended, other, moved := podOnN1("x", 1), podOnN1("x", 1), podOnN1("x", 1)
 	ended.Node, other.UID, moved.Node = "", "uid-other", "n2"
 	tests := []struct {
 		name  string
 		steps []do
 		want  string // app label of the pod that owns addr(1), or "" for none
 	}{
-		{"said after the pod", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1))}, "x"},
-		{"said before the pod", []do{say(hint("n1", "x", 1, 1)), put(pending("x", 1))}, "x"},
-		{"said before the pod is put on a node", []do{put(ended), say(hint("n1", "x", 1, 1)), put(pending("x", 1))}, "x"},
-		{"labels change", []do{say(hint("n1", "x", 1, 1)), put(Pod{Namespace: "a", Name: "x", UID: "uid-x", Labels: map[string]string{"app": "y"}, Node: "n1"})}, "y"},
-		{"of another node's pod", []do{put(pending("x", 1)), say(hint("n2", "x", 1, 1))}, ""},
-		{"by two nodes", []do{say(hint("n1", "x", 1, 1)), say(hint("n2", "x", 9, 2)), put(pending("x", 1))}, "x"},
-		{"of a pod with another UID", []do{put(other), say(hint("n1", "x", 1, 1))}, ""},
-		{"of a pod with another UID to come", []do{say(hint("n1", "x", 1, 1)), put(other)}, ""},
-		{"of no UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), say(Hint{Pin: Pin{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{addr(1)}, Until: noon})}, ""},
-		{"status says another", []do{say(hint("n1", "x", 1, 1)), put(pending("x", 1)), put(pending("x", 1, 2))}, ""},
-		{"status said another", []do{put(pending("x", 1, 2)), say(hint("n1", "x", 1, 1))}, ""},
-		{"status says no more", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), put(pending("x", 1, 1)), put(pending("x", 1))}, ""},
-		{"pod ended", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), put(ended)}, ""},
-		{"pod gone", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
-		{"pod gone, another of its name", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), put(other)}, ""},
-		{"pod of its name on another node", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), put(moved)}, ""},
-		{"time is over", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(noon) }}, ""},
-		{"time is not over", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(noon.Add(-1)) }}, "x"},
-		{"nobody's", []do{put(pending("x", 1)), say(hint("n1", "x", 1, 1)), say(hint("n1", "", 2, 1))}, ""},
-		{"nobody's, and late what was before", []do{put(pending("x", 1)), say(hint("n1", "", 2, 1)), say(hint("n1", "x", 1, 1))}, ""},
-		{"used again", []do{put(pending("x", 2)), put(pending("y", 1)), say(hint("n1", "x", 1, 1)), say(hint("n1", "y", 2, 1))}, "y"},
-		{"used again, late what was before", []do{put(pending("x", 2)), put(pending("y", 1)), say(hint("n1", "y", 2, 1)), say(hint("n1", "x", 1, 1))}, "y"},
-		{"used again, free again", []do{put(pending("x", 2)), put(pending("y", 1)), say(hint("n1", "x", 1, 1)), say(hint("n1", "y", 2, 1)), say(hint("n1", "", 3, 1))}, ""},
-		{"used again, then hasStatusIPs", []do{put(pending("x", 2)), say(hint("n1", "x", 1, 1)), say(hint("n1", "y", 2, 1)), put(pending("y", 1, 1))}, "y"},
-		{"an older pod states it still", []do{put(pending("x", 2)), put(pending("y", 1, 1)), say(hint("n1", "x", 1, 1))}, "x"},
-		{"a newer pod states it", []do{put(pending("x", 1)), put(pending("y", 2, 1)), say(hint("n1", "x", 1, 1))}, "y"},
+		{"said after the pod", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
+		{"said before the pod", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
+		{"said before the pod is put on a node", []do{put(ended), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1))}, "x"},
+		{"labels change", []do{announce(newHint("n1", "x", 1, 1)), put(Pod{Namespace: "a", Name: "x", UID: "uid-x", Labels: map[string]string{"app": "y"}, Node: "n1"})}, "y"},
+		{"of another node's pod", []do{put(podOnN1("x", 1)), announce(newHint("n2", "x", 1, 1))}, ""},
+		{"by two nodes", []do{announce(newHint("n1", "x", 1, 1)), announce(newHint("n2", "x", 9, 2)), put(podOnN1("x", 1))}, "x"},
+		{"of a pod with another UID", []do{put(other), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"of a pod with another UID to come", []do{announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
+		{"of no UID", []do{put(Pod{Namespace: "a", Name: "x", Node: "n1"}), announce(Hint{Pin: Pin{PodKey{"a", "x"}, ""}, Node: "n1", Addresses: []netip.Addr{addr(1)}, Until: hintExpiry})}, ""},
+		{"status says another", []do{announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1)), put(podOnN1("x", 1, 2))}, ""},
+		{"status said another", []do{put(podOnN1("x", 1, 2)), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"status says no more", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(podOnN1("x", 1, 1)), put(podOnN1("x", 1))}, ""},
+		{"pod ended", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(ended)}, ""},
+		{"pod gone", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DeletePod(PodKey{"a", "x"}) }}, ""},
+		{"pod gone, another of its name", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(other)}, ""},
+		{"pod of its name on another node", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), put(moved)}, ""},
+		{"time is over", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry) }}, ""},
+		{"time is not over", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), func(t *Table) { t.DropHints(hintExpiry.Add(-1)) }}, "x"},
+		{"nobody's", []do{put(podOnN1("x", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "", 2, 1))}, ""},
+		{"nobody's, and late what was before", []do{put(podOnN1("x", 1)), announce(newHint("n1", "", 2, 1)), announce(newHint("n1", "x", 1, 1))}, ""},
+		{"used again", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1))}, "y"},
+		{"used again, late what was before", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
+		{"used again, free again", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), announce(newHint("n1", "", 3, 1))}, ""},
+		{"used again, then hasStatusIPs", []do{put(podOnN1("x", 2)), announce(newHint("n1", "x", 1, 1)), announce(newHint("n1", "y", 2, 1)), put(podOnN1("y", 1, 1))}, "y"},
+		{"an older pod states it still", []do{put(podOnN1("x", 2)), put(podOnN1("y", 1, 1)), announce(newHint("n1", "x", 1, 1))}, "x"},
+		{"a newer pod states it", []do{put(podOnN1("x", 1)), put(podOnN1("y", 2, 1)), announce(newHint("n1", "x", 1, 1))}, "y"},
 	}
 	for _, tt := range tests {
 		table := NewTable()
@@ -78,7 +78,7 @@ func TestNodeKnowsItsPodsAddressFirst(t *testing.T) {
 		seen := map[netip.Addr]*Identity{}
 		for _, step := range tt.steps {
 			step(table)
-			follow(t, table, seen)
+			expectChangesMatchTable(t, table, seen)
 		}
 		got := ""
 		if id := table.Lookup(addr(1)); id != nil {
@@ -87,8 +87,8 @@ func TestNodeKnowsItsPodsAddressFirst(t *testing.T) {
 		if got != tt.want {
 			t.Errorf("%s: the address is %q's, want %q's", tt.name, got, tt.want)
 		}
-		table.DropHints(noon)
-		emptied(t, table)
+		table.DropHints(hintExpiry)
+		expectNoLeaks(t, table)
 	}
 }
 
@@ -96,35 +96,35 @@ func TestNodeKnowsItsPodsAddressFirst(t *testing.T) {
 func TestHintsDoNotDependOnOrder(t *testing.T) {
 	for seed := range uint64(300) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		var lines [][]func(*Table)
+		var sequences [][]func(*Table)
 		for i := range 5 {
 			p := samplePod(r)
 			p.Name, p.UID, p.Addresses = fmt.Sprint("pod", i), fmt.Sprint(i), nil
-			line := []func(*Table){func(t *Table) { t.PutPod(p) }}
+			events := []func(*Table){func(t *Table) { t.PutPod(p) }}
 			for range r.IntN(3) {
 				p.Node = fmt.Sprint("n", r.IntN(2))
 				if r.IntN(3) == 0 {
 					p.Addresses = []netip.Addr{addr(r.IntN(4))}
 				}
 				last := p
-				line = append(line, func(t *Table) { t.PutPod(last) })
+				events = append(events, func(t *Table) { t.PutPod(last) })
 			}
-			lines = append(lines, line)
+			sequences = append(sequences, events)
 		}
 		for i := range 8 {
 			node := r.IntN(2) // each node owns two of the four IPs
-			h := Hint{Node: fmt.Sprint("n", node), Sequence: uint64(i), Addresses: []netip.Addr{addr(2*node + r.IntN(2))}, Until: noon}
+			h := Hint{Node: fmt.Sprint("n", node), Sequence: uint64(i), Addresses: []netip.Addr{addr(2*node + r.IntN(2))}, Until: hintExpiry}
 			if k := r.IntN(6); k < 5 {
 				h.Pin = Pin{PodKey{fmt.Sprint("ns", r.IntN(3)), fmt.Sprint("pod", k)}, fmt.Sprint(k)}
 			}
-			lines = append(lines, []func(*Table){func(t *Table) { t.Hint(h) }})
+			sequences = append(sequences, []func(*Table){func(t *Table) { t.Hint(h) }})
 		}
 		for i := range 3 {
-			lines = append(lines, []func(*Table){func(t *Table) { t.PutNamespace(Namespace{Name: fmt.Sprint("ns", i)}) }})
+			sequences = append(sequences, []func(*Table){func(t *Table) { t.PutNamespace(Namespace{Name: fmt.Sprint("ns", i)}) }})
 		}
-		want := mixed(t, lines, r)
+		want := applyInterleaved(t, sequences, r)
 		for range 4 {
-			if d := cmp.Diff(want, mixed(t, lines, r)); d != "" {
+			if d := cmp.Diff(want, applyInterleaved(t, sequences, r)); d != "" {
 				t.Fatalf("seed %d: (-one order +another)\n%s", seed, d)
 			}
 		}
@@ -133,44 +133,44 @@ func TestHintsDoNotDependOnOrder(t *testing.T) {
 
 // applyInterleaved applies the event sequences to a new table in a random interleaving, and returns a snapshot of the
 // table.
-func mixed(t *testing.T, lines [][]func(*Table), r *rand.Rand) map[string]string {
+func applyInterleaved(t *testing.T, sequences [][]func(*Table), r *rand.Rand) map[string]string {
 	t.Helper()
 	var turns []int
-	for i, line := range lines {
-		for range line {
+	for i, events := range sequences {
+		for range events {
 			turns = append(turns, i)
 		}
 	}
 	r.Shuffle(len(turns), func(i, j int) { turns[i], turns[j] = turns[j], turns[i] })
-	table, next, seen := NewTable(), make([]int, len(lines)), map[netip.Addr]*Identity{}
+	table, next, seen := NewTable(), make([]int, len(sequences)), map[netip.Addr]*Identity{}
 	for _, i := range turns {
-		lines[i][next[i]](table)
+		sequences[i][next[i]](table)
 		next[i]++
-		follow(t, table, seen)
+		expectChangesMatchTable(t, table, seen)
 	}
-	v := view(table)
-	table.DropHints(noon)
-	emptied(t, table)
+	v := snapshotTable(table)
+	table.DropHints(hintExpiry)
+	expectNoLeaks(t, table)
 	return v
 }
 
 // TestHintLimitIsPerNode checks that a node that floods hints cannot displace those of other nodes.
-func TestHintsAreBounded(t *testing.T) {
+func TestHintLimitIsPerNode(t *testing.T) {
 	table := NewTable()
 	table.PutNamespace(Namespace{Name: "a"})
-	for i := range 5 * maxHints {
-		table.Hint(hint("n2", "flood", uint64(i), i))
+	for i := range 5 * maxHintsPerNode {
+		table.Hint(newHint("n2", "flood", uint64(i), i))
 	}
-	if got := len(table.words); got != maxHints {
-		t.Errorf("%d words of one node are kept, want %d", got, maxHints)
+	if got := len(table.hintByAddress); got != maxHintsPerNode {
+		t.Errorf("%d words of one node are kept, want %d", got, maxHintsPerNode)
 	}
-	table.PutPod(pending("x", 1))
-	table.Hint(hint("n1", "x", 1, 5*maxHints))
-	if table.Lookup(addr(5*maxHints)) == nil {
+	table.PutPod(podOnN1("x", 1))
+	table.Hint(newHint("n1", "x", 1, 5*maxHintsPerNode))
+	if table.Lookup(addr(5*maxHintsPerNode)) == nil {
 		t.Error("another node is not heard")
 	}
-	table.Hint(hint("n2", "", 5*maxHints, 0))
-	if w := table.words[addr(0)]; w.pin != (Pin{}) {
+	table.Hint(newHint("n2", "", 5*maxHintsPerNode, 0))
+	if w := table.hintByAddress[addr(0)]; w.pin != (Pin{}) {
 		t.Errorf("%v has an address that its node gave up", w.pin)
 	}
 }

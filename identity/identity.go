@@ -81,7 +81,7 @@ func (p Pod) Key() PodKey { return PodKey{p.Namespace, p.Name} }
 // Newer reports whether p was created after q. The newer pod owns an IP that both list, because the IP was reallocated
 // before the older pod's last event arrived.
 func (p Pod) Newer(q Pod) bool {
-	return age{p.Created.UnixNano(), p.UID, p.Key()}.newer(age{q.Created.UnixNano(), q.UID, q.Key()})
+	return podAge{p.Created.UnixNano(), p.UID, p.Key()}.newerThan(podAge{q.Created.UnixNano(), q.UID, q.Key()})
 }
 
 // Namespace holds the fields of a Kubernetes Namespace that Kith needs.
@@ -98,12 +98,12 @@ const ModeKey = "kith.network/mode"
 
 // maxModeBytes limits how much of the mode annotation is kept. An annotation can have 256 KiB, and an unknown mode is
 // quoted in status and logs.
-const longestMode = 32
+const maxModeBytes = 32
 
 // ModeOf returns the value of the ModeKey annotation, truncated to 32 bytes, and whether the annotation exists.
-func ModeOf(annotations map[string]string) (mode string, said bool) {
-	mode, said = annotations[ModeKey]
-	return strings.Clone(mode[:min(len(mode), longestMode)]), said
+func ModeOf(annotations map[string]string) (mode string, found bool) {
+	mode, found = annotations[ModeKey]
+	return strings.Clone(mode[:min(len(mode), maxModeBytes)]), found
 }
 
 // NameLabel is the label that the API server sets on every namespace to the namespace's name.
@@ -144,7 +144,7 @@ func New(ns Namespace, p Pod) *Identity {
 
 func newIdentity(namespace string, nsLabels, labels Labels, ports []NamedPort) *Identity {
 	i := &Identity{namespace: namespace, namespaceLabels: nsLabels, labels: labels, ports: ports}
-	i.key = i.sum()
+	i.key = i.computeKey()
 	return i
 }
 
@@ -186,10 +186,10 @@ func (i *Identity) String() string { return i.namespace + "{" + i.labels.String(
 
 // computeKey hashes the identity. Each string has a length prefix, so that different identities never have the same
 // encoding.
-func (i *Identity) sum() Key {
+func (i *Identity) computeKey() Key {
 	b := appendString(make([]byte, 0, 512), i.namespace)
-	b = i.namespaceLabels.append(b)
-	b = i.labels.append(b)
+	b = i.namespaceLabels.appendEncoding(b)
+	b = i.labels.appendEncoding(b)
 	for _, p := range i.ports {
 		b = appendString(b, p.Name)
 		b = append(b, byte(p.Protocol), byte(p.Number>>8), byte(p.Number))
@@ -226,13 +226,13 @@ func comparePorts(a, b NamedPort) int {
 }
 
 // podAge orders pods that list the same IP: by creation time, then UID, then name.
-type age struct {
+type podAge struct {
 	created int64
 	uid     string
 	key     PodKey
 }
 
-func (a age) newer(b age) bool {
+func (a podAge) newerThan(b podAge) bool {
 	if a.created != b.created {
 		return a.created > b.created
 	}

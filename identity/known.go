@@ -21,10 +21,10 @@ func (t *Table) Known(k PodKey) (Pod, bool) {
 func (t *Table) At(a netip.Addr) (Pod, bool) {
 	k := t.pins[a].Pod
 	if _, pinned := t.pins[a]; !pinned {
-		if t.owner[a] == nil {
+		if t.ownerByAddress[a] == nil {
 			return Pod{}, false
 		}
-		k = t.owner[a].key()
+		k = t.ownerByAddress[a].key()
 	}
 	p, known := t.Known(k)
 	p.Addresses = []netip.Addr{a}
@@ -40,7 +40,7 @@ func (t *Table) SameLabels(p Pod) bool {
 
 // Imagine returns the identity that p would have if it were added to the table, or nil if its namespace is unknown.
 func (t *Table) Imagine(p Pod) *Identity {
-	s := t.spaces[p.Namespace]
+	s := t.namespaces[p.Namespace]
 	if s == nil || !s.known {
 		return nil
 	}
@@ -50,13 +50,13 @@ func (t *Table) Imagine(p Pod) *Identity {
 // SameNamespace reports whether putting n would leave every pod's identity unchanged, because the namespace already has
 // those labels or has no pods.
 func (t *Table) SameNamespace(n Namespace) bool {
-	s := t.spaces[n.Name]
+	s := t.namespaces[n.Name]
 	return s == nil || s.known && slices.Equal(s.labels, n.LabelSet()) || len(s.entries) == 0
 }
 
 // KnownNamespace returns the name and labels of a namespace, and whether the table has it.
 func (t *Table) KnownNamespace(name string) (Namespace, bool) {
-	s := t.spaces[name]
+	s := t.namespaces[name]
 	if s == nil || !s.known {
 		return Namespace{}, false
 	}

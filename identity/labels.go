@@ -74,7 +74,7 @@ func (l Labels) String() string {
 	return strings.Join(s, ",")
 }
 
-func (l Labels) append(b []byte) []byte {
+func (l Labels) appendEncoding(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(b, uint32(len(l)))
 	for _, x := range l {
 		b = appendString(b, x.key.Value())

@@ -11,13 +11,13 @@ func (t *Table) Lookup(a netip.Addr) *Identity {
 	if p, ok := t.pins[a]; ok {
 		return t.Match(p.Pod, p.UID)
 	}
-	return t.owner[a].identity()
+	return t.ownerByAddress[a].identity()
 }
 
 // Claimed reports whether any pod other than but has the IP in its status or through a hint. Pins are ignored.
 func (t *Table) Claimed(a netip.Addr, but PodKey) bool {
-	other := func(r *record) bool { return r.key() != but }
-	return t.owner[a] != nil && other(t.owner[a]) || slices.ContainsFunc(t.contenders[a], other)
+	other := func(r *podRecord) bool { return r.key() != but }
+	return t.ownerByAddress[a] != nil && other(t.ownerByAddress[a]) || slices.ContainsFunc(t.contenders[a], other)
 }
 
 // Pod returns a pod's identity, or nil while the pod or its namespace is unknown.
@@ -39,7 +39,7 @@ func (t *Table) Number(i *Identity) uint32 { return t.numbers.Of(i.key) }
 func (t *Table) Identities() iter.Seq[*Identity] {
 	return func(yield func(*Identity) bool) {
 		for _, e := range t.entries {
-			if e.space.known && !yield(e.id) {
+			if e.namespace.known && !yield(e.id) {
 				return
 			}
 		}
@@ -59,7 +59,7 @@ func (t *Table) Addresses(i *Identity) iter.Seq[netip.Addr] {
 					return
 				}
 			}
-			for _, a := range t.pinned[r.key()] {
+			for _, a := range t.pinnedByPod[r.key()] {
 				if !slices.Contains(r.addresses, a) && t.Lookup(a) == i && !yield(a) {
 					return
 				}
@@ -70,53 +70,53 @@ func (t *Table) Addresses(i *Identity) iter.Seq[netip.Addr] {
 
 // Counts returns the numbers of pods, namespaces and identities in the table.
 func (t *Table) Counts() (pods, namespaces, identities int) {
-	for _, s := range t.spaces {
+	for _, s := range t.namespaces {
 		if s.known {
 			namespaces++
 		}
 	}
-	return len(t.pods), namespaces, len(t.numbers.number)
+	return len(t.pods), namespaces, len(t.numbers.byKey)
 }
 
-func (t *Table) space(name string) *space {
-	s := t.spaces[name]
+func (t *Table) ensureNamespace(name string) *namespaceState {
+	s := t.namespaces[name]
 	if s == nil {
-		s = &space{name: name, entries: map[*entry]struct{}{}}
-		t.spaces[name] = s
+		s = &namespaceState{name: name, entries: map[*identityEntry]struct{}{}}
+		t.namespaces[name] = s
 	}
 	return s
 }
 
 // pruneNamespace deletes a namespace's state once it has neither a Namespace object nor pods.
-func (t *Table) dropSpace(s *space) {
+func (t *Table) pruneNamespace(s *namespaceState) {
 	if !s.known && len(s.entries) == 0 {
-		delete(t.spaces, s.name)
+		delete(t.namespaces, s.name)
 	}
 }
 
 // ensureEntry returns the entry for an identity, creating it if needed. While the namespace is unknown, the entry is
 // stored but has no number and is not reported.
-func (t *Table) entry(s *space, labels Labels, ports []NamedPort) *entry {
+func (t *Table) ensureEntry(s *namespaceState, labels Labels, ports []NamedPort) *identityEntry {
 	id := newIdentity(s.name, s.labels, labels, ports)
 	if e := t.entries[id.key]; e != nil {
 		return e
 	}
-	e := &entry{id: id, space: s}
+	e := &identityEntry{id: id, namespace: s}
 	t.entries[id.key] = e
 	s.entries[e] = struct{}{}
 	if s.known {
-		t.appear(e)
+		t.publishIdentity(e)
 	}
 	return e
 }
 
-func (t *Table) join(r *record, e *entry) {
+func (t *Table) addToEntry(r *podRecord, e *identityEntry) {
 	r.entry, r.index = e, int32(len(e.pods))
 	e.pods = append(e.pods, r)
 }
 
 // removeFromEntry removes a pod from its identity's entry, and deletes the entry if that was its last pod.
-func (t *Table) leave(r *record) {
+func (t *Table) removeFromEntry(r *podRecord) {
 	e := r.entry
 	last := e.pods[len(e.pods)-1]
 	e.pods[r.index], last.index = last, r.index
@@ -125,20 +125,20 @@ func (t *Table) leave(r *record) {
 	if len(e.pods) > 0 {
 		return
 	}
-	if e.space.known {
-		t.disappear(e)
+	if e.namespace.known {
+		t.retractIdentity(e)
 	}
 	delete(t.entries, e.id.key)
-	delete(e.space.entries, e)
-	t.dropSpace(e.space)
+	delete(e.namespace.entries, e)
+	t.pruneNamespace(e.namespace)
 }
 
-func (t *Table) appear(e *entry) {
+func (t *Table) publishIdentity(e *identityEntry) {
 	t.changes.Appeared[e.id] = struct{}{}
-	t.renumbered(t.numbers.Add(e.id.key))
+	t.markRenumbered(t.numbers.Add(e.id.key))
 }
 
-func (t *Table) disappear(e *entry) {
+func (t *Table) retractIdentity(e *identityEntry) {
 	moved := t.numbers.Remove(e.id.key)
 	delete(t.changes.Renumbered, e.id)
 	if _, ok := t.changes.Appeared[e.id]; ok {
@@ -146,10 +146,10 @@ func (t *Table) disappear(e *entry) {
 	} else {
 		t.changes.Gone[e.id] = struct{}{}
 	}
-	t.renumbered(moved)
+	t.markRenumbered(moved)
 }
 
-func (t *Table) renumbered(keys []Key) {
+func (t *Table) markRenumbered(keys []Key) {
 	for _, k := range keys {
 		e := t.entries[k]
 		if _, fresh := t.changes.Appeared[e.id]; !fresh {
@@ -158,32 +158,32 @@ func (t *Table) renumbered(keys []Key) {
 	}
 }
 
-func (t *Table) claim(r *record) {
+func (t *Table) claimAddresses(r *podRecord) {
 	for _, a := range r.addresses {
-		held := t.owner[a]
+		held := t.ownerByAddress[a]
 		switch {
 		case held == nil:
-			t.owner[a] = r
-		case r.newer(held):
-			t.owner[a] = r
+			t.ownerByAddress[a] = r
+		case r.newerThan(held):
+			t.ownerByAddress[a] = r
 			t.contenders[a] = append(t.contenders[a], held)
 		default:
 			t.contenders[a] = append(t.contenders[a], r)
 		}
 	}
-	t.touchAddresses(r.addresses)
+	t.markAddressesChanged(r.addresses)
 }
 
-func (t *Table) unclaim(r *record) {
-	t.touchAddresses(r.addresses)
+func (t *Table) releaseAddresses(r *podRecord) {
+	t.markAddressesChanged(r.addresses)
 	for _, a := range r.addresses {
-		rest := slices.DeleteFunc(t.contenders[a], func(c *record) bool { return c == r })
-		if t.owner[a] == r {
-			delete(t.owner, a)
+		rest := slices.DeleteFunc(t.contenders[a], func(c *podRecord) bool { return c == r })
+		if t.ownerByAddress[a] == r {
+			delete(t.ownerByAddress, a)
 			if len(rest) > 0 {
 				next := slices.MaxFunc(rest, compareAge)
-				t.owner[a] = next
-				rest = slices.DeleteFunc(rest, func(c *record) bool { return c == next })
+				t.ownerByAddress[a] = next
+				rest = slices.DeleteFunc(rest, func(c *podRecord) bool { return c == next })
 			}
 		}
 		if len(rest) == 0 {
@@ -194,20 +194,20 @@ func (t *Table) unclaim(r *record) {
 	}
 }
 
-func compareAge(a, b *record) int {
-	if a.newer(b) {
+func compareAge(a, b *podRecord) int {
+	if a.newerThan(b) {
 		return 1
 	}
 	return -1
 }
 
 // markPodChanged records a change of a pod and of the IPs pinned to it.
-func (t *Table) touch(k PodKey) {
+func (t *Table) markPodChanged(k PodKey) {
 	t.changes.Pods[k] = struct{}{}
-	t.touchAddresses(t.pinned[k])
+	t.markAddressesChanged(t.pinnedByPod[k])
 }
 
-func (t *Table) touchAddresses(as []netip.Addr) {
+func (t *Table) markAddressesChanged(as []netip.Addr) {
 	for _, a := range as {
 		t.changes.Addresses[a] = struct{}{}
 	}
@@ -216,7 +216,7 @@ func (t *Table) touchAddresses(as []netip.Addr) {
 // Namespaces iterates over the names and labels of the known namespaces.
 func (t *Table) Namespaces() iter.Seq2[string, Labels] {
 	return func(yield func(string, Labels) bool) {
-		for _, s := range t.spaces {
+		for _, s := range t.namespaces {
 			if s.known && !yield(s.name, s.labels) {
 				return
 			}
@@ -227,7 +227,7 @@ func (t *Table) Namespaces() iter.Seq2[string, Labels] {
 // IdentitiesIn iterates over the identities in a namespace. It yields nothing if the namespace is unknown.
 func (t *Table) IdentitiesIn(namespace string) iter.Seq[*Identity] {
 	return func(yield func(*Identity) bool) {
-		s := t.spaces[namespace]
+		s := t.namespaces[namespace]
 		if s == nil || !s.known {
 			return
 		}

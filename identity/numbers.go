@@ -13,48 +13,48 @@ const Unknown uint32 = 0xffffffff
 // collision, the smaller key keeps the number and the other moves to its next hash. The numbers therefore depend only
 // on the set of keys, not on the order of insertion.
 type Numbers struct {
-	owner   map[uint32]claim
-	waiting map[uint32][]claim // keys that lost a collision for a number, and may take it once it is free
-	number  map[Key]uint32
+	owner     map[uint32]keyAttempt
+	displaced map[uint32][]keyAttempt // keys that lost a collision for a number, and may take it once it is free
+	byKey     map[Key]uint32
 }
 
 // keyAttempt is a key with the index of one of its candidate numbers (see candidateNumber).
-type claim struct {
+type keyAttempt struct {
 	key     Key
 	attempt int
 }
 
 // NewNumbers returns an empty Numbers.
 func NewNumbers() *Numbers {
-	return &Numbers{owner: map[uint32]claim{}, waiting: map[uint32][]claim{}, number: map[Key]uint32{}}
+	return &Numbers{owner: map[uint32]keyAttempt{}, displaced: map[uint32][]keyAttempt{}, byKey: map[Key]uint32{}}
 }
 
 // Of returns the key's number, or 0 if it has none.
-func (n *Numbers) Of(k Key) uint32 { return n.number[k] }
+func (n *Numbers) Of(k Key) uint32 { return n.byKey[k] }
 
 // Add assigns a number to k. It returns k and the keys that it displaced, in no particular order, or nil if k already
 // has a number.
 func (n *Numbers) Add(k Key) []Key {
-	if _, ok := n.number[k]; ok {
+	if _, ok := n.byKey[k]; ok {
 		return nil
 	}
 	var changed []Key
-	c := claim{key: k}
+	c := keyAttempt{key: k}
 	for {
-		num := hash(c.key, c.attempt)
+		num := candidateNumber(c.key, c.attempt)
 		held, taken := n.owner[num]
 		switch {
-		case !usable(num):
+		case !isAssignable(num):
 		case !taken:
-			n.set(num, c)
+			n.assign(num, c)
 			return append(changed, c.key)
 		case c.key.Compare(held.key) < 0:
-			n.set(num, c)
+			n.assign(num, c)
 			changed = append(changed, c.key)
-			n.waiting[num] = append(n.waiting[num], held)
+			n.displaced[num] = append(n.displaced[num], held)
 			c = held
 		default:
-			n.waiting[num] = append(n.waiting[num], c)
+			n.displaced[num] = append(n.displaced[num], c)
 		}
 		c.attempt++
 	}
@@ -62,66 +62,66 @@ func (n *Numbers) Add(k Key) []Key {
 
 // Remove frees k's number. It returns the keys that get another number as a result.
 func (n *Numbers) Remove(k Key) []Key {
-	num, ok := n.number[k]
+	num, ok := n.byKey[k]
 	if !ok {
 		return nil
 	}
 	c := n.owner[num]
-	delete(n.number, k)
-	n.leave(c)
+	delete(n.byKey, k)
+	n.forgetCollisions(c)
 	var changed []Key
 	for {
 		delete(n.owner, num)
-		next, ok := n.next(num)
+		next, ok := n.smallestDisplaced(num)
 		if !ok {
 			return changed
 		}
-		old := n.owner[n.number[next.key]]
-		free := n.number[next.key]
+		old := n.owner[n.byKey[next.key]]
+		free := n.byKey[next.key]
 		for a := next.attempt; a < old.attempt; a++ {
-			n.stopWaiting(hash(next.key, a), next.key)
+			n.removeDisplaced(candidateNumber(next.key, a), next.key)
 		}
-		n.set(num, next)
+		n.assign(num, next)
 		changed = append(changed, next.key)
 		num = free
 	}
 }
 
-func (n *Numbers) set(num uint32, c claim) {
+func (n *Numbers) assign(num uint32, c keyAttempt) {
 	n.owner[num] = c
-	n.number[c.key] = num
+	n.byKey[c.key] = num
 }
 
 // smallestDisplaced returns the smallest key that was displaced from num.
-func (n *Numbers) next(num uint32) (claim, bool) {
-	w := n.waiting[num]
+func (n *Numbers) smallestDisplaced(num uint32) (keyAttempt, bool) {
+	w := n.displaced[num]
 	if len(w) == 0 {
-		return claim{}, false
+		return keyAttempt{}, false
 	}
-	return slices.MinFunc(w, func(a, b claim) int { return a.key.Compare(b.key) }), true
+	return slices.MinFunc(w, func(a, b keyAttempt) int { return a.key.Compare(b.key) }), true
 }
 
 // forgetCollisions removes a key from the displaced lists of all its earlier candidate numbers.
-func (n *Numbers) leave(c claim) {
+func (n *Numbers) forgetCollisions(c keyAttempt) {
 	for a := range c.attempt {
-		n.stopWaiting(hash(c.key, a), c.key)
+		n.removeDisplaced(candidateNumber(c.key, a), c.key)
 	}
 }
 
-func (n *Numbers) stopWaiting(num uint32, k Key) {
-	w := slices.DeleteFunc(n.waiting[num], func(c claim) bool { return c.key == k })
+func (n *Numbers) removeDisplaced(num uint32, k Key) {
+	w := slices.DeleteFunc(n.displaced[num], func(c keyAttempt) bool { return c.key == k })
 	if len(w) == 0 {
-		delete(n.waiting, num)
+		delete(n.displaced, num)
 		return
 	}
-	n.waiting[num] = w
+	n.displaced[num] = w
 }
 
-func usable(num uint32) bool { return num != 0 && num != Unknown }
+func isAssignable(num uint32) bool { return num != 0 && num != Unknown }
 
 // candidateNumber returns the key's number for the given attempt. The first eight attempts use the 32-bit words of the
 // key, which is already a hash. Later ones hash the key with the attempt.
-func hash(k Key, attempt int) uint32 {
+func candidateNumber(k Key, attempt int) uint32 {
 	const words = sha256.Size / 4
 	if attempt < words {
 		return binary.BigEndian.Uint32(k[4*attempt:])

@@ -11,7 +11,7 @@ import (
 
 // collidingKey returns a key whose first eight candidate numbers come from a set of six, including the reserved 0 and
 // 0xffffffff, so that collisions are frequent.
-func crowded(r *rand.Rand) Key {
+func collidingKey(r *rand.Rand) Key {
 	var k Key
 	for i := range 8 {
 		words := [...]uint32{0, 0xffffffff, 1, 2, 3, 4}
@@ -25,7 +25,7 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		keys := map[Key]struct{}{}
 		for range 12 {
-			keys[crowded(r)] = struct{}{}
+			keys[collidingKey(r)] = struct{}{}
 		}
 		want := NewNumbers()
 		for k := range keys {
@@ -33,7 +33,7 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 		}
 		got := NewNumbers()
 		for range 60 {
-			k := crowded(r)
+			k := collidingKey(r)
 			keep, toggled := r.IntN(2) == 0, k
 			if keep {
 				got.Add(toggled)
@@ -41,7 +41,7 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 				got.Remove(toggled)
 			}
 		}
-		for k := range maps.Clone(got.number) {
+		for k := range maps.Clone(got.byKey) {
 			if _, ok := keys[k]; !ok {
 				got.Remove(k)
 			}
@@ -49,23 +49,23 @@ func TestNumbersDoNotDependOnOrder(t *testing.T) {
 		for k := range keys {
 			got.Add(k)
 		}
-		if d := cmp.Diff(want.number, got.number); d != "" {
+		if d := cmp.Diff(want.byKey, got.byKey); d != "" {
 			t.Fatalf("seed %d: (-added once +after others)\n%s", seed, d)
 		}
-		distinct(t, got)
+		expectUniqueNumbers(t, got)
 		for k := range keys {
 			got.Remove(k)
 		}
-		if len(got.number)+len(got.owner)+len(got.waiting) > 0 {
+		if len(got.byKey)+len(got.owner)+len(got.displaced) > 0 {
 			t.Fatalf("seed %d: something stays after all keys went: %+v", seed, got)
 		}
 	}
 }
 
-func distinct(t *testing.T, n *Numbers) {
+func expectUniqueNumbers(t *testing.T, n *Numbers) {
 	t.Helper()
 	seen := map[uint32]Key{}
-	for k, num := range n.number {
+	for k, num := range n.byKey {
 		if num == 0 || num == 0xffffffff {
 			t.Fatalf("key %s has number %#x", k, num)
 		}
@@ -76,23 +76,23 @@ func distinct(t *testing.T, n *Numbers) {
 	}
 }
 
-func TestNumbersTellWhoMoved(t *testing.T) {
+func TestAddAndRemoveReportRenumberedKeys(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 0))
 	n := NewNumbers()
-	told := map[Key]uint32{}
+	reported := map[Key]uint32{}
 	for range 400 {
-		k := crowded(r)
+		k := collidingKey(r)
 		var moved []Key
 		if r.IntN(2) == 0 {
 			moved = n.Add(k)
 		} else {
 			moved = n.Remove(k)
-			delete(told, k)
+			delete(reported, k)
 		}
 		for _, m := range moved {
-			told[m] = n.Of(m)
+			reported[m] = n.Of(m)
 		}
-		if d := cmp.Diff(n.number, told); d != "" {
+		if d := cmp.Diff(n.byKey, reported); d != "" {
 			t.Fatalf("(-numbers +as Add and Remove reported them)\n%s", d)
 		}
 	}

@@ -12,30 +12,30 @@ import (
 // status. Accepted IPs stay accepted when the node is deleted, because its pods may outlive it. A Screen is not safe
 // for concurrent use.
 type Screen struct {
-	homes   map[string][]netip.Prefix // keyed by node name
-	doubted map[PodKey]Pod            // unfiltered pods that have at least one rejected IP
+	podCIDRs     map[string][]netip.Prefix // keyed by node name
+	rejectedPods map[PodKey]Pod            // unfiltered pods that have at least one rejected IP
 }
 
 // NewScreen returns a Screen that rejects all IPs until SetHomes is called.
-func NewScreen() *Screen { return &Screen{doubted: map[PodKey]Pod{}} }
+func NewScreen() *Screen { return &Screen{rejectedPods: map[PodKey]Pod{}} }
 
 // Pod returns p with only its accepted IPs.
 func (s *Screen) Pod(p Pod) Pod {
-	believed := slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool {
-		return !slices.ContainsFunc(s.homes[p.Node], func(home netip.Prefix) bool { return home.Contains(a) })
+	accepted := slices.DeleteFunc(slices.Clone(p.Addresses), func(a netip.Addr) bool {
+		return !slices.ContainsFunc(s.podCIDRs[p.Node], func(cidr netip.Prefix) bool { return cidr.Contains(a) })
 	})
-	if len(believed) == len(p.Addresses) {
-		delete(s.doubted, p.Key())
+	if len(accepted) == len(p.Addresses) {
+		delete(s.rejectedPods, p.Key())
 		return p
 	}
-	s.doubted[p.Key()] = p
-	p.Addresses = believed
+	s.rejectedPods[p.Key()] = p
+	p.Addresses = accepted
 	return p
 }
 
 // Pods filters the complete list of pods, and discards the state of all other pods.
 func (s *Screen) Pods(all []Pod) []Pod {
-	clear(s.doubted)
+	clear(s.rejectedPods)
 	out := make([]Pod, len(all))
 	for i, p := range all {
 		out[i] = s.Pod(p)
@@ -44,17 +44,17 @@ func (s *Screen) Pods(all []Pod) []Pod {
 }
 
 // Forget discards the state of a deleted pod.
-func (s *Screen) Forget(k PodKey) { delete(s.doubted, k) }
+func (s *Screen) Forget(k PodKey) { delete(s.rejectedPods, k) }
 
 // SetHomes sets the pod CIDRs of all nodes, keyed by node name. If they have changed, it filters the pods with rejected
 // IPs again and returns them.
-func (s *Screen) SetHomes(homes map[string][]netip.Prefix) []Pod {
-	if maps.EqualFunc(s.homes, homes, slices.Equal) {
+func (s *Screen) SetHomes(podCIDRs map[string][]netip.Prefix) []Pod {
+	if maps.EqualFunc(s.podCIDRs, podCIDRs, slices.Equal) {
 		return nil
 	}
-	s.homes = homes
+	s.podCIDRs = podCIDRs
 	var out []Pod
-	for _, p := range slices.Collect(maps.Values(s.doubted)) {
+	for _, p := range slices.Collect(maps.Values(s.rejectedPods)) {
 		out = append(out, s.Pod(p))
 	}
 	return out
@@ -64,8 +64,8 @@ func (s *Screen) SetHomes(homes map[string][]netip.Prefix) []Pod {
 // has no known pod CIDRs yet.
 func (s *Screen) Doubted() []Pod {
 	var out []Pod
-	for _, p := range s.doubted {
-		if p.Node == "" || len(s.homes[p.Node]) > 0 {
+	for _, p := range s.rejectedPods {
+		if p.Node == "" || len(s.podCIDRs[p.Node]) > 0 {
 			out = append(out, p)
 		}
 	}

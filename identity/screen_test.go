@@ -11,14 +11,14 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-func homes() map[string][]netip.Prefix {
+func podCIDRsByNode() map[string][]netip.Prefix {
 	return map[string][]netip.Prefix{
 		"n1": {netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:1::/64")},
 		"n2": {netip.MustParsePrefix("10.244.2.0/24")},
 	}
 }
 
-func onNode(name, node string, addresses ...string) identity.Pod {
+func podOnNode(name, node string, addresses ...string) identity.Pod {
 	p := identity.Pod{Namespace: "a", Name: name, UID: name, Node: node}
 	for _, a := range addresses {
 		p.Addresses = append(p.Addresses, netip.MustParseAddr(a))
@@ -28,34 +28,34 @@ func onNode(name, node string, addresses ...string) identity.Pod {
 
 // TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode also checks that the result is the same whether the node or the pod
 // arrives first.
-func TestAddressesOutsideOfTheNodeDoNotCount(t *testing.T) {
-	for name, of := range map[string]struct{ stated, counts identity.Pod }{
-		"its node's":              {onNode("p", "n1", "10.244.1.5", "fd00:1::5"), onNode("p", "n1", "10.244.1.5", "fd00:1::5")},
-		"another node's":          {onNode("p", "n1", "10.244.2.5"), onNode("p", "n1")},
-		"one of both":             {onNode("p", "n1", "10.244.2.5", "fd00:1::5"), onNode("p", "n1", "fd00:1::5")},
-		"nobody's":                {onNode("p", "n1", "192.0.2.7"), onNode("p", "n1")},
-		"without a node":          {onNode("p", "", "10.244.1.5"), onNode("p", "")},
-		"on a node that is not":   {onNode("p", "n9", "10.244.1.5"), onNode("p", "n9")},
-		"of a family it has not":  {onNode("p", "n2", "fd00:1::5"), onNode("p", "n2")},
-		"without an address, yet": {onNode("p", "n1"), onNode("p", "n1")},
+func TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode(t *testing.T) {
+	for name, tt := range map[string]struct{ inStatus, want identity.Pod }{
+		"its node's":              {podOnNode("p", "n1", "10.244.1.5", "fd00:1::5"), podOnNode("p", "n1", "10.244.1.5", "fd00:1::5")},
+		"another node's":          {podOnNode("p", "n1", "10.244.2.5"), podOnNode("p", "n1")},
+		"one of both":             {podOnNode("p", "n1", "10.244.2.5", "fd00:1::5"), podOnNode("p", "n1", "fd00:1::5")},
+		"nobody's":                {podOnNode("p", "n1", "192.0.2.7"), podOnNode("p", "n1")},
+		"without a node":          {podOnNode("p", "", "10.244.1.5"), podOnNode("p", "")},
+		"on a node that is not":   {podOnNode("p", "n9", "10.244.1.5"), podOnNode("p", "n9")},
+		"of a family it has not":  {podOnNode("p", "n2", "fd00:1::5"), podOnNode("p", "n2")},
+		"without an address, yet": {podOnNode("p", "n1"), podOnNode("p", "n1")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			known, unknown := identity.NewScreen(), identity.NewScreen()
-			known.SetHomes(homes())
-			got := known.Pod(of.stated)
-			late := unknown.Pod(of.stated)
+			known.SetHomes(podCIDRsByNode())
+			got := known.Pod(tt.inStatus)
+			late := unknown.Pod(tt.inStatus)
 			if len(late.Addresses) > 0 {
 				t.Errorf("believed before any node is known: %v", late.Addresses)
 			}
-			for _, p := range unknown.SetHomes(homes()) {
+			for _, p := range unknown.SetHomes(podCIDRsByNode()) {
 				late = p
 			}
 			for _, got := range []identity.Pod{got, late} {
-				if diff := cmp.Diff(of.counts, got, cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
+				if diff := cmp.Diff(tt.want, got, cmpopts.EquateEmpty(), cmpopts.EquateComparable(netip.Addr{})); diff != "" {
 					t.Error(diff)
 				}
 			}
-			if again := known.SetHomes(homes()); len(again) > 0 {
+			if again := known.SetHomes(podCIDRsByNode()); len(again) > 0 {
 				t.Errorf("the same nodes change %v", again)
 			}
 		})
@@ -64,10 +64,10 @@ func TestAddressesOutsideOfTheNodeDoNotCount(t *testing.T) {
 
 // TestDoubtedListsPodsWithRejectedIPs checks that a pod is listed only once its node is known, and until it is
 // corrected or deleted.
-func TestDoubts(t *testing.T) {
+func TestDoubtedListsPodsWithRejectedIPs(t *testing.T) {
 	s := identity.NewScreen()
-	s.Pods([]identity.Pod{onNode("early", "n9", "10.244.9.5"), onNode("honest", "n1", "10.244.1.5"), onNode("liar", "n1", "10.244.2.5"), onNode("nowhere", "", "10.244.1.6")})
-	s.SetHomes(homes())
+	s.Pods([]identity.Pod{podOnNode("early", "n9", "10.244.9.5"), podOnNode("honest", "n1", "10.244.1.5"), podOnNode("liar", "n1", "10.244.2.5"), podOnNode("nowhere", "", "10.244.1.6")})
+	s.SetHomes(podCIDRsByNode())
 	doubted := func() (names []string) {
 		for _, p := range s.Doubted() {
 			names = append(names, p.Name)
@@ -78,7 +78,7 @@ func TestDoubts(t *testing.T) {
 		t.Error(diff)
 	}
 	s.Forget(identity.PodKey{Namespace: "a", Name: "nowhere"})
-	s.Pod(onNode("liar", "n1", "10.244.1.7"))
+	s.Pod(podOnNode("liar", "n1", "10.244.1.7"))
 	if names := doubted(); len(names) > 0 {
 		t.Errorf("still doubted: %v", names)
 	}
@@ -91,14 +91,14 @@ func TestDoubts(t *testing.T) {
 func TestScreenedTableDoesNotDependOnOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(9, 9))
 	pods := []identity.Pod{
-		onNode("honest", "n2", "10.244.2.5"), onNode("liar", "n1", "10.244.2.5", "10.244.1.9"), onNode("nowhere", "", "10.244.1.9"),
-		onNode("nobody's", "n3", "10.244.1.8"),
+		podOnNode("honest", "n2", "10.244.2.5"), podOnNode("liar", "n1", "10.244.2.5", "10.244.1.9"), podOnNode("nowhere", "", "10.244.1.9"),
+		podOnNode("nobody's", "n3", "10.244.1.8"),
 	}
 	for range 200 {
 		s, table := identity.NewScreen(), identity.NewTable()
 		table.PutNamespace(identity.Namespace{Name: "a"})
 		events := []func(){func() {
-			for _, p := range s.SetHomes(homes()) {
+			for _, p := range s.SetHomes(podCIDRsByNode()) {
 				table.PutPod(p)
 			}
 		}}

@@ -10,65 +10,65 @@ import (
 // Table stores pods and namespaces, and maps each pod and IP to its identity. Its state does not depend on the order of
 // events. It is not safe for concurrent use.
 type Table struct {
-	pods       map[PodKey]*record
-	spaces     map[string]*space
-	entries    map[Key]*entry
-	owner      map[netip.Addr]*record
-	contenders map[netip.Addr][]*record // older pods that also list the IP
-	pins       map[netip.Addr]Pin
-	pinned     map[PodKey][]netip.Addr
-	words      map[netip.Addr]word
-	hinted     map[Pin][]netip.Addr          // IPs whose latest hint names the pod
-	spoken     map[unique.Handle[string]]int // number of entries in hintByAddress per node
-	numbers    *Numbers
-	changes    Changes
+	pods            map[PodKey]*podRecord
+	namespaces      map[string]*namespaceState
+	entries         map[Key]*identityEntry
+	ownerByAddress  map[netip.Addr]*podRecord
+	contenders      map[netip.Addr][]*podRecord // older pods that also list the IP
+	pins            map[netip.Addr]Pin
+	pinnedByPod     map[PodKey][]netip.Addr
+	hintByAddress   map[netip.Addr]addressHint
+	hintedByPod     map[Pin][]netip.Addr          // IPs whose latest hint names the pod
+	hintCountByNode map[unique.Handle[string]]int // number of entries in hintByAddress per node
+	numbers         *Numbers
+	changes         Changes
 }
 
 // podRecord is the stored form of a pod. It is kept small, because a cluster has thousands: the namespace and labels
 // are in the shared identityEntry.
-type record struct {
+type podRecord struct {
 	name         string
 	uid          string
 	created      int64
 	addresses    []netip.Addr
 	node         unique.Handle[string]
-	entry        *entry
+	entry        *identityEntry
 	index        int32 // position in entry.pods
 	hasStatusIPs bool  // addresses come from the pod's status, not from hints
 }
 
-func (r *record) key() PodKey { return PodKey{r.entry.space.name, r.name} }
+func (r *podRecord) key() PodKey { return PodKey{r.entry.namespace.name, r.name} }
 
-func (r *record) newer(o *record) bool {
-	return age{r.created, r.uid, r.key()}.newer(age{o.created, o.uid, o.key()})
+func (r *podRecord) newerThan(o *podRecord) bool {
+	return podAge{r.created, r.uid, r.key()}.newerThan(podAge{o.created, o.uid, o.key()})
 }
 
-func (r *record) same(o *record) bool {
+func (r *podRecord) equal(o *podRecord) bool {
 	return r.uid == o.uid && r.created == o.created && r.node == o.node && r.hasStatusIPs == o.hasStatusIPs && slices.Equal(r.addresses, o.addresses)
 }
 
 // identity returns the pod's identity, or nil if r is nil or its namespace is unknown.
-func (r *record) identity() *Identity {
-	if r == nil || !r.entry.space.known {
+func (r *podRecord) identity() *Identity {
+	if r == nil || !r.entry.namespace.known {
 		return nil
 	}
 	return r.entry.id
 }
 
 // identityEntry is an identity and the pods that have it.
-type entry struct {
-	id    *Identity
-	space *space
-	pods  []*record
+type identityEntry struct {
+	id        *Identity
+	namespace *namespaceState
+	pods      []*podRecord
 }
 
 // namespaceState holds a namespace's identities. It also exists, with known unset, while pods refer to a namespace
 // whose object has not been seen.
-type space struct {
+type namespaceState struct {
 	name    string
 	known   bool
 	labels  Labels
-	entries map[*entry]struct{}
+	entries map[*identityEntry]struct{}
 }
 
 // Pin identifies the pod to which a node has allocated an IP.
@@ -90,10 +90,10 @@ type Changes struct {
 // NewTable returns an empty Table.
 func NewTable() *Table {
 	return &Table{
-		pods: map[PodKey]*record{}, spaces: map[string]*space{}, entries: map[Key]*entry{},
-		owner: map[netip.Addr]*record{}, contenders: map[netip.Addr][]*record{},
-		pins: map[netip.Addr]Pin{}, pinned: map[PodKey][]netip.Addr{},
-		words: map[netip.Addr]word{}, hinted: map[Pin][]netip.Addr{}, spoken: map[unique.Handle[string]]int{},
+		pods: map[PodKey]*podRecord{}, namespaces: map[string]*namespaceState{}, entries: map[Key]*identityEntry{},
+		ownerByAddress: map[netip.Addr]*podRecord{}, contenders: map[netip.Addr][]*podRecord{},
+		pins: map[netip.Addr]Pin{}, pinnedByPod: map[PodKey][]netip.Addr{},
+		hintByAddress: map[netip.Addr]addressHint{}, hintedByPod: map[Pin][]netip.Addr{}, hintCountByNode: map[unique.Handle[string]]int{},
 		numbers: NewNumbers(), changes: newChanges(),
 	}
 }
@@ -114,32 +114,32 @@ func (t *Table) TakeChanges() Changes {
 
 // PutPod adds or updates a pod.
 func (t *Table) PutPod(p Pod) {
-	e := t.entry(t.space(p.Namespace), MakeLabels(p.Labels), canonicalPorts(p.Ports))
+	e := t.ensureEntry(t.ensureNamespace(p.Namespace), MakeLabels(p.Labels), canonicalPorts(p.Ports))
 	old := t.pods[p.Key()]
-	r := t.record(p)
-	if old != nil && old.entry == e && old.same(r) {
+	r := t.newPodRecord(p)
+	if old != nil && old.entry == e && old.equal(r) {
 		return
 	}
-	t.join(r, e)
+	t.addToEntry(r, e)
 	if old != nil {
-		t.unclaim(old)
-		t.leave(old)
+		t.releaseAddresses(old)
+		t.removeFromEntry(old)
 	}
 	t.pods[r.key()] = r
-	t.claim(r)
-	t.touch(r.key())
+	t.claimAddresses(r)
+	t.markPodChanged(r.key())
 }
 
 // newPodRecord returns the record for p. It takes the IPs from the pod's status if that has any, and from hints
 // otherwise.
-func (t *Table) record(p Pod) *record {
-	r := &record{name: p.Name, uid: p.UID, created: p.Created.UnixNano(), node: unique.Make(p.Node), hasStatusIPs: len(p.Addresses) > 0}
+func (t *Table) newPodRecord(p Pod) *podRecord {
+	r := &podRecord{name: p.Name, uid: p.UID, created: p.Created.UnixNano(), node: unique.Make(p.Node), hasStatusIPs: len(p.Addresses) > 0}
 	pin := Pin{p.Key(), p.UID}
 	if r.hasStatusIPs {
 		t.clearHints(pin)
 		r.addresses = slices.Clone(p.Addresses)
 	} else {
-		r.addresses = t.hints(pin, r.node)
+		r.addresses = t.hintedAddresses(pin, r.node)
 	}
 	return r
 }
@@ -150,10 +150,10 @@ func (t *Table) DeletePod(k PodKey) {
 	if r == nil {
 		return
 	}
-	t.unclaim(r)
+	t.releaseAddresses(r)
 	delete(t.pods, k)
-	t.leave(r)
-	t.touch(k)
+	t.removeFromEntry(r)
+	t.markPodChanged(k)
 }
 
 // ReplacePods replaces all pods in the table.
@@ -174,19 +174,19 @@ func (t *Table) ReplacePods(pods []Pod) {
 
 // PutNamespace adds a namespace or changes its labels.
 func (t *Table) PutNamespace(n Namespace) {
-	s := t.space(n.Name)
+	s := t.ensureNamespace(n.Name)
 	labels := n.LabelSet()
 	if s.known && slices.Equal(s.labels, labels) {
 		return
 	}
-	t.relabel(s, labels)
+	t.relabelNamespace(s, labels)
 }
 
 // DeleteNamespace removes a namespace. Pods that remain in it lose their identity.
 func (t *Table) DeleteNamespace(name string) {
-	if s := t.spaces[name]; s != nil && s.known {
-		t.relabel(s, nil)
-		t.dropSpace(s)
+	if s := t.namespaces[name]; s != nil && s.known {
+		t.relabelNamespace(s, nil)
+		t.pruneNamespace(s)
 	}
 }
 
@@ -197,7 +197,7 @@ func (t *Table) ReplaceNamespaces(all []Namespace) {
 		keep[n.Name] = struct{}{}
 		t.PutNamespace(n)
 	}
-	for _, name := range slices.Collect(maps.Keys(t.spaces)) {
+	for _, name := range slices.Collect(maps.Keys(t.namespaces)) {
 		if _, ok := keep[name]; !ok {
 			t.DeleteNamespace(name)
 		}
@@ -206,24 +206,24 @@ func (t *Table) ReplaceNamespaces(all []Namespace) {
 
 // relabelNamespace recomputes the identities of all pods in a namespace. Empty labels mark the namespace as unknown,
 // since a known one always has NameLabel.
-func (t *Table) relabel(s *space, labels Labels) {
+func (t *Table) relabelNamespace(s *namespaceState, labels Labels) {
 	old := s.entries
 	if s.known {
 		for e := range old {
-			t.disappear(e)
+			t.retractIdentity(e)
 		}
 	}
 	for e := range old {
 		delete(t.entries, e.id.Key())
 	}
-	s.entries, s.labels, s.known = map[*entry]struct{}{}, labels, len(labels) > 0
+	s.entries, s.labels, s.known = map[*identityEntry]struct{}{}, labels, len(labels) > 0
 	for e := range old {
-		n := t.entry(s, e.id.labels, e.id.ports)
+		n := t.ensureEntry(s, e.id.labels, e.id.ports)
 		n.pods = e.pods
 		for _, r := range n.pods {
 			r.entry = n
-			t.touch(r.key())
-			t.touchAddresses(r.addresses)
+			t.markPodChanged(r.key())
+			t.markAddressesChanged(r.addresses)
 		}
 	}
 }
@@ -236,7 +236,7 @@ func (t *Table) Pin(a netip.Addr, p Pin) {
 	}
 	t.Unpin(a)
 	t.pins[a] = p
-	t.pinned[p.Pod] = append(t.pinned[p.Pod], a)
+	t.pinnedByPod[p.Pod] = append(t.pinnedByPod[p.Pod], a)
 	t.changes.Addresses[a] = struct{}{}
 }
 
@@ -247,9 +247,9 @@ func (t *Table) Unpin(a netip.Addr) {
 		return
 	}
 	delete(t.pins, a)
-	t.pinned[p.Pod] = slices.DeleteFunc(t.pinned[p.Pod], func(x netip.Addr) bool { return x == a })
-	if len(t.pinned[p.Pod]) == 0 {
-		delete(t.pinned, p.Pod)
+	t.pinnedByPod[p.Pod] = slices.DeleteFunc(t.pinnedByPod[p.Pod], func(x netip.Addr) bool { return x == a })
+	if len(t.pinnedByPod[p.Pod]) == 0 {
+		delete(t.pinnedByPod, p.Pod)
 	}
 	t.changes.Addresses[a] = struct{}{}
 }

@@ -30,7 +30,7 @@ func samplePod(r *rand.Rand) Pod {
 }
 
 // snapshotTable returns the results of all of a table's lookups, for comparison.
-func view(t *Table) map[string]string {
+func snapshotTable(t *Table) map[string]string {
 	v := map[string]string{}
 	name := func(i *Identity) string {
 		if i == nil {
@@ -54,7 +54,7 @@ func view(t *Table) map[string]string {
 func TestTableDoesNotDependOnOrder(t *testing.T) {
 	for seed := range uint64(150) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		pods, spaces := map[PodKey]Pod{}, map[string]Namespace{}
+		pods, namespaces := map[PodKey]Pod{}, map[string]Namespace{}
 		got := NewTable()
 		seen := map[netip.Addr]*Identity{}
 		for range 60 {
@@ -65,10 +65,10 @@ func TestTableDoesNotDependOnOrder(t *testing.T) {
 			case 1:
 				n := Namespace{Name: p.Namespace, Labels: map[string]string{"team": fmt.Sprint(r.IntN(2))}}
 				got.PutNamespace(n)
-				spaces[n.Name] = n
+				namespaces[n.Name] = n
 			case 2:
 				got.DeleteNamespace(p.Namespace)
-				delete(spaces, p.Namespace)
+				delete(namespaces, p.Namespace)
 			case 3:
 				got.Pin(addr(r.IntN(4)), Pin{p.Key(), p.UID})
 			default:
@@ -76,25 +76,25 @@ func TestTableDoesNotDependOnOrder(t *testing.T) {
 				pods[p.Key()] = p
 			}
 			if r.IntN(3) == 0 {
-				follow(t, got, seen)
+				expectChangesMatchTable(t, got, seen)
 			}
 		}
-		follow(t, got, seen)
+		expectChangesMatchTable(t, got, seen)
 		want := NewTable()
 		want.ReplacePods(slices.Collect(maps.Values(pods)))
-		want.ReplaceNamespaces(slices.Collect(maps.Values(spaces)))
+		want.ReplaceNamespaces(slices.Collect(maps.Values(namespaces)))
 		for a, p := range got.pins {
 			want.Pin(a, p)
 		}
-		if d := cmp.Diff(view(want), view(got)); d != "" {
+		if d := cmp.Diff(snapshotTable(want), snapshotTable(got)); d != "" {
 			t.Fatalf("seed %d: (-at once +event by event)\n%s", seed, d)
 		}
-		emptied(t, got)
+		expectNoLeaks(t, got)
 	}
 }
 
 // expectChangesMatchTable updates seen from TakeChanges alone, and checks that it agrees with the table.
-func follow(t *testing.T, table *Table, seen map[netip.Addr]*Identity) {
+func expectChangesMatchTable(t *testing.T, table *Table, seen map[netip.Addr]*Identity) {
 	t.Helper()
 	c := table.TakeChanges()
 	for a := range c.Addresses {
@@ -118,21 +118,21 @@ func follow(t *testing.T, table *Table, seen map[netip.Addr]*Identity) {
 }
 
 // expectNoLeaks deletes all pods, namespaces and pins, and checks that the table has no state left.
-func emptied(t *testing.T, table *Table) {
+func expectNoLeaks(t *testing.T, table *Table) {
 	t.Helper()
 	table.ReplacePods(nil)
 	table.ReplaceNamespaces(nil)
 	for a := range maps.Clone(table.pins) {
 		table.Unpin(a)
 	}
-	left := len(table.pods) + len(table.spaces) + len(table.entries) + len(table.owner) + len(table.contenders) +
-		len(table.pins) + len(table.pinned) + len(table.words) + len(table.hinted) + len(table.spoken) + len(table.numbers.number)
+	left := len(table.pods) + len(table.namespaces) + len(table.entries) + len(table.ownerByAddress) + len(table.contenders) +
+		len(table.pins) + len(table.pinnedByPod) + len(table.hintByAddress) + len(table.hintedByPod) + len(table.hintCountByNode) + len(table.numbers.byKey)
 	if left > 0 {
 		t.Fatalf("%d things stay in an emptied table: %+v", left, table)
 	}
 }
 
-func TestAddressReuse(t *testing.T) {
+func TestNewerPodOwnsReusedIP(t *testing.T) {
 	old := Pod{Namespace: "a", Name: "old", Created: time.Unix(1, 0), Labels: map[string]string{"app": "old"}, Addresses: []netip.Addr{addr(1)}}
 	young := Pod{Namespace: "a", Name: "new", Created: time.Unix(2, 0), Labels: map[string]string{"app": "new"}, Addresses: []netip.Addr{addr(1)}}
 	for _, order := range [][]Pod{{old, young}, {young, old}} {
@@ -161,7 +161,7 @@ func TestNamespaceLabelsCannotBeForged(t *testing.T) {
 	}
 }
 
-func TestIdentityKeepsPartsApart(t *testing.T) {
+func TestDifferentIdentitiesHaveDifferentKeys(t *testing.T) {
 	ns := Namespace{Name: "a"}
 	ids := []*Identity{
 		New(ns, Pod{Labels: map[string]string{"a": "bc"}}),
@@ -188,9 +188,9 @@ func TestIdentityKeepsPartsApart(t *testing.T) {
 }
 
 // TestMemoryPerPodIsWithinBudget checks the table's share of the agent's budget of 1 KiB per remote pod.
-func TestMemoryPerPod(t *testing.T) {
+func TestMemoryPerPodIsWithinBudget(t *testing.T) {
 	const pods, limit = 10_000, 700
-	before := heap()
+	before := liveHeapBytes()
 	table := NewTable()
 	table.PutNamespace(Namespace{Name: "a"})
 	for i := range pods {
@@ -204,7 +204,7 @@ func TestMemoryPerPod(t *testing.T) {
 		})
 	}
 	table.TakeChanges()
-	if got := (heap() - before) / pods; got > limit {
+	if got := (liveHeapBytes() - before) / pods; got > limit {
 		t.Errorf("%d bytes for each pod, want at most %d", got, limit)
 	} else {
 		t.Logf("%d bytes for each pod", got)
@@ -212,7 +212,7 @@ func TestMemoryPerPod(t *testing.T) {
 	runtime.KeepAlive(table)
 }
 
-func heap() uint64 {
+func liveHeapBytes() uint64 {
 	runtime.GC()
 	runtime.GC()
 	var m runtime.MemStats
@@ -222,13 +222,13 @@ func heap() uint64 {
 
 // TestModeOfTruncatesLongAnnotation checks that a huge annotation cannot flood status or logs, and that truncation does
 // not turn it into a valid mode.
-func TestModeIsShort(t *testing.T) {
+func TestModeOfTruncatesLongAnnotation(t *testing.T) {
 	for text, want := range map[string]string{"audit": "audit", "": "", strings.Repeat("audit", 50000): "auditauditauditauditauditauditau"} {
-		if got, said := ModeOf(map[string]string{ModeKey: text}); got != want || !said {
-			t.Errorf("%d bytes: %q, %t", len(text), got, said)
+		if got, found := ModeOf(map[string]string{ModeKey: text}); got != want || !found {
+			t.Errorf("%d bytes: %q, %t", len(text), got, found)
 		}
 	}
-	if _, said := ModeOf(nil); said {
+	if _, found := ModeOf(nil); found {
 		t.Error("no annotation says a mode")
 	}
 }

@@ -93,8 +93,8 @@ func inBounds() []mutant {
 		},
 		{
 			name: "a pod has whatever address its status names", file: "identity/screen.go",
-			right: "return !slices.ContainsFunc(s.homes[p.Node]", wrong: "return false && !slices.ContainsFunc(s.homes[p.Node]",
-			pkg: "./identity", test: "TestAddressesOutsideOfTheNodeDoNotCount",
+			right: "return !slices.ContainsFunc(s.podCIDRs[p.Node]", wrong: "return false && !slices.ContainsFunc(s.podCIDRs[p.Node]",
+			pkg: "./identity", test: "TestScreenAcceptsOnlyIPsInPodCIDRsOfOwnNode",
 		},
 		{
 			name: "a restarted agent forgets released pod CIDRs", file: "policy/enforce/input.go",

@@ -60,7 +60,7 @@ func inPolicy() []mutant {
 		},
 		{
 			name: "address reuse with stale identity", file: "identity/table.go",
-			right: "return age{r.created, r.uid, r.key()}.newer(age{o.created, o.uid, o.key()})", wrong: "return false",
+			right: "return podAge{r.created, r.uid, r.key()}.newerThan(podAge{o.created, o.uid, o.key()})", wrong: "return false",
 			pkg: replays, test: "TestReusedAddressHasNoOldIdentity",
 		},
 	}

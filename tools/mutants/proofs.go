@@ -74,7 +74,7 @@ func inEvidence() []mutant {
 		{
 			name: "what is said before there is a count is a doubt", file: "overlay/engine/pmtu_evidence.go",
 			right: "last, known := before[p]; known && now", wrong: "last := before[p]; now",
-			pkg: "./overlay/engine", test: "TestDoubts",
+			pkg: "./overlay/engine", test: "TestDoubtedListsPodsWithRejectedIPs",
 		},
 		{
 			name: "neighbours that a node needs are as others", file: "overlay/wireguard/neighbours.go", tags: inKernel,

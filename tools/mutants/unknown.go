@@ -30,7 +30,7 @@ func inUnknown() []mutant {
 		},
 		{
 			name: "a status names others' addresses", file: "identity/screen.go",
-			right: "return !slices.ContainsFunc(s.homes[p.Node],", wrong: "return false && !slices.ContainsFunc(s.homes[p.Node],",
+			right: "return !slices.ContainsFunc(s.podCIDRs[p.Node],", wrong: "return false && !slices.ContainsFunc(s.podCIDRs[p.Node],",
 			pkg: "./policy/ruleset/sim", test: "TestForgedStatusesMoveNothing",
 		},
 	}
