@@ -1,16 +1,17 @@
-// Package announce is the edge between hints and the tunnel: it tells all other nodes what addresses this node gave to a
-// pod, before the API does, and hears what they say.
+// Package announce exchanges pod IP hints between nodes, over UDP inside the tunnel. It tells all other nodes which IPs
+// this node has assigned to a pod, before the API server does, and receives their hints. It also carries notes, which
+// are opaque messages to a single node.
 //
-// Input: this node's mesh addresses, and the other nodes with theirs and their pod CIDRs. Output: hints, each under the
-// name of the node that sent it. Notes from node to node go the same way: what is in them is their readers' matter.
+// The input is this node's mesh IPs, and the mesh IPs and pod CIDRs of the other nodes. The output is identity.Hint
+// values, labeled with the sending node.
 //
 // Invariants:
-//   - A hint is taken from another node's mesh address, out of a device of the mesh, which vouches for the sender, and only
-//     for addresses of that node's pod CIDRs.
-//   - Who says something does not wait for the network; what is waiting has bounds.
+//   - A hint is accepted only from another node's mesh IP, through a WireGuard device (which authenticates the source),
+//     and only for IPs in that node's pod CIDRs.
+//   - Announce and Withdraw never block on the network, and their queue is bounded.
 //
-// Out of scope: what a hint means, and whether its pod is on that node. Nothing is acknowledged: a hint is sent several
-// times, and who hears none of them learns the address by the API.
+// There are no acknowledgments. Each hint is sent several times, and a node that misses all copies learns the IP from
+// the API server. Out of scope: applying hints, and checking that the pod runs on the sending node.
 package announce
 
 import (
@@ -24,32 +25,32 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Lifetime is how long a hint counts at most.
+// Lifetime is how long a received hint stays valid.
 const Lifetime = time.Minute
 
-// maxWaiting bounds what is on its way out.
+// maxQueued limits both the send queue and the number of hints that await retransmission.
 const maxWaiting = 1024
 
-// times is when a hint is sent, from when it was said.
+// sendSchedule returns the times at which a hint is sent, relative to when it was queued.
 func times() []time.Duration {
 	return []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Second}
 }
 
-// Node is another node: its mesh addresses, and the CIDRs out of which its pods' addresses are.
+// Node is a peer node, with its mesh IPs and pod CIDRs.
 type Node struct {
 	Name      string
 	Addresses []netip.Addr
 	CIDRs     []netip.Prefix
 }
 
-// Announcer sends and hears hints.
+// Announcer sends and receives hints.
 type Announcer struct {
 	port    uint16
 	devices []string
 	take    func(identity.Hint)
 	queue   chan saying
 	started time.Time
-	// Note takes what another node tells this one alone, and is set before Follow. It may not keep the note.
+	// Note is called for each note from another node. It must be set before Follow, and must not retain the slice.
 	Note func(sender Node, note []byte)
 	// Skip returns the names of the nodes that get no hints now. It is set before Run, and may be nil.
 	Skip func() map[string]bool
@@ -59,20 +60,20 @@ type Announcer struct {
 	sockets []*socket
 	nodes   []Node
 	sender  map[netip.Addr]Node
-	inside  []int // the devices that are heard, by index
+	inside  []int // indexes of the interfaces on which packets are accepted
 	said    map[netip.Addr]time.Time
 	last    uint64
 }
 
-// saying is a hint on its way out.
+// outgoingHint is an encoded hint that has transmissions left.
 type saying struct {
 	packet []byte
 	since  time.Time
-	times  []time.Duration // still to come
+	times  []time.Duration // offsets from queuedAt
 }
 
-// New prepares to speak and to hear on a port, the same on all nodes. Only what comes out of these devices is heard. What
-// is heard is given to take, from several goroutines.
+// New returns an Announcer for a UDP port, which must be the same on all nodes. It accepts packets only from the named
+// devices. onHint is called for each valid hint, possibly from several goroutines.
 func New(port uint16, devices []string, take func(identity.Hint)) *Announcer {
 	return &Announcer{
 		port: port, devices: devices, take: take, queue: make(chan saying, maxWaiting), started: time.Now(),
@@ -80,7 +81,7 @@ func New(port uint16, devices []string, take func(identity.Hint)) *Announcer {
 	}
 }
 
-// Follow says what this node's mesh addresses are, and who the others are. The addresses need not be there yet.
+// Follow sets this node's mesh IPs and the list of peers. The IPs need not be assigned to an interface yet.
 func (a *Announcer) Follow(own []netip.Addr, nodes []Node) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -99,7 +100,7 @@ func (a *Announcer) Follow(own []netip.Addr, nodes []Node) error {
 	return a.listen(own, inside)
 }
 
-// listen replaces the sockets if the addresses or the devices are others.
+// rebind replaces the sockets if the local IPs or the devices have changed.
 func (a *Announcer) listen(own []netip.Addr, inside []int) error {
 	if slices.Equal(own, a.own) && slices.Equal(inside, a.inside) {
 		return nil
@@ -129,7 +130,7 @@ func (a *Announcer) close() error {
 	return failed
 }
 
-// Announce tells the other nodes that a pod has these addresses.
+// Announce tells the other nodes that a pod has the given IPs.
 func (a *Announcer) Announce(p identity.Pin, addresses []netip.Addr) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -145,19 +146,20 @@ func (a *Announcer) Announce(p identity.Pin, addresses []netip.Addr) error {
 	return a.enqueue(p, addresses)
 }
 
-// Withdraw tells them that nobody has these addresses any more, if they may have heard who had.
+// Withdraw tells the other nodes that the IPs are free. It sends nothing if no earlier hint for them can still be
+// valid.
 func (a *Announcer) Withdraw(addresses []netip.Addr) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	recent := func(addr netip.Addr) bool { return time.Since(a.said[addr]) < Lifetime }
-	// What was said before this agent started is not known.
+	// Shortly after startup, the previous agent's hints may still be valid.
 	if time.Since(a.started) > Lifetime && !slices.ContainsFunc(addresses, recent) {
 		return nil
 	}
 	return a.enqueue(identity.Pin{}, addresses)
 }
 
-// enqueue gives a hint a sequence that grows over restarts, too.
+// enqueue queues a hint. Its sequence number is based on the wall clock, so that it also increases across restarts.
 func (a *Announcer) enqueue(p identity.Pin, addresses []netip.Addr) error {
 	now := time.Now()
 	a.last = max(a.last+1, uint64(now.UnixNano()))

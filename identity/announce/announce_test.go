@@ -15,7 +15,7 @@ const (
 	patience = 60 * time.Second
 )
 
-// node is node n, with the loopback address for its mesh address.
+// testNode returns a Node with one mesh IP, which must be a loopback address, and one pod CIDR.
 func node(name, mesh, cidr string) Node {
 	return Node{Name: name, Addresses: []netip.Addr{address(mesh)}, CIDRs: []netip.Prefix{netip.MustParsePrefix(cidr)}}
 }
@@ -39,7 +39,7 @@ func start(t *testing.T, own string, devices []string, nodes ...Node) (*Announce
 	return a, heard
 }
 
-// next hint that is not a repetition of one before.
+// awaitHint returns the next hint with a sequence above after, skipping retransmissions.
 func hear(t *testing.T, heard <-chan identity.Hint, after uint64) identity.Hint {
 	t.Helper()
 	for end := time.After(patience); ; {
@@ -98,7 +98,8 @@ func TestOthersHear(t *testing.T) {
 	}
 }
 
-// TestStrangersAreNotHeard holds who may speak: a node that is known, from its port, by the mesh, of its own addresses.
+// TestHintsFromUnauthorizedSourcesAreIgnored checks that a hint must come from a known node's mesh IP and port, through
+// a mesh device, and name only IPs in that node's pod CIDRs.
 func TestStrangersAreNotHeard(t *testing.T) {
 	lo := []string{"lo"}
 	_, heard := start(t, "127.41.0.1", lo, node("b", "127.41.0.2", "10.2.0.0/24"))
@@ -138,7 +139,7 @@ func tell(t *testing.T, from, to string, packet []byte) {
 	}
 }
 
-// TestIPv6 holds that the device is known there, too.
+// TestHintIsDeliveredOverIPv6 checks that the device filter also works on IPv6 sockets.
 func TestIPv6(t *testing.T) {
 	self := node("self", "::1", "fd00::/64")
 	a, heard := start(t, "::1", []string{"lo"}, self)
@@ -148,7 +149,8 @@ func TestIPv6(t *testing.T) {
 	hear(t, heard, 0)
 }
 
-// TestSaidSeveralTimes: what is late is not made up for.
+// TestOverdueRetransmissionsAreSkipped checks that sendDue keeps the future transmissions of a hint and drops all
+// overdue ones.
 func TestSaidSeveralTimes(t *testing.T) {
 	a := New(testPort, nil, nil)
 	now := time.Now()
@@ -160,7 +162,7 @@ func TestSaidSeveralTimes(t *testing.T) {
 	}
 }
 
-// TestSayDoesNotWait: without a way to anybody, what is said is bounded and takes no time.
+// TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull calls Announce while nothing drains the queue.
 func TestSayDoesNotWait(t *testing.T) {
 	a := New(testPort, nil, nil)
 	refused := 0
@@ -174,7 +176,7 @@ func TestSayDoesNotWait(t *testing.T) {
 	}
 }
 
-// TestOnlyWhatWasSaidIsTakenBack: a DEL of a pod that has been there for long is no news.
+// TestWithdrawSendsOnlyIfHintMayBeValid checks that deleting a long-running pod sends nothing.
 func TestOnlyWhatWasSaidIsTakenBack(t *testing.T) {
 	a := New(testPort, nil, nil)
 	taken := func(addr string) bool {
@@ -200,7 +202,7 @@ func TestOnlyWhatWasSaidIsTakenBack(t *testing.T) {
 	}
 }
 
-// TestNotes: a note goes to the node that has the address, under the name of its sender, and to nobody else.
+// TestNoteReachesOnlyNodeThatOwnsPodIP also checks that the note is attributed to its sender.
 func TestNotes(t *testing.T) {
 	lo, notes := []string{"lo"}, make(chan string, 10)
 	a, _ := start(t, "127.42.0.1", lo, node("b", "127.42.0.2", "10.2.0.0/24"), node("c", "127.42.0.3", "10.3.0.0/24"))

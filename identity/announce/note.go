@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// noteMagic begins what is for one node, and is no hint.
+// noteMagic is the prefix that distinguishes a note (an opaque message to one node) from a hint.
 const noteMagic = "khn1"
 
-// maxNote is how long a note may be.
+// maxNoteBytes is the size limit of a note's payload.
 const maxNote = maxLength - len(noteMagic)
 
-// Tell sends a note to the node that has a pod's address, once. Nobody learns whether it arrives.
+// Tell sends a note to the node whose pod CIDRs contain the given pod IP. It is sent once, and is not acknowledged.
 func (a *Announcer) Tell(pod netip.Addr, note []byte) error {
 	if len(note) > maxNote {
 		return errors.New("the message is too long")

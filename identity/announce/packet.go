@@ -12,7 +12,7 @@ import (
 const (
 	magic        = "khnt"
 	version      = 1
-	headLength   = 14 // magic, version, how many addresses, sequence
+	headLength   = 14 // magic (4 bytes), version (1), number of IPs (1), sequence (8)
 	maxText      = 255
 	maxAddresses = 8
 	maxLength    = headLength + 3*(1+maxText) + maxAddresses*(1+16)
@@ -20,7 +20,8 @@ const (
 
 var errNotHint = errors.New("not a pod IP announcement")
 
-// encode writes what a node says: whose addresses, and in which order it said so.
+// encodeHint returns the packet for a hint. After the header come the pod's namespace, name and UID and then the IPs,
+// each with a one-byte length prefix.
 func encode(h identity.Hint) ([]byte, error) {
 	if len(h.Addresses) == 0 || len(h.Addresses) > maxAddresses {
 		return nil, fmt.Errorf("%d addresses: want 1 to %d", len(h.Addresses), maxAddresses)
@@ -68,7 +69,7 @@ func parse(b []byte) (identity.Hint, error) {
 	return h, nil
 }
 
-// split takes exactly so many parts, each after its length.
+// splitFields splits b into exactly count length-prefixed fields.
 func split(b []byte, count int) ([][]byte, error) {
 	parts := make([][]byte, 0, count)
 	for range count {

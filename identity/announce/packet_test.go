@@ -63,7 +63,7 @@ func TestPacket(t *testing.T) {
 	}
 }
 
-// A packet that parses is written back to the same bytes.
+// FuzzParse checks that any packet that parses is encoded back to the same bytes.
 func FuzzParse(f *testing.F) {
 	f.Add(encoded(f, sample()))
 	f.Add(encoded(f, identity.Hint{Addresses: []netip.Addr{address("10.1.0.5")}}))

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Run sends until ctx ends.
+// Run sends queued hints until ctx is canceled, and then closes the sockets.
 func (a *Announcer) Run(ctx context.Context) error {
 	var waiting []saying
 	for {
@@ -35,12 +35,12 @@ func (a *Announcer) Run(ctx context.Context) error {
 
 func (s saying) next() time.Time { return s.since.Add(s.times[0]) }
 
-// next is when the first of them is due.
+// earliestSendTime returns when the next of the hints is due.
 func next(waiting []saying) time.Time {
 	return slices.MinFunc(waiting, func(s, o saying) int { return s.next().Compare(o.next()) }).next()
 }
 
-// round sends what is due, and returns what is still to come.
+// sendDue sends the hints that are due, and returns those with transmissions left.
 func (a *Announcer) round(waiting []saying) []saying {
 	now := time.Now()
 	var packets [][]byte
@@ -57,7 +57,8 @@ func (a *Announcer) round(waiting []saying) []saying {
 	return slices.DeleteFunc(waiting, func(s saying) bool { return len(s.times) == 0 })
 }
 
-// deliver sends packets to every node. It holds no lock while it does: who says something does not wait for it.
+// sendToAllNodes sends packets to every node that is not skipped. It holds no lock while sending, so that Announce does
+// not block.
 func (a *Announcer) deliver(packets [][]byte) {
 	a.mu.Lock()
 	sockets, nodes := a.sockets, a.nodes
@@ -77,7 +78,7 @@ func (a *Announcer) deliver(packets [][]byte) {
 	}
 }
 
-// way is the first address of a node that this one has an address of the same family for.
+// pickSocket returns the first mesh IP of n for which there is a socket of the same IP family, and that socket.
 func way(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 	for _, to := range n.Addresses {
 		for _, s := range sockets {
@@ -89,7 +90,8 @@ func way(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 	return nil, netip.Addr{}, false
 }
 
-// hear takes a hint if its sender is a node, and the addresses are that node's to give.
+// handlePacket dispatches a note or hint from a known node. It drops a hint that names IPs outside the sender's pod
+// CIDRs.
 func (a *Announcer) hear(b []byte, from netip.AddrPort) {
 	a.mu.Lock()
 	sender, known := a.sender[from.Addr()]
@@ -109,7 +111,7 @@ func (a *Announcer) hear(b []byte, from netip.AddrPort) {
 	a.take(h)
 }
 
-// gives says whether all of these addresses are of the node's CIDRs.
+// ownsAll reports whether all addresses are in the node's pod CIDRs.
 func (n Node) gives(addresses []netip.Addr) bool {
 	outside := func(addr netip.Addr) bool {
 		return !slices.ContainsFunc(n.CIDRs, func(c netip.Prefix) bool { return c.Contains(addr) })

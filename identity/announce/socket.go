@@ -13,13 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// socket sends from one address and receives what comes for it.
+// socket is a UDP socket that is bound to one mesh IP.
 type socket struct {
 	conn    *net.UDPConn
 	address netip.Addr
 }
 
-// listen binds to the address, which need not be there yet.
+// listen binds a socket to address, which need not be assigned to an interface yet.
 func listen(address netip.AddrPort) (*socket, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var failed error
@@ -40,8 +40,8 @@ func prepare(fd int, address netip.Addr) error {
 	return unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_FREEBIND, 1)
 }
 
-// only makes the socket deaf to all but these devices: a process of this node could use any address. IP_PKTINFO does not
-// tell that, as it names the device that has the address.
+// restrictToDevices attaches a BPF filter that drops packets from all other interfaces, because a local process could
+// forge any source IP. IP_PKTINFO would not reveal that: it reports the interface that has the destination IP.
 func (s *socket) only(devices []int) error {
 	program := []bpf.Instruction{bpf.LoadExtension{Num: bpf.ExtInterfaceIndex}}
 	for _, index := range devices {
@@ -57,12 +57,12 @@ func (s *socket) only(devices []int) error {
 	return nil
 }
 
-// send gives no error: a hint is sent several times, and the API says the same.
+// send ignores errors, because hints are retransmitted and the API server later reports the same IPs.
 func (s *socket) send(packet []byte, to netip.AddrPort) {
 	_, _ = s.conn.WriteToUDPAddrPort(packet, to)
 }
 
-// receive calls back for each packet until the socket is closed.
+// receive calls handle for each packet until the socket is closed.
 func (s *socket) receive(hear func(packet []byte, from netip.AddrPort)) {
 	b := make([]byte, maxLength+1)
 	for {
