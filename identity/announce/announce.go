@@ -29,10 +29,10 @@ import (
 const Lifetime = time.Minute
 
 // maxQueued limits both the send queue and the number of hints that await retransmission.
-const maxWaiting = 1024
+const maxQueued = 1024
 
 // sendSchedule returns the times at which a hint is sent, relative to when it was queued.
-func times() []time.Duration {
+func sendSchedule() []time.Duration {
 	return []time.Duration{0, 10 * time.Millisecond, 50 * time.Millisecond, 200 * time.Millisecond, time.Second}
 }
 
@@ -47,77 +47,77 @@ type Node struct {
 type Announcer struct {
 	port    uint16
 	devices []string
-	take    func(identity.Hint)
-	queue   chan saying
+	onHint  func(identity.Hint)
+	queue   chan outgoingHint
 	started time.Time
 	// Note is called for each note from another node. It must be set before Follow, and must not retain the slice.
 	Note func(sender Node, note []byte)
 	// Skip returns the names of the nodes that get no hints now. It is set before Run, and may be nil.
 	Skip func() map[string]bool
 
-	mu      sync.Mutex
-	own     []netip.Addr
-	sockets []*socket
-	nodes   []Node
-	sender  map[netip.Addr]Node
-	inside  []int // indexes of the interfaces on which packets are accepted
-	said    map[netip.Addr]time.Time
-	last    uint64
+	mu            sync.Mutex
+	localIPs      []netip.Addr
+	sockets       []*socket
+	nodes         []Node
+	nodeByMeshIP  map[netip.Addr]Node
+	deviceIndexes []int // indexes of the interfaces on which packets are accepted
+	announcedAt   map[netip.Addr]time.Time
+	lastSequence  uint64
 }
 
 // outgoingHint is an encoded hint that has transmissions left.
-type saying struct {
-	packet []byte
-	since  time.Time
-	times  []time.Duration // offsets from queuedAt
+type outgoingHint struct {
+	packet         []byte
+	queuedAt       time.Time
+	remainingSends []time.Duration // offsets from queuedAt
 }
 
 // New returns an Announcer for a UDP port, which must be the same on all nodes. It accepts packets only from the named
 // devices. onHint is called for each valid hint, possibly from several goroutines.
-func New(port uint16, devices []string, take func(identity.Hint)) *Announcer {
+func New(port uint16, devices []string, onHint func(identity.Hint)) *Announcer {
 	return &Announcer{
-		port: port, devices: devices, take: take, queue: make(chan saying, maxWaiting), started: time.Now(),
-		sender: map[netip.Addr]Node{}, said: map[netip.Addr]time.Time{},
+		port: port, devices: devices, onHint: onHint, queue: make(chan outgoingHint, maxQueued), started: time.Now(),
+		nodeByMeshIP: map[netip.Addr]Node{}, announcedAt: map[netip.Addr]time.Time{},
 	}
 }
 
 // Follow sets this node's mesh IPs and the list of peers. The IPs need not be assigned to an interface yet.
-func (a *Announcer) Follow(own []netip.Addr, nodes []Node) error {
+func (a *Announcer) Follow(localIPs []netip.Addr, nodes []Node) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.nodes, a.sender = nodes, map[netip.Addr]Node{}
+	a.nodes, a.nodeByMeshIP = nodes, map[netip.Addr]Node{}
 	for _, n := range nodes {
 		for _, addr := range n.Addresses {
-			a.sender[addr] = n
+			a.nodeByMeshIP[addr] = n
 		}
 	}
-	var inside []int
+	var deviceIndexes []int
 	for _, name := range a.devices {
 		if device, err := net.InterfaceByName(name); err == nil {
-			inside = append(inside, device.Index)
+			deviceIndexes = append(deviceIndexes, device.Index)
 		}
 	}
-	return a.listen(own, inside)
+	return a.rebind(localIPs, deviceIndexes)
 }
 
 // rebind replaces the sockets if the local IPs or the devices have changed.
-func (a *Announcer) listen(own []netip.Addr, inside []int) error {
-	if slices.Equal(own, a.own) && slices.Equal(inside, a.inside) {
+func (a *Announcer) rebind(localIPs []netip.Addr, deviceIndexes []int) error {
+	if slices.Equal(localIPs, a.localIPs) && slices.Equal(deviceIndexes, a.deviceIndexes) {
 		return nil
 	}
 	err := a.close()
-	for _, addr := range own {
+	for _, addr := range localIPs {
 		s, failed := listen(netip.AddrPortFrom(addr, a.port))
 		if failed != nil {
 			return errors.Join(err, failed, a.close())
 		}
 		a.sockets = append(a.sockets, s)
-		if failed := s.only(inside); failed != nil {
+		if failed := s.restrictToDevices(deviceIndexes); failed != nil {
 			return errors.Join(err, failed, a.close())
 		}
-		go s.receive(a.hear)
+		go s.receive(a.handlePacket)
 	}
-	a.own, a.inside = slices.Clone(own), inside
+	a.localIPs, a.deviceIndexes = slices.Clone(localIPs), deviceIndexes
 	return err
 }
 
@@ -126,7 +126,7 @@ func (a *Announcer) close() error {
 	for _, s := range a.sockets {
 		failed = errors.Join(failed, s.conn.Close())
 	}
-	a.sockets, a.own = nil, nil
+	a.sockets, a.localIPs = nil, nil
 	return failed
 }
 
@@ -135,13 +135,13 @@ func (a *Announcer) Announce(p identity.Pin, addresses []netip.Addr) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
-	for addr, at := range a.said {
+	for addr, at := range a.announcedAt {
 		if now.Sub(at) > Lifetime {
-			delete(a.said, addr)
+			delete(a.announcedAt, addr)
 		}
 	}
 	for _, addr := range addresses {
-		a.said[addr] = now
+		a.announcedAt[addr] = now
 	}
 	return a.enqueue(p, addresses)
 }
@@ -151,7 +151,7 @@ func (a *Announcer) Announce(p identity.Pin, addresses []netip.Addr) error {
 func (a *Announcer) Withdraw(addresses []netip.Addr) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	recent := func(addr netip.Addr) bool { return time.Since(a.said[addr]) < Lifetime }
+	recent := func(addr netip.Addr) bool { return time.Since(a.announcedAt[addr]) < Lifetime }
 	// Shortly after startup, the previous agent's hints may still be valid.
 	if time.Since(a.started) > Lifetime && !slices.ContainsFunc(addresses, recent) {
 		return nil
@@ -162,13 +162,13 @@ func (a *Announcer) Withdraw(addresses []netip.Addr) error {
 // enqueue queues a hint. Its sequence number is based on the wall clock, so that it also increases across restarts.
 func (a *Announcer) enqueue(p identity.Pin, addresses []netip.Addr) error {
 	now := time.Now()
-	a.last = max(a.last+1, uint64(now.UnixNano()))
-	packet, err := encode(identity.Hint{Pin: p, Addresses: addresses, Sequence: a.last})
+	a.lastSequence = max(a.lastSequence+1, uint64(now.UnixNano()))
+	packet, err := encodeHint(identity.Hint{Pin: p, Addresses: addresses, Sequence: a.lastSequence})
 	if err != nil {
 		return err
 	}
 	select {
-	case a.queue <- saying{packet, now, times()}:
+	case a.queue <- outgoingHint{packet, now, sendSchedule()}:
 		return nil
 	default:
 		return errors.New("the announcement queue is full")

@@ -11,20 +11,20 @@ import (
 )
 
 const (
-	testPort = 17948
-	patience = 60 * time.Second
+	testPort       = 17948
+	receiveTimeout = 60 * time.Second
 )
 
 // testNode returns a Node with one mesh IP, which must be a loopback address, and one pod CIDR.
-func node(name, mesh, cidr string) Node {
-	return Node{Name: name, Addresses: []netip.Addr{address(mesh)}, CIDRs: []netip.Prefix{netip.MustParsePrefix(cidr)}}
+func testNode(name, mesh, cidr string) Node {
+	return Node{Name: name, Addresses: []netip.Addr{mustParseAddr(mesh)}, CIDRs: []netip.Prefix{netip.MustParsePrefix(cidr)}}
 }
 
-func start(t *testing.T, own string, devices []string, nodes ...Node) (*Announcer, <-chan identity.Hint) {
+func startAnnouncer(t *testing.T, meshIP string, devices []string, nodes ...Node) (*Announcer, <-chan identity.Hint) {
 	t.Helper()
-	heard := make(chan identity.Hint, 100)
-	a := New(testPort, devices, func(h identity.Hint) { heard <- h })
-	if err := a.Follow([]netip.Addr{address(own)}, nodes); err != nil {
+	hints := make(chan identity.Hint, 100)
+	a := New(testPort, devices, func(h identity.Hint) { hints <- h })
+	if err := a.Follow([]netip.Addr{mustParseAddr(meshIP)}, nodes); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -36,15 +36,15 @@ func start(t *testing.T, own string, devices []string, nodes ...Node) (*Announce
 			t.Error(err)
 		}
 	})
-	return a, heard
+	return a, hints
 }
 
 // awaitHint returns the next hint with a sequence above after, skipping retransmissions.
-func hear(t *testing.T, heard <-chan identity.Hint, after uint64) identity.Hint {
+func awaitHint(t *testing.T, hints <-chan identity.Hint, after uint64) identity.Hint {
 	t.Helper()
-	for end := time.After(patience); ; {
+	for end := time.After(receiveTimeout); ; {
 		select {
-		case h := <-heard:
+		case h := <-hints:
 			if h.Sequence > after {
 				return h
 			}
@@ -54,80 +54,80 @@ func hear(t *testing.T, heard <-chan identity.Hint, after uint64) identity.Hint 
 	}
 }
 
-func quiet(t *testing.T, heard <-chan identity.Hint) {
+func expectNoHint(t *testing.T, hints <-chan identity.Hint) {
 	t.Helper()
 	select {
-	case h := <-heard:
+	case h := <-hints:
 		t.Errorf("heard %+v", h)
 	case <-time.After(300 * time.Millisecond):
 	}
 }
 
 func TestSkippedNodesGetNoHints(t *testing.T) {
-	lo, sender := []string{"lo"}, node("a", "127.41.0.1", "10.1.0.0/24")
-	a, _ := start(t, "127.41.0.1", lo, node("b", "127.41.0.2", "10.2.0.0/24"), node("c", "127.41.0.3", "10.3.0.0/24"))
+	lo, sender := []string{"lo"}, testNode("a", "127.41.0.1", "10.1.0.0/24")
+	a, _ := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"), testNode("c", "127.41.0.3", "10.3.0.0/24"))
 	a.Skip = func() map[string]bool { return map[string]bool{"b": true} } // Run reads it only after Announce
-	_, b := start(t, "127.41.0.2", lo, sender)
-	_, c := start(t, "127.41.0.3", lo, sender)
-	if err := a.Announce(sample().Pin, []netip.Addr{address("10.1.0.5")}); err != nil {
+	_, b := startAnnouncer(t, "127.41.0.2", lo, sender)
+	_, c := startAnnouncer(t, "127.41.0.3", lo, sender)
+	if err := a.Announce(sampleHint().Pin, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
-	hear(t, c, 0)
-	quiet(t, b)
+	awaitHint(t, c, 0)
+	expectNoHint(t, b)
 }
 
-func TestOthersHear(t *testing.T) {
+func TestPeersReceiveAnnouncementAndWithdrawal(t *testing.T) {
 	lo := []string{"lo"}
-	a, _ := start(t, "127.40.0.1", lo, node("b", "127.40.0.2", "10.2.0.0/24"), node("c", "127.40.0.3", "10.3.0.0/24"))
-	_, b := start(t, "127.40.0.2", lo, node("a", "127.40.0.1", "10.1.0.0/24"))
-	_, c := start(t, "127.40.0.3", lo, node("a", "127.40.0.1", "10.1.0.0/24"))
-	pin := sample().Pin
-	if err := a.Announce(pin, []netip.Addr{address("10.1.0.5")}); err != nil {
+	a, _ := startAnnouncer(t, "127.40.0.1", lo, testNode("b", "127.40.0.2", "10.2.0.0/24"), testNode("c", "127.40.0.3", "10.3.0.0/24"))
+	_, b := startAnnouncer(t, "127.40.0.2", lo, testNode("a", "127.40.0.1", "10.1.0.0/24"))
+	_, c := startAnnouncer(t, "127.40.0.3", lo, testNode("a", "127.40.0.1", "10.1.0.0/24"))
+	pin := sampleHint().Pin
+	if err := a.Announce(pin, []netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
-	first := hear(t, b, 0)
-	if first.Pin != pin || first.Node != "a" || len(first.Addresses) != 1 || first.Addresses[0] != address("10.1.0.5") || time.Until(first.Until) > Lifetime {
+	first := awaitHint(t, b, 0)
+	if first.Pin != pin || first.Node != "a" || len(first.Addresses) != 1 || first.Addresses[0] != mustParseAddr("10.1.0.5") || time.Until(first.Until) > Lifetime {
 		t.Errorf("heard %+v", first)
 	}
-	hear(t, c, 0)
-	if err := a.Withdraw([]netip.Addr{address("10.1.0.5")}); err != nil {
+	awaitHint(t, c, 0)
+	if err := a.Withdraw([]netip.Addr{mustParseAddr("10.1.0.5")}); err != nil {
 		t.Fatal(err)
 	}
-	if h := hear(t, b, first.Sequence); h.Pin != (identity.Pin{}) {
+	if h := awaitHint(t, b, first.Sequence); h.Pin != (identity.Pin{}) {
 		t.Errorf("heard %+v, want that it is nobody's", h)
 	}
 }
 
 // TestHintsFromUnauthorizedSourcesAreIgnored checks that a hint must come from a known node's mesh IP and port, through
 // a mesh device, and name only IPs in that node's pod CIDRs.
-func TestStrangersAreNotHeard(t *testing.T) {
+func TestHintsFromUnauthorizedSourcesAreIgnored(t *testing.T) {
 	lo := []string{"lo"}
-	_, heard := start(t, "127.41.0.1", lo, node("b", "127.41.0.2", "10.2.0.0/24"))
-	_, outside := start(t, "127.41.0.9", []string{"kith0"}, node("b", "127.41.0.2", "10.2.0.0/24"))
-	own, foreign, mixed := sample(), sample(), sample()
-	own.Addresses = []netip.Addr{address("10.2.0.5")}
-	foreign.Addresses = []netip.Addr{address("10.3.0.5")}
-	mixed.Addresses = []netip.Addr{address("10.2.0.5"), address("10.3.0.5")}
+	_, hints := startAnnouncer(t, "127.41.0.1", lo, testNode("b", "127.41.0.2", "10.2.0.0/24"))
+	_, outside := startAnnouncer(t, "127.41.0.9", []string{"kith0"}, testNode("b", "127.41.0.2", "10.2.0.0/24"))
+	valid, foreign, mixed := sampleHint(), sampleHint(), sampleHint()
+	valid.Addresses = []netip.Addr{mustParseAddr("10.2.0.5")}
+	foreign.Addresses = []netip.Addr{mustParseAddr("10.3.0.5")}
+	mixed.Addresses = []netip.Addr{mustParseAddr("10.2.0.5"), mustParseAddr("10.3.0.5")}
 	for _, tt := range []struct {
 		from, to string
 		packet   []byte
-		by       <-chan identity.Hint
+		receiver <-chan identity.Hint
 	}{
-		{"127.41.0.3:17948", "127.41.0.1", encoded(t, own), heard},
-		{"127.41.0.2:17949", "127.41.0.1", encoded(t, own), heard},
-		{"127.41.0.2:17948", "127.41.0.1", encoded(t, foreign), heard},
-		{"127.41.0.2:17948", "127.41.0.1", encoded(t, mixed), heard},
-		{"127.41.0.2:17948", "127.41.0.1", append(encoded(t, own), 0), heard},
-		{"127.41.0.2:17948", "127.41.0.9", encoded(t, own), outside},
+		{"127.41.0.3:17948", "127.41.0.1", mustEncode(t, valid), hints},
+		{"127.41.0.2:17949", "127.41.0.1", mustEncode(t, valid), hints},
+		{"127.41.0.2:17948", "127.41.0.1", mustEncode(t, foreign), hints},
+		{"127.41.0.2:17948", "127.41.0.1", mustEncode(t, mixed), hints},
+		{"127.41.0.2:17948", "127.41.0.1", append(mustEncode(t, valid), 0), hints},
+		{"127.41.0.2:17948", "127.41.0.9", mustEncode(t, valid), outside},
 	} {
-		tell(t, tt.from, tt.to, tt.packet)
-		quiet(t, tt.by)
+		sendUDP(t, tt.from, tt.to, tt.packet)
+		expectNoHint(t, tt.receiver)
 	}
-	tell(t, "127.41.0.2:17948", "127.41.0.1", encoded(t, own))
-	hear(t, heard, 0)
+	sendUDP(t, "127.41.0.2:17948", "127.41.0.1", mustEncode(t, valid))
+	awaitHint(t, hints, 0)
 }
 
-func tell(t *testing.T, from, to string, packet []byte) {
+func sendUDP(t *testing.T, from, to string, packet []byte) {
 	t.Helper()
 	conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort(from)), &net.UDPAddr{IP: net.ParseIP(to), Port: testPort})
 	if err != nil {
@@ -140,84 +140,84 @@ func tell(t *testing.T, from, to string, packet []byte) {
 }
 
 // TestHintIsDeliveredOverIPv6 checks that the device filter also works on IPv6 sockets.
-func TestIPv6(t *testing.T) {
-	self := node("self", "::1", "fd00::/64")
-	a, heard := start(t, "::1", []string{"lo"}, self)
-	if err := a.Announce(sample().Pin, []netip.Addr{address("fd00::5")}); err != nil {
+func TestHintIsDeliveredOverIPv6(t *testing.T) {
+	self := testNode("self", "::1", "fd00::/64")
+	a, hints := startAnnouncer(t, "::1", []string{"lo"}, self)
+	if err := a.Announce(sampleHint().Pin, []netip.Addr{mustParseAddr("fd00::5")}); err != nil {
 		t.Fatal(err)
 	}
-	hear(t, heard, 0)
+	awaitHint(t, hints, 0)
 }
 
 // TestOverdueRetransmissionsAreSkipped checks that sendDue keeps the future transmissions of a hint and drops all
 // overdue ones.
-func TestSaidSeveralTimes(t *testing.T) {
+func TestOverdueRetransmissionsAreSkipped(t *testing.T) {
 	a := New(testPort, nil, nil)
 	now := time.Now()
 	for since, left := range map[time.Time]int{now.Add(time.Hour): 5, now.Add(-time.Hour): 0} {
-		waiting := a.round([]saying{{nil, since, times()}})
-		if got := len(waiting); (got > 0) != (left > 0) || got > 0 && len(waiting[0].times) != left {
+		waiting := a.sendDue([]outgoingHint{{nil, since, sendSchedule()}})
+		if got := len(waiting); (got > 0) != (left > 0) || got > 0 && len(waiting[0].remainingSends) != left {
 			t.Errorf("%s after now: %v", since.Sub(now), waiting)
 		}
 	}
 }
 
 // TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull calls Announce while nothing drains the queue.
-func TestSayDoesNotWait(t *testing.T) {
+func TestAnnounceFailsInsteadOfBlockingWhenQueueIsFull(t *testing.T) {
 	a := New(testPort, nil, nil)
 	refused := 0
-	for range 3 * maxWaiting {
-		if a.Announce(sample().Pin, sample().Addresses) != nil {
+	for range 3 * maxQueued {
+		if a.Announce(sampleHint().Pin, sampleHint().Addresses) != nil {
 			refused++
 		}
 	}
-	if refused != 2*maxWaiting {
-		t.Errorf("%d of %d are refused, want what is over %d", refused, 3*maxWaiting, maxWaiting)
+	if refused != 2*maxQueued {
+		t.Errorf("%d of %d are refused, want what is over %d", refused, 3*maxQueued, maxQueued)
 	}
 }
 
 // TestWithdrawSendsOnlyIfHintMayBeValid checks that deleting a long-running pod sends nothing.
-func TestOnlyWhatWasSaidIsTakenBack(t *testing.T) {
+func TestWithdrawSendsOnlyIfHintMayBeValid(t *testing.T) {
 	a := New(testPort, nil, nil)
-	taken := func(addr string) bool {
+	sendsWithdrawal := func(addr string) bool {
 		t.Helper()
 		before := len(a.queue)
-		if err := a.Withdraw([]netip.Addr{address(addr)}); err != nil {
+		if err := a.Withdraw([]netip.Addr{mustParseAddr(addr)}); err != nil {
 			t.Fatal(err)
 		}
 		return len(a.queue) > before
 	}
-	if !taken("10.1.0.5") {
+	if !sendsWithdrawal("10.1.0.5") {
 		t.Error("not taken back what an agent before may have said")
 	}
 	a.started = time.Now().Add(-2 * Lifetime)
-	if taken("10.1.0.5") {
+	if sendsWithdrawal("10.1.0.5") {
 		t.Error("taken back what nobody said")
 	}
-	if err := a.Announce(sample().Pin, sample().Addresses); err != nil {
+	if err := a.Announce(sampleHint().Pin, sampleHint().Addresses); err != nil {
 		t.Fatal(err)
 	}
-	if !taken("10.1.0.5") {
+	if !sendsWithdrawal("10.1.0.5") {
 		t.Error("not taken back what was said")
 	}
 }
 
 // TestNoteReachesOnlyNodeThatOwnsPodIP also checks that the note is attributed to its sender.
-func TestNotes(t *testing.T) {
+func TestNoteReachesOnlyNodeThatOwnsPodIP(t *testing.T) {
 	lo, notes := []string{"lo"}, make(chan string, 10)
-	a, _ := start(t, "127.42.0.1", lo, node("b", "127.42.0.2", "10.2.0.0/24"), node("c", "127.42.0.3", "10.3.0.0/24"))
+	a, _ := startAnnouncer(t, "127.42.0.1", lo, testNode("b", "127.42.0.2", "10.2.0.0/24"), testNode("c", "127.42.0.3", "10.3.0.0/24"))
 	for _, at := range []string{"b", "c"} {
-		own := map[string]string{"b": "127.42.0.2", "c": "127.42.0.3"}[at]
-		hearer := New(testPort, lo, nil)
-		hearer.Note = func(from Node, note []byte) { notes <- at + " hears " + from.Name + " say " + string(note) }
-		if err := hearer.Follow([]netip.Addr{address(own)}, []Node{node("a", "127.42.0.1", "10.1.0.0/24")}); err != nil {
+		meshIP := map[string]string{"b": "127.42.0.2", "c": "127.42.0.3"}[at]
+		receiver := New(testPort, lo, nil)
+		receiver.Note = func(from Node, note []byte) { notes <- at + " hears " + from.Name + " say " + string(note) }
+		if err := receiver.Follow([]netip.Addr{mustParseAddr(meshIP)}, []Node{testNode("a", "127.42.0.1", "10.1.0.0/24")}); err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { _ = hearer.close() })
+		t.Cleanup(func() { _ = receiver.close() })
 	}
-	tell(t, "127.42.0.9:17948", "127.42.0.3", []byte(noteMagic+"I am nobody"))
+	sendUDP(t, "127.42.0.9:17948", "127.42.0.3", []byte(noteMagic+"I am nobody"))
 	for _, pod := range []string{"10.3.0.7", "10.2.0.7"} {
-		if err := a.Tell(address(pod), []byte("no")); err != nil {
+		if err := a.Tell(mustParseAddr(pod), []byte("no")); err != nil {
 			t.Fatal(err)
 		}
 		want := map[string]string{"10.2.0.7": "b hears a say no", "10.3.0.7": "c hears a say no"}[pod]
@@ -226,11 +226,11 @@ func TestNotes(t *testing.T) {
 			if got != want {
 				t.Errorf("%s, want %s", got, want)
 			}
-		case <-time.After(patience):
+		case <-time.After(receiveTimeout):
 			t.Fatal("nothing is heard")
 		}
 	}
-	if a.Tell(address("10.9.0.7"), nil) == nil || a.Tell(address("10.2.0.7"), make([]byte, maxNote+1)) == nil {
+	if a.Tell(mustParseAddr("10.9.0.7"), nil) == nil || a.Tell(mustParseAddr("10.2.0.7"), make([]byte, maxNoteBytes+1)) == nil {
 		t.Error("a note that goes nowhere, or is too long, is no error")
 	}
 }

@@ -10,21 +10,21 @@ import (
 const noteMagic = "khn1"
 
 // maxNoteBytes is the size limit of a note's payload.
-const maxNote = maxLength - len(noteMagic)
+const maxNoteBytes = maxPacketLength - len(noteMagic)
 
 // Tell sends a note to the node whose pod CIDRs contain the given pod IP. It is sent once, and is not acknowledged.
 func (a *Announcer) Tell(pod netip.Addr, note []byte) error {
-	if len(note) > maxNote {
+	if len(note) > maxNoteBytes {
 		return errors.New("the message is too long")
 	}
 	a.mu.Lock()
 	sockets, nodes := a.sockets, a.nodes
 	a.mu.Unlock()
-	i := slices.IndexFunc(nodes, func(n Node) bool { return n.gives([]netip.Addr{pod}) })
+	i := slices.IndexFunc(nodes, func(n Node) bool { return n.ownsAll([]netip.Addr{pod}) })
 	if i < 0 {
 		return errors.New("no node has the address")
 	}
-	s, to, ok := way(sockets, nodes[i])
+	s, to, ok := pickSocket(sockets, nodes[i])
 	if !ok {
 		return errors.New("no route to the node")
 	}

@@ -10,28 +10,28 @@ import (
 )
 
 const (
-	magic        = "khnt"
-	version      = 1
-	headLength   = 14 // magic (4 bytes), version (1), number of IPs (1), sequence (8)
-	maxText      = 255
-	maxAddresses = 8
-	maxLength    = headLength + 3*(1+maxText) + maxAddresses*(1+16)
+	hintMagic       = "khnt"
+	hintVersion     = 1
+	headerLength    = 14 // magic (4 bytes), version (1), number of IPs (1), sequence (8)
+	maxStringLength = 255
+	maxAddresses    = 8
+	maxPacketLength = headerLength + 3*(1+maxStringLength) + maxAddresses*(1+16)
 )
 
 var errNotHint = errors.New("not a pod IP announcement")
 
 // encodeHint returns the packet for a hint. After the header come the pod's namespace, name and UID and then the IPs,
 // each with a one-byte length prefix.
-func encode(h identity.Hint) ([]byte, error) {
+func encodeHint(h identity.Hint) ([]byte, error) {
 	if len(h.Addresses) == 0 || len(h.Addresses) > maxAddresses {
 		return nil, fmt.Errorf("%d addresses: want 1 to %d", len(h.Addresses), maxAddresses)
 	}
-	b := append(make([]byte, 0, maxLength), magic...)
-	b = append(b, version, byte(len(h.Addresses)))
+	b := append(make([]byte, 0, maxPacketLength), hintMagic...)
+	b = append(b, hintVersion, byte(len(h.Addresses)))
 	b = binary.BigEndian.AppendUint64(b, h.Sequence)
 	for _, s := range []string{h.Pod.Namespace, h.Pod.Name, h.UID} {
-		if len(s) > maxText {
-			return nil, fmt.Errorf("%.20q… is longer than %d bytes", s, maxText)
+		if len(s) > maxStringLength {
+			return nil, fmt.Errorf("%.20q… is longer than %d bytes", s, maxStringLength)
 		}
 		b = append(append(b, byte(len(s))), s...)
 	}
@@ -42,11 +42,11 @@ func encode(h identity.Hint) ([]byte, error) {
 	return b, nil
 }
 
-func parse(b []byte) (identity.Hint, error) {
-	if len(b) < headLength || len(b) > maxLength || string(b[:4]) != magic {
+func parseHint(b []byte) (identity.Hint, error) {
+	if len(b) < headerLength || len(b) > maxPacketLength || string(b[:4]) != hintMagic {
 		return identity.Hint{}, errNotHint
 	}
-	if b[4] != version {
+	if b[4] != hintVersion {
 		return identity.Hint{}, fmt.Errorf("unsupported announcement version %d", b[4])
 	}
 	count := int(b[5])
@@ -54,7 +54,7 @@ func parse(b []byte) (identity.Hint, error) {
 		return identity.Hint{}, fmt.Errorf("invalid number of addresses in announcement: %d", count)
 	}
 	h := identity.Hint{Sequence: binary.BigEndian.Uint64(b[6:])}
-	parts, err := split(b[headLength:], 3+count)
+	parts, err := splitFields(b[headerLength:], 3+count)
 	if err != nil {
 		return identity.Hint{}, err
 	}
@@ -70,7 +70,7 @@ func parse(b []byte) (identity.Hint, error) {
 }
 
 // splitFields splits b into exactly count length-prefixed fields.
-func split(b []byte, count int) ([][]byte, error) {
+func splitFields(b []byte, count int) ([][]byte, error) {
 	parts := make([][]byte, 0, count)
 	for range count {
 		if len(b) == 0 || len(b) <= int(b[0]) {

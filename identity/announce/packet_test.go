@@ -11,53 +11,53 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-func address(s string) netip.Addr { return netip.MustParseAddr(s) }
+func mustParseAddr(s string) netip.Addr { return netip.MustParseAddr(s) }
 
-func sample() identity.Hint {
+func sampleHint() identity.Hint {
 	return identity.Hint{
 		Pin:       identity.Pin{Pod: identity.PodKey{Namespace: "shop", Name: "api-0"}, UID: "u1"},
-		Addresses: []netip.Addr{address("10.1.0.5"), address("fd00::5")}, Sequence: 0x0102030405060708,
+		Addresses: []netip.Addr{mustParseAddr("10.1.0.5"), mustParseAddr("fd00::5")}, Sequence: 0x0102030405060708,
 	}
 }
 
-func encoded(t testing.TB, h identity.Hint) []byte {
-	b, err := encode(h)
+func mustEncode(t testing.TB, h identity.Hint) []byte {
+	b, err := encodeHint(h)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return b
 }
 
-func TestPacket(t *testing.T) {
-	long := sample()
-	long.Pod.Name = strings.Repeat("x", maxText)
-	for _, h := range []identity.Hint{sample(), long, {Addresses: []netip.Addr{address("10.1.0.5")}}} {
-		got, err := parse(encoded(t, h))
+func TestHintPacketRoundTripsAndRejectsMalformedInput(t *testing.T) {
+	long := sampleHint()
+	long.Pod.Name = strings.Repeat("x", maxStringLength)
+	for _, h := range []identity.Hint{sampleHint(), long, {Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}} {
+		got, err := parseHint(mustEncode(t, h))
 		if d := cmp.Diff(h, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); err != nil || d != "" {
 			t.Errorf("%v (-said +heard)\n%s", err, d)
 		}
 	}
 	long.Pod.Name += "x"
 	for _, h := range []identity.Hint{long, {}, {Addresses: make([]netip.Addr, maxAddresses+1)}} {
-		if b, err := encode(h); err == nil {
+		if b, err := encodeHint(h); err == nil {
 			t.Errorf("%+v is written as %x", h, b)
 		}
 	}
-	good := encoded(t, sample())
+	good := mustEncode(t, sampleHint())
 	for name, change := range map[string]func([]byte) []byte{
 		"cut":               func(b []byte) []byte { return b[:len(b)-1] },
-		"cut head":          func(b []byte) []byte { return b[:headLength-1] },
+		"cut head":          func(b []byte) []byte { return b[:headerLength-1] },
 		"more":              func(b []byte) []byte { return append(b, 0) },
 		"another magic":     func(b []byte) []byte { b[0] = 'K'; return b },
 		"another version":   func(b []byte) []byte { b[4] = 2; return b },
 		"no address":        func(b []byte) []byte { b[5] = 0; return b },
 		"too many":          func(b []byte) []byte { b[5] = maxAddresses + 1; return b },
-		"length of a name":  func(b []byte) []byte { b[headLength]++; return b },
+		"length of a name":  func(b []byte) []byte { b[headerLength]++; return b },
 		"IPv4 within IPv6":  func(b []byte) []byte { copy(b[len(b)-16:], netip.MustParseAddr("::ffff:10.0.0.1").AsSlice()); return b },
 		"not an address":    func(b []byte) []byte { return append(b[:len(b)-17], 3, 1, 2, 3) },
 		"fewer than it has": func(b []byte) []byte { b[5] = 1; return b },
 	} {
-		if got, err := parse(change(bytes.Clone(good))); err == nil {
+		if got, err := parseHint(change(bytes.Clone(good))); err == nil {
 			t.Errorf("%s: read as %+v", name, got)
 		}
 	}
@@ -65,11 +65,11 @@ func TestPacket(t *testing.T) {
 
 // FuzzParse checks that any packet that parses is encoded back to the same bytes.
 func FuzzParse(f *testing.F) {
-	f.Add(encoded(f, sample()))
-	f.Add(encoded(f, identity.Hint{Addresses: []netip.Addr{address("10.1.0.5")}}))
+	f.Add(mustEncode(f, sampleHint()))
+	f.Add(mustEncode(f, identity.Hint{Addresses: []netip.Addr{mustParseAddr("10.1.0.5")}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if h, err := parse(b); err == nil && !bytes.Equal(encoded(t, h), b) {
-			t.Errorf("%x is written back as %x", b, encoded(t, h))
+		if h, err := parseHint(b); err == nil && !bytes.Equal(mustEncode(t, h), b) {
+			t.Errorf("%x is written back as %x", b, mustEncode(t, h))
 		}
 	})
 }

@@ -10,15 +10,15 @@ import (
 
 // Run sends queued hints until ctx is canceled, and then closes the sockets.
 func (a *Announcer) Run(ctx context.Context) error {
-	var waiting []saying
+	var waiting []outgoingHint
 	for {
 		queue := a.queue
-		if len(waiting) >= maxWaiting {
+		if len(waiting) >= maxQueued {
 			queue = nil
 		}
 		var due <-chan time.Time
 		if len(waiting) > 0 {
-			due = time.After(time.Until(next(waiting)))
+			due = time.After(time.Until(earliestSendTime(waiting)))
 		}
 		select {
 		case <-ctx.Done():
@@ -29,37 +29,37 @@ func (a *Announcer) Run(ctx context.Context) error {
 			waiting = append(waiting, s)
 		case <-due:
 		}
-		waiting = a.round(waiting)
+		waiting = a.sendDue(waiting)
 	}
 }
 
-func (s saying) next() time.Time { return s.since.Add(s.times[0]) }
+func (s outgoingHint) nextSendTime() time.Time { return s.queuedAt.Add(s.remainingSends[0]) }
 
 // earliestSendTime returns when the next of the hints is due.
-func next(waiting []saying) time.Time {
-	return slices.MinFunc(waiting, func(s, o saying) int { return s.next().Compare(o.next()) }).next()
+func earliestSendTime(waiting []outgoingHint) time.Time {
+	return slices.MinFunc(waiting, func(s, o outgoingHint) int { return s.nextSendTime().Compare(o.nextSendTime()) }).nextSendTime()
 }
 
 // sendDue sends the hints that are due, and returns those with transmissions left.
-func (a *Announcer) round(waiting []saying) []saying {
+func (a *Announcer) sendDue(waiting []outgoingHint) []outgoingHint {
 	now := time.Now()
 	var packets [][]byte
 	for i, s := range waiting {
-		if s.next().After(now) {
+		if s.nextSendTime().After(now) {
 			continue
 		}
 		packets = append(packets, s.packet)
-		for len(waiting[i].times) > 0 && !waiting[i].next().After(now) {
-			waiting[i].times = waiting[i].times[1:]
+		for len(waiting[i].remainingSends) > 0 && !waiting[i].nextSendTime().After(now) {
+			waiting[i].remainingSends = waiting[i].remainingSends[1:]
 		}
 	}
-	a.deliver(packets)
-	return slices.DeleteFunc(waiting, func(s saying) bool { return len(s.times) == 0 })
+	a.sendToAllNodes(packets)
+	return slices.DeleteFunc(waiting, func(s outgoingHint) bool { return len(s.remainingSends) == 0 })
 }
 
 // sendToAllNodes sends packets to every node that is not skipped. It holds no lock while sending, so that Announce does
 // not block.
-func (a *Announcer) deliver(packets [][]byte) {
+func (a *Announcer) sendToAllNodes(packets [][]byte) {
 	a.mu.Lock()
 	sockets, nodes := a.sockets, a.nodes
 	a.mu.Unlock()
@@ -68,7 +68,7 @@ func (a *Announcer) deliver(packets [][]byte) {
 		skipped = a.Skip()
 	}
 	for _, n := range nodes {
-		s, to, ok := way(sockets, n)
+		s, to, ok := pickSocket(sockets, n)
 		if !ok || skipped[n.Name] {
 			continue
 		}
@@ -79,7 +79,7 @@ func (a *Announcer) deliver(packets [][]byte) {
 }
 
 // pickSocket returns the first mesh IP of n for which there is a socket of the same IP family, and that socket.
-func way(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
+func pickSocket(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 	for _, to := range n.Addresses {
 		for _, s := range sockets {
 			if s.address.Is4() == to.Is4() {
@@ -92,9 +92,9 @@ func way(sockets []*socket, n Node) (*socket, netip.Addr, bool) {
 
 // handlePacket dispatches a note or hint from a known node. It drops a hint that names IPs outside the sender's pod
 // CIDRs.
-func (a *Announcer) hear(b []byte, from netip.AddrPort) {
+func (a *Announcer) handlePacket(b []byte, from netip.AddrPort) {
 	a.mu.Lock()
-	sender, known := a.sender[from.Addr()]
+	sender, known := a.nodeByMeshIP[from.Addr()]
 	a.mu.Unlock()
 	if !known || from.Port() != a.port {
 		return
@@ -103,16 +103,16 @@ func (a *Announcer) hear(b []byte, from netip.AddrPort) {
 		a.Note(sender, note)
 		return
 	}
-	h, err := parse(b)
-	if err != nil || !sender.gives(h.Addresses) {
+	h, err := parseHint(b)
+	if err != nil || !sender.ownsAll(h.Addresses) {
 		return
 	}
 	h.Node, h.Until = sender.Name, time.Now().Add(Lifetime)
-	a.take(h)
+	a.onHint(h)
 }
 
 // ownsAll reports whether all addresses are in the node's pod CIDRs.
-func (n Node) gives(addresses []netip.Addr) bool {
+func (n Node) ownsAll(addresses []netip.Addr) bool {
 	outside := func(addr netip.Addr) bool {
 		return !slices.ContainsFunc(n.CIDRs, func(c netip.Prefix) bool { return c.Contains(addr) })
 	}

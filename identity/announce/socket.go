@@ -23,7 +23,7 @@ type socket struct {
 func listen(address netip.AddrPort) (*socket, error) {
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {
 		var failed error
-		err := raw.Control(func(fd uintptr) { failed = prepare(int(fd), address.Addr()) })
+		err := raw.Control(func(fd uintptr) { failed = enableFreebind(int(fd), address.Addr()) })
 		return errors.Join(err, failed)
 	}}
 	conn, err := config.ListenPacket(context.Background(), "udp", address.String())
@@ -33,7 +33,7 @@ func listen(address netip.AddrPort) (*socket, error) {
 	return &socket{conn: conn.(*net.UDPConn), address: address.Addr()}, nil
 }
 
-func prepare(fd int, address netip.Addr) error {
+func enableFreebind(fd int, address netip.Addr) error {
 	if address.Is6() {
 		return unix.SetsockoptInt(fd, unix.IPPROTO_IPV6, unix.IPV6_FREEBIND, 1)
 	}
@@ -42,7 +42,7 @@ func prepare(fd int, address netip.Addr) error {
 
 // restrictToDevices attaches a BPF filter that drops packets from all other interfaces, because a local process could
 // forge any source IP. IP_PKTINFO would not reveal that: it reports the interface that has the destination IP.
-func (s *socket) only(devices []int) error {
+func (s *socket) restrictToDevices(devices []int) error {
 	program := []bpf.Instruction{bpf.LoadExtension{Num: bpf.ExtInterfaceIndex}}
 	for _, index := range devices {
 		program = append(program, bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(index), SkipTrue: 1}, bpf.RetConstant{Val: 1 << 16})
@@ -63,8 +63,8 @@ func (s *socket) send(packet []byte, to netip.AddrPort) {
 }
 
 // receive calls handle for each packet until the socket is closed.
-func (s *socket) receive(hear func(packet []byte, from netip.AddrPort)) {
-	b := make([]byte, maxLength+1)
+func (s *socket) receive(handle func(packet []byte, from netip.AddrPort)) {
+	b := make([]byte, maxPacketLength+1)
 	for {
 		n, from, err := s.conn.ReadFromUDPAddrPort(b)
 		if errors.Is(err, net.ErrClosed) {
@@ -73,6 +73,6 @@ func (s *socket) receive(hear func(packet []byte, from netip.AddrPort)) {
 		if err != nil {
 			continue
 		}
-		hear(b[:n], netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
+		handle(b[:n], netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
 	}
 }

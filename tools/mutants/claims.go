@@ -160,17 +160,17 @@ func inNews() []mutant {
 		{
 			name: "hints of strangers", file: "identity/announce/run.go",
 			right: "if !known || from.Port() != a.port {", wrong: "if !known && false {",
-			pkg: "./identity/announce", test: "TestStrangersAreNotHeard",
+			pkg: "./identity/announce", test: "TestHintsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
 			name: "hints about another node's addresses", file: "identity/announce/run.go",
-			right: "|| !sender.gives(h.Addresses)", wrong: "",
-			pkg: "./identity/announce", test: "TestStrangersAreNotHeard",
+			right: "|| !sender.ownsAll(h.Addresses)", wrong: "",
+			pkg: "./identity/announce", test: "TestHintsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
 			name: "hints that did not come by the mesh", file: "identity/announce/socket.go",
 			right: "bpf.RetConstant{Val: 0}", wrong: "bpf.RetConstant{Val: 1 << 16}",
-			pkg: "./identity/announce", test: "TestStrangersAreNotHeard",
+			pkg: "./identity/announce", test: "TestHintsFromUnauthorizedSourcesAreIgnored",
 		},
 		{
 			name: "probes of strangers", file: "overlay/probe/probe.go",
