@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// Pod translates an API object.
+// Pod converts a *corev1.Pod to an identity.Pod.
 func Pod(obj any) (identity.Pod, error) {
 	p, ok := obj.(*corev1.Pod)
 	if !ok {
@@ -21,7 +21,7 @@ func Pod(obj any) (identity.Pod, error) {
 	}, nil
 }
 
-// Namespace translates an API object.
+// Namespace converts a *corev1.Namespace to an identity.Namespace.
 func Namespace(obj any) (identity.Namespace, error) {
 	n, ok := obj.(*corev1.Namespace)
 	if !ok {
@@ -31,7 +31,8 @@ func Namespace(obj any) (identity.Namespace, error) {
 	return identity.Namespace{Name: n.Name, Labels: n.Labels, Mode: mode, Ends: n.DeletionTimestamp != nil}, nil
 }
 
-// uid is the UID under which the container runtime knows the pod: for a static pod that is not its API object's.
+// runtimeUID returns the UID by which the container runtime knows the pod. For a static pod, that differs from the UID
+// of its mirror pod.
 func uid(p *corev1.Pod) string {
 	if static := p.Annotations[corev1.MirrorPodAnnotationKey]; static != "" {
 		return static
@@ -39,12 +40,13 @@ func uid(p *corev1.Pod) string {
 	return string(p.UID)
 }
 
-// ownsAddresses is false on the host network, and once the pod has ended.
+// ownsAddresses reports whether the IPs in a pod's status belong to it. That is false for host-network and terminated
+// pods.
 func ownsAddresses(p *corev1.Pod) bool {
 	return !p.Spec.HostNetwork && p.Status.Phase != corev1.PodSucceeded && p.Status.Phase != corev1.PodFailed
 }
 
-// node is the one that may say what the pod's addresses are.
+// hintingNode returns the node that may announce the pod's IPs, or "" if the pod cannot have any.
 func node(p *corev1.Pod) string {
 	if !ownsAddresses(p) {
 		return ""
@@ -52,7 +54,7 @@ func node(p *corev1.Pod) string {
 	return p.Spec.NodeName
 }
 
-// addresses are those that are the pod's own now.
+// podIPs returns the IPs that currently belong to the pod.
 func addresses(p *corev1.Pod) []netip.Addr {
 	if !ownsAddresses(p) {
 		return nil
@@ -71,7 +73,7 @@ func addresses(p *corev1.Pod) []netip.Addr {
 	return out
 }
 
-// ports are the named ports of the containers that run as long as the pod does.
+// namedPorts returns the named ports of the pod's regular and sidecar containers.
 func ports(p *corev1.Pod) []identity.NamedPort {
 	var out []identity.NamedPort
 	for _, c := range p.Spec.InitContainers {

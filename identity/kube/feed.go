@@ -11,7 +11,7 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// feed is what a reflector takes for its store. It keeps nothing and hands everything on.
+// forwardingStore is a reflector's store that caches nothing. It converts each object and passes the change to emit.
 type feed[T any, K any] struct {
 	convert func(any) (T, error)
 	key     func(T) K
@@ -34,10 +34,10 @@ func (f *feed[T, K]) hasSynced() bool {
 	}
 }
 
-// Add hands on a new object.
+// Add forwards a new object.
 func (f *feed[T, K]) Add(obj any) error { return f.Update(obj) }
 
-// Update hands on a changed object.
+// Update forwards a changed object.
 func (f *feed[T, K]) Update(obj any) error {
 	t, err := f.value(obj)
 	if err != nil {
@@ -47,7 +47,7 @@ func (f *feed[T, K]) Update(obj any) error {
 	return f.note(obj)
 }
 
-// Delete hands on that an object went.
+// Delete forwards the deletion of an object.
 func (f *feed[T, K]) Delete(obj any) error {
 	t, err := f.value(obj)
 	if err != nil {
@@ -57,7 +57,8 @@ func (f *feed[T, K]) Delete(obj any) error {
 	return f.note(obj)
 }
 
-// note says that a change has been handed on. It comes after emit: who waits for it finds the change there.
+// markDelivered records obj's resource version as delivered. It must run after emit, so that a goroutine waiting for
+// the version sees the change.
 func (f *feed[T, K]) note(obj any) error {
 	object, err := meta.Accessor(obj)
 	if err != nil {
@@ -67,7 +68,7 @@ func (f *feed[T, K]) note(obj any) error {
 	return nil
 }
 
-// Replace hands on everything that there is.
+// Replace forwards the complete list of objects.
 func (f *feed[T, K]) Replace(objs []any, version string) error {
 	c := identity.Change[T, K]{All: true, Put: make([]T, 0, len(objs))}
 	for _, o := range objs {
@@ -83,10 +84,10 @@ func (f *feed[T, K]) Replace(objs []any, version string) error {
 	return nil
 }
 
-// Resync does nothing: nothing is kept.
+// Resync does nothing, because the store caches nothing.
 func (f *feed[T, K]) Resync() error { return nil }
 
-// Transformer makes objects small where the reflector itself keeps them for a while.
+// Transformer returns a function that compacts the objects that the reflector buffers during its initial list.
 func (f *feed[T, K]) Transformer() cache.TransformFunc { return f.compact }
 
 func (f *feed[T, K]) compact(obj any) (any, error) {
@@ -101,7 +102,7 @@ func (f *feed[T, K]) compact(obj any) (any, error) {
 	return paging.NewCompact(object, t), nil
 }
 
-// value translates an API object, or unwraps a compacted one.
+// convertOrUnwrap converts an API object, or unwraps a compacted one.
 func (f *feed[T, K]) value(obj any) (T, error) {
 	if c, ok := obj.(*paging.Compact[T]); ok {
 		return c.Value, nil

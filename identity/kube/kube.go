@@ -1,12 +1,12 @@
-// Package kube is the edge between the API server's pods and namespaces and the identities of this cluster.
+// Package kube watches all unfinished Pods and all Namespaces, and converts their events to identity.Change values, in
+// the API server's order for each kind.
 //
-// Input: a watch of all unfinished pods and all namespaces. Output: changes as values, in the API server's order for each kind.
+// Invariants:
+//   - No objects are cached. Only the names of namespaces are kept.
+//   - Host-network and terminated pods are reported without IPs, because the IPs in their status are not theirs.
+//   - After a relist, the change has All set, so that objects deleted in the meantime are dropped.
 //
-// Invariants: no object is kept, here or in a cache beneath, but for the names of namespaces; a pod on the host network and one that has ended are given
-// without addresses, because those are not theirs; after a lost watch the next change says All, so that nothing that
-// went meanwhile stays.
-//
-// Out of scope: what an identity is, and who uses the changes.
+// Out of scope: computing identities (package identity).
 package kube
 
 import (
@@ -25,10 +25,11 @@ import (
 	"github.com/kithnet/kith/internal/paging"
 )
 
-// unfinished selects the pods to watch. A finished pod has no IP, so the API server reports it as deleted and sends no more events.
+// unfinishedPodSelector selects the pods to watch. A finished pod has no IP, so the API server reports it as deleted
+// and sends no more events.
 const unfinished = "status.phase!=Succeeded,status.phase!=Failed"
 
-// Sink takes the changes. Each function is called from one goroutine, the two from different ones.
+// Sink receives the changes. Each function is called from one goroutine, but the two may run concurrently.
 type Sink struct {
 	Pods       func(identity.PodChange)
 	Namespaces func(identity.NamespaceChange)
@@ -42,7 +43,7 @@ type Watch struct {
 	staying    staying
 }
 
-// New prepares the watch; Run starts it.
+// New returns a Watch, which is idle until Run is called.
 func New(client kubernetes.Interface, sink Sink) *Watch {
 	w := &Watch{client: client, pods: newFeed(Pod, identity.Pod.Key, sink.Pods)}
 	w.namespaces = newFeed(Namespace, func(n identity.Namespace) string { return n.Name }, func(c identity.NamespaceChange) {
@@ -52,13 +53,13 @@ func New(client kubernetes.Interface, sink Sink) *Watch {
 	return w
 }
 
-// Stays reports whether there is a namespace that nobody deletes, as far as the watch has said.
+// Stays reports whether the namespace exists and is not terminating, according to the events so far.
 func (w *Watch) Stays(namespace string) bool { return w.staying.has(namespace) }
 
-// HasSynced says whether the sink has been given all pods and all namespaces once.
+// HasSynced reports whether the sink has received the initial lists of pods and namespaces.
 func (w *Watch) HasSynced() bool { return w.pods.hasSynced() && w.namespaces.hasSynced() }
 
-// Synced is closed when HasSynced becomes true.
+// Synced returns a channel that is closed when HasSynced becomes true.
 func (w *Watch) Synced(ctx context.Context) <-chan struct{} {
 	done := make(chan struct{})
 	go func() {
@@ -74,13 +75,13 @@ func (w *Watch) Synced(ctx context.Context) <-chan struct{} {
 	return done
 }
 
-// CatchUp returns when the sink has been given the pod and its namespace as new as the API server has them now. Of a pod
-// or a namespace that it does not have there is nothing to wait for.
+// CatchUp blocks until the sink has received at least the API server's current versions of the pod and its namespace.
+// It does not wait for an object that does not exist.
 func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
 		which := named(k.Name)
-		which.FieldSelector += "," + unfinished // the watch never delivers the version of another pod
+		which.FieldSelector += "," + unfinished // the watch never delivers the version of a finished pod
 		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, which)
 		if err != nil {
 			return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
@@ -94,7 +95,7 @@ func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	return g.Wait()
 }
 
-// CatchUpNamespace returns when the sink has been given a namespace as new as the API server has it now.
+// CatchUpNamespace blocks until the sink has received at least the API server's current version of a namespace.
 func (w *Watch) CatchUpNamespace(ctx context.Context, name string) error {
 	if err := w.catchUpNamespaces(ctx, named(name)); err != nil {
 		return fmt.Errorf("namespace %s: %w", name, err)
@@ -102,7 +103,7 @@ func (w *Watch) CatchUpNamespace(ctx context.Context, name string) error {
 	return nil
 }
 
-// CatchUpNamespaces returns when the sink has been given all namespaces as new as the API server has them now.
+// CatchUpNamespaces blocks until the sink has received at least the API server's current versions of all namespaces.
 func (w *Watch) CatchUpNamespaces(ctx context.Context) error {
 	return w.catchUpNamespaces(ctx, metav1.ListOptions{})
 }
@@ -118,12 +119,12 @@ func (w *Watch) catchUpNamespaces(ctx context.Context, which metav1.ListOptions)
 	return err
 }
 
-// named asks for one object by a list, which is what the agent has the right to.
+// listByName returns options that list one object by name. The agent's RBAC role allows list, but not get.
 func named(name string) metav1.ListOptions {
 	return metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()}
 }
 
-// Run watches until ctx is done.
+// Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
 	core, options := w.client.CoreV1(), cache.ReflectorOptions{Name: "identity"}
 	pods := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Pods(metav1.NamespaceAll), unfinished, w.pods.compact), &corev1.Pod{}, w.pods, options)

@@ -57,7 +57,7 @@ func TestPod(t *testing.T) {
 	}
 }
 
-// take follows the changes of a kind as the agent does.
+// applyChange applies c to state, as the agent does.
 func take[T any, K comparable](state map[K]T, key func(T) K, c identity.Change[T, K]) {
 	if c.All {
 		clear(state)
@@ -117,7 +117,6 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-// TestStays: only a namespace that the watch has named, and of whose end it has said nothing, stays.
 func TestStays(t *testing.T) {
 	w := New(nil, Sink{Namespaces: func(identity.NamespaceChange) {}})
 	there := func(name string, ends *metav1.Time) any {

@@ -39,7 +39,8 @@ func TestPodsAreListedInPages(t *testing.T) {
 	}
 }
 
-// TestCatchUpSkipsFinishedPods: waiting for the version of a pod that the watch excludes would never end.
+// TestCatchUpSkipsFinishedPods checks that CatchUp does not wait for a pod that the watch excludes, which would block
+// forever.
 func TestCatchUpSkipsFinishedPods(t *testing.T) {
 	client := fake.NewClientset()
 	var selector fields.Selector

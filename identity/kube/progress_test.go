@@ -16,7 +16,8 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// TestCatchUp: it returns when both watches have brought at least what the API server has, in whatever order.
+// TestCatchUpWaitsForPodAndNamespaceVersions checks that CatchUp returns only when both watches have reached the API
+// server's resource versions, in any order.
 func TestCatchUp(t *testing.T) {
 	pod := readPod(t, `{metadata: {namespace: a, name: b, resourceVersion: "17"}}`)
 	space := corev1.Namespace{}
@@ -74,7 +75,7 @@ func at[T interface {
 	return c
 }
 
-// answering is an API server that has one pod and one namespace.
+// fakeAPIServer returns a client whose lists return one pod and one namespace, or fail with listErr.
 func answering(pod *corev1.Pod, space *corev1.Namespace, refusal error) *fake.Clientset {
 	client := fake.NewClientset()
 	client.PrependReactor("list", "pods", func(kubetesting.Action) (bool, runtime.Object, error) {

@@ -6,7 +6,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// staying holds the names of the namespaces that nobody deletes.
+// activeNamespaceSet holds the names of the namespaces that exist and are not terminating.
 type staying struct {
 	mu    sync.Mutex
 	names map[string]bool

@@ -8,12 +8,12 @@ import (
 	"k8s.io/apimachinery/pkg/util/resourceversion"
 )
 
-// deliveredVersion is how far a kind's changes have been handed on. The API server gives them in the order of their resource
-// versions, so one version stands for all objects.
+// deliveredVersion is the latest resource version of one kind that the sink has received. A watch delivers events in
+// resource version order, so one version covers all objects.
 type deliveredVersion struct {
 	mu      sync.Mutex
 	version string
-	moved   chan struct{} // closed when version changes
+	moved   chan struct{} // closed and replaced when version changes
 }
 
 func newDeliveredVersion() *deliveredVersion { return &deliveredVersion{moved: make(chan struct{})} }
@@ -26,7 +26,7 @@ func (p *deliveredVersion) set(version string) {
 	p.moved = make(chan struct{})
 }
 
-// wait returns when the version, or a later one, has been handed on.
+// wait blocks until the given resource version, or a later one, has been delivered.
 func (p *deliveredVersion) wait(ctx context.Context, version string) error {
 	for {
 		p.mu.Lock()
