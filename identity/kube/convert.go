@@ -16,8 +16,8 @@ func Pod(obj any) (identity.Pod, error) {
 		return identity.Pod{}, fmt.Errorf("convert pod: unexpected type %T", obj)
 	}
 	return identity.Pod{
-		Namespace: p.Namespace, Name: p.Name, UID: uid(p), Created: p.CreationTimestamp.Time,
-		Labels: p.Labels, Ports: ports(p), Addresses: addresses(p), Node: node(p),
+		Namespace: p.Namespace, Name: p.Name, UID: runtimeUID(p), Created: p.CreationTimestamp.Time,
+		Labels: p.Labels, Ports: namedPorts(p), Addresses: podIPs(p), Node: hintingNode(p),
 	}, nil
 }
 
@@ -33,7 +33,7 @@ func Namespace(obj any) (identity.Namespace, error) {
 
 // runtimeUID returns the UID by which the container runtime knows the pod. For a static pod, that differs from the UID
 // of its mirror pod.
-func uid(p *corev1.Pod) string {
+func runtimeUID(p *corev1.Pod) string {
 	if static := p.Annotations[corev1.MirrorPodAnnotationKey]; static != "" {
 		return static
 	}
@@ -47,7 +47,7 @@ func ownsAddresses(p *corev1.Pod) bool {
 }
 
 // hintingNode returns the node that may announce the pod's IPs, or "" if the pod cannot have any.
-func node(p *corev1.Pod) string {
+func hintingNode(p *corev1.Pod) string {
 	if !ownsAddresses(p) {
 		return ""
 	}
@@ -55,7 +55,7 @@ func node(p *corev1.Pod) string {
 }
 
 // podIPs returns the IPs that currently belong to the pod.
-func addresses(p *corev1.Pod) []netip.Addr {
+func podIPs(p *corev1.Pod) []netip.Addr {
 	if !ownsAddresses(p) {
 		return nil
 	}
@@ -74,7 +74,7 @@ func addresses(p *corev1.Pod) []netip.Addr {
 }
 
 // namedPorts returns the named ports of the pod's regular and sidecar containers.
-func ports(p *corev1.Pod) []identity.NamedPort {
+func namedPorts(p *corev1.Pod) []identity.NamedPort {
 	var out []identity.NamedPort
 	for _, c := range p.Spec.InitContainers {
 		if c.RestartPolicy != nil && *c.RestartPolicy == corev1.ContainerRestartPolicyAlways {
@@ -89,7 +89,7 @@ func ports(p *corev1.Pod) []identity.NamedPort {
 
 func appendPorts(out []identity.NamedPort, ports []corev1.ContainerPort) []identity.NamedPort {
 	for _, c := range ports {
-		p, ok := protocol(c.Protocol)
+		p, ok := convertProtocol(c.Protocol)
 		if c.Name != "" && ok && c.ContainerPort > 0 && c.ContainerPort <= 65535 {
 			out = append(out, identity.NamedPort{Name: c.Name, Protocol: p, Number: uint16(c.ContainerPort)})
 		}
@@ -97,7 +97,7 @@ func appendPorts(out []identity.NamedPort, ports []corev1.ContainerPort) []ident
 	return out
 }
 
-func protocol(p corev1.Protocol) (identity.Protocol, bool) {
+func convertProtocol(p corev1.Protocol) (identity.Protocol, bool) {
 	switch p {
 	case corev1.ProtocolTCP, "":
 		return identity.TCP, true

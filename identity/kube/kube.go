@@ -27,7 +27,7 @@ import (
 
 // unfinishedPodSelector selects the pods to watch. A finished pod has no IP, so the API server reports it as deleted
 // and sends no more events.
-const unfinished = "status.phase!=Succeeded,status.phase!=Failed"
+const unfinishedPodSelector = "status.phase!=Succeeded,status.phase!=Failed"
 
 // Sink receives the changes. Each function is called from one goroutine, but the two may run concurrently.
 type Sink struct {
@@ -37,24 +37,24 @@ type Sink struct {
 
 // Watch watches pods and namespaces.
 type Watch struct {
-	client     kubernetes.Interface
-	pods       *feed[identity.Pod, identity.PodKey]
-	namespaces *feed[identity.Namespace, string]
-	staying    staying
+	client           kubernetes.Interface
+	pods             *forwardingStore[identity.Pod, identity.PodKey]
+	namespaces       *forwardingStore[identity.Namespace, string]
+	activeNamespaces activeNamespaceSet
 }
 
 // New returns a Watch, which is idle until Run is called.
 func New(client kubernetes.Interface, sink Sink) *Watch {
-	w := &Watch{client: client, pods: newFeed(Pod, identity.Pod.Key, sink.Pods)}
-	w.namespaces = newFeed(Namespace, func(n identity.Namespace) string { return n.Name }, func(c identity.NamespaceChange) {
-		w.staying.take(c)
+	w := &Watch{client: client, pods: newForwardingStore(Pod, identity.Pod.Key, sink.Pods)}
+	w.namespaces = newForwardingStore(Namespace, func(n identity.Namespace) string { return n.Name }, func(c identity.NamespaceChange) {
+		w.activeNamespaces.applyChange(c)
 		sink.Namespaces(c)
 	})
 	return w
 }
 
 // Stays reports whether the namespace exists and is not terminating, according to the events so far.
-func (w *Watch) Stays(namespace string) bool { return w.staying.has(namespace) }
+func (w *Watch) Stays(namespace string) bool { return w.activeNamespaces.has(namespace) }
 
 // HasSynced reports whether the sink has received the initial lists of pods and namespaces.
 func (w *Watch) HasSynced() bool { return w.pods.hasSynced() && w.namespaces.hasSynced() }
@@ -80,14 +80,14 @@ func (w *Watch) Synced(ctx context.Context) <-chan struct{} {
 func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error {
-		which := named(k.Name)
-		which.FieldSelector += "," + unfinished // the watch never delivers the version of a finished pod
-		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, which)
+		options := listByName(k.Name)
+		options.FieldSelector += "," + unfinishedPodSelector // the watch never delivers the version of a finished pod
+		list, err := w.client.CoreV1().Pods(k.Namespace).List(ctx, options)
 		if err != nil {
 			return fmt.Errorf("get pod %s/%s: %w", k.Namespace, k.Name, err)
 		}
 		for i := range list.Items {
-			err = errors.Join(err, w.pods.given.wait(ctx, list.Items[i].ResourceVersion))
+			err = errors.Join(err, w.pods.delivered.wait(ctx, list.Items[i].ResourceVersion))
 		}
 		return err
 	})
@@ -97,7 +97,7 @@ func (w *Watch) CatchUp(ctx context.Context, k identity.PodKey) error {
 
 // CatchUpNamespace blocks until the sink has received at least the API server's current version of a namespace.
 func (w *Watch) CatchUpNamespace(ctx context.Context, name string) error {
-	if err := w.catchUpNamespaces(ctx, named(name)); err != nil {
+	if err := w.catchUpNamespaces(ctx, listByName(name)); err != nil {
 		return fmt.Errorf("namespace %s: %w", name, err)
 	}
 	return nil
@@ -108,29 +108,29 @@ func (w *Watch) CatchUpNamespaces(ctx context.Context) error {
 	return w.catchUpNamespaces(ctx, metav1.ListOptions{})
 }
 
-func (w *Watch) catchUpNamespaces(ctx context.Context, which metav1.ListOptions) error {
-	list, err := w.client.CoreV1().Namespaces().List(ctx, which)
+func (w *Watch) catchUpNamespaces(ctx context.Context, options metav1.ListOptions) error {
+	list, err := w.client.CoreV1().Namespaces().List(ctx, options)
 	if err != nil {
 		return fmt.Errorf("list namespaces: %w", err)
 	}
 	for i := range list.Items {
-		err = errors.Join(err, w.namespaces.given.wait(ctx, list.Items[i].ResourceVersion))
+		err = errors.Join(err, w.namespaces.delivered.wait(ctx, list.Items[i].ResourceVersion))
 	}
 	return err
 }
 
 // listByName returns options that list one object by name. The agent's RBAC role allows list, but not get.
-func named(name string) metav1.ListOptions {
+func listByName(name string) metav1.ListOptions {
 	return metav1.ListOptions{FieldSelector: fields.OneTermEqualSelector(metav1.ObjectNameField, name).String()}
 }
 
 // Run watches until ctx is canceled.
 func (w *Watch) Run(ctx context.Context) error {
 	core, options := w.client.CoreV1(), cache.ReflectorOptions{Name: "identity"}
-	pods := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Pods(metav1.NamespaceAll), unfinished, w.pods.compact), &corev1.Pod{}, w.pods, options)
-	spaces := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Namespaces(), "", w.namespaces.compact), &corev1.Namespace{}, w.namespaces, options)
+	pods := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Pods(metav1.NamespaceAll), unfinishedPodSelector, w.pods.compact), &corev1.Pod{}, w.pods, options)
+	namespaces := cache.NewReflectorWithOptions(paging.ListWatch(w.client, core.Namespaces(), "", w.namespaces.compact), &corev1.Namespace{}, w.namespaces, options)
 	var g errgroup.Group
 	g.Go(func() error { pods.RunWithContext(ctx); return nil })
-	g.Go(func() error { spaces.RunWithContext(ctx); return nil })
+	g.Go(func() error { namespaces.RunWithContext(ctx); return nil })
 	return g.Wait()
 }

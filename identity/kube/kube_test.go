@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-func readPod(t *testing.T, text string) *corev1.Pod {
+func parsePod(t *testing.T, text string) *corev1.Pod {
 	t.Helper()
 	p := &corev1.Pod{}
 	if err := yaml.Unmarshal([]byte(text), p); err != nil {
@@ -24,7 +24,7 @@ func readPod(t *testing.T, text string) *corev1.Pod {
 	return p
 }
 
-func TestPod(t *testing.T) {
+func TestPodConvertsIPsNodeUIDAndNamedPorts(t *testing.T) {
 	v4, v6 := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("fd00::1")
 	tests := []struct {
 		name, pod string
@@ -46,7 +46,7 @@ func TestPod(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			got, err := Pod(readPod(t, tt.pod))
+			got, err := Pod(parsePod(t, tt.pod))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -58,7 +58,7 @@ func TestPod(t *testing.T) {
 }
 
 // applyChange applies c to state, as the agent does.
-func take[T any, K comparable](state map[K]T, key func(T) K, c identity.Change[T, K]) {
+func applyChange[T any, K comparable](state map[K]T, key func(T) K, c identity.Change[T, K]) {
 	if c.All {
 		clear(state)
 	}
@@ -70,12 +70,12 @@ func take[T any, K comparable](state map[K]T, key func(T) K, c identity.Change[T
 	}
 }
 
-func TestWatch(t *testing.T) {
+func TestWatchDeliversInitialListCreationsAndDeletions(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
-	first := readPod(t, `{metadata: {namespace: a, name: b, uid: u}, status: {podIP: 10.0.0.1}}`)
+	first := parsePod(t, `{metadata: {namespace: a, name: b, uid: u}, status: {podIP: 10.0.0.1}}`)
 	client := fake.NewClientset(first, &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: "a", Labels: map[string]string{"x": "y"}}})
-	pods, spaces := make(chan identity.PodChange, 10), make(chan identity.NamespaceChange, 10)
-	w := New(client, Sink{Pods: func(c identity.PodChange) { pods <- c }, Namespaces: func(c identity.NamespaceChange) { spaces <- c }})
+	pods, namespaces := make(chan identity.PodChange, 10), make(chan identity.NamespaceChange, 10)
+	w := New(client, Sink{Pods: func(c identity.PodChange) { pods <- c }, Namespaces: func(c identity.NamespaceChange) { namespaces <- c }})
 	if w.HasSynced() {
 		t.Error("synced before Run")
 	}
@@ -92,17 +92,17 @@ func TestWatch(t *testing.T) {
 		for !ok() {
 			select {
 			case c := <-pods:
-				take(state, identity.Pod.Key, c)
+				applyChange(state, identity.Pod.Key, c)
 			case <-time.After(20 * time.Second):
 				t.Fatalf("never %s: %v", what, state)
 			}
 		}
 	}
 	until("listed", func() bool { return len(state) == 1 })
-	if c := <-spaces; !c.All || len(c.Put) != 1 || c.Put[0].Labels["x"] != "y" {
+	if c := <-namespaces; !c.All || len(c.Put) != 1 || c.Put[0].Labels["x"] != "y" {
 		t.Errorf("namespaces: %+v", c)
 	}
-	second := readPod(t, `{metadata: {namespace: a, name: c, uid: v}}`)
+	second := parsePod(t, `{metadata: {namespace: a, name: c, uid: v}}`)
 	if _, err := client.CoreV1().Pods("a").Create(ctx, second, metav1.CreateOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -117,16 +117,16 @@ func TestWatch(t *testing.T) {
 	}
 }
 
-func TestStays(t *testing.T) {
+func TestStaysIsTrueOnlyForExistingNonTerminatingNamespaces(t *testing.T) {
 	w := New(nil, Sink{Namespaces: func(identity.NamespaceChange) {}})
-	there := func(name string, ends *metav1.Time) any {
+	namespace := func(name string, ends *metav1.Time) any {
 		slimmed, err := w.namespaces.compact(&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: name, DeletionTimestamp: ends}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		return slimmed
 	}
-	say := func(step string, err error, want map[string]bool) {
+	expect := func(step string, err error, want map[string]bool) {
 		t.Helper()
 		for name, stays := range want {
 			if err != nil || w.Stays(name) != stays {
@@ -134,9 +134,9 @@ func TestStays(t *testing.T) {
 			}
 		}
 	}
-	say("at first", nil, map[string]bool{"a": false})
-	say("list", w.namespaces.Replace([]any{there("a", nil), there("b", &metav1.Time{}), there("c", nil)}, "1"), map[string]bool{"a": true, "b": false, "c": true, "d": false})
-	say("end", w.namespaces.Update(there("a", &metav1.Time{})), map[string]bool{"a": false, "c": true})
-	say("gone", w.namespaces.Delete(there("c", nil)), map[string]bool{"c": false})
-	say("made again", w.namespaces.Add(there("a", nil)), map[string]bool{"a": true})
+	expect("at first", nil, map[string]bool{"a": false})
+	expect("list", w.namespaces.Replace([]any{namespace("a", nil), namespace("b", &metav1.Time{}), namespace("c", nil)}, "1"), map[string]bool{"a": true, "b": false, "c": true, "d": false})
+	expect("end", w.namespaces.Update(namespace("a", &metav1.Time{})), map[string]bool{"a": false, "c": true})
+	expect("gone", w.namespaces.Delete(namespace("c", nil)), map[string]bool{"c": false})
+	expect("made again", w.namespaces.Add(namespace("a", nil)), map[string]bool{"a": true})
 }

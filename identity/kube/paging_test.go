@@ -33,7 +33,7 @@ func TestPodsAreListedInPages(t *testing.T) {
 	go func() { _ = w.Run(t.Context()) }()
 	<-w.Synced(t.Context())
 	if want := []metav1.ListOptions{
-		{FieldSelector: unfinished, Limit: paging.PageSize}, {FieldSelector: unfinished, Limit: paging.PageSize, Continue: "2"},
+		{FieldSelector: unfinishedPodSelector, Limit: paging.PageSize}, {FieldSelector: unfinishedPodSelector, Limit: paging.PageSize, Continue: "2"},
 	}; !slices.Equal(requests, want) || pods != 2 {
 		t.Errorf("%d pods from the requests %+v, want 2 from %+v", pods, requests, want)
 	}

@@ -13,26 +13,26 @@ import (
 type deliveredVersion struct {
 	mu      sync.Mutex
 	version string
-	moved   chan struct{} // closed and replaced when version changes
+	changed chan struct{} // closed and replaced when version changes
 }
 
-func newDeliveredVersion() *deliveredVersion { return &deliveredVersion{moved: make(chan struct{})} }
+func newDeliveredVersion() *deliveredVersion { return &deliveredVersion{changed: make(chan struct{})} }
 
 func (p *deliveredVersion) set(version string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.version = version
-	close(p.moved)
-	p.moved = make(chan struct{})
+	close(p.changed)
+	p.changed = make(chan struct{})
 }
 
 // wait blocks until the given resource version, or a later one, has been delivered.
 func (p *deliveredVersion) wait(ctx context.Context, version string) error {
 	for {
 		p.mu.Lock()
-		have, moved := p.version, p.moved
+		have, moved := p.version, p.changed
 		p.mu.Unlock()
-		if reached(have, version) {
+		if versionAtLeast(have, version) {
 			return nil
 		}
 		select {
@@ -43,7 +43,7 @@ func (p *deliveredVersion) wait(ctx context.Context, version string) error {
 	}
 }
 
-func reached(have, want string) bool {
+func versionAtLeast(have, want string) bool {
 	order, err := resourceversion.CompareResourceVersion(have, want)
 	return err == nil && order >= 0
 }

@@ -7,12 +7,12 @@ import (
 )
 
 // activeNamespaceSet holds the names of the namespaces that exist and are not terminating.
-type staying struct {
+type activeNamespaceSet struct {
 	mu    sync.Mutex
 	names map[string]bool
 }
 
-func (s *staying) take(c identity.NamespaceChange) {
+func (s *activeNamespaceSet) applyChange(c identity.NamespaceChange) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.All || s.names == nil {
@@ -28,7 +28,7 @@ func (s *staying) take(c identity.NamespaceChange) {
 	}
 }
 
-func (s *staying) has(name string) bool {
+func (s *activeNamespaceSet) has(name string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.names[name]

@@ -12,20 +12,20 @@ import (
 )
 
 // forwardingStore is a reflector's store that caches nothing. It converts each object and passes the change to emit.
-type feed[T any, K any] struct {
-	convert func(any) (T, error)
-	key     func(T) K
-	emit    func(identity.Change[T, K])
-	given   *deliveredVersion
-	once    sync.Once
-	synced  chan struct{}
+type forwardingStore[T any, K any] struct {
+	convert    func(any) (T, error)
+	key        func(T) K
+	emit       func(identity.Change[T, K])
+	delivered  *deliveredVersion
+	syncedOnce sync.Once
+	synced     chan struct{}
 }
 
-func newFeed[T any, K any](convert func(any) (T, error), key func(T) K, emit func(identity.Change[T, K])) *feed[T, K] {
-	return &feed[T, K]{convert: convert, key: key, emit: emit, given: newDeliveredVersion(), synced: make(chan struct{})}
+func newForwardingStore[T any, K any](convert func(any) (T, error), key func(T) K, emit func(identity.Change[T, K])) *forwardingStore[T, K] {
+	return &forwardingStore[T, K]{convert: convert, key: key, emit: emit, delivered: newDeliveredVersion(), synced: make(chan struct{})}
 }
 
-func (f *feed[T, K]) hasSynced() bool {
+func (f *forwardingStore[T, K]) hasSynced() bool {
 	select {
 	case <-f.synced:
 		return true
@@ -35,63 +35,63 @@ func (f *feed[T, K]) hasSynced() bool {
 }
 
 // Add forwards a new object.
-func (f *feed[T, K]) Add(obj any) error { return f.Update(obj) }
+func (f *forwardingStore[T, K]) Add(obj any) error { return f.Update(obj) }
 
 // Update forwards a changed object.
-func (f *feed[T, K]) Update(obj any) error {
-	t, err := f.value(obj)
+func (f *forwardingStore[T, K]) Update(obj any) error {
+	t, err := f.convertOrUnwrap(obj)
 	if err != nil {
 		return err
 	}
 	f.emit(identity.Change[T, K]{Put: []T{t}})
-	return f.note(obj)
+	return f.markDelivered(obj)
 }
 
 // Delete forwards the deletion of an object.
-func (f *feed[T, K]) Delete(obj any) error {
-	t, err := f.value(obj)
+func (f *forwardingStore[T, K]) Delete(obj any) error {
+	t, err := f.convertOrUnwrap(obj)
 	if err != nil {
 		return err
 	}
 	f.emit(identity.Change[T, K]{Delete: []K{f.key(t)}})
-	return f.note(obj)
+	return f.markDelivered(obj)
 }
 
 // markDelivered records obj's resource version as delivered. It must run after emit, so that a goroutine waiting for
 // the version sees the change.
-func (f *feed[T, K]) note(obj any) error {
+func (f *forwardingStore[T, K]) markDelivered(obj any) error {
 	object, err := meta.Accessor(obj)
 	if err != nil {
 		return fmt.Errorf("take version: %w", err)
 	}
-	f.given.set(object.GetResourceVersion())
+	f.delivered.set(object.GetResourceVersion())
 	return nil
 }
 
 // Replace forwards the complete list of objects.
-func (f *feed[T, K]) Replace(objs []any, version string) error {
+func (f *forwardingStore[T, K]) Replace(objs []any, version string) error {
 	c := identity.Change[T, K]{All: true, Put: make([]T, 0, len(objs))}
 	for _, o := range objs {
-		t, err := f.value(o)
+		t, err := f.convertOrUnwrap(o)
 		if err != nil {
 			return fmt.Errorf("take list: %w", err)
 		}
 		c.Put = append(c.Put, t)
 	}
 	f.emit(c)
-	f.given.set(version)
-	f.once.Do(func() { close(f.synced) })
+	f.delivered.set(version)
+	f.syncedOnce.Do(func() { close(f.synced) })
 	return nil
 }
 
 // Resync does nothing, because the store caches nothing.
-func (f *feed[T, K]) Resync() error { return nil }
+func (f *forwardingStore[T, K]) Resync() error { return nil }
 
 // Transformer returns a function that compacts the objects that the reflector buffers during its initial list.
-func (f *feed[T, K]) Transformer() cache.TransformFunc { return f.compact }
+func (f *forwardingStore[T, K]) Transformer() cache.TransformFunc { return f.compact }
 
-func (f *feed[T, K]) compact(obj any) (any, error) {
-	t, err := f.value(obj)
+func (f *forwardingStore[T, K]) compact(obj any) (any, error) {
+	t, err := f.convertOrUnwrap(obj)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (f *feed[T, K]) compact(obj any) (any, error) {
 }
 
 // convertOrUnwrap converts an API object, or unwraps a compacted one.
-func (f *feed[T, K]) value(obj any) (T, error) {
+func (f *forwardingStore[T, K]) convertOrUnwrap(obj any) (T, error) {
 	if c, ok := obj.(*paging.Compact[T]); ok {
 		return c.Value, nil
 	}

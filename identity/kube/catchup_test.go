@@ -18,27 +18,27 @@ import (
 
 // TestCatchUpWaitsForPodAndNamespaceVersions checks that CatchUp returns only when both watches have reached the API
 // server's resource versions, in any order.
-func TestCatchUp(t *testing.T) {
-	pod := readPod(t, `{metadata: {namespace: a, name: b, resourceVersion: "17"}}`)
-	space := corev1.Namespace{}
-	space.Name, space.ResourceVersion = "a", "9"
+func TestCatchUpWaitsForPodAndNamespaceVersions(t *testing.T) {
+	pod := parsePod(t, `{metadata: {namespace: a, name: b, resourceVersion: "17"}}`)
+	namespace := corev1.Namespace{}
+	namespace.Name, namespace.ResourceVersion = "a", "9"
 	for name, steps := range map[string][]func(*Watch) error{
-		"pod first":       {put(pod, "pods"), put(&space, "namespaces")},
-		"namespace first": {put(&space, "namespaces"), put(pod, "pods")},
+		"pod first":       {updateStep(pod, "pods"), updateStep(&namespace, "namespaces")},
+		"namespace first": {updateStep(&namespace, "namespaces"), updateStep(pod, "pods")},
 		"by lists": {
 			func(w *Watch) error { return w.pods.Replace(nil, "18") }, func(w *Watch) error { return w.namespaces.Replace(nil, "10") },
 		},
 		"by deletions": {
-			func(w *Watch) error { return w.namespaces.Delete(at(&space, "100")) }, func(w *Watch) error { return w.pods.Delete(at(pod, "100")) },
+			func(w *Watch) error { return w.namespaces.Delete(withVersion(&namespace, "100")) }, func(w *Watch) error { return w.pods.Delete(withVersion(pod, "100")) },
 		},
-		"by those of others": {put(at(&space, "10"), "namespaces"), put(at(pod, "18"), "pods")},
+		"by those of others": {updateStep(withVersion(&namespace, "10"), "namespaces"), updateStep(withVersion(pod, "18"), "pods")},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := New(answering(pod, &space, nil), Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}})
+				w := New(fakeAPIServer(pod, &namespace, nil), Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}})
 				done := make(chan error, 1)
 				go func() { done <- w.CatchUp(t.Context(), identity.PodKey{Namespace: "a", Name: "b"}) }()
-				for _, step := range append([]func(*Watch) error{put(at(pod, "16"), "pods"), put(at(&space, "8"), "namespaces")}, steps...) {
+				for _, step := range append([]func(*Watch) error{updateStep(withVersion(pod, "16"), "pods"), updateStep(withVersion(&namespace, "8"), "namespaces")}, steps...) {
 					synctest.Wait()
 					select {
 					case err := <-done:
@@ -57,7 +57,7 @@ func TestCatchUp(t *testing.T) {
 	}
 }
 
-func put(o runtime.Object, kind string) func(*Watch) error {
+func updateStep(o runtime.Object, kind string) func(*Watch) error {
 	return func(w *Watch) error {
 		if kind == "pods" {
 			return w.pods.Update(o)
@@ -66,7 +66,7 @@ func put(o runtime.Object, kind string) func(*Watch) error {
 	}
 }
 
-func at[T interface {
+func withVersion[T interface {
 	runtime.Object
 	SetResourceVersion(string)
 }](o T, version string) T {
@@ -76,27 +76,27 @@ func at[T interface {
 }
 
 // fakeAPIServer returns a client whose lists return one pod and one namespace, or fail with listErr.
-func answering(pod *corev1.Pod, space *corev1.Namespace, refusal error) *fake.Clientset {
+func fakeAPIServer(pod *corev1.Pod, namespace *corev1.Namespace, listErr error) *fake.Clientset {
 	client := fake.NewClientset()
 	client.PrependReactor("list", "pods", func(kubetesting.Action) (bool, runtime.Object, error) {
-		return true, &corev1.PodList{Items: []corev1.Pod{*pod}}, refusal
+		return true, &corev1.PodList{Items: []corev1.Pod{*pod}}, listErr
 	})
 	client.PrependReactor("list", "namespaces", func(kubetesting.Action) (bool, runtime.Object, error) {
-		return true, &corev1.NamespaceList{Items: []corev1.Namespace{*space}}, refusal
+		return true, &corev1.NamespaceList{Items: []corev1.Namespace{*namespace}}, listErr
 	})
 	return client
 }
 
-func TestCatchUpEnds(t *testing.T) {
-	pod, refusal := readPod(t, `{metadata: {namespace: a, name: b, resourceVersion: "17"}}`), errors.New("away")
+func TestCatchUpFailsOnTimeoutOrAPIError(t *testing.T) {
+	pod, listErr := parsePod(t, `{metadata: {namespace: a, name: b, resourceVersion: "17"}}`), errors.New("away")
 	sink := Sink{Pods: func(identity.PodChange) {}, Namespaces: func(identity.NamespaceChange) {}}
 	key := identity.PodKey{Namespace: "a", Name: "b"}
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := New(answering(pod, &corev1.Namespace{}, nil), sink).CatchUp(ctx, key); !errors.Is(err, context.DeadlineExceeded) {
+	if err := New(fakeAPIServer(pod, &corev1.Namespace{}, nil), sink).CatchUp(ctx, key); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("with a pod that the watch never brings: %v", err)
 	}
-	if err := New(answering(pod, &corev1.Namespace{}, refusal), sink).CatchUp(t.Context(), key); !errors.Is(err, refusal) {
+	if err := New(fakeAPIServer(pod, &corev1.Namespace{}, listErr), sink).CatchUp(t.Context(), key); !errors.Is(err, listErr) {
 		t.Errorf("without the API server: %v", err)
 	}
 }
