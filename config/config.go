@@ -1,14 +1,15 @@
-// Package config reads the agent's configuration file.
+// Package config parses and validates the agent's configuration file, which is the key kith.yaml of the ConfigMap kith.
 //
-// Input: the text of one YAML document (the key kith.yaml of the ConfigMap kith). Output: a Config in which every
-// value has its final type and has been checked, or an error that names, for every mistake at once, the line, the
-// key, what is wrong and what to write instead.
+// The input is one YAML document. The result is a typed and validated Config, or an error that lists every problem with
+// its line, its key and a suggested fix.
 //
-// Invariants: an empty document is Default(); a key that is not known, is given twice or has no value is an error,
-// never ignored; a Config that Parse returned needs no further checks.
+// Invariants:
+//   - An empty document yields Default().
+//   - An unknown key, a duplicate key or a key without a value is an error, and is never ignored.
+//   - A Config returned by Parse needs no further validation.
 //
-// Out of scope: reloading (a changed file takes effect when the agent starts again), values that depend on the node
-// (a chosen interface is looked up by the one who uses it), and secrets (the gossip key is a Secret).
+// Out of scope: reloading (changes take effect when the agent restarts), values that depend on the node (such as
+// resolving an interface), and secrets (the gossip key is a Secret).
 package config
 
 import (
@@ -18,11 +19,11 @@ import (
 	"time"
 )
 
-// Config is the agent's configuration, complete and checked.
+// Config is the agent's validated configuration, with defaults applied.
 type Config struct {
 	LogLevel slog.Level
 	Underlay Underlay
-	// WireGuard is the tunnel between the nodes.
+	// WireGuard configures the tunnels between nodes.
 	WireGuard WireGuard
 	Gossip    Gossip
 	Probe     Probe
@@ -30,51 +31,53 @@ type Config struct {
 	Health    Health
 	Metrics   Metrics
 	Policy    Policy
-	// HoldSigningKeys lets the key that a node was heard by hold until its Node object is gone.
+	// HoldSigningKeys pins the signing key with which a node was first seen until its Node object is deleted.
 	HoldSigningKeys bool
-	// Connections bounds what pods take of the node's table of connections.
+	// Connections limits each pod's use of the node's conntrack table.
 	Connections Connections
-	// Flows are the records of what policies do.
+	// Flows configures flow recording.
 	Flows Flows
-	// Masquerade gives pod traffic that leaves the cluster the node's address.
+	// Masquerade enables SNAT to the node's IP for pod traffic that leaves the cluster.
 	Masquerade bool
-	// PodCIDRs are the ranges that every node's pod CIDRs lie in; empty: kubeadm's, where its configuration is there.
+	// PodCIDRs are the cluster CIDRs that contain every node's pod CIDRs. If empty, they are read from kubeadm's
+	// configuration, where that exists.
 	PodCIDRs []netip.Prefix
-	// NonMasqueradeCIDRs are destinations outside the cluster that see the pod's own address.
+	// NonMasqueradeCIDRs are destinations outside the cluster that are exempt from masquerading.
 	NonMasqueradeCIDRs []netip.Prefix
 	// EncryptNodes sends traffic to the addresses of nodes in the same site through the mesh.
 	EncryptNodes bool
 	NodeTraffic  NodeTraffic
 	Migration    Migration
 	CNI          CNI
-	// StateDir keeps keys and addresses over restarts of agent and node.
+	// StateDir stores keys and IP allocations across agent restarts and reboots.
 	StateDir string
 	// RunDir holds the agent's socket; it may be empty after a reboot.
 	RunDir string
 }
 
-// Underlay is the network that carries the tunnel's packets. Interface, CIDRs and Reaches choose this node's address there;
-// without any of them it is the node's InternalIP.
+// Underlay configures the network that carries the tunnels. Interface, CIDRs and Reaches select this node's IP in it.
+// If none of them is set, the node's InternalIP is used.
 type Underlay struct {
 	Family Family
-	// Interface is a regular expression for the whole name of the address's interface; empty: any.
+	// Interface is a regular expression that must match the whole name of the IP's interface. Empty matches any.
 	Interface string
-	// CIDRs are networks of which one has the address; empty: any.
+	// CIDRs are networks, one of which must contain the IP. Empty matches any.
 	CIDRs []netip.Prefix
-	// Reaches is an address to which the node sends from its own, or ReachesAPIServer; empty: any.
+	// Reaches selects the source IP of the node's route to this destination, which is an IP or ReachesAPIServer. Empty
+	// matches any.
 	Reaches string
-	// MTU is the underlay's packet size; 0: that of the interface.
+	// MTU is the underlay's MTU. Zero means the MTU of the interface.
 	MTU int
 }
 
 // WireGuard configures the devices kith0 and kith1.
 type WireGuard struct {
-	// Port is lane 0's; lane 1 listens on the next.
+	// Port is the UDP port of kith0. kith1 listens on Port+1.
 	Port           uint16
 	Implementation Implementation
-	// Rotation is how often the keys change; 0: only by hand.
+	// Rotation is the interval of automatic key rotation. Zero disables it.
 	Rotation time.Duration
-	// PresharedKeys lets each two nodes agree on a key beside WireGuard's own, against quantum computers to come.
+	// PresharedKeys makes each pair of nodes negotiate a WireGuard preshared key, for post-quantum protection.
 	PresharedKeys bool
 }
 
@@ -88,53 +91,55 @@ type Probe struct {
 	Port uint16
 }
 
-// Announce configures how nodes tell each other the addresses of new pods through the tunnel.
+// Announce configures the announcements of new pod IPs that nodes send each other through the tunnel.
 type Announce struct {
 	Port uint16
 }
 
-// Health configures where the kubelet asks whether the agent is ready and alive.
+// Health configures the endpoint for the kubelet's readiness and liveness probes.
 type Health struct {
-	// Port is TCP, on the loopback address.
+	// Port is a TCP port on the loopback address.
 	Port uint16
 }
 
-// Metrics configures who may read what the agent measures. Processes of the node may, at Health's port.
+// Metrics configures the Prometheus endpoint. Processes on the node can always read the metrics on the Health port.
 type Metrics struct {
-	// Address is where others may, too; the zero one: nowhere.
+	// Address is the listen address for remote scrapers. The zero value disables it.
 	Address netip.AddrPort
-	// Pprof serves Go's profiles of the agent to processes of the node.
+	// Pprof serves Go profiles to processes on the node.
 	Pprof bool
 }
 
-// Policy configures what policies may cost.
+// Policy configures policy enforcement and its resource limits.
 type Policy struct {
-	// MaxElements is how many elements one policy may come to; a rule beyond it closes.
+	// MaxElements limits the nftables set elements of one policy. A rule that exceeds the limit fails closed.
 	MaxElements int
-	// NameServers are servers that pods may learn names from, besides the cluster's and their node's.
+	// NameServers are DNS servers whose responses are trusted for domain name rules, in addition to the cluster's and
+	// the node's.
 	NameServers []netip.Addr
 	// Offload lets established connections skip policy evaluation while the rules stay unchanged.
 	Offload bool
 	// ConntrackMarkMask is the range of bits in the conntrack mark that Offload uses.
 	ConntrackMarkMask uint32
-	// DirectDigests reports the digest of the applied ClusterNetworkPolicies through the tunnel instead of in a Node annotation.
+	// DirectDigests reports the digest of the applied ClusterNetworkPolicies through the tunnel instead of in a Node
+	// annotation.
 	DirectDigests bool
 }
 
-// Connections bounds what pods take of the node's table of connections.
+// Connections limits each pod's use of the node's conntrack table.
 type Connections struct {
-	// NewPerSecond is how many connections one pod may open in a second; 0: any number, as long as the table has room.
+	// NewPerSecond limits the new connections per second of one pod. Zero means no limit while the table has capacity.
 	NewPerSecond uint32
 }
 
-// Flows configures the records of what policies do.
+// Flows configures the recording of connections and denied packets.
 type Flows struct {
 	Record Record
-	// MemoryMiB is what they may take of the agent's memory; 0: nothing is recorded.
+	// MemoryMiB limits the agent's memory for flow records. Zero disables recording.
 	MemoryMiB int
 }
 
-// CNI says where the container runtime looks for plugins and network configurations.
+// CNI specifies the directories where the container runtime looks for plugins and network configurations.
 type CNI struct {
 	BinDir  string
 	ConfDir string
@@ -143,39 +148,40 @@ type CNI struct {
 // Family is the IP version of the tunnel's outer packets.
 type Family string
 
-// The families. FamilyAuto takes that of the node's first internal address.
+// The values of Family. FamilyAuto uses the family of the node's first InternalIP.
 const (
 	FamilyAuto Family = "auto"
 	FamilyIPv4 Family = "ipv4"
 	FamilyIPv6 Family = "ipv6"
 )
 
-// ReachesAPIServer stands for the addresses of the API server.
+// ReachesAPIServer is the value of Underlay.Reaches that selects the route to the API server.
 const ReachesAPIServer = "api-server"
 
-// Implementation is who runs the WireGuard protocol.
+// Implementation selects the kernel's WireGuard or wireguard-go.
 type Implementation string
 
-// The implementations. ImplementationAuto takes the kernel's where there is one, else wireguard-go.
+// The values of Implementation. ImplementationAuto uses the kernel's WireGuard if available, and otherwise
+// wireguard-go.
 const (
 	ImplementationAuto      Implementation = "auto"
 	ImplementationKernel    Implementation = "kernel"
 	ImplementationUserspace Implementation = "userspace"
 )
 
-// Record is what is recorded.
+// Record selects which flows are recorded.
 type Record string
 
-// What can be recorded.
+// The values of Record.
 const (
 	RecordAll    Record = "all"
 	RecordDenied Record = "denied"
 )
 
-// DefaultPath is where the manifests mount the file.
+// DefaultPath is the path at which the manifests mount the configuration file.
 const DefaultPath = "/etc/kith/kith.yaml"
 
-// Default is the configuration of an empty file.
+// Default returns the configuration that an empty file yields.
 func Default() Config {
 	return Config{
 		LogLevel:   slog.LevelInfo,
@@ -193,10 +199,10 @@ func Default() Config {
 		RunDir:     "/run/kith",
 
 		HoldSigningKeys: true,
-		// SSH, etcd, the API server and RKE2's supervisor.
+		// The ports of SSH, etcd, the API server and RKE2's supervisor.
 		NodeTraffic: NodeTraffic{ExemptPorts: []uint16{22, 2379, 2380, 6443, 9345}},
 	}
 }
 
-// Socket is the path of the agent's socket.
+// Socket returns the path of the agent's Unix socket.
 func (c Config) Socket() string { return filepath.Join(c.RunDir, "agent.sock") }

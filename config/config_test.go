@@ -229,7 +229,8 @@ func TestLoadRejectsLargeFilesUnread(t *testing.T) {
 	}
 }
 
-// TestReleasedKeys: testdata has every key of each release, with its default in that release.
+// TestKeysOfEarlierReleasesStillParse loads one file per release, which has all of that release's keys with their
+// defaults.
 func TestReleasedKeys(t *testing.T) {
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		if _, err := Load("testdata/" + release + ".yaml"); err != nil {
@@ -238,7 +239,7 @@ func TestReleasedKeys(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever the text, Parse returns, and every mistake names a line that the text has.
+// FuzzParse checks that Parse terminates on any input, and that every error has a line, a problem and a fix.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{"", everyKey, "a: [", "? [a]\n: b", "x: &a [*a]", "---\n---\n", "%YAML 9\n---\n", "\xff\xfe", "<<: {a: b}"} {
 		f.Add([]byte(s))
@@ -264,7 +265,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// TestShippedFile: the file that the manifests install says what an empty one means, and documents every key.
+// TestShippedFileEqualsDefaultsAndDocumentsEveryKey checks the kith.yaml that the Helm chart installs.
 func TestShippedFile(t *testing.T) {
 	const path = "../deploy/helm/kith/files/kith.yaml"
 	text, err := os.ReadFile(path)

@@ -7,8 +7,8 @@ import (
 
 const (
 	minMarkBits = 4
-	// reservedMarkBits have a meaning in the packet mark, to which other software may restore the conntrack mark: bit 24 for Kith,
-	// bit 13 for portmap, and bits 14 and 15 for kube-proxy.
+	// reservedMarkBits are in use in the packet mark, into which other software may copy the conntrack mark: bit 24 by
+	// Kith, bit 13 by portmap, and bits 14 and 15 by kube-proxy.
 	reservedMarkBits = 0x0100e000
 )
 

@@ -7,11 +7,11 @@ import (
 	"strconv"
 )
 
-// MemoryVariable is the environment variable that has the container's memory limit, in bytes.
+// MemoryVariable is the environment variable that holds the container's memory limit in bytes.
 const MemoryVariable = "KITH_MEMORY_LIMIT"
 
-// HeapLimit is how much of a container's memory limit the Go runtime may use before it collects garbage all the time. The rest
-// is for what it does not count: what the kernel keeps for the process, its sockets and rules. 0: there is no limit.
+// HeapLimit returns the Go runtime's soft memory limit for a container memory limit in bytes, or 0 if there is none. It
+// leaves a quarter for kernel memory that is charged to the container, such as socket buffers and nftables rules.
 func HeapLimit(container string) (int64, error) {
 	if container == "" {
 		return 0, nil
@@ -23,8 +23,8 @@ func HeapLimit(container string) (int64, error) {
 	return limit / 4 * 3, nil
 }
 
-// LimitHeap keeps this process's heap below its container's memory limit, unless GOMEMLIMIT says otherwise: garbage is collected
-// before the kernel ends the process.
+// LimitHeap sets the Go runtime's memory limit from MemoryVariable, so that garbage is collected before the container
+// is OOM-killed. It does nothing if GOMEMLIMIT is set.
 func LimitHeap() error {
 	limit, err := HeapLimit(os.Getenv(MemoryVariable))
 	if err == nil && limit > 0 && os.Getenv("GOMEMLIMIT") == "" {

@@ -13,24 +13,24 @@ import (
 type NodeTraffic struct {
 	// ExemptPorts are TCP ports that stay outside the tunnel, so that a node can always rejoin.
 	ExemptPorts []uint16
-	// CIDRs contain the addresses of all nodes; empty: unknown.
+	// CIDRs contain the IPs of all nodes. It is empty if they are unknown.
 	CIDRs []netip.Prefix
-	// VirtualIPs are addresses that nodes serve without listing them in their status.
+	// VirtualIPs are IPs that nodes serve without listing them in their Node status.
 	VirtualIPs []netip.Prefix
 }
 
 // Migration describes the previous CNI plugin while a cluster moves to Kith.
 type Migration struct {
-	// Interfaces carry that plugin's traffic between nodes.
+	// Interfaces are the interfaces that carry the previous plugin's traffic between nodes.
 	Interfaces []string
-	// Nodes may still use that plugin.
+	// Nodes names the nodes that may still use the previous plugin.
 	Nodes []string
 }
 
 // maxExemptPorts limits the routing rules that every forwarded packet is compared with.
 const maxExemptPorts = 32
 
-// list reads a sequence with the reader of one item.
+// listDecoder returns a decoder for a YAML sequence, given the decoder for one item.
 func list[T any](to *[]T, fix string, item func(*T) reader) reader {
 	return func(node *yaml.Node) *problem {
 		if node.Kind != yaml.SequenceNode {
@@ -59,7 +59,7 @@ func exemptPorts(to *[]uint16) reader {
 	}
 }
 
-// names reads a list of names that match a pattern.
+// nameListDecoder returns a decoder for a list of names that must satisfy valid.
 func names(to *[]string, fix string, valid func(string) bool) reader {
 	return list(to, fix, func(name *string) reader {
 		return scalar(name, fix, func(s string) (string, bool) { return s, valid(s) })

@@ -15,14 +15,14 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// maxSize bounds the file: what is larger was not written for Kith.
+// maxFileBytes limits the size of the configuration file. No valid configuration comes close to it.
 const maxSize = 64 << 10
 
-// Error is one mistake in the file.
+// Error is one validation error in the configuration file.
 type Error struct {
 	File string
 	Line int
-	// Key is the dotted name of the key; empty where the text is not YAML at all.
+	// Key is the dotted path of the key. It is empty for errors in the file as a whole, such as invalid YAML.
 	Key     string
 	Problem string
 	Fix     string
@@ -67,7 +67,7 @@ func tooLarge(file, size string) error {
 	return &Error{File: file, Line: 1, Problem: "the file has " + size + " bytes", Fix: fmt.Sprintf("the limit is %d bytes", maxSize)}
 }
 
-// Parse reads a configuration. The error joins an *Error for every mistake; file is the name they bear.
+// Parse parses and validates a configuration. The error joins one *Error per problem, each with file as its file name.
 func Parse(file string, data []byte) (Config, error) {
 	if len(data) > maxSize {
 		return Config{}, tooLarge(file, strconv.Itoa(len(data)))
@@ -88,7 +88,7 @@ func Parse(file string, data []byte) (Config, error) {
 	return p.config, nil
 }
 
-// document is the root of the only document in data; nil if there is nothing but comments.
+// parseSingleDocument returns the root node of the only YAML document in data, or nil if data has only comments.
 func document(file string, data []byte) (*yaml.Node, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(data))
 	var doc, second yaml.Node
@@ -110,7 +110,7 @@ func document(file string, data []byte) (*yaml.Node, error) {
 	return root, nil
 }
 
-// syntaxError brings the YAML library's error ("yaml: line 3: …") into our form.
+// syntaxError converts the YAML library's error ("yaml: line 3: …") to an *Error.
 func syntaxError(file string, err error) error {
 	text := strings.TrimPrefix(err.Error(), "yaml: ")
 	e := &Error{File: file, Line: 1, Problem: text, Fix: "invalid YAML; check indentation, colons and quotes"}
@@ -125,13 +125,13 @@ func syntaxError(file string, err error) error {
 	return e
 }
 
-// parser walks the document's tree and fills the config.
+// parser walks the YAML tree and fills in config.
 type parser struct {
 	file   string
 	config Config
-	// values has the reader of every key, by dotted name.
+	// decoders maps each key's dotted path to the decoder of its value.
 	values map[string]reader
-	// lines has the line of every key that was given.
+	// keyLines maps the dotted path of each key in the file to its line number.
 	lines map[string]int
 	errs  []error
 }
@@ -140,7 +140,7 @@ func (p *parser) fail(line int, key, problem, fix string) {
 	p.errs = append(p.errs, &Error{File: p.file, Line: line, Key: key, Problem: problem, Fix: fix})
 }
 
-// mapping reads the keys of one section; name is its dotted name, empty for the root.
+// parseSection parses the keys of one mapping. name is its dotted path, which is empty for the root.
 func (p *parser) mapping(name string, node *yaml.Node) {
 	if node.Kind != yaml.MappingNode {
 		p.fail(node.Line, name, "is "+kind(node), "use a mapping with the keys "+strings.Join(p.keysOf(name), ", "))
@@ -162,14 +162,14 @@ func (p *parser) mapping(name string, node *yaml.Node) {
 	}
 }
 
-// value reads what stands behind a known key.
+// parseValue parses the value or subsection of a known key.
 func (p *parser) value(name string, node *yaml.Node) {
 	read, isValue := p.values[name]
 	switch {
 	case node.Kind == yaml.AliasNode || node.Anchor != "":
 		p.fail(node.Line, name, "uses an anchor or alias", "use a literal value")
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null" && node.Value == "" && !isValue:
-		// A section with all its keys commented out.
+		// Accept an empty section, whose keys are all commented out.
 	case !isValue:
 		p.mapping(name, node)
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
@@ -181,7 +181,7 @@ func (p *parser) value(name string, node *yaml.Node) {
 	}
 }
 
-// keysOf are the keys a section may have, sorted.
+// validKeys returns the keys that a section allows, sorted.
 func (p *parser) keysOf(section string) []string {
 	var keys []string
 	for name := range p.values {
@@ -199,7 +199,7 @@ func (p *parser) keysOf(section string) []string {
 	return slices.Compact(keys)
 }
 
-// checkTogether refuses values that are right alone and wrong with each other.
+// checkConflicts reports values that are valid individually but conflict with each other.
 func (p *parser) checkTogether() {
 	c := p.config
 	p.checkPorts()

@@ -16,7 +16,8 @@ const (
 	agentPath  = "github.com/kithnet/kith/cmd/kith-agent"
 )
 
-// alone imports this package as it was checked, and of all others their names: the types of this one's fields are enough.
+// stubImporter is a types.Importer that returns the packages it has checked, and an empty package for any other import.
+// That is enough to resolve the fields of Config.
 type alone map[string]*types.Package
 
 func (a alone) Import(name string) (*types.Package, error) {
@@ -27,7 +28,8 @@ func (a alone) Import(name string) (*types.Package, error) {
 	return a[name], nil
 }
 
-// check returns the package in a folder, and what its selectors select. What depends on other packages has no type.
+// typeCheck type-checks the package in dir and returns its selector expressions. Expressions that depend on stubbed
+// packages are missing.
 func (a alone) check(t *testing.T, name, folder string) map[*ast.SelectorExpr]*types.Selection {
 	t.Helper()
 	files := token.NewFileSet()
@@ -48,11 +50,11 @@ func (a alone) check(t *testing.T, name, folder string) map[*ast.SelectorExpr]*t
 	}
 	info := &types.Info{Selections: map[*ast.SelectorExpr]*types.Selection{}}
 	checker := types.Config{Importer: a, Error: func(error) {}}
-	a[name], _ = checker.Check(name, files, all, info) // the error is that other packages are empty
+	a[name], _ = checker.Check(name, files, all, info) // errors are expected, because the imports are empty stubs
 	return info.Selections
 }
 
-// TestEveryKeyDoesSomething: the agent reads every field of Config. A key that nobody reads promises what does not happen.
+// TestAgentReadsEveryConfigField checks that no configuration key is accepted but has no effect.
 func TestEveryKeyDoesSomething(t *testing.T) {
 	all := alone{}
 	all.check(t, configPath, ".")

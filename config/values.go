@@ -14,25 +14,25 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The smallest underlay must carry the smallest IPv6 packet (1280) and the tunnel's own headers over IPv6 (80).
+// The range of underlay.mtu. The minimum is IPv6's minimum MTU (1280) plus WireGuard's overhead over IPv6 (80).
 const (
 	minMTU = 1280 + 80
 	maxMTU = 65535
 )
 
-// maxRunDir keeps the path of a socket inside RunDir below the kernel's limit of 107 bytes.
+// maxRunDirLen keeps the path of a socket in RunDir within the kernel's limit of 107 bytes.
 const maxRunDir = 80
 
-// problem is what is wrong with a value.
+// valueError describes an invalid value and how to fix it.
 type problem struct {
 	line      int
 	text, fix string
 }
 
-// reader takes one value into the config it belongs to.
+// valueDecoder validates a YAML value and stores it in one field of a Config.
 type reader func(*yaml.Node) *problem
 
-// values are the readers of all keys.
+// decoders returns the decoder of every key, by dotted path. The decoders write to c.
 func (c *Config) values() map[string]reader {
 	return map[string]reader{
 		"logLevel":                 logLevel(&c.LogLevel),
@@ -76,7 +76,7 @@ func (c *Config) values() map[string]reader {
 	}
 }
 
-// scalar turns a parser of one word into a reader.
+// scalarDecoder returns a decoder that parses a YAML scalar with parse. fix is the advice in its errors.
 func scalar[T any](to *T, fix string, parse func(string) (T, bool)) reader {
 	return func(node *yaml.Node) *problem {
 		if node.Kind != yaml.ScalarNode {
@@ -125,7 +125,8 @@ func port(to *uint16) reader {
 	})
 }
 
-// listenAddress is an address of each node, most often the one that stands for all of them.
+// listenAddressDecoder accepts "off" or IP:port. The IP must exist on every node, so it is usually the wildcard
+// address.
 func listenAddress(to *netip.AddrPort) reader {
 	return scalar(to, "use off, or an address and a port, such as 0.0.0.0:7951", func(s string) (netip.AddrPort, bool) {
 		if s == "off" {
@@ -136,7 +137,8 @@ func listenAddress(to *netip.AddrPort) reader {
 	})
 }
 
-// The bounds of the bound: a small policy must be enforced, and a large one must not stop an agent.
+// The range of policy.maxElements. The minimum ensures that small policies are enforced, and the maximum that a large
+// policy cannot overload an agent.
 const (
 	minElements = 8192
 	maxOfBound  = 1 << 20
@@ -149,7 +151,8 @@ func maxElements(to *int) reader {
 	})
 }
 
-// The bounds of a rate: below, a pod's start already needs more; above, a rate bounds nothing.
+// The range of connections.newPerSecond. A starting pod needs at least the minimum, and a rate above the maximum limits
+// nothing.
 const (
 	minNewPerSecond = 10
 	maxNewPerSecond = 1_000_000
@@ -166,8 +169,7 @@ func newPerSecond(to *uint32) reader {
 	})
 }
 
-// lanePort is a port with one more behind it, for the second lane.
-// What records may take: less has no room for the records that are being made.
+// The range of flows.memoryMiB. Less than the minimum cannot hold the records that are still being assembled.
 const (
 	minMemoryMiB = 8
 	maxMemoryMiB = 1024
@@ -183,6 +185,7 @@ func memoryMiB(to *int) reader {
 	})
 }
 
+// wireguardPortDecoder accepts a port up to 65534, because the second WireGuard device uses the next port.
 func lanePort(to *uint16) reader {
 	return scalar(to, "use a port from 1 to 65534; the next port is also used", func(s string) (uint16, bool) {
 		n, err := strconv.ParseUint(s, 10, 16)
@@ -190,7 +193,7 @@ func lanePort(to *uint16) reader {
 	})
 }
 
-// minRotation leaves each change of keys the time to reach all nodes.
+// minRotation gives each key rotation enough time to reach all nodes.
 const minRotation = 10 * time.Minute
 
 func rotation(to *time.Duration) reader {
@@ -251,7 +254,8 @@ func validFolder(s string) bool {
 	return filepath.IsAbs(s) && s != "/" && filepath.Clean(s) == s && !strings.ContainsRune(s, 0)
 }
 
-// prefixes reads a list of CIDRs; their order does not matter, so they are kept sorted and once each.
+// cidrListDecoder returns a decoder for a list of CIDRs. It sorts and deduplicates them, because their order has no
+// meaning.
 func prefixes(to *[]netip.Prefix) reader {
 	const fix = "use a list of CIDRs such as [192.0.2.0/24, 2001:db8::/32]"
 	return func(node *yaml.Node) *problem {
@@ -280,7 +284,7 @@ func parsePrefix(s string) (netip.Prefix, bool) {
 	return p, err == nil && !p.Addr().Is4In6()
 }
 
-// addresses reads a list of addresses, kept sorted and once each.
+// ipListDecoder returns a decoder for a list of IPs, which it sorts and deduplicates.
 func addresses(to *[]netip.Addr) reader {
 	const fix = "use a list of addresses such as [192.0.2.53, 2001:db8::53]"
 	return func(node *yaml.Node) *problem {
