@@ -15,9 +15,9 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 )
 
-var comparePrefix = cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{}, netip.AddrPort{})
+var equateNetip = cmpopts.EquateComparable(netip.Prefix{}, netip.Addr{}, netip.AddrPort{})
 
-const everyKey = `
+const configWithEveryKey = `
 logLevel: debug
 underlay:
   family: ipv6
@@ -67,7 +67,7 @@ stateDir: /data/kith
 runDir: /run/other
 `
 
-func TestParse(t *testing.T) {
+func TestParseAppliesValuesOverDefaults(t *testing.T) {
 	full := Config{
 		LogLevel:    slog.LevelDebug,
 		Underlay:    Underlay{Family: FamilyIPv6, Interface: "eth1|ens.*", CIDRs: []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16")}, Reaches: ReachesAPIServer, MTU: 9000},
@@ -100,7 +100,7 @@ func TestParse(t *testing.T) {
 		{"only comments", "# nothing\n", Default()},
 		{"only a document's start", "---\n", Default()},
 		{"section without keys", "wireguard:\n", Default()},
-		{"every key", everyKey, full},
+		{"every key", configWithEveryKey, full},
 		{"flow style", "underlay: {mtu: 1500}", mtu},
 		{"quoted", `underlay: {"mtu": "1500"}`, mtu},
 		{"auto", "underlay: {mtu: auto, interface: auto, reaches: auto, family: auto}", Default()},
@@ -112,14 +112,14 @@ func TestParse(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if diff := cmp.Diff(tt.want, got, comparePrefix); diff != "" {
+			if diff := cmp.Diff(tt.want, got, equateNetip); diff != "" {
 				t.Errorf("config (-want +got):\n%s", diff)
 			}
 		})
 	}
 }
 
-func TestMistakesAreRefusedWithTheirLine(t *testing.T) {
+func TestInvalidConfigErrorsNameLineAndKey(t *testing.T) {
 	tests := []struct {
 		name, text string
 		want       []string
@@ -174,7 +174,7 @@ func TestMistakesAreRefusedWithTheirLine(t *testing.T) {
 		{"alias", "stateDir: &d /a\nrunDir: *d\n", []string{"kith.yaml:1: stateDir: uses an anchor", "kith.yaml:2: runDir: uses an anchor or alias"}},
 		{"not YAML", "logLevel: info\n\tmasquerade: true\n", []string{"kith.yaml:2: ", "invalid YAML"}},
 		{"two documents", "logLevel: info\n---\nlogLevel: info\n", []string{"kith.yaml:2: a second document begins here"}},
-		{"too large", strings.Repeat("#", maxSize+1), []string{"kith.yaml:1: the file has 65537 bytes"}},
+		{"too large", strings.Repeat("#", maxFileBytes+1), []string{"kith.yaml:1: the file has 65537 bytes"}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -191,7 +191,7 @@ func TestMistakesAreRefusedWithTheirLine(t *testing.T) {
 	}
 }
 
-func TestLoad(t *testing.T) {
+func TestLoadParsesFileAndReportsMissingFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "kith.yaml")
 	if _, err := Load(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("absent file: %v", err)
@@ -205,7 +205,7 @@ func TestLoad(t *testing.T) {
 	}
 }
 
-func TestBooleanSpellings(t *testing.T) {
+func TestBooleansAcceptYAMLCapitalizations(t *testing.T) {
 	for text, want := range map[string]bool{"true": true, "True": true, "TRUE": true, "false": false, "False": false, "FALSE": false} {
 		got, err := Parse("kith.yaml", []byte("masquerade: "+text))
 		if err != nil || got.Masquerade != want {
@@ -231,7 +231,7 @@ func TestLoadRejectsLargeFilesUnread(t *testing.T) {
 
 // TestKeysOfEarlierReleasesStillParse loads one file per release, which has all of that release's keys with their
 // defaults.
-func TestReleasedKeys(t *testing.T) {
+func TestKeysOfEarlierReleasesStillParse(t *testing.T) {
 	for _, release := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		if _, err := Load("testdata/" + release + ".yaml"); err != nil {
 			t.Error(err)
@@ -241,7 +241,7 @@ func TestReleasedKeys(t *testing.T) {
 
 // FuzzParse checks that Parse terminates on any input, and that every error has a line, a problem and a fix.
 func FuzzParse(f *testing.F) {
-	for _, s := range []string{"", everyKey, "a: [", "? [a]\n: b", "x: &a [*a]", "---\n---\n", "%YAML 9\n---\n", "\xff\xfe", "<<: {a: b}"} {
+	for _, s := range []string{"", configWithEveryKey, "a: [", "? [a]\n: b", "x: &a [*a]", "---\n---\n", "%YAML 9\n---\n", "\xff\xfe", "<<: {a: b}"} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
@@ -266,7 +266,7 @@ func FuzzParse(f *testing.F) {
 }
 
 // TestShippedFileEqualsDefaultsAndDocumentsEveryKey checks the kith.yaml that the Helm chart installs.
-func TestShippedFile(t *testing.T) {
+func TestShippedFileEqualsDefaultsAndDocumentsEveryKey(t *testing.T) {
 	const path = "../deploy/helm/kith/files/kith.yaml"
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -278,19 +278,19 @@ func TestShippedFile(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		if diff := cmp.Diff(Default(), got, comparePrefix, cmpopts.EquateEmpty()); diff != "" {
+		if diff := cmp.Diff(Default(), got, equateNetip, cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("%s (-default +got):\n%s", name, diff)
 		}
 	}
-	root, err := document(path, []byte(active))
+	root, err := parseSingleDocument(path, []byte(active))
 	if err != nil {
 		t.Fatal(err)
 	}
 	config := Default()
-	p := &parser{config: config, values: config.values(), lines: map[string]int{}}
-	p.mapping("", root)
-	for name := range p.values {
-		if p.lines[name] == 0 {
+	p := &parser{config: config, decoders: config.decoders(), keyLines: map[string]int{}}
+	p.parseSection("", root)
+	for name := range p.decoders {
+		if p.keyLines[name] == 0 {
 			t.Errorf("%s does not document %s", path, name)
 		}
 	}

@@ -12,9 +12,9 @@ const (
 	reservedMarkBits = 0x0100e000
 )
 
-func markMask(to *uint32) reader {
+func markMaskDecoder(to *uint32) valueDecoder {
 	const fix = "use at least 4 adjacent bits outside 0x0100e000, such as 0xfe000000 or 0x00ff0000"
-	return scalar(to, fix, func(s string) (uint32, bool) {
+	return scalarDecoder(to, fix, func(s string) (uint32, bool) {
 		n, err := strconv.ParseUint(s, 0, 32)
 		width := bits.OnesCount64(n)
 		adjacent := n>>bits.TrailingZeros64(n) == 1<<width-1

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestConntrackMarkMask(t *testing.T) {
+func TestConntrackMarkMaskNeedsAdjacentUnreservedBits(t *testing.T) {
 	for text, want := range map[string]uint32{"0xfe000000": 0xfe000000, `"0x00FF0000"`: 0xff0000, "15": 15, "0x1fff": 0x1fff} {
 		if c, err := Parse("kith.yaml", []byte("policy: {conntrackMarkMask: "+text+"}")); err != nil || c.Policy.ConntrackMarkMask != want {
 			t.Errorf("%s is read as %#x, %v", text, c.Policy.ConntrackMarkMask, err)

@@ -2,7 +2,7 @@ package config
 
 import "testing"
 
-func TestHeapLimit(t *testing.T) {
+func TestHeapLimitIsThreeQuartersOfContainerLimit(t *testing.T) {
 	for text, want := range map[string]int64{"": 0, "0": 0, "1073741824": 805306368} {
 		if got, err := HeapLimit(text); err != nil || got != want {
 			t.Errorf("of %q: %d, %v, want %d", text, got, err, want)

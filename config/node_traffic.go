@@ -31,10 +31,10 @@ type Migration struct {
 const maxExemptPorts = 32
 
 // listDecoder returns a decoder for a YAML sequence, given the decoder for one item.
-func list[T any](to *[]T, fix string, item func(*T) reader) reader {
-	return func(node *yaml.Node) *problem {
+func listDecoder[T any](to *[]T, fix string, item func(*T) valueDecoder) valueDecoder {
+	return func(node *yaml.Node) *valueError {
 		if node.Kind != yaml.SequenceNode {
-			return &problem{node.Line, "is " + kind(node), fix}
+			return &valueError{node.Line, "is " + describeNode(node), fix}
 		}
 		var all []T
 		for _, content := range node.Content {
@@ -49,36 +49,36 @@ func list[T any](to *[]T, fix string, item func(*T) reader) reader {
 	}
 }
 
-func exemptPorts(to *[]uint16) reader {
+func exemptPortsDecoder(to *[]uint16) valueDecoder {
 	fix := fmt.Sprintf("use a list of at most %d TCP ports, such as [22, 6443]", maxExemptPorts)
-	return func(node *yaml.Node) *problem {
+	return func(node *yaml.Node) *valueError {
 		if len(node.Content) > maxExemptPorts {
-			return &problem{node.Line, fmt.Sprintf("has %d entries", len(node.Content)), fix}
+			return &valueError{node.Line, fmt.Sprintf("has %d entries", len(node.Content)), fix}
 		}
-		return list(to, fix, port)(node)
+		return listDecoder(to, fix, portDecoder)(node)
 	}
 }
 
 // nameListDecoder returns a decoder for a list of names that must satisfy valid.
-func names(to *[]string, fix string, valid func(string) bool) reader {
-	return list(to, fix, func(name *string) reader {
-		return scalar(name, fix, func(s string) (string, bool) { return s, valid(s) })
+func nameListDecoder(to *[]string, fix string, valid func(string) bool) valueDecoder {
+	return listDecoder(to, fix, func(name *string) valueDecoder {
+		return scalarDecoder(name, fix, func(s string) (string, bool) { return s, valid(s) })
 	})
 }
 
-func foreignInterfaces(to *[]string) reader {
+func migrationInterfacesDecoder(to *[]string) valueDecoder {
 	pattern := regexp.MustCompile(`^[\w.-]{1,15}$`)
-	return names(to, "use a list of the previous plugin's interface names, such as [flannel.1]", func(s string) bool {
+	return nameListDecoder(to, "use a list of the previous plugin's interface names, such as [flannel.1]", func(s string) bool {
 		return pattern.MatchString(s) && s != "lo" && !strings.HasPrefix(s, "kith")
 	})
 }
 
-func nodeNames(to *[]string) reader {
-	return names(to, "use a list of Node names, such as [node-1, node-2]", regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,252}$`).MatchString)
+func nodeNamesDecoder(to *[]string) valueDecoder {
+	return nameListDecoder(to, "use a list of Node names, such as [node-1, node-2]", regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,252}$`).MatchString)
 }
 
 func (p *parser) checkMigration() {
 	if m := p.config.Migration; len(m.Nodes) > 0 && len(m.Interfaces) == 0 && len(p.errs) == 0 {
-		p.fail(p.lines["migration.nodes"], "migration.nodes", "has no effect without migration.interfaces", "name the previous plugin's interface, such as [flannel.1]")
+		p.addError(p.keyLines["migration.nodes"], "migration.nodes", "has no effect without migration.interfaces", "name the previous plugin's interface, such as [flannel.1]")
 	}
 }

@@ -16,7 +16,7 @@ import (
 )
 
 // maxFileBytes limits the size of the configuration file. No valid configuration comes close to it.
-const maxSize = 64 << 10
+const maxFileBytes = 64 << 10
 
 // Error is one validation error in the configuration file.
 type Error struct {
@@ -49,39 +49,39 @@ func Load(path string) (Config, error) {
 	}
 	defer f.Close()
 	name := filepath.Base(path)
-	if info, err := f.Stat(); err == nil && info.Size() > maxSize {
-		return Config{}, tooLarge(name, strconv.FormatInt(info.Size(), 10))
+	if info, err := f.Stat(); err == nil && info.Size() > maxFileBytes {
+		return Config{}, fileTooLargeError(name, strconv.FormatInt(info.Size(), 10))
 	}
 	// Pipes and devices report no size.
-	data, err := io.ReadAll(io.LimitReader(f, maxSize+1))
+	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err != nil {
 		return Config{}, fmt.Errorf("read configuration: %w", err)
 	}
-	if len(data) > maxSize {
-		return Config{}, tooLarge(name, "more than "+strconv.Itoa(maxSize))
+	if len(data) > maxFileBytes {
+		return Config{}, fileTooLargeError(name, "more than "+strconv.Itoa(maxFileBytes))
 	}
 	return Parse(name, data)
 }
 
-func tooLarge(file, size string) error {
-	return &Error{File: file, Line: 1, Problem: "the file has " + size + " bytes", Fix: fmt.Sprintf("the limit is %d bytes", maxSize)}
+func fileTooLargeError(file, size string) error {
+	return &Error{File: file, Line: 1, Problem: "the file has " + size + " bytes", Fix: fmt.Sprintf("the limit is %d bytes", maxFileBytes)}
 }
 
 // Parse parses and validates a configuration. The error joins one *Error per problem, each with file as its file name.
 func Parse(file string, data []byte) (Config, error) {
-	if len(data) > maxSize {
-		return Config{}, tooLarge(file, strconv.Itoa(len(data)))
+	if len(data) > maxFileBytes {
+		return Config{}, fileTooLargeError(file, strconv.Itoa(len(data)))
 	}
-	root, err := document(file, data)
+	root, err := parseSingleDocument(file, data)
 	if err != nil {
 		return Config{}, err
 	}
-	p := &parser{file: file, config: Default(), lines: map[string]int{}}
-	p.values = p.config.values()
+	p := &parser{file: file, config: Default(), keyLines: map[string]int{}}
+	p.decoders = p.config.decoders()
 	if root != nil {
-		p.mapping("", root)
+		p.parseSection("", root)
 	}
-	p.checkTogether()
+	p.checkConflicts()
 	if err := errors.Join(p.errs...); err != nil {
 		return Config{}, err
 	}
@@ -89,7 +89,7 @@ func Parse(file string, data []byte) (Config, error) {
 }
 
 // parseSingleDocument returns the root node of the only YAML document in data, or nil if data has only comments.
-func document(file string, data []byte) (*yaml.Node, error) {
+func parseSingleDocument(file string, data []byte) (*yaml.Node, error) {
 	dec := yaml.NewDecoder(bytes.NewReader(data))
 	var doc, second yaml.Node
 	if err := dec.Decode(&doc); errors.Is(err, io.EOF) {
@@ -130,61 +130,61 @@ type parser struct {
 	file   string
 	config Config
 	// decoders maps each key's dotted path to the decoder of its value.
-	values map[string]reader
+	decoders map[string]valueDecoder
 	// keyLines maps the dotted path of each key in the file to its line number.
-	lines map[string]int
-	errs  []error
+	keyLines map[string]int
+	errs     []error
 }
 
-func (p *parser) fail(line int, key, problem, fix string) {
+func (p *parser) addError(line int, key, problem, fix string) {
 	p.errs = append(p.errs, &Error{File: p.file, Line: line, Key: key, Problem: problem, Fix: fix})
 }
 
 // parseSection parses the keys of one mapping. name is its dotted path, which is empty for the root.
-func (p *parser) mapping(name string, node *yaml.Node) {
+func (p *parser) parseSection(name string, node *yaml.Node) {
 	if node.Kind != yaml.MappingNode {
-		p.fail(node.Line, name, "is "+kind(node), "use a mapping with the keys "+strings.Join(p.keysOf(name), ", "))
+		p.addError(node.Line, name, "is "+describeNode(node), "use a mapping with the keys "+strings.Join(p.validKeys(name), ", "))
 		return
 	}
 	for i := 0; i+1 < len(node.Content); i += 2 {
 		key, value := node.Content[i], node.Content[i+1]
 		full := strings.TrimPrefix(name+"."+key.Value, ".")
-		if key.Kind != yaml.ScalarNode || !slices.Contains(p.keysOf(name), key.Value) {
-			p.fail(key.Line, full, "unknown key", "valid keys are "+strings.Join(p.keysOf(name), ", "))
+		if key.Kind != yaml.ScalarNode || !slices.Contains(p.validKeys(name), key.Value) {
+			p.addError(key.Line, full, "unknown key", "valid keys are "+strings.Join(p.validKeys(name), ", "))
 			continue
 		}
-		if first, ok := p.lines[full]; ok {
-			p.fail(key.Line, full, fmt.Sprintf("is already set on line %d", first), "keep one of the two")
+		if first, ok := p.keyLines[full]; ok {
+			p.addError(key.Line, full, fmt.Sprintf("is already set on line %d", first), "keep one of the two")
 			continue
 		}
-		p.lines[full] = key.Line
-		p.value(full, value)
+		p.keyLines[full] = key.Line
+		p.parseValue(full, value)
 	}
 }
 
 // parseValue parses the value or subsection of a known key.
-func (p *parser) value(name string, node *yaml.Node) {
-	read, isValue := p.values[name]
+func (p *parser) parseValue(name string, node *yaml.Node) {
+	read, isValue := p.decoders[name]
 	switch {
 	case node.Kind == yaml.AliasNode || node.Anchor != "":
-		p.fail(node.Line, name, "uses an anchor or alias", "use a literal value")
+		p.addError(node.Line, name, "uses an anchor or alias", "use a literal value")
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null" && node.Value == "" && !isValue:
 		// Accept an empty section, whose keys are all commented out.
 	case !isValue:
-		p.mapping(name, node)
+		p.parseSection(name, node)
 	case node.Kind == yaml.ScalarNode && node.Tag == "!!null":
-		p.fail(node.Line, name, "has no value", "set a value, or remove the line to use the default")
+		p.addError(node.Line, name, "has no value", "set a value, or remove the line to use the default")
 	default:
 		if problem := read(node); problem != nil {
-			p.fail(problem.line, name, problem.text, problem.fix)
+			p.addError(problem.line, name, problem.text, problem.fix)
 		}
 	}
 }
 
 // validKeys returns the keys that a section allows, sorted.
-func (p *parser) keysOf(section string) []string {
+func (p *parser) validKeys(section string) []string {
 	var keys []string
-	for name := range p.values {
+	for name := range p.decoders {
 		rest := name
 		if section != "" {
 			var ok bool
@@ -200,15 +200,15 @@ func (p *parser) keysOf(section string) []string {
 }
 
 // checkConflicts reports values that are valid individually but conflict with each other.
-func (p *parser) checkTogether() {
+func (p *parser) checkConflicts() {
 	c := p.config
 	p.checkPorts()
 	p.checkMigration()
 	if c.StateDir == c.RunDir {
-		p.failPair("runDir", "stateDir", "stateDir must survive a reboot and runDir must not: use different directories")
+		p.addSameValueError("runDir", "stateDir", "stateDir must survive a reboot and runDir must not: use different directories")
 	}
 	if c.CNI.BinDir == c.CNI.ConfDir {
-		p.failPair("cni.confDir", "cni.binDir", "use different directories")
+		p.addSameValueError("cni.confDir", "cni.binDir", "use different directories")
 	}
 }
 
@@ -216,7 +216,7 @@ func (p *parser) checkPorts() {
 	c := p.config
 	for key, port := range map[string]uint16{"health.port": c.Health.Port, "gossip.port": c.Gossip.Port} {
 		if c.Metrics.Address.Port() == port {
-			p.failPair("metrics.address", key, "both use TCP: choose different ports")
+			p.addSameValueError("metrics.address", key, "both use TCP: choose different ports")
 		}
 	}
 	ports := []struct {
@@ -226,20 +226,20 @@ func (p *parser) checkPorts() {
 	for i, before := range ports {
 		for _, other := range ports[i+1:] {
 			if before.port == other.port {
-				p.failPair(other.key, before.key, "both use UDP: choose different ports")
+				p.addSameValueError(other.key, before.key, "both use UDP: choose different ports")
 			}
 		}
 	}
 }
 
-func (p *parser) failPair(key, other, fix string) {
-	if _, ok := p.lines[key]; !ok {
+func (p *parser) addSameValueError(key, other, fix string) {
+	if _, ok := p.keyLines[key]; !ok {
 		key, other = other, key
 	}
-	p.fail(max(p.lines[key], 1), key, "is the same as "+other, fix)
+	p.addError(max(p.keyLines[key], 1), key, "is the same as "+other, fix)
 }
 
-func kind(node *yaml.Node) string {
+func describeNode(node *yaml.Node) string {
 	switch node.Kind {
 	case yaml.MappingNode:
 		return "a mapping"

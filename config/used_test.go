@@ -12,15 +12,15 @@ import (
 )
 
 const (
-	configPath = "github.com/kithnet/kith/config"
-	agentPath  = "github.com/kithnet/kith/cmd/kith-agent"
+	configImportPath = "github.com/kithnet/kith/config"
+	agentImportPath  = "github.com/kithnet/kith/cmd/kith-agent"
 )
 
 // stubImporter is a types.Importer that returns the packages it has checked, and an empty package for any other import.
 // That is enough to resolve the fields of Config.
-type alone map[string]*types.Package
+type stubImporter map[string]*types.Package
 
-func (a alone) Import(name string) (*types.Package, error) {
+func (a stubImporter) Import(name string) (*types.Package, error) {
 	if a[name] == nil {
 		a[name] = types.NewPackage(name, path.Base(name))
 		a[name].MarkComplete()
@@ -30,10 +30,10 @@ func (a alone) Import(name string) (*types.Package, error) {
 
 // typeCheck type-checks the package in dir and returns its selector expressions. Expressions that depend on stubbed
 // packages are missing.
-func (a alone) check(t *testing.T, name, folder string) map[*ast.SelectorExpr]*types.Selection {
+func (a stubImporter) typeCheck(t *testing.T, name, dir string) map[*ast.SelectorExpr]*types.Selection {
 	t.Helper()
 	files := token.NewFileSet()
-	names, err := filepath.Glob(filepath.Join(folder, "*.go"))
+	names, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,11 +55,11 @@ func (a alone) check(t *testing.T, name, folder string) map[*ast.SelectorExpr]*t
 }
 
 // TestAgentReadsEveryConfigField checks that no configuration key is accepted but has no effect.
-func TestEveryKeyDoesSomething(t *testing.T) {
-	all := alone{}
-	all.check(t, configPath, ".")
+func TestAgentReadsEveryConfigField(t *testing.T) {
+	all := stubImporter{}
+	all.typeCheck(t, configImportPath, ".")
 	read := map[types.Object]bool{}
-	for _, selection := range all.check(t, agentPath, "../cmd/kith-agent") {
+	for _, selection := range all.typeCheck(t, agentImportPath, "../cmd/kith-agent") {
 		read[selection.Obj()] = true
 	}
 	fields := 0
@@ -75,8 +75,8 @@ func TestEveryKeyDoesSomething(t *testing.T) {
 			visit(name+"."+f.Name(), f.Type())
 		}
 	}
-	visit("Config", all[configPath].Scope().Lookup("Config").Type())
-	if keys := len((&Config{}).values()); fields < keys {
+	visit("Config", all[configImportPath].Scope().Lookup("Config").Type())
+	if keys := len((&Config{}).decoders()); fields < keys {
 		t.Errorf("%d fields were looked at, and there are %d keys", fields, keys)
 	}
 }

@@ -1,0 +1,311 @@
+package config
+
+import (
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.yaml.in/yaml/v3"
+)
+
+// The range of underlay.mtu. The minimum is IPv6's minimum MTU (1280) plus WireGuard's overhead over IPv6 (80).
+const (
+	minMTU = 1280 + 80
+	maxMTU = 65535
+)
+
+// maxRunDirLen keeps the path of a socket in RunDir within the kernel's limit of 107 bytes.
+const maxRunDirLen = 80
+
+// valueError describes an invalid value and how to fix it.
+type valueError struct {
+	line      int
+	text, fix string
+}
+
+// valueDecoder validates a YAML value and stores it in one field of a Config.
+type valueDecoder func(*yaml.Node) *valueError
+
+// decoders returns the decoder of every key, by dotted path. The decoders write to c.
+func (c *Config) decoders() map[string]valueDecoder {
+	return map[string]valueDecoder{
+		"logLevel":                 logLevelDecoder(&c.LogLevel),
+		"underlay.family":          enumDecoder(&c.Underlay.Family, FamilyAuto, FamilyIPv4, FamilyIPv6),
+		"underlay.interface":       interfacePatternDecoder(&c.Underlay.Interface),
+		"underlay.cidrs":           cidrListDecoder(&c.Underlay.CIDRs),
+		"underlay.reaches":         routeTargetDecoder(&c.Underlay.Reaches),
+		"underlay.mtu":             mtuDecoder(&c.Underlay.MTU),
+		"wireguard.port":           wireguardPortDecoder(&c.WireGuard.Port),
+		"wireguard.implementation": enumDecoder(&c.WireGuard.Implementation, ImplementationAuto, ImplementationKernel, ImplementationUserspace),
+		"wireguard.rotation":       rotationIntervalDecoder(&c.WireGuard.Rotation),
+		"wireguard.presharedKeys":  boolDecoder(&c.WireGuard.PresharedKeys),
+		"gossip.port":              portDecoder(&c.Gossip.Port),
+		"probe.port":               portDecoder(&c.Probe.Port),
+		"announce.port":            portDecoder(&c.Announce.Port),
+		"health.port":              portDecoder(&c.Health.Port),
+		"metrics.address":          listenAddressDecoder(&c.Metrics.Address),
+		"metrics.pprof":            boolDecoder(&c.Metrics.Pprof),
+		"policy.maxElements":       elementLimitDecoder(&c.Policy.MaxElements),
+		"holdSigningKeys":          boolDecoder(&c.HoldSigningKeys),
+		"connections.newPerSecond": connectionRateDecoder(&c.Connections.NewPerSecond),
+		"flows.record":             enumDecoder(&c.Flows.Record, RecordAll, RecordDenied),
+		"flows.memoryMiB":          flowMemoryDecoder(&c.Flows.MemoryMiB),
+		"policy.nameServers":       ipListDecoder(&c.Policy.NameServers),
+		"policy.offload":           boolDecoder(&c.Policy.Offload),
+		"policy.directDigests":     boolDecoder(&c.Policy.DirectDigests),
+		"policy.conntrackMarkMask": markMaskDecoder(&c.Policy.ConntrackMarkMask),
+		"masquerade":               boolDecoder(&c.Masquerade),
+		"podCIDRs":                 cidrListDecoder(&c.PodCIDRs),
+		"nonMasqueradeCIDRs":       cidrListDecoder(&c.NonMasqueradeCIDRs),
+		"encryptNodes":             boolDecoder(&c.EncryptNodes),
+		"nodeTraffic.exemptPorts":  exemptPortsDecoder(&c.NodeTraffic.ExemptPorts),
+		"nodeTraffic.cidrs":        cidrListDecoder(&c.NodeTraffic.CIDRs),
+		"nodeTraffic.virtualIPs":   cidrListDecoder(&c.NodeTraffic.VirtualIPs),
+		"migration.interfaces":     migrationInterfacesDecoder(&c.Migration.Interfaces),
+		"migration.nodes":          nodeNamesDecoder(&c.Migration.Nodes),
+		"cni.binDir":               dirDecoder(&c.CNI.BinDir),
+		"cni.confDir":              dirDecoder(&c.CNI.ConfDir),
+		"stateDir":                 dirDecoder(&c.StateDir),
+		"runDir":                   runDirDecoder(&c.RunDir),
+	}
+}
+
+// scalarDecoder returns a decoder that parses a YAML scalar with parse. fix is the advice in its errors.
+func scalarDecoder[T any](to *T, fix string, parse func(string) (T, bool)) valueDecoder {
+	return func(node *yaml.Node) *valueError {
+		if node.Kind != yaml.ScalarNode {
+			return &valueError{node.Line, "is " + describeNode(node), fix}
+		}
+		v, ok := parse(node.Value)
+		if !ok {
+			return &valueError{node.Line, fmt.Sprintf("%q is not valid", node.Value), fix}
+		}
+		*to = v
+		return nil
+	}
+}
+
+func enumDecoder[T ~string](to *T, all ...T) valueDecoder {
+	names := make([]string, len(all))
+	for i, v := range all {
+		names[i] = string(v)
+	}
+	return scalarDecoder(to, "use one of "+strings.Join(names, ", "), func(s string) (T, bool) {
+		return T(s), slices.Contains(all, T(s))
+	})
+}
+
+func logLevelDecoder(to *slog.Level) valueDecoder {
+	levels := map[string]slog.Level{
+		"debug": slog.LevelDebug, "info": slog.LevelInfo, "warn": slog.LevelWarn, "error": slog.LevelError,
+	}
+	return scalarDecoder(to, "use one of debug, info, warn, error", func(s string) (slog.Level, bool) {
+		level, ok := levels[s]
+		return level, ok
+	})
+}
+
+func boolDecoder(to *bool) valueDecoder {
+	return scalarDecoder(to, "use true or false", func(s string) (bool, bool) {
+		isTrue := slices.Contains([]string{"true", "True", "TRUE"}, s)
+		return isTrue, isTrue || slices.Contains([]string{"false", "False", "FALSE"}, s)
+	})
+}
+
+func portDecoder(to *uint16) valueDecoder {
+	return scalarDecoder(to, "use a port from 1 to 65535", func(s string) (uint16, bool) {
+		n, err := strconv.ParseUint(s, 10, 16)
+		return uint16(n), err == nil && n > 0
+	})
+}
+
+// listenAddressDecoder accepts "off" or IP:port. The IP must exist on every node, so it is usually the wildcard
+// address.
+func listenAddressDecoder(to *netip.AddrPort) valueDecoder {
+	return scalarDecoder(to, "use off, or an address and a port, such as 0.0.0.0:7951", func(s string) (netip.AddrPort, bool) {
+		if s == "off" {
+			return netip.AddrPort{}, true
+		}
+		at, err := netip.ParseAddrPort(s)
+		return at, err == nil && at.Port() > 0 && !at.Addr().Is4In6()
+	})
+}
+
+// The range of policy.elementLimitDecoder. The minimum ensures that small policies are enforced, and the maximum that a
+// large policy cannot overload an agent.
+const (
+	minElementLimit = 8192
+	maxElementLimit = 1 << 20
+)
+
+func elementLimitDecoder(to *int) valueDecoder {
+	return scalarDecoder(to, fmt.Sprintf("use a number from %d to %d", minElementLimit, maxElementLimit), func(s string) (int, bool) {
+		n, err := strconv.Atoi(s)
+		return n, err == nil && minElementLimit <= n && n <= maxElementLimit
+	})
+}
+
+// The range of connections.connectionRateDecoder. A starting pod needs at least the minimum, and a rate above the
+// maximum limits nothing.
+const (
+	minNewPerSecond = 10
+	maxNewPerSecond = 1_000_000
+)
+
+func connectionRateDecoder(to *uint32) valueDecoder {
+	fix := fmt.Sprintf("use off, or a number from %d to %d", minNewPerSecond, maxNewPerSecond)
+	return scalarDecoder(to, fix, func(s string) (uint32, bool) {
+		if s == "off" {
+			return 0, true
+		}
+		n, err := strconv.ParseUint(s, 10, 32)
+		return uint32(n), err == nil && minNewPerSecond <= n && n <= maxNewPerSecond
+	})
+}
+
+// The range of flows.flowMemoryDecoder. Less than the minimum cannot hold the records that are still being assembled.
+const (
+	minMemoryMiB = 8
+	maxMemoryMiB = 1024
+)
+
+func flowMemoryDecoder(to *int) valueDecoder {
+	return scalarDecoder(to, fmt.Sprintf("use off, or a number from %d to %d", minMemoryMiB, maxMemoryMiB), func(s string) (int, bool) {
+		if s == "off" {
+			return 0, true
+		}
+		n, err := strconv.Atoi(s)
+		return n, err == nil && n >= minMemoryMiB && n <= maxMemoryMiB
+	})
+}
+
+// wireguardPortDecoder accepts a port up to 65534, because the second WireGuard device uses the next port.
+func wireguardPortDecoder(to *uint16) valueDecoder {
+	return scalarDecoder(to, "use a port from 1 to 65534; the next port is also used", func(s string) (uint16, bool) {
+		n, err := strconv.ParseUint(s, 10, 16)
+		return uint16(n), err == nil && n > 0 && n < 65535
+	})
+}
+
+// minRotation gives each key rotation enough time to reach all nodes.
+const minRotation = 10 * time.Minute
+
+func rotationIntervalDecoder(to *time.Duration) valueDecoder {
+	return scalarDecoder(to, "use off, or a duration of at least 10m, such as 168h", func(s string) (time.Duration, bool) {
+		if s == "off" {
+			return 0, true
+		}
+		d, err := time.ParseDuration(s)
+		return d, err == nil && d >= minRotation
+	})
+}
+
+func mtuDecoder(to *int) valueDecoder {
+	fix := fmt.Sprintf("use auto, or a number from %d (the minimum for IPv6 inside the tunnel) to %d", minMTU, maxMTU)
+	return scalarDecoder(to, fix, func(s string) (int, bool) {
+		if s == "auto" {
+			return 0, true
+		}
+		n, err := strconv.Atoi(s)
+		return n, err == nil && n >= minMTU && n <= maxMTU
+	})
+}
+
+func interfacePatternDecoder(to *string) valueDecoder {
+	return scalarDecoder(to, "use auto, the name of an interface, or a regular expression for the whole name, such as eth1|ens.*", func(s string) (string, bool) {
+		if s == "auto" {
+			return "", true
+		}
+		_, err := regexp.Compile(s)
+		return s, err == nil && s != "" && !strings.HasPrefix(s, "kith")
+	})
+}
+
+func routeTargetDecoder(to *string) valueDecoder {
+	return scalarDecoder(to, "use auto, api-server, or an address such as 192.0.2.1", func(s string) (string, bool) {
+		if s == "auto" {
+			return "", true
+		}
+		_, isAddress := parseAddress(s)
+		return s, isAddress || s == ReachesAPIServer
+	})
+}
+
+func dirDecoder(to *string) valueDecoder {
+	return scalarDecoder(to, "use an absolute path without .. or a trailing slash", func(s string) (string, bool) {
+		return s, isCleanAbsDir(s)
+	})
+}
+
+func runDirDecoder(to *string) valueDecoder {
+	fix := fmt.Sprintf("use an absolute path of at most %d bytes without .. or a trailing slash", maxRunDirLen)
+	return scalarDecoder(to, fix, func(s string) (string, bool) {
+		return s, isCleanAbsDir(s) && len(s) <= maxRunDirLen
+	})
+}
+
+func isCleanAbsDir(s string) bool {
+	return filepath.IsAbs(s) && s != "/" && filepath.Clean(s) == s && !strings.ContainsRune(s, 0)
+}
+
+// cidrListDecoder returns a decoder for a list of CIDRs. It sorts and deduplicates them, because their order has no
+// meaning.
+func cidrListDecoder(to *[]netip.Prefix) valueDecoder {
+	const fix = "use a list of CIDRs such as [192.0.2.0/24, 2001:db8::/32]"
+	return func(node *yaml.Node) *valueError {
+		if node.Kind != yaml.SequenceNode {
+			return &valueError{node.Line, "is " + describeNode(node), fix}
+		}
+		var list []netip.Prefix
+		for _, item := range node.Content {
+			var p netip.Prefix
+			if problem := scalarDecoder(&p, fix, parsePrefix)(item); problem != nil {
+				return problem
+			}
+			if p != p.Masked() {
+				return &valueError{item.Line, fmt.Sprintf("%s has host bits set", p), "use " + p.Masked().String()}
+			}
+			list = append(list, p)
+		}
+		slices.SortFunc(list, netip.Prefix.Compare)
+		*to = slices.Compact(list)
+		return nil
+	}
+}
+
+func parsePrefix(s string) (netip.Prefix, bool) {
+	p, err := netip.ParsePrefix(s)
+	return p, err == nil && !p.Addr().Is4In6()
+}
+
+// ipListDecoder returns a decoder for a list of IPs, which it sorts and deduplicates.
+func ipListDecoder(to *[]netip.Addr) valueDecoder {
+	const fix = "use a list of addresses such as [192.0.2.53, 2001:db8::53]"
+	return func(node *yaml.Node) *valueError {
+		if node.Kind != yaml.SequenceNode {
+			return &valueError{node.Line, "is " + describeNode(node), fix}
+		}
+		var list []netip.Addr
+		for _, item := range node.Content {
+			var a netip.Addr
+			if problem := scalarDecoder(&a, fix, parseAddress)(item); problem != nil {
+				return problem
+			}
+			list = append(list, a)
+		}
+		slices.SortFunc(list, netip.Addr.Compare)
+		*to = slices.Compact(list)
+		return nil
+	}
+}
+
+func parseAddress(s string) (netip.Addr, bool) {
+	a, err := netip.ParseAddr(s)
+	return a, err == nil && !a.Is4In6() && a.Zone() == "" && !a.IsUnspecified()
+}
