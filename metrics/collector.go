@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy/conntrack"
 )
 
-// What a scrape makes of the values that it reads.
+// Descriptors of the metrics that are computed from the agent's status on each scrape.
 var (
 	buildInfo     = desc("kith_build_info", "Version of the agent, and of Go.", "version", "go_version")
 	wireguardInfo = desc("kith_wireguard_info", "WireGuard implementation in use: kernel or userspace (wireguard-go).", "implementation")
@@ -65,10 +65,11 @@ func desc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, labels, nil)
 }
 
-// mostPeers is up to how many other nodes each has series of its own: in a cluster these are as many as the square of its nodes.
+// maxPeersWithSeries is the largest number of peers for which per-peer series are exported. Across a cluster, their
+// number grows with the square of its size.
 const mostPeers = 100
 
-// values are what the agent knows at one moment.
+// agentSnapshot is the agent's state at the time of one scrape.
 type values struct {
 	report      agentapi.Report
 	addresses   []cni.Usage
@@ -77,17 +78,17 @@ type values struct {
 }
 
 const (
-	// fresh is how long scrapes share what was read, so that many of them cost no more than one.
+	// snapshotTTL is how long scrapes share one snapshot, so that frequent scrapes add no load.
 	fresh = time.Second
-	// patience is how long the agent may take to say what it knows.
+	// reportTimeout limits the time to get the agent's status report.
 	patience = 10 * time.Second
 )
 
-// collector asks the agent for its values, and makes metrics of them.
+// collector is a prometheus.Collector that converts the agent's state to metrics.
 type collector struct {
 	options Options
 
-	mu    sync.Mutex // held while the agent is asked: who scrapes meanwhile waits, and nobody else
+	mu    sync.Mutex // held while reading the agent's state, so concurrent scrapes wait
 	at    time.Time
 	last  values
 	drops drops
@@ -101,10 +102,10 @@ func newCollector(o Options) *collector {
 	return c
 }
 
-// Describe says nothing: what there is depends on the values.
+// Describe sends no descriptors, which makes this an unchecked collector: its series depend on the agent's state.
 func (*collector) Describe(chan<- *prometheus.Desc) {}
 
-// Collect is called at each scrape.
+// Collect implements prometheus.Collector.
 func (c *collector) Collect(to chan<- prometheus.Metric) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -123,7 +124,7 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 	c.drops.collect(s)
 }
 
-// read asks the agent. What cannot be read is missing.
+// readSnapshot reads the agent's state. Values that cannot be read are left unset.
 func (c *collector) read() values {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
@@ -136,7 +137,7 @@ func (c *collector) read() values {
 	return v
 }
 
-// count adds what rules have counted since it was last asked.
+// updateDropCounts adds the packets that the nftables rules have counted since the last call.
 func (c *collector) count() {
 	counted, err := c.options.Drops()
 	if err != nil {
@@ -145,7 +146,7 @@ func (c *collector) count() {
 	c.drops.add(counted)
 }
 
-// sink takes the metrics of one scrape.
+// metricSink receives the metrics of one scrape.
 type sink chan<- prometheus.Metric
 
 func (s sink) gauge(d *prometheus.Desc, value float64, labels ...string) {
@@ -174,7 +175,8 @@ func (s sink) diagnostics(all []agentapi.Problem) {
 	}
 }
 
-// rejected are sums by cause: of which node a claim said to be is not for labels.
+// emitRejectedClaims exports rejected claims by cause. The node name is not a label, because the sender of a claim
+// controls it.
 func (s sink) rejected(all []agentapi.Refused) {
 	sums := map[string]uint64{}
 	for _, cause := range claim.Causes() {
@@ -232,7 +234,7 @@ func (s sink) node(v values) {
 	}
 }
 
-// mesh is about all other nodes together.
+// emitMeshTotals exports the metrics that aggregate over all peers.
 func (s sink) mesh(r agentapi.Report) {
 	states := map[agentapi.State]int{agentapi.Alive: 0, agentapi.Dead: 0, agentapi.Unknown: 0}
 	for _, m := range r.Members {
@@ -277,7 +279,7 @@ func (s sink) paths(all []agentapi.Peer) {
 	s.gauge(nodeTraffic, float64(encrypted))
 }
 
-// peers is about each other node. What is not known yet has no series.
+// emitPerPeer exports the per-peer metrics. Values that have not been measured yet have no series.
 func (s sink) peers(r agentapi.Report) {
 	for _, p := range r.Peers {
 		if !p.LastHandshake.IsZero() {

@@ -25,7 +25,7 @@ func read(t *testing.T, file string) string {
 	return string(b)
 }
 
-// served are all metrics with their labels.
+// labelsByMetric returns the label names of every exported metric.
 func served(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
@@ -40,14 +40,16 @@ func served(t *testing.T) map[string][]string {
 		maps.DeleteFunc(labels, func(_ string, ours bool) bool { return !ours })
 		all[m[1]] = slices.Sorted(maps.Keys(labels))
 	}
-	all["kith_build_info"] = []string{"go_version", "version"} // scrape leaves it out: Go has another version each month
+	// scrape omits this metric, because the Go version varies
+	all["kith_build_info"] = []string{"go_version", "version"}
 	if len(all) < 30 {
 		t.Fatalf("only %d metrics found", len(all))
 	}
 	return all
 }
 
-// TestMetricsAreDocumented: docs/metrics.md has every metric with its labels, every cause, and no other.
+// TestMetricsAreDocumented checks that docs/metrics.md lists exactly the exported metrics and their labels, and
+// explains every drop cause.
 func TestMetricsAreDocumented(t *testing.T) {
 	page := read(t, "../docs/metrics.md")
 	documented := map[string][]string{}
@@ -69,7 +71,6 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 }
 
-// TestNamedMetricsExist: alerts and dashboard name no metric that agents do not serve.
 func TestNamedMetricsExist(t *testing.T) {
 	all := served(t)
 	for _, file := range []string{alerts, "../deploy/helm/kith/files/dashboard.json"} {
@@ -87,7 +88,7 @@ func TestNamedMetricsExist(t *testing.T) {
 	}
 }
 
-// TestRunbooks: each alert says in short and at length what is wrong, and links to what docs/metrics.md says to do.
+// TestEveryAlertHasSummaryDescriptionAndRunbook checks that each alert links to its own section of docs/metrics.md.
 func TestRunbooks(t *testing.T) {
 	page, rules := read(t, "../docs/metrics.md"), strings.Split(read(t, alerts), "- alert: ")[1:]
 	for _, rule := range rules {
@@ -106,7 +107,8 @@ func TestRunbooks(t *testing.T) {
 	}
 }
 
-// TestStaleClaimsAreNoAlert: claims are also refused where nobody lies, and that wakes nobody.
+// TestRejectedClaimsAlertIgnoresStaleClaims checks that the alert excludes the causes that also occur without an
+// attacker.
 func TestStaleClaimsAreNoAlert(t *testing.T) {
 	var stale []string
 	for _, cause := range claim.Causes() {

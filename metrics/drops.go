@@ -12,7 +12,7 @@ var (
 	cleartext     = desc("kith_cleartext_received_packets_total", "Packets received outside the tunnel from nodes that should encrypt them.")
 )
 
-// drops adds up what the kernel's table has dropped since the agent started.
+// dropCounts accumulates the packets that Kith's nftables table has dropped since the agent started.
 type drops struct {
 	guards   map[compile.Cause]uint64
 	policies map[decider]uint64
@@ -20,7 +20,7 @@ type drops struct {
 	cleartext uint64
 }
 
-// decider is whose policies drop.
+// tierDirection holds the labels of a policy drop counter.
 type decider struct {
 	tier      policy.Tier
 	direction policy.Direction

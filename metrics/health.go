@@ -15,12 +15,12 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// loopback is where the kubelet asks for the agent's health: nobody but this node's own processes reaches it.
+// loopback is the address of the health endpoint, so that only processes on this node can reach it.
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// ServeLocal answers the kubelet's probes, and gives this node's processes the metrics, until ctx ends. notReady says what the node
-// waits for; nothing: it is ready. Running a command in the container instead would need no port, but starting one takes a
-// node more processor time than all that the agent does at rest.
+// ServeLocal serves the kubelet's probes and the metrics on the loopback address until ctx is canceled. notReady
+// returns the reasons why the node is not ready, or none. An exec probe would need no port, but starting it costs more
+// CPU time than an idle agent uses.
 func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() []string) error {
 	at := netip.AddrPortFrom(loopback, port)
 	listener, err := task.Retry(ctx, m.options.Log, "port for the kubelet's probes, health.port", func() (net.Listener, error) {
@@ -41,8 +41,9 @@ func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() [
 	return nil
 }
 
-// probes: ready is a node that enforces every policy it knows and can start pods, and 503 lists what it waits for. Alive
-// is an agent that can say so, ready or not; one whose locks are stuck cannot.
+// probeHandler serves /readyz and /livez. /readyz succeeds if the node enforces every known policy and can start pods,
+// and otherwise returns 503 with the reasons. /livez succeeds whenever notReady returns, so it detects a deadlocked
+// agent.
 func probes(notReady func() []string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {

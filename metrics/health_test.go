@@ -35,7 +35,7 @@ func TestProbes(t *testing.T) {
 	}
 }
 
-// TestStuckAgentIsNotAlive holds that an agent that can decide nothing any more fails its liveness probe.
+// TestLivenessProbeFailsWhenAgentIsDeadlocked uses a readiness check that never returns.
 func TestStuckAgentIsNotAlive(t *testing.T) {
 	stuck := make(chan struct{})
 	s := httptest.NewServer(probes(func() []string { <-stuck; return nil }))
@@ -48,7 +48,8 @@ func TestStuckAgentIsNotAlive(t *testing.T) {
 	}
 }
 
-// TestProbesWaitForTheirPort holds that a port in use ends no agent: it is taken once it is free, and given back.
+// TestServeLocalRetriesUntilPortIsFree checks that a port in use does not stop the agent, and that the port is released
+// on shutdown.
 func TestProbesWaitForTheirPort(t *testing.T) {
 	at := kithtest.ReservePort(t)
 	taken, err := net.Listen("tcp", at.String())

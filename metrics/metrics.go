@@ -1,17 +1,15 @@
-// Package metrics shows Prometheus what an agent knows of its node, and the kubelet whether the agent lives and is ready.
+// Package metrics serves the agent's Prometheus metrics, which docs/metrics.md lists, and the kubelet's health probes.
 //
-// Input: what Options ask at a scrape; and how long things took, as they end (Applied, Operated, Stepped). Output: the metrics that
-// docs/metrics.md lists, over HTTP, in a registry of their own.
+// Most values are read through Options during a scrape. Durations are pushed by Applied, Operated and Stepped. The
+// metrics have their own registry.
 //
 // Invariants:
-//   - nothing is read between two scrapes, and all scrapes within a second share one reading;
-//   - the number of series is bounded, whatever tenants do: no label has a name that one of them chose, and what is known of each
-//     other node is left out where there are more than mostPeers;
-//   - a series that an alert waits for is there from the start, with zero;
-//   - a counter only grows, or begins again with zero;
-//   - without an address to serve at, only processes of this node can ask.
-//
-// Out of scope: where the numbers come from.
+//   - Nothing is polled between scrapes, and scrapes within one second share a snapshot.
+//   - The number of series is bounded. No label value is chosen by a tenant, and per-peer series are omitted above
+//     maxPeersWithSeries peers.
+//   - Every series that an alert depends on exists from the start, with value zero.
+//   - A counter only increases, or resets to zero.
+//   - Unless a listen address is configured, only processes on this node can scrape.
 package metrics
 
 import (
@@ -31,18 +29,18 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Options are whom a Metrics asks.
+// Options configures Metrics and provides its data sources.
 type Options struct {
 	Log *slog.Logger
-	// Pprof serves Go's profiles to processes of this node.
+	// Pprof serves Go profiles to processes on this node.
 	Pprof bool
-	// Report returns what kith status shows.
+	// Report returns the agent's status, as shown by kith status.
 	Report func(context.Context) agentapi.Report
-	// Addresses returns how many addresses pods have, and may have besides.
+	// Addresses returns the numbers of used and free pod IPs.
 	Addresses func() []cni.Usage
-	// Connections returns how many connections the kernel tracks, and how many it can.
+	// Connections returns the number of conntrack entries and the capacity of the conntrack table.
 	Connections func() (count, capacity int, err error)
-	// Drops returns what rules have counted since it was last asked.
+	// Drops returns the increase of the nftables rule counters since its last call.
 	Drops func() ([]ruleset.Counted, error)
 }
 
@@ -58,7 +56,7 @@ type Metrics struct {
 	stepped   *prometheus.SummaryVec
 }
 
-// New makes the metrics of an agent. What the kernel's rules counted before is not counted.
+// New returns the agent's metrics. Packets that were dropped before the call are not counted.
 func New(o Options) *Metrics {
 	m := &Metrics{
 		options: o, collector: newCollector(o),
@@ -80,15 +78,16 @@ func New(o Options) *Metrics {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(m.applied, m.unapplied, m.operated, m.stepped, m.collector,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	// That somebody reads half an answer is no warning: pods could fill the log. Compressing costs more than the few bytes are worth.
+	// Log errors only at debug level, because any pod could flood the log by aborting requests. Compression is off
+	// because it costs more than it saves.
 	m.handler = promhttp.HandlerFor(registry, promhttp.HandlerOpts{
 		ErrorLog: slog.NewLogLogger(o.Log.Handler(), slog.LevelDebug), ErrorHandling: promhttp.ContinueOnError, DisableCompression: true,
 	})
 	return m
 }
 
-// Guard returns how many packets the kernel's rules have dropped since the agent started, whatever the policies are. Report must not
-// call it: a scrape waits for the one and keeps the other waiting.
+// Guard returns, by cause, the packets that guard rules have dropped since the agent started. Options.Report must not
+// call it, because a scrape holds the same lock while it calls Report.
 func (m *Metrics) Guard() []agentapi.Dropped {
 	m.collector.mu.Lock()
 	defer m.collector.mu.Unlock()
@@ -100,7 +99,7 @@ func (m *Metrics) Guard() []agentapi.Dropped {
 	return all
 }
 
-// Applied takes how long a change of the kernel's rules took, or that it failed.
+// Applied records the duration of an nftables update, or its failure.
 func (m *Metrics) Applied(took time.Duration, err error) {
 	if err != nil {
 		m.unapplied.Inc()
@@ -109,7 +108,7 @@ func (m *Metrics) Applied(took time.Duration, err error) {
 	m.applied.Observe(took.Seconds())
 }
 
-// Print writes all metrics as text.
+// Print writes all metrics to w in the Prometheus text format.
 func (m *Metrics) Print(ctx context.Context, w io.Writer) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "/metrics", nil)
 	if err == nil {
@@ -118,18 +117,18 @@ func (m *Metrics) Print(ctx context.Context, w io.Writer) error {
 	return err
 }
 
-// page is an answer of which only the text counts.
+// bodyOnlyResponse is an http.ResponseWriter that discards the status and headers.
 type page struct{ io.Writer }
 
 func (page) Header() http.Header { return http.Header{} }
 func (page) WriteHeader(int)     {}
 
-// Stepped takes how long a step of an ADD took.
+// Stepped records the duration of one step of a CNI ADD.
 func (m *Metrics) Stepped(s cni.Step, took time.Duration) {
 	m.stepped.WithLabelValues(string(s)).Observe(took.Seconds())
 }
 
-// Operated takes how long a CNI operation took, and its error.
+// Operated records the duration and result of a CNI operation.
 func (m *Metrics) Operated(c cni.Command, took time.Duration, err error) {
 	result := "success"
 	if err != nil {

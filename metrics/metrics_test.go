@@ -23,7 +23,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// node is an agent that has something to say of everything.
+// sampleReport returns a status report that sets every field used by a metric.
 func node() agentapi.Report {
 	at := time.UnixMilli(1_700_000_000_500)
 	return agentapi.Report{
@@ -66,7 +66,7 @@ func options(report func() agentapi.Report, counted ...ruleset.Counted) Options 
 	}
 }
 
-// scrape returns what Prometheus reads, without what Go and the kernel say of the process.
+// scrape returns the kith_ metrics in text format, except for kith_build_info.
 func scrape(t *testing.T, m *Metrics) string {
 	t.Helper()
 	w := httptest.NewRecorder()
@@ -83,7 +83,7 @@ func scrape(t *testing.T, m *Metrics) string {
 	return b.String()
 }
 
-// full is the metrics of an agent that has something to say of everything.
+// populatedMetrics returns Metrics with a value for every metric.
 func full() *Metrics {
 	m := New(options(node,
 		ruleset.Counted{Chain: "postrouting", Packets: 2}, ruleset.Counted{Chain: "postrouting", Sets: []string{ruleset.SetOwn4}, Packets: 3},
@@ -99,7 +99,6 @@ func full() *Metrics {
 	return m
 }
 
-// TestMetrics: what an agent knows is read as the golden file has it, and as Prometheus wants it.
 func TestMetrics(t *testing.T) {
 	got := scrape(t, full())
 	kithtest.Golden(t, "testdata/metrics.txt", got)
@@ -112,11 +111,13 @@ func TestMetrics(t *testing.T) {
 	}
 }
 
-// TestGuard: what the status says of the guard is what a scrape says, and counts nothing twice.
+// TestGuardSharesDropCountsWithScrapes checks that Guard and scrapes add to the same totals, so that no packet is lost
+// or counted twice.
 func TestGuard(t *testing.T) {
 	m := full()
 	scrape(t, m)
-	want := map[string]uint64{"leaves-in-clear": 4, "untranslated": 6, "other": 12, "comes-in-clear": 0} // each reading has the same again
+	// doubled, because the fake returns the same increase for the scrape and for Guard
+	want := map[string]uint64{"leaves-in-clear": 4, "untranslated": 6, "other": 12, "comes-in-clear": 0}
 	for _, d := range m.Guard() {
 		if n, listed := want[d.Cause]; listed && n != d.Count {
 			t.Errorf("%s: %d packets, want %d", d.Cause, d.Count, n)
@@ -128,7 +129,8 @@ func TestGuard(t *testing.T) {
 	}
 }
 
-// TestAlertsFindTheirSeries: what has not happened yet is there with zero: Prometheus sees no increase from nothing to something.
+// TestAlertSeriesStartAtZero checks that counters exist before their first event, because Prometheus computes no
+// increase from an absent series.
 func TestAlertsFindTheirSeries(t *testing.T) {
 	got := scrape(t, New(options(func() agentapi.Report { return agentapi.Report{} })))
 	for _, line := range []string{
@@ -141,7 +143,8 @@ func TestAlertsFindTheirSeries(t *testing.T) {
 	}
 }
 
-// TestSeriesAreBounded: a cluster of many nodes does not make series for each two of them, nor does a claim's name or cause.
+// TestSeriesCountIsBoundedInLargeClusters checks that neither peers nor rejected claims add series beyond
+// maxPeersWithSeries.
 func TestSeriesAreBounded(t *testing.T) {
 	of := func(nodes int) int {
 		r := node()
@@ -163,7 +166,7 @@ func TestSeriesAreBounded(t *testing.T) {
 	}
 }
 
-// TestScrapesShareAReading: many scrapes cost the agent no more than one in a second, and no packet is counted twice.
+// TestScrapesWithinOneSecondShareASnapshot also checks that no dropped packet is counted twice.
 func TestScrapesShareAReading(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		readings := 0
@@ -183,7 +186,8 @@ func TestScrapesShareAReading(t *testing.T) {
 	})
 }
 
-// TestWhatCannotBeReadIsMissing: the rest is there, and the log says what is not. A kernel that tracks nothing is no error.
+// TestUnreadableSourceOmitsOnlyItsMetrics checks that a read error is logged and the other metrics are still served. A
+// kernel without conntrack is not an error.
 func TestWhatCannotBeReadIsMissing(t *testing.T) {
 	var log bytes.Buffer
 	o := options(node)

@@ -16,17 +16,17 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// What others than this node's processes can take of the agent. Pods can reach the port, and one must not end the agent by
-// opening connections until its memory is full.
+// Limits of the remote metrics server. Pods can reach its port, and must not be able to exhaust the agent's memory by
+// opening connections.
 const (
 	mostConnections = 32
 	mostHeaderBytes = 16 << 10
 	readTimeout     = 5 * time.Second
 	writeTimeout    = 20 * time.Second
-	idleTimeout     = 2 * time.Minute // longer than the usual time between two scrapes
+	idleTimeout     = 2 * time.Minute // longer than a typical scrape interval
 )
 
-// local returns what processes of this node may ask for: what is there besides, the metrics, and Go's profiles, if Options say so.
+// localHandler serves the metrics and, if Options.Pprof is set, Go profiles. It passes all other requests to fallback.
 func (m *Metrics) local(besides http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("/", besides)
@@ -41,7 +41,7 @@ func (m *Metrics) local(besides http.Handler) http.Handler {
 	return mux
 }
 
-// Serve serves the metrics, and nothing else, at an address until ctx ends. The zero address is nowhere.
+// Serve serves only /metrics on the given address until ctx is canceled. It returns immediately if the address is zero.
 func (m *Metrics) Serve(ctx context.Context, at netip.AddrPort) error {
 	if !at.IsValid() {
 		return nil

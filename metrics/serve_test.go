@@ -15,7 +15,6 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-// TestLocal: processes of the node get the metrics beside what is there already, and profiles only if that is configured.
 func TestLocal(t *testing.T) {
 	besides := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
 	for _, profiles := range []bool{false, true} {
@@ -35,7 +34,8 @@ func TestLocal(t *testing.T) {
 	}
 }
 
-// TestServe: others get the metrics and nothing else, at the address that is configured, until the agent ends.
+// TestServeExposesOnlyMetrics checks that the remote address serves neither probes nor profiles, and is closed on
+// shutdown.
 func TestServe(t *testing.T) {
 	o := options(node)
 	o.Pprof = true
@@ -64,7 +64,7 @@ func TestServe(t *testing.T) {
 	}
 }
 
-// TestConnectionsAreBounded: who opens connections and says nothing takes some of them, not the agent's memory.
+// TestServeLimitsConcurrentConnections checks that idle connections cannot exhaust the agent's memory.
 func TestConnectionsAreBounded(t *testing.T) {
 	m, at := New(options(node)), kithtest.ReservePort(t)
 	go func() { _ = m.Serve(t.Context(), at) }()
@@ -81,7 +81,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	}
 	answered := 0
 	for _, c := range all {
-		// A connection stays open after its answer: no other one takes its place.
+		// Each connection stays open after its response, so it keeps its slot.
 		_, _ = io.WriteString(c, "GET /nothing HTTP/1.1\r\nHost: a\r\n\r\n")
 		_ = c.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 		if n, _ := c.Read(make([]byte, 1)); n > 0 {
@@ -93,7 +93,7 @@ func TestConnectionsAreBounded(t *testing.T) {
 	}
 }
 
-// get asks until somebody answers.
+// getWithRetry repeats a GET request until the server responds.
 func get(t *testing.T, at netip.AddrPort, path string) (code int, body string) {
 	t.Helper()
 	kithtest.Eventually(t, "somebody answers at "+at.String(), func() bool {
