@@ -19,83 +19,83 @@ import (
 
 // Descriptors of the metrics that are computed from the agent's status on each scrape.
 var (
-	buildInfo     = desc("kith_build_info", "Version of the agent, and of Go.", "version", "go_version")
-	wireguardInfo = desc("kith_wireguard_info", "WireGuard implementation in use: kernel or userspace (wireguard-go).", "implementation")
-	ready         = desc("kith_ready", "1 if the node enforces every policy it knows and can start pods.")
-	problems      = desc("kith_problems", "Problems that kith status lists.")
-	diagnostics   = desc("kith_diagnostics", "Problems that kith status lists, by code and severity.", "code", "severity")
+	buildInfoDesc     = newDesc("kith_build_info", "Version of the agent, and of Go.", "version", "go_version")
+	wireguardInfoDesc = newDesc("kith_wireguard_info", "WireGuard implementation in use: kernel or userspace (wireguard-go).", "implementation")
+	readyDesc         = newDesc("kith_ready", "1 if the node enforces every policy it knows and can start pods.")
+	problemsDesc      = newDesc("kith_problems", "Problems that kith status lists.")
+	diagnosticsDesc   = newDesc("kith_diagnostics", "Problems that kith status lists, by code and severity.", "code", "severity")
 
-	members     = desc("kith_members", "Gossip members by state, including this node.", "state")
-	peers       = desc("kith_peers", "WireGuard peers by state of the preshared key.", "preshared_key")
-	silent      = desc("kith_peers_silent", "Peers that do not respond to tunnel probes.")
-	relayed     = desc("kith_peers_relayed", "Peers that are reached through a hub.", "hub")
-	nodeTraffic = desc("kith_peers_node_traffic_encrypted", "Peers whose node IPs are routed through the tunnel.")
-	handshake   = desc("kith_peer_last_handshake_timestamp_seconds", "Time of the last handshake with another node.", "peer")
-	received    = desc("kith_peer_received_bytes_total", "Bytes received from a peer since the lane's last key rotation.", "peer", "lane")
-	sent        = desc("kith_peer_sent_bytes_total", "Bytes sent to a peer since the lane's last key rotation.", "peer", "lane")
-	roundTrip   = desc("kith_peer_round_trip_seconds", "Round-trip latency to a peer through the tunnel.", "peer")
-	loss        = desc("kith_peer_loss_ratio", "Fraction of recent probes to a peer that were lost.", "peer")
-	mtu         = desc("kith_peer_mtu_bytes", "Confirmed path MTU to a peer.", "peer")
-	generation  = desc("kith_keys_generation", "Generation of the node's WireGuard keys.")
-	settled     = desc("kith_keys_settled_generation", "Key generation that the node uses to send to all alive peers.")
+	membersDesc              = newDesc("kith_members", "Gossip members by state, including this node.", "state")
+	peersDesc                = newDesc("kith_peers", "WireGuard peers by state of the preshared key.", "preshared_key")
+	silentPeersDesc          = newDesc("kith_peers_silent", "Peers that do not respond to tunnel probes.")
+	relayedPeersDesc         = newDesc("kith_peers_relayed", "Peers that are reached through a hub.", "hub")
+	nodeTrafficEncryptedDesc = newDesc("kith_peers_node_traffic_encrypted", "Peers whose node IPs are routed through the tunnel.")
+	lastHandshakeDesc        = newDesc("kith_peer_last_handshake_timestamp_seconds", "Time of the last handshake with another node.", "peer")
+	receivedBytesDesc        = newDesc("kith_peer_received_bytes_total", "Bytes received from a peer since the lane's last key rotation.", "peer", "lane")
+	sentBytesDesc            = newDesc("kith_peer_sent_bytes_total", "Bytes sent to a peer since the lane's last key rotation.", "peer", "lane")
+	roundTripDesc            = newDesc("kith_peer_round_trip_seconds", "Round-trip latency to a peer through the tunnel.", "peer")
+	lossRatioDesc            = newDesc("kith_peer_loss_ratio", "Fraction of recent probes to a peer that were lost.", "peer")
+	pathMTUDesc              = newDesc("kith_peer_mtu_bytes", "Confirmed path MTU to a peer.", "peer")
+	keyGenerationDesc        = newDesc("kith_keys_generation", "Generation of the node's WireGuard keys.")
+	settledGenerationDesc    = newDesc("kith_keys_settled_generation", "Key generation that the node uses to send to all alive peers.")
 
-	rejected      = desc("kith_claims_rejected_total", "Node claims that were rejected.", "cause")
-	undecryptable = desc("kith_gossip_undecryptable_total", "Gossip packets and streams that no gossip key could decrypt.")
-	gossipDropped = desc("kith_gossip_dropped_total", "Gossip packets, streams and messages dropped before processing.", "cause")
+	claimsRejectedDesc      = newDesc("kith_claims_rejected_total", "Node claims that were rejected.", "cause")
+	gossipUndecryptableDesc = newDesc("kith_gossip_undecryptable_total", "Gossip packets and streams that no gossip key could decrypt.")
+	gossipDroppedDesc       = newDesc("kith_gossip_dropped_total", "Gossip packets, streams and messages dropped before processing.", "cause")
 
-	identities  = desc("kith_identities", "Identities of all pods in the cluster.")
-	policies    = desc("kith_policies", "Policies that the agent knows.")
-	audited     = desc("kith_policies_audited", "Policies that are not enforced now: in audit mode, or outside their enforcement period.")
-	subjects    = desc("kith_subjects", "Pods of the node that a policy selects.")
-	attachments = desc("kith_attachments", "Interfaces of the node's pods.")
-	elements    = desc("kith_table_elements", "Set and map elements in Kith's nftables table.")
+	identitiesDesc      = newDesc("kith_identities", "Identities of all pods in the cluster.")
+	policiesDesc        = newDesc("kith_policies", "Policies that the agent knows.")
+	auditedPoliciesDesc = newDesc("kith_policies_audited", "Policies that are not enforced now: in audit mode, or outside their enforcement period.")
+	subjectsDesc        = newDesc("kith_subjects", "Pods of the node that a policy selects.")
+	attachmentsDesc     = newDesc("kith_attachments", "Interfaces of the node's pods.")
+	tableElementsDesc   = newDesc("kith_table_elements", "Set and map elements in Kith's nftables table.")
 
-	audits        = desc("kith_policy_audits_total", "Connections and denied packets whose verdict would change if audit-mode policies were enforced.", "verdict")
-	sampled       = desc("kith_flows_sampled_total", "Times that flow records were skipped because the connection rate was too high.")
-	disagreements = desc("kith_policy_disagreements_total", "Connections for which the kernel's verdict differed from the policies.")
-	undone        = desc("kith_policy_table_undone_total", "Times that the agent repaired its nftables table after another process changed it.")
+	policyAuditsDesc  = newDesc("kith_policy_audits_total", "Connections and denied packets whose verdict would change if audit-mode policies were enforced.", "verdict")
+	flowsSampledDesc  = newDesc("kith_flows_sampled_total", "Times that flow records were skipped because the connection rate was too high.")
+	disagreementsDesc = newDesc("kith_policy_disagreements_total", "Connections for which the kernel's verdict differed from the policies.")
+	tableRepairsDesc  = newDesc("kith_policy_table_undone_total", "Times that the agent repaired its nftables table after another process changed it.")
 
-	used             = desc("kith_pod_addresses_used", "Pod IPs allocated on the node.", "family")
-	free             = desc("kith_pod_addresses_free", "Unallocated pod IPs on the node.", "family")
-	connections      = desc("kith_conntrack_entries", "Entries in the node's conntrack table.")
-	connectionsLimit = desc("kith_conntrack_entries_limit", "Capacity of the node's conntrack table.")
+	podIPsUsedDesc       = newDesc("kith_pod_addresses_used", "Pod IPs allocated on the node.", "family")
+	podIPsFreeDesc       = newDesc("kith_pod_addresses_free", "Unallocated pod IPs on the node.", "family")
+	conntrackEntriesDesc = newDesc("kith_conntrack_entries", "Entries in the node's conntrack table.")
+	conntrackLimitDesc   = newDesc("kith_conntrack_entries_limit", "Capacity of the node's conntrack table.")
 )
 
-func desc(name, help string, labels ...string) *prometheus.Desc {
+func newDesc(name, help string, labels ...string) *prometheus.Desc {
 	return prometheus.NewDesc(name, help, labels, nil)
 }
 
 // maxPeersWithSeries is the largest number of peers for which per-peer series are exported. Across a cluster, their
 // number grows with the square of its size.
-const mostPeers = 100
+const maxPeersWithSeries = 100
 
 // agentSnapshot is the agent's state at the time of one scrape.
-type values struct {
-	report      agentapi.Report
-	addresses   []cni.Usage
-	connections int
-	capacity    int
+type agentSnapshot struct {
+	report           agentapi.Report
+	podIPUsage       []cni.Usage
+	conntrackEntries int
+	conntrackLimit   int
 }
 
 const (
 	// snapshotTTL is how long scrapes share one snapshot, so that frequent scrapes add no load.
-	fresh = time.Second
+	snapshotTTL = time.Second
 	// reportTimeout limits the time to get the agent's status report.
-	patience = 10 * time.Second
+	reportTimeout = 10 * time.Second
 )
 
 // collector is a prometheus.Collector that converts the agent's state to metrics.
 type collector struct {
 	options Options
 
-	mu    sync.Mutex // held while reading the agent's state, so concurrent scrapes wait
-	at    time.Time
-	last  values
-	drops drops
+	mu           sync.Mutex // held while reading the agent's state, so concurrent scrapes wait
+	snapshotTime time.Time
+	snapshot     agentSnapshot
+	drops        dropCounts
 }
 
 func newCollector(o Options) *collector {
-	c := &collector{options: o, drops: newDrops()}
+	c := &collector{options: o, drops: newDropCounts()}
 	if _, err := o.Drops(); err != nil {
 		o.Log.Warn("failed to read the initial drop counters; metrics will include drops from before the agent started", "error", err)
 	}
@@ -109,36 +109,36 @@ func (*collector) Describe(chan<- *prometheus.Desc) {}
 func (c *collector) Collect(to chan<- prometheus.Metric) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if time.Since(c.at) >= fresh {
-		c.last, c.at = c.read(), time.Now()
+	if time.Since(c.snapshotTime) >= snapshotTTL {
+		c.snapshot, c.snapshotTime = c.readSnapshot(), time.Now()
 	}
-	s := sink(to)
-	s.node(c.last)
-	s.diagnostics(c.last.report.Diagnostics)
-	s.mesh(c.last.report)
-	s.rejected(c.last.report.Refused)
-	s.gossip(c.last.report.Gossip)
-	if len(c.last.report.Peers) <= mostPeers {
-		s.peers(c.last.report)
+	s := metricSink(to)
+	s.emitNodeMetrics(c.snapshot)
+	s.emitDiagnostics(c.snapshot.report.Diagnostics)
+	s.emitMeshTotals(c.snapshot.report)
+	s.emitRejectedClaims(c.snapshot.report.Refused)
+	s.emitGossipDrops(c.snapshot.report.Gossip)
+	if len(c.snapshot.report.Peers) <= maxPeersWithSeries {
+		s.emitPerPeer(c.snapshot.report)
 	}
 	c.drops.collect(s)
 }
 
 // readSnapshot reads the agent's state. Values that cannot be read are left unset.
-func (c *collector) read() values {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+func (c *collector) readSnapshot() agentSnapshot {
+	ctx, cancel := context.WithTimeout(context.Background(), reportTimeout)
 	defer cancel()
-	v := values{report: c.options.Report(ctx), addresses: c.options.Addresses()}
+	v := agentSnapshot{report: c.options.Report(ctx), podIPUsage: c.options.Addresses()}
 	var err error
-	if v.connections, v.capacity, err = c.options.Connections(); err != nil && !errors.Is(err, conntrack.ErrAbsent) {
+	if v.conntrackEntries, v.conntrackLimit, err = c.options.Connections(); err != nil && !errors.Is(err, conntrack.ErrAbsent) {
 		c.options.Log.Warn("failed to read conntrack usage for metrics", "error", err)
 	}
-	c.count()
+	c.updateDropCounts()
 	return v
 }
 
 // updateDropCounts adds the packets that the nftables rules have counted since the last call.
-func (c *collector) count() {
+func (c *collector) updateDropCounts() {
 	counted, err := c.options.Drops()
 	if err != nil {
 		c.options.Log.Warn("failed to read drop counters for metrics", "error", err)
@@ -147,17 +147,17 @@ func (c *collector) count() {
 }
 
 // metricSink receives the metrics of one scrape.
-type sink chan<- prometheus.Metric
+type metricSink chan<- prometheus.Metric
 
-func (s sink) gauge(d *prometheus.Desc, value float64, labels ...string) {
-	s.put(d, prometheus.GaugeValue, value, labels)
+func (s metricSink) gauge(d *prometheus.Desc, value float64, labels ...string) {
+	s.emit(d, prometheus.GaugeValue, value, labels)
 }
 
-func (s sink) counter(d *prometheus.Desc, value float64, labels ...string) {
-	s.put(d, prometheus.CounterValue, value, labels)
+func (s metricSink) counter(d *prometheus.Desc, value float64, labels ...string) {
+	s.emit(d, prometheus.CounterValue, value, labels)
 }
 
-func (s sink) put(d *prometheus.Desc, t prometheus.ValueType, value float64, labels []string) {
+func (s metricSink) emit(d *prometheus.Desc, t prometheus.ValueType, value float64, labels []string) {
 	m, err := prometheus.NewConstMetric(d, t, value, labels...)
 	if err != nil {
 		m = prometheus.NewInvalidMetric(d, err)
@@ -165,19 +165,19 @@ func (s sink) put(d *prometheus.Desc, t prometheus.ValueType, value float64, lab
 	s <- m
 }
 
-func (s sink) diagnostics(all []agentapi.Problem) {
+func (s metricSink) emitDiagnostics(all []agentapi.Problem) {
 	counts := map[[2]string]float64{}
 	for _, p := range all {
 		counts[[2]string{string(p.Code), string(p.Severity)}]++
 	}
 	for labels, n := range counts {
-		s.gauge(diagnostics, n, labels[:]...)
+		s.gauge(diagnosticsDesc, n, labels[:]...)
 	}
 }
 
 // emitRejectedClaims exports rejected claims by cause. The node name is not a label, because the sender of a claim
 // controls it.
-func (s sink) rejected(all []agentapi.Refused) {
+func (s metricSink) emitRejectedClaims(all []agentapi.Refused) {
 	sums := map[string]uint64{}
 	for _, cause := range claim.Causes() {
 		sums[string(cause)] = 0
@@ -185,63 +185,63 @@ func (s sink) rejected(all []agentapi.Refused) {
 	for _, r := range all {
 		sums[r.Cause] += r.Count
 	}
-	s.sums(rejected, sums)
+	s.emitCountersByCause(claimsRejectedDesc, sums)
 }
 
-func (s sink) gossip(g agentapi.Gossip) {
-	s.counter(undecryptable, float64(g.Undecryptable))
+func (s metricSink) emitGossipDrops(g agentapi.Gossip) {
+	s.counter(gossipUndecryptableDesc, float64(g.Undecryptable))
 	sums := map[string]uint64{}
 	for _, d := range g.Dropped {
 		sums[d.Cause] += d.Count
 	}
-	s.sums(gossipDropped, sums)
+	s.emitCountersByCause(gossipDroppedDesc, sums)
 }
 
-func (s sink) sums(d *prometheus.Desc, byCause map[string]uint64) {
+func (s metricSink) emitCountersByCause(d *prometheus.Desc, byCause map[string]uint64) {
 	for cause, sum := range byCause {
 		s.counter(d, float64(sum), cause)
 	}
 }
 
-func (s sink) node(v values) {
+func (s metricSink) emitNodeMetrics(v agentSnapshot) {
 	r := v.report
-	s.gauge(buildInfo, 1, r.Version, runtime.Version())
-	s.gauge(wireguardInfo, 1, r.Device.Kind)
+	s.gauge(buildInfoDesc, 1, r.Version, runtime.Version())
+	s.gauge(wireguardInfoDesc, 1, r.Device.Kind)
 	isReady := 0.0
 	if r.Ready {
 		isReady = 1
 	}
-	s.gauge(ready, isReady)
-	s.gauge(problems, float64(len(r.Problems)))
-	s.gauge(identities, float64(r.Identities))
-	s.gauge(policies, float64(r.Policies))
-	s.gauge(audited, float64(r.Audit.Policies))
-	s.counter(audits, float64(r.Audit.Denied), "denied")
-	s.counter(audits, float64(r.Audit.Allowed), "allowed")
-	s.counter(sampled, float64(r.Sampled))
-	s.gauge(subjects, float64(r.Subjects))
-	s.gauge(attachments, float64(r.Attachments))
-	s.gauge(elements, float64(r.Elements))
-	s.counter(disagreements, float64(r.SelfCheck.Disagreements))
-	s.counter(undone, float64(r.SelfCheck.Undone))
-	for _, a := range v.addresses {
-		s.gauge(used, a.Used, a.Family)
-		s.gauge(free, a.Free, a.Family)
+	s.gauge(readyDesc, isReady)
+	s.gauge(problemsDesc, float64(len(r.Problems)))
+	s.gauge(identitiesDesc, float64(r.Identities))
+	s.gauge(policiesDesc, float64(r.Policies))
+	s.gauge(auditedPoliciesDesc, float64(r.Audit.Policies))
+	s.counter(policyAuditsDesc, float64(r.Audit.Denied), "denied")
+	s.counter(policyAuditsDesc, float64(r.Audit.Allowed), "allowed")
+	s.counter(flowsSampledDesc, float64(r.Sampled))
+	s.gauge(subjectsDesc, float64(r.Subjects))
+	s.gauge(attachmentsDesc, float64(r.Attachments))
+	s.gauge(tableElementsDesc, float64(r.Elements))
+	s.counter(disagreementsDesc, float64(r.SelfCheck.Disagreements))
+	s.counter(tableRepairsDesc, float64(r.SelfCheck.Undone))
+	for _, a := range v.podIPUsage {
+		s.gauge(podIPsUsedDesc, a.Used, a.Family)
+		s.gauge(podIPsFreeDesc, a.Free, a.Family)
 	}
-	if v.capacity > 0 {
-		s.gauge(connections, float64(v.connections))
-		s.gauge(connectionsLimit, float64(v.capacity))
+	if v.conntrackLimit > 0 {
+		s.gauge(conntrackEntriesDesc, float64(v.conntrackEntries))
+		s.gauge(conntrackLimitDesc, float64(v.conntrackLimit))
 	}
 }
 
 // emitMeshTotals exports the metrics that aggregate over all peers.
-func (s sink) mesh(r agentapi.Report) {
+func (s metricSink) emitMeshTotals(r agentapi.Report) {
 	states := map[agentapi.State]int{agentapi.Alive: 0, agentapi.Dead: 0, agentapi.Unknown: 0}
 	for _, m := range r.Members {
 		states[m.State]++
 	}
 	for state, n := range states {
-		s.gauge(members, float64(n), string(state))
+		s.gauge(membersDesc, float64(n), string(state))
 	}
 	const pending = "pending"
 	keys := map[string]int{"agreed": 0, pending: 0, "declined": 0, "off": 0}
@@ -249,21 +249,21 @@ func (s sink) mesh(r agentapi.Report) {
 		keys[cmp.Or(p.PresharedKey, pending)]++
 	}
 	for state, n := range keys {
-		s.gauge(peers, float64(n), state)
+		s.gauge(peersDesc, float64(n), state)
 	}
-	s.paths(r.Peers)
-	mute := 0
+	s.emitPeerRouting(r.Peers)
+	unresponsive := 0
 	for _, w := range r.Ways {
 		if !w.SilentSince.IsZero() {
-			mute++
+			unresponsive++
 		}
 	}
-	s.gauge(silent, float64(mute))
-	s.gauge(generation, float64(r.Keys.Generation))
-	s.gauge(settled, float64(r.Keys.Settled))
+	s.gauge(silentPeersDesc, float64(unresponsive))
+	s.gauge(keyGenerationDesc, float64(r.Keys.Generation))
+	s.gauge(settledGenerationDesc, float64(r.Keys.Settled))
 }
 
-func (s sink) paths(all []agentapi.Peer) {
+func (s metricSink) emitPeerRouting(all []agentapi.Peer) {
 	hubs, encrypted := map[string]int{}, 0
 	for _, p := range all {
 		if p.Via != "" {
@@ -274,29 +274,29 @@ func (s sink) paths(all []agentapi.Peer) {
 		}
 	}
 	for hub, n := range hubs {
-		s.gauge(relayed, float64(n), hub)
+		s.gauge(relayedPeersDesc, float64(n), hub)
 	}
-	s.gauge(nodeTraffic, float64(encrypted))
+	s.gauge(nodeTrafficEncryptedDesc, float64(encrypted))
 }
 
 // emitPerPeer exports the per-peer metrics. Values that have not been measured yet have no series.
-func (s sink) peers(r agentapi.Report) {
+func (s metricSink) emitPerPeer(r agentapi.Report) {
 	for _, p := range r.Peers {
 		if !p.LastHandshake.IsZero() {
-			s.gauge(handshake, float64(p.LastHandshake.UnixMilli())/1e3, p.Node)
+			s.gauge(lastHandshakeDesc, float64(p.LastHandshake.UnixMilli())/1e3, p.Node)
 		}
 		for lane, carried := range p.Lanes {
-			s.counter(received, float64(carried.RxBytes), p.Node, strconv.Itoa(lane))
-			s.counter(sent, float64(carried.TxBytes), p.Node, strconv.Itoa(lane))
+			s.counter(receivedBytesDesc, float64(carried.RxBytes), p.Node, strconv.Itoa(lane))
+			s.counter(sentBytesDesc, float64(carried.TxBytes), p.Node, strconv.Itoa(lane))
 		}
 	}
 	for _, w := range r.Ways {
 		if w.RoundTrip > 0 {
-			s.gauge(roundTrip, w.RoundTrip.Seconds(), w.Node)
+			s.gauge(roundTripDesc, w.RoundTrip.Seconds(), w.Node)
 		}
 		if w.MTU > 0 {
-			s.gauge(mtu, float64(w.MTU), w.Node)
+			s.gauge(pathMTUDesc, float64(w.MTU), w.Node)
 		}
-		s.gauge(loss, w.Loss, w.Node)
+		s.gauge(lossRatioDesc, w.Loss, w.Node)
 	}
 }

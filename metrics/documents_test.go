@@ -14,9 +14,9 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-const alerts = "../deploy/helm/kith/files/alerts.yaml"
+const alertsFile = "../deploy/helm/kith/files/alerts.yaml"
 
-func read(t *testing.T, file string) string {
+func readFile(t *testing.T, file string) string {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	if err != nil {
@@ -26,10 +26,10 @@ func read(t *testing.T, file string) string {
 }
 
 // labelsByMetric returns the label names of every exported metric.
-func served(t *testing.T) map[string][]string {
+func labelsByMetric(t *testing.T) map[string][]string {
 	t.Helper()
 	all := map[string][]string{}
-	text := scrape(t, full())
+	text := scrape(t, populatedMetrics())
 	for _, m := range regexp.MustCompile(`(?m)^# TYPE (\S+) `).FindAllStringSubmatch(text, -1) {
 		labels := map[string]bool{}
 		for _, series := range regexp.MustCompile(`(?m)^`+m[1]+`(?:_bucket|_sum)?\{(.*)\} `).FindAllStringSubmatch(text, -1) {
@@ -51,7 +51,7 @@ func served(t *testing.T) map[string][]string {
 // TestMetricsAreDocumented checks that docs/metrics.md lists exactly the exported metrics and their labels, and
 // explains every drop cause.
 func TestMetricsAreDocumented(t *testing.T) {
-	page := read(t, "../docs/metrics.md")
+	page := readFile(t, "../docs/metrics.md")
 	documented := map[string][]string{}
 	for _, m := range regexp.MustCompile("(?m)^\\| `(kith_\\w+)` \\| ([^|]*)\\|").FindAllStringSubmatch(page, -1) {
 		var labels []string
@@ -61,7 +61,7 @@ func TestMetricsAreDocumented(t *testing.T) {
 		slices.Sort(labels)
 		documented[m[1]] = labels
 	}
-	if diff := cmp.Diff(served(t), documented); diff != "" {
+	if diff := cmp.Diff(labelsByMetric(t), documented); diff != "" {
 		t.Errorf("docs/metrics.md (-served +documented):\n%s", diff)
 	}
 	for _, cause := range compile.Causes() {
@@ -71,10 +71,10 @@ func TestMetricsAreDocumented(t *testing.T) {
 	}
 }
 
-func TestNamedMetricsExist(t *testing.T) {
-	all := served(t)
-	for _, file := range []string{alerts, "../deploy/helm/kith/files/dashboard.json"} {
-		names := regexp.MustCompile(`\bkith_\w+`).FindAllString(read(t, file), -1)
+func TestAlertsAndDashboardUseOnlyExportedMetrics(t *testing.T) {
+	all := labelsByMetric(t)
+	for _, file := range []string{alertsFile, "../deploy/helm/kith/files/dashboard.json"} {
+		names := regexp.MustCompile(`\bkith_\w+`).FindAllString(readFile(t, file), -1)
 		for _, name := range names {
 			_, ok := all[name]
 			_, ofHistogram := all[regexp.MustCompile(`_(bucket|count|sum)$`).ReplaceAllString(name, "")]
@@ -89,8 +89,8 @@ func TestNamedMetricsExist(t *testing.T) {
 }
 
 // TestEveryAlertHasSummaryDescriptionAndRunbook checks that each alert links to its own section of docs/metrics.md.
-func TestRunbooks(t *testing.T) {
-	page, rules := read(t, "../docs/metrics.md"), strings.Split(read(t, alerts), "- alert: ")[1:]
+func TestEveryAlertHasSummaryDescriptionAndRunbook(t *testing.T) {
+	page, rules := readFile(t, "../docs/metrics.md"), strings.Split(readFile(t, alertsFile), "- alert: ")[1:]
 	for _, rule := range rules {
 		name, text, _ := strings.Cut(rule, "\n")
 		for _, want := range []string{"\n          summary: ", "\n          description: ", "blob/main/docs/metrics.md#" + strings.ToLower(name) + "\n"} {
@@ -109,14 +109,14 @@ func TestRunbooks(t *testing.T) {
 
 // TestRejectedClaimsAlertIgnoresStaleClaims checks that the alert excludes the causes that also occur without an
 // attacker.
-func TestStaleClaimsAreNoAlert(t *testing.T) {
+func TestRejectedClaimsAlertIgnoresStaleClaims(t *testing.T) {
 	var stale []string
 	for _, cause := range claim.Causes() {
 		if cause.Stale() {
 			stale = append(stale, string(cause))
 		}
 	}
-	if want := `kith_claims_rejected_total{cause!~"` + strings.Join(stale, "|") + `"}`; !strings.Contains(read(t, alerts), want) {
+	if want := `kith_claims_rejected_total{cause!~"` + strings.Join(stale, "|") + `"}`; !strings.Contains(readFile(t, alertsFile), want) {
 		t.Errorf("the alerts lack %s", want)
 	}
 }

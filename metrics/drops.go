@@ -7,56 +7,56 @@ import (
 )
 
 var (
-	guardDropped  = desc("kith_guard_dropped_packets_total", "Packets dropped by built-in rules, such as anti-spoofing, regardless of policy.", "cause")
-	policyDropped = desc("kith_policy_dropped_packets_total", "Packets that policies denied.", "tier", "direction")
-	cleartext     = desc("kith_cleartext_received_packets_total", "Packets received outside the tunnel from nodes that should encrypt them.")
+	guardDroppedDesc      = newDesc("kith_guard_dropped_packets_total", "Packets dropped by built-in rules, such as anti-spoofing, regardless of policy.", "cause")
+	policyDroppedDesc     = newDesc("kith_policy_dropped_packets_total", "Packets that policies denied.", "tier", "direction")
+	cleartextReceivedDesc = newDesc("kith_cleartext_received_packets_total", "Packets received outside the tunnel from nodes that should encrypt them.")
 )
 
 // dropCounts accumulates the packets that Kith's nftables table has dropped since the agent started.
-type drops struct {
-	guards   map[compile.Cause]uint64
-	policies map[decider]uint64
+type dropCounts struct {
+	byGuardCause map[compile.Cause]uint64
+	byPolicyTier map[tierDirection]uint64
 	// cleartext counts unencrypted packets from peers, which are not dropped.
 	cleartext uint64
 }
 
 // tierDirection holds the labels of a policy drop counter.
-type decider struct {
+type tierDirection struct {
 	tier      policy.Tier
 	direction policy.Direction
 }
 
-func newDrops() drops {
-	d := drops{guards: map[compile.Cause]uint64{}, policies: map[decider]uint64{}}
+func newDropCounts() dropCounts {
+	d := dropCounts{byGuardCause: map[compile.Cause]uint64{}, byPolicyTier: map[tierDirection]uint64{}}
 	for _, cause := range compile.Causes() {
-		d.guards[cause] = 0
+		d.byGuardCause[cause] = 0
 	}
 	for _, tier := range []policy.Tier{policy.Admin, policy.NetworkPolicy, policy.Baseline} {
-		d.policies[decider{tier, policy.Ingress}], d.policies[decider{tier, policy.Egress}] = 0, 0
+		d.byPolicyTier[tierDirection{tier, policy.Ingress}], d.byPolicyTier[tierDirection{tier, policy.Egress}] = 0, 0
 	}
 	return d
 }
 
-func (d *drops) add(all []ruleset.Counted) {
+func (d *dropCounts) add(all []ruleset.Counted) {
 	for _, c := range all {
 		if compile.CountsCleartext(c.Chain) {
 			d.cleartext += c.Packets
 			continue
 		}
 		if tier, direction, ok := ruleset.DeciderOf(c.Chain); ok {
-			d.policies[decider{tier, direction}] += c.Packets
+			d.byPolicyTier[tierDirection{tier, direction}] += c.Packets
 			continue
 		}
-		d.guards[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
+		d.byGuardCause[compile.CauseOf(c.Chain, c.Sets)] += c.Packets
 	}
 }
 
-func (d *drops) collect(s sink) {
-	s.counter(cleartext, float64(d.cleartext))
-	for cause, n := range d.guards {
-		s.counter(guardDropped, float64(n), string(cause))
+func (d *dropCounts) collect(s metricSink) {
+	s.counter(cleartextReceivedDesc, float64(d.cleartext))
+	for cause, n := range d.byGuardCause {
+		s.counter(guardDroppedDesc, float64(n), string(cause))
 	}
-	for by, n := range d.policies {
-		s.counter(policyDropped, float64(n), by.tier.String(), by.direction.String())
+	for by, n := range d.byPolicyTier {
+		s.counter(policyDroppedDesc, float64(n), by.tier.String(), by.direction.String())
 	}
 }

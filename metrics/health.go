@@ -30,7 +30,7 @@ func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() [
 		return task.IgnoreCanceled(ctx, err)
 	}
 	srv := &http.Server{
-		Handler:           m.local(probes(notReady)),
+		Handler:           m.localHandler(probeHandler(notReady)),
 		ReadHeaderTimeout: 5 * time.Second,
 		ErrorLog:          slog.NewLogLogger(m.options.Log.Handler(), slog.LevelWarn),
 	}
@@ -44,7 +44,7 @@ func (m *Metrics) ServeLocal(ctx context.Context, port uint16, notReady func() [
 // probeHandler serves /readyz and /livez. /readyz succeeds if the node enforces every known policy and can start pods,
 // and otherwise returns 503 with the reasons. /livez succeeds whenever notReady returns, so it detects a deadlocked
 // agent.
-func probes(notReady func() []string) http.Handler {
+func probeHandler(notReady func() []string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /readyz", func(w http.ResponseWriter, _ *http.Request) {
 		if reasons := notReady(); len(reasons) > 0 {

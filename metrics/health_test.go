@@ -13,12 +13,12 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func TestProbes(t *testing.T) {
+func TestOnlyReadinessProbeFailsWhileNotReady(t *testing.T) {
 	tests := []struct {
-		path  string
-		waits []string
-		code  int
-		body  string
+		path            string
+		notReadyReasons []string
+		wantCode        int
+		wantBody        string
 	}{
 		{"/readyz", nil, 200, "ready\n"},
 		{"/readyz", []string{"mesh is not up", "policy is not in the kernel"}, 503, "mesh is not up\npolicy is not in the kernel\n"},
@@ -28,17 +28,17 @@ func TestProbes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		w := httptest.NewRecorder()
-		probes(func() []string { return tt.waits }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, tt.path, nil))
-		if w.Code != tt.code || w.Body.String() != tt.body {
-			t.Errorf("%s of a node that waits for %q: %d %q, want %d %q", tt.path, tt.waits, w.Code, w.Body, tt.code, tt.body)
+		probeHandler(func() []string { return tt.notReadyReasons }).ServeHTTP(w, httptest.NewRequest(http.MethodGet, tt.path, nil))
+		if w.Code != tt.wantCode || w.Body.String() != tt.wantBody {
+			t.Errorf("%s of a node that waits for %q: %d %q, want %d %q", tt.path, tt.notReadyReasons, w.Code, w.Body, tt.wantCode, tt.wantBody)
 		}
 	}
 }
 
 // TestLivenessProbeFailsWhenAgentIsDeadlocked uses a readiness check that never returns.
-func TestStuckAgentIsNotAlive(t *testing.T) {
+func TestLivenessProbeFailsWhenAgentIsDeadlocked(t *testing.T) {
 	stuck := make(chan struct{})
-	s := httptest.NewServer(probes(func() []string { <-stuck; return nil }))
+	s := httptest.NewServer(probeHandler(func() []string { <-stuck; return nil }))
 	defer s.Close()
 	defer close(stuck)
 	client := http.Client{Timeout: 100 * time.Millisecond}
@@ -50,13 +50,13 @@ func TestStuckAgentIsNotAlive(t *testing.T) {
 
 // TestServeLocalRetriesUntilPortIsFree checks that a port in use does not stop the agent, and that the port is released
 // on shutdown.
-func TestProbesWaitForTheirPort(t *testing.T) {
+func TestServeLocalRetriesUntilPortIsFree(t *testing.T) {
 	at := kithtest.ReservePort(t)
 	taken, err := net.Listen("tcp", at.String())
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := New(options(node))
+	m := New(testOptions(sampleReport))
 	waits := func() []string { return []string{"mesh is not up"} }
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()

@@ -50,33 +50,33 @@ type Metrics struct {
 	handler   http.Handler
 	collector *collector
 
-	applied   prometheus.Histogram
-	unapplied prometheus.Counter
-	operated  *prometheus.HistogramVec
-	stepped   *prometheus.SummaryVec
+	applyDuration        prometheus.Histogram
+	applyErrors          prometheus.Counter
+	cniOperationDuration *prometheus.HistogramVec
+	cniAddStepDuration   *prometheus.SummaryVec
 }
 
 // New returns the agent's metrics. Packets that were dropped before the call are not counted.
 func New(o Options) *Metrics {
 	m := &Metrics{
 		options: o, collector: newCollector(o),
-		applied: prometheus.NewHistogram(prometheus.HistogramOpts{
+		applyDuration: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "kith_apply_duration_seconds", Help: "Duration of nftables updates.",
 			Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10},
 		}),
-		unapplied: prometheus.NewCounter(prometheus.CounterOpts{
+		applyErrors: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "kith_apply_errors_total", Help: "Failed nftables updates. The agent retries them.",
 		}),
-		operated: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		cniOperationDuration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "kith_cni_operation_duration_seconds", Help: "Duration of CNI operations.",
 			Buckets: []float64{.01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60},
 		}, []string{"operation", "result"}),
-		stepped: prometheus.NewSummaryVec(prometheus.SummaryOpts{
+		cniAddStepDuration: prometheus.NewSummaryVec(prometheus.SummaryOpts{
 			Name: "kith_cni_add_step_duration_seconds", Help: "Duration of each step of CNI ADD.",
 		}, []string{"step"}),
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(m.applied, m.unapplied, m.operated, m.stepped, m.collector,
+	registry.MustRegister(m.applyDuration, m.applyErrors, m.cniOperationDuration, m.cniAddStepDuration, m.collector,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	// Log errors only at debug level, because any pod could flood the log by aborting requests. Compression is off
 	// because it costs more than it saves.
@@ -91,48 +91,48 @@ func New(o Options) *Metrics {
 func (m *Metrics) Guard() []agentapi.Dropped {
 	m.collector.mu.Lock()
 	defer m.collector.mu.Unlock()
-	m.collector.count()
+	m.collector.updateDropCounts()
 	var all []agentapi.Dropped
 	for _, cause := range compile.Causes() {
-		all = append(all, agentapi.Dropped{Cause: string(cause), Count: m.collector.drops.guards[cause]})
+		all = append(all, agentapi.Dropped{Cause: string(cause), Count: m.collector.drops.byGuardCause[cause]})
 	}
 	return all
 }
 
 // Applied records the duration of an nftables update, or its failure.
-func (m *Metrics) Applied(took time.Duration, err error) {
+func (m *Metrics) Applied(elapsed time.Duration, err error) {
 	if err != nil {
-		m.unapplied.Inc()
+		m.applyErrors.Inc()
 		return
 	}
-	m.applied.Observe(took.Seconds())
+	m.applyDuration.Observe(elapsed.Seconds())
 }
 
 // Print writes all metrics to w in the Prometheus text format.
 func (m *Metrics) Print(ctx context.Context, w io.Writer) error {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "/metrics", nil)
 	if err == nil {
-		m.handler.ServeHTTP(page{w}, request)
+		m.handler.ServeHTTP(bodyOnlyResponse{w}, request)
 	}
 	return err
 }
 
 // bodyOnlyResponse is an http.ResponseWriter that discards the status and headers.
-type page struct{ io.Writer }
+type bodyOnlyResponse struct{ io.Writer }
 
-func (page) Header() http.Header { return http.Header{} }
-func (page) WriteHeader(int)     {}
+func (bodyOnlyResponse) Header() http.Header { return http.Header{} }
+func (bodyOnlyResponse) WriteHeader(int)     {}
 
 // Stepped records the duration of one step of a CNI ADD.
-func (m *Metrics) Stepped(s cni.Step, took time.Duration) {
-	m.stepped.WithLabelValues(string(s)).Observe(took.Seconds())
+func (m *Metrics) Stepped(s cni.Step, elapsed time.Duration) {
+	m.cniAddStepDuration.WithLabelValues(string(s)).Observe(elapsed.Seconds())
 }
 
 // Operated records the duration and result of a CNI operation.
-func (m *Metrics) Operated(c cni.Command, took time.Duration, err error) {
+func (m *Metrics) Operated(c cni.Command, elapsed time.Duration, err error) {
 	result := "success"
 	if err != nil {
 		result = "error"
 	}
-	m.operated.WithLabelValues(string(c), result).Observe(took.Seconds())
+	m.cniOperationDuration.WithLabelValues(string(c), result).Observe(elapsed.Seconds())
 }

@@ -24,7 +24,7 @@ import (
 )
 
 // sampleReport returns a status report that sets every field used by a metric.
-func node() agentapi.Report {
+func sampleReport() agentapi.Report {
 	at := time.UnixMilli(1_700_000_000_500)
 	return agentapi.Report{
 		Node: "n1", Version: "v1.2.3", Ready: true, Problems: []string{"a", "b"},
@@ -47,7 +47,7 @@ func node() agentapi.Report {
 	}
 }
 
-func options(report func() agentapi.Report, counted ...ruleset.Counted) Options {
+func testOptions(report func() agentapi.Report, counted ...ruleset.Counted) Options {
 	first := true
 	return Options{
 		Log:    slog.New(slog.DiscardHandler),
@@ -84,8 +84,8 @@ func scrape(t *testing.T, m *Metrics) string {
 }
 
 // populatedMetrics returns Metrics with a value for every metric.
-func full() *Metrics {
-	m := New(options(node,
+func populatedMetrics() *Metrics {
+	m := New(testOptions(sampleReport,
 		ruleset.Counted{Chain: "postrouting", Packets: 2}, ruleset.Counted{Chain: "postrouting", Sets: []string{ruleset.SetOwn4}, Packets: 3},
 		ruleset.Counted{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "0f"), Packets: 4},
 		ruleset.Counted{Chain: ruleset.ChainName(policy.Admin, policy.Egress, "1f"), Packets: 5},
@@ -99,8 +99,8 @@ func full() *Metrics {
 	return m
 }
 
-func TestMetrics(t *testing.T) {
-	got := scrape(t, full())
+func TestScrapeMatchesGoldenFileAndPassesLint(t *testing.T) {
+	got := scrape(t, populatedMetrics())
 	kithtest.Golden(t, "testdata/metrics.txt", got)
 	problems, err := promlint.New(strings.NewReader(got)).Lint()
 	if err != nil {
@@ -113,8 +113,8 @@ func TestMetrics(t *testing.T) {
 
 // TestGuardSharesDropCountsWithScrapes checks that Guard and scrapes add to the same totals, so that no packet is lost
 // or counted twice.
-func TestGuard(t *testing.T) {
-	m := full()
+func TestGuardSharesDropCountsWithScrapes(t *testing.T) {
+	m := populatedMetrics()
 	scrape(t, m)
 	// doubled, because the fake returns the same increase for the scrape and for Guard
 	want := map[string]uint64{"leaves-in-clear": 4, "untranslated": 6, "other": 12, "comes-in-clear": 0}
@@ -131,8 +131,8 @@ func TestGuard(t *testing.T) {
 
 // TestAlertSeriesStartAtZero checks that counters exist before their first event, because Prometheus computes no
 // increase from an absent series.
-func TestAlertsFindTheirSeries(t *testing.T) {
-	got := scrape(t, New(options(func() agentapi.Report { return agentapi.Report{} })))
+func TestAlertSeriesStartAtZero(t *testing.T) {
+	got := scrape(t, New(testOptions(func() agentapi.Report { return agentapi.Report{} })))
 	for _, line := range []string{
 		`kith_ready 0`, `kith_claims_rejected_total{cause="bad-signature"} 0`, `kith_guard_dropped_packets_total{cause="leaves-in-clear"} 0`,
 		`kith_policy_dropped_packets_total{direction="ingress",tier="Baseline"} 0`, `kith_apply_errors_total 0`, `kith_peers{preshared_key="pending"} 0`,
@@ -145,9 +145,9 @@ func TestAlertsFindTheirSeries(t *testing.T) {
 
 // TestSeriesCountIsBoundedInLargeClusters checks that neither peers nor rejected claims add series beyond
 // maxPeersWithSeries.
-func TestSeriesAreBounded(t *testing.T) {
-	of := func(nodes int) int {
-		r := node()
+func TestSeriesCountIsBoundedInLargeClusters(t *testing.T) {
+	linesFor := func(nodes int) int {
+		r := sampleReport()
 		r.Peers, r.Ways = nil, nil
 		for i := range nodes {
 			name := fmt.Sprint("n", i)
@@ -156,21 +156,21 @@ func TestSeriesAreBounded(t *testing.T) {
 			r.Refused = append(r.Refused, agentapi.Refused{Node: name, Cause: "bad-signature", Count: 1})
 			r.Gossip.Dropped = append(r.Gossip.Dropped, agentapi.Dropped{Node: name, Cause: "too-many", Count: 1})
 		}
-		return strings.Count(scrape(t, New(options(func() agentapi.Report { return r }))), "\n")
+		return strings.Count(scrape(t, New(testOptions(func() agentapi.Report { return r }))), "\n")
 	}
-	if few, some := of(1), of(mostPeers); some != few+7*(mostPeers-1) {
-		t.Errorf("%d lines with one other node, %d with %d", few, some, mostPeers)
+	if few, some := linesFor(1), linesFor(maxPeersWithSeries); some != few+7*(maxPeersWithSeries-1) {
+		t.Errorf("%d lines with one other node, %d with %d", few, some, maxPeersWithSeries)
 	}
-	if more, most := of(mostPeers+1), of(10*mostPeers); more != most || more > 200 {
-		t.Errorf("%d lines with %d other nodes, %d with ten times as many", more, mostPeers+1, most)
+	if more, most := linesFor(maxPeersWithSeries+1), linesFor(10*maxPeersWithSeries); more != most || more > 200 {
+		t.Errorf("%d lines with %d other nodes, %d with ten times as many", more, maxPeersWithSeries+1, most)
 	}
 }
 
 // TestScrapesWithinOneSecondShareASnapshot also checks that no dropped packet is counted twice.
-func TestScrapesShareAReading(t *testing.T) {
+func TestScrapesWithinOneSecondShareASnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		readings := 0
-		m := New(options(func() agentapi.Report { readings++; return node() }, ruleset.Counted{Chain: "postrouting", Packets: 2}))
+		m := New(testOptions(func() agentapi.Report { readings++; return sampleReport() }, ruleset.Counted{Chain: "postrouting", Packets: 2}))
 		for second := 1; second <= 3; second++ {
 			for range 20 {
 				want := fmt.Sprintf(`kith_guard_dropped_packets_total{cause="leaves-in-clear"} %d`, 2*second)
@@ -178,7 +178,7 @@ func TestScrapesShareAReading(t *testing.T) {
 					t.Fatalf("second %d: %s is missing in\n%s", second, want, got)
 				}
 			}
-			time.Sleep(fresh)
+			time.Sleep(snapshotTTL)
 		}
 		if readings != 3 {
 			t.Errorf("%d readings in 3 seconds", readings)
@@ -188,9 +188,9 @@ func TestScrapesShareAReading(t *testing.T) {
 
 // TestUnreadableSourceOmitsOnlyItsMetrics checks that a read error is logged and the other metrics are still served. A
 // kernel without conntrack is not an error.
-func TestWhatCannotBeReadIsMissing(t *testing.T) {
+func TestUnreadableSourceOmitsOnlyItsMetrics(t *testing.T) {
 	var log bytes.Buffer
-	o := options(node)
+	o := testOptions(sampleReport)
 	o.Log = slog.New(slog.NewTextHandler(&log, nil))
 	o.Connections = func() (int, int, error) { return 0, 0, conntrack.ErrAbsent }
 	if got := scrape(t, New(o)); strings.Contains(got, "kith_conntrack") || log.Len() > 0 {

@@ -19,17 +19,17 @@ import (
 // Limits of the remote metrics server. Pods can reach its port, and must not be able to exhaust the agent's memory by
 // opening connections.
 const (
-	mostConnections = 32
-	mostHeaderBytes = 16 << 10
-	readTimeout     = 5 * time.Second
-	writeTimeout    = 20 * time.Second
-	idleTimeout     = 2 * time.Minute // longer than a typical scrape interval
+	maxConnections = 32
+	maxHeaderBytes = 16 << 10
+	readTimeout    = 5 * time.Second
+	writeTimeout   = 20 * time.Second
+	idleTimeout    = 2 * time.Minute // longer than a typical scrape interval
 )
 
 // localHandler serves the metrics and, if Options.Pprof is set, Go profiles. It passes all other requests to fallback.
-func (m *Metrics) local(besides http.Handler) http.Handler {
+func (m *Metrics) localHandler(fallback http.Handler) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("/", besides)
+	mux.Handle("/", fallback)
 	mux.Handle("GET /metrics", m.handler)
 	if m.options.Pprof {
 		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
@@ -55,11 +55,11 @@ func (m *Metrics) Serve(ctx context.Context, at netip.AddrPort) error {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", m.handler)
 	srv := &http.Server{
-		Handler: mux, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: mostHeaderBytes,
+		Handler: mux, ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes,
 		ErrorLog: slog.NewLogLogger(m.options.Log.Handler(), slog.LevelDebug),
 	}
 	defer context.AfterFunc(ctx, func() { _ = srv.Close() })()
-	if err := srv.Serve(netutil.LimitListener(listener, mostConnections)); !errors.Is(err, http.ErrServerClosed) {
+	if err := srv.Serve(netutil.LimitListener(listener, maxConnections)); !errors.Is(err, http.ErrServerClosed) {
 		return fmt.Errorf("serve %s: %w", at, err)
 	}
 	return nil

@@ -15,12 +15,12 @@ import (
 	"github.com/kithnet/kith/kithtest"
 )
 
-func TestLocal(t *testing.T) {
-	besides := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
+func TestLocalHandlerServesProfilesOnlyIfEnabled(t *testing.T) {
+	fallback := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusTeapot) })
 	for _, profiles := range []bool{false, true} {
-		o := options(node)
+		o := testOptions(sampleReport)
 		o.Pprof = profiles
-		h := New(o).local(besides)
+		h := New(o).localHandler(fallback)
 		want := map[string]int{"/metrics": http.StatusOK, "/readyz": http.StatusTeapot, "/debug/pprof/goroutine": http.StatusTeapot}
 		if profiles {
 			want["/debug/pprof/goroutine"] = http.StatusOK
@@ -36,8 +36,8 @@ func TestLocal(t *testing.T) {
 
 // TestServeExposesOnlyMetrics checks that the remote address serves neither probes nor profiles, and is closed on
 // shutdown.
-func TestServe(t *testing.T) {
-	o := options(node)
+func TestServeExposesOnlyMetrics(t *testing.T) {
+	o := testOptions(sampleReport)
 	o.Pprof = true
 	m := New(o)
 	if err := m.Serve(t.Context(), netip.AddrPort{}); err != nil {
@@ -47,11 +47,11 @@ func TestServe(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- m.Serve(ctx, at) }()
-	if code, body := get(t, at, "/metrics"); code != http.StatusOK || !strings.Contains(body, "kith_ready 1\n") {
+	if code, body := getWithRetry(t, at, "/metrics"); code != http.StatusOK || !strings.Contains(body, "kith_ready 1\n") {
 		t.Errorf("metrics: %d %s", code, body)
 	}
 	for _, path := range []string{"/debug/pprof/", "/readyz", "/"} {
-		if code, _ := get(t, at, path); code != http.StatusNotFound {
+		if code, _ := getWithRetry(t, at, path); code != http.StatusNotFound {
 			t.Errorf("%s: %d, want 404", path, code)
 		}
 	}
@@ -65,13 +65,13 @@ func TestServe(t *testing.T) {
 }
 
 // TestServeLimitsConcurrentConnections checks that idle connections cannot exhaust the agent's memory.
-func TestConnectionsAreBounded(t *testing.T) {
-	m, at := New(options(node)), kithtest.ReservePort(t)
+func TestServeLimitsConcurrentConnections(t *testing.T) {
+	m, at := New(testOptions(sampleReport)), kithtest.ReservePort(t)
 	go func() { _ = m.Serve(t.Context(), at) }()
-	get(t, at, "/metrics")
+	getWithRetry(t, at, "/metrics")
 	http.DefaultClient.CloseIdleConnections()
 	var all []net.Conn
-	for range 2 * mostConnections {
+	for range 2 * maxConnections {
 		c, err := net.Dial("tcp", at.String())
 		if err != nil {
 			t.Fatal(err)
@@ -88,13 +88,13 @@ func TestConnectionsAreBounded(t *testing.T) {
 			answered++
 		}
 	}
-	if answered == 0 || answered > mostConnections {
-		t.Errorf("%d of %d connections were answered, want at most %d", answered, len(all), mostConnections)
+	if answered == 0 || answered > maxConnections {
+		t.Errorf("%d of %d connections were answered, want at most %d", answered, len(all), maxConnections)
 	}
 }
 
 // getWithRetry repeats a GET request until the server responds.
-func get(t *testing.T, at netip.AddrPort, path string) (code int, body string) {
+func getWithRetry(t *testing.T, at netip.AddrPort, path string) (code int, body string) {
 	t.Helper()
 	kithtest.Eventually(t, "somebody answers at "+at.String(), func() bool {
 		resp, err := http.Get(fmt.Sprintf("http://%s%s", at, path))
