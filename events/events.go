@@ -1,12 +1,15 @@
-// Package events writes Kubernetes Events on what a person must act on.
+// Package events creates Kubernetes Warning Events for problems that need an operator's attention.
 //
-// Input: what is wrong now, asked for every quarter of a minute. Output: a Warning on the object that a person describes, when
-// something has become wrong, and again each hour in which it still is: the API server forgets Events after one.
+// A Writer polls the current problems every 15 seconds. It creates an Event on the affected object when a problem
+// appears, and again every hour while the problem lasts, because the API server deletes Events after an hour.
 //
-// Invariants: what is over by the next look is no Event; ten Events may come at once, and then one a minute. An API server that is
-// away is asked once a minute, and hears later what is still wrong. Events are made, never read or changed.
+// Invariants:
+//   - A problem that is gone by the next poll creates no Event.
+//   - Writes are limited to a burst of ten, and then one per minute. That includes attempts while the API server is
+//     unreachable, after which the remaining problems are written.
+//   - Events are only created, never read or updated.
 //
-// Out of scope: what is wrong, and who says it where several nodes know (cmd/kith-agent).
+// Out of scope: detecting problems, and choosing which node reports a cluster-wide one (see cmd/kith-agent).
 package events
 
 import (
@@ -35,23 +38,24 @@ const (
 	atOnce     = 10
 	perSecond  = 1.0 / 60
 	writeLimit = 10 * time.Second
-	mostNote   = 1024 // the API server's limit, in bytes
+	mostNote   = 1024 // the API server's limit
 )
 
-// Event says what is wrong with an object. One with an empty Note says nothing.
+// Event describes a problem with an object. An Event with an empty Note is ignored.
 type Event struct {
 	Object corev1.ObjectReference
-	// Reason is a word for programs. Note is a sentence that names the fix, in the same words as long as the same is wrong: no counts.
+	// Reason is a machine-readable code. Note is a sentence that includes the fix. It must stay the same while the
+	// problem lasts, so it cannot contain counters.
 	Reason, Note string
 }
 
-// OnNode is about a node.
+// OnNode returns an Event about a Node.
 func OnNode(node, reason, note string) Event {
-	// The kubelet, too, has the name in the place of the UID, and `kubectl describe` asks for that.
+	// Use the node's name as its UID, as the kubelet does, because `kubectl describe` finds Events by that value.
 	return Event{corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node, UID: types.UID(node)}, reason, note}
 }
 
-// OnPolicy is about a NetworkPolicy or, without a namespace, a ClusterNetworkPolicy.
+// OnPolicy returns an Event about a NetworkPolicy, or about a ClusterNetworkPolicy if namespace is empty.
 func OnPolicy(namespace, name, uid, reason, note string) Event {
 	o := corev1.ObjectReference{APIVersion: "networking.k8s.io/v1", Kind: "NetworkPolicy", Namespace: namespace, Name: name, UID: types.UID(uid)}
 	if namespace == "" {
@@ -60,15 +64,15 @@ func OnPolicy(namespace, name, uid, reason, note string) Event {
 	return Event{o, reason, note}
 }
 
-// Writer writes what Look finds.
+// Writer polls Look for current problems, and creates Events for them.
 type Writer struct {
 	Log    *slog.Logger
 	Client kubernetes.Interface
-	Node   string // that writes
+	Node   string // name of the reporting node
 	Look   func() []Event
 }
 
-// Run looks until ctx ends.
+// Run polls and writes Events until ctx is canceled.
 func (w Writer) Run(ctx context.Context) error {
 	limit := flowcontrol.NewTokenBucketRateLimiter(perSecond, atOnce)
 	for m := (memory{}); ; {
@@ -81,7 +85,7 @@ func (w Writer) Run(ctx context.Context) error {
 	}
 }
 
-// look writes what is due, as long as it may, and remembers it once it is written.
+// poll writes the Events that are due, for as long as the rate limiter allows, and records them in m.
 func (w Writer) look(ctx context.Context, m *memory, now time.Time, may func() bool) {
 	for due := m.due(w.Look(), now); len(due) > 0 && may(); {
 		i := m.next(due)
@@ -90,10 +94,11 @@ func (w Writer) look(ctx context.Context, m *memory, now time.Time, may func() b
 		if err := w.write(ctx, e, now); err != nil {
 			w.Log.Debug("failed to create Event", "about", e.Object.Name, "reason", e.Reason, "error", err)
 			if refused := apierrors.APIStatus(nil); !errors.As(err, &refused) {
-				return // the server is away
+				return // the API server is unreachable; retry on a later poll
 			}
 		}
-		// What the server refuses, as in a namespace that ends, keeps nobody else's back.
+		// Count a rejected Event (in a terminating namespace, for example) as written, so that it does not block the
+		// others.
 		m.written[e], m.served[e.Object.Namespace] = now, now
 	}
 }
@@ -103,7 +108,7 @@ func (w Writer) write(ctx context.Context, e Event, now time.Time) error {
 	defer cancel()
 	namespace := e.Object.Namespace
 	if namespace == "" {
-		namespace = metav1.NamespaceDefault // where Events on what has no namespace are
+		namespace = metav1.NamespaceDefault // Events about cluster-scoped objects belong in the default namespace
 	}
 	_, err := w.Client.EventsV1().Events(namespace).Create(ctx, &eventsv1.Event{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "kith-", Namespace: namespace}, EventTime: metav1.NewMicroTime(now),
@@ -113,14 +118,15 @@ func (w Writer) write(ctx context.Context, e Event, now time.Time) error {
 	return err
 }
 
-// memory is what was wrong at the last look, and what was written in the last hour.
+// eventHistory holds the problems of the previous poll, and the Events written in the last hour.
 type memory struct {
 	last    map[Event]bool
 	written map[Event]time.Time
-	served  map[string]time.Time // when a namespace had an Event last
+	served  map[string]time.Time // keyed by namespace
 }
 
-// next returns the place of the Event whose namespace waits longest: one tenant's many mistakes keep nobody else's back.
+// pickFairly returns the index of the Event whose namespace has waited longest, so that one tenant with many problems
+// cannot starve the others.
 func (m *memory) next(due []Event) int {
 	first := 0
 	for i, e := range due {
@@ -131,7 +137,8 @@ func (m *memory) next(due []Event) int {
 	return first
 }
 
-// due returns what was wrong at the last look, still is, and was not written in the last hour.
+// dueEvents returns the Events in all that were also present at the previous poll and were not written in the last
+// hour. It records all for the next poll.
 func (m *memory) due(all []Event, now time.Time) (out []Event) {
 	written, last := map[Event]time.Time{}, map[Event]bool{}
 	if m.served == nil {

@@ -16,8 +16,8 @@ import (
 	ktesting "k8s.io/client-go/testing"
 )
 
-// TestEventsAreRare: what lasts is written once an hour, what passes is not, and what an API server that was away did not hear it
-// hears later.
+// TestOnlyLastingProblemsAreWrittenOncePerHour also checks that an Event is retried after the API server was
+// unreachable.
 func TestEventsAreRare(t *testing.T) {
 	client := fake.NewClientset()
 	var away error
@@ -40,11 +40,11 @@ func TestEventsAreRare(t *testing.T) {
 		wrong []Event
 		away  error
 		may   bool
-		want  string // what is written
+		want  string // notes of the Events that are written
 		tries int
 	}{
 		{0, []Event{a, OnNode("n1", "C", "")}, nil, true, "", 0},
-		{1 * time.Minute, nil, nil, true, "", 0}, // a has passed
+		{1 * time.Minute, nil, nil, true, "", 0}, // problem a has cleared
 		{2 * time.Minute, []Event{a, b}, nil, true, "", 0},
 		{3 * time.Minute, []Event{a, b}, errors.New("away"), true, "", 1},
 		{4 * time.Minute, []Event{a, b}, nil, false, "", 0},
@@ -64,7 +64,7 @@ func TestEventsAreRare(t *testing.T) {
 	}
 }
 
-// TestNobodyKeepsEventsBack: neither a namespace that takes none, nor one with many mistakes.
+// TestOneNamespaceCannotStarveOthers covers a namespace that rejects Events, and one with many problems.
 func TestNobodyKeepsEventsBack(t *testing.T) {
 	client := fake.NewClientset()
 	got := map[string]int{}
@@ -82,7 +82,7 @@ func TestNobodyKeepsEventsBack(t *testing.T) {
 	all = append(all, OnPolicy("shop", "p", "1", "R", "wrong"))
 	w := Writer{Log: slog.New(slog.DiscardHandler), Client: client, Node: "n1", Look: func() []Event { return all }}
 	var m memory
-	for i := range 5 { // at the first look nothing is due yet, and then one at each
+	for i := range 5 { // nothing is due at the first poll; each later poll writes one Event
 		once := true
 		w.look(t.Context(), &m, time.Unix(int64(60*i), 0), func() bool { may := once; once = false; return may })
 	}
@@ -91,7 +91,8 @@ func TestNobodyKeepsEventsBack(t *testing.T) {
 	}
 }
 
-// TestEventsAreFound where `kubectl describe` looks for them, and fit.
+// TestEventHasRightNamespaceAndTruncatedNote checks that Events are where `kubectl describe` looks for them, and fit
+// the API server's size limit.
 func TestEventsAreFound(t *testing.T) {
 	for i, e := range []Event{OnNode("n1", "A", strings.Repeat("ä", 600)+"a"), OnPolicy("shop", "p", "1", "R", "b"), OnPolicy("", "p", "2", "R", "c")} {
 		client := fake.NewClientset()

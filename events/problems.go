@@ -16,8 +16,8 @@ type subject struct {
 	object string
 }
 
-// OnNode returns an Event for the first problem of each code. Its note stays the same for as long as that problem lasts, because
-// details contain counters and a Writer treats a different note as a new Event.
+// OnNode returns an Event for the first problem of each code. Its note stays the same for as long as that problem
+// lasts, because details contain counters and a Writer treats a different note as a new Event.
 func (s *Summary) OnNode(node string, problems []agentapi.Problem) []Event {
 	counts := map[agentapi.Code]int{}
 	var firsts []agentapi.Problem
