@@ -33,12 +33,12 @@ import (
 )
 
 const (
-	lookEvery  = 15 * time.Second
-	againAfter = time.Hour
-	atOnce     = 10
-	perSecond  = 1.0 / 60
-	writeLimit = 10 * time.Second
-	mostNote   = 1024 // the API server's limit
+	pollInterval    = 15 * time.Second
+	repeatInterval  = time.Hour
+	writeBurst      = 10
+	writesPerSecond = 1.0 / 60
+	writeTimeout    = 10 * time.Second
+	maxNoteBytes    = 1024 // the API server's limit
 )
 
 // Event describes a problem with an object. An Event with an empty Note is ignored.
@@ -74,24 +74,24 @@ type Writer struct {
 
 // Run polls and writes Events until ctx is canceled.
 func (w Writer) Run(ctx context.Context) error {
-	limit := flowcontrol.NewTokenBucketRateLimiter(perSecond, atOnce)
-	for m := (memory{}); ; {
+	limit := flowcontrol.NewTokenBucketRateLimiter(writesPerSecond, writeBurst)
+	for m := (eventHistory{}); ; {
 		select {
 		case <-ctx.Done():
 			return nil
-		case now := <-task.Beat(lookEvery):
-			w.look(ctx, &m, now, limit.TryAccept)
+		case now := <-task.Beat(pollInterval):
+			w.poll(ctx, &m, now, limit.TryAccept)
 		}
 	}
 }
 
 // poll writes the Events that are due, for as long as the rate limiter allows, and records them in m.
-func (w Writer) look(ctx context.Context, m *memory, now time.Time, may func() bool) {
-	for due := m.due(w.Look(), now); len(due) > 0 && may(); {
-		i := m.next(due)
+func (w Writer) poll(ctx context.Context, m *eventHistory, now time.Time, allow func() bool) {
+	for due := m.dueEvents(w.Look(), now); len(due) > 0 && allow(); {
+		i := m.pickFairly(due)
 		e := due[i]
 		due = slices.Delete(due, i, i+1)
-		if err := w.write(ctx, e, now); err != nil {
+		if err := w.createEvent(ctx, e, now); err != nil {
 			w.Log.Debug("failed to create Event", "about", e.Object.Name, "reason", e.Reason, "error", err)
 			if refused := apierrors.APIStatus(nil); !errors.As(err, &refused) {
 				return // the API server is unreachable; retry on a later poll
@@ -99,12 +99,12 @@ func (w Writer) look(ctx context.Context, m *memory, now time.Time, may func() b
 		}
 		// Count a rejected Event (in a terminating namespace, for example) as written, so that it does not block the
 		// others.
-		m.written[e], m.served[e.Object.Namespace] = now, now
+		m.writtenAt[e], m.lastWriteByNamespace[e.Object.Namespace] = now, now
 	}
 }
 
-func (w Writer) write(ctx context.Context, e Event, now time.Time) error {
-	ctx, cancel := context.WithTimeout(ctx, writeLimit)
+func (w Writer) createEvent(ctx context.Context, e Event, now time.Time) error {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
 	defer cancel()
 	namespace := e.Object.Namespace
 	if namespace == "" {
@@ -113,24 +113,24 @@ func (w Writer) write(ctx context.Context, e Event, now time.Time) error {
 	_, err := w.Client.EventsV1().Events(namespace).Create(ctx, &eventsv1.Event{
 		ObjectMeta: metav1.ObjectMeta{GenerateName: "kith-", Namespace: namespace}, EventTime: metav1.NewMicroTime(now),
 		ReportingController: "kith.network/agent", ReportingInstance: w.Node, Action: "Enforce", Type: corev1.EventTypeWarning,
-		Regarding: e.Object, Reason: e.Reason, Note: strings.ToValidUTF8(e.Note[:min(len(e.Note), mostNote)], ""),
+		Regarding: e.Object, Reason: e.Reason, Note: strings.ToValidUTF8(e.Note[:min(len(e.Note), maxNoteBytes)], ""),
 	}, metav1.CreateOptions{})
 	return err
 }
 
 // eventHistory holds the problems of the previous poll, and the Events written in the last hour.
-type memory struct {
-	last    map[Event]bool
-	written map[Event]time.Time
-	served  map[string]time.Time // keyed by namespace
+type eventHistory struct {
+	previousPoll         map[Event]bool
+	writtenAt            map[Event]time.Time
+	lastWriteByNamespace map[string]time.Time // keyed by namespace
 }
 
 // pickFairly returns the index of the Event whose namespace has waited longest, so that one tenant with many problems
 // cannot starve the others.
-func (m *memory) next(due []Event) int {
+func (m *eventHistory) pickFairly(due []Event) int {
 	first := 0
 	for i, e := range due {
-		if m.served[e.Object.Namespace].Before(m.served[due[first].Object.Namespace]) {
+		if m.lastWriteByNamespace[e.Object.Namespace].Before(m.lastWriteByNamespace[due[first].Object.Namespace]) {
 			first = i
 		}
 	}
@@ -139,14 +139,14 @@ func (m *memory) next(due []Event) int {
 
 // dueEvents returns the Events in all that were also present at the previous poll and were not written in the last
 // hour. It records all for the next poll.
-func (m *memory) due(all []Event, now time.Time) (out []Event) {
+func (m *eventHistory) dueEvents(all []Event, now time.Time) (out []Event) {
 	written, last := map[Event]time.Time{}, map[Event]bool{}
-	if m.served == nil {
-		m.served = map[string]time.Time{}
+	if m.lastWriteByNamespace == nil {
+		m.lastWriteByNamespace = map[string]time.Time{}
 	}
-	maps.DeleteFunc(m.served, func(_ string, at time.Time) bool { return now.Sub(at) >= againAfter })
-	for e, at := range m.written {
-		if now.Sub(at) < againAfter {
+	maps.DeleteFunc(m.lastWriteByNamespace, func(_ string, at time.Time) bool { return now.Sub(at) >= repeatInterval })
+	for e, at := range m.writtenAt {
+		if now.Sub(at) < repeatInterval {
 			written[e] = at
 		}
 	}
@@ -154,11 +154,11 @@ func (m *memory) due(all []Event, now time.Time) (out []Event) {
 		if e.Note == "" {
 			continue
 		}
-		if _, said := written[e]; !said && m.last[e] {
+		if _, recent := written[e]; !recent && m.previousPoll[e] {
 			out = append(out, e)
 		}
 		last[e] = true
 	}
-	m.last, m.written = last, written
+	m.previousPoll, m.writtenAt = last, written
 	return out
 }

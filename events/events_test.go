@@ -18,30 +18,30 @@ import (
 
 // TestOnlyLastingProblemsAreWrittenOncePerHour also checks that an Event is retried after the API server was
 // unreachable.
-func TestEventsAreRare(t *testing.T) {
+func TestOnlyLastingProblemsAreWrittenOncePerHour(t *testing.T) {
 	client := fake.NewClientset()
-	var away error
+	var apiErr error
 	tries := 0
 	var got []string
 	client.PrependReactor("create", "events", func(action ktesting.Action) (bool, runtime.Object, error) {
 		tries++
-		if create, ok := action.(ktesting.CreateAction); ok && away == nil {
+		if create, ok := action.(ktesting.CreateAction); ok && apiErr == nil {
 			got = append(got, create.GetObject().(*eventsv1.Event).Note)
 		}
-		return true, &eventsv1.Event{}, away
+		return true, &eventsv1.Event{}, apiErr
 	})
 	a, b, c := OnNode("n1", "A", "a"), OnNode("n1", "B", "b"), OnPolicy("shop", "p", "1", "R", "c")
 	var now []Event
 	w := Writer{Log: slog.New(slog.DiscardHandler), Client: client, Node: "n1", Look: func() []Event { return now }}
-	var m memory
-	may := true
+	var m eventHistory
+	allowed := true
 	for i, step := range []struct {
-		at    time.Duration
-		wrong []Event
-		away  error
-		may   bool
-		want  string // notes of the Events that are written
-		tries int
+		at            time.Duration
+		problems      []Event
+		apiErr        error
+		limiterAllows bool
+		want          string // notes of the Events that are written
+		wantAttempts  int
 	}{
 		{0, []Event{a, OnNode("n1", "C", "")}, nil, true, "", 0},
 		{1 * time.Minute, nil, nil, true, "", 0}, // problem a has cleared
@@ -56,16 +56,16 @@ func TestEventsAreRare(t *testing.T) {
 		{64 * time.Minute, []Event{a}, nil, true, "", 0},
 		{65 * time.Minute, []Event{a}, nil, true, "a", 1},
 	} {
-		now, away, may, got, tries = step.wrong, step.away, step.may, nil, 0
-		w.look(t.Context(), &m, time.Unix(0, 0).Add(step.at), func() bool { return may })
-		if strings.Join(got, " ") != step.want || tries != step.tries {
-			t.Errorf("step %d: %q in %d tries, want %q in %d", i, got, tries, step.want, step.tries)
+		now, apiErr, allowed, got, tries = step.problems, step.apiErr, step.limiterAllows, nil, 0
+		w.poll(t.Context(), &m, time.Unix(0, 0).Add(step.at), func() bool { return allowed })
+		if strings.Join(got, " ") != step.want || tries != step.wantAttempts {
+			t.Errorf("step %d: %q in %d tries, want %q in %d", i, got, tries, step.want, step.wantAttempts)
 		}
 	}
 }
 
 // TestOneNamespaceCannotStarveOthers covers a namespace that rejects Events, and one with many problems.
-func TestNobodyKeepsEventsBack(t *testing.T) {
+func TestOneNamespaceCannotStarveOthers(t *testing.T) {
 	client := fake.NewClientset()
 	got := map[string]int{}
 	client.PrependReactor("create", "events", func(action ktesting.Action) (bool, runtime.Object, error) {
@@ -81,10 +81,10 @@ func TestNobodyKeepsEventsBack(t *testing.T) {
 	}
 	all = append(all, OnPolicy("shop", "p", "1", "R", "wrong"))
 	w := Writer{Log: slog.New(slog.DiscardHandler), Client: client, Node: "n1", Look: func() []Event { return all }}
-	var m memory
+	var m eventHistory
 	for i := range 5 { // nothing is due at the first poll; each later poll writes one Event
 		once := true
-		w.look(t.Context(), &m, time.Unix(int64(60*i), 0), func() bool { may := once; once = false; return may })
+		w.poll(t.Context(), &m, time.Unix(int64(60*i), 0), func() bool { may := once; once = false; return may })
 	}
 	if got["shop"] != 1 || got["careless"] != 2 {
 		t.Errorf("written: %v", got)
@@ -93,15 +93,15 @@ func TestNobodyKeepsEventsBack(t *testing.T) {
 
 // TestEventHasRightNamespaceAndTruncatedNote checks that Events are where `kubectl describe` looks for them, and fit
 // the API server's size limit.
-func TestEventsAreFound(t *testing.T) {
+func TestEventHasRightNamespaceAndTruncatedNote(t *testing.T) {
 	for i, e := range []Event{OnNode("n1", "A", strings.Repeat("ä", 600)+"a"), OnPolicy("shop", "p", "1", "R", "b"), OnPolicy("", "p", "2", "R", "c")} {
 		client := fake.NewClientset()
-		if err := (Writer{Client: client, Node: "n1"}).write(t.Context(), e, time.Unix(1, 0)); err != nil {
+		if err := (Writer{Client: client, Node: "n1"}).createEvent(t.Context(), e, time.Unix(1, 0)); err != nil {
 			t.Fatal(err)
 		}
 		got := client.Actions()[0].(ktesting.CreateAction).GetObject().(*eventsv1.Event)
 		namespace := []string{metav1.NamespaceDefault, "shop", metav1.NamespaceDefault}[i]
-		if got.Namespace != namespace || got.Regarding != e.Object || len(got.Note) > mostNote || !strings.HasPrefix(e.Note, got.Note) || got.GenerateName == "" {
+		if got.Namespace != namespace || got.Regarding != e.Object || len(got.Note) > maxNoteBytes || !strings.HasPrefix(e.Note, got.Note) || got.GenerateName == "" {
 			t.Errorf("%+v", got)
 		}
 	}

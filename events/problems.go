@@ -8,10 +8,10 @@ import (
 
 // Summary turns a node's problems into one Event per code. The zero value is ready to use.
 type Summary struct {
-	notes map[subject]string
+	notes map[problemKey]string
 }
 
-type subject struct {
+type problemKey struct {
 	code   agentapi.Code
 	object string
 }
@@ -27,9 +27,9 @@ func (s *Summary) OnNode(node string, problems []agentapi.Problem) []Event {
 		}
 	}
 	var all []Event
-	notes := map[subject]string{}
+	notes := map[problemKey]string{}
 	for _, p := range firsts {
-		key := subject{p.Code, p.Object}
+		key := problemKey{p.Code, p.Object}
 		note, known := s.notes[key]
 		if !known {
 			note = p.String()

@@ -26,8 +26,8 @@ func inSupport() []mutant {
 		},
 		{
 			name: "an event at each look", file: "events/events.go",
-			right: "!said && m.last[e]", wrong: "(!said || said) && m.last[e]",
-			pkg: "./events", test: "TestEventsAreRare",
+			right: "!recent && m.previousPoll[e]", wrong: "(!recent || recent) && m.previousPoll[e]",
+			pkg: "./events", test: "TestOnlyLastingProblemsAreWrittenOncePerHour",
 		},
 	}
 }
