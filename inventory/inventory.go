@@ -1,10 +1,14 @@
-// Package inventory answers what a node holds, as text for a person who looks for a mistake: GET agentapi.InventoryPath.
+// Package inventory serves GET agentapi.InventoryPath, which returns the node's network state as text files for
+// troubleshooting (kith sysdump). It reads the kernel's state through netlink and /proc, and runs additional Sources
+// from the caller.
 //
-// Input: the kernel, by netlink and /proc, and what else sources write. Output: an agentapi.Inventory. Invariants: nothing is
-// changed and no program is run; no source reads a private key, a preshared key or a gossip key; one inventory is made at a time,
-// in a bounded time and of a bounded size, and a source that fails takes nothing from the others.
+// Invariants:
+//   - It changes nothing and runs no programs.
+//   - No source reads a private key, a preshared key or a gossip key.
+//   - Only one inventory is collected at a time, with limits on duration and size.
+//   - A failing source does not affect the others.
 //
-// Out of scope: what the API server knows, logs, and who asks all nodes (cmd/kith).
+// Out of scope: API objects, logs, and collecting from all nodes (see cmd/kith).
 package inventory
 
 import (
@@ -22,19 +26,19 @@ import (
 )
 
 const (
-	// partTime and partSize bound a part. All parts together stay below what a client reads.
+	// partTimeout and maxPartBytes limit each part. maxTotalBytes is below the client's response size limit.
 	partTime = 5 * time.Second
 	partSize = 4 << 20
 	allSize  = 12 << 20
 )
 
-// Source writes one part.
+// Source writes one file of the inventory.
 type Source struct {
 	File  string
 	Write func(context.Context, io.Writer) error
 }
 
-// JSON is a source of a value that is read.
+// JSON returns a Source that writes the result of read as indented JSON.
 func JSON[T any](file string, read func(context.Context) (T, error)) Source {
 	return Source{file, func(ctx context.Context, w io.Writer) error {
 		value, err := read(ctx)
@@ -47,7 +51,7 @@ func JSON[T any](file string, read func(context.Context) (T, error)) Source {
 	}}
 }
 
-// Handler answers with what the kernel has, and with what more sources write.
+// Handler returns a handler that responds with the kernel's state and the output of the additional sources.
 func Handler(log *slog.Logger, more ...Source) http.Handler {
 	all, one := append(kernel(), more...), make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -91,7 +95,7 @@ func (s Source) part(ctx context.Context, size int) agentapi.Part {
 
 var errFull = errors.New("size limit of this part reached")
 
-// bounded takes text up to a size.
+// limitedBuilder is a strings.Builder that truncates its input at a size limit.
 type bounded struct {
 	strings.Builder
 	left int
@@ -111,5 +115,5 @@ func (b *bounded) Write(p []byte) (int, error) {
 	return n, nil
 }
 
-// WriteString keeps io.WriteString from going by Write.
+// WriteString overrides the embedded method, which would bypass the limit in Write.
 func (b *bounded) WriteString(s string) (int, error) { return b.Write([]byte(s)) }

@@ -14,8 +14,8 @@ import (
 	"github.com/kithnet/kith/agentapi"
 )
 
-// TestPartsAreBounded: each part has what there was until its bound or its error, and says what is missing; all parts together
-// have a bound, too.
+// TestCollectTruncatesPartsAndReportsErrors checks that each part keeps its output up to the size limit or error, and
+// explains what is missing. The total size is limited too.
 func TestPartsAreBounded(t *testing.T) {
 	much := strings.Repeat("x", partSize+1)
 	got := collect(t.Context(), []Source{
@@ -49,7 +49,7 @@ func TestPartsAreBounded(t *testing.T) {
 	}
 }
 
-// TestTheKernelIsRead as far as it shows itself to this user: each part has something, or says why not.
+// TestHandlerReturnsEveryKernelPart checks that each part has content or an explanation. It does not require root.
 func TestTheKernelIsRead(t *testing.T) {
 	answer := httptest.NewRecorder()
 	Handler(slog.New(slog.DiscardHandler), Source{"more", func(context.Context, io.Writer) error { return errors.New("no") }}).

@@ -16,7 +16,7 @@ import (
 	"github.com/google/nftables"
 )
 
-// kernel are the sources that need nobody but the kernel.
+// kernelSources returns the built-in sources, which need no state from the agent.
 func kernel() []Source {
 	return []Source{
 		{"links.txt", links},
@@ -30,7 +30,7 @@ func kernel() []Source {
 	}
 }
 
-// firewalls names all tables of nftables, with the chains in which the kernel begins. What their rules say is the owner's.
+// writeFirewalls lists all nftables tables with their base chains. It omits the rules, which belong to other software.
 func firewalls(_ context.Context, w io.Writer) error {
 	conn, err := nftables.New()
 	if err != nil {
@@ -53,7 +53,7 @@ func firewalls(_ context.Context, w io.Writer) error {
 		if c.Policy != nil && *c.Policy == nftables.ChainPolicyDrop {
 			policy = "drop"
 		}
-		count := "unknown" // the library does not know all that a rule may have
+		count := "unknown" // GetRules can fail on expressions that the library does not support
 		if rules, err := conn.GetRules(c.Table, c); err == nil {
 			count = fmt.Sprint(len(rules))
 		}
@@ -74,7 +74,7 @@ func families() map[nftables.TableFamily]string {
 	}
 }
 
-// settings are the node's sysctls that decide what becomes of packets.
+// writeSysctls writes the sysctls that affect packet handling.
 func settings(_ context.Context, w io.Writer) error {
 	for _, pattern := range []string{
 		"kernel/osrelease", "kernel/modules_disabled", "user/max_net_namespaces", "fs/file-nr",
@@ -93,7 +93,7 @@ func settings(_ context.Context, w io.Writer) error {
 			for _, file := range found {
 				text, err := os.ReadFile(file)
 				if err != nil {
-					continue // some may only be written
+					continue // some sysctls are write-only
 				}
 				name := strings.ReplaceAll(strings.TrimPrefix(file, "/proc/sys/"), "/", ".")
 				if _, err := fmt.Fprintf(w, "%s = %s\n", name, strings.Join(strings.Fields(string(text)), " ")); err != nil {
@@ -105,7 +105,7 @@ func settings(_ context.Context, w io.Writer) error {
 	return nil
 }
 
-// expand writes out the braces of a pattern, as a shell does.
+// expandBraces performs shell-style brace expansion on pattern.
 func expand(pattern string) []string {
 	before, rest, braces := strings.Cut(pattern, "{")
 	words, after, closed := strings.Cut(rest, "}")
@@ -119,7 +119,8 @@ func expand(pattern string) []string {
 	return out
 }
 
-// system is the kernel, its modules for networks, and how busy and how full the node and the agent's container are.
+// writeSystemInfo writes the kernel version, the loaded network modules, and the CPU and memory use of the node and of
+// the agent's container.
 func system(_ context.Context, w io.Writer) error {
 	err := files("/proc/version", "/proc/uptime", "/proc/loadavg", "/proc/pressure/cpu", "/proc/pressure/memory", "/proc/meminfo",
 		"/sys/fs/cgroup/memory.current", "/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory.events", "/sys/fs/cgroup/cpu.stat")(nil, w)
@@ -128,7 +129,7 @@ func system(_ context.Context, w io.Writer) error {
 	}
 	modules, err := os.ReadFile("/proc/modules")
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // all is in the kernel itself
+		return nil // the kernel was built without module support
 	} else if err != nil {
 		return err
 	}
@@ -143,7 +144,8 @@ func system(_ context.Context, w io.Writer) error {
 	return nil
 }
 
-// files writes files as they are. Kernels lack some.
+// dumpFiles returns a Source function that writes the named files verbatim. For a missing or unreadable file it writes
+// the reason.
 func files(names ...string) func(context.Context, io.Writer) error {
 	return func(_ context.Context, w io.Writer) error {
 		for _, name := range names {

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// links writes a line for each interface, with its addresses and what it has carried and lost.
+// writeLinks writes each interface with its IPs and its traffic and drop counters.
 func links(_ context.Context, w io.Writer) error {
 	all, err := netlink.LinkList()
 	if err != nil {
@@ -44,7 +44,7 @@ func links(_ context.Context, w io.Writer) error {
 	return nil
 }
 
-// routes writes the rules that choose a table, and the routes of all tables.
+// writeRoutes writes the policy routing rules and the routes of all tables.
 func routes(_ context.Context, w io.Writer) error {
 	names := map[int]string{}
 	all, err := netlink.LinkList()
@@ -113,7 +113,7 @@ func addressText(ip net.IP) string {
 	return ip.String()
 }
 
-// neighbours writes how full the table is, and what it has.
+// writeNeighbors writes the number of neighbor entries, and then each entry.
 func neighbours(_ context.Context, w io.Writer) error {
 	all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
 	if err != nil {
