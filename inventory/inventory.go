@@ -27,9 +27,9 @@ import (
 
 const (
 	// partTimeout and maxPartBytes limit each part. maxTotalBytes is below the client's response size limit.
-	partTime = 5 * time.Second
-	partSize = 4 << 20
-	allSize  = 12 << 20
+	partTimeout   = 5 * time.Second
+	maxPartBytes  = 4 << 20
+	maxTotalBytes = 12 << 20
 )
 
 // Source writes one file of the inventory.
@@ -53,11 +53,11 @@ func JSON[T any](file string, read func(context.Context) (T, error)) Source {
 
 // Handler returns a handler that responds with the kernel's state and the output of the additional sources.
 func Handler(log *slog.Logger, more ...Source) http.Handler {
-	all, one := append(kernel(), more...), make(chan struct{}, 1)
+	all, semaphore := append(kernelSources(), more...), make(chan struct{}, 1)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
-		case one <- struct{}{}:
-			defer func() { <-one }()
+		case semaphore <- struct{}{}:
+			defer func() { <-semaphore }()
 		case <-r.Context().Done():
 			return
 		}
@@ -69,23 +69,23 @@ func Handler(log *slog.Logger, more ...Source) http.Handler {
 }
 
 func collect(ctx context.Context, all []Source) (out agentapi.Inventory) {
-	left := allSize
+	left := maxTotalBytes
 	for _, s := range all {
-		part := s.part(ctx, min(left, partSize))
+		part := s.collectPart(ctx, min(left, maxPartBytes))
 		left -= len(part.Text)
 		out.Parts = append(out.Parts, part)
 	}
 	return out
 }
 
-func (s Source) part(ctx context.Context, size int) agentapi.Part {
-	ctx, cancel := context.WithTimeout(ctx, partTime)
+func (s Source) collectPart(ctx context.Context, size int) agentapi.Part {
+	ctx, cancel := context.WithTimeout(ctx, partTimeout)
 	defer cancel()
-	text := bounded{left: size}
+	text := limitedBuilder{bytesLeft: size}
 	err := s.Write(ctx, &text)
 	part := agentapi.Part{File: s.File, Text: text.String()}
 	switch {
-	case errors.Is(err, errFull) || text.cut:
+	case errors.Is(err, errPartTooLarge) || text.truncated:
 		part.Missing = fmt.Sprintf("everything after the first %d KiB", size>>10)
 	case err != nil:
 		part.Missing = err.Error()
@@ -93,27 +93,27 @@ func (s Source) part(ctx context.Context, size int) agentapi.Part {
 	return part
 }
 
-var errFull = errors.New("size limit of this part reached")
+var errPartTooLarge = errors.New("size limit of this part reached")
 
 // limitedBuilder is a strings.Builder that truncates its input at a size limit.
-type bounded struct {
+type limitedBuilder struct {
 	strings.Builder
-	left int
-	cut  bool
+	bytesLeft int
+	truncated bool
 }
 
-func (b *bounded) Write(p []byte) (int, error) {
-	if len(p) > b.left {
-		b.cut = true
-		p = p[:b.left]
+func (b *limitedBuilder) Write(p []byte) (int, error) {
+	if len(p) > b.bytesLeft {
+		b.truncated = true
+		p = p[:b.bytesLeft]
 	}
-	b.left -= len(p)
+	b.bytesLeft -= len(p)
 	n, _ := b.Builder.Write(p)
-	if b.cut {
-		return n, errFull
+	if b.truncated {
+		return n, errPartTooLarge
 	}
 	return n, nil
 }
 
 // WriteString overrides the embedded method, which would bypass the limit in Write.
-func (b *bounded) WriteString(s string) (int, error) { return b.Write([]byte(s)) }
+func (b *limitedBuilder) WriteString(s string) (int, error) { return b.Write([]byte(s)) }

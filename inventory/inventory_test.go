@@ -16,27 +16,27 @@ import (
 
 // TestCollectTruncatesPartsAndReportsErrors checks that each part keeps its output up to the size limit or error, and
 // explains what is missing. The total size is limited too.
-func TestPartsAreBounded(t *testing.T) {
-	much := strings.Repeat("x", partSize+1)
+func TestCollectTruncatesPartsAndReportsErrors(t *testing.T) {
+	oversized := strings.Repeat("x", maxPartBytes+1)
 	got := collect(t.Context(), []Source{
 		{"good", func(_ context.Context, w io.Writer) error { _, err := io.WriteString(w, "all\n"); return err }},
 		{"failed", func(_ context.Context, w io.Writer) error {
 			_, _ = io.WriteString(w, "half")
 			return errors.New("broken")
 		}},
-		{"large", func(_ context.Context, w io.Writer) error { _, err := io.WriteString(w, much); return err }},
-		{"careless", func(_ context.Context, w io.Writer) error { _, _ = io.WriteString(w, much); return nil }},
+		{"large", func(_ context.Context, w io.Writer) error { _, err := io.WriteString(w, oversized); return err }},
+		{"careless", func(_ context.Context, w io.Writer) error { _, _ = io.WriteString(w, oversized); return nil }},
 		JSON("json", func(context.Context) ([]int, error) { return []int{1}, nil }),
-		{"large again", func(_ context.Context, w io.Writer) error { _, err := io.WriteString(w, much); return err }},
+		{"large again", func(_ context.Context, w io.Writer) error { _, err := io.WriteString(w, oversized); return err }},
 		JSON("too late", func(context.Context) (string, error) { return "x", nil }),
 	}).Parts
 	total := 0
 	for i, want := range []agentapi.Part{
 		{File: "good", Text: "all\n"}, {File: "failed", Text: "half", Missing: "broken"},
-		{File: "large", Text: much[:partSize], Missing: "everything after the first 4096 KiB"},
-		{File: "careless", Text: much[:partSize], Missing: "everything after the first 4096 KiB"},
+		{File: "large", Text: oversized[:maxPartBytes], Missing: "everything after the first 4096 KiB"},
+		{File: "careless", Text: oversized[:maxPartBytes], Missing: "everything after the first 4096 KiB"},
 		{File: "json", Text: "[\n  1\n]\n"},
-		{File: "large again", Text: much[:partSize-16], Missing: "everything after the first 4095 KiB"},
+		{File: "large again", Text: oversized[:maxPartBytes-16], Missing: "everything after the first 4095 KiB"},
 		{File: "too late", Missing: "everything after the first 0 KiB"},
 	} {
 		if got[i] != want {
@@ -44,18 +44,18 @@ func TestPartsAreBounded(t *testing.T) {
 		}
 		total += len(got[i].Text)
 	}
-	if total > allSize {
-		t.Errorf("%d bytes, at most %d", total, allSize)
+	if total > maxTotalBytes {
+		t.Errorf("%d bytes, at most %d", total, maxTotalBytes)
 	}
 }
 
 // TestHandlerReturnsEveryKernelPart checks that each part has content or an explanation. It does not require root.
-func TestTheKernelIsRead(t *testing.T) {
-	answer := httptest.NewRecorder()
+func TestHandlerReturnsEveryKernelPart(t *testing.T) {
+	response := httptest.NewRecorder()
 	Handler(slog.New(slog.DiscardHandler), Source{"more", func(context.Context, io.Writer) error { return errors.New("no") }}).
-		ServeHTTP(answer, httptest.NewRequest("GET", agentapi.InventoryPath, nil))
+		ServeHTTP(response, httptest.NewRequest("GET", agentapi.InventoryPath, nil))
 	var got agentapi.Inventory
-	if err := json.Unmarshal(answer.Body.Bytes(), &got); err != nil {
+	if err := json.Unmarshal(response.Body.Bytes(), &got); err != nil {
 		t.Fatal(err)
 	}
 	want := map[string]string{"links.txt": "lo: device", "settings.txt": "net.ipv4.conf.all.rp_filter = ", "system.txt": "Linux version",
@@ -71,9 +71,9 @@ func TestTheKernelIsRead(t *testing.T) {
 	}
 }
 
-func TestExpand(t *testing.T) {
+func TestExpandBracesYieldsAllCombinations(t *testing.T) {
 	want := []string{"conf/a/x", "conf/a/y", "conf/b/x", "conf/b/y"}
-	if got := expand("conf/{a,b}/{x,y}"); !slices.Equal(got, want) {
+	if got := expandBraces("conf/{a,b}/{x,y}"); !slices.Equal(got, want) {
 		t.Errorf("%q", got)
 	}
 }

@@ -17,21 +17,21 @@ import (
 )
 
 // kernelSources returns the built-in sources, which need no state from the agent.
-func kernel() []Source {
+func kernelSources() []Source {
 	return []Source{
-		{"links.txt", links},
-		{"routes.txt", routes},
-		{"neighbours.txt", neighbours},
-		{"firewalls.txt", firewalls},
-		{"settings.txt", settings},
-		{"system.txt", system},
-		{"counters.txt", files("/proc/net/stat/nf_conntrack", "/proc/net/snmp", "/proc/net/snmp6", "/proc/net/netstat", "/proc/net/softnet_stat")},
+		{"links.txt", writeLinks},
+		{"routes.txt", writeRoutes},
+		{"neighbours.txt", writeNeighbors},
+		{"firewalls.txt", writeFirewalls},
+		{"settings.txt", writeSysctls},
+		{"system.txt", writeSystemInfo},
+		{"counters.txt", dumpFiles("/proc/net/stat/nf_conntrack", "/proc/net/snmp", "/proc/net/snmp6", "/proc/net/netstat", "/proc/net/softnet_stat")},
 		{"goroutines.txt", func(_ context.Context, w io.Writer) error { return pprof.Lookup("goroutine").WriteTo(w, 1) }},
 	}
 }
 
 // writeFirewalls lists all nftables tables with their base chains. It omits the rules, which belong to other software.
-func firewalls(_ context.Context, w io.Writer) error {
+func writeFirewalls(_ context.Context, w io.Writer) error {
 	conn, err := nftables.New()
 	if err != nil {
 		return fmt.Errorf("open nftables: %w", err)
@@ -41,11 +41,11 @@ func firewalls(_ context.Context, w io.Writer) error {
 		return fmt.Errorf("list chains: %w", err)
 	}
 	tables := map[string][]string{}
-	others := map[string]int{}
+	regularChains := map[string]int{}
 	for _, c := range chains {
-		table := fmt.Sprintf("table %s %s", families()[c.Table.Family], c.Table.Name)
+		table := fmt.Sprintf("table %s %s", tableFamilyNames()[c.Table.Family], c.Table.Name)
 		if c.Hooknum == nil || c.Priority == nil {
-			others[table]++
+			regularChains[table]++
 			tables[table] = append(tables[table], "")
 			continue
 		}
@@ -61,13 +61,13 @@ func firewalls(_ context.Context, w io.Writer) error {
 			c.Name, c.Type, *c.Hooknum, *c.Priority, policy, count))
 	}
 	for _, table := range slices.Sorted(maps.Keys(tables)) {
-		fmt.Fprintf(w, "%s\n%s  %d other chains\n", table, strings.Join(tables[table], ""), others[table])
+		fmt.Fprintf(w, "%s\n%s  %d other chains\n", table, strings.Join(tables[table], ""), regularChains[table])
 	}
 	fmt.Fprintln(w, "\niptables-legacy tables:")
-	return files("/proc/net/ip_tables_names", "/proc/net/ip6_tables_names")(nil, w)
+	return dumpFiles("/proc/net/ip_tables_names", "/proc/net/ip6_tables_names")(nil, w)
 }
 
-func families() map[nftables.TableFamily]string {
+func tableFamilyNames() map[nftables.TableFamily]string {
 	return map[nftables.TableFamily]string{
 		nftables.TableFamilyINet: "inet", nftables.TableFamilyIPv4: "ip", nftables.TableFamilyIPv6: "ip6", nftables.TableFamilyARP: "arp",
 		nftables.TableFamilyNetdev: "netdev", nftables.TableFamilyBridge: "bridge",
@@ -75,7 +75,7 @@ func families() map[nftables.TableFamily]string {
 }
 
 // writeSysctls writes the sysctls that affect packet handling.
-func settings(_ context.Context, w io.Writer) error {
+func writeSysctls(_ context.Context, w io.Writer) error {
 	for _, pattern := range []string{
 		"kernel/osrelease", "kernel/modules_disabled", "user/max_net_namespaces", "fs/file-nr",
 		"net/core/[rw]mem_max", "net/core/netdev_max_backlog", "net/core/bpf_jit_harden",
@@ -85,7 +85,7 @@ func settings(_ context.Context, w io.Writer) error {
 		"net/ipv4/conf/{all,default,kith0,kith1}/{forwarding,rp_filter,accept_source_route,arp_accept,arp_ignore,accept_local,route_localnet,src_valid_mark}",
 		"net/ipv6/conf/{all,default,kith0,kith1}/{forwarding,disable_ipv6,accept_ra,accept_source_route,addr_gen_mode}",
 	} {
-		for _, p := range expand(pattern) {
+		for _, p := range expandBraces(pattern) {
 			found, err := filepath.Glob(filepath.Join("/proc/sys", p))
 			if err != nil {
 				return fmt.Errorf("find %s: %w", p, err)
@@ -106,7 +106,7 @@ func settings(_ context.Context, w io.Writer) error {
 }
 
 // expandBraces performs shell-style brace expansion on pattern.
-func expand(pattern string) []string {
+func expandBraces(pattern string) []string {
 	before, rest, braces := strings.Cut(pattern, "{")
 	words, after, closed := strings.Cut(rest, "}")
 	if !braces || !closed {
@@ -114,15 +114,15 @@ func expand(pattern string) []string {
 	}
 	var out []string
 	for _, word := range strings.Split(words, ",") {
-		out = append(out, expand(before+word+after)...)
+		out = append(out, expandBraces(before+word+after)...)
 	}
 	return out
 }
 
 // writeSystemInfo writes the kernel version, the loaded network modules, and the CPU and memory use of the node and of
 // the agent's container.
-func system(_ context.Context, w io.Writer) error {
-	err := files("/proc/version", "/proc/uptime", "/proc/loadavg", "/proc/pressure/cpu", "/proc/pressure/memory", "/proc/meminfo",
+func writeSystemInfo(_ context.Context, w io.Writer) error {
+	err := dumpFiles("/proc/version", "/proc/uptime", "/proc/loadavg", "/proc/pressure/cpu", "/proc/pressure/memory", "/proc/meminfo",
 		"/sys/fs/cgroup/memory.current", "/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory.events", "/sys/fs/cgroup/cpu.stat")(nil, w)
 	if err != nil {
 		return err
@@ -146,7 +146,7 @@ func system(_ context.Context, w io.Writer) error {
 
 // dumpFiles returns a Source function that writes the named files verbatim. For a missing or unreadable file it writes
 // the reason.
-func files(names ...string) func(context.Context, io.Writer) error {
+func dumpFiles(names ...string) func(context.Context, io.Writer) error {
 	return func(_ context.Context, w io.Writer) error {
 		for _, name := range names {
 			text, err := os.ReadFile(name)

@@ -14,7 +14,7 @@ import (
 )
 
 // writeLinks writes each interface with its IPs and its traffic and drop counters.
-func links(_ context.Context, w io.Writer) error {
+func writeLinks(_ context.Context, w io.Writer) error {
 	all, err := netlink.LinkList()
 	if err != nil {
 		return fmt.Errorf("list interfaces: %w", err)
@@ -25,16 +25,16 @@ func links(_ context.Context, w io.Writer) error {
 	}
 	for _, l := range all {
 		a := l.Attrs()
-		var own []string
+		var linkAddresses []string
 		for _, address := range addresses {
 			if address.LinkIndex == a.Index {
-				own = append(own, address.IPNet.String())
+				linkAddresses = append(linkAddresses, address.IPNet.String())
 			}
 		}
 		fmt.Fprintf(w, "%d %s: %s, %s, mtu %d, %s, flags %s, master %d, parent %d, other namespace %d\n", a.Index, a.Name, l.Type(), a.OperState, a.MTU,
 			cmp.Or(a.HardwareAddr.String(), "no hardware address"), a.Flags, a.MasterIndex, a.ParentIndex, a.NetNsID)
-		if len(own) > 0 {
-			fmt.Fprintf(w, "    addresses %s\n", strings.Join(own, ", "))
+		if len(linkAddresses) > 0 {
+			fmt.Fprintf(w, "    addresses %s\n", strings.Join(linkAddresses, ", "))
 		}
 		if s := a.Statistics; s != nil {
 			fmt.Fprintf(w, "    received %d packets, %d bytes, %d dropped, %d errors; sent %d packets, %d bytes, %d dropped, %d errors\n",
@@ -45,7 +45,7 @@ func links(_ context.Context, w io.Writer) error {
 }
 
 // writeRoutes writes the policy routing rules and the routes of all tables.
-func routes(_ context.Context, w io.Writer) error {
+func writeRoutes(_ context.Context, w io.Writer) error {
 	names := map[int]string{}
 	all, err := netlink.LinkList()
 	if err != nil {
@@ -114,7 +114,7 @@ func addressText(ip net.IP) string {
 }
 
 // writeNeighbors writes the number of neighbor entries, and then each entry.
-func neighbours(_ context.Context, w io.Writer) error {
+func writeNeighbors(_ context.Context, w io.Writer) error {
 	all, err := netlink.NeighList(0, netlink.FAMILY_ALL)
 	if err != nil {
 		return fmt.Errorf("list neighbours: %w", err)
