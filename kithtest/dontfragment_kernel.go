@@ -13,8 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// RulesSetDF reports whether this kernel lets a rule write the flags of an IPv4 header. Since Linux 7.2 such a rule loads, and ends at the
-// write (nft_nh_write_ok_ip4): so this one drops the packet after it, and the sender learns whether it came that far.
+// RulesSetDF reports whether an nftables rule can write the DF flag of an IPv4 header on this kernel. Since Linux 7.2
+// such a rule loads, but its evaluation stops at the write (nft_nh_write_ok_ip4). The probe rule therefore drops the
+// packet after the write, and the sender sees EPERM only if the write succeeded.
 func RulesSetDF(t testing.TB) (can bool) {
 	t.Helper()
 	Inside(t, NewNamespace(t), func() {

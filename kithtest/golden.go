@@ -11,7 +11,7 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
-// Golden compares text with a file, or writes the file if the test runs with -update.
+// Golden compares got with a golden file. If the test runs with -update, it first writes the file.
 func Golden(t testing.TB, file, got string) {
 	t.Helper()
 	if *update {

@@ -1,15 +1,15 @@
-// Package kithtest has what tests of several packages need. No product code imports it.
+// Package kithtest provides helpers for the tests of several packages. Only tests import it.
 package kithtest
 
 import "net/netip"
 
-// Prefixes parses networks. It panics on a text that is none, as the functions below do.
+// Prefixes parses CIDRs. It panics on invalid input.
 func Prefixes(texts ...string) []netip.Prefix { return each(texts, netip.MustParsePrefix) }
 
-// Addrs parses addresses.
+// Addrs parses IP addresses. It panics on invalid input.
 func Addrs(texts ...string) []netip.Addr { return each(texts, netip.MustParseAddr) }
 
-// AddrPorts parses addresses with ports.
+// AddrPorts parses IP:port pairs. It panics on invalid input.
 func AddrPorts(texts ...string) []netip.AddrPort { return each(texts, netip.MustParseAddrPort) }
 
 func each[T any](texts []string, parse func(string) T) []T {

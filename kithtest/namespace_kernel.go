@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// NewNamespace makes a network namespace that goes with the test.
+// NewNamespace creates a network namespace that is released when the test ends.
 func NewNamespace(t testing.TB) netns.NsHandle {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -39,7 +39,7 @@ func NewNamespace(t testing.TB) netns.NsHandle {
 	return ns
 }
 
-// Inside runs a function in a network namespace.
+// Inside runs do in a network namespace, on a locked OS thread.
 func Inside(t testing.TB, ns netns.NsHandle, do func()) {
 	t.Helper()
 	runtime.LockOSThread()
@@ -54,14 +54,14 @@ func Inside(t testing.TB, ns netns.NsHandle, do func()) {
 	}
 	defer func() {
 		if err := netns.Set(home); err != nil {
-			panic(err) // the thread would go on in the wrong namespace
+			panic(err) // otherwise the thread would be reused in the wrong namespace
 		}
 	}()
 	do()
 }
 
-// Sandbox creates a network namespace, bind-mounts it on a file as a container runtime does, and returns the file's path.
-// Its veth pairs are deleted before the next test starts.
+// Sandbox creates a network namespace, bind-mounts it on a file as a container runtime does, and returns the file's
+// path. Its veth pairs are deleted before the next test starts.
 func Sandbox(t testing.TB) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "netns")
@@ -99,7 +99,8 @@ func deleteVeths(ns netns.NsHandle) error {
 		if link.Type() != "veth" {
 			continue
 		}
-		if err := h.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) { // ENODEV: deleted with its peer
+		// ENODEV means that it was deleted with its peer
+		if err := h.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {
 			return err
 		}
 	}

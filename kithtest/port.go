@@ -12,15 +12,16 @@ import (
 // These ports are below Linux's ephemeral range and Kubernetes' NodePort range.
 const firstPort, portCount = 20000, 10000
 
-// ReservePort returns a loopback address whose port is free for TCP and UDP, and stays free until the test ends, however often
-// the test binds and closes it. A port from binding port 0 has neither property: the kernel picks it for one protocol, and gives
-// it to any other socket after it is closed.
+// ReservePort returns a loopback address whose port is free for TCP and UDP, and stays free until the test ends,
+// however often the test binds and closes it. A port from binding port 0 has neither property: the kernel picks it for
+// one protocol, and gives it to any other socket after it is closed.
 func ReservePort(t testing.TB) netip.AddrPort {
 	t.Helper()
 	var err error
 	for start, i := rand.IntN(portCount), 0; i < portCount; i++ {
 		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(firstPort+(start+i)%portCount))
-		// An abstract socket is a lock among all processes of the network namespace, and leaves no file behind.
+		// An abstract Unix socket serves as a lock among all processes in the network namespace, and leaves no file
+		// behind.
 		var lock net.Listener
 		if lock, err = net.Listen("unix", fmt.Sprint("@kith-test-port-", at.Port())); err != nil {
 			continue
@@ -36,7 +37,7 @@ func ReservePort(t testing.TB) netip.AddrPort {
 }
 
 func tryBind(at netip.AddrPort) error {
-	// A child process that another test starts meanwhile would keep the sockets open until its exec.
+	// Block forks: a child process of another test would keep the sockets open until it calls exec.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	stream, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(at))

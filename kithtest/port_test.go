@@ -6,7 +6,8 @@ import (
 	"testing"
 )
 
-// Among 500 random picks of 10,000 ports, two are all but certain to be equal unless the reservation prevents it.
+// TestReservedPortsAreDistinctAndFreeInBothProtocols picks 500 of 10,000 ports, so a duplicate is almost certain unless
+// the reservation prevents it.
 func TestReservedPortsAreDistinctAndFreeInBothProtocols(t *testing.T) {
 	seen := map[netip.AddrPort]bool{}
 	for range 500 {

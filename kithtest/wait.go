@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-// patience bounds what must happen, however busy the machine is.
+// eventuallyTimeout is long enough for an expected event even on a busy machine.
 const patience = time.Minute
 
-// Eventually returns when something holds, and fails the test if it does not within a minute.
+// Eventually polls condition until it is true, and fails the test if that takes more than a minute.
 func Eventually(t testing.TB, what string, holds func() bool) {
 	t.Helper()
 	for end := time.Now().Add(patience); !holds(); time.Sleep(time.Millisecond) {
