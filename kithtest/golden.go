@@ -9,12 +9,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var update = flag.Bool("update", false, "rewrite the golden files")
+var updateGolden = flag.Bool("update", false, "rewrite the golden files")
 
 // Golden compares got with a golden file. If the test runs with -update, it first writes the file.
 func Golden(t testing.TB, file, got string) {
 	t.Helper()
-	if *update {
+	if *updateGolden {
 		if err := os.MkdirAll(filepath.Dir(file), 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -32,4 +32,4 @@ func Golden(t testing.TB, file, got string) {
 }
 
 // Updating reports whether the test runs with -update.
-func Updating() bool { return *update }
+func Updating() bool { return *updateGolden }

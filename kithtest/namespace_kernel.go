@@ -23,16 +23,16 @@ func NewNamespace(t testing.TB) netns.NsHandle {
 	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	home, err := netns.Get()
+	original, err := netns.Get()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer home.Close()
+	defer original.Close()
 	ns, err := netns.New()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := netns.Set(home); err != nil {
+	if err := netns.Set(original); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { ns.Close() })
@@ -44,16 +44,16 @@ func Inside(t testing.TB, ns netns.NsHandle, do func()) {
 	t.Helper()
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	home, err := netns.Get()
+	original, err := netns.Get()
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer home.Close()
+	defer original.Close()
 	if err := netns.Set(ns); err != nil {
 		t.Fatal(err)
 	}
 	defer func() {
-		if err := netns.Set(home); err != nil {
+		if err := netns.Set(original); err != nil {
 			panic(err) // otherwise the thread would be reused in the wrong namespace
 		}
 	}()

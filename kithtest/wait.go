@@ -6,14 +6,14 @@ import (
 )
 
 // eventuallyTimeout is long enough for an expected event even on a busy machine.
-const patience = time.Minute
+const eventuallyTimeout = time.Minute
 
 // Eventually polls condition until it is true, and fails the test if that takes more than a minute.
-func Eventually(t testing.TB, what string, holds func() bool) {
+func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
-	for end := time.Now().Add(patience); !holds(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(eventuallyTimeout); !condition(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("not within %s: %s", patience, what)
+			t.Fatalf("not within %s: %s", eventuallyTimeout, what)
 		}
 	}
 }
