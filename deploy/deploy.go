@@ -1,5 +1,4 @@
-// Package deploy gives programs what is installed with Kith: the files of this folder say it, here once more for who
-// must agree with them.
+// Package deploy embeds the installation manifests in this directory, for the programs and tests that must match them.
 package deploy
 
 import (
@@ -19,14 +18,15 @@ var manifest string
 //go:embed pre-upgrade.yaml
 var preUpgrade string
 
-// Manifest returns the chart as it is rendered with its default values.
+// Manifest returns the Helm chart rendered with its default values.
 func Manifest() string { return manifest }
 
 // PreUpgrade returns the DaemonSet that installs the CNI plugin before an upgrade from v0.1.0.
 func PreUpgrade() string { return preUpgrade }
 
-// AdmissionPolicies are the policies by which the API server holds kubelets, agents and all others who may write Nodes to
-// what is theirs, each with its binding: YAML documents, as they are installed with agents in a namespace, without labels.
+// AdmissionPolicies returns the ValidatingAdmissionPolicies that restrict what kubelets, agents and other clients may
+// write to Nodes, with their bindings. The result is the YAML that the chart installs for agents in namespace, without
+// labels.
 func AdmissionPolicies(namespace string) string {
 	var b strings.Builder
 	for line := range strings.Lines(admissionPolicies) {
@@ -37,5 +37,5 @@ func AdmissionPolicies(namespace string) string {
 	return b.String()
 }
 
-// ClusterNetworkPolicies is the definition of ClusterNetworkPolicy by which the API server accepts or refuses one.
+// ClusterNetworkPolicies returns the ClusterNetworkPolicy CRD as YAML.
 func ClusterNetworkPolicies() string { return clusterNetworkPolicies }
