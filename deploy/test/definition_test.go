@@ -12,7 +12,7 @@ import (
 	"k8s.io/client-go/dynamic/fake"
 )
 
-// installed serves the chart's lookups.
+// fakeLookupProvider backs the chart's lookup function with a fake dynamic client.
 type installed struct{ dynamic.Interface }
 
 func (i installed) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
@@ -20,7 +20,8 @@ func (i installed) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableR
 	return i.Resource(version.WithResource(strings.ToLower(kind) + "s")), kind == "DaemonSet", err
 }
 
-// TestDefinitionFollowsKubernetes: upstream's CIDR validation is replaced only where the API server cannot compile it.
+// TestCRDUsesUpstreamCIDRValidationWhereSupported checks that the upstream CEL rule is replaced only on Kubernetes
+// versions that cannot compile it.
 func TestDefinitionFollowsKubernetes(t *testing.T) {
 	for version, upstream := range map[string]bool{"v1.30.14-eks-1": false, "v1.31.0-gke.1": true, "v1.36.3+k3s1": true} {
 		chart, all := render(t, homeNamespace, nil)
@@ -32,7 +33,7 @@ func TestDefinitionFollowsKubernetes(t *testing.T) {
 	}
 }
 
-// TestDefinitionIsUpgraded and never downgraded, by Helm: one that is newer stays, and so does one that others installed.
+// TestChartUpgradesOnlyItsOwnOlderCRD checks that Helm leaves a newer CRD, or one that it did not install, unchanged.
 func TestDefinitionIsUpgraded(t *testing.T) {
 	lists := map[schema.GroupVersionResource]string{{Version: "v1", Resource: "pods"}: "PodList"}
 	const name = "clusternetworkpolicies.policy.networking.k8s.io"

@@ -24,7 +24,7 @@ import (
 	engine4 "helm.sh/helm/v4/pkg/engine"
 )
 
-// k3s are the folders of k3s' own container runtime.
+// k3sValues returns chart values with the CNI directories of k3s, and non-default state and run directories.
 func k3s() map[string]any {
 	return map[string]any{"config": map[string]any{
 		"cni":      map[string]any{"binDir": "/var/lib/rancher/k3s/data/cni", "confDir": "/var/lib/rancher/k3s/agent/etc/cni/net.d"},
@@ -40,7 +40,7 @@ func joined(files map[string]string) string {
 	return b.String()
 }
 
-// TestFoldersFollowTheValues: who names other folders gets them mounted, and the default ones are named nowhere.
+// TestConfiguredDirectoriesAreMounted also checks that the default paths no longer appear anywhere.
 func TestFoldersFollowTheValues(t *testing.T) {
 	text := joined(release(t, homeNamespace, k3s()))
 	for _, path := range []string{"/opt/cni/bin", "/etc/cni/net.d", "/var/lib/kith", "/run/kith/"} {
@@ -64,7 +64,7 @@ func TestFoldersFollowTheValues(t *testing.T) {
 	if diff := cmp.Diff(want, paths); diff != "" {
 		t.Errorf("mounted from the node (-want +got):\n%s", diff)
 	}
-	// The agent finds each folder under the name that the configuration has.
+	// Each directory must be mounted at the path that the configuration specifies.
 	for _, c := range slices.Concat(spec["initContainers"].([]any), spec["containers"].([]any)) {
 		for _, m := range c.(map[string]any)["volumeMounts"].([]any) {
 			mount := m.(map[string]any)
@@ -80,7 +80,7 @@ func daemonSet(t *testing.T, text string) map[string]any {
 	t.Helper()
 	at := strings.Index(text, "apiVersion: apps/v1\nkind: DaemonSet\n")
 	document, _, _ := strings.Cut(text[at:], "\n---\n")
-	// The files are joined in the order of their names: what comes behind the DaemonSet begins with a comment or a kind.
+	// concatFiles adds no document separators, so cut at the next object's apiVersion.
 	document, _, _ = strings.Cut(document, "\napiVersion: ")
 	var object struct {
 		Spec struct {
@@ -93,8 +93,8 @@ func daemonSet(t *testing.T, text string) map[string]any {
 	return object.Spec.Template.Spec
 }
 
-// TestAnyNamespace: Kith in another namespace is there whole, with its rights and the policies that name its agents, and
-// does not make a namespace that Helm has made.
+// TestChartInstallsIntoAnyNamespace checks that all objects, RBAC subjects and admission policies use the release
+// namespace, and that the chart does not create that namespace itself.
 func TestAnyNamespace(t *testing.T) {
 	files := release(t, "network", nil)
 	text := joined(files)
@@ -117,7 +117,6 @@ func TestAnyNamespace(t *testing.T) {
 	}
 }
 
-// TestConfigurationRollsThePods: another configuration is another pod template, and nothing else is.
 func TestConfigurationRollsThePods(t *testing.T) {
 	sum := func(values map[string]any) string {
 		return regexp.MustCompile(`checksum/config: [0-9a-f]{64}\n`).FindString(release(t, homeNamespace, values)["kith/templates/daemonset.yaml"])
@@ -128,8 +127,7 @@ func TestConfigurationRollsThePods(t *testing.T) {
 	}
 }
 
-// TestLabels: every object bears the labels by which tools know what it belongs to. The definition is upstream's, and may be
-// used by others.
+// TestEveryObjectHasRecommendedLabels exempts the CRD, which comes from upstream and may be shared with other software.
 func TestLabels(t *testing.T) {
 	files := release(t, homeNamespace, map[string]any{"createNamespace": true, "mirrorPodNamespaces": []any{"kube-system"}})
 	for _, name := range slices.DeleteFunc(slices.Clone(templates[:]), func(name string) bool { return name == "definition.yaml" }) {
@@ -145,7 +143,8 @@ func TestLabels(t *testing.T) {
 	}
 }
 
-// TestSELinux: the pod, and so each of its containers, has a type that may touch the node.
+// TestPodUsesSuperPrivilegedSELinuxType checks that all containers inherit the type spc_t, which allows access to the
+// host.
 func TestSELinux(t *testing.T) {
 	spec := objects(t, read(t, manifest))["DaemonSet kith-system/kith"].(map[string]any)["spec"].(map[string]any)["template"].(map[string]any)["spec"].(map[string]any)
 	options, _ := spec["securityContext"].(map[string]any)["seLinuxOptions"].(map[string]any)
@@ -160,7 +159,6 @@ func TestSELinux(t *testing.T) {
 	}
 }
 
-// TestPrivilegedWireGuard: wireguard-go alone is privileged, and only where the values say so.
 func TestPrivilegedWireGuard(t *testing.T) {
 	text := joined(release(t, homeNamespace, map[string]any{"userspaceWireGuard": map[string]any{"privileged": true}}))
 	for _, c := range daemonSet(t, text)["containers"].([]any) {
@@ -172,7 +170,6 @@ func TestPrivilegedWireGuard(t *testing.T) {
 	}
 }
 
-// TestLint: neither Helm 3 nor Helm 4 finds anything to say of the chart.
 func TestLint(t *testing.T) {
 	for _, m := range lint.All("../helm/kith", nil, "network", true).Messages {
 		if m.Severity > support.InfoSev {
@@ -186,7 +183,7 @@ func TestLint(t *testing.T) {
 	}
 }
 
-// TestBothHelms: Helm 4 makes of the chart what Helm 3 makes, and refuses what it refuses.
+// TestHelm3AndHelm4RenderTheSameFiles also checks that Helm 4 rejects unknown values.
 func TestBothHelms(t *testing.T) {
 	chart, err := loader4.Load("../helm/kith")
 	if err != nil {
@@ -214,7 +211,8 @@ func TestBothHelms(t *testing.T) {
 	}
 }
 
-// TestSchemaKnowsAllValues: the schema takes each value of the chart and each key of the configuration, and no other.
+// TestSchemaAcceptsExactlyTheKnownValues checks the schema against the chart's values and the agent's configuration
+// keys.
 func TestSchemaKnowsAllValues(t *testing.T) {
 	chart, err := loader.Load("../helm/kith")
 	if err != nil {
@@ -240,7 +238,8 @@ func TestSchemaKnowsAllValues(t *testing.T) {
 	unknown(t, []string{"config"}, config, accepts)
 }
 
-// unknown holds that a key more, in any of the tables, is refused. Amounts of resources have names that are not ours.
+// expectUnknownKeysRejected checks that an extra key is rejected in table and in each nested map. Resource requests and
+// limits are exempt, because Kubernetes defines their keys.
 func unknown(t *testing.T, above []string, table map[string]any, accepts func(map[string]any) error) {
 	t.Helper()
 	if n := len(above); n > 0 && (above[n-1] == "requests" || above[n-1] == "limits") {
@@ -260,8 +259,8 @@ func unknown(t *testing.T, above []string, table map[string]any, accepts func(ma
 	}
 }
 
-// TestInstallPages: the values on each distribution's page are values that the chart takes, and the folders that a page names
-// are those that the chart mounts with them.
+// TestInstallDocsUseValidValues checks that the chart accepts the values on each distribution's page, and mounts the
+// directories that they name.
 func TestInstallPages(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/install/*.md")
 	if err != nil || len(pages) < 8 {

@@ -37,7 +37,8 @@ func rendered(t *testing.T, c *chart.Chart, values chartutil.Values) string {
 	return join(files, templates[:]...)
 }
 
-// TestReusedValues: with --reuse-values, an earlier release's values.yaml replaces the chart's.
+// TestChartRendersWithValuesOfEarlierReleases simulates --reuse-values, where an earlier release's values.yaml replaces
+// the chart's.
 func TestReusedValues(t *testing.T) {
 	for _, commit := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
 		c, defaults := render(t, homeNamespace, nil)
@@ -58,7 +59,7 @@ func TestReusedValues(t *testing.T) {
 	}
 }
 
-// TestUnquotedOff: Helm parses off as false, which the agent would reject.
+// TestUnquotedOffIsRenderedAsString covers a YAML 1.1 pitfall: Helm parses off as false, which the agent would reject.
 func TestUnquotedOff(t *testing.T) {
 	text := helm(t, parseValues(t, `config: {masquerade: off, wireguard: {rotation: off}, metrics: {address: off},
   connections: {newPerSecond: off}, flows: {memoryMiB: off}}`))
@@ -76,7 +77,7 @@ func TestImagePullSecrets(t *testing.T) {
 	}
 }
 
-// TestVersionWithRevision: Flux appends the source revision to the chart's version.
+// TestChartLabelIsValidWithRevisionSuffix covers Flux, which appends the source revision to the chart's version.
 func TestVersionWithRevision(t *testing.T) {
 	c, all := render(t, homeNamespace, nil)
 	c.Metadata.Version += "+" + strings.Repeat("a.", 40) + "1"
@@ -101,7 +102,8 @@ func TestStandbyIsOptional(t *testing.T) {
 	}
 }
 
-// TestStandbyWaitsWithAProbe: the DaemonSet controller does not reliably resume a surge rollout after minReadySeconds.
+// TestStandbyUsesStartupProbeInsteadOfMinReadySeconds guards a workaround: the DaemonSet controller does not reliably
+// resume a surge rollout after minReadySeconds.
 func TestStandbyWaitsWithAProbe(t *testing.T) {
 	var standby appsv1.DaemonSet
 	object := objects(t, helm(t, nil))["DaemonSet kith-system/kith-wireguard"].(map[string]any)
@@ -123,7 +125,8 @@ func TestNamespaceOverride(t *testing.T) {
 	}
 }
 
-// TestUninstallIsTheChart: uninstall.yaml names every object that helm uninstall deletes, starting with the DaemonSets.
+// TestUninstallManifestMatchesChart checks that uninstall.yaml lists every object that helm uninstall deletes, starting
+// with the DaemonSets.
 func TestUninstallIsTheChart(t *testing.T) {
 	const header = "# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found\n" +
 		"# Keeps the ClusterNetworkPolicy CRD, all policies, the namespace and the gossip key. See docs/install/upgrade.md.\n" +
@@ -143,7 +146,7 @@ func TestUninstallIsTheChart(t *testing.T) {
 	generated(t, "../uninstall.yaml", header+strings.Join(documents, "---\n"))
 }
 
-// TestPreUpgradeIsTheChart: pre-upgrade.yaml installs the plugin as the chart does.
+// TestPreUpgradeManifestMatchesChart checks that pre-upgrade.yaml installs the CNI plugin as the chart does.
 func TestPreUpgradeIsTheChart(t *testing.T) {
 	c, all := render(t, homeNamespace, nil)
 	c.Templates = append(c.Templates, &chart.File{Name: "templates/manual.yaml", Data: []byte(read(t, "testdata/pre-upgrade.tpl"))})

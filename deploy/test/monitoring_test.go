@@ -16,7 +16,7 @@ const (
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 )
 
-// monitored are values by which a cluster is monitored.
+// monitoringValues returns chart values that enable all monitoring objects, with metrics on address.
 func monitored(address string) map[string]any {
 	return map[string]any{
 		"config":     map[string]any{"metrics": map[string]any{"address": address}},
@@ -24,7 +24,7 @@ func monitored(address string) map[string]any {
 	}
 }
 
-// TestMonitoringIsTheChart: kubectl and kustomize install the same monitoring as Helm.
+// TestMonitoringManifestMatchesChart checks that kubectl and kustomize install the same monitoring objects as Helm.
 func TestMonitoringIsTheChart(t *testing.T) {
 	want := monitoringHeader + join(release(t, homeNamespace, monitored("0.0.0.0:7951")), "monitoring.yaml")
 	generated(t, monitoring, want)
@@ -33,7 +33,8 @@ func TestMonitoringIsTheChart(t *testing.T) {
 	}
 }
 
-// TestNothingIsMonitoredUnasked: by default nothing is installed that needs an operator, and agents open no port to others.
+// TestMonitoringIsOffByDefault checks that the default manifest needs no Prometheus Operator and exposes no metrics
+// port.
 func TestNothingIsMonitoredUnasked(t *testing.T) {
 	text := read(t, manifest)
 	for _, word := range []string{"monitoring.coreos.com", "containerPort"} {
@@ -43,7 +44,7 @@ func TestNothingIsMonitoredUnasked(t *testing.T) {
 	}
 }
 
-// TestMetricsPort: Prometheus' operator finds agents by the port that their configuration names, and needs one.
+// TestMetricsPortFollowsConfiguredAddress also checks that a PodMonitor without a metrics address is rejected.
 func TestMetricsPort(t *testing.T) {
 	for address, want := range map[string]string{"0.0.0.0:7951": "{name: metrics, containerPort: 7951}", "[fd00::1]:80": "{name: metrics, containerPort: 80}"} {
 		if text := helm(t, monitored(address)); !strings.Contains(text, want) {
@@ -56,7 +57,8 @@ func TestMetricsPort(t *testing.T) {
 	}
 }
 
-// TestAlerts: each alert fires when it should, and not before, as Prometheus itself decides.
+// TestAlertRulesPassPromtoolTests uses Prometheus's promtool to check that each alert fires when it should, and not
+// before.
 func TestAlerts(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil && os.Getenv("CI") != "" {

@@ -36,7 +36,8 @@ helm install kith deploy/helm/kith -n kith-system --create-namespace -f values.y
 ~~~
 `
 
-// TestReferenceIsTheChart: the reference pages are current, and every key has a description.
+// TestReferencePagesMatchChart checks that the generated reference pages are current, and that every key has a
+// description.
 func TestReferenceIsTheChart(t *testing.T) {
 	config := regexp.MustCompile(`(?m)^( *)#([a-zA-Z])`).ReplaceAllString(read(t, "../helm/kith/files/kith.yaml"), "$1$2")
 	generated(t, "../../docs/reference/configuration.md", referencePage(t, configurationIntro, config))
@@ -79,7 +80,7 @@ func referenceRow(t *testing.T, prefix string, key, value *yaml.Node) string {
 	return fmt.Sprintf("| `%s%s` | `%s` | %s |\n", prefix, key.Value, strings.TrimSpace(string(text)), strings.ReplaceAll(description(key), "|", `\|`))
 }
 
-// description returns a key's comment as one line of Markdown.
+// keyDescription returns a key's YAML comment as one line of Markdown.
 func description(key *yaml.Node) string {
 	text := strings.ReplaceAll(strings.TrimPrefix(key.HeadComment, "# "), "\n# ", " ")
 	return regexp.MustCompile(`docs/(\S+\.md)`).ReplaceAllString(text, "[$1](../$1)")

@@ -31,17 +31,17 @@ const (
 	header   = "# Everything Kith needs in a cluster: kubectl apply -f kith.yaml\n" +
 		"# To uninstall, use uninstall.yaml, which keeps your policies and the namespace.\n" +
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
-	// homeNamespace is where the manifest puts Kith.
+	// defaultNamespace is the namespace into which the manifest installs Kith.
 	homeNamespace = "kith-system"
 	// oldestKubernetes is the version that the manifest is rendered for, so that it installs on every supported one.
 	oldestKubernetes = "v1.30.0"
 )
 
-// templates in the order in which they are applied.
+// orderedTemplates lists the chart's templates in the order in which they are applied.
 var templates = [...]string{"definition.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "standby.yaml", "daemonset.yaml", "monitoring.yaml",
 	"pre-upgrade.yaml"}
 
-// release renders the chart as a release named kith in a namespace, by file.
+// renderRelease renders the chart as the release "kith" in namespace, and returns the output by file name.
 func release(t *testing.T, namespace string, values map[string]any) map[string]string {
 	t.Helper()
 	chart, all := render(t, namespace, values)
@@ -55,8 +55,8 @@ func release(t *testing.T, namespace string, values map[string]any) map[string]s
 	return files
 }
 
-// helm renders the chart as the manifest is made of it, in its namespace and with that, and joins its definitions and
-// templates to one file.
+// renderManifest renders the chart into one file in the same way as deploy/kith.yaml: in the default namespace, and
+// including the Namespace object.
 func helm(t *testing.T, values map[string]any) string {
 	t.Helper()
 	values = maps.Clone(values)
@@ -65,14 +65,14 @@ func helm(t *testing.T, values map[string]any) string {
 	}
 	values["createNamespace"] = true
 	files := release(t, homeNamespace, values)
-	// NOTES.txt is there besides.
+	// The extra file is NOTES.txt.
 	if len(files) != len(templates)+1 {
 		t.Errorf("the chart has %d templates, this test knows %d", len(files)-1, len(templates))
 	}
 	return join(files, templates[:]...)
 }
 
-// join joins templates to one file, without what says that Helm manages an object.
+// joinTemplates concatenates the named rendered templates, and removes the labels that mark objects as managed by Helm.
 func join(files map[string]string, names ...string) string {
 	var parts []string
 	for _, name := range names {
@@ -83,7 +83,7 @@ func join(files map[string]string, names ...string) string {
 	return regexp.MustCompile(`(?m)^ +(helm\.sh/chart|app\.kubernetes\.io/managed-by): .*\n`).ReplaceAllString(strings.Join(parts, "---\n"), "")
 }
 
-// render has the chart, and the values that its templates see.
+// loadChart returns the chart, and the values to render it with.
 func render(t *testing.T, namespace string, values map[string]any) (*chart.Chart, chartutil.Values) {
 	t.Helper()
 	loaded, err := loader.Load("../helm/kith")
@@ -104,7 +104,7 @@ func capabilities(version string) *chartutil.Capabilities {
 	return c
 }
 
-// generated checks that a generated file is current, or writes it with -update.
+// checkGeneratedFile checks that a generated file is current. With -update, it first writes the file.
 func generated(t *testing.T, name, want string) {
 	t.Helper()
 	if *update {
@@ -117,7 +117,7 @@ func generated(t *testing.T, name, want string) {
 	}
 }
 
-// kustomize builds the kustomization in the folder.
+// kustomizeBuild returns the output of the kustomization in dir.
 func kustomize(t *testing.T, folder string) string {
 	t.Helper()
 	built, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), folder)
@@ -131,7 +131,7 @@ func kustomize(t *testing.T, folder string) string {
 	return string(text)
 }
 
-// objects are the documents of a file by kind, namespace and name.
+// parseObjects returns the objects in a YAML stream, keyed by "Kind namespace/name".
 func objects(t *testing.T, text string) map[string]any {
 	t.Helper()
 	all := map[string]any{}
@@ -171,7 +171,7 @@ func read(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestManifestIsTheChart: kubectl apply -f, kustomize and Helm install the same objects.
+// TestManifestAndKustomizationMatchChart checks that kubectl apply -f, kustomize and Helm install the same objects.
 func TestManifestIsTheChart(t *testing.T) {
 	generated(t, manifest, header+helm(t, nil))
 	got := read(t, manifest)
@@ -180,7 +180,7 @@ func TestManifestIsTheChart(t *testing.T) {
 	}
 }
 
-// TestOverlayAndValuesAgree: the same change made the kustomize and the Helm way gives the same objects.
+// TestExampleOverlaysMatchExampleValues checks that each example yields the same objects with kustomize as with Helm.
 func TestOverlayAndValuesAgree(t *testing.T) {
 	for _, folder := range []string{"../../examples/install", "../../examples/monitoring"} {
 		t.Run(path.Base(folder), func(t *testing.T) { compareExample(t, folder) })
@@ -195,14 +195,14 @@ func compareExample(t *testing.T, folder string) {
 	}
 	chart, overlay := objects(t, helm(t, values)), objects(t, kustomize(t, folder))
 	for _, all := range []map[string]any{chart, overlay} {
-		// The two differ in the comments of the configuration's text, not in what it says.
+		// Compare the parsed configuration, because the two texts have different comments.
 		data := all["ConfigMap kith-system/kith"].(map[string]any)["data"].(map[string]any)
 		var config map[string]any
 		if err := yaml.Unmarshal([]byte(data["kith.yaml"].(string)), &config); err != nil {
 			t.Fatal(err)
 		}
 		data["kith.yaml"] = config
-		// kustomize does not know that the pods depend on the configuration: who changes it starts them again.
+		// kustomize does not update the configuration checksum. Its users restart the pods themselves.
 		for _, name := range []string{"kith", "kith-wireguard"} {
 			template := all["DaemonSet kith-system/"+name].(map[string]any)["spec"].(map[string]any)["template"].(map[string]any)
 			delete(template["metadata"].(map[string]any)["annotations"].(map[string]any), "checksum/config")
@@ -216,7 +216,6 @@ func compareExample(t *testing.T, folder string) {
 	}
 }
 
-// TestMirrorPods: only who names namespaces gets the policy that keeps kubelets' pods in them.
 func TestMirrorPods(t *testing.T) {
 	const name = "kith-mirror-pods"
 	if strings.Contains(helm(t, nil), name) {
@@ -232,7 +231,6 @@ func TestMirrorPods(t *testing.T) {
 	}
 }
 
-// TestProbesFollowTheirPort: who moves the agent's port for probes moves the probes.
 func TestProbesFollowTheirPort(t *testing.T) {
 	text := helm(t, map[string]any{"config": map[string]any{"health": map[string]any{"port": 7000}}})
 	for _, want := range []string{
@@ -262,8 +260,8 @@ func TestChartRefusesUnknownValues(t *testing.T) {
 	}
 }
 
-// TestContainersKnowTheirMemory: each container that runs on has a memory limit, and has it in its environment: a Go heap
-// that does not know the limit grows until the kernel ends the process.
+// TestContainersHaveMemoryLimitInEnvironment checks that each long-running container has a memory limit and can read
+// it. Otherwise the Go heap would grow until the process is OOM-killed.
 func TestContainersKnowTheirMemory(t *testing.T) {
 	spec := objects(t, read(t, manifest))["DaemonSet kith-system/kith"].(map[string]any)["spec"].(map[string]any)
 	containers := spec["template"].(map[string]any)["spec"].(map[string]any)["containers"].([]any)
@@ -283,7 +281,6 @@ func TestContainersKnowTheirMemory(t *testing.T) {
 	}
 }
 
-// TestImageByDigest: who names the image's digest gets that image in every container, and no other by the same tag.
 func TestImageByDigest(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("0f", 32)
 	text := helm(t, map[string]any{"image": map[string]any{"repository": "registry.example.com/kith", "tag": "v9", "digest": digest}})
@@ -298,7 +295,6 @@ func TestImageByDigest(t *testing.T) {
 	}
 }
 
-// TestBaseImagesArePinned: what the image is built of is named by its content.
 func TestBaseImagesArePinned(t *testing.T) {
 	bases := regexp.MustCompile(`(?mi)^\s*FROM\s+(?:--\S+\s+)*(\S+)`).FindAllStringSubmatch(read(t, "../Dockerfile"), -1)
 	for _, base := range bases {
@@ -311,7 +307,8 @@ func TestBaseImagesArePinned(t *testing.T) {
 	}
 }
 
-// TestChartVersion: the chart's version is its application's without the v, as `helm repo` wants it.
+// TestChartVersionMatchesAppVersion checks that the chart's version is the appVersion without its "v", as `helm repo`
+// requires.
 func TestChartVersion(t *testing.T) {
 	chart, err := loader.Load("../helm/kith")
 	if err != nil {
@@ -322,14 +319,15 @@ func TestChartVersion(t *testing.T) {
 	}
 }
 
-// withoutDefinitions leaves out the definitions of kinds: they ask for nothing.
+// withoutCRDs removes the CRDs, which request no privileges, from a YAML stream.
 func withoutDefinitions(text string) string {
 	return strings.Join(slices.DeleteFunc(strings.Split(text, "\n---\n"), func(document string) bool {
 		return strings.Contains(document, "\nkind: CustomResourceDefinition\n")
 	}), "\n---\n")
 }
 
-// TestLeastPrivilege pins what the manifest asks of the cluster and of the node, so that more is asked only on purpose.
+// TestManifestRequestsOnlyExpectedPrivileges pins the RBAC write permissions and the container privileges, so that any
+// addition is deliberate.
 func TestLeastPrivilege(t *testing.T) {
 	text := withoutDefinitions(read(t, manifest))
 	for _, word := range []string{"privileged: true", "hostPID", "hostIPC", "'*'", `"*"`, "escalate", "impersonate", "SYS_MODULE"} {
