@@ -25,14 +25,14 @@ import (
 )
 
 // k3sValues returns chart values with the CNI directories of k3s, and non-default state and run directories.
-func k3s() map[string]any {
+func k3sValues() map[string]any {
 	return map[string]any{"config": map[string]any{
 		"cni":      map[string]any{"binDir": "/var/lib/rancher/k3s/data/cni", "confDir": "/var/lib/rancher/k3s/agent/etc/cni/net.d"},
 		"stateDir": "/srv/kith", "runDir": "/run/kith-k3s",
 	}}
 }
 
-func joined(files map[string]string) string {
+func concatFiles(files map[string]string) string {
 	var b strings.Builder
 	for _, name := range slices.Sorted(maps.Keys(files)) {
 		b.WriteString(files[name])
@@ -41,15 +41,15 @@ func joined(files map[string]string) string {
 }
 
 // TestConfiguredDirectoriesAreMounted also checks that the default paths no longer appear anywhere.
-func TestFoldersFollowTheValues(t *testing.T) {
-	text := joined(release(t, homeNamespace, k3s()))
+func TestConfiguredDirectoriesAreMounted(t *testing.T) {
+	text := concatFiles(renderRelease(t, defaultNamespace, k3sValues()))
 	for _, path := range []string{"/opt/cni/bin", "/etc/cni/net.d", "/var/lib/kith", "/run/kith/"} {
 		without := strings.ReplaceAll(text, "/var/lib/rancher/k3s/agent/etc/cni/net.d", "")
 		if i := strings.Index(without, path); i >= 0 {
 			t.Errorf("%s is still there: …%s…", path, without[max(i-80, 0):min(i+80, len(without))])
 		}
 	}
-	spec := daemonSet(t, text)
+	spec := daemonSetPodSpec(t, text)
 	paths := map[string]string{}
 	for _, v := range spec["volumes"].([]any) {
 		volume := v.(map[string]any)
@@ -76,7 +76,7 @@ func TestFoldersFollowTheValues(t *testing.T) {
 	}
 }
 
-func daemonSet(t *testing.T, text string) map[string]any {
+func daemonSetPodSpec(t *testing.T, text string) map[string]any {
 	t.Helper()
 	at := strings.Index(text, "apiVersion: apps/v1\nkind: DaemonSet\n")
 	document, _, _ := strings.Cut(text[at:], "\n---\n")
@@ -95,11 +95,11 @@ func daemonSet(t *testing.T, text string) map[string]any {
 
 // TestChartInstallsIntoAnyNamespace checks that all objects, RBAC subjects and admission policies use the release
 // namespace, and that the chart does not create that namespace itself.
-func TestAnyNamespace(t *testing.T) {
-	files := release(t, "network", nil)
-	text := joined(files)
-	if i := strings.Index(text, homeNamespace); i >= 0 {
-		t.Errorf("the chart in another namespace still has %s: …%s…", homeNamespace, text[max(i-80, 0):min(i+80, len(text))])
+func TestChartInstallsIntoAnyNamespace(t *testing.T) {
+	files := renderRelease(t, "network", nil)
+	text := concatFiles(files)
+	if i := strings.Index(text, defaultNamespace); i >= 0 {
+		t.Errorf("the chart in another namespace still has %s: …%s…", defaultNamespace, text[max(i-80, 0):min(i+80, len(text))])
 	}
 	for _, want := range []string{"system:serviceaccount:network:kith", "object.metadata.namespace == 'network'", "    namespace: network\n", "-n network rollout status"} {
 		if !strings.Contains(text, want) {
@@ -110,16 +110,16 @@ func TestAnyNamespace(t *testing.T) {
 		t.Error("the chart makes a namespace that helm install --create-namespace has made")
 	}
 	delete(files, "kith/templates/NOTES.txt")
-	for _, m := range regexp.MustCompile(`(?m)^  namespace: (.*)$`).FindAllStringSubmatch(joined(files), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^  namespace: (.*)$`).FindAllStringSubmatch(concatFiles(files), -1) {
 		if !slices.Contains([]string{"network", "kube-system", "default"}, m[1]) {
 			t.Errorf("an object is in namespace %s", m[1])
 		}
 	}
 }
 
-func TestConfigurationRollsThePods(t *testing.T) {
+func TestConfigChecksumChangesOnlyWithConfig(t *testing.T) {
 	sum := func(values map[string]any) string {
-		return regexp.MustCompile(`checksum/config: [0-9a-f]{64}\n`).FindString(release(t, homeNamespace, values)["kith/templates/daemonset.yaml"])
+		return regexp.MustCompile(`checksum/config: [0-9a-f]{64}\n`).FindString(renderRelease(t, defaultNamespace, values)["kith/templates/daemonset.yaml"])
 	}
 	debug := map[string]any{"config": map[string]any{"logLevel": "debug"}}
 	if sum(nil) == "" || sum(nil) == sum(debug) || sum(debug) != sum(map[string]any{"config": debug["config"], "maxUnavailable": 1}) {
@@ -128,10 +128,10 @@ func TestConfigurationRollsThePods(t *testing.T) {
 }
 
 // TestEveryObjectHasRecommendedLabels exempts the CRD, which comes from upstream and may be shared with other software.
-func TestLabels(t *testing.T) {
-	files := release(t, homeNamespace, map[string]any{"createNamespace": true, "mirrorPodNamespaces": []any{"kube-system"}})
-	for _, name := range slices.DeleteFunc(slices.Clone(templates[:]), func(name string) bool { return name == "definition.yaml" }) {
-		for id, o := range objects(t, files["kith/templates/"+name]) {
+func TestEveryObjectHasRecommendedLabels(t *testing.T) {
+	files := renderRelease(t, defaultNamespace, map[string]any{"createNamespace": true, "mirrorPodNamespaces": []any{"kube-system"}})
+	for _, name := range slices.DeleteFunc(slices.Clone(orderedTemplates[:]), func(name string) bool { return name == "definition.yaml" }) {
+		for id, o := range parseObjects(t, files["kith/templates/"+name]) {
 			labels, _ := o.(map[string]any)["metadata"].(map[string]any)["labels"].(map[string]any)
 			for _, label := range []string{"app.kubernetes.io/name", "app.kubernetes.io/instance", "app.kubernetes.io/version",
 				"app.kubernetes.io/component", "app.kubernetes.io/part-of", "app.kubernetes.io/managed-by", "helm.sh/chart"} {
@@ -145,8 +145,8 @@ func TestLabels(t *testing.T) {
 
 // TestPodUsesSuperPrivilegedSELinuxType checks that all containers inherit the type spc_t, which allows access to the
 // host.
-func TestSELinux(t *testing.T) {
-	spec := objects(t, read(t, manifest))["DaemonSet kith-system/kith"].(map[string]any)["spec"].(map[string]any)["template"].(map[string]any)["spec"].(map[string]any)
+func TestPodUsesSuperPrivilegedSELinuxType(t *testing.T) {
+	spec := parseObjects(t, readFile(t, manifestPath))["DaemonSet kith-system/kith"].(map[string]any)["spec"].(map[string]any)["template"].(map[string]any)["spec"].(map[string]any)
 	options, _ := spec["securityContext"].(map[string]any)["seLinuxOptions"].(map[string]any)
 	if options["type"] != "spc_t" {
 		t.Errorf("the pod's SELinux options are %v", options)
@@ -159,9 +159,9 @@ func TestSELinux(t *testing.T) {
 	}
 }
 
-func TestPrivilegedWireGuard(t *testing.T) {
-	text := joined(release(t, homeNamespace, map[string]any{"userspaceWireGuard": map[string]any{"privileged": true}}))
-	for _, c := range daemonSet(t, text)["containers"].([]any) {
+func TestPrivilegedValueAffectsOnlyWireGuardContainer(t *testing.T) {
+	text := concatFiles(renderRelease(t, defaultNamespace, map[string]any{"userspaceWireGuard": map[string]any{"privileged": true}}))
+	for _, c := range daemonSetPodSpec(t, text)["containers"].([]any) {
 		container := c.(map[string]any)
 		privileged := container["securityContext"].(map[string]any)["privileged"] == true
 		if privileged != (container["name"] == "wireguard") {
@@ -170,7 +170,7 @@ func TestPrivilegedWireGuard(t *testing.T) {
 	}
 }
 
-func TestLint(t *testing.T) {
+func TestChartPassesHelm3AndHelm4Lint(t *testing.T) {
 	for _, m := range lint.All("../helm/kith", nil, "network", true).Messages {
 		if m.Severity > support.InfoSev {
 			t.Errorf("helm 3: %v", m)
@@ -184,7 +184,7 @@ func TestLint(t *testing.T) {
 }
 
 // TestHelm3AndHelm4RenderTheSameFiles also checks that Helm 4 rejects unknown values.
-func TestBothHelms(t *testing.T) {
+func TestHelm3AndHelm4RenderTheSameFiles(t *testing.T) {
 	chart, err := loader4.Load("../helm/kith")
 	if err != nil {
 		t.Fatal(err)
@@ -192,7 +192,7 @@ func TestBothHelms(t *testing.T) {
 	options := common4.ReleaseOptions{Name: "kith", Namespace: "network", Revision: 1, IsInstall: true}
 	oldest := common4.DefaultCapabilities.Copy()
 	oldest.KubeVersion = common4.KubeVersion{Version: oldestKubernetes}
-	for _, values := range []map[string]any{nil, k3s(), {"mirrorPodNamespaces": []any{"kube-system"}}} {
+	for _, values := range []map[string]any{nil, k3sValues(), {"mirrorPodNamespaces": []any{"kube-system"}}} {
 		all, err := util4.ToRenderValues(chart, values, options, oldest)
 		if err != nil {
 			t.Fatal(err)
@@ -201,7 +201,7 @@ func TestBothHelms(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := release(t, "network", values)
+		want := renderRelease(t, "network", values)
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("%v (-helm3 +helm4):\n%s", values, diff)
 		}
@@ -213,7 +213,7 @@ func TestBothHelms(t *testing.T) {
 
 // TestSchemaAcceptsExactlyTheKnownValues checks the schema against the chart's values and the agent's configuration
 // keys.
-func TestSchemaKnowsAllValues(t *testing.T) {
+func TestSchemaAcceptsExactlyTheKnownValues(t *testing.T) {
 	chart, err := loader.Load("../helm/kith")
 	if err != nil {
 		t.Fatal(err)
@@ -234,56 +234,56 @@ func TestSchemaKnowsAllValues(t *testing.T) {
 	if err := accepts(map[string]any{"config": config}); err != nil {
 		t.Errorf("every key of the configuration with its default: %v", err)
 	}
-	unknown(t, nil, chart.Values, accepts)
-	unknown(t, []string{"config"}, config, accepts)
+	expectUnknownKeysRejected(t, nil, chart.Values, accepts)
+	expectUnknownKeysRejected(t, []string{"config"}, config, accepts)
 }
 
 // expectUnknownKeysRejected checks that an extra key is rejected in table and in each nested map. Resource requests and
 // limits are exempt, because Kubernetes defines their keys.
-func unknown(t *testing.T, above []string, table map[string]any, accepts func(map[string]any) error) {
+func expectUnknownKeysRejected(t *testing.T, parents []string, table map[string]any, accepts func(map[string]any) error) {
 	t.Helper()
-	if n := len(above); n > 0 && (above[n-1] == "requests" || above[n-1] == "limits") {
+	if n := len(parents); n > 0 && (parents[n-1] == "requests" || parents[n-1] == "limits") {
 		return
 	}
 	values := map[string]any{"typo": 1}
-	for _, name := range slices.Backward(above) {
+	for _, name := range slices.Backward(parents) {
 		values = map[string]any{name: values}
 	}
 	if accepts(values) == nil {
-		t.Errorf("%s: no error", strings.Join(append(slices.Clone(above), "typo"), "."))
+		t.Errorf("%s: no error", strings.Join(append(slices.Clone(parents), "typo"), "."))
 	}
 	for name, value := range table {
 		if below, ok := value.(map[string]any); ok {
-			unknown(t, append(slices.Clone(above), name), below, accepts)
+			expectUnknownKeysRejected(t, append(slices.Clone(parents), name), below, accepts)
 		}
 	}
 }
 
 // TestInstallDocsUseValidValues checks that the chart accepts the values on each distribution's page, and mounts the
 // directories that they name.
-func TestInstallPages(t *testing.T) {
+func TestInstallDocsUseValidValues(t *testing.T) {
 	pages, err := filepath.Glob("../../docs/install/*.md")
 	if err != nil || len(pages) < 8 {
 		t.Fatalf("%d pages: %v", len(pages), err)
 	}
 	blocks := 0
 	for _, page := range pages {
-		for _, block := range regexp.MustCompile(`(?m)^ *config:\n(?: +[^\x60 \n].*\n)+`).FindAllString(read(t, page), -1) {
+		for _, block := range regexp.MustCompile(`(?m)^ *config:\n(?: +[^\x60 \n].*\n)+`).FindAllString(readFile(t, page), -1) {
 			blocks++
 			var values map[string]any
 			if err := yaml.Unmarshal([]byte(block), &values); err != nil {
 				t.Fatalf("%s: %v", page, err)
 			}
-			text := joined(release(t, homeNamespace, values))
-			folders, _ := values["config"].(map[string]any)["cni"].(map[string]any)
+			text := concatFiles(renderRelease(t, defaultNamespace, values))
+			dirs, _ := values["config"].(map[string]any)["cni"].(map[string]any)
 			without := text
-			for key, folder := range folders {
-				if want := fmt.Sprintf("hostPath: {path: %q,", folder); !strings.Contains(text, want) {
+			for key, dir := range dirs {
+				if want := fmt.Sprintf("hostPath: {path: %q,", dir); !strings.Contains(text, want) {
 					t.Errorf("%s: %s is not mounted: no %s", page, key, want)
 				}
-				without = strings.ReplaceAll(without, folder.(string), "")
+				without = strings.ReplaceAll(without, dir.(string), "")
 			}
-			if left := strings.Contains(without, "/opt/cni/bin") || strings.Contains(without, "/etc/cni/net.d"); folders != nil && left {
+			if left := strings.Contains(without, "/opt/cni/bin") || strings.Contains(without, "/etc/cni/net.d"); dirs != nil && left {
 				t.Errorf("%s: the default folder is still named", page)
 			}
 		}

@@ -28,31 +28,31 @@ func parseValues(t *testing.T, text string) map[string]any {
 	return values
 }
 
-func rendered(t *testing.T, c *chart.Chart, values chartutil.Values) string {
+func renderToString(t *testing.T, c *chart.Chart, values chartutil.Values) string {
 	t.Helper()
 	files, err := engine.Render(c, values)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return join(files, templates[:]...)
+	return joinTemplates(files, orderedTemplates[:]...)
 }
 
 // TestChartRendersWithValuesOfEarlierReleases simulates --reuse-values, where an earlier release's values.yaml replaces
 // the chart's.
-func TestReusedValues(t *testing.T) {
+func TestChartRendersWithValuesOfEarlierReleases(t *testing.T) {
 	for _, commit := range []string{"81b3b15", "75ce8d8", "c242c0ec"} {
-		c, defaults := render(t, homeNamespace, nil)
-		want := slices.Sorted(maps.Keys(objects(t, rendered(t, c, defaults))))
-		c.Values = parseValues(t, read(t, "testdata/values-"+commit+".yaml"))
-		config := read(t, "../../config/testdata/"+commit+".yaml")
+		c, defaults := loadChart(t, defaultNamespace, nil)
+		want := slices.Sorted(maps.Keys(parseObjects(t, renderToString(t, c, defaults))))
+		c.Values = parseValues(t, readFile(t, "testdata/values-"+commit+".yaml"))
+		config := readFile(t, "../../config/testdata/"+commit+".yaml")
 		quoted := regexp.MustCompile(`(?m): ([^\["\n]+)$`).ReplaceAllString(config, `: "$1"`)
 		for _, text := range []string{"", config, quoted} {
 			values := map[string]any{"config": parseValues(t, text), "maxUnavailable": "1", "monitoring": map[string]any{"rules": false}}
-			all, err := chartutil.ToRenderValues(c, values, chartutil.ReleaseOptions{Name: "kith", Namespace: homeNamespace, IsUpgrade: true}, nil)
+			all, err := chartutil.ToRenderValues(c, values, chartutil.ReleaseOptions{Name: "kith", Namespace: defaultNamespace, IsUpgrade: true}, nil)
 			if err != nil {
 				t.Fatalf("%s: %v", commit, err)
 			}
-			if diff := cmp.Diff(want, slices.Sorted(maps.Keys(objects(t, rendered(t, c, all))))); diff != "" {
+			if diff := cmp.Diff(want, slices.Sorted(maps.Keys(parseObjects(t, renderToString(t, c, all))))); diff != "" {
 				t.Errorf("%s (-defaults +reused):\n%s", commit, diff)
 			}
 		}
@@ -60,8 +60,8 @@ func TestReusedValues(t *testing.T) {
 }
 
 // TestUnquotedOffIsRenderedAsString covers a YAML 1.1 pitfall: Helm parses off as false, which the agent would reject.
-func TestUnquotedOff(t *testing.T) {
-	text := helm(t, parseValues(t, `config: {masquerade: off, wireguard: {rotation: off}, metrics: {address: off},
+func TestUnquotedOffIsRenderedAsString(t *testing.T) {
+	text := renderManifest(t, parseValues(t, `config: {masquerade: off, wireguard: {rotation: off}, metrics: {address: off},
   connections: {newPerSecond: off}, flows: {memoryMiB: off}}`))
 	for _, want := range []string{`masquerade: false`, `rotation: "off"`, `address: "off"`, `newPerSecond: "off"`, `memoryMiB: "off"`} {
 		if !strings.Contains(text, " "+want+"\n") {
@@ -70,16 +70,16 @@ func TestUnquotedOff(t *testing.T) {
 	}
 }
 
-func TestImagePullSecrets(t *testing.T) {
-	text := helm(t, parseValues(t, "imagePullSecrets: [{name: login}]"))
+func TestImagePullSecretsApplyToEveryDaemonSet(t *testing.T) {
+	text := renderManifest(t, parseValues(t, "imagePullSecrets: [{name: login}]"))
 	if got, want := strings.Count(text, "\n      imagePullSecrets:\n        - name: login\n"), strings.Count(text, "kind: DaemonSet"); got != want {
 		t.Errorf("%d of %d DaemonSets have the Secret", got, want)
 	}
 }
 
 // TestChartLabelIsValidWithRevisionSuffix covers Flux, which appends the source revision to the chart's version.
-func TestVersionWithRevision(t *testing.T) {
-	c, all := render(t, homeNamespace, nil)
+func TestChartLabelIsValidWithRevisionSuffix(t *testing.T) {
+	c, all := loadChart(t, defaultNamespace, nil)
 	c.Metadata.Version += "+" + strings.Repeat("a.", 40) + "1"
 	files, err := engine.Render(c, all)
 	if err != nil {
@@ -92,11 +92,11 @@ func TestVersionWithRevision(t *testing.T) {
 	}
 }
 
-func TestStandbyIsOptional(t *testing.T) {
+func TestStandbyDaemonSetCanBeDisabled(t *testing.T) {
 	for values, want := range map[string]bool{
 		"": true, "userspaceWireGuard: {standby: false}": false, "config: {wireguard: {implementation: kernel}}": false,
 	} {
-		if _, got := objects(t, helm(t, parseValues(t, values)))["DaemonSet kith-system/kith-wireguard"]; got != want {
+		if _, got := parseObjects(t, renderManifest(t, parseValues(t, values)))["DaemonSet kith-system/kith-wireguard"]; got != want {
 			t.Errorf("%q: rendered %t, want %t", values, got, want)
 		}
 	}
@@ -104,9 +104,9 @@ func TestStandbyIsOptional(t *testing.T) {
 
 // TestStandbyUsesStartupProbeInsteadOfMinReadySeconds guards a workaround: the DaemonSet controller does not reliably
 // resume a surge rollout after minReadySeconds.
-func TestStandbyWaitsWithAProbe(t *testing.T) {
+func TestStandbyUsesStartupProbeInsteadOfMinReadySeconds(t *testing.T) {
 	var standby appsv1.DaemonSet
-	object := objects(t, helm(t, nil))["DaemonSet kith-system/kith-wireguard"].(map[string]any)
+	object := parseObjects(t, renderManifest(t, nil))["DaemonSet kith-system/kith-wireguard"].(map[string]any)
 	if err := runtime.DefaultUnstructuredConverter.FromUnstructured(object, &standby); err != nil {
 		t.Fatal(err)
 	}
@@ -118,9 +118,9 @@ func TestStandbyWaitsWithAProbe(t *testing.T) {
 	}
 }
 
-func TestNamespaceOverride(t *testing.T) {
-	files := release(t, "default", map[string]any{"namespaceOverride": homeNamespace, "createNamespace": true})
-	if diff := cmp.Diff(helm(t, nil), join(files, templates[:]...)); diff != "" {
+func TestNamespaceOverrideReplacesReleaseNamespace(t *testing.T) {
+	files := renderRelease(t, "default", map[string]any{"namespaceOverride": defaultNamespace, "createNamespace": true})
+	if diff := cmp.Diff(renderManifest(t, nil), joinTemplates(files, orderedTemplates[:]...)); diff != "" {
 		t.Errorf("(-release in kith-system +override):\n%s", diff)
 	}
 }
@@ -132,7 +132,7 @@ func TestUninstallIsTheChart(t *testing.T) {
 		"# Keeps the ClusterNetworkPolicy CRD, all policies, the namespace and the gossip key. See docs/install/upgrade.md.\n" +
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 	var documents []string
-	for _, text := range slices.Backward(strings.Split(helm(t, nil), "\n---\n")) {
+	for _, text := range slices.Backward(strings.Split(renderManifest(t, nil), "\n---\n")) {
 		o := unstructured.Unstructured{Object: parseValues(t, text)}
 		if o.GetAnnotations()["helm.sh/resource-policy"] == "keep" {
 			continue
@@ -143,16 +143,16 @@ func TestUninstallIsTheChart(t *testing.T) {
 		}
 		documents = append(documents, document)
 	}
-	generated(t, "../uninstall.yaml", header+strings.Join(documents, "---\n"))
+	checkGeneratedFile(t, "../uninstall.yaml", header+strings.Join(documents, "---\n"))
 }
 
 // TestPreUpgradeManifestMatchesChart checks that pre-upgrade.yaml installs the CNI plugin as the chart does.
 func TestPreUpgradeIsTheChart(t *testing.T) {
-	c, all := render(t, homeNamespace, nil)
-	c.Templates = append(c.Templates, &chart.File{Name: "templates/manual.yaml", Data: []byte(read(t, "testdata/pre-upgrade.tpl"))})
+	c, all := loadChart(t, defaultNamespace, nil)
+	c.Templates = append(c.Templates, &chart.File{Name: "templates/manual.yaml", Data: []byte(readFile(t, "testdata/pre-upgrade.tpl"))})
 	files, err := engine.Render(c, all)
 	if err != nil {
 		t.Fatal(err)
 	}
-	generated(t, "../pre-upgrade.yaml", join(files, "manual.yaml"))
+	checkGeneratedFile(t, "../pre-upgrade.yaml", joinTemplates(files, "manual.yaml"))
 }

@@ -11,13 +11,13 @@ import (
 )
 
 const (
-	monitoring       = "../monitoring/monitoring.yaml"
-	monitoringHeader = "# PodMonitor and alerts for the Prometheus Operator, and a Grafana dashboard. See docs/metrics.md.\n" +
+	monitoringManifest = "../monitoring/monitoring.yaml"
+	monitoringHeader   = "# PodMonitor and alerts for the Prometheus Operator, and a Grafana dashboard. See docs/metrics.md.\n" +
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 )
 
 // monitoringValues returns chart values that enable all monitoring objects, with metrics on address.
-func monitored(address string) map[string]any {
+func monitoringValues(address string) map[string]any {
 	return map[string]any{
 		"config":     map[string]any{"metrics": map[string]any{"address": address}},
 		"monitoring": map[string]any{"podMonitor": true, "rules": true, "dashboard": true, "labels": map[string]any{}},
@@ -26,17 +26,17 @@ func monitored(address string) map[string]any {
 
 // TestMonitoringManifestMatchesChart checks that kubectl and kustomize install the same monitoring objects as Helm.
 func TestMonitoringIsTheChart(t *testing.T) {
-	want := monitoringHeader + join(release(t, homeNamespace, monitored("0.0.0.0:7951")), "monitoring.yaml")
-	generated(t, monitoring, want)
-	if n := len(objects(t, want)); n != 3 {
+	want := monitoringHeader + joinTemplates(renderRelease(t, defaultNamespace, monitoringValues("0.0.0.0:7951")), "monitoring.yaml")
+	checkGeneratedFile(t, monitoringManifest, want)
+	if n := len(parseObjects(t, want)); n != 3 {
 		t.Errorf("%d objects, want 3", n)
 	}
 }
 
 // TestMonitoringIsOffByDefault checks that the default manifest needs no Prometheus Operator and exposes no metrics
 // port.
-func TestNothingIsMonitoredUnasked(t *testing.T) {
-	text := read(t, manifest)
+func TestMonitoringIsOffByDefault(t *testing.T) {
+	text := readFile(t, manifestPath)
 	for _, word := range []string{"monitoring.coreos.com", "containerPort"} {
 		if strings.Contains(text, word) {
 			t.Errorf("the manifest has %s", word)
@@ -45,13 +45,13 @@ func TestNothingIsMonitoredUnasked(t *testing.T) {
 }
 
 // TestMetricsPortFollowsConfiguredAddress also checks that a PodMonitor without a metrics address is rejected.
-func TestMetricsPort(t *testing.T) {
+func TestMetricsPortFollowsConfiguredAddress(t *testing.T) {
 	for address, want := range map[string]string{"0.0.0.0:7951": "{name: metrics, containerPort: 7951}", "[fd00::1]:80": "{name: metrics, containerPort: 80}"} {
-		if text := helm(t, monitored(address)); !strings.Contains(text, want) {
+		if text := renderManifest(t, monitoringValues(address)); !strings.Contains(text, want) {
 			t.Errorf("%s: the DaemonSet lacks %s", address, want)
 		}
 	}
-	chart, values := render(t, homeNamespace, monitored("off"))
+	chart, values := loadChart(t, defaultNamespace, monitoringValues("off"))
 	if _, err := engine.Render(chart, values); err == nil || !strings.Contains(err.Error(), "monitoring.podMonitor needs config.metrics.address") {
 		t.Errorf("a PodMonitor without a port: %v", err)
 	}
@@ -59,7 +59,7 @@ func TestMetricsPort(t *testing.T) {
 
 // TestAlertRulesPassPromtoolTests uses Prometheus's promtool to check that each alert fires when it should, and not
 // before.
-func TestAlerts(t *testing.T) {
+func TestAlertRulesPassPromtoolTests(t *testing.T) {
 	promtool, err := exec.LookPath("promtool")
 	if err != nil && os.Getenv("CI") != "" {
 		t.Fatalf("Prometheus' promtool is not there, and this is CI: %v", err)

@@ -39,9 +39,9 @@ helm install kith deploy/helm/kith -n kith-system --create-namespace -f values.y
 // TestReferencePagesMatchChart checks that the generated reference pages are current, and that every key has a
 // description.
 func TestReferenceIsTheChart(t *testing.T) {
-	config := regexp.MustCompile(`(?m)^( *)#([a-zA-Z])`).ReplaceAllString(read(t, "../helm/kith/files/kith.yaml"), "$1$2")
-	generated(t, "../../docs/reference/configuration.md", referencePage(t, configurationIntro, config))
-	generated(t, "../../docs/reference/helm.md", referencePage(t, helmIntro, read(t, "../helm/kith/values.yaml")))
+	config := regexp.MustCompile(`(?m)^( *)#([a-zA-Z])`).ReplaceAllString(readFile(t, "../helm/kith/files/kith.yaml"), "$1$2")
+	checkGeneratedFile(t, "../../docs/reference/configuration.md", referencePage(t, configurationIntro, config))
+	checkGeneratedFile(t, "../../docs/reference/helm.md", referencePage(t, helmIntro, readFile(t, "../helm/kith/values.yaml")))
 }
 
 // referencePage renders commented YAML as one table per section. In the introduction, ~ stands for a backtick.
@@ -59,7 +59,7 @@ func referencePage(t *testing.T, intro, source string) string {
 			general.WriteString(referenceRow(t, "", key, value))
 			continue
 		}
-		fmt.Fprintf(&sections, "\n## %s\n\n%s", strings.TrimSpace(key.Value+"\n\n"+description(key)), table)
+		fmt.Fprintf(&sections, "\n## %s\n\n%s", strings.TrimSpace(key.Value+"\n\n"+keyDescription(key)), table)
 		for nested := value.Content; len(nested) > 0; nested = nested[2:] {
 			sections.WriteString(referenceRow(t, key.Value+".", nested[0], nested[1]))
 		}
@@ -69,7 +69,7 @@ func referencePage(t *testing.T, intro, source string) string {
 
 func referenceRow(t *testing.T, prefix string, key, value *yaml.Node) string {
 	t.Helper()
-	if description(key) == "" {
+	if keyDescription(key) == "" {
 		t.Errorf("%s%s has no comment", prefix, key.Value)
 	}
 	value.Style |= yaml.FlowStyle
@@ -77,11 +77,11 @@ func referenceRow(t *testing.T, prefix string, key, value *yaml.Node) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return fmt.Sprintf("| `%s%s` | `%s` | %s |\n", prefix, key.Value, strings.TrimSpace(string(text)), strings.ReplaceAll(description(key), "|", `\|`))
+	return fmt.Sprintf("| `%s%s` | `%s` | %s |\n", prefix, key.Value, strings.TrimSpace(string(text)), strings.ReplaceAll(keyDescription(key), "|", `\|`))
 }
 
 // keyDescription returns a key's YAML comment as one line of Markdown.
-func description(key *yaml.Node) string {
+func keyDescription(key *yaml.Node) string {
 	text := strings.ReplaceAll(strings.TrimPrefix(key.HeadComment, "# "), "\n# ", " ")
 	return regexp.MustCompile(`docs/(\S+\.md)`).ReplaceAllString(text, "[$1](../$1)")
 }

@@ -24,27 +24,27 @@ import (
 	"sigs.k8s.io/kustomize/kyaml/filesys"
 )
 
-var update = flag.Bool("update", false, "write the manifests and reference pages from the chart")
+var updateGenerated = flag.Bool("update", false, "write the manifests and reference pages from the chart")
 
 const (
-	manifest = "../kith.yaml"
-	header   = "# Everything Kith needs in a cluster: kubectl apply -f kith.yaml\n" +
+	manifestPath   = "../kith.yaml"
+	manifestHeader = "# Everything Kith needs in a cluster: kubectl apply -f kith.yaml\n" +
 		"# To uninstall, use uninstall.yaml, which keeps your policies and the namespace.\n" +
 		"# Generated from the chart helm/kith by `make generate`. Do not edit.\n"
 	// defaultNamespace is the namespace into which the manifest installs Kith.
-	homeNamespace = "kith-system"
+	defaultNamespace = "kith-system"
 	// oldestKubernetes is the version that the manifest is rendered for, so that it installs on every supported one.
 	oldestKubernetes = "v1.30.0"
 )
 
 // orderedTemplates lists the chart's templates in the order in which they are applied.
-var templates = [...]string{"definition.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "standby.yaml", "daemonset.yaml", "monitoring.yaml",
+var orderedTemplates = [...]string{"definition.yaml", "namespace.yaml", "rbac.yaml", "admission.yaml", "mirrorpods.yaml", "configmap.yaml", "standby.yaml", "daemonset.yaml", "monitoring.yaml",
 	"pre-upgrade.yaml"}
 
 // renderRelease renders the chart as the release "kith" in namespace, and returns the output by file name.
-func release(t *testing.T, namespace string, values map[string]any) map[string]string {
+func renderRelease(t *testing.T, namespace string, values map[string]any) map[string]string {
 	t.Helper()
-	chart, all := render(t, namespace, values)
+	chart, all := loadChart(t, namespace, values)
 	files, err := engine.Render(chart, all)
 	if err != nil {
 		t.Fatal(err)
@@ -57,23 +57,23 @@ func release(t *testing.T, namespace string, values map[string]any) map[string]s
 
 // renderManifest renders the chart into one file in the same way as deploy/kith.yaml: in the default namespace, and
 // including the Namespace object.
-func helm(t *testing.T, values map[string]any) string {
+func renderManifest(t *testing.T, values map[string]any) string {
 	t.Helper()
 	values = maps.Clone(values)
 	if values == nil {
 		values = map[string]any{}
 	}
 	values["createNamespace"] = true
-	files := release(t, homeNamespace, values)
+	files := renderRelease(t, defaultNamespace, values)
 	// The extra file is NOTES.txt.
-	if len(files) != len(templates)+1 {
-		t.Errorf("the chart has %d templates, this test knows %d", len(files)-1, len(templates))
+	if len(files) != len(orderedTemplates)+1 {
+		t.Errorf("the chart has %d templates, this test knows %d", len(files)-1, len(orderedTemplates))
 	}
-	return join(files, templates[:]...)
+	return joinTemplates(files, orderedTemplates[:]...)
 }
 
 // joinTemplates concatenates the named rendered templates, and removes the labels that mark objects as managed by Helm.
-func join(files map[string]string, names ...string) string {
+func joinTemplates(files map[string]string, names ...string) string {
 	var parts []string
 	for _, name := range names {
 		if text := strings.TrimSpace(files[path.Join("kith/templates", name)]); text != "" {
@@ -84,43 +84,43 @@ func join(files map[string]string, names ...string) string {
 }
 
 // loadChart returns the chart, and the values to render it with.
-func render(t *testing.T, namespace string, values map[string]any) (*chart.Chart, chartutil.Values) {
+func loadChart(t *testing.T, namespace string, values map[string]any) (*chart.Chart, chartutil.Values) {
 	t.Helper()
 	loaded, err := loader.Load("../helm/kith")
 	if err != nil {
 		t.Fatal(err)
 	}
 	options := chartutil.ReleaseOptions{Name: "kith", Namespace: namespace, Revision: 1, IsInstall: true}
-	all, err := chartutil.ToRenderValues(loaded, values, options, capabilities(oldestKubernetes))
+	all, err := chartutil.ToRenderValues(loaded, values, options, capabilitiesForVersion(oldestKubernetes))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return loaded, all
 }
 
-func capabilities(version string) *chartutil.Capabilities {
+func capabilitiesForVersion(version string) *chartutil.Capabilities {
 	c := chartutil.DefaultCapabilities.Copy()
 	c.KubeVersion = chartutil.KubeVersion{Version: version}
 	return c
 }
 
 // checkGeneratedFile checks that a generated file is current. With -update, it first writes the file.
-func generated(t *testing.T, name, want string) {
+func checkGeneratedFile(t *testing.T, name, want string) {
 	t.Helper()
-	if *update {
+	if *updateGenerated {
 		if err := os.WriteFile(name, []byte(want), 0o644); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if diff := cmp.Diff(want, read(t, name)); diff != "" {
+	if diff := cmp.Diff(want, readFile(t, name)); diff != "" {
 		t.Errorf("%s is out of date, run make generate (-want +file):\n%s", name, diff)
 	}
 }
 
 // kustomizeBuild returns the output of the kustomization in dir.
-func kustomize(t *testing.T, folder string) string {
+func kustomizeBuild(t *testing.T, dir string) string {
 	t.Helper()
-	built, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), folder)
+	built, err := krusty.MakeKustomizer(krusty.MakeDefaultOptions()).Run(filesys.MakeFsOnDisk(), dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -132,7 +132,7 @@ func kustomize(t *testing.T, folder string) string {
 }
 
 // parseObjects returns the objects in a YAML stream, keyed by "Kind namespace/name".
-func objects(t *testing.T, text string) map[string]any {
+func parseObjects(t *testing.T, text string) map[string]any {
 	t.Helper()
 	all := map[string]any{}
 	dec := yaml.NewDecoder(strings.NewReader(text))
@@ -162,7 +162,7 @@ func objects(t *testing.T, text string) map[string]any {
 	}
 }
 
-func read(t *testing.T, name string) string {
+func readFile(t *testing.T, name string) string {
 	t.Helper()
 	text, err := os.ReadFile(name)
 	if err != nil {
@@ -173,27 +173,27 @@ func read(t *testing.T, name string) string {
 
 // TestManifestAndKustomizationMatchChart checks that kubectl apply -f, kustomize and Helm install the same objects.
 func TestManifestIsTheChart(t *testing.T) {
-	generated(t, manifest, header+helm(t, nil))
-	got := read(t, manifest)
-	if diff := cmp.Diff(objects(t, got), objects(t, kustomize(t, ".."))); diff != "" {
+	checkGeneratedFile(t, manifestPath, manifestHeader+renderManifest(t, nil))
+	got := readFile(t, manifestPath)
+	if diff := cmp.Diff(parseObjects(t, got), parseObjects(t, kustomizeBuild(t, ".."))); diff != "" {
 		t.Errorf("kustomize (-file +kustomize):\n%s", diff)
 	}
 }
 
 // TestExampleOverlaysMatchExampleValues checks that each example yields the same objects with kustomize as with Helm.
-func TestOverlayAndValuesAgree(t *testing.T) {
-	for _, folder := range []string{"../../examples/install", "../../examples/monitoring"} {
-		t.Run(path.Base(folder), func(t *testing.T) { compareExample(t, folder) })
+func TestExampleOverlaysMatchExampleValues(t *testing.T) {
+	for _, dir := range []string{"../../examples/install", "../../examples/monitoring"} {
+		t.Run(path.Base(dir), func(t *testing.T) { compareExample(t, dir) })
 	}
 }
 
-func compareExample(t *testing.T, folder string) {
+func compareExample(t *testing.T, dir string) {
 	t.Helper()
 	values := map[string]any{}
-	if err := yaml.Unmarshal([]byte(read(t, folder+"/values.yaml")), &values); err != nil {
+	if err := yaml.Unmarshal([]byte(readFile(t, dir+"/values.yaml")), &values); err != nil {
 		t.Fatal(err)
 	}
-	chart, overlay := objects(t, helm(t, values)), objects(t, kustomize(t, folder))
+	chart, overlay := parseObjects(t, renderManifest(t, values)), parseObjects(t, kustomizeBuild(t, dir))
 	for _, all := range []map[string]any{chart, overlay} {
 		// Compare the parsed configuration, because the two texts have different comments.
 		data := all["ConfigMap kith-system/kith"].(map[string]any)["data"].(map[string]any)
@@ -211,17 +211,17 @@ func compareExample(t *testing.T, folder string) {
 	if diff := cmp.Diff(chart, overlay); diff != "" {
 		t.Errorf("example (-helm +kustomize):\n%s", diff)
 	}
-	if diff := cmp.Diff(objects(t, helm(t, nil)), chart); diff == "" {
+	if diff := cmp.Diff(parseObjects(t, renderManifest(t, nil)), chart); diff == "" {
 		t.Error("the example changes nothing")
 	}
 }
 
-func TestMirrorPods(t *testing.T) {
+func TestMirrorPodPolicyIsRenderedOnlyIfNamespacesAreSet(t *testing.T) {
 	const name = "kith-mirror-pods"
-	if strings.Contains(helm(t, nil), name) {
+	if strings.Contains(renderManifest(t, nil), name) {
 		t.Errorf("%s is there without a namespace", name)
 	}
-	chart := objects(t, helm(t, map[string]any{"mirrorPodNamespaces": []any{"kube-system", "edge"}}))
+	chart := parseObjects(t, renderManifest(t, map[string]any{"mirrorPodNamespaces": []any{"kube-system", "edge"}}))
 	if chart["ValidatingAdmissionPolicyBinding /"+name] == nil {
 		t.Error("nothing binds the policy")
 	}
@@ -231,8 +231,8 @@ func TestMirrorPods(t *testing.T) {
 	}
 }
 
-func TestProbesFollowTheirPort(t *testing.T) {
-	text := helm(t, map[string]any{"config": map[string]any{"health": map[string]any{"port": 7000}}})
+func TestProbesUseConfiguredHealthPort(t *testing.T) {
+	text := renderManifest(t, map[string]any{"config": map[string]any{"health": map[string]any{"port": 7000}}})
 	for _, want := range []string{
 		"httpGet: {host: 127.0.0.1, port: 7000, path: /readyz}", "httpGet: {host: 127.0.0.1, port: 7000, path: /livez}", "health:\n      port: 7000",
 	} {
@@ -242,7 +242,7 @@ func TestProbesFollowTheirPort(t *testing.T) {
 	}
 }
 
-func TestChartRefusesUnknownValues(t *testing.T) {
+func TestChartRejectsUnknownAndInvalidValues(t *testing.T) {
 	chart, err := loader.Load("../helm/kith")
 	if err != nil {
 		t.Fatal(err)
@@ -262,8 +262,8 @@ func TestChartRefusesUnknownValues(t *testing.T) {
 
 // TestContainersHaveMemoryLimitInEnvironment checks that each long-running container has a memory limit and can read
 // it. Otherwise the Go heap would grow until the process is OOM-killed.
-func TestContainersKnowTheirMemory(t *testing.T) {
-	spec := objects(t, read(t, manifest))["DaemonSet kith-system/kith"].(map[string]any)["spec"].(map[string]any)
+func TestContainersHaveMemoryLimitInEnvironment(t *testing.T) {
+	spec := parseObjects(t, readFile(t, manifestPath))["DaemonSet kith-system/kith"].(map[string]any)["spec"].(map[string]any)
 	containers := spec["template"].(map[string]any)["spec"].(map[string]any)["containers"].([]any)
 	for _, c := range containers {
 		container := c.(map[string]any)
@@ -271,9 +271,9 @@ func TestContainersKnowTheirMemory(t *testing.T) {
 		if limits["memory"] == nil {
 			t.Errorf("container %s has no memory limit", container["name"])
 		}
-		told := fmt.Sprint(container["env"])
-		if want := fmt.Sprintf("map[containerName:%s resource:limits.memory]", container["name"]); !strings.Contains(told, want) {
-			t.Errorf("container %s has no memory limit in its environment: %s", container["name"], told)
+		env := fmt.Sprint(container["env"])
+		if want := fmt.Sprintf("map[containerName:%s resource:limits.memory]", container["name"]); !strings.Contains(env, want) {
+			t.Errorf("container %s has no memory limit in its environment: %s", container["name"], env)
 		}
 	}
 	if len(containers) != 2 {
@@ -281,9 +281,9 @@ func TestContainersKnowTheirMemory(t *testing.T) {
 	}
 }
 
-func TestImageByDigest(t *testing.T) {
+func TestImageDigestOverridesTagInEveryContainer(t *testing.T) {
 	digest := "sha256:" + strings.Repeat("0f", 32)
-	text := helm(t, map[string]any{"image": map[string]any{"repository": "registry.example.com/kith", "tag": "v9", "digest": digest}})
+	text := renderManifest(t, map[string]any{"image": map[string]any{"repository": "registry.example.com/kith", "tag": "v9", "digest": digest}})
 	images := regexp.MustCompile(`(?m)^ +image: (.*)$`).FindAllStringSubmatch(text, -1)
 	for _, image := range images {
 		if want := "registry.example.com/kith@" + digest; image[1] != want {
@@ -295,8 +295,8 @@ func TestImageByDigest(t *testing.T) {
 	}
 }
 
-func TestBaseImagesArePinned(t *testing.T) {
-	bases := regexp.MustCompile(`(?mi)^\s*FROM\s+(?:--\S+\s+)*(\S+)`).FindAllStringSubmatch(read(t, "../Dockerfile"), -1)
+func TestDockerfileBaseImagesArePinnedByDigest(t *testing.T) {
+	bases := regexp.MustCompile(`(?mi)^\s*FROM\s+(?:--\S+\s+)*(\S+)`).FindAllStringSubmatch(readFile(t, "../Dockerfile"), -1)
 	for _, base := range bases {
 		if pinned := regexp.MustCompile(`@sha256:[0-9a-f]{64}$`); base[1] != "scratch" && !pinned.MatchString(base[1]) {
 			t.Errorf("deploy/Dockerfile is FROM %s: add the image's digest", base[1])
@@ -309,7 +309,7 @@ func TestBaseImagesArePinned(t *testing.T) {
 
 // TestChartVersionMatchesAppVersion checks that the chart's version is the appVersion without its "v", as `helm repo`
 // requires.
-func TestChartVersion(t *testing.T) {
+func TestChartVersionMatchesAppVersion(t *testing.T) {
 	chart, err := loader.Load("../helm/kith")
 	if err != nil {
 		t.Fatal(err)
@@ -320,7 +320,7 @@ func TestChartVersion(t *testing.T) {
 }
 
 // withoutCRDs removes the CRDs, which request no privileges, from a YAML stream.
-func withoutDefinitions(text string) string {
+func withoutCRDs(text string) string {
 	return strings.Join(slices.DeleteFunc(strings.Split(text, "\n---\n"), func(document string) bool {
 		return strings.Contains(document, "\nkind: CustomResourceDefinition\n")
 	}), "\n---\n")
@@ -328,8 +328,8 @@ func withoutDefinitions(text string) string {
 
 // TestManifestRequestsOnlyExpectedPrivileges pins the RBAC write permissions and the container privileges, so that any
 // addition is deliberate.
-func TestLeastPrivilege(t *testing.T) {
-	text := withoutDefinitions(read(t, manifest))
+func TestManifestRequestsOnlyExpectedPrivileges(t *testing.T) {
+	text := withoutCRDs(readFile(t, manifestPath))
 	for _, word := range []string{"privileged: true", "hostPID", "hostIPC", "'*'", `"*"`, "escalate", "impersonate", "SYS_MODULE"} {
 		if strings.Contains(text, word) {
 			t.Errorf("the manifest has %s", word)

@@ -13,20 +13,20 @@ import (
 )
 
 // fakeLookupProvider backs the chart's lookup function with a fake dynamic client.
-type installed struct{ dynamic.Interface }
+type fakeLookupProvider struct{ dynamic.Interface }
 
-func (i installed) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
+func (i fakeLookupProvider) GetClientFor(apiVersion, kind string) (dynamic.NamespaceableResourceInterface, bool, error) {
 	version, err := schema.ParseGroupVersion(apiVersion)
 	return i.Resource(version.WithResource(strings.ToLower(kind) + "s")), kind == "DaemonSet", err
 }
 
 // TestCRDUsesUpstreamCIDRValidationWhereSupported checks that the upstream CEL rule is replaced only on Kubernetes
 // versions that cannot compile it.
-func TestDefinitionFollowsKubernetes(t *testing.T) {
+func TestCRDUsesUpstreamCIDRValidationWhereSupported(t *testing.T) {
 	for version, upstream := range map[string]bool{"v1.30.14-eks-1": false, "v1.31.0-gke.1": true, "v1.36.3+k3s1": true} {
-		chart, all := render(t, homeNamespace, nil)
-		all["Capabilities"] = capabilities(version)
-		text := rendered(t, chart, all)
+		chart, all := loadChart(t, defaultNamespace, nil)
+		all["Capabilities"] = capabilitiesForVersion(version)
+		text := renderToString(t, chart, all)
 		if strings.Contains(text, "isCIDR") != upstream || strings.Contains(text, "format: cidr") == upstream {
 			t.Errorf("%s: want upstream's validation: %t", version, upstream)
 		}
@@ -34,7 +34,7 @@ func TestDefinitionFollowsKubernetes(t *testing.T) {
 }
 
 // TestChartUpgradesOnlyItsOwnOlderCRD checks that Helm leaves a newer CRD, or one that it did not install, unchanged.
-func TestDefinitionIsUpgraded(t *testing.T) {
+func TestChartUpgradesOnlyItsOwnOlderCRD(t *testing.T) {
 	lists := map[schema.GroupVersionResource]string{{Version: "v1", Resource: "pods"}: "PodList"}
 	const name = "clusternetworkpolicies.policy.networking.k8s.io"
 	for _, tt := range []struct {
@@ -54,21 +54,21 @@ func TestDefinitionIsUpgraded(t *testing.T) {
 	} {
 		client := fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists)
 		if tt.release != "" || tt.version != "" {
-			notes := map[string]string{}
+			annotations := map[string]string{}
 			if tt.release != "" {
-				notes["meta.helm.sh/release-name"] = tt.release
-				notes["meta.helm.sh/release-namespace"] = homeNamespace
+				annotations["meta.helm.sh/release-name"] = tt.release
+				annotations["meta.helm.sh/release-namespace"] = defaultNamespace
 			}
 			if tt.version != "" {
-				notes["policy.networking.k8s.io/bundle-version"] = tt.version
+				annotations["policy.networking.k8s.io/bundle-version"] = tt.version
 			}
 			d := &unstructured.Unstructured{Object: map[string]any{"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}}
 			d.SetName(name)
-			d.SetAnnotations(notes)
+			d.SetAnnotations(annotations)
 			client = fake.NewSimpleDynamicClientWithCustomListKinds(runtime.NewScheme(), lists, d)
 		}
-		chart, all := render(t, homeNamespace, tt.values)
-		files, err := engine.RenderWithClientProvider(chart, all, installed{client})
+		chart, all := loadChart(t, defaultNamespace, tt.values)
+		files, err := engine.RenderWithClientProvider(chart, all, fakeLookupProvider{client})
 		if err != nil {
 			t.Fatalf("%s %s: %v", tt.title, tt.version, err)
 		}
