@@ -27,7 +27,7 @@ func TestShellCompletionOffersExpectedCandidates(t *testing.T) {
 	} {
 		args := append([]string{"__complete", "--kubeconfig", kubeconfig}, strings.Split(tt.args, " ")...)
 		if _, stdout, stderr := runKith(t, args...); !strings.HasPrefix(stdout, tt.want) {
-			t.Errorf("%q: %q, want %q\n%s", tt.args, stdout, tt.want, stderr)
+			t.Errorf("%q: got %q, want %q\n%s", tt.args, stdout, tt.want, stderr)
 		}
 	}
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell", "kubectl"} {

@@ -77,11 +77,11 @@ func TestLocalFlowsAppliesFiltersAndValidatesFlags(t *testing.T) {
 	}
 	for args, want := range map[string]bool{"--port 5432": true, "--protocol 6": true, "--protocol udp": false, "--port 5433": false, "--port 5432 --not": false, "--since 1s": false, "--workload Deployment/web": false, "--verdict allowed": false, "--verdict denied": true} {
 		if _, stdout, _ := runKith(t, append([]string{"flows", "--local", "--socket", socket}, strings.Fields(args)...)...); strings.Contains(stdout, "→") != want {
-			t.Errorf("%s shows %s", args, stdout)
+			t.Errorf("%s: got %q, want a record: %t", args, stdout, want)
 		}
 	}
 	if code, _, stderr := runKith(t, "flows", "--local", "--socket", "/nowhere"); code != exitNotReady || !strings.Contains(stderr, "cannot reach the agent") {
-		t.Errorf("nobody there: code %d, %s", code, stderr)
+		t.Errorf("without an agent: got code %d, %s", code, stderr)
 	}
 }
 
@@ -95,8 +95,8 @@ func TestFollowExitsCleanlyOnInterruptOrDisconnect(t *testing.T) {
 		args []string
 		end  func()
 	}{
-		"Ctrl-C":      {[]string{"flows", "--local", "--follow", "--socket", socket}, cancel},
-		"other's end": {[]string{"flows", "--asked", `{"follow":true}`, "--socket", socket}, func() { _ = end.Close() }},
+		"Ctrl-C":            {[]string{"flows", "--local", "--follow", "--socket", socket}, cancel},
+		"remote disconnect": {[]string{"flows", "--asked", `{"follow":true}`, "--socket", socket}, func() { _ = end.Close() }},
 	} {
 		var errors bytes.Buffer
 		out, lines := io.Pipe()
@@ -137,7 +137,7 @@ func TestFlowsReportsUnresponsiveNodes(t *testing.T) {
 		t.Error(stderr)
 	}
 	if _, _, stderr := runKith(t, "flows", "--node", "*3", "--node", "n3", "--kubeconfig", kubeconfig); strings.Contains(stderr, "n1") || strings.Count(stderr, "n3") != 1 {
-		t.Errorf("one node: %s", stderr)
+		t.Errorf("got %q, want only n3, once", stderr)
 	}
 }
 
@@ -173,6 +173,6 @@ func TestFlowsTopSortsByCountAndGroupsWorkloads(t *testing.T) {
 		}
 	}
 	if _, stdout, _ := runKith(t, "flows", "top", "--local", "--socket", socket, "-o", "json", "--policy", "nothing"); stdout != "[]\n" {
-		t.Errorf("nothing in JSON: %q", stdout)
+		t.Errorf("without matching records: got %q, want an empty JSON list", stdout)
 	}
 }

@@ -31,7 +31,7 @@ func TestConfirmAcceptsOnlyYes(t *testing.T) {
 	for answer, want := range map[string]bool{"y\n": true, "Yes\r\n": true, "\n": false, "": false, "yesterday\n": false} {
 		c := console{out: io.Discard, in: strings.NewReader(answer)}
 		if err := c.confirm(t.Context(), &setupFlags{}); (err == nil) != want {
-			t.Errorf("%q: %v", answer, err)
+			t.Errorf("%q: got error %v, want confirmed %t", answer, err, want)
 		}
 	}
 }

@@ -111,7 +111,7 @@ func TestLocalStatusOutputAndExitCodes(t *testing.T) {
 				t.Errorf("code %d, want %d\nstdout:\n%s\nstderr:\n%s", code, tt.code, stdout, stderr)
 			}
 			if tt.stdout == "" && stdout != "" || tt.stderr == "" && stderr != "" {
-				t.Errorf("more was written than wanted:\n%s%s", stdout, stderr)
+				t.Errorf("got output on a stream that should be empty:\n%s%s", stdout, stderr)
 			}
 		})
 	}

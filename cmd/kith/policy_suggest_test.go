@@ -42,7 +42,7 @@ func TestPolicySuggestMatchesGoldenAndDocs(t *testing.T) {
 			continue
 		}
 		if shown := strings.TrimSpace(stdout); tt.name == "web" && !strings.Contains(string(page), shown) {
-			t.Errorf("docs/policy/suggest.md does not show this as it is:\n%s", shown)
+			t.Errorf("docs/policy/suggest.md does not contain this output:\n%s", shown)
 		}
 		to := "shop/db-0"
 		if tt.name == "web" {
@@ -53,7 +53,7 @@ func TestPolicySuggestMatchesGoldenAndDocs(t *testing.T) {
 			t.Fatal(err)
 		}
 		if code, out, stderr := runKith(t, "policy", "check", "-f", "cluster.yaml", "-f", applied, "--from", "kube-system/coredns-77-1", "--to", to, "--port", "22"); code != 0 || !strings.HasPrefix(out, "deny") && tt.name != "json" {
-			t.Errorf("%s: the policies do not deny what was not seen: %s%s", tt.name, out, stderr)
+			t.Errorf("%s: the policies do not deny unrecorded traffic: %s%s", tt.name, out, stderr)
 		}
 	}
 }

@@ -132,7 +132,7 @@ func TestSysdumpOmitsSecrets(t *testing.T) {
 	}
 	for _, want := range []string{"n1: agent is not responding: exec in pod kith-a", "n2: agent is not responding: there is no pod of DaemonSet"} {
 		if !strings.Contains(all["missing.txt"], want) || !strings.Contains(stderr, want) {
-			t.Errorf("nobody says %q:\n%s", want, stderr)
+			t.Errorf("missing.txt or stderr lacks %q:\n%s", want, stderr)
 		}
 	}
 	manifestDir := t.TempDir()
@@ -144,10 +144,10 @@ func TestSysdumpOmitsSecrets(t *testing.T) {
 		}
 	}
 	if code, stdout, stderr := runKith(t, "policy", "matrix", "-f", manifestDir, "-n", "shop"); code != 0 || !strings.Contains(stdout, "web") {
-		t.Errorf("the objects are no cluster: code %d\n%s%s", code, stdout, stderr)
+		t.Errorf("kith policy matrix cannot read the archived objects: code %d\n%s%s", code, stdout, stderr)
 	}
 	if code, _, stderr := runKith(t, "sysdump", "--file", file, "--kubeconfig", kubeconfig); code == exitReady || len(unpackArchive(t, file)) != len(all) {
-		t.Errorf("a file that exists was written over: %s", stderr)
+		t.Errorf("an existing file was overwritten: %s", stderr)
 	}
 }
 
@@ -191,7 +191,7 @@ func TestSysdumpLocalCollectsFromAgentSocket(t *testing.T) {
 	all := unpackArchive(t, file)
 	want := []string{"README.txt", "missing.txt", "nodes/n1/flows.json", "nodes/n1/table.txt", "status-matrix.txt", "status.json", "status.txt", "versions.txt"}
 	if got := slices.Sorted(maps.Keys(all)); !slices.Equal(got, want) {
-		t.Errorf("files %q", got)
+		t.Errorf("got files %q, want %q", got, want)
 	}
 	if all["missing.txt"] != "n1: links.txt: broken\n" || !strings.Contains(all["nodes/n1/flows.json"], `"denied"`) {
 		t.Errorf("missing %s, flows %s", all["missing.txt"], all["nodes/n1/flows.json"])

@@ -98,7 +98,7 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		q.To, q.Port, _ = why.ParseDestination(args[1], "shop")
 		j, err := world.Plan(q)
 		if err != nil || len(j.Asks()) != len(tt.answers) {
-			t.Errorf("%s: %d questions for agents, %v", tt.name, len(j.Asks()), err)
+			t.Errorf("%s: got %d agent requests and error %v, want %d", tt.name, len(j.Asks()), err, len(tt.answers))
 			continue
 		}
 		var out bytes.Buffer
@@ -120,7 +120,7 @@ func TestWhyOutputMatchesGoldenAndDocs(t *testing.T) {
 		checkGolden(t, "testdata/why/"+tt.name+".golden", out.Bytes())
 		lines := strings.Split(strings.TrimSpace(out.String()), "\n")
 		if shown := strings.Join(lines[:min(tt.documentedLines, len(lines))], "\n"); !strings.Contains(string(page), shown) {
-			t.Errorf("docs/operations/connectivity.md does not show this as it is:\n%s", shown)
+			t.Errorf("docs/operations/connectivity.md does not contain this output:\n%s", shown)
 		}
 	}
 }
