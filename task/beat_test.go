@@ -24,11 +24,11 @@ func TestBeatAlignsWakeups(t *testing.T) {
 			times[(<-woken).Round(0)]++
 		}
 		if len(times) != 3 {
-			t.Errorf("woken at %v", times)
+			t.Errorf("got wakeups at %v, want 3 distinct times", times)
 		}
 		for at, n := range times {
 			if n != 5 || !at.Equal(at.Truncate(2*time.Second)) {
-				t.Errorf("%d woken at %v", n, at)
+				t.Errorf("got %d wakeups at %v, want 5 at a multiple of the period", n, at)
 			}
 		}
 	})

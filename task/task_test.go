@@ -17,7 +17,7 @@ import (
 // cancellation and after a task fails.
 func TestRunStopsNeededTasksLast(t *testing.T) {
 	broken := errors.New("broken")
-	for name, failure := range map[string]error{"the process is to end": nil, "a task fails": broken} {
+	for name, failure := range map[string]error{"the context is canceled": nil, "a task fails": broken} {
 		t.Run(name, func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
@@ -42,7 +42,7 @@ func TestRunStopsNeededTasksLast(t *testing.T) {
 				"other": func(context.Context) error { cancel(); return failure },
 			})
 			if !errors.Is(err, failure) {
-				t.Errorf("error %v, want %v", err, failure)
+				t.Errorf("got error %v, want %v", err, failure)
 			}
 		})
 	}
@@ -53,7 +53,7 @@ func TestRunStopsAllTasksWhenNeededTaskFails(t *testing.T) {
 	err := Run(t.Context(), map[string]Func{"needed": func(context.Context) error { return broken }},
 		map[string]Func{"server": func(ctx context.Context) error { <-ctx.Done(); return nil }})
 	if !errors.Is(err, broken) || !strings.Contains(err.Error(), "needed: ") {
-		t.Errorf("error %v, want %v with the name of the task", err, broken)
+		t.Errorf("got error %v, want %v with the name of the task", err, broken)
 	}
 }
 
@@ -68,7 +68,7 @@ func TestRetryBacksOffAndLogsEachFailure(t *testing.T) {
 			return 7, nil
 		})
 		if got != 7 || err != nil {
-			t.Errorf("%d, %v", got, err)
+			t.Errorf("got %d, %v; want 7", got, err)
 		}
 		// The delays are 50, 100, ... 3,200 ms, and then the 5 s maximum twice.
 		if elapsed, want := time.Since(start), 127*50*time.Millisecond+10*time.Second; elapsed != want {
@@ -87,13 +87,13 @@ func TestRetryStopsWhenContextIsDone(t *testing.T) {
 		start := time.Now()
 		_, err := Retry(ctx, slog.New(slog.DiscardHandler), "port", func() (int, error) { return 0, errors.New("in use") })
 		if !errors.Is(err, context.DeadlineExceeded) || time.Since(start) != time.Minute {
-			t.Errorf("%v after %s", err, time.Since(start))
+			t.Errorf("got %v after %s, want DeadlineExceeded after a minute", err, time.Since(start))
 		}
 		if err := IgnoreCanceled(ctx, err); err != nil {
-			t.Errorf("the end of the context is an error: %v", err)
+			t.Errorf("IgnoreCanceled with an expired context: got %v, want nil", err)
 		}
 		if broken := errors.New("broken"); !errors.Is(IgnoreCanceled(t.Context(), broken), broken) {
-			t.Error("an error is dropped before the end")
+			t.Error("IgnoreCanceled dropped an error although the context is live")
 		}
 	})
 }
@@ -138,7 +138,7 @@ func TestSignalDeliversLastNotification(t *testing.T) {
 		synctest.Wait()
 		late := s.Subscribe()
 		if len(idle) != 1 || len(late) != 1 {
-			t.Errorf("%d and %d to receive, want 1 each", len(idle), len(late))
+			t.Errorf("got %d and %d pending notifications, want 1 each", len(idle), len(late))
 		}
 	})
 }
@@ -147,11 +147,11 @@ func TestFutureReturnsValueAfterSet(t *testing.T) {
 	var f Future[int]
 	seven := 7
 	if f.Get() != nil {
-		t.Error("a value before Set")
+		t.Error("got a value before Set, want nil")
 	}
 	go f.Set(&seven)
 	<-f.Done()
 	if got := f.Get(); got != &seven {
-		t.Errorf("got %v", got)
+		t.Errorf("got %v, want %v", got, &seven)
 	}
 }

@@ -51,7 +51,7 @@ func TestClientDecodesResponsesAndReportsErrors(t *testing.T) {
 		{t.Context(), serveOnSocket(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write([]byte("<html>")) })), "decode the agent's response to GET /v1/status: "},
 	} {
 		if _, err := Status(tt.ctx, tt.socket); err == nil || !strings.Contains(err.Error(), tt.want) {
-			t.Errorf("%v, want %s", err, tt.want)
+			t.Errorf("got error %v, want %q", err, tt.want)
 		}
 	}
 }

@@ -39,9 +39,9 @@ func TestAttachmentClosedDuringStartupStaysClosed(t *testing.T) {
 	}
 	a.enforcer.Complete()
 	if err := gate.Check(t.Context(), at); err == nil {
-		t.Error("an attachment that has ended is open")
+		t.Error("the gate is open for a closed attachment")
 	}
 	if n := a.enforcer.Enforcement().Counts.Attachments; n != 0 {
-		t.Errorf("%d attachments, want none", n)
+		t.Errorf("got %d attachments, want none", n)
 	}
 }

@@ -46,23 +46,23 @@ func TestHintsAreAcceptedOnlyFromTheTunnel(t *testing.T) {
 	n := l.nodes[1]
 	pin := identity.Pin{Pod: identity.PodKey{Namespace: tunnelPodNamespace, Name: n.apiNode.Name}, UID: n.apiNode.Name}
 	start := time.Now()
-	mustDo(t, "say", announcers[1].Announce(pin, n.attachment.Addresses))
+	mustDo(t, "announce", announcers[1].Announce(pin, n.attachment.Addresses))
 	var packet identity.Hint
 	select {
 	case packet = <-received:
-		t.Logf("heard after %s", time.Since(start))
+		t.Logf("received the hint after %s", time.Since(start))
 	case <-time.After(tunnelTimeout):
-		t.Fatal("nothing is heard")
+		t.Fatal("no hint was received")
 	}
 	if packet.Pin != pin || packet.Node != n.apiNode.Name || !slices.Equal(packet.Addresses, n.attachment.Addresses) {
-		t.Errorf("heard %+v", packet)
+		t.Errorf("got hint %+v, want the second node's pod", packet)
 	}
 	l.sendSpoofedHint(port)
 	for end := time.After(2 * time.Second); ; {
 		select {
 		case h := <-received:
 			if h.Sequence == forgedSequence {
-				t.Fatalf("a process of this node is believed: %+v", h)
+				t.Fatalf("accepted a hint that a local process spoofed: %+v", h)
 			}
 		case <-end:
 			return

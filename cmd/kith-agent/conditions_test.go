@@ -30,13 +30,13 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 	a.enforcer.Update(putIsolatedPod)
 	a.onPolicyChange(policykube.Change{Name: policy.Name{Namespace: "shop", Name: "one"}, Put: &policy.Policy{Namespace: "shop", Name: "one"}})
 	if got := a.appliedPolicies.Digest(); got != "" {
-		t.Errorf("%s is published before the input was complete", got)
+		t.Errorf("before the initial sync: got digest %s, want none", got)
 	}
 	a.enforcer.Complete()
 	await(func(*compile.Compiler) {})
 	none := policykube.Digest(nil)
 	if got := a.appliedPolicies.Digest(); got != none {
-		t.Errorf("without policies: %s", got)
+		t.Errorf("without policies: got digest %s, want that of an empty list", got)
 	}
 	table.setApplyError(errors.New("no memory"))
 	p := policy.Policy{Name: "one", Tier: policy.Admin, Namespaces: labels.Everything(), Subject: labels.Everything(), Egress: &policy.Rules{{Action: policy.Deny, AllPeers: true, AllPorts: true}}}
@@ -45,17 +45,17 @@ func TestDigestChangesOnlyAfterSuccessfulWrite(t *testing.T) {
 		time.Sleep(time.Millisecond)
 	}
 	if got := a.appliedPolicies.Digest(); got != none || len(a.appliedPolicies.List()) != 1 {
-		t.Errorf("refused by the kernel, and published: %s, %v", got, a.appliedPolicies.List())
+		t.Errorf("after a failed write: got digest %s and policies %v, want the old digest and one policy", got, a.appliedPolicies.List())
 	}
 	table.setApplyError(nil)
 	await(func(*compile.Compiler) {})
 	if got := a.appliedPolicies.Digest(); got != policykube.Digest([]policykube.Object{one}) {
-		t.Errorf("in the kernel, and not published: %s", got)
+		t.Errorf("after a successful write: got digest %s, want that of the new policy", got)
 	}
 	a.onPolicyChange(policykube.Change{Name: p.Key()})
 	await(func(*compile.Compiler) {})
 	if got := a.appliedPolicies.Digest(); got != none {
-		t.Errorf("gone from the kernel, and still published: %s", got)
+		t.Errorf("after the deletion: got digest %s, want that of an empty list", got)
 	}
 }
 
@@ -71,7 +71,7 @@ func TestFirstLiveAgentIsWriter(t *testing.T) {
 		{"b", []overlay.Member{{Name: "a"}, {Name: "b", Alive: true}}, true},
 	} {
 		if got := isFirstAlive(tt.node, tt.members); got != tt.want {
-			t.Errorf("%s among %v: %t", tt.node, tt.members, got)
+			t.Errorf("%s among %v: got %t, want %t", tt.node, tt.members, got, tt.want)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func newPodLab(t testing.TB) *podLab {
 	mustDo(t, "open table", err)
 	t.Cleanup(func() { s.table.Close() })
 	s.compiler.SetNetwork(s.network())
-	s.compiler.PutNamespace(identity.Namespace{Name: "street"})
+	s.compiler.PutNamespace(identity.Namespace{Name: "lab"})
 	s.applyRuleset()
 	return s
 }
@@ -94,12 +94,12 @@ func (s *podLab) network() compile.Network {
 func (s *podLab) addExternalHost() *testNetns {
 	s.Helper()
 	p := newTestNetns(s.TB)
-	mustDo(s.TB, "lay the cable", s.node.do(func() error {
+	mustDo(s.TB, "create the veth pair", s.node.do(func() error {
 		return netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: "out0"}, PeerName: "out0", PeerNamespace: netlink.NsFd(p.fd)})
 	}))
 	node, own := kithtest.Prefixes("192.0.2.1/32", "2001:db8::1/128"), kithtest.Prefixes("192.0.2.9/32", "2001:db8::9/128")
 	mustDo(s.TB, "connect the node", s.node.do(func() error { return configureExternalLink(node, own, nil) }))
-	mustDo(s.TB, "connect it", p.do(func() error {
+	mustDo(s.TB, "connect the external host", p.do(func() error {
 		return configureExternalLink(own, node, kithtest.Prefixes("10.244.1.0/24", "fd00:0:1::/64"))
 	}))
 	return p
@@ -137,7 +137,7 @@ func TestServerLimitAppliesOnlyToExternalClients(t *testing.T) {
 			received := s.startEchoServer(s.addPod("server", 4), to)
 			from := netip.MustParseAddr([]string{"192.0.2.9", "2001:db8::9"}[family])
 			if !getsReply(s.listenUDP(outside, netip.AddrPortFrom(from, 9999)), to, generousTimeout) {
-				t.Fatal("the machine outside does not reach the pod")
+				t.Fatal("the external host cannot reach the pod")
 			}
 			s.compiler.SetLimits([]compile.Limit{{Address: to.Addr(), Side: compile.Answers, PerSecond: 2}})
 			s.applyRuleset()
@@ -152,11 +152,11 @@ func TestServerLimitAppliesOnlyToExternalClients(t *testing.T) {
 			}))
 			for n := range 20 {
 				if !getsReply(s.listenUDP(client, netip.AddrPortFrom(hostAddrs(3)[family], uint16(20000+n))), to, generousTimeout) {
-					t.Fatalf("a pod's connection %d is not opened", n)
+					t.Fatalf("a pod's connection %d failed", n)
 				}
 			}
 			if got, limit := received.Load()-before-20, int64(2+2*time.Since(start).Seconds()+1); got > limit && limit < tries {
-				t.Errorf("%d of %d connections from outside, at most %d", got, tries, limit)
+				t.Errorf("got %d of %d external connections, want at most %d", got, tries, limit)
 			}
 		})
 	}
@@ -195,7 +195,7 @@ func (s *podLab) Close(_ context.Context, a cni.Attachment) error {
 func (s *podLab) Check(context.Context, cni.Attachment) error                 { return nil }
 func (s *podLab) Prepare(context.Context, cni.Pod) func(cni.Attachment) error { return s.openGate }
 func (s *podLab) openGate(a cni.Attachment) error {
-	s.compiler.PutPod(identity.Pod{Namespace: "street", Name: a.Pod.Name, UID: a.Pod.UID, Labels: map[string]string{"app": strings.TrimRight(a.Pod.Name, "0123456789")}})
+	s.compiler.PutPod(identity.Pod{Namespace: "lab", Name: a.Pod.Name, UID: a.Pod.UID, Labels: map[string]string{"app": strings.TrimRight(a.Pod.Name, "0123456789")}})
 	s.compiler.PutAttachment(enforce.Attachment(a))
 	s.applyRuleset()
 	return nil
@@ -204,7 +204,7 @@ func (s *podLab) openGate(a cni.Attachment) error {
 func (s *podLab) cniRequest(name string) cni.Request {
 	return cni.Request{
 		Key: cni.Key{ContainerID: name, IfName: "eth0"}, Netns: s.pods[name].path,
-		Pod: cni.Pod{Namespace: "street", Name: name, UID: name}, Config: cni.NetConf{Name: "kith", CNIVersion: "1.1.0"},
+		Pod: cni.Pod{Namespace: "lab", Name: name, UID: name}, Config: cni.NetConf{Name: "kith", CNIVersion: "1.1.0"},
 	}
 }
 
@@ -303,7 +303,7 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 				mustDo(t, "learn", s.table.SetWriter().Learn(t.Context(), map[ruleset.ElementChange]time.Duration{learned[0]: time.Hour}))
 				for range 3 {
 					if !getsReply(conn, server, generousTimeout) {
-						t.Fatalf("%s does not reach the answered address", pod)
+						t.Fatalf("%s cannot reach the resolved IP", pod)
 					}
 				}
 				s.deletePod(pod)
@@ -313,13 +313,13 @@ func TestReusedPodIPInheritsNoConnections(t *testing.T) {
 			s.connections = noopConnections{}
 			connectThenDelete("client1")
 			if conn := s.listenUDP(s.addPod("client2", 5), from); !getsReply(conn, server, generousTimeout) {
-				t.Fatal("where connections do not end, the next pod inherits nothing: this test would see nothing")
+				t.Fatal("control failed: the next pod inherits no connection even if conntrack entries are kept")
 			}
 			s.connections = ends
 			s.deletePod("client2")
 			connectThenDelete("client3")
 			if conn := s.listenUDP(s.addPod("client4", 5), from); getsReply(conn, server, 300*time.Millisecond) {
-				t.Error("the next pod goes on with what the one before had open by a name")
+				t.Error("the next pod inherited a connection that an FQDN rule had allowed")
 			}
 		})
 	}
@@ -405,39 +405,39 @@ func TestConntrackFloodDoesNotStarveOtherPods(t *testing.T) {
 					// the pod is already limited.
 					for end := time.Now().Add(generousTimeout); len(g.Problems()) == 0 && !getsReply(last, floodTarget, time.Second); {
 						if time.Now().After(end) {
-							t.Fatal("the flood is not answered")
+							t.Fatal("the flooding pod got no reply and was not limited")
 						}
 					}
 				}
 				if !getsReply(s.listenUDP(client, netip.AddrPortFrom(hostAddrs(4)[family], uint16(10000+n))), server, generousTimeout) {
-					t.Fatalf("a neighbour's connection %d is not opened", n)
+					t.Fatalf("another pod's connection %d failed", n)
 				}
 				now = now.Add(time.Second)
-				mustDo(t, "keep room", s.node.do(func() error {
+				mustDo(t, "run the limiter", s.node.do(func() error {
 					if count, _, err := table.Fill(); err != nil || count > capacity {
 						return fmt.Errorf("%d connections in a table for %d, %w", count, capacity, err)
 					}
 					return g.Step(now)
 				}))
 			}
-			if all := g.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod street/flooder (") {
-				t.Errorf("problems: %q", all)
+			if all := g.Problems(); len(all) != 1 || !strings.HasPrefix(all[0], "pod lab/flooder (") {
+				t.Errorf("got problems %q, want one about the flooding pod", all)
 			}
 			left := map[netip.Addr]int{}
 			mustDo(t, "count", s.node.do(func() error {
 				return table.Each(func(c conntrack.Connection, _ func() conntrack.Name) { left[c.Opener]++ })
 			}))
 			if left[hostAddrs(4)[family]] != floods || left[hostAddrs(1)[family]] == 0 {
-				t.Errorf("left: %v; the neighbour opened %d", left, floods)
+				t.Errorf("got entries by client %v, want %d of the other pod and some of the node", left, floods)
 			}
-			mustDo(t, "calm down", s.node.do(func() error {
+			mustDo(t, "delete the flood's entries", s.node.do(func() error {
 				if err := (table.DeleteOf(hostAddrs(2))); err != nil {
 					return err
 				}
 				return g.Step(now.Add(time.Second))
 			}))
 			if all := g.Problems(); len(all) > 0 || len(s.compiler.Ruleset().Sets["opens4"].Elements) > 0 {
-				t.Errorf("with room again: %q", all)
+				t.Errorf("after the flood: got problems %q, want no problems and no limits", all)
 			}
 		})
 	}
@@ -489,7 +489,7 @@ func TestConnectionRateLimitIsPerPod(t *testing.T) {
 			}))
 			for n := range rate / 2 {
 				if !getsReply(s.listenUDP(client, netip.AddrPortFrom(hostAddrs(3)[family], uint16(20000+n))), to, generousTimeout) {
-					t.Fatalf("a neighbour's connection %d is not opened", n)
+					t.Fatalf("another pod's connection %d failed", n)
 				}
 			}
 			opened := 0
@@ -502,7 +502,7 @@ func TestConnectionRateLimitIsPerPod(t *testing.T) {
 			}))
 			// Allow five more for router solicitations and similar traffic.
 			if limit := rate + int(time.Since(start).Seconds()*rate) + 5; opened > limit && limit < tries || opened < rate/2 {
-				t.Errorf("%d of %d connections opened, at most %d", opened, tries, limit)
+				t.Errorf("got %d of %d connections opened, want at most %d", opened, tries, limit)
 			}
 		})
 	}

@@ -39,7 +39,7 @@ func TestJoinRetriesWhileGossipPortIsInUse(t *testing.T) {
 			reasons := strings.Join(a.notReadyReasons(), "\n")
 			for _, want := range []string{at.String(), "address already in use", "ss -lntup", "gossip.port"} {
 				if !strings.Contains(reasons, want) {
-					t.Errorf("status says %q, not %q", reasons, want)
+					t.Errorf("got reasons %q, want them to contain %q", reasons, want)
 				}
 			}
 			_ = other.Close()
@@ -54,10 +54,10 @@ func TestJoinRetriesWhileGossipPortIsInUse(t *testing.T) {
 		return g, err
 	})
 	if err != nil || tries != 2 {
-		t.Fatalf("%d tries: %v", tries, err)
+		t.Fatalf("got %d attempts and the error %v, want success at the second", tries, err)
 	}
 	if reasons := strings.Join(a.notReadyReasons(), "\n"); strings.Contains(reasons, "gossip.port") {
-		t.Errorf("status still says %q", reasons)
+		t.Errorf("after joining: got reasons %q, want none about gossip.port", reasons)
 	}
 	cancel()
 	_ = g.Run(ctx) // closes the sockets
@@ -67,13 +67,13 @@ func TestJoinRetriesWhileGossipPortIsInUse(t *testing.T) {
 // addresses are known.
 func TestResolveReachesReturnsAPIServerOrLiteralAddress(t *testing.T) {
 	if got, err := resolveReaches(config.ReachesAPIServer, nil); err == nil || !strings.Contains(err.Error(), "underlay.reaches api-server") {
-		t.Errorf("before it has said: %v, %v", got, err)
+		t.Errorf("without known API servers: got %v, %v; want an error", got, err)
 	}
 	servers := kithtest.Addrs("192.0.2.1", "192.0.2.2")
 	if got, err := resolveReaches(config.ReachesAPIServer, servers); err != nil || !slices.Equal(got, servers) {
-		t.Errorf("servers %v, %v", got, err)
+		t.Errorf("api-server: got %v, %v; want the API servers", got, err)
 	}
 	if got, err := resolveReaches("192.0.2.7", servers); err != nil || !slices.Equal(got, kithtest.Addrs("192.0.2.7")) {
-		t.Errorf("an address: %v, %v", got, err)
+		t.Errorf("literal address: got %v, %v; want that address", got, err)
 	}
 }

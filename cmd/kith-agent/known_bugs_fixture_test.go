@@ -82,7 +82,7 @@ func (r *simCluster) addManifest(document []byte) {
 		}
 		r.cluster.Policies = append(r.cluster.Policies, p)
 	default:
-		r.Fatalf("no manifest: %s", document)
+		r.Fatalf("unsupported manifest: %s", document)
 	}
 }
 
@@ -106,7 +106,7 @@ func (r *simCluster) expectVerdict(flows []string, want bool) {
 		verdict := policy.Decide(r.cluster, flow)
 		delivered, trace, err := r.paths.Flow(flow)
 		if err != nil || delivered != want || verdict.Allowed != want {
-			r.Errorf("%s: delivered %t (%s, %v), specification %+v; want %t", text, delivered, trace, err, verdict, want)
+			r.Errorf("%s: got delivered %t (%s, %v) and the reference verdict %+v; want %t", text, delivered, trace, err, verdict, want)
 		}
 	}
 }

@@ -17,11 +17,11 @@ import (
 // restriction.
 func TestEmptyListIsNotAllowAll(t *testing.T) {
 	for name, ingress := range map[string]string{
-		"no rules":               `[]`,
-		"a selector of nobody":   `[{from: [{podSelector: {matchLabels: {app: nobody}}}]}]`,
-		"a namespace of nobody":  `[{from: [{namespaceSelector: {matchLabels: {team: green}}}]}]`,
-		"a port name of nobody":  `[{ports: [{port: nosuch}]}]`,
-		"a block all cut out of": `[{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.0.0.0/9, 10.128.0.0/9]}}]}]`,
+		"no rules":                             `[]`,
+		"a selector that matches no pod":       `[{from: [{podSelector: {matchLabels: {app: nobody}}}]}]`,
+		"a selector that matches no namespace": `[{from: [{namespaceSelector: {matchLabels: {team: green}}}]}]`,
+		"an undefined port name":               `[{ports: [{port: nosuch}]}]`,
+		"an ipBlock that is entirely excepted": `[{from: [{ipBlock: {cidr: 10.0.0.0/8, except: [10.0.0.0/9, 10.128.0.0/9]}}]}]`,
 	} {
 		t.Run(name, func(t *testing.T) {
 			newSimCluster(t, podManifests+`
@@ -190,9 +190,9 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 		Addresses: []netip.Addr{old.Addresses[0]},
 	}
 	for name, events := range map[string][]func(*compile.Compiler){
-		"in order":   {func(c *compile.Compiler) { c.DeletePod(old.Key()) }, func(c *compile.Compiler) { c.PutPod(fresh) }},
-		"turned":     {func(c *compile.Compiler) { c.PutPod(fresh) }, func(c *compile.Compiler) { c.DeletePod(old.Key()) }},
-		"never gone": {func(c *compile.Compiler) { c.PutPod(fresh) }},
+		"in order":      {func(c *compile.Compiler) { c.DeletePod(old.Key()) }, func(c *compile.Compiler) { c.PutPod(fresh) }},
+		"reversed":      {func(c *compile.Compiler) { c.PutPod(fresh) }, func(c *compile.Compiler) { c.DeletePod(old.Key()) }},
+		"never deleted": {func(c *compile.Compiler) { c.PutPod(fresh) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := compile.NewCompiler()
@@ -210,7 +210,7 @@ spec: {podSelector: {}, ingress: [{from: [{namespaceSelector: {}, podSelector: {
 				Conn: sim.Conn{State: ruleset.StateNew, Original: old.Addresses[0], Reply: netip.MustParseAddr("10.244.2.10")},
 			}
 			if got, err := sim.Hook(c.Ruleset(), "forward", packet); err != nil || !got.Dropped {
-				t.Errorf("delivered (%v)", err)
+				t.Errorf("got delivered (error %v), want dropped", err)
 			}
 		})
 	}
@@ -228,12 +228,12 @@ func TestTerminatingPodSendsNoCleartext(t *testing.T) {
 			for _, to := range []string{"10.244.2.10", "10.244.2.99"} {
 				packet := sim.Packet{Out: "eth0", Source: netip.MustParseAddr("10.244.1.10"), Destination: netip.MustParseAddr(to), Protocol: 17, Ports: &sim.Ports{Source: 1, Destination: 2}}
 				if got, err := sim.Hook(rules, "postrouting", packet); err != nil || !got.Dropped {
-					t.Errorf("to %s: leaves in clear (%v)", to, err)
+					t.Errorf("to %s: got an unencrypted packet (error %v), want dropped", to, err)
 				}
 			}
 			away := sim.Packet{Out: "eth0", Source: netip.MustParseAddr("10.244.1.10"), Destination: netip.MustParseAddr("203.0.113.1"), Protocol: 17}
 			if got, err := sim.Hook(rules, "postrouting", away); err != nil || !got.Dropped {
-				t.Errorf("out of the cluster: leaves under the pod's address (%v)", err)
+				t.Errorf("to an external host: got a packet with the pod's IP (error %v), want dropped", err)
 			}
 		})
 	}

@@ -86,17 +86,17 @@ func TestPodTrafficNeverLeavesUnencrypted(t *testing.T) {
 			before := sent.Load()
 			l.waitUntil("packets are sent", func() bool { return sent.Load() > before+200 })
 			if n := seen.String(); n != noPackets {
-				t.Fatalf("%s with pod addresses on the cable", n)
+				t.Fatalf("got %s with pod addresses on the underlay, want none", n)
 			}
-			mustDo(t, "take the guard out", n.loadRuleset(t.Context(), ruleset.Ruleset{}))
+			mustDo(t, "remove the guard", n.loadRuleset(t.Context(), ruleset.Ruleset{}))
 			if leak.onlyGuardPrevents {
-				l.waitUntil("without the guard, they are on the cable", func() bool { return seen[0].Load() > 0 && seen[1].Load() > 0 })
+				l.waitUntil("pod packets appear on the underlay without the guard", func() bool { return seen[0].Load() > 0 && seen[1].Load() > 0 })
 				return
 			}
 			before = sent.Load()
 			l.waitUntil("packets are sent", func() bool { return sent.Load() > before+200 })
 			if n := seen.String(); n != noPackets {
-				t.Errorf("%s with pod addresses on the cable without the guard: say so above", n)
+				t.Errorf("got %s with pod addresses on the underlay without the guard: set onlyGuardPrevents", n)
 			}
 		})
 	}
@@ -177,7 +177,7 @@ func (t *tunnelLab) waitUntil(what string, condition func() bool) {
 	t.Helper()
 	for end := time.Now().Add(tunnelTimeout); !condition(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("after %s not: %s", tunnelTimeout, what)
+			t.Fatalf("timed out after %s waiting until %s", tunnelTimeout, what)
 		}
 	}
 }
@@ -199,7 +199,7 @@ func (t *tunnelLab) startPodTraffic() *atomic.Int64 {
 		t.Cleanup(func() { conn.Close() })
 		_ = conn.SetReadDeadline(time.Now().Add(tunnelTimeout))
 		_, err := conn.Read(make([]byte, 100))
-		mustDo(t, "hear a packet through the tunnel", err)
+		mustDo(t, "receive a packet through the tunnel", err)
 	}
 	return sent
 }

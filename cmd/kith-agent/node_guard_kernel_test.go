@@ -68,7 +68,7 @@ func (l nodeLab) requireDropped(conns []net.Conn, readable func() int64) {
 	}
 	l.waitUntil("the packets are dropped", func() bool {
 		if got := readable(); got > 0 {
-			l.Fatalf("got %d readable packets on the cable, want none", got)
+			l.Fatalf("got %d readable packets on the underlay, want none", got)
 		}
 		return l.countedPackets(l.client, guarded) >= before+uint64(len(conns))
 	})
@@ -123,7 +123,7 @@ func TestForeignRoutingRuleDoesNotLeakNodeTraffic(t *testing.T) {
 	}
 	connect()
 	if got := readable(); got > 0 {
-		t.Errorf("got %d readable packets on the cable, want none", got)
+		t.Errorf("got %d readable packets on the underlay, want none", got)
 	}
 }
 
@@ -147,7 +147,7 @@ func TestLookupWithoutProtocolUsesTheTunnel(t *testing.T) {
 	}))
 	l.readUntil(receiver, plaintextMarker)
 	if got := readable(); got > 0 {
-		t.Errorf("got %d readable packets on the cable, want none", got)
+		t.Errorf("got %d readable packets on the underlay, want none", got)
 	}
 }
 
@@ -177,7 +177,7 @@ func TestIPVSToNodeAddressUsesTheTunnel(t *testing.T) {
 	l.connectAndEcho(l.client.pod, services, plaintextMarker)
 	l.connectAndEcho(l.client.testNetns, services, plaintextMarker)
 	if got := readable(); got > 0 {
-		t.Errorf("got %d readable packets on the cable, want none", got)
+		t.Errorf("got %d readable packets on the underlay, want none", got)
 	}
 }
 
@@ -221,7 +221,7 @@ func TestRebootedNodeReachesItsPeer(t *testing.T) {
 	counted := l.countedPackets(l.server, compile.CountsCleartext)
 	l.connectAndEcho(l.client.testNetns, l.server.apiNode.Own, plaintextMarker)
 	if got := readable(); got > 0 {
-		t.Errorf("once the client's agent runs, got %d readable packets on the cable, want none", got)
+		t.Errorf("once the client's agent runs, got %d readable packets on the underlay, want none", got)
 	}
 	if got := l.countedPackets(l.server, compile.CountsCleartext); counted == 0 || got != counted {
 		t.Errorf("got %d unencrypted packets and later %d, want some and then no more", counted, got)
@@ -281,7 +281,7 @@ func TestForgedCleartextDivertsNoConnection(t *testing.T) {
 			mustDo(t, what, send(plaintextMarker))
 			l.readUntil(receiver, plaintextMarker)
 			if got := readable(); got > 0 {
-				t.Errorf("%s to %s: got %d readable packets on the cable, want none", what, peer, got)
+				t.Errorf("%s to %s: got %d readable packets on the underlay, want none", what, peer, got)
 			}
 		}
 		sendTo := func(conn *net.UDPConn, to netip.AddrPort) func(string) error {

@@ -114,15 +114,15 @@ func TestConflictingPodCIDRIsRejected(t *testing.T) {
 			// Ignore the new node's own address, which is expected in the table.
 			got = strings.ReplaceAll(got, "\t\t\t192.0.2.9,\n", "")
 			if diff := cmp.Diff(want, got); diff != "" {
-				t.Errorf("the table changes: %s", diff)
+				t.Errorf("the table changed (-want +got):\n%s", diff)
 			}
 			problems := a.grantedNodes.Grants().Problems
 			if len(problems) != 1 || problems[0].Node != "x" || !strings.Contains(problems[0].Detail, "pod CIDR "+cidr+" refused: ") {
-				t.Errorf("problems %v", problems)
+				t.Errorf("got problems %v, want one about the CIDR of node x", problems)
 			}
 			mesh, _ := overlay.Compute(overlay.Local{Name: "n1", ListenPort: 51820, UnderlayMTU: 1500}, a.grantedNodes.List(), nil, nil)
 			if got := routedCIDRs(mesh); !slices.Equal(got, []string{"10.244.2.0/24", "10.244.3.0/24"}) {
-				t.Errorf("routes %v", got)
+				t.Errorf("got routes %v, want only those to n2 and n3", got)
 			}
 		})
 	}
@@ -171,10 +171,10 @@ func TestRejectedLocalPodCIDRIsNotUsed(t *testing.T) {
 		t.Errorf("the table has the CIDR:\n%s", table)
 	}
 	if got := a.podCIDRRejection(); !strings.Contains(got, "pod CIDR 192.0.2.0/24 refused: ") {
-		t.Errorf("says %q", got)
+		t.Errorf("got the reason %q, want one that names the CIDR", got)
 	}
 	if err := a.ipam.Available(); err == nil {
-		t.Error("pods may have addresses")
+		t.Error("IPAM has free IPs, want none")
 	}
 }
 
@@ -185,12 +185,12 @@ func TestLaterRejectedCIDRIsNotRetained(t *testing.T) {
 	a.reservedRanges.SetCluster(overlay.ClusterAddresses{})
 	a.propagateNodes()
 	if table := a.rulesetText(); !strings.Contains(table, "10.96.0.0-10.96.0.255") {
-		t.Fatalf("nothing is known of Services, and the CIDR is not granted:\n%s", table)
+		t.Fatalf("the CIDR is missing from the table although the Service CIDR is unknown:\n%s", table)
 	}
 	a.reservedRanges.SetCluster(overlay.ClusterAddresses{Services: kithtest.Prefixes("10.96.0.0/12")})
 	a.propagateNodes()
 	if table := a.rulesetText(); strings.Contains(table, "10.96.0.0-10.96.0.255") {
-		t.Errorf("the CIDR is the cluster's:\n%s", table)
+		t.Errorf("the rejected CIDR is still in the table:\n%s", table)
 	}
 }
 
@@ -220,16 +220,16 @@ func TestPodStatusIPOutsideItsNodeIsIgnored(t *testing.T) {
 				for address, claimed := range map[string]bool{"10.244.2.5": true, "10.244.2.6": false, "10.244.1.7": false} {
 					mine := compile.Attachment{Pod: identity.PodKey{Namespace: "a", Name: "mine"}, Addresses: kithtest.Addrs(address)}
 					if got := c.Claimed(mine); got != claimed {
-						t.Errorf("%s is another's: %t", address, got)
+						t.Errorf("%s claimed by another pod: got %t, want %t", address, got, claimed)
 					}
 				}
 				if c.Claimed(compile.Attachment{Pod: identity.PodKey{Namespace: "a", Name: "honest"}, Addresses: kithtest.Addrs("10.244.2.5")}) {
-					t.Error("a liar has the address of a pod of another node")
+					t.Error("a forged pod status claims the IP of a pod on another node")
 				}
 			})
 			problems := a.input.Problems()
 			if len(problems) != 3 || !strings.HasPrefix(problems[0], "pod a/liar: its status lists the IPs [10.244.2.5], but not all of them are in the pod CIDRs of node n1") {
-				t.Errorf("problems %q", problems)
+				t.Errorf("got problems %q, want three, the first about a/liar", problems)
 			}
 		})
 	}
@@ -276,7 +276,7 @@ func TestAgentAndCLITranslateNodeAlike(t *testing.T) {
 		seen.Reached = of.claimedAddrs
 		online := compilerNetwork("n1", overlay.Grant(overlay.Bounds{}, []overlay.Node{seen}, nil).Nodes, nil).Nodes
 		if diff := cmp.Diff(online, offline.Cluster.Nodes, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || len(online[0].Addresses) != of.wantAddressCount {
-			t.Errorf("the agent knows it by %v (-agent +offline):\n%s", online[0].Addresses, diff)
+			t.Errorf("the agent has the addresses %v (-agent +offline):\n%s", online[0].Addresses, diff)
 		}
 	}
 }

@@ -76,7 +76,7 @@ func newPathMTULab(t *testing.T, family int) *pathMTULab {
 func (p *pathMTULab) trackPaths(i int) {
 	p.Helper()
 	n := p.nodes[i]
-	mustDo(p, "look around", n.do(func() error { return p.trackers[i].Track(p.Context()) }))
+	mustDo(p, "track paths", n.do(func() error { return p.trackers[i].Track(p.Context()) }))
 	if i == 0 {
 		p.compiler.SetProved(p.proofs)
 		mustDo(p, "load rules", n.loadRuleset(p.Context(), p.compiler.Ruleset()))
@@ -88,7 +88,7 @@ func (p *pathMTULab) underlayAddr(number int) netip.Addr { return underlayAddrs(
 // kernelPathMTU returns the path MTU to an address according to the first node's kernel.
 func (p *pathMTULab) kernelPathMTU(to netip.Addr) (size int) {
 	p.Helper()
-	mustDo(p, "ask the kernel", p.nodes[0].do(func() (err error) {
+	mustDo(p, "read the path MTU", p.nodes[0].do(func() (err error) {
 		_, size, err = p.nodes[0].device.Carrier(9000)(netip.AddrPortFrom(to, 51820))
 		return err
 	}))
@@ -102,7 +102,7 @@ func (p *pathMTULab) forgeTooBig(to netip.Addr, size, barrierSize int) {
 	p.Helper()
 	unusedAddr := p.underlayAddr(9)
 	p.injectFrame(p.tooBigFrame(to, size))
-	p.waitUntil("the kernel believes what is said of nobody", func() bool {
+	p.waitUntil("the kernel accepts the path MTU of an unused address", func() bool {
 		p.injectFrame(p.tooBigFrame(unusedAddr, barrierSize))
 		return p.kernelPathMTU(unusedAddr) == barrierSize
 	})
@@ -112,7 +112,7 @@ func (p *pathMTULab) forgeTooBig(to netip.Addr, size, barrierSize int) {
 func (p *pathMTULab) tooBigFrame(to netip.Addr, size int) []byte {
 	p.Helper()
 	var mac net.HardwareAddr
-	mustDo(p, "find cable", p.nodes[0].do(func() error {
+	mustDo(p, "find the underlay link", p.nodes[0].do(func() error {
 		link, err := netlink.LinkByName("eth0")
 		if err == nil {
 			mac = link.Attrs().HardwareAddr
@@ -177,7 +177,7 @@ func (p *pathMTULab) injectFrame(frame []byte) {
 // fragmentCount counts the fragments that the first node has created, plus the packets that it failed to fragment.
 func (p *pathMTULab) fragmentCount() (count int) {
 	p.Helper()
-	mustDo(p, "count pieces", p.nodes[0].do(func() error {
+	mustDo(p, "count fragments", p.nodes[0].do(func() error {
 		six, err := os.ReadFile("/proc/thread-self/net/snmp6")
 		if err != nil {
 			return err
@@ -212,7 +212,7 @@ func (p *pathMTULab) awaitFullSizePacket() []byte {
 	defer unix.Close(fd)
 	b := make([]byte, 2048)
 	var full []byte
-	p.waitUntil("a packet that fills the cable", func() bool {
+	p.waitUntil("a full-size packet arrives", func() bool {
 		n, _, err := unix.Recvfrom(fd, b, 0)
 		full = b[:max(n, 0)]
 		return err == nil && n == tunnelUnderlayMTU
@@ -229,29 +229,29 @@ func TestForgedICMPDoesNotFragmentTunnel(t *testing.T) {
 			other := p.underlayAddr(2)
 			wantProofs := []ruleset.Proof{{Address: other, Size: tunnelUnderlayMTU}}
 			proved := func() bool { p.trackPaths(0); p.trackPaths(1); return slices.Equal(p.proofs, wantProofs) }
-			p.waitUntil("packets that fill the cable are proved to arrive", proved)
+			p.waitUntil("the full path MTU is confirmed", proved)
 			if full := p.awaitFullSizePacket(); family == 0 && full[6]&0x40 == 0 && (full[1]&3 != 1 || kithtest.RulesSetDF(t)) {
-				t.Errorf("routers may cut a probe, and DF could have been set or it bears no mark: % x", full[:20])
+				t.Errorf("got a probe that routers may fragment, want DF, or the ECN mark where rules cannot set DF: % x", full[:20])
 			}
 			before := p.fragmentCount()
 			for n, size := range []int{1499, 1300, 1280, 576} {
 				p.forgeTooBig(other, size, 1450-n)
 				if got := p.kernelPathMTU(other); got != tunnelUnderlayMTU {
-					t.Errorf("%d are said: the kernel takes the way for %d", size, got)
+					t.Errorf("after a forged MTU of %d: got path MTU %d, want it unchanged", size, got)
 				}
 			}
 			forged := time.Now()
-			p.waitUntil("a packet arrives whole that was sent behind all errors", func() bool {
+			p.waitUntil("a probe sent after the forged errors arrives unfragmented", func() bool {
 				return proved() && p.probers[0].Paths()[0].ProvedAt.After(forged)
 			})
 			if got := p.fragmentCount(); got != before {
-				t.Errorf("%d packets were cut, or not sent", got-before)
+				t.Errorf("got %d fragmented or unsent packets, want none", got-before)
 			}
 			p.compiler.SetProved(nil)
 			mustDo(t, "load rules", p.nodes[0].loadRuleset(t.Context(), p.compiler.Ruleset()))
 			p.forgeTooBig(other, 1400, 1440)
 			if got := p.kernelPathMTU(other); got != 1400 {
-				t.Errorf("nothing is proved, 1400 are said: the kernel takes the way for %d", got)
+				t.Errorf("without a confirmed MTU: got path MTU %d, want 1400", got)
 			}
 		})
 	}

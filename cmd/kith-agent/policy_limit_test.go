@@ -18,7 +18,7 @@ import (
 // reported as a problem.
 func TestOversizedPolicyRuleFailsClosed(t *testing.T) {
 	if got := config.Default().Policy.MaxElements; got != policy.MaxElements {
-		t.Errorf("a policy may have %d elements where nothing is configured, for `kith policy` %d", got, policy.MaxElements)
+		t.Errorf("got the default policy.maxElements %d, want %d as in `kith policy`", got, policy.MaxElements)
 	}
 	a := &agent{log: slog.New(slog.DiscardHandler), cfg: config.Config{Policy: config.Policy{MaxElements: 2000}}}
 	a.startEnforcer(t, &fakeTable{})
@@ -30,13 +30,13 @@ func TestOversizedPolicyRuleFailsClosed(t *testing.T) {
 	a.onPolicyChange(policykube.Change{Name: p.Key(), Put: &p})
 	problems := a.policyProblems.List()
 	if len(problems) != 1 || !strings.Contains(problems[0], "shop/large: spec.ingress[0]") {
-		t.Errorf("problems: %v", problems)
+		t.Errorf("got problems %v, want one about shop/large", problems)
 	}
 	a.withCompiler(func(c *compile.Compiler) {
 		putIsolatedPod(c)
 		for name, s := range c.Ruleset().Sets {
 			if strings.HasPrefix(name, "ports_") {
-				t.Errorf("the rule is there, with %d ports", len(s.Elements))
+				t.Errorf("got a set of %d ports, want the oversized rule to be left out", len(s.Elements))
 			}
 		}
 	})

@@ -122,7 +122,7 @@ func (t *tunnelLab) requireRulesFilter(rules [2]ruleset.Ruleset) {
 	t.Helper()
 	t.loadRulesets([2]ruleset.Ruleset{})
 	if _, err := t.dialPod(streamPort+1, tunnelTimeout); !isRefused(err) {
-		t.Fatalf("without rules the receiver's pod itself must refuse: %v", err)
+		t.Fatalf("without rules: got %v, want connection refused", err)
 	}
 	t.loadRulesets(rules)
 	if _, err := t.dialPod(streamPort+1, time.Second); err == nil || isRefused(err) {
@@ -160,7 +160,7 @@ func (t *tunnelLab) editNftables(change func(*nftables.Conn)) {
 		conn, err := nftables.New(nftables.WithNetNSFd(n.fd))
 		mustDo(t.TB, "open netfilter", err)
 		change(conn)
-		mustDo(t.TB, "change what is tracked", conn.Flush())
+		mustDo(t.TB, "change the conntrack table's rules", conn.Flush())
 	}
 }
 
@@ -274,7 +274,7 @@ func (t txCounters) avgPacketSize(before txCounters) float64 {
 // readTxCounters sums the transmit counters of the named interfaces of a node.
 func (n *tunnelNode) readTxCounters(b testing.TB, names ...string) (sum txCounters) {
 	b.Helper()
-	mustDo(b, "read what is sent", n.do(func() error {
+	mustDo(b, "read transmit counters", n.do(func() error {
 		for _, name := range names {
 			link, err := netlink.LinkByName(name)
 			if err != nil {
@@ -295,7 +295,7 @@ func (t *tunnelLab) readUsage(received *atomic.Int64) usageSnapshot {
 	u := usageSnapshot{at: time.Now(), bytes: received.Load()}
 	u.sent, u.arrived = t.nodes[0].readTxCounters(t.TB, compile.Devices[:]...), t.nodes[1].readTxCounters(t.TB, t.nodes[1].attachment.HostInterface)
 	var self unix.Rusage
-	mustDo(t.TB, "read own use", unix.Getrusage(unix.RUSAGE_SELF, &self))
+	mustDo(t.TB, "read the process's CPU time", unix.Getrusage(unix.RUSAGE_SELF, &self))
 	u.processCPU = time.Duration(self.Utime.Nano() + self.Stime.Nano())
 	for _, n := range t.nodes {
 		if n.wireGuardPID == 0 {
@@ -318,7 +318,7 @@ func (t *tunnelLab) readUsage(received *atomic.Int64) usageSnapshot {
 func readText(b testing.TB, path string) string {
 	b.Helper()
 	text, err := os.ReadFile(path)
-	mustDo(b, "read use", err)
+	mustDo(b, "read CPU time", err)
 	return string(text)
 }
 

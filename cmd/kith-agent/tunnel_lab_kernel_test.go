@@ -173,9 +173,9 @@ func (t *tunnelLab) connectUnderlay() {
 	attrs := netlink.NewLinkAttrs()
 	attrs.Name, attrs.MTU = "eth0", tunnelUnderlayMTU
 	pair := &netlink.Veth{LinkAttrs: attrs, PeerName: "eth0", PeerMTU: tunnelUnderlayMTU, PeerNamespace: netlink.NsFd(t.nodes[1].fd)}
-	mustDo(t.TB, "make cable", t.nodes[0].do(func() error { return netlink.LinkAdd(pair) }))
+	mustDo(t.TB, "create the underlay link", t.nodes[0].do(func() error { return netlink.LinkAdd(pair) }))
 	for number, n := range t.nodes {
-		mustDo(t.TB, "plug cable in", n.do(func() error {
+		mustDo(t.TB, "configure the underlay link", n.do(func() error {
 			link, err := netlink.LinkByName("eth0")
 			if err != nil {
 				return err
@@ -305,7 +305,7 @@ func wireGuardMode(b testing.TB) wireguard.Mode {
 	if err == nil && mode == wireguard.Auto {
 		mode, err = wireguard.Probe()
 	}
-	mustDo(b, "choose who carries WireGuard", err)
+	mustDo(b, "select the WireGuard implementation", err)
 	return mode
 }
 

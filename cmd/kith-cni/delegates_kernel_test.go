@@ -47,7 +47,7 @@ func TestOnlyHostPortsNeedNftOrIptables(t *testing.T) {
 		t.Fatal(err)
 	}
 	if rules := dumpFirewallRules(t); !strings.Contains(rules, "8080") {
-		t.Fatalf("the host port is not there:\n%s", rules)
+		t.Fatalf("got no rule for the host port:\n%s", rules)
 	}
 	t.Setenv("PATH", none)
 	if _, err := n.runtime.AddNetworkList(t.Context(), n.confList, plain); err != nil {
@@ -67,7 +67,7 @@ func TestOnlyHostPortsNeedNftOrIptables(t *testing.T) {
 		}
 	}
 	if err := n.runtime.DelNetworkList(t.Context(), n.confList, existing); err == nil || !strings.Contains(err.Error(), "cannot remove the pod's host ports") {
-		t.Errorf("DEL of what there are no tools for: %v", err)
+		t.Errorf("DEL of a pod with a host port, without nft or iptables: got %v, want an error about host ports", err)
 	}
 	t.Setenv("PATH", tools)
 	if left := n.leftovers(t); left != "" {
@@ -77,7 +77,7 @@ func TestOnlyHostPortsNeedNftOrIptables(t *testing.T) {
 		t.Errorf("DEL with tools again: %v", err)
 	}
 	if rules := dumpFirewallRules(t); strings.Contains(rules, "8080") {
-		t.Errorf("the host port is still there:\n%s", rules)
+		t.Errorf("the host port's rules remain after DEL:\n%s", rules)
 	}
 }
 
@@ -110,7 +110,7 @@ func TestPodsAddedByOldConflistCanBeDeleted(t *testing.T) {
 			}
 		}
 		if rules := dumpFirewallRules(t); strings.Contains(rules, "8080") {
-			t.Errorf("the host port is still there:\n%s", rules)
+			t.Errorf("the host port's rules remain after DEL:\n%s", rules)
 		}
 	}
 	if left := n.leftovers(t); left != "" {
@@ -137,7 +137,7 @@ func TestChainedPluginRunsAfterKithCNI(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := runInNetns(t, conf.NetNS, "cat", "/proc/sys/net/ipv4/conf/eth0/log_martians"); got != "1\n" {
-		t.Errorf("the plugin behind did nothing: %s", got)
+		t.Errorf("the chained plugin did not run: got log_martians %q, want 1", got)
 	}
 	if err := n.runtime.CheckNetworkList(t.Context(), list, conf); err != nil {
 		t.Errorf("CHECK: %v", err)

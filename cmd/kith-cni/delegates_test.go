@@ -201,7 +201,7 @@ func TestDelegatesRunOnlyForPodsThatNeedThem(t *testing.T) {
 			t.Errorf("%s: DEL: %v", pod.conf.ContainerID, err)
 		}
 		if got := calls(); got != pod.want {
-			t.Errorf("%s: asked\n%s, want\n%s", pod.conf.ContainerID, got, pod.want)
+			t.Errorf("%s: got calls\n%s, want\n%s", pod.conf.ContainerID, got, pod.want)
 		}
 	}
 	if err := runtime.GetStatusNetworkList(t.Context(), list); err != nil {
@@ -211,7 +211,7 @@ func TestDelegatesRunOnlyForPodsThatNeedThem(t *testing.T) {
 		t.Error(err)
 	}
 	if got, want := calls(), "agent STATUS; agent GC"; got != want {
-		t.Errorf("asked %s, want %s", got, want)
+		t.Errorf("got calls %s, want %s", got, want)
 	}
 }
 
@@ -241,11 +241,11 @@ func TestDelegateFailureReleasesAttachment(t *testing.T) {
 			want string
 		}{{add, step.wantAddErr}, {del, step.wantDelErr}} {
 			if (got.err == nil) != (got.want == "") || got.err != nil && !strings.Contains(got.err.Error(), got.want) {
-				t.Errorf("%s: %v, want %q", step.failingCalls, got.err, got.want)
+				t.Errorf("%s: got %v, want %q", step.failingCalls, got.err, got.want)
 			}
 		}
 		if got := calls(); got != step.wantCalls {
-			t.Errorf("%s: asked\n%s, want\n%s", step.failingCalls, got, step.wantCalls)
+			t.Errorf("%s: got calls\n%s, want\n%s", step.failingCalls, got, step.wantCalls)
 		}
 	}
 }
@@ -278,7 +278,7 @@ func TestDelegateIsKilledWithPlugin(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := conn.Read(make([]byte, 1)); !errors.Is(err, io.EOF) {
-		t.Errorf("the delegate goes on: %v", err)
+		t.Errorf("the delegate outlived kith-cni: got %v, want EOF", err)
 	}
 	_ = conn.Close()
 	if err := <-done; err == nil {

@@ -71,7 +71,7 @@ func cniErrorCode(t *testing.T, err error) uint {
 	t.Helper()
 	var spec *types.Error
 	if err != nil && !errors.As(err, &spec) {
-		t.Fatalf("%v is not an error of the specification", err)
+		t.Fatalf("got %v, want a CNI error", err)
 	}
 	if spec == nil {
 		return 0
@@ -105,7 +105,7 @@ func TestPluginRespondsQuicklyWithoutAgent(t *testing.T) {
 			quickest = min(quickest, time.Since(start)-4*idle)
 		}
 		if quickest > time.Second {
-			t.Errorf("%s takes %v", step.name, quickest)
+			t.Errorf("%s took %v, want at most 1s", step.name, quickest)
 		}
 	}
 	keys, err := pending.Folder(filepath.Join(filepath.Dir(socket), cni.PendingDir)).List()
@@ -140,6 +140,6 @@ func TestPluginAcceptsOnlySupportedCNIVersions(t *testing.T) {
 	cmd.Env = []string{"CNI_COMMAND=STATUS", "CNI_PATH=/x"}
 	cmd.Stdin = strings.NewReader(`{"cniVersion":"0.1.0","name":"kith"}`)
 	if out, err := cmd.Output(); err == nil || !strings.Contains(string(out), `"code": 1`) {
-		t.Errorf("an old version: %s %v", out, err)
+		t.Errorf("CNI 0.1.0: got %s, %v; want error code 1", out, err)
 	}
 }

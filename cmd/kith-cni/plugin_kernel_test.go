@@ -108,9 +108,9 @@ func TestExhaustedCIDRFailsAddButNotStatus(t *testing.T) {
 	// The machine may be loaded, so only some ADDs must be fast, after discounting the current cost of starting the
 	// plugin.
 	if quick := elapsed[3]; quick > 100*time.Millisecond {
-		t.Errorf("ADD takes %v", quick)
+		t.Errorf("ADD took %v, want at most 100ms", quick)
 	}
-	t.Logf("ADD takes %v more", elapsed)
+	t.Logf("ADD durations beyond the plugin's startup: %v", elapsed)
 	if err := n.runtime.GetStatusNetworkList(t.Context(), n.confList); err != nil {
 		t.Errorf("STATUS of a full node, which keeps its pods: %v", err)
 	}
@@ -252,7 +252,7 @@ func TestHostPortReachesPod(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got, err := io.ReadAll(conn); string(got) != "hello" {
-		t.Errorf("%q %v", got, err)
+		t.Errorf("got %q, %v; want hello", got, err)
 	}
 	if err := n.runtime.CheckNetworkList(t.Context(), n.confList, conf); err != nil {
 		t.Errorf("CHECK: %v", err)

@@ -69,7 +69,7 @@ func (n *testNode) checkUpgradedRuntime(t *testing.T, attachedNetns, freeNetns s
 	t.Helper()
 	before := runtimeConf("bbb", attachedNetns)
 	if err := n.runtime.CheckNetworkList(t.Context(), n.confList, before); err != nil {
-		t.Errorf("CHECK of what libcni 1.1.2 made: %v", err)
+		t.Errorf("CHECK of an attachment from libcni 1.1.2: %v", err)
 	}
 	now := runtimeConf("ccc", freeNetns)
 	result, err := n.runtime.AddNetworkList(t.Context(), n.confList, now)

@@ -37,7 +37,7 @@ func TestSuperviseRestartsKilledWorker(t *testing.T) {
 	cancel()
 	<-done
 	if err := syscall.Kill(last, 0); err == nil {
-		t.Error("the carrier outlives its supervisor")
+		t.Error("the worker still runs after its supervisor returned")
 	}
 }
 
@@ -54,6 +54,6 @@ func waitForNthPID(t *testing.T, file string, n int) int {
 			return pid
 		}
 	}
-	t.Fatalf("there is no carrier number %d", n)
+	t.Fatalf("worker %d did not start", n)
 	return 0
 }

@@ -25,7 +25,7 @@ func FuzzReply(f *testing.F) {
 		for _, pod := range pods {
 			reply := neighborProtocolFor(pod).replyFrame(frame, to)
 			if reply != nil && (!bytes.HasPrefix(reply, to[:]) || !bytes.Contains(frame, cni.Gateway(pod).AsSlice())) {
-				t.Errorf("%x was answered with %x", frame, reply)
+				t.Errorf("frame %x: got the reply %x, want none or one to the pod's MAC address", frame, reply)
 			}
 		}
 	})

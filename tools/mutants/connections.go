@@ -12,7 +12,7 @@ func inConnections() []mutant {
 		{
 			name: "a pod's connections outlive it, in the kernel", file: keeper, tags: inKernel,
 			right: "l.deletions.delete(l.table, addresses)", wrong: "l.deletions.delete(l.table, nil)",
-			pkg: agent, test: "TestReusedPodIPInheritsNoConnections/IPv4", says: "goes on with what the one before had open",
+			pkg: agent, test: "TestReusedPodIPInheritsNoConnections/IPv4", says: "the next pod inherited a connection",
 		},
 		{
 			name: "the kernel's filter is believed for IPv6", file: "policy/conntrack/kernel/table.go", tags: inKernel,

@@ -140,7 +140,7 @@ func inBorders() []mutant {
 		{
 			name: "packets in clear while the mesh has no route", file: file, tags: inKernel,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPDestination)),\n\t\t\t\tdropRule(inSet(ruleset.SetCluster6, ruleset.IP6Destination)),\n\t\t\t\t// Drop pod packets that were not masqueraded, such as those without a conntrack entry.\n\t\t\t\tdropRule(inSet(ruleset.SetOwn4, ruleset.IPSource), notInSet(ruleset.IPDestination, ruleset.SetNoMasq4)),",
-			wrong: "", pkg: replays, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the cable",
+			wrong: "", pkg: replays, test: "TestPodTrafficNeverLeavesUnencrypted/route_deleted", says: "with pod addresses on the underlay",
 		},
 		{
 			name: "packets without translation leave the cluster", file: file, tags: inKernel,

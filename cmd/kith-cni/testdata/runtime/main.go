@@ -1,5 +1,5 @@
-// Command runtime is what a container runtime of before CNI 1.1.0 does with a network configuration list: it loads the
-// file by libcni 1.1.2, and does one operation.
+// Command runtime imitates a container runtime that predates CNI 1.1.0. It loads a network configuration list with
+// libcni 1.1.2, and performs one operation.
 //
 // Usage: runtime ADD|CHECK|DEL LIST PLUGINS CACHE CONTAINER NETNS. It prints the list's version, and after ADD the
 // result's.
