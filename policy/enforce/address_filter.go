@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// screen hands the compiler pods with the addresses that count, and remembers who stated others.
+// podIPFilter passes pods to the compiler with only the IPs that lie in their node's pod CIDRs, and remembers the pods
+// whose status lists other IPs.
 type screen struct {
 	mu     sync.Mutex
 	screen *identity.Screen
@@ -19,7 +20,7 @@ type screen struct {
 
 func newScreen() *screen { return &screen{screen: identity.NewScreen()} }
 
-// take hands on a change of pods.
+// applyPods filters a pod change and applies it to the compiler.
 func (s *screen) take(c identity.PodChange, r *compile.Compiler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -36,7 +37,7 @@ func (s *screen) take(c identity.PodChange, r *compile.Compiler) {
 	}
 }
 
-// nodes hands on the pods that count otherwise now that nodes have other pod CIDRs.
+// setNodes updates the nodes' pod CIDRs, and reapplies the pods whose trusted IPs changed as a result.
 func (s *screen) nodes(nodes []policy.Node, r *compile.Compiler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -49,10 +50,10 @@ func (s *screen) nodes(nodes []policy.Node, r *compile.Compiler) {
 	}
 }
 
-// maxDoubts bounds how many pods Problems names: who makes such pods can make many.
+// maxReportedPods limits how many pods Problems lists, because a user who can create one such pod can create many.
 const maxDoubts = 8
 
-// Problems returns which pods' addresses do not count.
+// Problems reports the pods whose status lists untrusted IPs.
 func (s *screen) Problems() []agentapi.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -8,17 +8,17 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// maxHints bounds what waits of one node.
+// maxHintsPerNode limits the queued hints from one node.
 const maxHints = 512
 
-// hintQueue hands the enforcer what other nodes say, in one update at a time: a node that says much takes neither the
-// enforcer's queue from others nor their place in this one.
+// hintQueue buffers other nodes' announcements of pod IPs (hints), and passes them to the enforcer with at most one
+// queued update. A node that floods can therefore neither fill the enforcer's queue nor displace other nodes' hints.
 type hintQueue struct {
 	enforcer *Enforcer
 
 	mu      sync.Mutex
-	waiting map[string][]identity.Hint // by node
-	until   time.Time                  // the last hint's
+	waiting map[string][]identity.Hint // by announcing node
+	until   time.Time                  // expiry of the most recent hint
 }
 
 func newHintQueue(e *Enforcer) *hintQueue {
@@ -31,7 +31,7 @@ func (h *hintQueue) take(hint identity.Hint) {
 	}
 }
 
-// put reports whether an update is needed: otherwise one is on its way.
+// enqueue stores a hint, and reports whether the caller must schedule an update because none is pending.
 func (h *hintQueue) put(hint identity.Hint) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -55,7 +55,7 @@ func (h *hintQueue) drain(c *compile.Compiler) {
 	}
 }
 
-// forget drops the hints whose time is over, if there are any.
+// dropExpired schedules the removal of expired hints from the compiler, unless it cannot have any.
 func (h *hintQueue) forget(now time.Time) {
 	h.mu.Lock()
 	none := h.until.IsZero()

@@ -10,7 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestHintsAreBounded: a node that floods takes one place in the enforcer's queue, and no place of others.
+// TestHintFloodIsBoundedPerNode checks that a node that floods hints uses one slot of the enforcer's queue, and
+// displaces no hints of other nodes.
 func TestHintsAreBounded(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	h := newHintQueue(e)

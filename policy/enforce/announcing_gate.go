@@ -11,26 +11,27 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// Announcer tells the other nodes whose this node's addresses are.
+// Announcer tells the other nodes which pods own this node's pod IPs.
 type Announcer interface {
 	Announce(identity.Pin, []netip.Addr) error
 	Withdraw([]netip.Addr) error
 }
 
-// announcingGate is a gate of which the other nodes hear what it opens and closes, before the API tells them.
+// announcingGate is a gate that also announces and withdraws pod IPs, so that other nodes learn of them sooner than
+// through the API server.
 type announcingGate struct {
 	gate
 	log       *slog.Logger
 	announcer Announcer
 }
 
-// NewGate makes the gate of the CNI operations. It opens an attachment when the sources have brought all that the API server
-// said before the call, and announces its addresses.
+// NewGate returns the cni.Gate for CNI operations. It opens an attachment once the sources have delivered everything
+// that the API server had when Prepare was called, and then announces the attachment's IPs.
 func NewGate(in *Input, a Announcer, sources ...Source) cni.Gate {
 	return announcingGate{gate{in.enforcer, sources, in.order}, in.enforcer.log, a}
 }
 
-// Prepare prepares the pod's attachment, which is announced when it is open.
+// Prepare is like gate.Prepare, and also announces the attachment's IPs once it is open.
 func (g announcingGate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
 	open := g.gate.Prepare(ctx, p)
 	return func(a cni.Attachment) error {
@@ -56,7 +57,8 @@ func (g announcingGate) Close(ctx context.Context, a cni.Attachment) error {
 	return nil
 }
 
-// announce needs a UID, which some runtimes do not give: other nodes then wait for the API.
+// announce announces an attachment's IPs, and only logs a failure. It needs the pod's UID, which some runtimes do not
+// provide; other nodes then learn the IPs from the API server.
 func announce(log *slog.Logger, to Announcer, a compile.Attachment) {
 	if a.UID == "" {
 		return
@@ -66,7 +68,8 @@ func announce(log *slog.Logger, to Announcer, a compile.Attachment) {
 	}
 }
 
-// AnnounceAgain announces the addresses that the API does not state yet: an agent before this one may not have done so.
+// AnnounceAgain announces the IPs of local pods whose status does not list them yet, in case the previous agent stopped
+// before doing so.
 func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
 	var unstated []compile.Attachment
 	err := e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
@@ -81,8 +84,8 @@ func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
 	}
 }
 
-// RenewAnnouncements repeats the announcements of pods whose status has no IPs yet, until ctx ends. Otherwise they would expire
-// during an API outage, and other nodes would stop recognizing a pod that started just before it.
+// RenewAnnouncements repeats the announcements of pods whose status has no IPs yet, until ctx is done. Otherwise they
+// would expire during an API outage, and other nodes would stop recognizing a pod that started just before it.
 func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interval time.Duration) {
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
@@ -93,7 +96,7 @@ func (e *Enforcer) RenewAnnouncements(ctx context.Context, to Announcer, interva
 		case <-ticker.C:
 		}
 		// Announcing on the enforcer's goroutine keeps a renewal from overtaking the withdrawal of its addresses.
-		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when ctx ends
+		_ = e.Ask(ctx, func(c *compile.Compiler) { // fails only when ctx is done
 			// Before the pods are listed, every status seems to lack IPs.
 			if !e.Completed() {
 				return

@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/identity"
 )
 
-// fakeAnnouncer keeps what was said.
+// fakeAnnouncer records announcements and withdrawals as text. Its withdrawals always fail.
 type fakeAnnouncer struct{ said []string }
 
 func (f *fakeAnnouncer) Announce(p identity.Pin, addresses []netip.Addr) error {
@@ -27,7 +27,8 @@ func (f *fakeAnnouncer) Withdraw(addresses []netip.Addr) error {
 	return errors.New("the announcement queue is full")
 }
 
-// TestOthersHearOfAnAttachment: when it opens, and when it is closed. Neither fails when the announcement does.
+// TestGateAnnouncesAndWithdrawsPodIPs checks that IPs are announced when an attachment opens and withdrawn when it
+// closes, and that a failed announcement does not fail the operation.
 func TestOthersHearOfAnAttachment(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(putInput)

@@ -16,25 +16,27 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// PolicySource is the watch of NetworkPolicies. Each function of it, and of the other two, returns when the enforcer has been
-// handed what the API server had when it was called.
+// PolicySource is the watch of NetworkPolicies. Each method returns once the enforcer has received everything that the
+// API server had at the time of the call.
 type PolicySource interface {
 	CatchUpIn(ctx context.Context, namespace string) error
 	CatchUpAll(context.Context) error
 }
 
-// ClusterPolicySource is the watch of ClusterNetworkPolicies.
+// ClusterPolicySource is the watch of ClusterNetworkPolicies. CatchUpAll returns once the enforcer has received
+// everything that the API server had at the time of the call.
 type ClusterPolicySource interface {
 	CatchUpAll(context.Context) error
 }
 
-// NamespaceSource is the watch of namespaces.
+// NamespaceSource is the watch of Namespaces. Each method returns once the enforcer has received everything that the
+// API server had at the time of the call.
 type NamespaceSource interface {
 	CatchUpNamespace(ctx context.Context, name string) error
 	CatchUpNamespaces(context.Context) error
 }
 
-// Sources are the watches that changes of labels wait for.
+// Sources are the watches that must catch up before a deferred label change is applied.
 type Sources struct {
 	Policies        PolicySource
 	ClusterPolicies ClusterPolicySource
@@ -42,21 +44,23 @@ type Sources struct {
 }
 
 const (
-	// orderLimit bounds how long a change of labels is held. An API server that answers at all answers within it; after
-	// it the change takes effect under the policies that are known.
+	// maxLabelDelay limits how long a label change is deferred. A working API server responds sooner. After this time,
+	// the change is applied under the policies known so far.
 	orderLimit = 5 * time.Second
-	// startLimit bounds the same for an agent that starts.
+	// startupCatchUpTimeout limits one attempt of a starting agent to wait for the watches to catch up.
 	startLimit = 30 * time.Second
-	// severalSpaces is from how many namespaces on all are asked about at once.
+	// maxPerNamespaceQueries is the number of namespaces above which one cluster-wide query replaces the per-namespace
+	// ones.
 	severalSpaces = 8
-	// perQuestion and perNode space the questions: a node asks at most 20 a second, and a cluster begins to ask at
-	// most 500 times a second.
+	// delayPerQuery and delayPerNode rate-limit the queries: a node sends at most 20 per second, and all nodes together
+	// start at most 500 rounds per second.
 	perQuestion = 50 * time.Millisecond
 	perNode     = 2 * time.Millisecond
 	askRetry    = 200 * time.Millisecond
 )
 
-// run asks about what is held until ctx ends. All that came while it paused is asked about at once.
+// run starts rounds of catch-up queries for the deferred changes until ctx is done. All changes deferred during the
+// delay after one round are handled together in the next.
 func (o *order) run(ctx context.Context) error {
 	var asking errgroup.Group
 	came := o.came.Subscribe()
@@ -77,13 +81,13 @@ func (o *order) run(ctx context.Context) error {
 	}
 }
 
-// inquiry is what is asked at once: each question once, however many changes wait for it.
+// queryRound is one round of catch-up queries. Each query runs once, however many changes wait for it.
 type inquiry struct {
 	groups    map[string]*group
 	questions map[string]*question
 }
 
-// group is the objects whose changes wait for the same answers.
+// changeGroup lists the objects whose deferred changes wait for the same queries.
 type group struct {
 	keys  []labelled
 	needs []*question
@@ -95,7 +99,8 @@ type question struct {
 	answer error
 }
 
-// newInquiry finds what is to be asked. About many namespaces it asks at once: that costs less than one by one.
+// planRound determines the queries that the changes must wait for. For many namespaces it uses one cluster-wide query,
+// which is cheaper.
 func (o *order) newInquiry(changes map[labelled]heldChange) *inquiry {
 	r := &inquiry{groups: map[string]*group{}, questions: map[string]*question{}}
 	policies, spaces := map[string]bool{}, map[string]bool{}
@@ -132,7 +137,7 @@ func (o *order) aboutPolicies(r *inquiry, namespace string, of map[string]bool) 
 	return r.question("network policies of "+namespace, func(ctx context.Context) error { return o.sources.Policies.CatchUpIn(ctx, namespace) })
 }
 
-// question enters a question, unless it is there, and returns its name.
+// addQuery adds a query unless the round already has one of that name, and returns the name.
 func (r *inquiry) question(name string, ask func(context.Context) error) string {
 	if r.questions[name] == nil {
 		r.questions[name] = &question{ask: ask}
@@ -140,7 +145,7 @@ func (r *inquiry) question(name string, ask func(context.Context) error) string 
 	return name
 }
 
-// wait enters an object under the questions that its change waits for.
+// addChange puts an object into the group that waits for the named queries.
 func (r *inquiry) wait(k labelled, needs []string) {
 	slices.Sort(needs)
 	needs = slices.Compact(needs)
@@ -154,8 +159,8 @@ func (r *inquiry) wait(k labelled, needs []string) {
 	r.groups[key].keys = append(r.groups[key].keys, k)
 }
 
-// settle hands on a group's changes when all its questions are answered, or the time for it is over: an agent that cannot
-// ask enforces what it knows. Other groups do not wait for this one.
+// awaitAndRelease releases a group's changes when all its queries have succeeded, or after maxLabelDelay: an agent that
+// cannot reach the API server enforces what it knows. Other groups do not wait for this one.
 func (o *order) settle(ctx context.Context, g *group) {
 	all, cancel := context.WithTimeout(ctx, orderLimit)
 	defer cancel()
@@ -171,7 +176,8 @@ func (o *order) settle(ctx context.Context, g *group) {
 	o.enforcer.Update(func(r *compile.Compiler) { o.release(g.keys, r) })
 }
 
-// get asks until there is an answer, for all groups that need it.
+// wait retries the query until it succeeds or ctx is done. All groups that need the query share the first caller's
+// result.
 func (q *question) get(ctx context.Context) error {
 	q.once.Do(func() {
 		for {
@@ -189,7 +195,7 @@ func (q *question) get(ctx context.Context) error {
 	return q.answer
 }
 
-// say logs what could not be asked, when that begins and ends.
+// recordResult stores the error of a group's queries for Problems, and logs when failures start and stop.
 func (o *order) say(changes int, err error) {
 	o.mu.Lock()
 	before := o.doubt
@@ -206,9 +212,9 @@ func (o *order) say(changes int, err error) {
 	}
 }
 
-// complete lets the enforcer write: the lists that the watches began with are not of one moment, and what was made between
-// them must be known, too. Until then the table stays as it was found. Where a watch does not bring what is there, which is
-// no matter of the API server's being away, it is not waited for.
+// completeStartup lets the enforcer start writing once all watches have caught up. Their initial lists are from
+// different moments, so objects created in between must arrive first; until then the table found at startup stays in
+// place. If the API server responds but a watch still lags after startupCatchUpTimeout, it proceeds without that watch.
 func (o *order) complete(ctx context.Context) error {
 	o.enforcer.Update(func(*compile.Compiler) { o.begin() })
 	_, err := task.Retry(ctx, o.log, "all policies", func() (struct{}, error) {
@@ -225,8 +231,8 @@ func (o *order) complete(ctx context.Context) error {
 	return task.IgnoreCanceled(ctx, err)
 }
 
-// catchUp returns when the enforcer has been handed all policies and namespaces that the API server has, so that an agent
-// that starts does not write pods of one moment with policies of a moment before.
+// catchUp returns once the enforcer has received all policies and namespaces that the API server has, so that a
+// starting agent does not combine current pods with older policies.
 func (s Sources) catchUp(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, startLimit)
 	defer cancel()

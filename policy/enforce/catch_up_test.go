@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// counting is a source that is asked, and answers as ask does.
+// countingSource is a fake watch that counts catch-up calls, and responds with respond.
 type counting struct {
 	asked *atomic.Int64
 	ask   func(context.Context) error
@@ -34,7 +34,7 @@ func answered(context.Context) error { return nil }
 
 func never(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 
-// running starts an order and its enforcer in a bubble of time.
+// startBarrier starts a label barrier and its enforcer. It must be called in a synctest bubble.
 func running(t *testing.T, sources Sources, nodes int) (*order, *Enforcer) {
 	t.Helper()
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
@@ -49,7 +49,7 @@ func running(t *testing.T, sources Sources, nodes int) (*order, *Enforcer) {
 	return o, e
 }
 
-// stake holds a change of a pod whose policies are those of namespaces.
+// deferPodChange defers a label change of a pod until the policies of the given namespaces have caught up.
 func (o *order) stake(name string, namespaces ...string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -57,7 +57,8 @@ func (o *order) stake(name string, namespaces ...string) {
 	o.hold(p.Key(), heldChange{pod: &p, stake: compile.Stake{Namespaces: namespaces}})
 }
 
-// TestLabelChurnIsBounded: a thousand changes of labels a second are a few questions a second, in a large cluster fewer.
+// TestLabelChurnCausesFewQueries checks that 1,000 label changes per second cause only a few queries per second, and
+// fewer in a large cluster.
 func TestLabelChurnIsBounded(t *testing.T) {
 	for nodes, most := range map[int]int64{1: 20 + 5, 1000: 2*5 + 5} {
 		synctest.Test(t, func(t *testing.T) {
@@ -76,7 +77,8 @@ func TestLabelChurnIsBounded(t *testing.T) {
 	}
 }
 
-// TestChurningPodIsNotHeldForEver: who changes a label of his pod all the time does not keep another label from it.
+// TestChurningPodIsNotDeferredForever checks that constantly changing one label of a pod does not keep its other labels
+// from being applied.
 func TestChurningPodIsNotHeldForEver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -97,12 +99,12 @@ func TestChurningPodIsNotHeldForEver(t *testing.T) {
 		if !<-known {
 			t.Error("the pod has none of its labels after a second")
 		}
-		time.Sleep(time.Minute) // until all is asked
+		time.Sleep(time.Minute) // let all queries finish
 	})
 }
 
-// TestNobodyWaitsForAnothersAnswer: where one question has no answer, changes that need others take effect, and after the
-// limit all do, which is said.
+// TestStuckQueryDelaysOnlyItsOwnChanges checks that while one query gets no response, changes that need only other
+// queries are applied. After maxLabelDelay all changes are applied, and a problem is reported.
 func TestNobodyWaitsForAnothersAnswer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
@@ -110,12 +112,12 @@ func TestNobodyWaitsForAnothersAnswer(t *testing.T) {
 		o.stake("slow", "other")
 		o.stake("fast")
 		slow, fast := identity.PodKey{Namespace: "shop", Name: "slow"}, identity.PodKey{Namespace: "shop", Name: "fast"}
-		time.Sleep(time.Second) // one may be asked about before the other comes
+		time.Sleep(time.Second) // the two changes may be queried in separate rounds
 		synctest.Wait()
 		if !o.holds(slow) || o.holds(fast) {
 			t.Errorf("held: slow %t, fast %t", o.holds(slow), o.holds(fast))
 		}
-		o.stake("fast") // and another one does not wait for what is asked already
+		o.stake("fast") // a later change does not wait for the stuck query either
 		time.Sleep(orderLimit - 2*time.Second)
 		synctest.Wait()
 		if !o.holds(slow) || o.holds(fast) || len(o.Problems()) > 0 {
@@ -129,8 +131,8 @@ func TestNobodyWaitsForAnothersAnswer(t *testing.T) {
 	})
 }
 
-// TestStartKnowsAllPolicies: nothing is written before the policies are those of after the pods. Without an API server that
-// is never; a watch that does not bring what is there holds up nobody for ever.
+// TestStartupWaitsForPolicyWatches checks that the enforcer does not write until the policies are at least as recent as
+// the pods. Without an API server it waits indefinitely, but for a lagging watch only until startupCatchUpTimeout.
 func TestStartKnowsAllPolicies(t *testing.T) {
 	behind := func(ctx context.Context) error {
 		<-ctx.Done()

@@ -8,15 +8,17 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Names keeps in the kernel what domain names stand for.
+// Names maintains the kernel's sets of IPs that domain names resolve to.
 type Names interface {
-	// Listen takes the pods whose policies name domains. It is called after each write, before those who wait for it.
+	// Listen sets the pods whose policies name domains. It is called after each write, before the callers of Await
+	// return.
 	Listen(map[netip.Addr]compile.Listener)
-	// Restore writes again what was learned, in the sets that may have lost it.
+	// Restore writes the learned IPs again to the sets for which lost returns true.
 	Restore(ctx context.Context, lost func(set string) bool)
 }
 
-// made returns the sets that a transaction makes for what pods are answered, or nil if it makes none.
+// createdLearnedSets returns a predicate for the learned DNS sets that a transaction creates, or nil if it creates
+// none.
 func made(t ruleset.Transaction) func(string) bool {
 	names := map[string]bool{}
 	for _, spec := range t.AddSets {
@@ -30,5 +32,6 @@ func made(t ruleset.Transaction) func(string) bool {
 	return func(set string) bool { return names[set] }
 }
 
-// every set may have lost what it held, when somebody else was at the table: what is learned is not read.
+// allSets returns a predicate that matches every set. After a resync any set may have lost its learned elements,
+// because Read does not return them.
 func every(ruleset.Transaction) func(string) bool { return func(string) bool { return true } }

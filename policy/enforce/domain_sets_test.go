@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// writtenSets hands out what is written to them.
+// fakeSetWriter sends the elements of each Learn call to a channel.
 type writtenSets struct {
 	learns chan map[ruleset.ElementChange]time.Duration
 }
@@ -31,15 +31,15 @@ func (p writtenSets) Learn(_ context.Context, elements map[ruleset.ElementChange
 	return nil
 }
 
-// deafTap hears nothing by itself.
+// idleDNSTap is a DNS tap that captures nothing.
 type deafTap struct{}
 
 func (deafTap) Listen(dns.Audience) error     { return nil }
 func (deafTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
 func (deafTap) Close() error                  { return nil }
 
-// TestWhatSetsLoseIsLearnedAgain: when others empty the table, and when a domain's sets are recreated, the kernel learns the
-// pods' answers again, without another answer.
+// TestLearnedIPsAreRestoredToRecreatedSets checks that learned IPs are written again, without a new DNS response, after
+// another process empties the table and after a domain's sets are recreated.
 func TestWhatSetsLoseIsLearnedAgain(t *testing.T) {
 	table, p := &memoryTable{}, writtenSets{make(chan map[ruleset.ElementChange]time.Duration, 8)}
 	opened := make(chan dns.Hear, 1)
@@ -69,7 +69,7 @@ func TestWhatSetsLoseIsLearnedAgain(t *testing.T) {
 		c.PutPolicy(names("b.example"))
 	})
 	e.Complete()
-	for range 2 { // the second is written after what the first may have reminded of
+	for range 2 { // the second call returns only after any Restore that the first triggered
 		change(func(*compile.Compiler) {})
 	}
 	pod := testAttachment.Addresses[0]

@@ -1,13 +1,17 @@
-// Package enforce keeps the kernel's rules as the API server's objects ask for, and lets a pod's packets pass when its
-// policy is there.
+// Package enforce reconciles the node's nftables table with the cluster's policies, and blocks a new pod's traffic
+// until its policies are applied.
 //
-// Input: changes of pods, namespaces, nodes and policies, from any number of goroutines (Enforcer, Input), and the CNI
-// operations' attachments (the Gate). Output: transactions for the kernel's Table, and what other nodes are to know of new
-// pods' addresses.
+// Input: changes of pods, namespaces, nodes and policies, from any number of goroutines (Enforcer, Input), and the
+// attachments of CNI operations (NewGate). Output: transactions for the kernel's Table, and announcements of new pod
+// IPs to other nodes.
 //
-// Invariants: nothing is written before all input is complete; what waits for a change returns after the kernel has it; a
-// change of labels takes effect after the policies that were made before it; only the addresses that a pod's node was
-// granted count; a source that changes fast takes no memory for each change, and holds up no other.
+// Invariants:
+//   - Until all watches have synced, the enforcer only preserves the table found at startup, or installs a deny-all
+//     table if there is none.
+//   - Await returns only after the change has been committed to the kernel.
+//   - A label change that could widen access waits, for at most five seconds, for earlier policy changes.
+//   - A pod's IPs are trusted only if they lie in its node's pod CIDRs.
+//   - An object that changes rapidly uses no memory per change, and delays no other source.
 //
 // Out of scope: what the rules are (policy/compile), and how they are written (policy/nft).
 package enforce
@@ -27,18 +31,19 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// Table is the kernel's side of the ruleset.
+// Table reads, writes and watches the kernel's nftables table.
 type Table interface {
 	Read(context.Context) (ruleset.Ruleset, error)
 	Apply(context.Context, ruleset.Transaction) error
-	// Watch returns a channel that receives after somebody else has changed the table, and is closed when ctx ends.
+	// Watch returns a channel that receives a value after another process has changed the table. It is closed when ctx
+	// is done.
 	Watch(context.Context) <-chan struct{}
 }
 
-// Options are who else hears of an Enforcer's writes: nobody, where a field is nil.
+// Options configure an Enforcer. All fields are optional.
 type Options struct {
-	Written func() // is called after each attempt to write
-	// Applied is called after each write that changed something, and after each that failed, with the time it took.
+	Written func() // called after each write attempt
+	// Applied is called with the elapsed time after each write that changed something or failed.
 	Applied func(time.Duration, error)
 	Names   Names
 	// Offload is never called.
@@ -46,7 +51,7 @@ type Options struct {
 	// Deprecated: Use FastPath.
 	Offload  func(interfaces []string) error
 	FastPath FastPath
-	// Unsupported are the optional expressions that the kernel refuses. The table does without their rules.
+	// Unsupported lists the optional expressions that the kernel rejects. Rules that use them are omitted.
 	Unsupported []ruleset.Expr
 }
 
@@ -56,56 +61,58 @@ func (o Options) newCompiler() *compile.Compiler {
 	return c
 }
 
-// update is one thing that happened: it changes the compiler's input. Who waits for it to be in the kernel gives
-// done, which is closed after the first write after which settled returns true.
+// queuedUpdate is a change of the compiler's input. If a caller waits for it, done is closed after the first write for
+// which isApplied returns true.
 type update struct {
 	change  func(*compile.Compiler)
 	settled func(*compile.Compiler) bool
 	done    chan<- struct{}
-	gone    <-chan struct{} // closed when nobody waits any more
-	last    bool            // with this one, the input is complete
+	gone    <-chan struct{} // closed when the caller has stopped waiting
+	last    bool            // the initial input is complete with this update
 }
 
-// Enforcer keeps the kernel's table as the compiler wants it. One goroutine, Run, owns the compiler; all others send
-// it updates. Until every source of input has synced it keeps a table that is there already as it is, so that a restart,
-// also one without an API server, leaves the last good rules alone. They need no file: what ends them ends the pods, too.
+// Enforcer keeps the kernel's table equal to the compiler's ruleset. The goroutine of Run owns the compiler, and all
+// others send it updates. Until every input source has synced, an existing table is preserved, so a restart keeps the
+// last good rules even without an API server. The rules need no copy on disk: a reboot that clears them also stops the
+// pods.
 type Enforcer struct {
 	log         *slog.Logger
 	table       Table
 	options     Options
 	updates     chan update
 	asked       chan func(*compile.Compiler)
-	inbox       inbox         // what became of objects of the API
-	woken       task.Signal   // there is something in the inbox
-	begun       chan struct{} // closed when the table was read as it was found
-	complete    chan struct{} // closed when the compiler has had all input once
+	inbox       inbox         // latest unapplied change of each API object
+	woken       task.Signal   // signaled when pendingChanges is not empty
+	begun       chan struct{} // closed once the table has been read at startup
+	complete    chan struct{} // closed once the compiler has received the initial input of all sources
 	compiler    *compile.Compiler
 	waiting     []update
-	unknown     bool             // what the kernel holds must be read before the next write
-	others      bool             // since somebody else was at the table, and for no other reason
-	found       ruleset.Ruleset  // the table at the start, until the input is complete
-	switchover  <-chan time.Time // a policy's term begins or ends
-	termChanges int              // as of current.Terms
+	unknown     bool             // kernel state is unknown: read and diff it before the next write
+	others      bool             // only another process caused needResync, so differences are reported as drift
+	found       ruleset.Ruleset  // restored after drift until all watches have synced
+	switchover  <-chan time.Time // fires when a scheduled policy starts or expires
+	termChanges int              // the compiler's TermChanges when status.Terms was last updated
 	fastPath    fastPathState
 
 	mu      sync.Mutex
 	current Enforcement
-	proved  []ruleset.Proof // before this agent
+	proved  []ruleset.Proof // confirmed path MTUs found in the table at startup
 }
 
-// Enforcement is where an Enforcer stands.
+// Enforcement is the status of an Enforcer.
 type Enforcement struct {
-	Enforcing bool // the kernel holds what all of the input asks for
+	Enforcing bool // the input is complete, and the last write succeeded
 	Apply     agentapi.Apply
 	Counts    compile.Counts
 	Undone    Undone
 	Terms     []agentapi.Term
 }
 
-// batch bounds how many updates are taken before a write, so that a storm cannot put off a waiting pod.
+// maxUpdatesPerWrite limits the updates applied before a write, so that an event storm cannot delay a waiting pod
+// indefinitely.
 const batch = 4096
 
-// New makes an Enforcer of a table. It writes nothing before Run.
+// New returns an Enforcer for a table. It writes nothing until Run is called.
 func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	return &Enforcer{
 		log: log, table: t, options: o, begun: make(chan struct{}), complete: make(chan struct{}), updates: make(chan update, batch),
@@ -113,21 +120,20 @@ func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	}
 }
 
-// Update hands in a change of the input and returns at once, unless the queue is full.
+// Update queues a change of the compiler's input. It blocks only if the queue is full.
 func (e *Enforcer) Update(change func(*compile.Compiler)) { e.updates <- update{change: change} }
 
-// Put hands in what became of an object of the API, for what was handed in of it before and not taken yet. It returns at
-// once.
+// Put queues a change of an API object, and replaces any queued change of the same object. It never blocks.
 func (e *Enforcer) Put(object any, change func(*compile.Compiler)) {
 	e.inbox.put(object, change)
 	e.woken.Notify()
 }
 
-// Complete marks that with the updates handed in so far the input is complete. It is called once. It goes through the
-// same queue as they do: an incomplete input must never be written.
+// Complete marks the initial input as complete after the updates queued so far. It must be called exactly once. It uses
+// the same queue as those updates, so that incomplete input is never written.
 func (e *Enforcer) Complete() { e.updates <- update{change: func(*compile.Compiler) {}, last: true} }
 
-// Completed reports whether the input has been complete: since then the table is written.
+// Completed reports whether the initial input is complete, after which the enforcer writes the compiler's ruleset.
 func (e *Enforcer) Completed() bool {
 	select {
 	case <-e.complete:
@@ -137,7 +143,8 @@ func (e *Enforcer) Completed() bool {
 	}
 }
 
-// Await hands in a change and returns when the kernel holds what settled asks for, or ctx ends.
+// Await queues a change, and returns after the first successful write for which settled returns true, or when ctx is
+// done.
 func (e *Enforcer) Await(ctx context.Context, change func(*compile.Compiler), settled func(*compile.Compiler) bool) error {
 	done := make(chan struct{})
 	select {
@@ -153,14 +160,14 @@ func (e *Enforcer) Await(ctx context.Context, change func(*compile.Compiler), se
 	}
 }
 
-// Enforcement returns where the enforcer stands.
+// Enforcement returns the enforcer's current status.
 func (e *Enforcer) Enforcement() Enforcement {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return e.current
 }
 
-// Run keeps the table until ctx ends. An error is one that a new start may mend.
+// Run reconciles the table until ctx is done. If it returns an error, a restart may help.
 func (e *Enforcer) Run(ctx context.Context) error {
 	for _, omitted := range e.options.Unsupported {
 		e.log.Info("the kernel refuses an optional nftables rule, as it may in a user namespace; continuing without it", "rule", omitted.String())
@@ -213,8 +220,8 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	}
 }
 
-// take applies an update and those that queue behind it, each with what is in the inbox: who waits for an update may count on
-// what was handed in before.
+// applyUpdates applies u and the updates queued after it to the compiler. It applies the pending object changes before
+// each one, so that a caller of Await sees everything passed to Put earlier.
 func (e *Enforcer) take(u update) {
 	for n := 1; ; n++ {
 		e.inbox.drain(e.compiler)
@@ -237,8 +244,8 @@ func (e *Enforcer) take(u update) {
 	}
 }
 
-// write brings the kernel to what the compiler wants: by the compiler's own difference, or, where the kernel's state
-// is not known, by reading it.
+// writeTable updates the kernel to the compiler's ruleset. It normally applies the compiler's incremental transaction,
+// but reads and diffs the whole table if the kernel's state is unknown.
 func (e *Enforcer) write(ctx context.Context) error {
 	begin := time.Now()
 	e.keepTime(begin)
@@ -272,7 +279,8 @@ func (e *Enforcer) write(ctx context.Context) error {
 	return err
 }
 
-// written wakes those who wait for a write, and has written again what sets have lost by it.
+// afterWrite updates the DNS listeners, wakes the callers of Await, and restores the learned IPs of the sets for which
+// lost returns true.
 func (e *Enforcer) written(ctx context.Context, lost func(set string) bool) {
 	names := e.options.Names
 	if names != nil {
@@ -284,11 +292,12 @@ func (e *Enforcer) written(ctx context.Context, lost func(set string) bool) {
 	}
 }
 
-// difference is what the kernel lacks, or has too much. Of that, own is what the compiler has just changed.
+// diffAgainstKernel reads the table, and returns the transaction that makes it equal to the compiler's ruleset. The
+// compiler's latest changes, own, are not reported as drift.
 func (e *Enforcer) difference(ctx context.Context, own ruleset.Transaction) (ruleset.Transaction, error) {
 	have, err := e.table.Read(ctx)
 	if err != nil {
-		e.others = false // from now on nobody knows which of it others did, and what is not written yet
+		e.others = false // drift can no longer be distinguished from changes that were never written
 		return ruleset.Transaction{}, fmt.Errorf("read table: %w", err)
 	}
 	want := e.compiler.Ruleset()
@@ -320,7 +329,7 @@ func (e *Enforcer) record(t ruleset.Transaction, begin time.Time, err error) {
 	apply.Writes += uint64(t.Size())
 }
 
-// release wakes those whose change is in the kernel.
+// wakeWaiters wakes the callers of Await whose change is in the kernel, and forgets those that stopped waiting.
 func (e *Enforcer) release() {
 	still := e.waiting[:0]
 	for _, u := range e.waiting {

@@ -23,14 +23,14 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// memoryTable is a table that holds what Apply gave it. It does what the kernel does with a transaction: all or nothing.
+// memoryTable is an in-memory Table. Like the kernel, it applies a transaction completely or not at all.
 type memoryTable struct {
 	mu     sync.Mutex
 	have   ruleset.Ruleset
 	writes int
 	refuse error
 
-	foreign chan struct{} // receives when the test changes the table
+	foreign chan struct{} // returned by Watch; a test sends on it after changing the table
 }
 
 func (m *memoryTable) Watch(context.Context) <-chan struct{} { return m.foreign }
@@ -52,7 +52,7 @@ func (m *memoryTable) Apply(_ context.Context, t ruleset.Transaction) error {
 	return nil
 }
 
-// applied is the ruleset that a transaction makes of another.
+// applyTransaction returns the ruleset that results from applying t to have, which it leaves unchanged.
 func applied(have ruleset.Ruleset, t ruleset.Transaction) ruleset.Ruleset {
 	next := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	if !t.Replace {
@@ -135,8 +135,8 @@ func startWith(t *testing.T, table *memoryTable, o Options) (*Enforcer, chan str
 	return e, table.foreign
 }
 
-// TestNodeIsClosedFirstAndStaysSo holds that an agent which only starts and ends leaves a closed node, and that the next
-// one which does so changes nothing.
+// TestFirstStartInstallsDenyAllTableOnce checks that an agent that stops right after starting leaves a deny-all table,
+// and that the next such agent writes nothing.
 func TestNodeIsClosedFirstAndStaysSo(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
@@ -151,7 +151,7 @@ func TestNodeIsClosedFirstAndStaysSo(t *testing.T) {
 	}
 }
 
-// TestADDWaitsForPolicy holds that an attachment opens only when its pod is known and its policy is in the table.
+// TestADDWaitsForPolicy checks that an attachment opens only when its pod is known and its policy is in the table.
 func TestADDWaitsForPolicy(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
@@ -192,7 +192,7 @@ func assertWaits(t *testing.T, c <-chan error, when string) {
 	}
 }
 
-// TestRestartWritesNothing holds that an agent which finds the table as it should be does not write.
+// TestRestartWritesNothing checks that an agent that finds a correct table does not write.
 func TestRestartWritesNothing(t *testing.T) {
 	table := &memoryTable{have: compiled()}
 	e, foreign := startEnforcer(t, table)
@@ -214,7 +214,8 @@ func TestRestartWritesNothing(t *testing.T) {
 	}
 }
 
-// TestNothingIsWrittenBeforeInputIsComplete holds that a table of before stays while the API server is away.
+// TestNothingIsWrittenBeforeInputIsComplete checks that an existing table stays unchanged while the API server is
+// unreachable.
 func TestNothingIsWrittenBeforeInputIsComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{have: compiled()}
@@ -239,8 +240,8 @@ func compiled() ruleset.Ruleset {
 	return c.Ruleset()
 }
 
-// TestRefusedWriteIsRepaired holds that after an error the table is read and the whole difference written, and that who counts
-// writes hears of both.
+// TestFailedWriteIsRetriedWithFullDiff checks that after an error the table is read and the whole difference is
+// written, and that Options.Applied sees both the failure and the success.
 func TestRefusedWriteIsRepaired(t *testing.T) {
 	table := &memoryTable{}
 	var failed, applied atomic.Int32
@@ -275,13 +276,14 @@ func TestRefusedWriteIsRepaired(t *testing.T) {
 	if diff := cmp.Diff(compiled().String(), table.have.String()); diff != "" {
 		t.Errorf("table (-want +got):\n%s", diff)
 	}
-	// The first write closes the node, before there is a policy.
+	// The first write installs the deny-all table, and is not reported.
 	if writes := table.count() - 1; failed.Load() == 0 || int(applied.Load()) != writes {
 		t.Errorf("heard of %d failed writes, and of %d others: %d were made", failed.Load(), applied.Load(), writes)
 	}
 }
 
-// TestForeignChangeIsUndone holds that a table changed by somebody else is brought back by event.
+// TestExternalChangeIsReverted checks that a notification from Watch makes the enforcer repair a table that another
+// process changed.
 func TestForeignChangeIsUndone(t *testing.T) {
 	table := &memoryTable{}
 	e, foreign := startEnforcer(t, table)
@@ -304,8 +306,8 @@ func TestForeignChangeIsUndone(t *testing.T) {
 	}
 }
 
-// TestTableIsHeldBeforeInputIsComplete holds that while the API server is away, a table stays what it was when the agent
-// started, and a node that had none stays closed, whatever others do to it.
+// TestStartupTableIsRestoredBeforeInputIsComplete checks that while the API server is unreachable, external changes are
+// reverted to the table found at startup, or to the deny-all table if there was none.
 func TestTableIsHeldBeforeInputIsComplete(t *testing.T) {
 	closed := compile.NewCompiler().Ruleset()
 	for name, c := range map[string]struct{ found, want ruleset.Ruleset }{
@@ -316,7 +318,7 @@ func TestTableIsHeldBeforeInputIsComplete(t *testing.T) {
 			e, foreign := startEnforcer(t, table)
 			e.Update(putInput)
 			foreign <- struct{}{}
-			foreign <- struct{}{} // there is room for it when the first was taken: the table has been found
+			foreign <- struct{}{} // returns once the first was received, so the startup table has been read
 			for _, wrong := range []ruleset.Ruleset{{}, without(c.want)} {
 				table.mu.Lock()
 				table.have = wrong
@@ -328,7 +330,7 @@ func TestTableIsHeldBeforeInputIsComplete(t *testing.T) {
 	}
 }
 
-// without is a ruleset whose chains are empty.
+// withEmptyChains returns a copy of r without any rules.
 func without(r ruleset.Ruleset) ruleset.Ruleset {
 	out := ruleset.Ruleset{Sets: r.Sets, Chains: map[string]*ruleset.Chain{}}
 	for name, c := range r.Chains {

@@ -9,40 +9,45 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// FastPath lets established connections skip policy evaluation while the table stays unchanged. The zero value disables it.
+// FastPath lets established connections skip policy evaluation while the table stays unchanged. The zero value disables
+// it.
 type FastPath struct {
 	// Mask is the contiguous range of bits in the conntrack mark that holds a connection's stamp.
 	Mask uint32
 	// Drain returns when the kernel has finished with the packets that it was evaluating at the time of the call.
 	Drain func() error
-	// Clear removes the stamps from all connections, and returns the masked values of the marks that it could not clear.
+	// Clear removes the stamps from all connections, and returns the masked values of the marks that it could not
+	// clear.
 	Clear func(mask uint32) (remaining []uint32, err error)
 }
 
 const (
-	// resumeAfter is how long the table must stay unchanged before the fast path resumes. A burst of changes uses one generation.
+	// resumeQuietPeriod is how long the table must stay unchanged before the fast path resumes, so that a burst of
+	// changes uses one generation.
 	resumeAfter = 200 * time.Millisecond
-	// resumeRetry is the delay after a failure.
+	// resumeRetryDelay is the delay before the next attempt after resuming the fast path failed.
 	resumeRetry = time.Minute
-	// clearShare limits the time spent on clearing stamps to one part in so many.
+	// clearIntervalFactor limits the time spent on clearing stamps: clearings start at least this many times their
+	// duration apart.
 	clearShare = 50
 )
 
 var errNoGeneration = errors.New("other software has set every value of policy.conntrackMarkMask on some connection: choose bits that it does not use")
 
-// fastPathState belongs to the goroutine of Run.
+// fastPathState tracks the stamp generations of the fast path. Only the goroutine of Run uses it.
 type fastPathState struct {
 	mask       fastpath.Mask
-	generation fastpath.Generation   // in the kernel
-	unused     []fastpath.Generation // that no connection is stamped with
-	tampered   bool                  // another process changed the table, so stamps may be wrong even if it undid the change
-	resume     <-chan time.Time
-	prepared   chan preparation // not nil while a preparation runs
-	nextClear  time.Time
-	failure    string // last logged
+	generation fastpath.Generation   // the generation in the kernel
+	unused     []fastpath.Generation // generations that no connection is stamped with
+	// another process changed the table, so stamps may be wrong even if it undid the change
+	tampered  bool
+	resume    <-chan time.Time
+	prepared  chan preparation // not nil while a preparation runs
+	nextClear time.Time
+	failure   string // the last error that was logged
 }
 
-// preparation is the result of the slow steps before the fast path resumes.
+// resumePreparation is the result of the slow steps before the fast path resumes.
 type preparation struct {
 	unused    []fastpath.Generation
 	nextClear time.Time
@@ -78,7 +83,7 @@ func (e *Enforcer) prepareFastPath() {
 	f := &e.fastPath
 	f.resume = nil
 	if e.unknown {
-		return // the next successful write schedules it again
+		return // the next successful write schedules the resumption again
 	}
 	if f.prepared != nil {
 		f.resume = time.After(resumeAfter)
@@ -88,8 +93,8 @@ func (e *Enforcer) prepareFastPath() {
 	go func(done chan<- preparation, p preparation) { done <- e.options.FastPath.prepare(p) }(f.prepared, preparation{unused: f.unused, nextClear: f.nextClear})
 }
 
-// prepare waits for packets that still run through the previous rules, because they could otherwise get the next stamp. If the
-// generations are used up, or unknown after a restart, it clears all stamps.
+// prepare waits for packets that still run through the previous rules, because they could otherwise get the next stamp.
+// If the generations are used up, or unknown after a restart, it clears all stamps.
 func (o FastPath) prepare(p preparation) preparation {
 	if p.err = o.Drain(); p.err != nil || len(p.unused) > 0 {
 		return p
@@ -121,7 +126,7 @@ func (e *Enforcer) resumeFastPath(ctx context.Context, p preparation) {
 	f.unused = f.unused[1:]
 	if err := e.table.Apply(ctx, ruleset.Transaction{SetRules: f.mask.Chains(next)}); err != nil {
 		e.unknown = true
-		e.woken.Notify() // the kernel may have taken the transaction, so the table is read and repaired now
+		e.woken.Notify() // the kernel may have committed the transaction, so read and repair the table now
 		if ctx.Err() == nil {
 			e.fastPathFailed(err)
 		}

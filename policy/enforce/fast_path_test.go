@@ -15,11 +15,11 @@ import (
 
 const testMask fastpath.Mask = 0xf0
 
-// fastTrial is a node with the fast path.
+// fastPathNode is a test node with the fast path enabled, and fake Drain and Clear functions.
 type fastTrial struct {
 	*trial
 	clears    atomic.Int64
-	drainTime atomic.Int64 // nanoseconds
+	drainTime atomic.Int64 // duration of Drain, in nanoseconds
 	clearErr  atomic.Pointer[error]
 	changes   uint32
 }
@@ -47,7 +47,7 @@ func newFastTrial(t *testing.T, remaining ...uint32) *fastTrial {
 	tr.restart()
 	t.Cleanup(func() {
 		tr.end()
-		time.Sleep(time.Hour) // for a preparation that still runs
+		time.Sleep(time.Hour) // let a running preparation finish
 	})
 	return tr
 }
@@ -137,7 +137,8 @@ func TestFastPathFailsClosed(t *testing.T) {
 	})
 }
 
-// TestTamperingInvalidatesStamps: while another process had changed the rules, denied connections may have been stamped.
+// TestTamperingInvalidatesStamps checks that any external change starts a new generation, because denied connections
+// may have been stamped while the rules were wrong.
 func TestTamperingInvalidatesStamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newFastTrial(t)

@@ -12,36 +12,39 @@ import (
 )
 
 const (
-	// remembered is for how long it is a problem that somebody else changed the table.
+	// driftProblemDuration is how long an external change of the table is reported as a problem.
 	remembered = time.Hour
-	// mostNamed is how many things are named that he changed.
+	// maxDriftDetails is how many changed objects a report lists.
 	mostNamed = 3
-	// quiet is how long the log has nothing more of it: who changes the table all the time does not fill it.
+	// driftLogQuietPeriod is how long the table must be free of external changes before the next one is logged, so that
+	// constant changes do not fill the log.
 	quiet = time.Minute
 )
 
-// Undone is what others did to the table since the agent started, and the enforcer has put right.
+// Undone describes the changes that other processes made to the table since the agent started, and that the enforcer
+// reverted.
 type Undone struct {
 	Count uint64
 	Last  time.Time
-	What  string // the last time, in words
+	What  string // description of the last change
 }
 
-// suspect has the next write read what the kernel holds, since somebody else was at the table. What he did is known only where it
-// was certain before what the kernel held.
+// requestResync makes the next write read and diff the table, because another process may have changed it. Differences
+// count as drift only if the kernel's state was known until now.
 func (e *Enforcer) suspect() {
 	e.others = e.others || !e.unknown
 	e.unknown = true
 }
 
-// Compare compares the whole table with what it should be, and puts it right. It reports whether something was wrong.
+// Compare diffs the whole table against the desired ruleset, and repairs it. It reports whether it found drift.
 func (e *Enforcer) Compare(ctx context.Context) bool {
 	before := e.Enforcement().Undone.Count
 	err := e.Await(ctx, func(*compile.Compiler) { e.suspect() }, func(*compile.Compiler) bool { return true })
 	return err == nil && e.Enforcement().Undone.Count > before
 }
 
-// undo notes what others did, if they did something. The transaction takes it back; own is what the enforcer was about to write.
+// recordDrift records and logs an external change, if the repair transaction t reverts one. own holds the enforcer's
+// own pending changes, which are not drift.
 func (e *Enforcer) undo(have ruleset.Ruleset, t, own ruleset.Transaction) {
 	suspected := e.others
 	e.others = false

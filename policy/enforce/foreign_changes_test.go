@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestWhatOthersDidIsSaid: who changes the table is named a problem for an hour, also while the input is not complete; what the
-// enforcer writes itself, and notices after which nothing is wrong, are none.
+// TestDriftIsReportedForAnHour checks that an external change is reported as a problem for an hour, even before the
+// input is complete. The enforcer's own writes, and notifications without a difference, are not reported.
 func TestWhatOthersDidIsSaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{have: compiled()}
@@ -47,7 +47,7 @@ func TestWhatOthersDidIsSaid(t *testing.T) {
 		e.Update(func(*compile.Compiler) {
 			table.mu.Lock()
 			defer table.mu.Unlock()
-			table.have = ruleset.Ruleset{} // and nobody says so
+			table.have = ruleset.Ruleset{} // without a notification from Watch
 		})
 		says("without a notice", "2 times")
 		if !e.Compare(t.Context()) || e.Compare(t.Context()) {

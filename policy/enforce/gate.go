@@ -14,25 +14,26 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Source is a watch that says when it has kept up with the API server.
+// Source is a watch that can wait until it has caught up with the API server.
 type Source interface {
-	// CatchUp returns when the enforcer has been handed all that the API server now says about a pod.
+	// CatchUp returns once the enforcer has received everything that the API server currently has about a pod.
 	CatchUp(context.Context, identity.PodKey) error
 }
 
-// closeLimit bounds how long a DEL waits for the kernel; the runtime tries again after it.
+// closeTimeout limits how long a CNI DEL waits for the kernel. The runtime retries after a timeout.
 const closeLimit = 20 * time.Second
 
-// gate opens and closes attachments through the enforcer. It is the CNI operations' cni.Gate.
+// gate implements cni.Gate: it allows (opens) and blocks (closes) the traffic of pod interfaces through the enforcer.
 type gate struct {
 	enforcer *Enforcer
 	sources  []Source
-	order    *order // nil: nothing is held
+	order    *order // nil if label changes are never deferred
 }
 
-// Prepare asks the API server what it says of a pod, and returns at once. The function that it returns does so when the kernel holds the
-// pod's policy and, by the same transaction, lets its veth's packets pass. What was said to the API server before the call of Prepare is
-// in that policy: a watch alone could bring it later. While the API server does not answer, nothing opens.
+// Prepare starts to query the API server about a pod, and returns immediately. The returned function blocks until one
+// transaction has applied the pod's policies and allowed its veth's traffic. Those policies include every change made
+// before Prepare was called, which a watch alone could deliver later. While the API server is unreachable, no
+// attachment opens.
 func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
 	pod, asked := identity.PodKey{Namespace: p.Namespace, Name: p.Name}, make(chan error, 1)
 	go func() { asked <- g.catchUp(ctx, pod) }()
@@ -46,12 +47,12 @@ func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error
 
 func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	pod := identity.PodKey{Namespace: a.Pod.Namespace, Name: a.Pod.Name}
-	// What was said before may have been handed on and wait for earlier policies.
+	// An earlier label change may have been received, but still be deferred by the label barrier.
 	var held, claimed atomic.Bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
 		held.Store(g.order != nil && g.order.holds(pod))
-		// Other nodes know an address by the API. Had they another pod's identity for it, they would let pass what that
-		// pod may.
+		// Other nodes map an IP to an identity through the API. If it still belongs to another pod there, they would
+		// grant this pod the other pod's access.
 		claimed.Store(c.Claimed(Attachment(a)))
 		return !held.Load() && !claimed.Load()
 	})
@@ -81,21 +82,21 @@ func (g gate) catchUp(ctx context.Context, pod identity.PodKey) error {
 	return group.Wait()
 }
 
-// Close returns when the attachment's packets do not pass. Before the agent's first write they pass until the veth
-// is deleted, which is the caller's next step; waiting for the API server then would only hold that up.
+// Close returns once the attachment's traffic is blocked. Before the input is complete it returns immediately: the
+// caller deletes the veth next, and waiting for the API server would only delay that.
 func (g gate) Close(ctx context.Context, a cni.Attachment) error {
 	forget := func(c *compile.Compiler) { c.DeleteAttachment(a.HostInterface) }
 	if !g.enforcer.Completed() {
 		g.enforcer.Update(forget)
 		return nil
 	}
-	// An undo has no deadline of its own; a kernel that refuses writes must not hold it for ever.
+	// The rollback of a failed ADD has no deadline, and must not block forever if the kernel rejects writes.
 	ctx, cancel := context.WithTimeout(ctx, closeLimit)
 	defer cancel()
 	return g.enforcer.Await(ctx, forget, func(*compile.Compiler) bool { return true })
 }
 
-// Check returns why the attachment is not open, or nil.
+// Check returns an error if the attachment is not open.
 func (g gate) Check(ctx context.Context, a cni.Attachment) error {
 	var opened bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
@@ -108,7 +109,7 @@ func (g gate) Check(ctx context.Context, a cni.Attachment) error {
 	return err
 }
 
-// Attachment is an attachment of the CNI operations as the rules see it.
+// Attachment converts a CNI attachment to the compiler's type.
 func Attachment(a cni.Attachment) compile.Attachment {
 	return compile.Attachment{
 		Pod:       identity.PodKey{Namespace: a.Pod.Namespace, Name: a.Pod.Name},

@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// late is a source whose watch has things under way: CatchUp returns when they have arrived.
+// laggingSource is a watch with events in transit. CatchUp returns the next value sent on arrived.
 type late struct{ arrived chan error }
 
 func newLate() late { return late{make(chan error, 1)} }
@@ -30,8 +30,8 @@ func (l late) CatchUp(ctx context.Context, _ identity.PodKey) error {
 	}
 }
 
-// TestADDKnowsWhatWasSaidBefore: a policy and a label made before ADD count in it, in whatever order the watches bring
-// them, also when the pod itself has been known for long.
+// TestADDAppliesEarlierPolicyAndLabelChanges checks that ADD includes the policies and labels created before it, in any
+// order of delivery, even if the pod itself is already known.
 func TestADDKnowsWhatWasSaidBefore(t *testing.T) {
 	things := []func(*compile.Compiler){
 		putPod,
@@ -83,7 +83,8 @@ func compiledWith(things []func(*compile.Compiler)) ruleset.Ruleset {
 	return c.Ruleset()
 }
 
-// TestADDWithoutAPIServer: nothing opens by what was known before, and the runtime gets the error that makes it try again.
+// TestADDFailsWithoutAPIServer checks that cached state opens no attachment, and that the runtime gets an error that
+// makes it retry.
 func TestADDWithoutAPIServer(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
@@ -100,7 +101,8 @@ func TestADDWithoutAPIServer(t *testing.T) {
 	}
 }
 
-// TestADDWaitsForTheAddress: an address that the API still gives to a pod before opens for no other.
+// TestADDWaitsUntilIPIsReleased checks that an attachment stays closed while the API still assigns its IP to an earlier
+// pod.
 func TestADDWaitsForTheAddress(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
@@ -118,8 +120,8 @@ func TestADDWaitsForTheAddress(t *testing.T) {
 	}
 }
 
-// TestAPIIsAskedWhileTheLinkIsMade holds that the API server is asked when an ADD begins, not when its link is there, and that an
-// attachment stays closed until it has answered.
+// TestPrepareQueriesAPIBeforeLinkExists checks that the API server is queried when an ADD starts, before the veth
+// exists, and that the attachment stays closed until the response.
 func TestAPIIsAskedWhileTheLinkIsMade(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
 	e.Update(func(c *compile.Compiler) { putInput(c); putPod(c) })
@@ -136,7 +138,7 @@ func TestAPIIsAskedWhileTheLinkIsMade(t *testing.T) {
 	}
 }
 
-// asked is an API server that answers when answer is closed.
+// blockingSource closes called when CatchUp is called, and returns from it when release is closed.
 type asked struct{ question, answer chan struct{} }
 
 func (a asked) CatchUp(context.Context, identity.PodKey) error {

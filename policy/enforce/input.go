@@ -13,9 +13,9 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// Input hands an Enforcer what the API server and other nodes say of pods, namespaces and nodes: pods with the addresses that
-// count, changes of labels behind the policies that were made before them, and networks with the pod CIDRs of Nodes that are
-// gone.
+// Input feeds an Enforcer with the pods, namespaces and nodes from the API server, and with announcements from other
+// nodes. It removes untrusted pod IPs, defers label changes until earlier policies have arrived, and retains the pod
+// CIDRs of deleted Nodes.
 type Input struct {
 	enforcer *Enforcer
 	order    *order
@@ -23,44 +23,46 @@ type Input struct {
 	hints    *hintQueue
 	modes    namespaceModes
 
-	// Only the enforcer's goroutine uses these.
+	// Only the enforcer's goroutine uses network and the fields below.
 	network  compile.Network
-	fits     func(netip.Prefix) bool // nil before the first network
+	fits     func(netip.Prefix) bool // nil until the first call of Network is applied
 	released releasedCIDRs
 	expiry   *time.Timer
 }
 
-// NewInput makes the input of an enforcer. The number of nodes in the cluster spaces the questions to the API server.
+// NewInput returns the Input of an enforcer. nodes returns the number of nodes in the cluster, which scales the delay
+// between queries to the API server.
 func NewInput(log *slog.Logger, e *Enforcer, sources Sources, nodes func() int) *Input {
 	s := newScreen()
 	return &Input{enforcer: e, screen: s, order: newOrder(log, e, s, sources, nodes), hints: newHintQueue(e)}
 }
 
-// Run hands on changes of labels that were held, until ctx ends.
+// Run applies deferred label changes as the watches catch up, until ctx is done.
 func (in *Input) Run(ctx context.Context) error { return in.order.run(ctx) }
 
-// Complete lets the enforcer write, as soon as it has all that the API server had at the call. It is called once, when the
-// watches have brought their first lists.
+// Complete lets the enforcer start writing once it has received everything that the API server had at the time of the
+// call. Call it once, after the watches have delivered their initial lists.
 func (in *Input) Complete(ctx context.Context) error { return in.order.complete(ctx) }
 
-// Pods hands in a change of pods, and returns at once.
+// Pods queues a change of pods, and returns immediately.
 func (in *Input) Pods(c identity.PodChange) {
 	in.enforcer.Put(changed(c, identity.Pod.Key), func(r *compile.Compiler) { in.order.pods(c, r) })
 }
 
-// Namespaces hands in a change of namespaces, and returns at once.
+// Namespaces queues a change of namespaces, and returns immediately.
 func (in *Input) Namespaces(c identity.NamespaceChange) {
 	in.modes.take(c)
 	in.enforcer.Put(changed(c, func(n identity.Namespace) string { return n.Name }), func(r *compile.Compiler) { in.order.namespaces(c, r) })
 }
 
-// Policy takes in a changed policy, and is called by who owns the compiler.
+// Policy applies a changed policy. It must be called on the goroutine that owns the compiler.
 func (in *Input) Policy(p policy.Policy, r *compile.Compiler) { in.order.policy(p, r) }
 
-// everyOf is all objects of a kind.
+// allObjectsKey is the coalescing key of a change that replaces all objects of the type T.
 type everyOf[T any] struct{}
 
-// changed is what a change is of: one object, or all of a kind.
+// coalescingKey returns the key under which a change replaces an earlier queued one: that of its object, or
+// allObjectsKey for a full list.
 func changed[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
 	switch {
 	case c.All:
@@ -71,9 +73,10 @@ func changed[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
 	return key(c.Put[0])
 }
 
-// Network hands in the nodes. A pod CIDR that a Node has had stays the cluster's for an hour, as long as it fits.
+// Network queues a change of the nodes. A pod CIDR that no Node has any more remains part of the cluster's ranges for
+// an hour, as long as fits returns true for it.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
-	// The queue is that of policies, so a policy that is handed in later never meets older Node labels.
+	// Policies use the same queue, so a policy queued later never sees older Node labels.
 	in.enforcer.Put(everyOf[policy.Node]{}, func(r *compile.Compiler) {
 		if in.fits == nil {
 			in.released.inherit(n.Unassigned(in.enforcer.found), time.Now())
@@ -84,7 +87,8 @@ func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	})
 }
 
-// setNetwork gives the compiler the latest network with the released CIDRs, and runs again when the next of those expires.
+// setNetwork gives the compiler the latest network with the released CIDRs, and runs again when the next released CIDR
+// expires.
 func (in *Input) setNetwork(r *compile.Compiler) {
 	r.SetNetwork(in.released.keep(in.network, time.Now(), in.fits))
 	if in.expiry != nil {
@@ -95,8 +99,8 @@ func (in *Input) setNetwork(r *compile.Compiler) {
 	}
 }
 
-// Written returns when the kernel has what was handed in before. While the enforcer does not write yet, it returns at once: the
-// table as it was found holds.
+// Written returns once everything queued earlier is in the kernel. Before the input is complete it returns immediately,
+// because the table found at startup stays in effect.
 func (in *Input) Written(ctx context.Context) error {
 	if !in.enforcer.Completed() {
 		return nil
@@ -104,10 +108,10 @@ func (in *Input) Written(ctx context.Context) error {
 	return in.enforcer.Await(ctx, func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true })
 }
 
-// Hint hands in what another node says of its pods' addresses, and returns at once.
+// Hint queues another node's announcement of pod IPs, and returns immediately.
 func (in *Input) Hint(h identity.Hint) { in.hints.take(h) }
 
-// DropHints forgets the hints whose time is over.
+// DropHints removes the announcements of pod IPs that have expired.
 func (in *Input) DropHints(now time.Time) { in.hints.forget(now) }
 
 // Problems returns Diagnostics as text.

@@ -12,33 +12,36 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// order keeps changes of labels behind the policies that were made before them. Each kind of object has a watch of its own,
-// and one may be ahead of the other: a pod would lose the policy of its old labels before the policy of its new ones is
-// known, and a peer would be allowed by a policy that allows it no longer. So a change that may open something, as far as
-// policies are known, takes effect when the watches of policies have brought what the API server had when it came. Nothing
-// else waits.
+// labelBarrier keeps label changes from overtaking policy changes that were made before them. Each kind of object has
+// its own watch, and one can be ahead of another. A pod could then lose the policy of its old labels before the policy
+// of its new ones has arrived, or a peer could be allowed by an outdated policy.
+//
+// A change that could widen access under the known policies is therefore deferred until the policy watches have
+// delivered everything that the API server had when the change arrived. All other changes are applied immediately.
 type order struct {
 	log      *slog.Logger
 	enforcer *Enforcer
 	screen   *screen
 	sources  Sources
-	nodes    func() int  // how many nodes ask the API server
-	came     task.Signal // something is held
+	nodes    func() int  // number of nodes in the cluster, for rate limiting
+	came     task.Signal // signaled when a change is deferred
 
 	mu    sync.Mutex
 	on    bool
-	held  map[labelled]heldChange // not asked about yet
-	asked map[labelled]heldChange // waiting for an answer
+	held  map[labelled]heldChange // deferred changes whose queries have not started
+	asked map[labelled]heldChange // deferred changes whose queries are running
 	doubt string
 }
 
-// labelled is a pod or, without a name, a namespace.
+// objectKey identifies a pod or, if its name is empty, a namespace.
 type labelled = identity.PodKey
 
-// modeOfPolicies is the name, which no pod can have, under which a namespace's policies wait for its mode.
+// policyModeKeyName is the name in the objectKey under which a namespace's policies wait for its mode (enforce or
+// audit). It is not a valid pod name.
 const modeOfPolicies = "mode of policies"
 
-// heldChange is what an object became. One of pod and namespace is set, and for modeOfPolicies none.
+// deferredChange is the new state of a pod or a namespace. Exactly one of the two is set, except under
+// policyModeKeyName, where neither is.
 type heldChange struct {
 	pod       *identity.Pod
 	namespace *identity.Namespace
@@ -52,14 +55,14 @@ func newOrder(log *slog.Logger, e *Enforcer, s *screen, sources Sources, nodes f
 	}
 }
 
-// begin lets changes wait from now on. Before the input is complete nothing is written, and nothing needs to wait.
+// enable starts deferring changes. Until the input is complete nothing is written, so no change needs to wait.
 func (o *order) begin() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.on = true
 }
 
-// holds reports whether a change of a pod or of its namespace is held.
+// hasDeferred reports whether a change of a pod or of its namespace is deferred.
 func (o *order) holds(pod identity.PodKey) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -74,8 +77,8 @@ func (o *order) holds(pod identity.PodKey) bool {
 	return false
 }
 
-// policy hands on a changed policy. Where nothing but its Namespace's mode would end its enforcement, that waits until the Namespace is
-// known as it is now: its watch may be behind that of policies.
+// applyPolicy applies a changed policy. If only its Namespace's audit mode would stop its enforcement, that effect is
+// deferred until the Namespace watch has caught up, because that watch may lag behind the policy watch.
 func (o *order) policy(p policy.Policy, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -86,8 +89,8 @@ func (o *order) policy(p policy.Policy, r *compile.Compiler) {
 	}
 }
 
-// pods hands on a change of pods, but for what is held. Of a pod of which a change is held all but labels and ports is
-// handed on: its addresses are its own, and it may end.
+// applyPods applies a change of pods, and defers the label and port changes that could widen access. The rest of such a
+// pod is applied immediately, so that its IPs stay current and it can terminate.
 func (o *order) pods(c identity.PodChange, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -124,7 +127,7 @@ func (o *order) pods(c identity.PodChange, r *compile.Compiler) {
 	o.screen.take(now, r)
 }
 
-// namespaces hands on a change of namespaces, but for what is held.
+// applyNamespaces applies a change of namespaces, and defers the changes that could widen access.
 func (o *order) namespaces(c identity.NamespaceChange, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -150,7 +153,7 @@ func (o *order) namespaces(c identity.NamespaceChange, r *compile.Compiler) {
 		o.hold(k, heldChange{namespace: &n, stake: stake})
 		if before, known := r.KnownNamespace(n.Name); known {
 			if !policy.Audits(n.Mode) {
-				before.Mode = n.Mode // what closes does not wait
+				before.Mode = n.Mode // leaving audit mode restricts access, so it is not deferred
 			}
 			now = append(now, before)
 		}
@@ -173,7 +176,7 @@ func (o *order) hold(k labelled, c heldChange) {
 	o.came.Notify()
 }
 
-// drop forgets what is held of an object: it is gone, or is again what nobody waits for.
+// discard drops an object's deferred changes, because it was deleted or its latest state need not wait.
 func (o *order) drop(k labelled) {
 	delete(o.held, k)
 	delete(o.asked, k)
@@ -189,8 +192,9 @@ func (o *order) forget(but func(labelled) bool) {
 	}
 }
 
-// ask takes out what is to be asked about now. What an object became after that waits for the next time: an object that
-// changes all the time is not held for ever.
+// takeQueued moves the queued changes to inFlight and returns them, except those of objects that already have a change
+// in flight. A later change waits for the next round instead of replacing the one in flight, so an object that changes
+// constantly is not deferred forever.
 func (o *order) ask() map[labelled]heldChange {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -204,7 +208,8 @@ func (o *order) ask() map[labelled]heldChange {
 	return now
 }
 
-// release hands on what was held, unless the object is gone or another one since.
+// applyDeferred applies the in-flight changes of the given objects, unless an object has been deleted or replaced
+// meanwhile.
 func (o *order) release(keys []labelled, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -231,7 +236,7 @@ func (o *order) release(keys []labelled, r *compile.Compiler) {
 	}
 }
 
-// releasePod gives a pod its labels. All else is as it became since.
+// applyDeferredPod applies a pod's deferred labels and ports, and takes all other fields from its newest version.
 func (o *order) releasePod(p identity.Pod, r *compile.Compiler) {
 	if c, newer := o.held[p.Key()]; newer {
 		if c.pod.UID != p.UID {
@@ -247,7 +252,8 @@ func (o *order) releasePod(p identity.Pod, r *compile.Compiler) {
 	}
 }
 
-// Problems returns that something took effect before all was known, if it did.
+// Problems reports a problem if the most recent label changes were applied without confirmation that the watches had
+// caught up.
 func (o *order) Problems() []agentapi.Problem {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -33,7 +33,7 @@ import (
 	"github.com/kithnet/kith/task"
 )
 
-// witness is a table that looks at everything that is ever in it.
+// inspectedTable is a table that calls inspect with its ruleset after every Apply.
 type witness struct {
 	*memoryTable
 	look func(ruleset.Ruleset)
@@ -46,7 +46,7 @@ func (w witness) Apply(ctx context.Context, t ruleset.Transaction) error {
 	return err
 }
 
-// upToDate is a watch that has brought all there is.
+// upToDateSource is a watch that has always caught up.
 type upToDate struct{}
 
 func (upToDate) CatchUpAll(context.Context) error               { return nil }
@@ -54,11 +54,12 @@ func (upToDate) CatchUpIn(context.Context, string) error        { return nil }
 func (upToDate) CatchUpNamespaces(context.Context) error        { return nil }
 func (upToDate) CatchUpNamespace(context.Context, string) error { return nil }
 
-// lateAPI is an enforcer of which the watch of NetworkPolicies is late: it brings what the test lets it.
+// laggingPolicyWatch is an Input with a running enforcer whose NetworkPolicy watch delivers only the events that the
+// test injects.
 type lateAPI struct {
 	*Input
 	watch *watch.FakeWatcher
-	asked chan struct{} // for what there is
+	asked chan struct{} // receives a value for each list request of a catch-up
 
 	mu    sync.Mutex
 	there networkingv1.NetworkPolicyList
@@ -80,7 +81,8 @@ func (l *lateAPI) set(version string, all ...networkingv1.NetworkPolicy) {
 	l.there.ResourceVersion = version
 }
 
-// startLate starts an enforcer that knows a policy of the version 5, and says to look all that its table ever holds.
+// startLaggingPolicyWatch starts an enforcer that knows the policy first at resource version 5. It calls look with
+// every ruleset that is written.
 func startLate(t *testing.T, first networkingv1.NetworkPolicy, look func(ruleset.Ruleset), things ...func(*compile.Compiler)) *lateAPI {
 	t.Helper()
 	e := New(slog.New(slog.DiscardHandler), witness{&memoryTable{}, look}, Options{})
@@ -124,7 +126,7 @@ func startLate(t *testing.T, first networkingv1.NetworkPolicy, look func(ruleset
 	return l
 }
 
-// names answers what policies there are.
+// metadataClient returns a fake client that lists the metadata of the current policies.
 func (l *lateAPI) names() metadata.Interface {
 	scheme := metadatafake.NewTestScheme()
 	if err := metav1.AddMetaToScheme(scheme); err != nil {
@@ -135,7 +137,7 @@ func (l *lateAPI) names() metadata.Interface {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.asked <- struct{}{}
-		list := metav1.List{ListMeta: l.there.ListMeta} // as the fake client wants it
+		list := metav1.List{ListMeta: l.there.ListMeta} // the type that the fake client expects
 		for _, np := range l.there.Items {
 			list.Items = append(list.Items, runtime.RawExtension{Object: &metav1.PartialObjectMetadata{ObjectMeta: np.ObjectMeta}})
 		}
@@ -151,7 +153,8 @@ func (l *lateAPI) await(t *testing.T, settled func(*compile.Compiler) bool) {
 	}
 }
 
-// awaitQuestion returns when the API server is asked what policies there are, or the pod has its labels without that.
+// awaitCatchUpQuery returns when the policies are listed for a catch-up, or when the pod's labels were applied without
+// one.
 func (l *lateAPI) awaitQuestion(t *testing.T, p identity.Pod) {
 	t.Helper()
 	overtook := false
@@ -167,8 +170,8 @@ func (l *lateAPI) pod(p identity.Pod) {
 
 const isolateOld = `{metadata: {namespace: shop, name: old, resourceVersion: "5"}, spec: {podSelector: {matchLabels: {x: "0"}}, policyTypes: [Ingress]}}`
 
-// TestLabelsDoNotOvertakePolicies: a policy that isolates x=1 is made, and then a pod that another isolates gets the label.
-// The watch of pods is the faster one. At no moment the pod is isolated by neither.
+// TestLabelsDoNotOvertakePolicies creates a policy that isolates x=1, and then gives that label to a pod that another
+// policy isolates. Although the pod watch is faster, the pod must stay isolated at all times.
 func TestLabelsDoNotOvertakePolicies(t *testing.T) {
 	pod := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}
 	key := ruleset.Key{Low: string(testAttachment.Addresses[0].AsSlice())}
@@ -192,7 +195,8 @@ func TestLabelsDoNotOvertakePolicies(t *testing.T) {
 	}
 }
 
-// TestPeersDoNotOvertakePolicies: a policy comes to allow z=1 no longer, and then a pod elsewhere gets the label, or is made.
+// TestPeersDoNotOvertakePolicies edits a policy to stop allowing z=1, and then relabels or creates a remote pod with
+// that label. The pod must never be allowed.
 func TestPeersDoNotOvertakePolicies(t *testing.T) {
 	const text = `{metadata: {namespace: shop, name: p, resourceVersion: "%d"}, spec: {podSelector: {matchLabels: {x: "0"}}, ingress: [{from: [{podSelector: {matchLabels: {z: "%d"}}}]}]}}`
 	address := netip.MustParseAddr("10.244.2.7")
@@ -226,7 +230,7 @@ func TestPeersDoNotOvertakePolicies(t *testing.T) {
 	}
 }
 
-// TestADDWaitsForLabelsThatAreHeld: what ADD promises to know includes what is held.
+// TestADDWaitsForDeferredLabels checks that an attachment stays closed while a label change of its pod is deferred.
 func TestADDWaitsForLabelsThatAreHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, _ := startEnforcer(t, &memoryTable{})
@@ -247,8 +251,8 @@ func TestADDWaitsForLabelsThatAreHeld(t *testing.T) {
 	})
 }
 
-// TestOrderEndsAsTheAPIHasIt: whatever is held and released, and whatever else becomes of it meanwhile, in the end every
-// pod and namespace is what it was at last, and nothing is held.
+// TestBarrierConvergesToAPIState checks that after any sequence of changes, deferrals and releases, every pod and
+// namespace ends in its latest state, and nothing stays deferred.
 func TestOrderEndsAsTheAPIHasIt(t *testing.T) {
 	held := 0
 	for seed := range uint64(100) {
@@ -289,7 +293,7 @@ func TestOrderEndsAsTheAPIHasIt(t *testing.T) {
 	}
 }
 
-// home is the node of a pod's addresses, or of none if they are of several.
+// nodeOfPod returns the node whose pod CIDRs contain the pod's first IP, or "" if there is none.
 func home(in compile.Input, p identity.Pod) string {
 	for _, n := range in.Network.Nodes {
 		for _, cidr := range n.PodCIDRs {
@@ -301,7 +305,7 @@ func home(in compile.Input, p identity.Pod) string {
 	return ""
 }
 
-// happen changes something.
+// applyRandomChange changes a random pod or namespace in in, and passes the change through the barrier.
 func happen(r *rand.Rand, in *compile.Input, o *order, c *compile.Compiler) {
 	other := random.Cluster(r)
 	if r.IntN(5) == 0 {

@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// namespaceModes are the Namespaces that give their policies a mode that nobody knows. Such policies are enforced.
+// invalidModeTracker tracks the Namespaces whose mode annotation is neither audit nor enforce. Their policies are
+// enforced.
 type namespaceModes struct {
 	mu      sync.Mutex
 	unknown map[string]string
@@ -34,7 +35,7 @@ func (m *namespaceModes) take(c identity.NamespaceChange) {
 	}
 }
 
-// Problems returns a problem for each, sorted.
+// Problems returns one problem for each Namespace with an invalid mode, sorted by name.
 func (m *namespaceModes) Problems() (out []agentapi.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -15,7 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestUnknownModesAreNamed: a namespace with a mode that nobody knows is a problem until it says something else, or is gone.
+// TestInvalidNamespaceModeIsReported checks that an invalid mode is a problem until the namespace is corrected or
+// deleted.
 func TestUnknownModesAreNamed(t *testing.T) {
 	var m namespaceModes
 	take := func(want string, c identity.NamespaceChange) {
@@ -32,8 +33,8 @@ func TestUnknownModesAreNamed(t *testing.T) {
 	take("", identity.NamespaceChange{Delete: []string{"shop"}})
 }
 
-// TestNamespacesModeOpensLate: what a namespace's mode opens waits for the policies that were made before it, and what it closes does
-// not, whatever else of the namespace waits.
+// TestAuditModeIsDeferredButEnforceModeIsNot checks that switching a namespace to audit mode waits for earlier
+// policies, and that switching it back applies immediately, even while its labels are deferred.
 func TestNamespacesModeOpensLate(t *testing.T) {
 	space := func(mode, team string) identity.Namespace {
 		return identity.Namespace{Name: "shop", Mode: mode, Labels: map[string]string{"team": team}}

@@ -9,7 +9,7 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestPolicyDoesNotOvertakeNodes: the agent hands in the Node labels that a policy needs just before that policy.
+// TestPolicyDoesNotOvertakeNodes checks that a policy sees the Nodes that were queued just before it.
 func TestPolicyDoesNotOvertakeNodes(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	in := NewInput(e.log, e, Sources{}, func() int { return 1 })

@@ -7,22 +7,22 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// inbox holds of each object of the API the last change that the enforcer has not taken yet: who changes one object faster
-// than the kernel can be written holds up no watch, and takes no memory for each version. What is in it is taken all at
-// once, so that nothing that was handed in is seen without what was handed in before.
+// coalescingQueue holds the latest unapplied change of each API object. An object that changes faster than the kernel
+// can be written therefore blocks no watch, and uses no memory per version. All changes are applied together and in
+// order, so none takes effect without those queued before it.
 type inbox struct {
 	mu      sync.Mutex
 	changes []objectChange
-	last    map[any]int // of each object, in changes
+	last    map[any]int // index in changes of each object's latest change
 }
 
-// objectChange is what became of an object. One without a change was overtaken by a later one.
+// objectChange is a queued change of an object. Its change is nil if a later one has replaced it.
 type objectChange struct {
 	object any
 	change func(*compile.Compiler)
 }
 
-// put takes a change in, for the one that waits of the same object.
+// put queues a change, and discards any queued change of the same object.
 func (b *inbox) put(object any, change func(*compile.Compiler)) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -39,7 +39,7 @@ func (b *inbox) put(object any, change func(*compile.Compiler)) {
 	b.changes = append(b.changes, objectChange{object, change})
 }
 
-// squeeze forgets those that were overtaken.
+// compact removes the entries of replaced changes.
 func (b *inbox) squeeze() {
 	b.changes = slices.DeleteFunc(b.changes, func(c objectChange) bool { return c.change == nil })
 	clear(b.last)
@@ -48,7 +48,7 @@ func (b *inbox) squeeze() {
 	}
 }
 
-// drain makes all changes, in their order.
+// applyAll empties the queue, and applies its changes to the compiler in order.
 func (b *inbox) drain(c *compile.Compiler) {
 	b.mu.Lock()
 	changes := b.changes

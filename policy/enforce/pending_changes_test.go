@@ -14,17 +14,17 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// idleInput is the input of an enforcer that does not run.
+// newIdleInput returns the Input of an enforcer that is not running.
 func idleInput() *Input {
 	log := slog.New(slog.DiscardHandler)
 	return NewInput(log, New(log, nil, Options{}), Sources{}, func() int { return 1 })
 }
 
-// TestChurnHoldsNobodyUp: while the kernel is written, a pod may change its labels, and a policy its rules, any number of
-// times: the watches go on, and of each object one change waits.
+// TestChurnDoesNotBlockWatches checks that pods and policies can change any number of times while the enforcer is busy,
+// without blocking the watches, and that one change per object is queued.
 func TestChurnHoldsNobodyUp(t *testing.T) {
 	const times = 3 * batch
-	in := idleInput() // its enforcer is busy with something else
+	in := idleInput() // stands for an enforcer that is busy writing
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -50,7 +50,7 @@ func TestChurnHoldsNobodyUp(t *testing.T) {
 	}
 }
 
-// TestInboxForgets: what was overtaken takes no memory for long.
+// TestQueueCompactsReplacedChanges checks that replaced changes do not accumulate in memory.
 func TestInboxForgets(t *testing.T) {
 	var b inbox
 	for range 100 * batch {
@@ -61,7 +61,8 @@ func TestInboxForgets(t *testing.T) {
 	}
 }
 
-// TestTheLastOfAll: a list of all pods does not undo what came after it, nor does what came before it undo the list.
+// TestFullListKeepsOrderWithSingleChanges checks that a full list of pods overrides earlier changes, and that later
+// changes override the list.
 func TestTheLastOfAll(t *testing.T) {
 	in := idleInput()
 	pod := func(name, uid string) identity.Pod { return identity.Pod{Namespace: "shop", Name: name, UID: uid} }
@@ -76,8 +77,8 @@ func TestTheLastOfAll(t *testing.T) {
 	}
 }
 
-// TestAwaitSeesWhatWasHandedInBefore: a pod opens with what the watches handed in before its ADD went on, also where the
-// enforcer has not been woken for it yet.
+// TestUpdateSeesEarlierPendingChanges checks that an update, such as that of a CNI ADD, sees the changes that the
+// watches queued before it, even if the enforcer has not been woken for them yet.
 func TestAwaitSeesWhatWasHandedInBefore(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	var seen atomic.Bool

@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// lateNamespaces has brought all there is once the test says so.
+// laggingNamespaces is a Namespace watch that catches up when the test closes arrived.
 type lateNamespaces struct{ arrived chan struct{} }
 
 func (l lateNamespaces) CatchUpNamespaces(ctx context.Context) error {
@@ -31,9 +31,9 @@ func (l lateNamespaces) CatchUpNamespace(ctx context.Context, _ string) error {
 	return l.CatchUpNamespaces(ctx)
 }
 
-// TestPoliciesDoNotOvertakeTheirNamespace: somebody ends a Namespace's audit mode, and then takes away a policy's own word "enforce",
-// which says nothing more. The policy is enforced all the time, also where the Namespace's watch is behind; and where the Namespace
-// still says audit, the policy follows it.
+// TestPoliciesDoNotOvertakeTheirNamespace ends a Namespace's audit mode, and then removes a policy's now redundant mode
+// "enforce". The policy must stay enforced even though the Namespace watch lags. If the Namespace is still in audit
+// mode, the policy follows it.
 func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
 	for now, audited := range map[string]bool{"": false, "audit": true} {
 		synctest.Test(t, func(t *testing.T) {

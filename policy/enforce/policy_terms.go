@@ -9,11 +9,12 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// lookAtClock bounds how long an enforcer waits for a policy's term to end without a look at the clock, which somebody may set meanwhile.
+// maxScheduleWait limits how long the enforcer sleeps until a scheduled policy starts or expires, because the wall
+// clock may be set meanwhile.
 const lookAtClock = 10 * time.Second
 
-// keepTime says to the compiler what time it is, and has the next write made when a policy's term begins or ends. The kernel does not wait
-// for it: its rules ask for the time themselves.
+// updateClock gives the compiler the current time, and schedules a write for when the next scheduled policy starts or
+// expires. Enforcement does not depend on that write: the kernel's rules check the time themselves.
 func (e *Enforcer) keepTime(now time.Time) {
 	e.compiler.SetTime(now)
 	e.switchover = nil
@@ -22,7 +23,7 @@ func (e *Enforcer) keepTime(now time.Time) {
 	}
 }
 
-// termsOf returns the terms of all policies that have one, by name.
+// enforcementWindows returns the start and end times of all scheduled policies, sorted by policy name.
 func termsOf(c *compile.Compiler) (all []agentapi.Term) {
 	for n, t := range c.Terms() {
 		all = append(all, agentapi.Term{Policy: n.String(), From: t.From, Until: t.Until})

@@ -17,7 +17,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset/sim"
 )
 
-// trial is a node with a pod that a policy closes for five minutes.
+// testNode is a node with an enforcer and one pod, which a policy isolates for five minutes.
 type trial struct {
 	t       *testing.T
 	node    string
@@ -34,7 +34,7 @@ var trialNodes = []policy.Node{
 	{Name: "n2", PodCIDRs: prefixes("10.244.2.0/24")},
 }
 
-// trialPod is the pod of a node, and its interface there.
+// podOnNode returns the test pod of a node, and its attachment.
 func trialPod(node string) (identity.Pod, compile.Attachment) {
 	address := netip.MustParseAddr(map[string]string{"n1": "10.244.1.5", "n2": "10.244.2.5"}[node])
 	p := identity.Pod{Namespace: "shop", Name: node, UID: node, Addresses: []netip.Addr{address}}
@@ -50,7 +50,7 @@ func newTrial(t *testing.T, node string) *trial {
 	return tr
 }
 
-// restart has another agent take over the table.
+// restart stops the enforcer, if one is running, and starts a new one on the same table.
 func (tr *trial) restart() {
 	if tr.end != nil {
 		tr.end()
@@ -67,7 +67,7 @@ func (tr *trial) restart() {
 	go func() { done <- run(ctx) }()
 }
 
-// answer is what the API server says of all there is.
+// syncInput gives the enforcer the complete cluster state, as the API server would.
 func (tr *trial) answer() {
 	tr.agent.Update(func(c *compile.Compiler) {
 		c.SetNetwork(compile.Network{Node: tr.node, Nodes: trialNodes})
@@ -85,7 +85,7 @@ func (tr *trial) answer() {
 	synctest.Wait()
 }
 
-// passes says whether the kernel lets the node's part of a connection from the pod of n1 to that of n2 through.
+// allowsConnection reports whether this node's table allows a connection from the pod on n1 to the pod on n2.
 func (tr *trial) passes() bool {
 	tr.t.Helper()
 	have, _ := tr.table.Read(tr.t.Context())
@@ -107,8 +107,8 @@ func (tr *trial) expect(when string, passes bool) {
 	}
 }
 
-// TestPolicyLapses: it is enforced until its time is over, and not a second longer, and the agent then clears the table of it. Nobody asks
-// the API server for that, and a clock that is set back brings nothing back.
+// TestScheduledPolicyExpiresOnTime checks that a policy is enforced exactly until its end time, and is then removed
+// from the table without any API event. Setting the clock back does not revive it.
 func TestPolicyLapses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTrial(t, "n2")
@@ -131,8 +131,8 @@ func TestPolicyLapses(t *testing.T) {
 	})
 }
 
-// TestPolicyLapsesWithoutAPI: an agent that starts and cannot ask the API server knows nothing but the table, and the policy lapses all
-// the same. Who starts later, and is answered, changes nothing of that.
+// TestScheduledPolicyExpiresWithoutAPIServer checks that a policy expires even if a restarted agent cannot reach the
+// API server and has only the table. A later sync does not revive it.
 func TestPolicyLapsesWithoutAPI(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTrial(t, "n2")
@@ -157,7 +157,8 @@ func TestPolicyLapsesWithoutAPI(t *testing.T) {
 	})
 }
 
-// TestConfirmedPolicyStays: without its annotation it is enforced for good, whatever the kernel knew before.
+// TestConfirmedPolicyDoesNotExpire checks that a policy whose end time is removed stays enforced, although the kernel
+// had rules with that time.
 func TestConfirmedPolicyStays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := newTrial(t, "n2")
@@ -174,8 +175,8 @@ func TestConfirmedPolicyStays(t *testing.T) {
 	})
 }
 
-// TestClocksApart: both ends decide, each by its node's clock. As long as one node takes the policy for enforced, nothing passes; from the
-// later clock's time on all does. A node's clock that is 30 seconds late sees the policy's time 30 seconds later.
+// TestEachNodeExpiresPolicyByItsOwnClock checks that a node whose clock is 30 seconds slow enforces a policy 30 seconds
+// longer. Both nodes evaluate a connection, so it passes only after the later expiry.
 func TestClocksApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		early, late := newTrial(t, "n1"), newTrial(t, "n2")

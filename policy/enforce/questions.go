@@ -6,8 +6,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// Ask has a question answered between two writes, and returns when it is. A question changes nothing, and nothing is written for
-// it. What was handed in and not taken yet is not known to who answers.
+// Ask runs a read-only query on the compiler between two writes, and returns when it has finished. It triggers no
+// write. The query does not see changes that are still queued.
 func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) error {
 	done := make(chan struct{})
 	select {
@@ -19,7 +19,8 @@ func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) er
 	}
 }
 
-// Written returns the number of the last write to the table, and whether the kernel holds what all of the input asks for.
+// Written returns the number of transactions written so far, and whether the kernel has the ruleset of the complete
+// input.
 func (e *Enforcer) Written() (uint64, bool) {
 	now := e.Enforcement()
 	return now.Apply.Transactions, now.Enforcing

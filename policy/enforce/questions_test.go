@@ -9,7 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// TestAsk: a question is answered from what the compiler has, before and after the input is complete, and writes nothing.
+// TestAskReadsCompilerWithoutWriting checks that Ask sees the compiler's state before and after the input is complete,
+// and causes no write.
 func TestAsk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		table := &memoryTable{foreign: make(chan struct{}, 1)}

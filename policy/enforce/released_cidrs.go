@@ -9,12 +9,12 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// releasedCIDRs remembers the pod CIDRs of Nodes that are gone. Pods, and the endpoints of Services, outlive their Node by
-// minutes: what is sent to them must not take the way out behind this node's address, in clear. So their CIDRs stay the
-// cluster's for an hour, or until a Node has them again.
+// releasedCIDRs remembers the pod CIDRs of deleted Nodes. Pods and Service endpoints outlive their Node by minutes, and
+// traffic to them must not be masqueraded and leave the node unencrypted. Their CIDRs therefore remain part of the
+// cluster's ranges for an hour, or until a Node has them again.
 type releasedCIDRs struct {
-	held []netip.Prefix // by Nodes, at the last call
-	gone []releasedCIDR // the first to go first
+	held []netip.Prefix // the Nodes' pod CIDRs at the last update
+	gone []releasedCIDR // oldest first
 }
 
 type releasedCIDR struct {
@@ -27,8 +27,8 @@ const (
 	maxReleased = 4096
 )
 
-// keep returns the network with the CIDRs that Nodes have had and have no more, as long as those fit: one that was
-// granted before it was known whose it is does not stay.
+// update returns n with Vacated set to the released CIDRs. It forgets those for which fits returns false, such as a
+// CIDR that was accepted before a conflict with it was known.
 func (v *releasedCIDRs) keep(n compile.Network, now time.Time, fits func(netip.Prefix) bool) compile.Network {
 	var held []netip.Prefix
 	for _, node := range n.Nodes {
@@ -55,8 +55,8 @@ func (v *releasedCIDRs) keep(n compile.Network, now time.Time, fits func(netip.P
 	return n
 }
 
-// inherit takes over the released CIDRs of the previous agent. The table does not record when they were released, so their hour
-// starts again.
+// inherit takes over the released CIDRs of the previous agent. The table does not record when they were released, so
+// their hour starts again.
 func (v *releasedCIDRs) inherit(cidrs []netip.Prefix, now time.Time) {
 	for _, cidr := range cidrs {
 		v.gone = append(v.gone, releasedCIDR{cidr, now})

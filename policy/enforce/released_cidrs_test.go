@@ -29,7 +29,8 @@ func texts(all []netip.Prefix) (out []string) {
 	return out
 }
 
-// TestVacatedCIDRsStayTheClusters: what a Node had stays the cluster's for an hour, or until it is another's.
+// TestReleasedCIDRsAreRetainedForAnHour checks that a Node's former pod CIDR stays in the cluster's ranges for an hour,
+// or until a Node has it again.
 func TestVacatedCIDRsStayTheClusters(t *testing.T) {
 	both := []policy.Node{{Name: "n1", PodCIDRs: prefixes("10.244.1.0/24", "fd00:1::/64")}, {Name: "n2", PodCIDRs: prefixes("10.244.2.0/24")}}
 	start := time.Unix(1000, 0)
@@ -63,7 +64,7 @@ func TestVacatedCIDRsStayTheClusters(t *testing.T) {
 	}
 }
 
-// TestVacatedIsBounded: of more CIDRs than there is room for, the last to go stay.
+// TestOldestReleasedCIDRsAreEvicted checks that only the most recently released CIDRs are kept when there are too many.
 func TestVacatedIsBounded(t *testing.T) {
 	var v releasedCIDRs
 	at := time.Unix(1000, 0)
@@ -77,7 +78,8 @@ func TestVacatedIsBounded(t *testing.T) {
 	}
 }
 
-// runWithNodes starts an enforcer on a table and gives it one node for each pod CIDR. It returns a function that replaces the nodes.
+// runWithNodes starts an enforcer on a table and gives it one node for each pod CIDR. It returns a function that
+// replaces the nodes.
 func runWithNodes(t *testing.T, table *memoryTable, fits func(netip.Prefix) bool, cidrs ...string) (setNodes func(...string)) {
 	t.Helper()
 	e, _ := startEnforcer(t, table)
@@ -122,7 +124,7 @@ func TestVacatedCIDRsExpireWithoutANodeChange(t *testing.T) {
 	})
 }
 
-// One Node is deleted before the agent stops, and the others while it is down.
+// TestReleasedCIDRsSurviveRestart deletes one Node before the agent stops, and others while it is down.
 func TestVacatedCIDRsSurviveARestart(t *testing.T) {
 	const own, before, during, during6, refused = "10.244.1.0/24", "10.244.2.0/24", "10.244.3.0/24", "fd00:1::/64", "10.96.0.0/24"
 	table := &memoryTable{}

@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// begin takes the table as it is found. A node that has none becomes a closed one before anything else happens on it.
+// loadStartupTable reads the existing table, which stays in effect until the input is complete. If there is none, it
+// installs a deny-all table.
 func (e *Enforcer) begin(ctx context.Context) error {
 	have, err := e.table.Read(ctx)
 	if err != nil {
@@ -26,7 +27,8 @@ func (e *Enforcer) begin(ctx context.Context) error {
 	return nil
 }
 
-// keepProofs goes on with what was proved before this agent: until its own probes know better, a restart changes nothing.
+// inheritPathMTUs keeps the path MTUs that the previous agent confirmed, so that a restart changes nothing until new
+// probes have results.
 func (e *Enforcer) keepProofs(all []ruleset.Proof) {
 	e.compiler.SetProved(all)
 	e.mu.Lock()
@@ -34,7 +36,8 @@ func (e *Enforcer) keepProofs(all []ruleset.Proof) {
 	e.proved = all
 }
 
-// Proved returns what was proved before this agent, once the table as it was found is read, or ctx ends.
+// Proved returns the confirmed path MTUs that the previous agent left in the table. It blocks until the table has been
+// read at startup, or ctx is done.
 func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
 	select {
 	case <-e.begun:
@@ -45,7 +48,7 @@ func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
 	return e.proved
 }
 
-// hold undoes, while the input is not complete, what somebody else has changed: the table as it was found is the last
+// restoreStartupTable reverts external changes while the input is incomplete. The table found at startup is the latest
 // policy that this node knows.
 func (e *Enforcer) hold(ctx context.Context) error {
 	if !e.unknown {
