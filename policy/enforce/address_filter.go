@@ -13,53 +13,53 @@ import (
 
 // podIPFilter passes pods to the compiler with only the IPs that lie in their node's pod CIDRs, and remembers the pods
 // whose status lists other IPs.
-type screen struct {
+type podIPFilter struct {
 	mu     sync.Mutex
-	screen *identity.Screen
+	filter *identity.Screen
 }
 
-func newScreen() *screen { return &screen{screen: identity.NewScreen()} }
+func newPodIPFilter() *podIPFilter { return &podIPFilter{filter: identity.NewScreen()} }
 
 // applyPods filters a pod change and applies it to the compiler.
-func (s *screen) take(c identity.PodChange, r *compile.Compiler) {
+func (s *podIPFilter) applyPods(c identity.PodChange, r *compile.Compiler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if c.All {
-		r.ReplacePods(s.screen.Pods(c.Put))
+		r.ReplacePods(s.filter.Pods(c.Put))
 		return
 	}
 	for _, p := range c.Put {
-		r.PutPod(s.screen.Pod(p))
+		r.PutPod(s.filter.Pod(p))
 	}
 	for _, k := range c.Delete {
-		s.screen.Forget(k)
+		s.filter.Forget(k)
 		r.DeletePod(k)
 	}
 }
 
 // setNodes updates the nodes' pod CIDRs, and reapplies the pods whose trusted IPs changed as a result.
-func (s *screen) nodes(nodes []policy.Node, r *compile.Compiler) {
+func (s *podIPFilter) setNodes(nodes []policy.Node, r *compile.Compiler) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	homes := make(map[string][]netip.Prefix, len(nodes))
+	podCIDRs := make(map[string][]netip.Prefix, len(nodes))
 	for _, n := range nodes {
-		homes[n.Name] = n.PodCIDRs
+		podCIDRs[n.Name] = n.PodCIDRs
 	}
-	for _, p := range s.screen.SetHomes(homes) {
+	for _, p := range s.filter.SetHomes(podCIDRs) {
 		r.PutPod(p)
 	}
 }
 
 // maxReportedPods limits how many pods Problems lists, because a user who can create one such pod can create many.
-const maxDoubts = 8
+const maxReportedPods = 8
 
 // Problems reports the pods whose status lists untrusted IPs.
-func (s *screen) Problems() []agentapi.Problem {
+func (s *podIPFilter) Problems() []agentapi.Problem {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var out []agentapi.Problem
-	for i, p := range s.screen.Doubted() {
-		if i == maxDoubts {
+	for i, p := range s.filter.Doubted() {
+		if i == maxReportedPods {
 			return append(out, agentapi.Problem{
 				Code: agentapi.CodePodIPUntrusted, Severity: agentapi.SeverityWarning,
 				Detail: "more pods list IPs outside their nodes' pod CIDRs",

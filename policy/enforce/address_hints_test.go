@@ -12,19 +12,19 @@ import (
 
 // TestHintFloodIsBoundedPerNode checks that a node that floods hints uses one slot of the enforcer's queue, and
 // displaces no hints of other nodes.
-func TestHintsAreBounded(t *testing.T) {
+func TestHintFloodIsBoundedPerNode(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	h := newHintQueue(e)
-	for i := range 3 * batch {
-		h.take(identity.Hint{Node: "n2", Sequence: uint64(i)})
+	for i := range 3 * maxUpdatesPerWrite {
+		h.add(identity.Hint{Node: "n2", Sequence: uint64(i)})
 	}
 	pod := identity.Pod{Namespace: "shop", Name: "far", UID: "u9", Node: "n1"}
 	far := netip.MustParseAddr("10.3.0.9")
-	h.take(identity.Hint{Node: "n1", Pin: identity.Pin{Pod: pod.Key(), UID: "u9"}, Addresses: []netip.Addr{far}, Until: time.Now().Add(time.Hour)})
-	if len(e.updates) != 1 || len(h.waiting["n2"]) != maxHints || len(h.waiting["n1"]) != 1 {
-		t.Errorf("%d updates, %d hints of the node that floods, %d of the other", len(e.updates), len(h.waiting["n2"]), len(h.waiting["n1"]))
+	h.add(identity.Hint{Node: "n1", Pin: identity.Pin{Pod: pod.Key(), UID: "u9"}, Addresses: []netip.Addr{far}, Until: time.Now().Add(time.Hour)})
+	if len(e.updates) != 1 || len(h.pending["n2"]) != maxHintsPerNode || len(h.pending["n1"]) != 1 {
+		t.Errorf("%d updates, %d hints of the node that floods, %d of the other", len(e.updates), len(h.pending["n2"]), len(h.pending["n1"]))
 	}
-	putInput(e.compiler)
+	putBaseInput(e.compiler)
 	e.compiler.PutPod(pod)
 	u := <-e.updates
 	u.change(e.compiler)
@@ -32,9 +32,9 @@ func TestHintsAreBounded(t *testing.T) {
 	if !e.compiler.Claimed(own) {
 		t.Error("the hint is not in the compiler")
 	}
-	h.forget(time.Now())
-	h.forget(time.Now().Add(2 * time.Hour))
-	h.forget(time.Now().Add(3 * time.Hour))
+	h.dropExpired(time.Now())
+	h.dropExpired(time.Now().Add(2 * time.Hour))
+	h.dropExpired(time.Now().Add(3 * time.Hour))
 	if len(e.updates) != 2 {
 		t.Fatalf("%d updates to forget, want 2", len(e.updates))
 	}

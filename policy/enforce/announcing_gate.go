@@ -28,7 +28,7 @@ type announcingGate struct {
 // NewGate returns the cni.Gate for CNI operations. It opens an attachment once the sources have delivered everything
 // that the API server had when Prepare was called, and then announces the attachment's IPs.
 func NewGate(in *Input, a Announcer, sources ...Source) cni.Gate {
-	return announcingGate{gate{in.enforcer, sources, in.order}, in.enforcer.log, a}
+	return announcingGate{gate{in.enforcer, sources, in.barrier}, in.enforcer.log, a}
 }
 
 // Prepare is like gate.Prepare, and also announces the attachment's IPs once it is open.
@@ -71,15 +71,15 @@ func announce(log *slog.Logger, to Announcer, a compile.Attachment) {
 // AnnounceAgain announces the IPs of local pods whose status does not list them yet, in case the previous agent stopped
 // before doing so.
 func (e *Enforcer) AnnounceAgain(ctx context.Context, to Announcer) {
-	var unstated []compile.Attachment
+	var unreported []compile.Attachment
 	err := e.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
-		unstated = c.Unstated()
+		unreported = c.Unstated()
 		return true
 	})
 	if err != nil {
 		return
 	}
-	for _, at := range unstated {
+	for _, at := range unreported {
 		announce(e.log, to, at)
 	}
 }

@@ -15,30 +15,30 @@ import (
 )
 
 // fakeAnnouncer records announcements and withdrawals as text. Its withdrawals always fail.
-type fakeAnnouncer struct{ said []string }
+type fakeAnnouncer struct{ calls []string }
 
 func (f *fakeAnnouncer) Announce(p identity.Pin, addresses []netip.Addr) error {
-	f.said = append(f.said, fmt.Sprint(p.Pod, " ", p.UID, " has ", addresses))
+	f.calls = append(f.calls, fmt.Sprint(p.Pod, " ", p.UID, " has ", addresses))
 	return nil
 }
 
 func (f *fakeAnnouncer) Withdraw(addresses []netip.Addr) error {
-	f.said = append(f.said, fmt.Sprint("nobody has ", addresses))
+	f.calls = append(f.calls, fmt.Sprint("nobody has ", addresses))
 	return errors.New("the announcement queue is full")
 }
 
 // TestGateAnnouncesAndWithdrawsPodIPs checks that IPs are announced when an attachment opens and withdrawn when it
 // closes, and that a failed announcement does not fail the operation.
-func TestOthersHearOfAnAttachment(t *testing.T) {
+func TestGateAnnouncesAndWithdrawsPodIPs(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
-	e.Update(putInput)
+	e.Update(putBaseInput)
 	e.Complete()
-	others := &fakeAnnouncer{}
-	g := announcingGate{gate{enforcer: e}, slog.New(slog.DiscardHandler), others}
+	announcer := &fakeAnnouncer{}
+	g := announcingGate{gate{enforcer: e}, slog.New(slog.DiscardHandler), announcer}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if g.Prepare(ctx, testAttachment.Pod)(testAttachment) == nil || len(others.said) > 0 {
-		t.Errorf("a pod that is not known is open; said: %v", others.said)
+	if g.Prepare(ctx, testAttachment.Pod)(testAttachment) == nil || len(announcer.calls) > 0 {
+		t.Errorf("a pod that is not known is open; said: %v", announcer.calls)
 	}
 	e.Update(putPod)
 	nameless := testAttachment
@@ -51,7 +51,7 @@ func TestOthersHearOfAnAttachment(t *testing.T) {
 		}
 	}
 	want := []string{fmt.Sprint("shop/api u1 has ", testAttachment.Addresses), fmt.Sprint("nobody has ", testAttachment.Addresses)}
-	if d := cmp.Diff(want, others.said); d != "" {
+	if d := cmp.Diff(want, announcer.calls); d != "" {
 		t.Errorf("(-want +said)\n%s", d)
 	}
 }

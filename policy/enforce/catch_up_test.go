@@ -17,28 +17,30 @@ import (
 )
 
 // countingSource is a fake watch that counts catch-up calls, and responds with respond.
-type counting struct {
-	asked *atomic.Int64
-	ask   func(context.Context) error
+type countingSource struct {
+	calls   *atomic.Int64
+	respond func(context.Context) error
 }
 
-func (c counting) CatchUpAll(ctx context.Context) error { c.asked.Add(1); return c.ask(ctx) }
+func (c countingSource) CatchUpAll(ctx context.Context) error { c.calls.Add(1); return c.respond(ctx) }
 
-func (c counting) CatchUpIn(ctx context.Context, _ string) error { return c.CatchUpAll(ctx) }
+func (c countingSource) CatchUpIn(ctx context.Context, _ string) error { return c.CatchUpAll(ctx) }
 
-func (c counting) CatchUpNamespaces(ctx context.Context) error { return c.CatchUpAll(ctx) }
+func (c countingSource) CatchUpNamespaces(ctx context.Context) error { return c.CatchUpAll(ctx) }
 
-func (c counting) CatchUpNamespace(ctx context.Context, _ string) error { return c.CatchUpAll(ctx) }
+func (c countingSource) CatchUpNamespace(ctx context.Context, _ string) error {
+	return c.CatchUpAll(ctx)
+}
 
-func answered(context.Context) error { return nil }
+func respondAtOnce(context.Context) error { return nil }
 
-func never(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+func neverRespond(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
 
 // startBarrier starts a label barrier and its enforcer. It must be called in a synctest bubble.
-func running(t *testing.T, sources Sources, nodes int) (*order, *Enforcer) {
+func startBarrier(t *testing.T, sources Sources, nodes int) (*labelBarrier, *Enforcer) {
 	t.Helper()
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
-	o := newOrder(e.log, e, newScreen(), sources, func() int { return nodes })
+	o := newLabelBarrier(e.log, e, newPodIPFilter(), sources, func() int { return nodes })
 	for _, f := range []task.Func{e.Run, o.run} {
 		go func() {
 			if err := f(t.Context()); err != nil {
@@ -50,28 +52,28 @@ func running(t *testing.T, sources Sources, nodes int) (*order, *Enforcer) {
 }
 
 // deferPodChange defers a label change of a pod until the policies of the given namespaces have caught up.
-func (o *order) stake(name string, namespaces ...string) {
+func (o *labelBarrier) deferPodChange(name string, namespaces ...string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	p := identity.Pod{Namespace: "shop", Name: name, UID: "u"}
-	o.hold(p.Key(), heldChange{pod: &p, stake: compile.Stake{Namespaces: namespaces}})
+	o.deferChange(p.Key(), deferredChange{pod: &p, mustSync: compile.Stake{Namespaces: namespaces}})
 }
 
 // TestLabelChurnCausesFewQueries checks that 1,000 label changes per second cause only a few queries per second, and
 // fewer in a large cluster.
-func TestLabelChurnIsBounded(t *testing.T) {
-	for nodes, most := range map[int]int64{1: 20 + 5, 1000: 2*5 + 5} {
+func TestLabelChurnCausesFewQueries(t *testing.T) {
+	for nodes, maxQueries := range map[int]int64{1: 20 + 5, 1000: 2*5 + 5} {
 		synctest.Test(t, func(t *testing.T) {
 			var asked atomic.Int64
-			source := counting{&asked, answered}
-			o, _ := running(t, Sources{source, source, source}, nodes)
+			source := countingSource{&asked, respondAtOnce}
+			o, _ := startBarrier(t, Sources{source, source, source}, nodes)
 			const seconds = 10
 			for i := range seconds * 1000 {
-				o.stake(fmt.Sprint("pod", i%100), fmt.Sprint("ns", i%3))
+				o.deferPodChange(fmt.Sprint("pod", i%100), fmt.Sprint("ns", i%3))
 				time.Sleep(time.Millisecond)
 			}
-			if n := asked.Load() / seconds; n < 1 || n > most {
-				t.Errorf("%d nodes: %d questions a second, want at most %d", nodes, n, most)
+			if n := asked.Load() / seconds; n < 1 || n > maxQueries {
+				t.Errorf("%d nodes: %d questions a second, want at most %d", nodes, n, maxQueries)
 			}
 		})
 	}
@@ -79,15 +81,15 @@ func TestLabelChurnIsBounded(t *testing.T) {
 
 // TestChurningPodIsNotDeferredForever checks that constantly changing one label of a pod does not keep its other labels
 // from being applied.
-func TestChurningPodIsNotHeldForEver(t *testing.T) {
+func TestChurningPodIsNotDeferredForever(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
-		source := counting{&asked, func(ctx context.Context) error { time.Sleep(20 * time.Millisecond); return nil }}
-		o, e := running(t, Sources{source, source, source}, 1)
+		source := countingSource{&asked, func(ctx context.Context) error { time.Sleep(20 * time.Millisecond); return nil }}
+		o, e := startBarrier(t, Sources{source, source, source}, 1)
 		for i := range 1000 {
 			o.mu.Lock()
 			p := identity.Pod{Namespace: "shop", Name: "p", UID: "u", Labels: map[string]string{"quarantine": "1", "n": fmt.Sprint(i)}}
-			o.hold(p.Key(), heldChange{pod: &p})
+			o.deferChange(p.Key(), deferredChange{pod: &p})
 			o.mu.Unlock()
 			time.Sleep(time.Millisecond)
 		}
@@ -105,36 +107,36 @@ func TestChurningPodIsNotHeldForEver(t *testing.T) {
 
 // TestStuckQueryDelaysOnlyItsOwnChanges checks that while one query gets no response, changes that need only other
 // queries are applied. After maxLabelDelay all changes are applied, and a problem is reported.
-func TestNobodyWaitsForAnothersAnswer(t *testing.T) {
+func TestStuckQueryDelaysOnlyItsOwnChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
-		o, _ := running(t, Sources{counting{&asked, never}, counting{&asked, answered}, counting{&asked, answered}}, 1)
-		o.stake("slow", "other")
-		o.stake("fast")
+		o, _ := startBarrier(t, Sources{countingSource{&asked, neverRespond}, countingSource{&asked, respondAtOnce}, countingSource{&asked, respondAtOnce}}, 1)
+		o.deferPodChange("slow", "other")
+		o.deferPodChange("fast")
 		slow, fast := identity.PodKey{Namespace: "shop", Name: "slow"}, identity.PodKey{Namespace: "shop", Name: "fast"}
 		time.Sleep(time.Second) // the two changes may be queried in separate rounds
 		synctest.Wait()
-		if !o.holds(slow) || o.holds(fast) {
-			t.Errorf("held: slow %t, fast %t", o.holds(slow), o.holds(fast))
+		if !o.hasDeferred(slow) || o.hasDeferred(fast) {
+			t.Errorf("held: slow %t, fast %t", o.hasDeferred(slow), o.hasDeferred(fast))
 		}
-		o.stake("fast") // a later change does not wait for the stuck query either
-		time.Sleep(orderLimit - 2*time.Second)
+		o.deferPodChange("fast") // a later change does not wait for the stuck query either
+		time.Sleep(maxLabelDelay - 2*time.Second)
 		synctest.Wait()
-		if !o.holds(slow) || o.holds(fast) || len(o.Problems()) > 0 {
-			t.Errorf("before the limit: held: slow %t, fast %t; problems %v", o.holds(slow), o.holds(fast), o.Problems())
+		if !o.hasDeferred(slow) || o.hasDeferred(fast) || len(o.Problems()) > 0 {
+			t.Errorf("before the limit: held: slow %t, fast %t; problems %v", o.hasDeferred(slow), o.hasDeferred(fast), o.Problems())
 		}
 		time.Sleep(2 * time.Second)
 		synctest.Wait()
-		if o.holds(slow) || len(o.Problems()) != 1 {
-			t.Errorf("after the limit: held: %t; problems %v", o.holds(slow), o.Problems())
+		if o.hasDeferred(slow) || len(o.Problems()) != 1 {
+			t.Errorf("after the limit: held: %t; problems %v", o.hasDeferred(slow), o.Problems())
 		}
 	})
 }
 
 // TestStartupWaitsForPolicyWatches checks that the enforcer does not write until the policies are at least as recent as
 // the pods. Without an API server it waits indefinitely, but for a lagging watch only until startupCatchUpTimeout.
-func TestStartKnowsAllPolicies(t *testing.T) {
-	behind := func(ctx context.Context) error {
+func TestStartupWaitsForPolicyWatches(t *testing.T) {
+	lagging := func(ctx context.Context) error {
 		<-ctx.Done()
 		return fmt.Errorf("%w: %w", policy.ErrBehind, ctx.Err())
 	}
@@ -143,19 +145,19 @@ func TestStartKnowsAllPolicies(t *testing.T) {
 		writes  bool
 		waiting time.Duration
 	}{
-		"answered":       {answered, true, time.Second},
-		"no answer":      {never, false, time.Hour},
+		"answered":       {respondAtOnce, true, time.Second},
+		"no answer":      {neverRespond, false, time.Hour},
 		"refused":        {func(context.Context) error { return errors.New("connection refused") }, false, time.Hour},
-		"behind":         {behind, true, startLimit + time.Second},
-		"behind for now": {behind, false, startLimit - time.Second},
+		"behind":         {lagging, true, startupCatchUpTimeout + time.Second},
+		"behind for now": {lagging, false, startupCatchUpTimeout - time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var asked atomic.Int64
-				o, e := running(t, Sources{counting{&asked, c.ask}, upToDate{}, upToDate{}}, 1)
+				o, e := startBarrier(t, Sources{countingSource{&asked, c.ask}, upToDateSource{}, upToDateSource{}}, 1)
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan error)
-				go func() { done <- o.complete(ctx) }()
+				go func() { done <- o.completeStartup(ctx) }()
 				time.Sleep(c.waiting)
 				synctest.Wait()
 				if e.Completed() != c.writes {

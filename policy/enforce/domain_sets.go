@@ -19,7 +19,7 @@ type Names interface {
 
 // createdLearnedSets returns a predicate for the learned DNS sets that a transaction creates, or nil if it creates
 // none.
-func made(t ruleset.Transaction) func(string) bool {
+func createdLearnedSets(t ruleset.Transaction) func(string) bool {
 	names := map[string]bool{}
 	for _, spec := range t.AddSets {
 		if spec.Learned {
@@ -34,4 +34,4 @@ func made(t ruleset.Transaction) func(string) bool {
 
 // allSets returns a predicate that matches every set. After a resync any set may have lost its learned elements,
 // because Read does not return them.
-func every(ruleset.Transaction) func(string) bool { return func(string) bool { return true } }
+func allSets(ruleset.Transaction) func(string) bool { return func(string) bool { return true } }

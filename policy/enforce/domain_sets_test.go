@@ -18,37 +18,37 @@ import (
 )
 
 // fakeSetWriter sends the elements of each Learn call to a channel.
-type writtenSets struct {
-	learns chan map[ruleset.ElementChange]time.Duration
+type fakeSetWriter struct {
+	learned chan map[ruleset.ElementChange]time.Duration
 }
 
-func (p writtenSets) Forget([]ruleset.ElementChange) error { return nil }
+func (p fakeSetWriter) Forget([]ruleset.ElementChange) error { return nil }
 
-func (p writtenSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (p fakeSetWriter) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	if len(elements) > 0 {
-		p.learns <- elements
+		p.learned <- elements
 	}
 	return nil
 }
 
 // idleDNSTap is a DNS tap that captures nothing.
-type deafTap struct{}
+type idleDNSTap struct{}
 
-func (deafTap) Listen(dns.Audience) error     { return nil }
-func (deafTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (deafTap) Close() error                  { return nil }
+func (idleDNSTap) Listen(dns.Audience) error     { return nil }
+func (idleDNSTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+func (idleDNSTap) Close() error                  { return nil }
 
 // TestLearnedIPsAreRestoredToRecreatedSets checks that learned IPs are written again, without a new DNS response, after
 // another process empties the table and after a domain's sets are recreated.
-func TestWhatSetsLoseIsLearnedAgain(t *testing.T) {
-	table, p := &memoryTable{}, writtenSets{make(chan map[ruleset.ElementChange]time.Duration, 8)}
+func TestLearnedIPsAreRestoredToRecreatedSets(t *testing.T) {
+	table, p := &memoryTable{}, fakeSetWriter{make(chan map[ruleset.ElementChange]time.Duration, 8)}
 	opened := make(chan dns.Hear, 1)
 	tracker := fqdn.New(slog.New(slog.DiscardHandler), p, func(hear dns.Hear, _ func(dns.Unheard)) (fqdn.DNSTap, error) {
 		opened <- hear
-		return deafTap{}, nil
+		return idleDNSTap{}, nil
 	})
 	go func() { _ = tracker.Run(t.Context()) }()
-	e, foreign := startWith(t, table, Options{Names: tracker})
+	e, foreign := startEnforcerWithOptions(t, table, Options{Names: tracker})
 	names := func(d policy.Domain) policy.Policy {
 		return policy.Policy{
 			Tier: policy.Admin, Name: string(d), Namespaces: labels.Everything(), Subject: labels.Everything(),
@@ -62,7 +62,7 @@ func TestWhatSetsLoseIsLearnedAgain(t *testing.T) {
 		}
 	}
 	e.Update(func(c *compile.Compiler) {
-		putInput(c)
+		putBaseInput(c)
 		putPod(c)
 		c.PutAttachment(Attachment(testAttachment))
 		c.PutPolicy(names("a.example"))
@@ -79,7 +79,7 @@ func TestWhatSetsLoseIsLearnedAgain(t *testing.T) {
 	learns := func(when string) {
 		t.Helper()
 		select {
-		case got := <-p.learns:
+		case got := <-p.learned:
 			if rest := got[answer]; len(got) != 1 || rest <= 0 || rest > a.TTL+time.Minute {
 				t.Errorf("%s: learns %v, want %v", when, got, answer)
 			}
@@ -89,7 +89,7 @@ func TestWhatSetsLoseIsLearnedAgain(t *testing.T) {
 	}
 	learns("an answer")
 	table.mu.Lock()
-	table.have = ruleset.Ruleset{}
+	table.current = ruleset.Ruleset{}
 	table.mu.Unlock()
 	foreign <- struct{}{}
 	learns("the table was emptied")
@@ -98,7 +98,7 @@ func TestWhatSetsLoseIsLearnedAgain(t *testing.T) {
 	learns("the sets were recreated")
 	change(func(c *compile.Compiler) { c.PutNamespace(identity.Namespace{Name: "other"}) })
 	change(func(*compile.Compiler) {})
-	if len(p.learns) > 0 {
+	if len(p.learned) > 0 {
 		t.Error("learns again though nothing was lost")
 	}
 }

@@ -63,12 +63,12 @@ func (o Options) newCompiler() *compile.Compiler {
 
 // queuedUpdate is a change of the compiler's input. If a caller waits for it, done is closed after the first write for
 // which isApplied returns true.
-type update struct {
-	change  func(*compile.Compiler)
-	settled func(*compile.Compiler) bool
-	done    chan<- struct{}
-	gone    <-chan struct{} // closed when the caller has stopped waiting
-	last    bool            // the initial input is complete with this update
+type queuedUpdate struct {
+	change         func(*compile.Compiler)
+	isApplied      func(*compile.Compiler) bool
+	done           chan<- struct{}
+	canceled       <-chan struct{} // closed when the caller has stopped waiting
+	completesInput bool            // the initial input is complete with this update
 }
 
 // Enforcer keeps the kernel's table equal to the compiler's ruleset. The goroutine of Run owns the compiler, and all
@@ -76,27 +76,27 @@ type update struct {
 // last good rules even without an API server. The rules need no copy on disk: a reboot that clears them also stops the
 // pods.
 type Enforcer struct {
-	log         *slog.Logger
-	table       Table
-	options     Options
-	updates     chan update
-	asked       chan func(*compile.Compiler)
-	inbox       inbox         // latest unapplied change of each API object
-	woken       task.Signal   // signaled when pendingChanges is not empty
-	begun       chan struct{} // closed once the table has been read at startup
-	complete    chan struct{} // closed once the compiler has received the initial input of all sources
-	compiler    *compile.Compiler
-	waiting     []update
-	unknown     bool             // kernel state is unknown: read and diff it before the next write
-	others      bool             // only another process caused needResync, so differences are reported as drift
-	found       ruleset.Ruleset  // restored after drift until all watches have synced
-	switchover  <-chan time.Time // fires when a scheduled policy starts or expires
-	termChanges int              // the compiler's TermChanges when status.Terms was last updated
-	fastPath    fastPathState
+	log             *slog.Logger
+	table           Table
+	options         Options
+	updates         chan queuedUpdate
+	queries         chan func(*compile.Compiler)
+	pendingChanges  coalescingQueue // latest unapplied change of each API object
+	wakeup          task.Signal     // signaled when pendingChanges is not empty
+	startupRead     chan struct{}   // closed once the table has been read at startup
+	inputComplete   chan struct{}   // closed once the compiler has received the initial input of all sources
+	compiler        *compile.Compiler
+	waiters         []queuedUpdate
+	needResync      bool             // kernel state is unknown: read and diff it before the next write
+	externalChange  bool             // only another process caused needResync, so differences are reported as drift
+	startupRuleset  ruleset.Ruleset  // restored after drift until all watches have synced
+	scheduleTimer   <-chan time.Time // fires when a scheduled policy starts or expires
+	scheduleChanges int              // the compiler's TermChanges when status.Terms was last updated
+	fastPath        fastPathState
 
-	mu      sync.Mutex
-	current Enforcement
-	proved  []ruleset.Proof // confirmed path MTUs found in the table at startup
+	mu              sync.Mutex
+	status          Enforcement
+	startupPathMTUs []ruleset.Proof // confirmed path MTUs found in the table at startup
 }
 
 // Enforcement is the status of an Enforcer.
@@ -110,33 +110,35 @@ type Enforcement struct {
 
 // maxUpdatesPerWrite limits the updates applied before a write, so that an event storm cannot delay a waiting pod
 // indefinitely.
-const batch = 4096
+const maxUpdatesPerWrite = 4096
 
 // New returns an Enforcer for a table. It writes nothing until Run is called.
 func New(log *slog.Logger, t Table, o Options) *Enforcer {
 	return &Enforcer{
-		log: log, table: t, options: o, begun: make(chan struct{}), complete: make(chan struct{}), updates: make(chan update, batch),
-		asked: make(chan func(*compile.Compiler)), compiler: o.newCompiler(), fastPath: fastPathState{mask: fastpath.Mask(o.FastPath.Mask)},
+		log: log, table: t, options: o, startupRead: make(chan struct{}), inputComplete: make(chan struct{}), updates: make(chan queuedUpdate, maxUpdatesPerWrite),
+		queries: make(chan func(*compile.Compiler)), compiler: o.newCompiler(), fastPath: fastPathState{mask: fastpath.Mask(o.FastPath.Mask)},
 	}
 }
 
 // Update queues a change of the compiler's input. It blocks only if the queue is full.
-func (e *Enforcer) Update(change func(*compile.Compiler)) { e.updates <- update{change: change} }
+func (e *Enforcer) Update(change func(*compile.Compiler)) { e.updates <- queuedUpdate{change: change} }
 
 // Put queues a change of an API object, and replaces any queued change of the same object. It never blocks.
 func (e *Enforcer) Put(object any, change func(*compile.Compiler)) {
-	e.inbox.put(object, change)
-	e.woken.Notify()
+	e.pendingChanges.put(object, change)
+	e.wakeup.Notify()
 }
 
 // Complete marks the initial input as complete after the updates queued so far. It must be called exactly once. It uses
 // the same queue as those updates, so that incomplete input is never written.
-func (e *Enforcer) Complete() { e.updates <- update{change: func(*compile.Compiler) {}, last: true} }
+func (e *Enforcer) Complete() {
+	e.updates <- queuedUpdate{change: func(*compile.Compiler) {}, completesInput: true}
+}
 
 // Completed reports whether the initial input is complete, after which the enforcer writes the compiler's ruleset.
 func (e *Enforcer) Completed() bool {
 	select {
-	case <-e.complete:
+	case <-e.inputComplete:
 		return true
 	default:
 		return false
@@ -148,7 +150,7 @@ func (e *Enforcer) Completed() bool {
 func (e *Enforcer) Await(ctx context.Context, change func(*compile.Compiler), settled func(*compile.Compiler) bool) error {
 	done := make(chan struct{})
 	select {
-	case e.updates <- update{change: change, settled: settled, done: done, gone: ctx.Done()}:
+	case e.updates <- queuedUpdate{change: change, isApplied: settled, done: done, canceled: ctx.Done()}:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -164,7 +166,7 @@ func (e *Enforcer) Await(ctx context.Context, change func(*compile.Compiler), se
 func (e *Enforcer) Enforcement() Enforcement {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.current
+	return e.status
 }
 
 // Run reconciles the table until ctx is done. If it returns an error, a restart may help.
@@ -172,68 +174,68 @@ func (e *Enforcer) Run(ctx context.Context) error {
 	for _, omitted := range e.options.Unsupported {
 		e.log.Info("the kernel refuses an optional nftables rule, as it may in a user namespace; continuing without it", "rule", omitted.String())
 	}
-	foreign, woken := e.table.Watch(ctx), e.woken.Subscribe()
-	if err := e.begin(ctx); err != nil {
+	externalChanges, woken := e.table.Watch(ctx), e.wakeup.Subscribe()
+	if err := e.loadStartupTable(ctx); err != nil {
 		return err
 	}
-	close(e.begun)
-	var pauses task.Backoff
+	close(e.startupRead)
+	var backoff task.Backoff
 	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case u := <-e.updates:
-			e.take(u)
-		case question := <-e.asked:
-			question(e.compiler)
+			e.applyUpdates(u)
+		case query := <-e.queries:
+			query(e.compiler)
 			continue
 		case <-woken:
-			e.take(update{change: func(*compile.Compiler) {}})
-		case _, open := <-foreign:
+			e.applyUpdates(queuedUpdate{change: func(*compile.Compiler) {}})
+		case _, open := <-externalChanges:
 			if !open && ctx.Err() == nil {
 				return errors.New("the nftables event subscription ended")
 			}
-			e.suspect()
+			e.requestResync()
 			e.fastPath.tampered = true
-		case <-e.fastPath.resume:
+		case <-e.fastPath.resumeTimer:
 			e.prepareFastPath()
 			continue
 		case p := <-e.fastPath.prepared:
 			e.resumeFastPath(ctx, p)
 			continue
-		case <-e.switchover:
+		case <-e.scheduleTimer:
 		case <-retry:
 		}
 		if !e.Completed() {
-			if err := e.hold(ctx); err != nil {
+			if err := e.restoreStartupTable(ctx); err != nil {
 				return err
 			}
 			continue
 		}
-		if err := e.write(ctx); err != nil {
-			retry = time.After(pauses.Next())
+		if err := e.writeTable(ctx); err != nil {
+			retry = time.After(backoff.Next())
 			continue
 		}
-		pauses.Reset()
+		backoff.Reset()
 		retry = nil
 	}
 }
 
 // applyUpdates applies u and the updates queued after it to the compiler. It applies the pending object changes before
 // each one, so that a caller of Await sees everything passed to Put earlier.
-func (e *Enforcer) take(u update) {
+func (e *Enforcer) applyUpdates(u queuedUpdate) {
 	for n := 1; ; n++ {
-		e.inbox.drain(e.compiler)
+		e.pendingChanges.applyAll(e.compiler)
 		u.change(e.compiler)
-		if u.last {
-			e.unknown, e.others, e.found = true, false, ruleset.Ruleset{}
-			close(e.complete)
+		if u.completesInput {
+			e.needResync, e.externalChange, e.startupRuleset = true, false, ruleset.Ruleset{}
+			close(e.inputComplete)
 		}
 		if u.done != nil {
-			e.waiting = append(e.waiting, u)
+			e.waiters = append(e.waiters, u)
 		}
-		if n == batch {
+		if n == maxUpdatesPerWrite {
 			return
 		}
 		select {
@@ -246,14 +248,14 @@ func (e *Enforcer) take(u update) {
 
 // writeTable updates the kernel to the compiler's ruleset. It normally applies the compiler's incremental transaction,
 // but reads and diffs the whole table if the kernel's state is unknown.
-func (e *Enforcer) write(ctx context.Context) error {
-	begin := time.Now()
-	e.keepTime(begin)
-	transaction, lost := e.compiler.Commit(), made
+func (e *Enforcer) writeTable(ctx context.Context) error {
+	start := time.Now()
+	e.updateClock(start)
+	transaction, lost := e.compiler.Commit(), createdLearnedSets
 	var err error
-	if e.unknown {
-		lost = every
-		transaction, err = e.difference(ctx, transaction)
+	if e.needResync {
+		lost = allSets
+		transaction, err = e.diffAgainstKernel(ctx, transaction)
 	}
 	if err == nil {
 		transaction = e.fastPath.suspend(transaction)
@@ -264,29 +266,29 @@ func (e *Enforcer) write(ctx context.Context) error {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		e.log.Error("failed to apply the nftables ruleset", "error", err)
 	}
-	e.unknown = err != nil
-	e.record(transaction, begin, err)
+	e.needResync = err != nil
+	e.recordWrite(transaction, start, err)
 	if e.options.Applied != nil && (err != nil || !transaction.Empty()) && ctx.Err() == nil {
-		e.options.Applied(time.Since(begin), err)
+		e.options.Applied(time.Since(start), err)
 	}
 	if e.options.Written != nil {
 		e.options.Written()
 	}
 	if err == nil {
 		e.fastPath.scheduleResume(transaction)
-		e.written(ctx, lost(transaction))
+		e.afterWrite(ctx, lost(transaction))
 	}
 	return err
 }
 
 // afterWrite updates the DNS listeners, wakes the callers of Await, and restores the learned IPs of the sets for which
 // lost returns true.
-func (e *Enforcer) written(ctx context.Context, lost func(set string) bool) {
+func (e *Enforcer) afterWrite(ctx context.Context, lost func(set string) bool) {
 	names := e.options.Names
 	if names != nil {
 		names.Listen(e.compiler.Listeners())
 	}
-	e.release()
+	e.wakeWaiters()
 	if names != nil && lost != nil {
 		names.Restore(ctx, lost)
 	}
@@ -294,28 +296,28 @@ func (e *Enforcer) written(ctx context.Context, lost func(set string) bool) {
 
 // diffAgainstKernel reads the table, and returns the transaction that makes it equal to the compiler's ruleset. The
 // compiler's latest changes, own, are not reported as drift.
-func (e *Enforcer) difference(ctx context.Context, own ruleset.Transaction) (ruleset.Transaction, error) {
+func (e *Enforcer) diffAgainstKernel(ctx context.Context, own ruleset.Transaction) (ruleset.Transaction, error) {
 	have, err := e.table.Read(ctx)
 	if err != nil {
-		e.others = false // drift can no longer be distinguished from changes that were never written
+		e.externalChange = false // drift can no longer be distinguished from changes that were never written
 		return ruleset.Transaction{}, fmt.Errorf("read table: %w", err)
 	}
 	want := e.compiler.Ruleset()
 	e.fastPath.mask.Put(want, e.fastPath.generation)
 	all := ruleset.Diff(have, want)
-	e.undo(have, all, own)
+	e.recordDrift(have, all, own)
 	return all, nil
 }
 
-func (e *Enforcer) record(t ruleset.Transaction, begin time.Time, err error) {
+func (e *Enforcer) recordWrite(t ruleset.Transaction, start time.Time, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.current.Enforcing = err == nil
-	e.current.Counts = e.compiler.Counts()
-	if n := e.compiler.TermChanges(); err == nil && n != e.termChanges {
-		e.current.Terms, e.termChanges = termsOf(e.compiler), n
+	e.status.Enforcing = err == nil
+	e.status.Counts = e.compiler.Counts()
+	if n := e.compiler.TermChanges(); err == nil && n != e.scheduleChanges {
+		e.status.Terms, e.scheduleChanges = enforcementWindows(e.compiler), n
 	}
-	apply := &e.current.Apply
+	apply := &e.status.Apply
 	apply.Error = ""
 	if err != nil {
 		apply.Error = err.Error()
@@ -324,26 +326,26 @@ func (e *Enforcer) record(t ruleset.Transaction, begin time.Time, err error) {
 	if t.Empty() {
 		return
 	}
-	apply.At, apply.Duration = begin, time.Since(begin)
+	apply.At, apply.Duration = start, time.Since(start)
 	apply.Transactions++
 	apply.Writes += uint64(t.Size())
 }
 
 // wakeWaiters wakes the callers of Await whose change is in the kernel, and forgets those that stopped waiting.
-func (e *Enforcer) release() {
-	still := e.waiting[:0]
-	for _, u := range e.waiting {
+func (e *Enforcer) wakeWaiters() {
+	still := e.waiters[:0]
+	for _, u := range e.waiters {
 		select {
-		case <-u.gone:
+		case <-u.canceled:
 			continue
 		default:
 		}
-		if u.settled(e.compiler) {
+		if u.isApplied(e.compiler) {
 			close(u.done)
 			continue
 		}
 		still = append(still, u)
 	}
-	clear(e.waiting[len(still):])
-	e.waiting = still
+	clear(e.waiters[len(still):])
+	e.waiters = still
 }

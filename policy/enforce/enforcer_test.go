@@ -25,35 +25,35 @@ import (
 
 // memoryTable is an in-memory Table. Like the kernel, it applies a transaction completely or not at all.
 type memoryTable struct {
-	mu     sync.Mutex
-	have   ruleset.Ruleset
-	writes int
-	refuse error
+	mu       sync.Mutex
+	current  ruleset.Ruleset
+	writes   int
+	applyErr error
 
-	foreign chan struct{} // returned by Watch; a test sends on it after changing the table
+	externalChanges chan struct{} // returned by Watch; a test sends on it after changing the table
 }
 
-func (m *memoryTable) Watch(context.Context) <-chan struct{} { return m.foreign }
+func (m *memoryTable) Watch(context.Context) <-chan struct{} { return m.externalChanges }
 
 func (m *memoryTable) Read(context.Context) (ruleset.Ruleset, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.have, nil
+	return m.current, nil
 }
 
 func (m *memoryTable) Apply(_ context.Context, t ruleset.Transaction) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.refuse != nil {
-		return m.refuse
+	if m.applyErr != nil {
+		return m.applyErr
 	}
 	m.writes++
-	m.have = applied(m.have, t)
+	m.current = applyTransaction(m.current, t)
 	return nil
 }
 
 // applyTransaction returns the ruleset that results from applying t to have, which it leaves unchanged.
-func applied(have ruleset.Ruleset, t ruleset.Transaction) ruleset.Ruleset {
+func applyTransaction(have ruleset.Ruleset, t ruleset.Transaction) ruleset.Ruleset {
 	next := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}
 	if !t.Replace {
 		for name, s := range have.Sets {
@@ -87,16 +87,16 @@ func applied(have ruleset.Ruleset, t ruleset.Transaction) ruleset.Ruleset {
 	return next
 }
 
-func (m *memoryTable) count() int {
+func (m *memoryTable) writeCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.writes
 }
 
-func (m *memoryTable) setRefuse(err error) {
+func (m *memoryTable) setApplyErr(err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.refuse = err
+	m.applyErr = err
 }
 
 var testAttachment = cni.Attachment{
@@ -104,7 +104,7 @@ var testAttachment = cni.Attachment{
 	HostInterface: "kith-0123456789", PodMAC: cni.MAC{2, 0, 0, 0, 0, 1}, Addresses: []netip.Addr{netip.MustParseAddr("10.244.1.5")},
 }
 
-func putInput(c *compile.Compiler) {
+func putBaseInput(c *compile.Compiler) {
 	c.SetNetwork(compile.Network{Node: "n1", Nodes: []policy.Node{{Name: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}}}})
 	c.PutNamespace(identity.Namespace{Name: "shop"})
 	c.PutPolicy(policy.Policy{Namespace: "shop", Name: "deny-all", Subject: labels.Everything(), Ingress: &policy.Rules{}})
@@ -116,12 +116,12 @@ func putPod(c *compile.Compiler) {
 
 func startEnforcer(t *testing.T, table *memoryTable) (*Enforcer, chan struct{}) {
 	t.Helper()
-	return startWith(t, table, Options{})
+	return startEnforcerWithOptions(t, table, Options{})
 }
 
-func startWith(t *testing.T, table *memoryTable, o Options) (*Enforcer, chan struct{}) {
+func startEnforcerWithOptions(t *testing.T, table *memoryTable, o Options) (*Enforcer, chan struct{}) {
 	t.Helper()
-	table.foreign = make(chan struct{}, 1)
+	table.externalChanges = make(chan struct{}, 1)
 	e := New(slog.New(slog.DiscardHandler), table, o)
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error)
@@ -132,12 +132,12 @@ func startWith(t *testing.T, table *memoryTable, o Options) (*Enforcer, chan str
 			t.Errorf("run: %v", err)
 		}
 	})
-	return e, table.foreign
+	return e, table.externalChanges
 }
 
 // TestFirstStartInstallsDenyAllTableOnce checks that an agent that stops right after starting leaves a deny-all table,
 // and that the next such agent writes nothing.
-func TestNodeIsClosedFirstAndStaysSo(t *testing.T) {
+func TestFirstStartInstallsDenyAllTableOnce(t *testing.T) {
 	ended, end := context.WithCancel(t.Context())
 	end()
 	table := &memoryTable{}
@@ -145,8 +145,8 @@ func TestNodeIsClosedFirstAndStaysSo(t *testing.T) {
 		if err := New(slog.New(slog.DiscardHandler), table, Options{}).Run(ended); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(compile.NewCompiler().Ruleset().String(), table.have.String()); diff != "" || table.count() != 1 {
-			t.Errorf("%d writes, table (-want +got):\n%s", table.count(), diff)
+		if diff := cmp.Diff(compile.NewCompiler().Ruleset().String(), table.current.String()); diff != "" || table.writeCount() != 1 {
+			t.Errorf("%d writes, table (-want +got):\n%s", table.writeCount(), diff)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func TestNodeIsClosedFirstAndStaysSo(t *testing.T) {
 func TestADDWaitsForPolicy(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
-	e.Update(putInput)
+	e.Update(putBaseInput)
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
 	assertWaits(t, opened, "before the input is complete")
@@ -194,10 +194,10 @@ func assertWaits(t *testing.T, c <-chan error, when string) {
 
 // TestRestartWritesNothing checks that an agent that finds a correct table does not write.
 func TestRestartWritesNothing(t *testing.T) {
-	table := &memoryTable{have: compiled()}
+	table := &memoryTable{current: rulesetWithTestPod()}
 	e, foreign := startEnforcer(t, table)
 	e.Update(func(c *compile.Compiler) {
-		putInput(c)
+		putBaseInput(c)
 		putPod(c)
 		c.PutAttachment(Attachment(testAttachment))
 	})
@@ -206,7 +206,7 @@ func TestRestartWritesNothing(t *testing.T) {
 	if err := e.Await(t.Context(), func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
-	if n := table.count(); n != 0 {
+	if n := table.writeCount(); n != 0 {
 		t.Errorf("%d writes", n)
 	}
 	if got := e.Enforcement(); !got.Enforcing || got.Apply.Transactions != 0 {
@@ -218,23 +218,23 @@ func TestRestartWritesNothing(t *testing.T) {
 // unreachable.
 func TestNothingIsWrittenBeforeInputIsComplete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table := &memoryTable{have: compiled()}
+		table := &memoryTable{current: rulesetWithTestPod()}
 		e, foreign := startEnforcer(t, table)
-		e.Update(putInput)
+		e.Update(putBaseInput)
 		foreign <- struct{}{}
 		if err := (gate{enforcer: e}).Close(t.Context(), testAttachment); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		if diff := cmp.Diff(compiled().String(), table.have.String()); diff != "" || table.count() != 0 {
-			t.Errorf("%d writes (-want +got):\n%s", table.count(), diff)
+		if diff := cmp.Diff(rulesetWithTestPod().String(), table.current.String()); diff != "" || table.writeCount() != 0 {
+			t.Errorf("%d writes (-want +got):\n%s", table.writeCount(), diff)
 		}
 	})
 }
 
-func compiled() ruleset.Ruleset {
+func rulesetWithTestPod() ruleset.Ruleset {
 	c := compile.NewCompiler()
-	putInput(c)
+	putBaseInput(c)
 	putPod(c)
 	c.PutAttachment(Attachment(testAttachment))
 	return c.Ruleset()
@@ -242,18 +242,18 @@ func compiled() ruleset.Ruleset {
 
 // TestFailedWriteIsRetriedWithFullDiff checks that after an error the table is read and the whole difference is
 // written, and that Options.Applied sees both the failure and the success.
-func TestRefusedWriteIsRepaired(t *testing.T) {
+func TestFailedWriteIsRetriedWithFullDiff(t *testing.T) {
 	table := &memoryTable{}
 	var failed, applied atomic.Int32
-	e, _ := startWith(t, table, Options{Applied: func(took time.Duration, err error) {
+	e, _ := startEnforcerWithOptions(t, table, Options{Applied: func(elapsed time.Duration, err error) {
 		switch {
 		case err != nil:
 			failed.Add(1)
-		case took > 0:
+		case elapsed > 0:
 			applied.Add(1)
 		}
 	}})
-	e.Update(putInput)
+	e.Update(putBaseInput)
 	e.Update(putPod)
 	e.Complete()
 	await := func() error {
@@ -262,76 +262,76 @@ func TestRefusedWriteIsRepaired(t *testing.T) {
 	if err := await(); err != nil {
 		t.Fatal(err)
 	}
-	table.setRefuse(errors.New("no memory"))
+	table.setApplyErr(errors.New("no memory"))
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
 	for e.Enforcement().Apply.Error == "" {
 		time.Sleep(time.Millisecond)
 	}
 	assertWaits(t, opened, "though the table refused the write")
-	table.setRefuse(nil)
+	table.setApplyErr(nil)
 	if err := <-opened; err != nil {
 		t.Fatal(err)
 	}
-	if diff := cmp.Diff(compiled().String(), table.have.String()); diff != "" {
+	if diff := cmp.Diff(rulesetWithTestPod().String(), table.current.String()); diff != "" {
 		t.Errorf("table (-want +got):\n%s", diff)
 	}
 	// The first write installs the deny-all table, and is not reported.
-	if writes := table.count() - 1; failed.Load() == 0 || int(applied.Load()) != writes {
+	if writes := table.writeCount() - 1; failed.Load() == 0 || int(applied.Load()) != writes {
 		t.Errorf("heard of %d failed writes, and of %d others: %d were made", failed.Load(), applied.Load(), writes)
 	}
 }
 
 // TestExternalChangeIsReverted checks that a notification from Watch makes the enforcer repair a table that another
 // process changed.
-func TestForeignChangeIsUndone(t *testing.T) {
+func TestExternalChangeIsReverted(t *testing.T) {
 	table := &memoryTable{}
 	e, foreign := startEnforcer(t, table)
-	e.Update(putInput)
+	e.Update(putBaseInput)
 	e.Complete()
 	if err := e.Await(t.Context(), func(*compile.Compiler) {}, func(*compile.Compiler) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 	table.mu.Lock()
-	want := table.have.String()
-	table.have = ruleset.Ruleset{}
+	want := table.current.String()
+	table.current = ruleset.Ruleset{}
 	table.mu.Unlock()
-	before := table.count()
+	before := table.writeCount()
 	foreign <- struct{}{}
-	for table.count() == before {
+	for table.writeCount() == before {
 		time.Sleep(time.Millisecond)
 	}
-	if diff := cmp.Diff(want, table.have.String()); diff != "" {
+	if diff := cmp.Diff(want, table.current.String()); diff != "" {
 		t.Errorf("table (-want +got):\n%s", diff)
 	}
 }
 
 // TestStartupTableIsRestoredBeforeInputIsComplete checks that while the API server is unreachable, external changes are
 // reverted to the table found at startup, or to the deny-all table if there was none.
-func TestTableIsHeldBeforeInputIsComplete(t *testing.T) {
+func TestStartupTableIsRestoredBeforeInputIsComplete(t *testing.T) {
 	closed := compile.NewCompiler().Ruleset()
 	for name, c := range map[string]struct{ found, want ruleset.Ruleset }{
-		"a table": {compiled(), compiled()}, "none": {ruleset.Ruleset{}, closed},
+		"a table": {rulesetWithTestPod(), rulesetWithTestPod()}, "none": {ruleset.Ruleset{}, closed},
 	} {
 		t.Run(name, func(t *testing.T) {
-			table := &memoryTable{have: c.found}
+			table := &memoryTable{current: c.found}
 			e, foreign := startEnforcer(t, table)
-			e.Update(putInput)
+			e.Update(putBaseInput)
 			foreign <- struct{}{}
 			foreign <- struct{}{} // returns once the first was received, so the startup table has been read
-			for _, wrong := range []ruleset.Ruleset{{}, without(c.want)} {
+			for _, wrong := range []ruleset.Ruleset{{}, withEmptyChains(c.want)} {
 				table.mu.Lock()
-				table.have = wrong
+				table.current = wrong
 				table.mu.Unlock()
 				foreign <- struct{}{}
-				table.awaits(t, c.want)
+				table.awaitRuleset(t, c.want)
 			}
 		})
 	}
 }
 
 // withEmptyChains returns a copy of r without any rules.
-func without(r ruleset.Ruleset) ruleset.Ruleset {
+func withEmptyChains(r ruleset.Ruleset) ruleset.Ruleset {
 	out := ruleset.Ruleset{Sets: r.Sets, Chains: map[string]*ruleset.Chain{}}
 	for name, c := range r.Chains {
 		out.Chains[name] = &ruleset.Chain{ChainSpec: c.ChainSpec}
@@ -339,15 +339,15 @@ func without(r ruleset.Ruleset) ruleset.Ruleset {
 	return out
 }
 
-func (m *memoryTable) awaits(t *testing.T, want ruleset.Ruleset) {
+func (m *memoryTable) awaitRuleset(t *testing.T, want ruleset.Ruleset) {
 	t.Helper()
-	for began := time.Now(); ; time.Sleep(time.Millisecond) {
+	for start := time.Now(); ; time.Sleep(time.Millisecond) {
 		have, _ := m.Read(t.Context())
 		diff := cmp.Diff(want.String(), have.String())
 		if diff == "" {
 			return
 		}
-		if time.Since(began) > time.Minute {
+		if time.Since(start) > time.Minute {
 			t.Fatalf("table (-want +got):\n%s", diff)
 		}
 	}

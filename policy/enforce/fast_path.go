@@ -24,34 +24,34 @@ type FastPath struct {
 const (
 	// resumeQuietPeriod is how long the table must stay unchanged before the fast path resumes, so that a burst of
 	// changes uses one generation.
-	resumeAfter = 200 * time.Millisecond
+	resumeQuietPeriod = 200 * time.Millisecond
 	// resumeRetryDelay is the delay before the next attempt after resuming the fast path failed.
-	resumeRetry = time.Minute
+	resumeRetryDelay = time.Minute
 	// clearIntervalFactor limits the time spent on clearing stamps: clearings start at least this many times their
 	// duration apart.
-	clearShare = 50
+	clearIntervalFactor = 50
 )
 
 var errNoGeneration = errors.New("other software has set every value of policy.conntrackMarkMask on some connection: choose bits that it does not use")
 
 // fastPathState tracks the stamp generations of the fast path. Only the goroutine of Run uses it.
 type fastPathState struct {
-	mask       fastpath.Mask
-	generation fastpath.Generation   // the generation in the kernel
-	unused     []fastpath.Generation // generations that no connection is stamped with
+	mask              fastpath.Mask
+	generation        fastpath.Generation   // the generation in the kernel
+	unusedGenerations []fastpath.Generation // generations that no connection is stamped with
 	// another process changed the table, so stamps may be wrong even if it undid the change
-	tampered  bool
-	resume    <-chan time.Time
-	prepared  chan preparation // not nil while a preparation runs
-	nextClear time.Time
-	failure   string // the last error that was logged
+	tampered        bool
+	resumeTimer     <-chan time.Time
+	prepared        chan resumePreparation // not nil while a preparation runs
+	nextClear       time.Time
+	lastLoggedError string // the last error that was logged
 }
 
 // resumePreparation is the result of the slow steps before the fast path resumes.
-type preparation struct {
-	unused    []fastpath.Generation
-	nextClear time.Time
-	err       error
+type resumePreparation struct {
+	unusedGenerations []fastpath.Generation
+	nextClear         time.Time
+	err               error
 }
 
 // suspend extends a transaction so that it invalidates all stamps, if it may revoke access.
@@ -67,79 +67,79 @@ func (f *fastPathState) suspend(t ruleset.Transaction) ruleset.Transaction {
 
 // scheduleResume starts the quiet period after a successful write, or restarts it if the write changed something.
 func (f *fastPathState) scheduleResume(written ruleset.Transaction) {
-	idle := f.resume == nil && f.prepared == nil
+	idle := f.resumeTimer == nil && f.prepared == nil
 	if f.mask == 0 || f.generation != fastpath.Suspended || written.Empty() && !idle {
 		return
 	}
-	wait := resumeAfter
-	if len(f.unused) == 0 {
+	wait := resumeQuietPeriod
+	if len(f.unusedGenerations) == 0 {
 		wait = max(wait, time.Until(f.nextClear))
 	}
-	f.resume = time.After(wait)
+	f.resumeTimer = time.After(wait)
 }
 
 // prepareFastPath runs the slow steps in the background, so that they delay no write.
 func (e *Enforcer) prepareFastPath() {
 	f := &e.fastPath
-	f.resume = nil
-	if e.unknown {
+	f.resumeTimer = nil
+	if e.needResync {
 		return // the next successful write schedules the resumption again
 	}
 	if f.prepared != nil {
-		f.resume = time.After(resumeAfter)
+		f.resumeTimer = time.After(resumeQuietPeriod)
 		return
 	}
-	f.prepared = make(chan preparation, 1)
-	go func(done chan<- preparation, p preparation) { done <- e.options.FastPath.prepare(p) }(f.prepared, preparation{unused: f.unused, nextClear: f.nextClear})
+	f.prepared = make(chan resumePreparation, 1)
+	go func(done chan<- resumePreparation, p resumePreparation) { done <- e.options.FastPath.prepare(p) }(f.prepared, resumePreparation{unusedGenerations: f.unusedGenerations, nextClear: f.nextClear})
 }
 
 // prepare waits for packets that still run through the previous rules, because they could otherwise get the next stamp.
 // If the generations are used up, or unknown after a restart, it clears all stamps.
-func (o FastPath) prepare(p preparation) preparation {
-	if p.err = o.Drain(); p.err != nil || len(p.unused) > 0 {
+func (o FastPath) prepare(p resumePreparation) resumePreparation {
+	if p.err = o.Drain(); p.err != nil || len(p.unusedGenerations) > 0 {
 		return p
 	}
 	start := time.Now()
 	remaining, err := o.Clear(o.Mask)
 	if err != nil {
-		return preparation{err: err}
+		return resumePreparation{err: err}
 	}
-	p.unused, p.nextClear = fastpath.Mask(o.Mask).Unused(remaining), start.Add(clearShare*time.Since(start))
-	if len(p.unused) == 0 {
+	p.unusedGenerations, p.nextClear = fastpath.Mask(o.Mask).Unused(remaining), start.Add(clearIntervalFactor*time.Since(start))
+	if len(p.unusedGenerations) == 0 {
 		p.err = errNoGeneration
 	}
 	return p
 }
 
 // resumeFastPath writes the next generation, unless the table changed during the preparation.
-func (e *Enforcer) resumeFastPath(ctx context.Context, p preparation) {
+func (e *Enforcer) resumeFastPath(ctx context.Context, p resumePreparation) {
 	f := &e.fastPath
-	f.prepared, f.unused, f.nextClear = nil, p.unused, p.nextClear
+	f.prepared, f.unusedGenerations, f.nextClear = nil, p.unusedGenerations, p.nextClear
 	if p.err != nil {
 		e.fastPathFailed(p.err)
 		return
 	}
-	if f.resume != nil || e.unknown {
+	if f.resumeTimer != nil || e.needResync {
 		return
 	}
-	next := f.unused[0]
-	f.unused = f.unused[1:]
+	next := f.unusedGenerations[0]
+	f.unusedGenerations = f.unusedGenerations[1:]
 	if err := e.table.Apply(ctx, ruleset.Transaction{SetRules: f.mask.Chains(next)}); err != nil {
-		e.unknown = true
-		e.woken.Notify() // the kernel may have committed the transaction, so read and repair the table now
+		e.needResync = true
+		e.wakeup.Notify() // the kernel may have committed the transaction, so read and repair the table now
 		if ctx.Err() == nil {
 			e.fastPathFailed(err)
 		}
 		return
 	}
-	f.generation, f.failure = next, ""
+	f.generation, f.lastLoggedError = next, ""
 }
 
 func (e *Enforcer) fastPathFailed(err error) {
 	f := &e.fastPath
-	f.resume = time.After(resumeRetry)
-	if f.failure != err.Error() {
-		f.failure = err.Error()
+	f.resumeTimer = time.After(resumeRetryDelay)
+	if f.lastLoggedError != err.Error() {
+		f.lastLoggedError = err.Error()
 		e.log.Warn("the fast path for established connections is suspended; every packet is evaluated", "error", err)
 	}
 }

@@ -16,18 +16,18 @@ import (
 const testMask fastpath.Mask = 0xf0
 
 // fastPathNode is a test node with the fast path enabled, and fake Drain and Clear functions.
-type fastTrial struct {
-	*trial
+type fastPathNode struct {
+	*testNode
 	clears    atomic.Int64
 	drainTime atomic.Int64 // duration of Drain, in nanoseconds
 	clearErr  atomic.Pointer[error]
 	changes   uint32
 }
 
-const clearTime = time.Second
+const clearDuration = time.Second
 
-func newFastTrial(t *testing.T, remaining ...uint32) *fastTrial {
-	tr := &fastTrial{trial: &trial{t: t, node: "n2", table: &memoryTable{foreign: make(chan struct{})}}}
+func newFastPathNode(t *testing.T, remaining ...uint32) *fastPathNode {
+	tr := &fastPathNode{testNode: &testNode{t: t, node: "n2", table: &memoryTable{externalChanges: make(chan struct{})}}}
 	tr.policy.Name = "none"
 	tr.options.FastPath = FastPath{
 		Mask: uint32(testMask),
@@ -40,25 +40,25 @@ func newFastTrial(t *testing.T, remaining ...uint32) *fastTrial {
 				return nil, *err
 			}
 			tr.clears.Add(1)
-			time.Sleep(clearTime)
+			time.Sleep(clearDuration)
 			return remaining, nil
 		},
 	}
 	tr.restart()
 	t.Cleanup(func() {
-		tr.end()
+		tr.stop()
 		time.Sleep(time.Hour) // let a running preparation finish
 	})
 	return tr
 }
 
-func (tr *fastTrial) change() {
+func (tr *fastPathNode) changeRuleset() {
 	tr.changes++
 	rate := 100 + tr.changes
-	tr.agent.Update(func(c *compile.Compiler) { c.SetRate(rate) })
+	tr.enforcer.Update(func(c *compile.Compiler) { c.SetRate(rate) })
 }
 
-func (tr *fastTrial) after(d time.Duration, want fastpath.Generation, when string) {
+func (tr *fastPathNode) expectGenerationAfter(d time.Duration, want fastpath.Generation, when string) {
 	tr.t.Helper()
 	time.Sleep(d)
 	synctest.Wait()
@@ -70,48 +70,48 @@ func (tr *fastTrial) after(d time.Duration, want fastpath.Generation, when strin
 
 func TestEveryWriteSuspendsTheFastPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newFastTrial(t)
-		tr.after(time.Hour, 0, "before the input is complete")
-		tr.answer()
-		tr.after(resumeAfter+clearTime-1, 0, "while stamps are cleared")
-		tr.after(1, 1, "after that")
-		tr.agent.Update(func(*compile.Compiler) {})
-		tr.after(0, 1, "after an update that changes nothing")
-		tr.agent.Update(func(c *compile.Compiler) {
+		tr := newFastPathNode(t)
+		tr.expectGenerationAfter(time.Hour, 0, "before the input is complete")
+		tr.syncInput()
+		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration-1, 0, "while stamps are cleared")
+		tr.expectGenerationAfter(1, 1, "after that")
+		tr.enforcer.Update(func(*compile.Compiler) {})
+		tr.expectGenerationAfter(0, 1, "after an update that changes nothing")
+		tr.enforcer.Update(func(c *compile.Compiler) {
 			c.SetProved([]ruleset.Proof{{Address: netip.MustParseAddr("192.0.2.1"), Size: 1400}})
 		})
-		tr.after(0, 1, "after a change of a path MTU")
-		if tr.agent.Compare(t.Context()) {
+		tr.expectGenerationAfter(0, 1, "after a change of a path MTU")
+		if tr.enforcer.Compare(t.Context()) {
 			t.Error("the fast path's rules count as a change by another process")
 		}
-		tr.after(0, 1, "after a comparison")
+		tr.expectGenerationAfter(0, 1, "after a comparison")
 		for range 20 {
-			tr.change()
-			tr.after(resumeAfter/2, 0, "during a burst of changes")
+			tr.changeRuleset()
+			tr.expectGenerationAfter(resumeQuietPeriod/2, 0, "during a burst of changes")
 		}
-		tr.after(resumeAfter/2, 2, "after the burst")
+		tr.expectGenerationAfter(resumeQuietPeriod/2, 2, "after the burst")
 
-		tr.drainTime.Store(int64(resumeAfter / 2))
-		tr.change()
-		tr.after(resumeAfter+1, 0, "while packets drain")
-		tr.change()
-		tr.after(resumeAfter, 0, "after a change during the drain")
-		tr.after(resumeAfter/2, 3, "after a second drain")
+		tr.drainTime.Store(int64(resumeQuietPeriod / 2))
+		tr.changeRuleset()
+		tr.expectGenerationAfter(resumeQuietPeriod+1, 0, "while packets drain")
+		tr.changeRuleset()
+		tr.expectGenerationAfter(resumeQuietPeriod, 0, "after a change during the drain")
+		tr.expectGenerationAfter(resumeQuietPeriod/2, 3, "after a second drain")
 	})
 }
 
 func TestGenerationsAreReusedAfterClearing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newFastTrial(t, testMask.Stamp(3), testMask.Stamp(7))
-		tr.answer()
-		tr.after(resumeAfter+clearTime, 1, "at first")
+		tr := newFastPathNode(t, testMask.Stamp(3), testMask.Stamp(7))
+		tr.syncInput()
+		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration, 1, "at first")
 		for _, g := range []fastpath.Generation{2, 4, 5, 6} {
-			tr.change()
-			tr.after(resumeAfter, g, "with generations 3 and 7 still in use")
+			tr.changeRuleset()
+			tr.expectGenerationAfter(resumeQuietPeriod, g, "with generations 3 and 7 still in use")
 		}
-		tr.change()
-		tr.after(clearShare*clearTime/2, 0, "soon after the last clearing")
-		tr.after(clearShare*clearTime/2+clearTime, 1, "after the next clearing")
+		tr.changeRuleset()
+		tr.expectGenerationAfter(clearIntervalFactor*clearDuration/2, 0, "soon after the last clearing")
+		tr.expectGenerationAfter(clearIntervalFactor*clearDuration/2+clearDuration, 1, "after the next clearing")
 		if n := tr.clears.Load(); n != 2 {
 			t.Errorf("stamps were cleared %d times, want twice", n)
 		}
@@ -120,20 +120,20 @@ func TestGenerationsAreReusedAfterClearing(t *testing.T) {
 
 func TestFastPathFailsClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newFastTrial(t)
+		tr := newFastPathNode(t)
 		tr.clearErr.Store(new(errors.New("no conntrack")))
-		tr.answer()
-		tr.after(time.Hour, 0, "while stamps cannot be cleared")
+		tr.syncInput()
+		tr.expectGenerationAfter(time.Hour, 0, "while stamps cannot be cleared")
 		tr.clearErr.Store(nil)
-		tr.after(resumeRetry+clearTime, 1, "after the retry")
+		tr.expectGenerationAfter(resumeRetryDelay+clearDuration, 1, "after the retry")
 
 		var all []uint32
 		for g := range testMask.Last() {
 			all = append(all, testMask.Stamp(g+1))
 		}
-		full := newFastTrial(t, all...)
-		full.answer()
-		full.after(time.Hour, 0, "while every generation is in use")
+		full := newFastPathNode(t, all...)
+		full.syncInput()
+		full.expectGenerationAfter(time.Hour, 0, "while every generation is in use")
 	})
 }
 
@@ -141,36 +141,36 @@ func TestFastPathFailsClosed(t *testing.T) {
 // may have been stamped while the rules were wrong.
 func TestTamperingInvalidatesStamps(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newFastTrial(t)
-		tr.answer()
-		tr.after(resumeAfter+clearTime, 1, "at first")
-		tr.table.foreign <- struct{}{}
-		tr.after(0, 0, "after a change that was undone at once")
-		tr.after(resumeAfter, 2, "after that")
+		tr := newFastPathNode(t)
+		tr.syncInput()
+		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration, 1, "at first")
+		tr.table.externalChanges <- struct{}{}
+		tr.expectGenerationAfter(0, 0, "after a change that was undone at once")
+		tr.expectGenerationAfter(resumeQuietPeriod, 2, "after that")
 
 		flush := ruleset.Transaction{SetRules: []ruleset.Chain{{ChainSpec: ruleset.ChainSpec{Name: "receivers"}}}}
 		if err := tr.table.Apply(t.Context(), flush); err != nil {
 			t.Fatal(err)
 		}
-		tr.agent.Compare(t.Context())
-		tr.after(0, 0, "after a change that only a comparison found")
-		tr.after(resumeAfter, 3, "after that")
+		tr.enforcer.Compare(t.Context())
+		tr.expectGenerationAfter(0, 0, "after a change that only a comparison found")
+		tr.expectGenerationAfter(resumeQuietPeriod, 3, "after that")
 
 		tr.restart()
-		tr.after(time.Hour, 3, "after a restart without an API server")
-		tr.table.foreign <- struct{}{}
-		tr.after(time.Hour, 0, "after a change without an API server")
+		tr.expectGenerationAfter(time.Hour, 3, "after a restart without an API server")
+		tr.table.externalChanges <- struct{}{}
+		tr.expectGenerationAfter(time.Hour, 0, "after a change without an API server")
 	})
 }
 
 func TestFastPathEndsWithItsSetting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newFastTrial(t)
-		tr.answer()
-		tr.after(resumeAfter+clearTime, 1, "at first")
+		tr := newFastPathNode(t)
+		tr.syncInput()
+		tr.expectGenerationAfter(resumeQuietPeriod+clearDuration, 1, "at first")
 		tr.options.FastPath = FastPath{}
 		tr.restart()
-		tr.answer()
-		tr.after(time.Hour, 0, "with policy.offload off")
+		tr.syncInput()
+		tr.expectGenerationAfter(time.Hour, 0, "with policy.offload off")
 	})
 }

@@ -21,13 +21,13 @@ type Source interface {
 }
 
 // closeTimeout limits how long a CNI DEL waits for the kernel. The runtime retries after a timeout.
-const closeLimit = 20 * time.Second
+const closeTimeout = 20 * time.Second
 
 // gate implements cni.Gate: it allows (opens) and blocks (closes) the traffic of pod interfaces through the enforcer.
 type gate struct {
 	enforcer *Enforcer
 	sources  []Source
-	order    *order // nil if label changes are never deferred
+	barrier  *labelBarrier // nil if label changes are never deferred
 }
 
 // Prepare starts to query the API server about a pod, and returns immediately. The returned function blocks until one
@@ -35,10 +35,10 @@ type gate struct {
 // before Prepare was called, which a watch alone could deliver later. While the API server is unreachable, no
 // attachment opens.
 func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error {
-	pod, asked := identity.PodKey{Namespace: p.Namespace, Name: p.Name}, make(chan error, 1)
-	go func() { asked <- g.catchUp(ctx, pod) }()
+	pod, caughtUp := identity.PodKey{Namespace: p.Namespace, Name: p.Name}, make(chan error, 1)
+	go func() { caughtUp <- g.catchUp(ctx, pod) }()
 	return func(a cni.Attachment) error {
-		if err := <-asked; err != nil {
+		if err := <-caughtUp; err != nil {
 			return fmt.Errorf("cannot confirm the policies of pod %s with the API server (%w): %w", pod, cni.ErrUnavailable, err)
 		}
 		return g.open(ctx, a)
@@ -48,16 +48,16 @@ func (g gate) Prepare(ctx context.Context, p cni.Pod) func(cni.Attachment) error
 func (g gate) open(ctx context.Context, a cni.Attachment) error {
 	pod := identity.PodKey{Namespace: a.Pod.Namespace, Name: a.Pod.Name}
 	// An earlier label change may have been received, but still be deferred by the label barrier.
-	var held, claimed atomic.Bool
+	var deferred, claimed atomic.Bool
 	err := g.enforcer.Await(ctx, func(*compile.Compiler) {}, func(c *compile.Compiler) bool {
-		held.Store(g.order != nil && g.order.holds(pod))
+		deferred.Store(g.barrier != nil && g.barrier.hasDeferred(pod))
 		// Other nodes map an IP to an identity through the API. If it still belongs to another pod there, they would
 		// grant this pod the other pod's access.
 		claimed.Store(c.Claimed(Attachment(a)))
-		return !held.Load() && !claimed.Load()
+		return !deferred.Load() && !claimed.Load()
 	})
 	switch {
-	case err != nil && held.Load():
+	case err != nil && deferred.Load():
 		return fmt.Errorf("the labels of pod %s or its namespace are waiting for earlier policies to arrive (%w): %w", pod, cni.ErrUnavailable, err)
 	case err != nil && claimed.Load():
 		return fmt.Errorf("an IP of pod %s (%v) still belongs to another pod in the API server (%w): %w", pod, a.Addresses, cni.ErrUnavailable, err)
@@ -85,15 +85,15 @@ func (g gate) catchUp(ctx context.Context, pod identity.PodKey) error {
 // Close returns once the attachment's traffic is blocked. Before the input is complete it returns immediately: the
 // caller deletes the veth next, and waiting for the API server would only delay that.
 func (g gate) Close(ctx context.Context, a cni.Attachment) error {
-	forget := func(c *compile.Compiler) { c.DeleteAttachment(a.HostInterface) }
+	deleteAttachment := func(c *compile.Compiler) { c.DeleteAttachment(a.HostInterface) }
 	if !g.enforcer.Completed() {
-		g.enforcer.Update(forget)
+		g.enforcer.Update(deleteAttachment)
 		return nil
 	}
 	// The rollback of a failed ADD has no deadline, and must not block forever if the kernel rejects writes.
-	ctx, cancel := context.WithTimeout(ctx, closeLimit)
+	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
-	return g.enforcer.Await(ctx, forget, func(*compile.Compiler) bool { return true })
+	return g.enforcer.Await(ctx, deleteAttachment, func(*compile.Compiler) bool { return true })
 }
 
 // Check returns an error if the attachment is not open.

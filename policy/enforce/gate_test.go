@@ -17,11 +17,11 @@ import (
 )
 
 // laggingSource is a watch with events in transit. CatchUp returns the next value sent on arrived.
-type late struct{ arrived chan error }
+type laggingSource struct{ arrived chan error }
 
-func newLate() late { return late{make(chan error, 1)} }
+func newLaggingSource() laggingSource { return laggingSource{make(chan error, 1)} }
 
-func (l late) CatchUp(ctx context.Context, _ identity.PodKey) error {
+func (l laggingSource) CatchUp(ctx context.Context, _ identity.PodKey) error {
 	select {
 	case err := <-l.arrived:
 		return err
@@ -32,8 +32,8 @@ func (l late) CatchUp(ctx context.Context, _ identity.PodKey) error {
 
 // TestADDAppliesEarlierPolicyAndLabelChanges checks that ADD includes the policies and labels created before it, in any
 // order of delivery, even if the pod itself is already known.
-func TestADDKnowsWhatWasSaidBefore(t *testing.T) {
-	things := []func(*compile.Compiler){
+func TestADDAppliesEarlierPolicyAndLabelChanges(t *testing.T) {
+	changes := []func(*compile.Compiler){
 		putPod,
 		func(c *compile.Compiler) {
 			c.PutNamespace(identity.Namespace{Name: "shop", Labels: map[string]string{"zone": "red"}})
@@ -46,37 +46,37 @@ func TestADDKnowsWhatWasSaidBefore(t *testing.T) {
 	for seed := range uint64(30) {
 		table := &memoryTable{}
 		e, _ := startEnforcer(t, table)
-		e.Update(func(c *compile.Compiler) { putInput(c); putPod(c) })
+		e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
 		e.Complete()
 		g := gate{enforcer: e}
-		var sources []late
-		for range things {
-			sources = append(sources, newLate())
+		var sources []laggingSource
+		for range changes {
+			sources = append(sources, newLaggingSource())
 			g.sources = append(g.sources, sources[len(sources)-1])
 		}
 		opened := make(chan error, 1)
 		go func() { opened <- g.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
-		for _, i := range rand.New(rand.NewPCG(seed, 1)).Perm(len(things)) {
+		for _, i := range rand.New(rand.NewPCG(seed, 1)).Perm(len(changes)) {
 			if have, _ := table.Read(t.Context()); have.Sets != nil && len(have.Sets[ruleset.SetPods4].Elements) > 0 {
 				t.Fatalf("seed %d: open before all is known", seed)
 			}
-			e.Update(things[i])
+			e.Update(changes[i])
 			sources[i].arrived <- nil
 		}
 		if err := <-opened; err != nil {
 			t.Fatal(err)
 		}
 		have, _ := table.Read(t.Context())
-		if d := cmp.Diff(compiledWith(things).String(), have.String()); d != "" {
+		if d := cmp.Diff(rulesetAfterChanges(changes).String(), have.String()); d != "" {
 			t.Fatalf("seed %d: what is in the table when ADD returns (-want +got)\n%s", seed, d)
 		}
 	}
 }
 
-func compiledWith(things []func(*compile.Compiler)) ruleset.Ruleset {
+func rulesetAfterChanges(changes []func(*compile.Compiler)) ruleset.Ruleset {
 	c := compile.NewCompiler()
-	putInput(c)
-	for _, put := range things {
+	putBaseInput(c)
+	for _, put := range changes {
 		put(c)
 	}
 	c.PutAttachment(Attachment(testAttachment))
@@ -85,14 +85,14 @@ func compiledWith(things []func(*compile.Compiler)) ruleset.Ruleset {
 
 // TestADDFailsWithoutAPIServer checks that cached state opens no attachment, and that the runtime gets an error that
 // makes it retry.
-func TestADDWithoutAPIServer(t *testing.T) {
+func TestADDFailsWithoutAPIServer(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
-	e.Update(func(c *compile.Compiler) { putInput(c); putPod(c) })
+	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
 	e.Complete()
-	away := newLate()
+	away := newLaggingSource()
 	away.arrived <- errors.New("connection refused")
-	err := gate{enforcer: e, sources: []Source{newLate(), away}}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
+	err := gate{enforcer: e, sources: []Source{newLaggingSource(), away}}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
 	if !errors.Is(err, cni.ErrUnavailable) {
 		t.Errorf("Open: %v, want that it is not available now", err)
 	}
@@ -103,11 +103,11 @@ func TestADDWithoutAPIServer(t *testing.T) {
 
 // TestADDWaitsUntilIPIsReleased checks that an attachment stays closed while the API still assigns its IP to an earlier
 // pod.
-func TestADDWaitsForTheAddress(t *testing.T) {
+func TestADDWaitsUntilIPIsReleased(t *testing.T) {
 	table := &memoryTable{}
 	e, _ := startEnforcer(t, table)
 	before := identity.Pod{Namespace: "shop", Name: "before", UID: "u0", Addresses: testAttachment.Addresses}
-	e.Update(func(c *compile.Compiler) { putInput(c); putPod(c); c.PutPod(before) })
+	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c); c.PutPod(before) })
 	e.Complete()
 	opened := make(chan error, 1)
 	go func() { opened <- gate{enforcer: e}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
@@ -122,27 +122,27 @@ func TestADDWaitsForTheAddress(t *testing.T) {
 
 // TestPrepareQueriesAPIBeforeLinkExists checks that the API server is queried when an ADD starts, before the veth
 // exists, and that the attachment stays closed until the response.
-func TestAPIIsAskedWhileTheLinkIsMade(t *testing.T) {
+func TestPrepareQueriesAPIBeforeLinkExists(t *testing.T) {
 	e, _ := startEnforcer(t, &memoryTable{})
-	e.Update(func(c *compile.Compiler) { putInput(c); putPod(c) })
+	e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
 	e.Complete()
-	api := asked{make(chan struct{}), make(chan struct{})}
+	api := blockingSource{make(chan struct{}), make(chan struct{})}
 	open := gate{enforcer: e, sources: []Source{api}}.Prepare(t.Context(), testAttachment.Pod)
-	<-api.question
+	<-api.called
 	opened := make(chan error, 1)
 	go func() { opened <- open(testAttachment) }()
 	assertWaits(t, opened, "before the API server has answered")
-	close(api.answer)
+	close(api.release)
 	if err := <-opened; err != nil {
 		t.Error(err)
 	}
 }
 
 // blockingSource closes called when CatchUp is called, and returns from it when release is closed.
-type asked struct{ question, answer chan struct{} }
+type blockingSource struct{ called, release chan struct{} }
 
-func (a asked) CatchUp(context.Context, identity.PodKey) error {
-	close(a.question)
-	<-a.answer
+func (a blockingSource) CatchUp(context.Context, identity.PodKey) error {
+	close(a.called)
+	<-a.release
 	return nil
 }

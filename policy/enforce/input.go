@@ -17,56 +17,56 @@ import (
 // nodes. It removes untrusted pod IPs, defers label changes until earlier policies have arrived, and retains the pod
 // CIDRs of deleted Nodes.
 type Input struct {
-	enforcer *Enforcer
-	order    *order
-	screen   *screen
-	hints    *hintQueue
-	modes    namespaceModes
+	enforcer     *Enforcer
+	barrier      *labelBarrier
+	ipFilter     *podIPFilter
+	hints        *hintQueue
+	invalidModes invalidModeTracker
 
 	// Only the enforcer's goroutine uses network and the fields below.
-	network  compile.Network
-	fits     func(netip.Prefix) bool // nil until the first call of Network is applied
-	released releasedCIDRs
-	expiry   *time.Timer
+	network         compile.Network
+	isValidCIDR     func(netip.Prefix) bool // nil until the first call of Network is applied
+	released        releasedCIDRs
+	cidrExpiryTimer *time.Timer
 }
 
 // NewInput returns the Input of an enforcer. nodes returns the number of nodes in the cluster, which scales the delay
 // between queries to the API server.
 func NewInput(log *slog.Logger, e *Enforcer, sources Sources, nodes func() int) *Input {
-	s := newScreen()
-	return &Input{enforcer: e, screen: s, order: newOrder(log, e, s, sources, nodes), hints: newHintQueue(e)}
+	s := newPodIPFilter()
+	return &Input{enforcer: e, ipFilter: s, barrier: newLabelBarrier(log, e, s, sources, nodes), hints: newHintQueue(e)}
 }
 
 // Run applies deferred label changes as the watches catch up, until ctx is done.
-func (in *Input) Run(ctx context.Context) error { return in.order.run(ctx) }
+func (in *Input) Run(ctx context.Context) error { return in.barrier.run(ctx) }
 
 // Complete lets the enforcer start writing once it has received everything that the API server had at the time of the
 // call. Call it once, after the watches have delivered their initial lists.
-func (in *Input) Complete(ctx context.Context) error { return in.order.complete(ctx) }
+func (in *Input) Complete(ctx context.Context) error { return in.barrier.completeStartup(ctx) }
 
 // Pods queues a change of pods, and returns immediately.
 func (in *Input) Pods(c identity.PodChange) {
-	in.enforcer.Put(changed(c, identity.Pod.Key), func(r *compile.Compiler) { in.order.pods(c, r) })
+	in.enforcer.Put(coalescingKey(c, identity.Pod.Key), func(r *compile.Compiler) { in.barrier.applyPods(c, r) })
 }
 
 // Namespaces queues a change of namespaces, and returns immediately.
 func (in *Input) Namespaces(c identity.NamespaceChange) {
-	in.modes.take(c)
-	in.enforcer.Put(changed(c, func(n identity.Namespace) string { return n.Name }), func(r *compile.Compiler) { in.order.namespaces(c, r) })
+	in.invalidModes.update(c)
+	in.enforcer.Put(coalescingKey(c, func(n identity.Namespace) string { return n.Name }), func(r *compile.Compiler) { in.barrier.applyNamespaces(c, r) })
 }
 
 // Policy applies a changed policy. It must be called on the goroutine that owns the compiler.
-func (in *Input) Policy(p policy.Policy, r *compile.Compiler) { in.order.policy(p, r) }
+func (in *Input) Policy(p policy.Policy, r *compile.Compiler) { in.barrier.applyPolicy(p, r) }
 
 // allObjectsKey is the coalescing key of a change that replaces all objects of the type T.
-type everyOf[T any] struct{}
+type allObjectsKey[T any] struct{}
 
 // coalescingKey returns the key under which a change replaces an earlier queued one: that of its object, or
 // allObjectsKey for a full list.
-func changed[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
+func coalescingKey[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
 	switch {
 	case c.All:
-		return everyOf[T]{}
+		return allObjectsKey[T]{}
 	case len(c.Delete) > 0:
 		return c.Delete[0]
 	}
@@ -77,25 +77,25 @@ func changed[T any, K comparable](c identity.Change[T, K], key func(T) K) any {
 // an hour, as long as fits returns true for it.
 func (in *Input) Network(n compile.Network, fits func(netip.Prefix) bool) {
 	// Policies use the same queue, so a policy queued later never sees older Node labels.
-	in.enforcer.Put(everyOf[policy.Node]{}, func(r *compile.Compiler) {
-		if in.fits == nil {
-			in.released.inherit(n.Unassigned(in.enforcer.found), time.Now())
+	in.enforcer.Put(allObjectsKey[policy.Node]{}, func(r *compile.Compiler) {
+		if in.isValidCIDR == nil {
+			in.released.inherit(n.Unassigned(in.enforcer.startupRuleset), time.Now())
 		}
-		in.network, in.fits = n, fits
+		in.network, in.isValidCIDR = n, fits
 		in.setNetwork(r)
-		in.screen.nodes(n.Nodes, r)
+		in.ipFilter.setNodes(n.Nodes, r)
 	})
 }
 
 // setNetwork gives the compiler the latest network with the released CIDRs, and runs again when the next released CIDR
 // expires.
 func (in *Input) setNetwork(r *compile.Compiler) {
-	r.SetNetwork(in.released.keep(in.network, time.Now(), in.fits))
-	if in.expiry != nil {
-		in.expiry.Stop()
+	r.SetNetwork(in.released.update(in.network, time.Now(), in.isValidCIDR))
+	if in.cidrExpiryTimer != nil {
+		in.cidrExpiryTimer.Stop()
 	}
 	if at, ok := in.released.nextExpiry(); ok {
-		in.expiry = time.AfterFunc(time.Until(at), func() { in.enforcer.Put(everyOf[releasedCIDR]{}, in.setNetwork) })
+		in.cidrExpiryTimer = time.AfterFunc(time.Until(at), func() { in.enforcer.Put(allObjectsKey[releasedCIDR]{}, in.setNetwork) })
 	}
 }
 
@@ -109,15 +109,15 @@ func (in *Input) Written(ctx context.Context) error {
 }
 
 // Hint queues another node's announcement of pod IPs, and returns immediately.
-func (in *Input) Hint(h identity.Hint) { in.hints.take(h) }
+func (in *Input) Hint(h identity.Hint) { in.hints.add(h) }
 
 // DropHints removes the announcements of pod IPs that have expired.
-func (in *Input) DropHints(now time.Time) { in.hints.forget(now) }
+func (in *Input) DropHints(now time.Time) { in.hints.dropExpired(now) }
 
 // Problems returns Diagnostics as text.
 func (in *Input) Problems() []string { return agentapi.ProblemTexts(in.Diagnostics()) }
 
 // Diagnostics reports untrusted pod IPs, label changes whose order is unconfirmed, and invalid policy modes.
 func (in *Input) Diagnostics() []agentapi.Problem {
-	return slices.Concat(in.screen.Problems(), in.order.Problems(), in.modes.Problems())
+	return slices.Concat(in.ipFilter.Problems(), in.barrier.Problems(), in.invalidModes.Problems())
 }

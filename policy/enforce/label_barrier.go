@@ -18,59 +18,59 @@ import (
 //
 // A change that could widen access under the known policies is therefore deferred until the policy watches have
 // delivered everything that the API server had when the change arrived. All other changes are applied immediately.
-type order struct {
-	log      *slog.Logger
-	enforcer *Enforcer
-	screen   *screen
-	sources  Sources
-	nodes    func() int  // number of nodes in the cluster, for rate limiting
-	came     task.Signal // signaled when a change is deferred
+type labelBarrier struct {
+	log            *slog.Logger
+	enforcer       *Enforcer
+	ipFilter       *podIPFilter
+	sources        Sources
+	nodeCount      func() int  // number of nodes in the cluster, for rate limiting
+	changeDeferred task.Signal // signaled when a change is deferred
 
-	mu    sync.Mutex
-	on    bool
-	held  map[labelled]heldChange // deferred changes whose queries have not started
-	asked map[labelled]heldChange // deferred changes whose queries are running
-	doubt string
+	mu             sync.Mutex
+	enabled        bool
+	queued         map[objectKey]deferredChange // deferred changes whose queries have not started
+	inFlight       map[objectKey]deferredChange // deferred changes whose queries are running
+	lastQueryError string
 }
 
 // objectKey identifies a pod or, if its name is empty, a namespace.
-type labelled = identity.PodKey
+type objectKey = identity.PodKey
 
 // policyModeKeyName is the name in the objectKey under which a namespace's policies wait for its mode (enforce or
 // audit). It is not a valid pod name.
-const modeOfPolicies = "mode of policies"
+const policyModeKeyName = "mode of policies"
 
 // deferredChange is the new state of a pod or a namespace. Exactly one of the two is set, except under
 // policyModeKeyName, where neither is.
-type heldChange struct {
+type deferredChange struct {
 	pod       *identity.Pod
 	namespace *identity.Namespace
-	stake     compile.Stake
+	mustSync  compile.Stake
 }
 
-func newOrder(log *slog.Logger, e *Enforcer, s *screen, sources Sources, nodes func() int) *order {
-	return &order{
-		log: log, enforcer: e, screen: s, sources: sources, nodes: nodes,
-		held: map[labelled]heldChange{}, asked: map[labelled]heldChange{},
+func newLabelBarrier(log *slog.Logger, e *Enforcer, s *podIPFilter, sources Sources, nodes func() int) *labelBarrier {
+	return &labelBarrier{
+		log: log, enforcer: e, ipFilter: s, sources: sources, nodeCount: nodes,
+		queued: map[objectKey]deferredChange{}, inFlight: map[objectKey]deferredChange{},
 	}
 }
 
 // enable starts deferring changes. Until the input is complete nothing is written, so no change needs to wait.
-func (o *order) begin() {
+func (o *labelBarrier) enable() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.on = true
+	o.enabled = true
 }
 
 // hasDeferred reports whether a change of a pod or of its namespace is deferred.
-func (o *order) holds(pod identity.PodKey) bool {
+func (o *labelBarrier) hasDeferred(pod identity.PodKey) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, k := range []labelled{pod, {Namespace: pod.Namespace}} {
-		if _, held := o.held[k]; held {
+	for _, k := range []objectKey{pod, {Namespace: pod.Namespace}} {
+		if _, ok := o.queued[k]; ok {
 			return true
 		}
-		if _, asked := o.asked[k]; asked {
+		if _, ok := o.inFlight[k]; ok {
 			return true
 		}
 	}
@@ -79,113 +79,113 @@ func (o *order) holds(pod identity.PodKey) bool {
 
 // applyPolicy applies a changed policy. If only its Namespace's audit mode would stop its enforcement, that effect is
 // deferred until the Namespace watch has caught up, because that watch may lag behind the policy watch.
-func (o *order) policy(p policy.Policy, r *compile.Compiler) {
+func (o *labelBarrier) applyPolicy(p policy.Policy, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if !o.on {
+	if !o.enabled {
 		r.PutPolicy(p)
 	} else if r.ChangePolicy(p) {
-		o.hold(labelled{Namespace: p.Namespace, Name: modeOfPolicies}, heldChange{})
+		o.deferChange(objectKey{Namespace: p.Namespace, Name: policyModeKeyName}, deferredChange{})
 	}
 }
 
 // applyPods applies a change of pods, and defers the label and port changes that could widen access. The rest of such a
 // pod is applied immediately, so that its IPs stay current and it can terminate.
-func (o *order) pods(c identity.PodChange, r *compile.Compiler) {
+func (o *labelBarrier) applyPods(c identity.PodChange, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	now := identity.PodChange{All: c.All, Delete: c.Delete}
+	immediate := identity.PodChange{All: c.All, Delete: c.Delete}
 	if c.All {
-		there := make(map[labelled]bool, len(c.Put))
+		listed := make(map[objectKey]bool, len(c.Put))
 		for _, p := range c.Put {
-			there[p.Key()] = true
+			listed[p.Key()] = true
 		}
-		o.forget(func(k labelled) bool { return k.Name == "" || k.Name == modeOfPolicies || there[k] })
+		o.discardExcept(func(k objectKey) bool { return k.Name == "" || k.Name == policyModeKeyName || listed[k] })
 	}
 	for _, k := range c.Delete {
-		o.drop(k)
+		o.discard(k)
 	}
 	for _, p := range c.Put {
-		stake, at := compile.Stake{}, false
-		if o.on {
-			stake, at = r.PodStake(p)
+		stake, mustWait := compile.Stake{}, false
+		if o.enabled {
+			stake, mustWait = r.PodStake(p)
 		}
-		if !at {
-			o.drop(p.Key())
-			now.Put = append(now.Put, p)
+		if !mustWait {
+			o.discard(p.Key())
+			immediate.Put = append(immediate.Put, p)
 			continue
 		}
-		is := p
-		o.hold(p.Key(), heldChange{pod: &is, stake: stake})
+		latest := p
+		o.deferChange(p.Key(), deferredChange{pod: &latest, mustSync: stake})
 		if before, known := r.Known(p.Key()); known && before.UID == p.UID {
 			p.Labels, p.Ports = before.Labels, before.Ports
-			now.Put = append(now.Put, p)
+			immediate.Put = append(immediate.Put, p)
 		} else if known {
-			now.Delete = append(now.Delete, p.Key())
+			immediate.Delete = append(immediate.Delete, p.Key())
 		}
 	}
-	o.screen.take(now, r)
+	o.ipFilter.applyPods(immediate, r)
 }
 
 // applyNamespaces applies a change of namespaces, and defers the changes that could widen access.
-func (o *order) namespaces(c identity.NamespaceChange, r *compile.Compiler) {
+func (o *labelBarrier) applyNamespaces(c identity.NamespaceChange, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if c.All {
-		there := make(map[string]bool, len(c.Put))
+		listed := make(map[string]bool, len(c.Put))
 		for _, n := range c.Put {
-			there[n.Name] = true
+			listed[n.Name] = true
 		}
-		o.forget(func(k labelled) bool { return k.Name != "" || there[k.Namespace] })
+		o.discardExcept(func(k objectKey) bool { return k.Name != "" || listed[k.Namespace] })
 	}
-	var now []identity.Namespace
+	var immediate []identity.Namespace
 	for _, n := range c.Put {
-		k := labelled{Namespace: n.Name}
-		stake, at := compile.Stake{}, false
-		if o.on {
-			stake, at = r.NamespaceStake(n)
+		k := objectKey{Namespace: n.Name}
+		stake, mustWait := compile.Stake{}, false
+		if o.enabled {
+			stake, mustWait = r.NamespaceStake(n)
 		}
-		if !at {
-			o.drop(k)
-			now = append(now, n)
+		if !mustWait {
+			o.discard(k)
+			immediate = append(immediate, n)
 			continue
 		}
-		o.hold(k, heldChange{namespace: &n, stake: stake})
+		o.deferChange(k, deferredChange{namespace: &n, mustSync: stake})
 		if before, known := r.KnownNamespace(n.Name); known {
 			if !policy.Audits(n.Mode) {
 				before.Mode = n.Mode // leaving audit mode restricts access, so it is not deferred
 			}
-			now = append(now, before)
+			immediate = append(immediate, before)
 		}
 	}
 	if c.All {
-		r.ReplaceNamespaces(now)
+		r.ReplaceNamespaces(immediate)
 		return
 	}
-	for _, n := range now {
+	for _, n := range immediate {
 		r.PutNamespace(n)
 	}
 	for _, name := range c.Delete {
-		o.drop(labelled{Namespace: name})
+		o.discard(objectKey{Namespace: name})
 		r.DeleteNamespace(name)
 	}
 }
 
-func (o *order) hold(k labelled, c heldChange) {
-	o.held[k] = c
-	o.came.Notify()
+func (o *labelBarrier) deferChange(k objectKey, c deferredChange) {
+	o.queued[k] = c
+	o.changeDeferred.Notify()
 }
 
 // discard drops an object's deferred changes, because it was deleted or its latest state need not wait.
-func (o *order) drop(k labelled) {
-	delete(o.held, k)
-	delete(o.asked, k)
+func (o *labelBarrier) discard(k objectKey) {
+	delete(o.queued, k)
+	delete(o.inFlight, k)
 }
 
-func (o *order) forget(but func(labelled) bool) {
-	for _, all := range []map[labelled]heldChange{o.held, o.asked} {
+func (o *labelBarrier) discardExcept(keep func(objectKey) bool) {
+	for _, all := range []map[objectKey]deferredChange{o.queued, o.inFlight} {
 		for k := range all {
-			if !but(k) {
+			if !keep(k) {
 				delete(all, k)
 			}
 		}
@@ -195,50 +195,50 @@ func (o *order) forget(but func(labelled) bool) {
 // takeQueued moves the queued changes to inFlight and returns them, except those of objects that already have a change
 // in flight. A later change waits for the next round instead of replacing the one in flight, so an object that changes
 // constantly is not deferred forever.
-func (o *order) ask() map[labelled]heldChange {
+func (o *labelBarrier) takeQueued() map[objectKey]deferredChange {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	now := map[labelled]heldChange{}
-	for k, c := range o.held {
-		if _, waits := o.asked[k]; !waits {
-			now[k], o.asked[k] = c, c
-			delete(o.held, k)
+	taken := map[objectKey]deferredChange{}
+	for k, c := range o.queued {
+		if _, waits := o.inFlight[k]; !waits {
+			taken[k], o.inFlight[k] = c, c
+			delete(o.queued, k)
 		}
 	}
-	return now
+	return taken
 }
 
 // applyDeferred applies the in-flight changes of the given objects, unless an object has been deleted or replaced
 // meanwhile.
-func (o *order) release(keys []labelled, r *compile.Compiler) {
+func (o *labelBarrier) applyDeferred(keys []objectKey, r *compile.Compiler) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, k := range keys {
-		c, still := o.asked[k]
+		c, still := o.inFlight[k]
 		if !still {
 			continue
 		}
-		delete(o.asked, k)
-		if k.Name == modeOfPolicies {
+		delete(o.inFlight, k)
+		if k.Name == policyModeKeyName {
 			r.SettleNamespace(k.Namespace)
 		} else if c.namespace != nil {
 			n := *c.namespace
-			if newer, waits := o.held[k]; waits && !policy.Audits(newer.namespace.Mode) {
+			if newer, waits := o.queued[k]; waits && !policy.Audits(newer.namespace.Mode) {
 				n.Mode = newer.namespace.Mode
 			}
 			r.PutNamespace(n)
 		} else {
-			o.releasePod(*c.pod, r)
+			o.applyDeferredPod(*c.pod, r)
 		}
 	}
-	if len(o.held) > 0 {
-		o.came.Notify()
+	if len(o.queued) > 0 {
+		o.changeDeferred.Notify()
 	}
 }
 
 // applyDeferredPod applies a pod's deferred labels and ports, and takes all other fields from its newest version.
-func (o *order) releasePod(p identity.Pod, r *compile.Compiler) {
-	if c, newer := o.held[p.Key()]; newer {
+func (o *labelBarrier) applyDeferredPod(p identity.Pod, r *compile.Compiler) {
+	if c, newer := o.queued[p.Key()]; newer {
 		if c.pod.UID != p.UID {
 			return
 		}
@@ -246,23 +246,23 @@ func (o *order) releasePod(p identity.Pod, r *compile.Compiler) {
 		p = *c.pod
 		p.Labels, p.Ports = labels, ports
 	}
-	o.screen.take(identity.PodChange{Put: []identity.Pod{p}}, r)
-	if c, newer := o.held[p.Key()]; newer && r.SameLabels(*c.pod) {
-		delete(o.held, p.Key())
+	o.ipFilter.applyPods(identity.PodChange{Put: []identity.Pod{p}}, r)
+	if c, newer := o.queued[p.Key()]; newer && r.SameLabels(*c.pod) {
+		delete(o.queued, p.Key())
 	}
 }
 
 // Problems reports a problem if the most recent label changes were applied without confirmation that the watches had
 // caught up.
-func (o *order) Problems() []agentapi.Problem {
+func (o *labelBarrier) Problems() []agentapi.Problem {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.doubt == "" {
+	if o.lastQueryError == "" {
 		return nil
 	}
 	return []agentapi.Problem{{
 		Code: agentapi.CodePolicyOrderUnconfirmed, Severity: agentapi.SeverityWarning,
-		Detail: fmt.Sprintf("label changes were applied after %v without confirmation that earlier policies had arrived: %s", orderLimit, o.doubt),
+		Detail: fmt.Sprintf("label changes were applied after %v without confirmation that earlier policies had arrived: %s", maxLabelDelay, o.lastQueryError),
 		Effect: "A relabeled pod may briefly be allowed traffic that a new policy denies.",
 		Remedy: "Check the API server's health and this node's connection to it.",
 	}}

@@ -34,38 +34,38 @@ import (
 )
 
 // inspectedTable is a table that calls inspect with its ruleset after every Apply.
-type witness struct {
+type inspectedTable struct {
 	*memoryTable
-	look func(ruleset.Ruleset)
+	inspect func(ruleset.Ruleset)
 }
 
-func (w witness) Apply(ctx context.Context, t ruleset.Transaction) error {
+func (w inspectedTable) Apply(ctx context.Context, t ruleset.Transaction) error {
 	err := w.memoryTable.Apply(ctx, t)
 	have, _ := w.Read(ctx)
-	w.look(have)
+	w.inspect(have)
 	return err
 }
 
 // upToDateSource is a watch that has always caught up.
-type upToDate struct{}
+type upToDateSource struct{}
 
-func (upToDate) CatchUpAll(context.Context) error               { return nil }
-func (upToDate) CatchUpIn(context.Context, string) error        { return nil }
-func (upToDate) CatchUpNamespaces(context.Context) error        { return nil }
-func (upToDate) CatchUpNamespace(context.Context, string) error { return nil }
+func (upToDateSource) CatchUpAll(context.Context) error               { return nil }
+func (upToDateSource) CatchUpIn(context.Context, string) error        { return nil }
+func (upToDateSource) CatchUpNamespaces(context.Context) error        { return nil }
+func (upToDateSource) CatchUpNamespace(context.Context, string) error { return nil }
 
 // laggingPolicyWatch is an Input with a running enforcer whose NetworkPolicy watch delivers only the events that the
 // test injects.
-type lateAPI struct {
+type laggingPolicyWatch struct {
 	*Input
-	watch *watch.FakeWatcher
-	asked chan struct{} // receives a value for each list request of a catch-up
+	watch        *watch.FakeWatcher
+	listRequests chan struct{} // receives a value for each list request of a catch-up
 
-	mu    sync.Mutex
-	there networkingv1.NetworkPolicyList
+	mu          sync.Mutex
+	apiPolicies networkingv1.NetworkPolicyList
 }
 
-func networkPolicy(t *testing.T, text string) networkingv1.NetworkPolicy {
+func parseNetworkPolicy(t *testing.T, text string) networkingv1.NetworkPolicy {
 	t.Helper()
 	var np networkingv1.NetworkPolicy
 	if err := yaml.UnmarshalStrict([]byte(text), &np); err != nil {
@@ -74,34 +74,34 @@ func networkPolicy(t *testing.T, text string) networkingv1.NetworkPolicy {
 	return np
 }
 
-func (l *lateAPI) set(version string, all ...networkingv1.NetworkPolicy) {
+func (l *laggingPolicyWatch) setAPIPolicies(version string, all ...networkingv1.NetworkPolicy) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.there = networkingv1.NetworkPolicyList{Items: all}
-	l.there.ResourceVersion = version
+	l.apiPolicies = networkingv1.NetworkPolicyList{Items: all}
+	l.apiPolicies.ResourceVersion = version
 }
 
 // startLaggingPolicyWatch starts an enforcer that knows the policy first at resource version 5. It calls look with
 // every ruleset that is written.
-func startLate(t *testing.T, first networkingv1.NetworkPolicy, look func(ruleset.Ruleset), things ...func(*compile.Compiler)) *lateAPI {
+func startLaggingPolicyWatch(t *testing.T, first networkingv1.NetworkPolicy, look func(ruleset.Ruleset), changes ...func(*compile.Compiler)) *laggingPolicyWatch {
 	t.Helper()
-	e := New(slog.New(slog.DiscardHandler), witness{&memoryTable{}, look}, Options{})
-	l := &lateAPI{watch: watch.NewFake(), asked: make(chan struct{}, 1000)}
-	l.set("5", first)
+	e := New(slog.New(slog.DiscardHandler), inspectedTable{&memoryTable{}, look}, Options{})
+	l := &laggingPolicyWatch{watch: watch.NewFake(), listRequests: make(chan struct{}, 1000)}
+	l.setAPIPolicies("5", first)
 	client := fake.NewClientset()
 	client.PrependReactor("list", "networkpolicies", func(kubetesting.Action) (bool, runtime.Object, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return true, l.there.DeepCopy(), nil
+		return true, l.apiPolicies.DeepCopy(), nil
 	})
 	client.PrependWatchReactor("networkpolicies", func(kubetesting.Action) (bool, watch.Interface, error) { return true, l.watch, nil })
-	policies, err := policykube.New(client, l.names(), func(c policykube.Change) {
+	policies, err := policykube.New(client, l.metadataClient(), func(c policykube.Change) {
 		e.Put(c.Name, func(r *compile.Compiler) { r.PutPolicy(*c.Put) })
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.Input = NewInput(e.log, e, Sources{policies, upToDate{}, upToDate{}}, func() int { return 1 })
+	l.Input = NewInput(e.log, e, Sources{policies, upToDateSource{}, upToDateSource{}}, func() int { return 1 })
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	for _, f := range []task.Func{e.Run, policies.Run, l.Run, l.Complete} {
@@ -114,20 +114,20 @@ func startLate(t *testing.T, first networkingv1.NetworkPolicy, look func(ruleset
 	t.Cleanup(func() { cancel(); tasks.Wait() })
 	e.Update(func(c *compile.Compiler) {
 		c.PutNamespace(identity.Namespace{Name: "shop"})
-		c.SetNetwork(compile.Network{Node: "n1", Nodes: []policy.Node{{Name: "n1", PodCIDRs: prefixes("10.244.1.0/24")}}})
-		for _, thing := range things {
+		c.SetNetwork(compile.Network{Node: "n1", Nodes: []policy.Node{{Name: "n1", PodCIDRs: parsePrefixes("10.244.1.0/24")}}})
+		for _, thing := range changes {
 			thing(c)
 		}
 	})
 	l.await(t, func(*compile.Compiler) bool { return e.Completed() })
-	for len(l.asked) > 0 {
-		<-l.asked
+	for len(l.listRequests) > 0 {
+		<-l.listRequests
 	}
 	return l
 }
 
 // metadataClient returns a fake client that lists the metadata of the current policies.
-func (l *lateAPI) names() metadata.Interface {
+func (l *laggingPolicyWatch) metadataClient() metadata.Interface {
 	scheme := metadatafake.NewTestScheme()
 	if err := metav1.AddMetaToScheme(scheme); err != nil {
 		panic(err)
@@ -136,9 +136,9 @@ func (l *lateAPI) names() metadata.Interface {
 	client.PrependReactor("list", "networkpolicies", func(kubetesting.Action) (bool, runtime.Object, error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.asked <- struct{}{}
-		list := metav1.List{ListMeta: l.there.ListMeta} // the type that the fake client expects
-		for _, np := range l.there.Items {
+		l.listRequests <- struct{}{}
+		list := metav1.List{ListMeta: l.apiPolicies.ListMeta} // the type that the fake client expects
+		for _, np := range l.apiPolicies.Items {
 			list.Items = append(list.Items, runtime.RawExtension{Object: &metav1.PartialObjectMetadata{ObjectMeta: np.ObjectMeta}})
 		}
 		return true, &list, nil
@@ -146,7 +146,7 @@ func (l *lateAPI) names() metadata.Interface {
 	return client
 }
 
-func (l *lateAPI) await(t *testing.T, settled func(*compile.Compiler) bool) {
+func (l *laggingPolicyWatch) await(t *testing.T, settled func(*compile.Compiler) bool) {
 	t.Helper()
 	if err := l.enforcer.Await(t.Context(), func(*compile.Compiler) {}, settled); err != nil {
 		t.Fatal(err)
@@ -155,20 +155,20 @@ func (l *lateAPI) await(t *testing.T, settled func(*compile.Compiler) bool) {
 
 // awaitCatchUpQuery returns when the policies are listed for a catch-up, or when the pod's labels were applied without
 // one.
-func (l *lateAPI) awaitQuestion(t *testing.T, p identity.Pod) {
+func (l *laggingPolicyWatch) awaitCatchUpQuery(t *testing.T, p identity.Pod) {
 	t.Helper()
 	overtook := false
 	l.await(t, func(c *compile.Compiler) bool { overtook = c.SameLabels(p); return true })
 	if !overtook {
-		<-l.asked
+		<-l.listRequests
 	}
 }
 
-func (l *lateAPI) pod(p identity.Pod) {
+func (l *laggingPolicyWatch) updatePod(p identity.Pod) {
 	l.Pods(identity.PodChange{Put: []identity.Pod{p}})
 }
 
-const isolateOld = `{metadata: {namespace: shop, name: old, resourceVersion: "5"}, spec: {podSelector: {matchLabels: {x: "0"}}, policyTypes: [Ingress]}}`
+const oldIsolationPolicy = `{metadata: {namespace: shop, name: old, resourceVersion: "5"}, spec: {podSelector: {matchLabels: {x: "0"}}, policyTypes: [Ingress]}}`
 
 // TestLabelsDoNotOvertakePolicies creates a policy that isolates x=1, and then gives that label to a pod that another
 // policy isolates. Although the pod watch is faster, the pod must stay isolated at all times.
@@ -176,17 +176,17 @@ func TestLabelsDoNotOvertakePolicies(t *testing.T) {
 	pod := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}
 	key := ruleset.Key{Low: string(testAttachment.Addresses[0].AsSlice())}
 	opened := false
-	l := startLate(t, networkPolicy(t, isolateOld), func(have ruleset.Ruleset) {
+	l := startLaggingPolicyWatch(t, parseNetworkPolicy(t, oldIsolationPolicy), func(have ruleset.Ruleset) {
 		opened = opened || len(have.Sets[ruleset.SetOpened].Elements) > 0
 		if _, isolated := have.Sets["ingress4"].Elements[key]; opened && !isolated {
 			t.Error("the pod is not isolated")
 		}
 	}, func(c *compile.Compiler) { c.PutPod(pod); c.PutAttachment(Attachment(testAttachment)) })
-	isolateNew := networkPolicy(t, `{metadata: {namespace: shop, name: new, resourceVersion: "8"}, spec: {podSelector: {matchLabels: {x: "1"}}, policyTypes: [Ingress]}}`)
-	l.set("8", networkPolicy(t, isolateOld), isolateNew)
+	isolateNew := parseNetworkPolicy(t, `{metadata: {namespace: shop, name: new, resourceVersion: "8"}, spec: {podSelector: {matchLabels: {x: "1"}}, policyTypes: [Ingress]}}`)
+	l.setAPIPolicies("8", parseNetworkPolicy(t, oldIsolationPolicy), isolateNew)
 	pod.Labels = map[string]string{"x": "1"}
-	l.pod(pod)
-	l.awaitQuestion(t, pod)
+	l.updatePod(pod)
+	l.awaitCatchUpQuery(t, pod)
 	l.watch.Add(&isolateNew)
 	l.await(t, func(c *compile.Compiler) bool { return c.SameLabels(pod) })
 	l.await(t, func(*compile.Compiler) bool { return true })
@@ -204,8 +204,8 @@ func TestPeersDoNotOvertakePolicies(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			peer := identity.Pod{Namespace: "shop", Name: "peer", UID: "u2", Labels: before, Node: "n2", Addresses: []netip.Addr{address}}
 			subject := identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "0"}}
-			old, edited := networkPolicy(t, fmt.Sprintf(text, 5, 1)), networkPolicy(t, fmt.Sprintf(text, 8, 2))
-			l := startLate(t, old, func(have ruleset.Ruleset) {
+			old, edited := parseNetworkPolicy(t, fmt.Sprintf(text, 5, 1)), parseNetworkPolicy(t, fmt.Sprintf(text, 8, 2))
+			l := startLaggingPolicyWatch(t, old, func(have ruleset.Ruleset) {
 				if _, named := have.Sets["identity4"].Elements[ruleset.Key{Low: string(address.AsSlice())}]; named {
 					t.Error("the pod is one that the policy allows")
 				}
@@ -217,12 +217,12 @@ func TestPeersDoNotOvertakePolicies(t *testing.T) {
 				}
 			})
 			l.enforcer.Update(func(c *compile.Compiler) {
-				l.screen.nodes([]policy.Node{{Name: "n2", PodCIDRs: prefixes("10.244.2.0/24")}}, c)
+				l.ipFilter.setNodes([]policy.Node{{Name: "n2", PodCIDRs: parsePrefixes("10.244.2.0/24")}}, c)
 			})
-			l.set("8", edited)
+			l.setAPIPolicies("8", edited)
 			peer.Labels = map[string]string{"z": "1"}
-			l.pod(peer)
-			l.awaitQuestion(t, peer)
+			l.updatePod(peer)
+			l.awaitCatchUpQuery(t, peer)
 			l.watch.Modify(&edited)
 			l.await(t, func(c *compile.Compiler) bool { return c.SameLabels(peer) })
 			l.await(t, func(*compile.Compiler) bool { return true })
@@ -231,20 +231,22 @@ func TestPeersDoNotOvertakePolicies(t *testing.T) {
 }
 
 // TestADDWaitsForDeferredLabels checks that an attachment stays closed while a label change of its pod is deferred.
-func TestADDWaitsForLabelsThatAreHeld(t *testing.T) {
+func TestADDWaitsForDeferredLabels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e, _ := startEnforcer(t, &memoryTable{})
-		o := newOrder(e.log, e, newScreen(), Sources{}, func() int { return 1 })
-		e.Update(func(c *compile.Compiler) { putInput(c); putPod(c) })
+		o := newLabelBarrier(e.log, e, newPodIPFilter(), Sources{}, func() int { return 1 })
+		e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
 		e.Complete()
 		pod := identity.PodKey{Namespace: "shop", Name: "api"}
-		o.held[pod] = heldChange{pod: &identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "1"}}}
+		o.queued[pod] = deferredChange{pod: &identity.Pod{Namespace: "shop", Name: "api", UID: "u1", Labels: map[string]string{"x": "1"}}}
 		opened := make(chan error, 1)
-		go func() { opened <- gate{enforcer: e, order: o}.Prepare(t.Context(), testAttachment.Pod)(testAttachment) }()
+		go func() {
+			opened <- gate{enforcer: e, barrier: o}.Prepare(t.Context(), testAttachment.Pod)(testAttachment)
+		}()
 		assertWaits(t, opened, "with labels held")
-		keys := slices.Collect(maps.Keys(o.ask()))
+		keys := slices.Collect(maps.Keys(o.takeQueued()))
 		assertWaits(t, opened, "with labels asked about")
-		e.Update(func(c *compile.Compiler) { o.release(keys, c) })
+		e.Update(func(c *compile.Compiler) { o.applyDeferred(keys, c) })
 		if err := <-opened; err != nil {
 			t.Error(err)
 		}
@@ -253,39 +255,39 @@ func TestADDWaitsForLabelsThatAreHeld(t *testing.T) {
 
 // TestBarrierConvergesToAPIState checks that after any sequence of changes, deferrals and releases, every pod and
 // namespace ends in its latest state, and nothing stays deferred.
-func TestOrderEndsAsTheAPIHasIt(t *testing.T) {
+func TestBarrierConvergesToAPIState(t *testing.T) {
 	held := 0
 	for seed := range uint64(100) {
 		r := random.New(seed)
 		c := random.Cluster(r)
 		in := sim.Input(c, c.Nodes[0].Name)
 		compiler := compile.CompilerOf(in)
-		o := newOrder(slog.New(slog.DiscardHandler), nil, newScreen(), Sources{}, func() int { return 1 })
-		o.screen.nodes(in.Network.Nodes, compiler)
+		o := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), Sources{}, func() int { return 1 })
+		o.ipFilter.setNodes(in.Network.Nodes, compiler)
 		for i := range in.Pods {
-			in.Pods[i].Node = home(in, in.Pods[i])
+			in.Pods[i].Node = nodeOfPod(in, in.Pods[i])
 		}
-		o.pods(identity.PodChange{All: true, Put: in.Pods}, compiler)
-		o.begin()
-		var asked []labelled
+		o.applyPods(identity.PodChange{All: true, Put: in.Pods}, compiler)
+		o.enable()
+		var asked []objectKey
 		for range 60 {
-			held += len(o.held)
+			held += len(o.queued)
 			switch r.IntN(4) {
 			case 0:
-				asked = append(asked, slices.Collect(maps.Keys(o.ask()))...)
+				asked = append(asked, slices.Collect(maps.Keys(o.takeQueued()))...)
 			case 1:
-				o.release(asked, compiler)
+				o.applyDeferred(asked, compiler)
 				asked = nil
 			default:
-				happen(r, &in, o, compiler)
+				applyRandomChange(r, &in, o, compiler)
 			}
 		}
 		for range 3 {
-			o.release(append(asked, slices.Collect(maps.Keys(o.ask()))...), compiler)
+			o.applyDeferred(append(asked, slices.Collect(maps.Keys(o.takeQueued()))...), compiler)
 		}
 		want := compile.CompilerOf(in).Ruleset()
-		if d := cmp.Diff(want.String(), compiler.Ruleset().String()); d != "" || len(o.held)+len(o.asked) > 0 {
-			t.Fatalf("seed %d: %d held, %d asked, ruleset (-want +got)\n%s", seed, len(o.held), len(o.asked), d)
+		if d := cmp.Diff(want.String(), compiler.Ruleset().String()); d != "" || len(o.queued)+len(o.inFlight) > 0 {
+			t.Fatalf("seed %d: %d held, %d asked, ruleset (-want +got)\n%s", seed, len(o.queued), len(o.inFlight), d)
 		}
 	}
 	if held < 400 {
@@ -294,7 +296,7 @@ func TestOrderEndsAsTheAPIHasIt(t *testing.T) {
 }
 
 // nodeOfPod returns the node whose pod CIDRs contain the pod's first IP, or "" if there is none.
-func home(in compile.Input, p identity.Pod) string {
+func nodeOfPod(in compile.Input, p identity.Pod) string {
 	for _, n := range in.Network.Nodes {
 		for _, cidr := range n.PodCIDRs {
 			if len(p.Addresses) > 0 && cidr.Contains(p.Addresses[0]) {
@@ -306,7 +308,7 @@ func home(in compile.Input, p identity.Pod) string {
 }
 
 // applyRandomChange changes a random pod or namespace in in, and passes the change through the barrier.
-func happen(r *rand.Rand, in *compile.Input, o *order, c *compile.Compiler) {
+func applyRandomChange(r *rand.Rand, in *compile.Input, o *labelBarrier, c *compile.Compiler) {
 	other := random.Cluster(r)
 	if r.IntN(5) == 0 {
 		n := &in.Namespaces[r.IntN(len(in.Namespaces))]
@@ -315,7 +317,7 @@ func happen(r *rand.Rand, in *compile.Input, o *order, c *compile.Compiler) {
 		if r.IntN(3) == 0 {
 			change = identity.NamespaceChange{All: true, Put: in.Namespaces}
 		}
-		o.namespaces(change, c)
+		o.applyNamespaces(change, c)
 		return
 	}
 	if len(in.Pods) == 0 {
@@ -342,5 +344,5 @@ func happen(r *rand.Rand, in *compile.Input, o *order, c *compile.Compiler) {
 		p.Labels = other.Pods[0].Labels
 		change.Put[0] = *p
 	}
-	o.pods(change, c)
+	o.applyPods(change, c)
 }

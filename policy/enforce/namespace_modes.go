@@ -13,36 +13,36 @@ import (
 
 // invalidModeTracker tracks the Namespaces whose mode annotation is neither audit nor enforce. Their policies are
 // enforced.
-type namespaceModes struct {
-	mu      sync.Mutex
-	unknown map[string]string
+type invalidModeTracker struct {
+	mu              sync.Mutex
+	modeByNamespace map[string]string
 }
 
-func (m *namespaceModes) take(c identity.NamespaceChange) {
+func (m *invalidModeTracker) update(c identity.NamespaceChange) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if c.All || m.unknown == nil {
-		m.unknown = map[string]string{}
+	if c.All || m.modeByNamespace == nil {
+		m.modeByNamespace = map[string]string{}
 	}
 	for _, name := range c.Delete {
-		delete(m.unknown, name)
+		delete(m.modeByNamespace, name)
 	}
 	for _, n := range c.Put {
-		delete(m.unknown, n.Name)
+		delete(m.modeByNamespace, n.Name)
 		if _, known := policy.ParseMode(n.Mode); n.Mode != "" && !known {
-			m.unknown[n.Name] = n.Mode
+			m.modeByNamespace[n.Name] = n.Mode
 		}
 	}
 }
 
 // Problems returns one problem for each Namespace with an invalid mode, sorted by name.
-func (m *namespaceModes) Problems() (out []agentapi.Problem) {
+func (m *invalidModeTracker) Problems() (out []agentapi.Problem) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, name := range slices.Sorted(maps.Keys(m.unknown)) {
+	for _, name := range slices.Sorted(maps.Keys(m.modeByNamespace)) {
 		out = append(out, agentapi.Problem{
 			Code: agentapi.CodePolicyModeInvalid, Severity: agentapi.SeverityWarning, Object: "namespace " + name,
-			Detail: fmt.Sprintf("annotation %s: %q is not a mode", identity.ModeKey, m.unknown[name]),
+			Detail: fmt.Sprintf("annotation %s: %q is not a mode", identity.ModeKey, m.modeByNamespace[name]),
 			Effect: "The namespace's policies are enforced.",
 			Remedy: "Use audit or enforce, or remove the annotation.",
 		})

@@ -17,11 +17,11 @@ import (
 
 // TestInvalidNamespaceModeIsReported checks that an invalid mode is a problem until the namespace is corrected or
 // deleted.
-func TestUnknownModesAreNamed(t *testing.T) {
-	var m namespaceModes
+func TestInvalidNamespaceModeIsReported(t *testing.T) {
+	var m invalidModeTracker
 	take := func(want string, c identity.NamespaceChange) {
 		t.Helper()
-		m.take(c)
+		m.update(c)
 		if got := strings.Join(agentapi.ProblemTexts(m.Problems()), "\n"); !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("problems %q, want %q", got, want)
 		}
@@ -35,38 +35,40 @@ func TestUnknownModesAreNamed(t *testing.T) {
 
 // TestAuditModeIsDeferredButEnforceModeIsNot checks that switching a namespace to audit mode waits for earlier
 // policies, and that switching it back applies immediately, even while its labels are deferred.
-func TestNamespacesModeOpensLate(t *testing.T) {
-	space := func(mode, team string) identity.Namespace {
+func TestAuditModeIsDeferredButEnforceModeIsNot(t *testing.T) {
+	namespace := func(mode, team string) identity.Namespace {
 		return identity.Namespace{Name: "shop", Mode: mode, Labels: map[string]string{"team": team}}
 	}
 	c := compile.NewCompiler()
-	putInput(c)
+	putBaseInput(c)
 	putPod(c)
-	c.PutNamespace(space("", "a"))
+	c.PutNamespace(namespace("", "a"))
 	c.PutAttachment(Attachment(testAttachment))
 	c.ReplacePolicies([]policy.Policy{{Namespace: "shop", Name: "deny", Subject: labels.Everything(), Ingress: &policy.Rules{}}})
-	o := newOrder(slog.New(slog.DiscardHandler), nil, newScreen(), Sources{}, func() int { return 1 })
-	o.begin()
-	put := func(n identity.Namespace) { o.namespaces(identity.NamespaceChange{Put: []identity.Namespace{n}}, c) }
-	answer := func(keys []labelled) { o.release(keys, c) }
-	is := func(when string, audited int) {
+	o := newLabelBarrier(slog.New(slog.DiscardHandler), nil, newPodIPFilter(), Sources{}, func() int { return 1 })
+	o.enable()
+	put := func(n identity.Namespace) {
+		o.applyNamespaces(identity.NamespaceChange{Put: []identity.Namespace{n}}, c)
+	}
+	answer := func(keys []objectKey) { o.applyDeferred(keys, c) }
+	expectAudited := func(when string, audited int) {
 		t.Helper()
 		if got := c.Counts().Audited; got != audited {
 			t.Errorf("%s: %d policies are in audit mode, want %d", when, got, audited)
 		}
 	}
-	put(space("audit", "a"))
-	is("before anybody knows what was made earlier", 0)
-	answer(slices.Collect(maps.Keys(o.ask())))
-	is("after", 1)
-	put(space("", "b"))
-	is("enforced, with other labels that wait", 0)
+	put(namespace("audit", "a"))
+	expectAudited("before anybody knows what was made earlier", 0)
+	answer(slices.Collect(maps.Keys(o.takeQueued())))
+	expectAudited("after", 1)
+	put(namespace("", "b"))
+	expectAudited("enforced, with other labels that wait", 0)
 
-	put(space("audit", "b"))
-	asked := slices.Collect(maps.Keys(o.ask()))
-	put(space("enforce", "c"))
+	put(namespace("audit", "b"))
+	asked := slices.Collect(maps.Keys(o.takeQueued()))
+	put(namespace("enforce", "c"))
 	answer(asked)
-	is("enforced since it was asked", 0)
-	answer(slices.Collect(maps.Keys(o.ask())))
-	is("at the end", 0)
+	expectAudited("enforced since it was asked", 0)
+	answer(slices.Collect(maps.Keys(o.takeQueued())))
+	expectAudited("at the end", 0)
 }

@@ -15,16 +15,16 @@ import (
 )
 
 // newIdleInput returns the Input of an enforcer that is not running.
-func idleInput() *Input {
+func newIdleInput() *Input {
 	log := slog.New(slog.DiscardHandler)
 	return NewInput(log, New(log, nil, Options{}), Sources{}, func() int { return 1 })
 }
 
 // TestChurnDoesNotBlockWatches checks that pods and policies can change any number of times while the enforcer is busy,
 // without blocking the watches, and that one change per object is queued.
-func TestChurnHoldsNobodyUp(t *testing.T) {
-	const times = 3 * batch
-	in := idleInput() // stands for an enforcer that is busy writing
+func TestChurnDoesNotBlockWatches(t *testing.T) {
+	const times = 3 * maxUpdatesPerWrite
+	in := newIdleInput() // stands for an enforcer that is busy writing
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -40,38 +40,38 @@ func TestChurnHoldsNobodyUp(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the watches wait for the enforcer")
 	}
-	in.enforcer.inbox.squeeze()
-	if n := len(in.enforcer.inbox.changes); n != 4 {
+	in.enforcer.pendingChanges.compact()
+	if n := len(in.enforcer.pendingChanges.changes); n != 4 {
 		t.Errorf("%d changes wait of 4 objects", n)
 	}
-	in.enforcer.inbox.drain(in.enforcer.compiler)
+	in.enforcer.pendingChanges.applyAll(in.enforcer.compiler)
 	if n := in.enforcer.compiler.Counts(); n.Pods != 1 || n.Policies != 2 || n.Namespaces != 1 || n.Identities != 1 {
 		t.Errorf("the compiler has %+v", n)
 	}
 }
 
 // TestQueueCompactsReplacedChanges checks that replaced changes do not accumulate in memory.
-func TestInboxForgets(t *testing.T) {
-	var b inbox
-	for range 100 * batch {
+func TestQueueCompactsReplacedChanges(t *testing.T) {
+	var b coalescingQueue
+	for range 100 * maxUpdatesPerWrite {
 		b.put("object", func(*compile.Compiler) {})
 	}
-	if n := len(b.changes); n > 2*batch {
+	if n := len(b.changes); n > 2*maxUpdatesPerWrite {
 		t.Errorf("%d changes are kept of one object", n)
 	}
 }
 
 // TestFullListKeepsOrderWithSingleChanges checks that a full list of pods overrides earlier changes, and that later
 // changes override the list.
-func TestTheLastOfAll(t *testing.T) {
-	in := idleInput()
+func TestFullListKeepsOrderWithSingleChanges(t *testing.T) {
+	in := newIdleInput()
 	pod := func(name, uid string) identity.Pod { return identity.Pod{Namespace: "shop", Name: name, UID: uid} }
 	in.Pods(identity.PodChange{Put: []identity.Pod{pod("a", "1")}})
 	in.Pods(identity.PodChange{Put: []identity.Pod{pod("b", "1")}})
 	in.Pods(identity.PodChange{All: true, Put: []identity.Pod{pod("a", "1"), pod("c", "1")}})
 	in.Pods(identity.PodChange{Delete: []identity.PodKey{{Namespace: "shop", Name: "a"}}})
 	in.Pods(identity.PodChange{Put: []identity.Pod{pod("d", "1")}})
-	in.enforcer.inbox.drain(in.enforcer.compiler)
+	in.enforcer.pendingChanges.applyAll(in.enforcer.compiler)
 	if n := in.enforcer.compiler.Counts().Pods; n != 2 {
 		t.Errorf("%d pods, want c and d", n)
 	}
@@ -79,11 +79,11 @@ func TestTheLastOfAll(t *testing.T) {
 
 // TestUpdateSeesEarlierPendingChanges checks that an update, such as that of a CNI ADD, sees the changes that the
 // watches queued before it, even if the enforcer has not been woken for them yet.
-func TestAwaitSeesWhatWasHandedInBefore(t *testing.T) {
+func TestUpdateSeesEarlierPendingChanges(t *testing.T) {
 	e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
 	var seen atomic.Bool
-	e.inbox.put("object", func(*compile.Compiler) { seen.Store(true) })
-	e.take(update{change: func(*compile.Compiler) {
+	e.pendingChanges.put("object", func(*compile.Compiler) { seen.Store(true) })
+	e.applyUpdates(queuedUpdate{change: func(*compile.Compiler) {
 		if !seen.Load() {
 			t.Error("an update is taken without what was handed in before it")
 		}

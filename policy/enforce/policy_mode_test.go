@@ -16,9 +16,9 @@ import (
 )
 
 // laggingNamespaces is a Namespace watch that catches up when the test closes arrived.
-type lateNamespaces struct{ arrived chan struct{} }
+type laggingNamespaces struct{ arrived chan struct{} }
 
-func (l lateNamespaces) CatchUpNamespaces(ctx context.Context) error {
+func (l laggingNamespaces) CatchUpNamespaces(ctx context.Context) error {
 	select {
 	case <-l.arrived:
 		return nil
@@ -27,7 +27,7 @@ func (l lateNamespaces) CatchUpNamespaces(ctx context.Context) error {
 	}
 }
 
-func (l lateNamespaces) CatchUpNamespace(ctx context.Context, _ string) error {
+func (l laggingNamespaces) CatchUpNamespace(ctx context.Context, _ string) error {
 	return l.CatchUpNamespaces(ctx)
 }
 
@@ -38,8 +38,8 @@ func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
 	for now, audited := range map[string]bool{"": false, "audit": true} {
 		synctest.Test(t, func(t *testing.T) {
 			e := New(slog.New(slog.DiscardHandler), &memoryTable{}, Options{})
-			late := lateNamespaces{make(chan struct{})}
-			in := NewInput(e.log, e, Sources{upToDate{}, upToDate{}, late}, func() int { return 1 })
+			late := laggingNamespaces{make(chan struct{})}
+			in := NewInput(e.log, e, Sources{upToDateSource{}, upToDateSource{}, late}, func() int { return 1 })
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			go func() { _ = e.Run(ctx) }()
@@ -47,7 +47,7 @@ func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
 			address := netip.MustParseAddr("10.244.1.5")
 			p := policy.Policy{Namespace: "shop", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}, Mode: policy.Enforce}
 			e.Update(func(r *compile.Compiler) {
-				in.order.begin()
+				in.barrier.enable()
 				r.PutNamespace(identity.Namespace{Name: "shop", Mode: "audit"})
 				r.PutPod(identity.Pod{Namespace: "shop", Name: "web", UID: "1", Addresses: []netip.Addr{address}})
 				in.Policy(p, r)
@@ -59,10 +59,10 @@ func TestPoliciesDoNotOvertakeTheirNamespace(t *testing.T) {
 				}
 				return is
 			}
-			silent := p
-			silent.Mode = policy.Unsaid
-			e.Update(func(r *compile.Compiler) { in.Policy(silent, r) })
-			time.Sleep(orderLimit / 2)
+			withoutMode := p
+			withoutMode.Mode = policy.Unsaid
+			e.Update(func(r *compile.Compiler) { in.Policy(withoutMode, r) })
+			time.Sleep(maxLabelDelay / 2)
 			if !enforced() {
 				t.Errorf("now %q: the policy is not enforced any more, by a word that its Namespace has taken back", now)
 			}

@@ -13,40 +13,40 @@ import (
 // traffic to them must not be masqueraded and leave the node unencrypted. Their CIDRs therefore remain part of the
 // cluster's ranges for an hour, or until a Node has them again.
 type releasedCIDRs struct {
-	held []netip.Prefix // the Nodes' pod CIDRs at the last update
-	gone []releasedCIDR // oldest first
+	assigned []netip.Prefix // the Nodes' pod CIDRs at the last update
+	released []releasedCIDR // oldest first
 }
 
 type releasedCIDR struct {
-	cidr  netip.Prefix
-	since time.Time
+	cidr       netip.Prefix
+	releasedAt time.Time
 }
 
 const (
-	releasedFor = time.Hour
-	maxReleased = 4096
+	releasedCIDRRetention = time.Hour
+	maxReleasedCIDRs      = 4096
 )
 
 // update returns n with Vacated set to the released CIDRs. It forgets those for which fits returns false, such as a
 // CIDR that was accepted before a conflict with it was known.
-func (v *releasedCIDRs) keep(n compile.Network, now time.Time, fits func(netip.Prefix) bool) compile.Network {
-	var held []netip.Prefix
+func (v *releasedCIDRs) update(n compile.Network, now time.Time, fits func(netip.Prefix) bool) compile.Network {
+	var assigned []netip.Prefix
 	for _, node := range n.Nodes {
-		held = append(held, node.PodCIDRs...)
+		assigned = append(assigned, node.PodCIDRs...)
 	}
-	has := prefixSet(held)
-	for _, cidr := range v.held {
+	has := prefixSet(assigned)
+	for _, cidr := range v.assigned {
 		if !has[cidr] {
-			v.gone = append(v.gone, releasedCIDR{cidr, now})
+			v.released = append(v.released, releasedCIDR{cidr, now})
 		}
 	}
-	v.gone = slices.DeleteFunc(v.gone, func(g releasedCIDR) bool {
-		return has[g.cidr] || now.Sub(g.since) >= releasedFor || !fits(g.cidr)
+	v.released = slices.DeleteFunc(v.released, func(g releasedCIDR) bool {
+		return has[g.cidr] || now.Sub(g.releasedAt) >= releasedCIDRRetention || !fits(g.cidr)
 	})
-	v.gone = v.gone[max(0, len(v.gone)-maxReleased):]
-	v.held = held
+	v.released = v.released[max(0, len(v.released)-maxReleasedCIDRs):]
+	v.assigned = assigned
 	n.Vacated = nil
-	for _, g := range v.gone {
+	for _, g := range v.released {
 		n.Vacated = append(n.Vacated, g.cidr)
 	}
 	slices.SortFunc(n.Vacated, func(a, b netip.Prefix) int {
@@ -59,15 +59,15 @@ func (v *releasedCIDRs) keep(n compile.Network, now time.Time, fits func(netip.P
 // their hour starts again.
 func (v *releasedCIDRs) inherit(cidrs []netip.Prefix, now time.Time) {
 	for _, cidr := range cidrs {
-		v.gone = append(v.gone, releasedCIDR{cidr, now})
+		v.released = append(v.released, releasedCIDR{cidr, now})
 	}
 }
 
 func (v *releasedCIDRs) nextExpiry() (time.Time, bool) {
-	if len(v.gone) == 0 {
+	if len(v.released) == 0 {
 		return time.Time{}, false
 	}
-	return v.gone[0].since.Add(releasedFor), true
+	return v.released[0].releasedAt.Add(releasedCIDRRetention), true
 }
 
 func prefixSet(all []netip.Prefix) map[netip.Prefix]bool {

@@ -13,16 +13,16 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-func anyCIDR(netip.Prefix) bool { return true }
+func acceptAnyCIDR(netip.Prefix) bool { return true }
 
-func prefixes(all ...string) (out []netip.Prefix) {
+func parsePrefixes(all ...string) (out []netip.Prefix) {
 	for _, p := range all {
 		out = append(out, netip.MustParsePrefix(p))
 	}
 	return out
 }
 
-func texts(all []netip.Prefix) (out []string) {
+func prefixStrings(all []netip.Prefix) (out []string) {
 	for _, p := range all {
 		out = append(out, p.String())
 	}
@@ -31,10 +31,10 @@ func texts(all []netip.Prefix) (out []string) {
 
 // TestReleasedCIDRsAreRetainedForAnHour checks that a Node's former pod CIDR stays in the cluster's ranges for an hour,
 // or until a Node has it again.
-func TestVacatedCIDRsStayTheClusters(t *testing.T) {
-	both := []policy.Node{{Name: "n1", PodCIDRs: prefixes("10.244.1.0/24", "fd00:1::/64")}, {Name: "n2", PodCIDRs: prefixes("10.244.2.0/24")}}
+func TestReleasedCIDRsAreRetainedForAnHour(t *testing.T) {
+	both := []policy.Node{{Name: "n1", PodCIDRs: parsePrefixes("10.244.1.0/24", "fd00:1::/64")}, {Name: "n2", PodCIDRs: parsePrefixes("10.244.2.0/24")}}
 	start := time.Unix(1000, 0)
-	renumbered := []policy.Node{both[0], {Name: "n2", PodCIDRs: prefixes("10.244.3.0/24")}}
+	renumbered := []policy.Node{both[0], {Name: "n2", PodCIDRs: parsePrefixes("10.244.3.0/24")}}
 	other := []policy.Node{both[0], {Name: "n4", PodCIDRs: both[1].PodCIDRs}}
 	type step struct {
 		after time.Duration
@@ -49,14 +49,14 @@ func TestVacatedCIDRsStayTheClusters(t *testing.T) {
 		"reassigned":  {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {2, other, nil}},
 		"moved":       {{0, both, nil}, {1, other, nil}},
 		"renumbered":  {{0, both, nil}, {1, renumbered, []string{"10.244.2.0/24"}}, {2, both, []string{"10.244.3.0/24"}}},
-		"an hour":     {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {releasedFor, both[:1], []string{"10.244.2.0/24"}}, {releasedFor + 1, both[:1], nil}},
+		"an hour":     {{0, both, nil}, {1, both[:1], []string{"10.244.2.0/24"}}, {releasedCIDRRetention, both[:1], []string{"10.244.2.0/24"}}, {releasedCIDRRetention + 1, both[:1], nil}},
 		"never there": {{0, both[:1], nil}, {1, both[:1], nil}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var v releasedCIDRs
 			for i, s := range steps {
-				got := v.keep(compile.Network{Node: "n1", Nodes: s.nodes}, start.Add(s.after), anyCIDR)
-				if diff := cmp.Diff(s.want, texts(got.Vacated)); diff != "" || len(got.Nodes) != len(s.nodes) {
+				got := v.update(compile.Network{Node: "n1", Nodes: s.nodes}, start.Add(s.after), acceptAnyCIDR)
+				if diff := cmp.Diff(s.want, prefixStrings(got.Vacated)); diff != "" || len(got.Nodes) != len(s.nodes) {
 					t.Errorf("step %d: %d nodes, vacated (-want +got):\n%s", i, len(got.Nodes), diff)
 				}
 			}
@@ -65,15 +65,15 @@ func TestVacatedCIDRsStayTheClusters(t *testing.T) {
 }
 
 // TestOldestReleasedCIDRsAreEvicted checks that only the most recently released CIDRs are kept when there are too many.
-func TestVacatedIsBounded(t *testing.T) {
+func TestOldestReleasedCIDRsAreEvicted(t *testing.T) {
 	var v releasedCIDRs
 	at := time.Unix(1000, 0)
 	var got compile.Network
-	for i := range maxReleased + 2 {
-		node := policy.Node{Name: "n1", PodCIDRs: prefixes(fmt.Sprintf("10.%d.%d.0/24", i>>8, i&255))}
-		got = v.keep(compile.Network{Node: "n1", Nodes: []policy.Node{node}}, at.Add(time.Duration(i)), anyCIDR)
+	for i := range maxReleasedCIDRs + 2 {
+		node := policy.Node{Name: "n1", PodCIDRs: parsePrefixes(fmt.Sprintf("10.%d.%d.0/24", i>>8, i&255))}
+		got = v.update(compile.Network{Node: "n1", Nodes: []policy.Node{node}}, at.Add(time.Duration(i)), acceptAnyCIDR)
 	}
-	if len(got.Vacated) != maxReleased || got.Vacated[0] != prefixes("10.0.1.0/24")[0] {
+	if len(got.Vacated) != maxReleasedCIDRs || got.Vacated[0] != parsePrefixes("10.0.1.0/24")[0] {
 		t.Errorf("%d CIDRs from %s on", len(got.Vacated), got.Vacated[0])
 	}
 }
@@ -87,7 +87,7 @@ func runWithNodes(t *testing.T, table *memoryTable, fits func(netip.Prefix) bool
 	setNodes = func(cidrs ...string) {
 		n := compile.Network{Node: cidrs[0]}
 		for _, cidr := range cidrs {
-			n.Nodes = append(n.Nodes, policy.Node{Name: cidr, PodCIDRs: prefixes(cidr)})
+			n.Nodes = append(n.Nodes, policy.Node{Name: cidr, PodCIDRs: parsePrefixes(cidr)})
 		}
 		in.Network(n, fits)
 		synctest.Wait()
@@ -102,20 +102,20 @@ func wantClusterRanges(t *testing.T, table *memoryTable, when string, want ...st
 	t.Helper()
 	synctest.Wait()
 	have, _ := table.Read(t.Context())
-	if diff := cmp.Diff(want, texts(compile.Network{}.Unassigned(have))); diff != "" {
+	if diff := cmp.Diff(want, prefixStrings(compile.Network{}.Unassigned(have))); diff != "" {
 		t.Errorf("%s: the cluster's ranges (-want +got):\n%s", when, diff)
 	}
 }
 
-func TestVacatedCIDRsExpireWithoutANodeChange(t *testing.T) {
+func TestReleasedCIDRsExpireWithoutNodeChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const own, first, second = "10.244.1.0/24", "10.244.2.0/24", "10.244.4.0/24"
 		table := &memoryTable{}
-		setNodes := runWithNodes(t, table, anyCIDR, own, first, second)
+		setNodes := runWithNodes(t, table, acceptAnyCIDR, own, first, second)
 		setNodes(own, second)
 		time.Sleep(time.Minute)
 		setNodes(own)
-		time.Sleep(releasedFor - time.Minute - time.Second)
+		time.Sleep(releasedCIDRRetention - time.Minute - time.Second)
 		wantClusterRanges(t, table, "just before an hour", own, first, second)
 		time.Sleep(time.Second)
 		wantClusterRanges(t, table, "an hour after the first deletion", own, second)
@@ -125,16 +125,16 @@ func TestVacatedCIDRsExpireWithoutANodeChange(t *testing.T) {
 }
 
 // TestReleasedCIDRsSurviveRestart deletes one Node before the agent stops, and others while it is down.
-func TestVacatedCIDRsSurviveARestart(t *testing.T) {
+func TestReleasedCIDRsSurviveRestart(t *testing.T) {
 	const own, before, during, during6, refused = "10.244.1.0/24", "10.244.2.0/24", "10.244.3.0/24", "fd00:1::/64", "10.96.0.0/24"
 	table := &memoryTable{}
 	synctest.Test(t, func(t *testing.T) {
-		runWithNodes(t, table, anyCIDR, own, before, during, during6, refused)(own, during, during6, refused)
+		runWithNodes(t, table, acceptAnyCIDR, own, before, during, during6, refused)(own, during, during6, refused)
 	})
 	synctest.Test(t, func(t *testing.T) {
-		runWithNodes(t, table, func(p netip.Prefix) bool { return !p.Overlaps(prefixes(refused)[0]) }, own)
+		runWithNodes(t, table, func(p netip.Prefix) bool { return !p.Overlaps(parsePrefixes(refused)[0]) }, own)
 		wantClusterRanges(t, table, "after the restart", own, "10.244.2.0/23", during6)
-		time.Sleep(releasedFor)
+		time.Sleep(releasedCIDRRetention)
 		wantClusterRanges(t, table, "an hour later", own)
 	})
 }

@@ -33,7 +33,7 @@ func TestAnnouncementIsRenewedUntilStatusHasIPs(t *testing.T) {
 		}
 		e.Update(func(c *compile.Compiler) { c.PutAttachment(Attachment(testAttachment)) })
 		expect("before the first list", 0)
-		e.Update(func(c *compile.Compiler) { putInput(c); putPod(c) })
+		e.Update(func(c *compile.Compiler) { putBaseInput(c); putPod(c) })
 		e.Complete()
 		expect("without IPs in the status", 30)
 		e.Update(func(c *compile.Compiler) {

@@ -10,18 +10,18 @@ import (
 
 // loadStartupTable reads the existing table, which stays in effect until the input is complete. If there is none, it
 // installs a deny-all table.
-func (e *Enforcer) begin(ctx context.Context) error {
+func (e *Enforcer) loadStartupTable(ctx context.Context) error {
 	have, err := e.table.Read(ctx)
 	if err != nil {
 		return fmt.Errorf("read table: %w", err)
 	}
-	e.found, e.fastPath.generation = have, e.fastPath.mask.Current(have)
+	e.startupRuleset, e.fastPath.generation = have, e.fastPath.mask.Current(have)
 	if len(have.Chains) > 0 {
-		e.keepProofs(have.Proofs())
+		e.inheritPathMTUs(have.Proofs())
 		return nil
 	}
-	e.found = e.options.newCompiler().Ruleset()
-	if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {
+	e.startupRuleset = e.options.newCompiler().Ruleset()
+	if err := e.table.Apply(ctx, ruleset.Diff(have, e.startupRuleset)); err != nil {
 		return fmt.Errorf("write initial deny-all table: %w", err)
 	}
 	return nil
@@ -29,42 +29,42 @@ func (e *Enforcer) begin(ctx context.Context) error {
 
 // inheritPathMTUs keeps the path MTUs that the previous agent confirmed, so that a restart changes nothing until new
 // probes have results.
-func (e *Enforcer) keepProofs(all []ruleset.Proof) {
+func (e *Enforcer) inheritPathMTUs(all []ruleset.Proof) {
 	e.compiler.SetProved(all)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.proved = all
+	e.startupPathMTUs = all
 }
 
 // Proved returns the confirmed path MTUs that the previous agent left in the table. It blocks until the table has been
 // read at startup, or ctx is done.
 func (e *Enforcer) Proved(ctx context.Context) []ruleset.Proof {
 	select {
-	case <-e.begun:
+	case <-e.startupRead:
 	case <-ctx.Done():
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.proved
+	return e.startupPathMTUs
 }
 
 // restoreStartupTable reverts external changes while the input is incomplete. The table found at startup is the latest
 // policy that this node knows.
-func (e *Enforcer) hold(ctx context.Context) error {
-	if !e.unknown {
+func (e *Enforcer) restoreStartupTable(ctx context.Context) error {
+	if !e.needResync {
 		return nil
 	}
 	have, err := e.table.Read(ctx)
 	if err != nil {
 		return fmt.Errorf("read table: %w", err)
 	}
-	e.unknown = false
-	transaction := ruleset.Diff(have, e.found)
-	e.undo(have, transaction, ruleset.Transaction{})
+	e.needResync = false
+	transaction := ruleset.Diff(have, e.startupRuleset)
+	e.recordDrift(have, transaction, ruleset.Transaction{})
 	if e.fastPath.tampered || !transaction.Empty() {
 		e.fastPath.generation = fastpath.Suspended
-		e.fastPath.mask.Put(e.found, fastpath.Suspended)
-		transaction = ruleset.Diff(have, e.found)
+		e.fastPath.mask.Put(e.startupRuleset, fastpath.Suspended)
+		transaction = ruleset.Diff(have, e.startupRuleset)
 	}
 	if transaction.Empty() {
 		return nil

@@ -21,7 +21,7 @@ func inAudit() []mutant {
 		{
 			name: "a policy lapses only where an agent knows of it", file: "policy/compile/schedule.go",
 			right: "if len(c.schedule.windows) == 0 {\n\t\treturn nil\n\t}\n\tvar all []time.Time", wrong: "if true {\n\t\treturn nil\n\t}\n\tvar all []time.Time",
-			pkg: "./policy/enforce", test: "TestPolicyLapsesWithoutAPI", says: "connections pass: false",
+			pkg: "./policy/enforce", test: "TestScheduledPolicyExpiresWithoutAPIServer", says: "connections pass: false",
 		},
 		{
 			name: "a time that nobody can read ends a policy", file: "policy/kube/enforcement_window.go",
@@ -31,7 +31,7 @@ func inAudit() []mutant {
 		{
 			name: "a namespace's older mode comes back", file: "policy/enforce/label_barrier.go",
 			right: "waits && !policy.Audits(newer.namespace.Mode)", wrong: "waits && newer.namespace == nil",
-			pkg: "./policy/enforce", test: "TestNamespacesModeOpensLate", says: "since it was asked",
+			pkg: "./policy/enforce", test: "TestAuditModeIsDeferredButEnforceModeIsNot", says: "since it was asked",
 		},
 	}
 }

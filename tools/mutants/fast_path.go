@@ -11,12 +11,12 @@ func inFastPath() []mutant {
 	}
 	return []mutant{
 		unit("a write keeps the stamps valid", enforcer, "(f.tampered || fastpath.Invalidates(t))", "f.tampered", "TestEveryWriteSuspendsTheFastPath"),
-		unit("the fast path resumes without draining after a change", enforcer, "if f.resume != nil || e.unknown {", "if e.unknown {", "TestEveryWriteSuspendsTheFastPath"),
+		unit("the fast path resumes without draining after a change", enforcer, "if f.resumeTimer != nil || e.needResync {", "if e.needResync {", "TestEveryWriteSuspendsTheFastPath"),
 		unit("stamps survive another process's change", enforcer, "(f.tampered || fastpath.Invalidates(t))", "fastpath.Invalidates(t)", "TestTamperingInvalidatesStamps"),
 		kernel("generations wrap around without clearing", enforcer,
-			"	f.unused = f.unused[1:]\n", "	f.unused = append(f.unused[1:], next)\n", "TestGenerationWrapAroundKeepsDenials"),
+			"f.unusedGenerations = f.unusedGenerations[1:]", "f.unusedGenerations = append(f.unusedGenerations[1:], next)", "TestGenerationWrapAroundKeepsDenials"),
 		kernel("a restart reuses generations without clearing", "policy/enforce/startup.go",
-			"	e.found, e.fastPath.generation =", "	e.fastPath.unused = e.fastPath.mask.Unused(nil)\n	e.found, e.fastPath.generation =", "TestFastPathAcrossRestarts"),
+			"e.startupRuleset, e.fastPath.generation =", "e.fastPath.unusedGenerations = e.fastPath.mask.Unused(nil)\n\te.startupRuleset, e.fastPath.generation =", "TestFastPathAcrossRestarts"),
 		kernel("a restart forgets the generation", "policy/enforce/startup.go", "e.fastPath.mask.Current(have)", "fastpath.Suspended", "TestFastPathAcrossRestarts"),
 		kernel("an interrupted write keeps the stamps valid", "policy/internal/transition/copies.go",
 			"{true, c.deleteCopies}}", "{true, c.deleteCopies}, {Transaction: ruleset.Transaction{SetRules: c.prepare.SetRules[:3]}}}\n\tsteps[0].SetRules = c.prepare.SetRules[3:]",

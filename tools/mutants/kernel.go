@@ -180,13 +180,13 @@ func inLives() []mutant {
 	return []mutant{
 		{
 			name: "a node that is open until its agent knows all", file: "policy/enforce/startup.go",
-			right: "if err := e.table.Apply(ctx, ruleset.Diff(have, e.found)); err != nil {\n\t\treturn fmt.Errorf(\"write initial", wrong: "if err := ctx.Err(); err != nil && false {\n\t\treturn fmt.Errorf(\"write initial",
-			pkg: enforcing, test: "TestNodeIsClosedFirstAndStaysSo",
+			right: "if err := e.table.Apply(ctx, ruleset.Diff(have, e.startupRuleset)); err != nil {\n\t\treturn fmt.Errorf(\"write initial deny-all table: %w\"", wrong: "if err := ctx.Err(); err != nil && false {\n\t\treturn fmt.Errorf(\"write initial deny-all table: %w\"",
+			pkg: enforcing, test: "TestFirstStartInstallsDenyAllTableOnce",
 		},
 		{
 			name: "an agent that takes the guard with it when it ends", file: "policy/enforce/enforcer.go",
-			right: "case <-ctx.Done():\n\t\t\treturn nil\n\t\tcase u := <-e.updates:", wrong: "case <-ctx.Done():\n\t\t\treturn e.table.Apply(ctx, ruleset.Diff(e.found, ruleset.Ruleset{}))\n\t\tcase u := <-e.updates:",
-			pkg: enforcing, test: "TestNodeIsClosedFirstAndStaysSo",
+			right: "case <-ctx.Done():\n\t\t\treturn nil\n\t\tcase u := <-e.updates:", wrong: "case <-ctx.Done():\n\t\t\treturn e.table.Apply(ctx, ruleset.Diff(e.startupRuleset, ruleset.Ruleset{}))\n\t\tcase u := <-e.updates:",
+			pkg: enforcing, test: "TestFirstStartInstallsDenyAllTableOnce",
 		},
 		{
 			name: "pods name the way of their packets", file: "cni/hostside.go", tags: inKernel,

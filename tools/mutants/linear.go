@@ -72,13 +72,13 @@ func inOrderAndBound() []mutant {
 		},
 		{
 			name: "every version of an object waits", file: "policy/enforce/pending_changes.go",
-			right: "if len(b.changes) > 2*len(b.last)+batch {", wrong: "if false {",
-			pkg: enforcing, test: "TestInboxForgets", says: "are kept of one object",
+			right: "if len(b.changes) > 2*len(b.latestIndex)+maxUpdatesPerWrite {", wrong: "if false {",
+			pkg: enforcing, test: "TestQueueCompactsReplacedChanges", says: "are kept of one object",
 		},
 		{
 			name: "a pod opens without what was handed in before its ADD went on", file: "policy/enforce/enforcer.go",
-			right: "e.inbox.drain(e.compiler)", wrong: "",
-			pkg: enforcing, test: "TestAwaitSeesWhatWasHandedInBefore",
+			right: "e.pendingChanges.applyAll(e.compiler)", wrong: "",
+			pkg: enforcing, test: "TestUpdateSeesEarlierPendingChanges",
 		},
 		{
 			name: "the bound is not asked", file: "cmd/kith-agent/agent.go",

@@ -98,12 +98,12 @@ func inBounds() []mutant {
 		},
 		{
 			name: "a restarted agent forgets released pod CIDRs", file: "policy/enforce/input.go",
-			right: "n.Unassigned(in.enforcer.found)", wrong: "nil",
-			pkg: "./policy/enforce", test: "TestVacatedCIDRsSurviveARestart",
+			right: "n.Unassigned(in.enforcer.startupRuleset)", wrong: "nil",
+			pkg: "./policy/enforce", test: "TestReleasedCIDRsSurviveRestart",
 		},
 		{
 			name: "a refused CIDR stays the cluster's", file: "policy/enforce/released_cidrs.go",
-			right: " || !fits(g.cidr)", wrong: " || false && fits(g.cidr)",
+			right: "|| !fits(g.cidr)", wrong: "|| false && fits(g.cidr)",
 			pkg: "./cmd/kith-agent", test: "TestLaterRejectedCIDRIsNotRetained",
 		},
 	}

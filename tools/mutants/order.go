@@ -6,28 +6,28 @@ func inOrder() []mutant {
 	return []mutant{
 		{
 			name: "changes of labels wait for nobody", file: "policy/enforce/label_barrier.go",
-			right: "o.on = true", wrong: "o.on = false",
+			right: "o.enabled = true", wrong: "o.enabled = false",
 			pkg: pkg, test: "TestLabelsDoNotOvertakePolicies",
 		},
 		{
 			name: "ADD goes on with labels that are held", file: "policy/enforce/gate.go",
-			right: "!held.Load() && ", wrong: "",
-			pkg: pkg, test: "TestADDWaitsForLabelsThatAreHeld",
+			right: "!deferred.Load() &&", wrong: "",
+			pkg: pkg, test: "TestADDWaitsForDeferredLabels",
 		},
 		{
 			name: "an agent that starts writes lists of several moments", file: "policy/enforce/catch_up.go",
 			right: "err := o.sources.catchUp(ctx)", wrong: "var err error",
-			pkg: pkg, test: "TestStartKnowsAllPolicies",
+			pkg: pkg, test: "TestStartupWaitsForPolicyWatches",
 		},
 		{
 			name: "a question for every change", file: "policy/enforce/catch_up.go",
-			right: "time.Duration(len(now.questions))*perQuestion", wrong: "0*perQuestion",
-			pkg: pkg, test: "TestLabelChurnIsBounded",
+			right: "time.Duration(len(round.queries))*delayPerQuery", wrong: "0*delayPerQuery",
+			pkg: pkg, test: "TestLabelChurnCausesFewQueries",
 		},
 		{
 			name: "a pod that changes all the time is held for ever", file: "policy/enforce/label_barrier.go",
-			right: "o.held[k] = c\n", wrong: "o.held[k] = c\n\tdelete(o.asked, k)\n",
-			pkg: pkg, test: "TestChurningPodIsNotHeldForEver",
+			right: "o.queued[k] = c", wrong: "o.queued[k] = c\n\tdelete(o.inFlight, k)",
+			pkg: pkg, test: "TestChurningPodIsNotDeferredForever",
 		},
 	}
 }

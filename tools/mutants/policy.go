@@ -10,7 +10,7 @@ func inPolicy() []mutant {
 	return []mutant{
 		{
 			name: "CVE-2023-27595, filters removed on restart", file: "policy/enforce/enforcer.go",
-			right: "if !e.Completed() {\n\t\t\tif err := e.hold(ctx)", wrong: "if false {\n\t\t\tif err := e.hold(ctx)",
+			right: "if !e.Completed() {\n\t\t\tif err := e.restoreStartupTable(ctx)", wrong: "if false {\n\t\t\tif err := e.restoreStartupTable(ctx)",
 			pkg: enforcing, test: "TestNothingIsWrittenBeforeInputIsComplete",
 		},
 		{

@@ -15,9 +15,9 @@ func inSelfCheck() []mutant {
 			pkg: pkg, test: "TestPacketsAgainstRules", says: "something was written between",
 		},
 		{
-			name: "what others did to the table is put right without a word", file: "policy/enforce/foreign_changes.go",
+			name: "what others did to the table is put right without a word", file: "policy/enforce/drift.go",
 			right: "if !suspected || t.Empty() {", wrong: "if true || suspected {",
-			pkg: "./policy/enforce", test: "TestWhatOthersDidIsSaid",
+			pkg: "./policy/enforce", test: "TestDriftIsReportedForAnHour",
 		},
 		{
 			name: "what the agent is about to write passes for somebody else's change", file: "policy/ruleset/drift.go",

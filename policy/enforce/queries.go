@@ -11,7 +11,7 @@ import (
 func (e *Enforcer) Ask(ctx context.Context, question func(*compile.Compiler)) error {
 	done := make(chan struct{})
 	select {
-	case e.asked <- func(c *compile.Compiler) { defer close(done); question(c) }:
+	case e.queries <- func(c *compile.Compiler) { defer close(done); question(c) }:
 		<-done
 		return nil
 	case <-ctx.Done():

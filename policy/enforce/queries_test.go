@@ -11,9 +11,9 @@ import (
 
 // TestAskReadsCompilerWithoutWriting checks that Ask sees the compiler's state before and after the input is complete,
 // and causes no write.
-func TestAsk(t *testing.T) {
+func TestAskReadsCompilerWithoutWriting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table := &memoryTable{foreign: make(chan struct{}, 1)}
+		table := &memoryTable{externalChanges: make(chan struct{}, 1)}
 		e, _ := startEnforcer(t, table)
 		known := func() (n int) {
 			if err := e.Ask(t.Context(), func(c *compile.Compiler) { n = c.Counts().Policies }); err != nil {
@@ -24,15 +24,15 @@ func TestAsk(t *testing.T) {
 		if n := known(); n != 0 {
 			t.Errorf("%d policies before there are any", n)
 		}
-		e.Update(putInput)
+		e.Update(putBaseInput)
 		e.Complete()
 		synctest.Wait()
-		writes := table.count()
+		writes := table.writeCount()
 		if n := known(); n != 1 {
 			t.Errorf("%d policies, want 1", n)
 		}
 		synctest.Wait()
-		if n := table.count(); n != writes {
+		if n := table.writeCount(); n != writes {
 			t.Errorf("a question made %d writes", n-writes)
 		}
 		over, cancel := context.WithCancel(t.Context())

@@ -12,19 +12,19 @@ import (
 
 // TestDriftIsReportedForAnHour checks that an external change is reported as a problem for an hour, even before the
 // input is complete. The enforcer's own writes, and notifications without a difference, are not reported.
-func TestWhatOthersDidIsSaid(t *testing.T) {
+func TestDriftIsReportedForAnHour(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		table := &memoryTable{have: compiled()}
+		table := &memoryTable{current: rulesetWithTestPod()}
 		e, foreign := startEnforcer(t, table)
-		harm := func(change func(ruleset.Ruleset)) {
+		tamper := func(change func(ruleset.Ruleset)) {
 			table.mu.Lock()
-			table.have = applied(table.have, ruleset.Transaction{})
-			change(table.have)
+			table.current = applyTransaction(table.current, ruleset.Transaction{})
+			change(table.current)
 			table.mu.Unlock()
 			foreign <- struct{}{}
 			synctest.Wait()
 		}
-		says := func(when, want string) {
+		expectProblem := func(when, want string) {
 			t.Helper()
 			synctest.Wait()
 			got := strings.Join(e.Problems(), "; ")
@@ -33,28 +33,28 @@ func TestWhatOthersDidIsSaid(t *testing.T) {
 			}
 		}
 		synctest.Wait()
-		harm(func(r ruleset.Ruleset) { delete(r.Chains, "forward_ingress") })
-		says("before the input is complete", "once, last at 00:00:00 UTC: chain forward_ingress was deleted.")
-		time.Sleep(remembered + time.Second)
-		e.Update(putInput)
+		tamper(func(r ruleset.Ruleset) { delete(r.Chains, "forward_ingress") })
+		expectProblem("before the input is complete", "once, last at 00:00:00 UTC: chain forward_ingress was deleted.")
+		time.Sleep(driftProblemDuration + time.Second)
+		e.Update(putBaseInput)
 		e.Update(putPod)
 		e.Complete()
 		foreign <- struct{}{}
 		e.Update(func(c *compile.Compiler) { c.PutAttachment(Attachment(testAttachment)) })
-		says("after its own writes", "")
-		harm(func(r ruleset.Ruleset) { clear(r.Sets[ruleset.SetPods4].Elements) })
-		says("after an element went", "2 times, last at 01:00:01 UTC: element \"kith-0123456789\" . 02:00:00:00:00:01 . 10.244.1.5 of set pods4 was deleted.")
+		expectProblem("after its own writes", "")
+		tamper(func(r ruleset.Ruleset) { clear(r.Sets[ruleset.SetPods4].Elements) })
+		expectProblem("after an element went", "2 times, last at 01:00:01 UTC: element \"kith-0123456789\" . 02:00:00:00:00:01 . 10.244.1.5 of set pods4 was deleted.")
 		e.Update(func(*compile.Compiler) {
 			table.mu.Lock()
 			defer table.mu.Unlock()
-			table.have = ruleset.Ruleset{} // without a notification from Watch
+			table.current = ruleset.Ruleset{} // without a notification from Watch
 		})
-		says("without a notice", "2 times")
+		expectProblem("without a notice", "2 times")
 		if !e.Compare(t.Context()) || e.Compare(t.Context()) {
 			t.Error("a comparison does not say whether something was wrong")
 		}
-		says("after a comparison", "3 times, last at 01:00:01 UTC: the whole table was deleted or switched off.")
-		if got := table.have.String(); got != compiled().String() {
+		expectProblem("after a comparison", "3 times, last at 01:00:01 UTC: the whole table was deleted or switched off.")
+		if got := table.current.String(); got != rulesetWithTestPod().String() {
 			t.Errorf("the table stays\n%s", got)
 		}
 	})

@@ -18,32 +18,32 @@ import (
 )
 
 // testNode is a node with an enforcer and one pod, which a policy isolates for five minutes.
-type trial struct {
-	t       *testing.T
-	node    string
-	table   *memoryTable
-	agent   *Enforcer
-	policy  policy.Policy
-	until   time.Time
-	end     func()
-	options Options
+type testNode struct {
+	t        *testing.T
+	node     string
+	table    *memoryTable
+	enforcer *Enforcer
+	policy   policy.Policy
+	expiry   time.Time
+	stop     func()
+	options  Options
 }
 
-var trialNodes = []policy.Node{
-	{Name: "n1", PodCIDRs: prefixes("10.244.1.0/24")},
-	{Name: "n2", PodCIDRs: prefixes("10.244.2.0/24")},
+var testClusterNodes = []policy.Node{
+	{Name: "n1", PodCIDRs: parsePrefixes("10.244.1.0/24")},
+	{Name: "n2", PodCIDRs: parsePrefixes("10.244.2.0/24")},
 }
 
 // podOnNode returns the test pod of a node, and its attachment.
-func trialPod(node string) (identity.Pod, compile.Attachment) {
+func podOnNode(node string) (identity.Pod, compile.Attachment) {
 	address := netip.MustParseAddr(map[string]string{"n1": "10.244.1.5", "n2": "10.244.2.5"}[node])
 	p := identity.Pod{Namespace: "shop", Name: node, UID: node, Addresses: []netip.Addr{address}}
 	return p, compile.Attachment{Pod: p.Key(), UID: node, Interface: compile.VethPrefix + node, MAC: ruleset.MAC{2}, Addresses: p.Addresses}
 }
 
-func newTrial(t *testing.T, node string) *trial {
+func newTestNode(t *testing.T, node string) *testNode {
 	until := time.Now().Add(5 * time.Minute)
-	tr := &trial{t: t, node: node, table: &memoryTable{}, until: until, policy: policy.Policy{
+	tr := &testNode{t: t, node: node, table: &memoryTable{}, expiry: until, policy: policy.Policy{
 		Namespace: "shop", Name: "closed", Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}, Term: policy.Term{Until: until},
 	}}
 	tr.restart()
@@ -51,29 +51,29 @@ func newTrial(t *testing.T, node string) *trial {
 }
 
 // restart stops the enforcer, if one is running, and starts a new one on the same table.
-func (tr *trial) restart() {
-	if tr.end != nil {
-		tr.end()
+func (tr *testNode) restart() {
+	if tr.stop != nil {
+		tr.stop()
 	}
 	ctx, cancel := context.WithCancel(tr.t.Context())
 	done := make(chan error)
-	tr.agent, tr.end = New(slog.New(slog.DiscardHandler), tr.table, tr.options), func() {
+	tr.enforcer, tr.stop = New(slog.New(slog.DiscardHandler), tr.table, tr.options), func() {
 		cancel()
 		if err := <-done; err != nil {
 			tr.t.Error(err)
 		}
 	}
-	run := tr.agent.Run
+	run := tr.enforcer.Run
 	go func() { done <- run(ctx) }()
 }
 
 // syncInput gives the enforcer the complete cluster state, as the API server would.
-func (tr *trial) answer() {
-	tr.agent.Update(func(c *compile.Compiler) {
-		c.SetNetwork(compile.Network{Node: tr.node, Nodes: trialNodes})
+func (tr *testNode) syncInput() {
+	tr.enforcer.Update(func(c *compile.Compiler) {
+		c.SetNetwork(compile.Network{Node: tr.node, Nodes: testClusterNodes})
 		c.PutNamespace(identity.Namespace{Name: "shop"})
-		for _, n := range trialNodes {
-			p, a := trialPod(n.Name)
+		for _, n := range testClusterNodes {
+			p, a := podOnNode(n.Name)
 			c.PutPod(p)
 			if n.Name == tr.node {
 				c.PutAttachment(a)
@@ -81,77 +81,77 @@ func (tr *trial) answer() {
 		}
 		c.PutPolicy(tr.policy)
 	})
-	tr.agent.Complete()
+	tr.enforcer.Complete()
 	synctest.Wait()
 }
 
 // allowsConnection reports whether this node's table allows a connection from the pod on n1 to the pod on n2.
-func (tr *trial) passes() bool {
+func (tr *testNode) allowsConnection() bool {
 	tr.t.Helper()
 	have, _ := tr.table.Read(tr.t.Context())
-	from, _ := trialPod("n1")
-	to, _ := trialPod("n2")
-	_, here := trialPod(tr.node)
+	from, _ := podOnNode("n1")
+	to, _ := podOnNode("n2")
+	_, here := podOnNode(tr.node)
 	f := policy.Flow{Source: from.Addresses[0], Destination: to.Addresses[0], Protocol: identity.TCP, Port: 80}
-	ok, by, err := sim.Local(compile.Network{Node: tr.node, Nodes: trialNodes}, []compile.Attachment{here}, sim.Whole(have)).At(time.Now()).Passes(f)
+	ok, by, err := sim.Local(compile.Network{Node: tr.node, Nodes: testClusterNodes}, []compile.Attachment{here}, sim.Whole(have)).At(time.Now()).Passes(f)
 	if err != nil {
 		tr.t.Fatalf("%s: %v", by, err)
 	}
 	return ok
 }
 
-func (tr *trial) expect(when string, passes bool) {
+func (tr *testNode) expectAllowed(when string, passes bool) {
 	tr.t.Helper()
-	if got := tr.passes(); got != passes {
-		tr.t.Errorf("%s, %v before the policy's time is over: connections pass: %t", when, time.Until(tr.until), got)
+	if got := tr.allowsConnection(); got != passes {
+		tr.t.Errorf("%s, %v before the policy's time is over: connections pass: %t", when, time.Until(tr.expiry), got)
 	}
 }
 
 // TestScheduledPolicyExpiresOnTime checks that a policy is enforced exactly until its end time, and is then removed
 // from the table without any API event. Setting the clock back does not revive it.
-func TestPolicyLapses(t *testing.T) {
+func TestScheduledPolicyExpiresOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newTrial(t, "n2")
-		defer func() { tr.end() }()
-		tr.answer()
-		tr.expect("at the start", false)
+		tr := newTestNode(t, "n2")
+		defer func() { tr.stop() }()
+		tr.syncInput()
+		tr.expectAllowed("at the start", false)
 		time.Sleep(5*time.Minute - time.Second)
-		tr.expect("a second before", false)
-		writes := tr.table.count()
+		tr.expectAllowed("a second before", false)
+		writes := tr.table.writeCount()
 		time.Sleep(time.Second)
-		tr.expect("at the time", true)
+		tr.expectAllowed("at the time", true)
 		synctest.Wait()
-		now := tr.agent.Enforcement()
-		if tr.table.count() != writes+1 || now.Counts.Audited != 1 || len(now.Terms) != 1 || !now.Terms[0].Until.Equal(tr.until) {
-			t.Errorf("%d writes, %+v", tr.table.count()-writes, now)
+		now := tr.enforcer.Enforcement()
+		if tr.table.writeCount() != writes+1 || now.Counts.Audited != 1 || len(now.Terms) != 1 || !now.Terms[0].Until.Equal(tr.expiry) {
+			t.Errorf("%d writes, %+v", tr.table.writeCount()-writes, now)
 		}
-		tr.agent.Update(func(c *compile.Compiler) { c.SetTime(tr.until.Add(-time.Minute)) })
+		tr.enforcer.Update(func(c *compile.Compiler) { c.SetTime(tr.expiry.Add(-time.Minute)) })
 		synctest.Wait()
-		tr.expect("set back", true)
+		tr.expectAllowed("set back", true)
 	})
 }
 
 // TestScheduledPolicyExpiresWithoutAPIServer checks that a policy expires even if a restarted agent cannot reach the
 // API server and has only the table. A later sync does not revive it.
-func TestPolicyLapsesWithoutAPI(t *testing.T) {
+func TestScheduledPolicyExpiresWithoutAPIServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newTrial(t, "n2")
-		defer func() { tr.end() }()
-		tr.answer()
+		tr := newTestNode(t, "n2")
+		defer func() { tr.stop() }()
+		tr.syncInput()
 		time.Sleep(time.Minute)
-		writes := tr.table.count()
+		writes := tr.table.writeCount()
 		tr.restart()
 		time.Sleep(4*time.Minute - time.Second)
-		tr.expect("started again", false)
+		tr.expectAllowed("started again", false)
 		time.Sleep(time.Second)
-		tr.expect("started again", true)
-		if n := tr.table.count(); n != writes {
+		tr.expectAllowed("started again", true)
+		if n := tr.table.writeCount(); n != writes {
 			t.Errorf("the agent wrote %d times, and knows nothing", n-writes)
 		}
 		tr.restart()
-		tr.answer()
-		tr.expect("answered", true)
-		if n := tr.agent.Enforcement().Counts.Audited; n != 1 {
+		tr.syncInput()
+		tr.expectAllowed("answered", true)
+		if n := tr.enforcer.Enforcement().Counts.Audited; n != 1 {
 			t.Errorf("%d policies are in audit mode", n)
 		}
 	})
@@ -159,17 +159,17 @@ func TestPolicyLapsesWithoutAPI(t *testing.T) {
 
 // TestConfirmedPolicyDoesNotExpire checks that a policy whose end time is removed stays enforced, although the kernel
 // had rules with that time.
-func TestConfirmedPolicyStays(t *testing.T) {
+func TestConfirmedPolicyDoesNotExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tr := newTrial(t, "n2")
-		defer func() { tr.end() }()
-		tr.answer()
+		tr := newTestNode(t, "n2")
+		defer func() { tr.stop() }()
+		tr.syncInput()
 		time.Sleep(4 * time.Minute)
 		tr.policy.Term = policy.Term{}
-		tr.agent.Update(func(c *compile.Compiler) { c.PutPolicy(tr.policy) })
+		tr.enforcer.Update(func(c *compile.Compiler) { c.PutPolicy(tr.policy) })
 		for range 3 {
 			synctest.Wait()
-			tr.expect("confirmed", false)
+			tr.expectAllowed("confirmed", false)
 			time.Sleep(time.Minute)
 		}
 	})
@@ -177,21 +177,21 @@ func TestConfirmedPolicyStays(t *testing.T) {
 
 // TestEachNodeExpiresPolicyByItsOwnClock checks that a node whose clock is 30 seconds slow enforces a policy 30 seconds
 // longer. Both nodes evaluate a connection, so it passes only after the later expiry.
-func TestClocksApart(t *testing.T) {
+func TestEachNodeExpiresPolicyByItsOwnClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		early, late := newTrial(t, "n1"), newTrial(t, "n2")
-		defer early.end()
-		defer late.end()
-		late.policy.Term.Until = late.until.Add(30 * time.Second)
-		early.answer()
-		late.answer()
+		early, late := newTestNode(t, "n1"), newTestNode(t, "n2")
+		defer early.stop()
+		defer late.stop()
+		late.policy.Term.Until = late.expiry.Add(30 * time.Second)
+		early.syncInput()
+		late.syncInput()
 		for _, step := range []struct {
 			after       time.Duration
 			early, late bool
 		}{{5*time.Minute - time.Second, false, false}, {2 * time.Second, true, false}, {28 * time.Second, true, false}, {time.Second, true, true}} {
 			time.Sleep(step.after)
-			early.expect("on the node with the right clock", step.early)
-			late.expect("on the other", step.late)
+			early.expectAllowed("on the node with the right clock", step.early)
+			late.expectAllowed("on the other", step.late)
 		}
 	})
 }

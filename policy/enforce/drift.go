@@ -13,12 +13,12 @@ import (
 
 const (
 	// driftProblemDuration is how long an external change of the table is reported as a problem.
-	remembered = time.Hour
+	driftProblemDuration = time.Hour
 	// maxDriftDetails is how many changed objects a report lists.
-	mostNamed = 3
+	maxDriftDetails = 3
 	// driftLogQuietPeriod is how long the table must be free of external changes before the next one is logged, so that
 	// constant changes do not fill the log.
-	quiet = time.Minute
+	driftLogQuietPeriod = time.Minute
 )
 
 // Undone describes the changes that other processes made to the table since the agent started, and that the enforcer
@@ -31,23 +31,23 @@ type Undone struct {
 
 // requestResync makes the next write read and diff the table, because another process may have changed it. Differences
 // count as drift only if the kernel's state was known until now.
-func (e *Enforcer) suspect() {
-	e.others = e.others || !e.unknown
-	e.unknown = true
+func (e *Enforcer) requestResync() {
+	e.externalChange = e.externalChange || !e.needResync
+	e.needResync = true
 }
 
 // Compare diffs the whole table against the desired ruleset, and repairs it. It reports whether it found drift.
 func (e *Enforcer) Compare(ctx context.Context) bool {
 	before := e.Enforcement().Undone.Count
-	err := e.Await(ctx, func(*compile.Compiler) { e.suspect() }, func(*compile.Compiler) bool { return true })
+	err := e.Await(ctx, func(*compile.Compiler) { e.requestResync() }, func(*compile.Compiler) bool { return true })
 	return err == nil && e.Enforcement().Undone.Count > before
 }
 
 // recordDrift records and logs an external change, if the repair transaction t reverts one. own holds the enforcer's
 // own pending changes, which are not drift.
-func (e *Enforcer) undo(have ruleset.Ruleset, t, own ruleset.Transaction) {
-	suspected := e.others
-	e.others = false
+func (e *Enforcer) recordDrift(have ruleset.Ruleset, t, own ruleset.Transaction) {
+	suspected := e.externalChange
+	e.externalChange = false
 	if !suspected || t.Empty() {
 		return
 	}
@@ -55,16 +55,16 @@ func (e *Enforcer) undo(have ruleset.Ruleset, t, own ruleset.Transaction) {
 	if len(all) == 0 {
 		return
 	}
-	what := strings.Join(all[:min(len(all), mostNamed)], ", ")
-	if more := len(all) - mostNamed; more > 0 {
+	what := strings.Join(all[:min(len(all), maxDriftDetails)], ", ")
+	if more := len(all) - maxDriftDetails; more > 0 {
 		what += fmt.Sprintf(", and %d more", more)
 	}
 	now := time.Now()
 	e.mu.Lock()
-	before := e.current.Undone
-	e.current.Undone = Undone{before.Count + 1, now, what}
+	before := e.status.Undone
+	e.status.Undone = Undone{before.Count + 1, now, what}
 	e.mu.Unlock()
-	if now.Sub(before.Last) >= quiet {
+	if now.Sub(before.Last) >= driftLogQuietPeriod {
 		e.log.Warn("another process modified the policy table; repairing it", "table", "inet "+ruleset.Table, "what", what)
 	}
 }
@@ -75,19 +75,19 @@ func (e *Enforcer) Problems() []string { return agentapi.ProblemTexts(e.Diagnost
 // Diagnostics reports for an hour that another process changed the table.
 func (e *Enforcer) Diagnostics() []agentapi.Problem {
 	u := e.Enforcement().Undone
-	if u.Count == 0 || time.Since(u.Last) > remembered {
+	if u.Count == 0 || time.Since(u.Last) > driftProblemDuration {
 		return nil
 	}
 	return []agentapi.Problem{{
 		Code: agentapi.CodePolicyTableModified, Severity: agentapi.SeverityWarning,
 		Detail: fmt.Sprintf("another process modified the nftables table inet %s %s, last at %s: %s",
-			ruleset.Table, times(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
+			ruleset.Table, formatTimes(u.Count), u.Last.UTC().Format("15:04:05 MST"), u.What),
 		Effect: "Policies may not have been enforced until the agent repaired the table.",
 		Remedy: "Find out which program or user modifies nftables on this node.",
 	}}
 }
 
-func times(n uint64) string {
+func formatTimes(n uint64) string {
 	if n == 1 {
 		return "once"
 	}

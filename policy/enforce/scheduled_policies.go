@@ -11,20 +11,20 @@ import (
 
 // maxScheduleWait limits how long the enforcer sleeps until a scheduled policy starts or expires, because the wall
 // clock may be set meanwhile.
-const lookAtClock = 10 * time.Second
+const maxScheduleWait = 10 * time.Second
 
 // updateClock gives the compiler the current time, and schedules a write for when the next scheduled policy starts or
 // expires. Enforcement does not depend on that write: the kernel's rules check the time themselves.
-func (e *Enforcer) keepTime(now time.Time) {
+func (e *Enforcer) updateClock(now time.Time) {
 	e.compiler.SetTime(now)
-	e.switchover = nil
+	e.scheduleTimer = nil
 	if next := e.compiler.NextSwitchover(); !next.IsZero() {
-		e.switchover = time.After(min(next.Sub(now), lookAtClock))
+		e.scheduleTimer = time.After(min(next.Sub(now), maxScheduleWait))
 	}
 }
 
 // enforcementWindows returns the start and end times of all scheduled policies, sorted by policy name.
-func termsOf(c *compile.Compiler) (all []agentapi.Term) {
+func enforcementWindows(c *compile.Compiler) (all []agentapi.Term) {
 	for n, t := range c.Terms() {
 		all = append(all, agentapi.Term{Policy: n.String(), From: t.From, Until: t.Until})
 	}
