@@ -1,10 +1,10 @@
-// Package nfnetlink has the parts of netfilter's netlink protocol that several edges share: attributes, conntrack entries and
-// the NFLOG client.
+// Package nfnetlink has the parts of netfilter's netlink protocol that several edges share: attributes, conntrack
+// entries and the NFLOG client.
 //
 // Input: bytes from the kernel. Output: values that may refer to those bytes.
 //
-// Invariants: parsing a conntrack entry does not allocate, because a node can receive ten thousand per second. Parsing stops at
-// the first truncated attribute.
+// Invariants: parsing a conntrack entry does not allocate, because a node can receive ten thousand per second. Parsing
+// stops at the first truncated attribute.
 //
 // Out of scope: what an entry or a logged packet means for policy.
 package nfnetlink

@@ -29,10 +29,10 @@ func (t Tuple) Reverse() Tuple { return Tuple{t.Protocol, t.Destination, t.Sourc
 type Entry struct {
 	Original, Reply Tuple
 	SeenReply       bool
-	Offloaded       bool // to a flowtable
+	Offloaded       bool // offloaded to a flowtable
 	TCPState        uint8
 	Timeout         time.Duration
-	Packets, Bytes  uint64 // in both directions
+	Packets, Bytes  uint64 // sum of both directions
 }
 
 // Valid reports whether both directions are known.

@@ -30,14 +30,14 @@ const (
 	maxDatagram = 1<<16 + 4<<10
 )
 
-// ErrDrained means that the socket is empty, and that the deadline has passed or the context has ended.
+// ErrDrained is returned by Read when the socket is empty, and the deadline has passed or the context is done.
 var ErrDrained = errors.New("nothing is left to read")
 
 // LogOptions configure a subscription to an NFLOG group.
 type LogOptions struct {
 	Group     uint16
 	Buffer    int    // the socket's receive buffer; net.core.rmem_max caps it in a user namespace
-	CopyBytes uint32 // of each packet
+	CopyBytes uint32 // how many bytes of each packet to copy
 	Batch     uint32 // how many packets the kernel collects, for at most 100 ms
 	Conntrack bool   // request each packet's entry, if the kernel has CONFIG_NETFILTER_NETLINK_GLUE_CT
 }
@@ -111,8 +111,9 @@ func (l *Log) configure(o LogOptions, flags byte) error {
 // Close ends the subscription.
 func (l *Log) Close() error { return l.conn.Close() }
 
-// Read returns the packets of the next datagram. It waits until the deadline, if that is not zero, or until ctx ends. After that
-// it still returns what is queued, and then ErrDrained. The error unix.ENOBUFS means that packets were lost; reading can continue.
+// Read returns the packets of the next datagram. It waits until the deadline, if that is not zero, or until ctx is
+// done. After that it still returns queued packets, and then ErrDrained. The error unix.ENOBUFS means that packets were
+// lost; reading can continue.
 func (l *Log) Read(ctx context.Context, deadline time.Time) ([]Packet, error) {
 	var n int
 	var failed error
