@@ -16,7 +16,7 @@ import (
 
 // Constants of linux/netfilter/nfnetlink_log.h.
 const (
-	logPacket, logConfig                                                   = unix.NFNL_SUBSYS_ULOG << 8, unix.NFNL_SUBSYS_ULOG<<8 | 1
+	msgLogPacket, msgLogConfig                                             = unix.NFNL_SUBSYS_ULOG << 8, unix.NFNL_SUBSYS_ULOG<<8 | 1
 	configCommand, configMode, configTimeout, configThreshold, configFlags = 1, 2, 4, 5, 6
 	commandBind, copyPacket                                                = 1, 2
 	flagSequence, flagConntrack                                            = 1, 4
@@ -26,8 +26,8 @@ const (
 const (
 	// batchTimeout is how long the kernel waits for a batch to fill, in hundredths of a second.
 	batchTimeout = 10
-	// maxDatagram fits the largest packet with its attributes.
-	maxDatagram = 1<<16 + 4<<10
+	// maxDatagramBytes fits the largest packet with its attributes.
+	maxDatagramBytes = 1<<16 + 4<<10
 )
 
 // ErrDrained is returned by Read when the socket is empty, and the deadline has passed or the context is done.
@@ -64,7 +64,7 @@ func OpenLog(o LogOptions) (*Log, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open NFLOG socket: %w", err)
 	}
-	l := &Log{conn: conn, buffer: make([]byte, maxDatagram)}
+	l := &Log{conn: conn, buffer: make([]byte, maxDatagramBytes)}
 	if l.raw, err = conn.SyscallConn(); err == nil {
 		err = errors.Join(conn.SetReadBuffer(o.Buffer), l.bind(o))
 	}
@@ -102,7 +102,7 @@ func (l *Log) configure(o LogOptions, flags byte) error {
 		return err
 	}
 	_, err = l.conn.Execute(netlink.Message{
-		Header: netlink.Header{Type: logConfig, Flags: netlink.Request | netlink.Acknowledge},
+		Header: netlink.Header{Type: msgLogConfig, Flags: netlink.Request | netlink.Acknowledge},
 		Data:   append(binary.BigEndian.AppendUint16([]byte{unix.AF_UNSPEC, 0}, o.Group), data...),
 	})
 	return err
@@ -124,7 +124,7 @@ func (l *Log) Read(ctx context.Context, deadline time.Time) ([]Packet, error) {
 	for {
 		err := l.raw.Control(func(fd uintptr) { receive(fd) })
 		if err == nil && errors.Is(failed, unix.EAGAIN) {
-			err = l.wait(ctx, deadline, receive)
+			err = l.waitReadable(ctx, deadline, receive)
 		}
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded), err == nil && errors.Is(failed, unix.EINTR):
@@ -138,8 +138,8 @@ func (l *Log) Read(ctx context.Context, deadline time.Time) ([]Packet, error) {
 	}
 }
 
-// wait calls receive whenever the socket is readable, until it succeeds.
-func (l *Log) wait(ctx context.Context, deadline time.Time, receive func(uintptr) bool) error {
+// waitReadable calls receive whenever the socket is readable, until it succeeds.
+func (l *Log) waitReadable(ctx context.Context, deadline time.Time, receive func(uintptr) bool) error {
 	if ctx.Err() != nil || !deadline.IsZero() && !time.Now().Before(deadline) {
 		return ErrDrained
 	}
@@ -156,7 +156,7 @@ func parseDatagram(b []byte) (packets []Packet) {
 		return nil
 	}
 	for _, m := range messages {
-		if m.Header.Type == logPacket && len(m.Data) >= HeaderLen {
+		if m.Header.Type == msgLogPacket && len(m.Data) >= HeaderLen {
 			packets = append(packets, ParsePacket(m.Data[HeaderLen:]))
 		}
 	}
