@@ -1,14 +1,15 @@
-// Package dns reads what a name server's answer tells the pod that asked.
+// Package dns extracts resolved addresses from DNS responses, for FQDN policies.
 //
-// Input: an IP packet with the answer, as the pod is about to get it. Output: for whom it is (Unwrap), and which names it
-// says have which addresses, and for how long (Read).
+// Unwrap takes an IP packet on its way to a pod, and returns the pod's IP and the DNS messages in it. Read returns the
+// names, addresses and TTLs in one message.
 //
-// Invariants: only what the question was about is believed: its name, the names that a chain of aliases leads to from
-// there within the one message, and their addresses. "The implementor does not need to perform their own CNAME chasing or
-// to understand resolutions across multiple DNS requests." Whatever the bytes, reading ends and nothing panics.
+// Invariants:
+//   - Only records for the queried name, and for its CNAME chain within the same message, are accepted. The
+//     ClusterNetworkPolicy API does not require following CNAMEs across requests.
+//   - Parsing terminates and does not panic on any input.
 //
-// Out of scope: whether the answer is true, which is why pods should be let to no other name server than the cluster's;
-// a message over TCP that is spread over several segments; hints in HTTPS and SVCB records.
+// Out of scope: authenticating responses (so pods should be allowed to use only the cluster's DNS servers), TCP
+// messages that span several segments, and address hints in HTTPS and SVCB records.
 package dns
 
 import (
@@ -22,24 +23,25 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// Telling is that a name has an address, for some time.
+// Telling is a resolved DNS record: Name has Address for the duration TTL.
 type Telling struct {
 	Name    policy.Domain
 	Address netip.Addr
 	TTL     time.Duration
 }
 
-// maxAliases is how long a chain of aliases may be.
+// maxCNAMEChain limits the length of a CNAME chain.
 const maxAliases = 16
 
-// record is what an answer says of one name: an alias, or an address.
+// answerRecord is one record of a response's answer section: a CNAME target, or an A or AAAA address.
 type record struct {
 	alias   policy.Domain
 	address netip.Addr
 	ttl     uint32
 }
 
-// Read gives what a message tells. A message that is no answer, or one without addresses, tells nothing.
+// Read returns the addresses that a DNS response resolves its question to. It returns nil for a query, an error
+// response or a response without addresses.
 func Read(message []byte) ([]Telling, error) {
 	var p dnsmessage.Parser
 	h, err := p.Start(message)
@@ -95,8 +97,8 @@ func answers(p *dnsmessage.Parser) (map[policy.Domain][]record, error) {
 	}
 }
 
-// follow walks from the name that was asked for along the aliases. An address belongs to all names on the way there, for
-// the shortest of the times that the records on the way are good for.
+// followCNAMEs follows the CNAME chain from the queried name. Each address is returned for every name in the chain that
+// leads to it, with the lowest TTL along the chain.
 func follow(asked policy.Domain, records map[policy.Domain][]record) []Telling {
 	var out []Telling
 	ttl, way := ^uint32(0), []policy.Domain{}
@@ -113,14 +115,14 @@ func follow(asked policy.Domain, records map[policy.Domain][]record) []Telling {
 				next, ttl = r.alias, min(ttl, r.ttl)
 			}
 		}
-		delete(records, name) // a chain that bites its tail ends here
+		delete(records, name) // visit each name once, which breaks CNAME loops
 		name = next
 	}
 	return out
 }
 
-// reachable leaves out what no name of the world stands for: among link-local addresses are those where clouds give
-// machines their credentials.
+// isAllowableAddr reports whether a DNS response may allow traffic to a. It excludes addresses that no public name
+// should have, in particular link-local ones, where cloud metadata services hand out credentials.
 func reachable(a netip.Addr) bool {
 	return a.IsValid() && !a.Is4In6() && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !a.IsLinkLocalUnicast()
 }

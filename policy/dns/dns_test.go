@@ -86,7 +86,7 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// packet wraps bytes in IP: protocol 17 or 6, with headers of the least length.
+// ipPacket returns an IP packet with minimal headers that carries payload from port 53, over UDP or TCP.
 func packet(source, destination string, protocol byte, payload []byte) []byte {
 	from, to := netip.MustParseAddr(source), netip.MustParseAddr(destination)
 	transport := append([]byte{0, 53, 0x9c, 0x40, byte((8 + len(payload)) >> 8), byte(8 + len(payload)), 0xbe, 0xef}, payload...)
@@ -133,7 +133,7 @@ func TestUnwrap(t *testing.T) {
 	}
 }
 
-// TestSum compares with sums that were not made here.
+// TestSumMatchesReferenceChecksums compares Sum with independently computed checksums.
 func TestSum(t *testing.T) {
 	for name, tt := range map[string]struct{ packet, want string }{
 		"IPv4": {hex.EncodeToString(packet("10.0.0.1", "10.0.0.2", udp, []byte("abc"))), "8afd"},
@@ -149,7 +149,7 @@ func TestSum(t *testing.T) {
 	}
 }
 
-// FuzzRead: no bytes make Read panic, and what it returns is of a kind that rules can use.
+// FuzzRead checks that no input causes a panic, and that Read returns only canonical names and allowable addresses.
 func FuzzRead(f *testing.F) {
 	f.Add(pack(f, answer("www.example.com.", cname("www.example.com.", "b.example.", 5), a("b.example.", "203.0.113.7", 30))))
 	f.Add(packet("fd00:96::a", "fd00:1::5", tcp, []byte("\x00\x03one")))

@@ -5,21 +5,21 @@ import (
 	"net/netip"
 )
 
-// Audience is who is heard.
+// Audience is a capture filter: it specifies which DNS responses are inspected.
 type Audience struct {
-	// Pods are the addresses of those who ask.
+	// Pods lists the IPs of the pods whose responses are inspected.
 	Pods []netip.Addr
-	// Servers are those who answer, besides all of 169.254.0.0/16, where node-local caches are.
+	// Servers lists the trusted DNS servers. 169.254.0.0/16, which node-local caches use, is always trusted.
 	Servers []netip.Addr
-	// AnyServer hears all others, too.
+	// AnyServer trusts every DNS server.
 	AnyServer bool
 }
 
-// Hear is called with what an answer tells a pod.
+// Hear is a callback that receives the records of a DNS response to a pod.
 type Hear func(ctx context.Context, pod netip.Addr, told []Telling)
 
-// Unheard is that an answer passed unheard: of a server that is not one of those that are heard, or, with Busy, of which
-// there are too many.
+// Unheard describes a DNS response that was delivered without inspection. If Busy is true, it exceeded a rate limit.
+// Otherwise its server is not trusted.
 type Unheard struct {
 	Server, Pod netip.Addr
 	Busy        bool

@@ -13,17 +13,17 @@ const (
 
 var errPacket = errors.New("not a complete UDP or TCP packet")
 
-// segment is an IP packet's parts.
+// parsedPacket is an unfragmented IP packet, split into its addresses, protocol and payload.
 type segment struct {
 	source, destination netip.Addr
 	protocol            byte
-	transport           []byte // header and what follows, of the same memory as the packet
+	transport           []byte // transport header and payload; aliases the original packet
 }
 
 func parse(packet []byte) (segment, error) {
 	if len(packet) >= 20 && packet[0]>>4 == 4 {
 		header, total := int(packet[0]&15)*4, int(binary.BigEndian.Uint16(packet[2:]))
-		fragment := binary.BigEndian.Uint16(packet[6:]) & 0x3fff // more to come, or not the first
+		fragment := binary.BigEndian.Uint16(packet[6:]) & 0x3fff // the More Fragments flag and the fragment offset
 		if header < 20 || total < header || total > len(packet) || fragment != 0 {
 			return segment{}, errPacket
 		}
@@ -39,7 +39,7 @@ func parse(packet []byte) (segment, error) {
 	return segment{}, errPacket
 }
 
-// Unwrap gives whom a packet is for, and the DNS messages that are whole in it.
+// Unwrap returns the destination IP of a UDP or TCP packet, and the complete DNS messages in it.
 func Unwrap(packet []byte) (netip.Addr, [][]byte, error) {
 	s, err := parse(packet)
 	switch {
@@ -55,7 +55,7 @@ func Unwrap(packet []byte) (netip.Addr, [][]byte, error) {
 	return netip.Addr{}, nil, errPacket
 }
 
-// messages cuts a stream, each of whose messages has its length before it.
+// splitTCPMessages returns the complete DNS messages in a TCP payload, where each has a two-byte length prefix.
 func messages(stream []byte) [][]byte {
 	var out [][]byte
 	for len(stream) > 2 {
@@ -68,7 +68,7 @@ func messages(stream []byte) [][]byte {
 	return out
 }
 
-// Ends gives whom a packet is from and for, whatever is in it.
+// Ends returns the source and destination IP of a packet, which may be truncated after the IP header.
 func Ends(packet []byte) (source, destination netip.Addr, ok bool) {
 	if len(packet) >= 20 && packet[0]>>4 == 4 {
 		return netip.AddrFrom4([4]byte(packet[12:16])), netip.AddrFrom4([4]byte(packet[16:20])), true
@@ -79,8 +79,8 @@ func Ends(packet []byte) (source, destination netip.Addr, ok bool) {
 	return netip.Addr{}, netip.Addr{}, false
 }
 
-// Sum puts the checksum into a UDP packet, which of a packet of the same machine is left to a network card that never
-// comes. Another packet stays as it is.
+// Sum computes the checksum of a UDP packet in place, and leaves other packets unchanged. Locally generated packets may
+// lack a valid checksum, because the kernel defers it to checksum offload.
 func Sum(packet []byte) {
 	s, err := parse(packet)
 	if err != nil || s.protocol != udp || len(s.transport) < udpHeader {
@@ -97,7 +97,7 @@ func Sum(packet []byte) {
 		sum = sum>>16 + sum&0xffff
 	}
 	if sum = ^sum & 0xffff; sum == 0 {
-		sum = 0xffff // zero stands for none
+		sum = 0xffff // in UDP, a zero checksum means that there is none (RFC 768)
 	}
 	binary.BigEndian.PutUint16(s.transport[6:], uint16(sum))
 }
