@@ -31,11 +31,11 @@ type Telling struct {
 }
 
 // maxCNAMEChain limits the length of a CNAME chain.
-const maxAliases = 16
+const maxCNAMEChain = 16
 
 // answerRecord is one record of a response's answer section: a CNAME target, or an A or AAAA address.
-type record struct {
-	alias   policy.Domain
+type answerRecord struct {
+	cname   policy.Domain
 	address netip.Addr
 	ttl     uint32
 }
@@ -55,15 +55,15 @@ func Read(message []byte) ([]Telling, error) {
 	if err != nil || len(questions) != 1 || questions[0].Class != dnsmessage.ClassINET {
 		return nil, err
 	}
-	records, err := answers(&p)
+	records, err := parseAnswerSection(&p)
 	if err != nil {
 		return nil, fmt.Errorf("read DNS answer: %w", err)
 	}
-	return follow(policy.MakeDomain(questions[0].Name.String()), records), nil
+	return followCNAMEs(policy.MakeDomain(questions[0].Name.String()), records), nil
 }
 
-func answers(p *dnsmessage.Parser) (map[policy.Domain][]record, error) {
-	out := map[policy.Domain][]record{}
+func parseAnswerSection(p *dnsmessage.Parser) (map[policy.Domain][]answerRecord, error) {
+	out := map[policy.Domain][]answerRecord{}
 	for {
 		h, err := p.AnswerHeader()
 		if errors.Is(err, dnsmessage.ErrSectionDone) {
@@ -72,7 +72,7 @@ func answers(p *dnsmessage.Parser) (map[policy.Domain][]record, error) {
 		if err != nil {
 			return nil, err
 		}
-		r := record{ttl: h.TTL}
+		r := answerRecord{ttl: h.TTL}
 		switch {
 		case h.Class == dnsmessage.ClassINET && h.Type == dnsmessage.TypeA:
 			var a dnsmessage.AResource
@@ -85,7 +85,7 @@ func answers(p *dnsmessage.Parser) (map[policy.Domain][]record, error) {
 		case h.Class == dnsmessage.ClassINET && h.Type == dnsmessage.TypeCNAME:
 			var c dnsmessage.CNAMEResource
 			c, err = p.CNAMEResource()
-			r.alias = policy.MakeDomain(c.CNAME.String())
+			r.cname = policy.MakeDomain(c.CNAME.String())
 		default:
 			err = p.SkipAnswer()
 		}
@@ -99,20 +99,20 @@ func answers(p *dnsmessage.Parser) (map[policy.Domain][]record, error) {
 
 // followCNAMEs follows the CNAME chain from the queried name. Each address is returned for every name in the chain that
 // leads to it, with the lowest TTL along the chain.
-func follow(asked policy.Domain, records map[policy.Domain][]record) []Telling {
+func followCNAMEs(queried policy.Domain, records map[policy.Domain][]answerRecord) []Telling {
 	var out []Telling
-	ttl, way := ^uint32(0), []policy.Domain{}
-	for name := asked; name != "" && len(way) < maxAliases; {
-		way = append(way, name)
+	ttl, chain := ^uint32(0), []policy.Domain{}
+	for name := queried; name != "" && len(chain) < maxCNAMEChain; {
+		chain = append(chain, name)
 		next := policy.Domain("")
 		for _, r := range records[name] {
-			if reachable(r.address) {
-				for _, n := range way {
+			if isAllowableAddr(r.address) {
+				for _, n := range chain {
 					out = append(out, Telling{n, r.address, time.Duration(min(ttl, r.ttl)) * time.Second})
 				}
 			}
-			if r.alias != "" {
-				next, ttl = r.alias, min(ttl, r.ttl)
+			if r.cname != "" {
+				next, ttl = r.cname, min(ttl, r.ttl)
 			}
 		}
 		delete(records, name) // visit each name once, which breaks CNAME loops
@@ -123,6 +123,6 @@ func follow(asked policy.Domain, records map[policy.Domain][]record) []Telling {
 
 // isAllowableAddr reports whether a DNS response may allow traffic to a. It excludes addresses that no public name
 // should have, in particular link-local ones, where cloud metadata services hand out credentials.
-func reachable(a netip.Addr) bool {
+func isAllowableAddr(a netip.Addr) bool {
 	return a.IsValid() && !a.Is4In6() && !a.IsUnspecified() && !a.IsLoopback() && !a.IsMulticast() && !a.IsLinkLocalUnicast()
 }

@@ -13,24 +13,24 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-func a(name, address string, ttl uint32) dnsmessage.Resource {
+func addrRecord(name, address string, ttl uint32) dnsmessage.Resource {
 	addr := netip.MustParseAddr(address)
 	var body dnsmessage.ResourceBody = &dnsmessage.AAAAResource{AAAA: addr.As16()}
 	if addr.Is4() {
 		body = &dnsmessage.AResource{A: addr.As4()}
 	}
-	return resource(name, ttl, body)
+	return newResource(name, ttl, body)
 }
 
-func cname(name, target string, ttl uint32) dnsmessage.Resource {
-	return resource(name, ttl, &dnsmessage.CNAMEResource{CNAME: dnsmessage.MustNewName(target)})
+func cnameRecord(name, target string, ttl uint32) dnsmessage.Resource {
+	return newResource(name, ttl, &dnsmessage.CNAMEResource{CNAME: dnsmessage.MustNewName(target)})
 }
 
-func resource(name string, ttl uint32, body dnsmessage.ResourceBody) dnsmessage.Resource {
+func newResource(name string, ttl uint32, body dnsmessage.ResourceBody) dnsmessage.Resource {
 	return dnsmessage.Resource{Header: dnsmessage.ResourceHeader{Name: dnsmessage.MustNewName(name), Class: dnsmessage.ClassINET, TTL: ttl}, Body: body}
 }
 
-func answer(question string, answers ...dnsmessage.Resource) dnsmessage.Message {
+func newResponse(question string, answers ...dnsmessage.Resource) dnsmessage.Message {
 	return dnsmessage.Message{
 		Header:    dnsmessage.Header{Response: true},
 		Questions: []dnsmessage.Question{{Name: dnsmessage.MustNewName(question), Type: dnsmessage.TypeA, Class: dnsmessage.ClassINET}},
@@ -38,7 +38,7 @@ func answer(question string, answers ...dnsmessage.Resource) dnsmessage.Message 
 	}
 }
 
-func pack(t testing.TB, m dnsmessage.Message) []byte {
+func mustPack(t testing.TB, m dnsmessage.Message) []byte {
 	t.Helper()
 	b, err := m.Pack()
 	if err != nil {
@@ -47,38 +47,38 @@ func pack(t testing.TB, m dnsmessage.Message) []byte {
 	return b
 }
 
-func TestRead(t *testing.T) {
+func TestReadReturnsAddressesOfQueriedName(t *testing.T) {
 	const www, real = policy.Domain("www.example.com"), policy.Domain("real.example.net")
 	four, six := netip.MustParseAddr("203.0.113.7"), netip.MustParseAddr("2001:db8::7")
-	query, failed := answer("www.example.com.", a("www.example.com.", "203.0.113.7", 30)), answer("www.example.com.", a("www.example.com.", "203.0.113.7", 30))
+	query, failed := newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30)), newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30))
 	query.Response, failed.RCode = false, dnsmessage.RCodeNameError
-	long := []dnsmessage.Resource{a("z.example.", "203.0.113.7", 1)}
+	long := []dnsmessage.Resource{addrRecord("z.example.", "203.0.113.7", 1)}
 	for i := range 20 {
 		next := string(rune('a'+i+1)) + ".example."
 		if i == 19 {
 			next = "z.example."
 		}
-		long = append(long, cname(string(rune('a'+i))+".example.", next, 1))
+		long = append(long, cnameRecord(string(rune('a'+i))+".example.", next, 1))
 	}
 	for name, tt := range map[string]struct {
 		message dnsmessage.Message
 		want    []Telling
 	}{
-		"an address":             {answer("www.example.com.", a("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
-		"large letters":          {answer("WWW.Example.com.", a("www.EXAMPLE.com.", "2001:db8::7", 0)), []Telling{{www, six, 0}}},
-		"an alias":               {answer("www.example.com.", cname("www.example.com.", "real.example.net.", 5), a("real.example.net.", "203.0.113.7", 30)), []Telling{{www, four, 5 * time.Second}, {real, four, 5 * time.Second}}},
-		"in whatever order":      {answer("www.example.com.", a("real.example.net.", "203.0.113.7", 3), cname("www.example.com.", "real.example.net.", 5)), []Telling{{www, four, 3 * time.Second}, {real, four, 3 * time.Second}}},
-		"what nobody asked for":  {answer("www.example.com.", a("bank.example.", "203.0.113.7", 30)), nil},
-		"an alias to nowhere":    {answer("www.example.com.", cname("www.example.com.", "real.example.net.", 5)), nil},
-		"aliases in a circle":    {answer("www.example.com.", cname("www.example.com.", "www.example.com.", 5)), nil},
-		"too many aliases":       {answer("a.example.", long...), nil},
+		"an address":             {newResponse("www.example.com.", addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
+		"large letters":          {newResponse("WWW.Example.com.", addrRecord("www.EXAMPLE.com.", "2001:db8::7", 0)), []Telling{{www, six, 0}}},
+		"an alias":               {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5), addrRecord("real.example.net.", "203.0.113.7", 30)), []Telling{{www, four, 5 * time.Second}, {real, four, 5 * time.Second}}},
+		"in whatever order":      {newResponse("www.example.com.", addrRecord("real.example.net.", "203.0.113.7", 3), cnameRecord("www.example.com.", "real.example.net.", 5)), []Telling{{www, four, 3 * time.Second}, {real, four, 3 * time.Second}}},
+		"what nobody asked for":  {newResponse("www.example.com.", addrRecord("bank.example.", "203.0.113.7", 30)), nil},
+		"an alias to nowhere":    {newResponse("www.example.com.", cnameRecord("www.example.com.", "real.example.net.", 5)), nil},
+		"aliases in a circle":    {newResponse("www.example.com.", cnameRecord("www.example.com.", "www.example.com.", 5)), nil},
+		"too many aliases":       {newResponse("a.example.", long...), nil},
 		"a question":             {query, nil},
 		"no such name":           {failed, nil},
-		"addresses of no name":   {answer("www.example.com.", a("www.example.com.", "169.254.169.254", 1), a("www.example.com.", "127.0.0.1", 1), a("www.example.com.", "::ffff:1.2.3.4", 1), a("www.example.com.", "fe80::1", 1)), nil},
-		"another kind of record": {answer("www.example.com.", resource("www.example.com.", 1, &dnsmessage.TXTResource{TXT: []string{"x"}}), a("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
+		"addresses of no name":   {newResponse("www.example.com.", addrRecord("www.example.com.", "169.254.169.254", 1), addrRecord("www.example.com.", "127.0.0.1", 1), addrRecord("www.example.com.", "::ffff:1.2.3.4", 1), addrRecord("www.example.com.", "fe80::1", 1)), nil},
+		"another kind of record": {newResponse("www.example.com.", newResource("www.example.com.", 1, &dnsmessage.TXTResource{TXT: []string{"x"}}), addrRecord("www.example.com.", "203.0.113.7", 30)), []Telling{{www, four, 30 * time.Second}}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			got, err := Read(pack(t, tt.message))
+			got, err := Read(mustPack(t, tt.message))
 			if d := cmp.Diff(tt.want, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" || err != nil {
 				t.Errorf("%v (-want +got)\n%s", err, d)
 			}
@@ -87,7 +87,7 @@ func TestRead(t *testing.T) {
 }
 
 // ipPacket returns an IP packet with minimal headers that carries payload from port 53, over UDP or TCP.
-func packet(source, destination string, protocol byte, payload []byte) []byte {
+func ipPacket(source, destination string, protocol byte, payload []byte) []byte {
 	from, to := netip.MustParseAddr(source), netip.MustParseAddr(destination)
 	transport := append([]byte{0, 53, 0x9c, 0x40, byte((8 + len(payload)) >> 8), byte(8 + len(payload)), 0xbe, 0xef}, payload...)
 	if protocol == tcp {
@@ -103,18 +103,18 @@ func packet(source, destination string, protocol byte, payload []byte) []byte {
 	return append(ip, transport...)
 }
 
-func TestUnwrap(t *testing.T) {
+func TestUnwrapExtractsCompleteMessages(t *testing.T) {
 	for name, tt := range map[string]struct {
 		packet []byte
 		want   string
 	}{
-		"UDP":                   {packet("10.96.0.10", "10.244.1.5", udp, []byte("message")), "10.244.1.5 message"},
-		"UDP, IPv6":             {packet("fd00:96::a", "fd00:1::5", udp, []byte("message")), "fd00:1::5 message"},
-		"TCP, two messages":     {packet("10.96.0.10", "10.244.1.5", tcp, []byte("\x00\x03one\x00\x03two")), "10.244.1.5 one two"},
-		"TCP, part of a second": {packet("fd00:96::a", "fd00:1::5", tcp, []byte("\x00\x03one\x00\x09two")), "fd00:1::5 one"},
-		"TCP, no data":          {packet("10.96.0.10", "10.244.1.5", tcp, nil), "10.244.1.5"},
-		"neither":               {packet("10.96.0.10", "10.244.1.5", 132, nil), "error"},
-		"cut":                   {packet("10.96.0.10", "10.244.1.5", udp, []byte("message"))[:30], "error"},
+		"UDP":                   {ipPacket("10.96.0.10", "10.244.1.5", udp, []byte("message")), "10.244.1.5 message"},
+		"UDP, IPv6":             {ipPacket("fd00:96::a", "fd00:1::5", udp, []byte("message")), "fd00:1::5 message"},
+		"TCP, two messages":     {ipPacket("10.96.0.10", "10.244.1.5", tcp, []byte("\x00\x03one\x00\x03two")), "10.244.1.5 one two"},
+		"TCP, part of a second": {ipPacket("fd00:96::a", "fd00:1::5", tcp, []byte("\x00\x03one\x00\x09two")), "fd00:1::5 one"},
+		"TCP, no data":          {ipPacket("10.96.0.10", "10.244.1.5", tcp, nil), "10.244.1.5"},
+		"neither":               {ipPacket("10.96.0.10", "10.244.1.5", 132, nil), "error"},
+		"cut":                   {ipPacket("10.96.0.10", "10.244.1.5", udp, []byte("message"))[:30], "error"},
 		"nothing":               {nil, "error"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -134,15 +134,15 @@ func TestUnwrap(t *testing.T) {
 }
 
 // TestSumMatchesReferenceChecksums compares Sum with independently computed checksums.
-func TestSum(t *testing.T) {
+func TestSumMatchesReferenceChecksums(t *testing.T) {
 	for name, tt := range map[string]struct{ packet, want string }{
-		"IPv4": {hex.EncodeToString(packet("10.0.0.1", "10.0.0.2", udp, []byte("abc"))), "8afd"},
-		"IPv6": {hex.EncodeToString(packet("fd00::1", "fd00::2", udp, []byte("abcd"))), "a495"},
+		"IPv4": {hex.EncodeToString(ipPacket("10.0.0.1", "10.0.0.2", udp, []byte("abc"))), "8afd"},
+		"IPv6": {hex.EncodeToString(ipPacket("fd00::1", "fd00::2", udp, []byte("abcd"))), "a495"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b, _ := hex.DecodeString(tt.packet)
 			Sum(b)
-			if s, _ := parse(b); !strings.EqualFold(hex.EncodeToString(s.transport[6:8]), tt.want) {
+			if s, _ := parseIPPacket(b); !strings.EqualFold(hex.EncodeToString(s.transport[6:8]), tt.want) {
 				t.Errorf("sum %x, want %s", s.transport[6:8], tt.want)
 			}
 		})
@@ -151,12 +151,12 @@ func TestSum(t *testing.T) {
 
 // FuzzRead checks that no input causes a panic, and that Read returns only canonical names and allowable addresses.
 func FuzzRead(f *testing.F) {
-	f.Add(pack(f, answer("www.example.com.", cname("www.example.com.", "b.example.", 5), a("b.example.", "203.0.113.7", 30))))
-	f.Add(packet("fd00:96::a", "fd00:1::5", tcp, []byte("\x00\x03one")))
+	f.Add(mustPack(f, newResponse("www.example.com.", cnameRecord("www.example.com.", "b.example.", 5), addrRecord("b.example.", "203.0.113.7", 30))))
+	f.Add(ipPacket("fd00:96::a", "fd00:1::5", tcp, []byte("\x00\x03one")))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		told, _ := Read(b)
-		for _, x := range told {
-			if x.Name == "" || x.Name != policy.MakeDomain(string(x.Name)) || !reachable(x.Address) || x.TTL < 0 {
+		records, _ := Read(b)
+		for _, x := range records {
+			if x.Name == "" || x.Name != policy.MakeDomain(string(x.Name)) || !isAllowableAddr(x.Address) || x.TTL < 0 {
 				t.Errorf("Read returns %+v", x)
 			}
 		}

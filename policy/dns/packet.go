@@ -7,56 +7,56 @@ import (
 )
 
 const (
-	tcp, udp  = 6, 17
-	udpHeader = 8
+	tcp, udp     = 6, 17
+	udpHeaderLen = 8
 )
 
-var errPacket = errors.New("not a complete UDP or TCP packet")
+var errIncompletePacket = errors.New("not a complete UDP or TCP packet")
 
 // parsedPacket is an unfragmented IP packet, split into its addresses, protocol and payload.
-type segment struct {
+type parsedPacket struct {
 	source, destination netip.Addr
 	protocol            byte
 	transport           []byte // transport header and payload; aliases the original packet
 }
 
-func parse(packet []byte) (segment, error) {
+func parseIPPacket(packet []byte) (parsedPacket, error) {
 	if len(packet) >= 20 && packet[0]>>4 == 4 {
 		header, total := int(packet[0]&15)*4, int(binary.BigEndian.Uint16(packet[2:]))
 		fragment := binary.BigEndian.Uint16(packet[6:]) & 0x3fff // the More Fragments flag and the fragment offset
 		if header < 20 || total < header || total > len(packet) || fragment != 0 {
-			return segment{}, errPacket
+			return parsedPacket{}, errIncompletePacket
 		}
-		return segment{netip.AddrFrom4([4]byte(packet[12:16])), netip.AddrFrom4([4]byte(packet[16:20])), packet[9], packet[header:total]}, nil
+		return parsedPacket{netip.AddrFrom4([4]byte(packet[12:16])), netip.AddrFrom4([4]byte(packet[16:20])), packet[9], packet[header:total]}, nil
 	}
 	if len(packet) >= 40 && packet[0]>>4 == 6 {
 		total := 40 + int(binary.BigEndian.Uint16(packet[4:]))
 		if total > len(packet) {
-			return segment{}, errPacket
+			return parsedPacket{}, errIncompletePacket
 		}
-		return segment{netip.AddrFrom16([16]byte(packet[8:24])), netip.AddrFrom16([16]byte(packet[24:40])), packet[6], packet[40:total]}, nil
+		return parsedPacket{netip.AddrFrom16([16]byte(packet[8:24])), netip.AddrFrom16([16]byte(packet[24:40])), packet[6], packet[40:total]}, nil
 	}
-	return segment{}, errPacket
+	return parsedPacket{}, errIncompletePacket
 }
 
 // Unwrap returns the destination IP of a UDP or TCP packet, and the complete DNS messages in it.
 func Unwrap(packet []byte) (netip.Addr, [][]byte, error) {
-	s, err := parse(packet)
+	s, err := parseIPPacket(packet)
 	switch {
 	case err != nil:
 		return netip.Addr{}, nil, err
-	case s.protocol == udp && len(s.transport) >= udpHeader:
-		return s.destination, [][]byte{s.transport[udpHeader:]}, nil
+	case s.protocol == udp && len(s.transport) >= udpHeaderLen:
+		return s.destination, [][]byte{s.transport[udpHeaderLen:]}, nil
 	case s.protocol == tcp && len(s.transport) >= 20:
 		if header := int(s.transport[12]>>4) * 4; header >= 20 && header <= len(s.transport) {
-			return s.destination, messages(s.transport[header:]), nil
+			return s.destination, splitTCPMessages(s.transport[header:]), nil
 		}
 	}
-	return netip.Addr{}, nil, errPacket
+	return netip.Addr{}, nil, errIncompletePacket
 }
 
 // splitTCPMessages returns the complete DNS messages in a TCP payload, where each has a two-byte length prefix.
-func messages(stream []byte) [][]byte {
+func splitTCPMessages(stream []byte) [][]byte {
 	var out [][]byte
 	for len(stream) > 2 {
 		n := 2 + int(binary.BigEndian.Uint16(stream))
@@ -82,17 +82,17 @@ func Ends(packet []byte) (source, destination netip.Addr, ok bool) {
 // Sum computes the checksum of a UDP packet in place, and leaves other packets unchanged. Locally generated packets may
 // lack a valid checksum, because the kernel defers it to checksum offload.
 func Sum(packet []byte) {
-	s, err := parse(packet)
-	if err != nil || s.protocol != udp || len(s.transport) < udpHeader {
+	s, err := parseIPPacket(packet)
+	if err != nil || s.protocol != udp || len(s.transport) < udpHeaderLen {
 		return
 	}
 	length := int(binary.BigEndian.Uint16(s.transport[4:]))
-	if length < udpHeader || length > len(s.transport) {
+	if length < udpHeaderLen || length > len(s.transport) {
 		return
 	}
 	binary.BigEndian.PutUint16(s.transport[6:], 0)
-	sum := add(add(0, s.source.AsSlice()), s.destination.AsSlice())
-	sum = add(sum+udp+uint32(length), s.transport[:length])
+	sum := addToChecksum(addToChecksum(0, s.source.AsSlice()), s.destination.AsSlice())
+	sum = addToChecksum(sum+udp+uint32(length), s.transport[:length])
 	for sum > 0xffff {
 		sum = sum>>16 + sum&0xffff
 	}
@@ -102,7 +102,7 @@ func Sum(packet []byte) {
 	binary.BigEndian.PutUint16(s.transport[6:], uint16(sum))
 }
 
-func add(sum uint32, b []byte) uint32 {
+func addToChecksum(sum uint32, b []byte) uint32 {
 	for ; len(b) > 1; b = b[2:] {
 		sum += uint32(binary.BigEndian.Uint16(b))
 	}

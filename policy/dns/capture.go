@@ -16,7 +16,7 @@ type Audience struct {
 }
 
 // Hear is a callback that receives the records of a DNS response to a pod.
-type Hear func(ctx context.Context, pod netip.Addr, told []Telling)
+type Hear func(ctx context.Context, pod netip.Addr, records []Telling)
 
 // Unheard describes a DNS response that was delivered without inspection. If Busy is true, it exceeded a rate limit.
 // Otherwise its server is not trusted.
