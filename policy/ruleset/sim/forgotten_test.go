@@ -9,15 +9,16 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestOnlyTheLostAreReset: what the kernel calls invalid may be of a connection that is open, and must not end it. A reset is
-// not answered, and where the kernel has none, nothing is.
+// TestOnlyConnectionsLostByConntrackAreReset checks that only a mid-stream segment in the state new gets a reset. An
+// invalid segment may belong to an open connection, which a reset would terminate. Without reject support in the
+// kernel, all are dropped.
 func TestOnlyTheLostAreReset(t *testing.T) {
 	addr := netip.MustParseAddr
 	for _, tt := range []struct {
 		name  string
 		state ruleset.CTState
 		flags uint8
-		none  bool // the kernel cannot reset
+		none  bool // the kernel does not support reject rules
 		want  string
 	}{
 		{"of a connection that is lost", ruleset.StateNew, 16, false, "reject"},

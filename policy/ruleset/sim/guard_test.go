@@ -14,7 +14,8 @@ import (
 
 const veth, other = "kith-0000000001", "kith-0000000002"
 
-// guarded is a node with one open pod, isolated in both directions, and one veth that is not open.
+// isolatedPodRuleset returns the ruleset of a node with one attached pod that is isolated in both directions, and one
+// veth whose pod is unknown and thus blocked.
 func guarded() ruleset.Ruleset { return compile.Compile(guardedInput()) }
 
 func guardedInput() compile.Input {
@@ -101,8 +102,8 @@ func TestGuards(t *testing.T) {
 	}
 }
 
-// TestNodeThatIsGone: what is sent to the pods of a node that is gone ends here. Without its pod CIDR, it would take the
-// way out behind this node's address.
+// TestTrafficToDeletedNodeIsDropped checks that packets to the pods of a deleted node are dropped while its pod CIDR is
+// retained. Without the CIDR, they would be masqueraded and leave on the underlay.
 func TestNodeThatIsGone(t *testing.T) {
 	addr := netip.MustParseAddr
 	own := policy.Node{
@@ -111,8 +112,8 @@ func TestNodeThatIsGone(t *testing.T) {
 	}
 	gone := []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24"), netip.MustParsePrefix("fd00:2::/64")}
 	for _, flow := range []struct{ src, dst, address string }{
-		{"10.244.1.5", "10.244.2.5", "172.18.0.1"}, {"fd00:1::5", "fd00:2::5", "fc00::1"}, // a pod's
-		{"172.18.0.1", "10.244.2.5", "172.18.0.1"}, {"fc00::1", "fd00:2::5", "fc00::1"}, // the node's
+		{"10.244.1.5", "10.244.2.5", "172.18.0.1"}, {"fd00:1::5", "fd00:2::5", "fc00::1"}, // from a pod
+		{"172.18.0.1", "10.244.2.5", "172.18.0.1"}, {"fc00::1", "fd00:2::5", "fc00::1"}, // from the node
 	} {
 		for _, vacated := range [][]netip.Prefix{gone, nil} {
 			r := compile.Compile(compile.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, Vacated: vacated}})
@@ -126,7 +127,8 @@ func TestNodeThatIsGone(t *testing.T) {
 	}
 }
 
-// TestForward: what cannot be judged is closed for subjects, and errors about a connection pass.
+// TestForwardHookFailsClosedForIsolatedPods checks that an isolated pod's packets without a valid connection are
+// dropped, as are ICMP errors from third parties or about denied connections.
 func TestForward(t *testing.T) {
 	r := guarded()
 	subject, stranger := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
@@ -166,8 +168,8 @@ func TestForward(t *testing.T) {
 	}
 }
 
-// TestErrorsFromAfar: a router's error passes where the connection leaves the cluster, and in the mesh a node speaks of its
-// own pods' connections only.
+// TestICMPErrorSourceMustBeOnPath checks that a router's ICMP error passes only for a connection that leaves the
+// cluster, and that an error from the mesh passes only for a connection to the sending node's pods.
 func TestErrorsFromAfar(t *testing.T) {
 	r := guarded()
 	addr := netip.MustParseAddr
@@ -192,8 +194,8 @@ func TestErrorsFromAfar(t *testing.T) {
 	}
 }
 
-// TestOpeningIsOneStep: between the chain that judges and the one where packets leave, the table may change. Both must
-// know whether the attachment is open, or a packet passes that neither table would have let through.
+// TestForwardHookDropsPacketsToUnopenedVeth checks that the forward hook, like postrouting, drops packets to a blocked
+// veth. The table can change between the two hooks, so a packet could otherwise pass that neither version would allow.
 func TestOpeningIsOneStep(t *testing.T) {
 	r := guarded()
 	stranger := netip.MustParseAddr("203.0.113.7")

@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// key is the concatenation of the fields, as elements hold it; false when the packet does not have one of them.
+// lookupKey concatenates the packet's fields in the format of set elements. It returns false if the packet lacks one of
+// them.
 func (w *walker) key(fields []ruleset.Field) (string, bool) {
 	var b []byte
 	for _, f := range fields {
@@ -81,7 +82,7 @@ func (w *walker) connField(f ruleset.Field) ([]byte, bool) {
 	return nil, false
 }
 
-// serverPort is the port of who really answers: 0 where the protocol has none.
+// serverPort returns the server's port after DNAT, or 0 if the protocol has no ports.
 func (w *walker) serverPort() ([]byte, bool) {
 	port := w.packet.Conn.ServerPort
 	if p := w.packet.Ports; p != nil && w.packet.Conn.Protocol == 0 {
@@ -93,7 +94,7 @@ func (w *walker) serverPort() ([]byte, bool) {
 	return binary.BigEndian.AppendUint16(nil, port), true
 }
 
-// addr is the address if it is of the field's length.
+// addrBytes returns the bytes of a, and whether it has the given size and thus the field's IP family.
 func addr(a netip.Addr, size int) ([]byte, bool) {
 	b := a.AsSlice()
 	return b, len(b) == size
@@ -107,7 +108,7 @@ func name(s string) []byte {
 	return b
 }
 
-// inside compares field by field, as the kernel does with intervals.
+// intervalContains reports whether key lies within the element e. Like the kernel, it compares each field separately.
 func inside(s ruleset.SetSpec, e ruleset.Key, key string) bool {
 	if e.High == "" {
 		return e.Low == key

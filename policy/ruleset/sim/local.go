@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Local is the ways through one node, as its own agent knows them: the network, the pods attached here, and the table that the
-// kernel has. What other nodes do on the way is left out.
+// Local returns the Paths that one node's agent can simulate, given the network, the local attachments and the kernel's
+// table. The rules of other nodes are skipped.
 func Local(network compile.Network, attached []compile.Attachment, table Table) *Paths {
 	p := &Paths{nodes: map[string]*node{}, veths: map[netip.Addr]compile.Attachment{}, tunneled: network.Exceptions.NodeGuard.Addresses}
 	for _, n := range network.Nodes {
@@ -26,8 +26,8 @@ func Local(network compile.Network, attached []compile.Attachment, table Table) 
 	return p
 }
 
-// Passes reports whether a flow that begins gets through: its first packet and the answer. If not, it returns who drops them: a
-// node, a hook, a chain and its rule.
+// Passes reports whether a new flow's first packet and its reply get through. If not, dropped names the node, hook,
+// chain and rule that drop one of them.
 func (p *Paths) Passes(f policy.Flow) (passes bool, dropped string, err error) {
 	if a, pod := p.veths[f.Source]; pod && !f.Hairpin && p.veths[f.Destination].Interface == a.Interface {
 		return true, "", nil // the pod's own loopback delivers it
@@ -42,8 +42,8 @@ func (p *Paths) Passes(f policy.Flow) (passes bool, dropped string, err error) {
 	return true, "", nil
 }
 
-// seen is the address under which a flow's source is seen here. What another node's pod, or that node, sends to an address of
-// this node bears that node's own.
+// observedSource returns the source IP with which the local node sees a flow. Traffic from another node, or from its
+// pods, to this node's IP arrives with the other node's IP.
 func (p *Paths) seen(f policy.Flow) netip.Addr {
 	from, to := p.homes(f.Source, f.Destination)
 	if from == nil || to == nil || from == to || hosts(to.Node, f.Destination) {

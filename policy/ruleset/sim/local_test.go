@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// TestEachNodeDoesItsPart: what the nodes of both ends say, each by its own table alone, is what the specification says.
+// TestLocalSimulationsTogetherMatchDecide checks that a flow passes the local simulations of all nodes exactly if
+// policy.Decide allows it.
 func TestEachNodeDoesItsPart(t *testing.T) {
 	for s := range uint64(60) {
 		r := random.New(s)

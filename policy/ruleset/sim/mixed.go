@@ -7,12 +7,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// View is the table as one packet sees it if commits happen while it is in a netfilter hook. The packet starts in generation From, and
-// continues in generation To from one of its reads on. As in the kernel:
+// View is the table as one packet sees it if commits happen while it is in a netfilter hook. The packet starts in
+// generation From, and continues in generation To from one of its reads on. As in the kernel:
 //
 //   - Each lookup sees the current elements.
-//   - Each chain has two sets of rules, one for even and one for odd generations. The packet selects one when it enters a base chain
-//     (nft_do_chain), so a chain that did not exist in that generation is empty.
+//   - Each chain has two sets of rules, one for even and one for odd generations. The packet selects one when it enters
+//     a base chain (nft_do_chain), so a chain that did not exist in that generation is empty.
 //   - A deleted set is empty. The kernel does this only to verdict maps, but does not promise more.
 //   - New elements of an interval set may become visible after the commit's other changes (nft_set_commit_update).
 //   - A lookup may miss a map element that is being replaced. Linux 6.17 fixed this.
@@ -29,23 +29,24 @@ type View struct {
 	entered int       // the generation in which the packet entered the current base chain
 	entry   int       // the read at which it did so
 	cuts    []viewCut // the reads that would have had another result in generation To
-	where   string    // describes the read at the cut
+	where   string    // name of the object read at switchAt
 }
 
-// viewCut is a read at which a packet can move to a later generation.
+// switchPoint is a read of the table at which a packet can move to a later generation.
 type viewCut struct {
 	read     int
-	replaced bool // it looks up an element that the last commit replaces
+	replaced bool // the read looks up an element that the last commit replaces
 }
 
-// History is consecutive generations of a table, between which the packets in flight were not drained.
+// History is a sequence of consecutive generations of a table, between which the packets in flight were not drained.
 type History struct {
 	generations   []ruleset.Ruleset
 	bases         [][]ruleset.ChainSpec
 	addsIntervals []bool
 }
 
-// NewHistory returns the History of the given generations. Sets and chains that did not change should be shared between them.
+// NewHistory returns the History of the given generations. Sets and chains that did not change should be shared between
+// them.
 func NewHistory(generations []ruleset.Ruleset) *History {
 	h := &History{generations: generations, addsIntervals: make([]bool, len(generations))}
 	for i, r := range generations {
@@ -57,8 +58,8 @@ func NewHistory(generations []ruleset.Ruleset) *History {
 	return h
 }
 
-// EachView calls walk with each distinct View that one packet can have, and stops at the first error. walk must take the same packet
-// through the View each time. A packet that is delayed across commits more than once is not modeled.
+// EachView calls walk with each distinct View that one packet can have, and stops at the first error. walk must take
+// the same packet through the View each time. A packet that is delayed across commits more than once is not modeled.
 func (h *History) EachView(walk func(*View) error) error {
 	for to := range h.generations {
 		for from := range to + 1 {
@@ -77,7 +78,7 @@ func (h *History) EachView(walk func(*View) error) error {
 	return nil
 }
 
-// variants returns the views that differ from that of a packet which has passed undisturbed.
+// variants returns the views that differ from v, which must be that of a packet that stayed in one generation.
 func (v *View) variants() []View {
 	var views []View
 	late := v.history.addsIntervals[v.To]
@@ -104,7 +105,7 @@ func (v *View) String() string {
 	return fmt.Sprintf("generation %d, then %d from %s on (late intervals: %t, missed element: %t)", v.From, v.To, v.where, v.lateIntervals, v.MissedElement)
 }
 
-// read counts a read of the named object, and returns the generation in which it happens.
+// countRead counts a read of the named object, and returns the generation in which it happens.
 func (v *View) read(name string) int {
 	if v.reads == v.cut {
 		v.where = name
@@ -115,8 +116,8 @@ func (v *View) read(name string) int {
 	return v.To
 }
 
-// noteCut records the latest read as one whose result depends on the generation. A packet that moves to the later generation before it
-// enters the base chain has other rules, so that is a distinct view.
+// addSwitchPoint records the latest read as one whose result depends on the generation. A packet that moves to the
+// later generation before it enters the base chain has other rules, so that is a distinct view.
 func (v *View) noteCut(c viewCut) {
 	c.read = v.reads - 1
 	if last := len(v.cuts) - 1; c.read != v.entry && (last < 0 || v.cuts[last].read < v.entry) {
@@ -185,5 +186,5 @@ func (v *View) findIn(generation int, set ruleset.SetSpec, key string) (ruleset.
 	return value, found
 }
 
-// Full returns false.
+// Full always returns false, because a View does not model full sets.
 func (v *View) Full(string) bool { return false }

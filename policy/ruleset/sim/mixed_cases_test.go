@@ -14,7 +14,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// scene is a cluster with a server and a client on the first node, and a second client on another node.
+// clusterState describes a cluster with a server and a client on the first node, and a second client on another node.
 type scene struct {
 	team          string // the namespace's label
 	local, remote string // the clients' app labels
@@ -86,7 +86,7 @@ func inFlightCases() map[string][]scene {
 	port80 := func(pods string) policy.Rule {
 		return policy.Rule{Peers: allow(pods).Peers, Ports: []policy.Port{{Protocol: identity.UDP, First: 80, Last: 80}}}
 	}
-	// names keeps all pods in the identity map, so that an edit changes only sets.
+	// The policy names keeps all pods in the identity map, so that an edit changes only sets.
 	names := policy.Policy{Namespace: "n", Name: "names", Subject: mustSelect("app=server"), Egress: &policy.Rules{allow("")}}
 	noEgress := policy.Policy{Namespace: "n", Name: "egress", Subject: mustSelect("app=a"), Egress: &policy.Rules{}}
 	return map[string][]scene{
@@ -170,7 +170,7 @@ func TestUpdatesAreSafeInFlight(t *testing.T) {
 	}
 }
 
-// TestCommonUpdatesDoNotWait guards policy latency: a drain takes about ten times as long as a commit.
+// TestCommonUpdatesNeedNoDrain protects policy latency: a drain takes about ten times as long as a commit.
 func TestCommonUpdatesDoNotWait(t *testing.T) {
 	cases := inFlightCases()
 	for _, name := range []string{"SecondPolicy", "FirstAndLastPolicy", "RelabelDenied", "RelabelAllowed", "OtherRange", "EditPeer"} {

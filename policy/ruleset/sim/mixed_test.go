@@ -15,7 +15,7 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// clusterChange returns a modified copy of c. It takes new values from donor, another random cluster.
+// clusterChange is a named random modification of a cluster. It takes new values from donor, another random cluster.
 type clusterChange struct {
 	name  string
 	apply func(r *rand.Rand, c *policy.Cluster, donor policy.Cluster)
@@ -96,7 +96,8 @@ func cloneCluster(c policy.Cluster) policy.Cluster {
 	return c
 }
 
-// randomRollout applies three updates of one or two changes each. Some undo the previous update, which revives retired objects.
+// randomRollout applies three updates of one or two changes each. Some undo the previous update, which revives retired
+// objects.
 func randomRollout(r *rand.Rand) (run *rollout, states []policy.Cluster, log []string, err error) {
 	states = []policy.Cluster{random.Cluster(r)}
 	run = newRollout(states[0], *pickFrom(r, []int{math.MaxInt, math.MaxInt, math.MaxInt, 4}))
@@ -123,8 +124,8 @@ func randomRollout(r *rand.Rand) (run *rollout, states []policy.Cluster, log []s
 	return run, states, log, run.cleanUp()
 }
 
-// TestRandomUpdatesAreSafeInFlight checks that a packet in flight during random updates is never accepted if the old and the new state
-// deny it, and never dropped if both allow it.
+// TestRandomUpdatesAreSafeInFlight checks that a packet in flight during random updates is never accepted if the old
+// and the new state deny it, and never dropped if both allow it.
 func TestRandomUpdatesAreSafeInFlight(t *testing.T) {
 	var seen coverage
 	copies := 0

@@ -11,7 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/compile"
 )
 
-// namingPorts is a cluster in which no pod may send to the port "web" of some others.
+// clusterDenyingNamedPort returns a cluster whose policy denies egress to the named port "web" of pods with the label
+// z=1.
 func namingPorts() policy.Cluster {
 	peer := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"z": "1"})}
 	return policy.Cluster{
@@ -34,7 +35,8 @@ func namingPorts() policy.Cluster {
 	}
 }
 
-// TestUnknownPodHasNamedPorts: a pod that nobody knows yet may have given any port the name that a rule denies.
+// TestNamedPortDenyCoversAllPortsOfUnknownPod checks that a Deny of a named port matches every port of a pod that is
+// not known yet, since any port could have that name.
 func TestUnknownPodHasNamedPorts(t *testing.T) {
 	c := namingPorts()
 	for to, want := range map[string]bool{"10.244.2.5": true, "10.244.2.77": false} {
@@ -46,7 +48,8 @@ func TestUnknownPodHasNamedPorts(t *testing.T) {
 	}
 }
 
-// TestNamedPortsAreAtStake: a pod that gives a denied name to another port opens the one that had it.
+// TestNamedPortChangeMustWaitForPolicies checks that moving a denied port name to another number counts as widening
+// access, because it opens the old port.
 func TestNamedPortsAreAtStake(t *testing.T) {
 	c := namingPorts()
 	peer := c.Pods[1]

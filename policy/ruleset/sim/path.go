@@ -13,17 +13,18 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Paths is a cluster in which every node has its compiled ruleset.
+// Paths simulates the paths of packets through a cluster in which each node has its compiled ruleset.
 type Paths struct {
 	cluster policy.Cluster
 	nodes   map[string]*node
 	veths   map[netip.Addr]compile.Attachment
-	now     time.Time // by the clocks of all nodes
-	// tunneled are the node addresses that are routed into the mesh. Exempt ports are not modeled: they change no verdict.
+	now     time.Time // the time on all nodes
+	// tunneled are the node addresses that are routed into the mesh. Exempt ports are not modeled: they change no
+	// verdict.
 	tunneled []netip.Addr
 }
 
-// At returns the same cluster at a time. Before that it is long ago there.
+// At returns a copy of p whose nodes' clocks show now. The default is the zero time.
 func (p Paths) At(now time.Time) *Paths {
 	p.now = now
 	return &p
@@ -32,10 +33,10 @@ func (p Paths) At(now time.Time) *Paths {
 type node struct {
 	policy.Node
 	ruleset ruleset.Ruleset
-	table   Table // nil: another's, and not looked at
+	table   Table // nil for a remote node whose rules are not simulated
 }
 
-// underlay is the name of the nodes' other interface.
+// underlayInterface is the name of every node's interface to the underlay.
 const underlay = "eth0"
 
 // Compile compiles a cluster for each of its nodes.
@@ -58,11 +59,11 @@ func Compile(c policy.Cluster) *Paths {
 	return p
 }
 
-// Ruleset is the ruleset of a node.
+// Ruleset returns the ruleset of a node.
 func (p *Paths) Ruleset(name string) ruleset.Ruleset { return p.nodes[name].ruleset }
 
-// Input is the compiler's input on a node: an attachment for every pod with an address of the node, if the address is
-// no newer pod's.
+// Input returns the compiler's input for a node. Each pod gets an attachment with those of its IPs that lie in the
+// node's pod CIDRs and do not also belong to a newer pod.
 func Input(c policy.Cluster, name string) compile.Input {
 	in := compile.Input{
 		Pods: c.Pods, Namespaces: c.Namespaces, Policies: c.Policies,
@@ -94,8 +95,8 @@ func hosts(n policy.Node, a netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
-// Flow takes a flow's first packet, a later one and an answer through the cluster, and between a pod and its own node one
-// that connection tracking leaves alone. The kernel decides connections, so all must fare alike: an error says which did not.
+// Flow simulates a flow's first packet, a later packet and a reply, and between a pod and its own node also an
+// untracked packet. Policies apply to whole connections, so it returns an error if their verdicts differ.
 func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
 	if a, pod := p.veths[f.Source]; pod && !f.Hairpin && p.veths[f.Destination].Interface == a.Interface {
 		return true, "", nil // the pod's own loopback delivers it
@@ -125,7 +126,7 @@ func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
 	return fates[0] == "", strings.Join(fates, "; "), nil
 }
 
-// shown is the address that a node's packets bear in the mesh.
+// meshSource returns a flow's source IP in the mesh: a node's traffic to another node uses its mesh IP.
 func (p *Paths) shown(f policy.Flow) netip.Addr {
 	from, to := p.home(f.Source), p.home(f.Destination)
 	if from == nil || to == nil || from == to || !slices.Contains(from.Addresses, f.Source) {
@@ -134,7 +135,8 @@ func (p *Paths) shown(f policy.Flow) netip.Addr {
 	return pickFamily(from.Mesh, f.Source)
 }
 
-// packet takes one packet along its way. It returns who dropped it.
+// sendPacket simulates one packet along its path. It returns the node, hook and rule that dropped it, or "" if it is
+// delivered.
 func (p *Paths) packet(f policy.Flow, conn Conn) (string, error) {
 	pkt := Packet{Source: conn.Original, Destination: f.Destination, Protocol: uint8(f.Protocol), Conn: conn, Now: p.now}
 	if f.Protocol == identity.TCP || f.Protocol == identity.UDP || f.Protocol == identity.SCTP {
@@ -164,15 +166,15 @@ func (p *Paths) packet(f policy.Flow, conn Conn) (string, error) {
 	return "", nil
 }
 
-// hop is a packet's way through one node.
+// nodeHop is the part of a packet's path that crosses one node.
 type hop struct {
 	node     *node
-	in, out  string // empty: the node's own
+	in, out  string // interface names; empty if the node itself is the source or destination
 	mac      *ruleset.MAC
 	underlay netip.Addr
 }
 
-// home is the node that an address belongs to, nil for one outside of the cluster.
+// nodeOf returns the node that has an IP as its own or in its pod CIDRs, or nil for an external IP.
 func (p *Paths) home(a netip.Addr) *node {
 	for _, n := range p.nodes {
 		if hosts(n.Node, a) || slices.Contains(n.Addresses, a) {
@@ -182,7 +184,8 @@ func (p *Paths) home(a netip.Addr) *node {
 	return nil
 }
 
-// homes are the nodes of two ends. An address that every node has is that of the other end's node.
+// endpointNodes returns the nodes of a source and a destination. A link-local address exists on every node, so it
+// belongs to the other endpoint's node.
 func (p *Paths) homes(src, dst netip.Addr) (from, to *node) {
 	from, to = p.home(src), p.home(dst)
 	if src.IsLinkLocalUnicast() {
@@ -193,7 +196,7 @@ func (p *Paths) homes(src, dst netip.Addr) (from, to *node) {
 	return from, to
 }
 
-// withinNode says whether one end of a flow is the other's own node.
+// isBetweenPodAndItsNode reports whether one endpoint of a flow is a pod, and the other is that pod's node.
 func (p *Paths) withinNode(f policy.Flow) bool {
 	from, to := p.homes(f.Source, f.Destination)
 	_, source := p.veths[f.Source]
@@ -201,14 +204,14 @@ func (p *Paths) withinNode(f policy.Flow) bool {
 	return from == to && source != destination
 }
 
-// unknown says whether an address is one for a node's pods, and nobody knows of which. That node knows better and decides by
-// what it knows: it is left out of the way.
+// isUnknownPodIP reports whether a lies in a node's pod CIDRs but belongs to no known pod. That node has newer
+// information than the simulation, so its hop is skipped.
 func (p *Paths) unknown(n *node, a netip.Addr) bool {
 	_, pod := p.veths[a]
 	return n != nil && hosts(n.Node, a) && !pod && !slices.Contains(n.Mesh, a)
 }
 
-// route is the nodes on the way from one address to another.
+// route returns the hops from one address to another.
 func (p *Paths) route(src, dst netip.Addr) []hop {
 	from, to := p.homes(src, dst)
 	var hops []hop
@@ -251,8 +254,8 @@ func pickFamily(as []netip.Addr, like netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
-// take takes a packet through the hooks of a node. What is masqueraded goes on under another source, and the next node
-// knows nothing else of the connection.
+// traverse passes a packet through the hooks of a node. A masqueraded packet continues with its new source, which the
+// next node's conntrack takes for the original one.
 func (h hop) take(p *Packet) (string, error) {
 	p.In, p.Out, p.EtherSource, p.Address = h.in, h.out, h.mac, h.underlay
 	var hooks []string
@@ -273,10 +276,10 @@ func (h hop) take(p *Packet) (string, error) {
 			at.In, at.EtherSource = "", nil
 		}
 		if hook == "prerouting" && at.In == underlay && hosts(h.node.Node, at.Destination) {
-			at.Destination = h.underlay // who comes from outside comes to a port of the node
+			at.Destination = h.underlay // external clients reach a pod through a NodePort
 		}
 		if hook == "postrouting" && at.Out == underlay && at.Conn.Direction == ruleset.Reply {
-			at.Source = h.underlay // who came from outside came to a port of the node, and is answered from there
+			at.Source = h.underlay // the reply to a NodePort client has the node's source IP
 		}
 		r, err := HookIn(h.node.table, hook, at)
 		if err != nil {

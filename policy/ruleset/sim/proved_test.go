@@ -8,8 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestSizesBelowWhatIsProved: at input, of what came to this node from outside, an error ends that says less than what is proved
-// of where its packet was for. (The kernel says the same: TestTooBigBelowConfirmedMTUIsIgnored.)
+// TestTooBigBelowConfirmedMTUIsDropped checks that the input hook drops an ICMP error that reports an MTU below the
+// confirmed path MTU of the quoted destination. TestTooBigBelowConfirmedMTUIsIgnored checks the same in the kernel.
 func TestSizesBelowWhatIsProved(t *testing.T) {
 	c := compile.NewCompiler()
 	four, six := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2")

@@ -20,15 +20,15 @@ type rollout struct {
 	now      time.Time
 
 	network   compile.Network
-	attached  []compile.Attachment // in any state
+	attached  []compile.Attachment // the attachments of all states
 	answers   []policy.Answer
-	states    []ruleset.Ruleset // as the compiler wants them
-	windows   [][]generation    // separated by drains
-	histories []*History        // of the windows
-	copies    int               // updates that went through copies
+	states    []ruleset.Ruleset // the compiler's ruleset for each state
+	windows   [][]generation    // the table's generations, grouped into the periods between drains
+	histories []*History        // one for each window, built on demand
+	copies    int               // number of updates that used temporary copies of chains
 }
 
-// generation is the table after a commit, and the range of states whose verdicts it may give.
+// tableGeneration is the table after a commit, and the range of states whose verdicts it may give.
 type generation struct {
 	ruleset.Ruleset
 	first, last int
@@ -56,7 +56,7 @@ func (r *rollout) compile(c policy.Cluster) ruleset.Transaction {
 	return tx
 }
 
-// learn fills the sets of domains with the DNS responses, which do not change during a rollout.
+// addLearnedIPs fills the domains' sets from the DNS responses, which do not change during a rollout.
 func (r *rollout) learn(table ruleset.Ruleset) ruleset.Ruleset {
 	for _, answer := range r.answers {
 		for _, domain := range []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"} {
@@ -92,11 +92,13 @@ func (r *rollout) apply(tx ruleset.Transaction) error {
 			}
 		}
 	}
-	// When Apply returns, the new state must be in effect. An empty commit represents another writer, and flips the generation's parity.
+	// When Apply returns, the new state must be in effect. An empty commit represents another writer, and flips the
+	// generation's parity.
 	return r.commit(ruleset.Transaction{}, state, state)
 }
 
-// cleanUp deletes the retired objects as the background goroutine does, and checks that the table is then exactly as wanted.
+// cleanUp deletes the retired objects as the background goroutine does, and checks that the table is then exactly as
+// wanted.
 func (r *rollout) cleanUp() error {
 	state := len(r.states) - 1
 	if epoch, pending := r.planner.Pending(); pending {
@@ -118,7 +120,7 @@ func (r *rollout) current() generation {
 
 func (r *rollout) drain() { r.windows = append(r.windows, []generation{r.current()}) }
 
-// batches splits an oversized transaction, in the order in which package nft writes it.
+// splitIntoBatches splits an oversized transaction, in the order in which package nft writes it.
 func (r *rollout) batches(tx ruleset.Transaction) []ruleset.Transaction {
 	if tx.Size() <= r.limit {
 		return []ruleset.Transaction{tx}
@@ -141,7 +143,8 @@ func (r *rollout) commit(tx ruleset.Transaction, first, last int) error {
 	return nil
 }
 
-// committed returns the table after a commit. Like the kernel, it refuses to create what exists and to use what does not.
+// simulateCommit returns the table after a commit. Like the kernel, it refuses to create an object that exists, or to
+// use one that does not.
 func committed(before ruleset.Ruleset, tx ruleset.Transaction) (ruleset.Ruleset, error) {
 	r := ruleset.Ruleset{Sets: maps.Clone(before.Sets), Chains: maps.Clone(before.Chains)}
 	for _, spec := range tx.AddSets {
@@ -221,11 +224,12 @@ func danglingReference(r ruleset.Ruleset) error {
 	return nil
 }
 
-// coverage counts what a check has exercised.
+// viewCoverage counts the views spanning a commit that a check has exercised, and those in which every state allows or
+// denies the packet.
 type coverage struct{ views, allowed, denied int }
 
-// check takes each kind of packet of a flow through every view of the rollout. The packet must get the verdict of a state that was in
-// effect during its passage. After a missed element it may also be dropped.
+// checkFlow simulates each kind of packet of a flow in every view of the rollout. The packet must get the verdict of a
+// state that was in effect while it was in flight. After a missed element it may also be dropped.
 func (r *rollout) check(f policy.Flow, seen *coverage) error {
 	paths := Local(r.network, r.attached, nil).At(r.now)
 	own := paths.nodes[r.network.Node]

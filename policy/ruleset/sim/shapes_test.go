@@ -8,7 +8,8 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// TestRandomClustersHaveAllShapes: what is compared with the specification is of every shape that rules can have.
+// TestRandomClustersCoverAllRuleShapes checks that the random clusters used for comparisons with policy.Decide compile
+// to every kind of rule.
 func TestRandomClustersHaveAllShapes(t *testing.T) {
 	shapes := map[string]*regexp.Regexp{
 		"identities without ports": regexp.MustCompile(`^\S+ \S+ @\S+_any goto`),

@@ -1,13 +1,16 @@
-// Package sim takes a packet through a ruleset as the kernel would, without a kernel.
+// Package sim evaluates a packet against a ruleset as the kernel would, without a kernel.
 //
-// Input: a ruleset.Ruleset, or a Table of which only what the packet meets is read, a hook, and a Packet with what connection
-// tracking knows of it. Output: whether the packet goes on, and the rule that dropped it. Invariant: every expression of the rule language means here what it means in
-// the kernel; an expression that looks at something the packet does not have does not match, nor does an Update that finds
-// its set full. Walking changes no set. The packet is the first of its connection where that is new,
-// and the only one for a long time: it is within every limit.
+// Input: a ruleset.Ruleset, or a Table that is read on demand; a hook; and a Packet with its conntrack state. Output:
+// whether the packet is dropped, and by which rule.
 //
-// Out of scope: making connections and routing; who walks says what state a packet's connection is in and by which
-// interfaces it goes. Of address translation only masquerading is applied.
+// Invariants:
+//   - Every expression of package ruleset has the same meaning as in the kernel. An expression does not match if the
+//     packet lacks the field that it reads, and neither does an Update whose set is full.
+//   - A simulation changes no set.
+//   - A packet in the state new is the first of its connection, and no packet exceeds a rate limit.
+//
+// Out of scope: connection tracking and routing, so the caller specifies the conntrack state and the interfaces. Of
+// NAT, only changes of the source address are applied.
 package sim
 
 import (
@@ -22,21 +25,21 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Packet is a packet at a hook.
+// Packet describes a packet at a netfilter hook.
 type Packet struct {
-	In, Out             string // interfaces; empty where there is none at this hook
+	In, Out             string // interface names; empty if the packet has none at this hook
 	EtherSource         *ruleset.MAC
 	Source, Destination netip.Addr
 	Protocol            uint8
-	Ports               *Ports // nil: a protocol without ports
+	Ports               *Ports // nil for a protocol without ports
 	ICMPType, ICMPCode  uint8
-	Quoted              netip.Addr // of an ICMP error: where the packet was for that it quotes
-	Claimed             uint32     // of an ICMP error that a packet was too large: the size that fits
-	TCPFlags            uint8      // the header's
-	Arrived             bool       // at the output hook: the input hook saw it
-	Now                 time.Time  // by the node's clock
+	Quoted              netip.Addr // for an ICMP error, the destination of the packet that it quotes
+	Claimed             uint32     // for a packet-too-big error, the MTU that it reports
+	TCPFlags            uint8      // the flags byte of the TCP header
+	Arrived             bool       // at the output hook, whether the packet passed the input hook first, as with IPVS
+	Now                 time.Time  // the node's clock
 	Conn                Conn
-	Address             netip.Addr // of the node towards Out: what masquerading puts in for the source
+	Address             netip.Addr // the node's IP on Out, which masquerading uses as the source
 }
 
 const (
@@ -45,28 +48,29 @@ const (
 	flagRST = 4
 )
 
-// Ports are a packet's own.
+// Ports are the ports in a packet's transport header.
 type Ports struct{ Source, Destination uint16 }
 
-// Conn is what connection tracking knows. Original is who opened the connection, Reply who really answers.
+// Conn is a packet's conntrack state. Original is the client's IP, and Reply is the server's IP after DNAT.
 type Conn struct {
 	State           ruleset.CTState
 	Direction       ruleset.CTDirection
 	Original, Reply netip.Addr
-	Translated      bool   // its destination was rewritten
-	Protocol        uint8  // of an ICMP error: that of the connection; else the packet's
-	ServerPort      uint16 // of an ICMP error: the port of who really answers; else the packet's
+	Translated      bool  // the destination was rewritten by DNAT
+	Protocol        uint8 // for an ICMP error, the protocol of the quoted connection; zero means the packet's own
+	// for an ICMP error, the server's port in the quoted connection; used only if Protocol is set
+	ServerPort uint16
 }
 
-// Result is what became of a packet at a hook.
+// Result is the outcome for a packet at one hook.
 type Result struct {
 	Dropped    bool
 	By         string // the chain and rule that dropped it
 	Masquerade bool
-	Priority   uint32 // what is left in the scratch register
+	Priority   uint32 // the packet's final priority field, which the rules use as scratch space
 }
 
-// Hook takes a packet through all base chains of a hook, in the order of their priorities.
+// Hook evaluates a packet in all base chains of a hook, in the order of their priorities.
 func Hook(r ruleset.Ruleset, hook string, p Packet) (Result, error) {
 	return HookIn(Whole(r), hook, p)
 }
@@ -102,10 +106,10 @@ type walker struct {
 	result   Result
 }
 
-// maxDepth is the kernel's limit of jumps (NFT_JUMP_STACK_SIZE).
+// maxJumpDepth is the kernel's limit on nested jumps (NFT_JUMP_STACK_SIZE).
 const maxDepth = 16
 
-// chain returns Accept, Drop, or VerdictNone when the chain ends and its caller goes on.
+// evalChain returns Accept or Drop, or VerdictNone if evaluation continues in the calling chain.
 func (w *walker) chain(name string, depth int) (ruleset.VerdictKind, error) {
 	if depth > maxDepth {
 		return ruleset.Drop, fmt.Errorf("chain %s: too many jumps", name)
@@ -138,7 +142,7 @@ func (w *walker) chain(name string, depth int) (ruleset.VerdictKind, error) {
 	return ruleset.VerdictNone, nil
 }
 
-// rule is the verdict of a rule, none when an expression does not match.
+// evalRule returns the verdict of a rule, or the zero Verdict if it has none or an expression does not match.
 func (w *walker) rule(r ruleset.Rule) (ruleset.Verdict, error) {
 	for _, e := range r.Exprs {
 		switch e := e.(type) {
@@ -164,7 +168,7 @@ func (w *walker) rule(r ruleset.Rule) (ruleset.Verdict, error) {
 	return ruleset.Verdict{}, nil
 }
 
-// match says whether a rule goes on after an expression.
+// evalMatch evaluates an expression, and reports whether the rule continues after it.
 func (w *walker) match(e ruleset.Expr) (bool, error) {
 	p := w.packet
 	switch e := e.(type) {
@@ -185,7 +189,7 @@ func (w *walker) match(e ruleset.Expr) (bool, error) {
 	case ruleset.ToLoopback:
 		return p.Destination.Is4() && p.Destination.IsLoopback(), nil
 	case ruleset.ConnMark:
-		return w.tracked() && e.Value == 0, nil // the connection has no stamp, so its policies decide
+		return w.tracked() && e.Value == 0, nil // simulated connections have no stamp, so their policies are evaluated
 	case ruleset.Before:
 		return p.Now.Unix() < e.Second, nil
 	case ruleset.Protocol:
@@ -218,7 +222,8 @@ func (w *walker) match(e ruleset.Expr) (bool, error) {
 	return w.act(e)
 }
 
-// act does what changes the packet or the scratch register.
+// evalAction evaluates the expressions that change the packet or use its priority, mark or labels, and reports whether
+// the rule continues.
 func (w *walker) act(e ruleset.Expr) (bool, error) {
 	switch e := e.(type) {
 	case ruleset.PriorityMap:
@@ -236,11 +241,11 @@ func (w *walker) act(e ruleset.Expr) (bool, error) {
 		w.priority = identity.Unknown
 		return true, nil
 	case ruleset.Mark, ruleset.ConnLabel, ruleset.SYNACK:
-		return false, nil // the path of a reply is a matter of routing
+		return false, nil // marks and labels only select a reply's route, which is not simulated
 	case ruleset.SetMark, ruleset.AddConnLabel, ruleset.Counter, ruleset.SetArrived, ruleset.SetConnMark, ruleset.Report, ruleset.KeepDestination:
 		return true, nil
 	case ruleset.KeepWhole, ruleset.NotWhole:
-		return false, nil // packets are whole here, and bear no mark
+		return false, nil // simulated packets are never fragmented, and have no ECN mark
 	case ruleset.Masquerade:
 		w.result.Masquerade = true
 		w.packet.Source = w.packet.Address
@@ -271,7 +276,7 @@ func (w *walker) tracked() bool {
 	return w.packet.Conn.State&(ruleset.StateInvalid|ruleset.StateUntracked) == 0 && w.packet.Conn.State != 0
 }
 
-// find looks the fields up in a set.
+// lookUp looks the packet's fields up in a set.
 func (w *walker) find(set string, fields []ruleset.Field) (ruleset.Value, bool, error) {
 	s, ok := w.table.Set(set)
 	if !ok {

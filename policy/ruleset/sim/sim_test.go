@@ -17,7 +17,8 @@ var (
 	seed     = flag.Uint64("seed", 1, "the first cluster's seed")
 )
 
-// TestDecideIsWhatTheRulesetDoes compares the specification with the compiled rules.
+// TestCompiledRulesMatchDecide compares the simulated verdicts of the compiled rules with policy.Decide, on random
+// clusters.
 func TestDecideIsWhatTheRulesetDoes(t *testing.T) {
 	allowed := 0
 	for s := *seed; s < *seed+uint64(*clusters); s++ {
@@ -38,7 +39,7 @@ func TestDecideIsWhatTheRulesetDoes(t *testing.T) {
 	t.Logf("%d clusters from seed %d, %d flows each, %d allowed", *clusters, *seed, *flows, allowed)
 }
 
-// TestForgedStatusesMoveNothing: what statuses name of others' addresses changes no verdict.
+// TestForgedPodIPsChangeNoVerdict checks that no verdict changes when pod statuses list IPs that belong to others.
 func TestForgedStatusesMoveNothing(t *testing.T) {
 	for s := *seed; s < *seed+uint64(*clusters)/3; s++ {
 		r := random.New(s)
@@ -62,7 +63,7 @@ func TestForgedStatusesMoveNothing(t *testing.T) {
 	}
 }
 
-// difference shrinks a case in which the rules do not what the specification says, and describes it.
+// describeMismatch shrinks a cluster in which the rules and policy.Decide disagree about a flow, and describes it.
 func difference(c policy.Cluster, f policy.Flow) string {
 	c = random.Shrink(c, func(c policy.Cluster) bool {
 		got, _, err := Compile(c).Flow(f)

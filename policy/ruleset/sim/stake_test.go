@@ -15,8 +15,9 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// change is a cluster before and after a change of labels, and whether a node has anything at stake in it. Fresh is a pod
-// that was not there before: only what others let it do counts, since what it is under itself is known before it starts.
+// labelChange is a cluster before and after a change of labels. mustWait reports whether a node would defer the change
+// until its policies have synced. newPodIPs belong to a pod that did not exist before; only other pods' policies count
+// for it, because its own are applied before it starts.
 type change struct {
 	before, after policy.Cluster
 	fresh         []netip.Addr
@@ -45,7 +46,7 @@ func randomChange(r *rand.Rand) change {
 	return c
 }
 
-// opens says whether a flow is allowed after the change and was not before.
+// widensAccess reports whether the change allows a flow that was denied before.
 func (c change) opens(f policy.Flow) bool {
 	before, after := policy.Decide(c.before, f), policy.Decide(c.after, f)
 	egress := after.Egress.Allowed && !before.Egress.Allowed && !slices.Contains(c.fresh, f.Source)
@@ -53,8 +54,8 @@ func (c change) opens(f policy.Flow) bool {
 	return egress || ingress
 }
 
-// TestNothingIsAtStake: where no node has anything at stake in a change of labels, nothing is allowed after it that was not
-// allowed before.
+// TestUndeferredLabelChangesNeverWidenAccess checks that a label change that no node would defer allows no flow that
+// was denied before.
 func TestNothingIsAtStake(t *testing.T) {
 	quiet := 0
 	for s := range uint64(1500) {
@@ -76,7 +77,8 @@ func TestNothingIsAtStake(t *testing.T) {
 	}
 }
 
-// TestStakeNamesTheNamespaces: what is asked for is the policies of the pods of which a change decides.
+// TestStakeListsOnlyNamespacesOfLocalPods checks that a label change waits only for the policies of namespaces that
+// have pods on the node.
 func TestStakeNamesTheNamespaces(t *testing.T) {
 	for s := range uint64(400) {
 		r := random.New(s)
@@ -99,7 +101,8 @@ func TestStakeNamesTheNamespaces(t *testing.T) {
 	}
 }
 
-// TestWhoIsDeniedNoLongerIsAtStake: a pod leaves what a policy denies, and joins nothing.
+// TestLeavingDenyRuleMustWaitForPolicies checks that a label change is deferred if it only removes a pod from a Deny
+// rule's peers.
 func TestWhoIsDeniedNoLongerIsAtStake(t *testing.T) {
 	denied := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"z": "1"})}
 	node := policy.Node{Name: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}}
@@ -120,7 +123,8 @@ func TestWhoIsDeniedNoLongerIsAtStake(t *testing.T) {
 	}
 }
 
-// TestUnchangedIsNotAtStake: a change of a pod's status, which is most changes, is nobody's concern.
+// TestUnchangedLabelsNeverWait checks that updates with unchanged labels, such as the frequent status updates, are not
+// deferred.
 func TestUnchangedIsNotAtStake(t *testing.T) {
 	for s := range uint64(50) {
 		c := random.Cluster(random.New(s))

@@ -10,8 +10,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestStatedAddressesOpenNothing: an address that a Node's status alone names is the node's to rules that deny, and nobody's to
-// rules that accept or pass.
+// TestUnverifiedNodeIPsMatchOnlyDenyRules checks that an IP that appears only in a Node's status matches the node peers
+// of Deny rules, but not those of Accept or Pass rules.
 func TestStatedAddressesOpenNothing(t *testing.T) {
 	stated, vouched := netip.MustParseAddr("203.0.113.9"), netip.MustParseAddr("172.18.0.1")
 	rule := func(a policy.Action, p policy.Peer) policy.Rule {

@@ -6,21 +6,21 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// Table is the rules that a packet meets.
+// Table gives the simulation access to the chains and sets of an nftables table.
 type Table interface {
-	// Bases returns the chains in which the kernel begins, those of all hooks.
+	// Bases returns the base chains of all hooks.
 	Bases() []ruleset.ChainSpec
 	// Rules returns the rules of a chain.
 	Rules(chain string) ([]ruleset.Rule, error)
-	// Set returns what a set is like, or false if there is none of the name.
+	// Set returns the spec of a set, or false if it does not exist.
 	Set(name string) (ruleset.SetSpec, bool)
-	// Find returns what a set holds for a key: in one of intervals, for the interval around it.
+	// Find looks a key up in a set. In an interval set, it matches the interval that contains the key.
 	Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error)
-	// Full reports whether a set that learns has no room.
+	// Full reports whether a learned set has reached its size limit.
 	Full(set string) bool
 }
 
-// Whole is a ruleset as a table.
+// Whole is a Table backed by a complete ruleset in memory.
 type Whole ruleset.Ruleset
 
 // Bases returns the chains that have a hook.
@@ -43,7 +43,7 @@ func (w Whole) Rules(chain string) ([]ruleset.Rule, error) {
 	return c.Rules, nil
 }
 
-// Set returns what a set is like.
+// Set returns the spec of a set, or false if it does not exist.
 func (w Whole) Set(name string) (ruleset.SetSpec, bool) {
 	s := w.Sets[name]
 	if s == nil {
@@ -67,5 +67,5 @@ func (w Whole) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 	return ruleset.Value{}, false, nil
 }
 
-// Full reports whether a set that learns has as many elements as it may.
+// Full reports whether a learned set has reached its size limit.
 func (w Whole) Full(set string) bool { return len(w.Sets[set].Elements) >= ruleset.LearnedSize }

@@ -9,8 +9,8 @@ import (
 	"github.com/kithnet/kith/policy/random"
 )
 
-// withTerms has about half of a cluster's policies enforced for a term only. A table knows two times ahead: one at which the cluster's own
-// policies begin or end, and one for those of namespaces.
+// withRandomSchedules gives about half of a cluster's policies a start or end time. A table can hold only two future
+// times, so all cluster-wide policies share one, and all NetworkPolicies the other.
 func withTerms(c policy.Cluster, r *rand.Rand, start time.Time) policy.Cluster {
 	ends := map[bool]time.Time{}
 	for _, ofNamespace := range []bool{false, true} {
@@ -28,7 +28,8 @@ func withTerms(c policy.Cluster, r *rand.Rand, start time.Time) policy.Cluster {
 	return c
 }
 
-// TestTermsEndByThemselves: one table does at each time what the specification says of the policies that hold then.
+// TestScheduledPoliciesSwitchWithoutRewrite checks that one unchanged table gives, at each time, the verdicts of the
+// policies in effect at that time.
 func TestTermsEndByThemselves(t *testing.T) {
 	start, changed := time.Unix(1_800_000_000, 0), 0
 	for s := *seed; s < *seed+uint64(*clusters)/5; s++ {

@@ -12,8 +12,8 @@ import (
 	"github.com/kithnet/kith/policy"
 )
 
-// TestManyRulesOfPorts: rules each of which has ports of its own, which overlap, do what the specification says, whatever
-// their action; what they do not match goes on to the rules behind them.
+// TestPortDispatchMatchesDecide checks that many rules with distinct, overlapping ports give the verdicts of
+// policy.Decide for every action, and that unmatched packets continue to the following rules.
 func TestManyRulesOfPorts(t *testing.T) {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	pod := identity.Pod{Namespace: "a", Name: "p", UID: "1", Addresses: []netip.Addr{four, six}}
@@ -60,7 +60,7 @@ func TestManyRulesOfPorts(t *testing.T) {
 	}
 }
 
-// oneOf selects two kinds of pods.
+// appSelector selects the pods whose app label is one of apps.
 func oneOf(apps ...string) labels.Selector {
 	r, err := labels.NewRequirement("app", selection.In, apps)
 	if err != nil {
