@@ -11,7 +11,7 @@ func inFiles() []mutant {
 		{
 			name: "a pod's own address is taken for a Service's", file: "policy/decide.go",
 			right: "src.Key() == dst.Key() && !f.Hairpin {", wrong: "src.Key() == dst.Key() && f.Hairpin {",
-			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
 			name: "a policy behind a forgotten --- is lost", file: "cmd/kith/manifest/unique.go",

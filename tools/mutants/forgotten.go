@@ -11,7 +11,7 @@ func inForgotten() []mutant {
 		{
 			name: "what is invalid ends a connection", file: file,
 			right: "jumpRule(chainClosed, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})", wrong: "jumpRule(chainLost, ruleset.State{States: ruleset.StateInvalid | ruleset.StateUntracked})",
-			pkg: "./policy/ruleset/sim", test: "TestOnlyTheLostAreReset",
+			pkg: "./policy/ruleset/sim", test: "TestOnlyConnectionsLostByConntrackAreReset",
 		},
 		{
 			name: "the node does not hear its own resets", file: file, tags: inKernel,

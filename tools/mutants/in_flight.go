@@ -41,7 +41,7 @@ func inFlight() []mutant {
 		update("an edit does not wait for an identity change", split, "|| !s.visible.mayFollow(earlier)", "", "EditAfterLabels"),
 		simulated("a colliding identity number changes in place", identities, "if s.onlyUnusedNumbersChange(c) {", "if true {", "TestNumberCollisionIsSafeInFlight"),
 		simulated("an isolated pod's packet without a verdict is accepted", dispatch, "rules = append(rules, noVerdict)", "", "TestIsolatedPodWithoutVerdictIsDropped"),
-		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesDoNotWait"),
+		simulated("every edit goes through copies", split, "if isPolicyChain(c.Name) {", "if false {", "TestCommonUpdatesNeedNoDrain"),
 		simulated("a large new table opens pods before their policies", planner, "if p.fitsOneCommit(tx) {", "if true {", "TestLargeNewTableStartsClosed"),
 		{
 			name: "each failed update leaves more copies", file: copies, right: "Original(name) != name && ", wrong: "false && ",

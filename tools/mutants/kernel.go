@@ -43,7 +43,7 @@ func inGuard() []mutant {
 		{
 			name: "a closed attachment passes what is for it", file: file,
 			right: "regularChain(chainToPod, []ruleset.Rule{dropRule()})", wrong: "regularChain(chainToPod, []ruleset.Rule{acceptRule()})",
-			pkg: "./policy/ruleset/sim", test: "TestGuards/to_a_closed_veth",
+			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/to_a_closed_veth",
 		},
 		{
 			name: "segments that do not fit the way", file: file, tags: inKernel,
@@ -65,7 +65,7 @@ func inErrors() []mutant {
 		{
 			name: "a stranger's error about a connection in the mesh", file: file,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.OriginalSource), inSet(ruleset.SetCluster4, ruleset.ReplySource)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestErrorsFromAfar",
+			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 		{
 			name: "a pod's error about no connection", file: file, tags: inKernel,
@@ -85,7 +85,7 @@ func inErrors() []mutant {
 		{
 			name: "a node's error about others' connections", file: file,
 			right: "gotoRule(chainMeshErrors, ruleset.Protocol{Number: protocol}", wrong: "gotoRule(chainErrorKinds, ruleset.Protocol{Number: protocol}",
-			pkg: "./policy/ruleset/sim", test: "TestErrorsFromAfar",
+			pkg: "./policy/ruleset/sim", test: "TestICMPErrorSourceMustBeOnPath",
 		},
 	}
 }
@@ -125,12 +125,12 @@ func inBorders() []mutant {
 		{
 			name: "packets in clear from the underlay", file: file,
 			right: "dropRule(inSet(ruleset.SetCluster4, ruleset.IPSource)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestGuards/pod_in_clear_to_the_node",
+			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node",
 		},
 		{
 			name: "packets in clear from the underlay, IPv6", file: file,
 			right: "dropRule(inSet(ruleset.SetCluster6, ruleset.IP6Source)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestGuards/pod_in_clear_to_the_node_over_IPv6",
+			pkg: "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets/pod_in_clear_to_the_node_over_IPv6",
 		},
 		{
 			name: "packets in clear to the underlay, IPv6", file: file, tags: inKernel,

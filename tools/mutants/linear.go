@@ -53,7 +53,7 @@ func inOrderAndBound() []mutant {
 		{
 			name: "what passes to the next tier comes back", file: "policy/compile/port_dispatch.go",
 			right: "if !ok || b.action == policy.Pass {", wrong: "if !ok || false && b.action == policy.Pass {",
-			pkg: "./policy/ruleset/sim", test: "TestManyRulesOfPorts",
+			pkg: "./policy/ruleset/sim", test: "TestPortDispatchMatchesDecide",
 		},
 		{
 			name: "a denial beyond the bound denies nothing", file: "policy/size_limit.go",

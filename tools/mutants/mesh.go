@@ -255,7 +255,7 @@ func inEngine() []mutant {
 		{
 			name: "pods of a Node that is gone are outsiders", file: "policy/compile/fixed_chains.go",
 			right: "slices.Concat(c.network.Vacated, nodes)", wrong: "slices.Concat(nodes)",
-			pkg: "./policy/ruleset/sim", test: "TestNodeThatIsGone",
+			pkg: "./policy/ruleset/sim", test: "TestTrafficToDeletedNodeIsDropped",
 		},
 	}
 }

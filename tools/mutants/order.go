@@ -44,7 +44,7 @@ func inStakes() []mutant {
 		{
 			name: "a peer that is denied no longer waits for nobody", file: "policy/compile/label_changes.go",
 			right: "add(before, now, policy.Accept)", wrong: "add(now, before, policy.Accept)",
-			pkg: "./policy/ruleset/sim", test: "TestWhoIsDeniedNoLongerIsAtStake",
+			pkg: "./policy/ruleset/sim", test: "TestLeavingDenyRuleMustWaitForPolicies",
 		},
 		{
 			name: "a subject's new labels wait for nobody", file: "policy/compile/label_changes.go",
@@ -59,17 +59,17 @@ func inStakes() []mutant {
 		{
 			name: "other named ports allow no more", file: "policy/compile/label_changes.go",
 			right: "if was != nil && is != nil && !slices.Equal(was.NamedPorts(), is.NamedPorts()) {", wrong: "if false {",
-			pkg: "./policy/ruleset/sim", test: "TestNamedPortsAreAtStake",
+			pkg: "./policy/ruleset/sim", test: "TestNamedPortChangeMustWaitForPolicies",
 		},
 		{
 			name: "who becomes known has nothing at stake", file: "policy/compile/label_changes.go",
 			right: "maps.Copy(affected, c.chainsDenyingUnknownPods())", wrong: "_ = c.chainsDenyingUnknownPods()",
-			pkg: "./policy/ruleset/sim", test: "TestNothingIsAtStake",
+			pkg: "./policy/ruleset/sim", test: "TestUndeferredLabelChangesNeverWidenAccess",
 		},
 		{
 			name: "a namespace's new labels wait for nobody", file: "policy/compile/label_changes.go",
 			right: "len(c.chains) > 0", wrong: "false",
-			pkg: "./policy/ruleset/sim", test: "TestNothingIsAtStake",
+			pkg: "./policy/ruleset/sim", test: "TestUndeferredLabelChangesNeverWidenAccess",
 		},
 	}
 }

@@ -87,7 +87,7 @@ func inGuards() []mutant {
 		{
 			name: "open connections are let be", file: "policy/compile/fixed_chains.go",
 			right: "gotoRule(chainSenders, ruleset.State{States: ruleset.StateEstablished}),", wrong: "acceptRule(ruleset.State{States: ruleset.StateEstablished}),",
-			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
 			name: "CVE-2025-32793, an ending pod's packets in clear", file: "policy/compile/fixed_chains.go",
@@ -97,23 +97,23 @@ func inGuards() []mutant {
 		{
 			name: "who is under two tiers is asked only by the last", file: "policy/compile/dispatch.go",
 			right: "rules = append(rules, jumpRule(name))", wrong: "rules = append(rules[:1], jumpRule(name))",
-			pkg: "./policy/ruleset/sim", test: "TestDecideIsWhatTheRulesetDoes",
+			pkg: "./policy/ruleset/sim", test: "TestCompiledRulesMatchDecide",
 		},
 		{
 			name: "an attachment opens between two chains", file: "policy/compile/fixed_chains.go",
 			right: "dropRule(outInterface(veths)),", wrong: "",
-			pkg: "./policy/ruleset/sim", test: "TestOpeningIsOneStep",
+			pkg: "./policy/ruleset/sim", test: "TestForwardHookDropsPacketsToUnopenedVeth",
 		},
 		{
 			name: "CVE-2020-10749, router advertisements of a pod", file: "policy/compile/fixed_chains.go",
 			right: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source), ruleset.ICMPType{Protocol: 58, Type: icmp6NeighborAdvertisement}),",
 			wrong: "acceptRule(inSet(ruleset.SetOpened, ruleset.InInterface), inSet(ruleset.SetLinkLocal, ruleset.IP6Source)),",
-			pkg:   "./policy/ruleset/sim", test: "TestGuards",
+			pkg:   "./policy/ruleset/sim", test: "TestGuardsDropSpoofedAndMisroutedPackets",
 		},
 		{
 			name: "a full set of open connections denies what DNS answered", file: "policy/compile/fqdn_rules.go",
 			right: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p)...))", wrong: "x.actionRule(slices.Concat([]ruleset.Expr{answered}, p, []ruleset.Expr{refresh})...))",
-			pkg: "./policy/ruleset/sim", test: "TestFullSetDeniesNothing",
+			pkg: "./policy/ruleset/sim", test: "TestFullActiveSetStillAllowsLearnedIPs",
 		},
 	}
 }

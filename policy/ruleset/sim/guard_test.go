@@ -12,13 +12,13 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-const veth, other = "kith-0000000001", "kith-0000000002"
+const isolatedPodVeth, unknownPodVeth = "kith-0000000001", "kith-0000000002"
 
 // isolatedPodRuleset returns the ruleset of a node with one attached pod that is isolated in both directions, and one
 // veth whose pod is unknown and thus blocked.
-func guarded() ruleset.Ruleset { return compile.Compile(guardedInput()) }
+func isolatedPodRuleset() ruleset.Ruleset { return compile.Compile(isolatedPodInput()) }
 
-func guardedInput() compile.Input {
+func isolatedPodInput() compile.Input {
 	addr, prefix := netip.MustParseAddr, netip.MustParsePrefix
 	pod := identity.Pod{Namespace: "a", Name: "p", UID: "1"}
 	return compile.Input{
@@ -26,8 +26,8 @@ func guardedInput() compile.Input {
 		Namespaces: []identity.Namespace{{Name: "a"}},
 		Policies:   []policy.Policy{{Namespace: "a", Name: "deny", Subject: labels.Everything(), Ingress: &policy.Rules{}, Egress: &policy.Rules{}}},
 		Attachments: []compile.Attachment{
-			{Pod: pod.Key(), UID: "1", Interface: veth, MAC: ruleset.MAC{2, 5: 1}, Addresses: []netip.Addr{addr("10.244.1.5"), addr("fd00:1::5")}},
-			{Pod: identity.PodKey{Namespace: "a", Name: "unknown"}, Interface: other, MAC: ruleset.MAC{2, 5: 2}, Addresses: []netip.Addr{addr("10.244.1.6"), addr("fd00:1::6")}},
+			{Pod: pod.Key(), UID: "1", Interface: isolatedPodVeth, MAC: ruleset.MAC{2, 5: 1}, Addresses: []netip.Addr{addr("10.244.1.5"), addr("fd00:1::5")}},
+			{Pod: identity.PodKey{Namespace: "a", Name: "unknown"}, Interface: unknownPodVeth, MAC: ruleset.MAC{2, 5: 2}, Addresses: []netip.Addr{addr("10.244.1.6"), addr("fd00:1::6")}},
 		},
 		Network: compile.Network{
 			Node: "one", NoMasquerade: []netip.Prefix{prefix("10.9.0.0/16")},
@@ -39,8 +39,8 @@ func guardedInput() compile.Input {
 	}
 }
 
-func TestGuards(t *testing.T) {
-	r := guarded()
+func TestGuardsDropSpoofedAndMisroutedPackets(t *testing.T) {
+	r := isolatedPodRuleset()
 	mine, fake := &ruleset.MAC{2, 5: 1}, &ruleset.MAC{2, 5: 9}
 	tests := []struct {
 		name, hook, in, out string
@@ -49,21 +49,21 @@ func TestGuards(t *testing.T) {
 		protocol, icmp      uint8
 		drop                bool
 	}{
-		{"pod", "prerouting", veth, "", mine, "10.244.1.5", "10.244.2.5", 6, 0, false},
-		{"pod, IPv6", "prerouting", veth, "", mine, "fd00:1::5", "fd00:2::5", 6, 0, false},
-		{"pod to its node's loopback", "prerouting", veth, "", mine, "10.244.1.5", "127.0.0.1", 6, 0, true},
-		{"another's source", "prerouting", veth, "", mine, "10.244.1.6", "10.244.2.5", 6, 0, true},
-		{"another's MAC", "prerouting", veth, "", fake, "10.244.1.5", "10.244.2.5", 6, 0, true},
-		{"not open", "prerouting", other, "", &ruleset.MAC{2, 5: 2}, "10.244.1.6", "10.244.2.5", 6, 0, true},
-		{"link-local TCP", "prerouting", veth, "", mine, "fe80::5", "fd00:2::5", 6, 0, true},
-		{"neighbour solicitation", "prerouting", veth, "", mine, "fe80::5", "ff02::1", 58, 135, false},
-		{"duplicate address detection", "prerouting", veth, "", mine, "::", "ff02::1", 58, 135, false},
-		{"neighbour advertisement", "prerouting", veth, "", mine, "fe80::5", "fe80::1", 58, 136, false},
-		{"neighbour solicitation, another's source", "prerouting", veth, "", mine, "fd00:1::6", "ff02::1", 58, 135, true},
-		{"neighbour solicitation, not open", "prerouting", other, "", &ruleset.MAC{2, 5: 2}, "fe80::6", "ff02::1", 58, 135, true},
-		{"router advertisement", "prerouting", veth, "", mine, "fe80::5", "ff02::1", 58, 134, true},
-		{"router advertisement, own source", "prerouting", veth, "", mine, "fd00:1::5", "ff02::1", 58, 134, true},
-		{"redirect", "prerouting", veth, "", mine, "fd00:1::5", "ff02::1", 58, 137, true},
+		{"pod", "prerouting", isolatedPodVeth, "", mine, "10.244.1.5", "10.244.2.5", 6, 0, false},
+		{"pod, IPv6", "prerouting", isolatedPodVeth, "", mine, "fd00:1::5", "fd00:2::5", 6, 0, false},
+		{"pod to its node's loopback", "prerouting", isolatedPodVeth, "", mine, "10.244.1.5", "127.0.0.1", 6, 0, true},
+		{"another's source", "prerouting", isolatedPodVeth, "", mine, "10.244.1.6", "10.244.2.5", 6, 0, true},
+		{"another's MAC", "prerouting", isolatedPodVeth, "", fake, "10.244.1.5", "10.244.2.5", 6, 0, true},
+		{"not open", "prerouting", unknownPodVeth, "", &ruleset.MAC{2, 5: 2}, "10.244.1.6", "10.244.2.5", 6, 0, true},
+		{"link-local TCP", "prerouting", isolatedPodVeth, "", mine, "fe80::5", "fd00:2::5", 6, 0, true},
+		{"neighbour solicitation", "prerouting", isolatedPodVeth, "", mine, "fe80::5", "ff02::1", 58, 135, false},
+		{"duplicate address detection", "prerouting", isolatedPodVeth, "", mine, "::", "ff02::1", 58, 135, false},
+		{"neighbour advertisement", "prerouting", isolatedPodVeth, "", mine, "fe80::5", "fe80::1", 58, 136, false},
+		{"neighbour solicitation, another's source", "prerouting", isolatedPodVeth, "", mine, "fd00:1::6", "ff02::1", 58, 135, true},
+		{"neighbour solicitation, not open", "prerouting", unknownPodVeth, "", &ruleset.MAC{2, 5: 2}, "fe80::6", "ff02::1", 58, 135, true},
+		{"router advertisement", "prerouting", isolatedPodVeth, "", mine, "fe80::5", "ff02::1", 58, 134, true},
+		{"router advertisement, own source", "prerouting", isolatedPodVeth, "", mine, "fd00:1::5", "ff02::1", 58, 134, true},
+		{"redirect", "prerouting", isolatedPodVeth, "", mine, "fd00:1::5", "ff02::1", 58, 137, true},
 		{"pod in clear", "prerouting", "eth0", "", nil, "10.244.2.5", "10.244.1.5", 6, 0, true},
 		{"pod in clear to the node", "prerouting", "eth0", "", nil, "10.244.2.5", "172.18.0.1", 6, 0, true},
 		{"pod in clear to the node over IPv6", "prerouting", "eth0", "", nil, "fd00:2::5", "2001:db8::1", 6, 0, true},
@@ -83,9 +83,9 @@ func TestGuards(t *testing.T) {
 		{"into the mesh", "postrouting", "", "kith0", nil, "10.244.1.5", "10.244.2.5", 6, 0, false},
 		{"to a pod in clear", "postrouting", "", "eth0", nil, "172.18.0.1", "10.244.2.5", 6, 0, true},
 		{"to a pod in clear, IPv6", "postrouting", "", "eth0", nil, "fd00:1::5", "fd00:2::5", 6, 0, true},
-		{"to an open veth", "postrouting", "", veth, nil, "10.244.1.1", "10.244.1.5", 6, 0, false},
-		{"to a closed veth", "postrouting", "", other, nil, "10.244.1.1", "10.244.1.6", 6, 0, true},
-		{"neighbour solicitation to a closed veth", "postrouting", "", other, nil, "fe80::1", "ff02::1", 58, 135, true},
+		{"to an open veth", "postrouting", "", isolatedPodVeth, nil, "10.244.1.1", "10.244.1.5", 6, 0, false},
+		{"to a closed veth", "postrouting", "", unknownPodVeth, nil, "10.244.1.1", "10.244.1.6", 6, 0, true},
+		{"neighbour solicitation to a closed veth", "postrouting", "", unknownPodVeth, nil, "fe80::1", "ff02::1", 58, 135, true},
 		{"out without translation", "postrouting", "", "eth0", nil, "10.244.1.5", "203.0.113.7", 6, 0, true},
 		{"out where pods show themselves", "postrouting", "", "eth0", nil, "10.244.1.5", "10.9.1.1", 6, 0, false},
 	}
@@ -104,7 +104,7 @@ func TestGuards(t *testing.T) {
 
 // TestTrafficToDeletedNodeIsDropped checks that packets to the pods of a deleted node are dropped while its pod CIDR is
 // retained. Without the CIDR, they would be masqueraded and leave on the underlay.
-func TestNodeThatIsGone(t *testing.T) {
+func TestTrafficToDeletedNodeIsDropped(t *testing.T) {
 	addr := netip.MustParseAddr
 	own := policy.Node{
 		Name: "one", Mesh: []netip.Addr{addr("10.244.1.1"), addr("fd00:1::1")},
@@ -117,7 +117,7 @@ func TestNodeThatIsGone(t *testing.T) {
 	} {
 		for _, vacated := range [][]netip.Prefix{gone, nil} {
 			r := compile.Compile(compile.Input{Network: compile.Network{Node: "one", Nodes: []policy.Node{own}, Vacated: vacated}})
-			p := Packet{In: "", Out: "eth0", Source: addr(flow.src), Destination: addr(flow.dst), Protocol: tcp, Address: addr(flow.address)}
+			p := Packet{In: "", Out: "eth0", Source: addr(flow.src), Destination: addr(flow.dst), Protocol: protoTCP, Address: addr(flow.address)}
 			p.Conn = Conn{State: ruleset.StateNew, Original: p.Source, Reply: p.Destination}
 			got, err := Hook(r, "postrouting", p)
 			if kept := vacated != nil; err != nil || got.Dropped != kept || (kept && got.Masquerade) {
@@ -129,9 +129,9 @@ func TestNodeThatIsGone(t *testing.T) {
 
 // TestForwardHookFailsClosedForIsolatedPods checks that an isolated pod's packets without a valid connection are
 // dropped, as are ICMP errors from third parties or about denied connections.
-func TestForward(t *testing.T) {
-	r := guarded()
-	subject, stranger := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
+func TestForwardHookFailsClosedForIsolatedPods(t *testing.T) {
+	r := isolatedPodRuleset()
+	subject, external := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
 	const syn, ack = 2, 16
 	neighbour, remote := netip.MustParseAddr("10.244.1.6"), netip.MustParseAddr("10.244.2.5")
 	tests := []struct {
@@ -143,23 +143,23 @@ func TestForward(t *testing.T) {
 		conn     Conn
 		drop     bool
 	}{
-		{"no connection, from a subject", subject, stranger, 17, 0, 0, Conn{State: ruleset.StateUntracked}, true},
-		{"no connection, to a subject", stranger, subject, 17, 0, 0, Conn{State: ruleset.StateInvalid}, true},
-		{"no connection, others", stranger, stranger, 17, 0, 0, Conn{State: ruleset.StateInvalid}, false},
-		{"picked up, others", stranger, stranger, 6, ack, 0, Conn{State: ruleset.StateNew, Original: stranger, Reply: stranger}, false},
-		{"picked up, subject", subject, stranger, 6, ack, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: stranger}, true},
-		{"an end's error about a denied connection", subject, stranger, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: stranger, Reply: subject}, true},
-		{"an error to the end of a denied connection", stranger, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: subject, Reply: stranger}, true},
-		{"a third party's error", neighbour, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: subject, Reply: stranger}, true},
+		{"no connection, from a subject", subject, external, 17, 0, 0, Conn{State: ruleset.StateUntracked}, true},
+		{"no connection, to a subject", external, subject, 17, 0, 0, Conn{State: ruleset.StateInvalid}, true},
+		{"no connection, others", external, external, 17, 0, 0, Conn{State: ruleset.StateInvalid}, false},
+		{"picked up, others", external, external, 6, ack, 0, Conn{State: ruleset.StateNew, Original: external, Reply: external}, false},
+		{"picked up, subject", subject, external, 6, ack, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: external}, true},
+		{"an end's error about a denied connection", subject, external, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: external, Reply: subject}, true},
+		{"an error to the end of a denied connection", external, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: subject, Reply: external}, true},
+		{"a third party's error", neighbour, subject, 1, 0, 3, Conn{State: ruleset.StateRelated, Original: subject, Reply: external}, true},
 		{"a third party's source quench", neighbour, subject, 1, 0, 4, Conn{State: ruleset.StateRelated, Original: subject, Reply: remote}, true},
-		{"an error about nothing", neighbour, stranger, 1, 0, 3, Conn{State: ruleset.StateInvalid}, true},
-		{"echo is no error", stranger, subject, 1, 0, 8, Conn{State: ruleset.StateRelated, Original: subject, Reply: stranger}, true},
+		{"an error about nothing", neighbour, external, 1, 0, 3, Conn{State: ruleset.StateInvalid}, true},
+		{"echo is no error", external, subject, 1, 0, 8, Conn{State: ruleset.StateRelated, Original: subject, Reply: external}, true},
 		{"to itself", subject, subject, 6, syn, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: subject}, false},
-		{"denied", subject, stranger, 6, syn, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: stranger}, true},
+		{"denied", subject, external, 6, syn, 0, Conn{State: ruleset.StateNew, Original: subject, Reply: external}, true},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			p := Packet{In: veth, Out: "eth0", Source: tt.src, Destination: tt.dst, Protocol: tt.protocol, TCPFlags: tt.flags, ICMPType: tt.icmp, Conn: tt.conn}
+			p := Packet{In: isolatedPodVeth, Out: "eth0", Source: tt.src, Destination: tt.dst, Protocol: tt.protocol, TCPFlags: tt.flags, ICMPType: tt.icmp, Conn: tt.conn}
 			got, err := Hook(r, "forward", p)
 			if err != nil || got.Dropped != tt.drop {
 				t.Errorf("dropped %t by %q, %v; want dropped %t", got.Dropped, got.By, err, tt.drop)
@@ -170,8 +170,8 @@ func TestForward(t *testing.T) {
 
 // TestICMPErrorSourceMustBeOnPath checks that a router's ICMP error passes only for a connection that leaves the
 // cluster, and that an error from the mesh passes only for a connection to the sending node's pods.
-func TestErrorsFromAfar(t *testing.T) {
-	r := guarded()
+func TestICMPErrorSourceMustBeOnPath(t *testing.T) {
+	r := isolatedPodRuleset()
 	addr := netip.MustParseAddr
 	for _, tt := range []struct {
 		in, src, original, reply string
@@ -196,15 +196,15 @@ func TestErrorsFromAfar(t *testing.T) {
 
 // TestForwardHookDropsPacketsToUnopenedVeth checks that the forward hook, like postrouting, drops packets to a blocked
 // veth. The table can change between the two hooks, so a packet could otherwise pass that neither version would allow.
-func TestOpeningIsOneStep(t *testing.T) {
-	r := guarded()
-	stranger := netip.MustParseAddr("203.0.113.7")
+func TestForwardHookDropsPacketsToUnopenedVeth(t *testing.T) {
+	r := isolatedPodRuleset()
+	external := netip.MustParseAddr("203.0.113.7")
 	for _, tt := range []struct {
 		out  string
 		drop bool
-	}{{other, true}, {"eth1", false}} {
-		conn := Conn{State: ruleset.StateNew, Original: stranger, Reply: netip.MustParseAddr("10.244.1.6")}
-		p := Packet{In: "eth0", Out: tt.out, Source: stranger, Destination: conn.Reply, Protocol: 17, Conn: conn}
+	}{{unknownPodVeth, true}, {"eth1", false}} {
+		conn := Conn{State: ruleset.StateNew, Original: external, Reply: netip.MustParseAddr("10.244.1.6")}
+		p := Packet{In: "eth0", Out: tt.out, Source: external, Destination: conn.Reply, Protocol: 17, Conn: conn}
 		if got, err := Hook(r, "forward", p); err != nil || got.Dropped != tt.drop {
 			t.Errorf("to %s: dropped %t by %q, %v", tt.out, got.Dropped, got.By, err)
 		}

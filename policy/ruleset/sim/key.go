@@ -10,10 +10,10 @@ import (
 
 // lookupKey concatenates the packet's fields in the format of set elements. It returns false if the packet lacks one of
 // them.
-func (w *walker) key(fields []ruleset.Field) (string, bool) {
+func (w *packetEvaluator) lookupKey(fields []ruleset.Field) (string, bool) {
 	var b []byte
 	for _, f := range fields {
-		v, ok := w.load(f)
+		v, ok := w.loadField(f)
 		if !ok {
 			return "", false
 		}
@@ -25,35 +25,35 @@ func (w *walker) key(fields []ruleset.Field) (string, bool) {
 	return string(b), true
 }
 
-func (w *walker) load(f ruleset.Field) ([]byte, bool) {
+func (w *packetEvaluator) loadField(f ruleset.Field) ([]byte, bool) {
 	p := w.packet
 	switch f {
 	case ruleset.InInterface:
-		return name(p.In), p.In != ""
+		return paddedInterfaceName(p.In), p.In != ""
 	case ruleset.OutInterface:
-		return name(p.Out), p.Out != ""
+		return paddedInterfaceName(p.Out), p.Out != ""
 	case ruleset.EtherSource:
 		if p.EtherSource == nil {
 			return nil, false
 		}
 		return p.EtherSource[:], true
 	case ruleset.IPSource, ruleset.IP6Source:
-		return addr(p.Source, familyOf(f))
+		return addrBytes(p.Source, fieldSize(f))
 	case ruleset.IPDestination, ruleset.IP6Destination:
-		return addr(p.Destination, familyOf(f))
+		return addrBytes(p.Destination, fieldSize(f))
 	case ruleset.QuotedDestination, ruleset.QuotedDestination6:
-		return addr(p.Quoted, familyOf(f))
+		return addrBytes(p.Quoted, fieldSize(f))
 	case ruleset.L4Proto:
 		return []byte{p.Protocol}, true
 	case ruleset.Priority:
 		return binary.BigEndian.AppendUint32(nil, w.priority), true
 	case ruleset.SourcePort, ruleset.DestinationPort:
-		return w.port(f)
+		return w.loadPort(f)
 	}
-	return w.connField(f)
+	return w.loadConnField(f)
 }
 
-func (w *walker) port(f ruleset.Field) ([]byte, bool) {
+func (w *packetEvaluator) loadPort(f ruleset.Field) ([]byte, bool) {
 	p := w.packet.Ports
 	if p == nil {
 		return nil, false
@@ -64,16 +64,16 @@ func (w *walker) port(f ruleset.Field) ([]byte, bool) {
 	return binary.BigEndian.AppendUint16(nil, p.Destination), true
 }
 
-func (w *walker) connField(f ruleset.Field) ([]byte, bool) {
-	if !w.tracked() {
+func (w *packetEvaluator) loadConnField(f ruleset.Field) ([]byte, bool) {
+	if !w.hasConntrackEntry() {
 		return nil, false
 	}
 	c := w.packet.Conn
 	switch f {
 	case ruleset.OriginalSource, ruleset.OriginalSource6:
-		return addr(c.Original, familyOf(f))
+		return addrBytes(c.Original, fieldSize(f))
 	case ruleset.ReplySource, ruleset.ReplySource6:
-		return addr(c.Reply, familyOf(f))
+		return addrBytes(c.Reply, fieldSize(f))
 	case ruleset.ConnProtocol:
 		return []byte{cmp.Or(c.Protocol, w.packet.Protocol)}, true
 	case ruleset.ServerPort:
@@ -83,7 +83,7 @@ func (w *walker) connField(f ruleset.Field) ([]byte, bool) {
 }
 
 // serverPort returns the server's port after DNAT, or 0 if the protocol has no ports.
-func (w *walker) serverPort() ([]byte, bool) {
+func (w *packetEvaluator) serverPort() ([]byte, bool) {
 	port := w.packet.Conn.ServerPort
 	if p := w.packet.Ports; p != nil && w.packet.Conn.Protocol == 0 {
 		port = p.Destination
@@ -95,21 +95,21 @@ func (w *walker) serverPort() ([]byte, bool) {
 }
 
 // addrBytes returns the bytes of a, and whether it has the given size and thus the field's IP family.
-func addr(a netip.Addr, size int) ([]byte, bool) {
+func addrBytes(a netip.Addr, size int) ([]byte, bool) {
 	b := a.AsSlice()
 	return b, len(b) == size
 }
 
-func familyOf(f ruleset.Field) int { return f.Type().Size() }
+func fieldSize(f ruleset.Field) int { return f.Type().Size() }
 
-func name(s string) []byte {
+func paddedInterfaceName(s string) []byte {
 	b := make([]byte, ruleset.TypeIfName.Size())
 	copy(b, s)
 	return b
 }
 
 // intervalContains reports whether key lies within the element e. Like the kernel, it compares each field separately.
-func inside(s ruleset.SetSpec, e ruleset.Key, key string) bool {
+func intervalContains(s ruleset.SetSpec, e ruleset.Key, key string) bool {
 	if e.High == "" {
 		return e.Low == key
 	}

@@ -11,16 +11,16 @@ import (
 // Local returns the Paths that one node's agent can simulate, given the network, the local attachments and the kernel's
 // table. The rules of other nodes are skipped.
 func Local(network compile.Network, attached []compile.Attachment, table Table) *Paths {
-	p := &Paths{nodes: map[string]*node{}, veths: map[netip.Addr]compile.Attachment{}, tunneled: network.Exceptions.NodeGuard.Addresses}
+	p := &Paths{nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}, tunneledNodeIPs: network.Exceptions.NodeGuard.Addresses}
 	for _, n := range network.Nodes {
-		p.nodes[n.Name] = &node{Node: n}
+		p.nodes[n.Name] = &simulatedNode{Node: n}
 	}
 	if own := p.nodes[network.Node]; own != nil {
 		own.table = table
 	}
 	for _, a := range attached {
 		for _, address := range a.Addresses {
-			p.veths[address] = a
+			p.attachmentByIP[address] = a
 		}
 	}
 	return p
@@ -29,12 +29,12 @@ func Local(network compile.Network, attached []compile.Attachment, table Table) 
 // Passes reports whether a new flow's first packet and its reply get through. If not, dropped names the node, hook,
 // chain and rule that drop one of them.
 func (p *Paths) Passes(f policy.Flow) (passes bool, dropped string, err error) {
-	if a, pod := p.veths[f.Source]; pod && !f.Hairpin && p.veths[f.Destination].Interface == a.Interface {
+	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
 		return true, "", nil // the pod's own loopback delivers it
 	}
 	for _, conn := range []Conn{{State: ruleset.StateNew, Direction: ruleset.Original}, {State: ruleset.StateEstablished, Direction: ruleset.Reply}} {
-		conn.Original, conn.Reply = p.seen(f), f.Destination
-		dropped, err := p.packet(f, conn)
+		conn.Original, conn.Reply = p.observedSource(f), f.Destination
+		dropped, err := p.sendPacket(f, conn)
 		if dropped != "" || err != nil {
 			return false, dropped, err
 		}
@@ -44,13 +44,13 @@ func (p *Paths) Passes(f policy.Flow) (passes bool, dropped string, err error) {
 
 // observedSource returns the source IP with which the local node sees a flow. Traffic from another node, or from its
 // pods, to this node's IP arrives with the other node's IP.
-func (p *Paths) seen(f policy.Flow) netip.Addr {
-	from, to := p.homes(f.Source, f.Destination)
-	if from == nil || to == nil || from == to || hosts(to.Node, f.Destination) {
-		return p.shown(f)
+func (p *Paths) observedSource(f policy.Flow) netip.Addr {
+	from, to := p.endpointNodes(f.Source, f.Destination)
+	if from == nil || to == nil || from == to || inPodCIDRs(to.Node, f.Destination) {
+		return p.meshSource(f)
 	}
-	if _, pod := p.veths[f.Source]; pod {
+	if _, pod := p.attachmentByIP[f.Source]; pod {
 		return f.Source
 	}
-	return pickFamily(from.Addresses, f.Source)
+	return addrOfSameFamily(from.Addresses, f.Source)
 }

@@ -10,7 +10,7 @@ import (
 
 // TestLocalSimulationsTogetherMatchDecide checks that a flow passes the local simulations of all nodes exactly if
 // policy.Decide allows it.
-func TestEachNodeDoesItsPart(t *testing.T) {
+func TestLocalSimulationsTogetherMatchDecide(t *testing.T) {
 	for s := range uint64(60) {
 		r := random.New(s)
 		c := random.Cluster(r)

@@ -15,13 +15,13 @@ import (
 
 // Paths simulates the paths of packets through a cluster in which each node has its compiled ruleset.
 type Paths struct {
-	cluster policy.Cluster
-	nodes   map[string]*node
-	veths   map[netip.Addr]compile.Attachment
-	now     time.Time // the time on all nodes
-	// tunneled are the node addresses that are routed into the mesh. Exempt ports are not modeled: they change no
-	// verdict.
-	tunneled []netip.Addr
+	cluster        policy.Cluster
+	nodes          map[string]*simulatedNode
+	attachmentByIP map[netip.Addr]compile.Attachment
+	now            time.Time // the time on all nodes
+	// tunneledNodeIPs are the node addresses that are routed into the mesh. Exempt ports are not modeled: they change
+	// no verdict.
+	tunneledNodeIPs []netip.Addr
 }
 
 // At returns a copy of p whose nodes' clocks show now. The default is the zero time.
@@ -30,29 +30,29 @@ func (p Paths) At(now time.Time) *Paths {
 	return &p
 }
 
-type node struct {
+type simulatedNode struct {
 	policy.Node
 	ruleset ruleset.Ruleset
 	table   Table // nil for a remote node whose rules are not simulated
 }
 
 // underlayInterface is the name of every node's interface to the underlay.
-const underlay = "eth0"
+const underlayInterface = "eth0"
 
 // Compile compiles a cluster for each of its nodes.
 func Compile(c policy.Cluster) *Paths {
-	p := &Paths{cluster: c, nodes: map[string]*node{}, veths: map[netip.Addr]compile.Attachment{}}
+	p := &Paths{cluster: c, nodes: map[string]*simulatedNode{}, attachmentByIP: map[netip.Addr]compile.Attachment{}}
 	for _, n := range c.Nodes {
 		in := Input(c, n.Name)
 		compiler := compile.CompilerOf(in)
 		rules := compiler.Ruleset()
-		p.nodes[n.Name] = &node{n, rules, Whole(rules)}
+		p.nodes[n.Name] = &simulatedNode{n, rules, Whole(rules)}
 		for _, e := range compiler.Lessons(c.Answers) {
 			p.nodes[n.Name].ruleset.Sets[e.Set].Elements[e.Key] = e.Value
 		}
 		for _, a := range in.Attachments {
 			for _, addr := range a.Addresses {
-				p.veths[addr] = a
+				p.attachmentByIP[addr] = a
 			}
 		}
 	}
@@ -76,7 +76,7 @@ func Input(c policy.Cluster, name string) compile.Input {
 			MAC: ruleset.MAC{2, 0, 0, 0, byte(n), byte(i)},
 		}
 		for _, addr := range p.Addresses {
-			if hosts(c.Nodes[n], addr) && owns(c.Pods, p, addr) {
+			if inPodCIDRs(c.Nodes[n], addr) && isNewestOwner(c.Pods, p, addr) {
 				a.Addresses = append(a.Addresses, addr)
 			}
 		}
@@ -87,57 +87,57 @@ func Input(c policy.Cluster, name string) compile.Input {
 	return in
 }
 
-func owns(pods []identity.Pod, p identity.Pod, a netip.Addr) bool {
+func isNewestOwner(pods []identity.Pod, p identity.Pod, a netip.Addr) bool {
 	return !slices.ContainsFunc(pods, func(q identity.Pod) bool { return slices.Contains(q.Addresses, a) && q.Newer(p) })
 }
 
-func hosts(n policy.Node, a netip.Addr) bool {
+func inPodCIDRs(n policy.Node, a netip.Addr) bool {
 	return slices.ContainsFunc(n.PodCIDRs, func(p netip.Prefix) bool { return p.Contains(a) })
 }
 
 // Flow simulates a flow's first packet, a later packet and a reply, and between a pod and its own node also an
 // untracked packet. Policies apply to whole connections, so it returns an error if their verdicts differ.
 func (p *Paths) Flow(f policy.Flow) (delivered bool, trace string, err error) {
-	if a, pod := p.veths[f.Source]; pod && !f.Hairpin && p.veths[f.Destination].Interface == a.Interface {
+	if a, pod := p.attachmentByIP[f.Source]; pod && !f.Hairpin && p.attachmentByIP[f.Destination].Interface == a.Interface {
 		return true, "", nil // the pod's own loopback delivers it
 	}
-	var fates []string
+	var droppedBy []string
 	conns := []Conn{
 		{State: ruleset.StateNew, Direction: ruleset.Original},
 		{State: ruleset.StateEstablished, Direction: ruleset.Original},
 		{State: ruleset.StateEstablished, Direction: ruleset.Reply},
 	}
-	if p.withinNode(f) {
+	if p.isBetweenPodAndItsNode(f) {
 		conns = append(conns, Conn{State: ruleset.StateUntracked})
 	}
 	for _, conn := range conns {
-		conn.Original, conn.Reply = p.shown(f), f.Destination
-		by, err := p.packet(f, conn)
+		conn.Original, conn.Reply = p.meshSource(f), f.Destination
+		by, err := p.sendPacket(f, conn)
 		if err != nil {
 			return false, "", err
 		}
-		fates = append(fates, by)
+		droppedBy = append(droppedBy, by)
 	}
-	for _, by := range fates {
-		if (by == "") != (fates[0] == "") {
-			return false, "", fmt.Errorf("walk %v: packets of one connection fare differently: %q", f, fates)
+	for _, by := range droppedBy {
+		if (by == "") != (droppedBy[0] == "") {
+			return false, "", fmt.Errorf("walk %v: packets of one connection fare differently: %q", f, droppedBy)
 		}
 	}
-	return fates[0] == "", strings.Join(fates, "; "), nil
+	return droppedBy[0] == "", strings.Join(droppedBy, "; "), nil
 }
 
 // meshSource returns a flow's source IP in the mesh: a node's traffic to another node uses its mesh IP.
-func (p *Paths) shown(f policy.Flow) netip.Addr {
-	from, to := p.home(f.Source), p.home(f.Destination)
+func (p *Paths) meshSource(f policy.Flow) netip.Addr {
+	from, to := p.nodeOf(f.Source), p.nodeOf(f.Destination)
 	if from == nil || to == nil || from == to || !slices.Contains(from.Addresses, f.Source) {
 		return f.Source
 	}
-	return pickFamily(from.Mesh, f.Source)
+	return addrOfSameFamily(from.Mesh, f.Source)
 }
 
 // sendPacket simulates one packet along its path. It returns the node, hook and rule that dropped it, or "" if it is
 // delivered.
-func (p *Paths) packet(f policy.Flow, conn Conn) (string, error) {
+func (p *Paths) sendPacket(f policy.Flow, conn Conn) (string, error) {
 	pkt := Packet{Source: conn.Original, Destination: f.Destination, Protocol: uint8(f.Protocol), Conn: conn, Now: p.now}
 	if f.Protocol == identity.TCP || f.Protocol == identity.UDP || f.Protocol == identity.SCTP {
 		pkt.Ports = &Ports{Source: 40000, Destination: f.Port}
@@ -158,7 +158,7 @@ func (p *Paths) packet(f policy.Flow, conn Conn) (string, error) {
 		if h.node.table == nil {
 			continue
 		}
-		by, err := h.take(&pkt)
+		by, err := h.traverse(&pkt)
 		if by != "" || err != nil {
 			return by, err
 		}
@@ -167,17 +167,17 @@ func (p *Paths) packet(f policy.Flow, conn Conn) (string, error) {
 }
 
 // nodeHop is the part of a packet's path that crosses one node.
-type hop struct {
-	node     *node
-	in, out  string // interface names; empty if the node itself is the source or destination
-	mac      *ruleset.MAC
-	underlay netip.Addr
+type nodeHop struct {
+	node    *simulatedNode
+	in, out string // interface names; empty if the node itself is the source or destination
+	mac     *ruleset.MAC
+	nodeIP  netip.Addr
 }
 
 // nodeOf returns the node that has an IP as its own or in its pod CIDRs, or nil for an external IP.
-func (p *Paths) home(a netip.Addr) *node {
+func (p *Paths) nodeOf(a netip.Addr) *simulatedNode {
 	for _, n := range p.nodes {
-		if hosts(n.Node, a) || slices.Contains(n.Addresses, a) {
+		if inPodCIDRs(n.Node, a) || slices.Contains(n.Addresses, a) {
 			return n
 		}
 	}
@@ -186,8 +186,8 @@ func (p *Paths) home(a netip.Addr) *node {
 
 // endpointNodes returns the nodes of a source and a destination. A link-local address exists on every node, so it
 // belongs to the other endpoint's node.
-func (p *Paths) homes(src, dst netip.Addr) (from, to *node) {
-	from, to = p.home(src), p.home(dst)
+func (p *Paths) endpointNodes(src, dst netip.Addr) (from, to *simulatedNode) {
+	from, to = p.nodeOf(src), p.nodeOf(dst)
 	if src.IsLinkLocalUnicast() {
 		from = to
 	} else if dst.IsLinkLocalUnicast() {
@@ -197,55 +197,55 @@ func (p *Paths) homes(src, dst netip.Addr) (from, to *node) {
 }
 
 // isBetweenPodAndItsNode reports whether one endpoint of a flow is a pod, and the other is that pod's node.
-func (p *Paths) withinNode(f policy.Flow) bool {
-	from, to := p.homes(f.Source, f.Destination)
-	_, source := p.veths[f.Source]
-	_, destination := p.veths[f.Destination]
+func (p *Paths) isBetweenPodAndItsNode(f policy.Flow) bool {
+	from, to := p.endpointNodes(f.Source, f.Destination)
+	_, source := p.attachmentByIP[f.Source]
+	_, destination := p.attachmentByIP[f.Destination]
 	return from == to && source != destination
 }
 
 // isUnknownPodIP reports whether a lies in a node's pod CIDRs but belongs to no known pod. That node has newer
 // information than the simulation, so its hop is skipped.
-func (p *Paths) unknown(n *node, a netip.Addr) bool {
-	_, pod := p.veths[a]
-	return n != nil && hosts(n.Node, a) && !pod && !slices.Contains(n.Mesh, a)
+func (p *Paths) isUnknownPodIP(n *simulatedNode, a netip.Addr) bool {
+	_, pod := p.attachmentByIP[a]
+	return n != nil && inPodCIDRs(n.Node, a) && !pod && !slices.Contains(n.Mesh, a)
 }
 
 // route returns the hops from one address to another.
-func (p *Paths) route(src, dst netip.Addr) []hop {
-	from, to := p.homes(src, dst)
-	var hops []hop
+func (p *Paths) route(src, dst netip.Addr) []nodeHop {
+	from, to := p.endpointNodes(src, dst)
+	var hops []nodeHop
 	local := from == to
-	meshed := to != nil && hosts(to.Node, dst)
-	if from != nil && !p.unknown(from, src) {
-		h := hop{node: from, out: underlay, underlay: pickFamily(from.Addresses, src)}
-		if a, ok := p.veths[src]; ok {
+	meshed := to != nil && inPodCIDRs(to.Node, dst)
+	if from != nil && !p.isUnknownPodIP(from, src) {
+		h := nodeHop{node: from, out: underlayInterface, nodeIP: addrOfSameFamily(from.Addresses, src)}
+		if a, ok := p.attachmentByIP[src]; ok {
 			h.in, h.mac = a.Interface, &a.MAC
 		}
-		switch a, pod := p.veths[dst]; {
+		switch a, pod := p.attachmentByIP[dst]; {
 		case local && pod:
 			h.out = a.Interface
 		case local:
 			h.out = ""
-		case meshed || slices.Contains(p.tunneled, dst):
+		case meshed || slices.Contains(p.tunneledNodeIPs, dst):
 			h.out = compile.Devices[0]
 		}
 		hops = append(hops, h)
 	}
-	if to == nil || local || p.unknown(to, dst) {
+	if to == nil || local || p.isUnknownPodIP(to, dst) {
 		return hops
 	}
-	h := hop{node: to, in: underlay, underlay: pickFamily(to.Addresses, dst)}
-	if from != nil && meshed && hosts(from.Node, src) {
+	h := nodeHop{node: to, in: underlayInterface, nodeIP: addrOfSameFamily(to.Addresses, dst)}
+	if from != nil && meshed && inPodCIDRs(from.Node, src) {
 		h.in = compile.Devices[0]
 	}
-	if a, ok := p.veths[dst]; ok {
+	if a, ok := p.attachmentByIP[dst]; ok {
 		h.out = a.Interface
 	}
 	return append(hops, h)
 }
 
-func pickFamily(as []netip.Addr, like netip.Addr) netip.Addr {
+func addrOfSameFamily(as []netip.Addr, like netip.Addr) netip.Addr {
 	for _, a := range as {
 		if a.Is4() == like.Is4() {
 			return a
@@ -256,8 +256,8 @@ func pickFamily(as []netip.Addr, like netip.Addr) netip.Addr {
 
 // traverse passes a packet through the hooks of a node. A masqueraded packet continues with its new source, which the
 // next node's conntrack takes for the original one.
-func (h hop) take(p *Packet) (string, error) {
-	p.In, p.Out, p.EtherSource, p.Address = h.in, h.out, h.mac, h.underlay
+func (h nodeHop) traverse(p *Packet) (string, error) {
+	p.In, p.Out, p.EtherSource, p.Address = h.in, h.out, h.mac, h.nodeIP
 	var hooks []string
 	switch {
 	case h.in != "" && h.out != "":
@@ -275,11 +275,11 @@ func (h hop) take(p *Packet) (string, error) {
 		if hook == "postrouting" || hook == "output" {
 			at.In, at.EtherSource = "", nil
 		}
-		if hook == "prerouting" && at.In == underlay && hosts(h.node.Node, at.Destination) {
-			at.Destination = h.underlay // external clients reach a pod through a NodePort
+		if hook == "prerouting" && at.In == underlayInterface && inPodCIDRs(h.node.Node, at.Destination) {
+			at.Destination = h.nodeIP // external clients reach a pod through a NodePort
 		}
-		if hook == "postrouting" && at.Out == underlay && at.Conn.Direction == ruleset.Reply {
-			at.Source = h.underlay // the reply to a NodePort client has the node's source IP
+		if hook == "postrouting" && at.Out == underlayInterface && at.Conn.Direction == ruleset.Reply {
+			at.Source = h.nodeIP // the reply to a NodePort client has the node's source IP
 		}
 		r, err := HookIn(h.node.table, hook, at)
 		if err != nil {
@@ -289,7 +289,7 @@ func (h hop) take(p *Packet) (string, error) {
 			return h.node.Name + " " + hook + " " + r.By, nil
 		}
 		if r.Masquerade {
-			p.Source, p.Conn.Original = h.underlay, h.underlay
+			p.Source, p.Conn.Original = h.nodeIP, h.nodeIP
 		}
 	}
 	return "", nil

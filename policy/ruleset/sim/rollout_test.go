@@ -14,31 +14,31 @@ import (
 
 // rollout takes the first node of a cluster through a series of states, and records each generation of its table.
 type rollout struct {
-	compiler *compile.Compiler
-	planner  *transition.Planner
-	limit    int // the number of objects that fit in one commit
-	now      time.Time
+	compiler   *compile.Compiler
+	planner    *transition.Planner
+	maxObjects int // the number of objects that fit in one commit
+	now        time.Time
 
-	network   compile.Network
-	attached  []compile.Attachment // the attachments of all states
-	answers   []policy.Answer
-	states    []ruleset.Ruleset // the compiler's ruleset for each state
-	windows   [][]generation    // the table's generations, grouped into the periods between drains
-	histories []*History        // one for each window, built on demand
-	copies    int               // number of updates that used temporary copies of chains
+	network          compile.Network
+	attached         []compile.Attachment // the attachments of all states
+	answers          []policy.Answer
+	states           []ruleset.Ruleset   // the compiler's ruleset for each state
+	windows          [][]tableGeneration // the table's generations, grouped into the periods between drains
+	histories        []*History          // one for each window, built on demand
+	updatesViaCopies int                 // number of updates that used temporary copies of chains
 }
 
 // tableGeneration is the table after a commit, and the range of states whose verdicts it may give.
-type generation struct {
+type tableGeneration struct {
 	ruleset.Ruleset
-	first, last int
+	firstState, lastState int
 }
 
 func newRollout(c policy.Cluster, limit int) *rollout {
-	r := &rollout{compiler: compile.NewCompiler(), limit: limit, answers: c.Answers}
+	r := &rollout{compiler: compile.NewCompiler(), maxObjects: limit, answers: c.Answers}
 	r.compile(c)
-	r.planner = transition.New(r.states[0], func(tx ruleset.Transaction) bool { return tx.Size() <= r.limit })
-	r.windows = [][]generation{{{Ruleset: r.states[0]}}}
+	r.planner = transition.New(r.states[0], func(tx ruleset.Transaction) bool { return tx.Size() <= r.maxObjects })
+	r.windows = [][]tableGeneration{{{Ruleset: r.states[0]}}}
 	return r
 }
 
@@ -52,12 +52,12 @@ func (r *rollout) compile(c policy.Cluster) ruleset.Transaction {
 	r.compiler.SetTime(r.now)
 	tx := r.compiler.Commit()
 	r.network, r.attached = in.Network, append(r.attached, in.Attachments...)
-	r.states = append(r.states, r.learn(r.compiler.Ruleset()))
+	r.states = append(r.states, r.addLearnedIPs(r.compiler.Ruleset()))
 	return tx
 }
 
 // addLearnedIPs fills the domains' sets from the DNS responses, which do not change during a rollout.
-func (r *rollout) learn(table ruleset.Ruleset) ruleset.Ruleset {
+func (r *rollout) addLearnedIPs(table ruleset.Ruleset) ruleset.Ruleset {
 	for _, answer := range r.answers {
 		for _, domain := range []policy.Domain{"example.com", "*.example.com", "a.example.com", "*.a.example.com", "*.org"} {
 			for _, a := range r.attached[:min(len(r.attached), 1)] {
@@ -84,9 +84,9 @@ func (r *rollout) apply(tx ruleset.Transaction) error {
 			r.drain()
 		}
 		if slices.ContainsFunc(step.DeleteChains, func(name string) bool { return transition.Original(name) != name }) {
-			r.copies++
+			r.updatesViaCopies++
 		}
-		for _, tx := range r.batches(step.Transaction) {
+		for _, tx := range r.splitIntoBatches(step.Transaction) {
 			if err := r.commit(tx, state-1, state); err != nil {
 				return err
 			}
@@ -113,16 +113,16 @@ func (r *rollout) cleanUp() error {
 	return nil
 }
 
-func (r *rollout) current() generation {
+func (r *rollout) current() tableGeneration {
 	window := r.windows[len(r.windows)-1]
 	return window[len(window)-1]
 }
 
-func (r *rollout) drain() { r.windows = append(r.windows, []generation{r.current()}) }
+func (r *rollout) drain() { r.windows = append(r.windows, []tableGeneration{r.current()}) }
 
 // splitIntoBatches splits an oversized transaction, in the order in which package nft writes it.
-func (r *rollout) batches(tx ruleset.Transaction) []ruleset.Transaction {
-	if tx.Size() <= r.limit {
+func (r *rollout) splitIntoBatches(tx ruleset.Transaction) []ruleset.Transaction {
+	if tx.Size() <= r.maxObjects {
 		return []ruleset.Transaction{tx}
 	}
 	elements, rules := len(tx.AddElements)/2, len(tx.SetRules)/2
@@ -134,18 +134,18 @@ func (r *rollout) batches(tx ruleset.Transaction) []ruleset.Transaction {
 }
 
 func (r *rollout) commit(tx ruleset.Transaction, first, last int) error {
-	next, err := committed(r.current().Ruleset, tx)
+	next, err := simulateCommit(r.current().Ruleset, tx)
 	if err != nil {
 		return fmt.Errorf("the kernel would refuse a commit: %w\n%s", err, tx)
 	}
 	window := &r.windows[len(r.windows)-1]
-	*window = append(*window, generation{r.learn(next), first, last})
+	*window = append(*window, tableGeneration{r.addLearnedIPs(next), first, last})
 	return nil
 }
 
 // simulateCommit returns the table after a commit. Like the kernel, it refuses to create an object that exists, or to
 // use one that does not.
-func committed(before ruleset.Ruleset, tx ruleset.Transaction) (ruleset.Ruleset, error) {
+func simulateCommit(before ruleset.Ruleset, tx ruleset.Transaction) (ruleset.Ruleset, error) {
 	r := ruleset.Ruleset{Sets: maps.Clone(before.Sets), Chains: maps.Clone(before.Chains)}
 	for _, spec := range tx.AddSets {
 		if r.Sets[spec.Name] != nil {
@@ -226,24 +226,24 @@ func danglingReference(r ruleset.Ruleset) error {
 
 // viewCoverage counts the views spanning a commit that a check has exercised, and those in which every state allows or
 // denies the packet.
-type coverage struct{ views, allowed, denied int }
+type viewCoverage struct{ views, allowed, denied int }
 
 // checkFlow simulates each kind of packet of a flow in every view of the rollout. The packet must get the verdict of a
 // state that was in effect while it was in flight. After a missed element it may also be dropped.
-func (r *rollout) check(f policy.Flow, seen *coverage) error {
+func (r *rollout) checkFlow(f policy.Flow, seen *viewCoverage) error {
 	paths := Local(r.network, r.attached, nil).At(r.now)
 	own := paths.nodes[r.network.Node]
-	if from, to := paths.homes(f.Source, f.Destination); from != own && to != own {
+	if from, to := paths.endpointNodes(f.Source, f.Destination); from != own && to != own {
 		return nil
 	}
 	for _, conn := range []Conn{
 		{State: ruleset.StateNew}, {State: ruleset.StateEstablished, Direction: ruleset.Reply}, {State: ruleset.StateUntracked},
 	} {
-		conn.Original, conn.Reply = paths.seen(f), f.Destination
+		conn.Original, conn.Reply = paths.observedSource(f), f.Destination
 		var accepts []bool
 		for _, state := range r.states {
 			own.table = Whole(state)
-			droppedBy, err := paths.packet(f, conn)
+			droppedBy, err := paths.sendPacket(f, conn)
 			if err != nil {
 				return err
 			}
@@ -252,8 +252,8 @@ func (r *rollout) check(f policy.Flow, seen *coverage) error {
 		for i, window := range r.windows {
 			err := r.history(i).EachView(func(v *View) error {
 				own.table = v
-				droppedBy, err := paths.packet(f, conn)
-				possible := accepts[window[v.From].first : window[v.To].last+1]
+				droppedBy, err := paths.sendPacket(f, conn)
+				possible := accepts[window[v.From].firstState : window[v.To].lastState+1]
 				seen.count(v, possible)
 				if err != nil || slices.Contains(possible, droppedBy == "") || v.MissedElement && droppedBy != "" {
 					return err
@@ -282,8 +282,8 @@ func (r *rollout) history(window int) *History {
 	return r.histories[window]
 }
 
-func (c *coverage) count(v *View, possible []bool) {
-	if v.cut <= 0 {
+func (c *viewCoverage) count(v *View, possible []bool) {
+	if v.switchAt <= 0 {
 		return
 	}
 	c.views++

@@ -43,9 +43,9 @@ type Packet struct {
 }
 
 const (
-	tcp     = 6
-	flagSYN = 2
-	flagRST = 4
+	protoTCP = 6
+	flagSYN  = 2
+	flagRST  = 4
 )
 
 // Ports are the ports in a packet's transport header.
@@ -81,12 +81,12 @@ func HookIn(t Table, hook string, p Packet) (Result, error) {
 	slices.SortFunc(bases, func(a, b ruleset.ChainSpec) int {
 		return cmp.Or(cmp.Compare(a.Hook.Priority, b.Hook.Priority), strings.Compare(a.Name, b.Name))
 	})
-	w := walker{table: t, packet: p}
+	w := packetEvaluator{table: t, packet: p}
 	for _, c := range bases {
-		if c.Hook.Type == "nat" && (!w.tracked() || p.Conn.Direction == ruleset.Reply) {
+		if c.Hook.Type == "nat" && (!w.hasConntrackEntry() || p.Conn.Direction == ruleset.Reply) {
 			continue
 		}
-		v, err := w.chain(c.Name, 0)
+		v, err := w.evalChain(c.Name, 0)
 		if err != nil {
 			return w.result, fmt.Errorf("walk %s: %w", c.Name, err)
 		}
@@ -99,7 +99,7 @@ func HookIn(t Table, hook string, p Packet) (Result, error) {
 	return w.result, nil
 }
 
-type walker struct {
+type packetEvaluator struct {
 	table    Table
 	packet   Packet
 	priority uint32
@@ -107,11 +107,11 @@ type walker struct {
 }
 
 // maxJumpDepth is the kernel's limit on nested jumps (NFT_JUMP_STACK_SIZE).
-const maxDepth = 16
+const maxJumpDepth = 16
 
 // evalChain returns Accept or Drop, or VerdictNone if evaluation continues in the calling chain.
-func (w *walker) chain(name string, depth int) (ruleset.VerdictKind, error) {
-	if depth > maxDepth {
+func (w *packetEvaluator) evalChain(name string, depth int) (ruleset.VerdictKind, error) {
+	if depth > maxJumpDepth {
 		return ruleset.Drop, fmt.Errorf("chain %s: too many jumps", name)
 	}
 	rules, err := w.table.Rules(name)
@@ -119,7 +119,7 @@ func (w *walker) chain(name string, depth int) (ruleset.VerdictKind, error) {
 		return ruleset.Drop, err
 	}
 	for n, r := range rules {
-		v, err := w.rule(r)
+		v, err := w.evalRule(r)
 		if err != nil {
 			return ruleset.Drop, fmt.Errorf("chain %s rule %d: %w", name, n, err)
 		}
@@ -134,7 +134,7 @@ func (w *walker) chain(name string, depth int) (ruleset.VerdictKind, error) {
 		case ruleset.Return:
 			return ruleset.VerdictNone, nil
 		}
-		kind, err := w.chain(v.Chain, depth+1)
+		kind, err := w.evalChain(v.Chain, depth+1)
 		if err != nil || kind != ruleset.VerdictNone || v.Kind == ruleset.Goto {
 			return kind, err
 		}
@@ -143,7 +143,7 @@ func (w *walker) chain(name string, depth int) (ruleset.VerdictKind, error) {
 }
 
 // evalRule returns the verdict of a rule, or the zero Verdict if it has none or an expression does not match.
-func (w *walker) rule(r ruleset.Rule) (ruleset.Verdict, error) {
+func (w *packetEvaluator) evalRule(r ruleset.Rule) (ruleset.Verdict, error) {
 	for _, e := range r.Exprs {
 		switch e := e.(type) {
 		case ruleset.Verdict:
@@ -151,7 +151,7 @@ func (w *walker) rule(r ruleset.Rule) (ruleset.Verdict, error) {
 		case ruleset.Reset:
 			return ruleset.Verdict{Kind: ruleset.Drop}, nil
 		case ruleset.VerdictMap:
-			v, ok, err := w.find(e.Map, e.Fields)
+			v, ok, err := w.lookUp(e.Map, e.Fields)
 			if err != nil {
 				return ruleset.Verdict{}, err
 			}
@@ -160,7 +160,7 @@ func (w *walker) rule(r ruleset.Rule) (ruleset.Verdict, error) {
 			}
 			return ruleset.Verdict{}, nil
 		}
-		ok, err := w.match(e)
+		ok, err := w.evalMatch(e)
 		if err != nil || !ok {
 			return ruleset.Verdict{}, err
 		}
@@ -169,7 +169,7 @@ func (w *walker) rule(r ruleset.Rule) (ruleset.Verdict, error) {
 }
 
 // evalMatch evaluates an expression, and reports whether the rule continues after it.
-func (w *walker) match(e ruleset.Expr) (bool, error) {
+func (w *packetEvaluator) evalMatch(e ruleset.Expr) (bool, error) {
 	p := w.packet
 	switch e := e.(type) {
 	case ruleset.Interface:
@@ -177,30 +177,31 @@ func (w *walker) match(e ruleset.Expr) (bool, error) {
 	case ruleset.State:
 		return p.Conn.State&e.States != 0, nil
 	case ruleset.Translated:
-		return w.tracked() && p.Conn.Translated, nil
+		return w.hasConntrackEntry() && p.Conn.Translated, nil
 	case ruleset.Unconfirmed:
-		return w.tracked() && p.Conn.State == ruleset.StateNew, nil
+		return w.hasConntrackEntry() && p.Conn.State == ruleset.StateNew, nil
 	case ruleset.Beyond:
 		return false, nil
 	case ruleset.Direction:
-		return w.tracked() && p.Conn.Direction == e.Of, nil
+		return w.hasConntrackEntry() && p.Conn.Direction == e.Of, nil
 	case ruleset.Arrived:
 		return p.Arrived, nil
 	case ruleset.ToLoopback:
 		return p.Destination.Is4() && p.Destination.IsLoopback(), nil
 	case ruleset.ConnMark:
-		return w.tracked() && e.Value == 0, nil // simulated connections have no stamp, so their policies are evaluated
+		// simulated connections have no stamp, so their policies are evaluated
+		return w.hasConntrackEntry() && e.Value == 0, nil
 	case ruleset.Before:
 		return p.Now.Unix() < e.Second, nil
 	case ruleset.Protocol:
 		return p.Protocol == e.Number, nil
 	case ruleset.NotSYN:
 		const fin, ack = 1, 16
-		return p.Protocol == tcp && p.TCPFlags&(fin|flagSYN|flagRST|ack) != flagSYN, nil
+		return p.Protocol == protoTCP && p.TCPFlags&(fin|flagSYN|flagRST|ack) != flagSYN, nil
 	case ruleset.ResetFlag:
-		return p.Protocol == tcp && p.TCPFlags&flagRST != 0, nil
+		return p.Protocol == protoTCP && p.TCPFlags&flagRST != 0, nil
 	case ruleset.ClampMSS:
-		return p.Protocol == tcp && p.TCPFlags&flagSYN != 0, nil
+		return p.Protocol == protoTCP && p.TCPFlags&flagSYN != 0, nil
 	case ruleset.ICMPType:
 		four := e.Protocol == 1
 		return p.Protocol == e.Protocol && p.Source.Is4() == four && p.ICMPType == e.Type, nil
@@ -209,25 +210,25 @@ func (w *walker) match(e ruleset.Expr) (bool, error) {
 	case ruleset.Claims:
 		return p.Protocol == e.Protocol && p.Claimed < uint32(e.Size), nil
 	case ruleset.Lookup:
-		if _, ok := w.key(e.Fields); !ok {
+		if _, ok := w.lookupKey(e.Fields); !ok {
 			return false, nil
 		}
-		_, found, err := w.find(e.Set, e.Fields)
+		_, found, err := w.lookUp(e.Set, e.Fields)
 		return found == (e.Op == ruleset.Equal), err
 	case ruleset.Update:
-		_, found, err := w.find(e.Set, e.Fields)
-		_, ok := w.key(e.Fields)
+		_, found, err := w.lookUp(e.Set, e.Fields)
+		_, ok := w.lookupKey(e.Fields)
 		return err == nil && (found || ok && !w.table.Full(e.Set)), err
 	}
-	return w.act(e)
+	return w.evalAction(e)
 }
 
 // evalAction evaluates the expressions that change the packet or use its priority, mark or labels, and reports whether
 // the rule continues.
-func (w *walker) act(e ruleset.Expr) (bool, error) {
+func (w *packetEvaluator) evalAction(e ruleset.Expr) (bool, error) {
 	switch e := e.(type) {
 	case ruleset.PriorityMap:
-		v, ok, err := w.find(e.Map, []ruleset.Field{e.Field})
+		v, ok, err := w.lookUp(e.Map, []ruleset.Field{e.Field})
 		if ok {
 			w.priority = v.Priority
 		}
@@ -260,7 +261,7 @@ func (w *walker) act(e ruleset.Expr) (bool, error) {
 	return false, fmt.Errorf("unknown expression %T", e)
 }
 
-func (w *walker) matchInterface(e ruleset.Interface) bool {
+func (w *packetEvaluator) matchInterface(e ruleset.Interface) bool {
 	name := w.packet.In
 	if e.Field == ruleset.OutInterface {
 		name = w.packet.Out
@@ -272,12 +273,12 @@ func (w *walker) matchInterface(e ruleset.Interface) bool {
 	return same == (e.Op == ruleset.Equal)
 }
 
-func (w *walker) tracked() bool {
+func (w *packetEvaluator) hasConntrackEntry() bool {
 	return w.packet.Conn.State&(ruleset.StateInvalid|ruleset.StateUntracked) == 0 && w.packet.Conn.State != 0
 }
 
 // lookUp looks the packet's fields up in a set.
-func (w *walker) find(set string, fields []ruleset.Field) (ruleset.Value, bool, error) {
+func (w *packetEvaluator) lookUp(set string, fields []ruleset.Field) (ruleset.Value, bool, error) {
 	s, ok := w.table.Set(set)
 	if !ok {
 		return ruleset.Value{}, false, fmt.Errorf("no set %s", set)
@@ -290,7 +291,7 @@ func (w *walker) find(set string, fields []ruleset.Field) (ruleset.Value, bool, 
 			return ruleset.Value{}, false, fmt.Errorf("set %s field %d is %s, the rule's %s", set, i, s.Key[i], f.Type())
 		}
 	}
-	k, ok := w.key(fields)
+	k, ok := w.lookupKey(fields)
 	if !ok {
 		return ruleset.Value{}, false, nil
 	}

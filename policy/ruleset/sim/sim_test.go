@@ -12,36 +12,36 @@ import (
 )
 
 var (
-	clusters = flag.Int("clusters", 150, "how many random clusters")
-	flows    = flag.Int("flows", 60, "how many random flows in each")
-	seed     = flag.Uint64("seed", 1, "the first cluster's seed")
+	clusterCount    = flag.Int("clusters", 150, "how many random clusters")
+	flowsPerCluster = flag.Int("flows", 60, "how many random flows in each")
+	firstSeed       = flag.Uint64("seed", 1, "the first cluster's seed")
 )
 
 // TestCompiledRulesMatchDecide compares the simulated verdicts of the compiled rules with policy.Decide, on random
 // clusters.
-func TestDecideIsWhatTheRulesetDoes(t *testing.T) {
+func TestCompiledRulesMatchDecide(t *testing.T) {
 	allowed := 0
-	for s := *seed; s < *seed+uint64(*clusters); s++ {
+	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount); s++ {
 		r := random.New(s)
 		c := random.Cluster(r)
 		paths := Compile(c)
-		for range *flows {
+		for range *flowsPerCluster {
 			f := random.Flow(r, c)
 			got, _, err := paths.Flow(f)
 			if err != nil || got != policy.Decide(c, f).Allowed {
-				t.Fatalf("seed %d: %s", s, difference(c, f))
+				t.Fatalf("seed %d: %s", s, describeMismatch(c, f))
 			}
 			if got {
 				allowed++
 			}
 		}
 	}
-	t.Logf("%d clusters from seed %d, %d flows each, %d allowed", *clusters, *seed, *flows, allowed)
+	t.Logf("%d clusters from seed %d, %d flows each, %d allowed", *clusterCount, *firstSeed, *flowsPerCluster, allowed)
 }
 
 // TestForgedPodIPsChangeNoVerdict checks that no verdict changes when pod statuses list IPs that belong to others.
-func TestForgedStatusesMoveNothing(t *testing.T) {
-	for s := *seed; s < *seed+uint64(*clusters)/3; s++ {
+func TestForgedPodIPsChangeNoVerdict(t *testing.T) {
+	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/3; s++ {
 		r := random.New(s)
 		c := random.Cluster(r)
 		screen, homes := identity.NewScreen(), map[string][]netip.Prefix{}
@@ -52,7 +52,7 @@ func TestForgedStatusesMoveNothing(t *testing.T) {
 		with := c
 		with.Pods = screen.Pods(random.Forged(r, c))
 		paths := Compile(with)
-		for range *flows {
+		for range *flowsPerCluster {
 			f := random.Flow(r, c)
 			got, trace, err := paths.Flow(f)
 			want := policy.Decide(c, f).Allowed
@@ -64,7 +64,7 @@ func TestForgedStatusesMoveNothing(t *testing.T) {
 }
 
 // describeMismatch shrinks a cluster in which the rules and policy.Decide disagree about a flow, and describes it.
-func difference(c policy.Cluster, f policy.Flow) string {
+func describeMismatch(c policy.Cluster, f policy.Flow) string {
 	c = random.Shrink(c, func(c policy.Cluster) bool {
 		got, _, err := Compile(c).Flow(f)
 		return err != nil || got != policy.Decide(c, f).Allowed

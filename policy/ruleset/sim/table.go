@@ -60,7 +60,7 @@ func (w Whole) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error
 		return v, ok, nil
 	}
 	for e, v := range elements {
-		if inside(set, e, key) {
+		if intervalContains(set, e, key) {
 			return v, true, nil
 		}
 	}

@@ -11,7 +11,7 @@ import (
 
 // withRandomSchedules gives about half of a cluster's policies a start or end time. A table can hold only two future
 // times, so all cluster-wide policies share one, and all NetworkPolicies the other.
-func withTerms(c policy.Cluster, r *rand.Rand, start time.Time) policy.Cluster {
+func withRandomSchedules(c policy.Cluster, r *rand.Rand, start time.Time) policy.Cluster {
 	ends := map[bool]time.Time{}
 	for _, ofNamespace := range []bool{false, true} {
 		ends[ofNamespace] = start.Add(time.Duration(1+r.IntN(4)) * time.Minute)
@@ -30,13 +30,13 @@ func withTerms(c policy.Cluster, r *rand.Rand, start time.Time) policy.Cluster {
 
 // TestScheduledPoliciesSwitchWithoutRewrite checks that one unchanged table gives, at each time, the verdicts of the
 // policies in effect at that time.
-func TestTermsEndByThemselves(t *testing.T) {
+func TestScheduledPoliciesSwitchWithoutRewrite(t *testing.T) {
 	start, changed := time.Unix(1_800_000_000, 0), 0
-	for s := *seed; s < *seed+uint64(*clusters)/5; s++ {
+	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/5; s++ {
 		r := random.New(s)
-		c := withTerms(random.Cluster(r), r, start)
+		c := withRandomSchedules(random.Cluster(r), r, start)
 		paths := Compile(c)
-		for range *flows / 6 {
+		for range *flowsPerCluster / 6 {
 			f, before := random.Flow(r, c), false
 			for minute := range 6 {
 				for _, now := range []time.Time{start.Add(time.Duration(minute)*time.Minute - time.Second), start.Add(time.Duration(minute) * time.Minute)} {

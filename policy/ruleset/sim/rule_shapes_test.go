@@ -10,7 +10,7 @@ import (
 
 // TestRandomClustersCoverAllRuleShapes checks that the random clusters used for comparisons with policy.Decide compile
 // to every kind of rule.
-func TestRandomClustersHaveAllShapes(t *testing.T) {
+func TestRandomClustersCoverAllRuleShapes(t *testing.T) {
 	shapes := map[string]*regexp.Regexp{
 		"identities without ports": regexp.MustCompile(`^\S+ \S+ @\S+_any goto`),
 		"an identity with a port":  regexp.MustCompile(`@\S+_port `),
@@ -26,7 +26,7 @@ func TestRandomClustersHaveAllShapes(t *testing.T) {
 	for seed := range uint64(150) {
 		paths := Compile(random.Cluster(random.New(seed)))
 		for name, shape := range shapes {
-			if has(paths.Ruleset("node1"), shape) {
+			if hasRuleMatching(paths.Ruleset("node1"), shape) {
 				delete(shapes, name)
 			}
 		}
@@ -36,7 +36,7 @@ func TestRandomClustersHaveAllShapes(t *testing.T) {
 	}
 }
 
-func has(r ruleset.Ruleset, shape *regexp.Regexp) bool {
+func hasRuleMatching(r ruleset.Ruleset, shape *regexp.Regexp) bool {
 	for _, c := range r.Chains {
 		for _, rule := range c.Rules {
 			if shape.MatchString(rule.String()) {

@@ -12,14 +12,14 @@ import (
 // TestOnlyConnectionsLostByConntrackAreReset checks that only a mid-stream segment in the state new gets a reset. An
 // invalid segment may belong to an open connection, which a reset would terminate. Without reject support in the
 // kernel, all are dropped.
-func TestOnlyTheLostAreReset(t *testing.T) {
+func TestOnlyConnectionsLostByConntrackAreReset(t *testing.T) {
 	addr := netip.MustParseAddr
 	for _, tt := range []struct {
-		name  string
-		state ruleset.CTState
-		flags uint8
-		none  bool // the kernel does not support reject rules
-		want  string
+		name     string
+		state    ruleset.CTState
+		flags    uint8
+		noReject bool // the kernel does not support reject rules
+		want     string
 	}{
 		{"of a connection that is lost", ruleset.StateNew, 16, false, "reject"},
 		{"invalid", ruleset.StateInvalid, 16, false, "drop"},
@@ -27,9 +27,9 @@ func TestOnlyTheLostAreReset(t *testing.T) {
 		{"of a connection that is lost, and nobody can say so", ruleset.StateNew, 16, true, "drop"},
 		{"that opens a connection", ruleset.StateNew, 2, false, "drop"},
 	} {
-		in := guardedInput()
-		in.Network.Resets = !tt.none
-		p := Packet{In: "kith0", Out: veth, Source: addr("10.244.2.5"), Destination: addr("10.244.1.5"), Protocol: 6, TCPFlags: tt.flags, Ports: &Ports{40000, 80}}
+		in := isolatedPodInput()
+		in.Network.Resets = !tt.noReject
+		p := Packet{In: "kith0", Out: isolatedPodVeth, Source: addr("10.244.2.5"), Destination: addr("10.244.1.5"), Protocol: 6, TCPFlags: tt.flags, Ports: &Ports{40000, 80}}
 		p.Conn = Conn{State: tt.state, Original: p.Source, Reply: p.Destination}
 		got, err := Hook(compile.Compile(in), "forward", p)
 		if err != nil || !got.Dropped || strings.Contains(got.By, "reject") != (tt.want == "reject") {

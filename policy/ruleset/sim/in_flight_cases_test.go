@@ -15,19 +15,19 @@ import (
 )
 
 // clusterState describes a cluster with a server and a client on the first node, and a second client on another node.
-type scene struct {
-	team          string // the namespace's label
-	local, remote string // the clients' app labels
-	policies      []policy.Policy
+type clusterState struct {
+	teamLabel           string // the namespace's label
+	localApp, remoteApp string // the clients' app labels
+	policies            []policy.Policy
 }
 
 var (
-	sceneServer = netip.MustParseAddr("10.244.1.16")
-	sceneLocal  = netip.MustParseAddr("10.244.1.17")
-	sceneRemote = netip.MustParseAddr("10.244.2.16")
+	serverIP       = netip.MustParseAddr("10.244.1.16")
+	localClientIP  = netip.MustParseAddr("10.244.1.17")
+	remoteClientIP = netip.MustParseAddr("10.244.2.16")
 )
 
-func (s scene) cluster() policy.Cluster {
+func (s clusterState) cluster() policy.Cluster {
 	pod := func(name, app string, addr netip.Addr) identity.Pod {
 		return identity.Pod{Namespace: "n", Name: name, UID: name, Labels: map[string]string{"app": app}, Addresses: []netip.Addr{addr}}
 	}
@@ -36,13 +36,13 @@ func (s scene) cluster() policy.Cluster {
 			{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}},
 			{Name: "two", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.2.0/24")}},
 		},
-		Namespaces: []identity.Namespace{{Name: "n", Labels: map[string]string{"team": s.team}}},
-		Pods:       []identity.Pod{pod("server", "server", sceneServer), pod("local", s.local, sceneLocal), pod("remote", s.remote, sceneRemote)},
+		Namespaces: []identity.Namespace{{Name: "n", Labels: map[string]string{"team": s.teamLabel}}},
+		Pods:       []identity.Pod{pod("server", "server", serverIP), pod("local", s.localApp, localClientIP), pod("remote", s.remoteApp, remoteClientIP)},
 		Policies:   s.policies,
 	}
 }
 
-func mustSelect(selector string) labels.Selector {
+func mustParseSelector(selector string) labels.Selector {
 	s, err := labels.Parse(selector)
 	if err != nil {
 		panic(err)
@@ -51,21 +51,21 @@ func mustSelect(selector string) labels.Selector {
 }
 
 func podRule(action policy.Action, namespaces, pods string) policy.Rule {
-	return policy.Rule{Action: action, AllPorts: true, Peers: []policy.Peer{{Namespaces: mustSelect(namespaces), Pods: mustSelect(pods)}}}
+	return policy.Rule{Action: action, AllPorts: true, Peers: []policy.Peer{{Namespaces: mustParseSelector(namespaces), Pods: mustParseSelector(pods)}}}
 }
 
 func serverPolicy(name string, rules ...policy.Rule) policy.Policy {
-	return policy.Policy{Namespace: "n", Name: name, Subject: mustSelect("app=server"), Ingress: (*policy.Rules)(&rules)}
+	return policy.Policy{Namespace: "n", Name: name, Subject: mustParseSelector("app=server"), Ingress: (*policy.Rules)(&rules)}
 }
 
 func adminPolicy(name, namespaces string, rules ...policy.Rule) policy.Policy {
-	return policy.Policy{Tier: policy.Admin, Name: name, Namespaces: mustSelect(namespaces), Subject: mustSelect("app=server"), Ingress: (*policy.Rules)(&rules)}
+	return policy.Policy{Tier: policy.Admin, Name: name, Namespaces: mustParseSelector(namespaces), Subject: mustParseSelector("app=server"), Ingress: (*policy.Rules)(&rules)}
 }
 
-func policies(all ...policy.Policy) []policy.Policy { return all }
+func policyList(all ...policy.Policy) []policy.Policy { return all }
 
 // inFlightCases are sequences of states in which a packet could otherwise get a verdict that none of them gives.
-func inFlightCases() map[string][]scene {
+func inFlightCases() map[string][]clusterState {
 	allow := func(pods string) policy.Rule { return podRule(policy.Accept, "", pods) }
 	deny := func(pods string) policy.Rule { return podRule(policy.Deny, "", pods) }
 	denyRange := func(cidr string) policy.Rule {
@@ -73,79 +73,79 @@ func inFlightCases() map[string][]scene {
 	}
 	denyAll := policy.Rule{Action: policy.Deny, AllPeers: true, AllPorts: true}
 	first, second := serverPolicy("first", allow("app=a")), serverPolicy("second", allow("app=other"))
-	relabel := func(with ...policy.Policy) []scene {
-		return []scene{{remote: "a", policies: with}, {remote: "b", policies: with}, {remote: "a", policies: with}}
+	relabel := func(with ...policy.Policy) []clusterState {
+		return []clusterState{{remoteApp: "a", policies: with}, {remoteApp: "b", policies: with}, {remoteApp: "a", policies: with}}
 	}
-	byTeam := func(action policy.Action, rest ...policy.Rule) []scene {
+	byTeam := func(action policy.Action, rest ...policy.Rule) []clusterState {
 		var all []policy.Policy
 		for _, team := range []string{"team=x", "team=y"} {
 			all = append(all, adminPolicy(team, team, append([]policy.Rule{podRule(action, team, "")}, rest...)...))
 		}
-		return []scene{{team: "x", policies: all}, {team: "y", policies: all}}
+		return []clusterState{{teamLabel: "x", policies: all}, {teamLabel: "y", policies: all}}
 	}
 	port80 := func(pods string) policy.Rule {
 		return policy.Rule{Peers: allow(pods).Peers, Ports: []policy.Port{{Protocol: identity.UDP, First: 80, Last: 80}}}
 	}
 	// The policy names keeps all pods in the identity map, so that an edit changes only sets.
-	names := policy.Policy{Namespace: "n", Name: "names", Subject: mustSelect("app=server"), Egress: &policy.Rules{allow("")}}
-	noEgress := policy.Policy{Namespace: "n", Name: "egress", Subject: mustSelect("app=a"), Egress: &policy.Rules{}}
-	return map[string][]scene{
+	names := policy.Policy{Namespace: "n", Name: "names", Subject: mustParseSelector("app=server"), Egress: &policy.Rules{allow("")}}
+	noEgress := policy.Policy{Namespace: "n", Name: "egress", Subject: mustParseSelector("app=a"), Egress: &policy.Rules{}}
+	return map[string][]clusterState{
 		"SecondPolicy": {
-			{local: "a", remote: "b", policies: policies(first)}, {local: "a", remote: "b", policies: policies(first, second)},
-			{local: "a", remote: "b", policies: policies(first)},
+			{localApp: "a", remoteApp: "b", policies: policyList(first)}, {localApp: "a", remoteApp: "b", policies: policyList(first, second)},
+			{localApp: "a", remoteApp: "b", policies: policyList(first)},
 		},
-		"FirstAndLastPolicy": {{remote: "a"}, {remote: "a", policies: policies(first)}, {remote: "a"}},
+		"FirstAndLastPolicy": {{remoteApp: "a"}, {remoteApp: "a", policies: policyList(first)}, {remoteApp: "a"}},
 		"RelabelDenied":      relabel(adminPolicy("deny", "", deny("app in (a,b)"))),
 		"RelabelAllowed":     relabel(serverPolicy("allow", allow("app in (a,b)"))),
 		"RelabelAcrossTiers": relabel(adminPolicy("deny", "", deny("app=b")), serverPolicy("allow", allow("app=b"))),
 		"NamespaceDenied":    byTeam(policy.Deny),
 		"NamespaceAllowed":   byTeam(policy.Accept, denyAll),
 		"DenialMovesToEgress": {
-			{local: "b", policies: policies(first, noEgress)}, {local: "a", policies: policies(first, noEgress)},
+			{localApp: "b", policies: policyList(first, noEgress)}, {localApp: "a", policies: policyList(first, noEgress)},
 		},
 		"LabelsAfterPolicy": {
-			{local: "a", remote: "b", policies: policies(first)}, {local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=c")))},
-			{local: "a", remote: "a", policies: policies(serverPolicy("first", allow("app=c")))},
+			{localApp: "a", remoteApp: "b", policies: policyList(first)}, {localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=c")))},
+			{localApp: "a", remoteApp: "a", policies: policyList(serverPolicy("first", allow("app=c")))},
 		},
 		"LabelsAfterPolicyStillMatched": {
-			{local: "a", remote: "b", policies: policies(first, adminPolicy("deny", "", deny("app=c")))},
-			{local: "a", remote: "b", policies: policies(second, adminPolicy("deny", "", deny("app=c")))},
-			{local: "a", remote: "a", policies: policies(second, adminPolicy("deny", "", deny("app=c")))},
+			{localApp: "a", remoteApp: "b", policies: policyList(first, adminPolicy("deny", "", deny("app=c")))},
+			{localApp: "a", remoteApp: "b", policies: policyList(second, adminPolicy("deny", "", deny("app=c")))},
+			{localApp: "a", remoteApp: "a", policies: policyList(second, adminPolicy("deny", "", deny("app=c")))},
 		},
-		"OtherRange": {{policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/25")))}},
+		"OtherRange": {{policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/25")))}},
 		"RangeToPods": {
-			{remote: "a", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {remote: "a", policies: policies(adminPolicy("deny", "", deny("app=a")))},
-			{remote: "a", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")))},
+			{remoteApp: "a", policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")))}, {remoteApp: "a", policies: policyList(adminPolicy("deny", "", deny("app=a")))},
+			{remoteApp: "a", policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")))},
 		},
-		"EditPeer": {{local: "a", remote: "b", policies: policies(first, names)}, {local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=b")), names)}},
+		"EditPeer": {{localApp: "a", remoteApp: "b", policies: policyList(first, names)}, {localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=b")), names)}},
 		"EditAfterLabels": {
-			{local: "b", remote: "b", policies: policies(serverPolicy("first", allow("app=server")), names)},
-			{local: "b", remote: "c", policies: policies(serverPolicy("first", allow("app=server")), names)},
-			{local: "b", remote: "c", policies: policies(serverPolicy("first", allow("app=b")), names)},
+			{localApp: "b", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=server")), names)},
+			{localApp: "b", remoteApp: "c", policies: policyList(serverPolicy("first", allow("app=server")), names)},
+			{localApp: "b", remoteApp: "c", policies: policyList(serverPolicy("first", allow("app=b")), names)},
 		},
 		"EditMovesPeerBetweenSets": {
-			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=a"), port80("app=b")), names)},
-			{local: "a", remote: "b", policies: policies(serverPolicy("first", allow("app=b"), port80("app=a")), names)},
+			{localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=a"), port80("app=b")), names)},
+			{localApp: "a", remoteApp: "b", policies: policyList(serverPolicy("first", allow("app=b"), port80("app=a")), names)},
 		},
 		"EditBothTiers": {
-			{remote: "b", policies: policies(adminPolicy("deny", "", denyRange("10.244.9.0/24")), first, names)},
-			{remote: "b", policies: policies(adminPolicy("deny", "", denyRange("10.244.2.0/24")), serverPolicy("first", allow("app=b")), names)},
+			{remoteApp: "b", policies: policyList(adminPolicy("deny", "", denyRange("10.244.9.0/24")), first, names)},
+			{remoteApp: "b", policies: policyList(adminPolicy("deny", "", denyRange("10.244.2.0/24")), serverPolicy("first", allow("app=b")), names)},
 		},
 		"RelabelWhileUnmatched": {
-			{local: "a", remote: "a", policies: policies(first)}, {local: "a", remote: "a"}, {local: "a", remote: "b"},
-			{local: "a", remote: "b", policies: policies(first)},
+			{localApp: "a", remoteApp: "a", policies: policyList(first)}, {localApp: "a", remoteApp: "a"}, {localApp: "a", remoteApp: "b"},
+			{localApp: "a", remoteApp: "b", policies: policyList(first)},
 		},
 	}
 }
 
-func checkScene(t *testing.T, run *rollout) {
+func checkRolloutForBothClients(t *testing.T, run *rollout) {
 	t.Helper()
 	if err := run.cleanUp(); err != nil {
 		t.Fatal(err)
 	}
-	var seen coverage
-	for _, client := range []netip.Addr{sceneLocal, sceneRemote} {
-		if err := run.check(policy.Flow{Source: client, Destination: sceneServer, Protocol: identity.UDP, Port: 80}, &seen); err != nil {
+	var seen viewCoverage
+	for _, client := range []netip.Addr{localClientIP, remoteClientIP} {
+		if err := run.checkFlow(policy.Flow{Source: client, Destination: serverIP, Protocol: identity.UDP, Port: 80}, &seen); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -164,14 +164,14 @@ func TestUpdatesAreSafeInFlight(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				checkScene(t, run)
+				checkRolloutForBothClients(t, run)
 			})
 		}
 	}
 }
 
 // TestCommonUpdatesNeedNoDrain protects policy latency: a drain takes about ten times as long as a commit.
-func TestCommonUpdatesDoNotWait(t *testing.T) {
+func TestCommonUpdatesNeedNoDrain(t *testing.T) {
 	cases := inFlightCases()
 	for _, name := range []string{"SecondPolicy", "FirstAndLastPolicy", "RelabelDenied", "RelabelAllowed", "OtherRange", "EditPeer"} {
 		run := newRollout(cases[name][0].cluster(), math.MaxInt)
@@ -188,12 +188,12 @@ func TestCommonUpdatesDoNotWait(t *testing.T) {
 
 // TestNumberCollisionIsSafeInFlight swaps the numbers of an allowed and a denied identity, as a hash collision may.
 func TestNumberCollisionIsSafeInFlight(t *testing.T) {
-	before := scene{local: "a", remote: "b", policies: policies(
+	before := clusterState{localApp: "a", remoteApp: "b", policies: policyList(
 		adminPolicy("deny", "", podRule(policy.Deny, "", "app=b")),
 	)}.cluster()
 	run := newRollout(before, math.MaxInt)
 	numbers := run.states[0].Sets[ruleset.MapIdentity4].Elements
-	local, remote := ruleset.ExactKey(ruleset.AddrPart(sceneLocal)), ruleset.ExactKey(ruleset.AddrPart(sceneRemote))
+	local, remote := ruleset.ExactKey(ruleset.AddrPart(localClientIP)), ruleset.ExactKey(ruleset.AddrPart(remoteClientIP))
 	numberKey := func(addr ruleset.Key) ruleset.Key {
 		return ruleset.ExactKey(ruleset.NumberPart(numbers[addr].Priority))
 	}
@@ -207,7 +207,7 @@ func TestNumberCollisionIsSafeInFlight(t *testing.T) {
 			tx.AddElements = append(tx.AddElements, ruleset.ElementChange{Set: name, Key: numberKey(local)})
 		}
 	}
-	after, err := committed(run.states[0], tx)
+	after, err := simulateCommit(run.states[0], tx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -215,7 +215,7 @@ func TestNumberCollisionIsSafeInFlight(t *testing.T) {
 	if err := run.apply(tx); err != nil {
 		t.Fatal(err)
 	}
-	checkScene(t, run)
+	checkRolloutForBothClients(t, run)
 }
 
 // TestSingleCommitIsUnsafeInFlight checks that the simulation finds the faults that the planner prevents.
@@ -227,8 +227,8 @@ func TestSingleCommitIsUnsafeInFlight(t *testing.T) {
 			t.Fatal(err)
 		}
 		found := false
-		for _, client := range []netip.Addr{sceneLocal, sceneRemote} {
-			found = found || run.check(policy.Flow{Source: client, Destination: sceneServer, Protocol: identity.UDP, Port: 80}, &coverage{}) != nil
+		for _, client := range []netip.Addr{localClientIP, remoteClientIP} {
+			found = found || run.checkFlow(policy.Flow{Source: client, Destination: serverIP, Protocol: identity.UDP, Port: 80}, &viewCoverage{}) != nil
 		}
 		if !found {
 			t.Errorf("%s: got no wrong verdict from a single commit, want one", name)
@@ -245,9 +245,9 @@ func TestIsolatedPodWithoutVerdictIsDropped(t *testing.T) {
 			}
 		},
 	} {
-		paths := Compile(scene{policies: policies(serverPolicy("deny"))}.cluster())
+		paths := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
 		damage(paths.Ruleset("one"))
-		if delivered, _, err := paths.Flow(policy.Flow{Source: sceneRemote, Destination: sceneServer, Protocol: identity.UDP, Port: 80}); delivered || err != nil {
+		if delivered, _, err := paths.Flow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80}); delivered || err != nil {
 			t.Errorf("%s: got delivered %t, error %v; want a drop", name, delivered, err)
 		}
 	}
@@ -256,21 +256,21 @@ func TestIsolatedPodWithoutVerdictIsDropped(t *testing.T) {
 // TestLargeNewTableStartsClosed writes a whole table in several commits, as after another process has replaced it.
 func TestLargeNewTableStartsClosed(t *testing.T) {
 	const limit = 2
-	want := Compile(scene{policies: policies(serverPolicy("deny"))}.cluster())
+	want := Compile(clusterState{policies: policyList(serverPolicy("deny"))}.cluster())
 	table, own := ruleset.Ruleset{Sets: map[string]*ruleset.Set{}, Chains: map[string]*ruleset.Chain{}}, want.nodes["one"]
-	run := rollout{limit: limit}
+	run := rollout{maxObjects: limit}
 	steps := transition.New(table, func(tx ruleset.Transaction) bool { return tx.Size() <= limit }).Plan(ruleset.Diff(table, own.ruleset))
 	if len(steps[0].AddChains) == len(own.ruleset.Chains) {
 		t.Error("got all chains in the first step, want only the fixed ones")
 	}
 	for i, step := range steps {
-		for _, tx := range run.batches(step.Transaction) {
+		for _, tx := range run.splitIntoBatches(step.Transaction) {
 			var err error
-			if table, err = committed(table, tx); err != nil {
+			if table, err = simulateCommit(table, tx); err != nil {
 				t.Fatal(err)
 			}
 			own.table = Whole(table)
-			delivered, _, err := want.Flow(policy.Flow{Source: sceneRemote, Destination: sceneServer, Protocol: identity.UDP, Port: 80})
+			delivered, _, err := want.Flow(policy.Flow{Source: remoteClientIP, Destination: serverIP, Protocol: identity.UDP, Port: 80})
 			if i > 0 && (delivered || err != nil) {
 				t.Fatalf("step %d: got delivered %t, error %v; want a drop", i, delivered, err)
 			}

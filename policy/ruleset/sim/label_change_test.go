@@ -18,21 +18,21 @@ import (
 // labelChange is a cluster before and after a change of labels. mustWait reports whether a node would defer the change
 // until its policies have synced. newPodIPs belong to a pod that did not exist before; only other pods' policies count
 // for it, because its own are applied before it starts.
-type change struct {
+type labelChange struct {
 	before, after policy.Cluster
-	fresh         []netip.Addr
-	at            func(*compile.Compiler) bool
+	newPodIPs     []netip.Addr
+	mustWait      func(*compile.Compiler) bool
 }
 
-func randomChange(r *rand.Rand) change {
-	c := change{before: random.Cluster(r)}
+func randomLabelChange(r *rand.Rand) labelChange {
+	c := labelChange{before: random.Cluster(r)}
 	other := random.Cluster(r)
 	c.after = c.before
 	c.after.Namespaces, c.after.Pods = slices.Clone(c.before.Namespaces), slices.Clone(c.before.Pods)
 	if r.IntN(3) == 0 {
 		n := &c.after.Namespaces[r.IntN(len(c.after.Namespaces))]
 		n.Labels = other.Namespaces[0].Labels
-		c.at = func(c *compile.Compiler) bool { _, at := c.NamespaceStake(*n); return at }
+		c.mustWait = func(c *compile.Compiler) bool { _, at := c.NamespaceStake(*n); return at }
 		return c
 	}
 	i := r.IntN(len(c.after.Pods))
@@ -40,33 +40,33 @@ func randomChange(r *rand.Rand) change {
 	p.Labels, p.Ports = other.Pods[0].Labels, other.Pods[0].Ports
 	if r.IntN(2) == 0 {
 		c.before.Pods = slices.Delete(slices.Clone(c.before.Pods), i, i+1)
-		c.fresh = p.Addresses
+		c.newPodIPs = p.Addresses
 	}
-	c.at = func(c *compile.Compiler) bool { _, at := c.PodStake(*p); return at }
+	c.mustWait = func(c *compile.Compiler) bool { _, at := c.PodStake(*p); return at }
 	return c
 }
 
 // widensAccess reports whether the change allows a flow that was denied before.
-func (c change) opens(f policy.Flow) bool {
+func (c labelChange) widensAccess(f policy.Flow) bool {
 	before, after := policy.Decide(c.before, f), policy.Decide(c.after, f)
-	egress := after.Egress.Allowed && !before.Egress.Allowed && !slices.Contains(c.fresh, f.Source)
-	ingress := after.Ingress.Allowed && !before.Ingress.Allowed && !slices.Contains(c.fresh, f.Destination)
+	egress := after.Egress.Allowed && !before.Egress.Allowed && !slices.Contains(c.newPodIPs, f.Source)
+	ingress := after.Ingress.Allowed && !before.Ingress.Allowed && !slices.Contains(c.newPodIPs, f.Destination)
 	return egress || ingress
 }
 
 // TestUndeferredLabelChangesNeverWidenAccess checks that a label change that no node would defer allows no flow that
 // was denied before.
-func TestNothingIsAtStake(t *testing.T) {
+func TestUndeferredLabelChangesNeverWidenAccess(t *testing.T) {
 	quiet := 0
 	for s := range uint64(1500) {
 		r := random.New(s)
-		c := randomChange(r)
-		if slices.ContainsFunc(c.before.Nodes, func(n policy.Node) bool { return c.at(compile.CompilerOf(Input(c.before, n.Name))) }) {
+		c := randomLabelChange(r)
+		if slices.ContainsFunc(c.before.Nodes, func(n policy.Node) bool { return c.mustWait(compile.CompilerOf(Input(c.before, n.Name))) }) {
 			continue
 		}
 		quiet++
 		for range 60 {
-			if f := random.Flow(r, c.after); c.opens(f) {
+			if f := random.Flow(r, c.after); c.widensAccess(f) {
 				t.Fatalf("seed %d: %s → %s, protocol %s, port %d is allowed by a change of labels that nobody waits for\nbefore: %s\nafter: %s",
 					s, f.Source, f.Destination, f.Protocol, f.Port, random.Describe(c.before), random.Describe(c.after))
 			}
@@ -79,7 +79,7 @@ func TestNothingIsAtStake(t *testing.T) {
 
 // TestStakeListsOnlyNamespacesOfLocalPods checks that a label change waits only for the policies of namespaces that
 // have pods on the node.
-func TestStakeNamesTheNamespaces(t *testing.T) {
+func TestStakeListsOnlyNamespacesOfLocalPods(t *testing.T) {
 	for s := range uint64(400) {
 		r := random.New(s)
 		c := random.Cluster(r)
@@ -103,7 +103,7 @@ func TestStakeNamesTheNamespaces(t *testing.T) {
 
 // TestLeavingDenyRuleMustWaitForPolicies checks that a label change is deferred if it only removes a pod from a Deny
 // rule's peers.
-func TestWhoIsDeniedNoLongerIsAtStake(t *testing.T) {
+func TestLeavingDenyRuleMustWaitForPolicies(t *testing.T) {
 	denied := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"z": "1"})}
 	node := policy.Node{Name: "n1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24")}}
 	c := policy.Cluster{
@@ -125,7 +125,7 @@ func TestWhoIsDeniedNoLongerIsAtStake(t *testing.T) {
 
 // TestUnchangedLabelsNeverWait checks that updates with unchanged labels, such as the frequent status updates, are not
 // deferred.
-func TestUnchangedIsNotAtStake(t *testing.T) {
+func TestUnchangedLabelsNeverWait(t *testing.T) {
 	for s := range uint64(50) {
 		c := random.Cluster(random.New(s))
 		compiler := compile.CompilerOf(Input(c, c.Nodes[0].Name))

@@ -22,26 +22,26 @@ type View struct {
 	MissedElement bool
 
 	history       *History
-	cut           int  // the index of the first read in generation To, or -1
+	switchAt      int  // the index of the first read in generation To, or -1
 	lateIntervals bool // the interval sets lack the elements that generation To added
 
-	reads   int
-	entered int       // the generation in which the packet entered the current base chain
-	entry   int       // the read at which it did so
-	cuts    []viewCut // the reads that would have had another result in generation To
-	where   string    // name of the object read at switchAt
+	readCount       int
+	entryGeneration int           // the generation in which the packet entered the current base chain
+	entryRead       int           // the read at which it did so
+	switchPoints    []switchPoint // the reads that would have had another result in generation To
+	switchObject    string        // name of the object read at switchAt
 }
 
 // switchPoint is a read of the table at which a packet can move to a later generation.
-type viewCut struct {
-	read     int
-	replaced bool // the read looks up an element that the last commit replaces
+type switchPoint struct {
+	readIndex int
+	replaced  bool // the read looks up an element that the last commit replaces
 }
 
 // History is a sequence of consecutive generations of a table, between which the packets in flight were not drained.
 type History struct {
 	generations   []ruleset.Ruleset
-	bases         [][]ruleset.ChainSpec
+	baseChains    [][]ruleset.ChainSpec
 	addsIntervals []bool
 }
 
@@ -50,7 +50,7 @@ type History struct {
 func NewHistory(generations []ruleset.Ruleset) *History {
 	h := &History{generations: generations, addsIntervals: make([]bool, len(generations))}
 	for i, r := range generations {
-		h.bases = append(h.bases, Whole(r).Bases())
+		h.baseChains = append(h.baseChains, Whole(r).Bases())
 		for name, set := range r.Sets {
 			h.addsIntervals[i] = h.addsIntervals[i] || i > 0 && set.Interval && set != generations[i-1].Sets[name]
 		}
@@ -63,7 +63,7 @@ func NewHistory(generations []ruleset.Ruleset) *History {
 func (h *History) EachView(walk func(*View) error) error {
 	for to := range h.generations {
 		for from := range to + 1 {
-			undisturbed := &View{From: from, To: to, history: h, cut: -1}
+			undisturbed := &View{From: from, To: to, history: h, switchAt: -1}
 			if err := walk(undisturbed); err != nil {
 				return err
 			}
@@ -83,15 +83,15 @@ func (v *View) variants() []View {
 	var views []View
 	late := v.history.addsIntervals[v.To]
 	if late && v.From == v.To {
-		views = append(views, View{From: v.To - 1, cut: 0, lateIntervals: true})
+		views = append(views, View{From: v.To - 1, switchAt: 0, lateIntervals: true})
 	}
-	for _, c := range v.cuts {
-		views = append(views, View{From: v.From, cut: c.read})
+	for _, c := range v.switchPoints {
+		views = append(views, View{From: v.From, switchAt: c.readIndex})
 		if late {
-			views = append(views, View{From: v.From, cut: c.read, lateIntervals: true})
+			views = append(views, View{From: v.From, switchAt: c.readIndex, lateIntervals: true})
 		}
 		if c.replaced {
-			views = append(views, View{From: v.From, cut: c.read, MissedElement: true})
+			views = append(views, View{From: v.From, switchAt: c.readIndex, MissedElement: true})
 		}
 	}
 	return views
@@ -99,18 +99,18 @@ func (v *View) variants() []View {
 
 // String describes the view after a walk.
 func (v *View) String() string {
-	if v.cut < 0 {
+	if v.switchAt < 0 {
 		return fmt.Sprintf("generation %d", v.From)
 	}
-	return fmt.Sprintf("generation %d, then %d from %s on (late intervals: %t, missed element: %t)", v.From, v.To, v.where, v.lateIntervals, v.MissedElement)
+	return fmt.Sprintf("generation %d, then %d from %s on (late intervals: %t, missed element: %t)", v.From, v.To, v.switchObject, v.lateIntervals, v.MissedElement)
 }
 
 // countRead counts a read of the named object, and returns the generation in which it happens.
-func (v *View) read(name string) int {
-	if v.reads == v.cut {
-		v.where = name
+func (v *View) countRead(name string) int {
+	if v.readCount == v.switchAt {
+		v.switchObject = name
 	}
-	if v.reads++; v.cut < 0 || v.reads <= v.cut {
+	if v.readCount++; v.switchAt < 0 || v.readCount <= v.switchAt {
 		return v.From
 	}
 	return v.To
@@ -118,29 +118,31 @@ func (v *View) read(name string) int {
 
 // addSwitchPoint records the latest read as one whose result depends on the generation. A packet that moves to the
 // later generation before it enters the base chain has other rules, so that is a distinct view.
-func (v *View) noteCut(c viewCut) {
-	c.read = v.reads - 1
-	if last := len(v.cuts) - 1; c.read != v.entry && (last < 0 || v.cuts[last].read < v.entry) {
-		v.cuts = append(v.cuts, viewCut{read: v.entry})
+func (v *View) addSwitchPoint(c switchPoint) {
+	c.readIndex = v.readCount - 1
+	if last := len(v.switchPoints) - 1; c.readIndex != v.entryRead && (last < 0 || v.switchPoints[last].readIndex < v.entryRead) {
+		v.switchPoints = append(v.switchPoints, switchPoint{readIndex: v.entryRead})
 	}
-	v.cuts = append(v.cuts, c)
+	v.switchPoints = append(v.switchPoints, c)
 }
 
 // Bases returns the base chains of the current generation.
-func (v *View) Bases() []ruleset.ChainSpec { return slices.Clone(v.history.bases[v.read("a hook")]) }
+func (v *View) Bases() []ruleset.ChainSpec {
+	return slices.Clone(v.history.baseChains[v.countRead("a hook")])
+}
 
 // Rules returns the rules that the packet finds in a chain.
 func (v *View) Rules(name string) ([]ruleset.Rule, error) {
-	now := v.read(name)
+	now := v.countRead(name)
 	first, last := v.history.generations[v.From].Chains[name], v.history.generations[v.To].Chains[name]
 	isBase := first != nil && first.Hook != nil || last != nil && last.Hook != nil
 	if isBase {
-		v.entered, v.entry = now, v.reads-1
+		v.entryGeneration, v.entryRead = now, v.readCount-1
 	}
-	if v.cut < 0 && first != last {
-		v.noteCut(viewCut{})
+	if v.switchAt < 0 && first != last {
+		v.addSwitchPoint(switchPoint{})
 	}
-	if chain := v.history.generations[now-(now-v.entered)%2].Chains[name]; chain != nil {
+	if chain := v.history.generations[now-(now-v.entryGeneration)%2].Chains[name]; chain != nil {
 		return chain.Rules, nil
 	}
 	return nil, nil
@@ -158,16 +160,16 @@ func (v *View) Set(name string) (ruleset.SetSpec, bool) {
 
 // Find looks a key up in the current generation.
 func (v *View) Find(set ruleset.SetSpec, key string) (ruleset.Value, bool, error) {
-	now := v.read(set.Name)
+	now := v.countRead(set.Name)
 	value, found := v.findIn(now, set, key)
 	switch {
-	case v.cut < 0 && v.From != v.To:
+	case v.switchAt < 0 && v.From != v.To:
 		last, inLast := v.findIn(v.To, set, key)
 		previous, inPrevious := v.findIn(v.To-1, set, key)
 		if last != value || inLast != found {
-			v.noteCut(viewCut{replaced: inLast && inPrevious && last != previous})
+			v.addSwitchPoint(switchPoint{replaced: inLast && inPrevious && last != previous})
 		}
-	case v.MissedElement && v.reads-1 == v.cut:
+	case v.MissedElement && v.readCount-1 == v.switchAt:
 		return ruleset.Value{}, false, nil
 	case v.lateIntervals && set.Interval && now == v.To:
 		if _, before := v.findIn(now-1, set, key); !before {

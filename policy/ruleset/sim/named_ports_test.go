@@ -13,7 +13,7 @@ import (
 
 // clusterDenyingNamedPort returns a cluster whose policy denies egress to the named port "web" of pods with the label
 // z=1.
-func namingPorts() policy.Cluster {
+func clusterDenyingNamedPort() policy.Cluster {
 	peer := policy.Peer{Namespaces: labels.Everything(), Pods: labels.SelectorFromSet(labels.Set{"z": "1"})}
 	return policy.Cluster{
 		Namespaces: []identity.Namespace{{Name: "a"}},
@@ -37,8 +37,8 @@ func namingPorts() policy.Cluster {
 
 // TestNamedPortDenyCoversAllPortsOfUnknownPod checks that a Deny of a named port matches every port of a pod that is
 // not known yet, since any port could have that name.
-func TestUnknownPodHasNamedPorts(t *testing.T) {
-	c := namingPorts()
+func TestNamedPortDenyCoversAllPortsOfUnknownPod(t *testing.T) {
+	c := clusterDenyingNamedPort()
 	for to, want := range map[string]bool{"10.244.2.5": true, "10.244.2.77": false} {
 		f := policy.Flow{Source: c.Pods[0].Addresses[0], Destination: netip.MustParseAddr(to), Protocol: identity.TCP, Port: 8080}
 		got, trace, err := Compile(c).Flow(f)
@@ -50,8 +50,8 @@ func TestUnknownPodHasNamedPorts(t *testing.T) {
 
 // TestNamedPortChangeMustWaitForPolicies checks that moving a denied port name to another number counts as widening
 // access, because it opens the old port.
-func TestNamedPortsAreAtStake(t *testing.T) {
-	c := namingPorts()
+func TestNamedPortChangeMustWaitForPolicies(t *testing.T) {
+	c := clusterDenyingNamedPort()
 	peer := c.Pods[1]
 	peer.Ports = []identity.NamedPort{{Name: "web", Protocol: identity.TCP, Number: 81}}
 	if _, at := compile.CompilerOf(Input(c, "one")).PodStake(peer); !at {

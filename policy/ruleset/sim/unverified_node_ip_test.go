@@ -12,7 +12,7 @@ import (
 
 // TestUnverifiedNodeIPsMatchOnlyDenyRules checks that an IP that appears only in a Node's status matches the node peers
 // of Deny rules, but not those of Accept or Pass rules.
-func TestStatedAddressesOpenNothing(t *testing.T) {
+func TestUnverifiedNodeIPsMatchOnlyDenyRules(t *testing.T) {
 	stated, vouched := netip.MustParseAddr("203.0.113.9"), netip.MustParseAddr("172.18.0.1")
 	rule := func(a policy.Action, p policy.Peer) policy.Rule {
 		return policy.Rule{Action: a, Peers: []policy.Peer{p}, AllPorts: true}

@@ -14,7 +14,7 @@ import (
 
 // TestFullActiveSetStillAllowsLearnedIPs checks that a pod reaches IPs learned from DNS even when the set of open
 // connections is full, and that connections in that set continue after the DNS record has expired.
-func TestFullSetDeniesNothing(t *testing.T) {
+func TestFullActiveSetStillAllowsLearnedIPs(t *testing.T) {
 	for _, tt := range []struct{ pod, address, net string }{{"10.244.1.5", "203.0.113.7", "0.0.0.0/0"}, {"fd00:1::5", "2001:db8::7", "::/0"}} {
 		for _, ports := range [][]policy.Port{nil, {{Protocol: identity.TCP, First: 443, Last: 443}}} {
 			address := netip.MustParseAddr(tt.address)
@@ -31,22 +31,22 @@ func TestFullSetDeniesNothing(t *testing.T) {
 				}}},
 				Answers: []policy.Answer{{Pod: pod.Key(), Name: "a.example", Address: address}},
 			})
-			told := compile.AnswerElement("a.example", pod.Addresses[0], address)
+			learned := compile.AnswerElement("a.example", pod.Addresses[0], address)
 			sets := paths.Ruleset("one").Sets
-			held := sets["active"+told.Set[len("dns"):]].Elements
-			for a := address; len(held) < ruleset.LearnedSize; {
+			active := sets["active"+learned.Set[len("dns"):]].Elements
+			for a := address; len(active) < ruleset.LearnedSize; {
 				a = a.Next()
-				held[compile.AnswerElement("a.example", pod.Addresses[0], a).Key] = ruleset.Value{}
+				active[compile.AnswerElement("a.example", pod.Addresses[0], a).Key] = ruleset.Value{}
 			}
 			f := policy.Flow{Source: pod.Addresses[0], Destination: address, Protocol: identity.TCP, Port: 443}
 			if got, trace, err := paths.Flow(f); !got || err != nil {
 				t.Errorf("%v: dropped by %s, %v", f, trace, err)
 			}
-			delete(sets[told.Set].Elements, told.Key)
+			delete(sets[learned.Set].Elements, learned.Key)
 			f.Destination = address.Next()
 			for _, direction := range []ruleset.CTDirection{ruleset.Original, ruleset.Reply} {
 				conn := Conn{State: ruleset.StateEstablished, Direction: direction, Original: f.Source, Reply: f.Destination}
-				if by, err := paths.packet(f, conn); by != "" || err != nil {
+				if by, err := paths.sendPacket(f, conn); by != "" || err != nil {
 					t.Errorf("%v, open, direction %v: dropped by %s, %v", f, direction, by, err)
 				}
 			}

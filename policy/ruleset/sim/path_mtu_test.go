@@ -10,7 +10,7 @@ import (
 
 // TestTooBigBelowConfirmedMTUIsDropped checks that the input hook drops an ICMP error that reports an MTU below the
 // confirmed path MTU of the quoted destination. TestTooBigBelowConfirmedMTUIsIgnored checks the same in the kernel.
-func TestSizesBelowWhatIsProved(t *testing.T) {
+func TestTooBigBelowConfirmedMTUIsDropped(t *testing.T) {
 	c := compile.NewCompiler()
 	four, six := netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("2001:db8::2")
 	c.SetProved([]ruleset.Proof{{Address: four, Size: 1500}, {Address: six, Size: 1400}})
@@ -28,7 +28,7 @@ func TestSizesBelowWhatIsProved(t *testing.T) {
 		"no way, IPv6":            {Packet{Protocol: 58, ICMPType: 1, Quoted: six}, false},
 		"more than two bytes say": {Packet{Protocol: 58, ICMPType: 2, Quoted: six, Claimed: 1 << 20}, false},
 	} {
-		p.In, p.Source, p.Destination = underlay, netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("192.0.2.1")
+		p.In, p.Source, p.Destination = underlayInterface, netip.MustParseAddr("192.0.2.9"), netip.MustParseAddr("192.0.2.1")
 		if p.Protocol == 58 {
 			p.Source, p.Destination = netip.MustParseAddr("2001:db8::9"), netip.MustParseAddr("2001:db8::1")
 		}

@@ -14,17 +14,17 @@ import (
 
 // TestPortDispatchMatchesDecide checks that many rules with distinct, overlapping ports give the verdicts of
 // policy.Decide for every action, and that unmatched packets continue to the following rules.
-func TestManyRulesOfPorts(t *testing.T) {
+func TestPortDispatchMatchesDecide(t *testing.T) {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	pod := identity.Pod{Namespace: "a", Name: "p", UID: "1", Addresses: []netip.Addr{four, six}}
 	other := identity.Pod{Namespace: "a", Name: "q", UID: "2", Labels: map[string]string{"app": "q"}, Addresses: []netip.Addr{netip.MustParseAddr("10.244.2.5")}}
 	own := []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("198.51.100.2")}
 	ends := append([]netip.Addr{other.Addresses[0], netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("2001:db8::2")}, own...)
 	for _, action := range []policy.Action{policy.Accept, policy.Deny, policy.Pass} {
-		for _, behind := range []policy.Action{policy.Accept, policy.Deny} {
+		for _, finalAction := range []policy.Action{policy.Accept, policy.Deny} {
 			var rules policy.Rules
 			for i := range uint16(10) {
-				peers := []policy.Peer{{Namespaces: labels.Everything(), Pods: oneOf("q", string(rune('a'+i)))}}
+				peers := []policy.Peer{{Namespaces: labels.Everything(), Pods: appSelector("q", string(rune('a'+i)))}}
 				if i%2 == 0 {
 					peers = []policy.Peer{{Block: &policy.Block{CIDR: netip.MustParsePrefix("192.0.2.0/24")}}, {Block: &policy.Block{CIDR: netip.MustParsePrefix("2001:db8::/32")}}, {Block: &policy.Block{CIDR: netip.PrefixFrom(netip.AddrFrom4([4]byte{203, 0, 113, byte(i)}), 32)}}}
 				}
@@ -34,14 +34,14 @@ func TestManyRulesOfPorts(t *testing.T) {
 				}
 				rules = append(rules, r)
 			}
-			rules = append(rules, policy.Rule{Action: behind, AllPeers: true, AllPorts: true})
+			rules = append(rules, policy.Rule{Action: finalAction, AllPeers: true, AllPorts: true})
 			c := policy.Cluster{
 				Pods: []identity.Pod{pod, other}, Namespaces: []identity.Namespace{{Name: "a"}},
 				Nodes:    []policy.Node{{Name: "one", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.244.1.0/24"), netip.MustParsePrefix("fd00:1::/64")}, Addresses: own}},
 				Policies: []policy.Policy{{Tier: policy.Admin, Name: "many", Namespaces: labels.Everything(), Subject: labels.SelectorFromSet(nil), Egress: &rules}},
 			}
 			paths := Compile(c)
-			if ways := strings.Contains(paths.Ruleset("one").String(), "vmap @ways_"); ways == (action == policy.Pass || action == behind) {
+			if ways := strings.Contains(paths.Ruleset("one").String(), "vmap @ways_"); ways == (action == policy.Pass || action == finalAction) {
 				t.Fatalf("%s: there are ways: %t", action, ways)
 			}
 			for _, end := range ends {
@@ -52,7 +52,7 @@ func TestManyRulesOfPorts(t *testing.T) {
 					}
 					got, trace, err := paths.Flow(f)
 					if want := policy.Decide(c, f); err != nil || got != want.Allowed {
-						t.Fatalf("%s, then %s: %v passes: %t (%s) %v; %s", action, behind, f, got, trace, err, want.Egress.Reason)
+						t.Fatalf("%s, then %s: %v passes: %t (%s) %v; %s", action, finalAction, f, got, trace, err, want.Egress.Reason)
 					}
 				}
 			}
@@ -61,7 +61,7 @@ func TestManyRulesOfPorts(t *testing.T) {
 }
 
 // appSelector selects the pods whose app label is one of apps.
-func oneOf(apps ...string) labels.Selector {
+func appSelector(apps ...string) labels.Selector {
 	r, err := labels.NewRequirement("app", selection.In, apps)
 	if err != nil {
 		panic(err)

@@ -127,20 +127,20 @@ func randomRollout(r *rand.Rand) (run *rollout, states []policy.Cluster, log []s
 // TestRandomUpdatesAreSafeInFlight checks that a packet in flight during random updates is never accepted if the old
 // and the new state deny it, and never dropped if both allow it.
 func TestRandomUpdatesAreSafeInFlight(t *testing.T) {
-	var seen coverage
+	var seen viewCoverage
 	copies := 0
-	for s := *seed; s < *seed+uint64(*clusters)/3; s++ {
+	for s := *firstSeed; s < *firstSeed+uint64(*clusterCount)/3; s++ {
 		r := random.New(s)
 		run, states, log, err := randomRollout(r)
-		for i := 0; i < *flows/3 && err == nil; i++ {
-			err = run.check(random.Flow(r, *pickFrom(r, states)), &seen)
+		for i := 0; i < *flowsPerCluster/3 && err == nil; i++ {
+			err = run.checkFlow(random.Flow(r, *pickFrom(r, states)), &seen)
 		}
 		if err != nil {
 			t.Fatalf("-seed %d, updates %v: %v\n%s", s, log, err, random.Describe(states[0]))
 		}
-		copies += run.copies
+		copies += run.updatesViaCopies
 	}
-	t.Logf("%d updates, %d through copies; %d mixed views, %d of allowed and %d of denied packets", *clusters/3*3, copies, seen.views, seen.allowed, seen.denied)
+	t.Logf("%d updates, %d through copies; %d mixed views, %d of allowed and %d of denied packets", *clusterCount/3*3, copies, seen.views, seen.allowed, seen.denied)
 	if copies == 0 || seen.allowed == 0 || seen.denied == 0 {
 		t.Error("want updates through copies, and mixed views of both allowed and denied packets")
 	}
