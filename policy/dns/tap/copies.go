@@ -11,20 +11,23 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
-// The numbers under which answers are copied to us: those that wait for us, and all others.
+// The NFLOG groups that deliver DNS responses to the tap: one for held responses, which the kernel drops and the tap
+// must forward, and one for copies of responses that were not held.
 const (
 	heldGroup = 7953
 	copyGroup = 7954
 )
 
 const (
-	// heldBuffer has room for all that may wait, the kernel doubles it: a copy that is lost is an answer that is lost.
+	// heldBufferBytes, which the kernel doubles, fits all responses that can be held at once. An overflow would lose
+	// responses.
 	heldBuffer = 33 << 20
-	// copyBuffer has room for some: a copy that is lost is not heard, and nothing else.
+	// copyBufferBytes can be small, because an overflow only means that some responses are not inspected.
 	copyBuffer = 1 << 20
 )
 
-// answer is a copy of one, on its way out by a link to a pod. Held is one that was taken out of the way.
+// capturedResponse is a DNS response received through NFLOG on its way to a pod's interface. If held is true, the
+// kernel dropped the original and the tap must forward this copy.
 type answer struct {
 	packet []byte
 	link   int
@@ -33,13 +36,13 @@ type answer struct {
 	note   string
 }
 
-// copies are a socket that gets them.
+// responseSocket is an NFLOG socket that receives the DNS responses of one group.
 type copies struct {
 	*nfnetlink.Log
 	held bool
 }
 
-// openCopies asks for whole packets, each at once, with the buffer that the group needs.
+// openResponseSocket subscribes to an NFLOG group, with full packet copies, no batching and the group's buffer size.
 func openCopies(group uint16) (*copies, error) {
 	o := nfnetlink.LogOptions{Group: group, Buffer: copyBuffer, CopyBytes: math.MaxUint16, Batch: 1}
 	if group == heldGroup {
@@ -52,7 +55,7 @@ func openCopies(group uint16) (*copies, error) {
 	return &copies{log, group == heldGroup}, nil
 }
 
-// read returns the next answers, in memory of their own. It waits as nfnetlink.Log.Read does.
+// read returns copies of the next responses. It blocks like nfnetlink.Log.Read.
 func (c *copies) read(ctx context.Context, until time.Time) ([]answer, error) {
 	packets, err := c.Read(ctx, until)
 	var out []answer

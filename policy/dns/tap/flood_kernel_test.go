@@ -25,12 +25,13 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// stranger is an address of the name server's place that is no name server's.
+// untrustedServer is an additional IP in the DNS server's namespace that the tap does not trust.
 const stranger = "192.0.2.66"
 
 var neighbourAddresses = []string{"10.244.1.6", "fd00:1::6"}
 
-// crowded adds a neighbour of the pod's, and a stranger.
+// newTwoPodNetwork returns a test network as seen from each of two pods. The server's namespace also has the IP
+// untrustedServer.
 func crowded(t *testing.T) (*lab, *lab) {
 	t.Helper()
 	l := newLab(t)
@@ -56,7 +57,7 @@ func everybody() dns.Audience {
 	return a
 }
 
-// listening runs a tap; hear is called with what it hears.
+// openTap opens a tap in the node's namespace that passes inspected responses to hear. It does not start the tap.
 func (l *lab) listening(hear dns.Hear) *Tap {
 	l.Helper()
 	return l.noting(hear, func(dns.Unheard) {})
@@ -70,12 +71,12 @@ func (l *lab) noting(hear dns.Hear, unheard func(dns.Unheard)) *Tap {
 		tap, err = Open(slog.New(slog.NewTextHandler(os.Stderr, nil)), hear, unheard)
 		must(l, err)
 	})
-	tap.patience, tap.table.lasts = time.Hour, time.Hour // however slow the machine
+	tap.patience, tap.table.lasts = time.Hour, time.Hour // avoid timeouts on a slow machine
 	return tap
 }
 
-// run runs it until the test ends, and hears from its return on: the first proof of a tap that runs may come after what it
-// is to hear.
+// runTap runs tap until the test ends. It renews the heartbeat first, so that responses are captured as soon as it
+// returns.
 func (l *lab) run(tap *Tap) {
 	l.Helper()
 	must(l, tap.table.prove())
@@ -90,7 +91,7 @@ func (l *lab) run(tap *Tap) {
 	})
 }
 
-// flood answers one question of each of some pods without end, each time with so many addresses, until the test ends.
+// floodResponses sends each pod a response with the given number of addresses at every interval, until the test ends.
 func flood(pods []*lab, server string, addresses int, every time.Duration) {
 	l := pods[0]
 	l.Helper()
@@ -128,8 +129,8 @@ func flood(pods []*lab, server string, addresses int, every time.Duration) {
 	l.Cleanup(func() { close(end); <-done; c.Close() })
 }
 
-// TestFloodSilencesNobody: while one pod is answered without end, or sixteen are, and it takes time to learn their answers,
-// each of their neighbour's questions is answered, and its answer heard before.
+// TestFloodDoesNotStarveOtherPods floods one or sixteen pods with responses that are slow to process. It checks that
+// every response to another pod is still inspected and delivered.
 func TestFloodSilencesNobody(t *testing.T) {
 	for name, c := range map[string]struct {
 		pods, addresses int
@@ -148,11 +149,12 @@ func TestFloodSilencesNobody(t *testing.T) {
 				mu.Lock()
 				heard[pod]++
 				mu.Unlock()
-				time.Sleep(time.Duration(len(told)) * 100 * time.Microsecond) // as the kernel takes to learn them
+				// simulate the time to write the set elements
+				time.Sleep(time.Duration(len(told)) * 100 * time.Microsecond)
 			}, func(u dns.Unheard) {
 				select {
 				case busy <- u:
-				default: // one is enough
+				default: // the test needs only the first notification
 				}
 			})
 			l.run(tap)
@@ -166,7 +168,7 @@ func TestFloodSilencesNobody(t *testing.T) {
 			must(t, tap.Listen(all))
 			l.serve(serverAddresses[0], 0)
 			flood(flooded, serverAddresses[1], c.addresses, c.every)
-			kithtest.Inside(t, l.pod, func() { // the flood is there when it arrives
+			kithtest.Inside(t, l.pod, func() { // wait until the flood reaches the pod
 				s, err := net.ListenPacket("ip6:udp", podAddresses[1])
 				must(t, err)
 				defer s.Close()
@@ -201,8 +203,8 @@ func TestFloodSilencesNobody(t *testing.T) {
 	}
 }
 
-// TestOnlyNameServersAreHeard: what others answer from port 53 passes as it came, over UDP and TCP, and is not heard, but
-// from whatever server if that is wanted.
+// TestOnlyTrustedServersAreInspected checks that UDP and TCP responses from an untrusted server are delivered without
+// inspection, unless AnyServer is set.
 func TestOnlyNameServersAreHeard(t *testing.T) {
 	l, _ := crowded(t)
 	calls := make(chan heard, 100)
@@ -231,8 +233,8 @@ func TestOnlyNameServersAreHeard(t *testing.T) {
 	next(t, calls)
 }
 
-// TestDownloadIsNotHeld: a stream from port 53 that is none of a name server's runs beside a tap that hears nothing any
-// more.
+// TestUntrustedTCPStreamIsNotCaptured checks that a large download from port 53 of an untrusted host completes, and is
+// not copied, while the tap's callback is blocked.
 func TestDownloadIsNotHeld(t *testing.T) {
 	l, _ := crowded(t)
 	tap := l.listening(func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() })
@@ -265,8 +267,8 @@ func TestDownloadIsNotHeld(t *testing.T) {
 	}
 }
 
-// TestHeldAnswersGoOn: an answer that nobody is done hearing goes on in time, and one that waits when the tap is closed, at
-// once; while nobody reads, answers are not held any more.
+// TestHeldResponsesAreAlwaysReleased checks that a held response is forwarded when its inspection times out or the tap
+// is closed, and that responses are no longer held once the heartbeat expires.
 func TestHeldAnswersGoOn(t *testing.T) {
 	stuck := func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() }
 	t.Run("nobody is done hearing it", func(t *testing.T) {
@@ -289,7 +291,7 @@ func TestHeldAnswersGoOn(t *testing.T) {
 		c := l.dial("udp", serverAddresses[0])
 		_, err := c.Write(query(t))
 		must(t, err)
-		for tap.queue.take() == nil { // it was taken out of the way, and waits
+		for tap.queue.take() == nil { // read until the held response is in the queue
 			answers, err := tap.held.read(t.Context(), time.Now().Add(time.Minute))
 			must(t, err)
 			tap.take(answers)
@@ -311,7 +313,7 @@ func TestHeldAnswersGoOn(t *testing.T) {
 		tap.table.lasts = listensFor
 		defer tap.Close()
 		must(t, tap.Listen(audience()))
-		if l.ask(serverAddresses[0]); t.Failed() { // nobody has ever read
+		if l.ask(serverAddresses[0]); t.Failed() { // without a first heartbeat, nothing is held
 			return
 		}
 		must(t, tap.table.prove())
@@ -329,7 +331,7 @@ func TestHeldAnswersGoOn(t *testing.T) {
 	})
 }
 
-// TestToolPrintsTheTable: people see with the tool nft what waits, and from whom.
+// TestNftListsTapTable checks that the nft tool can print the table's sets and rules.
 func TestToolPrintsTheTable(t *testing.T) {
 	l := newLab(t)
 	tap := l.listening(nil)
@@ -352,12 +354,12 @@ func TestToolPrintsTheTable(t *testing.T) {
 	})
 }
 
-// TestEmptyAnswersDoNotWait: what says that a name does not exist, or has no address, has no place among what waits.
+// TestEmptyResponsesAreNotHeld checks that NXDOMAIN responses and responses without records bypass the tap.
 func TestEmptyAnswersDoNotWait(t *testing.T) {
 	l := newLab(t)
 	at := netip.AddrPortFrom(netip.MustParseAddr(serverAddresses[0]), dnsPort)
 	tap := l.listening(func(context.Context, netip.Addr, []dns.Telling) { t.Error("an empty answer is heard") })
-	defer tap.Close() // it never runs: what waits, waits for good
+	defer tap.Close() // the tap never runs, so a held response would never be released
 	must(t, tap.Listen(audience()))
 	must(t, tap.table.prove())
 	kithtest.Inside(t, l.server, func() {
@@ -374,7 +376,7 @@ func TestEmptyAnswersDoNotWait(t *testing.T) {
 				var m dnsmessage.Message
 				must(t, m.Unpack(b[:n]))
 				m.Response, m.RCode = true, code
-				if code == dnsmessage.RCodeNameError { // with an address all the same
+				if code == dnsmessage.RCodeNameError { // include an address, so that only the response code exempts it
 					must(t, m.Unpack(reply(t, b[:n], 0)))
 					m.RCode = code
 				}

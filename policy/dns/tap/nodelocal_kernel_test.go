@@ -18,8 +18,8 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// TestNodeLocalAnswers: what the node's own cache says is heard, though a rule exempts it from connection tracking: at
-// an address that every node has, and at that of the Service in whose place it answers.
+// TestUntrackedNodeLocalResponsesAreInspected checks responses from a node-local DNS cache whose traffic is exempt from
+// conntrack, both at its link-local IP and at the DNS Service's IP.
 func TestNodeLocalAnswers(t *testing.T) {
 	l := newLab(t)
 	cache := &lab{t, l.node, l.pod, l.node}

@@ -7,37 +7,39 @@ import (
 )
 
 const (
-	// mostWaiting is how many bytes of answers may wait for one pod; what each takes besides its packet counts, too.
+	// maxQueuedBytes limits the responses queued for one pod. Each counts as its packet's length plus
+	// entryOverheadBytes.
 	mostWaiting = 128 << 10
 	besides     = 256
 )
 
-// waiting is an answer that is to be heard.
+// queuedResponse is a DNS response that is waiting to be inspected.
 type waiting struct {
 	answer
 	since time.Time
-	on    bool // it is on its way, or never was held
+	on    bool // already forwarded, or never held
 }
 
-// line is what waits for the pod behind one link.
+// podQueue is the FIFO of responses for the pod on one interface.
 type line struct {
 	first  []*waiting
 	bytes  int
-	queued bool // it has its turn in the queue
+	queued bool // the interface is in fairQueue.roundRobin
 }
 
-// queue gives each pod its turn, one answer each time, however many wait for it.
+// fairQueue dequeues responses round-robin across pods, one response per turn, so that a busy pod cannot starve the
+// others.
 type queue struct {
 	mu    sync.Mutex
 	lines map[int]*line
-	turns []int      // links, the next first
-	held  []*waiting // by age; those that are on their way may be among them
+	turns []int      // interface indexes with queued responses, next first
+	held  []*waiting // held responses, oldest first; may include released ones
 	ready chan struct{}
 }
 
 func newQueue() *queue { return &queue{lines: map[int]*line{}, ready: make(chan struct{}, 1)} }
 
-// put adds an answer, unless too much waits for its pod.
+// put enqueues a response. It returns false if the pod's queue is full.
 func (q *queue) put(a answer, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -64,7 +66,7 @@ func (q *queue) put(a answer, now time.Time) bool {
 	return true
 }
 
-// take removes the next answer; nil: there is none.
+// take dequeues the next response, or returns nil if there is none.
 func (q *queue) take() *waiting {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -84,7 +86,7 @@ func (q *queue) take() *waiting {
 	return w
 }
 
-// release says whether the answer is still to be sent, which is then the caller's to do.
+// release marks w as released. It returns true if w was still held, in which case the caller must forward it.
 func (q *queue) release(w *waiting) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -93,7 +95,8 @@ func (q *queue) release(w *waiting) bool {
 	return !was
 }
 
-// overdue are the answers held since before a time, which are then the caller's to send. They are heard all the same.
+// releaseOverdue releases and returns the responses that were queued before the given time and are still held. The
+// caller must forward them. They stay queued for inspection.
 func (q *queue) overdue(before time.Time) (out []*waiting) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -6,7 +6,8 @@ import (
 	"time"
 )
 
-// TestPodsAreHeardInTurn: however much waits for one pod, each other waits for one answer of it; and it has a bound.
+// TestQueueIsRoundRobinAndBoundedPerPod checks that a pod with a full queue delays each other pod by only one response
+// per turn.
 func TestPodsAreHeardInTurn(t *testing.T) {
 	q, now := newQueue(), time.Now()
 	put := 0
@@ -31,8 +32,8 @@ func TestPodsAreHeardInTurn(t *testing.T) {
 	}
 }
 
-// TestEachAnswerIsSentOnce: whatever the order in which answers are taken, heard and looked for, each that was held is sent
-// once, in time.
+// TestEachHeldResponseIsForwardedOnce interleaves put, take, release and releaseOverdue randomly, and checks that every
+// held response is forwarded exactly once.
 func TestEachAnswerIsSentOnce(t *testing.T) {
 	for seed := range uint64(200) {
 		r, q, now := rand.New(rand.NewPCG(seed, 0)), newQueue(), time.Unix(0, 0)
@@ -83,8 +84,8 @@ func TestEachAnswerIsSentOnce(t *testing.T) {
 	}
 }
 
-// TestSocketHasRoom: all that may be taken out of the way between two proofs that somebody reads, and as long after the
-// second as it counts, fits into the socket, with what the kernel takes for each copy.
+// TestHeldBufferFitsRateLimit checks that the NFLOG buffer, including the kernel's overhead per packet, fits all
+// responses that the rate limit lets the kernel hold during two heartbeat timeouts.
 func TestSocketHasRoom(t *testing.T) {
 	const copied, doubled = 4096 + 256, 2
 	if most := allBurst + allRate*int(2*listensFor/time.Second); most*copied > doubled*heldBuffer {

@@ -9,43 +9,45 @@ import (
 )
 
 const (
-	// hookPriority is behind address translation: answers are as the pod will see them.
+	// hookPriority runs the postrouting chain after NAT, so that it sees responses as the pod will.
 	hookPriority = 200
-	// longestHeld is how long a packet may be that surely fits a pod's interface: IPv6 asks that of every link.
+	// maxHeldBytes is the largest packet that is held. It is the minimum IPv6 MTU, so it can be forwarded to any pod
+	// without fragmentation.
 	longestHeld = 1280
-	// longestHeard is the longest that is read at all: about 250 addresses.
+	// maxInspectedBytes is the largest packet that is inspected, enough for about 250 addresses.
 	longestHeard = 4096
-	// shortestTCP is the shortest segment that holds an answer with an address. What only acknowledges is shorter.
+	// minTCPResponseBytes is the smallest TCP packet that can carry a response with an address. Bare ACKs are shorter.
 	shortestTCP = 75
 	dnsPort     = 53
-	// Where a DNS message over UDP says whether it answers, and how many records it has: behind the header of UDP.
+	// Offsets of the DNS response code and the answer count from the start of the UDP header.
 	rcodeAt, countAt = udpHeader + 3, udpHeader + 6
 	udpHeader        = 8
 )
 
-// How many answers are heard: of one pod, and of all. What comes beyond passes unheard, and what waits in the socket fits
-// there even if nobody has read since the first proof of two.
+// Rate limits on inspected responses, per pod and for the whole node, in packets per second. Excess responses are
+// delivered without inspection. The node's limit ensures that held responses fit in the NFLOG buffer even if nothing is
+// read for two heartbeat timeouts.
 const (
 	podRate, podBurst = 100, 200
 	allRate, allBurst = 2000, 3500
-	// noteRate is how often the agent hears that something passed unheard.
+	// missedLogRate and missedLogBurst limit the notifications about responses that were not inspected.
 	noteRate, noteBurst = 1, 5
-	// noteLength is enough of a packet for that: the addresses.
+	// missedLogSnaplen copies enough of a packet to read its IP addresses.
 	noteLength = 60
 )
 
-// The notes on a copy that is not to be read as an answer.
+// NFLOG prefixes that mark a packet as a notification about a response that was not inspected.
 const (
-	noteStranger = "stranger" // the server is not one of those that are heard
-	noteBusy     = "busy"     // the pod, or all pods, are answered more often than is heard
+	noteStranger = "stranger" // the DNS server is not trusted
+	noteBusy     = "busy"     // the pod's or the node's rate limit was exceeded
 )
 
-// The chains. Only the first has a hook; what comes to a chain's end passes.
+// Chain names. Only chainResponses is attached to a hook. A packet that reaches the end of a chain is accepted.
 const (
-	chainAnswers = "answers" // what a server says to a pod
-	chainHeard   = "heard"   // by a server that is heard
-	chainHeld    = "held"    // and it is to wait until it was heard
-	chainBusy    = "busy"    // it is not, since there is too much
+	chainAnswers = "answers" // matches DNS responses to monitored pods
+	chainHeard   = "heard"   // handles responses from trusted servers
+	chainHeld    = "held"    // holds a response until it has been inspected
+	chainBusy    = "busy"    // accepts a response that exceeds a rate limit
 )
 
 func accept() expr.Any { return &expr.Verdict{Kind: expr.VerdictAccept} }
@@ -75,8 +77,8 @@ func (t *table) addRules() {
 	var begin [][]expr.Any
 	for _, f := range families() {
 		for _, known := range [][]expr.Any{
-			{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, equal(1)}, // a reply in a connection
-			untracked(), // as node-local caches have their own
+			{&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, equal(1)}, // conntrack's reply direction
+			untracked(), // node-local DNS caches exempt their traffic from conntrack
 		} {
 			r := f.address(f.destination, setPods)
 			r = append(r, port53()...)
@@ -87,7 +89,8 @@ func (t *table) addRules() {
 	add(chainAnswers, begin...)
 }
 
-// heardRules let pass what tells nothing, hold what is short, and copy what is not.
+// trustedRules returns the rules for responses from trusted servers. They accept responses without records or that are
+// too large, hold short UDP responses, and copy the rest.
 func (t *table) heardRules() [][]expr.Any {
 	udp, tcp := protocol(unix.IPPROTO_UDP), protocol(unix.IPPROTO_TCP)
 	return [][]expr.Any{
@@ -103,11 +106,11 @@ func (t *table) heardRules() [][]expr.Any {
 	}
 }
 
-// family is what differs between IPv4 and IPv6.
+// ipFamily holds the header offsets and name suffix that differ between IPv4 and IPv6.
 type family struct {
 	name                string
 	protocol            byte
-	source, destination uint32 // where the addresses are
+	source, destination uint32 // offsets of the addresses in the IP header
 	size                uint32
 }
 
@@ -126,7 +129,8 @@ func (f family) address(at uint32, set string) []expr.Any {
 	return append(f.load(at, f.size), &expr.Lookup{SourceRegister: 1, SetName: set + f.name})
 }
 
-// fromRules choose by who answers.
+// serverRules returns the rules that send responses from trusted servers to chainTrusted, and report other UDP
+// responses.
 func (f family) fromRules(t *table) [][]expr.Any {
 	rules := [][]expr.Any{
 		append(f.address(f.source, setServers), to(chainHeard)),
@@ -159,7 +163,7 @@ func transport(at, size uint32) []expr.Any {
 
 func port53() []expr.Any { return append(transport(0, 2), equal(dnsPort>>8, dnsPort&0xff)) }
 
-// untracked matches packets that a notrack rule exempts from connection tracking.
+// matchUntracked matches packets that a notrack rule exempts from conntrack.
 func untracked() []expr.Any {
 	bit := binary.NativeEndian.AppendUint32(nil, expr.CtStateBitUNTRACKED)
 	return []expr.Any{
@@ -187,7 +191,7 @@ func beyond(rate uint64, burst uint32) expr.Any {
 	return &expr.Limit{Type: expr.LimitTypePkts, Rate: rate, Unit: expr.LimitTimeSecond, Burst: burst, Over: true}
 }
 
-// paced matches what goes to a pod's interface beyond its pace.
+// overPodRateLimit matches packets that exceed the rate limit of their output interface.
 func (t *table) paced() []expr.Any {
 	set := t.sets[setPaced]
 	return []expr.Any{
@@ -196,10 +200,10 @@ func (t *table) paced() []expr.Any {
 	}
 }
 
-// copied gives a copy to those who take the group's.
+// logToGroup copies the packet to an NFLOG group.
 func copied(group uint16) expr.Any { return &expr.Log{Key: 1 << unix.NFTA_LOG_GROUP, Group: group} }
 
-// note says now and then that something passed unheard.
+// logMissed sends a rate-limited NFLOG notification, with the given prefix, that a response was not inspected.
 func (t *table) note(what string) []expr.Any {
 	return []expr.Any{within(noteRate, noteBurst), &expr.Log{
 		Key:   1<<unix.NFTA_LOG_GROUP | 1<<unix.NFTA_LOG_PREFIX | 1<<unix.NFTA_LOG_SNAPLEN,

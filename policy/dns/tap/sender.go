@@ -13,7 +13,8 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// sender puts packets onto links, behind all rules: they passed them already.
+// packetSender writes held responses to pod interfaces through a packet socket. This bypasses netfilter, which they
+// have already traversed.
 type sender struct {
 	socket int
 	links  *netlink.Handle
@@ -22,13 +23,13 @@ type sender struct {
 	macs map[place]net.HardwareAddr
 }
 
-// place is where an address is.
+// neighborKey identifies a pod IP on an interface.
 type place struct {
 	link int
 	pod  netip.Addr
 }
 
-// errGone is that nobody waits for an answer any more.
+// errNoNeighbor means that the response's pod has no neighbor entry, because it was deleted.
 var errGone = errors.New("the pod no longer has a neighbor entry")
 
 func newSender() (*sender, error) {
@@ -36,7 +37,7 @@ func newSender() (*sender, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Protocol 0: nothing is received.
+	// With protocol 0, the socket only sends and receives nothing.
 	socket, err := unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
 		links.Close()
@@ -69,15 +70,15 @@ func (s *sender) send(a answer) error {
 
 func bigEndian(n uint16) uint16 { return n<<8 | n>>8 }
 
-// forget has neighbours looked up again: the pods may be others.
+// clearCache drops the cached MAC addresses, because the set of pods may have changed.
 func (s *sender) forget() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.macs)
 }
 
-// neighbour is a pod's hardware address, which is written down since its ADD. To look for it, the kernel walks through all
-// neighbours of the node.
+// lookupMAC returns a pod's MAC address from the permanent neighbor entry that CNI ADD created. It caches the result,
+// because each lookup makes the kernel scan the node's whole neighbor table.
 func (s *sender) neighbour(at place) (net.HardwareAddr, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -18,36 +18,37 @@ import (
 
 const (
 	tableName = "kith_dns"
-	// tableOwned has the kernel remove the table with the socket that made it (NFT_TABLE_F_OWNER).
+	// tableFlagOwner is NFT_TABLE_F_OWNER: the kernel deletes the table when the netlink socket that created it is
+	// closed.
 	tableOwned = 2
-	// listensFor is how long answers are taken out of the way after the last proof that somebody reads them.
+	// heartbeatTimeout is how long the kernel keeps capturing responses after the last heartbeat.
 	listensFor = 3 * time.Second
-	// proveEvery is how often that is proved.
+	// heartbeatInterval is how often the tap renews the heartbeat.
 	proveEvery = time.Second
 )
 
-// The sets of the table: those of two families have 4 or 6 behind their name.
+// Set names. The IP sets exist for each family, with the suffix 4 or 6.
 const (
-	setPods    = "pods"      // who is heard
-	setServers = "servers"   // whose answers are heard
-	setAny     = "any"       // protocols in which every server's answers are heard
-	setHearing = "hearing"   // protocols in which anybody is heard, as long as we prove that we are there
-	setPaced   = "paced"     // how many answers went to each pod's interface
-	pacedFor   = time.Minute // longer than any pace needs to be as at its beginning
+	setPods    = "pods"      // IPs of the monitored pods
+	setServers = "servers"   // IPs of the trusted DNS servers
+	setAny     = "any"       // holds TCP and UDP if every server is trusted
+	setHearing = "hearing"   // holds TCP and UDP with a timeout; nothing is captured once they expire
+	setPaced   = "paced"     // rate limiter state for each pod interface
+	pacedFor   = time.Minute // long enough for any limiter's burst to refill
 )
 
-// table is nftables' part: what it does is said in the package's comment.
+// captureTable manages the nftables table inet kith_dns, which holds or copies DNS responses to pods.
 type table struct {
 	mu     sync.Mutex
 	conn   *netlink.Conn
 	nft    *nftables.Conn
 	kernel *nftables.Table
-	lasts  time.Duration // listensFor, but in tests
+	lasts  time.Duration // heartbeatTimeout, unless a test overrides it
 	sets   map[string]*nftables.Set
 	have   contents
 }
 
-// contents are the keys of each set that Listen fills, as the kernel has them.
+// setContents holds the keys of the sets that setFilter manages, by set name.
 type contents map[string]map[string]struct{}
 
 func newTable() (*table, error) {
@@ -67,8 +68,8 @@ func newTable() (*table, error) {
 
 func (t *table) close() error { return t.conn.Close() }
 
-// deliver takes a batch of the library to the kernel: it makes no tables that have an owner, and asks for more answers
-// than are needed.
+// sendBatch sends a batch from the nftables library to the kernel. It sets the table's owner flag, which the library
+// does not support, and requests a single acknowledgment instead of a reply to every message.
 func (t *table) deliver(batch []netlink.Message) ([]netlink.Message, error) {
 	if len(batch) == 0 {
 		return nil, nil
@@ -76,7 +77,8 @@ func (t *table) deliver(batch []netlink.Message) ([]netlink.Message, error) {
 	for i := range batch {
 		batch[i].Header.Flags &^= netlink.Echo | netlink.Acknowledge
 		if batch[i].Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWTABLE {
-			binary.BigEndian.PutUint32(batch[i].Data[len(batch[i].Data)-4:], tableOwned) // the flags come last
+			// the table's flags are the last attribute
+			binary.BigEndian.PutUint32(batch[i].Data[len(batch[i].Data)-4:], tableOwned)
 		}
 	}
 	batch[len(batch)-2].Header.Flags |= netlink.Acknowledge
@@ -110,7 +112,7 @@ func (t *table) create() error {
 	return t.nft.Flush()
 }
 
-// listen makes the sets exactly these.
+// setFilter updates the pod and server sets to match a.
 func (t *table) listen(a dns.Audience) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -128,7 +130,7 @@ func (t *table) listen(a dns.Audience) error {
 	return nil
 }
 
-// wantedOf is what the sets hold to hear an audience.
+// desiredContents returns the set contents that implement the filter a.
 func wantedOf(a dns.Audience) contents {
 	out := contents{setAny: {}}
 	for kind, all := range map[string][]netip.Addr{setPods: a.Pods, setServers: a.Servers} {
@@ -149,7 +151,7 @@ func wantedOf(a dns.Audience) contents {
 	return out
 }
 
-// change does something with the keys that are in one and not in the other.
+// applyDifference calls do with the elements of the named set that are in the map in but not in notIn.
 func (t *table) change(name string, in, notIn map[string]struct{}, do func(*nftables.Set, []nftables.SetElement) error) error {
 	var elements []nftables.SetElement
 	for key := range in {
@@ -163,8 +165,8 @@ func (t *table) change(name string, in, notIn map[string]struct{}, do func(*nfta
 	return do(t.sets[name], elements)
 }
 
-// prove has answers taken out of the way for another while. To add what is there does not, in all kernels, begin its time
-// again.
+// renewHeartbeat lets the kernel capture responses for another timeout period. It deletes and re-adds the elements,
+// because on some kernels adding an existing element does not reset its timeout.
 func (t *table) prove() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -1,21 +1,24 @@
-// Package tap hears what name servers answer to pods, before the pods do.
+// Package tap intercepts DNS responses on their way to pods, so that FQDN policies can allow the resolved IPs before a
+// pod connects to them.
 //
-// Input: the addresses of the pods and of the name servers that matter. Output: a call for each answer of one to the other,
-// with what it tells; the answer goes on to the pod when the call returns. What is learned by it is therefore in the kernel
-// before the pod's first packet to an answered address.
+// The caller lists the pods to monitor and the trusted DNS servers. The tap passes each matching response to a
+// callback, and forwards it to the pod when the callback returns.
 //
-// A table of its own, inet kith_dns, takes the answers out of the way to the pods and gives a copy to a socket (nflog); a
-// packet socket gives them back to the pod's veth. The table belongs to the process: when that dies the kernel removes it,
-// and answers go their way unheard, as they do on a node without such pods. Answers over TCP and those that are longer
-// than any path carries in one piece are not held back: there the call races with the pod, which tries again. What says no
-// address passes, and so does what is longer than longestHeard: nobody reads it.
+// The nftables table inet kith_dns holds a response by copying it to NFLOG and dropping it. A packet socket later
+// writes the copy to the pod's veth. The process owns the table, so if it exits, the kernel deletes the table and
+// responses flow without inspection.
 //
-// Invariants: an answer that was taken out of the way goes on within patience, heard or not. What cannot be heard in time
-// passes unheard: beyond a pace for each pod and one for all, while nobody reads (the table knows by an element that ends
-// if we do not renew it, which we do when all was read), and while too much waits for its pod. Pods are heard in turn: a
-// pod that gets many answers delays its own alone.
+// TCP responses and UDP responses above maxHeldBytes are inspected but not held, so the callback races with the pod,
+// which retries. Responses without records, or above maxInspectedBytes, are not inspected.
 //
-// Out of scope: what a telling is good for, and whose addresses the pods' are.
+// Invariants:
+//   - A held response is forwarded within maxHoldTime, whether or not it has been inspected.
+//   - A response is delivered without inspection if it exceeds the pod's or the node's rate limit, if the pod's queue
+//     is full, or if the tap has stopped reading. The kernel detects the last case by a heartbeat: a set element that
+//     expires unless the tap renews it.
+//   - Pods are served round-robin, so a pod with many responses delays only its own.
+//
+// Out of scope: using the records (policy/fqdn), and choosing the pods to monitor.
 package tap
 
 import (
@@ -33,13 +36,13 @@ import (
 )
 
 const (
-	// patience is how long an answer is held at most; a resolver asks again after 5 seconds.
+	// maxHoldTime is the longest that a response is held. Resolvers typically retry after 5 seconds.
 	patience = 3 * time.Second
-	// lookEvery is how often we look whether one has waited for so long.
+	// overdueCheckInterval is how often held responses are checked against maxHoldTime.
 	lookEvery = 200 * time.Millisecond
 )
 
-// Tap is open until Close.
+// Tap intercepts DNS responses to pods. The caller must Close it.
 type Tap struct {
 	log      *slog.Logger
 	hear     dns.Hear
@@ -52,7 +55,8 @@ type Tap struct {
 	unheard  func(dns.Unheard)
 }
 
-// Open begins to hear nobody yet. Of what passes unheard, unheard is called now and then.
+// Open creates a Tap that monitors no pods until Listen is called. It passes inspected responses to hear, and calls
+// unheard for a sample of the responses that were not inspected.
 func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, error) {
 	t := &Tap{log: log, hear: hear, unheard: unheard, patience: patience, queue: newQueue()}
 	if err := t.open(); err != nil {
@@ -61,7 +65,7 @@ func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, err
 	return t, nil
 }
 
-// open asks for copies before there are any: what is taken out of the way with nobody there is lost.
+// open opens the sockets before it creates the table, because a response that is held without a reader is lost.
 func (t *Tap) open() (err error) {
 	if t.back, err = newSender(); err != nil {
 		return err
@@ -76,7 +80,7 @@ func (t *Tap) open() (err error) {
 	return err
 }
 
-// Close gives the answers their way back, also those that wait.
+// Close deletes the table, forwards the responses that are still held, and closes the sockets.
 func (t *Tap) Close() error {
 	var err error
 	if t.table != nil {
@@ -95,7 +99,7 @@ func (t *Tap) Close() error {
 	return err
 }
 
-// letGo sends on what is held, when no more comes.
+// flushHeld forwards all held responses in the queue and in the socket. The table must already be deleted.
 func (t *Tap) letGo() {
 	for _, w := range t.queue.overdue(time.Now().Add(patience)) {
 		t.send(w.answer)
@@ -111,7 +115,7 @@ func (t *Tap) letGo() {
 	}
 }
 
-// Listen hears exactly these from now on.
+// Listen replaces the set of monitored pods and trusted servers.
 func (t *Tap) Listen(a dns.Audience) error {
 	t.back.forget()
 	if err := t.table.listen(a); err != nil {
@@ -120,7 +124,7 @@ func (t *Tap) Listen(a dns.Audience) error {
 	return nil
 }
 
-// Run hears until ctx ends.
+// Run inspects and forwards responses until ctx is canceled.
 func (t *Tap) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return t.readHeld(ctx) })
@@ -133,8 +137,8 @@ func (t *Tap) Run(ctx context.Context) error {
 	return nil
 }
 
-// readHeld reads what was taken out of the way, and proves that it does. The proof is given when nothing is left in the
-// socket, so that what comes before the next one is bounded, and finds room.
+// readHeld enqueues held responses and renews the heartbeat. It renews only when the socket is empty, which bounds the
+// responses that can accumulate in the socket's buffer.
 func (t *Tap) readHeld(ctx context.Context) error {
 	next := time.Now()
 	for ctx.Err() == nil {
@@ -156,7 +160,8 @@ func (t *Tap) readHeld(ctx context.Context) error {
 	return nil
 }
 
-// readOthers reads copies of what is on its way.
+// readCopies enqueues copies of responses that were not held, and reports notifications about responses that were not
+// inspected.
 func (t *Tap) readOthers(ctx context.Context) error {
 	for ctx.Err() == nil {
 		answers, err := t.others.read(ctx, time.Now().Add(proveEvery))
@@ -175,7 +180,7 @@ func (t *Tap) readOthers(ctx context.Context) error {
 	return nil
 }
 
-// take has answers heard in turn, or sends on unheard what finds no room.
+// enqueue queues responses for inspection. If a pod's queue is full, it forwards a held response at once.
 func (t *Tap) take(answers []answer) {
 	for _, a := range answers {
 		if !t.queue.put(a, time.Now()) && a.held {
@@ -184,7 +189,7 @@ func (t *Tap) take(answers []answer) {
 	}
 }
 
-// work hears one answer after the other.
+// processQueue inspects queued responses one at a time, and forwards those that are still held.
 func (t *Tap) work(ctx context.Context) {
 	for ctx.Err() == nil {
 		w := t.queue.take()
@@ -202,7 +207,7 @@ func (t *Tap) work(ctx context.Context) {
 	}
 }
 
-// tell has an answer heard.
+// inspect parses a response and passes its records to the callback.
 func (t *Tap) tell(ctx context.Context, a answer) {
 	pod, messages, err := dns.Unwrap(a.packet)
 	for _, message := range messages {
@@ -217,7 +222,7 @@ func (t *Tap) tell(ctx context.Context, a answer) {
 	}
 }
 
-// hurry sends on what was held for long enough. It is heard in its turn all the same.
+// forwardOverdue periodically forwards responses that have been held for too long. They are still inspected later.
 func (t *Tap) hurry(ctx context.Context) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()

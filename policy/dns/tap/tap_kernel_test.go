@@ -24,7 +24,7 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// lab is a node between a pod and a name server, each in a network namespace.
+// testNetwork is three network namespaces: a node that routes between a pod and a DNS server.
 type lab struct {
 	testing.TB
 	node, pod, server netns.NsHandle
@@ -54,7 +54,8 @@ func newLab(t testing.TB) *lab {
 	return l
 }
 
-// wire joins a place to the node as pods are: routes by a gateway that is nowhere, and neighbours that are written down.
+// connectToNode connects a namespace to the node like a pod: with a veth pair, a virtual link-local gateway and
+// permanent neighbor entries.
 func (l *lab) wire(place netns.NsHandle, name string, addresses []string, n byte) {
 	l.Helper()
 	near, far := net.HardwareAddr{2, 0, 0, 0, 0, n}, net.HardwareAddr{2, 0, 0, 0, 1, n}
@@ -81,7 +82,7 @@ func (l *lab) wire(place netns.NsHandle, name string, addresses []string, n byte
 	l.await(place, "eth0", addresses)
 }
 
-// await waits until a link carries and its addresses receive: the kernel does both at its leisure.
+// awaitLinkReady waits until a link is up and its addresses have local routes. The kernel sets up both asynchronously.
 func (l *lab) await(place netns.NsHandle, name string, addresses []string) {
 	l.Helper()
 	ready := func() bool {
@@ -122,7 +123,7 @@ func host(a string) *net.IPNet {
 	return &net.IPNet{IP: addr.AsSlice(), Mask: net.CIDRMask(addr.BitLen(), addr.BitLen())}
 }
 
-// reply is an answer to any question: the name's address, and as many more as make it large.
+// buildResponse returns a response to query with 1+more A records.
 func reply(t testing.TB, query []byte, more int) []byte {
 	t.Helper()
 	var q dnsmessage.Message
@@ -149,7 +150,7 @@ func query(t testing.TB) []byte {
 	return b
 }
 
-// serve answers over UDP and TCP until the test ends.
+// serveDNS responds to UDP and TCP queries at address until the test ends.
 func (l *lab) serve(address string, more int) {
 	l.Helper()
 	at := netip.AddrPortFrom(netip.MustParseAddr(address), dnsPort)
@@ -182,7 +183,7 @@ func (l *lab) serve(address string, more int) {
 	})
 }
 
-// dial is the pod's connection to the name server.
+// dial connects from the pod to port 53 of address.
 func (l *lab) dial(network, address string) (c net.Conn) {
 	l.Helper()
 	kithtest.Inside(l, l.pod, func() {
@@ -200,7 +201,8 @@ func read(t testing.TB, c net.Conn, within time.Duration) (int, error) {
 	return c.Read(make([]byte, 1<<16))
 }
 
-// ask asks once and waits for the answer: a second one would be heard when nobody expects it.
+// resolveOnce sends one query and waits for the response. It does not retry, because a second response would reach the
+// tap unexpectedly.
 func (l *lab) ask(address string) {
 	l.Helper()
 	c := l.dial("udp", address)
@@ -211,7 +213,7 @@ func (l *lab) ask(address string) {
 	}
 }
 
-// next is what comes next by a channel.
+// receive returns the next value from c, and fails the test after a minute.
 func next[T any](t testing.TB, c <-chan T) (v T) {
 	t.Helper()
 	select {
@@ -227,7 +229,7 @@ type heard struct {
 	told []dns.Telling
 }
 
-// open runs a tap whose calls wait until somebody takes what was heard.
+// startBlockingTap runs a tap whose callback blocks until the test receives from the returned channel.
 func (l *lab) open() (*Tap, chan heard) {
 	l.Helper()
 	calls := make(chan heard)
@@ -249,13 +251,12 @@ func addresses(s ...string) []netip.Addr {
 	return out
 }
 
-// audience is the pod, as its name servers answer it.
+// singlePodFilter returns a filter for the test pod and its DNS server.
 func audience() dns.Audience {
 	return dns.Audience{Pods: addresses(podAddresses...), Servers: addresses(serverAddresses...)}
 }
 
-// TestAnswersWait: a pod gets an answer when what it tells was heard, over both families. Pods to whom nobody listens get
-// theirs at once.
+// TestResponseIsHeldUntilInspected checks both IP families, and that responses to unmonitored pods are not held.
 func TestAnswersWait(t *testing.T) {
 	l := newLab(t)
 	tap, calls := l.open()
@@ -280,7 +281,8 @@ func TestAnswersWait(t *testing.T) {
 	}
 }
 
-// TestLongAnswersDoNotWait: those that may not fit the pod's interface, and those of TCP, are heard, but not held.
+// TestLargeAndTCPResponsesAreNotHeld checks that TCP responses, and UDP responses that may exceed the pod's MTU, are
+// inspected without being held.
 func TestLongAnswersDoNotWait(t *testing.T) {
 	l := newLab(t)
 	for _, server := range serverAddresses {
@@ -303,7 +305,7 @@ func TestLongAnswersDoNotWait(t *testing.T) {
 	}
 }
 
-// TestAnswersFlowWithoutUs: nobody's name service depends on this process.
+// TestDNSWorksBeforeAndAfterTapRuns checks that name resolution does not depend on a running tap.
 func TestAnswersFlowWithoutUs(t *testing.T) {
 	l := newLab(t)
 	l.serve(serverAddresses[0], 0)
