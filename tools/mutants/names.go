@@ -6,43 +6,43 @@ func inNames() []mutant {
 	return []mutant{
 		{
 			name: "a pod has no pace", file: folder + "rules.go", tags: inKernel,
-			right: "add(chainHeld, append(t.paced(), to(chainBusy)), ", wrong: "add(chainHeld, ",
-			pkg: pkg, test: "TestFloodSilencesNobody/70_addresses,_5,000_a_second",
+			right: "add(chainHeld, append(t.overPodRateLimit(), gotoChain(chainRateLimited)),", wrong: "add(chainHeld,",
+			pkg: pkg, test: "TestFloodDoesNotStarveOtherPods/70_addresses,_5,000_a_second",
 		},
 		{
 			name: "every answer from port 53 is a name server's", file: folder + "rules.go", tags: inKernel,
-			right: "append(f.address(f.source, setServers), to(chainHeard)),", wrong: "append(f.load(f.source, f.size), to(chainHeard)),",
-			pkg: pkg, test: "TestOnlyNameServersAreHeard", waits: true,
+			right: "append(f.matchAddrInSet(f.srcOffset, setServers), gotoChain(chainTrusted)),", wrong: "append(f.loadHeader(f.srcOffset, f.addrLen), gotoChain(chainTrusted)),",
+			pkg: pkg, test: "TestOnlyTrustedServersAreInspected", waits: true,
 		},
 		{
 			name: "answers are held though nobody reads", file: folder + "rules.go", tags: inKernel,
-			right: "\t\t\tr = append(r, protocolIn(t, setHearing)...)\n", wrong: "",
-			pkg: pkg, test: "TestHeldAnswersGoOn/nobody_reads", waits: true,
+			right: "r = append(r, matchProtocolInSet(t, setHeartbeat)...)", wrong: "",
+			pkg: pkg, test: "TestHeldResponsesAreAlwaysReleased/nobody_reads", waits: true,
 		},
 		{
 			name: "what says nothing waits", file: folder + "rules.go", tags: inKernel,
-			right: "\t\tconcat(udp, transport(countAt, 2), []expr.Any{equal(0, 0), accept()}),\n", wrong: "",
-			pkg: pkg, test: "TestEmptyAnswersDoNotWait", waits: true,
+			right: "concat(udp, loadTransport(answerCountOffset, 2), []expr.Any{cmpEqual(0, 0), accept()}),", wrong: "",
+			pkg: pkg, test: "TestEmptyResponsesAreNotHeld", waits: true,
 		},
 		{
 			name: "answers are held for as long as it takes", file: folder + "tap.go", tags: inKernel,
-			right: "t.queue.overdue(now.Add(-t.patience))", wrong: "t.queue.overdue(now.Add(-t.patience - time.Hour))",
-			pkg: pkg, test: "TestHeldAnswersGoOn/nobody_is_done_hearing_it", waits: true,
+			right: "t.queue.releaseOverdue(now.Add(-t.holdTimeout))", wrong: "t.queue.releaseOverdue(now.Add(-t.holdTimeout - time.Hour))",
+			pkg: pkg, test: "TestHeldResponsesAreAlwaysReleased/nobody_is_done_hearing_it", waits: true,
 		},
 		{
 			name: "what is held ends with us", file: folder + "tap.go", tags: inKernel,
-			right: "\t\tt.letGo()\n", wrong: "",
-			pkg: pkg, test: "TestHeldAnswersGoOn/the_tap_is_closed", waits: true,
+			right: "t.flushHeld()", wrong: "",
+			pkg: pkg, test: "TestHeldResponsesAreAlwaysReleased/the_tap_is_closed", waits: true,
 		},
 		{
 			name: "a pod is heard until nothing waits for it", file: folder + "queue.go",
-			right: "q.turns = append(q.turns, link)", wrong: "q.turns = append([]int{link}, q.turns...)",
-			pkg: pkg, test: "TestPodsAreHeardInTurn",
+			right: "q.roundRobin = append(q.roundRobin, link)", wrong: "q.roundRobin = append([]int{link}, q.roundRobin...)",
+			pkg: pkg, test: "TestQueueIsRoundRobinAndBoundedPerPod",
 		},
 		{
 			name: "what is held is sent twice", file: folder + "queue.go",
 			right: "return !was", wrong: "return was || !was",
-			pkg: pkg, test: "TestEachAnswerIsSentOnce",
+			pkg: pkg, test: "TestEachHeldResponseIsForwardedOnce",
 		},
 		{
 			name: "who comes late to a name's set learns nothing", file: "policy/fqdn/eviction.go",

@@ -26,44 +26,44 @@ import (
 )
 
 // untrustedServer is an additional IP in the DNS server's namespace that the tap does not trust.
-const stranger = "192.0.2.66"
+const untrustedServer = "192.0.2.66"
 
-var neighbourAddresses = []string{"10.244.1.6", "fd00:1::6"}
+var secondPodAddresses = []string{"10.244.1.6", "fd00:1::6"}
 
 // newTwoPodNetwork returns a test network as seen from each of two pods. The server's namespace also has the IP
 // untrustedServer.
-func crowded(t *testing.T) (*lab, *lab) {
+func newTwoPodNetwork(t *testing.T) (*testNetwork, *testNetwork) {
 	t.Helper()
-	l := newLab(t)
-	neighbour := &lab{t, l.node, kithtest.NewNamespace(t), l.server}
-	l.wire(neighbour.pod, "kith-0000000002", neighbourAddresses, 3)
+	l := newTestNetwork(t)
+	neighbour := &testNetwork{t, l.node, kithtest.NewNamespace(t), l.server}
+	l.connectToNode(neighbour.pod, "kith-0000000002", secondPodAddresses, 3)
 	kithtest.Inside(t, l.server, func() {
 		link, err := netlink.LinkByName("eth0")
 		must(t, err)
-		must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: host(stranger)}))
+		must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: hostPrefix(untrustedServer)}))
 	})
 	kithtest.Inside(t, l.node, func() {
 		link, err := netlink.LinkByName("out0")
 		must(t, err)
-		must(t, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: host(stranger), Scope: netlink.SCOPE_LINK}))
-		l.neighbour(link, stranger, net.HardwareAddr{2, 0, 0, 0, 1, 2})
+		must(t, netlink.RouteReplace(&netlink.Route{LinkIndex: link.Attrs().Index, Dst: hostPrefix(untrustedServer), Scope: netlink.SCOPE_LINK}))
+		l.addNeighbor(link, untrustedServer, net.HardwareAddr{2, 0, 0, 0, 1, 2})
 	})
 	return l, neighbour
 }
 
-func everybody() dns.Audience {
-	a := audience()
-	a.Pods = append(a.Pods, addresses(neighbourAddresses...)...)
+func bothPodsFilter() dns.Audience {
+	a := singlePodFilter()
+	a.Pods = append(a.Pods, mustParseAddrs(secondPodAddresses...)...)
 	return a
 }
 
 // openTap opens a tap in the node's namespace that passes inspected responses to hear. It does not start the tap.
-func (l *lab) listening(hear dns.Hear) *Tap {
+func (l *testNetwork) openTap(hear dns.Hear) *Tap {
 	l.Helper()
-	return l.noting(hear, func(dns.Unheard) {})
+	return l.openTapWithMissedCallback(hear, func(dns.Unheard) {})
 }
 
-func (l *lab) noting(hear dns.Hear, unheard func(dns.Unheard)) *Tap {
+func (l *testNetwork) openTapWithMissedCallback(hear dns.Hear, unheard func(dns.Unheard)) *Tap {
 	l.Helper()
 	var tap *Tap
 	kithtest.Inside(l, l.node, func() {
@@ -71,15 +71,15 @@ func (l *lab) noting(hear dns.Hear, unheard func(dns.Unheard)) *Tap {
 		tap, err = Open(slog.New(slog.NewTextHandler(os.Stderr, nil)), hear, unheard)
 		must(l, err)
 	})
-	tap.patience, tap.table.lasts = time.Hour, time.Hour // avoid timeouts on a slow machine
+	tap.holdTimeout, tap.table.heartbeatTTL = time.Hour, time.Hour // avoid timeouts on a slow machine
 	return tap
 }
 
 // runTap runs tap until the test ends. It renews the heartbeat first, so that responses are captured as soon as it
 // returns.
-func (l *lab) run(tap *Tap) {
+func (l *testNetwork) runTap(tap *Tap) {
 	l.Helper()
-	must(l, tap.table.prove())
+	must(l, tap.table.renewHeartbeat())
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- tap.Run(ctx) }()
@@ -92,7 +92,7 @@ func (l *lab) run(tap *Tap) {
 }
 
 // floodResponses sends each pod a response with the given number of addresses at every interval, until the test ends.
-func flood(pods []*lab, server string, addresses int, every time.Duration) {
+func floodResponses(pods []*testNetwork, server string, addresses int, every time.Duration) {
 	l := pods[0]
 	l.Helper()
 	at := netip.AddrPortFrom(netip.MustParseAddr(server), dnsPort)
@@ -102,7 +102,7 @@ func flood(pods []*lab, server string, addresses int, every time.Duration) {
 		c, err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 		must(l, err)
 	})
-	question := query(l)
+	question := buildQuery(l)
 	var to []netip.AddrPort
 	for _, pod := range pods {
 		_, err := pod.dial("udp", server).Write(question)
@@ -111,7 +111,7 @@ func flood(pods []*lab, server string, addresses int, every time.Duration) {
 		must(l, err)
 		to = append(to, from)
 	}
-	b := reply(l, question, addresses-1)
+	b := buildResponse(l, question, addresses-1)
 	end, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -131,43 +131,43 @@ func flood(pods []*lab, server string, addresses int, every time.Duration) {
 
 // TestFloodDoesNotStarveOtherPods floods one or sixteen pods with responses that are slow to process. It checks that
 // every response to another pod is still inspected and delivered.
-func TestFloodSilencesNobody(t *testing.T) {
+func TestFloodDoesNotStarveOtherPods(t *testing.T) {
 	for name, c := range map[string]struct {
 		pods, addresses int
-		every           time.Duration
+		interval        time.Duration
 	}{
 		"3,500 addresses, 100 a second": {1, 3500, 10 * time.Millisecond},
 		"70 addresses, 5,000 a second":  {1, 70, 200 * time.Microsecond},
 		"of sixteen pods":               {16, 70, 5 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {
-			l, neighbour := crowded(t)
+			l, neighbour := newTwoPodNetwork(t)
 			var mu sync.Mutex
-			heard := map[netip.Addr]int{}
+			inspected := map[netip.Addr]int{}
 			busy := make(chan dns.Unheard, 1)
-			tap := l.noting(func(_ context.Context, pod netip.Addr, told []dns.Telling) {
+			tap := l.openTapWithMissedCallback(func(_ context.Context, pod netip.Addr, records []dns.Telling) {
 				mu.Lock()
-				heard[pod]++
+				inspected[pod]++
 				mu.Unlock()
 				// simulate the time to write the set elements
-				time.Sleep(time.Duration(len(told)) * 100 * time.Microsecond)
+				time.Sleep(time.Duration(len(records)) * 100 * time.Microsecond)
 			}, func(u dns.Unheard) {
 				select {
 				case busy <- u:
 				default: // the test needs only the first notification
 				}
 			})
-			l.run(tap)
-			all, flooded := everybody(), []*lab{l}
+			l.runTap(tap)
+			all, flooded := bothPodsFilter(), []*testNetwork{l}
 			for i := 1; i < c.pods; i++ {
-				next := &lab{t, l.node, kithtest.NewNamespace(t), l.server}
+				next := &testNetwork{t, l.node, kithtest.NewNamespace(t), l.server}
 				own := []string{fmt.Sprintf("10.244.1.%d", 100+i), fmt.Sprintf("fd00:1::%d", 100+i)}
-				next.wire(next.pod, fmt.Sprintf("kith-00000001%02d", i), own, byte(100+i))
-				all.Pods, flooded = append(all.Pods, addresses(own...)...), append(flooded, next)
+				next.connectToNode(next.pod, fmt.Sprintf("kith-00000001%02d", i), own, byte(100+i))
+				all.Pods, flooded = append(all.Pods, mustParseAddrs(own...)...), append(flooded, next)
 			}
 			must(t, tap.Listen(all))
-			l.serve(serverAddresses[0], 0)
-			flood(flooded, serverAddresses[1], c.addresses, c.every)
+			l.serveDNS(serverAddresses[0], 0)
+			floodResponses(flooded, serverAddresses[1], c.addresses, c.interval)
 			kithtest.Inside(t, l.pod, func() { // wait until the flood reaches the pod
 				s, err := net.ListenPacket("ip6:udp", podAddresses[1])
 				must(t, err)
@@ -179,11 +179,11 @@ func TestFloodSilencesNobody(t *testing.T) {
 				}
 			})
 			for range 40 {
-				neighbour.ask(serverAddresses[0])
+				neighbour.resolveOnce(serverAddresses[0])
 			}
 			mu.Lock()
 			defer mu.Unlock()
-			if n := heard[netip.MustParseAddr(neighbourAddresses[0])]; n != 40 {
+			if n := inspected[netip.MustParseAddr(secondPodAddresses[0])]; n != 40 {
 				t.Errorf("%d of the neighbour's 40 answers are heard", n)
 			}
 			first := netip.MustParseAddr(podAddresses[1])
@@ -196,8 +196,8 @@ func TestFloodSilencesNobody(t *testing.T) {
 				case <-time.After(20 * time.Second):
 					t.Error("nothing passed unheard")
 				}
-			} else if heard[first] > 0 {
-				t.Errorf("%d answers of %d addresses are heard", heard[first], c.addresses)
+			} else if inspected[first] > 0 {
+				t.Errorf("%d answers of %d addresses are heard", inspected[first], c.addresses)
 			}
 		})
 	}
@@ -205,46 +205,48 @@ func TestFloodSilencesNobody(t *testing.T) {
 
 // TestOnlyTrustedServersAreInspected checks that UDP and TCP responses from an untrusted server are delivered without
 // inspection, unless AnyServer is set.
-func TestOnlyNameServersAreHeard(t *testing.T) {
-	l, _ := crowded(t)
-	calls := make(chan heard, 100)
+func TestOnlyTrustedServersAreInspected(t *testing.T) {
+	l, _ := newTwoPodNetwork(t)
+	calls := make(chan inspectedResponse, 100)
 	unheard := make(chan dns.Unheard, 100)
-	tap := l.noting(func(_ context.Context, pod netip.Addr, told []dns.Telling) { calls <- heard{pod, told} }, func(u dns.Unheard) { unheard <- u })
-	l.run(tap)
-	l.serve(stranger, 0)
-	l.serve(serverAddresses[0], 0)
-	must(t, tap.Listen(everybody()))
-	l.ask(stranger)
-	if want, got := (dns.Unheard{Server: netip.MustParseAddr(stranger), Pod: netip.MustParseAddr(podAddresses[0])}), next(t, unheard); got != want {
+	tap := l.openTapWithMissedCallback(func(_ context.Context, pod netip.Addr, records []dns.Telling) {
+		calls <- inspectedResponse{pod, records}
+	}, func(u dns.Unheard) { unheard <- u })
+	l.runTap(tap)
+	l.serveDNS(untrustedServer, 0)
+	l.serveDNS(serverAddresses[0], 0)
+	must(t, tap.Listen(bothPodsFilter()))
+	l.resolveOnce(untrustedServer)
+	if want, got := (dns.Unheard{Server: netip.MustParseAddr(untrustedServer), Pod: netip.MustParseAddr(podAddresses[0])}), receive(t, unheard); got != want {
 		t.Errorf("unheard is %+v, want %+v", got, want)
 	}
-	if _, err := io.ReadFull(l.dial("tcp", stranger), make([]byte, 40)); err != nil {
+	if _, err := io.ReadFull(l.dial("tcp", untrustedServer), make([]byte, 40)); err != nil {
 		t.Errorf("over TCP: %v", err)
 	}
-	l.ask(serverAddresses[0])
-	next(t, calls)
+	l.resolveOnce(serverAddresses[0])
+	receive(t, calls)
 	if len(calls) > 0 {
 		t.Errorf("heard %v of a stranger", <-calls)
 	}
-	any := everybody()
-	any.AnyServer = true
-	must(t, tap.Listen(any))
-	l.ask(stranger)
-	next(t, calls)
+	anyServer := bothPodsFilter()
+	anyServer.AnyServer = true
+	must(t, tap.Listen(anyServer))
+	l.resolveOnce(untrustedServer)
+	receive(t, calls)
 }
 
 // TestUntrustedTCPStreamIsNotCaptured checks that a large download from port 53 of an untrusted host completes, and is
 // not copied, while the tap's callback is blocked.
-func TestDownloadIsNotHeld(t *testing.T) {
-	l, _ := crowded(t)
-	tap := l.listening(func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() })
-	l.run(tap)
-	l.serve(serverAddresses[0], 0)
-	must(t, tap.Listen(everybody()))
+func TestUntrustedTCPStreamIsNotCaptured(t *testing.T) {
+	l, _ := newTwoPodNetwork(t)
+	tap := l.openTap(func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() })
+	l.runTap(tap)
+	l.serveDNS(serverAddresses[0], 0)
+	must(t, tap.Listen(bothPodsFilter()))
 	var s net.Listener
 	kithtest.Inside(t, l.server, func() {
 		var err error
-		s, err = net.Listen("tcp", stranger+":53")
+		s, err = net.Listen("tcp", untrustedServer+":53")
 		must(t, err)
 	})
 	defer s.Close()
@@ -257,7 +259,7 @@ func TestDownloadIsNotHeld(t *testing.T) {
 		defer c.Close()
 		_, _ = c.Write(make([]byte, size))
 	}()
-	c := l.dial("tcp", stranger)
+	c := l.dial("tcp", untrustedServer)
 	must(t, c.SetReadDeadline(time.Now().Add(time.Minute)))
 	if n, err := io.Copy(io.Discard, c); n != size || err != nil {
 		t.Errorf("%d bytes arrive: %v", n, err)
@@ -269,59 +271,59 @@ func TestDownloadIsNotHeld(t *testing.T) {
 
 // TestHeldResponsesAreAlwaysReleased checks that a held response is forwarded when its inspection times out or the tap
 // is closed, and that responses are no longer held once the heartbeat expires.
-func TestHeldAnswersGoOn(t *testing.T) {
+func TestHeldResponsesAreAlwaysReleased(t *testing.T) {
 	stuck := func(ctx context.Context, _ netip.Addr, _ []dns.Telling) { <-ctx.Done() }
 	t.Run("nobody is done hearing it", func(t *testing.T) {
-		l := newLab(t)
-		l.serve(serverAddresses[0], 0)
-		tap := l.listening(stuck)
-		tap.patience = patience
-		l.run(tap)
-		must(t, tap.Listen(audience()))
-		if l.ask(serverAddresses[0]); !t.Failed() {
-			l.ask(serverAddresses[0])
+		l := newTestNetwork(t)
+		l.serveDNS(serverAddresses[0], 0)
+		tap := l.openTap(stuck)
+		tap.holdTimeout = maxHoldTime
+		l.runTap(tap)
+		must(t, tap.Listen(singlePodFilter()))
+		if l.resolveOnce(serverAddresses[0]); !t.Failed() {
+			l.resolveOnce(serverAddresses[0])
 		}
 	})
 	t.Run("the tap is closed", func(t *testing.T) {
-		l := newLab(t)
-		l.serve(serverAddresses[0], 0)
-		tap := l.listening(stuck)
-		must(t, tap.Listen(audience()))
-		must(t, tap.table.prove())
+		l := newTestNetwork(t)
+		l.serveDNS(serverAddresses[0], 0)
+		tap := l.openTap(stuck)
+		must(t, tap.Listen(singlePodFilter()))
+		must(t, tap.table.renewHeartbeat())
 		c := l.dial("udp", serverAddresses[0])
-		_, err := c.Write(query(t))
+		_, err := c.Write(buildQuery(t))
 		must(t, err)
 		for tap.queue.take() == nil { // read until the held response is in the queue
-			answers, err := tap.held.read(t.Context(), time.Now().Add(time.Minute))
+			responses, err := tap.heldSocket.read(t.Context(), time.Now().Add(time.Minute))
 			must(t, err)
-			tap.take(answers)
+			tap.enqueue(responses)
 		}
-		_, err = c.Write(query(t))
+		_, err = c.Write(buildQuery(t))
 		must(t, err)
-		answers, err := tap.held.read(t.Context(), time.Now().Add(time.Minute))
+		responses, err := tap.heldSocket.read(t.Context(), time.Now().Add(time.Minute))
 		must(t, err)
-		tap.take(answers)
+		tap.enqueue(responses)
 		must(t, tap.Close())
-		if _, err := read(t, c, 20*time.Second); err != nil {
+		if _, err := readWithTimeout(t, c, 20*time.Second); err != nil {
 			t.Errorf("what waited is lost: %v", err)
 		}
 	})
 	t.Run("nobody reads", func(t *testing.T) {
-		l := newLab(t)
-		l.serve(serverAddresses[0], 0)
-		tap := l.listening(stuck)
-		tap.table.lasts = listensFor
+		l := newTestNetwork(t)
+		l.serveDNS(serverAddresses[0], 0)
+		tap := l.openTap(stuck)
+		tap.table.heartbeatTTL = heartbeatTimeout
 		defer tap.Close()
-		must(t, tap.Listen(audience()))
-		if l.ask(serverAddresses[0]); t.Failed() { // without a first heartbeat, nothing is held
+		must(t, tap.Listen(singlePodFilter()))
+		if l.resolveOnce(serverAddresses[0]); t.Failed() { // without a first heartbeat, nothing is held
 			return
 		}
-		must(t, tap.table.prove())
+		must(t, tap.table.renewHeartbeat())
 		c := l.dial("udp", serverAddresses[0])
 		for end := time.Now().Add(time.Minute); ; {
-			_, err := c.Write(query(t))
+			_, err := c.Write(buildQuery(t))
 			must(t, err)
-			if _, err := read(t, c, 300*time.Millisecond); err == nil {
+			if _, err := readWithTimeout(t, c, 300*time.Millisecond); err == nil {
 				break
 			}
 			if time.Now().After(end) {
@@ -332,12 +334,12 @@ func TestHeldAnswersGoOn(t *testing.T) {
 }
 
 // TestNftListsTapTable checks that the nft tool can print the table's sets and rules.
-func TestToolPrintsTheTable(t *testing.T) {
-	l := newLab(t)
-	tap := l.listening(nil)
+func TestNftListsTapTable(t *testing.T) {
+	l := newTestNetwork(t)
+	tap := l.openTap(nil)
 	defer tap.Close()
-	must(t, tap.Listen(everybody()))
-	must(t, tap.table.prove())
+	must(t, tap.Listen(bothPodsFilter()))
+	must(t, tap.table.renewHeartbeat())
 	kithtest.Inside(t, l.node, func() {
 		out, err := exec.Command("nft", "list", "table", "inet", tableName).CombinedOutput()
 		if err != nil {
@@ -355,13 +357,13 @@ func TestToolPrintsTheTable(t *testing.T) {
 }
 
 // TestEmptyResponsesAreNotHeld checks that NXDOMAIN responses and responses without records bypass the tap.
-func TestEmptyAnswersDoNotWait(t *testing.T) {
-	l := newLab(t)
+func TestEmptyResponsesAreNotHeld(t *testing.T) {
+	l := newTestNetwork(t)
 	at := netip.AddrPortFrom(netip.MustParseAddr(serverAddresses[0]), dnsPort)
-	tap := l.listening(func(context.Context, netip.Addr, []dns.Telling) { t.Error("an empty answer is heard") })
+	tap := l.openTap(func(context.Context, netip.Addr, []dns.Telling) { t.Error("an empty answer is heard") })
 	defer tap.Close() // the tap never runs, so a held response would never be released
-	must(t, tap.Listen(audience()))
-	must(t, tap.table.prove())
+	must(t, tap.Listen(singlePodFilter()))
+	must(t, tap.table.renewHeartbeat())
 	kithtest.Inside(t, l.server, func() {
 		c, err := net.ListenUDP("udp", net.UDPAddrFromAddrPort(at))
 		must(t, err)
@@ -377,7 +379,7 @@ func TestEmptyAnswersDoNotWait(t *testing.T) {
 				must(t, m.Unpack(b[:n]))
 				m.Response, m.RCode = true, code
 				if code == dnsmessage.RCodeNameError { // include an address, so that only the response code exempts it
-					must(t, m.Unpack(reply(t, b[:n], 0)))
+					must(t, m.Unpack(buildResponse(t, b[:n], 0)))
 					m.RCode = code
 				}
 				out, err := m.Pack()
@@ -386,7 +388,7 @@ func TestEmptyAnswersDoNotWait(t *testing.T) {
 			}
 		}()
 	})
-	if l.ask(serverAddresses[0]); !t.Failed() {
-		l.ask(serverAddresses[0])
+	if l.resolveOnce(serverAddresses[0]); !t.Failed() {
+		l.resolveOnce(serverAddresses[0])
 	}
 }

@@ -20,17 +20,17 @@ import (
 
 // TestUntrackedNodeLocalResponsesAreInspected checks responses from a node-local DNS cache whose traffic is exempt from
 // conntrack, both at its link-local IP and at the DNS Service's IP.
-func TestNodeLocalAnswers(t *testing.T) {
-	l := newLab(t)
-	cache := &lab{t, l.node, l.pod, l.node}
-	tap, calls := l.open()
-	must(t, tap.Listen(audience()))
+func TestUntrackedNodeLocalResponsesAreInspected(t *testing.T) {
+	l := newTestNetwork(t)
+	cache := &testNetwork{t, l.node, l.pod, l.node}
+	tap, calls := l.startBlockingTap()
+	must(t, tap.Listen(singlePodFilter()))
 	for _, address := range []string{"169.254.20.10", serverAddresses[0]} {
 		kithtest.Inside(t, l.node, func() {
 			lo, err := netlink.LinkByName("lo")
 			must(t, err)
 			must(t, netlink.LinkSetUp(lo))
-			must(t, netlink.AddrAdd(lo, &netlink.Addr{IPNet: host(address), Flags: unix.IFA_F_NODAD}))
+			must(t, netlink.AddrAdd(lo, &netlink.Addr{IPNet: hostPrefix(address), Flags: unix.IFA_F_NODAD}))
 			tool := exec.Command("nft", "-f", "-")
 			tool.Stdin = strings.NewReader(`table ip raw {
 				chain there { type filter hook prerouting priority raw; ip daddr ` + address + ` udp dport 53 notrack; }
@@ -40,15 +40,15 @@ func TestNodeLocalAnswers(t *testing.T) {
 				t.Fatalf("nft: %v: %s", err, out)
 			}
 		})
-		cache.serve(address, 0)
+		cache.serveDNS(address, 0)
 		c := l.dial("udp", address)
-		_, err := c.Write(query(t))
+		_, err := c.Write(buildQuery(t))
 		must(t, err)
-		want := heard{netip.MustParseAddr(podAddresses[0]), []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
-		if d := cmp.Diff(want, next(t, calls), cmp.AllowUnexported(heard{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
+		want := inspectedResponse{netip.MustParseAddr(podAddresses[0]), []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 30 * time.Second}}}
+		if d := cmp.Diff(want, receive(t, calls), cmp.AllowUnexported(inspectedResponse{}), cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 			t.Errorf("%s: heard (-want +got)\n%s", address, d)
 		}
-		if _, err := read(t, c, 20*time.Second); err != nil {
+		if _, err := readWithTimeout(t, c, 20*time.Second); err != nil {
 			t.Errorf("%s: after it was heard: %v", address, err)
 		}
 	}

@@ -9,55 +9,57 @@ import (
 const (
 	// maxQueuedBytes limits the responses queued for one pod. Each counts as its packet's length plus
 	// entryOverheadBytes.
-	mostWaiting = 128 << 10
-	besides     = 256
+	maxQueuedBytes     = 128 << 10
+	entryOverheadBytes = 256
 )
 
 // queuedResponse is a DNS response that is waiting to be inspected.
-type waiting struct {
-	answer
-	since time.Time
-	on    bool // already forwarded, or never held
+type queuedResponse struct {
+	capturedResponse
+	queuedAt time.Time
+	released bool // already forwarded, or never held
 }
 
 // podQueue is the FIFO of responses for the pod on one interface.
-type line struct {
-	first  []*waiting
-	bytes  int
-	queued bool // the interface is in fairQueue.roundRobin
+type podQueue struct {
+	responses []*queuedResponse
+	bytes     int
+	scheduled bool // the interface is in fairQueue.roundRobin
 }
 
 // fairQueue dequeues responses round-robin across pods, one response per turn, so that a busy pod cannot starve the
 // others.
-type queue struct {
-	mu    sync.Mutex
-	lines map[int]*line
-	turns []int      // interface indexes with queued responses, next first
-	held  []*waiting // held responses, oldest first; may include released ones
-	ready chan struct{}
+type fairQueue struct {
+	mu          sync.Mutex
+	byInterface map[int]*podQueue
+	roundRobin  []int             // interface indexes with queued responses, next first
+	held        []*queuedResponse // held responses, oldest first; may include released ones
+	ready       chan struct{}
 }
 
-func newQueue() *queue { return &queue{lines: map[int]*line{}, ready: make(chan struct{}, 1)} }
+func newFairQueue() *fairQueue {
+	return &fairQueue{byInterface: map[int]*podQueue{}, ready: make(chan struct{}, 1)}
+}
 
 // put enqueues a response. It returns false if the pod's queue is full.
-func (q *queue) put(a answer, now time.Time) bool {
+func (q *fairQueue) put(a capturedResponse, now time.Time) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	l := q.lines[a.link]
+	l := q.byInterface[a.ifindex]
 	if l == nil {
-		l = &line{}
-		q.lines[a.link] = l
+		l = &podQueue{}
+		q.byInterface[a.ifindex] = l
 	}
-	if l.bytes+len(a.packet)+besides > mostWaiting {
+	if l.bytes+len(a.packet)+entryOverheadBytes > maxQueuedBytes {
 		return false
 	}
-	w := &waiting{a, now, !a.held}
-	l.first, l.bytes = append(l.first, w), l.bytes+len(a.packet)+besides
+	w := &queuedResponse{a, now, !a.held}
+	l.responses, l.bytes = append(l.responses, w), l.bytes+len(a.packet)+entryOverheadBytes
 	if a.held {
 		q.held = append(q.held, w)
 	}
-	if !l.queued {
-		l.queued, q.turns = true, append(q.turns, a.link)
+	if !l.scheduled {
+		l.scheduled, q.roundRobin = true, append(q.roundRobin, a.ifindex)
 	}
 	select {
 	case q.ready <- struct{}{}:
@@ -67,46 +69,46 @@ func (q *queue) put(a answer, now time.Time) bool {
 }
 
 // take dequeues the next response, or returns nil if there is none.
-func (q *queue) take() *waiting {
+func (q *fairQueue) take() *queuedResponse {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if len(q.turns) == 0 {
+	if len(q.roundRobin) == 0 {
 		return nil
 	}
-	link := q.turns[0]
-	q.turns = q.turns[1:]
-	l := q.lines[link]
-	w := l.first[0]
-	l.first, l.bytes = l.first[1:], l.bytes-len(w.packet)-besides
-	if len(l.first) == 0 {
-		delete(q.lines, link)
+	link := q.roundRobin[0]
+	q.roundRobin = q.roundRobin[1:]
+	l := q.byInterface[link]
+	w := l.responses[0]
+	l.responses, l.bytes = l.responses[1:], l.bytes-len(w.packet)-entryOverheadBytes
+	if len(l.responses) == 0 {
+		delete(q.byInterface, link)
 	} else {
-		q.turns = append(q.turns, link)
+		q.roundRobin = append(q.roundRobin, link)
 	}
 	return w
 }
 
 // release marks w as released. It returns true if w was still held, in which case the caller must forward it.
-func (q *queue) release(w *waiting) bool {
+func (q *fairQueue) release(w *queuedResponse) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	was := w.on
-	w.on = true
+	was := w.released
+	w.released = true
 	return !was
 }
 
 // releaseOverdue releases and returns the responses that were queued before the given time and are still held. The
 // caller must forward them. They stay queued for inspection.
-func (q *queue) overdue(before time.Time) (out []*waiting) {
+func (q *fairQueue) releaseOverdue(before time.Time) (out []*queuedResponse) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	n := slices.IndexFunc(q.held, func(w *waiting) bool { return !w.on && !w.since.Before(before) })
+	n := slices.IndexFunc(q.held, func(w *queuedResponse) bool { return !w.released && !w.queuedAt.Before(before) })
 	if n < 0 {
 		n = len(q.held)
 	}
 	for _, w := range q.held[:n] {
-		if !w.on {
-			w.on = true
+		if !w.released {
+			w.released = true
 			out = append(out, w)
 		}
 	}

@@ -8,42 +8,42 @@ import (
 
 // TestQueueIsRoundRobinAndBoundedPerPod checks that a pod with a full queue delays each other pod by only one response
 // per turn.
-func TestPodsAreHeardInTurn(t *testing.T) {
-	q, now := newQueue(), time.Now()
+func TestQueueIsRoundRobinAndBoundedPerPod(t *testing.T) {
+	q, now := newFairQueue(), time.Now()
 	put := 0
-	for q.put(answer{packet: make([]byte, longestHeld), link: 1, held: true}, now) {
+	for q.put(capturedResponse{packet: make([]byte, maxHeldBytes), ifindex: 1, held: true}, now) {
 		put++
 	}
-	if most := mostWaiting / (longestHeld + besides); put != most {
-		t.Errorf("%d answers wait for one pod, want %d", put, most)
+	if limit := maxQueuedBytes / (maxHeldBytes + entryOverheadBytes); put != limit {
+		t.Errorf("%d answers wait for one pod, want %d", put, limit)
 	}
 	for _, link := range []int{2, 3, 2} {
-		if !q.put(answer{packet: make([]byte, 100), link: link, held: true}, now) {
+		if !q.put(capturedResponse{packet: make([]byte, 100), ifindex: link, held: true}, now) {
 			t.Errorf("no room for the pod %d", link)
 		}
 	}
 	for i, want := range []int{1, 2, 3, 1, 2, 1, 1} {
-		if w := q.take(); w == nil || w.link != want {
+		if w := q.take(); w == nil || w.ifindex != want {
 			t.Fatalf("turn %d is %v, want the pod %d", i, w, want)
 		}
 	}
-	if !q.put(answer{packet: make([]byte, longestHeld), link: 1}, now) {
+	if !q.put(capturedResponse{packet: make([]byte, maxHeldBytes), ifindex: 1}, now) {
 		t.Error("no room where some was taken")
 	}
 }
 
 // TestEachHeldResponseIsForwardedOnce interleaves put, take, release and releaseOverdue randomly, and checks that every
 // held response is forwarded exactly once.
-func TestEachAnswerIsSentOnce(t *testing.T) {
+func TestEachHeldResponseIsForwardedOnce(t *testing.T) {
 	for seed := range uint64(200) {
-		r, q, now := rand.New(rand.NewPCG(seed, 0)), newQueue(), time.Unix(0, 0)
+		r, q, now := rand.New(rand.NewPCG(seed, 0)), newFairQueue(), time.Unix(0, 0)
 		sent, total := map[*byte]int{}, 0
-		send := func(a answer) { sent[&a.packet[0]]++ }
-		hearing := []*waiting{}
+		send := func(a capturedResponse) { sent[&a.packet[0]]++ }
+		inspecting := []*queuedResponse{}
 		for range 300 {
 			switch r.IntN(4) {
 			case 0:
-				a := answer{packet: make([]byte, 1+r.IntN(longestHeld)), link: r.IntN(3), held: r.IntN(4) > 0}
+				a := capturedResponse{packet: make([]byte, 1+r.IntN(maxHeldBytes)), ifindex: r.IntN(3), held: r.IntN(4) > 0}
 				if ok := q.put(a, now); a.held {
 					if total++; !ok {
 						send(a)
@@ -51,27 +51,27 @@ func TestEachAnswerIsSentOnce(t *testing.T) {
 				}
 			case 1:
 				if w := q.take(); w != nil {
-					hearing = append(hearing, w)
+					inspecting = append(inspecting, w)
 				}
 			case 2:
-				if len(hearing) > 0 {
-					if q.release(hearing[0]) {
-						send(hearing[0].answer)
+				if len(inspecting) > 0 {
+					if q.release(inspecting[0]) {
+						send(inspecting[0].capturedResponse)
 					}
-					hearing = hearing[1:]
+					inspecting = inspecting[1:]
 				}
 			case 3:
 				now = now.Add(time.Duration(r.IntN(1000)) * time.Millisecond)
-				for _, w := range q.overdue(now.Add(-patience)) {
-					if w.since.Add(patience).After(now) {
-						t.Errorf("seed %d: sent after %s", seed, now.Sub(w.since))
+				for _, w := range q.releaseOverdue(now.Add(-maxHoldTime)) {
+					if w.queuedAt.Add(maxHoldTime).After(now) {
+						t.Errorf("seed %d: sent after %s", seed, now.Sub(w.queuedAt))
 					}
-					send(w.answer)
+					send(w.capturedResponse)
 				}
 			}
 		}
-		for _, w := range q.overdue(now.Add(1)) {
-			send(w.answer)
+		for _, w := range q.releaseOverdue(now.Add(1)) {
+			send(w.capturedResponse)
 		}
 		if len(sent) != total {
 			t.Fatalf("seed %d: of %d held answers %d are sent", seed, total, len(sent))
@@ -86,9 +86,9 @@ func TestEachAnswerIsSentOnce(t *testing.T) {
 
 // TestHeldBufferFitsRateLimit checks that the NFLOG buffer, including the kernel's overhead per packet, fits all
 // responses that the rate limit lets the kernel hold during two heartbeat timeouts.
-func TestSocketHasRoom(t *testing.T) {
+func TestHeldBufferFitsRateLimit(t *testing.T) {
 	const copied, doubled = 4096 + 256, 2
-	if most := allBurst + allRate*int(2*listensFor/time.Second); most*copied > doubled*heldBuffer {
-		t.Errorf("%d answers may wait, %d fit", most, doubled*heldBuffer/copied)
+	if limit := nodeBurst + nodeRate*int(2*heartbeatTimeout/time.Second); limit*copied > doubled*heldBufferBytes {
+		t.Errorf("%d answers may wait, %d fit", limit, doubled*heldBufferBytes/copied)
 	}
 }

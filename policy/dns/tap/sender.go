@@ -15,24 +15,24 @@ import (
 
 // packetSender writes held responses to pod interfaces through a packet socket. This bypasses netfilter, which they
 // have already traversed.
-type sender struct {
-	socket int
-	links  *netlink.Handle
+type packetSender struct {
+	socket        int
+	netlinkHandle *netlink.Handle
 
-	mu   sync.Mutex
-	macs map[place]net.HardwareAddr
+	mu       sync.Mutex
+	macCache map[neighborKey]net.HardwareAddr
 }
 
 // neighborKey identifies a pod IP on an interface.
-type place struct {
-	link int
-	pod  netip.Addr
+type neighborKey struct {
+	ifindex int
+	pod     netip.Addr
 }
 
 // errNoNeighbor means that the response's pod has no neighbor entry, because it was deleted.
-var errGone = errors.New("the pod no longer has a neighbor entry")
+var errNoNeighbor = errors.New("the pod no longer has a neighbor entry")
 
-func newSender() (*sender, error) {
+func newPacketSender() (*packetSender, error) {
 	links, err := netlink.NewHandle(unix.NETLINK_ROUTE)
 	if err != nil {
 		return nil, err
@@ -43,61 +43,61 @@ func newSender() (*sender, error) {
 		links.Close()
 		return nil, fmt.Errorf("open packet socket: %w", err)
 	}
-	return &sender{socket: socket, links: links, macs: map[place]net.HardwareAddr{}}, nil
+	return &packetSender{socket: socket, netlinkHandle: links, macCache: map[neighborKey]net.HardwareAddr{}}, nil
 }
 
-func (s *sender) close() error {
-	s.links.Close()
+func (s *packetSender) close() error {
+	s.netlinkHandle.Close()
 	return unix.Close(s.socket)
 }
 
-func (s *sender) send(a answer) error {
+func (s *packetSender) send(a capturedResponse) error {
 	dns.Sum(a.packet)
-	mac, err := s.neighbour(place{a.link, a.pod})
+	mac, err := s.lookupMAC(neighborKey{a.ifindex, a.pod})
 	if err != nil {
 		return err
 	}
-	address := &unix.SockaddrLinklayer{Protocol: bigEndian(unix.ETH_P_IP), Ifindex: a.link, Halen: uint8(len(mac))}
+	address := &unix.SockaddrLinklayer{Protocol: htons(unix.ETH_P_IP), Ifindex: a.ifindex, Halen: uint8(len(mac))}
 	if a.pod.Is6() {
-		address.Protocol = bigEndian(unix.ETH_P_IPV6)
+		address.Protocol = htons(unix.ETH_P_IPV6)
 	}
 	copy(address.Addr[:], mac)
 	if err := unix.Sendto(s.socket, a.packet, 0, address); err != nil {
-		return fmt.Errorf("send %d bytes on interface %d: %w", len(a.packet), a.link, err)
+		return fmt.Errorf("send %d bytes on interface %d: %w", len(a.packet), a.ifindex, err)
 	}
 	return nil
 }
 
-func bigEndian(n uint16) uint16 { return n<<8 | n>>8 }
+func htons(n uint16) uint16 { return n<<8 | n>>8 }
 
 // clearCache drops the cached MAC addresses, because the set of pods may have changed.
-func (s *sender) forget() {
+func (s *packetSender) clearCache() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	clear(s.macs)
+	clear(s.macCache)
 }
 
 // lookupMAC returns a pod's MAC address from the permanent neighbor entry that CNI ADD created. It caches the result,
 // because each lookup makes the kernel scan the node's whole neighbor table.
-func (s *sender) neighbour(at place) (net.HardwareAddr, error) {
+func (s *packetSender) lookupMAC(at neighborKey) (net.HardwareAddr, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if mac := s.macs[at]; mac != nil {
+	if mac := s.macCache[at]; mac != nil {
 		return mac, nil
 	}
 	family := netlink.FAMILY_V4
 	if at.pod.Is6() {
 		family = netlink.FAMILY_V6
 	}
-	all, err := s.links.NeighList(at.link, family)
+	all, err := s.netlinkHandle.NeighList(at.ifindex, family)
 	if err != nil {
-		return nil, fmt.Errorf("list neighbors of interface %d: %w", at.link, err)
+		return nil, fmt.Errorf("list neighbors of interface %d: %w", at.ifindex, err)
 	}
 	for _, n := range all {
 		if have, ok := netip.AddrFromSlice(n.IP); ok && have.Unmap() == at.pod && len(n.HardwareAddr) == 6 {
-			s.macs[at] = n.HardwareAddr
+			s.macCache[at] = n.HardwareAddr
 			return n.HardwareAddr, nil
 		}
 	}
-	return nil, errGone
+	return nil, errNoNeighbor
 }

@@ -20,44 +20,44 @@ const (
 	tableName = "kith_dns"
 	// tableFlagOwner is NFT_TABLE_F_OWNER: the kernel deletes the table when the netlink socket that created it is
 	// closed.
-	tableOwned = 2
+	tableFlagOwner = 2
 	// heartbeatTimeout is how long the kernel keeps capturing responses after the last heartbeat.
-	listensFor = 3 * time.Second
+	heartbeatTimeout = 3 * time.Second
 	// heartbeatInterval is how often the tap renews the heartbeat.
-	proveEvery = time.Second
+	heartbeatInterval = time.Second
 )
 
 // Set names. The IP sets exist for each family, with the suffix 4 or 6.
 const (
-	setPods    = "pods"      // IPs of the monitored pods
-	setServers = "servers"   // IPs of the trusted DNS servers
-	setAny     = "any"       // holds TCP and UDP if every server is trusted
-	setHearing = "hearing"   // holds TCP and UDP with a timeout; nothing is captured once they expire
-	setPaced   = "paced"     // rate limiter state for each pod interface
-	pacedFor   = time.Minute // long enough for any limiter's burst to refill
+	setPods        = "pods"      // IPs of the monitored pods
+	setServers     = "servers"   // IPs of the trusted DNS servers
+	setAnyServer   = "any"       // holds TCP and UDP if every server is trusted
+	setHeartbeat   = "hearing"   // holds TCP and UDP with a timeout; nothing is captured once they expire
+	setPodRates    = "paced"     // rate limiter state for each pod interface
+	podRateTimeout = time.Minute // long enough for any limiter's burst to refill
 )
 
 // captureTable manages the nftables table inet kith_dns, which holds or copies DNS responses to pods.
-type table struct {
-	mu     sync.Mutex
-	conn   *netlink.Conn
-	nft    *nftables.Conn
-	kernel *nftables.Table
-	lasts  time.Duration // heartbeatTimeout, unless a test overrides it
-	sets   map[string]*nftables.Set
-	have   contents
+type captureTable struct {
+	mu           sync.Mutex
+	conn         *netlink.Conn
+	nft          *nftables.Conn
+	nftTable     *nftables.Table
+	heartbeatTTL time.Duration // heartbeatTimeout, unless a test overrides it
+	sets         map[string]*nftables.Set
+	installed    setContents
 }
 
 // setContents holds the keys of the sets that setFilter manages, by set name.
-type contents map[string]map[string]struct{}
+type setContents map[string]map[string]struct{}
 
-func newTable() (*table, error) {
+func newCaptureTable() (*captureTable, error) {
 	conn, err := netlink.Dial(unix.NETLINK_NETFILTER, nil)
 	if err != nil {
 		return nil, err
 	}
-	t := &table{conn: conn, lasts: listensFor, kernel: &nftables.Table{Name: tableName, Family: nftables.TableFamilyINet}, sets: map[string]*nftables.Set{}}
-	if t.nft, err = nftables.New(nftables.AsLasting(), nftables.WithTestDial(t.deliver)); err == nil {
+	t := &captureTable{conn: conn, heartbeatTTL: heartbeatTimeout, nftTable: &nftables.Table{Name: tableName, Family: nftables.TableFamilyINet}, sets: map[string]*nftables.Set{}}
+	if t.nft, err = nftables.New(nftables.AsLasting(), nftables.WithTestDial(t.sendBatch)); err == nil {
 		err = t.create()
 	}
 	if err != nil {
@@ -66,11 +66,11 @@ func newTable() (*table, error) {
 	return t, nil
 }
 
-func (t *table) close() error { return t.conn.Close() }
+func (t *captureTable) close() error { return t.conn.Close() }
 
 // sendBatch sends a batch from the nftables library to the kernel. It sets the table's owner flag, which the library
 // does not support, and requests a single acknowledgment instead of a reply to every message.
-func (t *table) deliver(batch []netlink.Message) ([]netlink.Message, error) {
+func (t *captureTable) sendBatch(batch []netlink.Message) ([]netlink.Message, error) {
 	if len(batch) == 0 {
 		return nil, nil
 	}
@@ -78,7 +78,7 @@ func (t *table) deliver(batch []netlink.Message) ([]netlink.Message, error) {
 		batch[i].Header.Flags &^= netlink.Echo | netlink.Acknowledge
 		if batch[i].Header.Type == unix.NFNL_SUBSYS_NFTABLES<<8|unix.NFT_MSG_NEWTABLE {
 			// the table's flags are the last attribute
-			binary.BigEndian.PutUint32(batch[i].Data[len(batch[i].Data)-4:], tableOwned)
+			binary.BigEndian.PutUint32(batch[i].Data[len(batch[i].Data)-4:], tableFlagOwner)
 		}
 	}
 	batch[len(batch)-2].Header.Flags |= netlink.Acknowledge
@@ -91,18 +91,18 @@ func (t *table) deliver(batch []netlink.Message) ([]netlink.Message, error) {
 	return nil, nil
 }
 
-func (t *table) create() error {
-	t.nft.AddTable(t.kernel)
+func (t *captureTable) create() error {
+	t.nft.AddTable(t.nftTable)
 	for _, s := range []*nftables.Set{
 		{Name: setPods + "4", KeyType: nftables.TypeIPAddr},
 		{Name: setPods + "6", KeyType: nftables.TypeIP6Addr},
 		{Name: setServers + "4", KeyType: nftables.TypeIPAddr},
 		{Name: setServers + "6", KeyType: nftables.TypeIP6Addr},
-		{Name: setAny, KeyType: nftables.TypeInetProto},
-		{Name: setHearing, KeyType: nftables.TypeInetProto, HasTimeout: true},
-		{Name: setPaced, KeyType: nftables.TypeIFIndex, Dynamic: true, HasTimeout: true, Timeout: pacedFor, Size: 1 << 12},
+		{Name: setAnyServer, KeyType: nftables.TypeInetProto},
+		{Name: setHeartbeat, KeyType: nftables.TypeInetProto, HasTimeout: true},
+		{Name: setPodRates, KeyType: nftables.TypeIFIndex, Dynamic: true, HasTimeout: true, Timeout: podRateTimeout, Size: 1 << 12},
 	} {
-		s.Table = t.kernel
+		s.Table = t.nftTable
 		t.sets[s.Name] = s
 		if err := t.nft.AddSet(s, nil); err != nil {
 			return err
@@ -113,26 +113,26 @@ func (t *table) create() error {
 }
 
 // setFilter updates the pod and server sets to match a.
-func (t *table) listen(a dns.Audience) error {
+func (t *captureTable) setFilter(a dns.Audience) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	want := wantedOf(a)
+	want := desiredContents(a)
 	for name, keys := range want {
-		if err := errors.Join(t.change(name, keys, t.have[name], t.nft.SetAddElements),
-			t.change(name, t.have[name], keys, t.nft.SetDeleteElements)); err != nil {
+		if err := errors.Join(t.applyDifference(name, keys, t.installed[name], t.nft.SetAddElements),
+			t.applyDifference(name, t.installed[name], keys, t.nft.SetDeleteElements)); err != nil {
 			return err
 		}
 	}
 	if err := t.nft.Flush(); err != nil {
 		return err
 	}
-	t.have = want
+	t.installed = want
 	return nil
 }
 
 // desiredContents returns the set contents that implement the filter a.
-func wantedOf(a dns.Audience) contents {
-	out := contents{setAny: {}}
+func desiredContents(a dns.Audience) setContents {
+	out := setContents{setAnyServer: {}}
 	for kind, all := range map[string][]netip.Addr{setPods: a.Pods, setServers: a.Servers} {
 		for _, family := range []string{"4", "6"} {
 			out[kind+family] = map[string]struct{}{}
@@ -146,13 +146,13 @@ func wantedOf(a dns.Audience) contents {
 		}
 	}
 	if a.AnyServer {
-		maps.Copy(out[setAny], map[string]struct{}{string(rune(unix.IPPROTO_TCP)): {}, string(rune(unix.IPPROTO_UDP)): {}})
+		maps.Copy(out[setAnyServer], map[string]struct{}{string(rune(unix.IPPROTO_TCP)): {}, string(rune(unix.IPPROTO_UDP)): {}})
 	}
 	return out
 }
 
 // applyDifference calls do with the elements of the named set that are in the map in but not in notIn.
-func (t *table) change(name string, in, notIn map[string]struct{}, do func(*nftables.Set, []nftables.SetElement) error) error {
+func (t *captureTable) applyDifference(name string, in, notIn map[string]struct{}, do func(*nftables.Set, []nftables.SetElement) error) error {
 	var elements []nftables.SetElement
 	for key := range in {
 		if _, both := notIn[key]; !both {
@@ -167,11 +167,11 @@ func (t *table) change(name string, in, notIn map[string]struct{}, do func(*nfta
 
 // renewHeartbeat lets the kernel capture responses for another timeout period. It deletes and re-adds the elements,
 // because on some kernels adding an existing element does not reset its timeout.
-func (t *table) prove() error {
+func (t *captureTable) renewHeartbeat() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	set, elements := t.sets[setHearing], []nftables.SetElement{
-		{Key: []byte{unix.IPPROTO_TCP}, Timeout: t.lasts}, {Key: []byte{unix.IPPROTO_UDP}, Timeout: t.lasts},
+	set, elements := t.sets[setHeartbeat], []nftables.SetElement{
+		{Key: []byte{unix.IPPROTO_TCP}, Timeout: t.heartbeatTTL}, {Key: []byte{unix.IPPROTO_UDP}, Timeout: t.heartbeatTTL},
 	}
 	for _, do := range []func(*nftables.Set, []nftables.SetElement) error{t.nft.SetAddElements, t.nft.SetDeleteElements, t.nft.SetAddElements} {
 		if err := do(set, elements); err != nil {

@@ -37,28 +37,28 @@ import (
 
 const (
 	// maxHoldTime is the longest that a response is held. Resolvers typically retry after 5 seconds.
-	patience = 3 * time.Second
+	maxHoldTime = 3 * time.Second
 	// overdueCheckInterval is how often held responses are checked against maxHoldTime.
-	lookEvery = 200 * time.Millisecond
+	overdueCheckInterval = 200 * time.Millisecond
 )
 
 // Tap intercepts DNS responses to pods. The caller must Close it.
 type Tap struct {
-	log      *slog.Logger
-	hear     dns.Hear
-	patience time.Duration
-	held     *copies
-	others   *copies
-	table    *table
-	back     *sender
-	queue    *queue
-	unheard  func(dns.Unheard)
+	log         *slog.Logger
+	onResponse  dns.Hear
+	holdTimeout time.Duration
+	heldSocket  *responseSocket
+	copySocket  *responseSocket
+	table       *captureTable
+	sender      *packetSender
+	queue       *fairQueue
+	onMissed    func(dns.Unheard)
 }
 
 // Open creates a Tap that monitors no pods until Listen is called. It passes inspected responses to hear, and calls
 // unheard for a sample of the responses that were not inspected.
 func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, error) {
-	t := &Tap{log: log, hear: hear, unheard: unheard, patience: patience, queue: newQueue()}
+	t := &Tap{log: log, onResponse: hear, onMissed: unheard, holdTimeout: maxHoldTime, queue: newFairQueue()}
 	if err := t.open(); err != nil {
 		return nil, fmt.Errorf("inspect DNS responses: %w", errors.Join(err, t.Close()))
 	}
@@ -67,16 +67,16 @@ func Open(log *slog.Logger, hear dns.Hear, unheard func(dns.Unheard)) (*Tap, err
 
 // open opens the sockets before it creates the table, because a response that is held without a reader is lost.
 func (t *Tap) open() (err error) {
-	if t.back, err = newSender(); err != nil {
+	if t.sender, err = newPacketSender(); err != nil {
 		return err
 	}
-	if t.held, err = openCopies(heldGroup); err != nil {
+	if t.heldSocket, err = openResponseSocket(heldGroup); err != nil {
 		return err
 	}
-	if t.others, err = openCopies(copyGroup); err != nil {
+	if t.copySocket, err = openResponseSocket(copyGroup); err != nil {
 		return err
 	}
-	t.table, err = newTable()
+	t.table, err = newCaptureTable()
 	return err
 }
 
@@ -86,39 +86,39 @@ func (t *Tap) Close() error {
 	if t.table != nil {
 		err = t.table.close()
 	}
-	if t.held != nil {
-		t.letGo()
-		err = errors.Join(err, t.held.Close())
+	if t.heldSocket != nil {
+		t.flushHeld()
+		err = errors.Join(err, t.heldSocket.Close())
 	}
-	if t.others != nil {
-		err = errors.Join(err, t.others.Close())
+	if t.copySocket != nil {
+		err = errors.Join(err, t.copySocket.Close())
 	}
-	if t.back != nil {
-		err = errors.Join(err, t.back.close())
+	if t.sender != nil {
+		err = errors.Join(err, t.sender.close())
 	}
 	return err
 }
 
 // flushHeld forwards all held responses in the queue and in the socket. The table must already be deleted.
-func (t *Tap) letGo() {
-	for _, w := range t.queue.overdue(time.Now().Add(patience)) {
-		t.send(w.answer)
+func (t *Tap) flushHeld() {
+	for _, w := range t.queue.releaseOverdue(time.Now().Add(maxHoldTime)) {
+		t.forward(w.capturedResponse)
 	}
 	for {
-		answers, err := t.held.read(context.Background(), time.Now())
+		responses, err := t.heldSocket.read(context.Background(), time.Now())
 		if err != nil {
 			return
 		}
-		for _, a := range answers {
-			t.send(a)
+		for _, a := range responses {
+			t.forward(a)
 		}
 	}
 }
 
 // Listen replaces the set of monitored pods and trusted servers.
 func (t *Tap) Listen(a dns.Audience) error {
-	t.back.forget()
-	if err := t.table.listen(a); err != nil {
+	t.sender.clearCache()
+	if err := t.table.setFilter(a); err != nil {
 		return fmt.Errorf("inspect responses of %d DNS servers to %d pod IPs: %w", len(a.Servers), len(a.Pods), err)
 	}
 	return nil
@@ -128,9 +128,9 @@ func (t *Tap) Listen(a dns.Audience) error {
 func (t *Tap) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return t.readHeld(ctx) })
-	g.Go(func() error { return t.readOthers(ctx) })
-	g.Go(func() error { t.work(ctx); return nil })
-	g.Go(func() error { t.hurry(ctx); return nil })
+	g.Go(func() error { return t.readCopies(ctx) })
+	g.Go(func() error { t.processQueue(ctx); return nil })
+	g.Go(func() error { t.forwardOverdue(ctx); return nil })
 	if err := g.Wait(); err != nil {
 		return fmt.Errorf("inspect DNS responses: %w", err)
 	}
@@ -142,12 +142,12 @@ func (t *Tap) Run(ctx context.Context) error {
 func (t *Tap) readHeld(ctx context.Context) error {
 	next := time.Now()
 	for ctx.Err() == nil {
-		answers, err := t.held.read(ctx, next)
+		responses, err := t.heldSocket.read(ctx, next)
 		switch {
 		case ctx.Err() != nil:
 		case errors.Is(err, nfnetlink.ErrDrained):
-			next = time.Now().Add(proveEvery)
-			if err := t.table.prove(); err != nil {
+			next = time.Now().Add(heartbeatInterval)
+			if err := t.table.renewHeartbeat(); err != nil {
 				return fmt.Errorf("renew the DNS tap's heartbeat: %w", err)
 			}
 		case errors.Is(err, unix.ENOBUFS):
@@ -155,42 +155,42 @@ func (t *Tap) readHeld(ctx context.Context) error {
 		case err != nil:
 			return err
 		}
-		t.take(answers)
+		t.enqueue(responses)
 	}
 	return nil
 }
 
 // readCopies enqueues copies of responses that were not held, and reports notifications about responses that were not
 // inspected.
-func (t *Tap) readOthers(ctx context.Context) error {
+func (t *Tap) readCopies(ctx context.Context) error {
 	for ctx.Err() == nil {
-		answers, err := t.others.read(ctx, time.Now().Add(proveEvery))
+		responses, err := t.copySocket.read(ctx, time.Now().Add(heartbeatInterval))
 		if err != nil && !errors.Is(err, nfnetlink.ErrDrained) && !errors.Is(err, unix.ENOBUFS) {
 			return err
 		}
-		for i, a := range answers {
-			if a.note != "" {
+		for i, a := range responses {
+			if a.logPrefix != "" {
 				server, pod, _ := dns.Ends(a.packet)
-				t.unheard(dns.Unheard{Server: server, Pod: pod, Busy: a.note == noteBusy})
+				t.onMissed(dns.Unheard{Server: server, Pod: pod, Busy: a.logPrefix == prefixRateLimited})
 				continue
 			}
-			t.take(answers[i : i+1])
+			t.enqueue(responses[i : i+1])
 		}
 	}
 	return nil
 }
 
 // enqueue queues responses for inspection. If a pod's queue is full, it forwards a held response at once.
-func (t *Tap) take(answers []answer) {
-	for _, a := range answers {
+func (t *Tap) enqueue(responses []capturedResponse) {
+	for _, a := range responses {
 		if !t.queue.put(a, time.Now()) && a.held {
-			t.send(a)
+			t.forward(a)
 		}
 	}
 }
 
 // processQueue inspects queued responses one at a time, and forwards those that are still held.
-func (t *Tap) work(ctx context.Context) {
+func (t *Tap) processQueue(ctx context.Context) {
 	for ctx.Err() == nil {
 		w := t.queue.take()
 		if w == nil {
@@ -200,21 +200,21 @@ func (t *Tap) work(ctx context.Context) {
 			}
 			continue
 		}
-		t.tell(ctx, w.answer)
+		t.inspect(ctx, w.capturedResponse)
 		if t.queue.release(w) {
-			t.send(w.answer)
+			t.forward(w.capturedResponse)
 		}
 	}
 }
 
 // inspect parses a response and passes its records to the callback.
-func (t *Tap) tell(ctx context.Context, a answer) {
+func (t *Tap) inspect(ctx context.Context, a capturedResponse) {
 	pod, messages, err := dns.Unwrap(a.packet)
 	for _, message := range messages {
-		told, bad := dns.Read(message)
+		records, bad := dns.Read(message)
 		err = errors.Join(err, bad)
-		if len(told) > 0 {
-			t.hear(ctx, pod, told)
+		if len(records) > 0 {
+			t.onResponse(ctx, pod, records)
 		}
 	}
 	if err != nil {
@@ -223,24 +223,24 @@ func (t *Tap) tell(ctx context.Context, a answer) {
 }
 
 // forwardOverdue periodically forwards responses that have been held for too long. They are still inspected later.
-func (t *Tap) hurry(ctx context.Context) {
-	tick := time.NewTicker(lookEvery)
+func (t *Tap) forwardOverdue(ctx context.Context) {
+	tick := time.NewTicker(overdueCheckInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case now := <-tick.C:
-			for _, w := range t.queue.overdue(now.Add(-t.patience)) {
-				t.send(w.answer)
+			for _, w := range t.queue.releaseOverdue(now.Add(-t.holdTimeout)) {
+				t.forward(w.capturedResponse)
 			}
 		}
 	}
 }
 
-func (t *Tap) send(a answer) {
-	switch err := t.back.send(a); {
-	case errors.Is(err, errGone):
+func (t *Tap) forward(a capturedResponse) {
+	switch err := t.sender.send(a); {
+	case errors.Is(err, errNoNeighbor):
 		t.log.Debug("DNS response arrived after its pod was deleted", "pod", a.pod, "error", err)
 	case err != nil:
 		t.log.Warn("failed to forward a DNS response", "pod", a.pod, "error", err)

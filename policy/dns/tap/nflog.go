@@ -21,47 +21,47 @@ const (
 const (
 	// heldBufferBytes, which the kernel doubles, fits all responses that can be held at once. An overflow would lose
 	// responses.
-	heldBuffer = 33 << 20
+	heldBufferBytes = 33 << 20
 	// copyBufferBytes can be small, because an overflow only means that some responses are not inspected.
-	copyBuffer = 1 << 20
+	copyBufferBytes = 1 << 20
 )
 
 // capturedResponse is a DNS response received through NFLOG on its way to a pod's interface. If held is true, the
 // kernel dropped the original and the tap must forward this copy.
-type answer struct {
-	packet []byte
-	link   int
-	held   bool
-	pod    netip.Addr
-	note   string
+type capturedResponse struct {
+	packet    []byte
+	ifindex   int
+	held      bool
+	pod       netip.Addr
+	logPrefix string
 }
 
 // responseSocket is an NFLOG socket that receives the DNS responses of one group.
-type copies struct {
+type responseSocket struct {
 	*nfnetlink.Log
 	held bool
 }
 
 // openResponseSocket subscribes to an NFLOG group, with full packet copies, no batching and the group's buffer size.
-func openCopies(group uint16) (*copies, error) {
-	o := nfnetlink.LogOptions{Group: group, Buffer: copyBuffer, CopyBytes: math.MaxUint16, Batch: 1}
+func openResponseSocket(group uint16) (*responseSocket, error) {
+	o := nfnetlink.LogOptions{Group: group, Buffer: copyBufferBytes, CopyBytes: math.MaxUint16, Batch: 1}
 	if group == heldGroup {
-		o.Buffer = heldBuffer
+		o.Buffer = heldBufferBytes
 	}
 	log, err := nfnetlink.OpenLog(o)
 	if err != nil {
 		return nil, err
 	}
-	return &copies{log, group == heldGroup}, nil
+	return &responseSocket{log, group == heldGroup}, nil
 }
 
 // read returns copies of the next responses. It blocks like nfnetlink.Log.Read.
-func (c *copies) read(ctx context.Context, until time.Time) ([]answer, error) {
+func (c *responseSocket) read(ctx context.Context, until time.Time) ([]capturedResponse, error) {
 	packets, err := c.Read(ctx, until)
-	var out []answer
+	var out []capturedResponse
 	for _, p := range packets {
 		if _, pod, ok := dns.Ends(p.Payload); ok {
-			out = append(out, answer{packet: bytes.Clone(p.Payload), link: p.OutInterface, held: c.held, pod: pod, note: p.Prefix})
+			out = append(out, capturedResponse{packet: bytes.Clone(p.Payload), ifindex: p.OutInterface, held: c.held, pod: pod, logPrefix: p.Prefix})
 		}
 	}
 	return out, err
