@@ -9,38 +9,40 @@ import (
 )
 
 const (
-	// maxAnswers is how many answers of one pod count at a time: a pod that asks for names without end fills no more.
+	// maxEntriesPerPod limits the learned IPs of one pod, so that a pod that resolves names endlessly cannot fill the
+	// sets.
 	maxAnswers = 4096
-	// complainEvery spaces what the log says of a pod that gets more.
+	// limitLogInterval is the minimum time between warnings that a pod exceeds its limit.
 	complainEvery = time.Minute
-	// hardly is what is not worth writing again: no time at all would be for ever, and the kernel rounds.
+	// minRestoreLifetime is the remaining lifetime at or below which an element is not restored. The kernel rounds
+	// timeouts, and a zero timeout never expires.
 	hardly = time.Second
 )
 
-// answer is one address that a pod has for a name.
+// cacheEntry is the state of one learned set element: an IP that a pod resolved for a domain.
 type answer struct {
 	until time.Time
-	sure  bool // the kernel has it so long
+	sure  bool // the kernel has the element with this expiry time
 }
 
-// podAnswers are the answers that one pod was given.
+// podCache holds the set elements learned from the DNS responses to one pod.
 type podAnswers struct {
 	all      map[ruleset.ElementChange]answer
-	held     map[string]int // of them, by set
-	shared   map[string]int // the same of all pods together
-	earliest time.Time      // nothing is over before
-	refused  int            // for want of room, since it was logged
+	held     map[string]int // number of this pod's entries, by set name
+	shared   map[string]int // number of entries of all pods, by set name; shared between caches
+	earliest time.Time      // no entry expires before this time
+	refused  int            // IPs rejected or evicted because of a limit since the last warning
 	logged   time.Time
 	names    askedFor
 }
 
-// newPodAnswers counts in shared what it holds of each set.
+// newPodCache returns an empty cache that adds its entries to the shared per-set counts.
 func newPodAnswers(now time.Time, shared map[string]int) *podAnswers {
 	return &podAnswers{all: map[ruleset.ElementChange]answer{}, held: map[string]int{}, shared: shared, earliest: now.Add(longestBelief + grace), names: askedFor{}}
 }
 
-// note takes in an answer, for which there is room, and returns for how long the kernel must have it: false, if it has it
-// for as long or longer. An answer takes nothing from another.
+// add stores e for the given lifetime, and never shortens an existing entry. It returns the timeout to write to the
+// kernel, or false if the kernel already has e for at least that long. The caller must check the limits first.
 func (s *podAnswers) note(e ruleset.ElementChange, now time.Time, lifetime time.Duration) (time.Duration, bool) {
 	until, known := now.Add(lifetime), s.all[e]
 	if !until.After(known.until) {
@@ -58,12 +60,13 @@ func (s *podAnswers) note(e ruleset.ElementChange, now time.Time, lifetime time.
 	return until.Sub(now), true
 }
 
-// written notes that the kernel has an answer.
+// markWritten records that e has been written to the kernel.
 func (s *podAnswers) written(e ruleset.ElementChange) {
 	s.all[e] = answer{s.all[e].until, true}
 }
 
-// again returns for how long the kernel must have again what sets have lost, as far as the pod's rules still name it.
+// entriesToRestore marks the entries of lost sets as missing from the kernel. It returns the remaining lifetimes of
+// those whose set the pod's rules still use.
 func (s *podAnswers) again(now time.Time, lost func(set string) bool, named map[string]bool) map[ruleset.ElementChange]time.Duration {
 	out := map[ruleset.ElementChange]time.Duration{}
 	for e, known := range s.all {
@@ -84,8 +87,8 @@ func (s *podAnswers) expect(until time.Time) {
 	}
 }
 
-// room reports whether there is room for this answer, too, after what is over was forgotten. It looks for that only when
-// something may be over: with one time, once.
+// hasCapacity reports whether e fits within maxEntriesPerPod. If the cache is full, it removes expired entries, but
+// scans for them only if one may have expired.
 func (s *podAnswers) room(e ruleset.ElementChange, now time.Time) bool {
 	if _, again := s.all[e]; again || len(s.all) < maxAnswers {
 		return true
@@ -96,7 +99,7 @@ func (s *podAnswers) room(e ruleset.ElementChange, now time.Time) bool {
 	return len(s.all) < maxAnswers
 }
 
-// drop forgets an answer.
+// remove deletes an entry and decrements the per-set counts.
 func (s *podAnswers) drop(e ruleset.ElementChange) {
 	delete(s.all, e)
 	for _, count := range []map[string]int{s.held, s.shared} {
@@ -117,7 +120,7 @@ func (s *podAnswers) prune(now time.Time) {
 	}
 }
 
-// complain logs what was refused.
+// logRejected warns about rejected IPs, at most once per limitLogInterval.
 func (s *podAnswers) complain(log *slog.Logger, pod netip.Addr, now time.Time) {
 	if s.refused == 0 || now.Sub(s.logged) < complainEvery {
 		return

@@ -9,15 +9,15 @@ import (
 )
 
 const (
-	// maxOfSet is how much all pods together may hold of one set: less than the kernel has room for, since what is over stays
-	// there until the kernel collects it.
+	// maxEntriesPerSet limits the entries of all pods in one set. It is below the set's size in the kernel, because
+	// expired elements take up space until they are garbage collected.
 	maxOfSet = ruleset.LearnedSize - 1024
-	// maxTakenBack is how much is taken back at a time, so that it is seldom looked for.
+	// maxEvictBatch limits the entries evicted at once. Evicting in batches makes the search for them rare.
 	maxTakenBack = 256
 )
 
-// share makes room for an answer in its set, and reports whether there is: where pods have filled a set, who holds the most of it
-// gives to those who hold less, and what ends soonest goes first. Connections that are open go on.
+// makeSetCapacity reports whether e fits in its set. If the set is full, it evicts entries of the pod with the most,
+// provided that it has at least two more than this pod. Established connections are not affected.
 func (t *Tracker) share(known *podAnswers, e ruleset.ElementChange, now time.Time) bool {
 	if _, again := known.all[e]; again || t.held[e.Set] < maxOfSet {
 		return true
@@ -42,7 +42,7 @@ func (t *Tracker) share(known *podAnswers, e ruleset.ElementChange, now time.Tim
 	return true
 }
 
-// takeBack drops some of a pod's answers.
+// evict removes a pod's n entries in set that expire soonest, from the cache and the kernel.
 func (t *Tracker) takeBack(from *podAnswers, set string, n int) {
 	var all []ruleset.ElementChange
 	for e := range from.all {

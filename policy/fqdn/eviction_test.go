@@ -16,7 +16,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// smallSets has room as the kernel has, and holds what is over until somebody collects it.
+// boundedSets is a fake SetWriter with the kernel's size limit. It keeps expired elements until the test clears them.
 type smallSets map[string]map[ruleset.ElementChange]time.Time
 
 func (p smallSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
@@ -41,9 +41,8 @@ func (p smallSets) Forget(elements []ruleset.ElementChange) error {
 	return nil
 }
 
-// TestPodsShareASet: pods that have as many answers to a name as they may, and more than its set has room for, leave room for
-// others: each pod that holds less than they do learns all its answers; and they learn again, too, when all of that has
-// expired.
+// TestFullSetEvictsFromLargestPods checks that pods with few entries can still learn all their IPs after other pods
+// have filled a set, and that the large pods can learn again once their entries expire.
 func TestPodsShareASet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const domain, pods, greedy = policy.Domain("*.example.com"), 24, 20
@@ -82,7 +81,7 @@ func TestPodsShareASet(t *testing.T) {
 		}
 		time.Sleep(grace + time.Second)
 		for _, set := range p {
-			clear(set) // the kernel collects
+			clear(set) // simulate the kernel's garbage collection
 		}
 		if l.hear(t.Context(), at(0), flood(0, maxAnswers)); knows(0, flood(0, maxAnswers)) != maxAnswers {
 			t.Errorf("when all is over, a pod learns %d addresses", knows(0, flood(0, maxAnswers)))

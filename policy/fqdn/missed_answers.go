@@ -14,20 +14,20 @@ import (
 )
 
 const (
-	// problemFor is how long it stays a problem that a name server's answer passed unheard.
+	// problemTTL is how long a problem is reported after the last DNS response that was not inspected.
 	problemFor = 10 * time.Minute
-	// maxProblems is how many such problems are remembered at a time.
+	// maxProblems limits the number of problems that are tracked at once.
 	maxProblems = 64
 )
 
-// unheardAnswers are the answers of name servers that lately passed unheard.
+// missedResponses tracks recent DNS responses that were delivered without inspection, and reports them as problems.
 type unheardAnswers struct {
 	log *slog.Logger
 	mu  sync.Mutex
-	at  map[dns.Unheard]time.Time // of a server any pod stands for all, of a busy pod any server
+	at  map[dns.Unheard]time.Time // one entry per untrusted server and per rate-limited pod
 }
 
-// note remembers one, and logs it unless something like it was a problem already.
+// record adds or refreshes the problem for u, and logs it if it is new.
 func (p *unheardAnswers) note(u dns.Unheard) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -53,7 +53,7 @@ func (p *unheardAnswers) forget(now time.Time) {
 	maps.DeleteFunc(p.at, func(_ dns.Unheard, at time.Time) bool { return now.Sub(at) > problemFor })
 }
 
-// problems are what somebody should look at, sorted.
+// problems returns the current problems, sorted by server and pod.
 func (p *unheardAnswers) problems() []agentapi.Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()

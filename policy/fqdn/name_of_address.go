@@ -9,17 +9,19 @@ import (
 )
 
 const (
-	// mostNames bounds of how many addresses a pod's names are remembered. Who gets more answers gets them again.
+	// maxNamesPerPod limits the IPs for which a pod's queried name is stored. A full map is cleared, and refills from
+	// later responses.
 	mostNames = 128
-	// longestName is how long a name may be.
+	// maxNameLength is the maximum length of a domain name.
 	longestName = 253
 )
 
-// askedFor is the name that a pod last asked for when a server answered with an address. It is what the server said to this pod, and no
-// proof of whose the address is.
+// nameByAddr maps each IP to the name that a pod most recently resolved to it. This is only what the DNS server
+// returned, and does not prove who owns the IP.
 type askedFor map[netip.Addr]string
 
-// note takes in an answer. Of the names on the way to an address, the one that was asked for is the first.
+// record stores the queried name for each IP in a response. It iterates backward, so that the queried name, which comes
+// first, overwrites its CNAME targets.
 func (a askedFor) note(told []dns.Telling) {
 	for _, one := range slices.Backward(told) {
 		if _, known := a[one.Address]; !known && len(a) >= mostNames {
@@ -31,14 +33,14 @@ func (a askedFor) note(told []dns.Telling) {
 	}
 }
 
-// plain reports whether a name is one that a rule can have, and that a terminal shows as it is.
+// isPlainHostname reports whether name is valid in a rule and safe to print to a terminal.
 func plain(name string) bool {
 	odd := func(r rune) bool { return !('a' <= r && r <= 'z' || '0' <= r && r <= '9' || r == '-' || r == '.') }
 	return name != "" && len(name) <= longestName && strings.Contains(name, ".") && !strings.ContainsFunc(name, odd)
 }
 
-// NameOf returns the name that a pod of this node last asked for when a server answered with an address. It is empty where nobody listens
-// to what the pod is answered.
+// NameOf returns the domain name that a local pod most recently resolved to address. It returns "" if there is none, or
+// if the pod's DNS responses are not inspected.
 func (t *Tracker) NameOf(pod, address netip.Addr) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// TestNameOf: the name that a pod asked for, not the aliases on the way; the last one, for this pod alone, as long as it is heard; none
-// that a terminal or a policy cannot take; and of so many addresses at most.
+// TestNameOfReturnsLastQueriedName checks that NameOf ignores CNAME targets, names with control characters, other pods
+// and pods that are no longer monitored, and that its memory is bounded.
 func TestNameOf(t *testing.T) {
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
 	l.Listen(listener("example.com"))

@@ -9,15 +9,15 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// Servers are the name servers that pods are to ask, as far as they are known.
+// Servers lists the DNS servers whose responses FQDN policies trust.
 type Servers struct {
-	Known      bool         // it is known whether the cluster has some
-	Cluster    []netip.Addr // those of its Services
+	Known      bool         // the watch of the cluster's DNS Service has synced
+	Cluster    []netip.Addr // IPs of the cluster's DNS Service and its endpoints
 	Configured []netip.Addr
-	Node       []netip.Addr // those that the node itself asks
+	Node       []netip.Addr // the node's own resolvers
 }
 
-// SetServers hears the answers of these servers from now on.
+// SetServers replaces the set of trusted DNS servers.
 func (t *Tracker) SetServers(s Servers) {
 	heard := s.audience()
 	t.mu.Lock()
@@ -33,7 +33,8 @@ func (t *Tracker) SetServers(s Servers) {
 	t.retune()
 }
 
-// audience has each server once. Where the cluster's are not known and none is configured, each server may be one of them.
+// captureFilter returns a filter with the distinct servers of s. It trusts any server until the DNS Service watch has
+// synced, and also if there are neither cluster nor configured servers.
 func (s Servers) audience() dns.Audience {
 	all := slices.Concat(s.Cluster, s.Configured, s.Node)
 	slices.SortFunc(all, netip.Addr.Compare)

@@ -15,8 +15,8 @@ import (
 	"github.com/kithnet/kith/policy/dns"
 )
 
-// TestWhoIsHeard: the cluster's name servers and all others that are known, once each; any, where the cluster's are not
-// known.
+// TestCaptureFilterMergesServersOrTrustsAny checks that servers are deduplicated, and that any server is trusted if the
+// cluster has no DNS Service.
 func TestWhoIsHeard(t *testing.T) {
 	list := func(all ...string) (out []netip.Addr) {
 		for _, a := range all {
@@ -39,7 +39,7 @@ func TestWhoIsHeard(t *testing.T) {
 	}
 }
 
-// TestTrackerHearsWhomItTrusts: every name server before the cluster's are known, and then these.
+// TestTrackerTrustsAnyServerUntilSetServers checks the filter that the tap receives before and after SetServers.
 func TestTrackerHearsWhomItTrusts(t *testing.T) {
 	heard := make(chan dns.Audience, 8)
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return audienceTap{heard}, nil })
@@ -49,7 +49,7 @@ func TestTrackerHearsWhomItTrusts(t *testing.T) {
 		t.Errorf("before servers are known it hears %+v", a)
 	}
 	server := netip.MustParseAddr("10.96.0.10")
-	for range 2 { // the second time nothing changes
+	for range 2 { // the second call must not update the tap
 		l.SetServers(Servers{Known: true, Cluster: []netip.Addr{server}})
 	}
 	if a := <-heard; a.AnyServer || len(a.Pods) != 2 || len(a.Servers) != 1 || a.Servers[0] != server {
@@ -60,8 +60,8 @@ func TestTrackerHearsWhomItTrusts(t *testing.T) {
 	}
 }
 
-// TestWhatPassesIsTold: once for each server and each busy pod, in the log and the status, for some time, and not without
-// end.
+// TestMissedResponsesAreReportedOnceAndExpire checks that there is one problem and one log line per untrusted server
+// and per rate-limited pod, up to maxProblems.
 func TestWhatPassesIsTold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		logged := lines(0)
@@ -94,7 +94,7 @@ func TestWhatPassesIsTold(t *testing.T) {
 	})
 }
 
-// audienceTap tells all of whom it is to hear.
+// filterRecordingTap is a fake DNSTap that sends each filter it receives to a channel.
 type audienceTap struct{ heard chan dns.Audience }
 
 func (e audienceTap) Listen(a dns.Audience) error   { e.heard <- a; return nil }

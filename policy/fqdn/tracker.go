@@ -1,12 +1,16 @@
-// Package fqdn tells the kernel which addresses the domain names in policies stand for, as each pod is answered.
+// Package fqdn implements FQDN policies: it adds the IPs that each pod resolves to the nftables sets that the pod's
+// domain name rules match.
 //
-// Input: the pods whose policies name domains (Listen), the name servers that pods are to ask (SetServers), and what those
-// answer, heard by a DNSTap. Output: elements with a lifetime, in the sets that rules look up (SetWriter).
+// The inputs are the pods with such rules (Listen), the trusted DNS servers (SetServers), and the responses that a
+// DNSTap intercepts. The output is set elements with timeouts (SetWriter).
 //
-// Invariants: the kernel has an address before the pod that asked has the answer; an address lasts as long as the answer
-// that lasts longest; what one pod is answered takes no room from others; a pod at an address has nothing of the pod before.
+// Invariants:
+//   - An IP is in the kernel before the pod receives the response, if the tap holds that response.
+//   - An IP stays allowed until the longest-lived record for it expires.
+//   - One pod's responses cannot crowd out those of other pods.
+//   - A new pod inherits nothing from a previous pod with the same IP.
 //
-// Out of scope: how answers are held back and read (policy/dns, policy/dns/tap), and which rules look sets up
+// Out of scope: intercepting and parsing responses (policy/dns/tap, policy/dns), and the rules that use the sets
 // (policy/compile).
 package fqdn
 
@@ -29,54 +33,55 @@ import (
 )
 
 const (
-	// grace is how much longer than an answer says an address is believed: a pod takes its time from asking to connecting.
+	// ttlGrace is added to each record's TTL, because a pod may connect some time after it resolved the name.
 	grace = time.Minute
-	// longestBelief bounds that.
+	// maxTTL caps the TTL of a DNS record.
 	longestBelief = 24 * time.Hour
 )
 
-// SetWriter puts elements into the kernel's sets, each for so long, and takes them out.
+// SetWriter adds elements with timeouts to the kernel's nftables sets, and removes them.
 type SetWriter interface {
 	Learn(context.Context, map[ruleset.ElementChange]time.Duration) error
 	Forget([]ruleset.ElementChange) error
 }
 
-// DNSTap hears what name servers answer to some pods.
+// DNSTap intercepts DNS responses to the pods in a filter.
 type DNSTap interface {
 	Listen(dns.Audience) error
 	Run(context.Context) error
 	Close() error
 }
 
-// OpenTap opens a DNSTap. It calls hear before a pod has an answer, and unheard for some of those that pass unheard.
+// OpenTap opens a DNSTap. The tap calls hear before it delivers a response, and unheard for a sample of the responses
+// that it did not inspect.
 type OpenTap func(hear dns.Hear, unheard func(dns.Unheard)) (DNSTap, error)
 
-// Tracker writes to the kernel what names stand for, as each pod is answered. On a node without pods whose policies name
-// domains it does nothing at all.
+// Tracker writes the IPs that pods resolve to the kernel's sets. It opens a DNSTap only while a local pod has a policy
+// with domain names.
 type Tracker struct {
 	log     *slog.Logger
 	sets    SetWriter
 	open    OpenTap
 	unheard *unheardAnswers
-	asked   task.Signal // there is somebody to hear
+	asked   task.Signal // signals Run that a tap may need to be opened
 
 	mu        sync.Mutex
 	listeners map[netip.Addr]compile.Listener
-	servers   dns.Audience // without those who listen
-	logged    dns.Audience // the servers, as the log has them
+	servers   dns.Audience // the trusted servers; Pods is not set
+	logged    dns.Audience // the trusted servers that were last logged
 	dnsTap    DNSTap
-	cancel    func()                 // ends the Run of the tap
-	answers   map[string]*podAnswers // by the pod's interface
-	held      map[string]int         // how much of each set they hold together
+	cancel    func()                 // stops the tap's Run
+	answers   map[string]*podAnswers // keyed by the pod's host interface
+	held      map[string]int         // number of entries of all pods, by set name
 }
 
-// New makes a Tracker. Until SetServers is called it hears every name server.
+// New returns a Tracker. It trusts every DNS server until SetServers is called.
 func New(log *slog.Logger, sets SetWriter, open OpenTap) *Tracker {
 	return &Tracker{log: log, sets: sets, open: open, unheard: &unheardAnswers{log: log, at: map[dns.Unheard]time.Time{}},
 		servers: dns.Audience{AnyServer: true}, answers: map[string]*podAnswers{}, held: map[string]int{}}
 }
 
-// Listen hears what is answered to exactly these pods from now on.
+// Listen replaces the set of monitored pods, keyed by IP. It removes the learned IPs of pods that are no longer in it.
 func (t *Tracker) Listen(to map[netip.Addr]compile.Listener) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -92,7 +97,7 @@ func (t *Tracker) Listen(to map[netip.Addr]compile.Listener) {
 	t.retune()
 }
 
-// retune has the tap hear whom it should. It is opened when there is somebody to hear, and closed when there is not.
+// syncTap opens, updates or closes the tap to match the monitored pods and trusted servers. t.mu must be held.
 func (t *Tracker) retune() {
 	switch {
 	case t.dnsTap == nil:
@@ -108,13 +113,14 @@ func (t *Tracker) retune() {
 	}
 }
 
-// stop has the tap closed.
+// stopTap cancels the running tap, which runTap then closes.
 func (t *Tracker) stop() {
 	t.cancel()
 	t.dnsTap = nil
 }
 
-// forget drops what a pod was answered: the next pod at its address was answered nothing yet.
+// removePod deletes the learned IPs of the pod with the given interface, so that the next pod with its IP does not
+// inherit them.
 func (t *Tracker) forget(pod string) {
 	known := t.answers[pod]
 	if known == nil {
@@ -135,8 +141,8 @@ func (t *Tracker) tune(dnsTap DNSTap) error {
 	return dnsTap.Listen(a)
 }
 
-// Run hears while there are listeners, until ctx ends. Without it nothing else of the agent stops: pods reach what they were
-// answered before, and no new names.
+// Run runs a tap whenever there are monitored pods, until ctx is canceled. It reopens a tap that fails, and never stops
+// the agent. While there is no tap, pods can reach the IPs that they have already resolved, but no new ones.
 func (t *Tracker) Run(ctx context.Context) error {
 	asked := t.asked.Subscribe()
 	for {
@@ -159,7 +165,7 @@ func (t *Tracker) wanted() bool {
 	return len(t.listeners) > 0
 }
 
-// attend hears until the tap fails or ctx ends.
+// runTap opens a tap, with retries, and runs it until it fails or is canceled.
 func (t *Tracker) attend(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -174,7 +180,7 @@ func (t *Tracker) attend(ctx context.Context) error {
 	return errors.Join(err, dnsTap.Close())
 }
 
-// start opens a tap that hears all who are to be heard.
+// startTap opens a tap and gives it the current filter.
 func (t *Tracker) start(cancel func()) (DNSTap, error) {
 	dnsTap, err := t.open(t.hear, t.unheard.note)
 	if err != nil {
@@ -189,7 +195,7 @@ func (t *Tracker) start(cancel func()) (DNSTap, error) {
 	return dnsTap, nil
 }
 
-// hear is called before the pod has the answer.
+// handleResponse adds the IPs in a DNS response to the pod's sets. The tap calls it before it delivers the response.
 func (t *Tracker) hear(ctx context.Context, pod netip.Addr, told []dns.Telling) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -221,7 +227,8 @@ func (t *Tracker) hear(ctx context.Context, pod netip.Addr, told []dns.Telling) 
 	}
 }
 
-// Restore writes again what sets have lost, for the time that is left. Answers that come meanwhile wait for one pod's.
+// Restore rewrites the learned elements of the sets for which lost returns true, with their remaining lifetimes. It
+// takes the lock for one pod at a time, so that new responses are delayed only briefly.
 func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 	t.mu.Lock()
 	byPod := map[string]compile.Listener{}
@@ -252,7 +259,7 @@ func (t *Tracker) restoreOne(ctx context.Context, listener compile.Listener, los
 	return t.write(ctx, known, known.again(time.Now(), lost, named))
 }
 
-// write puts some of a pod's answers into the kernel, each for so long.
+// writeElements adds a pod's elements to the kernel with the given timeouts, and marks them as written.
 func (t *Tracker) write(ctx context.Context, known *podAnswers, fresh map[ruleset.ElementChange]time.Duration) error {
 	if err := t.sets.Learn(ctx, fresh); err != nil {
 		return err

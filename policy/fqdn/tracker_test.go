@@ -19,7 +19,7 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// fakeSets notes what it learns.
+// fakeSets is a SetWriter that counts added elements by timeout, and removed elements.
 type fakeSets struct {
 	learned   map[time.Duration]int
 	forgotten int
@@ -41,7 +41,7 @@ func (p *fakeSets) Forget(elements []ruleset.ElementChange) error {
 	return nil
 }
 
-// fakeTap tells whom it was last to listen to, and closes listens at its end.
+// fakeTap sends the pods of each filter to podUpdates, and closes that channel on Close.
 type fakeTap struct{ listens chan []netip.Addr }
 
 func (e *fakeTap) Listen(a dns.Audience) error   { e.listens <- a.Pods; return nil }
@@ -54,8 +54,7 @@ func listener(domains ...policy.Domain) map[netip.Addr]compile.Listener {
 	return map[netip.Addr]compile.Listener{four: l, six: l}
 }
 
-// TestTrackerHearsWhomItShould: nothing is open before there is somebody to hear, nor after, and changes between are
-// taken over before listen returns.
+// TestTapIsOpenOnlyWhilePodsAreMonitored also checks that an unchanged set of pods does not update the tap.
 func TestTrackerHearsWhomItShould(t *testing.T) {
 	opened := make(chan *fakeTap, 8)
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) {
@@ -90,7 +89,7 @@ func TestTrackerHearsWhomItShould(t *testing.T) {
 	}
 }
 
-// brokenTap cannot listen to anybody but at first.
+// brokenTap is a fakeTap whose Listen fails once its channel is full.
 type brokenTap struct{ fakeTap }
 
 func (e *brokenTap) Close() error { return nil }
@@ -104,13 +103,12 @@ func (e *brokenTap) Listen(a dns.Audience) error {
 	}
 }
 
-// TestTrackerHearsAnew: when the kernel refuses a change of who is heard, all are heard again by a new ear, without
-// another change.
+// TestTrackerReopensTapAfterFailedUpdate checks that a new tap receives the full filter without another call to Listen.
 func TestTrackerHearsAnew(t *testing.T) {
 	broken, whole := &brokenTap{fakeTap{make(chan []netip.Addr, 1)}}, &fakeTap{make(chan []netip.Addr, 8)}
 	taps := make(chan DNSTap, 3)
-	taps <- broken // hears one listener, and no other after
-	taps <- broken // cannot even begin
+	taps <- broken // accepts the first filter and rejects the second
+	taps <- broken // rejects even its initial filter
 	taps <- whole
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return <-taps, nil })
 	ctx, cancel := context.WithCancel(t.Context())
@@ -134,8 +132,8 @@ func TestTrackerHearsAnew(t *testing.T) {
 	}
 }
 
-// TestTrackerTeachesWhatRulesName: for all addresses of the pod, no longer than a day and a minute, and no more answers than
-// a pod may have.
+// TestTrackerLearnsOnlyMatchingNamesWithinLimits checks that only names in the pod's rules are learned, with a capped
+// TTL plus the grace period, and at most maxEntriesPerPod of them.
 func TestTrackerTeachesWhatRulesName(t *testing.T) {
 	p := &fakeSets{learned: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), p, nil)
@@ -159,8 +157,8 @@ func TestTrackerTeachesWhatRulesName(t *testing.T) {
 	}
 }
 
-// TestTrackerForgetsWithThePod, not with a change of its policies: else the next pod at its address could go where the
-// answers to that one led.
+// TestLearnedIPsAreRemovedWithPod checks that learned IPs survive a policy change, but are not inherited by the next
+// pod with the same IP.
 func TestTrackerForgetsWithThePod(t *testing.T) {
 	p := &fakeSets{learned: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), p, nil)
@@ -187,12 +185,12 @@ func TestTrackerForgetsWithThePod(t *testing.T) {
 	}
 }
 
-// lines counts what is logged.
+// lineCounter is an io.Writer that counts log lines.
 type lines int
 
 func (n *lines) Write(p []byte) (int, error) { *n++; return len(p), nil }
 
-// flood are answers with so many new addresses.
+// manyRecords returns n records for one name, with consecutive IPs from index start.
 func flood(begin, n int) []dns.Telling {
 	out := make([]dns.Telling, n)
 	for i := range out {
@@ -202,8 +200,8 @@ func flood(begin, n int) []dns.Telling {
 	return out
 }
 
-// TestFullPodCostsLittle: answers to a pod that has as many as it may make one line of the log a minute, and start no search
-// for expired ones while none can be; when all have expired, it learns again.
+// TestFullCacheLogsAndScansRarely checks that a pod at its limit causes one warning per minute and no scan for expired
+// entries until one can have expired. After expiry, the pod learns again.
 func TestFullPodCostsLittle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, logged := &fakeSets{learned: map[time.Duration]int{}}, lines(0)
@@ -213,7 +211,7 @@ func TestFullPodCostsLittle(t *testing.T) {
 		l.hear(t.Context(), pod, flood(0, maxAnswers-1))
 		unseen := compile.AnswerElement("*.example.com", pod, pod)
 		for _, known := range l.answers {
-			known.all[unseen] = answer{until: time.Now().Add(-time.Hour)} // who looks finds it over
+			known.all[unseen] = answer{until: time.Now().Add(-time.Hour)} // an expired entry that any scan would remove
 		}
 		for i := range 100 {
 			l.hear(t.Context(), pod, flood(maxAnswers+75*i, 75))
@@ -239,8 +237,8 @@ func TestFullPodCostsLittle(t *testing.T) {
 	})
 }
 
-// TestAnswersTakeNothingFromEachOther: an address is believed as long as the answer says that lasts longest, whichever name
-// it was for, whichever of the pod's addresses it came to, and whether or not the kernel took it at once.
+// TestLongestTTLWins checks that a shorter record never shortens an IP's lifetime, even for another name, over the
+// other IP family, or after a failed write.
 func TestAnswersTakeNothingFromEachOther(t *testing.T) {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	long := dns.Telling{Name: "a.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 5 * time.Minute}
@@ -251,7 +249,7 @@ func TestAnswersTakeNothingFromEachOther(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		answers []answer
-		refuse  int // so many of them the kernel does not take
+		refuse  int // number of initial writes that fail
 		want    map[time.Duration]int
 	}{
 		"a shorter one":      {[]answer{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
@@ -281,7 +279,8 @@ func TestAnswersTakeNothingFromEachOther(t *testing.T) {
 	}
 }
 
-// TestTrackerTeachesAgain: what sets have lost, for the time that is left, if any, and if the pod's rules still name it.
+// TestRestoreRewritesUnexpiredElements checks that Restore writes the remaining lifetimes, and only for lost sets that
+// the pod's rules still use.
 func TestTrackerTeachesAgain(t *testing.T) {
 	pod := netip.MustParseAddr("10.244.1.5")
 	tell := func(name policy.Domain, last byte, ttl time.Duration) dns.Telling {
@@ -292,7 +291,7 @@ func TestTrackerTeachesAgain(t *testing.T) {
 	for name, c := range map[string]struct {
 		lost func(string) bool
 		want map[time.Duration]int
-		then int // how many of the answers that are heard again, as old as they are, the kernel learns
+		then int // elements written when shorter records arrive after the restore
 	}{
 		"all":     {func(string) bool { return true }, map[time.Duration]int{time.Hour: 1, time.Minute: 1}, 1},
 		"one":     {func(set string) bool { return set == setOfA }, map[time.Duration]int{time.Hour: 1}, 0},
