@@ -17,9 +17,9 @@ import (
 )
 
 // boundedSets is a fake SetWriter with the kernel's size limit. It keeps expired elements until the test clears them.
-type smallSets map[string]map[ruleset.ElementChange]time.Time
+type boundedSets map[string]map[ruleset.ElementChange]time.Time
 
-func (p smallSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
+func (p boundedSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
 	for e, lifetime := range elements {
 		set := p[e.Set]
 		if set == nil {
@@ -34,7 +34,7 @@ func (p smallSets) Learn(_ context.Context, elements map[ruleset.ElementChange]t
 	return nil
 }
 
-func (p smallSets) Forget(elements []ruleset.ElementChange) error {
+func (p boundedSets) Forget(elements []ruleset.ElementChange) error {
 	for _, e := range elements {
 		delete(p[e.Set], e)
 	}
@@ -43,10 +43,10 @@ func (p smallSets) Forget(elements []ruleset.ElementChange) error {
 
 // TestFullSetEvictsFromLargestPods checks that pods with few entries can still learn all their IPs after other pods
 // have filled a set, and that the large pods can learn again once their entries expire.
-func TestPodsShareASet(t *testing.T) {
+func TestFullSetEvictsFromLargestPods(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const domain, pods, greedy = policy.Domain("*.example.com"), 24, 20
-		p := smallSets{}
+		p := boundedSets{}
 		l := New(slog.New(slog.DiscardHandler), p, nil)
 		listeners := map[netip.Addr]compile.Listener{}
 		at := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 1, byte(i)}) }
@@ -54,8 +54,8 @@ func TestPodsShareASet(t *testing.T) {
 			listeners[at(i)] = compile.Listener{Interface: fmt.Sprint("kith", i), Addresses: []netip.Addr{at(i)}, Domains: []policy.Domain{domain}}
 		}
 		l.Listen(listeners)
-		knows := func(pod int, told []dns.Telling) (n int) {
-			for _, x := range told {
+		knows := func(pod int, records []dns.Telling) (n int) {
+			for _, x := range records {
 				if _, ok := p[compile.AnswerElement(domain, at(pod), x.Address).Set][compile.AnswerElement(domain, at(pod), x.Address)]; ok {
 					n++
 				}
@@ -63,32 +63,32 @@ func TestPodsShareASet(t *testing.T) {
 			return n
 		}
 		for i := range greedy {
-			for begin := 0; begin < maxAnswers; begin += 64 {
-				l.hear(t.Context(), at(i), flood(begin, 64))
+			for start := 0; start < maxEntriesPerPod; start += 64 {
+				l.handleResponse(t.Context(), at(i), manyRecords(start, 64))
 			}
 		}
 		for i := greedy; i < pods; i++ {
-			for _, told := range [][]dns.Telling{flood(0, 500), flood(1000, 1)} {
-				if l.hear(t.Context(), at(i), told); knows(i, told) != len(told) {
-					t.Fatalf("pod %d knows %d of the %d addresses in its answers", i, knows(i, told), len(told))
+			for _, records := range [][]dns.Telling{manyRecords(0, 500), manyRecords(1000, 1)} {
+				if l.handleResponse(t.Context(), at(i), records); knows(i, records) != len(records) {
+					t.Fatalf("pod %d knows %d of the %d addresses in its answers", i, knows(i, records), len(records))
 				}
 			}
 		}
 		for i := range greedy {
-			if n := knows(i, flood(0, maxAnswers)); n < 2500 || l.answers[fmt.Sprint("kith", i)].held[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
-				t.Errorf("greedy pod %d knows %d addresses, as is counted: %v", i, n, l.answers[fmt.Sprint("kith", i)].held)
+			if n := knows(i, manyRecords(0, maxEntriesPerPod)); n < 2500 || l.podCaches[fmt.Sprint("kith", i)].countBySet[compile.AnswerElement(domain, at(i), at(i)).Set] != n {
+				t.Errorf("greedy pod %d knows %d addresses, as is counted: %v", i, n, l.podCaches[fmt.Sprint("kith", i)].countBySet)
 			}
 		}
-		time.Sleep(grace + time.Second)
+		time.Sleep(ttlGrace + time.Second)
 		for _, set := range p {
 			clear(set) // simulate the kernel's garbage collection
 		}
-		if l.hear(t.Context(), at(0), flood(0, maxAnswers)); knows(0, flood(0, maxAnswers)) != maxAnswers {
-			t.Errorf("when all is over, a pod learns %d addresses", knows(0, flood(0, maxAnswers)))
+		if l.handleResponse(t.Context(), at(0), manyRecords(0, maxEntriesPerPod)); knows(0, manyRecords(0, maxEntriesPerPod)) != maxEntriesPerPod {
+			t.Errorf("when all is over, a pod learns %d addresses", knows(0, manyRecords(0, maxEntriesPerPod)))
 		}
 		l.Listen(nil)
-		if len(l.held) > 0 || len(l.answers) > 0 {
-			t.Errorf("without pods, %v is held", l.held)
+		if len(l.totalBySet) > 0 || len(l.podCaches) > 0 {
+			t.Errorf("without pods, %v is held", l.totalBySet)
 		}
 	})
 }

@@ -15,50 +15,50 @@ import (
 
 const (
 	// problemTTL is how long a problem is reported after the last DNS response that was not inspected.
-	problemFor = 10 * time.Minute
+	problemTTL = 10 * time.Minute
 	// maxProblems limits the number of problems that are tracked at once.
 	maxProblems = 64
 )
 
 // missedResponses tracks recent DNS responses that were delivered without inspection, and reports them as problems.
-type unheardAnswers struct {
-	log *slog.Logger
-	mu  sync.Mutex
-	at  map[dns.Unheard]time.Time // one entry per untrusted server and per rate-limited pod
+type missedResponses struct {
+	log      *slog.Logger
+	mu       sync.Mutex
+	lastSeen map[dns.Unheard]time.Time // one entry per untrusted server and per rate-limited pod
 }
 
 // record adds or refreshes the problem for u, and logs it if it is new.
-func (p *unheardAnswers) note(u dns.Unheard) {
+func (p *missedResponses) record(u dns.Unheard) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	now := time.Now()
-	p.forget(now)
+	p.removeExpired(now)
 	like := func(k dns.Unheard) bool {
 		return k.Busy == u.Busy && (u.Busy && k.Pod == u.Pod || !u.Busy && k.Server == u.Server)
 	}
-	for k := range p.at {
+	for k := range p.lastSeen {
 		if like(k) {
-			p.at[k] = now
+			p.lastSeen[k] = now
 			return
 		}
 	}
-	if len(p.at) >= maxProblems {
+	if len(p.lastSeen) >= maxProblems {
 		return
 	}
-	p.at[u] = now
-	p.log.Warn("DNS response not inspected", "problem", problemOf(u).String())
+	p.lastSeen[u] = now
+	p.log.Warn("DNS response not inspected", "problem", missedResponseProblem(u).String())
 }
 
-func (p *unheardAnswers) forget(now time.Time) {
-	maps.DeleteFunc(p.at, func(_ dns.Unheard, at time.Time) bool { return now.Sub(at) > problemFor })
+func (p *missedResponses) removeExpired(now time.Time) {
+	maps.DeleteFunc(p.lastSeen, func(_ dns.Unheard, at time.Time) bool { return now.Sub(at) > problemTTL })
 }
 
 // problems returns the current problems, sorted by server and pod.
-func (p *unheardAnswers) problems() []agentapi.Problem {
+func (p *missedResponses) problems() []agentapi.Problem {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.forget(time.Now())
-	all := slices.SortedFunc(maps.Keys(p.at), func(a, b dns.Unheard) int {
+	p.removeExpired(time.Now())
+	all := slices.SortedFunc(maps.Keys(p.lastSeen), func(a, b dns.Unheard) int {
 		for _, pair := range [][2]netip.Addr{{a.Server, b.Server}, {a.Pod, b.Pod}} {
 			if c := pair[0].Compare(pair[1]); c != 0 {
 				return c
@@ -68,12 +68,12 @@ func (p *unheardAnswers) problems() []agentapi.Problem {
 	})
 	var out []agentapi.Problem
 	for _, u := range all {
-		out = append(out, problemOf(u))
+		out = append(out, missedResponseProblem(u))
 	}
 	return out
 }
 
-func problemOf(u dns.Unheard) agentapi.Problem {
+func missedResponseProblem(u dns.Unheard) agentapi.Problem {
 	if u.Busy {
 		return agentapi.Problem{
 			Code: agentapi.CodeDNSRateExceeded, Severity: agentapi.SeverityWarning,

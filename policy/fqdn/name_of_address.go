@@ -11,32 +11,32 @@ import (
 const (
 	// maxNamesPerPod limits the IPs for which a pod's queried name is stored. A full map is cleared, and refills from
 	// later responses.
-	mostNames = 128
+	maxNamesPerPod = 128
 	// maxNameLength is the maximum length of a domain name.
-	longestName = 253
+	maxNameLength = 253
 )
 
 // nameByAddr maps each IP to the name that a pod most recently resolved to it. This is only what the DNS server
 // returned, and does not prove who owns the IP.
-type askedFor map[netip.Addr]string
+type nameByAddr map[netip.Addr]string
 
 // record stores the queried name for each IP in a response. It iterates backward, so that the queried name, which comes
 // first, overwrites its CNAME targets.
-func (a askedFor) note(told []dns.Telling) {
-	for _, one := range slices.Backward(told) {
-		if _, known := a[one.Address]; !known && len(a) >= mostNames {
+func (a nameByAddr) record(records []dns.Telling) {
+	for _, one := range slices.Backward(records) {
+		if _, known := a[one.Address]; !known && len(a) >= maxNamesPerPod {
 			clear(a)
 		}
-		if name := string(one.Name); plain(name) {
+		if name := string(one.Name); isPlainHostname(name) {
 			a[one.Address] = name
 		}
 	}
 }
 
 // isPlainHostname reports whether name is valid in a rule and safe to print to a terminal.
-func plain(name string) bool {
+func isPlainHostname(name string) bool {
 	odd := func(r rune) bool { return !('a' <= r && r <= 'z' || '0' <= r && r <= '9' || r == '-' || r == '.') }
-	return name != "" && len(name) <= longestName && strings.Contains(name, ".") && !strings.ContainsFunc(name, odd)
+	return name != "" && len(name) <= maxNameLength && strings.Contains(name, ".") && !strings.ContainsFunc(name, odd)
 }
 
 // NameOf returns the domain name that a local pod most recently resolved to address. It returns "" if there is none, or
@@ -45,8 +45,8 @@ func (t *Tracker) NameOf(pod, address netip.Addr) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	listener, listens := t.listeners[pod]
-	if known := t.answers[listener.Interface]; listens && known != nil {
-		return known.names[address]
+	if known := t.podCaches[listener.Interface]; listens && known != nil {
+		return known.queriedNames[address]
 	}
 	return ""
 }

@@ -13,9 +13,9 @@ import (
 
 // TestNameOfReturnsLastQueriedName checks that NameOf ignores CNAME targets, names with control characters, other pods
 // and pods that are no longer monitored, and that its memory is bounded.
-func TestNameOf(t *testing.T) {
+func TestNameOfReturnsLastQueriedName(t *testing.T) {
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, nil)
-	l.Listen(listener("example.com"))
+	l.Listen(dualStackListener("example.com"))
 	pod, address := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("203.0.113.7")
 	for _, tt := range []struct {
 		names []policy.Domain
@@ -26,11 +26,11 @@ func TestNameOf(t *testing.T) {
 		{[]policy.Domain{"www.example.org"}, "www.example.org"},
 		{[]policy.Domain{"\x1b[2j.example.org"}, "www.example.org"},
 	} {
-		var told []dns.Telling
+		var records []dns.Telling
 		for _, name := range tt.names {
-			told = append(told, dns.Telling{Name: name, Address: address})
+			records = append(records, dns.Telling{Name: name, Address: address})
 		}
-		l.hear(t.Context(), pod, told)
+		l.handleResponse(t.Context(), pod, records)
 		if got := l.NameOf(pod, address); got != tt.want {
 			t.Errorf("answered with %q, the pod asked for %q, want %q", tt.names, got, tt.want)
 		}
@@ -39,9 +39,9 @@ func TestNameOf(t *testing.T) {
 		t.Errorf("another pod asked for %s", got)
 	}
 	for i := range 1000 {
-		l.hear(t.Context(), pod, []dns.Telling{{Name: policy.Domain(fmt.Sprintf("n%d.example.org", i)), Address: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})}})
+		l.handleResponse(t.Context(), pod, []dns.Telling{{Name: policy.Domain(fmt.Sprintf("n%d.example.org", i)), Address: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)})}})
 	}
-	if n := len(l.answers[""].names); n > mostNames {
+	if n := len(l.podCaches[""].queriedNames); n > maxNamesPerPod {
 		t.Errorf("the names of %d addresses are remembered", n)
 	}
 	l.Listen(map[netip.Addr]compile.Listener{})

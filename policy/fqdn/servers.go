@@ -19,32 +19,32 @@ type Servers struct {
 
 // SetServers replaces the set of trusted DNS servers.
 func (t *Tracker) SetServers(s Servers) {
-	heard := s.audience()
+	filter := s.captureFilter()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if s.Known && !reflect.DeepEqual(heard, t.logged) {
-		logServers(t.log, heard)
-		t.logged = heard
+	if s.Known && !reflect.DeepEqual(filter, t.loggedServers) {
+		logTrustedServers(t.log, filter)
+		t.loggedServers = filter
 	}
-	if reflect.DeepEqual(heard, t.servers) {
+	if reflect.DeepEqual(filter, t.trustedServers) {
 		return
 	}
-	t.servers = heard
-	t.retune()
+	t.trustedServers = filter
+	t.syncTap()
 }
 
 // captureFilter returns a filter with the distinct servers of s. It trusts any server until the DNS Service watch has
 // synced, and also if there are neither cluster nor configured servers.
-func (s Servers) audience() dns.Audience {
+func (s Servers) captureFilter() dns.Audience {
 	all := slices.Concat(s.Cluster, s.Configured, s.Node)
 	slices.SortFunc(all, netip.Addr.Compare)
 	return dns.Audience{Servers: slices.Compact(all), AnyServer: len(s.Cluster) == 0 && len(s.Configured) == 0 || !s.Known}
 }
 
-func logServers(log *slog.Logger, heard dns.Audience) {
-	if heard.AnyServer {
+func logTrustedServers(log *slog.Logger, filter dns.Audience) {
+	if filter.AnyServer {
 		log.Warn("no Service with the label k8s-app=kube-dns in kube-system: FQDN policies trust every DNS server; list yours in policy.nameServers")
 		return
 	}
-	log.Info("FQDN policies trust these DNS servers and 169.254.0.0/16", "servers", heard.Servers)
+	log.Info("FQDN policies trust these DNS servers and 169.254.0.0/16", "servers", filter.Servers)
 }

@@ -17,7 +17,7 @@ import (
 
 // TestCaptureFilterMergesServersOrTrustsAny checks that servers are deduplicated, and that any server is trusted if the
 // cluster has no DNS Service.
-func TestWhoIsHeard(t *testing.T) {
+func TestCaptureFilterMergesServersOrTrustsAny(t *testing.T) {
 	list := func(all ...string) (out []netip.Addr) {
 		for _, a := range all {
 			out = append(out, netip.MustParseAddr(a))
@@ -25,14 +25,14 @@ func TestWhoIsHeard(t *testing.T) {
 		return out
 	}
 	for name, c := range map[string]struct {
-		cluster, others []netip.Addr
-		want            dns.Audience
+		cluster, nodeResolvers []netip.Addr
+		want                   dns.Audience
 	}{
 		"all":           {list("10.96.0.10", "10.244.0.2"), list("192.0.2.53", "10.244.0.2"), dns.Audience{Servers: list("10.96.0.10", "10.244.0.2", "192.0.2.53")}},
 		"not a cluster": {nil, list("192.0.2.53"), dns.Audience{Servers: list("192.0.2.53"), AnyServer: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if d := cmp.Diff(c.want, Servers{Known: true, Cluster: c.cluster, Node: c.others}.audience(), cmpopts.EquateComparable(netip.Addr{}), cmpopts.SortSlices(netip.Addr.Less)); d != "" {
+			if d := cmp.Diff(c.want, Servers{Known: true, Cluster: c.cluster, Node: c.nodeResolvers}.captureFilter(), cmpopts.EquateComparable(netip.Addr{}), cmpopts.SortSlices(netip.Addr.Less)); d != "" {
 				t.Errorf("heard (-want +got)\n%s", d)
 			}
 		})
@@ -40,35 +40,35 @@ func TestWhoIsHeard(t *testing.T) {
 }
 
 // TestTrackerTrustsAnyServerUntilSetServers checks the filter that the tap receives before and after SetServers.
-func TestTrackerHearsWhomItTrusts(t *testing.T) {
-	heard := make(chan dns.Audience, 8)
-	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return audienceTap{heard}, nil })
+func TestTrackerTrustsAnyServerUntilSetServers(t *testing.T) {
+	filter := make(chan dns.Audience, 8)
+	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) { return filterRecordingTap{filter}, nil })
 	go func() { _ = l.Run(t.Context()) }()
-	l.Listen(listener("example.com"))
-	if a := <-heard; !a.AnyServer || len(a.Pods) != 2 {
+	l.Listen(dualStackListener("example.com"))
+	if a := <-filter; !a.AnyServer || len(a.Pods) != 2 {
 		t.Errorf("before servers are known it hears %+v", a)
 	}
 	server := netip.MustParseAddr("10.96.0.10")
 	for range 2 { // the second call must not update the tap
 		l.SetServers(Servers{Known: true, Cluster: []netip.Addr{server}})
 	}
-	if a := <-heard; a.AnyServer || len(a.Pods) != 2 || len(a.Servers) != 1 || a.Servers[0] != server {
+	if a := <-filter; a.AnyServer || len(a.Pods) != 2 || len(a.Servers) != 1 || a.Servers[0] != server {
 		t.Errorf("when servers are known it hears %+v", a)
 	}
-	if len(heard) > 0 {
-		t.Errorf("hears %+v though nothing has changed", <-heard)
+	if len(filter) > 0 {
+		t.Errorf("hears %+v though nothing has changed", <-filter)
 	}
 }
 
 // TestMissedResponsesAreReportedOnceAndExpire checks that there is one problem and one log line per untrusted server
 // and per rate-limited pod, up to maxProblems.
-func TestWhatPassesIsTold(t *testing.T) {
+func TestMissedResponsesAreReportedOnceAndExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		logged := lines(0)
-		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).unheard
+		logged := lineCounter(0)
+		p := New(slog.New(slog.NewTextHandler(&logged, nil)), &fakeSets{}, nil).missed
 		pod, other, server := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6"), netip.MustParseAddr("192.0.2.53")
 		for _, u := range []dns.Unheard{{Server: server, Pod: pod}, {Server: server, Pod: other}, {Server: server, Pod: pod, Busy: true}, {Server: pod, Pod: pod, Busy: true}} {
-			p.note(u)
+			p.record(u)
 		}
 		want := []string{
 			"DNSRateExceeded: pod 10.244.1.5 receives DNS responses faster than the agent inspects them",
@@ -82,12 +82,12 @@ func TestWhatPassesIsTold(t *testing.T) {
 			t.Errorf("%d lines logged, problems %q", logged, got)
 		}
 		for i := range 1000 {
-			p.note(dns.Unheard{Server: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}), Pod: pod})
+			p.record(dns.Unheard{Server: netip.AddrFrom4([4]byte{198, 18, byte(i >> 8), byte(i)}), Pod: pod})
 		}
 		if n := len(p.problems()); n != maxProblems || int(logged) != maxProblems {
 			t.Errorf("%d problems and %d lines of a thousand servers", n, logged)
 		}
-		time.Sleep(problemFor + time.Second)
+		time.Sleep(problemTTL + time.Second)
 		if got := p.problems(); len(got) > 0 {
 			t.Errorf("after all is over, %q", got)
 		}
@@ -95,8 +95,8 @@ func TestWhatPassesIsTold(t *testing.T) {
 }
 
 // filterRecordingTap is a fake DNSTap that sends each filter it receives to a channel.
-type audienceTap struct{ heard chan dns.Audience }
+type filterRecordingTap struct{ filters chan dns.Audience }
 
-func (e audienceTap) Listen(a dns.Audience) error   { e.heard <- a; return nil }
-func (e audienceTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (e audienceTap) Close() error                  { return nil }
+func (e filterRecordingTap) Listen(a dns.Audience) error   { e.filters <- a; return nil }
+func (e filterRecordingTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
+func (e filterRecordingTap) Close() error                  { return nil }

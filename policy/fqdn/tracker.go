@@ -34,9 +34,9 @@ import (
 
 const (
 	// ttlGrace is added to each record's TTL, because a pod may connect some time after it resolved the name.
-	grace = time.Minute
+	ttlGrace = time.Minute
 	// maxTTL caps the TTL of a DNS record.
-	longestBelief = 24 * time.Hour
+	maxTTL = 24 * time.Hour
 )
 
 // SetWriter adds elements with timeouts to the kernel's nftables sets, and removes them.
@@ -59,26 +59,26 @@ type OpenTap func(hear dns.Hear, unheard func(dns.Unheard)) (DNSTap, error)
 // Tracker writes the IPs that pods resolve to the kernel's sets. It opens a DNSTap only while a local pod has a policy
 // with domain names.
 type Tracker struct {
-	log     *slog.Logger
-	sets    SetWriter
-	open    OpenTap
-	unheard *unheardAnswers
-	asked   task.Signal // signals Run that a tap may need to be opened
+	log       *slog.Logger
+	sets      SetWriter
+	openTap   OpenTap
+	missed    *missedResponses
+	tapNeeded task.Signal // signals Run that a tap may need to be opened
 
-	mu        sync.Mutex
-	listeners map[netip.Addr]compile.Listener
-	servers   dns.Audience // the trusted servers; Pods is not set
-	logged    dns.Audience // the trusted servers that were last logged
-	dnsTap    DNSTap
-	cancel    func()                 // stops the tap's Run
-	answers   map[string]*podAnswers // keyed by the pod's host interface
-	held      map[string]int         // number of entries of all pods, by set name
+	mu             sync.Mutex
+	listeners      map[netip.Addr]compile.Listener
+	trustedServers dns.Audience // the trusted servers; Pods is not set
+	loggedServers  dns.Audience // the trusted servers that were last logged
+	dnsTap         DNSTap
+	cancelTap      func()               // stops the tap's Run
+	podCaches      map[string]*podCache // keyed by the pod's host interface
+	totalBySet     map[string]int       // number of entries of all pods, by set name
 }
 
 // New returns a Tracker. It trusts every DNS server until SetServers is called.
 func New(log *slog.Logger, sets SetWriter, open OpenTap) *Tracker {
-	return &Tracker{log: log, sets: sets, open: open, unheard: &unheardAnswers{log: log, at: map[dns.Unheard]time.Time{}},
-		servers: dns.Audience{AnyServer: true}, answers: map[string]*podAnswers{}, held: map[string]int{}}
+	return &Tracker{log: log, sets: sets, openTap: open, missed: &missedResponses{log: log, lastSeen: map[dns.Unheard]time.Time{}},
+		trustedServers: dns.Audience{AnyServer: true}, podCaches: map[string]*podCache{}, totalBySet: map[string]int{}}
 }
 
 // Listen replaces the set of monitored pods, keyed by IP. It removes the learned IPs of pods that are no longer in it.
@@ -90,53 +90,53 @@ func (t *Tracker) Listen(to map[netip.Addr]compile.Listener) {
 	}
 	for a, was := range t.listeners {
 		if to[a].Interface != was.Interface {
-			t.forget(was.Interface)
+			t.removePod(was.Interface)
 		}
 	}
 	t.listeners = to
-	t.retune()
+	t.syncTap()
 }
 
 // syncTap opens, updates or closes the tap to match the monitored pods and trusted servers. t.mu must be held.
-func (t *Tracker) retune() {
+func (t *Tracker) syncTap() {
 	switch {
 	case t.dnsTap == nil:
-		t.asked.Notify()
+		t.tapNeeded.Notify()
 	case len(t.listeners) == 0:
-		t.stop()
+		t.stopTap()
 	default:
-		if err := t.tune(t.dnsTap); err != nil {
+		if err := t.applyFilter(t.dnsTap); err != nil {
 			t.log.Error("failed to update the DNS tap, reopening it", "error", err)
-			t.stop()
-			t.asked.Notify()
+			t.stopTap()
+			t.tapNeeded.Notify()
 		}
 	}
 }
 
 // stopTap cancels the running tap, which runTap then closes.
-func (t *Tracker) stop() {
-	t.cancel()
+func (t *Tracker) stopTap() {
+	t.cancelTap()
 	t.dnsTap = nil
 }
 
 // removePod deletes the learned IPs of the pod with the given interface, so that the next pod with its IP does not
 // inherit them.
-func (t *Tracker) forget(pod string) {
-	known := t.answers[pod]
+func (t *Tracker) removePod(pod string) {
+	known := t.podCaches[pod]
 	if known == nil {
 		return
 	}
-	if err := t.sets.Forget(slices.Collect(maps.Keys(known.all))); err != nil {
+	if err := t.sets.Forget(slices.Collect(maps.Keys(known.entries))); err != nil {
 		t.log.Error("failed to remove a pod's DNS-learned IPs; they remain allowed until they expire", "interface", pod, "error", err)
 	}
-	for e := range known.all {
-		known.drop(e)
+	for e := range known.entries {
+		known.remove(e)
 	}
-	delete(t.answers, pod)
+	delete(t.podCaches, pod)
 }
 
-func (t *Tracker) tune(dnsTap DNSTap) error {
-	a := t.servers
+func (t *Tracker) applyFilter(dnsTap DNSTap) error {
+	a := t.trustedServers
 	a.Pods = slices.Collect(maps.Keys(t.listeners))
 	return dnsTap.Listen(a)
 }
@@ -144,32 +144,32 @@ func (t *Tracker) tune(dnsTap DNSTap) error {
 // Run runs a tap whenever there are monitored pods, until ctx is canceled. It reopens a tap that fails, and never stops
 // the agent. While there is no tap, pods can reach the IPs that they have already resolved, but no new ones.
 func (t *Tracker) Run(ctx context.Context) error {
-	asked := t.asked.Subscribe()
+	tapNeeded := t.tapNeeded.Subscribe()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-asked:
+		case <-tapNeeded:
 		}
-		for ctx.Err() == nil && t.wanted() {
-			if err := task.IgnoreCanceled(ctx, t.attend(ctx)); err != nil {
+		for ctx.Err() == nil && t.hasListeners() {
+			if err := task.IgnoreCanceled(ctx, t.runTap(ctx)); err != nil {
 				t.log.Error("DNS tap failed, opening it again", "error", err)
 			}
 		}
 	}
 }
 
-func (t *Tracker) wanted() bool {
+func (t *Tracker) hasListeners() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.listeners) > 0
 }
 
 // runTap opens a tap, with retries, and runs it until it fails or is canceled.
-func (t *Tracker) attend(ctx context.Context) error {
+func (t *Tracker) runTap(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	dnsTap, err := task.Retry(ctx, t.log, "DNS response listener", func() (DNSTap, error) { return t.start(cancel) })
+	dnsTap, err := task.Retry(ctx, t.log, "DNS response listener", func() (DNSTap, error) { return t.startTap(cancel) })
 	if err != nil {
 		return err
 	}
@@ -181,22 +181,22 @@ func (t *Tracker) attend(ctx context.Context) error {
 }
 
 // startTap opens a tap and gives it the current filter.
-func (t *Tracker) start(cancel func()) (DNSTap, error) {
-	dnsTap, err := t.open(t.hear, t.unheard.note)
+func (t *Tracker) startTap(cancel func()) (DNSTap, error) {
+	dnsTap, err := t.openTap(t.handleResponse, t.missed.record)
 	if err != nil {
 		return nil, err
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.tune(dnsTap); err != nil {
+	if err := t.applyFilter(dnsTap); err != nil {
 		return nil, errors.Join(err, dnsTap.Close())
 	}
-	t.dnsTap, t.cancel = dnsTap, cancel
+	t.dnsTap, t.cancelTap = dnsTap, cancel
 	return dnsTap, nil
 }
 
 // handleResponse adds the IPs in a DNS response to the pod's sets. The tap calls it before it delivers the response.
-func (t *Tracker) hear(ctx context.Context, pod netip.Addr, told []dns.Telling) {
+func (t *Tracker) handleResponse(ctx context.Context, pod netip.Addr, records []dns.Telling) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	listener, listens := t.listeners[pod]
@@ -204,25 +204,25 @@ func (t *Tracker) hear(ctx context.Context, pod netip.Addr, told []dns.Telling) 
 		return
 	}
 	now := time.Now()
-	known := t.answers[listener.Interface]
+	known := t.podCaches[listener.Interface]
 	if known == nil {
-		known = newPodAnswers(now, t.held)
-		t.answers[listener.Interface] = known
+		known = newPodCache(now, t.totalBySet)
+		t.podCaches[listener.Interface] = known
 	}
-	known.names.note(told)
+	known.queriedNames.record(records)
 	fresh := map[ruleset.ElementChange]time.Duration{}
-	for _, one := range told {
-		lifetime := min(one.TTL, longestBelief) + grace
+	for _, one := range records {
+		lifetime := min(one.TTL, maxTTL) + ttlGrace
 		for _, e := range listener.Lessons(one.Name, one.Address) {
-			if !known.room(e, now) || !t.share(known, e, now) {
-				known.refused++
-			} else if rest, missing := known.note(e, now, lifetime); missing {
+			if !known.hasCapacity(e, now) || !t.makeSetCapacity(known, e, now) {
+				known.rejected++
+			} else if rest, missing := known.add(e, now, lifetime); missing {
 				fresh[e] = rest
 			}
 		}
 	}
-	known.complain(t.log, pod, now)
-	if err := t.write(ctx, known, fresh); err != nil {
+	known.logRejected(t.log, pod, now)
+	if err := t.writeElements(ctx, known, fresh); err != nil {
 		t.log.Error("failed to add DNS-learned IPs to nftables", "pod", pod, "error", err)
 	}
 }
@@ -237,16 +237,16 @@ func (t *Tracker) Restore(ctx context.Context, lost func(set string) bool) {
 	}
 	t.mu.Unlock()
 	for pod, listener := range byPod {
-		if err := t.restoreOne(ctx, listener, lost); err != nil {
+		if err := t.restorePod(ctx, listener, lost); err != nil {
 			t.log.Error("failed to restore DNS-learned IPs in nftables", "interface", pod, "error", err)
 		}
 	}
 }
 
-func (t *Tracker) restoreOne(ctx context.Context, listener compile.Listener, lost func(set string) bool) error {
+func (t *Tracker) restorePod(ctx context.Context, listener compile.Listener, lost func(set string) bool) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	known := t.answers[listener.Interface]
+	known := t.podCaches[listener.Interface]
 	if known == nil {
 		return nil
 	}
@@ -256,16 +256,16 @@ func (t *Tracker) restoreOne(ctx context.Context, listener compile.Listener, los
 			named[compile.AnswerElement(d, own, own).Set] = true
 		}
 	}
-	return t.write(ctx, known, known.again(time.Now(), lost, named))
+	return t.writeElements(ctx, known, known.entriesToRestore(time.Now(), lost, named))
 }
 
 // writeElements adds a pod's elements to the kernel with the given timeouts, and marks them as written.
-func (t *Tracker) write(ctx context.Context, known *podAnswers, fresh map[ruleset.ElementChange]time.Duration) error {
+func (t *Tracker) writeElements(ctx context.Context, known *podCache, fresh map[ruleset.ElementChange]time.Duration) error {
 	if err := t.sets.Learn(ctx, fresh); err != nil {
 		return err
 	}
 	for e := range fresh {
-		known.written(e)
+		known.markWritten(e)
 	}
 	return nil
 }
@@ -274,4 +274,4 @@ func (t *Tracker) write(ctx context.Context, known *podAnswers, fresh map[rulese
 func (t *Tracker) Problems() []string { return agentapi.ProblemTexts(t.Diagnostics()) }
 
 // Diagnostics reports recently used DNS servers that are not trusted, and pods that receive too many responses.
-func (t *Tracker) Diagnostics() []agentapi.Problem { return t.unheard.problems() }
+func (t *Tracker) Diagnostics() []agentapi.Problem { return t.missed.problems() }

@@ -21,41 +21,41 @@ import (
 
 // fakeSets is a SetWriter that counts added elements by timeout, and removed elements.
 type fakeSets struct {
-	learned   map[time.Duration]int
-	forgotten int
-	refuse    error
+	addedByTimeout map[time.Duration]int
+	removed        int
+	learnErr       error
 }
 
 func (p *fakeSets) Learn(_ context.Context, elements map[ruleset.ElementChange]time.Duration) error {
-	if p.refuse != nil {
-		return p.refuse
+	if p.learnErr != nil {
+		return p.learnErr
 	}
 	for _, lifetime := range elements {
-		p.learned[lifetime]++
+		p.addedByTimeout[lifetime]++
 	}
 	return nil
 }
 
 func (p *fakeSets) Forget(elements []ruleset.ElementChange) error {
-	p.forgotten += len(elements)
+	p.removed += len(elements)
 	return nil
 }
 
 // fakeTap sends the pods of each filter to podUpdates, and closes that channel on Close.
-type fakeTap struct{ listens chan []netip.Addr }
+type fakeTap struct{ podUpdates chan []netip.Addr }
 
-func (e *fakeTap) Listen(a dns.Audience) error   { e.listens <- a.Pods; return nil }
+func (e *fakeTap) Listen(a dns.Audience) error   { e.podUpdates <- a.Pods; return nil }
 func (e *fakeTap) Run(ctx context.Context) error { <-ctx.Done(); return nil }
-func (e *fakeTap) Close() error                  { close(e.listens); return nil }
+func (e *fakeTap) Close() error                  { close(e.podUpdates); return nil }
 
-func listener(domains ...policy.Domain) map[netip.Addr]compile.Listener {
+func dualStackListener(domains ...policy.Domain) map[netip.Addr]compile.Listener {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	l := compile.Listener{Addresses: []netip.Addr{four, six}, Domains: domains}
 	return map[netip.Addr]compile.Listener{four: l, six: l}
 }
 
 // TestTapIsOpenOnlyWhilePodsAreMonitored also checks that an unchanged set of pods does not update the tap.
-func TestTrackerHearsWhomItShould(t *testing.T) {
+func TestTapIsOpenOnlyWhilePodsAreMonitored(t *testing.T) {
 	opened := make(chan *fakeTap, 8)
 	l := New(slog.New(slog.DiscardHandler), &fakeSets{}, func(dns.Hear, func(dns.Unheard)) (DNSTap, error) {
 		e := &fakeTap{make(chan []netip.Addr, 8)}
@@ -72,14 +72,14 @@ func TestTrackerHearsWhomItShould(t *testing.T) {
 	default:
 	}
 	for range 2 {
-		l.Listen(listener("example.com"))
-		heard := <-opened
-		if got := <-heard.listens; len(got) != 2 {
+		l.Listen(dualStackListener("example.com"))
+		filter := <-opened
+		if got := <-filter.podUpdates; len(got) != 2 {
 			t.Errorf("listens to %v", got)
 		}
-		l.Listen(listener("example.com"))
+		l.Listen(dualStackListener("example.com"))
 		l.Listen(map[netip.Addr]compile.Listener{})
-		if got, again := <-heard.listens; again {
+		if got, exists := <-filter.podUpdates; exists {
 			t.Errorf("listens to %v, though nobody is to be heard", got)
 		}
 	}
@@ -96,7 +96,7 @@ func (e *brokenTap) Close() error { return nil }
 
 func (e *brokenTap) Listen(a dns.Audience) error {
 	select {
-	case e.listens <- a.Pods:
+	case e.podUpdates <- a.Pods:
 		return nil
 	default:
 		return errors.New("netlink: no room")
@@ -104,7 +104,7 @@ func (e *brokenTap) Listen(a dns.Audience) error {
 }
 
 // TestTrackerReopensTapAfterFailedUpdate checks that a new tap receives the full filter without another call to Listen.
-func TestTrackerHearsAnew(t *testing.T) {
+func TestTrackerReopensTapAfterFailedUpdate(t *testing.T) {
 	broken, whole := &brokenTap{fakeTap{make(chan []netip.Addr, 1)}}, &fakeTap{make(chan []netip.Addr, 8)}
 	taps := make(chan DNSTap, 3)
 	taps <- broken // accepts the first filter and rejects the second
@@ -116,12 +116,12 @@ func TestTrackerHearsAnew(t *testing.T) {
 	go func() { done <- l.Run(ctx) }()
 	pod, other := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("10.244.1.6")
 	l.Listen(map[netip.Addr]compile.Listener{pod: {}})
-	for len(broken.listens) == 0 {
+	for len(broken.podUpdates) == 0 {
 		runtime.Gosched()
 	}
 	both := map[netip.Addr]compile.Listener{pod: {}, other: {}}
 	l.Listen(both)
-	got := <-whole.listens
+	got := <-whole.podUpdates
 	slices.SortFunc(got, netip.Addr.Compare)
 	if d := cmp.Diff([]netip.Addr{pod, other}, got, cmp.Comparer(func(a, b netip.Addr) bool { return a == b })); d != "" {
 		t.Errorf("hears (-want +got)\n%s", d)
@@ -134,39 +134,39 @@ func TestTrackerHearsAnew(t *testing.T) {
 
 // TestTrackerLearnsOnlyMatchingNamesWithinLimits checks that only names in the pod's rules are learned, with a capped
 // TTL plus the grace period, and at most maxEntriesPerPod of them.
-func TestTrackerTeachesWhatRulesName(t *testing.T) {
-	p := &fakeSets{learned: map[time.Duration]int{}}
+func TestTrackerLearnsOnlyMatchingNamesWithinLimits(t *testing.T) {
+	p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), p, nil)
-	l.Listen(listener("*.example.com", "www.example.com"))
+	l.Listen(dualStackListener("*.example.com", "www.example.com"))
 	pod := netip.MustParseAddr("10.244.1.5")
 	six, four := netip.MustParseAddr("2001:db8::7"), netip.MustParseAddr("203.0.113.7")
-	told := []dns.Telling{
+	records := []dns.Telling{
 		{Name: "www.example.com", Address: six, TTL: 30 * time.Second}, {Name: "a.example.com", Address: four, TTL: 1000 * time.Hour},
 		{Name: "example.com", Address: four, TTL: time.Second},
 	}
-	l.hear(t.Context(), pod, told)
-	l.hear(t.Context(), netip.MustParseAddr("10.244.1.6"), told)
-	if d := cmp.Diff(map[time.Duration]int{90 * time.Second: 2, 24*time.Hour + time.Minute: 1}, p.learned); d != "" {
+	l.handleResponse(t.Context(), pod, records)
+	l.handleResponse(t.Context(), netip.MustParseAddr("10.244.1.6"), records)
+	if d := cmp.Diff(map[time.Duration]int{90 * time.Second: 2, 24*time.Hour + time.Minute: 1}, p.addedByTimeout); d != "" {
 		t.Errorf("learned (-want +got)\n%s", d)
 	}
-	for _, again := range [][]dns.Telling{flood(0, 2*maxAnswers), flood(0, 10)} {
-		l.hear(t.Context(), pod, again)
+	for _, exists := range [][]dns.Telling{manyRecords(0, 2*maxEntriesPerPod), manyRecords(0, 10)} {
+		l.handleResponse(t.Context(), pod, exists)
 	}
-	if got := p.learned[grace]; got != maxAnswers-3+10 {
-		t.Errorf("learned %d of a flood, and what was known already; want %d", got, maxAnswers-3+10)
+	if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-3+10 {
+		t.Errorf("learned %d of a flood, and what was known already; want %d", got, maxEntriesPerPod-3+10)
 	}
 }
 
 // TestLearnedIPsAreRemovedWithPod checks that learned IPs survive a policy change, but are not inherited by the next
 // pod with the same IP.
-func TestTrackerForgetsWithThePod(t *testing.T) {
-	p := &fakeSets{learned: map[time.Duration]int{}}
+func TestLearnedIPsAreRemovedWithPod(t *testing.T) {
+	p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 	l := New(slog.New(slog.DiscardHandler), p, nil)
 	pod := netip.MustParseAddr("10.244.1.5")
 	at := func(name string, domains ...policy.Domain) map[netip.Addr]compile.Listener {
 		return map[netip.Addr]compile.Listener{pod: {Interface: name, Addresses: []netip.Addr{pod}, Domains: domains}}
 	}
-	told := []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}}
+	records := []dns.Telling{{Name: "www.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: time.Hour}}
 	l.Listen(at("kith1", "www.example.com"))
 	for name, c := range map[string]struct {
 		next map[netip.Addr]compile.Listener
@@ -177,24 +177,24 @@ func TestTrackerForgetsWithThePod(t *testing.T) {
 		"no pod":              {nil, 1},
 	} {
 		l.Listen(at("kith1", "www.example.com"))
-		l.hear(t.Context(), pod, told)
-		p.forgotten = 0
-		if l.Listen(c.next); p.forgotten != c.want {
-			t.Errorf("%s: %d forgotten, want %d", name, p.forgotten, c.want)
+		l.handleResponse(t.Context(), pod, records)
+		p.removed = 0
+		if l.Listen(c.next); p.removed != c.want {
+			t.Errorf("%s: %d forgotten, want %d", name, p.removed, c.want)
 		}
 	}
 }
 
 // lineCounter is an io.Writer that counts log lines.
-type lines int
+type lineCounter int
 
-func (n *lines) Write(p []byte) (int, error) { *n++; return len(p), nil }
+func (n *lineCounter) Write(p []byte) (int, error) { *n++; return len(p), nil }
 
 // manyRecords returns n records for one name, with consecutive IPs from index start.
-func flood(begin, n int) []dns.Telling {
+func manyRecords(start, n int) []dns.Telling {
 	out := make([]dns.Telling, n)
 	for i := range out {
-		at := begin + i
+		at := start + i
 		out[i] = dns.Telling{Name: "x.example.com", Address: netip.AddrFrom4([4]byte{203, byte(at >> 16), byte(at >> 8), byte(at)})}
 	}
 	return out
@@ -202,76 +202,77 @@ func flood(begin, n int) []dns.Telling {
 
 // TestFullCacheLogsAndScansRarely checks that a pod at its limit causes one warning per minute and no scan for expired
 // entries until one can have expired. After expiry, the pod learns again.
-func TestFullPodCostsLittle(t *testing.T) {
+func TestFullCacheLogsAndScansRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p, logged := &fakeSets{learned: map[time.Duration]int{}}, lines(0)
+		p, logged := &fakeSets{addedByTimeout: map[time.Duration]int{}}, lineCounter(0)
 		l := New(slog.New(slog.NewTextHandler(&logged, nil)), p, nil)
-		l.Listen(listener("*.example.com"))
+		l.Listen(dualStackListener("*.example.com"))
 		pod := netip.MustParseAddr("10.244.1.5")
-		l.hear(t.Context(), pod, flood(0, maxAnswers-1))
+		l.handleResponse(t.Context(), pod, manyRecords(0, maxEntriesPerPod-1))
 		unseen := compile.AnswerElement("*.example.com", pod, pod)
-		for _, known := range l.answers {
-			known.all[unseen] = answer{until: time.Now().Add(-time.Hour)} // an expired entry that any scan would remove
+		for _, known := range l.podCaches {
+			// an expired entry that any scan would remove
+			known.entries[unseen] = cacheEntry{expiresAt: time.Now().Add(-time.Hour)}
 		}
 		for i := range 100 {
-			l.hear(t.Context(), pod, flood(maxAnswers+75*i, 75))
+			l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod+75*i, 75))
 		}
-		if got := p.learned[grace]; got != maxAnswers-1 || logged != 1 {
-			t.Errorf("of a flood %d learned, %d lines logged; want %d and 1", got, logged, maxAnswers-1)
+		if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-1 || logged != 1 {
+			t.Errorf("of a flood %d learned, %d lines logged; want %d and 1", got, logged, maxEntriesPerPod-1)
 		}
-		time.Sleep(grace)
-		l.hear(t.Context(), pod, flood(maxAnswers, 75))
+		time.Sleep(ttlGrace)
+		l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
 		if logged != 2 {
 			t.Errorf("%d lines logged after a minute, want 2", logged)
 		}
-		for _, known := range l.answers {
-			if _, there := known.all[unseen]; !there {
+		for _, known := range l.podCaches {
+			if _, there := known.entries[unseen]; !there {
 				t.Error("looked for what is over though nothing could be")
 			}
 		}
 		time.Sleep(time.Nanosecond)
-		l.hear(t.Context(), pod, flood(maxAnswers, 75))
-		if got := p.learned[grace]; got != maxAnswers-1+75 {
-			t.Errorf("%d learned when all before was over, want %d", got, maxAnswers-1+75)
+		l.handleResponse(t.Context(), pod, manyRecords(maxEntriesPerPod, 75))
+		if got := p.addedByTimeout[ttlGrace]; got != maxEntriesPerPod-1+75 {
+			t.Errorf("%d learned when all before was over, want %d", got, maxEntriesPerPod-1+75)
 		}
 	})
 }
 
 // TestLongestTTLWins checks that a shorter record never shortens an IP's lifetime, even for another name, over the
 // other IP family, or after a failed write.
-func TestAnswersTakeNothingFromEachOther(t *testing.T) {
+func TestLongestTTLWins(t *testing.T) {
 	four, six := netip.MustParseAddr("10.244.1.5"), netip.MustParseAddr("fd00:1::5")
 	long := dns.Telling{Name: "a.example.com", Address: netip.MustParseAddr("203.0.113.7"), TTL: 5 * time.Minute}
 	short := dns.Telling{Name: "b.example.com", Address: long.Address, TTL: 5 * time.Second}
-	type answer struct {
-		to   netip.Addr
-		told []dns.Telling
+	type response struct {
+		to      netip.Addr
+		records []dns.Telling
 	}
 	for name, c := range map[string]struct {
-		answers []answer
-		refuse  int // number of initial writes that fail
-		want    map[time.Duration]int
+		responses    []response
+		failedWrites int // number of initial writes that fail
+		want         map[time.Duration]int
 	}{
-		"a shorter one":      {[]answer{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"the same, later":    {[]answer{{four, []dns.Telling{long}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{6 * time.Minute: 2}},
-		"a longer one":       {[]answer{{four, []dns.Telling{short}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{65 * time.Second: 1, 6 * time.Minute: 1}},
-		"over IPv6":          {[]answer{{four, []dns.Telling{long}}, {six, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"in one":             {[]answer{{four, []dns.Telling{short, long, short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
-		"what was not taken": {[]answer{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 1, map[time.Duration]int{6*time.Minute - time.Second: 1}},
+		"a shorter one":      {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"the same, later":    {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{6 * time.Minute: 2}},
+		"a longer one":       {[]response{{four, []dns.Telling{short}}, {four, []dns.Telling{long}}}, 0, map[time.Duration]int{65 * time.Second: 1, 6 * time.Minute: 1}},
+		"over IPv6":          {[]response{{four, []dns.Telling{long}}, {six, []dns.Telling{short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"in one":             {[]response{{four, []dns.Telling{short, long, short}}}, 0, map[time.Duration]int{6 * time.Minute: 1}},
+		"what was not taken": {[]response{{four, []dns.Telling{long}}, {four, []dns.Telling{short}}}, 1, map[time.Duration]int{6*time.Minute - time.Second: 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := &fakeSets{learned: map[time.Duration]int{}}
+				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.Listen(listener("*.example.com"))
-				for i, a := range c.answers {
-					if p.refuse = nil; i < c.refuse {
-						p.refuse = errors.New("no room")
+				l.Listen(dualStackListener("*.example.com"))
+				for i, a := range c.responses {
+					if p.learnErr = nil; i < c.failedWrites {
+						p.learnErr = errors.New("no room")
 					}
-					l.hear(t.Context(), a.to, a.told)
+					l.handleResponse(t.Context(), a.to, a.records)
 					time.Sleep(time.Second)
 				}
-				if d := cmp.Diff(c.want, p.learned); d != "" {
+				if d := cmp.Diff(c.want, p.addedByTimeout); d != "" {
 					t.Errorf("learned (-want +got)\n%s", d)
 				}
 			})
@@ -281,17 +282,17 @@ func TestAnswersTakeNothingFromEachOther(t *testing.T) {
 
 // TestRestoreRewritesUnexpiredElements checks that Restore writes the remaining lifetimes, and only for lost sets that
 // the pod's rules still use.
-func TestTrackerTeachesAgain(t *testing.T) {
+func TestRestoreRewritesUnexpiredElements(t *testing.T) {
 	pod := netip.MustParseAddr("10.244.1.5")
-	tell := func(name policy.Domain, last byte, ttl time.Duration) dns.Telling {
+	record := func(name policy.Domain, last byte, ttl time.Duration) dns.Telling {
 		return dns.Telling{Name: name, Address: netip.AddrFrom4([4]byte{203, 0, 113, last}), TTL: ttl}
 	}
-	all := []dns.Telling{tell("a.example", 1, time.Hour), tell("b.example", 2, time.Minute), tell("c.example", 3, time.Hour), tell("a.example", 4, 0)}
+	all := []dns.Telling{record("a.example", 1, time.Hour), record("b.example", 2, time.Minute), record("c.example", 3, time.Hour), record("a.example", 4, 0)}
 	setOfA := compile.AnswerElement("a.example", pod, pod).Set
 	for name, c := range map[string]struct {
-		lost func(string) bool
-		want map[time.Duration]int
-		then int // elements written when shorter records arrive after the restore
+		lost            func(string) bool
+		want            map[time.Duration]int
+		wantLaterWrites int // elements written when shorter records arrive after the restore
 	}{
 		"all":     {func(string) bool { return true }, map[time.Duration]int{time.Hour: 1, time.Minute: 1}, 1},
 		"one":     {func(set string) bool { return set == setOfA }, map[time.Duration]int{time.Hour: 1}, 0},
@@ -299,23 +300,23 @@ func TestTrackerTeachesAgain(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := &fakeSets{learned: map[time.Duration]int{}}
+				p := &fakeSets{addedByTimeout: map[time.Duration]int{}}
 				l := New(slog.New(slog.DiscardHandler), p, nil)
-				l.Listen(listener("a.example", "b.example", "c.example"))
-				l.hear(t.Context(), pod, all)
-				l.Listen(listener("a.example", "b.example"))
-				time.Sleep(grace)
-				clear(p.learned)
+				l.Listen(dualStackListener("a.example", "b.example", "c.example"))
+				l.handleResponse(t.Context(), pod, all)
+				l.Listen(dualStackListener("a.example", "b.example"))
+				time.Sleep(ttlGrace)
+				clear(p.addedByTimeout)
 				l.Restore(t.Context(), c.lost)
-				if d := cmp.Diff(c.want, p.learned); d != "" {
+				if d := cmp.Diff(c.want, p.addedByTimeout); d != "" {
 					t.Errorf("learned again (-want +got)\n%s", d)
 				}
-				clear(p.learned)
-				l.Listen(listener("a.example", "b.example", "c.example"))
-				old := []dns.Telling{tell("a.example", 1, time.Minute), tell("b.example", 2, 0), tell("c.example", 3, time.Minute)}
-				l.hear(t.Context(), pod, old)
-				if got := p.learned[time.Hour]; got != c.then || len(p.learned) > 1 {
-					t.Errorf("learned of old answers %v, want %d", p.learned, c.then)
+				clear(p.addedByTimeout)
+				l.Listen(dualStackListener("a.example", "b.example", "c.example"))
+				old := []dns.Telling{record("a.example", 1, time.Minute), record("b.example", 2, 0), record("c.example", 3, time.Minute)}
+				l.handleResponse(t.Context(), pod, old)
+				if got := p.addedByTimeout[time.Hour]; got != c.wantLaterWrites || len(p.addedByTimeout) > 1 {
+					t.Errorf("learned of old answers %v, want %d", p.addedByTimeout, c.wantLaterWrites)
 				}
 			})
 		})

@@ -46,8 +46,8 @@ func inNames() []mutant {
 		},
 		{
 			name: "who comes late to a name's set learns nothing", file: "policy/fqdn/eviction.go",
-			right: "more := most.held[e.Set] - known.held[e.Set]", wrong: "more := most.held[e.Set] - most.held[e.Set]",
-			pkg: "./policy/fqdn", test: "TestPodsShareASet",
+			right: "more := largest.countBySet[e.Set] - known.countBySet[e.Set]", wrong: "more := largest.countBySet[e.Set] - largest.countBySet[e.Set]",
+			pkg: "./policy/fqdn", test: "TestFullSetEvictsFromLargestPods",
 		},
 	}
 }
