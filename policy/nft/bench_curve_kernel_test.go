@@ -47,10 +47,10 @@ func benchmarkAtScale(b *testing.B, pods, policies int) {
 		packet, connection = append(packet, cpuPerPacket(b, flow)), append(connection, l.cpuPerConnection(from, to))
 		c.DeleteAttachment(pod.Interface)
 		must(b, "apply", l.table.Apply(b.Context(), c.Commit()))
-		began := time.Now()
+		attachStart := time.Now()
 		c.PutAttachment(pod)
 		must(b, "apply", l.table.Apply(b.Context(), c.Commit()))
-		start = append(start, time.Since(began))
+		start = append(start, time.Since(attachStart))
 	}
 	for unit, all := range map[string][]time.Duration{"µs/packet": packet, "µs/connection": connection, "µs/start": start} {
 		slices.Sort(all)

@@ -163,7 +163,7 @@ func TestIPVSDoesNotBypassPolicies(t *testing.T) {
 
 // TestPolicyTerminatesOpenIPVSConnection checks that a new denial also drops the client's packets on an open IPVS
 // connection.
-func TestIPVSIsCut(t *testing.T) {
+func TestIPVSConnectionIsBlockedByNewPolicy(t *testing.T) {
 	requireIPVS(t)
 	forEachIPFamily(t, func(t *testing.T, family int) {
 		l := newLab(t)
