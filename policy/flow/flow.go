@@ -1,13 +1,15 @@
-// Package flow models what nodes record of connections: who opened one to whom, and which policy allowed or denied it.
+// Package flow defines flow records: the connections that a node observed, with the policy that allowed or denied each.
 //
-// Input: Records, one for each end that decides: egress on the sender's node, ingress on the receiver's. Output: a Ring that
-// keeps the newest within a number of bytes, those that a Query asks for, and sentences about them. A Record's JSON form stays
-// compatible: fields are added, never renamed or given another meaning (docs/operations/flows.md has them).
+// A connection has one Record for each direction that is evaluated: egress on the source's node and ingress on the
+// destination's. A Ring stores the newest records, and a Query filters them. The JSON form of a Record is stable:
+// fields may be added, but are never renamed or redefined (see docs/operations/flows.md).
 //
-// Invariants: a Ring never holds more bytes than it may; equal records within Window are one with a count; who reads slower than
-// records come learns how many are missing.
+// Invariants:
+//   - A Ring never exceeds its memory limit.
+//   - Repeats of a record within Window are merged into one with a count.
+//   - A reader that falls behind is told how many records it missed.
 //
-// Out of scope: where records come from, and how they are sent (policy/flow/hear, policy/observe, policy/flow/stream).
+// Out of scope: capturing flows (policy/flow/hear, policy/observe) and streaming them (policy/flow/stream).
 package flow
 
 import (
@@ -19,43 +21,44 @@ import (
 	"time"
 )
 
-// End is the end of a connection that decided.
+// End is the direction in which a flow was evaluated: egress at the source or ingress at the destination.
 type End string
 
-// The ends, by the directions of policies.
+// The directions of a flow record.
 const (
 	Egress  End = "egress"
 	Ingress End = "ingress"
 )
 
-// Verdict says what became of a connection at an end.
+// Verdict is whether a flow was allowed or denied in one direction.
 type Verdict string
 
-// The verdicts.
+// The verdicts of a flow record.
 const (
 	Allowed Verdict = "allowed"
 	Denied  Verdict = "denied"
 )
 
-// Record is a connection that began, or a packet that was denied, as one end decided. It stands for Count of them that are equal
-// but for the source's port. One with Lost says how many records are missing, and nothing else but Time, Node,
-// Verdict and Cause.
+// Record is a new connection or a denied packet, as evaluated in one direction. It represents Count occurrences that
+// differ only in source port. If Lost is not zero, it instead reports that many missing records, and only Time, Node,
+// Verdict and Cause are set.
 type Record struct {
-	Time time.Time `json:"time"` // of several, the last
-	Node string    `json:"node"` // that recorded it
-	// Heard says that Node denied it to a pod of another node, which keeps what it heard of that.
+	Time time.Time `json:"time"` // time of the last occurrence
+	Node string    `json:"node"` // the node that recorded the flow
+	// Heard is true in a copy of the record that the source pod's node keeps after Node, which denied the flow,
+	// notified it.
 	Heard   bool    `json:"heard,omitempty"`
 	End     End     `json:"end,omitempty"`
-	Verdict Verdict `json:"verdict,omitempty"` // the kernel's
-	// Specified is what the policies ask for as they are when the record is made, where that is not what the kernel did.
+	Verdict Verdict `json:"verdict,omitempty"` // what the kernel did
+	// Specified is the verdict of the current policies at the time of recording, if it differs from Verdict.
 	Specified   Verdict `json:"specified,omitempty"`
-	Protocol    string  `json:"protocol,omitempty"` // TCP, UDP, SCTP, ICMP, ICMPv6, or a number
+	Protocol    string  `json:"protocol,omitempty"` // TCP, UDP, SCTP, ICMP, ICMPv6, or a protocol number
 	Source      Party   `json:"source,omitzero"`
-	Destination Party   `json:"destination,omitzero"` // who really answers
-	// Service is the address that the source asked, where that is another than Destination's.
+	Destination Party   `json:"destination,omitzero"` // the real server, after DNAT
+	// Service is the original destination, if DNAT changed it.
 	Service netip.AddrPort `json:"service,omitzero"`
 	*Why
-	// Audit is what would become of it if the policies in audit mode were enforced, where that is something else.
+	// Audit is the verdict that enforcing the audited policies would give, if it differs.
 	Audit *Audit `json:"audit,omitempty"`
 	Count uint64 `json:"count,omitempty"`
 	*Ending
@@ -64,64 +67,65 @@ type Record struct {
 	Cause string `json:"cause,omitempty"`
 }
 
-// Party is a source or a destination.
+// Party is an endpoint of a flow: its source or destination.
 type Party struct {
 	Address netip.Addr `json:"address"`
 	Port    uint16     `json:"port,omitempty"`
-	// Domain is the name that the source last asked for when a name server answered with this address. Nobody has proved whose it is.
+	// Domain is the name that the source pod most recently resolved to Address. It is not verified.
 	Domain string `json:"domain,omitempty"`
 	*Who
 }
 
-// Who is behind an address of the cluster: a pod, or a node itself, which has no Pod. Nobody is behind what is outside, and
-// behind an address that no known pod has.
+// Who identifies the pod or node that has an IP. For a node, Pod is empty. A Party has no Who if its IP is outside the
+// cluster or belongs to no known pod.
 type Who struct {
 	Namespace string            `json:"namespace,omitempty"`
 	Pod       string            `json:"pod,omitempty"`
 	Labels    map[string]string `json:"labels,omitempty"`
-	Workload  string            `json:"workload,omitempty"` // kind/name, of whom the pod is
+	Workload  string            `json:"workload,omitempty"` // kind/name of the pod's controller
 	Node      string            `json:"node,omitempty"`
 }
 
-// Why is what decided.
+// Why identifies the policy and rule that decided a flow.
 type Why struct {
-	Tier string `json:"tier,omitempty"` // Admin, NetworkPolicy or Baseline; empty when no policy decided
-	// Policy is the one whose rule decided, with the index of that rule.
+	Tier string `json:"tier,omitempty"` // Admin, NetworkPolicy or Baseline; empty if no policy decided
+	// Policy and Rule are the name of the deciding policy and the index of its rule.
 	Policy string `json:"policy,omitempty"`
 	Rule   *int   `json:"rule,omitempty"`
-	// IsolatedBy are the policies that isolate the pod, where none of their rules allows the connection.
+	// IsolatedBy lists the policies that isolate the pod, if none of their rules allows the connection.
 	IsolatedBy []string `json:"isolatedBy,omitempty"`
-	Reason     string   `json:"reason,omitempty"` // in words
+	Reason     string   `json:"reason,omitempty"` // human-readable explanation
 }
 
-// Audit is what policies would do with a connection.
+// Audit is the verdict that a flow would get if the policies in audit mode were enforced.
 type Audit struct {
 	Verdict Verdict `json:"verdict"`
 	Why
 }
 
-// Ending is what the kernel knew of an allowed connection when it forgot it. Of equal ones only the first has it.
+// Ending holds the statistics of an allowed connection when its conntrack entry was removed. Among merged repeats, only
+// the first record has it.
 type Ending struct {
 	Answered bool          `json:"answered"`
 	Duration time.Duration `json:"durationNanoseconds"`
-	Packets  uint64        `json:"packets,omitempty"` // of both directions, where the kernel counts them
+	Packets  uint64        `json:"packets,omitempty"` // both directions; zero unless conntrack accounting is enabled
 	Bytes    uint64        `json:"bytes,omitempty"`
 }
 
-// Connection is one by its addresses, without names.
+// Connection identifies a connection by protocol, IPs and ports.
 type Connection struct {
 	Protocol            uint8
-	Source, Destination netip.AddrPort // also where a packet of it is an answer
-	Service             netip.AddrPort // that the source asked, where that is not Destination
+	Source, Destination netip.AddrPort // client and server, even if the observed packet was a reply
+	Service             netip.AddrPort // original destination, if DNAT changed it
 }
 
-// ViaService reports whether a connection that a node observed went through a Service. Not every kernel names the Service of a denied
-// packet, but a pod's packet to itself reaches the node in no other way.
+// ViaService reports whether an observed connection went through a Service. Some kernels do not report the original
+// destination of a denied packet, but a pod's packet to itself can reach the node only through a Service.
 func (c Connection) ViaService() bool {
 	return c.Service.IsValid() || c.Source.Addr() == c.Destination.Addr()
 }
 
-// Name is the protocol's.
+// Name returns the name of the connection's protocol, or its number if it has no known name.
 func (c Connection) Name() string {
 	switch c.Protocol {
 	case 1:
@@ -138,26 +142,27 @@ func (c Connection) Name() string {
 	return strconv.Itoa(int(c.Protocol))
 }
 
-// Sight is what an end of a connection does with it, as far as its addresses say: it drops a packet, or lets the first pass.
+// Sight is a verdict observed in the kernel for one direction of a connection: a dropped packet, or an accepted first
+// packet.
 type Sight struct {
 	At  time.Time
 	End End
 	Connection
 }
 
-// Event is what a kernel reports of a connection: that it began or, with an Ending, that it is over.
+// Event is a conntrack event: the start of a connection or, if Ending is set, its end.
 type Event struct {
 	At time.Time
 	Connection
 	Ending *Ending
 }
 
-// Sort puts the records of several nodes in the order of their times.
+// Sort sorts records by time, then by node.
 func Sort(all []Record) {
 	slices.SortStableFunc(all, func(a, b Record) int { return cmp.Or(a.Time.Compare(b.Time), cmp.Compare(a.Node, b.Node)) })
 }
 
-// once is what a record has in common with itself in another file.
+// recordKey identifies a record for deduplication.
 type once struct {
 	time                int64
 	node                string
@@ -166,7 +171,8 @@ type once struct {
 	source, destination netip.AddrPort
 }
 
-// Once yields each record once, and none that only says how many are missing: files that people have kept may overlap.
+// Once iterates over the distinct records in all, since saved files may overlap. It skips records that only report
+// losses.
 func Once(all []Record) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
 		known := map[once]bool{}

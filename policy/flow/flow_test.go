@@ -41,14 +41,14 @@ func denied() Record {
 	return r
 }
 
-// audited is what a policy in audit mode would deny.
+// auditedRecord returns an allowed record that a policy in audit mode would deny.
 func audited() Record {
 	r := sample()
 	r.Audit = &Audit{Denied, Why{Tier: "NetworkPolicy", IsolatedBy: []string{"data/tried"}, Reason: "no rule would allow it"}}
 	return r
 }
 
-// TestJSON: the documented form, and that it is read back.
+// TestRecordJSONMatchesDocumentedForm also checks that a record survives a round trip.
 func TestJSON(t *testing.T) {
 	r := sample()
 	text, err := json.Marshal(r)
@@ -162,7 +162,7 @@ func TestQuery(t *testing.T) {
 	}
 }
 
-// TestRingIsBounded: whatever comes, a ring holds no more than its bytes, with all that it refers to, and the newest records.
+// TestRingStaysWithinMemoryLimit measures the heap that a Ring retains, and checks that it keeps the newest records.
 func TestRingIsBounded(t *testing.T) {
 	const bytes = 8 << 20
 	var before, after runtime.MemStats
@@ -193,7 +193,8 @@ func TestRingIsBounded(t *testing.T) {
 	runtime.KeepAlive(r)
 }
 
-// TestEqualRecordsAreOne: the first is there at once, the others with their number when the time is over, or when somebody reads.
+// TestRingMergesRepeatsWithinWindow checks that the first record appears at once, and that its repeats appear as one
+// counted record after Window or on Flush.
 func TestEqualRecordsAreOne(t *testing.T) {
 	r := NewRing(8 << 20)
 	x, seen := sample(), uint64(0)
@@ -234,7 +235,8 @@ func TestEqualRecordsAreOne(t *testing.T) {
 	expect("another, and the same after a time without it", "[1 1]")
 }
 
-// TestEndings: what the kernel says at the end is of the connection that it names.
+// TestRingEndUpdatesMatchingRecord checks that a connection's final statistics are attached once, and only to the
+// record with the same tuple and direction.
 func TestEndings(t *testing.T) {
 	r := NewRing(8 << 20)
 	x := sample()
@@ -305,7 +307,7 @@ func TestGlob(t *testing.T) {
 	}
 }
 
-// FuzzParseSelector: whatever a person writes is a selector or an error.
+// FuzzParseSelector checks that neither ParseSelector nor the selector that it returns panics.
 func FuzzParseSelector(f *testing.F) {
 	for _, s := range []string{"shop", "shop/web-*", "app=web", "shop/app in (a,b)", "10.0.0.1", "10.0.0.0/8", "fd00::/8", "*/*", "a.b/c=d", "*\xd9"} {
 		f.Add(s)

@@ -9,16 +9,16 @@ import (
 	"time"
 )
 
-// Query asks a node for records.
+// Query is a request for a node's flow records.
 type Query struct {
 	Since  time.Time `json:"since,omitzero"`
-	Last   int       `json:"last,omitempty"`   // the newest so many; 0: all, and with Follow none
-	Follow bool      `json:"follow,omitempty"` // goes on with those that come
+	Last   int       `json:"last,omitempty"`   // return only the newest Last records; 0 means all, or none with Follow
+	Follow bool      `json:"follow,omitempty"` // keep streaming new records
 	Filter
 }
 
-// Newest returns what Last asks for of records that are in the order of their times. Those that say what is missing match every
-// filter, and so take no place of the others: as many of them again are kept.
+// Newest returns the last q.Last records of all, which must be sorted by time. Loss records match every filter, so they
+// do not count toward the limit, but at most q.Last of them are kept.
 func (q Query) Newest(all []Record) []Record {
 	if q.Last == 0 {
 		return all
@@ -36,25 +36,25 @@ func (q Query) Newest(all []Record) []Record {
 	return out
 }
 
-// Filter chooses records: those that match each of its fields that is not empty. Texts may have a * for any text.
+// Filter selects the records that match all of its non-empty fields. Names may contain the wildcard *.
 type Filter struct {
 	Verdict   Verdict  `json:"verdict,omitempty"`
-	Audit     bool     `json:"audit,omitempty"`     // of which policies in audit mode would decide otherwise
-	Not       bool     `json:"not,omitempty"`       // those that the fields below do not match, instead
-	Namespace string   `json:"namespace,omitempty"` // of either end
-	Pod       string   `json:"pod,omitempty"`       // of either end: a name, or namespace/name
-	From      []string `json:"from,omitempty"`      // selectors, one of which selects the source
+	Audit     bool     `json:"audit,omitempty"`     // only flows whose verdict the audited policies would change
+	Not       bool     `json:"not,omitempty"`       // invert the match of the fields below
+	Namespace string   `json:"namespace,omitempty"` // namespace of the source or destination
+	Pod       string   `json:"pod,omitempty"`       // source or destination pod, as name or namespace/name
+	From      []string `json:"from,omitempty"`      // the source must match one of these selectors (see ParseSelector)
 	To        []string `json:"to,omitempty"`
-	Port      uint16   `json:"port,omitempty"` // the destination's, or the Service's
+	Port      uint16   `json:"port,omitempty"` // destination port or Service port
 	Protocol  string   `json:"protocol,omitempty"`
-	Policy    string   `json:"policy,omitempty"`   // which decided, isolates, or would: a name, or namespace/name
-	Workload  string   `json:"workload,omitempty"` // of either end: a name, or kind/name
+	Policy    string   `json:"policy,omitempty"`   // deciding, isolating or audited policy, as name or namespace/name
+	Workload  string   `json:"workload,omitempty"` // source or destination workload, as name or kind/name
 }
 
-// Matcher reports whether a record is asked for.
+// Matcher reports whether a record matches a query.
 type Matcher func(*Record) bool
 
-// Matcher makes the matcher of a query, or says what of it cannot be understood.
+// Matcher compiles q, or returns an error if it is invalid.
 func (q Query) Matcher() (Matcher, error) {
 	if q.Last < 0 {
 		return nil, fmt.Errorf("invalid number of records %d: use 0 or more", q.Last)
@@ -71,7 +71,8 @@ func (q Query) Matcher() (Matcher, error) {
 		case r.Time.Before(q.Since):
 			return false
 		case r.Lost > 0:
-			return r.Verdict == "" || q.Verdict == "" || r.Verdict == q.Verdict // nobody knows more of them
+			// a loss record has no other fields to match
+			return r.Verdict == "" || q.Verdict == "" || r.Verdict == q.Verdict
 		case q.Verdict != "" && r.Verdict != q.Verdict, q.Audit && r.Audit == nil:
 			return false
 		}
@@ -115,7 +116,8 @@ func (f Filter) matchers() (all []Matcher, err error) {
 	return all, nil
 }
 
-// protocolOf returns the name that records have for a protocol's name or number; "" is none.
+// canonicalProtocol converts a protocol name or number to the name used in records. The empty string is valid and
+// returned as is.
 func protocolOf(text string) (name string, ok bool) {
 	for n := range 256 {
 		name = Connection{Protocol: uint8(n)}.Name()
@@ -132,7 +134,8 @@ func (f Filter) policy() Matcher {
 	return func(r *Record) bool { return r.Why != nil && names(r.Why) || r.Audit != nil && names(&r.Audit.Why) }
 }
 
-// nameGlob matches names with something before a slash. A pattern without one matches what is behind it.
+// nameGlob returns a matcher for names of the form prefix/name. A pattern without a slash is matched against the part
+// after the slash.
 func nameGlob(pattern string) func(string) bool {
 	matches := Glob(pattern)
 	if strings.Contains(pattern, "/") {

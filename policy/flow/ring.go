@@ -5,31 +5,34 @@ import (
 	"time"
 )
 
-// Window is for how long equal records are one. The first is there at once, the others as one when it is over.
+// Window is the period in which repeats of a record are merged. The first record is stored at once, and its repeats as
+// one record when the period ends.
 const Window = 5 * time.Second
 
-// What records take of memory, with all that the Ring keeps to find them.
+// Estimated memory use in bytes, including the Ring's indexes.
 const (
 	sizeOfRecord = 900
 	sizeOfWho    = 256
 	sizeOfWhy    = 192
 	sizeOfLabel  = 64
-	// mostGroups bounds how many records may be waiting for equal ones; others are not counted together.
+	// maxRepeatGroups limits the distinct flows whose repeats are being merged. Repeats of further flows are stored
+	// individually.
 	mostGroups  = 2048
 	sizeOfGroup = 1024
 )
 
-// Ring keeps the newest records within a number of bytes. It is not safe for concurrent use.
+// Ring stores the newest records within a memory limit. Each record has a position, counted from the first record ever
+// added. It is not safe for concurrent use.
 type Ring struct {
 	most, used int
 	all        []*Record
-	gone       uint64       // how many were there before all
-	shared     map[part]int // how many records refer to each
+	gone       uint64       // number of records dropped so far, which is the position of records[0]
+	shared     map[part]int // number of records that refer to each shared part
 	groups     map[group]*repeats
 	open       map[opened]*Record
 }
 
-// group is what equal records have in common.
+// repeatKey holds the fields that must be equal for records to be merged.
 type group struct {
 	end                End
 	verdict, specified Verdict
@@ -41,20 +44,20 @@ type group struct {
 	audit              *Audit
 }
 
-// repeats are the records that are equal to one that is in the ring already.
+// pendingRepeats accumulates the repeats of a stored record until its window ends.
 type repeats struct {
 	until time.Time
-	again *Record // nil: none yet
+	again *Record // the merged repeats, or nil if there are none yet
 }
 
-// NewRing makes a ring for so many bytes.
+// NewRing returns a Ring that uses at most the given number of bytes.
 func NewRing(bytes int) *Ring {
 	return &Ring{
 		most: bytes - mostGroups*sizeOfGroup, shared: map[part]int{}, groups: map[group]*repeats{}, open: map[opened]*Record{},
 	}
 }
 
-// Add takes a record of one packet.
+// Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
 	g := group{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Destination.Domain, x.Why, x.Audit}
@@ -76,7 +79,7 @@ func (r *Ring) Add(x Record) {
 	}
 }
 
-// opened names a connection at an end.
+// connectionKey identifies one direction of a connection, in order to find its record when the connection ends.
 type opened struct {
 	end                          End
 	protocol                     string
@@ -89,7 +92,7 @@ func (r *Record) opened() opened {
 	}
 }
 
-// End notes what became of a connection, if its record is still there.
+// End attaches the statistics in e to the connection's record for the given direction, if it is still stored.
 func (r *Ring) End(at End, e Event) {
 	name := opened{at, e.Name(), e.Source, e.Destination, e.Service}
 	x := r.open[name]
@@ -112,7 +115,8 @@ func (s *repeats) add(x Record) {
 	s.again.Count++
 }
 
-// Settle makes one record of those that were equal, where the time for that is over. It reports whether it must be called again.
+// Settle stores the merged repeats whose window has ended. It reports whether any windows remain open, so that it must
+// be called again.
 func (r *Ring) Settle(now time.Time) bool {
 	for g, some := range r.groups {
 		switch {
@@ -127,7 +131,7 @@ func (r *Ring) Settle(now time.Time) bool {
 	return len(r.groups) > 0
 }
 
-// Flush does so at once, for somebody who reads what there is.
+// Flush stores all merged repeats now, so that a reader sees them before their windows end.
 func (r *Ring) Flush() {
 	for _, some := range r.groups {
 		if some.again != nil {
@@ -137,10 +141,10 @@ func (r *Ring) Flush() {
 	}
 }
 
-// Lose notes that records are missing.
+// Lose stores a record that reports missing records.
 func (r *Ring) Lose(missing Record) { r.push(&missing) }
 
-// push appends a record, and drops as many of the oldest as it takes.
+// push appends a record, and drops the oldest ones until the ring is within its limit.
 func (r *Ring) push(x *Record) {
 	r.all = append(r.all, x)
 	r.used += sizeOfRecord + len(x.Destination.Domain)
@@ -177,10 +181,10 @@ func (r *Ring) drop() {
 	}
 }
 
-// part is what several records may refer to.
+// sharedPart is a value that several records may point to, and whose size is counted only once.
 type part interface{ size() int }
 
-// parts returns those of a record; nil stands for one that it does not have.
+// sharedParts returns the record's Who, Why and Audit values. Missing ones are nil.
 func (r *Record) parts() (all [4]part) {
 	for i, w := range []*Who{r.Source.Who, r.Destination.Who} {
 		if w != nil {
@@ -212,7 +216,8 @@ func (w *Why) size() int {
 	return n
 }
 
-// After returns the records from a place on, the place behind them, and how many were dropped before anybody read them there.
+// After returns the records from the given position on, the position after them, and the number of requested records
+// that were already dropped.
 func (r *Ring) After(place uint64) (some []Record, next, missed uint64) {
 	if place < r.gone {
 		missed, place = r.gone-place, r.gone
@@ -224,7 +229,8 @@ func (r *Ring) After(place uint64) (some []Record, next, missed uint64) {
 	return some, r.gone + uint64(len(r.all)), missed
 }
 
-// Back returns the place from which on so many records match: the oldest record's where there are fewer.
+// Back returns the position from which the newest n matching records follow. If fewer match, it returns the oldest
+// position.
 func (r *Ring) Back(n int, matches func(*Record) bool) uint64 {
 	for i := len(r.all) - 1; i >= 0; i-- {
 		if n == 0 {
@@ -237,5 +243,5 @@ func (r *Ring) Back(n int, matches func(*Record) bool) uint64 {
 	return r.gone
 }
 
-// Oldest returns the place of the oldest record.
+// Oldest returns the position of the oldest record.
 func (r *Ring) Oldest() uint64 { return r.gone }

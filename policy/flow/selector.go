@@ -8,11 +8,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 )
 
-// Selector reports whether it selects a party.
+// Selector reports whether a flow's endpoint matches.
 type Selector func(Party) bool
 
-// ParseSelector reads a selector as people write it: a namespace, NS/NAME, LABELS, NS/LABELS, or an address. A * stands for any
-// text. A namespace's name has no dot, as the beginning of a label's key has, and a pod's no sign that a label selector needs.
+// ParseSelector parses an endpoint selector: a namespace, NS/NAME, LABELS, NS/LABELS, an IP or a CIDR. Names may
+// contain the wildcard *. The forms are distinguished by their characters: a namespace has no dot, unlike a label key's
+// prefix, and a pod name has none of the operators of a label selector.
 func ParseSelector(text string) (Selector, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
 		return func(p Party) bool { return p.Address == a.Unmap() }, nil
@@ -43,7 +44,7 @@ func ParseSelector(text string) (Selector, error) {
 	return func(p Party) bool { return matches(p.pod()) }, nil
 }
 
-// Glob matches texts in which * stands for any text.
+// Glob returns a matcher for pattern, in which * matches any string.
 func Glob(pattern string) func(string) bool {
 	parts := strings.Split(pattern, "*")
 	last := len(parts) - 1

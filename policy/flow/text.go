@@ -8,10 +8,10 @@ import (
 	"time"
 )
 
-// Clock is the form of the time in a line. Dates are in the JSON form.
+// Clock is the time layout of text output. It omits the date, which only the JSON form has.
 const Clock = "15:04:05.000"
 
-// String is the record in one line: time, who to whom, verdict, policy.
+// String formats the record as one line: time, source, destination, verdict and policy.
 func (r Record) String() string {
 	at := r.Time.Local().Format(Clock)
 	if r.Lost > 0 {
@@ -34,7 +34,7 @@ func (r Record) String() string {
 	return b.String()
 }
 
-// Wide is the record in one line, with addresses, workloads, nodes, and the reason.
+// Wide is like String, but adds IPs, workloads, nodes and the reason.
 func (r Record) Wide() string {
 	if r.Lost > 0 {
 		return r.String()
@@ -58,7 +58,7 @@ func (r Record) Wide() string {
 	return strings.Join(append(parts, "recorded by "+r.Node), "; ")
 }
 
-// decision says which end decided, and by which policy, and what those in audit mode would do.
+// decisionText formats the verdict, direction and deciding policy, followed by the audit verdict if there is one.
 func (r Record) decision() string {
 	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.End, r.by())
 	if r.Audit != nil {
@@ -67,7 +67,7 @@ func (r Record) decision() string {
 	return s
 }
 
-// by names the policies that decided, if some did.
+// policySuffix returns the text that follows a verdict to name the deciding or isolating policies, or "".
 func (w *Why) by() string {
 	switch {
 	case w == nil:
@@ -79,7 +79,7 @@ func (w *Why) by() string {
 	return ""
 }
 
-// String is who a party is: a pod, a node, or an address.
+// String returns the endpoint's pod name, node name or IP.
 func (p Party) String() string {
 	switch {
 	case p.pod() != "":

@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// Total is how often the same became of connections between the same workloads.
+// Total counts the connections between two workloads that had the same port, protocol and decision.
 type Total struct {
 	Count       uint64    `json:"count"`
 	Last        time.Time `json:"last"`
-	Source      string    `json:"source"`      // NS/KIND/NAME of a workload, or a pod, a node or an address
-	Destination string    `json:"destination"` // the same, and the port
+	Source      string    `json:"source"`      // NS/KIND/NAME of a workload, or else a pod, node or IP
+	Destination string    `json:"destination"` // like Source, followed by the port
 	Protocol    string    `json:"protocol"`
-	Decision    string    `json:"decision"` // which end decided, and by which policy
+	Decision    string    `json:"decision"` // verdict, direction and deciding policy
 }
 
-// Totals sums records up.
+// Totals aggregates records by workload. The zero value is ready to use.
 type Totals struct {
-	Lost uint64           // how many records are missing
-	sums map[Total]*Total // by what equal ones have in common
+	Lost uint64           // number of missing records
+	sums map[Total]*Total // keyed by a Total without Count and Last
 }
 
-// Add takes a record in.
+// Add adds r to the totals.
 func (t *Totals) Add(r Record) {
 	if t.Lost += r.Lost; r.Lost > 0 {
 		return
@@ -46,7 +46,7 @@ func (t *Totals) Add(r Record) {
 	}
 }
 
-// Most returns the largest sums first, at most so many; 0 is all.
+// Most returns the n largest totals in descending order, or all if n is 0.
 func (t *Totals) Most(n int) []Total {
 	out := []Total{}
 	for _, sum := range t.sums {
@@ -61,7 +61,8 @@ func (t *Totals) Most(n int) []Total {
 	return out
 }
 
-// summed is who a party is, without what its workload's pods have each for itself.
+// aggregateName returns the name under which an endpoint is aggregated: its workload if it has one, otherwise its pod,
+// node or IP.
 func (p Party) summed() string {
 	if p.Who != nil && p.Workload != "" {
 		return p.Namespace + "/" + p.Workload

@@ -2,16 +2,16 @@ package flow
 
 import "strings"
 
-// The labels that Kubernetes' own controllers give the pods that they make.
+// Labels that the built-in workload controllers set on their pods.
 const (
 	labelReplicaSet  = "pod-template-hash"
 	labelStatefulSet = "statefulset.kubernetes.io/pod-name"
 	labelJob         = "batch.kubernetes.io/job-name"
-	labelDaemonSet   = "controller-revision-hash" // StatefulSets' pods have it, too
+	labelDaemonSet   = "controller-revision-hash" // StatefulSet pods have this label too
 )
 
-// Workload returns whose a pod is, as kind/name: what people know, a Deployment and not its ReplicaSet. It is empty for a pod
-// that Kubernetes' own controllers did not make.
+// Workload infers a pod's workload, as kind/name, from its name and labels. It returns the Deployment rather than its
+// ReplicaSet, and "" if no built-in controller created the pod.
 func Workload(pod string, labels map[string]string) string {
 	withoutEnd := func(s string) string { return s[:max(strings.LastIndexByte(s, '-'), 0)] }
 	hash, replicated := labels[labelReplicaSet]
