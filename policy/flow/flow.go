@@ -163,10 +163,10 @@ func Sort(all []Record) {
 }
 
 // recordKey identifies a record for deduplication.
-type once struct {
-	time                int64
+type recordKey struct {
+	unixNano            int64
 	node                string
-	end                 End
+	direction           End
 	protocol            string
 	source, destination netip.AddrPort
 }
@@ -175,9 +175,9 @@ type once struct {
 // losses.
 func Once(all []Record) iter.Seq[Record] {
 	return func(yield func(Record) bool) {
-		known := map[once]bool{}
+		known := map[recordKey]bool{}
 		for _, r := range all {
-			is := once{
+			is := recordKey{
 				r.Time.UnixNano(), r.Node, r.End, r.Protocol,
 				netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port),
 			}

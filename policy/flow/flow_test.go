@@ -12,45 +12,45 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
-var noon = time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
+var testTime = time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 
-func client() Party {
+func clientEndpoint() Party {
 	return Party{Address: netip.MustParseAddr("10.244.1.5"), Port: 40000, Who: &Who{
 		Namespace: "shop", Pod: "web-6f9c7-abcde", Labels: map[string]string{"app": "web", "pod-template-hash": "6f9c7"}, Workload: "Deployment/web", Node: "one",
 	}}
 }
 
-func server() Party {
+func serverEndpoint() Party {
 	return Party{Address: netip.MustParseAddr("10.244.2.7"), Port: 5432, Who: &Who{
 		Namespace: "data", Pod: "db-0", Labels: map[string]string{"app": "db"}, Workload: "StatefulSet/db", Node: "two",
 	}}
 }
 
-func sample() Record {
+func allowedRecord() Record {
 	zero := 0
 	return Record{
-		Time: noon, Node: "two", End: Ingress, Verdict: Allowed, Protocol: "TCP", Source: client(), Destination: server(),
+		Time: testTime, Node: "two", End: Ingress, Verdict: Allowed, Protocol: "TCP", Source: clientEndpoint(), Destination: serverEndpoint(),
 		Service: netip.MustParseAddrPort("10.96.0.9:5432"), Count: 1,
 		Why: &Why{Tier: "NetworkPolicy", Policy: "data/db", Rule: &zero, Reason: "ingress rule 0 of data/db"},
 	}
 }
 
-func denied() Record {
-	r := sample()
+func deniedRecord() Record {
+	r := allowedRecord()
 	r.Verdict, r.Why = Denied, &Why{Tier: "NetworkPolicy", IsolatedBy: []string{"data/default-deny", "data/db"}, Reason: "no rule allows it"}
 	return r
 }
 
 // auditedRecord returns an allowed record that a policy in audit mode would deny.
-func audited() Record {
-	r := sample()
+func auditedRecord() Record {
+	r := allowedRecord()
 	r.Audit = &Audit{Denied, Why{Tier: "NetworkPolicy", IsolatedBy: []string{"data/tried"}, Reason: "no rule would allow it"}}
 	return r
 }
 
 // TestRecordJSONMatchesDocumentedForm also checks that a record survives a round trip.
-func TestJSON(t *testing.T) {
-	r := sample()
+func TestRecordJSONMatchesDocumentedForm(t *testing.T) {
+	r := allowedRecord()
 	text, err := json.Marshal(r)
 	if err != nil {
 		t.Fatal(err)
@@ -69,32 +69,32 @@ func TestJSON(t *testing.T) {
 	if d := cmp.Diff(r, back, cmp.Comparer(func(a, b netip.Addr) bool { return a == b }), cmp.Comparer(func(a, b netip.AddrPort) bool { return a == b })); d != "" {
 		t.Errorf("read back (-want +got):\n%s", d)
 	}
-	if text, err = json.Marshal(audited()); !strings.Contains(string(text),
+	if text, err = json.Marshal(auditedRecord()); !strings.Contains(string(text),
 		`,"audit":{"verdict":"denied","tier":"NetworkPolicy","isolatedBy":["data/tried"],"reason":"no rule would allow it"},`) {
 		t.Errorf("in audit mode: %s, %v", text, err)
 	}
-	text, err = json.Marshal(Record{Time: noon, Node: "two", Lost: 7, Cause: "slow"})
+	text, err = json.Marshal(Record{Time: testTime, Node: "two", Lost: 7, Cause: "slow"})
 	if want := `{"time":"2026-05-04T12:00:00Z","node":"two","lost":7,"cause":"slow"}`; err != nil || string(text) != want {
 		t.Errorf("loss: %s, %v, want %s", text, err, want)
 	}
 }
 
-func TestText(t *testing.T) {
-	outside, changed := denied(), denied()
+func TestRecordStringAndWideFormats(t *testing.T) {
+	outside, changed := deniedRecord(), deniedRecord()
 	outside.Source, outside.Count, outside.Destination.Who = Party{Address: netip.MustParseAddr("2001:db8::1")}, 1234, &Who{Node: "two"}
 	changed.Specified, changed.Why = Allowed, nil
-	asked := denied()
-	asked.End, asked.Why, asked.Service, asked.Destination = Egress, nil, netip.AddrPort{}, Party{Address: netip.MustParseAddr("192.0.2.9"), Port: 443, Domain: "api.example.com"}
-	at := noon.Local().Format(Clock) + "  "
+	withDomain := deniedRecord()
+	withDomain.End, withDomain.Why, withDomain.Service, withDomain.Destination = Egress, nil, netip.AddrPort{}, Party{Address: netip.MustParseAddr("192.0.2.9"), Port: 443, Domain: "api.example.com"}
+	at := testTime.Local().Format(Clock) + "  "
 	for _, tt := range []struct{ got, want string }{
-		{sample().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db"},
-		{audited().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; audit: would be denied: no rule of data/tried allows it"},
-		{denied().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny, data/db allows it"},
+		{allowedRecord().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db"},
+		{auditedRecord().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; audit: would be denied: no rule of data/tried allows it"},
+		{deniedRecord().String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress: no rule of data/default-deny, data/db allows it"},
 		{outside.String(), at + "2001:db8::1 → node two:5432 TCP  denied at ingress: no rule of data/default-deny, data/db allows it ×1234"},
 		{changed.String(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  denied at ingress, allowed by the current policies"},
-		{asked.Wide(), at + "shop/web-6f9c7-abcde → 192.0.2.9:443 TCP  denied at egress; 10.244.1.5:40000 (Deployment/web on one) → 192.0.2.9:443 (outside; resolved from api.example.com); recorded by two"},
-		{Record{Time: noon, Node: "two", Verdict: Denied, Lost: 7, Cause: "they came too fast"}.String(), at + "two: 7 records of denied traffic are missing: they came too fast"},
-		{sample().Wide(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; 10.244.1.5:40000 (Deployment/web on one) → 10.244.2.7:5432 (StatefulSet/db on two); via 10.96.0.9:5432; ingress rule 0 of data/db; recorded by two"},
+		{withDomain.Wide(), at + "shop/web-6f9c7-abcde → 192.0.2.9:443 TCP  denied at egress; 10.244.1.5:40000 (Deployment/web on one) → 192.0.2.9:443 (outside; resolved from api.example.com); recorded by two"},
+		{Record{Time: testTime, Node: "two", Verdict: Denied, Lost: 7, Cause: "they came too fast"}.String(), at + "two: 7 records of denied traffic are missing: they came too fast"},
+		{allowedRecord().Wide(), at + "shop/web-6f9c7-abcde → data/db-0:5432 TCP  allowed at ingress by data/db; 10.244.1.5:40000 (Deployment/web on one) → 10.244.2.7:5432 (StatefulSet/db on two); via 10.96.0.9:5432; ingress rule 0 of data/db; recorded by two"},
 	} {
 		if tt.got != tt.want {
 			t.Errorf("got  %s\nwant %s", tt.got, tt.want)
@@ -102,14 +102,14 @@ func TestText(t *testing.T) {
 	}
 }
 
-func TestQuery(t *testing.T) {
-	allowed, denied := sample(), denied()
+func TestQueryMatcherAppliesEachFilter(t *testing.T) {
+	allowed, denied := allowedRecord(), deniedRecord()
 	for _, tt := range []struct {
-		query           Query
-		allowed, denied bool
+		query                         Query
+		matchesAllowed, matchesDenied bool
 	}{
 		{Query{}, true, true},
-		{Query{Since: noon.Add(time.Second)}, false, false},
+		{Query{Since: testTime.Add(time.Second)}, false, false},
 		{Query{Filter: Filter{Verdict: Denied}}, false, true},
 		{Query{Filter: Filter{Verdict: Denied, Namespace: "nowhere", Not: true}}, false, true},
 		{Query{Filter: Filter{Verdict: Denied, Namespace: "shop", Not: true}}, false, false},
@@ -134,11 +134,11 @@ func TestQuery(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if m(&allowed) != tt.allowed || m(&denied) != tt.denied {
+		if m(&allowed) != tt.matchesAllowed || m(&denied) != tt.matchesDenied {
 			t.Errorf("%+v: allowed %t, denied %t", tt.query, m(&allowed), m(&denied))
 		}
 	}
-	would := audited()
+	would := auditedRecord()
 	for policy, want := range map[string]bool{"": true, "tried": true, "db": true, "default-deny": false} {
 		m, _ := (Query{Filter: Filter{Audit: true, Policy: policy}}).Matcher()
 		if m(&would) != want || m(&allowed) || m(&denied) {
@@ -146,15 +146,15 @@ func TestQuery(t *testing.T) {
 		}
 	}
 	for verdict, want := range map[Verdict]bool{"": true, Denied: true, Allowed: false} {
-		lost := Record{Time: noon, Lost: 1, Verdict: Denied}
+		lost := Record{Time: testTime, Lost: 1, Verdict: Denied}
 		if m, _ := (Query{Filter: Filter{Verdict: verdict}}).Matcher(); m(&lost) != want {
 			t.Errorf("missing records of what was denied, asked for what was %q: %t", verdict, m(&lost))
 		}
 	}
-	for _, since := range []time.Time{noon, noon.Add(time.Second)} {
-		lost := Record{Time: noon, Lost: 1}
-		if m, _ := (Query{Since: since, Filter: Filter{Verdict: Denied, Namespace: "shop", Not: true}}).Matcher(); m(&lost) != since.Equal(noon) {
-			t.Errorf("missing records of %s, asked for since %s: %t", noon, since, m(&lost))
+	for _, since := range []time.Time{testTime, testTime.Add(time.Second)} {
+		lost := Record{Time: testTime, Lost: 1}
+		if m, _ := (Query{Since: since, Filter: Filter{Verdict: Denied, Namespace: "shop", Not: true}}).Matcher(); m(&lost) != since.Equal(testTime) {
+			t.Errorf("missing records of %s, asked for since %s: %t", testTime, since, m(&lost))
 		}
 	}
 	if _, err := (Query{Filter: Filter{From: []string{"shop/a b c"}}}).Matcher(); err == nil || !strings.Contains(err.Error(), "shop/a b c") {
@@ -163,15 +163,15 @@ func TestQuery(t *testing.T) {
 }
 
 // TestRingStaysWithinMemoryLimit measures the heap that a Ring retains, and checks that it keeps the newest records.
-func TestRingIsBounded(t *testing.T) {
+func TestRingStaysWithinMemoryLimit(t *testing.T) {
 	const bytes = 8 << 20
 	var before, after runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&before)
 	r := NewRing(bytes)
 	for i := range 100_000 {
-		x := denied()
-		x.Verdict, x.Time = Allowed, noon.Add(time.Duration(i)*time.Microsecond)
+		x := deniedRecord()
+		x.Verdict, x.Time = Allowed, testTime.Add(time.Duration(i)*time.Microsecond)
 		x.Source.Address = netip.AddrFrom4([4]byte{10, byte(i >> 16), byte(i >> 8), byte(i)})
 		r.Add(x)
 	}
@@ -187,17 +187,17 @@ func TestRingIsBounded(t *testing.T) {
 	if last := some[len(some)-1].Source.Address; last != netip.AddrFrom4([4]byte{10, 1, 134, 159}) {
 		t.Errorf("the newest is %s", last)
 	}
-	if len(r.shared) != 3*len(some) || len(r.open) != len(some) || len(r.groups) > mostGroups {
-		t.Errorf("%d parts, %d open, %d groups of %d records", len(r.shared), len(r.open), len(r.groups), len(some))
+	if len(r.refCounts) != 3*len(some) || len(r.openConnections) != len(some) || len(r.repeatGroups) > maxRepeatGroups {
+		t.Errorf("%d parts, %d open, %d groups of %d records", len(r.refCounts), len(r.openConnections), len(r.repeatGroups), len(some))
 	}
 	runtime.KeepAlive(r)
 }
 
 // TestRingMergesRepeatsWithinWindow checks that the first record appears at once, and that its repeats appear as one
 // counted record after Window or on Flush.
-func TestEqualRecordsAreOne(t *testing.T) {
+func TestRingMergesRepeatsWithinWindow(t *testing.T) {
 	r := NewRing(8 << 20)
-	x, seen := sample(), uint64(0)
+	x, seen := allowedRecord(), uint64(0)
 	counts := func() string {
 		some, next, _ := r.After(seen)
 		seen = next
@@ -214,20 +214,20 @@ func TestEqualRecordsAreOne(t *testing.T) {
 		}
 	}
 	for i := range 10 {
-		x.Time, x.Source.Port = noon.Add(time.Duration(i)*time.Second/10), uint16(i)
+		x.Time, x.Source.Port = testTime.Add(time.Duration(i)*time.Second/10), uint16(i)
 		r.Add(x)
 	}
 	expect("at once", "[1]")
-	r.Settle(noon.Add(Window / 2))
+	r.Settle(testTime.Add(Window / 2))
 	expect("too early", "[]")
-	r.Settle(noon.Add(Window))
+	r.Settle(testTime.Add(Window))
 	expect("when the time is over", "[9]")
-	x.Time = noon.Add(Window + time.Second)
+	x.Time = testTime.Add(Window + time.Second)
 	r.Add(x)
 	expect("one more", "[]")
 	r.Flush()
 	expect("when somebody reads", "[1]")
-	r.Settle(noon.Add(2 * Window))
+	r.Settle(testTime.Add(2 * Window))
 	other := x
 	other.Destination.Port++
 	r.Add(other)
@@ -237,11 +237,11 @@ func TestEqualRecordsAreOne(t *testing.T) {
 
 // TestRingEndUpdatesMatchingRecord checks that a connection's final statistics are attached once, and only to the
 // record with the same tuple and direction.
-func TestEndings(t *testing.T) {
+func TestRingEndUpdatesMatchingRecord(t *testing.T) {
 	r := NewRing(8 << 20)
-	x := sample()
+	x := allowedRecord()
 	r.Add(x)
-	over := Event{At: noon.Add(time.Minute), Ending: &Ending{Answered: true, Packets: 5, Bytes: 500}, Connection: Connection{
+	over := Event{At: testTime.Add(time.Minute), Ending: &Ending{Answered: true, Packets: 5, Bytes: 500}, Connection: Connection{
 		6, netip.AddrPortFrom(x.Source.Address, x.Source.Port), netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Service,
 	}}
 	other := over
@@ -249,21 +249,21 @@ func TestEndings(t *testing.T) {
 	r.End(Ingress, other)
 	r.End(Egress, other)
 	r.End(Ingress, over)
-	over.At = noon.Add(time.Hour)
+	over.At = testTime.Add(time.Hour)
 	r.End(Ingress, over)
 	some, _, _ := r.After(0)
 	if got := some[0].Ending; got == nil || *got != (Ending{true, time.Minute, 5, 500}) {
 		t.Errorf("%+v", got)
 	}
-	if len(r.open) > 0 {
-		t.Errorf("%d are open still", len(r.open))
+	if len(r.openConnections) > 0 {
+		t.Errorf("%d are open still", len(r.openConnections))
 	}
 }
 
-func TestBack(t *testing.T) {
+func TestRingBackFindsNthNewestMatch(t *testing.T) {
 	r := NewRing(8 << 20)
 	for i := range 10 {
-		x := sample()
+		x := allowedRecord()
 		x.Destination.Port = uint16(i)
 		r.Add(x)
 	}
@@ -275,7 +275,7 @@ func TestBack(t *testing.T) {
 	}
 }
 
-func TestWorkload(t *testing.T) {
+func TestWorkloadIsDerivedFromControllerLabels(t *testing.T) {
 	for _, tt := range []struct {
 		pod    string
 		labels map[string]string
@@ -294,15 +294,15 @@ func TestWorkload(t *testing.T) {
 	}
 }
 
-func TestGlob(t *testing.T) {
+func TestGlobMatchesWildcards(t *testing.T) {
 	for _, tt := range []struct {
-		pattern, matching, other string
+		pattern, matching, nonMatching string
 	}{
 		{"web", "web", "web-1"}, {"web-*", "web-", "web"}, {"*-1", "web-1", "web-12"}, {"a*b*c", "a-b-b-c", "a-c-b"}, {"*", "", "-"}, {"ab*ba", "abba", "aba"},
 	} {
 		m := Glob(tt.pattern)
-		if !m(tt.matching) || tt.pattern != "*" && m(tt.other) {
-			t.Errorf("%s: %s %t, %s %t", tt.pattern, tt.matching, m(tt.matching), tt.other, m(tt.other))
+		if !m(tt.matching) || tt.pattern != "*" && m(tt.nonMatching) {
+			t.Errorf("%s: %s %t, %s %t", tt.pattern, tt.matching, m(tt.matching), tt.nonMatching, m(tt.nonMatching))
 		}
 	}
 }
@@ -314,7 +314,7 @@ func FuzzParseSelector(f *testing.F) {
 	}
 	f.Fuzz(func(_ *testing.T, text string) {
 		if s, err := ParseSelector(text); err == nil {
-			s(client())
+			s(clientEndpoint())
 			s(Party{})
 		}
 	})

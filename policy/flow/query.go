@@ -81,12 +81,12 @@ func (q Query) Matcher() (Matcher, error) {
 }
 
 func (f Filter) matchers() (all []Matcher, err error) {
-	protocol, known := protocolOf(f.Protocol)
+	protocol, known := canonicalProtocol(f.Protocol)
 	if !known {
 		return nil, fmt.Errorf("protocol %s: use TCP, UDP, SCTP, ICMP, ICMPv6 or a number up to 255", f.Protocol)
 	}
-	add := func(asked bool, m Matcher) {
-		if asked {
+	add := func(enabled bool, m Matcher) {
+		if enabled {
 			all = append(all, m)
 		}
 	}
@@ -97,28 +97,28 @@ func (f Filter) matchers() (all []Matcher, err error) {
 	add(protocol != "", func(r *Record) bool { return r.Protocol == protocol })
 	add(f.Port != 0, func(r *Record) bool { return r.Destination.Port == f.Port || r.Service.Port() == f.Port })
 	add(f.Namespace != "", either(f.Namespace, Party.namespace))
-	add(f.Pod != "", either(f.Pod, Party.pod))
+	add(f.Pod != "", either(f.Pod, Party.podName))
 	add(f.Workload != "", either(f.Workload, Party.workload))
-	add(f.Policy != "", f.policy())
-	from, err := selectors(f.From)
+	add(f.Policy != "", f.policyMatcher())
+	from, err := parseSelectors(f.From)
 	if err != nil {
 		return nil, err
 	}
-	to, err := selectors(f.To)
+	to, err := parseSelectors(f.To)
 	if err != nil {
 		return nil, err
 	}
-	add(len(from) > 0, func(r *Record) bool { return r.Source.selected(from) })
+	add(len(from) > 0, func(r *Record) bool { return r.Source.matchesAny(from) })
 	add(len(to) > 0, func(r *Record) bool {
-		asked := Party{Address: r.Service.Addr()}
-		return r.Destination.selected(to) || asked.Address.IsValid() && asked.selected(to)
+		enabled := Party{Address: r.Service.Addr()}
+		return r.Destination.matchesAny(to) || enabled.Address.IsValid() && enabled.matchesAny(to)
 	})
 	return all, nil
 }
 
 // canonicalProtocol converts a protocol name or number to the name used in records. The empty string is valid and
 // returned as is.
-func protocolOf(text string) (name string, ok bool) {
+func canonicalProtocol(text string) (name string, ok bool) {
 	for n := range 256 {
 		name = Connection{Protocol: uint8(n)}.Name()
 		if strings.EqualFold(text, name) || text == strconv.Itoa(n) {
@@ -128,7 +128,7 @@ func protocolOf(text string) (name string, ok bool) {
 	return "", text == ""
 }
 
-func (f Filter) policy() Matcher {
+func (f Filter) policyMatcher() Matcher {
 	matches := nameGlob(f.Policy)
 	names := func(w *Why) bool { return matches(w.Policy) || slices.ContainsFunc(w.IsolatedBy, matches) }
 	return func(r *Record) bool { return r.Why != nil && names(r.Why) || r.Audit != nil && names(&r.Audit.Why) }
@@ -151,7 +151,7 @@ func (p Party) namespace() string {
 	return p.Namespace
 }
 
-func (p Party) pod() string {
+func (p Party) podName() string {
 	if p.Who == nil || p.Pod == "" {
 		return ""
 	}
@@ -165,11 +165,11 @@ func (p Party) workload() string {
 	return p.Workload
 }
 
-func (p Party) selected(by []Selector) bool {
+func (p Party) matchesAny(by []Selector) bool {
 	return slices.ContainsFunc(by, func(s Selector) bool { return s(p) })
 }
 
-func selectors(texts []string) ([]Selector, error) {
+func parseSelectors(texts []string) ([]Selector, error) {
 	var out []Selector
 	for _, text := range texts {
 		s, err := ParseSelector(text)

@@ -17,24 +17,24 @@ const (
 	sizeOfLabel  = 64
 	// maxRepeatGroups limits the distinct flows whose repeats are being merged. Repeats of further flows are stored
 	// individually.
-	mostGroups  = 2048
-	sizeOfGroup = 1024
+	maxRepeatGroups = 2048
+	sizeOfGroup     = 1024
 )
 
 // Ring stores the newest records within a memory limit. Each record has a position, counted from the first record ever
 // added. It is not safe for concurrent use.
 type Ring struct {
-	most, used int
-	all        []*Record
-	gone       uint64       // number of records dropped so far, which is the position of records[0]
-	shared     map[part]int // number of records that refer to each shared part
-	groups     map[group]*repeats
-	open       map[opened]*Record
+	maxBytes, usedBytes int
+	records             []*Record
+	dropped             uint64             // number of records dropped so far, which is the position of records[0]
+	refCounts           map[sharedPart]int // number of records that refer to each shared part
+	repeatGroups        map[repeatKey]*pendingRepeats
+	openConnections     map[connectionKey]*Record
 }
 
 // repeatKey holds the fields that must be equal for records to be merged.
-type group struct {
-	end                End
+type repeatKey struct {
+	direction          End
 	verdict, specified Verdict
 	protocol           string
 	source             netip.Addr
@@ -45,98 +45,98 @@ type group struct {
 }
 
 // pendingRepeats accumulates the repeats of a stored record until its window ends.
-type repeats struct {
-	until time.Time
-	again *Record // the merged repeats, or nil if there are none yet
+type pendingRepeats struct {
+	windowEnd time.Time
+	merged    *Record // the merged repeats, or nil if there are none yet
 }
 
 // NewRing returns a Ring that uses at most the given number of bytes.
 func NewRing(bytes int) *Ring {
 	return &Ring{
-		most: bytes - mostGroups*sizeOfGroup, shared: map[part]int{}, groups: map[group]*repeats{}, open: map[opened]*Record{},
+		maxBytes: bytes - maxRepeatGroups*sizeOfGroup, refCounts: map[sharedPart]int{}, repeatGroups: map[repeatKey]*pendingRepeats{}, openConnections: map[connectionKey]*Record{},
 	}
 }
 
 // Add stores the record of one connection or packet, or merges it if it repeats a recent one.
 func (r *Ring) Add(x Record) {
 	x.Count = 1
-	g := group{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Destination.Domain, x.Why, x.Audit}
-	before := r.groups[g]
-	if before != nil && x.Time.Before(before.until) {
+	g := repeatKey{x.End, x.Verdict, x.Specified, x.Protocol, x.Source.Address, netip.AddrPortFrom(x.Destination.Address, x.Destination.Port), x.Destination.Domain, x.Why, x.Audit}
+	before := r.repeatGroups[g]
+	if before != nil && x.Time.Before(before.windowEnd) {
 		before.add(x)
 		return
 	}
-	if before != nil && before.again != nil {
-		r.push(before.again)
+	if before != nil && before.merged != nil {
+		r.push(before.merged)
 	}
-	if before != nil || len(r.groups) < mostGroups {
-		r.groups[g] = &repeats{until: x.Time.Add(Window)}
+	if before != nil || len(r.repeatGroups) < maxRepeatGroups {
+		r.repeatGroups[g] = &pendingRepeats{windowEnd: x.Time.Add(Window)}
 	}
 	first := x
 	r.push(&first)
 	if x.Verdict == Allowed {
-		r.open[x.opened()] = &first
+		r.openConnections[x.connectionKey()] = &first
 	}
 }
 
 // connectionKey identifies one direction of a connection, in order to find its record when the connection ends.
-type opened struct {
-	end                          End
+type connectionKey struct {
+	direction                    End
 	protocol                     string
 	source, destination, service netip.AddrPort
 }
 
-func (r *Record) opened() opened {
-	return opened{
+func (r *Record) connectionKey() connectionKey {
+	return connectionKey{
 		r.End, r.Protocol, netip.AddrPortFrom(r.Source.Address, r.Source.Port), netip.AddrPortFrom(r.Destination.Address, r.Destination.Port), r.Service,
 	}
 }
 
 // End attaches the statistics in e to the connection's record for the given direction, if it is still stored.
 func (r *Ring) End(at End, e Event) {
-	name := opened{at, e.Name(), e.Source, e.Destination, e.Service}
-	x := r.open[name]
+	name := connectionKey{at, e.Name(), e.Source, e.Destination, e.Service}
+	x := r.openConnections[name]
 	if x == nil {
 		return
 	}
-	delete(r.open, name)
+	delete(r.openConnections, name)
 	ending := *e.Ending
 	ending.Duration = e.At.Sub(x.Time)
 	x.Ending = &ending
 }
 
-func (s *repeats) add(x Record) {
-	if s.again == nil {
+func (s *pendingRepeats) add(x Record) {
+	if s.merged == nil {
 		first := x
-		s.again = &first
+		s.merged = &first
 		return
 	}
-	s.again.Time = x.Time
-	s.again.Count++
+	s.merged.Time = x.Time
+	s.merged.Count++
 }
 
 // Settle stores the merged repeats whose window has ended. It reports whether any windows remain open, so that it must
 // be called again.
 func (r *Ring) Settle(now time.Time) bool {
-	for g, some := range r.groups {
+	for g, some := range r.repeatGroups {
 		switch {
-		case now.Before(some.until):
-		case some.again == nil:
-			delete(r.groups, g)
+		case now.Before(some.windowEnd):
+		case some.merged == nil:
+			delete(r.repeatGroups, g)
 		default:
-			r.push(some.again)
-			r.groups[g] = &repeats{until: now.Add(Window)}
+			r.push(some.merged)
+			r.repeatGroups[g] = &pendingRepeats{windowEnd: now.Add(Window)}
 		}
 	}
-	return len(r.groups) > 0
+	return len(r.repeatGroups) > 0
 }
 
 // Flush stores all merged repeats now, so that a reader sees them before their windows end.
 func (r *Ring) Flush() {
-	for _, some := range r.groups {
-		if some.again != nil {
-			r.push(some.again)
-			some.again = nil
+	for _, some := range r.repeatGroups {
+		if some.merged != nil {
+			r.push(some.merged)
+			some.merged = nil
 		}
 	}
 }
@@ -146,46 +146,46 @@ func (r *Ring) Lose(missing Record) { r.push(&missing) }
 
 // push appends a record, and drops the oldest ones until the ring is within its limit.
 func (r *Ring) push(x *Record) {
-	r.all = append(r.all, x)
-	r.used += sizeOfRecord + len(x.Destination.Domain)
-	for _, p := range x.parts() {
+	r.records = append(r.records, x)
+	r.usedBytes += sizeOfRecord + len(x.Destination.Domain)
+	for _, p := range x.sharedParts() {
 		if p == nil {
 			continue
 		}
-		if r.shared[p]++; r.shared[p] == 1 {
-			r.used += p.size()
+		if r.refCounts[p]++; r.refCounts[p] == 1 {
+			r.usedBytes += p.size()
 		}
 	}
-	for r.used > r.most && len(r.all) > 0 {
-		r.drop()
+	for r.usedBytes > r.maxBytes && len(r.records) > 0 {
+		r.dropOldest()
 	}
 }
 
-func (r *Ring) drop() {
-	x := r.all[0]
-	r.all[0] = nil
-	r.all = r.all[1:]
-	r.gone++
-	r.used -= sizeOfRecord + len(x.Destination.Domain)
-	for _, p := range x.parts() {
+func (r *Ring) dropOldest() {
+	x := r.records[0]
+	r.records[0] = nil
+	r.records = r.records[1:]
+	r.dropped++
+	r.usedBytes -= sizeOfRecord + len(x.Destination.Domain)
+	for _, p := range x.sharedParts() {
 		if p == nil {
 			continue
 		}
-		if r.shared[p]--; r.shared[p] == 0 {
-			delete(r.shared, p)
-			r.used -= p.size()
+		if r.refCounts[p]--; r.refCounts[p] == 0 {
+			delete(r.refCounts, p)
+			r.usedBytes -= p.size()
 		}
 	}
-	if name := x.opened(); r.open[name] == x {
-		delete(r.open, name)
+	if name := x.connectionKey(); r.openConnections[name] == x {
+		delete(r.openConnections, name)
 	}
 }
 
 // sharedPart is a value that several records may point to, and whose size is counted only once.
-type part interface{ size() int }
+type sharedPart interface{ size() int }
 
 // sharedParts returns the record's Who, Why and Audit values. Missing ones are nil.
-func (r *Record) parts() (all [4]part) {
+func (r *Record) sharedParts() (all [4]sharedPart) {
 	for i, w := range []*Who{r.Source.Who, r.Destination.Who} {
 		if w != nil {
 			all[i] = w
@@ -218,30 +218,30 @@ func (w *Why) size() int {
 
 // After returns the records from the given position on, the position after them, and the number of requested records
 // that were already dropped.
-func (r *Ring) After(place uint64) (some []Record, next, missed uint64) {
-	if place < r.gone {
-		missed, place = r.gone-place, r.gone
+func (r *Ring) After(position uint64) (some []Record, next, missed uint64) {
+	if position < r.dropped {
+		missed, position = r.dropped-position, r.dropped
 	}
-	from := min(int(place-r.gone), len(r.all))
-	for _, x := range r.all[from:] {
+	from := min(int(position-r.dropped), len(r.records))
+	for _, x := range r.records[from:] {
 		some = append(some, *x)
 	}
-	return some, r.gone + uint64(len(r.all)), missed
+	return some, r.dropped + uint64(len(r.records)), missed
 }
 
 // Back returns the position from which the newest n matching records follow. If fewer match, it returns the oldest
 // position.
 func (r *Ring) Back(n int, matches func(*Record) bool) uint64 {
-	for i := len(r.all) - 1; i >= 0; i-- {
+	for i := len(r.records) - 1; i >= 0; i-- {
 		if n == 0 {
-			return r.gone + uint64(i) + 1
+			return r.dropped + uint64(i) + 1
 		}
-		if matches(r.all[i]) {
+		if matches(r.records[i]) {
 			n--
 		}
 	}
-	return r.gone
+	return r.dropped
 }
 
 // Oldest returns the position of the oldest record.
-func (r *Ring) Oldest() uint64 { return r.gone }
+func (r *Ring) Oldest() uint64 { return r.dropped }

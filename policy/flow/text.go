@@ -18,7 +18,7 @@ func (r Record) String() string {
 		return fmt.Sprintf("%s  %s: %d records of %s traffic are missing: %s", at, r.Node, r.Lost, r.Verdict, r.Cause)
 	}
 	var b strings.Builder
-	fmt.Fprintf(&b, "%s  %s → %s %s  %s", at, r.Source, r.Destination.withPort(), r.Protocol, r.decision())
+	fmt.Fprintf(&b, "%s  %s → %s %s  %s", at, r.Source, r.Destination.stringWithPort(), r.Protocol, r.decisionText())
 	if r.Count > 1 {
 		fmt.Fprintf(&b, " ×%d", r.Count)
 	}
@@ -39,7 +39,7 @@ func (r Record) Wide() string {
 	if r.Lost > 0 {
 		return r.String()
 	}
-	parts := []string{r.String(), r.Source.wide() + " → " + r.Destination.wide()}
+	parts := []string{r.String(), r.Source.wideString() + " → " + r.Destination.wideString()}
 	if r.Service.IsValid() {
 		parts = append(parts, "via "+r.Service.String())
 	}
@@ -59,16 +59,16 @@ func (r Record) Wide() string {
 }
 
 // decisionText formats the verdict, direction and deciding policy, followed by the audit verdict if there is one.
-func (r Record) decision() string {
-	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.End, r.by())
+func (r Record) decisionText() string {
+	s := fmt.Sprintf("%s at %s%s", r.Verdict, r.End, r.policySuffix())
 	if r.Audit != nil {
-		s += fmt.Sprintf("; audit: would be %s%s", r.Audit.Verdict, r.Audit.by())
+		s += fmt.Sprintf("; audit: would be %s%s", r.Audit.Verdict, r.Audit.policySuffix())
 	}
 	return s
 }
 
 // policySuffix returns the text that follows a verdict to name the deciding or isolating policies, or "".
-func (w *Why) by() string {
+func (w *Why) policySuffix() string {
 	switch {
 	case w == nil:
 	case w.Policy != "":
@@ -82,15 +82,15 @@ func (w *Why) by() string {
 // String returns the endpoint's pod name, node name or IP.
 func (p Party) String() string {
 	switch {
-	case p.pod() != "":
-		return p.pod()
+	case p.podName() != "":
+		return p.podName()
 	case p.Who != nil:
 		return "node " + p.Node
 	}
 	return p.Address.String()
 }
 
-func (p Party) withPort() string {
+func (p Party) stringWithPort() string {
 	if p.Port == 0 {
 		return p.String()
 	}
@@ -100,7 +100,7 @@ func (p Party) withPort() string {
 	return fmt.Sprintf("%s:%d", p, p.Port)
 }
 
-func (p Party) wide() string {
+func (p Party) wideString() string {
 	s := p.Address.String()
 	if p.Port != 0 {
 		s = netip.AddrPortFrom(p.Address, p.Port).String()

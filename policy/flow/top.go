@@ -28,7 +28,7 @@ func (t *Totals) Add(r Record) {
 	if t.Lost += r.Lost; r.Lost > 0 {
 		return
 	}
-	key := Total{Source: r.Source.summed(), Destination: r.Destination.summed(), Protocol: r.Protocol, Decision: r.decision()}
+	key := Total{Source: r.Source.aggregateName(), Destination: r.Destination.aggregateName(), Protocol: r.Protocol, Decision: r.decisionText()}
 	if r.Destination.Port > 0 {
 		key.Destination += ":" + strconv.Itoa(int(r.Destination.Port))
 	}
@@ -63,7 +63,7 @@ func (t *Totals) Most(n int) []Total {
 
 // aggregateName returns the name under which an endpoint is aggregated: its workload if it has one, otherwise its pod,
 // node or IP.
-func (p Party) summed() string {
+func (p Party) aggregateName() string {
 	if p.Who != nil && p.Workload != "" {
 		return p.Namespace + "/" + p.Workload
 	}
