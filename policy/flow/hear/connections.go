@@ -13,30 +13,34 @@ import (
 	"github.com/kithnet/kith/policy/internal/nfnetlink"
 )
 
-// What the kernel sends of connections (linux/netfilter/nfnetlink_conntrack.h).
+// Netlink multicast groups and message types of conntrack events (linux/netfilter/nfnetlink_conntrack.h).
 const (
 	groupBegins, groupEnds = 1, 3
 	eventBegins, eventEnds = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 | 2
 )
 
 const (
-	// gather is how long events wait in the socket, but for one that comes alone. To be woken for each would cost a node several times what
-	// the event itself does.
+	// batchDelay is how long events accumulate in the socket before they are read. An isolated event is read at once.
+	// Waking up for each event would cost several times as much as the event itself.
 	gather = 50 * time.Millisecond
-	// atOnce bounds how many are read then, and eventBuffer is the room for them: what comes faster is missed.
+	// maxEventsPerRead limits one batch, and eventBufferBytes is the socket's receive buffer. Events that overflow it
+	// are lost.
 	atOnce      = 1 << 13
 	eventBuffer = 16 << 20
 	longest     = 8 << 10
-	// crowd is from how many on that begin within gather only a sample is heard: the kernel makes an event for each connection as long as
-	// anybody listens, which costs a node that opens thousands a second some of them. So ends are left out, and nobody listens for rest
-	// before each gather. Fewer than crowd end that.
+	// samplingThreshold is the number of new connections per batch above which events are only sampled. While there is
+	// a subscriber, the kernel generates an event for every connection, which slows a node that opens thousands per
+	// second. In sampling mode, the socket ignores destroy events and unsubscribes for samplingPause before each batch.
+	// A batch at or below the threshold ends sampling.
 	crowd = 100
 	rest  = 200 * time.Millisecond
 )
 
-// Connections hands on which connections begin and end, until ctx ends or hearing fails. Missed is how often since the last call some
-// were not heard: nobody listened, or the kernel had more than there was room for. It does not say how many. The list is take's until it
-// returns. Where very many begin, the ends are left out.
+// Connections passes batches of conntrack events for new and ended connections to take, until ctx is canceled or
+// reading fails. take must not retain the slice.
+//
+// missed counts the gaps since the last call, not the lost events. A gap is a buffer overflow or a pause in sampling
+// mode. At high connection rates, end events are omitted.
 func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
 	s, err := openEvents()
 	if err != nil {
@@ -58,7 +62,7 @@ func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)
 	}
 }
 
-// kinds are the events that are heard: a bit for each group, as the kernel counts them.
+// groupMask is a set of netlink multicast groups, with the kernel's bit for each.
 type kinds uint32
 
 const (
@@ -67,7 +71,8 @@ const (
 	everything       = sample | 1<<(groupEnds-1)
 )
 
-// wanted returns which events are to be heard after these.
+// groupsForNextBatch returns the groups to subscribe to after the given batch. It selects sampling if too many
+// connections started.
 func wanted(all []flow.Event) kinds {
 	begun := 0
 	for _, e := range all {
@@ -81,12 +86,13 @@ func wanted(all []flow.Event) kinds {
 	return everything
 }
 
-// events is a socket that gets them. The runtime does not know it: it would be woken for each.
+// eventSocket is a netlink socket for conntrack events. It is not registered with the Go runtime's poller, which would
+// wake up for every event.
 type events struct {
 	socket int
 	waiter *waiter
 	hears  kinds
-	last   time.Time // when they were read
+	last   time.Time // time of the last read
 	buffer []byte
 }
 
@@ -99,7 +105,7 @@ func openEvents() (*events, error) {
 	if s.waiter, err = newWaiter(s.socket); err == nil {
 		err = unix.SetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventBuffer)
 	}
-	if errors.Is(err, unix.EPERM) { // in a user namespace, where net.core.rmem_max is the limit
+	if errors.Is(err, unix.EPERM) { // in a user namespace, where net.core.rmem_max limits the buffer
 		err = unix.SetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBuffer)
 	}
 	if err == nil {
@@ -119,7 +125,8 @@ func (s *events) close() {
 	}
 }
 
-// gather adds to a list what comes while events wait in the socket, and returns how often something was missed. Before a sample it rests.
+// readBatch subscribes to the groups in next, waits for events and appends them to all. It also returns the number of
+// gaps. In sampling mode it first unsubscribes for samplingPause.
 func (s *events) gather(ctx context.Context, next kinds, all []flow.Event) (_ []flow.Event, missed uint64, err error) {
 	if next == sample {
 		missed++
@@ -144,7 +151,8 @@ func (s *events) gather(ctx context.Context, next kinds, all []flow.Event) (_ []
 	return all, missed + full, err
 }
 
-// hear joins and leaves the kernel's groups. It counts who joins, so that nobody may twice.
+// subscribe joins and leaves multicast groups to match want. It skips unchanged groups, because the kernel counts each
+// join.
 func (s *events) hear(want kinds) error {
 	for _, group := range []int{groupBegins, groupEnds} {
 		bit, option := kinds(1)<<(group-1), unix.NETLINK_DROP_MEMBERSHIP
@@ -162,7 +170,7 @@ func (s *events) hear(want kinds) error {
 	return nil
 }
 
-// pause returns after some time, or when ctx ends.
+// sleepCtx waits for d, or until ctx is canceled.
 func pause(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
@@ -170,7 +178,7 @@ func pause(ctx context.Context, d time.Duration) {
 	}
 }
 
-// read adds what has come to a list, and returns how often something was missed.
+// readPending appends the events in the socket to all without blocking. It also returns the number of buffer overflows.
 func (s *events) read(all []flow.Event) (_ []flow.Event, missed uint64, err error) {
 	now := time.Now()
 	for range atOnce {
@@ -186,7 +194,7 @@ func (s *events) read(all []flow.Event) (_ []flow.Event, missed uint64, err erro
 		case err != nil:
 			return nil, 0, err
 		}
-		// Each event comes by itself (ctnetlink_conntrack_event).
+		// The kernel sends each event in its own datagram (ctnetlink_conntrack_event).
 		if n < unix.NLMSG_HDRLEN {
 			continue
 		}
@@ -198,7 +206,7 @@ func (s *events) read(all []flow.Event) (_ []flow.Event, missed uint64, err erro
 	return all, missed, nil
 }
 
-// event reads what the kernel says of one connection.
+// parseEvent decodes a conntrack new or destroy message.
 func event(typ uint16, data []byte) (flow.Event, bool) {
 	over := typ == eventEnds
 	if !over && typ != eventBegins || len(data) < nfnetlink.HeaderLen {

@@ -17,8 +17,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestEndsAreHeardAgain: of a crowd of connections only a sample is heard, and it is said that some are missing. Those of few, and
-// their ends, are heard as before.
+// TestConnectionsSamplesBurstsAndRecovers checks that a burst of connections is sampled and reported as gaps, and that
+// start and end events are complete at low rates, also after the burst.
 func TestEndsAreHeardAgain(t *testing.T) {
 	ns := tracked(t)
 	var begun, ended, rests atomic.Int64
@@ -76,7 +76,7 @@ func TestEndsAreHeardAgain(t *testing.T) {
 	}
 }
 
-// tracked returns a namespace whose kernel tracks connections over its loopback.
+// newConntrackNamespace returns a network namespace in which conntrack tracks loopback connections.
 func tracked(t testing.TB) netns.NsHandle {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
@@ -97,7 +97,7 @@ func tracked(t testing.TB) netns.NsHandle {
 	return ns
 }
 
-// connect opens one to where nobody listens.
+// sendLoopbackUDP creates a conntrack entry by sending a datagram to a closed loopback port.
 func connect(t testing.TB) {
 	t.Helper()
 	c, err := net.Dial("udp", "127.0.0.1:9")

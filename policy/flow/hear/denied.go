@@ -1,13 +1,15 @@
-// Package hear hears from the kernel which packets it denied (nflog), and which connections begin and end (conntrack): an edge of
-// package flow.
+// Package hear receives denied packets from NFLOG, and connection starts and ends from conntrack, in the network
+// namespace of the calling thread.
 //
-// Input: the network namespace of the calling thread; the number under which nftables rules there report packets, each with the end
-// that denied as its note. Output: Sights and Events that name the connection, and how many reports were lost on the way to us.
+// The nftables rules log denied packets to an NFLOG group, with the direction as the prefix. The output is flow.Sight
+// and flow.Event values, and counts of lost messages.
 //
-// Invariants: of each packet its first bytes are copied, and of these a fixed number is read: what tenants put into packets costs
-// nothing. A report that cannot be read is skipped. Who hears slowly loses reports, and holds up no packet.
+// Invariants:
+//   - Only a fixed number of header bytes is copied and parsed, so the cost does not depend on what tenants send.
+//   - Malformed messages are skipped.
+//   - A slow reader loses messages, but never delays packets.
 //
-// Out of scope: whose the addresses are, and which policy decided.
+// Out of scope: attributing flows to pods and policies.
 package hear
 
 import (
@@ -23,15 +25,17 @@ import (
 )
 
 const (
-	// copied is how much of a packet comes with a report: up to the ports that an ICMP error quotes, with options in both IP headers.
+	// snaplenBytes is how much of each packet NFLOG copies: up to the ports quoted in an ICMP error, with options in
+	// both IP headers.
 	copied = 60 + 8 + 60 + 4
-	// The kernel collects so many reports before it wakes us.
+	// nflogBatchSize is the number of messages that the kernel collects before it delivers them.
 	together = 32
-	// buffer has room for some thousand reports.
+	// nflogBufferBytes fits a few thousand messages.
 	buffer = 1 << 20
 )
 
-// Denied hands on what is denied, and how many reports were lost since the last call, until ctx ends or hearing fails.
+// Denied passes batches of denied packets to take, with the number of messages lost since the last call, until ctx is
+// canceled or reading fails.
 func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost uint64)) error {
 	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: buffer, CopyBytes: copied, Batch: together, Conntrack: true})
 	if err != nil {
@@ -45,7 +49,7 @@ func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost 
 		case ctx.Err() != nil:
 			return nil
 		case errors.Is(err, unix.ENOBUFS):
-			continue // the next report says how many there were
+			continue // the next sequence number reveals how many messages were lost
 		case err != nil:
 			return fmt.Errorf("receive denied packets: %w", err)
 		}
@@ -62,13 +66,13 @@ func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost 
 	}
 }
 
-// sequence is the number that the next report should have.
+// sequenceTracker detects lost NFLOG messages from gaps in their sequence numbers.
 type sequence struct {
 	known bool
 	next  uint32
 }
 
-// missing returns how many reports should have come before the one with a number.
+// advance records sequence number n and returns how many messages were lost before it.
 func (s *sequence) missing(n uint32) uint64 {
 	lost := n - s.next
 	if !s.known {

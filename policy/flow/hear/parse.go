@@ -13,11 +13,12 @@ import (
 	"github.com/kithnet/kith/policy/ruleset"
 )
 
-// sight attributes a logged packet to its connection, and reports whether it names an end and a connection.
+// parseDenied attributes a logged packet to its connection. It returns false if the prefix is not a direction or the
+// connection is unknown.
 func sight(p nfnetlink.Packet) (flow.Sight, bool) {
 	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyNote)
 	if !p.Entry.Valid() {
-		// Rules see a packet between DNAT and SNAT, where it has the addresses of the real client and server.
+		// The rules see a packet between DNAT and SNAT, where it has the IPs of the real client and server.
 		t := tupleOf(p.Payload)
 		if reply {
 			t = t.Reverse()
@@ -28,7 +29,7 @@ func sight(p nfnetlink.Packet) (flow.Sight, bool) {
 	return s, p.Entry.Valid() && (s.End == flow.Egress || s.End == flow.Ingress)
 }
 
-// connection is that of a conntrack entry: who answers is the real server.
+// connectionFromEntry converts a conntrack entry. The reply's source is the real server, after DNAT.
 func connection(e nfnetlink.Entry) flow.Connection {
 	c := flow.Connection{Protocol: e.Original.Protocol, Source: e.Original.Source, Destination: e.Reply.Source}
 	if e.Original.Destination != e.Reply.Source {
@@ -37,12 +38,13 @@ func connection(e nfnetlink.Entry) flow.Connection {
 	return c
 }
 
-// tupleOf returns the tuple by which conntrack finds a packet's entry. For an ICMP error, that is the reverse of the quoted packet's.
+// conntrackTuple returns the tuple by which conntrack looks up a packet. For an ICMP error, that is the reverse of the
+// quoted packet's tuple.
 func tupleOf(packet []byte) nfnetlink.Tuple {
 	const icmpHeader = 8
 	t, transport := ofPacket(packet)
 	if len(transport) > icmpHeader && isICMPError(t.Protocol, transport[0]) {
-		// Conntrack, too, relates only an error that is addressed to the sender of the quoted packet.
+		// Like conntrack, accept only an error that is addressed to the sender of the quoted packet.
 		if quoted, _ := ofPacket(transport[icmpHeader:]); quoted.Source.Addr() == t.Destination.Addr() {
 			return quoted.Reverse()
 		}
@@ -58,8 +60,8 @@ func isICMPError(protocol, typ uint8) bool {
 	return protocol == unix.IPPROTO_ICMPV6 && typ < firstInformational6
 }
 
-// ofPacket reads a packet's own ends, and returns what follows its IP header. The ports of a fragment, or behind
-// extension headers, are not looked for.
+// parseIPHeader returns a packet's tuple and the bytes after its IP header. The ports are zero in later fragments and
+// after IPv6 extension headers.
 func ofPacket(b []byte) (e nfnetlink.Tuple, rest []byte) {
 	const short4, short6 = 20, 40
 	var from, to netip.Addr

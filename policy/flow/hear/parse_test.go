@@ -50,12 +50,12 @@ func tuple(typ uint16, from, to string) netlink.Attribute {
 	)}
 }
 
-// packet4 is the beginning of a TCP packet from 10.0.0.5:258 to 10.0.0.9:80.
+// tcpPacket4 returns the first bytes of a TCP packet from 10.0.0.5:258 to 10.0.0.9:80.
 func packet4() []byte {
 	return []byte{0x45, 0, 0, 60, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 5, 10, 0, 0, 9, 1, 2, 0, 80}
 }
 
-// unreachable4 is an ICMP error from 10.0.0.1 about packet4.
+// icmpUnreachable4 returns an ICMP error from 10.0.0.1 that quotes tcpPacket4.
 func unreachable4() []byte {
 	return append([]byte{0x45, 0, 0, 56, 0, 0, 0, 0, 64, 1, 0, 0, 10, 0, 0, 1, 10, 0, 0, 5, 3, 1, 0, 0, 0, 0, 0, 0}, packet4()...)
 }
@@ -106,7 +106,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// TestEvent: the beginning and the end of a connection, with what the kernel counted in both directions.
+// TestParseEventDecodesStartAndEnd also checks that an end event sums the counters of both directions.
 func TestEvent(t *testing.T) {
 	counted := func(typ uint16, packets, bytes byte) netlink.Attribute {
 		return netlink.Attribute{Type: typ | nested, Data: attributes(
@@ -133,7 +133,7 @@ func TestEvent(t *testing.T) {
 	}
 }
 
-// TestBeginningsMakeNoGarbage: a node may have ten thousand in a second.
+// TestParseStartEventDoesNotAllocate guards the hot path: a node may open ten thousand connections per second.
 func TestBeginningsMakeNoGarbage(t *testing.T) {
 	data := append([]byte{2, 0, 0, 0}, attributes(
 		tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"),
@@ -155,7 +155,7 @@ func TestSequence(t *testing.T) {
 	}
 }
 
-// FuzzParse: whatever comes is read or skipped. Ends and addresses that are read are valid.
+// FuzzParse checks that an NFLOG message is either rejected or has valid IPs and a valid direction.
 func FuzzParse(f *testing.F) {
 	f.Add(reportOf())
 	f.Add(reportOf(netlink.Attribute{Type: attrConnection | nested, Data: attributes(tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"))}))
@@ -166,7 +166,7 @@ func FuzzParse(f *testing.F) {
 	})
 }
 
-// FuzzEvent: whatever comes of a connection is read or skipped.
+// FuzzEvent checks that a conntrack message is either rejected or has valid IPs.
 func FuzzEvent(f *testing.F) {
 	f.Add(append([]byte{2, 0, 0, 0}, attributes(tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"))...))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -176,7 +176,7 @@ func FuzzEvent(f *testing.F) {
 	})
 }
 
-// FuzzPacket: whatever a tenant sends is read or skipped.
+// FuzzPacket checks that any packet yields either both endpoints or neither.
 func FuzzPacket(f *testing.F) {
 	f.Add(packet4())
 	f.Add(unreachable4())

@@ -8,9 +8,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// waiter waits until a socket that the Go runtime does not know can be read. If the runtime knew it, each message would wake a thread,
-// also while nobody waits. A thread of our own that waited in poll(2) would keep the runtime's monitor awake for 10 ms each time, in some
-// sixty short sleeps. So the runtime gets an epoll(7) instance, which reports the socket once for each wait.
+// socketWaiter waits until a socket is readable without registering the socket with the Go runtime's poller.
+//
+// A registered socket would wake a thread for every message, even while no goroutine is waiting. Blocking in poll(2)
+// would keep the runtime's sysmon thread busy for 10 ms each time, in about sixty short sleeps. Instead, the runtime
+// polls a one-shot epoll(7) instance, which reports the socket once per wait.
 type waiter struct {
 	socket int
 	epoll  *os.File
@@ -28,7 +30,7 @@ func newWaiter(socket int) (*waiter, error) {
 	return &waiter{socket, os.NewFile(uintptr(fd), "epoll")}, nil
 }
 
-// wait returns when the socket has a message or an error, and fails after interrupt.
+// wait blocks until the socket has a message or an error. It fails once interrupt has been called.
 func (w *waiter) wait() error {
 	raw, err := w.epoll.SyscallConn()
 	if err != nil {

@@ -9,7 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestWaiter: each wait ends with a message, whether that came before it or comes later, and none ends without.
+// TestWaitReturnsOnlyWhenReadable checks messages that arrive before and during a wait, and that interrupt aborts a
+// wait.
 func TestWaiter(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
