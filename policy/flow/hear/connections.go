@@ -15,25 +15,25 @@ import (
 
 // Netlink multicast groups and message types of conntrack events (linux/netfilter/nfnetlink_conntrack.h).
 const (
-	groupBegins, groupEnds = 1, 3
-	eventBegins, eventEnds = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 | 2
+	groupConntrackNew, groupConntrackDestroy = 1, 3
+	msgConntrackNew, msgConntrackDelete      = unix.NFNL_SUBSYS_CTNETLINK << 8, unix.NFNL_SUBSYS_CTNETLINK<<8 | 2
 )
 
 const (
 	// batchDelay is how long events accumulate in the socket before they are read. An isolated event is read at once.
 	// Waking up for each event would cost several times as much as the event itself.
-	gather = 50 * time.Millisecond
+	batchDelay = 50 * time.Millisecond
 	// maxEventsPerRead limits one batch, and eventBufferBytes is the socket's receive buffer. Events that overflow it
 	// are lost.
-	atOnce      = 1 << 13
-	eventBuffer = 16 << 20
-	longest     = 8 << 10
+	maxEventsPerRead = 1 << 13
+	eventBufferBytes = 16 << 20
+	maxMessageBytes  = 8 << 10
 	// samplingThreshold is the number of new connections per batch above which events are only sampled. While there is
 	// a subscriber, the kernel generates an event for every connection, which slows a node that opens thousands per
 	// second. In sampling mode, the socket ignores destroy events and unsubscribes for samplingPause before each batch.
 	// A batch at or below the threshold ends sampling.
-	crowd = 100
-	rest  = 200 * time.Millisecond
+	samplingThreshold = 100
+	samplingPause     = 200 * time.Millisecond
 )
 
 // Connections passes batches of conntrack events for new and ended connections to take, until ctx is canceled or
@@ -42,16 +42,16 @@ const (
 // missed counts the gaps since the last call, not the lost events. A gap is a buffer overflow or a pause in sampling
 // mode. At high connection rates, end events are omitted.
 func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)) error {
-	s, err := openEvents()
+	s, err := openEventSocket()
 	if err != nil {
 		return fmt.Errorf("receive conntrack events: %w", err)
 	}
 	defer s.close()
 	defer context.AfterFunc(ctx, s.waiter.interrupt)()
 	var all []flow.Event
-	for next := everything; ; next = wanted(all) {
+	for next := allGroups; ; next = groupsForNextBatch(all) {
 		var missed uint64
-		all, missed, err = s.gather(ctx, next, all[:0])
+		all, missed, err = s.readBatch(ctx, next, all[:0])
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -63,53 +63,53 @@ func Connections(ctx context.Context, take func(all []flow.Event, missed uint64)
 }
 
 // groupMask is a set of netlink multicast groups, with the kernel's bit for each.
-type kinds uint32
+type groupMask uint32
 
 const (
-	nothing    kinds = 0
-	sample     kinds = 1 << (groupBegins - 1)
-	everything       = sample | 1<<(groupEnds-1)
+	noGroups       groupMask = 0
+	samplingGroups groupMask = 1 << (groupConntrackNew - 1)
+	allGroups                = samplingGroups | 1<<(groupConntrackDestroy-1)
 )
 
 // groupsForNextBatch returns the groups to subscribe to after the given batch. It selects sampling if too many
 // connections started.
-func wanted(all []flow.Event) kinds {
-	begun := 0
+func groupsForNextBatch(all []flow.Event) groupMask {
+	started := 0
 	for _, e := range all {
 		if e.Ending == nil {
-			begun++
+			started++
 		}
 	}
-	if begun > crowd {
-		return sample
+	if started > samplingThreshold {
+		return samplingGroups
 	}
-	return everything
+	return allGroups
 }
 
 // eventSocket is a netlink socket for conntrack events. It is not registered with the Go runtime's poller, which would
 // wake up for every event.
-type events struct {
-	socket int
-	waiter *waiter
-	hears  kinds
-	last   time.Time // time of the last read
-	buffer []byte
+type eventSocket struct {
+	fd         int
+	waiter     *socketWaiter
+	subscribed groupMask
+	lastRead   time.Time // time of the last read
+	buffer     []byte
 }
 
-func openEvents() (*events, error) {
-	s := &events{hears: everything, buffer: make([]byte, longest)}
+func openEventSocket() (*eventSocket, error) {
+	s := &eventSocket{subscribed: allGroups, buffer: make([]byte, maxMessageBytes)}
 	var err error
-	if s.socket, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER); err != nil {
+	if s.fd, err = unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_NETFILTER); err != nil {
 		return nil, err
 	}
-	if s.waiter, err = newWaiter(s.socket); err == nil {
-		err = unix.SetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventBuffer)
+	if s.waiter, err = newSocketWaiter(s.fd); err == nil {
+		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUFFORCE, eventBufferBytes)
 	}
 	if errors.Is(err, unix.EPERM) { // in a user namespace, where net.core.rmem_max limits the buffer
-		err = unix.SetsockoptInt(s.socket, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBuffer)
+		err = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_RCVBUF, eventBufferBytes)
 	}
 	if err == nil {
-		err = unix.Bind(s.socket, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: uint32(everything)})
+		err = unix.Bind(s.fd, &unix.SockaddrNetlink{Family: unix.AF_NETLINK, Groups: uint32(allGroups)})
 	}
 	if err != nil {
 		s.close()
@@ -118,8 +118,8 @@ func openEvents() (*events, error) {
 	return s, nil
 }
 
-func (s *events) close() {
-	_ = unix.Close(s.socket)
+func (s *eventSocket) close() {
+	_ = unix.Close(s.fd)
 	if s.waiter != nil {
 		s.waiter.close()
 	}
@@ -127,51 +127,51 @@ func (s *events) close() {
 
 // readBatch subscribes to the groups in next, waits for events and appends them to all. It also returns the number of
 // gaps. In sampling mode it first unsubscribes for samplingPause.
-func (s *events) gather(ctx context.Context, next kinds, all []flow.Event) (_ []flow.Event, missed uint64, err error) {
-	if next == sample {
+func (s *eventSocket) readBatch(ctx context.Context, next groupMask, all []flow.Event) (_ []flow.Event, missed uint64, err error) {
+	if next == samplingGroups {
 		missed++
-		if err = s.hear(nothing); err == nil {
-			pause(ctx, rest)
+		if err = s.subscribe(noGroups); err == nil {
+			sleepCtx(ctx, samplingPause)
 		}
 	}
 	if err == nil {
-		err = s.hear(next)
+		err = s.subscribe(next)
 	}
-	if err == nil && next == everything {
+	if err == nil && next == allGroups {
 		err = s.waiter.wait()
 	}
 	if err != nil {
 		return nil, 0, err
 	}
-	if next == sample || time.Since(s.last) < 2*gather {
-		pause(ctx, gather)
+	if next == samplingGroups || time.Since(s.lastRead) < 2*batchDelay {
+		sleepCtx(ctx, batchDelay)
 	}
-	s.last = time.Now()
-	all, full, err := s.read(all)
+	s.lastRead = time.Now()
+	all, full, err := s.readPending(all)
 	return all, missed + full, err
 }
 
 // subscribe joins and leaves multicast groups to match want. It skips unchanged groups, because the kernel counts each
 // join.
-func (s *events) hear(want kinds) error {
-	for _, group := range []int{groupBegins, groupEnds} {
-		bit, option := kinds(1)<<(group-1), unix.NETLINK_DROP_MEMBERSHIP
-		if want&bit == s.hears&bit {
+func (s *eventSocket) subscribe(want groupMask) error {
+	for _, group := range []int{groupConntrackNew, groupConntrackDestroy} {
+		bit, option := groupMask(1)<<(group-1), unix.NETLINK_DROP_MEMBERSHIP
+		if want&bit == s.subscribed&bit {
 			continue
 		}
 		if want&bit != 0 {
 			option = unix.NETLINK_ADD_MEMBERSHIP
 		}
-		if err := unix.SetsockoptInt(s.socket, unix.SOL_NETLINK, option, group); err != nil {
+		if err := unix.SetsockoptInt(s.fd, unix.SOL_NETLINK, option, group); err != nil {
 			return err
 		}
-		s.hears ^= bit
+		s.subscribed ^= bit
 	}
 	return nil
 }
 
 // sleepCtx waits for d, or until ctx is canceled.
-func pause(ctx context.Context, d time.Duration) {
+func sleepCtx(ctx context.Context, d time.Duration) {
 	select {
 	case <-ctx.Done():
 	case <-time.After(d):
@@ -179,10 +179,10 @@ func pause(ctx context.Context, d time.Duration) {
 }
 
 // readPending appends the events in the socket to all without blocking. It also returns the number of buffer overflows.
-func (s *events) read(all []flow.Event) (_ []flow.Event, missed uint64, err error) {
+func (s *eventSocket) readPending(all []flow.Event) (_ []flow.Event, missed uint64, err error) {
 	now := time.Now()
-	for range atOnce {
-		n, _, err := unix.Recvfrom(s.socket, s.buffer, unix.MSG_DONTWAIT)
+	for range maxEventsPerRead {
+		n, _, err := unix.Recvfrom(s.fd, s.buffer, unix.MSG_DONTWAIT)
 		switch {
 		case errors.Is(err, unix.EAGAIN):
 			return all, missed, nil
@@ -198,7 +198,7 @@ func (s *events) read(all []flow.Event) (_ []flow.Event, missed uint64, err erro
 		if n < unix.NLMSG_HDRLEN {
 			continue
 		}
-		if e, ok := event(binary.NativeEndian.Uint16(s.buffer[4:]), s.buffer[unix.NLMSG_HDRLEN:n]); ok {
+		if e, ok := parseEvent(binary.NativeEndian.Uint16(s.buffer[4:]), s.buffer[unix.NLMSG_HDRLEN:n]); ok {
 			e.At = now
 			all = append(all, e)
 		}
@@ -207,13 +207,13 @@ func (s *events) read(all []flow.Event) (_ []flow.Event, missed uint64, err erro
 }
 
 // parseEvent decodes a conntrack new or destroy message.
-func event(typ uint16, data []byte) (flow.Event, bool) {
-	over := typ == eventEnds
-	if !over && typ != eventBegins || len(data) < nfnetlink.HeaderLen {
+func parseEvent(typ uint16, data []byte) (flow.Event, bool) {
+	over := typ == msgConntrackDelete
+	if !over && typ != msgConntrackNew || len(data) < nfnetlink.HeaderLen {
 		return flow.Event{}, false
 	}
 	entry := nfnetlink.ParseEntry(data[nfnetlink.HeaderLen:])
-	e := flow.Event{Connection: connection(entry)}
+	e := flow.Event{Connection: connectionFromEntry(entry)}
 	if over {
 		e.Ending = &flow.Ending{Answered: entry.SeenReply, Packets: entry.Packets, Bytes: entry.Bytes}
 	}

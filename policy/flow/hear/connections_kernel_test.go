@@ -19,19 +19,19 @@ import (
 
 // TestConnectionsSamplesBurstsAndRecovers checks that a burst of connections is sampled and reported as gaps, and that
 // start and end events are complete at low rates, also after the burst.
-func TestEndsAreHeardAgain(t *testing.T) {
-	ns := tracked(t)
-	var begun, ended, rests atomic.Int64
+func TestConnectionsSamplesBurstsAndRecovers(t *testing.T) {
+	ns := newConntrackNamespace(t)
+	var started, ended, gaps atomic.Int64
 	ctx, cancel := context.WithCancel(t.Context())
 	over := make(chan error)
 	go kithtest.Inside(t, ns, func() {
 		over <- Connections(ctx, func(all []flow.Event, missed uint64) {
-			rests.Add(int64(missed))
+			gaps.Add(int64(missed))
 			for _, e := range all {
 				if e.Ending != nil {
 					ended.Add(1)
 				} else {
-					begun.Add(1)
+					started.Add(1)
 				}
 			}
 		})
@@ -39,35 +39,35 @@ func TestEndsAreHeardAgain(t *testing.T) {
 	connects := func(n int) {
 		kithtest.Inside(t, ns, func() {
 			for range n {
-				connect(t)
+				sendLoopbackUDP(t)
 			}
 		})
 	}
-	forget := func() {
+	flush := func() {
 		kithtest.Inside(t, ns, func() {
 			if err := netlink.ConntrackTableFlush(netlink.ConntrackTable); err != nil {
 				t.Fatal(err)
 			}
 		})
 	}
-	kithtest.Eventually(t, "the beginning of a connection is heard", func() bool { connects(1); return begun.Load() > 0 })
-	if rests.Load() > 0 {
+	kithtest.Eventually(t, "the beginning of a connection is heard", func() bool { connects(1); return started.Load() > 0 })
+	if gaps.Load() > 0 {
 		t.Error("of few connections some are missed")
 	}
-	made, before := int64(0), begun.Load()
+	made, before := int64(0), started.Load()
 	kithtest.Eventually(t, "a crowd is heard in part", func() bool {
-		connects(20 * crowd)
-		made += 20 * crowd
-		return rests.Load() > 3
+		connects(20 * samplingThreshold)
+		made += 20 * samplingThreshold
+		return gaps.Load() > 3
 	})
-	if heard := begun.Load() - before; heard < crowd || heard > made-crowd {
-		t.Errorf("%d of a crowd of %d are heard", heard, made)
+	if received := started.Load() - before; received < samplingThreshold || received > made-samplingThreshold {
+		t.Errorf("%d of a crowd of %d are heard", received, made)
 	}
-	forget()
+	flush()
 	kithtest.Eventually(t, "an end is heard after the crowd", func() bool {
 		was := ended.Load()
 		connects(1)
-		forget()
+		flush()
 		return ended.Load() > was
 	})
 	cancel()
@@ -77,7 +77,7 @@ func TestEndsAreHeardAgain(t *testing.T) {
 }
 
 // newConntrackNamespace returns a network namespace in which conntrack tracks loopback connections.
-func tracked(t testing.TB) netns.NsHandle {
+func newConntrackNamespace(t testing.TB) netns.NsHandle {
 	t.Helper()
 	ns := kithtest.NewNamespace(t)
 	kithtest.Inside(t, ns, func() {
@@ -98,7 +98,7 @@ func tracked(t testing.TB) netns.NsHandle {
 }
 
 // sendLoopbackUDP creates a conntrack entry by sending a datagram to a closed loopback port.
-func connect(t testing.TB) {
+func sendLoopbackUDP(t testing.TB) {
 	t.Helper()
 	c, err := net.Dial("udp", "127.0.0.1:9")
 	if err != nil {

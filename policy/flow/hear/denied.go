@@ -27,22 +27,22 @@ import (
 const (
 	// snaplenBytes is how much of each packet NFLOG copies: up to the ports quoted in an ICMP error, with options in
 	// both IP headers.
-	copied = 60 + 8 + 60 + 4
+	snaplenBytes = 60 + 8 + 60 + 4
 	// nflogBatchSize is the number of messages that the kernel collects before it delivers them.
-	together = 32
+	nflogBatchSize = 32
 	// nflogBufferBytes fits a few thousand messages.
-	buffer = 1 << 20
+	nflogBufferBytes = 1 << 20
 )
 
 // Denied passes batches of denied packets to take, with the number of messages lost since the last call, until ctx is
 // canceled or reading fails.
 func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost uint64)) error {
-	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: buffer, CopyBytes: copied, Batch: together, Conntrack: true})
+	log, err := nfnetlink.OpenLog(nfnetlink.LogOptions{Group: group, Buffer: nflogBufferBytes, CopyBytes: snaplenBytes, Batch: nflogBatchSize, Conntrack: true})
 	if err != nil {
 		return fmt.Errorf("receive denied packets: %w", err)
 	}
 	defer func() { _ = log.Close() }()
-	var count sequence
+	var count sequenceTracker
 	for {
 		packets, err := log.Read(ctx, time.Time{})
 		switch {
@@ -56,8 +56,8 @@ func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost 
 		var all []flow.Sight
 		var lost uint64
 		for _, p := range packets {
-			lost += count.missing(p.Sequence)
-			if s, ok := sight(p); ok {
+			lost += count.advance(p.Sequence)
+			if s, ok := parseDenied(p); ok {
 				s.At = time.Now()
 				all = append(all, s)
 			}
@@ -67,17 +67,17 @@ func Denied(ctx context.Context, group uint16, take func(all []flow.Sight, lost 
 }
 
 // sequenceTracker detects lost NFLOG messages from gaps in their sequence numbers.
-type sequence struct {
-	known bool
-	next  uint32
+type sequenceTracker struct {
+	started bool
+	next    uint32
 }
 
 // advance records sequence number n and returns how many messages were lost before it.
-func (s *sequence) missing(n uint32) uint64 {
+func (s *sequenceTracker) advance(n uint32) uint64 {
 	lost := n - s.next
-	if !s.known {
+	if !s.started {
 		lost = 0
 	}
-	s.known, s.next = true, n+1
+	s.started, s.next = true, n+1
 	return uint64(lost)
 }

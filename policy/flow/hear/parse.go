@@ -15,22 +15,22 @@ import (
 
 // parseDenied attributes a logged packet to its connection. It returns false if the prefix is not a direction or the
 // connection is unknown.
-func sight(p nfnetlink.Packet) (flow.Sight, bool) {
+func parseDenied(p nfnetlink.Packet) (flow.Sight, bool) {
 	end, reply := strings.CutSuffix(p.Prefix, ruleset.ReplyNote)
 	if !p.Entry.Valid() {
 		// The rules see a packet between DNAT and SNAT, where it has the IPs of the real client and server.
-		t := tupleOf(p.Payload)
+		t := conntrackTuple(p.Payload)
 		if reply {
 			t = t.Reverse()
 		}
 		p.Entry = nfnetlink.Entry{Original: t, Reply: t.Reverse()}
 	}
-	s := flow.Sight{End: flow.End(end), Connection: connection(p.Entry)}
+	s := flow.Sight{End: flow.End(end), Connection: connectionFromEntry(p.Entry)}
 	return s, p.Entry.Valid() && (s.End == flow.Egress || s.End == flow.Ingress)
 }
 
 // connectionFromEntry converts a conntrack entry. The reply's source is the real server, after DNAT.
-func connection(e nfnetlink.Entry) flow.Connection {
+func connectionFromEntry(e nfnetlink.Entry) flow.Connection {
 	c := flow.Connection{Protocol: e.Original.Protocol, Source: e.Original.Source, Destination: e.Reply.Source}
 	if e.Original.Destination != e.Reply.Source {
 		c.Service = e.Original.Destination
@@ -40,12 +40,12 @@ func connection(e nfnetlink.Entry) flow.Connection {
 
 // conntrackTuple returns the tuple by which conntrack looks up a packet. For an ICMP error, that is the reverse of the
 // quoted packet's tuple.
-func tupleOf(packet []byte) nfnetlink.Tuple {
+func conntrackTuple(packet []byte) nfnetlink.Tuple {
 	const icmpHeader = 8
-	t, transport := ofPacket(packet)
+	t, transport := parseIPHeader(packet)
 	if len(transport) > icmpHeader && isICMPError(t.Protocol, transport[0]) {
 		// Like conntrack, accept only an error that is addressed to the sender of the quoted packet.
-		if quoted, _ := ofPacket(transport[icmpHeader:]); quoted.Source.Addr() == t.Destination.Addr() {
+		if quoted, _ := parseIPHeader(transport[icmpHeader:]); quoted.Source.Addr() == t.Destination.Addr() {
 			return quoted.Reverse()
 		}
 	}
@@ -62,7 +62,7 @@ func isICMPError(protocol, typ uint8) bool {
 
 // parseIPHeader returns a packet's tuple and the bytes after its IP header. The ports are zero in later fragments and
 // after IPv6 extension headers.
-func ofPacket(b []byte) (e nfnetlink.Tuple, rest []byte) {
+func parseIPHeader(b []byte) (e nfnetlink.Tuple, rest []byte) {
 	const short4, short6 = 20, 40
 	var from, to netip.Addr
 	switch {

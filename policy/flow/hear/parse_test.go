@@ -13,18 +13,18 @@ import (
 
 // Attribute types of NFLOG and conntrack messages.
 const (
-	nested                                                = 1 << 15
-	attrPayload, attrPrefix, attrSequence, attrConnection = 9, 10, 12, 18
-	ofOpener, ofAnswerer, attrStatus, attrThere, attrBack = 1, 2, 3, 9, 10
-	tupleAddresses, tupleProtocol                         = 1, 2
-	source4, source6                                      = 1, 3
-	protocolNumber, sourcePort, destinationPort           = 1, 2, 3
-	counterPackets, counterBytes                          = 1, 2
+	flagNested                                                                     = 1 << 15
+	attrPayload, attrPrefix, attrSequence, attrConnection                          = 9, 10, 12, 18
+	attrTupleOrig, attrTupleReply, attrStatus, attrCountersOrig, attrCountersReply = 1, 2, 3, 9, 10
+	tupleAddresses, tupleProtocol                                                  = 1, 2
+	source4, source6                                                               = 1, 3
+	protocolNumber, sourcePort, destinationPort                                    = 1, 2, 3
+	counterPackets, counterBytes                                                   = 1, 2
 )
 
-func parse(b []byte) (flow.Sight, bool) { return sight(nfnetlink.ParsePacket(b)) }
+func parseNFLOGMessage(b []byte) (flow.Sight, bool) { return parseDenied(nfnetlink.ParsePacket(b)) }
 
-func attributes(all ...netlink.Attribute) []byte {
+func marshalAttrs(all ...netlink.Attribute) []byte {
 	b, err := netlink.MarshalAttributes(all)
 	if err != nil {
 		panic(err)
@@ -32,18 +32,18 @@ func attributes(all ...netlink.Attribute) []byte {
 	return b
 }
 
-func tuple(typ uint16, from, to string) netlink.Attribute {
+func tupleAttr(typ uint16, from, to string) netlink.Attribute {
 	a, b := netip.MustParseAddrPort(from), netip.MustParseAddrPort(to)
 	first := uint16(source4)
 	if a.Addr().Is6() {
 		first = source6
 	}
 	port := func(n uint16) []byte { return binary.BigEndian.AppendUint16(nil, n) }
-	return netlink.Attribute{Type: typ | nested, Data: attributes(
-		netlink.Attribute{Type: tupleAddresses | nested, Data: attributes(
+	return netlink.Attribute{Type: typ | flagNested, Data: marshalAttrs(
+		netlink.Attribute{Type: tupleAddresses | flagNested, Data: marshalAttrs(
 			netlink.Attribute{Type: first, Data: a.Addr().AsSlice()}, netlink.Attribute{Type: first + 1, Data: b.Addr().AsSlice()},
 		)},
-		netlink.Attribute{Type: tupleProtocol | nested, Data: attributes(
+		netlink.Attribute{Type: tupleProtocol | flagNested, Data: marshalAttrs(
 			netlink.Attribute{Type: protocolNumber, Data: []byte{6}},
 			netlink.Attribute{Type: sourcePort, Data: port(a.Port())}, netlink.Attribute{Type: destinationPort, Data: port(b.Port())},
 		)},
@@ -51,105 +51,105 @@ func tuple(typ uint16, from, to string) netlink.Attribute {
 }
 
 // tcpPacket4 returns the first bytes of a TCP packet from 10.0.0.5:258 to 10.0.0.9:80.
-func packet4() []byte {
+func tcpPacket4() []byte {
 	return []byte{0x45, 0, 0, 60, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 5, 10, 0, 0, 9, 1, 2, 0, 80}
 }
 
 // icmpUnreachable4 returns an ICMP error from 10.0.0.1 that quotes tcpPacket4.
-func unreachable4() []byte {
-	return append([]byte{0x45, 0, 0, 56, 0, 0, 0, 0, 64, 1, 0, 0, 10, 0, 0, 1, 10, 0, 0, 5, 3, 1, 0, 0, 0, 0, 0, 0}, packet4()...)
+func icmpUnreachable4() []byte {
+	return append([]byte{0x45, 0, 0, 56, 0, 0, 0, 0, 64, 1, 0, 0, 10, 0, 0, 1, 10, 0, 0, 5, 3, 1, 0, 0, 0, 0, 0, 0}, tcpPacket4()...)
 }
 
-func reportOf(more ...netlink.Attribute) []byte {
-	return attributes(append([]netlink.Attribute{
-		{Type: attrPrefix, Data: []byte("ingress\x00")}, {Type: attrSequence, Data: []byte{0, 0, 1, 0}}, {Type: attrPayload, Data: packet4()},
+func nflogMessage(more ...netlink.Attribute) []byte {
+	return marshalAttrs(append([]netlink.Attribute{
+		{Type: attrPrefix, Data: []byte("ingress\x00")}, {Type: attrSequence, Data: []byte{0, 0, 1, 0}}, {Type: attrPayload, Data: tcpPacket4()},
 	}, more...)...)
 }
 
-func TestParse(t *testing.T) {
+func TestParseDeniedFindsClientAndServer(t *testing.T) {
 	port := netip.MustParseAddrPort
 	reply := netlink.Attribute{Type: attrPrefix, Data: []byte("ingress reply\x00")}
 	for name, tt := range map[string]struct {
 		message []byte
 		want    flow.Sight
 	}{
-		"without a connection": {reportOf(), flow.Sight{
+		"without a connection": {nflogMessage(), flow.Sight{
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
-		"a reply, without a connection": {reportOf(reply), flow.Sight{
+		"a reply, without a connection": {nflogMessage(reply), flow.Sight{
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.9:80"), Destination: port("10.0.0.5:258")},
 		}},
-		"a router's ICMP error, without a connection": {reportOf(reply, netlink.Attribute{Type: attrPayload, Data: unreachable4()}), flow.Sight{
+		"a router's ICMP error, without a connection": {nflogMessage(reply, netlink.Attribute{Type: attrPayload, Data: icmpUnreachable4()}), flow.Sight{
 			End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("10.0.0.5:258"), Destination: port("10.0.0.9:80")},
 		}},
 		"an answer, through a Service": {
-			reportOf(reply, netlink.Attribute{Type: attrConnection | nested, Data: attributes(
-				tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"),
+			nflogMessage(reply, netlink.Attribute{Type: attrConnection | flagNested, Data: marshalAttrs(
+				tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
 			)}),
 			flow.Sight{End: flow.Ingress, Connection: flow.Connection{
 				Protocol: 6, Source: port("10.0.0.9:4000"), Destination: port("10.0.0.5:6443"), Service: port("10.96.0.1:443"),
 			}},
 		},
 		"IPv6, without a Service": {
-			reportOf(reply, netlink.Attribute{Type: attrConnection | nested, Data: attributes(
-				tuple(ofOpener, "[fd00::1]:4000", "[fd00::2]:443"), tuple(ofAnswerer, "[fd00::2]:443", "[fd00::1]:4000"),
+			nflogMessage(reply, netlink.Attribute{Type: attrConnection | flagNested, Data: marshalAttrs(
+				tupleAttr(attrTupleOrig, "[fd00::1]:4000", "[fd00::2]:443"), tupleAttr(attrTupleReply, "[fd00::2]:443", "[fd00::1]:4000"),
 			)}),
 			flow.Sight{End: flow.Ingress, Connection: flow.Connection{Protocol: 6, Source: port("[fd00::1]:4000"), Destination: port("[fd00::2]:443")}},
 		},
 	} {
-		if got, ok := parse(tt.message); !ok || got != tt.want || nfnetlink.ParsePacket(tt.message).Sequence != 256 {
+		if got, ok := parseNFLOGMessage(tt.message); !ok || got != tt.want || nfnetlink.ParsePacket(tt.message).Sequence != 256 {
 			t.Errorf("%s: %t, %+v, want %+v", name, ok, got, tt.want)
 		}
 	}
-	if _, ok := parse(attributes(netlink.Attribute{Type: attrPrefix, Data: []byte("other")}, netlink.Attribute{Type: attrPayload, Data: packet4()})); ok {
+	if _, ok := parseNFLOGMessage(marshalAttrs(netlink.Attribute{Type: attrPrefix, Data: []byte("other")}, netlink.Attribute{Type: attrPayload, Data: tcpPacket4()})); ok {
 		t.Error("a report of somebody else's rule is taken")
 	}
 }
 
 // TestParseEventDecodesStartAndEnd also checks that an end event sums the counters of both directions.
-func TestEvent(t *testing.T) {
+func TestParseEventDecodesStartAndEnd(t *testing.T) {
 	counted := func(typ uint16, packets, bytes byte) netlink.Attribute {
-		return netlink.Attribute{Type: typ | nested, Data: attributes(
+		return netlink.Attribute{Type: typ | flagNested, Data: marshalAttrs(
 			netlink.Attribute{Type: counterPackets, Data: []byte{0, 0, 0, 0, 0, 0, 0, packets}}, netlink.Attribute{Type: counterBytes, Data: []byte{0, 0, 0, 0, 0, 0, 1, bytes}},
 		)}
 	}
-	data := append([]byte{2, 0, 0, 0}, attributes(
-		tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"),
-		netlink.Attribute{Type: attrStatus, Data: []byte{0, 0, 0, 0x0a}}, counted(attrThere, 3, 4), counted(attrBack, 5, 6),
+	data := append([]byte{2, 0, 0, 0}, marshalAttrs(
+		tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
+		netlink.Attribute{Type: attrStatus, Data: []byte{0, 0, 0, 0x0a}}, counted(attrCountersOrig, 3, 4), counted(attrCountersReply, 5, 6),
 	)...)
 	want := flow.Connection{
 		Protocol: 6, Source: netip.MustParseAddrPort("10.0.0.9:4000"), Destination: netip.MustParseAddrPort("10.0.0.5:6443"),
 		Service: netip.MustParseAddrPort("10.96.0.1:443"),
 	}
-	if e, ok := event(eventBegins, data); !ok || e.Connection != want || e.Ending != nil {
+	if e, ok := parseEvent(msgConntrackNew, data); !ok || e.Connection != want || e.Ending != nil {
 		t.Errorf("begins: %t, %+v", ok, e)
 	}
-	e, ok := event(eventEnds, data)
+	e, ok := parseEvent(msgConntrackDelete, data)
 	if !ok || e.Connection != want || e.Ending == nil || *e.Ending != (flow.Ending{Answered: true, Packets: 8, Bytes: 512 + 10}) {
 		t.Errorf("ends: %t, %+v, %+v", ok, e, e.Ending)
 	}
-	if _, ok := event(eventEnds+1, data); ok {
+	if _, ok := parseEvent(msgConntrackDelete+1, data); ok {
 		t.Error("another message is taken")
 	}
 }
 
 // TestParseStartEventDoesNotAllocate guards the hot path: a node may open ten thousand connections per second.
-func TestBeginningsMakeNoGarbage(t *testing.T) {
-	data := append([]byte{2, 0, 0, 0}, attributes(
-		tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"),
+func TestParseStartEventDoesNotAllocate(t *testing.T) {
+	data := append([]byte{2, 0, 0, 0}, marshalAttrs(
+		tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"),
 	)...)
-	if n := testing.AllocsPerRun(100, func() { event(eventBegins, data) }); n > 0 {
+	if n := testing.AllocsPerRun(100, func() { parseEvent(msgConntrackNew, data) }); n > 0 {
 		t.Errorf("%v allocations for one", n)
 	}
 }
 
-func TestSequence(t *testing.T) {
-	var s sequence
+func TestSequenceTrackerCountsGaps(t *testing.T) {
+	var s sequenceTracker
 	for _, step := range []struct {
 		number uint32
 		want   uint64
 	}{{7, 0}, {8, 0}, {12, 3}, {1<<32 - 1, 1<<32 - 14}, {1, 1}} {
-		if got := s.missing(step.number); got != step.want {
+		if got := s.advance(step.number); got != step.want {
 			t.Errorf("before %d %d are missing, want %d", step.number, got, step.want)
 		}
 	}
@@ -157,10 +157,10 @@ func TestSequence(t *testing.T) {
 
 // FuzzParse checks that an NFLOG message is either rejected or has valid IPs and a valid direction.
 func FuzzParse(f *testing.F) {
-	f.Add(reportOf())
-	f.Add(reportOf(netlink.Attribute{Type: attrConnection | nested, Data: attributes(tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"))}))
+	f.Add(nflogMessage())
+	f.Add(nflogMessage(netlink.Attribute{Type: attrConnection | flagNested, Data: marshalAttrs(tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"))}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, ok := parse(b); ok && !(r.Source.IsValid() && r.Destination.IsValid() && (r.End == flow.Egress || r.End == flow.Ingress)) {
+		if r, ok := parseNFLOGMessage(b); ok && !(r.Source.IsValid() && r.Destination.IsValid() && (r.End == flow.Egress || r.End == flow.Ingress)) {
 			t.Errorf("taken: %+v", r)
 		}
 	})
@@ -168,9 +168,9 @@ func FuzzParse(f *testing.F) {
 
 // FuzzEvent checks that a conntrack message is either rejected or has valid IPs.
 func FuzzEvent(f *testing.F) {
-	f.Add(append([]byte{2, 0, 0, 0}, attributes(tuple(ofOpener, "10.0.0.9:4000", "10.96.0.1:443"), tuple(ofAnswerer, "10.0.0.5:6443", "10.0.0.9:4000"))...))
+	f.Add(append([]byte{2, 0, 0, 0}, marshalAttrs(tupleAttr(attrTupleOrig, "10.0.0.9:4000", "10.96.0.1:443"), tupleAttr(attrTupleReply, "10.0.0.5:6443", "10.0.0.9:4000"))...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if e, ok := event(eventEnds, b); ok && (!e.Source.IsValid() || !e.Destination.IsValid()) {
+		if e, ok := parseEvent(msgConntrackDelete, b); ok && (!e.Source.IsValid() || !e.Destination.IsValid()) {
 			t.Errorf("taken: %+v", e)
 		}
 	})
@@ -178,12 +178,12 @@ func FuzzEvent(f *testing.F) {
 
 // FuzzPacket checks that any packet yields either both endpoints or neither.
 func FuzzPacket(f *testing.F) {
-	f.Add(packet4())
-	f.Add(unreachable4())
+	f.Add(tcpPacket4())
+	f.Add(icmpUnreachable4())
 	f.Add(append([]byte{0x60, 0, 0, 0, 0, 4, 17, 64}, make([]byte, 36)...))
 	f.Add([]byte{0x4f, 0, 0, 60, 0, 0, 0x40, 0, 64, 6, 0, 0, 10, 0, 0, 5, 10, 0, 0, 9, 1})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if e := tupleOf(b); e.Source.IsValid() != e.Destination.IsValid() {
+		if e := conntrackTuple(b); e.Source.IsValid() != e.Destination.IsValid() {
 			t.Errorf("one end alone: %+v", e)
 		}
 	})

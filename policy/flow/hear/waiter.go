@@ -13,12 +13,12 @@ import (
 // A registered socket would wake a thread for every message, even while no goroutine is waiting. Blocking in poll(2)
 // would keep the runtime's sysmon thread busy for 10 ms each time, in about sixty short sleeps. Instead, the runtime
 // polls a one-shot epoll(7) instance, which reports the socket once per wait.
-type waiter struct {
+type socketWaiter struct {
 	socket int
 	epoll  *os.File
 }
 
-func newWaiter(socket int) (*waiter, error) {
+func newSocketWaiter(socket int) (*socketWaiter, error) {
 	fd, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
 	if err != nil {
 		return nil, err
@@ -27,11 +27,11 @@ func newWaiter(socket int) (*waiter, error) {
 	if err != nil {
 		return nil, errors.Join(err, unix.Close(fd))
 	}
-	return &waiter{socket, os.NewFile(uintptr(fd), "epoll")}, nil
+	return &socketWaiter{socket, os.NewFile(uintptr(fd), "epoll")}, nil
 }
 
 // wait blocks until the socket has a message or an error. It fails once interrupt has been called.
-func (w *waiter) wait() error {
+func (w *socketWaiter) wait() error {
 	raw, err := w.epoll.SyscallConn()
 	if err != nil {
 		return err
@@ -46,6 +46,6 @@ func (w *waiter) wait() error {
 	return errors.Join(waited, err)
 }
 
-func (w *waiter) interrupt() { _ = w.epoll.SetReadDeadline(time.Unix(0, 1)) }
+func (w *socketWaiter) interrupt() { _ = w.epoll.SetReadDeadline(time.Unix(0, 1)) }
 
-func (w *waiter) close() { _ = w.epoll.Close() }
+func (w *socketWaiter) close() { _ = w.epoll.Close() }

@@ -11,14 +11,14 @@ import (
 
 // TestWaitReturnsOnlyWhenReadable checks messages that arrive before and during a wait, and that interrupt aborts a
 // wait.
-func TestWaiter(t *testing.T) {
+func TestWaitReturnsOnlyWhenReadable(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer unix.Close(pair[0])
 	defer unix.Close(pair[1])
-	w, err := newWaiter(pair[0])
+	w, err := newSocketWaiter(pair[0])
 	if err != nil {
 		t.Fatal(err)
 	}
