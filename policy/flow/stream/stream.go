@@ -1,12 +1,11 @@
-// Package stream sends records from an agent to who asks for them, over HTTP on the agent's socket: an edge of package flow.
+// Package stream sends flow records from an agent to a client, over HTTP on the agent's Unix socket.
 //
-// Input: a flow.Query as JSON in the parameter query. Output: the records as JSON, one a line, until there are no more or, with
-// Follow, until one of the two ends it.
+// The request has a JSON flow.Query in the URL parameter "query". The response has one JSON record per line. With
+// Follow, it continues until either side closes the connection.
 //
-// Invariants: a query with a word that this agent does not know is refused, not answered in part. Who reads slowly holds up its own
-// records alone.
-//
-// Out of scope: which records there are.
+// Invariants:
+//   - A query with an unknown field is rejected rather than partly applied.
+//   - A slow client delays only its own stream.
 package stream
 
 import (
@@ -23,13 +22,14 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// Path is where the agent serves its records.
+// Path is the URL path at which the agent serves flow records.
 const Path = "/v1/flows"
 
-// Source hands on what a query asks for. It returns an error before the first call of send, or send's own.
+// Source passes the records that match q to send. It may return an error before the first call to send; after that, it
+// returns only send's errors.
 type Source func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error
 
-// Handler serves records.
+// Handler returns an HTTP handler that streams the records of a Source.
 func Handler(from Source) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var q flow.Query
@@ -52,13 +52,14 @@ func Handler(from Source) http.Handler {
 			}
 			return flush()
 		})
-		if err != nil && !begun { // else the other end has gone
+		if err != nil && !begun { // after the first send, an error means that the client has disconnected
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	})
 }
 
-// Read asks the agent behind a socket, and hands on each record. It ends when the agent does, or with ctx.
+// Read sends q to the agent on the given Unix socket, and calls do for each record. It returns when the stream ends or
+// ctx is canceled.
 func Read(ctx context.Context, socket string, q flow.Query, do func(flow.Record) error) error {
 	text, err := json.Marshal(q)
 	if err != nil {
@@ -84,7 +85,7 @@ func Read(ctx context.Context, socket string, q flow.Query, do func(flow.Record)
 	return Lines(answer.Body, do)
 }
 
-// Lines reads records from what a Handler has written.
+// Lines decodes newline-delimited JSON records, as Handler writes them, and calls do for each.
 func Lines(from io.Reader, do func(flow.Record) error) error {
 	for lines := json.NewDecoder(from); ; {
 		var r flow.Record

@@ -14,7 +14,8 @@ import (
 	"github.com/kithnet/kith/policy/flow"
 )
 
-// TestBothEnds: a query arrives whole, records come back as they are made, and an end is seen at the other one.
+// TestReadStreamsRecordsFromHandler checks that the query arrives intact, that records are flushed immediately, and
+// that the handler stops when the client disconnects.
 func TestBothEnds(t *testing.T) {
 	asked, ended := make(chan flow.Query, 1), make(chan struct{})
 	socket := serve(t, Handler(func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
@@ -69,7 +70,7 @@ func TestRefusals(t *testing.T) {
 
 func serve(t *testing.T, h http.Handler) string {
 	t.Helper()
-	dir, err := os.MkdirTemp("", "kith") // a socket's path must be short
+	dir, err := os.MkdirTemp("", "kith") // the path of a Unix socket must be short
 	if err != nil {
 		t.Fatal(err)
 	}
