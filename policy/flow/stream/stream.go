@@ -42,9 +42,9 @@ func Handler(from Source) http.Handler {
 		w.Header().Set("Content-Type", "application/x-ndjson")
 		flush := http.NewResponseController(w).Flush
 		lines := json.NewEncoder(w)
-		begun := false
+		started := false
 		err := from(r.Context(), q, func(some []flow.Record) error {
-			begun = true
+			started = true
 			for _, record := range some {
 				if err := lines.Encode(record); err != nil {
 					return err
@@ -52,7 +52,7 @@ func Handler(from Source) http.Handler {
 			}
 			return flush()
 		})
-		if err != nil && !begun { // after the first send, an error means that the client has disconnected
+		if err != nil && !started { // after the first send, an error means that the client has disconnected
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		}
 	})
@@ -73,16 +73,16 @@ func Read(ctx context.Context, socket string, q flow.Query, do func(flow.Record)
 	if err != nil {
 		return err
 	}
-	answer, err := (&http.Client{Transport: transport}).Do(request)
+	resp, err := (&http.Client{Transport: transport}).Do(request)
 	if err != nil {
 		return fmt.Errorf("cannot reach the agent on this node: %w", err)
 	}
-	defer func() { _ = answer.Body.Close() }()
-	if answer.StatusCode != http.StatusOK {
-		line, _ := io.ReadAll(io.LimitReader(answer.Body, 1<<10))
-		return fmt.Errorf("the agent on this node rejected the request: %s: %s", answer.Status, strings.TrimSpace(string(line)))
+	defer func() { _ = resp.Body.Close() }()
+	if resp.StatusCode != http.StatusOK {
+		line, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
+		return fmt.Errorf("the agent on this node rejected the request: %s: %s", resp.Status, strings.TrimSpace(string(line)))
 	}
-	return Lines(answer.Body, do)
+	return Lines(resp.Body, do)
 }
 
 // Lines decodes newline-delimited JSON records, as Handler writes them, and calls do for each.

@@ -16,10 +16,10 @@ import (
 
 // TestReadStreamsRecordsFromHandler checks that the query arrives intact, that records are flushed immediately, and
 // that the handler stops when the client disconnects.
-func TestBothEnds(t *testing.T) {
-	asked, ended := make(chan flow.Query, 1), make(chan struct{})
-	socket := serve(t, Handler(func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
-		asked <- q
+func TestReadStreamsRecordsFromHandler(t *testing.T) {
+	queries, ended := make(chan flow.Query, 1), make(chan struct{})
+	socket := serveOnUnixSocket(t, Handler(func(ctx context.Context, q flow.Query, send func([]flow.Record) error) error {
+		queries <- q
 		if err := send([]flow.Record{{Node: "n1"}, {Node: "n2"}}); err != nil || !q.Follow {
 			return err
 		}
@@ -33,7 +33,7 @@ func TestBothEnds(t *testing.T) {
 	if err := Read(t.Context(), socket, q, take); err != nil || strings.Join(got, " ") != "n1 n2" {
 		t.Errorf("%v, %v", got, err)
 	}
-	if came := <-asked; came.Last != 7 || came.From[0] != q.From[0] {
+	if came := <-queries; came.Last != 7 || came.From[0] != q.From[0] {
 		t.Errorf("%+v arrived of %+v", came, q)
 	}
 	enough := errors.New("enough")
@@ -47,12 +47,12 @@ func TestBothEnds(t *testing.T) {
 	}
 }
 
-func TestRefusals(t *testing.T) {
+func TestReadReportsInvalidQueryAndUnreachableAgent(t *testing.T) {
 	handler := Handler(func(_ context.Context, q flow.Query, _ func([]flow.Record) error) error {
 		_, err := q.Matcher()
 		return err
 	})
-	err := Read(t.Context(), serve(t, handler), flow.Query{Filter: flow.Filter{To: []string{"a b,,"}}}, nil)
+	err := Read(t.Context(), serveOnUnixSocket(t, handler), flow.Query{Filter: flow.Filter{To: []string{"a b,,"}}}, nil)
 	if err == nil || !strings.Contains(err.Error(), "select a b,,") {
 		t.Errorf("a selector that is none: %v", err)
 	}
@@ -60,7 +60,7 @@ func TestRefusals(t *testing.T) {
 		r.URL.RawQuery = "query=%7B%22later%22:1%7D"
 		handler.ServeHTTP(w, r)
 	})
-	if err := Read(t.Context(), serve(t, newer), flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), `unknown field "later"`) {
+	if err := Read(t.Context(), serveOnUnixSocket(t, newer), flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), `unknown field "later"`) {
 		t.Errorf("a word of a later version: %v", err)
 	}
 	if err := Read(t.Context(), "/nowhere", flow.Query{}, nil); err == nil || !strings.Contains(err.Error(), "cannot reach") {
@@ -68,7 +68,7 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-func serve(t *testing.T, h http.Handler) string {
+func serveOnUnixSocket(t *testing.T, h http.Handler) string {
 	t.Helper()
 	dir, err := os.MkdirTemp("", "kith") // the path of a Unix socket must be short
 	if err != nil {
