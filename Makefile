@@ -1,4 +1,4 @@
-# `make help` says what there is. The work is done by Go programs in e2e/ and tools/: targets only call them.
+# `make help` lists the targets. They are thin wrappers around the Go programs in e2e/ and tools/.
 
 .DEFAULT_GOAL := help
 NODES ?= 3
@@ -21,8 +21,8 @@ GO_DIR ?= /usr/local/go/bin
 export PATH := $(if $(SUDO_USER),$(GO_DIR):$(PATH),$(PATH):$(GO_DIR))
 GOENV := PATH="$(PATH)" go env
 
-# One set of flags, that of the image's programs: the Go client compiles each package once for all targets. Programs are
-# stripped, and tests need no debugger: without DWARF the compiler has a fifth less to do.
+# All targets use the build flags of the image's binaries, so that they share one build cache entry per package.
+# Omitting DWARF saves a fifth of the compile time: the binaries are stripped, and tests need no debugger.
 export CGO_ENABLED := 0
 export GOFLAGS := $(strip $(shell $(GOENV) GOFLAGS 2>/dev/null) -trimpath -gcflags=all=-dwarf=false)
 
@@ -91,6 +91,7 @@ publish: go ## Push the image and chart of build/release (REGISTRY=registry.exam
 build: go ## Build the programs into bin/ (only the CLI on systems other than Linux)
 	@go build -ldflags '-s -w -X main.version=$(VERSION)' -o $(BIN)/ $(if $(filter linux,$(shell $(GOENV) GOOS)),./cmd/...,./cmd/kith)
 
+# The tests that write generated files have IsTheChart in their names.
 generate: go ## Regenerate the manifests and the reference pages
 	@go -C deploy/test test -count=1 -run IsTheChart . -update
 

@@ -125,7 +125,7 @@ func TestNamespaceOverrideReplacesReleaseNamespace(t *testing.T) {
 	}
 }
 
-// TestUninstallManifestMatchesChart checks that uninstall.yaml lists every object that helm uninstall deletes, starting
+// TestUninstallManifestIsTheChartsObjectList checks that uninstall.yaml lists every object that helm uninstall deletes, starting
 // with the DaemonSets.
 func TestUninstallIsTheChart(t *testing.T) {
 	const header = "# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found\n" +
@@ -146,7 +146,7 @@ func TestUninstallIsTheChart(t *testing.T) {
 	checkGeneratedFile(t, "../uninstall.yaml", header+strings.Join(documents, "---\n"))
 }
 
-// TestPreUpgradeManifestMatchesChart checks that pre-upgrade.yaml installs the CNI plugin as the chart does.
+// TestPreUpgradeManifestIsTheChartOutput checks that pre-upgrade.yaml installs the CNI plugin as the chart does.
 func TestPreUpgradeIsTheChart(t *testing.T) {
 	c, all := loadChart(t, defaultNamespace, nil)
 	c.Templates = append(c.Templates, &chart.File{Name: "templates/manual.yaml", Data: []byte(readFile(t, "testdata/pre-upgrade.tpl"))})

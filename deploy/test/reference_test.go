@@ -36,7 +36,7 @@ helm install kith deploy/helm/kith -n kith-system --create-namespace -f values.y
 ~~~
 `
 
-// TestReferencePagesMatchChart checks that the generated reference pages are current, and that every key has a
+// TestSourceOfReferencePagesIsTheChart checks that the generated reference pages are current, and that every key has a
 // description.
 func TestReferenceIsTheChart(t *testing.T) {
 	config := regexp.MustCompile(`(?m)^( *)#([a-zA-Z])`).ReplaceAllString(readFile(t, "../helm/kith/files/kith.yaml"), "$1$2")

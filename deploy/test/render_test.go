@@ -171,7 +171,7 @@ func readFile(t *testing.T, name string) string {
 	return string(text)
 }
 
-// TestManifestAndKustomizationMatchChart checks that kubectl apply -f, kustomize and Helm install the same objects.
+// TestInstallManifestIsTheChartOutput checks that kubectl apply -f, kustomize and Helm install the same objects.
 func TestManifestIsTheChart(t *testing.T) {
 	checkGeneratedFile(t, manifestPath, manifestHeader+renderManifest(t, nil))
 	got := readFile(t, manifestPath)
