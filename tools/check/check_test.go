@@ -50,7 +50,8 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-// TestFailuresAreRepeated: the summary has the lines of a test that failed, and none of those that ran beside it.
+// TestSummaryRepeatsOnlyFailedTestOutput checks that the summary has the lines of a failed test, and none from tests
+// that ran in parallel with it.
 func TestFailuresAreRepeated(t *testing.T) {
 	const printed = `=== RUN   TestOne
     one_test.go:1: first
@@ -82,7 +83,8 @@ FAIL
 	}
 }
 
-// TestAssertionSurvivesLongOutput: neither progress lines before an assertion nor a dump after it displace it.
+// TestAssertionSurvivesLongOutput checks that neither progress lines before an assertion nor a dump after it push it
+// out of the summary.
 func TestAssertionSurvivesLongOutput(t *testing.T) {
 	const assertion = "    one_test.go:2: exit status 1\n        the cause\n"
 	output := strings.Repeat("    one_test.go:1: progress\n", 500) + assertion +
@@ -120,7 +122,6 @@ func TestMargin(t *testing.T) {
 	}
 }
 
-// TestPhases: the queues of a round run concurrently, and end before the next round.
 func TestPhases(t *testing.T) {
 	began, guest := make(chan bool), false
 	run := func(do func()) func(context.Context, runner) error {
@@ -183,7 +184,7 @@ func TestKernelPackages(t *testing.T) {
 	}
 }
 
-// TestTableNamesFailedTests: of a long output, people are often shown the end alone.
+// TestSummaryTableListsFailedTests matters because CI systems often show only the end of a long log.
 func TestTableNamesFailedTests(t *testing.T) {
 	var out strings.Builder
 	const said = "--- FAIL: TestGuest (9s)\n    --- FAIL: TestInside (1s)\n    in the guest:\n        --- FAIL: TestInside (1s)\n"

@@ -8,27 +8,28 @@ import (
 	"strings"
 )
 
-// The summary repeats the start and the end of a failed test's messages, and of each message. An assertion therefore survives
-// both the progress lines before it and the diagnostics after it.
+// The summary keeps this many messages at the start and at the end of a failed test's output, and this many lines at
+// each end of a message. An assertion therefore survives both the progress lines before it and the diagnostics after
+// it.
 const (
 	endMessages  = 15
 	messageLines = 15
-	// lastLines is how much is repeated of an output that names no failed test.
+	// maxTailLines is how many final lines the summary shows if the output names no failed test.
 	lastLines = 100
 )
 
 // messageStart matches the first line of what a test logs, and the result of a subtest.
 var messageStart = regexp.MustCompile(`^\s+(\w+\.go:\d+: |--- )`)
 
-// failures reads what `go test` prints, and keeps the messages of each test that failed: in the output they stand among those of
-// tests that ran at the same time, thousands of lines before its end.
+// failureCollector is an io.Writer that parses `go test` output and keeps the messages of each failed test. In the raw
+// output they are interleaved with those of parallel tests, often thousands of lines before the end.
 type failures struct {
-	rest    string // of a line that has not ended yet
-	current string // the test whose lines come now, or whose subtest's
+	rest    string // input after the last newline
+	current string // top-level test to which the following lines belong
 	lines   map[string][]string
-	failed  [][]string // of each failed test, its result and then its lines
-	follow  bool       // the last failed test's lines continue: without -v they come after its result
-	tail    []string   // the last lines of all
+	failed  [][]string // per failed test: its result line, then its output
+	follow  bool       // lines belong to the last failed test; without -v they follow its result
+	tail    []string   // last lines of the whole output
 }
 
 func newFailures() *failures { return &failures{lines: map[string][]string{}} }
@@ -66,7 +67,8 @@ func (f *failures) read(line string) {
 	}
 }
 
-// String returns the lines of the failed tests. A compiler, a linter or a timeout names none: then it returns the last lines.
+// String returns the output of the failed tests. If there are none, as after a compile error or timeout, it returns the
+// last lines.
 func (f *failures) String() string {
 	var report strings.Builder
 	for _, lines := range f.failed {
@@ -75,7 +77,7 @@ func (f *failures) String() string {
 	return cmp.Or(report.String(), strings.Join(f.tail, ""))
 }
 
-// excerpt shortens the output of one test.
+// abridgeTestOutput shortens the output of one test by omitting the middle of long messages and of the message list.
 func excerpt(lines []string) string {
 	var messages []string
 	for len(lines) > 0 {
@@ -88,7 +90,7 @@ func excerpt(lines []string) string {
 	return ends(messages, endMessages, "messages")
 }
 
-// ends joins the first n and the last n parts.
+// joinHeadAndTail joins the first n and the last n parts, with a note about those omitted.
 func ends(parts []string, n int, what string) string {
 	if len(parts) <= 2*n+1 {
 		return strings.Join(parts, "")
@@ -97,7 +99,8 @@ func ends(parts []string, n int, what string) string {
 	return strings.Join(parts[:n], "") + omitted + strings.Join(parts[len(parts)-n:], "")
 }
 
-// failedTests returns the tests that a report names as failed, with their times: also subtests, and tests in a guest.
+// failedTests returns the failed tests in a report with their durations, including subtests and tests that ran in a
+// guest VM.
 func failedTests(report string) (names []string) {
 	for line := range strings.Lines(report) {
 		if name, failed := strings.CutPrefix(strings.TrimSpace(line), "--- FAIL: "); failed && !slices.Contains(names, name) {

@@ -5,7 +5,8 @@
 // Without names it runs the stages of make test, and with -full all stages. Every stage runs, also after a failure, and
 // writes its output to build/logs/STAGE.log. The output ends with a table of results and the failed assertions.
 //
-// A stage that cannot run on this machine reports why. With CI=true that is a failure, unless the stage needs the internet.
+// A stage that cannot run on this machine reports why. With CI=true that is a failure, unless the stage needs the
+// internet.
 package main
 
 import (
@@ -31,8 +32,8 @@ func main() {
 	}
 }
 
-// cannotRun is why a stage is not possible on this machine. It is excused where it is not the machine that lacks
-// something but a service elsewhere that cannot be reached.
+// cannotRunError explains why a stage cannot run on this machine. excused is set if the cause is an unreachable
+// external service, which does not fail CI.
 type cannotRun struct {
 	reason  string
 	excused bool
@@ -40,12 +41,12 @@ type cannotRun struct {
 
 func (c cannotRun) Error() string { return c.reason }
 
-// result is what became of a stage.
+// stageResult is the outcome of one stage.
 type result struct {
 	name string
 	took time.Duration
 	err  error
-	// failures are the last lines of its tests that failed.
+	// failures is the abridged output of the stage's failed tests.
 	failures string
 }
 
@@ -64,7 +65,7 @@ func check(ctx context.Context, out io.Writer, wanted []string) error {
 	return summarize(out, results)
 }
 
-// repositoryRoot is the folder above this module's.
+// repositoryRoot returns the nearest ancestor of the working directory that contains tools/go.mod.
 func repositoryRoot() (string, error) {
 	dir, err := os.Getwd()
 	if err != nil {
@@ -80,7 +81,7 @@ func repositoryRoot() (string, error) {
 	}
 }
 
-// summarize prints the table of stages and says what failed.
+// summarize prints the table of stages and the output of failed tests. It returns an error if the run has failed.
 func summarize(out io.Writer, results []result) error {
 	var failed, absent []string
 	fmt.Fprintf(out, "\n%-15s %-10s %8s\n", "STAGE", "RESULT", "TIME")

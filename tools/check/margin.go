@@ -5,11 +5,12 @@ import (
 	"io"
 )
 
-// margin writes whole lines, each behind a text that tells them from the lines of others. It is for one command at a time.
+// prefixWriter writes complete lines with a prefix, so that the output of concurrent stages can be told apart. It is
+// not safe for concurrent use.
 type margin struct {
 	to   io.Writer
 	text string
-	line []byte // not ended yet
+	line []byte // input after the last newline
 }
 
 func (m *margin) Write(p []byte) (int, error) {
@@ -27,7 +28,7 @@ func (m *margin) Write(p []byte) (int, error) {
 	return len(p), err
 }
 
-// end writes what is left of a line.
+// flush writes any incomplete last line.
 func (m *margin) end() {
 	if len(m.line) > 0 {
 		_, _ = m.Write([]byte{'\n'})

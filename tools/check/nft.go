@@ -10,16 +10,17 @@ import (
 )
 
 const (
-	// protocolInRanges is a rule as Kith has them. For its protocol, which is one byte, nft 1.0.6 asks the kernel to swap two, and
-	// newer kernels refuse that. The agent writes no such thing, but tests load its printed table with nft.
+	// protocolInRanges is a rule of the kind that Kith uses. nft 1.0.6 compiles it to a two-byte swap of the one-byte
+	// protocol, which newer kernels reject. The agent is not affected, but tests load its printed table with nft.
 	protocolInRanges = "table inet try { set s { type inet_service . inet_proto; flags interval; }; chain c { th dport . meta l4proto @s; }; }"
-	// newerRelease is a release of Debian whose nft does without the swap.
+	// newerDebianRelease has an nft that does not emit the swap.
 	newerRelease = "trixie"
-	// oldestRelease has nft 0.9.8, which must keep working on a node that has Kith's table.
+	// oldestDebianRelease has nft 0.9.8, which must keep working on a node that has Kith's table.
 	oldestRelease = "bullseye"
 )
 
-// nftLoader returns an nft that can load Kith's table into this kernel: the machine's, or a newer one that is only unpacked.
+// nftLoader returns an nft that can load Kith's table into this kernel: the installed one, or else a newer one that it
+// unpacks into the cache.
 func (r runner) nftLoader(ctx context.Context) (string, error) {
 	if exec.CommandContext(ctx, "unshare", "--net", "nft", protocolInRanges).Run() == nil {
 		return "nft", nil

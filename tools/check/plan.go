@@ -9,20 +9,22 @@ import (
 	"strings"
 )
 
-// stage is a part of the tests that can run by itself.
+// stage is a group of tests that can run on its own.
 type stage struct {
 	name, what string
 	run        func(context.Context, runner) error
 }
 
-// queue is a list of stages that run in order.
+// stageQueue is a list of stages that run in order.
 type queue []stage
 
-// round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores fit a second queue beside them.
+// round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores are enough for a second
+// queue.
 type round []queue
 
-// guestTests are the kernel tests that need kernel WireGuard, IPVS or IFB devices, which the host may lack, and those whose
-// subject differs between kernel versions: the fast path, policy routing and commits.
+// guestTests matches the kernel tests that run in a QEMU guest: those that need kernel WireGuard, IPVS or IFB devices,
+// which the host may lack, and those whose behavior differs between kernel versions (the fast path, policy routing and
+// commits).
 const guestTests = "^(" +
 	"TestMeshCarriesBothFamilies|" +
 	"TestNewAgentFindsNothingToDo|" +
@@ -41,7 +43,7 @@ const guestTests = "^(" +
 	"TestCommitsUnderFloodLeakNoPacket" +
 	")$"
 
-// standard is the plan of make test. It must stay within 35 minutes on two cores with warm caches.
+// standardPlan returns the stages of make test. They must finish within 35 minutes on two cores with warm caches.
 func standard() []round {
 	return []round{{
 		queue{
@@ -68,7 +70,7 @@ func standard() []round {
 	}}
 }
 
-// soakTests are the cluster tests that run longer, or only, with KITH_SOAK.
+// soakTests matches the cluster tests that run longer, or run at all, when KITH_SOAK is set.
 const soakTests = "^(" +
 	"TestNoOpenWindowForDeniedTraffic|" +
 	"TestPolicyHoldsDuringOutages|" +
@@ -85,7 +87,7 @@ const soakTests = "^(" +
 	"TestKithTestRaisesNoAlarm" +
 	")$"
 
-// extended is what make test-full runs after the standard plan.
+// extendedPlan returns the stages that make test-full runs after standardPlan.
 func extended() []round {
 	return []round{{
 		queue{
@@ -123,7 +125,7 @@ func meshSimulation(ctx context.Context, r runner) error {
 	return r.run(ctx, command{args: args, env: []string{"KITH_MESH_SEEDS=10000", "GOGC=800"}})
 }
 
-// choose returns the plan for a command line.
+// selectStages returns the plan for the command-line arguments.
 func choose(args []string) ([]round, error) {
 	if len(args) == 0 {
 		return standard(), nil

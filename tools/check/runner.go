@@ -18,7 +18,7 @@ const logDir = "build/logs"
 
 func logPath(stage string) string { return logDir + "/" + stage + ".log" }
 
-// rounds runs one round after the other and returns the results in the order of the plan.
+// runRounds runs the rounds in order, and returns the results in the order of the plan.
 func (r runner) rounds(ctx context.Context, rounds []round) []result {
 	var all []result
 	for _, queues := range rounds {
@@ -64,7 +64,7 @@ type runner struct {
 	out  io.Writer
 }
 
-// command is one program to run; dir is relative to the root.
+// command is one program invocation. dir is relative to the repository's root.
 type command struct {
 	dir  string
 	env  []string
@@ -78,7 +78,7 @@ func (r runner) run(ctx context.Context, c command) error {
 	// Compilers, linters, tests and kubectl use less CPU time if they collect garbage less often.
 	cmd.Env = slices.Concat([]string{"GOGC=400"}, os.Environ(), c.env)
 	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
-	// Tests that brought a cluster up take it down when they are interrupted.
+	// Give interrupted tests time to tear down their clusters.
 	cmd.WaitDelay = 2 * time.Minute
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("%.200s: %w", strings.Join(c.args, " "), err)
@@ -86,7 +86,7 @@ func (r runner) run(ctx context.Context, c command) error {
 	return nil
 }
 
-// all runs every command, also after one that failed.
+// runAll runs every command, even after a failure, and joins their errors.
 func (r runner) all(ctx context.Context, commands ...command) error {
 	var errs []error
 	for _, c := range commands {

@@ -16,7 +16,8 @@ import (
 
 func lint(ctx context.Context, r runner) error {
 	commands := []command{
-		// No file is left out by these tags, but for what joins a module of others (see e2e/artifacts).
+		// These tags cover all files except those that are compiled as part of a third-party module (see
+		// e2e/artifacts).
 		{args: []string{"go", "vet", "-tags", "kernel,browser,e2e", "./..."}},
 		{dir: "tools", args: []string{"go", "vet", "./..."}},
 		{dir: "deploy/test", args: []string{"go", "vet", "./..."}},
@@ -32,7 +33,7 @@ func lint(ctx context.Context, r runner) error {
 	return errors.Join(format(ctx, r), r.all(ctx, commands...))
 }
 
-// tool runs a program at the version that tools/go.mod names.
+// goToolArgs returns the command line that runs a tool at the version pinned in tools/go.mod.
 func tool(r runner, name string, args ...string) []string {
 	return append([]string{"go", "tool", "-modfile=" + filepath.Join(r.root, "tools", "go.mod"), name}, args...)
 }
@@ -62,8 +63,8 @@ func vulnerabilities(ctx context.Context, r runner) error {
 	return r.run(ctx, command{args: tool(r, "govulncheck", "-db", database, "./...")})
 }
 
-// chooseDatabase returns the URL of the vulnerability database. With KITH_DOWNLOADS=off it resolves and dials no host, and
-// accepts only a local copy.
+// chooseDatabase returns the URL of the vulnerability database. With KITH_DOWNLOADS=off it resolves and dials no host,
+// and accepts only a local copy.
 func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) (string, error) {
 	database := os.Getenv("GOVULNDB")
 	if os.Getenv("KITH_DOWNLOADS") == "off" && !strings.HasPrefix(database, "file://") {
@@ -80,11 +81,12 @@ func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network,
 	return "https://" + vulnerabilityDatabase, nil
 }
 
-// test runs tests without what `go test` takes of `go vet`: lint has all of it, and the parts would look at every dependency
-// again.
+// goTestArgs returns a `go test` command line with vet disabled. The lint stage already runs vet, and running it here
+// would analyze every dependency again.
 func test(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
 
-// meshSimulations are the tests of overlay/engine that run on a virtual clock. They would take minutes under the race detector.
+// meshSimulations are the tests of overlay/engine that run on a virtual clock. They would take minutes under the race
+// detector.
 const meshSimulations = "^(" +
 	"TestTrafficResumesAfterSiteOutage|" +
 	"TestHubRebootKeepsPresharedKeys|" +
@@ -125,8 +127,8 @@ func unit(ctx context.Context, r runner) error {
 	)
 }
 
-// byConcurrency separates the packages that import context or sync from the rest, whose property tests the race detector
-// only slows down.
+// splitByConcurrency separates the packages that import context or sync from the rest, whose property tests the race
+// detector would only slow down.
 func (r runner) byConcurrency(ctx context.Context) (concurrent, sequential []string, err error) {
 	list := exec.CommandContext(ctx, "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
 	list.Dir, list.Stderr = r.root, r.out
@@ -141,7 +143,7 @@ func (r runner) byConcurrency(ctx context.Context) (concurrent, sequential []str
 	return concurrent, sequential, err
 }
 
-// provide installs Debian packages unless the program that they are for is there.
+// ensureProgram installs the Debian packages unless program is already in the PATH.
 func (r runner) provide(ctx context.Context, program string, packages ...string) error {
 	if _, err := exec.LookPath(program); err == nil {
 		return nil
@@ -156,7 +158,7 @@ func (r runner) provide(ctx context.Context, program string, packages ...string)
 func install(ctx context.Context, r runner) error {
 	tests := command{dir: "deploy/test", args: test("./...")}
 	if _, err := exec.LookPath("promtool"); err != nil {
-		// The package is only unpacked: installed, it would start a server.
+		// Only unpack the package, because installing it would start a server.
 		folder, err := os.MkdirTemp("", "kith-prometheus-")
 		if err != nil {
 			return err
@@ -212,13 +214,13 @@ func kernel(ctx context.Context, r runner) error {
 	if err != nil {
 		return err
 	}
-	// Without -p 1 packages would compete for the two things a machine has once: time and conntrack.
-	// Without -v nobody would read what this kernel cannot show, and is left to the stage guest.
+	// -p 1 keeps packages from competing for CPU time and the shared conntrack table. -v shows which checks this kernel
+	// cannot run and leaves to the guest stage.
 	args := append(test("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "30m", "-run", tests), packages...)
 	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader, "KITH_OLD_NFT=" + oldest}})
 }
 
-// kernelPackages are those with tests that need the kernel.
+// kernelPackages returns the packages of the root module that have *_kernel_test.go files.
 func kernelPackages(root string) ([]string, error) {
 	var all []string
 	for _, pattern := range []string{"*/*_kernel_test.go", "*/*/*_kernel_test.go", "*/*/*/*_kernel_test.go", "*/*/*/*/*_kernel_test.go"} {
@@ -243,7 +245,7 @@ func kernelPackages(root string) ([]string, error) {
 	return all, nil
 }
 
-// kernelTests returns a pattern for the packages' kernel tests. The unit stage runs their other tests.
+// kernelTestPattern returns a -run pattern for the packages' kernel tests. The unit stage runs their other tests.
 func kernelTests(root string, packages []string) (string, error) {
 	declaration := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w*)\(`)
 	var names []string
@@ -287,7 +289,7 @@ func compat(ctx context.Context, r runner) error {
 	return r.run(ctx, command{dir: "tools", args: []string{"go", "run", "./internal/compat"}})
 }
 
-// portable builds the CLI as make build does on other systems.
+// buildForMacOS checks that make build, which builds only the CLI there, works for macOS.
 func portable(ctx context.Context, r runner) error {
 	dir, err := os.MkdirTemp("", "kith-build-")
 	if err != nil {
