@@ -13,36 +13,36 @@ import (
 	"time"
 )
 
-func TestSummary(t *testing.T) {
-	good := result{"lint", time.Second, nil, ""}
-	bad := result{"unit", time.Second, errors.New("broken"), ""}
-	away := result{"vuln", 0, cannotRun{"no such host", true}, ""}
-	absent := result{"kernel", 0, cannotRun{reason: "this needs root"}, ""}
+func TestSkippedStageFailsOnlyInCIUnlessExcused(t *testing.T) {
+	good := stageResult{"lint", time.Second, nil, ""}
+	bad := stageResult{"unit", time.Second, errors.New("broken"), ""}
+	offline := stageResult{"vuln", 0, cannotRunError{"no such host", true}, ""}
+	absent := stageResult{"kernel", 0, cannotRunError{reason: "this needs root"}, ""}
 	tests := []struct {
 		name    string
 		ci      string
-		results []result
+		results []stageResult
 		want    string
 	}{
-		{"passed", "true", []result{good}, ""},
-		{"failed", "", []result{good, bad}, "failed: unit"},
-		{"not run", "", []result{good, absent}, ""},
-		{"a service away in CI", "true", []result{good, away}, ""},
-		{"not run in CI", "true", []result{good, absent}, "could not run here, and CI=true: kernel"},
+		{"passed", "true", []stageResult{good}, ""},
+		{"failed", "", []stageResult{good, bad}, "failed: unit"},
+		{"not run", "", []stageResult{good, absent}, ""},
+		{"a service away in CI", "true", []stageResult{good, offline}, ""},
+		{"not run in CI", "true", []stageResult{good, absent}, "could not run here, and CI=true: kernel"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Setenv("CI", tt.ci)
 			var out bytes.Buffer
 			err := summarize(&out, tt.results)
-			if got := message(err); got != tt.want {
+			if got := errorText(err); got != tt.want {
 				t.Errorf("error %q, want %q", got, tt.want)
 			}
 			for _, r := range tt.results {
 				if !strings.Contains(out.String(), r.name) {
 					t.Errorf("%s is not in:\n%s", r.name, &out)
 				}
-				if why := (cannotRun{}); errors.As(r.err, &why) && !strings.Contains(out.String(), why.reason) {
+				if why := (cannotRunError{}); errors.As(r.err, &why) && !strings.Contains(out.String(), why.reason) {
 					t.Errorf("%q is not in:\n%s", why.reason, &out)
 				}
 			}
@@ -52,7 +52,7 @@ func TestSummary(t *testing.T) {
 
 // TestSummaryRepeatsOnlyFailedTestOutput checks that the summary has the lines of a failed test, and none from tests
 // that ran in parallel with it.
-func TestFailuresAreRepeated(t *testing.T) {
+func TestSummaryRepeatsOnlyFailedTestOutput(t *testing.T) {
 	const printed = `=== RUN   TestOne
     one_test.go:1: first
 === CONT  TestOther
@@ -66,14 +66,14 @@ FAIL
     not its own
 `
 	root := t.TempDir()
-	r := runner{root: root, out: io.Discard}.stage(t.Context(), stage{name: "cluster", run: func(_ context.Context, r runner) error {
+	r := runner{root: root, out: io.Discard}.runStage(t.Context(), stage{name: "cluster", run: func(_ context.Context, r runner) error {
 		for _, b := range []byte(printed) {
 			_, _ = r.out.Write([]byte{b})
 		}
 		return errors.New("exit status 1")
 	}})
 	var out bytes.Buffer
-	err := summarize(&out, []result{r})
+	err := summarize(&out, []stageResult{r})
 	if log, err := os.ReadFile(filepath.Join(root, logPath("cluster"))); !strings.Contains(string(log), printed) {
 		t.Errorf("the log is incomplete (%v):\n%s", err, log)
 	}
@@ -93,7 +93,7 @@ func TestAssertionSurvivesLongOutput(t *testing.T) {
 		"with -v":    "=== RUN   TestOne\n" + output + "--- FAIL: TestOne (2s)\n" + strings.Repeat("    --- PASS: TestOne/part (0s)\n", 100),
 		"without -v": "--- FAIL: TestOne (2s)\n" + output,
 	} {
-		f := newFailures()
+		f := newFailureCollector()
 		_, _ = io.WriteString(f, printed+"FAIL\n")
 		if got := f.String(); !strings.Contains(got, assertion) || strings.Count(got, "\n") > 150 {
 			t.Errorf("%s: want the assertion in at most 150 lines:\n%s", name, got)
@@ -101,34 +101,34 @@ func TestAssertionSurvivesLongOutput(t *testing.T) {
 	}
 }
 
-func message(err error) string {
+func errorText(err error) string {
 	if err == nil {
 		return ""
 	}
 	return err.Error()
 }
 
-func TestMargin(t *testing.T) {
+func TestPrefixWriterPrefixesEachLine(t *testing.T) {
 	var out bytes.Buffer
-	m := &margin{to: &out, text: "| "}
+	m := &prefixWriter{out: &out, prefix: "| "}
 	for _, part := range []string{"one\ntw", "o", "\n\nthree"} {
 		if n, err := m.Write([]byte(part)); n != len(part) || err != nil {
 			t.Fatalf("wrote %d, %v", n, err)
 		}
 	}
-	m.end()
+	m.flush()
 	if want := "| one\n| two\n| \n| three\n"; out.String() != want {
 		t.Errorf("got %q, want %q", &out, want)
 	}
 }
 
-func TestPhases(t *testing.T) {
-	began, guest := make(chan bool), false
+func TestQueuesRunConcurrentlyAndRoundsInOrder(t *testing.T) {
+	start, guest := make(chan bool), false
 	run := func(do func()) func(context.Context, runner) error {
 		return func(context.Context, runner) error { do(); return nil }
 	}
-	results := runner{root: t.TempDir(), out: io.Discard}.rounds(t.Context(), []round{
-		{{{"guest", "", run(func() { began <- true; guest = true })}}, {{"kernel", "", run(func() { <-began })}}},
+	results := runner{root: t.TempDir(), out: io.Discard}.runRounds(t.Context(), []round{
+		{{{"guest", "", run(func() { start <- true; guest = true })}}, {{"kernel", "", run(func() { <-start })}}},
 		{{{"cluster", "", run(func() {
 			if !guest {
 				t.Error("the second round began before the first had ended")
@@ -142,34 +142,34 @@ func TestPhases(t *testing.T) {
 	}
 }
 
-func TestUnknownStage(t *testing.T) {
-	err := check(context.Background(), &bytes.Buffer{}, []string{"untit"})
-	if !strings.Contains(message(err), `there is no stage "untit": lint, vuln,`) {
+func TestUnknownStageErrorListsValidStages(t *testing.T) {
+	err := runStages(context.Background(), &bytes.Buffer{}, []string{"untit"})
+	if !strings.Contains(errorText(err), `there is no stage "untit": lint, vuln,`) {
 		t.Errorf("got %v", err)
 	}
 }
 
-func TestChoose(t *testing.T) {
+func TestSelectStagesFollowsArgumentsInPlanOrder(t *testing.T) {
 	for args, want := range map[string]string{
-		"": strings.Join(names(standard()), " "), "-full": strings.Join(append(names(standard()), names(extended())...), " "),
+		"": strings.Join(stageNames(standardPlan()), " "), "-full": strings.Join(append(stageNames(standardPlan()), stageNames(extendedPlan())...), " "),
 		"soak lint": "lint soak", "-full mutants": "mutants",
 	} {
-		rounds, err := choose(strings.Fields(args))
-		if got := strings.Join(names(rounds), " "); err != nil || got != want {
+		rounds, err := selectStages(strings.Fields(args))
+		if got := strings.Join(stageNames(rounds), " "); err != nil || got != want {
 			t.Errorf("%q: got %q (%v), want %q", args, got, err, want)
 		}
 	}
 }
 
-func TestFailureWithoutATestIsRepeated(t *testing.T) {
+func TestCompileErrorAppearsInSummary(t *testing.T) {
 	const line = "main.go:3:2: undefined: x\n"
-	f := newFailures()
+	f := newFailureCollector()
 	if _, _ = io.WriteString(f, line); f.String() != line {
 		t.Errorf("got %q, want %q", f, line)
 	}
 }
 
-func TestKernelPackages(t *testing.T) {
+func TestKernelStageSelectsOnlyKernelTests(t *testing.T) {
 	root, err := repositoryRoot()
 	if err != nil {
 		t.Fatal(err)
@@ -178,17 +178,17 @@ func TestKernelPackages(t *testing.T) {
 	if err != nil || len(packages) == 0 {
 		t.Errorf("got %q, %v", packages, err)
 	}
-	tests, err := kernelTests(root, packages)
+	tests, err := kernelTestPattern(root, packages)
 	if err != nil || !strings.Contains(tests, "TestKernelVerdictsMatchReferenceEvaluator") || strings.Contains(tests, "TestCutOpensNothing") {
 		t.Errorf("want the kernel tests and no unit test: %s (%v)", tests, err)
 	}
 }
 
 // TestSummaryTableListsFailedTests matters because CI systems often show only the end of a long log.
-func TestTableNamesFailedTests(t *testing.T) {
+func TestSummaryTableListsFailedTests(t *testing.T) {
 	var out strings.Builder
-	const said = "--- FAIL: TestGuest (9s)\n    --- FAIL: TestInside (1s)\n    in the guest:\n        --- FAIL: TestInside (1s)\n"
-	err := summarize(&out, []result{{name: "guest", err: errors.New("exit status 1"), failures: said}})
+	const output = "--- FAIL: TestGuest (9s)\n    --- FAIL: TestInside (1s)\n    in the guest:\n        --- FAIL: TestInside (1s)\n"
+	err := summarize(&out, []stageResult{{name: "guest", err: errors.New("exit status 1"), failures: output}})
 	if want := "0s\n           TestGuest (9s)\n           TestInside (1s)\n"; err == nil || !strings.Contains(out.String(), want) {
 		t.Errorf("%v:\n%s", err, &out)
 	}
@@ -212,7 +212,7 @@ func TestVulnStageDialsNothingWithDownloadsOff(t *testing.T) {
 			dials++
 			return nil, errors.New("unreachable")
 		})
-		var notRun cannotRun
+		var notRun cannotRunError
 		if excused := errors.As(err, &notRun) && notRun.excused; got != tt.want || dials != tt.dials || excused != (tt.want == "") {
 			t.Errorf("KITH_DOWNLOADS=%s GOVULNDB=%s: got %q, %d dials and error %v, want %q and %d dials",
 				tt.downloads, tt.database, got, dials, err, tt.want, tt.dials)

@@ -12,10 +12,10 @@ import (
 // each end of a message. An assertion therefore survives both the progress lines before it and the diagnostics after
 // it.
 const (
-	endMessages  = 15
-	messageLines = 15
+	messagesKeptPerEnd = 15
+	linesKeptPerEnd    = 15
 	// maxTailLines is how many final lines the summary shows if the output names no failed test.
-	lastLines = 100
+	maxTailLines = 100
 )
 
 // messageStart matches the first line of what a test logs, and the result of a subtest.
@@ -23,75 +23,77 @@ var messageStart = regexp.MustCompile(`^\s+(\w+\.go:\d+: |--- )`)
 
 // failureCollector is an io.Writer that parses `go test` output and keeps the messages of each failed test. In the raw
 // output they are interleaved with those of parallel tests, often thousands of lines before the end.
-type failures struct {
-	rest    string // input after the last newline
-	current string // top-level test to which the following lines belong
-	lines   map[string][]string
-	failed  [][]string // per failed test: its result line, then its output
-	follow  bool       // lines belong to the last failed test; without -v they follow its result
-	tail    []string   // last lines of the whole output
+type failureCollector struct {
+	partialLine   string // input after the last newline
+	currentTest   string // top-level test to which the following lines belong
+	linesByTest   map[string][]string
+	failedOutputs [][]string // per failed test: its result line, then its output
+	inFailedTest  bool       // lines belong to the last failed test; without -v they follow its result
+	tail          []string   // last lines of the whole output
 }
 
-func newFailures() *failures { return &failures{lines: map[string][]string{}} }
+func newFailureCollector() *failureCollector {
+	return &failureCollector{linesByTest: map[string][]string{}}
+}
 
-func (f *failures) Write(p []byte) (int, error) {
-	text := f.rest + string(p)
+func (f *failureCollector) Write(p []byte) (int, error) {
+	text := f.partialLine + string(p)
 	whole := strings.LastIndexByte(text, '\n') + 1
-	f.rest = text[whole:]
+	f.partialLine = text[whole:]
 	for line := range strings.Lines(text[:whole]) {
-		f.read(line)
+		f.parseLine(line)
 	}
 	return len(p), nil
 }
 
-func (f *failures) read(line string) {
-	f.tail = append(f.tail[max(0, len(f.tail)-lastLines):], line)
+func (f *failureCollector) parseLine(line string) {
+	f.tail = append(f.tail[max(0, len(f.tail)-maxTailLines):], line)
 	words := strings.Fields(line)
 	indented := strings.HasPrefix(line, "    ")
-	f.follow = f.follow && indented
+	f.inFailedTest = f.inFailedTest && indented
 	switch {
-	case f.follow:
+	case f.inFailedTest:
 		if len(words) < 2 || words[0] != "---" || words[1] == "FAIL:" {
-			f.failed[len(f.failed)-1] = append(f.failed[len(f.failed)-1], line)
+			f.failedOutputs[len(f.failedOutputs)-1] = append(f.failedOutputs[len(f.failedOutputs)-1], line)
 		}
 	case strings.HasPrefix(line, "=== ") && len(words) > 2:
-		f.current, _, _ = strings.Cut(words[2], "/")
+		f.currentTest, _, _ = strings.Cut(words[2], "/")
 	case strings.HasPrefix(line, "--- ") && len(words) > 2:
 		if words[1] == "FAIL:" {
-			f.failed, f.follow = append(f.failed, append([]string{line}, f.lines[words[2]]...)), true
+			f.failedOutputs, f.inFailedTest = append(f.failedOutputs, append([]string{line}, f.linesByTest[words[2]]...)), true
 		}
-		delete(f.lines, words[2])
-		f.current = ""
-	case indented && f.current != "":
-		f.lines[f.current] = append(f.lines[f.current], line)
+		delete(f.linesByTest, words[2])
+		f.currentTest = ""
+	case indented && f.currentTest != "":
+		f.linesByTest[f.currentTest] = append(f.linesByTest[f.currentTest], line)
 	}
 }
 
 // String returns the output of the failed tests. If there are none, as after a compile error or timeout, it returns the
 // last lines.
-func (f *failures) String() string {
+func (f *failureCollector) String() string {
 	var report strings.Builder
-	for _, lines := range f.failed {
-		report.WriteString(lines[0] + excerpt(lines[1:]))
+	for _, lines := range f.failedOutputs {
+		report.WriteString(lines[0] + abridgeTestOutput(lines[1:]))
 	}
 	return cmp.Or(report.String(), strings.Join(f.tail, ""))
 }
 
 // abridgeTestOutput shortens the output of one test by omitting the middle of long messages and of the message list.
-func excerpt(lines []string) string {
+func abridgeTestOutput(lines []string) string {
 	var messages []string
 	for len(lines) > 0 {
 		end := 1 + slices.IndexFunc(lines[1:], messageStart.MatchString)
 		if end == 0 {
 			end = len(lines)
 		}
-		messages, lines = append(messages, ends(lines[:end], messageLines, "lines")), lines[end:]
+		messages, lines = append(messages, joinHeadAndTail(lines[:end], linesKeptPerEnd, "lines")), lines[end:]
 	}
-	return ends(messages, endMessages, "messages")
+	return joinHeadAndTail(messages, messagesKeptPerEnd, "messages")
 }
 
 // joinHeadAndTail joins the first n and the last n parts, with a note about those omitted.
-func ends(parts []string, n int, what string) string {
+func joinHeadAndTail(parts []string, n int, what string) string {
 	if len(parts) <= 2*n+1 {
 		return strings.Join(parts, "")
 	}

@@ -24,7 +24,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := check(ctx, os.Stdout, os.Args[1:])
+	err := runStages(ctx, os.Stdout, os.Args[1:])
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "check:", err)
@@ -34,34 +34,34 @@ func main() {
 
 // cannotRunError explains why a stage cannot run on this machine. excused is set if the cause is an unreachable
 // external service, which does not fail CI.
-type cannotRun struct {
+type cannotRunError struct {
 	reason  string
 	excused bool
 }
 
-func (c cannotRun) Error() string { return c.reason }
+func (c cannotRunError) Error() string { return c.reason }
 
 // stageResult is the outcome of one stage.
-type result struct {
-	name string
-	took time.Duration
-	err  error
+type stageResult struct {
+	name    string
+	elapsed time.Duration
+	err     error
 	// failures is the abridged output of the stage's failed tests.
 	failures string
 }
 
-func check(ctx context.Context, out io.Writer, wanted []string) error {
+func runStages(ctx context.Context, out io.Writer, wanted []string) error {
 	root, err := repositoryRoot()
 	if err != nil {
 		return err
 	}
-	rounds, err := choose(wanted)
+	rounds, err := selectStages(wanted)
 	if err != nil {
 		return err
 	}
-	began := time.Now()
-	results := runner{root: root, out: out}.rounds(ctx, rounds)
-	fmt.Fprintf(out, "\nFinished in %s. The full logs are in %s.\n", time.Since(began).Round(time.Second), logDir)
+	start := time.Now()
+	results := runner{root: root, out: out}.runRounds(ctx, rounds)
+	fmt.Fprintf(out, "\nFinished in %s. The full logs are in %s.\n", time.Since(start).Round(time.Second), logDir)
 	return summarize(out, results)
 }
 
@@ -82,22 +82,22 @@ func repositoryRoot() (string, error) {
 }
 
 // summarize prints the table of stages and the output of failed tests. It returns an error if the run has failed.
-func summarize(out io.Writer, results []result) error {
-	var failed, absent []string
+func summarize(out io.Writer, results []stageResult) error {
+	var failed, notRun []string
 	fmt.Fprintf(out, "\n%-15s %-10s %8s\n", "STAGE", "RESULT", "TIME")
 	for _, r := range results {
-		var cannot cannotRun
-		word := "passed"
+		var cannot cannotRunError
+		status := "passed"
 		switch {
 		case errors.As(r.err, &cannot):
-			word = "NOT RUN"
+			status = "NOT RUN"
 			if !cannot.excused {
-				absent = append(absent, r.name)
+				notRun = append(notRun, r.name)
 			}
 		case r.err != nil:
-			word, failed = "FAILED", append(failed, r.name)
+			status, failed = "FAILED", append(failed, r.name)
 		}
-		fmt.Fprintf(out, "%-15s %-10s %8s\n", r.name, word, r.took.Round(100*time.Millisecond))
+		fmt.Fprintf(out, "%-15s %-10s %8s\n", r.name, status, r.elapsed.Round(100*time.Millisecond))
 		if cannot.reason != "" {
 			fmt.Fprintf(out, "%10s %s\n", "", cannot.reason)
 		}
@@ -115,8 +115,8 @@ func summarize(out io.Writer, results []result) error {
 	switch {
 	case len(failed) > 0:
 		return fmt.Errorf("failed: %s", strings.Join(failed, ", "))
-	case len(absent) > 0 && os.Getenv("CI") == "true":
-		return fmt.Errorf("could not run here, and CI=true: %s", strings.Join(absent, ", "))
+	case len(notRun) > 0 && os.Getenv("CI") == "true":
+		return fmt.Errorf("could not run here, and CI=true: %s", strings.Join(notRun, ", "))
 	}
 	return nil
 }

@@ -14,9 +14,9 @@ const (
 	// protocol, which newer kernels reject. The agent is not affected, but tests load its printed table with nft.
 	protocolInRanges = "table inet try { set s { type inet_service . inet_proto; flags interval; }; chain c { th dport . meta l4proto @s; }; }"
 	// newerDebianRelease has an nft that does not emit the swap.
-	newerRelease = "trixie"
+	newerDebianRelease = "trixie"
 	// oldestDebianRelease has nft 0.9.8, which must keep working on a node that has Kith's table.
-	oldestRelease = "bullseye"
+	oldestDebianRelease = "bullseye"
 )
 
 // nftLoader returns an nft that can load Kith's table into this kernel: the installed one, or else a newer one that it
@@ -25,8 +25,8 @@ func (r runner) nftLoader(ctx context.Context) (string, error) {
 	if exec.CommandContext(ctx, "unshare", "--net", "nft", protocolInRanges).Run() == nil {
 		return "nft", nil
 	}
-	fmt.Fprintf(r.out, "This kernel rejects rules from this machine's nft: tests load printed tables with that of Debian %s.\n", newerRelease)
-	return r.unpackNft(ctx, newerRelease)
+	fmt.Fprintf(r.out, "This kernel rejects rules from this machine's nft: tests load printed tables with that of Debian %s.\n", newerDebianRelease)
+	return r.unpackNft(ctx, newerDebianRelease)
 }
 
 // unpackNft unpacks the nft of another Debian release into the cache, and returns the path of a script that runs it.
@@ -35,17 +35,17 @@ func (r runner) unpackNft(ctx context.Context, release string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	folder := filepath.Join(cmp.Or(os.Getenv("KITH_CACHE"), filepath.Join(home, ".cache", "kith")), "nft-"+release)
-	program := filepath.Join(folder, "nft")
+	dir := filepath.Join(cmp.Or(os.Getenv("KITH_CACHE"), filepath.Join(home, ".cache", "kith")), "nft-"+release)
+	program := filepath.Join(dir, "nft")
 	if _, err := os.Stat(program); err == nil {
 		return program, nil
 	}
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
-	unpack := command{dir: "e2e", args: []string{"go", "run", "./cmd/packages", "-unpack", folder, "-release", release, "nftables"}}
+	unpack := command{dir: "e2e", args: []string{"go", "run", "./cmd/packages", "-unpack", dir, "-release", release, "nftables"}}
 	if err := r.run(ctx, unpack); err != nil {
-		return "", cannotRun{reason: "cannot download nftables of Debian " + release + ": " + err.Error()}
+		return "", cannotRunError{reason: "cannot download nftables of Debian " + release + ": " + err.Error()}
 	}
 	const script = `#!/bin/sh
 root=${0%/*}

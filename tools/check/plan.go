@@ -11,16 +11,16 @@ import (
 
 // stage is a group of tests that can run on its own.
 type stage struct {
-	name, what string
-	run        func(context.Context, runner) error
+	name, description string
+	run               func(context.Context, runner) error
 }
 
 // stageQueue is a list of stages that run in order.
-type queue []stage
+type stageQueue []stage
 
 // round is a set of queues that run concurrently. Cluster tests mostly wait, so two cores are enough for a second
 // queue.
-type round []queue
+type round []stageQueue
 
 // guestTests matches the kernel tests that run in a QEMU guest: those that need kernel WireGuard, IPVS or IFB devices,
 // which the host may lack, and those whose behavior differs between kernel versions (the fast path, policy routing and
@@ -44,16 +44,16 @@ const guestTests = "^(" +
 	")$"
 
 // standardPlan returns the stages of make test. They must finish within 35 minutes on two cores with warm caches.
-func standard() []round {
+func standardPlan() []round {
 	return []round{{
-		queue{
-			{"lint", "gofmt, vet and staticcheck", lint},
-			{"vuln", "known vulnerabilities in dependencies", vulnerabilities},
-			{"compat", "the public interface of the latest release is intact", compat},
-			{"unit", "unit tests, with the race detector for concurrent packages", unit},
-			{"install", "the chart, the manifests and the alerts", install},
-			{"page", "kith ui in Chromium", browserPage},
-			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", kernel},
+		stageQueue{
+			{"lint", "gofmt, vet and staticcheck", runLint},
+			{"vuln", "known vulnerabilities in dependencies", runGovulncheck},
+			{"compat", "the public interface of the latest release is intact", runCompatCheck},
+			{"unit", "unit tests, with the race detector for concurrent packages", runUnitTests},
+			{"install", "the chart, the manifests and the alerts", runChartTests},
+			{"page", "kith ui in Chromium", runBrowserTests},
+			{"kernel", "nftables, wireguard-go and pod interfaces in network namespaces", runKernelTests},
 			{"guest", "the main kernel tests on Debian's kernel, in QEMU", endToEnd("KITH_GUEST_RUN="+cmp.Or(os.Getenv("KITH_GUEST_RUN"), guestTests), "./guest/...")},
 			{"runtime", "the CNI plugin under an older containerd, and namespace handling in the harness", endToEnd("", "./olderruntime", "./internal/nsenter")},
 			{"kind", "the README's quick start on a dual-stack kind cluster", endToEnd("", "./kind/...")},
@@ -62,7 +62,7 @@ func standard() []round {
 			{"adopt", "kith install and uninstall, and the GitHub workflows", endToEnd("", "-run", "^(TestInstall|TestWorkflows)$", "./internal/adopt")},
 			{"node", "a cluster with a node on Debian's kernel", endToEnd("", "./internal/distribution")},
 		},
-		queue{
+		stageQueue{
 			{"cluster", "every feature and invariant on a three-node cluster", endToEnd("", "-skip", "Upstream$|NoOpenWindow/Upgrade", ".")},
 			{"netpol", "Kubernetes' NetworkPolicy suite", endToEnd("KITH_E2E_NAME=netpol", "-run", "^TestNetworkPolicyUpstream$", ".")},
 			{"faults", "seeded random faults on a flat cluster", endToEnd("KITH_FAULT_TOPOLOGY=flat", "./internal/faults")},
@@ -88,10 +88,10 @@ const soakTests = "^(" +
 	")$"
 
 // extendedPlan returns the stages that make test-full runs after standardPlan.
-func extended() []round {
+func extendedPlan() []round {
 	return []round{{
-		queue{
-			{"mutants", "the tests catch each known fault when it is injected", mutants},
+		stageQueue{
+			{"mutants", "the tests catch each known fault when it is injected", runMutationTests},
 			{"ipv6", "an IPv6-only cluster", endToEnd("KITH_E2E_NAME=ipv6 KITH_E2E_STACK=ipv6 KITH_E2E_NODES=2", "-run", "^TestBasicPodNetworkingWorks$", ".")},
 			{"node-6.12", "a dual-stack cluster with a node on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12 KITH_E2E_STACK=dual", "./internal/distribution")},
 			{"reregister", "a Node that registers again with another pod CIDR",
@@ -99,20 +99,20 @@ func extended() []round {
 			{"node-encryption", "encrypted node traffic on a dual-stack cluster", endToEnd("", "-run", "^TestNodeEncryption$", "./internal/sites")},
 			{"site-faults", "failures of hubs and NAT routers", endToEnd("", "-run", "^TestSiteFaults$", "./internal/sites")},
 			{"line-outages", "line outages of 25 to 300 seconds at one site", endToEnd("", "-run", "^TestLineOutages$", "./internal/sites")},
-			{"mesh-simulation", "10,000 seeds of the mesh simulation", meshSimulation},
+			{"mesh-simulation", "10,000 seeds of the mesh simulation", runMeshSimulation},
 			{"adopt-full", "kith preflight with obstacles, and upgrades with kith install", endToEnd("", "-run", "^(TestPreflight|TestUpgradeWithCLI)$", "./internal/adopt")},
-			{"macos", "make build for macOS", portable},
+			{"macos", "make build for macOS", buildForMacOS},
 			{"guest-all", "all kernel tests on Debian's kernel", endToEnd("", "./guest/...")},
 			{"guest-6.12", "all kernel tests on Linux 6.12", endToEnd("KITH_GUEST_KERNEL=6.12", "./guest/...")},
 		},
-		queue{
+		stageQueue{
 			{"conformance", "the ClusterNetworkPolicy conformance suite", endToEnd("KITH_E2E_NAME=cnp", "-run", "^TestClusterNetworkPolicyUpstream$", ".")},
 			{"upgrades", "upgrades from every release by manifest, Helm 3 and Helm 4", endToEnd("KITH_UPGRADES=all", "./internal/upgrade")},
 			{"soak", "cluster tests at full length", endToEnd("KITH_E2E_NAME=soak KITH_SOAK=1 KITH_TEST_RUNS=20", "-run", soakTests, ".")},
 		},
 	}, {
 		// These run alone: the first two measure outages, and the last rebuilds the programs with another version.
-		queue{
+		stageQueue{
 			{"faults-full", "ten seeds of 30 random faults on each topology", endToEnd("KITH_SOAK=1", "./internal/faults")},
 			{"migrate", "live migration from flannel under load", endToEnd("", "-run", "^TestMigration$", "./internal/adopt")},
 			{"release", "the release artifacts, a registry and go install", endToEnd("", "-run", "^TestRelease$", "./internal/adopt")},
@@ -120,23 +120,23 @@ func extended() []round {
 	}}
 }
 
-func meshSimulation(ctx context.Context, r runner) error {
-	args := test("-count=1", "-timeout", "80m", "-run", "^TestMeshRecoversFromRandomFaults$", "./overlay/engine")
+func runMeshSimulation(ctx context.Context, r runner) error {
+	args := goTestArgs("-count=1", "-timeout", "80m", "-run", "^TestMeshRecoversFromRandomFaults$", "./overlay/engine")
 	return r.run(ctx, command{args: args, env: []string{"KITH_MESH_SEEDS=10000", "GOGC=800"}})
 }
 
 // selectStages returns the plan for the command-line arguments.
-func choose(args []string) ([]round, error) {
+func selectStages(args []string) ([]round, error) {
 	if len(args) == 0 {
-		return standard(), nil
+		return standardPlan(), nil
 	}
 	if args[0] == "-full" {
 		args = args[1:]
 	}
-	all := append(standard(), extended()...)
+	all := append(standardPlan(), extendedPlan()...)
 	for _, name := range args {
-		if !slices.Contains(names(all), name) {
-			return nil, fmt.Errorf("there is no stage %q: %s", name, strings.Join(names(all), ", "))
+		if !slices.Contains(stageNames(all), name) {
+			return nil, fmt.Errorf("there is no stage %q: %s", name, strings.Join(stageNames(all), ", "))
 		}
 	}
 	for _, queues := range all {
@@ -147,7 +147,7 @@ func choose(args []string) ([]round, error) {
 	return all, nil
 }
 
-func names(rounds []round) []string {
+func stageNames(rounds []round) []string {
 	var all []string
 	for _, s := range slices.Concat(slices.Concat(rounds...)...) {
 		all = append(all, s.name)

@@ -19,15 +19,15 @@ const logDir = "build/logs"
 func logPath(stage string) string { return logDir + "/" + stage + ".log" }
 
 // runRounds runs the rounds in order, and returns the results in the order of the plan.
-func (r runner) rounds(ctx context.Context, rounds []round) []result {
-	var all []result
+func (r runner) runRounds(ctx context.Context, rounds []round) []stageResult {
+	var all []stageResult
 	for _, queues := range rounds {
-		results := make([][]result, len(queues))
+		results := make([][]stageResult, len(queues))
 		var running sync.WaitGroup
 		for i, stages := range queues {
 			running.Go(func() {
 				for _, s := range stages {
-					results[i] = append(results[i], r.stage(ctx, s))
+					results[i] = append(results[i], r.runStage(ctx, s))
 				}
 			})
 		}
@@ -37,25 +37,25 @@ func (r runner) rounds(ctx context.Context, rounds []round) []result {
 	return all
 }
 
-func (r runner) stage(ctx context.Context, s stage) result {
+func (r runner) runStage(ctx context.Context, s stage) stageResult {
 	if err := errors.Join(ctx.Err(), os.MkdirAll(filepath.Join(r.root, logDir), 0o755)); err != nil {
-		return result{name: s.name, err: err}
+		return stageResult{name: s.name, err: err}
 	}
 	log, err := os.Create(filepath.Join(r.root, logPath(s.name)))
 	if err != nil {
-		return result{name: s.name, err: err}
+		return stageResult{name: s.name, err: err}
 	}
-	began, failed, prefixed := time.Now(), newFailures(), &margin{to: r.out, text: s.name + " | "}
-	defer prefixed.end()
+	start, failed, prefixed := time.Now(), newFailureCollector(), &prefixWriter{out: r.out, prefix: s.name + " | "}
+	defer prefixed.flush()
 	out := io.MultiWriter(log, failed, prefixed)
-	fmt.Fprintln(out, s.what)
+	fmt.Fprintln(out, s.description)
 	if err = s.run(ctx, runner{root: r.root, out: out}); err != nil {
 		fmt.Fprintln(out, err)
 	}
-	if errors.As(err, &cannotRun{}) {
-		failed = newFailures()
+	if errors.As(err, &cannotRunError{}) {
+		failed = newFailureCollector()
 	}
-	return result{s.name, time.Since(began), errors.Join(err, log.Close()), failed.String()}
+	return stageResult{s.name, time.Since(start), errors.Join(err, log.Close()), failed.String()}
 }
 
 // runner runs commands in the repository.
@@ -87,7 +87,7 @@ func (r runner) run(ctx context.Context, c command) error {
 }
 
 // runAll runs every command, even after a failure, and joins their errors.
-func (r runner) all(ctx context.Context, commands ...command) error {
+func (r runner) runAll(ctx context.Context, commands ...command) error {
 	var errs []error
 	for _, c := range commands {
 		errs = append(errs, r.run(ctx, c))

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-func lint(ctx context.Context, r runner) error {
+func runLint(ctx context.Context, r runner) error {
 	commands := []command{
 		// These tags cover all files except those that are compiled as part of a third-party module (see
 		// e2e/artifacts).
@@ -22,23 +22,23 @@ func lint(ctx context.Context, r runner) error {
 		{dir: "tools", args: []string{"go", "vet", "./..."}},
 		{dir: "deploy/test", args: []string{"go", "vet", "./..."}},
 		{dir: "e2e", args: []string{"go", "vet", "-tags", "e2e", "./..."}},
-		{args: tool(r, "staticcheck", "-tags", "kernel,browser,e2e", "./...")},
-		{dir: "e2e", args: tool(r, "staticcheck", "-tags", "e2e", "./...")},
-		{dir: "tools", args: tool(r, "staticcheck", "./...")},
-		{dir: "deploy/test", args: tool(r, "staticcheck", "./...")},
+		{args: goToolArgs(r, "staticcheck", "-tags", "kernel,browser,e2e", "./...")},
+		{dir: "e2e", args: goToolArgs(r, "staticcheck", "-tags", "e2e", "./...")},
+		{dir: "tools", args: goToolArgs(r, "staticcheck", "./...")},
+		{dir: "deploy/test", args: goToolArgs(r, "staticcheck", "./...")},
 	}
 	for i := range commands {
 		commands[i].env = []string{"GOMEMLIMIT=4GiB"} // staticcheck's heap is large
 	}
-	return errors.Join(format(ctx, r), r.all(ctx, commands...))
+	return errors.Join(checkGofmt(ctx, r), r.runAll(ctx, commands...))
 }
 
 // goToolArgs returns the command line that runs a tool at the version pinned in tools/go.mod.
-func tool(r runner, name string, args ...string) []string {
+func goToolArgs(r runner, name string, args ...string) []string {
 	return append([]string{"go", "tool", "-modfile=" + filepath.Join(r.root, "tools", "go.mod"), name}, args...)
 }
 
-func format(ctx context.Context, r runner) error {
+func checkGofmt(ctx context.Context, r runner) error {
 	cmd := exec.CommandContext(ctx, "gofmt", "-l", ".")
 	cmd.Dir = r.root
 	out, err := cmd.Output()
@@ -53,14 +53,14 @@ func format(ctx context.Context, r runner) error {
 
 const vulnerabilityDatabase = "vuln.go.dev"
 
-func vulnerabilities(ctx context.Context, r runner) error {
+func runGovulncheck(ctx context.Context, r runner) error {
 	dialer := net.Dialer{Timeout: 5 * time.Second}
 	database, err := chooseDatabase(ctx, dialer.DialContext)
 	if err != nil {
 		return err
 	}
 	// govulncheck does not read $GOVULNDB itself.
-	return r.run(ctx, command{args: tool(r, "govulncheck", "-db", database, "./...")})
+	return r.run(ctx, command{args: goToolArgs(r, "govulncheck", "-db", database, "./...")})
 }
 
 // chooseDatabase returns the URL of the vulnerability database. With KITH_DOWNLOADS=off it resolves and dials no host,
@@ -68,14 +68,14 @@ func vulnerabilities(ctx context.Context, r runner) error {
 func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network, address string) (net.Conn, error)) (string, error) {
 	database := os.Getenv("GOVULNDB")
 	if os.Getenv("KITH_DOWNLOADS") == "off" && !strings.HasPrefix(database, "file://") {
-		return "", cannotRun{"KITH_DOWNLOADS=off, and $GOVULNDB is not the file:// URL of a local vulnerability database", true}
+		return "", cannotRunError{"KITH_DOWNLOADS=off, and $GOVULNDB is not the file:// URL of a local vulnerability database", true}
 	}
 	if database != "" {
 		return database, nil
 	}
 	conn, err := dial(ctx, "tcp", net.JoinHostPort(vulnerabilityDatabase, "443"))
 	if err != nil {
-		return "", cannotRun{"the vulnerability database cannot be reached, and $GOVULNDB names no other: " + err.Error(), true}
+		return "", cannotRunError{"the vulnerability database cannot be reached, and $GOVULNDB names no other: " + err.Error(), true}
 	}
 	_ = conn.Close()
 	return "https://" + vulnerabilityDatabase, nil
@@ -83,7 +83,7 @@ func chooseDatabase(ctx context.Context, dial func(ctx context.Context, network,
 
 // goTestArgs returns a `go test` command line with vet disabled. The lint stage already runs vet, and running it here
 // would analyze every dependency again.
-func test(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
+func goTestArgs(args ...string) []string { return append([]string{"go", "test", "-vet=off"}, args...) }
 
 // meshSimulations are the tests of overlay/engine that run on a virtual clock. They would take minutes under the race
 // detector.
@@ -105,31 +105,31 @@ const meshSimulations = "^(" +
 	"TestMeshRecoversFromRareFaultSequences" +
 	")$"
 
-func unit(ctx context.Context, r runner) error {
-	concurrent, sequential, err := r.byConcurrency(ctx)
+func runUnitTests(ctx context.Context, r runner) error {
+	concurrent, sequential, err := r.splitByConcurrency(ctx)
 	if err != nil {
 		return err
 	}
-	race, env := append(test("-race", "-skip", meshSimulations), concurrent...), []string{"CGO_ENABLED=1"}
-	if err := r.provide(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
+	race, env := append(goTestArgs("-race", "-skip", meshSimulations), concurrent...), []string{"CGO_ENABLED=1"}
+	if err := r.ensureProgram(ctx, "gcc", "gcc", "libc6-dev"); err != nil {
 		if os.Getenv("CI") == "true" {
 			return err
 		}
 		fmt.Fprintf(r.out, "%v: this runs WITHOUT the race detector.\n", err)
-		race, env = test(concurrent...), nil
+		race, env = goTestArgs(concurrent...), nil
 	}
-	return r.all(ctx,
-		command{args: test(sequential...)},
-		command{args: test("-run", meshSimulations, "./overlay/engine")},
+	return r.runAll(ctx,
+		command{args: goTestArgs(sequential...)},
+		command{args: goTestArgs("-run", meshSimulations, "./overlay/engine")},
 		command{args: race, env: env},
-		command{dir: "tools", args: test("./...")},
-		command{dir: "e2e", args: test("./...")},
+		command{dir: "tools", args: goTestArgs("./...")},
+		command{dir: "e2e", args: goTestArgs("./...")},
 	)
 }
 
 // splitByConcurrency separates the packages that import context or sync from the rest, whose property tests the race
 // detector would only slow down.
-func (r runner) byConcurrency(ctx context.Context) (concurrent, sequential []string, err error) {
+func (r runner) splitByConcurrency(ctx context.Context) (concurrent, sequential []string, err error) {
 	list := exec.CommandContext(ctx, "go", "list", "-f", `{{.ImportPath}} {{join .Imports " "}}`, "./...")
 	list.Dir, list.Stderr = r.root, r.out
 	out, err := list.Output()
@@ -144,52 +144,52 @@ func (r runner) byConcurrency(ctx context.Context) (concurrent, sequential []str
 }
 
 // ensureProgram installs the Debian packages unless program is already in the PATH.
-func (r runner) provide(ctx context.Context, program string, packages ...string) error {
+func (r runner) ensureProgram(ctx context.Context, program string, packages ...string) error {
 	if _, err := exec.LookPath(program); err == nil {
 		return nil
 	}
 	install := command{dir: "e2e", args: append([]string{"go", "run", "./cmd/packages"}, packages...)}
 	if err := r.run(ctx, install); err != nil {
-		return cannotRun{reason: fmt.Sprintf("there is no %s, and apt-get install %s failed", program, strings.Join(packages, " "))}
+		return cannotRunError{reason: fmt.Sprintf("there is no %s, and apt-get install %s failed", program, strings.Join(packages, " "))}
 	}
 	return nil
 }
 
-func install(ctx context.Context, r runner) error {
-	tests := command{dir: "deploy/test", args: test("./...")}
+func runChartTests(ctx context.Context, r runner) error {
+	tests := command{dir: "deploy/test", args: goTestArgs("./...")}
 	if _, err := exec.LookPath("promtool"); err != nil {
 		// Only unpack the package, because installing it would start a server.
-		folder, err := os.MkdirTemp("", "kith-prometheus-")
+		dir, err := os.MkdirTemp("", "kith-prometheus-")
 		if err != nil {
 			return err
 		}
-		defer func() { _ = os.RemoveAll(folder) }()
-		err = r.run(ctx, command{dir: "e2e", args: []string{"go", "run", "./cmd/packages", "-unpack", folder, "prometheus"}})
+		defer func() { _ = os.RemoveAll(dir) }()
+		err = r.run(ctx, command{dir: "e2e", args: []string{"go", "run", "./cmd/packages", "-unpack", dir, "prometheus"}})
 		if err != nil && os.Getenv("CI") == "true" {
-			return cannotRun{reason: "there is no promtool, and Debian's package prometheus did not come: " + err.Error()}
+			return cannotRunError{reason: "there is no promtool, and Debian's package prometheus did not come: " + err.Error()}
 		} else if err != nil {
 			fmt.Fprintf(r.out, "there is no promtool, and %v: this runs WITHOUT the tests of alerts.\n", err)
 		}
-		tests.env = []string{"PATH=" + filepath.Join(folder, "usr/bin") + ":" + os.Getenv("PATH")}
+		tests.env = []string{"PATH=" + filepath.Join(dir, "usr/bin") + ":" + os.Getenv("PATH")}
 	}
 	return r.run(ctx, tests)
 }
 
-func browserPage(ctx context.Context, r runner) error {
-	if err := r.provide(ctx, "chromium", "chromium", "fonts-dejavu-core"); err != nil {
+func runBrowserTests(ctx context.Context, r runner) error {
+	if err := r.ensureProgram(ctx, "chromium", "chromium", "fonts-dejavu-core"); err != nil {
 		return err
 	}
-	return r.run(ctx, command{args: test("-tags", "browser", "-count=1", "./cmd/kith/ui")})
+	return r.run(ctx, command{args: goTestArgs("-tags", "browser", "-count=1", "./cmd/kith/ui")})
 }
 
-func mutants(ctx context.Context, r runner) error {
+func runMutationTests(ctx context.Context, r runner) error {
 	if err := needRoot(); err != nil {
 		return err
 	}
 	return r.run(ctx, command{dir: "tools", args: []string{"go", "run", "./mutants"}})
 }
 
-func kernel(ctx context.Context, r runner) error {
+func runKernelTests(ctx context.Context, r runner) error {
 	if err := needRoot(); err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func kernel(ctx context.Context, r runner) error {
 		return err
 	}
 	for _, p := range [][2]string{{"nft", "nftables"}, {"ip", "iproute2"}, {"ping", "iputils-ping"}, {"sysctl", "procps"}, {"iptables", "iptables"}} {
-		if err := r.provide(ctx, p[0], p[1]); err != nil {
+		if err := r.ensureProgram(ctx, p[0], p[1]); err != nil {
 			return err
 		}
 	}
@@ -206,17 +206,17 @@ func kernel(ctx context.Context, r runner) error {
 	if err != nil {
 		return err
 	}
-	oldest, err := r.unpackNft(ctx, oldestRelease)
+	oldest, err := r.unpackNft(ctx, oldestDebianRelease)
 	if err != nil {
 		return err
 	}
-	tests, err := kernelTests(r.root, packages)
+	tests, err := kernelTestPattern(r.root, packages)
 	if err != nil {
 		return err
 	}
 	// -p 1 keeps packages from competing for CPU time and the shared conntrack table. -v shows which checks this kernel
 	// cannot run and leaves to the guest stage.
-	args := append(test("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "30m", "-run", tests), packages...)
+	args := append(goTestArgs("-tags", "kernel", "-count=1", "-v", "-p", "1", "-timeout", "30m", "-run", tests), packages...)
 	return r.run(ctx, command{args: args, env: []string{"KITH_WIREGUARD=userspace", "KITH_NFT=" + loader, "KITH_OLD_NFT=" + oldest}})
 }
 
@@ -246,7 +246,7 @@ func kernelPackages(root string) ([]string, error) {
 }
 
 // kernelTestPattern returns a -run pattern for the packages' kernel tests. The unit stage runs their other tests.
-func kernelTests(root string, packages []string) (string, error) {
+func kernelTestPattern(root string, packages []string) (string, error) {
 	declaration := regexp.MustCompile(`(?m)^func ((?:Test|Fuzz)\w*)\(`)
 	var names []string
 	for _, dir := range packages {
@@ -269,7 +269,7 @@ func kernelTests(root string, packages []string) (string, error) {
 
 func needRoot() error {
 	if os.Geteuid() != 0 {
-		return cannotRun{reason: "this needs root"}
+		return cannotRunError{reason: "this needs root"}
 	}
 	return nil
 }
@@ -281,16 +281,16 @@ func endToEnd(env string, args ...string) func(context.Context, runner) error {
 		if err := needRoot(); err != nil {
 			return err
 		}
-		return r.run(ctx, command{dir: "e2e", env: strings.Fields(env), args: append(test("-tags", "e2e", "-count=1", "-v", "-timeout", "80m"), args...)})
+		return r.run(ctx, command{dir: "e2e", env: strings.Fields(env), args: append(goTestArgs("-tags", "e2e", "-count=1", "-v", "-timeout", "80m"), args...)})
 	}
 }
 
-func compat(ctx context.Context, r runner) error {
+func runCompatCheck(ctx context.Context, r runner) error {
 	return r.run(ctx, command{dir: "tools", args: []string{"go", "run", "./internal/compat"}})
 }
 
 // buildForMacOS checks that make build, which builds only the CLI there, works for macOS.
-func portable(ctx context.Context, r runner) error {
+func buildForMacOS(ctx context.Context, r runner) error {
 	dir, err := os.MkdirTemp("", "kith-build-")
 	if err != nil {
 		return err
