@@ -10,16 +10,16 @@ import (
 	"strings"
 )
 
-// curve is one benchmark's numbers in one unit; the benchmark runs once for each size.
+// curve is one metric of a benchmark that runs once per problem size.
 type curve struct {
-	name      string // what is measured, and among what
+	name      string // label in the legend and the table
 	folder    string
 	tags      string
 	benchmark string
-	unit      string // as the benchmark reports it
+	unit      string // the benchmark's unit for the metric
 }
 
-// picture is curves of one kind.
+// chart is an SVG file with curves that share a unit.
 type picture struct {
 	file, title, unit string
 	curves            []curve
@@ -54,12 +54,12 @@ func pictures() []picture {
 	}
 }
 
-// results are the numbers by benchmark, unit and size.
+// benchmarkResults maps "benchmark unit" to the measured value for each size.
 type results map[string]map[int]float64
 
 var line = regexp.MustCompile(`(?m)^Benchmark(\w+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`)
 
-// read takes the numbers out of what go test -bench prints.
+// parseResults extracts the measurements from the output of go test -bench.
 func read(text string) results {
 	found := results{}
 	for _, m := range line.FindAllStringSubmatch(text, -1) {
@@ -76,7 +76,7 @@ func read(text string) results {
 	return found
 }
 
-// of returns a curve's numbers by size, in the picture's unit.
+// curveValues returns a curve's values by size, converted to the chart's unit.
 func (p picture) of(found results, c curve) map[int]float64 {
 	all := maps.Clone(found[c.benchmark+" "+c.unit])
 	if p.unit == "ms" && strings.Contains(c.unit, "µs") {
@@ -87,7 +87,8 @@ func (p picture) of(found results, c curve) map[int]float64 {
 	return all
 }
 
-// steepness is how much more ten times as many cost, from the first size to the last: 1 is nothing, 10 is in proportion.
+// growthPerDecade returns the factor by which the cost grows for a tenfold size, between the first and the last size. 1
+// means constant and 10 means linear.
 func steepness(all map[int]float64) (float64, bool) {
 	sizes := slices.Sorted(maps.Keys(all))
 	if len(sizes) < 2 || all[sizes[0]] <= 0 {
@@ -98,14 +99,14 @@ func steepness(all map[int]float64) (float64, bool) {
 	return math.Pow(all[last]/all[first], 1/decades), true
 }
 
-// scaling returns the table of all curves, or nothing if there are no results.
+// scalingTable returns a Markdown table of all curves, or "" if there are no results.
 func scaling(found results) string {
 	columns := map[int]bool{}
 	for _, p := range pictures() {
 		for _, c := range p.curves {
 			for size := range p.of(found, c) {
 				if decade := math.Log10(float64(size)); decade == math.Trunc(decade) {
-					columns[size] = true // the pictures have the others
+					columns[size] = true // other sizes appear only in the charts
 				}
 			}
 		}

@@ -56,7 +56,6 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// TestPictures are XML, and have a point for each number.
 func TestPictures(t *testing.T) {
 	points := 0
 	for _, p := range pictures() {

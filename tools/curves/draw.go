@@ -12,10 +12,10 @@ const (
 	width, height = 760, 360
 	left, right   = 60, 20
 	top, bottom   = 40, 50
-	legend        = 18 // the height of a line of it
+	legend        = 18
 )
 
-// draw makes a picture: both axes are logarithmic, so that what is in proportion rises like the dashed line.
+// renderSVG draws the chart. Both axes are logarithmic, so linear growth is parallel to the dashed line.
 func (p picture) draw(found results) string {
 	x, y := scale{math.Inf(1), math.Inf(-1)}, scale{math.Inf(1), math.Inf(-1)}
 	for _, c := range p.curves {
@@ -54,7 +54,7 @@ func (p picture) draw(found results) string {
 	return b.String() + "</svg>\n"
 }
 
-// scale is a range of numbers on a logarithmic axis.
+// logAxis is the range of a logarithmic axis.
 type scale struct{ from, to float64 }
 
 func (s scale) with(f float64) scale {
@@ -64,7 +64,7 @@ func (s scale) with(f float64) scale {
 	return scale{min(s.from, f), max(s.to, f)}
 }
 
-// decades makes it begin and end with a power of ten.
+// roundToDecades widens the range to powers of ten.
 func (s scale) decades() scale {
 	if s.from > s.to {
 		return scale{1, 10}
@@ -73,7 +73,7 @@ func (s scale) decades() scale {
 	return scale{math.Pow(10, from), math.Pow(10, max(to, from+1))}
 }
 
-// part is where a number is between the ends, from 0 to 1.
+// fraction returns the position of f on the axis, from 0 to 1.
 func (s scale) part(f float64) float64 {
 	return math.Log10(max(f, s.from)/s.from) / math.Log10(s.to/s.from)
 }

@@ -1,7 +1,9 @@
-// Command curves runs the benchmarks that measure the same thing among ever more policies, pods, identities or nodes, and updates
-// their tables and charts in docs/performance.md.
+// Command curves runs the benchmarks that measure how Kith scales with policies, pods, identities and nodes, and
+// updates their tables and charts in docs/performance.md.
 //
-//	go run ./curves [FILE...]      reads what go test -bench printed into files, and runs nothing
+//	go run ./curves [FILE...]
+//
+// If files are given, it reads saved go test -bench output from them instead of running the benchmarks.
 package main
 
 import (
@@ -60,7 +62,7 @@ func exists(path string) bool {
 	return err == nil
 }
 
-// measure runs the benchmarks of all curves, package by package.
+// runBenchmarks runs the benchmarks of all curves, one package at a time, and returns their output.
 func measure(ctx context.Context, root string) ([]byte, error) {
 	names, tags := map[string][]string{}, map[string]string{}
 	var order []string
@@ -92,7 +94,7 @@ func measure(ctx context.Context, root string) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// write updates the page and its charts from benchmark output.
+// writeDocs updates the page and its charts from benchmark output.
 func write(docs, text string) error {
 	name := filepath.Join(docs, "performance.md")
 	old, err := os.ReadFile(name)

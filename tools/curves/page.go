@@ -5,7 +5,8 @@ import (
 	"strings"
 )
 
-// update replaces each marked table of the page for which the benchmark output has results, and keeps all other text.
+// updatePage replaces each marked table of the page for which the benchmark output has results, and keeps all other
+// text.
 func update(page, output string) (string, error) {
 	source := fmt.Sprintf("Measured with `make curves`. Date: %s. CPU: %s. Cores: %s. Kernel: %s.\n\n",
 		header(output, "date"), header(output, "cpu"), header(output, "cores"), header(output, "kernel"))
@@ -23,7 +24,8 @@ func update(page, output string) (string, error) {
 	return page, nil
 }
 
-// header returns the value of the first "key: value" line. The output may come from another machine, so nothing is assumed.
+// headerValue returns the value of the first "key: value" line. It does not fall back to this machine's values, because
+// the output may come from another one.
 func header(output, key string) string {
 	for line := range strings.Lines(output) {
 		if value, ok := strings.CutPrefix(line, key+": "); ok {

@@ -13,24 +13,24 @@ import (
 	"strings"
 )
 
-// roads are the ways between two pods that BenchmarkWay compares with a node without Kith.
+// policyScenarios are the pod-to-pod setups that BenchmarkWay compares with a node without Kith.
 var roads = [...]struct{ name, text string }{
 	{"free", "Without policies"},
 	{"isolated", "With policies"},
 	{"evaluated", "With policies, fast path off"},
 }
 
-// crossings are what BenchmarkWay has cross them.
+// trafficTypes are the workloads that BenchmarkWay runs in each scenario.
 var crossings = [...]struct{ name, text string }{
 	{"echo", "UDP round trip"}, {"stream", "TCP stream"}, {"connect", "New connection"},
 }
 
-// inGuest begins what the emulated machine prints.
+// guestSection is the title of the output section that comes from the QEMU guest.
 const inGuest = "guest"
 
 var ratio = regexp.MustCompile(`([\d.]+) (\w+-\w+)-ratio`)
 
-// ways is the table of BenchmarkWay's numbers, with those of each machine that ran it.
+// overheadTable returns a Markdown table of BenchmarkWay's results for each machine that ran it.
 func ways(text string) string {
 	var b strings.Builder
 	for section := range strings.SplitSeq(text, "=== ") {
@@ -75,7 +75,7 @@ func medianAndRange(runs []float64) string {
 	return fmt.Sprintf("%.2f (%.2f–%.2f)", runs[len(runs)/2], runs[0], runs[len(runs)-1])
 }
 
-// measureWay runs BenchmarkWay on this machine's kernel, and then on Debian's.
+// measureOverhead runs BenchmarkWay on this machine's kernel, and then on Debian's kernel in QEMU.
 func measureWay(ctx context.Context, root string, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "kith-curves-")
 	if err != nil {
@@ -102,7 +102,7 @@ func measureWay(ctx context.Context, root string, out io.Writer) error {
 		return err
 	}
 	fmt.Fprintf(out, "=== %s\n", inGuest)
-	// The guest is an amd64, and has no libraries.
+	// The guest is amd64 and has no shared libraries.
 	if err := run("env", "CGO_ENABLED=0", "GOARCH=amd64", "go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/nft"); err != nil {
 		return err
 	}
