@@ -12,22 +12,22 @@ import (
 
 // curve is one metric of a benchmark that runs once per problem size.
 type curve struct {
-	name      string // label in the legend and the table
-	folder    string
-	tags      string
-	benchmark string
-	unit      string // the benchmark's unit for the metric
+	name       string // label in the legend and the table
+	packageDir string
+	buildTags  string
+	benchmark  string
+	unit       string // the benchmark's unit for the metric
 }
 
 // chart is an SVG file with curves that share a unit.
-type picture struct {
+type chart struct {
 	file, title, unit string
 	curves            []curve
 }
 
-func pictures() []picture {
+func charts() []chart {
 	const compile, nft, mesh = "policy/compile", "policy/nft", "overlay/wireguard"
-	return []picture{
+	return []chart{
 		{"performance-packet.svg", "Packet and connection cost", "µs", []curve{
 			{"Packet, by policies per pod", nft, "kernel", "Policies", "µs/packet"},
 			{"Packet, by pods in the cluster", nft, "kernel", "Pods", "µs/packet"},
@@ -55,14 +55,14 @@ func pictures() []picture {
 }
 
 // benchmarkResults maps "benchmark unit" to the measured value for each size.
-type results map[string]map[int]float64
+type benchmarkResults map[string]map[int]float64
 
-var line = regexp.MustCompile(`(?m)^Benchmark(\w+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`)
+var benchmarkLine = regexp.MustCompile(`(?m)^Benchmark(\w+)/(\d+)(?:-\d+)?\s+\d+\s+(.*)$`)
 
 // parseResults extracts the measurements from the output of go test -bench.
-func read(text string) results {
-	found := results{}
-	for _, m := range line.FindAllStringSubmatch(text, -1) {
+func parseResults(text string) benchmarkResults {
+	found := benchmarkResults{}
+	for _, m := range benchmarkLine.FindAllStringSubmatch(text, -1) {
 		size, _ := strconv.Atoi(m[2])
 		fields := strings.Fields(m[3])
 		for i := 0; i+1 < len(fields); i += 2 {
@@ -77,7 +77,7 @@ func read(text string) results {
 }
 
 // curveValues returns a curve's values by size, converted to the chart's unit.
-func (p picture) of(found results, c curve) map[int]float64 {
+func (p chart) curveValues(found benchmarkResults, c curve) map[int]float64 {
 	all := maps.Clone(found[c.benchmark+" "+c.unit])
 	if p.unit == "ms" && strings.Contains(c.unit, "µs") {
 		for size := range all {
@@ -89,7 +89,7 @@ func (p picture) of(found results, c curve) map[int]float64 {
 
 // growthPerDecade returns the factor by which the cost grows for a tenfold size, between the first and the last size. 1
 // means constant and 10 means linear.
-func steepness(all map[int]float64) (float64, bool) {
+func growthPerDecade(all map[int]float64) (float64, bool) {
 	sizes := slices.Sorted(maps.Keys(all))
 	if len(sizes) < 2 || all[sizes[0]] <= 0 {
 		return 0, false
@@ -100,11 +100,11 @@ func steepness(all map[int]float64) (float64, bool) {
 }
 
 // scalingTable returns a Markdown table of all curves, or "" if there are no results.
-func scaling(found results) string {
+func scalingTable(found benchmarkResults) string {
 	columns := map[int]bool{}
-	for _, p := range pictures() {
+	for _, p := range charts() {
 		for _, c := range p.curves {
-			for size := range p.of(found, c) {
+			for size := range p.curveValues(found, c) {
 				if decade := math.Log10(float64(size)); decade == math.Trunc(decade) {
 					columns[size] = true // other sizes appear only in the charts
 				}
@@ -118,23 +118,23 @@ func scaling(found results) string {
 	var b strings.Builder
 	b.WriteString("| |")
 	for _, size := range sizes {
-		fmt.Fprintf(&b, " %s |", thousands(size))
+		fmt.Fprintf(&b, " %s |", formatThousands(size))
 	}
 	b.WriteString(" × 10 |\n| --- |" + strings.Repeat(" ---: |", len(sizes)+1) + "\n")
-	for _, p := range pictures() {
+	for _, p := range charts() {
 		for _, c := range p.curves {
-			all := p.of(found, c)
+			all := p.curveValues(found, c)
 			// The growth factor must follow from the row, so it ignores the sizes that only the charts show.
 			maps.DeleteFunc(all, func(size int, _ float64) bool { return !columns[size] })
 			fmt.Fprintf(&b, "| %s, %s |", c.name, p.unit)
 			for _, size := range sizes {
 				text := ""
 				if f, ok := all[size]; ok {
-					text = " " + short(f)
+					text = " " + formatTwoDigits(f)
 				}
 				b.WriteString(text + " |")
 			}
-			if s, ok := steepness(all); ok {
+			if s, ok := growthPerDecade(all); ok {
 				fmt.Fprintf(&b, " %.1f", s)
 			}
 			b.WriteString(" |\n")
@@ -143,13 +143,13 @@ func scaling(found results) string {
 	return b.String()
 }
 
-func thousands(n int) string {
+func formatThousands(n int) string {
 	if n >= 1000 {
 		return fmt.Sprintf("%d,%03d", n/1000, n%1000)
 	}
 	return strconv.Itoa(n)
 }
 
-func short(f float64) string {
+func formatTwoDigits(f float64) string {
 	return strconv.FormatFloat(f, 'f', max(0, 1-int(math.Floor(math.Log10(max(f, 0.001))))), 64)
 }

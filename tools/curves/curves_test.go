@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-const printed = `goos: linux
+const sampleBenchmarkOutput = `goos: linux
 BenchmarkPolicies/10-2         	     100	  12 ns/op	         2.500 µs/packet	         9.000 µs/connection	       300.0 µs/start
 BenchmarkPolicies/1000-2       	     100	  12 ns/op	         2.600 µs/packet	         9.100 µs/connection	       400.0 µs/start
 BenchmarkPolicies/5000-2 100 12 ns/op 90.00 µs/packet
@@ -29,18 +29,18 @@ BenchmarkWay-2   	      10	1907583043 ns/op	         1.500 evaluated-connect-rat
 PASS
 `
 
-func TestPage(t *testing.T) {
+func TestUpdatePageReplacesOnlyMarkedTables(t *testing.T) {
 	page, err := os.ReadFile("../../docs/performance.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if same, err := update(string(page), "PASS"); err != nil || same != string(page) {
+	if same, err := updatePage(string(page), "PASS"); err != nil || same != string(page) {
 		t.Errorf("output without results changed the page: %v", err)
 	}
-	if _, err := update("# Performance", printed); err == nil {
+	if _, err := updatePage("# Performance", sampleBenchmarkOutput); err == nil {
 		t.Error("a page without markers was accepted")
 	}
-	text, err := update(string(page), "cpu: Example\nkernel: Linux 6.1\n"+printed)
+	text, err := updatePage(string(page), "cpu: Example\nkernel: Linux 6.1\n"+sampleBenchmarkOutput)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,10 +56,10 @@ func TestPage(t *testing.T) {
 	}
 }
 
-func TestPictures(t *testing.T) {
+func TestChartsAreValidXMLWithOnePointPerResult(t *testing.T) {
 	points := 0
-	for _, p := range pictures() {
-		d := xml.NewDecoder(strings.NewReader(p.draw(read(printed))))
+	for _, p := range charts() {
+		d := xml.NewDecoder(strings.NewReader(p.renderSVG(parseResults(sampleBenchmarkOutput))))
 		for {
 			token, err := d.Token()
 			if errors.Is(err, io.EOF) {

@@ -32,7 +32,7 @@ func main() {
 
 func run(ctx context.Context, files []string) error {
 	dir, err := os.Getwd()
-	for err == nil && !exists(filepath.Join(dir, "ARCHITECTURE.md")) {
+	for err == nil && !fileExists(filepath.Join(dir, "ARCHITECTURE.md")) {
 		if dir == filepath.Dir(dir) {
 			return fmt.Errorf("run this command inside the Kith repository")
 		}
@@ -50,28 +50,28 @@ func run(ctx context.Context, files []string) error {
 		text = append(text, more...)
 	}
 	if len(files) == 0 {
-		if text, err = measure(ctx, dir); err != nil {
+		if text, err = runBenchmarks(ctx, dir); err != nil {
 			return err
 		}
 	}
-	return write(filepath.Join(dir, "docs"), string(text))
+	return writeDocs(filepath.Join(dir, "docs"), string(text))
 }
 
-func exists(path string) bool {
+func fileExists(path string) bool {
 	_, err := os.Stat(path)
 	return err == nil
 }
 
 // runBenchmarks runs the benchmarks of all curves, one package at a time, and returns their output.
-func measure(ctx context.Context, root string) ([]byte, error) {
+func runBenchmarks(ctx context.Context, root string) ([]byte, error) {
 	names, tags := map[string][]string{}, map[string]string{}
 	var order []string
-	for _, p := range pictures() {
+	for _, p := range charts() {
 		for _, c := range p.curves {
-			if names[c.folder] == nil {
-				order = append(order, c.folder)
+			if names[c.packageDir] == nil {
+				order = append(order, c.packageDir)
 			}
-			names[c.folder], tags[c.folder] = append(names[c.folder], c.benchmark), c.tags
+			names[c.packageDir], tags[c.packageDir] = append(names[c.packageDir], c.benchmark), c.buildTags
 		}
 	}
 	kernel, err := os.ReadFile("/proc/sys/kernel/osrelease")
@@ -80,34 +80,34 @@ func measure(ctx context.Context, root string) ([]byte, error) {
 	}
 	var out bytes.Buffer
 	fmt.Fprintf(io.MultiWriter(&out, os.Stdout), "date: %s\ncores: %d\nkernel: Linux %s", time.Now().Format(time.DateOnly), runtime.NumCPU(), kernel)
-	for _, folder := range order {
-		cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-tags", tags[folder], "-benchtime", "300ms", "-timeout", "30m",
-			"-bench", "^Benchmark("+strings.Join(names[folder], "|")+")$", "./"+folder)
+	for _, dir := range order {
+		cmd := exec.CommandContext(ctx, "go", "test", "-run", "^$", "-tags", tags[dir], "-benchtime", "300ms", "-timeout", "30m",
+			"-bench", "^Benchmark("+strings.Join(names[dir], "|")+")$", "./"+dir)
 		cmd.Dir, cmd.Stdout, cmd.Stderr = root, io.MultiWriter(&out, os.Stdout), os.Stderr
 		if err := cmd.Run(); err != nil {
-			return nil, fmt.Errorf("benchmarks of %s: %w", folder, err)
+			return nil, fmt.Errorf("benchmarks of %s: %w", dir, err)
 		}
 	}
-	if err := measureWay(ctx, root, &out); err != nil {
+	if err := measureOverhead(ctx, root, &out); err != nil {
 		fmt.Fprintln(os.Stderr, "curves: datapath overhead benchmark failed:", err)
 	}
 	return out.Bytes(), nil
 }
 
 // writeDocs updates the page and its charts from benchmark output.
-func write(docs, text string) error {
+func writeDocs(docs, text string) error {
 	name := filepath.Join(docs, "performance.md")
 	old, err := os.ReadFile(name)
 	if err != nil {
 		return err
 	}
-	page, err := update(string(old), text)
+	page, err := updatePage(string(old), text)
 	if err != nil {
 		return fmt.Errorf("update %s: %w", name, err)
 	}
-	if found := read(text); len(found) > 0 {
-		for _, p := range pictures() {
-			if err := os.WriteFile(filepath.Join(docs, "pictures", p.file), []byte(p.draw(found)), 0o644); err != nil {
+	if found := parseResults(text); len(found) > 0 {
+		for _, p := range charts() {
+			if err := os.WriteFile(filepath.Join(docs, "pictures", p.file), []byte(p.renderSVG(found)), 0o644); err != nil {
 				return err
 			}
 		}

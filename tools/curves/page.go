@@ -7,10 +7,10 @@ import (
 
 // updatePage replaces each marked table of the page for which the benchmark output has results, and keeps all other
 // text.
-func update(page, output string) (string, error) {
+func updatePage(page, output string) (string, error) {
 	source := fmt.Sprintf("Measured with `make curves`. Date: %s. CPU: %s. Cores: %s. Kernel: %s.\n\n",
-		header(output, "date"), header(output, "cpu"), header(output, "cores"), header(output, "kernel"))
-	for name, table := range map[string]string{"overhead": ways(output), "scaling": scaling(read(output))} {
+		headerValue(output, "date"), headerValue(output, "cpu"), headerValue(output, "cores"), headerValue(output, "kernel"))
+	for name, table := range map[string]string{"overhead": overheadTable(output), "scaling": scalingTable(parseResults(output))} {
 		begin, end := "<!-- begin "+name+" -->\n", "<!-- end "+name+" -->"
 		before, rest, _ := strings.Cut(page, begin)
 		_, after, found := strings.Cut(rest, end)
@@ -26,7 +26,7 @@ func update(page, output string) (string, error) {
 
 // headerValue returns the value of the first "key: value" line. It does not fall back to this machine's values, because
 // the output may come from another one.
-func header(output, key string) string {
+func headerValue(output, key string) string {
 	for line := range strings.Lines(output) {
 		if value, ok := strings.CutPrefix(line, key+": "); ok {
 			return strings.TrimSpace(value)

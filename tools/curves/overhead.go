@@ -14,41 +14,41 @@ import (
 )
 
 // policyScenarios are the pod-to-pod setups that BenchmarkWay compares with a node without Kith.
-var roads = [...]struct{ name, text string }{
+var policyScenarios = [...]struct{ name, text string }{
 	{"free", "Without policies"},
 	{"isolated", "With policies"},
 	{"evaluated", "With policies, fast path off"},
 }
 
 // trafficTypes are the workloads that BenchmarkWay runs in each scenario.
-var crossings = [...]struct{ name, text string }{
+var trafficTypes = [...]struct{ name, text string }{
 	{"echo", "UDP round trip"}, {"stream", "TCP stream"}, {"connect", "New connection"},
 }
 
 // guestSection is the title of the output section that comes from the QEMU guest.
-const inGuest = "guest"
+const guestSection = "guest"
 
-var ratio = regexp.MustCompile(`([\d.]+) (\w+-\w+)-ratio`)
+var ratioPattern = regexp.MustCompile(`([\d.]+) (\w+-\w+)-ratio`)
 
 // overheadTable returns a Markdown table of BenchmarkWay's results for each machine that ran it.
-func ways(text string) string {
+func overheadTable(text string) string {
 	var b strings.Builder
 	for section := range strings.SplitSeq(text, "=== ") {
 		machine := "Host"
-		if strings.HasPrefix(section, inGuest) {
+		if strings.HasPrefix(section, guestSection) {
 			machine = "Debian kernel in QEMU"
 		}
 		found := map[string][]float64{}
-		for _, m := range ratio.FindAllStringSubmatch(section, -1) {
+		for _, m := range ratioPattern.FindAllStringSubmatch(section, -1) {
 			f, _ := strconv.ParseFloat(m[1], 64)
 			found[m[2]] = append(found[m[2]], f)
 		}
-		for _, r := range roads {
+		for _, r := range policyScenarios {
 			if len(found[r.name+"-echo"]) == 0 {
 				continue
 			}
 			fmt.Fprintf(&b, "| %s | %s |", machine, r.text)
-			for _, c := range crossings {
+			for _, c := range trafficTypes {
 				fmt.Fprintf(&b, " %s |", medianAndRange(found[r.name+"-"+c.name]))
 			}
 			b.WriteString("\n")
@@ -58,7 +58,7 @@ func ways(text string) string {
 		return ""
 	}
 	head, line := "| Machine | Pods |", "| --- | --- |"
-	for _, c := range crossings {
+	for _, c := range trafficTypes {
 		head, line = head+" "+c.text+" |", line+" ---: |"
 	}
 	return head + "\n" + line + "\n" + b.String()
@@ -76,7 +76,7 @@ func medianAndRange(runs []float64) string {
 }
 
 // measureOverhead runs BenchmarkWay on this machine's kernel, and then on Debian's kernel in QEMU.
-func measureWay(ctx context.Context, root string, out io.Writer) error {
+func measureOverhead(ctx context.Context, root string, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "kith-curves-")
 	if err != nil {
 		return err
@@ -101,7 +101,7 @@ func measureWay(ctx context.Context, root string, out io.Writer) error {
 	if err := run(append([]string{program}, bench("15", "100x")...)...); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "=== %s\n", inGuest)
+	fmt.Fprintf(out, "=== %s\n", guestSection)
 	// The guest is amd64 and has no shared libraries.
 	if err := run("env", "CGO_ENABLED=0", "GOARCH=amd64", "go", "test", "-c", "-tags", "kernel", "-o", program, "./policy/nft"); err != nil {
 		return err
