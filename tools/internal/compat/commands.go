@@ -14,7 +14,7 @@ var (
 	commandLine = regexp.MustCompile(`(?m)^([a-z][a-z-]*)\t`)
 )
 
-// commandLines builds the programs and lists the commands and flags in their help.
+// commandsAndFlags builds the programs and lists the commands and flags in their help.
 func commandLines(dir string) ([]string, error) {
 	bin, err := os.MkdirTemp("", "kith-programs-")
 	if err != nil {

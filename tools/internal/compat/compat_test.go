@@ -8,7 +8,7 @@ import (
 	"testing/fstest"
 )
 
-// tree writes a small product in which every public name contains word.
+// writeFakeModule writes a small source tree in which every public name contains word, and returns its directory.
 func tree(t *testing.T, word string) string {
 	t.Helper()
 	files := fstest.MapFS{}

@@ -56,7 +56,7 @@ func run(root, revision string) error {
 	return errors.Join(errs...)
 }
 
-// lister returns public names of the source tree in dir, each prefixed with its kind.
+// nameLister returns public names of the source tree in dir, each prefixed with its kind.
 type lister func(dir string) ([]string, error)
 
 func removed(list lister, release, checkout string) ([]string, error) {

@@ -14,7 +14,7 @@ import (
 	"strings"
 )
 
-// literalKinds recognize public names among the string literals of the files below a directory.
+// literalKinds lists the patterns that identify public names among the string literals of the files under dirPrefix.
 var literalKinds = []struct {
 	kind, below string
 	pattern     *regexp.Regexp
@@ -66,7 +66,7 @@ func literalNames(file, text string) []string {
 	return names
 }
 
-// schema is the part of a JSON schema that names values.
+// jsonSchema is the part of a JSON schema that declares property names.
 type schema struct{ Properties map[string]schema }
 
 func (s schema) paths(prefix string) []string {
@@ -77,7 +77,7 @@ func (s schema) paths(prefix string) []string {
 	return all
 }
 
-// helmValues lists the chart's values. Those below config are the agent's configuration keys.
+// helmValues lists the chart's values. Those under config are the agent's configuration keys.
 func helmValues(dir string) ([]string, error) {
 	content, err := os.ReadFile(filepath.Join(dir, "deploy", "helm", "kith", "values.schema.json"))
 	if err != nil {
