@@ -10,40 +10,40 @@ import (
 )
 
 var (
-	flagLine    = regexp.MustCompile(`(?m)^ {2,6}(?:(-\w), )?(--?[a-z][\w-]*)(?:\s|\[|$)`)
-	commandLine = regexp.MustCompile(`(?m)^([a-z][a-z-]*)\t`)
+	flagLine       = regexp.MustCompile(`(?m)^ {2,6}(?:(-\w), )?(--?[a-z][\w-]*)(?:\s|\[|$)`)
+	completionLine = regexp.MustCompile(`(?m)^([a-z][a-z-]*)\t`)
 )
 
 // commandsAndFlags builds the programs and lists the commands and flags in their help.
-func commandLines(dir string) ([]string, error) {
+func commandsAndFlags(dir string) ([]string, error) {
 	bin, err := os.MkdirTemp("", "kith-programs-")
 	if err != nil {
 		return nil, err
 	}
 	defer os.RemoveAll(bin)
-	if _, err := output(dir, "go", "build", "-ldflags=-s -w", "-o", bin, "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard"); err != nil {
+	if _, err := runCommand(dir, "go", "build", "-ldflags=-s -w", "-o", bin, "./cmd/kith", "./cmd/kith-agent", "./cmd/kith-wireguard"); err != nil {
 		return nil, err
 	}
 	var names []string
 	for queue := [][]string{{"kith"}, {"kith-agent"}, {"kith-agent", "install-cni"}, {"kith-wireguard"}}; len(queue) > 0; queue = queue[1:] {
 		words := queue[0]
 		program, command := filepath.Join(bin, words[0]), "command "+strings.Join(words, " ")
-		help, err := output(bin, program, slices.Concat(words[1:], []string{"--help"})...)
-		if err != nil && len(flags(help)) == 0 { // the released agent exits 1 after printing its help
+		help, err := runCommand(bin, program, slices.Concat(words[1:], []string{"--help"})...)
+		if err != nil && len(flagsInHelp(help)) == 0 { // the released agent exits 1 after printing its help
 			return nil, err
 		}
 		names = append(names, command)
-		for _, flag := range flags(help) {
+		for _, flag := range flagsInHelp(help) {
 			names = append(names, command+" "+flag)
 		}
 		if !strings.Contains(help, "\nCommands:\n") {
 			continue
 		}
-		completions, err := output(bin, program, slices.Concat([]string{"__complete"}, words[1:], []string{""})...)
+		completions, err := runCommand(bin, program, slices.Concat([]string{"__complete"}, words[1:], []string{""})...)
 		if err != nil {
 			return nil, err
 		}
-		for _, m := range commandLine.FindAllStringSubmatch(completions, -1) {
+		for _, m := range completionLine.FindAllStringSubmatch(completions, -1) {
 			queue = append(queue, append(slices.Clone(words), m[1]))
 		}
 	}
@@ -53,7 +53,7 @@ func commandLines(dir string) ([]string, error) {
 	return names, nil
 }
 
-func flags(help string) []string {
+func flagsInHelp(help string) []string {
 	var all []string
 	for _, m := range flagLine.FindAllStringSubmatch(help, -1) {
 		all = append(all, strings.Fields(m[1]+" "+m[2])...)

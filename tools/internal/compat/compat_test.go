@@ -9,7 +9,7 @@ import (
 )
 
 // writeFakeModule writes a small source tree in which every public name contains word, and returns its directory.
-func tree(t *testing.T, word string) string {
+func writeFakeModule(t *testing.T, word string) string {
 	t.Helper()
 	files := fstest.MapFS{}
 	for name, text := range map[string]string{
@@ -35,13 +35,13 @@ func TestRenamesAreReported(t *testing.T) {
 		"new": {"./api.Fold: removed", "JSON field old of example.com/m/api.T: removed", "annotation kith.network/old: removed",
 			"configuration key policy.old: removed", "metric kith_old: removed", "route /v1/old: removed", "Helm value image.old: removed"},
 	} {
-		release, checkout := tree(t, "old"), tree(t, word)
+		release, checkout := writeFakeModule(t, "old"), writeFakeModule(t, word)
 		got, err := goChanges(release, checkout)
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, list := range []lister{sourceNames, helmValues} {
-			gone, err := removed(list, release, checkout)
+		for _, list := range []nameLister{sourceNames, helmValues} {
+			gone, err := removedNames(list, release, checkout)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -53,8 +53,8 @@ func TestRenamesAreReported(t *testing.T) {
 	}
 }
 
-func TestFlagsOfHelp(t *testing.T) {
-	got := flags("Use --prose.\nFlags:\n  -o, --output string   Format\n      --local   Here\n  -config file\n")
+func TestFlagsInHelpIgnoresFlagsInProse(t *testing.T) {
+	got := flagsInHelp("Use --prose.\nFlags:\n  -o, --output string   Format\n      --local   Here\n  -config file\n")
 	if want := []string{"-o", "--output", "--local", "-config"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}

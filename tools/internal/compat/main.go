@@ -37,16 +37,16 @@ func run(root, revision string) error {
 	}
 	defer os.RemoveAll(release)
 	archive := filepath.Join(release, "source.tar")
-	if _, err := output(root, "git", "archive", "-o", archive, revision); err != nil {
+	if _, err := runCommand(root, "git", "archive", "-o", archive, revision); err != nil {
 		return fmt.Errorf("read release %s (in a shallow clone, run git fetch --unshallow): %w", revision, err)
 	}
-	if _, err := output(release, "tar", "-xf", archive); err != nil {
+	if _, err := runCommand(release, "tar", "-xf", archive); err != nil {
 		return err
 	}
 	breaks, err := goChanges(release, root)
 	errs := []error{err}
-	for _, list := range []lister{sourceNames, helmValues, commandLines} {
-		gone, err := removed(list, release, root)
+	for _, list := range []nameLister{sourceNames, helmValues, commandsAndFlags} {
+		gone, err := removedNames(list, release, root)
 		breaks, errs = append(breaks, gone...), append(errs, err)
 	}
 	if len(breaks) > 0 {
@@ -57,9 +57,9 @@ func run(root, revision string) error {
 }
 
 // nameLister returns public names of the source tree in dir, each prefixed with its kind.
-type lister func(dir string) ([]string, error)
+type nameLister func(dir string) ([]string, error)
 
-func removed(list lister, release, checkout string) ([]string, error) {
+func removedNames(list nameLister, release, checkout string) ([]string, error) {
 	before, err := list(release)
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func removed(list lister, release, checkout string) ([]string, error) {
 	return gone, nil
 }
 
-func output(dir, program string, args ...string) (string, error) {
+func runCommand(dir, program string, args ...string) (string, error) {
 	cmd := exec.Command(program, args...)
 	cmd.Dir = dir
 	out, err := cmd.CombinedOutput()

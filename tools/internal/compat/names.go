@@ -16,8 +16,8 @@ import (
 
 // literalKinds lists the patterns that identify public names among the string literals of the files under dirPrefix.
 var literalKinds = []struct {
-	kind, below string
-	pattern     *regexp.Regexp
+	kind, dirPrefix string
+	pattern         *regexp.Regexp
 }{
 	{"metric", "metrics/", regexp.MustCompile(`^kith_\w+$`)},
 	{"configuration key", "config/", regexp.MustCompile(`^[a-z]+\.[a-zA-Z]+$`)},
@@ -59,7 +59,7 @@ func literalNames(file, text string) []string {
 		names = append(names, "JSON field "+field+" of the CLI")
 	}
 	for _, k := range literalKinds {
-		if strings.HasPrefix(file, k.below) && k.pattern.MatchString(text) {
+		if strings.HasPrefix(file, k.dirPrefix) && k.pattern.MatchString(text) {
 			names = append(names, k.kind+" "+text)
 		}
 	}
@@ -67,12 +67,12 @@ func literalNames(file, text string) []string {
 }
 
 // jsonSchema is the part of a JSON schema that declares property names.
-type schema struct{ Properties map[string]schema }
+type jsonSchema struct{ Properties map[string]jsonSchema }
 
-func (s schema) paths(prefix string) []string {
+func (s jsonSchema) propertyPaths(prefix string) []string {
 	var all []string
 	for name, child := range s.Properties {
-		all = append(append(all, prefix+name), child.paths(prefix+name+".")...)
+		all = append(append(all, prefix+name), child.propertyPaths(prefix+name+".")...)
 	}
 	return all
 }
@@ -83,9 +83,9 @@ func helmValues(dir string) ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	var s schema
+	var s jsonSchema
 	if err := json.Unmarshal(content, &s); err != nil {
 		return nil, err
 	}
-	return s.paths("Helm value "), nil
+	return s.propertyPaths("Helm value "), nil
 }
