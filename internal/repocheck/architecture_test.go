@@ -10,19 +10,19 @@ import (
 
 const module = "github.com/kithnet/kith/"
 
-// rule is what a package of the product may do.
+// packageRule specifies a product package's role and the packages that it may import.
 type rule struct {
-	// pure packages have no clock, sockets, processes, files or goroutines, and know nothing that has.
+	// pure packages use no clock, sockets, processes, files or goroutines, directly or through imports.
 	pure bool
-	// controllers have goroutines, a clock and a log, and know edges only as interfaces of their own.
+	// controller packages have goroutines, a clock and a logger, and use I/O packages (edges) only through interfaces.
 	controller bool
-	// shared packages implement a kernel protocol for several edges.
+	// shared packages are helpers that several I/O packages (edges) may import.
 	shared bool
-	// imports are the packages of the product it may import; one that ends in /... stands for all below it, too.
+	// imports lists the product packages that it may import. An entry that ends in /... includes its subpackages.
 	imports []string
 }
 
-// house has every package of the product. A package that is not here is not drawn in ARCHITECTURE.md either.
+// packageRules has a rule for every product package. Each of them must also be listed in ARCHITECTURE.md.
 var house = map[string]rule{
 	"identity":                        {pure: true},
 	"identity/announce":               {imports: []string{"identity"}},
@@ -67,7 +67,7 @@ var house = map[string]rule{
 	"policy/conntrack/kernel":         {imports: []string{"policy/conntrack", "policy/internal/nfnetlink"}},
 	"events":                          {imports: []string{"agentapi", "task"}},
 	"inventory":                       {imports: []string{"agentapi"}},
-	"kithtest":                        {}, // nobody may import it but tests
+	"kithtest":                        {}, // only tests may import it
 	"task":                            {},
 	"cni":                             {pure: true},
 	"cni/client":                      {imports: []string{"cni"}},
@@ -128,7 +128,7 @@ var house = map[string]rule{
 	"cmd/kith/internal/convert":       {imports: []string{"cmd/kith/internal/suggest", "cmd/kith/manifest", "identity", "policy"}},
 }
 
-// impure are imports that a pure package may not have; those that end in / stand for all below.
+// impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.
 var impure = []string{
 	"os", "os/exec", "os/signal", "net/http", "net/rpc", "syscall", "runtime", "log", "log/slog", "math/rand", "math/rand/v2",
 	"sync", "sync/atomic", "golang.org/x/sync/", "golang.org/x/sys/", "k8s.io/client-go/", "k8s.io/api/", "sigs.k8s.io/",
@@ -136,11 +136,11 @@ var impure = []string{
 	"github.com/containernetworking/plugins/",
 }
 
-// controllersMay are those of them that a controller may have.
+// controllerImports lists the entries of impureImports that a controller may import.
 var controllersMay = []string{"log/slog", "sync", "sync/atomic", "golang.org/x/sync/"}
 
-// pureNames are what a pure package may use of packages that also hold sockets or the clock. An absent package may
-// be used whole.
+// pureIdentifiers lists the identifiers that a pure package may use from packages that also provide sockets or the
+// clock. Other packages are not restricted.
 var pureNames = map[string][]string{
 	"net":  {"IP", "IPNet", "IPMask", "CIDRMask", "HardwareAddr", "ParseMAC", "IPv4len", "IPv6len"},
 	"time": {"Time", "Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "RFC3339", "RFC3339Nano", "Unix", "UnixMilli", "Date", "UTC", "Month", "Parse"},
@@ -169,7 +169,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-// allowed tells whether a package is in a list of imports.
+// importAllowed reports whether pkg matches an entry of a packageRule's imports.
 func allowed(pkg string, list []string) bool {
 	return slices.ContainsFunc(list, func(entry string) bool {
 		below, all := strings.CutSuffix(entry, "/...")
@@ -183,7 +183,7 @@ func matches(pkg string, list []string) bool {
 	})
 }
 
-// TestClaimsAreTheirOwn holds that what decides who speaks for a node can be read, and trusted, by itself.
+// TestClaimPackageImportsOnlyStandardLibrary keeps the code that authenticates nodes small enough to audit on its own.
 func TestClaimsAreTheirOwn(t *testing.T) {
 	for _, f := range productFiles(t) {
 		if f.dir != "overlay/claim" {
@@ -220,8 +220,8 @@ func TestPurePackagesTouchNothing(t *testing.T) {
 	}
 }
 
-// TestControllersKnowNoEdge holds that a controller imports pure packages and task alone, and nothing else that touches the
-// world: what it needs of edges it declares as interfaces.
+// TestControllersImportNoIOPackages checks that a controller imports only pure packages and task. It must declare
+// interfaces for all I/O.
 func TestControllersKnowNoEdge(t *testing.T) {
 	for _, f := range productFiles(t) {
 		if !house[f.dir].controller {
@@ -239,8 +239,8 @@ func TestControllersKnowNoEdge(t *testing.T) {
 	}
 }
 
-// TestEdgesKnowOnlyTheirCore holds that edges meet only in cmd. They may import task, which connects to nothing: it has only what
-// the standard library's goroutines lack, signals and another try.
+// TestEdgePackagesDoNotImportEachOther checks that I/O packages (edges) are wired together only in cmd. They may import
+// shared helpers and task, which does no I/O.
 func TestEdgesKnowOnlyTheirCore(t *testing.T) {
 	for dir, r := range house {
 		if r.pure || r.controller || strings.HasPrefix(dir, "cmd/") {

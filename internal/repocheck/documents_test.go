@@ -16,13 +16,13 @@ import (
 	"github.com/kithnet/kith/config"
 )
 
-// fenced matches a fenced code block, and captures its language and content.
+// fencedBlock matches a fenced code block, and captures its language and content.
 var fenced = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$")
 
-// link matches a relative link, and captures its path and anchor.
+// relativeLink matches a relative Markdown link, and captures its path and anchor.
 var link = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)]*))?\)`)
 
-// pages are the Markdown files at the root and below docs.
+// markdownPages returns the content of the Markdown files in the root and under docs, by path.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	names, err := filepath.Glob("*.md")
@@ -48,7 +48,7 @@ func pages(t *testing.T) map[string]string {
 	return all
 }
 
-// section returns what a page says below a heading, up to the next heading of that level.
+// pageSection returns the text under a level-two heading, up to the next one.
 func section(t *testing.T, page, heading string) string {
 	t.Helper()
 	_, text, found := strings.Cut(readFile(t, page), "\n## "+heading+"\n")
@@ -59,7 +59,7 @@ func section(t *testing.T, page, heading string) string {
 	return text
 }
 
-// TestInvariantsNameTheirTests: every **invariant** names a test, and every test that a page names exists.
+// TestEveryInvariantNamesAnExistingTest also checks that every test named on any page exists.
 func TestInvariantsNameTheirTests(t *testing.T) {
 	exists := map[string]bool{}
 	for _, f := range goFiles(t) {
@@ -88,7 +88,8 @@ func TestInvariantsNameTheirTests(t *testing.T) {
 	}
 }
 
-// TestTraces: each function that a trace of ARCHITECTURE.md names is in the file that it names.
+// TestWalkthroughFunctionsExist checks that each function in the code walkthroughs of ARCHITECTURE.md is in the file
+// given there.
 func TestTraces(t *testing.T) {
 	functions := map[string]bool{}
 	for _, f := range goFiles(t) {
@@ -118,7 +119,7 @@ func TestTraces(t *testing.T) {
 	}
 }
 
-// paragraphsWith are the list entries that begin with prefix, each with its continuation lines.
+// listItemsWithPrefix returns the list items that start with prefix, each with its continuation lines.
 func paragraphsWith(text, prefix string) []string {
 	var all []string
 	var inside bool
@@ -135,7 +136,7 @@ func paragraphsWith(text, prefix string) []string {
 	return all
 }
 
-// TestDependenciesAreExplained: each direct dependency has its reason in CONTRIBUTING.md.
+// TestDependenciesAreExplained checks that CONTRIBUTING.md gives a reason for each direct dependency.
 func TestDependenciesAreExplained(t *testing.T) {
 	text := section(t, "CONTRIBUTING.md", "Direct dependencies")
 	inRequire := false
@@ -152,7 +153,6 @@ func TestDependenciesAreExplained(t *testing.T) {
 	}
 }
 
-// TestLinks: the files and headings inside the repository that pages link to exist.
 func TestLinks(t *testing.T) {
 	all := pages(t)
 	for page, text := range all {
@@ -170,7 +170,7 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// anchors are the names that GitHub gives a page's headings.
+// headingAnchors returns the anchors that GitHub generates for a page's headings.
 func anchors(text string) map[string]bool {
 	heading := regexp.MustCompile(`(?m)^#+ +(.*)$`)
 	punctuation := regexp.MustCompile(`[^\p{L}\p{N} _-]`)
@@ -181,7 +181,7 @@ func anchors(text string) map[string]bool {
 	return names
 }
 
-// code returns a page's fenced blocks and inline code, each starting on a new line.
+// codeSnippets returns a page's fenced blocks and inline code, each starting on a new line.
 func code(text string) string {
 	var all []string
 	for _, m := range fenced.FindAllStringSubmatch(text, -1) {
@@ -193,7 +193,6 @@ func code(text string) string {
 	return strings.Join(all, "\n")
 }
 
-// TestPagesAreReachable: a reader can get from the README to every page.
 func TestPagesAreReachable(t *testing.T) {
 	unread := pages(t)
 	for queue := []string{"README.md"}; len(queue) > 0; queue = queue[1:] {
@@ -207,7 +206,6 @@ func TestPagesAreReachable(t *testing.T) {
 	}
 }
 
-// TestDocumentedFiles: the source files, manifests and examples that pages refer to exist.
 func TestDocumentedFiles(t *testing.T) {
 	file := regexp.MustCompile(`(?m)(?:^| )((?:cmd|cni|deploy|docs|e2e|examples|identity|overlay|policy|tools)/[\w/.-]+\.(?:go|yaml|json|md|txt))\b`)
 	for page, text := range pages(t) {
@@ -219,7 +217,6 @@ func TestDocumentedFiles(t *testing.T) {
 	}
 }
 
-// TestMakeTargets: every `make x` that the pages speak of is a target.
 func TestMakeTargets(t *testing.T) {
 	targets := map[string]bool{}
 	scan := bufio.NewScanner(strings.NewReader(readFile(t, "Makefile")))
@@ -238,8 +235,8 @@ func TestMakeTargets(t *testing.T) {
 	}
 }
 
-// TestPorts: the ports that the pages name are those that Kith uses unless its configuration says otherwise. Ports of pods
-// are written as kith policy writes them, 8080/TCP, or as in a policy's YAML.
+// TestDocumentedPortsMatchDefaults checks that the ports in the manual are those of the default configuration. A pod's
+// port is exempt if it is 8080, or written as in a policy's YAML.
 func TestPorts(t *testing.T) {
 	d := config.Default()
 	used := []string{"8080/TCP", "8080"}
@@ -249,9 +246,10 @@ func TestPorts(t *testing.T) {
 	mention := regexp.MustCompile(`(?i:\b(?:tcp|udp|ports?|portrange)\b[^\d.|;]{0,24}|ufw allow )(\d{4,5}(?:/TCP)?)(?:(?:\s+and\s+|[:-])(\d{4,5}))?`)
 	date := regexp.MustCompile(`\d{4}-\d\d-\d\dT`)
 	examples := map[string][]string{
-		"docs/install/upgrade.md":          {"7946"}, // the former gossip port
-		"CHANGELOG.md":                     {"7946"},
-		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"}, // the kubelet, and the limits of source port ranges
+		"docs/install/upgrade.md": {"7946"}, // the former gossip port
+		"CHANGELOG.md":            {"7946"},
+		// the kubelet, and the limits of source port ranges
+		"docs/concepts/node-encryption.md": {"10250", "10251", "1024", "32768"},
 		"docs/install/sites.md":            {"6443"},
 		"docs/install/talos.md":            {"51830"}, // avoids KubeSpan
 		"docs/reference/configuration.md":  {"7951"},  // metrics.address
@@ -280,7 +278,6 @@ func TestLicence(t *testing.T) {
 	}
 }
 
-// TestVersion: image, chart and Dockerfile bear the same version.
 func TestVersion(t *testing.T) {
 	m := regexp.MustCompile(`KithVersion = "(v[^"]+)"`).FindStringSubmatch(readFile(t, "e2e/artifacts/kith.go"))
 	if m == nil {
@@ -293,7 +290,6 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-// TestCausesAreExplained: every cause of a rejected claim or of dropped gossip is documented.
 func TestCausesAreExplained(t *testing.T) {
 	text := readFile(t, "docs/reference/gossip.md")
 	for _, cause := range slices.Concat(constants(t, "overlay/claim", "Cause"), constants(t, "overlay/gossip", "Cause")) {
@@ -303,7 +299,8 @@ func TestCausesAreExplained(t *testing.T) {
 	}
 }
 
-// TestProblemCodesAreExplained: the troubleshooting page has a row for every agentapi.Code, and for nothing else.
+// TestProblemCodesAreExplained checks that the troubleshooting page has a row for every agentapi.Code, and for nothing
+// else.
 func TestProblemCodesAreExplained(t *testing.T) {
 	const page = "docs/operations/troubleshooting.md"
 	text, codes := section(t, page, "Problem codes"), constants(t, "agentapi", "Code")
@@ -320,7 +317,7 @@ func TestProblemCodesAreExplained(t *testing.T) {
 	}
 }
 
-// constants returns the values of a package's string constants of the named type.
+// stringConstants returns the values of a package's string constants of the named type.
 func constants(t *testing.T, dir, typeName string) []string {
 	t.Helper()
 	var values []string

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The limits on product code and on tests.
+// Size limits for product code and tests.
 const (
 	maxFunction, maxTestFunction = 60, 120
 	maxFile, maxTestFile         = 600, 800
@@ -72,13 +72,14 @@ func TestSignatures(t *testing.T) {
 	}
 }
 
-// forced are methods whose signature an interface of somebody else demands.
+// boolParameterExemptions lists the methods whose signature a third-party interface dictates.
 var forced = map[string]bool{
 	"overlay/gossip.LocalState":       true, // memberlist.Delegate
 	"overlay/gossip.MergeRemoteState": true, // memberlist.Delegate
 }
 
-// TestPackageVariablesNeverChange: syntax shows assignments, address-taking and the types that exist to be changed.
+// TestPackageVariablesNeverChange looks for assignments to package variables, for taking their address, and for
+// variables of sync and atomic types.
 func TestPackageVariablesNeverChange(t *testing.T) {
 	vars := map[string]map[string]bool{}
 	for _, f := range goFiles(t) {
@@ -114,7 +115,7 @@ func TestPackageVariablesNeverChange(t *testing.T) {
 	}
 }
 
-// declared are the names that a function declares inside: parameters, results and variables.
+// localNames returns the names of a function's parameters, results and local variables.
 func declared(decl ast.Decl) map[string]bool {
 	names := map[string]bool{}
 	if _, ok := decl.(*ast.FuncDecl); !ok {
@@ -168,7 +169,8 @@ func packageVariables(f *goFile) []*ast.ValueSpec {
 	return all
 }
 
-// changed are the variables at the root of what a declaration assigns to, counts up, or takes the address of.
+// mutatedIdentifiers returns the variables that a declaration assigns to, increments, decrements or takes the address
+// of, in whole or in part.
 func changed(decl ast.Decl) []*ast.Ident {
 	var all []*ast.Ident
 	add := func(e ast.Expr) {
@@ -196,7 +198,7 @@ func changed(decl ast.Decl) []*ast.Ident {
 	return all
 }
 
-// root is the variable that a.b[c].d belongs to.
+// rootIdentifier returns the variable a in an expression such as a.b[c].d, or nil.
 func root(e ast.Expr) *ast.Ident {
 	for {
 		switch x := e.(type) {

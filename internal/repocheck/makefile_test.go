@@ -8,7 +8,8 @@ import (
 	"testing"
 )
 
-// TestMakeFindsGoUnderSudo runs make with the PATH that sudo leaves, for macOS, where only the CLI compiles.
+// TestMakeFindsGoUnderSudo runs make with the PATH that sudo sets. It also checks that on macOS, make build compiles
+// only the CLI.
 func TestMakeFindsGoUnderSudo(t *testing.T) {
 	program, err := exec.LookPath("go")
 	if err != nil {

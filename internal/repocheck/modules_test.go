@@ -6,14 +6,14 @@ import (
 	"testing"
 )
 
-// TestModulesHaveOneVersion: clusters for tests and the demo are built of packages that Kith is built of, too. What
-// differs in version is compiled twice, and with it all that imports it.
+// TestRootAndE2EModulesUseSameVersions keeps builds fast. The test clusters share many dependencies with Kith, and one
+// that differs in version is compiled twice, along with everything that imports it.
 func TestModulesHaveOneVersion(t *testing.T) {
-	// Few packages import these.
+	// These modules may differ, because few packages import them.
 	apart := map[string]bool{
 		"github.com/sirupsen/logrus": true, "go.opentelemetry.io/otel": true, "go.opentelemetry.io/otel/trace": true, "sigs.k8s.io/knftables": true,
-		// memberlist needs these, through hashicorp/go-metrics, in newer versions than e2e/go.mod has. Until that follows,
-		// client-go is compiled twice.
+		// memberlist needs newer versions of the following modules, through hashicorp/go-metrics, than e2e/go.mod has.
+		// Until that catches up, client-go is compiled twice.
 		"github.com/prometheus/client_golang": true, "github.com/prometheus/client_model": true, "github.com/prometheus/common": true,
 		"github.com/prometheus/procfs": true, "go.yaml.in/yaml/v2": true, "golang.org/x/crypto": true, "golang.org/x/net": true, "golang.org/x/text": true,
 	}
@@ -25,14 +25,15 @@ func TestModulesHaveOneVersion(t *testing.T) {
 	}
 }
 
-// TestModuleIsInstallable: go install PACKAGE@VERSION refuses a module with these directives.
+// TestModuleIsInstallable checks that go.mod has no exclude or replace directive, which go install PACKAGE@VERSION
+// rejects.
 func TestModuleIsInstallable(t *testing.T) {
 	if directive := regexp.MustCompile(`(?m)^(exclude|replace)\b.*`).FindString(readFile(t, "go.mod")); directive != "" {
 		t.Errorf("go.mod: remove %q, which breaks go install", directive)
 	}
 }
 
-// requirements are the modules that a go.mod requires, with their versions.
+// requiredVersions returns the version of each module that a go.mod requires.
 func requirements(t *testing.T, file string) map[string]string {
 	t.Helper()
 	b, err := os.ReadFile(file)

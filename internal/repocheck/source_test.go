@@ -22,7 +22,7 @@ type goFile struct {
 	set       *token.FileSet
 }
 
-// at is a position for messages.
+// position returns a node's location as file:line.
 func (f *goFile) at(n ast.Node) string {
 	return fmt.Sprintf("%s:%d", f.name, f.set.Position(n.Pos()).Line)
 }
@@ -31,7 +31,7 @@ func (f *goFile) lines(from, to token.Pos) int {
 	return f.set.Position(to).Line - f.set.Position(from).Line + 1
 }
 
-// codeLines counts the lines of a node on which a token starts or ends, so comments and blank lines are free.
+// codeLines counts the lines of a node on which a token starts or ends, which excludes comments and blank lines.
 func (f *goFile) codeLines(node ast.Node) int {
 	lines := map[int]bool{}
 	ast.Inspect(node, func(n ast.Node) bool {
@@ -56,7 +56,7 @@ func (f *goFile) imports() []string {
 	return all
 }
 
-// goFiles are all Go files of the repository, other modules and build tags included.
+// goFiles returns all Go files of the repository, in all modules and with any build tags.
 func goFiles(t *testing.T) []*goFile {
 	t.Helper()
 	all, err := parseAll()
@@ -99,7 +99,7 @@ func parse() ([]*goFile, error) {
 	return all, err
 }
 
-// productFiles are those of the root module that are built into the product.
+// productFiles returns the non-test Go files of the root module, except for package deploy.
 func productFiles(t *testing.T) []*goFile {
 	t.Helper()
 	var all []*goFile
