@@ -8,10 +8,10 @@ import (
 	"testing"
 )
 
-const module = "github.com/kithnet/kith/"
+const modulePrefix = "github.com/kithnet/kith/"
 
 // packageRule specifies a product package's role and the packages that it may import.
-type rule struct {
+type packageRule struct {
 	// pure packages use no clock, sockets, processes, files or goroutines, directly or through imports.
 	pure bool
 	// controller packages have goroutines, a clock and a logger, and use I/O packages (edges) only through interfaces.
@@ -23,7 +23,7 @@ type rule struct {
 }
 
 // packageRules has a rule for every product package. Each of them must also be listed in ARCHITECTURE.md.
-var house = map[string]rule{
+var packageRules = map[string]packageRule{
 	"identity":                        {pure: true},
 	"identity/announce":               {imports: []string{"identity"}},
 	"identity/kube":                   {imports: []string{"identity", "internal/paging"}},
@@ -129,7 +129,7 @@ var house = map[string]rule{
 }
 
 // impureImports lists the imports that a pure package must not have. An entry that ends in / includes its subpackages.
-var impure = []string{
+var impureImports = []string{
 	"os", "os/exec", "os/signal", "net/http", "net/rpc", "syscall", "runtime", "log", "log/slog", "math/rand", "math/rand/v2",
 	"sync", "sync/atomic", "golang.org/x/sync/", "golang.org/x/sys/", "k8s.io/client-go/", "k8s.io/api/", "sigs.k8s.io/",
 	"github.com/vishvananda/", "github.com/google/nftables/", "github.com/mdlayher/", "github.com/hashicorp/", "golang.zx2c4.com/",
@@ -137,32 +137,32 @@ var impure = []string{
 }
 
 // controllerImports lists the entries of impureImports that a controller may import.
-var controllersMay = []string{"log/slog", "sync", "sync/atomic", "golang.org/x/sync/"}
+var controllerImports = []string{"log/slog", "sync", "sync/atomic", "golang.org/x/sync/"}
 
 // pureIdentifiers lists the identifiers that a pure package may use from packages that also provide sockets or the
 // clock. Other packages are not restricted.
-var pureNames = map[string][]string{
+var pureIdentifiers = map[string][]string{
 	"net":  {"IP", "IPNet", "IPMask", "CIDRMask", "HardwareAddr", "ParseMAC", "IPv4len", "IPv6len"},
 	"time": {"Time", "Duration", "Nanosecond", "Microsecond", "Millisecond", "Second", "Minute", "Hour", "RFC3339", "RFC3339Nano", "Unix", "UnixMilli", "Date", "UTC", "Month", "Parse"},
 }
 
-func TestImports(t *testing.T) {
+func TestImportsFollowPackageRules(t *testing.T) {
 	for _, f := range productFiles(t) {
-		r, known := house[f.dir]
+		r, known := packageRules[f.dir]
 		if !known {
 			t.Errorf("%s: package %s is not in the house: add it to architecture_test.go and draw it in ARCHITECTURE.md", f.name, f.dir)
 			continue
 		}
 		for _, imported := range f.imports() {
-			own, isOwn := strings.CutPrefix(imported, module)
+			relative, inModule := strings.CutPrefix(imported, modulePrefix)
 			switch {
-			case isOwn && !allowed(own, r.imports):
-				t.Errorf("%s: %s may not import %s", f.name, f.dir, own)
+			case inModule && !importAllowed(relative, r.imports):
+				t.Errorf("%s: %s may not import %s", f.name, f.dir, relative)
 			case strings.HasPrefix(imported, "github.com/spf13/") && f.dir != "cmd/kith":
 				t.Errorf("%s: commands and flags belong in cmd/kith; %s takes options and writers", f.name, f.dir)
-			case r.pure && isOwn && !house[own].pure:
-				t.Errorf("%s: %s is pure, %s is not", f.name, f.dir, own)
-			case r.pure && !isOwn && matches(imported, impure):
+			case r.pure && inModule && !packageRules[relative].pure:
+				t.Errorf("%s: %s is pure, %s is not", f.name, f.dir, relative)
+			case r.pure && !inModule && matchesImportList(imported, impureImports):
 				t.Errorf("%s: %s is pure and may not import %s", f.name, f.dir, imported)
 			}
 		}
@@ -170,21 +170,21 @@ func TestImports(t *testing.T) {
 }
 
 // importAllowed reports whether pkg matches an entry of a packageRule's imports.
-func allowed(pkg string, list []string) bool {
+func importAllowed(pkg string, list []string) bool {
 	return slices.ContainsFunc(list, func(entry string) bool {
 		below, all := strings.CutSuffix(entry, "/...")
 		return pkg == below || all && strings.HasPrefix(pkg, below+"/")
 	})
 }
 
-func matches(pkg string, list []string) bool {
+func matchesImportList(pkg string, list []string) bool {
 	return slices.ContainsFunc(list, func(entry string) bool {
 		return pkg == strings.TrimSuffix(entry, "/") || strings.HasSuffix(entry, "/") && strings.HasPrefix(pkg, entry)
 	})
 }
 
 // TestClaimPackageImportsOnlyStandardLibrary keeps the code that authenticates nodes small enough to audit on its own.
-func TestClaimsAreTheirOwn(t *testing.T) {
+func TestClaimPackageImportsOnlyStandardLibrary(t *testing.T) {
 	for _, f := range productFiles(t) {
 		if f.dir != "overlay/claim" {
 			continue
@@ -197,22 +197,22 @@ func TestClaimsAreTheirOwn(t *testing.T) {
 	}
 }
 
-func TestPurePackagesTouchNothing(t *testing.T) {
+func TestPurePackagesUseNoGoroutinesClockOrSockets(t *testing.T) {
 	for _, f := range productFiles(t) {
-		if !house[f.dir].pure {
+		if !packageRules[f.dir].pure {
 			continue
 		}
 		ast.Inspect(f.syntax, func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.GoStmt:
-				t.Errorf("%s: %s is pure and may not start goroutines", f.at(n), f.dir)
+				t.Errorf("%s: %s is pure and may not start goroutines", f.position(n), f.dir)
 			case *ast.SelectorExpr:
 				pkg, isPackage := n.X.(*ast.Ident)
 				if !isPackage || pkg.Obj != nil || !slices.Contains(f.imports(), pkg.Name) {
 					return true
 				}
-				if names, limited := pureNames[pkg.Name]; limited && !slices.Contains(names, n.Sel.Name) {
-					t.Errorf("%s: %s is pure and may not use %s.%s", f.at(n), f.dir, pkg.Name, n.Sel.Name)
+				if names, limited := pureIdentifiers[pkg.Name]; limited && !slices.Contains(names, n.Sel.Name) {
+					t.Errorf("%s: %s is pure and may not use %s.%s", f.position(n), f.dir, pkg.Name, n.Sel.Name)
 				}
 			}
 			return true
@@ -222,17 +222,17 @@ func TestPurePackagesTouchNothing(t *testing.T) {
 
 // TestControllersImportNoIOPackages checks that a controller imports only pure packages and task. It must declare
 // interfaces for all I/O.
-func TestControllersKnowNoEdge(t *testing.T) {
+func TestControllersImportNoIOPackages(t *testing.T) {
 	for _, f := range productFiles(t) {
-		if !house[f.dir].controller {
+		if !packageRules[f.dir].controller {
 			continue
 		}
 		for _, imported := range f.imports() {
-			own, isOwn := strings.CutPrefix(imported, module)
+			relative, inModule := strings.CutPrefix(imported, modulePrefix)
 			switch {
-			case isOwn && own != "task" && !house[own].pure:
-				t.Errorf("%s: %s is a controller and may not import %s: declare an interface of what it needs", f.name, f.dir, own)
-			case imported == "net" || !isOwn && matches(imported, impure) && !matches(imported, controllersMay):
+			case inModule && relative != "task" && !packageRules[relative].pure:
+				t.Errorf("%s: %s is a controller and may not import %s: declare an interface of what it needs", f.name, f.dir, relative)
+			case imported == "net" || !inModule && matchesImportList(imported, impureImports) && !matchesImportList(imported, controllerImports):
 				t.Errorf("%s: %s is a controller and may not import %s", f.name, f.dir, imported)
 			}
 		}
@@ -241,26 +241,26 @@ func TestControllersKnowNoEdge(t *testing.T) {
 
 // TestEdgePackagesDoNotImportEachOther checks that I/O packages (edges) are wired together only in cmd. They may import
 // shared helpers and task, which does no I/O.
-func TestEdgesKnowOnlyTheirCore(t *testing.T) {
-	for dir, r := range house {
+func TestEdgePackagesDoNotImportEachOther(t *testing.T) {
+	for dir, r := range packageRules {
 		if r.pure || r.controller || strings.HasPrefix(dir, "cmd/") {
 			continue
 		}
 		for _, imported := range r.imports {
-			if imported != "task" && !house[imported].pure && !house[imported].shared {
+			if imported != "task" && !packageRules[imported].pure && !packageRules[imported].shared {
 				t.Errorf("%s may import %s, an edge: only cmd joins edges", dir, imported)
 			}
 		}
 	}
 }
 
-func TestHouseIsDrawn(t *testing.T) {
-	drawing := section(t, "ARCHITECTURE.md", "Packages")
+func TestEveryPackageRuleExistsAndIsInArchitectureDoc(t *testing.T) {
+	drawing := pageSection(t, "ARCHITECTURE.md", "Packages")
 	seen := map[string]bool{}
 	for _, f := range productFiles(t) {
 		seen[f.dir] = true
 	}
-	for dir := range house {
+	for dir := range packageRules {
 		if !seen[dir] {
 			t.Errorf("%s is in the house and not in the repository", dir)
 		}
@@ -270,7 +270,7 @@ func TestHouseIsDrawn(t *testing.T) {
 	}
 }
 
-func TestNamesOfPackages(t *testing.T) {
+func TestPackageNamesAreSpecificAndMatchDirectories(t *testing.T) {
 	for _, f := range goFiles(t) {
 		for _, bad := range []string{"pkg", "util", "utils", "common", "helpers", "misc"} {
 			if slices.Contains(strings.Split(f.dir, "/"), bad) {

@@ -17,13 +17,13 @@ import (
 )
 
 // fencedBlock matches a fenced code block, and captures its language and content.
-var fenced = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$")
+var fencedBlock = regexp.MustCompile("(?ms)^ *```(\\w*)\n(.*?)^ *```$")
 
 // relativeLink matches a relative Markdown link, and captures its path and anchor.
-var link = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)]*))?\)`)
+var relativeLink = regexp.MustCompile(`\]\(([^)#:\s]*)(?:#([^)]*))?\)`)
 
 // markdownPages returns the content of the Markdown files in the root and under docs, by path.
-func pages(t *testing.T) map[string]string {
+func markdownPages(t *testing.T) map[string]string {
 	t.Helper()
 	names, err := filepath.Glob("*.md")
 	if err != nil {
@@ -49,7 +49,7 @@ func pages(t *testing.T) map[string]string {
 }
 
 // pageSection returns the text under a level-two heading, up to the next one.
-func section(t *testing.T, page, heading string) string {
+func pageSection(t *testing.T, page, heading string) string {
 	t.Helper()
 	_, text, found := strings.Cut(readFile(t, page), "\n## "+heading+"\n")
 	if !found {
@@ -60,7 +60,7 @@ func section(t *testing.T, page, heading string) string {
 }
 
 // TestEveryInvariantNamesAnExistingTest also checks that every test named on any page exists.
-func TestInvariantsNameTheirTests(t *testing.T) {
+func TestEveryInvariantNamesAnExistingTest(t *testing.T) {
 	exists := map[string]bool{}
 	for _, f := range goFiles(t) {
 		if f.isTest {
@@ -70,14 +70,14 @@ func TestInvariantsNameTheirTests(t *testing.T) {
 		}
 	}
 	named := regexp.MustCompile("`((?:Test|Fuzz|Benchmark)[A-Za-z0-9_]*)`")
-	for page, text := range pages(t) {
+	for page, text := range markdownPages(t) {
 		for _, m := range named.FindAllStringSubmatch(text, -1) {
 			if !exists[m[1]] {
 				t.Errorf("%s names %s, which is no test", page, m[1])
 			}
 		}
 	}
-	invariants := paragraphsWith(readFile(t, "docs/invariants.md"), "- **")
+	invariants := listItemsWithPrefix(readFile(t, "docs/invariants.md"), "- **")
 	if len(invariants) < 10 {
 		t.Errorf("only %d invariants found", len(invariants))
 	}
@@ -90,7 +90,7 @@ func TestInvariantsNameTheirTests(t *testing.T) {
 
 // TestWalkthroughFunctionsExist checks that each function in the code walkthroughs of ARCHITECTURE.md is in the file
 // given there.
-func TestTraces(t *testing.T) {
+func TestWalkthroughFunctionsExist(t *testing.T) {
 	functions := map[string]bool{}
 	for _, f := range goFiles(t) {
 		for _, decl := range f.syntax.Decls {
@@ -100,7 +100,7 @@ func TestTraces(t *testing.T) {
 		}
 	}
 	step := regexp.MustCompile(`^(\S+\.go: \w+)  +\S`)
-	traces := regexp.MustCompile("(?s)### (.*?)\n\n```text\n(.*?)\n```").FindAllStringSubmatch(section(t, "ARCHITECTURE.md", "Code walkthroughs"), -1)
+	traces := regexp.MustCompile("(?s)### (.*?)\n\n```text\n(.*?)\n```").FindAllStringSubmatch(pageSection(t, "ARCHITECTURE.md", "Code walkthroughs"), -1)
 	if len(traces) != 4 {
 		t.Errorf("%d traces found", len(traces))
 	}
@@ -120,7 +120,7 @@ func TestTraces(t *testing.T) {
 }
 
 // listItemsWithPrefix returns the list items that start with prefix, each with its continuation lines.
-func paragraphsWith(text, prefix string) []string {
+func listItemsWithPrefix(text, prefix string) []string {
 	var all []string
 	var inside bool
 	for line := range strings.Lines(text) {
@@ -138,7 +138,7 @@ func paragraphsWith(text, prefix string) []string {
 
 // TestDependenciesAreExplained checks that CONTRIBUTING.md gives a reason for each direct dependency.
 func TestDependenciesAreExplained(t *testing.T) {
-	text := section(t, "CONTRIBUTING.md", "Direct dependencies")
+	text := pageSection(t, "CONTRIBUTING.md", "Direct dependencies")
 	inRequire := false
 	for line := range strings.Lines(readFile(t, "go.mod")) {
 		fields := strings.Fields(line)
@@ -153,17 +153,17 @@ func TestDependenciesAreExplained(t *testing.T) {
 	}
 }
 
-func TestLinks(t *testing.T) {
-	all := pages(t)
+func TestRelativeLinksAndAnchorsResolve(t *testing.T) {
+	all := markdownPages(t)
 	for page, text := range all {
-		for _, m := range link.FindAllStringSubmatch(text, -1) {
+		for _, m := range relativeLink.FindAllStringSubmatch(text, -1) {
 			target := page
 			if m[1] != "" {
 				target = filepath.Join(filepath.Dir(page), filepath.FromSlash(m[1]))
 			}
 			if _, err := os.Stat(target); err != nil {
 				t.Errorf("%s links to %s: %v", page, m[1], err)
-			} else if m[2] != "" && !anchors(all[target])[m[2]] {
+			} else if m[2] != "" && !headingAnchors(all[target])[m[2]] {
 				t.Errorf("%s links to %s, which has no heading #%s", page, target, m[2])
 			}
 		}
@@ -171,32 +171,32 @@ func TestLinks(t *testing.T) {
 }
 
 // headingAnchors returns the anchors that GitHub generates for a page's headings.
-func anchors(text string) map[string]bool {
+func headingAnchors(text string) map[string]bool {
 	heading := regexp.MustCompile(`(?m)^#+ +(.*)$`)
 	punctuation := regexp.MustCompile(`[^\p{L}\p{N} _-]`)
 	names := map[string]bool{}
-	for _, m := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(text, ""), -1) {
+	for _, m := range heading.FindAllStringSubmatch(fencedBlock.ReplaceAllString(text, ""), -1) {
 		names[strings.ReplaceAll(strings.ToLower(punctuation.ReplaceAllString(m[1], "")), " ", "-")] = true
 	}
 	return names
 }
 
 // codeSnippets returns a page's fenced blocks and inline code, each starting on a new line.
-func code(text string) string {
+func codeSnippets(text string) string {
 	var all []string
-	for _, m := range fenced.FindAllStringSubmatch(text, -1) {
+	for _, m := range fencedBlock.FindAllStringSubmatch(text, -1) {
 		all = append(all, m[2])
 	}
-	for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(fenced.ReplaceAllString(text, ""), -1) {
+	for _, m := range regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(fencedBlock.ReplaceAllString(text, ""), -1) {
 		all = append(all, m[1])
 	}
 	return strings.Join(all, "\n")
 }
 
-func TestPagesAreReachable(t *testing.T) {
-	unread := pages(t)
+func TestEveryPageIsReachableFromReadme(t *testing.T) {
+	unread := markdownPages(t)
 	for queue := []string{"README.md"}; len(queue) > 0; queue = queue[1:] {
-		for _, m := range link.FindAllStringSubmatch(unread[queue[0]], -1) {
+		for _, m := range relativeLink.FindAllStringSubmatch(unread[queue[0]], -1) {
 			queue = append(queue, filepath.Join(filepath.Dir(queue[0]), m[1]))
 		}
 		delete(unread, queue[0])
@@ -206,10 +206,10 @@ func TestPagesAreReachable(t *testing.T) {
 	}
 }
 
-func TestDocumentedFiles(t *testing.T) {
+func TestDocumentedFilesExist(t *testing.T) {
 	file := regexp.MustCompile(`(?m)(?:^| )((?:cmd|cni|deploy|docs|e2e|examples|identity|overlay|policy|tools)/[\w/.-]+\.(?:go|yaml|json|md|txt))\b`)
-	for page, text := range pages(t) {
-		for _, m := range file.FindAllStringSubmatch(code(text), -1) {
+	for page, text := range markdownPages(t) {
+		for _, m := range file.FindAllStringSubmatch(codeSnippets(text), -1) {
 			if _, err := os.Stat(m[1]); err != nil {
 				t.Errorf("%s: %v", page, err)
 			}
@@ -217,7 +217,7 @@ func TestDocumentedFiles(t *testing.T) {
 	}
 }
 
-func TestMakeTargets(t *testing.T) {
+func TestDocumentedMakeTargetsExist(t *testing.T) {
 	targets := map[string]bool{}
 	scan := bufio.NewScanner(strings.NewReader(readFile(t, "Makefile")))
 	for scan.Scan() {
@@ -226,8 +226,8 @@ func TestMakeTargets(t *testing.T) {
 		}
 	}
 	command := regexp.MustCompile(`(?m)(?:^ *|[$&;:] )(?:sudo )?(?:\w+=\S* )*make ([a-z][a-z-]*)`)
-	for page, text := range pages(t) {
-		for _, m := range command.FindAllStringSubmatch(code(text), -1) {
+	for page, text := range markdownPages(t) {
+		for _, m := range command.FindAllStringSubmatch(codeSnippets(text), -1) {
 			if !targets[m[1]] {
 				t.Errorf("%s: make %s is no target", page, m[1])
 			}
@@ -237,7 +237,7 @@ func TestMakeTargets(t *testing.T) {
 
 // TestDocumentedPortsMatchDefaults checks that the ports in the manual are those of the default configuration. A pod's
 // port is exempt if it is 8080, or written as in a policy's YAML.
-func TestPorts(t *testing.T) {
+func TestDocumentedPortsMatchDefaults(t *testing.T) {
 	d := config.Default()
 	used := []string{"8080/TCP", "8080"}
 	for _, port := range []uint16{d.WireGuard.Port, d.WireGuard.Port + 1, d.Gossip.Port, d.Probe.Port, d.Announce.Port, d.Health.Port} {
@@ -255,7 +255,7 @@ func TestPorts(t *testing.T) {
 		"docs/reference/configuration.md":  {"7951"},  // metrics.address
 	}
 	var found int
-	for page, text := range pages(t) {
+	for page, text := range markdownPages(t) {
 		used := slices.Concat(used, examples[page])
 		for _, m := range mention.FindAllStringSubmatch(date.ReplaceAllString(text, ""), -1) {
 			found++
@@ -269,7 +269,7 @@ func TestPorts(t *testing.T) {
 	}
 }
 
-func TestLicence(t *testing.T) {
+func TestLicenseIsApache2(t *testing.T) {
 	text := readFile(t, "LICENSE")
 	for _, want := range []string{"Apache License", "Version 2.0, January 2004", "END OF TERMS AND CONDITIONS"} {
 		if !strings.Contains(text, want) {
@@ -278,7 +278,7 @@ func TestLicence(t *testing.T) {
 	}
 }
 
-func TestVersion(t *testing.T) {
+func TestImageChartAndDockerfileHaveSameVersion(t *testing.T) {
 	m := regexp.MustCompile(`KithVersion = "(v[^"]+)"`).FindStringSubmatch(readFile(t, "e2e/artifacts/kith.go"))
 	if m == nil {
 		t.Fatal("e2e/artifacts names no version")
@@ -290,9 +290,9 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestCausesAreExplained(t *testing.T) {
+func TestClaimAndGossipDropCausesAreDocumented(t *testing.T) {
 	text := readFile(t, "docs/reference/gossip.md")
-	for _, cause := range slices.Concat(constants(t, "overlay/claim", "Cause"), constants(t, "overlay/gossip", "Cause")) {
+	for _, cause := range slices.Concat(stringConstants(t, "overlay/claim", "Cause"), stringConstants(t, "overlay/gossip", "Cause")) {
 		if !strings.Contains(text, "`"+cause+"`") {
 			t.Errorf("docs/reference/gossip.md does not explain %q", cause)
 		}
@@ -303,8 +303,8 @@ func TestCausesAreExplained(t *testing.T) {
 // else.
 func TestProblemCodesAreExplained(t *testing.T) {
 	const page = "docs/operations/troubleshooting.md"
-	text, codes := section(t, page, "Problem codes"), constants(t, "agentapi", "Code")
-	codes = append(codes, constants(t, "cmd/kith/internal/status", "agentapi.Code")...)
+	text, codes := pageSection(t, page, "Problem codes"), stringConstants(t, "agentapi", "Code")
+	codes = append(codes, stringConstants(t, "cmd/kith/internal/status", "agentapi.Code")...)
 	for _, code := range codes {
 		if !strings.Contains(text, "\n| `"+code+"` |") {
 			t.Errorf("%s does not explain %s", page, code)
@@ -318,7 +318,7 @@ func TestProblemCodesAreExplained(t *testing.T) {
 }
 
 // stringConstants returns the values of a package's string constants of the named type.
-func constants(t *testing.T, dir, typeName string) []string {
+func stringConstants(t *testing.T, dir, typeName string) []string {
 	t.Helper()
 	var values []string
 	for _, f := range productFiles(t) {

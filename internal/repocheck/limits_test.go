@@ -9,36 +9,36 @@ import (
 
 // Size limits for product code and tests.
 const (
-	maxFunction, maxTestFunction = 60, 120
-	maxFile, maxTestFile         = 600, 800
-	maxMain                      = 150
-	maxParameters                = 5
-	maxMethods                   = 5
+	maxFunctionLines, maxTestFunctionLines = 60, 120
+	maxFileLines, maxTestFileLines         = 600, 800
+	maxMainFileLines                       = 150
+	maxParameters                          = 5
+	maxInterfaceMethods                    = 5
 )
 
-func TestSizes(t *testing.T) {
+func TestFilesAndFunctionsAreWithinSizeLimits(t *testing.T) {
 	for _, f := range goFiles(t) {
-		limit, function := maxFile, maxFunction
+		limit, function := maxFileLines, maxFunctionLines
 		switch {
 		case f.isTest:
-			limit, function = maxTestFile, maxTestFunction
+			limit, function = maxTestFileLines, maxTestFunctionLines
 		case strings.HasSuffix(f.name, "/main.go"):
-			limit = maxMain
+			limit = maxMainFileLines
 		}
-		if n := f.lines(f.syntax.FileStart, f.syntax.FileEnd); n > limit+1 {
+		if n := f.lineCount(f.syntax.FileStart, f.syntax.FileEnd); n > limit+1 {
 			t.Errorf("%s has %d lines, at most %d", f.name, n, limit)
 		}
 		for _, decl := range f.syntax.Decls {
 			if fn, ok := decl.(*ast.FuncDecl); ok {
 				if n := f.codeLines(fn); n > function {
-					t.Errorf("%s: %s has %d lines of code, at most %d", f.at(fn), fn.Name.Name, n, function)
+					t.Errorf("%s: %s has %d lines of code, at most %d", f.position(fn), fn.Name.Name, n, function)
 				}
 			}
 		}
 	}
 }
 
-func TestSignatures(t *testing.T) {
+func TestSignaturesFollowParameterAndMethodLimits(t *testing.T) {
 	for _, f := range goFiles(t) {
 		if f.isTest {
 			continue
@@ -49,23 +49,23 @@ func TestSignatures(t *testing.T) {
 				continue
 			}
 			if fn.Name.Name == "init" && fn.Recv == nil {
-				t.Errorf("%s: no init functions", f.at(fn))
+				t.Errorf("%s: no init functions", f.position(fn))
 			}
 			if n := fn.Type.Params.NumFields(); n > maxParameters {
-				t.Errorf("%s: %s has %d parameters, at most %d", f.at(fn), fn.Name.Name, n, maxParameters)
+				t.Errorf("%s: %s has %d parameters, at most %d", f.position(fn), fn.Name.Name, n, maxParameters)
 			}
 			for _, p := range fn.Type.Params.List {
-				if forced[f.dir+"."+fn.Name.Name] {
+				if boolParameterExemptions[f.dir+"."+fn.Name.Name] {
 					break
 				}
 				if id, ok := p.Type.(*ast.Ident); ok && id.Name == "bool" {
-					t.Errorf("%s: %s has a bool parameter: make two functions or a type with names", f.at(fn), fn.Name.Name)
+					t.Errorf("%s: %s has a bool parameter: make two functions or a type with names", f.position(fn), fn.Name.Name)
 				}
 			}
 		}
 		ast.Inspect(f.syntax, func(n ast.Node) bool {
-			if i, ok := n.(*ast.InterfaceType); ok && i.Methods.NumFields() > maxMethods {
-				t.Errorf("%s: an interface with %d methods, at most %d", f.at(i), i.Methods.NumFields(), maxMethods)
+			if i, ok := n.(*ast.InterfaceType); ok && i.Methods.NumFields() > maxInterfaceMethods {
+				t.Errorf("%s: an interface with %d methods, at most %d", f.position(i), i.Methods.NumFields(), maxInterfaceMethods)
 			}
 			return true
 		})
@@ -73,7 +73,7 @@ func TestSignatures(t *testing.T) {
 }
 
 // boolParameterExemptions lists the methods whose signature a third-party interface dictates.
-var forced = map[string]bool{
+var boolParameterExemptions = map[string]bool{
 	"overlay/gossip.LocalState":       true, // memberlist.Delegate
 	"overlay/gossip.MergeRemoteState": true, // memberlist.Delegate
 }
@@ -95,7 +95,7 @@ func TestPackageVariablesNeverChange(t *testing.T) {
 			}
 			if sel, ok := spec.Type.(*ast.SelectorExpr); ok {
 				if pkg, ok := sel.X.(*ast.Ident); ok && (pkg.Name == "sync" || pkg.Name == "atomic") {
-					t.Errorf("%s: a package variable of type %s.%s changes", f.at(spec), pkg.Name, sel.Sel.Name)
+					t.Errorf("%s: a package variable of type %s.%s changes", f.position(spec), pkg.Name, sel.Sel.Name)
 				}
 			}
 		}
@@ -105,10 +105,10 @@ func TestPackageVariablesNeverChange(t *testing.T) {
 			continue
 		}
 		for _, decl := range f.syntax.Decls {
-			local := declared(decl)
-			for _, id := range changed(decl) {
+			local := localNames(decl)
+			for _, id := range mutatedIdentifiers(decl) {
 				if vars[f.dir][id.Name] && !local[id.Name] {
-					t.Errorf("%s: the package variable %s is changed", f.at(id), id.Name)
+					t.Errorf("%s: the package variable %s is changed", f.position(id), id.Name)
 				}
 			}
 		}
@@ -116,7 +116,7 @@ func TestPackageVariablesNeverChange(t *testing.T) {
 }
 
 // localNames returns the names of a function's parameters, results and local variables.
-func declared(decl ast.Decl) map[string]bool {
+func localNames(decl ast.Decl) map[string]bool {
 	names := map[string]bool{}
 	if _, ok := decl.(*ast.FuncDecl); !ok {
 		return names
@@ -171,10 +171,10 @@ func packageVariables(f *goFile) []*ast.ValueSpec {
 
 // mutatedIdentifiers returns the variables that a declaration assigns to, increments, decrements or takes the address
 // of, in whole or in part.
-func changed(decl ast.Decl) []*ast.Ident {
+func mutatedIdentifiers(decl ast.Decl) []*ast.Ident {
 	var all []*ast.Ident
 	add := func(e ast.Expr) {
-		if id := root(e); id != nil {
+		if id := rootIdentifier(e); id != nil {
 			all = append(all, id)
 		}
 	}
@@ -199,7 +199,7 @@ func changed(decl ast.Decl) []*ast.Ident {
 }
 
 // rootIdentifier returns the variable a in an expression such as a.b[c].d, or nil.
-func root(e ast.Expr) *ast.Ident {
+func rootIdentifier(e ast.Expr) *ast.Ident {
 	for {
 		switch x := e.(type) {
 		case *ast.Ident:

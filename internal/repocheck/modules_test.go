@@ -8,18 +8,18 @@ import (
 
 // TestRootAndE2EModulesUseSameVersions keeps builds fast. The test clusters share many dependencies with Kith, and one
 // that differs in version is compiled twice, along with everything that imports it.
-func TestModulesHaveOneVersion(t *testing.T) {
+func TestRootAndE2EModulesUseSameVersions(t *testing.T) {
 	// These modules may differ, because few packages import them.
-	apart := map[string]bool{
+	mayDiffer := map[string]bool{
 		"github.com/sirupsen/logrus": true, "go.opentelemetry.io/otel": true, "go.opentelemetry.io/otel/trace": true, "sigs.k8s.io/knftables": true,
 		// memberlist needs newer versions of the following modules, through hashicorp/go-metrics, than e2e/go.mod has.
 		// Until that catches up, client-go is compiled twice.
 		"github.com/prometheus/client_golang": true, "github.com/prometheus/client_model": true, "github.com/prometheus/common": true,
 		"github.com/prometheus/procfs": true, "go.yaml.in/yaml/v2": true, "golang.org/x/crypto": true, "golang.org/x/net": true, "golang.org/x/text": true,
 	}
-	ours, theirs := requirements(t, "go.mod"), requirements(t, "e2e/go.mod")
+	ours, theirs := requiredVersions(t, "go.mod"), requiredVersions(t, "e2e/go.mod")
 	for module, version := range ours {
-		if other, ok := theirs[module]; ok && other != version && !apart[module] {
+		if other, ok := theirs[module]; ok && other != version && !mayDiffer[module] {
 			t.Errorf("%s is %s in go.mod and %s in e2e/go.mod: go get %[1]s@VERSION in the module that is behind", module, version, other)
 		}
 	}
@@ -34,7 +34,7 @@ func TestModuleIsInstallable(t *testing.T) {
 }
 
 // requiredVersions returns the version of each module that a go.mod requires.
-func requirements(t *testing.T, file string) map[string]string {
+func requiredVersions(t *testing.T, file string) map[string]string {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	if err != nil {

@@ -19,16 +19,16 @@ type goFile struct {
 	name, dir string
 	isTest    bool
 	syntax    *ast.File
-	set       *token.FileSet
+	fileSet   *token.FileSet
 }
 
 // position returns a node's location as file:line.
-func (f *goFile) at(n ast.Node) string {
-	return fmt.Sprintf("%s:%d", f.name, f.set.Position(n.Pos()).Line)
+func (f *goFile) position(n ast.Node) string {
+	return fmt.Sprintf("%s:%d", f.name, f.fileSet.Position(n.Pos()).Line)
 }
 
-func (f *goFile) lines(from, to token.Pos) int {
-	return f.set.Position(to).Line - f.set.Position(from).Line + 1
+func (f *goFile) lineCount(from, to token.Pos) int {
+	return f.fileSet.Position(to).Line - f.fileSet.Position(from).Line + 1
 }
 
 // codeLines counts the lines of a node on which a token starts or ends, which excludes comments and blank lines.
@@ -38,8 +38,8 @@ func (f *goFile) codeLines(node ast.Node) int {
 		if _, isComment := n.(*ast.CommentGroup); n == nil || isComment {
 			return false
 		}
-		lines[f.set.Position(n.Pos()).Line] = true
-		lines[f.set.Position(n.End()).Line] = true
+		lines[f.fileSet.Position(n.Pos()).Line] = true
+		lines[f.fileSet.Position(n.End()).Line] = true
 		return true
 	})
 	return len(lines)
@@ -59,7 +59,7 @@ func (f *goFile) imports() []string {
 // goFiles returns all Go files of the repository, in all modules and with any build tags.
 func goFiles(t *testing.T) []*goFile {
 	t.Helper()
-	all, err := parseAll()
+	all, err := parseRepositoryOnce()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -69,9 +69,9 @@ func goFiles(t *testing.T) []*goFile {
 	return all
 }
 
-var parseAll = sync.OnceValues(parse)
+var parseRepositoryOnce = sync.OnceValues(parseRepository)
 
-func parse() ([]*goFile, error) {
+func parseRepository() ([]*goFile, error) {
 	var all []*goFile
 	set := token.NewFileSet()
 	err := filepath.WalkDir(".", func(name string, entry fs.DirEntry, err error) error {
@@ -93,7 +93,7 @@ func parse() ([]*goFile, error) {
 			return nil
 		}
 		all = append(all, &goFile{name: filepath.ToSlash(name), dir: filepath.ToSlash(filepath.Dir(name)),
-			isTest: strings.HasSuffix(name, "_test.go"), syntax: syntax, set: set})
+			isTest: strings.HasSuffix(name, "_test.go"), syntax: syntax, fileSet: set})
 		return nil
 	})
 	return all, err
