@@ -125,8 +125,8 @@ func TestNamespaceOverrideReplacesReleaseNamespace(t *testing.T) {
 	}
 }
 
-// TestUninstallManifestIsTheChartsObjectList checks that uninstall.yaml lists every object that helm uninstall deletes, starting
-// with the DaemonSets.
+// TestUninstallManifestIsTheChartsObjectList checks that uninstall.yaml lists every object that helm uninstall deletes,
+// starting with the DaemonSets.
 func TestUninstallIsTheChart(t *testing.T) {
 	const header = "# Uninstalls Kith: kubectl delete -f uninstall.yaml --ignore-not-found\n" +
 		"# Keeps the ClusterNetworkPolicy CRD, all policies, the namespace and the gossip key. See docs/install/upgrade.md.\n" +
